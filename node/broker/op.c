@@ -32,6 +32,7 @@ struct op *op_create_for(struct broker *b, struct broker_vhost *v, struct broker
 {
     struct op *op = op_create(b, v, user.name, done, ctx);
     op->grants = grants_hold(user.grants);
+    op->client_id = user.client_id ? (const char *)op_copy(op, span_str(user.client_id)).ptr : NULL;
     return op;
 }
 

@@ -16,6 +16,7 @@ struct op {
     // Strings asked with, copied behind the struct's life: freed by op_end.
     struct span user, name, type, source, destination, key, arguments;
     struct grants *grants;  // Of `user`, held; may be NULL.
+    const char *client_id;  // Likewise, as in struct broker_caller.
     struct grants_wait access;
     void (*check_again)(struct op *op);  // After a back end has answered about a permission. NULL: `again`.
     bool is_passive, is_durable, is_exclusive, is_auto_delete, is_internal, to_queue, is_unbind;
@@ -39,7 +40,7 @@ struct op *op_create_for(struct broker *b, struct broker_vhost *v, struct broker
                          void *ctx);
 static inline struct broker_caller op_caller(const struct op *op)
 {
-    return (struct broker_caller){.name = op->user, .grants = op->grants};
+    return (struct broker_caller){.name = op->user, .grants = op->grants, .client_id = op->client_id};
 }
 // Who a new record names as its declarer: nobody for an operator, and before CLUSTER_LEVEL_FOURTH.
 struct span op_declarer(const struct op *op);

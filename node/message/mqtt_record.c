@@ -68,6 +68,22 @@ bool mqtt_session_record_read(struct span payload, struct mqtt_session_record *o
     return !r.is_bad && version == RECORD_VERSION;
 }
 
+bool mqtt_session_is_only_owner(struct span payload)
+{
+    struct mqtt_session_record session;
+    if (!mqtt_session_record_read(payload, &session) || session.expiry_s != 0 ||
+        session.offline_since_ms != 0 || session.will.len > 0) {
+        return false;
+    }
+    struct reader r = reader_of(session.subscriptions);
+    for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
+        if (mqtt_filter_unshared(t.filter).len == t.filter.len) {
+            return false;
+        }
+    }
+    return true;
+}
+
 void mqtt_terms_put(struct buf *to, const struct mqtt_terms *t)
 {
     buf_str16(to, t->filter);

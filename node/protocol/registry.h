@@ -62,6 +62,10 @@ struct protocol_type {
     // These return the monotonic time in ns by which the next turn must run, or UINT64_MAX.
     uint64_t (*turn_end)(void *service);    // After confirms and deliveries, before the sockets are written.
     uint64_t (*next)(const void *service);  // After everything else.
+    // The node is about to close all connections, to stop or for maintenance. It then waits a second at most
+    // for their sessions to end, and for `is_busy` to return false.
+    void (*leave)(void *service, bool is_stop, const char *why);
+    bool (*is_busy)(const void *service);
 
     // Its rows in the table of plugins (node/plugin/plugin.h), up to an empty one. Its listeners are open
     // only while the first of them runs.

@@ -96,9 +96,9 @@ static void close_connections(struct node_worker *w, uint64_t now)
 {
     w->drain.phase = DRAIN_CONNECTIONS;
     w->drain.until = now + CONNECTIONS_MS * NS_PER_MS;
-    const uint32_t n = session_close_matching(
-        w->sessions, &(struct session_filter){0},
-        w->drain.is_maintenance ? "Node was put into maintenance mode" : "broker shutdown");
+    const char *why = w->drain.is_maintenance ? "Node was put into maintenance mode" : "broker shutdown";
+    protocols_leave(w, !w->drain.is_maintenance, why);
+    const uint32_t n = session_close_matching(w->sessions, &(struct session_filter){0}, why);
     if (n > 0) {
         log_notice("worker %u: closing %u connections", w->number, n);
     }
@@ -159,7 +159,8 @@ uint64_t drain_turn(struct node_worker *w, uint64_t now)
     d->next_at = now + AGAIN_MS * NS_PER_MS;
     if (d->phase == DRAIN_LEADERS) {
         turn_leaders(w, now);
-    } else if (d->phase == DRAIN_CONNECTIONS && (session_count(w->sessions) == 0 || now >= d->until)) {
+    } else if (d->phase == DRAIN_CONNECTIONS &&
+               ((session_count(w->sessions) == 0 && !protocols_are_busy(w)) || now >= d->until)) {
         finish(w);
     } else if (d->phase == DRAIN_QUEUES && (queue_service_stop_step(w->queues, d->queues_step) || now >= d->until)) {
         finish(w);

@@ -57,6 +57,27 @@ uint64_t protocols_turn_end(struct node_worker *w)
     return next;
 }
 
+void protocols_leave(struct node_worker *w, bool is_stop, const char *why)
+{
+    const struct protocol_type *t;
+    for (uint32_t i = 0; (t = protocol_at(i)); i++) {
+        if (t->leave) {
+            t->leave(w->protocols[i], is_stop, why);
+        }
+    }
+}
+
+bool protocols_are_busy(const struct node_worker *w)
+{
+    const struct protocol_type *t;
+    for (uint32_t i = 0; (t = protocol_at(i)); i++) {
+        if (t->is_busy && t->is_busy(w->protocols[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
 uint64_t protocols_next(const struct node_worker *w)
 {
     uint64_t next = connection_set_next(&w->connections);

@@ -117,7 +117,9 @@ void topology_bind(struct topology_call *call, struct session *session, struct b
     struct broker_vhost *v = begin_in_vhost(call, session, done);
     if (v) {
         d.connection = session->id;
-        broker_bind(broker_of(session), v, session_caller(session), &d, answered, call->request);
+        struct broker_caller user = session_caller(session);
+        user.client_id = session->client_id.len > 0 ? (const char *)session->client_id.ptr : NULL;
+        broker_bind(broker_of(session), v, user, &d, answered, call->request);
     }
 }
 

@@ -268,7 +268,7 @@ size_t mqtt_publish_size(uint8_t version, const struct mqtt_publish *p)
     return remaining > MQTT_VARINT_MAX ? SIZE_MAX : 1 + mqtt_varint_bytes(remaining) + remaining;
 }
 
-void mqtt_put_publish(struct buf *to, uint8_t version, const struct mqtt_publish *p)
+void mqtt_put_publish_head(struct buf *to, uint8_t version, const struct mqtt_publish *p)
 {
     buf_u8(to, (uint8_t)(MQTT_PUBLISH << 4 | p->is_duplicate << 3 | p->qos << 1 | p->is_retained));
     mqtt_put_varint(to, publish_remaining(version, p));
@@ -277,5 +277,10 @@ void mqtt_put_publish(struct buf *to, uint8_t version, const struct mqtt_publish
         buf_u16be(to, p->id);
     }
     put_properties(to, version, p->properties);
+}
+
+void mqtt_put_publish(struct buf *to, uint8_t version, const struct mqtt_publish *p)
+{
+    mqtt_put_publish_head(to, version, p);
     buf_span_bytes(to, p->payload);
 }

@@ -74,4 +74,6 @@ void mqtt_put_pingresp(struct buf *to);
 void mqtt_put_disconnect(struct buf *to, uint8_t version, enum mqtt_reason reason);
 // The size of the whole packet; SIZE_MAX if it is too large for MQTT.
 size_t mqtt_publish_size(uint8_t version, const struct mqtt_publish *p);
+// All of the packet but its payload, which must follow.
+void mqtt_put_publish_head(struct buf *to, uint8_t version, const struct mqtt_publish *p);
 void mqtt_put_publish(struct buf *to, uint8_t version, const struct mqtt_publish *p);

@@ -40,7 +40,7 @@ static void put_durable_arguments(const struct mqtt_client *c, struct buf *to)
 void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
 {
     const struct mqtt_terms *t = &c->request->terms;
-    const bool is_durable = c->is_stored || mqtt_filter_is_shared(t->filter);
+    const bool is_durable = c->is_lasting || mqtt_filter_is_shared(t->filter);
     const struct mqtt_name name = mqtt_queue_name_of(span_str(c->id), t);
     struct buf arguments = {0};
     if (is_durable) {
@@ -50,13 +50,12 @@ void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
         table_put_i64(&arguments, "x-deduplication-window", DEDUPLICATION_WINDOW_MS);
     }
     mqtt_wait(c, step);
-    broker_queue_declare(c->service->shared->broker, session_vhost(&c->session), session_caller(&c->session),
-                         &(struct broker_queue_declare){.name = span_str(name.text),
-                                                        .is_durable = is_durable,
-                                                        .is_exclusive = !is_durable,
-                                                        .arguments = buf_span(&arguments),
-                                                        .connection = c->session.id},
-                         mqtt_broker_done, c);
+    topology_queue_declare(&c->request->call, &c->session,
+                           (struct broker_queue_declare){.name = span_str(name.text),
+                                                         .is_durable = is_durable,
+                                                         .is_exclusive = !is_durable,
+                                                         .arguments = buf_span(&arguments)},
+                           mqtt_topology_done);
     buf_deinit(&arguments);
 }
 
@@ -114,22 +113,6 @@ static bool read_arguments(struct span arguments, struct mqtt_terms *t)
 
 // ---- binding ----
 
-// The topic permission has been checked with the client id, which the broker's own check lacks.
-static void change_binding(struct mqtt_client *c, const struct broker_binding *binding, bool is_unbind,
-                           mqtt_step_fn *step)
-{
-    mqtt_wait(c, step);
-    broker_bind(c->service->shared->broker, session_vhost(&c->session), BROKER_ITSELF,
-                &(struct broker_bind){.source = span_str(c->service->settings.exchange),
-                                      .destination = binding->destination,
-                                      .key = binding->key,
-                                      .arguments = binding->arguments,
-                                      .to_queue = true,
-                                      .is_unbind = is_unbind,
-                                      .connection = c->session.id},
-                mqtt_broker_done, c);
-}
-
 // The members of a shared subscription have options of their own, so its binding has none.
 void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step)
 {
@@ -141,10 +124,14 @@ void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step)
     if (c->version == MQTT_5 && !mqtt_filter_is_shared(t->filter)) {
         put_arguments(&arguments, t, key);
     }
-    change_binding(c,
-                   &(struct broker_binding){
-                       .destination = span_str(name.text), .key = key, .arguments = buf_span(&arguments)},
-                   false, step);
+    mqtt_wait(c, step);
+    topology_bind(&c->request->call, &c->session,
+                  (struct broker_bind){.source = span_str(c->service->settings.exchange),
+                                       .destination = span_str(name.text),
+                                       .key = key,
+                                       .arguments = buf_span(&arguments),
+                                       .to_queue = true},
+                  mqtt_topology_done);
     buf_deinit(&arguments);
 }
 
@@ -235,7 +222,7 @@ static bool find_stale(struct mqtt_client *c, struct broker_binding *out)
                                   .keys = {mqtt_binding_key(c->service, t, &storage[0]),
                                            mqtt_binding_key(c->service, &other, &storage[1])}};
     for (; search.qos < MQTT_SESSION_QUEUES; search.qos++) {
-        const bool is_own = c->own[search.qos] || c->is_stored;
+        const bool is_own = c->own[search.qos] || c->is_lasting;
         const struct broker_queue *q =
             is_own ? mqtt_session_queue(session_vhost(&c->session), span_str(c->id), search.qos) : NULL;
         if (q) {
@@ -252,14 +239,24 @@ bool mqtt_has_stale_binding(struct mqtt_client *c)
     return find_stale(c, &binding);
 }
 
+// The broker does this in its own name, because the key may be one that the user is not allowed.
 bool mqtt_unbind_stale(struct mqtt_client *c, mqtt_step_fn *step)
 {
     struct broker_binding binding;
-    const bool is_found = find_stale(c, &binding);
-    if (is_found) {
-        change_binding(c, &binding, true, step);
+    if (!find_stale(c, &binding)) {
+        return false;
     }
-    return is_found;
+    mqtt_wait(c, step);
+    broker_bind(c->service->shared->broker, session_vhost(&c->session), BROKER_ITSELF,
+                &(struct broker_bind){.source = binding.source,
+                                      .destination = binding.destination,
+                                      .key = binding.key,
+                                      .arguments = binding.arguments,
+                                      .to_queue = true,
+                                      .is_unbind = true,
+                                      .connection = c->session.id},
+                mqtt_broker_done, c);
+    return true;
 }
 
 // ---- queues without a record ----

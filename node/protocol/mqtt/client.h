@@ -6,15 +6,61 @@
 // its socket until every callback has come and its session is stored.
 #pragma once
 #include "node/base/mem.h"
-#include "node/broker/exchanges.h"
+#include "node/base/minmax.h"
 #include "node/broker/vhosts.h"
+#include "node/connection/connection.h"
 #include "node/protocol/mqtt/service.h"
 #include "node/session/subscription.h"
+#include "node/session/topology.h"
 #include "proto/mqtt/packet.h"
 #include "proto/mqtt/topic.h"
 #include <stdlib.h>
 
 typedef void mqtt_step_fn(struct mqtt_client *c);
+
+// state.c has the allowed moves. Every state before MQTT_CLOSED may also move to that.
+enum mqtt_state {
+    MQTT_NEW,         // CONNECT has not come.
+    MQTT_LOGGING_IN,  // This includes opening the vhost.
+    MQTT_CHECKING,    // Whether its user may have the client id. From here on it is in mqtt_service.clients.
+    MQTT_CLAIMING,    // Other connections with the id are being closed, and old queues deleted.
+    MQTT_BEGINNING,   // It writes the record, takes up the session and waits for its predecessor's will.
+    MQTT_OPEN,        // CONNACK has accepted it.
+    MQTT_CLOSED,      // It lets go of its queues in the next turn.
+    MQTT_DRAINING,    // Its last messages are on their way to their queues.
+    MQTT_STORING,     // It gives up the record, and publishes its will.
+    MQTT_ENDED,       // It is freed once its socket and its consumers are gone.
+    MQTT_STATES
+};
+
+// What the next step waits for.
+enum mqtt_wait {
+    MQTT_IDLE,     // There is no step, and packets are handled.
+    MQTT_READY,    // It runs in the next turn in which `saved` has reached `step_needs`.
+    MQTT_ANSWER,   // mqtt_resume, which will come even if the client is closed.
+    MQTT_BLOCKED,  // mqtt_unblock, which may never come.
+};
+
+// Whether the connection has the record of its client id. session_state.c says which ones need it.
+enum mqtt_ownership {
+    MQTT_NEEDS_NO_RECORD,
+    MQTT_WANTS_RECORD,  // It writes one as soon as there is a majority.
+    MQTT_HAS_RECORD,
+};
+
+// What it knows of a later connection with its client id. This only moves down the list.
+enum mqtt_successor {
+    MQTT_NO_SUCCESSOR,
+    MQTT_SUCCESSOR_WAITS,      // For this one to end.
+    MQTT_SUCCESSOR_HAS_BEGUN,  // This one must not change the session or publish its will any more.
+};
+
+// How far the PUBLISH at the front of the input has come.
+enum mqtt_progress {
+    MQTT_PUBLISH_IS_NEW,
+    MQTT_PUBLISH_IS_RETAINED,  // It has been stored, if it is to be retained.
+    MQTT_PUBLISH_HAS_BARRIER,  // It has also passed a read barrier.
+};
 
 // A queue that the client consumes from: one of its session's own, or that of a shared subscription.
 struct mqtt_source {
@@ -22,53 +68,56 @@ struct mqtt_source {
     struct mqtt_client *client;
     struct mqtt_subscription *shared;  // NULL for a queue of the session, and after UNSUBSCRIBE.
     uint64_t untaken_bytes;            // Of deliveries that the socket has not taken.
-    struct queue_wait wait;            // For acknowledgements, or for the end of the consumer.
+    struct queue_wait wait;            // For what `state` says.
     struct buf shared_filter;
-    bool is_syncing, is_synced;  // The wait for acknowledgements is under way, or has just ended.
-    bool is_abandoned;
+    enum mqtt_source_state {
+        MQTT_SOURCE_RUNNING,
+        MQTT_SOURCE_SYNCING,     // It waits until the queue has applied its acknowledgements.
+        MQTT_SOURCE_SYNCED,      // That wait has just ended.
+        MQTT_SOURCE_ENDING,      // It waits for the end of the consumer.
+        MQTT_SOURCE_ABANDONING,  // The same, and then a shared queue without members is deleted.
+        MQTT_SOURCE_STATES
+    } state;
 };
 
 struct mqtt_subscription {
     struct list link;  // mqtt_client.subscriptions
     struct mqtt_client *client;
     struct mqtt_terms terms;  // The filter lies behind this struct.
-    bool lacks_binding;       // The session is being resumed, and its queue was gone.
-    bool is_restored;         // resume.c has looked at its binding.
-    bool wants_retained;      // The retained messages are still to be sent.
-    bool is_scanning;         // A wildcard is being matched against them.
-    struct map_cursor retained;
+    enum mqtt_binding_state {
+        MQTT_BINDING_IS_READY,
+        MQTT_BINDING_IS_INHERITED,  // resume.c has yet to look at it.
+        MQTT_BINDING_IS_LOST,       // The same, and its queue was gone.
+    } binding;
+    uint32_t retained_rounds;    // So many SUBSCRIBEs have yet to bring their retained messages.
+    bool is_scanning;            // A wildcard is being matched against them,
+    struct map_cursor retained;  // and has come so far.
     struct mqtt_node *node;      // Set if the subscription is direct.
     struct list direct_link;     // In that node.
     struct mqtt_source *source;  // Set if it is shared.
 };
 
 struct mqtt_client {
+    struct connection conn;
     struct session session;
     struct mqtt_service *service;
-    struct client_socket *socket;  // NULL once it is gone.
-    struct list due_link;
 
-    // connection.c
-    struct buf in, out;
-    size_t in_pos;       // So much of `in` has been handled.
-    size_t out_pos;      // The socket has taken so much of `out`.
-    size_t reply_bytes;  // About how much of `out` is not messages.
-    uint64_t in_charged, partial_charged, out_charged;
-    uint64_t kept_charged;  // For its id, its will and its topic aliases.
-    uint64_t packets_in, packets_out;
-    uint64_t deadline_ns;
-    uint64_t check_at_ns;  // When to look at the memory that it holds or waits for. UINT64_MAX: never.
-    uint64_t moved_at_ns;  // When it last took output, or began to be watched.
-    uint64_t heard_at_ns;  // When it last sent something, or was held back.
+    // state.c
+    enum mqtt_state state;
+    enum mqtt_wait wait;
     mqtt_step_fn *step;
-    uint64_t step_needs;  // The step waits until `saved` has reached this.
-    enum rc rc;           // As given to mqtt_resume.
-    uint16_t code;        // The reply code of a broker's operation.
-    bool is_waiting;      // For mqtt_resume.
-    bool is_held;         // Input waits for something other than more input.
-    bool is_open;         // CONNACK has accepted it.
-    bool has_broken_protocol;
-    bool has_hung_up, is_input_ended, is_closed, is_released;
+    uint64_t step_needs;
+    enum rc rc;             // As given to mqtt_resume.
+    uint16_t code;          // The reply code of a broker's operation.
+    struct timer timer;     // It runs then, also without a socket.
+    struct list wait_link;  // In a list of the service, which lets it run when its wait is over.
+
+    // connection.c and end.c
+    uint64_t kept_charged;  // For its id, its will and its topic aliases.
+    uint64_t packets_out;
+    uint32_t turn_publishes;
+    uint8_t close_reason;
+    uint64_t closed_at_ns;
 
     // connect.c
     struct mqtt_request *request;  // The CONNECT, SUBSCRIBE or UNSUBSCRIBE that is being handled.
@@ -83,16 +132,17 @@ struct mqtt_client {
     uint32_t expiry_s, packet_bytes_max;
     uint32_t window;  // The most unacknowledged deliveries.
     struct buf will;
-    bool is_registered;  // In mqtt_service.clients.
-    bool is_claiming;
-    bool is_refused;  // Its login has failed, and CONNACK is sent at the deadline.
+    bool was_accepted;  // It has reached MQTT_OPEN.
 
     // session_state.c
-    bool is_stored;           // The session has a record, which this connection has owned.
-    bool is_saving;           // A write of the record has no answer yet.
-    uint8_t final_writes;     // Attempts to mark it as offline.
+    bool is_lasting;  // Its record holds the whole session, which may outlast the connection.
+    enum mqtt_ownership ownership;
+    enum mqtt_successor successor;
+    uint64_t predecessor;     // The nonce in the record that it found, or 0.
     uint64_t changes, saved;  // Count the changes of the state, and those that are stored.
-    uint64_t saving;
+    uint64_t saving;          // The change that is being written, or 0.
+    uint64_t retry_at_ns;     // A write has failed, and is not repeated before then.
+    uint8_t final_writes;
 
     // publish.c
     struct publisher *publisher;  // NULL until the first PUBLISH.
@@ -103,13 +153,13 @@ struct mqtt_client {
     uint64_t serial;           // Of the last message id.
     struct buf allowed_topic;  // The user may publish to it while permissions have `allowed_version`.
     uint64_t allowed_version;
-    bool is_full;
-    bool has_retained;  // The PUBLISH at the front of the input has been stored as retained.
-    bool has_barrier;   // It has passed a read barrier.
+    enum mqtt_progress progress;
+    bool is_publisher_full;
 
     // subscribe.c
     struct list subscriptions;
-    uint32_t subscriptions_count, retained_due;
+    uint32_t subscriptions_count;
+    uint32_t retained_due;                         // The subscriptions that have `retained_rounds`.
     struct mqtt_source *own[MQTT_SESSION_QUEUES];  // By QoS. NULL while the session has no such queue.
     struct map sources;                            // All of them, by address.
     uint32_t ending_sources;
@@ -125,23 +175,30 @@ struct mqtt_client {
         own_aliases;  // Topic -> the alias that the client has been given for it, as a number in the pointer.
     uint32_t own_aliases_max;
     uint16_t last_id;
-    bool has_releases;  // A flight may be ready for its PUBREL.
-    bool has_untaken, is_paused;
-    bool is_starved;              // A delivery waits for the worker's share of output.
+    bool has_releases;            // A flight may be ready for its PUBREL.
+    bool has_untaken;             // A source may have `untaken_bytes`.
+    bool are_sources_paused;      // As they were last told.
     uint64_t last_direct;         // The number of the last message that reached a direct subscription.
-    uint64_t waiting_direct;      // About how many such messages are in `out`,
+    uint64_t waiting_direct;      // About how many such messages are in the output,
     uint64_t waiting_since_turn;  // and since when.
 };
 
 struct mqtt_request {
+    struct mqtt_client *client;
     struct buf bytes;
     struct mqtt_packet packet;  // Points into `bytes`.
+    struct topology_call call;
+    struct mqtt_round round;
 
     struct mqtt_terms terms;  // Of the subscription that is being made, restored or given up.
     uint32_t attempts;        // At the session, or at that subscription.
 
     // CONNECT
     struct buf vhost;
+    uint64_t
+        claimed_at;      // Of two connections that claim an id at once, the one with the greater value stays.
+    bool has_majority;   // The last read barrier has succeeded.
+    bool has_seen_will;  // The record has had one, which any node may be publishing.
     bool is_present;
     uint32_t allowed_count;    // So many stored subscriptions are known to be allowed,
     uint64_t allowed_version;  // in this version of the record.
@@ -161,55 +218,105 @@ static inline struct broker_caller mqtt_caller(const struct mqtt_client *c)
     return caller;
 }
 
-// ---- connection.c ----
+static inline bool mqtt_is_closed(const struct mqtt_client *c)
+{
+    return c->state >= MQTT_CLOSED;
+}
 
-extern const struct protocol mqtt_wire;
-void mqtt_clients_turn(struct mqtt_service *s);
-void mqtt_schedule(struct mqtt_client *c);
+// ---- state.c ----
+
+void mqtt_move(struct mqtt_client *c, enum mqtt_state next);
+void mqtt_source_move(struct mqtt_source *source, enum mqtt_source_state next);
+void mqtt_check_invariants(const struct mqtt_client *c);
+
+// The client runs in the next turn.
+static inline void mqtt_schedule(struct mqtt_client *c)
+{
+    connection_wake(&c->conn);
+}
+void mqtt_schedule_at(struct mqtt_client *c, uint64_t at_ns);
+// Adds it to a list of the service, and takes it out of any other.
+void mqtt_wait_in(struct mqtt_client *c, struct list *list);
+void mqtt_schedule_some(struct list *waiting, uint32_t count_max);
+void mqtt_timers_turn(struct mqtt_service *s);
+
+// These four name the next step. There must be none yet.
+void mqtt_then(struct mqtt_client *c, mqtt_step_fn *step);
+void mqtt_then_if_saved(struct mqtt_client *c, mqtt_step_fn *step, uint64_t change);
 void mqtt_wait(struct mqtt_client *c, mqtt_step_fn *step);
-void mqtt_resume(struct mqtt_client *c, enum rc rc);
-// Names the next step for a wait whose callback may never come. The step runs after mqtt_unblock.
 void mqtt_block(struct mqtt_client *c, mqtt_step_fn *step);
+void mqtt_resume(struct mqtt_client *c, enum rc rc);
 void mqtt_unblock(struct mqtt_client *c);  // Harmless if it is not blocked.
 // As session_must_wait. If it returns true, the step runs once the back end has answered.
 MUST_USE bool mqtt_must_wait(struct mqtt_client *c, mqtt_step_fn *step);
-broker_done_fn mqtt_broker_done;  // These two call mqtt_resume.
+// Runs the step after a read barrier, or after a second without one. `rc` then tells which it was.
+void mqtt_barrier_then(struct mqtt_client *c, mqtt_step_fn *step);
+broker_done_fn mqtt_broker_done;  // These four call mqtt_resume.
 meta_done_fn mqtt_meta_done;
-// A packet has been appended to `out`, which had the length `before`.
-void mqtt_replied(struct mqtt_client *c, size_t before);
-void mqtt_output_added(struct mqtt_client *c);
-bool mqtt_output_is_full(const struct mqtt_client *c);
+topology_done_fn mqtt_topology_done;             // For the call of its request,
+void mqtt_round_done(struct mqtt_round *round);  // and for its round.
+void mqtt_steps_run(struct mqtt_client *c);
+
+// ---- connection.c ----
+
+extern const struct protocol mqtt_wire;
+// A packet has been appended to the output.
+void mqtt_replied(struct mqtt_client *c);
+void mqtt_delivered(struct mqtt_client *c);
 // Charges memory that it keeps until it ends. Returns false if it now keeps more than it may.
 MUST_USE bool mqtt_keep(struct mqtt_client *c, uint64_t bytes);
-// It has begun to hold much memory, or to wait for some.
-void mqtt_watch(struct mqtt_client *c);
+void mqtt_request_free(struct mqtt_client *c);
+
+// ---- end.c ----
+
 // Ends the connection, with a CONNACK or a DISCONNECT unless the reason is MQTT_SUCCESS. It frees nothing.
 void mqtt_close(struct mqtt_client *c, enum mqtt_reason reason, const char *why);
-void mqtt_request_free(struct mqtt_client *c);
+// A later connection has its client id. This is also for a client that is closed already.
+void mqtt_give_way(struct mqtt_client *c, enum mqtt_successor successor);
+// Moves a client on from MQTT_CLOSED. What it has not acknowledged goes back to its queues.
+void mqtt_release(struct mqtt_client *c);
+// Takes a closed client as far as it can go now. Once its socket is gone, this may free it.
+void mqtt_end_turn(struct mqtt_client *c);
+
+// ---- lease.c ----
+
+// Whether the worker would know by now of a later connection, or has no majority to ask. If not, the client
+// runs again when that has changed.
+MUST_USE bool mqtt_lease_holds(struct mqtt_client *c);
+// The same, but it needs a majority.
+MUST_USE bool mqtt_lease_has_majority(struct mqtt_client *c);
 
 // ---- listing.c ----
 
 const struct session_protocol *mqtt_session_protocol(uint8_t version, bool is_websocket);
+void mqtt_close_all(struct mqtt_service *s, const char *why);  // With MQTT_SHUTTING_DOWN.
 
 // ---- connect.c ----
 
 void mqtt_connect(struct mqtt_client *c);
 void mqtt_login_done(struct session *session, enum login_result result);
-void mqtt_refuse_login(struct mqtt_client *c);  // Once `is_refused` has lasted until the deadline.
+void mqtt_accept(struct mqtt_client *c);
 void mqtt_disconnect(struct mqtt_client *c, const struct mqtt_packet *p);
-void mqtt_lose_session(struct mqtt_client *c);
+
+// ---- takeover.c ----
+
+// Gives the client its id and its session, and then runs mqtt_accept.
+void mqtt_take_over(struct mqtt_client *c);
 void mqtt_unregister(struct mqtt_client *c);
 
 // ---- session_state.c ----
 
-// Whether the user may take over what exists under the client id. If not, it has closed the connection, or
-// waits for a back end and will then run the step again.
-MUST_USE bool mqtt_session_is_allowed(struct mqtt_client *c, mqtt_step_fn *step);
-// Takes over or replaces the stored session, and then runs mqtt_accept.
-void mqtt_session_begin(struct mqtt_client *c);
-void mqtt_accept(struct mqtt_client *c);
-// Notes a change of the state. It is stored once `saved` has reached the result.
+// Sets the parts of a record that name this connection as its owner.
+void mqtt_session_sign(const struct mqtt_client *c, struct mqtt_session_record *record);
+// Returns NULL unless the stored record belongs to this connection.
+const struct mqtt_record *mqtt_session_own_record(const struct mqtt_client *c,
+                                                  struct mqtt_session_record *out);
+// The record of its client id has changed. `record` is NULL if it is gone.
+void mqtt_session_record_changed(struct mqtt_client *c, const struct mqtt_session_record *record);
+// Notes a change of a lasting session. It is stored once `saved` has reached the result.
 uint64_t mqtt_session_changed(struct mqtt_client *c);
+// The same for joining or leaving a shared subscription, which is stored for every session.
+void mqtt_session_membership_changed(struct mqtt_client *c);
 // Runs the step once the present state is stored.
 void mqtt_session_save_then(struct mqtt_client *c, mqtt_step_fn *step);
 void mqtt_session_turn(struct mqtt_client *c);
@@ -221,6 +328,10 @@ bool mqtt_session_end(struct mqtt_client *c);
 // Returns false if the packet has to wait, and is to be passed again.
 MUST_USE bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p,
                                   struct span later_input);
+// Whether a QoS 2 message has been routed, and its queues have not all answered.
+bool mqtt_has_unconfirmed_receipt(const struct mqtt_client *c);
+// Whether the stored form has a QoS 2 message that is not known to be routed.
+bool mqtt_receipts_are_in_doubt(struct span stored);
 MUST_USE bool mqtt_handle_pubrel(struct mqtt_client *c, uint16_t id);
 void mqtt_acks_send(struct mqtt_client *c);
 void mqtt_receipts_put(const struct mqtt_client *c, struct buf *to);
@@ -266,9 +377,11 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
                                       struct mqtt_subscription *shared, uint8_t qos);
 // With `is_abandoned`, the queue of a shared subscription is deleted if this was its last member.
 void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_abandoned);
-// Appends a PUBLISH to the output, with a topic alias if the client takes them.
+// Appends a PUBLISH to the output, with a topic alias if the client takes them. A large payload is not
+// copied.
 void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p);
 void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m);
+void mqtt_deliveries_pause_if_full(struct mqtt_client *c);
 void mqtt_deliveries_turn(struct mqtt_client *c);
 
 // ---- flights.c ----

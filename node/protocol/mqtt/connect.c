@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// CONNECT and DISCONNECT. A CONNECT logs in, opens the vhost, checks that it may have the client id, claims
-// that in the whole cluster, begins the session (session_state.c), and is then accepted.
+// CONNECT and DISCONNECT. A CONNECT logs in, opens the vhost, takes over its client id (takeover.c), and is
+// then accepted.
 #include "node/base/log.h"
 #include "node/broker/parameters.h"
 #include "node/protocol/mqtt/client.h"
 #include <inttypes.h>
 #include <stdio.h>
 
-enum { REFUSAL_DELAY_MS = 3000 };  // It slows the guessing of passwords.
+enum { SILENCE_MS_PER_S = 1500 };  // For each second of the keep alive (MQTT 5.0 §3.1.2.10).
 
 static struct span mapped_vhost(struct mqtt_client *c, const char *parameter, const char *key)
 {
@@ -58,27 +58,6 @@ static enum login_result log_in(struct mqtt_client *c)
                                           : LOGIN_REFUSED;
 }
 
-static void after_claim(struct mqtt_client *c)
-{
-    c->is_claiming = false;
-    mqtt_wait(c, mqtt_session_begin);
-    broker_read_barrier(c->service->shared->broker, mqtt_broker_done, c);
-}
-
-// The permissions are checked first, so that a refused client does not close the owner of its id.
-static void claim(struct mqtt_client *c)
-{
-    struct mqtt_service *s = c->service;
-    if (!mqtt_session_is_allowed(c, claim)) {
-        return;
-    }
-    c->same_key = map_get_bytes(&s->clients, mqtt_key_span(&c->key));
-    map_put_bytes(&s->clients, mqtt_key_span(&c->key), c);
-    c->is_registered = c->is_claiming = true;
-    mqtt_wait(c, after_claim);
-    mqtt_peers_claim(c);
-}
-
 // Credentials that bring their own grants cannot be asked later, so such a will is checked only now.
 static bool keep_will(struct mqtt_client *c)
 {
@@ -104,20 +83,6 @@ static bool keep_will(struct mqtt_client *c)
     return true;
 }
 
-// The connection stays blocked until then.
-static void refuse_login_later(struct mqtt_client *c)
-{
-    mqtt_block(c, mqtt_refuse_login);
-    c->is_refused = true;
-    c->deadline_ns = mqtt_now_ns(c->service) + (uint64_t)REFUSAL_DELAY_MS * MQTT_NS_PER_MS;
-    client_socket_want_flush(c->socket);
-}
-
-void mqtt_refuse_login(struct mqtt_client *c)
-{
-    mqtt_close(c, MQTT_BAD_LOGIN, "the login was refused, or the vhost does not exist");
-}
-
 // An unknown vhost is answered like a wrong password, so that vhosts cannot be discovered.
 static enum mqtt_reason why_not_opened(struct mqtt_client *c)
 {
@@ -130,7 +95,10 @@ static enum mqtt_reason why_not_opened(struct mqtt_client *c)
 
 static void after_opening(struct mqtt_client *c)
 {
-    struct mqtt_service *s = c->service;
+    if (!session_vhost(&c->session)) {
+        mqtt_close(c, MQTT_UNAVAILABLE, "the vhost is deleted");
+        return;
+    }
     if (c->request->packet.connect.has_will && !keep_will(c)) {
         if (!mqtt_must_wait(c, after_opening)) {
             mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user may not publish the will");
@@ -141,8 +109,7 @@ static void after_opening(struct mqtt_client *c)
         mqtt_close(c, MQTT_QUOTA_EXCEEDED, "there is no memory for so large a will or client id");
         return;
     }
-    mqtt_wait(c, claim);
-    broker_read_barrier(s->shared->broker, mqtt_broker_done, c);
+    mqtt_take_over(c);
 }
 
 static void after_login(struct mqtt_client *c)
@@ -156,7 +123,7 @@ static void after_login(struct mqtt_client *c)
         const enum mqtt_reason reason = why_not_opened(c);
         if (reason == MQTT_BAD_LOGIN) {
             log_warning("connection %s: %s", c->session.name, error.text);
-            refuse_login_later(c);
+            connection_refuse(&c->conn);
         } else {
             mqtt_close(c, reason, error.text);
         }
@@ -166,7 +133,7 @@ static void after_login(struct mqtt_client *c)
 void mqtt_login_done(struct session *session, enum login_result result)
 {
     struct mqtt_client *c = container_of(session, struct mqtt_client, session);
-    if (result == LOGIN_PENDING || c->is_closed) {
+    if (result == LOGIN_PENDING || mqtt_is_closed(c)) {
         return;
     }
     metrics_client(c->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
@@ -175,13 +142,8 @@ void mqtt_login_done(struct session *session, enum login_result result)
     } else if (result == LOGIN_REFUSED_REMOTE) {
         mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user may connect only over loopback");
     } else {
-        refuse_login_later(c);
+        connection_refuse(&c->conn);
     }
-}
-
-static uint32_t at_most(uint32_t value, uint32_t limit)
-{
-    return value < limit ? value : limit;
 }
 
 static void read_settings(struct mqtt_client *c)
@@ -189,18 +151,18 @@ static void read_settings(struct mqtt_client *c)
     const struct mqtt_packet *p = &c->request->packet;
     const struct mqtt_settings *settings = &c->service->settings;
     const uint32_t implied_expiry_s = c->version == MQTT_5 || p->connect.is_clean ? 0 : UINT32_MAX;
-    c->expiry_s = at_most(mqtt_properties_number(p->properties, MQTT_SESSION_EXPIRY, implied_expiry_s),
+    c->expiry_s = min_u32(mqtt_properties_number(p->properties, MQTT_SESSION_EXPIRY, implied_expiry_s),
                           settings->session_expiry_max_s);
     c->window =
-        at_most(mqtt_properties_number(p->properties, MQTT_RECEIVE_MAX, UINT16_MAX), settings->prefetch);
+        min_u32(mqtt_properties_number(p->properties, MQTT_RECEIVE_MAX, UINT16_MAX), settings->prefetch);
     c->packet_bytes_max = mqtt_properties_number(p->properties, MQTT_PACKET_SIZE_MAX, UINT32_MAX);
-    c->packet_bytes_max = at_most(c->packet_bytes_max, MQTT_VARINT_MAX);
+    c->packet_bytes_max = min_u32(c->packet_bytes_max, MQTT_VARINT_MAX);
     c->own_aliases_max =
-        at_most(mqtt_properties_number(p->properties, MQTT_TOPIC_ALIAS_MAX, 0), settings->topic_aliases_max);
+        min_u32(mqtt_properties_number(p->properties, MQTT_TOPIC_ALIAS_MAX, 0), settings->topic_aliases_max);
     c->keep_alive_s = p->connect.keep_alive_s;
     if (c->version == MQTT_5 && settings->keep_alive_max_s > 0) {
         c->keep_alive_s =
-            (uint16_t)at_most(c->keep_alive_s > 0 ? c->keep_alive_s : UINT16_MAX, settings->keep_alive_max_s);
+            (uint16_t)min_u32(c->keep_alive_s > 0 ? c->keep_alive_s : UINT16_MAX, settings->keep_alive_max_s);
     }
     uint64_t random[3];
     c->service->shared->random(random, sizeof(random));
@@ -215,7 +177,7 @@ static void read_settings(struct mqtt_client *c)
 static bool id_fits_certificate(const struct mqtt_client *c, struct span id)
 {
     const struct config_cert_login *where = &c->service->settings.id_in_certificate;
-    char *name = where->from ? client_socket_certificate_name(c->socket, where) : NULL;
+    char *name = where->from ? client_socket_certificate_name(c->conn.socket, where) : NULL;
     const bool fits = !name || span_equal(id, span_str(name));
     free(name);
     return fits;
@@ -240,6 +202,7 @@ void mqtt_connect(struct mqtt_client *c)
         mqtt_close(c, MQTT_BAD_TOPIC, "the will's topic is not valid, or is too long");
     } else {
         read_settings(c);
+        mqtt_move(c, MQTT_LOGGING_IN);
         mqtt_block(c, after_login);  // The end of a session cancels its login without a callback.
         mqtt_login_done(&c->session, log_in(c));
     }
@@ -262,9 +225,11 @@ void mqtt_accept(struct mqtt_client *c)
         mqtt_property_put(properties,
                           &(struct mqtt_property){.id = MQTT_ASSIGNED_CLIENT_ID, .bytes = span_str(c->id)});
     }
-    mqtt_put_connack(&c->out, c->version, r->is_present, MQTT_SUCCESS, buf_span(properties));
-    mqtt_replied(c, 0);
-    c->is_open = true;
+    mqtt_put_connack(&c->conn.out, c->version, r->is_present, MQTT_SUCCESS, buf_span(properties));
+    mqtt_replied(c);
+    connection_clear_timeout(&c->conn);
+    connection_set_heartbeats(&c->conn, 0, (uint32_t)c->keep_alive_s * SILENCE_MS_PER_S);
+    mqtt_move(c, MQTT_OPEN);
     mqtt_request_free(c);
 }
 
@@ -275,38 +240,9 @@ void mqtt_disconnect(struct mqtt_client *c, const struct mqtt_packet *p)
         mqtt_close(c, MQTT_PROTOCOL_ERROR, "DISCONNECT cannot make a session last");
         return;
     }
-    c->expiry_s = at_most(expiry_s, c->service->settings.session_expiry_max_s);
+    c->expiry_s = min_u32(expiry_s, c->service->settings.session_expiry_max_s);
     if (p->reason == MQTT_SUCCESS) {
         c->will.len = 0;
     }
     mqtt_close(c, MQTT_SUCCESS, NULL);
-}
-
-void mqtt_lose_session(struct mqtt_client *c)
-{
-    if (!session_vhost(&c->session)) {
-        mqtt_close(c, MQTT_ADMINISTRATIVE, "the vhost is deleted");
-    }
-    c->service->counters[MQTT_COUNT_TAKEOVERS] += !c->is_closed;
-    mqtt_close(c, MQTT_TAKEN_OVER, "another connection has its client id");
-}
-
-void mqtt_unregister(struct mqtt_client *c)
-{
-    if (!c->is_registered) {
-        return;
-    }
-    c->is_registered = false;
-    broker_connection_closed(c->service->shared->broker, c->session.id, NULL, NULL);
-    struct map *clients = &c->service->clients;
-    struct mqtt_client *first = map_get_bytes(clients, mqtt_key_span(&c->key)), **at = &first;
-    while (*at != c) {
-        at = &(*at)->same_key;
-    }
-    *at = c->same_key;
-    if (first) {
-        map_put_bytes(clients, mqtt_key_span(&c->key), first);
-    } else {
-        map_remove_bytes(clients, mqtt_key_span(&c->key));
-    }
 }

@@ -82,6 +82,12 @@ static struct span properties_for(struct mqtt_service *s, const struct mqtt_mess
     return buf_span(&s->properties);
 }
 
+static void put_publish(struct mqtt_client *c, const struct mqtt_publish *p)
+{
+    mqtt_put_publish_head(&c->conn.out, c->version, p);
+    connection_put_body(&c->conn, p->payload);
+}
+
 // The first short topics keep their aliases for the whole connection.
 void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p)
 {
@@ -89,7 +95,7 @@ void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p)
     if ((alias == 0 &&
          (map_count(&c->own_aliases) == c->own_aliases_max || p->topic.len > MQTT_KEY_BYTES_MAX)) ||
         mqtt_publish_size(c->version, p) + ALIAS_BYTES_MAX > c->packet_bytes_max) {
-        mqtt_put_publish(&c->out, c->version, p);
+        put_publish(c, p);
         return;
     }
     struct mqtt_publish aliased = *p;
@@ -104,7 +110,7 @@ void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p)
     mqtt_properties_put_number(properties, MQTT_TOPIC_ALIAS, (uint32_t)alias);
     buf_span_bytes(properties, p->properties);
     aliased.properties = buf_span(properties);
-    mqtt_put_publish(&c->out, c->version, &aliased);
+    put_publish(c, &aliased);
 }
 
 static void send_message(struct mqtt_client *c, const struct mqtt_message *m, const struct wish *w,
@@ -124,7 +130,7 @@ static void send_message(struct mqtt_client *c, const struct mqtt_message *m, co
     } else {
         if (!origin->is_redelivered) {  // QoS 0 is at most once.
             mqtt_send_publish(c, &p);
-            mqtt_output_added(c);
+            mqtt_delivered(c);
         }
         mqtt_settle(origin, QUEUE_ACK);
     }
@@ -132,28 +138,33 @@ static void send_message(struct mqtt_client *c, const struct mqtt_message *m, co
 
 // A client with an empty buffer may always take one small message, but large ones would be copied without
 // a bound.
-static bool lacks_memory_for(const struct mqtt_client *c, uint64_t bytes)
+static bool lacks_memory_for(struct mqtt_client *c, uint64_t bytes)
 {
-    return bytes >= BUDGET_WINDOW_MIN && budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT);
+    if (bytes < BUDGET_WINDOW_MIN || !budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT)) {
+        return false;
+    }
+    connection_want_memory(&c->conn);
+    return true;
 }
 
 // mqtt.mailbox_soft_limit counts messages, but only once the socket has had its turn to take them.
 static bool is_too_slow(struct mqtt_client *c)
 {
     const struct mqtt_service *s = c->service;
+    const size_t waiting = connection_output_waiting(&c->conn);
     if (s->settings.waiting_direct_max == 0) {
-        return mqtt_output_is_full(c);
+        return waiting + c->unsent_bytes >= c->conn.window;
     }
     c->waiting_since_turn = c->waiting_direct == 0 ? s->turns : c->waiting_since_turn;
     return (c->waiting_direct >= s->settings.waiting_direct_max && c->waiting_since_turn != s->turns) ||
-           c->out.len - c->out_pos >= budget_window(s->shared->budget, BUDGET_OUTPUT, UINT64_MAX);
+           waiting >= budget_window(s->shared->budget, BUDGET_OUTPUT, UINT64_MAX);
 }
 
 // A message that also matches a subscription with a queue comes that way.
 void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m)
 {
     const struct wish w = own_wish(c, m);
-    if (c->is_closed || !w.is_matched || w.is_queued) {
+    if (mqtt_is_closed(c) || !w.is_matched || w.is_queued) {
         return;
     }
     if (is_too_slow(c) || lacks_memory_for(c, m->properties.len + m->payload.len)) {
@@ -165,7 +176,8 @@ void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const stru
             mqtt_trace_direct(c, exchange, m);
         }
         send_message(c, m, &w, &(struct mqtt_origin){0});
-        c->waiting_direct += c->service->settings.waiting_direct_max > 0 && c->out.len > 0;
+        c->waiting_direct +=
+            c->service->settings.waiting_direct_max > 0 && connection_output_waiting(&c->conn) > 0;
     }
 }
 
@@ -176,14 +188,28 @@ static struct mqtt_source *source_of(struct subscription *consumer)
     return container_of(consumer, struct mqtt_source, consumer);
 }
 
+static bool is_full(const struct mqtt_client *c)
+{
+    return c->state != MQTT_OPEN || !connection_has_room(&c->conn) || c->unsent_bytes >= c->conn.window;
+}
+
 static void set_paused(struct mqtt_client *c, bool is_paused)
 {
+    if (c->are_sources_paused == is_paused) {
+        return;
+    }
+    c->are_sources_paused = is_paused;
     uint32_t pos = 0;
-    for (struct mqtt_source *source;
-         c->is_paused != is_paused && (source = map_next(&c->sources, &pos, NULL, NULL));) {
+    for (struct mqtt_source *source; (source = map_next(&c->sources, &pos, NULL, NULL));) {
         subscription_pause(&source->consumer, is_paused);
     }
-    c->is_paused = is_paused;
+}
+
+void mqtt_deliveries_pause_if_full(struct mqtt_client *c)
+{
+    if (is_full(c)) {
+        set_paused(c, true);
+    }
 }
 
 // Messages of other protocols have no id and at most QoS 1, so equal ones may share a fingerprint.
@@ -225,7 +251,7 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
     source->untaken_bytes += stored->body.len;
     c->has_untaken = true;
     mqtt_schedule(c);
-    if (c->is_closed || (source->shared_filter.len > 0 && !source->shared)) {
+    if (mqtt_is_closed(c) || (source->shared_filter.len > 0 && !source->shared)) {
         return;  // It goes back when the source ends.
     }
     struct mqtt_message m;
@@ -242,26 +268,19 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
         mqtt_settle(&origin, QUEUE_ACK);
         return;
     }
-    origin.fingerprint = c->is_stored ? fingerprint_of(source, &m) : 0;
+    origin.fingerprint = c->is_lasting ? fingerprint_of(source, &m) : 0;
     origin.is_unique = m.id.connection != 0;
     send_message(c, &m, &w, &origin);
     if (c->sent_count >= c->window) {
         mqtt_pacing_note(c->service, m.id.connection);
     }
-    if (mqtt_output_is_full(c)) {
-        set_paused(c, true);
-    }
+    mqtt_deliveries_pause_if_full(c);
 }
 
 static bool on_takes(struct subscription *consumer, uint64_t bytes)
 {
     struct mqtt_client *c = source_of(consumer)->client;
-    if (bytes >= QUEUE_LARGE_DELIVERY_BYTES && lacks_memory_for(c, bytes)) {
-        c->is_starved = true;
-        set_paused(c, true);
-        mqtt_watch(c);
-    }
-    return !c->is_paused;
+    return connection_takes(&c->conn, bytes) && !c->are_sources_paused;
 }
 
 static bool is_joining(const struct mqtt_source *source)
@@ -297,11 +316,10 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
         .callbacks = &callbacks,
         .protocol = c->metrics,
         .consume = {.prefetch = qos == 0 ? QOS0_PREFETCH : c->window, .tag = span_str("mqtt")}};
-    struct broker_result why;
     struct session_error error;
-    const bool is_refused = broker_queue_refuses(c->service->shared->broker, q, c->session.id, &why);
-    if (is_refused || !subscription_start(&source->consumer, &c->session, q, &config, &error)) {
-        log_warning("connection %s: %s", c->session.name, is_refused ? why.text : error.text);
+    if (!topology_queue_find(&c->session, q->name, &error) ||
+        !subscription_start(&source->consumer, &c->session, q, &config, &error)) {
+        log_warning("connection %s: %s", c->session.name, error.text);
         free(source);
         return NULL;
     }
@@ -312,7 +330,7 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
     }
     list_init(&source->wait.link);
     map_put(&c->sources, (uintptr_t)source, source);
-    subscription_pause(&source->consumer, c->is_paused);
+    subscription_pause(&source->consumer, c->are_sources_paused);
     return source;
 }
 
@@ -320,7 +338,7 @@ static void on_ended(struct queue_wait *w)
 {
     struct mqtt_source *source = container_of(w, struct mqtt_source, wait);
     struct mqtt_client *c = source->client;
-    if (source->is_abandoned && source->shared_filter.len > 0) {
+    if (source->state == MQTT_SOURCE_ABANDONING && source->shared_filter.len > 0) {
         mqtt_shared_queue_abandon(c->service, c->session.vhost_name, buf_span(&source->shared_filter));
     }
     c->ending_sources--;
@@ -340,7 +358,7 @@ void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_a
     for (uint8_t qos = 0; qos <= 1; qos++) {
         c->own[qos] = c->own[qos] == source ? NULL : c->own[qos];
     }
-    source->is_abandoned = is_abandoned;
+    mqtt_source_move(source, is_abandoned ? MQTT_SOURCE_ABANDONING : MQTT_SOURCE_ENDING);
     list_remove(&source->wait.link);
     source->wait.done = on_ended;
     c->ending_sources++;
@@ -385,8 +403,7 @@ static void retained_step(struct mqtt_subscription *sub)
         sub->is_scanning = record != NULL;
     }
     send_retained(sub, record);
-    if (!sub->is_scanning) {
-        sub->wants_retained = false;
+    if (!sub->is_scanning && --sub->retained_rounds == 0) {
         c->retained_due--;
     }
 }
@@ -397,13 +414,10 @@ static void send_retained_messages(struct mqtt_client *c)
     list_each(item, &c->subscriptions)
     {
         struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
-        while (sub->wants_retained) {
-            if (mqtt_output_is_full(c) || !list_is_empty(&c->unsent)) {
-                return;
-            }
-            if (budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT)) {
-                c->is_starved = true;
-                mqtt_watch(c);
+        while (sub->retained_rounds > 0) {
+            // The size of the next message is not known, so it counts as a large one.
+            if (is_full(c) || !list_is_empty(&c->unsent) ||
+                !connection_takes(&c->conn, CONNECTION_LARGE_BYTES)) {
                 return;
             }
             if (++steps > RETAINED_PER_TURN) {
@@ -417,8 +431,8 @@ static void send_retained_messages(struct mqtt_client *c)
 
 void mqtt_deliveries_turn(struct mqtt_client *c)
 {
-    if (c->is_open && !mqtt_output_is_full(c)) {
-        set_paused(c, c->is_starved);
+    if (!is_full(c)) {
+        set_paused(c, false);
         uint32_t pos = 0;
         for (struct mqtt_source *source;
              c->has_untaken && (source = map_next(&c->sources, &pos, NULL, NULL));) {

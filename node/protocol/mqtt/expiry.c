@@ -129,6 +129,12 @@ static uint64_t owner_ends_at(const struct mqtt_service *s, const struct owner *
                : queue_node_ends_at(s->shared->queues, owner->node_id, owner->incarnation);
 }
 
+bool mqtt_owner_is_down(const struct mqtt_service *s, const struct mqtt_session_record *r)
+{
+    const struct owner owner = {.node_id = r->node_id, .incarnation = r->incarnation};
+    return queue_node_is_down(s->shared->queues, r->node_id) || owner_ends_at(s, &owner) <= mqtt_now_ns(s);
+}
+
 struct orphan_search {
     struct mqtt_service *service;
     struct map_cursor vhosts, sessions;
@@ -204,13 +210,16 @@ static void end_session(struct mqtt_service *s, const struct mqtt_record *old, s
         mqtt_session_queue_delete(s, v, q, &old->key, on_queue_deleted, d);
         return;
     }
+    const struct span will = r->will;
     r->expiry_s = 0;
     r->will.len = r->subscriptions.len = 0;
     mqtt_session_write(s,
                        &(struct mqtt_session_change){.key = &old->key,
+                                                     .vhost = r->vhost,
+                                                     .client_id = r->client_id,
                                                      .old = old,
                                                      .record = q ? r : NULL,
-                                                     .publishes_will = true,
+                                                     .will = will,
                                                      .leaves_shared_queues = true},
                        on_written, s);
 }
@@ -231,12 +240,13 @@ static bool act_on_session(struct mqtt_service *s, const struct mqtt_record *old
         end_session(s, old, &r);
         return true;
     }
-    const bool publishes_will = !must_keep_will && mqtt_will_is_due(s, &r);
-    r.will.len = publishes_will ? 0 : r.will.len;
-    mqtt_session_write(s,
-                       &(struct mqtt_session_change){
-                           .key = &old->key, .old = old, .record = &r, .publishes_will = publishes_will},
-                       on_written, s);
+    struct mqtt_session_change change = {
+        .key = &old->key, .vhost = r.vhost, .client_id = r.client_id, .old = old, .record = &r};
+    if (!must_keep_will && mqtt_will_is_due(s, &r)) {
+        change.will = r.will;
+        r.will.len = 0;
+    }
+    mqtt_session_write(s, &change, on_written, s);
     return true;
 }
 
@@ -247,7 +257,8 @@ static int64_t act_on(struct mqtt_service *s, const struct mqtt_record *record, 
     if (at_ms > now_ms) {
         return at_ms;
     }
-    if (!mqtt_is_first_live_node(s) || (record->kind == MQTT_SESSIONS && !act_on_session(s, record))) {
+    if (s->is_stopping || !mqtt_is_first_live_node(s) ||
+        (record->kind == MQTT_SESSIONS && !act_on_session(s, record))) {
         return now_ms + POSTPONE_MS;
     }
     if (record->kind == MQTT_RETAINED) {
@@ -284,7 +295,7 @@ uint64_t mqtt_expiry_next(const struct mqtt_service *s)
     const uint64_t due_ms = timer_heap_next(&e->timers);
     if (due_ms != UINT64_MAX && e->writes < WRITES_MAX) {
         const uint64_t now_ms = (uint64_t)mqtt_wall_ms(s), left_ms = due_ms > now_ms ? due_ms - now_ms : 0;
-        next_ns = mqtt_now_ns(s) + (left_ms < SLEEP_MAX_MS ? left_ms : SLEEP_MAX_MS) * MQTT_NS_PER_MS;
+        next_ns = mqtt_now_ns(s) + (left_ms < SLEEP_MAX_MS ? left_ms : SLEEP_MAX_MS) * NS_PER_MS;
     }
     uint32_t pos = 0;
     for (const struct owner *owner; (owner = map_next(&e->owners, &pos, NULL, NULL));) {

@@ -18,4 +18,6 @@ void mqtt_expiry_turn(struct mqtt_service *s);
 uint64_t mqtt_expiry_next(const struct mqtt_service *s);
 
 bool mqtt_session_has_expired(const struct mqtt_service *s, const struct mqtt_session_record *r);
+// Whether the run of the node that has the session's connection is over, or has long been silent.
+bool mqtt_owner_is_down(const struct mqtt_service *s, const struct mqtt_session_record *r);
 bool mqtt_will_is_due(const struct mqtt_service *s, const struct mqtt_session_record *r);

@@ -32,16 +32,38 @@ static_assert((int)SENT == MQTT_FLIGHT_SENT && (int)RECEIVED == MQTT_FLIGHT_RECE
                   (int)COMPLETE == MQTT_FLIGHT_COMPLETE,
               "the stored states");
 
+#define TO(state) (1u << (state))
+// A flight goes back to RECEIVED if its source ends before the proof.
+static const uint32_t MOVES[] = {
+    [SENT] = TO(RECEIVED),
+    [RECEIVED] = TO(SETTLED),
+    [SETTLED] = TO(SYNCING) | TO(RELEASED) | TO(RECEIVED),
+    [SYNCING] = TO(RELEASED) | TO(RECEIVED),
+    [RELEASED] = TO(COMPLETE),
+    [COMPLETE] = 0,
+};
+
 struct mqtt_flight {
     struct list link;
     struct mqtt_origin origin;
-    uint64_t change;    // The next step waits until mqtt_client.saved has reached this.
-    struct buf packet;  // While it is unsent.
+    uint64_t change;      // The next step waits until mqtt_client.saved has reached this.
+    struct buf packet;    // While it is unsent.
+    struct block *block;  // Held if the packet lacks its payload,
+    struct span payload;  // which then lies there.
     uint16_t id;
     uint8_t qos, state;
     bool is_inherited;
     bool is_counted;  // In mqtt_client.sent_count.
 };
+
+static void move(struct mqtt_flight *f, enum state next)
+{
+    assert(MOVES[f->state] & TO(next));
+    assert(f->packet.len == 0);
+    assert(next != SYNCING || f->origin.source);
+    assert((f->id == 0) == (next == COMPLETE));
+    f->state = (uint8_t)next;
+}
 
 static void give_up_id(struct mqtt_client *c, struct mqtt_flight *f)
 {
@@ -53,12 +75,32 @@ static void give_up_id(struct mqtt_client *c, struct mqtt_flight *f)
     f->id = 0;
 }
 
+static void keep_packet(struct mqtt_client *c, struct mqtt_flight *f, const struct mqtt_publish *p)
+{
+    struct block *block = block_of(p->payload);
+    if (block) {
+        mqtt_put_publish_head(&f->packet, c->version, p);
+        f->block = block_hold(block);
+        f->payload = p->payload;
+    } else {
+        mqtt_put_publish(&f->packet, c->version, p);
+    }
+    c->unsent_bytes += f->packet.len + f->payload.len;
+    connection_keep_withheld(&c->conn, c->unsent_bytes);
+}
+
 static void drop_packet(struct mqtt_client *c, struct mqtt_flight *f)
 {
-    budget_release(c->service->shared->budget, BUDGET_OUTPUT, f->packet.len);
-    c->unsent_bytes -= f->packet.len;
+    if (f->packet.len == 0) {
+        return;
+    }
+    c->unsent_bytes -= f->packet.len + f->payload.len;
+    connection_keep_withheld(&c->conn, c->unsent_bytes);
     buf_deinit(&f->packet);
+    block_release(f->block);
     f->packet = (struct buf){0};
+    f->block = NULL;
+    f->payload = (struct span){0};
 }
 
 static void flight_free(struct mqtt_client *c, struct mqtt_flight *f)
@@ -106,7 +148,7 @@ static void note_sent(struct mqtt_client *c, struct mqtt_flight *f)
     f->is_counted = true;
     c->sent_count++;
     list_add_tail(&c->flights, &f->link);
-    mqtt_output_added(c);
+    mqtt_delivered(c);
 }
 
 static struct mqtt_flight *flight_create(struct mqtt_client *c, uint8_t qos)
@@ -149,9 +191,7 @@ void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const stru
         mqtt_send_publish(c, p);
         note_sent(c, f);
     } else {
-        mqtt_put_publish(&f->packet, c->version, p);
-        budget_charge(c->service->shared->budget, BUDGET_OUTPUT, f->packet.len);
-        c->unsent_bytes += f->packet.len;
+        keep_packet(c, f, p);
         list_add_tail(&c->unsent, &f->link);
     }
 }
@@ -160,14 +200,13 @@ void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const stru
 
 static void send_pubrel(struct mqtt_client *c, uint16_t id, enum mqtt_reason reason)
 {
-    const size_t before = c->out.len;
-    mqtt_put_ack(&c->out, c->version, MQTT_PUBREL, id, reason);
-    mqtt_replied(c, before);
+    mqtt_put_ack(&c->conn.out, c->version, MQTT_PUBREL, id, reason);
+    mqtt_replied(c);
 }
 
 static void release(struct mqtt_client *c, struct mqtt_flight *f)
 {
-    f->state = RELEASED;
+    move(f, RELEASED);
     c->sent_count += !f->is_counted;
     f->is_counted = true;
     send_pubrel(c, f->id, MQTT_SUCCESS);
@@ -190,8 +229,7 @@ static void release_synced(struct mqtt_source *source)
 static void on_synced(struct queue_wait *w)
 {
     struct mqtt_source *source = container_of(w, struct mqtt_source, wait);
-    source->is_syncing = false;
-    source->is_synced = true;
+    mqtt_source_move(source, MQTT_SOURCE_SYNCED);
     source->client->has_releases = true;
     mqtt_schedule(source->client);
 }
@@ -202,11 +240,11 @@ static void start_sync(struct mqtt_source *source)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (f->state == SETTLED && f->origin.source == source) {
-            f->state = SYNCING;
+            move(f, SYNCING);
         }
     }
     source->wait.done = on_synced;
-    source->is_syncing = true;
+    mqtt_source_move(source, MQTT_SOURCE_SYNCING);
     if (!queue_session_sync(source->consumer.queue, &source->wait)) {
         on_synced(&source->wait);
     }
@@ -222,8 +260,8 @@ static void advance_releases(struct mqtt_client *c)
             c->has_releases = true;
         } else if (f->state == RECEIVED) {
             mqtt_settle(&f->origin, QUEUE_ACK);
-            f->state = SETTLED;
-            if (!c->is_stored || !f->origin.source) {
+            move(f, SETTLED);
+            if (!c->is_lasting || !f->origin.source) {
                 release(c, f);
             }
         }
@@ -232,11 +270,12 @@ static void advance_releases(struct mqtt_client *c)
     {
         const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         struct mqtt_source *source = f->origin.source;
-        if (source && source->is_synced) {
-            source->is_synced = false;
+        if (source && source->state == MQTT_SOURCE_SYNCED) {
+            mqtt_source_move(source, MQTT_SOURCE_RUNNING);
             release_synced(source);
         }
-        if (f->state == SETTLED && source && !source->is_syncing && !source->consumer.is_queue_gone) {
+        if (f->state == SETTLED && source && source->state == MQTT_SOURCE_RUNNING &&
+            !source->consumer.is_queue_gone) {
             start_sync(source);
         }
     }
@@ -252,12 +291,12 @@ void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
     } else if (!f || f->state != (p->type == MQTT_PUBCOMP ? RELEASED : SENT)) {
         return;
     } else if (p->type == MQTT_PUBREC && !is_refusal) {
-        f->state = RECEIVED;
+        move(f, RECEIVED);
         f->change = mqtt_session_changed(c);
         c->has_releases = true;
     } else if (p->type == MQTT_PUBCOMP && f->is_inherited) {
         give_up_id(c, f);
-        f->state = COMPLETE;
+        move(f, COMPLETE);
     } else {
         if (p->type != MQTT_PUBCOMP) {
             mqtt_settle(&f->origin, is_refusal ? QUEUE_DISCARD : QUEUE_ACK);
@@ -268,7 +307,7 @@ void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
 
 void mqtt_flights_turn(struct mqtt_client *c)
 {
-    if (c->has_releases && c->is_open) {
+    if (c->has_releases) {
         advance_releases(c);
     }
     list_each(item, &c->unsent)
@@ -277,7 +316,10 @@ void mqtt_flights_turn(struct mqtt_client *c)
         if (!may_send(c, f)) {
             return;
         }
-        buf_span_bytes(&c->out, buf_span(&f->packet));
+        buf_span_bytes(&c->conn.out, buf_span(&f->packet));
+        if (f->block) {
+            connection_put_part(&c->conn, f->block, f->payload);
+        }
         drop_packet(c, f);
         list_remove(&f->link);
         note_sent(c, f);
@@ -290,7 +332,7 @@ void mqtt_flights_forget_source(struct mqtt_client *c, const struct mqtt_source 
     list_each(item, &c->unsent)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
-        if (f->origin.source == source && f->origin.is_redelivered && c->is_closed) {
+        if (f->origin.source == source && f->origin.is_redelivered && mqtt_is_closed(c)) {
             f->origin.source = NULL;  // The client may know its packet id from an earlier connection.
         } else if (f->origin.source == source) {
             flight_free(c, f);
@@ -301,7 +343,9 @@ void mqtt_flights_forget_source(struct mqtt_client *c, const struct mqtt_source 
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
         if (f->origin.source == source) {
             f->origin.source = NULL;
-            f->state = f->state == SETTLED || f->state == SYNCING ? RECEIVED : f->state;
+            if (f->state == SETTLED || f->state == SYNCING) {
+                move(f, RECEIVED);
+            }
             c->has_releases = true;
         }
     }

@@ -11,18 +11,17 @@ static struct mqtt_client *client_of(const struct session *session)
 static void describe(const struct session *session, struct session_details *out)
 {
     struct mqtt_client *c = client_of(session);
-    const bool is_alarmed = c->is_held && session_service_alarms(session->service) != 0;
-    out->state = c->is_closed  ? "closing"
-                 : !c->is_open ? "starting"
-                 : is_alarmed  ? "blocked"
-                 : c->is_full  ? "flow"
-                               : "running";
+    out->state = mqtt_is_closed(c)              ? "closing"
+                 : c->state != MQTT_OPEN        ? "starting"
+                 : c->conn.pauses & PAUSE_ALARM ? "blocked"
+                 : c->is_publisher_full         ? "flow"
+                                                : "running";
     out->heartbeat_s = c->keep_alive_s;
     out->recv_oct = session->bytes.totals[HISTORY_RECEIVED];
     out->send_oct = session->bytes.totals[HISTORY_SENT];
-    out->recv_cnt = c->packets_in;
+    out->recv_cnt = c->conn.frames;
     out->send_cnt = c->packets_out;
-    out->send_pend = c->out.len - c->out_pos;
+    out->send_pend = connection_output_waiting(&c->conn);
     if (c->id) {
         struct buf *properties = &c->service->properties;
         properties->len = 0;
@@ -33,12 +32,20 @@ static void describe(const struct session *session, struct session_details *out)
 
 static void close_session(struct session *session, const char *reason)
 {
-    const bool is_stopping = strstr(reason, "maintenance") || strstr(reason, "shutdown");
-    mqtt_close(client_of(session),
-               session->has_expired ? MQTT_MAX_CONNECT_TIME
-               : is_stopping        ? MQTT_SHUTTING_DOWN
-                                    : MQTT_ADMINISTRATIVE,
+    mqtt_close(client_of(session), session->has_expired ? MQTT_MAX_CONNECT_TIME : MQTT_ADMINISTRATIVE,
                reason);
+}
+
+static void close_if_mqtt(void *why, struct session *session)
+{
+    if (session->protocol->close == close_session) {
+        mqtt_close(client_of(session), MQTT_SHUTTING_DOWN, why);
+    }
+}
+
+void mqtt_close_all(struct mqtt_service *s, const char *why)
+{
+    session_each(s->sessions, close_if_mqtt, (void *)why);
 }
 
 static void access_answered(struct session *session)
@@ -49,7 +56,7 @@ static void access_answered(struct session *session)
 static void access_changed(struct session *session)
 {
     struct mqtt_client *c = client_of(session);
-    if (c->is_closed) {
+    if (mqtt_is_closed(c)) {
         return;
     }
     list_each(item, &c->subscriptions)
@@ -64,9 +71,10 @@ static void access_changed(struct session *session)
 
 static void alarms_changed(struct session *session, uint32_t alarms)
 {
-    (void)alarms;
-    if (client_of(session)->is_held) {
-        mqtt_schedule(client_of(session));
+    struct mqtt_client *c = client_of(session);
+    if (alarms == 0 && (c->conn.pauses & PAUSE_ALARM)) {
+        connection_pause(&c->conn, PAUSE_ALARM, false);
+        mqtt_schedule(c);
     }
 }
 

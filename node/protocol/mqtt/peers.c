@@ -2,25 +2,19 @@
 #include "node/broker/nodes.h"
 #include "node/protocol/mqtt/client.h"
 
-enum { ROUND_TIMEOUT_MS = 3000, ANNOUNCE_INTERVAL_MS = 2000, INTEREST_LIFETIME_MS = 60000 };
-
-struct round {
-    struct list link;
-    uint64_t token, deadline_ns;
-    uint32_t unanswered;
-    struct mqtt_client *client;
-};
+enum { ANNOUNCE_INTERVAL_MS = 2000, INTEREST_LIFETIME_MS = 60000 };
 
 struct visit {
     struct list link;
     Cluster__CourierHead head;
+    struct buf payload;
     struct mqtt_key key;  // Of a claim.
     uint64_t deadline_ns;
 };
 
 static uint64_t after_ms(const struct mqtt_service *s, uint64_t ms)
 {
-    return mqtt_now_ns(s) + ms * MQTT_NS_PER_MS;
+    return mqtt_now_ns(s) + ms * NS_PER_MS;
 }
 
 void mqtt_peers_init(struct mqtt_service *s)
@@ -34,13 +28,11 @@ void mqtt_peers_init(struct mqtt_service *s)
 }
 
 static bool send_to(struct mqtt_service *s, uint32_t node, uint32_t worker, const Cluster__CourierHead *head,
-                    const struct mqtt_key *key)
+                    struct span payload)
 {
-    struct buf payload = {0};
-    if (head->kind == CLUSTER__COURIER_KIND__MQTT_CLAIM) {
-        buf_span_bytes(&payload, mqtt_key_span(key));
-    }
-    return session_relay_send(s->sessions, node, worker, head, &payload);
+    struct buf copy = {0};
+    buf_span_bytes(&copy, payload);
+    return session_relay_send(s->sessions, node, worker, head, &copy);
 }
 
 // ---- starting a round ----
@@ -48,79 +40,146 @@ static bool send_to(struct mqtt_service *s, uint32_t node, uint32_t worker, cons
 struct broadcast {
     struct mqtt_service *service;
     Cluster__CourierHead head;
-    const struct mqtt_key *key;
+    struct span payload;
     uint32_t sent;
+    bool has_left_out;  // A node that may be running.
 };
+
+static struct broadcast broadcast_of(struct mqtt_service *s, Cluster__CourierKind kind)
+{
+    struct broadcast b = {.service = s, .head = CLUSTER__COURIER_HEAD__INIT};
+    b.head.kind = kind;
+    b.head.asking_node = s->shared->cluster.node_id;
+    b.head.asking_worker = s->shared->cluster.worker;
+    return b;
+}
 
 static void send_to_node(void *ctx, const struct broker_node *n)
 {
     struct broadcast *b = ctx;
-    if (!queue_node_is_down(b->service->shared->queues, n->node_id)) {
-        b->sent += send_to(b->service, n->node_id, 0, &b->head, b->key);
+    struct queue_service *queues = b->service->shared->queues;
+    if (queue_node_is_down(queues, n->node_id)) {
+        b->has_left_out |=
+            queue_node_ends_at(queues, n->node_id, queue_node_incarnation(queues, n->node_id)) != 0;
+    } else if (send_to(b->service, n->node_id, 0, &b->head, b->payload)) {
+        b->sent++;
+    } else {
+        b->has_left_out = true;
     }
 }
 
-// Without a client nobody waits, and no answers are sent. A claim's token also names its connection.
-static void broadcast(struct mqtt_service *s, Cluster__CourierKind kind, uint64_t value,
-                      struct mqtt_client *c)
+// Without a token, no answers are sent.
+static void broadcast(struct broadcast *b)
 {
-    struct broadcast b = {.service = s, .head = CLUSTER__COURIER_HEAD__INIT, .key = c ? &c->key : NULL};
-    b.head.kind = kind;
-    b.head.value = value;
-    b.head.asking_node = s->shared->cluster.node_id;
-    b.head.asking_worker = s->shared->cluster.worker;
-    if (c) {
-        const bool is_claim = kind == CLUSTER__COURIER_KIND__MQTT_CLAIM;
-        b.head.token = is_claim ? c->nonce : ++s->peers.tokens;
-        b.head.index = is_claim ? 0 : metastore_seen(s->metastore, s->shared->cluster.worker);
-    }
-    broker_node_each(s->shared->broker, send_to_node, &b);
-    if (c) {
-        struct round *round = mem_alloc(sizeof(*round));
-        *round = (struct round){.token = b.head.token,
-                                .deadline_ns = after_ms(s, ROUND_TIMEOUT_MS),
-                                .unanswered = b.sent,
-                                .client = c};
-        map_put(&s->peers.rounds, round->token, round);
-        list_add_tail(&s->peers.by_age, &round->link);
-    }
+    broker_node_each(b->service->shared->broker, send_to_node, b);
 }
 
-static void announce(struct mqtt_service *s, struct mqtt_client *c)
+static void round_start(struct broadcast *b, struct mqtt_round *round, void (*done)(struct mqtt_round *round))
 {
-    const uint64_t interests = mqtt_direct_interests(&s->direct);
-    s->peers.announce_at_ns = interests != 0 ? after_ms(s, ANNOUNCE_INTERVAL_MS) : UINT64_MAX;
-    broadcast(s, CLUSTER__COURIER_KIND__MQTT_INTEREST, interests, c);
+    struct mqtt_service *s = b->service;
+    assert(!mqtt_round_is_running(round));
+    broadcast(b);
+    *round = (struct mqtt_round){.done = done,
+                                 .token = b->head.token,
+                                 .deadline_ns = after_ms(s, MQTT_ROUND_TIMEOUT_MS),
+                                 .unanswered = b->sent,
+                                 .is_incomplete = b->has_left_out};
+    map_put(&s->peers.rounds, round->token, round);
+    list_add_tail(&s->peers.by_age, &round->link);
 }
 
-void mqtt_peers_announce(struct mqtt_client *c)
+void mqtt_round_cancel(struct mqtt_service *s, struct mqtt_round *round)
 {
-    announce(c->service, c);
-}
-
-void mqtt_peers_claim(struct mqtt_client *c)
-{
-    broadcast(c->service, CLUSTER__COURIER_KIND__MQTT_CLAIM, (uint64_t)c->session.connected_at_ms, c);
-}
-
-static void round_end(struct mqtt_service *s, struct round *round)
-{
+    assert(mqtt_round_is_running(round));
     map_remove(&s->peers.rounds, round->token);
     list_remove(&round->link);
-    mqtt_resume(round->client, RC_OK);
-    free(round);
+    round->done = NULL;
+}
+
+static void round_end(struct mqtt_service *s, struct mqtt_round *round)
+{
+    void (*done)(struct mqtt_round *) = round->done;
+    round->is_incomplete |= round->unanswered > 0;
+    mqtt_round_cancel(s, round);
+    done(round);
+}
+
+// `round` may be NULL.
+static void announce(struct mqtt_service *s, struct mqtt_round *round, void (*done)(struct mqtt_round *round))
+{
+    struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_INTEREST);
+    b.head.value = mqtt_direct_interests(&s->direct);
+    s->peers.announce_at_ns = b.head.value != 0 ? after_ms(s, ANNOUNCE_INTERVAL_MS) : UINT64_MAX;
+    if (round) {
+        b.head.token = ++s->peers.tokens;
+        b.head.index = metastore_seen(s->metastore, s->shared->cluster.worker);
+        round_start(&b, round, done);
+    } else {
+        broadcast(&b);
+    }
+}
+
+void mqtt_peers_announce(struct mqtt_service *s, struct mqtt_round *round,
+                         void (*done)(struct mqtt_round *round))
+{
+    uint32_t pos = 0;
+    for (struct mqtt_peer *peer; (peer = map_next(&s->peers.interested, &pos, NULL, NULL));) {
+        mqtt_peer_flush(s, peer);
+    }
+    announce(s, round, done);
+}
+
+// Each round has a token of its own, so that a late answer does not count for the next.
+static void start_claim(struct mqtt_client *c, bool closes_nothing)
+{
+    struct mqtt_round *round = &c->request->round;
+    struct broadcast b = broadcast_of(c->service, CLUSTER__COURIER_KIND__MQTT_CLAIM);
+    b.head.token = round->token == 0 ? c->nonce : (round->token + 1) | UINT64_C(1) << 63;
+    b.head.connection = c->nonce;
+    b.head.value = c->request->claimed_at;
+    b.head.closes_nothing = closes_nothing;
+    b.payload = mqtt_key_span(&c->key);
+    round_start(&b, round, mqtt_round_done);
+}
+
+// A claim counts as later than every one that this worker has seen, whatever the nodes' clocks say.
+void mqtt_peers_claim(struct mqtt_client *c)
+{
+    struct mqtt_peers *p = &c->service->peers;
+    if (c->request->claimed_at == 0) {
+        p->claimed_at = max_u64(p->claimed_at + 1, (uint64_t)mqtt_wall_ms(c->service));
+        c->request->claimed_at = p->claimed_at;
+    }
+    start_claim(c, false);
+}
+
+void mqtt_peers_await_wills(struct mqtt_client *c)
+{
+    start_claim(c, true);
 }
 
 // ---- being visited ----
 
-// Of two connections that claim an id at the same time, the later one stays.
+// A connection that has not claimed its id yet will do so later. 0.3.0 names the claimer by the token.
+static bool gives_way_to(const struct mqtt_client *c, const Cluster__CourierHead *claim)
+{
+    const uint64_t claimer = claim->connection != 0 ? claim->connection : claim->token;
+    if (c->nonce == claimer || c->state == MQTT_CHECKING) {
+        return false;
+    }
+    if (c->state >= MQTT_OPEN) {
+        return true;
+    }
+    const uint64_t claimed_at = c->request->claimed_at;
+    return claimed_at != claim->value ? claimed_at < claim->value : c->nonce < claimer;
+}
+
 static void take_over(struct mqtt_service *s, const struct visit *v)
 {
+    s->peers.claimed_at = max_u64(s->peers.claimed_at, v->head.value);
     for (struct mqtt_client *c = map_get_bytes(&s->clients, mqtt_key_span(&v->key)); c; c = c->same_key) {
-        const uint64_t since = (uint64_t)c->session.connected_at_ms;
-        const bool is_later = since != v->head.value ? since > v->head.value : c->nonce > v->head.token;
-        if (c->nonce != v->head.token && !(c->is_claiming && is_later)) {
-            mqtt_lose_session(c);
+        if (gives_way_to(c, &v->head)) {
+            mqtt_give_way(c, MQTT_SUCCESSOR_WAITS);
         }
     }
 }
@@ -158,23 +217,24 @@ static bool must_wait(struct mqtt_service *s, const struct visit *v)
         return metastore_seen(s->metastore, s->shared->cluster.worker) < v->head.index;
     }
     for (struct mqtt_client *c = map_get_bytes(&s->clients, mqtt_key_span(&v->key)); c; c = c->same_key) {
-        if (c->is_closed && !c->is_claiming) {
+        if (mqtt_is_closed(c) && !v->head.closes_nothing) {
             return true;
         }
     }
-    return false;
+    return mqtt_will_is_under_way(s, &v->key);
 }
 
 static void pass_on(struct mqtt_service *s, struct visit *v)
 {
     const struct session_cluster *own = &s->shared->cluster;
     if (own->worker + 1 < own->workers) {
-        send_to(s, own->node_id, own->worker + 1, &v->head, &v->key);
+        send_to(s, own->node_id, own->worker + 1, &v->head, buf_span(&v->payload));
     } else if (v->head.token != 0) {
         v->head.kind = CLUSTER__COURIER_KIND__MQTT_ANSWER;
-        send_to(s, v->head.asking_node, v->head.asking_worker, &v->head, NULL);
+        send_to(s, v->head.asking_node, v->head.asking_worker, &v->head, span_str(""));
     }
     list_remove(&v->link);
+    buf_deinit(&v->payload);
     free(v);
 }
 
@@ -187,7 +247,10 @@ static void pass_on_ready(struct mqtt_service *s)
     {
         struct visit *v = list_entry(item, struct visit, link);
         const bool is_interest = v->head.kind == CLUSTER__COURIER_KIND__MQTT_INTEREST;
-        if (now >= v->deadline_ns || !((is_interest && is_interest_held) || must_wait(s, v))) {
+        if (!(is_interest && is_interest_held) && !must_wait(s, v)) {
+            pass_on(s, v);
+        } else if (now >= v->deadline_ns) {
+            v->head.token = 0;  // Its asker has given up by now, and must not take this for an answer.
             pass_on(s, v);
         } else {
             is_interest_held |= is_interest;
@@ -198,7 +261,8 @@ static void pass_on_ready(struct mqtt_service *s)
 static void be_visited(struct mqtt_service *s, const Cluster__CourierHead *head, struct span payload)
 {
     struct visit *v = mem_alloc(sizeof(*v));
-    *v = (struct visit){.head = *head, .deadline_ns = after_ms(s, ROUND_TIMEOUT_MS)};
+    *v = (struct visit){.head = *head, .deadline_ns = after_ms(s, MQTT_ROUND_TIMEOUT_MS)};
+    buf_span_bytes(&v->payload, payload);
     v->head.key = v->head.vhost = v->head.routing_key = (ProtobufCBinaryData){0};
     list_add_tail(&s->peers.held, &v->link);
     if (head->kind == CLUSTER__COURIER_KIND__MQTT_INTEREST) {
@@ -207,7 +271,9 @@ static void be_visited(struct mqtt_service *s, const Cluster__CourierHead *head,
         s->peers.announce_at_ns = 0;
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_CLAIM && payload.len == sizeof(v->key)) {
         memcpy(&v->key, payload.ptr, payload.len);
-        take_over(s, v);
+        if (!head->closes_nothing) {
+            take_over(s, v);
+        }
     }
 }
 
@@ -218,7 +284,7 @@ void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead
     if (head->kind == CLUSTER__COURIER_KIND__MQTT_MESSAGES) {
         mqtt_direct_receive(s, payload);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_ANSWER) {
-        struct round *round = map_get(&s->peers.rounds, head->token);
+        struct mqtt_round *round = map_get(&s->peers.rounds, head->token);
         if (round && --round->unanswered == 0) {
             round_end(s, round);
         }
@@ -245,7 +311,8 @@ void mqtt_peers_turn(struct mqtt_service *s)
     struct mqtt_peers *p = &s->peers;
     if (!p->has_greeted && s->store.is_loaded && s->shared->cluster.worker == 0) {
         p->has_greeted = true;
-        broadcast(s, CLUSTER__COURIER_KIND__MQTT_HELLO, 0, NULL);
+        struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_HELLO);
+        broadcast(&b);
     }
     if (map_count(&p->interested) == 0 && mqtt_peers_next(s) == UINT64_MAX) {
         return;
@@ -261,11 +328,12 @@ void mqtt_peers_turn(struct mqtt_service *s)
         }
     }
     pass_on_ready(s);
-    while (!list_is_empty(&p->by_age) && list_entry(p->by_age.next, struct round, link)->deadline_ns <= now) {
-        round_end(s, list_entry(p->by_age.next, struct round, link));
+    while (!list_is_empty(&p->by_age) &&
+           list_entry(p->by_age.next, struct mqtt_round, link)->deadline_ns <= now) {
+        round_end(s, list_entry(p->by_age.next, struct mqtt_round, link));
     }
     if (now >= p->announce_at_ns) {
-        announce(s, NULL);
+        announce(s, NULL, NULL);
     }
 }
 
@@ -274,7 +342,7 @@ uint64_t mqtt_peers_next(const struct mqtt_service *s)
     const struct mqtt_peers *p = &s->peers;
     uint64_t next = p->announce_at_ns;
     if (!list_is_empty(&p->by_age)) {
-        const uint64_t at = list_entry(p->by_age.next, struct round, link)->deadline_ns;
+        const uint64_t at = list_entry(p->by_age.next, struct mqtt_round, link)->deadline_ns;
         next = at < next ? at : next;
     }
     if (!list_is_empty(&p->held)) {

@@ -9,6 +9,17 @@
 struct mqtt_client;
 struct mqtt_service;
 
+enum { MQTT_ROUND_TIMEOUT_MS = 3000 };
+
+// Embedded in its owner and zeroed at first.
+struct mqtt_round {
+    void (*done)(struct mqtt_round *round);  // NULL unless it is running.
+    struct list link;
+    uint64_t token, deadline_ns;
+    uint32_t unanswered;
+    bool is_incomplete;  // A node that may be running has not answered.
+};
+
 // Another worker that has direct subscribers (direct.h).
 struct mqtt_peer {
     uint32_t node_id, worker;
@@ -20,10 +31,11 @@ struct mqtt_peer {
 
 struct mqtt_peers {
     struct map interested;  // Node id and worker -> struct mqtt_peer
-    struct map rounds;      // Token -> struct round
+    struct map rounds;      // Token -> struct mqtt_round
     struct list by_age;     // The same rounds, oldest first.
     struct list held;       // Packets that cannot go on to the next worker yet.
     uint64_t tokens;
+    uint64_t claimed_at;      // The greatest mqtt_request.claimed_at that this worker has seen.
     uint64_t announce_at_ns;  // UINT64_MAX while this worker has no interests.
     bool has_greeted;
 };
@@ -35,8 +47,18 @@ uint64_t mqtt_peers_next(const struct mqtt_service *s);
 void mqtt_peer_flush(struct mqtt_service *s, struct mqtt_peer *peer);
 bool mqtt_is_first_live_node(struct mqtt_service *s);
 
-// Both start a round, and call mqtt_resume when it is over.
-// Ends every other connection with the client's id, and waits until those have stored their state.
+// These two run the round of the client's request, and call mqtt_resume when it is over.
+// Ends every other connection with the client's id, and waits for their state and their wills.
 void mqtt_peers_claim(struct mqtt_client *c);
-// Makes sure that every worker knows this worker's interests and all the bindings that it knows.
-void mqtt_peers_announce(struct mqtt_client *c);
+// Only waits for the wills of that id.
+void mqtt_peers_await_wills(struct mqtt_client *c);
+// Makes sure that every worker knows this worker's interests, all the bindings that it knows, and the
+// messages that it has sent them.
+void mqtt_peers_announce(struct mqtt_service *s, struct mqtt_round *round,
+                         void (*done)(struct mqtt_round *round));
+void mqtt_round_cancel(struct mqtt_service *s, struct mqtt_round *round);
+
+static inline bool mqtt_round_is_running(const struct mqtt_round *round)
+{
+    return round->done != NULL;
+}

@@ -2,8 +2,10 @@
 // Messages from the client, and their acknowledgements, which are sent in the order of the packets.
 //
 // A QoS 2 message of a stored session gets its message id, and that is stored under its packet id, before it
-// is routed. If the node fails before PUBREC, the client's repetition is routed again with the same message
-// id, and the subscribers' queues drop it. PUBCOMP waits until the packet id is gone from the record.
+// is routed. A connection that ends waits for the confirms and stores which messages are routed (end.c), so
+// the next one routes none of them again. If the node fails before PUBREC, the client's repetition is routed
+// again with the same message id, and the subscribers' queues drop it. PUBCOMP waits until the packet id is
+// gone from the record.
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/protocol/mqtt/client.h"
@@ -52,15 +54,26 @@ static bool is_unconfirmed(const struct mqtt_client *c, uint16_t id)
     return false;
 }
 
+bool mqtt_has_unconfirmed_receipt(const struct mqtt_client *c)
+{
+    const struct ack *acks = acks_begin(c);
+    for (size_t i = 0; i < acks_count(c); i++) {
+        if (acks[i].type == MQTT_PUBREC && acks[i].number != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 // Before 5.0 a refusal cannot be expressed, so the message gets no acknowledgement.
 void mqtt_acks_send(struct mqtt_client *c)
 {
     for (const struct ack *a;
          acks_count(c) > 0 && (a = acks_begin(c))->number == 0 && a->change <= c->saved;) {
-        if (c->version == MQTT_5 || a->reason < MQTT_FAILED || a->type == MQTT_PUBCOMP) {
-            const size_t before = c->out.len;
-            mqtt_put_ack(&c->out, c->version, a->type, a->id, a->reason);
-            mqtt_replied(c, before);
+        if (c->state == MQTT_OPEN &&
+            (c->version == MQTT_5 || a->reason < MQTT_FAILED || a->type == MQTT_PUBCOMP)) {
+            mqtt_put_ack(&c->conn.out, c->version, a->type, a->id, a->reason);
+            mqtt_replied(c);
         }
         c->acks_pos += sizeof(*a);
     }
@@ -116,14 +129,32 @@ void mqtt_receipts_put(const struct mqtt_client *c, struct buf *to)
     }
 }
 
+static bool receipt_next(struct reader *r, struct receipt *out)
+{
+    *out = (struct receipt){.packet_id = reader_u16(r)};
+    out->is_routed = reader_u8(r);
+    out->id.connection = reader_u64(r);
+    out->id.serial = reader_u64(r);
+    return !r->is_bad;
+}
+
 void mqtt_receipts_load(struct mqtt_client *c, struct span stored)
 {
-    for (struct reader r = reader_of(stored); reader_left(&r) > 0;) {
-        struct receipt *receipt = receipt_add(c, reader_u16(&r));
-        receipt->is_routed = reader_u8(&r);
-        receipt->id.connection = reader_u64(&r);
-        receipt->id.serial = reader_u64(&r);
+    struct reader r = reader_of(stored);
+    for (struct receipt receipt; receipt_next(&r, &receipt);) {
+        *receipt_add(c, receipt.packet_id) = receipt;
     }
+}
+
+bool mqtt_receipts_are_in_doubt(struct span stored)
+{
+    struct reader r = reader_of(stored);
+    for (struct receipt receipt; receipt_next(&r, &receipt);) {
+        if (!receipt.is_routed) {
+            return true;
+        }
+    }
+    return false;
 }
 
 static bool has_room_for_ack(struct mqtt_client *c)
@@ -147,11 +178,11 @@ bool mqtt_handle_pubrel(struct mqtt_client *c, uint16_t id)
 
 // ---- routing ----
 
-// Returns NULL if the client is closed.
+// Returns NULL for a message at QoS 0.
 static struct ack *find_ack(const struct mqtt_client *c, uint64_t number)
 {
     struct ack *acks = acks_begin(c);
-    for (size_t i = 0; !c->is_closed && i < acks_count(c) && acks[i].number <= number; i++) {
+    for (size_t i = 0; i < acks_count(c) && acks[i].number <= number; i++) {
         if (acks[i].number == number) {
             return &acks[i];
         }
@@ -172,6 +203,9 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
 {
     (void)is_multiple;
     struct mqtt_client *c = ctx;
+    if (mqtt_is_closed(c) || (c->conn.pauses & PAUSE_HELD)) {
+        mqtt_schedule(c);
+    }
     struct ack *a = find_ack(c, number);
     if (!a) {
         return;
@@ -185,15 +219,12 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
         receipt->is_routed = !is_rejected;
     }
     mqtt_acks_send(c);
-    if (c->is_held) {
-        mqtt_schedule(c);
-    }
 }
 
 static void on_full(void *ctx, bool is_full)
 {
     struct mqtt_client *c = ctx;
-    c->is_full = is_full;
+    c->is_publisher_full = is_full;
     mqtt_schedule(c);
 }
 
@@ -217,7 +248,7 @@ static void after_answer(struct mqtt_client *c)
 
 static void after_barrier(struct mqtt_client *c)
 {
-    c->has_barrier = true;
+    c->progress = MQTT_PUBLISH_HAS_BARRIER;
 }
 
 // Returns false if the message waits, because its binding may just have been made on another worker.
@@ -238,13 +269,13 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
     }
     struct publish_result result;
     struct session_error error;
-    const enum rc rc = mqtt_route(s, c->publisher, m, p->qos > 0 && !c->has_barrier, &result, &error);
+    const enum rc rc = mqtt_route(s, c->publisher, m, p->qos > 0 && c->progress != MQTT_PUBLISH_HAS_BARRIER,
+                                  &result, &error);
     if (rc == RC_DENIED && mqtt_must_wait(c, after_answer)) {
         return false;
     }
     if (rc == RC_PENDING) {
-        mqtt_wait(c, after_barrier);
-        broker_read_barrier(s->shared->broker, mqtt_broker_done, c);
+        mqtt_barrier_then(c, after_barrier);
         return false;
     }
     if (rc != RC_OK) {
@@ -286,7 +317,7 @@ static bool resolve_topic(struct mqtt_client *c, const struct mqtt_publish *p, s
     if (topic->len == 0) {
         mqtt_close(c, MQTT_PROTOCOL_ERROR, "a message has no topic and no known alias");
     }
-    return !c->is_closed;
+    return !mqtt_is_closed(c);
 }
 
 // Matching the patterns costs more than routing, so the last allowed topic is remembered.
@@ -324,10 +355,12 @@ static void refuse(struct mqtt_client *c, const struct mqtt_publish *p, struct s
     }
 }
 
+// After a conflict the message is stored again, unless a later connection has closed this one.
 static void after_retaining(struct mqtt_client *c)
 {
-    c->has_retained = true;
-    if (c->rc != RC_OK) {
+    if (c->rc == RC_OK) {
+        c->progress = MQTT_PUBLISH_IS_RETAINED;
+    } else if (!mqtt_is_conflict(c->rc)) {
         mqtt_close(c, MQTT_FAILED, "a retained message cannot be stored");
     }
 }
@@ -340,7 +373,7 @@ static struct mqtt_message message_of(struct mqtt_client *c, const struct mqtt_p
     return (struct mqtt_message){.qos = p->qos,
                                  .is_retained = p->is_retained,
                                  .has_expiry = has_expiry,
-                                 .is_deduplicated = receipt && c->is_stored,
+                                 .is_deduplicated = receipt && c->is_lasting,
                                  .expiry_s = has_expiry ? expiry.number : 0,
                                  .published_at_ms = mqtt_wall_ms(c->service),
                                  .publisher = c->publisher_number,
@@ -354,11 +387,14 @@ static struct mqtt_message message_of(struct mqtt_client *c, const struct mqtt_p
 // A retained message is stored before it is routed, so a new subscriber gets it one way or the other.
 static bool publish(struct mqtt_client *c, const struct mqtt_publish *p, const struct mqtt_message *m)
 {
-    if (!p->is_retained || c->has_retained ||
+    if (!p->is_retained || c->progress != MQTT_PUBLISH_IS_NEW ||
         !mqtt_exchange_takes_messages(c->service, session_vhost(&c->session))) {
         return route(c, p, m);
     }
-    if (mqtt_retain(c->service, c->session.vhost_name, m, mqtt_meta_done, c)) {
+    if (c->saving != 0) {
+        return false;  // That write would be a conflict.
+    }
+    if (mqtt_retain(c->service, c->session.vhost_name, &c->key, m, mqtt_meta_done, c)) {
         mqtt_wait(c, after_retaining);
         return false;
     }
@@ -382,13 +418,13 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
             mqtt_close(c, MQTT_RECEIVE_MAX_EXCEEDED, "too many QoS 2 messages are not released");
             return true;
         }
-        if (c->is_stored && mqtt_sessions_are_overfull(c->service, c->session.vhost_name)) {
+        if (c->is_lasting && mqtt_sessions_are_overfull(c->service, c->session.vhost_name)) {
             mqtt_close(c, MQTT_QUOTA_EXCEEDED, "mqtt.session_store.max_size_bytes is exceeded");
             return true;
         }
         receipt = receipt_add(c, p->id);
         receipt->change = mqtt_session_changed(c);
-        if (c->is_stored) {
+        if (c->is_lasting) {
             receipts_add_ahead(c, later_input, receipt->change);
         }
     }
@@ -401,7 +437,11 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
 
 bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, struct span later_input)
 {
-    if (c->is_full || session_service_alarms(c->service->sessions) != 0 || !has_room_for_ack(c)) {
+    if (session_service_alarms(c->service->sessions) != 0) {
+        connection_pause(&c->conn, PAUSE_ALARM, true);
+        return false;
+    }
+    if (c->is_publisher_full || !has_room_for_ack(c) || !mqtt_lease_holds(c)) {
         return false;
     }
     struct span topic;
@@ -418,7 +458,7 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
     } else if (!handle_checked(c, p, topic, later_input)) {
         return false;
     }
-    c->has_retained = c->has_barrier = false;
+    c->progress = MQTT_PUBLISH_IS_NEW;
     return true;
 }
 

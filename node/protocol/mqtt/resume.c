@@ -27,7 +27,7 @@ static bool restore_next(struct mqtt_client *c)
     list_each(item, &c->subscriptions)
     {
         struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
-        if (sub->is_restored) {
+        if (sub->binding == MQTT_BINDING_IS_READY) {
             continue;
         }
         if (!mqtt_choose_key(c->service, session_vhost(&c->session), mqtt_caller(c), &sub->terms)) {
@@ -36,8 +36,9 @@ static bool restore_next(struct mqtt_client *c)
             }
             return true;
         }
-        sub->is_restored = true;
-        if (!sub->lacks_binding && !mqtt_needs_binding(c, &sub->terms)) {
+        const bool is_lost = sub->binding == MQTT_BINDING_IS_LOST;
+        sub->binding = MQTT_BINDING_IS_READY;
+        if (!is_lost && !mqtt_needs_binding(c, &sub->terms)) {
             continue;
         }
         c->request->terms = sub->terms;
@@ -73,7 +74,7 @@ void mqtt_subscriptions_resume(struct mqtt_client *c)
     if (restore_next(c)) {
         return;
     }
-    c->is_paused = true;  // No message may come before CONNACK.
+    mqtt_deliveries_pause_if_full(c);  // No message may come before CONNACK.
     // A queue may still hold messages after the last UNSUBSCRIBE, and must not expire while the client is
     // here.
     for (uint8_t qos = 0; qos <= 1; qos++) {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The MQTT service of one worker: its settings, its clients, and what they share. Owner thread: the worker's.
 #pragma once
+#include "node/base/units.h"
 #include "node/config/types.h"
 #include "node/message/mqtt_message.h"
 #include "node/protocol/mqtt/direct.h"
@@ -16,7 +17,6 @@ enum {
     MQTT_SESSION_QUEUES = 2,        // One for QoS 0, and one for the higher levels.
     MQTT_PACED_SLOTS = 64,
     MQTT_VERSIONS = 3,
-    MQTT_NS_PER_MS = 1000000,
 };
 
 struct mqtt_settings {
@@ -45,7 +45,22 @@ struct mqtt_paced {
     uint64_t until_turn;
 };
 
+// See lease.c. The times are monotonic.
+struct mqtt_lease {
+    uint64_t until_ns, renew_at_ns, asked_at_ns;
+    struct list waiting;  // mqtt_client.wait_link
+    bool is_asking, has_majority;
+};
+
+struct mqtt_wills {
+    struct map by_key;     // The key of a session -> a chain of the wills that are being published.
+    struct list routed;    // Those that wait for confirms, oldest first.
+    struct list alarmed;   // mqtt_client.wait_link: closed clients whose wills wait for the end of an alarm.
+    uint64_t alarm_bytes;  // Of those that could not wait for the end of the present one.
+};
+
 struct mqtt_service {
+    struct connection_set *connections;
     struct session_service *sessions;
     const struct session_service_config *shared;
     struct metastore *metastore;
@@ -54,9 +69,12 @@ struct mqtt_service {
     size_t properties_bytes_max;                   // As in struct client_message.
     enum metrics_protocol metrics[MQTT_VERSIONS];  // From 3.1 on.
     uint64_t turns;
-    struct list due;       // mqtt_client.due_link: they have something to do in the next turn.
-    struct map clients;    // The key of a session -> a chain of clients, by mqtt_client.same_key.
-    struct list wills;     // They wait for the end of an alarm (will.c).
+    struct map clients;        // The key of a session -> a chain of clients, by mqtt_client.same_key.
+    struct timer_heap timers;  // mqtt_client.timer
+    uint32_t ending_clients;   // They are closed, and have not reached MQTT_ENDED.
+    bool is_stopping;          // The node is, so it leaves stored wills to others.
+    struct mqtt_lease lease;
+    struct mqtt_wills wills;
     struct map unchecked;  // The key of a session -> its vhost's name (old_bindings.c).
     bool is_narrowing;     // One of their bindings is being changed.
     struct mqtt_store store;
@@ -160,11 +178,26 @@ void mqtt_pacing_note(struct mqtt_service *s, uint64_t connection);
 // The most PUBLISH packets of that connection to handle in this turn.
 uint32_t mqtt_pacing_limit(const struct mqtt_service *s, uint64_t connection);
 
+// ---- lease.c ----
+
+void mqtt_lease_turn(struct mqtt_service *s);
+uint64_t mqtt_lease_next(const struct mqtt_service *s);
+
 // ---- will.c ----
 
-void mqtt_will_publish(struct mqtt_service *s, struct span vhost, struct span client_id, struct span will);
-bool mqtt_wills_are_ready(const struct mqtt_service *s);  // Some have waited for an alarm that is over.
+struct mqtt_will;
+
+// Returns NULL if the will is dropped. Otherwise it adds the storing of a retained will to the command, and
+// mqtt_will_end must follow. `command` is NULL if the metadata store takes none.
+struct mqtt_will *mqtt_will_begin(struct mqtt_service *s, const struct mqtt_session_change *change,
+                                  struct meta_command *command);
+void mqtt_will_end(struct mqtt_will *will, bool is_published);
+// Whether this worker is publishing a will for that client id.
+bool mqtt_will_is_under_way(const struct mqtt_service *s, const struct mqtt_key *key);
+// The record of that client id now names this connection.
+void mqtt_wills_note_owner(struct mqtt_service *s, const struct mqtt_key *key, uint64_t connection);
 void mqtt_wills_turn(struct mqtt_service *s);
+uint64_t mqtt_wills_next(const struct mqtt_service *s);
 
 // ---- shared.c ----
 

@@ -1,326 +1,300 @@
 // SPDX-License-Identifier: Apache-2.0
-// Keeping a client's session in its record: taking the record over, saving changes, and marking it as
-// offline.
+// Keeping the record of a client id while its connection runs, and giving it up at the end.
 //
-// At most one write is under way, and it stores all changes so far. A session that ends with its connection
-// has no record, and writes nothing.
+// A lasting session has all its state in the record. One that ends with its connection has a record only if
+// something needs the order that the metadata store gives:
+//
+//   - It has a will, which must not follow a later connection. The will itself stays in memory.
+//   - A node has not answered its claim, and may still have an earlier connection.
+//   - It is a member of a shared subscription, whose queue a take-over could delete.
+//
+// Such a session goes on without a majority, and writes its record when there is one again.
+//
+// At most one write is under way, and it stores all changes so far.
+#include "node/base/escape.h"
+#include "node/base/log.h"
 #include "node/protocol/mqtt/client.h"
 
-enum { BEGIN_ATTEMPTS_MAX = 10, FINAL_WRITES_MAX = 60 };
+enum { FINAL_WRITES_MAX = 60, RETRY_MS = 1000 };
 
-// Returns NULL unless the stored session belongs to this connection.
-static const struct mqtt_record *own_record(const struct mqtt_client *c, struct mqtt_session_record *out)
+void mqtt_session_sign(const struct mqtt_client *c, struct mqtt_session_record *record)
 {
-    const struct mqtt_record *record =
-        mqtt_store_find(c->service, c->session.vhost_name, MQTT_SESSIONS, &c->key);
-    return record && mqtt_session_record_read(record->payload, out) && out->connection == c->nonce ? record
-                                                                                                   : NULL;
+    const struct session_cluster *own = &c->service->shared->cluster;
+    record->vhost = c->session.vhost_name;
+    record->client_id = span_str(c->id);
+    record->node_id = own->node_id;
+    record->incarnation = own->incarnation;
+    record->connection = c->nonce;
+    record->offline_since_ms = 0;
+    record->expiry_s = c->expiry_s;
 }
 
-// ---- the beginning ----
-
-static void load(struct mqtt_client *c)
+static const struct mqtt_record *any_record(const struct mqtt_client *c)
 {
-    struct mqtt_session_record record;
-    if (c->rc == RC_CONFLICT || c->rc == RC_EXISTS || c->rc == RC_NOT_FOUND) {
-        mqtt_session_begin(c);
-    } else if (c->rc != RC_OK) {
-        mqtt_close(c, MQTT_UNAVAILABLE, rc_text(c->rc));
-    } else if (!c->is_stored) {
-        mqtt_accept(c);
-    } else if (!own_record(c, &record)) {
-        mqtt_lose_session(c);
-    } else {
-        struct reader r = reader_of(record.subscriptions);
-        for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
-            mqtt_subscription_add(c, &t)->lacks_binding = !mqtt_queue_of(c, &t);
-        }
-        mqtt_receipts_load(c, record.receipts);
-        mqtt_flights_load(c, record.flights);
-        mqtt_subscriptions_resume(c);
-    }
+    return mqtt_store_find(c->service, c->session.vhost_name, MQTT_SESSIONS, &c->key);
 }
 
-// What a CONNECT finds under its client id.
-struct earlier {
-    const struct mqtt_record *stored;   // NULL if there is no record.
-    struct mqtt_session_record record;  // Zero if there is none.
-    bool is_discarded;                  // The session is not continued, and its queues are deleted.
-    const struct broker_queue *queues[MQTT_SESSION_QUEUES];
-    bool keeps_queue;
-    struct buf adopted;  // What `record.subscriptions` points to if there are queues without a record.
-};
-
-static bool is_deleted(const struct earlier *e, const struct broker_queue *q)
+const struct mqtt_record *mqtt_session_own_record(const struct mqtt_client *c,
+                                                  struct mqtt_session_record *out)
 {
-    return e->is_discarded || q->is_exclusive;
+    const struct mqtt_record *record = any_record(c);
+    if (record && mqtt_session_record_read(record->payload, out) && out->connection == c->nonce) {
+        return record;
+    }
+    return NULL;
 }
 
-static void find_earlier(struct mqtt_client *c, struct earlier *e)
+// A record that a restore has written names no connection.
+void mqtt_session_record_changed(struct mqtt_client *c, const struct mqtt_session_record *record)
 {
-    *e =
-        (struct earlier){.stored = mqtt_store_find(c->service, c->session.vhost_name, MQTT_SESSIONS, &c->key),
-                         .is_discarded = c->request->packet.connect.is_clean};
-    if (e->stored && !mqtt_session_record_read(e->stored->payload, &e->record)) {
-        e->record = (struct mqtt_session_record){0};
+    const bool is_of_another = record && record->connection != c->nonce;
+    if (c->state < MQTT_OPEN && is_of_another && record->will.len > 0) {
+        c->request->has_seen_will = true;
     }
-    if (e->stored && (e->record.expiry_s == 0 || mqtt_session_has_expired(c->service, &e->record))) {
-        e->is_discarded = true;
+    if (c->state >= MQTT_BEGINNING && is_of_another && record->connection != c->predecessor &&
+        record->connection != 0) {
+        mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
     }
-    for (uint8_t qos = 0; qos < MQTT_SESSION_QUEUES; qos++) {
-        e->queues[qos] = mqtt_session_queue(session_vhost(&c->session), span_str(c->id), qos);
-        e->keeps_queue |= e->queues[qos] && !is_deleted(e, e->queues[qos]);
-    }
-    // Queues without a record have come with imported definitions, and their bindings are the subscriptions.
-    if (e->keeps_queue && !e->stored) {
-        mqtt_adopt_bindings(c, &e->adopted);
-        e->record.subscriptions = buf_span(&e->adopted);
-    }
-}
-
-static bool may_use_queue(struct mqtt_client *c, enum broker_access access, struct span name)
-{
-    struct session_error error;
-    return session_require(&c->session, access, "queue", name, &error);
-}
-
-// Ending a session may delete the queue of a shared subscription.
-static bool may_take_subscription(struct mqtt_client *c, const struct earlier *e, struct mqtt_terms *t)
-{
-    if (e->is_discarded) {
-        const struct broker_queue *q = mqtt_filter_is_shared(t->filter) ? mqtt_queue_of(c, t) : NULL;
-        return !q || may_use_queue(c, ACCESS_CONFIGURE, q->name);
-    }
-    struct broker_vhost *v = session_vhost(&c->session);
-    return mqtt_may_subscribe(c->service, v, mqtt_caller(c), t) &&
-           mqtt_choose_key(c->service, v, mqtt_caller(c), t);
-}
-
-// Whoever continues a session also decides when it expires, so its queues need the configure permission in
-// any case. After a wait for a back end this goes on where it was, if the record has the same version.
-static bool may_take_over(struct mqtt_client *c, const struct earlier *e)
-{
-    for (uint8_t qos = 0; qos < MQTT_SESSION_QUEUES; qos++) {
-        const struct broker_queue *q = e->queues[qos];
-        if (q && (!may_use_queue(c, ACCESS_CONFIGURE, q->name) ||
-                  (!is_deleted(e, q) && !may_use_queue(c, ACCESS_READ, q->name)))) {
-            return false;
-        }
-    }
-    struct mqtt_request *request = c->request;
-    const uint64_t version = e->stored ? e->stored->version : 0;
-    const uint32_t allowed_count = request->allowed_version == version ? request->allowed_count : 0;
-    request->allowed_version = version;
-    request->allowed_count = 0;
-    struct reader r = reader_of(e->record.subscriptions);
-    uint32_t count = 0;
-    for (struct mqtt_terms t; mqtt_terms_next(&r, &t); count++) {
-        if (count >= allowed_count && !may_take_subscription(c, e, &t)) {
-            request->allowed_count = count;
-            return false;
-        }
-    }
-    return true;
-}
-
-// Returns false if it has closed the connection, or waits for a back end and will then run the step again.
-static bool check_earlier(struct mqtt_client *c, const struct earlier *e, mqtt_step_fn *step)
-{
-    if (!session_vhost(&c->session)) {
-        mqtt_close(c, MQTT_UNAVAILABLE, "the vhost is deleted");
-        return false;
-    }
-    if (may_take_over(c, e)) {
-        return true;
-    }
-    if (!mqtt_must_wait(c, step)) {
-        mqtt_close(c, MQTT_NOT_AUTHORIZED,
-                   "the user may not have the queues or subscriptions of its client id");
-    }
-    return false;
-}
-
-bool mqtt_session_is_allowed(struct mqtt_client *c, mqtt_step_fn *step)
-{
-    struct earlier e;
-    find_earlier(c, &e);
-    const bool is_allowed = check_earlier(c, &e, step);
-    buf_deinit(&e.adopted);
-    return is_allowed;
-}
-
-static bool needs_own_queue(struct span subscriptions)
-{
-    struct reader r = reader_of(subscriptions);
-    for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
-        if (!mqtt_filter_is_shared(t.filter)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static void take_record(struct mqtt_client *c, const struct earlier *e)
-{
-    struct mqtt_service *s = c->service;
-    const struct mqtt_record *old = e->stored;
-    const bool is_continued = old && !e->is_discarded;
-    const bool is_present = c->request->is_present =
-        e->keeps_queue || (is_continued && !needs_own_queue(e->record.subscriptions));
-    const bool is_will_due =
-        !is_present || mqtt_will_delay_s(e->record.will) == 0 || mqtt_will_is_due(s, &e->record);
-    struct mqtt_session_record record = is_present ? e->record : (struct mqtt_session_record){0};
-    record.vhost = c->session.vhost_name;
-    record.client_id = span_str(c->id);
-    record.node_id = s->shared->cluster.node_id;
-    record.incarnation = s->shared->cluster.incarnation;
-    record.connection = c->nonce;
-    record.offline_since_ms = 0;
-    record.expiry_s = c->expiry_s;
-    record.will = buf_span(&c->will);
-    c->is_stored = is_present || c->expiry_s > 0;
-    if (c->is_stored && (old ? c->will.len > 0 && mqtt_sessions_are_overfull(s, record.vhost)
-                             : mqtt_sessions_are_full(s, record.vhost))) {
-        mqtt_close(c, MQTT_QUOTA_EXCEEDED, "mqtt.session_store.max_size_bytes is reached");
-    } else if (c->is_stored || old) {
-        mqtt_wait(c, load);
-        mqtt_session_write(s,
-                           &(struct mqtt_session_change){.key = &c->key,
-                                                         .old = old,
-                                                         .record = c->is_stored ? &record : NULL,
-                                                         .publishes_will = is_will_due,
-                                                         .leaves_shared_queues = !is_present},
-                           mqtt_meta_done, c);
-    } else {
-        mqtt_accept(c);
-    }
-}
-
-static void replace_earlier(struct mqtt_client *c, const struct earlier *e)
-{
-    if (c->request->attempts++ == BEGIN_ATTEMPTS_MAX) {
-        mqtt_close(c, MQTT_UNAVAILABLE, "the client's earlier session cannot be replaced");
-        return;
-    }
-    for (uint8_t qos = 0; qos < MQTT_SESSION_QUEUES; qos++) {
-        const struct broker_queue *q = e->queues[qos];
-        struct broker_result why;
-        if (q && is_deleted(e, q)) {
-            mqtt_wait(c, mqtt_session_begin);
-            mqtt_session_queue_delete(c->service, session_vhost(&c->session), q, &c->key, mqtt_broker_done,
-                                      c);
-            return;
-        }
-        if (q && broker_queue_refuses(c->service->shared->broker, q, c->session.id, &why)) {
-            mqtt_close(c, MQTT_UNAVAILABLE, why.text);
-            return;
-        }
-    }
-    take_record(c, e);
-}
-
-void mqtt_session_begin(struct mqtt_client *c)
-{
-    struct earlier e;
-    find_earlier(c, &e);
-    if (check_earlier(c, &e, mqtt_session_begin)) {
-        replace_earlier(c, &e);
-    }
-    buf_deinit(&e.adopted);
+    mqtt_schedule(c);
 }
 
 // ---- changes ----
 
 uint64_t mqtt_session_changed(struct mqtt_client *c)
 {
-    if (c->is_stored) {
+    if (c->is_lasting) {
         c->changes++;
         mqtt_schedule(c);
     }
     return c->changes;
 }
 
-void mqtt_session_save_then(struct mqtt_client *c, mqtt_step_fn *step)
+void mqtt_session_membership_changed(struct mqtt_client *c)
 {
-    assert(!c->step);
-    c->step = step;
-    c->step_needs = mqtt_session_changed(c);
+    if (c->ownership == MQTT_NEEDS_NO_RECORD) {
+        c->ownership = MQTT_WANTS_RECORD;
+    }
+    c->changes++;
     mqtt_schedule(c);
 }
 
+void mqtt_session_save_then(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    mqtt_then_if_saved(c, step, mqtt_session_changed(c));
+}
+
+static struct mqtt_session_change change_of(const struct mqtt_client *c, const struct mqtt_record *old)
+{
+    return (struct mqtt_session_change){
+        .key = &c->key, .vhost = c->session.vhost_name, .client_id = span_str(c->id), .old = old};
+}
+
+static void submit(struct mqtt_client *c, const struct mqtt_session_change *change, meta_done_fn *done)
+{
+    assert(c->saving == 0);
+    c->saving = ++c->changes;
+    mqtt_session_write(c->service, change, done, c);
+}
+
+// After a conflict, the next turn looks at what is stored now.
 static void on_saved(void *ctx, const struct meta_result *result)
 {
     struct mqtt_client *c = ctx;
-    c->is_saving = false;
+    const uint64_t change = c->saving;
+    c->saving = 0;
     mqtt_schedule(c);
     if (result->rc == RC_OK) {
-        c->saved = c->saving;
-    } else if (result->rc == RC_CONFLICT || result->rc == RC_NOT_FOUND) {
-        mqtt_lose_session(c);
-    } else {
+        c->saved = change;
+        c->ownership = MQTT_HAS_RECORD;
+    } else if (!c->is_lasting) {
+        c->saved = change;  // Nothing waits any longer for a record that the session can do without.
+        c->ownership = MQTT_WANTS_RECORD;
+        c->retry_at_ns = mqtt_now_ns(c->service) + RETRY_MS * NS_PER_MS;
+    } else if (!mqtt_is_conflict(result->rc)) {
         mqtt_close(c, MQTT_FAILED, "its session cannot be stored");
     }
 }
 
 // A client that was never accepted has not loaded all of the state, and leaves it as it is.
-static void save(struct mqtt_client *c, const struct mqtt_record *old, struct mqtt_session_record *record)
+static void save(struct mqtt_client *c, struct mqtt_session_change change, struct mqtt_session_record record)
 {
     struct buf subscriptions = {0}, receipts = {0}, flights = {0};
-    if (c->is_open) {
+    if (c->was_accepted) {
         list_each(item, &c->subscriptions)
         {
-            mqtt_terms_put(&subscriptions, &list_entry(item, struct mqtt_subscription, link)->terms);
+            const struct mqtt_terms *t = &list_entry(item, struct mqtt_subscription, link)->terms;
+            if (c->is_lasting || mqtt_filter_is_shared(t->filter)) {
+                mqtt_terms_put(&subscriptions, t);
+            }
         }
+        record.subscriptions = buf_span(&subscriptions);
+    }
+    if (c->was_accepted && c->is_lasting) {
         mqtt_receipts_put(c, &receipts);
         mqtt_flights_put(c, &flights);
-        record->subscriptions = buf_span(&subscriptions);
-        record->receipts = buf_span(&receipts);
-        record->flights = buf_span(&flights);
+        record.receipts = buf_span(&receipts);
+        record.flights = buf_span(&flights);
     }
-    record->will = c->is_open ? buf_span(&c->will) : span_str("");
-    record->expiry_s = c->expiry_s;
-    c->is_saving = true;
-    c->saving = c->changes;
-    mqtt_session_write(
-        c->service, &(struct mqtt_session_change){.key = &c->key, .old = old, .record = record}, on_saved, c);
+    record.will = c->is_lasting && change.will.len == 0 ? buf_span(&c->will) : span_str("");
+    record.expiry_s = c->expiry_s;
+    change.record = &record;
+    submit(c, &change, on_saved);
     buf_deinit(&subscriptions);
     buf_deinit(&receipts);
     buf_deinit(&flights);
 }
 
-void mqtt_session_turn(struct mqtt_client *c)
+static void keep_lasting_record(struct mqtt_client *c)
 {
-    if (!c->is_stored || !c->is_open) {
-        return;
-    }
     struct mqtt_session_record record;
-    const struct mqtt_record *old = own_record(c, &record);
+    const struct mqtt_record *old = mqtt_session_own_record(c, &record);
     if (!old) {
-        mqtt_lose_session(c);
+        mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
     } else if (record.offline_since_ms != 0) {
         mqtt_close(c, MQTT_FAILED, "the cluster has taken this node for dead");
-    } else if (!c->is_saving && c->saved < c->changes) {
-        save(c, old, &record);
+    } else if (c->saving == 0 && c->saved < c->changes) {
+        save(c, change_of(c, old), record);
     }
 }
 
-// The will of a stored session is published by expiry.c, or by the connection that takes the session over.
-bool mqtt_session_end(struct mqtt_client *c)
+static bool is_time_to_retry(struct mqtt_client *c)
 {
-    if (c->is_saving) {
-        return false;
+    if (mqtt_now_ns(c->service) >= c->retry_at_ns) {
+        return true;
     }
+    mqtt_schedule_at(c, c->retry_at_ns);
+    return false;
+}
+
+// Another node removes the record if it takes this one for dead. It is then written again.
+static void keep_owner_record(struct mqtt_client *c)
+{
     struct mqtt_session_record record;
-    const struct mqtt_record *old = c->is_stored ? own_record(c, &record) : NULL;
-    if (old && record.offline_since_ms == 0 && c->final_writes < FINAL_WRITES_MAX) {
-        c->final_writes++;
-        record.offline_since_ms = mqtt_wall_ms(c->service);
-        save(c, old, &record);
-        return false;
+    const struct mqtt_record *own = mqtt_session_own_record(c, &record);
+    if (!own || record.offline_since_ms != 0) {
+        c->ownership = MQTT_WANTS_RECORD;
     }
-    if (!c->is_stored && c->is_open && c->will.len > 0) {
-        mqtt_will_publish(c->service, c->session.vhost_name, span_str(c->id), buf_span(&c->will));
+    if (c->saving != 0 || (c->ownership == MQTT_HAS_RECORD && c->saved == c->changes) ||
+        !is_time_to_retry(c) || (c->saved == c->changes && !mqtt_lease_has_majority(c))) {
+        return;
+    }
+    struct mqtt_session_change change = change_of(c, any_record(c));
+    change.leaves_shared_queues = !own;
+    record = (struct mqtt_session_record){0};
+    mqtt_session_sign(c, &record);
+    save(c, change, record);
+}
+
+void mqtt_session_turn(struct mqtt_client *c)
+{
+    if (c->is_lasting) {
+        keep_lasting_record(c);
+    } else if (c->ownership != MQTT_NEEDS_NO_RECORD) {
+        keep_owner_record(c);
+    }
+}
+
+// ---- the end ----
+
+// A will that stays in the record is published by expiry.c, or by the connection that takes the session over.
+static bool end_lasting_session(struct mqtt_client *c)
+{
+    const struct mqtt_service *s = c->service;
+    struct mqtt_session_record record;
+    const struct mqtt_record *old = mqtt_session_own_record(c, &record);
+    if (!old || record.offline_since_ms != 0 || c->final_writes++ == FINAL_WRITES_MAX) {
+        return true;
+    }
+    struct mqtt_session_change change = change_of(c, old);
+    const bool is_will_due = c->expiry_s == 0 || mqtt_will_delay_s(buf_span(&c->will)) == 0;
+    if (is_will_due && !s->is_stopping && session_service_alarms(s->sessions) == 0) {
+        change.will = buf_span(&c->will);
+    }
+    record.offline_since_ms = mqtt_wall_ms(s);
+    save(c, change, record);
+    return false;
+}
+
+static void drop_will(struct mqtt_client *c, const char *why)
+{
+    if (c->will.len > 0) {
+        log_warning("the will of MQTT client '%s' is dropped: %s", escape_name(span_str(c->id)).text, why);
         c->will.len = 0;
     }
+}
+
+// If the metadata store refuses the command, as on a full disk, the will is routed without it.
+static void on_given_up(void *ctx, const struct meta_result *result)
+{
+    struct mqtt_client *c = ctx;
+    c->saving = 0;
+    mqtt_schedule(c);
+    if (mqtt_is_conflict(result->rc)) {
+        return;
+    }
+    if (result->rc == RC_NO_QUORUM || result->rc == RC_TIMEOUT) {
+        c->retry_at_ns = mqtt_now_ns(c->service) + RETRY_MS * NS_PER_MS;
+        return;
+    }
+    if (result->rc != RC_OK && c->will.len > 0 && c->successor != MQTT_SUCCESSOR_HAS_BEGUN) {
+        struct mqtt_session_change change = change_of(c, NULL);
+        change.will = buf_span(&c->will);
+        struct mqtt_will *will = mqtt_will_begin(c->service, &change, NULL);
+        if (will) {
+            mqtt_will_end(will, true);
+        }
+    }
+    c->will.len = 0;
+    c->final_writes = FINAL_WRITES_MAX;
+}
+
+// The whole client stays in memory while its will waits, and so is charged.
+static bool will_waits_for_alarm(struct mqtt_client *c)
+{
+    struct mqtt_service *s = c->service;
+    if (c->will.len == 0 || c->successor != MQTT_NO_SUCCESSOR || s->is_stopping ||
+        session_service_alarms(s->sessions) == 0) {
+        return false;
+    }
+    if (c->kept_charged < c->will.cap + sizeof(*c)) {
+        if (budget_is_spent(s->shared->budget, BUDGET_ROUTES)) {
+            drop_will(c, "there is a resource alarm, and no memory for it to wait in");
+            return false;
+        }
+        budget_set(s->shared->budget, BUDGET_ROUTES, &c->kept_charged, c->kept_charged + sizeof(*c));
+    }
+    mqtt_wait_in(c, &s->wills.alarmed);
     return true;
+}
+
+static bool end_other_session(struct mqtt_client *c)
+{
+    if (c->successor == MQTT_SUCCESSOR_HAS_BEGUN) {
+        drop_will(c, "its client has connected again before it could be published");
+    } else if (c->final_writes == FINAL_WRITES_MAX) {
+        drop_will(c, "the metadata store has had no majority for too long");
+    }
+    struct mqtt_session_record record;
+    const bool is_own = c->ownership != MQTT_NEEDS_NO_RECORD && mqtt_session_own_record(c, &record);
+    if (c->final_writes == FINAL_WRITES_MAX || (!is_own && c->will.len == 0)) {
+        return true;
+    }
+    if (will_waits_for_alarm(c) || !is_time_to_retry(c)) {
+        return false;
+    }
+    struct mqtt_session_change change = change_of(c, any_record(c));
+    change.keeps_old = !is_own;
+    change.leaves_shared_queues = is_own;
+    change.will = buf_span(&c->will);
+    c->final_writes++;
+    submit(c, &change, on_given_up);
+    return false;
+}
+
+bool mqtt_session_end(struct mqtt_client *c)
+{
+    if (c->saving != 0) {
+        return false;
+    }
+    return c->is_lasting ? end_lasting_session(c) : end_other_session(c);
 }

@@ -18,7 +18,9 @@ struct meta_path mqtt_store_path(enum mqtt_record_kind kind, const struct mqtt_k
 static void usage_add(struct mqtt_usage *usage, const struct mqtt_record *record, int sign)
 {
     usage->count += (uint64_t)sign;
-    usage->bytes += (uint64_t)sign * record->payload.len;
+    if (record->kind != MQTT_SESSIONS || !mqtt_session_is_only_owner(record->payload)) {
+        usage->bytes += (uint64_t)sign * record->payload.len;
+    }
 }
 
 // The caller takes it out of its map.
@@ -54,6 +56,19 @@ static struct mqtt_vhost_records *vhost_records(struct mqtt_store *store, struct
         map_put_bytes(&store->vhosts, name, v);
     }
     return v;
+}
+
+// `record` is NULL if it is gone.
+static void tell_of_session(struct mqtt_service *s, struct span key, const struct mqtt_record *record)
+{
+    struct mqtt_session_record session;
+    const bool is_read = record && mqtt_session_record_read(record->payload, &session);
+    if (is_read && session.connection != 0) {
+        mqtt_wills_note_owner(s, &record->key, session.connection);
+    }
+    for (struct mqtt_client *c = map_get_bytes(&s->clients, key); c; c = c->same_key) {
+        mqtt_session_record_changed(c, is_read ? &session : NULL);
+    }
 }
 
 static void note_change(struct mqtt_service *s, enum mqtt_record_kind kind, const struct meta_change *change)
@@ -96,8 +111,10 @@ static void on_change(void *ctx, const struct meta_change *change)
             note_change(s, kind, change);
         }
     }
-    for (struct mqtt_client *c = map_get_bytes(&s->clients, p->names[2]); c; c = c->same_key) {
-        mqtt_schedule(c);  // It may have lost its session.
+    if (span_equal(p->names[1], span_str(kind_names[MQTT_SESSIONS]))) {
+        const struct mqtt_vhost_records *v =
+            map_get_bytes(&s->store.vhosts, mqtt_record_vhost(change->payload));
+        tell_of_session(s, p->names[2], v ? map_get_bytes(&v->records[MQTT_SESSIONS], p->names[2]) : NULL);
     }
 }
 
@@ -113,6 +130,9 @@ static void drop_unreported(struct mqtt_service *s, struct mqtt_vhost_records *v
     for (struct mqtt_record *record; (record = map_next(records, &pos, NULL, NULL));) {
         if (record->generation != s->store.generation) {
             map_remove_bytes(records, mqtt_key_span(&record->key));
+            if (record->kind == MQTT_SESSIONS) {
+                tell_of_session(s, mqtt_key_span(&record->key), NULL);
+            }
             record_free(s, v, record);
         }
     }
@@ -282,21 +302,18 @@ void mqtt_session_queue_delete(struct mqtt_service *s, struct broker_vhost *v, c
 
 struct session_write {
     struct mqtt_service *service;
-    struct buf old;  // The payload that is replaced, if it is needed afterwards.
-    bool publishes_will, leaves_shared_queues;
+    struct buf left;  // The payload that is replaced, if its shared subscriptions end.
+    struct mqtt_will *will;
     meta_done_fn *done;
     void *ctx;
 };
 
-static void clean_up(const struct session_write *w, const struct mqtt_session_record *old)
+static void leave_shared_queues(struct mqtt_service *s, const struct mqtt_session_record *old)
 {
-    if (w->publishes_will && old->will.len > 0) {
-        mqtt_will_publish(w->service, old->vhost, old->client_id, old->will);
-    }
     struct reader r = reader_of(old->subscriptions);
-    for (struct mqtt_terms t; w->leaves_shared_queues && mqtt_terms_next(&r, &t);) {
+    for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
         if (mqtt_filter_is_shared(t.filter)) {
-            mqtt_shared_queue_abandon(w->service, old->vhost, t.filter);
+            mqtt_shared_queue_abandon(s, old->vhost, t.filter);
         }
     }
 }
@@ -305,69 +322,95 @@ static void on_session_written(void *ctx, const struct meta_result *result)
 {
     struct session_write *w = ctx;
     struct mqtt_session_record old;
-    if (result->rc == RC_OK && mqtt_session_record_read(buf_span(&w->old), &old)) {
-        clean_up(w, &old);
+    if (w->will) {
+        mqtt_will_end(w->will, result->rc == RC_OK);
+    }
+    if (result->rc == RC_OK && mqtt_session_record_read(buf_span(&w->left), &old)) {
+        leave_shared_queues(w->service, &old);
     }
     w->done(w->ctx, result);
-    buf_deinit(&w->old);
+    buf_deinit(&w->left);
     free(w);
+}
+
+static void require_unchanged(struct meta_command *command, const struct mqtt_key *key,
+                              const struct mqtt_record *seen)
+{
+    const struct meta_path path = mqtt_store_path(MQTT_SESSIONS, key);
+    meta_require(command, &path, seen ? META_IF_VERSION : META_IF_ABSENT, seen ? seen->version : 0);
+}
+
+static void add_session_change(struct meta_command *command, const struct mqtt_session_change *change)
+{
+    const struct meta_path path = mqtt_store_path(MQTT_SESSIONS, change->key);
+    const struct mqtt_record *old = change->old;
+    if (change->record) {
+        struct buf payload = {0};
+        mqtt_session_record_put(&payload, change->record);
+        meta_put(command, &path, buf_span(&payload), old ? META_IF_VERSION : META_IF_ABSENT,
+                 old ? old->version : 0);
+        if (!old) {
+            keep_while_vhost(command, change->vhost);
+        }
+        buf_deinit(&payload);
+    } else if (old && !change->keeps_old) {
+        meta_delete(command, &path, META_IF_VERSION, old->version);
+    } else {
+        require_unchanged(command, change->key, old);
+    }
 }
 
 void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change *change, meta_done_fn *done,
                         void *ctx)
 {
-    const struct mqtt_record *old = change->old;
     struct session_write *w = mem_alloc(sizeof(*w));
-    *w = (struct session_write){.service = s,
-                                .publishes_will = change->publishes_will,
-                                .leaves_shared_queues = change->leaves_shared_queues,
-                                .done = done,
-                                .ctx = ctx};
-    if (old && (w->publishes_will || w->leaves_shared_queues)) {
-        buf_span_bytes(&w->old, old->payload);
+    *w = (struct session_write){.service = s, .done = done, .ctx = ctx};
+    if (change->old && change->leaves_shared_queues) {
+        buf_span_bytes(&w->left, change->old->payload);
     }
-    if (!change->record) {
-        assert(old);
-        mqtt_store_delete(s, old, on_session_written, w);
-        return;
-    }
-    const struct meta_path path = mqtt_store_path(MQTT_SESSIONS, change->key);
-    struct buf payload = {0};
-    mqtt_session_record_put(&payload, change->record);
     struct meta_command command;
     meta_command_init(&command);
-    meta_put(&command, &path, buf_span(&payload), old ? META_IF_VERSION : META_IF_ABSENT,
-             old ? old->version : 0);
-    if (!old) {
-        keep_while_vhost(&command, change->record->vhost);
+    add_session_change(&command, change);
+    if (change->will.len > 0) {
+        w->will = mqtt_will_begin(s, change, &command);
     }
-    buf_deinit(&payload);
     mqtt_store_submit(s, &command, on_session_written, w);
 }
 
 // ---- retained messages ----
 
-bool mqtt_retain(struct mqtt_service *s, struct span vhost, const struct mqtt_message *m, meta_done_fn *done,
-                 void *ctx)
+bool mqtt_retained_add(struct mqtt_service *s, struct meta_command *command, struct span vhost,
+                       const struct mqtt_message *m)
 {
     if (m->payload.len > META_PAYLOAD_MAX) {
         return false;
     }
     const struct mqtt_key key = mqtt_key_for(vhost, m->topic);
+    if (m->payload.len == 0) {
+        const struct meta_path path = mqtt_store_path(MQTT_RETAINED, &key);
+        meta_delete(command, &path, META_IF_ANY, 0);
+        return true;
+    }
     struct buf payload = {0};
     mqtt_retained_put(&payload, vhost, m);
-    const bool is_allowed = m->payload.len == 0 || retained_fits(s, vhost, &key, payload.len);
-    if (is_allowed) {
-        const struct meta_path path = mqtt_store_path(MQTT_RETAINED, &key);
-        struct meta_command command;
-        meta_command_init(&command);
-        if (m->payload.len > 0) {
-            mqtt_store_put(&command, MQTT_RETAINED, &key, buf_span(&payload));
-        } else {
-            meta_delete(&command, &path, META_IF_ANY, 0);
-        }
-        mqtt_store_submit(s, &command, done, ctx);
+    const bool fits = retained_fits(s, vhost, &key, payload.len);
+    if (fits) {
+        mqtt_store_put(command, MQTT_RETAINED, &key, buf_span(&payload));
     }
     buf_deinit(&payload);
-    return is_allowed;
+    return fits;
+}
+
+bool mqtt_retain(struct mqtt_service *s, struct span vhost, const struct mqtt_key *publisher,
+                 const struct mqtt_message *m, meta_done_fn *done, void *ctx)
+{
+    struct meta_command command;
+    meta_command_init(&command);
+    require_unchanged(&command, publisher, mqtt_store_find(s, vhost, MQTT_SESSIONS, publisher));
+    if (!mqtt_retained_add(s, &command, vhost, m)) {
+        meta_command_deinit(&command);
+        return false;
+    }
+    mqtt_store_submit(s, &command, done, ctx);
+    return true;
 }

@@ -30,7 +30,7 @@ struct mqtt_record {
 };
 
 struct mqtt_usage {
-    uint64_t count, bytes;  // Of records, and of their payloads.
+    uint64_t count, bytes;  // Of records, and of the payloads of those that outlast a connection.
 };
 
 // It exists while it has a record.
@@ -77,17 +77,30 @@ void mqtt_session_queue_delete(struct mqtt_service *s, struct broker_vhost *v, c
 
 struct mqtt_session_change {
     const struct mqtt_key *key;
+    struct span vhost, client_id;
     const struct mqtt_record *old;             // The change fails unless this is what is stored. May be NULL.
-    const struct mqtt_session_record *record;  // NULL deletes the old one.
-    // What the one writer that succeeds does with the old session.
-    bool publishes_will, leaves_shared_queues;
+    const struct mqtt_session_record *record;  // NULL deletes the old one,
+    bool keeps_old;                            // unless this is set.
+    // What the one writer that succeeds does: it publishes this will, which may be empty, and it may take the
+    // old session out of its shared subscriptions.
+    struct span will;
+    bool leaves_shared_queues;
 };
 void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change *change, meta_done_fn *done,
                         void *ctx);
 
 // ---- retained messages ----
 
-// Stores the message, or clears its topic if it has no payload. Returns false, and calls nothing, if a limit
-// does not allow it.
-MUST_USE bool mqtt_retain(struct mqtt_service *s, struct span vhost, const struct mqtt_message *m,
-                          meta_done_fn *done, void *ctx);
+// Adds the storing of the message to a command, or the clearing of its topic if it has no payload. Returns
+// false, and adds nothing, if a limit does not allow it.
+MUST_USE bool mqtt_retained_add(struct mqtt_service *s, struct meta_command *command, struct span vhost,
+                                const struct mqtt_message *m);
+// Submits such a command, unless it returns false. The command fails if the record of the publisher's client
+// id changes first.
+MUST_USE bool mqtt_retain(struct mqtt_service *s, struct span vhost, const struct mqtt_key *publisher,
+                          const struct mqtt_message *m, meta_done_fn *done, void *ctx);
+// Whether a command has failed because a record was not what its writer had seen.
+static inline bool mqtt_is_conflict(enum rc rc)
+{
+    return rc == RC_CONFLICT || rc == RC_EXISTS || rc == RC_NOT_FOUND;
+}

@@ -5,7 +5,7 @@
 #include "node/protocol/mqtt/client.h"
 
 enum { ACCESS_REFUSED = 403, LEVEL_BYTES = 96, JOIN_ATTEMPTS_MAX = 8 };
-// Of all filters of a lasting session. The rest of its record is for its will and its packet ids.
+// Of all filters in a session's record. The rest of it is for its will and its packet ids.
 enum { STORED_FILTER_BYTES_MAX = META_PAYLOAD_MAX / 2 };
 
 // Each level may need a node in the tree of direct subscriptions.
@@ -19,20 +19,28 @@ static uint64_t memory_of(struct span filter)
     return bytes;
 }
 
+static bool is_stored(const struct mqtt_client *c, struct span filter)
+{
+    return c->is_lasting || mqtt_filter_is_shared(filter);
+}
+
 static bool can_store(const struct mqtt_client *c, struct span filter)
 {
     size_t bytes = filter.len;
     list_each(item, &c->subscriptions)
     {
-        bytes += list_entry(item, struct mqtt_subscription, link)->terms.filter.len;
+        const struct span other = list_entry(item, struct mqtt_subscription, link)->terms.filter;
+        bytes += is_stored(c, other) ? other.len : 0;
     }
-    return bytes <= STORED_FILTER_BYTES_MAX && !mqtt_sessions_are_full(c->service, c->session.vhost_name);
+    return bytes <= STORED_FILTER_BYTES_MAX &&
+           !(c->is_lasting && mqtt_sessions_are_full(c->service, c->session.vhost_name));
 }
 
 // A client may always have one subscription.
 static bool has_room(const struct mqtt_client *c, struct span filter)
 {
-    return c->subscriptions_count < MQTT_SUBSCRIPTIONS_MAX && (!c->is_stored || can_store(c, filter)) &&
+    return c->subscriptions_count < MQTT_SUBSCRIPTIONS_MAX &&
+           (!is_stored(c, filter) || can_store(c, filter)) &&
            (c->subscriptions_count == 0 || !budget_is_spent(c->service->shared->budget, BUDGET_ROUTES));
 }
 
@@ -54,7 +62,7 @@ void mqtt_subscription_free(struct mqtt_subscription *sub)
     list_remove(&sub->link);
     sub->client->subscriptions_count--;
     budget_release(sub->client->service->shared->budget, BUDGET_ROUTES, memory_of(sub->terms.filter));
-    sub->client->retained_due -= sub->wants_retained;
+    sub->client->retained_due -= sub->retained_rounds > 0;
     free(sub);
 }
 
@@ -87,7 +95,7 @@ static bool consume(struct mqtt_subscription *sub, const struct mqtt_terms *t)
         *source = mqtt_source_start(c, q, is_shared ? sub : NULL, mqtt_queue_qos(t));
     }
     // The acknowledgement of a QoS 2 message must be proven to be stored (flights.c).
-    if (*source && c->is_stored && (t->options & MQTT_OPTION_QOS) == 2 &&
+    if (*source && c->is_lasting && (t->options & MQTT_OPTION_QOS) == 2 &&
         !(*source)->consumer.is_queue_gone) {
         queue_session_set_transactional((*source)->consumer.queue);
     }
@@ -104,17 +112,11 @@ bool mqtt_subscription_consume(struct mqtt_subscription *sub)
 static void next_filter(struct mqtt_client *c);
 static void subscribe(struct mqtt_client *c);
 
-static void then(struct mqtt_client *c, mqtt_step_fn *step)
-{
-    c->step = step;
-    mqtt_schedule(c);
-}
-
 static void answer_filter(struct mqtt_client *c, uint8_t reason)
 {
     buf_u8(&c->request->reasons, reason);
     c->request->is_unauthorized |= reason == MQTT_NOT_AUTHORIZED;
-    then(c, next_filter);
+    mqtt_then(c, next_filter);
 }
 
 // Refuses the filter, or waits for a back end and then runs the step again.
@@ -171,10 +173,8 @@ static void grant(struct mqtt_client *c, struct mqtt_subscription *sub, bool is_
     sub->terms = (struct mqtt_terms){sub->terms.filter, t->id, t->options, t->flags};
     if (!mqtt_filter_is_shared(t->filter) && !(t->options & MQTT_OPTION_RETAINED_NEVER) &&
         (is_new || !(t->options & MQTT_OPTION_RETAINED_IF_NEW))) {
-        map_cursor_close(&sub->retained);
-        sub->is_scanning = false;
-        c->retained_due += !sub->wants_retained;
-        sub->wants_retained = true;
+        c->retained_due += sub->retained_rounds == 0;
+        sub->retained_rounds += sub->retained_rounds < UINT32_MAX;
     }
     unbind_and_answer(c);
 }
@@ -191,8 +191,7 @@ static void give_up_joining(struct mqtt_client *c, bool is_queue_gone)
     mqtt_subscription_free(r->joining);
     r->joining = NULL;
     if (is_queue_gone && ++r->attempts < JOIN_ATTEMPTS_MAX) {
-        mqtt_wait(c, subscribe);
-        broker_read_barrier(c->service->shared->broker, mqtt_broker_done, c);
+        mqtt_barrier_then(c, subscribe);
     } else {
         answer_filter(c, MQTT_FAILED);
     }
@@ -216,6 +215,7 @@ static void join_after_binding(struct mqtt_client *c)
     if (is_still_joining(c)) {
         struct mqtt_subscription *sub = c->request->joining;
         c->request->joining = NULL;
+        mqtt_session_membership_changed(c);
         grant(c, sub, true);
     }
 }
@@ -316,7 +316,7 @@ static void subscribe(struct mqtt_client *c)
     // binding.
     const bool may_be_direct =
         sub ? sub->node != NULL : !x || !broker_policy_federates(broker_exchange_policy(x));
-    const bool is_direct = may_be_direct && !c->is_stored && mqtt_queue_qos(t) == 0;
+    const bool is_direct = may_be_direct && !c->is_lasting && mqtt_queue_qos(t) == 0;
     if (!mqtt_may_subscribe(c->service, v, mqtt_caller(c), t) ||
         (!is_direct && !mqtt_choose_key(c->service, v, mqtt_caller(c), t))) {
         refuse_or_wait(c, subscribe);
@@ -355,6 +355,7 @@ static void unsubscribe(struct mqtt_client *c)
     mqtt_subscription_free(sub);
     if (shared) {
         shared->shared = NULL;
+        mqtt_session_membership_changed(c);
         mqtt_session_save_then(c, after_leaving);
     } else {
         unbind_and_answer(c);
@@ -366,10 +367,9 @@ static void unsubscribe(struct mqtt_client *c)
 static void answer(struct mqtt_client *c)
 {
     const struct mqtt_request *r = c->request;
-    const size_t before = c->out.len;
-    mqtt_put_reasons(&c->out, c->version, r->packet.type == MQTT_SUBSCRIBE ? MQTT_SUBACK : MQTT_UNSUBACK,
+    mqtt_put_reasons(&c->conn.out, c->version, r->packet.type == MQTT_SUBSCRIBE ? MQTT_SUBACK : MQTT_UNSUBACK,
                      r->packet.id, buf_span(&r->reasons));
-    mqtt_replied(c, before);
+    mqtt_replied(c);
     if (r->is_unauthorized && c->service->settings.disconnects_unauthorized) {
         mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user lacks a permission for a subscription");
     }
@@ -379,14 +379,13 @@ static void answer(struct mqtt_client *c)
 // The barrier brings the retained messages up to date.
 static void after_announcing(struct mqtt_client *c)
 {
-    mqtt_wait(c, answer);
-    broker_read_barrier(c->service->shared->broker, mqtt_broker_done, c);
+    mqtt_barrier_then(c, answer);
 }
 
 static void after_saving(struct mqtt_client *c)
 {
     mqtt_wait(c, after_announcing);
-    mqtt_peers_announce(c);
+    mqtt_peers_announce(c->service, &c->request->round, mqtt_round_done);
 }
 
 static void next_filter(struct mqtt_client *c)

@@ -84,8 +84,12 @@ static void *start(const struct protocol_setup *setup)
     for (uint32_t i = 0; i < MQTT_VERSIONS; i++) {
         s->metrics[i] = protocol_version_metrics(setup->metrics, i);
     }
-    list_init(&s->due);
-    list_init(&s->wills);
+    s->connections = setup->connections;
+    s->lease.has_majority = true;
+    list_init(&s->lease.waiting);
+    map_init_bytes(&s->wills.by_key);
+    list_init(&s->wills.routed);
+    list_init(&s->wills.alarmed);
     map_init_u64(&s->expiry.owners);
     map_init_bytes(&s->clients);
     map_init_bytes(&s->unchecked);
@@ -104,7 +108,8 @@ static void *start(const struct protocol_setup *setup)
 static void turn_begin(void *service)
 {
     mqtt_direct_turn(service);
-    mqtt_clients_turn(service);
+    mqtt_timers_turn(service);
+    mqtt_lease_turn(service);
     mqtt_expiry_turn(service);
     mqtt_wills_turn(service);
     mqtt_old_bindings_turn(service);
@@ -121,10 +126,26 @@ static uint64_t turn_end(void *service)
 static uint64_t next(const void *service)
 {
     const struct mqtt_service *s = service;
-    const uint64_t peers_ns = mqtt_peers_next(s), expiry_ns = mqtt_expiry_next(s);
-    const bool has_work = !list_is_empty(&s->due) || s->direct.backlog.len > 0 || mqtt_wills_are_ready(s) ||
-                          mqtt_old_bindings_are_due(s);
-    return has_work ? 0 : peers_ns < expiry_ns ? peers_ns : expiry_ns;
+    if (s->direct.backlog.len > 0 || mqtt_old_bindings_are_due(s)) {
+        return 0;
+    }
+    const uint64_t clients_ns = min_u64(timer_heap_next(&s->timers), mqtt_lease_next(s));
+    const uint64_t records_ns = min_u64(mqtt_expiry_next(s), mqtt_wills_next(s));
+    return min_u64(min_u64(clients_ns, records_ns), mqtt_peers_next(s));
+}
+
+static void leave(void *service, bool is_stop, const char *why)
+{
+    struct mqtt_service *s = service;
+    s->is_stopping = is_stop;
+    mqtt_close_all(s, why);
+    mqtt_schedule_some(&s->wills.alarmed, UINT32_MAX);
+}
+
+static bool is_busy(const void *service)
+{
+    const struct mqtt_service *s = service;
+    return s->ending_clients > 0 || map_count(&s->wills.by_key) > 0;
 }
 
 static uint64_t count(const void *service, uint32_t id)
@@ -149,7 +170,9 @@ static const char *const version_labels[MQTT_VERSIONS + 1] = {"mqtt310", "mqtt31
 
 static bool has_broken_protocol(const void *connection)
 {
-    return ((const struct mqtt_client *)connection)->has_broken_protocol;
+    const uint8_t reason = container_of(connection, struct mqtt_client, conn)->close_reason;
+    return reason == MQTT_MALFORMED || reason == MQTT_PROTOCOL_ERROR || reason == MQTT_BAD_TOPIC ||
+           reason == MQTT_BAD_ALIAS || reason == MQTT_TOO_LARGE || reason == MQTT_RECEIVE_MAX_EXCEEDED;
 }
 
 static const char *const subprotocols[] = {"mqtt", "mqttv3.1", NULL};
@@ -187,6 +210,8 @@ const struct protocol_type mqtt_protocol_type = {
     .turn_begin = turn_begin,
     .turn_end = turn_end,
     .next = next,
+    .leave = leave,
+    .is_busy = is_busy,
     .plugins = plugins,
     .counters = counters,
     .counters_count = sizeof(counters) / sizeof(counters[0]),

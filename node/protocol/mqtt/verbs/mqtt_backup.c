@@ -26,7 +26,8 @@ static bool save_record(void *ctx)
 {
     struct saving *s = ctx;
     const struct mqtt_record *record = map_cursor_next(&s->records);
-    if (record && hash_u64(mqtt_key_number(&record->key)) % s->at.parts == s->at.part) {
+    if (record && hash_u64(mqtt_key_number(&record->key)) % s->at.parts == s->at.part &&
+        !(record->kind == MQTT_SESSIONS && mqtt_session_is_only_owner(record->payload))) {
         buf_str32(&s->batch, record->payload);
         s->count++;
     }

@@ -9,7 +9,7 @@ static void add_connection(void *ctx, struct session *session)
         return;
     }
     const struct mqtt_client *c = container_of(session, struct mqtt_client, session);
-    if (!c->is_open) {
+    if (!c->was_accepted) {
         return;
     }
     json_t *row = connection_row(ctx, session);

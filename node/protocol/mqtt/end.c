@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+// The end of a connection, from MQTT_CLOSED to MQTT_ENDED. A later connection with the same client id waits
+// for all of it (takeover.c).
+//
+// The client's last messages reach their queues first. So they come before its will and before the messages
+// of the next connection, and the record says truly which QoS 2 messages have been routed.
+#include "node/base/log.h"
+#include "node/protocol/mqtt/client.h"
+
+enum {
+    DRAIN_MS = 2000,  // A queue that is in trouble holds up a will and a reconnect for so long.
+    // A QoS 2 message that is still unconfirmed then is routed again when the client repeats it.
+    DRAIN_QOS2_MS = 30000,
+};
+
+static void say_goodbye(struct mqtt_client *c, enum mqtt_reason reason)
+{
+    // Before 5.0, a malformed CONNECT gets no answer (MQTT 3.1.1 §3.1.4).
+    const bool is_malformed = reason == MQTT_MALFORMED || reason == MQTT_PROTOCOL_ERROR;
+    if (c->state == MQTT_OPEN) {
+        mqtt_put_disconnect(&c->conn.out, c->version, reason);
+    } else if (c->version == MQTT_5 || reason == MQTT_BAD_VERSION || (c->version != 0 && !is_malformed)) {
+        const bool is_for_connack = reason != MQTT_TAKEN_OVER && reason != MQTT_SHUTTING_DOWN &&
+                                    reason != MQTT_ADMINISTRATIVE && reason != MQTT_MAX_CONNECT_TIME;
+        mqtt_put_connack(&c->conn.out, c->version, false, is_for_connack ? reason : MQTT_UNAVAILABLE,
+                         span_str(""));
+    }
+    mqtt_replied(c);
+}
+
+void mqtt_close(struct mqtt_client *c, enum mqtt_reason reason, const char *why)
+{
+    if (mqtt_is_closed(c)) {
+        return;
+    }
+    if (reason != MQTT_SUCCESS) {
+        log_warning("connection %s: closing the MQTT connection (0x%02X): %s", c->session.name, reason, why);
+        say_goodbye(c, reason);
+    }
+    // A round of its own could wait for its end.
+    if (c->request && mqtt_round_is_running(&c->request->round)) {
+        mqtt_round_cancel(c->service, &c->request->round);
+        mqtt_resume(c, RC_OK);
+    }
+    if (!c->was_accepted) {
+        c->will.len = 0;
+    }
+    c->close_reason = (uint8_t)reason;
+    c->closed_at_ns = mqtt_now_ns(c->service);
+    c->service->ending_clients++;
+    connection_close(&c->conn);
+    mqtt_move(c, MQTT_CLOSED);
+    mqtt_schedule(c);
+}
+
+void mqtt_give_way(struct mqtt_client *c, enum mqtt_successor successor)
+{
+    if (!session_vhost(&c->session)) {
+        mqtt_close(c, MQTT_ADMINISTRATIVE, "the vhost is deleted");
+    }
+    c->service->counters[MQTT_COUNT_TAKEOVERS] += !mqtt_is_closed(c);
+    mqtt_close(c, MQTT_TAKEN_OVER, "another connection has its client id");
+    if (successor > c->successor) {
+        c->successor = successor;
+    }
+    mqtt_schedule(c);
+}
+
+void mqtt_release(struct mqtt_client *c)
+{
+    uint32_t pos = 0;
+    for (struct mqtt_source *source; (source = map_next(&c->sources, &pos, NULL, NULL));) {
+        mqtt_source_end(source, QUEUE_END_DISCONNECTED, !c->is_lasting);
+    }
+    list_each(item, &c->subscriptions)
+    {
+        mqtt_direct_remove(list_entry(item, struct mqtt_subscription, link));
+    }
+    mqtt_move(c, MQTT_DRAINING);
+}
+
+static bool is_drained(struct mqtt_client *c)
+{
+    if (c->wait == MQTT_ANSWER) {
+        return false;
+    }
+    if (c->ending_sources == 0 && (!c->publisher || publisher_unconfirmed(c->publisher) == 0)) {
+        return true;
+    }
+    const bool keeps_receipts = c->is_lasting && c->expiry_s > 0 && c->successor != MQTT_SUCCESSOR_HAS_BEGUN;
+    const uint64_t limit_ms = keeps_receipts && mqtt_has_unconfirmed_receipt(c) ? DRAIN_QOS2_MS : DRAIN_MS;
+    const uint64_t until_ns = c->closed_at_ns + limit_ms * NS_PER_MS;
+    if (mqtt_now_ns(c->service) >= until_ns) {
+        return true;
+    }
+    mqtt_schedule_at(c, until_ns);
+    return false;
+}
+
+static void client_free(struct mqtt_client *c)
+{
+    list_each(item, &c->subscriptions)
+    {
+        mqtt_subscription_free(list_entry(item, struct mqtt_subscription, link));
+    }
+    mqtt_request_free(c);
+    mqtt_publish_deinit(c);
+    mqtt_flights_deinit(c);
+    map_deinit(&c->sources);
+    map_deinit(&c->own_aliases);
+    connection_deinit(&c->conn);
+    session_deinit(&c->session);
+    timer_cancel(&c->service->timers, &c->timer);
+    list_remove(&c->wait_link);
+    budget_release(c->service->shared->budget, BUDGET_ROUTES, c->kept_charged);
+    buf_deinit(&c->will);
+    free(c->id);
+    free(c);
+}
+
+void mqtt_end_turn(struct mqtt_client *c)
+{
+    if (c->state == MQTT_CLOSED) {
+        mqtt_release(c);
+    }
+    if (c->state == MQTT_DRAINING && is_drained(c)) {
+        if (c->publisher) {
+            publisher_destroy(c->publisher);
+            c->publisher = NULL;
+        }
+        topology_release(NULL, &c->session, NULL);
+        mqtt_move(c, MQTT_STORING);
+    }
+    if (c->state == MQTT_STORING && mqtt_session_end(c)) {
+        mqtt_unregister(c);
+        c->service->ending_clients--;
+        mqtt_move(c, MQTT_ENDED);
+    }
+    if (c->state == MQTT_ENDED && c->ending_sources == 0 && c->conn.state == CONNECTION_DETACHED) {
+        client_free(c);
+    }
+}
