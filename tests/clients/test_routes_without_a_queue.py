@@ -83,6 +83,8 @@ def test_a_mandatory_message_is_not_returned(site, subscriber, way):
         bind(site, "front")
     exchange = "amq.topic" if way == "directly" else "front"
     assert not is_routed(site, exchange, "window.1")
+    assert not is_routed(site, exchange, "door.1.x")
+    assert not is_routed(site, exchange, "door/1")
     assert is_routed(site, exchange, "door.1")
     expect_once(site, subscriber)
 

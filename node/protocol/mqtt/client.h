@@ -209,6 +209,7 @@ struct mqtt_request {
     struct mqtt_source *left;           // Of the shared subscription that is being given up.
     struct buf reasons;
     bool is_unauthorized;
+    bool has_left_direct;  // The other workers must learn of that before UNSUBACK.
 };
 
 static inline struct broker_caller mqtt_caller(const struct mqtt_client *c)

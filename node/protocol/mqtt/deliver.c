@@ -128,7 +128,8 @@ static void send_message(struct mqtt_client *c, const struct mqtt_message *m, co
     } else if (p.qos > 0) {
         mqtt_flight_start(c, &p, origin);
     } else {
-        if (!origin->is_redelivered) {  // QoS 0 is at most once.
+        // QoS 0 is at most once. But what another member has left unacknowledged must not be lost.
+        if (!origin->is_redelivered || (origin->source->shared && m->qos > 0)) {
             mqtt_send_publish(c, &p);
             mqtt_delivered(c);
         }
@@ -241,13 +242,19 @@ static struct wish wish_for(const struct mqtt_source *source, const struct queue
     return w;
 }
 
+// A dead letter that was delivered from another queue is new to this one's subscribers.
+static bool is_redelivered(const struct queue_message *m)
+{
+    return m->acquired_count > 0 ||
+           (m->was_delivered && !message_was_delivered(message_headers_of(m->header)));
+}
+
 static void on_deliver(struct subscription *consumer, const struct queue_message *stored)
 {
     struct mqtt_source *source = source_of(consumer);
     struct mqtt_client *c = source->client;
-    struct mqtt_origin origin = {.source = source,
-                                 .number = stored->number,
-                                 .is_redelivered = stored->acquired_count > 0 || stored->was_delivered};
+    struct mqtt_origin origin = {
+        .source = source, .number = stored->number, .is_redelivered = is_redelivered(stored)};
     source->untaken_bytes += stored->body.len;
     c->has_untaken = true;
     mqtt_schedule(c);
@@ -306,6 +313,17 @@ static void on_lost(struct subscription *consumer, const struct session_error *w
     }
 }
 
+// A quorum queue puts returned messages behind those that were returned before. So a session takes all its
+// unacknowledged ones at once, even beyond its window, and they go back together.
+static uint32_t prefetch_of(const struct mqtt_client *c, bool is_shared, uint8_t qos)
+{
+    if (qos == 0) {
+        return QOS0_PREFETCH;
+    }
+    return is_shared ? c->window
+                     : max_u32(c->window, min_u32(c->inherited_count, c->service->settings.prefetch));
+}
+
 struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker_queue *q,
                                       struct mqtt_subscription *shared, uint8_t qos)
 {
@@ -315,7 +333,7 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
     const struct subscription_config config = {
         .callbacks = &callbacks,
         .protocol = c->metrics,
-        .consume = {.prefetch = qos == 0 ? QOS0_PREFETCH : c->window, .tag = span_str("mqtt")}};
+        .consume = {.prefetch = prefetch_of(c, shared != NULL, qos), .tag = span_str("mqtt")}};
     struct session_error error;
     if (!topology_queue_find(&c->session, q->name, &error) ||
         !subscription_start(&source->consumer, &c->session, q, &config, &error)) {

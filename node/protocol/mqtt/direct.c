@@ -4,6 +4,7 @@
 enum { BATCH_BYTES = 256 << 10 };  // A batch for another worker is sent at once when it has this size.
 // A step is one node of the tree, one filter that is compared, or so many bytes that are copied.
 enum { STEPS_PER_TURN = 200000, STEP_BYTES = 64 };
+enum { SEARCH_STEPS_FREE = 1000 };  // For each message. Further ones come out of STEPS_PER_TURN.
 enum { INTEREST_BYTES_MAX = 64 };   // Of a first level, because the key of a long topic is cut.
 enum { BACKLOG_BYTES = 16 << 20 };  // Further messages are dropped.
 
@@ -72,6 +73,7 @@ void mqtt_direct_add(struct mqtt_subscription *sub)
     }
     list_add_tail(&sub->node->subscriptions, &sub->direct_link);
     d->counts[interest_of(vhost, sub->terms.filter)]++;
+    mqtt_filters_count(&d->filters, vhost, sub->terms.filter, true, &d->changes);
 }
 
 void mqtt_direct_remove(struct mqtt_subscription *sub)
@@ -81,6 +83,8 @@ void mqtt_direct_remove(struct mqtt_subscription *sub)
     }
     struct mqtt_direct *d = &sub->client->service->direct;
     d->counts[interest_of(sub->client->session.vhost_name, sub->terms.filter)]--;
+    mqtt_filters_count(&d->filters, sub->client->session.vhost_name, sub->terms.filter, false, &d->changes);
+    sub->client->service->peers.announce_at_ns = 0;
     list_remove(&sub->direct_link);
     while (sub->node) {
         struct mqtt_node *node = sub->node;
@@ -101,15 +105,75 @@ uint64_t mqtt_direct_interests(const struct mqtt_direct *d)
     return interests;
 }
 
-bool mqtt_direct_has_subscriber(void *service, struct span vhost, const struct queue_publish *m)
+// The levels by which a message finds its subscribers. A slash within a word of a routing key separates none,
+// as for a binding.
+static struct span levels_of(const struct mqtt_message *m, struct span key, struct mqtt_key_storage *to)
 {
-    const struct mqtt_service *s = service;
-    uint64_t interests = mqtt_direct_interests(&s->direct);
+    if (key.len == 0 || key.len > MQTT_TOPIC_BYTES_MAX || !memchr(key.ptr, '/', key.len)) {
+        return m->topic;
+    }
+    for (size_t i = 0; i < key.len; i++) {
+        to->bytes[i] = key.ptr[i] == '.' ? '/' : key.ptr[i] == '/' ? '\0' : key.ptr[i];
+    }
+    return span_of(to->bytes, key.len);
+}
+
+static bool has_filter_for(struct mqtt_service *s, struct span vhost, struct span topic, uint64_t interests)
+{
+    struct mqtt_direct *d = &s->direct;
+    const uint64_t shared_steps = STEPS_PER_TURN - d->search_steps;
+    uint64_t steps = SEARCH_STEPS_FREE + shared_steps;
+    bool is_found = mqtt_filters_match(&d->filters, vhost, topic, &steps);
+    uint32_t pos = 0;
+    for (const struct mqtt_peer *peer;
+         !is_found && (peer = map_next(&s->peers.interested, &pos, NULL, NULL));) {
+        is_found = (peer->interests & interests) &&
+                   (!peer->has_filters || mqtt_filters_match(&peer->filters, vhost, topic, &steps));
+    }
+    d->search_steps += shared_steps - min_u64(steps, shared_steps);
+    return is_found;
+}
+
+static bool is_of_interest(const struct mqtt_service *s, struct span vhost, struct span key,
+                           uint64_t interests)
+{
+    if (s->direct.counts[interest_of(vhost, key)] > 0 ||
+        s->direct.counts[interest_of(vhost, span_str(""))] > 0) {
+        return true;
+    }
     uint32_t pos = 0;
     for (const struct mqtt_peer *peer; (peer = map_next(&s->peers.interested, &pos, NULL, NULL));) {
-        interests |= peer->interests;
+        if (peer->interests & interests) {
+            return true;
+        }
     }
-    return interests & interests_in(vhost, m->routing_keys[0]);
+    return false;
+}
+
+bool mqtt_direct_has_subscriber(void *service, struct span vhost, const struct queue_publish *m)
+{
+    struct mqtt_service *s = service;
+    if (map_count(&s->direct.nodes) == 0 && map_count(&s->peers.interested) == 0) {
+        return false;
+    }
+    const struct span key = mqtt_key_cut(m->routing_keys[0]);
+    const uint64_t interests = interests_in(vhost, key);
+    if (!is_of_interest(s, vhost, key, interests)) {
+        return false;
+    }
+    struct buf joined = {0};
+    struct convert_message stored = {m->exchange, key, m->header, .body = m->body};
+    if (m->body_more.len > 0) {
+        buf_span_bytes(&joined, m->body);
+        buf_span_bytes(&joined, m->body_more);
+        stored.body = buf_span(&joined);
+    }
+    struct mqtt_message message;
+    struct mqtt_key_storage storage;
+    const bool is_found = mqtt_read_delivered(s, &stored, &message) &&
+                          has_filter_for(s, vhost, levels_of(&message, key, &storage), interests);
+    buf_deinit(&joined);
+    return is_found;
 }
 
 // ---- delivering ----
@@ -163,7 +227,9 @@ static void deliver_here(struct mqtt_service *s, struct span vhost, const struct
     if (root && mqtt_read_delivered(s, stored, &m.message)) {
         m.copy_steps = (stored->header.len + stored->body.len) / STEP_BYTES;
         s->direct.messages++;
-        match_below(&m, root, (struct mqtt_levels){.rest = m.message.topic});
+        struct mqtt_key_storage storage;
+        match_below(&m, root,
+                    (struct mqtt_levels){.rest = levels_of(&m.message, stored->routing_key, &storage)});
     }
 }
 
@@ -211,7 +277,7 @@ static void deliver_or_defer(struct mqtt_service *s, struct span vhost, const st
 void mqtt_direct_turn(struct mqtt_service *s)
 {
     struct mqtt_direct *d = &s->direct;
-    d->steps = 0;
+    d->steps = d->search_steps = 0;
     if (d->backlog.len == 0) {
         return;
     }

@@ -2,10 +2,12 @@
 // Direct subscriptions: those at QoS 0 of a session that ends with its connection. They have no queue and no
 // binding, and exist only in a tree on their worker. Owner thread: the worker's.
 //
-// Other workers know only this worker's interests: 64 bits, each of which stands for some first levels of
-// filters. They send it every message whose bit is set.
+// Other workers know this worker's interests: 64 bits, each of which stands for some first levels of filters.
+// They send it every message whose bit is set. Whether a message counts as routed is decided by their copies
+// of the filters (filters.h).
 #pragma once
 #include "node/base/map.h"
+#include "node/protocol/mqtt/filters.h"
 #include "node/queue/queue.h"
 
 struct mqtt_service;
@@ -17,9 +19,12 @@ struct mqtt_direct {
     struct map
         nodes;  // The address of a node's parent, and its level -> the node. A root's level is its vhost.
     uint32_t counts[MQTT_INTEREST_BITS];  // The subscriptions behind each bit.
-    uint64_t messages;                    // Numbers them, so that a client gets each only once.
-    uint64_t steps;                       // The work of matching in this turn.
-    struct buf backlog;                   // Messages that wait for a later turn, from backlog_pos on.
+    struct mqtt_filters filters;
+    struct buf changes;     // Of `filters`, since the other workers were last told.
+    uint64_t search_steps;  // What costly searches in any filters have used in this turn.
+    uint64_t messages;      // Numbers them, so that a client gets each only once.
+    uint64_t steps;         // The work of matching in this turn.
+    struct buf backlog;     // Messages that wait for a later turn, from backlog_pos on.
     size_t backlog_pos;
     uint64_t backlog_charged;
     struct buf key;     // Scratch memory.
@@ -29,7 +34,7 @@ struct mqtt_direct {
 void mqtt_direct_add(struct mqtt_subscription *sub);
 void mqtt_direct_remove(struct mqtt_subscription *sub);  // Harmless if it is not direct.
 uint64_t mqtt_direct_interests(const struct mqtt_direct *d);
-// False if certainly no direct subscriber in the cluster has a filter for this topic.
+// Whether a direct subscriber in the cluster has a filter for this message.
 bool mqtt_direct_has_subscriber(void *service, struct span vhost, const struct queue_publish *m);
 void mqtt_direct_publish(void *service, struct span vhost, const struct queue_publish *m);
 void mqtt_direct_receive(struct mqtt_service *s, struct span messages);

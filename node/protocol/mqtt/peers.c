@@ -2,7 +2,7 @@
 #include "node/broker/nodes.h"
 #include "node/protocol/mqtt/client.h"
 
-enum { ANNOUNCE_INTERVAL_MS = 2000, INTEREST_LIFETIME_MS = 60000 };
+enum { ANNOUNCE_INTERVAL_MS = 2000, ASK_INTERVAL_MS = 1000, INTEREST_LIFETIME_MS = 60000 };
 
 struct visit {
     struct list link;
@@ -110,6 +110,13 @@ static void announce(struct mqtt_service *s, struct mqtt_round *round, void (*do
     struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_INTEREST);
     b.head.value = mqtt_direct_interests(&s->direct);
     s->peers.announce_at_ns = b.head.value != 0 ? after_ms(s, ANNOUNCE_INTERVAL_MS) : UINT64_MAX;
+    if (session_service_has_level(s->sessions, CLUSTER_LEVEL_FIFTH)) {
+        b.head.seed = s->direct.filters.seed;
+        b.head.report = s->direct.filters.version;
+        b.head.is_whole = !s->peers.has_announced_filters;
+        b.payload = buf_span(&s->direct.changes);
+    }
+    s->peers.has_announced_filters = b.head.value != 0;
     if (round) {
         b.head.token = ++s->peers.tokens;
         b.head.index = metastore_seen(s->metastore, s->shared->cluster.worker);
@@ -117,6 +124,7 @@ static void announce(struct mqtt_service *s, struct mqtt_round *round, void (*do
     } else {
         broadcast(&b);
     }
+    buf_deinit(&s->direct.changes);
 }
 
 void mqtt_peers_announce(struct mqtt_service *s, struct mqtt_round *round,
@@ -189,14 +197,62 @@ static void peer_forget(struct mqtt_service *s, uint64_t id)
     struct mqtt_peer *peer = map_remove(&s->peers.interested, id);
     if (peer) {
         buf_deinit(&peer->messages);
+        mqtt_filters_deinit(&peer->filters);
         free(peer);
     }
 }
 
-static void note_interests(struct mqtt_service *s, const Cluster__CourierHead *head)
+static uint64_t asker_of(const Cluster__CourierHead *head)
+{
+    return (uint64_t)head->asking_node << 32 | head->asking_worker;
+}
+
+// A worker that has missed a change asks for all filters. Until it has them, it goes by the interests.
+static void note_filters(struct mqtt_service *s, struct mqtt_peer *peer, const Cluster__CourierHead *head,
+                         struct span changes)
+{
+    if (head->is_whole) {
+        mqtt_filters_load(&peer->filters, head->seed, head->report, changes);
+        peer->has_filters = true;
+        return;
+    }
+    if (peer->has_filters && peer->filters.seed == head->seed &&
+        mqtt_filters_apply(&peer->filters, head->report, changes)) {
+        return;
+    }
+    mqtt_filters_load(&peer->filters, head->seed, head->report, span_str(""));
+    peer->has_filters = false;
+    if (head->seed != 0 && mqtt_now_ns(s) >= peer->ask_at_ns) {
+        const struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_FILTERS_WANTED);
+        send_to(s, peer->node_id, peer->worker, &b.head, span_str(""));
+        peer->ask_at_ns = after_ms(s, ASK_INTERVAL_MS);
+    }
+}
+
+static void send_filters(struct mqtt_service *s, const Cluster__CourierHead *question)
+{
+    struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_FILTERS);
+    b.head.seed = s->direct.filters.seed;
+    b.head.report = s->direct.filters.version;
+    struct buf all = {0};
+    mqtt_filters_put(&s->direct.filters, &all);
+    session_relay_send(s->sessions, question->asking_node, question->asking_worker, &b.head, &all);
+}
+
+static void take_filters(struct mqtt_service *s, const Cluster__CourierHead *head, struct span all)
+{
+    struct mqtt_peer *peer = map_get(&s->peers.interested, asker_of(head));
+    if (peer && !peer->has_filters && peer->filters.seed == head->seed &&
+        peer->filters.version <= head->report) {
+        mqtt_filters_load(&peer->filters, head->seed, head->report, all);
+        peer->has_filters = true;
+    }
+}
+
+static void note_interests(struct mqtt_service *s, const Cluster__CourierHead *head, struct span changes)
 {
     const struct session_cluster *own = &s->shared->cluster;
-    const uint64_t id = (uint64_t)head->asking_node << 32 | head->asking_worker;
+    const uint64_t id = asker_of(head);
     if (head->value == 0 || (head->asking_node == own->node_id && head->asking_worker == own->worker)) {
         peer_forget(s, id);
         return;
@@ -205,10 +261,12 @@ static void note_interests(struct mqtt_service *s, const Cluster__CourierHead *h
     if (!peer) {
         peer = mem_alloc(sizeof(*peer));
         *peer = (struct mqtt_peer){.node_id = head->asking_node, .worker = head->asking_worker};
+        mqtt_filters_init(&peer->filters, 0, 0);
         map_put(&s->peers.interested, id, peer);
     }
     peer->interests = head->value;
     peer->expires_ns = after_ms(s, INTEREST_LIFETIME_MS);
+    note_filters(s, peer, head, changes);
 }
 
 static bool must_wait(struct mqtt_service *s, const struct visit *v)
@@ -266,7 +324,7 @@ static void be_visited(struct mqtt_service *s, const Cluster__CourierHead *head,
     v->head.key = v->head.vhost = v->head.routing_key = (ProtobufCBinaryData){0};
     list_add_tail(&s->peers.held, &v->link);
     if (head->kind == CLUSTER__COURIER_KIND__MQTT_INTEREST) {
-        note_interests(s, head);
+        note_interests(s, head, payload);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_HELLO && s->peers.announce_at_ns != UINT64_MAX) {
         s->peers.announce_at_ns = 0;
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_CLAIM && payload.len == sizeof(v->key)) {
@@ -288,6 +346,10 @@ void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead
         if (round && --round->unanswered == 0) {
             round_end(s, round);
         }
+    } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_FILTERS_WANTED) {
+        send_filters(s, head);
+    } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_FILTERS) {
+        take_filters(s, head, payload);
     } else if (head->kind <= CLUSTER__COURIER_KIND__MQTT_HELLO) {
         be_visited(s, head, payload);
     }

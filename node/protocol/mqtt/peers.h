@@ -4,6 +4,7 @@
 // A round is a packet that visits every worker of every live node. The last worker of each node answers. A
 // node that does not answer in time is passed over.
 #pragma once
+#include "node/protocol/mqtt/filters.h"
 #include "node/session/relay.h"
 
 struct mqtt_client;
@@ -24,6 +25,10 @@ struct mqtt_round {
 struct mqtt_peer {
     uint32_t node_id, worker;
     uint64_t interests;
+    struct mqtt_filters
+        filters;  // Without `has_filters`, it only tells the newest version that was heard of.
+    bool has_filters;
+    uint64_t ask_at_ns;   // It is not asked for them again before then.
     uint64_t expires_ns;  // It is forgotten unless it repeats its interests before then.
     struct buf messages;  // To be sent at the end of the turn.
     uint32_t messages_count;
@@ -38,6 +43,7 @@ struct mqtt_peers {
     uint64_t claimed_at;      // The greatest mqtt_request.claimed_at that this worker has seen.
     uint64_t announce_at_ns;  // UINT64_MAX while this worker has no interests.
     bool has_greeted;
+    bool has_announced_filters;  // Its last announcement had some.
 };
 
 void mqtt_peers_init(struct mqtt_service *s);

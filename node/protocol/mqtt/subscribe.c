@@ -352,6 +352,7 @@ static void unsubscribe(struct mqtt_client *c)
         return;
     }
     struct mqtt_source *shared = c->request->left = sub->source;
+    c->request->has_left_direct |= sub->node != NULL;
     mqtt_subscription_free(sub);
     if (shared) {
         shared->shared = NULL;
@@ -394,7 +395,7 @@ static void next_filter(struct mqtt_client *c)
     const bool is_subscribe = r->packet.type == MQTT_SUBSCRIBE;
     r->attempts = 0;
     if (!mqtt_filter_next(&r->filters, &r->terms.filter, is_subscribe ? &r->terms.options : NULL)) {
-        mqtt_session_save_then(c, is_subscribe ? after_saving : answer);
+        mqtt_session_save_then(c, is_subscribe || r->has_left_direct ? after_saving : answer);
     } else if (!session_vhost(&c->session)) {
         mqtt_close(c, MQTT_ADMINISTRATIVE, "the vhost is deleted");
     } else if (!mqtt_topic_fits(r->terms.filter) || !mqtt_filter_is_valid(r->terms.filter)) {

@@ -94,6 +94,9 @@ static void *start(const struct protocol_setup *setup)
     map_init_bytes(&s->clients);
     map_init_bytes(&s->unchecked);
     map_init_borrowed(&s->direct.nodes);
+    uint64_t seed;
+    s->shared->random(&seed, sizeof(seed));
+    mqtt_filters_init(&s->direct.filters, seed | 1, 0);
     mqtt_store_init(s);
     mqtt_peers_init(s);
     s->delivered.exchange = span_str(s->settings.exchange);
