@@ -82,6 +82,7 @@ struct client_style choose_publisher(struct run *run, const struct route *route,
     style.transient_one_in = run_chance(run, 4) ? 3 : 0;
     if (protocol == &client_stream) {
         style.has_reference = run_chance(run, 2);
+        style.user = style.has_reference ? USER_APP : USER_WRITER;  // Asking for a sequence is reading.
     } else if (has_transactions(protocol) && run_chance(run, 4)) {
         style.publishing = PUBLISH_TRANSACTED;
     } else if (run_chance(run, 6)) {
@@ -115,7 +116,7 @@ static void choose_subscription(const struct run *run, struct sink *sink, struct
 {
     const bool is_persistent = sink->kind == SINK_SESSION;
     const bool is_at_most_once = run_chance(run, is_persistent ? 8 : 2);
-    style->mqtt.client_id = sink->name;
+    style->mqtt.client_id = sink->is_shared ? NULL : sink->name;
     style->mqtt.is_persistent = is_persistent;
     style->mqtt.subscribe_qos = is_at_most_once ? 0 : (uint8_t)run_between(run, 1, 2);
     style->is_auto_ack = is_at_most_once;
@@ -163,6 +164,15 @@ struct client_style choose_consumer(struct run *run, struct sink *sink,
 
 // ---- intruders ----
 
+static const char *session_of(const struct run *run, const struct sink *sink)
+{
+    uint32_t i = 0;
+    while (run->clients[i]->style.sink != sink) {
+        i++;
+    }
+    return sink->is_shared ? run->clients[i]->name : sink->name;
+}
+
 void choose_intruder(struct run *run, const struct route *route, struct sink *sink)
 {
     struct client_style style;
@@ -180,7 +190,7 @@ void choose_intruder(struct run *run, const struct route *route, struct sink *si
         style.uses_get = style.mqtt.is_persistent = false;
         // It tries to discard a persistent session by a clean start, and any other subscription to read
         // along.
-        style.mqtt.client_id = sink->kind == SINK_SESSION ? sink->name : NULL;
+        style.mqtt.client_id = sink->kind == SINK_SESSION ? session_of(run, sink) : NULL;
     }
     style.is_intruder = true;
     style.habits = 0;

@@ -5,8 +5,6 @@
 
 // Without faults, every request is answered within this time.
 #define ANSWER_NS (5 * SIM_S)
-// While one node of three is down, the others answer a publish within this time.
-#define ANSWER_IN_OUTAGE_NS (15 * SIM_S)
 // For the delays of the network, and for the ticks at which the checks run.
 #define SLACK_NS (400 * SIM_MS)
 // No consequence of a failure comes later than this, as the refusal of a change without a majority does.
@@ -62,8 +60,8 @@ static void check_heartbeats(const struct client *c)
 
 static bool is_overdue_in_outage(const struct client *c, uint64_t sent_ns)
 {
-    return c->run->keeps_majority && !c->is_stalled &&
-           run_now(c->run) > max_u64(sent_ns, c->reading_ns) + ANSWER_IN_OUTAGE_NS &&
+    return c->run->outage_answer_ns > 0 && !c->is_stalled &&
+           run_now(c->run) > max_u64(sent_ns, c->reading_ns) + c->run->outage_answer_ns &&
            !run_node_has_failed_since(c->run, c->current->node, c->connected_ns);
 }
 

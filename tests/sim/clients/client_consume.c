@@ -174,6 +174,9 @@ struct message *client_delivered(struct client *c, const struct delivery *d)
     }
     client_log(c, "gets message %u from %s%s%s", m->id, sink->name, d->is_redelivered ? ", redelivered" : "",
                d->is_retained ? ", retained" : "");
+    if (operator_has_revoked(c->run, c->style.user, c->style.vhost, m->sent_ns)) {
+        client_violation(c, "gets message %u after its user has lost the permission", m->id);
+    }
     if (d->is_settled) {
         ledger_settle(m, sink, OUTCOME_ACCEPT);
     } else {

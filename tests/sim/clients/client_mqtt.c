@@ -264,7 +264,13 @@ static void send_filter(struct client *c, enum mqtt_type type)
     c->scratch.len = 0;
     buf_u16be(&c->scratch, SUBSCRIBE_ID);
     put_properties(c, &(struct buf){0});
-    mqtt_put_binary(&c->scratch, topic_of(c->style.sink->key, filter));
+    struct buf text = {0};
+    if (c->style.sink->is_shared) {
+        buf_printf(&text, "$share/%s/", c->style.sink->name);
+    }
+    buf_span_bytes(&text, topic_of(c->style.sink->key, filter));
+    mqtt_put_binary(&c->scratch, buf_span(&text));
+    buf_deinit(&text);
     if (type == MQTT_SUBSCRIBE) {
         buf_u8(&c->scratch, c->style.mqtt.subscribe_qos);
     }
@@ -317,9 +323,11 @@ static void on_publish(struct client *c, const struct mqtt_publish *p)
         client_hold(c, NULL, tag);
         return;
     }
+    // What one member of a shared subscription leaves goes to another, for which it is no duplicate.
+    const bool is_redelivered = (p->qos == 1 && p->is_duplicate) || sink->is_shared;
     const struct delivery d = {.body = p->payload,
                                .tag = tag,
-                               .is_redelivered = p->qos == 1 && p->is_duplicate,
+                               .is_redelivered = is_redelivered,
                                .is_settled = p->qos == 0,
                                .is_retained = p->is_retained,
                                .may_repeat_after_failure = p->qos != 2 || !sink->is_exactly_once};

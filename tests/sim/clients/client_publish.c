@@ -139,6 +139,14 @@ static void remove_pending(struct client *c, uint32_t index)
     memmove(&c->pending[index], &c->pending[index + 1], (c->pending_count - index) * sizeof(c->pending[0]));
 }
 
+static void confirm(struct client *c, struct message *m)
+{
+    if (operator_has_revoked(c->run, c->style.user, c->style.vhost, m->sent_ns)) {
+        client_violation(c, "has message %u confirmed after its user has lost the permission", m->id);
+    }
+    ledger_confirm(&c->run->ledger, m);
+}
+
 // A replicated queue refuses nothing unless the publisher's own node has lost its session there.
 static void check_refusal(struct client *c, const struct publication *p)
 {
@@ -164,7 +172,7 @@ void client_answered(struct client *c, uint64_t first, uint64_t last, bool is_co
         is_known = true;
         client_log(c, "has message %u %s", p->message->id, is_confirmed ? "confirmed" : "refused");
         if (is_confirmed) {
-            ledger_confirm(&c->run->ledger, p->message);
+            confirm(c, p->message);
         } else {
             check_refusal(c, p);
         }
@@ -230,7 +238,7 @@ void client_committed(struct client *c)
     }
     client_log(c, "has %s", c->is_rolling_back ? "rolled back" : "committed");
     for (uint32_t i = 0; i < c->pending_count && !c->is_rolling_back; i++) {
-        ledger_confirm(&c->run->ledger, c->pending[i].message);
+        confirm(c, c->pending[i].message);
     }
     c->pending_count = 0;
     c->is_committing = false;

@@ -14,6 +14,8 @@ struct wire {
     enum publisher_state publishers[CLIENT_ROUTES_MAX];
     uint8_t subscription;
     uint32_t credit;  // In chunks.
+    bool is_querying;
+    uint32_t sequence_min;  // What the answer to that query must have reached.
 };
 
 // The correlation id says which publisher a request is about.
@@ -147,6 +149,40 @@ static void on_answers(struct client *c, struct reader *r, bool is_confirmed)
     }
 }
 
+static uint32_t last_confirmed(const struct client *c, const struct route *route)
+{
+    const struct ledger *l = &c->run->ledger;
+    for (uint32_t id = l->messages_count; id > 0; id--) {
+        const struct message *m = l->messages[id - 1];
+        if (m->publisher == c->index && m->route == route && m->state == MESSAGE_CONFIRMED) {
+            return id;
+        }
+    }
+    return 0;
+}
+
+static void query_sequence(struct client *c)
+{
+    struct wire *w = c->wire;
+    w->is_querying = true;
+    w->sequence_min = last_confirmed(c, c->style.routes[0]);
+    const size_t at = begin_request(c, STREAM_KEY_QUERY_SEQUENCE, 0);
+    put_text(c, c->name);
+    put_text(c, c->style.routes[0]->key);
+    end_frame(c, at);
+}
+
+static void on_sequence(struct client *c, uint16_t code, uint64_t sequence)
+{
+    struct wire *w = c->wire;
+    w->is_querying = false;
+    if (code != STREAM_CODE_OK) {
+        client_check_reason(c, "no sequence");
+    } else if (sequence < w->sequence_min) {
+        client_violation(c, "is told a sequence below %u, which was confirmed", w->sequence_min);
+    }
+}
+
 // ---- consuming ----
 
 static void subscribe(struct client *c)
@@ -174,6 +210,9 @@ static void tick(struct client *c)
 {
     struct wire *w = c->wire;
     declare_publishers(c);
+    if (c->style.has_reference && !w->is_querying && c->run->phase == RUN_LOADED && run_chance(c->run, 8)) {
+        query_sequence(c);
+    }
     if (c->consumer == CONSUMER_ACTIVE && w->credit == 0) {
         w->credit = c->run->phase == RUN_LOADED ? c->style.prefetch : CLIENT_PREFETCH_MAX;
         const size_t at = stream_frame_begin(&c->out, STREAM_KEY_CREDIT, 1);
@@ -251,6 +290,8 @@ static void on_response(struct client *c, enum stream_key key, struct reader *r)
     const uint16_t code = reader_u16be(r);
     if (key == STREAM_KEY_DECLARE_PUBLISHER) {
         on_declared(c, correlation, code);
+    } else if (key == STREAM_KEY_QUERY_SEQUENCE) {
+        on_sequence(c, code, reader_u64be(r));
     } else if (key == STREAM_KEY_SUBSCRIBE && code == STREAM_CODE_NOT_AVAILABLE) {
         client_cancelled(c, "no subscription, as its stream is not available");
     } else if (code != STREAM_CODE_OK) {

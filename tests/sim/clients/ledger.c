@@ -153,7 +153,10 @@ static void check_order(struct ledger *l, const struct message *m, const struct 
         reading->last[m->publisher] = m;
         return;
     }
-    if (sink->is_unordered || (sink->is_forwarded && run_has_failed_since(l->run, m->sent_ns))) {
+    // Another node publishes the will of a client on a silent node, which may still have messages of that
+    // client.
+    const bool may_be_late = sink->is_forwarded || (last->is_will && !m->is_will);
+    if (sink->is_unordered || (may_be_late && run_has_failed_since(l->run, m->sent_ns))) {
         return;
     }
     if (m->is_will && m->is_will_accepted) {

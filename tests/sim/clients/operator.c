@@ -55,22 +55,73 @@ static void purge(struct run *run, struct sink *sink)
     command(run, queue_request("purge_queue", sink, NULL), on_purged, sink);
 }
 
+static void on_put_back(void *ctx, const json_t *answer)
+{
+    struct run *run = ctx;
+    run->is_still_removed |= !run_answer_is_ok(answer);
+    on_disruption_ended(run, answer);
+}
+
 static void on_deleted(void *ctx, const json_t *answer)
 {
-    (void)answer;
-    run_import(ctx, on_disruption_ended, ctx);
+    struct run *run = ctx;
+    run->is_still_removed |= !run_answer_is_ok(answer);
+    run_import(run, on_put_back, run);
 }
 
 static void delete_and_declare(struct run *run, struct sink *sink)
 {
-    if (run->deleted_sinks >> sink->index & 1) {
+    if ((run->deleted_sinks >> sink->index & 1) || run->revoked_user) {
         return;
     }
+    run->needs_import = true;
     run->deleted_sinks |= 1u << sink->index;
     ledger_open_excuse(&run->ledger, sink);
     run->disruptions++;
     command(run, queue_request("delete_queue", sink, NULL), on_deleted, run);
 }
+
+// ---- permissions ----
+
+static void on_grant_due(struct sim *s, void *arg, uint64_t unused)
+{
+    (void)s;
+    (void)unused;
+    struct run *run = arg;
+    run->revoked_ns = 0;
+    run_import(run, on_put_back, run);
+}
+
+static void on_revoked(void *ctx, const json_t *answer)
+{
+    struct run *run = ctx;
+    run->revoked_ns = run_answer_is_ok(answer) ? run_now(run) : 0;
+    run->is_still_removed |= !run_answer_is_ok(answer);
+    sim_at(run->sim, run_between(run, SIM_S, 3 * SIM_S), on_grant_due, run, 0);
+}
+
+// It happens at most once, and never beside another import, which would give the permissions back.
+static void revoke(struct run *run)
+{
+    if (run->needs_import) {
+        return;
+    }
+    run->needs_import = true;
+    run->revoked_user = run_chance(run, 2) ? USER_READER : USER_WRITER;
+    run->disruptions++;
+    command(run, world_request("set_permissions", run->revoked_user, "^$", "^$", "^$", NULL), on_revoked,
+            run);
+}
+
+bool operator_has_revoked(const struct run *run, const char *user, const char *vhost, uint64_t since_ns)
+{
+    const uint64_t fault_ns = world_last_fault_ns(run->world, RUN_FAILURES, 0);
+    return run->revoked_ns != 0 && run->revoked_ns + RUN_SPREAD_NS < since_ns &&
+           (fault_ns == 0 || fault_ns + RUN_RECOVERY_NS < run->revoked_ns) &&
+           strcmp(user, run->revoked_user) == 0 && strcmp(vhost, NEAR_VHOST) == 0;
+}
+
+// ---- putting things back ----
 
 static void on_restored(void *ctx, const json_t *answer)
 {
@@ -85,14 +136,19 @@ static void on_restored(void *ctx, const json_t *answer)
         }
     }
     run->deleted_sinks = 0;
-    run->disrupted_ns = run_now(run);
+    run->needs_import = run->is_still_removed = false;
 }
 
-// The import after a deletion may have failed, or have been overtaken by it. So there is another at the end.
+// A removal that has timed out may overtake the import after it. So there is another import at the end.
 void operator_tick(struct run *run)
 {
-    if (run->deleted_sinks != 0 && run->phase == RUN_RECOVERING && run->commands_count == 0 &&
-        run_is_steady_since(run, run_now(run))) {
+    if (run->is_still_removed) {
+        run->disrupted_ns = run_now(run);
+    }
+    const bool has_recovered =
+        world_last_fault_ns(run->world, RUN_FAILURES, 0) + RUN_RECOVERY_NS < run_now(run);
+    if (run->needs_import && run->phase == RUN_RECOVERING && has_recovered && run->disruptions == 0 &&
+        run->commands_count == 0) {
         run->commands_count++;
         run_import(run, on_restored, run);
     }
@@ -177,6 +233,8 @@ static void act(struct run *run, enum operator_action action, struct sink *sink)
         purge(run, sink);
     } else if (action == OPERATOR_DELETE && is_queue) {
         delete_and_declare(run, sink);
+    } else if (action == OPERATOR_REVOKE) {
+        revoke(run);
     } else if (action == OPERATOR_POLICY) {
         change_policy(run);
     } else if (action == OPERATOR_CLOSE) {

@@ -181,7 +181,7 @@ static void advance_set_up(struct run *run, struct buf *why)
 
 static bool has_recovered(struct run *run, struct buf *why)
 {
-    if (!run_is_steady_since(run, run_now(run)) || run->deleted_sinks != 0) {
+    if (!run_is_steady_since(run, run_now(run)) || run->needs_import) {
         buf_printf(why, "a fault or an operator's command has not ended");
         return false;
     }

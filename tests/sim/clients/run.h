@@ -37,7 +37,8 @@ enum operator_action {
     OPERATOR_CLOSE = 1 << 3,
     OPERATOR_TRANSFER = 1 << 4,
     OPERATOR_RESTART_LINK = 1 << 5,
-    OPERATOR_ALL = (1 << 6) - 1,
+    OPERATOR_REVOKE = 1 << 6,  // Takes a user's permissions away for a while.
+    OPERATOR_ALL = (1 << 7) - 1,
 };
 
 struct run {
@@ -55,18 +56,22 @@ struct run {
     uint32_t aimed_faults;       // The kinds that run_aim_fault chooses from.
     uint32_t aimed_faults_left;  // How many more it injects.
     uint32_t large_bodies_left;
-    bool keeps_majority;               // At most one node fails, so that the others must go on answering.
-    bool has_quorum_sessions;          // The queues of persistent MQTT sessions are quorum queues.
+    uint64_t outage_answer_ns;  // Unless 0, only one node fails, and the others must answer within this time.
+    bool has_quorum_sessions;   // The queues of persistent MQTT sessions are quorum queues.
     void (*on_load)(struct run *run);  // Called when the load begins. May be NULL.
 
     uint32_t commands_count;  // Requests that the phases wait for.
     uint32_t listings_left;   // In RUN_DRAINING, the vhosts that have not been seen empty.
     uint32_t links_running;
-    uint64_t ready_ns;       // Since when the consumers and links have been ready for the load, or 0.
-    uint32_t disruptions;    // Operators' commands under way that count as failures.
-    uint64_t disrupted_ns;   // When the last of them ended.
-    uint32_t deleted_sinks;  // Bit i is set until sink i is known to exist again.
-    struct buf backlog;      // What the last listing of queues has shown.
+    uint64_t ready_ns;         // Since when the consumers and links have been ready for the load, or 0.
+    uint32_t disruptions;      // Operators' commands under way that count as failures.
+    uint64_t disrupted_ns;     // When the last of them ended.
+    uint32_t deleted_sinks;    // Bit i is set until sink i is known to exist again.
+    bool needs_import;         // The operator has removed something that the definitions have.
+    bool is_still_removed;     // A removal or the import after it has failed, which counts as a failure.
+    const char *revoked_user;  // The user whose permissions in the near vhost are being taken away, or NULL.
+    uint64_t revoked_ns;       // When that was answered. It is 0 before, and once they are being given back.
+    struct buf backlog;        // What the last listing of queues has shown.
 };
 
 struct run *run_create(struct world *w);
@@ -96,6 +101,8 @@ void run_aim_fault(struct run *run, uint32_t node, uint64_t within_ns);
 
 void operator_start(struct run *run);
 void operator_tick(struct run *run);
+// Whether every node has known since before `since_ns` that the user has no permissions in that vhost.
+bool operator_has_revoked(const struct run *run, const char *user, const char *vhost, uint64_t since_ns);
 
 // ---- time and chance ----
 

@@ -42,6 +42,8 @@ struct sink {
     bool is_fragile;                // A failure may lose messages on the way here.
     bool is_forwarded;              // A failure may repeat and reorder messages on the way here.
     bool is_unordered;
+    bool
+        is_shared;  // Several MQTT sessions share the subscription, and the sink's name is that of the group.
     bool is_exactly_once;  // MQTT's QoS 2 holds here even if nodes fail.
     uint64_t deadline_ns;  // A confirmed message must arrive within this time. 0: by the end of the run.
 };

@@ -23,6 +23,9 @@ static struct run *prepare(struct world *w)
     run->aimed_faults = WORLD_KILL | WORLD_POWER_CUT | WORLD_PAUSE | WORLD_CUT_OFF | WORLD_MEMORY_ALARM;
     run->aimed_faults_left = run_pick(run, 3);
     run->operator_actions = run_chance(run, 2) ? run_pick(run, OPERATOR_ALL + 1) & ~OPERATOR_DELETE : 0;
+    if (!run_chance(run, 3)) {
+        run->operator_actions &= ~OPERATOR_REVOKE;  // It makes a run longer.
+    }
     if (run_chance(run, 4)) {
         workload_forbid_faults(run);
         run->operator_actions &= ~(OPERATOR_CLOSE | OPERATOR_RESTART_LINK);

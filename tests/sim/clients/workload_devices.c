@@ -29,7 +29,11 @@ void workload_devices(struct run *run)
     for (uint64_t left = run_between(run, 1, 3); left > 0; left--) {
         struct sink *sink = topology_sink(t, NEAR_VHOST, choose_sink_kind(run));
         topology_subscribe(t, sink, run_chance(run, 2) ? "plant.#" : "plant.*.state");
+        sink->is_shared = sink->kind == SINK_SESSION && run_chance(run, 4);
         add_client(run, choose_consumer(run, sink, NULL));
+        if (sink->is_shared) {
+            add_client(run, choose_consumer(run, sink, NULL));
+        }
         if (sink->kind == SINK_SESSION && run_chance(run, 3)) {
             choose_intruder(run, NULL, sink);
         }

@@ -12,6 +12,8 @@ static void on_outage_due(struct sim *s, void *arg, uint64_t unused)
     struct run *run = arg;
     const uint32_t leader = world_queue_leader(run->world, NEAR_VHOST, run->topology.sinks[0].name);
     const uint32_t fault = run_pick_bit(run, WORLD_KILL | WORLD_POWER_CUT | WORLD_RESTART);
+    // A process that has ended is known to be down at once, and a silent machine after 10 s.
+    run->outage_answer_ns = fault == WORLD_POWER_CUT ? 15 * SIM_S : 5 * SIM_S;
     world_inject(run->world, (enum world_fault)fault, leader != 0 ? leader : 1, 0, OUTAGE_NS);
 }
 
@@ -39,7 +41,6 @@ void workload_outage(struct run *run)
     world_forbid(run->world, WORLD_TRANSFER | WORLD_REPLICAS);
     run->operator_actions = 0;
     run->load_ns = OUTAGE_NS;
-    run->keeps_majority = true;
     run->on_load = on_load;
 
     // Only the stream protocol refuses messages for a stream that is down. The others wait for it.

@@ -41,8 +41,13 @@ static void add_length_limit(struct run *run, struct sink *sink, struct route *r
 // A worker publishes on the channel on which it consumes.
 static void add_consumers(struct run *run, struct sink *sink, const struct route *route)
 {
-    for (uint64_t left = run_between(run, 1, 2); left > 0; left--) {
+    const bool has_single_active = sink->kind != SINK_STREAM && run_chance(run, 6);
+    if (has_single_active) {
+        json_object_set_new(sink->arguments, "x-single-active-consumer", json_true());
+    }
+    for (uint64_t left = has_single_active ? 2 : run_between(run, 1, 2); left > 0; left--) {
         struct client_style style = choose_consumer(run, sink, NULL);
+        style.uses_get &= !has_single_active;
         if (sink->dead_letters && !style.is_auto_ack) {
             style.outcomes |= 1u << OUTCOME_DISCARD;
         }
