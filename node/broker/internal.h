@@ -147,6 +147,7 @@ struct broker {
     struct rng rng;  // For the random exchange types.
     const struct broker_observer *observer;  // May be NULL.
     struct buf author;                       // Of broker_act_for.
+    struct map parameter_authors;            // A stored user's name -> a list of the parameters that it has set.
 };
 
 // projection.c
@@ -226,6 +227,10 @@ void parameters_deinit(struct broker *b);
 // vhost_parameters.c, link_records.c, watch.c
 void vhost_parameter_told(struct broker_vhost *v, const struct meta_change *c);
 void vhost_parameters_deinit(struct broker_vhost *v);
+// For the command that deletes or creates a user. Adds the changes that keep the parameters which have an author
+// of that name from passing to a later user. It adds as many as fit, and the first function says if all do.
+bool vhost_parameters_can_disown(struct broker *b, struct span user);
+void vhost_parameters_disown(struct broker *b, struct meta_command *c, struct span user);
 void link_record_told(struct broker *b, const struct meta_change *c);
 void link_records_deinit(struct broker *b);
 void watchers_tell(struct broker *b, const struct meta_change *c);  // NULL: everything has been loaded.

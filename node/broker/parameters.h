@@ -27,9 +27,10 @@ void broker_parameter_put_new(struct broker *b, const char *name, const json_t *
 struct broker_parameter {
     const char *component, *name;
     const json_t *value;
-    const char *author;       // The user who set it. Empty for an operator.
-    bool is_author_external;  // A stored user of that name is somebody else.
-    uint64_t version;         // Rises with every change.
+    const char *author;  // The user who set it. Empty for an operator.
+    // A stored user of that name is somebody else: the author is of another back end, or has been deleted.
+    bool is_author_external;
+    uint64_t version;  // Rises with every change.
 };
 typedef void broker_parameter_fn(void *ctx, const struct broker_parameter *p);
 

@@ -212,6 +212,7 @@ struct broker *broker_create(const struct broker_config *config)
     b->subscriber = (struct meta_subscriber){.change = on_change, .reset = on_reset, .loaded = on_loaded, .ctx = b};
     map_init_bytes(&b->vhosts);
     map_init_bytes(&b->users);
+    map_init_bytes(&b->parameter_authors);
     map_init_bytes(&b->parameters);
     map_init_bytes(&b->records);
     map_init_bytes(&b->links);
@@ -250,5 +251,6 @@ void broker_destroy(struct broker *b)
     matcher_deinit(&b->matcher);
     free(b->route);
     buf_deinit(&b->author);
+    map_deinit(&b->parameter_authors);
     free(b);
 }

@@ -168,6 +168,30 @@ void user_record_put(struct meta_command *c, const struct broker_user_info *u)
     buf_deinit(&payload);
 }
 
+// The shovels and upstreams of a user must not pass to a later user of that name. They are marked when the user is
+// deleted, and any that an import or an earlier version has left are marked when the name is taken again.
+static void disown_when_deleted(struct broker *b, struct meta_command *c, const struct meta_path *path, bool is_new)
+{
+    (void)is_new;
+    vhost_parameters_disown(b, c, path->names[1]);
+}
+
+static void disown_when_created(struct broker *b, struct meta_command *c, const struct meta_path *path, bool is_new)
+{
+    if (is_new) {
+        vhost_parameters_disown(b, c, path->names[1]);
+    }
+}
+
+static bool may_take_name(struct broker *b, const struct meta_path *path, struct buf *why)
+{
+    const bool fits = vhost_parameters_can_disown(b, path->names[1]);
+    if (!fits) {
+        buf_printf(why, "a former user of this name has left too many shovels and upstreams; delete some first");
+    }
+    return fits;
+}
+
 void broker_user_put(struct broker *b, const struct broker_user_info *u, uint32_t parts, enum broker_put how,
                      broker_done_fn *done, void *ctx)
 {
@@ -178,7 +202,7 @@ void broker_user_put(struct broker *b, const struct broker_user_info *u, uint32_
     }
     Warren__UserRecord r;
     Warren__Limit limits[2];
-    struct record_edit edit = {.path = path_user(span_str(u->name)), .fields = &r.base, .how = how};
+    struct record_edit edit = {.path = path_user(span_str(u->name)), .fields = &r.base, .how = how, .fits = may_take_name, .extend = disown_when_created};
     edit.mask = fill_record(&r, limits, u, parts);
     if (parts != USER_PASSWORD) {
         edit.feature = "user tags and limits";
@@ -190,5 +214,7 @@ void broker_user_put(struct broker *b, const struct broker_user_info *u, uint32_
 
 void broker_user_delete(struct broker *b, const char *name, broker_done_fn *done, void *ctx)
 {
-    record_edit(b, &(struct record_edit){.path = path_user(span_str(name)), .how = PUT_EXISTING}, done, ctx);
+    const struct record_edit edit = {
+        .path = path_user(span_str(name)), .how = PUT_EXISTING, .extend = disown_when_deleted};
+    record_edit(b, &edit, done, ctx);
 }

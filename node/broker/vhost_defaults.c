@@ -117,6 +117,7 @@ static void put_user(struct broker *b, struct meta_command *c, const char *vhost
             user.password = password_hash(b->config.password_algorithm, span_str(d->password));
         }
         user_record_put(c, &user);
+        vhost_parameters_disown(b, c, span_str(d->name));
     }
     const struct broker_permission permission = {
         .user = d->name,

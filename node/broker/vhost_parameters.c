@@ -8,11 +8,45 @@ struct parameter {
     struct broker_parameter pub;  // Points into the other fields.
     char *component, *name, *author;
     json_t *value;
+    struct broker_vhost *vhost;
+    size_t record_bytes;
+    struct list in_author;  // Of a list in broker.parameter_authors, or alone.
 };
+
+// What a command that deletes or creates a user spends on that user's parameters. The second number is more
+// than a put needs beside its record and the names in its path.
+enum { DISOWN_BYTES_MAX = 1 << 20, PUT_BYTES = 64 };
+
+static void join_author(struct parameter *p)
+{
+    struct map *authors = &p->vhost->broker->parameter_authors;
+    list_init(&p->in_author);
+    if (p->author[0] == '\0' || p->pub.is_author_external) {
+        return;
+    }
+    struct list *own = map_get_bytes(authors, span_str(p->author));
+    if (!own) {
+        own = mem_alloc(sizeof(*own));
+        list_init(own);
+        map_put_bytes(authors, span_str(p->author), own);
+    }
+    list_add_tail(own, &p->in_author);
+}
+
+static void leave_author(struct parameter *p)
+{
+    struct map *authors = &p->vhost->broker->parameter_authors;
+    list_remove(&p->in_author);
+    const struct list *own = map_get_bytes(authors, span_str(p->author));
+    if (own && list_is_empty(own)) {
+        free(map_remove_bytes(authors, span_str(p->author)));
+    }
+}
 
 static void parameter_free(struct parameter *p)
 {
     if (p) {
+        leave_author(p);
         free(p->component);
         free(p->name);
         free(p->author);
@@ -52,6 +86,9 @@ void vhost_parameter_told(struct broker_vhost *v, const struct meta_change *c)
     parameter_free(map_remove_bytes(by_name, name));
     struct parameter *p = c->is_deleted ? NULL : parameter_create(component, name, c);
     if (p) {
+        p->vhost = v;
+        p->record_bytes = c->payload.len;
+        join_author(p);
         map_put_bytes(by_name, name, p);
     }
 }
@@ -129,6 +166,49 @@ void broker_vhost_parameter_put(struct broker *b, const char *vhost, const struc
                                      .is_of_fourth_level = true};
     record_edit(b, &edit, done, ctx);
     free(json);
+}
+
+static size_t disown_bytes(const struct parameter *p)
+{
+    return p->record_bytes + strlen(p->vhost->name) + strlen(p->component) + strlen(p->name) + PUT_BYTES;
+}
+
+bool vhost_parameters_can_disown(struct broker *b, struct span user)
+{
+    struct list *own = map_get_bytes(&b->parameter_authors, user);
+    size_t bytes = 0;
+    if (own) {
+        list_each(item, own)
+        {
+            bytes += disown_bytes(list_entry(item, struct parameter, in_author));
+        }
+    }
+    return bytes <= DISOWN_BYTES_MAX;
+}
+
+void vhost_parameters_disown(struct broker *b, struct meta_command *c, struct span user)
+{
+    struct list *own = map_get_bytes(&b->parameter_authors, user);
+    if (!own) {
+        return;
+    }
+    Warren__ParameterRecord mark = WARREN__PARAMETER_RECORD__INIT;
+    mark.is_author_external = true;
+    struct buf payload = {0};
+    size_t bytes = 0;
+    list_each(item, own)
+    {
+        const struct parameter *p = list_entry(item, struct parameter, in_author);
+        bytes += disown_bytes(p);
+        if (bytes > DISOWN_BYTES_MAX) {
+            break;
+        }
+        const struct meta_path path = path_vhost_parameter(p->vhost->name, p->component, span_str(p->name));
+        payload.len = 0;
+        record_merge(&payload, record_find(b, &path), &mark.base, RECORD_FIELD(3));
+        meta_put(c, &path, buf_span(&payload), META_IF_VERSION, p->pub.version);
+    }
+    buf_deinit(&payload);
 }
 
 static void on_deleted(struct op *op, const struct meta_result *r)

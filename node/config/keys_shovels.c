@@ -47,6 +47,7 @@ const struct config_key config_shovel_keys[] = {
     {"*.dest-stamp-message-id", KEY_TEXT(texts[25]), NULL, "`offset` or `content` gives each message an id."},
     {"*.ack-mode", KEY_TEXT(texts[26]), NULL, "`on-confirm`, `on-publish` or `no-ack`."},
     {"*.reconnect-delay", KEY_TEXT(texts[27]), NULL, "The seconds to wait after a failure."},
+    {"*.dest-unroutable", KEY_TEXT(texts[28]), NULL, "`keep` or `drop` messages that have no route."},
     KEY_END,
 };
 static_assert(sizeof(config_shovel_keys) / sizeof(config_shovel_keys[0]) == CONFIG_SHOVEL_KEYS + 1,

@@ -3,7 +3,7 @@
 #pragma once
 #include "node/config/rules.h"
 
-enum { CONFIG_SHOVEL_KEYS = 28 };
+enum { CONFIG_SHOVEL_KEYS = 29 };
 
 struct config_shovel {
     char *name;

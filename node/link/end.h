@@ -56,6 +56,8 @@ struct link_message {
     struct span exchange, routing_key;
     struct span header;  // Checked. In any encoding (message.h), but LINK_AMQP09 delivers raw properties.
     struct span body;
+    // It may have been in its destination before, so a local end has no queue take it for a duplicate.
+    bool may_be_returning;
 };
 
 struct link_delivery {
@@ -113,9 +115,6 @@ MUST_USE bool link_end_check_uri(struct broker *b, enum link_protocol protocol, 
 // Whether the user is the operator or a stored administrator.
 bool link_user_is_privileged(struct broker *b, struct broker_caller user);
 
-// Checks the arguments of LINK_ATTACH_TARGET likewise.
-MUST_USE bool link_end_check_sections(struct span sections, struct buf *why);
-
 // ---- after `opened` -----------------------------------------------------------------------------
 
 struct link_peer {
@@ -142,9 +141,9 @@ enum link_action {
     LINK_CONSUME,
     // Deliveries may come until the answer. Those that are unsettled can still be settled.
     LINK_CANCEL,
-    // AMQP 1.0 only: `name` is the address to which the end publishes. The arguments may have the tables
-    // "properties", "application-properties" and "message-annotations", whose values are set in every
-    // message. That protocol has only this action and the two before it, and any refusal fails its end.
+    // AMQP 1.0 only: `name` is the address to which the end publishes. The arguments are values to set
+    // in every message (sections.h). That protocol has only this action and the two before it, and any
+    // refusal fails its end.
     LINK_ATTACH_TARGET,
 };
 

@@ -4,6 +4,30 @@
 #include "node/link/headers.h"
 #include "proto/amqp09/table.h"
 
+bool link_has_routing_keys(struct span headers)
+{
+    struct table_value value;
+    return table_find(headers, "CC", &value) || table_find(headers, "BCC", &value);
+}
+
+bool link_returns_to_death(const struct link_message *m)
+{
+    struct table_value deaths, death;
+    if (!table_find(message_headers_of(m->header), "x-death", &deaths) || deaths.type != TABLE_ARRAY) {
+        return false;
+    }
+    const char *key = m->exchange.len == 0 ? "queue" : "exchange";
+    const struct span destination = m->exchange.len == 0 ? m->routing_key : m->exchange;
+    for (struct table_reader r = array_reader_of(deaths.bytes); table_next(&r, NULL, &death);) {
+        struct span name;
+        if (death.type == TABLE_TABLE && table_find_string(death.bytes, key, &name) &&
+            span_equal(name, destination)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void link_edit_deinit(struct link_edit *e)
 {
     buf_deinit(&e->added);
@@ -33,6 +57,16 @@ void link_edit_prepend(struct link_edit *e, const char *key, struct span table)
 void link_edit_remove(struct link_edit *e, const char *key)
 {
     buf_bytes(&e->removed, (const void *)&key, sizeof(key));
+}
+
+void link_edit_drop_routing_keys(struct link_edit *e)
+{
+    struct table_value keys;
+    if (table_find(e->properties.headers, "CC", &keys)) {
+        table_put(&e->added, span_str("x-original-cc"), &keys);
+    }
+    link_edit_remove(e, "CC");
+    link_edit_remove(e, "BCC");
 }
 
 struct span link_edit_end(struct link_edit *e)

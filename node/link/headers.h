@@ -3,6 +3,12 @@
 #pragma once
 #include "node/link/end.h"
 
+// Whether a header table has CC or BCC.
+bool link_has_routing_keys(struct span headers);
+// Whether the header x-death says that the message has died in the queue that it is now sent to by name, or
+// after it was published to the same exchange.
+bool link_returns_to_death(const struct link_message *m);
+
 // Zeroed at first and reused for every message, so that no message allocates.
 struct link_edit {
     // The message's properties, which the caller may change, except for the headers.
@@ -24,5 +30,7 @@ static inline struct buf *link_edit_added(struct link_edit *e)
 void link_edit_prepend(struct link_edit *e, const char *key, struct span table);
 // `key` is borrowed until link_edit_end.
 void link_edit_remove(struct link_edit *e, const char *key);
+// Keeps the headers CC and BCC from routing the message to further queues. CC becomes x-original-cc.
+void link_edit_drop_routing_keys(struct link_edit *e);
 // Returns the new header, which is valid until the next link_edit_begin.
 struct span link_edit_end(struct link_edit *e);

@@ -56,6 +56,9 @@ struct link {
     void *run;       // The kind's own state.
 };
 
+enum { LINK_RECONNECT_MS_MIN = 1000 };
+#define LINK_STAYS_DOWN UINT64_MAX
+
 typedef void link_name_fn(void *ctx, const struct link_name *id);
 
 struct link_kind {
@@ -78,7 +81,8 @@ struct link_kind {
     // Whether a changed definition continues the same work. If not, the old link is retired and its saved
     // state is dropped. NULL means never.
     bool (*continues)(const json_t *before, const json_t *after);
-    // How long to wait after a failure. 0 leaves the link down until it is restarted or changed.
+    // How long to wait after a failure. The link waits at least LINK_RECONNECT_MS_MIN. With LINK_STAYS_DOWN
+    // it waits until it is restarted or changed.
     uint64_t (*reconnect_delay_ms)(const json_t *definition);
 
     // Begins one attempt to run, which goes on until `stop`. It must lead to link_running or link_fail.

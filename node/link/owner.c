@@ -7,6 +7,7 @@
 // that is down, and that a restart raises the epoch.
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/broker/nodes.h"
 #include "node/broker/parameters.h"
 #include "node/broker/vhosts.h"
@@ -234,8 +235,10 @@ static void note_failure(const struct review *r)
 {
     struct link_entry *e = r->entry;
     const uint64_t delay_ms = e->kind->reconnect_delay_ms(e->definition);
-    e->start_after_ns =
-        delay_ms == 0 && e->phase != ATTEMPT_RETIRING ? UINT64_MAX : links_after(r->links, delay_ms);
+    e->start_after_ns = UINT64_MAX;
+    if (delay_ms != LINK_STAYS_DOWN) {
+        e->start_after_ns = links_after(r->links, max_u64(delay_ms, LINK_RECONNECT_MS_MIN));
+    }
     link_entry_set_condition(e, LINK_IS_DOWN);
     if (e->phase != ATTEMPT_RETIRING && !e->is_complete && e->is_wanted) {
         link_entry_emit_status(e);

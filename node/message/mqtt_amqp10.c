@@ -143,11 +143,12 @@ static void put_bytes(struct buf *to, enum mqtt_property_id id, struct span byte
     mqtt_property_put(to, &(struct mqtt_property){.id = (uint8_t)id, .bytes = bytes});
 }
 
-// The topic says where the message was routed, so the two annotations for that are left out.
+// The topic says where the message was routed, so the annotations for that are left out.
 static bool is_shown_annotation(struct span name)
 {
     return span_starts_with(name, "x-") && !span_equal(name, span_str("x-exchange")) &&
-           !span_equal(name, span_str("x-routing-key")) && !span_equal(name, span_str(CONVERT_ORIGINAL));
+           !span_equal(name, span_str("x-routing-key")) && !span_equal(name, span_str(MQTT_TOPIC_HEADER)) &&
+           !span_equal(name, span_str(CONVERT_ORIGINAL));
 }
 
 static void put_user_properties(struct mqtt_message_buffers *buffers, const struct amqp10_value *map,

@@ -4,6 +4,7 @@
 #include "node/message/mqtt_message.h"
 
 // The headers in which AMQP 0-9-1 carries these two properties of MQTT.
+#define MQTT_TOPIC_HEADER "x-mqtt-topic"
 #define MQTT_REPLY_TOPIC_HEADER "x-reply-to-topic"
 #define MQTT_CORRELATION_HEADER "x-correlation-id"
 // RabbitMQ's text form of a float or double in a user property.

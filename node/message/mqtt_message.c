@@ -2,6 +2,7 @@
 #include "node/message/mqtt_message.h"
 #include "node/message/mqtt_amqp10.h"
 #include "proto/amqp09/table.h"
+#include "proto/amqp10/sections.h"
 #include "proto/mqtt/fields.h"
 #include "proto/mqtt/topic.h"
 #include <inttypes.h>
@@ -76,6 +77,12 @@ static void convert_property(const struct mqtt_property *from, struct convert_bu
     }
 }
 
+// A routing key does not tell a dot from a slash, and holds only the start of a long topic.
+static bool is_lost_in_key(struct span topic)
+{
+    return topic.len > MQTT_KEY_BYTES_MAX || (topic.len > 0 && memchr(topic.ptr, '.', topic.len));
+}
+
 static void convert(const struct convert_message *in, struct convert_buffers *buffers,
                     struct convert_message *out)
 {
@@ -84,6 +91,9 @@ static void convert(const struct convert_message *in, struct convert_buffers *bu
         m = (struct mqtt_message){0};
     }
     struct content_properties p = {.flags = PROPERTY_DELIVERY_MODE, .delivery_mode = m.qos > 0 ? 2 : 1};
+    if (is_lost_in_key(m.topic)) {
+        table_put_string(&buffers->table, MQTT_TOPIC_HEADER, m.topic);
+    }
     struct reader r = reader_of(m.properties);
     for (struct mqtt_property property; mqtt_property_next(&r, &property);) {
         convert_property(&property, buffers, &p);
@@ -174,12 +184,50 @@ static void put_properties(struct buf *to, const struct content_properties *p)
     for (struct span name; table_next(&headers, &name, &value);) {
         if (!span_equal(name, span_str(MQTT_REPLY_TOPIC_HEADER)) &&
             !span_equal(name, span_str(MQTT_CORRELATION_HEADER)) &&
+            !span_equal(name, span_str(MQTT_TOPIC_HEADER)) &&
             text_of(&value, storage, sizeof(storage), &text) && mqtt_text_is_valid(name) &&
             mqtt_text_is_valid(text)) {
             mqtt_property_put(
                 to, &(struct mqtt_property){.id = MQTT_USER_PROPERTY, .bytes = name, .value = text});
         }
     }
+}
+
+// Anybody can write the header, so it only counts if it names a topic that has the message's routing key.
+static bool is_topic_of(struct span topic, struct span routing_key, uint8_t *scratch)
+{
+    return topic.len <= MQTT_TOPIC_BYTES_MAX && mqtt_topic_is_valid(topic) && mqtt_text_is_valid(topic) &&
+           mqtt_topic_has_key(topic, routing_key, scratch);
+}
+
+bool mqtt_put_subscribers_key(struct span headers, struct span routing_key, struct buf *to)
+{
+    struct span topic;
+    uint8_t scratch[MQTT_TOPIC_BYTES_MAX + 2];
+    if (!table_find_string(headers, MQTT_TOPIC_HEADER, &topic) || !is_topic_of(topic, routing_key, scratch)) {
+        return false;
+    }
+    if (!span_equal(mqtt_key_cut(mqtt_key_of(topic, MQTT_KEY_PLAIN, scratch)), routing_key)) {
+        topic = mqtt_sparkplug_escape(topic, scratch);
+    }
+    const struct span key = mqtt_key_cut(mqtt_key_of(topic, MQTT_KEY_ESCAPED, scratch));
+    buf_span_bytes(to, key);
+    return !span_equal(key, routing_key);
+}
+
+static bool find_topic(const struct convert_message *m, struct mqtt_message_buffers *buffers,
+                       struct span *out)
+{
+    struct span topic;
+    struct amqp10_sections sections;
+    if (message_encoding_of(m->header) == MESSAGE_AMQP10 &&
+        amqp10_sections_read(m->body, &sections) == RC_OK) {
+        topic = amqp10_find(&sections.annotations, MQTT_TOPIC_HEADER).bytes;
+    } else if (!table_find_string(message_headers_of(m->header), MQTT_TOPIC_HEADER, &topic)) {
+        return false;
+    }
+    *out = topic;
+    return is_topic_of(topic, m->routing_key, buffers->topic);
 }
 
 bool mqtt_message_of(const struct convert_message *stored, struct mqtt_message_buffers *buffers,
@@ -201,6 +249,9 @@ bool mqtt_message_of(const struct convert_message *stored, struct mqtt_message_b
         put_properties(&buffers->properties, &p);
         *out = (struct mqtt_message){
             .qos = p.delivery_mode == 2, .properties = buf_span(&buffers->properties), .payload = m.body};
+    }
+    if (find_topic(&m, buffers, &out->topic)) {
+        return true;
     }
     if (m.routing_key.len > MQTT_TOPIC_BYTES_MAX) {
         return false;

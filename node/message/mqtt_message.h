@@ -28,6 +28,10 @@ struct mqtt_message {
 void mqtt_message_put_header(struct buf *to, const struct mqtt_message *m);
 MUST_USE bool mqtt_message_read(struct span own_header, struct span payload, struct mqtt_message *out);
 
+// For a message that left MQTT with a dot in its topic and comes back by another protocol, as over a link.
+// Appends the key that the bindings of MQTT subscribers expect. Returns false if the routing key will do.
+MUST_USE bool mqtt_put_subscribers_key(struct span headers, struct span routing_key, struct buf *to);
+
 // Holds the result of mqtt_message_of until the next call. It starts zeroed, except for `exchange`.
 struct mqtt_message_buffers {
     struct span exchange;  // That of MQTT. A reply address on it becomes a Response Topic.

@@ -5,6 +5,7 @@
 // Properties that are already in that form are not copied.
 #include "node/base/decimal.h"
 #include "node/message/internal.h"
+#include "node/message/mqtt_message.h"
 #include "node/session/publisher.h"
 #include "node/session/reply.h"
 #include "node/session/service.h"
@@ -86,6 +87,19 @@ static bool read_keys(struct draft *d, const char *header, bool is_bcc, struct s
         }
     }
     d->is_changed |= is_bcc;
+    return true;
+}
+
+// The key needs no permission of its own, as for an MQTT client that publishes the same topic.
+static bool add_mqtt_key(struct draft *d, const struct client_message *in)
+{
+    struct session_service *s = d->service;
+    s->mqtt_key.len = 0;
+    if (in->exchange.len == 0 || !span_equal(in->exchange, s->relay.exchange) ||
+        !mqtt_put_subscribers_key(d->properties.headers, in->routing_key, &s->mqtt_key)) {
+        return false;
+    }
+    add_key(d, buf_span(&s->mqtt_key), true);
     return true;
 }
 
@@ -182,6 +196,7 @@ static bool prepare(struct session_service *s, const struct client_message *in,
         ((p->flags & PROPERTY_USER_ID) && !check_user_id(&d, in->user, error))) {
         return false;
     }
+    const bool has_derived_key = p->headers.len > 0 && add_mqtt_key(&d, in);
     if (s->config.timestamp != STAMP_OFF || s->config.routing_node != STAMP_OFF) {
         stamp(&d);
     }
@@ -201,7 +216,8 @@ static bool prepare(struct session_service *s, const struct client_message *in,
                                             .priority = p->priority,
                                             .has_priority = p->flags & PROPERTY_PRIORITY,
                                             .is_persistent = p->delivery_mode == 2},
-                                .headers = p->headers};
+                                .headers = p->headers,
+                                .has_derived_key = has_derived_key};
     return true;
 }
 

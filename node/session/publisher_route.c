@@ -354,7 +354,9 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
     if (status != PUBLISH_OK) {
         return status;
     }
-    if (!may_use_keys(p, &source, &m->message, error)) {
+    struct queue_publish checked = m->message;
+    checked.routing_keys_count -= m->has_derived_key;
+    if (!may_use_keys(p, &source, &checked, error)) {
         return PUBLISH_REFUSED;
     }
     publisher_trim(p);

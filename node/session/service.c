@@ -49,6 +49,7 @@ void session_service_destroy(struct session_service *s)
     replies_deinit(&s->replies);
     carrier_deinit(&s->courier.carrier);
     buf_deinit(&s->stamped);
+    buf_deinit(&s->mqtt_key);
     buf_deinit(&s->headers);
     buf_deinit(&s->properties);
     buf_deinit(&s->tagged);

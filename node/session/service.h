@@ -47,7 +47,7 @@ struct session_service {
     struct list dying;      // publisher_queue.dying_link: to be closed or freed.
 
     // Scratch memory of the publication that was prepared last.
-    struct buf stamped, headers, properties, tagged, cleaned_headers, cleaned_body;
+    struct buf stamped, mqtt_key, headers, properties, tagged, cleaned_headers, cleaned_body;
     struct convert_buffers converted;
     struct span *keys;
     bool *bcc;

@@ -330,7 +330,7 @@ def test_a_link_reports_its_state_as_events(up, down):
     root = Site(down.broker, "/")
     root.queue("events", "amq.rabbitmq.event", "federation.#")
     federate_exchange(up, down)
-    down.upstream("u", up.uri(login=f"guest:{SECRET}"), reconnect_delay=0, resource_cleanup_mode="never")
+    down.upstream("u", up.uri(login=f"guest:{SECRET}"), reconnect_delay=3600, resource_cleanup_mode="never")
     down.await_links(1, check=lambda link: link["status"] == "error")
     down.delete("policies", down.vhost, "federate")
     wait_until(lambda: root.ready("events") >= 3, "three events")
@@ -575,7 +575,7 @@ def test_queues_federated_both_ways_move_messages_to_the_consumers(up, down):
 def test_a_link_that_is_down_says_why_everywhere_but_never_shows_its_password(up, down):
     near = down.broker
     down.exchange("x")
-    down.upstream("u", up.uri(login=f"guest:{SECRET}") + "?heartbeat=5", reconnect_delay=0)
+    down.upstream("u", up.uri(login=f"guest:{SECRET}") + "?heartbeat=5", reconnect_delay=3600)
     down.policy("^x$")
     [link] = down.await_links(1, check=lambda k: k["status"] == "error")
     assert "ACCESS_REFUSED" in link["error"]

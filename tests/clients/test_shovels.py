@@ -235,7 +235,7 @@ def test_a_message_without_a_route_stays_at_the_source_and_the_status_says_why(n
     near.fill("in", numbered(20))
     target = ({"dest_uri": far.uri10(), "dest_address": "/exchanges/x/k"} if protocol == "amqp10" else
               {"dest_uri": taker.local if taker is near else far.uri(), "dest_exchange": "x"})
-    near.shovel("s", src_uri=near.local, src_queue="in", dest_protocol=protocol, **target)
+    near.shovel("s", src_uri=near.local, src_queue="in", dest_protocol=protocol, dest_unroutable="keep", **target)
     row = near.await_reason("s", "no route")
     assert (row["state"], row["is_stalled"], row["forwarded"]) == ("running", True, 0)
     if protocol == "local":
@@ -254,7 +254,8 @@ def test_retries_do_not_count_towards_the_delivery_limit_of_a_remote_source(near
     far.queue("in", delivery_limit=0)
     near.exchange("x")
     far.fill("in", numbered(3))
-    near.shovel("s", **far.side("src", protocol, "in"), dest_uri=near.local, dest_exchange="x")
+    near.shovel("s", **far.side("src", protocol, "in"), dest_uri=near.local, dest_exchange="x",
+                dest_unroutable="keep")
     near.await_reason("s", "no route")
     wait_until(lambda: far.api.get(path("queues", far.vhost, "in")).get("message_stats", {})
                .get("redeliver", 0) >= 6, "two retries")
@@ -315,7 +316,7 @@ def test_of_mixed_messages_only_those_without_a_route_are_tried_again(near, far)
     bind("a")
     for kind in "abab":
         near.fill("in", [b"same"] * 5, headers={"kind": kind})
-    push(near, far, dest_queue=None, dest_exchange="x")
+    push(near, far, dest_queue=None, dest_exchange="x", dest_unroutable="keep")
     near.await_reason("s", "no route")
     far.await_ready("out", 10)
     bind("b")
@@ -514,6 +515,7 @@ def test_a_redelivery_gets_the_same_id(near, far):
     ({"reconnect_delay": "5"}, "'reconnect-delay'"),
     ({"src_delete_after": "soon"}, "'src-delete-after' must be"),
     ({"src_delete_after": 5, "ack_mode": "no-ack"}, "no-ack"),
+    ({"dest_unroutable": "keep", "ack_mode": "on-publish"}, "'dest-unroutable' can only be keep"),
     ({"src_predeclared": "yes"}, "'src-predeclared' must be true or false"),
     ({"dest_publish_properties": {"headers": {}}}, "'headers' is not a property"),
     ({"dest_publish_properties": {"priority": 256}}, "'priority' in"),

@@ -17,7 +17,7 @@ def test_links_beyond_the_limit_wait_and_say_so():
     with Cluster(1, conf=f"warren.workers = {WORKERS}\n") as cluster:
         crowd, other = ShovelSite(cluster, "crowd"), ShovelSite(cluster, "other")
         # These links fail at once and stay down, so they cost no connections.
-        value = {"uri": "amqp:///absent", "reconnect-delay": 0}
+        value = {"uri": "amqp:///absent", "reconnect-delay": 3600}
         upstream = {"component": "federation-upstream", "value": value}
         exchange = {"type": "topic", "durable": True}
         definitions = {

@@ -38,7 +38,7 @@ void amqp09_publish(void *driver, const struct link_message *m, uint64_t number,
         return;
     }
     if (a->end->config.confirms) {
-        const struct link_message sent = {m->exchange, m->routing_key, parts.header, parts.body};
+        const struct link_message sent = {m->exchange, m->routing_key, parts.header, .body = parts.body};
         number_window_add(&a->fingerprints, number, is_mandatory ? fingerprint_of(&sent) : 0);
     }
     struct end_socket *s = &a->socket;

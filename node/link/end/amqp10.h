@@ -58,8 +58,3 @@ void amqp10_end_send_flow(struct amqp10_end *a, const struct amqp10_terminus *t,
 void amqp10_end_flush(struct amqp10_end *a);
 void amqp10_end_settle(void *driver, struct number_range tags, enum link_settle how);
 void amqp10_end_publish(void *driver, const struct link_message *m, uint64_t number, bool is_mandatory);
-
-// amqp10_sections.c
-// Appends `message` with the values of `sections` (end.h), and with `id` unless that is empty or it has one.
-// Returns false, and appends nothing, if that would change nothing.
-bool amqp10_end_rewrite(struct span message, struct span sections, struct span id, struct buf *to);

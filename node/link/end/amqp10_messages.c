@@ -3,6 +3,7 @@
 //
 // The id of a publish is its number minus one, cut to 32 bits.
 #include "node/link/end/amqp10.h"
+#include "node/link/sections.h"
 #include "node/message/internal.h"
 #include "node/message/message_amqp10.h"
 #include "proto/amqp10/sections.h"
@@ -262,8 +263,9 @@ void amqp10_end_publish(void *driver, const struct link_message *m, uint64_t num
     // A conversion has carried the id over, but an AMQP 1.0 message has been sent as it is.
     const struct span id =
         message_encoding_of(m->header) == MESSAGE_AMQP10 ? message_id_of(m->header) : span_of(NULL, 0);
+    const struct link_sections_change change = {.values = buf_span(&a->sections), .id = id};
     const bool is_changed =
-        amqp10_end_rewrite(buf_span(&ends->sent_message), buf_span(&a->sections), id, &ends->sent_properties);
+        link_sections_rewrite(buf_span(&ends->sent_message), &change, &ends->sent_properties);
     const struct span message = buf_span(is_changed ? &ends->sent_properties : &ends->sent_message);
     if (a->message_max > 0 && message.len > a->message_max) {
         end_fail(a->end, 406, "a message of %zu bytes is larger than the %llu that the other side takes",

@@ -73,7 +73,8 @@ static const char *objection_to(struct broker *b, enum link_protocol protocol, c
         return "'hostname', 'idle_time_out' and 'sasl=none' are for AMQP 1.0";
     }
     if (is_local(protocol, uri) && definer.grants && !uri->password) {
-        return "a user of an external back end must give a URI with credentials";
+        return "the link's author has been deleted or is of an external back end, so it needs a URI with "
+               "credentials";
     }
     const bool names_other_user = is_local(protocol, uri) && uri->user && !uri->password &&
                                   !span_equal(span_str(uri->user), definer.name);

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // The messages of an end in this cluster: its consumers and its publisher (local.h).
 #include "node/link/end/local.h"
+#include "proto/amqp10/sections.h"
+#include <stdio.h>
 #include <stdlib.h>
 
 // ---- consuming ----
@@ -42,7 +44,7 @@ static struct link_message form_of(const struct link_end *end, const struct queu
     struct queue_message storage;
     const struct queue_message *shown =
         keeps_encoding && !is_log ? m : queue_message_converted(m, &ends->received, &storage);
-    struct link_message out = {shown->exchange, shown->routing_key, shown->header, shown->body};
+    struct link_message out = {shown->exchange, shown->routing_key, shown->header, .body = shown->body};
     if (keeps_encoding && is_log && end_is_amqp10_message(m->body)) {
         ends->received_header.len = 0;
         message_header_begin(&ends->received_header, MESSAGE_AMQP10, span_of(NULL, 0));
@@ -191,6 +193,25 @@ static void start_publisher(struct local_end *l)
                                    .ctx = l});
 }
 
+// An AMQP 1.0 receiver reads the user-id in the body, which the properties of AMQP 0-9-1 cannot always hold.
+static bool check_amqp10_user_id(struct span body, const struct principal *user, struct session_error *error)
+{
+    struct amqp10_sections sections;
+    struct amqp10_value fields[AMQP10_USER_ID + 1];
+    if (!user || user->is_impersonator || amqp10_sections_read(body, &sections) != RC_OK) {
+        return true;
+    }
+    amqp10_fields_read(&sections.properties, fields, AMQP10_USER_ID + 1);
+    const struct span user_id = fields[AMQP10_USER_ID].bytes;
+    if (user_id.len == 0 || span_equal(user_id, span_str(user->name))) {
+        return true;
+    }
+    *error = (struct session_error){.code = 406};
+    snprintf(error->text, sizeof(error->text), "the user-id property is not the authenticated user '%.255s'",
+             user->name);
+    return false;
+}
+
 // The properties of a tagged message are checked like any, and then get their tag back.
 static bool prepare(struct local_end *l, const struct link_message *m, struct publication *out,
                     struct session_error *error)
@@ -214,6 +235,9 @@ static bool prepare(struct local_end *l, const struct link_message *m, struct pu
     if (!publication_prepare(l->session.service, &in, out, error)) {
         return false;
     }
+    if (encoding == MESSAGE_AMQP10 && !check_amqp10_user_id(m->body, in.user, error)) {
+        return false;
+    }
     message_header_begin(&ends->sent_header, encoding, message_own_header(m->header));
     buf_span_bytes(&ends->sent_header, out->message.header);
     out->message.header = buf_span(&ends->sent_header);
@@ -229,8 +253,12 @@ void local_publish(void *driver, const struct link_message *m, uint64_t number, 
     struct publication publication;
     struct publish_result result;
     struct session_error error;
-    if (!prepare(l, m, &publication, &error) ||
-        publisher_publish(l->publisher, &publication, &result, &error) != PUBLISH_OK) {
+    if (!prepare(l, m, &publication, &error)) {
+        end_fail(l->end, error.code, "%s", error.text);
+        return;
+    }
+    publication.message.skips_deduplication = m->may_be_returning;
+    if (publisher_publish(l->publisher, &publication, &result, &error) != PUBLISH_OK) {
         end_fail(l->end, error.code, "%s", error.text);
         return;
     }

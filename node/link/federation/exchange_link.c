@@ -71,6 +71,7 @@ static bool prepare(struct forwarder *f, const struct link_delivery *d, struct l
     table_put_string(&f->scratch, "vhost", peer->vhost);
     link_edit_prepend(&f->edit, FEDERATION_RECEIVED_FROM, buf_span(&f->scratch));
     out->exchange = f->link->id.name;
+    out->may_be_returning = link_returns_to_death(out);
     return true;
 }
 

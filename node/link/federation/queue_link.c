@@ -119,6 +119,18 @@ static int64_t visits_in(struct span earlier, struct span uri, struct span queue
     return 0;
 }
 
+// The entries have a URI as another link knows it, so they do not tell whether the queue was this one.
+static bool has_left_a_queue(struct span earlier)
+{
+    struct table_value entry, queue;
+    for (struct table_reader r = array_reader_of(earlier); table_next(&r, NULL, &entry);) {
+        if (entry.type == TABLE_TABLE && table_find(entry.bytes, "queue", &queue)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 // A message may move back and forth any number of times, so it has one entry for each queue, with a count.
 static void put_visit(struct forwarder *f, struct span earlier, bool is_redelivered)
 {
@@ -151,12 +163,10 @@ static bool prepare(struct forwarder *f, const struct link_delivery *d, struct l
         table_put_string(added, "x-original-exchange", d->message.exchange);
         table_put_string(added, "x-original-routing-key", d->message.routing_key);
     }
-    if (table_find(headers, "CC", &value)) {  // It would route the message to further queues.
-        table_put(added, span_str("x-original-cc"), &value);
-        link_edit_remove(&f->edit, "CC");
-    }
+    link_edit_drop_routing_keys(&f->edit);
     out->exchange = span_str("");
     out->routing_key = f->link->id.name;
+    out->may_be_returning = (has_moved && has_left_a_queue(value.bytes)) || link_returns_to_death(out);
     struct queue_link *q = queue_link_of(f);
     if (!q->has_had_delivery && !q->question) {
         forwarder_wake_at(f, 0);

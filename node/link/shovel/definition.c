@@ -4,6 +4,7 @@
 #include "node/base/escape.h"
 #include "node/broker/json_table.h"
 #include "node/config/key.h"
+#include "node/link/sections.h"
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -49,6 +50,7 @@ static const struct key {
     {"dest-add-forward-headers", FLAG, .old_name = "add-forward-headers"},
     {"dest-add-timestamp-header", FLAG, .old_name = "add-timestamp-header"},
     {"dest-stamp-message-id", CHOICE, .choices = "none|offset|content"},
+    {"dest-unroutable", CHOICE, .choices = "keep|drop"},
     {"ack-mode", CHOICE, .choices = "on-confirm|on-publish|no-ack"},
     {"reconnect-delay", .kind = SECONDS},
 };
@@ -345,6 +347,10 @@ static bool read_properties(const json_t *value, struct shovel_definition *d, st
         (expiration.len == 0 || strspn((const char *)expiration.ptr, "0123456789") != expiration.len)) {
         return refuse(why, "'expiration' in 'dest-publish-properties' must be a text of digits");
     }
+    if (d->destination.protocol != LINK_AMQP10) {
+        link_sections_put_properties(&d->sections, &d->properties);
+        return true;
+    }
     static const char *const SECTIONS[] = {"dest-properties", "dest-application-properties",
                                            "dest-message-annotations"};
     for (size_t i = 0; i < sizeof(SECTIONS) / sizeof(SECTIONS[0]); i++) {
@@ -354,7 +360,7 @@ static bool read_properties(const json_t *value, struct shovel_definition *d, st
         }
         table_end(&d->sections, at);
     }
-    return link_end_check_sections(buf_span(&d->sections), why);
+    return link_sections_check(buf_span(&d->sections), why);
 }
 
 static bool read_consumer_arguments(const json_t *value, struct shovel_definition *d, struct buf *why)
@@ -392,6 +398,13 @@ bool shovel_definition_read(const json_t *value, const struct node_config *setti
     d->adds_forward_headers = json_is_true(get(value, "dest-add-forward-headers"));
     d->adds_timestamp = json_is_true(get(value, "dest-add-timestamp-header"));
     d->stamp = (enum shovel_stamp)get_choice(value, "dest-stamp-message-id");
+    d->unroutable = UNROUTABLE_BY_DESTINATION;
+    if (get(value, "dest-unroutable")) {
+        d->unroutable = (enum shovel_unroutable)get_choice(value, "dest-unroutable");
+    }
+    if (d->unroutable == UNROUTABLE_KEEP && d->ack_mode != ACK_ON_CONFIRM) {
+        return refuse(why, "'dest-unroutable' can only be keep with the ack-mode on-confirm");
+    }
     return read_end_of_work(value, settings, d, why) && read_consumer_arguments(value, d, why) &&
            read_properties(value, d, why);
 }

@@ -7,6 +7,8 @@
 enum { SHOVEL_URIS_MAX = 32, SHOVEL_RECONNECT_DELAY_S = 5 };
 
 enum shovel_ack_mode { ACK_ON_CONFIRM, ACK_ON_PUBLISH, ACK_NEVER };
+// What becomes of a message without a route. By default it is kept only if it was meant for a queue.
+enum shovel_unroutable { UNROUTABLE_KEEP, UNROUTABLE_DROP, UNROUTABLE_BY_DESTINATION };
 enum shovel_stamp { STAMP_NO_ID, STAMP_BY_OFFSET, STAMP_BY_CONTENT };
 
 // What the keys that begin with "src-" or "dest-" say. Texts are NULL where they are not given.
@@ -32,7 +34,8 @@ struct shovel_definition {
     const char *consumer_name;
     struct buf consumer_arguments;
     struct content_properties properties;  // Those that replace the message's own.
-    struct buf sections;                   // For LINK_ATTACH_TARGET.
+    struct buf sections;                   // What is set in AMQP 1.0 messages (sections.h).
+    enum shovel_unroutable unroutable;
     bool adds_forward_headers, adds_timestamp;
     enum shovel_stamp stamp;
 };

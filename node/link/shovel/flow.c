@@ -250,9 +250,13 @@ static void forward(struct shovel *s, const struct link_delivery *d, uint64_t of
 {
     const struct link_message m = shovel_rewrite(s, &d->message, offset);
     const uint64_t number = link_end_publish(s->destination, &m, true);
+    shovel_rewrite_end(s);
     if (s->definition.ack_mode == ACK_ON_CONFIRM) {
         s->unconfirmed++;
         number_window_add(&s->tags, number, d->tag);
+        if (!shovel_needs_route(s, &m)) {
+            number_set_add(&s->droppable, number);
+        }
         if (has_offsets(s)) {
             number_window_add(&s->offsets, number, offset);
         }
@@ -315,11 +319,8 @@ static void drop_outcomes(struct shovel *s)
     number_window_drop_below(&s->offsets, number);
 }
 
-void shovel_on_confirmed(void *ctx, struct link_end *end, uint64_t first, uint64_t last,
-                         enum link_outcome outcome)
+static void note_outcome(struct shovel *s, uint64_t first, uint64_t last, enum link_outcome outcome)
 {
-    struct shovel *s = ctx;
-    (void)end;
     const uint64_t count = last - first + 1;
     uint64_t *tags = number_window_at(&s->tags, first);
     if (outcome == LINK_CONFIRMED) {
@@ -334,6 +335,35 @@ void shovel_on_confirmed(void *ctx, struct link_end *end, uint64_t first, uint64
     drop_outcomes(s);
     if (outcome == LINK_CONFIRMED) {
         count_arrived(s, count);
+    }
+}
+
+static void pass_unrouted(struct shovel *s, struct number_range r)
+{
+    if (s->unrouted == 0) {
+        link_warn(s->link, "it drops messages that have no route; 'dest-unroutable': 'keep' would keep them");
+    }
+    s->unrouted += r.last - r.first + 1;
+    note_outcome(s, r.first, r.last, LINK_CONFIRMED);
+}
+
+void shovel_on_confirmed(void *ctx, struct link_end *end, uint64_t first, uint64_t last,
+                         enum link_outcome outcome)
+{
+    struct shovel *s = ctx;
+    (void)end;
+    for (struct number_range r; number_set_take(&s->droppable, first, last, &r);) {
+        if (outcome != LINK_UNROUTABLE) {
+            continue;
+        }
+        if (first < r.first) {
+            note_outcome(s, first, r.first - 1, outcome);
+        }
+        pass_unrouted(s, r);
+        first = r.last + 1;
+    }
+    if (first <= last) {
+        note_outcome(s, first, last, outcome);
     }
     shovel_update(s);
 }
@@ -432,6 +462,7 @@ void shovel_describe(const struct shovel *s, json_t *row)
                        STATUS[link_end_pressure(s->destination)], "forwarded", (json_int_t)s->forwarded,
                        "pending", (json_int_t)s->unconfirmed, "remaining", json_remaining(s, 0),
                        "remaining_unacked", json_remaining(s, s->unconfirmed)));
+    json_object_set_new(row, "unrouted", json_integer((json_int_t)s->unrouted));
     if (s->source_kind == SOURCE_LOG && s->position.is_known) {
         json_object_set_new(row, "next_offset", json_integer((json_int_t)shovel_resume_offset(s)));
     }

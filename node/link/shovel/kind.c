@@ -8,6 +8,7 @@
 #include "node/config/key.h"
 #include "node/link/shovel/run.h"
 #include "node/link/shovel/shovel.h"
+#include "node/session/session.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -42,6 +43,11 @@ static bool check(const struct link_context *c, const char *vhost, const json_t 
                   struct broker_caller user, struct buf *why)
 {
     (void)vhost;
+    if (json_object_get(value, "dest-unroutable") &&
+        !session_service_has_level(c->sessions, CLUSTER_LEVEL_FIFTH)) {
+        buf_printf(why, "'dest-unroutable' cannot be used until every node runs this version of Warren");
+        return false;
+    }
     return check_value(c->broker, c->settings, value, user, why);
 }
 
@@ -155,8 +161,9 @@ static json_t *places_of(const json_t *uris)
 static bool continues(const json_t *before, const json_t *after)
 {
     json_t *both[] = {json_deep_copy(before), json_deep_copy(after)};
-    static const char *const TUNING[] = {"src-prefetch-count", "prefetch-count", "reconnect-delay",
-                                         "src-consumer-name", "src-delete-after-duration"};
+    static const char *const TUNING[] = {"src-prefetch-count",        "prefetch-count",
+                                         "reconnect-delay",           "src-consumer-name",
+                                         "src-delete-after-duration", "dest-unroutable"};
     for (size_t i = 0; i < 2; i++) {
         for (size_t k = 0; k < sizeof(TUNING) / sizeof(TUNING[0]); k++) {
             json_object_del(both[i], TUNING[k]);
@@ -173,7 +180,8 @@ static bool continues(const json_t *before, const json_t *after)
 static uint64_t reconnect_delay_ms(const json_t *definition)
 {
     const json_t *delay = json_object_get(definition, "reconnect-delay");
-    return delay ? (uint64_t)(json_number_value(delay) * 1000 + 0.999) : SHOVEL_RECONNECT_DELAY_S * 1000ull;
+    const double seconds = delay ? json_number_value(delay) : SHOVEL_RECONNECT_DELAY_S;
+    return seconds > 0 ? (uint64_t)(seconds * MS_PER_S) : LINK_STAYS_DOWN;
 }
 
 static void describe_side(const json_t *definition, const char *prefix, json_t *row)

@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a shovel changes in a message: its route, its properties, the forward headers and its id (run.h).
 #include "node/broker/parameters.h"
+#include "node/link/sections.h"
 #include "node/link/shovel/run.h"
 #include <openssl/evp.h>
 #include <openssl/sha.h>
+
+enum { REWRITTEN_BYTES_KEPT = 4096 };
 
 // RabbitMQ's shovels to AMQP 0-9-1 add a table to an array, and the others add annotations.
 static bool uses_annotations(const struct shovel *s)
@@ -76,6 +79,12 @@ static struct span id_of(struct shovel *s, const struct link_message *m, uint64_
     return span_of(s->id, sizeof(s->id));
 }
 
+// The source's publisher must not add routing keys to one that the definition gives.
+static bool has_fixed_key(const struct shovel_side *to)
+{
+    return to->queue || to->key || to->address;
+}
+
 static struct span edit_header(struct shovel *s, const struct link_message *m, uint64_t offset)
 {
     const struct shovel_definition *d = &s->definition;
@@ -97,7 +106,31 @@ static struct span edit_header(struct shovel *s, const struct link_message *m, u
                       uses_annotations(s) ? "x-opt-shovelled-timestamp" : "x-shovelled-timestamp",
                       uses_annotations(s) ? now_ms : now_ms / 1000);
     }
+    if (has_fixed_key(&d->destination)) {
+        link_edit_drop_routing_keys(e);
+    }
     return link_edit_end(e);
+}
+
+// Receivers of a message's own protocol read its body or its own header, and not the stored properties. An
+// AMQP 1.0 message is rewritten for them. Any other is converted, unless only the broker acts on the changes.
+static void change_encoded(struct shovel *s, struct link_message *m)
+{
+    const struct shovel_definition *d = &s->definition;
+    const uint16_t for_the_broker = PROPERTY_DELIVERY_MODE | PROPERTY_PRIORITY | PROPERTY_EXPIRATION;
+    if (message_encoding_of(m->header) == MESSAGE_AMQP10) {
+        const struct link_sections_change change = {
+            .values = d->properties.flags != 0 ? buf_span(&d->sections) : span_str(""),
+            .drops_routing_keys = has_fixed_key(&d->destination)};
+        if (link_sections_rewrite(m->body, &change, &s->rewritten)) {
+            m->body = buf_span(&s->rewritten);
+        }
+    } else if (d->properties.flags & ~for_the_broker) {
+        struct convert_message parts = {m->exchange, m->routing_key, m->header, .body = m->body};
+        message_convert(&parts, &s->converted);
+        m->header = parts.header;
+        m->body = parts.body;
+    }
 }
 
 struct link_message shovel_rewrite(struct shovel *s, const struct link_message *m, uint64_t offset)
@@ -112,10 +145,48 @@ struct link_message shovel_rewrite(struct shovel *s, const struct link_message *
         out.exchange = to->exchange ? span_str(to->exchange) : m->exchange;
         out.routing_key = to->key ? span_str(to->key) : m->routing_key;
     }
-    if (d->stamp != STAMP_NO_ID || d->properties.flags != 0 || d->adds_forward_headers || d->adds_timestamp) {
+    if (d->stamp != STAMP_NO_ID || d->properties.flags != 0 || d->adds_forward_headers || d->adds_timestamp ||
+        (has_fixed_key(to) && link_has_routing_keys(message_headers_of(m->header)))) {
         out.header = edit_header(s, m, offset);
     }
+    if (message_encoding_of(out.header) != MESSAGE_AMQP09) {
+        change_encoded(s, &out);
+    }
+    out.may_be_returning = link_returns_to_death(&out);
     return out;
+}
+
+void shovel_rewrite_end(struct shovel *s)
+{
+    s->rewritten.len = 0;
+    buf_shrink(&s->rewritten, REWRITTEN_BYTES_KEPT);
+}
+
+// In AMQP 1.0, only RabbitMQ's forms of an address tell an exchange from a queue.
+static bool is_exchange_address(struct span address)
+{
+    static const char *const PREFIXES[] = {"/exchanges/", "/exchange/", "/topic/"};
+    if (span_starts_with(address, "/exchange//")) {
+        return false;
+    }
+    for (size_t i = 0; i < sizeof(PREFIXES) / sizeof(PREFIXES[0]); i++) {
+        if (span_starts_with(address, PREFIXES[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool shovel_needs_route(const struct shovel *s, const struct link_message *published)
+{
+    const struct shovel_definition *d = &s->definition;
+    if (d->unroutable != UNROUTABLE_BY_DESTINATION) {
+        return d->unroutable == UNROUTABLE_KEEP;
+    }
+    if (d->destination.address) {
+        return !is_exchange_address(span_str(d->destination.address));
+    }
+    return published->exchange.len == 0;
 }
 
 void shovel_message_deinit(struct shovel *s)
@@ -123,5 +194,7 @@ void shovel_message_deinit(struct shovel *s)
     link_edit_deinit(&s->edit);
     buf_deinit(&s->forward_table);
     buf_deinit(&s->hashed);
+    buf_deinit(&s->rewritten);
+    convert_buffers_deinit(&s->converted);
     EVP_MD_CTX_free(s->digest);
 }

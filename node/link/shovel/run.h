@@ -41,9 +41,11 @@ struct shovel {
 
     // The delivery tag and the offset of each publish, from the oldest one without an outcome.
     struct number_window tags, offsets;
+    struct number_set droppable;  // Those of them that are passed over if they have no route.
     uint64_t unconfirmed;
     int64_t remaining;  // Messages that must still arrive before the shovel deletes itself; -1: no end.
     uint64_t forwarded, unreported;
+    uint64_t unrouted;  // Of those forwarded, the ones that had no route.
 
     // Deliveries that have failed or were ignored stay unsettled until a retry.
     bool has_failures, is_retry_due;
@@ -56,7 +58,8 @@ struct shovel {
 
     struct link_edit edit;
     struct buf forward_table, shown_name;
-    struct buf hashed;
+    struct buf hashed, rewritten;
+    struct convert_buffers converted;
     struct evp_md_ctx_st *digest;
     char id[32];
 };
@@ -85,8 +88,12 @@ void shovel_describe(const struct shovel *s, json_t *row);
 
 // message.c
 void shovel_prepare_headers(struct shovel *s);
-// Gives the message as it is published. `offset` is only read for a stream. It is valid until the next call.
+// Gives the message as it is published. `offset` is only read for a stream. It is valid until the second
+// function is called.
 struct link_message shovel_rewrite(struct shovel *s, const struct link_message *m, uint64_t offset);
+void shovel_rewrite_end(struct shovel *s);
+// Whether a message must stay at the source if the destination has no route for it.
+bool shovel_needs_route(const struct shovel *s, const struct link_message *published);
 void shovel_message_deinit(struct shovel *s);
 
 static inline uint64_t shovel_after(const struct shovel *s, uint64_t ms)

@@ -316,6 +316,7 @@ void shovel_stop(struct link *l)
     struct buf *const buffers[] = {&s->queue,
                                    &s->shown_name,
                                    &s->tags.values,
+                                   &s->droppable.ranges,
                                    &s->offsets.values,
                                    &s->position.failed.ranges,
                                    &s->position.retried.ranges};

@@ -61,7 +61,7 @@ static const struct mgmt_listing shovels = {
     .columns =
         "name type state reason src_uri src_protocol src_queue src_exchange src_exchange_key src_address "
         "dest_uri dest_protocol dest_queue dest_exchange dest_exchange_key dest_address blocked_status "
-        "forwarded pending remaining remaining_unacked next_offset " LINK_COLUMNS,
+        "forwarded unrouted pending remaining remaining_unacked next_offset " LINK_COLUMNS,
     .defaults = "vhost name type node state src_uri dest_uri forwarded reason",
     .worker_rows = shovel_rows};
 

@@ -1,0 +1,21 @@
+// SPDX-License-Identifier: Apache-2.0
+// The changes that a link makes to the sections of an AMQP 1.0 message. Pure, like message.h.
+//
+// The values to set are a field table. It may have the tables "header", "properties",
+// "application-properties" and "message-annotations".
+#pragma once
+#include "node/base/buf.h"
+#include "proto/properties.h"
+
+// Checks the last three tables. Returns false, with the reason in `why`, if they cannot be set.
+MUST_USE bool link_sections_check(struct span values, struct buf *why);
+// Appends the values that stand for these properties of AMQP 0-9-1.
+void link_sections_put_properties(struct buf *values, const struct content_properties *p);
+
+struct link_sections_change {
+    struct span values;
+    struct span id;           // Unless it is empty, a message without an id gets it.
+    bool drops_routing_keys;  // Leaves out the annotation x-cc, and lists that are named CC or BCC.
+};
+// Appends the changed message. Returns false, and appends nothing, if nothing would change.
+bool link_sections_rewrite(struct span message, const struct link_sections_change *change, struct buf *to);
