@@ -2,6 +2,7 @@
 // The projection of the records of links, and changes to them (link_records.h).
 #include "node/broker/link_records.h"
 #include "node/base/map_cursor.h"
+#include "node/broker/parameters.h"
 #include "node/broker/record.h"
 #include <stdlib.h>
 
@@ -153,6 +154,18 @@ void broker_link_delete(struct broker *b, const struct broker_link *l, broker_do
     struct meta_command c;
     meta_command_init(&c);
     meta_delete(&c, &path, META_IF_VERSION, l->version);
+    submit(b, &c, done, ctx);
+}
+
+void broker_link_delete_parameter(struct broker *b, const struct broker_link *l,
+                                  const struct broker_parameter *p, broker_done_fn *done, void *ctx)
+{
+    const struct meta_path owner = path_link(l);
+    const struct meta_path parameter = path_vhost_parameter(l->vhost, p->component, span_str(p->name));
+    struct meta_command c;
+    meta_command_init(&c);
+    meta_require(&c, &owner, META_IF_VERSION, l->version);
+    meta_delete(&c, &parameter, META_IF_VERSION, p->version);
     submit(b, &c, done, ctx);
 }
 

@@ -4,6 +4,7 @@
 #pragma once
 #include "node/broker/broker.h"
 
+struct broker_parameter;
 struct map_cursor;
 
 // The fields are those of LinkRecord in proto/broker.proto.
@@ -39,6 +40,9 @@ struct broker_link_put {
 void broker_link_put(struct broker *b, const struct broker_link *l, struct broker_link_put how,
                      broker_done_fn *done, void *ctx);
 void broker_link_delete(struct broker *b, const struct broker_link *l, broker_done_fn *done, void *ctx);
+// Deletes the link's parameter, if that too still has its version, and so the record.
+void broker_link_delete_parameter(struct broker *b, const struct broker_link *l,
+                                  const struct broker_parameter *p, broker_done_fn *done, void *ctx);
 // The record keeps its version.
 void broker_link_save(struct broker *b, const struct broker_link *l, struct span state, broker_done_fn *done,
                       void *ctx);

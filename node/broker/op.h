@@ -24,7 +24,7 @@ struct op {
     int64_t restored_at_ms;
     bool is_server_named, wants_counts, if_unused, if_empty, is_operator;  // As in queues.h.
     uint64_t connection;
-    struct span guard[3];  // As in struct broker_queue_delete.
+    struct span guard_exchange, guard[3];  // As in struct broker_queue_delete.
     uint32_t guard_depth;
     uint64_t guard_version;
     uint64_t group;     // Of the queue that is being counted.

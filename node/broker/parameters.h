@@ -44,6 +44,5 @@ uint32_t broker_vhost_parameter_count(const struct broker_vhost *v, const char *
 // Needs CLUSTER_LEVEL_FOURTH.
 void broker_vhost_parameter_put(struct broker *b, const char *vhost, const struct broker_parameter *p,
                                 broker_done_fn *done, void *ctx);
-// With a `version` other than 0, only that version is deleted.
 void broker_vhost_parameter_delete(struct broker *b, const char *vhost, const char *component,
-                                   const char *name, uint64_t version, broker_done_fn *done, void *ctx);
+                                   const char *name, broker_done_fn *done, void *ctx);

@@ -19,6 +19,9 @@ static void begin_command(const struct op *op, struct meta_command *c)
     if (op->guard_depth > 0) {
         const struct meta_path guard = {op->guard_depth, {op->guard[0], op->guard[1], op->guard[2]}};
         meta_require(c, &guard, op->guard_version != 0 ? META_IF_VERSION : META_IF_ABSENT, op->guard_version);
+    } else if (op->guard_exchange.len > 0) {
+        const struct meta_path guard = path_exchange(span_str(op->vhost), op->guard_exchange);
+        meta_require(c, &guard, META_IF_PRESENT, 0);
     }
 }
 
@@ -38,6 +41,9 @@ static void deleted(struct op *op, const struct meta_result *r)
         op_refuse(op, RC_STALE, 406,
                   "queue '%.*s' in vhost '%s' is kept, because a client may have begun to use it",
                   SPAN_ARGS(op->name), op->vhost);
+    } else if (op->guard_exchange.len > 0 && r->failed_op == 0 && r->rc == RC_NOT_FOUND) {
+        op_refuse(op, RC_NOT_FOUND, 404, "no exchange '%.*s' in vhost '%s'", SPAN_ARGS(op->guard_exchange),
+                  op->vhost);
     } else if (r->rc == RC_OK || r->rc == RC_NOT_FOUND) {
         op_ok_without_idle(op);
     } else if ((r->rc == RC_CONFLICT || r->rc == RC_EXISTS) && ++op->declared < OP_DECLARE_MAX) {
@@ -173,6 +179,9 @@ void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct broker
         op->guard[op->guard_depth] = op_copy(op, d->guard->names[op->guard_depth]);
     }
     op->guard_version = d->guard_version;
+    if (d->guard_exchange.len > 0) {
+        op->guard_exchange = op_copy(op, d->guard_exchange);
+    }
     op->committed = deleted;
     op->check_again = delete_if_allowed;
     delete_if_allowed(op);

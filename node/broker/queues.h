@@ -62,6 +62,9 @@ struct broker_queue_delete {
     // names.
     const struct meta_path *guard;
     uint64_t guard_version;
+    // In place of that: unless this is empty, the deletion fails with 404 if the vhost has no such exchange
+    // at that moment.
+    struct span guard_exchange;
 };
 // Deleting a queue that does not exist succeeds.
 void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct broker_caller user,

@@ -211,27 +211,9 @@ void vhost_parameters_disown(struct broker *b, struct meta_command *c, struct sp
     buf_deinit(&payload);
 }
 
-static void on_deleted(struct op *op, const struct meta_result *r)
-{
-    if (r->rc == RC_OK) {
-        op_ok(op);
-    } else {
-        op_refuse(op, r->rc, 406, "the parameter was not deleted: %s", rc_text(r->rc));
-    }
-}
-
 void broker_vhost_parameter_delete(struct broker *b, const char *vhost, const char *component,
-                                   const char *name, uint64_t version, broker_done_fn *done, void *ctx)
+                                   const char *name, broker_done_fn *done, void *ctx)
 {
     const struct meta_path path = path_vhost_parameter(vhost, component, span_str(name));
-    if (version == 0) {
-        record_edit(b, &(struct record_edit){.path = path, .how = PUT_EXISTING}, done, ctx);
-        return;
-    }
-    struct op *op = op_create(b, NULL, span_str(""), done, ctx);
-    op->committed = on_deleted;
-    struct meta_command c;
-    meta_command_init(&c);
-    meta_delete(&c, &path, META_IF_VERSION, version);
-    op_submit(op, &c);
+    record_edit(b, &(struct record_edit){.path = path, .how = PUT_EXISTING}, done, ctx);
 }

@@ -86,7 +86,7 @@ void link_attempt_start(struct link_entry *e, const struct broker_link *record, 
     e->pub.user = (struct broker_caller){.name = span_str(e->author),
                                          .grants = record->is_author_external ? grants_create() : NULL};
     e->phase = phase;
-    e->has_failed = e->has_finished = e->has_new_topology = false;
+    e->has_failed = e->has_finished = e->has_new_topology = e->awaits_save = false;
     e->wake_at_ns = UINT64_MAX;
     e->links->attempts++;
     link_entry_set_condition(e, LINK_IS_STARTING);
@@ -230,4 +230,13 @@ void link_save(struct link *l, json_t *state)
     if (e->has_unsaved_state) {
         link_entry_due_at(e, e->save_after_ns);
     }
+}
+
+void link_save_now(struct link *l, json_t *state)
+{
+    struct link_entry *e = entry_of(l);
+    assert(e->kind->saved != NULL);
+    e->has_unsaved_state = e->awaits_save = true;
+    e->save_after_ns = 0;
+    link_save(l, state);
 }

@@ -97,6 +97,8 @@ struct link_kind {
     void (*retire)(struct link *l);
     // Called at the time that link_wake_at has set. May be NULL.
     void (*wake)(struct link *l);
+    // Answers link_save_now, unless the link is finishing. May be NULL if it never calls that.
+    void (*saved)(struct link *l);
     // An exchange, a queue or a binding from an exchange has come or gone, and that exchange or queue has the
     // link's vhost and name. May be NULL.
     void (*topology_changed)(struct link *l);
@@ -152,3 +154,6 @@ const json_t *link_state(const struct link *l);
 // the owner. A link may call this often: only the latest value is written, a few times a second at most, and
 // once more before the link moves in good order. It may also be called inside `stop`.
 void link_save(struct link *l, json_t *state);
+// Writes at once, and calls `saved` when the value is stored. That proves that this node was the owner after
+// the call, and that every later owner finds the value.
+void link_save_now(struct link *l, json_t *state);

@@ -256,6 +256,10 @@ static void pass_on_events(const struct review *r)
         e->wake_at_ns = UINT64_MAX;
         e->kind->wake(&e->pub);
     }
+    if (e->awaits_save && !e->has_unsaved_state && !e->is_writing && e->phase != ATTEMPT_FINISHING) {
+        e->awaits_save = false;
+        e->kind->saved(&e->pub);
+    }
     if (e->has_unsaved_state && has_come(r, e->save_after_ns)) {
         save_state(r);
     }
@@ -274,7 +278,6 @@ static bool review_attempt(const struct review *r)
     if (!links_have_lease(r->links)) {
         link_fail(&e->pub, "the node cannot reach a majority of the cluster, so another may run the link");
         link_entry_set_condition(e, LINK_IS_DOWN);
-        link_entry_emit_status(e);
         return false;
     }
     if (e->phase == ATTEMPT_RETIRING && !e->has_finished && !has_come(r, e->deadline_ns) && !e->has_failed) {
@@ -360,8 +363,7 @@ static void review_owned(const struct review *r)
         }
     } else if (e->is_complete) {
         if (r->parameter && begin_write(r)) {
-            broker_vhost_parameter_delete(r->links->broker, e->pub.id.vhost, r->parameter->component,
-                                          r->parameter->name, r->parameter->version, on_written, e);
+            broker_link_delete_parameter(r->links->broker, r->record, r->parameter, on_written, e);
         }
     } else if (has_come(r, e->start_after_ns) && links_have_lease(r->links)) {
         e->retire_attempts = 0;

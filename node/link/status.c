@@ -88,6 +88,7 @@ static void emit(const struct link_entry *e, const char *key, const char *status
     table_put_text(&fields, "vhost", e->pub.id.vhost);
     table_put_string(&fields, "name", e->pub.id.name);
     table_put_text(&fields, "kind", e->kind->name);
+    table_put_i64(&fields, "epoch", (int64_t)e->pub.epoch);
     if (e->pub.id.upstream[0] != '\0') {
         table_put_text(&fields, "upstream", e->pub.id.upstream);
     }
@@ -100,9 +101,12 @@ static void emit(const struct link_entry *e, const char *key, const char *status
     events_emit(sessions, key, &fields);
 }
 
+// Without a lease, another node may have reported a later status.
 void link_entry_emit_status(const struct link_entry *e)
 {
-    emit(e, e->kind->status_event, link_status_word(e->kind, e->condition));
+    if (links_now(e->links) < e->links->lease_until_ns) {
+        emit(e, e->kind->status_event, link_status_word(e->kind, e->condition));
+    }
 }
 
 void link_entry_emit_removed(const struct link_entry *e)

@@ -46,6 +46,7 @@ struct link_entry {
     bool has_failed, has_finished, is_complete, has_new_topology;  // What waits for the next review.
     json_t *state;
     bool has_unsaved_state;
+    bool awaits_save;  // The kind is to be told when the state is stored.
     uint64_t save_after_ns;
 
     enum link_condition condition;

@@ -98,6 +98,8 @@ def test_an_exchange_link_declares_what_rabbitmq_would_and_marks_its_messages(up
         "x-internal-purpose": "federation",
         "x-queue-type": "classic",
     }
+    [suffix] = [name.removeprefix(buffer + " ") for name in up.names("exchanges")]
+    assert suffix.startswith(f"{link['epoch']}-")
     assert {
         "type": "x-federation-upstream",
         "internal": True,
@@ -108,11 +110,11 @@ def test_an_exchange_link_declares_what_rabbitmq_would_and_marks_its_messages(up
             "x-downstream-name": NAME,
             "x-downstream-vhost": down.vhost,
         },
-    }.items() <= up.api.get(path("exchanges", up.vhost, buffer + " A")).items()
+    }.items() <= up.api.get(path("exchanges", up.vhost, f"{buffer} {suffix}")).items()
     [binding] = up.forwarded_bindings("x")
     assert binding["arguments"] == {
         "x-bound-from": [
-            {"cluster-name": NAME, "vhost": down.vhost, "exchange": f"{down.vhost}:x A", "hops": 1}
+            {"cluster-name": NAME, "vhost": down.vhost, "exchange": f"{down.vhost}:x {suffix}", "hops": 1}
         ]
     }
     assert [c["consumer_tag"] for c in up.api.get(path("consumers", up.vhost))] == ["federation-link-u"]
@@ -222,9 +224,9 @@ def test_ring_of_three_delivers_once_within_max_hops(sites, far, near, hops):
 
 def test_the_buffer_outlasts_restarts_and_changes_and_goes_with_the_policy(up, down):
     link = federate_exchange(up, down, "old")
-    [buffer] = up.names("queues")
+    [buffer], [first] = up.names("queues"), up.names("exchanges")
     restart(down, link)
-    assert up.names("exchanges") == [buffer + " B"]
+    [second] = up.names("exchanges")
 
     down.upstream("u", up.uri(login="guest:wrong"))
     down.await_links(1, check=lambda k: k["status"] == "error")
@@ -241,32 +243,27 @@ def test_the_buffer_outlasts_restarts_and_changes_and_goes_with_the_policy(up, d
         down.api.expect(204, "PUT", "cluster-name", {"name": NAME})
     assert "keeps its former arguments" in link["last_error"]
     assert down.bodies("all", b"kept") == [b"kept"]
-    assert (up.names("queues"), up.names("exchanges")) == ([buffer], [buffer + " A"])
+    [third] = up.names("exchanges")
+    assert up.names("queues") == [buffer] and len({first, second, third}) == 3
 
     down.delete("policies", down.vhost, "federate")
     wait_until(lambda: up.names("queues") + up.names("exchanges") == [], "the buffer to go")
     down.await_links(0)
 
 
-def test_a_switch_that_was_cut_short_is_completed_without_stale_bindings(up, down):
+def test_the_exchanges_that_rabbitmq_or_an_older_version_left_go_with_their_bindings(up, down):
     link = federate_exchange(up, down, "live")
     [buffer] = up.names("queues")
     with up.connect() as connection:
         channel = connection.channel()
-        channel.exchange_declare(
-            buffer + " B",
-            "x-federation-upstream",
-            durable=True,
-            internal=True,
-            auto_delete=True,
-            arguments={"x-max-hops": 1},
-        )
-        channel.queue_bind(buffer, buffer + " B", "")
-        for letter in "AB":
-            channel.exchange_bind(f"{buffer} {letter}", "x", "stale", {"x-bound-from": []})
+        for name in (buffer + " A", buffer + " B"):
+            channel.exchange_declare(name, "x-federation-upstream", durable=True, internal=True,
+                                     auto_delete=True, arguments={"x-max-hops": 1})
+            channel.queue_bind(buffer, name, "")
+            channel.exchange_bind(name, "x", "stale", {"x-bound-from": []})
     restart(down, link)
     up.await_keys("x", "live")
-    assert up.names("exchanges") == [buffer + " B"]
+    assert len(up.names("exchanges")) == 1
 
 
 def test_an_upstream_without_the_exchange_type_gets_a_fanout_and_the_link_counts_hops(up, down):
@@ -341,6 +338,7 @@ def test_a_link_reports_its_state_as_events(up, down):
         ("federation.link.status", "error"),
         ("federation.link.removed", None),
     ]
+    assert events[0]["properties"]["headers"]["epoch"] < events[1]["properties"]["headers"]["epoch"]
     assert "ACCESS_REFUSED" in events[1]["properties"]["headers"]["error"] and SECRET not in str(events)
 
 

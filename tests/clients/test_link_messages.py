@@ -1,4 +1,4 @@
-"""What a link may do to a message and in whose name, for every kind of link and end. One node plays both brokers."""
+"""What a link may do to a message and in whose name, for every kind of link and end."""
 import time
 
 import pytest
@@ -121,7 +121,9 @@ def test_cc_adds_no_queue_to_a_shovels_fixed_route(here, there, source, destinat
         there.queue(name, "amq.direct", name, kind="classic")
     here.fill("in", [b"amqp091"], headers={"CC": ["payments"]})
     send_amqp10(here, "in", amqp10.message(b"amqp10", annotations={"x-cc": ["payments"]}))
-    target = to_exchange(there, destination, "amq.direct", "out") if by_key else there.side("dest", destination, "out")
+    target = there.side("dest", destination, "out")
+    if by_key:
+        target = to_exchange(there, destination, "amq.direct", "out")
     here.shovel("s", **here.side("src", source, "in"), **target)
     here.await_shovel("s", lambda row: row.get("forwarded") == 2)
     assert (there.ready("out"), there.ready("payments")) == (2, 0)
@@ -185,6 +187,9 @@ def test_an_imported_link_of_an_absent_author_does_not_pass_to_a_later_user(here
 
 @pytest.mark.parametrize("kind", ["classic", "quorum"])
 def test_messages_return_to_a_federated_queue_that_remembers_their_ids(here, there, kind):
+    def has_dropped(site):
+        return any(site.api.get(path("queues", site.vhost, "q")).get("dropped", {}).values())
+
     for site, uri in ((here, there.uri()), (there, here.local)):
         site.queue("q", kind=kind, deduplication_window=600000)
         site.upstream("u", uri)
@@ -197,8 +202,7 @@ def test_messages_return_to_a_federated_queue_that_remembers_their_ids(here, the
         with site.connect() as connection:
             channel, held = connection.channel(), []
             channel.basic_consume("q", lambda *message: held.append(message))
-            wait_until(lambda: connection.process_data_events(0.05) or len(held) == 10 or
-                       any(site.api.get(path("queues", site.vhost, "q")).get("dropped", {}).values()), "the messages")
+            wait_until(lambda: connection.process_data_events(0.05) or len(held) == 10 or has_dropped(site))
             assert len(held) == 10
             other.delete("policies", other.vhost, "federate")
             other.await_links(0)
@@ -213,7 +217,9 @@ def test_a_shovel_returns_dead_letters_to_a_queue_that_remembers_their_ids(here,
                dead_letter_routing_key="dead")
     here.publish("amq.direct", "k", b"m", message_id="1", expiration="0")
     here.await_ready("dead", 1)
-    keys = here.side("dest", "local", "q") if target == "queue" else to_exchange(here, "local", "amq.direct", "k")
+    keys = here.side("dest", "local", "q")
+    if target == "exchange":
+        keys = to_exchange(here, "local", "amq.direct", "k")
     here.shovel("s", **here.side("src", "local", "dead"), **keys)
     here.await_shovel("s", lambda row: row.get("forwarded") == 1)
     assert here.ready("q") == 1
@@ -227,10 +233,12 @@ def test_a_shovel_to_an_exchange_counts_and_passes_messages_without_a_route(here
     here.queue("in")
     there.exchange("x", "headers")
     there.queue("out")
-    there.api.expect(201, "POST", path("bindings", there.vhost, "e", "x", "q", "out"), {"arguments": {"is": "wanted"}})
+    there.api.expect(201, "POST", path("bindings", there.vhost, "e", "x", "q", "out"),
+                     {"arguments": {"is": "wanted"}})
     here.fill("in", [b"%d" % n for n in range(120)])
     here.fill("in", [b"last"], headers={"is": "wanted"})
-    here.shovel("s", **here.side("src", "local", "in"), **to_exchange(there, protocol, "x"), src_prefetch_count=50)
+    here.shovel("s", **here.side("src", "local", "in"), **to_exchange(there, protocol, "x"),
+                src_prefetch_count=50)
     row = here.await_shovel("s", lambda row: row.get("forwarded") == 121 or row["is_stalled"])
     assert (row["is_stalled"], row.get("unrouted"), there.ready("out")) == (False, 120, 1)
     here.delete("shovels", "vhost", here.vhost, "s")
@@ -260,15 +268,17 @@ def test_a_static_shovel_can_keep_messages_without_a_route(node):
 # ---- MQTT topics ----
 
 
+def mqtt(site):
+    return Mqtt(site.broker.port("n1", "mqtt"), version=5, user=f"{site.vhost}:guest")
+
+
 @pytest.mark.parametrize("link", ["federation", "local federation", *PROTOCOLS])
 @pytest.mark.parametrize("qos", [0, 1])
 def test_an_mqtt_topic_with_a_dot_crosses_a_link(here, there, link, qos):
-    def mqtt(site):
-        return Mqtt(site.broker.port("n1", "mqtt"), version=5, user=f"{site.vhost}:guest")
-
     if link in PROTOCOLS:
         here.queue("in", "amq.topic")
-        here.shovel("s", **here.side("src", link, "in"), **to_exchange(there, link, "amq.topic", "spBv1.0.plant.1"))
+        here.shovel("s", **here.side("src", link, "in"),
+                    **to_exchange(there, link, "amq.topic", "spBv1.0.plant.1"))
     else:
         there.upstream("u", here.uri() if link == "federation" else here.local)
         there.policy(r"^amq\.topic$")
@@ -286,8 +296,7 @@ def test_a_filter_with_a_dot_gets_messages_from_a_federated_exchange(here, there
     there.upstream("u", here.uri())
     there.policy(r"^amq\.topic$")
     there.await_links(1)
-    port = here.broker.port("n1", "mqtt")
-    with Mqtt(port, version=5, user="there:guest") as subscriber, Mqtt(port, version=5, user="here:guest") as publisher:
+    with mqtt(there) as subscriber, mqtt(here) as publisher:
         subscriber.subscribe("spBv1.0/+/1", 1)
         subscriber.subscribe("end", 1)
         wait_until(lambda: len(here.forwarded_bindings("amq.topic")) == 2, "the bindings")
@@ -301,7 +310,8 @@ def test_a_filter_with_a_dot_gets_messages_from_a_federated_exchange(here, there
 # ---- reconnecting ----
 
 
-@pytest.mark.parametrize("kind,delay", [("shovel", 0.0001), ("exchanges", 0.0001), ("exchanges", 0), ("queues", 0)])
+@pytest.mark.parametrize("kind,delay",
+                         [("shovel", 0.0001), ("exchanges", 0.0001), ("exchanges", 0), ("queues", 0)])
 def test_a_failing_link_returns_about_once_a_second_at_most(here, there, kind, delay):
     def refusals():
         return here.broker.do("logs", "n1").stdout.count(f"login refused: user '{user}'")
@@ -309,7 +319,8 @@ def test_a_failing_link_returns_about_once_a_second_at_most(here, there, kind, d
     user, begun = f"{kind}-{delay}", time.monotonic()
     uri = there.uri(login=f"{user}:wrong")
     if kind == "shovel":
-        here.shovel("s", src_uri=uri, src_queue="in", **here.side("dest", "local", "out"), reconnect_delay=delay)
+        here.shovel("s", src_uri=uri, src_queue="in", **here.side("dest", "local", "out"),
+                    reconnect_delay=delay)
     else:
         here.exchange("x")
         here.queue("x")

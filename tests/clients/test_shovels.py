@@ -235,7 +235,8 @@ def test_a_message_without_a_route_stays_at_the_source_and_the_status_says_why(n
     near.fill("in", numbered(20))
     target = ({"dest_uri": far.uri10(), "dest_address": "/exchanges/x/k"} if protocol == "amqp10" else
               {"dest_uri": taker.local if taker is near else far.uri(), "dest_exchange": "x"})
-    near.shovel("s", src_uri=near.local, src_queue="in", dest_protocol=protocol, dest_unroutable="keep", **target)
+    near.shovel("s", src_uri=near.local, src_queue="in", dest_protocol=protocol, dest_unroutable="keep",
+                **target)
     row = near.await_reason("s", "no route")
     assert (row["state"], row["is_stalled"], row["forwarded"]) == ("running", True, 0)
     if protocol == "local":

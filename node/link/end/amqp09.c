@@ -167,6 +167,12 @@ static void send_topology(struct buf *out, const struct link_request *r)
                                                              .arguments = r->arguments});
         break;
     case LINK_QUEUE_DELETE:
+        if (r->guard.len > 0) {  // A refusal closes the channel, and the broker discards what follows on it.
+            amqp_send_exchange_declare(out, TOPOLOGY_CHANNEL,
+                                       &(struct amqp_exchange_declare){.exchange = r->guard,
+                                                                       .type = span_str("fanout"),
+                                                                       .passive = true});
+        }
         amqp_send_queue_delete(out, TOPOLOGY_CHANNEL,
                                &(struct amqp_queue_delete){
                                    .queue = r->name, .if_unused = r->if_unused, .if_empty = r->if_empty});
@@ -244,6 +250,9 @@ static void on_reply(struct amqp09_end *a, uint16_t channel, const struct amqp_m
                                        [LINK_CONSUME] = AMQP_BASIC_CONSUME_OK_ID,
                                        [LINK_CANCEL] = AMQP_BASIC_CANCEL_OK_ID};
     const struct link_request *r = end_asked(a->end);
+    if (r && r->guard.len > 0 && m->id == AMQP_EXCHANGE_DECLARE_OK_ID) {
+        return;
+    }
     if (!r || channel != channel_of(r) || m->id != REPLIES[r->action]) {
         fail_unexpected(a, m);
         return;

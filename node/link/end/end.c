@@ -296,9 +296,9 @@ void link_end_request(struct link_end *end, const struct link_request *request, 
                       void *ctx)
 {
     struct link_request copy = *request;
-    struct span *const spans[] = {&copy.name, &copy.source, &copy.key, &copy.arguments};
-    struct queued_request *q =
-        mem_alloc(sizeof(*q) + copy.name.len + copy.source.len + copy.key.len + copy.arguments.len);
+    struct span *const spans[] = {&copy.name, &copy.source, &copy.key, &copy.arguments, &copy.guard};
+    struct queued_request *q = mem_alloc(sizeof(*q) + copy.name.len + copy.source.len + copy.key.len +
+                                         copy.arguments.len + copy.guard.len);
     uint8_t *at = (uint8_t *)(q + 1);
     for (size_t i = 0; i < sizeof(spans) / sizeof(spans[0]); i++) {
         if (spans[i]->len > 0) {

@@ -173,10 +173,12 @@ static void request(void *driver, const struct link_request *r)
     } else if (r->action == LINK_QUEUE_DECLARE) {
         declare_queue(l, r);
     } else if (r->action == LINK_QUEUE_DELETE) {
-        topology_queue_delete(
-            &l->call, &l->session,
-            (struct broker_queue_delete){.name = r->name, .if_unused = r->if_unused, .if_empty = r->if_empty},
-            on_answered);
+        topology_queue_delete(&l->call, &l->session,
+                              (struct broker_queue_delete){.name = r->name,
+                                                           .if_unused = r->if_unused,
+                                                           .if_empty = r->if_empty,
+                                                           .guard_exchange = r->guard},
+                              on_answered);
     } else if (r->action == LINK_EXCHANGE_DECLARE) {
         topology_exchange_declare(&l->call, &l->session,
                                   &(struct broker_exchange_declare){.name = r->name,

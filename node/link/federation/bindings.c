@@ -45,7 +45,7 @@ static void put_origin(const struct exchange_link *x, int64_t hops, struct buf *
     struct buf exchange = {0}, origin = {0};
     buf_printf(&exchange, "%s:", id->vhost);
     buf_span_bytes(&exchange, id->name);
-    buf_printf(&exchange, " %c", x->letter);
+    buf_printf(&exchange, " %s", x->suffix);
     table_put_string(&origin, "cluster-name", buf_span(&x->cluster_name));
     table_put_text(&origin, "vhost", id->vhost);
     table_put_string(&origin, "exchange", buf_span(&exchange));

@@ -1,15 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// What an exchange link keeps upstream: a buffer queue, and an intermediate exchange that feeds it.
-//
-// The downstream bindings may have changed while no link ran, and AMQP cannot list the upstream's. So each
-// connection builds the intermediate exchange with the other letter, and only then deletes the old one with
-// its bindings. If both exist, an earlier switch was cut short and either may be the complete one. The link
-// then completes A, deletes B, and switches as usual. At no time does a message miss the buffer.
+// The upstream exchange of an exchange link, and the buffer queue in which its messages wait there.
 #include "node/base/escape.h"
 #include "node/base/utf8.h"
 #include "node/link/federation/exchange_link.h"
 
-enum { NAME_BYTES_MAX = 253 };  // An intermediate exchange adds two bytes.
+enum { NAME_BYTES_MAX = 253 };  // An intermediate exchange adds at least two bytes.
 
 static struct span saved_text(const struct link *l, const char *key)
 {
@@ -21,21 +16,6 @@ static struct span saved_text(const struct link *l, const char *key)
 bool buffer_was_declared(const struct link *l)
 {
     return saved_text(l, "buffer").len > 0;
-}
-
-static void request(struct exchange_link *x, struct link_request r, link_answer_fn *done)
-{
-    link_end_request(x->forwarder.from, &r, done, x);
-}
-
-// The result is valid until the forwarder's scratch buffer is used again.
-static struct span intermediate_name(struct exchange_link *x, char letter)
-{
-    struct buf *name = &x->forwarder.scratch;
-    name->len = 0;
-    buf_span_bytes(name, buf_span(&x->buffer));
-    buf_printf(name, " %c", letter);
-    return buf_span(name);
 }
 
 // ---- the name of the buffer queue ----
@@ -84,13 +64,6 @@ static json_t *source_digest(struct exchange_link *x)
     return json_sprintf("%016llx", (unsigned long long)hash_bytes(buf_span(&f->scratch)));
 }
 
-static void save_state(struct exchange_link *x)
-{
-    link_save(x->forwarder.link,
-              json_pack("{s:s%, s:o, s:b}", "buffer", (const char *)x->buffer.ptr, x->buffer.len, "source",
-                        source_digest(x), "is_plain", x->is_plain));
-}
-
 static void choose_name(struct exchange_link *x)
 {
     struct link *l = x->forwarder.link;
@@ -99,136 +72,18 @@ static void choose_name(struct exchange_link *x)
     if (json_equal(source, json_object_get(link_state(l), "source"))) {
         buf_span_bytes(&x->buffer, saved);
         x->is_plain = json_is_true(json_object_get(link_state(l), "is_plain"));
-    } else {
-        put_new_name(x, &x->buffer);
-        if (saved.len > 0) {
-            link_warn(
-                l,
-                "the link has another source now, and leaves its former buffer queue '%s' to be deleted by "
-                "hand",
-                escape_name(saved).text);
-        }
-    }
-    json_decref(source);
-    save_state(x);
-}
-
-// ---- the intermediate exchanges ----
-
-static void build_intermediate(struct exchange_link *x, char letter);
-
-static void on_old_deleted(void *ctx, struct link_end *end, const struct link_answer *answer)
-{
-    (void)end;
-    struct exchange_link *x = ctx;
-    if (!forwarder_succeeded(&x->forwarder, answer, "delete the former intermediate exchange")) {
+        json_decref(source);
         return;
     }
-    x->exists[x->letter == 'A'] = false;
-    if (x->exists[x->letter == 'B']) {
-        build_intermediate(x, 'B');
-    } else {
-        forwarder_consume(&x->forwarder, buf_span(&x->buffer), span_str(""));
+    put_new_name(x, &x->buffer);
+    if (saved.len > 0) {
+        link_warn(
+            l,
+            "the link has another source now, and leaves its former buffer queue '%s' to be deleted by hand",
+            escape_name(saved).text);
     }
-}
-
-static void on_caught_up(struct forwarder *f)
-{
-    struct exchange_link *x = exchange_link_of(f);
-    if (x->exists[x->letter == 'B']) {
-        bindings_deinit(&x->bindings);  // This exchange is about to be replaced in turn.
-    }
-    const struct span old = intermediate_name(x, x->letter == 'A' ? 'B' : 'A');
-    request(x, (struct link_request){.action = LINK_EXCHANGE_DELETE, .name = old}, on_old_deleted);
-}
-
-static void on_buffer_bound(void *ctx, struct link_end *end, const struct link_answer *answer)
-{
-    (void)end;
-    struct exchange_link *x = ctx;
-    if (forwarder_succeeded(&x->forwarder, answer, "bind the buffer queue")) {
-        bindings_follow(x, on_caught_up);
-    }
-}
-
-static void bind_buffer(struct exchange_link *x)
-{
-    const struct link_request bind = {
-        .action = LINK_QUEUE_BIND, .name = buf_span(&x->buffer), .source = buf_span(&x->intermediate)};
-    request(x, bind, on_buffer_bound);
-}
-
-static void on_intermediate_declared(void *ctx, struct link_end *end, const struct link_answer *answer)
-{
-    (void)end;
-    struct exchange_link *x = ctx;
-    x->is_declaring = false;
-    if (answer->code == 406 && !x->is_plain) {
-        x->is_plain = true;
-        build_intermediate(x, x->letter);
-    } else if (forwarder_succeeded(&x->forwarder, answer, "declare the intermediate exchange")) {
-        bind_buffer(x);
-    }
-}
-
-// Older brokers close the whole connection over an unknown exchange type.
-void buffer_note_failure(struct forwarder *f, const struct link_error *why)
-{
-    struct exchange_link *x = exchange_link_of(f);
-    if (x->is_declaring && why->code == 503) {
-        json_t *state = json_deep_copy(link_state(f->link));
-        json_object_set_new(state, "is_plain", json_true());
-        link_save(f->link, state);
-    }
-}
-
-static void build_intermediate(struct exchange_link *x, char letter)
-{
-    struct forwarder *f = &x->forwarder;
-    x->letter = letter;
-    x->intermediate.len = 0;
-    buf_span_bytes(&x->intermediate, intermediate_name(x, letter));
-    if (x->exists[letter == 'B']) {
-        bind_buffer(x);
-        return;
-    }
-    f->scratch.len = 0;
-    table_put_text(&f->scratch, "x-internal-purpose", "federation");
-    table_put_i64(&f->scratch, FEDERATION_MAX_HOPS, f->upstream.max_hops);
-    table_put_string(&f->scratch, FEDERATION_DOWNSTREAM_NAME, buf_span(&x->cluster_name));
-    table_put_text(&f->scratch, FEDERATION_DOWNSTREAM_VHOST, f->link->id.vhost);
-    const enum exchange_type type = x->is_plain ? EXCHANGE_FANOUT : EXCHANGE_FEDERATION_UPSTREAM;
-    const struct link_request declare = {.action = LINK_EXCHANGE_DECLARE,
-                                         .name = buf_span(&x->intermediate),
-                                         .key = span_str(exchange_type_name(type)),
-                                         .arguments = buf_span(&f->scratch),
-                                         .is_durable = true,
-                                         .is_auto_delete = true,
-                                         .is_internal = true};
-    x->is_declaring = true;
-    request(x, declare, on_intermediate_declared);
-}
-
-static void look_up_exchange(struct exchange_link *x, struct span name, link_answer_fn *done)
-{
-    request(x, (struct link_request){.action = LINK_EXCHANGE_DECLARE, .name = name, .is_passive = true},
-            done);
-}
-
-static void on_intermediate_looked_up(void *ctx, struct link_end *end, const struct link_answer *answer)
-{
-    (void)end;
-    struct exchange_link *x = ctx;
-    if (answer->code != 404 &&
-        !forwarder_succeeded(&x->forwarder, answer, "look up the intermediate exchange")) {
-        return;
-    }
-    x->exists[x->lookups++] = answer->code == 0;
-    if (x->lookups == 1) {
-        look_up_exchange(x, intermediate_name(x, 'B'), on_intermediate_looked_up);
-    } else {
-        build_intermediate(x, x->exists[0] && !x->exists[1] ? 'B' : 'A');
-    }
+    link_save(l, json_pack("{s:s%, s:o, s:b}", "buffer", (const char *)x->buffer.ptr, x->buffer.len, "source",
+                           source, "is_plain", false));
 }
 
 // ---- the upstream exchange and the buffer queue ----
@@ -238,7 +93,7 @@ static void on_buffer_found(void *ctx, struct link_end *end, const struct link_a
     (void)end;
     struct exchange_link *x = ctx;
     if (forwarder_succeeded(&x->forwarder, answer, "declare the buffer queue")) {
-        look_up_exchange(x, intermediate_name(x, 'A'), on_intermediate_looked_up);
+        intermediate_build(x);
     }
 }
 
@@ -252,21 +107,16 @@ static void on_buffer_declared(void *ctx, struct link_end *end, const struct lin
     }
     link_warn(x->forwarder.link,
               "the buffer queue keeps its former arguments until it is deleted upstream: %s", answer->text);
-    request(
+    exchange_link_request(
         x,
         (struct link_request){.action = LINK_QUEUE_DECLARE, .name = buf_span(&x->buffer), .is_passive = true},
         on_buffer_found);
 }
 
-static void on_source_declared(void *ctx, struct link_end *end, const struct link_answer *answer)
+void buffer_declare(struct exchange_link *x)
 {
-    (void)end;
-    struct exchange_link *x = ctx;
     struct forwarder *f = &x->forwarder;
-    if (!forwarder_succeeded(f, answer, "declare the exchange")) {
-        return;
-    }
-    choose_name(x);
+    exchange_link_move(x, EXCHANGE_DECLARING_BUFFER);
     f->scratch.len = 0;
     if (f->upstream.expires_ms >= 0) {
         table_put_i64(&f->scratch, "x-expires", f->upstream.expires_ms);
@@ -280,7 +130,17 @@ static void on_source_declared(void *ctx, struct link_end *end, const struct lin
                                          .name = buf_span(&x->buffer),
                                          .arguments = buf_span(&f->scratch),
                                          .is_durable = true};
-    request(x, declare, on_buffer_declared);
+    exchange_link_request(x, declare, on_buffer_declared);
+}
+
+static void on_source_declared(void *ctx, struct link_end *end, const struct link_answer *answer)
+{
+    (void)end;
+    struct exchange_link *x = ctx;
+    if (forwarder_succeeded(&x->forwarder, answer, "declare the exchange")) {
+        choose_name(x);
+        intermediate_begin(x);
+    }
 }
 
 static void on_source_looked_up(void *ctx, struct link_end *end, const struct link_answer *answer)
@@ -297,7 +157,7 @@ static void on_source_looked_up(void *ctx, struct link_end *end, const struct li
                                          .arguments = downstream->arguments,
                                          .is_durable = downstream->is_durable,
                                          .is_auto_delete = downstream->is_auto_delete};
-    request(x, declare, on_source_declared);
+    exchange_link_request(x, declare, on_source_declared);
 }
 
 // Two clusters may have the same name, so only a local upstream is known for certain to be this cluster.
@@ -310,10 +170,10 @@ void buffer_build(struct forwarder *f)
                   "the upstream is this exchange itself, whose queues would get every message twice");
         return;
     }
-    look_up_exchange(exchange_link_of(f), f->upstream.source, on_source_looked_up);
+    exchange_link_look_up(exchange_link_of(f), f->upstream.source, on_source_looked_up);
 }
 
-// ---- checking and deleting ----
+// ---- checking and retiring ----
 
 static void on_checked(void *ctx, struct link_end *end, const struct link_answer *answer)
 {
@@ -330,28 +190,14 @@ void buffer_check(struct exchange_link *x)
 {
     if (x->checks == 0) {  // An earlier one may be waiting behind deliveries.
         x->checks = 2;
-        look_up_exchange(x, x->forwarder.upstream.source, on_checked);
-        look_up_exchange(x, buf_span(&x->intermediate), on_checked);
+        exchange_link_look_up(x, x->forwarder.upstream.source, on_checked);
+        exchange_link_look_up(x, buf_span(&x->intermediate), on_checked);
     }
 }
 
-static void on_deleted(void *ctx, struct link_end *end, const struct link_answer *answer)
-{
-    (void)end;
-    struct exchange_link *x = ctx;
-    if (answer->code == 404 || forwarder_succeeded(&x->forwarder, answer, "delete the buffer queue")) {
-        link_finished(x->forwarder.link);
-    }
-}
-
-// An intermediate exchange goes with the queue, unless it had not been bound yet.
-void buffer_delete(struct forwarder *f)
+void buffer_retire(struct forwarder *f)
 {
     struct exchange_link *x = exchange_link_of(f);
     buf_span_bytes(&x->buffer, saved_text(f->link, "buffer"));
-    request(x, (struct link_request){.action = LINK_EXCHANGE_DELETE, .name = intermediate_name(x, 'A')},
-            NULL);
-    request(x, (struct link_request){.action = LINK_EXCHANGE_DELETE, .name = intermediate_name(x, 'B')},
-            NULL);
-    request(x, (struct link_request){.action = LINK_QUEUE_DELETE, .name = buf_span(&x->buffer)}, on_deleted);
+    intermediate_begin(x);
 }

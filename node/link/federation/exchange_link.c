@@ -7,9 +7,49 @@
 #include "node/broker/parameters.h"
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
+#include "node/link/moves.h"
 #include <stdlib.h>
 
 enum { CHECK_INTERVAL_MS = 10000 };
+
+// The moves that skip a save are those of a link with the suffixes A and B.
+static const uint32_t MOVES[] = {
+    [EXCHANGE_CONNECTING] = MOVE_TO(EXCHANGE_CLEARING),
+    [EXCHANGE_CLEARING] = MOVE_TO(EXCHANGE_SAVING_NAME) | MOVE_TO(EXCHANGE_DECLARING_BUFFER) |
+                          MOVE_TO(EXCHANGE_DECLARING) | MOVE_TO(EXCHANGE_DELETING),
+    [EXCHANGE_SAVING_NAME] = MOVE_TO(EXCHANGE_DECLARING_BUFFER) | MOVE_TO(EXCHANGE_DECLARING),
+    [EXCHANGE_DECLARING_BUFFER] = MOVE_TO(EXCHANGE_DECLARING) | MOVE_TO(EXCHANGE_BINDING),
+    [EXCHANGE_DECLARING] = MOVE_TO(EXCHANGE_DECLARING) | MOVE_TO(EXCHANGE_BINDING) |
+                           MOVE_TO(EXCHANGE_SAVING_COMPLETE) | MOVE_TO(EXCHANGE_RETIRED),
+    [EXCHANGE_BINDING] = MOVE_TO(EXCHANGE_SAVING_COMPLETE) | MOVE_TO(EXCHANGE_DELETING),
+    [EXCHANGE_SAVING_COMPLETE] = MOVE_TO(EXCHANGE_DELETING),
+    [EXCHANGE_DELETING] =
+        MOVE_TO(EXCHANGE_DECLARING) | MOVE_TO(EXCHANGE_CONSUMING) | MOVE_TO(EXCHANGE_RETIRED),
+    [EXCHANGE_CONSUMING] = 0,
+    [EXCHANGE_RETIRED] = 0,
+};
+
+void exchange_link_move(struct exchange_link *x, enum exchange_stage next)
+{
+    assert(move_is_allowed(MOVES, x->stage, next));
+    assert(x->deletions == 0);
+    // Only the owner can save, so this keeps a former one from deleting what is in use.
+    assert(next != EXCHANGE_DELETING || x->has_letters || x->stage == EXCHANGE_SAVING_COMPLETE);
+    assert(next != EXCHANGE_CONSUMING || !x->is_retiring);
+    assert(next != EXCHANGE_RETIRED || x->is_retiring);
+    x->stage = next;
+}
+
+void exchange_link_request(struct exchange_link *x, struct link_request r, link_answer_fn *done)
+{
+    link_end_request(x->forwarder.from, &r, done, x);
+}
+
+void exchange_link_look_up(struct exchange_link *x, struct span exchange, link_answer_fn *done)
+{
+    const struct link_request r = {.action = LINK_EXCHANGE_DECLARE, .name = exchange, .is_passive = true};
+    exchange_link_request(x, r, done);
+}
 
 const struct broker_exchange *exchange_link_downstream(const struct exchange_link *x)
 {
@@ -112,9 +152,9 @@ static const struct forwarder_ops running = {.source_key = "exchange",
                                              .opened = buffer_build,
                                              .prepare = prepare,
                                              .consumer_changed = on_consuming,
-                                             .upstream_failed = buffer_note_failure,
+                                             .upstream_failed = intermediate_note_failure,
                                              .wake = on_wake};
-static const struct forwarder_ops retiring = {.source_key = "exchange", .opened = buffer_delete};
+static const struct forwarder_ops retiring = {.source_key = "exchange", .opened = buffer_retire};
 
 static void start(struct link *l)
 {
@@ -128,11 +168,12 @@ static void retire(struct link *l)
 {
     struct upstream upstream;
     upstream_read(l->definition, &l->id, retiring.source_key, &upstream);
-    if (upstream.keeps_buffer || !buffer_was_declared(l)) {
+    if (upstream.keeps_buffer ? !intermediate_needs_hand_over(l) : !buffer_was_declared(l)) {
         link_finished(l);
         return;
     }
     struct exchange_link *x = mem_zalloc(sizeof(*x));
+    x->is_retiring = true;
     forwarder_start(&x->forwarder, l, &retiring, false);
 }
 
@@ -200,5 +241,6 @@ const struct link_kind federated_exchange_kind = {.name = "federated-exchange",
                                                   .finish = forwarder_finish,
                                                   .retire = retire,
                                                   .wake = forwarder_wake,
+                                                  .saved = intermediate_on_saved,
                                                   .topology_changed = topology_changed,
                                                   .describe = describe};

@@ -17,16 +17,37 @@ struct upstream_bindings {
     void (*caught_up)(struct forwarder *f);  // Called once, after the next pass. May be NULL.
 };
 
+// The steps from a connection to a consumer. A link that is being retired takes some of the same.
+enum exchange_stage {
+    EXCHANGE_CONNECTING,   // Until the upstream exchange is known to exist.
+    EXCHANGE_CLEARING,     // It deletes the exchanges that earlier connections have left unfinished.
+    EXCHANGE_SAVING_NAME,  // The name of the new intermediate exchange is being saved.
+    EXCHANGE_DECLARING_BUFFER,
+    EXCHANGE_DECLARING,  // The intermediate exchange.
+    EXCHANGE_BINDING,    // That exchange gets the buffer queue and all the bindings.
+    EXCHANGE_SAVING_COMPLETE,
+    EXCHANGE_DELETING,  // The exchange that it replaces, and the buffer of a link that is being retired.
+    EXCHANGE_CONSUMING,
+    EXCHANGE_RETIRED,
+};
+
+enum { EXCHANGE_SUFFIX_BYTES = 40 };
+
 struct exchange_link {
     struct forwarder forwarder;  // First.
-    struct buf buffer;           // The name of the buffer queue.
-    struct buf intermediate;     // That name, a space and `letter`.
-    struct buf cluster_name;     // Of the downstream.
-    char letter;                 // 'A' or 'B': the intermediate exchange that gets the bindings.
-    bool exists[2];              // Which of the two were there when the link connected.
-    uint32_t lookups;            // Of those two, the ones that have been answered.
-    bool is_plain;               // The upstream lacks the type x-federation-upstream, so the link filters.
-    bool is_declaring;           // The declaration of an intermediate exchange is under way.
+    enum exchange_stage stage;
+    bool is_retiring;
+    struct buf buffer;        // The name of the buffer queue.
+    struct buf cluster_name;  // Of the downstream.
+
+    struct buf intermediate;               // The buffer's name, a space and `suffix`.
+    char suffix[EXCHANGE_SUFFIX_BYTES];    // Of the intermediate exchange that gets the bindings.
+    char replaced[EXCHANGE_SUFFIX_BYTES];  // Of the one that had them before. May be empty.
+    bool has_letters;                      // The suffixes are A and B, because a node may run 0.3.0.
+    bool has_both_letters;                 // Both exist upstream, so A is completed first.
+    bool is_plain;       // The upstream lacks the type x-federation-upstream, so the link filters.
+    uint32_t deletions;  // Those that have no answer yet.
+
     uint64_t check_at_ns;
     uint32_t checks;  // The requests of a check that have no answer yet.
     struct upstream_bindings bindings;
@@ -42,14 +63,30 @@ const struct broker_exchange *exchange_link_downstream(const struct exchange_lin
 // Sets the link's timer to when its bindings or its check need it.
 void exchange_link_schedule(struct exchange_link *x);
 
-// buffer.c: declares the buffer queue and what leads to it, and then starts the consumer.
+void exchange_link_move(struct exchange_link *x, enum exchange_stage next);
+// These ask the upstream, and give `x` to `done`.
+void exchange_link_request(struct exchange_link *x, struct link_request r, link_answer_fn *done);
+void exchange_link_look_up(struct exchange_link *x, struct span exchange, link_answer_fn *done);
+
+// buffer.c
+// These are the first steps of a running link, and of one that is being retired. Both lead to
+// intermediate_begin.
 void buffer_build(struct forwarder *f);
+void buffer_retire(struct forwarder *f);
+// Declares the buffer queue, and leads to intermediate_build.
+void buffer_declare(struct exchange_link *x);
 // Fails the link if the upstream or the intermediate exchange has gone.
 void buffer_check(struct exchange_link *x);
-void buffer_note_failure(struct forwarder *f, const struct link_error *why);
-// Whether the link has ever declared a buffer queue. If so, the other function deletes it and finishes.
+// Whether the link may ever have declared a buffer queue.
 bool buffer_was_declared(const struct link *l);
-void buffer_delete(struct forwarder *f);
+
+// intermediate.c: the steps from when the buffer has its name until the link consumes or is retired.
+void intermediate_begin(struct exchange_link *x);
+void intermediate_build(struct exchange_link *x);
+void intermediate_on_saved(struct link *l);
+void intermediate_note_failure(struct forwarder *f, const struct link_error *why);
+// Whether a link that keeps its buffer has anything to do upstream when it is retired.
+bool intermediate_needs_hand_over(const struct link *l);
 
 // bindings.c
 // Starts binding the intermediate exchange, and calls `caught_up` once that has all the bindings.

@@ -374,7 +374,7 @@ bool entry_delete_parameter(struct broker *b, const char *vhost, const char *com
         return true;
     }
     if (link_component_find(component)) {
-        broker_vhost_parameter_delete(b, vhost, component, name, 0, done, ctx);
+        broker_vhost_parameter_delete(b, vhost, component, name, done, ctx);
         return true;
     }
     return names_limits(component, name) &&

@@ -53,7 +53,7 @@ static void delete_shovel(struct mgmt_request *r)
         refuse_unknown(r);
     } else if (v) {
         broker_vhost_parameter_delete(r->mgmt->broker, broker_vhost_info(v)->name, shovel_component.name,
-                                      request_arg(r, 0), 0, mgmt_broker_done, r);
+                                      request_arg(r, 0), mgmt_broker_done, r);
     }
 }
 

@@ -1,0 +1,397 @@
+// SPDX-License-Identifier: Apache-2.0
+// The intermediate exchange, which has the link's bindings upstream and feeds its buffer queue.
+//
+// The downstream bindings may have changed while no link ran, and AMQP cannot list the upstream's. So each
+// connection builds a new exchange, and only then deletes the old one with its bindings. At no time does a
+// message miss the buffer.
+//
+// A former owner may still send anything that it was about to send. So an exchange's name ends in a suffix
+// that is used once: the owner's epoch and a random number. The suffix is saved before the exchange is
+// declared, so that a successor finds it. It is saved again when the exchange is complete, before the old one
+// is deleted. Only the owner can save, so nobody deletes an exchange that a later owner relies on.
+//
+// RabbitMQ and Warren 0.3.0 use the suffixes A and B in turn. So does this file until the cluster has left
+// that version, because such a node may take the link over. If both exist then, an earlier switch was cut
+// short and either may be the complete one. The link completes A, deletes B, and switches as usual.
+#include "node/base/minmax.h"
+#include "node/base/utf8.h"
+#include "node/link/federation/exchange_link.h"
+#include "node/session/session.h"
+#include <inttypes.h>
+#include <stdio.h>
+
+// The keys of the saved state.
+#define COMPLETE "exchange"  // The suffix of the exchange that had all the bindings last.
+#define OTHERS "others"      // The suffixes of other exchanges that may exist, oldest first.
+
+// A former owner may declare its exchange after its successor has deleted it. That exchange has no binding.
+// It is deleted again with each connection, until so many later ones have been saved.
+enum { OTHERS_MAX = 4 };
+
+static const char *saved_complete(const struct exchange_link *x)
+{
+    return json_string_value(json_object_get(link_state(x->forwarder.link), COMPLETE));
+}
+
+static const json_t *saved_others(const struct exchange_link *x)
+{
+    return json_object_get(link_state(x->forwarder.link), OTHERS);
+}
+
+static void put_name(const struct exchange_link *x, const char *suffix, struct buf *name)
+{
+    struct span start = span_of(x->buffer.ptr, min_size(x->buffer.len, UINT8_MAX - 1 - strlen(suffix)));
+    while (!utf8_is_valid(start)) {
+        start.len--;
+    }
+    name->len = 0;
+    buf_span_bytes(name, start);
+    buf_printf(name, " %s", suffix);
+}
+
+// The result is valid until the forwarder's scratch buffer is used again.
+static struct span name_of(struct exchange_link *x, const char *suffix)
+{
+    put_name(x, suffix, &x->forwarder.scratch);
+    return buf_span(&x->forwarder.scratch);
+}
+
+static void set_suffix(struct exchange_link *x, const char *suffix)
+{
+    snprintf(x->suffix, sizeof(x->suffix), "%s", suffix);
+    put_name(x, x->suffix, &x->intermediate);
+}
+
+// ---- deleting ----
+
+static void proceed_after_deleting(struct exchange_link *x);
+
+static void on_deleted(void *ctx, struct link_end *end, const struct link_answer *answer)
+{
+    (void)end;
+    struct exchange_link *x = ctx;
+    if (answer->code != 404 &&
+        !forwarder_succeeded(&x->forwarder, answer, "delete what the link had declared")) {
+        return;
+    }
+    if (--x->deletions == 0) {
+        proceed_after_deleting(x);
+    }
+}
+
+static void request_deletion(struct exchange_link *x, struct link_request r)
+{
+    x->deletions++;
+    exchange_link_request(x, r, on_deleted);
+}
+
+static void delete_exchange(struct exchange_link *x, const char *suffix)
+{
+    request_deletion(x, (struct link_request){.action = LINK_EXCHANGE_DELETE, .name = name_of(x, suffix)});
+}
+
+// ---- saving ----
+
+static void add_other(json_t *state, const char *suffix)
+{
+    json_t *others = json_object_get(state, OTHERS);
+    if (!others) {
+        others = json_array();
+        json_object_set_new(state, OTHERS, others);
+    }
+    json_array_append_new(others, json_string(suffix));
+    if (json_array_size(others) > OTHERS_MAX) {
+        json_array_remove(others, 0);
+    }
+}
+
+static void save_new_suffix(struct exchange_link *x)
+{
+    struct link *l = x->forwarder.link;
+    uint64_t random;
+    session_service_config(l->context->sessions)->random(&random, sizeof(random));
+    char suffix[sizeof(x->suffix)];
+    snprintf(suffix, sizeof(suffix), "%" PRIu64 "-%012" PRIx64, l->epoch, random >> 16);
+    set_suffix(x, suffix);
+    json_t *state = json_deep_copy(link_state(l));
+    add_other(state, suffix);
+    exchange_link_move(x, EXCHANGE_SAVING_NAME);
+    link_save_now(l, state);
+}
+
+// The new exchange and the old one change places.
+static void save_complete(struct exchange_link *x)
+{
+    struct link *l = x->forwarder.link;
+    json_t *state = json_deep_copy(link_state(l)), *others = json_object_get(state, OTHERS);
+    json_array_remove(others, json_array_size(others) - 1);
+    snprintf(x->replaced, sizeof(x->replaced), "%s", saved_complete(x) ? saved_complete(x) : "");
+    if (x->replaced[0] != '\0') {
+        add_other(state, x->replaced);
+    }
+    json_object_set_new(state, COMPLETE, json_string(x->suffix));
+    exchange_link_move(x, EXCHANGE_SAVING_COMPLETE);
+    link_save_now(l, state);
+}
+
+// ---- building ----
+
+static bool is_letter(const struct exchange_link *x, char letter)
+{
+    return x->suffix[0] == letter;
+}
+
+static void on_caught_up(struct forwarder *f)
+{
+    struct exchange_link *x = exchange_link_of(f);
+    if (!x->has_letters) {
+        save_complete(x);
+        return;
+    }
+    if (x->has_both_letters) {
+        bindings_deinit(&x->bindings);  // This exchange is about to be replaced in turn.
+    }
+    exchange_link_move(x, EXCHANGE_DELETING);
+    delete_exchange(x, is_letter(x, 'A') ? "B" : "A");
+}
+
+static void on_buffer_bound(void *ctx, struct link_end *end, const struct link_answer *answer)
+{
+    (void)end;
+    struct exchange_link *x = ctx;
+    if (forwarder_succeeded(&x->forwarder, answer, "bind the buffer queue")) {
+        bindings_follow(x, on_caught_up);
+    }
+}
+
+static void bind_buffer(struct exchange_link *x)
+{
+    const struct link_request bind = {
+        .action = LINK_QUEUE_BIND, .name = buf_span(&x->buffer), .source = buf_span(&x->intermediate)};
+    exchange_link_move(x, EXCHANGE_BINDING);
+    exchange_link_request(x, bind, on_buffer_bound);
+}
+
+static void declare(struct exchange_link *x, bool is_plain, link_answer_fn *done)
+{
+    struct forwarder *f = &x->forwarder;
+    f->scratch.len = 0;
+    table_put_text(&f->scratch, "x-internal-purpose", "federation");
+    table_put_i64(&f->scratch, FEDERATION_MAX_HOPS, f->upstream.max_hops);
+    table_put_string(&f->scratch, FEDERATION_DOWNSTREAM_NAME, buf_span(&x->cluster_name));
+    table_put_text(&f->scratch, FEDERATION_DOWNSTREAM_VHOST, f->link->id.vhost);
+    const enum exchange_type type = is_plain ? EXCHANGE_FANOUT : EXCHANGE_FEDERATION_UPSTREAM;
+    const struct link_request request = {.action = LINK_EXCHANGE_DECLARE,
+                                         .name = buf_span(&x->intermediate),
+                                         .key = span_str(exchange_type_name(type)),
+                                         .arguments = buf_span(&f->scratch),
+                                         .is_durable = true,
+                                         .is_auto_delete = true,
+                                         .is_internal = true};
+    exchange_link_move(x, EXCHANGE_DECLARING);
+    exchange_link_request(x, request, done);
+}
+
+static void on_declared(void *ctx, struct link_end *end, const struct link_answer *answer)
+{
+    (void)end;
+    struct exchange_link *x = ctx;
+    if (answer->code == 406 && !x->is_plain) {
+        x->is_plain = true;
+        declare(x, true, on_declared);
+    } else if (forwarder_succeeded(&x->forwarder, answer, "declare the intermediate exchange")) {
+        bind_buffer(x);
+    }
+}
+
+// Older brokers close the whole connection over an unknown exchange type.
+void intermediate_note_failure(struct forwarder *f, const struct link_error *why)
+{
+    if (exchange_link_of(f)->stage == EXCHANGE_DECLARING && why->code == 503) {
+        json_t *state = json_deep_copy(link_state(f->link));
+        json_object_set_new(state, "is_plain", json_true());
+        link_save(f->link, state);
+    }
+}
+
+static void look_up_letter(struct exchange_link *x, const char *letter, link_answer_fn *done)
+{
+    set_suffix(x, letter);
+    exchange_link_look_up(x, buf_span(&x->intermediate), done);
+}
+
+static bool is_answered(struct exchange_link *x, const struct link_answer *answer)
+{
+    return answer->code == 404 ||
+           forwarder_succeeded(&x->forwarder, answer, "look up the intermediate exchange");
+}
+
+static void on_second_letter(void *ctx, struct link_end *end, const struct link_answer *answer)
+{
+    (void)end;
+    struct exchange_link *x = ctx;
+    if (!is_answered(x, answer)) {
+        return;
+    }
+    x->has_both_letters = answer->code == 0;
+    if (x->has_both_letters) {
+        set_suffix(x, "A");
+        bind_buffer(x);
+    } else {
+        declare(x, x->is_plain, on_declared);
+    }
+}
+
+static void on_first_letter(void *ctx, struct link_end *end, const struct link_answer *answer)
+{
+    (void)end;
+    struct exchange_link *x = ctx;
+    if (answer->code == 0) {
+        look_up_letter(x, "B", on_second_letter);
+    } else if (is_answered(x, answer)) {
+        declare(x, x->is_plain, on_declared);
+    }
+}
+
+void intermediate_build(struct exchange_link *x)
+{
+    if (x->has_letters) {
+        look_up_letter(x, "A", on_first_letter);
+    } else {
+        declare(x, x->is_plain, on_declared);
+    }
+}
+
+// ---- retiring ----
+
+static void on_guard_declared(void *ctx, struct link_end *end, const struct link_answer *answer)
+{
+    (void)end;
+    struct exchange_link *x = ctx;
+    if (forwarder_succeeded(&x->forwarder, answer, "declare an exchange")) {
+        save_complete(x);
+    }
+}
+
+// The buffer queue keeps its name from one owner to the next, so its deletion is guarded by an exchange
+// without bindings. That existed while this node was still the owner, and a successor deletes it before it
+// consumes.
+static void delete_buffer(struct exchange_link *x)
+{
+    const struct span guard = x->has_letters ? span_str("") : buf_span(&x->intermediate);
+    request_deletion(
+        x, (struct link_request){.action = LINK_QUEUE_DELETE, .name = buf_span(&x->buffer), .guard = guard});
+    if (!x->has_letters) {
+        delete_exchange(x, x->suffix);
+    }
+}
+
+static void on_handed_over(void *ctx, struct link_end *end, const struct link_answer *answer)
+{
+    (void)end;
+    struct exchange_link *x = ctx;
+    const bool exists_already = answer->action == LINK_EXCHANGE_DECLARE && answer->code == 406;
+    if (answer->code != 404 && !exists_already &&
+        !forwarder_succeeded(&x->forwarder, answer, "keep the buffer queue bound")) {
+        return;
+    }
+    struct link_request next = {.name = buf_span(&x->buffer), .source = name_of(x, saved_complete(x))};
+    if (answer->code == 404 || answer->action == LINK_QUEUE_UNBIND) {
+        exchange_link_move(x, EXCHANGE_RETIRED);
+        link_finished(x->forwarder.link);
+        return;
+    }
+    if (answer->action == LINK_EXCHANGE_DECLARE) {
+        next.action = LINK_QUEUE_BIND;
+        next.source = buf_span(&x->intermediate);
+    } else if (answer->action == LINK_QUEUE_BIND) {
+        next.action = LINK_EXCHANGE_BIND;
+        next.name = buf_span(&x->intermediate);
+    } else {
+        next.action = LINK_QUEUE_UNBIND;
+    }
+    exchange_link_request(x, next, on_handed_over);
+}
+
+// The buffer is to go on collecting, but the suffix is about to be forgotten with the link. So the exchange
+// is led to the buffer through A. A later link deletes A, and the exchange then goes too, since it is
+// auto-delete.
+static void hand_over(struct exchange_link *x)
+{
+    set_suffix(x, "A");
+    declare(x, true, on_handed_over);
+}
+
+bool intermediate_needs_hand_over(const struct link *l)
+{
+    return json_object_get(link_state(l), COMPLETE) != NULL;
+}
+
+// ---- the order of the steps ----
+
+static void delete_replaced(struct exchange_link *x)
+{
+    exchange_link_move(x, EXCHANGE_DELETING);
+    if (x->replaced[0] != '\0') {
+        delete_exchange(x, x->replaced);
+    }
+    delete_exchange(x, "A");
+    delete_exchange(x, "B");
+    if (x->is_retiring) {
+        delete_buffer(x);
+    }
+}
+
+static void proceed_after_clearing(struct exchange_link *x)
+{
+    if (x->is_retiring && x->forwarder.upstream.keeps_buffer) {
+        hand_over(x);
+    } else if (!x->has_letters) {
+        save_new_suffix(x);
+    } else if (x->is_retiring) {
+        delete_replaced(x);
+    } else {
+        buffer_declare(x);
+    }
+}
+
+static void proceed_after_deleting(struct exchange_link *x)
+{
+    if (x->stage == EXCHANGE_CLEARING) {
+        proceed_after_clearing(x);
+    } else if (x->is_retiring) {
+        exchange_link_move(x, EXCHANGE_RETIRED);
+        link_finished(x->forwarder.link);
+    } else if (x->has_both_letters) {
+        x->has_both_letters = false;
+        set_suffix(x, "B");
+        declare(x, x->is_plain, on_declared);
+    } else {
+        exchange_link_move(x, EXCHANGE_CONSUMING);
+        forwarder_consume(&x->forwarder, buf_span(&x->buffer), span_str(""));
+    }
+}
+
+void intermediate_on_saved(struct link *l)
+{
+    struct exchange_link *x = l->run;
+    if (x->stage == EXCHANGE_SAVING_COMPLETE) {
+        delete_replaced(x);
+    } else if (x->is_retiring) {
+        declare(x, true, on_guard_declared);
+    } else {
+        buffer_declare(x);
+    }
+}
+
+void intermediate_begin(struct exchange_link *x)
+{
+    x->has_letters = !session_service_has_level(x->forwarder.link->context->sessions, CLUSTER_LEVEL_FIFTH);
+    exchange_link_move(x, EXCHANGE_CLEARING);
+    for (size_t i = 0; i < json_array_size(saved_others(x)); i++) {
+        delete_exchange(x, json_string_value(json_array_get(saved_others(x), i)));
+    }
+    if (x->deletions == 0) {
+        proceed_after_clearing(x);
+    }
+}

@@ -1,0 +1,248 @@
+"""What the former owner of an exchange link sends late cannot touch what its successor uses.
+
+A proxy holds back all that one connection sends from a chosen request on, as a paused node or a broken
+network would. The upstream is this version or 0.3.0. FEDERATION_PEER adds a running RabbitMQ, as in
+test_link_owners.py.
+"""
+import os
+import re
+import socket
+import struct
+import threading
+
+import pytest
+
+from federation import Site
+from http_api import path
+from outside_broker import OutsideBroker
+from waiting import wait_until
+from warren import Cluster, build, release_build
+
+OLD = "d8922e82"
+UPSTREAMS = ["own", "0.3.0"] + ["outside"] * ("FEDERATION_PEER" in os.environ)
+METHODS = {"exchange.delete": (40, 20), "exchange.bind": (40, 30), "exchange.unbind": (40, 40),
+           "queue.bind": (50, 20), "queue.delete": (50, 40)}
+
+
+class Proxy:
+    """After `hold(method)`, the first write of a link with that method waits for `release`."""
+
+    def __init__(self, port):
+        self.port, self.listener = port, socket.create_server(("127.0.0.1", 0))
+        self.method = self.held = None
+        self.is_released, self.is_answered = threading.Event(), threading.Event()
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def accept(self):
+        with self.listener:
+            while self.port:
+                link, _ = self.listener.accept()
+                threading.Thread(target=self.serve, args=(link,), daemon=True).start()
+
+    def answer(self, broker, link):
+        try:
+            while data := broker.recv(65536):
+                if link is self.held and self.is_released.is_set() and data[0] == 1:
+                    self.is_answered.set()
+                elif link is not self.held:
+                    link.sendall(data)
+        except OSError:
+            pass  # The link has closed its side.
+
+    def serve(self, link):
+        if not self.port:
+            return link.close()
+        with link, socket.create_connection(("127.0.0.1", self.port)) as broker:
+            threading.Thread(target=self.answer, args=(broker, link), daemon=True).start()
+            try:
+                while data := link.recv(65536):
+                    if self.method and self.method.search(data):
+                        self.method, self.held = None, link
+                        link.shutdown(socket.SHUT_RDWR)  # Only the link gives this connection up.
+                        self.is_released.wait()
+                        broker.sendall(data)
+                        self.is_answered.wait(60)
+                        break
+                    broker.sendall(data)
+                broker.shutdown(socket.SHUT_RDWR)
+            except OSError:
+                pass  # Either side has reset the connection.
+
+    def hold(self, method):
+        method_id = re.escape(struct.pack(">HH", *METHODS[method]))
+        self.method = re.compile(b"\x01\x00\x02.{4}" + method_id, re.DOTALL)
+
+    def await_held(self):
+        wait_until(lambda: self.held, "the request that is to be held")
+
+    def release(self):
+        self.is_released.set()
+        wait_until(self.is_answered.is_set, "the answer to the late request")
+
+    def close(self):
+        self.port = None
+        self.is_released.set()
+        socket.create_connection(self.listener.getsockname()).close()
+
+
+@pytest.fixture(scope="module")
+def downstream():
+    with Cluster(1) as running:
+        yield running
+
+
+@pytest.fixture(scope="module", params=UPSTREAMS)
+def upstream(request, downstream):
+    if request.param == "own":
+        yield downstream
+    elif request.param == "outside":
+        yield OutsideBroker("FEDERATION_PEER", "federation-links")
+    else:
+        with Cluster(1, env={"WARREN_BUILD": release_build(OLD)}) as running:
+            yield running
+
+
+class Pair:
+    """The exchange "x" of `down` is federated from `up`, and its queue "q" is bound with the key "k"."""
+
+    def __init__(self, up, down, uri, **keys):
+        self.up, self.down = up, down
+        down.exchange("x")
+        down.queue("q", "x", "k")
+        down.upstream("u", uri, **keys)
+        down.policy("^x$")
+        self.await_link()
+
+    def await_link(self, after=0):
+        [self.link] = self.down.await_links(1,
+                                            check=lambda k: k["status"] == "running" and k["epoch"] > after)
+
+    def restart(self):
+        self.down.delete("federation-links", "vhost", self.down.vhost, self.link["id"], self.link["node"],
+                         "restart")
+
+    def move_on(self):
+        """Lets the link reconnect, and restarts it. Of two names in turn, it would have the late one."""
+        [self.link] = self.down.await_links(1, check=lambda k: k["status"] == "running" and "last_error" in k)
+        self.restart()
+        self.await_link(self.link["epoch"])
+
+    def check_flow(self, *more_keys):
+        """Messages arrive, and the upstream has one exchange with just the downstream's bindings."""
+        assert len(self.up.names("queues")) == 1
+        for key in ("k", *more_keys):
+            self.up.publish("x", key, key.encode())
+            assert self.down.bodies("q", key.encode()) == [key.encode()]
+        self.up.await_keys("x", "k", *more_keys)
+
+
+@pytest.fixture
+def pair(request, upstream, downstream):
+    name = "links-" + re.sub(r"\W", "", request.node.name)[-40:]
+    up, down, proxy = Site(upstream, name + "-up"), Site(downstream, name), Proxy(upstream.port("n1"))
+    uri = up.uri().replace(f":{proxy.port}/", f":{proxy.listener.getsockname()[1]}/")
+    made = Pair(up, down, uri + "?heartbeat=0", **getattr(request, "param", {}))
+    made.proxy = proxy
+    yield made
+    for site in (down, up):
+        site.api.request("DELETE", path("vhosts", site.vhost))
+    proxy.close()
+
+
+def bind(site, key):
+    site.api.expect(201, "POST", path("bindings", site.vhost, "e", "x", "q", "q"), {"routing_key": key})
+
+
+@pytest.mark.parametrize("method", ["exchange.delete", "queue.bind", "exchange.bind"])
+def test_a_late_step_of_an_earlier_connection_loses_no_message(pair, method):
+    pair.proxy.hold(method)
+    pair.restart()
+    pair.proxy.await_held()
+    pair.move_on()
+    pair.proxy.release()
+    assert len(pair.up.names("exchanges")) == 1
+    pair.check_flow()
+
+
+def test_a_late_unbind_does_not_remove_a_later_binding(pair):
+    bind(pair.down, "again")
+    pair.up.await_keys("x", "k", "again")
+    pair.proxy.hold("exchange.unbind")
+    pair.down.delete("bindings", pair.down.vhost, "e", "x", "q", "q", "again")
+    pair.proxy.await_held()
+    bind(pair.down, "again")
+    pair.move_on()
+    pair.proxy.release()
+    assert len(pair.up.forwarded_bindings("x")) == 2
+    pair.check_flow("again")
+
+
+@pytest.mark.parametrize("pair", [{"queue_type": "classic"}, {"queue_type": "quorum"}], indirect=True)
+def test_a_late_deletion_of_the_buffer_spares_that_of_a_later_link(pair):
+    pair.proxy.hold("queue.delete")
+    pair.down.delete("policies", pair.down.vhost, "federate")
+    pair.proxy.await_held()
+    wait_until(lambda: pair.up.names("queues") + pair.up.names("exchanges") == [],
+               "the next attempt to clean up")
+    pair.down.policy("^x$")
+    pair.await_link()
+    pair.proxy.release()
+    pair.check_flow()
+
+
+@pytest.mark.parametrize("pair", [{"resource_cleanup_mode": "never"}], indirect=True)
+def test_a_later_link_removes_the_bindings_that_were_kept_with_the_buffer(pair):
+    bind(pair.down, "stale")
+    pair.up.await_keys("x", "k", "stale")
+    [buffer], [first] = pair.up.names("queues"), pair.up.names("exchanges")
+    pair.down.delete("policies", pair.down.vhost, "federate")
+    wait_until(lambda: [b["destination"] for b in pair.up.api.get(path("bindings", pair.up.vhost))
+                        if b["source"] == first] == [buffer + " A"], "the link to be retired")
+    pair.down.delete("bindings", pair.down.vhost, "e", "x", "q", "q", "stale")
+    pair.up.publish("x", "k", b"kept")
+    pair.down.policy("^x$")
+    assert pair.down.bodies("q", b"kept") == [b"kept"]
+    pair.check_flow()
+    assert len(pair.up.names("exchanges")) == 1
+
+
+def test_a_link_keeps_its_letters_during_an_upgrade_and_then_replaces_them(downstream):
+    def upgrade(node):
+        mixed.do("stop", node)
+        mixed.do("start", node, env={"WARREN_BUILD": build})
+        mixed.do("await", node)
+
+    with Cluster(3, env={"WARREN_BUILD": release_build(OLD)}) as mixed:
+        up = Site(downstream, "upgraded")
+        pair = Pair(up, Site(mixed, "upgraded"), up.uri())
+        [buffer] = up.names("queues")
+        upgrade("n1")
+        for node in ("n2", "n3"):
+            mixed.ctl(node, "disable", "rabbitmq_exchange_federation")
+        [pair.link] = pair.down.await_links(
+            1, check=lambda k: (k["status"], k["node"]) == ("running", "n1@localhost"))
+        with up.connect() as connection:  # As after a switch that was cut short.
+            channel = connection.channel()
+            for name in {buffer + " A", buffer + " B"} - set(up.names("exchanges")):
+                channel.exchange_declare(name, "fanout", durable=True, internal=True, auto_delete=True)
+                channel.queue_bind(buffer, name, "")
+            for letter in "AB":
+                channel.exchange_bind(f"{buffer} {letter}", "x", "stale", {"x-bound-from": []})
+        for letter in "BA":
+            pair.restart()
+            pair.await_link(pair.link["epoch"])
+            assert up.names("exchanges") == [f"{buffer} {letter}"]
+            pair.check_flow()
+        value = {"src-uri": "amqp://", "src-queue": "a", "dest-uri": "amqp://", "dest-unroutable": "keep"}
+        shovel = ("PUT", "parameters/shovel/%2F/s", {"value": value})
+        assert "until every node" in pair.down.api.request(*shovel).body["reason"]
+
+        upgrade("n2")
+        upgrade("n3")
+        wait_until(lambda: pair.down.api.request(*shovel).status == 201, "the cluster's level to rise")
+        pair.await_link()
+        pair.restart()
+        pair.await_link(pair.link["epoch"])
+        [name] = up.names("exchanges")
+        assert name.startswith(f"{buffer} {pair.link['epoch']}-")
+        pair.check_flow()
