@@ -140,6 +140,7 @@ struct queue_wait {
     struct list link;
     void (*done)(struct queue_wait *w);  // `link` is in no list when this runs.
     uint64_t publish_seq, control_seq;   // The session's.
+    bool has_lost_settles;  // For `done`: the session has ended with final settles that may not have been applied.
 };
 // Calls w->done once the publishes, settles and cancels handed in so far are applied, or the session has ended. Returns
 // false, and calls nothing, if there is nothing to wait for.
@@ -147,6 +148,10 @@ bool queue_session_sync(struct queue_session *s, struct queue_wait *w);
 // Closes the session and calls w->done once the queue has applied everything, the return of its deliveries included, or
 // is gone. Returns false, and calls nothing, if there is nothing to wait for.
 bool queue_session_close_then(struct queue_session *s, enum queue_end cause, struct queue_wait *w);
+// Whether a final settle waits to be applied. That is an acknowledgement, or a rejection without requeue.
+bool queue_session_is_settling(const struct queue_session *s);
+// Whether a final settle since the last call came too late, because a consumer timeout had returned its message.
+bool queue_session_take_late_settle(struct queue_session *s);
 // The number by which the leader knows this session (queue_consumer_info). 0 for a type with a driver.
 uint64_t queue_session_number(const struct queue_session *s);
 // False: no leader has answered for longer than elections take (QUEUE_LEADERLESS_NS), so there is no majority, and what was

@@ -36,12 +36,14 @@ void queue_info_renew(struct queue_service *q, const struct queue_target *t, uin
 bool queue_session_sync(struct queue_session *s, struct queue_wait *w)
 {
     list_init(&w->link);
+    w->has_lost_settles = false;
     return head_of(s)->ops->sync && head_of(s)->ops->sync(s, w);
 }
 
 bool queue_session_close_then(struct queue_session *s, enum queue_end cause, struct queue_wait *w)
 {
     list_init(&w->link);
+    w->has_lost_settles = false;
     if (head_of(s)->ops->close_then) {
         return head_of(s)->ops->close_then(s, cause, w);
     }

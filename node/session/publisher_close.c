@@ -8,6 +8,7 @@ struct queue_closing {
     struct queue_wait wait;
     struct publisher_closing *all;
     bool has_publishes;  // Some without a confirm number were outstanding at the close.
+    bool has_settles;    // Likewise for acknowledgements.
 };
 
 struct publisher_closing {
@@ -32,11 +33,13 @@ static void close_queue(void *ctx, struct publisher_queue *pq)
         return;
     }
     const bool has_publishes = pq->settled < pq->published && !pq->publisher->config.confirmed;
-    if (!has_publishes && !queue_session_is_led(pq->session)) {
+    const bool has_settles = queue_session_is_settling(pq->session);
+    if (!has_publishes && !has_settles && !queue_session_is_led(pq->session)) {
         return;
     }
     struct queue_closing *q = &c->queues[c->count];
-    *q = (struct queue_closing){.wait.done = queue_closed, .all = c, .has_publishes = has_publishes};
+    *q = (struct queue_closing){
+        .wait.done = queue_closed, .all = c, .has_publishes = has_publishes, .has_settles = has_settles};
     c->count += queue_session_close_then(pq->session, QUEUE_END_DISCONNECTED, &q->wait);
     pq->session = NULL;
 }
@@ -66,6 +69,17 @@ bool publisher_closing_has_publishes(const struct publisher_closing *c)
 {
     for (uint32_t i = 0; i < c->count; i++) {
         if (c->queues[i].has_publishes && !list_is_empty(&c->queues[i].wait.link)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool publisher_closing_has_settles(const struct publisher_closing *c)
+{
+    for (uint32_t i = 0; i < c->count; i++) {
+        const struct queue_closing *q = &c->queues[i];
+        if (q->has_settles && (q->wait.has_lost_settles || !list_is_empty(&q->wait.link))) {
             return true;
         }
     }

@@ -89,10 +89,13 @@ bool publisher_shared_is_led(struct publisher *p, uint64_t group);
 struct publisher_closing;
 // Destroys the publisher and calls `done` once its queues have applied all that they were handed, the return
 // of unsettled deliveries included. Returns NULL, and calls nothing, if there is nothing to wait for. A queue
-// without a leader is waited for only if it has publishes that no confirm would account for.
+// without a leader is waited for only if it has acknowledgements, or publishes that no confirm would
+// account for.
 struct publisher_closing *publisher_close(struct publisher *p, void (*done)(void *ctx), void *ctx);
 // Whether such publishes are still waiting.
 bool publisher_closing_has_publishes(const struct publisher_closing *c);
+// Whether acknowledgements are still waiting, or may have been lost.
+bool publisher_closing_has_settles(const struct publisher_closing *c);
 // Must be called once, in `done` or to stop waiting. What is outstanding is still sent.
 void publisher_closing_free(struct publisher_closing *c);
 

@@ -202,7 +202,7 @@ bool subscription_end(struct subscription *s, enum queue_end cause, struct queue
         return false;
     }
     bool is_waiting = false;
-    if (w && is_usable(s) && queue_session_is_led(s->queue)) {
+    if (w && is_usable(s) && (queue_session_is_led(s->queue) || queue_session_is_settling(s->queue))) {
         is_waiting = queue_session_close_then(s->queue, cause, w);
     } else {
         queue_session_close(s->queue, cause);
@@ -242,6 +242,11 @@ void subscription_modify(struct subscription *s, uint64_t number, enum queue_set
     } else {
         subscription_settle(s, number, number, how);
     }
+}
+
+bool subscription_is_settling(const struct subscription *s)
+{
+    return is_usable(s) && queue_session_is_settling(s->queue);
 }
 
 void subscription_taken(struct subscription *s, uint64_t bytes)

@@ -54,8 +54,8 @@ MUST_USE bool subscription_start(struct subscription *s, struct session *session
                                  const struct broker_queue *q, const struct subscription_config *config,
                                  struct session_error *error);
 // Gives back what is unsettled, as `cause` says. No callback follows. Harmless if it has not started or has
-// ended. With `w` it is like queue_session_close_then, but does not wait for a queue without a leader.
-// Otherwise it returns false.
+// ended. With `w` it is like queue_session_close_then, but waits for a queue without a leader only if
+// subscription_is_settling. Otherwise it returns false.
 bool subscription_end(struct subscription *s, enum queue_end cause, struct queue_wait *w);
 
 // These do nothing once the queue is gone or the subscription has ended. See queue.h.
@@ -64,6 +64,8 @@ void subscription_settle(struct subscription *s, uint64_t first, uint64_t last, 
 struct queue_modification;
 void subscription_modify(struct subscription *s, uint64_t number, enum queue_settle how,
                          const struct queue_modification *m);
+// As queue_session_is_settling. While it is true, queue_session_sync may be called for `queue`.
+bool subscription_is_settling(const struct subscription *s);
 void subscription_taken(struct subscription *s, uint64_t bytes);
 void subscription_pause(struct subscription *s, bool is_paused);
 

@@ -223,6 +223,7 @@ void channel_release(struct channel *ch);
 // channel.close with "NAME - text", or the connection's for a hard code.
 void channel_fail(struct channel *ch, uint16_t code, uint32_t method, const char *format, ...)
     __attribute__((format(printf, 4, 5)));
+void channel_fail_settles(struct channel *ch, uint32_t method);  // They were not applied in time.
 void channel_fail_error(struct channel *ch, uint32_t method, const struct session_error *error);
 // As the broker says it.
 void channel_fail_result(struct channel *ch, uint32_t method, const struct broker_result *r);

@@ -120,9 +120,22 @@ static void await_auto_deletes(struct operation *op)
     caught_up(op);
 }
 
+// Close-ok is the only sign that acknowledgements have taken effect. Returns false if it may be sent.
+static bool refuse_for_settles(struct operation *op)
+{
+    struct channel *ch = op->channel;
+    if (ch->state != CHANNEL_LEAVING || !op->closing || !publisher_closing_has_settles(op->closing)) {
+        return false;
+    }
+    channel_fail_settles(ch, AMQP_CHANNEL_CLOSE_ID);
+    return true;
+}
+
 static void sessions_closed(void *ctx)
 {
-    await_auto_deletes(ctx);
+    if (!refuse_for_settles(ctx)) {
+        await_auto_deletes(ctx);
+    }
 }
 
 // Returns the operation that waits for the queues. The caller must pass it to wait_for_queues.
@@ -157,7 +170,9 @@ static void check_deadline(struct operation *op, uint64_t waited_ms)
                     ch->number);
         return;
     }
-    caught_up(op);
+    if (!refuse_for_settles(op)) {
+        caught_up(op);
+    }
 }
 
 static void wait_for_queues(struct operation *op)
@@ -228,6 +243,14 @@ void channel_fail(struct channel *ch, uint16_t code, uint32_t method, const char
                                                          .class_id = (uint16_t)(method >> 16),
                                                          .method_id = (uint16_t)method});
     wait_for_queues(op);
+}
+
+void channel_fail_settles(struct channel *ch, uint32_t method)
+{
+    amqp09_fail(ch->connection, REPLY_INTERNAL_ERROR, method,
+                "acknowledgements on channel %u have not reached their queue, which has no majority of its "
+                "replicas; their messages may be delivered again",
+                ch->number);
 }
 
 void channel_fail_error(struct channel *ch, uint32_t method, const struct session_error *error)

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Transactions (data-plane §1.11): publishes and settles are kept until commit.
 //
-// Publishes are routed when they come; commit hands them to the sessions, then settles, then waits until
-// every queue has said what became of them. It is not atomic across queues, as in RabbitMQ: one refused
-// publish makes the commit fail with 406, the others stay. Rollback forgets the publishes and makes the
+// Publishes are routed when they come; commit hands them to the sessions and waits until every queue has
+// taken them. Then it settles, and waits for that too. It is not atomic across queues, as in RabbitMQ: one refused
+// publish makes the commit fail with 406, the others stay, and nothing is settled. Rollback forgets the publishes and makes the
 // settled deliveries unsettled again. An unroutable mandatory message is returned at commit.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
@@ -21,6 +21,7 @@ struct transaction {
     uint32_t shared_count, shared_cap;
     uint64_t copied_bytes;            // What the commit copies into the channel's own sessions beyond one copy.
     uint64_t charged;                 // To BUDGET_TRANSACTIONS.
+    uint32_t awaited_count;  // The commit has settled, and the queues of so many `settles` are held and to be awaited.
     bool is_rejected;  // A queue has refused a message of the commit under way.
 };
 
@@ -247,7 +248,7 @@ static bool publish_kept(struct channel *ch)
     return true;
 }
 
-static void forget(struct channel *ch)
+static void forget_publishes(struct channel *ch)
 {
     struct transaction *tx = ch->tx;
     release_shared(ch);
@@ -259,34 +260,89 @@ static void forget(struct channel *ch)
     tx->messages.len = 0;
     buf_shrink(&tx->messages, 0);
     tx->messages_count = 0;
-    tx->settles_count = 0;
 }
 
-static void committed(struct channel *ch, struct operation *op)
+static void fail_commit(struct channel *ch)
 {
+    channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_TX_COMMIT_ID, "partial tx completion");
+}
+
+static void await_settles(struct operation *op);
+
+static void settles_applied(struct queue_wait *w)
+{
+    struct operation *op = container_of(w, struct operation, sync);
+    operation_unask(op);
+    if (w->has_lost_settles) {
+        fail_commit(op->channel);
+    } else {
+        await_settles(op);
+    }
+}
+
+static void check_majority(struct operation *op, uint64_t waited_ms)
+{
+    const struct publisher_queue *pq = &op->queue->base;
+    if (waited_ms >= OPERATION_WAIT_MS && publisher_queue_is_open(pq) && !queue_session_is_led(pq->session)) {
+        channel_fail_settles(op->channel, AMQP_TX_COMMIT_ID);
+    }
+}
+
+// The queues apply their settles side by side; the commit waits for one after the other.
+static void await_settles(struct operation *op)
+{
+    struct channel *ch = op->channel;
     struct transaction *tx = ch->tx;
-    bool is_rejected = tx->is_rejected;
-    tx->is_rejected = false;
-    if (is_rejected) {
-        channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_TX_COMMIT_ID, "partial tx completion");
-        return;
+    while (tx->awaited_count > 0) {
+        struct channel_queue *cq = tx->settles[--tx->awaited_count].queue;
+        const bool is_open = publisher_queue_is_open(&cq->base);
+        if (is_open ? queue_session_take_late_settle(cq->base.session) : !cq->base.is_deleted) {
+            fail_commit(ch);
+            return;
+        }
+        const bool must_wait = is_open && queue_session_is_settling(cq->base.session) &&
+                               queue_session_sync(cq->base.session, &op->sync);
+        if (must_wait) {
+            operation_ask(op, cq);
+        }
+        publisher_queue_release(&cq->base, 1);
+        if (must_wait) {
+            return;
+        }
     }
     amqp_send_tx_commit_ok(channel_out(ch), ch->number, &(struct amqp_tx_commit_ok){});
     channel_out_done(ch);
     operation_end(op);
 }
 
-void channel_tx_commit(struct channel *ch)
+// A job is acknowledged only once the messages that were published for it are safe.
+static void publishes_done(struct channel *ch, struct operation *op)
 {
     struct transaction *tx = ch->tx;
+    if (tx->is_rejected) {
+        fail_commit(ch);
+        return;
+    }
+    for (uint32_t i = 0; i < tx->settles_count; i++) {
+        tx->settles[i].queue->base.holds++;
+    }
+    channel_settle_entries(ch, tx->settles, tx->hows, tx->settles_count);
+    tx->awaited_count = tx->settles_count;
+    tx->settles_count = 0;
+    op->sync.done = settles_applied;
+    op->poll = check_majority;
+    await_settles(op);
+}
+
+void channel_tx_commit(struct channel *ch)
+{
     if (!is_transactional(ch, AMQP_TX_COMMIT_ID) || !publish_kept(ch)) {
         return;
     }
-    channel_settle_entries(ch, tx->settles, tx->hows, tx->settles_count);
-    forget(ch);
+    forget_publishes(ch);
     struct operation *op = operation_start(ch, AMQP_TX_COMMIT_ID);
     if (publisher_unconfirmed(ch->publisher) == 0) {
-        committed(ch, op);
+        publishes_done(ch, op);
     }
 }
 
@@ -297,8 +353,8 @@ static void confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_reje
     (void)is_multiple;
     ch->tx->is_rejected |= is_rejected;
     struct operation *op = channel_operation(ch, AMQP_TX_COMMIT_ID);
-    if (op && publisher_unconfirmed(ch->publisher) == 0) {
-        committed(ch, op);
+    if (op && !op->poll && publisher_unconfirmed(ch->publisher) == 0) {
+        publishes_done(ch, op);
     }
 }
 
@@ -311,7 +367,8 @@ void channel_tx_rollback(struct channel *ch)
     if (tx->settles_count > 0) {
         unacked_put_back(&ch->unacked, tx->settles, tx->settles_count);
     }
-    forget(ch);
+    tx->settles_count = 0;
+    forget_publishes(ch);
     amqp_send_tx_rollback_ok(channel_out(ch), ch->number, &(struct amqp_tx_rollback_ok){});
     channel_out_done(ch);
 }

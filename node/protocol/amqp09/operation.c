@@ -170,8 +170,12 @@ void operation_look(struct operation *op)
         return;
     }
     if (op->method == AMQP_BASIC_CANCEL_ID) {
-        if (waited_ms >= CANCEL_WAIT_MS) {
+        const bool is_settling =
+            publisher_queue_is_open(&cq->base) && queue_session_is_settling(cq->base.session);
+        if (!is_settling && waited_ms >= CANCEL_WAIT_MS) {
             channel_cancel_late(op);
+        } else if (is_settling && waited_ms >= OPERATION_WAIT_MS && !queue_session_is_led(cq->base.session)) {
+            channel_fail_settles(ch, op->method);
         }
         return;
     }

@@ -13,7 +13,8 @@ enum {
     // What a queue without a majority does not answer is refused within 10 s (decision 18): this and one look.
     OPERATION_WAIT_MS = 9500,
     OPERATION_LOOK_MS = 500,
-    // cancel-ok says no more than that nothing follows, which the channel can promise by itself.
+    // Unless acknowledgements wait, cancel-ok says no more than that nothing follows, which
+    // the channel can promise by itself.
     CANCEL_WAIT_MS = 1000,
     // A channel error is told after this long even if the queues have not taken its deliveries back yet.
     ERROR_WAIT_MS = 1000,

@@ -369,10 +369,26 @@ static bool is_applied(const struct queue_session *s, const struct queue_wait *w
            (w->publish_seq <= s->applied[QUEUE_STREAM_PUBLISH] && w->control_seq <= s->applied[QUEUE_STREAM_CONTROL]);
 }
 
+bool queue_session_is_settling(const struct queue_session *s)
+{
+    return s->head.ops == &session_ops && !s->is_deleted &&
+           (s->has_final_settles || s->final_settle_seq > s->applied[QUEUE_STREAM_CONTROL]);
+}
+
+bool queue_session_take_late_settle(struct queue_session *s)
+{
+    if (s->head.ops != &session_ops || !s->has_late_settle) {
+        return false;
+    }
+    s->has_late_settle = false;
+    return true;
+}
+
 void queue_session_end_waits(struct queue_session *s)
 {
     while (!list_is_empty(&s->waits) && is_applied(s, list_entry(s->waits.next, struct queue_wait, link))) {
         struct queue_wait *w = list_entry(list_pop(&s->waits), struct queue_wait, link);
+        w->has_lost_settles = (s->state == SESSION_ENDED || s->has_given_up) && queue_session_is_settling(s);
         w->done(w);
     }
 }

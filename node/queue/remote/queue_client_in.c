@@ -128,6 +128,10 @@ void queue_client_timed_out(struct queue_session *s, uint32_t attach, const stru
     if (through == 0) {
         return;
     }
+    struct queue_client_consumer *holder = c ? c : map_get(&s->cancelled, w->consumer);
+    if (holder && through > holder->overdue) {
+        holder->overdue = through;
+    }
     const bool is_news = c && !c->is_cancelling;
     if (is_news && c->id != 0 && queue_service_is_fourth_level(s->service)) {
         c->is_withdrawn = true;
@@ -287,6 +291,7 @@ void queue_client_ended(struct queue_session *s, bool is_deleted)
         return;
     }
     queue_session_seek(s);
+    s->is_deleted = is_deleted;
     if (!is_deleted) {
         queue_home_reject_publishes(s);
     }

@@ -88,6 +88,7 @@ struct queue_client_consumer {
     bool wants_resume;     // A gap was seen; to be reported in the next turn.
     uint64_t resumed_at;   // When a gap was last reported; 0: nothing is missing.
     uint64_t last;         // The log's number of its latest delivery.
+    uint64_t overdue;      // Its deliveries up to this number of the log have gone back after a timeout.
     struct queue_numbers numbers;
     uint64_t taken;        // Bytes since attach or resume,
     uint64_t told;         // and what of it the leader was told.
@@ -153,6 +154,10 @@ struct queue_session {
     struct list due_consumers;
     struct queue_settle_wire *settles;
     uint32_t settles_count, settles_cap;
+    bool has_final_settles;       // Among `settles`, and from the client.
+    bool has_late_settle;         // queue_session_take_late_settle.
+    bool is_deleted;              // It has ended because the queue was deleted.
+    uint64_t final_settle_seq;    // Of the last control command that had such a settle.
     struct buf modification;      // Encoded. Unless it is empty, it belongs to all of `settles`.
     struct list queries;          // First may be handed in.
     struct list waits;            // struct queue_wait, in the order in which they end.

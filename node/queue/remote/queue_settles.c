@@ -68,6 +68,10 @@ static void translate_settle(struct queue_session *s, uint32_t consumer, uint64_
     uint64_t log_first, log_last;
     while (first <= last && queue_numbers_settle(&c->numbers, &first, last, &log_first, &log_last)) {
         add_settle(s, consumer, log_first, log_last, how);
+        if (!c->is_no_ack && (how == QUEUE_ACK || how == QUEUE_DISCARD || how == QUEUE_REJECT)) {
+            s->has_final_settles = true;
+            s->has_late_settle |= log_first <= c->overdue;
+        }
     }
     if (!running && !queue_numbers_has_unsettled(&c->numbers)) {
         queue_client_consumer_free(map_remove(&s->cancelled, consumer));
@@ -131,6 +135,10 @@ void queue_settles_push(struct queue_session *s)
         at += n;
     }
     s->settles_count = 0;
+    if (s->has_final_settles) {
+        s->has_final_settles = false;
+        s->final_settle_seq = queue_pending_last(&s->pending[QUEUE_STREAM_CONTROL]);
+    }
     if (modifies) {
         buf_deinit(&s->modification);
         queue_session_charge(s, s->service->config.budget);

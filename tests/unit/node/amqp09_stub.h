@@ -35,6 +35,7 @@ struct queue_session {
     uint64_t published, settled;
     bool is_full, is_paused, is_closed;
     bool is_leaderless;  // queue_session_is_led says no.
+    bool is_settling, has_late_settle;
     uint64_t taken;
 };
 
@@ -564,6 +565,7 @@ void queue_session_close(struct queue_session *s, enum queue_end cause)
 static bool stub_wait(struct queue_wait *w)
 {
     list_init(&w->link);
+    w->has_lost_settles = false;
     if (stub.service.is_slow) {
         list_add_tail(&stub.service.waits, &w->link);
     }
@@ -586,6 +588,14 @@ static inline void stub_catch_up(void)
         struct queue_wait *w = list_entry(item, struct queue_wait, link);
         w->done(w);
     }
+}
+bool queue_session_is_settling(const struct queue_session *s)
+{
+    return s->is_settling;
+}
+bool queue_session_take_late_settle(struct queue_session *s)
+{
+    return s->has_late_settle;
 }
 bool queue_session_is_led(const struct queue_session *s)
 {

@@ -225,7 +225,7 @@ END_TEST
 
 // ---- transactions -------------------------------------------------------------------------------
 
-START_TEST(a_commit_publishes_then_settles_then_waits_for_the_queues)
+START_TEST(a_commit_publishes_then_waits_for_the_queues_then_settles)
 {
     begin(_i);
     deliver_five();
@@ -236,12 +236,14 @@ START_TEST(a_commit_publishes_then_settles_then_waits_for_the_queues)
     publish(t, 1, "", "q", "b");
     expect_log("");
     SEND(t, 1, tx_commit, );
-    expect_log("publish q x= key=q body=a\npublish q x= key=q body=b\nack q c=1 1-2\n");
+    expect_log("publish q x= key=q body=a\npublish q x= key=q body=b\n");
     expect_nothing(t);
     stub_settle("q", 1);
     expect_nothing(t);
+    expect_log("");
     stub_settle("q", 2);
     turn(t);
+    expect_log("ack q c=1 1-2\n");
     EXPECT(t, 1, TX_COMMIT_OK);
     SEND(t, 1, tx_commit, );
     EXPECT(t, 1, TX_COMMIT_OK);  // Nothing to wait for.
@@ -355,7 +357,7 @@ int main(void)
     ADD(closing_a_channel_ends_its_sessions_after_telling_known_confirms);
     ADD(an_answer_after_the_channel_is_gone_is_dropped);
     ADD(flow_access_and_foreign_methods);
-    ADD(a_commit_publishes_then_settles_then_waits_for_the_queues);
+    ADD(a_commit_publishes_then_waits_for_the_queues_then_settles);
     ADD(a_rollback_forgets_publishes_and_unsettles);
     ADD(transactions_have_their_errors);
     ADD(a_transaction_reaches_more_queues_than_a_channel_keeps_sessions_with);

@@ -133,6 +133,63 @@ START_TEST(cancel_is_answered_soon_and_what_still_comes_goes_back)
 }
 END_TEST
 
+enum { COMMIT, CLOSE, CANCEL, PROMISES };
+
+// Acknowledges a delivery that its queue does not apply yet, and asks for an answer that promises it has.
+static void acknowledge_and_ask(int promise)
+{
+    begin(0);
+    if (promise == COMMIT) {
+        SEND(t, 1, tx_select);
+        EXPECT(t, 1, TX_SELECT_OK);
+    }
+    consume(false);
+    stub_deliver("q", 1, 1, "m");
+    const uint64_t tag = expect_deliver("m", false);
+    SEND(t, 1, basic_ack, .delivery_tag = tag);
+    stub.service.is_slow = true;
+    stub_session("q")->is_settling = stub_session("q")->is_leaderless = true;
+    if (promise == COMMIT) {
+        SEND(t, 1, tx_commit);
+    } else if (promise == CLOSE) {
+        SEND(t, 1, channel_close);
+    } else {
+        SEND(t, 1, basic_cancel, .consumer_tag = span_str("ct"));
+    }
+    pass_ms(9000);
+    expect_nothing(t);
+}
+
+START_TEST(an_answer_waits_for_the_acknowledgements_before_it)
+{
+    acknowledge_and_ask(_i);
+    if (_i == CANCEL) {
+        struct queue_session *s = stub_session("q");
+        s->cb->cancel_done(s->ctx, s, 1);
+    }
+    stub_catch_up();
+    turn(t);
+    if (_i == COMMIT) {
+        EXPECT(t, 1, TX_COMMIT_OK);
+    } else if (_i == CLOSE) {
+        EXPECT(t, 1, CHANNEL_CLOSE_OK);
+    } else {
+        EXPECT(t, 1, BASIC_CANCEL_OK);
+    }
+    end();
+}
+END_TEST
+
+START_TEST(acknowledgements_without_a_majority_are_refused_within_10_s)
+{
+    acknowledge_and_ask(_i);
+    pass_ms(1000);
+    struct amqp_method m = EXPECT(t, 0, CONNECTION_CLOSE);
+    ck_assert_uint_eq(m.connection_close.reply_code, 541);
+    end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *c = tcase_create("no majority");
@@ -141,5 +198,7 @@ int main(void)
     tcase_add_loop_test(c, a_majority_that_is_back_in_time_answers_as_if_nothing_had_been, 0, KINDS);
     tcase_add_test(c, all_connections_that_wait_for_the_queue_are_refused);
     tcase_add_loop_test(c, cancel_is_answered_soon_and_what_still_comes_goes_back, 0, 2);
+    tcase_add_loop_test(c, an_answer_waits_for_the_acknowledgements_before_it, 0, PROMISES);
+    tcase_add_loop_test(c, acknowledgements_without_a_majority_are_refused_within_10_s, 0, PROMISES);
     return suite_run("amqp09_no_majority", c);
 }

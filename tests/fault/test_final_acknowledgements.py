@@ -1,0 +1,87 @@
+"""An answer that makes an acknowledgement final waits until the queue has applied it (docs/guarantees.md)."""
+import contextlib
+from concurrent.futures import ThreadPoolExecutor, wait
+
+import pika
+import pytest
+
+from shovels import ShovelSite
+from waiting import LIMIT_S, wait_until
+from warren import Cluster
+
+
+@pytest.fixture(scope="module")
+def site():
+    with Cluster(3, env={"WARREN_PROTOCOLS": "mqtt stomp"}) as cluster:
+        yield ShovelSite(cluster, "/")
+
+
+@pytest.fixture
+def queue(site, request):
+    """A quorum queue with one message."""
+    name = "".join(filter(str.isalnum, request.node.name))
+    site.queue(name)
+    site.fill(name, [b"job"])
+    return name
+
+
+@contextlib.contextmanager
+def without_majority(site):
+    for node in ("n2", "n3"):
+        site.broker.do("pause", node)
+    try:
+        yield
+    finally:
+        for node in ("n2", "n3"):
+            site.broker.do("resume", node)
+
+
+def expect_wait(site, queue, acknowledge_and_ask):
+    """The answer comes only when the majority is back, and the message is then gone."""
+    with ThreadPoolExecutor(1) as thread:
+        with without_majority(site):
+            answer = thread.submit(acknowledge_and_ask)
+            assert not wait([answer], timeout=1.5).done, answer.result()
+        answer.result(LIMIT_S)
+    wait_until(lambda: site.broker.queue_row("n1", queue, "messages")["messages"] == 0, "an empty queue")
+
+
+@pytest.mark.parametrize("way", ["commit", "cancel"])
+def test_amqp09(site, queue, way):
+    with site.connect() as connection:
+        channel, tags = connection.channel(), []
+        if way == "commit":
+            channel.tx_select()
+        consumer = channel.basic_consume(queue, lambda _, method, *more: tags.append(method.delivery_tag))
+        wait_until(lambda: connection.process_data_events(0.01) or tags, "the delivery")
+
+        def acknowledge_and_ask():
+            channel.basic_ack(tags[0])
+            return channel.tx_commit() if way == "commit" else channel.basic_cancel(consumer)
+
+        expect_wait(site, queue, acknowledge_and_ask)
+
+
+def test_a_job_stays_if_the_commit_cannot_publish_its_result(site, queue):
+    site.queue("full", kind="classic", max_length=0, overflow="reject-publish")
+    with site.connect() as connection:
+        channel = connection.channel()
+        channel.tx_select()
+        channel.basic_publish("", "full", b"result")
+        channel.basic_ack(channel.basic_get(queue)[0].delivery_tag)
+        with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="406"):
+            channel.tx_commit()
+    assert site.ready(queue) == 1
+
+
+def test_a_commit_fails_if_a_timeout_has_returned_its_message(site, queue):
+    with site.connect() as connection:
+        channel, tags = connection.channel(), []
+        channel.tx_select()
+        channel.basic_consume(queue, lambda _, method, *more: tags.append(method.delivery_tag),
+                              arguments={"x-consumer-timeout": 100})
+        wait_until(lambda: connection.process_data_events(0.01) or (tags and site.ready(queue)),
+                   "the timeout")
+        channel.basic_ack(tags[0])
+        with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="406"):
+            channel.tx_commit()
