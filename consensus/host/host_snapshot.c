@@ -2,7 +2,7 @@
 // Snapshots on their way: sending the current one to a member that is behind, receiving.
 //
 // A transfer goes piece by piece over the bulk lane. The sender reads a piece on the cold thread, sends it in
-// frames, and reads the next when the receiver has written this one. Every answer names the position the
+// frames (proto/parts.h), and reads the next when the receiver has written this one. Every answer names the position the
 // receiver wants next, so both ends find each other again after a lost frame, a reset link or a restart of
 // either: the sender repeats a piece without answer, or goes where the receiver is.
 //
@@ -53,7 +53,7 @@ struct snap_receive {
     uint64_t from, term;
     struct glog_snapshot_info info;
     uint64_t expected;    // Position wanted next.
-    struct buf piece;
+    struct assembly piece;
     uint64_t total, next;
     bool is_last;
     bool is_writing;
@@ -151,8 +151,9 @@ static void send_frames(struct snap_send *s)
     while (s->has_piece && !s->is_sent) {
         struct consensus_status st;
         s->group->ops->status(s->group->replica, &st);
-        const uint64_t left = s->piece.len - s->offset;
-        const size_t len = left < LIMIT_FRAME_BYTES ? (size_t)left : LIMIT_FRAME_BYTES;
+        struct iovec raw = {.iov_base = s->piece.ptr, .iov_len = s->piece.len};
+        int ranges;
+        const size_t len = parts_cut(&raw, 1, s->offset, LIMIT_FRAME_BYTES, &raw, &ranges);
         struct buf config;
         buf_init(&config);
         config_encode(&s->info.config, &config);
@@ -175,9 +176,7 @@ static void send_frames(struct snap_send *s)
         const size_t size = cluster__snapshot_piece__get_packed_size(&w);
         cluster__snapshot_piece__pack(&w, buf_extend(b, size));
         buf_deinit(&config);
-        const struct iovec raw = {.iov_base = s->piece.ptr + s->offset, .iov_len = len};
-        const enum rc rc =
-            net->send(net, s->node, LANE_BULK, FRAME_SNAPSHOT, buf_span(b), &raw, len > 0 ? 1 : 0, true);
+        const enum rc rc = net->send(net, s->node, LANE_BULK, FRAME_SNAPSHOT, buf_span(b), &raw, ranges, true);
         if (rc != RC_OK) {
             return;  // Full: again next turn. Not connected: the reset starts the piece anew.
         }
@@ -401,7 +400,7 @@ static void receive_free(struct snap_receive *r)
 {
     r->group->flags &= (uint16_t) ~(GROUP_RECEIVING | GROUP_INSTALLING);
     host_wake(r->group, false);  // It was not taken: whoever is sent one has work to do all the same.
-    buf_deinit(&r->piece);
+    assembly_reset(&r->piece);
     buf_deinit(&r->write.bytes);
     list_remove(&r->link);
     group_unref(r->group);
@@ -495,11 +494,11 @@ static void receive_write(struct snap_receive *r)
     struct group *g = r->group;
     r->write = (struct glog_snapshot_write){.info = r->info,
                                             .position = r->expected,
-                                            .bytes = r->piece,
+                                            .bytes = r->piece.bytes,
                                             .is_last = r->is_last,
                                             .done = receive_write_done,
                                             .owner = r};
-    buf_init(&r->piece);
+    r->piece = (struct assembly){0};
     r->is_writing = true;
     if (r->is_last) {
         g->flags |= GROUP_INSTALLING;
@@ -536,7 +535,6 @@ static struct snap_receive *receive_start(struct group *g, uint32_t node, const 
     r->from = w->from;
     r->term = w->term;
     r->info = *info;
-    buf_init(&r->piece);
     buf_init(&r->write.bytes);
     group_ref(g);
     g->flags |= GROUP_RECEIVING;
@@ -566,17 +564,17 @@ static void receive_bytes(struct host *h, struct snap_receive *r, const Cluster_
         return;
     }
     if (w->offset == 0) {
-        r->piece.len = 0;
+        assembly_reset(&r->piece);
         r->total = w->total;
         r->next = w->next;
         r->is_last = w->is_last != 0;
     }
-    if (w->offset != r->piece.len || w->total != r->total || raw.len > r->total - r->piece.len) {
+    const enum rc rc = w->total == r->total ? assembly_add(&r->piece, w->offset, r->total, raw) : RC_MALFORMED;
+    if (rc == RC_MALFORMED) {
         return;  // A frame of an earlier attempt.
     }
-    buf_span_bytes(&r->piece, raw);
     r->progress = host_now(h);
-    if (r->piece.len == r->total && (!r->is_last || may_install(r, w->term))) {
+    if (rc == RC_OK && (!r->is_last || may_install(r, w->term))) {
         receive_write(r);
     }
 }
