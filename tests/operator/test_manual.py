@@ -62,6 +62,13 @@ def test_the_source_files_that_the_manual_names_exist():
     assert missing == []
 
 
+def test_the_functions_on_the_tour_of_the_code_exist():
+    stops = re.findall(r"`(\w+)` in `([\w/]+\.c)`", (TOP / "docs" / "code-tour.md").read_text())
+    missing = [(name, file) for name, file in stops
+               if not re.search(rf"^\w.*\b{name}\(", (TOP / file).read_text(), re.M)]
+    assert stops and not missing
+
+
 def test_the_readme_lists_every_page():
     listed = {path for path, _ in links(TOP / "README.md")}
     assert [page.name for page in PAGES if page.parent.name == "docs" and page not in listed] == []
