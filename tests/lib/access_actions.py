@@ -291,11 +291,12 @@ def stream_publish(a):
             client.write(0, 1, [body])
 
 
-@action("stream")
+@action("stream", 3)
 def stream_subscribe(a):
     with a.stream() as client:
-        client.subscribe(0, a.queue())
-        a.listen()
+        name = a.choose([*STREAMS, *STREAMS, "alice-queue", LONGEST + a.user.name])
+        if client.subscribe(0, name) == Code.OK:
+            client.next_chunk()
 
 
 @action("stream")

@@ -52,9 +52,10 @@ class User:
 
 
 def random_user(rng, name):
-    names = [".*", ".*", rf"{name}|^amq\.|^mqtt-|^stomp-|^federation", rf"^({name}|public)|^amq\.",
-             rf"{name}$|^amq\.", f"^{name}", ""]
-    topics = [".*", r"^{username}\.", r"^({username}|public)\.", r"\.{username}$", r"^{username}\.x+$"]
+    usual = rf"{name}|^amq\.|^mqtt-|^stomp-|^federation"
+    names = [".*", ".*", ".*", usual, usual, rf"^({name}|public)|^amq\.", rf"{name}$|^amq\.", f"^{name}", ""]
+    topics = [".*", ".*", r"^{username}\.", r"^({username}|public)\.", r"\.{username}$",
+              r"^{username}\.x+$"]
     resources = [rng.choice(names)] * 3 if rng.random() < 0.6 else rng.choices(names, k=3)
     return User(name, *resources, *rng.choices(topics, k=2))
 
