@@ -171,6 +171,44 @@ json_t *json_table_object(struct span table)
     return object;
 }
 
+// A control character becomes six bytes.
+uint64_t json_text_memory(struct span text)
+{
+    uint64_t bytes = text.len;
+    for (size_t i = 0; i < text.len; i++) {
+        bytes += text.ptr[i] < ' ' ? 5 : 0;
+    }
+    return bytes;
+}
+
+static uint64_t items_memory(struct table_reader reader, bool has_keys)
+{
+    enum { VALUE_BYTES = 64, KEY_BYTES = 96, CONTAINER_BYTES = 192 };  // In jansson, with malloc's share.
+    uint64_t bytes = CONTAINER_BYTES;
+    struct span key = {0};
+    for (struct table_value v; table_next(&reader, has_keys ? &key : NULL, &v);) {
+        bytes += VALUE_BYTES + (has_keys ? KEY_BYTES + json_text_memory(key) : 0);
+        if (v.type == TABLE_TABLE) {
+            bytes += json_table_memory(v.bytes);
+        } else if (v.type == TABLE_ARRAY) {
+            bytes += items_memory(array_reader_of(v.bytes), false);
+        } else if (v.type == TABLE_STRING || v.type == TABLE_BINARY) {
+            bytes += json_text_memory(v.bytes);
+        }
+    }
+    return bytes;
+}
+
+uint64_t json_table_memory(struct span table)
+{
+    return items_memory(table_reader_of(table), true);
+}
+
+bool json_table_is_too_large(struct span table)
+{
+    return json_table_memory(table) > JSON_TABLE_MEMORY_MAX;
+}
+
 struct dump {
     struct buf *out;
     bool is_in_string;

@@ -17,6 +17,14 @@ json_t *json_table(struct span table);
 // An AMQP field table as an object, as the HTTP API has it.
 json_t *json_table_object(struct span table);
 
+// About how much memory json_table_object takes for a table, together with the text that it becomes. An empty
+// table has five bytes in a message and some hundred as JSON.
+uint64_t json_table_memory(struct span table);
+uint64_t json_text_memory(struct span text);  // The same for a string.
+// The headers of a message are shown as their bytes in base64 if they would take more than this.
+enum { JSON_TABLE_MEMORY_MAX = 32 << 20 };
+bool json_table_is_too_large(struct span table);
+
 // Appends a value of any type as compact JSON. A real reads back as the same double.
 void json_append(struct buf *out, const json_t *value);
 // A request or an answer can carry raw bytes, its attachment. In transit they follow its line of JSON, which

@@ -11,6 +11,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pika
 import pytest
 
 from http_api import Api
@@ -239,3 +240,24 @@ def test_an_answer_that_is_not_taken_holds_only_its_text():
             for _ in range(6):
                 client = open_with(api.port, f"GET /api/{target} HTTP/1.1\r\nHost: a\r\n{LOGIN}\r\n")
                 assert status_of(stack.enter_context(client)) == 200
+
+
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_an_answer_with_messages_is_bounded_by_the_memory_that_it_takes(node, api, kind):
+    queue, headers = f"tables-{kind}", {"tables": [{}] * 25000}
+    api.put(f"queues/%2F/{queue}", {"durable": True, "arguments": {"x-queue-type": kind}})
+    with node.connect("n1") as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        properties = pika.BasicProperties(headers=headers)
+        encoded = properties.encode()
+        properties.encode = lambda: list(encoded)  # pika is slow at it.
+        for _ in range(120):
+            channel.basic_publish("", queue, b"", properties)
+    with growth_below(node, 100 * MIB):
+        page = api.get(f"queues/%2F/{queue}/messages?limit=120")
+        assert page["next"] is not None and page["messages"][0]["properties"]["headers"] == headers
+    with growth_below(node, 100 * MIB):
+        taken = api.take(queue, count=120)
+        assert taken[0]["properties"]["headers"] == headers and taken[-1]["message_count"] == 120 - len(taken)
+    api.expect(204, "DELETE", f"queues/%2F/{queue}")

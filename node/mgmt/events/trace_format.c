@@ -18,7 +18,9 @@ static struct span queue_of(const struct trace_record *r)
 
 static void put_json(struct buf *to, const struct trace_record *r)
 {
-    json_t *entry = json_table_object(r->headers);
+    json_t *entry = json_table_is_too_large(r->headers)
+                        ? json_pack("{s:o}", "headers_base64", json_base64(r->headers))
+                        : json_table_object(r->headers);
     json_object_set(entry, "exchange", json_object_get(entry, "exchange_name"));
     json_object_del(entry, "exchange_name");
     json_object_update_new(entry, json_pack("{s:o, s:s, s:o, s:o}", "timestamp", json_time(r->time_ms),

@@ -108,7 +108,7 @@ static void add_message(struct get *g, const struct queue_message *m, uint64_t r
                                "message_count", (json_int_t)ready, "properties", properties_to_json(header));
     payload_to_json(object, m->body, (uint64_t)g->truncate_bytes, g->is_base64);
     json_array_append_new(g->messages, object);
-    g->bytes += header.len + json_string_length(json_object_get(object, "payload"));
+    g->bytes += shown_message_memory(header, object);
     g->first = g->first == 0 ? m->number : g->first;
     g->last = m->number;
     convert_buffers_deinit(&buffers);

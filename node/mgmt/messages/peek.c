@@ -88,6 +88,10 @@ static json_t *message_json(const struct stored_message *m, uint32_t delivery_co
     json_object_set_new(o, "routing_keys", keys_json(m));
     json_object_set_new(o, "exchange", json_span(m->exchange));
     json_object_set_new(o, payload_name, json_span(payload_start(m)));
+    if (json_table_is_too_large(p.headers)) {
+        json_object_set_new(o, "headers_base64", json_base64(p.headers));
+        p.headers = span_of(NULL, 0);
+    }
     json_t *headers = json_table(p.headers), *entry;
     size_t i;
     json_array_foreach(headers, i, entry)

@@ -55,11 +55,22 @@ json_t *properties_to_json(struct span raw)
     struct content_properties all;
     message_properties_of(raw, &all);
     for (const struct property *p = properties; p < properties + PROPERTIES; p++) {
-        if (all.flags & p->flag) {
+        if (p->kind == KIND_TABLE && json_table_is_too_large(all.headers)) {
+            json_object_set_new(object, "headers_base64", json_base64(all.headers));
+        } else if (all.flags & p->flag) {
             json_object_set_new(object, p->name, value_of(p, (const char *)&all + p->offset));
         }
     }
     return object;
+}
+
+uint64_t shown_message_memory(struct span raw, json_t *message)
+{
+    enum { FIXED_BYTES = 2048 };  // The message's object and its other fields.
+    struct content_properties all;
+    message_properties_of(raw, &all);
+    return FIXED_BYTES + raw.len + json_table_memory(all.headers) +
+           json_text_memory(json_bytes(json_object_get(message, "payload")));
 }
 
 static bool set_scalar(const struct property *p, json_t *value, void *field, struct buf *why)
