@@ -501,10 +501,12 @@ static bool check_federation(const struct broker_policy *p, struct buf *why)
         }
     }
     char *upstreams = upstream_pattern_of(p->definition);
-    const size_t before = why->len;
-    buf_printf(why, POLICY_UPSTREAM_PATTERN ": ");
-    const bool is_valid = !upstreams || pattern_check(upstreams, why);
-    why->len = is_valid ? before : why->len;
+    struct buf reason = {0};
+    const bool is_valid = !upstreams || pattern_check(upstreams, &reason);
+    if (!is_valid) {
+        buf_printf(why, POLICY_UPSTREAM_PATTERN ": %.*s", SPAN_ARGS(buf_span(&reason)));
+    }
+    buf_deinit(&reason);
     free(upstreams);
     return is_valid;
 }

@@ -370,6 +370,19 @@ START_TEST(the_modulus_hash_gives_each_binding_an_equal_share)
 }
 END_TEST
 
+// Callers free the reason only after a refusal.
+START_TEST(checking_a_valid_policy_leaves_no_memory_behind)
+{
+    struct buf definition = {0}, why = {0};
+    table_put_i64(&definition, "max-length", 1);
+    const struct broker_policy p = {
+        .name = "p", .pattern = "^q", .apply_to = "all", .definition = buf_span(&definition)};
+    ck_assert(broker_policy_check(&p, &why));
+    ck_assert_ptr_null(why.ptr);
+    buf_deinit(&definition);
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("settings");
@@ -384,5 +397,6 @@ int main(void)
     tcase_add_test(t, the_consistent_hash_follows_the_weight_of_the_first_binding_of_each_queue);
     tcase_add_test(t, a_new_queue_takes_keys_from_the_others_and_no_other_key_moves);
     tcase_add_test(t, the_modulus_hash_gives_each_binding_an_equal_share);
+    tcase_add_test(t, checking_a_valid_policy_leaves_no_memory_behind);
     return suite_run("broker_settings", t);
 }
