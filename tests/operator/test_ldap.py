@@ -1,10 +1,11 @@
 """The LDAP back end against OpenLDAP's server."""
+import itertools
 import re
 import socket
 import ssl
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pika
@@ -298,6 +299,51 @@ def thread_name(task):
         return (task / "comm").read_text()
     except OSError:
         return ""
+
+
+def test_a_user_may_be_in_more_groups_than_the_server_gives_in_one_answer():
+    many = [group(f"many-{n}", ALICE) for n in range(511)]
+    above = [group(f"above-{n}", f"cn=many-{n},{GROUPS}") for n in (0, 510)]
+    query = f"{{'and', [{nested('above-0')}, {nested('above-510')}, {{'not', {nested('others')}}}]}}"
+    conf = f"auth_ldap.group_lookup_base = {GROUPS}\nauth_ldap.queries.vhost_access = '''{query}'''\n"
+    with LdapServer(ENTRIES + many + above) as server, Cluster(1, CHAIN + server.conf() + conf) as node:
+        assert logs_in(node, "alice") and not logs_in(node, "bob")
+        assert "err=4 " in server.log()  # The size limit was exceeded.
+
+
+def test_the_slow_requests_of_one_user_leave_connections_for_others(box):
+    held, release = [], threading.Event()
+
+    def relay(client, server_port):
+        with client, socket.create_connection(("127.0.0.1", server_port)) as directory:
+            while request := client.recv(65536):
+                if b"cn=alice" in request.lower():
+                    held.append(request)
+                    release.wait()
+                directory.sendall(request)
+                client.sendall(directory.recv(65536))
+
+    def accept(listener, server_port):
+        with suppress(OSError):
+            while True:
+                threading.Thread(target=relay, args=(listener.accept()[0], server_port), daemon=True).start()
+
+    with LdapServer(ENTRIES) as server, socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=accept, args=(listener, server.port), daemon=True).start()
+        conf = f"auth_ldap.port = {listener.getsockname()[1]}\nauth_ldap.connection_pool_size = 8\n"
+        conf += "auth_ldap.timeout = 600000\nhandshake_timeout = 600000\n"
+        with Node(box, CHAIN + server.conf() + conf).start() as node, ThreadPoolExecutor(12) as pool:
+            try:
+                # Equal logins would share one request, so each spells the name differently.
+                names = ["".join(letters) for letters in itertools.product("aA", "lL", "iI", "cC", "e")][:12]
+                slow = [pool.submit(node.connect, user=name, password="secret") for name in names]
+                wait_until(lambda: len(held) >= 2, "requests to be held")
+                node.connect(user="bob", password="secret", stack_timeout=30).close()
+                assert len(held) == 2
+            finally:
+                release.set()
+            for attempt in slow:
+                attempt.result().close()
 
 
 def test_a_server_that_hangs_holds_few_threads_and_only_its_own_users(box):

@@ -324,8 +324,10 @@ enum ldap_truth ldap_connection_search(struct ldap_connection *c, const struct l
     LDAPMessage *answer = NULL;
     int code = lib.ldap_search_ext_s(c->handle, search->base, scopes[search->scope], search->filter,
                                      attributes, 0, NULL, NULL, NULL, LDAP_RESULTS_MAX, &answer);
-    for (LDAPMessage *entry = code == LDAP_SUCCESS ? lib.ldap_first_entry(c->handle, answer) : NULL; entry;
-         entry = lib.ldap_next_entry(c->handle, entry)) {
+    out->is_cut = code == LDAP_SIZELIMIT_EXCEEDED && answer;
+    for (LDAPMessage *entry = code == LDAP_SUCCESS || out->is_cut ? lib.ldap_first_entry(c->handle, answer)
+                                                                  : NULL;
+         entry; entry = lib.ldap_next_entry(c->handle, entry)) {
         code = read_entry(c, entry, search->attribute != NULL, out) ? code : LDAP_DECODING_ERROR;
     }
     lib.ldap_msgfree(answer);

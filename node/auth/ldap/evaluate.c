@@ -76,6 +76,45 @@ static void add_member(struct climb *c, struct span dn)
     }
 }
 
+// Appends the groups that match `members`, other than those that `groups` has already.
+static enum ldap_truth search_groups(const struct evaluation *e, const struct ldap_query *q,
+                                     struct span members, struct ldap_results *groups)
+{
+    struct buf filter = {0};
+    if (groups->count == 0) {
+        buf_span_bytes(&filter, members);
+    } else {
+        buf_printf(&filter, "(&%.*s(!(|", (int)members.len, (const char *)members.ptr);
+        for (struct reader r = reader_of(buf_span(&groups->texts)); reader_left(&r) > 0;) {
+            ldap_filter_equal(&filter, "entryDN", reader_str32(&r));
+        }
+        buf_printf(&filter, ")))");
+    }
+    buf_u8(&filter, 0);
+    const struct ldap_search search = {e->directory->group_base, q->scope, (const char *)filter.ptr, NULL};
+    groups->is_cut = false;
+    const enum ldap_truth truth = e->directory->search(e->directory->ctx, &search, groups);
+    buf_deinit(&filter);
+    return truth;
+}
+
+// A server limits the entries of one search, and OpenLDAP counts those of all pages together. So a search
+// that was cut is repeated without what it has found. A server that lacks entryDN (RFC 5020) then finds
+// nothing.
+static enum ldap_truth search_all_groups(const struct evaluation *e, const struct ldap_query *q,
+                                         struct span members, struct ldap_results *groups)
+{
+    enum ldap_truth truth = search_groups(e, q, members, groups);
+    while (groups->is_cut && groups->count < LDAP_RESULTS_MAX) {
+        const uint32_t count_before = groups->count;
+        truth = search_groups(e, q, members, groups);
+        if (groups->count == count_before) {
+            return TRUTH_FAILED;
+        }
+    }
+    return truth;
+}
+
 static enum ldap_truth climb_step(const struct evaluation *e, const struct ldap_query *q, struct climb *c)
 {
     struct buf filter = {0};
@@ -84,11 +123,10 @@ static enum ldap_truth climb_step(const struct evaluation *e, const struct ldap_
     for (int i = 0; i < MEMBERS_PER_SEARCH && reader_left(&members) > 0; i++) {
         ldap_filter_equal(&filter, q->attribute, reader_str32(&members));
     }
-    buf_bytes(&filter, ")", 2);
+    buf_u8(&filter, ')');
     c->done = c->members.len - reader_left(&members);
-    const struct ldap_search search = {e->directory->group_base, q->scope, (const char *)filter.ptr, NULL};
     struct ldap_results groups = {0};
-    const enum ldap_truth truth = e->directory->search(e->directory->ctx, &search, &groups);
+    const enum ldap_truth truth = search_all_groups(e, q, buf_span(&filter), &groups);
     for (struct reader r = reader_of(buf_span(&groups.texts)); reader_left(&r) > 0;) {
         add_member(c, reader_str32(&r));
     }

@@ -6,10 +6,12 @@
 #include "node/auth/secret.h"
 #include "node/base/escape.h"
 #include "node/base/log.h"
+#include "node/base/map.h"
 #include "node/base/mem.h"
 #include "node/base/reader.h"
 #include "node/base/utf8.h"
 #include "node/broker/users.h"
+#include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -276,12 +278,30 @@ static struct request *request_create(const struct service *s, enum ldap_purpose
     return r;
 }
 
+// A directory ignores case and extra spaces in names. Logins count apart from the questions of those who have
+// logged in, since anybody can try a name.
+static uint64_t owner_of(const struct request *r)
+{
+    const struct span name = r->purpose == PURPOSE_TAGS ? r->values.of[VARIABLE_USERNAME] : buf_span(&r->dn);
+    struct buf folded = {0};
+    buf_u8(&folded, r->purpose == PURPOSE_TAGS);
+    for (size_t i = 0; i < name.len; i++) {
+        if (name.ptr[i] != ' ') {
+            buf_u8(&folded, (uint8_t)tolower(name.ptr[i]));
+        }
+    }
+    const uint64_t hash = hash_bytes(buf_span(&folded));
+    buf_deinit(&folded);
+    return hash;
+}
+
 static enum auth_verdict submit(struct request *r, struct auth_query *q)
 {
     // The servers share the time, so the pool must know if the client has less.
     const uint32_t most_ms = q->limit_ms > 2 * LATE_TIMER_MS ? q->limit_ms - LATE_TIMER_MS : q->limit_ms;
     const uint32_t own_ms = r->service->client.settings->timeout_ms;
     const uint32_t timeout_ms = most_ms > 0 && most_ms < own_ms ? most_ms : own_ms;
+    r->job.owner = owner_of(r);
     q->ctx = r;
     q->timeout_ms = timeout_ms + LATE_TIMER_MS;
     const char *refusal = ldap_pool_submit(r->service->pool, &r->job, q, timeout_ms);

@@ -8,6 +8,8 @@
 
 enum {
     STACK_BYTES = 512 << 10,
+    OWNER_SLOTS = 4096,   // Users whose hashes meet in one slot have one share together.
+    OWNER_SHARES = 4,     // A user gets at most this fraction of the connections.
     FALLBACK_MS = 60000,  // How long requests start at the next server after one has failed.
     STALE_MS = 10000      // A firewall may have forgotten a connection that has been idle for this long.
 };
@@ -18,6 +20,7 @@ struct ldap_pool {
     struct list waiting;   // ldap_job.link
     struct list idle;      // runner.link, the latest first, so that the others can end.
     uint32_t waiting_count, runners_count;
+    uint16_t running_by_owner[OWNER_SLOTS];
     uint32_t fallback;  // The server to start at until `fallback_until_ns`.
     uint64_t fallback_until_ns;
 };
@@ -117,15 +120,40 @@ static void deliver(void *arg)
     job->end(job, job->query);
 }
 
+// With the lock, as are the next two.
+static uint16_t *running_for(struct ldap_pool *p, const struct ldap_job *job)
+{
+    return &p->running_by_owner[job->owner % OWNER_SLOTS];
+}
+
+static bool is_within_share(struct ldap_pool *p, const struct ldap_job *job)
+{
+    return *running_for(p, job) < (p->client->settings->connections_max + OWNER_SHARES - 1) / OWNER_SHARES;
+}
+
+// Returns NULL if no job may start.
+static struct ldap_job *take_waiting(struct ldap_pool *p)
+{
+    list_each(item, &p->waiting)
+    {
+        struct ldap_job *job = list_entry(item, struct ldap_job, link);
+        if (is_within_share(p, job)) {
+            list_remove(&job->link);
+            job->is_waiting = false;
+            p->waiting_count--;
+            ++*running_for(p, job);
+            return job;
+        }
+    }
+    return NULL;
+}
+
 // With the lock. Leaves r->job NULL if none has come within the idle timeout.
 static void wait_for_job(struct runner *r)
 {
     struct ldap_pool *p = r->pool;
-    struct list *first = list_pop(&p->waiting);
-    r->job = first ? list_entry(first, struct ldap_job, link) : NULL;
+    r->job = take_waiting(p);
     if (r->job) {
-        r->job->is_waiting = false;
-        p->waiting_count--;
         return;
     }
     struct timespec until;
@@ -156,6 +184,7 @@ static void *runner_main(void *arg)
     while (r->job) {
         serve(r);
         pthread_mutex_lock(&p->lock);
+        --*running_for(p, r->job);
         // The lock keeps the query from being cancelled meanwhile, and so its worker from ending.
         const struct auth_query *q = r->job->query;
         if (q) {
@@ -196,16 +225,23 @@ static bool start_runner(struct ldap_pool *p, struct ldap_job *job)
 }
 
 // With the lock.
-static const char *assign(struct ldap_pool *p, struct ldap_job *job)
+static bool give_to_runner(struct ldap_pool *p, struct ldap_job *job)
 {
     struct list *idle = list_pop(&p->idle);
     if (idle) {
         struct runner *r = list_entry(idle, struct runner, link);
         r->job = job;
         pthread_cond_signal(&r->wake);
-        return NULL;
+        return true;
     }
-    if (p->runners_count < p->client->settings->connections_max && start_runner(p, job)) {
+    return p->runners_count < p->client->settings->connections_max && start_runner(p, job);
+}
+
+// With the lock.
+static const char *assign(struct ldap_pool *p, struct ldap_job *job)
+{
+    if (is_within_share(p, job) && give_to_runner(p, job)) {
+        ++*running_for(p, job);
         return NULL;
     }
     if (p->runners_count == 0 || p->waiting_count == LDAP_WAITING_MAX) {

@@ -12,6 +12,7 @@ struct ldap_job {
     enum auth_verdict (*run)(struct ldap_job *job, struct ldap_connection *c);
     // Frees the job. With a query it runs on that query's worker, and answers it. Otherwise on any thread.
     void (*end)(struct ldap_job *job, struct auth_query *q);
+    uint64_t owner;  // A hash of the user. The jobs of one user get only a share of the connections.
     enum auth_verdict verdict;
     char reason[AUTH_REASON_BYTES];  // The connection's error, unless `run` has written another.
 

@@ -60,6 +60,7 @@ struct ldap_search {
 struct ldap_results {
     struct buf texts;  // Each as buf_str32 writes it.
     uint32_t count;
+    bool is_cut;  // The search has failed at a size limit, and these are its first results.
 };
 
 enum ldap_truth {
