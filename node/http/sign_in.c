@@ -8,11 +8,13 @@
 #include "node/mgmt/json.h"
 #include "node/net/url.h"
 #include "node/session/session.h"
+#include <arpa/inet.h>
 #include <microhttpd.h>
 #include <stdlib.h>
 
 enum {
-    EXCHANGES_MAX = 8,  // Anyone may ask, and the downloads of keys must still find a free connection.
+    EXCHANGES_MAX = 64,  // Anyone may ask, and the downloads of keys must still find a free connection.
+    EXCHANGES_PER_ADDRESS_MAX = 8,
     EXCHANGE_TIMEOUT_MS = 10000,
     EXCHANGE_BYTES_MAX = 256 << 10,
 };
@@ -194,6 +196,27 @@ static bool build_exchange(struct http_request *r, const struct sign_in_settings
     return is_allowed;
 }
 
+// One host can use every address of an IPv6 network with a prefix of 64 bits.
+static bool is_same_client(const char *a, const char *b)
+{
+    struct in6_addr x, y;
+    if (inet_pton(AF_INET6, a, &x) == 1 && inet_pton(AF_INET6, b, &y) == 1 && !IN6_IS_ADDR_V4MAPPED(&x)) {
+        return memcmp(&x, &y, sizeof(x) / 2) == 0;
+    }
+    return strcmp(a, b) == 0;
+}
+
+static bool may_exchange(const struct http_request *r)
+{
+    uint32_t own = 0;
+    list_each(item, &r->server->requests)
+    {
+        const struct http_request *other = list_entry(item, struct http_request, link);
+        own += other->fetch && is_same_client(other->peer.peer_host, r->peer.peer_host);
+    }
+    return own < EXCHANGES_PER_ADDRESS_MAX && r->server->fetches_count < EXCHANGES_MAX;
+}
+
 static void exchange(struct http_request *r)
 {
     const struct server_settings *s;
@@ -212,7 +235,7 @@ static void exchange(struct http_request *r)
         http_fail(r, 400, "grant_type must be authorization_code or refresh_token");
     } else if (!url) {
         http_fail(r, 503, "the node has not discovered the provider's token endpoint");
-    } else if (r->server->fetches_count == EXCHANGES_MAX) {
+    } else if (!may_exchange(r)) {
         http_fail(r, 503, "too many sign-ins are waiting for the provider");
     } else {
         r->server->fetches_count++;

@@ -22,7 +22,7 @@ from warren import Cluster
 KEYS = [rsa_key(), *(Key(algorithm, algorithm) for algorithm in ("ES256", "ES384", "ES512", "EdDSA"))]
 KEYS.append(Key("Ed448", "EdDSA", ed448.Ed448PrivateKey.generate()))
 KEY = KEYS[1]
-SECRET = Key("shared", "HS256", private="a secret that the provider shares")
+SECRET = Key("shared", "HS256", private="a secret that the provider shares".ljust(64, "!"))
 ADMINISTRATOR = f"{EVERYTHING} rabbitmq.tag:administrator"
 
 
@@ -348,8 +348,15 @@ def test_a_key_is_added_to_one_node_and_replaced(nodes, tmp_path):
     assert logs_in(nodes, new.token()) and not logs_in(nodes, old.token())
 
 
+def test_a_secret_serves_only_the_algorithms_that_it_is_long_enough_for(nodes):
+    key = Key("medium", "HS256", private="x" * 48)
+    nodes.ctl("n1", "add_signing_key", "medium", "--json", json.dumps({"kty": "MAC", "value": key.private}))
+    accepted = [logs_in(nodes, key.token(algorithm=name)) for name in ("HS256", "HS384", "HS512")]
+    assert accepted == [True, True, False]
+
+
 def test_an_added_secret_is_not_shown(nodes):
-    jwk = {"kty": "MAC", "alg": "HMACSHA256", "value": "the shared word"}
+    jwk = {"kty": "MAC", "alg": "HMACSHA256", "value": "the shared word".ljust(64, "!")}
     done = nodes.ctl("n1", "add_uaa_key", "uaa", "--json", json.dumps(jwk))
     key = Key("uaa", "HS256", private=jwk["value"])
     assert logs_in(nodes, key.token()) and not logs_in(nodes, key.token(algorithm="HS512"))
@@ -369,12 +376,14 @@ def test_an_added_secret_is_not_shown(nodes):
         (["--json", '{"kty": "RSA", "e": "AQAB"}'], 'needs the member "n"'),
         (["--json", json.dumps(KEY.jwk(y=KEY.jwk()["x"]))], "not those of a key of type EC"),
         (["--json", json.dumps(KEY.jwk(use="enc"))], "not meant for signatures"),
+        (["--json", json.dumps({"kty": "MAC", "value": "x" * 31})], "at least 32 bytes, not 31"),
+        (["--json", json.dumps({"kty": "MAC", "alg": "HS512", "value": "x" * 63})], "at least 64 bytes"),
         (
             ["--json", json.dumps(KEY.jwk()), "--provider", "other"],
             "no resource server uses a provider named",
         ),
     ],
-    ids=range(8),
+    ids=range(10),
 )
 def test_a_key_that_cannot_be_used_is_refused(nodes, arguments, error):
     done = nodes.ctl("n1", "add_signing_key", "ES256", *arguments, check=False)

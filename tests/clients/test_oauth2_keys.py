@@ -104,6 +104,31 @@ def test_keys_are_discovered_and_rotated_with_few_downloads(box, authority, prov
         node.await_log("there is no key 'first'")
 
 
+@pytest.mark.parametrize("published", [[{"use": "enc"}], []], ids=["encryption", "empty"])
+def test_a_key_is_withdrawn_by_a_set_without_signing_keys(box, authority, provider, published):
+    conf = BASE + trusting(authority, provider) + "warren.auth_oauth2.key_refresh_interval = 2\n"
+    with running(box, conf) as node:
+        await_login(node, provider.token())
+        provider.overrides["/keys"] = lambda _: (200, {"keys": [Key("e").jwk(**more) for more in published]})
+        node.await_log("'oauth2' has failed")
+        assert not logs_in(node, provider.token())
+
+
+def test_credentials_in_addresses_and_parameters_are_not_shown(box, authority, provider):
+    conf = BASE + trusting(authority, provider)
+    conf += (
+        f"auth_oauth2.jwks_uri = {provider.origin}/keys?key=hush\n"
+        f"auth_oauth2.oauth_providers.other.token_endpoint = {provider.origin}/token?key=hush\n"
+        "auth_oauth2.discovery_endpoint_params.key = hush\n"
+        "management.oauth_token_endpoint_params.key = hush\n"
+        "management.oauth_authorization_endpoint_params.key = hush\n"
+    )
+    with running(box, conf) as node:
+        environment = node.ctl("environment").stdout
+        assert provider.issuer in environment and "jwks_uri" in environment
+        assert "hush" not in environment + node.ctl("report").stdout + node.run("--check-config").stdout
+
+
 def test_the_issuer_is_checked(box, authority, provider):
     provider.overrides[DISCOVERY] = lambda values: (
         200,
@@ -181,7 +206,7 @@ def test_what_a_provider_answers_is_checked(box, authority, provider):
         "moved": ((302, f"{provider.origin}/keys"), "HTTP status 302"),
         "page": ((200, "<html>"), 'not JSON with a list of "keys"'),
         "large": ((200, {"keys": [key.jwk()], "more": "x" * (1 << 20)}), "larger than 1048576 bytes"),
-        "secret": ((200, {"keys": [{"kty": "oct", "kid": "oct", "k": "c2VjcmV0"}]}), "must not be published"),
+        "secret": ((200, {"keys": [{"kty": "oct", "kid": "oct", "k": "c2VjcmV0" * 6}]}), "must not be published"),
         "encryption": ((200, {"keys": [key.jwk(use="enc")]}), "not meant for signatures"),
         "mixed": (
             (200, {"keys": [7, {"kty": "new"}, rsa_key().jwk(kid="first"), key.jwk(alg="ES256")]}),
@@ -437,6 +462,16 @@ def test_a_token_without_scopes_gets_the_permissions_of_another_back_end(box, tm
         token, clients = short_lived(node, key, scope=None)
         assert [client.recv().reply_code for client in clients] == [320, 320]
         assert not logs_in(node, token)
+
+
+def test_a_split_step_gives_the_tags_of_the_token_and_of_the_stored_user(tmp_path):
+    key = Key("k")
+    conf = "auth_backends.1.authn = oauth2\nauth_backends.1.authz = internal\n"
+    with Cluster(1, conf + "auth_oauth2.resource_server_id = rabbitmq\n" + key.setting(tmp_path)) as node:
+        node.ctl("n1", "add_user", "alice", "unused")
+        node.ctl("n1", "set_user_tags", "alice", "management")
+        api = Api(node, login=f":{key.token(scope='rabbitmq.tag:monitoring')}")
+        assert sorted(api.get("whoami")["tags"]) == ["management", "monitoring"]
 
 
 def short_lived(node, key, **claims):

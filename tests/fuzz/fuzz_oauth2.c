@@ -15,6 +15,8 @@
     "\"y\":\"x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0\"}"
 #define EDWARDS_KEY_TEXT                                                                                     \
     "{\"kty\":\"OKP\",\"crv\":\"Ed25519\",\"x\":\"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo\"}"
+#define SECRET_KEY_TEXT                                                                                      \
+    "{\"kty\":\"MAC\",\"value\":\"a secret that is long enough for each of the three hash functions\"}"
 
 static const struct key_set *known_keys(void)
 {
@@ -23,7 +25,7 @@ static const struct key_set *known_keys(void)
         struct buf why = {0}, rsa = {0};
         buf_printf(&rsa, "{\"kty\":\"RSA\",\"e\":\"AQAB\",\"n\":\"w%0340dQ\"}", 7);
         const struct span texts[] = {span_str(EC_KEY_TEXT), span_str(EDWARDS_KEY_TEXT), buf_span(&rsa),
-                                     span_str("{\"kty\":\"MAC\",\"value\":\"secret\"}")};
+                                     span_str(SECRET_KEY_TEXT)};
         for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++) {
             struct signing_key *key = signing_key_from_text((char[]){(char)('a' + i), '\0'}, texts[i], &why);
             const bool is_added = key && key_set_put(&set, key);
@@ -102,7 +104,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     assert(key || why.len > 0);
     signing_key_release(key);
     struct key_set set = {0};
-    assert(key_set_parse(&set, text, &why) == (set.count > 0));
+    why.len = 0;
+    assert(key_set_parse(&set, text, &why) || set.count == 0);
+    assert((why.len == 0) == (set.count > 0));
     key_set_deinit(&set);
     buf_deinit(&why);
     return 0;

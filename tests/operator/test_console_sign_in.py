@@ -194,6 +194,21 @@ def test_a_sign_in_that_fails_says_why(page, provider):
         page.see(message, "[role=alert]")
 
 
+def test_an_answer_without_iss_is_refused_if_the_provider_announces_it(page, provider):
+    announced = {**provider.describe({})[1], "authorization_response_iss_parameter_supported": True}
+    provider.overrides[DISCOVERY] = lambda _: (200, announced)
+    provider.overrides["/approve"] = lambda values: (
+        302,
+        values["redirect_uri"] + "?" + urlencode({"code": "c", "state": values["state"]}),
+    )
+    sign_in(page)
+    assert "was not started in this tab" in page.find("//*[@role='alert']").text
+    assert provider.received("/token") == []
+    del provider.overrides["/approve"]
+    sign_in(page)
+    page.see("alice", "nav")
+
+
 def test_a_portal_posts_a_token(page, provider):
     def portal(token):
         return lambda _: (
@@ -283,5 +298,8 @@ def test_passwords_can_be_turned_off_and_requests_for_tokens_are_bounded(authori
             assert "too many sign-ins" in wait_until(
                 lambda: first.recv(4096, socket.MSG_PEEK).decode().partition("{")[2]
             )
+            other = socket.create_connection(("127.0.0.1", api.port), source_address=("127.0.0.2", 0))
+            waiting.enter_context(other).sendall(request.encode())
+            wait_until(lambda: len(provider.received("/token")) == 9, "the request of another address")
             cluster.do("stop", "n1")  # The others still wait.
         cluster.await_log("n1", "stopped")

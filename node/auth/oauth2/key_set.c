@@ -65,8 +65,11 @@ bool key_set_parse(struct key_set *s, struct span text, struct buf *why)
             append(s, key);
         }
     }
-    if (count == 0) {
+    const bool is_set = json_is_array(all) && count <= KEY_SET_MAX;
+    if (!json_is_array(all)) {
         buf_printf(why, "the answer is not JSON with a list of \"keys\"");
+    } else if (count == 0) {
+        buf_printf(why, "the list of keys is empty");
     } else if (count > KEY_SET_MAX) {
         buf_printf(why, "there are more than %d keys", KEY_SET_MAX);
     } else if (s->count == 0) {
@@ -74,5 +77,5 @@ bool key_set_parse(struct key_set *s, struct span text, struct buf *why)
     }
     buf_deinit(&refusal);
     json_decref(document);
-    return s->count > 0;
+    return is_set;
 }

@@ -17,5 +17,6 @@ MUST_USE bool key_set_put(struct key_set *s, struct signing_key *key);
 // The result is borrowed, and is NULL if no key has the id.
 struct signing_key *key_set_find(const struct key_set *s, const char *id, const char *algorithm);
 // Reads a published JWK Set into an empty set. Keys that cannot verify tokens are left out, and so are shared
-// secrets, which would not be secret. Returns false and appends the reason to `why` if no key remains.
+// secrets, which would not be secret. Returns false if the text is no such set. Whenever no key remains, it
+// appends the reason to `why`.
 MUST_USE bool key_set_parse(struct key_set *s, struct span text, struct buf *why);

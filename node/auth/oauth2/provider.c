@@ -82,14 +82,14 @@ static bool has_answer(struct provider *p, const char *url, const struct fetch_r
     return result->rc == RC_OK && result->status == 200;
 }
 
-// Takes `keys`, which is empty if none were downloaded.
-static void end_download(struct provider *p, struct key_set keys)
+// Takes `keys`. If the provider has published them, they replace the earlier ones even if there are none.
+static void end_download(struct provider *p, struct key_set keys, bool is_published)
 {
     const bool has_failed = keys.count == 0;
     const uint32_t refresh_ms = p->config.refresh_s * 1000;
     pthread_mutex_lock(&p->lock);
-    struct key_set old = has_failed ? keys : p->downloaded_keys;
-    p->downloaded_keys = has_failed ? p->downloaded_keys : keys;
+    struct key_set old = is_published ? p->downloaded_keys : keys;
+    p->downloaded_keys = is_published ? keys : p->downloaded_keys;
     memcpy(p->error, p->new_error, sizeof(p->error));
     p->earliest_ms = now_ms(p) + PROVIDER_PAUSE_MS;
     p->first_request = request(p, p->discovers, p->error[0] && RETRY_MS < refresh_ms ? RETRY_MS : refresh_ms);
@@ -109,11 +109,13 @@ static void on_keys(void *ctx, const struct fetch_result *result)
     struct provider *p = ctx;
     struct key_set keys = {0};
     struct buf why = {0};
-    if (has_answer(p, jwks_uri_of(p), result) && !key_set_parse(&keys, result->body, &why)) {
+    const bool is_published =
+        has_answer(p, jwks_uri_of(p), result) && key_set_parse(&keys, result->body, &why);
+    if (why.len > 0) {
         note_error(p, jwks_uri_of(p), buf_span(&why));
     }
     buf_deinit(&why);
-    end_download(p, keys);
+    end_download(p, keys, is_published);
 }
 
 static void replace(char **field, const char *text)
@@ -152,7 +154,7 @@ static void on_document(void *ctx, const struct fetch_result *result)
     if (jwks_uri_of(p)) {
         request(p, false, 0);
     } else {
-        end_download(p, (struct key_set){0});
+        end_download(p, (struct key_set){0}, false);
     }
 }
 

@@ -122,6 +122,26 @@ static bool check_members(const json_t *jwk, const struct key_type *type, struct
     return false;
 }
 
+// A secret must be as long as the hash (RFC 7518 §3.2). Returns the algorithms that it may serve, or NULL.
+static const char *algorithms_of_secret(const json_t *jwk, struct buf *why)
+{
+    const size_t bytes = strcspn(text_of(jwk, "k"), "=") * 3 / 4;
+    const char *named = algorithm_of(jwk);
+    const size_t needed = *named ? strtoul(named + strlen("HS"), NULL, 10) / 8 : 32;
+    if (bytes < needed) {
+        buf_printf(why, "a secret for %s must have at least %zu bytes, not %zu", *named ? named : "HS256",
+                   needed, bytes);
+        return NULL;
+    }
+    if (*named) {
+        return named;
+    }
+    if (bytes < 48) {
+        return "HS256";
+    }
+    return bytes < 64 ? "HS256|HS384" : "HS256|HS384|HS512";
+}
+
 static void import(struct signing_key *k, const json_t *jwk, const struct key_type *type)
 {
     if (type->edwards) {
@@ -153,11 +173,15 @@ struct signing_key *signing_key_from_jwk(const char *id, const json_t *jwk, stru
         return NULL;
     }
     const char *algorithms = *algorithm_of(jwk) ? algorithm_of(jwk) : type->algorithms;
+    const bool is_secret = strcmp(type->type, "oct") == 0;
+    if (is_secret && !(algorithms = algorithms_of_secret(jwk, why))) {
+        return NULL;
+    }
     struct signing_key *k = mem_zalloc(sizeof(*k));
     atomic_init(&k->shared_holds, 1);
     k->id = mem_strndup(id, strlen(id));
     k->algorithms = mem_strndup(algorithms, strlen(algorithms));
-    k->is_secret = strcmp(type->type, "oct") == 0;
+    k->is_secret = is_secret;
     import(k, jwk, type);
     if (!k->jwk && !k->edwards) {
         buf_printf(why, "the values are not those of a key of type %s", type->type);

@@ -81,7 +81,7 @@ async function withEndpoints(server) {
         end_session_endpoint: server.endpoints.end_session_endpoint ?? found.end_session_endpoint,
         token_endpoint: found.token_endpoint ?? server.endpoints.token_endpoint,
     };
-    return { ...server, endpoints };
+    return { ...server, endpoints, sends_iss: found.authorization_response_iss_parameter_supported === true };
 }
 
 /** Leaves the page for the provider's. @param {ResourceServer} chosen */
@@ -156,8 +156,9 @@ export async function finishSignIn() {
         posted.remove();
         return { access: posted.getAttribute("content") ?? "" };
     }
+    // RFC 9207: a provider that announces the parameter must send it.
     const issuer = pending?.server.endpoints.issuer;
-    const isFromAnother = issuer && answer.has("iss") && answer.get("iss") !== issuer; // RFC 9207
+    const isFromAnother = answer.has("iss") ? issuer && answer.get("iss") !== issuer : pending?.server.sends_iss;
     if (!pending || answer.get("state") !== pending.state || isFromAnother) {
         throw new Error("This sign-in was not started in this tab. Please sign in again.");
     }
