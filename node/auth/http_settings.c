@@ -82,8 +82,7 @@ enum rc http_settings_derive(struct loader *l, void *settings)
     const struct http_settings *s = settings;
     bool has_tls = false;
     for (enum http_path path = 0; path < HTTP_PATHS; path++) {
-        struct config_setting *setting = setting_find(l->config, http_path_key(path));
-        setting->is_secret = strpbrk(s->urls[path], "@?") != NULL;  // It may hold a password or a key.
+        const struct config_setting *setting = setting_find(l->config, http_path_key(path));
         const char *url = without_user(l, s->urls[path]);
         if (url_origin(url).len == 0) {
             return loader_fail(l, setting->origin, "the value of '%s' is not an http:// or https:// URL",

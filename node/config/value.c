@@ -205,6 +205,13 @@ static void cut_comment(struct loader *l, const struct config_key *key, struct c
     }
 }
 
+// A password or a key may stand in the user part or the query of a URL, and in the parameters of an endpoint.
+static bool may_hold_credential(const struct config_setting *s)
+{
+    const char *authority = strstr(s->value, "://");
+    return strstr(s->key, "_endpoint_params.") || (authority && strpbrk(authority, "@?"));
+}
+
 enum rc value_apply(struct loader *l, const struct key_match *m, struct config_setting *s)
 {
     const struct config_type *type = &m->key->type;
@@ -217,6 +224,7 @@ enum rc value_apply(struct loader *l, const struct key_match *m, struct config_s
     }
     cut_comment(l, m->key, s);
     TRY(syntax_expand(l, s));
+    s->is_secret |= may_hold_credential(s);
     const bool is_true = strcasecmp(s->value, "true") == 0;
     if (!is_free_text(m->key) && (is_true || strcasecmp(s->value, "false") == 0)) {
         s->value = config_text(l->config, "%s", is_true ? "true" : "false");

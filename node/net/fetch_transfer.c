@@ -88,12 +88,16 @@ static CURLcode set_tls_options(const struct transfer_setup *s, CURL *easy)
     SET(CURLOPT_SSL_VERIFYPEER, (long)is_verified);
     SET(CURLOPT_SSL_VERIFYHOST, is_verified ? 2L : 0L);
     SET(CURLOPT_SSLVERSION, tls_versions(tls));
+    SET(CURLOPT_SSL_SESSIONID_CACHE, 0L);  // A resumed session would skip the check of the certificate.
     if (!tls) {
         return code;
     }
     if (tls->cacertfile) {  // It replaces the system's authorities, which libcurl has in two places.
         SET(CURLOPT_CAINFO, tls->cacertfile);
         SET(CURLOPT_CAPATH, (char *)NULL);
+#if CURL_AT_LEAST_VERSION(7, 87, 0)
+        SET(CURLOPT_CA_CACHE_TIMEOUT, 0L);  // Otherwise libcurl would not notice a new file for a day.
+#endif
     }
     SET(CURLOPT_CRLFILE, tls->crlfile);
     SET(CURLOPT_SSLCERT, tls->certfile);
