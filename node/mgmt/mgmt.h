@@ -45,8 +45,8 @@ struct mgmt_switches {
     plugin_set (*plugins)(void *ctx);  // Any thread: those that run.
     // Any thread. Fails, with a sentence in `why`, if a port that these plugins need is taken.
     enum rc (*probe_plugins)(void *ctx, plugin_set plugins, struct buf *why);
-    // These two call `done` once, when the listeners have followed.
-    void (*run_plugins)(void *ctx, plugin_set plugins, mgmt_result_fn *done, void *arg);
+    // These two call `done` once, when the listeners have followed. `named` are the plugins enabled by name.
+    void (*run_plugins)(void *ctx, plugin_set plugins, plugin_set named, mgmt_result_fn *done, void *arg);
     void (*suspend)(void *ctx, bool is_on, mgmt_result_fn *done, void *arg);  // The client listeners.
     bool (*is_suspended)(void *ctx);
 };

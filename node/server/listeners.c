@@ -69,6 +69,7 @@ static void add(struct node *n, uint32_t protocol, bool is_tls)
             .protocol_name = is_tls ? joined(p->name, "/ssl") : p->name,
             .purpose = is_tls ? joined(p->purpose, " over TLS") : p->purpose,
             .plugin = plugin_of_protocol(protocol),
+            .is_plain_default = !is_tls && config->is_tcp_default,
             .is_optional = p->is_default_port_optional && !is_tls && config->is_tcp_default,
         };
     }
@@ -99,6 +100,7 @@ static void add_websocket(struct node *n, uint32_t protocol, bool is_tls)
         .protocol_name = joined(is_tls ? "https/web-" : "http/web-", p->name),
         .purpose = joined(p->purpose, is_tls ? " over WebSocket with TLS" : " over WebSocket"),
         .plugin = plugin_named(span_str(p->websocket->plugin)),
+        .is_plain_default = !is_tls && config->ports.is_port_default,
     };
 }
 
@@ -135,12 +137,16 @@ static void add_http(struct node *n, const struct http_listeners *p, bool is_tls
         .purpose = p->purposes[is_tls],
         .plugin = plugin_named(span_str(p->plugin)),
         .is_http = true,
+        .is_plain_default = !is_tls && p->config->is_port_default,
         .is_optional = !is_tls && p->config->is_port_default,
     };
 }
 
 static bool is_enabled(const struct listeners *all, const struct node_listener *l)
 {
+    if (l->is_plain_default && all->is_plain_amqp_off && !(l->plugin & atomic_load(&all->shared_named))) {
+        return false;
+    }
     return l->plugin == 0 || (l->plugin & atomic_load(&all->shared_plugins));
 }
 
@@ -164,6 +170,7 @@ enum rc listeners_prepare(struct node *n, struct buf *error)
 {
     struct listeners *l = &n->listeners;
     share_descriptors(l, &n->config);
+    l->is_plain_amqp_off = n->config.amqp.is_tcp_off;
     for (uint32_t i = 0; protocol_at(i); i++) {
         add(n, i, false);
         add(n, i, true);
@@ -204,7 +211,8 @@ enum rc listeners_probe(void *node, plugin_set plugins, struct buf *error)
     const struct listeners *all = &((struct node *)node)->listeners;
     for (uint32_t i = 0; i < all->count; i++) {
         const struct node_listener *l = &all->all[i];
-        const bool starts = !l->is_skipped && !is_enabled(all, l) && (l->plugin & plugins);
+        const bool is_running = l->plugin & atomic_load(&all->shared_plugins);
+        const bool starts = !l->is_skipped && !is_running && (l->plugin & plugins);
         TRY(starts ? net_listener_probe(&l->endpoint, error) : RC_OK);
     }
     return RC_OK;

@@ -16,6 +16,7 @@ struct node_listener {
     const char *purpose;
     plugin_set plugin;          // It is open only while that runs. Empty: always.
     bool is_http;               // The HTTP thread has it, and not worker 0.
+    bool is_plain_default;      // It has no TLS, and nobody configured it.
     bool is_optional;           // Nobody configured it, so the node goes on if its port is taken.
     bool is_skipped;            // That has happened.
     struct net_listener *open;  // Worker 0's; NULL while it is closed.
@@ -25,9 +26,12 @@ struct listeners {
     struct node_listener *all;
     uint32_t count;
     uint32_t reserved_files;  // Descriptors that clients cannot take.
+    bool is_plain_amqp_off;   // A plain default listener then opens only for a plugin in `shared_named`.
     uint32_t next_worker;     // Worker 0's.
-    // Worker 0 writes these two, and then has each thread follow them (switches.c). Sequentially consistent.
+    // Worker 0 writes these three, and then has each thread follow them (switches.c). Sequentially
+    // consistent.
     _Atomic plugin_set shared_plugins;  // Those that run.
+    _Atomic plugin_set shared_named;    // Those that were enabled by name, and what they need.
     _Atomic bool shared_is_suspended;   // Only the HTTP listeners are open.
     struct quota sockets;
     struct quota connections[PROTOCOLS_MAX];  // On each protocol's ports, by its number.

@@ -34,6 +34,7 @@ enum rc switches_load(struct node *n, struct buf *error)
     const struct plugin_choice choice = plugin_choice_merge(configured.choice, changes.choice);
     const plugin_set running = plugins_to_run(&n->config, choice);
     atomic_store(&n->listeners.shared_plugins, running);
+    atomic_store(&n->listeners.shared_named, plugins_with_needs(choice.enabled));
     text.len = 0;
     plugins_put_names(&text, choice.disabled & ~running);
     if (text.len > 0) {
@@ -108,8 +109,9 @@ static plugin_set plugins(void *node)
     return atomic_load(&((struct node *)node)->listeners.shared_plugins);
 }
 
-static void run_plugins(void *node, plugin_set set, mgmt_result_fn *done, void *arg)
+static void run_plugins(void *node, plugin_set set, plugin_set named, mgmt_result_fn *done, void *arg)
 {
+    atomic_store(&((struct node *)node)->listeners.shared_named, plugins_with_needs(named));
     atomic_store(&((struct node *)node)->listeners.shared_plugins, set);
     follow(node, done, arg);
 }

@@ -1,5 +1,6 @@
 """rabbitmq-plugins: what Warren has can be switched on and off for good, and the rest fails by name."""
 import json
+import os
 import re
 import socket
 import urllib.error
@@ -198,3 +199,22 @@ def test_a_damaged_record_of_changes_stops_the_start_rather_than_opening_a_port(
     Path(path).write_text("[rabbit")
     done = node.run()
     assert done.returncode == 69 and path in done.stderr
+
+
+def test_without_plain_amqp_only_a_plugin_that_is_named_opens_its_default_port(box):
+    """The node has a network of its own, since the default ports are fixed."""
+    own_network = ["unshare", "--net"] + ([] if os.geteuid() == 0 else ["--map-root-user"])
+    with Node(box, wrap=[*own_network, "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]) as node:
+        node.basics = re.sub(r"(?m)^(stream|management|prometheus)\..*\n", "", node.basics)
+        node.configure("listeners.tcp = none\n")
+        Path(node.directory, "enabled_plugins").write_text("[rabbitmq_management].\n")
+
+        def ports():
+            rows = Path(f"/proc/{node.process.pid}/net/tcp6").read_text().splitlines()[1:]
+            return {int(row.split()[1].split(":")[1], 16) for row in rows if row.split()[3] == "0A"}
+
+        node.start()
+        node.await_log("listening for HTTP API")
+        assert ports() == {15672}
+        node.ctl("enable", "rabbitmq_stream")
+        assert ports() == {15672, 5552}

@@ -297,6 +297,7 @@ static json_t *change_file(struct work *w, const char *path, struct plugin_file 
     }
     w->p->is_written = true;
     w->p->to_run = to_run;
+    w->p->named = choice.enabled;
     return report_change(w, choice, to_run);
 }
 

@@ -13,6 +13,7 @@ struct plugin_request {
     // Results:
     bool is_written;    // The change is on disk,
     plugin_set to_run;  // and these plugins are to run now.
+    plugin_set named;   // Those that are enabled by name.
 };
 
 json_t *plugin_request_run(struct plugin_request *p);  // Gives the answer.

@@ -38,7 +38,7 @@ static void on_files_done(void *ctx)
 {
     struct task *t = ctx;
     if (t->work.is_written) {
-        t->work.switches->run_plugins(t->work.ctx, t->work.to_run, finish, t);
+        t->work.switches->run_plugins(t->work.ctx, t->work.to_run, t->work.named, finish, t);
     } else {
         finish(t, RC_OK, NULL);
     }
