@@ -125,6 +125,24 @@ static void report_exclusive_queues(struct migration *m, json_t *queues, const c
     }
 }
 
+// RabbitMQ has no way to list retained messages, so every vhost of a source with MQTT may have some.
+static void report_retained_messages(struct migration *m, const struct survey *s)
+{
+    json_t *listeners = json_object_get(s->overview, "listeners"),
+           *vhosts = json_object_get(s->document, "vhosts");
+    bool has_mqtt = false;
+    for (size_t i = 0; i < json_array_size(listeners); i++) {
+        has_mqtt |= strstr(text_at(json_array_get(listeners, i), "protocol"), "mqtt") != NULL;
+    }
+    for (size_t i = 0; has_mqtt && i < json_array_size(vhosts); i++) {
+        const char *name = text_at(json_array_get(vhosts, i), "name");
+        json_t *entry = json_pack("{s:s, s:s}", "vhost", name, "name", name);
+        migration_report(m, "retained", entry, "warning", -1,
+                         "any retained MQTT messages stay at the source; publish them again to Warren");
+        json_decref(entry);
+    }
+}
+
 // Returns the reason why the migration may not go on, or NULL. Appends unsupported queues to `left_out`.
 static json_t *report_findings(struct migration *m, json_t *findings, json_t *left_out)
 {
@@ -250,6 +268,7 @@ json_t *migration_definitions(struct migration *m, json_t **refusal)
         snprintf(m->reference, sizeof(m->reference), "warren-migrate %s",
                  text_at(s.overview, "cluster_name"));
         report_exclusive_queues(m, s.queues, vhost);
+        report_retained_messages(m, &s);
         migration_drop_federation_buffers(m, s.document);
         error = plan_and_import(m, s.document, refusal);
     }

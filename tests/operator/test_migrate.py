@@ -230,6 +230,14 @@ def test_a_dry_run_lists_what_moves_and_what_is_unsupported(migration):
     assert (migration.ready(migration.target, "q"), migration.ready(migration.source, "transient")) == (7, 1)
 
 
+def test_the_report_says_that_retained_messages_stay_behind(migration, target):
+    assert not any(kind == "retained" for kind, _ in migration.run("--dry-run"))
+    with Cluster(1, env={"WARREN_PROTOCOLS": "mqtt"}) as source:
+        Api(source).put(path("users", "mover"), {"password": PASSWORD, "tags": "administrator"})
+        row = Migration(source, target, "devices").run()["retained", "devices"]
+    assert row["action"] == "warning" and "retained MQTT messages stay at the source" in row["detail"]
+
+
 def test_an_object_that_differs_is_replaced_only_when_asked(migration):
     policy, target = path("policies", migration.vhost, "limit"), Api(migration.target)
     migration.api.put(policy, {"pattern": "x", "definition": {"max-length": 1}})
