@@ -187,6 +187,11 @@ static void step(struct task *t)
     json_t *request = json_pack("{s:s, s:[s, o, s*], s:o}", "verb", "local_browse_step", "args", t->action,
                                 json_sprintf("%llu", (unsigned long long)t->target.group), request_arg(r, 1),
                                 "options", options);
+    if (request_flag(r, "trust-headers") && !request_has_access(r, MGMT_ADMINISTRATOR)) {
+        // The leader knows only the permissions that are stored.
+        const struct broker_caller user = request_caller(r);
+        json_object_set_new(request, "header_user", json_span(user.grants ? span_str("") : user.name));
+    }
     mgmt_ask_leader(r->mgmt, &t->target,
                     &(struct leader_question){.request = request, .done = on_step, .ctx = t});
 }

@@ -94,7 +94,7 @@ static void show(struct step *s, const struct queue_scanned *m)
         json_object_set_new(object, "due", json_integer(m->due_ms));
     }
     payload_to_json(object, stored->body, s->truncate_bytes, false);
-    s->shown_bytes += stored->header.len + json_string_length(json_object_get(object, "payload"));
+    s->shown_bytes += shown_message_memory(stored->header, object);
     json_array_append_new(s->messages, object);
     convert_buffers_deinit(&buffers);
 }
@@ -222,6 +222,7 @@ static void start(void *arg)
     struct step *s = arg;
     struct queue_service *queues = s->config->queues(s->config->ctx, s->worker);
     if (s->is_moving) {
+        const json_t *header_user = json_object_get(s->request->request, "header_user");
         s->mover =
             mover_create(&(struct mover_config){.queues = queues,
                                                 .broker = s->config->broker_of(s->config->ctx, s->worker),
@@ -229,6 +230,7 @@ static void start(void *arg)
                                                 .source_group = s->group,
                                                 .target = request_arg(s->request, 2),
                                                 .trusts_headers = request_flag(s->request, "trust-headers"),
+                                                .header_user = json_string_value(header_user),
                                                 .idle = on_mover_idle,
                                                 .ctx = s});
     }

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/mover.h"
 #include "node/base/escape.h"
+#include "node/broker/exchanges.h"
+#include "node/broker/users.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/messages/appender.h"
 #include "proto/amqp09/table.h"
@@ -112,6 +114,33 @@ static void revive(struct span death, struct queue_publish *p, struct span *key)
     }
 }
 
+// A publisher writes the header as it likes, and consumers and shovels believe a message's exchange and key.
+static bool may_claim_origin(const struct mover *m, const struct queue_publish *p)
+{
+    if (!m->config.header_user || p->exchange.len == 0) {
+        return true;
+    }
+    struct broker *b = m->config.broker;
+    struct broker_vhost *v = broker_vhost_find(b, span_str(m->config.vhost));
+    const struct broker_caller user = {.name = span_str(m->config.header_user)};
+    if (!v || user.name.len == 0 ||
+        !broker_allowed(b, user, v, ACCESS_WRITE, SUBJECT_EXCHANGE, p->exchange)) {
+        return false;
+    }
+    const struct broker_exchange *x = broker_exchange_find(v, p->exchange);
+    return !x || x->type != EXCHANGE_TOPIC ||
+           broker_topic_allowed(b, user, v, ACCESS_WRITE, p->exchange, p->routing_keys[0]);
+}
+
+// Returns false, for a message that stays.
+static bool skip(struct mover *m, const struct queue_scanned *message, const char *why)
+{
+    if (m->skip_reason[0] == '\0') {
+        snprintf(m->skip_reason, TEXT_BYTES, "message %llu %s", (unsigned long long)message->id, why);
+    }
+    return false;
+}
+
 bool mover_send(struct mover *m, const struct queue_scanned *message)
 {
     struct queue_publish p = queue_publish_of(&message->message);
@@ -124,16 +153,16 @@ bool mover_send(struct mover *m, const struct queue_scanned *message)
     }
     if (!m->config.target) {
         headers = message_headers_of(p.header);
-        if (!(find_death(p.annotations, &death) ||
-              (m->config.trusts_headers && find_death(headers, &death))) ||
+        const bool is_recorded = find_death(p.annotations, &death);
+        if (!(is_recorded || (m->config.trusts_headers && find_death(headers, &death))) ||
             !table_find_string(death, "queue", &name)) {
-            if (m->skip_reason[0] == '\0') {
-                snprintf(m->skip_reason, TEXT_BYTES, "message %llu was not dead-lettered by this cluster",
-                         (unsigned long long)message->id);
-            }
-            return false;
+            return skip(m, message, "was not dead-lettered by this cluster");
         }
         revive(death, &p, &key);
+        if (!is_recorded && !may_claim_origin(m, &p)) {
+            return skip(m, message,
+                        "names an exchange or a key in x-death with which the user may not publish");
+        }
     }
     if (!m->config.target || p.annotations.len > 0) {
         m->header.len = m->annotations.len = 0;

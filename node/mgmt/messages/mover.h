@@ -13,6 +13,9 @@ struct mover_config {
     uint64_t source_group;
     const char *target;   // NULL: each message goes to the queue in which it died last.
     bool trusts_headers;  // Without a death that the broker recorded, the x-death header names that queue.
+    // Unless it is NULL, such a header counts only if this stored user may publish to the exchange and with
+    // the key that it names. The empty name may use only the default exchange.
+    const char *header_user;
     void (*idle)(void *ctx);  // Every copy has its outcome. It must not call the mover.
     void *ctx;
 };
