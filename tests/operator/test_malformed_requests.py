@@ -1,0 +1,108 @@
+"""No malformed request ends a node, whether it comes from a user or, as the internal verbs do, from a peer."""
+import itertools
+import json
+import re
+import socket
+from pathlib import Path
+
+import pytest
+
+import sandbox
+from http_api import Api
+from warren import Cluster
+
+LONG, LONGER = "x" * 256, "x" * 66000
+WORDS = ["", "0", "1", "-1", "9" * 20, "q", LONG, LONGER]
+VALUES = [None, -1, 2**63 - 1, "", LONG, LONGER, [], [None], [[]], [LONGER], [[LONGER, 1]], {}, {LONG: LONGER}]
+FIELDS = ["columns", "where", "query", "context", "queue", "type", "format", "document", "body", "realm",
+          "header_user"]
+OPERATION = re.compile(r'\{\s*\.name = "(\w+)",((?:"[^"]*"|[^{}"])*)\}')
+
+
+def internal_verbs():
+    """Yields the name and the usage of each."""
+    for source in sorted(Path(sandbox.TOP, "node").rglob("*.c")):
+        for name, rest in OPERATION.findall(source.read_text()):
+            if "MGMT_INTERNAL" in rest:
+                usage = re.search(r'\.usage =\s*"([^"]*)"', rest)
+                yield pytest.param(name, usage[1] if usage else "", id=name)
+
+
+@pytest.fixture(scope="module")
+def running():
+    with Cluster(1) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def node(running):
+    if running.ctl("n1", "ping", check=False).returncode != 0:  # One failure must not hide the others.
+        running.do("start", "n1")
+        running.do("await", "n1")
+    running.declare("n1", "q")
+    Api(running).publish("q", "m")
+    return running
+
+
+def ask(node, request):
+    with socket.socket(socket.AF_UNIX) as s:
+        s.settimeout(60)
+        s.connect(f"{node.root}/n1/control.sock")
+        s.sendall(json.dumps({"options": {"timeout": "5"}, **request}).encode() + b"\n")
+        answer = s.makefile("rb").readline()
+    assert answer, f"no answer to {str(request)[:300]}: {node.do('logs', 'n1').stdout[-300:]}"
+    return json.loads(answer)
+
+
+def plausible(word):
+    known = {"VERB": "list_connections", "SUBJECT": "queues", "QUEUE": "q", "ACTION": "browse", "NODE": "1"}
+    return known.get(word, word.split("|")[0] if "|" in word else "1")
+
+
+@pytest.mark.parametrize(("verb", "usage"), internal_verbs())
+def test_an_internal_verb_answers_any_arguments_and_fields(node, verb, usage):
+    usual = [plausible(word) for word in re.sub(r"\[.*?\]|--\S+ \S+", "", usage).split()]
+    for at, word in itertools.product(range(len(usual) + 1), WORDS):
+        assert "exit" in ask(node, {"verb": verb, "args": [*usual[:at], word, *usual[at + 1 :]]})
+    for field, value in itertools.product(FIELDS, VALUES):
+        assert "exit" in ask(node, {"verb": verb, "args": usual, field: value})
+
+
+def test_every_column_of_the_queues_can_be_shown_and_sorted_by(node):
+    columns = ask(node, {"verb": "list_queues", "args": [], "columns": "*"})["columns"]
+    assert len(columns) > 20
+    for column in columns:
+        assert ask(node, {"verb": "list_queues", "args": [column], "query": {"sort": column}})["exit"] == 0
+    for column in ("", " ", "name type", " name", "name "):
+        assert ask(node, {"verb": "list_queues", "args": [], "columns": [column]})["exit"] == 64
+        assert ask(node, {"verb": "list_queues", "args": [], "query": {"sort": column}})["exit"] == 64
+
+
+ENTRIES = {
+    "put_exchange": {"name": "x", "type": "topic", "arguments": {"alternate-exchange": "a"}},
+    "put_queue": {"name": "n", "arguments": {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "k"}},
+    "put_binding": {"source": "amq.topic", "destination": "q", "destination_type": "queue", "routing_key": "k",
+                    "arguments": {}},
+    "put_policy": {"name": "p", "pattern": "^q$", "definition": {"dead-letter-exchange": "amq.topic"}},
+    "put_topic_permission": {"user": "guest", "exchange": "amq.topic", "write": ".*", "read": ".*"},
+    "put_user": {"name": "u", "password": "p", "tags": []},
+    "put_vhost": {"name": "v", "description": "d", "tags": []},
+    "get_messages": {"queue": "q", "count": 1, "ackmode": "reject_requeue_false", "encoding": "auto"},
+    "publish_message": {"exchange": "amq.topic", "routing_key": "k", "payload": "", "payload_encoding": "string",
+                        "properties": {"reply_to": "r", "headers": {"CC": ["k"]}}},
+}
+
+
+def variants_of(entry):
+    for key, old in entry.items():
+        yield from ({**entry, key: value} for value in VALUES)
+        if isinstance(old, dict):
+            yield from ({**entry, key: value} for value in variants_of(old))
+
+
+@pytest.mark.parametrize("verb", ENTRIES)
+def test_a_users_entry_may_have_any_value_in_any_field(node, verb):
+    request = {"verb": verb, "args": [], "caller": {"user": "guest", "via": "HTTP", "address": "127.0.0.1"}}
+    assert ask(node, {**request, "body": json.dumps(ENTRIES[verb])})["exit"] == 0
+    for entry in variants_of(ENTRIES[verb]):
+        assert "exit" in ask(node, {**request, "body": json.dumps(entry)})
