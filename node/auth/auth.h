@@ -130,6 +130,8 @@ MUST_USE enum login_result login_renew(struct auth *a, const struct login_origin
 
 bool auth_renews(const struct principal *user);  // Whether its back end takes new secrets.
 bool auth_is_internal(const struct principal *user);
+// The name of the back end in which the user's name is unique. A split step with a stored user is "internal".
+const char *auth_realm(const struct principal *user);
 // Brings the tags and limits up to date. Returns false if the user was deleted, even if the name is in use
 // again.
 MUST_USE bool auth_reload(struct auth *a, struct principal *user);

@@ -53,6 +53,12 @@ bool auth_is_internal(const struct principal *user)
     return user->backend == &internal_backend && user->authorizer == &internal_backend;
 }
 
+const char *auth_realm(const struct principal *user)
+{
+    const bool is_stored = !user->backend || user->authorizer == &internal_backend;
+    return (is_stored ? &internal_backend : user->backend)->config.name;
+}
+
 void auth_assume(struct broker *b, struct span name, struct principal *user)
 {
     principal_init(user);

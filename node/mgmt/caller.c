@@ -83,8 +83,8 @@ json_t *caller_principal_json(const struct principal *p)
         json_array_append_new(
             grants, json_pack("[i, s, s, s?, b]", g.access, g.vhost, g.name, g.key, g.has_wildcards));
     }
-    return json_pack("{s:o, s:o*, s:o*}", "tags", tags, "grants", grants, "subject",
-                     subject_json(auth_subject_of(p)));
+    return json_pack("{s:o, s:o*, s:o*, s:s}", "tags", tags, "grants", grants, "subject",
+                     subject_json(auth_subject_of(p)), "realm", auth_realm(p));
 }
 
 // A grant that cannot be read allows nothing.
@@ -136,6 +136,21 @@ const struct principal *request_principal(struct mgmt_request *r)
         auth_assume(b, name, &r->caller->principal);
     }
     return &r->caller->principal;
+}
+
+void request_limit_to_realm(struct mgmt_request *r, json_t *question)
+{
+    json_t *given = json_object_get(json_object_get(r->request, "caller"), "principal");
+    if (!given) {
+        json_object_set_new(question, "realm", json_string(auth_realm(request_principal(r))));
+    } else if (json_object_get(given, "realm")) {  // A node of version 0.3 does not send it.
+        json_object_set(question, "realm", json_object_get(given, "realm"));
+    }
+}
+
+const char *request_realm(struct mgmt_request *r)
+{
+    return json_string_value(json_object_get(r->request, "realm"));
 }
 
 // The name comes from the request, so that one which no principal can have is not taken for an operator.

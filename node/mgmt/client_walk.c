@@ -22,6 +22,9 @@ bool client_walk_step(struct client_walk *w)
     if (!session) {
         return false;
     }
+    if (f->realm && strcmp(f->realm, auth_realm(&session->user)) != 0) {
+        return true;
+    }
     if (f->session) {
         f->session(w->ctx, session);
     }

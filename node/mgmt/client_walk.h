@@ -12,6 +12,7 @@ struct client_visitor {
     channel_info_fn *channel;
     consumer_info_fn *consumer;
     consumer_lag_fn *lag;
+    const char *realm;  // Unless it is NULL, only the clients with this auth_realm are visited.
 };
 
 // A zeroed walk is at its end.

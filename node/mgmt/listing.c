@@ -63,7 +63,9 @@ void mgmt_rows_add(struct mgmt_rows *out, json_t *object)
 void mgmt_rows_visit_clients(struct mgmt_rows *out, const struct client_visitor *visitor)
 {
     const struct mgmt_config *c = &out->request->mgmt->config;
-    client_walk_begin(&out->clients, c->sessions(c->ctx, out->worker), visitor, out);
+    struct client_visitor limited = *visitor;
+    limited.realm = request_realm(out->request);
+    client_walk_begin(&out->clients, c->sessions(c->ctx, out->worker), &limited, out);
 }
 
 // ---- The node that was asked ----
@@ -291,6 +293,9 @@ static void ask_nodes(struct listing_run *l)
                                 "options", options ? json_deep_copy(options) : json_object(), "columns",
                                 json_deep_copy(l->out.columns), "style", request_is_http(r) ? "http" : "cli");
     json_object_set(request, "context", json_object_get(r->request, "context"));
+    if (l->user_at != SIZE_MAX && !request_has_access(r, MGMT_MONITORING)) {
+        request_limit_to_realm(r, request);
+    }
     mgmt_ask_all(r->mgmt, request, request_node_timeout_ms(r), on_node_rows, finish, l);
 }
 

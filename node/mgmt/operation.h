@@ -80,6 +80,10 @@ json_t *request_document(struct mgmt_request *r, struct buf *why);
 json_t *request_document_kept(struct mgmt_request *r, struct buf *why);
 // The name of the user on whose behalf the request runs. Empty for an operator.
 struct span request_user(struct mgmt_request *r);
+// Two back ends may each have a user of one name. This limits a question to other nodes to the clients of the
+// caller's back end (auth_realm). The request must have a user.
+void request_limit_to_realm(struct mgmt_request *r, json_t *question);
+const char *request_realm(struct mgmt_request *r);  // Of such a question, or NULL.
 // That user's principal, which is NULL for an operator, and its form for the broker's permission checks.
 const struct principal *request_principal(struct mgmt_request *r);
 struct broker_caller request_caller(struct mgmt_request *r);

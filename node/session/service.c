@@ -182,6 +182,7 @@ static bool matches(const struct session *session, const struct session_filter *
 {
     return (!f->name || span_equal(*f->name, span_str(session->name))) &&
            (!f->user || (session->is_logged_in && span_equal(*f->user, session->user_name))) &&
+           (!f->realm || strcmp(f->realm, auth_realm(&session->user)) == 0) &&
            (!f->vhost || (session->is_open && span_equal(*f->vhost, session->vhost_name)));
 }
 

@@ -119,7 +119,8 @@ uint32_t session_count(const struct session_service *s);
 // Selects the sessions that match every field that is not NULL.
 struct session_filter {
     const struct span *name, *user, *vhost;
-    uint32_t limit;  // At most this many; 0: all.
+    const char *realm;  // The user's auth_realm.
+    uint32_t limit;     // At most this many; 0: all.
 };
 // Closes sessions as an operator does (320 CONNECTION_FORCED in AMQP). Returns how many it closed.
 uint32_t session_close_matching(struct session_service *s, const struct session_filter *filter,

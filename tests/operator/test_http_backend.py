@@ -167,6 +167,29 @@ def test_a_user_of_the_service_gets_nothing_of_a_stored_user_of_that_name(nodes,
     assert nodes.ctl("n1", "authenticate_user", "guest", "third", check=False).returncode == 65
 
 
+@pytest.mark.parametrize("asked", ["n1", "n2"])
+def test_users_of_one_name_in_two_back_ends_neither_see_nor_close_each_others_connections(
+    nodes, service, asked
+):
+    admin, name = Api(nodes), f"twin-{asked}"
+    admin.put(f"users/{name}", {"password": "stored", "tags": "management"})
+    admin.put(f"permissions/%2F/{name}", {"configure": ".*", "write": ".*", "read": ".*"})
+    service.add(name, password="external", tags="management")
+    stored, external = (Api(nodes, asked, login=f"{name}:{password}") for password in ("stored", "external"))
+    with connect(nodes, "n1", "/", name, "stored") as connection:
+        channel = connection.channel()
+        own = wait_until(lambda: stored.request("GET", "connections").body)[0]
+        assert len(stored.get("channels")) == 1
+        assert external.get("connections") == external.get("channels") == []
+        external.expect(404, "GET", path("connections", own["name"]))
+        external.request("DELETE", path("connections", own["name"]))
+        external.request("DELETE", f"connections/username/{name}")
+        channel.basic_qos(prefetch_count=1)
+        with connect(nodes, "n1", "/", name, "external"):
+            assert [row["name"] for row in stored.get("connections")] == [own["name"]]
+            assert [row["name"] == own["name"] for row in external.get("connections")] == [False]
+
+
 @pytest.mark.parametrize("name", [b"\xff", b"guest\xff", b"\xe9t\xe9"])
 def test_a_name_that_is_not_utf8_is_refused_although_the_service_would_take_it(nodes, service, name):
     """Such a name has no faithful form in JSON, where it could become another name or none."""
@@ -307,6 +330,26 @@ def test_https_is_verified_and_post_keeps_the_password_out_of_the_url(tmp_path):
                 node.do("stop", "n1"), node.do("start", "n1"), node.do("await", "n1")  # It keeps connections.
                 assert not logs_in(node, "u", "a&b=c d")
                 assert "certificate" in backend_row(node)["last_error"]
+
+
+def test_a_replaced_authority_counts_for_the_next_connection(tmp_path):
+    old, new = Identity(tmp_path, "old"), Identity(tmp_path, "new")
+    trusted = Path(old.write("trusted.pem", Path(old.cert).read_bytes()))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    leaf = old.issue("service", hosts=("127.0.0.1",))
+    context.load_cert_chain(leaf.cert, leaf.key)
+    with AuthService(tls=context) as service:
+        account = service.add("u")
+        with Cluster(1, CHAIN + service.conf() + f"auth_http.ssl_options.cacertfile = {trusted}\n") as node:
+            assert logs_in(node, "u")
+            trusted.write_bytes(Path(new.cert).read_bytes())
+            account.answer = lambda *_: HANG_UP  # This ends the connection that the node has kept.
+            assert not logs_in(node, "u")
+            account.answer = None
+            assert not logs_in(node, "u") and "certificate" in backend_row(node)["last_error"]
+            leaf = new.issue("renewed", hosts=("127.0.0.1",))
+            context.load_cert_chain(leaf.cert, leaf.key)
+            assert logs_in(node, "u")
 
 
 def test_the_services_certificate_may_come_from_an_intermediate_authority(tmp_path):

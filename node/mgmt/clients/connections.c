@@ -218,6 +218,7 @@ static bool close_some(void *ctx)
         .name = id ? &texts[0] : NULL,
         .user = user ? &texts[1] : NULL,
         .vhost = vhost ? &texts[2] : NULL,
+        .realm = request_realm(r),
         .limit = (uint32_t)(wanted < CLOSED_PER_STEP ? wanted : CLOSED_PER_STEP)};
     const uint32_t closed =
         wanted > 0 ? session_close_matching(sessions_of(l), &filter, request_arg(r, 0)) : 0;
@@ -300,10 +301,12 @@ static void close_more(void *arg)
     json_object_set_new(
         c->filter, "limit",
         json_sprintf("%llu", c->delay_ms > 0 ? 1 : (unsigned long long)(c->limit - c->closed)));
-    mgmt_ask(r->mgmt, ((uint32_t *)c->nodes.ptr)[c->at],
-             json_pack("{s:s, s:[s], s:o}", "verb", "local_close", "args", c->reason, "options",
-                       json_copy(c->filter)),
-             request_node_timeout_ms(r), on_closed, c);
+    json_t *question = json_pack("{s:s, s:[s], s:o}", "verb", "local_close", "args", c->reason, "options",
+                                 json_copy(c->filter));
+    if (!request_has_access(r, MGMT_ADMINISTRATOR)) {
+        request_limit_to_realm(r, question);
+    }
+    mgmt_ask(r->mgmt, ((uint32_t *)c->nodes.ptr)[c->at], question, request_node_timeout_ms(r), on_closed, c);
 }
 
 static void add_node(void *ctx, const struct broker_node *n)

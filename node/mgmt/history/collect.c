@@ -174,6 +174,9 @@ void history_collect(struct mgmt_request *r, enum history_subject subject, json_
     json_t *request = json_pack("{s:s, s:[s], s:{s:o, s:o*, s:I, s:o*}}", "verb", "local_history", "args",
                                 history_subject_names[subject], "context", "keys", keys, "ranges", ranges,
                                 "now", (json_int_t)series_now_ms(), "user", user);
+    if (user) {
+        request_limit_to_realm(r, request);
+    }
     mgmt_ask_all(r->mgmt, request, request_node_timeout_ms(r), on_node, on_all_nodes, c);
 }
 

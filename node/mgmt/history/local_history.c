@@ -205,7 +205,8 @@ static void begin_worker(void *ctx, uint32_t worker)
     if (l->by_name) {
         const bool is_channel = l->subject == HISTORY_OF_CHANNELS;
         const struct client_visitor visitor = {.session = is_channel ? NULL : add_connection,
-                                               .channel = is_channel ? add_channel : NULL};
+                                               .channel = is_channel ? add_channel : NULL,
+                                               .realm = request_realm(l->request)};
         client_walk_begin(&l->clients, c->sessions(c->ctx, worker), &visitor, l);
     }
 }
