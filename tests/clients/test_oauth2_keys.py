@@ -206,7 +206,7 @@ def test_what_a_provider_answers_is_checked(box, authority, provider):
         "moved": ((302, f"{provider.origin}/keys"), "HTTP status 302"),
         "page": ((200, "<html>"), 'not JSON with a list of "keys"'),
         "large": ((200, {"keys": [key.jwk()], "more": "x" * (1 << 20)}), "larger than 1048576 bytes"),
-        "secret": ((200, {"keys": [{"kty": "oct", "kid": "oct", "k": "c2VjcmV0" * 6}]}), "must not be published"),
+        "secret": ((200, {"keys": [{"kty": "oct", "kid": "oct", "k": "c" * 48}]}), "must not be published"),
         "encryption": ((200, {"keys": [key.jwk(use="enc")]}), "not meant for signatures"),
         "mixed": (
             (200, {"keys": [7, {"kty": "new"}, rsa_key().jwk(kid="first"), key.jwk(alg="ES256")]}),

@@ -13,7 +13,7 @@ def tenant(single):
     single.ctl("n1", "set_user_tags", made.user, "management")
     made.api = Api(single, login=f"{made.user}:secret")
     made.allow = lambda *patterns: made.ctl("set_permissions", made.user, *patterns)
-    made.allow_keys = lambda pattern: made.ctl("set_topic_permissions", made.user, "amq.topic", pattern, pattern)
+    made.allow_keys = lambda keys: made.ctl("set_topic_permissions", made.user, "amq.topic", keys, keys)
     yield made
     made.close()
 
@@ -96,7 +96,8 @@ def test_a_direct_reply_needs_write_on_the_default_exchange(tenant):
 
 def test_a_super_stream_needs_the_permissions_of_every_partition(single, tenant):
     tenant.allow("^own", "^own", "^own")
-    with StreamClient(single.port("n1", "stream"), user=tenant.user, password="secret", vhost=tenant.vhost) as c:
+    port = single.port("n1", "stream")
+    with StreamClient(port, user=tenant.user, password="secret", vhost=tenant.vhost) as c:
         for name, partition in (("own", "other-1"), ("other", "own-1")):
             assert c.create_super_stream(name, ["own-0", partition], ["0", "1"]) == Code.ACCESS_REFUSED
         assert tenant.json("list_queues", "name") == []
@@ -112,7 +113,7 @@ def test_a_redrive_takes_from_a_header_only_an_exchange_and_a_key_that_the_user_
         channel.queue_declare(queue, durable=True)
     origins = [("amq.direct", "own.k"), ("amq.topic", "other.k"), ("amq.topic", "own.k")]
     for exchange, key in origins:
-        death = {"queue": "victim", "exchange": exchange, "routing-keys": [key], "reason": "rejected", "count": 1}
+        death = {"queue": "victim", "exchange": exchange, "routing-keys": [key], "reason": "rejected"}
         channel.basic_publish("", "letters", b"", pika.BasicProperties(headers={"x-death": [death]}))
     tenant.allow("^$", r"^amq\.(default|topic)$", ".*")
     tenant.allow_keys(r"^own\.")

@@ -261,3 +261,22 @@ def test_an_answer_with_messages_is_bounded_by_the_memory_that_it_takes(node, ap
         taken = api.take(queue, count=120)
         assert taken[0]["properties"]["headers"] == headers and taken[-1]["message_count"] == 120 - len(taken)
     api.expect(204, "DELETE", f"queues/%2F/{queue}")
+
+
+def test_headers_that_would_take_too_much_memory_are_shown_as_their_bytes(monkeypatch):
+    monkeypatch.setattr(pika.spec, "FRAME_MAX_SIZE", 2000000)
+    names = [f"{n:05}" for n in range(95000)]
+    expected = base64.b64encode(b"".join(b"\x05" + name.encode() + b"F\0\0\0\0" for name in names)).decode()
+    with Cluster(1, conf="frame_max = 2000000\n") as node:
+        api = Api(node)
+        parameters = pika.ConnectionParameters("127.0.0.1", node.port("n1"), frame_max=2000000)
+        properties = pika.BasicProperties(headers={name: {} for name in names})
+        with pika.BlockingConnection(parameters) as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            for kind in ("classic", "quorum"):
+                channel.queue_declare(kind, durable=True, arguments={"x-queue-type": kind})
+                channel.basic_publish("", kind, b"m", properties)
+        assert node.json("n1", "peek", "quorum", "1")["message"]["headers_base64"] == expected
+        for message in (api.get("queues/%2F/quorum/messages")["messages"][0], api.take("classic")[0]):
+            assert message["properties"] == {"headers_base64": expected}

@@ -1,4 +1,4 @@
-"""No malformed request ends a node, whether it comes from a user or, as the internal verbs do, from a peer."""
+"""No malformed request ends a node, whether a user sends it or, as with the internal verbs, a peer."""
 import itertools
 import json
 import re
@@ -13,7 +13,7 @@ from warren import Cluster
 
 LONG, LONGER = "x" * 256, "x" * 66000
 WORDS = ["", "0", "1", "-1", "9" * 20, "q", LONG, LONGER]
-VALUES = [None, -1, 2**63 - 1, "", LONG, LONGER, [], [None], [[]], [LONGER], [[LONGER, 1]], {}, {LONG: LONGER}]
+VALUES = [None, -1, 2**63 - 1, "", LONG, LONGER, [], [None], [[]], [LONGER], [[LONGER, 1]], {}, {LONG: LONG}]
 FIELDS = ["columns", "where", "query", "context", "queue", "type", "format", "document", "body", "realm",
           "header_user"]
 OPERATION = re.compile(r'\{\s*\.name = "(\w+)",((?:"[^"]*"|[^{}"])*)\}')
@@ -63,7 +63,7 @@ def plausible(word):
 def test_an_internal_verb_answers_any_arguments_and_fields(node, verb, usage):
     usual = [plausible(word) for word in re.sub(r"\[.*?\]|--\S+ \S+", "", usage).split()]
     for at, word in itertools.product(range(len(usual) + 1), WORDS):
-        assert "exit" in ask(node, {"verb": verb, "args": [*usual[:at], word, *usual[at + 1 :]]})
+        assert "exit" in ask(node, {"verb": verb, "args": [*usual[:at], word, *usual[at + 1:]]})
     for field, value in itertools.product(FIELDS, VALUES):
         assert "exit" in ask(node, {"verb": verb, "args": usual, field: value})
 
@@ -81,14 +81,15 @@ def test_every_column_of_the_queues_can_be_shown_and_sorted_by(node):
 ENTRIES = {
     "put_exchange": {"name": "x", "type": "topic", "arguments": {"alternate-exchange": "a"}},
     "put_queue": {"name": "n", "arguments": {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "k"}},
-    "put_binding": {"source": "amq.topic", "destination": "q", "destination_type": "queue", "routing_key": "k",
-                    "arguments": {}},
+    "put_binding": {"source": "amq.topic", "destination": "q", "destination_type": "queue",
+                    "routing_key": "k", "arguments": {}},
     "put_policy": {"name": "p", "pattern": "^q$", "definition": {"dead-letter-exchange": "amq.topic"}},
     "put_topic_permission": {"user": "guest", "exchange": "amq.topic", "write": ".*", "read": ".*"},
     "put_user": {"name": "u", "password": "p", "tags": []},
     "put_vhost": {"name": "v", "description": "d", "tags": []},
     "get_messages": {"queue": "q", "count": 1, "ackmode": "reject_requeue_false", "encoding": "auto"},
-    "publish_message": {"exchange": "amq.topic", "routing_key": "k", "payload": "", "payload_encoding": "string",
+    "publish_message": {"exchange": "amq.topic", "routing_key": "k", "payload": "",
+                        "payload_encoding": "string",
                         "properties": {"reply_to": "r", "headers": {"CC": ["k"]}}},
 }
 

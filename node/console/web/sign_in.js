@@ -158,7 +158,8 @@ export async function finishSignIn() {
     }
     // RFC 9207: a provider that announces the parameter must send it.
     const issuer = pending?.server.endpoints.issuer;
-    const isFromAnother = answer.has("iss") ? issuer && answer.get("iss") !== issuer : pending?.server.sends_iss;
+    const iss = answer.get("iss");
+    const isFromAnother = iss === null ? pending?.server.sends_iss : issuer && iss !== issuer;
     if (!pending || answer.get("state") !== pending.state || isFromAnother) {
         throw new Error("This sign-in was not started in this tab. Please sign in again.");
     }

@@ -5,7 +5,10 @@ import { Field } from "../ui/form.jsx";
 import { Badges, Heading } from "../ui/layout.jsx";
 import { PagedTable } from "../ui/table.jsx";
 
-/** A user that is written without a password loses it, so an edit sends its hash back. @param {string} name */
+/**
+ * A user that is written without a password loses it, so an edit sends its hash back.
+ * @param {string} name
+ */
 async function storedPassword(name) {
     const { password_hash, hashing_algorithm } = await (await request("GET", path`users/${name}`)).json();
     return { password_hash, hashing_algorithm };
