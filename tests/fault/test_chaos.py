@@ -1,5 +1,6 @@
 """Chaos (CL-11): nodes on hosts of their own are killed, stopped, paused, wiped, lose power, lose or slow their links, run out of disk,
-one or several at a time, while clients on every node publish and consume and keep books (tests/ledger). After each healing
+one or several at a time, while clients on every node publish and consume and keep books (tests/ledger). Shovels, federation
+links and MQTT clients run beside them, with books of their own (tests/lib/chaos_flows.py). After each healing
 every queue must become usable on every node. `make bench-faults` allows it 5 s, to which the time is added in which the machine's own disk stood still.
 
 CHAOS_S=n seconds of faults (60; the full form is 1800, `make chaos`), CHAOS_SEED=n runs the same schedule again,
@@ -10,6 +11,7 @@ import os, random, shutil, statistics, subprocess, time
 import pytest
 
 from chaos import ChaosCluster, Churn, Ledger, Machine
+from chaos_flows import FLOWS_CONF, Flows
 from sizes import size
 from waiting import wait_until
 from warren import IS_BENCH, QUORUM, build, report_time
@@ -35,7 +37,7 @@ class Chaos:
         self.undo = []          # (text, function) of this round.
         self.counts = {}
         self.usable = []
-        self.wrong = {k: [] for k in ("usable", "clients")}
+        self.wrong = {k: [] for k in ("usable", "clients", "flows")}
         self.wiped = None
         self.last = {}
         chosen = os.environ.get("CHAOS_FAULTS")
@@ -156,6 +158,8 @@ class Chaos:
             fn()
             time.sleep(r.random() * 0.3)
         self.undo = []
+        c.look()
+        if c.ended: return
         self.log(f"healed; probe {number}")
         healed = time.monotonic()
         p = self.ledger.probe(number)
@@ -169,7 +173,10 @@ class Chaos:
         if idle or (IS_BENCH and p["clients_s"] > 20): self.wrong["clients"].append(f"round {number} ({', '.join(kinds)}): {p['clients_s']:.1f} s; {idle}")
         self.usable.append(slowest)
         self.log(f"usable after confirm {p['confirm_s']:.2f} s, get {p['get_s']:.2f} s, clients {p['clients_s']:.2f} s")
-        if self.wiped: self.await_filled()
+        stuck = self.flows.await_progress()
+        self.log(f"links and MQTT clients {'stuck: ' + str(stuck) if stuck else 'move'} after {time.monotonic() - healed:.2f} s")
+        if stuck: self.wrong["flows"].append(f"round {number} ({', '.join(kinds)}): {stuck}")
+        if self.wiped and not c.ended: self.await_filled()
         self.wiped = None  # Until then no other is wiped: two of three that lost their memory lose messages by right.
         s = self.ledger.status()
         self.log("  " + " ".join(f"{k}={v}" for k, v in s.items() if k not in ("event", "t")))
@@ -182,8 +189,8 @@ class Chaos:
         """A wiped node is a voter of every queue again, before anything else may lose its memory."""
         def filled():
             try:
-                for q in NAMES:
-                    rows = self.c.json(self.wiped, "quorum_status", q)
+                for vhost, q in [("/", name) for name in NAMES] + self.flows.queues:
+                    rows = self.c.json(self.wiped, "quorum_status", "-p", vhost, q)
                     if len([x for x in rows if x.get("Membership") == "voter"]) != self.c.nodes: return False
                 return True
             except Exception: return False
@@ -208,19 +215,24 @@ def run(request):
     rng = random.Random(seed)
     conf = f"warren.workers = {rng.choice((1, 2))}\nwarren.wal_file_bytes = {rng.choice((4, 16, 64)) << 20}\nwarren.memtable_bytes = {rng.choice((8, 32)) << 20}\n"
     print(f"# CHAOS_SEED={seed} CHAOS_S={CHAOS_S:.0f}: " + conf.replace("\n", ", "), flush=True)
-    with ChaosCluster(3, conf=conf, power="WARREN_SANITIZED" not in os.environ, disk_mib=1024) as c, Machine(os.path.join(c.root, "machine")) as machine:
+    with ChaosCluster(3, conf=conf + FLOWS_CONF, power="WARREN_SANITIZED" not in os.environ, disk_mib=1024) as c, Machine(os.path.join(c.root, "machine")) as machine:
         chaos = Chaos(c, seed)
         chaos.machine = machine
         declare(c)
+        flows = chaos.flows = Flows(c, seed)
         ledger = chaos.ledger = Ledger([(n, c.host(n)) for n in c.names()], QUEUES, seed, chaos.on_line)
         chaos.churns = [Churn(c, n, seed) for n in c.names()]
         for churn in chaos.churns: churn.start()
         failed_before, chaos.report = request.session.testsfailed, None
         try:
             chaos.log(f"begins: {ledger.probe(0)}")
+            flows.start()
             end = time.monotonic() + CHAOS_S
-            while time.monotonic() < end and not ledger.violations and not c.ended:
+            while time.monotonic() < end and not ledger.violations and not c.ended and not chaos.wrong["flows"]:
                 chaos.round(len(chaos.usable) + 1)
+            assert not c.ended, f"{c.ended}; see {chaos.path}"
+            chaos.books = flows.stop()
+            print(f"# links and MQTT clients: {chaos.books}")
             for churn in chaos.churns: churn.stop()
             chaos.report = ledger.stop(60)
             chaos.log(f"report: {chaos.report}")
@@ -232,6 +244,7 @@ def run(request):
             yield chaos
         finally:
             for churn in chaos.churns: churn.over.set()
+            flows.abandon()
             ledger.kill()
             if not chaos.report or request.session.testsfailed > failed_before or "CHAOS_KEEP" in os.environ: keep_logs(chaos, seed)
 
@@ -273,6 +286,18 @@ def test_every_queue_takes_and_gives_messages_on_every_node_after_healing(run):
 
 def test_clients_that_were_there_before_go_on(run):
     assert not run.wrong["clients"], run.path
+
+
+def test_shovels_federation_and_mqtt_clients_go_on_after_healing(run):
+    assert not run.wrong["flows"], run.path
+
+
+def test_shovels_federation_and_mqtt_lose_and_invent_nothing(run):
+    assert not {name: book for name, book in run.books.items() if book["lost"] or book["invented"] or not book["confirmed"]}, run.path
+
+
+def test_mqtt_sessions_outlast_the_faults(run):
+    assert not run.flows.lost_sessions, run.path
 
 
 def test_clients_see_only_documented_errors(run):

@@ -82,6 +82,7 @@ class ChaosCluster(NetCluster):
         super().kill_all()
 
     def start(self, node):
+        self.look()
         if self.is_up(node): return  # Two faults of a round may have ended it.
         log = open(f"{self.root}/{node}.log", "ab")
         wrap = [os.path.join(top, "tests/fault/with-powercut"), self.shim, self.root] if self.power else []
@@ -103,6 +104,7 @@ class ChaosCluster(NetCluster):
 
     def end(self, node, how):
         """kill: -9; stop: in good order; power: what was not synced is lost or torn. Returns seconds it took, or None."""
+        self.look()  # Or this would hide that it has ended by itself.
         p = self.processes.pop(node, None)
         if p is None: return None
         begun = time.monotonic()
@@ -112,6 +114,8 @@ class ChaosCluster(NetCluster):
         except subprocess.TimeoutExpired:
             self.ended.append(f"{node} did not end within 30 s after {how}")
             p.kill(); p.wait()
+        if -p.returncode in (signal.SIGABRT, signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE):
+            self.ended.append(f"{node} crashed with {p.returncode} at {how}: " + " / ".join(self.log_end(node, 4)))
         return time.monotonic() - begun
 
     def wipe(self, node):

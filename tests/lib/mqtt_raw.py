@@ -138,10 +138,12 @@ class Mqtt:
         tls=None,
         preamble=b"",
         connect=True,
+        host="127.0.0.1",
+        timeout_s=LIMIT_S,
         **properties,
     ):
         self.version, self.last_id, self.early, self.input = version, 0, [], bytearray()
-        self.socket = socket.create_connection(("127.0.0.1", port), LIMIT_S)
+        self.socket = socket.create_connection((host, port), timeout_s)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.socket.sendall(preamble)
         if tls:
