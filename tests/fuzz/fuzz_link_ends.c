@@ -5,6 +5,7 @@
 // publishes what it gets. Every publish has at most one outcome, and all memory that was charged is given
 // back.
 #include "node/base/transport.h"
+#include "node/connection/connection.h"
 #include "node/link/end/driver.h"
 #include "node/link/headers.h"
 #include "proto/amqp09/content.h"
@@ -45,6 +46,7 @@ static void no_random(void *to, uint64_t bytes)
 }
 
 static struct budget budget;
+static struct connection_set connections;
 
 const struct session_service_config *__wrap_session_service_config(const struct session_service *s);
 const struct session_service_config *__wrap_session_service_config(const struct session_service *s)
@@ -219,8 +221,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     static struct link_ends *ends;
     if (!ends) {
         budget_init(&budget);
+        connection_set_init(&connections, &budget, __wrap_session_service_config(NULL)->clock);
         ends = link_ends_create(
-            &(struct link_ends_config){.message_bytes_max = 1 << 20, .connect = connect_script});
+            &(struct link_ends_config){.connections = &connections, .message_bytes_max = 1 << 20, .connect = connect_script});
     }
     if (size == 0) {
         return 0;
@@ -240,14 +243,16 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
                                         .callbacks = &callbacks});
     for (size_t turn = 0; !run.has_failed; turn++) {
         assert(turn < 2 * run.script.len + 100);
-        run.now_ns += END_NS_PER_MS;
+        run.now_ns += NS_PER_MS;
+        connection_set_turn(&connections);
         link_ends_turn(ends);
         link_end_pause(end, false);
     }
     link_end_close(end);
     for (size_t ms = 0; link_ends_next(ends) != UINT64_MAX; ms++) {
         assert(ms <= END_CLOSE_MS + 2);
-        run.now_ns += END_NS_PER_MS;
+        run.now_ns += NS_PER_MS;
+        connection_set_turn(&connections);
         link_ends_turn(ends);
     }
     for (enum budget_kind kind = 0; kind < BUDGET_KINDS; kind++) {

@@ -82,7 +82,7 @@ static void on_start(struct amqp09_end *a, const struct amqp_connection_start *m
     if (mechanism) {
         put_client_properties(a->end, &properties);
         amqp_send_connection_start_ok(
-            &a->socket.out, 0,
+            &a->socket.conn.out, 0,
             &(struct amqp_connection_start_ok){buf_span(&properties), span_str(mechanism),
                                                buf_span(&response), span_str("en_US")});
     } else {
@@ -91,7 +91,6 @@ static void on_start(struct amqp09_end *a, const struct amqp_connection_start *m
     }
     buf_deinit(&properties);
     buf_deinit(&response);
-    a->expected = AMQP_CONNECTION_TUNE_ID;
 }
 
 // 0 stands for no limit.
@@ -116,36 +115,41 @@ static void on_tune(struct amqp09_end *a, const struct amqp_connection_tune *m)
         return;
     }
     a->frame_max = tuned.frame_max;
-    a->socket.send_ns = (uint64_t)tuned.heartbeat * 500 * END_NS_PER_MS;
-    a->socket.silence_ns = 4 * a->socket.send_ns;
-    amqp_send_connection_tune_ok(&a->socket.out, 0, &tuned);
-    amqp_send_connection_open(&a->socket.out, 0,
+    const uint32_t heartbeat_ms = (uint32_t)tuned.heartbeat * MS_PER_S;
+    connection_set_heartbeats(&a->socket.conn, heartbeat_ms / 2, 2 * heartbeat_ms);
+    amqp_send_connection_tune_ok(&a->socket.conn.out, 0, &tuned);
+    amqp_send_connection_open(&a->socket.conn.out, 0,
                               &(struct amqp_connection_open){.virtual_host = link_uri_vhost(uri)});
-    a->expected = AMQP_CONNECTION_OPEN_OK_ID;
 }
 
 static void open_data_channel(struct amqp09_end *a)
 {
     a->tag_base = a->end->delivered;
-    amqp_send_channel_open(&a->socket.out, DATA_CHANNEL, &(struct amqp_channel_open){0});
+    amqp_send_channel_open(&a->socket.conn.out, DATA_CHANNEL, &(struct amqp_channel_open){0});
     if (a->end->config.confirms) {
-        amqp_send_confirm_select(&a->socket.out, DATA_CHANNEL, &(struct amqp_confirm_select){0});
+        amqp_send_confirm_select(&a->socket.conn.out, DATA_CHANNEL, &(struct amqp_confirm_select){0});
     }
 }
 
 static void on_handshake_method(struct amqp09_end *a, const struct amqp_method *m)
 {
-    if (m->id != a->expected) {
+    static const uint32_t EXPECTED[] = {[AWAIT_START] = AMQP_CONNECTION_START_ID,
+                                        [AWAIT_TUNE] = AMQP_CONNECTION_TUNE_ID,
+                                        [AWAIT_OPEN_OK] = AMQP_CONNECTION_OPEN_OK_ID,
+                                        [AWAIT_CHANNEL] = AMQP_CHANNEL_OPEN_OK_ID};
+    assert(a->stage < IS_OPEN);
+    if (m->id != EXPECTED[a->stage]) {
         fail_unexpected(a, m);
-    } else if (m->id == AMQP_CONNECTION_START_ID) {
+        return;
+    }
+    a->stage++;
+    if (m->id == AMQP_CONNECTION_START_ID) {
         on_start(a, &m->connection_start);
     } else if (m->id == AMQP_CONNECTION_TUNE_ID) {
         on_tune(a, &m->connection_tune);
     } else if (m->id == AMQP_CONNECTION_OPEN_OK_ID) {
         open_data_channel(a);
-        a->expected = AMQP_CHANNEL_OPEN_OK_ID;
     } else {
-        a->expected = 0;
         end_opened(a->end);
     }
 }
@@ -212,7 +216,7 @@ static void send_topology(struct buf *out, const struct link_request *r)
 static void request(void *driver, const struct link_request *r)
 {
     struct amqp09_end *a = driver;
-    struct buf *out = &a->socket.out;
+    struct buf *out = &a->socket.conn.out;
     amqp09_send_settled(a);
     if (r->action == LINK_CONSUME) {
         amqp_send_basic_qos(out, DATA_CHANNEL, &(struct amqp_basic_qos){.prefetch_count = r->prefetch});
@@ -275,7 +279,7 @@ static void on_channel_close(struct amqp09_end *a, uint16_t channel, const struc
     struct link_end *end = a->end;
     const struct link_request *r = end_asked(end);
     const uint16_t code = m->reply_code != 0 ? m->reply_code : INTERNAL_ERROR;
-    amqp_send_channel_close_ok(&a->socket.out, channel, &(struct amqp_channel_close_ok){});
+    amqp_send_channel_close_ok(&a->socket.conn.out, channel, &(struct amqp_channel_close_ok){});
     const bool is_refusal = r && channel == channel_of(r) &&
                             (channel == TOPOLOGY_CHANNEL ||
                              (r->action == LINK_CONSUME && end->published == 0 && end->unsettled.count == 0));
@@ -285,8 +289,7 @@ static void on_channel_close(struct amqp09_end *a, uint16_t channel, const struc
     }
     if (channel == DATA_CHANNEL) {
         a->settled.last = 0;
-        a->step = CONTENT_NONE;
-        a->body.len = a->skipped_bytes = 0;
+        amqp09_drop_content(a);
         open_data_channel(a);
     } else {
         a->has_topology_channel = false;
@@ -299,11 +302,11 @@ static void on_channel_close(struct amqp09_end *a, uint16_t channel, const struc
 static void on_connection_method(struct amqp09_end *a, const struct amqp_method *m)
 {
     if (m->id == AMQP_CONNECTION_CLOSE_ID) {
-        amqp_send_connection_close_ok(&a->socket.out, 0, &(struct amqp_connection_close_ok){});
+        amqp_send_connection_close_ok(&a->socket.conn.out, 0, &(struct amqp_connection_close_ok){});
         end_fail(a->end, m->connection_close.reply_code, "%.*s", SPAN_TEXT(m->connection_close.reply_text));
     } else if (m->id == AMQP_CONNECTION_BLOCKED_ID || m->id == AMQP_CONNECTION_UNBLOCKED_ID) {
         a->is_blocked = m->id == AMQP_CONNECTION_BLOCKED_ID;
-    } else if (a->expected != 0) {
+    } else if (a->stage != IS_OPEN) {
         on_handshake_method(a, m);
     } else {
         fail_unexpected(a, m);  // After connection.close-ok, nobody is told.
@@ -314,7 +317,7 @@ static bool on_channel_method(struct amqp09_end *a, uint16_t channel, const stru
 {
     if (m->id == AMQP_CHANNEL_CLOSE_ID) {
         on_channel_close(a, channel, &m->channel_close);
-    } else if (a->expected != 0) {
+    } else if (a->stage != IS_OPEN) {
         on_handshake_method(a, m);
     } else if (channel == DATA_CHANNEL && a->step != CONTENT_NONE) {
         fail_unexpected(a, m);
@@ -323,7 +326,7 @@ static bool on_channel_method(struct amqp09_end *a, uint16_t channel, const stru
         return true;  // What follows these requests is sent without waiting.
     } else if (m->id == AMQP_CHANNEL_FLOW_ID) {
         a->is_flow_off = channel == DATA_CHANNEL ? !m->channel_flow.active : a->is_flow_off;
-        amqp_send_channel_flow_ok(&a->socket.out, channel,
+        amqp_send_channel_flow_ok(&a->socket.conn.out, channel,
                                   &(struct amqp_channel_flow_ok){m->channel_flow.active});
     } else if (channel == DATA_CHANNEL && (m->id == AMQP_BASIC_DELIVER_ID || m->id == AMQP_BASIC_RETURN_ID)) {
         return amqp09_on_content_method(a, m);
@@ -343,7 +346,7 @@ static bool on_frame(struct amqp09_end *a, const struct amqp_frame *f)
 {
     struct amqp_method m;
     const bool is_data = f->channel == DATA_CHANNEL;
-    if (f->type == AMQP_FRAME_BODY && is_data && a->step == CONTENT_BODY) {
+    if (f->type == AMQP_FRAME_BODY && is_data && a->step >= CONTENT_BODY) {
         return amqp09_on_content_body(a, f->payload);
     }
     if (f->type == AMQP_FRAME_HEADER && is_data && a->step == CONTENT_HEADER) {
@@ -365,22 +368,29 @@ static bool on_frame(struct amqp09_end *a, const struct amqp_frame *f)
     return true;
 }
 
-static size_t take_frame(struct end_socket *s, struct span input)
+static size_t frame_size(struct end_socket *s, struct span input)
 {
-    struct amqp09_end *a = end_of(s);
-    struct amqp_frame f;
-    struct amqp_frame_fault fault;
-    size_t used;
-    const enum rc rc = amqp_frame_read(input, SOCKET_FRAME_MAX - AMQP_FRAME_EMPTY_BYTES, &f, &used, &fault);
-    if (a->expected == AMQP_CONNECTION_START_ID && input.ptr[0] != AMQP_FRAME_METHOD) {
-        end_fail(a->end, 0, "the other side does not speak AMQP 0-9-1 on this port");
-    } else if (rc == RC_OK) {
-        s->is_held = !on_frame(a, &f);
-        return s->is_held ? 0 : used;
-    } else if (rc != RC_MORE) {
-        end_fail(a->end, 0, "the other side sent a frame that is too large or has no end");
+    if (end_of(s)->stage == AWAIT_START && input.ptr[0] != AMQP_FRAME_METHOD) {
+        end_fail(s->end, 0, "the other side does not speak AMQP 0-9-1 on this port");
     }
-    return 0;
+    if (input.len < AMQP_FRAME_HEAD_BYTES) {
+        return AMQP_FRAME_HEAD_BYTES;
+    }
+    const uint64_t size = (uint64_t)amqp_frame_payload_size(input) + AMQP_FRAME_EMPTY_BYTES;
+    if (size > SOCKET_FRAME_MAX) {
+        end_fail(s->end, 0, "the other side sent a frame that is too large");
+    }
+    return size;
+}
+
+static bool take_frame(struct end_socket *s, struct span frame)
+{
+    struct amqp_frame f;
+    if (!amqp_frame_open(frame, &f)) {
+        end_fail(s->end, 0, "the other side sent a frame that has no end");
+        return true;
+    }
+    return on_frame(end_of(s), &f);
 }
 
 // ---- the driver ----
@@ -393,12 +403,11 @@ static void before_write(struct end_socket *s)
 static void *start(struct link_end *end)
 {
     static const struct socket_wire WIRE = {
-        .frame = take_frame, .before_write = before_write, .put_heartbeat = amqp_frame_heartbeat};
+        .frame_size = frame_size, .frame = take_frame, .before_write = before_write, .put_heartbeat = amqp_frame_heartbeat};
     struct amqp09_end *a = mem_zalloc(sizeof(*a));
     a->end = end;
-    a->expected = AMQP_CONNECTION_START_ID;
     end_socket_start(&a->socket, end, &WIRE);
-    buf_bytes(&a->socket.out, amqp_header_091, AMQP_HEADER_BYTES);
+    buf_bytes(&a->socket.conn.out, amqp_header_091, AMQP_HEADER_BYTES);
     return a;
 }
 
@@ -409,18 +418,16 @@ static uint64_t run(void *driver, uint64_t now_ns)
 
 static void pause_changed(void *driver)
 {
-    struct amqp09_end *a = driver;
-    if (!a->end->is_paused) {
-        end_socket_resume(&a->socket);
-    }
+    end_socket_pause_changed(&((struct amqp09_end *)driver)->socket);
 }
 
 static enum link_pressure pressure(const void *driver)
 {
     const struct amqp09_end *a = driver;
-    return a->is_blocked || a->is_flow_off  ? LINK_BLOCKED
-           : end_socket_is_full(&a->socket) ? LINK_FULL
-                                            : LINK_WRITABLE;
+    if (a->is_blocked || a->is_flow_off) {
+        return LINK_BLOCKED;
+    }
+    return connection_has_room(&a->socket.conn) ? LINK_WRITABLE : LINK_FULL;
 }
 
 static void close_connection(void *driver)
@@ -428,7 +435,7 @@ static void close_connection(void *driver)
     struct amqp09_end *a = driver;
     amqp09_send_settled(a);
     amqp_send_connection_close(
-        &a->socket.out, 0,
+        &a->socket.conn.out, 0,
         &(struct amqp_connection_close){.reply_code = REPLY_SUCCESS,
                                         .reply_text = span_str("the link has stopped")});
 }

@@ -7,12 +7,20 @@
 #include "proto/amqp09/method.h"
 
 enum { DATA_CHANNEL = 1, TOPOLOGY_CHANNEL = 2 };
-enum content_step { CONTENT_NONE, CONTENT_HEADER, CONTENT_BODY };
+// Each step of the handshake waits for one method, and leads to the next.
+enum amqp09_stage { AWAIT_START, AWAIT_TUNE, AWAIT_OPEN_OK, AWAIT_CHANNEL, IS_OPEN };
+// What comes next on the data channel.
+enum content_step {
+    CONTENT_NONE,  // A method.
+    CONTENT_HEADER,
+    CONTENT_BODY,
+    CONTENT_SKIPPED,  // The rest of a body that is too large.
+};
 
 struct amqp09_end {
     struct end_socket socket;
     struct link_end *end;
-    uint32_t expected;  // The method that continues the handshake; 0 once that is over.
+    enum amqp09_stage stage;
     uint32_t frame_max;
     bool has_topology_channel;
     bool is_blocked, is_flow_off;
@@ -22,8 +30,7 @@ struct amqp09_end {
     enum content_step step;
     bool is_return, is_redelivered;
     struct buf head;  // Its exchange, routing key and properties.
-    uint64_t body_size;
-    uint64_t skipped_bytes;  // What is still to come of a body that is too large.
+    uint64_t body_left;  // The bytes that are still to come.
     struct buf body;         // Unless it fits one frame.
 
     uint64_t tag_base;  // Deliveries on earlier incarnations of the data channel.
@@ -33,10 +40,12 @@ struct amqp09_end {
     bool is_settled_lowest;             // No delivery before them is unsettled.
     struct number_window fingerprints;  // Of the unconfirmed publishes.
     uint64_t returns;
+    size_t largest_publish;     // No returned body can be larger.
     uint64_t returned_through;  // No later publish is marked as returned.
 };
 
 // amqp09_messages.c
+void amqp09_drop_content(struct amqp09_end *a);
 // These return false if the frame must wait.
 bool amqp09_on_content_method(struct amqp09_end *a, const struct amqp_method *m);
 bool amqp09_on_content_header(struct amqp09_end *a, struct span payload);

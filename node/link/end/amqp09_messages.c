@@ -6,8 +6,11 @@
 // return marks all that match it. Of identical messages, one that was routed may therefore be reported as
 // unroutable and be sent again, but none that was dropped is ever reported as confirmed.
 #include "node/base/crc32c.h"
+#include "node/base/minmax.h"
 #include "node/link/end/amqp09.h"
+#include "node/link/moves.h"
 #include "proto/amqp09/content.h"
+#include "proto/amqp09/frame.h"
 #include <stdio.h>
 
 // The high half of a fingerprint covers the route and the body, and the low half the properties.
@@ -27,6 +30,26 @@ static uint64_t fingerprint_of(const struct link_message *m)
 
 // ---- publishing ----
 
+// A large body is sent from where it lies.
+static void put_content(struct amqp09_end *a, struct span properties, struct span body)
+{
+    struct connection *c = &a->socket.conn;
+    struct block *block = block_of(body);
+    if (!block) {
+        content_frames_put(&c->out, DATA_CHANNEL, a->frame_max, properties, body);
+        return;
+    }
+    content_header_put(&c->out, DATA_CHANNEL, properties, body.len);
+    for (struct reader r = reader_of(body); reader_left(&r) > 0;) {
+        const size_t bytes = min_size(reader_left(&r), content_body_max(a->frame_max));
+        buf_u8(&c->out, AMQP_FRAME_BODY);
+        buf_u16be(&c->out, DATA_CHANNEL);
+        buf_u32be(&c->out, (uint32_t)bytes);
+        connection_put_part(c, block, reader_span(&r, bytes));
+        buf_u8(&c->out, AMQP_FRAME_END);
+    }
+}
+
 void amqp09_publish(void *driver, const struct link_message *m, uint64_t number, bool is_mandatory)
 {
     struct amqp09_end *a = driver;
@@ -41,14 +64,13 @@ void amqp09_publish(void *driver, const struct link_message *m, uint64_t number,
         const struct link_message sent = {m->exchange, m->routing_key, parts.header, .body = parts.body};
         number_window_add(&a->fingerprints, number, is_mandatory ? fingerprint_of(&sent) : 0);
     }
-    struct end_socket *s = &a->socket;
-    amqp_send_basic_publish(&s->out, DATA_CHANNEL,
+    amqp_send_basic_publish(&a->socket.conn.out, DATA_CHANNEL,
                             &(struct amqp_basic_publish){.exchange = m->exchange,
                                                          .routing_key = m->routing_key,
                                                          .mandatory = is_mandatory});
-    content_frames_put(&s->out, DATA_CHANNEL, a->frame_max, parts.header, parts.body);
-    s->largest_send = parts.body.len > s->largest_send ? parts.body.len : s->largest_send;
-    end_wake(a->end);
+    put_content(a, parts.header, parts.body);
+    a->largest_publish = max_size(a->largest_publish, parts.body.len);
+    connection_send_delivery(&a->socket.conn);
 }
 
 static bool mark_returned(struct amqp09_end *a, uint64_t fingerprint, uint64_t mask)
@@ -107,6 +129,35 @@ void amqp09_on_confirm(struct amqp09_end *a, uint64_t number, bool is_multiple, 
 
 // ---- receiving ----
 
+static const uint32_t CONTENT_MOVES[] = {
+    [CONTENT_NONE] = MOVE_TO(CONTENT_HEADER),
+    [CONTENT_HEADER] = MOVE_TO(CONTENT_BODY) | MOVE_TO(CONTENT_SKIPPED) | MOVE_TO(CONTENT_NONE),
+    [CONTENT_BODY] = MOVE_TO(CONTENT_NONE),
+    [CONTENT_SKIPPED] = MOVE_TO(CONTENT_NONE),
+};
+
+static void move_content(struct amqp09_end *a, enum content_step next)
+{
+    assert(move_is_allowed(CONTENT_MOVES, a->step, next));
+    assert(a->body.len == 0);
+    assert((a->body_left > 0) == (next >= CONTENT_BODY));
+    a->step = next;
+}
+
+void amqp09_drop_content(struct amqp09_end *a)
+{
+    if (a->step == CONTENT_NONE) {
+        return;
+    }
+    a->head.len = a->body.len = a->body_left = 0;
+    if (a->body.cap > 0 || a->head.cap > HEAD_BYTES_KEPT) {
+        buf_shrink(&a->body, 0);
+        buf_shrink(&a->head, HEAD_BYTES_KEPT);
+        end_socket_keep_message(&a->socket, 0, false);
+    }
+    move_content(a, CONTENT_NONE);
+}
+
 static bool must_wait(const struct amqp09_end *a)
 {
     return !a->is_return && a->end->is_paused;
@@ -119,19 +170,12 @@ static void finish_content(struct amqp09_end *a, struct span body)
     m.exchange = reader_str8(&r);
     m.routing_key = reader_str8(&r);
     m.header = reader_span(&r, reader_left(&r));
-    a->step = CONTENT_NONE;
     if (a->is_return) {
         on_return(a, &m);
     } else {
         end_deliver(a->end, &m, a->is_redelivered);
     }
-    a->head.len = 0;
-    if (a->body.cap > 0 || a->head.cap > HEAD_BYTES_KEPT) {
-        a->body.len = 0;
-        buf_shrink(&a->body, 0);
-        buf_shrink(&a->head, HEAD_BYTES_KEPT);
-        end_socket_release(&a->socket);
-    }
+    amqp09_drop_content(a);
 }
 
 bool amqp09_on_content_method(struct amqp09_end *a, const struct amqp_method *m)
@@ -144,9 +188,8 @@ bool amqp09_on_content_method(struct amqp09_end *a, const struct amqp_method *m)
     if (must_wait(a)) {
         return false;
     }
-    a->step = CONTENT_HEADER;
+    move_content(a, CONTENT_HEADER);
     a->is_redelivered = !a->is_return && m->basic_deliver.redelivered;
-    a->head.len = 0;
     buf_str8(&a->head, a->is_return ? m->basic_return.exchange : m->basic_deliver.exchange);
     buf_str8(&a->head, a->is_return ? m->basic_return.routing_key : m->basic_deliver.routing_key);
     return true;
@@ -156,7 +199,7 @@ bool amqp09_on_content_header(struct amqp09_end *a, struct span payload)
 {
     struct content_header header;
     struct content_properties properties;
-    const uint64_t bytes_max = a->is_return ? a->socket.largest_send : a->end->ends->config.message_bytes_max;
+    const uint64_t bytes_max = a->is_return ? a->largest_publish : a->end->ends->config.message_bytes_max;
     if (content_header_read(payload, &header) != RC_OK || header.class_id != CONTENT_CLASS_BASIC ||
         content_properties_read(header.properties, &properties) != RC_OK) {
         end_fail(a->end, 0, "the other side sent properties that do not decode");
@@ -167,41 +210,43 @@ bool amqp09_on_content_header(struct amqp09_end *a, struct span payload)
         snprintf(why, sizeof(why), "a message of %llu bytes is larger than max_message_size (%llu)",
                  (unsigned long long)header.body_size, (unsigned long long)bytes_max);
         end_give_up(a->end, why);
-        a->skipped_bytes = header.body_size;
-        a->step = CONTENT_BODY;
+        a->body_left = header.body_size;
+        move_content(a, CONTENT_SKIPPED);
         return true;
     }
-    if (must_wait(a) || !end_socket_reserve(&a->socket, header.body_size)) {
+    if (must_wait(a)) {
         return false;
     }
     buf_span_bytes(&a->head, header.properties);
-    a->body_size = header.body_size;
-    a->step = CONTENT_BODY;
-    if (a->body_size == 0) {
+    a->body_left = header.body_size;
+    if (a->body_left == 0) {
         finish_content(a, span_of(NULL, 0));
+    } else {
+        move_content(a, CONTENT_BODY);
     }
     return true;
 }
 
 bool amqp09_on_content_body(struct amqp09_end *a, struct span payload)
 {
-    if (a->skipped_bytes > 0) {
-        a->skipped_bytes -= payload.len < a->skipped_bytes ? payload.len : a->skipped_bytes;
-        if (a->skipped_bytes == 0) {
-            finish_content(a, span_of(NULL, 0));
-        }
-    } else if (payload.len > a->body_size - a->body.len) {
+    if (payload.len > a->body_left) {
         end_fail(a->end, 0, "the other side sent a longer body than it announced");
-    } else if (a->body.len + payload.len == a->body_size && must_wait(a)) {
+        return true;
+    }
+    const bool is_last = payload.len == a->body_left;
+    if (is_last && must_wait(a) && a->step == CONTENT_BODY) {
+        end_socket_keep_message(&a->socket, a->body.len, true);
         return false;
-    } else if (payload.len == a->body_size) {
-        finish_content(a, payload);
-    } else {
-        buf_reserve(&a->body, a->body_size - a->body.len);
+    }
+    a->body_left -= payload.len;
+    if (a->step == CONTENT_BODY && (!is_last || a->body.len > 0)) {
         buf_span_bytes(&a->body, payload);
-        if (a->body.len == a->body_size) {
-            finish_content(a, buf_span(&a->body));
-        }
+        payload = buf_span(&a->body);
+    }
+    if (is_last) {
+        finish_content(a, a->step == CONTENT_BODY ? payload : span_of(NULL, 0));
+    } else {
+        end_socket_keep_message(&a->socket, a->body.len, false);
     }
     return true;
 }
@@ -214,11 +259,11 @@ void amqp09_send_settled(struct amqp09_end *a)
     const bool is_multiple = a->is_settled_lowest && r.first < r.last;
     for (uint64_t tag = is_multiple ? r.last : r.first; r.last > 0 && tag <= r.last; tag++) {
         if (a->settled_how == LINK_ACK) {
-            amqp_send_basic_ack(&a->socket.out, DATA_CHANNEL,
+            amqp_send_basic_ack(&a->socket.conn.out, DATA_CHANNEL,
                                 &(struct amqp_basic_ack){tag - a->tag_base, is_multiple});
         } else {
             amqp_send_basic_nack(
-                &a->socket.out, DATA_CHANNEL,
+                &a->socket.conn.out, DATA_CHANNEL,
                 &(struct amqp_basic_nack){tag - a->tag_base, is_multiple, a->settled_how == LINK_REQUEUE});
         }
     }

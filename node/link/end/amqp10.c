@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // A remote AMQP 1.0 end: SASL, the connection, the session and attaching links (amqp10.h).
 #include "node/link/end/amqp10.h"
+#include "node/base/minmax.h"
 #include "node/base/version.h"
+#include "node/link/moves.h"
 #include "proto/amqp09/table.h"
 #include "proto/amqp10/sections.h"
 #include <stdio.h>
@@ -13,6 +15,23 @@ enum { IDLE_TIMEOUT_MS = 20000, HEARTBEAT_MIN_MS = 100, OPEN_PEER_PROPERTIES = 9
 static struct amqp10_end *end_of(struct end_socket *s)
 {
     return container_of(s, struct amqp10_end, socket);
+}
+
+void amqp10_end_move(struct amqp10_end *a, enum amqp10_step next)
+{
+    assert(next == a->step + 1 || (a->step == AWAIT_SASL_HEADER && next == AWAIT_HEADER));
+    assert(next != HAS_SENT_CLOSE || a->held.len == 0);
+    a->step = next;
+}
+
+static void move_receiver(struct amqp10_end *a, enum amqp10_receiver_state next)
+{
+    static const uint32_t MOVES[] = {[RECEIVER_IDLE] = MOVE_TO(RECEIVER_RECEIVING) | MOVE_TO(RECEIVER_DETACHING),
+                                     [RECEIVER_RECEIVING] = MOVE_TO(RECEIVER_IDLE),
+                                     [RECEIVER_DETACHING] = MOVE_TO(RECEIVER_IDLE)};
+    assert(move_is_allowed(MOVES, a->receiver_state, next));
+    assert(next == RECEIVER_IDLE || a->receiver.is_attached);
+    a->receiver_state = next;
 }
 
 static void add_text(struct amqp10_writer *w, struct span text)
@@ -44,7 +63,7 @@ static void send_open(struct amqp10_end *a)
     const uint64_t idle_ms = uri->idle_timeout_ms >= 0 ? (uint64_t)uri->idle_timeout_ms
                              : uri->heartbeat_s > 0    ? (uint64_t)uri->heartbeat_s * 2000
                                                        : IDLE_TIMEOUT_MS;
-    struct buf *out = &a->socket.out;
+    struct buf *out = &a->socket.conn.out;
     buf_bytes(out, AMQP10_PROTOCOL_HEADER, AMQP10_HEADER_BYTES);
     struct amqp10_writer w = amqp10_frame_begin(out, 0, AMQP10_OPEN);
     add_text(&w, a->end->config.name);
@@ -70,8 +89,8 @@ static void send_open(struct amqp10_end *a)
     amqp10_add_number(&w, AMQP10_UINT, INT32_MAX);
     amqp10_add_number(&w, AMQP10_UINT, INT32_MAX);
     amqp10_frame_end(&w, span_of(NULL, 0));
-    a->idle_ns = idle_ms > 1 ? idle_ms * END_NS_PER_MS : 0;
-    a->step = AWAIT_HEADER;
+    a->idle_ms = idle_ms > 1 ? (uint32_t)idle_ms : 0;
+    amqp10_end_move(a, AWAIT_HEADER);
 }
 
 static void send_login(struct amqp10_end *a, const struct amqp10_value *offered)
@@ -96,12 +115,12 @@ static void send_login(struct amqp10_end *a, const struct amqp10_value *offered)
         buf_printf(&response, "%c%s%c%s", 0, uri->user ? uri->user : "guest", 0,
                    uri->password ? uri->password : "guest");
     }
-    struct amqp10_writer w = amqp10_frame_begin(&a->socket.out, 0, AMQP10_SASL_INIT);
+    struct amqp10_writer w = amqp10_frame_begin(&a->socket.conn.out, 0, AMQP10_SASL_INIT);
     amqp10_put_symbol(amqp10_field(&w), name);
     amqp10_put(amqp10_field(&w), amqp10_bytes(AMQP10_BINARY, buf_span(&response)));
     amqp10_frame_end(&w, span_of(NULL, 0));
     buf_deinit(&response);
-    a->step = AWAIT_OUTCOME;
+    amqp10_end_move(a, AWAIT_OUTCOME);
 }
 
 static void on_sasl(struct amqp10_end *a, struct span frame)
@@ -122,18 +141,15 @@ static void on_open(struct amqp10_end *a, const struct amqp10_composite *open)
 {
     const uint32_t frame_max =
         amqp10_has(open, OPEN_FRAME_MAX) ? amqp10_uint(open, OPEN_FRAME_MAX) : UINT32_MAX;
-    const uint64_t send_ms = amqp10_uint(open, OPEN_IDLE_MS) / 2;
+    const uint32_t peer_idle_ms = amqp10_uint(open, OPEN_IDLE_MS);
     if (frame_max < AMQP10_FRAME_MAX_MIN) {
         end_fail(a->end, 0, "the other side allows only frames of %u bytes", frame_max);
     }
     a->frame_max = frame_max < SOCKET_FRAME_MAX ? frame_max : SOCKET_FRAME_MAX;
-    a->socket.silence_ns = a->idle_ns;
-    a->socket.send_ns = amqp10_uint(open, OPEN_IDLE_MS) == 0
-                            ? 0
-                            : (send_ms > HEARTBEAT_MIN_MS ? send_ms : HEARTBEAT_MIN_MS) * END_NS_PER_MS;
+    connection_set_heartbeats(&a->socket.conn, peer_idle_ms == 0 ? 0 : max_u32(peer_idle_ms / 2, HEARTBEAT_MIN_MS), a->idle_ms);
     const struct amqp10_value name = amqp10_find(&open->fields[OPEN_PEER_PROPERTIES], "cluster_name");
     end_describe_peer(a->end, name.type == AMQP10_STRING ? name.bytes : span_str(""), span_str(""));
-    a->step = AWAIT_BEGIN;
+    amqp10_end_move(a, AWAIT_BEGIN);
 }
 
 // ---- attaching ----
@@ -173,7 +189,7 @@ static void send_attach(struct amqp10_end *a, const struct link_request *r, uint
     char name[48];
     snprintf(name, sizeof(name), "%s-%016llx", is_receiver ? "receiver" : "sender",
              (unsigned long long)rng_next(&a->end->ends->rng));
-    struct amqp10_writer w = amqp10_frame_begin(&a->socket.out, 0, AMQP10_ATTACH);
+    struct amqp10_writer w = amqp10_frame_begin(&a->socket.conn.out, 0, AMQP10_ATTACH);
     add_text(&w, r->key.len > 0 ? r->key : span_str(name));
     amqp10_add_number(&w, AMQP10_UINT, handle);
     amqp10_add_flag(&w, is_receiver);
@@ -201,16 +217,16 @@ static void request(void *driver, const struct link_request *r)
     struct amqp10_end *a = driver;
     amqp10_end_flush(a);
     if (r->action == LINK_CANCEL) {
-        a->is_receiving = false;
+        move_receiver(a, RECEIVER_IDLE);
         a->receiver.credit = 0;
         amqp10_end_send_flow(a, &a->receiver, true);
     } else if (r->action == LINK_CONSUME) {
         if (a->receiver.is_attached) {
-            struct amqp10_writer w = amqp10_frame_begin(&a->socket.out, 0, AMQP10_DETACH);
+            struct amqp10_writer w = amqp10_frame_begin(&a->socket.conn.out, 0, AMQP10_DETACH);
             amqp10_add_number(&w, AMQP10_UINT, a->receiver.handle);
             amqp10_add_flag(&w, true);
             amqp10_frame_end(&w, span_of(NULL, 0));
-            a->is_detaching = true;
+            move_receiver(a, RECEIVER_DETACHING);
         } else {
             send_attach(a, r, a->receiver.handle);
         }
@@ -254,7 +270,7 @@ static void on_attach(struct amqp10_end *a, const struct amqp10_composite *m)
         end_answer(a->end, 406, span_str("the source does not support x-stream-offset"), NULL);
         return;
     } else {
-        a->is_receiving = true;
+        move_receiver(a, RECEIVER_RECEIVING);
         a->prefetch = r->prefetch > 0 ? r->prefetch : UINT16_MAX;
     }
     end_answer(a->end, 0, span_str(""), NULL);
@@ -282,8 +298,9 @@ static void on_ending(struct amqp10_end *a, const struct amqp10_composite *m)
     const bool is_receiver =
         is_detach && a->receiver.is_attached && amqp10_uint(m, DETACH_HANDLE) == a->receiver.peer_handle;
     const struct link_request *r = end_asked(a->end);
-    if (is_receiver && a->is_detaching && r) {
-        a->is_detaching = a->receiver.is_attached = false;
+    if (is_receiver && a->receiver_state == RECEIVER_DETACHING && r) {
+        a->receiver.is_attached = false;
+        move_receiver(a, RECEIVER_IDLE);
         send_attach(a, r, a->receiver.handle);
         return;
     }
@@ -304,7 +321,7 @@ static void on_ending(struct amqp10_end *a, const struct amqp10_composite *m)
 static bool on_frame(struct amqp10_end *a, const struct amqp10_frame *f)
 {
     const struct amqp10_composite *m = &f->body;
-    const bool is_begun = a->step == IS_BEGUN;
+    const bool is_begun = a->step >= IS_BEGUN;
     if (m->code == AMQP10_TRANSFER && is_begun) {
         return amqp10_end_on_transfer(a, f);
     }
@@ -321,7 +338,7 @@ static bool on_frame(struct amqp10_end *a, const struct amqp10_frame *f)
     } else if (m->code == AMQP10_BEGIN && a->step == AWAIT_BEGIN) {
         a->next_incoming = amqp10_uint(m, BEGIN_NEXT_OUTGOING);
         a->peer_window = amqp10_uint(m, BEGIN_INCOMING_WINDOW);
-        a->step = IS_BEGUN;
+        amqp10_end_move(a, IS_BEGUN);
         end_opened(a->end);
     } else if (m->code != AMQP10_NOTHING) {
         end_fail(a->end, 0, "the other side sent an unexpected frame with the code 0x%x", m->code);
@@ -329,38 +346,49 @@ static bool on_frame(struct amqp10_end *a, const struct amqp10_frame *f)
     return true;
 }
 
-static size_t take_header(struct amqp10_end *a, struct span input)
+static bool awaits_header(const struct amqp10_end *a)
+{
+    return a->step == AWAIT_SASL_HEADER || a->step == AWAIT_HEADER;
+}
+
+static void take_header(struct amqp10_end *a, struct span header)
 {
     const bool is_sasl = a->step == AWAIT_SASL_HEADER;
-    if (input.len < AMQP10_HEADER_BYTES) {
-        return 0;
-    }
-    if (memcmp(input.ptr, is_sasl ? AMQP10_SASL_HEADER : AMQP10_PROTOCOL_HEADER, AMQP10_HEADER_BYTES) != 0) {
+    if (memcmp(header.ptr, is_sasl ? AMQP10_SASL_HEADER : AMQP10_PROTOCOL_HEADER, AMQP10_HEADER_BYTES) != 0) {
         end_fail(a->end, 0, "the other side does not speak AMQP 1.0 %s SASL on this port",
                  is_sasl ? "with" : "without");
     }
-    a->step = is_sasl ? AWAIT_MECHANISMS : AWAIT_OPEN;
-    return AMQP10_HEADER_BYTES;
+    amqp10_end_move(a, is_sasl ? AWAIT_MECHANISMS : AWAIT_OPEN);
 }
 
-static size_t take_frame(struct end_socket *s, struct span input)
+// The head of a frame is as long as a protocol header, and begins with the frame's size.
+static size_t frame_size(struct end_socket *s, struct span input)
+{
+    if (awaits_header(end_of(s)) || input.len < AMQP10_HEADER_BYTES) {
+        return AMQP10_HEADER_BYTES;
+    }
+    struct reader r = reader_of(input);
+    const uint32_t size = reader_u32be(&r);
+    if (size < AMQP10_HEADER_BYTES || size > SOCKET_FRAME_MAX) {
+        end_fail(s->end, 0, "the other side sent a frame of %u bytes", size);
+    }
+    return size;
+}
+
+static bool take_frame(struct end_socket *s, struct span frame)
 {
     struct amqp10_end *a = end_of(s);
     struct amqp10_frame f;
-    if (a->step == AWAIT_SASL_HEADER || a->step == AWAIT_HEADER) {
-        return take_header(a, input);
+    if (awaits_header(a)) {
+        take_header(a, frame);
+    } else if (amqp10_frame_read(frame, SOCKET_FRAME_MAX, &f) != RC_OK || f.is_sasl != (a->step < AWAIT_HEADER)) {
+        end_fail(a->end, 0, "the other side sent a frame that does not decode");
+    } else if (f.is_sasl) {
+        on_sasl(a, frame);
+    } else {
+        return on_frame(a, &f);
     }
-    if (amqp10_frame_read(input, SOCKET_FRAME_MAX, &f) != RC_OK ||
-        (f.size > 0 && f.is_sasl != (a->step < AWAIT_HEADER))) {
-        end_fail(a->end, 0, "the other side sent a frame that is too large or does not decode");
-        return 0;
-    }
-    if (f.size > 0 && f.is_sasl) {
-        on_sasl(a, span_of(input.ptr, f.size));
-    } else if (f.size > 0) {
-        s->is_held = !on_frame(a, &f);
-    }
-    return s->is_held ? 0 : f.size;
+    return true;
 }
 
 // ---- the driver ----
@@ -373,7 +401,7 @@ static void before_write(struct end_socket *s)
 static void *start(struct link_end *end)
 {
     static const struct socket_wire WIRE = {
-        .frame = take_frame, .before_write = before_write, .put_heartbeat = amqp10_put_empty_frame};
+        .frame_size = frame_size, .frame = take_frame, .before_write = before_write, .put_heartbeat = amqp10_put_empty_frame};
     struct amqp10_end *a = mem_zalloc(sizeof(*a));
     a->end = end;
     a->receiver.handle = 1;
@@ -381,7 +409,7 @@ static void *start(struct link_end *end)
     if (mechanism_of(&end->uri) == LINK_NO_SASL) {
         send_open(a);
     } else {
-        buf_bytes(&a->socket.out, AMQP10_SASL_HEADER, AMQP10_HEADER_BYTES);
+        buf_bytes(&a->socket.conn.out, AMQP10_SASL_HEADER, AMQP10_HEADER_BYTES);
     }
     return a;
 }
@@ -393,10 +421,7 @@ static uint64_t run(void *driver, uint64_t now_ns)
 
 static void pause_changed(void *driver)
 {
-    struct amqp10_end *a = driver;
-    if (!a->end->is_paused) {
-        end_socket_resume(&a->socket);
-    }
+    end_socket_pause_changed(&((struct amqp10_end *)driver)->socket);
 }
 
 // A broker with a resource alarm leaves the session's window closed.
@@ -407,20 +432,19 @@ static enum link_pressure pressure(const void *driver)
         return LINK_BLOCKED;
     }
     const bool is_full = a->peer_window == 0 || a->sender.credit == 0 || a->held.len > 0;
-    return is_full || end_socket_is_full(&a->socket) ? LINK_FULL : LINK_WRITABLE;
+    return is_full || !connection_has_room(&a->socket.conn) ? LINK_FULL : LINK_WRITABLE;
 }
 
 static void close_connection(void *driver)
 {
     struct amqp10_end *a = driver;
-    a->is_closing = true;
+    amqp10_end_move(a, IS_CLOSING);
     amqp10_end_flush(a);
 }
 
 static void free_driver(void *driver)
 {
     struct amqp10_end *a = driver;
-    budget_set(a->end->ends->shared->budget, BUDGET_OUTPUT, &a->held_charged, 0);
     end_socket_deinit(&a->socket);
     buf_deinit(&a->message);
     buf_deinit(&a->sections);

@@ -6,6 +6,7 @@
 #include "node/link/end/socket.h"
 #include "proto/amqp10/frame.h"
 
+// The steps follow each other in this order. Without SASL, the first three are left out.
 enum amqp10_step {
     AWAIT_SASL_HEADER,
     AWAIT_MECHANISMS,
@@ -13,7 +14,15 @@ enum amqp10_step {
     AWAIT_HEADER,
     AWAIT_OPEN,
     AWAIT_BEGIN,
-    IS_BEGUN
+    IS_BEGUN,
+    IS_CLOSING,  // The frames that wait for credit go first.
+    HAS_SENT_CLOSE,
+};
+
+enum amqp10_receiver_state {
+    RECEIVER_IDLE,       // It is given no credit.
+    RECEIVER_RECEIVING,
+    RECEIVER_DETACHING,  // The peer's detach must come before the next receiver is attached.
 };
 
 struct amqp10_terminus {
@@ -27,13 +36,11 @@ struct amqp10_end {
     struct link_end *end;
     enum amqp10_step step;
     uint32_t frame_max;  // The peer's.
-    uint64_t idle_ns;    // The silence that we allow.
-    bool is_closing, has_sent_close;
+    uint32_t idle_ms;    // The silence that we allow.
     uint32_t next_incoming, next_outgoing, peer_window;
 
     struct amqp10_terminus receiver;
-    bool is_detaching;  // An earlier receiver waits for the peer's detach.
-    bool is_receiving;  // The receiver is given credit.
+    enum amqp10_receiver_state receiver_state;
     uint16_t prefetch;
     uint32_t id_offset;  // A delivery's id is its tag plus this.
     bool is_in_message;
@@ -46,8 +53,10 @@ struct amqp10_end {
     struct buf sections;   // As given to LINK_ATTACH_TARGET.
     struct buf held;  // Frames without credit or window, each behind a byte that is 1 if it starts a message.
     size_t held_sent;
-    uint64_t held_charged;
 };
+
+// amqp10.c
+void amqp10_end_move(struct amqp10_end *a, enum amqp10_step next);
 
 // amqp10_messages.c
 bool amqp10_end_on_transfer(struct amqp10_end *a, const struct amqp10_frame *f);  // False: it must wait.

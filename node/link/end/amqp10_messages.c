@@ -17,7 +17,7 @@ enum {
 
 void amqp10_end_send_flow(struct amqp10_end *a, const struct amqp10_terminus *t, bool wants_echo)
 {
-    struct amqp10_writer w = amqp10_frame_begin(&a->socket.out, 0, AMQP10_FLOW);
+    struct amqp10_writer w = amqp10_frame_begin(&a->socket.conn.out, 0, AMQP10_FLOW);
     amqp10_add_number(&w, AMQP10_UINT, a->next_incoming);
     amqp10_add_number(&w, AMQP10_UINT, INT32_MAX);
     amqp10_add_number(&w, AMQP10_UINT, a->next_outgoing);
@@ -74,7 +74,7 @@ static void grant_credit(struct amqp10_end *a)
 {
     const uint64_t unsettled = a->end->unsettled.count;
     const uint32_t wanted = unsettled < a->prefetch ? a->prefetch - (uint32_t)unsettled : 0;
-    if (a->is_receiving && !a->end->is_paused && wanted > a->receiver.credit &&
+    if (a->receiver_state == RECEIVER_RECEIVING && !a->end->is_paused && wanted > a->receiver.credit &&
         wanted - a->receiver.credit >= a->receiver.credit) {
         a->receiver.credit = wanted;
         amqp10_end_send_flow(a, &a->receiver, false);
@@ -144,13 +144,15 @@ bool amqp10_end_on_transfer(struct amqp10_end *a, const struct amqp10_frame *f)
     if (bytes > bytes_max) {
         end_give_up(a->end, "a message is larger than max_message_size");
     }
-    const struct span payload = a->end->has_given_up ? span_of(NULL, 0) : f->payload;
-    if (a->end->is_paused || !end_socket_reserve(&a->socket, a->message.len + payload.len)) {
+    const struct span payload = a->end->owner != OWNER_LISTENS ? span_of(NULL, 0) : f->payload;
+    const bool has_more = amqp10_uint(&f->body, TRANSFER_MORE);
+    if (a->end->is_paused && !(a->is_in_message && has_more)) {
+        end_socket_keep_message(&a->socket, a->message.len, true);
         return false;
     }
     a->next_incoming++;
     const bool is_whole = !a->is_in_message;
-    a->is_in_message = amqp10_uint(&f->body, TRANSFER_MORE);
+    a->is_in_message = has_more;
     if (a->is_in_message || !is_whole) {
         buf_span_bytes(&a->message, payload);
     }
@@ -160,8 +162,8 @@ bool amqp10_end_on_transfer(struct amqp10_end *a, const struct amqp10_frame *f)
         deliver(a, is_whole ? payload : buf_span(&a->message));
         a->message.len = 0;
         buf_shrink(&a->message, 0);
-        end_socket_release(&a->socket);
     }
+    end_socket_keep_message(&a->socket, a->message.len, false);
     return true;
 }
 
@@ -172,7 +174,7 @@ static void send_settled(struct amqp10_end *a)
     if (a->settled.last == 0) {
         return;
     }
-    struct amqp10_writer w = amqp10_frame_begin(&a->socket.out, 0, AMQP10_DISPOSITION);
+    struct amqp10_writer w = amqp10_frame_begin(&a->socket.conn.out, 0, AMQP10_DISPOSITION);
     amqp10_add_flag(&w, true);
     amqp10_add_number(&w, AMQP10_UINT, (uint32_t)(a->settled.first + a->id_offset));
     amqp10_add_number(&w, AMQP10_UINT, (uint32_t)(a->settled.last + a->id_offset));
@@ -221,14 +223,15 @@ static void send_held(struct amqp10_end *a)
             break;
         }
         const struct span frame = reader_span(&r, reader_u32be(&size));
-        buf_span_bytes(&a->socket.out, frame);
+        buf_span_bytes(&a->socket.conn.out, frame);
         a->held_sent += 1 + frame.len;
+        connection_send_delivery(&a->socket.conn);
     }
     if (a->held_sent == a->held.len) {
         a->held_sent = a->held.len = 0;
         buf_shrink(&a->held, 0);
     }
-    budget_set(a->end->ends->shared->budget, BUDGET_OUTPUT, &a->held_charged, a->held.cap);
+    connection_keep_withheld(&a->socket.conn, a->held.len - a->held_sent);
 }
 
 static void put_transfers(struct amqp10_end *a, struct span message, uint64_t number)
@@ -239,7 +242,7 @@ static void put_transfers(struct amqp10_end *a, struct span message, uint64_t nu
         if (is_held) {
             buf_u8(&a->held, at == 0);
         }
-        struct amqp10_writer w = amqp10_frame_begin(is_held ? &a->held : &a->socket.out, 0, AMQP10_TRANSFER);
+        struct amqp10_writer w = amqp10_frame_begin(is_held ? &a->held : &a->socket.conn.out, 0, AMQP10_TRANSFER);
         amqp10_add_number(&w, AMQP10_UINT, a->sender.handle);
         amqp10_add_number(&w, AMQP10_UINT, (uint32_t)(number - 1));
         amqp10_put(amqp10_field(&w), amqp10_bytes(AMQP10_BINARY, span_of(&number, sizeof(number))));
@@ -273,7 +276,7 @@ void amqp10_end_publish(void *driver, const struct link_message *m, uint64_t num
         return;
     }
     put_transfers(a, message, number);
-    a->socket.largest_send = message.len > a->socket.largest_send ? message.len : a->socket.largest_send;
+    connection_send_delivery(&a->socket.conn);
     end_wake(a->end);
 }
 
@@ -301,15 +304,15 @@ void amqp10_end_on_disposition(struct amqp10_end *a, const struct amqp10_composi
 
 void amqp10_end_flush(struct amqp10_end *a)
 {
-    if (a->has_sent_close) {
+    if (a->step == HAS_SENT_CLOSE) {
         return;
     }
     send_settled(a);
     grant_credit(a);
     send_held(a);
-    if (a->is_closing && a->held.len == 0) {
-        struct amqp10_writer w = amqp10_frame_begin(&a->socket.out, 0, AMQP10_CLOSE);
+    if (a->step == IS_CLOSING && a->held.len == 0) {
+        struct amqp10_writer w = amqp10_frame_begin(&a->socket.conn.out, 0, AMQP10_CLOSE);
         amqp10_frame_end(&w, span_of(NULL, 0));
-        a->has_sent_close = true;
+        amqp10_end_move(a, HAS_SENT_CLOSE);
     }
 }

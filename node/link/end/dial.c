@@ -2,6 +2,7 @@
 // From a URI to a connected transport (socket.h). Files are read on libuv's pool, and names are resolved on a
 // thread each, so nothing blocks the worker.
 #include "node/link/end/socket.h"
+#include "node/link/moves.h"
 #include "node/net/tls.h"
 #include <errno.h>
 #include <netinet/tcp.h>
@@ -19,6 +20,23 @@ struct tls_job {
     struct tls_context *context;
     struct tls_error error;
 };
+
+static const uint32_t MOVES[] = {
+    [SOCKET_NEW] = MOVE_TO(SOCKET_LOADING_TLS) | MOVE_TO(SOCKET_RESOLVING) | MOVE_TO(SOCKET_CONNECTING) | MOVE_TO(SOCKET_READY),
+    [SOCKET_LOADING_TLS] = MOVE_TO(SOCKET_RESOLVING) | MOVE_TO(SOCKET_CONNECTING),
+    [SOCKET_RESOLVING] = MOVE_TO(SOCKET_CONNECTING),
+    [SOCKET_CONNECTING] = MOVE_TO(SOCKET_CONNECTING) | MOVE_TO(SOCKET_HANDSHAKING),
+    [SOCKET_HANDSHAKING] = MOVE_TO(SOCKET_READY),
+    [SOCKET_READY] = 0,
+};
+
+static void move(struct end_socket *s, enum socket_step next)
+{
+    assert(move_is_allowed(MOVES, s->step, next));
+    assert(!s->tls_job);
+    assert((s->lookup_fd >= 0) == (next == SOCKET_RESOLVING));
+    s->step = next;
+}
 
 // ---- TCP ----
 
@@ -66,7 +84,7 @@ static void set_options(int fd)
 // `error` is the errno of the attempt before.
 static void connect_next(struct end_socket *s, int error)
 {
-    s->step = SOCKET_CONNECTING;
+    move(s, SOCKET_CONNECTING);
     while (s->addresses_tried < s->addresses.count) {
         const struct sockaddr_in6 *to = &s->addresses.addrs[s->addresses_tried++];
         if (is_loopback(to) && borrows_loopback_login(s->end)) {
@@ -106,7 +124,7 @@ static void resolve(struct end_socket *s)
     } else if (lookup_running() >= LOOKUPS_MAX) {
         end_fail(s->end, 0, "cannot look the host up: %d lookups wait for the name service", LOOKUPS_MAX);
     } else if (lookup_begin(uri->host, uri->port, &s->lookup_fd) == RC_OK) {
-        s->step = SOCKET_RESOLVING;
+        move(s, SOCKET_RESOLVING);
         socket_watch(s, s->lookup_fd, UV_READABLE);
     } else {
         end_fail(s->end, 0, "cannot look the host up: the node is out of threads or file descriptors");
@@ -131,7 +149,7 @@ static void shake_hands(struct end_socket *s)
 {
     const enum rc rc = s->tls ? tls_handshake(&s->transport) : RC_OK;
     if (rc == RC_OK) {
-        s->step = SOCKET_READY;
+        move(s, SOCKET_READY);
         end_wake(s->end);
     } else if (rc == RC_PENDING) {
         socket_watch(s, s->transport.fd,
@@ -157,7 +175,7 @@ static void on_connected(struct end_socket *s)
         tls_start_outbound(s->tls, &s->transport, uri->server_name ? uri->server_name : uri->host,
                            uri->is_verified, uri->sends_server_name);
     }
-    s->step = SOCKET_HANDSHAKING;
+    move(s, SOCKET_HANDSHAKING);
     shake_hands(s);
 }
 
@@ -201,7 +219,7 @@ static void begin_tls(struct end_socket *s)
 {
     static char *const VERSIONS[] = {"tlsv1.2", "tlsv1.3"};
     const struct link_uri *uri = &s->end->uri;
-    s->step = SOCKET_LOADING_TLS;
+    move(s, SOCKET_LOADING_TLS);
     s->tls_job = mem_zalloc(sizeof(*s->tls_job));
     s->tls_job->socket = s;
     s->tls_job->options = (struct config_tls){.certfile = copy_of(uri->certfile),
@@ -220,7 +238,7 @@ void dial_begin(struct end_socket *s)
     const struct link_ends_config *config = &s->end->ends->config;
     if (config->connect) {
         config->connect(config->ctx, &s->transport);
-        s->step = SOCKET_READY;
+        move(s, SOCKET_READY);
     } else if (s->end->uri.is_tls) {
         begin_tls(s);
     } else {

@@ -6,6 +6,7 @@
 // is freed only in link_ends_turn, so it survives whatever a callback does.
 #pragma once
 #include "node/base/timer_heap.h"
+#include "node/base/units.h"
 #include "node/link/end.h"
 #include "node/link/numbers.h"
 #include "node/session/session.h"
@@ -17,7 +18,6 @@ enum {
     END_UNCONFIRMED_MAX = 16384,
     // A peer that delivers more without their being settled ignores the prefetch count.
     END_UNSETTLED_MAX = 1 << 18,
-    END_NS_PER_MS = 1000000,
 };
 
 struct link_ends {
@@ -27,7 +27,6 @@ struct link_ends {
     struct list due;  // link_end.due_link
     struct timer_heap timers;
     struct rng rng;
-    uint64_t partial_bytes;  // What the ends have charged to BUDGET_PARTIAL.
     // Scratch memory, for the length of one read, delivery or publish.
     uint8_t *input;
     struct convert_buffers received, sent;
@@ -51,11 +50,31 @@ struct end_driver {
 };
 extern const struct end_driver end_amqp09_driver, end_amqp10_driver, end_local_driver;
 
+// The state of an end's connection.
+enum end_state {
+    END_UNCONNECTED,  // The next URI is to be tried. `error` says why the one before has failed.
+    END_OPENING,
+    END_OPEN,
+    END_CLOSING,      // The owner has closed the end, all requests are answered, and the driver has been told.
+    END_UNREACHABLE,  // No URI has led to a connection.
+    END_BROKEN,       // The connection has ended.
+};
+
+// What the owner knows. This only moves down the list. The connection may stay open meanwhile (end_give_up).
+enum end_owner {
+    OWNER_LISTENS,
+    OWNER_TO_BE_TOLD,  // Of the failure in `error`.
+    OWNER_TOLD,
+    OWNER_GONE,  // It has closed the end.
+};
+
 // Drivers only read these fields.
 struct link_end {
     struct list link, due_link;
     struct timer timer;
     struct link_ends *ends;
+    enum end_state state;
+    enum end_owner owner;
     struct link_end_config config;  // Its spans are owned.
     uint32_t uris_tried;
     struct link_uri uri;  // Of the current attempt.
@@ -72,18 +91,19 @@ struct link_end {
     enum link_pressure pressure;  // As it was last reported.
     bool was_unwritable;          // link_end_pressure has said so since.
 
-    bool is_open, is_asking, is_paused;
+    bool is_asking, is_paused;
     bool is_consuming, is_no_ack;
-    bool has_failed;    // The attempt has. `error` says why.
-    bool has_given_up;  // `error` says why.
-    bool is_reported;   // The owner has been told of that.
-    bool is_closed;     // By the owner.
-    bool is_closing;    // The driver has been told.
 };
 
 static inline uint64_t end_now(const struct link_end *end)
 {
     return clock_mono_ns(end->ends->shared->clock);
+}
+
+// Whether the present attempt is over. Its driver is freed in the next turn.
+static inline bool end_has_failed(const struct link_end *end)
+{
+    return end->state == END_UNCONNECTED || end->state == END_UNREACHABLE || end->state == END_BROKEN;
 }
 
 // Has the driver's `run` called in this turn or the next.

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // The life of an end, whatever its kind (end.h, driver.h).
 #include "node/base/escape.h"
+#include "node/base/minmax.h"
 #include "node/base/utf8.h"
 #include "node/broker/vhosts.h"
 #include "node/link/end/driver.h"
+#include "node/link/moves.h"
 #include "proto/amqp10/sections.h"
 #include <stdarg.h>
 #include <stdio.h>
@@ -125,6 +127,56 @@ bool link_end_check_uri(struct broker *b, enum link_protocol protocol, struct sp
     return is_valid;
 }
 
+// ---- states ----
+
+static const uint32_t MOVES[] = {
+    [END_UNCONNECTED] = MOVE_TO(END_OPENING) | MOVE_TO(END_UNREACHABLE),
+    [END_OPENING] = MOVE_TO(END_OPEN) | MOVE_TO(END_UNCONNECTED),
+    [END_OPEN] = MOVE_TO(END_CLOSING) | MOVE_TO(END_BROKEN),
+    [END_CLOSING] = MOVE_TO(END_BROKEN),
+    [END_UNREACHABLE] = 0,
+    [END_BROKEN] = 0,
+};
+
+static bool is_usable(const struct link_end *end)
+{
+    return end->state == END_OPEN || end->state == END_CLOSING;
+}
+
+static bool has_opened(const struct link_end *end)
+{
+    return is_usable(end) || end->state == END_BROKEN;
+}
+
+static void check_invariants(const struct link_end *end)
+{
+    assert(has_opened(end) || !end->is_asking);
+    assert(has_opened(end) || end->delivered + end->published == 0);
+    assert(end->state != END_CLOSING || end->owner == OWNER_GONE);
+    assert((end->state != END_UNREACHABLE && end->state != END_BROKEN) || end->owner != OWNER_LISTENS);
+    assert(!end->is_asking || !list_is_empty(&end->requests));
+    assert(end->unsettled.count <= end->delivered);
+    assert(end->unconfirmed.count <= end->published);
+}
+
+static void move_owner(struct link_end *end, enum end_owner next)
+{
+    assert(next > end->owner);
+    end->owner = next;
+    end_wake(end);
+}
+
+static void move(struct link_end *end, enum end_state next)
+{
+    assert(move_is_allowed(MOVES, end->state, next));
+    end->state = next;
+    if ((next == END_UNREACHABLE || next == END_BROKEN) && end->owner == OWNER_LISTENS) {
+        move_owner(end, OWNER_TO_BE_TOLD);
+    }
+    end_wake(end);
+    check_invariants(end);
+}
+
 // ---- what drivers report ----
 
 void end_wake(struct link_end *end)
@@ -165,45 +217,53 @@ static void put_error(const struct link_end *end, struct span text, struct link_
 
 void end_fail(struct link_end *end, uint16_t code, const char *format, ...)
 {
-    if (end->has_failed || end->has_given_up) {
-        end->has_failed = true;
-        end_wake(end);
+    if (end_has_failed(end)) {
         return;
     }
-    char text[2 * sizeof(end->error.text)];
-    va_list args;
-    va_start(args, format);
-    vsnprintf(text, sizeof(text), format, args);
-    va_end(args);
-    end->has_failed = true;
-    end->error.code = code;
-    put_error(end, span_str(text), &end->error);
-    end_wake(end);
-}
-
-void end_give_up(struct link_end *end, const char *why)
-{
-    if (!end->has_failed && !end->has_given_up) {
-        end->has_given_up = true;
-        end->error.code = 406;
-        put_error(end, span_str(why), &end->error);
-        end_wake(end);
+    if (end->owner == OWNER_LISTENS) {
+        char text[2 * sizeof(end->error.text)];
+        va_list args;
+        va_start(args, format);
+        vsnprintf(text, sizeof(text), format, args);
+        va_end(args);
+        end->error.code = code;
+        put_error(end, span_str(text), &end->error);
     }
+    move(end, end->state == END_OPENING ? END_UNCONNECTED : END_BROKEN);
 }
 
 static bool is_listening(const struct link_end *end)
 {
-    return !end->has_failed && !end->has_given_up && !end->is_closed;
+    return end->state == END_OPEN && end->owner == OWNER_LISTENS;
+}
+
+void end_give_up(struct link_end *end, const char *why)
+{
+    if (is_listening(end)) {
+        end->error.code = 406;
+        put_error(end, span_str(why), &end->error);
+        move_owner(end, OWNER_TO_BE_TOLD);
+    }
 }
 
 void end_opened(struct link_end *end)
 {
-    end->is_open = true;
+    if (end->state != END_OPENING) {
+        return;  // It has failed meanwhile.
+    }
+    move(end, END_OPEN);
     end->deadline_ns = UINT64_MAX;
     end->pressure = link_end_pressure(end);
-    end_wake(end);
     if (is_listening(end)) {
         end->config.callbacks->opened(end->config.ctx, end);
+    }
+}
+
+// A closed end keeps the one deadline for all that it still has to do.
+static void set_deadline(struct link_end *end, uint64_t at_ns)
+{
+    if (end->owner != OWNER_GONE) {
+        end->deadline_ns = at_ns;
     }
 }
 
@@ -217,7 +277,7 @@ void end_answer(struct link_end *end, uint16_t code, struct span text, const str
     assert(end->is_asking);
     struct queued_request *q = list_entry(list_pop(&end->requests), struct queued_request, link);
     end->is_asking = false;
-    end->deadline_ns = end->is_closed ? end->deadline_ns : UINT64_MAX;
+    set_deadline(end, UINT64_MAX);
     if (q->request.action == LINK_CANCEL || (q->request.action == LINK_CONSUME && code != 0)) {
         end->is_consuming = false;
     }
@@ -288,7 +348,7 @@ struct link_end *link_end_open(struct link_ends *ends, const struct link_end_con
 
 const struct link_peer *link_end_peer(const struct link_end *end)
 {
-    assert(end->is_open);
+    assert(has_opened(end));
     return &end->peer;
 }
 
@@ -312,11 +372,6 @@ void link_end_request(struct link_end *end, const struct link_request *request, 
     end_wake(end);
 }
 
-static bool is_usable(const struct link_end *end)
-{
-    return end->is_open && !end->has_failed;
-}
-
 void link_end_settle(struct link_end *end, uint64_t first, uint64_t last, enum link_settle how)
 {
     for (struct number_range r; is_usable(end) && number_set_take(&end->unsettled, first, last, &r);) {
@@ -330,8 +385,9 @@ void link_end_pause(struct link_end *end, bool is_paused)
         return;
     }
     end->is_paused = is_paused;
-    if (end->is_asking && !end->is_closed) {
-        end->deadline_ns = end_now(end) + (uint64_t)END_ANSWER_MS * END_NS_PER_MS;
+    if (end->is_asking) {
+        set_deadline(end, end_now(end) + END_ANSWER_MS * NS_PER_MS);
+        end_wake(end);
     }
     if (is_usable(end)) {
         end->ops->pause_changed(end->driver);
@@ -357,12 +413,12 @@ enum link_pressure link_end_pressure(struct link_end *end)
 
 bool link_end_has_failed(const struct link_end *end)
 {
-    return end->has_failed;
+    return end_has_failed(end);
 }
 
 uint64_t link_end_publish(struct link_end *end, const struct link_message *m, bool is_mandatory)
 {
-    assert(end->is_open);
+    assert(has_opened(end));
     const uint64_t number = ++end->published;
     if (is_usable(end)) {
         if (end->config.confirms) {
@@ -378,9 +434,8 @@ void link_end_close(struct link_end *end)
     if (!end) {
         return;
     }
-    assert(!end->is_closed);
-    end->is_closed = true;
-    end->deadline_ns = end->is_open ? end_now(end) + (uint64_t)END_CLOSE_MS * END_NS_PER_MS : 0;
+    set_deadline(end, end_now(end) + END_CLOSE_MS * NS_PER_MS);
+    move_owner(end, OWNER_GONE);
     link_end_request(end, &(struct link_request){.action = LINK_CANCEL}, NULL, NULL);
     link_end_pause(end, false);
 }
@@ -433,21 +488,24 @@ static void try_next_uri(struct link_end *end, uint64_t now_ns)
     const struct link_end_config *c = &end->config;
     struct link_uri uri;
     struct buf why = {0};
+    buf_printf(&why, "a URI cannot be used: ");
     if (!read_uri(end->ends->shared->broker, c->protocol, c->uris[end->uris_tried++], c->definer, &uri,
                   &why)) {
-        // The failure of a valid URI says more, and is kept.
-        end_fail(end, 0, "a URI cannot be used: %.*s", SPAN_TEXT(buf_span(&why)));
+        if (end->error.text[0] == '\0') {  // The failure of a valid URI says more, and is kept.
+            put_error(end, buf_span(&why), &end->error);
+        }
         end_wake(end);
         buf_deinit(&why);
         return;
     }
+    buf_deinit(&why);
     link_uri_deinit(&end->uri);
     end->uri = uri;
-    end->has_failed = false;
+    move(end, END_OPENING);
     end->peer.uri = uri.shown;
     end->peer.vhost = link_uri_vhost(&end->uri);
     end->peer.is_local = is_local(c->protocol, &uri);
-    end->deadline_ns = now_ns + (uint64_t)uri.connection_timeout_ms * END_NS_PER_MS;
+    end->deadline_ns = now_ns + uri.connection_timeout_ms * NS_PER_MS;
     end->ops = end->peer.is_local           ? &end_local_driver
                : c->protocol == LINK_AMQP10 ? &end_amqp10_driver
                                             : &end_amqp09_driver;
@@ -465,7 +523,7 @@ static void report_failure(struct link_end *end)
     }
     buf_span_bytes(&text, span_str(end->error.text));
     set_error_text(&why, &text);
-    end->is_reported = true;
+    move_owner(end, OWNER_TOLD);
     end->config.callbacks->failed(end->config.ctx, end, &why);
 }
 
@@ -477,12 +535,13 @@ static bool has_long_name(const struct link_request *r)
 static void start_request(struct link_end *end, uint64_t now_ns)
 {
     end->is_asking = true;
-    end->deadline_ns = end->is_closed ? end->deadline_ns : now_ns + (uint64_t)END_ANSWER_MS * END_NS_PER_MS;
+    set_deadline(end, now_ns + END_ANSWER_MS * NS_PER_MS);
     const struct link_request *r = end_asked(end);
     assert(r->action != LINK_CONSUME || !end->is_consuming);
     if (end->config.protocol != LINK_AMQP10 && has_long_name(r)) {
         end_answer(end, 406, span_str("a name or a key is longer than 255 bytes"), NULL);
-    } else if (r->action == LINK_CANCEL ? !end->is_consuming : r->action == LINK_CONSUME && end->is_closed) {
+    } else if ((r->action == LINK_CANCEL && !end->is_consuming) ||
+               (r->action == LINK_CONSUME && end->owner == OWNER_GONE)) {
         end_answer(end, 0, span_str(""), NULL);
     } else {
         if (r->action == LINK_CONSUME) {
@@ -495,11 +554,11 @@ static void start_request(struct link_end *end, uint64_t now_ns)
 
 static void run_open(struct link_end *end, uint64_t now_ns)
 {
-    while (!end->has_failed && !end->is_asking && !list_is_empty(&end->requests)) {
+    while (end->state == END_OPEN && !end->is_asking && !list_is_empty(&end->requests)) {
         start_request(end, now_ns);
     }
-    if (end->is_closed && !end->is_closing && !end->has_failed && list_is_empty(&end->requests)) {
-        end->is_closing = true;
+    if (end->state == END_OPEN && end->owner == OWNER_GONE && list_is_empty(&end->requests)) {
+        move(end, END_CLOSING);
         link_end_settle(end, 1, UINT64_MAX, LINK_REQUEUE);
         end->ops->close(end->driver);
     }
@@ -519,39 +578,39 @@ static void report_pressure(struct link_end *end)
 // While the end is paused, the answer may wait behind a delivery.
 static uint64_t deadline_of(const struct link_end *end)
 {
-    return end->is_open && end->is_paused ? UINT64_MAX : end->deadline_ns;
+    return is_usable(end) && end->is_paused ? UINT64_MAX : end->deadline_ns;
 }
 
 static void run_driver(struct link_end *end, uint64_t now_ns)
 {
-    if (end->is_open) {
-        run_open(end, now_ns);
-    }
-    const uint64_t next_ns = end->has_failed ? UINT64_MAX : end->ops->run(end->driver, now_ns);
-    if (now_ns >= deadline_of(end) && end->is_open) {
-        end_fail(end, 0, "a request got no answer within %d s", END_ANSWER_MS / 1000);
+    run_open(end, now_ns);
+    const uint64_t next_ns = end_has_failed(end) ? UINT64_MAX : end->ops->run(end->driver, now_ns);
+    if (now_ns >= deadline_of(end) && is_usable(end)) {
+        end_fail(end, 0, "a request got no answer within %d s", END_ANSWER_MS / MS_PER_S);
     } else if (now_ns >= deadline_of(end)) {
         end_fail(end, 0, "the connection was not ready within %u ms", end->uri.connection_timeout_ms);
     }
-    if (end->is_open) {
-        report_pressure(end);
-    }
-    timer_set(&end->ends->timers, &end->timer, next_ns < deadline_of(end) ? next_ns : deadline_of(end));
+    report_pressure(end);
+    timer_set(&end->ends->timers, &end->timer, min_u64(next_ns, deadline_of(end)));
 }
 
 static void end_run(struct link_end *end, uint64_t now_ns)
 {
-    if (end->has_failed) {
+    check_invariants(end);
+    if (end_has_failed(end)) {
         drop_driver(end);
         timer_cancel(&end->ends->timers, &end->timer);
     }
-    if (end->is_closed && (!end->driver || !end->is_open)) {
+    if (end->owner == OWNER_GONE && !is_usable(end)) {
         end_free(end);
         return;
     }
-    if (!end->driver && !end->is_open && end->uris_tried < end->config.uris_count) {
+    if (end->state == END_UNCONNECTED && end->uris_tried < end->config.uris_count) {
         try_next_uri(end, now_ns);
-    } else if ((!end->driver || end->has_given_up) && !end->is_reported && !end->is_closed) {
+    } else if (end->state == END_UNCONNECTED) {
+        move(end, END_UNREACHABLE);
+    }
+    if (end->owner == OWNER_TO_BE_TOLD) {
         report_failure(end);
     }
     if (end->driver) {

@@ -61,7 +61,7 @@ static void on_deliver(struct subscription *s, const struct queue_message *m)
     struct local_consumer *c = consumer_of(s);
     struct link_end *end = c->owner->end;
     subscription_taken(s, m->body.len);
-    if (c->is_cancelled || end->has_failed || end->is_closed) {
+    if (c->is_cancelled || end_has_failed(end) || end->owner == OWNER_GONE) {
         subscription_settle(s, m->number, m->number, QUEUE_UNSEEN);
         return;
     }
