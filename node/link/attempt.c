@@ -3,6 +3,7 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/link/moves.h"
 #include "node/link/supervisor_parts.h"
 #include <stdarg.h>
 #include <stdio.h>
@@ -15,6 +16,37 @@ static struct link_entry *entry_of(struct link *l)
     struct link_entry *e = container_of(l, struct link_entry, pub);
     assert(e->phase != ATTEMPT_NONE);
     return e;
+}
+
+static const uint32_t MOVES[] = {
+    [ATTEMPT_NONE] = MOVE_TO(ATTEMPT_RUNNING) | MOVE_TO(ATTEMPT_RETIRING),
+    [ATTEMPT_RUNNING] = MOVE_TO(ATTEMPT_FINISHING) | MOVE_TO(ATTEMPT_NONE),
+    [ATTEMPT_FINISHING] = MOVE_TO(ATTEMPT_NONE),
+    [ATTEMPT_RETIRING] = MOVE_TO(ATTEMPT_NONE),
+};
+
+static void move(struct link_entry *e, enum attempt_phase next)
+{
+    assert(move_is_allowed(MOVES, e->phase, next));
+    assert(e->pub.epoch != 0);
+    if (e->phase == ATTEMPT_NONE) {
+        // An attempt starts from the stored state, and only on a node that knows itself to be the owner.
+        assert(!e->has_unsaved_state && !e->is_writing);
+        assert(e->links->had_lease);
+        assert(next == ATTEMPT_RETIRING || e->work == WORK_GOES_ON);
+        e->links->attempts++;
+    } else if (next == ATTEMPT_NONE) {
+        e->links->attempts--;
+    }
+    e->phase = next;
+    e->result = RESULT_NONE;
+}
+
+void link_entry_end_work(struct link_entry *e, enum link_work how)
+{
+    assert(e->work == WORK_GOES_ON);
+    assert(how != WORK_GOES_ON);
+    e->work = how;
 }
 
 static int64_t wall_ms(const struct link_entry *e)
@@ -65,7 +97,8 @@ void link_entry_reset(struct link_entry *e)
     e->pub.epoch = e->claim_at_ns = e->start_after_ns = e->moved = 0;
     e->error_ms = e->progress_ms = 0;
     e->retire_attempts = 0;
-    e->is_retired = e->is_complete = e->has_unsaved_state = false;
+    e->work = WORK_GOES_ON;
+    e->has_unsaved_state = false;
     link_entry_set_condition(e, LINK_IS_STARTING);
 }
 
@@ -73,8 +106,6 @@ void link_entry_reset(struct link_entry *e)
 
 void link_attempt_start(struct link_entry *e, const struct broker_link *record, enum attempt_phase phase)
 {
-    assert(e->phase == ATTEMPT_NONE);
-    assert(!e->has_unsaved_state);
     const struct span state = broker_link_state(e->links->broker, record);
     json_decref(e->state);
     e->state = state.len > 0
@@ -85,10 +116,9 @@ void link_attempt_start(struct link_entry *e, const struct broker_link *record, 
     e->author = mem_strndup(record->author, strlen(record->author));
     e->pub.user = (struct broker_caller){.name = span_str(e->author),
                                          .grants = record->is_author_external ? grants_create() : NULL};
-    e->phase = phase;
-    e->has_failed = e->has_finished = e->has_new_topology = e->awaits_save = false;
+    move(e, phase);
+    e->has_new_topology = e->awaits_save = false;
     e->wake_at_ns = UINT64_MAX;
-    e->links->attempts++;
     link_entry_set_condition(e, LINK_IS_STARTING);
     if (phase == ATTEMPT_RETIRING) {
         e->deadline_ns = links_after(e->links, RETIRE_MS);
@@ -101,22 +131,20 @@ void link_attempt_start(struct link_entry *e, const struct broker_link *record, 
 
 void link_attempt_finish(struct link_entry *e)
 {
-    assert(e->phase == ATTEMPT_RUNNING);
-    e->phase = ATTEMPT_FINISHING;
+    move(e, ATTEMPT_FINISHING);
     link_entry_set_condition(e, LINK_IS_STARTING);
     e->deadline_ns = links_after(e->links, LINK_FINISH_MS);
-    e->has_finished = !e->kind->finish;
     if (e->kind->finish) {
         e->kind->finish(&e->pub);
+    } else {
+        e->result = RESULT_FINISHED;
     }
 }
 
 void link_attempt_stop(struct link_entry *e)
 {
-    assert(e->phase != ATTEMPT_NONE);
     e->kind->stop(&e->pub);
-    e->phase = ATTEMPT_NONE;
-    e->links->attempts--;
+    move(e, ATTEMPT_NONE);
     grants_release(e->pub.user.grants);
     json_decref(e->definition);
     free(e->author);
@@ -179,13 +207,13 @@ void link_warn(struct link *l, const char *format, ...)
 void link_fail(struct link *l, const char *format, ...)
 {
     struct link_entry *e = entry_of(l);
-    if (!e->has_failed) {
+    if (e->result == RESULT_NONE) {
         e->is_stalled = false;
         va_list args;
         va_start(args, format);
         report(e, "has failed", format, args);
         va_end(args);
-        e->has_failed = true;
+        e->result = RESULT_FAILED;
         link_entry_due(e);
     }
 }
@@ -193,17 +221,20 @@ void link_fail(struct link *l, const char *format, ...)
 void link_finished(struct link *l)
 {
     struct link_entry *e = entry_of(l);
-    e->has_finished = true;
+    assert(e->phase != ATTEMPT_RUNNING);
+    if (e->result == RESULT_NONE) {
+        e->result = RESULT_FINISHED;
+    }
     link_entry_due(e);
 }
 
 void link_complete(struct link *l)
 {
     struct link_entry *e = entry_of(l);
-    if (!e->is_complete) {
+    if (e->work == WORK_GOES_ON) {
         log_info("%s has done its work", link_entry_title(e).text);
+        link_entry_end_work(e, WORK_COMPLETE);
     }
-    e->is_complete = true;
     link_entry_due(e);
 }
 

@@ -3,11 +3,31 @@
 // part.
 #include "node/link/headers.h"
 #include "proto/amqp09/table.h"
+#include "proto/amqp10/sections.h"
 
 bool link_has_routing_keys(struct span headers)
 {
     struct table_value value;
     return table_find(headers, "CC", &value) || table_find(headers, "BCC", &value);
+}
+
+bool link_has_false_routing_keys(const struct link_message *m)
+{
+    const struct span headers = message_headers_of(m->header);
+    struct table_value keys;
+    if (table_find(headers, "BCC", &keys)) {
+        return true;  // Brokers remove the real one.
+    }
+    if (!table_find(headers, "CC", &keys)) {
+        return false;
+    }
+    struct amqp10_sections sections;
+    if (message_encoding_of(m->header) == MESSAGE_AMQP10 &&
+        amqp10_sections_read(m->body, &sections) == RC_OK &&
+        amqp10_find(&sections.annotations, "x-cc").type == AMQP10_NULL) {
+        return true;
+    }
+    return keys.type != TABLE_ARRAY;
 }
 
 bool link_returns_to_death(const struct link_message *m)

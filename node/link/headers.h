@@ -5,6 +5,9 @@
 
 // Whether a header table has CC or BCC.
 bool link_has_routing_keys(struct span headers);
+// Whether the message has such a header that is no routing key where it comes from. An application property
+// of AMQP 1.0 may have either name, and a broker would route by it or refuse the message.
+bool link_has_false_routing_keys(const struct link_message *m);
 // Whether the header x-death says that the message has died in the queue that it is now sent to by name, or
 // after it was published to the same exchange.
 bool link_returns_to_death(const struct link_message *m);

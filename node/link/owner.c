@@ -240,7 +240,7 @@ static void note_failure(const struct review *r)
         e->start_after_ns = links_after(r->links, max_u64(delay_ms, LINK_RECONNECT_MS_MIN));
     }
     link_entry_set_condition(e, LINK_IS_DOWN);
-    if (e->phase != ATTEMPT_RETIRING && !e->is_complete && e->is_wanted) {
+    if (e->phase != ATTEMPT_RETIRING && e->work == WORK_GOES_ON && e->is_wanted) {
         link_entry_emit_status(e);
     }
 }
@@ -280,16 +280,18 @@ static bool review_attempt(const struct review *r)
         link_entry_set_condition(e, LINK_IS_DOWN);
         return false;
     }
-    if (e->phase == ATTEMPT_RETIRING && !e->has_finished && !has_come(r, e->deadline_ns) && !e->has_failed) {
+    if (e->phase == ATTEMPT_RETIRING && e->result == RESULT_NONE && !has_come(r, e->deadline_ns)) {
         pass_on_events(r);
         return r->may_run;
     }
     if (e->phase == ATTEMPT_RETIRING) {
-        e->is_retired = e->has_finished;
+        if (e->result == RESULT_FINISHED) {
+            link_entry_end_work(e, WORK_RETIRED);
+        }
         note_failure(r);
         return false;
     }
-    if (e->is_complete || (e->has_failed && e->phase == ATTEMPT_RUNNING)) {
+    if (e->work == WORK_COMPLETE || (e->result == RESULT_FAILED && e->phase == ATTEMPT_RUNNING)) {
         note_failure(r);
         return false;
     }
@@ -297,8 +299,8 @@ static bool review_attempt(const struct review *r)
         (!r->may_run || !e->is_wanted || r->is_changed || r->record->epoch != e->pub.epoch)) {
         link_attempt_finish(e);
     }
-    if (e->phase == ATTEMPT_FINISHING && (e->has_finished || e->has_failed || has_come(r, e->deadline_ns))) {
-        if (!e->has_finished) {
+    if (e->phase == ATTEMPT_FINISHING && (e->result != RESULT_NONE || has_come(r, e->deadline_ns))) {
+        if (e->result != RESULT_FINISHED) {
             log_notice("%s did not finish its messages before it stopped, so some may arrive twice",
                        link_entry_title(e).text);
         }
@@ -322,13 +324,13 @@ static bool continues(const struct review *r)
 static bool retire(const struct review *r)
 {
     struct link_entry *e = r->entry;
-    if (!e->kind->retire || e->is_retired) {
+    if (!e->kind->retire || e->work != WORK_GOES_ON) {
         return true;
     }
     if (e->retire_attempts >= (e->is_wanted ? 1 : RETIRE_ATTEMPTS_MAX)) {
         log_warning("%s could not delete what it has declared on the other broker; delete that by hand",
                     link_entry_title(e).text);
-        e->is_retired = true;
+        link_entry_end_work(e, WORK_RETIRED);
         return true;
     }
     if ((e->retire_attempts == 0 || has_come(r, e->start_after_ns)) && links_have_lease(r->links)) {
@@ -356,12 +358,12 @@ static void review_owned(const struct review *r)
         if (retire(r) && begin_write(r)) {
             broker_link_delete(r->links->broker, r->record, on_written, e);
         }
-    } else if (r->is_changed || e->is_retired) {
-        const bool is_same_work = !e->is_retired && continues(r);
+    } else if (r->is_changed || e->work == WORK_RETIRED) {
+        const bool is_same_work = e->work != WORK_RETIRED && continues(r);
         if (is_same_work || retire(r)) {
             redefine(r, !is_same_work);
         }
-    } else if (e->is_complete) {
+    } else if (e->work == WORK_COMPLETE) {
         if (r->parameter && begin_write(r)) {
             broker_link_delete_parameter(r->links->broker, r->record, r->parameter, on_written, e);
         }

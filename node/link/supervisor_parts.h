@@ -20,6 +20,16 @@ enum {
 
 enum attempt_phase { ATTEMPT_NONE, ATTEMPT_RUNNING, ATTEMPT_FINISHING, ATTEMPT_RETIRING };
 
+// How the kind says that the attempt has ended. The first word counts, and takes effect at the next review.
+enum attempt_result { RESULT_NONE, RESULT_FAILED, RESULT_FINISHED };
+
+// What is left of a link's work in this epoch. Only a new epoch leads back to the first.
+enum link_work {
+    WORK_GOES_ON,
+    WORK_COMPLETE,  // Its parameter is about to be deleted.
+    WORK_RETIRED,   // It has left nothing behind, and its record is about to go or be replaced.
+};
+
 // A link that should exist or has a record, whichever node owns it.
 struct link_entry {
     struct link pub;  // First. The strings of its `id` are owned.
@@ -36,14 +46,15 @@ struct link_entry {
 
     // The rest is used only while this node is the owner.
     enum attempt_phase phase;
+    enum attempt_result result;
+    enum link_work work;
     json_t *definition;  // With the next field, what `pub` points to during an attempt.
     char *author;
     uint64_t start_after_ns;  // UINT64_MAX: it stays down.
     uint64_t deadline_ns;     // Of finishing or retiring.
     uint64_t wake_at_ns;
     uint32_t retire_attempts;
-    bool is_retired;  // Its record is about to go or be replaced.
-    bool has_failed, has_finished, is_complete, has_new_topology;  // What waits for the next review.
+    bool has_new_topology;  // The kind is told of that at the next review.
     json_t *state;
     bool has_unsaved_state;
     bool awaits_save;  // The kind is to be told when the state is stored.
@@ -115,6 +126,7 @@ void link_entry_review(struct link_entry *e);
 void link_attempt_start(struct link_entry *e, const struct broker_link *record, enum attempt_phase phase);
 void link_attempt_finish(struct link_entry *e);
 void link_attempt_stop(struct link_entry *e);
+void link_entry_end_work(struct link_entry *e, enum link_work how);
 void link_entry_set_condition(struct link_entry *e, enum link_condition condition);
 // Returns whether it differs from the error before.
 bool link_entry_set_error(struct link_entry *e, const char *text);

@@ -138,6 +138,23 @@ def test_cc_routes_on_when_the_shovel_keeps_the_messages_own_key(here, there):
     there.await_ready("copy", 1)
 
 
+@pytest.mark.parametrize("link", ["federation", "local", "amqp091"])
+def test_an_application_property_named_cc_does_not_stop_a_link(here, there, link):
+    there.queue("out", "amq.fanout")
+    if link == "federation":
+        there.upstream("u", here.uri())
+        there.policy(r"^amq\.fanout$")
+        there.await_links(1)
+    else:
+        here.queue("in", "amq.fanout")
+        here.shovel("s", **here.side("src", "local", "in"), **to_exchange(there, link, "amq.fanout"))
+    with session(here) as client:
+        message = amqp10.message(b"m", application_properties={"CC": "boss@example.com"})
+        client.publish(client.sender("/exchanges/amq.fanout"), message)
+    wait_until(lambda: there.ready("out") or [k for k in here.api.get("links") if k["state"] == "down"])
+    assert there.ready("out") == 1
+
+
 # ---- a deleted author ----
 
 

@@ -222,8 +222,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (!ends) {
         budget_init(&budget);
         connection_set_init(&connections, &budget, __wrap_session_service_config(NULL)->clock);
-        ends = link_ends_create(
-            &(struct link_ends_config){.connections = &connections, .message_bytes_max = 1 << 20, .connect = connect_script});
+        ends = link_ends_create(&(struct link_ends_config){
+            .connections = &connections, .message_bytes_max = 1 << 20, .connect = connect_script});
     }
     if (size == 0) {
         return 0;

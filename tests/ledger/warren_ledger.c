@@ -89,7 +89,7 @@ static void client_add(enum role role, int node, int queue)
     if (role != ROLE_PUBLISHER) {
         c->consumer = ledger.consumers_count++;
     }
-    snprintf(c->name, sizeof(c->name), "%s %s %s", roles[role], ledger.nodes[node].name,
+    snprintf(c->name, sizeof(c->name), "%.12s %.30s %.30s", roles[role], ledger.nodes[node].name,
              queue == TO_ALL_QUEUES ? "all" : ledger.queues[queue].name);
 }
 

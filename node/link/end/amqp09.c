@@ -402,8 +402,10 @@ static void before_write(struct end_socket *s)
 
 static void *start(struct link_end *end)
 {
-    static const struct socket_wire WIRE = {
-        .frame_size = frame_size, .frame = take_frame, .before_write = before_write, .put_heartbeat = amqp_frame_heartbeat};
+    static const struct socket_wire WIRE = {.frame_size = frame_size,
+                                            .frame = take_frame,
+                                            .before_write = before_write,
+                                            .put_heartbeat = amqp_frame_heartbeat};
     struct amqp09_end *a = mem_zalloc(sizeof(*a));
     a->end = end;
     end_socket_start(&a->socket, end, &WIRE);

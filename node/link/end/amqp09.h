@@ -29,9 +29,9 @@ struct amqp09_end {
     // The message that is arriving on the data channel.
     enum content_step step;
     bool is_return, is_redelivered;
-    struct buf head;  // Its exchange, routing key and properties.
+    struct buf head;     // Its exchange, routing key and properties.
     uint64_t body_left;  // The bytes that are still to come.
-    struct buf body;         // Unless it fits one frame.
+    struct buf body;     // Unless it fits one frame.
 
     uint64_t tag_base;  // Deliveries on earlier incarnations of the data channel.
     // Settled deliveries that the peer has not been told of. `last` is 0 if there are none.

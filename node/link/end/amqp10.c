@@ -26,7 +26,8 @@ void amqp10_end_move(struct amqp10_end *a, enum amqp10_step next)
 
 static void move_receiver(struct amqp10_end *a, enum amqp10_receiver_state next)
 {
-    static const uint32_t MOVES[] = {[RECEIVER_IDLE] = MOVE_TO(RECEIVER_RECEIVING) | MOVE_TO(RECEIVER_DETACHING),
+    static const uint32_t MOVES[] = {[RECEIVER_IDLE] =
+                                         MOVE_TO(RECEIVER_RECEIVING) | MOVE_TO(RECEIVER_DETACHING),
                                      [RECEIVER_RECEIVING] = MOVE_TO(RECEIVER_IDLE),
                                      [RECEIVER_DETACHING] = MOVE_TO(RECEIVER_IDLE)};
     assert(move_is_allowed(MOVES, a->receiver_state, next));
@@ -146,7 +147,8 @@ static void on_open(struct amqp10_end *a, const struct amqp10_composite *open)
         end_fail(a->end, 0, "the other side allows only frames of %u bytes", frame_max);
     }
     a->frame_max = frame_max < SOCKET_FRAME_MAX ? frame_max : SOCKET_FRAME_MAX;
-    connection_set_heartbeats(&a->socket.conn, peer_idle_ms == 0 ? 0 : max_u32(peer_idle_ms / 2, HEARTBEAT_MIN_MS), a->idle_ms);
+    connection_set_heartbeats(
+        &a->socket.conn, peer_idle_ms == 0 ? 0 : max_u32(peer_idle_ms / 2, HEARTBEAT_MIN_MS), a->idle_ms);
     const struct amqp10_value name = amqp10_find(&open->fields[OPEN_PEER_PROPERTIES], "cluster_name");
     end_describe_peer(a->end, name.type == AMQP10_STRING ? name.bytes : span_str(""), span_str(""));
     amqp10_end_move(a, AWAIT_BEGIN);
@@ -381,7 +383,8 @@ static bool take_frame(struct end_socket *s, struct span frame)
     struct amqp10_frame f;
     if (awaits_header(a)) {
         take_header(a, frame);
-    } else if (amqp10_frame_read(frame, SOCKET_FRAME_MAX, &f) != RC_OK || f.is_sasl != (a->step < AWAIT_HEADER)) {
+    } else if (amqp10_frame_read(frame, SOCKET_FRAME_MAX, &f) != RC_OK ||
+               f.is_sasl != (a->step < AWAIT_HEADER)) {
         end_fail(a->end, 0, "the other side sent a frame that does not decode");
     } else if (f.is_sasl) {
         on_sasl(a, frame);
@@ -400,8 +403,10 @@ static void before_write(struct end_socket *s)
 
 static void *start(struct link_end *end)
 {
-    static const struct socket_wire WIRE = {
-        .frame_size = frame_size, .frame = take_frame, .before_write = before_write, .put_heartbeat = amqp10_put_empty_frame};
+    static const struct socket_wire WIRE = {.frame_size = frame_size,
+                                            .frame = take_frame,
+                                            .before_write = before_write,
+                                            .put_heartbeat = amqp10_put_empty_frame};
     struct amqp10_end *a = mem_zalloc(sizeof(*a));
     a->end = end;
     a->receiver.handle = 1;

@@ -20,7 +20,7 @@ enum amqp10_step {
 };
 
 enum amqp10_receiver_state {
-    RECEIVER_IDLE,       // It is given no credit.
+    RECEIVER_IDLE,  // It is given no credit.
     RECEIVER_RECEIVING,
     RECEIVER_DETACHING,  // The peer's detach must come before the next receiver is attached.
 };

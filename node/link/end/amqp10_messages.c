@@ -242,7 +242,8 @@ static void put_transfers(struct amqp10_end *a, struct span message, uint64_t nu
         if (is_held) {
             buf_u8(&a->held, at == 0);
         }
-        struct amqp10_writer w = amqp10_frame_begin(is_held ? &a->held : &a->socket.conn.out, 0, AMQP10_TRANSFER);
+        struct amqp10_writer w =
+            amqp10_frame_begin(is_held ? &a->held : &a->socket.conn.out, 0, AMQP10_TRANSFER);
         amqp10_add_number(&w, AMQP10_UINT, a->sender.handle);
         amqp10_add_number(&w, AMQP10_UINT, (uint32_t)(number - 1));
         amqp10_put(amqp10_field(&w), amqp10_bytes(AMQP10_BINARY, span_of(&number, sizeof(number))));

@@ -55,7 +55,7 @@ enum end_state {
     END_UNCONNECTED,  // The next URI is to be tried. `error` says why the one before has failed.
     END_OPENING,
     END_OPEN,
-    END_CLOSING,      // The owner has closed the end, all requests are answered, and the driver has been told.
+    END_CLOSING,  // The owner has closed the end, all requests are answered, and the driver has been told.
     END_UNREACHABLE,  // No URI has led to a connection.
     END_BROKEN,       // The connection has ended.
 };

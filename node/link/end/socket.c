@@ -237,7 +237,8 @@ uint64_t end_socket_run(struct end_socket *s, uint64_t now_ns)
     }
     if (is_polled(s)) {
         socket_watch(s, s->transport.fd,
-                     (c->is_reading ? UV_READABLE : 0) | (connection_output_waiting(c) > 0 ? UV_WRITABLE : 0));
+                     (c->is_reading ? UV_READABLE : 0) |
+                         (connection_output_waiting(c) > 0 ? UV_WRITABLE : 0));
     }
     return has_input_without_poll(s) ? now_ns : connection_deadline(c);
 }

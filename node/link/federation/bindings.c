@@ -165,7 +165,7 @@ static void step(struct exchange_link *x)
 void bindings_advance(struct exchange_link *x)
 {
     struct upstream_bindings *b = &x->bindings;
-    if (x->forwarder.is_finishing) {
+    if (x->forwarder.state == FORWARDER_FINISHING) {
         return;
     }
     if (b->stage == PASS_NONE && forwarder_now(&x->forwarder) >= bindings_next(b)) {

@@ -110,6 +110,9 @@ static bool prepare(struct forwarder *f, const struct link_delivery *d, struct l
     table_put_string(&f->scratch, "cluster-name", peer->cluster_name);
     table_put_string(&f->scratch, "vhost", peer->vhost);
     link_edit_prepend(&f->edit, FEDERATION_RECEIVED_FROM, buf_span(&f->scratch));
+    if (link_has_false_routing_keys(&d->message)) {
+        link_edit_drop_routing_keys(&f->edit);
+    }
     out->exchange = f->link->id.name;
     out->may_be_returning = link_returns_to_death(out);
     return true;

@@ -1,14 +1,34 @@
 // SPDX-License-Identifier: Apache-2.0
 // Carries messages from the upstream to the downstream (forwarder.h).
 #include "node/link/federation/forwarder.h"
+#include "node/base/minmax.h"
+#include "node/base/units.h"
 
-enum {
-    REFUSED_PAUSE_MS = 1000,
-    // RabbitMQ closes a connection that is not read for 30 s, and counts its deliveries as failed. So a
-    // remote upstream is read on while the downstream takes nothing. The prefetch count bounds what comes.
-    IGNORE_AFTER_MS = 10000,
-    SHORT_STRING_MAX = 255,
-};
+enum { REFUSED_PAUSE_MS = 1000, SHORT_STRING_MAX = 255 };
+
+static void check_invariants(const struct forwarder *f)
+{
+    assert(f->state != FORWARDER_OPEN || f->opening == 0);
+    assert(f->opening == 0 || f->consumer == CONSUMER_NONE);
+    assert(f->to || f->consumer == CONSUMER_NONE);
+    assert(map_count(&f->unconfirmed) == 0 || f->upstream.ack_mode == UPSTREAM_ON_CONFIRM);
+    assert(f->first_ignored == 0 || f->blockage.state == BLOCKAGE_IGNORING);
+}
+
+static void move(struct forwarder *f, enum forwarder_state next)
+{
+    assert(next > f->state);
+    f->state = next;
+    check_invariants(f);
+}
+
+static void move_consumer(struct forwarder *f, enum consumer_state next)
+{
+    assert(next == (f->consumer == CONSUMER_CANCELLING ? CONSUMER_NONE : f->consumer + 1));
+    assert(next != CONSUMER_STARTING || f->state == FORWARDER_OPEN);
+    f->consumer = next;
+    check_invariants(f);
+}
 
 uint64_t forwarder_now(const struct forwarder *f)
 {
@@ -17,8 +37,7 @@ uint64_t forwarder_now(const struct forwarder *f)
 
 static void set_timer(struct forwarder *f)
 {
-    const uint64_t own_ns = f->ignore_at_ns < f->resume_at_ns ? f->ignore_at_ns : f->resume_at_ns;
-    link_wake_at(f->link, f->wake_at_ns < own_ns ? f->wake_at_ns : own_ns);
+    link_wake_at(f->link, min_u64(f->wake_at_ns, min_u64(f->resume_at_ns, blockage_next(&f->blockage))));
 }
 
 void forwarder_wake_at(struct forwarder *f, uint64_t at_ns)
@@ -43,8 +62,7 @@ static void stop_ignoring(struct forwarder *f)
         link_end_settle(f->from, f->first_ignored, UINT64_MAX, LINK_REQUEUE);
     }
     f->first_ignored = 0;
-    f->is_ignoring = false;
-    f->ignore_at_ns = UINT64_MAX;
+    blockage_end(&f->blockage);
 }
 
 static void follow_pressure(struct forwarder *f)
@@ -55,17 +73,20 @@ static void follow_pressure(struct forwarder *f)
     const bool is_writable = link_end_pressure(f->to) == LINK_WRITABLE;
     if (is_writable) {
         stop_ignoring(f);
-    } else if (!f->is_ignoring && f->ignore_at_ns == UINT64_MAX && f->upstream.ack_mode != UPSTREAM_NO_ACK &&
-               !link_end_peer(f->from)->is_local) {
-        f->ignore_at_ns = forwarder_now(f) + IGNORE_AFTER_MS * 1000000ull;
+    }
+    const bool may_ignore =
+        !is_writable && f->upstream.ack_mode != UPSTREAM_NO_ACK && !link_end_peer(f->from)->is_local;
+    if (may_ignore || f->blockage.state == BLOCKAGE_PAUSED) {
+        blockage_update(&f->blockage, may_ignore, forwarder_now(f));
         set_timer(f);
     }
-    link_end_pause(f->from, !f->is_ignoring && (f->resume_at_ns != UINT64_MAX || !is_writable));
+    const bool must_wait = f->resume_at_ns != UINT64_MAX || !is_writable;
+    link_end_pause(f->from, must_wait && f->blockage.state != BLOCKAGE_IGNORING);
 }
 
 static void finish_if_settled(struct forwarder *f)
 {
-    if (f->is_finishing && f->consumer == CONSUMER_NONE && map_count(&f->unconfirmed) == 0) {
+    if (f->state == FORWARDER_FINISHING && f->consumer == CONSUMER_NONE && map_count(&f->unconfirmed) == 0) {
         link_finished(f->link);
     }
 }
@@ -73,7 +94,7 @@ static void finish_if_settled(struct forwarder *f)
 static void on_deliver(void *ctx, struct link_end *end, const struct link_delivery *d)
 {
     struct forwarder *f = ctx;
-    if (f->is_ignoring) {
+    if (f->blockage.state == BLOCKAGE_IGNORING) {
         f->first_ignored = f->first_ignored != 0 ? f->first_ignored : d->tag;
         return;
     }
@@ -108,7 +129,7 @@ static void note_refusal(struct forwarder *f, enum link_outcome outcome)
                               ? "a downstream queue refuses messages, as a full one does; they stay upstream"
                               : "the downstream queue does not exist; its messages stay upstream");
     if (f->resume_at_ns == UINT64_MAX) {
-        f->resume_at_ns = forwarder_now(f) + REFUSED_PAUSE_MS * 1000000ull;
+        f->resume_at_ns = forwarder_now(f) + REFUSED_PAUSE_MS * NS_PER_MS;
         set_timer(f);
         follow_pressure(f);
     }
@@ -146,14 +167,12 @@ void forwarder_wake(struct link *l)
         f->resume_at_ns = UINT64_MAX;
         follow_pressure(f);
     }
-    if (now >= f->ignore_at_ns) {
-        f->ignore_at_ns = UINT64_MAX;
-        f->is_ignoring = true;
+    if (now >= blockage_next(&f->blockage)) {
         follow_pressure(f);
     }
     if (now >= f->wake_at_ns) {
         f->wake_at_ns = UINT64_MAX;
-        if (!f->is_finishing) {
+        if (f->state != FORWARDER_FINISHING) {
             f->ops->wake(f);
         }
     }
@@ -172,6 +191,14 @@ static void put_consumer_tag(struct buf *to, const struct upstream *u, const str
     }
 }
 
+static void wind_down(struct forwarder *f)
+{
+    if (f->consumer == CONSUMER_ACTIVE) {
+        forwarder_cancel(f);
+    }
+    finish_if_settled(f);
+}
+
 static void on_consumer_answer(void *ctx, struct link_end *end, const struct link_answer *answer)
 {
     (void)end;
@@ -180,9 +207,9 @@ static void on_consumer_answer(void *ctx, struct link_end *end, const struct lin
     if (!forwarder_succeeded(f, answer, has_started ? "start the consumer" : "cancel the consumer")) {
         return;
     }
-    f->consumer = has_started ? CONSUMER_ACTIVE : CONSUMER_NONE;
-    if (f->is_finishing) {
-        forwarder_finish(f->link);
+    move_consumer(f, has_started ? CONSUMER_ACTIVE : CONSUMER_NONE);
+    if (f->state == FORWARDER_FINISHING) {
+        wind_down(f);
     } else if (f->ops->consumer_changed) {
         f->ops->consumer_changed(f);
     }
@@ -190,8 +217,7 @@ static void on_consumer_answer(void *ctx, struct link_end *end, const struct lin
 
 void forwarder_consume(struct forwarder *f, struct span queue, struct span arguments)
 {
-    assert(f->consumer == CONSUMER_NONE);
-    if (f->is_finishing) {
+    if (f->state == FORWARDER_FINISHING) {
         return;
     }
     struct buf tag = {0};
@@ -203,26 +229,22 @@ void forwarder_consume(struct forwarder *f, struct span queue, struct span argum
                                          .arguments = arguments,
                                          .prefetch = is_no_ack ? 0 : f->upstream.prefetch,
                                          .is_no_ack = is_no_ack};
-    f->consumer = CONSUMER_STARTING;
+    move_consumer(f, CONSUMER_STARTING);
     link_end_request(f->from, &request, on_consumer_answer, f);
     buf_deinit(&tag);
 }
 
 void forwarder_cancel(struct forwarder *f)
 {
-    assert(f->consumer == CONSUMER_ACTIVE);
-    f->consumer = CONSUMER_CANCELLING;
+    move_consumer(f, CONSUMER_CANCELLING);
     link_end_request(f->from, &(struct link_request){.action = LINK_CANCEL}, on_consumer_answer, f);
 }
 
 void forwarder_finish(struct link *l)
 {
     struct forwarder *f = l->run;
-    f->is_finishing = true;
-    if (f->consumer == CONSUMER_ACTIVE) {
-        forwarder_cancel(f);
-    }
-    finish_if_settled(f);
+    move(f, FORWARDER_FINISHING);
+    wind_down(f);
 }
 
 // ---- the ends ----
@@ -231,7 +253,8 @@ static void on_opened(void *ctx, struct link_end *end)
 {
     (void)end;
     struct forwarder *f = ctx;
-    if (--f->opening == 0 && !f->is_finishing) {
+    if (--f->opening == 0 && f->state == FORWARDER_OPENING) {
+        move(f, FORWARDER_OPEN);
         if (f->to) {
             follow_pressure(f);
         }
@@ -264,7 +287,7 @@ void forwarder_start(struct forwarder *f, struct link *l, const struct forwarder
     f->link = l;
     f->ops = ops;
     f->opening = has_downstream ? 2 : 1;
-    f->resume_at_ns = f->ignore_at_ns = f->wake_at_ns = UINT64_MAX;
+    f->resume_at_ns = f->wake_at_ns = UINT64_MAX;
     map_init_u64(&f->unconfirmed);
     upstream_read(l->definition, &l->id, ops->source_key, &f->upstream);
     if (has_downstream && upstream_is_misused(l->context->broker, l->definition)) {

@@ -6,6 +6,7 @@
 #pragma once
 #include "node/base/map.h"
 #include "node/broker/exchange_federation.h"
+#include "node/link/blockage.h"
 #include "node/link/federation/upstream.h"
 #include "node/link/headers.h"
 
@@ -25,6 +26,13 @@ struct forwarder_ops {
     void (*wake)(struct forwarder *f);
 };
 
+enum forwarder_state {
+    FORWARDER_OPENING,
+    FORWARDER_OPEN,
+    FORWARDER_FINISHING,  // It must not start a consumer or new requests.
+};
+
+// Each state leads to the next, and the last to the first.
 enum consumer_state { CONSUMER_NONE, CONSUMER_STARTING, CONSUMER_ACTIVE, CONSUMER_CANCELLING };
 
 struct forwarder {
@@ -32,14 +40,13 @@ struct forwarder {
     const struct forwarder_ops *ops;
     struct upstream upstream;
     struct link_end *from, *to;  // `to` is NULL in a link that is being retired.
-    uint32_t opening;            // Ends that are not open yet.
+    enum forwarder_state state;
+    uint32_t opening;  // Ends that are not open yet.
     enum consumer_state consumer;
-    bool is_finishing;       // It must not start a consumer or new requests.
     struct map unconfirmed;  // The number of a publish -> the tag of its delivery, in the pointer.
     uint64_t resume_at_ns;   // After the downstream has refused a message. UINT64_MAX otherwise.
-    uint64_t ignore_at_ns;   // While the downstream takes nothing. UINT64_MAX otherwise.
-    bool is_ignoring;        // That time has come, so deliveries are read and stay unsettled.
-    uint64_t first_ignored;  // The tag of the first of them, or 0.
+    struct blockage blockage;
+    uint64_t first_ignored;  // The tag of the first delivery that was ignored during a blockage, or 0.
     uint64_t wake_at_ns;
     struct link_edit edit;
     struct buf scratch;

@@ -4,15 +4,13 @@
 // A delivery is published inside its callback, and the source is paused whenever the next one could not be,
 // so the shovel keeps no message. One that the destination refuses stays unsettled at the source. After a
 // backoff the shovel lets its publishes drain, and then has all that are unsettled delivered again.
+#include "node/base/backoff.h"
 #include "node/base/minmax.h"
 #include "node/link/shovel/run.h"
 
 enum {
     RETRY_FIRST_MS = 100,
     RETRY_MAX_MS = 5000,
-    // RabbitMQ closes a connection that is not read for 30 s, and counts its deliveries as failed. So a
-    // remote source is read on while the destination takes nothing. The prefetch count bounds what comes.
-    IGNORE_AFTER_MS = 10000,
     SAVE_MS = 100,
     EMPTY_CHECKS = 3,  // A source that is empty so often in a row has given its messages to somebody else.
 };
@@ -23,19 +21,6 @@ static const uint64_t ARRIVED = 0, FAILED = UINT64_MAX;
 static bool has_offsets(const struct shovel *s)
 {
     return s->source_kind == SOURCE_LOG || s->source_kind == SOURCE_PROBED;
-}
-
-void shovel_arm(struct shovel *s)
-{
-    link_wake_at(
-        s->link,
-        min_u64(min_u64(min_u64(s->retry_at, s->ignore_at), min_u64(s->save_at, s->check_at)), s->delete_at));
-}
-
-static void set_timer(struct shovel *s, uint64_t *which, uint64_t at_ns)
-{
-    *which = at_ns;
-    shovel_arm(s);
 }
 
 // ---- the saved state ----
@@ -69,8 +54,8 @@ void shovel_save(struct shovel *s)
 
 static void save_soon(struct shovel *s)
 {
-    if (s->save_at == UINT64_MAX && (has_offsets(s) || s->remaining >= 0)) {
-        set_timer(s, &s->save_at, shovel_after(s, SAVE_MS));
+    if (s->due_ns[TIMER_SAVE] == UINT64_MAX && (has_offsets(s) || s->remaining >= 0)) {
+        shovel_set_timer(s, TIMER_SAVE, SAVE_MS);
     }
 }
 
@@ -94,17 +79,18 @@ static void on_cancelled(void *ctx, struct link_end *end, const struct link_answ
     struct shovel *s = ctx;
     (void)a;
     link_end_settle(end, 1, UINT64_MAX, LINK_REQUEUE);
-    if (!s->is_over) {
+    if (s->state == SHOVEL_REWINDING) {
         shovel_consume(s);
     }
 }
 
 static void retry(struct shovel *s)
 {
-    s->is_retry_due = s->has_failures = s->is_ignoring = false;
+    s->retry = RETRY_NONE;
+    blockage_end(&s->blockage);
     if (s->retry_ms > 0) {
-        s->retry_ms = (uint32_t)min_u64(2 * (uint64_t)s->retry_ms, RETRY_MAX_MS);
-        set_timer(s, &s->retry_at, shovel_after(s, s->retry_ms));
+        s->retry_ms = (uint32_t)backoff_next(s->retry_ms, RETRY_FIRST_MS, RETRY_MAX_MS);
+        shovel_set_timer(s, TIMER_RETRY, s->retry_ms);
     }
     if (s->source_kind != SOURCE_LOG) {
         link_end_settle(s->source, 1, UINT64_MAX, LINK_REQUEUE);
@@ -118,7 +104,8 @@ static void retry(struct shovel *s)
     }
     p->retried = p->failed;
     p->failed = emptied;
-    p->is_retrying = s->is_rewinding = true;
+    p->is_retrying = true;
+    shovel_move(s, SHOVEL_REWINDING);
     link_end_request(s->source, &(struct link_request){.action = LINK_CANCEL}, on_cancelled, s);
 }
 
@@ -126,54 +113,72 @@ static void retry(struct shovel *s)
 static bool is_held_by_failure(const struct shovel *s)
 {
     const struct shovel_position *p = &s->position;
-    return s->source_kind == SOURCE_LOG && (s->has_failures || p->is_retrying) && p->read >= p->next;
+    return s->source_kind == SOURCE_LOG && (s->retry != RETRY_NONE || p->is_retrying) && p->read >= p->next;
+}
+
+static bool ignores_deliveries(const struct shovel *s)
+{
+    return s->state == SHOVEL_REWINDING || s->blockage.state == BLOCKAGE_IGNORING;
 }
 
 static bool must_pause(const struct shovel *s, enum link_pressure pressure)
 {
-    if (s->is_rewinding || s->is_ignoring) {
+    if (ignores_deliveries(s)) {
         return false;
     }
-    return pressure != LINK_WRITABLE || s->is_over || s->is_finishing || s->is_expired || s->is_retry_due ||
-           s->source_kind == SOURCE_PROBED || is_held_by_failure(s) ||
+    return pressure != LINK_WRITABLE || s->state == SHOVEL_OVER || s->ending != ENDING_NONE ||
+           s->retry == RETRY_DUE || s->source_kind == SOURCE_PROBED || is_held_by_failure(s) ||
            (s->remaining >= 0 && s->unconfirmed >= (uint64_t)s->remaining);
 }
 
+// A source of AMQP 1.0 is paused by its credit, and one without acknowledgements cannot requeue.
 static void watch_blockage(struct shovel *s, enum link_pressure pressure)
 {
     const bool is_blocked = pressure != LINK_WRITABLE;
-    const bool may_ignore =
-        is_blocked && !s->is_ignoring && s->has_read && s->definition.ack_mode != ACK_NEVER &&
-        s->definition.source.protocol != LINK_AMQP10 && !link_end_peer(s->source)->is_local;
-    if (may_ignore != (s->ignore_at != UINT64_MAX)) {
-        set_timer(s, &s->ignore_at, may_ignore ? shovel_after(s, IGNORE_AFTER_MS) : UINT64_MAX);
+    const bool may_ignore = is_blocked && s->has_read && s->definition.ack_mode != ACK_NEVER &&
+                            s->definition.source.protocol != LINK_AMQP10 &&
+                            !link_end_peer(s->source)->is_local;
+    if (may_ignore || s->blockage.state == BLOCKAGE_PAUSED) {
+        blockage_update(&s->blockage, may_ignore, shovel_now(s));
+        shovel_arm(s);
     }
-    s->is_retry_due |= s->is_ignoring && !is_blocked;
+    if (s->blockage.state == BLOCKAGE_IGNORING && !is_blocked) {
+        s->retry = RETRY_DUE;
+    }
+}
+
+// No publish waits for its confirm.
+static void on_drained(struct shovel *s, enum link_pressure pressure)
+{
+    if (s->state != SHOVEL_REWINDING && s->position.read >= s->position.next) {
+        s->position.is_retrying = false;
+    }
+    if (s->remaining == 0 || s->ending == ENDING_EXPIRY) {
+        shovel_move(s, SHOVEL_OVER);
+        link_complete(s->link);
+    } else if (s->ending == ENDING_FINISH) {
+        shovel_move(s, SHOVEL_OVER);
+        link_finished(s->link);
+    } else if (s->retry == RETRY_DUE && s->state == SHOVEL_CONSUMING && s->source_kind != SOURCE_PROBED &&
+               pressure != LINK_BLOCKED) {
+        retry(s);
+    }
 }
 
 void shovel_update(struct shovel *s)
 {
-    if (!s->is_running) {
+    if (s->ends_ready < 2) {
         return;
     }
+    shovel_check_invariants(s);
     const enum link_pressure pressure = link_end_pressure(s->destination);
-    if (s->awaits_destination && pressure != LINK_BLOCKED && !s->is_over) {
-        s->awaits_destination = false;
+    if (s->state == SHOVEL_WAITING && pressure != LINK_BLOCKED) {
+        shovel_move(s, SHOVEL_SUBSCRIBING);
         shovel_consume(s);
     }
     watch_blockage(s, pressure);
-    if (s->unconfirmed == 0 && !s->is_over) {
-        s->position.is_retrying &= s->is_rewinding || s->position.read < s->position.next;
-        if (s->remaining == 0 || s->is_expired) {
-            s->is_over = true;
-            link_complete(s->link);
-        } else if (s->is_finishing) {
-            s->is_over = true;
-            link_finished(s->link);
-        } else if (s->is_retry_due && !s->is_rewinding && s->source_kind != SOURCE_PROBED &&
-                   pressure != LINK_BLOCKED) {
-            retry(s);
-        }
+    if (s->unconfirmed == 0 && s->state != SHOVEL_OVER) {
+        on_drained(s, pressure);
     }
     link_end_pause(s->source, must_pause(s, pressure));
 }
@@ -196,14 +201,16 @@ static void report_stall(struct shovel *s, enum link_outcome outcome)
 
 static void note_failure(struct shovel *s, enum link_outcome outcome)
 {
-    if (s->retry_ms == 0) {
-        s->retry_ms = RETRY_FIRST_MS;
-        set_timer(s, &s->retry_at, shovel_after(s, s->retry_ms));
-    }
-    if (!s->has_failures) {
+    if (s->retry == RETRY_NONE || s->retry_ms == 0) {
         report_stall(s, outcome);
     }
-    s->has_failures = true;
+    if (s->retry_ms == 0) {
+        s->retry_ms = RETRY_FIRST_MS;
+        shovel_set_timer(s, TIMER_RETRY, s->retry_ms);
+    }
+    if (s->retry == RETRY_NONE) {
+        s->retry = RETRY_BACKING_OFF;
+    }
 }
 
 // ---- deliveries ----
@@ -271,7 +278,7 @@ static void forward(struct shovel *s, const struct link_delivery *d, uint64_t of
 void shovel_on_deliver(void *ctx, struct link_end *end, const struct link_delivery *d)
 {
     struct shovel *s = ctx;
-    if (s->is_rewinding || s->is_ignoring) {
+    if (ignores_deliveries(s) || s->state == SHOVEL_OVER) {
         return;
     }
     if (s->source_kind == SOURCE_UNKNOWN) {
@@ -375,27 +382,20 @@ static void on_length(void *ctx, struct link_end *end, const struct link_answer 
     struct shovel *s = ctx;
     (void)end;
     const bool is_idle = s->unconfirmed == 0 && s->retry_ms == 0 && s->forwarded == s->forwarded_at_check &&
-                         link_end_pressure(s->destination) == LINK_WRITABLE && !s->is_ignoring;
+                         link_end_pressure(s->destination) == LINK_WRITABLE && !ignores_deliveries(s);
     s->empty_checks = is_idle && a->code == 0 && a->messages == 0 ? s->empty_checks + 1 : 0;
     s->forwarded_at_check = s->forwarded;
     s->remaining = s->empty_checks >= EMPTY_CHECKS ? 0 : s->remaining;
-    set_timer(s, &s->check_at, shovel_after(s, SHOVEL_CHECK_MS));
+    shovel_set_timer(s, TIMER_LENGTH, SHOVEL_CHECK_MS);
     shovel_update(s);
-}
-
-static bool has_come(uint64_t *at_ns, uint64_t now_ns)
-{
-    const bool is_due = now_ns >= *at_ns;
-    *at_ns = is_due ? UINT64_MAX : *at_ns;
-    return is_due;
 }
 
 static void on_retry_time(struct shovel *s)
 {
-    if (s->has_failures) {
-        s->is_retry_due = true;
+    if (s->retry != RETRY_NONE) {
+        s->retry = RETRY_DUE;
     } else if (s->position.is_retrying) {
-        s->retry_at = shovel_after(s, s->retry_ms);
+        shovel_set_timer(s, TIMER_RETRY, s->retry_ms);
     } else {
         s->retry_ms = 0;
         link_moved(s->link, s->unreported);
@@ -403,40 +403,47 @@ static void on_retry_time(struct shovel *s)
     }
 }
 
+static void on_expiry(struct shovel *s)
+{
+    if (s->ending == ENDING_EXPIRY) {  // The last confirms have not come.
+        shovel_move(s, SHOVEL_OVER);
+        link_complete(s->link);
+    } else {
+        s->ending = ENDING_EXPIRY;
+        shovel_set_timer(s, TIMER_EXPIRY, LINK_FINISH_MS);
+    }
+}
+
 void shovel_wake(struct link *l)
 {
     struct shovel *s = l->run;
-    const uint64_t now_ns = shovel_after(s, 0);
-    if (has_come(&s->save_at, now_ns)) {
+    if (shovel_take_timer(s, TIMER_SAVE)) {
         shovel_save(s);
     }
-    if (has_come(&s->retry_at, now_ns)) {
+    if (shovel_take_timer(s, TIMER_RETRY)) {
         on_retry_time(s);
     }
-    s->is_ignoring |= has_come(&s->ignore_at, now_ns);
-    if (has_come(&s->check_at, now_ns)) {
+    if (shovel_take_timer(s, TIMER_LENGTH)) {
         link_end_request(s->source,
                          &(struct link_request){
                              .action = LINK_QUEUE_DECLARE, .name = buf_span(&s->queue), .is_passive = true},
                          on_length, s);
     }
-    if (has_come(&s->delete_at, now_ns)) {
-        if (s->is_expired) {
-            link_complete(l);  // The last confirms have not come.
-        }
-        s->is_expired = true;
-        s->delete_at = shovel_after(s, LINK_FINISH_MS);
+    if (shovel_take_timer(s, TIMER_EXPIRY)) {
+        on_expiry(s);
     }
-    shovel_arm(s);
     shovel_update(s);
+    shovel_arm(s);
 }
 
 void shovel_finish(struct link *l)
 {
     struct shovel *s = l->run;
-    s->is_finishing = true;
-    if (!s->is_running || s->is_over) {
-        s->is_over = true;
+    if (s->ending == ENDING_NONE) {
+        s->ending = ENDING_FINISH;
+    }
+    if (s->state == SHOVEL_OPENING || s->state == SHOVEL_OVER) {
+        shovel_move(s, SHOVEL_OVER);
         link_finished(l);
     }
     shovel_update(s);
@@ -451,7 +458,7 @@ static json_t *json_remaining(const struct shovel *s, uint64_t less)
 
 void shovel_describe(const struct shovel *s, json_t *row)
 {
-    if (!s->is_running) {
+    if (!s->has_run) {
         return;
     }
     static const char *const STATUS[] = {

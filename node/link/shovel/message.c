@@ -85,6 +85,12 @@ static bool has_fixed_key(const struct shovel_side *to)
     return to->queue || to->key || to->address;
 }
 
+static bool drops_routing_keys(const struct shovel *s, const struct link_message *m)
+{
+    return link_has_routing_keys(message_headers_of(m->header)) &&
+           (has_fixed_key(&s->definition.destination) || link_has_false_routing_keys(m));
+}
+
 static struct span edit_header(struct shovel *s, const struct link_message *m, uint64_t offset)
 {
     const struct shovel_definition *d = &s->definition;
@@ -106,7 +112,7 @@ static struct span edit_header(struct shovel *s, const struct link_message *m, u
                       uses_annotations(s) ? "x-opt-shovelled-timestamp" : "x-shovelled-timestamp",
                       uses_annotations(s) ? now_ms : now_ms / 1000);
     }
-    if (has_fixed_key(&d->destination)) {
+    if (drops_routing_keys(s, m)) {
         link_edit_drop_routing_keys(e);
     }
     return link_edit_end(e);
@@ -146,7 +152,7 @@ struct link_message shovel_rewrite(struct shovel *s, const struct link_message *
         out.routing_key = to->key ? span_str(to->key) : m->routing_key;
     }
     if (d->stamp != STAMP_NO_ID || d->properties.flags != 0 || d->adds_forward_headers || d->adds_timestamp ||
-        (has_fixed_key(to) && link_has_routing_keys(message_headers_of(m->header)))) {
+        drops_routing_keys(s, m)) {
         out.header = edit_header(s, m, offset);
     }
     if (message_encoding_of(out.header) != MESSAGE_AMQP09) {

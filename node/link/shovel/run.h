@@ -2,6 +2,7 @@
 // The state of a running shovel. For the files of node/link/shovel only.
 #pragma once
 #include "node/base/units.h"
+#include "node/link/blockage.h"
 #include "node/link/headers.h"
 #include "node/link/numbers.h"
 #include "node/link/shovel/definition.h"
@@ -24,18 +25,47 @@ struct shovel_position {
     bool is_retrying;           // That has not ended yet.
 };
 
+enum shovel_state {
+    SHOVEL_OPENING,  // The ends are being opened, and their queues declared.
+    SHOVEL_WAITING,  // The destination was blocked then. The shovel counts as running, but does not consume.
+    SHOVEL_SUBSCRIBING,  // Its first consumer is being started.
+    SHOVEL_CONSUMING,
+    SHOVEL_REWINDING,  // The consumer of a stream is being replaced, and its deliveries are ignored.
+    SHOVEL_OVER,       // It has failed, finished or completed, and waits to be stopped.
+};
+
+// Why a shovel takes no more messages, and only waits for its confirms. This only moves down the list.
+enum shovel_ending {
+    ENDING_NONE,
+    ENDING_FINISH,  // The link moves or changes.
+    ENDING_EXPIRY,  // src-delete-after-duration is over.
+};
+
+// Deliveries that have failed or were ignored stay unsettled until a retry.
+enum shovel_retry {
+    RETRY_NONE,
+    RETRY_BACKING_OFF,  // Until TIMER_RETRY.
+    RETRY_DUE,          // It follows when no publish waits for its confirm.
+};
+
+enum shovel_timer {
+    TIMER_RETRY,   // The end of the backoff, or of the time in which a retry must succeed.
+    TIMER_SAVE,    // The position and the count are saved.
+    TIMER_LENGTH,  // The source is asked whether it is empty.
+    TIMER_EXPIRY,  // src-delete-after-duration, and then the wait for the last confirms.
+    SHOVEL_TIMERS,
+};
+
 struct shovel {
     struct link *link;
     struct shovel_definition definition;
     struct link_end *source, *destination, *probe;
     struct buf queue;  // The source queue or address.
-    bool is_source_ready, is_destination_ready, is_running;
-    bool awaits_destination;  // It is blocked, so the shovel has not begun to consume.
-    bool is_rewinding;        // The consumer is being replaced, and its deliveries are ignored.
-    bool has_read;            // There has been a delivery.
-    bool is_finishing;        // It takes no more messages.
-    bool is_expired;          // Likewise, because src-delete-after-duration is over.
-    bool is_over;             // It has failed, finished or completed.
+    enum shovel_state state;
+    enum shovel_ending ending;
+    uint32_t ends_ready;  // Of the source and the destination.
+    bool has_run;         // link_running has been called.
+    bool has_read;        // There has been a delivery.
     enum source_kind source_kind;
     struct shovel_position position;
 
@@ -47,14 +77,12 @@ struct shovel {
     uint64_t forwarded, unreported;
     uint64_t unrouted;  // Of those forwarded, the ones that had no route.
 
-    // Deliveries that have failed or were ignored stay unsettled until a retry.
-    bool has_failures, is_retry_due;
-    bool is_ignoring;   // Deliveries are ignored until then.
+    enum shovel_retry retry;
+    struct blockage blockage;
     uint32_t retry_ms;  // The present backoff; 0 while all is well.
     uint32_t empty_checks;
     uint64_t forwarded_at_check;
-    // UINT64_MAX: not set.
-    uint64_t retry_at, ignore_at, save_at, check_at, delete_at;
+    uint64_t due_ns[SHOVEL_TIMERS];  // UINT64_MAX: not set.
 
     struct link_edit edit;
     struct buf forward_table, shown_name;
@@ -63,6 +91,15 @@ struct shovel {
     struct evp_md_ctx_st *digest;
     char id[32];
 };
+
+// state.c
+void shovel_move(struct shovel *s, enum shovel_state next);
+void shovel_check_invariants(const struct shovel *s);
+void shovel_set_timer(struct shovel *s, enum shovel_timer which, uint64_t after_ms);
+// Whether the timer's time has come. It is then no longer set.
+bool shovel_take_timer(struct shovel *s, enum shovel_timer which);
+// Sets the link's one timer to the earliest of the shovel's.
+void shovel_arm(struct shovel *s);
 
 // start.c
 void shovel_start(struct link *l);
@@ -78,8 +115,6 @@ void shovel_on_confirmed(void *ctx, struct link_end *end, uint64_t first, uint64
 // Pauses or resumes the source, and does whatever was waiting for the publishes to be confirmed.
 void shovel_update(struct shovel *s);
 void shovel_finish(struct link *l);
-// Sets the link's timer after one of the times has changed.
-void shovel_arm(struct shovel *s);
 void shovel_wake(struct link *l);
 void shovel_save(struct shovel *s);
 // The first offset that has not arrived. `position.is_known` must be set.
@@ -96,7 +131,7 @@ void shovel_rewrite_end(struct shovel *s);
 bool shovel_needs_route(const struct shovel *s, const struct link_message *published);
 void shovel_message_deinit(struct shovel *s);
 
-static inline uint64_t shovel_after(const struct shovel *s, uint64_t ms)
+static inline uint64_t shovel_now(const struct shovel *s)
 {
-    return clock_mono_ns(s->link->context->clock) + ms * NS_PER_MS;
+    return clock_mono_ns(s->link->context->clock);
 }

@@ -21,7 +21,7 @@ static const struct shovel_side *side_of(const struct shovel *s, const struct li
 
 void shovel_fail(struct shovel *s, const char *why)
 {
-    s->is_over = true;
+    shovel_move(s, SHOVEL_OVER);
     link_fail(s->link, "%s", why);
 }
 
@@ -61,16 +61,22 @@ static void begin_running(struct shovel *s)
     const struct shovel_definition *d = &s->definition;
     warn_if_unused(s, &d->source);
     warn_if_unused(s, &d->destination);
-    s->is_running = true;
-    s->check_at = d->deletes_after_length ? shovel_after(s, SHOVEL_CHECK_MS) : UINT64_MAX;
-    s->delete_at = d->delete_after_s > 0 ? shovel_after(s, d->delete_after_s * 1000) : UINT64_MAX;
-    shovel_arm(s);
+    s->has_run = true;
+    if (d->deletes_after_length) {
+        shovel_set_timer(s, TIMER_LENGTH, SHOVEL_CHECK_MS);
+    }
+    if (d->delete_after_s > 0) {
+        shovel_set_timer(s, TIMER_EXPIRY, d->delete_after_s * MS_PER_S);
+    }
     link_running(s->link);
 }
 
 static void on_consuming(void *ctx, struct link_end *end, const struct link_answer *a)
 {
     struct shovel *s = ctx;
+    if (s->state == SHOVEL_OVER) {
+        return;
+    }
     if (a->code == PRECONDITION_FAILED && s->position.is_known && !s->has_read) {
         s->position.is_known = false;  // A queue has taken the place of the stream.
         s->source_kind = SOURCE_UNKNOWN;
@@ -80,8 +86,8 @@ static void on_consuming(void *ctx, struct link_end *end, const struct link_answ
     if (is_refused(s, end, a)) {
         return;
     }
-    s->is_rewinding = false;
-    if (!s->is_running) {
+    shovel_move(s, SHOVEL_CONSUMING);
+    if (!s->has_run) {
         begin_running(s);
     }
     shovel_update(s);
@@ -111,19 +117,20 @@ void shovel_consume(struct shovel *s)
     buf_deinit(&arguments);
 }
 
-static void on_ready(struct shovel *s, const struct link_end *end)
+static void on_ready(struct shovel *s)
 {
-    *(end == s->source ? &s->is_source_ready : &s->is_destination_ready) = true;
-    if (!s->is_source_ready || !s->is_destination_ready || s->is_over) {
+    if (++s->ends_ready < 2 || s->state == SHOVEL_OVER) {
         return;
     }
     shovel_prepare_headers(s);
     if (s->remaining == 0) {
+        shovel_move(s, SHOVEL_OVER);
         link_complete(s->link);
     } else if (link_end_pressure(s->destination) == LINK_BLOCKED) {
-        s->awaits_destination = true;
+        shovel_move(s, SHOVEL_WAITING);
         begin_running(s);
     } else {
+        shovel_move(s, SHOVEL_SUBSCRIBING);
         shovel_consume(s);
     }
 }
@@ -133,7 +140,7 @@ static void on_ready(struct shovel *s, const struct link_end *end)
 static void on_checked(void *ctx, struct link_end *end, const struct link_answer *a)
 {
     if (!is_refused(ctx, end, a)) {
-        on_ready(ctx, end);
+        on_ready(ctx);
     }
 }
 
@@ -157,7 +164,7 @@ static void on_declared(void *ctx, struct link_end *end, const struct link_answe
                                                 .key = span_or_empty(side->key)},
                          on_checked, s);
     } else {
-        on_ready(s, end);
+        on_ready(s);
     }
 }
 
@@ -173,7 +180,7 @@ static void on_looked(void *ctx, struct link_end *end, const struct link_answer 
                                                 .arguments = buf_span(&side->queue_arguments)},
                          on_declared, s);
     } else if (a->code == ACCESS_REFUSED && end == s->destination && side->queue) {
-        on_ready(s, end);  // Publishing needs no permission on the queue.
+        on_ready(s);  // Publishing needs no permission on the queue.
     } else {
         on_declared(s, end, a);
     }
@@ -205,7 +212,7 @@ static void on_opened(void *ctx, struct link_end *end)
                                                 .arguments = buf_span(&s->definition.sections)},
                          on_checked, s);
     } else {
-        on_ready(s, end);
+        on_ready(s);
     }
 }
 
@@ -288,7 +295,9 @@ void shovel_start(struct link *l)
     struct shovel *s = l->run = mem_zalloc(sizeof(*s));
     s->link = l;
     s->remaining = -1;
-    s->retry_at = s->ignore_at = s->save_at = s->check_at = s->delete_at = UINT64_MAX;
+    for (enum shovel_timer which = 0; which < SHOVEL_TIMERS; which++) {
+        s->due_ns[which] = UINT64_MAX;
+    }
     struct buf why = {0};
     if (shovel_definition_read(l->definition, l->context->settings, &s->definition, &why)) {
         const struct shovel_side *source = &s->definition.source;
@@ -298,7 +307,7 @@ void shovel_start(struct link *l)
         s->source = open_end(s, source, &CALLBACKS);
         s->destination = open_end(s, &s->definition.destination, &CALLBACKS);
     } else {
-        s->is_over = true;
+        shovel_move(s, SHOVEL_OVER);
         link_fail(l, "its definition is not valid: %.*s", (int)why.len, (const char *)why.ptr);
     }
     buf_deinit(&why);
