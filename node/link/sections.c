@@ -55,37 +55,48 @@ static struct amqp10_value simple_value(const struct table_value *v)
 
 // ---- checking ----
 
-static const char *objection_to_property(struct span key, const struct table_value *v)
+static const struct property *property_named(struct span key)
 {
     for (size_t i = 0; i < PROPERTIES_COUNT; i++) {
-        const enum amqp10_type type = PROPERTIES[i].type;
-        if (!span_equal(key, span_str(PROPERTIES[i].name))) {
-            continue;
+        if (span_equal(key, span_str(PROPERTIES[i].name))) {
+            return &PROPERTIES[i];
         }
-        if (type == AMQP10_TIMESTAMP || type == AMQP10_UINT) {
-            const bool fits =
-                v->type == TABLE_I64 && v->i >= 0 && (type != AMQP10_UINT || v->i <= UINT32_MAX);
-            return fits ? NULL : "must be a whole number that is not negative and fits the property";
-        }
-        return v->type == TABLE_STRING ? NULL : "must be a text";
     }
-    return "is not a property of AMQP 1.0";
+    return NULL;
 }
 
-bool link_sections_check(struct span sections, struct buf *why)
+// The specification reserves all other names, and brokers refuse a message that has one.
+static bool is_annotation(struct span key)
+{
+    return span_starts_with(key, "x-");
+}
+
+// `property` is NULL for any other key.
+static const char *objection_to(const struct property *property, const struct table_value *v)
+{
+    if (!property) {
+        return simple_value(v).type == AMQP10_OTHER ? "must be a text, a number or a boolean" : NULL;
+    }
+    if (property->type == AMQP10_TIMESTAMP || property->type == AMQP10_UINT) {
+        const bool fits =
+            v->type == TABLE_I64 && v->i >= 0 && (property->type != AMQP10_UINT || v->i <= UINT32_MAX);
+        return fits ? NULL : "must be a whole number that is not negative and fits the property";
+    }
+    return v->type == TABLE_STRING ? NULL : "must be a text";
+}
+
+bool link_sections_check(struct span values, struct buf *why)
 {
     static const char *const NAMES[] = {"properties", "application-properties", "message-annotations"};
     for (size_t i = 0; i < sizeof(NAMES) / sizeof(NAMES[0]); i++) {
-        struct table_reader entries = table_reader_of(section_of(sections, NAMES[i]));
+        struct table_reader entries = table_reader_of(section_of(values, NAMES[i]));
         struct span key;
         struct table_value v;
         for (uint32_t count = 0; table_next(&entries, &key, &v); count++) {
-            const char *objection = count == KEYS_MAX ? "is one key more than the 64 allowed"
-                                    : i == 0          ? objection_to_property(key, &v)
-                                    : simple_value(&v).type == AMQP10_OTHER
-                                        ? "must be a text, a number or a boolean"
-                                    : i == 2 && !span_starts_with(key, "x-") ? "must begin with x-"
-                                                                             : NULL;
+            const char *objection = objection_to(i == 0 ? property_named(key) : NULL, &v);
+            if (count == KEYS_MAX) {
+                objection = "is one key more than the 64 allowed";
+            }
             if (objection) {
                 buf_printf(why, "'%s' in 'dest-%s' %s", escape_name(key).text, NAMES[i], objection);
                 return false;
@@ -93,6 +104,24 @@ bool link_sections_check(struct span sections, struct buf *why)
         }
     }
     return true;
+}
+
+bool link_sections_find_unused(struct span values, const char **section, struct span *key)
+{
+    struct table_value v;
+    *section = "properties";
+    for (struct table_reader r = table_reader_of(section_of(values, *section)); table_next(&r, key, &v);) {
+        if (!property_named(*key)) {
+            return true;
+        }
+    }
+    *section = "message-annotations";
+    for (struct table_reader r = table_reader_of(section_of(values, *section)); table_next(&r, key, &v);) {
+        if (!is_annotation(*key)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 // ---- from the properties of AMQP 0-9-1 (docs/conversion.md) ----
@@ -197,10 +226,13 @@ static void put_map(struct buf *to, enum amqp10_section section, const struct am
     struct table_reader entries = table_reader_of(added);
     struct span name;
     struct table_value v;
-    for (; table_next(&entries, &name, &v); count += 2) {
-        amqp10_put(to,
-                   amqp10_bytes(section == AMQP10_MESSAGE_ANNOTATIONS ? AMQP10_SYMBOL : AMQP10_STRING, name));
-        amqp10_put(to, simple_value(&v));
+    const bool are_annotations = section == AMQP10_MESSAGE_ANNOTATIONS;
+    while (table_next(&entries, &name, &v)) {
+        if (!are_annotations || is_annotation(name)) {
+            amqp10_put(to, amqp10_bytes(are_annotations ? AMQP10_SYMBOL : AMQP10_STRING, name));
+            amqp10_put(to, simple_value(&v));
+            count += 2;
+        }
     }
     for (struct amqp10_items items = amqp10_items_of(own);;) {
         struct amqp10_value key, value;

@@ -9,6 +9,9 @@
 
 // Checks the last three tables. Returns false, with the reason in `why`, if they cannot be set.
 MUST_USE bool link_sections_check(struct span values, struct buf *why);
+// Finds a key that has no effect, as in RabbitMQ: a property that AMQP 1.0 lacks, or an annotation that does
+// not begin with "x-". `section` is the name of its table.
+MUST_USE bool link_sections_find_unused(struct span values, const char **section, struct span *key);
 // Appends the values that stand for these properties of AMQP 0-9-1.
 void link_sections_put_properties(struct buf *values, const struct content_properties *p);
 

@@ -130,6 +130,26 @@ static bool take_mechanism(const struct parameter *p)
     return expect(p, is_sasl ? "plain, external, anon or none" : "plain, amqplain, external or anonymous");
 }
 
+// A list may also allow versions before 1.2, which are never used.
+static bool take_versions(const struct parameter *p)
+{
+    char *list = NULL;
+    bool is_valid = decode(p->value, &list, p->why);
+    for (struct span rest = span_str(list); is_valid && rest.len > 0;) {
+        struct parameter item = {.value = rest};
+        rest = cut(&item.value, ',');
+        if (has_value(&item, "tlsv1.2")) {
+            p->uri->tls_versions |= LINK_TLS_1_2;
+        } else if (has_value(&item, "tlsv1.3")) {
+            p->uri->tls_versions |= LINK_TLS_1_3;
+        } else if (!has_value(&item, "tlsv1.1") && !has_value(&item, "tlsv1")) {
+            is_valid = expect(p, "a list of TLS versions, such as tlsv1.2,tlsv1.3");
+        }
+    }
+    free(list);
+    return is_valid && (p->uri->tls_versions != 0 || expect(p, "a list that has tlsv1.2 or tlsv1.3"));
+}
+
 static bool take_tls_parameter(const struct parameter *p, bool *is_known)
 {
     struct link_uri *uri = p->uri;
@@ -150,6 +170,9 @@ static bool take_tls_parameter(const struct parameter *p, bool *is_known)
         uri->sends_server_name = !has_value(p, "disable");
         return !uri->sends_server_name ||
                (p->value.len > 0 ? decode(p->value, &uri->server_name, p->why) : expect(p, "a host name"));
+    }
+    if (is_named(p, "versions")) {
+        return take_versions(p);
     }
     if (is_named(p, "depth")) {
         return take_number(p, 0, UINT8_MAX, &uri->depth);
@@ -333,6 +356,19 @@ void link_uri_deinit(struct link_uri *uri)
         forget(texts[i]);
     }
     *uri = (struct link_uri){0};
+}
+
+bool link_uris_name_versions(const struct span *texts, uint32_t count)
+{
+    bool is_named_by_one = false;
+    struct buf why = {0};
+    for (uint32_t i = 0; i < count; i++) {
+        struct link_uri uri;
+        is_named_by_one |= link_uri_parse(texts[i], &uri, &why) && uri.tls_versions != 0;
+        link_uri_deinit(&uri);
+    }
+    buf_deinit(&why);
+    return is_named_by_one;
 }
 
 void link_uri_put_shown(struct buf *to, struct span text)

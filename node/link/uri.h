@@ -10,6 +10,7 @@ enum { LINK_URI_BYTES_MAX = 16384 };  // A password may be a token.
 
 enum link_mechanism { LINK_PLAIN, LINK_AMQPLAIN, LINK_EXTERNAL, LINK_ANONYMOUS, LINK_NO_SASL };
 enum { LINK_MECHANISMS_MAX = 4 };
+enum { LINK_TLS_1_2 = 1, LINK_TLS_1_3 = 2 };
 
 // Strings are decoded and owned. Those that the URI lacks are NULL.
 struct link_uri {
@@ -30,7 +31,8 @@ struct link_uri {
     char *cacertfile, *certfile, *keyfile, *key_password;
     char *server_name;  // Sent as SNI and checked against the certificate, in place of `host`.
     bool is_verified, sends_server_name;
-    uint32_t depth;  // The most intermediate certificates.
+    uint8_t tls_versions;  // Bits. 0: the URI names none, so both may be used.
+    uint32_t depth;        // The most intermediate certificates.
 
     char *hostname;           // AMQP 1.0: for the open frame.
     int64_t idle_timeout_ms;  // AMQP 1.0. -1: the default.
@@ -39,6 +41,8 @@ struct link_uri {
 // Returns false, and appends the reason to `why`, if the URI is not valid. There is nothing to free then.
 MUST_USE bool link_uri_parse(struct span text, struct link_uri *out, struct buf *why);
 void link_uri_deinit(struct link_uri *uri);
+// Whether one of these has the query parameter `versions`, which version 0.3.0 refuses.
+bool link_uris_name_versions(const struct span *texts, uint32_t count);
 // Appends the URI of a vhost of this cluster.
 void link_uri_put_local(struct buf *to, struct span vhost);
 // Appends what may be shown of any text, valid or not.

@@ -299,6 +299,16 @@ def test_keys_that_rabbitmq_accepts_without_using_them_give_a_warning(near, keys
     assert near.bodies("out", b"2") == numbered(3)
 
 
+@pytest.mark.parametrize("section, name", [("properties", "prop0"), ("message-annotations", "annotation")])
+def test_names_that_amqp10_does_not_allow_are_left_out_with_a_warning(near, far, section, name):
+    near.queue("in")
+    far.queue("out")
+    near.fill("in", [b"m"])
+    push(near, far, "amqp10", **{f"dest-{section}": {name: "x"}})
+    row = near.await_shovel("s", lambda row: row.get("forwarded") == 1)
+    assert f"'{name}' in 'dest-{section}' has no effect" in row["last_error"]
+
+
 def test_an_error_does_not_give_away_a_password_that_is_also_a_part_of_the_address(near, far):
     push(near, far, dest_uri=far.uri(login="nobody:127.0.0.1"), reconnect_delay=0)
     row = near.await_reason("s", "refused")
@@ -672,6 +682,18 @@ def test_tls_verifies_the_server_unless_it_is_told_not_to(near, far, authority):
             near.fill("in", [bytes(500000)])
         near.await_no_shovels()
     assert far.ready("out") == 4
+
+
+@pytest.mark.parametrize("versions, used", [("tlsv1.2", "tlsv1.2"), ("tlsv1.1%2Ctlsv1.3", "tlsv1.3"),
+                                            ("tlsv1.2,tlsv1.3", "tlsv1.3")])
+def test_a_uri_chooses_the_versions_of_tls(near, far, versions, used):
+    uri = f"amqps://127.0.0.1:{far.broker.tls_port}/{far.vhost}?verify=verify_none&versions="
+    push(near, far, dest_uri=uri + versions)
+    near.await_shovel("s")
+    assert [c["ssl_protocol"] for c in far.api.get("connections") if c["vhost"] == far.vhost] == [used]
+    for wrong in ("tlsv1.1", "tlsv1.2,x", "sslv3", ""):
+        answer = near.try_shovel("t", src_uri=near.local, src_queue="in", dest_uri=uri + wrong)
+        assert answer.status == 400 and "'versions' must be" in answer.body["reason"]
 
 
 # ---- peers that misbehave ----

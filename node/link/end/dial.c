@@ -220,6 +220,11 @@ static void begin_tls(struct end_socket *s)
 {
     static char *const VERSIONS[] = {"tlsv1.2", "tlsv1.3"};
     const struct link_uri *uri = &s->end->uri;
+    struct config_list versions = {.items = (char **)VERSIONS, .count = 2};
+    if (uri->tls_versions == LINK_TLS_1_2 || uri->tls_versions == LINK_TLS_1_3) {
+        versions.items += uri->tls_versions == LINK_TLS_1_3;
+        versions.count = 1;
+    }
     move(s, SOCKET_LOADING_TLS);
     s->tls_job = mem_zalloc(sizeof(*s->tls_job));
     s->tls_job->socket = s;
@@ -229,7 +234,7 @@ static void begin_tls(struct end_socket *s)
                                               .password = copy_of(uri->key_password),
                                               .is_peer_verified = uri->is_verified,
                                               .depth = uri->depth,
-                                              .versions = {.items = (char **)VERSIONS, .count = 2}};
+                                              .versions = versions};
     const int rc = uv_queue_work(s->end->ends->config.loop, &s->tls_job->work, load_tls, on_tls_loaded);
     assert(rc == 0);
 }

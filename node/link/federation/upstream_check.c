@@ -3,6 +3,7 @@
 #include "node/base/escape.h"
 #include "node/link/end.h"
 #include "node/link/federation/upstream.h"
+#include "node/session/session.h"
 
 enum {
     UPSTREAMS_MAX = 1000,  // Each new exchange or queue may have to look at all those of its vhost.
@@ -134,7 +135,8 @@ static bool check_keys(const json_t *object, const char *mandatory, struct buf *
     return true;
 }
 
-static bool check_uris(struct broker *b, const json_t *uris, struct broker_caller user, struct buf *why)
+static bool check_uris(const struct link_context *c, const json_t *uris, struct broker_caller user,
+                       struct buf *why)
 {
     const size_t count = json_is_array(uris) ? json_array_size(uris) : 1;
     for (size_t i = 0; i == 0 || i < count; i++) {
@@ -145,7 +147,13 @@ static bool check_uris(struct broker *b, const json_t *uris, struct broker_calle
         }
         const size_t before = why->len;
         buf_printf(why, "'uri': ");
-        if (!link_end_check_uri(b, LINK_AMQP09, text_of(uri), user, why)) {
+        const struct span text = text_of(uri);
+        if (!link_end_check_uri(c->broker, LINK_AMQP09, text, user, why)) {
+            return false;
+        }
+        if (!session_service_has_level(c->sessions, CLUSTER_LEVEL_FIFTH) &&
+            link_uris_name_versions(&text, 1)) {
+            buf_printf(why, "'versions' cannot be used until every node runs this version of Warren");
             return false;
         }
         why->len = before;
@@ -163,7 +171,7 @@ static bool check_upstream(const struct link_context *c, const char *vhost, cons
                    "so a user of an external back end needs the administrator tag to define one");
         return false;
     }
-    return check_keys(value, "uri", why) && check_uris(c->broker, json_object_get(value, "uri"), user, why);
+    return check_keys(value, "uri", why) && check_uris(c, json_object_get(value, "uri"), user, why);
 }
 
 static bool check_set(const struct link_context *c, const char *vhost, const json_t *value,

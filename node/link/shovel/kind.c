@@ -6,6 +6,7 @@
 #include "node/broker/parameters.h"
 #include "node/broker/vhosts.h"
 #include "node/config/key.h"
+#include "node/link/sections.h"
 #include "node/link/shovel/run.h"
 #include "node/link/shovel/shovel.h"
 #include "node/session/session.h"
@@ -39,16 +40,43 @@ static bool check_value(struct broker *b, const struct node_config *settings, co
     return is_valid;
 }
 
+// Returns what a node of version 0.3.0 would refuse when it took the shovel over, or NULL. The value is
+// valid.
+static const char *novelty_of(const struct node_config *settings, const json_t *value)
+{
+    struct shovel_definition d;
+    struct buf why = {0};
+    const char *novelty = NULL, *section;
+    struct span key;
+    if (json_object_get(value, "dest-unroutable")) {
+        return "'dest-unroutable'";
+    }
+    if (shovel_definition_read(value, settings, &d, &why)) {
+        if (link_sections_find_unused(buf_span(&d.sections), &section, &key)) {
+            novelty = "a property or an annotation that AMQP 1.0 does not allow";
+        } else if (link_uris_name_versions(d.source.uris, d.source.uris_count) ||
+                   link_uris_name_versions(d.destination.uris, d.destination.uris_count)) {
+            novelty = "the query parameter 'versions'";
+        }
+    }
+    shovel_definition_deinit(&d);
+    buf_deinit(&why);
+    return novelty;
+}
+
 static bool check(const struct link_context *c, const char *vhost, const json_t *value,
                   struct broker_caller user, struct buf *why)
 {
     (void)vhost;
-    if (json_object_get(value, "dest-unroutable") &&
-        !session_service_has_level(c->sessions, CLUSTER_LEVEL_FIFTH)) {
-        buf_printf(why, "'dest-unroutable' cannot be used until every node runs this version of Warren");
+    if (!check_value(c->broker, c->settings, value, user, why)) {
         return false;
     }
-    return check_value(c->broker, c->settings, value, user, why);
+    const char *novelty =
+        session_service_has_level(c->sessions, CLUSTER_LEVEL_FIFTH) ? NULL : novelty_of(c->settings, value);
+    if (novelty) {
+        buf_printf(why, "%s cannot be used until every node runs this version of Warren", novelty);
+    }
+    return !novelty;
 }
 
 static int64_t limit(const struct node_config *settings)

@@ -3,6 +3,8 @@
 //
 // The shovel consumes only once the destination is known to exist, so that a shovel that cannot work does not
 // take and return the same messages again and again.
+#include "node/base/escape.h"
+#include "node/link/sections.h"
 #include "node/link/shovel/run.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -61,6 +63,12 @@ static void begin_running(struct shovel *s)
     const struct shovel_definition *d = &s->definition;
     warn_if_unused(s, &d->source);
     warn_if_unused(s, &d->destination);
+    const char *section;
+    struct span key;
+    if (link_sections_find_unused(buf_span(&d->sections), &section, &key)) {
+        link_warn(s->link, "'%s' in 'dest-%s' has no effect, because AMQP 1.0 does not allow that name",
+                  escape_name(key).text, section);
+    }
     s->has_run = true;
     if (d->deletes_after_length) {
         shovel_set_timer(s, TIMER_LENGTH, SHOVEL_CHECK_MS);
