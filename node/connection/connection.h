@@ -165,6 +165,7 @@ struct connection {
     uint64_t out_gone;  // How many bytes were in `out` before those that are there now.
     struct connection_piece *first_piece, *last_piece;  // Shared bytes that go between those of `out`.
     size_t piece_bytes;                                 // Of the pieces, not yet taken.
+    size_t charged_piece_bytes;                         // Those of them that their owners have charged.
     size_t delivery_bytes;    // What waited after the latest delivery; 0 once there is room again.
     uint64_t withheld_bytes;  // See connection_keep_withheld.
     uint64_t dropped_bytes;   // Output that was discarded, and that the peer has therefore never seen.
@@ -246,6 +247,9 @@ void connection_put_part(struct connection *c, struct block *block, struct span 
 // The same for bytes that stay valid until `release` is called with `owner`.
 void connection_put_shared(struct connection *c, struct span bytes, void (*release)(void *owner),
                            void *owner);
+// The same for bytes that many connections send, and that their owner has charged to BUDGET_OUTPUT once.
+void connection_put_charged(struct connection *c, struct span bytes, void (*release)(void *owner),
+                            void *owner);
 // Has everything that was appended written. Replies that pile up behind the deliveries pause the input.
 void connection_send(struct connection *c);
 // The same if what was appended last is a delivery.

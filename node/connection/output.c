@@ -23,11 +23,13 @@ struct connection_piece {
     struct span bytes;  // What is left of it.
     void (*release)(void *owner);
     void *owner;
+    bool is_charged;  // By its owner, and so not by the connection.
 };
 
 // ---- pieces ----
 
-void connection_put_shared(struct connection *c, struct span bytes, void (*release)(void *owner), void *owner)
+static void put_piece(struct connection *c, struct span bytes, void (*release)(void *owner), void *owner,
+                      bool is_charged)
 {
     if (c->copies_bodies || bytes.len == 0) {
         buf_span_bytes(&c->out, bytes);
@@ -35,8 +37,11 @@ void connection_put_shared(struct connection *c, struct span bytes, void (*relea
         return;
     }
     struct connection_piece *p = mem_alloc(sizeof(*p));
-    *p = (struct connection_piece){
-        .at = c->out_gone + c->out.len, .bytes = bytes, .release = release, .owner = owner};
+    *p = (struct connection_piece){.at = c->out_gone + c->out.len,
+                                   .bytes = bytes,
+                                   .release = release,
+                                   .owner = owner,
+                                   .is_charged = is_charged};
     if (c->first_piece) {
         c->last_piece->next = p;
     } else {
@@ -44,6 +49,18 @@ void connection_put_shared(struct connection *c, struct span bytes, void (*relea
     }
     c->last_piece = p;
     c->piece_bytes += bytes.len;
+    c->charged_piece_bytes += is_charged ? bytes.len : 0;
+}
+
+void connection_put_shared(struct connection *c, struct span bytes, void (*release)(void *owner), void *owner)
+{
+    put_piece(c, bytes, release, owner, false);
+}
+
+void connection_put_charged(struct connection *c, struct span bytes, void (*release)(void *owner),
+                            void *owner)
+{
+    put_piece(c, bytes, release, owner, true);
 }
 
 static void release_block(void *block)
@@ -70,6 +87,7 @@ static void drop_piece(struct connection *c)
     struct connection_piece *p = c->first_piece;
     c->first_piece = p->next;
     c->piece_bytes -= p->bytes.len;
+    c->charged_piece_bytes -= p->is_charged ? p->bytes.len : 0;
     p->release(p->owner);
     free(p);
 }
@@ -79,7 +97,7 @@ static void drop_piece(struct connection *c)
 void connection_charge_output(struct connection *c)
 {
     budget_set(c->set->budget, BUDGET_OUTPUT, &c->out_charged,
-               c->out.cap + c->piece_bytes + c->withheld_bytes);
+               c->out.cap + c->piece_bytes - c->charged_piece_bytes + c->withheld_bytes);
     const bool holds_much = connection_output_waiting(c) + c->withheld_bytes > BUDGET_WINDOW_MIN;
     if (holds_much == list_is_empty(&c->holding_link)) {
         list_remove(&c->holding_link);
@@ -218,6 +236,7 @@ static void pass_over(struct connection *c, size_t bytes)
         } else if (bytes < p->bytes.len) {
             p->bytes = span_of(p->bytes.ptr + bytes, p->bytes.len - bytes);
             c->piece_bytes -= bytes;
+            c->charged_piece_bytes -= p->is_charged ? bytes : 0;
             bytes = 0;
         } else {
             bytes -= p->bytes.len;

@@ -178,6 +178,7 @@ struct mqtt_client {
     bool has_releases;            // A flight may be ready for its PUBREL.
     bool has_untaken;             // A source may have `untaken_bytes`.
     bool are_sources_paused;      // As they were last told.
+    struct list fanout_link;      // mqtt_direct.receivers
     uint64_t last_direct;         // The number of the last message that reached a direct subscription.
     uint64_t waiting_direct;      // About how many such messages are in the output,
     uint64_t waiting_since_turn;  // and since when.

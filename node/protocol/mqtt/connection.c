@@ -231,6 +231,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     struct mqtt_client *c = mem_zalloc(sizeof(*c));
     c->service = s;
     list_init(&c->wait_link);
+    list_init(&c->fanout_link);
     list_init(&c->subscriptions);
     list_init(&c->unsent);
     list_init(&c->flights);

@@ -85,7 +85,11 @@ static struct span properties_for(struct mqtt_service *s, const struct mqtt_mess
 static void put_publish(struct mqtt_client *c, const struct mqtt_publish *p)
 {
     mqtt_put_publish_head(&c->conn.out, c->version, p);
-    connection_put_body(&c->conn, p->payload);
+    if (mqtt_fanout_has(c->service, p->payload)) {
+        mqtt_fanout_put(c);
+    } else {
+        connection_put_body(&c->conn, p->payload);
+    }
 }
 
 // The first short topics keep their aliases for the whole connection.
@@ -168,7 +172,8 @@ void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const stru
     if (mqtt_is_closed(c) || !w.is_matched || w.is_queued) {
         return;
     }
-    if (is_too_slow(c) || lacks_memory_for(c, m->properties.len + m->payload.len)) {
+    const bool is_shared = mqtt_fanout_has(c->service, m->payload) && !c->conn.copies_bodies;
+    if (is_too_slow(c) || lacks_memory_for(c, m->properties.len + (is_shared ? 0 : m->payload.len))) {
         c->service->counters[MQTT_COUNT_DROPPED]++;
     } else {
         c->service->counters[MQTT_COUNT_DIRECT]++;

@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/protocol/mqtt/client.h"
 
-enum { BATCH_BYTES = 256 << 10 };  // A batch for another worker is sent at once when it has this size.
-// A step is one node of the tree, one filter that is compared, or so many bytes that are copied.
-enum { STEPS_PER_TURN = 200000, STEP_BYTES = 64 };
-enum { SEARCH_STEPS_FREE = 1000 };  // For each message. Further ones come out of STEPS_PER_TURN.
+enum { BATCH_BYTES = 256 << 10 };   // A batch for another worker is sent at once when it has this size.
+enum { SEARCH_STEPS_FREE = 1000 };  // For each message. Further ones come out of MQTT_STEPS_PER_TURN.
 enum { INTEREST_BYTES_MAX = 64 };   // Of a first level, because the key of a long topic is cut.
 enum { BACKLOG_BYTES = 16 << 20 };  // Further messages are dropped.
 
@@ -121,7 +119,7 @@ static struct span levels_of(const struct mqtt_message *m, struct span key, stru
 static bool has_filter_for(struct mqtt_service *s, struct span vhost, struct span topic, uint64_t interests)
 {
     struct mqtt_direct *d = &s->direct;
-    const uint64_t shared_steps = STEPS_PER_TURN - d->search_steps;
+    const uint64_t shared_steps = MQTT_STEPS_PER_TURN - d->search_steps;
     uint64_t steps = SEARCH_STEPS_FREE + shared_steps;
     bool is_found = mqtt_filters_match(&d->filters, vhost, topic, &steps);
     uint32_t pos = 0;
@@ -183,6 +181,7 @@ struct match {
     struct span exchange;  // To which the message was published.
     struct mqtt_message message;
     uint64_t copy_steps;  // For each subscriber.
+    bool is_large;        // Its subscribers are only collected (fanout.c).
 };
 
 static void deliver_to(const struct match *m, const struct mqtt_node *node)
@@ -194,9 +193,14 @@ static void deliver_to(const struct match *m, const struct mqtt_node *node)
     {
         struct mqtt_client *c = list_entry(item, struct mqtt_subscription, direct_link)->client;
         m->service->direct.steps++;
-        if (c->last_direct != m->service->direct.messages) {
+        if (c->last_direct == m->service->direct.messages) {
+            continue;
+        }
+        c->last_direct = m->service->direct.messages;
+        if (m->is_large) {
+            list_add_tail(&m->service->direct.receivers, &c->fanout_link);
+        } else {
             m->service->direct.steps += c->subscriptions_count + m->copy_steps;
-            c->last_direct = m->service->direct.messages;
             mqtt_deliver_direct(c, m->exchange, &m->message);
         }
     }
@@ -225,11 +229,13 @@ static void deliver_here(struct mqtt_service *s, struct span vhost, const struct
     struct match m = {.service = s, .exchange = stored->exchange};
     s->direct.steps++;
     if (root && mqtt_read_delivered(s, stored, &m.message)) {
-        m.copy_steps = (stored->header.len + stored->body.len) / STEP_BYTES;
+        m.copy_steps = (stored->header.len + stored->body.len) / MQTT_STEP_BYTES;
+        m.is_large = m.message.properties.len + m.message.payload.len >= BUDGET_WINDOW_MIN;
         s->direct.messages++;
         struct mqtt_key_storage storage;
         match_below(&m, root,
                     (struct mqtt_levels){.rest = levels_of(&m.message, stored->routing_key, &storage)});
+        mqtt_fanout_begin(s, m.exchange, &m.message);
     }
 }
 
@@ -258,7 +264,7 @@ static struct convert_message read_message(struct reader *r, struct span *vhost)
 static void deliver_or_defer(struct mqtt_service *s, struct span vhost, const struct convert_message *m)
 {
     struct mqtt_direct *d = &s->direct;
-    if (d->backlog.len == 0 && d->steps < STEPS_PER_TURN) {
+    if (!mqtt_direct_is_behind(d) && d->steps < MQTT_STEPS_PER_TURN) {
         deliver_here(s, vhost, m);
         return;
     }
@@ -278,11 +284,14 @@ void mqtt_direct_turn(struct mqtt_service *s)
 {
     struct mqtt_direct *d = &s->direct;
     d->steps = d->search_steps = 0;
+    if (d->fanout) {
+        mqtt_fanout_continue(s);
+    }
     if (d->backlog.len == 0) {
         return;
     }
     struct reader r = reader_of(span_of(d->backlog.ptr + d->backlog_pos, d->backlog.len - d->backlog_pos));
-    while (reader_left(&r) > 0 && d->steps < STEPS_PER_TURN) {
+    while (reader_left(&r) > 0 && !d->fanout && d->steps < MQTT_STEPS_PER_TURN) {
         struct span vhost;
         const struct convert_message m = read_message(&r, &vhost);
         deliver_here(s, vhost, &m);

@@ -10,21 +10,27 @@
 #include "node/protocol/mqtt/filters.h"
 #include "node/queue/queue.h"
 
+struct mqtt_client;
+struct mqtt_message;
 struct mqtt_service;
 struct mqtt_subscription;
 
 enum { MQTT_INTEREST_BITS = 64 };
+// A step is one node of the tree, one filter that is compared, or so many bytes that are copied.
+enum { MQTT_STEPS_PER_TURN = 200000, MQTT_STEP_BYTES = 64 };
 
 struct mqtt_direct {
     struct map
         nodes;  // The address of a node's parent, and its level -> the node. A root's level is its vhost.
     uint32_t counts[MQTT_INTEREST_BITS];  // The subscriptions behind each bit.
     struct mqtt_filters filters;
-    struct buf changes;     // Of `filters`, since the other workers were last told.
-    uint64_t search_steps;  // What costly searches in any filters have used in this turn.
-    uint64_t messages;      // Numbers them, so that a client gets each only once.
-    uint64_t steps;         // The work of matching in this turn.
-    struct buf backlog;     // Messages that wait for a later turn, from backlog_pos on.
+    struct buf changes;          // Of `filters`, since the other workers were last told.
+    uint64_t search_steps;       // What costly searches in any filters have used in this turn.
+    uint64_t messages;           // Numbers them, so that a client gets each only once.
+    uint64_t steps;              // The work of matching in this turn.
+    struct mqtt_fanout *fanout;  // A large message that some subscribers have yet to get, or NULL.
+    struct list receivers;       // mqtt_client.fanout_link: those subscribers.
+    struct buf backlog;          // Messages that wait for a later turn, from backlog_pos on.
     size_t backlog_pos;
     uint64_t backlog_charged;
     struct buf key;     // Scratch memory.
@@ -39,3 +45,17 @@ bool mqtt_direct_has_subscriber(void *service, struct span vhost, const struct q
 void mqtt_direct_publish(void *service, struct span vhost, const struct queue_publish *m);
 void mqtt_direct_receive(struct mqtt_service *s, struct span messages);
 void mqtt_direct_turn(struct mqtt_service *s);
+
+static inline bool mqtt_direct_is_behind(const struct mqtt_direct *d)
+{
+    return d->fanout || d->backlog.len > 0;
+}
+
+// ---- fanout.c ----
+
+// Copies the message, and starts to deliver it to `receivers`.
+void mqtt_fanout_begin(struct mqtt_service *s, struct span exchange, const struct mqtt_message *m);
+void mqtt_fanout_continue(struct mqtt_service *s);
+// Whether this is the payload of that copy, which mqtt_fanout_put appends to a client's output.
+bool mqtt_fanout_has(const struct mqtt_service *s, struct span payload);
+void mqtt_fanout_put(struct mqtt_client *c);

@@ -76,6 +76,7 @@ void mqtt_release(struct mqtt_client *c)
     {
         mqtt_direct_remove(list_entry(item, struct mqtt_subscription, link));
     }
+    list_remove(&c->fanout_link);
     mqtt_move(c, MQTT_DRAINING);
 }
 

@@ -109,6 +109,7 @@ static void announce(struct mqtt_service *s, struct mqtt_round *round, void (*do
 {
     struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_INTEREST);
     b.head.value = mqtt_direct_interests(&s->direct);
+    b.head.incarnation = s->shared->cluster.incarnation;
     s->peers.announce_at_ns = b.head.value != 0 ? after_ms(s, ANNOUNCE_INTERVAL_MS) : UINT64_MAX;
     if (session_service_has_level(s->sessions, CLUSTER_LEVEL_FIFTH)) {
         b.head.seed = s->direct.filters.seed;
@@ -264,7 +265,8 @@ static void note_interests(struct mqtt_service *s, const Cluster__CourierHead *h
         mqtt_filters_init(&peer->filters, 0, 0);
         map_put(&s->peers.interested, id, peer);
     }
-    peer->interests = head->value;
+    peer->incarnation = head->incarnation;
+    peer->interests = peer->announced = head->value;
     peer->expires_ns = after_ms(s, INTEREST_LIFETIME_MS);
     note_filters(s, peer, head, changes);
 }
@@ -368,6 +370,15 @@ void mqtt_peer_flush(struct mqtt_service *s, struct mqtt_peer *peer)
     peer->messages_count = 0;
 }
 
+// A node that is only silent is remembered, so that its subscribers get messages as soon as it is back.
+static bool has_ended(const struct mqtt_service *s, const struct mqtt_peer *peer, bool is_down)
+{
+    if (peer->incarnation == 0) {
+        return is_down;
+    }
+    return queue_node_ends_at(s->shared->queues, peer->node_id, peer->incarnation) == 0;
+}
+
 void mqtt_peers_turn(struct mqtt_service *s)
 {
     struct mqtt_peers *p = &s->peers;
@@ -383,9 +394,11 @@ void mqtt_peers_turn(struct mqtt_service *s)
     uint32_t pos = 0;
     uint64_t id;
     for (struct mqtt_peer *peer; (peer = map_next(&p->interested, &pos, &id, NULL));) {
-        if (now >= peer->expires_ns || queue_node_is_down(s->shared->queues, peer->node_id)) {
+        const bool is_down = queue_node_is_down(s->shared->queues, peer->node_id);
+        if (now >= peer->expires_ns || has_ended(s, peer, is_down)) {
             peer_forget(s, id);
         } else {
+            peer->interests = is_down ? 0 : peer->announced;
             mqtt_peer_flush(s, peer);
         }
     }

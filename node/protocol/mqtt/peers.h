@@ -24,7 +24,9 @@ struct mqtt_round {
 // Another worker that has direct subscribers (direct.h).
 struct mqtt_peer {
     uint32_t node_id, worker;
-    uint64_t interests;
+    uint64_t incarnation;  // Of its node. 0.3.0 does not tell it.
+    uint64_t announced;    // Its interests.
+    uint64_t interests;    // The same, but 0 while its node is silent.
     struct mqtt_filters
         filters;  // Without `has_filters`, it only tells the newest version that was heard of.
     bool has_filters;

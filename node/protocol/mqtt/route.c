@@ -31,6 +31,49 @@ struct span mqtt_annotate(struct mqtt_service *s, struct span properties, const 
     return buf_span(annotated);
 }
 
+static bool prepare(struct mqtt_service *s, const struct mqtt_message *m, struct span key,
+                    struct publication *out, struct session_error *error)
+{
+    s->own_header.len = 0;
+    mqtt_message_put_header(&s->own_header, m);
+    const struct client_message in = {.exchange = span_str(s->settings.exchange),
+                                      .routing_key = key,
+                                      .properties = buf_span(&s->own_header),
+                                      .body = m->payload,
+                                      .properties_max = s->properties_bytes_max};
+    return publication_prepare_encoded(s->sessions, MESSAGE_MQTT, &in, out, error);
+}
+
+// A stored header is the message's own one followed by its properties for AMQP 0-9-1, which must fit into a
+// frame. If they do not, the user properties are only in the first.
+static bool prepare_without_user_properties(struct mqtt_service *s, const struct mqtt_message *m,
+                                            struct span key, struct publication *out,
+                                            struct session_error *error)
+{
+    struct buf others = {0};
+    struct reader r = reader_of(m->properties);
+    for (struct mqtt_property p; mqtt_property_next(&r, &p);) {
+        if (p.id != MQTT_USER_PROPERTY) {
+            mqtt_property_put(&others, &p);
+        }
+    }
+    struct mqtt_message smaller = *m;
+    smaller.properties = buf_span(&others);
+    const bool is_prepared = prepare(s, &smaller, key, out, error);
+    buf_deinit(&others);
+    if (!is_prepared) {
+        return false;
+    }
+    const struct span header = out->message.header;
+    const size_t own_bytes = MESSAGE_TAG_BYTES + s->own_header.len;
+    s->own_header.len = s->large_header.len = 0;
+    mqtt_message_put_header(&s->own_header, m);
+    message_header_begin(&s->large_header, MESSAGE_MQTT, buf_span(&s->own_header));
+    buf_bytes(&s->large_header, header.ptr + own_bytes, header.len - own_bytes);
+    out->message.header = buf_span(&s->large_header);
+    return true;
+}
+
 // A topic with a dot gets a second, hidden routing key in the form that the bindings of MQTT subscribers
 // have. A message is routed by its whole keys, and stored with as much of them as AMQP 0-9-1 can carry.
 enum rc mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqtt_message *m, bool may_wait,
@@ -42,15 +85,10 @@ enum rc mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqt
     keys[1] = memchr(m->topic.ptr, '.', m->topic.len)
                   ? mqtt_routing_key(s, m->topic, MQTT_KEY_ESCAPED, &escaped)
                   : keys[0];
-    s->own_header.len = 0;
-    mqtt_message_put_header(&s->own_header, m);
-    const struct client_message in = {.exchange = span_str(s->settings.exchange),
-                                      .routing_key = mqtt_key_cut(keys[0]),
-                                      .properties = buf_span(&s->own_header),
-                                      .body = m->payload,
-                                      .properties_max = s->properties_bytes_max};
+    const struct span stored_key = mqtt_key_cut(keys[0]);
     struct publication publication;
-    if (!publication_prepare_encoded(s->sessions, MESSAGE_MQTT, &in, &publication, error)) {
+    if (!prepare(s, m, stored_key, &publication, error) &&
+        !prepare_without_user_properties(s, m, stored_key, &publication, error)) {
         return RC_MALFORMED;
     }
     publication.message.routing_keys = keys;
@@ -66,7 +104,7 @@ enum rc mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqt
     if (result->routed == 0 && may_wait && s->shared->is_current && !s->shared->is_current(s->shared->ctx)) {
         return RC_PENDING;
     }
-    keys[0] = in.routing_key;
+    keys[0] = stored_key;
     keys[1] = mqtt_key_cut(keys[1]);
     result->number = publisher_send(p, &route, &publication.message, NULL);
     return RC_OK;

@@ -86,7 +86,8 @@ struct mqtt_service {
 
     // Scratch memory.
     struct mqtt_message_buffers delivered;
-    struct buf own_header, properties, aliased_properties, subscription_ids, annotated_properties;
+    struct buf own_header, large_header, properties, aliased_properties, subscription_ids,
+        annotated_properties;
 };
 
 static inline uint64_t mqtt_now_ns(const struct mqtt_service *s)

@@ -94,6 +94,7 @@ static void *start(const struct protocol_setup *setup)
     map_init_bytes(&s->clients);
     map_init_bytes(&s->unchecked);
     map_init_borrowed(&s->direct.nodes);
+    list_init(&s->direct.receivers);
     uint64_t seed;
     s->shared->random(&seed, sizeof(seed));
     mqtt_filters_init(&s->direct.filters, seed | 1, 0);
@@ -129,7 +130,7 @@ static uint64_t turn_end(void *service)
 static uint64_t next(const void *service)
 {
     const struct mqtt_service *s = service;
-    if (s->direct.backlog.len > 0 || mqtt_old_bindings_are_due(s)) {
+    if (mqtt_direct_is_behind(&s->direct) || mqtt_old_bindings_are_due(s)) {
         return 0;
     }
     const uint64_t clients_ns = min_u64(timer_heap_next(&s->timers), mqtt_lease_next(s));
