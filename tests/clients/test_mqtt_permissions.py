@@ -177,8 +177,8 @@ def test_a_client_without_configure_cannot_let_the_queue_of_a_session_expire(nod
 
 @pytest.mark.parametrize(
     "session, topic_filter",
-    [(LASTING, "owned"), (LASTING, SHARED), ({}, "owned")],
-    ids=["lasting", "lasting-shared", "clean"],
+    [(LASTING, "owned"), (LASTING, SHARED), ({}, "owned"), ({}, SHARED)],
+    ids=["lasting", "lasting-shared", "clean", "clean-shared"],
 )
 def test_a_refused_client_does_not_close_the_owner_of_its_id(node, request, session, topic_filter):
     name = "owner-" + request.node.callspec.id

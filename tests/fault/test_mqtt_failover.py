@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from mqtt_raw import DISCONNECT, PUBCOMP, PUBLISH, PUBREC, PUBREL, Mqtt
+from mqtt_raw import DISCONNECT, PUBCOMP, PUBLISH, PUBREC, PUBREL, RETAINED_NEVER, Mqtt
 from waiting import wait_until
 from warren import Cluster
 
@@ -153,3 +153,31 @@ def test_wills_and_retained_messages_outlive_their_node(cluster):
                 assert {back.receive().payload, back.receive().payload} == {b"gone", b"kept"}
                 wait_until(lambda: back.publish("direct", b"x") == 0, "n1 to learn of the subscriber")
                 assert light.receive().payload == b"x"
+
+
+@pytest.mark.parametrize("session", [{}, LASTING], ids=["clean", "lasting"])
+def test_a_will_never_follows_the_next_connection(cluster, session):
+    will = {"topic": "device/status", "payload": "offline", "qos": 1, "retain": True}
+    with connect(cluster, lambda: "n3") as watcher:
+        watcher.subscribe("device/status", 1 | RETAINED_NEVER)
+        for i in range(60):
+            c = connect(cluster, lambda i=i: NODES[i % 3], "device", will=will, **session)
+            c.publish("device/status", b"online", retain=True)
+            wanted = [b"offline", b"online"] if i > 0 else [b"online"]
+            assert [watcher.receive().payload for _ in wanted] == wanted, i
+            if i % 2 == 0:
+                c.socket.close()
+        c.disconnect()
+
+
+def test_no_will_is_lost_when_a_node_stops_in_good_order(cluster):
+    with connect(cluster, lambda: "n2") as watcher:
+        watcher.subscribe("stopped/#", 1)
+        for round_number in range(3):
+            names = [f"stopped-{round_number}-{i}" for i in range(100)]
+            wills = [{"topic": "stopped/will", "payload": name, "qos": 1} for name in names]
+            clients = [connect(cluster, lambda: "n1", w["payload"], will=w, **LASTING) for w in wills]
+            cluster.do("stop", "n1")
+            assert {c.end() for c in clients} == {0x8B}
+            assert sorted(watcher.receive().payload.decode() for _ in names) == sorted(names)
+            restart(cluster, "n1")
