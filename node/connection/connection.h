@@ -284,6 +284,8 @@ void connection_set_heartbeats(struct connection *c, uint32_t heartbeat_ms, uint
 // The one deadline of a handshake or of closing. It replaces the one before, and ends in CAUSE_TIMEOUT.
 void connection_set_timeout(struct connection *c, uint32_t ms);
 void connection_clear_timeout(struct connection *c);
+// Call it when `deadline` has become earlier.
+void connection_deadline_changed(struct connection *c);
 
 // Each of these does nothing if the connection is in that state or a later one.
 void connection_refuse(struct connection *c);

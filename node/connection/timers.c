@@ -65,6 +65,13 @@ void connection_clear_timeout(struct connection *c)
     }
 }
 
+void connection_deadline_changed(struct connection *c)
+{
+    if (c->state < CONNECTION_CLOSED) {
+        c->io->want_flush(c->socket);
+    }
+}
+
 // ---- heartbeats ----
 
 void connection_set_heartbeats(struct connection *c, uint32_t heartbeat_ms, uint32_t silence_ms)
@@ -73,9 +80,7 @@ void connection_set_heartbeats(struct connection *c, uint32_t heartbeat_ms, uint
     c->silence_ms = silence_ms;
     c->sent_at = connection_now(c);
     connection_note_heard(c, c->sent_at);
-    if (c->state < CONNECTION_CLOSED) {
-        c->io->want_flush(c->socket);
-    }
+    connection_deadline_changed(c);
 }
 
 // Output that waits will do as a heartbeat once the peer reads it.

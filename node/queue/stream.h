@@ -79,6 +79,10 @@ struct stream_publisher *stream_publisher_open(struct stream_service *s, uint64_
                                                const struct stream_publisher_callbacks *callbacks, void *ctx);
 // No callback follows. Entries that were handed in are still sent, for up to a minute.
 void stream_publisher_close(struct stream_publisher *p);
+// Gives up the entries that are not confirmed, and shows their ids to `each`, in order. They are not sent
+// again, but some may have been stored. The publisher must be closed next.
+void stream_publisher_abandon(struct stream_publisher *p,
+                              void (*each)(void *ctx, const uint64_t *ids, uint32_t count));
 // Copies the entry. It never refuses: check stream_publisher_is_full before reading more from the client.
 void stream_publish(struct stream_publisher *p, const struct stream_entry *entry);
 // Sends what was handed in now, not at the end of the turn. It is then stored before later entries of this

@@ -19,14 +19,16 @@ static void count(struct subscription *s, enum metrics_flow event, uint64_t n)
 
 static void observe(const struct subscription *s, bool is_open)
 {
-    session_observe_consumer(&(struct observed_consumer){.session = s->session,
-                                                         .queue = s->queue_name,
-                                                         .tag = s->tag,
-                                                         .arguments = s->arguments,
-                                                         .prefetch = s->prefetch,
-                                                         .is_ack_required = !s->is_no_ack,
-                                                         .is_exclusive = s->is_exclusive},
-                             is_open);
+    session_observe_consumer(
+        &(struct observed_consumer){.session = s->session,
+                                    .channel = s->channel,
+                                    .queue = s->queue_name,
+                                    .tag = s->tag,
+                                    .arguments = s->arguments,
+                                    .prefetch = s->is_guest && s->is_no_ack ? 0 : s->prefetch,
+                                    .is_ack_required = !s->is_no_ack,
+                                    .is_exclusive = s->is_exclusive},
+        is_open);
 }
 
 static void lose(struct subscription *s, const struct session_error *why)
@@ -37,17 +39,25 @@ static void lose(struct subscription *s, const struct session_error *why)
     }
 }
 
+bool subscription_announce(struct subscription *s)
+{
+    if (s->is_started) {
+        return false;
+    }
+    s->is_started = true;
+    observe(s, true);
+    return true;
+}
+
 // The subscription that is being told of its start, or NULL once that callback has ended it.
 static _Thread_local struct subscription *starting;
 
 // Returns false if the owner has ended the subscription, which may then be freed.
 static bool tell_started(struct subscription *s)
 {
-    if (s->is_started) {
+    if (!subscription_announce(s)) {
         return true;
     }
-    s->is_started = true;
-    observe(s, true);
     starting = s;
     s->callbacks->started(s);
     return starting == s;
@@ -169,6 +179,36 @@ static struct span keep(uint8_t **at, struct span from)
     return kept;
 }
 
+static void describe(struct subscription *s, struct session *session, const struct broker_queue *q,
+                     const struct queue_consume *c, enum metrics_protocol protocol)
+{
+    *s = (struct subscription){.session = session,
+
+                               .group = q->target->group,
+                               .prefetch = c->prefetch,
+                               .type = q->type,
+                               .protocol = protocol,
+                               .is_no_ack = c->is_no_ack,
+                               .is_exclusive = c->is_exclusive};
+    uint8_t *at = mem_alloc(q->name.len + c->tag.len + c->arguments.len + 1);
+    s->queue_name = keep(&at, q->name);
+    s->tag = keep(&at, c->tag);
+    s->arguments = keep(&at, c->arguments);
+    metrics_client(protocol, METRIC_CONSUMERS, 1);
+}
+
+void subscription_join(struct subscription *s, struct session *session, uint16_t channel,
+                       const struct broker_queue *q, struct queue_session *queue,
+                       const struct queue_consume *c, uint32_t prefetch, enum metrics_protocol protocol)
+{
+    describe(s, session, q, c, protocol);
+    s->channel = channel;
+    s->is_guest = true;
+    s->prefetch = prefetch;
+    s->queue = queue;
+    queue_session_consume(queue, c);
+}
+
 bool subscription_start(struct subscription *s, struct session *session, const struct broker_queue *q,
                         const struct subscription_config *config, struct session_error *error)
 {
@@ -178,21 +218,10 @@ bool subscription_start(struct subscription *s, struct session *session, const s
         !consumer_prepare(session, q, &c, error)) {
         return false;
     }
-    *s = (struct subscription){.session = session,
-                               .callbacks = config->callbacks,
-                               .group = q->target->group,
-                               .prefetch = c.prefetch,
-                               .type = q->type,
-                               .protocol = config->protocol,
-                               .is_no_ack = c.is_no_ack,
-                               .is_exclusive = c.is_exclusive};
-    uint8_t *at = mem_alloc(q->name.len + c.tag.len + c.arguments.len + 1);
-    s->queue_name = keep(&at, q->name);
-    s->tag = keep(&at, c.tag);
-    s->arguments = keep(&at, c.arguments);
+    describe(s, session, q, &c, config->protocol);
+    s->callbacks = config->callbacks;
     s->queue = queue_session_open(session->service->config.queues, q->target, &callbacks, s);
     queue_session_consume(s->queue, &c);
-    metrics_client(s->protocol, METRIC_CONSUMERS, 1);
     return true;
 }
 
@@ -203,8 +232,9 @@ bool subscription_end(struct subscription *s, enum queue_end cause, struct queue
     }
     bool is_waiting = false;
     if (w && is_usable(s) && (queue_session_is_led(s->queue) || queue_session_is_settling(s->queue))) {
+        assert(!s->is_guest);
         is_waiting = queue_session_close_then(s->queue, cause, w);
-    } else {
+    } else if (!s->is_guest) {
         queue_session_close(s->queue, cause);
     }
     if (starting == s) {

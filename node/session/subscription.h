@@ -41,9 +41,11 @@ struct subscription {
     struct span queue_name, tag, arguments;  // In one allocation.
     uint64_t group;
     uint32_t prefetch;
+    uint16_t channel;  // For events; 0 in a protocol without channels.
     enum queue_type type : 8;
     enum metrics_protocol protocol : 8;
     bool is_no_ack : 1, is_exclusive : 1;
+    bool is_guest : 1;  // See subscription_join.
     bool is_started : 1, is_lost : 1;
     bool is_queue_gone : 1;     // `queue` takes no more commands.
     bool is_queue_deleted : 1;  // It is lost because the queue was deleted.
@@ -53,6 +55,16 @@ struct subscription {
 MUST_USE bool subscription_start(struct subscription *s, struct session *session,
                                  const struct broker_queue *q, const struct subscription_config *config,
                                  struct session_error *error);
+// For AMQP 0-9-1, whose channel has one queue session for its publishes, gets and consumers, so that they
+// keep their order. This starts the consumer `c`, which consumer_prepare has accepted, on that session.
+// `prefetch` is the one to list. The owner gets the session's callbacks, and settles and cancels there. Of
+// this header it then uses subscription_announce, subscription_is_allowed, subscription_list, and
+// subscription_end, which leaves the session open.
+void subscription_join(struct subscription *s, struct session *session, uint16_t channel,
+                       const struct broker_queue *q, struct queue_session *queue,
+                       const struct queue_consume *c, uint32_t prefetch, enum metrics_protocol protocol);
+// Makes the consumer known as started. Returns false if it was so already.
+bool subscription_announce(struct subscription *s);
 // Gives back what is unsettled, as `cause` says. No callback follows. Harmless if it has not started or has
 // ended. With `w` it is like queue_session_close_then, but waits for a queue without a leader only if
 // subscription_is_settling. Otherwise it returns false.

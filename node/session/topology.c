@@ -1,12 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 // Requests to the broker on behalf of a session (topology.h).
 #include "node/session/topology.h"
+#include "node/base/escape.h"
+#include "node/base/log.h"
 #include "node/session/reply.h"
 #include "node/session/service.h"
 #include <stdio.h>
 #include <stdlib.h>
 
 static const uint64_t PURGE_CHECK_NS = 500000000;
+
+// Copies of what session_audit reads.
+struct session_actor {
+    const char *via;
+    char *user, *address, *vhost;
+};
 
 // Freed by the broker's answer, which may come after the connection has ended.
 struct topology_request {
@@ -15,6 +23,7 @@ struct topology_request {
     struct session *session;
     const char *deed;  // For the audit log, with `name`. May be NULL.
     struct buf name;
+    struct session_actor *actor;  // For the audit log as well, once the session may be gone.
     bool is_vhost_gone;
     struct queue_session *purged;  // While a purge is under way,
     struct timer check;            // with the next look at whether its queue has a leader.
@@ -23,6 +32,37 @@ struct topology_request {
 static struct broker *broker_of(const struct session *session)
 {
     return session->service->config.broker;
+}
+
+static char *copy_of(struct span text)
+{
+    return mem_strndup(text.ptr, text.len);
+}
+
+static struct session_actor *actor_create(const struct session *session)
+{
+    struct session_actor *actor = mem_alloc(sizeof(*actor));
+    *actor = (struct session_actor){.via = session->protocol->name,
+                                    .user = copy_of(session->user_name),
+                                    .address = copy_of(span_str(session->name)),
+                                    .vhost = copy_of(session->vhost_name)};
+    return actor;
+}
+
+// A client must not escape the audit log by leaving before the answer.
+static void audit_abandoned(const struct topology_request *request, const struct broker_result *answer)
+{
+    struct session_actor *actor = request->actor;
+    if (answer && answer->rc == RC_OK) {
+        log_audit(
+            &(struct log_actor){.user = span_str(actor->user), .via = actor->via, .address = actor->address},
+            NULL, "%s '%s' in vhost '%s'", request->deed, escape_name(buf_span(&request->name)).text,
+            escape_name(span_str(actor->vhost)).text);
+    }
+    free(actor->user);
+    free(actor->address);
+    free(actor->vhost);
+    free(actor);
 }
 
 static void answered(void *ctx, const struct broker_result *answer)
@@ -43,6 +83,8 @@ static void answered(void *ctx, const struct broker_result *answer)
         }
         request.call->request = NULL;
         request.done(request.call, &r);
+    } else if (request.actor) {
+        audit_abandoned(&request, answer);
     }
     buf_deinit(&request.name);
 }
@@ -82,6 +124,7 @@ void topology_abandon(struct topology_call *call)
     struct topology_request *request = call->request;
     if (request) {
         request->call = NULL;
+        request->actor = request->deed ? actor_create(request->session) : NULL;
         call->request = NULL;
     }
     if (request && request->purged) {
@@ -133,13 +176,13 @@ void topology_exchange_declare(struct topology_call *call, struct session *sessi
 }
 
 void topology_exchange_delete(struct topology_call *call, struct session *session, struct span name,
-                              topology_done_fn *done)
+                              bool if_unused, topology_done_fn *done)
 {
     struct broker_vhost *v = begin_in_vhost(call, session, done);
     if (v) {
         call->request->deed = "deleted exchange";
         buf_span_bytes(&call->request->name, name);
-        broker_exchange_delete(broker_of(session), v, session_caller(session), name, false, answered,
+        broker_exchange_delete(broker_of(session), v, session_caller(session), name, if_unused, answered,
                                call->request);
     }
 }

@@ -39,7 +39,7 @@ void topology_bind(struct topology_call *call, struct session *session, struct b
 void topology_exchange_declare(struct topology_call *call, struct session *session,
                                const struct broker_exchange_declare *d, topology_done_fn *done);
 void topology_exchange_delete(struct topology_call *call, struct session *session, struct span name,
-                              topology_done_fn *done);
+                              bool if_unused, topology_done_fn *done);
 // Removes the ready messages of a queue that is no log, and counts them in the result's `messages`. The
 // caller checks the permission. It fails with 541 once the queue has had no leader for some seconds.
 void topology_queue_purge(struct topology_call *call, struct session *session, const struct broker_queue *q,

@@ -190,7 +190,7 @@ static void request(void *driver, const struct link_request *r)
                                                                     .arguments = r->arguments},
                                   on_answered);
     } else if (r->action == LINK_EXCHANGE_DELETE) {
-        topology_exchange_delete(&l->call, &l->session, r->name, on_answered);
+        topology_exchange_delete(&l->call, &l->session, r->name, false, on_answered);
     } else {
         assert(r->action != LINK_ATTACH_TARGET);
         topology_bind(&l->call, &l->session,

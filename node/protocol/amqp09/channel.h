@@ -16,6 +16,8 @@
 #include "node/base/limits.h"
 #include "node/session/publisher_queue.h"
 #include "node/session/reply.h"
+#include "node/session/subscription.h"
+#include "node/session/topology.h"
 #include "proto/amqp09/content.h"
 
 enum {
@@ -33,6 +35,7 @@ enum {
     CHANNEL_ALARM_UNACKED_MAX = 10000,
 };
 
+// channel_close.c has the allowed moves.
 enum channel_state {
     CHANNEL_OPEN,
     CHANNEL_FAILING,  // An error is to be told, once the queues have taken back what the channel held.
@@ -41,6 +44,7 @@ enum channel_state {
     CHANNEL_GONE,     // Out of the connection; freed at the next turn.
 };
 
+// It moves one step at a time, and from any state back to CONTENT_NONE.
 enum content_state {
     CONTENT_NONE,    // A method is expected.
     CONTENT_HEADER,  // basic.publish has come.
@@ -52,11 +56,7 @@ struct consumer {
     struct channel *channel;
     struct channel_queue *queue;
     uint32_t id;            // Unique in the channel, never reused.
-    struct span tag;        // Owned.
-    struct span arguments;  // Owned.
-    uint32_t prefetch;
-    bool is_no_ack, is_exclusive;
-    bool is_told;  // consume-ok was sent (or suppressed by nowait).
+    struct subscription base;  // It has started once consume-ok was sent, or suppressed by nowait.
     bool is_nowait;
     // shared_prefetch.c
     struct list turn_link;  // shared_prefetch.turns, while the consumer gets only what it is granted.
@@ -89,7 +89,7 @@ struct channel_reply {
     struct buf tag;
 };
 
-// An answer the channel waits for. Outlives the channel (then `channel` is NULL) until the answer comes.
+// An answer the channel waits for.
 struct operation {
     struct list link;  // amqp09.asked, while a session is to answer.
     struct queue_wait sync;             // operation_sync
@@ -99,7 +99,7 @@ struct operation {
     struct channel *channel;
     struct channel_queue *queue;  // Whose session is to answer; NULL: none.
     uint64_t started_at;
-    bool is_external;  // The broker or the queue service will answer; else the session's callbacks do.
+    struct topology_call call;  // If the broker is to answer.
     uint32_t method;   // Offending method for errors.
     bool is_nowait;
     uint64_t token;                                                     // get, purge
@@ -255,8 +255,8 @@ bool operation_sync_shared(struct operation *op, const struct broker_queue *q, v
 // Not answered yet: refuses what waits for a queue without a majority, answers a cancel in the queue's place.
 // Called by amqp09_turn_begin, now and then.
 void operation_look(struct operation *op);
-// broker_done_fn for operations: calls op->done if the channel still wants it.
-void operation_answered(void *ctx, const struct broker_result *r);
+// topology_done_fn for operations: calls op->done.
+void operation_answered(struct topology_call *call, const struct broker_result *r);
 struct operation *channel_operation(struct channel *ch,
                                     uint32_t method);  // The pending one if it is of that method, else NULL.
 

@@ -10,6 +10,27 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+static void move(struct channel *ch, enum channel_state next)
+{
+#define TO(state) (1u << CHANNEL_##state)
+    static const uint32_t ALLOWED[] = {
+        [CHANNEL_OPEN] = TO(FAILING) | TO(LEAVING) | TO(GONE),
+        [CHANNEL_FAILING] = TO(CLOSING) | TO(GONE),
+        [CHANNEL_LEAVING] = TO(GONE),
+        [CHANNEL_CLOSING] = TO(GONE),
+        [CHANNEL_GONE] = 0,
+    };
+#undef TO
+    assert(ALLOWED[ch->state] & (1u << next));
+    assert((ch->state == CHANNEL_OPEN) == (ch->publisher != NULL) || next == CHANNEL_GONE);
+    if (next == CHANNEL_CLOSING || next == CHANNEL_GONE) {  // All its work has ended.
+        assert(!ch->publisher && !ch->tx && !ch->reply);
+        assert(map_count(&ch->consumers) == 0);
+        assert(ch->content == CONTENT_NONE);
+    }
+    ch->state = next;
+}
+
 // Gives back everything but the publisher and the frames that wait.
 static void end_work(struct channel *ch)
 {
@@ -33,14 +54,13 @@ static void end_work(struct channel *ch)
 
 void channel_release(struct channel *ch)
 {
-    assert(ch->state != CHANNEL_GONE);
     end_work(ch);
     if (ch->publisher) {
         publisher_destroy(ch->publisher);
         channel_queues_release(ch);
     }
     channel_take_waiting(ch, NULL);
-    ch->state = CHANNEL_GONE;
+    move(ch, CHANNEL_GONE);
     amqp09_forget_channel(ch->connection, ch);
     list_add_tail(&channel_service(ch)->graves, &ch->link);
 }
@@ -84,7 +104,7 @@ static void caught_up(struct operation *op)
 {
     struct channel *ch = op->channel;
     if (ch->state == CHANNEL_FAILING) {
-        ch->state = CHANNEL_CLOSING;
+        move(ch, CHANNEL_CLOSING);
         buf_span_bytes(channel_out(ch), buf_span(&op->arguments));
         channel_out_done(ch);
     }
@@ -112,8 +132,7 @@ static void await_auto_deletes(struct operation *op)
         op->more_pos += r.pos;
         if (q && !(q->is_exclusive && ch->connection->state == AMQP09_LEAVING)) {
             op->done = auto_deleted;
-            op->is_external = true;
-            broker_queue_consumer_cancelled(channel_service(ch)->shared->broker, q, operation_answered, op);
+            topology_await_auto_delete(&op->call, &ch->connection->session, q, operation_answered);
             return;
         }
     }
@@ -144,7 +163,7 @@ static struct operation *begin_closing(struct channel *ch, enum channel_state st
     if (ch->is_confirming) {
         publisher_flush(ch->publisher);
     }
-    ch->state = state;
+    move(ch, state);
     struct buf auto_delete_queues = {0};
     channel_auto_delete_queues(ch, &auto_delete_queues);
     end_work(ch);

@@ -3,8 +3,6 @@
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/log.h"
-#include "node/session/observer.h"
-#include "node/session/subscription.h"
 #include <stdlib.h>
 
 // ---- qos ----------------------------------------------------------------------------------------
@@ -35,27 +33,10 @@ struct consumer *channel_consumer(struct channel *ch, uint32_t id)
     return ch->consumer_last;
 }
 
-static void consumer_observe(const struct consumer *k, bool is_open)
-{
-    session_observe_consumer(&(struct observed_consumer){.session = &k->channel->connection->session,
-                                                         .channel = k->channel->number,
-                                                         .queue = k->queue->base.name,
-                                                         .tag = k->tag,
-                                                         .arguments = k->arguments,
-                                                         .prefetch = k->is_no_ack ? 0 : k->prefetch,
-                                                         .is_ack_required = !k->is_no_ack,
-                                                         .is_exclusive = k->is_exclusive},
-                             is_open);
-}
-
+// The queue's session is the channel's, so the cause has no effect.
 static void consumer_free(struct consumer *k)
 {
-    if (k->is_told) {
-        consumer_observe(k, false);
-    }
-    metrics_client(k->channel->connection->metrics, METRIC_CONSUMERS, -1);
-    free((void *)k->tag.ptr);
-    free((void *)k->arguments.ptr);
+    subscription_end(&k->base, QUEUE_END_CANCELLED, NULL);
     free(k);
 }
 
@@ -63,7 +44,7 @@ static void consumer_remove(struct channel *ch, struct consumer *k)
 {
     struct channel_queue *cq = k->queue;
     ch->consumer_last = NULL;
-    (void)map_remove_bytes(&ch->consumers_by_tag, k->tag);
+    (void)map_remove_bytes(&ch->consumers_by_tag, k->base.tag);
     (void)map_remove(&ch->consumers, k->id);
     list_remove(&k->link);
     if (ch->shared_prefetch) {
@@ -80,7 +61,7 @@ void channel_consumers_free(struct channel *ch)
     uint32_t pos = 0;
     struct consumer *k;
     while ((k = map_next(&ch->consumers, &pos, NULL, NULL))) {
-        (void)map_remove_bytes(&ch->consumers_by_tag, k->tag);
+        (void)map_remove_bytes(&ch->consumers_by_tag, k->base.tag);
         (void)map_remove(&ch->consumers, k->id);
         consumer_free(k);
     }
@@ -88,41 +69,32 @@ void channel_consumers_free(struct channel *ch)
     shared_prefetch_free(ch);
 }
 
-static struct consumer *consumer_create(struct channel *ch, struct channel_queue *cq,
-                                        const struct operation *op)
+// Fills in the consumer's number, and starts it.
+static void consumer_create(struct channel *ch, struct channel_queue *cq, const struct broker_queue *q,
+                            struct queue_consume *c, bool is_nowait)
 {
     struct consumer *k = mem_zalloc(sizeof(*k));
     k->channel = ch;
     k->queue = cq;
-    k->id = ++ch->consumer_ids;
-    k->tag = span_of(mem_strndup(op->more.ptr, op->more.len), op->more.len);
-    k->arguments = span_of(mem_strndup(op->arguments.ptr, op->arguments.len), op->arguments.len);
-    k->prefetch = ch->prefetch;
-    k->is_no_ack = op->is_no_ack;
-    k->is_exclusive = op->is_exclusive;
-    k->is_nowait = op->is_nowait;
+    k->id = c->consumer = ++ch->consumer_ids;
+    k->is_nowait = is_nowait;
+    subscription_join(&k->base, &ch->connection->session, ch->number, q, cq->base.session, c, ch->prefetch,
+                      ch->connection->metrics);
     list_init(&k->turn_link);
     map_put(&ch->consumers, k->id, k);
-    map_put_bytes(&ch->consumers_by_tag, k->tag, k);
+    map_put_bytes(&ch->consumers_by_tag, k->base.tag, k);
     if (cq->consumers_count++ == 0) {
         list_init(&cq->consumers);
     }
     list_add_tail(&cq->consumers, &k->link);
     cq->base.holds++;
-    metrics_client(k->channel->connection->metrics, METRIC_CONSUMERS, 1);
-    return k;
 }
 
 void channel_consumer_tell(struct channel *ch, struct consumer *k)
 {
-    if (k->is_told) {
-        return;
-    }
-    k->is_told = true;
-    consumer_observe(k, true);
-    if (!k->is_nowait) {
+    if (!k->base.is_started && subscription_announce(&k->base) && !k->is_nowait) {
         amqp_send_basic_consume_ok(channel_out(ch), ch->number,
-                                   &(struct amqp_basic_consume_ok){.consumer_tag = k->tag});
+                                   &(struct amqp_basic_consume_ok){.consumer_tag = k->base.tag});
         channel_out_done(ch);
     }
 }
@@ -163,9 +135,9 @@ static void consume_found(struct operation *op, const struct broker_queue *q)
     }
     c.prefetch = op->is_no_ack ? c.prefetch : shared_prefetch_window(ch, c.prefetch);
     struct channel_queue *cq = channel_queue_open(ch, q);
-    op->consumer = c.consumer = consumer_create(ch, cq, op)->id;
+    consumer_create(ch, cq, q, &c, op->is_nowait);
+    op->consumer = c.consumer;
     operation_ask(op, cq);
-    queue_session_consume(cq->base.session, &c);
     channel_queue_pause(cq);
 }
 
@@ -277,7 +249,7 @@ void channel_cancel(struct channel *ch, const struct amqp_basic_cancel *m)
 
 static void cancelled(struct channel *ch, struct operation *op, struct consumer *k)
 {
-    tell_cancel_ok(ch, k->tag, op->is_nowait);
+    tell_cancel_ok(ch, k->base.tag, op->is_nowait);
     consumer_remove(ch, k);
     operation_end(op);
 }
@@ -299,12 +271,11 @@ static bool await_auto_delete(struct channel *ch, struct operation *op, struct c
     if (!q) {
         return false;
     }
-    buf_span_bytes(&op->more, k->tag);
+    buf_span_bytes(&op->more, k->base.tag);
     consumer_remove(ch, k);
     operation_unask(op);
     op->done = auto_deleted;
-    op->is_external = true;
-    broker_queue_consumer_cancelled(channel_service(ch)->shared->broker, q, operation_answered, op);
+    topology_await_auto_delete(&op->call, &ch->connection->session, q, operation_answered);
     return true;
 }
 
@@ -350,9 +321,9 @@ static bool consumer_lost(struct channel *ch, struct consumer *k)
     bool can_tell = ch->connection->has_cancel_notify;
     op = channel_operation(ch, AMQP_QUEUE_DELETE_ID);
     if (can_tell && op) {
-        buf_str8(&op->more, k->tag);  // As in RabbitMQ, delete-ok comes first.
+        buf_str8(&op->more, k->base.tag);  // As in RabbitMQ, delete-ok comes first.
     } else if (can_tell) {
-        channel_tell_cancel(ch, k->tag);
+        channel_tell_cancel(ch, k->base.tag);
     }
     consumer_remove(ch, k);
     return can_tell;
@@ -409,11 +380,11 @@ void channel_consumers_recheck(struct channel *ch)
     struct consumer *k;
     while (channel_is_open(ch) && (k = map_next(&ch->consumers, &pos, NULL, NULL))) {
         struct session_error error;
-        if (session_require(&ch->connection->session, ACCESS_READ, "queue", k->queue->base.name, &error)) {
+        if (subscription_is_allowed(&k->base, &error)) {
             continue;
         }
         log_info("connection %s, channel %u: cancelling consumer '%.*s': %s", ch->connection->session.name,
-                 ch->number, SPAN_TEXT(k->tag), error.text);
+                 ch->number, SPAN_TEXT(k->base.tag), error.text);
         if (!channel_consumer_revoke(ch, k)) {
             channel_fail_error(ch, 0, &error);
         }

@@ -94,16 +94,16 @@ void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct q
     }
     channel_consumer_tell(ch, k);
     struct buf *out = channel_out(ch);
-    uint64_t tag = give_tag(ch, cq, consumer, m->number, k->is_no_ack);
+    uint64_t tag = give_tag(ch, cq, consumer, m->number, k->base.is_no_ack);
     amqp_send_basic_deliver(out, ch->number,
-                            &(struct amqp_basic_deliver){.consumer_tag = k->tag,
+                            &(struct amqp_basic_deliver){.consumer_tag = k->base.tag,
                                                          .delivery_tag = tag,
                                                          .redelivered = is_redelivered(m),
                                                          .exchange = m->exchange,
                                                          .routing_key = m->routing_key});
     amqp09_content(ch->connection, ch->number, properties, m->body);
     amqp09_mark_delivery(ch->connection, ch, consumer, stored_bytes);
-    count_delivery(cq, m, k->is_no_ack ? METRIC_DELIVER_NO_ACK : METRIC_DELIVER);
+    count_delivery(cq, m, k->base.is_no_ack ? METRIC_DELIVER_NO_ACK : METRIC_DELIVER);
     if (ch->shared_prefetch) {
         shared_prefetch_delivered(k);
     }

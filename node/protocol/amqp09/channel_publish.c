@@ -128,6 +128,7 @@ static void hold_later(struct channel *ch)
 
 void channel_publish_method(struct channel *ch, const struct amqp_basic_publish *m)
 {
+    assert(ch->content == CONTENT_NONE);
     ch->publish = *m;
     ch->content = CONTENT_HEADER;
     ch->is_method_held = ch->is_held = false;
@@ -190,6 +191,7 @@ void channel_publish_header(struct channel *ch, struct span payload)
     }
     ch->properties = h.properties;
     ch->body_size = h.body_size;
+    assert(ch->content == CONTENT_HEADER);
     ch->content = CONTENT_BODY;
     if (h.body_size == 0) {
         complete(ch, span_of(NULL, 0), false);
@@ -243,14 +245,10 @@ static void exchange_fenced(struct operation *op, const struct broker_result *r)
 
 static void fence_exchange(struct channel *ch, struct span body)
 {
-    struct amqp09 *s = channel_service(ch);
     keep(ch, body);
     struct operation *op = operation_start(ch, PUBLISH);
     op->done = exchange_fenced;
-    op->is_external = true;
-    struct broker_exchange_declare d = {.name = ch->publish.exchange, .is_passive = true};
-    broker_exchange_declare(s->shared->broker, session_vhost(&ch->connection->session), BROKER_ITSELF, &d,
-                            operation_answered, op);
+    topology_read_barrier(&op->call, &ch->connection->session, operation_answered);
 }
 
 void channel_publish_again(struct channel *ch)

@@ -121,29 +121,27 @@ bool channel_reply_refuses(struct channel *ch, struct span queue, uint32_t metho
     return true;
 }
 
-static void probed(void *ctx, bool exists)
+static void probed(struct topology_call *call, const struct broker_result *r)
 {
-    struct operation *op = ctx;
-    struct broker_result r = {.consumers = 1};
-    if (!exists && op->channel) {
-        r = (struct broker_result){.rc = RC_NOT_FOUND, .code = REPLY_NOT_FOUND};
-        snprintf(r.text, sizeof(r.text), "no queue '%.*s' in vhost '%.*s'", op->name_len, op->name,
-                 SPAN_TEXT(op->channel->connection->session.vhost_name));
+    struct operation *op = container_of(call, struct operation, call);
+    if (r->rc == RC_OK) {
+        op->done(op, r);
+    } else {
+        channel_fail(op->channel, REPLY_NOT_FOUND, op->method, "no queue '%.*s' in vhost '%.*s'",
+                     op->name_len, op->name, SPAN_TEXT(op->channel->connection->session.vhost_name));
     }
-    operation_answered(op, &r);
 }
 
 bool channel_reply_declare(struct operation *op)
 {
     const struct span name = span_of(op->name, op->name_len);
     if (span_equal(name, span_str(REPLY_QUEUE))) {
-        probed(op, true);
+        op->done(op, &(struct broker_result){.consumers = 1});
         return true;
     }
     if (!span_starts_with(name, REPLY_QUEUE ".")) {
         return false;
     }
-    op->is_external = true;
-    reply_probe(&op->channel->connection->session, name, probed, op);
+    topology_reply_probe(&op->call, &op->channel->connection->session, name, probed);
     return true;
 }

@@ -20,15 +20,9 @@ static struct span name_of(const struct operation *op)
     return span_of(op->name, op->name_len);
 }
 
-// The broker, the vhost and the user of an operation; false: the vhost is gone (the connection has failed).
-static struct broker_vhost *vhost_of(struct channel *ch, uint32_t method)
+static struct session *session_of(const struct operation *op)
 {
-    struct broker_vhost *v = session_vhost(&ch->connection->session);
-    if (!v) {
-        amqp09_fail(ch->connection, REPLY_CONNECTION_FORCED, method, "vhost '%.*s' is deleted",
-                        (int)ch->connection->session.vhost_name.len, (const char *)ch->connection->session.vhost_name.ptr);
-    }
-    return v;
+    return &op->channel->connection->session;
 }
 
 // Fails the channel if the broker said no; the operation went with it.
@@ -60,60 +54,35 @@ bool channel_refuses_log(struct channel *ch, const struct broker_queue *q, uint3
     return true;
 }
 
-static void queue_found(struct operation *op, const struct broker_queue *q)
+static void find_queue(struct operation *op)
 {
-    struct channel *ch = op->channel;
-    struct broker_result why;
-    if (broker_queue_refuses(channel_service(ch)->shared->broker, q, ch->connection->session.id, &why)) {
-        channel_fail_result(ch, op->method, &why);
-    } else {
-        op->then(op, q);
-    }
-}
-
-static void find_queue_again(struct operation *op)
-{
-    struct channel *ch = op->channel;
-    struct broker_vhost *v = vhost_of(ch, op->method);
-    if (!v) {
-        return;
-    }
-    const struct broker_queue *q = broker_queue_find(v, name_of(op));
+    struct session_error error;
+    const struct broker_queue *q = topology_queue_find(session_of(op), name_of(op), &error);
     if (q) {
-        queue_found(op, q);
-        return;
+        op->then(op, q);
+    } else {
+        channel_fail_error(op->channel, op->method, &error);
     }
-    struct span vhost = ch->connection->session.vhost_name;
-    channel_fail(ch, REPLY_NOT_FOUND, op->method, "no queue '%.*s' in vhost '%.*s'", op->name_len, op->name,
-                 (int)vhost.len, (const char *)vhost.ptr);
 }
 
 static void queue_fenced(struct operation *op, const struct broker_result *r)
 {
     (void)r;  // Whatever it says, the projection is now as fresh as it gets.
-    find_queue_again(op);
+    find_queue(op);
 }
 
 void channel_with_queue(struct channel *ch, struct operation *op,
                         void (*then)(struct operation *op, const struct broker_queue *q))
 {
-    struct broker_vhost *v = vhost_of(ch, op->method);
-    if (!v) {
-        return;
-    }
     publisher_trim(ch->publisher);
-    const struct broker_queue *q = broker_queue_find(v, name_of(op));
+    const struct broker_queue *q = channel_find_queue(ch, name_of(op));
     op->then = then;
-    if (q) {
-        if (!operation_sync_shared(op, q, find_queue_again)) {
-            queue_found(op, q);
-        }
-        return;
+    if (!q) {
+        op->done = queue_fenced;
+        topology_read_barrier(&op->call, session_of(op), operation_answered);
+    } else if (!operation_sync_shared(op, q, find_queue)) {
+        find_queue(op);
     }
-    op->done = queue_fenced;
-    op->is_external = true;
-    struct broker_queue_declare d = {.name = name_of(op), .is_passive = true};
-    broker_queue_declare(channel_service(ch)->shared->broker, v, BROKER_ITSELF, &d, operation_answered, op);
 }
 
 // ---- exchanges ----------------------------------------------------------------------------------
@@ -134,14 +103,9 @@ static void exchange_declared(struct operation *op, const struct broker_result *
 void channel_exchange_declare(struct channel *ch, const struct amqp_exchange_declare *m)
 {
     char stripped[256];
-    struct broker_vhost *v = vhost_of(ch, AMQP_EXCHANGE_DECLARE_ID);
-    if (!v) {
-        return;
-    }
     struct operation *op = operation_start(ch, AMQP_EXCHANGE_DECLARE_ID);
     op->is_nowait = m->nowait;
     op->done = exchange_declared;
-    op->is_external = true;
     struct broker_exchange_declare d = {
         .name = channel_strip(m->exchange, stripped),
         .type = m->type,
@@ -151,8 +115,7 @@ void channel_exchange_declare(struct channel *ch, const struct amqp_exchange_dec
         .is_internal = m->internal,
         .arguments = m->arguments,
     };
-    broker_exchange_declare(channel_service(ch)->shared->broker, v, session_caller(&ch->connection->session), &d,
-                            operation_answered, op);
+    topology_exchange_declare(&op->call, session_of(op), &d, operation_answered);
 }
 
 static void exchange_deleted(struct operation *op, const struct broker_result *r)
@@ -161,7 +124,6 @@ static void exchange_deleted(struct operation *op, const struct broker_result *r
     if (is_refused(op, r)) {
         return;
     }
-    session_audit(&ch->connection->session, "deleted exchange", name_of(op));
     if (!op->is_nowait) {
         amqp_send_exchange_delete_ok(channel_out(ch), ch->number, &(struct amqp_exchange_delete_ok){});
         channel_out_done(ch);
@@ -172,17 +134,11 @@ static void exchange_deleted(struct operation *op, const struct broker_result *r
 void channel_exchange_delete(struct channel *ch, const struct amqp_exchange_delete *m)
 {
     char stripped[256];
-    struct broker_vhost *v = vhost_of(ch, AMQP_EXCHANGE_DELETE_ID);
-    if (!v) {
-        return;
-    }
     struct operation *op = operation_start(ch, AMQP_EXCHANGE_DELETE_ID);
     op->is_nowait = m->nowait;
     set_name(op, channel_strip(m->exchange, stripped));
     op->done = exchange_deleted;
-    op->is_external = true;
-    broker_exchange_delete(channel_service(ch)->shared->broker, v, session_caller(&ch->connection->session),
-                           name_of(op), m->if_unused, operation_answered, op);
+    topology_exchange_delete(&op->call, session_of(op), name_of(op), m->if_unused, operation_answered);
 }
 
 // ---- bindings -----------------------------------------------------------------------------------
@@ -216,15 +172,10 @@ static void bound(struct operation *op, const struct broker_result *r)
 
 static void bind_start(struct channel *ch, const struct broker_bind *d, bool is_nowait, uint32_t method)
 {
-    struct broker_vhost *v = vhost_of(ch, method);
-    if (!v) {
-        return;
-    }
     struct operation *op = operation_start(ch, method);
     op->is_nowait = is_nowait;
     op->done = bound;
-    op->is_external = true;
-    broker_bind(channel_service(ch)->shared->broker, v, session_caller(&ch->connection->session), d, operation_answered, op);
+    topology_bind(&op->call, session_of(op), *d, operation_answered);
 }
 
 void channel_exchange_bind(struct channel *ch, const struct amqp_exchange_bind *m, uint32_t method)
@@ -255,7 +206,6 @@ void channel_queue_bind(struct channel *ch, const struct amqp_queue_bind *m, uin
         .key = m->queue.len == 0 && m->routing_key.len == 0 ? queue : m->routing_key,
         .arguments = m->arguments,
         .to_queue = true,
-        .connection = ch->connection->session.id,
         .is_unbind = method == AMQP_QUEUE_UNBIND_ID,
     };
     bind_start(ch, &d, m->nowait, method);
@@ -289,12 +239,6 @@ static void queue_declared(struct operation *op, const struct broker_result *r)
 
 static void declare_synced(struct operation *op)
 {
-    struct channel *ch = op->channel;
-    struct broker_vhost *v = vhost_of(ch, op->method);
-    if (!v) {
-        return;
-    }
-    const struct session *session = &ch->connection->session;
     const struct broker_queue_declare d = {
         .name = name_of(op),
         .is_passive = op->is_passive,
@@ -304,10 +248,8 @@ static void declare_synced(struct operation *op)
         .is_server_named = op->is_server_named,
         .wants_counts = true,  // Also with nowait, because asking renews x-expires.
         .arguments = buf_span(&op->arguments),
-        .connection = session->id,
     };
-    op->is_external = true;
-    broker_queue_declare(channel_service(ch)->shared->broker, v, session_caller(session), &d, operation_answered, op);
+    topology_queue_declare(&op->call, session_of(op), d, operation_answered);
 }
 
 void channel_queue_declare(struct channel *ch, const struct amqp_queue_declare *m)
@@ -341,7 +283,6 @@ static void queue_deleted(struct operation *op, const struct broker_result *r)
     if (is_refused(op, r)) {
         return;
     }
-    session_audit(&ch->connection->session, "deleted queue", name_of(op));
     if (!op->is_nowait) {
         amqp_send_queue_delete_ok(channel_out(ch), ch->number,
                                   &(struct amqp_queue_delete_ok){.message_count = clamp_count(r->messages)});
@@ -355,20 +296,12 @@ static void queue_deleted(struct operation *op, const struct broker_result *r)
 
 static void delete_synced(struct operation *op)
 {
-    struct channel *ch = op->channel;
-    struct broker_vhost *v = vhost_of(ch, op->method);
-    if (!v) {
-        return;
-    }
-    const struct session *session = &ch->connection->session;
     const struct broker_queue_delete d = {.name = name_of(op),
                                           .if_unused = op->if_unused,
                                           .if_empty = op->if_empty,
-                                          .wants_counts = !op->is_nowait,
-                                          .connection = session->id};
+                                          .wants_counts = !op->is_nowait};
     op->done = queue_deleted;
-    op->is_external = true;
-    broker_queue_delete(channel_service(ch)->shared->broker, v, session_caller(session), &d, operation_answered, op);
+    topology_queue_delete(&op->call, session_of(op), d, operation_answered);
 }
 
 void channel_queue_delete(struct channel *ch, const struct amqp_queue_delete *m)

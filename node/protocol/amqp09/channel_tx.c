@@ -25,9 +25,6 @@ struct transaction {
     bool is_rejected;  // A queue has refused a message of the commit under way.
 };
 
-// A transaction may always have this much, however many others there are.
-enum { SMALL_TX_BYTES = 64 << 10 };
-
 static void release_shared(struct channel *ch)
 {
     struct transaction *tx = ch->tx;
@@ -108,7 +105,7 @@ static bool charge(struct channel *ch, size_t more)
                      "transaction of more than %u octets", CHANNEL_TX_BYTES);
         return false;
     }
-    if (bytes > SMALL_TX_BYTES && all->used - tx->charged > all->limit) {
+    if (!connection_may_hold_uncommitted(&ch->connection->conn, tx->charged, bytes)) {
         channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_BASIC_PUBLISH_ID,
                      "other open transactions hold more than %llu octets, which is their share of "
                      "vm_memory_high_watermark",

@@ -12,11 +12,11 @@
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
 #include "node/connection/connection.h"
+#include "node/session/topology.h"
 #include "proto/amqp09/frame.h"
 #include "proto/amqp09/method.h"
 
 struct channel;
-struct queue_deletion;  // connection_close.c
 
 enum amqp09_state {
     AMQP09_HEADER,    // Nothing or part of the protocol header has come.
@@ -65,12 +65,9 @@ struct amqp09_client {
     struct buf client_properties;
     struct span client_name;  // connection_name of the client properties; points into them.
 
-    // Set while connection.open waits for a read barrier.
-    struct pending_open *pending_open;
-    struct buf awaited_vhost;  // While it waits for a back end.
-
-    // Set while a leaving connection waits for the deletion of its exclusive queues.
-    struct queue_deletion *deletion;
+    // The read barrier of connection.open, or the deletion of the exclusive queues of a client that leaves.
+    struct topology_call call;
+    struct buf awaited_vhost;  // While connection.open waits for the barrier or for a back end.
     bool has_released_queues;  // The broker has been told that the connection has ended.
 
     // Channels
@@ -165,6 +162,5 @@ void handshake_method(struct amqp09_client *c, const struct amqp_method *m);
 // Answers start-ok or update-secret. It is also the session's `login_done`.
 void handshake_login_done(struct session *session, enum login_result result);
 void handshake_access_answered(struct session *session);
-void handshake_release(struct amqp09_client *c);  // A pending connection.open is no longer answered.
 // Drops the connection after the silent delay (data-plane §1.2).
 void handshake_drop(struct amqp09_client *c);

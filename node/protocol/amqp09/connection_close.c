@@ -20,33 +20,24 @@ enum {
     CONSUMER_HANGUP_MS = 1000,  // How long the input of a consumer that has gone may wait.
 };
 
-// Outlives the connection if the broker answers late.
-struct queue_deletion {
-    struct amqp09_client *connection;  // NULL once it does not wait any more.
-};
-
-// Returns whether `done` will be called.
-static bool delete_exclusive_queues(struct amqp09_client *c, broker_done_fn *done, void *ctx)
+// Returns whether `done`, which may be NULL, will be called.
+static bool delete_exclusive_queues(struct amqp09_client *c, topology_done_fn *done)
 {
     const bool is_due = c->session.is_open && !c->has_released_queues;
     c->has_released_queues = true;
-    return is_due && broker_connection_closed(c->service->shared->broker, c->session.id, done, ctx);
+    return is_due && topology_release(done ? &c->call : NULL, &c->session, done);
 }
 
 void amqp09_release(struct amqp09_client *c)
 {
-    handshake_release(c);
+    topology_abandon(&c->call);
     list_each(item, &c->channel_list)
     {
         channel_release(list_entry(item, struct channel, link));
     }
     assert(map_count(&c->channels) == 0);
     assert(list_is_empty(&c->held));
-    delete_exclusive_queues(c, NULL, NULL);
-    if (c->deletion) {
-        c->deletion->connection = NULL;
-        c->deletion = NULL;
-    }
+    delete_exclusive_queues(c, NULL);
 }
 
 void amqp09_close_socket(struct amqp09_client *c, bool is_abrupt)
@@ -115,28 +106,20 @@ static void answer_close(struct amqp09_client *c)
     session_end(&c->session);
 }
 
-static void exclusive_queues_deleted(void *ctx, const struct broker_result *r)
+static void exclusive_queues_deleted(struct topology_call *call, const struct broker_result *r)
 {
-    struct queue_deletion *deletion = ctx;
     (void)r;  // After a failure the broker keeps trying by itself.
-    if (deletion->connection) {
-        answer_close(deletion->connection);
-    }
-    free(deletion);
+    answer_close(container_of(call, struct amqp09_client, call));
 }
 
 void amqp09_leave_go_on(struct amqp09_client *c)
 {
-    if (c->state != AMQP09_LEAVING || !list_is_empty(&c->channel_list) || c->deletion) {
+    if (c->state != AMQP09_LEAVING || !list_is_empty(&c->channel_list) || topology_is_waiting(&c->call)) {
         return;
     }
-    struct queue_deletion *deletion = mem_alloc(sizeof(*deletion));
-    deletion->connection = c;
-    if (delete_exclusive_queues(c, exclusive_queues_deleted, deletion)) {
-        c->deletion = deletion;
+    if (delete_exclusive_queues(c, exclusive_queues_deleted)) {
         amqp09_note_progress(c);
     } else {
-        free(deletion);
         answer_close(c);
     }
 }

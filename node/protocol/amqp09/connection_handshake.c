@@ -207,11 +207,6 @@ static void tune_ok(struct amqp09_client *c, const struct amqp_connection_tune_o
 
 // ---- open ---------------------------------------------------------------------------------------
 
-struct pending_open {
-    struct amqp09_client *connection;  // NULL once it does not wait any more.
-    struct buf vhost;
-};
-
 static void answer_open(struct amqp09_client *c, struct span vhost)
 {
     struct session_error error;
@@ -230,41 +225,29 @@ static void answer_open(struct amqp09_client *c, struct span vhost)
     amqp09_out_done(c);
 }
 
-void handshake_access_answered(struct session *session)
+static void answer_open_again(struct amqp09_client *c)
 {
-    struct amqp09_client *c = container_of(session, struct amqp09_client, session);
     struct buf vhost = c->awaited_vhost;
     c->awaited_vhost = (struct buf){0};
-    connection_pause(&c->conn, PAUSE_LOGIN, false);
-    if (c->state == AMQP09_OPENING) {
-        answer_open(c, buf_span(&vhost));
-    } else if (c->state == AMQP09_RUNNING) {
-        answer_update_secret(c, LOGIN_OK);
-    }
+    answer_open(c, buf_span(&vhost));
     buf_deinit(&vhost);
 }
 
-void handshake_release(struct amqp09_client *c)
+void handshake_access_answered(struct session *session)
 {
-    if (c->pending_open) {
-        c->pending_open->connection = NULL;
-        c->pending_open = NULL;
+    struct amqp09_client *c = container_of(session, struct amqp09_client, session);
+    connection_pause(&c->conn, PAUSE_LOGIN, false);
+    if (c->state == AMQP09_OPENING) {
+        answer_open_again(c);
+    } else if (c->state == AMQP09_RUNNING) {
+        answer_update_secret(c, LOGIN_OK);
     }
 }
 
-static void open_after_barrier(void *ctx, const struct broker_result *result)
+static void open_after_barrier(struct topology_call *call, const struct broker_result *result)
 {
     (void)result;
-    struct pending_open *p = ctx;
-    struct amqp09_client *c = p->connection;
-    if (c) {
-        c->pending_open = NULL;
-        if (c->state == AMQP09_OPENING) {
-            answer_open(c, buf_span(&p->vhost));
-        }
-    }
-    buf_deinit(&p->vhost);
-    free(p);
+    answer_open_again(container_of(call, struct amqp09_client, call));
 }
 
 // The vhost or the permission may just have been made through another node, so a refusal needs a read barrier.
@@ -276,10 +259,8 @@ static void open(struct amqp09_client *c, const struct amqp_connection_open *m)
         answer_open(c, m->virtual_host);
         return;
     }
-    struct pending_open *p = c->pending_open = mem_zalloc(sizeof(*p));
-    p->connection = c;
-    buf_span_bytes(&p->vhost, m->virtual_host);
-    broker_read_barrier(b, open_after_barrier, p);
+    buf_span_bytes(&c->awaited_vhost, m->virtual_host);
+    topology_read_barrier(&c->call, &c->session, open_after_barrier);
 }
 
 void handshake_method(struct amqp09_client *c, const struct amqp_method *m)
@@ -288,7 +269,7 @@ void handshake_method(struct amqp09_client *c, const struct amqp_method *m)
         start_ok(c, &m->connection_start_ok);
     } else if (c->state == AMQP09_TUNING && m->id == AMQP_CONNECTION_TUNE_OK_ID) {
         tune_ok(c, &m->connection_tune_ok);
-    } else if (c->state == AMQP09_OPENING && m->id == AMQP_CONNECTION_OPEN_ID && !c->pending_open) {
+    } else if (c->state == AMQP09_OPENING && m->id == AMQP_CONNECTION_OPEN_ID && !topology_is_waiting(&c->call)) {
         open(c, &m->connection_open);
     } else {
         amqp09_fail(c, REPLY_CHANNEL_ERROR, m->id, "unexpected method in connection state %s",

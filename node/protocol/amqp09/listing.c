@@ -62,15 +62,7 @@ static bool visit_consumer(struct channel_cursor *at, consumer_info_fn *visit, v
     if (k) {
         struct channel_info channel;
         channel_describe(ch, &channel);
-        visit(ctx, &(struct consumer_info){.channel = &channel,
-                                                  .queue_name = k->queue->base.name,
-                                                  .consumer_tag = k->tag,
-                                                  .group = k->queue->base.group,
-                                                  .session = k->queue->base.session,
-                                                  .is_ack_required = !k->is_no_ack,
-                                                  .is_exclusive = k->is_exclusive,
-                                                  .prefetch_count = k->prefetch,
-                                                  .arguments = k->arguments});
+        subscription_list(&k->base, &channel, visit, ctx);
     }
     return k != NULL;
 }

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // An operation is a channel's wait for an answer from the broker or from a queue. A channel has at most one.
-// One that the broker is to answer outlives its channel and is freed by that answer.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include <stdlib.h>
@@ -9,6 +8,7 @@ static void operation_free(struct operation *op)
 {
     list_remove(&op->link);
     list_remove(&op->sync.link);
+    topology_abandon(&op->call);
     if (op->closing) {
         publisher_closing_free(op->closing);
     }
@@ -33,41 +33,31 @@ struct operation *operation_start(struct channel *ch, uint32_t method)
 void operation_end(struct operation *op)
 {
     struct channel *ch = op->channel;
-    if (ch) {
-        assert(ch->pending == op);
-        ch->pending = NULL;
-        channel_end_access_wait(op);
-        operation_unask(op);
-        channel_go_on_later(ch);
-    }
+    assert(ch->pending == op);
+    ch->pending = NULL;
+    channel_end_access_wait(op);
+    operation_unask(op);
+    channel_go_on_later(ch);
     operation_free(op);
 }
 
 void operation_abandon(struct operation *op)
 {
+    assert(op->channel->pending == op);
     channel_end_access_wait(op);
     op->channel->pending = NULL;
-    op->channel = NULL;
-    list_remove(&op->link);
-    if (!op->is_external) {
-        operation_free(op);
-    }
+    operation_free(op);
 }
 
-void operation_answered(void *ctx, const struct broker_result *r)
+void operation_answered(struct topology_call *call, const struct broker_result *r)
 {
-    struct operation *op = ctx;
-    op->is_external = false;
-    if (op->channel) {
-        op->done(op, r);
-    } else {
-        operation_free(op);
-    }
+    struct operation *op = container_of(call, struct operation, call);
+    op->done(op, r);
 }
 
 void operation_ask(struct operation *op, struct channel_queue *cq)
 {
-    assert(!op->is_external && !op->queue);
+    assert(!topology_is_waiting(&op->call) && !op->queue);
     op->queue = cq;
     cq->base.holds++;
     list_add_tail(&channel_service(op->channel)->asked, &op->link);

@@ -33,7 +33,7 @@ static struct queue_session *session_of(const struct consumer *k)
 
 static bool is_sharing(const struct consumer *k)
 {
-    return !k->is_no_ack && k->queue->can_share_prefetch;
+    return !k->base.is_no_ack && k->queue->can_share_prefetch;
 }
 
 static uint32_t room_of(const struct shared_prefetch *p)
@@ -72,7 +72,8 @@ static void open_window(struct consumer *k)
 {
     leave_turns(k);
     if (session_of(k)) {
-        queue_session_set_prefetch(session_of(k), k->id, shared_prefetch_window(k->channel, k->prefetch));
+        queue_session_set_prefetch(session_of(k), k->id,
+                                   shared_prefetch_window(k->channel, k->base.prefetch));
     }
 }
 
@@ -139,11 +140,11 @@ void shared_prefetch_consumer_gone(struct consumer *k)
 // How much the consumer's own prefetch count still allows.
 static uint32_t own_room(const struct consumer *k)
 {
-    if (k->prefetch == 0) {
+    if (k->base.prefetch == 0) {
         return UINT32_MAX;
     }
     const uint32_t used = queue_session_credit(session_of(k), k->id).held + k->granted;
-    return used < k->prefetch ? k->prefetch - used : 0;
+    return used < k->base.prefetch ? k->base.prefetch - used : 0;
 }
 
 void shared_prefetch_grant(struct channel *ch)

@@ -44,7 +44,7 @@ void amqp10_exchange_delete(struct amqp10_request *r)
     if (r->client->answers > 0) {
         answer_nothing(r);
     } else if (is_own_name(r)) {
-        topology_exchange_delete(&r->client->call, &r->client->session, r->name, amqp10_answered);
+        topology_exchange_delete(&r->client->call, &r->client->session, r->name, false, amqp10_answered);
     }
 }
 

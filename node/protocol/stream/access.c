@@ -4,16 +4,15 @@
 #include "node/protocol/stream/client.h"
 #include "node/protocol/stream/super_stream.h"
 
-// Without a majority, a command is answered from what this node knows after this time.
-enum { BARRIER_TIMEOUT_MS = 1000 };
 // A command may name thousands of streams. Those that a back end has not decided on by then are refused.
 #define ACCESS_WAIT_NS (60 * NS_PER_S)
 enum { ASKED_CHECKS_MAX = 4000 };  // So are those beyond this, because a connection keeps no more answers.
 
-static void on_barrier(void *ctx, const struct meta_result *result)
+// Without a majority, the command is answered from what this node knows.
+static void on_barrier(struct topology_call *call, const struct broker_result *result)
 {
     (void)result;
-    client_take_back(ctx);
+    client_resume(container_of(call, struct stream_client, call));
 }
 
 bool client_barrier_first(struct stream_client *c)
@@ -22,9 +21,8 @@ bool client_barrier_first(struct stream_client *c)
         return false;
     }
     c->request.has_barrier = true;
-    c->wait = CLIENT_WAITS_FOR_BARRIER;
-    c->is_lent = true;
-    metastore_fence(c->server->config.metastore, c->server->config.worker, BARRIER_TIMEOUT_MS, on_barrier, c);
+    client_wait(c, CLIENT_WAITS_FOR_BARRIER);
+    topology_read_barrier(&c->call, &c->session, on_barrier);
     return true;
 }
 
@@ -37,7 +35,7 @@ bool client_waits_for_access(struct stream_client *c)
     if (c->request.access_until_ns == 0) {
         c->request.access_until_ns = client_now(c) + ACCESS_WAIT_NS;
     }
-    c->wait = CLIENT_WAITS_FOR_ACCESS;
+    client_wait(c, CLIENT_WAITS_FOR_ACCESS);
     return true;
 }
 
@@ -89,7 +87,7 @@ void client_drop_stream(struct stream_client *c, uint64_t stream, struct span na
     if (publishers_drop(c, stream) + subscriptions_drop(c, stream) == 0) {
         return;
     }
-    struct buf *out = &c->output.frames;
+    struct buf *out = &c->conn.out;
     const size_t at = stream_frame_begin(out, STREAM_KEY_METADATA_UPDATE, 1);
     buf_u16be(out, STREAM_CODE_NOT_AVAILABLE);
     stream_frame_put_string(out, span_of(copy, name.len));

@@ -1,18 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// From bytes to commands. Whole frames are handled where the socket's read left them; only a frame that is
-// incomplete, or has to wait, is copied.
+// From frames to commands, the waits between them, and the life of a connection.
 #include "node/protocol/stream/client.h"
 #include "node/base/log.h"
+#include "node/base/minmax.h"
+#include "node/connection/client.h"
 #include "proto/amqp09/table.h"
 #include <stdlib.h>
 
-enum {
-    // A connection that waits is read until this much input waits with it.
-    INPUT_WAITING_BYTES = 64 << 10,
-    // Commands wait while this much of their answers is unsent.
-    OUTPUT_FRAME_BYTES_MAX = 4 << 20,
-};
-#define OUTPUT_STUCK_NS (60 * NS_PER_S)
+enum { READ_AHEAD_BYTES = 64 << 10 };  // A connection that waits is read until this much input waits with it.
 
 uint64_t client_now(const struct stream_client *c)
 {
@@ -28,8 +23,8 @@ struct budget *client_budget(const struct stream_client *c)
 
 void client_send(struct stream_client *c, size_t at)
 {
-    stream_frame_end(&c->output.frames, at, 0);
-    client_socket_want_flush(c->socket);
+    stream_frame_end(&c->conn.out, at, 0);
+    connection_send(&c->conn);
 }
 
 void client_count_code(struct stream_client *c, enum stream_code code, uint32_t times)
@@ -42,7 +37,7 @@ void client_count_code(struct stream_client *c, enum stream_code code, uint32_t 
 size_t client_begin_response(struct stream_client *c, enum stream_code code)
 {
     client_count_code(c, code, 1);
-    return stream_frame_begin_response(&c->output.frames, c->request.key, c->request.correlation, code);
+    return stream_frame_begin_response(&c->conn.out, c->request.key, c->request.correlation, code);
 }
 
 void client_respond(struct stream_client *c, enum stream_code code)
@@ -116,20 +111,13 @@ static void dispatch(struct stream_client *c, struct span frame)
                     (unsigned)command.key, command.version, frame.len,
                     is_decoded ? "not expected now" : "unknown or malformed");
         client_fail(c, STREAM_CODE_UNKNOWN_FRAME, "unknown frame");
-    } else if (stream_output_frame_bytes(&c->output) >= OUTPUT_FRAME_BYTES_MAX) {
-        c->wait = CLIENT_WAITS_FOR_OUTPUT;
-        c->wait_until_ns = client_now(c) + OUTPUT_STUCK_NS;
     } else {
         c->request.key = command.key;
         c->request.correlation = command.correlation;
         c->request.asked_checks = 0;
+        c->has_stored_offset = command.key == STREAM_KEY_STORE_OFFSET;
         COMMANDS[command.key].handle(c, &command);
     }
-}
-
-static bool takes_frames(const struct stream_client *c)
-{
-    return c->wait == CLIENT_WAITS_NOT && c->state != CLIENT_REFUSING && c->state != CLIENT_CLOSED;
 }
 
 static uint32_t size_max(const struct stream_client *c)
@@ -137,92 +125,59 @@ static uint32_t size_max(const struct stream_client *c)
     return c->state < CLIENT_OPEN ? c->server->config.initial_frame_max : c->frame_max;
 }
 
-// Handles the whole frames at the front of `bytes`, and returns how many bytes it is done with.
-static size_t handle_frames(struct stream_client *c, struct span bytes)
+// A frame that is too large is skipped in the pieces in which it arrives.
+static size_t frame_size(struct connection *conn, struct span input)
 {
-    struct reader r = reader_of(bytes);
-    size_t done = 0;
-    while (takes_frames(c)) {
-        const size_t skipped = c->skip_bytes < reader_left(&r) ? c->skip_bytes : reader_left(&r);
-        reader_take(&r, skipped);
-        c->skip_bytes -= skipped;
-        done = r.pos;
+    struct stream_client *c = client_of(conn);
+    if (c->wait != CLIENT_WAITS_NOT) {
+        connection_hold(conn);
+        return 0;
+    }
+    if (c->skip_bytes == 0) {
         uint32_t size;
-        const enum rc rc = stream_frame_peek(span_of(r.ptr + r.pos, reader_left(&r)), size_max(c), &size);
-        if (rc == RC_MORE) {
-            break;
+        if (stream_frame_peek(input, size_max(c), &size) != RC_TOO_LARGE) {
+            return (size_t)size + STREAM_FRAME_SIZE_BYTES;
         }
-        if (rc == RC_TOO_LARGE) {
-            c->skip_bytes = (size_t)size + STREAM_FRAME_SIZE_BYTES;
-            client_fail(c, STREAM_CODE_FRAME_TOO_LARGE, "frame too large");
-            continue;
-        }
-        dispatch(c, reader_str32be(&r));
-        if (c->wait <= CLIENT_WAITS_FOR_ANSWER) {
-            done = r.pos;
-            c->received_frames++;
-            c->request.has_barrier = false;
-            c->request.leader_until_ns = c->request.access_until_ns = 0;
-        }
+        c->skip_bytes = (size_t)size + STREAM_FRAME_SIZE_BYTES;
+        client_fail(c, STREAM_CODE_FRAME_TOO_LARGE, "frame too large");
     }
-    return c->state == CLIENT_REFUSING || c->state == CLIENT_CLOSED ? bytes.len : done;
+    return min_size(c->skip_bytes, input.len);
 }
 
-static void handle_buffered(struct stream_client *c)
+static bool take_frame(struct connection *conn, struct span frame)
 {
-    const size_t done = handle_frames(c, buf_span(&c->input));
-    if (done > 0) {
-        buf_consume(&c->input, done);
+    struct stream_client *c = client_of(conn);
+    if (c->skip_bytes > 0) {
+        c->skip_bytes -= frame.len;
+        return true;
     }
+    dispatch(c, span_of(frame.ptr + STREAM_FRAME_SIZE_BYTES, frame.len - STREAM_FRAME_SIZE_BYTES));
+    if (c->wait > CLIENT_WAITS_FOR_ANSWER) {
+        return false;
+    }
+    c->request.has_barrier = false;
+    c->request.leader_until_ns = c->request.access_until_ns = 0;
+    return true;
 }
 
-// How many bytes complete the size field or the frame at the front of the input buffer.
-static size_t missing_bytes(const struct stream_client *c)
+static void handled(struct connection *conn)
 {
-    struct reader r = reader_of(buf_span(&c->input));
-    const size_t whole = STREAM_FRAME_SIZE_BYTES + (size_t)reader_u32be(&r);
-    return whole > c->input.len ? whole - c->input.len : 0;
-}
-
-static void update_reading(struct stream_client *c)
-{
-    struct budget *budget = client_budget(c);
-    budget_trim(budget, BUDGET_INPUT, &c->input);
-    budget_set(budget, BUDGET_INPUT, &c->input_charged, c->input.cap);
-    const bool is_reading = c->wait == CLIENT_WAITS_NOT ||
-                            c->input.len < budget_window(budget, BUDGET_INPUT, INPUT_WAITING_BYTES);
-    if (is_reading != c->is_reading) {
-        c->is_reading = is_reading;
-        c->received_ns = client_now(c);
-        client_socket_set_reading(c->socket, is_reading);
+    struct stream_client *c = client_of(conn);
+    if (c->wait != CLIENT_WAITS_NOT) {
+        connection_hold(conn);  // A hangup then waits for the answer.
     }
-}
-
-static void on_input(void *connection, struct span bytes)
-{
-    struct stream_client *c = connection;
-    c->received_ns = client_now(c);
-    session_count_bytes(&c->session, HISTORY_RECEIVED, bytes.len);
-    struct reader r = reader_of(bytes);
-    while (c->input.len > 0 && reader_left(&r) > 0 && takes_frames(c)) {
-        const size_t missing = missing_bytes(c);
-        buf_span_bytes(&c->input, reader_span(&r, missing < reader_left(&r) ? missing : reader_left(&r)));
-        handle_buffered(c);
-    }
-    if (c->input.len == 0) {
-        reader_take(&r, handle_frames(c, span_of(r.ptr + r.pos, reader_left(&r))));
-    }
-    if (c->state != CLIENT_REFUSING && c->state != CLIENT_CLOSED) {
-        buf_span_bytes(&c->input, reader_span(&r, reader_left(&r)));
-    }
-    if (c->unconfirmed == 0) {
-        buf_shrink(&c->input, CLIENT_INPUT_KEEP_BYTES);
-    }
-    update_reading(c);
     subscriptions_deliver(c);
     // The Credit behind a StoreOffset would otherwise come late from some client libraries.
-    if (c->state == CLIENT_OPEN && c->request.key == STREAM_KEY_STORE_OFFSET) {
-        client_socket_acknowledge(c->socket);
+    if (c->has_stored_offset && c->state == CLIENT_OPEN) {
+        client_socket_acknowledge(conn->socket);
+    }
+    c->has_stored_offset = false;
+}
+
+static void room_changed(struct connection *conn)
+{
+    if (connection_has_room(conn) && !list_is_empty(&client_of(conn)->deliverable)) {
+        connection_wake(conn);
     }
 }
 
@@ -230,25 +185,28 @@ static void on_input(void *connection, struct span bytes)
 
 static void client_free(struct stream_client *c);
 
-void client_mark_due(struct stream_client *c)
+void client_wait(struct stream_client *c, enum client_wait wait)
 {
-    if (list_is_empty(&c->due_link)) {
-        list_add_tail(&c->server->due, &c->due_link);
-    }
+    assert(c->wait == CLIENT_WAITS_NOT);
+    assert(wait != CLIENT_WAITS_NOT);
+    assert(c->state <= CLIENT_OPEN);
+    c->wait = wait;
+    connection_pause(&c->conn, PAUSE_ALARM, wait == CLIENT_WAITS_FOR_ALARM);
 }
 
 void client_resume(struct stream_client *c)
 {
     c->wait = CLIENT_WAITS_NOT;
     c->wait_until_ns = UINT64_MAX;
-    client_mark_due(c);
+    connection_pause(&c->conn, PAUSE_ALARM, false);
+    connection_wake(&c->conn);
 }
 
 bool client_take_back(struct stream_client *c)
 {
     assert(c->is_lent);
     c->is_lent = false;
-    if (!c->socket) {
+    if (c->conn.state == CONNECTION_DETACHED) {
         client_free(c);
         return false;
     }
@@ -256,23 +214,9 @@ bool client_take_back(struct stream_client *c)
     return c->state == CLIENT_OPEN;
 }
 
-void client_run(struct stream_client *c)
-{
-    handle_buffered(c);
-    if (c->unconfirmed == 0) {
-        buf_shrink(&c->input, CLIENT_INPUT_KEEP_BYTES);
-    }
-    if (c->has_input_ended && c->wait == CLIENT_WAITS_NOT) {
-        client_disconnect(c, NULL);
-    }
-    update_reading(c);
-    subscriptions_deliver(c);
-    client_socket_want_flush(c->socket);
-}
-
 // ---- as a session ----
 
-static struct stream_client *client_of(const struct session *session)
+static struct stream_client *client_of_session(const struct session *session)
 {
     return container_of(session, struct stream_client, session);
 }
@@ -289,16 +233,16 @@ static const char *state_name(const struct stream_client *c)
 
 static void on_describe(const struct session *session, struct session_details *out)
 {
-    const struct stream_client *c = client_of(session);
+    const struct stream_client *c = client_of_session(session);
     *out = (struct session_details){
         .state = state_name(c),
         .frame_max = c->frame_max,
         .heartbeat_s = c->heartbeat_s,
         .recv_oct = c->session.bytes.totals[HISTORY_RECEIVED],
-        .recv_cnt = c->received_frames,
+        .recv_cnt = c->conn.frames,
         .send_oct = c->session.bytes.totals[HISTORY_SENT],
-        .send_cnt = c->writes,
-        .send_pend = stream_output_bytes(&c->output),
+        .send_cnt = c->conn.writes,
+        .send_pend = connection_output_waiting(&c->conn),
         .client_properties = buf_span(&c->properties),
     };
     table_find_string(out->client_properties, "connection_name", &out->client_name);
@@ -307,18 +251,18 @@ static void on_describe(const struct session *session, struct session_details *o
 // Like RabbitMQ, we send no Close command here. Some client libraries cannot decode one.
 static void on_forced_close(struct session *session, const char *reason)
 {
-    client_disconnect(client_of(session), reason);
+    client_disconnect(client_of_session(session), reason);
 }
 
 static void on_access_changed(struct session *session)
 {
-    publishers_check_access(client_of(session));
-    subscriptions_check_access(client_of(session));
+    publishers_check_access(client_of_session(session));
+    subscriptions_check_access(client_of_session(session));
 }
 
 static void on_alarms_changed(struct session *session, uint32_t alarms)
 {
-    struct stream_client *c = client_of(session);
+    struct stream_client *c = client_of_session(session);
     if (alarms == 0 && c->wait == CLIENT_WAITS_FOR_ALARM) {
         client_resume(c);
     }
@@ -377,91 +321,59 @@ void stream_session_visit(struct session *session, const struct stream_server_vi
     }
 }
 
-// ---- as the network layer's protocol ----
-
-static void *on_create(void *service, struct client_socket *socket, const struct client_peer *peer)
-{
-    struct stream_server *server = service;
-    struct stream_client *c = mem_alloc(sizeof(*c));
-    *c = (struct stream_client){.server = server,
-                                .socket = socket,
-                                .is_reading = true,
-                                .deliver_version = 1,
-                                .wait_until_ns = UINT64_MAX,
-                                .update_until_ns = UINT64_MAX};
-    session_init(&c->session, server->config.sessions, &SESSION_PROTOCOL, peer);
-    list_init(&c->due_link);
-    list_init(&c->deliverable);
-    map_init_u64(&c->publishers);
-    map_init_u64(&c->subscriptions);
-    stream_output_init(&c->output);
-    c->received_ns = c->sent_ns = client_now(c);
-    client_enter(c, CLIENT_AWAITS_PROPERTIES);
-    return c;
-}
+// ---- its life ----
 
 static void client_free(struct stream_client *c)
 {
-    assert(!c->socket);
+    assert(c->state == CLIENT_CLOSED);
+    assert(!c->is_lent);
+    connection_deinit(&c->conn);
     session_deinit(&c->session);
-    list_remove(&c->due_link);
     map_deinit(&c->publishers);
     map_deinit(&c->subscriptions);
-    budget_release(client_budget(c), BUDGET_INPUT, c->input_charged);
-    buf_deinit(&c->input);
     buf_deinit(&c->subject);
     buf_deinit(&c->properties);
     free(c);
 }
 
-static void on_destroy(void *connection)
+static void detached(struct connection *conn)
 {
-    struct stream_client *c = connection;
-    client_enter(c, CLIENT_CLOSED);
-    stream_output_deinit(&c->output);
-    list_remove(&c->due_link);
-    c->socket = NULL;
+    struct stream_client *c = client_of(conn);
+    client_disconnect(c, NULL);
     if (!c->is_lent) {
         client_free(c);
     }
 }
 
-static int on_output(void *connection, struct output_part *parts, int max)
+static void *create(void *service, struct client_socket *socket, const struct client_peer *peer)
 {
-    struct stream_client *c = connection;
-    return stream_output_show(&c->output, parts, max);
+    static const struct connection_ops OPS = {.frame_size = frame_size,
+                                              .frame = take_frame,
+                                              .heartbeat = client_put_heartbeat,
+                                              .close = client_close_for,
+                                              .detached = detached,
+                                              .handled = handled,
+                                              .room_changed = room_changed,
+                                              .hangup_wait_ms = client_hangup_wait_ms,
+                                              .deadline = client_deadline,
+                                              .tick = client_tick,
+                                              .read_ahead_bytes = READ_AHEAD_BYTES};
+    struct stream_server *server = service;
+    struct stream_client *c = mem_alloc(sizeof(*c));
+    *c = (struct stream_client){.server = server,
+                                .state = CLIENT_AWAITS_PROPERTIES,
+                                .deliver_version = 1,
+                                .wait_until_ns = UINT64_MAX,
+                                .update_until_ns = UINT64_MAX,
+                                .check_at_ns = UINT64_MAX};
+    session_init(&c->session, server->config.sessions, &SESSION_PROTOCOL, peer);
+    c->session.handshake_ms = CLIENT_HANDSHAKE_STEP_MS;
+    connection_accept(&c->conn, server->config.connections, &OPS, socket, &c->session);
+    connection_set_timeout(&c->conn, CLIENT_HANDSHAKE_STEP_MS);
+    list_init(&c->deliverable);
+    map_init_u64(&c->publishers);
+    map_init_u64(&c->subscriptions);
+    return &c->conn;
 }
 
-static void on_output_taken(void *connection, size_t bytes)
-{
-    struct stream_client *c = connection;
-    stream_output_taken(&c->output, bytes);
-    c->sent_ns = client_now(c);
-    session_count_bytes(&c->session, HISTORY_SENT, bytes);
-    c->writes++;
-    if (c->wait == CLIENT_WAITS_FOR_OUTPUT) {
-        client_resume(c);
-    }
-    if (!list_is_empty(&c->deliverable) && stream_output_bytes(&c->output) < CLIENT_DELIVERY_WINDOW_BYTES) {
-        client_mark_due(c);
-    }
-}
-
-static bool has_output(const void *connection)
-{
-    const struct stream_client *c = connection;
-    return stream_output_bytes(&c->output) > 0;
-}
-
-const struct protocol stream_protocol = {
-    .name = "stream",
-    .create = on_create,
-    .destroy = on_destroy,
-    .input = on_input,
-    .hangup = client_hangup,
-    .output = on_output,
-    .output_taken = on_output_taken,
-    .has_output = has_output,
-    .deadline = client_deadline,
-    .tick = client_tick,
-};
+const struct protocol stream_protocol = {.name = "stream", .create = create, CONNECTION_CLIENT_FUNCTIONS};

@@ -8,25 +8,24 @@
 #pragma once
 #include "node/base/map.h"
 #include "node/base/units.h"
-#include "node/protocol/stream/output.h"
+#include "node/connection/connection.h"
 #include "node/protocol/stream/server.h"
+#include "node/queue/stream.h"
+#include "node/session/topology.h"
 
 enum {
-    // No further chunk is added to the output while this much of it is unsent.
-    CLIENT_DELIVERY_WINDOW_BYTES = 1 << 20,
-    // A larger input buffer is freed when it is empty and nothing is unconfirmed.
-    CLIENT_INPUT_KEEP_BYTES = 4 << 10,
+    CLIENT_HANDSHAKE_STEP_MS = 10000,
     CLIENT_NAME_MAX = 255,  // Of a stream or an exchange.
 };
 
 struct stream_server {
     struct stream_server_config config;
-    struct list due;  // stream_client.due_link
     struct stream_endpoints *endpoints;
     struct consumer_groups *groups;
     uint64_t code_counts[STREAM_CODE_NO_PUBLISHER + 1];
 };
 
+// lifecycle.c has the allowed moves.
 enum client_state {
     CLIENT_AWAITS_PROPERTIES,
     CLIENT_AWAITS_HANDSHAKE,
@@ -39,6 +38,7 @@ enum client_state {
     CLIENT_CLOSED,
 };
 
+// A wait begins with client_wait and ends with client_resume, and never turns into another one.
 // After every wait but that for an answer, the command that caused it is handled again from the start.
 enum client_wait {
     CLIENT_WAITS_NOT,
@@ -48,7 +48,6 @@ enum client_wait {
     CLIENT_WAITS_FOR_LEADER,    // Metadata: a stream is electing one.
     CLIENT_WAITS_FOR_CAPACITY,  // Publish: too much is unconfirmed.
     CLIENT_WAITS_FOR_ALARM,     // Publish: a resource alarm is in effect.
-    CLIENT_WAITS_FOR_OUTPUT,    // The client does not read its answers.
 };
 
 // The command that is being handled.
@@ -59,6 +58,7 @@ struct client_request {
     uint64_t leader_until_ns;    // When Metadata stops waiting for leaders; 0 before it has waited.
     uint64_t access_until_ns;    // When it stops waiting for back ends; 0 before it has waited.
     uint32_t asked_checks;       // Of this attempt, if a back end decides on them.
+    uint64_t stream;             // That of `query`.
     struct stream_query *query;  // What it waits for, if that is a query.
     enum stream_code success;    // Its response code if the broker's operation succeeds.
 };
@@ -66,20 +66,16 @@ struct client_request {
 struct stream_client {
     struct session session;
     struct stream_server *server;
-    struct client_socket *socket;  // NULL once it is gone.
-    struct list due_link;
+    struct connection conn;
     enum client_state state;
     enum client_wait wait;
     struct client_request request;
-    bool is_lent;  // The broker or the metadata store will call back, so the struct must outlive its socket.
-    bool is_reading;
-    bool has_input_ended;
+    struct topology_call call;  // Of Create and Delete, and of a read barrier.
+    bool is_lent;  // A change of a super stream will call back, so the struct must outlive its socket.
+    bool has_stored_offset;   // In the frames of this read.
     bool has_ignored_offset;  // A StoreOffset was ignored and logged.
 
-    struct buf input;        // Frames that wait, or the beginning of one.
-    uint64_t input_charged;  // To BUDGET_INPUT.
-    size_t skip_bytes;       // What is still to come of a frame that is too large.
-    struct stream_output output;
+    size_t skip_bytes;   // What is still to come of a frame that is too large.
     uint32_t frame_max;  // Of incoming frames.
     uint32_t heartbeat_s;
     uint16_t deliver_version;
@@ -88,14 +84,13 @@ struct stream_client {
     struct buf properties;     // The client's, as an AMQP 0-9-1 field table.
 
     // Monotonic times.
-    uint64_t state_until_ns;   // The handshake step, the refusal or the closing ends; UINT64_MAX when open.
-    uint64_t wait_until_ns;    // The wait ends or fails; UINT64_MAX if it has no limit.
+    uint64_t wait_until_ns;    // The wait ends; UINT64_MAX if it has no limit.
     uint64_t update_until_ns;  // The oldest unanswered ConsumerUpdate is overdue; UINT64_MAX without one.
-    uint64_t received_ns, sent_ns;
-    uint64_t received_frames, writes;
+    uint64_t check_at_ns;      // For streams that are not available; UINT64_MAX while nothing waits for one.
 
     struct map publishers;      // By id.
     uint64_t unconfirmed;       // Entries of all publishers.
+    uint64_t unavailable[4];    // A bit for each publisher id that ended because its stream is not available.
     struct map subscriptions;   // By id.
     struct list deliverable;    // Subscriptions that may have a chunk to send, in the order of their turn.
     uint32_t last_correlation;  // Of our own requests.
@@ -105,15 +100,18 @@ struct stream_client {
 
 uint64_t client_now(const struct stream_client *c);
 struct budget *client_budget(const struct stream_client *c);
-// Continues after a wait, and sends chunks.
-void client_run(struct stream_client *c);
-void client_mark_due(struct stream_client *c);
+static inline struct stream_client *client_of(const struct connection *conn)
+{
+    return container_of(conn, struct stream_client, conn);
+}
+// Handles no further command until client_resume.
+void client_wait(struct stream_client *c, enum client_wait wait);
 // Ends the current wait. The connection continues in the server's next turn.
 void client_resume(struct stream_client *c);
 // Ends a wait during which the connection was lent. Returns false if it has closed, and may have been freed.
 bool client_take_back(struct stream_client *c);
 
-// Ends a frame that was begun in `c->output.frames`, and has it sent.
+// Ends a frame that was begun in `c->conn.out`, and has it sent.
 void client_send(struct stream_client *c, size_t at);
 // Begins the response to the current request.
 size_t client_begin_response(struct stream_client *c, enum stream_code code);
@@ -131,9 +129,26 @@ void client_disconnect(struct stream_client *c, const char *problem);
 void client_fail(struct stream_client *c, enum stream_code code, const char *reason);
 // Answers the current request after a delay, and then closes.
 void client_refuse(struct stream_client *c, enum stream_code code);
-uint64_t client_deadline(const void *connection);
-void client_tick(void *connection);
-bool client_hangup(void *connection, enum hangup how);
+// These are for struct connection_ops.
+void client_close_for(struct connection *conn, enum connection_cause cause);
+uint32_t client_hangup_wait_ms(const struct connection *conn);
+void client_put_heartbeat(struct connection *conn);
+uint64_t client_deadline(const struct connection *conn);
+void client_tick(struct connection *conn, uint64_t now_ns);
+
+// ---- availability.c ----
+
+enum availability {
+    AVAILABLE,
+    LACKS_LEADER,    // A majority of its replicas can be reached, but no leader.
+    LACKS_MAJORITY,  // Some can be reached, so it can be read.
+    LACKS_REPLICAS,  // None can be reached.
+};
+// A stream that does not exist counts as available, because other means report that.
+enum availability client_availability(const struct stream_client *c, uint64_t stream);
+// The connection has begun to wait for a stream, which must not hold it up if it is not available.
+void client_watch_streams(struct stream_client *c);
+void client_check_streams(struct stream_client *c, uint64_t now_ns);
 
 // ---- access.c ----
 
@@ -169,6 +184,8 @@ void client_access_answered(struct session *session);
 client_command_fn handle_declare_publisher, handle_delete_publisher, handle_publish;
 // Ends those of one stream, or all if `stream` is 0. Returns how many.
 uint32_t publishers_drop(struct stream_client *c, uint64_t stream);
+// Refuses the unconfirmed messages of streams that are not available, and drops those streams.
+void publishers_check_availability(struct stream_client *c, uint64_t now_ns);
 // Drops the streams that the user may no longer write to.
 void publishers_check_access(struct stream_client *c);
 void publishers_visit(struct stream_client *c, const struct stream_server_visitor *visitor, void *ctx);
@@ -186,6 +203,8 @@ void subscriptions_deliver(struct stream_client *c);
 
 // queries.c
 client_command_fn handle_query, handle_store_offset;
+// Answers the query that the connection waits for with STREAM_CODE_NOT_AVAILABLE.
+void query_give_up(struct stream_client *c);
 struct stream_start client_start_of(const struct stream_command *command);
 
 // metadata.c

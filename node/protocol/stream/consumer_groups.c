@@ -108,14 +108,16 @@ struct group_member *consumer_groups_join(struct consumer_groups *all, uint64_t 
 void consumer_groups_stepped_down(struct group_member *m)
 {
     if (m->state == MEMBER_STEPPING_DOWN) {
-        m->state = MEMBER_WAITING;
+        group_member_move(m, MEMBER_WAITING);
         consumer_group_mark_due(m->group, 0);
     }
 }
 
 void consumer_groups_leave(struct group_member *m)
 {
-    m->state = MEMBER_ENDED;
+    if (m->state != MEMBER_ENDED) {
+        group_member_move(m, MEMBER_ENDED);
+    }
     m->has_left = true;
     consumer_group_mark_due(m->group, 0);
 }

@@ -40,10 +40,25 @@ static bool holds_lock(const struct group_member *m)
 
 // ---- telling members ----
 
+void group_member_move(struct group_member *m, enum member_state next)
+{
+#define TO(state) (1u << MEMBER_##state)
+    static const uint32_t ALLOWED[] = {
+        [MEMBER_JOINING] = TO(WAITING) | TO(ENDED),
+        [MEMBER_WAITING] = TO(ACTIVE) | TO(ENDED),
+        [MEMBER_ACTIVE] = TO(STEPPING_DOWN) | TO(ENDED),
+        [MEMBER_STEPPING_DOWN] = TO(WAITING) | TO(ENDED),
+        [MEMBER_ENDED] = 0,
+    };
+#undef TO
+    assert(ALLOWED[m->state] & (1u << next));
+    assert(next != MEMBER_ACTIVE || holds_lock(m));
+    m->state = next;
+}
+
 static void end_member(struct group_member *m, enum rc rc)
 {
-    assert(m->state != MEMBER_ENDED);
-    m->state = MEMBER_ENDED;
+    group_member_move(m, MEMBER_ENDED);
     m->callbacks->ended(m->ctx, rc);
 }
 
@@ -53,7 +68,7 @@ static void finish_joining(struct group_member *m)
     const struct consumer_group *g = m->group;
     const struct member_record *record = consumer_group_record_find(g, &m->id);
     if (record && fits_group(g, record)) {
-        m->state = MEMBER_WAITING;
+        group_member_move(m, MEMBER_WAITING);
         m->callbacks->joined(m->ctx);
     } else if (record) {
         end_member(m, RC_CONFLICT);
@@ -68,11 +83,11 @@ static void update_member(struct group_member *m, bool is_chosen)
     const struct consumer_group *g = m->group;
     const bool may_be_active = is_chosen && holds_lock(m);
     if (m->state == MEMBER_WAITING && may_be_active && m->spent_lock != g->lock_version) {
-        m->state = MEMBER_ACTIVE;
+        group_member_move(m, MEMBER_ACTIVE);
         m->spent_lock = g->lock_version;
         m->callbacks->update(m->ctx, true);
     } else if (m->state == MEMBER_ACTIVE && !may_be_active) {
-        m->state = MEMBER_STEPPING_DOWN;
+        group_member_move(m, MEMBER_STEPPING_DOWN);
         m->callbacks->update(m->ctx, false);
     }
 }

@@ -102,5 +102,6 @@ struct member_record *consumer_group_record_find(const struct consumer_group *g,
 struct meta_path consumer_group_path(const struct consumer_group *g, const struct member_id *id);
 
 // consumer_groups_choice.c
+void group_member_move(struct group_member *m, enum member_state next);
 // Tells this worker's members what has changed, and submits the command that the group needs next.
 void consumer_group_reconcile(struct consumer_group *g);

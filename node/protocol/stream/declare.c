@@ -41,10 +41,9 @@ static void put_arguments(struct stream_client *c, const struct stream_items *ar
 // ---- waiting for the broker ----
 
 // `success` is the response code if the broker succeeds.
-static void lend(struct stream_client *c, struct span name, enum stream_code success)
+static void await_broker(struct stream_client *c, struct span name, enum stream_code success)
 {
-    c->wait = CLIENT_WAITS_FOR_ANSWER;
-    c->is_lent = true;
+    client_wait(c, CLIENT_WAITS_FOR_ANSWER);
     c->request.success = success;
     c->subject.len = 0;
     buf_span_bytes(&c->subject, name);
@@ -69,13 +68,13 @@ static enum stream_code code_of(const struct stream_client *c, const struct brok
     }
 }
 
-static void on_done(void *ctx, const struct broker_result *result)
+static enum stream_code conclude(struct stream_client *c, const struct broker_result *result)
 {
-    struct stream_client *c = ctx;
     const enum stream_key key = c->request.key;
     const enum stream_code code = code_of(c, result);
     const char *kind = key == STREAM_KEY_CREATE || key == STREAM_KEY_DELETE ? "stream" : "super stream";
-    if (key == STREAM_KEY_DELETE || key == STREAM_KEY_DELETE_SUPER_STREAM) {
+    // topology_queue_delete records its successes itself.
+    if ((key == STREAM_KEY_DELETE && result->rc != RC_OK) || key == STREAM_KEY_DELETE_SUPER_STREAM) {
         const struct log_actor actor = {
             .user = c->session.user_name, .via = "Stream", .address = c->session.name};
         log_audit(&actor, result->rc == RC_OK ? NULL : result->text, "delete %s '%s' in vhost '%s'", kind,
@@ -84,6 +83,20 @@ static void on_done(void *ctx, const struct broker_result *result)
         log_warning("connection %s: cannot create %s '%s': %s", c->session.name, kind,
                     escape_name(buf_span(&c->subject)).text, result->text);
     }
+    return code;
+}
+
+static void on_stream_done(struct topology_call *call, const struct broker_result *result)
+{
+    struct stream_client *c = container_of(call, struct stream_client, call);
+    client_respond(c, conclude(c, result));
+    client_resume(c);
+}
+
+static void on_super_stream_done(void *ctx, const struct broker_result *result)
+{
+    struct stream_client *c = ctx;
+    const enum stream_code code = conclude(c, result);
     if (client_take_back(c)) {
         client_respond(c, code);
     }
@@ -120,11 +133,10 @@ void handle_create(struct stream_client *c, const struct stream_command *command
         }
     } else {
         put_arguments(c, &command->properties, &arguments);
-        lend(c, name, client_lookup(c, name) != 0 ? STREAM_CODE_STREAM_EXISTS : STREAM_CODE_OK);
+        await_broker(c, name, client_lookup(c, name) != 0 ? STREAM_CODE_STREAM_EXISTS : STREAM_CODE_OK);
         const struct broker_queue_declare declare = {
             .name = name, .is_durable = true, .arguments = buf_span(&arguments)};
-        broker_queue_declare(c->server->config.broker, session_vhost(&c->session),
-                             session_caller(&c->session), &declare, on_done, c);
+        topology_queue_declare(&c->call, &c->session, declare, on_stream_done);
     }
     buf_deinit(&stripped);
     buf_deinit(&arguments);
@@ -141,9 +153,9 @@ void handle_delete(struct stream_client *c, const struct stream_command *command
         client_respond(c, code);
         return;
     }
-    lend(c, command->name, STREAM_CODE_OK);
-    broker_queue_delete(c->server->config.broker, session_vhost(&c->session), session_caller(&c->session),
-                        &(struct broker_queue_delete){.name = command->name}, on_done, c);
+    await_broker(c, command->name, STREAM_CODE_OK);
+    topology_queue_delete(&c->call, &c->session, (struct broker_queue_delete){.name = command->name},
+                          on_stream_done);
 }
 
 static void respond_or_wait(struct stream_client *c, struct span name, bool is_started,
@@ -152,9 +164,10 @@ static void respond_or_wait(struct stream_client *c, struct span name, bool is_s
     if (!is_started && refusal->rc == RC_DENIED && client_waits_for_access(c)) {
         return;
     }
-    lend(c, name, STREAM_CODE_OK);
+    await_broker(c, name, STREAM_CODE_OK);
+    c->is_lent = true;
     if (!is_started) {
-        on_done(c, refusal);
+        on_super_stream_done(c, refusal);
     }
 }
 
@@ -188,7 +201,8 @@ void handle_create_super_stream(struct stream_client *c, const struct stream_com
         .arguments = buf_span(&arguments),
     };
     struct broker_result refusal;
-    const bool is_started = super_stream_create(c->server->config.broker, &request, &refusal, on_done, c);
+    const bool is_started =
+        super_stream_create(c->server->config.broker, &request, &refusal, on_super_stream_done, c);
     respond_or_wait(c, request.name, is_started, &refusal);
     free(partitions);
     buf_deinit(&stripped);
@@ -203,6 +217,7 @@ void handle_delete_super_stream(struct stream_client *c, const struct stream_com
     const struct super_stream_request request = {
         .vhost = c->session.vhost_name, .user = session_caller(&c->session), .name = command->name};
     struct broker_result refusal;
-    const bool is_started = super_stream_delete(c->server->config.broker, &request, &refusal, on_done, c);
+    const bool is_started =
+        super_stream_delete(c->server->config.broker, &request, &refusal, on_super_stream_done, c);
     respond_or_wait(c, request.name, is_started, &refusal);
 }

@@ -4,6 +4,8 @@
 #include "node/base/limits.h"
 #include "node/base/log.h"
 #include "node/base/metrics.h"
+#include "node/base/minmax.h"
+#include "node/base/units.h"
 #include "node/base/version.h"
 #include "node/broker/parameters.h"
 #include "node/protocol/stream/client.h"
@@ -22,13 +24,13 @@ void handle_peer_properties(struct stream_client *c, const struct stream_command
     };
     const uint32_t count = sizeof(properties) / sizeof(properties[0]);
     const size_t at = client_begin_response(c, STREAM_CODE_OK);
-    buf_u32be(&c->output.frames, count + 1);
+    buf_u32be(&c->conn.out, count + 1);
     const struct span cluster = broker_cluster_name(c->server->config.broker);
-    stream_frame_put_string(&c->output.frames, span_str("cluster_name"));
-    stream_frame_put_string(&c->output.frames,
+    stream_frame_put_string(&c->conn.out, span_str("cluster_name"));
+    stream_frame_put_string(&c->conn.out,
                             span_of(cluster.ptr, cluster.len < INT16_MAX ? cluster.len : INT16_MAX));
     for (uint32_t i = 0; i < count; i++) {
-        stream_frame_put_pair(&c->output.frames, properties[i][0], properties[i][1]);
+        stream_frame_put_pair(&c->conn.out, properties[i][0], properties[i][1]);
     }
     client_send(c, at);
     client_enter(c, CLIENT_AWAITS_HANDSHAKE);
@@ -37,7 +39,7 @@ void handle_peer_properties(struct stream_client *c, const struct stream_command
 void handle_sasl_handshake(struct stream_client *c, const struct stream_command *command)
 {
     (void)command;
-    struct buf *out = &c->output.frames;
+    struct buf *out = &c->conn.out;
     const size_t at = client_begin_response(c, STREAM_CODE_OK);
     const size_t count_at = out->len;
     uint32_t count = 0;
@@ -75,7 +77,7 @@ static void answer_new_login(struct stream_client *c, enum login_result result)
     } else if (session_refresh(&c->session, &error)) {
         client_respond(c, STREAM_CODE_OK);
     } else if (session_must_wait(&c->session)) {
-        c->wait = CLIENT_WAITS_FOR_ANSWER;  // The login itself is done, and is not repeated.
+        client_wait(c, CLIENT_WAITS_FOR_ANSWER);  // The login itself is done, and is not repeated.
     } else {
         log_warning("connection %s: %s", c->session.name, error.text);
         client_refuse(c, STREAM_CODE_VHOST_ACCESS);
@@ -96,9 +98,9 @@ static void answer_first_login(struct stream_client *c, enum login_result result
         return;
     }
     client_respond(c, STREAM_CODE_OK);
-    const size_t at = stream_frame_begin(&c->output.frames, STREAM_KEY_TUNE, 1);
-    buf_u32be(&c->output.frames, c->server->config.frame_max);
-    buf_u32be(&c->output.frames, c->server->config.heartbeat_s);
+    const size_t at = stream_frame_begin(&c->conn.out, STREAM_KEY_TUNE, 1);
+    buf_u32be(&c->conn.out, c->server->config.frame_max);
+    buf_u32be(&c->conn.out, c->server->config.heartbeat_s);
     client_send(c, at);
     client_enter(c, CLIENT_AWAITS_TUNE);
 }
@@ -106,7 +108,7 @@ static void answer_first_login(struct stream_client *c, enum login_result result
 static void answer_login(struct stream_client *c, enum login_result result)
 {
     if (result == LOGIN_PENDING) {
-        c->wait = CLIENT_WAITS_FOR_ANSWER;
+        client_wait(c, CLIENT_WAITS_FOR_ANSWER);
     } else if (c->state == CLIENT_OPEN) {
         answer_new_login(c, result);
     } else if (c->state == CLIENT_AWAITS_LOGIN) {
@@ -154,6 +156,8 @@ void handle_tune(struct stream_client *c, const struct stream_command *command)
     c->frame_max =
         lower_limit(lower_limit(LIMIT_MESSAGE_BYTES_MAX, c->server->config.frame_max), command->frame_max);
     c->heartbeat_s = command->heartbeat_s;
+    const uint32_t half_ms = min_u32(c->heartbeat_s, UINT32_MAX / (2 * MS_PER_S)) * (MS_PER_S / 2);
+    connection_set_heartbeats(&c->conn, half_ms, 4 * half_ms);
     client_enter(c, CLIENT_AWAITS_OPEN);
 }
 
@@ -172,9 +176,9 @@ void handle_open(struct stream_client *c, const struct stream_command *command)
     char port[8];
     snprintf(port, sizeof(port), "%u", own->port);
     const size_t at = client_begin_response(c, STREAM_CODE_OK);
-    buf_u32be(&c->output.frames, 2);
-    stream_frame_put_pair(&c->output.frames, "advertised_host", own->host);
-    stream_frame_put_pair(&c->output.frames, "advertised_port", port);
+    buf_u32be(&c->conn.out, 2);
+    stream_frame_put_pair(&c->conn.out, "advertised_host", own->host);
+    stream_frame_put_pair(&c->conn.out, "advertised_port", port);
     client_send(c, at);
     client_enter(c, CLIENT_OPEN);
 }
@@ -198,7 +202,7 @@ void handle_command_versions(struct stream_client *c, const struct stream_comman
             c->deliver_version = 2;
         }
     }
-    struct buf *out = &c->output.frames;
+    struct buf *out = &c->conn.out;
     const size_t at = client_begin_response(c, STREAM_CODE_OK);
     const size_t count_at = out->len;
     uint32_t count = 0;

@@ -90,8 +90,9 @@ static bool waits_for_leader(struct stream_client *c)
     if (now >= c->request.leader_until_ns) {
         return false;
     }
-    c->wait = CLIENT_WAITS_FOR_LEADER;
+    client_wait(c, CLIENT_WAITS_FOR_LEADER);
     c->wait_until_ns = now + LEADER_POLL_NS;
+    connection_deadline_changed(&c->conn);
     return true;
 }
 
@@ -105,7 +106,7 @@ void handle_metadata(struct stream_client *c, const struct stream_command *comma
     if (!(a.lacks_access && client_waits_for_access(c)) && !(a.lacks_stream && client_barrier_first(c)) &&
         !(a.lacks_leader && waits_for_leader(c))) {
         // This response has no code of its own.
-        struct buf *out = &c->output.frames;
+        struct buf *out = &c->conn.out;
         const size_t at =
             stream_frame_begin_request(out, STREAM_KEY_METADATA | STREAM_KEY_RESPONSE, command->correlation);
         buf_u32be(out, (uint32_t)(a.node_ids.len / sizeof(uint32_t)));
@@ -146,9 +147,9 @@ static void respond_streams(struct stream_client *c, struct span super_stream, b
     const size_t at = client_begin_response(c, !is_allowed ? STREAM_CODE_ACCESS_REFUSED
                                                : exists    ? STREAM_CODE_OK
                                                            : STREAM_CODE_NO_STREAM);
-    buf_u32be(&c->output.frames, count);
+    buf_u32be(&c->conn.out, count);
     for (uint32_t i = 0; i < count; i++) {
-        stream_frame_put_string(&c->output.frames, streams[i]);
+        stream_frame_put_string(&c->conn.out, streams[i]);
     }
     client_send(c, at);
     buf_deinit(names);

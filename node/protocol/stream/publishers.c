@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // DeclarePublisher, Publish and DeletePublisher, with confirms and back pressure. Messages are opaque here:
 // they go to the stream as the client encoded them.
+#include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/metrics.h"
+#include "node/base/minmax.h"
 #include "node/message/internal.h"
 #include "node/protocol/stream/client.h"
 #include "node/queue/queue_type.h"
@@ -10,13 +12,17 @@
 
 // Confirms and errors are split into frames of this many ids, which fit the smallest frame limit in use.
 enum { IDS_PER_FRAME = 800 };
+// How long messages wait for a stream that has replicas, but no majority or no leader. Elections and most
+// restarts take less.
+#define UNAVAILABLE_NS (9 * NS_PER_S)
 
 struct client_publisher {
     struct stream_client *client;
     struct stream_publisher *publisher;
     uint64_t stream;
     uint64_t published, confirmed, errored;  // Entries. Those that errored are not among the published.
-    struct span name, reference;             // They point into `texts`.
+    uint64_t stalled_at_ns;       // Since when it has waited for a stream that is not available, or 0.
+    struct span name, reference;  // They point into `texts`.
     bool shares_stream;  // With another publisher of the connection, so the order of their frames matters.
     uint8_t id;
     uint8_t texts[];
@@ -37,11 +43,11 @@ static bool waits_to_publish(struct client_publisher *p)
 {
     struct stream_client *c = p->client;
     if (session_service_alarms(c->session.service) != 0) {
-        c->wait = CLIENT_WAITS_FOR_ALARM;
+        client_wait(c, CLIENT_WAITS_FOR_ALARM);
     } else if (c->unconfirmed >= c->server->config.initial_credits ||
                stream_publisher_is_full(p->publisher) ||
                (c->unconfirmed > 0 && budget_is_spent(client_budget(c), BUDGET_PUBLISHES))) {
-        c->wait = CLIENT_WAITS_FOR_CAPACITY;
+        client_wait(c, CLIENT_WAITS_FOR_CAPACITY);
     }
     return c->wait != CLIENT_WAITS_NOT;
 }
@@ -52,7 +58,7 @@ static void on_confirmed(void *ctx, const uint64_t *ids, uint32_t count)
 {
     struct client_publisher *p = ctx;
     struct stream_client *c = p->client;
-    struct buf *out = &c->output.frames;
+    struct buf *out = &c->conn.out;
     for (uint32_t first = 0; first < count; first += IDS_PER_FRAME) {
         const uint32_t part = count - first < IDS_PER_FRAME ? count - first : IDS_PER_FRAME;
         const size_t at = stream_frame_begin(out, STREAM_KEY_PUBLISH_CONFIRM, 1);
@@ -64,13 +70,11 @@ static void on_confirmed(void *ctx, const uint64_t *ids, uint32_t count)
         client_send(c, at);
     }
     p->confirmed += count;
+    p->stalled_at_ns = 0;
     c->unconfirmed -= count;
     metrics_client(c->server->config.metrics, METRIC_CONFIRMED, count);
     history_vhost_count(c->session.history, HISTORY_CONFIRM, count);
     resume_if_capacity(c);
-    if (c->unconfirmed == 0) {
-        buf_shrink(&c->input, CLIENT_INPUT_KEEP_BYTES);
-    }
 }
 
 static void on_writable(void *ctx)
@@ -114,6 +118,7 @@ static void publisher_create(struct stream_client *c, uint64_t stream, const str
         }
     }
     map_put(&c->publishers, p->id, p);
+    c->unavailable[p->id / 64] &= ~(UINT64_C(1) << p->id % 64);
     metrics_client(c->server->config.metrics, METRIC_PUBLISHERS, 1);
 }
 
@@ -148,6 +153,9 @@ void handle_declare_publisher(struct stream_client *c, const struct stream_comma
         (command->reference.len > STREAM_REFERENCE_MAX || map_get(&c->publishers, command->id) ||
          is_reference_taken(c, stream, command->reference))) {
         code = STREAM_CODE_PRECONDITION_FAILED;
+    }
+    if (code == STREAM_CODE_OK && client_availability(c, stream) >= LACKS_MAJORITY) {
+        code = STREAM_CODE_NOT_AVAILABLE;
     }
     if (code == STREAM_CODE_OK) {
         publisher_create(c, stream, command);
@@ -200,13 +208,67 @@ void publishers_visit(struct stream_client *c, const struct stream_server_visito
     }
 }
 
+// ---- streams that are not available ----
+
+static void on_abandoned(void *ctx, const uint64_t *ids, uint32_t count)
+{
+    const struct client_publisher *p = ctx;
+    struct stream_client *c = p->client;
+    struct buf *out = &c->conn.out;
+    client_count_code(c, STREAM_CODE_NOT_AVAILABLE, count);
+    for (uint32_t first = 0; first < count; first += IDS_PER_FRAME) {
+        const uint32_t part = min_u32(count - first, IDS_PER_FRAME);
+        const size_t at = stream_frame_begin(out, STREAM_KEY_PUBLISH_ERROR, 1);
+        buf_u8(out, p->id);
+        buf_u32be(out, part);
+        for (uint32_t i = 0; i < part; i++) {
+            buf_u64be(out, ids[first + i]);
+            buf_u16be(out, STREAM_CODE_NOT_AVAILABLE);
+        }
+        client_send(c, at);
+    }
+}
+
+// Frees `failed` and the other publishers of its stream.
+static void drop_unavailable(struct client_publisher *failed)
+{
+    struct stream_client *c = failed->client;
+    log_warning("connection %s: the stream '%s' is not available, so its messages are refused",
+                c->session.name, escape_name(failed->name).text);
+    uint32_t at = 0;
+    for (struct client_publisher *p; (p = map_next(&c->publishers, &at, NULL, NULL));) {
+        if (p->stream == failed->stream) {
+            stream_publisher_abandon(p->publisher, on_abandoned);
+            c->unavailable[p->id / 64] |= UINT64_C(1) << p->id % 64;
+        }
+    }
+    client_drop_stream(c, failed->stream, failed->name);
+}
+
+void publishers_check_availability(struct stream_client *c, uint64_t now_ns)
+{
+    uint32_t at = 0;
+    for (struct client_publisher *p; (p = map_next(&c->publishers, &at, NULL, NULL));) {
+        const enum availability availability =
+            p->published > p->confirmed ? client_availability(c, p->stream) : AVAILABLE;
+        if (availability == AVAILABLE) {
+            p->stalled_at_ns = 0;
+            continue;
+        }
+        p->stalled_at_ns = p->stalled_at_ns != 0 ? p->stalled_at_ns : now_ns;
+        if (availability == LACKS_REPLICAS || now_ns >= p->stalled_at_ns + UNAVAILABLE_NS) {
+            drop_unavailable(p);
+        }
+    }
+}
+
 // ---- publishing ----
 
 // Answers the `count` messages at `r` with PublishError.
 static void reject(struct stream_client *c, const struct stream_command *command, struct reader r,
                    uint32_t count, enum stream_code code)
 {
-    struct buf *out = &c->output.frames;
+    struct buf *out = &c->conn.out;
     client_count_code(c, code, count);
     while (count > 0) {
         const uint32_t part = count < IDS_PER_FRAME ? count : IDS_PER_FRAME;
@@ -285,8 +347,14 @@ void handle_publish(struct stream_client *c, const struct stream_command *comman
         client_drop_stream(c, p->stream, p->name);
         p = NULL;
     }
+    if (p && p->published == p->confirmed && client_availability(c, p->stream) == LACKS_REPLICAS) {
+        drop_unavailable(p);
+        p = NULL;
+    }
     if (!p) {
-        reject(c, command, r, command->messages.count, STREAM_CODE_NO_PUBLISHER);
+        const bool is_unavailable = c->unavailable[command->id / 64] >> command->id % 64 & 1;
+        reject(c, command, r, command->messages.count,
+               is_unavailable ? STREAM_CODE_NOT_AVAILABLE : STREAM_CODE_NO_PUBLISHER);
         return;
     }
     if (waits_to_publish(p)) {
@@ -298,6 +366,7 @@ void handle_publish(struct stream_client *c, const struct stream_command *comman
     }
     p->published += count;
     c->unconfirmed += count;
+    client_watch_streams(c);
     // The messages behind an invalid one are refused too. With deduplication, storing them would make the
     // refused one look like a duplicate when it is sent again.
     const uint32_t refused = command->messages.count - count;

@@ -23,7 +23,7 @@ struct stream_start client_start_of(const struct stream_command *command)
 // A response has all its fields, even with an error code. For StreamStats that is an empty map.
 static void respond_value(struct stream_client *c, enum stream_code code, uint64_t value)
 {
-    struct buf *out = &c->output.frames;
+    struct buf *out = &c->conn.out;
     const size_t at = client_begin_response(c, code);
     if (c->request.key == STREAM_KEY_RESOLVE_OFFSET) {
         buf_u16be(out, STREAM_OFFSET_ABSOLUTE);
@@ -70,7 +70,7 @@ static void on_stats(void *ctx, enum rc rc, const struct stream_stats *stats)
         {"last_chunk_id", stats->last_chunk_id},
     };
     const uint32_t count = sizeof(pairs) / sizeof(pairs[0]);
-    struct buf *out = &c->output.frames;
+    struct buf *out = &c->conn.out;
     const size_t at = client_begin_response(c, STREAM_CODE_OK);
     buf_u32be(out, count);
     for (uint32_t i = 0; i < count; i++) {
@@ -100,6 +100,12 @@ static struct stream_query *start_query(struct stream_client *c, uint64_t stream
     }
 }
 
+void query_give_up(struct stream_client *c)
+{
+    stream_query_cancel(c->request.query);
+    on_value(c, RC_NO_QUORUM, false, 0);
+}
+
 void handle_query(struct stream_client *c, const struct stream_command *command)
 {
     uint64_t stream;
@@ -109,11 +115,15 @@ void handle_query(struct stream_client *c, const struct stream_command *command)
     }
     if (code != STREAM_CODE_OK) {
         respond_value(c, code, 0);
+    } else if (client_availability(c, stream) == LACKS_REPLICAS) {
+        respond_value(c, STREAM_CODE_NOT_AVAILABLE, 0);
     } else if (command->reference.len > STREAM_REFERENCE_MAX) {
         respond_value(c, code_of_value(c, false), 0);
     } else {
-        c->wait = CLIENT_WAITS_FOR_ANSWER;
+        client_wait(c, CLIENT_WAITS_FOR_ANSWER);
+        c->request.stream = stream;
         c->request.query = start_query(c, stream, command);
+        client_watch_streams(c);
     }
 }
 

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "node/base/minmax.h"
 #include "node/protocol/stream/client.h"
 
 struct stream_server *stream_server_create(const struct stream_server_config *config)
 {
     struct stream_server *s = mem_zalloc(sizeof(*s));
     s->config = *config;
-    list_init(&s->due);
     s->endpoints = stream_endpoints_create(config->metastore, config->worker, config->clock,
                                            span_str(config->node_name), config->advertised);
     s->groups = consumer_groups_create(&(struct consumer_groups_config){
@@ -25,20 +25,12 @@ struct stream_server *stream_server_create(const struct stream_server_config *co
 void stream_server_turn(struct stream_server *s)
 {
     stream_endpoints_turn(s->endpoints);
-    struct list due;
-    list_init(&due);
-    list_splice(&due, &s->due);
-    for (struct list *l; (l = list_pop(&due)) != NULL;) {
-        client_run(list_entry(l, struct stream_client, due_link));
-    }
     consumer_groups_turn(s->groups);
 }
 
 uint64_t stream_server_next(const struct stream_server *s)
 {
-    const uint64_t groups = consumer_groups_next(s->groups);
-    const uint64_t endpoints = stream_endpoints_next(s->endpoints);
-    return !list_is_empty(&s->due) ? 0 : groups < endpoints ? groups : endpoints;
+    return min_u64(consumer_groups_next(s->groups), stream_endpoints_next(s->endpoints));
 }
 
 struct consumer_groups *stream_server_groups(struct stream_server *s)

@@ -8,11 +8,13 @@
 #include "node/session/session.h"
 #include "proto/stream/command.h"
 
+struct connection_set;
 struct stream_server;
 
 // Strings are borrowed for the server's life. The limits are those of the `stream.` configuration keys.
 struct stream_server_config {
     struct session_service *sessions;
+    struct connection_set *connections;
     enum metrics_protocol metrics;
     struct broker *broker;
     struct stream_service *streams;
@@ -37,7 +39,7 @@ extern const struct protocol stream_protocol;
 // Subscribes to the metadata store, so it must be called in the loop turn in which the broker does. A
 // subscription cannot be ended, so the server lives as long as the process.
 struct stream_server *stream_server_create(const struct stream_server_config *config);
-// Continues connections that waited. Run it before the stream service's turn.
+// Run it before the stream service's turn.
 void stream_server_turn(struct stream_server *s);
 // The monotonic time at which the next turn is due. Ask after sockets have been written.
 uint64_t stream_server_next(const struct stream_server *s);

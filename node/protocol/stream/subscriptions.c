@@ -11,6 +11,7 @@
 #include <stdlib.h>
 
 #define UPDATE_TIMEOUT_NS (60 * NS_PER_S)
+enum { COPY_BYTES_MAX = 2 << 10 };  // Smaller chunks are copied, which is cheaper than holding them.
 
 struct subscription {
     struct list link;  // stream_client.deliverable
@@ -102,10 +103,15 @@ static void mark_deliverable(struct subscription *s)
     }
 }
 
+static void release_chunk(void *hold)
+{
+    stream_hold_release(hold);
+}
+
 static void send_chunk(struct subscription *s, const struct stream_chunk *chunk)
 {
     struct stream_client *c = s->client;
-    struct buf *out = &c->output.frames;
+    struct buf *out = &c->conn.out;
     const size_t at = stream_frame_begin(out, STREAM_KEY_DELIVER, c->deliver_version);
     buf_u8(out, s->id);
     if (c->deliver_version >= 2) {
@@ -113,8 +119,13 @@ static void send_chunk(struct subscription *s, const struct stream_chunk *chunk)
     }
     buf_bytes(out, chunk->header, sizeof(chunk->header));
     stream_frame_end(out, at, chunk->data_bytes);
-    stream_output_add_chunk(&c->output, chunk);
-    client_socket_want_flush(c->socket);
+    const struct span data = span_of(chunk->data, chunk->data_bytes);
+    if (data.len <= COPY_BYTES_MAX) {
+        buf_span_bytes(out, data);
+    } else {
+        connection_put_shared(&c->conn, data, release_chunk, stream_hold(chunk));
+    }
+    connection_send_delivery(&c->conn);
 
     s->credit--;
     s->consumed += chunk->records;
@@ -125,11 +136,12 @@ static void send_chunk(struct subscription *s, const struct stream_chunk *chunk)
 
 void subscriptions_deliver(struct stream_client *c)
 {
-    while (!list_is_empty(&c->deliverable) &&
-           stream_output_bytes(&c->output) < CLIENT_DELIVERY_WINDOW_BYTES) {
+    while (!list_is_empty(&c->deliverable) && connection_has_room(&c->conn)) {
         struct subscription *s = list_entry(list_pop(&c->deliverable), struct subscription, link);
         const struct stream_chunk *chunk = stream_reader_peek(s->reader);
-        if (chunk) {
+        if (chunk && !connection_takes(&c->conn, chunk->data_bytes)) {
+            list_add_head(&c->deliverable, &s->link);
+        } else if (chunk) {
             send_chunk(s, chunk);
             stream_reader_advance(s->reader);
             mark_deliverable(s);
@@ -146,7 +158,7 @@ void handle_credit(struct stream_client *c, const struct stream_command *command
     }
     // Credit has a response only if it is of no use now, and that response has no correlation id.
     if (!s || !s->reader) {
-        struct buf *out = &c->output.frames;
+        struct buf *out = &c->conn.out;
         const size_t at = stream_frame_begin(out, STREAM_KEY_CREDIT | STREAM_KEY_RESPONSE, 1);
         const enum stream_code code = s ? STREAM_CODE_PRECONDITION_FAILED : STREAM_CODE_NO_SUBSCRIPTION;
         client_count_code(c, code, 1);
@@ -225,7 +237,7 @@ static void on_update(void *ctx, bool is_active)
     s->update_correlation = ++c->last_correlation;
     s->update_until_ns = client_now(c) + UPDATE_TIMEOUT_NS;
     find_update_deadline(c);
-    struct buf *out = &c->output.frames;
+    struct buf *out = &c->conn.out;
     const size_t at = stream_frame_begin_request(out, STREAM_KEY_CONSUMER_UPDATE, s->update_correlation);
     buf_u8(out, s->id);
     buf_u8(out, is_active);
@@ -309,6 +321,8 @@ void handle_subscribe(struct stream_client *c, const struct stream_command *comm
         code = STREAM_CODE_PRECONDITION_FAILED;
     } else if (code == STREAM_CODE_OK && map_get(&c->subscriptions, command->id)) {
         code = STREAM_CODE_SUBSCRIPTION_EXISTS;
+    } else if (code == STREAM_CODE_OK && client_availability(c, stream) == LACKS_REPLICAS) {
+        code = STREAM_CODE_NOT_AVAILABLE;
     } else if (code == STREAM_CODE_OK &&
                (group_name.len > STREAM_REFERENCE_MAX || (is_single_active && !has_name))) {
         log_warning("connection %s: subscription %u needs a name of at most %d bytes", c->session.name,
@@ -320,7 +334,7 @@ void handle_subscribe(struct stream_client *c, const struct stream_command *comm
         return;
     }
     struct subscription *s = subscription_create(c, stream, command);
-    c->wait = CLIENT_WAITS_FOR_ANSWER;
+    client_wait(c, CLIENT_WAITS_FOR_ANSWER);
     if (is_single_active) {
         join_group(s, group_name);
     } else {

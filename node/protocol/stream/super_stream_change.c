@@ -14,6 +14,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+// A change only moves down this list, and only once all operations of its step have answered.
 enum step {
     DECLARE_STREAMS,
     DECLARE_EXCHANGE,
@@ -141,8 +142,9 @@ static void start_operation(struct change *c, struct broker_vhost *v, uint32_t i
 static void start_step(struct change *c, enum step step)
 {
     struct broker_vhost *v = broker_vhost_find(c->broker, c->vhost);
+    assert(c->pending == 0);
+    assert(step >= c->step);
     c->step = step;
-    c->pending = 0;
     if (!v) {
         refuse(&c->result, SUPER_STREAM_NOT_FOUND, "the vhost was deleted");
     }

@@ -106,6 +106,7 @@ static void *start(const struct protocol_setup *setup)
     const char *tls_host = own->advertised_tls_host ? own->advertised_tls_host : own->advertised_host;
     return stream_server_create(&(struct stream_server_config){
         .sessions = setup->sessions,
+        .connections = setup->connections,
         .metrics = setup->metrics,
         .broker = shared->broker,
         .streams = stream_service_of(shared->queues),

@@ -48,7 +48,7 @@ struct stream_publisher {
     uint64_t charged;        // To BUDGET_PUBLISHES.
     uint64_t last_sequence, confirmed, attempt;
     uint64_t send_at_ns, stall_at_ns, give_up_at_ns;
-    bool is_closed, is_full;
+    bool is_closed, is_full, is_abandoned;
     struct held_offsets *held;  // Offsets that did not fit into the window, or NULL.
     uint64_t releases;          // How often held offsets have been sent,
     uint64_t released_through;  // and the last batch of the latest time.
@@ -302,7 +302,8 @@ static void run(struct stream_client *c)
     if (p->held != NULL && oldest(p) == NULL && c->stream != NULL) {
         release_held(p);
     }
-    if (p->is_closed && (c->stream == NULL || oldest(p) == NULL || now >= p->give_up_at_ns)) {
+    if (p->is_closed &&
+        (c->stream == NULL || oldest(p) == NULL || p->is_abandoned || now >= p->give_up_at_ns)) {
         finish(p);
         return;
     }
@@ -337,18 +338,23 @@ static void run(struct stream_client *c)
 
 // ---- confirms ----
 
+static uint32_t list_ids(const struct batch *b, uint64_t ids[STREAM_BATCH_ENTRIES])
+{
+    assert(b->count <= STREAM_BATCH_ENTRIES);
+    const struct stream_batch_entry_wire *rows = (const void *)(b->payload->bytes + b->data_bytes);
+    for (uint32_t i = 0; i < b->count; i++) {
+        ids[i] = rows[i].id;
+    }
+    return b->count;
+}
+
 // A closed publisher is freed only by `run`, so it outlives a callback that closes it.
 static void confirm_oldest(struct stream_publisher *p)
 {
     struct batch *b = oldest(p);
     assert(b->sequence == p->confirmed + 1);
-    assert(b->count <= STREAM_BATCH_ENTRIES);
     uint64_t ids[STREAM_BATCH_ENTRIES];
-    const uint32_t count = b->count;
-    const struct stream_batch_entry_wire *rows = (const void *)(b->payload->bytes + b->data_bytes);
-    for (uint32_t i = 0; i < count; i++) {
-        ids[i] = rows[i].id;
-    }
+    const uint32_t count = list_ids(b, ids);
     p->confirmed = b->sequence;
     drop_batch(p, b);
     if (p->callbacks != NULL) {
@@ -418,6 +424,19 @@ void stream_publisher_close(struct stream_publisher *p)
     p->is_closed = true;
     p->give_up_at_ns = clock_mono_ns(p->client.service->config.store.clock) + LINGER_NS;
     stream_client_wake(&p->client);
+}
+
+void stream_publisher_abandon(struct stream_publisher *p,
+                              void (*each)(void *ctx, const uint64_t *ids, uint32_t count))
+{
+    close_batch(p);
+    p->is_abandoned = true;
+    list_each(item, &p->batches)
+    {
+        uint64_t ids[STREAM_BATCH_ENTRIES];
+        const uint32_t count = list_ids(list_entry(item, struct batch, link), ids);
+        each(p->ctx, ids, count);
+    }
 }
 
 // ---- stored offsets ----

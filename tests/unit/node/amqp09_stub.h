@@ -13,6 +13,7 @@
 #include "node/broker/route.h"
 #include "node/broker/vhosts.h"
 #include "node/queue/queue_credit.h"
+#include "node/queue/queue_modify.h"
 #include "proto/amqp09/table.h"
 #include <stdarg.h>
 #include <stdio.h>
@@ -371,9 +372,12 @@ bool broker_user_exists(struct broker *b, struct span user)
     (void)user;
     return !b->is_refusing;
 }
+static void stub_op_add(broker_done_fn *done, void *ctx);
+
 void broker_read_barrier(struct broker *b, broker_done_fn *done, void *ctx)
 {
-    done(ctx, &(struct broker_result){.rc = RC_OK});
+    stub_log("read barrier\n");
+    stub_op_add(done, ctx);
 }
 
 bool broker_may_enter(struct broker *b, struct broker_caller user, struct broker_vhost *v)
@@ -754,4 +758,17 @@ static inline void stub_deliver(const char *queue, uint32_t consumer, uint64_t n
     struct queue_session *s = stub_session(queue);
     struct queue_message m = stub_message(number, body);
     s->cb->deliver(s->ctx, s, consumer, &m);
+}
+
+bool queue_node_is_down(struct queue_service *q, uint32_t node_id)
+{
+    (void)q, (void)node_id;
+    return false;
+}
+// AMQP 0-9-1 has no such outcome.
+void queue_session_modify(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
+                          enum queue_settle how, const struct queue_modification *m)
+{
+    (void)s, (void)consumer, (void)first, (void)last, (void)how, (void)m;
+    abort();
 }

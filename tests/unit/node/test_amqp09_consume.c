@@ -70,7 +70,7 @@ START_TEST(a_missing_queue_is_proven_before_404)
 {
     begin(_i);
     SEND(t, 1, basic_consume, .queue = span_str("none"), .consumer_tag = span_str("ct"));
-    expect_log("queue.declare none passive\n");
+    expect_log("read barrier\n");
     stub_answer(RC_NOT_FOUND, 404, false, "");
     struct amqp_method m = EXPECT(t, 1, CHANNEL_CLOSE);
     ck_assert_uint_eq(m.channel_close.reply_code, 404);

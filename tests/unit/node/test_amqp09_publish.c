@@ -333,7 +333,7 @@ START_TEST(a_missing_exchange_is_proven_before_404_and_later_frames_wait)
     begin(_i);
     publish(t, 1, "gone", "k", "a");
     publish(t, 1, "", "q", "b");
-    expect_log("exchange.declare gone type= passive\n");
+    expect_log("read barrier\n");
     expect_nothing(t);
     stub_answer(RC_NOT_FOUND, 404, false, "no exchange 'gone' in vhost '/'");
     expect_channel_close(t, 1, 404, "NOT_FOUND - no exchange 'gone' in vhost '/'");
