@@ -54,8 +54,8 @@ static void put_annotations(struct buf *to, const struct amqp10_value *stored, s
     amqp10_end(to, at, AMQP10_MAP, 2 * pairs);
 }
 
-void message_put_amqp10(const struct convert_message *m, const struct message_attempt *attempt,
-                        struct convert_buffers *buffers, struct buf *scratch, struct buf *to)
+struct span message_put_amqp10_head(const struct convert_message *m, const struct message_attempt *attempt,
+                                    struct convert_buffers *buffers, struct buf *scratch, struct buf *to)
 {
     const bool is_amqp10 = message_encoding_of(m->header) == MESSAGE_AMQP10;
     const struct span own = message_own_header(m->header);
@@ -81,5 +81,11 @@ void message_put_amqp10(const struct convert_message *m, const struct message_at
     convert_put_amqp10_header(to, &sections.header, true, attempt->is_first, attempt->failures);
     put_annotations(to, &sections.annotations, offset, m->routing_key);
     buf_span_bytes(to, front);
-    buf_span_bytes(to, form.body);
+    return form.body;
+}
+
+void message_put_amqp10(const struct convert_message *m, const struct message_attempt *attempt,
+                        struct convert_buffers *buffers, struct buf *scratch, struct buf *to)
+{
+    buf_span_bytes(to, message_put_amqp10_head(m, attempt, buffers, scratch, to));
 }

@@ -12,3 +12,7 @@ struct message_attempt {
 // `buffers` and `scratch` are overwritten.
 void message_put_amqp10(const struct convert_message *m, const struct message_attempt *attempt,
                         struct convert_buffers *buffers, struct buf *scratch, struct buf *to);
+// The same without the last part of the message, which is returned and need not be copied. That lies in
+// `m->body` or in `buffers`.
+struct span message_put_amqp10_head(const struct convert_message *m, const struct message_attempt *attempt,
+                                    struct convert_buffers *buffers, struct buf *scratch, struct buf *to);

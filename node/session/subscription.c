@@ -2,6 +2,7 @@
 // One consumer on a queue session of its own (subscription.h).
 #include "node/session/subscription.h"
 #include "node/message/internal.h"
+#include "node/queue/queue_credit.h"
 #include "node/queue/queue_modify.h"
 #include "node/session/service.h"
 #include <stdlib.h>
@@ -222,6 +223,13 @@ bool subscription_start(struct subscription *s, struct session *session, const s
     s->callbacks = config->callbacks;
     s->queue = queue_session_open(session->service->config.queues, q->target, &callbacks, s);
     queue_session_consume(s->queue, &c);
+    if (config->is_transactional) {
+        queue_session_set_transactional(s->queue);
+    }
+    if (config->is_credited) {
+        subscription_revoke(s);
+        s->prefetch = 0;
+    }
     return true;
 }
 
@@ -291,6 +299,50 @@ void subscription_pause(struct subscription *s, bool is_paused)
     if (is_usable(s)) {
         queue_session_pause(s->queue, is_paused);
     }
+}
+
+bool subscription_is_led(const struct subscription *s)
+{
+    return is_usable(s) && queue_session_is_led(s->queue);
+}
+
+static bool counts_credit(const struct subscription *s)
+{
+    return is_usable(s) && !queue_type_traits(s->type)->is_log;
+}
+
+void subscription_grant(struct subscription *s, uint32_t count)
+{
+    if (counts_credit(s)) {
+        queue_session_grant(s->queue, SUBSCRIPTION_CONSUMER, count);
+    }
+}
+
+void subscription_revoke(struct subscription *s)
+{
+    if (counts_credit(s)) {
+        queue_session_revoke(s->queue, SUBSCRIPTION_CONSUMER);
+    }
+}
+
+bool subscription_is_grant_pending(const struct subscription *s)
+{
+    return counts_credit(s) && queue_session_credit(s->queue, SUBSCRIPTION_CONSUMER).is_pending;
+}
+
+bool subscription_sync(struct subscription *s, struct queue_wait *w)
+{
+    return is_usable(s) && queue_session_sync(s->queue, w);
+}
+
+bool subscription_ask_counts(struct subscription *s, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
+{
+    struct broker_vhost *v = s->queue ? session_vhost(s->session) : NULL;
+    const struct broker_queue *q = v ? broker_queue_find(v, s->queue_name) : NULL;
+    if (q) {
+        queue_info_get(s->session->service->config.queues, q->target, timeout_ms, done, ctx);
+    }
+    return q != NULL;
 }
 
 bool subscription_is_allowed(struct subscription *s, struct session_error *error)

@@ -31,6 +31,8 @@ struct subscription_config {
     enum metrics_protocol protocol;
     // The owner sets prefetch, is_no_ack, is_exclusive, tag and arguments. Spans are copied.
     struct queue_consume consume;
+    bool is_credited;  // It gets only what it is granted, and shows no prefetch count. A log is only paused.
+    bool is_transactional;  // As queue_session_set_transactional.
 };
 
 // Embedded in its owner and zeroed at first. The owner may read the fields.
@@ -80,6 +82,19 @@ void subscription_modify(struct subscription *s, uint64_t number, enum queue_set
 bool subscription_is_settling(const struct subscription *s);
 void subscription_taken(struct subscription *s, uint64_t bytes);
 void subscription_pause(struct subscription *s, bool is_paused);
+
+// As queue_session_is_led. False once the queue is gone.
+bool subscription_is_led(const struct subscription *s);
+
+// For a subscription that `is_credited`. See queue_credit.h. They do nothing for a log, or once the queue is
+// gone.
+void subscription_grant(struct subscription *s, uint32_t count);
+void subscription_revoke(struct subscription *s);
+bool subscription_is_grant_pending(const struct subscription *s);
+// As queue_session_sync. Returns false once the queue is gone.
+bool subscription_sync(struct subscription *s, struct queue_wait *w);
+// Asks the queue for its counts, as queue_info_get does. Returns false, and calls nothing, if it is deleted.
+bool subscription_ask_counts(struct subscription *s, uint32_t timeout_ms, queue_info_fn *done, void *ctx);
 
 // For `access_changed`: whether the user may still read the queue.
 MUST_USE bool subscription_is_allowed(struct subscription *s, struct session_error *error);

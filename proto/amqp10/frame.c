@@ -92,6 +92,15 @@ enum rc amqp10_composite_read(struct span encoded, struct amqp10_composite *out)
     return read_composite(&r, out);
 }
 
+uint32_t amqp10_frame_size(struct span input, uint32_t size_max)
+{
+    struct reader r = reader_of(input);
+    const uint32_t size = reader_u32be(&r), body_at = (uint32_t)reader_u8(&r) * WORD_BYTES;
+    const bool is_valid =
+        size <= size_max && body_at >= AMQP10_HEADER_BYTES && body_at <= size && reader_u8(&r) <= FRAME_SASL;
+    return is_valid ? size : 0;
+}
+
 enum rc amqp10_frame_read(struct span input, uint32_t size_max, struct amqp10_frame *out)
 {
     *out = (struct amqp10_frame){0};
@@ -101,7 +110,7 @@ enum rc amqp10_frame_read(struct span input, uint32_t size_max, struct amqp10_fr
     struct reader r = reader_of(input);
     const uint32_t size = reader_u32be(&r), body_at = (uint32_t)reader_u8(&r) * WORD_BYTES;
     const uint8_t type = reader_u8(&r);
-    if (size > size_max || body_at < AMQP10_HEADER_BYTES || body_at > size || type > FRAME_SASL) {
+    if (amqp10_frame_size(input, size_max) == 0) {
         return RC_INVALID;
     }
     if (input.len < size) {
@@ -146,6 +155,12 @@ struct amqp10_writer amqp10_frame_begin(struct buf *to, uint16_t channel, enum a
     struct amqp10_writer w = amqp10_composite_begin(to, code);
     w.frame_at = at;
     return w;
+}
+
+void amqp10_frame_end_before(struct amqp10_writer *w, size_t payload_len)
+{
+    amqp10_composite_end(w);
+    buf_patch_u32be(w->to, w->frame_at, (uint32_t)(w->to->len - w->frame_at + payload_len));
 }
 
 size_t amqp10_frame_end(struct amqp10_writer *w, struct span payload)

@@ -108,6 +108,9 @@ struct amqp10_frame {
     struct amqp10_composite body;
     struct span payload;
 };
+// Reads only the header of the frame at the start of `input`, which has at least AMQP10_HEADER_BYTES. Returns
+// the frame's size, or 0 if the header is wrong or the size is above `size_max`.
+uint32_t amqp10_frame_size(struct span input, uint32_t size_max);
 // Reads the frame at the start of `input`. RC_INVALID: its header is wrong, or its size is above `size_max`.
 // RC_MALFORMED: its body does not decode.
 MUST_USE enum rc amqp10_frame_read(struct span input, uint32_t size_max, struct amqp10_frame *out);
@@ -123,6 +126,8 @@ void amqp10_composite_end(struct amqp10_writer *w);
 // The same with a frame around it. amqp10_frame_end returns the size of the frame.
 struct amqp10_writer amqp10_frame_begin(struct buf *to, uint16_t channel, enum amqp10_code code);
 size_t amqp10_frame_end(struct amqp10_writer *w, struct span payload);
+// The same for a caller that sends the payload's bytes behind the buffer's itself.
+void amqp10_frame_end_before(struct amqp10_writer *w, size_t payload_len);
 void amqp10_put_empty_frame(struct buf *to);
 
 // Counts a field, which the caller then writes to the buffer that is returned.

@@ -250,13 +250,22 @@ void stomp_put_header(struct buf *to, enum stomp_version version, struct span na
     }
 }
 
+void stomp_begin_body(struct buf *to, size_t len)
+{
+    if (len > 0) {
+        buf_printf(to, "%s%zu\n", LENGTH_PREFIX, len);
+    }
+    buf_u8(to, '\n');
+}
+
+void stomp_end_body(struct buf *to)
+{
+    buf_bytes(to, "\0\n", 2);
+}
+
 void stomp_put_body(struct buf *to, struct span body)
 {
-    if (body.len > 0) {
-        buf_printf(to, "%s%zu\n", LENGTH_PREFIX, body.len);
-    }
-    buf_reserve(to, body.len + 3);
-    buf_u8(to, '\n');
+    stomp_begin_body(to, body.len);
     buf_span_bytes(to, body);
-    buf_bytes(to, "\0\n", 2);
+    stomp_end_body(to);
 }

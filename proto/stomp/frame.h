@@ -51,3 +51,6 @@ void stomp_put_command(struct buf *to, const char *command);
 void stomp_put_header(struct buf *to, enum stomp_version version, struct span name, struct span value);
 // Adds content-length unless the body is empty, and a line feed behind the NUL.
 void stomp_put_body(struct buf *to, struct span body);
+// The same in two steps, for a caller that puts the body's bytes between them.
+void stomp_begin_body(struct buf *to, size_t len);
+void stomp_end_body(struct buf *to);

@@ -12,7 +12,6 @@ from warren import Cluster
 
 MIB = 1 << 20
 CONF = "warren.workers = 1\nmax_message_size = 56000000\nvm_memory_high_watermark.absolute = 500000000\n"
-PARTIAL_SHARE = 50000000
 SMALLEST_OUTPUT_SHARE = 32 * MIB // 100 * 14
 
 
@@ -52,18 +51,6 @@ def send_unfinished(c, link, size):
         c.send("transfer", uint(link), uint(link), b"t", uint(0), False, True, payload=bytes(100000))
 
 
-def test_an_unfinished_message_is_dropped_when_others_need_its_memory(node):
-    with connect(node) as idle, connect(node) as c:
-        link = c.sender("/queues/q")
-        send_unfinished(idle, idle.sender("/queues/q"), PARTIAL_SHARE + MIB)
-        wait_until(lambda: used(node, "partial_messages") >= PARTIAL_SHARE, "the share to be used up")
-        assert c.publish(link, amqp10.message(b"one frame")).name == "accepted"
-        c.transfer(link, amqp10.message(bytes(3000)), part=1000)
-        assert c.expect("disposition").fields[4].name == "accepted"
-        assert condition(idle.expect("detach")) == "amqp:resource-limit-exceeded"
-        wait_until(lambda: used(node, "partial_messages") == 0, "the memory to be released")
-
-
 def test_the_unfinished_messages_of_a_connection_are_bounded(node):
     with connect(node) as c:
         first, second = c.sender("/queues/q"), c.sender("/queues/q")
@@ -96,19 +83,6 @@ def test_unsettled_deliveries_are_charged_and_bounded(node):
         while c.frames_in < count:
             c.receive()
     wait_until(lambda: used(node, "output") == 0, "the memory to be released")
-
-
-def test_a_closed_window_cannot_keep_the_memory_that_others_need(node):
-    node.declare("n1", "other", {"x-queue-type": "classic"})
-    fill(node, "q", 1, bytes(5 * MIB))
-    fill(node, "other", 1, bytes(MIB))
-    shrink_shares(node)
-    with connect(node, window=1) as idle, connect(node) as c:
-        idle.flow(idle.receiver("/queues/q"), 0, 1)
-        idle.expect("transfer")
-        c.flow(c.receiver("/queues/other"), 0, 1)
-        assert len(c.receive().message) > MIB
-        assert condition(idle.expect("close")) == "amqp:resource-limit-exceeded"
 
 
 def test_more_links_do_not_get_a_receiver_past_the_share(node):

@@ -119,13 +119,6 @@ def test_connect_comes_first_and_once(connect):
     assert connect().refused("CONNECT") == "Bad CONNECT"
 
 
-def test_a_silent_client_gets_heartbeats_and_is_closed(node, connect):
-    client = connect(heart_beat="1000,1000")
-    assert client.read() is None
-    assert client.heartbeats >= 1
-    node.await_log("n1", "missed heartbeats from the client")
-
-
 # ---- frames ----
 
 

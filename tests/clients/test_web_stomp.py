@@ -1,6 +1,5 @@
 """WebSocket with STOMP in it (docs/websocket.md), and the settings of STOMP's listeners."""
 import json
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -202,17 +201,16 @@ def test_tls_certificates_proxies_and_origins(box):
             } in rows
 
 
-def test_defaults_limits_timeouts_and_the_plugins(box):
+def test_defaults_limits_and_the_plugins(box):
     plain, web = box.spare_port(), box.spare_port()
     conf = (
         f"stomp.listeners.tcp.1 = 127.0.0.1:{plain}\n"
         f"web_stomp.tcp.ip = 127.0.0.1\nweb_stomp.tcp.port = {web}\n"
         "stomp.implicit_connect = true\nstomp.default_topic_exchange = amq.fanout\n"
         "stomp.default_nack_requeue = false\n"
-        "stomp.login_timeout = 3000\nweb_stomp.max_connections = 0\n"
+        "web_stomp.max_connections = 0\n"
     )
     with Node(box, conf).start() as node:
-        silent = [Client(plain), Client(WebSocket(web))]
         with Client(plain, "1.0") as client:
             client.call("SUBSCRIBE", destination="/topic/a", ack="client", prefetch_count=1)
             for body in b"1", b"2":
@@ -222,7 +220,6 @@ def test_defaults_limits_timeouts_and_the_plugins(box):
                 client.call("NACK", message_id=message.headers["message-id"])
             client.call("UNSUBSCRIBE", destination="/topic/a")
         assert Client(WebSocket(web)).refused("CONNECT") == "Bad CONNECT"
-        assert [c.error().headers["message"] for c in silent] == ["Login timeout"] * 2
         node.ctl("disable", "rabbitmq_stomp")
         wait_until(lambda: not any("stomp" in name for name in listeners(node)), "the ports to close")
         node.ctl("enable", "rabbitmq_web_stomp")
@@ -280,23 +277,29 @@ def test_a_client_that_leaves_before_connect_causes_no_warning(node, port):
     assert not [line for line in added if "[error]" in line or "[warning]" in line and "connection" in line]
 
 
+# The unit tests have these deadlines for TCP. The simulator has no WebSocket.
+
+
+@pytest.mark.long
+def test_a_websocket_without_connect_is_told_of_the_login_timeout(port):
+    with Client(WebSocket(port)) as silent:
+        assert silent.error().headers["message"] == "Login timeout"
+
+
+@pytest.mark.long
 def test_a_client_that_asks_for_receipts_and_never_reads_is_closed(node, port):
     """The broker waits 30 s. The client's unacknowledged message then goes to another consumer."""
-    def stall(link, queue):
-        with Client(link).connect() as client:
-            client.call("SEND", b"held", destination=queue)
-            client.call("SUBSCRIBE", destination=queue, id=1, ack="client")
-            client.expect("MESSAGE")
-            frames = client.encode("SEND", destination="/topic/nowhere", receipt="r" * 250) * 500
-            link.socket.settimeout(10 * LIMIT_S)
-            with pytest.raises(ConnectionError):
-                while True:
-                    link.write(frames)
-        with Client(node.port("n1", "stomp")).connect() as other:
-            other.call("SUBSCRIBE", destination=queue, id=1)
-            return other.expect("MESSAGE").headers["redelivered"]
-
-    links = [Tcp(node.port("n1", "stomp")), WebSocket(port)]
-    with ThreadPoolExecutor() as pool:
-        assert list(pool.map(stall, links, ["/queue/stalled", "/queue/stalled-web"])) == ["true", "true"]
-    node.await_log("n1", "the client has read nothing for 30 s")
+    link, queue = WebSocket(port), "/queue/stalled"
+    with Client(link).connect() as client:
+        client.call("SEND", b"held", destination=queue)
+        client.call("SUBSCRIBE", destination=queue, id=1, ack="client")
+        client.expect("MESSAGE")
+        frames = client.encode("SEND", destination="/topic/nowhere", receipt="r" * 250) * 500
+        link.socket.settimeout(10 * LIMIT_S)
+        with pytest.raises(ConnectionError):
+            while True:
+                link.write(frames)
+    with Client(node.port("n1", "stomp")).connect() as other:
+        other.call("SUBSCRIBE", destination=queue, id=1)
+        assert other.expect("MESSAGE").headers["redelivered"] == "true"
+    node.await_log("n1", "has read nothing for 30 s")

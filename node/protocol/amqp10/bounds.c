@@ -1,22 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// What a connection may hold, when it waits for memory, and what it loses if it keeps memory that others need
-// (docs/limits.md).
-//
-// While the share for unfinished messages is spent, only one connection of the worker may add to them. It
-// makes room for the others by finishing its messages.
-#include "node/base/log.h"
+// What the sessions and links of a connection may hold, and their charge (docs/limits.md).
 #include "node/protocol/amqp10/client.h"
 
 enum {
-    CHECK_MS = 1000,
-    STALLED_CHECKS_MAX = 30,
-    UNREAD_PROBE_MS = 5000,
+    PUBLISHER_BYTES = 2048,
     PARTIAL_BYTES_MAX = 128 << 20,  // For one connection,
     PARTIAL_BYTES_SPARE = 8 << 20,  // which may always have this much beside one message of the largest size.
-    PARTIAL_GROWTH_MIN = 1 << 20,   // Less than this does not count as progress.
-    LARGE_MESSAGE_BYTES = 128 << 10,
-    LINK_BYTES_ALWAYS = 64 << 10,  // The links of a connection may take this much until the share is spent.
-    UNSETTLED_ALWAYS = 1024,       // A connection may have this many, however short memory is.
+    LINK_BYTES_ALWAYS = 64 << 10,   // The links of a connection may take this much until the share is spent.
+    UNSETTLED_ALWAYS = 1024,        // A connection may have this many, however short memory is.
     ALLOWANCE_MAX = 4096,
     ALLOWANCE_BYTES = 4 << 20,
     SIZE_DECAY = 256,  // The largest size is forgotten by this fraction with each smaller one.
@@ -46,49 +37,28 @@ uint32_t amqp10_allowance(const struct amqp10_client *c, const struct amqp10_tra
     return most > least ? most : least;
 }
 
-static bool wait_in(struct amqp10_client *c, struct list *waiting)
+static bool await_publishes(struct amqp10_client *c)
 {
     list_remove(&c->waiting_link);
-    list_add_tail(waiting, &c->waiting_link);
+    list_add_tail(&c->service->awaiting_publishes, &c->waiting_link);
     return false;
 }
 
-bool amqp10_may_receive(struct amqp10_client *c, bool has_more)
+bool amqp10_may_receive(struct amqp10_client *c)
 {
-    struct amqp10_service *s = c->service;
-    c->is_overdrawn = c->is_overdrawn && is_spent(s, BUDGET_PUBLISHES);
-    if (c->is_overdrawn) {
-        return wait_in(c, &s->awaiting_publishes);
-    }
-    if (!is_spent(s, BUDGET_PARTIAL)) {
-        s->finishing = NULL;
-    } else if (has_more && s->finishing && s->finishing != c) {
-        return wait_in(c, &s->awaiting_partial);
-    } else if (has_more) {
-        s->finishing = c;
-    }
-    return true;
+    c->is_overdrawn = c->is_overdrawn && is_spent(c->service, BUDGET_PUBLISHES);
+    return !c->is_overdrawn || await_publishes(c);
 }
 
 bool amqp10_may_modify(struct amqp10_client *c)
 {
-    return !is_spent(c->service, BUDGET_PUBLISHES) || wait_in(c, &c->service->awaiting_publishes);
-}
-
-static void wake(struct list *waiting)
-{
-    for (struct list *item; (item = list_pop(waiting));) {
-        amqp10_go_on(list_entry(item, struct amqp10_client, waiting_link));
-    }
+    return !is_spent(c->service, BUDGET_PUBLISHES) || await_publishes(c);
 }
 
 void amqp10_wake_waiting(struct amqp10_service *s)
 {
-    if (!is_spent(s, BUDGET_PUBLISHES)) {
-        wake(&s->awaiting_publishes);
-    }
-    if (!s->finishing || !is_spent(s, BUDGET_PARTIAL)) {
-        wake(&s->awaiting_partial);
+    for (struct list *item; !is_spent(s, BUDGET_PUBLISHES) && (item = list_pop(&s->awaiting_publishes));) {
+        connection_wake(&list_entry(item, struct amqp10_client, waiting_link)->conn);
     }
 }
 
@@ -100,22 +70,11 @@ uint64_t amqp10_partial_max(const struct amqp10_service *s)
     return most > least ? most : least;
 }
 
-void amqp10_partial_changed(struct amqp10_link *l)
+void amqp10_drop_partials(struct amqp10_client *c)
 {
-    struct amqp10_client *c = l->session->client;
-    c->partial_bytes += l->message.len - l->partial_bytes;
-    l->partial_bytes = l->message.len;
-    if (l->partial_bytes == 0 || l->partial_bytes >= l->progress_bytes + PARTIAL_GROWTH_MIN) {
-        l->progress_bytes = l->partial_bytes;
-        l->stalled_checks = 0;
-    }
-    if (l->partial_bytes == 0) {
-        list_remove(&l->partial_link);
-    } else if (list_is_empty(&l->partial_link)) {
-        list_add_tail(&c->partials, &l->partial_link);
-    }
-    if (c->partial_bytes == 0 && c->service->finishing == c) {
-        c->service->finishing = NULL;
+    for (struct list *item; (item = list_pop(&c->partials));) {
+        amqp10_link_fail(list_entry(item, struct amqp10_link, partial_link), AMQP10_OVER_LIMIT,
+                         connection_cause_text(CAUSE_UNFINISHED));
     }
 }
 
@@ -129,82 +88,54 @@ bool amqp10_has_room_for_link(const struct amqp10_client *c)
 
 // ---- to the client ----
 
-bool amqp10_is_short_of_output(const struct amqp10_client *c, uint64_t message_bytes)
+bool amqp10_has_too_many_unsettled(const struct amqp10_client *c)
 {
-    const uint64_t window = budget_window(c->service->shared->budget, BUDGET_OUTPUT, UINT64_MAX);
-    return (c->unsettled_count >= UNSETTLED_ALWAYS &&
-            c->unsettled_count * AMQP10_UNSETTLED_BYTES >= window) ||
-           (is_spent(c->service, BUDGET_OUTPUT) &&
-            (c->held_bytes > 0 || message_bytes >= LARGE_MESSAGE_BYTES));
+    return c->unsettled_count >= UNSETTLED_ALWAYS &&
+           c->unsettled_count * AMQP10_UNSETTLED_BYTES >=
+               budget_window(c->service->shared->budget, BUDGET_OUTPUT, UINT64_MAX);
 }
 
-// ---- the check of every second ----
+// ---- the charge ----
 
-// The time does not count while it is the node that keeps the client from sending.
-static void check_partials(struct amqp10_client *c)
+void amqp10_charge(struct amqp10_client *c)
 {
-    if (!c->is_reading || !is_spent(c->service, BUDGET_PARTIAL) ||
-        session_service_alarms(c->service->sessions) != 0) {
-        return;
-    }
-    struct list all;
-    list_init(&all);
-    list_splice(&all, &c->partials);
-    for (struct list *item; (item = list_pop(&all));) {
-        struct amqp10_link *l = list_entry(item, struct amqp10_link, partial_link);
-        list_add_tail(&c->partials, item);
-        if (++l->stalled_checks > STALLED_CHECKS_MAX) {
-            amqp10_link_fail(l, AMQP10_OVER_LIMIT,
-                             "a message has been unfinished for 30 s, and other clients need its memory");
-        }
-    }
+    connection_keep_input(&c->conn, c->properties.cap + c->link_bytes);
 }
 
-// A client can leave a delivery with the node by not reading, or by keeping its window or its credit closed.
-static void check_output(struct amqp10_client *c)
+static void charge_unfinished(struct amqp10_client *c, struct amqp10_link *l)
 {
-    const bool is_needed = is_spent(c->service, BUDGET_OUTPUT);
-    const bool is_unread = amqp10_output_waiting(c) > 0 && c->sent_count == c->checked_sent;
-    const bool is_held = c->held_bytes >= LARGE_MESSAGE_BYTES && c->transfer_count == c->checked_transfers;
-    c->unread_checks = is_unread ? c->unread_checks + 1 : 0;
-    c->held_checks = is_held ? c->held_checks + 1 : 0;
-    c->checked_sent = c->sent_count;
-    c->checked_transfers = c->transfer_count;
-    if (c->unread_checks > STALLED_CHECKS_MAX && (is_needed || !c->is_reading)) {
-        log_warning("connection %s: closing: the client has read nothing for 30 s", c->session.name);
-        amqp10_close_socket(c, true);
-    } else if (c->held_checks > STALLED_CHECKS_MAX && is_needed) {
-        amqp10_close(c, AMQP10_OVER_LIMIT,
-                     "the client has taken no delivery for 30 s, and other clients need the memory");
+    c->partial_bytes += l->message.len - l->message_charged;
+    l->message_charged = l->message.len;
+    if (l->message.len == 0) {
+        list_remove(&l->partial_link);
+    } else if (list_is_empty(&l->partial_link)) {
+        list_add_tail(&c->partials, &l->partial_link);
     }
+    connection_keep_unfinished(&c->conn, c->partial_bytes);
 }
 
-uint64_t amqp10_check_at(const struct amqp10_client *c)
+static void charge_held(struct amqp10_client *c, struct amqp10_link *l)
 {
-    const bool is_needed = !c->is_reading || c->is_starved || amqp10_output_waiting(c) > 0 ||
-                           c->held_bytes > 0 || c->partial_bytes > 0;
-    return is_needed ? c->check_at : UINT64_MAX;
+    const uint64_t bytes = l->message.cap + l->held_body.len;
+    c->held_bytes += bytes - l->message_charged;
+    l->message_charged = bytes;
+    connection_keep_withheld(&c->conn, c->held_bytes);
 }
 
-void amqp10_check(struct amqp10_client *c)
+void amqp10_link_charge(struct amqp10_link *l)
 {
-    const uint64_t now = amqp10_now(c);
-    c->check_at = now + CHECK_MS * AMQP10_NS_PER_MS;
-    c->abandoned_count = 0;
-    check_partials(c);
-    check_output(c);
-    if (c->is_starved) {
-        c->is_starved = false;
-        amqp10_wake_stalled(c);
+    struct amqp10_client *c = l->session->client;
+    if (l->is_consumer) {
+        charge_held(c, l);
+    } else {
+        charge_unfinished(c, l);
     }
-    if (c->is_reading || c->state != AMQP10_RUNNING) {
-        return;
-    }
-    amqp10_go_on(c);
-    // A client that has gone while it is not read is only noticed by writing to it.
-    if (map_count(&c->consumers) > 0 && amqp10_output_waiting(c) == 0 &&
-        now >= c->received_at + UNREAD_PROBE_MS * AMQP10_NS_PER_MS) {
-        amqp10_put_empty_frame(&c->out);
-        amqp10_output_added(c);
+    const uint64_t own = sizeof(*l) + l->answer.cap + l->name.cap + l->address_text.cap + l->arguments.cap +
+                         l->subscription.tag.len + l->subscription.arguments.len + l->filters.cap +
+                         amqp10_filter_bytes(l->filter) + (l->publisher ? PUBLISHER_BYTES : 0);
+    if (own != l->own_charged) {
+        c->link_bytes += own - l->own_charged;
+        l->own_charged = own;
+        amqp10_charge(c);
     }
 }

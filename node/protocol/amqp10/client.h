@@ -2,9 +2,12 @@
 // The state of an AMQP 1.0 connection, and what the files of this folder offer each other.
 //
 // A session or link that fails gives up its resources at once, but is freed only when the client answers or
-// the connection is destroyed. So no callback frees what its caller still uses. Thread: the worker's.
+// the connection is destroyed. So no callback frees what its caller still uses. One with many unsettled
+// deliveries outlives both until their records have been freed. Thread: the worker's.
 #pragma once
+#include "node/base/units.h"
 #include "node/config/config.h"
+#include "node/connection/connection.h"
 #include "node/session/publisher.h"
 #include "node/session/reply.h"
 #include "node/session/subscription.h"
@@ -15,10 +18,9 @@
 
 enum {
     AMQP10_FRAME_MAX = 128 << 10,
-    AMQP10_OUTPUT_MAX = 1 << 20,  // Deliveries pause while a client has not taken this much.
+    AMQP10_STEPS_MAX = 1 << 16,   // Of looking for deliveries. Other connections run after this many.
     AMQP10_UNSETTLED_BYTES = 96,  // The record of a delivery, with its entry in the session's map.
 };
-#define AMQP10_NS_PER_MS UINT64_C(1000000)
 
 #define AMQP10_DECODE_ERROR "amqp:decode-error"
 #define AMQP10_FRAMING_ERROR "amqp:connection:framing-error"
@@ -37,10 +39,10 @@ struct amqp10_service {
     const struct session_service_config *shared;
     const struct node_config *node;
     enum metrics_protocol metrics;
-    struct list due_clients, due_links;
-    struct list awaiting_publishes,
-        awaiting_partial;             // amqp10_client.waiting_link, by the share that is spent.
-    struct amqp10_client *finishing;  // The one that may add to unfinished messages beyond their share.
+    struct connection_set *connections;
+    struct list due_links;
+    struct list awaiting_publishes;  // amqp10_client.waiting_link: they wait for room in that share.
+    struct list ended_links;         // amqp10_link.ended_link: they still have records of deliveries.
     struct convert_buffers converted;
     struct buf scratch, counted_header, message;
     struct list
@@ -61,22 +63,22 @@ enum amqp10_state {
     AMQP10_CLOSED,
 };
 
+// The delivery ids from `first` to `last`, without those that were sent from `limit` on.
+struct amqp10_range {
+    bool is_under_way;
+    uint32_t first, last, limit;
+};
+
 struct amqp10_client {
+    struct connection conn;
     struct session session;
     struct amqp10_service *service;
-    struct client_socket *socket;
     enum amqp10_state state;
-    struct list due_link;
-    struct buf in, out;
     struct buf container, properties;  // From its `open`. The properties are a field table.
-    size_t out_pos;                    // The socket has taken `out` up to here.
-    uint64_t in_charged, out_charged;
-    uint64_t held_bytes;  // Of the deliveries that its links could not send yet.
-    uint64_t deadline_at, drain_at, received_at, sent_at;
-    uint64_t received_count, sent_count;
-    uint32_t frame_max, idle_ms;  // The client's.
-    bool is_reading;
-    bool is_refused;       // Its login has failed, which it is told at `deadline_at`.
+    uint32_t frame_max;                // The client's.
+    // Monotonic ns, or UINT64_MAX.
+    uint64_t drain_at;     // The earliest of its links'.
+    uint64_t retry_at;     // When what waits for something that has no event is tried again.
     struct map sessions;   // By channel, which is the same on both sides.
     struct map consumers;  // The links that deliver, by their address in memory.
     struct list stalled;   // Links that wait for room in the output or in a session's window.
@@ -85,24 +87,23 @@ struct amqp10_client {
     // Its bounds (bounds.c).
     struct list waiting_link;
     struct list partials;  // Links with an unfinished message.
-    uint64_t partial_bytes, unsettled_count, transfer_count;
-    uint64_t link_bytes;      // What its links are charged for themselves.
-    uint32_t detached_count;  // Links that have ended, and that the client has not detached yet.
-    uint64_t check_at, checked_sent, checked_transfers;
-    uint32_t unread_checks, held_checks;  // Checks in a row that have seen no progress.
-    uint32_t abandoned_count;  // Receivers that have ended before their queue answered, since the last check.
-    uint64_t steps;            // Of looking for deliveries, since it last let other connections run.
-    bool is_starved;           // A link waits for memory.
+    uint64_t partial_bytes, unsettled_count;
+    uint64_t held_bytes;       // Of the deliveries that its links could not send yet.
+    uint64_t link_bytes;       // What its links are charged for themselves.
+    uint32_t detached_count;   // Links that have ended, and that the client has not detached yet.
+    uint32_t abandoned_count;  // Receivers that have ended before their queue answered, since `retry_at`.
+    uint64_t steps;            // See AMQP10_STEPS_MAX.
     // It has published while the share for publishes was spent, and that message is not confirmed.
     bool is_overdrawn;
     const struct amqp10_link *overdrawn_link;  // NULL once that link has ended.
     uint64_t overdrawn_number;
 
-    // A frame that needs answers from the broker stays in `in`, and is handled again after each.
+    // A frame that needs answers from the broker stays in the input, and is handled again after each.
     struct topology_call call;
     uint32_t answers;             // How many the frame has had.
     struct broker_result answer;  // The last one. Its code is 0 on success.
     struct buf dynamic_name;      // Of the queue that the frame has asked for.
+    struct amqp10_range range;    // What is left of a disposition that takes several turns.
     bool is_renewing;             // The frame waits for the check of a new token.
     bool has_new_token;           // After the frame, the connection is closed unless the token was accepted
     bool is_token_accepted;       // and lets its user stay in the vhost.
@@ -115,12 +116,19 @@ struct amqp10_traffic {
     uint32_t bytes_max;  // The size of the largest one of late.
 };
 
+enum amqp10_session_state {
+    AMQP10_SESSION_ACTIVE,
+    AMQP10_SESSION_ENDED,    // Its links have stopped, and it waits for the client's `end`.
+    AMQP10_SESSION_RETIRED,  // Its connection has forgotten it. It is freed with its last retired link.
+};
+
 struct amqp10_session {
-    struct amqp10_client *client;
+    struct amqp10_client *client;  // NULL once it is retired.
+    enum amqp10_session_state state;
     uint16_t channel;
-    bool is_ended;
-    struct map links;      // By handle, which is the same on both sides.
-    struct map unsettled;  // Our deliveries, by delivery id.
+    uint32_t retired_count;  // Of its links.
+    struct map links;        // By handle, which is the same on both sides.
+    struct map unsettled;    // Our deliveries, by delivery id.
     uint32_t next_incoming, incoming_window;
     uint32_t next_outgoing, remote_window, next_delivery;
     uint32_t remote_outgoing_window;  // As last announced. It is only listed.
@@ -154,12 +162,27 @@ enum amqp10_drain {
     AMQP10_DRAIN_DONE,
 };
 
+enum amqp10_link_state {
+    AMQP10_LINK_ATTACHING,  // Our `attach` has not been sent.
+    AMQP10_LINK_ATTACHED,
+    AMQP10_LINK_TIMED_OUT,  // It has no subscription until the client has settled its deliveries.
+    AMQP10_LINK_FINISHING,  // The client's `detach`, `end` or `close` waits for its queue.
+    AMQP10_LINK_DETACHED,   // It has stopped, and waits for the client's `detach`.
+    AMQP10_LINK_RETIRED,    // Its session has forgotten it. It is freed with the last record of a delivery.
+};
+
+// A message on its way to the client. Its bytes are those of `head` and then those of `body`.
+struct amqp10_outgoing {
+    struct span head, body;
+    struct block *block;  // In which `body` lies, or NULL.
+};
+
 struct amqp10_link {
     struct amqp10_session *session;
+    enum amqp10_link_state state;
     uint32_t handle;
     bool is_consumer;  // The client receives.
-    bool is_detached;
-    bool owns_queue;  // The queue of `address` is deleted with the link.
+    bool owns_queue;   // The queue of `address` is deleted with the link.
     enum amqp10_node node;
     enum amqp10_send_mode mode;
     struct amqp10_address address;
@@ -168,8 +191,8 @@ struct amqp10_link {
     struct amqp10_link *pair;       // The other one of a pair of management links, while both are attached.
     uint32_t delivery_count, credit;
     struct list due_link;
-    struct buf message;  // The delivery that is partly received, or not wholly sent.
-    uint64_t own_charged, message_charged;
+    struct buf message;                     // The delivery that is partly received, or not wholly sent.
+    uint64_t own_charged, message_charged;  // Its parts of its connection's sums.
 
     // From the client.
     struct publisher *publisher;
@@ -180,17 +203,17 @@ struct amqp10_link {
     bool is_receiving, is_incoming_settled, is_full;
     bool is_queue_deleted;  // It is detached once its messages have their outcomes.
     struct list partial_link, watched_link;
-    uint64_t partial_bytes, progress_bytes;  // The length of `message` now, and at its last progress.
-    uint32_t stalled_checks;
 
     // To the client.
     struct subscription subscription;
-    struct list unsettled, stalled_link, draining_link;
+    struct list unsettled, stalled_link, draining_link, ended_link;
+    uint32_t unsettled_count;
     uint64_t message_max;
     uint64_t held_number, held_body_bytes;  // The delivery in `message`.
+    struct block *held_block;               // Held, if the rest of that delivery lies in a block,
+    struct span held_body;                  // and this is that rest.
     size_t held_pos;
-    uint64_t offered_bytes;  // Of a message that the queue has offered and the link has not taken.
-    uint32_t granted;        // Messages that the queue may still deliver.
+    uint32_t granted;  // Messages that the queue may still deliver.
     uint32_t available;
     bool is_log, is_paused, wants_drain, wants_echo, has_count;
     enum amqp10_drain drain;
@@ -204,8 +227,7 @@ struct amqp10_link {
     struct amqp10_count *count;    // The request for the queue's ready messages, if one is under way.
     bool has_activity;             // The queue has said whether this is its single active consumer,
     bool is_active;                // and this is what it said.
-    bool is_timed_out;             // It has no subscription until the client has settled its deliveries,
-    struct buf arguments;          // and then gets a new one with these arguments.
+    struct buf arguments;          // For its next subscription, after a timeout.
 
     // To the client, without a queue (direct.c). `message` holds all that are not sent, each with its length.
     uint32_t unsent_count;
@@ -227,49 +249,52 @@ static inline bool amqp10_is_direct(const struct amqp10_link *l)
     return l->is_consumer && (l->node == AMQP10_NODE_MANAGEMENT || l->node == AMQP10_NODE_REPLY);
 }
 
-static inline uint64_t amqp10_now(const struct amqp10_client *c)
+static inline bool amqp10_is_detached(const struct amqp10_link *l)
 {
-    return clock_mono_ns(c->service->shared->clock);
+    return l->state >= AMQP10_LINK_DETACHED;
 }
 
-static inline size_t amqp10_output_waiting(const struct amqp10_client *c)
+static inline bool amqp10_is_ended(const struct amqp10_session *s)
 {
-    return c->out.len - c->out_pos;
+    return s->state != AMQP10_SESSION_ACTIVE;
+}
+
+static inline struct amqp10_client *amqp10_client_of(const struct connection *conn)
+{
+    return container_of(conn, struct amqp10_client, conn);
 }
 
 // connection.c
 extern const struct protocol amqp10_protocol;
-void amqp10_run(struct amqp10_client *c);
-void amqp10_go_on(struct amqp10_client *c);  // Continues with its input in the next turn.
-void amqp10_output_added(struct amqp10_client *c);
-void amqp10_send(struct amqp10_client *c, struct amqp10_writer *w);  // Ends a frame that is in `c->out`.
+void amqp10_move(struct amqp10_client *c, enum amqp10_state next);
+void amqp10_retry_later(struct amqp10_client *c);                    // Sets `retry_at`.
+void amqp10_send(struct amqp10_client *c, struct amqp10_writer *w);  // Ends a frame that is in the output.
 // Ends the connection, with a `close` frame where the handshake has got far enough. `condition` may be NULL.
 void amqp10_close(struct amqp10_client *c, const char *condition, const char *text);
-void amqp10_close_socket(struct amqp10_client *c, bool is_abrupt);
+void amqp10_close_socket(struct amqp10_client *c);
 topology_done_fn amqp10_answered;
 
 // bounds.c
 // Whether a transfer may be handled now. If not, the connection is continued when that may have changed.
-bool amqp10_may_receive(struct amqp10_client *c, bool has_more);
+bool amqp10_may_receive(struct amqp10_client *c);
 bool amqp10_may_modify(struct amqp10_client *c);  // The same for a disposition with annotations.
 void amqp10_traffic_add(struct amqp10_traffic *t, size_t bytes);
 // How many more messages or frames the client may send without waiting for an answer. At least `least`.
 uint32_t amqp10_allowance(const struct amqp10_client *c, const struct amqp10_traffic *t, uint32_t least);
 void amqp10_wake_waiting(struct amqp10_service *s);
 uint64_t amqp10_partial_max(const struct amqp10_service *s);  // For all unfinished messages of a connection.
-void amqp10_partial_changed(struct amqp10_link *l);
+void amqp10_drop_partials(struct amqp10_client *c);  // Detaches the links that have an unfinished message.
 bool amqp10_has_room_for_link(const struct amqp10_client *c);
-// Whether a delivery of this size must wait for memory.
-bool amqp10_is_short_of_output(const struct amqp10_client *c, uint64_t message_bytes);
-uint64_t amqp10_check_at(const struct amqp10_client *c);
-void amqp10_check(struct amqp10_client *c);
+bool amqp10_has_too_many_unsettled(const struct amqp10_client *c);
+void amqp10_charge(struct amqp10_client *c);
+void amqp10_link_charge(struct amqp10_link *l);
 
 // handshake.c
 extern const struct session_protocol amqp10_session_protocols[2];  // Without and with WebSocket.
 void amqp10_on_header(struct amqp10_client *c, struct span header);
 bool amqp10_on_handshake_frame(struct amqp10_client *c, const struct amqp10_frame *f);
 void amqp10_send_open(struct amqp10_client *c);
-void amqp10_refuse_login(struct amqp10_client *c);
+void amqp10_refuse_login(struct amqp10_client *c);  // After the delay.
 // Counts as an answer to the frame, at once or later. The connection is closed after the frame if it is
 // refused.
 void amqp10_renew(struct amqp10_client *c, struct span token);
@@ -287,14 +312,15 @@ void amqp10_session_open_window(struct amqp10_session *s);
 bool amqp10_session_finish(struct amqp10_session *s);  // amqp10_link_finish for all its links.
 void amqp10_session_stop(struct amqp10_session *s);
 void amqp10_session_fail(struct amqp10_session *s, const char *condition, const char *text);
-void amqp10_session_free(struct amqp10_session *s);
+void amqp10_session_free(struct amqp10_session *s);  // Or retires it.
+void amqp10_session_free_if_unused(struct amqp10_session *s);
 
 // link.c
 bool amqp10_on_attach(struct amqp10_session *s, const struct amqp10_composite *attach);
 void amqp10_on_detach(struct amqp10_link *l, const struct amqp10_composite *detach);
+void amqp10_link_move(struct amqp10_link *l, enum amqp10_link_state next);
 void amqp10_link_answer(struct amqp10_link *l);
 void amqp10_link_due(struct amqp10_link *l);
-void amqp10_link_charge(struct amqp10_link *l);
 // For a link that the client ends: gives back its messages and deletes its own queue. Returns false while
 // that is under way, and the frame must then be handled again.
 bool amqp10_link_finish(struct amqp10_link *l, enum queue_end cause);
@@ -302,7 +328,8 @@ void amqp10_link_stop(struct amqp10_link *l);
 void amqp10_link_fail(struct amqp10_link *l, const char *condition, const char *text);
 // A missing permission ends the session, and any other refusal the link.
 void amqp10_link_refuse(struct amqp10_link *l, const struct session_error *error);
-void amqp10_link_free(struct amqp10_link *l);
+void amqp10_link_free(struct amqp10_link *l);  // Or retires it.
+void amqp10_link_free_retired(struct amqp10_link *l);
 const char *amqp10_condition_of(const struct session_error *error);
 
 // address.c
@@ -343,19 +370,22 @@ uint64_t amqp10_targets_next(const struct amqp10_service *s);  // When they must
 MUST_USE bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, struct span name,
                                    struct span arguments, struct session_error *error);
 // Sends frames of `message` from `held_pos` on, for as long as it may. Returns true once it is complete.
-bool amqp10_send_frames(struct amqp10_link *l, struct span message);
+bool amqp10_send_frames(struct amqp10_link *l, const struct amqp10_outgoing *message);
+void amqp10_drop_held(struct amqp10_link *l);  // Frees `message`, and the block behind it.
 void amqp10_consume_run(struct amqp10_link *l);
-// Gives back the messages of a link that the client ends. Returns false while the queue has not applied that,
-// and the frame must then be handled again.
-bool amqp10_consume_finish(struct amqp10_link *l, enum queue_end cause);
+// Gives back the messages of a link that the client ends. `sync` waits until the queue has applied that.
+void amqp10_consume_finish(struct amqp10_link *l, enum queue_end cause);
 void amqp10_consume_stop(struct amqp10_link *l);
 void amqp10_wake_stalled(struct amqp10_client *c);
+void amqp10_update_pauses(struct amqp10_client *c);
 
 // unsettled.c
 void amqp10_unsettled_add(struct amqp10_link *l, uint32_t id);  // The delivery `held_number`.
-void amqp10_unsettled_release(
-    struct amqp10_link *l);  // Requeues them all and tells the client, who must still settle them.
-void amqp10_unsettled_clear(struct amqp10_link *l);
+// Requeues them all and tells the client, who must still settle them.
+void amqp10_unsettled_release(struct amqp10_link *l);
+void amqp10_unsettled_abandon(
+    struct amqp10_link *l);  // The link has stopped. Their records are freed in slices.
+void amqp10_unsettled_sweep(struct amqp10_service *s);  // One such slice.
 bool amqp10_on_disposition(struct amqp10_session *s, const struct amqp10_composite *disposition);
 
 // direct.c

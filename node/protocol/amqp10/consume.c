@@ -2,12 +2,13 @@
 // Links on which the client receives: starting, delivering and stopping.
 //
 // A link holds at most one message that it could not send wholly, and pauses its queue session meanwhile.
+#include "node/base/minmax.h"
 #include "node/message/message_amqp10.h"
 #include "node/protocol/amqp10/client.h"
-#include "node/queue/queue_credit.h"
 
 enum {
-    TRANSFER_HEAD_BYTES = 64,  // More than a transfer frame needs before its payload.
+    TRANSFER_HEAD_BYTES = 64,    // More than a transfer frame needs before its payload.
+    SHARED_BYTES_MIN = 8 << 10,  // A smaller part of a body is copied into its frame.
     LOG_UNSETTLED_MAX = 65535,
     FINISH_WAIT_MS = 3000,
 };
@@ -19,22 +20,21 @@ static struct amqp10_link *link_of(struct subscription *s)
 
 // ---- sending ----
 
+// A delivery that is held may go out although the connection takes no new one, since that frees its memory.
 static bool has_room(const struct amqp10_link *l)
 {
-    const struct amqp10_client *c = l->session->client;
-    return l->session->remote_window > 0 &&
-           amqp10_output_waiting(c) <
-               budget_window(c->service->shared->budget, BUDGET_OUTPUT, AMQP10_OUTPUT_MAX);
+    const struct connection *conn = &l->session->client->conn;
+    return l->session->remote_window > 0 && connection_output_waiting(conn) <= conn->window &&
+           conn->peer == PEER_PRESENT;
 }
 
 static void update_pause(struct amqp10_link *l)
 {
     struct amqp10_client *c = l->session->client;
-    const bool is_starved = amqp10_is_short_of_output(c, l->offered_bytes);
-    const bool is_stalled = is_starved || !has_room(l);
-    if (is_starved && !c->is_starved) {
-        c->is_starved = true;
-        client_socket_want_flush(c->socket);
+    const bool has_too_many = amqp10_has_too_many_unsettled(c);
+    const bool is_stalled = has_too_many || !connection_has_room(&c->conn) || !has_room(l);
+    if (has_too_many) {
+        amqp10_retry_later(c);  // The bound also rises when other connections need less.
     }
     const bool is_paused =
         is_stalled || l->message.len > 0 || (l->is_log && l->credit == 0) || amqp10_filtering_must_yield(l);
@@ -47,8 +47,7 @@ static void update_pause(struct amqp10_link *l)
     }
 }
 
-// A link that is not paused would be handed one more message to hold.
-static void update_all_pauses(struct amqp10_client *c)
+void amqp10_update_pauses(struct amqp10_client *c)
 {
     struct amqp10_link *l;
     for (uint32_t pos = 0; (l = map_next(&c->consumers, &pos, NULL, NULL));) {
@@ -78,12 +77,37 @@ static void add_delivery(struct amqp10_link *l, struct amqp10_writer *w)
     }
 }
 
-bool amqp10_send_frames(struct amqp10_link *l, struct span message)
+// Appends `len` bytes of the message, from `pos` on.
+static void put_payload(struct connection *conn, const struct amqp10_outgoing *message, size_t pos,
+                        size_t len)
+{
+    const size_t head_len = pos < message->head.len ? min_size(len, message->head.len - pos) : 0;
+    if (head_len > 0) {
+        buf_bytes(&conn->out, message->head.ptr + pos, head_len);
+    }
+    if (len > head_len) {
+        const struct span part =
+            span_of(message->body.ptr + (pos + head_len - message->head.len), len - head_len);
+        connection_put_part(conn, part.len >= SHARED_BYTES_MIN ? message->block : NULL, part);
+    }
+}
+
+// What is withheld stays in memory until its last frame, so its size alone would not show the progress.
+static void note_progress(struct amqp10_client *c)
+{
+    if (c->held_bytes > 0) {
+        connection_keep_withheld(&c->conn, c->held_bytes - 1);
+        connection_keep_withheld(&c->conn, c->held_bytes);
+    }
+}
+
+bool amqp10_send_frames(struct amqp10_link *l, const struct amqp10_outgoing *message)
 {
     struct amqp10_session *s = l->session;
     const size_t most = s->client->frame_max - TRANSFER_HEAD_BYTES;
-    while (l->held_pos < message.len && (l->held_pos > 0 || l->credit > 0) && has_room(l)) {
-        const size_t left = message.len - l->held_pos, len = left < most ? left : most;
+    const size_t total = message->head.len + message->body.len;
+    while (l->held_pos < total && (l->held_pos > 0 || l->credit > 0) && has_room(l)) {
+        const size_t left = total - l->held_pos, len = min_size(left, most);
         struct amqp10_writer w = amqp10_session_frame(s, AMQP10_TRANSFER);
         amqp10_add_number(&w, AMQP10_UINT, l->handle);
         if (l->held_pos == 0) {
@@ -93,14 +117,15 @@ bool amqp10_send_frames(struct amqp10_link *l, struct span message)
         }
         amqp10_add_flag(&w, l->mode == AMQP10_SETTLED);
         amqp10_add_flag(&w, len < left);
-        amqp10_frame_end(&w, span_of(message.ptr + l->held_pos, len));
+        amqp10_frame_end_before(&w, len);
+        put_payload(&s->client->conn, message, l->held_pos, len);
         l->held_pos += len;
-        s->client->transfer_count++;
         s->next_outgoing++;
         s->remote_window--;
-        amqp10_output_added(s->client);
+        note_progress(s->client);
+        connection_send_delivery(&s->client->conn);
     }
-    if (l->held_pos < message.len) {
+    if (l->held_pos < total) {
         return false;
     }
     l->held_pos = 0;
@@ -109,6 +134,35 @@ bool amqp10_send_frames(struct amqp10_link *l, struct span message)
         subscription_settle(&l->subscription, l->held_number, l->held_number, QUEUE_ACK);
     }
     return true;
+}
+
+// Keeps what could not be sent. A body that lies in a block stays there.
+static void hold(struct amqp10_link *l, const struct amqp10_outgoing *message)
+{
+    struct connection *conn = &l->session->client->conn;
+    buf_reserve(&l->message, message->head.len + (message->block ? 0 : message->body.len));
+    buf_span_bytes(&l->message, message->head);
+    if (message->block) {
+        l->held_block = block_hold(message->block);
+        l->held_body = message->body;
+    } else {
+        buf_span_bytes(&l->message, message->body);
+    }
+    amqp10_link_charge(l);
+    // Each other link would be handed one more message to hold, however small the share is.
+    if (budget_is_spent(conn->set->budget, BUDGET_OUTPUT) &&
+        !connection_takes(conn, CONNECTION_LARGE_BYTES)) {
+        amqp10_update_pauses(l->session->client);
+    }
+}
+
+void amqp10_drop_held(struct amqp10_link *l)
+{
+    buf_deinit(&l->message);
+    block_release(l->held_block);
+    l->held_block = NULL;
+    l->held_body = span_of(NULL, 0);
+    amqp10_link_charge(l);
 }
 
 // After a timeout the link delivers again once the client has settled all that it held.
@@ -122,7 +176,7 @@ static void resume(struct amqp10_link *l)
     const struct broker_queue *q =
         topology_queue_find(&l->session->client->session, amqp10_key_of(&l->address), &error);
     if (q && amqp10_consume_start(l, q, buf_span(&l->name), buf_span(&l->arguments), &error)) {
-        l->is_timed_out = false;
+        amqp10_link_move(l, AMQP10_LINK_ATTACHED);
         buf_deinit(&l->arguments);
     } else if (error.code == 403 && amqp10_awaits_access(l->session->client)) {
         list_remove(&l->stalled_link);
@@ -134,23 +188,23 @@ static void resume(struct amqp10_link *l)
 
 void amqp10_consume_run(struct amqp10_link *l)
 {
-    if (l->is_timed_out) {
+    if (l->state == AMQP10_LINK_TIMED_OUT) {
         resume(l);
     }
     if (!l->subscription.is_started) {
         return;
     }
     l->filter_steps = 0;
-    if (l->message.len > 0 && amqp10_send_frames(l, buf_span(&l->message))) {
-        l->message.len = 0;
-        buf_shrink(&l->message, 0);
-        amqp10_link_charge(l);
+    const struct amqp10_outgoing held = {buf_span(&l->message), l->held_body, l->held_block};
+    if (l->message.len > 0 && amqp10_send_frames(l, &held)) {
+        amqp10_drop_held(l);
     }
     amqp10_credit_run(l);
     update_pause(l);
 }
 
-static void encode(struct amqp10_link *l, const struct queue_message *m, struct buf *to)
+// The result lies in `m` and in the service's scratch memory.
+static struct amqp10_outgoing encode(struct amqp10_link *l, const struct queue_message *m)
 {
     struct amqp10_service *service = l->session->client->service;
     struct convert_message parts = {m->exchange, m->routing_key, m->header, .body = m->body};
@@ -160,23 +214,24 @@ static void encode(struct amqp10_link *l, const struct queue_message *m, struct 
     }
     const struct message_attempt attempt = {.is_first = m->acquired_count == 0 && !m->was_delivered,
                                             .failures = m->delivery_count};
-    to->len = 0;
-    message_put_amqp10(&parts, &attempt, &service->converted, &service->scratch, to);
+    service->message.len = 0;
+    const struct span body =
+        message_put_amqp10_head(&parts, &attempt, &service->converted, &service->scratch, &service->message);
+    return (struct amqp10_outgoing){
+        .head = buf_span(&service->message), .body = body, .block = block_of(body)};
 }
 
 static void on_deliver(struct subscription *s, const struct queue_message *m)
 {
     struct amqp10_link *l = link_of(s);
-    struct buf *message = &l->session->client->service->message;
-    l->offered_bytes = 0;
     amqp10_credit_on_delivery(l);
     if (l->message.len > 0) {
         subscription_taken(s, m->body.len);
         subscription_settle(s, m->number, m->number, QUEUE_UNSEEN);
         return;
     }
-    encode(l, m, message);
-    if (l->message_max > 0 && message->len > l->message_max) {
+    const struct amqp10_outgoing message = encode(l, m);
+    if (l->message_max > 0 && message.head.len + message.body.len > l->message_max) {
         subscription_settle(s, m->number, m->number, QUEUE_UNSEEN);
         amqp10_session_fail(l->session, AMQP10_TOO_LARGE,
                             "a message exceeds the receiver's max-message-size");
@@ -184,23 +239,20 @@ static void on_deliver(struct subscription *s, const struct queue_message *m)
     }
     l->held_number = m->number;
     l->held_body_bytes = m->body.len;
-    if (!amqp10_send_frames(l, buf_span(message))) {
-        l->message = *message;
-        *message = (struct buf){0};
-        amqp10_link_charge(l);
-        client_socket_want_flush(l->session->client->socket);  // For amqp10_check_at.
-        if (budget_is_spent(l->session->client->service->shared->budget, BUDGET_OUTPUT)) {
-            update_all_pauses(l->session->client);
-        }
+    if (!amqp10_send_frames(l, &message)) {
+        hold(l, &message);
     }
     update_pause(l);
 }
 
+// While memory is short, a connection that holds one delivery already takes no other, as if that were large.
 static bool on_takes(struct subscription *s, uint64_t bytes)
 {
-    link_of(s)->offered_bytes = bytes;
-    update_pause(link_of(s));
-    return !link_of(s)->is_paused;
+    struct amqp10_link *l = link_of(s);
+    struct amqp10_client *c = l->session->client;
+    const bool is_taken = connection_takes(&c->conn, c->held_bytes > 0 ? CONNECTION_LARGE_BYTES : bytes);
+    update_pause(l);
+    return is_taken && !l->is_paused;
 }
 
 // ---- starting and stopping ----
@@ -224,6 +276,10 @@ static void end_subscription(struct amqp10_link *l, enum queue_end cause, struct
     if (!subscription_end(&l->subscription, cause, w) && w) {
         list_init(&w->link);
     }
+    l->subscription = (struct subscription){0};
+    l->is_paused = false;
+    l->granted = 0;
+    amqp10_drop_held(l);
 }
 
 // The queue has cancelled the consumer. All its deliveries go back, and the client is told so.
@@ -232,19 +288,15 @@ static void time_out(struct amqp10_link *l)
     amqp10_unsettled_release(l);
     buf_span_bytes(&l->arguments, l->subscription.arguments);
     end_subscription(l, QUEUE_END_REVOKED, NULL);
-    l->subscription = (struct subscription){0};
-    l->is_timed_out = true;
-    l->is_paused = false;
-    l->granted = 0;
-    buf_deinit(&l->message);
-    amqp10_link_charge(l);
+    amqp10_link_move(l, AMQP10_LINK_TIMED_OUT);
     amqp10_link_due(l);
 }
 
 static void on_lost(struct subscription *s, const struct session_error *why)
 {
     struct amqp10_link *l = link_of(s);
-    if (why->code == 406 && s->is_started && !l->is_log && l->held_pos == 0) {
+    if (why->code == 406 && s->is_started && l->state == AMQP10_LINK_ATTACHED && !l->is_log &&
+        l->held_pos == 0) {
         time_out(l);
         return;
     }
@@ -285,17 +337,12 @@ bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, s
     const struct subscription_config config = {
         .callbacks = &callbacks,
         .protocol = c->service->metrics,
-        .consume = {.prefetch = l->is_log ? LOG_UNSETTLED_MAX : 1, .tag = name, .arguments = arguments}};
+        .consume = {.prefetch = l->is_log ? LOG_UNSETTLED_MAX : 1, .tag = name, .arguments = arguments},
+        .is_credited = true,
+        .is_transactional = l->mode == AMQP10_SETTLED};  // An early delivery may come twice.
     if (!subscription_start(&l->subscription, &c->session, q, &config, error)) {
         return false;
     }
-    if (l->mode == AMQP10_SETTLED) {
-        queue_session_set_transactional(l->subscription.queue);  // An early delivery may come twice.
-    }
-    if (!l->is_log) {
-        queue_session_revoke(l->subscription.queue, SUBSCRIPTION_CONSUMER);
-    }
-    l->subscription.prefetch = 0;
     map_put(&c->consumers, (uintptr_t)l, l);
     update_pause(l);
     return true;
@@ -303,28 +350,25 @@ bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, s
 
 static void on_finished(struct queue_wait *w)
 {
-    amqp10_go_on(container_of(w, struct amqp10_link, sync)->session->client);
+    connection_wake(&container_of(w, struct amqp10_link, sync)->session->client->conn);
 }
 
-bool amqp10_consume_finish(struct amqp10_link *l, enum queue_end cause)
+void amqp10_consume_finish(struct amqp10_link *l, enum queue_end cause)
 {
-    const uint64_t now = amqp10_now(l->session->client);
-    if (l->subscription.queue && l->subscription.is_started && !l->is_log) {
+    if (l->subscription.queue) {
         l->sync.done = on_finished;
-        l->finish_at = now + FINISH_WAIT_MS * AMQP10_NS_PER_MS;
-        end_subscription(l, cause, &l->sync);
-        l->subscription = (struct subscription){0};
+        l->finish_at = connection_now(&l->session->client->conn) + FINISH_WAIT_MS * NS_PER_MS;
+        end_subscription(l, cause, l->subscription.is_started && !l->is_log ? &l->sync : NULL);
     }
-    return list_is_empty(&l->sync.link) || now >= l->finish_at;
 }
 
 void amqp10_consume_stop(struct amqp10_link *l)
 {
     amqp10_filtering_stop(l);
-    amqp10_unsettled_clear(l);
+    amqp10_unsettled_abandon(l);
     list_remove(&l->sync.link);
     if (l->subscription.queue) {
-        end_subscription(l, l->session->is_ended ? QUEUE_END_DISCONNECTED : QUEUE_END_REVOKED, NULL);
+        end_subscription(l, amqp10_is_ended(l->session) ? QUEUE_END_DISCONNECTED : QUEUE_END_REVOKED, NULL);
     }
     if (l->is_consumer) {
         amqp10_wake_stalled(l->session->client);

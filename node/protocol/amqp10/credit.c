@@ -10,7 +10,6 @@
 #include "node/base/limits.h"
 #include "node/base/mem.h"
 #include "node/protocol/amqp10/client.h"
-#include "node/queue/queue_credit.h"
 
 enum { GRANT_MAX = LIMIT_PREFETCH_UNLIMITED };
 enum { COUNT_TIMEOUT_MS = 5000, DRAIN_IDLE_MS = 1000, LOG_DRAIN_IDLE_MS = 250 };
@@ -34,14 +33,13 @@ static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
 
 static void count_ready(struct amqp10_link *l)
 {
-    struct amqp10_client *c = l->session->client;
-    struct broker_vhost *v = session_vhost(&c->session);
-    const struct broker_queue *q = v && !l->is_log ? broker_queue_find(v, l->subscription.queue_name) : NULL;
-    l->has_count = q == NULL;
-    if (q) {
-        l->count = mem_alloc(sizeof(*l->count));
-        l->count->link = l;
-        queue_info_get(c->service->shared->queues, q->target, COUNT_TIMEOUT_MS, on_counted, l->count);
+    l->count = mem_alloc(sizeof(*l->count));
+    l->count->link = l;
+    l->has_count = false;
+    if (l->is_log || !subscription_ask_counts(&l->subscription, COUNT_TIMEOUT_MS, on_counted, l->count)) {
+        l->has_count = true;
+        free(l->count);
+        l->count = NULL;
     }
 }
 
@@ -54,7 +52,7 @@ static uint32_t open_credit(const struct amqp10_link *l)
 static void take_back(struct amqp10_link *l)
 {
     if (l->granted > 0) {
-        queue_session_revoke(l->subscription.queue, SUBSCRIPTION_CONSUMER);
+        subscription_revoke(&l->subscription);
         l->granted = 0;
     }
 }
@@ -64,24 +62,40 @@ static void grant(struct amqp10_link *l, uint32_t wanted)
 {
     wanted = wanted < GRANT_MAX ? wanted : GRANT_MAX;
     if (!l->is_log && l->granted < wanted && (l->granted <= wanted / 2 || wanted < GRANT_MAX)) {
-        queue_session_grant(l->subscription.queue, SUBSCRIPTION_CONSUMER, wanted - l->granted);
+        subscription_grant(&l->subscription, wanted - l->granted);
         l->granted = wanted;
     }
 }
 
 // ---- drain ----
 
+// A drain may be given up in any state, and waits for deliveries anew after each one.
+static void move(struct amqp10_link *l, enum amqp10_drain next)
+{
+    static const uint8_t ALLOWED[] = {
+        [AMQP10_DRAIN_NONE] = 1 << AMQP10_DRAIN_SYNCING | 1 << AMQP10_DRAIN_TAKING,
+        [AMQP10_DRAIN_SYNCING] = 1 << AMQP10_DRAIN_COUNTING,
+        [AMQP10_DRAIN_COUNTING] = 1 << AMQP10_DRAIN_TAKING | 1 << AMQP10_DRAIN_DONE,
+        [AMQP10_DRAIN_TAKING] = 1 << AMQP10_DRAIN_SYNCING | 1 << AMQP10_DRAIN_TAKING | 1 << AMQP10_DRAIN_DONE,
+        [AMQP10_DRAIN_DONE] = 0,
+    };
+    assert(next == AMQP10_DRAIN_NONE || (ALLOWED[l->drain] & 1 << next));
+    assert(next == AMQP10_DRAIN_NONE || (l->wants_drain && l->subscription.queue));
+    assert(list_is_empty(&l->draining_link) || next == AMQP10_DRAIN_TAKING);
+    l->drain = next;
+}
+
 static void await_deliveries(struct amqp10_link *l)
 {
     struct amqp10_client *c = l->session->client;
-    l->drain = AMQP10_DRAIN_TAKING;
-    l->drain_at = amqp10_now(c) + (l->is_log ? LOG_DRAIN_IDLE_MS : DRAIN_IDLE_MS) * AMQP10_NS_PER_MS;
+    move(l, AMQP10_DRAIN_TAKING);
+    l->drain_at = connection_now(&c->conn) + (l->is_log ? LOG_DRAIN_IDLE_MS : DRAIN_IDLE_MS) * NS_PER_MS;
     if (list_is_empty(&l->draining_link)) {
         list_add_tail(&c->draining, &l->draining_link);
     }
     if (l->drain_at < c->drain_at) {
         c->drain_at = l->drain_at;
-        client_socket_want_flush(c->socket);
+        connection_deadline_changed(&c->conn);
     }
 }
 
@@ -89,7 +103,7 @@ static void end_round(struct amqp10_link *l, enum amqp10_drain next)
 {
     list_remove(&l->draining_link);
     list_remove(&l->sync.link);
-    l->drain = next;
+    move(l, next);
 }
 
 void amqp10_credit_tick(struct amqp10_client *c)
@@ -98,15 +112,13 @@ void amqp10_credit_tick(struct amqp10_client *c)
     list_init(&all);
     list_splice(&all, &c->draining);
     c->drain_at = UINT64_MAX;
-    const uint64_t now = amqp10_now(c);
+    const uint64_t now = connection_now(&c->conn);
     for (struct list *item; (item = list_pop(&all));) {
         struct amqp10_link *l = list_entry(item, struct amqp10_link, draining_link);
         if (now < l->drain_at) {
             list_add_tail(&c->draining, item);
             c->drain_at = l->drain_at < c->drain_at ? l->drain_at : c->drain_at;
-        } else if (l->is_paused ||
-                   (!l->is_log &&
-                    queue_session_credit(l->subscription.queue, SUBSCRIPTION_CONSUMER).is_pending)) {
+        } else if (l->is_paused || subscription_is_grant_pending(&l->subscription)) {
             await_deliveries(l);
         } else {
             end_round(l, AMQP10_DRAIN_DONE);
@@ -133,12 +145,12 @@ static void run_rounds(struct amqp10_link *l)
         end_round(l, AMQP10_DRAIN_SYNCING);
         take_back(l);
         l->sync.done = on_synced;
-        if (!queue_session_sync(l->subscription.queue, &l->sync)) {
+        if (!subscription_sync(&l->subscription, &l->sync)) {
             list_init(&l->sync.link);
         }
     }
     if (l->drain == AMQP10_DRAIN_SYNCING && list_is_empty(&l->sync.link) && !l->count) {
-        l->drain = AMQP10_DRAIN_COUNTING;
+        move(l, AMQP10_DRAIN_COUNTING);
         count_ready(l);
     }
     const bool is_counted = l->drain == AMQP10_DRAIN_COUNTING && l->has_count;

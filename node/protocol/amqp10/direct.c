@@ -24,14 +24,13 @@ void amqp10_direct_send(struct amqp10_link *l, struct span message)
     if (l->message_max > 0 && message.len > l->message_max) {
         amqp10_session_fail(l->session, AMQP10_TOO_LARGE,
                             "a message exceeds the receiver's max-message-size");
-    } else if (l->unsent_count == 0 && amqp10_send_frames(l, message)) {
+    } else if (l->unsent_count == 0 && amqp10_send_frames(l, &(struct amqp10_outgoing){.head = message})) {
         l->held_number++;
     } else {
         buf_str32(&l->message, message);
         l->unsent_count++;
         amqp10_link_charge(l);
         amqp10_link_due(l);
-        client_socket_want_flush(l->session->client->socket);  // For amqp10_check_at.
     }
 }
 
@@ -39,7 +38,8 @@ void amqp10_direct_run(struct amqp10_link *l)
 {
     struct reader unsent = reader_of(buf_span(&l->message));
     size_t sent_bytes = 0;
-    while (l->unsent_count > 0 && amqp10_send_frames(l, reader_str32(&unsent))) {
+    while (l->unsent_count > 0 &&
+           amqp10_send_frames(l, &(struct amqp10_outgoing){.head = reader_str32(&unsent)})) {
         sent_bytes = l->message.len - reader_left(&unsent);
         l->unsent_count--;
         l->held_number++;
@@ -62,10 +62,13 @@ void amqp10_direct_run(struct amqp10_link *l)
 static bool on_reply(struct reply_consumer *consumer, const struct queue_message *m)
 {
     struct amqp10_link *l = container_of(consumer, struct reply_link, consumer)->link;
-    const struct amqp10_client *c = l->session->client;
+    struct amqp10_client *c = l->session->client;
     struct amqp10_service *service = c->service;
-    if (!amqp10_direct_has_credit(l) || c->held_bytes > REPLY_BYTES_MAX ||
-        (c->held_bytes > 0 && budget_is_spent(service->shared->budget, BUDGET_OUTPUT))) {
+    if (!amqp10_direct_has_credit(l) || c->held_bytes > REPLY_BYTES_MAX) {
+        return false;
+    }
+    if (c->held_bytes > 0 && budget_is_spent(service->shared->budget, BUDGET_OUTPUT)) {
+        connection_want_memory(&c->conn);
         return false;
     }
     service->message.len = 0;

@@ -11,7 +11,6 @@
 
 enum { SASL_OK, SASL_AUTH };
 enum { IDLE_MIN_MS = 1000, CONTAINER_KEPT_BYTES = 255, PROPERTIES_KEPT_BYTES = 16 << 10 };
-enum { REFUSAL_DELAY_MS = 3000 };  // It slows the guessing of passwords.
 #define VHOST_PREFIX "vhost:"
 
 static struct amqp10_client *client_of(const struct session *session)
@@ -29,7 +28,7 @@ static void send_mechanisms(struct amqp10_client *c)
             names[count++] = login_mechanism_name(preferred[i]);
         }
     }
-    struct amqp10_writer w = amqp10_frame_begin(&c->out, 0, AMQP10_SASL_MECHANISMS);
+    struct amqp10_writer w = amqp10_frame_begin(&c->conn.out, 0, AMQP10_SASL_MECHANISMS);
     amqp10_add_symbols(&w, names);
     amqp10_send(c, &w);
 }
@@ -39,15 +38,15 @@ void amqp10_on_header(struct amqp10_client *c, struct span header)
     const bool is_sasl = c->state == AMQP10_AWAITS_SASL_HEADER;
     const struct span own =
         span_of(is_sasl ? AMQP10_SASL_HEADER : AMQP10_PROTOCOL_HEADER, AMQP10_HEADER_BYTES);
-    buf_span_bytes(&c->out, own);
-    amqp10_output_added(c);
+    buf_span_bytes(&c->conn.out, own);
+    connection_send(&c->conn);
     if (!span_equal(header, own)) {
         amqp10_close(c, AMQP10_FRAMING_ERROR, "the protocol header is not that of AMQP 1.0");
     } else if (is_sasl) {
-        c->state = AMQP10_AWAITS_LOGIN;
+        amqp10_move(c, AMQP10_AWAITS_LOGIN);
         send_mechanisms(c);
     } else {
-        c->state = AMQP10_AWAITS_OPEN;
+        amqp10_move(c, AMQP10_AWAITS_OPEN);
     }
 }
 
@@ -88,12 +87,12 @@ static void access_answered(struct session *session)
     struct amqp10_client *c = client_of(session);
     c->awaits_access = false;
     amqp10_wake_stalled(c);
-    amqp10_go_on(c);
+    connection_wake(&c->conn);
 }
 
 static void send_outcome(struct amqp10_client *c, uint8_t code)
 {
-    struct amqp10_writer w = amqp10_frame_begin(&c->out, 0, AMQP10_SASL_OUTCOME);
+    struct amqp10_writer w = amqp10_frame_begin(&c->conn.out, 0, AMQP10_SASL_OUTCOME);
     amqp10_add_number(&w, AMQP10_UBYTE, code);
     amqp10_send(c, &w);
 }
@@ -117,12 +116,10 @@ static void login_done(struct session *session, enum login_result result)
     metrics_client(c->service->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
     if (result == LOGIN_OK) {
         send_outcome(c, SASL_OK);
-        c->state = AMQP10_AWAITS_HEADER;
-        amqp10_go_on(c);
+        amqp10_move(c, AMQP10_AWAITS_HEADER);
+        connection_wake(&c->conn);
     } else {
-        c->is_refused = true;
-        c->deadline_at = amqp10_now(c) + REFUSAL_DELAY_MS * AMQP10_NS_PER_MS;
-        client_socket_want_flush(c->socket);
+        connection_refuse(&c->conn);
     }
 }
 
@@ -137,7 +134,7 @@ void amqp10_send_open(struct amqp10_client *c)
     static const char *const capabilities[] = {"LINK_PAIR_V1_0", "ANONYMOUS-RELAY", NULL};
     const struct session_service_config *shared = c->service->shared;
     const struct span cluster = broker_cluster_name(shared->broker);
-    struct amqp10_writer w = amqp10_frame_begin(&c->out, 0, AMQP10_OPEN);
+    struct amqp10_writer w = amqp10_frame_begin(&c->conn.out, 0, AMQP10_OPEN);
     amqp10_put(amqp10_field(&w), amqp10_bytes(AMQP10_STRING, cluster));
     amqp10_add_nulls(&w, 1);
     amqp10_add_number(&w, AMQP10_UINT, AMQP10_FRAME_MAX);
@@ -181,7 +178,7 @@ static void refuse_vhost(struct amqp10_client *c, struct span vhost, const char 
         amqp10_close(c, AMQP10_NOT_ALLOWED, reason);
     } else {
         log_warning("connection %s: closing: %s", c->session.name, reason);
-        amqp10_close_socket(c, false);
+        amqp10_close_socket(c);
     }
 }
 
@@ -214,9 +211,11 @@ static void on_open(struct amqp10_client *c, const struct amqp10_composite *open
         buf_bytes(&c->container, container.ptr, container.len <= CONTAINER_KEPT_BYTES ? container.len : 0);
         keep_properties(c, &open->fields[OPEN_PROPERTIES]);
         c->frame_max = frame_max < AMQP10_FRAME_MAX ? frame_max : AMQP10_FRAME_MAX;
-        c->idle_ms = idle_ms;
-        c->deadline_at = UINT64_MAX;
-        c->state = AMQP10_RUNNING;
+        amqp10_charge(c);
+        connection_clear_timeout(&c->conn);
+        connection_set_heartbeats(&c->conn, idle_ms / 2,
+                                  (uint32_t)(c->service->node->heartbeat_s * MS_PER_S));
+        amqp10_move(c, AMQP10_RUNNING);
         amqp10_send_open(c);
     }
 }
@@ -224,7 +223,7 @@ static void on_open(struct amqp10_client *c, const struct amqp10_composite *open
 bool amqp10_on_handshake_frame(struct amqp10_client *c, const struct amqp10_frame *f)
 {
     if (c->state == AMQP10_AWAITS_LOGIN && f->body.code == AMQP10_SASL_INIT) {
-        c->state = AMQP10_LOGGING_IN;
+        amqp10_move(c, AMQP10_LOGGING_IN);
         login_done(&c->session, session_login(&c->session, f->body.fields[SASL_INIT_MECHANISM].bytes,
                                               f->body.fields[SASL_INIT_RESPONSE].bytes));
     } else if (c->state == AMQP10_AWAITS_OPEN && f->body.code == AMQP10_OPEN) {
@@ -247,9 +246,9 @@ static void describe(const struct session *session, struct session_details *out)
     out->heartbeat_s = c->service->node->heartbeat_s;
     out->recv_oct = session->bytes.totals[HISTORY_RECEIVED];
     out->send_oct = session->bytes.totals[HISTORY_SENT];
-    out->recv_cnt = c->received_count;
-    out->send_cnt = c->sent_count;
-    out->send_pend = amqp10_output_waiting(c);
+    out->recv_cnt = c->conn.reads;
+    out->send_cnt = c->conn.writes;
+    out->send_pend = connection_output_waiting(&c->conn);
     out->client_properties = buf_span(&c->properties);
     out->container_id = buf_span(&c->container);
     if (!table_find_string(out->client_properties, "connection_name", &out->client_name)) {
@@ -296,12 +295,12 @@ static void alarms_changed(struct session *session, uint32_t alarms)
     (void)alarms;
     struct amqp10_session *s;
     for (uint32_t pos = 0; (s = map_next(&client_of(session)->sessions, &pos, NULL, NULL));) {
-        if (!s->is_ended) {
+        if (!amqp10_is_ended(s)) {
             amqp10_session_open_window(s);
             amqp10_send_flow(s, NULL, false);
         }
     }
-    amqp10_go_on(client_of(session));
+    connection_wake(&client_of(session)->conn);
 }
 
 static void cursor_open(struct channel_cursor *at, const struct session *session)

@@ -5,7 +5,7 @@
 #include "node/message/convert_values.h"
 #include "node/protocol/amqp10/terminus.h"
 
-enum { NAME_MAX_BYTES = 1024, ABANDONED_MAX = 256, DETACHED_MAX = 256, PUBLISHER_BYTES = 2048 };
+enum { NAME_MAX_BYTES = 1024, ABANDONED_MAX = 256, DETACHED_MAX = 256 };
 
 const char *amqp10_condition_of(const struct session_error *error)
 {
@@ -27,28 +27,48 @@ const char *amqp10_condition_of(const struct session_error *error)
 
 // ---- a link's life ----
 
-void amqp10_link_due(struct amqp10_link *l)
+static void check_invariants(const struct amqp10_link *l)
 {
-    if (!l->is_detached && list_is_empty(&l->due_link)) {
-        list_add_tail(&l->session->client->service->due_links, &l->due_link);
+    const bool may_subscribe = l->state == AMQP10_LINK_ATTACHING || l->state == AMQP10_LINK_ATTACHED;
+    assert(!l->subscription.queue || (l->is_consumer && may_subscribe));
+    assert(!l->publisher || !l->is_consumer);
+    assert(!l->pair || l->pair->pair == l);
+    assert(!l->held_block || l->message.len > 0);
+    assert(l->subscription.queue || l->drain == AMQP10_DRAIN_NONE);
+    assert(l->state != AMQP10_LINK_TIMED_OUT || (l->is_consumer && l->message.len == 0 && l->granted == 0));
+    if (amqp10_is_detached(l)) {
+        assert(!l->publisher && !l->reply && !l->pair && !l->owns_queue);
+        assert(l->message_charged == 0 && l->unsettled_count == 0);
+        assert(list_is_empty(&l->due_link) && list_is_empty(&l->stalled_link));
     }
 }
 
-void amqp10_link_charge(struct amqp10_link *l)
+static void release(struct amqp10_link *l);
+
+void amqp10_link_move(struct amqp10_link *l, enum amqp10_link_state next)
 {
-    struct amqp10_client *c = l->session->client;
-    struct budget *budget = c->service->shared->budget;
-    if (l->is_consumer) {
-        c->held_bytes += l->message.cap - l->message_charged;
-    } else {
-        amqp10_partial_changed(l);
+    enum { ENDS = 1 << AMQP10_LINK_FINISHING | 1 << AMQP10_LINK_DETACHED };
+    static const uint8_t ALLOWED[] = {
+        [AMQP10_LINK_ATTACHING] = 1 << AMQP10_LINK_ATTACHED | ENDS,
+        [AMQP10_LINK_ATTACHED] = 1 << AMQP10_LINK_TIMED_OUT | ENDS,
+        [AMQP10_LINK_TIMED_OUT] = 1 << AMQP10_LINK_ATTACHED | ENDS,
+        [AMQP10_LINK_FINISHING] = 1 << AMQP10_LINK_DETACHED,
+        [AMQP10_LINK_DETACHED] = 1 << AMQP10_LINK_RETIRED,
+        [AMQP10_LINK_RETIRED] = 0,
+    };
+    assert(ALLOWED[l->state] & 1 << next);
+    l->state = next;
+    if (next == AMQP10_LINK_DETACHED) {
+        release(l);
     }
-    budget_set(budget, l->is_consumer ? BUDGET_OUTPUT : BUDGET_PARTIAL, &l->message_charged, l->message.cap);
-    const uint64_t own = sizeof(*l) + l->answer.cap + l->name.cap + l->address_text.cap + l->arguments.cap +
-                         l->subscription.tag.len + l->subscription.arguments.len + l->filters.cap +
-                         amqp10_filter_bytes(l->filter) + (l->publisher ? PUBLISHER_BYTES : 0);
-    c->link_bytes += own - l->own_charged;
-    budget_set(budget, BUDGET_INPUT, &l->own_charged, own);
+    check_invariants(l);
+}
+
+void amqp10_link_due(struct amqp10_link *l)
+{
+    if (!amqp10_is_detached(l) && list_is_empty(&l->due_link)) {
+        list_add_tail(&l->session->client->service->due_links, &l->due_link);
+    }
 }
 
 static struct amqp10_link *link_create(const struct amqp10_attach *r)
@@ -70,6 +90,7 @@ static struct amqp10_link *link_create(const struct amqp10_attach *r)
     list_init(&l->unsettled);
     list_init(&l->stalled_link);
     list_init(&l->draining_link);
+    list_init(&l->ended_link);
     list_init(&l->sync.link);
     map_init_u64(&l->unconfirmed);
     map_put(&l->session->links, l->handle, l);
@@ -87,7 +108,11 @@ static void delete_own_queue(struct amqp10_link *l, struct topology_call *call)
 bool amqp10_link_finish(struct amqp10_link *l, enum queue_end cause)
 {
     struct topology_call *call = &l->session->client->call;
-    if (!amqp10_consume_finish(l, cause)) {
+    if (l->state < AMQP10_LINK_FINISHING) {
+        amqp10_consume_finish(l, cause);
+        amqp10_link_move(l, AMQP10_LINK_FINISHING);
+    }
+    if (!list_is_empty(&l->sync.link) && connection_now(&l->session->client->conn) < l->finish_at) {
         return false;
     }
     if (l->owns_queue) {
@@ -99,13 +124,9 @@ bool amqp10_link_finish(struct amqp10_link *l, enum queue_end cause)
     return true;
 }
 
-void amqp10_link_stop(struct amqp10_link *l)
+static void release(struct amqp10_link *l)
 {
     struct amqp10_client *c = l->session->client;
-    if (l->is_detached) {
-        return;
-    }
-    l->is_detached = true;
     c->detached_count++;
     list_remove(&l->due_link);
     amqp10_consume_stop(l);
@@ -123,12 +144,17 @@ void amqp10_link_stop(struct amqp10_link *l)
         delete_own_queue(l, &call);
         topology_abandon(&call);
     }
-    l->message.len = l->answer.len = 0;
-    buf_shrink(&l->answer, 0);
-    buf_shrink(&l->message, 0);
-    amqp10_link_charge(l);
-    if (!c->is_reading) {  // A transfer may have been waiting for this link.
-        amqp10_go_on(c);
+    buf_deinit(&l->answer);
+    amqp10_drop_held(l);
+    if (c->conn.pauses & PAUSE_HELD) {  // A transfer may have been waiting for this link.
+        connection_wake(&c->conn);
+    }
+}
+
+void amqp10_link_stop(struct amqp10_link *l)
+{
+    if (!amqp10_is_detached(l)) {
+        amqp10_link_move(l, AMQP10_LINK_DETACHED);
     }
 }
 
@@ -138,7 +164,7 @@ void amqp10_link_free(struct amqp10_link *l)
     struct amqp10_client *c = l->session->client;
     c->detached_count--;
     c->link_bytes -= l->own_charged;
-    budget_release(c->service->shared->budget, BUDGET_INPUT, l->own_charged);
+    amqp10_charge(c);
     map_remove(&l->session->links, l->handle);
     map_deinit(&l->unconfirmed);
     buf_deinit(&l->answer);
@@ -146,18 +172,34 @@ void amqp10_link_free(struct amqp10_link *l)
     buf_deinit(&l->address_text);
     buf_deinit(&l->arguments);
     buf_deinit(&l->filters);
-    buf_deinit(&l->message);
+    amqp10_link_move(l, AMQP10_LINK_RETIRED);
+    l->session->retired_count++;
+    if (list_is_empty(&l->ended_link)) {
+        amqp10_link_free_retired(l);
+    }
+}
+
+void amqp10_link_free_retired(struct amqp10_link *l)
+{
+    assert(l->state == AMQP10_LINK_RETIRED);
+    assert(list_is_empty(&l->unsettled));
+    struct amqp10_session *s = l->session;
     free(l);
+    s->retired_count--;
+    amqp10_session_free_if_unused(s);
 }
 
 void amqp10_link_answer(struct amqp10_link *l)
 {
     struct amqp10_client *c = l->session->client;
+    if (l->state == AMQP10_LINK_ATTACHING) {
+        amqp10_link_move(l, AMQP10_LINK_ATTACHED);
+    }
     if (l->answer.len > c->frame_max) {
         amqp10_close(c, "amqp:frame-size-too-small", "the answer to `attach` exceeds max-frame-size");
-    } else if (l->answer.len > 0 && !l->session->is_ended) {
-        buf_span_bytes(&c->out, buf_span(&l->answer));
-        amqp10_output_added(c);
+    } else if (l->answer.len > 0 && !amqp10_is_ended(l->session)) {
+        buf_span_bytes(&c->conn.out, buf_span(&l->answer));
+        connection_send(&c->conn);
     }
     l->answer.len = 0;
     buf_shrink(&l->answer, 0);
@@ -167,7 +209,7 @@ void amqp10_link_answer(struct amqp10_link *l)
 static void detach(struct amqp10_link *l, bool is_closed, const char *condition, const char *text)
 {
     amqp10_link_answer(l);
-    if (l->is_detached) {
+    if (amqp10_is_detached(l)) {
         return;
     }
     amqp10_publish_report(l);

@@ -15,7 +15,7 @@ void amqp10_management_pair(struct amqp10_link *l)
     l->session->client->steps += map_count(&l->session->links);
     for (uint32_t pos = 0; !l->pair && (other = map_next(&l->session->links, &pos, NULL, NULL));) {
         if (other->node == AMQP10_NODE_MANAGEMENT && other->is_consumer != l->is_consumer && !other->pair &&
-            !other->is_detached && span_equal(buf_span(&other->name), buf_span(&l->name))) {
+            !amqp10_is_detached(other) && span_equal(buf_span(&other->name), buf_span(&l->name))) {
             l->pair = other;
             other->pair = l;
         }
@@ -248,10 +248,10 @@ bool amqp10_on_request(struct amqp10_link *l, struct span message)
     } else {
         dispatch(&r, fields[AMQP10_SUBJECT].bytes, fields[AMQP10_TO].bytes);
     }
-    if (r.status != 0 && !l->is_detached) {
+    if (r.status != 0 && !amqp10_is_detached(l)) {
         respond(l->pair, &r, fields[AMQP10_MESSAGE_ID]);
     }
     buf_deinit(&r.arguments);
     buf_deinit(&r.response);
-    return r.status != 0 || (l->is_detached && !r.client->is_renewing);
+    return r.status != 0 || (amqp10_is_detached(l) && !r.client->is_renewing);
 }

@@ -94,7 +94,7 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
     struct amqp10_client *c = l->session->client;
     if (c->is_overdrawn && c->overdrawn_link == l && c->overdrawn_number == number) {
         c->is_overdrawn = false;
-        amqp10_go_on(c);
+        connection_wake(&c->conn);
     }
     amqp10_link_due(l);
     if (kept != 0 && is_rejected) {
@@ -116,7 +116,7 @@ static void on_full(void *ctx, bool is_full)
     l->is_full = is_full;
     if (!is_full) {
         amqp10_link_due(l);
-        amqp10_go_on(l->session->client);
+        connection_wake(&l->session->client->conn);
     }
 }
 
@@ -329,7 +329,7 @@ static bool publish(struct amqp10_link *l, struct span message)
 static bool request(struct amqp10_link *l, struct span message)
 {
     const bool is_done = amqp10_on_request(l, message);
-    if (is_done && !l->is_incoming_settled && !l->is_detached) {
+    if (is_done && !l->is_incoming_settled && !amqp10_is_detached(l)) {
         send_outcome(l, l->incoming_id, l->incoming_id, AMQP10_ACCEPTED, NULL);
     }
     return is_done;
@@ -355,7 +355,7 @@ static bool begin_delivery(struct amqp10_link *l, const struct amqp10_composite 
         l->incoming_id = amqp10_uint(t, TRANSFER_ID);
         amqp10_link_due(l);
     }
-    return !l->is_detached;
+    return !amqp10_is_detached(l);
 }
 
 static bool has_room(struct amqp10_link *l, size_t bytes)
@@ -366,7 +366,7 @@ static bool has_room(struct amqp10_link *l, size_t bytes)
     } else if (c->partial_bytes + bytes > amqp10_partial_max(c->service)) {
         amqp10_link_fail(l, AMQP10_OVER_LIMIT, "the connection's unfinished messages take too much memory");
     }
-    return !l->is_detached;
+    return !amqp10_is_detached(l);
 }
 
 bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f)
@@ -378,7 +378,7 @@ bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f)
     }
     const bool is_aborted = amqp10_uint(t, TRANSFER_ABORTED);
     const bool has_more = !is_aborted && amqp10_uint(t, TRANSFER_MORE);
-    if (!amqp10_may_receive(l->session->client, has_more)) {
+    if (!amqp10_may_receive(l->session->client)) {
         return false;
     }
     if ((!l->is_receiving && !begin_delivery(l, t)) || !has_room(l, f->payload.len)) {
@@ -403,7 +403,7 @@ bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f)
     if (is_done) {
         amqp10_traffic_add(&l->received, before + f->payload.len);
     }
-    l->is_receiving = !is_done && !l->is_detached;
+    l->is_receiving = !is_done && !amqp10_is_detached(l);
     l->message.len = l->is_receiving ? before : 0;
     buf_shrink(&l->message, 0);
     amqp10_link_charge(l);

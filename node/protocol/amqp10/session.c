@@ -34,7 +34,7 @@ void amqp10_session_open_window(struct amqp10_session *s)
 
 struct amqp10_writer amqp10_session_frame(struct amqp10_session *s, enum amqp10_code code)
 {
-    return amqp10_frame_begin(&s->client->out, s->channel, code);
+    return amqp10_frame_begin(&s->client->conn.out, s->channel, code);
 }
 
 void amqp10_send_flow(struct amqp10_session *s, const struct amqp10_link *l, bool is_drained)
@@ -71,12 +71,21 @@ bool amqp10_session_finish(struct amqp10_session *s)
     return is_done;
 }
 
+// A session goes through all its states in their order.
+static void move(struct amqp10_session *s, enum amqp10_session_state next)
+{
+    assert(next == s->state + 1);
+    assert(map_get(&s->client->sessions, s->channel) == s);
+    assert(next != AMQP10_SESSION_RETIRED || map_count(&s->links) == 0);
+    s->state = next;
+}
+
 void amqp10_session_stop(struct amqp10_session *s)
 {
-    if (s->is_ended) {
+    if (amqp10_is_ended(s)) {
         return;
     }
-    s->is_ended = true;
+    move(s, AMQP10_SESSION_ENDED);
     struct amqp10_link *l;
     for (uint32_t pos = 0; (l = map_next(&s->links, &pos, NULL, NULL));) {
         amqp10_link_stop(l);
@@ -85,7 +94,7 @@ void amqp10_session_stop(struct amqp10_session *s)
 
 void amqp10_session_fail(struct amqp10_session *s, const char *condition, const char *text)
 {
-    if (s->is_ended) {
+    if (amqp10_is_ended(s)) {
         return;
     }
     if (condition) {
@@ -98,17 +107,27 @@ void amqp10_session_fail(struct amqp10_session *s, const char *condition, const 
     amqp10_send(s->client, &w);
 }
 
+void amqp10_session_free_if_unused(struct amqp10_session *s)
+{
+    if (s->state == AMQP10_SESSION_RETIRED && s->retired_count == 0) {
+        assert(map_count(&s->unsettled) == 0);
+        map_deinit(&s->unsettled);
+        free(s);
+    }
+}
+
 void amqp10_session_free(struct amqp10_session *s)
 {
     struct amqp10_link *l;
     for (uint32_t pos = 0; (l = map_next(&s->links, &pos, NULL, NULL));) {
         amqp10_link_free(l);
     }
+    move(s, AMQP10_SESSION_RETIRED);
     session_channel_remove(&s->client->session, s->channel);
     map_remove(&s->client->sessions, s->channel);
     map_deinit(&s->links);
-    map_deinit(&s->unsettled);
-    free(s);
+    s->client = NULL;
+    amqp10_session_free_if_unused(s);
 }
 
 static void on_begin(struct amqp10_client *c, uint16_t channel, const struct amqp10_composite *begin)
@@ -163,7 +182,7 @@ static void on_flow(struct amqp10_session *s, const struct amqp10_composite *flo
     }
     struct amqp10_link *l = NULL;
     if (amqp10_has(flow, FLOW_HANDLE) &&
-        (!(l = find_link(s, amqp10_uint(flow, FLOW_HANDLE))) || l->is_detached)) {
+        (!(l = find_link(s, amqp10_uint(flow, FLOW_HANDLE))) || amqp10_is_detached(l))) {
         return;
     }
     if (l && l->is_consumer) {
@@ -185,7 +204,7 @@ static bool on_transfer(struct amqp10_session *s, const struct amqp10_frame *f)
     struct amqp10_link *l = find_link(s, amqp10_uint(&f->body, TRANSFER_HANDLE));
     if (l && l->is_consumer) {
         amqp10_link_fail(l, AMQP10_ILLEGAL_STATE, "a receiver cannot send a transfer");
-    } else if (l && !l->is_detached && !amqp10_on_transfer(l, f)) {
+    } else if (l && !amqp10_is_detached(l) && !amqp10_on_transfer(l, f)) {
         return false;
     }
     s->next_incoming++;
@@ -193,7 +212,7 @@ static bool on_transfer(struct amqp10_session *s, const struct amqp10_frame *f)
     amqp10_traffic_add(&s->received, f->payload.len);
     if (has_alarm(s)) {
         s->alarm_bytes += f->payload.len;
-    } else if (s->incoming_window <= full_window(s) / 2 && !s->is_ended) {
+    } else if (s->incoming_window <= full_window(s) / 2 && !amqp10_is_ended(s)) {
         amqp10_session_open_window(s);
         amqp10_send_flow(s, NULL, false);
     }
@@ -239,7 +258,7 @@ bool amqp10_on_session_frame(struct amqp10_client *c, const struct amqp10_frame 
         }
         amqp10_session_fail(s, NULL, NULL);
         amqp10_session_free(s);
-    } else if (!s->is_ended) {
+    } else if (!amqp10_is_ended(s)) {
         return on_link_frame(s, f);
     }
     return true;

@@ -16,11 +16,11 @@ static void *start(const struct protocol_setup *setup)
     s->shared = session_service_config(setup->sessions);
     s->node = setup->settings;
     s->metrics = setup->metrics;
-    list_init(&s->due_clients);
+    s->connections = setup->connections;
     list_init(&s->due_links);
     list_init(&s->watched);
     list_init(&s->awaiting_publishes);
-    list_init(&s->awaiting_partial);
+    list_init(&s->ended_links);
     return s;
 }
 
@@ -44,12 +44,7 @@ static void run_links(struct amqp10_service *s)
 static void turn_begin(void *service)
 {
     struct amqp10_service *s = service;
-    struct list due;
-    list_init(&due);
-    list_splice(&due, &s->due_clients);
-    for (struct list *item; (item = list_pop(&due));) {
-        amqp10_run(list_entry(item, struct amqp10_client, due_link));
-    }
+    amqp10_unsettled_sweep(s);
     run_links(s);
 }
 
@@ -69,7 +64,7 @@ static uint64_t turn_end(void *service)
 static uint64_t next(const void *service)
 {
     const struct amqp10_service *s = service;
-    return list_is_empty(&s->due_clients) && list_is_empty(&s->due_links) ? amqp10_targets_next(s) : 0;
+    return list_is_empty(&s->ended_links) && list_is_empty(&s->due_links) ? amqp10_targets_next(s) : 0;
 }
 
 // The second name is that of a draft of the OASIS binding, which some clients still offer alone.

@@ -1,11 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // The deliveries that the client has not settled, and its dispositions.
+//
+// A connection may have very many of them. So a disposition with a wide range takes several turns, and the
+// records of a link that has ended are freed in slices. They stay in its session's map until then, and are
+// ignored there.
 #include "node/base/mem.h"
 #include "node/message/annotate.h"
 #include "node/protocol/amqp10/client.h"
 #include "node/queue/queue_modify.h"
 
-enum { UNSETTLED_SLOTS_KEPT = 1024, MODIFICATION_STEPS = 64 };
+enum { UNSETTLED_SLOTS_KEPT = 1024, SETTLE_STEPS = 8, MODIFICATION_STEPS = 64, SWEPT_PER_TURN = 8192 };
 
 struct unsettled {
     struct list link;  // amqp10_link.unsettled
@@ -27,16 +31,20 @@ void amqp10_unsettled_add(struct amqp10_link *l, uint32_t id)
     *u = (struct unsettled){.owner = l, .number = l->held_number, .id = id};
     list_add_tail(&l->unsettled, &u->link);
     map_put(&s->unsettled, id, u);
+    l->unsettled_count++;
     s->client->unsettled_count++;
     budget_charge(s->client->service->shared->budget, BUDGET_OUTPUT, AMQP10_UNSETTLED_BYTES);
 }
 
-static void forget(struct unsettled *u)
+// After 2^32 deliveries, a later one may have taken over the id.
+static void forget(struct amqp10_service *service, struct unsettled *u)
 {
-    struct amqp10_client *c = u->owner->session->client;
-    c->unsettled_count--;
-    budget_release(c->service->shared->budget, BUDGET_OUTPUT, AMQP10_UNSETTLED_BYTES);
-    map_remove(&u->owner->session->unsettled, u->id);
+    struct map *all = &u->owner->session->unsettled;
+    struct unsettled *same_id = map_remove(all, u->id);
+    if (same_id && same_id != u) {
+        map_put(all, u->id, same_id);
+    }
+    budget_release(service->shared->budget, BUDGET_OUTPUT, AMQP10_UNSETTLED_BYTES);
     list_remove(&u->link);
     free(u);
 }
@@ -58,12 +66,31 @@ static void trim_unsettled(struct amqp10_session *s)
     s->unsettled = smaller;
 }
 
-void amqp10_unsettled_clear(struct amqp10_link *l)
+void amqp10_unsettled_abandon(struct amqp10_link *l)
 {
-    for (struct list *item; (item = list_pop(&l->unsettled));) {
-        forget(list_entry(item, struct unsettled, link));
+    struct amqp10_client *c = l->session->client;
+    c->unsettled_count -= l->unsettled_count;
+    l->unsettled_count = 0;
+    if (!list_is_empty(&l->unsettled)) {
+        list_add_tail(&c->service->ended_links, &l->ended_link);
     }
-    trim_unsettled(l->session);
+}
+
+void amqp10_unsettled_sweep(struct amqp10_service *s)
+{
+    for (uint32_t count = 0; count < SWEPT_PER_TURN && !list_is_empty(&s->ended_links); count++) {
+        struct amqp10_link *l = list_entry(s->ended_links.next, struct amqp10_link, ended_link);
+        struct list *item = list_pop(&l->unsettled);
+        if (item) {
+            forget(s, list_entry(item, struct unsettled, link));
+            continue;
+        }
+        list_remove(&l->ended_link);
+        trim_unsettled(l->session);
+        if (l->state == AMQP10_LINK_RETIRED) {
+            amqp10_link_free_retired(l);
+        }
+    }
 }
 
 static void send_outcome(struct amqp10_session *s, uint32_t first, uint32_t last, enum amqp10_code code,
@@ -82,10 +109,15 @@ static void send_outcome(struct amqp10_session *s, uint32_t first, uint32_t last
 void amqp10_unsettled_release(struct amqp10_link *l)
 {
     uint32_t first = 0, count = 0;
+    uint64_t first_number = 0, numbers = 0;
     list_each(item, &l->unsettled)
     {
         const struct unsettled *u = list_entry(item, struct unsettled, link);
-        subscription_settle(&l->subscription, u->number, u->number, QUEUE_RELEASE);
+        if (numbers > 0 && u->number != first_number + numbers) {
+            subscription_settle(&l->subscription, first_number, first_number + numbers - 1, QUEUE_RELEASE);
+            numbers = 0;
+        }
+        first_number = numbers++ == 0 ? u->number : first_number;
         if (count > 0 && u->id != first + count) {
             send_outcome(l->session, first, first + count - 1, AMQP10_RELEASED, false);
             count = 0;
@@ -93,6 +125,7 @@ void amqp10_unsettled_release(struct amqp10_link *l)
         first = count++ == 0 ? u->id : first;
     }
     if (count > 0) {
+        subscription_settle(&l->subscription, first_number, first_number + numbers - 1, QUEUE_RELEASE);
         send_outcome(l->session, first, first + count - 1, AMQP10_RELEASED, false);
     }
 }
@@ -115,38 +148,72 @@ static enum queue_settle settle_of(const struct amqp10_composite *state)
 
 static void settle(struct unsettled *u, const struct outcome *outcome)
 {
+    struct amqp10_link *l = u->owner;
+    struct amqp10_client *c = l->session->client;
+    c->steps += outcome->modification ? MODIFICATION_STEPS : SETTLE_STEPS;
     if (outcome->modification) {
-        u->owner->session->client->steps += MODIFICATION_STEPS;
-        subscription_modify(&u->owner->subscription, u->number, outcome->how, outcome->modification);
+        subscription_modify(&l->subscription, u->number, outcome->how, outcome->modification);
     } else {
-        subscription_settle(&u->owner->subscription, u->number, u->number, outcome->how);
+        subscription_settle(&l->subscription, u->number, u->number, outcome->how);
     }
-    if (u->owner->is_timed_out) {
-        amqp10_link_due(u->owner);
+    if (l->state == AMQP10_LINK_TIMED_OUT) {
+        amqp10_link_due(l);
     }
-    forget(u);
+    l->unsettled_count--;
+    c->unsettled_count--;
+    forget(c->service, u);
 }
 
-// The range may be far larger than the number of deliveries.
-static void settle_range(struct amqp10_session *s, uint32_t first, uint32_t width,
-                         const struct outcome *outcome)
+static bool is_meant(const struct amqp10_session *s, const struct amqp10_range *range, uint32_t id)
+{
+    const bool is_later = id - range->limit < s->next_delivery - range->limit;
+    return id - range->first <= range->last - range->first && !is_later;
+}
+
+static bool settle_each_id(struct amqp10_session *s, struct amqp10_range *range,
+                           const struct outcome *outcome)
+{
+    for (; s->client->steps++ <= AMQP10_STEPS_MAX; range->first++) {
+        struct unsettled *u = map_get(&s->unsettled, range->first);
+        if (u && is_meant(s, range, u->id) && !amqp10_is_detached(u->owner)) {
+            settle(u, outcome);
+        }
+        if (range->first == range->last) {
+            return true;
+        }
+    }
+    return false;
+}
+
+// Each turn starts from the beginning, because the map may have changed. What was settled is gone from it.
+static bool settle_from_map(struct amqp10_session *s, const struct amqp10_range *range,
+                            const struct outcome *outcome)
 {
     struct unsettled *u;
-    if (width < map_count(&s->unsettled)) {
-        s->client->steps += width;
-        for (uint32_t i = 0; i <= width; i++) {
-            if ((u = map_get(&s->unsettled, (uint32_t)(first + i)))) {
-                settle(u, outcome);
+    uint64_t id;
+    for (uint32_t pos = 0; (u = map_next(&s->unsettled, &pos, &id, NULL));) {
+        if (is_meant(s, range, (uint32_t)id) && !amqp10_is_detached(u->owner)) {
+            if (s->client->steps > AMQP10_STEPS_MAX) {
+                return false;
             }
-        }
-        return;
-    }
-    s->client->steps += s->unsettled.entries_len;
-    for (uint32_t pos = 0; (u = map_next(&s->unsettled, &pos, NULL, NULL));) {
-        if (u->id - first <= width) {
             settle(u, outcome);
         }
     }
+    s->client->steps += s->unsettled.entries_len;
+    return true;
+}
+
+// The range may be far larger than the number of deliveries. Returns false if it must go on in the next turn.
+static bool settle_range(struct amqp10_session *s, uint32_t first, uint32_t last,
+                         const struct outcome *outcome)
+{
+    struct amqp10_range *range = &s->client->range;
+    if (!range->is_under_way) {
+        *range = (struct amqp10_range){
+            .is_under_way = true, .first = first, .last = last, .limit = s->next_delivery};
+    }
+    const bool is_narrow = range->last - range->first < map_count(&s->unsettled);
+    return is_narrow ? settle_each_id(s, range, outcome) : settle_from_map(s, range, outcome);
 }
 
 // Returns why the annotations of `modified` are refused, or NULL.
@@ -179,7 +246,8 @@ static const char *read_modification(const struct amqp10_client *c, const struct
                                                  : LIMITS;
 }
 
-static void apply_state(struct amqp10_session *s, uint32_t first, uint32_t last, bool is_settled,
+// Returns false if it must go on in the next turn.
+static bool apply_state(struct amqp10_session *s, uint32_t first, uint32_t last, bool is_settled,
                         const struct amqp10_composite *state)
 {
     struct outcome outcome = {.how = settle_of(state)};
@@ -190,15 +258,14 @@ static void apply_state(struct amqp10_session *s, uint32_t first, uint32_t last,
         fault = read_modification(s->client, &state->fields[MODIFIED_ANNOTATIONS], &entries, &modification);
         outcome.modification = &modification;
     }
+    const bool is_done = fault || settle_range(s, first, last, &outcome);
     if (fault) {
         amqp10_session_fail(s, AMQP10_INVALID_FIELD, fault);
-    } else {
-        settle_range(s, first, last - first, &outcome);
-    }
-    if (!fault && !is_settled) {
+    } else if (is_done && !is_settled) {
         send_outcome(s, first, last, state->code, true);
     }
     buf_deinit(&entries);
+    return is_done;
 }
 
 bool amqp10_on_disposition(struct amqp10_session *s, const struct amqp10_composite *d)
@@ -209,17 +276,20 @@ bool amqp10_on_disposition(struct amqp10_session *s, const struct amqp10_composi
     const uint32_t first = amqp10_uint(d, DISPOSITION_FIRST);
     const uint32_t last = amqp10_has(d, DISPOSITION_LAST) ? amqp10_uint(d, DISPOSITION_LAST) : first;
     const bool is_settled = amqp10_uint(d, DISPOSITION_SETTLED);
+    const bool had_too_many = s->client->range.is_under_way || amqp10_has_too_many_unsettled(s->client);
     struct amqp10_composite state;
     if (amqp10_composite_read(d->encoded[DISPOSITION_STATE], &state) != RC_OK || last - first > INT32_MAX ||
         (state.code != AMQP10_NOTHING && (state.code < AMQP10_RECEIVED || state.code > AMQP10_MODIFIED))) {
         amqp10_session_fail(s, AMQP10_INVALID_FIELD, "the disposition has a wrong range or an unknown state");
     } else if (state.fields[MODIFIED_ANNOTATIONS].count > 0 && !amqp10_may_modify(s->client)) {
         return false;
-    } else if (is_settled || state.code >= AMQP10_ACCEPTED) {
-        apply_state(s, first, last, is_settled, &state);
+    } else if ((is_settled || state.code >= AMQP10_ACCEPTED) &&
+               !apply_state(s, first, last, is_settled, &state)) {
+        connection_wake(&s->client->conn);
+        return false;
     }
     trim_unsettled(s);
-    if (s->client->is_starved && !amqp10_is_short_of_output(s->client, 0)) {
+    if (had_too_many && !amqp10_has_too_many_unsettled(s->client)) {
         amqp10_wake_stalled(s->client);
     }
     return true;

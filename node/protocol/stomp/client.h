@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the files of the STOMP server share. Owner thread: the worker's.
 #pragma once
+#include "node/connection/connection.h"
 #include "node/session/publisher.h"
 #include "node/session/subscription.h"
 #include "node/session/topology.h"
@@ -29,18 +30,25 @@ struct stomp_service {
     const struct node_config *node;
     const struct stomp_settings *settings;
     enum metrics_protocol metrics;
-    struct list due;       // stomp_client.due_link: they may go on with their input.
-    struct list partials;  // stomp_client.partial_link: they hold a large unfinished frame, the oldest first.
+    struct connection_set *connections;
     // Scratch memory.
     struct buf unescaped, table, properties, text;
     struct convert_buffers converted;
 };
 
 enum stomp_state {
-    STOMP_STARTING,
+    STOMP_STARTING,    // It waits for the first frame.
+    STOMP_LOGGING_IN,  // A back end checks the credentials.
+    STOMP_OPENING,     // A back end decides on the vhost.
     STOMP_RUNNING,
-    STOMP_FAILING,  // Its ERROR waits for the receipts of earlier frames.
+    STOMP_FINISHING,  // It handles no more frames. The receipts of earlier ones go out, and then its ERROR.
     STOMP_CLOSED,
+};
+
+enum stomp_subscription_state {
+    STOMP_SUBSCRIPTION_STARTING,  // Its queue has not answered yet.
+    STOMP_SUBSCRIPTION_ACTIVE,
+    STOMP_SUBSCRIPTION_ENDED,  // Its queue may still be taking its messages back.
 };
 
 enum stomp_ack { STOMP_ACK_AUTO, STOMP_ACK_CUMULATIVE, STOMP_ACK_INDIVIDUAL };
@@ -48,6 +56,7 @@ enum stomp_ack { STOMP_ACK_AUTO, STOMP_ACK_CUMULATIVE, STOMP_ACK_INDIVIDUAL };
 struct stomp_subscription {
     struct subscription base;
     struct stomp_client *client;
+    enum stomp_subscription_state state;
     struct list link;  // stomp_client.untaken, or stomp_client.ending once it has ended.
     struct queue_wait ending;
     uint64_t tag_base;   // A message id has the delivery's number plus this, so an old id never fits again.
@@ -70,10 +79,9 @@ struct stomp_receipts {
 };
 
 struct stomp_client {
+    struct connection conn;
     struct session session;
     struct stomp_service *service;
-    struct client_socket *socket;
-    struct list due_link, partial_link;
     enum stomp_state state;
     enum stomp_version version;
     char session_id[32];
@@ -81,45 +89,36 @@ struct stomp_client {
     bool has_http_login;     // The login in CONNECT does not count.
     struct buf http_login;   // Until the login starts: the user and the password as str32, or nothing.
 
-    struct buf in;
-    size_t in_pos;
-    struct stomp_scan scan;
-    uint64_t in_charged, partial_charged, received_count;
-    bool is_reading, is_held_for_memory;
-    bool is_hung_up, is_input_ended, is_broken;
+    struct stomp_scan scan;  // Of the frame at the front of the input.
+    uint64_t handled_bytes;  // What had been received when frames were last handled.
 
     // The frame that is being handled.
     uint32_t step;  // 0 at first. The rest is up to its handler.
     struct topology_call call;
-    bool is_logging_in, awaits_access;
+    bool awaits_access;
     struct buf receipt_id;
     bool has_receipt;
     uint64_t published_before;
     struct buf queue_name;
     struct stomp_subscription *starting;  // Its queue has not answered yet.
-    struct list ending;  // Subscriptions whose queues have not taken their messages back yet.
+    struct list ending;      // Subscriptions whose queues have not taken their messages back yet.
+    uint64_t queue_wait_at;  // When the wait for those two is looked at, in monotonic ns. UINT64_MAX: never.
 
-    struct buf out, error_frame;
-    size_t out_pos;
-    uint64_t out_charged, sent_count;
-    struct list untaken;     // Subscriptions with deliveries in `out`.
-    size_t delivered_bytes;  // Of MESSAGE frames, since `out` was last empty.
-    bool has_unsent, is_output_full, is_starved, is_paused;
+    struct buf error_frame;
+    struct list untaken;  // Subscriptions with deliveries in the output.
+    bool is_paused;       // Its subscriptions are.
 
-    struct publisher *publisher;  // NULL unless it is running or failing.
-    bool is_publisher_full, is_blocked;
+    struct publisher *publisher;  // NULL unless it is running or finishing.
+    bool is_publisher_full;
     struct stomp_receipts receipts;
     struct map declared;       // The names of the queues that it has declared for /queue/.
+    uint64_t declared_bytes;   // What those take.
     struct map subscriptions;  // By consumer tag.
     uint64_t deliveries, unacked;
 
     struct map transactions;  // By id.
     struct stomp_transaction *committing;
-
-    // Monotonic ns.
-    uint64_t deadline_at;  // For the login, a queue's answer or the last receipts. UINT64_MAX: none.
-    uint64_t received_at, sent_at, progress_at, check_at;
-    uint32_t beat_send_ms, beat_receive_ms;  // 0: none.
+    uint64_t uncommitted_bytes;  // What all its transactions are charged.
 };
 
 // A handler returns false if its frame must be handled again later. One that has failed may return either.
@@ -135,29 +134,32 @@ static inline bool stomp_is_open(const struct stomp_client *c)
     return c->state <= STOMP_RUNNING;
 }
 
+// Whether a SEND waits for the end of a resource alarm.
+static inline bool stomp_is_blocked(const struct stomp_client *c)
+{
+    return c->conn.pauses & PAUSE_ALARM;
+}
+
+static inline struct stomp_client *stomp_client_of(const struct connection *conn)
+{
+    return container_of(conn, struct stomp_client, conn);
+}
+
 // ---- connection.c ----
 extern const struct protocol stomp_protocol;
-void stomp_go_on(struct stomp_client *c);  // In the next turn.
-void stomp_turn(void *service);
+void stomp_move(struct stomp_client *c, enum stomp_state next);
+void stomp_charge(struct stomp_client *c);  // For the receipts that wait, and the names that it has declared.
+void stomp_await_queue(struct stomp_client *c);  // Sets `queue_wait_at`.
+
+// ---- frames.c ----
+size_t stomp_frame_size(struct connection *conn, struct span input);
+bool stomp_on_frame(struct connection *conn, struct span bytes);
 // Answers a failed check with an error, unless a back end has yet to decide. Then it sets `awaits_access`.
 void stomp_refuse_or_wait(struct stomp_client *c, const struct session_error *error);
 void stomp_answered(struct topology_call *call, const struct broker_result *r);  // Goes on, or fails.
 
-// ---- timers.c ----
-uint64_t stomp_now(const struct stomp_client *c);
-void stomp_set_deadline(struct stomp_client *c, uint32_t ms);
-void stomp_watch(struct stomp_client *c);  // It has begun to wait for something that no event may end.
-uint64_t stomp_deadline(const void *connection);
-void stomp_tick(void *connection);
-
 // ---- output.c ----
-static inline size_t stomp_output_waiting(const struct stomp_client *c)
-{
-    return c->out.len - c->out_pos;
-}
 void stomp_put(const struct stomp_client *c, struct buf *to, const char *name, struct span value);
-void stomp_output_added(struct stomp_client *c);
-void stomp_output_taken(void *connection, size_t bytes);
 // Owes the receipt that the current frame asks for, if any.
 void stomp_receipt(struct stomp_client *c);
 bool stomp_receipts_are_full(const struct stomp_client *c);
@@ -167,6 +169,8 @@ void stomp_fail(struct stomp_client *c, const char *message, const char *format,
     __attribute__((format(printf, 3, 4)));
 void stomp_refuse(struct stomp_client *c, uint16_t code, const char *text);  // With AMQP 0-9-1's reply code.
 void stomp_abort(struct stomp_client *c, const char *message, const char *text);
+// Closes once the receipts that wait have been sent, or after that time.
+void stomp_finish(struct stomp_client *c, uint32_t timeout_ms);
 void stomp_close(struct stomp_client *c);  // After the ERROR that waits, if there is one.
 
 // ---- connect.c ----
@@ -227,7 +231,7 @@ struct stomp_subscription *stomp_subscription_find(struct stomp_client *c, const
 void stomp_subscribe_to_replies(struct stomp_client *c, struct span destination);
 // If `waits`, those that their queues have not caught up with go to the list `ending`.
 void stomp_subscriptions_end(struct stomp_client *c, bool waits);
-void stomp_subscriptions_stop_waiting(struct stomp_client *c);
+void stomp_subscriptions_time_out(struct stomp_client *c);  // At `queue_wait_at`.
 
 // ---- deliver.c ----
 stomp_handler stomp_acknowledge;

@@ -3,6 +3,7 @@
 #include "node/base/decimal.h"
 #include "node/base/escape.h"
 #include "node/base/log.h"
+#include "node/base/minmax.h"
 #include "node/base/reader.h"
 #include "node/base/version.h"
 #include "node/broker/vhosts.h"
@@ -10,6 +11,7 @@
 #include "node/protocol/stomp/client.h"
 #include <stdio.h>
 
+enum { BEATS_MISSED_MAX = 3 };
 static const char *const version_names[] = {"1.0", "1.1", "1.2"};
 
 static struct stomp_client *client_of(const struct session *session)
@@ -68,7 +70,7 @@ static void on_full(void *ctx, bool is_full)
     struct stomp_client *c = ctx;
     c->is_publisher_full = is_full;
     if (!is_full) {
-        stomp_go_on(c);
+        connection_wake(&c->conn);
     }
 }
 
@@ -111,23 +113,23 @@ static void open_vhost(struct stomp_client *c)
     stomp_random_name(c->service, "session-", &id);
     snprintf(c->session_id, sizeof(c->session_id), "%.*s", SPAN_TEXT(buf_span(&id)));
     buf_deinit(&id);
-    c->state = STOMP_RUNNING;
-    c->deadline_at = UINT64_MAX;
-    stomp_go_on(c);
+    stomp_move(c, STOMP_RUNNING);
+    connection_clear_timeout(&c->conn);
+    connection_wake(&c->conn);
 }
 
 static void login_done(struct session *session, enum login_result result)
 {
     struct stomp_client *c = client_of(session);
-    c->is_logging_in = result == LOGIN_PENDING;
-    if (c->is_logging_in || !stomp_is_open(c)) {
+    if (result == LOGIN_PENDING || c->state != STOMP_LOGGING_IN) {
         return;
     }
     metrics_client(c->service->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
     if (result == LOGIN_OK) {
+        stomp_move(c, STOMP_OPENING);
         open_vhost(c);
     } else {
-        stomp_fail(c, "Bad CONNECT", "Access refused for user '%s'", escape_name(buf_span(&c->user)).text);
+        connection_refuse(&c->conn);
     }
 }
 
@@ -135,10 +137,10 @@ static void access_answered(struct session *session)
 {
     struct stomp_client *c = client_of(session);
     c->awaits_access = false;
-    if (c->state == STOMP_STARTING) {
+    if (c->state == STOMP_OPENING) {
         open_vhost(c);
     }
-    stomp_go_on(c);
+    connection_wake(&c->conn);
 }
 
 // The spans have no `ptr` where the client has named nothing.
@@ -151,6 +153,7 @@ static void log_in(struct stomp_client *c, struct span vhost, struct span user, 
                    peer->connections_max);
         return;
     }
+    stomp_move(c, STOMP_LOGGING_IN);
     const char *fallback =
         settings->default_vhost ? settings->default_vhost : c->service->node->default_vhost;
     buf_span_bytes(&c->vhost, vhost.ptr ? vhost : span_str(fallback));
@@ -168,7 +171,7 @@ static void log_in(struct stomp_client *c, struct span vhost, struct span user, 
 
 void stomp_take_http_login(void *connection, struct span user, struct span password)
 {
-    struct stomp_client *c = connection;
+    struct stomp_client *c = stomp_client_of(connection);
     c->has_http_login = true;
     if (user.ptr) {
         buf_str32(&c->http_login, user);
@@ -221,16 +224,17 @@ bool stomp_connect(struct stomp_client *c, const struct stomp_frame *f)
     if (c->state != STOMP_RUNNING) {
         return false;
     }
-    c->beat_send_ms = send_ms;
-    c->beat_receive_ms = receive_ms;
-    stomp_put_command(&c->out, "CONNECTED");
+    // Heartbeats go out at twice the promised rate, because some clients allow for little delay.
+    connection_set_heartbeats(&c->conn, send_ms / 2,
+                              (uint32_t)min_u64((uint64_t)receive_ms * BEATS_MISSED_MAX, UINT32_MAX));
+    stomp_put_command(&c->conn.out, "CONNECTED");
     if (!c->service->settings->hides_server) {
-        buf_printf(&c->out, "server:RabbitMQ/%s\n", RABBITMQ_VERSION);
+        buf_printf(&c->conn.out, "server:RabbitMQ/%s\n", RABBITMQ_VERSION);
     }
-    buf_printf(&c->out, "session:%s\nheart-beat:%u,%u\nversion:%s\n", c->session_id, send_ms, receive_ms,
+    buf_printf(&c->conn.out, "session:%s\nheart-beat:%u,%u\nversion:%s\n", c->session_id, send_ms, receive_ms,
                version_names[c->version]);
-    stomp_put_body(&c->out, (struct span){0});
-    stomp_output_added(c);
+    stomp_put_body(&c->conn.out, (struct span){0});
+    connection_send(&c->conn);
     return true;
 }
 
@@ -258,18 +262,18 @@ bool stomp_disconnect(struct stomp_client *c, const struct stomp_frame *f)
 static void describe(const struct session *session, struct session_details *out)
 {
     const struct stomp_client *c = client_of(session);
-    out->state = c->state == STOMP_STARTING ? "starting"
-                 : !stomp_is_open(c)        ? "closing"
-                 : c->is_blocked            ? "blocked"
-                 : c->is_publisher_full     ? "flow"
-                                            : "running";
+    out->state = c->state < STOMP_RUNNING ? "starting"
+                 : !stomp_is_open(c)      ? "closing"
+                 : stomp_is_blocked(c)    ? "blocked"
+                 : c->is_publisher_full   ? "flow"
+                                          : "running";
     out->frame_max = c->service->settings->frame_bytes_max;
-    out->heartbeat_s = c->beat_receive_ms / 1000;
+    out->heartbeat_s = c->conn.silence_ms / BEATS_MISSED_MAX / 1000;
     out->recv_oct = session->bytes.totals[HISTORY_RECEIVED];
     out->send_oct = session->bytes.totals[HISTORY_SENT];
-    out->recv_cnt = c->received_count;
-    out->send_cnt = c->sent_count;
-    out->send_pend = stomp_output_waiting(c);
+    out->recv_cnt = c->conn.reads;
+    out->send_cnt = c->conn.writes;
+    out->send_pend = connection_output_waiting(&c->conn);
 }
 
 static void close_session(struct session *session, const char *reason)
@@ -294,9 +298,11 @@ static void access_changed(struct session *session)
 
 static void alarms_changed(struct session *session, uint32_t alarms)
 {
-    (void)alarms;
+    if (alarms == 0) {
+        connection_pause(&client_of(session)->conn, PAUSE_ALARM, false);
+    }
     stomp_update_pause(client_of(session));
-    stomp_go_on(client_of(session));
+    connection_wake(&client_of(session)->conn);
 }
 
 static void cursor_open(struct channel_cursor *at, const struct session *session)

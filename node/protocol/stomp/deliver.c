@@ -11,7 +11,7 @@ void stomp_update_pause(struct stomp_client *c)
 {
     const bool has_too_many = c->unacked >= ALARM_UNACKED_MAX &&
                               (session_service_alarms(c->service->sessions) & SESSION_ALARM_MEMORY);
-    const bool is_paused = c->is_output_full || c->is_starved || c->is_hung_up || has_too_many;
+    const bool is_paused = !connection_has_room(&c->conn) || c->conn.peer != PEER_PRESENT || has_too_many;
     if (is_paused != c->is_paused) {
         c->is_paused = is_paused;
         struct stomp_subscription *s;
@@ -24,19 +24,11 @@ void stomp_update_pause(struct stomp_client *c)
 bool stomp_takes(struct subscription *base, uint64_t bytes)
 {
     struct stomp_client *c = container_of(base, struct stomp_subscription, base)->client;
-    const uint64_t left = budget_left(c->service->shared->budget, BUDGET_OUTPUT);
-    if (bytes >= QUEUE_LARGE_DELIVERY_BYTES && left == 0) {
-        c->is_starved = true;
-        stomp_update_pause(c);
-        stomp_watch(c);
-        return false;
-    }
-    return !c->is_hung_up && (!c->is_output_full || stomp_output_waiting(c) < left);
+    return c->conn.peer == PEER_PRESENT && connection_takes(&c->conn, bytes);
 }
 
 void stomp_deliveries_taken(struct stomp_client *c)
 {
-    c->delivered_bytes = 0;
     for (struct list *item; (item = list_pop(&c->untaken));) {
         struct stomp_subscription *s = list_entry(item, struct stomp_subscription, link);
         subscription_taken(&s->base, s->untaken_bytes);
@@ -50,19 +42,19 @@ static void put_delivery_headers(struct stomp_subscription *s, const struct queu
     const struct span tag = s->base.tag;
     struct buf *text = &c->service->text;
     if (!span_starts_with(tag, "Q_")) {
-        stomp_put(c, &c->out, "subscription", span_of(tag.ptr + 2, tag.len - 2));
+        stomp_put(c, &c->conn.out, "subscription", span_of(tag.ptr + 2, tag.len - 2));
     }
     text->len = 0;
     stomp_destination_put(c->service, m->exchange, m->routing_key, text);
-    stomp_put(c, &c->out, "destination", buf_span(text));
+    stomp_put(c, &c->conn.out, "destination", buf_span(text));
     text->len = 0;
     buf_span_bytes(text, tag);
     buf_printf(text, "@@%s@@%" PRIu64, c->session_id, s->tag_base + m->number);
-    stomp_put(c, &c->out, "message-id", buf_span(text));
+    stomp_put(c, &c->conn.out, "message-id", buf_span(text));
     if (c->version == STOMP_1_2 && s->ack != STOMP_ACK_AUTO) {
-        stomp_put(c, &c->out, "ack", buf_span(text));
+        stomp_put(c, &c->conn.out, "ack", buf_span(text));
     }
-    stomp_put(c, &c->out, "redelivered",
+    stomp_put(c, &c->conn.out, "redelivered",
               span_str(m->acquired_count > 0 || m->was_delivered ? "true" : "false"));
 }
 
@@ -71,6 +63,7 @@ void stomp_deliver(struct subscription *base, const struct queue_message *m)
     struct stomp_subscription *s = container_of(base, struct stomp_subscription, base);
     struct stomp_client *c = s->client;
     struct stomp_service *service = c->service;
+    assert(s->state == STOMP_SUBSCRIPTION_ACTIVE);
     s->delivered = m->number;
     s->untaken_bytes += m->body.len;
     if (list_is_empty(&s->link)) {
@@ -84,15 +77,15 @@ void stomp_deliver(struct subscription *base, const struct queue_message *m)
     struct queue_message converted;
     m = queue_message_converted(m, &service->converted, &converted);
     const bool has_counts = queue_type_traits(base->type)->has_delivery_counts;
-    const size_t before = c->out.len;
-    stomp_put_command(&c->out, "MESSAGE");
+    stomp_put_command(&c->conn.out, "MESSAGE");
     put_delivery_headers(s, m);
     stomp_properties_put(c, has_counts ? message_with_counts(m->header, m->acquired_count, m->delivery_count,
                                                              &service->table, &service->properties)
                                        : m->header);
-    stomp_put_body(&c->out, m->body);
-    c->delivered_bytes += c->out.len - before;
-    stomp_output_added(c);
+    stomp_begin_body(&c->conn.out, m->body.len);
+    connection_put_body(&c->conn, m->body);
+    stomp_end_body(&c->conn.out);
+    connection_send_delivery(&c->conn);
     if (c->unacked >= ALARM_UNACKED_MAX) {
         stomp_update_pause(c);
     }

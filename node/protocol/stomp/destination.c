@@ -7,7 +7,12 @@
 #include <openssl/evp.h>
 
 static const char SUBSCRIPTION_PREFIX[] = "stomp-subscription-";
-enum { DECLARED_MAX = 1024 };   // Beyond that the names are forgotten, and the queues are declared again.
+enum {
+    // Beyond so many, the names of declared queues are forgotten, and those queues are declared again.
+    DECLARED_MAX = 65536,
+    DECLARED_ALWAYS = 1024,  // The same while memory for input is short.
+    DECLARED_OVERHEAD_BYTES = 64,
+};
 enum { NAME_BITS_BYTES = 16 };  // Of an MD5, and of a random name.
 
 static bool cut_prefix(struct span *text, const char *prefix)
@@ -263,11 +268,17 @@ void stomp_declare_once(struct stomp_client *c, const struct stomp_frame *f,
     if (v && map_get_bytes(&c->declared, d->key) && broker_queue_find(v, d->key)) {
         return;
     }
-    if (map_count(&c->declared) >= DECLARED_MAX) {
+    const bool is_tight = budget_is_tight(c->service->shared->budget, BUDGET_INPUT);
+    if (map_count(&c->declared) >= (is_tight ? DECLARED_ALWAYS : DECLARED_MAX)) {
         map_deinit(&c->declared);
         map_init_bytes(&c->declared);
+        c->declared_bytes = 0;
     }
-    map_put_bytes(&c->declared, d->key, c);
+    if (!map_get_bytes(&c->declared, d->key)) {
+        map_put_bytes(&c->declared, d->key, c);
+        c->declared_bytes += d->key.len + DECLARED_OVERHEAD_BYTES;
+        stomp_charge(c);
+    }
     if (stomp_name_queue(c, f, d)) {
         stomp_declare(c, f, d);
     }

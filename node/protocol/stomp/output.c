@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// What goes to a STOMP client: the output buffer with its flow control, receipts, and the final ERROR.
+// What goes to a STOMP client: receipts, and the final ERROR.
 #include "node/base/escape.h"
-#include "node/base/limits.h"
 #include "node/base/log.h"
 #include "node/base/reader.h"
 #include "node/protocol/stomp/client.h"
@@ -10,7 +9,7 @@
 #include <stdio.h>
 
 enum {
-    RECEIPTS_BYTES_MAX = 1 << 20,  // Waiting for confirms, and likewise waiting for the client to read them.
+    RECEIPTS_BYTES_MAX = 1 << 20,  // Of those that wait for confirms.
     CONFIRMS_AHEAD_MAX = 16384,
     ERROR_WAIT_MS = 5000,
 };
@@ -18,64 +17,6 @@ enum {
 void stomp_put(const struct stomp_client *c, struct buf *to, const char *name, struct span value)
 {
     stomp_put_header(to, c->version, span_str(name), value);
-}
-
-// ---- the buffer ----
-
-static size_t window(const struct stomp_client *c)
-{
-    const uint64_t share =
-        budget_window(c->service->shared->budget, BUDGET_OUTPUT, LIMIT_CONNECTION_OUTPUT_BYTES);
-    return share > BUDGET_WINDOW_MIN ? share : BUDGET_WINDOW_MIN;
-}
-
-static void charge(struct stomp_client *c)
-{
-    budget_set(c->service->shared->budget, BUDGET_OUTPUT, &c->out_charged,
-               c->out.cap + c->receipts.waiting.cap);
-}
-
-void stomp_output_added(struct stomp_client *c)
-{
-    if (c->is_broken) {
-        c->out.len = c->out_pos = 0;
-    }
-    charge(c);
-    client_socket_want_flush(c->socket);
-    if (!c->has_unsent) {
-        c->has_unsent = true;
-        c->sent_at = stomp_now(c);  // The time that the client takes to read counts from here.
-    }
-    if (!c->is_output_full && stomp_output_waiting(c) >= window(c)) {
-        c->is_output_full = true;
-        stomp_update_pause(c);
-        stomp_watch(c);
-    }
-}
-
-void stomp_output_taken(void *connection, size_t bytes)
-{
-    struct stomp_client *c = connection;
-    c->out_pos += bytes;
-    c->sent_count++;
-    c->sent_at = stomp_now(c);
-    session_count_bytes(&c->session, HISTORY_SENT, bytes);
-    if (c->out_pos >= stomp_output_waiting(c)) {
-        buf_consume(&c->out, c->out_pos);
-        c->out_pos = 0;
-    }
-    if (c->out.len > 0) {
-        return;
-    }
-    const bool is_tight = budget_is_tight(c->service->shared->budget, BUDGET_OUTPUT);
-    buf_shrink(&c->out, is_tight ? 0 : STOMP_BUFFER_KEPT);
-    charge(c);
-    c->has_unsent = c->is_output_full = false;
-    stomp_deliveries_taken(c);
-    stomp_update_pause(c);
-    if (!c->is_reading) {
-        stomp_go_on(c);
-    }
 }
 
 // ---- errors ----
@@ -95,39 +36,34 @@ static void put_error(struct stomp_client *c, const char *message, const char *t
     log_info("connection %s: closing: %s: %s", c->session.name, message, escape_name(span_str(text)).text);
 }
 
-static void stop_work(struct stomp_client *c)
-{
-    topology_abandon(&c->call);
-    stomp_subscriptions_end(c, false);
-    stomp_go_on(c);  // Frees the input.
-}
-
 void stomp_close(struct stomp_client *c)
 {
     if (c->state != STOMP_CLOSED) {
-        c->state = STOMP_CLOSED;
-        stop_work(c);
+        stomp_move(c, STOMP_CLOSED);
         session_end(&c->session);
-        buf_span_bytes(&c->out, buf_span(&c->error_frame));
-        stomp_output_added(c);
-        client_socket_close(c->socket, false);
+        buf_span_bytes(&c->conn.out, buf_span(&c->error_frame));
+        connection_send(&c->conn);
+        connection_close(&c->conn);
+    }
+}
+
+void stomp_finish(struct stomp_client *c, uint32_t timeout_ms)
+{
+    if (c->receipts.waiting.len == 0) {
+        stomp_close(c);
+    } else if (c->state == STOMP_RUNNING) {
+        stomp_move(c, STOMP_FINISHING);
+        connection_finish(&c->conn, timeout_ms);
     }
 }
 
 // The receipts of earlier frames still go out, so that the client knows which of its messages were taken.
 static void fail(struct stomp_client *c, const char *message, const char *text, struct span receipt_id)
 {
-    if (!stomp_is_open(c)) {
-        return;
+    if (stomp_is_open(c)) {
+        put_error(c, message, text, receipt_id);
+        stomp_finish(c, ERROR_WAIT_MS);
     }
-    put_error(c, message, text, receipt_id);
-    if (c->receipts.waiting.len == 0) {
-        stomp_close(c);
-        return;
-    }
-    c->state = STOMP_FAILING;
-    stop_work(c);
-    stomp_set_deadline(c, ERROR_WAIT_MS);
 }
 
 void stomp_fail(struct stomp_client *c, const char *message, const char *format, ...)
@@ -169,9 +105,9 @@ void stomp_abort(struct stomp_client *c, const char *message, const char *text)
 
 static void put_receipt(struct stomp_client *c, struct span id)
 {
-    stomp_put_command(&c->out, "RECEIPT");
-    stomp_put(c, &c->out, "receipt-id", id);
-    stomp_put_body(&c->out, (struct span){0});
+    stomp_put_command(&c->conn.out, "RECEIPT");
+    stomp_put(c, &c->conn.out, "receipt-id", id);
+    stomp_put_body(&c->conn.out, (struct span){0});
 }
 
 void stomp_receipt(struct stomp_client *c)
@@ -183,23 +119,21 @@ void stomp_receipt(struct stomp_client *c)
     c->has_receipt = false;
     if (r->confirmed == r->published) {
         put_receipt(c, buf_span(&c->receipt_id));
-        stomp_output_added(c);
+        connection_send(&c->conn);
         return;
     }
     buf_u64(&r->waiting, c->published_before + 1);
     buf_u64(&r->waiting, r->published);
     buf_str16(&r->waiting, buf_span(&c->receipt_id));
-    charge(c);
+    stomp_charge(c);
 }
 
-// Deliveries stop when the output is full, so only receipts can take it far beyond that.
 bool stomp_receipts_are_full(const struct stomp_client *c)
 {
     const struct stomp_receipts *r = &c->receipts;
-    const bool is_spent = budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT);
+    const bool is_spent = budget_is_spent(c->service->shared->budget, BUDGET_INPUT);
     const size_t most = is_spent ? BUDGET_WINDOW_MIN : RECEIPTS_BYTES_MAX;
-    return r->waiting.len - r->pos > most || map_count(&r->ahead) > CONFIRMS_AHEAD_MAX ||
-           stomp_output_waiting(c) > c->delivered_bytes + most;
+    return r->waiting.len - r->pos > most || map_count(&r->ahead) > CONFIRMS_AHEAD_MAX;
 }
 
 // Sends the receipts that are due. Returns the id of the one that the next unconfirmed message belongs to.
@@ -222,6 +156,7 @@ static struct span send_receipts(struct stomp_client *c)
     }
     r->waiting.len = r->pos = 0;
     buf_shrink(&r->waiting, STOMP_BUFFER_KEPT);
+    stomp_charge(c);
     const bool is_of_commit = c->committing && c->has_receipt && r->confirmed >= c->published_before;
     return is_of_commit ? buf_span(&c->receipt_id) : (struct span){0};
 }
@@ -243,18 +178,18 @@ void stomp_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejec
             r->confirmed++;
         } while (map_count(&r->ahead) > 0 && map_remove(&r->ahead, r->confirmed + 1));
     }
-    const size_t before = c->out.len;
+    const size_t before = c->conn.out.len;
     const struct span next_id = send_receipts(c);
     if (r->rejected == r->confirmed + 1) {
         put_error(c, "Message refused", "a queue is full or unavailable, and has not taken the message",
                   next_id);
         stomp_close(c);
-    } else if (c->state == STOMP_FAILING && r->waiting.len == 0) {
+    } else if (c->state == STOMP_FINISHING && r->waiting.len == 0) {
         stomp_close(c);
-    } else if (c->out.len > before) {
-        stomp_output_added(c);
+    } else if (c->conn.out.len > before) {
+        connection_send(&c->conn);
     }
-    if (!c->is_reading || c->is_input_ended) {
-        stomp_go_on(c);
+    if (c->conn.pauses & PAUSE_HELD) {
+        connection_wake(&c->conn);
     }
 }

@@ -136,12 +136,12 @@ static void put_table(struct stomp_client *c, const struct content_properties *p
             continue;
         }
         if (v.type == TABLE_STRING) {
-            stomp_put_header(&c->out, c->version, name, v.bytes);
+            stomp_put_header(&c->conn.out, c->version, name, v.bytes);
         } else if (v.type == TABLE_BOOL) {
-            stomp_put_header(&c->out, c->version, name, span_str(v.b ? "true" : "false"));
+            stomp_put_header(&c->conn.out, c->version, name, span_str(v.b ? "true" : "false"));
         } else if (table_value_integer(&v, &number)) {
             snprintf(digits, sizeof(digits), "%" PRId64, number);
-            stomp_put_header(&c->out, c->version, name, span_str(digits));
+            stomp_put_header(&c->conn.out, c->version, name, span_str(digits));
         }
     }
 }
@@ -160,17 +160,17 @@ void stomp_properties_put(struct stomp_client *c, struct span header)
     }
     for (size_t i = 0; i < TEXT_PROPERTIES; i++) {
         if (p.flags & text_properties[i].flag) {
-            stomp_put(c, &c->out, text_properties[i].header, *field_of(&p, &text_properties[i]));
+            stomp_put(c, &c->conn.out, text_properties[i].header, *field_of(&p, &text_properties[i]));
         }
     }
     if (p.flags & PROPERTY_DELIVERY_MODE) {
-        stomp_put(c, &c->out, "persistent", span_str(p.delivery_mode == 2 ? "true" : "false"));
+        stomp_put(c, &c->conn.out, "persistent", span_str(p.delivery_mode == 2 ? "true" : "false"));
     }
     if (p.flags & PROPERTY_PRIORITY) {
-        buf_printf(&c->out, "priority:%u\n", p.priority);
+        buf_printf(&c->conn.out, "priority:%u\n", p.priority);
     }
     if (p.flags & PROPERTY_TIMESTAMP) {
-        buf_printf(&c->out, "timestamp:%" PRIu64 "\n", p.timestamp);
+        buf_printf(&c->conn.out, "timestamp:%" PRIu64 "\n", p.timestamp);
     }
     put_table(c, &p);
 }

@@ -87,8 +87,11 @@ static bool publish(struct stomp_client *c, const struct client_message *in)
 bool stomp_send(struct stomp_client *c, const struct stomp_frame *f)
 {
     const struct node_config *node = c->service->node;
-    c->is_blocked = session_service_alarms(c->service->sessions) != 0;
-    if (c->is_blocked || c->is_publisher_full) {
+    if (session_service_alarms(c->service->sessions) != 0) {
+        connection_pause(&c->conn, PAUSE_ALARM, true);
+        return false;
+    }
+    if (c->is_publisher_full) {
         return false;
     }
     if (f->body.len > node->max_message_size) {

@@ -24,6 +24,22 @@ struct stomp_subscription *stomp_subscription_find(struct stomp_client *c, const
     return id.len <= STOMP_ID_MAX ? map_get_bytes(&c->subscriptions, make_tag(tag, prefix, id)) : NULL;
 }
 
+// A subscription goes through its states in their order, and may end before it is active.
+static void move(struct stomp_subscription *s, enum stomp_subscription_state next)
+{
+    struct stomp_client *c = s->client;
+    assert(next > s->state);
+    assert((s->state == STOMP_SUBSCRIPTION_STARTING) == (c->starting == s));
+    assert(s->state != STOMP_SUBSCRIPTION_STARTING || s->delivered == 0);
+    assert(s->settled <= s->delivered);
+    assert(s->ack == STOMP_ACK_INDIVIDUAL || map_count(&s->open) == 0);
+    if (s->state == STOMP_SUBSCRIPTION_STARTING) {
+        c->starting = NULL;
+        c->queue_wait_at = UINT64_MAX;
+    }
+    s->state = next;
+}
+
 // ---- ending ----
 
 static void subscription_free(struct stomp_subscription *s)
@@ -40,8 +56,8 @@ static void on_caught_up(struct queue_wait *w)
     struct stomp_client *c = s->client;
     subscription_free(s);
     if (list_is_empty(&c->ending)) {
-        c->deadline_at = UINT64_MAX;
-        stomp_go_on(c);
+        c->queue_wait_at = UINT64_MAX;
+        connection_wake(&c->conn);
     }
 }
 
@@ -50,17 +66,17 @@ static void end(struct stomp_subscription *s, enum queue_end cause, bool waits)
     struct stomp_client *c = s->client;
     (void)map_remove_bytes(&c->subscriptions, s->base.tag);  // The value is `s`.
     c->unacked -= s->ack == STOMP_ACK_CUMULATIVE ? s->delivered - s->settled : map_count(&s->open);
-    c->starting = c->starting == s ? NULL : c->starting;
+    move(s, STOMP_SUBSCRIPTION_ENDED);
     list_remove(&s->link);
     if (subscription_end(&s->base, cause, waits ? &s->ending : NULL)) {
         list_add_tail(&c->ending, &s->link);
-        stomp_set_deadline(c, STOMP_QUEUE_WAIT_MS);
+        stomp_await_queue(c);
     } else {
         subscription_free(s);
     }
 }
 
-void stomp_subscriptions_stop_waiting(struct stomp_client *c)
+static void stop_waiting(struct stomp_client *c)
 {
     for (struct list *item; (item = list_pop(&c->ending));) {
         subscription_free(list_entry(item, struct stomp_subscription, link));
@@ -69,10 +85,23 @@ void stomp_subscriptions_stop_waiting(struct stomp_client *c)
 
 void stomp_subscriptions_end(struct stomp_client *c, bool waits)
 {
-    stomp_subscriptions_stop_waiting(c);
+    stop_waiting(c);
     struct stomp_subscription *s;
     for (uint32_t pos = 0; (s = map_next(&c->subscriptions, &pos, NULL, NULL));) {
         end(s, QUEUE_END_DISCONNECTED, waits);
+    }
+}
+
+void stomp_subscriptions_time_out(struct stomp_client *c)
+{
+    if (!c->starting) {
+        stop_waiting(c);
+        connection_wake(&c->conn);
+    } else if (subscription_is_led(&c->starting->base)) {
+        stomp_await_queue(c);
+    } else {
+        stomp_refuse(c, 541,
+                     "the queue has no majority of its replicas: start the missing nodes and try again");
     }
 }
 
@@ -82,12 +111,11 @@ static void on_started(struct subscription *base)
 {
     struct stomp_subscription *s = container_of(base, struct stomp_subscription, base);
     struct stomp_client *c = s->client;
-    c->starting = NULL;
-    c->deadline_at = UINT64_MAX;
+    move(s, STOMP_SUBSCRIPTION_ACTIVE);
     if (!span_starts_with(base->tag, "R_")) {
         stomp_receipt(c);  // Clients expect it before the first message.
     }
-    stomp_go_on(c);
+    connection_wake(&c->conn);
 }
 
 static void on_lost(struct subscription *base, const struct session_error *why)
@@ -109,7 +137,8 @@ static struct stomp_subscription *start(struct stomp_client *c, const char *pref
     uint8_t tag[TAG_BYTES_MAX];
     consume.tag = make_tag(tag, prefix, id);
     consume.is_no_ack = ack == STOMP_ACK_AUTO;
-    const struct subscription_config config = {&callbacks, c->service->metrics, consume};
+    const struct subscription_config config = {
+        .callbacks = &callbacks, .protocol = c->service->metrics, .consume = consume};
     struct stomp_subscription *s = mem_alloc(sizeof(*s));
     *s = (struct stomp_subscription){
         .client = c, .ending.done = on_caught_up, .tag_base = c->deliveries, .ack = ack};
@@ -128,7 +157,7 @@ static struct stomp_subscription *start(struct stomp_client *c, const char *pref
         subscription_pause(&s->base, true);
     }
     c->starting = s;
-    stomp_set_deadline(c, STOMP_QUEUE_WAIT_MS);
+    stomp_await_queue(c);
     return s;
 }
 

@@ -38,14 +38,17 @@ static void move(struct stomp_client *c, struct stomp_transaction *t, enum trans
 
 static void charge(struct stomp_client *c, struct stomp_transaction *t)
 {
-    budget_set(c->service->shared->budget, BUDGET_TRANSACTIONS, &t->charged,
-               TRANSACTION_OVERHEAD_BYTES + t->sends.cap + t->settles.cap);
+    const uint64_t bytes = TRANSACTION_OVERHEAD_BYTES + t->sends.cap + t->settles.cap;
+    c->uncommitted_bytes += bytes - t->charged;
+    budget_set(c->service->shared->budget, BUDGET_TRANSACTIONS, &t->charged, bytes);
 }
 
-// Waiting would not help, because only the commit frees the memory.
+// One connection may take the whole share. Waiting would not help, because only a commit frees the memory.
 static bool has_room(struct stomp_client *c, size_t bytes)
 {
-    if (budget_left(c->service->shared->budget, BUDGET_TRANSACTIONS) < bytes) {
+    const uint64_t share = c->service->shared->budget->accounts[BUDGET_TRANSACTIONS].limit;
+    const uint64_t wanted = c->uncommitted_bytes + bytes;
+    if (wanted > share || !connection_may_hold_uncommitted(&c->conn, c->uncommitted_bytes, wanted)) {
         stomp_fail(c, "resource_error", "the node has no memory left for uncommitted transactions");
     }
     return stomp_is_open(c);
@@ -53,6 +56,7 @@ static bool has_room(struct stomp_client *c, size_t bytes)
 
 static void transaction_free(struct stomp_client *c, struct stomp_transaction *t)
 {
+    c->uncommitted_bytes -= t->charged;
     budget_release(c->service->shared->budget, BUDGET_TRANSACTIONS, t->charged);
     buf_deinit(&t->sends);
     buf_deinit(&t->settles);

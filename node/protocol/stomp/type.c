@@ -45,14 +45,18 @@ static void *start(const struct protocol_setup *setup)
     s->node = setup->settings;
     s->settings = setup->own_settings;
     s->metrics = setup->metrics;
-    list_init(&s->due);
-    list_init(&s->partials);
+    s->connections = setup->connections;
     return s;
 }
 
-static uint64_t next(const void *service)
+static void free_scratch(void *service)
 {
-    return list_is_empty(&((const struct stomp_service *)service)->due) ? UINT64_MAX : 0;
+    struct stomp_service *s = service;
+    struct buf *const scratch[] = {&s->unescaped, &s->table, &s->properties, &s->converted.body};
+    for (size_t i = 0; i < sizeof(scratch) / sizeof(scratch[0]); i++) {
+        scratch[i]->len = 0;
+        buf_shrink(scratch[i], STOMP_BUFFER_KEPT);
+    }
 }
 
 // A heartbeat, or a frame with the line feed behind it.
@@ -100,8 +104,7 @@ const struct protocol_type stomp_protocol_type = {
     .wire = &stomp_protocol,
     .websocket = &websocket,
     .start = start,
-    .turn_begin = stomp_turn,
-    .next = next,
+    .turn_begin = free_scratch,
     .plugins = plugins,
     .verbs = verbs,
 };

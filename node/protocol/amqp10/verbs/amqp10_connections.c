@@ -79,7 +79,7 @@ static json_t *outgoing_row(const struct amqp10_link *l)
                        "queue_name", json_span(amqp10_key_of(&l->address)), "send_settled",
                        l->mode == AMQP10_SETTLED, "max_message_size",
                        has_limit ? json_integer((json_int_t)l->message_max) : json_string("unlimited"),
-                       "consumer_timeout", l->is_timed_out));
+                       "consumer_timeout", l->state == AMQP10_LINK_TIMED_OUT));
     json_object_set_new(row, "filter", filter_rows(l));
     return row;
 }
@@ -89,7 +89,7 @@ static json_t *session_row(const struct amqp10_session *s)
     json_t *incoming = json_array(), *outgoing = json_array();
     const struct amqp10_link *l;
     for (uint32_t pos = 0; (l = map_next(&s->links, &pos, NULL, NULL));) {
-        if (!l->is_detached) {
+        if (!amqp10_is_detached(l)) {
             json_array_append_new(l->is_consumer ? outgoing : incoming,
                                   l->is_consumer ? outgoing_row(l) : incoming_row(l));
         }
@@ -116,7 +116,7 @@ static void add_connection(void *ctx, struct session *session)
         json_t *sessions = json_array();
         const struct amqp10_session *s;
         for (uint32_t pos = 0; (s = map_next(&c->sessions, &pos, NULL, NULL));) {
-            if (!s->is_ended) {
+            if (!amqp10_is_ended(s)) {
                 json_array_append_new(sessions, session_row(s));
             }
         }
