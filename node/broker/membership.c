@@ -335,6 +335,7 @@ void membership_init(struct broker *b)
     reaper_init(b);
     engine_changes_init(b);
     map_init_u64(&b->foreign_records);
+    map_init_u64(&b->held_replicas);
     if (b->config.host) {
         m->watcher = (struct host_watcher){.node_state = on_node_state, .ctx = b};
         host_watch(b->config.host, &m->watcher);
@@ -355,6 +356,7 @@ void membership_deinit(struct broker *b)
     reaper_deinit(b);
     engine_changes_deinit(b);
     map_deinit(&b->foreign_records);
+    map_deinit(&b->held_replicas);
     if (b->config.host) {
         list_remove(&m->watcher.link);
     }

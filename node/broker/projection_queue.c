@@ -7,6 +7,7 @@
 #include "node/base/mem.h"
 #include "node/base/slab.h"
 #include "node/broker/engine_change.h"
+#include "node/broker/held_replicas.h"
 #include "node/broker/repair.h"
 #include "node/queue/policy.h"
 #include "node/queue/queue_driver.h"
@@ -153,6 +154,10 @@ static void start_replica(struct broker *b, struct queue *q, bool is_new)
         .is_volatile = !q->pub.is_durable,
         .campaign_at_once = is_new && replica == group + 1,
     };
+    if (b->holds_blank_replicas && !b->is_loaded && !spec.recovered && queue_is_replicated(q->pub.target)) {
+        map_put(&b->held_replicas, group, q);
+        return;
+    }
     queue_settings_of(q, &spec.settings);
     queue_founding(q, &spec.target);
     enum rc rc = queue_replica_add(c->queues, &spec);
@@ -164,6 +169,23 @@ static void start_replica(struct broker *b, struct queue *q, bool is_new)
                   (const char *)q->pub.name.ptr, (unsigned long long)group, rc_text(rc));
         b->has_unread = true;
     }
+}
+
+void broker_hold_blank_replicas(struct broker *b)
+{
+    assert(!b->is_loaded);
+    b->holds_blank_replicas = true;
+}
+
+void broker_start_held_replicas(struct broker *b)
+{
+    b->holds_blank_replicas = false;
+    uint32_t pos = 0;
+    for (struct queue *q; (q = map_next(&b->held_replicas, &pos, NULL, NULL)) != NULL;) {
+        start_replica(b, q, false);
+    }
+    map_deinit(&b->held_replicas);
+    map_init_u64(&b->held_replicas);
 }
 
 static void tell_driver(struct broker *b, const struct queue *q, bool is_new)
@@ -378,6 +400,7 @@ static void members_told(struct broker *b, struct queue *q, const struct meta_ch
     const uint64_t now = own_replica(b, q->pub.target);
     queue_members_changed(b->config.queues, q->pub.target);
     if (before != now && is_owned_here(b, q)) {
+        map_remove(&b->held_replicas, group);
         if (before != 0) {
             queue_replica_leave(b->config.queues, q->pub.target->group);
             lost_replica_gone(q);  // The next one has lost nothing yet.
@@ -401,6 +424,7 @@ static void queue_free(struct queue *q)
 void queue_remove(struct broker_vhost *v, struct queue *q)
 {
     struct broker *b = v->broker;
+    map_remove(&b->held_replicas, q->pub.target->group);
     membership_queue_gone(b, q);
     engine_change_queue_gone(b, q);
     reaper_queue_removed(b, q);

@@ -8,6 +8,7 @@
 #include "node/base/series.h"
 #include "node/base/slice.h"
 #include "node/base/turn.h"
+#include "node/broker/held_replicas.h"
 #include "node/server/node.h"
 #include "node/server/queue_hooks.h"
 #include <stdlib.h>
@@ -306,6 +307,7 @@ void node_worker_attach(struct node_worker *w)
     b.rules = &n->config.rules;
     password_algorithm_parse(n->config.password_hashing_module, &b.password_algorithm);
     w->broker = broker_create(&b);
+    broker_hold_blank_replicas(w->broker);
     metastore_subscribe(n->cluster.metastore, w->number, broker_subscriber(w->broker));
     w->sockets = socket_pool_create(worker_loop(w->worker), env_system_clock());
     socket_pool_follow_budget(w->sockets, &w->budget);
@@ -365,6 +367,7 @@ static void on_fenced(void *ctx, const struct meta_result *r)
         w->is_fencing = false;
         return;  // The turn tries again, unless the node is stopping.
     }
+    broker_start_held_replicas(w->broker);
     queue_service_metadata_is_current(w->queues);
     w->recovered_at = 0;
     slice_start("dropping deleted replicas", drop_deleted_group, open_to_clients, w);

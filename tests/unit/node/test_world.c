@@ -1,39 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: world
 // The simulator's world of whole nodes does what tests/sim/node/world.h says. Its seeds rely on that.
-#include "tests/sim/node/world.h"
-#include "tests/unit/suite.h"
-
-// ---- fixture ----
-
-static struct world *world;
-
-static void *three_steady_nodes(struct world *w)
-{
-    world_set_nodes_count(w, 3);
-    world_set_steady(w, 4096);
-    return NULL;
-}
-
-static void set_up(void)
-{
-    static const struct world_workload workload = {.name = "test", .create = three_steady_nodes};
-    world = world_begin(1, &workload);
-}
-
-static void tear_down(void)
-{
-    char violation[512];
-    ck_assert_msg(world_end(world, violation, sizeof(violation)), "%s", violation);
-}
+#include "tests/unit/node/world_fixture.h"
 
 // ---- helpers ----
 
-static void wait_ms(uint64_t ms)
+static void set_up(void)
 {
-    struct sim *s = world_sim(world);
-    sim_run_until(s, s->now + ms * SIM_MS);
-    ck_assert_msg(!s->is_violated, "%s", s->violation);
+    start_nodes(1);
 }
 
 struct client {
@@ -61,24 +35,6 @@ static void greet(struct client *c, uint32_t node)
     *c = (struct client){.socket = world_connect(world, node, WORLD_AMQP, &handler, c)};
     world_socket_send(c->socket, span_of("AMQP\0\0\x09\x01", 8));
     wait_ms(10);
-}
-
-static void keep_answer(void *ctx, const json_t *answer)
-{
-    *(json_t **)ctx = answer ? json_deep_copy(answer) : json_null();
-}
-
-// Returns the number at `field` of the answer, or -1 if the node gave none.
-static json_int_t ask(uint32_t node, json_t *request, const char *field)
-{
-    json_t *answer = NULL;
-    world_command(world, node, request, keep_answer, &answer);
-    while (!answer) {
-        wait_ms(10);
-    }
-    const json_int_t value = json_is_null(answer) ? -1 : json_integer_value(json_object_get(answer, field));
-    json_decref(answer);
-    return value;
 }
 
 // ---- tests ----
@@ -171,7 +127,7 @@ END_TEST
 int main(void)
 {
     TCase *tests = tcase_create("world");
-    tcase_add_checked_fixture(tests, set_up, tear_down);
+    tcase_add_checked_fixture(tests, set_up, end_nodes);
     tcase_set_timeout(tests, 60);
     tcase_add_test(tests, a_client_that_does_not_read_gets_its_bytes_later);
     tcase_add_test(tests, a_killed_node_closes_its_sockets_and_refuses_new_ones);

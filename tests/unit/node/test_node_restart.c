@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+// links: world
+// Whole nodes that restart at awkward moments.
+#include "tests/unit/node/world_fixture.h"
+
+// ---- helpers ----
+
+static void command(uint32_t node, json_t *request)
+{
+    ck_assert_int_eq(ask(node, request, "exit"), 0);
+}
+
+// It is led by `node`.
+static void declare_quorum_queue(uint32_t node)
+{
+    json_t *request = world_request("import_definitions", NULL);
+    json_object_set_new(request, "body",
+                        json_string("{\"queues\": [{\"name\": \"q\", \"vhost\": \"/\", \"durable\": true, "
+                                    "\"arguments\": {\"x-queue-type\": \"quorum\"}}]}"));
+    command(node, request);
+    wait_ms(500);
+    if (world_queue_leader(world, "/", "q") != node) {
+        command(node, world_request("transfer_leadership", "q", world_node_name(world, node), NULL));
+    }
+}
+
+// ---- tests ----
+
+// The node has deleted the replica's log, but its metadata store has fallen back to a record that names it.
+// A blank replica would vote for node 3, which lacks what was committed while it was cut off.
+START_TEST(a_deleted_replica_does_not_come_back_blank_and_vote)
+{
+    start_nodes((uint64_t)_i);
+    declare_quorum_queue(3);
+    for (uint32_t node = 1; node <= 2; node++) {  // An orderly stop saves the metadata store.
+        ck_assert(world_inject(world, WORLD_RESTART, node, 0, SIM_MS));
+        wait_ms(3000);
+    }
+    ck_assert(world_inject(world, WORLD_CUT_OFF, 3, 0, 5 * SIM_S));
+    wait_ms(3000);
+    for (int i = 0; i < 3; i++) {
+        command(1, world_request("purge_queue", "q", NULL));
+    }
+    command(1, world_request("delete_queue", "q", NULL));
+    wait_ms(20);
+    ck_assert(world_inject(world, WORLD_KILL, 1, 0, 3 * SIM_S));
+    ck_assert(world_inject(world, WORLD_KILL, 2, 0, 3 * SIM_S));
+    wait_ms(10000);
+    ck_assert_uint_eq(world_queue_leader(world, "/", "q"), 0);
+    end_nodes();
+}
+END_TEST
+
+int main(void)
+{
+    TCase *tests = tcase_create("node_restart");
+    tcase_set_timeout(tests, 60);
+    tcase_add_loop_test(tests, a_deleted_replica_does_not_come_back_blank_and_vote, 1, 13);
+    return suite_run("node_restart", tests);
+}
