@@ -20,21 +20,32 @@ static struct amqp10_link *link_of(struct subscription *s)
 
 // ---- sending ----
 
+static bool may_transfer(const struct amqp10_link *l)
+{
+    return l->session->remote_window > 0 && l->session->client->conn.peer == PEER_PRESENT;
+}
+
 // A delivery that is held may go out although the connection takes no new one, since that frees its memory.
 static bool has_room(const struct amqp10_link *l)
 {
     const struct connection *conn = &l->session->client->conn;
-    return l->session->remote_window > 0 && connection_output_waiting(conn) <= conn->window &&
-           conn->peer == PEER_PRESENT;
+    return may_transfer(l) && connection_output_waiting(conn) <= conn->window;
+}
+
+// Each link could be handed one message to hold, so while the share is spent, one is enough for a connection.
+static bool is_short_of_memory(const struct amqp10_client *c)
+{
+    return amqp10_has_too_many_unsettled(c) ||
+           (c->held_bytes > 0 && budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT));
 }
 
 static void update_pause(struct amqp10_link *l)
 {
     struct amqp10_client *c = l->session->client;
-    const bool has_too_many = amqp10_has_too_many_unsettled(c);
-    const bool is_stalled = has_too_many || !connection_has_room(&c->conn) || !has_room(l);
-    if (has_too_many) {
-        amqp10_retry_later(c);  // The bound also rises when other connections need less.
+    const bool is_short = is_short_of_memory(c);
+    const bool is_stalled = is_short || !connection_has_room(&c->conn) || !has_room(l);
+    if (is_short) {
+        amqp10_retry_later(c);  // Nothing announces that other connections need less.
     }
     const bool is_paused =
         is_stalled || l->message.len > 0 || (l->is_log && l->credit == 0) || amqp10_filtering_must_yield(l);
@@ -101,12 +112,22 @@ static void note_progress(struct amqp10_client *c)
     }
 }
 
+// The later frames of a shared body take next to no memory, so they do not wait for room in the output.
+static bool may_send_frame(const struct amqp10_link *l, bool is_shared)
+{
+    if (l->held_pos == 0) {
+        return l->credit > 0 && has_room(l);
+    }
+    return is_shared ? may_transfer(l) : has_room(l);
+}
+
 bool amqp10_send_frames(struct amqp10_link *l, const struct amqp10_outgoing *message)
 {
     struct amqp10_session *s = l->session;
     const size_t most = s->client->frame_max - TRANSFER_HEAD_BYTES;
     const size_t total = message->head.len + message->body.len;
-    while (l->held_pos < total && (l->held_pos > 0 || l->credit > 0) && has_room(l)) {
+    const bool is_shared = message->block && most >= SHARED_BYTES_MIN;
+    while (l->held_pos < total && may_send_frame(l, is_shared)) {
         const size_t left = total - l->held_pos, len = min_size(left, most);
         struct amqp10_writer w = amqp10_session_frame(s, AMQP10_TRANSFER);
         amqp10_add_number(&w, AMQP10_UINT, l->handle);
@@ -139,7 +160,6 @@ bool amqp10_send_frames(struct amqp10_link *l, const struct amqp10_outgoing *mes
 // Keeps what could not be sent. A body that lies in a block stays there.
 static void hold(struct amqp10_link *l, const struct amqp10_outgoing *message)
 {
-    struct connection *conn = &l->session->client->conn;
     buf_reserve(&l->message, message->head.len + (message->block ? 0 : message->body.len));
     buf_span_bytes(&l->message, message->head);
     if (message->block) {
@@ -149,9 +169,7 @@ static void hold(struct amqp10_link *l, const struct amqp10_outgoing *message)
         buf_span_bytes(&l->message, message->body);
     }
     amqp10_link_charge(l);
-    // Each other link would be handed one more message to hold, however small the share is.
-    if (budget_is_spent(conn->set->budget, BUDGET_OUTPUT) &&
-        !connection_takes(conn, CONNECTION_LARGE_BYTES)) {
+    if (is_short_of_memory(l->session->client)) {
         amqp10_update_pauses(l->session->client);
     }
 }
@@ -198,6 +216,7 @@ void amqp10_consume_run(struct amqp10_link *l)
     const struct amqp10_outgoing held = {buf_span(&l->message), l->held_body, l->held_block};
     if (l->message.len > 0 && amqp10_send_frames(l, &held)) {
         amqp10_drop_held(l);
+        amqp10_wake_stalled(l->session->client);
     }
     amqp10_credit_run(l);
     update_pause(l);
@@ -245,12 +264,10 @@ static void on_deliver(struct subscription *s, const struct queue_message *m)
     update_pause(l);
 }
 
-// While memory is short, a connection that holds one delivery already takes no other, as if that were large.
 static bool on_takes(struct subscription *s, uint64_t bytes)
 {
     struct amqp10_link *l = link_of(s);
-    struct amqp10_client *c = l->session->client;
-    const bool is_taken = connection_takes(&c->conn, c->held_bytes > 0 ? CONNECTION_LARGE_BYTES : bytes);
+    const bool is_taken = connection_takes(&l->session->client->conn, bytes);
     update_pause(l);
     return is_taken && !l->is_paused;
 }
