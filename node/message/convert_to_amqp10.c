@@ -4,6 +4,7 @@
 #include "node/base/percent.h"
 #include "node/message/convert.h"
 #include "node/message/convert_values.h"
+#include "node/message/message.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp10/sections.h"
 
@@ -161,9 +162,8 @@ bool convert_to_amqp10(const struct convert_message *m, struct buf *head, struct
 bool convert_to_amqp10_with(const struct convert_message *m, struct span original, struct buf *head,
                             struct span *filter_value)
 {
-    struct content_properties p = {0};
-    const enum rc rc = content_properties_read_checked(m->header, &p);
-    assert(rc == RC_OK);
+    struct content_properties p;
+    message_properties_of(m->header, &p);
     convert_put_header_and_annotations(head, m, &p, original);
     if (p.flags & ~(PROPERTY_HEADERS | PROPERTY_DELIVERY_MODE)) {
         put_properties(head, &p);

@@ -13,6 +13,7 @@
 #include <stdio.h>
 
 enum { PRECONDITION_FAILED = 406, FRAME_ERROR = 501 };
+enum { COPY_KEYS_MAX = 65000 };  // A queue stores the number of a message's keys in 16 bits.
 static const int64_t EXPIRATION_MAX_MS = 315360000000;  // Ten years, as in RabbitMQ.
 
 struct draft {
@@ -84,6 +85,10 @@ static bool read_keys(struct draft *d, const char *header, bool is_bcc, struct s
     while (table_next(&items, NULL, &item)) {
         if (item.type == TABLE_STRING && item.bytes.len <= UINT8_MAX) {
             add_key(d, item.bytes, is_bcc);
+        }
+        if (d->keys_count > 1 + COPY_KEYS_MAX) {
+            return session_refuse(error, PRECONDITION_FAILED, "the message has more than %d CC and BCC keys",
+                                  COPY_KEYS_MAX);
         }
     }
     d->is_changed |= is_bcc;
@@ -181,6 +186,10 @@ static bool prepare(struct session_service *s, const struct client_message *in,
     d.keys_count = 0;
     d.expiry_ms = -1;
     d.is_changed = false;
+    if (in->exchange.len > UINT8_MAX || in->routing_key.len > UINT8_MAX) {
+        return session_refuse(error, PRECONDITION_FAILED,
+                              "an exchange name or a routing key has at most 255 bytes");
+    }
     if (message_properties_parse(in->properties, &d.properties) != RC_OK) {
         return session_refuse(error, FRAME_ERROR, "cannot decode content properties");
     }

@@ -77,3 +77,17 @@ def test_the_next_single_active_consumer_starts_with_what_the_cancelled_one_neve
     got += [int(second.recv(60).body[:3]) for _ in range(count - len(got))]
     broker.end()
     assert got == list(range(count))
+
+
+def test_a_message_with_more_routing_keys_than_a_queue_can_store_is_refused(single):
+    api = Api(single)
+    api.put(path("queues", "/", "keys"), {"durable": True})
+    api.expect(201, "POST", path("bindings", "/", "e", "amq.fanout", "q", "keys"), {})
+
+    def publish(count):
+        return api.request("POST", path("exchanges", "/", "amq.fanout", "publish"), {
+            "routing_key": "", "payload": "", "payload_encoding": "string",
+            "properties": {"headers": {"BCC": [""] * count}}})
+
+    assert "more than 65000" in publish(70000).body["reason"]
+    assert publish(65000).body == {"routed": True}

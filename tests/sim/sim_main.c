@@ -31,6 +31,7 @@ struct report {
 };
 static_assert(sizeof(struct report) <= PIPE_BUF, "a report is written whole");
 
+static bool is_garbled;          // Streams only, and their packets arrive with wrong bytes.
 static bool is_streams_only;     // Otherwise one seed in seven runs streams.
 static bool is_repair_only;      // Otherwise one seed in fourteen runs repairs.
 static bool is_nodes_only;       // Otherwise one seed in seven runs whole nodes,
@@ -131,7 +132,7 @@ static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct re
                            ? world_run(seed, world_workload_of(seed), is_verbose, &r->counters, &r->figures, trace,
                                        violation, sizeof(violation))
                        : (seed % 7 == 5 && !is_repair_only) || is_streams_only
-                           ? sim_stream_run(seed, is_verbose, &r->counters, trace, violation, sizeof(violation))
+                           ? sim_stream_run(seed, is_garbled, is_verbose, &r->counters, trace, violation, sizeof(violation))
                            : sim_run(seed, app, is_verbose, watched, &r->counters, trace, violation, sizeof(violation));
     r->cost_ns = cpu_ns() - start;
     if (!is_ok) {
@@ -282,7 +283,8 @@ int main(int argc, char **argv)
             is_verbose = true;
             continue;
         }
-        if (strcmp(argv[i], "--streams") == 0) {
+        if (strcmp(argv[i], "--streams") == 0 || strcmp(argv[i], "--garbled") == 0) {
+            is_garbled = strcmp(argv[i], "--garbled") == 0;
             is_streams_only = true;
             continue;
         }
@@ -312,7 +314,7 @@ int main(int argc, char **argv)
         } else if (strcmp(argv[i], "--jobs") == 0) {
             jobs = strtoull(value, NULL, 10);
         } else {
-            fprintf(stderr, "usage: sim [--streams|--repair|--nodes|--engine] [--seeds N] [--first S] [--jobs J] [--terse] | --seed S [--verbose]\n");
+            fprintf(stderr, "usage: sim [--streams|--garbled|--repair|--nodes|--engine] [--seeds N] [--first S] [--jobs J] [--terse] | --seed S [--verbose]\n");
             return 2;
         }
         i++;

@@ -8,8 +8,9 @@
 #include "tests/sim/sim.h"
 
 // Runs one seed. Returns false, with the reason in `violation`, if a guarantee was broken.
-bool sim_stream_run(uint64_t seed, bool is_verbose, struct sim_counters *total, uint64_t *trace,
-                    char *violation, size_t violation_size);
+// With `is_garbled`, packets arrive with wrong bytes. No guarantee holds then, except that no node ends.
+bool sim_stream_run(uint64_t seed, bool is_garbled, bool is_verbose, struct sim_counters *total,
+                    uint64_t *trace, char *violation, size_t violation_size);
 
 enum {
     WORLD_NODES_MAX = 10,  // Ids start at 1, and a wiped node comes back under a new one.
@@ -100,7 +101,7 @@ struct world {
     struct world_clients *clients;
     struct sim_counters counters;
     char violation[400];
-    bool is_verbose;
+    bool is_verbose, is_garbled;
     bool is_calm;  // Faults and new messages have ended.
 
     // Drawn for each seed.

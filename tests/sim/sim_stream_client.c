@@ -166,6 +166,9 @@ static void run_publisher(struct books *b, struct publisher *p)
 
 static void check_message(struct sim_reader *r, uint64_t offset, struct message m)
 {
+    if (r->worker->node->world->is_garbled) {
+        return;
+    }
     struct books *b = r->books;
     while (b->history.len <= offset * sizeof(m)) {
         memset(buf_extend(&b->history, sizeof(m)), 0, sizeof(m));

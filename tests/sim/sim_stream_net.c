@@ -13,6 +13,16 @@ struct parcel {
     uint8_t bytes[];
 };
 
+// Changes one byte, mostly of the envelope, and mostly to a value that is nearly right.
+static void garble(struct world *w, struct parcel *p)
+{
+    const size_t within = world_chance(w, 4) ? p->len : p->envelope_len;
+    if (within > 0) {
+        uint8_t *byte = &p->bytes[rng_below(&w->rng, within)];
+        *byte = (uint8_t)(world_chance(w, 3) ? rng_below(&w->rng, 256) : *byte + rng_below(&w->rng, 7) - 3);
+    }
+}
+
 static void on_arrival(struct world *w, void *arg, uint64_t value, bool is_dropped)
 {
     (void)value;
@@ -22,6 +32,9 @@ static void on_arrival(struct world *w, void *arg, uint64_t value, bool is_dropp
     const bool is_current = !is_dropped && link->generation == p->generation;
     // What a node had sent before it crashed may still arrive.
     if (is_current && to->is_up && to->incarnation == p->incarnation && !w->is_cut[p->from][p->to]) {
+        if (w->is_garbled && !w->is_calm && world_chance(w, 20)) {
+            garble(w, p);
+        }
         struct world_worker *worker = &to->workers[p->worker % to->workers_count];
         const struct frame f = {.type = p->type,
                                 .worker = p->worker,

@@ -221,8 +221,8 @@ static void run(struct world *w)
     }
 }
 
-bool sim_stream_run(uint64_t seed, bool is_verbose, struct sim_counters *total, uint64_t *trace,
-                    char *violation, size_t violation_size)
+bool sim_stream_run(uint64_t seed, bool is_garbled, bool is_verbose, struct sim_counters *total,
+                    uint64_t *trace, char *violation, size_t violation_size)
 {
     struct world *w = mem_zalloc(sizeof(*w));
     rng_seed(&w->rng, seed);
@@ -230,8 +230,9 @@ bool sim_stream_run(uint64_t seed, bool is_verbose, struct sim_counters *total, 
     w->now = SIM_S;
     w->next_id = WORLD_FIRST_ID;
     w->is_verbose = is_verbose;
+    w->is_garbled = is_garbled;
     run(w);
-    const bool is_ok = w->violation[0] == '\0';
+    const bool is_ok = is_garbled || w->violation[0] == '\0';
     snprintf(violation, violation_size, "%s", w->violation);
     *trace = w->trace;
     const struct sim_counters counters = w->counters;

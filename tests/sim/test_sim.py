@@ -27,6 +27,10 @@ def test_a_seed_repeats_its_run(seed):
     assert first["trace"] == second["trace"] and first["events"] > 1000
 
 
+def test_no_node_ends_because_the_packets_of_streams_are_garbled():
+    assert simulate("--garbled", "--seeds", 100)["seeds"] == 100
+
+
 def test_another_seed_is_another_run():
     assert simulate("--seed", 3)["trace"] != simulate("--seed", 4)["trace"]
 

@@ -203,7 +203,7 @@ enum rc queue_message_decode(struct span payload, struct queue_message *out)
     out->was_delivered = annotations.len > 0 && message_was_delivered(annotations);
     out->delivery_count = annotations.len > 0 ? message_earlier_failures(annotations) : 0;
     out->body = reader_span(&r, e->body_len);
-    return keys.is_bad ? RC_MALFORMED : reader_end(&r);
+    return keys.is_bad || !queue_message_has_short_names(out) ? RC_MALFORMED : reader_end(&r);
 }
 
 enum rc queue_stored_message_decode(struct span payload, struct buf *keys, struct stored_message *out)

@@ -208,3 +208,9 @@ void queue_settings_release(struct queue_settings *s);
 // The counters that version 0.2 has, as snapshots and answers between nodes hold them. Both have the later ones elsewhere.
 void queue_counters_write(struct buf *to, const struct queue_counters *c);
 void queue_counters_read(struct reader *r, struct queue_counters *out);
+
+// Every protocol relies on this. Only a faulty peer sends a message for which it is false.
+static inline bool queue_message_has_short_names(const struct queue_message *m)
+{
+    return m->exchange.len <= UINT8_MAX && m->routing_key.len <= UINT8_MAX;
+}

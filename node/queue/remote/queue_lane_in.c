@@ -93,8 +93,10 @@ bool queue_lanes_on_run(struct carrier *c, struct assembly *run)
 void queue_lanes_frame(struct queue_lanes *l, struct queue_service *q, uint32_t from_node, const struct frame *f)
 {
     l->receiver = q;
+    l->sender = from_node;
     carrier_receive(&l->carrier, from_node, f);
     l->receiver = NULL;
+    l->sender = 0;
 }
 
 static bool is_for_client(const void *ctx, struct span bytes)

@@ -75,6 +75,11 @@ static void receive(struct queue_service *q, struct span items)
     struct queue_item item;
     while (queue_item_next(&r, &item) == RC_OK) {
         bool is_up = item.type <= QUEUE_ITEM_UP_LAST;
+        // The answer would go to the node and worker that the item names, which need not exist.
+        if (is_up && q->lanes.sender != 0 && item.session.node != q->lanes.sender) {
+            q->metrics.bad_items++;
+            continue;
+        }
         uint32_t worker = is_up ? q->config.worker_of(q->config.post_ctx, item.group)
                                 : queue_session_id_worker(item.session);
         if (worker != q->config.worker) {

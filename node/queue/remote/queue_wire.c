@@ -76,5 +76,5 @@ enum rc queue_delivery_next(struct reader *r, struct queue_delivery_wire *out, s
         .header = reader_span(r, out->header_len),
         .body = queue_item_span(r, out->body_len, lent),
     };
-    return r->is_bad ? RC_MALFORMED : RC_OK;
+    return r->is_bad || !queue_message_has_short_names(m) ? RC_MALFORMED : RC_OK;
 }

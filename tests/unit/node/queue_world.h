@@ -98,7 +98,7 @@ void host_watch(struct host *h, struct host_watcher *watcher)
 }
 bool host_node_is_alive(const struct host *h, uint32_t node)
 {
-    return !h->w->is_down[node];
+    return node <= NODES && !h->w->is_down[node];
 }
 uint64_t host_now(const struct host *h)
 {
@@ -303,7 +303,7 @@ static enum rc wire_send(struct net *n, uint32_t node, enum net_lane lane, enum 
     struct host *h = container_of(n, struct host, net);
     ck_assert_int_eq(lane, LANE_SESSION);
     ck_assert_uint_ne(node, h->node);
-    if (h->w->is_down[node] || h->w->is_down[h->node]) {
+    if (node == 0 || node > NODES || h->w->is_down[node] || h->w->is_down[h->node]) {
         return RC_NOT_CONNECTED;
     }
     if (h->w->lane_full_rounds > 0) {
@@ -322,7 +322,7 @@ static size_t wire_queued(struct net *n, uint32_t node, enum net_lane lane)
 static bool wire_is_connected(struct net *n, uint32_t node, enum net_lane lane)
 {
     struct host *h = container_of(n, struct host, net);
-    return !h->w->is_down[node];
+    return node > 0 && node <= NODES && !h->w->is_down[node];
 }
 static void frame_arrive(struct world *w, uint32_t from, uint32_t to, struct wire_frame *f)
 {

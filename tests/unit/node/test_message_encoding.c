@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: node/message proto/mqtt proto/amqp09 proto/amqp10 node/base
 // Tagged headers: their layout, what the broker reads and changes in them, and conversion.
-#include "node/message/message.h"
+#include "node/message/message_amqp10.h"
+#include "node/message/mqtt_message.h"
 #include "proto/amqp09/table.h"
 #include "proto/amqp10/sections.h"
 #include "tests/unit/suite.h"
@@ -177,6 +178,53 @@ START_TEST(an_original_has_the_documented_layout_and_no_second_copy_of_the_same_
 }
 END_TEST
 
+static void use_in_every_way(struct span bytes)
+{
+    const struct span key = span_str("k");
+    const struct convert_message m = {key, key, bytes, .body = span_of(ENCODED, sizeof(ENCODED))};
+    struct buf out = {0}, scratch = {0};
+    struct mqtt_message_buffers mqtt_buffers = {0};
+    struct mqtt_message mqtt;
+    struct amqp10_sections sections;
+    message_put_amqp10(&m, &(struct message_attempt){0}, &buffers, &scratch, &out);
+    ck_assert_int_eq(amqp10_sections_read(buf_span(&out), &sections), RC_OK);
+    ck_assert(mqtt_message_of(&m, &mqtt_buffers, &mqtt));
+    message_with_counts(bytes, 1, 1, &out, &scratch);
+    message_record_death(
+        &(struct stored_message){.routing_keys = &key, .routing_keys_count = 1, .header = bytes},
+        &(struct message_death){.queue = key}, &out, &scratch);
+    convert_buffers_deinit(&mqtt_buffers.converted);
+    buf_deinit(&mqtt_buffers.properties);
+    buf_deinit(&out);
+    buf_deinit(&scratch);
+}
+
+// Headers are checked when they are published, but another node may send any bytes as one.
+START_TEST(a_damaged_header_from_a_peer_is_still_delivered)
+{
+    static const uint8_t tags[] = {MESSAGE_AMQP09, MESSAGE_AMQP10, MESSAGE_MQTT};
+    struct buf table = {0};
+    table_put_text(&table, "x-name", "value");
+    table_put_i64(&table, "number", 1);
+    if (tags[_i] != MESSAGE_AMQP09) {
+        message_header_begin(&header, tags[_i], span_str("own"));
+    }
+    message_properties_put(&header,
+                           &(struct content_properties){.flags = PROPERTY_HEADERS | PROPERTY_MESSAGE_ID,
+                                                        .headers = buf_span(&table),
+                                                        .message_id = span_str("m")});
+    for (size_t at = 0; at < header.len; at++) {
+        use_in_every_way(span_of(header.ptr, at));
+        for (int bit = 0; bit < 8; bit++) {
+            header.ptr[at] ^= (uint8_t)(1 << bit);
+            use_in_every_way(buf_span(&header));
+            header.ptr[at] ^= (uint8_t)(1 << bit);
+        }
+    }
+    buf_deinit(&table);
+}
+END_TEST
+
 int main(void)
 {
     TCase *c = tcase_create("all");
@@ -188,5 +236,6 @@ int main(void)
     tcase_add_test(c, a_message_from_a_stream_gets_its_properties_from_its_body);
     tcase_add_loop_test(c, a_stream_keeps_what_only_amqp_1_0_can_hold, 0, 2);
     tcase_add_test(c, an_original_has_the_documented_layout_and_no_second_copy_of_the_same_body);
+    tcase_add_loop_test(c, a_damaged_header_from_a_peer_is_still_delivered, 0, 3);
     return suite_run("message_encoding", c);
 }

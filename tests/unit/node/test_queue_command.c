@@ -162,6 +162,20 @@ START_TEST(a_message_comes_out_as_it_went_in)
 }
 END_TEST
 
+START_TEST(a_message_whose_key_no_protocol_could_carry_is_not_delivered)
+{
+    static const uint8_t letters[UINT8_MAX + 1] = {0};
+    const struct span key = span_of(letters, UINT8_MAX + (size_t)_i);
+    const struct queue_publish p = {.routing_keys = &key, .routing_keys_count = 1, .expiry_ms = -1};
+    const size_t size = queue_enqueue_size(&p);
+    struct buf payload = {0};
+    queue_enqueue_write(buf_extend(&payload, size), size, (struct queue_session_id){0}, 1, 0, &p);
+    struct queue_message m;
+    ck_assert_int_eq(queue_message_decode(buf_span(&payload), &m), _i == 0 ? RC_OK : RC_MALFORMED);
+    buf_deinit(&payload);
+}
+END_TEST
+
 START_TEST(no_prefix_of_a_command_is_a_command)
 {
     struct buf b = {0};
@@ -282,6 +296,7 @@ int main(void)
     tcase_add_test(t, an_enqueue_written_in_front_of_its_body_is_the_one_that_is_copied);
     tcase_add_test(t, a_message_comes_out_as_it_went_in);
     tcase_add_test(t, no_prefix_of_a_command_is_a_command);
+    tcase_add_loop_test(t, a_message_whose_key_no_protocol_could_carry_is_not_delivered, 0, 2);
     tcase_add_test(t, no_flipped_bit_breaks_the_state_and_two_machines_agree);
     tcase_add_test(t, what_does_not_decode_is_ignored_and_counted);
     tcase_add_test(t, items_and_deliveries_survive_every_prefix_and_flip);
