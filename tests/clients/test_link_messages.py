@@ -324,6 +324,20 @@ def test_a_filter_with_a_dot_gets_messages_from_a_federated_exchange(here, there
         assert [(m.topic, m.payload) for m in got] == [("end", b"forged"), ("spBv1.0/plant/1", b"m")]
 
 
+# ---- removing a link ----
+
+
+@pytest.mark.parametrize("mode, left", [("default", 0), ("never", 1)])
+def test_a_link_cleans_up_in_a_local_upstream(here, there, mode, left):
+    there.exchange("x")
+    there.upstream("u", here.local, resource_cleanup_mode=mode)
+    there.policy("^x$")
+    there.await_links(1)
+    there.delete("policies", there.vhost, "federate")
+    wait_until(lambda: (len(here.names("queues")), len(here.names("exchanges"))) == (left, 2 * left),
+               "the link to be retired", details=lambda: here.names("exchanges"))
+
+
 # ---- reconnecting ----
 
 

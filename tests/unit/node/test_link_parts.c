@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: node/link node/base
-// The URIs of links, and the sets and windows of message numbers.
+// The URIs of links, the sets and windows of message numbers, and the wait during a blockage.
 #include "node/base/env.h"
+#include "node/base/units.h"
+#include "node/link/blockage.h"
 #include "node/link/numbers.h"
 #include "node/link/uri.h"
 #include <check.h>
@@ -127,6 +129,25 @@ START_TEST(a_window_that_slides_does_not_grow)
 }
 END_TEST
 
+START_TEST(only_an_unbroken_blockage_has_the_source_read_on)
+{
+    const uint64_t pause_ns = BLOCKAGE_PAUSE_MS * NS_PER_MS;
+    struct blockage b = {0};
+    blockage_update(&b, true, 0);
+    blockage_update(&b, false, pause_ns - 1);
+    ck_assert_uint_eq(blockage_next(&b), UINT64_MAX);
+    blockage_update(&b, true, pause_ns);
+    blockage_update(&b, true, 2 * pause_ns - 1);
+    ck_assert_int_eq(b.state, BLOCKAGE_PAUSED);
+    ck_assert_uint_eq(blockage_next(&b), 2 * pause_ns);
+    blockage_update(&b, true, 2 * pause_ns);
+    blockage_update(&b, false, 3 * pause_ns);
+    ck_assert_int_eq(b.state, BLOCKAGE_IGNORING);  // The deliveries have not been requeued yet.
+    blockage_end(&b);
+    ck_assert_int_eq(b.state, BLOCKAGE_NONE);
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("link parts");
@@ -136,6 +157,7 @@ int main(void)
     tcase_add_loop_test(t, a_wrong_uri_is_refused_without_being_quoted, 0, sizeof(WRONG) / sizeof(WRONG[0]));
     tcase_add_loop_test(t, a_set_gives_each_member_once_in_any_order, 0, 5);
     tcase_add_test(t, a_window_that_slides_does_not_grow);
+    tcase_add_test(t, only_an_unbroken_blockage_has_the_source_read_on);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_ENV);
