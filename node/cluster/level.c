@@ -2,7 +2,8 @@
 // The cluster's level (base/level.h) is raised, and this node follows it.
 //
 // The leader of the metadata group proposes its program's level once every member is there and says in its hello that it
-// knows it, unless an operator holds the level (broker/level_hold.h). Until then all work by the old rules, and any node may go back to the old program. A node that has seen the
+// knows it, unless an operator holds the level (broker/level_hold.h).
+// Until then all work by the old rules, and any node may go back to the old program. A node that has seen the
 // command keeps older programs out: of the cluster by its hello, which offers no protocol below the level, and of its data
 // directory by the identity file, whose version the level is.
 #include "node/base/log.h"
