@@ -4,7 +4,7 @@ import pytest
 import sandbox
 from warren import Cluster
 
-pytest_plugins = ["programs", "schedule", "sizes", "tally"]
+pytest_plugins = ["schedule", "programs", "sizes", "tally"]
 
 
 @pytest.fixture(scope="module")

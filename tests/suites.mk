@@ -14,6 +14,8 @@ links_of = $(foreach d,$(call with_world,$(shell sed -n 's|^// links: *||p' $(1)
 .SECONDEXPANSION:
 .PRECIOUS: $(B)/obj/%.o
 $(B)/obj/tests/unit/%.o: WARN += -Wno-unused-parameter
+# The tests' own code is slow to optimise and gains nothing by it. What they test is compiled as it is shipped.
+$(B)/obj/tests/unit/%.o: CFLAGS_ALL += $(if $(filter -O2,$(OPT)),-Og)
 $(B)/tests/unit/%: $(B)/obj/tests/unit/%.o $$(call links_of,tests/unit/$$*.c) | $(PB_H)
 	@mkdir -p $(@D)
 	$(CC) $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(filter %.a,$^) -Wl,--end-group $(LIBS_ALL) $(CHECK_LIBS)
@@ -24,7 +26,7 @@ unit-programs: $(UNIT_BIN)
 TEST_JOBS ?= $(shell echo $$(($$(nproc) + 3)))
 SUBMAKE = $(MAKE) --no-print-directory -s -j$$(nproc) B=$(B) SAN=$(SAN) OPT="$(OPT)"
 PYTEST = WARREN_BUILD=$(abspath $(B)) /usr/bin/python3 -m pytest -q --dist loadgroup $(PYTEST_FLAGS)
-.PHONY: check test-long asan-unit releases
+.PHONY: check test-slow test-long asan-unit previous-release releases
 
 unit: test-deps
 	@$(SUBMAKE) programs unit-programs
@@ -35,15 +37,24 @@ check: lint
 	@$(SUBMAKE) programs unit-programs
 	@$(PYTEST) -n $(TEST_JOBS) tests/tidy tests/unit
 
-# Every feature. Ends with `N passed, N failed, N skipped`.
-test sanitized: test-deps releases
-	@$(SUBMAKE) programs unit-programs test-programs fuzz-programs
-	@$(PYTEST) -n $(TEST_JOBS)
+# Every feature. Ends with `N passed, N failed, N skipped`. pytest.ini explains the marks.
+ALL_PROGRAMS := programs unit-programs test-programs fuzz-programs
+test: test-deps
+	@$(SUBMAKE) previous-release $(ALL_PROGRAMS)
+	@$(PYTEST) -n $(TEST_JOBS) -m "(not long or smoke) and not alone"
 
-# Scale, soak and long chaos, one at a time.
-test-long: test-deps releases
-	@$(SUBMAKE) programs unit-programs test-programs
-	@$(PYTEST) -m long
+# The rest: first the tests that can share the machine, then scale, soak and long chaos, one at a time.
+RUN_SLOW = $(PYTEST) -n $(TEST_JOBS) -m "long and not alone"
+test-slow: test-deps
+	@$(SUBMAKE) releases programs test-programs
+	@$(RUN_SLOW)
+test-long: test-deps
+	@$(SUBMAKE) releases programs unit-programs test-programs
+	@$(RUN_SLOW); status=$$?; $(PYTEST) -m alone && exit $$status
+
+sanitized: test-deps
+	@$(SUBMAKE) releases $(ALL_PROGRAMS)
+	@$(PYTEST) -n $(TEST_JOBS)
 
 ASAN = B=build/asan SAN=address,undefined OPT="-O1 -g"
 asan:
@@ -54,12 +65,14 @@ tsan:
 	@$(MAKE) --no-print-directory B=build/tsan SAN=thread OPT="-O1 -g" sanitized
 
 # The upgrade tests start from the programs of each release, compiled from the repository's history.
-RELEASES := 1a3e3d4 98634b1 d8922e82
+PREVIOUS_RELEASE := d8922e82
+RELEASES := 1a3e3d4 98634b1 $(PREVIOUS_RELEASE)
+previous-release: build/releases/$(PREVIOUS_RELEASE)/build/warren
 releases: $(RELEASES:%=build/releases/%/build/warren)
 build/releases/%/build/warren: | deps
 	@echo "building release $* for the upgrade tests"
 	@mkdir -p build/releases/$* && git archive -o build/releases/$*.tar $* && tar -xf build/releases/$*.tar -C build/releases/$*
-	@$(MAKE) --no-print-directory -s -j$$(nproc) -C build/releases/$* B=build SAN= OPT=-O1 WARN=-w programs
+	@$(MAKE) --no-print-directory -s $(PARALLEL) -C build/releases/$* B=build SAN= OPT=-O0 WARN=-w build/warrenctl build/warren
 
 # House rules that need no compiler: includes, the injected world, licences, READMEs.
 tidy:

@@ -111,8 +111,8 @@ bench-programs: $(BENCHES:%=$(B)/tests/bench/%)
 # The fault tests again, one at a time, with their times held against the targets. It needs a quiet machine.
 .PHONY: bench-faults
 bench-faults: test-deps
-	@$(SUBMAKE) programs test-programs
-	@WARREN_BENCH=1 $(PYTEST) -rP $$(grep -lE 'report_time|IS_BENCH' tests/*/test_*.py)
+	@$(SUBMAKE) releases programs test-programs
+	@WARREN_BENCH=1 $(PYTEST) -rP $$(grep -lE 'report_time|IS_BENCH|^from turns' tests/*/test_*.py)
 # Parts by themselves, then a local cluster under load. Figures drift on a shared machine.
 bench: all
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) bench-programs test-programs

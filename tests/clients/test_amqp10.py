@@ -549,6 +549,7 @@ def test_proton_loses_nothing_when_the_leader_is_killed(own_cluster, kind):
     assert traffic.accepted == 1500 and traffic.received == set(range(1500))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind, scheme", [("quorum", "amqp"), ("stream", "ws")])
 def test_rhea_loses_nothing_when_the_leader_is_killed(kind, scheme):
     with Cluster(3, env={"WARREN_PROTOCOLS": "web_amqp"}) as cluster:
@@ -679,6 +680,7 @@ def test_tls_behind_a_proxy(box, tmp_path):
             assert rows.split() == ["192.0.2.1", "true"]
 
 
+@pytest.mark.long
 def test_clients_are_refused_until_every_node_is_upgraded():
     with Cluster(2, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:
         mixed.do("stop", "n1")

@@ -3,6 +3,8 @@ import io
 import json
 from pathlib import Path
 
+import pytest
+
 import amqp10
 from amqp10_client import Client, Management, condition, split
 from browser import Browser
@@ -37,6 +39,7 @@ class Carried(io.RawIOBase):
         self.link.socket.close()
 
 
+@pytest.mark.long
 def test_rhea_works_in_a_browser(tmp_path):
     script = """
         const [url, done] = arguments, rhea = require("rhea");

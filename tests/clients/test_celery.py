@@ -83,6 +83,7 @@ def test_tasks_events_and_remote_control(tmp_path, default_queue_type, global_qo
         assert process.wait(60) == 0
 
 
+@pytest.mark.long
 def test_the_worker_carries_on_when_its_node_is_killed(tmp_path):
     with (
         Cluster(3) as cluster,

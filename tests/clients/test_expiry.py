@@ -152,7 +152,7 @@ def test_a_message_rejected_just_before_its_exclusive_queue_goes_is_dead_lettere
     wait_for_ready(channel, "last-words", 10)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 def test_a_million_messages_with_a_ttl_take_at_most_64_mb():
     with Cluster(1) as node, node.connect("n1", heartbeat=0) as connection:
         declare(connection.channel(), "big", "classic", message_ttl=3600_000)

@@ -166,6 +166,7 @@ def test_rpc(cluster, is_direct):
         assert [client.result(client.send(n)) for n in range(20)] == list(range(0, 40, 2))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_direct", [False, True])
 def test_rpc_while_the_node_of_a_server_and_of_the_queue_is_killed(is_direct):
     with (

@@ -4,6 +4,7 @@ import json, os, time
 from concurrent.futures import ThreadPoolExecutor
 
 import pika
+import pytest
 
 from waiting import wait_until
 from warren import QUORUM, report_time
@@ -124,6 +125,7 @@ def test_grow_to_count_adds_the_missing_members(cluster):
     assert members == [[f"n{i}@localhost" for i in (1, 2, 3)]] * 2, f"{members}"
 
 
+@pytest.mark.long
 def test_a_queue_without_a_leader_is_reported_and_its_verbs_time_out(cluster):
     """Nothing to report while all are up; then one queue without a majority, which cannot take a member either."""
     v = Verbs(cluster)

@@ -749,7 +749,7 @@ def test_a_message_above_the_size_limit_stays_at_the_source(near, far, protocol)
     far.await_ready("in", 3)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.parametrize("kind", ["quorum", "stream"])
 def test_a_remote_source_is_read_on_during_a_long_alarm_and_loses_nothing(near, far, kind):
     far.queue("in", kind=kind, **({"delivery_limit": 0} if kind == "quorum" else {}))
@@ -772,7 +772,7 @@ def test_a_remote_source_is_read_on_during_a_long_alarm_and_loses_nothing(near, 
     assert [body.strip() for body in near.bodies("out", b"300".ljust(100000))] == numbered(301)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 def test_a_remote_source_is_read_on_while_the_destination_hangs(near, far):
     near.queue("in", kind="quorum", delivery_limit=0)
     sides = near.side("src", "amqp091", "in") | far.side("dest", "amqp091", "out")
@@ -793,7 +793,7 @@ def test_a_remote_source_is_read_on_while_the_destination_hangs(near, far):
     assert [body.strip() for body in far.bodies("out", b"300".ljust(100000))] == numbered(301)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 def test_amqp10_moves_more_than_65535_messages(near, far):
     far.queue("in", kind="classic")
     far.queue("out", kind="classic")

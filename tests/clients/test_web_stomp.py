@@ -25,6 +25,7 @@ def port(node):
     return node.port("n1", "web_stomp")
 
 
+@pytest.mark.long
 def test_stompjs_works_in_a_browser(node, port, tmp_path):
     script = """
         const [url, done] = arguments, got = [];

@@ -59,6 +59,7 @@ def test_a_staged_install_keeps_the_configuration_and_can_be_undone(tmp_path):
     assert (tmp_path / "etc/warren/warren.conf").read_text() == "heartbeat = 1\n"
 
 
+@pytest.mark.long
 def test_the_package_names_its_libraries_and_holds_the_service():
     make_built("deb")
     version = run(os.path.join(build, "warren"), "--version").split()[1]

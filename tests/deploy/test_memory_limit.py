@@ -26,7 +26,7 @@ def memory_of(node):
         return sum(int(line.split()[1]) * 1024 for line in f if line.startswith(("RssAnon:", "RssShmem:")))
 
 
-@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(3600)
 def test_a_node_with_256_mib_drains_2_gb_beside_500_connections(box, tmp_path):
     samples, done = [], threading.Event()

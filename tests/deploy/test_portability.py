@@ -11,7 +11,7 @@ from commands import make_variable, run
 from lone_node import Node
 from warren import QUORUM, build, top
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.alone, pytest.mark.timeout(7200)]
 JOBS = f"-j{os.cpu_count()}"
 ARM64 = Path(build, "arm64")
 SYSROOT = ARM64 / "sysroot"

@@ -11,7 +11,7 @@ from sizes import size
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, check_deliveries, compile_injector, top
 
-pytestmark = pytest.mark.has_long_form
+pytestmark = [pytest.mark.long, pytest.mark.has_long_form]
 RUNS = size("RUNS", 3, long=20)
 PAUSE_S = size("PAUSE_S", 5.0, long=30)
 NODES = ("n1", "n2", "n3")
@@ -52,6 +52,7 @@ def on_power(tmp_path_factory):
         yield c
 
 
+@pytest.mark.smoke
 def test_all_nodes_killed_at_once_under_load_lose_nothing_confirmed(cluster):
     p = load(cluster, "all-killed")
     pids = [cluster.pid(n) for n in NODES]

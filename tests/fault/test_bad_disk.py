@@ -1,9 +1,13 @@
 """A node whose disk failed in an earlier process (store.failed), and one whose disk stalls while it leads (decision 7)."""
 import os, time
 
+import pytest
+
 from injection import needs_strace, slow_syncs
 from waiting import wait_until
 from warren import Publisher, assert_no_confirm, publish_one
+
+pytestmark = pytest.mark.long
 
 
 def mark(c, node):
@@ -52,6 +56,7 @@ def test_it_is_not_replaced_a_second_time_at_once(cluster):
     cluster.ctl("n3", "-q", "await_online_nodes", "3")
 
 
+@pytest.mark.smoke
 @needs_strace
 def test_a_leader_whose_disk_stalls_hands_over(cluster):
     cluster.declare("n1", "stall")

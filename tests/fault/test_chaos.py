@@ -3,7 +3,7 @@ one or several at a time, while clients on every node publish and consume and ke
 links and MQTT clients run beside them, with books of their own (tests/lib/chaos_flows.py). After each healing
 every queue must become usable on every node. `make bench-faults` allows it 5 s, to which the time is added in which the machine's own disk stood still.
 
-CHAOS_S=n seconds of faults (60; the full form is 1800, `make chaos`), CHAOS_SEED=n runs the same schedule again,
+CHAOS_S=n seconds of faults (10; the full form is 1800, `make chaos`), CHAOS_SEED=n runs the same schedule again,
 CHAOS_FAULTS=kind,kind… only these, CHAOS_SKIP=kind,kind… all but these, CHAOS_KEEP=1 keeps the nodes' logs. The events stand in BUILD/chaos-SEED.log.
 """
 import os, random, shutil, statistics, subprocess, time
@@ -16,9 +16,9 @@ from sizes import size
 from waiting import wait_until
 from warren import IS_BENCH, QUORUM, build, report_time
 
-CHAOS_S = size("CHAOS_S", 60.0, long=1800)
+CHAOS_S = size("CHAOS_S", 10.0, long=1800)
 USABLE_S = 5.0
-pytestmark = [pytest.mark.has_long_form, pytest.mark.timeout(CHAOS_S + 900)]
+pytestmark = [pytest.mark.has_long_form, *([pytest.mark.timeout(CHAOS_S + 900)] if CHAOS_S > 10 else [])]
 
 # name:rate per publisher (one on each node):largest body:of 1,000 some large:prefetch:hold
 QUEUES = ["many:300:3000:0:200:0", "large:30:1500:10:50:0", "small:100:200:0:300:0", "late:40:3000:0:100:60", "few:5:500:0:10:0", "hoard:60:3000:0:500:0"]

@@ -12,6 +12,7 @@ from reshaping import forget
 from waiting import wait_until
 from warren import Cluster, build, compile_injector, release_build, top
 
+pytestmark = pytest.mark.long
 CLASSIC = {"x-queue-type": "classic"}
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 TRANSIENT = pika.BasicProperties(delivery_mode=1)
@@ -54,6 +55,7 @@ def start(cluster, node):
     cluster.do("await", node)
 
 
+@pytest.mark.smoke
 def test_clients_get_rabbitmqs_answers_while_the_node_is_down(cluster):
     cluster.declare("n3", "away", CLASSIC)
     with cluster.connect("n1") as connection:
@@ -177,6 +179,7 @@ def test_a_wiped_node_gets_its_queues_back_empty_and_a_forgotten_one_takes_them_
         wait_until(lambda: not queue_names(cluster, "n2"))
 
 
+@pytest.mark.smoke
 @pytest.mark.skipif("WARREN_SANITIZED" in os.environ, reason="a preloaded library and a sanitizer do not mix")
 def test_no_confirmed_message_is_lost_in_a_power_cut(tmp_path):
     shim = compile_injector("powercut", tmp_path)
@@ -251,7 +254,7 @@ def test_classic_queues_wait_for_the_last_node_of_an_upgrade():
         wait_until(is_declared, step_s=0.1)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 def test_a_silent_node_counts_as_down_and_its_queue_works_again_afterwards(cluster):
     cluster.declare("n3", "silent", CLASSIC)
     with cluster.connect("n1") as connection:

@@ -1,9 +1,12 @@
 """Damaged files: metadata (CR-05) and log. A damaged node never deletes, never guesses, never votes on what it lost."""
 import glob, json, os, random, time
 
+import pytest
+
 from waiting import wait_until
 from warren import Consumer, Publisher, check_deliveries, log_phrase
 
+pytestmark = pytest.mark.long
 DROPPED_GROUP = "was deleted, or left this node, while it was away"
 rng = random.Random(5)
 
@@ -233,6 +236,7 @@ def test_a_replica_of_which_the_log_holds_nothing_is_not_a_new_one(own_cluster):
     q.stop(); consumer.stop()
 
 
+@pytest.mark.smoke
 def test_a_damaged_replica_of_a_deleted_queue_spares_the_next_of_its_name(own_cluster):
     """A queue is deleted and declared anew while a node is away whose replica of the old one is damaged: the new one stays."""
     own_cluster.declare("n1", "again")

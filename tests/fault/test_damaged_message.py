@@ -9,6 +9,7 @@ from stream_files import content_of
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher
 
+pytestmark = pytest.mark.long
 COUNT, DAMAGED = 3000, 1000
 SMALL_FILES = "warren.wal_file_bytes = 1MiB\nwarren.memtable_bytes = 4MiB\n"
 CLASSIC, QUORUM = {"x-queue-type": "classic"}, {"x-queue-type": "quorum"}
@@ -76,6 +77,7 @@ def test_a_bit_flips_in_the_write_ahead_log_of_a_stopped_node(arguments):
         wait_until(lambda: dropped(cluster) == (0, 1), "the count after a restart")
 
 
+@pytest.mark.smoke
 def test_a_damaged_message_is_moved_from_the_log_to_a_segment():
     with Cluster(1, SMALL_FILES) as cluster:
         fill(cluster, "q", CLASSIC, DAMAGED + 100)
@@ -107,6 +109,7 @@ def test_a_block_of_a_segment_is_zeroed(reader, tmp_path):
         wait_until(lambda: dropped(cluster) == (0, 3), "the loss to be counted")
 
 
+@pytest.mark.smoke
 def test_a_replicated_queue_loses_nothing():
     with Cluster(3) as cluster:
         fill(cluster, "q", QUORUM)

@@ -11,6 +11,7 @@ from dead_letters import (AT_LEAST_ONCE, counters, declare, declare_with_target,
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, build, compile_injector, release_build
 
+pytestmark = pytest.mark.long
 YEAR_MS = 365 * 24 * 3600 * 1000
 
 
@@ -28,7 +29,7 @@ def wait_for_confirms(publisher, more):
 
 @pytest.mark.parametrize(
     ("target_kind", "rounds"),
-    [("quorum", 1), ("classic", 1), pytest.param("quorum", 15, marks=pytest.mark.long)],
+    [("quorum", 1), ("classic", 1), pytest.param("quorum", 15, marks=pytest.mark.alone)],
 )
 def test_no_confirmed_message_is_lost_between_a_queue_and_its_target(cluster, target_kind, rounds):
     """The source is led by n1 and the target by n2. Each is killed while messages flow."""
@@ -140,6 +141,7 @@ def fail_once(cluster, node, name):
         assert channel.basic_get(name)[0]
 
 
+@pytest.mark.smoke
 def test_a_classic_queue_still_counts_a_lost_letter_after_a_restart():
     """The count follows when the letter has left, so the queue is empty by then."""
     with Cluster(1) as cluster:

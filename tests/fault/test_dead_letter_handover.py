@@ -23,6 +23,7 @@ from dead_letters import (
 from waiting import wait_until
 from warren import Cluster, build, release_build
 
+pytestmark = pytest.mark.long
 TTL_S = 2
 BACKLOG = 40_000
 STRATEGIES = {"at-most-once": {}, "at-least-once": AT_LEAST_ONCE}
@@ -105,6 +106,7 @@ def test_letters_wait_for_a_target_whose_node_starts_later(cluster):
     expect(cluster, "n2", "late", 10)
 
 
+@pytest.mark.smoke
 def test_a_target_that_is_down_holds_up_no_other_and_gets_the_letters_of_a_deleted_source(cluster):
     declare_on(cluster, "n2", "up", "classic")
     declare_on(cluster, "n3", "down", "classic")

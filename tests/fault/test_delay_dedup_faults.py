@@ -11,6 +11,7 @@ from dead_letters import declare, publish, ready, take_all, wait_for_ready
 from waiting import wait_until
 from warren import Consumer, Session
 
+pytestmark = pytest.mark.long
 NODES = ["n1", "n2", "n3"]
 HOUR_MS = 3600 * 1000
 
@@ -82,7 +83,7 @@ def consume_all(consumer, count):
 
 
 @pytest.mark.parametrize(
-    ("count", "longest_ms"), [(5000, 2000), pytest.param(200_000, 20_000, marks=pytest.mark.long)]
+    ("count", "longest_ms"), [(5000, 2000), pytest.param(200_000, 20_000, marks=pytest.mark.alone)]
 )
 def test_delayed_messages_all_arrive_and_none_early_when_the_leader_dies(cluster, count, longest_ms):
     name, draw, due = f"delayed-{count}", random.Random(count), []
@@ -113,7 +114,7 @@ def test_delayed_messages_all_arrive_and_none_early_when_the_leader_dies(cluster
     assert len(consumer.got) == count
 
 
-@pytest.mark.parametrize("kills", [2, pytest.param(20, marks=pytest.mark.long)])
+@pytest.mark.parametrize("kills", [2, pytest.param(20, marks=pytest.mark.alone)])
 def test_a_publisher_that_resends_through_leader_kills_leaves_each_message_once(cluster, kills):
     """The publisher is connected to the leader's node, so each kill leaves it in doubt."""
     name, again, count, is_ending = f"resent-{kills}", [], 0, False
@@ -150,6 +151,7 @@ def test_a_publisher_that_resends_through_leader_kills_leaves_each_message_once(
     assert [number for _, number, _ in consumer.got] == list(range(count))
 
 
+@pytest.mark.smoke
 def test_a_classic_queue_keeps_its_persistent_pending_messages_and_ids_through_a_crash(cluster):
     with cluster.connect("n1") as connection:
         channel = connection.channel()

@@ -7,6 +7,7 @@ import pytest
 from waiting import LIMIT_S, wait_until
 from warren import Cluster, Consumer, Publisher, build, check_deliveries, own_listeners, report_time
 
+pytestmark = pytest.mark.long
 SMALL_MB = 96
 ROUNDS = int(os.environ.get("ROUNDS", "1"))  # Of the restarts.
 RESERVES = ["wal/reserve", "wal/reserve-last", "wal/free-*"]
@@ -218,6 +219,7 @@ def with_limit():
         yield c
 
 
+@pytest.mark.smoke
 def test_free_room_is_what_is_available_to_the_node(box):
     """AL-10: what a node reports is what is available to it, whatever the blocks, what is kept for root, bind mounts and names."""
     top_dir = f"{box.directory}/measured"
@@ -283,6 +285,7 @@ def test_a_new_node_on_a_full_disk_waits_for_room_and_can_be_stopped(box):
         for path in (image, conf, log): os.path.exists(path) and os.remove(path)
 
 
+@pytest.mark.smoke
 def test_a_single_node_on_a_full_disk_delivers_and_settles(small_single):
     """A single node on a disk without a byte left and nothing in reserve: what it has is read and settled, in the file that the log has."""
     small_single.declare("n1", "alone")

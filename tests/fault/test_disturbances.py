@@ -13,7 +13,7 @@ from sizes import size
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, assert_no_confirm, check_deliveries, compile_injector, publish_one, report_time
 
-pytestmark = pytest.mark.has_long_form
+pytestmark = [pytest.mark.long, pytest.mark.has_long_form]
 MASS = size("MASS", 2000, long=20000)
 NODES = ("n1", "n2", "n3")
 

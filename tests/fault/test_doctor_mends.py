@@ -15,6 +15,7 @@ from faults import QUEUE_TYPES, faulty_cluster, seed_from
 from probe import CONFIRMED, publish_to_each
 from waiting import wait_until
 
+pytestmark = pytest.mark.long
 SEED = seed_from("WARREN_DOCTOR_SEED", 1)
 PROBE_S = 3
 CAUSES = {"stop": "node_down", "kill": "node_down", "pause": "node_down", "wipe": "node_down",
@@ -106,7 +107,7 @@ def test_doctors_commands_mend_the_cluster():
     run(SEED, ["stall", "fill", "low watermark"])
 
 
-@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("offset", [1, 2])
 def test_doctors_commands_mend_every_kind_of_fault(offset):

@@ -122,6 +122,7 @@ def test_every_publish_of_that_time_is_confirmed_and_there_in_order(cluster, pub
     assert not check_deliveries(k.got, publisher.confirmed, publisher.next)
 
 
+@pytest.mark.long
 def test_a_follower_that_is_being_filled_is_no_successor(own_cluster):
     """Publishing would stop until it had caught up, so the other follower gets the leads at once."""
     c = own_cluster

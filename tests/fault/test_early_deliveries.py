@@ -132,6 +132,7 @@ def test_a_transfer_of_the_lead_repeats_nothing(cluster):
     assert taken == [(number, False) for number in range(300)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("receive", [consume, get])
 def test_what_a_dead_leader_sent_early_comes_again_marked_and_uncounted(receive):
     with Cluster(3) as cluster:

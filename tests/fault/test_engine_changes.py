@@ -15,6 +15,7 @@ from pika.exceptions import ConnectionClosedByBroker
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, build, check_deliveries, release_build
 
+pytestmark = pytest.mark.long
 NODES = ["n1", "n2", "n3"]
 
 
@@ -97,6 +98,7 @@ def test_100000_messages_go_to_raft_survive_their_first_host_and_return_to_solo(
     assert not check_deliveries(consumer.got, range(backlog), backlog, name="b")
 
 
+@pytest.mark.smoke
 def test_transient_messages_survive_on_raft_and_end_with_their_node_on_solo_again(cluster):
     cluster.declare("n1", "transient", CLASSIC)
     with running(Consumer(cluster, "n1", "transient")) as consumer:  # These leave holes in the log in memory.
@@ -182,7 +184,7 @@ def test_no_dead_letter_is_lost_or_repeated_while_source_and_target_change(clust
         drained(cluster, "n1", "letters", publisher)
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 14))])
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.alone) for n in range(2, 14))])
 def test_a_node_is_killed_in_the_middle_of_each_change(cluster, seed):
     rng, queue = random.Random(seed), f"killed-{seed}"
     cluster.declare("n1", queue, CLASSIC)
@@ -223,7 +225,7 @@ def test_a_node_is_killed_in_the_middle_of_each_change(cluster, seed):
     assert [number for name, number, _ in consumer.got if name == "b"] == list(range(1, 3000))
 
 
-@pytest.mark.long
+@pytest.mark.alone
 def test_a_move_to_a_node_that_stops_answering_is_taken_back(cluster):
     cluster.declare("n1", "staying", CLASSIC)
     with running(Publisher(cluster, "n1", "staying", rate=100)) as publisher:

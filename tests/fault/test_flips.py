@@ -11,7 +11,7 @@ from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, check_deliveries, log_phrase
 
 DROPPED_GROUP = "was deleted, or left this node, while it was away"
-pytestmark = pytest.mark.has_long_form
+pytestmark = [pytest.mark.long, pytest.mark.has_long_form]
 SEED = int(os.environ.get("FLIPS_SEED", time.time_ns() % 1000000))
 ROUNDS = size("FLIPS_ROUNDS", 1, long=5)
 rng = random.Random(SEED)

@@ -11,6 +11,7 @@ from metrics import Scrape
 from raw_client import counts, one_write
 from waiting import wait_until
 
+pytestmark = pytest.mark.long
 TYPES = ["classic", "quorum", "stream"]
 CLASSIC = {"x-queue-type": "classic"}
 LEADER_CHANGE = re.compile(r"now leads queue|took over the lead|giving up the lead")
@@ -64,7 +65,7 @@ def test_a_flood_of_a_fanout_stays_within_the_watermark(queue_type):
     flood_three_nodes(queue_type, queues=150, publishers=24, count=50, size=1000, watermark_mb=100)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("queue_type", TYPES)
 def test_100_publishers_flood_a_fanout_of_5000_queues(queue_type):
@@ -103,6 +104,7 @@ def test_large_messages_are_copied_only_as_memory_allows(node, queues, publisher
     assert_all_in_order(take(node.port("n1"), names[-1], publishers), publishers, 1)
 
 
+@pytest.mark.smoke
 def test_a_commit_is_copied_only_as_memory_allows(node):
     names = declare_fanout([node.port("n1")], "wide", 200, CLASSIC)
     client = login(node.port("n1"))
@@ -116,6 +118,7 @@ def test_a_commit_is_copied_only_as_memory_allows(node):
     assert take(node.port("n1"), names[-1], len(bodies)) == bodies
 
 
+@pytest.mark.smoke
 @pytest.mark.skipif(IS_SANITIZED, reason="the limit follows the watermark, which is raised for sanitizers")
 def test_open_transactions_share_a_limit(node):
     client = login(node.port("n1"), channels=10)
@@ -132,6 +135,7 @@ def test_open_transactions_share_a_limit(node):
     assert counts(client, "q")[0] == 200
 
 
+@pytest.mark.smoke
 def test_the_use_of_each_share_is_exported(node):
     def transactions(name):
         return Scrape(node.port("n1", "prometheus")).total(f"warren_memory_share_{name}", kind="transactions")

@@ -7,6 +7,7 @@ import pytest
 from waiting import wait_until
 from warren import QUORUM, Cluster, Consumer, Publisher
 
+pytestmark = pytest.mark.long
 FIRST_NEW = 100000  # Number of the first message that is published afterwards.
 
 
@@ -195,6 +196,7 @@ def test_force_boot_is_refused_while_another_member_is_there(cluster):
     consumer.stop()
 
 
+@pytest.mark.smoke
 def test_a_survivor_forms_its_own_cluster_which_others_join_only_as_new_nodes(cluster):
     fill(cluster, "survivor"); cluster.declare("n1", "idle")
     await_level(cluster, "survivor")

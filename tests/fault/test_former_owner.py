@@ -18,6 +18,7 @@ from outside_broker import OutsideBroker
 from waiting import wait_until
 from warren import Cluster, build, release_build
 
+pytestmark = pytest.mark.long
 OLD = "d8922e82"
 UPSTREAMS = ["own", "0.3.0"] + ["outside"] * ("FEDERATION_PEER" in os.environ)
 METHODS = {"exchange.delete": (40, 20), "exchange.bind": (40, 30), "exchange.unbind": (40, 40),

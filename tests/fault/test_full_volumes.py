@@ -11,6 +11,7 @@ from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
 from warren import Cluster, Publisher
 
+pytestmark = pytest.mark.long
 BACKLOG_MIB = 24
 
 
@@ -68,6 +69,7 @@ def test_the_limit_applies_to_a_subdirectory_on_its_own_volume(subdirectory):
         wait_until(lambda: not has_alarm(cluster), "the end of the alarm")
 
 
+@pytest.mark.smoke
 def test_a_stream_that_finds_no_space_raises_the_alarm_without_a_limit():
     conf = SMALL_WAL + "disk_free_limit.absolute = 0\n"
     with Cluster(1, conf) as cluster, on_volumes(cluster, ["n1"], 16, "streams") as volumes:

@@ -6,6 +6,7 @@ import pytest
 from waiting import LIMIT_S, wait_until
 from warren import publish_one
 
+pytestmark = pytest.mark.long
 rng = random.Random(11)
 COUNT = int(os.environ.get("COUNT", "400"))
 

@@ -17,6 +17,7 @@ from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, check_deliveries, compile_injector, top
 
+pytestmark = pytest.mark.long
 QUIET_S = 0.5  # How long a test listens for an answer that must not come.
 
 
@@ -81,6 +82,7 @@ def test_a_transient_message_in_a_classic_queue_needs_no_disk_and_ends_with_a_re
     assert login(cluster).call(1, "basic.get", queue="transient").name == "basic.get-empty"
 
 
+@pytest.mark.smoke
 def test_confirmed_messages_and_declarations_survive_a_power_cut_on_all_nodes(tmp_path):
     shim = compile_injector("powercut", tmp_path)
     cluster = Cluster(3, SMALL_WAL, env={"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "")

@@ -6,6 +6,8 @@ from injection import injected, needs_strace, thread_named
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, check_deliveries
 
+pytestmark = pytest.mark.long
+
 
 def is_gone(pid):
     try:

@@ -12,6 +12,8 @@ from injection import needs_preload
 from waiting import LIMIT_S, wait_until
 from warren import CONNECTION_LIMITS, QUORUM, build, compile_injector, own_listeners, report_time
 
+pytestmark = pytest.mark.long
+
 
 class Node:
     """One node, started alone."""
@@ -433,6 +435,7 @@ def test_of_two_nodes_that_join_each_other_one_stays_with_its_data(new_node):
             n.wipe()
 
 
+@pytest.mark.smoke
 def test_a_node_without_a_secret_joins_nobody_and_lets_nobody_in(new_node):
     """The port between nodes is open to all hosts by default: without a secret nobody gets in, and nobody can be told to try."""
     a, b = nodes = [new_node("g"), new_node("h")]
@@ -449,6 +452,7 @@ def test_a_node_without_a_secret_joins_nobody_and_lets_nobody_in(new_node):
     assert p.returncode == 69 and a.members() == [a.name], "it lets nobody in"
 
 
+@pytest.mark.smoke
 def test_names_and_addresses_with_blanks_are_refused(new_node):
     """What would not be read back from the note is refused, so that the node starts again."""
     a = new_node("i")
@@ -458,6 +462,7 @@ def test_names_and_addresses_with_blanks_are_refused(new_node):
         assert p.returncode != 0 and "is not a" in p.stderr, "names and addresses with blanks in them are refused"
 
 
+@pytest.mark.smoke
 def test_a_node_whose_port_is_taken_ends_with_69(new_node):
     """Who starts it must see that it did not."""
     a = new_node("j")
@@ -472,6 +477,7 @@ def test_a_node_whose_port_is_taken_ends_with_69(new_node):
             a.kill()
 
 
+@pytest.mark.smoke
 def test_the_port_of_a_new_cluster_opens_when_its_first_user_is_there(new_node):
     """Who is let in by the port may log in."""
     a = new_node("k")

@@ -10,7 +10,7 @@ from sizes import size
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, check_deliveries, report_time
 
-pytestmark = pytest.mark.has_long_form
+pytestmark = [pytest.mark.long, pytest.mark.has_long_form]
 RUNS = size("RUNS", 3, long=10)
 gaps = []
 
@@ -51,6 +51,7 @@ def test_nothing_confirmed_is_lost_when_the_leaders_node_is_killed(cluster, run)
     if len(gaps) == RUNS: report_time("median gap", statistics.median(gaps), 0.100)
 
 
+@pytest.mark.smoke
 def test_what_a_dead_nodes_consumers_held_is_back_flagged_and_in_order(cluster):
     """What a dead node's consumers held comes back at once, without waiting for the timeout."""
     cluster.declare("n1", "held")

@@ -16,6 +16,7 @@ from outside_broker import OutsideBroker
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, build, log_phrase, release_build, report_time
 
+pytestmark = pytest.mark.long
 NODES = ["n1", "n2", "n3"]
 
 
@@ -185,6 +186,7 @@ def federate_many(ours, theirs, count=8):
     return ours.await_links(count + 1)
 
 
+@pytest.mark.smoke
 def test_a_rolling_restart_moves_every_link_and_repeats_no_message(cluster, sites):
     ours, theirs = sites
     count = len(federate_many(ours, theirs))

@@ -10,6 +10,7 @@ import pytest
 from waiting import wait_until
 from warren import QUORUM, Cluster, Consumer, Publisher, check_deliveries, publish_one, report_time
 
+pytestmark = pytest.mark.long
 QUEUES = int(os.environ.get("QUEUES", "100"))
 SINGLE = {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}
 
@@ -111,6 +112,7 @@ def test_new_balanced_queues_fill_up_the_node_that_leads_the_fewest(cluster):
     delete(0, 60)
 
 
+@pytest.mark.smoke
 def test_a_queue_grows_and_shrinks_under_load_unseen_by_clients(cluster):
     """1 -> 3 -> 5 -> 3 -> 1; the one that stays is not the one it began with."""
     cluster.declare("n1", "steps", SINGLE)

@@ -9,6 +9,8 @@ from pika.exceptions import ConnectionClosedByBroker
 from waiting import wait_until
 from warren import QUORUM, Consumer, Publisher, check_deliveries, report_time
 
+pytestmark = pytest.mark.long
+
 
 def refused(fn, target_s=12):
     """Runs fn, which must end with connection error 541."""
@@ -19,6 +21,7 @@ def refused(fn, target_s=12):
     report_time("refused", time.monotonic() - start, target_s)
 
 
+@pytest.mark.smoke
 def test_one_node_of_three_gives_no_false_success_and_a_second_is_enough(cluster):
     cluster.declare("n1", "left")
     k = cluster.connect("n1"); ch = k.channel(); ch.confirm_delivery()

@@ -24,6 +24,7 @@ from raw_client import counts, login, properties_text, reset
 from waiting import wait_until
 from warren import Cluster
 
+pytestmark = pytest.mark.long
 NODES = ("n1", "n2", "n3")
 DELIVERY_LIMIT = 20
 
@@ -281,7 +282,7 @@ def test_every_promised_message_is_accounted_for(cluster, seed):
     run_seed(cluster, seed, steps=120)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(900)
 def test_every_promised_message_is_accounted_for_over_many_seeds(cluster):
     end = time.monotonic() + 180
@@ -306,6 +307,7 @@ def test_messages_are_conserved_when_features_meet(cluster, seed):
     conserve(Conservation, cluster, seed)
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("seed", [int(CHOSEN_SEED or 2)])
 def test_messages_are_conserved_over_every_protocol(cluster, seed):
     used = conserve(ConservationOverProtocols, cluster, seed).used
@@ -313,7 +315,7 @@ def test_messages_are_conserved_over_every_protocol(cluster, seed):
         assert CHOSEN_SEED or (used[f"{protocol} publisher"] and used[f"{protocol} consumer"]), used
 
 
-@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(900)
 def test_messages_are_conserved_over_many_seeds(cluster):
     end = time.monotonic() + 180

@@ -8,6 +8,7 @@ from mqtt_raw import DISCONNECT, PUBCOMP, PUBLISH, PUBREC, PUBREL, RETAINED_NEVE
 from waiting import wait_until
 from warren import Cluster
 
+pytestmark = pytest.mark.long
 NODES = ("n1", "n2", "n3")
 LASTING = {"clean": False, "session_expiry": 3600}
 
@@ -102,7 +103,7 @@ class Receiver(Peer):
                 c.acknowledge(PUBREC, p.id)
 
 
-@pytest.mark.parametrize("kills", [3, pytest.param(20, marks=pytest.mark.long)])
+@pytest.mark.parametrize("kills", [3, pytest.param(20, marks=pytest.mark.alone)])
 def test_qos_2_is_exactly_once_through_kills_of_the_clients_node(cluster, kills):
     connect(cluster, lambda: "n1", "sender").disconnect()
     with connect(cluster, lambda: "n1", "receiver", session_expiry=3600) as c:
@@ -135,6 +136,7 @@ def test_qos_2_is_exactly_once_through_kills_of_the_clients_node(cluster, kills)
     assert sorted(receiver.got) == list(range(sender.count))
 
 
+@pytest.mark.smoke
 def test_wills_and_retained_messages_outlive_their_node(cluster):
     will = {"topic": "lost/will", "payload": "gone", "qos": 1, "retain": True}
     with connect(cluster, lambda: "n2") as watcher, connect(

@@ -8,6 +8,8 @@ import pytest
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, check_deliveries
 
+pytestmark = pytest.mark.long
+
 
 def node_id(cluster, node):
     try:

@@ -12,7 +12,7 @@ from sizes import size
 from waiting import wait_until
 from warren import QUORUM, Consumer, Publisher, check_deliveries, report_time
 
-pytestmark = pytest.mark.has_long_form
+pytestmark = [pytest.mark.long, pytest.mark.has_long_form]
 MINORITY_S = size("MINORITY_S", 15.0, long=300)
 CUTS = size("CUTS", 1, long=5)
 gaps = []
@@ -54,6 +54,7 @@ def test_a_silent_cut_of_the_leader_loses_nothing_and_work_goes_on(cluster, run)
     cluster.ctl("n2", "-q", "await_online_nodes", "3")
 
 
+@pytest.mark.smoke
 def test_a_leader_that_is_deaf_or_mute_is_replaced(cluster):
     """The leader sends but does not hear, then hears but is not heard: either way the others go on."""
     for direction in ("deaf", "mute"):

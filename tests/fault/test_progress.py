@@ -18,6 +18,7 @@ from faults import KINDS, QUEUE_TYPES, faulty_cluster, seed_from
 from probe import BLOCKED, CONFIRMED, REFUSED, SILENT, publish_to_each, publish_to_stream, read_until
 from waiting import wait_until
 
+pytestmark = pytest.mark.long
 BOUND_S = 45  # The broker's own deadlines are 10 s. The rest is for a busy machine.
 QUEUES_MAX = 12
 SEED = seed_from("WARREN_PROGRESS_SEED", 12)
@@ -140,7 +141,7 @@ def test_no_publish_hangs():
     run(3, SEED, ("stop", "kill", "stall", "fill and restart"), rounds=4)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("nodes, offset", [(3, 0), (3, 1), (3, 2), (5, 3)])
 def test_no_publish_hangs_over_many_rounds(nodes, offset):

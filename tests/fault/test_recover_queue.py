@@ -21,6 +21,7 @@ from reshaping import (
 from waiting import wait_until
 from warren import Cluster
 
+pytestmark = pytest.mark.long
 BOTH = pytest.mark.parametrize("arguments", [QUORUM, STREAM_OF_THREE], ids=["quorum", "stream"])
 
 
@@ -40,6 +41,7 @@ def lose_majority_with_n1_behind(c, arguments):
     c.do("await", "n1")
 
 
+@pytest.mark.smoke
 def test_a_quorum_queue_comes_back_from_its_last_replica():
     with Cluster(5) as c:
         declare_on(c, "q", QUORUM, ["n1", "n2", "n3"])
@@ -111,7 +113,7 @@ def test_a_forgotten_replica_that_reappears_neither_serves_nor_votes(arguments):
 
 
 @BOTH
-@pytest.mark.long
+@pytest.mark.alone
 def test_the_most_complete_of_several_survivors_is_chosen(arguments):
     with Cluster(7) as c:
         declare_on(c, "q", arguments, ["n1", "n2", "n3", "n4", "n5"])

@@ -4,6 +4,8 @@ import collections
 import contextlib
 import subprocess
 
+import pytest
+
 from doctor import await_finding, await_no_problems, run_line
 from engines import await_raft, set_engine
 from reshaping import (
@@ -23,6 +25,8 @@ from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
 from warren import Cluster, build
 
+pytestmark = pytest.mark.long
+
 
 def declare_pairs(c, count):
     with c.connect("n1") as connection:
@@ -32,6 +36,7 @@ def declare_pairs(c, count):
             channel.queue_declare(f"stream-{i}", durable=True, arguments=STREAM_OF_THREE)
 
 
+@pytest.mark.smoke
 def test_removing_two_of_five_nodes_moves_their_replicas():
     with Cluster(5) as c:
         declare_pairs(c, 4)

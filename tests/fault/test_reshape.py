@@ -12,6 +12,7 @@ from reshaping import CLASSIC, QUORUM, STREAM, at, await_members, members, publi
 from waiting import wait_until
 from warren import Cluster, build
 
+pytestmark = pytest.mark.long
 NODES = [f"n{number}" for number in range(1, 7)]
 
 
@@ -55,7 +56,7 @@ def run_with_a_kill(c, via, victim, *command):
     wait_until(lambda: c.ctl(observer, *command, check=False, timeout=120).returncode == 0, command)
 
 
-@pytest.mark.parametrize("count", [2, pytest.param(30, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [2, pytest.param(30, marks=pytest.mark.alone)])
 def test_three_nodes_become_five_and_then_three_other_ones(count):
     with Cluster(3, conf="warren.replica_copies_max = 1\n") as c:
         types = {"quorum": QUORUM, "stream": STREAM, "classic": CLASSIC}

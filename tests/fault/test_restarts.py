@@ -10,7 +10,7 @@ from sizes import size
 from waiting import LIMIT_S, wait_until
 from warren import QUORUM, Consumer, Publisher, build, check_deliveries
 
-pytestmark = pytest.mark.has_long_form
+pytestmark = [pytest.mark.long, pytest.mark.has_long_form]
 ROUNDS = size("ROUNDS", 5, long=50)
 GAP_S = size("GAP_S", 0.2, long=60)
 NODES = ("n1", "n2", "n3")
@@ -166,6 +166,7 @@ def test_a_second_process_on_a_directory_or_its_copy_is_refused(cluster):
     await_all(cluster)
 
 
+@pytest.mark.smoke
 def test_a_node_alone_comes_back_with_its_data(single):
     written["count"] = 0
     for how in ("kill", "stop"):

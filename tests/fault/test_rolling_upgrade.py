@@ -1,10 +1,12 @@
-"""A cluster of 0.2.0 is upgraded node by node, as docs/upgrading.md says, while every queue type is in use.
+"""A released cluster is upgraded node by node, as docs/upgrading.md says, while every queue type is in use.
 
 test_versions.py has the same for the first release, which had only quorum queues.
 """
 import itertools
 import random
 import threading
+
+import pytest
 
 from probe import CONFIRMED, publish_to_stream, read_until
 from raw_client import login
@@ -144,12 +146,12 @@ def level(cluster, node):
     return cluster.json(node, "cluster_status")["cluster_level"]
 
 
-def test_a_cluster_rolls_from_0_2_0_under_load_on_every_queue_type():
-    old = {"WARREN_BUILD": release_build("98634b1")}
+def roll(release, old_level):
+    old = {"WARREN_BUILD": release_build(release)}
     with Cluster(3, "warren.wal_file_bytes = 1MiB\n", env=old) as cluster:
-        wait_until(lambda: all(level(cluster, node) == 3 for node in NODES), "the level of 0.2.0")
+        wait_until(lambda: all(level(cluster, node) == old_level for node in NODES), "the old level")
         for node in NODES:
-            assert level(cluster, node) == 3
+            assert level(cluster, node) == old_level
             others = [other for other in NODES if other != node]
             loads = {(kind, home): Load(cluster, f"{kind}-{home}-{node}", kind, home, others)
                      for kind in ("quorum", "classic", "stream") for home in (node, others[0])}
@@ -159,7 +161,7 @@ def test_a_cluster_rolls_from_0_2_0_under_load_on_every_queue_type():
             requests.start()
             upgrade(cluster, node)
             if node == NODES[-1]:
-                wait_until(lambda: all(level(cluster, node) > 3 for node in NODES), "the new level")
+                wait_until(lambda: all(level(cluster, node) > old_level for node in NODES), "the new level")
             requests.finish()
             check_direct_replies(cluster, NODES)
             for kind in ("quorum", "stream"):
@@ -170,3 +172,12 @@ def test_a_cluster_rolls_from_0_2_0_under_load_on_every_queue_type():
             check_streams(cluster, loads["stream", node].name)
             for kind in ("quorum", "classic", "stream"):
                 check_large_messages(cluster, f"large-{kind}-{node}", kind, "n2")
+
+
+def test_a_cluster_rolls_from_0_3_0_under_load_on_every_queue_type():
+    roll("d8922e82", 4)
+
+
+@pytest.mark.long
+def test_a_cluster_rolls_from_0_2_0_under_load_on_every_queue_type():
+    roll("98634b1", 3)

@@ -19,6 +19,7 @@ from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
 from warren import Cluster
 
+pytestmark = pytest.mark.long
 SILENCE_S = 3
 CONF = SMALL_WAL + f"disk_free_limit.absolute = 2MB\nconsumer_disconnected_timeout = {SILENCE_S * 1000}\n"
 INITIAL_SYNC = "check_if_new_quorum_queue_replicas_have_finished_initial_sync"
@@ -53,6 +54,7 @@ def restore_data(cluster, node):
 
 # ---- A node is down ----
 
+@pytest.mark.smoke
 def test_a_node_that_was_down_catches_up_and_gets_leaders_again(cluster):
     several = [Queues(cluster) for _ in range(3)]
     cluster.do("kill", "n1")

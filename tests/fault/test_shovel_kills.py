@@ -15,6 +15,7 @@ from shovels import ShovelSite
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, report_time
 
+pytestmark = pytest.mark.long
 NODES = ["n1", "n2", "n3"]
 
 

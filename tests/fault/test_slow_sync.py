@@ -1,11 +1,13 @@
 """Slow syncs, injected with strace: a confirm waits for a majority of the disks and for no more, and elections go on."""
 import statistics, time
 
+import pytest
+
 from injection import needs_strace, slow_syncs
 from waiting import wait_until
 from warren import Publisher, publish_one, report_time
 
-pytestmark = needs_strace
+pytestmark = [pytest.mark.long, needs_strace]
 
 
 def confirm_times(cluster, queue, count):
@@ -20,6 +22,7 @@ def confirm_times(cluster, queue, count):
     return took
 
 
+@pytest.mark.smoke
 def test_with_two_slow_disks_of_three_no_confirm_comes_in_less_than_their_delay(cluster):
     cluster.declare("n1", "slow"); cluster.lead("slow", "n1")
     with slow_syncs(cluster, ("n2", "n3"), 0.15):

@@ -9,6 +9,7 @@ import pytest
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher
 
+pytestmark = pytest.mark.long
 CONF = """
 warren.wal_file_bytes = 4MiB
 warren.memtable_bytes = 8MiB

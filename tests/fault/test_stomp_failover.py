@@ -2,6 +2,8 @@
 import json
 import threading
 
+import pytest
+
 import stomp
 
 from commands import run
@@ -9,6 +11,7 @@ from stomp_raw import PROTOCOLS, Client
 from waiting import wait_until
 from warren import Cluster, build, release_build
 
+pytestmark = pytest.mark.long
 WINDOW = 100
 
 
@@ -30,6 +33,7 @@ class Recorder(stomp.ConnectionListener):
         self.connection.ack(frame.headers["ack"])
 
 
+@pytest.mark.smoke
 def test_every_message_with_a_receipt_arrives_after_the_leader_is_killed():
     with Cluster(3, env=PROTOCOLS) as cluster:
         with Client(cluster.port("n1", "stomp")).connect() as first:

@@ -20,9 +20,10 @@ from stream_testing import NODES, connect, leader_of
 from waiting import wait_until
 from warren import Cluster, top
 
+pytestmark = pytest.mark.long
 STREAM = "chaos"
 BATCH, WINDOW = 10, 200
-TEN_MINUTES = pytest.param(600, marks=[pytest.mark.long, pytest.mark.timeout(1200)])
+TEN_MINUTES = pytest.param(600, marks=[pytest.mark.alone, pytest.mark.timeout(1200)])
 
 
 def body(number):

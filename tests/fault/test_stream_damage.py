@@ -15,6 +15,7 @@ from stream_testing import NODES, connect, new_stream
 from waiting import wait_until
 from warren import Cluster
 
+pytestmark = pytest.mark.long
 INDEX_RECORD_BYTES = 44
 SMALL_SEGMENTS = {"stream-max-segment-size-bytes": 5000, "queue-leader-locator": "client-local"}
 
@@ -65,6 +66,7 @@ def test_a_damaged_trailer_costs_a_lone_replica_only_that_chunk(single, lost):
     assert f"chunk at offset {lost}, so it is lost" in single.do("logs", "n1").stdout
 
 
+@pytest.mark.smoke
 def test_a_chunk_that_is_damaged_on_all_replicas_is_given_up(cluster):
     stream = fill(cluster)
     for node in NODES:
@@ -206,7 +208,7 @@ def test_a_burst_of_stored_offsets_keeps_the_last_one_of_each_reference():
         assert total(cluster, "n1", "dropped_references") == 0
 
 
-@pytest.mark.long
+@pytest.mark.alone
 def test_stored_offsets_of_too_many_references_are_dropped_logged_and_counted():
     with Cluster(3) as cluster, connect(cluster) as client:
         stream = new_stream(client, SMALL_SEGMENTS)

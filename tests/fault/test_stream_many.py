@@ -4,11 +4,14 @@ import os
 import struct
 from pathlib import Path
 
+import pytest
+
 from stream_client import Code
 from stream_files import read_from
 from stream_testing import connect, new_stream
 from warren import Cluster
 
+pytestmark = pytest.mark.long
 STREAMS = 600
 IN_OPEN, IN_CLOSE_NOWRITE, IN_ISDIR = 0x20, 0x10, 0x40000000
 

@@ -11,6 +11,7 @@ from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
 from warren import Cluster
 
+pytestmark = pytest.mark.long
 LOCAL = {"queue-leader-locator": "client-local"}
 
 

@@ -15,6 +15,8 @@ from stream_testing import NODES, amqp_read, amqp_write, connect, leader_of, new
 from waiting import wait_until
 from warren import Cluster, build, release_build, report_time
 
+pytestmark = pytest.mark.long
+
 
 def others(node):
     return [other for other in NODES if other != node]
@@ -33,7 +35,7 @@ def holds(cluster, node, text):
     return any(text in content_of(path) for path in files(cluster, node))
 
 
-@pytest.mark.parametrize("kills", [4, pytest.param(50, marks=pytest.mark.long)])
+@pytest.mark.parametrize("kills", [4, pytest.param(50, marks=pytest.mark.alone)])
 def test_a_publisher_that_resends_after_each_killed_leader_stores_every_id_once(cluster, kills):
     with connect(cluster) as client:
         stream = new_stream(client)
@@ -59,6 +61,7 @@ def test_a_publisher_that_resends_after_each_killed_leader_stores_every_id_once(
     report_time("confirms resume after a killed leader, median", statistics.median(pauses), 0.2)
 
 
+@pytest.mark.smoke
 def test_a_damaged_chunk_is_read_from_another_replica_and_repaired(cluster):
     expected = [b"repair-%d" % n for n in range(10)]
     with connect(cluster) as client:
@@ -145,6 +148,7 @@ def test_nothing_is_confirmed_or_delivered_without_a_majority(cluster):
         assert client.read(1) == [(0, b"waits")]
 
 
+@pytest.mark.smoke
 def test_a_wiped_node_is_refilled_and_then_carries_the_stream(cluster):
     expected = [b"refill-%d" % n + bytes(1000) for n in range(3000)]
     with connect(cluster) as client:
@@ -220,7 +224,7 @@ def test_drain_rebalance_the_quorum_check_and_forget_cover_streams():
             assert bodies_on(cluster, "n1", stream, 2) == [b"kept", b"after"]
 
 
-@pytest.mark.long  # A forced boot first looks for the other nodes for ten seconds.
+@pytest.mark.alone  # A forced boot first looks for the other nodes for ten seconds.
 def test_a_stream_goes_on_after_a_forced_boot_of_one_node():
     with Cluster(3) as cluster:
         cluster.declare("n1", "forced", {"x-queue-type": "stream"})

@@ -140,6 +140,7 @@ def test_an_operator_can_replace_a_consumer_on_a_silent_node(cluster, stream):
     replace_silent_consumer(cluster, stream, activate)
 
 
+@pytest.mark.long
 def test_a_silent_node_loses_its_consumer_after_the_timeout_and_a_restart_ends_the_group():
     with Cluster(3, conf="consumer_disconnected_timeout = 1000\n") as impatient:
         with connect(impatient) as client:

@@ -9,8 +9,9 @@ from stream_testing import connect, new_stream
 from waiting import wait_until
 from warren import Cluster
 
+pytestmark = pytest.mark.long
 SMALL_SEGMENTS = {"stream-max-segment-size-bytes": 5000}
-TEN_THOUSAND = pytest.param(10000, marks=[pytest.mark.long, pytest.mark.timeout(900)])
+TEN_THOUSAND = pytest.param(10000, marks=[pytest.mark.alone, pytest.mark.timeout(900)])
 
 
 def body(stream, number):
@@ -32,6 +33,7 @@ def restart(cluster, how="kill"):
     start(cluster, "n1")
 
 
+@pytest.mark.smoke
 def test_readers_of_expired_offsets_start_at_the_oldest_kept_one_also_after_a_restart(single):
     with connect(single) as client:
         stream = new_stream(client, {**SMALL_SEGMENTS, "max-length-bytes": 20000})
@@ -76,6 +78,7 @@ def test_a_policy_shortens_a_stream_that_gets_no_writes(single):
         assert client.query_offset("reader", stream) == (Code.OK, 3)
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("tear, kept", [
     pytest.param(lambda path: os.truncate(path, path.stat().st_size - 500), 9, id="cut short"),
     pytest.param(lambda path: path.write_bytes(path.read_bytes()[:-500] + bytes(500)), 9, id="zeroed"),

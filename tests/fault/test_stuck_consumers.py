@@ -4,6 +4,7 @@ from flood import Flooder, PeakMemory, capped_cluster, declare_fanout, expect, f
 from raw_client import counts, one_write
 from waiting import wait_until
 
+pytestmark = pytest.mark.long
 CLASSIC = {"x-queue-type": "classic"}
 WATERMARK_MB = 150
 
@@ -55,6 +56,7 @@ def test_one_connection_with_many_consumers_that_pauses_gets_everything_once(nod
     assert list(got.values()) == [[(number, False) for number in range(12)]] * len(names)
 
 
+@pytest.mark.smoke
 def test_pipelined_gets_of_large_messages_wait_for_the_socket(node):
     name, = fill(node, queues=1, count=120, size=2_000_000)
     client = login(node.port("n1"), channels=120)

@@ -11,6 +11,7 @@ import pytest
 from waiting import LIMIT_S, wait_until
 from warren import Cluster, Consumer, Publisher, build, check_deliveries, release_build
 
+pytestmark = pytest.mark.long
 SECRET = b"local-cluster"
 LEVEL = 4  # node/base/level.h
 HELLO, CHALLENGE, PROOF, BEAT = 1, 2, 3, 4
@@ -274,6 +275,7 @@ def older():
         yield c
 
 
+@pytest.mark.smoke
 def test_a_cluster_whose_nodes_all_know_a_level_goes_there(cluster):
     await_level(cluster)
 

@@ -11,7 +11,7 @@ from sizes import size
 from waiting import wait_until
 from warren import QUORUM, Cluster, Consumer, Publisher, check_deliveries
 
-pytestmark = pytest.mark.has_long_form
+pytestmark = [pytest.mark.long, pytest.mark.has_long_form]
 ROUNDS = size("ROUNDS", 3, long=30)
 NODES = ("n1", "n2", "n3")
 
@@ -165,6 +165,7 @@ def test_two_wiped_nodes_of_three_found_nothing_and_confirm_nothing(own_cluster,
     q.stop()
 
 
+@pytest.mark.smoke
 def test_a_lost_node_is_forgotten_under_load_by_two_members_at_once(four):
     """CL-05. A node is lost for good: forgotten from two members at once and again, while another takes its replicas and clients work."""
     for i in range(10):

@@ -1,11 +1,14 @@
 """With warren.zone, no zone holds a majority of a queue's replicas or of the metadata store's voters."""
 
+import pytest
+
 from doctor import await_no_problems
 from netns import NetCluster
 from reshaping import CLASSIC, QUORUM, STREAM, STREAM_OF_THREE, at, forget, members, publish, read
 from waiting import wait_until
 from warren import Cluster
 
+pytestmark = pytest.mark.long
 ZONES = {"a": ("n1", "n2"), "b": ("n3", "n4"), "c": ("n5", "n6")}
 
 

@@ -12,8 +12,7 @@ from pathlib import Path
 import pytest
 
 import sandbox
-
-TIME_LIMIT_S = 600
+from schedule import time_limit_s
 
 
 class ProgramFailed(Exception):
@@ -45,7 +44,7 @@ class Program(pytest.Item):
         self.add_marker("unit")
 
     def run_program(self):
-        limit_s = TIME_LIMIT_S * int(os.environ.get("WARREN_SANITIZED", "1"))
+        limit_s = time_limit_s(self)
         env = {**os.environ, "WARREN_BUILD": sandbox.BUILD, "ASAN_OPTIONS": "detect_leaks=1"}
         with tempfile.TemporaryFile("w+", errors="replace") as log:
             process = subprocess.Popen([self.program], cwd=sandbox.TOP, env=env, stdout=log, stderr=log,

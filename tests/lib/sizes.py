@@ -16,10 +16,12 @@ def size(variable, short, long):
 
 def pytest_configure(config):
     global is_long_run
-    is_long_run = config.getoption("markexpr") == "long"
+    is_long_run = config.getoption("markexpr") in ("long", "alone")
 
 
 def pytest_itemcollected(item):
     if is_long_run and item.get_closest_marker("has_long_form"):
-        item.add_marker(pytest.mark.long)
+        item.add_marker(pytest.mark.alone)
         item.add_marker(pytest.mark.timeout(7200))
+    if item.get_closest_marker("alone"):
+        item.add_marker(pytest.mark.long)

@@ -9,6 +9,7 @@ from waiting import LIMIT_S, wait_until
 top = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 build = sandbox.BUILD
 QUORUM = {"x-queue-type": "quorum"}
+PREVIOUS_RELEASE = "d8922e82"  # As in tests/suites.mk.
 IS_BENCH = "WARREN_BENCH" in os.environ
 CONNECTION_LIMITS = dict(heartbeat=60, blocked_connection_timeout=LIMIT_S, socket_timeout=LIMIT_S, stack_timeout=LIMIT_S)
 WORKERS = int(os.environ.get("WARREN_TEST_WORKERS", "3"))
@@ -42,7 +43,9 @@ def report_time(what, seconds, target_s):
 
 
 def release_build(commit="1a3e3d4"):
-    """The build directory of a released commit, which `make test` compiles from the repository's history."""
+    """The build directory of a released commit, which `make releases` compiles from the repository's history."""
+    assert commit == PREVIOUS_RELEASE or not os.environ.get("WARREN_SHORT_TEST"), \
+        f"`make test` builds only release {PREVIOUS_RELEASE}, so a test that needs {commit} must have the mark `long`"
     directory = os.path.join(top, "build", "releases", commit, "build")
     assert os.path.exists(os.path.join(directory, "warren")), f"{directory} is missing: run `make releases`"
     return directory

@@ -68,7 +68,7 @@ def test_the_upgrade_module_drains_revives_and_rebalances(tools):
     assert changes == [True, False, True, True]
 
 
-@pytest.mark.long
+@pytest.mark.alone
 def test_a_second_run_of_a_playbook_changes_nothing(tools, tmp_path):
     tasks = [{f"community.rabbitmq.rabbitmq_{module}": arguments} for module, arguments in TASKS]
     playbook = tmp_path / "play.yml"

@@ -89,6 +89,7 @@ def numbers_in(cluster, queue):
     return found
 
 
+@pytest.mark.long
 def test_a_backup_under_load_from_three_nodes_restores_into_one(tmp_path):
     with Cluster(3) as source:
         populate(source)
@@ -385,6 +386,7 @@ def test_a_stored_offset_is_never_ahead_of_what_its_consumer_has_published(clust
     cluster.ctl("n1", "delete_queue", "z-input")
 
 
+@pytest.mark.long
 def test_a_queue_whose_leader_keeps_changing_is_saved_with_a_warning(cluster, tmp_path):
     cluster.declare("n1", "restless")
     sent = []

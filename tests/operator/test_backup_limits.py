@@ -162,6 +162,7 @@ def test_a_message_that_was_held_beyond_its_ttl_comes_back(vhost):
     assert vhost.round_trip() == 1 and vhost.drain("q") == [1]
 
 
+@pytest.mark.long
 def test_the_age_of_a_restored_stream_counts_from_the_restore(vhost):
     def first_offset():
         with StreamClient(vhost.cluster.port("n1", "stream"), vhost=vhost.name) as client:
@@ -226,6 +227,7 @@ def lengths(cluster):
     return {q["name"]: q["messages"] for q in cluster.json("n1", "list_queues", "name", "messages")}
 
 
+@pytest.mark.long
 def test_a_queue_that_is_down_can_be_left_out_and_stops_no_other(tmp_path):
     with Cluster(3) as cluster:
         for node, name in [("n1", "a"), ("n3", "down"), ("n1", "z")]:
@@ -246,6 +248,7 @@ def test_a_queue_that_is_down_can_be_left_out_and_stops_no_other(tmp_path):
         assert lengths(cluster) == {"a": 1, "down": 1, "z": 1}
 
 
+@pytest.mark.long
 def test_a_backup_of_0_2_0_comes_back_above_its_limits(single, tmp_path):
     with Cluster(1, env={"WARREN_BUILD": release_build("98634b1")}) as old:
         source = Vhost(old, "old", tmp_path)
@@ -259,6 +262,7 @@ def test_a_backup_of_0_2_0_comes_back_above_its_limits(single, tmp_path):
     Api(single).expect(204, "DELETE", path("vhosts", "old"))
 
 
+@pytest.mark.long
 def test_a_queue_that_cannot_be_restored_is_named_and_the_others_are(tmp_path):
     """Until the last node is upgraded, a queue would drop what is above its limit."""
     with Cluster(1) as source:

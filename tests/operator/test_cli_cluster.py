@@ -10,6 +10,7 @@ import pytest
 from waiting import wait_until
 from warren import Cluster, build, release_build
 
+pytestmark = pytest.mark.long
 NODES = ("n1", "n2", "n3")
 
 
@@ -126,6 +127,7 @@ def test_the_log_and_the_checks_tell_of_a_lost_majority(healthy):
     wait_until(lambda: healthy.ctl("n1", "check_ready", check=False).returncode == 0)
 
 
+@pytest.mark.smoke
 def test_doctor_names_the_command_that_mends_a_finding(healthy):
     def findings():
         done = healthy.ctl("n1", "doctor", "--formatter", "json", check=False)
@@ -183,7 +185,7 @@ def test_nodes_of_the_first_release_ask_and_answer():
         assert "n1@localhost" in c.ctl("n2", "-n", "n1@localhost", "quorum_status", "led-by-n1").stdout
 
 
-@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(900)
 def test_a_page_of_fifty_thousand_queues():
     count = 50000

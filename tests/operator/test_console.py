@@ -19,6 +19,7 @@ from stream_testing import connect
 from waiting import wait_until
 from warren import Cluster
 
+pytestmark = pytest.mark.long
 MARKUP = "<img src=x onerror=alert(1)>"
 PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "shovels", "federation", "connections",
          "channels", "consumers", "super-streams", "stream-publishers", "stream-consumers",
@@ -71,6 +72,7 @@ def card(title):
     return f'//section[header/h2[starts-with(., "{title}")]]'
 
 
+@pytest.mark.smoke
 def test_a_queue_is_declared_used_and_deleted_and_its_name_stays_text(page, api):
     page.expected = [400, 404]
     target = path("queues", "/", MARKUP)
@@ -249,7 +251,7 @@ def raised_share(page, title, line=0):
     return page.wait(share, f"a line in {title}")
 
 
-@pytest.mark.parametrize("seconds", [12, pytest.param(120, marks=pytest.mark.long)])
+@pytest.mark.parametrize("seconds", [12, pytest.param(120, marks=pytest.mark.alone)])
 def test_charts_open_with_the_traffic_that_came_before(page, api, cluster, seconds):
     vhost = f"charted {seconds}"
     api.put(path("vhosts", vhost))

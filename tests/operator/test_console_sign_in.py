@@ -15,6 +15,7 @@ from identity_provider import DISCOVERY, Provider
 from waiting import wait_until
 from warren import Cluster
 
+pytestmark = pytest.mark.long
 SECRET = "a secret & more"
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 SERVERS = f"""

@@ -305,7 +305,7 @@ def test_a_new_cluster_loads_a_directory_before_it_lets_clients_in(tmp_path):
             wait_until(lambda: c.ctl("n2", "ping", check=False).returncode != 0)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 def test_a_large_import(tmp_path):
     queues = [{"vhost": "/", "name": f"q{i}", "type": "quorum"} for i in range(10000)]
     bindings = [

@@ -16,6 +16,7 @@ from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
 from warren import Cluster
 
+pytestmark = pytest.mark.long
 CONF = SMALL_WAL + "disk_free_limit.absolute = 0\n"
 
 
@@ -56,6 +57,7 @@ def test_a_forgotten_node_is_told_how_to_join_again(cluster, absence):
     await_no_problems(cluster, "n3")
 
 
+@pytest.mark.smoke
 def test_a_node_with_another_secret_cannot_join(cluster):
     cluster.do("wipe", "n3")
     conf = Path(cluster.root, "n3.conf")
@@ -118,6 +120,7 @@ def test_a_queue_that_refuses_publishes_because_it_is_full(single, kind, limit):
     wait_until(lambda: "queue_full" not in checks(single), "the finding to end")
 
 
+@pytest.mark.smoke
 def test_a_queue_that_is_short_of_replicas_and_those_that_have_none_left():
     with Cluster(4, CONF) as cluster:
         declare_on(cluster, "short", STREAM, ["n1", "n2", "n3"])

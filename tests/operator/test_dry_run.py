@@ -37,7 +37,7 @@ def fill(channel):
     assert channel.basic_get("work")[0]
 
 
-@pytest.mark.parametrize("release", [None, "98634b1"])
+@pytest.mark.parametrize("release", [None, pytest.param("98634b1", marks=pytest.mark.long)])
 def test_a_dry_run_counts_and_changes_nothing(box, tmp_path, release):
     def dry(command):
         return node.ctl(*command.split(), "--dry-run", "--formatter", "json")

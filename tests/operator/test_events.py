@@ -236,6 +236,7 @@ def test_a_client_cannot_publish_an_event(cluster):
         channel.basic_publish(EVENTS, "user.created", b"")
 
 
+@pytest.mark.long
 def test_an_upgraded_node_sends_events_and_copies_to_a_node_of_0_2_0():
     upgraded = {"WARREN_BUILD": build}
     with Cluster(3, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:

@@ -296,6 +296,7 @@ def test_a_queue_an_exchange_and_a_vhost_that_are_made_again_start_without_a_pas
     api.expect(204, "DELETE", "vhosts/again")
 
 
+@pytest.mark.long
 def test_the_lengths_of_a_queue_outlive_its_leader_and_a_reset_discards_them(own_cluster):
     cluster, api = own_cluster, Api(own_cluster, "n3")
     declaring = cluster.connect("n1").channel()
@@ -345,6 +346,7 @@ def test_the_lengths_of_a_queue_outlive_its_leader_and_a_reset_discards_them(own
     channel.connection.close()
 
 
+@pytest.mark.long
 def test_nodes_of_version_0_2_are_named_and_their_counts_stay_right():
     with Cluster(3, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:
         channel = confirming(mixed, "n2")

@@ -223,6 +223,7 @@ def test_a_prefix_and_an_allowed_origin_are_honoured():
         Api(node).expect(404, "GET", "overview")
 
 
+@pytest.mark.long
 def test_health_checks_and_listings_tell_of_failures():
     with Cluster(3) as cluster:
         api, nobody = Api(cluster), Api(cluster, login=None)

@@ -258,6 +258,7 @@ def test_a_bad_super_stream_is_refused_with_the_reason_and_leaves_nothing(api, v
     assert api.get(f"queues/{vhost}") == api.get(f"stream/super-streams/{vhost}") == []
 
 
+@pytest.mark.long
 def test_the_clients_of_a_node_of_release_0_2_0_are_listed():
     with Cluster(2, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:
         mixed.do("stop", "n1")

@@ -30,7 +30,7 @@ def at_start(cluster, path):
     wait_until(lambda: "were imported" in cluster.do("logs", "n1").stdout, "the import", LIMIT_S, 0.5)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(2 * LIMIT_S)
 @pytest.mark.parametrize("load", [by_warrenctl, over_http, at_start])
 def test_a_file_of_100000_objects_loads(tmp_path, load):

@@ -12,7 +12,7 @@ CLAIMS_AT_ONCE = 128
 WORKERS = 2
 
 
-@pytest.mark.long
+@pytest.mark.alone
 def test_links_beyond_the_limit_wait_and_say_so():
     with Cluster(1, conf=f"warren.workers = {WORKERS}\n") as cluster:
         crowd, other = ShovelSite(cluster, "crowd"), ShovelSite(cluster, "other")

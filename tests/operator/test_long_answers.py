@@ -4,11 +4,14 @@ import signal
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
+import pytest
+
 from http_api import Api
 from metrics import Scrape
 from waiting import wait_until
 from warren import Cluster, build, release_build
 
+pytestmark = pytest.mark.long
 CONSUMERS, PADDING = 20, "x" * 100_000  # Each node's answer is larger than its smallest share of memory.
 
 

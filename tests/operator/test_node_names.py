@@ -78,6 +78,7 @@ def test_the_listed_name_must_be_the_only_one_for_the_host(box, host, nodename, 
     assert ("this node is warren@h1, which is not in the list" in done.stderr) == (listed == "a@h1 b@h1")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_data_dir", [False, True])
 def test_a_node_with_data_of_the_last_release_keeps_its_name(box, has_data_dir):
     with Host(box, "host1", has_data_dir) as node:
@@ -91,6 +92,7 @@ def test_a_node_with_data_of_the_last_release_keeps_its_name(box, has_data_dir):
         assert {"name": "kept"} in node.json("list_vhosts")
 
 
+@pytest.mark.long
 def test_a_node_that_never_formed_its_cluster_takes_the_listed_name_and_keeps_it(box):
     with Host(box, "host1", has_data_dir=True) as node:
         node.configure(listing({"rabbit@host1": node.cluster_port}))

@@ -208,6 +208,7 @@ def test_post_upgrade_spreads_the_leaders_that_its_dry_run_counts(cluster):
     assert cluster.json("n1", "discover_peers") == [f"n{i}@localhost" for i in (1, 2, 3)]
 
 
+@pytest.mark.long
 def test_a_queue_on_a_stopped_node_is_unresponsive_and_on_the_map(own_cluster):
     cluster = own_cluster
     cluster.declare("n3", "lonely", {"x-queue-type": "classic"})

@@ -164,7 +164,7 @@ def test_a_generated_cluster_comes_back(tmp_path):
         round_trip(source, target, SEED, 10, tmp_path)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.parametrize("nodes", [(3, 1), (1, 3)], ids=["3-to-1", "1-to-3"])
 def test_many_generated_clusters_come_back(tmp_path, nodes):
     with Cluster(nodes[0]) as source, Cluster(nodes[1], LOWER_MESSAGE_SIZE) as target:

@@ -1,10 +1,13 @@
 """Vhosts, policies and the like in a cluster that is being upgraded from the first release."""
 import json
 
+import pytest
+
 from tenants import connect, depth, refusal
 from waiting import wait_until
 from warren import Cluster, build, release_build
 
+pytestmark = pytest.mark.long
 NEW_CHANGES = (
     ("add_vhost", "v"),
     ("set_vhost_limits", '{"max-queues": 9}'),

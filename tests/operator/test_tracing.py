@@ -181,6 +181,7 @@ def test_tracing_belongs_to_one_node_and_ends_at_its_expiry_or_with_its_vhost(cl
         assert collect(listener, b"seen") == [("publish.", b"seen")]
 
 
+@pytest.mark.long
 def test_a_listener_without_a_majority_costs_copies_and_delays_no_publisher():
     with Cluster(3) as own, scenario.connect(own) as connection:
         channel = connection.channel()

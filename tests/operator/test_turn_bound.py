@@ -22,6 +22,7 @@ from turns import TURN_MAX_MS, now_ms
 from waiting import wait_until
 from warren import Cluster, build, top
 
+pytestmark = pytest.mark.long
 ATTEMPTS = int(os.environ.get("WARREN_TEST_ATTEMPTS", "3"))
 TIMEOUT_S = 600
 
@@ -409,6 +410,7 @@ def test_no_operation_stalls_a_worker(tmp_path):
         assert_no_stalls(cluster, tmp_path, 2000, 16000)
 
 
+@pytest.mark.smoke
 def test_the_counters_of_many_exchanges_do_not_stall_a_worker(tmp_path):
     with Cluster(1) as cluster:
         assert_no_stalls(cluster, tmp_path, 0, 0, ExchangeTour)
@@ -419,14 +421,14 @@ def test_no_change_of_nodes_stalls_a_worker(tmp_path):
         assert_no_stalls(cluster, tmp_path, 500, 500, NodeTour)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(3600)
 def test_no_change_of_nodes_stalls_a_worker_with_50000_queues(tmp_path):
     with Cluster(3, "warren.workers = 1\n") as cluster:
         assert_no_stalls(cluster, tmp_path, 50000, 200000, NodeTour)
 
 
-@pytest.mark.long
+@pytest.mark.alone
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_no_operation_stalls_a_worker_with_50000_queues(tmp_path, nodes):

@@ -220,6 +220,7 @@ def test_an_original_that_a_stream_client_made_up_does_not_count(own):
         assert [client.read(), client.read()] == ["MESSAGE 1  4a4b", "MESSAGE 2  4a4b"]
 
 
+@pytest.mark.long
 def test_below_level_4_a_message_is_converted_when_it_is_published_or_restored(tmp_path):
     """A node of release 0.2.0 would take a tag for broken properties."""
     with Cluster(1, env={"WARREN_BUILD": SAMPLES}) as source:

@@ -62,6 +62,7 @@ def test_a_simulated_node_calls_nothing_that_is_not_simulated_or_known_to_be_har
     assert [name for name in called if not any(fnmatchcase(name, pattern) for pattern in harmless)] == []
 
 
+@pytest.mark.long
 @pytest.mark.skipif(IS_SANITIZED, reason="the fault patches are built without sanitizers")
 @pytest.mark.parametrize("fault", ["commit_by_counting_an_old_term", "session_repeat_applied_twice"])
 def test_a_fault_patch_is_found(fault):
