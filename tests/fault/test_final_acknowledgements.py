@@ -5,6 +5,8 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pika
 import pytest
 
+import amqp10_client
+import stomp_raw
 from shovels import ShovelSite
 from waiting import LIMIT_S, wait_until
 from warren import Cluster
@@ -60,6 +62,62 @@ def test_amqp09(site, queue, way):
             return channel.tx_commit() if way == "commit" else channel.basic_cancel(consumer)
 
         expect_wait(site, queue, acknowledge_and_ask)
+
+
+def stomp_request(site, queue, way, stack):
+    """Takes the message. Returns a function that acknowledges it and gives the answer to `way`."""
+    client = stack.enter_context(stomp_raw.Client(site.broker.port("n1", "stomp")).connect())
+    client.call("SUBSCRIBE", destination=f"/amq/queue/{queue}", id=1, ack="client")
+    message = client.expect("MESSAGE")
+    transaction = "t" if way == "COMMIT" else None
+    client.call("BEGIN", transaction="t")
+
+    def acknowledge_and_ask():
+        client.send("ACK", id=message.headers["ack"], transaction=transaction)
+        client.send(way, id=1, transaction=transaction, receipt="r")
+        return client.read().command == "RECEIPT"
+
+    return acknowledge_and_ask
+
+
+def amqp10_request(site, queue, way, stack):
+    client = stack.enter_context(amqp10_client.Client(site.broker.port("n1")).open().begin())
+    handle = client.receiver(f"/queues/{queue}")
+    client.flow(handle, 0, 1)
+    delivery = client.receive()
+
+    def acknowledge_and_ask():
+        client.settle(delivery, "accepted")
+        client.send(way, *([amqp10_client.uint(handle), True] if way == "detach" else []))
+        while (answer := client.read()).name in ("flow", "empty"):
+            pass
+        return answer.name == way and b"internal-error" not in repr(answer).encode()
+
+    return acknowledge_and_ask
+
+
+WAYS = [(stomp_request, way) for way in ("COMMIT", "UNSUBSCRIBE", "DISCONNECT")] + [
+    (amqp10_request, way) for way in ("detach", "end", "close")]
+
+
+def test_a_stomp_commit(site, queue):
+    with contextlib.ExitStack() as stack:
+        acknowledge_and_ask, answers = stomp_request(site, queue, "COMMIT", stack), []
+        expect_wait(site, queue, lambda: answers.append(acknowledge_and_ask()))
+    assert answers == [True]
+
+
+@pytest.mark.long
+def test_stomp_and_amqp10_report_an_error_if_the_majority_stays_away(site):
+    with contextlib.ExitStack() as stack, ThreadPoolExecutor(len(WAYS)) as threads:
+        requests = []
+        for request, way in WAYS:
+            site.queue(way)
+            site.fill(way, [b"job"])
+            requests.append(request(site, way, way, stack))
+        with without_majority(site):
+            answers = [answer.result(LIMIT_S) for answer in [threads.submit(r) for r in requests]]
+    assert answers == [False] * len(WAYS)
 
 
 def test_a_job_stays_if_the_commit_cannot_publish_its_result(site, queue):

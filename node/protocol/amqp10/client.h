@@ -108,6 +108,7 @@ struct amqp10_client {
     bool has_new_token;           // After the frame, the connection is closed unless the token was accepted
     bool is_token_accepted;       // and lets its user stay in the vhost.
     bool awaits_access;           // A back end is deciding on a permission. No frame is handled meanwhile.
+    bool has_lost_outcomes;       // A link has finished although its queue may lack some.
 };
 
 // What a client has sent so far: the messages of a link, or the transfer frames of a session.
@@ -220,6 +221,7 @@ struct amqp10_link {
     uint64_t drain_at;
     struct queue_wait sync;
     uint64_t finish_at;            // It waits no longer for its messages to go back.
+    bool owes_outcomes;            // When it began to finish, its queue had not applied them all.
     struct buf filters;            // The map of the filters in force, or empty.
     struct amqp10_filter *filter;  // NULL unless the source has filter expressions.
     uint64_t filter_steps;         // Since the link last ran.
@@ -271,6 +273,8 @@ void amqp10_retry_later(struct amqp10_client *c);                    // Sets `re
 void amqp10_send(struct amqp10_client *c, struct amqp10_writer *w);  // Ends a frame that is in the output.
 // Ends the connection, with a `close` frame where the handshake has got far enough. `condition` may be NULL.
 void amqp10_close(struct amqp10_client *c, const char *condition, const char *text);
+// Call it before answering a detach, end or close. If outcomes may be lost, it closes with an error instead.
+bool amqp10_refuses_finish(struct amqp10_client *c);
 void amqp10_close_socket(struct amqp10_client *c);
 topology_done_fn amqp10_answered;
 

@@ -149,6 +149,16 @@ static void close_for(struct connection *conn, enum connection_cause cause)
 
 // ---- input ----
 
+bool amqp10_refuses_finish(struct amqp10_client *c)
+{
+    if (c->has_lost_outcomes) {
+        amqp10_close(c, "amqp:internal-error",
+                     "outcomes have not reached their queue, which has no majority of its replicas; their "
+                     "messages may be delivered again");
+    }
+    return c->has_lost_outcomes;
+}
+
 static bool finish_sessions(struct amqp10_client *c)
 {
     bool is_done = true;
@@ -171,7 +181,9 @@ static bool handle_frame(struct amqp10_client *c, const struct amqp10_frame *f)
         if (!finish_sessions(c)) {
             return false;
         }
-        amqp10_close(c, NULL, NULL);
+        if (!amqp10_refuses_finish(c)) {
+            amqp10_close(c, NULL, NULL);
+        }
         amqp10_close_socket(c);
         free_sessions(c);
         session_end(&c->session);

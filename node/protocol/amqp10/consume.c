@@ -11,6 +11,7 @@ enum {
     SHARED_BYTES_MIN = 8 << 10,  // A smaller part of a body is copied into its frame.
     LOG_UNSETTLED_MAX = 65535,
     FINISH_WAIT_MS = 3000,
+    OUTCOMES_WAIT_MS = 9000,  // Instead, if the client's outcomes have not been applied.
 };
 
 static struct amqp10_link *link_of(struct subscription *s)
@@ -374,7 +375,9 @@ void amqp10_consume_finish(struct amqp10_link *l, enum queue_end cause)
 {
     if (l->subscription.queue) {
         l->sync.done = on_finished;
-        l->finish_at = connection_now(&l->session->client->conn) + FINISH_WAIT_MS * NS_PER_MS;
+        l->owes_outcomes = l->mode != AMQP10_SETTLED && subscription_is_settling(&l->subscription);
+        const uint64_t wait_ms = l->owes_outcomes ? OUTCOMES_WAIT_MS : FINISH_WAIT_MS;
+        l->finish_at = connection_now(&l->session->client->conn) + wait_ms * NS_PER_MS;
         end_subscription(l, cause, l->subscription.is_started && !l->is_log ? &l->sync : NULL);
     }
 }

@@ -115,6 +115,9 @@ bool amqp10_link_finish(struct amqp10_link *l, enum queue_end cause)
     if (!list_is_empty(&l->sync.link) && connection_now(&l->session->client->conn) < l->finish_at) {
         return false;
     }
+    if (l->owes_outcomes && (l->sync.has_lost_settles || !list_is_empty(&l->sync.link))) {
+        l->session->client->has_lost_outcomes = true;
+    }
     if (l->owns_queue) {
         amqp10_publish_unwatch(l);
         topology_abandon(call);

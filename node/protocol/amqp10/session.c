@@ -237,7 +237,9 @@ static bool on_link_frame(struct amqp10_session *s, const struct amqp10_frame *f
             if (!amqp10_link_finish(l, QUEUE_END_CANCELLED)) {
                 return false;
             }
-            amqp10_on_detach(l, &f->body);
+            if (!amqp10_refuses_finish(s->client)) {
+                amqp10_on_detach(l, &f->body);
+            }
         }
         return true;
     }
@@ -256,8 +258,10 @@ bool amqp10_on_session_frame(struct amqp10_client *c, const struct amqp10_frame 
         if (!amqp10_session_finish(s)) {
             return false;
         }
-        amqp10_session_fail(s, NULL, NULL);
-        amqp10_session_free(s);
+        if (!amqp10_refuses_finish(c)) {
+            amqp10_session_fail(s, NULL, NULL);
+            amqp10_session_free(s);
+        }
     } else if (!amqp10_is_ended(s)) {
         return on_link_frame(s, f);
     }

@@ -59,6 +59,8 @@ struct stomp_subscription {
     enum stomp_subscription_state state;
     struct list link;  // stomp_client.untaken, or stomp_client.ending once it has ended.
     struct queue_wait ending;
+    struct queue_wait committing;  // For its queue to apply the ACKs and NACKs of a commit.
+    bool owes_settles;             // When it ended, its queue had not applied them all.
     uint64_t tag_base;   // A message id has the delivery's number plus this, so an old id never fits again.
     uint64_t delivered;  // The number of the last delivery.
     uint64_t settled;    // With STOMP_ACK_CUMULATIVE: all up to this number are.
@@ -101,8 +103,10 @@ struct stomp_client {
     uint64_t published_before;
     struct buf queue_name;
     struct stomp_subscription *starting;  // Its queue has not answered yet.
-    struct list ending;      // Subscriptions whose queues have not taken their messages back yet.
-    uint64_t queue_wait_at;  // When the wait for those two is looked at, in monotonic ns. UINT64_MAX: never.
+    struct list ending;         // Subscriptions whose queues have not taken their messages back yet.
+    uint32_t committing_count;  // Subscriptions whose `committing` waits.
+    uint64_t
+        queue_wait_at;  // When the wait for those three is looked at, in monotonic ns. UINT64_MAX: never.
 
     struct buf error_frame;
     struct list untaken;  // Subscriptions with deliveries in the output.
@@ -231,7 +235,8 @@ struct stomp_subscription *stomp_subscription_find(struct stomp_client *c, const
 void stomp_subscribe_to_replies(struct stomp_client *c, struct span destination);
 // If `waits`, those that their queues have not caught up with go to the list `ending`.
 void stomp_subscriptions_end(struct stomp_client *c, bool waits);
-void stomp_subscriptions_time_out(struct stomp_client *c);  // At `queue_wait_at`.
+void stomp_subscriptions_await_settles(struct stomp_client *c);  // Sets `committing_count`.
+void stomp_subscriptions_time_out(struct stomp_client *c);       // At `queue_wait_at`.
 
 // ---- deliver.c ----
 stomp_handler stomp_acknowledge;

@@ -46,16 +46,51 @@ static void subscription_free(struct stomp_subscription *s)
 {
     list_remove(&s->link);
     list_remove(&s->ending.link);
+    list_remove(&s->committing.link);
     map_deinit(&s->open);
     free(s);
+}
+
+static void refuse_for_settles(struct stomp_client *c)
+{
+    stomp_refuse(
+        c, 541,
+        "acknowledgements have not reached their queue, which has no majority of its replicas; their "
+        "messages may be delivered again");
+}
+
+static void on_committed(struct queue_wait *w)
+{
+    struct stomp_client *c = container_of(w, struct stomp_subscription, committing)->client;
+    if (w->has_lost_settles) {
+        refuse_for_settles(c);
+    } else if (--c->committing_count == 0) {
+        c->queue_wait_at = UINT64_MAX;
+        connection_wake(&c->conn);
+    }
+}
+
+void stomp_subscriptions_await_settles(struct stomp_client *c)
+{
+    struct stomp_subscription *s;
+    for (uint32_t pos = 0; (s = map_next(&c->subscriptions, &pos, NULL, NULL));) {
+        s->committing.done = on_committed;
+        if (subscription_is_settling(&s->base) && subscription_sync(&s->base, &s->committing)) {
+            c->committing_count++;
+            stomp_await_queue(c);
+        }
+    }
 }
 
 static void on_caught_up(struct queue_wait *w)
 {
     struct stomp_subscription *s = container_of(w, struct stomp_subscription, ending);
     struct stomp_client *c = s->client;
+    const bool has_lost_settles = w->has_lost_settles;
     subscription_free(s);
-    if (list_is_empty(&c->ending)) {
+    if (has_lost_settles) {
+        refuse_for_settles(c);
+    } else if (list_is_empty(&c->ending)) {
         c->queue_wait_at = UINT64_MAX;
         connection_wake(&c->conn);
     }
@@ -68,6 +103,7 @@ static void end(struct stomp_subscription *s, enum queue_end cause, bool waits)
     c->unacked -= s->ack == STOMP_ACK_CUMULATIVE ? s->delivered - s->settled : map_count(&s->open);
     move(s, STOMP_SUBSCRIPTION_ENDED);
     list_remove(&s->link);
+    s->owes_settles = subscription_is_settling(&s->base);
     if (subscription_end(&s->base, cause, waits ? &s->ending : NULL)) {
         list_add_tail(&c->ending, &s->link);
         stomp_await_queue(c);
@@ -86,15 +122,29 @@ static void stop_waiting(struct stomp_client *c)
 void stomp_subscriptions_end(struct stomp_client *c, bool waits)
 {
     stop_waiting(c);
+    c->committing_count = 0;
     struct stomp_subscription *s;
     for (uint32_t pos = 0; (s = map_next(&c->subscriptions, &pos, NULL, NULL));) {
         end(s, QUEUE_END_DISCONNECTED, waits);
     }
 }
 
+static bool waits_for_settles(struct stomp_client *c)
+{
+    list_each(item, &c->ending)
+    {
+        if (list_entry(item, struct stomp_subscription, link)->owes_settles) {
+            return true;
+        }
+    }
+    return c->committing_count > 0;
+}
+
 void stomp_subscriptions_time_out(struct stomp_client *c)
 {
-    if (!c->starting) {
+    if (waits_for_settles(c)) {
+        refuse_for_settles(c);
+    } else if (!c->starting) {
         stop_waiting(c);
         connection_wake(&c->conn);
     } else if (subscription_is_led(&c->starting->base)) {
@@ -144,6 +194,7 @@ static struct stomp_subscription *start(struct stomp_client *c, const char *pref
         .client = c, .ending.done = on_caught_up, .tag_base = c->deliveries, .ack = ack};
     list_init(&s->link);
     list_init(&s->ending.link);
+    list_init(&s->committing.link);
     map_init_u64(&s->open);
     struct session_error error;
     const struct broker_queue *q = topology_queue_find(&c->session, buf_span(&c->queue_name), &error);

@@ -13,6 +13,7 @@ enum transaction_state {
     TRANSACTION_SENDING,
     TRANSACTION_CONFIRMING,
     TRANSACTION_SETTLING,
+    TRANSACTION_APPLYING,  // It waits for the queues to apply its ACKs and NACKs.
 };
 
 struct stomp_transaction {
@@ -31,7 +32,7 @@ static void move(struct stomp_client *c, struct stomp_transaction *t, enum trans
     assert(next != TRANSACTION_SETTLING || t->settles.len == 0 ||
            c->receipts.confirmed == c->receipts.published);
     t->state = next;
-    if (next != TRANSACTION_CONFIRMING) {
+    if (next == TRANSACTION_SENDING || next == TRANSACTION_SETTLING) {
         t->rest = buf_span(next == TRANSACTION_SENDING ? &t->sends : &t->settles);
     }
 }
@@ -143,9 +144,13 @@ bool stomp_commit_peek(struct stomp_client *c, struct span *frame)
         }
         move(c, t, TRANSACTION_SETTLING);
     }
+    if (t->state == TRANSACTION_SETTLING && t->rest.len == 0 && t->settles.len > 0) {
+        move(c, t, TRANSACTION_APPLYING);
+        stomp_subscriptions_await_settles(c);
+    }
     struct reader r = reader_of(t->rest);
     *frame = t->rest.len > 0 ? reader_str32(&r) : t->rest;
-    return true;
+    return c->committing_count == 0;
 }
 
 void stomp_commit_advance(struct stomp_client *c)
