@@ -352,6 +352,10 @@ static void bind_submit(struct op *op)
         meta_keep_while(&c, &destination, false);
         buf_deinit(&payload);
     }
+    if (op->replaced_leaf.len > 0) {
+        path = path_binding(vhost, op->source, true, op->replaced_queue, op->replaced_leaf);
+        meta_delete(&c, &path, META_IF_ANY, 0);
+    }
     op->committed = bind_committed;
     op_submit(op, &c);
 }
@@ -461,6 +465,12 @@ void broker_bind(struct broker *b, struct broker_vhost *v, struct broker_caller 
     op->arguments = op_copy(op, d->arguments);
     op->to_queue = d->to_queue;
     op->is_unbind = d->is_unbind;
+    if (d->replaced) {
+        char leaf[LEAF_BYTES + 1];
+        binding_leaf(d->replaced->key, d->replaced->arguments, leaf);
+        op->replaced_queue = op_copy(op, d->replaced->destination);
+        op->replaced_leaf = op_copy(op, span_str(leaf));
+    }
     op->connection = d->connection;
     op->again = bind_again;
     op->check_again = bind_if_allowed;

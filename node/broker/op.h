@@ -15,6 +15,7 @@ struct op {
     uint32_t leader;      // Node that is to lead the queue being made, counted until the outcome is known; 0: none.
     // Strings asked with, copied behind the struct's life: freed by op_end.
     struct span user, name, type, source, destination, key, arguments;
+    struct span replaced_queue, replaced_leaf;  // Of broker_bind.replaced, or empty.
     struct grants *grants;  // Of `user`, held; may be NULL.
     const char *client_id;  // Likewise, as in struct broker_caller.
     struct grants_wait access;

@@ -114,7 +114,7 @@ static bool read_arguments(struct span arguments, struct mqtt_terms *t)
 // ---- binding ----
 
 // The members of a shared subscription have options of their own, so its binding has none.
-void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step)
+static void bind_instead_of(struct mqtt_client *c, const struct broker_binding *replaced, mqtt_step_fn *step)
 {
     const struct mqtt_terms *t = &c->request->terms;
     const struct mqtt_name name = mqtt_queue_name_of(span_str(c->id), t);
@@ -130,9 +130,15 @@ void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step)
                                        .destination = span_str(name.text),
                                        .key = key,
                                        .arguments = buf_span(&arguments),
-                                       .to_queue = true},
+                                       .to_queue = true,
+                                       .replaced = replaced},
                   mqtt_topology_done);
     buf_deinit(&arguments);
+}
+
+void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    bind_instead_of(c, NULL, step);
 }
 
 struct key_search {
@@ -156,13 +162,15 @@ static bool is_bound(const struct mqtt_service *s, const struct broker_queue *q,
 }
 
 // The key of a filter with a dot depends on the user, and old_bindings.c may have removed that of a long one.
+// A move to the other queue may have been cut short.
 bool mqtt_needs_binding(struct mqtt_client *c, const struct mqtt_terms *t)
 {
     const struct broker_queue *q = mqtt_queue_of(c, t);
     if (!q) {
         return true;
     }
-    if (!memchr(t->filter.ptr, '.', t->filter.len) && !mqtt_binding_key_is_cut(c->service, t->filter)) {
+    if (!(t->flags & MQTT_HAS_MOVED) && !memchr(t->filter.ptr, '.', t->filter.len) &&
+        !mqtt_binding_key_is_cut(c->service, t->filter)) {
         return false;
     }
     const struct mqtt_terms escaped = mqtt_with_other_key(t);
@@ -231,6 +239,12 @@ static bool find_stale(struct mqtt_client *c, struct broker_binding *out)
     }
     *out = search.found;
     return search.is_found;
+}
+
+void mqtt_move_binding(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    struct broker_binding stale;
+    bind_instead_of(c, find_stale(c, &stale) ? &stale : NULL, step);
 }
 
 bool mqtt_has_stale_binding(struct mqtt_client *c)

@@ -178,6 +178,7 @@ struct mqtt_client {
     bool has_releases;            // A flight may be ready for its PUBREL.
     bool has_untaken;             // A source may have `untaken_bytes`.
     bool are_sources_paused;      // As they were last told.
+    struct map delivered;         // The ids of messages that came directly, and may also come from a queue.
     struct list fanout_link;      // mqtt_direct.receivers
     uint64_t last_direct;         // The number of the last message that reached a direct subscription.
     uint64_t waiting_direct;      // About how many such messages are in the output,
@@ -208,6 +209,8 @@ struct mqtt_request {
     struct reader filters;
     struct mqtt_subscription *joining;  // A shared subscription that is not granted yet.
     struct mqtt_source *left;           // Of the shared subscription that is being given up.
+    struct mqtt_terms former;           // Of a subscription that is moving to the other queue.
+    bool is_getting_queue;              // A direct subscription is being bound.
     struct buf reasons;
     bool is_unauthorized;
     bool has_left_direct;  // The other workers must learn of that before UNSUBACK.
@@ -358,6 +361,7 @@ const struct broker_queue *mqtt_session_queue(struct broker_vhost *v, struct spa
 // These work on the request's terms, and then run the step. The vhost must exist.
 void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step);
 void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step);
+void mqtt_move_binding(struct mqtt_client *c, mqtt_step_fn *step);  // A stale one goes in the same step.
 // Whether the subscription's queue is gone, or is bound with another form of the key than `t` asks for.
 bool mqtt_needs_binding(struct mqtt_client *c, const struct mqtt_terms *t);
 // A binding is stale if it has a key of the request's filter and no subscription of the session needs it.
@@ -383,6 +387,7 @@ void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_a
 // copied.
 void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p);
 void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m);
+void mqtt_forget_delivered(struct mqtt_client *c);
 void mqtt_deliveries_pause_if_full(struct mqtt_client *c);
 void mqtt_deliveries_turn(struct mqtt_client *c);
 

@@ -10,6 +10,7 @@
 
 enum { RETAINED_PER_TURN = 512, NOT_FOUND = 404 };
 enum { QOS0_PREFETCH = 256 };  // Such a message is acknowledged as soon as it is in the output.
+enum { DELIVERED_MAX = 4096, DELIVERED_BYTES = 32 };  // Of mqtt_client.delivered, and for each id in it.
 enum { ALIAS_BYTES_MAX = 5 };  // The property, and one more byte for each of two lengths.
 
 // What the matching subscriptions ask for. Their ids are in mqtt_service.subscription_ids.
@@ -165,6 +166,43 @@ static bool is_too_slow(struct mqtt_client *c)
            waiting >= budget_window(s->shared->budget, BUDGET_OUTPUT, UINT64_MAX);
 }
 
+// ---- a direct subscription that gets a queue ----
+
+static uint64_t number_of(const struct mqtt_message *m)
+{
+    return hash_u64(m->id.connection) + m->id.serial;
+}
+
+void mqtt_forget_delivered(struct mqtt_client *c)
+{
+    budget_release(c->service->shared->budget, BUDGET_ROUTES,
+                   (uint64_t)map_count(&c->delivered) * DELIVERED_BYTES);
+    map_deinit(&c->delivered);
+    map_init_u64(&c->delivered);
+}
+
+// While the binding is being made, a message can come both ways. Only those of MQTT publishers have an id.
+static void note_delivered(struct mqtt_client *c, const struct mqtt_message *m)
+{
+    if (!c->request || !c->request->is_getting_queue || m->id.connection == 0) {
+        return;
+    }
+    if (map_count(&c->delivered) == DELIVERED_MAX) {
+        mqtt_forget_delivered(c);
+    }
+    if (!map_get(&c->delivered, number_of(m))) {
+        map_put(&c->delivered, number_of(m), c);
+        budget_charge(c->service->shared->budget, BUDGET_ROUTES, DELIVERED_BYTES);
+    }
+}
+
+static bool was_delivered(const struct mqtt_client *c, const struct mqtt_message *m)
+{
+    return map_count(&c->delivered) > 0 && m->id.connection != 0 && map_get(&c->delivered, number_of(m));
+}
+
+// ---- direct subscriptions ----
+
 // A message that also matches a subscription with a queue comes that way.
 void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m)
 {
@@ -181,6 +219,7 @@ void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const stru
         if (session_is_tracing(&c->session)) {
             mqtt_trace_direct(c, exchange, m);
         }
+        note_delivered(c, m);
         send_message(c, m, &w, &(struct mqtt_origin){0});
         c->waiting_direct +=
             c->service->settings.waiting_direct_max > 0 && connection_output_waiting(&c->conn) > 0;
@@ -221,8 +260,8 @@ void mqtt_deliveries_pause_if_full(struct mqtt_client *c)
 // Messages of other protocols have no id and at most QoS 1, so equal ones may share a fingerprint.
 static uint64_t fingerprint_of(const struct mqtt_source *source, const struct mqtt_message *m)
 {
-    const uint64_t content = m->id.connection != 0 ? hash_u64(m->id.connection) + m->id.serial
-                                                   : hash_u64(hash_bytes(m->topic)) + hash_bytes(m->payload);
+    const uint64_t content =
+        m->id.connection != 0 ? number_of(m) : hash_u64(hash_bytes(m->topic)) + hash_bytes(m->payload);
     return hash_u64(hash_bytes(source->consumer.queue_name) ^ content) | 1;
 }
 
@@ -276,7 +315,7 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
         return;
     }
     const struct wish w = wish_for(source, stored, &m);
-    if (!w.is_queued) {
+    if (!w.is_queued || (!source->shared && was_delivered(c, &m))) {
         mqtt_settle(&origin, QUEUE_ACK);
         return;
     }

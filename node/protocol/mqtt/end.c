@@ -107,6 +107,7 @@ static void client_free(struct mqtt_client *c)
     mqtt_request_free(c);
     mqtt_publish_deinit(c);
     mqtt_flights_deinit(c);
+    mqtt_forget_delivered(c);
     map_deinit(&c->sources);
     map_deinit(&c->own_aliases);
     connection_deinit(&c->conn);

@@ -111,10 +111,12 @@ bool mqtt_subscription_consume(struct mqtt_subscription *sub)
 
 static void next_filter(struct mqtt_client *c);
 static void subscribe(struct mqtt_client *c);
+static void use_queue(struct mqtt_client *c);
 
 static void answer_filter(struct mqtt_client *c, uint8_t reason)
 {
     buf_u8(&c->request->reasons, reason);
+    c->request->is_getting_queue = false;
     c->request->is_unauthorized |= reason == MQTT_NOT_AUTHORIZED;
     mqtt_then(c, next_filter);
 }
@@ -275,12 +277,49 @@ static void after_binding(struct mqtt_client *c)
     answer_filter(c, MQTT_FAILED);
 }
 
+static void after_moving(struct mqtt_client *c)
+{
+    const struct mqtt_request *r = c->request;
+    if (c->rc != RC_OK) {
+        struct mqtt_subscription *sub = find(c, r->terms.filter);
+        sub->terms = r->former;
+        sub->terms.flags |= MQTT_HAS_MOVED;  // The command may take effect all the same.
+    }
+    after_binding(c);
+}
+
+static void move_binding(struct mqtt_client *c)
+{
+    mqtt_move_binding(c, after_moving);
+}
+
+// The session first takes the subscription's messages from both queues. Then one command moves the binding,
+// so every message is routed to exactly one of them.
+static void move_to_other_queue(struct mqtt_client *c, struct mqtt_subscription *sub)
+{
+    struct mqtt_request *r = c->request;
+    if (!is_allowed(c, use_queue)) {
+        return;
+    }
+    if (!consume(sub, &r->terms)) {
+        answer_filter(c, MQTT_FAILED);
+        return;
+    }
+    r->former = sub->terms;
+    sub->terms = (struct mqtt_terms){sub->terms.filter, r->terms.id, r->terms.options, r->terms.flags};
+    mqtt_session_save_then(c, move_binding);
+}
+
 static void use_queue(struct mqtt_client *c)
 {
-    const struct span filter = c->request->terms.filter;
-    if (mqtt_filter_is_shared(filter) && !find(c, filter)) {
+    const struct mqtt_terms *t = &c->request->terms;
+    struct mqtt_subscription *known = find(c, t->filter);
+    if (!known && mqtt_filter_is_shared(t->filter)) {
         join(c);
+    } else if (known && !known->node && mqtt_queue_qos(&known->terms) != mqtt_queue_qos(t)) {
+        move_to_other_queue(c, known);
     } else {
+        c->request->is_getting_queue = known && known->node;
         mqtt_bind(c, after_binding);
     }
 }
