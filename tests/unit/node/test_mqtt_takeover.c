@@ -1,0 +1,260 @@
+// SPDX-License-Identifier: Apache-2.0
+// links: world
+// The connections of one MQTT client id follow each other in one order on three nodes (docs/mqtt.md).
+#include "tests/unit/node/mqtt_fixture.h"
+
+// ---- fixture ----
+
+static void set_up(void)
+{
+    fixture_begin(3, "warren.workers = 2");
+}
+
+// ---- helpers ----
+
+// Bit 0 of a loop's number chooses the kind of session, and the rest the node.
+static struct login device(uint32_t node, int variant)
+{
+    return (struct login){.node = node, .id = "device", .is_lasting = variant & 1, .will = "offline"};
+}
+
+struct watchers {
+    struct peer *direct, *queued;
+};
+
+static struct watchers watch(const char *topic)
+{
+    return (struct watchers){mqtt_open_subscriber((struct login){.node = 3}, topic, 0),
+                             mqtt_open_subscriber((struct login){.node = 3}, topic, 1)};
+}
+
+static void expect_seen(struct watchers w, const char *payloads)
+{
+    ck_assert_str_eq(mqtt_payloads(w.direct), payloads);
+    ck_assert_str_eq(mqtt_payloads(w.queued), payloads);
+}
+
+static void expect_retained(const char *payloads)
+{
+    struct peer *p = mqtt_open_subscriber((struct login){.node = 3}, "status", 0);
+    wait_ms(100);
+    ck_assert_str_eq(mqtt_payloads(p), payloads);
+}
+
+static struct peer *come_online(struct login l)
+{
+    struct peer *p = mqtt_open(l);
+    ck_assert_uint_eq(mqtt_publish(p, "status", "online", true), MQTT_SUCCESS);
+    return p;
+}
+
+static void finish_qos2(struct peer *p, struct mqtt_publish m)
+{
+    m.is_duplicate = true;
+    mqtt_add_publish(p, m);
+    ck_assert_uint_eq(mqtt_expect(p, MQTT_PUBREC), MQTT_SUCCESS);
+    mqtt_put_ack(&p->out, MQTT_5, MQTT_PUBREL, m.id, MQTT_SUCCESS);
+    ck_assert_uint_eq(mqtt_expect(p, MQTT_PUBCOMP), MQTT_SUCCESS);
+}
+
+// ---- QoS 2 ----
+
+START_TEST(a_qos_2_message_that_is_repeated_after_a_reconnect_arrives_once)
+{
+    const struct watchers w = watch("exact");
+    struct peer *upgraded =
+        mqtt_open_subscriber((struct login){3, "upgraded", .is_lasting = true}, "exact", 1);
+    mqtt_add_subscribe(upgraded, "exact", 2);
+    ck_assert_uint_eq(mqtt_expect(upgraded, MQTT_SUBACK), 2);
+    struct peer *shared = mqtt_open_subscriber((struct login){.node = 3}, "$share/g/exact", 1);
+    struct peer *first = mqtt_open((struct login){1, "sender", .is_lasting = true});
+    mqtt_add_publish(first, message("exact", "once", 2));
+    mqtt_send(first);
+    peer_close(first);
+    wait_ms(_i / 2 * 10);
+    finish_qos2(mqtt_open((struct login){1 + _i % 2, "sender", .is_lasting = true}),
+                message("exact", "once", 2));
+    wait_ms(1000);
+    expect_seen(w, "once ");
+    ck_assert_str_eq(mqtt_payloads(upgraded), "once ");
+    ck_assert_str_eq(mqtt_payloads(shared), "once ");
+}
+END_TEST
+
+START_TEST(a_reconnect_waits_for_a_qos_2_message_whose_queue_is_slow)
+{
+    const struct watchers w = watch("exact");
+    struct peer *near = mqtt_open_subscriber((struct login){.node = 1}, "exact", 1);
+    struct peer *first = mqtt_open((struct login){1, "sender", .is_lasting = true});
+    inject(WORLD_PAUSE, 3, 8000);
+    mqtt_add_publish(first, message("exact", "once", 2));
+    peer_flush(first);
+    while (mqtt_payloads(near)[0] == '\0') {
+        wait_ms(50);
+    }
+    finish_qos2(mqtt_open((struct login){2, "sender", .is_lasting = true}), message("exact", "once", 2));
+    wait_ms(3000);
+    expect_seen(w, "once ");
+    ck_assert_str_eq(mqtt_payloads(near), "once ");
+}
+END_TEST
+
+// ---- wills ----
+
+START_TEST(a_will_comes_before_the_messages_of_the_next_connection)
+{
+    const struct watchers w = watch("status");
+    struct peer *old = come_online(device(1 + _i / 4 % 2, _i));
+    if (_i & 2) {
+        peer_close(old);
+    }
+    come_online(device(1 + _i / 8, _i));
+    wait_ms(5000);
+    expect_seen(w, "online offline online ");
+    expect_retained("online ");
+}
+END_TEST
+
+START_TEST(a_will_that_an_alarm_holds_comes_before_the_next_connection)
+{
+    const struct watchers w = watch("status");
+    struct peer *old = come_online(device(1 + _i / 2, _i));
+    inject(WORLD_MEMORY_ALARM, 3, 8000);
+    wait_ms(2000);
+    peer_close(old);
+    wait_ms(2000);
+    expect_seen(w, "online ");
+    come_online(device(2, _i));
+    wait_ms(5000);
+    expect_seen(w, "online offline online ");
+    expect_retained("online ");
+}
+END_TEST
+
+START_TEST(a_connection_on_a_frozen_node_does_nothing_after_the_next_one_began)
+{
+    const struct watchers w = watch("status");
+    struct login l = device(1, _i);
+    l.will = _i & 2 ? NULL : l.will;
+    struct peer *old = come_online(l);
+    wait_ms(100);
+    inject(WORLD_PAUSE, 1, _i & 4 ? 20000 : 7000);
+    struct mqtt_publish stale = message("status", "stale", 0);
+    mqtt_add_publish(old, stale);
+    stale.is_retained = true;
+    mqtt_add_publish(old, stale);
+    peer_flush(old);
+    wait_ms(_i & 4 ? 12000 : 0);
+    l.node = 2;
+    struct peer *next = mqtt_dial(l);
+    ck_assert_uint_eq(mqtt_expect(next, MQTT_CONNACK), MQTT_SUCCESS);
+    ck_assert_uint_eq(mqtt_publish(next, "status", "online", true), MQTT_SUCCESS);
+    wait_ms(15000);
+    expect_seen(w, l.is_lasting && l.will ? "online offline online " : "online online ");
+    expect_retained("online ");
+    ck_assert_uint_eq(mqtt_expect(old, MQTT_DISCONNECT), MQTT_TAKEN_OVER);
+    ck_assert(!next->has_ended);
+}
+END_TEST
+
+START_TEST(all_wills_are_published_when_their_node_stops)
+{
+    enum { DEVICES = 40 };
+    struct peer *watcher = mqtt_open_subscriber((struct login){.node = 3}, "status", 0);
+    char id[16], expected[2 * DEVICES + 1] = "";
+    struct peer *last = NULL;
+    for (size_t i = 0; i < DEVICES; i++) {
+        snprintf(id, sizeof(id), "device%zu", i);
+        last = mqtt_open((struct login){1 + _i / 2, id, .is_lasting = _i & 1, .will = "x"});
+        memcpy(expected + 2 * i, "x ", 3);
+    }
+    inject(WORLD_RESTART, 1 + _i / 2, 60000);
+    wait_ms(20000);
+    ck_assert_uint_eq(mqtt_expect(last, MQTT_DISCONNECT), MQTT_SHUTTING_DOWN);
+    ck_assert_str_eq(mqtt_payloads(watcher), expected);
+}
+END_TEST
+
+START_TEST(a_will_waits_for_a_majority)
+{
+    const struct watchers w = watch("status");
+    struct peer *p = come_online(device(1, _i));
+    inject(WORLD_CUT_OFF, 1, 25000);
+    wait_ms(2000);
+    peer_close(p);
+    wait_ms(45000);
+    expect_seen(w, "online offline ");
+    expect_retained("offline ");
+}
+END_TEST
+
+// ---- partitions ----
+
+// The older connection is on the node that is cut off, or the newer one is.
+START_TEST(only_the_later_connection_is_left_after_a_partition)
+{
+    const bool is_newer_cut_off = _i & 1;
+    struct peer *older = mqtt_open_subscriber((struct login){is_newer_cut_off ? 1 : 3, .id = "twin"}, "a", 0);
+    inject(WORLD_CUT_OFF, 3, _i & 2 ? 20000 : 10000);
+    wait_ms(_i & 2 ? 12000 : 2000);
+    struct peer *newer = mqtt_open((struct login){is_newer_cut_off ? 3 : 1, .id = "twin"});
+    wait_ms(20000);
+    ck_assert_uint_eq(mqtt_expect(older, MQTT_DISCONNECT), MQTT_TAKEN_OVER);
+    ck_assert(!newer->has_ended);
+}
+END_TEST
+
+START_TEST(a_node_without_a_majority_goes_on_serving_its_clients)
+{
+    struct peer *subscriber = mqtt_open_subscriber((struct login){.node = 3}, "a", 0);
+    struct peer *publisher = mqtt_open((struct login){3, "publisher", .will = "gone"});
+    inject(WORLD_CUT_OFF, 3, 100000);
+    wait_ms(5000);
+    ck_assert_uint_eq(mqtt_publish(publisher, "a", "1", false), MQTT_SUCCESS);
+    wait_ms(20000);
+    const uint64_t before = now_ms();
+    ck_assert_uint_eq(mqtt_publish(publisher, "a", "2", false), MQTT_SUCCESS);
+    ck_assert_uint_lt(now_ms() - before, 100);
+    wait_ms(100000);
+    ck_assert_uint_eq(mqtt_publish(publisher, "a", "3", false), MQTT_SUCCESS);
+    wait_ms(100);
+    ck_assert_str_eq(mqtt_payloads(subscriber), "1 2 3 ");
+}
+END_TEST
+
+START_TEST(one_of_several_connections_that_come_at_once_is_left)
+{
+    struct peer *peers[6];
+    for (uint32_t i = 0; i < 6; i++) {
+        struct login l = device(1 + i % 3, _i);
+        l.will = _i & 2 ? NULL : l.will;
+        peers[i] = mqtt_dial(l);
+        mqtt_send(peers[i]);
+        wait_ms(_i / 4);
+    }
+    wait_ms(10000);
+    int left = 0;
+    for (uint32_t i = 0; i < 6; i++) {
+        left += !peers[i]->has_ended;
+    }
+    ck_assert_int_eq(left, 1);
+}
+END_TEST
+
+int main(void)
+{
+    TCase *tests = tcase_create("mqtt_takeover");
+    tcase_add_checked_fixture(tests, set_up, fixture_end);
+    tcase_set_timeout(tests, 60);
+    tcase_add_loop_test(tests, a_qos_2_message_that_is_repeated_after_a_reconnect_arrives_once, 0, 4);
+    tcase_add_test(tests, a_reconnect_waits_for_a_qos_2_message_whose_queue_is_slow);
+    tcase_add_loop_test(tests, a_will_comes_before_the_messages_of_the_next_connection, 0, 16);
+    tcase_add_loop_test(tests, a_will_that_an_alarm_holds_comes_before_the_next_connection, 0, 4);
+    tcase_add_loop_test(tests, a_connection_on_a_frozen_node_does_nothing_after_the_next_one_began, 0, 8);
+    tcase_add_loop_test(tests, all_wills_are_published_when_their_node_stops, 0, 4);
+    tcase_add_loop_test(tests, a_will_waits_for_a_majority, 0, 2);
+    tcase_add_loop_test(tests, only_the_later_connection_is_left_after_a_partition, 0, 4);
+    tcase_add_test(tests, a_node_without_a_majority_goes_on_serving_its_clients);
+    tcase_add_loop_test(tests, one_of_several_connections_that_come_at_once_is_left, 0, 12);
+    return suite_run("mqtt_takeover", tests);
+}
