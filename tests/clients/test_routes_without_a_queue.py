@@ -199,3 +199,17 @@ def test_events(cluster):
         subscriber.subscribe("queue/created")
         site.queue("new")
         assert ("name", "new") in subscriber.receive().properties["user"]
+
+
+def test_delayed_messages_for_subscribers_take_a_bounded_amount_of_memory():
+    conf = "warren.workers = 1\nvm_memory_high_watermark.absolute = 200000000\n"
+    with Cluster(1, conf, env={"WARREN_PROTOCOLS": "mqtt"}) as single:
+        site = ShovelSite(single, "/")
+        declare(site, "later", "x-delayed-message", x_delayed_type="fanout")
+        bind(site, "later")
+        with Mqtt(single.port("n1", "mqtt")) as subscriber:
+            subscriber.subscribe("door/+")
+            headers = {"x-delay": 3600000, "filler": "x" * 100000}
+            routed = [is_routed(site, "later", "door.1", headers=headers) for _ in range(80)]
+            assert routed == [True] * 69 + [False] * 11  # A quarter of 14 % of the watermark is 7 MB.
+            assert is_routed(site, "later", "door.1")
