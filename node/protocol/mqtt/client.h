@@ -320,8 +320,8 @@ const struct mqtt_record *mqtt_session_own_record(const struct mqtt_client *c,
 void mqtt_session_record_changed(struct mqtt_client *c, const struct mqtt_session_record *record);
 // Notes a change of a lasting session. It is stored once `saved` has reached the result.
 uint64_t mqtt_session_changed(struct mqtt_client *c);
-// The same for joining or leaving a shared subscription, which is stored for every session.
-void mqtt_session_membership_changed(struct mqtt_client *c);
+// The same for what every session stores, such as joining or leaving a shared subscription.
+void mqtt_session_needs_record(struct mqtt_client *c);
 // Runs the step once the present state is stored.
 void mqtt_session_save_then(struct mqtt_client *c, mqtt_step_fn *step);
 void mqtt_session_turn(struct mqtt_client *c);

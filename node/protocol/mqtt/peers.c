@@ -4,6 +4,8 @@
 
 enum { ANNOUNCE_INTERVAL_MS = 2000, ASK_INTERVAL_MS = 1000, INTEREST_LIFETIME_MS = 60000 };
 
+enum { VISIT_TIMEOUT_MS = MQTT_ROUND_TIMEOUT_MS - 200 };
+
 struct visit {
     struct list link;
     Cluster__CourierHead head;
@@ -298,6 +300,22 @@ static void pass_on(struct mqtt_service *s, struct visit *v)
     free(v);
 }
 
+// The asker gets no answer, and goes on a moment later. A will that is not routed by now would follow its
+// messages. That of a lasting session has a second chance, when the claimer only waits for wills.
+static void give_up(struct mqtt_service *s, struct visit *v)
+{
+    v->head.token = 0;
+    if (v->head.kind != CLUSTER__COURIER_KIND__MQTT_CLAIM) {
+        return;
+    }
+    mqtt_wills_abandon(s, &v->key, v->head.closes_nothing);
+    for (struct mqtt_client *c = map_get_bytes(&s->clients, mqtt_key_span(&v->key)); c; c = c->same_key) {
+        if (c->successor == MQTT_SUCCESSOR_WAITS && !c->is_lasting) {
+            mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
+        }
+    }
+}
+
 // Interests keep their order on the way through the workers, or an old set could replace a newer one.
 static void pass_on_ready(struct mqtt_service *s)
 {
@@ -310,7 +328,7 @@ static void pass_on_ready(struct mqtt_service *s)
         if (!(is_interest && is_interest_held) && !must_wait(s, v)) {
             pass_on(s, v);
         } else if (now >= v->deadline_ns) {
-            v->head.token = 0;  // Its asker has given up by now, and must not take this for an answer.
+            give_up(s, v);
             pass_on(s, v);
         } else {
             is_interest_held |= is_interest;
@@ -321,7 +339,7 @@ static void pass_on_ready(struct mqtt_service *s)
 static void be_visited(struct mqtt_service *s, const Cluster__CourierHead *head, struct span payload)
 {
     struct visit *v = mem_alloc(sizeof(*v));
-    *v = (struct visit){.head = *head, .deadline_ns = after_ms(s, MQTT_ROUND_TIMEOUT_MS)};
+    *v = (struct visit){.head = *head, .deadline_ns = after_ms(s, VISIT_TIMEOUT_MS)};
     buf_span_bytes(&v->payload, payload);
     v->head.key = v->head.vhost = v->head.routing_key = (ProtobufCBinaryData){0};
     list_add_tail(&s->peers.held, &v->link);

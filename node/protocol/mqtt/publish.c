@@ -355,6 +355,13 @@ static void refuse(struct mqtt_client *c, const struct mqtt_publish *p, struct s
     }
 }
 
+static void after_owning(struct mqtt_client *c)
+{
+    if (c->ownership != MQTT_HAS_RECORD) {
+        mqtt_close(c, MQTT_FAILED, "a retained message cannot be stored");
+    }
+}
+
 // After a conflict the message is stored again, unless a later connection has closed this one.
 static void after_retaining(struct mqtt_client *c)
 {
@@ -390,6 +397,11 @@ static bool publish(struct mqtt_client *c, const struct mqtt_publish *p, const s
     if (!p->is_retained || c->progress != MQTT_PUBLISH_IS_NEW ||
         !mqtt_exchange_takes_messages(c->service, session_vhost(&c->session))) {
         return route(c, p, m);
+    }
+    if (c->ownership == MQTT_WANTS_RECORD) {  // Until then, an earlier connection may still store its will.
+        mqtt_session_needs_record(c);
+        mqtt_session_save_then(c, after_owning);
+        return false;
     }
     if (c->saving != 0) {
         return false;  // That write would be a conflict.

@@ -197,6 +197,9 @@ void mqtt_will_end(struct mqtt_will *will, bool is_published);
 bool mqtt_will_is_under_way(const struct mqtt_service *s, const struct mqtt_key *key);
 // The record of that client id now names this connection.
 void mqtt_wills_note_owner(struct mqtt_service *s, const struct mqtt_key *key, uint64_t connection);
+// The next connection waits no longer for the wills of that id that are not routed yet. Without `is_for_all`,
+// this leaves out those whose session goes on.
+void mqtt_wills_abandon(struct mqtt_service *s, const struct mqtt_key *key, bool is_for_all);
 void mqtt_wills_turn(struct mqtt_service *s);
 uint64_t mqtt_wills_next(const struct mqtt_service *s);
 

@@ -69,7 +69,7 @@ uint64_t mqtt_session_changed(struct mqtt_client *c)
     return c->changes;
 }
 
-void mqtt_session_membership_changed(struct mqtt_client *c)
+void mqtt_session_needs_record(struct mqtt_client *c)
 {
     if (c->ownership == MQTT_NEEDS_NO_RECORD) {
         c->ownership = MQTT_WANTS_RECORD;
@@ -103,6 +103,9 @@ static void on_saved(void *ctx, const struct meta_result *result)
     const uint64_t change = c->saving;
     c->saving = 0;
     mqtt_schedule(c);
+    if (mqtt_is_conflict(result->rc)) {
+        return;
+    }
     if (result->rc == RC_OK) {
         c->saved = change;
         c->ownership = MQTT_HAS_RECORD;
@@ -110,7 +113,7 @@ static void on_saved(void *ctx, const struct meta_result *result)
         c->saved = change;  // Nothing waits any longer for a record that the session can do without.
         c->ownership = MQTT_WANTS_RECORD;
         c->retry_at_ns = mqtt_now_ns(c->service) + RETRY_MS * NS_PER_MS;
-    } else if (!mqtt_is_conflict(result->rc)) {
+    } else {
         mqtt_close(c, MQTT_FAILED, "its session cannot be stored");
     }
 }

@@ -217,7 +217,7 @@ static void join_after_binding(struct mqtt_client *c)
     if (is_still_joining(c)) {
         struct mqtt_subscription *sub = c->request->joining;
         c->request->joining = NULL;
-        mqtt_session_membership_changed(c);
+        mqtt_session_needs_record(c);
         grant(c, sub, true);
     }
 }
@@ -395,7 +395,7 @@ static void unsubscribe(struct mqtt_client *c)
     mqtt_subscription_free(sub);
     if (shared) {
         shared->shared = NULL;
-        mqtt_session_membership_changed(c);
+        mqtt_session_needs_record(c);
         mqtt_session_save_then(c, after_leaving);
     } else {
         unbind_and_answer(c);

@@ -14,9 +14,8 @@
 enum {
     WILLS_PER_TURN = 256,
     ALARM_BYTES_MAX = 1 << 20,  // Of the wills that a worker publishes during one alarm.
-    // The two together stay below MQTT_ROUND_TIMEOUT_MS.
-    LATE_MS = 1500,
-    CONFIRM_MS = 1000,
+    LATE_MS = 1500,     // If storing takes longer, this worker may have been frozen and have missed a claim.
+    CONFIRM_MS = 2000,  // As for the last messages of a connection.
     BARRIER_TIMEOUT_MS = 10000,
 };
 
@@ -36,6 +35,7 @@ struct mqtt_will {
     uint64_t writer;    // The nonce that its command puts into the record, or 0.
     uint64_t since_ns;  // When it reached its state.
     bool is_overtaken;  // The record has got another owner.
+    bool is_abandoned;  // The next connection has stopped waiting for it.
     struct buf bytes;   // What the spans point into.
     struct span vhost, client_id, user;
     struct mqtt_message message;
@@ -107,6 +107,13 @@ void mqtt_wills_note_owner(struct mqtt_service *s, const struct mqtt_key *key, u
 {
     for (struct mqtt_will *w = map_get_bytes(&s->wills.by_key, mqtt_key_span(key)); w; w = w->same_key) {
         w->is_overtaken |= connection != w->writer;
+    }
+}
+
+void mqtt_wills_abandon(struct mqtt_service *s, const struct mqtt_key *key, bool is_for_all)
+{
+    for (struct mqtt_will *w = map_get_bytes(&s->wills.by_key, mqtt_key_span(key)); w; w = w->same_key) {
+        w->is_abandoned |= is_for_all || w->writer == 0;
     }
 }
 
@@ -206,7 +213,7 @@ static void after_barrier(void *ctx, const struct meta_result *result)
 {
     (void)result;  // Without a majority, this is all that can be known.
     struct mqtt_will *w = ctx;
-    if (w->is_overtaken) {
+    if (w->is_overtaken || w->is_abandoned) {
         drop(w, "its client has connected again before it could be published");
     } else {
         route(w);
@@ -219,7 +226,7 @@ void mqtt_will_end(struct mqtt_will *w, bool is_published)
     assert(w->state == STORING);
     if (!is_published) {
         will_free(w);
-    } else if (mqtt_now_ns(s) < w->since_ns + LATE_MS * NS_PER_MS) {
+    } else if (!w->is_abandoned && mqtt_now_ns(s) < w->since_ns + LATE_MS * NS_PER_MS) {
         route(w);
     } else {
         move(w, CHECKING);

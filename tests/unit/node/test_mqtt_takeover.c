@@ -188,6 +188,24 @@ START_TEST(a_will_waits_for_a_majority)
 }
 END_TEST
 
+// The next connection is accepted without a majority, and the partition ends at about that moment.
+START_TEST(a_will_that_waits_for_a_majority_does_not_follow_the_next_connection)
+{
+    struct peer *watcher = mqtt_open_subscriber((struct login){.node = 1}, "status", 0);
+    come_online(device(1, 0));
+    inject(WORLD_CUT_OFF, 1, 4500 + (uint64_t)_i / 2 * 500);
+    struct peer *next = mqtt_open(device(1, 0));
+    ck_assert_uint_eq(mqtt_publish(next, "status", "back", _i & 1), MQTT_SUCCESS);
+    wait_ms(20000);
+    const char *seen = mqtt_payloads(watcher);
+    ck_assert_msg(strcmp(seen, "online back ") == 0 || strcmp(seen, "online offline back ") == 0, "%s", seen);
+    if (_i & 1) {
+        expect_retained("back ");
+    }
+    ck_assert(!next->has_ended);
+}
+END_TEST
+
 // ---- partitions ----
 
 // The older connection is on the node that is cut off, or the newer one is.
@@ -253,6 +271,7 @@ int main(void)
     tcase_add_loop_test(tests, a_connection_on_a_frozen_node_does_nothing_after_the_next_one_began, 0, 8);
     tcase_add_loop_test(tests, all_wills_are_published_when_their_node_stops, 0, 4);
     tcase_add_loop_test(tests, a_will_waits_for_a_majority, 0, 2);
+    tcase_add_loop_test(tests, a_will_that_waits_for_a_majority_does_not_follow_the_next_connection, 0, 8);
     tcase_add_loop_test(tests, only_the_later_connection_is_left_after_a_partition, 0, 4);
     tcase_add_test(tests, a_node_without_a_majority_goes_on_serving_its_clients);
     tcase_add_loop_test(tests, one_of_several_connections_that_come_at_once_is_left, 0, 12);
