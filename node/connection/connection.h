@@ -141,7 +141,7 @@ uint64_t connection_set_next(const struct connection_set *set);
 
 // ---- one connection ----
 
-// A protocol may read every field. It writes only to `out` and `copies_bodies`.
+// A protocol may read every field. It writes only to `out`.
 struct connection {
     const struct connection_ops *ops;
     const struct connection_io *io;
@@ -188,7 +188,7 @@ struct connection {
     bool has_backlog;     // A pause has left input, and nothing is read before that has been offered again.
     bool is_busy;         // It has had much traffic lately, so its empty buffers are kept.
     bool is_hangup_told;  // The protocol has had CAUSE_HANGUP.
-    bool copies_bodies;   // Set this if each frame must be in one part, as for a WebSocket's text messages.
+    bool copies_bodies;   // Each frame must be in one part, for a WebSocket's text messages.
 };
 
 // `session` may be NULL. The connection starts by reading.

@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // The WebSocket layer (websocket.h).
 //
-// The inner protocol uses the socket directly to stop reading, to flush and to close. Its output is framed
-// only when the previous frames have left, so a slow client holds it back as on a plain socket. The payload
-// stays in the protocol's buffer, unless it is compressed or several small messages share one write.
-#include "node/net/websocket.h"
-#include "node/base/budget.h"
+// It has two connections. The outer one has the socket's bytes, with their charge and deadlines. The inner
+// one is the protocol's. While that does not read, the outer one is paused. Its output is framed only when
+// the previous frames have left, so a slow client holds it back as on a plain socket. The payload stays in
+// the inner connection, unless it is compressed or several small messages share one write.
+#include "node/connection/websocket.h"
 #include "node/base/utf8.h"
 #include "node/config/config.h"
+#include "node/connection/parts.h"
 #include "node/net/client_socket.h"
 #include "node/net/websocket_deflate.h"
 #include "node/net/websocket_frames.h"
@@ -28,58 +29,65 @@ enum {
 struct upgrading {
     struct client_peer peer;
     void *service;
-    struct buf request;
+    size_t searched;  // So much of the request has no end in it.
 };
 
 struct websocket {
+    struct connection outer;
+    struct connection *inner;  // NULL without a successful upgrade.
     struct client_socket *socket;
-    const struct protocol *protocol;  // The inner one.
-    void *inner;                      // NULL without a successful upgrade.
     struct upgrading *upgrading;
     struct websocket_reader reader;
-    struct buf backlog;  // Input from `backlog_pos` on waits for its turn to be decompressed.
-    size_t backlog_pos;
-    struct buf out;
-    size_t direct_bytes;  // So much of the protocol's output follows `out` as the payload of its last frame.
-    struct buf pong;      // The answer to the latest ping, which waits for `out` to leave.
-    size_t out_pos;
-    uint64_t charged, input_charged;
-    uint64_t timeout_at;           // For the upgrade, and then for an idle client.
+    size_t read_pos;  // So much of the held input has been decompressed in earlier turns.
+    size_t
+        direct_bytes;  // So much of the inner output follows the outer one, as the payload of its last frame.
+    struct buf pong;   // The answer to the latest ping, which waits for the outer output to leave.
     enum websocket_status status;  // Of our close frame.
     bool is_input_over, has_close_frame, compresses;
+    bool is_writing;  // The socket is asking for output, so it needs no request to do so.
 };
+
+static struct websocket *websocket_of(const struct connection *outer)
+{
+    return container_of(outer, struct websocket, outer);
+}
 
 static const struct config_websocket *config_of(const struct websocket *w)
 {
     return w->socket->endpoint->websocket_config;
 }
 
-static void charge(struct websocket *w)
+// ---- what the two connections ask of the socket ----
+
+static void want_flush(void *socket)
 {
-    if (w->socket->pool->budget) {
-        const size_t request_bytes = w->upgrading ? w->upgrading->request.cap : 0;
-        budget_set(w->socket->pool->budget, BUDGET_OUTPUT, &w->charged, w->out.cap + request_bytes);
-        budget_set(w->socket->pool->budget, BUDGET_INPUT, &w->input_charged,
-                   w->backlog.cap + (w->reader.inflater ? WEBSOCKET_INFLATER_BYTES : 0));
+    const struct websocket *w = ((struct client_socket *)socket)->connection;
+    if (!w || !w->is_writing) {
+        client_socket_want_flush(socket);
     }
 }
 
-static void time_out_in(struct websocket *w, uint32_t ms)
+static void set_outer_reading(void *socket, bool is_on)
 {
-    w->timeout_at =
-        ms == CONFIG_UNLIMITED ? UINT64_MAX : clock_mono_ns(w->socket->pool->clock) + ms * UINT64_C(1000000);
+    client_socket_set_reading(socket, is_on);
 }
+
+static void set_inner_reading(void *socket, bool is_on)
+{
+    struct websocket *w = ((struct client_socket *)socket)->connection;
+    connection_pause(&w->outer, PAUSE_ALARM, !is_on && (w->inner->pauses & PAUSE_ALARM));
+    connection_pause(&w->outer, PAUSE_FLOW, !is_on);
+}
+
+static void close_socket(void *socket, bool is_abrupt)
+{
+    client_socket_close(socket, is_abrupt);
+}
+
+static const struct connection_io OUTER_IO = {want_flush, set_outer_reading, close_socket};
+static const struct connection_io INNER_IO = {want_flush, set_inner_reading, close_socket};
 
 // ---- the upgrade ----
-
-static void end_upgrading(struct websocket *w)
-{
-    if (w->upgrading) {
-        buf_deinit(&w->upgrading->request);
-        free(w->upgrading);
-        w->upgrading = NULL;
-    }
-}
 
 static void refuse(struct websocket *w, int status, const char *why)
 {
@@ -89,9 +97,9 @@ static void refuse(struct websocket *w, int status, const char *why)
         log_warning("refused the WebSocket connection %s:%u -> %s:%u: %s", peer->peer_host, peer->peer_port,
                     peer->host, peer->port, why);
     }
-    websocket_upgrade_refuse(&w->out, status, why);
-    w->is_input_over = true;
-    client_socket_close(w->socket, false);
+    websocket_upgrade_refuse(&w->outer.out, status, why);
+    connection_send(&w->outer);
+    connection_close(&w->outer);
 }
 
 // Only browsers send an origin, and they cannot be made to leave it out.
@@ -118,12 +126,19 @@ static void accept_upgrade(struct websocket *w, struct websocket_upgrade *u)
         w->reader.has_deflate = u->has_deflate = u->has_deflate && config_of(w)->has_compression;
         // All connections share one deflater, so a client that needs a smaller window gets no compression.
         w->compresses = u->has_deflate && (u->window_bits == 0 || u->window_bits == FULL_WINDOW_BITS);
-        websocket_upgrade_accept(&w->out, u);
-        w->inner = w->protocol->create(w->upgrading->service, w->socket, &w->upgrading->peer);
+        websocket_upgrade_accept(&w->outer.out, u);
+        connection_send(&w->outer);
+        connection_clear_timeout(&w->outer);
+        const uint32_t idle_ms = config_of(w)->idle_timeout_ms;
+        connection_set_heartbeats(&w->outer, 0, idle_ms == CONFIG_UNLIMITED ? 0 : idle_ms);
+        const struct endpoint *endpoint = w->socket->endpoint;
+        w->inner = endpoint->protocol->create(w->upgrading->service, w->socket, &w->upgrading->peer);
+        assert(w->inner->is_reading);
+        w->inner->io = &INNER_IO;
+        w->inner->copies_bodies = endpoint->websocket->frame_bytes != NULL;
         if (has_http_login) {
-            w->socket->endpoint->websocket->take_http_login(w->inner, user, password);
+            endpoint->websocket->take_http_login(w->inner, user, password);
         }
-        client_socket_want_flush(w->socket);
     }
     buf_deinit(&text);
 }
@@ -146,24 +161,18 @@ static void answer_upgrade(struct websocket *w, struct span request)
     }
 }
 
-// Returns the bytes that follow the request.
-static struct span read_request(struct websocket *w, struct span bytes)
+static size_t request_size(struct websocket *w, struct span input)
 {
-    struct buf *request = &w->upgrading->request;
-    const size_t before = request->len, room = REQUEST_BYTES_MAX - before, from = before < 3 ? 0 : before - 3;
-    buf_bytes(request, bytes.ptr, bytes.len < room ? bytes.len : room);
-    const uint8_t *end = memmem(request->ptr + from, request->len - from, "\r\n\r\n", 4);
-    size_t used = bytes.len;
+    const size_t len = min_size(input.len, REQUEST_BYTES_MAX), from = w->upgrading->searched;
+    const uint8_t *end = memmem(input.ptr + from, len - from, "\r\n\r\n", 4);
     if (end) {
-        const size_t size = (size_t)(end - request->ptr) + 4;
-        used = size - before;
-        answer_upgrade(w, span_of(request->ptr, size));
-        end_upgrading(w);
-    } else if (request->len == REQUEST_BYTES_MAX) {
+        return (size_t)(end - input.ptr) + 4;
+    }
+    if (len == REQUEST_BYTES_MAX) {
         refuse(w, 431, "the request is too large");
     }
-    charge(w);
-    return span_of(bytes.ptr + used, bytes.len - used);
+    w->upgrading->searched = len < 3 ? 0 : len - 3;
+    return 0;
 }
 
 // ---- input ----
@@ -171,32 +180,23 @@ static struct span read_request(struct websocket *w, struct span bytes)
 static bool hangup(void *connection, enum hangup how)
 {
     struct websocket *w = connection;
-    if (!w->inner) {
-        return false;
-    }
-    if (w->is_input_over && how != HANGUP_BROKEN) {
-        return true;  // The protocol has been told, and will close.
-    }
-    return w->protocol->hangup ? w->protocol->hangup(w->inner, how) : how == HANGUP_UNREAD;
+    return w->inner && connection_hangup(w->inner, how);
 }
 
 // The protocol may still finish what it has received. The close frame follows its last output.
 static void end_input(struct websocket *w, enum websocket_status status)
 {
+    w->is_input_over = true;
+    connection_set_heartbeats(&w->outer, 0, 0);
     if (w->socket->phase == SOCKET_OPEN) {
         w->status = status;
-        if (!hangup(w, HANGUP_END_OF_INPUT)) {
-            client_socket_close(w->socket, false);
-        }
+        (void)connection_hangup(w->inner, HANGUP_END_OF_INPUT);  // It closes the socket in its own time.
     }
-    w->is_input_over = true;
-    w->timeout_at = UINT64_MAX;
 }
 
 // Hands the protocol what one turn may decompress. Returns the input that is left.
 static struct span read_frames(struct websocket *w, struct span bytes)
 {
-    time_out_in(w, config_of(w)->idle_timeout_ms);
     struct buf payload = {0};
     size_t work = 0;
     buf_reserve(&payload, bytes.len);
@@ -207,8 +207,9 @@ static struct span read_frames(struct websocket *w, struct span bytes)
         client_socket_want_flush(w->socket);
     }
     websocket_reader_release(&w->reader, result == WEBSOCKET_READ_CLOSE);
-    if (payload.len > 0 && w->socket->phase == SOCKET_OPEN) {
-        w->protocol->input(w->inner, buf_span(&payload));
+    connection_keep_input(&w->outer, w->reader.inflater ? WEBSOCKET_INFLATER_BYTES : 0);
+    if (payload.len > 0) {
+        connection_input(w->inner, buf_span(&payload));
     }
     buf_deinit(&payload);
     if (result == WEBSOCKET_READ_CLOSE) {
@@ -217,37 +218,31 @@ static struct span read_frames(struct websocket *w, struct span bytes)
     return result == WEBSOCKET_READ_LATER ? bytes : span_of(NULL, 0);
 }
 
-static void backlog_changed(struct websocket *w)
+// For the outer connection, a frame is the request, and after that whatever has arrived.
+static size_t frame_size(struct connection *outer, struct span input)
 {
-    if (w->socket->has_backlog != (w->backlog.len > 0)) {
-        w->socket->has_backlog = w->backlog.len > 0;
-        client_socket_want_flush(w->socket);
-    }
-    charge(w);
+    struct websocket *w = websocket_of(outer);
+    return w->upgrading ? request_size(w, input) : input.len;
 }
 
-static void read_backlog(struct websocket *w)
+static bool take_frame(struct connection *outer, struct span bytes)
 {
-    const struct span rest = span_of(w->backlog.ptr + w->backlog_pos, w->backlog.len - w->backlog_pos);
-    w->backlog_pos = w->backlog.len - read_frames(w, rest).len;
-    if (w->backlog_pos == w->backlog.len) {
-        buf_deinit(&w->backlog);
-        w->backlog_pos = 0;
+    struct websocket *w = websocket_of(outer);
+    if (w->upgrading) {
+        answer_upgrade(w, bytes);
+        free(w->upgrading);
+        w->upgrading = NULL;
+        return true;
     }
-    backlog_changed(w);
-}
-
-static void input(void *connection, struct span bytes)
-{
-    struct websocket *w = connection;
-    if (w->upgrading && !w->is_input_over && bytes.len > 0) {
-        bytes = read_request(w, bytes);
+    if (w->is_input_over || w->socket->phase != SOCKET_OPEN) {
+        return true;
     }
-    if (w->inner && !w->is_input_over) {
-        assert(w->backlog.len == 0);
-        buf_span_bytes(&w->backlog, read_frames(w, bytes));
-        backlog_changed(w);
+    const size_t left = read_frames(w, span_of(bytes.ptr + w->read_pos, bytes.len - w->read_pos)).len;
+    w->read_pos = left > 0 ? bytes.len - left : 0;
+    if (left > 0) {
+        connection_wake(outer);
     }
+    return left == 0;
 }
 
 // ---- output ----
@@ -267,17 +262,17 @@ static size_t put_frames(struct websocket *w, struct span rest)
 {
     size_t (*frame_bytes)(struct span) = w->socket->endpoint->websocket->frame_bytes;
     const size_t all = rest.len;
-    while (rest.len > 0 && w->out.len < BATCH_BYTES) {
+    while (rest.len > 0 && w->outer.out.len < BATCH_BYTES) {
         const size_t n = frame_bytes ? frame_bytes(rest) : rest.len < BATCH_BYTES ? rest.len : BATCH_BYTES;
         const struct span message = span_of(rest.ptr, n), packed = compressed(w, message);
         const bool is_text = frame_bytes && !config_of(w)->is_binary && utf8_is_valid(message);
-        websocket_header_put(&w->out, is_text ? WEBSOCKET_TEXT : WEBSOCKET_BINARY, packed.len > 0,
+        websocket_header_put(&w->outer.out, is_text ? WEBSOCKET_TEXT : WEBSOCKET_BINARY, packed.len > 0,
                              packed.len > 0 ? packed.len : n);
         if (packed.len == 0 && (n == rest.len || n > COPIED_BYTES_MAX)) {
             w->direct_bytes = n;
             break;
         }
-        buf_span_bytes(&w->out, packed.len > 0 ? packed : message);
+        buf_span_bytes(&w->outer.out, packed.len > 0 ? packed : message);
         rest = span_of(rest.ptr + n, rest.len - n);
     }
     return all - rest.len;
@@ -285,60 +280,56 @@ static size_t put_frames(struct websocket *w, struct span rest)
 
 static void fill_output(struct websocket *w)
 {
-    buf_span_bytes(&w->out, buf_span(&w->pong));
+    buf_span_bytes(&w->outer.out, buf_span(&w->pong));
     buf_deinit(&w->pong);
     struct output_part parts[BATCH_PARTS];
-    const int count = w->protocol->output(w->inner, parts, BATCH_PARTS);
+    const int count = connection_output(w->inner, parts, BATCH_PARTS);
     size_t taken = 0;
-    for (int i = 0; i < count && w->out.len < BATCH_BYTES && w->direct_bytes == 0; i++) {
+    for (int i = 0; i < count && w->outer.out.len < BATCH_BYTES && w->direct_bytes == 0; i++) {
         taken += put_frames(w, span_of(parts[i].ptr, parts[i].len));
     }
     if (taken > 0) {
-        w->protocol->output_taken(w->inner, taken);
+        connection_output_taken(w->inner, taken);
     }
-    if (w->socket->phase == SOCKET_ENDING && !w->protocol->has_output(w->inner)) {
+    if (w->socket->phase == SOCKET_ENDING && connection_output_waiting(w->inner) == 0) {
         const struct websocket_profile *profile = w->socket->endpoint->websocket;
         if (w->status == WEBSOCKET_NORMAL && profile->has_broken_protocol &&
             profile->has_broken_protocol(w->inner)) {
             w->status = WEBSOCKET_PROTOCOL_ERROR;
         }
         const uint8_t status[] = {(uint8_t)(w->status >> 8), (uint8_t)w->status};
-        websocket_frame_put(&w->out, WEBSOCKET_CLOSE, span_of(status, sizeof(status)));
+        websocket_frame_put(&w->outer.out, WEBSOCKET_CLOSE, span_of(status, sizeof(status)));
         w->has_close_frame = true;
     }
-    charge(w);
+    connection_send_delivery(&w->outer);
 }
 
 static int output(void *connection, struct output_part *parts, int max)
 {
     struct websocket *w = connection;
-    if (w->out.len == 0 && w->direct_bytes == 0 && w->inner && !w->has_close_frame) {
+    if (connection_output_waiting(&w->outer) == 0 && w->direct_bytes == 0 && w->inner &&
+        !w->has_close_frame) {
+        w->is_writing = true;
         fill_output(w);
+        w->is_writing = false;
     }
-    int count = 0;
-    if (w->out.len > 0) {
-        parts[count++] = (struct output_part){.ptr = w->out.ptr + w->out_pos, .len = w->out.len - w->out_pos};
-    }
-    if (w->direct_bytes > 0 && count < max && w->protocol->output(w->inner, &parts[count], 1) == 1) {
-        parts[count].len = parts[count].len < w->direct_bytes ? parts[count].len : w->direct_bytes;
+    int count = connection_output(&w->outer, parts, max);
+    if (w->direct_bytes > 0 && count < max && connection_output(w->inner, &parts[count], 1) == 1) {
+        parts[count].len = min_size(parts[count].len, w->direct_bytes);
         count++;
     }
     return count;
 }
 
+// The outer connection also hears of payload that is taken, because that is a sign of life.
 static void output_taken(void *connection, size_t bytes)
 {
     struct websocket *w = connection;
-    const size_t own = bytes < w->out.len - w->out_pos ? bytes : w->out.len - w->out_pos;
-    w->out_pos += own;
-    if (w->out_pos == w->out.len) {
-        buf_deinit(&w->out);
-        w->out_pos = 0;
-        charge(w);
-    }
+    const size_t own = min_size(bytes, connection_output_waiting(&w->outer));
+    connection_output_taken(&w->outer, own);
     if (bytes > own) {
         w->direct_bytes -= bytes - own;
-        w->protocol->output_taken(w->inner, bytes - own);
+        connection_output_taken(w->inner, bytes - own);
     }
 }
 
@@ -346,50 +337,51 @@ static bool has_output(const void *connection)
 {
     const struct websocket *w = connection;
     const bool has_own = w->direct_bytes == 0 && (w->pong.len > 0 || w->socket->phase == SOCKET_ENDING);
-    return w->out.len > 0 ||
-           (w->inner && !w->has_close_frame && (has_own || w->protocol->has_output(w->inner)));
+    return connection_output_waiting(&w->outer) > 0 ||
+           (w->inner && !w->has_close_frame && (has_own || connection_output_waiting(w->inner) > 0));
 }
 
-// ---- the connection ----
+// ---- its life ----
+
+static void close_for(struct connection *outer, enum connection_cause cause)
+{
+    struct websocket *w = websocket_of(outer);
+    if (!w->inner) {
+        refuse(w, 408, "the request did not arrive in time");
+    } else if (cause == CAUSE_SILENT) {
+        end_input(w, WEBSOCKET_GOING_AWAY);
+        connection_set_timeout(outer, CONNECTION_STALL_MS);
+    } else if (cause != CAUSE_TIMEOUT) {
+        connection_end_for(w->inner, cause);
+    }
+}
+
+static void input(void *connection, struct span bytes)
+{
+    connection_input(&((struct websocket *)connection)->outer, bytes);
+}
 
 static uint64_t deadline(const void *connection)
 {
     const struct websocket *w = connection;
-    if (w->backlog.len > 0 && w->socket->wants_input) {
-        return 0;
-    }
-    const uint64_t inner_at = w->inner ? w->protocol->deadline(w->inner) : UINT64_MAX;
-    return inner_at < w->timeout_at ? inner_at : w->timeout_at;
+    return min_u64(connection_deadline(&w->outer), w->inner ? connection_deadline(w->inner) : UINT64_MAX);
 }
 
 static void tick(void *connection)
 {
     struct websocket *w = connection;
-    if (w->backlog.len > 0 && w->socket->wants_input) {
-        read_backlog(w);
-    }
-    if (w->socket->phase != SOCKET_OPEN) {
-        return;
-    }
-    const bool is_late = clock_mono_ns(w->socket->pool->clock) >= w->timeout_at;
-    if (!w->inner) {
-        if (is_late && w->upgrading) {
-            refuse(w, 408, "the request did not arrive in time");
-        }
-    } else if (!is_late) {
-        w->protocol->tick(w->inner);
-    } else if (w->socket->wants_input) {
-        end_input(w, WEBSOCKET_GOING_AWAY);
-    } else {
-        time_out_in(w, config_of(w)->idle_timeout_ms);  // A client that is held back is not idle.
+    connection_tick(&w->outer);
+    if (w->inner) {
+        connection_tick(w->inner);
     }
 }
 
 static void *create(void *service, struct client_socket *socket, const struct client_peer *peer)
 {
+    static const struct connection_ops OPS = {
+        .frame_size = frame_size, .frame = take_frame, .close = close_for};
     struct websocket *w = mem_zalloc(sizeof(*w));
     w->socket = socket;
-    w->protocol = socket->endpoint->protocol;
     w->status = WEBSOCKET_NORMAL;
     w->upgrading = mem_alloc(sizeof(*w->upgrading));
     *w->upgrading = (struct upgrading){.peer = *peer, .service = service};
@@ -397,7 +389,9 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     const uint32_t bytes_max = config_of(w)->frame_bytes_max;
     w->reader.message_bytes_max = bytes_max == CONFIG_UNLIMITED ? UINT64_MAX : bytes_max;
     w->reader.refuses_text = !socket->endpoint->websocket->frame_bytes;
-    time_out_in(w, UPGRADE_TIMEOUT_MS);
+    connection_init(&w->outer, socket_pool_service(socket->pool, &websocket_protocol), &OPS, &OUTER_IO,
+                    socket, NULL);
+    connection_set_timeout(&w->outer, UPGRADE_TIMEOUT_MS);
     return w;
 }
 
@@ -405,14 +399,12 @@ static void destroy(void *connection)
 {
     struct websocket *w = connection;
     if (w->inner) {
-        w->protocol->destroy(w->inner);
+        connection_detach(w->inner);
     }
-    end_upgrading(w);
-    buf_deinit(&w->out);
+    connection_deinit(&w->outer);
+    free(w->upgrading);
     buf_deinit(&w->pong);
-    buf_deinit(&w->backlog);
     websocket_reader_release(&w->reader, true);
-    charge(w);
     free(w);
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The state of a client socket and its pool. For the files of node/net only.
+// The state of a client socket and its pool. For the files of node/net and the WebSocket layer only.
 #pragma once
 #include "node/base/buf.h"
 #include "node/base/list.h"
@@ -58,7 +58,6 @@ struct client_socket {
     enum socket_phase phase;
     int polled;            // The events that are polled for now.
     bool wants_input;      // As the protocol last said.
-    bool has_backlog;      // The WebSocket layer has input left to decompress, so no more is read.
     bool has_output_left;  // The socket did not take everything.
     bool is_abrupt;
     bool is_counted;      // It holds a unit of the endpoint's `connections`.
@@ -67,6 +66,9 @@ struct client_socket {
     bool is_broken;       // HANGUP_BROKEN was reported.
     uint8_t handles;      // Not yet closed.
 };
+
+// socket_pool.c
+void *socket_pool_service(const struct socket_pool *pool, const struct protocol *protocol);
 
 // socket_opening.c
 void socket_opening_begin(struct client_socket *s);

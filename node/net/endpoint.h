@@ -41,6 +41,8 @@ struct endpoint {
     uint32_t handshake_timeout_ms;               // For the PROXY header and the TLS handshake together.
     const struct websocket_profile *websocket;   // NULL unless the protocol is carried by WebSocket.
     const struct config_websocket *websocket_config;
-    struct quota *sockets;      // Of the node. Beyond it, a socket is closed at once.
+    const struct protocol
+        *layer;             // With `websocket`: it gets the socket, and creates the protocol's connection.
+    struct quota *sockets;  // Of the node. Beyond it, a socket is closed at once.
     struct quota *connections;  // Of the protocol. Beyond it, the protocol refuses.
 };

@@ -11,7 +11,6 @@
 #include "node/base/limits.h"
 #include "node/net/client_socket.h"
 #include "node/net/tls.h"
-#include "node/net/websocket.h"
 #include "node/net/websocket_deflate.h"
 #include <errno.h>
 #include <stdlib.h>
@@ -102,7 +101,7 @@ void client_socket_close(struct client_socket *socket, bool is_abrupt)
 
 // ---- passing a connection on --------------------------------------------------------------------
 
-static void *service_of(const struct socket_pool *pool, const struct protocol *protocol)
+void *socket_pool_service(const struct socket_pool *pool, const struct protocol *protocol)
 {
     uint32_t i = 0;
     while (pool->served[i].protocol != protocol) {
@@ -144,7 +143,7 @@ static void change_protocol(struct client_socket *s)
     s->phase = SOCKET_OPEN;
     s->wants_input = true;
     s->is_abrupt = false;
-    s->connection = s->protocol->create(service_of(s->pool, s->protocol), s, &o->peer);
+    s->connection = s->protocol->create(socket_pool_service(s->pool, s->protocol), s, &o->peer);
     const struct buf first_bytes = o->first_bytes;
     o->first_bytes = (struct buf){0};
     socket_opening_free(s);
@@ -171,8 +170,7 @@ static void give_input(struct client_socket *s, struct span bytes)
 
 static bool is_reading(const struct client_socket *s)
 {
-    return s->phase == SOCKET_OPEN && s->wants_input && !s->has_backlog && !s->is_input_ended &&
-           !s->is_broken;
+    return s->phase == SOCKET_OPEN && s->wants_input && !s->is_input_ended && !s->is_broken;
 }
 
 static int wanted_events(const struct client_socket *s)
@@ -289,7 +287,8 @@ static void open_further(struct client_socket *s)
         s->is_counted = quota_take(s->endpoint->connections);
         s->opening->peer.is_over_limit = !s->is_counted;
         s->opening->peer.connections_max = s->endpoint->connections->max;
-        s->connection = protocol->create(service_of(s->pool, s->endpoint->protocol), s, &s->opening->peer);
+        s->connection =
+            protocol->create(socket_pool_service(s->pool, s->endpoint->protocol), s, &s->opening->peer);
         if (!find_guest(s, NULL)) {
             socket_opening_free(s);
         }
@@ -442,7 +441,7 @@ void socket_pool_adopt(struct socket_pool *pool, const struct endpoint *endpoint
     s->handles = 2;
     s->pool = pool;
     s->endpoint = endpoint;
-    s->protocol = endpoint->websocket ? &websocket_protocol : endpoint->protocol;
+    s->protocol = endpoint->layer ? endpoint->layer : endpoint->protocol;
     s->wants_input = true;
     s->armed_at = UINT64_MAX;
     list_init(&s->flush_link);

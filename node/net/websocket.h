@@ -2,7 +2,7 @@
 // WebSocket as a layer between a client socket and any protocol (docs/websocket.md).
 //
 // The protocol's connection is created after the upgrade, and works as on a plain socket. It sees the payload
-// of the client's messages as one stream of bytes. Its output must be memory, not ranges of files.
+// of the client's messages as one stream of bytes. node/connection/websocket.c is the layer itself.
 //
 // Thread: the worker that the socket was given to.
 #pragma once
@@ -22,6 +22,3 @@ struct websocket_profile {
     // Whether the protocol has closed because the client broke it, which gives the status 1002. May be NULL.
     bool (*has_broken_protocol)(const void *connection);
 };
-
-// The socket pool puts this in the place of the protocol of an endpoint that has a profile.
-extern const struct protocol websocket_protocol;

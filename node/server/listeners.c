@@ -4,8 +4,8 @@
 // Each port has one listening socket, so a second process cannot share it unnoticed.
 #include "node/alarm/measure.h"
 #include "node/base/log.h"
+#include "node/connection/websocket.h"
 #include "node/http/http.h"
-#include "node/net/websocket.h"
 #include "node/server/node.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -95,6 +95,7 @@ static void add_websocket(struct node *n, uint32_t protocol, bool is_tls)
                      .handshake_timeout_ms = n->config.tls_handshake_timeout_ms,
                      .websocket = p->websocket,
                      .websocket_config = config,
+                     .layer = &websocket_protocol,
                      .sockets = &l->sockets,
                      .connections = &l->websocket_connections[protocol]},
         .protocol_name = joined(is_tls ? "https/web-" : "http/web-", p->name),

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/server/protocols.h"
+#include "node/connection/websocket.h"
 #include "node/server/node.h"
 #include <stdlib.h>
 
@@ -20,6 +21,7 @@ void protocols_attach(struct node_worker *w)
     const struct node *n = w->node;
     const struct protocol_type *t;
     connection_set_init(&w->connections, &w->budget, session_service_config(w->sessions)->clock);
+    socket_pool_serve(w->sockets, &websocket_protocol, &w->connections);
     for (uint32_t i = 0; (t = protocol_at(i)); i++) {
         w->protocols[i] =
             t->start(&(struct protocol_setup){.settings = &n->config,

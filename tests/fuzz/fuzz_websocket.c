@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/net node/base
+// links: node/connection node/net node/base
 // Any bytes from a WebSocket client, with or without a valid upgrade before them. The protocol inside gets
 // the same payload however they are cut, and echoes it.
 #include "node/config/config.h"
+#include "node/connection/client.h"
+#include "node/connection/websocket.h"
 #include "node/net/client_socket.h"
-#include "node/net/websocket.h"
+#include "node/session/session.h"
 #include "tests/fuzz/fuzz_main.h"
 
 static const char UPGRADE[] = "GET /ws HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
@@ -14,42 +16,43 @@ static const char UPGRADE[] = "GET /ws HTTP/1.1\r\nConnection: Upgrade\r\nUpgrad
                               "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
 
 struct echo {
-    struct buf bytes;
-    size_t taken;
+    struct connection conn;
+    struct buf bytes;  // All that it has received.
 };
+
+static struct connection_set connections;
+
+// These connections have no session.
+uint32_t session_service_alarms(const struct session_service *s)
+{
+    abort();
+}
+
+static size_t frame_size(struct connection *c, struct span input)
+{
+    return input.len;
+}
+
+static bool take_frame(struct connection *c, struct span frame)
+{
+    buf_span_bytes(&container_of(c, struct echo, conn)->bytes, frame);
+    buf_span_bytes(&c->out, frame);
+    connection_send_delivery(c);
+    return true;
+}
+
+static void close_for(struct connection *c, enum connection_cause cause)
+{
+    assert(cause == CAUSE_HANGUP);
+}
 
 static void *create(void *service, struct client_socket *socket, const struct client_peer *peer)
 {
-    return service;
-}
-
-static void destroy(void *connection)
-{
-}
-
-static void input(void *connection, struct span bytes)
-{
-    buf_span_bytes(&((struct echo *)connection)->bytes, bytes);
-}
-
-static bool has_output(const void *connection)
-{
-    const struct echo *e = connection;
-    return e->taken < e->bytes.len;
-}
-
-static int output(void *connection, struct output_part *parts, int max)
-{
-    const struct echo *e = connection;
-    if (has_output(e)) {
-        parts[0] = (struct output_part){.ptr = e->bytes.ptr + e->taken, .len = e->bytes.len - e->taken};
-    }
-    return has_output(e);
-}
-
-static void output_taken(void *connection, size_t bytes)
-{
-    ((struct echo *)connection)->taken += bytes;
+    static const struct connection_ops OPS = {
+        .frame_size = frame_size, .frame = take_frame, .close = close_for, .detached = connection_deinit};
+    struct echo *e = service;
+    connection_accept(&e->conn, &connections, &OPS, socket, NULL);
+    return &e->conn;
 }
 
 static size_t frame_bytes(struct span bytes)
@@ -62,20 +65,10 @@ static void take_http_login(void *connection, struct span user, struct span pass
     assert(!user.ptr || !memchr(user.ptr, ':', user.len));
 }
 
-static void tick(void *connection)
-{
-}
-
 // Returns whether the connection was closed.
 static bool run(struct span first, struct span bytes, size_t piece, struct echo *echo)
 {
-    static const struct protocol protocol = {.create = create,
-                                             .destroy = destroy,
-                                             .input = input,
-                                             .output = output,
-                                             .output_taken = output_taken,
-                                             .has_output = has_output,
-                                             .tick = tick};
+    static const struct protocol protocol = {.create = create, CONNECTION_CLIENT_FUNCTIONS};
     static const char *const subprotocols[] = {"b", "a", NULL};
     static struct socket_pool pool;  // It keeps the bound on log lines.
     static char path[] = "/ws";
@@ -92,22 +85,28 @@ static bool run(struct span first, struct span bytes, size_t piece, struct echo 
     struct client_socket socket = {
         .pool = &pool, .endpoint = &endpoint, .phase = SOCKET_OPEN, .wants_input = true};
     pool.clock = env_system_clock();
+    struct budget budget;
+    budget_init(&budget);
+    connection_set_init(&connections, &budget, pool.clock);
+    pool.served_count = 0;
+    socket_pool_serve(&pool, &websocket_protocol, &connections);
     list_init(&pool.to_flush);
     list_init(&socket.flush_link);
-    void *w = websocket_protocol.create(echo, &socket, &(struct client_peer){0});
+    void *w = socket.connection = websocket_protocol.create(echo, &socket, &(struct client_peer){0});
     websocket_protocol.input(w, first);
     for (size_t at = 0; at < bytes.len && socket.phase == SOCKET_OPEN; at += piece) {
         websocket_protocol.input(w, span_of(bytes.ptr + at, bytes.len - at < piece ? bytes.len - at : piece));
-        while (socket.has_backlog && socket.phase == SOCKET_OPEN) {
-            websocket_protocol.tick(w);
+        while (connection_set_next(&connections) == 0) {
+            connection_set_turn(&connections);
         }
         for (struct output_part part; websocket_protocol.has_output(w);) {
             assert(websocket_protocol.output(w, &part, 1) == 1);
             websocket_protocol.output_taken(w, (part.len + 1) / 2);
         }
     }
-    assert(!has_output(echo));
+    assert(connection_output_waiting(&echo->conn) == 0);
     websocket_protocol.destroy(w);
+    assert(budget.accounts[BUDGET_INPUT].used + budget.accounts[BUDGET_OUTPUT].used == 0);
     return socket.phase != SOCKET_OPEN;
 }
 

@@ -3,6 +3,7 @@
 // have the numbers of that page's steps.
 #include "node/base/mem.h"
 #include "node/config/key.h"
+#include "node/connection/client.h"
 #include "node/http/route.h"
 #include "node/plugin/plugin.h"
 #include "node/protocol/registry.h"
@@ -12,7 +13,7 @@
 #include "tests/samples/sample_codec.h"
 #include <stdio.h>
 
-enum { HANDSHAKE_TIMEOUT_S = 60, OUTPUT_BYTES_MAX = 64 << 10 };
+enum { HANDSHAKE_TIMEOUT_MS = 60000 };
 
 struct sample_settings {
     uint32_t prefetch;
@@ -23,7 +24,7 @@ struct service {
     const struct session_service_config *shared;
     struct sample_settings settings;
     enum metrics_protocol metrics;
-    struct list due;  // client.due_link: they may go on with their input.
+    struct connection_set *connections;
     struct convert_buffers converted;
     uint64_t errors;
 };
@@ -31,17 +32,14 @@ struct service {
 struct client {
     struct session session;
     struct service *service;
-    struct client_socket *socket;
-    struct list due_link;
-    struct buf in, out, vhost;
-    uint64_t in_charged, out_charged;
-    uint64_t deadline_ns;
+    struct connection conn;
+    struct buf vhost;
     struct publisher *publisher;  // NULL until the vhost is open.
     struct subscription subscription;
     struct map consumers;    // The subscription, for listings.
     uint64_t delivered;      // The number of the last delivery.
-    uint64_t untaken_bytes;  // Of the deliveries in `out`.
-    bool is_greeted, is_logging_in, is_full, is_closed;
+    uint64_t untaken_bytes;  // Of the deliveries in the output.
+    bool is_greeted, is_full;
 };
 
 static struct client *client_of(const struct session *session)
@@ -49,34 +47,24 @@ static struct client *client_of(const struct session *session)
     return container_of(session, struct client, session);
 }
 
-static void charge(struct client *c)
+static bool is_closed(const struct client *c)
 {
-    budget_set(c->service->shared->budget, BUDGET_INPUT, &c->in_charged, c->in.cap);
-    budget_set(c->service->shared->budget, BUDGET_OUTPUT, &c->out_charged, c->out.cap);
+    return c->conn.state >= CONNECTION_CLOSED;
 }
 
 static void say(struct client *c, const char *word, const char *text)
 {
-    if (!c->is_closed) {
-        buf_printf(&c->out, "%s%s\n", word, text);
-        charge(c);
-        client_socket_want_flush(c->socket);
+    if (!is_closed(c)) {
+        buf_printf(&c->conn.out, "%s%s\n", word, text);
+        connection_send(&c->conn);
     }
 }
 
 static void fail(struct client *c, const char *text)
 {
     say(c, "ERROR ", text);
-    c->service->errors += !c->is_closed;
-    c->is_closed = true;
-    client_socket_close(c->socket, false);
-}
-
-static void go_on_later(struct client *c)
-{
-    if (list_is_empty(&c->due_link)) {
-        list_add_tail(&c->service->due, &c->due_link);
-    }
+    c->service->errors += !is_closed(c);
+    connection_close(&c->conn);
 }
 
 // ---- 5. publishing ----
@@ -92,7 +80,7 @@ static void on_full(void *ctx, bool is_full)
 {
     struct client *c = ctx;
     c->is_full = is_full;
-    go_on_later(c);
+    connection_wake(&c->conn);
 }
 
 static void put(struct client *c, struct span rest)
@@ -121,23 +109,29 @@ static struct client *subscriber_of(struct subscription *s)
 static void on_deliver(struct subscription *s, const struct queue_message *m)
 {
     struct client *c = subscriber_of(s);
-    if (c->is_closed) {
+    if (is_closed(c)) {
         subscription_settle(s, m->number, m->number, QUEUE_UNSEEN);
         return;
     }
     c->delivered = m->number;
     c->untaken_bytes += m->body.len;
-    buf_printf(&c->out, "MESSAGE %llu ", (unsigned long long)m->number);
+    buf_printf(&c->conn.out, "MESSAGE %llu ", (unsigned long long)m->number);
     struct span id, hex;
     if (message_find_original(m->header, m->body, SAMPLE_TAG, &id, &hex)) {
-        buf_printf(&c->out, "%.*s %.*s", SPAN_TEXT(id), SPAN_TEXT(hex));
+        buf_printf(&c->conn.out, "%.*s %.*s", SPAN_TEXT(id), SPAN_TEXT(hex));
     } else {
         struct queue_message storage;
         m = queue_message_converted(m, &c->service->converted, &storage);
-        buf_printf(&c->out, "%.*s ", SPAN_TEXT(message_id_of(m->header)));
-        sample_hex_put(&c->out, m->body);
+        buf_printf(&c->conn.out, "%.*s ", SPAN_TEXT(message_id_of(m->header)));
+        sample_hex_put(&c->conn.out, m->body);
     }
-    say(c, "", "");
+    buf_u8(&c->conn.out, '\n');
+    connection_send_delivery(&c->conn);
+}
+
+static bool on_takes(struct subscription *s, uint64_t bytes)
+{
+    return connection_takes(&subscriber_of(s)->conn, bytes);
 }
 
 static void on_started(struct subscription *s)
@@ -153,7 +147,7 @@ static void on_lost(struct subscription *s, const struct session_error *why)
 static void subscribe(struct client *c, struct span name)
 {
     static const struct subscription_callbacks callbacks = {
-        .started = on_started, .deliver = on_deliver, .lost = on_lost};
+        .started = on_started, .deliver = on_deliver, .takes = on_takes, .lost = on_lost};
     const struct subscription_config config = {
         .callbacks = &callbacks,
         .protocol = c->service->metrics,
@@ -165,6 +159,7 @@ static void subscribe(struct client *c, struct span name)
         fail(c, error.text);
         return;
     }
+    subscription_pause(&c->subscription, !connection_has_room(&c->conn));
     map_put(&c->consumers, SUBSCRIPTION_CONSUMER, c);
 }
 
@@ -185,13 +180,17 @@ static void acknowledge(struct client *c, struct span text)
 static void login_done(struct session *session, enum login_result result)
 {
     struct client *c = client_of(session);
-    c->is_logging_in = result == LOGIN_PENDING;
-    if (c->is_logging_in || c->is_closed) {
+    connection_pause(&c->conn, PAUSE_LOGIN, result == LOGIN_PENDING);
+    if (result == LOGIN_PENDING || is_closed(c)) {
         return;
     }
     metrics_client(c->service->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
-    struct session_error error = {.text = "the login was refused"};
-    if (result != LOGIN_OK || !session_open(session, buf_span(&c->vhost), &error)) {
+    if (result != LOGIN_OK) {
+        connection_refuse(&c->conn);
+        return;
+    }
+    struct session_error error;
+    if (!session_open(session, buf_span(&c->vhost), &error)) {
         fail(c, error.text);
         return;
     }
@@ -202,9 +201,8 @@ static void login_done(struct session *session, enum login_result result)
                                                                       .confirmed = on_confirmed,
                                                                       .full = on_full,
                                                                       .ctx = c});
-    c->deadline_ns = UINT64_MAX;
+    connection_clear_timeout(&c->conn);
     say(c, "OK", "");
-    go_on_later(c);
 }
 
 static void login(struct client *c, struct span rest)
@@ -217,8 +215,8 @@ static void login(struct client *c, struct span rest)
 static void describe(const struct session *session, struct session_details *out)
 {
     const struct client *c = client_of(session);
-    out->state = c->is_closed ? "closing" : session->is_open ? "running" : "starting";
-    out->send_pend = c->out.len;
+    out->state = is_closed(c) ? "closing" : session->is_open ? "running" : "starting";
+    out->send_pend = connection_output_waiting(&c->conn);
 }
 
 static void close_session(struct session *session, const char *reason)
@@ -237,8 +235,10 @@ static void access_changed(struct session *session)
 
 static void alarms_changed(struct session *session, uint32_t alarms)
 {
-    (void)alarms;
-    go_on_later(client_of(session));
+    if (alarms == 0) {
+        connection_pause(&client_of(session)->conn, PAUSE_ALARM, false);
+        connection_wake(&client_of(session)->conn);
+    }
 }
 
 static void cursor_open(struct channel_cursor *at, const struct session *session)
@@ -286,105 +286,85 @@ static void handle(struct client *c, struct span line)
     }
 }
 
-static bool must_wait(const struct client *c, struct span input)
+static struct client *client_on(const struct connection *conn)
 {
-    const bool is_publish_held = c->publisher && span_starts_with(input, "PUT") &&
-                                 (c->is_full || session_service_alarms(c->service->sessions) != 0);
-    return c->is_closed || c->is_logging_in || is_publish_held || c->out.len > OUTPUT_BYTES_MAX;
+    return container_of(conn, struct client, conn);
 }
 
-static void run(struct client *c)
+static size_t frame_size(struct connection *conn, struct span input)
 {
-    struct span rest = buf_span(&c->in);
-    while (rest.len > 0 && !must_wait(c, rest)) {
-        if (memchr(rest.ptr, '\n', rest.len < SAMPLE_LINE_MAX ? rest.len : SAMPLE_LINE_MAX)) {
-            handle(c, sample_take(&rest, '\n'));
-        } else if (rest.len >= SAMPLE_LINE_MAX) {
-            fail(c, "the line is too long");
-        } else {
-            break;
-        }
+    const uint8_t *end = memchr(input.ptr, '\n', input.len < SAMPLE_LINE_MAX ? input.len : SAMPLE_LINE_MAX);
+    if (!end && input.len >= SAMPLE_LINE_MAX) {
+        fail(client_on(conn), "the line is too long");
     }
-    client_socket_set_reading(c->socket, !must_wait(c, rest));
-    if (rest.len < c->in.len) {
-        buf_consume(&c->in, c->in.len - rest.len);
+    return end ? (size_t)(end - input.ptr) + 1 : 0;
+}
+
+static bool take_frame(struct connection *conn, struct span line)
+{
+    struct client *c = client_on(conn);
+    const bool is_alarm = session_service_alarms(c->service->sessions) != 0;
+    if (c->publisher && span_starts_with(line, "PUT") && (c->is_full || is_alarm)) {
+        connection_pause(conn, PAUSE_ALARM, is_alarm);
+        return false;
     }
-    charge(c);
+    handle(c, sample_take(&line, '\n'));
+    return true;
 }
 
-static void *create(void *service, struct client_socket *socket, const struct client_peer *peer)
+static void close_for(struct connection *conn, enum connection_cause cause)
 {
-    struct client *c = mem_zalloc(sizeof(*c));
-    c->service = service;
-    c->socket = socket;
-    c->deadline_ns = clock_mono_ns(c->service->shared->clock) + HANDSHAKE_TIMEOUT_S * UINT64_C(1000000000);
-    list_init(&c->due_link);
-    map_init_u64(&c->consumers);
-    session_init(&c->session, c->service->sessions, &session_protocol, peer);
-    return c;
+    if (cause != CAUSE_HANGUP) {
+        fail(client_on(conn),
+             cause == CAUSE_TIMEOUT ? "the login took too long" : connection_cause_text(cause));
+    }
+    connection_close(conn);
 }
 
-static void destroy(void *connection)
+static void room_changed(struct connection *conn)
 {
-    struct client *c = connection;
+    subscription_pause(&client_on(conn)->subscription, !connection_has_room(conn));
+}
+
+static void taken(struct connection *conn, size_t bytes)
+{
+    (void)bytes;
+    struct client *c = client_on(conn);
+    if (connection_output_waiting(conn) == 0 && c->untaken_bytes > 0) {
+        subscription_taken(&c->subscription, c->untaken_bytes);
+        c->untaken_bytes = 0;
+    }
+}
+
+static void detached(struct connection *conn)
+{
+    struct client *c = client_on(conn);
     subscription_end(&c->subscription, QUEUE_END_DISCONNECTED, NULL);
     if (c->publisher) {
         publisher_destroy(c->publisher);
     }
+    connection_deinit(conn);
     session_deinit(&c->session);
-    list_remove(&c->due_link);
     map_deinit(&c->consumers);
-    budget_release(c->service->shared->budget, BUDGET_INPUT, c->in_charged);
-    budget_release(c->service->shared->budget, BUDGET_OUTPUT, c->out_charged);
-    buf_deinit(&c->in);
-    buf_deinit(&c->out);
     buf_deinit(&c->vhost);
     free(c);
 }
 
-static void input(void *connection, struct span bytes)
+static void *create(void *service, struct client_socket *socket, const struct client_peer *peer)
 {
-    struct client *c = connection;
-    buf_span_bytes(&c->in, bytes);
-    run(c);
-}
-
-static int output(void *connection, struct output_part *parts, int max)
-{
-    (void)max;
-    const struct client *c = connection;
-    parts[0] = (struct output_part){.ptr = c->out.ptr, .len = c->out.len};
-    return c->out.len > 0;
-}
-
-static void output_taken(void *connection, size_t bytes)
-{
-    struct client *c = connection;
-    buf_consume(&c->out, bytes);
-    if (c->out.len == 0 && c->untaken_bytes > 0) {
-        subscription_taken(&c->subscription, c->untaken_bytes);
-        c->untaken_bytes = 0;
-    }
-    go_on_later(c);
-}
-
-static bool has_output(const void *connection)
-{
-    return ((const struct client *)connection)->out.len > 0;
-}
-
-static uint64_t deadline(const void *connection)
-{
-    return ((const struct client *)connection)->deadline_ns;
-}
-
-static void tick(void *connection)
-{
-    struct client *c = connection;
-    if (clock_mono_ns(c->service->shared->clock) >= c->deadline_ns) {
-        c->deadline_ns = UINT64_MAX;
-        fail(c, "the login took too long");
-    }
+    static const struct connection_ops ops = {.frame_size = frame_size,
+                                              .frame = take_frame,
+                                              .close = close_for,
+                                              .detached = detached,
+                                              .room_changed = room_changed,
+                                              .taken = taken};
+    struct client *c = mem_zalloc(sizeof(*c));
+    c->service = service;
+    map_init_u64(&c->consumers);
+    session_init(&c->session, c->service->sessions, &session_protocol, peer);
+    connection_accept(&c->conn, c->service->connections, &ops, socket, &c->session);
+    connection_set_timeout(&c->conn, HANDSHAKE_TIMEOUT_MS);
+    return &c->conn;
 }
 
 static bool recognizes(struct span first_bytes)
@@ -394,15 +374,9 @@ static bool recognizes(struct span first_bytes)
 
 static const struct protocol wire = {.name = "sample",
                                      .create = create,
-                                     .destroy = destroy,
-                                     .input = input,
-                                     .output = output,
-                                     .output_taken = output_taken,
-                                     .has_output = has_output,
-                                     .deadline = deadline,
-                                     .tick = tick,
                                      .guest_of = "AMQP",
-                                     .recognizes = recognizes};
+                                     .recognizes = recognizes,
+                                     CONNECTION_CLIENT_FUNCTIONS};
 
 // ---- 2. the entry in the registry ----
 
@@ -430,23 +404,8 @@ static void *start(const struct protocol_setup *setup)
     s->shared = session_service_config(setup->sessions);
     s->settings = *(const struct sample_settings *)setup->own_settings;
     s->metrics = setup->metrics;
-    list_init(&s->due);
+    s->connections = setup->connections;
     return s;
-}
-
-static void turn_begin(void *service)
-{
-    struct list due;
-    list_init(&due);
-    list_splice(&due, &((struct service *)service)->due);
-    for (struct list *item; (item = list_pop(&due));) {
-        run(list_entry(item, struct client, due_link));
-    }
-}
-
-static uint64_t next(const void *service)
-{
-    return list_is_empty(&((const struct service *)service)->due) ? UINT64_MAX : 0;
 }
 
 static uint64_t count(const void *service, uint32_t id)
@@ -474,8 +433,6 @@ const struct protocol_type sample_protocol_type = {
                .bytes = sizeof(struct sample_settings)},
     .wire = &wire,
     .start = start,
-    .turn_begin = turn_begin,
-    .next = next,
     .plugins = plugins,
     .counters = counters,
     .counters_count = 1,
