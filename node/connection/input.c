@@ -163,6 +163,9 @@ void connection_keep_unfinished(struct connection *c, uint64_t bytes)
     }
     const bool has_grown = bytes > c->unfinished_bytes;
     const uint64_t charged = c->partial_charged - c->unfinished_bytes + bytes;
+    if (!has_grown) {  // What a finished message had brought still counts as growth, and no more than that.
+        c->partial_mark -= min_u64(c->partial_mark, c->unfinished_bytes - bytes);
+    }
     c->unfinished_bytes = bytes;
     connection_charge_partial(c, charged, has_grown);
 }

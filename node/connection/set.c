@@ -43,7 +43,7 @@ void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_gr
     struct connection_set *set = c->set;
     const bool has_shrunk = bytes < c->partial_charged, is_new = c->partial_charged == 0;
     budget_set(set->budget, BUDGET_PARTIAL, &c->partial_charged, bytes);
-    if (has_shrunk || is_new) {
+    if (is_new) {
         c->partial_mark = connection_partial_length(c);
         c->partial_checks = CONNECTION_MOVED;
     }

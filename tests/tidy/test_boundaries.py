@@ -11,6 +11,9 @@ ENGINES = "nothing outside consensus/ names an engine's functions"
 CODECS = "only node/message, a protocol's folder and outbound clients include its codec"
 PROTOCOLS = "nothing outside a protocol's folder includes its headers"
 USERS = "no protocol looks up a user"
+COPIES = "no protocol or link has its own socket buffers, heartbeats or deadlines for slow peers"
+SYSTEM = "node/connection uses neither libuv nor the system"
+CODES = "AMQP reply codes are named"
 
 
 def includes(path, header, rule):
@@ -43,8 +46,22 @@ VIOLATIONS = [
     includes("node/protocol/amqp09/other.c", "node/protocol/stream/server.h", PROTOCOLS),
     ("node/protocol/amqp09/user.c", "void *a = broker_user_find;", USERS, "names broker_user_find"),
     ("node/http/user.c", "void *a = broker_authenticate;", USERS, "names broker_authenticate"),
+    ("node/protocol/mqtt/buffers.h", "struct a { struct buf in; };", COPIES, "has in"),
+    ("node/link/end/buffers.h", "struct a { struct buf name, out; };", COPIES, "has name, out"),
+    ("node/protocol/stomp/wire.c", "struct protocol a = {.has_output = f};", COPIES, "has .has_output"),
+    ("node/protocol/stomp/flush.c", "void *a = client_socket_want_flush;", COPIES,
+     "has client_socket_want_flush"),
+    ("node/link/end/reader.c", "void *a = transport_read;", COPIES, "has transport_read"),
+    ("node/protocol/amqp10/beat.h", "uint64_t heartbeat_at;", COPIES, "has heartbeat_at"),
+    ("node/protocol/stream/slow.c", "enum { OUTPUT_STUCK_MS = 1 };", COPIES, "has OUTPUT_STUCK_MS"),
+    ("node/connection/loop.c", "#include <uv.h>", SYSTEM, "includes uv.h"),
+    ("node/session/number.c", 'int f(void) { return session_refuse(e, 404, "no"); }', CODES,
+     "has the reply code 404 as a number"),
 ]
 ALLOWED = [
+    ("node/base/reply_code.h", "#define REPLY_LIST(X) X(NOT_FOUND, 404, false)"),
+    ("node/protocol/mqtt/shared.c", "struct buf *out = &c->conn.out; int a = CONNECTION_STALL_MS;"),
+    ("node/link/end/socket.c", "void *a = transport_read;"),
     ("node/message/leak.h", '#include "proto/amqp10/value.h"'),
     ("node/protocol/amqp09/own_codec.c", '#include "proto/amqp09/content.h"'),
     ("node/protocol/stream/verbs/own.c", '#include "node/protocol/stream/server.h"'),
@@ -76,7 +93,7 @@ def findings(tmp_path_factory):
     return found
 
 
-@pytest.mark.parametrize("rule", [TYPES, ENGINES, CODECS, PROTOCOLS, USERS])
+@pytest.mark.parametrize("rule", [TYPES, ENGINES, CODECS, PROTOCOLS, USERS, COPIES, SYSTEM, CODES])
 def test_a_rule_reports_exactly_its_violations(findings, rule):
     expected = {f"{path}: {finding}" for path, _, broken, finding in VIOLATIONS if broken == rule}
     assert findings.get(rule) == expected

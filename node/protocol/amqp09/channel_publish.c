@@ -208,6 +208,9 @@ void channel_publish_body(struct channel *ch, struct span payload)
         channel_fail(ch, REPLY_FRAME_ERROR, PUBLISH, "content body frame exceeds remaining content size");
         return;
     }
+    if (payload.len == 0) {  // Gathering it would begin a body that the next frame may bring whole.
+        return;
+    }
     if (payload.len == ch->body_size) {
         complete(ch, payload, false);
         return;

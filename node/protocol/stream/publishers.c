@@ -21,7 +21,7 @@ struct client_publisher {
     struct stream_publisher *publisher;
     uint64_t stream;
     uint64_t published, confirmed, errored;  // Entries. Those that errored are not among the published.
-    uint64_t stalled_at_ns;       // Since when it has waited for a stream that is not available, or 0.
+    uint64_t unavailable_ns;      // Since when it has waited for a stream that is not available, or 0.
     struct span name, reference;  // They point into `texts`.
     bool shares_stream;  // With another publisher of the connection, so the order of their frames matters.
     uint8_t id;
@@ -70,7 +70,7 @@ static void on_confirmed(void *ctx, const uint64_t *ids, uint32_t count)
         client_send(c, at);
     }
     p->confirmed += count;
-    p->stalled_at_ns = 0;
+    p->unavailable_ns = 0;
     c->unconfirmed -= count;
     metrics_client(c->server->config.metrics, METRIC_CONFIRMED, count);
     history_vhost_count(c->session.history, HISTORY_CONFIRM, count);
@@ -252,11 +252,11 @@ void publishers_check_availability(struct stream_client *c, uint64_t now_ns)
         const enum availability availability =
             p->published > p->confirmed ? client_availability(c, p->stream) : AVAILABLE;
         if (availability == AVAILABLE) {
-            p->stalled_at_ns = 0;
+            p->unavailable_ns = 0;
             continue;
         }
-        p->stalled_at_ns = p->stalled_at_ns != 0 ? p->stalled_at_ns : now_ns;
-        if (availability == LACKS_REPLICAS || now_ns >= p->stalled_at_ns + UNAVAILABLE_NS) {
+        p->unavailable_ns = p->unavailable_ns != 0 ? p->unavailable_ns : now_ns;
+        if (availability == LACKS_REPLICAS || now_ns >= p->unavailable_ns + UNAVAILABLE_NS) {
             drop_unavailable(p);
         }
     }

@@ -772,3 +772,14 @@ void queue_session_modify(struct queue_session *s, uint32_t consumer, uint64_t f
     (void)s, (void)consumer, (void)first, (void)last, (void)how, (void)m;
     abort();
 }
+// Only other protocols ask a subscription for these.
+void queue_session_revoke(struct queue_session *s, uint32_t consumer)
+{
+    (void)s, (void)consumer;
+    abort();
+}
+void queue_info_get(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
+{
+    (void)q, (void)t, (void)timeout_ms, (void)done, (void)ctx;
+    abort();
+}

@@ -555,6 +555,27 @@ END_TEST
 
 // ---- partial bodies -----------------------------------------------------------------------------
 
+START_TEST(an_empty_body_frame_before_a_large_one_does_not_end_the_node)
+{
+    struct amqp09_config config = client_config();
+    config.frame_max = 0;
+    client_start(t, &config, true);
+    client_login(t, "u", true);
+    client_tune_and_open(t, 10, 4 << 20, 0);
+    client_channel(t, 1);
+    static char body[BLOCK_BYTES_MIN + 1];
+    memset(body, 'b', BLOCK_BYTES_MIN);
+    amqp_send_basic_publish(&t->in, 1, &(struct amqp_basic_publish){.exchange = span_str("gone")});
+    put_header(1, BLOCK_BYTES_MIN);
+    put_body(1, "");
+    put_body(1, body);
+    client_flush(t);
+    stub_ok();  // The message has waited for a read barrier.
+    ck_assert_uint_eq(EXPECT(t, 1, CHANNEL_CLOSE).channel_close.reply_code, 404);
+    end();
+}
+END_TEST
+
 START_TEST(unfinished_bodies_are_bounded_and_the_oldest_goes_on)
 {
     struct amqp09_config config = client_config();
@@ -632,5 +653,6 @@ int main(void)
     ADD(input_left_by_a_pause_is_parsed_before_more_is_read);
     ADD(a_large_body_of_many_frames_is_handed_over_with_room_around_it_and_its_sum);
     ADD(unfinished_bodies_are_bounded_and_the_oldest_goes_on);
+    tcase_add_test(c, an_empty_body_frame_before_a_large_one_does_not_end_the_node);
     return suite_run("amqp09_publish", c);
 }

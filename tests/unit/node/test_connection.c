@@ -288,6 +288,9 @@ START_TEST(an_oldest_message_that_hardly_grows_makes_way_for_the_others)
     connection_keep_unfinished(&b->conn, 1000);
     for (uint32_t second = 1; second <= 31; second++) {
         ck_assert(!a->is_closed && !b->is_reading);
+        if (_i == 1) {  // A small message on another channel begins and ends.
+            connection_keep_unfinished(&a->conn, SHARE + 100);
+        }
         connection_keep_unfinished(&a->conn, SHARE + second);
         pass_ms(1000);
     }
@@ -545,7 +548,7 @@ int main(void)
     tcase_add_test(t, an_idle_connection_has_no_buffer_and_no_timer);
     tcase_add_test(t, only_the_oldest_large_frame_goes_on_while_their_share_is_spent);
     tcase_add_test(t, unfinished_messages_wait_while_publishes_have_spent_their_share);
-    tcase_add_test(t, an_oldest_message_that_hardly_grows_makes_way_for_the_others);
+    tcase_add_loop_test(t, an_oldest_message_that_hardly_grows_makes_way_for_the_others, 0, 2);
     tcase_add_test(t, a_slow_message_stays_while_it_is_the_only_one);
     tcase_add_loop_test(t, a_large_body_is_sent_in_its_place_without_a_copy, 0, 2);
     tcase_add_test(t, deliveries_pause_above_the_window_and_resume_at_half_of_it);
