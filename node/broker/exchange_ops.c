@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // exchange.declare, exchange.delete, bind and unbind (data-plane §1.10): checks in RabbitMQ's order, one command each.
+#include "node/base/reply_code.h"
 #include "node/broker/exchange_type.h"
 #include "node/broker/replicas.h"
 #include "node/broker/record.h"
@@ -41,7 +42,7 @@ bool argument_differs(struct span received, struct span current, const char *key
 
 static bool refuse_property(struct op *op, const char *key, const char *received, const char *current)
 {
-    op_refuse(op, RC_CONFLICT, 406,
+    op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED,
               "inequivalent arg '%s' for exchange '%.*s' in vhost '%s': received '%s' but current is '%s'",
               key, SPAN_ARGS(op->name), op->vhost, received, current);
     return false;
@@ -80,8 +81,9 @@ static bool exchange_equivalent(struct op *op, const struct broker_exchange *x)
         differs = argument_differs(op->arguments, x->arguments, key, &text);
     }
     if (differs) {
-        op_refuse(op, RC_CONFLICT, 406, "inequivalent arg '%s' for exchange '%.*s' in vhost '%s': %.*s", key,
-                  SPAN_ARGS(op->name), op->vhost, (int)text.len, (const char *)text.ptr);
+        op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED,
+                  "inequivalent arg '%s' for exchange '%.*s' in vhost '%s': %.*s", key, SPAN_ARGS(op->name),
+                  op->vhost, (int)text.len, (const char *)text.ptr);
     }
     buf_deinit(&text);
     return !differs;
@@ -98,7 +100,8 @@ static void exchange_committed(struct op *op, const struct meta_result *r)
         op->has_fenced = true;  // What was there then has been told here.
         exchange_declare_again(op);
     } else {
-        op_fail(op, r->rc, 541, true, "cannot declare exchange '%.*s': %s", SPAN_ARGS(op->name), rc_text(r->rc));
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "cannot declare exchange '%.*s': %s",
+                SPAN_ARGS(op->name), rc_text(r->rc));
     }
 }
 
@@ -151,12 +154,12 @@ static void exchange_declare_again(struct op *op)
     enum exchange_type type = EXCHANGE_DIRECT;
     struct buf why = {0};
     if (!op->is_passive && !exchange_type_resolve(op->type, op->arguments, &type, &why)) {
-        op_refuse(op, RC_UNSUPPORTED, 406, "%.*s", SPAN_ARGS(why));
+        op_refuse(op, RC_UNSUPPORTED, REPLY_PRECONDITION_FAILED, "%.*s", SPAN_ARGS(why));
         buf_deinit(&why);
         return;
     }
     if (op->name.len == 0) {
-        op_refuse(op, RC_DENIED, 403, "operation not permitted on the default exchange");
+        op_refuse(op, RC_DENIED, REPLY_ACCESS_REFUSED, "operation not permitted on the default exchange");
         return;
     }
     if (op->is_passive) {
@@ -166,7 +169,8 @@ static void exchange_declare_again(struct op *op)
         if (x) {
             op_ok(op);
         } else if (!op_fence_first(op)) {
-            op_refuse(op, RC_NOT_FOUND, 404, "no exchange '%.*s' in vhost '%s'", SPAN_ARGS(op->name), op->vhost);
+            op_refuse(op, RC_NOT_FOUND, REPLY_NOT_FOUND, "no exchange '%.*s' in vhost '%s'",
+                      SPAN_ARGS(op->name), op->vhost);
         }
         return;
     }
@@ -183,14 +187,14 @@ static void exchange_declare_again(struct op *op)
         return;
     }
     if (!broker_exchange_type_is_enabled(op->broker, op->type, &why)) {
-        op_refuse(op, RC_UNSUPPORTED, 406, "%.*s", SPAN_ARGS(why));
+        op_refuse(op, RC_UNSUPPORTED, REPLY_PRECONDITION_FAILED, "%.*s", SPAN_ARGS(why));
         buf_deinit(&why);
         return;
     }
     struct table_value alternate;
     if (table_find(op->arguments, "alternate-exchange", &alternate)) {
         if (alternate.type != TABLE_STRING) {
-            op_refuse(op, RC_INVALID, 406,
+            op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
                       "invalid type '%s' for arg 'alternate-exchange' in exchange '%.*s' in vhost '%s'",
                       table_type_name(alternate.type), SPAN_ARGS(op->name), op->vhost);
             return;
@@ -201,12 +205,13 @@ static void exchange_declare_again(struct op *op)
         }
     }
     if (span_starts_with(op->name, "amq.") && op->user.len > 0) {
-        op_refuse(op, RC_DENIED, 403, "exchange name '%.*s' contains reserved prefix 'amq.*'", SPAN_ARGS(op->name));
+        op_refuse(op, RC_DENIED, REPLY_ACCESS_REFUSED,
+                  "exchange name '%.*s' contains reserved prefix 'amq.*'", SPAN_ARGS(op->name));
         return;
     }
     const bool is_delaying = span_equal(op->type, span_str(EXCHANGE_DELAYED_NAME));
     if (!exchange_type_check_arguments(type, op->arguments, &why)) {
-        op_refuse(op, RC_INVALID, 406, "%.*s", SPAN_ARGS(why));
+        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED, "%.*s", SPAN_ARGS(why));
     } else if (exchange_kind(type)->is_of_fourth_level && !broker_is_at_fourth_level(op->broker)) {
         if (!op_fence_first(op)) {
             op_refuse_until_upgraded(op, "the exchanges of federation");
@@ -269,9 +274,11 @@ static void exchange_deleted(struct op *op, const struct meta_result *r)
     if (r->rc == RC_OK || r->rc == RC_NOT_FOUND) {
         op_ok_without_idle(op);
     } else if (r->rc == RC_CONFLICT) {
-        op_refuse(op, RC_CONFLICT, 406, "exchange '%.*s' in vhost '%s' in use", SPAN_ARGS(op->name), op->vhost);
+        op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED, "exchange '%.*s' in vhost '%s' in use",
+                  SPAN_ARGS(op->name), op->vhost);
     } else {
-        op_fail(op, r->rc, 541, true, "cannot delete exchange '%.*s': %s", SPAN_ARGS(op->name), rc_text(r->rc));
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "cannot delete exchange '%.*s': %s",
+                SPAN_ARGS(op->name), rc_text(r->rc));
     }
 }
 
@@ -294,12 +301,13 @@ void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct bro
     struct op *op = op_create_for(b, v, user, done, ctx);
     op->name = op_copy_name(op, name);
     if (op->name.len == 0) {
-        op_refuse(op, RC_DENIED, 403, "operation not permitted on the default exchange");
+        op_refuse(op, RC_DENIED, REPLY_ACCESS_REFUSED, "operation not permitted on the default exchange");
         return;
     }
     if (span_starts_with(op->name, "amq.")) {
-        op_refuse(op, RC_DENIED, 403, "deletion of system exchange '%.*s' in vhost '%s' not allowed",
-                  SPAN_ARGS(op->name), op->vhost);
+        op_refuse(op, RC_DENIED, REPLY_ACCESS_REFUSED,
+                  "deletion of system exchange '%.*s' in vhost '%s' not allowed", SPAN_ARGS(op->name),
+                  op->vhost);
         return;
     }
     op->if_unused = if_unused;
@@ -317,11 +325,11 @@ static void bind_committed(struct op *op, const struct meta_result *r)
         op_ok(op);
     } else if (r->rc == RC_NOT_FOUND) {
         bool is_source = r->failed_op == 0;
-        op_refuse(op, RC_NOT_FOUND, 404, "no %s '%.*s' in vhost '%s'",
+        op_refuse(op, RC_NOT_FOUND, REPLY_NOT_FOUND, "no %s '%.*s' in vhost '%s'",
                   is_source || !op->to_queue ? "exchange" : "queue",
                   SPAN_ARGS(is_source ? op->source : op->destination), op->vhost);
     } else {
-        op_fail(op, r->rc, 541, true, "cannot bind: %s", rc_text(r->rc));
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "cannot bind: %s", rc_text(r->rc));
     }
 }
 
@@ -371,7 +379,8 @@ static bool has_binding(const struct exchange *x, const struct op *op)
 static bool check_binding(struct op *op, const struct exchange *source)
 {
     if (!op->to_queue && broker_exchange_is_reserved(&vhost_exchange(source->vhost, op->destination)->pub)) {
-        op_refuse(op, RC_DENIED, 403, "only the broker publishes to exchange '%.*s', so it cannot be a destination",
+        op_refuse(op, RC_DENIED, REPLY_ACCESS_REFUSED,
+                  "only the broker publishes to exchange '%.*s', so it cannot be a destination",
                   SPAN_ARGS(op->destination));
         return false;
     }
@@ -380,7 +389,7 @@ static bool check_binding(struct op *op, const struct exchange *source)
     const bool is_valid =
         exchange_type_check_binding(source->pub.type, op->key, op->arguments, op->to_queue ? &type : NULL, &why);
     if (!is_valid) {
-        op_refuse(op, RC_INVALID, 406, "%.*s", SPAN_ARGS(why));
+        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED, "%.*s", SPAN_ARGS(why));
     }
     buf_deinit(&why);
     return is_valid;
@@ -394,8 +403,10 @@ static bool check_topic(struct op *op, const struct exchange *source)
         return true;
     }
     if (!op_waits_for_access(op)) {
-        op_refuse(op, RC_DENIED, 403, "read access to topic '%.*s' in exchange '%.*s' in vhost '%s' refused for user '%.*s'%s",
-                  SPAN_ARGS(op->key), SPAN_ARGS(op->source), op->vhost, SPAN_ARGS(op->user), grants_refusal(op->grants));
+        op_refuse(op, RC_DENIED, REPLY_ACCESS_REFUSED,
+                  "read access to topic '%.*s' in exchange '%.*s' in vhost '%s' refused for user '%.*s'%s",
+                  SPAN_ARGS(op->key), SPAN_ARGS(op->source), op->vhost, SPAN_ARGS(op->user),
+                  grants_refusal(op->grants));
     }
     return false;
 }
@@ -413,7 +424,8 @@ static void bind_again(struct op *op)
         if (op_fence_first(op)) {
             return;
         }
-        op_refuse(op, RC_NOT_FOUND, 404, "no %s '%.*s' in vhost '%s'", !source || !op->to_queue ? "exchange" : "queue",
+        op_refuse(op, RC_NOT_FOUND, REPLY_NOT_FOUND, "no %s '%.*s' in vhost '%s'",
+                  !source || !op->to_queue ? "exchange" : "queue",
                   SPAN_ARGS(!source ? op->source : op->destination), op->vhost);
         return;
     }
@@ -439,7 +451,7 @@ static void bind_if_allowed(struct op *op)
         return;
     }
     if (op->source.len == 0 || (!op->to_queue && op->destination.len == 0)) {
-        op_refuse(op, RC_DENIED, 403, "operation not permitted on the default exchange");
+        op_refuse(op, RC_DENIED, REPLY_ACCESS_REFUSED, "operation not permitted on the default exchange");
         return;
     }
     if (!op_allowed(op, ACCESS_READ, "exchange", op->source)) {

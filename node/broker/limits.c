@@ -4,6 +4,7 @@
 // The projection refuses what is above a limit already. It cannot see creations that are under way on other
 // workers and nodes, so the command that creates an object also has the store count. If that fails, the
 // operation starts again with a projection that has caught up.
+#include "node/base/reply_code.h"
 #include "node/broker/rules_internal.h"
 
 static uint32_t limit_of(const struct broker *b, enum broker_counted kind)
@@ -97,7 +98,8 @@ bool op_queue_fits(struct op *op)
     } else {
         broker_explain_limit(op->broker, COUNTED_QUEUES, &why);
     }
-    op_refuse(op, RC_FULL, 406, "cannot declare queue '%.*s': %.*s", SPAN_ARGS(op->name), SPAN_ARGS(why));
+    op_refuse(op, RC_FULL, REPLY_PRECONDITION_FAILED, "cannot declare queue '%.*s': %.*s",
+              SPAN_ARGS(op->name), SPAN_ARGS(why));
     buf_deinit(&why);
     return false;
 }
@@ -123,8 +125,9 @@ bool op_exchange_fits(struct op *op)
     if (!op_fence_first(op)) {
         struct buf why = {0};
         broker_explain_limit(op->broker, COUNTED_EXCHANGES, &why);
-        op_refuse(op, RC_FULL, 406, "cannot declare exchange '%.*s' in vhost '%s': %.*s", SPAN_ARGS(op->name),
-                  op->vhost, SPAN_ARGS(why));
+        op_refuse(op, RC_FULL, REPLY_PRECONDITION_FAILED,
+                  "cannot declare exchange '%.*s' in vhost '%s': %.*s", SPAN_ARGS(op->name), op->vhost,
+                  SPAN_ARGS(why));
         buf_deinit(&why);
     }
     return false;

@@ -2,6 +2,7 @@
 // The projection of the records of links, and changes to them (link_records.h).
 #include "node/broker/link_records.h"
 #include "node/base/map_cursor.h"
+#include "node/base/reply_code.h"
 #include "node/broker/parameters.h"
 #include "node/broker/record.h"
 #include <stdlib.h>
@@ -104,7 +105,8 @@ static void on_committed(struct op *op, const struct meta_result *r)
     if (r->rc == RC_OK) {
         op_ok(op);
     } else {
-        op_refuse(op, r->rc, 406, "the link's record was not changed: %s", rc_text(r->rc));
+        op_refuse(op, r->rc, REPLY_PRECONDITION_FAILED, "the link's record was not changed: %s",
+                  rc_text(r->rc));
     }
 }
 

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Commands about nodes: made known, replaced, forgotten, in maintenance mode (nodes.c projects what comes of them).
+#include "node/base/reply_code.h"
 #include "node/broker/record.h"
 #include "node/base/mem.h"
 #include "proto/broker.pb-c.h"
@@ -39,7 +40,7 @@ static void node_committed(struct op *op, const struct meta_result *r)
     if (r->rc == RC_OK || r->rc == RC_EXISTS) {
         op_ok(op);
     } else {
-        op_fail(op, r->rc, 541, true, "the node was not made known: %s", rc_text(r->rc));
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "the node was not made known: %s", rc_text(r->rc));
     }
 }
 
@@ -61,7 +62,8 @@ static void node_replaced(struct op *op, const struct meta_result *r)
     if (r->rc == RC_OK) {
         op_ok(op);
     } else {
-        op_fail(op, r->rc, 541, true, "the node was not given a new identity: %s", rc_text(r->rc));
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "the node was not given a new identity: %s",
+                rc_text(r->rc));
     }
 }
 
@@ -83,9 +85,9 @@ static void node_deleted(struct op *op, const struct meta_result *r)
     if (r->rc == RC_OK) {
         op_ok(op);
     } else if (r->rc == RC_NOT_FOUND) {
-        op_refuse(op, r->rc, 404, "'%.*s' is not a node of this cluster", SPAN_ARGS(op->name));
+        op_refuse(op, r->rc, REPLY_NOT_FOUND, "'%.*s' is not a node of this cluster", SPAN_ARGS(op->name));
     } else {
-        op_fail(op, r->rc, 541, true, "the node was not forgotten: %s", rc_text(r->rc));
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "the node was not forgotten: %s", rc_text(r->rc));
     }
 }
 
@@ -106,7 +108,8 @@ static void maintenance_committed(struct op *op, const struct meta_result *r)
     if (r->rc == RC_OK || r->rc == RC_NOT_FOUND) {  // Not found: the node was forgotten.
         op_ok(op);
     } else {
-        op_fail(op, r->rc, 541, true, "the node's maintenance mode was not recorded: %s", rc_text(r->rc));
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "the node's maintenance mode was not recorded: %s",
+                rc_text(r->rc));
     }
 }
 

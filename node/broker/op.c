@@ -2,6 +2,7 @@
 // Life of an operation (op.h): created with copies of what was asked, answered at the worker's next turn, freed.
 #include "node/broker/op.h"
 #include "node/base/mem.h"
+#include "node/base/reply_code.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -143,13 +144,14 @@ static void on_submitted(void *ctx, const struct meta_result *r)
     case RC_TIMEOUT:
     case RC_NOT_LEADER:
     case RC_SHUTDOWN:
-        op_fail(op, r->rc, 541, true,
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true,
                 "the metadata store has no majority of its nodes; nothing was changed as far as this node "
                 "knows: start the missing nodes and try again");
         break;
     case RC_TOO_LARGE:
     case RC_INVALID:
-        op_fail(op, r->rc, 406, false, "the metadata store refused the request: %s", rc_text(r->rc));
+        op_fail(op, r->rc, REPLY_PRECONDITION_FAILED, false, "the metadata store refused the request: %s",
+                rc_text(r->rc));
         break;
     default:
         op->committed(op, r);
@@ -165,7 +167,7 @@ void op_submit(struct op *op, struct meta_command *c)
 
 void op_refuse_until_upgraded(struct op *op, const char *features)
 {
-    op_fail(op, RC_UNSUPPORTED, 540, true,
+    op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true,
             "%s are not available until every node of the cluster runs this version of Warren", features);
 }
 
@@ -193,8 +195,9 @@ bool op_allowed(struct op *op, enum broker_access access, const char *kind, stru
         return true;
     }
     if (!op_waits_for_access(op)) {
-        op_refuse(op, RC_DENIED, 403, "%s access to %s '%.*s' in vhost '%s' refused for user '%.*s'%s", words[access],
-                  kind, SPAN_ARGS(checked), op->vhost, SPAN_ARGS(op->user), grants_refusal(op->grants));
+        op_refuse(op, RC_DENIED, REPLY_ACCESS_REFUSED,
+                  "%s access to %s '%.*s' in vhost '%s' refused for user '%.*s'%s", words[access], kind,
+                  SPAN_ARGS(checked), op->vhost, SPAN_ARGS(op->user), grants_refusal(op->grants));
     }
     return false;
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The two reasons why a client cannot use a queue that exists: another connection owns it, or it is not
 // replicated and its node is down. Reply codes and texts are RabbitMQ's.
+#include "node/base/reply_code.h"
 #include "node/broker/queue_parts.h"
 #include <stdarg.h>
 #include <stdio.h>
@@ -27,7 +28,7 @@ bool queue_is_locked(struct broker *b, const struct queue *q, uint64_t connectio
 
 void queue_locked_result(const struct queue *q, struct broker_result *why)
 {
-    *why = (struct broker_result){.rc = RC_CONFLICT, .code = 405};
+    *why = (struct broker_result){.rc = RC_CONFLICT, .code = REPLY_RESOURCE_LOCKED};
     explain(why,
             "cannot obtain exclusive access to locked queue '%.*s' in vhost '%s'. It could be "
             "originally declared on another connection or the exclusive property value does not "
@@ -41,7 +42,7 @@ bool queue_is_down(struct broker *b, const struct queue *q, struct broker_result
         return false;
     }
     if (q->pub.lost) {
-        *why = (struct broker_result){.rc = RC_CORRUPT, .code = 404};
+        *why = (struct broker_result){.rc = RC_CORRUPT, .code = REPLY_NOT_FOUND};
         explain(why, "queue '%.*s' in vhost '%s' has crashed and failed to restart", SPAN_ARGS(q->pub.name),
                 q->vhost->name);
         return true;
@@ -52,7 +53,7 @@ bool queue_is_down(struct broker *b, const struct queue *q, struct broker_result
     }
     home = home ? home : broker_node_successor(b, queue_home(&q->pub));
     const struct span name = home ? home->name : span_str("unknown");
-    *why = (struct broker_result){.rc = RC_NOT_CONNECTED, .code = 404};
+    *why = (struct broker_result){.rc = RC_NOT_CONNECTED, .code = REPLY_NOT_FOUND};
     explain(why, "home node '%.*s' of durable queue '%.*s' in vhost '%s' is down or inaccessible",
             SPAN_ARGS(name), SPAN_ARGS(q->pub.name), q->vhost->name);
     return true;
@@ -63,7 +64,7 @@ bool broker_queue_refuses(struct broker *b, const struct broker_queue *pub, uint
 {
     const struct queue *q = (const struct queue *)pub;
     if (queue_has_ended(b, q)) {
-        *why = (struct broker_result){.rc = RC_NOT_FOUND, .code = 404};
+        *why = (struct broker_result){.rc = RC_NOT_FOUND, .code = REPLY_NOT_FOUND};
         explain(why, "no queue '%.*s' in vhost '%s'", SPAN_ARGS(pub->name), q->vhost->name);
         return true;
     }
@@ -77,7 +78,7 @@ bool broker_queue_refuses_get(struct broker *b, const struct broker_queue *q, st
          metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FOURTH)) {
         return false;
     }
-    *why = (struct broker_result){.rc = RC_CONFLICT, .code = 405};
+    *why = (struct broker_result){.rc = RC_CONFLICT, .code = REPLY_RESOURCE_LOCKED};
     explain(
         why,
         "cannot obtain access to locked queue '%.*s' in vhost '%s'. basic.get operations are not supported "

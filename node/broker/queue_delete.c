@@ -4,6 +4,7 @@
 //
 // The counts wait for the queue's dead letters, which are safest while the queue exists.
 // if-unused and if-empty are judged by counts taken just before the deletion, not atomically with it.
+#include "node/base/reply_code.h"
 #include "node/broker/queue_parts.h"
 
 // Without counts a conditional deletion fails, and without a leader dead letters are lost. So these wait
@@ -38,18 +39,19 @@ static void deleted(struct op *op, const struct meta_result *r)
 {
     if (op->guard_depth > 0 && r->failed_op == 0 &&
         (r->rc == RC_CONFLICT || r->rc == RC_EXISTS || r->rc == RC_NOT_FOUND)) {
-        op_refuse(op, RC_STALE, 406,
+        op_refuse(op, RC_STALE, REPLY_PRECONDITION_FAILED,
                   "queue '%.*s' in vhost '%s' is kept, because a client may have begun to use it",
                   SPAN_ARGS(op->name), op->vhost);
     } else if (op->guard_exchange.len > 0 && r->failed_op == 0 && r->rc == RC_NOT_FOUND) {
-        op_refuse(op, RC_NOT_FOUND, 404, "no exchange '%.*s' in vhost '%s'", SPAN_ARGS(op->guard_exchange),
-                  op->vhost);
+        op_refuse(op, RC_NOT_FOUND, REPLY_NOT_FOUND, "no exchange '%.*s' in vhost '%s'",
+                  SPAN_ARGS(op->guard_exchange), op->vhost);
     } else if (r->rc == RC_OK || r->rc == RC_NOT_FOUND) {
         op_ok_without_idle(op);
     } else if ((r->rc == RC_CONFLICT || r->rc == RC_EXISTS) && ++op->declared < OP_DECLARE_MAX) {
         delete_again(op);  // The record has changed, or belongs to another queue now: check again.
     } else {
-        op_fail(op, r->rc, 541, true, "cannot delete queue '%.*s': %s", SPAN_ARGS(op->name), rc_text(r->rc));
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "cannot delete queue '%.*s': %s", SPAN_ARGS(op->name),
+                rc_text(r->rc));
     }
 }
 
@@ -69,7 +71,8 @@ static void counted(void *ctx, enum rc rc, const struct queue_info *info)
 {
     struct op *op = ctx;
     if (rc == RC_SHUTDOWN) {
-        op_fail(op, rc, 541, true, "cannot delete queue '%.*s': %s", SPAN_ARGS(op->name), rc_text(rc));
+        op_fail(op, rc, REPLY_INTERNAL_ERROR, true, "cannot delete queue '%.*s': %s", SPAN_ARGS(op->name),
+                rc_text(rc));
         return;
     }
     const struct queue *q = queue_of(op);
@@ -79,13 +82,15 @@ static void counted(void *ctx, enum rc rc, const struct queue_info *info)
     }
     const bool is_checked = has_conditions(op, q);
     if (is_checked && rc != RC_OK) {
-        op_refuse(op, rc, 404, "failed to perform operation on queue '%.*s' in vhost '%s' due to timeout",
+        op_refuse(op, rc, REPLY_NOT_FOUND,
+                  "failed to perform operation on queue '%.*s' in vhost '%s' due to timeout",
                   SPAN_ARGS(op->name), op->vhost);
     } else if (is_checked && op->if_empty && info->ready + info->delayed > 0) {
-        op_refuse(op, RC_CONFLICT, 406, "queue '%.*s' in vhost '%s' not empty", SPAN_ARGS(op->name),
-                  op->vhost);
+        op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED, "queue '%.*s' in vhost '%s' not empty",
+                  SPAN_ARGS(op->name), op->vhost);
     } else if (is_checked && op->if_unused && info->consumers > 0) {
-        op_refuse(op, RC_CONFLICT, 406, "queue '%.*s' in vhost '%s' in use", SPAN_ARGS(op->name), op->vhost);
+        op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED, "queue '%.*s' in vhost '%s' in use",
+                  SPAN_ARGS(op->name), op->vhost);
     } else {
         op->result.messages = info->ready;
         op_submit_queue_delete(op, q);
@@ -97,7 +102,7 @@ static bool may_delete(struct op *op, const struct queue *q)
 {
     const struct queue_traits *traits = queue_type_traits(q->pub.type);
     if ((op->if_unused || op->if_empty) && traits->delete_flags == QUEUE_DELETE_FLAGS_REFUSED) {
-        op_fail(op, RC_UNSUPPORTED, 540, true,
+        op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true,
                 "cannot delete queue '%.*s' in vhost '%s'. queue.delete operations with %s flag set are not "
                 "supported by %s queues",
                 SPAN_ARGS(op->name), op->vhost, op->if_unused ? "if-unused" : "if-empty", traits->name);

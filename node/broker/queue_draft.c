@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/broker/queue_draft.h"
+#include "node/base/reply_code.h"
 #include "node/broker/queue_parts.h"
 
 void draft_init(struct draft *d, const struct queue *q)
@@ -60,7 +61,8 @@ static void on_committed(struct op *op, const struct meta_result *r)
     if (r->rc == RC_OK) {
         op_ok(op);
     } else {
-        op_refuse(op, r->rc, 406, "the queue's record was not changed: %s", rc_text(r->rc));
+        op_refuse(op, r->rc, REPLY_PRECONDITION_FAILED, "the queue's record was not changed: %s",
+                  rc_text(r->rc));
     }
 }
 

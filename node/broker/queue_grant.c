@@ -2,6 +2,7 @@
 // A member that does not vote yet is recorded as joining, which is how listings and the checks before
 // stopping or forgetting a node recognize it.
 #include "node/broker/queue_grant.h"
+#include "node/base/reply_code.h"
 #include "node/broker/membership.h"
 #include "node/broker/op.h"
 
@@ -47,7 +48,7 @@ void broker_queue_grant(struct broker *b, const struct queue_record *record, bro
     const struct queue *q = v != NULL ? vhost_queue(v, record->name) : NULL;
     const struct queue_target *target = record->target;
     if (q == NULL || q->pub.target->group != target->group) {
-        op_refuse(op_create(b, v, span_of(NULL, 0), done, ctx), RC_NOT_FOUND, 404,
+        op_refuse(op_create(b, v, span_of(NULL, 0), done, ctx), RC_NOT_FOUND, REPLY_NOT_FOUND,
                   "the queue no longer exists");
         return;
     }

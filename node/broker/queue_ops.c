@@ -6,6 +6,7 @@
 // clients see which of several faults is reported. What differs between types comes from their traits
 // (queue_type.h) and from the table of arguments (policy.h).
 #include "node/base/metrics.h"
+#include "node/base/reply_code.h"
 #include "node/broker/record.h"
 #include "node/broker/engine_change.h"
 #include "node/queue/policy.h"
@@ -33,7 +34,7 @@ static bool resolve_type(struct op *op, enum queue_type *out)
     struct table_value asked;
     if (table_find(op->arguments, "x-queue-type", &asked)) {
         if (asked.type != TABLE_STRING) {
-            op_refuse(op, RC_INVALID, 406,
+            op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
                       "invalid arg 'x-queue-type' for queue '%.*s' in vhost '%s': {unacceptable_type,%s}",
                       SPAN_ARGS(op->name), op->vhost, table_type_name(asked.type));
             return false;
@@ -42,7 +43,7 @@ static bool resolve_type(struct op *op, enum queue_type *out)
             return true;
         }
         if (asked.bytes.len > 0 && !span_equal(asked.bytes, span_str("undefined"))) {
-            op_refuse(op, RC_INVALID, 406,
+            op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
                       "invalid arg 'x-queue-type' for queue '%.*s' in vhost '%s': "
                       "\"unsupported queue type '%.*s'\"",
                       SPAN_ARGS(op->name), op->vhost, SPAN_ARGS(asked.bytes));
@@ -70,9 +71,10 @@ static bool check_dead_letter_key(struct op *op, struct span name)
         return true;
     }
     if (!op_waits_for_access(op)) {
-        op_refuse(op, RC_DENIED, 403,
+        op_refuse(op, RC_DENIED, REPLY_ACCESS_REFUSED,
                   "write access to topic '%.*s' in exchange '%.*s' in vhost '%s' refused for user '%.*s'%s",
-                  SPAN_ARGS(key.bytes), SPAN_ARGS(name), op->vhost, SPAN_ARGS(op->user), grants_refusal(op->grants));
+                  SPAN_ARGS(key.bytes), SPAN_ARGS(name), op->vhost, SPAN_ARGS(op->user),
+                  grants_refusal(op->grants));
     }
     return false;
 }
@@ -85,7 +87,7 @@ static bool check_dead_letter_access(struct op *op)
         return true;
     }
     if (exchange.type != TABLE_STRING) {
-        op_refuse(op, RC_INVALID, 406,
+        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
                   "invalid type '%s' for arg 'x-dead-letter-exchange' in queue '%.*s' in vhost '%s'",
                   table_type_name(exchange.type), SPAN_ARGS(op->name), op->vhost);
         return false;
@@ -99,15 +101,17 @@ static bool check_arguments(struct op *op, enum queue_type type)
     struct buf why = {0};
     bool is_valid = policy_check_arguments(type, span_str(op->vhost), op->name, op->arguments, &why);
     if (!is_valid) {
-        op_refuse(op, RC_INVALID, 406, "%.*s", (int)why.len, (const char *)why.ptr);
+        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED, "%.*s", (int)why.len, (const char *)why.ptr);
     } else if (!policy_check_engine_argument(type, op->is_durable, op->arguments, &why)) {
         is_valid = false;
-        op_refuse(op, RC_INVALID, 406, "invalid arg 'x-" POLICY_ENGINE "' for queue '%.*s' in vhost '%s': %.*s",
+        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
+                  "invalid arg 'x-" POLICY_ENGINE "' for queue '%.*s' in vhost '%s': %.*s",
                   SPAN_ARGS(op->name), op->vhost, (int)why.len, (const char *)why.ptr);
     } else if (!policy_check_sync_argument(op->is_durable, op->arguments, &why)) {
         is_valid = false;
-        op_refuse(op, RC_INVALID, 406, "invalid arg 'x-" POLICY_SYNC "' for queue '%.*s' in vhost '%s': %.*s",
-                  SPAN_ARGS(op->name), op->vhost, (int)why.len, (const char *)why.ptr);
+        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
+                  "invalid arg 'x-" POLICY_SYNC "' for queue '%.*s' in vhost '%s': %.*s", SPAN_ARGS(op->name),
+                  op->vhost, (int)why.len, (const char *)why.ptr);
     }
     buf_deinit(&why);
     return is_valid;
@@ -116,7 +120,8 @@ static bool check_arguments(struct op *op, enum queue_type type)
 static bool check_server_name(struct op *op, const struct queue_traits *traits)
 {
     if (op->name.len == 0 || (op->is_server_named && !traits->can_be_temporary)) {
-        op_refuse(op, RC_INVALID, 406, "Cannot declare a server-named queue for type %s", traits->module);
+        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
+                  "Cannot declare a server-named queue for type %s", traits->module);
         return false;
     }
     return true;
@@ -129,8 +134,9 @@ static bool check_properties(struct op *op, const struct queue_traits *traits)
                            : !op->is_durable  ? "non-durable"
                                               : NULL;
     if ((property && !traits->can_be_temporary) || (op->is_exclusive && op->connection == 0)) {
-        op_refuse(op, RC_INVALID, 406, "invalid property '%s' for queue '%.*s' in vhost '%s'", property,
-                  SPAN_ARGS(op->name), op->vhost);
+        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
+                  "invalid property '%s' for queue '%.*s' in vhost '%s'", property, SPAN_ARGS(op->name),
+                  op->vhost);
         return false;
     }
     return true;
@@ -147,10 +153,11 @@ static bool check_deprecated(struct op *op)
         feature = "queue_master_locator";
     }
     if (feature) {
-        op_fail(op, RC_UNSUPPORTED, 541, true,
-                "Feature `%s` is deprecated.\nBy default, this feature is not permitted anymore.\nTo permit it, "
-                "set deprecated_features.permit.%s = true",
-                feature, feature);
+        op_fail(
+            op, RC_UNSUPPORTED, REPLY_INTERNAL_ERROR, true,
+            "Feature `%s` is deprecated.\nBy default, this feature is not permitted anymore.\nTo permit it, "
+            "set deprecated_features.permit.%s = true",
+            feature, feature);
     }
     return feature == NULL;
 }
@@ -189,7 +196,7 @@ static bool check_level(struct op *op, enum queue_type type)
                              traits->level > CLUSTER_LEVEL_FIRST;
     if (is_type_new || (argument && metastore_level(c->metastore, c->worker) < argument_level)) {
         if (!await_level(op)) {
-            op_fail(op, RC_UNSUPPORTED, 540, true,
+            op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true,
                     "queue %s '%s' is not available until every node of the cluster runs this version of "
                     "Warren (queue '%.*s')",
                     is_type_new ? "type" : "argument", is_type_new ? traits->name : argument,
@@ -198,8 +205,8 @@ static bool check_level(struct op *op, enum queue_type type)
         return false;
     }
     if (!queue_driver_is_ready(c->queues, type)) {
-        op_fail(op, RC_UNSUPPORTED, 540, true, "queue type '%s' is not supported by this version of Warren",
-                traits->name);
+        op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true,
+                "queue type '%s' is not supported by this version of Warren", traits->name);
         return false;
     }
     return true;
@@ -210,9 +217,9 @@ static bool check_level(struct op *op, enum queue_type type)
 static bool is_same(struct op *op, const char *what, const char *received, const char *current)
 {
     if (strcmp(received, current) != 0) {
-        op_refuse(op, RC_CONFLICT, 406,
-                  "inequivalent arg '%s' for queue '%.*s' in vhost '%s': received '%s' but current is '%s'", what,
-                  SPAN_ARGS(op->name), op->vhost, received, current);
+        op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED,
+                  "inequivalent arg '%s' for queue '%.*s' in vhost '%s': received '%s' but current is '%s'",
+                  what, SPAN_ARGS(op->name), op->vhost, received, current);
         return false;
     }
     return true;
@@ -229,8 +236,9 @@ static bool is_same_argument(struct op *op, const struct queue *q, const char *n
     const bool differs = !policy_is_same_age(op->arguments, q->pub.arguments, name) &&
                          argument_differs(op->arguments, q->pub.arguments, name, &text);
     if (differs) {
-        op_refuse(op, RC_CONFLICT, 406, "inequivalent arg '%s' for queue '%.*s' in vhost '%s': %.*s", name,
-                  SPAN_ARGS(op->name), op->vhost, (int)text.len, (const char *)text.ptr);
+        op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED,
+                  "inequivalent arg '%s' for queue '%.*s' in vhost '%s': %.*s", name, SPAN_ARGS(op->name),
+                  op->vhost, (int)text.len, (const char *)text.ptr);
     }
     buf_deinit(&text);
     return !differs;
@@ -321,8 +329,8 @@ static void created(struct op *op, const struct meta_result *r)
         op->has_fenced = true;  // What was there then has been told here.
         declare_again(op);
     } else {
-        op_fail(op, r->rc, 541, true, "Cannot declare queue '%.*s' in vhost '%s': %s", SPAN_ARGS(op->name),
-                op->vhost, rc_text(r->rc));
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "Cannot declare queue '%.*s' in vhost '%s': %s",
+                SPAN_ARGS(op->name), op->vhost, rc_text(r->rc));
     }
 }
 
@@ -367,7 +375,7 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     r.n_member_nodes = queue_place(b, type, &settings, op->is_exclusive, op->is_spread, nodes);
     r.member_nodes = nodes;
     if (r.n_member_nodes == 0) {
-        op_fail(op, RC_NO_QUORUM, 541, true,
+        op_fail(op, RC_NO_QUORUM, REPLY_INTERNAL_ERROR, true,
                 "Cannot declare queue '%.*s': this node does not know its cluster yet", SPAN_ARGS(op->name));
         return;
     }
@@ -402,7 +410,7 @@ static void declare_new(struct op *op, const struct queue *ended)
 static void declare_again(struct op *op)
 {
     if (!op_vhost(op)) {
-        op_refuse(op, RC_NOT_FOUND, 404, "no vhost '%s'", op->vhost);
+        op_refuse(op, RC_NOT_FOUND, REPLY_NOT_FOUND, "no vhost '%s'", op->vhost);
         return;
     }
     const struct queue *q = queue_of(op);
@@ -417,7 +425,8 @@ static void declare_again(struct op *op)
     } else if (!op->is_passive) {
         declare_new(op, q);
     } else if (!op_fence_first(op)) {
-        op_refuse(op, RC_NOT_FOUND, 404, "no queue '%.*s' in vhost '%s'", SPAN_ARGS(op->name), op->vhost);
+        op_refuse(op, RC_NOT_FOUND, REPLY_NOT_FOUND, "no queue '%.*s' in vhost '%s'", SPAN_ARGS(op->name),
+                  op->vhost);
     }
 }
 
@@ -443,7 +452,8 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct broke
         metrics_churn(METRIC_QUEUE_DECLARED);
     }
     if (!d->is_passive && !d->is_server_named && span_starts_with(op->name, "amq.")) {
-        op_refuse(op, RC_DENIED, 403, "queue name '%.*s' contains reserved prefix 'amq.*'", SPAN_ARGS(op->name));
+        op_refuse(op, RC_DENIED, REPLY_ACCESS_REFUSED, "queue name '%.*s' contains reserved prefix 'amq.*'",
+                  SPAN_ARGS(op->name));
         return;
     }
     if (d->is_exclusive && !d->is_passive && d->connection != 0) {

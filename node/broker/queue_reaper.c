@@ -14,6 +14,7 @@
 // are found again by the scan that follows the start.
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/reply_code.h"
 #include "node/broker/membership.h"
 #include "node/broker/queue_parts.h"
 #include "node/broker/walk.h"
@@ -165,7 +166,7 @@ static void task_committed(struct op *op, const struct meta_result *r)
     if (r->rc == RC_OK) {
         op_ok_without_idle(op);
     } else {
-        op_refuse(op, r->rc, 541, "%s", rc_text(r->rc));
+        op_refuse(op, r->rc, REPLY_INTERNAL_ERROR, "%s", rc_text(r->rc));
     }
 }
 

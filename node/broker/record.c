@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The kept bytes of small records, and edits of them (record.h).
 #include "node/broker/record.h"
+#include "node/base/reply_code.h"
 #include <stdlib.h>
 
 enum { EDIT_ATTEMPTS_MAX = 100 };  // Each attempt that fails means that somebody else's succeeded.
@@ -185,7 +186,7 @@ static void refuse_presence(struct op *op, const struct meta_path *path, bool ex
 {
     const struct span name = path->names[path->depth - 1];
     const enum rc rc = exists ? RC_EXISTS : RC_NOT_FOUND;
-    const uint16_t code = exists ? 406 : 404;
+    const uint16_t code = exists ? REPLY_PRECONDITION_FAILED : REPLY_NOT_FOUND;
     const char *state = exists ? "already exists" : "does not exist";
     const bool is_in_vhost = span_equal(path->names[0], span_str("vhosts"));
     if (span_equal(path->names[0], span_str("users"))) {
@@ -236,7 +237,7 @@ static bool check_fits(struct op *op, const struct record_edit *edit)
     struct buf why = {0};
     const bool fits = !edit->fits || edit->fits(op->broker, &edit->path, &why);
     if (!fits && !op_fence_first(op)) {
-        op_refuse(op, RC_FULL, 406, "%.*s", SPAN_ARGS(why));
+        op_refuse(op, RC_FULL, REPLY_PRECONDITION_FAILED, "%.*s", SPAN_ARGS(why));
     }
     buf_deinit(&why);
     return fits;
@@ -258,7 +259,7 @@ static void attempt(struct op *op)
         if (is_early) {
             op_refuse_until_upgraded(op, edit->feature);
         } else if (refusal) {
-            op_refuse(op, RC_DENIED, 406, "%s", refusal);
+            op_refuse(op, RC_DENIED, REPLY_PRECONDITION_FAILED, "%s", refusal);
         } else {
             const bool lacks_vhost =
                 edit->path.depth > 2 && !broker_vhost_find(op->broker, edit->path.names[1]);
@@ -293,7 +294,7 @@ static void on_committed(struct op *op, const struct meta_result *r)
         op->has_fenced = true;  // The projection has caught up with the command that failed.
         attempt(op);
     } else {
-        op_fail(op, r->rc, 541, true, "nothing was changed: %s", rc_text(r->rc));
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "nothing was changed: %s", rc_text(r->rc));
     }
 }
 
@@ -328,6 +329,7 @@ void record_edit(struct broker *b, const struct record_edit *edit, broker_done_f
 
 void record_refuse(struct broker *b, struct buf *why, broker_done_fn *done, void *ctx)
 {
-    op_refuse(op_create(b, NULL, span_str(""), done, ctx), RC_INVALID, 406, "%.*s", SPAN_ARGS(*why));
+    op_refuse(op_create(b, NULL, span_str(""), done, ctx), RC_INVALID, REPLY_PRECONDITION_FAILED, "%.*s",
+              SPAN_ARGS(*why));
     buf_deinit(why);
 }

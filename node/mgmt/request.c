@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Reading a request and answering it (operation.h).
+#include "node/base/reply_code.h"
 #include "node/base/units.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/document.h"
@@ -267,7 +268,7 @@ void mgmt_broker_done(void *ctx, const struct broker_result *result)
         mgmt_ok(ctx, NULL);
         return;
     }
-    if (rc == RC_FULL && result->code == 406) {
+    if (rc == RC_FULL && result->code == REPLY_PRECONDITION_FAILED) {
         mgmt_fail(ctx, RC_INVALID, EXIT_UNAVAILABLE, "%s", result->text);  // A limit is reached.
         return;
     }

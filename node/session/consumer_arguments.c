@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a new consumer may ask of a queue, whatever its protocol (subscription.h).
+#include "node/base/reply_code.h"
 #include "node/session/service.h"
 #include "node/session/subscription.h"
 #include <stdio.h>
@@ -7,8 +8,9 @@
 static bool refuse_argument(const struct session *session, const struct broker_queue *q, const char *name,
                             const char *reason, struct session_error *error)
 {
-    return session_refuse(error, 406, "invalid arg '%s' for queue '%.*s' in vhost '%.*s'%s", name,
-                          SPAN_TEXT(q->name), SPAN_TEXT(session->vhost_name), reason);
+    return session_refuse(error, REPLY_PRECONDITION_FAILED,
+                          "invalid arg '%s' for queue '%.*s' in vhost '%.*s'%s", name, SPAN_TEXT(q->name),
+                          SPAN_TEXT(session->vhost_name), reason);
 }
 
 static bool has_argument(void *ctx, const char *name)
@@ -70,7 +72,7 @@ static bool read_arguments(const struct session *session, const struct broker_qu
     c->has_timeout = has_argument(&c->arguments, "x-consumer-timeout");
     c->timeout_ms = (uint64_t)timeout_ms;
     if (c->has_timeout && !session_service_has_level(session->service, CLUSTER_LEVEL_THIRD)) {
-        return session_refuse(error, 540,
+        return session_refuse(error, REPLY_NOT_IMPLEMENTED,
                               "consumer argument 'x-consumer-timeout' is not available until every node of "
                               "the cluster runs this version of Warren");
     }
@@ -93,19 +95,20 @@ static bool check_log_consumer(const struct session *session, const struct broke
 {
     const char *type = queue_type_name(q->type);
     if (c->prefetch == 0) {
-        return session_refuse(error, 406,
+        return session_refuse(error, REPLY_PRECONDITION_FAILED,
                               "consumer prefetch count is not set for %s queue '%.*s' in vhost '%.*s'", type,
                               SPAN_TEXT(q->name), SPAN_TEXT(session->vhost_name));
     }
     if (c->is_no_ack) {
-        return session_refuse(error, 540,
+        return session_refuse(error, REPLY_NOT_IMPLEMENTED,
                               "automatic acknowledgement not supported by %s queue '%.*s' in vhost '%.*s'",
                               type, SPAN_TEXT(q->name), SPAN_TEXT(session->vhost_name));
     }
     if (!has_running_replica(session, q->target)) {  // RabbitMQ's clients try again after this text.
         return session_refuse(
-            error, 406, "%s queue '%.*s' in vhost '%.*s' does not have a running replica on the local node",
-            type, SPAN_TEXT(q->name), SPAN_TEXT(session->vhost_name));
+            error, REPLY_PRECONDITION_FAILED,
+            "%s queue '%.*s' in vhost '%.*s' does not have a running replica on the local node", type,
+            SPAN_TEXT(q->name), SPAN_TEXT(session->vhost_name));
     }
     return true;
 }
@@ -124,12 +127,13 @@ void consumer_explain(const struct session *session, struct span queue, enum rc 
 {
     const struct span vhost = session->vhost_name;
     if (rc == RC_DENIED || rc == RC_CONFLICT || rc == RC_EXISTS || rc == RC_BUSY) {
-        session_refuse(error, 403, "queue '%.*s' in vhost '%.*s' in exclusive use", SPAN_TEXT(queue),
-                       SPAN_TEXT(vhost));
+        session_refuse(error, REPLY_ACCESS_REFUSED, "queue '%.*s' in vhost '%.*s' in exclusive use",
+                       SPAN_TEXT(queue), SPAN_TEXT(vhost));
     } else if (rc == RC_NOT_FOUND) {
-        session_refuse(error, 404, "no queue '%.*s' in vhost '%.*s'", SPAN_TEXT(queue), SPAN_TEXT(vhost));
+        session_refuse(error, REPLY_NOT_FOUND, "no queue '%.*s' in vhost '%.*s'", SPAN_TEXT(queue),
+                       SPAN_TEXT(vhost));
     } else {
-        session_refuse(error, 541, "consume on queue '%.*s' in vhost '%.*s': %s", SPAN_TEXT(queue),
-                       SPAN_TEXT(vhost), rc_text(rc));
+        session_refuse(error, REPLY_INTERNAL_ERROR, "consume on queue '%.*s' in vhost '%.*s': %s",
+                       SPAN_TEXT(queue), SPAN_TEXT(vhost), rc_text(rc));
     }
 }

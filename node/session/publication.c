@@ -4,6 +4,7 @@
 //
 // Properties that are already in that form are not copied.
 #include "node/base/decimal.h"
+#include "node/base/reply_code.h"
 #include "node/message/internal.h"
 #include "node/message/mqtt_message.h"
 #include "node/session/publisher.h"
@@ -12,7 +13,6 @@
 #include "proto/amqp09/table.h"
 #include <stdio.h>
 
-enum { PRECONDITION_FAILED = 406, FRAME_ERROR = 501 };
 enum { COPY_KEYS_MAX = 65000 };  // A queue stores the number of a message's keys in 16 bits.
 static const int64_t EXPIRATION_MAX_MS = 315360000000;  // Ten years, as in RabbitMQ.
 
@@ -54,7 +54,8 @@ static bool read_expiration(struct draft *d, struct session_error *error)
         d->is_changed |= number.len != e.len;
         return true;
     }
-    return session_refuse(error, PRECONDITION_FAILED, "invalid expiration '%.*s': %s", SPAN_TEXT(e), reason);
+    return session_refuse(error, REPLY_PRECONDITION_FAILED, "invalid expiration '%.*s': %s", SPAN_TEXT(e),
+                          reason);
 }
 
 static void add_key(struct draft *d, struct span key, bool is_bcc)
@@ -77,7 +78,7 @@ static bool read_keys(struct draft *d, const char *header, bool is_bcc, struct s
         return true;
     }
     if (v.type != TABLE_ARRAY) {
-        return session_refuse(error, PRECONDITION_FAILED,
+        return session_refuse(error, REPLY_PRECONDITION_FAILED,
                               "invalid message: {unacceptable_type_in_header,\"%s\",%s}", header,
                               table_type_name(v.type));
     }
@@ -87,8 +88,8 @@ static bool read_keys(struct draft *d, const char *header, bool is_bcc, struct s
             add_key(d, item.bytes, is_bcc);
         }
         if (d->keys_count > 1 + COPY_KEYS_MAX) {
-            return session_refuse(error, PRECONDITION_FAILED, "the message has more than %d CC and BCC keys",
-                                  COPY_KEYS_MAX);
+            return session_refuse(error, REPLY_PRECONDITION_FAILED,
+                                  "the message has more than %d CC and BCC keys", COPY_KEYS_MAX);
         }
     }
     d->is_changed |= is_bcc;
@@ -114,7 +115,7 @@ static bool read_reply_to(struct draft *d, struct span address, struct session_e
         return true;
     }
     if (address.len == 0) {
-        return session_refuse(error, PRECONDITION_FAILED, "fast reply consumer does not exist");
+        return session_refuse(error, REPLY_PRECONDITION_FAILED, "fast reply consumer does not exist");
     }
     d->properties.reply_to = address;
     d->is_changed = true;
@@ -126,7 +127,7 @@ static bool check_user_id(const struct draft *d, const struct principal *user, s
     if (!user || user->is_impersonator || span_equal(d->properties.user_id, span_str(user->name))) {
         return true;
     }
-    return session_refuse(error, PRECONDITION_FAILED,
+    return session_refuse(error, REPLY_PRECONDITION_FAILED,
                           "user_id property set to '%.*s' but authenticated user was '%s'",
                           SPAN_TEXT(d->properties.user_id), user->name);
 }
@@ -187,11 +188,11 @@ static bool prepare(struct session_service *s, const struct client_message *in,
     d.expiry_ms = -1;
     d.is_changed = false;
     if (in->exchange.len > UINT8_MAX || in->routing_key.len > UINT8_MAX) {
-        return session_refuse(error, PRECONDITION_FAILED,
+        return session_refuse(error, REPLY_PRECONDITION_FAILED,
                               "an exchange name or a routing key has at most 255 bytes");
     }
     if (message_properties_parse(in->properties, &d.properties) != RC_OK) {
-        return session_refuse(error, FRAME_ERROR, "cannot decode content properties");
+        return session_refuse(error, REPLY_FRAME_ERROR, "cannot decode content properties");
     }
     const struct content_properties *p = &d.properties;
     if (p->headers.len > 0) {
@@ -211,7 +212,7 @@ static bool prepare(struct session_service *s, const struct client_message *in,
     }
     const struct span stored = stored_properties(&d, in->properties);
     if (in->properties_max > 0 && stored.len > in->properties_max) {
-        return session_refuse(error, PRECONDITION_FAILED,
+        return session_refuse(error, REPLY_PRECONDITION_FAILED,
                               "message properties size %zu is larger than the %zu that frame_max allows",
                               stored.len, in->properties_max);
     }

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The header x-delay (docs/delayed-messages.md). It is looked at only if the route has a queue that delays.
 #include "node/base/decimal.h"
+#include "node/base/reply_code.h"
 #include "node/session/publisher_parts.h"
 #include "proto/amqp09/table.h"
 
-enum { PRECONDITION_FAILED = 406 };
 static const char *const DELAY_HEADER = "x-delay";
 static const int64_t DELAY_MAX_MS = 315360000000;  // Ten years, as for a TTL.
 
@@ -47,7 +47,7 @@ static bool refuse_value(const struct table_value *v, struct session_error *erro
 {
     struct buf text = {0};
     table_value_print(v, &text);
-    session_refuse(error, PRECONDITION_FAILED,
+    session_refuse(error, REPLY_PRECONDITION_FAILED,
                    "invalid header '%s': expected a number of milliseconds up to %lld, got %.*s",
                    DELAY_HEADER, (long long)DELAY_MAX_MS, text.len < 64 ? (int)text.len : 64,
                    (const char *)text.ptr);
@@ -71,9 +71,10 @@ bool publisher_find_delay(const struct publication *m, struct publisher_route *r
     for (uint32_t i = route->count - route->delaying; delay > 0 && !is_dead_letter && i < route->count; i++) {
         const struct queue_traits *traits = queue_type_traits(route->queues[i]->type);
         if (!traits->has_delays) {
-            return session_refuse(
-                error, PRECONDITION_FAILED, "cannot delay a message for %s '%.*s': %s do not support '%s'",
-                traits->name, SPAN_TEXT(route->queues[i]->name), traits->plural, DELAY_HEADER);
+            return session_refuse(error, REPLY_PRECONDITION_FAILED,
+                                  "cannot delay a message for %s '%.*s': %s do not support '%s'",
+                                  traits->name, SPAN_TEXT(route->queues[i]->name), traits->plural,
+                                  DELAY_HEADER);
         }
     }
     route->delay_ms = delay > 0 ? delay : 0;

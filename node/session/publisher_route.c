@@ -5,6 +5,7 @@
 // tells that it still holds while the broker's version is the same. Otherwise the broker is asked whether the
 // changes concern that key. Routes that depend on more than the key, such as those through a headers
 // exchange, are computed for every message.
+#include "node/base/reply_code.h"
 #include "node/broker/route.h"
 #include "node/broker/vhosts.h"
 #include "node/session/publisher_parts.h"
@@ -23,9 +24,6 @@ enum {
     // or when the worker's publishers have a session for each so many bytes of their budget.
     OWN_QUEUE_BYTES = 4096,
     KEY_PATTERN_STEPS_MAX = 1000000,  // For checking all keys of a message: about ten milliseconds.
-    ACCESS_REFUSED = 403,
-    NOT_FOUND = 404,
-    PRECONDITION_FAILED = 406,
 };
 
 struct cached_route {
@@ -144,13 +142,14 @@ static enum publish_status find_source(struct publisher *p, struct span exchange
     }
     out->exchange = broker_exchange_find(out->vhost, exchange);
     if (!out->exchange) {
-        session_refuse(error, NOT_FOUND, "no exchange '%.*s' in vhost '%.*s'", SPAN_TEXT(exchange),
+        session_refuse(error, REPLY_NOT_FOUND, "no exchange '%.*s' in vhost '%.*s'", SPAN_TEXT(exchange),
                        SPAN_TEXT(vhost));
         return PUBLISH_NO_EXCHANGE;
     }
     if (out->exchange->is_internal && (p->config.user.name.len > 0 || p->config.session)) {
-        session_refuse(error, ACCESS_REFUSED, "cannot publish to internal exchange '%.*s' in vhost '%.*s'",
-                       SPAN_TEXT(exchange), SPAN_TEXT(vhost));
+        session_refuse(error, REPLY_ACCESS_REFUSED,
+                       "cannot publish to internal exchange '%.*s' in vhost '%.*s'", SPAN_TEXT(exchange),
+                       SPAN_TEXT(vhost));
         return PUBLISH_REFUSED;
     }
     return PUBLISH_OK;
@@ -165,7 +164,7 @@ enum publish_status publisher_check(struct publisher *p, struct span exchange, s
 static bool refuse_keys(const struct queue_publish *m, const char *work, int steps_max,
                         struct session_error *error)
 {
-    return session_refuse(error, PRECONDITION_FAILED,
+    return session_refuse(error, REPLY_PRECONDITION_FAILED,
                           "%s the message's %u CC and BCC keys takes more than the limit of %d steps", work,
                           m->routing_keys_count - 1, steps_max);
 }
@@ -176,7 +175,7 @@ static bool ask_about_keys(struct publisher *p, const struct source *source, con
 {
     if (m->routing_keys_count > GRANTS_CHECKS_MAX) {
         return session_refuse(
-            error, PRECONDITION_FAILED,
+            error, REPLY_PRECONDITION_FAILED,
             "the message has %u routing keys, and the back end of user '%.*s' is asked about "
             "at most %d",
             m->routing_keys_count, SPAN_TEXT(p->config.user.name), GRANTS_CHECKS_MAX);
@@ -207,7 +206,7 @@ static bool may_use_keys(struct publisher *p, const struct source *source, const
         if (!broker_topic_allowed(p->service->config.broker, p->config.user, source->vhost, ACCESS_WRITE,
                                   m->exchange, m->routing_keys[i])) {
             return session_refuse(
-                error, ACCESS_REFUSED,
+                error, REPLY_ACCESS_REFUSED,
                 "write access to topic '%.*s' in exchange '%.*s' in vhost '%.*s' refused for user '%.*s'%s",
                 SPAN_TEXT(m->routing_keys[i]), SPAN_TEXT(m->exchange), SPAN_TEXT(p->config.vhost),
                 SPAN_TEXT(p->config.user.name), grants_refusal(p->config.user.grants));

@@ -4,13 +4,12 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/metrics.h"
+#include "node/base/reply_code.h"
 #include "node/broker/vhosts.h"
 #include "node/session/service.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
-
-enum { CONNECTION_FORCED = 320, ACCESS_REFUSED = 403, NOT_ALLOWED = 530 };
 
 bool session_refuse(struct session_error *error, uint16_t code, const char *format, ...)
 {
@@ -122,13 +121,13 @@ static bool count_connection(struct session *session, struct span vhost, int64_t
     struct session_service *s = session->service;
     if (!quota_take(s, QUOTA_VHOST_CONNECTIONS, vhost, vhost_limit)) {
         return session_refuse(
-            error, NOT_ALLOWED,
+            error, REPLY_NOT_ALLOWED,
             "access to vhost '%.*s' refused for user '%s': connection limit (%lld) is reached",
             SPAN_TEXT(vhost), session->user.name, (long long)vhost_limit);
     }
     if (!quota_take(s, QUOTA_USER_CONNECTIONS, session->user_name, session->user.max_connections)) {
         quota_give(s, QUOTA_VHOST_CONNECTIONS, vhost, vhost_limit);
-        return session_refuse(error, NOT_ALLOWED,
+        return session_refuse(error, REPLY_NOT_ALLOWED,
                               "connection refused for user '%s': user connection limit (%lld) is reached",
                               session->user.name, (long long)session->user.max_connections);
     }
@@ -140,15 +139,16 @@ bool session_open(struct session *session, struct span vhost, struct session_err
     assert(session->is_logged_in && !session->is_open);
     struct broker *b = session->service->config.broker;
     if (session->peer.is_over_limit) {
-        return session_refuse(error, NOT_ALLOWED, "connection refused: node connection limit (%u) is reached",
+        return session_refuse(error, REPLY_NOT_ALLOWED,
+                              "connection refused: node connection limit (%u) is reached",
                               session->peer.connections_max);
     }
     struct broker_vhost *v = broker_vhost_find(b, vhost);
     if (!v) {
-        return session_refuse(error, NOT_ALLOWED, "vhost %.*s not found", SPAN_TEXT(vhost));
+        return session_refuse(error, REPLY_NOT_ALLOWED, "vhost %.*s not found", SPAN_TEXT(vhost));
     }
     if (session->user_name.len > 0 && !broker_may_enter(b, session_caller(session), v)) {
-        return session_refuse(error, NOT_ALLOWED, "access to vhost '%.*s' refused for user '%s'%s",
+        return session_refuse(error, REPLY_NOT_ALLOWED, "access to vhost '%.*s' refused for user '%s'%s",
                               SPAN_TEXT(vhost), session->user.name, grants_refusal(session->user.grants));
     }
     if (!count_connection(session, vhost, broker_vhost_info(v)->max_connections, error)) {
@@ -185,7 +185,7 @@ bool session_refresh(struct session *session, struct session_error *error)
     struct broker_vhost *v = session_vhost(session);
     if (!v || !auth_reload(session->service->auth, &session->user) ||
         !broker_may_enter(b, session_caller(session), v)) {
-        return session_refuse(error, NOT_ALLOWED, "New secret was refused by one of the backends");
+        return session_refuse(error, REPLY_NOT_ALLOWED, "New secret was refused by one of the backends");
     }
     return true;
 }
@@ -214,7 +214,7 @@ bool session_channel_add(struct session *session, uint16_t number, struct sessio
 {
     struct session_service *s = session->service;
     if (!quota_take(s, QUOTA_USER_CHANNELS, session->user_name, session->user.max_channels)) {
-        return session_refuse(error, NOT_ALLOWED,
+        return session_refuse(error, REPLY_NOT_ALLOWED,
                               "number of channels opened for user '%s' has reached the maximum allowed user "
                               "limit of %lld",
                               session->user.name, (long long)session->user.max_channels);
@@ -223,7 +223,7 @@ bool session_channel_add(struct session *session, uint16_t number, struct sessio
         !quota_take(s, QUOTA_NODE_CHANNELS, span_str(""), s->config.channels_max)) {
         quota_give(s, QUOTA_USER_CHANNELS, session->user_name, session->user.max_channels);
         return session_refuse(
-            error, NOT_ALLOWED,
+            error, REPLY_NOT_ALLOWED,
             "number of channels opened on node '%s' has reached the maximum allowed limit of %lld",
             s->config.cluster.node_name, (long long)s->config.channels_max);
     }
@@ -255,12 +255,12 @@ bool session_check_access(struct broker *b, struct broker_vhost *v, struct span 
     static const char *const names[] = {
         [ACCESS_CONFIGURE] = "configure", [ACCESS_WRITE] = "write", [ACCESS_READ] = "read"};
     if (!v) {
-        return session_refuse(error, CONNECTION_FORCED, "vhost '%.*s' is deleted", SPAN_TEXT(vhost));
+        return session_refuse(error, REPLY_CONNECTION_FORCED, "vhost '%.*s' is deleted", SPAN_TEXT(vhost));
     }
     if (user.name.len == 0 || broker_allowed(b, user, v, access, access_subject_of(kind), name)) {
         return true;
     }
-    return session_refuse(error, ACCESS_REFUSED,
+    return session_refuse(error, REPLY_ACCESS_REFUSED,
                           "%s access to %s '%.*s' in vhost '%.*s' refused for user '%.*s'%s", names[access],
                           kind, SPAN_TEXT(name), SPAN_TEXT(vhost), SPAN_TEXT(user.name),
                           grants_refusal(user.grants));

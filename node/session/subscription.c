@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // One consumer on a queue session of its own (subscription.h).
 #include "node/session/subscription.h"
+#include "node/base/reply_code.h"
 #include "node/message/internal.h"
 #include "node/queue/queue_credit.h"
 #include "node/queue/queue_modify.h"
@@ -117,9 +118,10 @@ static void on_timed_out(void *ctx, struct queue_session *queue, uint32_t consum
     (void)queue;
     (void)consumer;
     struct session_error why;
-    session_refuse(
-        &why, 406, "a delivery from queue '%.*s' in vhost '%.*s' was not acknowledged within %llu ms",
-        SPAN_TEXT(s->queue_name), SPAN_TEXT(s->session->vhost_name), (unsigned long long)timeout_ms);
+    session_refuse(&why, REPLY_PRECONDITION_FAILED,
+                   "a delivery from queue '%.*s' in vhost '%.*s' was not acknowledged within %llu ms",
+                   SPAN_TEXT(s->queue_name), SPAN_TEXT(s->session->vhost_name),
+                   (unsigned long long)timeout_ms);
     lose(s, &why);
 }
 
@@ -127,7 +129,7 @@ static void lose_queue(struct subscription *s, bool is_deleted)
 {
     struct session_error why;
     s->is_queue_deleted = is_deleted;
-    session_refuse(&why, 404, "queue '%.*s' in vhost '%.*s' has been deleted or is unavailable",
+    session_refuse(&why, REPLY_NOT_FOUND, "queue '%.*s' in vhost '%.*s' has been deleted or is unavailable",
                    SPAN_TEXT(s->queue_name), SPAN_TEXT(s->session->vhost_name));
     lose(s, &why);
 }

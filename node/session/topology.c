@@ -3,6 +3,7 @@
 #include "node/session/topology.h"
 #include "node/base/escape.h"
 #include "node/base/log.h"
+#include "node/base/reply_code.h"
 #include "node/session/reply.h"
 #include "node/session/service.h"
 #include <stdio.h>
@@ -72,11 +73,12 @@ static void answered(void *ctx, const struct broker_result *answer)
     if (request.call) {
         struct broker_result r = *answer;
         if (request.is_vhost_gone) {
-            r = (struct broker_result){.rc = RC_NOT_FOUND, .code = 320, .text = "the vhost is deleted"};
+            r = (struct broker_result){
+                .rc = RC_NOT_FOUND, .code = REPLY_CONNECTION_FORCED, .text = "the vhost is deleted"};
         } else if (r.rc == RC_OK && request.deed) {
             session_audit(request.session, request.deed, buf_span(&request.name));
         } else if (r.rc != RC_OK && r.code == 0) {
-            r.code = 541;
+            r.code = REPLY_INTERNAL_ERROR;
         }
         if (r.rc != RC_OK && r.text[0] == '\0') {
             snprintf(r.text, sizeof(r.text), "%s", rc_text(r.rc));
@@ -198,7 +200,7 @@ static void on_purge_ended(void *ctx, struct queue_session *s, bool is_deleted)
 {
     (void)s;
     end_purge(ctx, &(struct broker_result){.rc = is_deleted ? RC_NOT_FOUND : RC_NOT_CONNECTED,
-                                           .code = is_deleted ? 404 : 541,
+                                           .code = is_deleted ? REPLY_NOT_FOUND : REPLY_INTERNAL_ERROR,
                                            .text = "the queue has been deleted or is unavailable"});
 }
 
@@ -235,7 +237,7 @@ static void on_probed(void *ctx, bool exists)
 {
     static const struct broker_result found = {.consumers = 1};
     static const struct broker_result missing = {
-        .rc = RC_NOT_FOUND, .code = 404, .text = "the reply address has no consumer"};
+        .rc = RC_NOT_FOUND, .code = REPLY_NOT_FOUND, .text = "the reply address has no consumer"};
     answered(ctx, exists ? &found : &missing);
 }
 
@@ -263,7 +265,7 @@ const struct broker_queue *topology_queue_find(struct session *session, struct s
     const struct broker_queue *q = v ? broker_queue_find(v, name) : NULL;
     struct broker_result why;
     if (!q) {
-        session_refuse(error, 404, "no queue '%.*s' in vhost '%.*s'", SPAN_TEXT(name),
+        session_refuse(error, REPLY_NOT_FOUND, "no queue '%.*s' in vhost '%.*s'", SPAN_TEXT(name),
                        SPAN_TEXT(session->vhost_name));
     } else if (broker_queue_refuses(broker_of(session), q, session->id, &why)) {
         session_refuse(error, why.code, "%s", why.text);
@@ -286,7 +288,8 @@ bool topology_may_bind(struct session *session, const struct broker_bind *d, str
         return true;
     }
     return session_refuse(
-        error, 403, "read access to topic '%.*s' in exchange '%.*s' in vhost '%.*s' refused for user '%s'%s",
+        error, REPLY_ACCESS_REFUSED,
+        "read access to topic '%.*s' in exchange '%.*s' in vhost '%.*s' refused for user '%s'%s",
         SPAN_TEXT(d->key), SPAN_TEXT(d->source), SPAN_TEXT(session->vhost_name), session->user.name,
         grants_refusal(session->user.grants));
 }

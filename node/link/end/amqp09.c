@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // A remote AMQP 0-9-1 end: the handshake, the channels and the requests (amqp09.h).
 #include "node/link/end/amqp09.h"
+#include "node/base/reply_code.h"
 #include "node/base/version.h"
 #include "proto/amqp09/frame.h"
 #include "proto/amqp09/table.h"
 #include <stdlib.h>
 
-enum { HEARTBEAT_S = 10, FRAME_MAX_MIN = 4096, REPLY_SUCCESS = 200, INTERNAL_ERROR = 541 };
+enum { HEARTBEAT_S = 10, FRAME_MAX_MIN = 4096 };
 
 static struct amqp09_end *end_of(struct end_socket *s)
 {
@@ -86,7 +87,7 @@ static void on_start(struct amqp09_end *a, const struct amqp_connection_start *m
             &(struct amqp_connection_start_ok){buf_span(&properties), span_str(mechanism),
                                                buf_span(&response), span_str("en_US")});
     } else {
-        end_fail(a->end, 403, "the other side offers only these login mechanisms: %.*s",
+        end_fail(a->end, REPLY_ACCESS_REFUSED, "the other side offers only these login mechanisms: %.*s",
                  SPAN_TEXT(m->mechanisms));
     }
     buf_deinit(&properties);
@@ -278,7 +279,7 @@ static void on_channel_close(struct amqp09_end *a, uint16_t channel, const struc
 {
     struct link_end *end = a->end;
     const struct link_request *r = end_asked(end);
-    const uint16_t code = m->reply_code != 0 ? m->reply_code : INTERNAL_ERROR;
+    const uint16_t code = m->reply_code != 0 ? m->reply_code : REPLY_INTERNAL_ERROR;
     amqp_send_channel_close_ok(&a->socket.conn.out, channel, &(struct amqp_channel_close_ok){});
     const bool is_refusal = r && channel == channel_of(r) &&
                             (channel == TOPOLOGY_CHANNEL ||
@@ -335,7 +336,8 @@ static bool on_channel_method(struct amqp09_end *a, uint16_t channel, const stru
     } else if (channel == DATA_CHANNEL && m->id == AMQP_BASIC_NACK_ID) {
         amqp09_on_confirm(a, m->basic_nack.delivery_tag, m->basic_nack.multiple, true);
     } else if (m->id == AMQP_BASIC_CANCEL_ID) {
-        end_fail(a->end, 404, "the other side has cancelled the consumer; its queue may have been deleted");
+        end_fail(a->end, REPLY_NOT_FOUND,
+                 "the other side has cancelled the consumer; its queue may have been deleted");
     } else {
         on_reply(a, channel, m);
     }

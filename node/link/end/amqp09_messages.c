@@ -7,6 +7,7 @@
 // unroutable and be sent again, but none that was dropped is ever reported as confirmed.
 #include "node/base/crc32c.h"
 #include "node/base/minmax.h"
+#include "node/base/reply_code.h"
 #include "node/link/end/amqp09.h"
 #include "node/link/moves.h"
 #include "proto/amqp09/content.h"
@@ -56,7 +57,8 @@ void amqp09_publish(void *driver, const struct link_message *m, uint64_t number,
     struct convert_message parts = {m->exchange, m->routing_key, m->header, .body = m->body};
     message_convert(&parts, &a->end->ends->sent);
     if (!content_header_fits(parts.header.len, a->frame_max)) {
-        end_fail(a->end, 406, "a message has %zu bytes of properties, which do not fit a frame of %u bytes",
+        end_fail(a->end, REPLY_PRECONDITION_FAILED,
+                 "a message has %zu bytes of properties, which do not fit a frame of %u bytes",
                  parts.header.len, a->frame_max);
         return;
     }

@@ -2,6 +2,7 @@
 // A remote AMQP 1.0 end: SASL, the connection, the session and attaching links (amqp10.h).
 #include "node/link/end/amqp10.h"
 #include "node/base/minmax.h"
+#include "node/base/reply_code.h"
 #include "node/base/version.h"
 #include "node/link/moves.h"
 #include "proto/amqp09/table.h"
@@ -108,7 +109,7 @@ static void send_login(struct amqp10_end *a, const struct amqp10_value *offered)
         is_offered |= span_equal(item.bytes, span_str(name));
     }
     if (!is_offered) {
-        end_fail(a->end, 403, "the other side does not offer the login mechanism %s", name);
+        end_fail(a->end, REPLY_ACCESS_REFUSED, "the other side does not offer the login mechanism %s", name);
         return;
     }
     struct buf response = {0};
@@ -134,7 +135,7 @@ static void on_sasl(struct amqp10_end *a, struct span frame)
     } else if (a->step == AWAIT_OUTCOME && field.type == AMQP10_UBYTE && field.number == 0) {
         send_open(a);
     } else {
-        end_fail(a->end, 403, "the login was refused");
+        end_fail(a->end, REPLY_ACCESS_REFUSED, "the login was refused");
     }
 }
 
@@ -269,7 +270,8 @@ static void on_attach(struct amqp10_end *a, const struct amqp10_composite *m)
     if (is_sender) {
         a->message_max = m->fields[ATTACH_MESSAGE_MAX].number;
     } else if (lacks_filter(r, &terminus)) {
-        end_answer(a->end, 406, span_str("the source does not support x-stream-offset"), NULL);
+        end_answer(a->end, REPLY_PRECONDITION_FAILED, span_str("the source does not support x-stream-offset"),
+                   NULL);
         return;
     } else {
         move_receiver(a, RECEIVER_RECEIVING);
@@ -289,9 +291,9 @@ static uint16_t explain(struct span error, const char *what, char *text, size_t 
     const struct span description = fields[1].type == AMQP10_STRING ? fields[1].bytes : span_str("");
     snprintf(text, size, "the other side ended the %s: %.*s %.*s", what, SPAN_TEXT(condition),
              SPAN_TEXT(description));
-    return span_equal(condition, span_str("amqp:not-found"))             ? 404
-           : span_equal(condition, span_str("amqp:unauthorized-access")) ? 403
-                                                                         : 406;
+    return span_equal(condition, span_str("amqp:not-found"))             ? REPLY_NOT_FOUND
+           : span_equal(condition, span_str("amqp:unauthorized-access")) ? REPLY_ACCESS_REFUSED
+                                                                         : REPLY_PRECONDITION_FAILED;
 }
 
 static void on_ending(struct amqp10_end *a, const struct amqp10_composite *m)

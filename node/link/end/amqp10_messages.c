@@ -2,6 +2,7 @@
 // The messages of a remote AMQP 1.0 end: transfers, dispositions and credit in both directions (amqp10.h).
 //
 // The id of a publish is its number minus one, cut to 32 bits.
+#include "node/base/reply_code.h"
 #include "node/link/end/amqp10.h"
 #include "node/link/sections.h"
 #include "node/message/internal.h"
@@ -272,8 +273,9 @@ void amqp10_end_publish(void *driver, const struct link_message *m, uint64_t num
         link_sections_rewrite(buf_span(&ends->sent_message), &change, &ends->sent_properties);
     const struct span message = buf_span(is_changed ? &ends->sent_properties : &ends->sent_message);
     if (a->message_max > 0 && message.len > a->message_max) {
-        end_fail(a->end, 406, "a message of %zu bytes is larger than the %llu that the other side takes",
-                 message.len, (unsigned long long)a->message_max);
+        end_fail(a->end, REPLY_PRECONDITION_FAILED,
+                 "a message of %zu bytes is larger than the %llu that the other side takes", message.len,
+                 (unsigned long long)a->message_max);
         return;
     }
     put_transfers(a, message, number);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // From a URI to a connected transport (socket.h). Files are read on libuv's pool, and names are resolved on a
 // thread each, so nothing blocks the worker.
+#include "node/base/reply_code.h"
 #include "node/link/end/socket.h"
 #include "node/link/moves.h"
 #include "node/net/tls.h"
@@ -90,7 +91,7 @@ static void connect_next(struct end_socket *s, int error)
         const struct sockaddr_in6 *to = &s->addresses.addrs[s->addresses_tried++];
         if (is_loopback(to) && borrows_loopback_login(s->end)) {
             end_fail(
-                s->end, 403,
+                s->end, REPLY_ACCESS_REFUSED,
                 "only an administrator's link may log in on a loopback address without credentials or as "
                 "one of loopback_users");
             return;

@@ -2,6 +2,7 @@
 // The life of an end, whatever its kind (end.h, driver.h).
 #include "node/base/escape.h"
 #include "node/base/minmax.h"
+#include "node/base/reply_code.h"
 #include "node/base/utf8.h"
 #include "node/broker/vhosts.h"
 #include "node/link/end/driver.h"
@@ -240,7 +241,7 @@ static bool is_listening(const struct link_end *end)
 void end_give_up(struct link_end *end, const char *why)
 {
     if (is_listening(end)) {
-        end->error.code = 406;
+        end->error.code = REPLY_PRECONDITION_FAILED;
         put_error(end, span_str(why), &end->error);
         move_owner(end, OWNER_TO_BE_TOLD);
     }
@@ -539,7 +540,8 @@ static void start_request(struct link_end *end, uint64_t now_ns)
     const struct link_request *r = end_asked(end);
     assert(r->action != LINK_CONSUME || !end->is_consuming);
     if (end->config.protocol != LINK_AMQP10 && has_long_name(r)) {
-        end_answer(end, 406, span_str("a name or a key is longer than 255 bytes"), NULL);
+        end_answer(end, REPLY_PRECONDITION_FAILED, span_str("a name or a key is longer than 255 bytes"),
+                   NULL);
     } else if ((r->action == LINK_CANCEL && !end->is_consuming) ||
                (r->action == LINK_CONSUME && end->owner == OWNER_GONE)) {
         end_answer(end, 0, span_str(""), NULL);

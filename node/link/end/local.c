@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // An end in this cluster: its session and its requests (local.h).
 #include "node/link/end/local.h"
+#include "node/base/reply_code.h"
 #include "node/broker/parameters.h"
 #include "node/broker/vhosts.h"
 #include <stdio.h>
 #include <stdlib.h>
-
-enum { CONNECTION_FORCED = 320, ACCESS_REFUSED = 403, NOT_FOUND = 404 };
 
 static struct local_end *end_of(const struct session *session)
 {
@@ -37,9 +36,9 @@ static void login_done(struct session *session, enum login_result result)
     if (result == LOGIN_OK && !session->user.grants) {
         open_vhost(l);
     } else if (result == LOGIN_OK) {
-        end_fail(l->end, ACCESS_REFUSED, "the user of an external back end needs a URI with a host");
+        end_fail(l->end, REPLY_ACCESS_REFUSED, "the user of an external back end needs a URI with a host");
     } else if (result != LOGIN_PENDING) {
-        end_fail(l->end, ACCESS_REFUSED, "the login was refused");
+        end_fail(l->end, REPLY_ACCESS_REFUSED, "the login was refused");
     }
 }
 
@@ -68,7 +67,7 @@ static void describe(const struct session *session, struct session_details *out)
 
 static void on_close(struct session *session, const char *reason)
 {
-    end_fail(end_of(session)->end, CONNECTION_FORCED, "%s", reason);
+    end_fail(end_of(session)->end, REPLY_CONNECTION_FORCED, "%s", reason);
 }
 
 // An end that acts on an administrator's word ends when its definer stops being one.
@@ -78,7 +77,8 @@ static void on_access_changed(struct session *session)
     const struct link_end *end = l->end;
     if (end->uri.user && !end->uri.password && !span_equal(session->user_name, end->config.definer.name) &&
         !end_is_privileged(end)) {
-        end_fail(l->end, ACCESS_REFUSED, "only an administrator may name another user without the password");
+        end_fail(l->end, REPLY_ACCESS_REFUSED,
+                 "only an administrator may name another user without the password");
     }
     local_check_access(l);
 }
@@ -156,7 +156,7 @@ static void consume(struct local_end *l, bool has_barrier)
                                        : NULL;
     if (q) {
         local_consume(l, q, r);
-    } else if (error.code == NOT_FOUND && !has_barrier) {
+    } else if (error.code == REPLY_NOT_FOUND && !has_barrier) {
         topology_read_barrier(&l->call, &l->session, on_barrier);
     } else {
         end_answer(l->end, error.code, span_str(error.text), NULL);

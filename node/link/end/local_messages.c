@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The messages of an end in this cluster: its consumers and its publisher (local.h).
+#include "node/base/reply_code.h"
 #include "node/link/end/local.h"
 #include "proto/amqp10/sections.h"
 #include <stdio.h>
@@ -206,7 +207,7 @@ static bool check_amqp10_user_id(struct span body, const struct principal *user,
     if (user_id.len == 0 || span_equal(user_id, span_str(user->name))) {
         return true;
     }
-    *error = (struct session_error){.code = 406};
+    *error = (struct session_error){.code = REPLY_PRECONDITION_FAILED};
     snprintf(error->text, sizeof(error->text), "the user-id property is not the authenticated user '%.255s'",
              user->name);
     return false;

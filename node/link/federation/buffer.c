@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The upstream exchange of an exchange link, and the buffer queue in which its messages wait there.
 #include "node/base/escape.h"
+#include "node/base/reply_code.h"
 #include "node/base/utf8.h"
 #include "node/link/federation/exchange_link.h"
 
@@ -101,7 +102,7 @@ static void on_buffer_found(void *ctx, struct link_end *end, const struct link_a
 static void on_buffer_declared(void *ctx, struct link_end *end, const struct link_answer *answer)
 {
     struct exchange_link *x = ctx;
-    if (answer->code != 406 || !strstr(answer->text, "inequivalent")) {
+    if (answer->code != REPLY_PRECONDITION_FAILED || !strstr(answer->text, "inequivalent")) {
         on_buffer_found(x, end, answer);
         return;
     }
@@ -147,7 +148,7 @@ static void on_source_looked_up(void *ctx, struct link_end *end, const struct li
 {
     struct exchange_link *x = ctx;
     const struct broker_exchange *downstream = exchange_link_downstream(x);
-    if (answer->code != 404 || !downstream) {
+    if (answer->code != REPLY_NOT_FOUND || !downstream) {
         on_source_declared(x, end, answer);
         return;
     }

@@ -14,6 +14,7 @@
 // that version, because such a node may take the link over. If both exist then, an earlier switch was cut
 // short and either may be the complete one. The link completes A, deletes B, and switches as usual.
 #include "node/base/minmax.h"
+#include "node/base/reply_code.h"
 #include "node/base/utf8.h"
 #include "node/link/federation/exchange_link.h"
 #include "node/session/session.h"
@@ -70,7 +71,7 @@ static void on_deleted(void *ctx, struct link_end *end, const struct link_answer
 {
     (void)end;
     struct exchange_link *x = ctx;
-    if (answer->code != 404 &&
+    if (answer->code != REPLY_NOT_FOUND &&
         !forwarder_succeeded(&x->forwarder, answer, "delete what the link had declared")) {
         return;
     }
@@ -196,7 +197,7 @@ static void on_declared(void *ctx, struct link_end *end, const struct link_answe
 {
     (void)end;
     struct exchange_link *x = ctx;
-    if (answer->code == 406 && !x->is_plain) {
+    if (answer->code == REPLY_PRECONDITION_FAILED && !x->is_plain) {
         x->is_plain = true;
         declare(x, true, on_declared);
     } else if (forwarder_succeeded(&x->forwarder, answer, "declare the intermediate exchange")) {
@@ -207,7 +208,7 @@ static void on_declared(void *ctx, struct link_end *end, const struct link_answe
 // Older brokers close the whole connection over an unknown exchange type.
 void intermediate_note_failure(struct forwarder *f, const struct link_error *why)
 {
-    if (exchange_link_of(f)->stage == EXCHANGE_DECLARING && why->code == 503) {
+    if (exchange_link_of(f)->stage == EXCHANGE_DECLARING && why->code == REPLY_COMMAND_INVALID) {
         json_t *state = json_deep_copy(link_state(f->link));
         json_object_set_new(state, "is_plain", json_true());
         link_save(f->link, state);
@@ -222,7 +223,7 @@ static void look_up_letter(struct exchange_link *x, const char *letter, link_ans
 
 static bool is_answered(struct exchange_link *x, const struct link_answer *answer)
 {
-    return answer->code == 404 ||
+    return answer->code == REPLY_NOT_FOUND ||
            forwarder_succeeded(&x->forwarder, answer, "look up the intermediate exchange");
 }
 
@@ -290,13 +291,14 @@ static void on_handed_over(void *ctx, struct link_end *end, const struct link_an
 {
     (void)end;
     struct exchange_link *x = ctx;
-    const bool exists_already = answer->action == LINK_EXCHANGE_DECLARE && answer->code == 406;
-    if (answer->code != 404 && !exists_already &&
+    const bool exists_already =
+        answer->action == LINK_EXCHANGE_DECLARE && answer->code == REPLY_PRECONDITION_FAILED;
+    if (answer->code != REPLY_NOT_FOUND && !exists_already &&
         !forwarder_succeeded(&x->forwarder, answer, "keep the buffer queue bound")) {
         return;
     }
     struct link_request next = {.name = buf_span(&x->buffer), .source = name_of(x, saved_complete(x))};
-    if (answer->code == 404 || answer->action == LINK_QUEUE_UNBIND) {
+    if (answer->code == REPLY_NOT_FOUND || answer->action == LINK_QUEUE_UNBIND) {
         exchange_link_move(x, EXCHANGE_RETIRED);
         link_finished(x->forwarder.link);
         return;

@@ -5,6 +5,7 @@
 // The downstream queue may be led by any node, so the link asks for its state: after every answer while
 // messages arrive, and less and less often while nothing changes.
 #include "node/base/mem.h"
+#include "node/base/reply_code.h"
 #include "node/broker/link_records.h"
 #include "node/broker/vhosts.h"
 #include "node/link/federation/forwarder.h"
@@ -191,7 +192,7 @@ static void on_looked_up(void *ctx, struct link_end *end, const struct link_answ
 {
     struct forwarder *f = ctx;
     const struct broker_queue *downstream = downstream_of(f->link);
-    if (answer->code != 404 || !downstream) {
+    if (answer->code != REPLY_NOT_FOUND || !downstream) {
         on_declared(f, end, answer);
         return;
     }

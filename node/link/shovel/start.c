@@ -4,12 +4,11 @@
 // The shovel consumes only once the destination is known to exist, so that a shovel that cannot work does not
 // take and return the same messages again and again.
 #include "node/base/escape.h"
+#include "node/base/reply_code.h"
 #include "node/link/sections.h"
 #include "node/link/shovel/run.h"
 #include <stdio.h>
 #include <stdlib.h>
-
-enum { ACCESS_REFUSED = 403, NOT_FOUND = 404, PRECONDITION_FAILED = 406 };
 
 static struct span span_or_empty(const char *text)
 {
@@ -85,7 +84,7 @@ static void on_consuming(void *ctx, struct link_end *end, const struct link_answ
     if (s->state == SHOVEL_OVER) {
         return;
     }
-    if (a->code == PRECONDITION_FAILED && s->position.is_known && !s->has_read) {
+    if (a->code == REPLY_PRECONDITION_FAILED && s->position.is_known && !s->has_read) {
         s->position.is_known = false;  // A queue has taken the place of the stream.
         s->source_kind = SOURCE_UNKNOWN;
         shovel_consume(s);
@@ -180,14 +179,14 @@ static void on_looked(void *ctx, struct link_end *end, const struct link_answer 
 {
     struct shovel *s = ctx;
     const struct shovel_side *side = side_of(s, end);
-    if (a->code == NOT_FOUND && side->queue && !side->is_predeclared) {
+    if (a->code == REPLY_NOT_FOUND && side->queue && !side->is_predeclared) {
         link_end_request(end,
                          &(struct link_request){.action = LINK_QUEUE_DECLARE,
                                                 .name = span_str(side->queue),
                                                 .is_durable = true,
                                                 .arguments = buf_span(&side->queue_arguments)},
                          on_declared, s);
-    } else if (a->code == ACCESS_REFUSED && end == s->destination && side->queue) {
+    } else if (a->code == REPLY_ACCESS_REFUSED && end == s->destination && side->queue) {
         on_ready(s);  // Publishing needs no permission on the queue.
     } else {
         on_declared(s, end, a);
@@ -250,7 +249,7 @@ static struct link_end *open_end(struct shovel *s, const struct shovel_side *sid
 static void on_probed(void *ctx, struct link_end *end, const struct link_answer *a)
 {
     struct shovel *s = ctx;
-    if (a->code != 0 && a->code != PRECONDITION_FAILED && a->code != ACCESS_REFUSED) {
+    if (a->code != 0 && a->code != REPLY_PRECONDITION_FAILED && a->code != REPLY_ACCESS_REFUSED) {
         is_refused(s, end, a);
         return;
     }

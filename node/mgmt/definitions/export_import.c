@@ -6,6 +6,7 @@
 // half way, importing the same file again completes it. A restore differs in that it goes on without an entry
 // that is refused, and lists it among the "failures" of its answer.
 #include "node/base/log.h"
+#include "node/base/reply_code.h"
 #include "node/broker/parameters.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
@@ -121,11 +122,12 @@ static void fail(struct import *im, size_t index, enum rc rc, struct span text)
 static bool is_skippable(enum definitions_section section, const struct broker_result *r)
 {
     if (section == SECTION_QUEUES) {
-        return r->rc == RC_CONFLICT || r->code == 404 || r->code == 405 ||
-               (r->rc == RC_UNSUPPORTED && r->code == 541);
+        return r->rc == RC_CONFLICT || r->code == REPLY_NOT_FOUND || r->code == REPLY_RESOURCE_LOCKED ||
+               (r->rc == RC_UNSUPPORTED && r->code == REPLY_INTERNAL_ERROR);
     }
     return section == SECTION_EXCHANGES ? r->rc == RC_CONFLICT
-                                        : section == SECTION_BINDINGS && (r->code == 404 || r->code == 405);
+                                        : section == SECTION_BINDINGS && (r->code == REPLY_NOT_FOUND ||
+                                                                          r->code == REPLY_RESOURCE_LOCKED);
 }
 
 static void advance(struct import *im);

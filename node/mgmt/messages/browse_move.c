@@ -4,6 +4,7 @@
 // The asking node checks the request and then has the queue's leader do one step after another
 // (browse_step.c). The first step fixes the highest id, so messages that arrive later are left alone.
 #include "node/base/escape.h"
+#include "node/base/reply_code.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/listed_name.h"
 #include "node/mgmt/messages/message_filter.h"
@@ -207,8 +208,9 @@ static const struct broker_queue *find_source(struct mgmt_request *r)
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "'%s' is a %s; read it with a consumer", request_arg(r, 0),
                   queue_type_name(q->type));
     } else if (q && broker_queue_refuses(r->mgmt->broker, q, 0, &refusal) &&
-               (refusal.code == 404 || request_user(r).len > 0)) {  // An operator may see an exclusive queue.
-        mgmt_fail(r, refusal.code == 404 ? RC_NOT_CONNECTED : RC_CONFLICT, EXIT_UNAVAILABLE, "%s",
+               (refusal.code == REPLY_NOT_FOUND ||
+                request_user(r).len > 0)) {  // An operator may see an exclusive queue.
+        mgmt_fail(r, refusal.code == REPLY_NOT_FOUND ? RC_NOT_CONNECTED : RC_CONFLICT, EXIT_UNAVAILABLE, "%s",
                   refusal.text);
     } else {
         return q;

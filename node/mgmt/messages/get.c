@@ -5,6 +5,7 @@
 #include "node/base/escape.h"
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
+#include "node/base/reply_code.h"
 #include "node/broker/queues.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
@@ -211,7 +212,7 @@ static const struct broker_queue *find_queue(struct mgmt_request *r, struct span
     if (!q) {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "no queue '%s'", escape_name(name).text);
     } else if (broker_queue_refuses(b, q, 0, &refusal) || broker_queue_refuses_get(b, q, &refusal)) {
-        mgmt_fail(r, refusal.code == 404 ? RC_NOT_CONNECTED : RC_CONFLICT, EXIT_UNAVAILABLE, "%s",
+        mgmt_fail(r, refusal.code == REPLY_NOT_FOUND ? RC_NOT_CONNECTED : RC_CONFLICT, EXIT_UNAVAILABLE, "%s",
                   refusal.text);
     } else if (queue_type_traits(q->type)->is_log) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "basic.get not supported by %s queues",

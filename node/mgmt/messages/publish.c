@@ -2,6 +2,7 @@
 // Publishes one message and waits for its confirm.
 #include "node/base/base64.h"
 #include "node/base/mem.h"
+#include "node/base/reply_code.h"
 #include "node/config/config.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
@@ -61,7 +62,9 @@ static void send_message(struct mgmt_request *r, struct client_message *message)
     struct session_error error;
     if (!publication_prepare(sessions, message, &publication, &error) ||
         publisher_publish(p->publisher, &publication, &result, &error) != PUBLISH_OK) {
-        const enum rc cause = error.code == 404 ? RC_NOT_FOUND : error.code == 403 ? RC_DENIED : RC_INVALID;
+        const enum rc cause = error.code == REPLY_NOT_FOUND        ? RC_NOT_FOUND
+                              : error.code == REPLY_ACCESS_REFUSED ? RC_DENIED
+                                                                   : RC_INVALID;
         if (cause != RC_DENIED || !request_must_wait(r)) {
             mgmt_fail(r, cause, EXIT_DATAERR, "%s", error.text);
         }

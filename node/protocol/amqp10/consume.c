@@ -3,6 +3,7 @@
 //
 // A link holds at most one message that it could not send wholly, and pauses its queue session meanwhile.
 #include "node/base/minmax.h"
+#include "node/base/reply_code.h"
 #include "node/message/message_amqp10.h"
 #include "node/protocol/amqp10/client.h"
 
@@ -197,7 +198,7 @@ static void resume(struct amqp10_link *l)
     if (q && amqp10_consume_start(l, q, buf_span(&l->name), buf_span(&l->arguments), &error)) {
         amqp10_link_move(l, AMQP10_LINK_ATTACHED);
         buf_deinit(&l->arguments);
-    } else if (error.code == 403 && amqp10_awaits_access(l->session->client)) {
+    } else if (error.code == REPLY_ACCESS_REFUSED && amqp10_awaits_access(l->session->client)) {
         list_remove(&l->stalled_link);
         list_add_tail(&l->session->client->stalled, &l->stalled_link);
     } else {
@@ -313,16 +314,17 @@ static void time_out(struct amqp10_link *l)
 static void on_lost(struct subscription *s, const struct session_error *why)
 {
     struct amqp10_link *l = link_of(s);
-    if (why->code == 406 && s->is_started && l->state == AMQP10_LINK_ATTACHED && !l->is_log &&
-        l->held_pos == 0) {
+    if (why->code == REPLY_PRECONDITION_FAILED && s->is_started && l->state == AMQP10_LINK_ATTACHED &&
+        !l->is_log && l->held_pos == 0) {
         time_out(l);
         return;
     }
-    if (why->code == 541 && l->is_log && !s->is_started) {  // RabbitMQ's clients try again after this one.
+    if (why->code == REPLY_INTERNAL_ERROR && l->is_log &&
+        !s->is_started) {  // RabbitMQ's clients try again after this one.
         amqp10_link_fail(l, AMQP10_PRECONDITION_FAILED, why->text);
         return;
     }
-    if (why->code != 404 || !s->is_started) {
+    if (why->code != REPLY_NOT_FOUND || !s->is_started) {
         amqp10_link_fail(l, amqp10_condition_of(why), why->text);
         return;
     }

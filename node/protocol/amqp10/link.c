@@ -2,6 +2,7 @@
 // Attaching, refusing and detaching links (OASIS AMQP 1.0, part 2, section 2.6).
 #include "node/base/mem.h"
 #include "node/base/percent.h"
+#include "node/base/reply_code.h"
 #include "node/message/convert_values.h"
 #include "node/protocol/amqp10/terminus.h"
 
@@ -10,15 +11,15 @@ enum { NAME_MAX_BYTES = 1024, ABANDONED_MAX = 256, DETACHED_MAX = 256 };
 const char *amqp10_condition_of(const struct session_error *error)
 {
     switch (error->code) {
-    case 403:
+    case REPLY_ACCESS_REFUSED:
         return AMQP10_UNAUTHORIZED;
-    case 404:
+    case REPLY_NOT_FOUND:
         return "amqp:not-found";
-    case 405:
+    case REPLY_RESOURCE_LOCKED:
         return "amqp:resource-locked";
-    case 406:
+    case REPLY_PRECONDITION_FAILED:
         return AMQP10_PRECONDITION_FAILED;
-    case 540:
+    case REPLY_NOT_IMPLEMENTED:
         return AMQP10_NOT_IMPLEMENTED;
     default:
         return "amqp:internal-error";
@@ -231,7 +232,7 @@ void amqp10_link_fail(struct amqp10_link *l, const char *condition, const char *
 
 void amqp10_link_refuse(struct amqp10_link *l, const struct session_error *error)
 {
-    if (error->code == 403) {
+    if (error->code == REPLY_ACCESS_REFUSED) {
         amqp10_session_fail(l->session, AMQP10_UNAUTHORIZED, error->text);
     } else {
         amqp10_link_fail(l, amqp10_condition_of(error), error->text);
@@ -436,7 +437,8 @@ bool amqp10_on_attach(struct amqp10_session *s, const struct amqp10_composite *a
     struct amqp10_attach r = {
         .session = s, .attach = attach, .is_consumer = amqp10_uint(attach, ATTACH_IS_RECEIVER)};
     const bool is_found = check_fields(&r) && amqp10_terminus_find(&r);
-    if (topology_is_waiting(&c->call) || (!is_found && r.error.code == 403 && amqp10_awaits_access(c))) {
+    if (topology_is_waiting(&c->call) ||
+        (!is_found && r.error.code == REPLY_ACCESS_REFUSED && amqp10_awaits_access(c))) {
         return false;
     }
     struct amqp10_link *l = link_create(&r);

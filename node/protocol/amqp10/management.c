@@ -2,6 +2,7 @@
 // Management links: pairing them, and the form of requests and responses (OASIS AMQP Request-Response
 // Messaging with Link Pairing, and docs/amqp10.md).
 #include "node/protocol/amqp10/management.h"
+#include "node/base/reply_code.h"
 #include "node/message/convert_values.h"
 #include "proto/amqp10/sections.h"
 #include <stdarg.h>
@@ -39,16 +40,20 @@ bool amqp10_request_fail(struct amqp10_request *r, uint32_t status, const char *
 
 bool amqp10_request_refuse(struct amqp10_request *r, uint16_t code, const char *text)
 {
-    if (code == 403) {
+    if (code == REPLY_ACCESS_REFUSED) {
         amqp10_session_fail(r->session, AMQP10_UNAUTHORIZED, text);
         return false;
     }
-    return amqp10_request_fail(r, code == 404 ? 404 : code == 541 ? 503 : 400, "%s", text);
+    return amqp10_request_fail(r,
+                               code == REPLY_NOT_FOUND        ? 404
+                               : code == REPLY_INTERNAL_ERROR ? 503
+                                                              : 400,
+                               "%s", text);
 }
 
 bool amqp10_request_deny(struct amqp10_request *r, const struct session_error *error)
 {
-    if (error->code == 403 && amqp10_awaits_access(r->client)) {
+    if (error->code == REPLY_ACCESS_REFUSED && amqp10_awaits_access(r->client)) {
         return false;
     }
     return amqp10_request_refuse(r, error->code, error->text);
@@ -57,7 +62,7 @@ bool amqp10_request_deny(struct amqp10_request *r, const struct session_error *e
 bool amqp10_request_succeeded(struct amqp10_request *r)
 {
     const struct broker_result *a = &r->client->answer;
-    if (a->code == 406 && (a->rc == RC_FULL || a->rc == RC_CONFLICT)) {
+    if (a->code == REPLY_PRECONDITION_FAILED && (a->rc == RC_FULL || a->rc == RC_CONFLICT)) {
         return amqp10_request_fail(r, a->rc == RC_FULL ? 403 : 409, "%s", a->text);
     }
     if (a->rc == RC_UNSUPPORTED) {

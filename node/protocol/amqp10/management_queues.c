@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Management requests about queues.
+#include "node/base/reply_code.h"
 #include "node/broker/nodes.h"
 #include "node/protocol/amqp10/management.h"
 
@@ -80,7 +81,8 @@ void amqp10_queue_put(struct amqp10_request *r)
 {
     struct amqp10_client *c = r->client;
     struct broker_queue_declare d = {.name = r->name, .is_durable = true, .wants_counts = true};
-    if (c->answers > 0 && c->answer.code == 406 && strncmp(c->answer.text, "invalid arg", 11) == 0) {
+    if (c->answers > 0 && c->answer.code == REPLY_PRECONDITION_FAILED &&
+        strncmp(c->answer.text, "invalid arg", 11) == 0) {
         amqp10_request_fail(r, 409, "%s", c->answer.text);
     } else if (c->answers > 0) {
         describe_declared(r, amqp10_request_flag(r, "durable", &d.is_durable) && d.is_durable);

@@ -2,6 +2,7 @@
 // Links on which the client sends: transfers, their outcomes and the link's credit.
 //
 // Each link has a publisher of its own, so a slow queue holds back only the links that lead to it.
+#include "node/base/reply_code.h"
 #include "node/protocol/amqp10/client.h"
 #include "node/session/publisher_queue.h"
 #include "proto/amqp10/sections.h"
@@ -297,7 +298,7 @@ static bool publish(struct amqp10_link *l, struct span message)
     }
     const enum publish_status status =
         is_prepared ? publisher_publish(l->publisher, &publication, &result, &error) : PUBLISH_REFUSED;
-    if (status == PUBLISH_REFUSED && error.code == 403 && amqp10_awaits_access(c)) {
+    if (status == PUBLISH_REFUSED && error.code == REPLY_ACCESS_REFUSED && amqp10_awaits_access(c)) {
         return false;
     }
     if (status == PUBLISH_NO_EXCHANGE && c->answers == 0) {
@@ -312,7 +313,7 @@ static bool publish(struct amqp10_link *l, struct span message)
     if (status == PUBLISH_OK && list_is_empty(&l->watched_link) && has_fixed_queue(l)) {
         amqp10_publish_watch(l);
     }
-    if (status != PUBLISH_OK && error.code == 403) {
+    if (status != PUBLISH_OK && error.code == REPLY_ACCESS_REFUSED) {
         amqp10_link_refuse(l, &error);
     } else if (status == PUBLISH_NO_EXCHANGE && l->node != AMQP10_NODE_ANONYMOUS) {
         on_exchange_deleted(l, &error);

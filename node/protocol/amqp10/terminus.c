@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // From a source or target to the node that it names, which may have to be declared first.
 #include "node/protocol/amqp10/terminus.h"
+#include "node/base/reply_code.h"
 #include "node/session/service.h"
 #include <ctype.h>
 #include <inttypes.h>
@@ -177,7 +178,7 @@ static bool find_node(struct amqp10_attach *r)
                          : r->address.takes_subject || reply_is_address(key) || broker_queue_find(v, key)) {
         return true;
     }
-    return session_refuse(&r->error, 404, "no %s '%.*s' in vhost '%.*s'",
+    return session_refuse(&r->error, REPLY_NOT_FOUND, "no %s '%.*s' in vhost '%.*s'",
                           exchange.len > 0 ? "exchange" : "queue",
                           SPAN_TEXT(exchange.len > 0 ? exchange : key), SPAN_TEXT(session->vhost_name));
 }
@@ -193,7 +194,7 @@ bool amqp10_terminus_find(struct amqp10_attach *r)
         if (find_node(r)) {
             return true;
         }
-        if (r->error.code == 404 && c->answers == 0) {
+        if (r->error.code == REPLY_NOT_FOUND && c->answers == 0) {
             topology_read_barrier(&c->call, &c->session, amqp10_answered);
         }
         return false;

@@ -5,10 +5,11 @@
 // delivery at the highest of their QoS, so a copy in the queue for QoS 0 is dropped if the other queue has
 // one.
 #include "node/base/log.h"
+#include "node/base/reply_code.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/protocol/mqtt/trace.h"
 
-enum { RETAINED_PER_TURN = 512, NOT_FOUND = 404 };
+enum { RETAINED_PER_TURN = 512 };
 enum { QOS0_PREFETCH = 256 };  // Such a message is acknowledged as soon as it is in the output.
 enum { DELIVERED_MAX = 4096, DELIVERED_BYTES = 32 };  // Of mqtt_client.delivered, and for each id in it.
 enum { ALIAS_BYTES_MAX = 5 };  // The property, and one more byte for each of two lengths.
@@ -353,7 +354,7 @@ static void on_lost(struct subscription *consumer, const struct session_error *w
     if (is_joining(source_of(consumer))) {
         mqtt_unblock(c);
     } else {
-        mqtt_close(c, why->code == NOT_FOUND ? MQTT_ADMINISTRATIVE : MQTT_FAILED, why->text);
+        mqtt_close(c, why->code == REPLY_NOT_FOUND ? MQTT_ADMINISTRATIVE : MQTT_FAILED, why->text);
     }
 }
 

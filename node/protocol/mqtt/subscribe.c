@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // SUBSCRIBE and UNSUBSCRIBE. Their filters are handled one after the other, because each may need a queue and
 // a binding. SUBACK is sent once the session is stored and every node routes to the new subscriptions.
+#include "node/base/reply_code.h"
 #include "node/broker/policies.h"
 #include "node/protocol/mqtt/client.h"
 
-enum { ACCESS_REFUSED = 403, LEVEL_BYTES = 96, JOIN_ATTEMPTS_MAX = 8 };
+enum { LEVEL_BYTES = 96, JOIN_ATTEMPTS_MAX = 8 };
 // Of all filters in a session's record. The rest of it is for its will and its packet ids.
 enum { STORED_FILTER_BYTES_MAX = META_PAYLOAD_MAX / 2 };
 
@@ -141,7 +142,7 @@ static bool is_allowed(struct mqtt_client *c, mqtt_step_fn *step)
 
 static void answer_failure(struct mqtt_client *c)
 {
-    answer_filter(c, c->code == ACCESS_REFUSED ? MQTT_NOT_AUTHORIZED : MQTT_FAILED);
+    answer_filter(c, c->code == REPLY_ACCESS_REFUSED ? MQTT_NOT_AUTHORIZED : MQTT_FAILED);
 }
 
 static void answer_success(struct mqtt_client *c)

@@ -3,6 +3,7 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/reader.h"
+#include "node/base/reply_code.h"
 #include "node/protocol/stomp/client.h"
 #include <ctype.h>
 #include <stdarg.h>
@@ -82,9 +83,15 @@ void stomp_refuse(struct stomp_client *c, uint16_t code, const char *text)
     static const struct {
         uint16_t code;
         const char *name;
-    } names[] = {{320, "connection_forced"}, {403, "access_refused"},      {404, "not_found"},
-                 {405, "resource_locked"},   {406, "precondition_failed"}, {503, "command_invalid"},
-                 {506, "resource_error"},    {530, "not_allowed"},         {540, "not_implemented"}};
+    } names[] = {{REPLY_CONNECTION_FORCED, "connection_forced"},
+                 {REPLY_ACCESS_REFUSED, "access_refused"},
+                 {REPLY_NOT_FOUND, "not_found"},
+                 {REPLY_RESOURCE_LOCKED, "resource_locked"},
+                 {REPLY_PRECONDITION_FAILED, "precondition_failed"},
+                 {REPLY_COMMAND_INVALID, "command_invalid"},
+                 {REPLY_RESOURCE_ERROR, "resource_error"},
+                 {REPLY_NOT_ALLOWED, "not_allowed"},
+                 {REPLY_NOT_IMPLEMENTED, "not_implemented"}};
     const char *name = "internal_error";
     for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
         name = names[i].code == code ? names[i].name : name;

@@ -4,6 +4,7 @@
 // A subscription's consumer tag is a prefix and a name: "T_" and its id, "Q_" and its destination if it has
 // no id, or "R_" and the /temp-queue/ destination whose replies it gets.
 #include "node/base/escape.h"
+#include "node/base/reply_code.h"
 #include "node/config/config.h"
 #include "node/protocol/stomp/client.h"
 #include <stdlib.h>
@@ -54,7 +55,7 @@ static void subscription_free(struct stomp_subscription *s)
 static void refuse_for_settles(struct stomp_client *c)
 {
     stomp_refuse(
-        c, 541,
+        c, REPLY_INTERNAL_ERROR,
         "acknowledgements have not reached their queue, which has no majority of its replicas; their "
         "messages may be delivered again");
 }
@@ -150,7 +151,7 @@ void stomp_subscriptions_time_out(struct stomp_client *c)
     } else if (subscription_is_led(&c->starting->base)) {
         stomp_await_queue(c);
     } else {
-        stomp_refuse(c, 541,
+        stomp_refuse(c, REPLY_INTERNAL_ERROR,
                      "the queue has no majority of its replicas: start the missing nodes and try again");
     }
 }

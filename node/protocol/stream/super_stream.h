@@ -4,6 +4,7 @@
 //
 // Thread: the broker's worker. Lookups are valid until the end of the loop turn.
 #pragma once
+#include "node/base/reply_code.h"
 #include "node/broker/queues.h"
 
 // Whether a client may give a stream or a super stream this name.
@@ -30,9 +31,9 @@ struct super_stream_request {
 
 // The codes of a refusal. All but the last are AMQP reply codes, as the broker's own results have them.
 enum {
-    SUPER_STREAM_REFUSED = 403,
-    SUPER_STREAM_NOT_FOUND = 404,
-    SUPER_STREAM_INVALID = 406,
+    SUPER_STREAM_REFUSED = REPLY_ACCESS_REFUSED,
+    SUPER_STREAM_NOT_FOUND = REPLY_NOT_FOUND,
+    SUPER_STREAM_INVALID = REPLY_PRECONDITION_FAILED,
     SUPER_STREAM_EXISTS = 409,
 };
 
