@@ -47,7 +47,7 @@ enum connection_cause {
     CAUSE_REFUSED,     // The delay of connection_refuse has passed, so the refusal may be sent.
     CAUSE_SILENT,      // The peer has missed its heartbeats.
     CAUSE_UNREAD,      // Its input is paused, and it has read nothing for CONNECTION_STALL_MS.
-    CAUSE_STUCK,       // It has read nothing for that long, and others need the memory.
+    CAUSE_STUCK,       // It has read next to nothing for that long, and others need the memory.
     CAUSE_WITHHELD,    // It has taken no withheld delivery for that long, and others need the memory.
     CAUSE_UNFINISHED,  // A large message has hardly grown for that long, and BUDGET_PARTIAL is spent.
 };
@@ -179,7 +179,8 @@ struct connection {
 
     uint64_t received_bytes, sent_bytes, reads, writes, frames;  // For listings.
 
-    uint32_t window;  // Deliveries pause when more than this waits.
+    uint32_t window;      // Deliveries pause when more than this waits.
+    uint32_t stuck_mark;  // The low bits of `sent_bytes` when `stuck_checks` was last 0.
     // Checks in a row, one a second, that have found no progress of that kind. Progress sets them to -1.
     int8_t unread_checks, stuck_checks, withheld_checks, partial_checks, paused_checks, hangup_checks;
     uint8_t pauses;  // enum connection_pause

@@ -264,7 +264,7 @@ void connection_output_taken(struct connection *c, size_t bytes)
     connection_note_traffic(c, ++c->writes, c->sent_at, now);
     c->sent_at = now;
     c->sent_bytes += bytes;
-    c->unread_checks = c->stuck_checks = CONNECTION_MOVED;
+    c->unread_checks = CONNECTION_MOVED;
     if (!c->is_reading) {
         connection_note_heard(c, now);  // It is the only sign of life that can reach us.
     }

@@ -80,9 +80,13 @@ static bool needs_memory(const struct connection_set *set)
     return set->is_memory_wanted || !list_is_empty(&set->starved);
 }
 
+// A few bytes are no progress, because a kernel may take them without a reader.
 static void close_if_stuck(struct connection *c)
 {
-    if (connection_output_waiting(c) == 0) {
+    const uint32_t taken = (uint32_t)c->sent_bytes - c->stuck_mark;
+    if (connection_output_waiting(c) == 0 || c->stuck_checks == CONNECTION_MOVED ||
+        taken >= BUDGET_WINDOW_MIN) {
+        c->stuck_mark = (uint32_t)c->sent_bytes;
         c->stuck_checks = 0;
     } else if (++c->stuck_checks >= CONNECTION_STALL_CHECKS) {
         connection_end_for(c, CAUSE_STUCK);

@@ -412,10 +412,12 @@ START_TEST(a_reader_that_makes_progress_is_not_stuck)
     connection_want_memory(&c->conn);
     for (int i = 0; i < 5; i++) {
         pass_ms(29000);
-        connection_output_taken(&a->conn, 1000);
+        connection_output_taken(&a->conn, BUDGET_WINDOW_MIN);
     }
     ck_assert(!a->is_closed);
-    pass_ms(32000);
+    pass_ms(16000);
+    connection_output_taken(&a->conn, 3000);  // A kernel may take so much without a reader.
+    pass_ms(16000);
     ck_assert_int_eq(a->cause, CAUSE_STUCK);
 }
 END_TEST
