@@ -13,6 +13,10 @@
 #include <ucontext.h>
 #ifdef __SANITIZE_ADDRESS__
 #include <sanitizer/asan_interface.h>
+#include <sanitizer/lsan_interface.h>
+#endif
+#ifdef __SANITIZE_THREAD__
+#include <sanitizer/tsan_interface.h>
 #endif
 
 enum { STACK_BYTES = 2 << 20, GUARD_BYTES = 64 << 10 };
@@ -26,6 +30,7 @@ struct thread {
     void *arg;
     jmp_buf context;
     uint8_t *stack, *locals;
+    void *fiber;  // ThreadSanitizer's.
     bool is_started;
     const void *waits_on;
     uint64_t waits_until;  // In the world's time.
@@ -42,6 +47,7 @@ static struct {
     struct image_range globals, locals;
     uint8_t *first_globals, *first_locals;
     jmp_buf scheduler;
+    void *scheduler_fiber;  // These three are for the sanitizers.
     const void *scheduler_stack;
     size_t scheduler_stack_bytes;
 } cpu;
@@ -101,13 +107,33 @@ static void place_locals(struct thread *t)
 
 // ---- changing stacks ----
 
-static void before_switch(const void *stack, size_t bytes)
+// A NULL thread means the scheduler. No function may return between this and the jump.
+__attribute__((always_inline)) static inline void before_switch(const struct thread *to)
 {
-#ifdef __SANITIZE_ADDRESS__
-    __sanitizer_start_switch_fiber(NULL, stack, bytes);
+#if defined(__SANITIZE_ADDRESS__)
+    // A process that dies frees nothing, and what libraries allocated for it is not on its heap.
+    (to ? __lsan_disable : __lsan_enable)();
+    __sanitizer_start_switch_fiber(NULL, to ? to->stack : cpu.scheduler_stack,
+                                   to ? STACK_BYTES : cpu.scheduler_stack_bytes);
+#elif defined(__SANITIZE_THREAD__)
+    cpu.scheduler_fiber = to ? __tsan_get_current_fiber() : cpu.scheduler_fiber;
+    __tsan_switch_to_fiber(to ? to->fiber : cpu.scheduler_fiber, 0);
 #else
-    (void)stack;
-    (void)bytes;
+    (void)to;
+#endif
+}
+
+static void forget_stack(struct thread *t)
+{
+#if defined(__SANITIZE_ADDRESS__)
+    __asan_unpoison_memory_region(t->stack, STACK_BYTES);
+#elif defined(__SANITIZE_THREAD__)
+    if (t->fiber) {
+        __tsan_destroy_fiber(t->fiber);
+    }
+    t->fiber = __tsan_create_fiber(0);
+#else
+    (void)t;
 #endif
 }
 
@@ -126,7 +152,7 @@ static void after_switch(void)
 
 static _Noreturn void to_scheduler(void)
 {
-    before_switch(cpu.scheduler_stack, cpu.scheduler_stack_bytes);
+    before_switch(NULL);
     _longjmp(cpu.scheduler, 1);
 }
 
@@ -139,7 +165,7 @@ static void enter(void)
 
 static _Noreturn void to_thread(struct thread *t)
 {
-    before_switch(t->stack, STACK_BYTES);
+    before_switch(t);
     if (t->is_started) {
         _longjmp(t->context, 1);
     }
@@ -322,10 +348,9 @@ static void start_thread(struct machine *m, void (*fn)(void *arg), void *arg)
                          .arg = arg,
                          .stack = t->stack,
                          .locals = t->locals,
+                         .fiber = t->fiber,
                          .timer_at = UINT64_MAX};
-#ifdef __SANITIZE_ADDRESS__
-    __asan_unpoison_memory_region(t->stack, STACK_BYTES);
-#endif
+    forget_stack(t);
     copy(t->locals, cpu.first_locals, size_of(cpu.locals));
     m->threads[m->threads_count++] = t;
     wake(t);

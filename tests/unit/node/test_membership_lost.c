@@ -2,6 +2,7 @@
 // Members of queues whose node went or lost its disk, and replicas that lost their memory: their places are filled, and
 // nothing that a majority needs is let go (docs/queue-membership.md has the table).
 // links: node/broker proto/amqp09 gen node/base
+#include "node/broker/held_replicas.h"
 #include "tests/unit/node/membership_fixture.h"
 #include "tests/unit/suite.h"
 
@@ -684,6 +685,27 @@ START_TEST(a_learner_that_the_record_has_let_go_of_is_not_in_the_way_of_the_next
 }
 END_TEST
 
+START_TEST(a_stored_replica_without_a_log_starts_after_the_read_barrier)
+{
+    broker_hold_blank_replicas(b);
+    begin(3);
+    ck_assert_uint_eq(world.started, 0);
+    broker_start_held_replicas(b);
+    ck_assert_uint_eq(world.started, 1);
+    ck_assert_uint_eq(world.started_id, GROUP + 1);
+}
+END_TEST
+
+START_TEST(a_stored_replica_without_a_log_never_starts_if_its_queue_was_deleted)
+{
+    broker_hold_blank_replicas(b);
+    begin(3);
+    tell(path_queue(span_str("/"), span_str("q")), span_str(""), true, ++version);
+    broker_start_held_replicas(b);
+    ck_assert_uint_eq(world.started, 0);
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("membership_lost");
@@ -725,5 +747,7 @@ int main(void)
     tcase_add_test(t, a_record_that_names_an_earlier_replica_than_the_one_here_is_waited_out);
     tcase_add_test(t, what_was_said_of_a_lost_replica_does_not_hit_the_next_one_on_its_node);
     tcase_add_test(t, a_replica_that_does_not_start_for_another_reason_keeps_every_group_that_no_record_names);
+    tcase_add_test(t, a_stored_replica_without_a_log_starts_after_the_read_barrier);
+    tcase_add_test(t, a_stored_replica_without_a_log_never_starts_if_its_queue_was_deleted);
     return suite_run("membership_lost", t);
 }
