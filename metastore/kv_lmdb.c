@@ -15,6 +15,7 @@
 #include "metastore/kv.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/steps.h"
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -118,6 +119,7 @@ static MDB_dbi dbi_of(const struct lmdb_txn *t, enum kv_table table)
 
 static enum rc lmdb_get(struct kv_txn *txn, enum kv_table table, struct span key, struct span *value)
 {
+    steps_add(STEPS_FOR_STORED_RECORD);
     struct lmdb_txn *t = container_of(txn, struct lmdb_txn, txn);
     MDB_val k = val_of(key);
     MDB_val v;
@@ -128,6 +130,7 @@ static enum rc lmdb_get(struct kv_txn *txn, enum kv_table table, struct span key
 
 static enum rc lmdb_put(struct kv_txn *txn, enum kv_table table, struct span key, struct span value)
 {
+    steps_add(STEPS_FOR_STORED_RECORD);
     struct lmdb_txn *t = container_of(txn, struct lmdb_txn, txn);
     assert(txn->is_write);
     assert(key.len > 0 && key.len <= KV_KEY_MAX);
@@ -140,6 +143,7 @@ static enum rc lmdb_put(struct kv_txn *txn, enum kv_table table, struct span key
 
 static enum rc lmdb_remove(struct kv_txn *txn, enum kv_table table, struct span key)
 {
+    steps_add(STEPS_FOR_STORED_RECORD);
     struct lmdb_txn *t = container_of(txn, struct lmdb_txn, txn);
     assert(txn->is_write);
     MDB_val k = val_of(key);
@@ -150,6 +154,7 @@ static enum rc lmdb_remove(struct kv_txn *txn, enum kv_table table, struct span 
 static enum rc lmdb_next(struct kv_txn *txn, enum kv_table table, struct span from, bool is_after,
                          struct span *key, struct span *value)
 {
+    steps_add(STEPS_FOR_STORED_RECORD);
     struct lmdb_txn *t = container_of(txn, struct lmdb_txn, txn);
     MDB_cursor **cursor = &t->cursor[table];
     if (!*cursor) {

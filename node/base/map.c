@@ -3,6 +3,7 @@
 #include "node/base/map.h"
 #include "node/base/map_cursor.h"
 #include "node/base/mem.h"
+#include "node/base/steps.h"
 #include <assert.h>
 #include <stddef.h>
 #include <stdlib.h>
@@ -185,6 +186,7 @@ static bool slot_matches(const struct map *m, const struct map_slot *s, uint64_t
 // Returns the place in the index of the key, or UINT32_MAX.
 static uint32_t find(const struct map *m, uint64_t key, struct span bytes)
 {
+    steps_add(STEPS_FOR_LOOKUP);
     if (m->count == 0) {
         return UINT32_MAX;
     }
@@ -293,6 +295,7 @@ void *map_remove_bytes(struct map *m, struct span key)
 
 void *map_next(const struct map *m, uint32_t *pos, uint64_t *key_out, struct span *bytes_out)
 {
+    steps_add(1);
     while (*pos < m->entries_len) {
         const struct map_slot *s = slot_at(m, (*pos)++);
         if (s->value) {
@@ -317,6 +320,7 @@ void map_cursor_open(struct map_cursor *c, const struct map *m)
 
 void *map_cursor_next(struct map_cursor *c)
 {
+    steps_add(1);
     while (c->map && c->pos < c->end) {
         void *value = slot_at(c->map, c->pos++)->value;
         if (value) {

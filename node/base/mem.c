@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Allocation that ends the process when memory runs out (mem.h).
 #include "node/base/mem.h"
+#include "node/base/steps.h"
 #include <malloc.h>
 #include <pthread.h>
 #include <stdio.h>
@@ -9,6 +10,7 @@
 
 static void *check(void *p, size_t bytes)
 {
+    steps_add(STEPS_FOR_ALLOCATION);
     if (!p && bytes > 0) {
         fprintf(stderr, "warren: out of memory (%zu bytes)\n", bytes);
         abort();

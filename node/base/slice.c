@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// A round-robin queue of tasks (slice.h). Slices are timed by the monotonic clock, which is cheap to read and
-// never runs slower than the thread's CPU time.
+// A round-robin queue of tasks (slice.h). A slice ends when its time is over or its steps are used up. Time
+// is that of the monotonic clock, which is cheap to read and never runs slower than the thread's CPU time.
 #include "node/base/slice.h"
 #include "node/base/list.h"
+#include "node/base/steps.h"
 #include "node/base/turn.h"
 #include <stdlib.h>
 
-enum { TASK_NS = 1000000, ALL_TASKS_NS = TURN_SLICE_MS * 1000000 };
+enum { TASK_MS = 1 };
 
 struct task {
     struct list link;
@@ -41,9 +42,10 @@ bool slice_has_tasks(void)
 static void run_task(struct task *t, const struct clock *clock)
 {
     turn_doing(t->what);
-    const uint64_t end_ns = clock_mono_ns(clock) + TASK_NS;
+    const struct turn_slice slice = turn_slice_begin(clock, TASK_MS);
     while (t->step && t->step(t->ctx)) {
-        if (clock_mono_ns(clock) >= end_ns) {
+        steps_add(1);
+        if (turn_slice_is_over(&slice, clock)) {
             list_add_tail(&tasks, &t->link);
             return;
         }
@@ -57,8 +59,8 @@ void slice_run(const struct clock *clock)
     if (!slice_has_tasks()) {
         return;
     }
-    const uint64_t end_ns = clock_mono_ns(clock) + ALL_TASKS_NS;
+    const struct turn_slice slice = turn_slice_begin(clock, TURN_SLICE_MS);
     do {
         run_task(list_entry(list_pop(&tasks), struct task, link), clock);
-    } while (slice_has_tasks() && clock_mono_ns(clock) < end_ns);
+    } while (slice_has_tasks() && !turn_slice_is_over(&slice, clock));
 }

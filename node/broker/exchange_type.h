@@ -3,6 +3,7 @@
 //
 // A new type is a value of enum exchange_type, a `struct exchange_kind` and a row in exchange_type.c.
 #pragma once
+#include "node/base/steps.h"
 #include "node/broker/internal.h"
 #include "node/broker/route.h"
 
@@ -33,6 +34,7 @@ static inline bool routing_is_given_up(const struct routing *r)
 // Counts one step of work for the key at this position. False: the route is given up, so skip the work.
 static inline bool routing_step(struct routing *r, uint32_t key)
 {
+    steps_add(1);
     r->key_steps += key > 0;
     return !routing_is_given_up(r);
 }

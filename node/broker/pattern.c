@@ -8,6 +8,7 @@
 #include "node/broker/pattern.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
+#include "node/base/steps.h"
 #include "node/broker/pattern_split.h"
 #include <stdlib.h>
 
@@ -184,6 +185,7 @@ enum pattern_result pattern_match(struct matcher *m, struct pattern *p, struct s
     const enum pattern_result result = run(m, p, name, &c);
     const uint64_t steps = result == PATTERN_GAVE_UP ? c.steps_max : c.steps;
     m->steps += steps;
+    steps_add(steps);
     *reserve -= steps > free_steps ? steps - free_steps : 0;
     return result;
 }

@@ -6,6 +6,7 @@
 // one comparison. Exchanges still to be looked at wait in a worklist, not on the stack.
 //
 // Exchanges that delay are put off to a second pass under a new number, which finds the queues behind them.
+#include "node/base/steps.h"
 #include "node/broker/exchange_type.h"
 #include "node/base/mem.h"
 #include <stdlib.h>
@@ -56,6 +57,7 @@ static void pass_on(struct routing *w, struct exchange *to)
 
 void routing_follow(struct routing *w, const struct binding *b)
 {
+    steps_add(1);
     w->has_matched = true;
     if (b->to_queue) {
         add_queue(w->broker, b->to_queue);

@@ -2,6 +2,7 @@
 // permessage-deflate (websocket_deflate.h).
 #include "node/net/websocket_deflate.h"
 #include "node/base/mem.h"
+#include "node/base/steps.h"
 #include <stdlib.h>
 #define ZLIB_CONST
 #include <zlib.h>
@@ -62,6 +63,7 @@ bool websocket_inflate(struct websocket_inflater *z, struct span piece, struct b
         s->avail_out = OUTPUT_STEP_BYTES;
         const int rc = inflate(s, Z_SYNC_FLUSH);
         to->len -= s->avail_out;
+        steps_add((OUTPUT_STEP_BYTES - s->avail_out) / 4);
         if (rc == Z_STREAM_END) {  // More blocks may follow a final one (section 7.2.3.4).
             require_ok(inflateReset(s));
         } else if (rc != Z_OK && rc != Z_BUF_ERROR) {

@@ -2,6 +2,7 @@
 // The program: command line, configuration, start, signals.
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/steps.h"
 #include "node/server/daemon.h"
 #include "node/server/discovery.h"
 #include "node/server/node.h"
@@ -176,6 +177,13 @@ static void block_hangups(void)
     pthread_sigmask(SIG_BLOCK, &hangup, NULL);
 }
 
+// So that work on JSON counts in the steps of a turn.
+static void *allocate_for_json(size_t bytes)
+{
+    steps_add(STEPS_FOR_ALLOCATION);
+    return malloc(bytes);
+}
+
 int main(int argc, char **argv)
 {
     block_hangups();
@@ -186,6 +194,7 @@ int main(int argc, char **argv)
     app_recall(&n->app);
     options_apply(argc, argv, &n->config, &n->tls);
     configure_memory();
+    json_set_alloc_funcs(allocate_for_json, free);
     raise_descriptor_limit();
     signal(SIGPIPE, SIG_IGN);
     // Signals are taken by this thread alone; all others inherit the mask.

@@ -9,6 +9,7 @@
 // of a bool (everything but 0 is true).
 #include "proto/amqp09/table.h"
 #include "node/base/mem.h"
+#include "node/base/steps.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -90,6 +91,7 @@ static void read_value(struct reader *r, struct table_value *v)
 
 bool table_next(struct table_reader *t, struct span *key, struct table_value *value)
 {
+    steps_add(1);
     if (reader_left(&t->r) == 0) {
         return false;
     }
@@ -399,6 +401,7 @@ void table_end(struct buf *b, size_t at)
 
 static void put_value(struct buf *b, const struct table_value *v)
 {
+    steps_add(STEPS_FOR_LOOKUP);
     buf_u8(b, v->type == TABLE_I64_ALIAS ? TABLE_I64 : (uint8_t)v->type);
     switch (v->type) {
     case TABLE_BOOL:

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Runs a filter's program on a message, with the three-valued logic of SQL. An absent field is unknown, and
 // so is the result of arithmetic that has none. Values of different types are unequal and have no order.
+#include "node/base/steps.h"
 #include "proto/amqp10/filter_program.h"
 #include "proto/amqp10/sections.h"
 #include <math.h>
@@ -310,6 +311,8 @@ bool filter_run(const struct filter_program *p, struct span message, int64_t now
     for (uint32_t i = 0; i < height; i++) {
         is_match = is_match && is(stack[i], true);
     }
-    *steps += r.steps + STEPS_PER_MESSAGE + message.len / BYTES_PER_STEP;
+    const uint64_t spent = r.steps + STEPS_PER_MESSAGE + message.len / BYTES_PER_STEP;
+    *steps += spent;
+    steps_add(spent);
     return is_match;
 }

@@ -108,7 +108,7 @@ def test_many_costly_searches_do_not_share_one_turn(nodes):
     publish(nodes, "wide", text="a" * 1500)
     publish(nodes, "wide", text="a" * 600 + "b")
     costly = sql("text LIKE '%" + "_" * 500 + "b'")
-    with no_stall(nodes, 2 * TURN_MAX_MS, ["n1"]), connect(nodes) as c:
+    with no_stall(nodes, nodes=["n1"], target_ms=2 * TURN_MAX_MS), connect(nodes) as c:
         links = [c.receiver("/queues/wide", FIRST | costly) for _ in range(100)]
         for link in links:
             c.flow(link, 0, 1)

@@ -10,6 +10,7 @@ from http_api import Api
 from metrics import Scrape
 from mqtt_raw import PUBLISH, SUBACK, SUBSCRIBE, UNSUBACK, UNSUBSCRIBE, Mqtt, packet, text, varint
 from stomp_raw import Client
+from turns import no_stall
 from waiting import wait_until
 from warren import Cluster
 
@@ -42,10 +43,6 @@ def used(node, kind):
     return scrape(node).total("warren_memory_share_used_bytes", kind=kind)
 
 
-def longest_turn_s(node):
-    return max(scrape(node).values("warren_worker_longest_turn_seconds"))
-
-
 def subscribe_widely(client):
     filters = b"".join(text(f"wide/{i}") + b"\0" for i in range(1000))
     client.send(SUBSCRIBE, struct.pack(">HB", 1, 0) + filters, 2)
@@ -55,22 +52,21 @@ def subscribe_widely(client):
 def test_a_packet_with_many_filters_is_handled_in_slices(node, connect):
     c = connect()
     subscribe_widely(c)
-    before = longest_turn_s(node)
-    c.send(UNSUBSCRIBE, struct.pack(">HB", 2, 0) + text("wide/xyz") * 60000, 2)
-    assert len(c.expect(UNSUBACK).payload) == 60000
-    assert longest_turn_s(node) <= max(before, 0.25)
+    with no_stall(node, target_ms=250):
+        c.send(UNSUBSCRIBE, struct.pack(">HB", 2, 0) + text("wide/xyz") * 60000, 2)
+        assert len(c.expect(UNSUBACK).payload) == 60000
 
 
 def test_messages_for_many_filters_are_matched_in_slices_and_keep_their_order(node, connect):
     subscribers = [connect() for _ in range(4)]
     for s in subscribers:
         subscribe_widely(s)
-    before = longest_turn_s(node)
-    payloads = [b"%d" % i for i in range(3000)]
-    connect().socket.sendall(b"".join(packet(PUBLISH, text("wide/0") + b"\0" + p) for p in payloads))
-    for s in subscribers:
-        assert [s.receive().payload for _ in payloads] == payloads
-    assert longest_turn_s(node) <= max(before, 0.25)
+    with no_stall(node, target_ms=250):
+        payloads = [b"%d" % i for i in range(3000)]
+        publishes = (packet(PUBLISH, text("wide/0") + b"\0" + p) for p in payloads)
+        connect().socket.sendall(b"".join(publishes))
+        for s in subscribers:
+            assert [s.receive().payload for _ in payloads] == payloads
 
 
 def test_large_lists_of_filters_and_properties_are_refused(connect):

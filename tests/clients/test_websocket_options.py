@@ -6,7 +6,7 @@ import zlib
 import pytest
 
 from stomp_raw import BINARY, COMPRESSED, CONTINUATION, PING, PONG, TEXT, Client, WebSocket
-from turns import TURN_MAX_MS, no_stall
+from turns import no_stall
 from warren import Cluster
 
 DEFLATE = {"Sec-WebSocket-Extensions": "permessage-deflate; client_max_window_bits"}
@@ -95,9 +95,8 @@ def test_a_small_message_cannot_expand_beyond_the_limits(node, port):
     with no_stall(node), Client(WebSocket(port, headers=DEFLATE)) as client:
         client.link.write(deflate(b"a" * 1_000_000, 200), BINARY | COMPRESSED)
         assert client.error().headers["message"] == "Frame too large"
-    # Heartbeats are no frame, so only the limit on messages ends them. The worker is busy for seconds, in
-    # which a virtual machine may be paused and charged for it. Without slices, it would be one turn.
-    with no_stall(node, 5 * TURN_MAX_MS), Client(WebSocket(port, headers=DEFLATE)).connect() as client:
+    # Heartbeats are no frame, so only the limit on messages ends them. Without slices, it is one turn.
+    with no_stall(node), Client(WebSocket(port, headers=DEFLATE)).connect() as client:
         client.link.write(deflate(b"\n" * 1_000_000, MESSAGE_MAX // 1_000_000 + 1), BINARY | COMPRESSED)
         assert (client.read(), client.link.close_status) == (None, 1009)
 

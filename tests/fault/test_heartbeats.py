@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from turns import TURN_MAX_MS, longest_turn, now_ms
+from turns import no_stall
 from waiting import wait_until
 from warren import Cluster, top
 
@@ -17,16 +17,29 @@ def directory(tmp_path_factory):
     return tmp_path_factory.mktemp("hang")
 
 
-@pytest.fixture(scope="module")
-def nodes(directory):
-    """Three nodes. The workers of n1 can be made to hang."""
+@contextlib.contextmanager
+def cluster_that_can_hang(size, directory):
+    """The workers of n1 can be made to hang."""
     library = directory / "hang.so"
     source = f"{top}/tests/fault/hang.c"
     subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"], check=True)
-    with Cluster(3, "warren.workers = 1\n") as cluster:
+    with Cluster(size, "warren.workers = 1\n") as cluster:
         cluster.do("stop", "n1")
         cluster.do("start", "n1", env={"WARREN_WRAP": f"env LD_PRELOAD={library} HANG_FILE={directory}/hang"})
         cluster.do("await", "n1")
+        yield cluster
+
+
+@pytest.fixture
+def nodes(directory):
+    with cluster_that_can_hang(3, directory) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def lone(directory):
+    """A node without peers still has its majority after it has hung."""
+    with cluster_that_can_hang(1, directory) as cluster:
         yield cluster
 
 
@@ -54,29 +67,16 @@ def test_a_node_whose_workers_hang_is_suspected_and_its_queue_fails_over(nodes, 
     wait_until(lambda: is_running(nodes, "n1"), "n1 to be back")
 
 
-def longest_turn_of_a_burst(cluster, directory):
-    """Lets requests of a few milliseconds each pile up, so that the worker finds them all at once."""
+def test_a_burst_of_requests_is_spread_over_many_turns(lone, directory):
+    """Requests of a few milliseconds each pile up, so that the worker finds them all at once."""
     exchange = json.dumps({"name": "x", "type": "direct", "arguments": {"a": [0] * 99000}})
     request = json.dumps({"verb": "put_exchange", "body": exchange, "options": {"timeout": "60"}}) + "\n"
-    since_ms = now_ms()
-    with contextlib.ExitStack() as stack:
+    with no_stall(lone), contextlib.ExitStack() as stack:
         clients = [stack.enter_context(socket.socket(socket.AF_UNIX)) for _ in range(22)]
         with hanging(directory):
             for client in clients:
-                client.connect(f"{cluster.root}/n1/control.sock")
+                client.connect(f"{lone.root}/n1/control.sock")
                 client.sendall(request.encode())
             time.sleep(1)  # The last ones are being parsed. If they come late, the burst is only smaller.
         answers = [stack.enter_context(client.makefile("rb")).readline() for client in clients]
-    errors = [json.loads(answer)["error"] for answer in answers]
-    if not all("smaller than 512 KiB" in error for error in errors):
-        return float("inf"), errors  # The node was still without a majority.
-    return longest_turn(cluster, since_ms, ["n1"])
-
-
-def test_a_burst_of_requests_is_spread_over_many_turns(nodes, directory):
-    """Each turn handles heartbeats and votes. A busy machine can inflate a turn, but not every time."""
-    for _ in range(5):
-        cpu_ms, where = longest_turn_of_a_burst(nodes, directory)
-        if cpu_ms <= TURN_MAX_MS:
-            return
-    pytest.fail(f"a turn took {cpu_ms} ms on {where}")
+    assert all("smaller than 512 KiB" in json.loads(answer)["error"] for answer in answers), answers

@@ -1,4 +1,4 @@
-"""No request keeps a worker busy for long. Stalls are judged by the worker's CPU time."""
+"""No request keeps a worker busy for long. Stalls are judged by the steps in a turn."""
 from urllib.parse import quote
 
 import pika
@@ -7,7 +7,7 @@ import pytest
 from flood import IS_SANITIZED
 from http_api import Api
 from metrics import Scrape, fetch
-from turns import TURN_MAX_MS, no_stall, now_ms
+from turns import TURN_MAX_MS, TURN_MAX_STEPS, no_stall, now_ms
 from warren import WORKERS
 
 # A sanitizer makes costly patterns so slow that a policy for more names would time out.
@@ -43,7 +43,8 @@ def test_a_long_costly_pattern_is_given_up(single, api, pattern):
     target = f"/metrics/detailed?family=queue_coarse_metrics&queue={quote(pattern)}"
     api.put("vhosts/long")
     api.put(f"queues/long/{'a' * 40}", {"durable": True, "arguments": {"x-queue-type": "classic"}})
-    with no_stall(single, 2 * TURN_MAX_MS):
+    # One match is never cut, and such a pattern may take 500,000 steps for each name.
+    with no_stall(single, 2 * TURN_MAX_STEPS, target_ms=2 * TURN_MAX_MS):
         status, _, body = fetch(single.port("n1", "prometheus"), target + "&vhost=long")
         assert status == 400 and b"takes too long" in body
         api.put("policies/long/p", {"pattern": pattern, "definition": {"max-length": 1}})
@@ -56,7 +57,7 @@ def test_a_long_costly_pattern_is_given_up(single, api, pattern):
 def test_a_costly_policy_is_applied_in_slices(single, api):
     api.put("queues/%2F/orders.dlq", {"durable": True, "arguments": {"x-queue-type": "classic"}})
     policy = {"pattern": "([a-z0-9]+[.-]?)+(dlq|dead)$", "definition": {"max-length": 1}}
-    with no_stall(single, 2 * TURN_MAX_MS):
+    with no_stall(single):
         api.put("policies/%2F/costly", policy)
         matched = [q["name"] for q in api.get("queues?columns=name,policy") if q["policy"]]
         for text in ("old", "new"):
@@ -104,7 +105,9 @@ def publish_with_keys(cluster, exchange, header, keys, login="guest"):
     """Returns the error that closed the channel, or None if the message was routed and confirmed."""
     parameters = cluster.parameters("n1")
     parameters.credentials = pika.PlainCredentials(login, login)
-    with pika.BlockingConnection(parameters) as connection, no_stall(cluster, limit_ms=150):
+    # A message is routed in one turn, with up to 250,000 steps of routing that each make a few lookups.
+    with (pika.BlockingConnection(parameters) as connection,
+          no_stall(cluster, 2 * TURN_MAX_STEPS, target_ms=150)):
         channel = connection.channel()
         channel.confirm_delivery()
         try:
@@ -149,13 +152,27 @@ def test_many_keys_share_the_steps_of_a_topic_permission(single, api):
     assert error.reply_code == 406 and "topic permission" in error.reply_text
 
 
+def test_work_that_is_not_sliced_fails_the_check(single, api):
+    """The bindings of a headers exchange are all tried in one turn."""
+    api.put("exchanges/%2F/unsliced", {"type": "headers"})
+    wanted = {f"h{k}": 0 for k in range(1000)}
+    bindings = [{"source": "unsliced", "destination": QUEUES[2], "destination_type": "queue",
+                 "routing_key": str(i), "arguments": wanted | {"x-match": "any"}} for i in range(100)]
+    api.expect(204, "POST", "definitions/%2F", {"bindings": bindings})
+    with single.connect("n1") as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        with pytest.raises(AssertionError, match="a turn took"), no_stall(single, limit_steps=100 * 1000):
+            channel.basic_publish("unsliced", "", b"")
+
+
 def test_the_longest_turn_of_each_worker_is_exported(single):
     scrape = Scrape(single.port("n1", "prometheus"))
     assert scrape.labels("warren_worker_longest_turn_seconds", "worker") == {str(i) for i in range(WORKERS)}
-    assert all(0 < seconds < 1 for seconds in scrape.values("warren_worker_longest_turn_seconds"))
+    assert all(seconds > 0 for seconds in scrape.values("warren_worker_longest_turn_seconds"))
     since_start = single.json("n1", "longest_turns")
     assert [row["worker"] for row in since_start] == list(range(WORKERS))
     assert all(row["doing"] and row["ended_at"] <= now_ms() for row in since_start)
     in_future = single.json("n1", "longest_turns", "--since", now_ms() + 3600000)
-    assert {row["ended_at"] for row in in_future} == {0}
+    assert {(row["ended_at"], row["steps"]) for row in in_future} == {(0, 0)}
     assert single.ctl("n1", "longest_turns", "--since", "noon", check=False).returncode == 64

@@ -1,10 +1,9 @@
-"""Runs every operation on a large topology, and checks that no loop turn exceeds its bound of CPU time.
+"""Runs every operation on a large topology, and checks that no loop turn exceeds its bound of steps.
 
 A verb that this file does not name is run without arguments. A new verb that needs some fails the test until
 it has a line in COMMANDS.
 """
 import json
-import os
 import pathlib
 import re
 import shlex
@@ -18,12 +17,11 @@ from http_api import Api
 from large_topology import large_definitions, open_consumers
 from metrics import fetch
 from stream_client import Code, StreamClient
-from turns import TURN_MAX_MS, now_ms
+from turns import TURN_MAX_MS, TURN_MAX_STEPS, now_ms, peak
 from waiting import wait_until
-from warren import Cluster, build, top
+from warren import IS_BENCH, Cluster, build, top
 
 pytestmark = pytest.mark.long
-ATTEMPTS = int(os.environ.get("WARREN_TEST_ATTEMPTS", "3"))
 TIMEOUT_S = 600
 
 # Run in this order. The queue q0 is a quorum queue, q1 a stream and q2 a classic queue. A line that starts
@@ -246,13 +244,15 @@ class Tour:
     def check(self, step):
         """Looks at the turns since the last check."""
         since, self.since_ms = {"since": str(self.since_ms)}, now_ms()
-        turns = {node: self.ask(node, "longest_turns", options=since)["rows"] for node in self.nodes}
-        cpu_ms, where = max((cpu_ms, f"{node}, worker {worker}: {doing}")
-                            for node, rows in turns.items() for worker, cpu_ms, doing, _ in rows)
-        if cpu_ms > TURN_MAX_MS // 4:
-            print(f"{cpu_ms:5} ms  {step[:60]}  ({where})", flush=True)
-        if cpu_ms > TURN_MAX_MS:
-            self.stalls[step] = f"{cpu_ms} ms on {where}"
+        answers = {node: self.ask(node, "longest_turns", options=since) for node in self.nodes}
+        rows = {node: [dict(zip(a["columns"], row)) for row in a["rows"]] for node, a in answers.items()}
+        measures = (("steps", "steps_doing", TURN_MAX_STEPS, True), ("cpu_ms", "doing", TURN_MAX_MS, IS_BENCH))
+        for column, doing, limit, is_judged in measures:
+            value, where = peak(rows, column, doing)
+            if value > limit // 4:
+                print(f"{value:8} {column:6}  {step[:60]}  ({where})", flush=True)
+            if is_judged and value > limit:
+                self.stalls[step] = f"{value} {column} on {where}"
 
     def command(self, line):
         text, _, data = line.removeprefix("? ").partition(" < ")
@@ -394,14 +394,7 @@ class ExchangeTour(Tour):
 
 
 def assert_no_stalls(cluster, directory, queues, bindings, tour=Tour):
-    """A busy machine can inflate the CPU time of a turn, but not that of the same step in every attempt."""
-    definitions = large_definitions(queues, bindings)
-    stalls = None
-    for _ in range(ATTEMPTS):
-        found = tour(cluster, directory).run(definitions, consumers=queues // 5)
-        stalls = {step: found[step] for step in found if stalls is None or step in stalls}
-        if not stalls:
-            break
+    stalls = tour(cluster, directory).run(large_definitions(queues, bindings), consumers=queues // 5)
     assert not stalls
 
 

@@ -16,15 +16,19 @@ static void add_worker(void *ctx, uint32_t worker)
 {
     struct turns *t = ctx;
     const struct turn_record longest = turn_longest_since(t->since_ms);
-    json_array_append_new(t->rows,
-                          json_pack("[i, I, s, I]", (int)worker, (json_int_t)(longest.cpu_ns / 1000000),
-                                    longest.doing, (json_int_t)longest.ended_ms));
+    const struct turn_steps most = turn_most_steps_since(t->since_ms);
+    json_array_append_new(
+        t->rows, json_pack("[i, I, s, I, I, s]", (int)worker, (json_int_t)(longest.cpu_ns / 1000000),
+                           longest.doing, (json_int_t)longest.ended_ms, (json_int_t)most.steps, most.doing));
 }
 
 static void answer_turns(void *ctx)
 {
     struct turns *t = ctx;
-    mgmt_list(t->request, "", json_pack("[s, s, s, s]", "worker", "cpu_ms", "doing", "ended_at"), t->rows);
+    mgmt_list(
+        t->request, "",
+        json_pack("[s, s, s, s, s, s]", "worker", "cpu_ms", "doing", "ended_at", "steps", "steps_doing"),
+        t->rows);
     free(t);
 }
 
@@ -47,9 +51,12 @@ static const struct mgmt_op ops[] = {
     {.name = "longest_turns",
      .run = longest_turns,
      .usage = "[--since TIME]",
-     .help = "Shows the longest loop turn of each worker, in CPU time, and what the worker was doing. It "
-             "covers the time "
-             "since the node started, or since TIME. TIME and ended_at are in milliseconds since 1970.",
+     .help =
+         "Shows the longest loop turn of each worker, in CPU time, and what the worker was doing. It "
+         "covers the time "
+         "since the node started, or since TIME. TIME and ended_at are in milliseconds since 1970. "
+         "The column steps has the most work in any turn, in a unit that is the same on every machine, and "
+         "steps_doing says what that work was.",
      .banner = "Longest loop turns on node {node} ...",
      .access = MGMT_MONITORING,
      .flags = MGMT_BEFORE_READY},

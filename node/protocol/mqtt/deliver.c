@@ -6,6 +6,7 @@
 // one.
 #include "node/base/log.h"
 #include "node/base/reply_code.h"
+#include "node/base/steps.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/protocol/mqtt/trace.h"
 
@@ -207,6 +208,7 @@ static bool was_delivered(const struct mqtt_client *c, const struct mqtt_message
 // A message that also matches a subscription with a queue comes that way.
 void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m)
 {
+    steps_add(c->subscriptions_count);
     const struct wish w = own_wish(c, m);
     if (mqtt_is_closed(c) || !w.is_matched || w.is_queued) {
         return;

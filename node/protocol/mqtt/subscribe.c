@@ -2,6 +2,7 @@
 // SUBSCRIBE and UNSUBSCRIBE. Their filters are handled one after the other, because each may need a queue and
 // a binding. SUBACK is sent once the session is stored and every node routes to the new subscriptions.
 #include "node/base/reply_code.h"
+#include "node/base/steps.h"
 #include "node/broker/policies.h"
 #include "node/protocol/mqtt/client.h"
 
@@ -69,6 +70,7 @@ void mqtt_subscription_free(struct mqtt_subscription *sub)
 
 static struct mqtt_subscription *find(struct mqtt_client *c, struct span filter)
 {
+    steps_add(c->subscriptions_count);
     list_each(item, &c->subscriptions)
     {
         struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The life of a session, and publishing. Consumers are in stream_session_consumer.c.
+#include "node/base/turn.h"
 #include "node/queue/stream/stream_session_parts.h"
 #include <stdlib.h>
 
@@ -248,17 +249,17 @@ void stream_sessions_destroy(struct stream_sessions *all)
 // turn_has_time, which other work may have used up.
 void stream_sessions_turn(struct stream_sessions *all)
 {
-    static const uint64_t SLICE_NS = 10000000;
+    enum { SLICE_MS = 10 };
     if (list_is_empty(&all->due)) {
         return;
     }
-    const uint64_t until_ns = clock_mono_ns(all->clock) + SLICE_NS;
+    const struct turn_slice slice = turn_slice_begin(all->clock, SLICE_MS);
     struct list due;
     list_init(&due);
     list_splice(&due, &all->due);
     for (struct list *l; (l = list_pop(&due)) != NULL;) {
         session_run(list_entry(l, struct stream_session, due_link));
-        if (clock_mono_ns(all->clock) >= until_ns) {
+        if (turn_slice_is_over(&slice, all->clock)) {
             break;
         }
     }

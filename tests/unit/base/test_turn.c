@@ -2,7 +2,9 @@
 // Measuring loop turns, and running tasks in slices, on clocks that the test moves.
 // links: node/base
 #include "node/base/log.h"
+#include "node/base/map.h"
 #include "node/base/slice.h"
+#include "node/base/steps.h"
 #include "node/base/turn.h"
 #include <check.h>
 #include <stdio.h>
@@ -177,6 +179,68 @@ START_TEST(deferred_calls_keep_their_order_and_share_the_slice)
 }
 END_TEST
 
+START_TEST(steps_are_counted_for_each_turn_whatever_the_clocks_say)
+{
+    whole_turn(100);
+    turn_doing("a little");
+    steps_add(2000);
+    turn_doing("a lot");
+    steps_add(50000);
+    turn_end();
+    now_ns += MS;
+    turn_doing("later");
+    steps_add(3000);
+    turn_end();
+    ck_assert_uint_eq(turn_most_steps_since(0).steps, 52000);
+    ck_assert_str_eq(turn_most_steps_since(0).doing, "a lot");
+    ck_assert_uint_eq(turn_most_steps_since(101).steps, 3000);
+    ck_assert_str_eq(turn_most_steps_since(101).doing, "later");
+    ck_assert_uint_eq(turn_most_steps_since(102).steps, 0);
+}
+END_TEST
+
+enum { LOOKUPS = 2000000, SLICE_STEPS = TURN_SLICE_MS * STEPS_PER_MS };
+
+static bool look_up(void *ctx)
+{
+    static const struct map empty;
+    return !map_get(&empty, 1) && --*(int *)ctx > 0;
+}
+
+// The clocks stand still in the next three, as on an infinitely fast machine.
+START_TEST(a_task_ends_its_slice_by_steps)
+{
+    int left = LOOKUPS;
+    slice_start("looking", look_up, mark_done, &left);
+    while (slice_has_tasks()) {
+        slice_run(&test_clock);
+        turn_end();
+    }
+    ck_assert_uint_ge(turn_most_steps_since(0).steps, SLICE_STEPS);
+    ck_assert_uint_le(turn_most_steps_since(0).steps, SLICE_STEPS + STEPS_PER_MS);
+}
+END_TEST
+
+START_TEST(a_loop_runs_out_of_time_by_steps)
+{
+    for (int left = LOOKUPS; left > 0; turn_end()) {
+        while (look_up(&left) && turn_has_time()) {
+        }
+    }
+    ck_assert_uint_ge(turn_most_steps_since(0).steps, SLICE_STEPS);
+    ck_assert_uint_le(turn_most_steps_since(0).steps, SLICE_STEPS + 2 * STEPS_FOR_LOOKUP);
+}
+END_TEST
+
+START_TEST(the_same_work_without_slices_shows_as_one_long_turn)
+{
+    for (int left = LOOKUPS; look_up(&left);) {
+    }
+    turn_end();
+    ck_assert_uint_eq(turn_most_steps_since(0).steps, (uint64_t)LOOKUPS * STEPS_FOR_LOOKUP);
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("turn");
@@ -189,6 +253,10 @@ int main(void)
     tcase_add_test(t, tasks_share_one_slice_and_a_short_one_overtakes_long_ones);
     tcase_add_test(t, a_turn_of_over_250_ms_is_logged_with_what_it_was_doing);
     tcase_add_test(t, deferred_calls_keep_their_order_and_share_the_slice);
+    tcase_add_test(t, steps_are_counted_for_each_turn_whatever_the_clocks_say);
+    tcase_add_test(t, a_task_ends_its_slice_by_steps);
+    tcase_add_test(t, a_loop_runs_out_of_time_by_steps);
+    tcase_add_test(t, the_same_work_without_slices_shows_as_one_long_turn);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_NORMAL);

@@ -56,6 +56,11 @@ int malloc_trim(size_t pad)
     return 0;
 }
 
+// All nodes share the JSON library, so none of them may give it its own heap.
+void json_set_alloc_funcs(void *(*allocate)(size_t), void (*release)(void *))
+{
+}
+
 int mallopt(int option, int value)
 {
     return 1;
