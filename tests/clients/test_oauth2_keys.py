@@ -183,6 +183,7 @@ def test_downloads_go_through_the_configured_proxy(box, provider):
             assert provider.requests == [] and "hush" not in node.log() + node.ctl("environment").stdout
 
 
+@pytest.mark.long
 def test_a_provider_that_hangs_delays_nobody_else(box, authority, provider, tmp_path):
     static = Key("static")
     provider.may_answer.clear()

@@ -240,6 +240,7 @@ def test_a_silent_service_denies_at_the_deadline_on_every_protocol(hasty, servic
     assert row["timed_out"] + row["failed"] > 0 and row["waiting"] == 0
 
 
+@pytest.mark.long
 def test_a_silent_service_leaves_time_for_the_rest_of_the_handshake(service):
     """By default one request may take longer than a handshake, and here two steps hang."""
     conf = "auth_backends.1 = http\nauth_backends.2 = http\nauth_backends.3 = internal\n" + service.conf()

@@ -144,7 +144,10 @@ def kill_backlog(cluster, name, strategy, source_kind="quorum", target=("n2", "q
 
 
 def expect_backlog(cluster, name, count=BACKLOG, handovers=1):
-    """A hand-over that misses its deadline on a busy machine repeats at-least-once letters in flight."""
+    """A hand-over that misses its deadline on a busy machine repeats at-least-once letters in flight.
+
+    tests/unit/node/test_leader_changes.c shows that one in time repeats none.
+    """
     wait_until(lambda: listed(cluster, "n2", name).get("messages_dlx") == 0, "the letters to leave")
     wait_until(lambda: listed(cluster, "n2", f"{name}-dead").get("messages", 0) >= count, "the letters")
     assert counters(cluster, "n2", name) == {}

@@ -70,8 +70,11 @@ class Cluster:
         self.env.setdefault("WARREN_CONF", path)
 
     def do(self, *args, check=True, timeout=300, env=None):
-        p = subprocess.run([os.path.join(top, "deploy/local-cluster"), *map(str, args)], capture_output=True, text=True,
-                           env=dict(self.env, **(env or {})), timeout=timeout, stdin=subprocess.DEVNULL)
+        env = dict(self.env, **(env or {}))
+        command = [os.path.join(top, "deploy/local-cluster"), *map(str, args)]
+        if args[0] == "ctl":  # The script would run the same, but it costs more than warrenctl does.
+            command[:3] = [f"{env['WARREN_BUILD']}/warrenctl", "--socket", f"{env['WARREN_CLUSTER_DIR']}/{args[1]}/control.sock"]
+        p = subprocess.run(command, capture_output=True, text=True, env=env, timeout=timeout, stdin=subprocess.DEVNULL)
         if check and p.returncode:
             raise RuntimeError(f"local-cluster {' '.join(map(str, args))}: exit {p.returncode}: {p.stderr.strip()} {p.stdout.strip()}")
         return p
