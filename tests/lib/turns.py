@@ -18,7 +18,7 @@ def now_ms():
 
 
 def peak(rows, column, doing):
-    """Takes the rows of longest_turns by node. Returns a column's highest value, and where and what it was."""
+    """Takes the rows of longest_turns by node. Returns a column's highest value, and its worker and work."""
     return max((row[column], f"{node}, worker {row['worker']}: {row[doing]}")
                for node in rows for row in rows[node])
 

@@ -246,7 +246,8 @@ class Tour:
         since, self.since_ms = {"since": str(self.since_ms)}, now_ms()
         answers = {node: self.ask(node, "longest_turns", options=since) for node in self.nodes}
         rows = {node: [dict(zip(a["columns"], row)) for row in a["rows"]] for node, a in answers.items()}
-        measures = (("steps", "steps_doing", TURN_MAX_STEPS, True), ("cpu_ms", "doing", TURN_MAX_MS, IS_BENCH))
+        measures = (("steps", "steps_doing", TURN_MAX_STEPS, True),
+                    ("cpu_ms", "doing", TURN_MAX_MS, IS_BENCH))
         for column, doing, limit, is_judged in measures:
             value, where = peak(rows, column, doing)
             if value > limit // 4:
