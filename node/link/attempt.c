@@ -170,7 +170,9 @@ void link_moved(struct link *l, uint64_t messages)
 {
     struct link_entry *e = entry_of(l);
     e->moved += messages;
-    e->progress_ms = wall_ms(e);
+    if (messages > 0) {
+        e->progress_ms = wall_ms(e);
+    }
     e->is_stalled = false;
 }
 

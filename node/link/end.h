@@ -142,7 +142,7 @@ enum link_action {
     // Deliveries may come until the answer. Those that are unsettled can still be settled.
     LINK_CANCEL,
     // AMQP 1.0 only: `name` is the address to which the end publishes. The arguments are values to set
-    // in every message (sections.h). That protocol has only this action and the two before it, and any
+    // in every message (end/sections.h). That protocol has only this action and the two before it, and any
     // refusal fails its end.
     LINK_ATTACH_TARGET,
 };

@@ -2,8 +2,8 @@
 // Rewrites the properties of a message (headers.h). A tagged header keeps its tag and the protocol's own
 // part.
 #include "node/link/headers.h"
+#include "node/link/end/sections.h"
 #include "proto/amqp09/table.h"
-#include "proto/amqp10/sections.h"
 
 bool link_has_routing_keys(struct span headers)
 {
@@ -21,10 +21,7 @@ bool link_has_false_routing_keys(const struct link_message *m)
     if (!table_find(headers, "CC", &keys)) {
         return false;
     }
-    struct amqp10_sections sections;
-    if (message_encoding_of(m->header) == MESSAGE_AMQP10 &&
-        amqp10_sections_read(m->body, &sections) == RC_OK &&
-        amqp10_find(&sections.annotations, "x-cc").type == AMQP10_NULL) {
+    if (message_encoding_of(m->header) == MESSAGE_AMQP10 && !link_sections_have_cc(m->body)) {
         return true;
     }
     return keys.type != TABLE_ARRAY;

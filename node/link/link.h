@@ -131,7 +131,7 @@ enum { LINK_FINISH_MS = 1000, LINK_STATE_BYTES_MAX = 4096 };
 
 // Both ends are ready.
 void link_running(struct link *l);
-// Messages have been moved. This is cheap enough to call for each one.
+// Messages have been moved, or with 0, none is refused any more. This is cheap enough to call for each one.
 void link_moved(struct link *l, uint64_t messages);
 // The link stays up but cannot move messages, for example because they have no route. The text is shown as
 // its last error, and the link counts as stalled until the next link_moved. No text may contain a password.

@@ -324,6 +324,29 @@ def test_a_filter_with_a_dot_gets_messages_from_a_federated_exchange(here, there
         assert [(m.topic, m.payload) for m in got] == [("end", b"forged"), ("spBv1.0/plant/1", b"m")]
 
 
+# ---- refused messages ----
+
+
+@pytest.mark.parametrize("kind", ["shovel", "federation"])
+def test_a_link_is_no_longer_stalled_when_the_refused_message_has_gone(here, there, kind):
+    def is_stalled():
+        return any(link["is_stalled"] for link in here.api.get("links") if link["vhost"] == "there")
+
+    there.queue("full", "amq.fanout", kind="classic", max_length=0, overflow="reject-publish")
+    if kind == "shovel":
+        here.queue("in", "amq.fanout", kind="classic")
+        there.shovel("s", **here.side("src", "local", "in"), **there.side("dest", "local", "full"))
+    else:
+        there.upstream("u", here.local)
+        there.policy(r"^amq\.fanout$")
+        there.await_links(1)
+    here.publish("amq.fanout", "", b"m")
+    wait_until(is_stalled, "the stall")
+    [source] = here.names("queues", "")
+    assert here.bodies(source, b"m") == [b"m"]  # Consumers take turns, so this one gets it after a retry.
+    wait_until(lambda: not is_stalled(), "the stall to end")
+
+
 # ---- removing a link ----
 
 

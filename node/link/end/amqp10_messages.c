@@ -4,7 +4,7 @@
 // The id of a publish is its number minus one, cut to 32 bits.
 #include "node/base/reply_code.h"
 #include "node/link/end/amqp10.h"
-#include "node/link/sections.h"
+#include "node/link/end/sections.h"
 #include "node/message/internal.h"
 #include "node/message/message_amqp10.h"
 #include "proto/amqp10/sections.h"

@@ -4,7 +4,7 @@
 #include "node/base/minmax.h"
 #include "node/base/units.h"
 
-enum { REFUSED_PAUSE_MS = 1000, SHORT_STRING_MAX = 255 };
+enum { REFUSED_PAUSE_MS = 1000, REFUSED_WATCH_MS = 2000, SHORT_STRING_MAX = 255 };
 
 static void check_invariants(const struct forwarder *f)
 {
@@ -37,7 +37,7 @@ uint64_t forwarder_now(const struct forwarder *f)
 
 static void set_timer(struct forwarder *f)
 {
-    link_wake_at(f->link, min_u64(f->wake_at_ns, min_u64(f->resume_at_ns, blockage_next(&f->blockage))));
+    link_wake_at(f->link, min_u64(f->wake_at_ns, min_u64(f->refusal_ends_ns, blockage_next(&f->blockage))));
 }
 
 void forwarder_wake_at(struct forwarder *f, uint64_t at_ns)
@@ -80,7 +80,7 @@ static void follow_pressure(struct forwarder *f)
         blockage_update(&f->blockage, may_ignore, forwarder_now(f));
         set_timer(f);
     }
-    const bool must_wait = f->resume_at_ns != UINT64_MAX || !is_writable;
+    const bool must_wait = f->refusal == REFUSAL_PAUSED || !is_writable;
     link_end_pause(f->from, must_wait && f->blockage.state != BLOCKAGE_IGNORING);
 }
 
@@ -122,16 +122,25 @@ static void on_deliver(void *ctx, struct link_end *end, const struct link_delive
     }
 }
 
+static void move_refusal(struct forwarder *f, enum refusal_state next)
+{
+    assert(next == REFUSAL_PAUSED || next == (f->refusal == REFUSAL_PAUSED ? REFUSAL_WATCHED : REFUSAL_NONE));
+    assert(next != f->refusal);
+    const uint64_t lasts_ms = next == REFUSAL_PAUSED ? REFUSED_PAUSE_MS : REFUSED_WATCH_MS;
+    f->refusal = next;
+    f->refusal_ends_ns = next == REFUSAL_NONE ? UINT64_MAX : forwarder_now(f) + lasts_ms * NS_PER_MS;
+    set_timer(f);
+    follow_pressure(f);
+}
+
 // The pause keeps a message that is refused again and again from going round at full speed.
 static void note_refusal(struct forwarder *f, enum link_outcome outcome)
 {
     link_stalled(f->link, outcome == LINK_REJECTED
                               ? "a downstream queue refuses messages, as a full one does; they stay upstream"
                               : "the downstream queue does not exist; its messages stay upstream");
-    if (f->resume_at_ns == UINT64_MAX) {
-        f->resume_at_ns = forwarder_now(f) + REFUSED_PAUSE_MS * NS_PER_MS;
-        set_timer(f);
-        follow_pressure(f);
+    if (f->refusal != REFUSAL_PAUSED) {
+        move_refusal(f, REFUSAL_PAUSED);
     }
 }
 
@@ -163,9 +172,11 @@ void forwarder_wake(struct link *l)
 {
     struct forwarder *f = l->run;
     const uint64_t now = forwarder_now(f);
-    if (now >= f->resume_at_ns) {
-        f->resume_at_ns = UINT64_MAX;
-        follow_pressure(f);
+    if (now >= f->refusal_ends_ns && f->refusal == REFUSAL_PAUSED) {
+        move_refusal(f, REFUSAL_WATCHED);
+    } else if (now >= f->refusal_ends_ns) {
+        move_refusal(f, REFUSAL_NONE);
+        link_moved(l, 0);
     }
     if (now >= blockage_next(&f->blockage)) {
         follow_pressure(f);
@@ -287,7 +298,7 @@ void forwarder_start(struct forwarder *f, struct link *l, const struct forwarder
     f->link = l;
     f->ops = ops;
     f->opening = has_downstream ? 2 : 1;
-    f->resume_at_ns = f->wake_at_ns = UINT64_MAX;
+    f->refusal_ends_ns = f->wake_at_ns = UINT64_MAX;
     map_init_u64(&f->unconfirmed);
     upstream_read(l->definition, &l->id, ops->source_key, &f->upstream);
     if (has_downstream && upstream_is_misused(l->context->broker, l->definition)) {

@@ -35,6 +35,12 @@ enum forwarder_state {
 // Each state leads to the next, and the last to the first.
 enum consumer_state { CONSUMER_NONE, CONSUMER_STARTING, CONSUMER_ACTIVE, CONSUMER_CANCELLING };
 
+enum refusal_state {
+    REFUSAL_NONE,
+    REFUSAL_PAUSED,   // The downstream has refused a message, so the upstream is paused.
+    REFUSAL_WATCHED,  // The link counts as stalled, although the message may have gone elsewhere meanwhile.
+};
+
 struct forwarder {
     struct link *link;
     const struct forwarder_ops *ops;
@@ -44,7 +50,8 @@ struct forwarder {
     uint32_t opening;  // Ends that are not open yet.
     enum consumer_state consumer;
     struct map unconfirmed;  // The number of a publish -> the tag of its delivery, in the pointer.
-    uint64_t resume_at_ns;   // After the downstream has refused a message. UINT64_MAX otherwise.
+    enum refusal_state refusal;
+    uint64_t refusal_ends_ns;  // When that state ends. UINT64_MAX for REFUSAL_NONE.
     struct blockage blockage;
     uint64_t first_ignored;  // The tag of the first delivery that was ignored during a blockage, or 0.
     uint64_t wake_at_ns;

@@ -4,7 +4,7 @@
 #include "node/base/escape.h"
 #include "node/broker/json_table.h"
 #include "node/config/key.h"
-#include "node/link/sections.h"
+#include "node/link/end/sections.h"
 #include <stdarg.h>
 #include <stdio.h>
 

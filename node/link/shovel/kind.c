@@ -6,7 +6,7 @@
 #include "node/broker/parameters.h"
 #include "node/broker/vhosts.h"
 #include "node/config/key.h"
-#include "node/link/sections.h"
+#include "node/link/end/sections.h"
 #include "node/link/shovel/run.h"
 #include "node/link/shovel/shovel.h"
 #include "node/session/session.h"

@@ -5,7 +5,7 @@
 // take and return the same messages again and again.
 #include "node/base/escape.h"
 #include "node/base/reply_code.h"
-#include "node/link/sections.h"
+#include "node/link/end/sections.h"
 #include "node/link/shovel/run.h"
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Checks the values that a link sets in AMQP 1.0 messages, and writes the changed messages (sections.h).
-#include "node/link/sections.h"
+#include "node/link/end/sections.h"
 #include "node/base/decimal.h"
 #include "node/base/escape.h"
 #include "node/base/minmax.h"
@@ -196,6 +196,13 @@ static bool has_routing_keys(enum amqp10_section section, const struct amqp10_va
         }
     }
     return false;
+}
+
+bool link_sections_have_cc(struct span message)
+{
+    struct amqp10_sections s;
+    return amqp10_sections_read(message, &s) == RC_OK &&
+           has_routing_keys(AMQP10_MESSAGE_ANNOTATIONS, &s.annotations);
 }
 
 static void put_header(struct buf *to, const struct amqp10_value *own, struct span added)

@@ -15,6 +15,9 @@ MUST_USE bool link_sections_find_unused(struct span values, const char **section
 // Appends the values that stand for these properties of AMQP 0-9-1.
 void link_sections_put_properties(struct buf *values, const struct content_properties *p);
 
+// Whether a message has the annotation x-cc, which holds further routing keys.
+bool link_sections_have_cc(struct span message);
+
 struct link_sections_change {
     struct span values;
     struct span id;           // Unless it is empty, a message without an id gets it.
