@@ -12,7 +12,7 @@ from mqtt_raw import PUBLISH, SUBACK, SUBSCRIBE, UNSUBACK, UNSUBSCRIBE, Mqtt, pa
 from stomp_raw import Client
 from turns import no_stall
 from waiting import wait_until
-from warren import Cluster
+from warren import WORKERS, Cluster
 
 CONF = """\
 vm_memory_high_watermark.absolute = 1GiB
@@ -93,11 +93,16 @@ def test_a_large_message_is_not_copied_for_any_number_of_subscribers(node, conne
         now = scrape(node)
         return [now.total(f"warren_mqtt_{name}_total") for name in ("direct_deliveries", "messages_dropped")]
 
-    silent_subscribers(node, connect, "large", 0)
-    before = outcomes()
-    connect().publish("large", LARGE)
-    wait_until(lambda: outcomes()[1] > before[1], "a copy to be dropped")
-    wait_until(lambda: outcomes()[0] > before[0], "a copy to be sent")
+    subscribers = silent_subscribers(node, connect, "large", 0)
+    sent, dropped = outcomes()
+    publisher = connect()
+    publisher.publish("large", LARGE)
+    wait_until(lambda: outcomes() == [sent + len(subscribers), dropped], "all to get it", details=outcomes)
+    assert used(node, "output") < (WORKERS + 1) * len(LARGE)
+    for i, s in enumerate(silent_subscribers(node, connect, "other", 0)):  # Each holds a message of its own.
+        s.subscribe(f"other/{i}")
+        publisher.publish(f"other/{i}", LARGE, qos=1)
+    wait_until(lambda: outcomes()[1] > dropped, "a message to be dropped")
 
 
 def test_large_messages_from_queues_wait_for_memory_and_all_arrive(node, connect):

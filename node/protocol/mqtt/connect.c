@@ -8,6 +8,7 @@
 #include <stdio.h>
 
 enum { SILENCE_MS_PER_S = 1500 };  // For each second of the keep alive (MQTT 5.0 §3.1.2.10).
+enum { WITHDRAW_MS = 10000 };
 
 static struct span mapped_vhost(struct mqtt_client *c, const char *parameter, const char *key)
 {
@@ -242,6 +243,9 @@ void mqtt_disconnect(struct mqtt_client *c, const struct mqtt_packet *p)
     }
     c->expiry_s = min_u32(expiry_s, c->service->settings.session_expiry_max_s);
     if (p->reason == MQTT_SUCCESS) {
+        if (c->is_lasting && c->will.len > 0) {  // The socket stays open until the record has lost the will.
+            connection_finish(&c->conn, WITHDRAW_MS);
+        }
         c->will.len = 0;
     }
     mqtt_close(c, MQTT_SUCCESS, NULL);

@@ -48,7 +48,9 @@ void mqtt_close(struct mqtt_client *c, enum mqtt_reason reason, const char *why)
     c->close_reason = (uint8_t)reason;
     c->closed_at_ns = mqtt_now_ns(c->service);
     c->service->ending_clients++;
-    connection_close(&c->conn);
+    if (reason != MQTT_SUCCESS || c->conn.state != CONNECTION_FINISHING) {
+        connection_close(&c->conn);
+    }
     mqtt_move(c, MQTT_CLOSED);
     mqtt_schedule(c);
 }
@@ -136,6 +138,7 @@ void mqtt_end_turn(struct mqtt_client *c)
     if (c->state == MQTT_STORING && mqtt_session_end(c)) {
         mqtt_unregister(c);
         c->service->ending_clients--;
+        connection_close(&c->conn);
         mqtt_move(c, MQTT_ENDED);
     }
     if (c->state == MQTT_ENDED && c->ending_sources == 0 && c->conn.state == CONNECTION_DETACHED) {

@@ -33,7 +33,8 @@ void mqtt_check_invariants(const struct mqtt_client *c)
     assert((c->step == NULL) == (c->wait == MQTT_IDLE));
     assert(!is_connecting || c->request);
     assert(mqtt_is_closed(c) || c->was_accepted == (c->state == MQTT_OPEN));
-    assert(!mqtt_is_closed(c) || c->conn.state >= CONNECTION_CLOSED);
+    assert(!mqtt_is_closed(c) || c->conn.state >= CONNECTION_FINISHING);
+    assert(c->state != MQTT_ENDED || c->conn.state >= CONNECTION_CLOSED);
     assert(c->successor == MQTT_NO_SUCCESSOR || mqtt_is_closed(c));
     assert(c->state >= MQTT_BEGINNING || (c->subscriptions_count == 0 && c->saving == 0));
     assert(c->state != MQTT_OPEN || !c->is_lasting || c->ownership == MQTT_HAS_RECORD);

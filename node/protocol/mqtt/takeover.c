@@ -47,7 +47,7 @@ static void find_earlier(struct mqtt_client *c, struct earlier *e)
     if (e->stored && (e->record.expiry_s == 0 || mqtt_session_has_expired(c->service, &e->record))) {
         e->is_discarded = true;
     }
-    for (uint8_t qos = 0; qos < MQTT_SESSION_QUEUES; qos++) {
+    for (uint8_t qos = 0; qos <= 1; qos++) {
         e->queues[qos] = mqtt_session_queue(session_vhost(&c->session), span_str(c->id), qos);
         e->keeps_queue |= e->queues[qos] && !is_deleted(e, e->queues[qos]);
     }
@@ -80,7 +80,7 @@ static bool may_take_subscription(struct mqtt_client *c, const struct earlier *e
 // any case. After a wait for a back end this goes on where it was, if the record has the same version.
 static bool may_take_over(struct mqtt_client *c, const struct earlier *e)
 {
-    for (uint8_t qos = 0; qos < MQTT_SESSION_QUEUES; qos++) {
+    for (uint8_t qos = 0; qos <= 1; qos++) {
         const struct broker_queue *q = e->queues[qos];
         if (q && (!may_use_queue(c, ACCESS_CONFIGURE, q->name) ||
                   (!is_deleted(e, q) && !may_use_queue(c, ACCESS_READ, q->name)))) {
@@ -258,7 +258,7 @@ static void replace_earlier(struct mqtt_client *c, const struct earlier *e)
         claim(c);
         return;
     }
-    for (uint8_t qos = 0; qos < MQTT_SESSION_QUEUES; qos++) {
+    for (uint8_t qos = 0; qos <= 1; qos++) {
         const struct broker_queue *q = e->queues[qos];
         struct session_error error;
         if (q && is_deleted(e, q)) {

@@ -135,7 +135,8 @@ START_TEST(user_properties_may_be_larger_than_an_amqp_frame)
         mqtt_open_subscriber((struct login){3, "kept", .is_lasting = true}, "big", 1)};
     struct buf text = {0}, properties = {0};
     memset(buf_extend(&text, 50000), 'v', 50000);
-    for (char name = 'a'; name < (_i ? 'u' : 'd'); name++) {
+    for (int i = 0; i < (_i ? 20 : 3); i++) {
+        const char name = (char)('a' + i);
         mqtt_property_put(&properties, &(struct mqtt_property){.id = MQTT_USER_PROPERTY,
                                                                .bytes = span_of(&name, 1),
                                                                .value = buf_span(&text)});
@@ -197,7 +198,7 @@ START_TEST(changing_the_qos_of_a_subscription_doubles_no_message)
         mqtt_open_subscriber((struct login){2, "changing", .is_lasting = is_lasting}, "a", qos);
     struct peer *p = open_at(1 + _i / 4);
     struct sim *s = world_sim(fixture.world);
-    for (uint16_t i = 0; i < MESSAGES; i++) {
+    for (uint32_t i = 0; i < MESSAGES; i++) {
         if (i == 20) {
             mqtt_add_subscribe(subscriber, "a", !qos);
             mqtt_send(subscriber);
@@ -211,7 +212,7 @@ START_TEST(changing_the_qos_of_a_subscription_doubles_no_message)
     uint32_t counts[MESSAGES] = {0};
     size_t pos = 0;
     for (struct packet packet; (packet = mqtt_next(subscriber, &pos)).type != 0;) {
-        uint16_t number;
+        uint32_t number;
         memcpy(&number, packet.publish.payload.ptr, sizeof(number));
         counts[number]++;
     }

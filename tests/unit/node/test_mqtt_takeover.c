@@ -175,6 +175,24 @@ START_TEST(all_wills_are_published_when_their_node_stops)
 }
 END_TEST
 
+START_TEST(a_will_is_withdrawn_before_the_socket_closes_after_disconnect)
+{
+    const struct watchers w = watch("status");
+    struct peer *p = come_online(device(2, 1));
+    inject(WORLD_CUT_OFF, 2, 700);
+    mqtt_put_disconnect(&p->out, MQTT_5, MQTT_SUCCESS);
+    peer_flush(p);
+    for (const uint64_t until = now_ms() + 5000; !p->has_ended && now_ms() < until;) {
+        wait_ms(1);
+    }
+    ck_assert(p->has_ended);
+    inject(WORLD_POWER_CUT, 2, 20000);
+    come_online(device(1, 1));
+    wait_ms(1000);
+    expect_seen(w, "online online ");
+}
+END_TEST
+
 START_TEST(a_will_waits_for_a_majority)
 {
     const struct watchers w = watch("status");
@@ -270,6 +288,7 @@ int main(void)
     tcase_add_loop_test(tests, a_will_that_an_alarm_holds_comes_before_the_next_connection, 0, 4);
     tcase_add_loop_test(tests, a_connection_on_a_frozen_node_does_nothing_after_the_next_one_began, 0, 8);
     tcase_add_loop_test(tests, all_wills_are_published_when_their_node_stops, 0, 4);
+    tcase_add_test(tests, a_will_is_withdrawn_before_the_socket_closes_after_disconnect);
     tcase_add_loop_test(tests, a_will_waits_for_a_majority, 0, 2);
     tcase_add_loop_test(tests, a_will_that_waits_for_a_majority_does_not_follow_the_next_connection, 0, 8);
     tcase_add_loop_test(tests, only_the_later_connection_is_left_after_a_partition, 0, 4);
