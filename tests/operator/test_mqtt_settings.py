@@ -57,7 +57,7 @@ def test_sparkplug_keeps_the_version_in_one_word(node, qos):
         assert c.receive().topic == "spBv1.0/group/NDATA"
         method, properties, _ = channel.basic_get(name)
         assert method.routing_key == "spBv1___0.group.NDATA"
-        assert properties.headers == {"x-opt-mqtt-client-id": "edge"}
+        assert properties.headers == {"x-opt-mqtt-client-id": "edge", "x-mqtt-topic": "spBv1.0/group/NDATA"}
         channel.basic_publish("things", "spBv1___0.group.NCMD", b"", pika.BasicProperties(delivery_mode=2))
         assert c.receive().topic == "spBv1.0/group/NCMD"
 
