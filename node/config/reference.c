@@ -83,8 +83,10 @@ static void put_refused(struct buf *out, const struct foreign_section *section)
         buf_printf(out, "| `%s", section->prefix);
         put_pattern(out, k->name);
         buf_printf(out, "` |");
-        if (k->agreed) {
-            buf_printf(out, " `%.*s`", (int)strcspn(k->agreed, "|"), k->agreed);
+        for (const char *value = k->agreed; value;) {
+            const size_t n = strcspn(value, "|");
+            buf_printf(out, " `%.*s`%s", (int)n, value, value[n] ? " or" : "");
+            value = value[n] ? value + n + 1 : NULL;
         }
         buf_printf(out, " | %s |\n", k->reason);
     }

@@ -35,7 +35,7 @@ static const struct config_key keys[] = {
     {"max_session_expiry_interval_seconds", KEY_LIMIT(session_expiry_max_s, 0), "86400",
      "The longest time for which a session outlasts its connection."},
     {"durable_queue_type", KEY_CHOICE(durable_queue_type, "classic|quorum"), NULL,
-     "The type of the queues of lasting sessions and shared subscriptions. The default is classic."},
+     "The type of the queues of persistent sessions and shared subscriptions. The default is classic."},
     {"login_timeout", KEY_U32(login_timeout_ms, 100, INT32_MAX), "10000",
      "The time in ms that a client has to connect."},
     {"max_keep_alive_seconds", KEY_U32(keep_alive_max_s, 0, UINT16_MAX), "0",
@@ -54,7 +54,7 @@ static const struct config_key keys[] = {
     {"retained_message_store.max_size_bytes", KEY_U64(retained_bytes_max, 0, UINT64_MAX), "32MiB",
      "Their greatest total size. Every worker keeps a copy in memory."},
     {"session_store.max_size_bytes", KEY_U64(sessions_bytes_max, 0, UINT64_MAX), "64MiB",
-     "The size of all lasting sessions, without their messages, from which new ones are refused."},
+     "The size of all persistent sessions, without their messages, from which new ones are refused."},
     KEY_END,
 };
 
