@@ -23,7 +23,7 @@ ENV WARREN_OPTIONAL_VOLUME=/var/lib/rabbitmq/mnesia
 ENV HOME=/var/lib/rabbitmq
 USER 999:999
 VOLUME /var/lib/warren
-EXPOSE 5671 5672 5551 5552 15671 15672 15692 25672
+EXPOSE 1883 5551 5552 5671 5672 8883 15671 15672 15674 15675 15678 15692 25672 61613 61614
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=5s --start-period=60s CMD ["warrenctl", "-q", "check_ready"]
 ENTRYPOINT ["docker-entrypoint.sh"]
