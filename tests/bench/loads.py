@@ -86,7 +86,7 @@ LOADS = [
     Load("stream-replay-1M", "Stream replay", "--offset first", limit=Limit(1, 0), backlog=1000000,
          scheme=STREAM),
     Load("amqp10-quorum", "AMQP 1.0, quorum", f"-qq {BUSY}", limit=Limit(3, 1000), scheme="amqp10"),
-    Load("mqtt-qos1", "MQTT QoS 1, lasting session", f"{CLASSIC} {BUSY}", limit=Limit(1, 1000),
+    Load("mqtt-qos1", "MQTT QoS 1, persistent session", f"{CLASSIC} {BUSY}", limit=Limit(1, 1000),
          scheme="mqtt"),
     Load("mqtt-qos1-clean", "MQTT QoS 1, clean session", BUSY, limit=Limit(0, 1000), scheme="mqtt",
          beside_mosquitto=True),
