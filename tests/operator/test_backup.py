@@ -411,3 +411,48 @@ def test_a_failed_backup_leaves_the_older_file(cluster, tmp_path):
     result = cluster.ctl("n1", "backup", tmp_path / "file", check=False)
     assert result.returncode != 0 and "no backup was written: 'lonely'" in result.stderr
     assert [p.read_bytes() for p in tmp_path.iterdir()] == [VERSION_1.read_bytes()]
+
+
+def bytes_outside_wal(cluster):
+    total = 0
+    for path in Path(cluster.root, "n1").rglob("*"):
+        try:
+            total += path.stat().st_blocks * 512 if path.parent.name != "wal" else 0
+        except FileNotFoundError:
+            pass  # The node has just deleted it.
+    return total
+
+
+@pytest.fixture(scope="module")
+def small_files():
+    with Cluster(1, conf="warren.wal_file_bytes = 4194304\nwarren.memtable_bytes = 8388608\n") as running:
+        yield running
+
+
+@pytest.mark.parametrize("arguments", [QUORUM, CLASSIC], ids=["quorum", "classic"])
+@pytest.mark.parametrize("when", ["before its turn", "during its turn", "in a cut that is given up"])
+def test_a_queue_that_is_emptied_during_a_backup_frees_the_disk(small_files, tmp_path, arguments, when):
+    node, mib = small_files, 1 << 20
+    node.ctl("n1", "delete_queue", "emptied", check=False)
+    wait_until(lambda: bytes_outside_wal(node) < 10 * mib, "an empty disk")
+    node.declare("n1", "emptied", arguments)
+    fill(node, "emptied", *[bytes(mib)] * 40)
+    wait_until(lambda: bytes_outside_wal(node) > 25 * mib, "the messages to reach segments")
+    reads = []
+
+    def disturb(request):
+        reads.append(b"backup_read" in request)
+        if reads[-1] and sum(reads) == (2 if when == "during its turn" else 1):
+            node.ctl("n1", "purge_queue", "emptied")
+            node.ctl("n1", "force_checkpoint")
+            if when == "in a cut that is given up":
+                with socket.socket(socket.AF_UNIX) as s:
+                    s.connect(str(socket_of(node, "n1")))
+                    cut = json.loads(request.splitlines()[0])["cut"]
+                    s.sendall(json.dumps({"verb": "backup_release", "args": [], "cut": cut}).encode() + b"\n")
+                    assert json.loads(s.makefile("rb").readline())["exit"] == 0
+
+    with relay(tmp_path / "relay", socket_of(node, "n1"), disturb):
+        result = warrenctl("--socket", tmp_path / "relay", "backup", tmp_path / "file", "--formatter", "json")
+    assert json.loads(result.stdout)["messages"] == (0 if when == "in a cut that is given up" else 40)
+    wait_until(lambda: bytes_outside_wal(node) < 10 * mib, "the disk to be freed", step_s=0.1)

@@ -232,6 +232,7 @@ enum rc queue_cut_take(struct queue_replica *r, uint64_t token, struct queue_con
         return RC_STALE;
     }
     struct part *p = map_get(&cut->parts, r->group);
+    const bool has_changed = p != NULL;
     if (!p) {
         p = part_add(cut, r, PART_COLLECTING);
     }
@@ -242,6 +243,7 @@ enum rc queue_cut_take(struct queue_replica *r, uint64_t token, struct queue_con
         part_close(p);
     }
     *out = p->contents;
+    out->has_changed = has_changed;
     p->contents = (struct queue_contents){0};
     part_give_up(p);
     return RC_OK;
@@ -283,9 +285,16 @@ static void cut_free(struct cut *cut)
 void queue_cut_release(struct queue_service *q, uint64_t token)
 {
     struct cut *cut = cut_find(q, token);
-    if (cut) {
-        cut_free(cut);
+    if (!cut) {
+        return;
     }
+    uint32_t pos = 0;
+    for (const struct part *p; (p = map_next(&cut->parts, &pos, NULL, NULL)) != NULL;) {
+        if (p->state != PART_GONE && p->contents.view.count > 0) {
+            queue_lead_unpinned(p->replica);
+        }
+    }
+    cut_free(cut);
 }
 
 void queue_cuts_destroy(struct queue_service *q)

@@ -9,6 +9,7 @@ struct queue_contents {
     struct queue_view view;
     struct queue_ids ids;
     int64_t now_ms, wall_ms;
+    bool has_changed;  // The queue has applied a command since the view was made.
 };
 
 // Call these two before and after a command is applied, if the service has any cut.

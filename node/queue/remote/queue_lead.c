@@ -147,6 +147,12 @@ enum rc queue_lead_propose(struct queue_replica *r, enum queue_command_kind kind
     return rc;
 }
 
+void queue_lead_unpinned(struct queue_replica *r)
+{
+    queue_lead_duties(r)->has_unpinned = true;
+    queue_replica_mark(r);
+}
+
 // ---- a turn of the leader ------------------------------------------------------------------------------------------
 
 static void configure(struct queue_replica *r)
@@ -170,10 +176,13 @@ static void go_on(struct queue_replica *r)
     const struct queue_service_config *c = &r->service->config;
     const struct queue_fsm *f = queue_replica_state(r);
     const bool resumes = queue_fsm_wants_resume(f) && (!c->level || c->level(c->led_ctx) >= CLUSTER_LEVEL_SECOND);
-    if ((resumes || f->has_more) && l->continue_index <= r->applied) {
+    const bool has_unpinned = l->duties && l->duties->has_unpinned;
+    if ((resumes || f->has_more || has_unpinned) && l->continue_index <= r->applied) {
         const enum queue_command_kind kind = resumes ? QUEUE_COMMAND_RESUME_ACTIVE : QUEUE_COMMAND_CONTINUE;
         if (queue_lead_propose(r, kind, (struct span){0}, &l->continue_index) != RC_OK) {
             l->continue_index = 0;
+        } else if (has_unpinned) {
+            l->duties->has_unpinned = false;
         }
     }
 }

@@ -23,6 +23,8 @@ struct queue_duties {
     uint64_t poisoned;  // Messages dropped at the delivery limit and not logged yet.
     uint64_t poisoned_log_at;
 
+    bool has_unpinned;  // queue_lead_unpinned has been called, and no command has been proposed for it.
+
     struct queue_ahead *ahead;    // While it delivers early.
     uint64_t ahead_paused_until;  // It does not before this time, because of a transfer.
 
@@ -35,6 +37,9 @@ struct queue_duties *queue_lead_duties(struct queue_replica *r);
 // Proposes a command that has no session. On failure the replica gets another turn.
 MUST_USE enum rc queue_lead_propose(struct queue_replica *r, enum queue_command_kind kind, struct span body,
                                     uint64_t *index);
+// A backup no longer keeps the messages that have left the queue. The log frees them only after it has
+// applied another entry, so the leader proposes one.
+void queue_lead_unpinned(struct queue_replica *r);
 // "queue 'NAME' in vhost 'VHOST'", for a log line.
 struct queue_title {
     char text[2 * sizeof(struct escaped_name) + 32];

@@ -39,6 +39,9 @@ static void detach(struct queue_scan *s)
 
 void queue_scan_close(struct queue_scan *s)
 {
+    if (s->replica && s->replica->leading && s->options.is_whole && s->contents.has_changed) {
+        queue_lead_unpinned(s->replica);
+    }
     detach(s);
     s->is_closed = true;
     if (!s->is_waiting) {
@@ -299,6 +302,7 @@ void queue_scans_applied(struct queue_replica *r, uint32_t removed)
     list_each(item, &r->service->scans)
     {
         struct queue_scan *s = list_entry(item, struct queue_scan, link);
+        s->contents.has_changed |= s->replica == r;
         if (s->replica == r && s->removal_index == r->applied) {
             s->removal_index = 0;
             s->removed += removed;
