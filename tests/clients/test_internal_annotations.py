@@ -1,5 +1,9 @@
 """What only the broker may write is removed at every entry (docs/conversion.md, "Reserved names")."""
+import select
+import socket
 import struct
+import threading
+from contextlib import contextmanager
 
 import pytest
 
@@ -88,6 +92,54 @@ def test_the_stream_protocol(site, subscriber, entry, request):
         publisher.wait_confirms(1)
     shovel_to_mqtt(site, stream, src_consumer_args={"x-stream-offset": "first"})
     expect_true_payload(subscriber)
+
+
+DISGUISED = ORIGINAL.replace("warren", "rabbit")
+
+
+@contextmanager
+def other_broker(port):
+    """Stands for a broker that keeps any name: it is the node behind a proxy that takes the disguise off."""
+    def serve():
+        with listener.accept()[0] as link, socket.create_connection(("127.0.0.1", port)) as node:
+            while True:
+                [source, *_] = select.select([link, node], [], [])[0]
+                if not (data := source.recv(65536)):
+                    return
+                if source is node:
+                    forged.append(DISGUISED.encode() in data)
+                    link.sendall(data.replace(DISGUISED.encode(), ORIGINAL.encode()))
+                else:
+                    node.sendall(data)
+
+    forged = []
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=serve, daemon=True).start()
+        yield listener.getsockname()[1]
+    assert any(forged)
+
+
+@pytest.mark.parametrize("protocol", ["amqp10", "amqp091"])
+def test_the_remote_source_of_a_link(site, client, subscriber, protocol, request):
+    queue, port = f"remote-{request.node.callspec.id}", site.broker.port("n1")
+    site.queue(queue)
+    [forgery] = FORGERY.values()
+    if protocol == "amqp10":
+        annotations = amqp10.section("message-annotations", {("symbol", DISGUISED): forgery} | KEPT)
+        client.publish(client.sender(f"/queues/{queue}"), annotations + PLAIN)
+    else:
+        site.publish("", queue, b"true", headers={DISGUISED: forgery, "x-kept": "yes"})
+    site.queue(f"{queue}-copy", "amq.topic", "door")
+    with other_broker(port) as other_port:
+        source = site.side("src", protocol, queue)
+        source["src_uri"] = source["src_uri"].replace(str(port), str(other_port))
+        site.shovel(queue, **source, dest_protocol="local", dest_uri=site.local, dest_exchange="amq.topic",
+                    dest_exchange_key="door")
+        expect_true_payload(subscriber)
+        client.flow(client.receiver(f"/queues/{queue}-copy"), 0, 1)
+        assert ORIGINAL.encode() not in client.receive().message
+        site.delete("parameters", "shovel", "/", queue)
+    site.delete("queues", "/", f"{queue}-copy")
 
 
 def test_an_mqtt_message_keeps_its_original_through_a_stream(site):
