@@ -123,6 +123,7 @@ static void choose_subscription(const struct run *run, struct sink *sink, struct
     if (style->mqtt.version != MQTT_5 || style->prefetch > MQTT_PREFETCH) {
         style->prefetch = MQTT_PREFETCH;
     }
+    sink->is_direct = !is_persistent && is_at_most_once;
     sink->is_exactly_once = is_persistent && style->mqtt.subscribe_qos == 2 && run->has_quorum_sessions;
 }
 

@@ -89,7 +89,7 @@ static void misbehave(struct client *c)
     if (!applies(c, habit)) {
         return;
     }
-    run_aim_fault(c->run, c->current->node, 5 * SIM_MS);
+    run_aim_fault(c->run, c->current->node, 10, 5 * SIM_MS);
     switch (habit) {
     case HABIT_UNSUBSCRIBE:
         client_unsubscribe(c);

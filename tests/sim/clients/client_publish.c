@@ -117,7 +117,7 @@ static void on_burst_due(struct sim *s, void *arg, uint64_t epoch)
         const struct route *route = c->style.routes[0];
         const uint32_t leader =
             *route->exchange ? 0 : world_queue_leader(run->world, route->vhost, route->key);
-        run_aim_fault(run, leader != 0 ? leader : world_any_node(run->world), 10 * SIM_MS);
+        run_aim_fault(run, leader != 0 ? leader : world_any_node(run->world), 12, 10 * SIM_MS);
         client_may_misbehave(c, 6);
         client_end_event(c);
     }
@@ -160,6 +160,14 @@ static void check_refusal(struct client *c, const struct publication *p)
     }
 }
 
+static void probe_again_if_full(struct client *c, const struct publication *p)
+{
+    if (p->message->is_probe && p->message->route->may_be_full) {
+        p->message->is_probe = false;
+        c->probes_due |= 1u << p->route;
+    }
+}
+
 void client_answered(struct client *c, uint64_t first, uint64_t last, bool is_confirmed)
 {
     bool is_known = false;
@@ -175,6 +183,7 @@ void client_answered(struct client *c, uint64_t first, uint64_t last, bool is_co
             confirm(c, p->message);
         } else {
             check_refusal(c, p);
+            probe_again_if_full(c, p);
         }
         remove_pending(c, i);
     }
@@ -217,7 +226,7 @@ static void on_commit_due(struct sim *s, void *arg, uint64_t epoch)
     }
     client_commit_settlements(c);
     c->style.protocol->commit(c, c->is_rolling_back);
-    run_aim_fault(c->run, c->current->node, 0);
+    run_aim_fault(c->run, c->current->node, 6, 0);
     client_may_misbehave(c, 20);
     client_end_event(c);
 }
@@ -239,6 +248,10 @@ void client_committed(struct client *c)
     client_log(c, "has %s", c->is_rolling_back ? "rolled back" : "committed");
     for (uint32_t i = 0; i < c->pending_count && !c->is_rolling_back; i++) {
         confirm(c, c->pending[i].message);
+    }
+    if (c->held_count > 0 && !c->is_rolling_back) {
+        const struct sink *sink = c->style.sink;
+        run_aim_fault(c->run, world_queue_leader(c->run->world, c->style.vhost, sink->name), 2, 0);
     }
     c->pending_count = 0;
     c->is_committing = false;

@@ -13,7 +13,8 @@ struct wire {
     bool is_tuned;
     enum publisher_state publishers[CLIENT_ROUTES_MAX];
     uint8_t subscription;
-    uint32_t credit;  // In chunks.
+    uint32_t credit;   // In chunks.
+    bool has_started;  // The subscription has reached its offset.
     bool is_querying;
     uint32_t sequence_min;  // What the answer to that query must have reached.
 };
@@ -189,6 +190,7 @@ static void subscribe(struct client *c)
 {
     struct wire *w = c->wire;
     w->credit = c->style.prefetch;
+    w->has_started = false;
     const size_t at = begin_request(c, STREAM_KEY_SUBSCRIBE, 0);
     buf_u8(&c->out, ++w->subscription);
     put_text(c, c->style.sink->name);
@@ -222,7 +224,8 @@ static void tick(struct client *c)
     }
 }
 
-// A subscription starts with the chunk that holds its offset, so earlier messages are skipped.
+// A subscription starts with the chunk that holds its offset, so earlier messages are skipped. Without a
+// leader, a replica that is behind may start it at an earlier chunk.
 static void on_chunk(struct client *c, struct reader *r)
 {
     struct wire *w = c->wire;
@@ -237,6 +240,7 @@ static void on_chunk(struct client *c, struct reader *r)
     const uint16_t entries = reader_u16be(&header);
     reader_take(&header, sizeof(uint32_t) + 2 * sizeof(uint64_t));  // Records, timestamp and epoch.
     const uint64_t first = reader_u64be(&header), start = c->reading.next_offset;
+    const bool may_start_early = run_has_failed_since(c->run, c->reading.started_ns);
     for (uint16_t i = 0; i < entries && type == CHUNK_OF_MESSAGES; i++) {
         struct stream_wire_entry entry;
         struct delivery d = {.is_settled = true};
@@ -247,7 +251,8 @@ static void on_chunk(struct client *c, struct reader *r)
         d.is_redelivered = false;
         d.has_offset = true;
         d.offset = first + i;
-        if (d.offset >= start || first + entries <= start) {
+        if (d.offset >= start || w->has_started || (first + entries <= start && !may_start_early)) {
+            w->has_started = true;
             client_delivered(c, &d);
         }
     }

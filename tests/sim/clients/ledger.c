@@ -118,7 +118,7 @@ static uint32_t copies_max(const struct ledger *l, const struct message *m, cons
 static void count_unflagged(struct ledger *l, struct message *m, const struct sink *sink)
 {
     struct copy *copy = &m->copies[sink->index];
-    if (++copy->unflagged > copies_max(l, m, sink)) {
+    if (++copy->unflagged > (uint64_t)copies_max(l, m, sink) * (sink->has_two_sides ? 2 : 1)) {
         sim_violation(l->run->sim, "%s delivers message %u as a new one %u times; it was sent %u times",
                       sink->name, m->id, copy->unflagged, m->sends);
     }
@@ -153,9 +153,9 @@ static void check_order(struct ledger *l, const struct message *m, const struct 
         reading->last[m->publisher] = m;
         return;
     }
-    // Another node publishes the will of a client on a silent node, which may still have messages of that
-    // client.
-    const bool may_be_late = sink->is_forwarded || (last->is_will && !m->is_will);
+    // The next connection waits only 2 s for a queue to take a will. And the will of a client on a
+    // silent node is published by another, so that client's own messages can come after it.
+    const bool may_be_late = sink->is_forwarded || (m->is_will ? !sink->is_direct : last->is_will);
     if (sink->is_unordered || (may_be_late && run_has_failed_since(l->run, m->sent_ns))) {
         return;
     }

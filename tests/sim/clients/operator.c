@@ -210,7 +210,7 @@ static void restart_link(struct run *run, const char *verb, const json_t *answer
     const char *name = json_string_value(json_array_get(row, 0));
     if (name) {
         disrupt(run, world_request(verb, name, NULL));
-        run_aim_fault(run, node_named(run, json_string_value(json_array_get(row, 1))), 100 * SIM_MS);
+        run_aim_fault(run, node_named(run, json_string_value(json_array_get(row, 1))), 2, 100 * SIM_MS);
     }
 }
 

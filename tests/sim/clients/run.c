@@ -77,7 +77,7 @@ void run_import(struct run *run, world_answer_fn *done, void *ctx)
 static void on_imported(void *ctx, const json_t *answer)
 {
     struct run *run = ctx;
-    if (!run_answer_is_ok(answer) || json_object_get(answer, "warning")) {
+    if (!run_answer_is_ok(answer) || json_array_size(json_object_get(answer, "warnings")) > 0) {
         char *text = json_dumps(answer, JSON_COMPACT);
         sim_violation(run->sim, "the definitions are not imported: %s", text ? text : "no answer");
         free(text);

@@ -95,7 +95,7 @@ bool run_node_has_failed_since(const struct run *run, uint32_t node, uint64_t si
 // Whether there has been neither a failure nor an alarm, so that deadlines hold.
 bool run_is_steady_since(const struct run *run, uint64_t since_ns);
 // Something is about to happen on that node which a fault could interrupt. One may follow within `within_ns`.
-void run_aim_fault(struct run *run, uint32_t node, uint64_t within_ns);
+void run_aim_fault(struct run *run, uint32_t node, uint64_t one_in, uint64_t within_ns);
 
 // ---- operator.c ----
 

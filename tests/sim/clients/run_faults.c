@@ -46,9 +46,9 @@ static void inject(struct sim *s, void *arg, uint64_t node)
 }
 
 // Faults at random times seldom fall into the few milliseconds of a commit or a take-over.
-void run_aim_fault(struct run *run, uint32_t node, uint64_t within_ns)
+void run_aim_fault(struct run *run, uint32_t node, uint64_t one_in, uint64_t within_ns)
 {
-    if (run->phase != RUN_LOADED || run->aimed_faults_left == 0 || node == 0 || !run_chance(run, 8)) {
+    if (run->phase != RUN_LOADED || run->aimed_faults_left == 0 || node == 0 || !run_chance(run, one_in)) {
         return;
     }
     run->aimed_faults_left--;

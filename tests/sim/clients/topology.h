@@ -42,6 +42,9 @@ struct sink {
     bool is_fragile;                // A failure may lose messages on the way here.
     bool is_forwarded;              // A failure may repeat and reorder messages on the way here.
     bool is_unordered;
+    bool is_direct;      // An MQTT subscriber without a queue.
+    bool has_two_sides;  // A federated queue that is consumed upstream too. Its link drops the redelivered
+                         // flag.
     bool
         is_shared;  // Several MQTT sessions share the subscription, and the sink's name is that of the group.
     bool is_exactly_once;  // MQTT's QoS 2 holds here even if nodes fail.

@@ -161,6 +161,7 @@ static void add_federated_queue(struct run *run)
     if (run_chance(run, 3)) {
         style = choose_consumer(run, sink, NULL);
         style.vhost = FAR_VHOST;
+        sink->has_two_sides = true;
         client_create(run, &style);
     }
     add_client(run, choose_publisher(run, route, NULL));

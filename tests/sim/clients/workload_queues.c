@@ -1,18 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
 // Publishers and consumers of any protocols around one or two queues, or around a topic with several
 // subscribers. Some queues have a delivery limit, a length limit or a dead-letter queue.
+#include "node/base/minmax.h"
 #include "tests/sim/clients/workload.h"
 
 // Consumers that only ever end in good order must not wear the limit down.
 static void add_delivery_limit(struct run *run, struct sink *sink)
 {
-    sink->delivery_limit = (int32_t)run_between(run, 1, 3);
+    sink->delivery_limit = (int32_t)run_between(run, 1, 2);
     sink->is_fragile = true;  // A crash of the leader may count as a failed delivery.
     json_object_set_new(sink->arguments, "x-delivery-limit", json_integer(sink->delivery_limit));
     struct client_style style = choose_consumer(run, sink, NULL);
     style.habits &= HABITS_KEEPING_THE_SESSION;
     style.takes_one = !run_chance(run, 4);
+    style.prefetch = max_u32(style.prefetch, 5);
     client_create(run, &style);
+    if (run_chance(run, 2)) {
+        workload_forbid_faults(run);
+        run->operator_actions &= OPERATOR_POLICY | OPERATOR_TRANSFER;
+    }
 }
 
 static void add_dead_letters(struct run *run, struct sink *sink)
@@ -67,7 +73,7 @@ static void add_queue_flow(struct run *run)
     struct sink *sink = topology_sink(&run->topology, NEAR_VHOST, kind);
     struct route *route = choose_direct_route(run, NEAR_VHOST, sink->name, kind);
     route_add_sink(route, sink);
-    if (kind == SINK_QUORUM && run_chance(run, 4)) {
+    if (kind == SINK_QUORUM && run_chance(run, 3)) {
         add_delivery_limit(run, sink);
     } else {
         if (kind != SINK_STREAM && run_chance(run, 4)) {
@@ -79,6 +85,9 @@ static void add_queue_flow(struct run *run)
     }
     for (uint64_t left = run_between(run, 1, 2); left > 0; left--) {
         struct client_style style = choose_publisher(run, route, NULL);
+        if (sink->delivery_limit >= 0) {
+            style.burst_max = 12;
+        }
         // A refusal would end a transaction or a STOMP connection, which the checks take for an error.
         if (route->may_be_full) {
             style = choose_publisher(run, route, run_chance(run, 2) ? &client_amqp09 : &client_amqp10);

@@ -75,6 +75,7 @@ void workload_stuck_readers(struct run *run)
     world_set_nodes_count(run->world, 1);
     world_configure(run->world, "warren.workers = 1");
     world_configure(run->world, "vm_memory_high_watermark.absolute = 32MiB");
+    world_set_steady(run->world, 64 << 10);  // Or else the huge message alone could take seconds.
     workload_forbid_faults(run);
     run->operator_actions = run->large_bodies_left = 0;
     run->load_ns = LOAD_NS;
