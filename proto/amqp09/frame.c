@@ -42,9 +42,8 @@ enum rc amqp_frame_read(struct span in, uint32_t payload_max, struct amqp_frame 
 size_t amqp_frame_begin(struct buf *b, uint8_t type, uint16_t channel)
 {
     size_t at = b->len;
-    buf_u8(b, type);
-    buf_u16be(b, channel);
-    buf_u32be(b, 0);
+    const uint8_t head[AMQP_FRAME_HEAD_BYTES] = {type, (uint8_t)(channel >> 8), (uint8_t)channel};
+    buf_bytes(b, head, sizeof(head));
     return at;
 }
 

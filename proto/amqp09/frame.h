@@ -47,11 +47,12 @@ static inline uint32_t amqp_frame_payload_size(struct span in)
 // `whole` has the size that its head announces. Fills in `out`, and returns whether the end octet is right.
 MUST_USE static inline bool amqp_frame_open(struct span whole, struct amqp_frame *out)
 {
-    struct reader r = reader_of(whole);
-    out->type = reader_u8(&r);
-    out->channel = reader_u16be(&r);
-    out->payload = reader_str32be(&r);
-    return reader_u8(&r) == AMQP_FRAME_END;
+    assert(whole.len >= AMQP_FRAME_EMPTY_BYTES);
+    struct reader head = reader_of(span_of(whole.ptr, AMQP_FRAME_HEAD_BYTES));
+    out->type = reader_u8(&head);
+    out->channel = reader_u16be(&head);
+    out->payload = span_of(whole.ptr + AMQP_FRAME_HEAD_BYTES, whole.len - AMQP_FRAME_EMPTY_BYTES);
+    return whole.ptr[whole.len - 1] == AMQP_FRAME_END;
 }
 
 // Appends a frame around what is written between the two calls.

@@ -378,6 +378,12 @@ static void protocol_header(struct amqp09_client *c, const uint8_t *header)
 
 // ---- as a connection ---------------------------------------------------------------------------
 
+// It is kept out of frame_size, which runs for every frame and then needs no stack.
+__attribute__((noinline)) static void refuse_size(struct amqp09_client *c, uint8_t type, uint32_t size)
+{
+    fail_frame(c, RC_TOO_LARGE, &(struct amqp_frame_fault){.type = type, .size = size});
+}
+
 // A frame that is too large is refused from its head.
 static size_t frame_size(struct connection *conn, struct span input)
 {
@@ -390,7 +396,8 @@ static size_t frame_size(struct connection *conn, struct span input)
     }
     const uint32_t size = amqp_frame_payload_size(input);
     if (size > c->payload_max) {
-        fail_frame(c, RC_TOO_LARGE, &(struct amqp_frame_fault){.type = input.ptr[0], .size = size});
+        refuse_size(c, input.ptr[0], size);
+        return 0;
     }
     return (size_t)size + AMQP_FRAME_EMPTY_BYTES;
 }
