@@ -21,7 +21,6 @@ def refused(fn, target_s=12):
     report_time("refused", time.monotonic() - start, target_s)
 
 
-@pytest.mark.smoke
 def test_one_node_of_three_gives_no_false_success_and_a_second_is_enough(cluster):
     cluster.declare("n1", "left")
     k = cluster.connect("n1"); ch = k.channel(); ch.confirm_delivery()
