@@ -8,6 +8,7 @@ import pytest
 from amqp10_client import Client as Amqp10
 from every_type import Queues
 from mqtt_raw import Mqtt
+from shovels import ShovelSite
 from stomp_raw import Client as Stomp
 from waiting import wait_until
 from warren import Cluster, build, release_build
@@ -140,6 +141,28 @@ def test_the_level_rises_when_the_hold_ends(release):
         assert level(node) == 4
         node.ctl("n1", *release)
         wait_until(lambda: level(node) == 5, "the new level")
+
+
+def test_shovels_drop_no_unroutable_message_while_that_cannot_be_turned_off():
+    protocols = ["local", "amqp091", "amqp10"]
+    with old_cluster(1) as node:
+        hold_and_upgrade(node, ["n1"])
+        site = ShovelSite(node, "/")
+        for protocol in protocols:
+            site.queue(protocol)
+            site.fill(protocol, [b"m"])
+            target = {"dest_uri": site.uri(), "dest_exchange": "amq.direct"}
+            if protocol == "amqp10":
+                target = {"dest_uri": site.uri10(), "dest_address": "/exchanges/amq.direct/amqp10"}
+            site.shovel(protocol, **site.side("src", "local", protocol), dest_protocol=protocol, **target)
+        for protocol in protocols:
+            row = site.await_shovel(protocol, lambda row: row.get("is_stalled") or row.get("forwarded"))
+            assert row["is_stalled"] and not row.get("unrouted")
+        site.queue("out", "amq.direct", "amqp10")
+        site.await_ready("out", 1)
+        node.ctl("n1", "enable_feature_flag", "warren_level_5")
+        for protocol in protocols[:2]:
+            site.await_shovel(protocol, lambda row: row.get("unrouted") == 1)
 
 
 def test_an_import_does_not_hold_the_level(single, tmp_path):

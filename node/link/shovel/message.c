@@ -3,6 +3,7 @@
 #include "node/broker/parameters.h"
 #include "node/link/end/sections.h"
 #include "node/link/shovel/run.h"
+#include "node/session/session.h"
 #include <openssl/evp.h>
 #include <openssl/sha.h>
 
@@ -188,6 +189,10 @@ bool shovel_needs_route(const struct shovel *s, const struct link_message *publi
     const struct shovel_definition *d = &s->definition;
     if (d->unroutable != UNROUTABLE_BY_DESTINATION) {
         return d->unroutable == UNROUTABLE_KEEP;
+    }
+    // Below this level no definition can ask to keep such messages, so they are kept as in version 0.3.0.
+    if (!session_service_has_level(s->link->context->sessions, CLUSTER_LEVEL_FIFTH)) {
+        return true;
     }
     if (d->destination.address) {
         return !is_exchange_address(span_str(d->destination.address));
