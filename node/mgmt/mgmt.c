@@ -5,6 +5,7 @@
 #include "node/base/turn.h"
 #include "node/broker/nodes.h"
 #include "node/broker/observer.h"
+#include "node/mgmt/backup/backup.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/cluster/node_totals.h"
@@ -349,6 +350,7 @@ void mgmt_attach(struct mgmt *c, struct host *host, struct broker *broker, struc
 void mgmt_destroy(struct mgmt *c)
 {
     node_totals_stop(c);
+    backup_cuts_deinit(c);
     remote_deinit(c);
     timer_heap_deinit(&c->timers);
     free(c);

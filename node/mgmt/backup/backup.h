@@ -18,4 +18,5 @@ void backup_export(struct mgmt_request *r, const struct broker_queue *q);
 // backup_cut.c
 uint64_t request_backup_cut(struct mgmt_request *r);  // The token in the field "cut", or 0.
 void backup_cut_renew(struct mgmt_request *r);        // Tells all nodes that the request's backup goes on.
+void backup_cuts_deinit(struct mgmt *c);              // When the node stops.
 json_t *backup_cut_lost_answer(void);                 // For a queue that has dropped out of the cut.

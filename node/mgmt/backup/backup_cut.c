@@ -102,6 +102,15 @@ static void held_add(struct mgmt *c, uint64_t token)
     held_renew(h);
 }
 
+void backup_cuts_deinit(struct mgmt *c)
+{
+    for (struct list *item; (item = list_pop(&c->cuts)) != NULL;) {
+        struct held_cut *h = list_entry(item, struct held_cut, link);
+        mgmt_timer_cancel(&h->idle);
+        free(h);
+    }
+}
+
 uint64_t request_backup_cut(struct mgmt_request *r)
 {
     return (uint64_t)json_integer_value(json_object_get(r->request, "cut"));
