@@ -1,4 +1,5 @@
 """While the cluster's level is held, every node can run this version and then return to 0.3.0."""
+import itertools
 import json
 import urllib.request
 from pathlib import Path
@@ -163,6 +164,20 @@ def test_shovels_drop_no_unroutable_message_while_that_cannot_be_turned_off():
         node.ctl("n1", "enable_feature_flag", "warren_level_5")
         for protocol in protocols[:2]:
             site.await_shovel(protocol, lambda row: row.get("unrouted") == 1)
+
+
+def test_a_backup_beside_the_previous_release_is_whole_and_says_that_it_is_not_of_one_moment(tmp_path):
+    with old_cluster(3) as cluster:
+        hold_and_upgrade(cluster, ["n1"])
+        site = ShovelSite(cluster, "/")
+        for node, kind in itertools.product(["n1", "n2"], ["classic", "quorum", "stream"]):
+            cluster.declare(node, f"{node}-{kind}", {"x-queue-type": kind})
+            site.publish("", f"{node}-{kind}", b"m", node=node)
+        for node in ["n1", "n2"]:
+            done = cluster.ctl(node, "backup", tmp_path / node, "--formatter", "json")
+            saved = json.loads(done.stdout)
+            assert (saved["messages"], saved["is_consistent"]) == (6, False)
+            assert "before 0.4.0" in done.stdout + done.stderr
 
 
 def test_an_import_does_not_hold_the_level(single, tmp_path):
