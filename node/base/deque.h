@@ -43,10 +43,3 @@ static inline void deque_pop(struct deque *d, uint32_t n)
     d->head = (d->head + n) & (d->cap - 1);
     d->count -= n;
 }
-
-// Removes the `n` newest items.
-static inline void deque_pop_back(struct deque *d, uint32_t n)
-{
-    assert(n <= d->count);
-    d->count -= n;
-}
