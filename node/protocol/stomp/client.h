@@ -173,6 +173,7 @@ void stomp_fail(struct stomp_client *c, const char *message, const char *format,
     __attribute__((format(printf, 3, 4)));
 void stomp_refuse(struct stomp_client *c, uint16_t code, const char *text);  // With AMQP 0-9-1's reply code.
 void stomp_abort(struct stomp_client *c, const char *message, const char *text);
+void stomp_refuse_login(struct stomp_client *c);
 // Closes once the receipts that wait have been sent, or after that time.
 void stomp_finish(struct stomp_client *c, uint32_t timeout_ms);
 void stomp_close(struct stomp_client *c);  // After the ERROR that waits, if there is one.

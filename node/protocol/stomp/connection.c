@@ -84,7 +84,7 @@ static void close_for(struct connection *conn, enum connection_cause cause)
         return;
     }
     if (cause == CAUSE_REFUSED) {
-        stomp_fail(c, "Bad CONNECT", "Access refused for user '%s'", escape_name(buf_span(&c->user)).text);
+        stomp_refuse_login(c);
     } else if (cause == CAUSE_TIMEOUT && c->state < STOMP_RUNNING) {
         stomp_abort(c, "Login timeout", "the client has not logged in within stomp.login_timeout");
     } else if (cause != CAUSE_TIMEOUT) {

@@ -22,7 +22,8 @@ void stomp_put(const struct stomp_client *c, struct buf *to, const char *name, s
 
 // ---- errors ----
 
-static void put_error(struct stomp_client *c, const char *message, const char *text, struct span receipt_id)
+static void put_error_frame(struct stomp_client *c, const char *message, const char *text,
+                            struct span receipt_id)
 {
     struct buf *to = &c->error_frame;
     to->len = 0;
@@ -34,6 +35,11 @@ static void put_error(struct stomp_client *c, const char *message, const char *t
     stomp_put(c, to, "content-type", span_str("text/plain"));
     stomp_put(c, to, "version", span_str("1.0,1.1,1.2"));
     stomp_put_body(to, span_str(text));
+}
+
+static void put_error(struct stomp_client *c, const char *message, const char *text, struct span receipt_id)
+{
+    put_error_frame(c, message, text, receipt_id);
     log_info("connection %s: closing: %s: %s", c->session.name, message, escape_name(span_str(text)).text);
 }
 
@@ -63,6 +69,18 @@ static void fail(struct stomp_client *c, const char *message, const char *text, 
 {
     if (stomp_is_open(c)) {
         put_error(c, message, text, receipt_id);
+        stomp_finish(c, ERROR_WAIT_MS);
+    }
+}
+
+// The name may be a token, so the text is not logged. The login has logged the reason.
+void stomp_refuse_login(struct stomp_client *c)
+{
+    if (stomp_is_open(c)) {
+        char text[1200];
+        snprintf(text, sizeof(text), "Access refused for user '%s'", escape_name(buf_span(&c->user)).text);
+        const struct span id = c->receipt_id.len > 0 ? buf_span(&c->receipt_id) : span_str("");
+        put_error_frame(c, "Bad CONNECT", text, c->has_receipt ? id : (struct span){0});
         stomp_finish(c, ERROR_WAIT_MS);
     }
 }
