@@ -453,7 +453,7 @@ def test_a_dynamic_queue_ends_with_its_link_and_a_deleted_queue_detaches(nodes):
         c.flow(link, 0, 1)
         assert split(c.receive().message)[2] == BARE
         c.send("detach", uint(link), True)
-        c.expect("detach")
+        assert {c.expect("detach").fields[0] for _ in range(2)} == {link, link + 1}  # The sender's too.
         wait_until(lambda: "amq.dyn" not in str(nodes.json("n1", "list_queues", "name")), "the queue to go")
         c.flow(c.receiver(f"/queues/{queue}"), 0, 5)
         nodes.ctl("n1", "delete_queue", queue)
