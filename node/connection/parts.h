@@ -45,3 +45,5 @@ uint32_t connection_hangup_wait_ms(const struct connection *c);
 // set.c
 // Charges the unfinished messages. If they have grown, the connection may be paused.
 void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_grown);
+// If this connection has the oldest unfinished message and cannot go on with it, the next one that can does.
+void connection_yield_partial(struct connection *c);

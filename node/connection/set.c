@@ -68,6 +68,23 @@ void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_gr
     }
 }
 
+// What waits for its queue stays in memory, so the others may pass it only until the share is spent twice.
+void connection_yield_partial(struct connection *c)
+{
+    struct connection_set *set = c->set;
+    const struct budget_account *all = &set->budget->accounts[BUDGET_PARTIAL];
+    if (set->partials.next != &c->partial_link || all->used / 2 >= all->limit) {
+        return;
+    }
+    struct list waiting;
+    list_init(&waiting);
+    while (!list_is_empty(&set->partials) &&
+           (list_entry(set->partials.next, struct connection, partial_link)->pauses & ~PAUSE_PARTIAL)) {
+        list_add_tail(&waiting, list_pop(&set->partials));
+    }
+    list_splice(&set->partials, &waiting);
+}
+
 // ---- starved and stuck connections ----
 
 void connection_want_memory(struct connection *c)

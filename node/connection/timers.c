@@ -171,8 +171,12 @@ static void check_partial(struct connection *c)
 {
     const struct connection_set *set = c->set;
     const bool is_alarm = c->session && session_service_alarms(c->session->service) != 0;
-    if (c->partial_charged == 0 || c->state != CONNECTION_OPEN || is_paused(c) || is_alarm ||
+    if (c->partial_charged == 0 || c->state != CONNECTION_OPEN || is_alarm ||
         !budget_is_spent(set->budget, BUDGET_PARTIAL)) {
+        return;
+    }
+    if (is_paused(c)) {
+        connection_yield_partial(c);
         return;
     }
     const bool is_alone = set->partials.next == set->partials.prev;

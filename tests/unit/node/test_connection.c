@@ -300,6 +300,40 @@ START_TEST(an_oldest_message_that_hardly_grows_makes_way_for_the_others)
 }
 END_TEST
 
+// Its queue may have no majority for hours.
+START_TEST(a_large_frame_that_waits_for_its_queue_does_not_hold_up_the_others)
+{
+    limit_share(BUDGET_PARTIAL);
+    a->refuses_frames = true;
+    give_head(a, SHARE / 8);
+    give_bytes(a, SHARE / 8);
+    give_head(b, SHARE);
+    give_bytes(b, SHARE / 2);
+    ck_assert(!b->is_reading);
+    pass_ms(1000);
+    ck_assert(b->is_reading);
+    give_bytes(b, SHARE / 2);
+    ck_assert_uint_eq(b->frames.len, 4 + SHARE);
+    a->refuses_frames = false;
+    connection_wake(&a->conn);
+    pass_ms(0);
+    ck_assert_uint_eq(a->frames.len, 4 + SHARE / 8);
+}
+END_TEST
+
+START_TEST(large_frames_that_wait_for_their_queues_stay_bounded)
+{
+    limit_share(BUDGET_PARTIAL);
+    a->refuses_frames = true;
+    give_head(a, 2 * SHARE);
+    give_bytes(a, 2 * SHARE);
+    give_head(b, SHARE);
+    give_bytes(b, SHARE / 2);
+    pass_ms(60000);
+    ck_assert(!b->is_reading && !b->is_closed && !a->is_closed);
+}
+END_TEST
+
 START_TEST(a_slow_message_stays_while_it_is_the_only_one)
 {
     limit_share(BUDGET_PARTIAL);
@@ -551,6 +585,8 @@ int main(void)
     tcase_add_test(t, only_the_oldest_large_frame_goes_on_while_their_share_is_spent);
     tcase_add_test(t, unfinished_messages_wait_while_publishes_have_spent_their_share);
     tcase_add_loop_test(t, an_oldest_message_that_hardly_grows_makes_way_for_the_others, 0, 2);
+    tcase_add_test(t, a_large_frame_that_waits_for_its_queue_does_not_hold_up_the_others);
+    tcase_add_test(t, large_frames_that_wait_for_their_queues_stay_bounded);
     tcase_add_test(t, a_slow_message_stays_while_it_is_the_only_one);
     tcase_add_loop_test(t, a_large_body_is_sent_in_its_place_without_a_copy, 0, 2);
     tcase_add_test(t, deliveries_pause_above_the_window_and_resume_at_half_of_it);
