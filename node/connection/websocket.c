@@ -72,10 +72,16 @@ static void set_outer_reading(void *socket, bool is_on)
     client_socket_set_reading(socket, is_on);
 }
 
+// A client that an alarm blocks need not read, and the outer connection must know that too.
+static void follow_alarm(struct websocket *w)
+{
+    connection_pause(&w->outer, PAUSE_ALARM, !w->inner->is_reading && (w->inner->pauses & PAUSE_ALARM));
+}
+
 static void set_inner_reading(void *socket, bool is_on)
 {
     struct websocket *w = ((struct client_socket *)socket)->connection;
-    connection_pause(&w->outer, PAUSE_ALARM, !is_on && (w->inner->pauses & PAUSE_ALARM));
+    follow_alarm(w);
     connection_pause(&w->outer, PAUSE_FLOW, !is_on);
 }
 
@@ -370,6 +376,9 @@ static uint64_t deadline(const void *connection)
 static void tick(void *connection)
 {
     struct websocket *w = connection;
+    if (w->inner) {
+        follow_alarm(w);  // It may have begun or ended while the reading had stopped for another reason.
+    }
     connection_tick(&w->outer);
     if (w->inner) {
         connection_tick(w->inner);
