@@ -1,4 +1,5 @@
 """What a link may do to a message and in whose name, for every kind of link and end."""
+import os
 import time
 
 import pytest
@@ -78,6 +79,19 @@ def to_exchange(site, protocol, exchange, key=None):
         return {"dest_protocol": protocol, "dest_uri": site.uri10(), "dest_address": address}
     return {"dest_protocol": protocol, "dest_uri": site.local if protocol == "local" else site.uri(),
             "dest_exchange": exchange, "dest_exchange_key": key}
+
+
+@pytest.mark.parametrize("settings", [{}, {"dest_properties": {"subject": "set"}}])
+def test_bodies_of_any_size_arrive_whole_at_an_amqp10_destination(here, there, settings):
+    bodies = [os.urandom(size) for size in (3 << 20, 0, 1 << 20, 131000, 131072, 5, (2 << 20) + 1)]
+    here.queue("in")
+    there.queue("out")
+    here.fill("in", bodies)
+    here.shovel("s", **here.side("src", "local", "in"), **there.side("dest", "amqp10", "out"), **settings)
+    there.await_ready("out", len(bodies))
+    with there.connect() as connection:
+        channel = connection.channel()
+        assert all(channel.basic_get("out", auto_ack=True)[2] == body for body in bodies)
 
 
 # ---- the user id ----

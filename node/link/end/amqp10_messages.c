@@ -2,6 +2,7 @@
 // The messages of a remote AMQP 1.0 end: transfers, dispositions and credit in both directions (amqp10.h).
 //
 // The id of a publish is its number minus one, cut to 32 bits.
+#include "node/base/minmax.h"
 #include "node/base/reply_code.h"
 #include "node/link/end/amqp10.h"
 #include "node/link/end/sections.h"
@@ -12,6 +13,7 @@
 enum {
     TRANSFER_HEAD_BYTES = 64,        // More than a transfer frame needs before its payload.
     METADATA_BYTES_MAX = 256 << 10,  // Bounds the work of a conversion, as for clients.
+    SHARED_BYTES_MIN = 8 << 10,      // With smaller frames, a body is copied into them.
 };
 
 // ---- flow ----
@@ -235,23 +237,34 @@ static void send_held(struct amqp10_end *a)
     connection_keep_withheld(&a->socket.conn, a->held.len - a->held_sent);
 }
 
-static void put_transfers(struct amqp10_end *a, struct span message, uint64_t number)
+// The message is `head` and then `body`. A large body is sent from where it lies, unless it has to wait.
+static void put_transfers(struct amqp10_end *a, struct span head, struct span body, uint64_t number)
 {
-    const size_t most = a->frame_max - TRANSFER_HEAD_BYTES;
-    for (size_t at = 0; at < message.len; at += most) {
+    const size_t most = a->frame_max - TRANSFER_HEAD_BYTES, total = head.len + body.len;
+    struct block *block = most >= SHARED_BYTES_MIN ? block_of(body) : NULL;
+    struct reader head_left = reader_of(head), body_left = reader_of(body);
+    for (size_t at = 0; at < total; at += most) {
         const bool is_held = a->held.len > 0 || !may_send(a, at == 0);
         if (is_held) {
             buf_u8(&a->held, at == 0);
         }
-        struct amqp10_writer w =
-            amqp10_frame_begin(is_held ? &a->held : &a->socket.conn.out, 0, AMQP10_TRANSFER);
+        struct buf *to = is_held ? &a->held : &a->socket.conn.out;
+        struct amqp10_writer w = amqp10_frame_begin(to, 0, AMQP10_TRANSFER);
         amqp10_add_number(&w, AMQP10_UINT, a->sender.handle);
         amqp10_add_number(&w, AMQP10_UINT, (uint32_t)(number - 1));
         amqp10_put(amqp10_field(&w), amqp10_bytes(AMQP10_BINARY, span_of(&number, sizeof(number))));
         amqp10_add_number(&w, AMQP10_UINT, 0);
         amqp10_add_flag(&w, !a->end->config.confirms);
-        amqp10_add_flag(&w, message.len - at > most);
-        amqp10_frame_end(&w, span_of(message.ptr + at, message.len - at > most ? most : message.len - at));
+        amqp10_add_flag(&w, total - at > most);
+        const size_t len = min_size(total - at, most), head_len = min_size(len, reader_left(&head_left));
+        amqp10_frame_end_before(&w, len);
+        buf_span_bytes(to, reader_span(&head_left, head_len));
+        const struct span part = reader_span(&body_left, len - head_len);
+        if (is_held) {
+            buf_span_bytes(to, part);
+        } else {
+            connection_put_part(&a->socket.conn, block, part);
+        }
     }
 }
 
@@ -263,22 +276,27 @@ void amqp10_end_publish(void *driver, const struct link_message *m, uint64_t num
     assert(a->sender.is_attached);
     const struct convert_message parts = {m->exchange, m->routing_key, m->header, .body = m->body};
     ends->sent_message.len = ends->sent_properties.len = 0;
-    message_put_amqp10(&parts, &(struct message_attempt){.is_first = true}, &ends->sent, &ends->sent_header,
-                       &ends->sent_message);
+    struct span body = message_put_amqp10_head(&parts, &(struct message_attempt){.is_first = true},
+                                               &ends->sent, &ends->sent_header, &ends->sent_message);
     // A conversion has carried the id over, but an AMQP 1.0 message has been sent as it is.
     const struct span id =
         message_encoding_of(m->header) == MESSAGE_AMQP10 ? message_id_of(m->header) : span_of(NULL, 0);
     const struct link_sections_change change = {.values = buf_span(&a->sections), .id = id};
-    const bool is_changed =
-        link_sections_rewrite(buf_span(&ends->sent_message), &change, &ends->sent_properties);
-    const struct span message = buf_span(is_changed ? &ends->sent_properties : &ends->sent_message);
-    if (a->message_max > 0 && message.len > a->message_max) {
+    const struct buf *head = &ends->sent_message;
+    if (id.len > 0 || link_sections_have_values(change.values)) {
+        buf_span_bytes(&ends->sent_message, body);
+        body = span_str("");
+        if (link_sections_rewrite(buf_span(&ends->sent_message), &change, &ends->sent_properties)) {
+            head = &ends->sent_properties;
+        }
+    }
+    if (a->message_max > 0 && head->len + body.len > a->message_max) {
         end_fail(a->end, REPLY_PRECONDITION_FAILED,
-                 "a message of %zu bytes is larger than the %llu that the other side takes", message.len,
-                 (unsigned long long)a->message_max);
+                 "a message of %zu bytes is larger than the %llu that the other side takes",
+                 head->len + body.len, (unsigned long long)a->message_max);
         return;
     }
-    put_transfers(a, message, number);
+    put_transfers(a, buf_span(head), body, number);
     connection_send_delivery(&a->socket.conn);
     end_wake(a->end);
 }

@@ -279,6 +279,13 @@ static void put_properties(struct buf *to, const struct amqp10_value *own, struc
     amqp10_composite_end(&w);
 }
 
+bool link_sections_have_values(struct span values)
+{
+    return section_of(values, "header").len > 0 || section_of(values, "properties").len > 0 ||
+           section_of(values, "application-properties").len > 0 ||
+           section_of(values, "message-annotations").len > 0;
+}
+
 bool link_sections_rewrite(struct span message, const struct link_sections_change *change, struct buf *to)
 {
     const struct span header = section_of(change->values, "header");

@@ -23,5 +23,7 @@ struct link_sections_change {
     struct span id;           // Unless it is empty, a message without an id gets it.
     bool drops_routing_keys;  // Leaves out the annotation x-cc, and lists that are named CC or BCC.
 };
+// Whether `values` set anything.
+bool link_sections_have_values(struct span values);
 // Appends the changed message. Returns false, and appends nothing, if nothing would change.
 bool link_sections_rewrite(struct span message, const struct link_sections_change *change, struct buf *to);
