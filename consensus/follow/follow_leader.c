@@ -3,8 +3,9 @@
 // index. It sends no heartbeats, because the failure detector watches nodes, so an idle stream has no timer.
 #include "consensus/follow/follow_state.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 
-#define RETRY_NS UINT64_C(1000000000)  // A follower that owes an answer for this long is probed again.
+#define RETRY_NS NS_PER_S  // A follower that owes an answer for this long is probed again.
 
 static bool is_self(const struct replica *r, uint32_t position)
 {

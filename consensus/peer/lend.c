@@ -5,8 +5,9 @@
 // A lent link lives no longer than the control link of its direction. So whatever ends a peer's links also
 // recalls the lent ones, and a worker learns of that before it hears the verdict on the peer.
 #include "consensus/peer/peer_internal.h"
+#include "node/base/units.h"
 
-#define HEALTHY_LINK_NS 1000000000ull  // A link that lasted this long is dialled again at once.
+#define HEALTHY_LINK_NS NS_PER_S  // A link that lasted this long is dialled again at once.
 
 struct lane *peer_lane(struct peer *p, enum net_lane lane, uint32_t worker)
 {

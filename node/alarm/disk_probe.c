@@ -3,6 +3,7 @@
 #include "node/alarm/disk_probe.h"
 #include "node/base/env.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include <fcntl.h>
 #include <limits.h>
 #include <pthread.h>
@@ -98,6 +99,6 @@ const char *disk_probe_waiting_for(const struct disk_probe *p, uint64_t *age_ms)
 {
     const uint32_t next = atomic_load(&p->shared_next);
     const uint64_t began_ns = atomic_load(&p->shared_began_ns);
-    *age_ms = next < p->count ? (clock_mono_ns(env_system_clock()) - began_ns) / 1000000 : 0;
+    *age_ms = next < p->count ? (clock_mono_ns(env_system_clock()) - began_ns) / NS_PER_MS : 0;
     return next < p->count ? p->paths[next] : NULL;
 }

@@ -15,6 +15,7 @@
 #include "node/base/series.h"
 #include "node/base/buf.h"
 #include "node/base/list.h"
+#include "node/base/units.h"
 #include <stdatomic.h>
 #include <stdlib.h>
 
@@ -378,7 +379,7 @@ int64_t series_now_ms(void)
         series_tick = tick;
     }
     own.next_tick_ns =
-        clock_mono_ns(own.clock) + (uint64_t)(SERIES_TICK_MS - now_ms % SERIES_TICK_MS) * 1000000;
+        clock_mono_ns(own.clock) + (uint64_t)(SERIES_TICK_MS - now_ms % SERIES_TICK_MS) * NS_PER_MS;
     return now_ms;
 }
 

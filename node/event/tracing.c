@@ -5,6 +5,7 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include "node/broker/vhosts.h"
 #include "node/event/parts.h"
 #include <stdlib.h>
@@ -199,7 +200,7 @@ static struct trace *trace_create(struct events *e, const struct trace_options *
     t->expires_at_ns = UINT64_MAX;
     if (copy.expires_s > 0) {
         t->expires_at_ms = clock_wall_ms(e->config.clock) + (int64_t)copy.expires_s * 1000;
-        t->expires_at_ns = clock_mono_ns(e->config.clock) + copy.expires_s * 1000000000;
+        t->expires_at_ns = clock_mono_ns(e->config.clock) + copy.expires_s * NS_PER_S;
     }
     t->vhost_serial = broker_vhost_info(broker_vhost_find(broker_of(e), span_str(copy.vhost)))->serial;
     return hold(t);

@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "node/base/units.h"
 #include "node/http/request.h"
 
 enum {
@@ -62,7 +63,7 @@ void http_reserve(struct http_request *r, enum http_budget budget, uint64_t byte
     }
     r->charges.wanted = budget;
     r->charges.wanted_bytes = bytes;
-    r->charges.deadline_ns = clock_mono_ns(s->config->clock) + WAIT_MAX_S * UINT64_C(1000000000);
+    r->charges.deadline_ns = clock_mono_ns(s->config->clock) + WAIT_MAX_S * NS_PER_S;
     r->charges.next = next;
     list_add_tail(&s->budgets.waiting, &r->charges.link);
 }

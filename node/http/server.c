@@ -4,6 +4,7 @@
 // A connection is suspended whenever its request waits for worker 0. The daemon does not close a suspended
 // connection, which is what keeps a request alive until it is answered.
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include "node/http/request.h"
 #include "node/net/fetch.h"
 #include <microhttpd.h>
@@ -280,7 +281,7 @@ uint64_t http_server_turn(struct http_server *s)
     if (MHD_get_timeout(s->daemon, &wait_ms) == MHD_NO) {
         return budgets_due;
     }
-    const uint64_t daemon_due = clock_mono_ns(s->config->clock) + wait_ms * 1000000;
+    const uint64_t daemon_due = clock_mono_ns(s->config->clock) + wait_ms * NS_PER_MS;
     return daemon_due < budgets_due ? daemon_due : budgets_due;
 }
 

@@ -8,6 +8,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
+#include "node/base/units.h"
 #include "node/broker/nodes.h"
 #include "node/broker/parameters.h"
 #include "node/broker/vhosts.h"
@@ -167,7 +168,7 @@ static void claim(const struct review *r)
     if (e->claim_at_ns == 0) {
         struct ranking ranking = {.links = s, .seed = hash_bytes(span_str(e->key))};
         broker_node_each(s->broker, count_if_ahead, &ranking);
-        e->claim_at_ns = r->now + (uint64_t)ranking.ahead * CLAIM_TURN_MS * 1000000;
+        e->claim_at_ns = r->now + (uint64_t)ranking.ahead * CLAIM_TURN_MS * NS_PER_MS;
     }
     if (!has_come(r, e->claim_at_ns) || !begin_write(r)) {
         return;

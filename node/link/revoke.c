@@ -5,6 +5,7 @@
 // merely cannot reach each other never take a link from one another in turn.
 #include "node/base/mem.h"
 #include "node/base/turn.h"
+#include "node/base/units.h"
 #include "node/link/supervisor_parts.h"
 #include <stdlib.h>
 
@@ -55,8 +56,8 @@ static void revoke_if_down(struct links *s, const struct broker_link *record)
         *since = links_now(s);
         map_put(&r->down_since, record->node_id, since);
     }
-    if (links_now(s) < *since + DOWN_MS * 1000000ull) {
-        want_pass(r, *since + DOWN_MS * 1000000ull);
+    if (links_now(s) < *since + DOWN_MS * NS_PER_MS) {
+        want_pass(r, *since + DOWN_MS * NS_PER_MS);
         return;
     }
     struct broker_link released = *record;

@@ -7,6 +7,7 @@
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/base/turn.h"
+#include "node/base/units.h"
 #include "node/broker/nodes.h"
 #include "node/broker/parameters.h"
 #include "node/broker/vhosts.h"
@@ -376,7 +377,7 @@ static void on_renewed(void *ctx, const struct meta_result *r)
     struct links *s = ctx;
     s->is_renewing = false;
     if (r->rc == RC_OK) {
-        s->lease_until_ns = s->renewing_since_ns + LINK_LEASE_MS * 1000000ull;
+        s->lease_until_ns = s->renewing_since_ns + LINK_LEASE_MS * NS_PER_MS;
     } else {
         s->renew_at_ns = links_after(s, LINK_WRITE_AGAIN_MS);
     }

@@ -3,6 +3,7 @@
 #pragma once
 #include "node/base/map_cursor.h"
 #include "node/base/timer_heap.h"
+#include "node/base/units.h"
 #include "node/broker/link_records.h"
 #include "node/broker/walk.h"
 #include "node/broker/watch.h"
@@ -107,7 +108,7 @@ static inline uint64_t links_now(const struct links *s)
 
 static inline uint64_t links_after(const struct links *s, uint64_t ms)
 {
-    return links_now(s) + ms * 1000000;
+    return links_now(s) + ms * NS_PER_MS;
 }
 
 // supervisor.c

@@ -7,6 +7,7 @@
 #include "node/net/fetch.h"
 #include "node/base/list.h"
 #include "node/base/map.h"
+#include "node/base/units.h"
 #include "node/net/fetch_transfer.h"
 #include <pthread.h>
 #include <stdio.h>
@@ -49,7 +50,7 @@ static uint64_t now_ms(void)
 {
     struct timespec t;
     clock_gettime(CLOCK_MONOTONIC, &t);
-    return (uint64_t)t.tv_sec * 1000 + (uint64_t)t.tv_nsec / 1000000;
+    return (uint64_t)t.tv_sec * 1000 + (uint64_t)t.tv_nsec / NS_PER_MS;
 }
 
 static void fetch_free(struct fetch *r)

@@ -9,6 +9,7 @@
 // client closes too or LINGER_MS have passed. Closing with unread input would make the kernel reset the
 // connection, and the client could lose our last frames.
 #include "node/base/limits.h"
+#include "node/base/units.h"
 #include "node/net/client_socket.h"
 #include "node/net/tls.h"
 #include "node/net/websocket_deflate.h"
@@ -212,7 +213,7 @@ static void arm(struct client_socket *s)
     s->armed_at = at > 0 ? at : 1;
     const uint64_t now = clock_mono_ns(s->pool->clock);
     uv_update_time(s->pool->loop);
-    uv_timer_start(&s->timer, on_timer, (at > now ? (at - now) / 1000000 : 0) + 1, 0);
+    uv_timer_start(&s->timer, on_timer, (at > now ? (at - now) / NS_PER_MS : 0) + 1, 0);
 }
 
 static void on_timer(uv_timer_t *timer)

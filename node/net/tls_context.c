@@ -3,6 +3,7 @@
 // one.
 #include "node/base/env.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include "node/net/tls_internal.h"
 #include <openssl/err.h>
 #include <pthread.h>
@@ -191,8 +192,7 @@ static uint64_t files_stamp(const struct config_tls *o)
     for (size_t i = 0; i < sizeof(files) / sizeof(files[0]); i++) {
         struct stat st;
         if (files[i] && stat(files[i], &st) == 0) {
-            const uint64_t changed_ns =
-                (uint64_t)st.st_ctim.tv_sec * 1000000000 + (uint64_t)st.st_ctim.tv_nsec;
+            const uint64_t changed_ns = (uint64_t)st.st_ctim.tv_sec * NS_PER_S + (uint64_t)st.st_ctim.tv_nsec;
             stamp = stamp * 31 + changed_ns + st.st_ino + (uint64_t)st.st_size;
         }
     }

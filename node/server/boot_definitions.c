@@ -5,6 +5,7 @@
 // In a new cluster the import waits for all listed nodes, because a queue is placed on the nodes that are
 // members when it is declared. During a rolling upgrade it waits for the last node, and clients do not.
 #include "node/base/log.h"
+#include "node/base/units.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/walk.h"
 #include "node/server/node.h"
@@ -13,7 +14,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define RETRY_NS UINT64_C(1000000000)
+#define RETRY_NS NS_PER_S
 enum { FILE_BYTES_MAX = 64 << 20 };
 
 // ---- reading ----

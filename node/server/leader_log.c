@@ -2,6 +2,7 @@
 #include "node/server/leader_log.h"
 #include "node/base/escape.h"
 #include "node/base/log.h"
+#include "node/base/units.h"
 #include "node/server/node.h"
 
 enum { NAMED_MAX = 3, PERIOD_S = 2 };
@@ -19,7 +20,7 @@ void leader_log_note(struct node_worker *w, void *owner)
     }
     struct leader_log *log = &w->leader_log;
     if (log->count++ == 0) {
-        log->until_ns = host_now(w->host) + PERIOD_S * UINT64_C(1000000000);
+        log->until_ns = host_now(w->host) + PERIOD_S * NS_PER_S;
     }
     if (log->count <= NAMED_MAX) {
         struct span vhost, name;

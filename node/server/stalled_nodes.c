@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/server/stalled_nodes.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include "node/server/node.h"
 #include <stdlib.h>
 
@@ -61,9 +62,9 @@ void stalled_nodes_turn(struct node *n, uint64_t now_ns)
     if (now_ns < n->stalled.check_at_ns) {
         return;
     }
-    struct stalled_nodes found = {.check_at_ns = now_ns + CHECK_MS * UINT64_C(1000000)};
+    struct stalled_nodes found = {.check_at_ns = now_ns + CHECK_MS * NS_PER_MS};
     peer_net_each(n->cluster.peers, add_peer, &found);
-    if (wal_thread_age_ns(n->wal) >= STALLED_MS * UINT64_C(1000000)) {
+    if (wal_thread_age_ns(n->wal) >= STALLED_MS * NS_PER_MS) {
         found.ids[found.count++] = n->cluster.identity.node_id;
     }
     notify(n, &found, &n->stalled, true);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A session's principal: logging in, new credentials, and expiry.
 #include "node/base/log.h"
+#include "node/base/units.h"
 #include "node/session/service.h"
 
 enum { EXPIRY_CHECK_MAX_MS = 60000 };  // The wall clock may be set, so a distant expiry is looked at again.
@@ -42,7 +43,7 @@ static void watch_expiry(struct session *session)
     }
     int64_t left_ms = session->user.expires_at_ms - clock_wall_ms(s->config.clock);
     left_ms = left_ms < 0 ? 0 : left_ms > EXPIRY_CHECK_MAX_MS ? EXPIRY_CHECK_MAX_MS : left_ms;
-    timer_set(&s->expiries, &session->expiry, clock_mono_ns(s->config.clock) + (uint64_t)left_ms * 1000000);
+    timer_set(&s->expiries, &session->expiry, clock_mono_ns(s->config.clock) + (uint64_t)left_ms * NS_PER_MS);
 }
 
 void session_expiry_due(struct timer *t)

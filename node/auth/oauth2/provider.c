@@ -4,6 +4,7 @@
 // its key only shortens that delay, so there is never more than one request.
 #include "node/auth/oauth2/provider.h"
 #include "node/auth/oauth2/key_set.h"
+#include "node/base/units.h"
 #include "node/net/url.h"
 #include <pthread.h>
 #include <stdio.h>
@@ -37,7 +38,7 @@ static char *copy_of(const char *text)
 
 static uint64_t now_ms(const struct provider *p)
 {
-    return clock_mono_ns(p->config.clock) / 1000000;
+    return clock_mono_ns(p->config.clock) / NS_PER_MS;
 }
 
 // ---- downloading ----

@@ -3,6 +3,7 @@
 // bindings would match, and publishes that to the downstream exchange.
 #include "node/link/federation/exchange_link.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include "node/broker/nodes.h"
 #include "node/broker/parameters.h"
 #include "node/broker/vhosts.h"
@@ -66,7 +67,7 @@ void exchange_link_schedule(struct exchange_link *x)
 
 static void schedule_check(struct exchange_link *x)
 {
-    x->check_at_ns = forwarder_now(&x->forwarder) + CHECK_INTERVAL_MS * 1000000ull;
+    x->check_at_ns = forwarder_now(&x->forwarder) + CHECK_INTERVAL_MS * NS_PER_MS;
     exchange_link_schedule(x);
 }
 

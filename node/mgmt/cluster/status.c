@@ -4,6 +4,7 @@
 #include "node/alarm/monitor.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include "node/base/version.h"
 #include "node/broker/level_hold.h"
 #include "node/broker/nodes.h"
@@ -165,7 +166,7 @@ static void answer_status(struct status *s)
 {
     struct mgmt *c = s->request->mgmt;
     const char *waiting = node_not_running(c);
-    const uint64_t uptime_s = (clock_mono_ns(env_system_clock()) - c->started_ns) / 1000000000u;
+    const uint64_t uptime_s = (clock_mono_ns(env_system_clock()) - c->started_ns) / NS_PER_S;
     json_t *o = json_pack(
         "{s:o, s:s, s:i, s:s, s:s, s:s, s:s, s:s, s:s, s:s, s:I, s:b, s:o, s:o, s:i}", "node",
         json_text(c->config.node_name), "os", "Linux", "pid", (int)getpid(), "product_name", "RabbitMQ",

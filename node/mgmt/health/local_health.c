@@ -5,6 +5,7 @@
 #include "node/alarm/disk_probe.h"
 #include "node/alarm/monitor.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include "node/cluster/cluster.h"
 #include "node/mgmt/access/backends.h"
 #include "node/mgmt/events/event_status.h"
@@ -103,8 +104,8 @@ static void answer(void *ctx)
     struct mgmt_request *r = h->request;
     const struct mgmt_config *c = &r->mgmt->config;
     json_t *facts = json_pack("{s:I, s:I, s:b, s:o, s:o, s:o, s:o, s:o*, s:I}", "wal_stall_ms",
-                              (json_int_t)(wal_thread_age_ns(c->wal) / 1000000), "stream_stall_ms",
-                              (json_int_t)(c->stream_stall_ns(c->ctx) / 1000000), "has_failed_disk",
+                              (json_int_t)(wal_thread_age_ns(c->wal) / NS_PER_MS), "stream_stall_ms",
+                              (json_int_t)(c->stream_stall_ns(c->ctx) / NS_PER_MS), "has_failed_disk",
                               c->cluster->is_store_suspect, "certificates", local_certificates(r->mgmt),
                               "damaged_streams", h->damaged.vhosts, "streams_with_losses", h->lost.vhosts,
                               "streams_not_voting", h->not_voting.vhosts, "probe_path", h->stalled_path,
@@ -124,7 +125,7 @@ static void await_probe(void *ctx)
     const struct mgmt_config *c = &m->config;
     uint64_t age_ms;
     const char *path = disk_probe_waiting_for(monitor_disk_probe(c->monitor), &age_ms);
-    const uint64_t stall_ns = DOCTOR_STALL_MS * UINT64_C(1000000);
+    const uint64_t stall_ns = DOCTOR_STALL_MS * NS_PER_MS;
     if (path != NULL && age_ms >= PROBE_MS) {
         h->stalled_path = json_text(path);
         h->stalled_ms = age_ms;

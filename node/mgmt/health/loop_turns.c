@@ -2,6 +2,7 @@
 // longest_turns: the longest loop turn of each of this node's workers (node/base/turn.h).
 #include "node/base/mem.h"
 #include "node/base/turn.h"
+#include "node/base/units.h"
 #include "node/mgmt/operation.h"
 #include <errno.h>
 #include <stdlib.h>
@@ -18,7 +19,7 @@ static void add_worker(void *ctx, uint32_t worker)
     const struct turn_record longest = turn_longest_since(t->since_ms);
     const struct turn_steps most = turn_most_steps_since(t->since_ms);
     json_array_append_new(
-        t->rows, json_pack("[i, I, s, I, I, s]", (int)worker, (json_int_t)(longest.cpu_ns / 1000000),
+        t->rows, json_pack("[i, I, s, I, I, s]", (int)worker, (json_int_t)(longest.cpu_ns / NS_PER_MS),
                            longest.doing, (json_int_t)longest.ended_ms, (json_int_t)most.steps, most.doing));
 }
 

@@ -4,6 +4,7 @@
 // A step works for about a second and answers with the id after which the next one continues, so the leader
 // keeps nothing between steps. It runs on the worker that owns the queue. A batch is read, copied to its
 // targets, and removed as far as the copies were confirmed.
+#include "node/base/units.h"
 #include "node/mgmt/messages/message_filter.h"
 #include "node/mgmt/messages/mover.h"
 #include "node/mgmt/messages/properties.h"
@@ -11,7 +12,7 @@
 #include <stdlib.h>
 
 enum { WATCHDOG_MS = 6000, SHOWN_BYTES_MAX = 8 << 20 };
-#define STEP_NS UINT64_C(1000000000)
+#define STEP_NS NS_PER_S
 
 enum phase { OPENING, READING, CONFIRMING, REMOVING, FINISHED };
 

@@ -6,6 +6,7 @@
 #include "node/mgmt/queues/measure_table.h"
 #include "node/base/base64.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include "node/broker/queues.h"
 #include "node/mgmt/varint.h"
 #include "node/mgmt/walk.h"
@@ -25,7 +26,7 @@ struct measured_queue {
 
 static uint64_t now_ms(void)
 {
-    return clock_mono_ns(env_system_clock()) / 1000000;
+    return clock_mono_ns(env_system_clock()) / NS_PER_MS;
 }
 
 // ---- Records ----

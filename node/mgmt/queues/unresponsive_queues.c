@@ -2,6 +2,7 @@
 // list_unresponsive_queues. It lists the queues whose leader does not answer, again and again until there are
 // none or the queue timeout has passed, so a queue that is only in an election does not count.
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
 #include <stdlib.h>
@@ -97,8 +98,8 @@ static void list_unresponsive_queues(struct mgmt_request *r)
         return;
     }
     struct search *s = mem_alloc(sizeof(*s));
-    *s =
-        (struct search){.request = r, .ends_at_ns = clock_mono_ns(env_system_clock()) + timeout_ms * 1000000};
+    *s = (struct search){.request = r,
+                         .ends_at_ns = clock_mono_ns(env_system_clock()) + timeout_ms * NS_PER_MS};
     look(s);
 }
 

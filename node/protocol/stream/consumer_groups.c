@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The groups of one worker: joining and leaving, when a group is looked at, and which nodes are gone.
+#include "node/base/units.h"
 #include "node/broker/nodes.h"
 #include "node/protocol/stream/consumer_groups_parts.h"
 #include <stdlib.h>
@@ -156,7 +157,7 @@ bool consumer_group_member_is_gone(struct consumer_groups *all, const struct mem
     if (peer->silent_since_ns == 0) {
         peer->silent_since_ns = now;
     }
-    return (now - peer->silent_since_ns) / 1000000 >= all->config.disconnected_timeout_ms;
+    return (now - peer->silent_since_ns) / NS_PER_MS >= all->config.disconnected_timeout_ms;
 }
 
 static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, uint64_t incarnation)

@@ -8,9 +8,10 @@
 //
 // While the metadata store has no majority, a queue that has clients goes on with the settings that it knows.
 // One without clients keeps its messages, unless it has a dead-letter exchange to pass them to.
+#include "node/base/units.h"
 #include "node/queue/remote/queue_leader.h"
 
-#define FRESH_NS 1000000000ull
+#define FRESH_NS NS_PER_S
 // How long a queue waits for a barrier before it goes on without: the first in this run of the node, and
 // others.
 #define FIRST_PATIENCE_NS 10000000000ull

@@ -4,6 +4,7 @@
 // A session with a quorum queue waits for the next leader. A classic queue has no other leader to wait for,
 // so its sessions give up: unconfirmed publishes are rejected and consumers are cancelled. The node may only
 // be cut off, so a session that has given up still ends itself in the queue's log when it can.
+#include "node/base/units.h"
 #include "node/queue/remote/queue_parts.h"
 
 // A node that is silent for this long counts as down. A node whose process is known to be gone counts at
@@ -12,7 +13,7 @@
 // Dead letters wait this long for the node of their target.
 #define AWAITED_NS 60000000000ull
 // How long a publish may wait for a node whose disk is already known to be stalled.
-#define STALL_GRACE_NS 1000000000ull
+#define STALL_GRACE_NS NS_PER_S
 
 bool queue_node_is_down(struct queue_service *q, uint32_t node)
 {

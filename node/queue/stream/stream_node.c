@@ -3,6 +3,7 @@
 #include "consensus/chunklog/chunk_boot.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include "node/queue/stream/stream_driver.h"
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -50,7 +51,7 @@ void *stream_node_start(struct disk *disk, uint32_t workers, uint64_t rng_seed)
 void stream_node_stop(void *shared)
 {
     struct stream_shared *n = shared;
-    const uint64_t deadline_ns = clock_mono_ns(env_system_clock()) + STOP_SYNC_MS * UINT64_C(1000000);
+    const uint64_t deadline_ns = clock_mono_ns(env_system_clock()) + STOP_SYNC_MS * NS_PER_MS;
     for (uint32_t i = 0; i < n->workers; i++) {
         struct stream_service *s = atomic_load(&n->shared_services[i]);
         if (!s || !stream_service_has_started_all(s) ||

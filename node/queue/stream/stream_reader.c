@@ -3,6 +3,7 @@
 //
 // Committed chunks are the same on every replica, so the offset is all the state there is, and the reader may
 // turn to another replica at any time: when its node goes away, or when its copy of a chunk is damaged.
+#include "node/base/units.h"
 #include "node/queue/stream/stream_parts.h"
 #include <stdlib.h>
 
@@ -189,7 +190,7 @@ static void ask_for_end(struct stream_reader *r)
         stream_timer_set(c->service, &c->timer, r->end_query_at_ns);
         return;
     }
-    r->end_query_at_ns = c->service->now_ns + END_QUERY_MS * UINT64_C(1000000);
+    r->end_query_at_ns = c->service->now_ns + END_QUERY_MS * NS_PER_MS;
     r->end_query = stream_query_stats(c->service, c->stream->id, stream_reachable_member(c->stream, 0),
                                       END_QUERY_MS, on_end, r);
 }
