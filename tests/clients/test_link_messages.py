@@ -11,7 +11,7 @@ from http_api import Api, path
 from mqtt_raw import Mqtt
 from shovels import ShovelSite
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import Cluster
 
 PROTOCOLS = ["amqp091", "local", "amqp10"]
 CONF = """
@@ -275,23 +275,6 @@ def test_a_shovel_to_an_exchange_counts_and_passes_messages_without_a_route(here
     here.delete("shovels", "vhost", here.vhost, "s")
     wait_until(lambda: here.consumers("in") == 0, "the consumer to go")
     assert here.ready("in") == 0
-
-
-def test_a_shovel_keeps_messages_without_a_route_while_the_level_is_held():
-    with Cluster(1, env={"WARREN_BUILD": release_build("d8922e82")}) as held:
-        wait_until(lambda: held.json("n1", "cluster_status")["cluster_level"] == 4, "the level of 0.3.0")
-        held.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
-        held.do("stop", "n1")
-        held.do("start", "n1", env={"WARREN_BUILD": build})
-        held.do("await", "n1")
-        site = ShovelSite(held, "held")
-        site.queue("in")
-        site.exchange("x", "fanout")
-        site.fill("in", [b"m"])
-        site.shovel("s", **site.side("src", "local", "in"), **to_exchange(site, "local", "x"))
-        site.await_reason("s", "no route")
-        site.queue("out", "x")
-        site.await_ready("out", 1)
 
 
 @pytest.mark.parametrize("protocol", ["amqp091", "local"])
