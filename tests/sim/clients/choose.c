@@ -127,7 +127,7 @@ static void choose_subscription(const struct run *run, struct sink *sink, struct
     sink->is_exactly_once = is_persistent && style->mqtt.subscribe_qos == 2 && run->has_quorum_sessions;
 }
 
-static void choose_settling(const struct run *run, const struct sink *sink, struct client_style *style)
+static void choose_settling(struct run *run, const struct sink *sink, struct client_style *style)
 {
     style->is_auto_ack = run_chance(run, 8);
     style->uses_get = style->protocol == &client_amqp09 && sink_has_queue(sink) && run_chance(run, 5);
@@ -135,8 +135,9 @@ static void choose_settling(const struct run *run, const struct sink *sink, stru
     if (style->is_auto_ack) {
         return;
     }
-    if (has_transactions(style->protocol) && run_chance(run, 3)) {
+    if (has_transactions(style->protocol) && run_chance(run, 2)) {
         style->publishing = PUBLISH_TRANSACTED;
+        run->aimed_faults_left += run->aimed_faults_left > 0 ? 2 : 0;
     }
     style->outcomes = run_pick(run, 1u << (OUTCOME_DISCARD + 1));
     if (style->protocol == &client_stomp) {

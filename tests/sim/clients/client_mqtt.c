@@ -194,6 +194,9 @@ static void on_connack(struct client *c, struct reader *r)
         send_ack(c, MQTT_PUBREL, w->releasing.items[i]);
     }
     client_opened(c);
+    if (w->will) {
+        client_publish(c, 0, 0);  // A device says that it is online again.
+    }
 }
 
 static void heartbeat(struct client *c)

@@ -10,12 +10,12 @@ static void add_delivery_limit(struct run *run, struct sink *sink)
     sink->delivery_limit = (int32_t)run_between(run, 1, 2);
     sink->is_fragile = true;  // A crash of the leader may count as a failed delivery.
     json_object_set_new(sink->arguments, "x-delivery-limit", json_integer(sink->delivery_limit));
-    struct client_style style = choose_consumer(run, sink, NULL);
+    struct client_style style = choose_consumer(run, sink, run_chance(run, 2) ? &client_amqp10 : NULL);
     style.habits &= HABITS_KEEPING_THE_SESSION;
     style.takes_one = !run_chance(run, 4);
     style.prefetch = max_u32(style.prefetch, 5);
     client_create(run, &style);
-    if (run_chance(run, 2)) {
+    if (!run_chance(run, 4)) {
         workload_forbid_faults(run);
         run->operator_actions &= OPERATOR_POLICY | OPERATOR_TRANSFER;
     }
