@@ -3,8 +3,10 @@
 // up. Small messages must go on at once, and a large one as soon as the stuck readers are closed.
 #include "tests/sim/clients/workload.h"
 
-// The share is 14 % of the least watermark, or 4.5 MiB, so the stuck readers' messages exceed it.
-enum { STUCK_COUNT = 4, HUGE_BYTES = 1800000, LARGE_BYTES = 200000 };
+// The share is 14 % of the least watermark, or 4.5 MiB, so the stuck readers' messages exceed it. Some
+// readers also hold a copied window, so that only two fit at first. The third then leaves room for the large
+// one.
+enum { STUCK_COUNT = 3, HUGE_BYTES = 1800000, LARGE_BYTES = 200000 };
 enum { HUGE_ROUTE, LARGE_ROUTE };
 
 #define LOAD_NS (40 * SIM_S)
@@ -73,6 +75,8 @@ static struct client_style choose_confirmed_publisher(struct run *run, const str
 void workload_stuck_readers(struct run *run)
 {
     world_set_nodes_count(run->world, 1);
+    // On a slow network, sending the huge message would take longer than a client waits for an answer.
+    world_set_steady(run->world, 8192u << run_pick(run, 5));
     world_configure(run->world, "warren.workers = 1");
     world_configure(run->world, "vm_memory_high_watermark.absolute = 32MiB");
     world_set_steady(run->world, 64 << 10);  // Or else the huge message alone could take seconds.
