@@ -78,8 +78,10 @@ static void add_resources(struct scrape *s)
     s->node[NODE_DISK_ALARM] = (c->config.alarms->own & ALARM_DISK) != 0;
     s->node[NODE_UNREACHABLE_PEERS] = cluster.nodes - cluster.nodes_up;
     s->node[NODE_HAS_MAJORITY] = cluster_has_majority(&cluster);
-    s->node[NODE_LEVEL] = metastore_level(c->metastore, 0);
-    s->node[NODE_LEVEL_POSSIBLE] = cluster_level_possible(c);
+    if (c->broker) {  // A node that waits for its first peers has no metadata yet.
+        s->node[NODE_LEVEL] = metastore_level(c->metastore, 0);
+        s->node[NODE_LEVEL_POSSIBLE] = cluster_level_possible(c);
+    }
     s->node[NODE_IS_DRAINING] = c->config.is_draining(c->config.ctx);
     s->node[NODE_LOG_LINES_DROPPED] = log_dropped();
 }

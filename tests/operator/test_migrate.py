@@ -234,7 +234,8 @@ def test_the_report_says_that_retained_messages_stay_behind(migration, target):
     assert not any(kind == "retained" for kind, _ in migration.run("--dry-run"))
     with Cluster(1, env={"WARREN_PROTOCOLS": "mqtt"}) as source:
         Api(source).put(path("users", "mover"), {"password": PASSWORD, "tags": "administrator"})
-        row = Migration(source, target, "devices").run()["retained", "devices"]
+        # Earlier tests have given the target a user of that name, with another salt.
+        row = Migration(source, target, "devices").run("--keep-existing")["retained", "devices"]
     assert row["action"] == "warning" and "retained MQTT messages stay at the source" in row["detail"]
 
 
