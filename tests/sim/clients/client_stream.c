@@ -96,6 +96,13 @@ static void declare_publishers(struct client *c)
     }
 }
 
+// No publisher is declared during a disk alarm. The nodes notice its end up to two seconds late.
+static bool has_disk_alarm(const struct client *c)
+{
+    const uint64_t last_ns = world_last_fault_ns(c->run->world, WORLD_DISK_ALARM | WORLD_DISK_FULL, 0);
+    return last_ns != 0 && run_now(c->run) < last_ns + 2 * SIM_S;
+}
+
 static void on_declared(struct client *c, uint32_t route, uint16_t code)
 {
     struct wire *w = c->wire;
@@ -103,6 +110,8 @@ static void on_declared(struct client *c, uint32_t route, uint16_t code)
         client_violation(c, "gets a publisher that it has not asked for or may not have");
     } else if (code == STREAM_CODE_NOT_AVAILABLE) {
         client_check_reason(c, "no publisher, as its stream is not available");
+        w->publishers[route] = PUBLISHER_NONE;
+    } else if (code == STREAM_CODE_PRECONDITION_FAILED && has_disk_alarm(c)) {
         w->publishers[route] = PUBLISHER_NONE;
     } else if (code == STREAM_CODE_OK) {
         w->publishers[route] = PUBLISHER_DECLARED;

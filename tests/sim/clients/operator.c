@@ -224,6 +224,12 @@ static void on_federation_listed(void *ctx, const json_t *answer)
     restart_link(ctx, "restart_federation_link", answer);
 }
 
+void operator_restart_links(struct run *run)
+{
+    command(run, world_request("shovel_status", "name", "node", NULL), on_shovels_listed, run);
+    command(run, world_request("federation_status", "id", "node", NULL), on_federation_listed, run);
+}
+
 // ---- choosing ----
 
 static void act(struct run *run, enum operator_action action, struct sink *sink)
@@ -242,8 +248,7 @@ static void act(struct run *run, enum operator_action action, struct sink *sink)
     } else if (action == OPERATOR_TRANSFER && sink_has_queue(sink)) {
         transfer(run, sink);
     } else if (action == OPERATOR_RESTART_LINK && run->topology.links_count > 0) {
-        command(run, world_request("shovel_status", "name", "node", NULL), on_shovels_listed, run);
-        command(run, world_request("federation_status", "id", "node", NULL), on_federation_listed, run);
+        operator_restart_links(run);
     }
 }
 

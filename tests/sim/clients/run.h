@@ -99,6 +99,7 @@ void run_aim_fault(struct run *run, uint32_t node, uint64_t one_in, uint64_t wit
 
 // ---- operator.c ----
 
+void operator_restart_links(struct run *run);  // One shovel and one federation link.
 void operator_start(struct run *run);
 void operator_tick(struct run *run);
 // Whether every node has known since before `since_ns` that the user has no permissions in that vhost.

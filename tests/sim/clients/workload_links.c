@@ -144,6 +144,54 @@ static void add_federated_exchange(struct run *run)
     add_client(run, choose_publisher(run, route, NULL));
 }
 
+static void on_restart_due(struct sim *s, void *arg, uint64_t pauses)
+{
+    (void)s;
+    struct run *run = arg;
+    static const uint8_t EXCHANGE_DELETE[] = {0, 40, 0, 20, 0, 0};
+    if (pauses) {
+        world_pause_before_sending(run->world, WORLD_AMQP, span_of(EXCHANGE_DELETE, sizeof(EXCHANGE_DELETE)),
+                                   run_between(run, 3 * SIM_S, 6 * SIM_S));
+    }
+    operator_restart_links(run);
+}
+
+static void restart_twice(struct run *run)
+{
+    sim_at(run->sim, 100 * SIM_MS, on_restart_due, run, run_chance(run, 4));
+    sim_at(run->sim, SIM_S, on_restart_due, run, true);
+}
+
+// A link's node is paused just before it deletes an exchange upstream, until another node has taken the link.
+// Its connection outlives the pause, so the late request arrives.
+static void add_late_former_owner(struct run *run)
+{
+    world_set_nodes_count(run->world, 3);
+    workload_forbid_faults(run);
+    run->operator_actions = 0;
+    run->load_ns = 12 * SIM_S;
+    run->on_load = restart_twice;
+    json_t *uris = json_array();
+    for (uint32_t node = 1; node <= 3; node++) {
+        json_array_append_new(uris,
+                              json_sprintf("amqp://" USER_APP ":" PASSWORD "@%s/" FAR_VHOST "?heartbeat=30",
+                                           world_node_host(run->world, node)));
+    }
+    topology_parameter(
+        &run->topology, "federation-upstream", "far",
+        json_pack("{s:o, s:s, s:i}", "uri", uris, "queue-type", "quorum", "reconnect-delay", 1));
+    topology_policy(&run->topology, "^amq\\.topic$", "exchanges",
+                    json_pack("{s:s}", "federation-upstream", "far"));
+    run->topology.links_count++;
+    char key[NAME_BYTES];
+    choose_key(run, key);
+    struct route *route = topology_route(&run->topology, FAR_VHOST, TOPIC_EXCHANGE, key);
+    add_subscriber(run, route, key, false);
+    struct client_style style = choose_publisher(run, route, NULL);
+    style.bursts = 16;
+    client_create(run, &style);
+}
+
 // The two queues are one sink, because each message is consumed on one side only.
 static void add_federated_queue(struct run *run)
 {
@@ -197,6 +245,10 @@ void workload_links(struct run *run)
     static void (*const FLOWS[])(struct run *) = {add_shovel, add_shovel, add_federated_exchange,
                                                   add_federated_queue, add_expiring_queue};
     enum { FLOWS_COUNT = sizeof(FLOWS) / sizeof(FLOWS[0]) };
+    if (run_chance(run, 10)) {
+        add_late_former_owner(run);
+        return;
+    }
     const uint32_t first = run_pick(run, FLOWS_COUNT), second = run_pick(run, FLOWS_COUNT);
     FLOWS[first](run);
     if (second != first && run_chance(run, 2)) {

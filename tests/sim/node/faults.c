@@ -283,6 +283,25 @@ bool world_inject(struct world *w, enum world_fault fault, uint32_t node, uint32
     return true;
 }
 
+void world_pause_before_sending(struct world *w, enum world_port port, struct span bytes,
+                                uint64_t duration_ns)
+{
+    w->aimed_pause.port = (uint16_t)port;
+    w->aimed_pause.bytes = bytes;
+    w->aimed_pause.duration_ns = duration_ns;
+}
+
+void faults_node_sends(struct machine *m, uint16_t port, struct span bytes)
+{
+    struct world *w = m->world;
+    const struct span wanted = w->aimed_pause.bytes;
+    if (port == w->aimed_pause.port && memmem(bytes.ptr, bytes.len, wanted.ptr, wanted.len)) {
+        w->aimed_pause.port = 0;
+        world_inject(w, WORLD_PAUSE, m->number, 0, w->aimed_pause.duration_ns);
+        kernel_yield();
+    }
+}
+
 // ---- at random ----
 
 void faults_draw(struct world *w)

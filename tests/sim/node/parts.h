@@ -89,6 +89,11 @@ struct world {
     uint32_t forbidden;
     uint64_t fault_every[FAULT_KINDS];  // The mean time between two; 0: never.
     uint64_t faults_until;
+    struct {
+        uint16_t port;  // 0: none is waiting.
+        struct span bytes;
+        uint64_t duration_ns;
+    } aimed_pause;
     uint64_t cut_until[WORLD_NODES_MAX][WORLD_NODES_MAX];  // 0: the two reach each other.
 };
 
@@ -153,6 +158,7 @@ void faults_draw(struct world *w);
 void faults_end_all(struct world *w);
 void faults_node_stopped(struct machine *m);  // After SIGTERM.
 void faults_sync_begins(struct machine *m, uint64_t takes_ns);
+void faults_node_sends(struct machine *m, uint16_t port, struct span bytes);  // On the thread that sends.
 bool faults_are_over(struct world *w);
 
 // random_commands.c

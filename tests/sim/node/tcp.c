@@ -336,6 +336,9 @@ int tcp_take_error(struct tcp_socket *s)
 
 ssize_t tcp_send(struct tcp_socket *s, struct span bytes)
 {
+    if (s->machine && s->is_dialled) {
+        faults_node_sends(s->machine, s->remote_port, bytes);
+    }
     if (s->state == TCP_BROKEN || s->is_shut) {
         return s->error ? -tcp_take_error(s) : -EPIPE;
     }

@@ -105,6 +105,11 @@ bool world_is_calm(const struct world *w);  // From phase 4 on.
 bool world_inject(struct world *w, enum world_fault fault, uint32_t node, uint32_t other,
                   uint64_t duration_ns);
 
+// Pauses the next node that is about to send these bytes to that port, on a connection that it has opened. It
+// sends them when the pause ends. `bytes` must outlive the run.
+void world_pause_before_sending(struct world *w, enum world_port port, struct span bytes,
+                                uint64_t duration_ns);
+
 // What only an omniscient observer knows, for checks that depend on it.
 bool world_node_is_up(const struct world *w, uint32_t node);       // Its process runs, or is paused.
 uint32_t world_node_faults(const struct world *w, uint32_t node);  // The kinds that affect it now.
