@@ -8,8 +8,11 @@ void channel_queue_pause(struct channel_queue *cq)
 {
     const struct channel *ch = channel_of(cq);
     const bool is_getting = ch->pending && ch->pending->queue == cq && ch->pending->method == AMQP_BASIC_GET_ID;
+    // A client that has gone never has room again, but its get must end so that the message is given back.
+    const bool has_room =
+        connection_has_room(&ch->connection->conn) || (is_getting && amqp09_is_peer_gone(ch->connection));
     // The client cannot acknowledge anything while it waits for basic.get.
-    const bool is_paused = !connection_has_room(&ch->connection->conn) || (ch->has_too_many_unacked && !is_getting);
+    const bool is_paused = !has_room || (ch->has_too_many_unacked && !is_getting);
     // A session is resumed even without consumers, or a later consumer or a basic.get would wait for ever.
     const bool is_wanted = !is_paused || cq->consumers_count > 0 || is_getting;
     if (publisher_queue_is_open(&cq->base) && is_wanted && cq->is_paused != is_paused) {
