@@ -6,6 +6,7 @@
 #include "node/base/mem.h"
 #include "node/base/turn.h"
 #include "node/link/federation/exchange_link.h"
+#include "node/link/moves.h"
 #include <stdlib.h>
 
 enum {
@@ -19,6 +20,21 @@ struct made_binding {
     size_t len;
     uint8_t id[];  // Its key in `made`.
 };
+
+static const uint32_t PASS_MOVES[] = {
+    [PASS_NONE] = MOVE_TO(PASS_BINDING),
+    [PASS_BINDING] = MOVE_TO(PASS_UNBINDING),
+    [PASS_UNBINDING] = MOVE_TO(PASS_NONE),
+};
+
+static void pass_move(struct upstream_bindings *b, enum pass_stage next)
+{
+    assert(move_is_allowed(PASS_MOVES, b->stage, next));
+    assert(b->is_following);
+    assert(b->requests <= REQUESTS_MAX);
+    assert(next != PASS_BINDING || b->requests == 0);  // The pass before has had all its answers.
+    b->stage = next;
+}
 
 // How many links a message may have crossed for this binding to be of use upstream. Bindings travel against
 // the messages, so the number is the smallest that any link on the way allows. 0 if the binding stops here.
@@ -144,7 +160,7 @@ static void begin_pass(struct exchange_link *x)
     b->wants_pass = false;
     if (downstream) {
         b->pass++;
-        b->stage = PASS_BINDING;
+        pass_move(b, PASS_BINDING);
         broker_binding_cursor_open(downstream, &b->cursor);
     }
 }
@@ -153,10 +169,10 @@ static void step(struct exchange_link *x)
 {
     struct upstream_bindings *b = &x->bindings;
     if (b->stage == PASS_BINDING && !bind_next(x)) {
-        b->stage = PASS_UNBINDING;
+        pass_move(b, PASS_UNBINDING);
         map_cursor_open(&b->cursor, &b->made);
     } else if (b->stage == PASS_UNBINDING && !unbind_next(x)) {
-        b->stage = PASS_NONE;
+        pass_move(b, PASS_NONE);
         b->pass_after_ns =
             forwarder_now(&x->forwarder) + (uint64_t)map_count(&b->made) * PAUSE_NS_PER_BINDING;
     }

@@ -4,11 +4,17 @@
 #include "node/base/map_cursor.h"
 #include "node/link/federation/forwarder.h"
 
+enum pass_stage {
+    PASS_NONE,
+    PASS_BINDING,    // It makes the bindings that are missing upstream.
+    PASS_UNBINDING,  // It removes those that it has not met.
+};
+
 // The bindings that a link has made from the upstream exchange to an intermediate exchange (bindings.c).
 struct upstream_bindings {
     struct map made;           // The routing key with its length, then the arguments -> struct made_binding
     struct map_cursor cursor;  // Over the downstream bindings, and then over `made`.
-    enum { PASS_NONE, PASS_BINDING, PASS_UNBINDING } stage;
+    enum pass_stage stage;
     uint64_t pass;      // Numbers the passes.
     uint32_t requests;  // Those without an answer.
     bool is_following;  // An intermediate exchange is ready for them.

@@ -21,6 +21,18 @@ enum { KEEP_BYTES = 2 << 10 };  // Of a channel's buffers between two messages.
 
 // ---- assembling ---------------------------------------------------------------------------------
 
+static void content_move(struct channel *ch, enum content_state next)
+{
+    static const uint8_t ALLOWED[] = {
+        [CONTENT_NONE] = 1 << CONTENT_NONE | 1 << CONTENT_HEADER,
+        [CONTENT_HEADER] = 1 << CONTENT_NONE | 1 << CONTENT_BODY,
+        [CONTENT_BODY] = 1 << CONTENT_NONE,
+    };
+    assert(ALLOWED[ch->content] & 1 << next);
+    assert(ch->body.len == 0);  // Bytes are gathered only within CONTENT_BODY.
+    ch->content = next;
+}
+
 static void unfinished_changed(struct channel *ch, int64_t change)
 {
     struct connection *conn = &ch->connection->conn;
@@ -81,7 +93,7 @@ static struct block *body_give(struct channel *ch, struct span *body)
 void channel_content_drop(struct channel *ch)
 {
     body_release(ch);
-    ch->content = CONTENT_NONE;
+    content_move(ch, CONTENT_NONE);
     if (ch->is_held && ch->properties.len > KEEP_BYTES) {
         unfinished_changed(ch, -(int64_t)ch->properties.len);
     }
@@ -128,9 +140,8 @@ static void hold_later(struct channel *ch)
 
 void channel_publish_method(struct channel *ch, const struct amqp_basic_publish *m)
 {
-    assert(ch->content == CONTENT_NONE);
+    content_move(ch, CONTENT_HEADER);
     ch->publish = *m;
-    ch->content = CONTENT_HEADER;
     ch->is_method_held = ch->is_held = false;
     hold_later(ch);
 }
@@ -191,8 +202,7 @@ void channel_publish_header(struct channel *ch, struct span payload)
     }
     ch->properties = h.properties;
     ch->body_size = h.body_size;
-    assert(ch->content == CONTENT_HEADER);
-    ch->content = CONTENT_BODY;
+    content_move(ch, CONTENT_BODY);
     if (h.body_size == 0) {
         complete(ch, span_of(NULL, 0), false);
     } else if (h.properties.len <= KEEP_BYTES || has_room_for_part(ch, h.properties.len)) {

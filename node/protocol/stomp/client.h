@@ -45,6 +45,22 @@ enum stomp_state {
     STOMP_CLOSED,
 };
 
+// How far the handler of the current frame has come. Every frame begins and ends at STOMP_STEP_FIRST.
+enum stomp_step {
+    STOMP_STEP_FIRST,
+    STOMP_CONNECT_LOGGING_IN,
+    STOMP_SUBSCRIBE_LOOK,  // Its queue has a name. This and the next three say what is done next.
+    STOMP_SUBSCRIBE_DECLARE,
+    STOMP_SUBSCRIBE_BIND,
+    STOMP_SUBSCRIBE_CONSUME,
+    STOMP_SUBSCRIBE_STARTED,
+    STOMP_UNSUBSCRIBE_DELETE,       // The subscription is ending, and then its durable queue is deleted.
+    STOMP_UNSUBSCRIBE_AUTO_DELETE,  // The subscription is ending, and its queue may go with it.
+    STOMP_UNSUBSCRIBE_ENDED,
+    STOMP_DISCONNECT_DRAINING,   // It waits for confirms, and for the subscriptions to end.
+    STOMP_DISCONNECT_RELEASING,  // Its exclusive queues are being deleted.
+};
+
 enum stomp_subscription_state {
     STOMP_SUBSCRIPTION_STARTING,  // Its queue has not answered yet.
     STOMP_SUBSCRIPTION_ACTIVE,
@@ -95,7 +111,8 @@ struct stomp_client {
     uint64_t handled_bytes;  // What had been received when frames were last handled.
 
     // The frame that is being handled.
-    uint32_t step;  // 0 at first. The rest is up to its handler.
+    enum stomp_step step;
+    uint8_t send_requests;  // Bits for what a SEND has asked of the broker, in any order.
     struct topology_call call;
     bool awaits_access;
     struct buf receipt_id;
@@ -156,6 +173,7 @@ void stomp_charge(struct stomp_client *c);  // For the receipts that wait, and t
 void stomp_await_queue(struct stomp_client *c);  // Sets `queue_wait_at`.
 
 // ---- frames.c ----
+void stomp_step_move(struct stomp_client *c, enum stomp_step next);
 size_t stomp_frame_size(struct connection *conn, struct span input);
 bool stomp_on_frame(struct connection *conn, struct span bytes);
 // Answers a failed check with an error, unless a back end has yet to decide. Then it sets `awaits_access`.

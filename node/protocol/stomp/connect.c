@@ -209,7 +209,7 @@ static struct span login_header(const struct stomp_client *c, const struct stomp
 bool stomp_connect(struct stomp_client *c, const struct stomp_frame *f)
 {
     uint32_t send_ms, receive_ms;
-    if (c->step == 0 && c->state != STOMP_STARTING) {
+    if (c->step == STOMP_STEP_FIRST && c->state != STOMP_STARTING) {
         stomp_fail(c, "Bad CONNECT", "the client is connected already");
         return true;
     }
@@ -217,7 +217,8 @@ bool stomp_connect(struct stomp_client *c, const struct stomp_frame *f)
         !read_heartbeats(c, stomp_header(f, "heart-beat"), &send_ms, &receive_ms)) {
         return true;
     }
-    if (c->step++ == 0) {
+    if (c->step == STOMP_STEP_FIRST) {
+        stomp_step_move(c, STOMP_CONNECT_LOGGING_IN);
         start_login(c, login_header(c, f, "host"), login_header(c, f, "login"),
                     login_header(c, f, "passcode"));
     }
@@ -242,15 +243,18 @@ bool stomp_connect(struct stomp_client *c, const struct stomp_frame *f)
 bool stomp_disconnect(struct stomp_client *c, const struct stomp_frame *f)
 {
     (void)f;
-    if (c->step == 0) {
-        c->step++;
+    if (c->step == STOMP_STEP_FIRST) {
+        stomp_step_move(c, STOMP_DISCONNECT_DRAINING);
         stomp_subscriptions_end(c, true);
     }
     if (!list_is_empty(&c->ending) || c->receipts.confirmed < c->receipts.published) {
         return false;
     }
-    if (c->step++ == 1 && topology_release(&c->call, &c->session, stomp_answered)) {
-        return false;
+    if (c->step == STOMP_DISCONNECT_DRAINING) {
+        stomp_step_move(c, STOMP_DISCONNECT_RELEASING);
+        if (topology_release(&c->call, &c->session, stomp_answered)) {
+            return false;
+        }
     }
     stomp_receipt(c);
     stomp_close(c);

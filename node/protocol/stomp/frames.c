@@ -5,6 +5,30 @@
 
 enum { COMMITTED_PER_TURN = 2048 };  // Then other connections get their turn.
 
+void stomp_step_move(struct stomp_client *c, enum stomp_step next)
+{
+    static const uint16_t ALLOWED[] = {
+        [STOMP_STEP_FIRST] = 1 << STOMP_STEP_FIRST | 1 << STOMP_CONNECT_LOGGING_IN |
+                             1 << STOMP_SUBSCRIBE_LOOK | 1 << STOMP_UNSUBSCRIBE_DELETE |
+                             1 << STOMP_UNSUBSCRIBE_AUTO_DELETE | 1 << STOMP_DISCONNECT_DRAINING,
+        [STOMP_CONNECT_LOGGING_IN] = 1 << STOMP_STEP_FIRST,
+        [STOMP_SUBSCRIBE_LOOK] = 1 << STOMP_SUBSCRIBE_DECLARE,
+        [STOMP_SUBSCRIBE_DECLARE] = 1 << STOMP_SUBSCRIBE_BIND,
+        [STOMP_SUBSCRIBE_BIND] = 1 << STOMP_SUBSCRIBE_CONSUME,
+        [STOMP_SUBSCRIBE_CONSUME] = 1 << STOMP_SUBSCRIBE_STARTED,
+        [STOMP_SUBSCRIBE_STARTED] = 1 << STOMP_STEP_FIRST,
+        [STOMP_UNSUBSCRIBE_DELETE] = 1 << STOMP_UNSUBSCRIBE_ENDED,
+        [STOMP_UNSUBSCRIBE_AUTO_DELETE] = 1 << STOMP_UNSUBSCRIBE_ENDED,
+        [STOMP_UNSUBSCRIBE_ENDED] = 1 << STOMP_STEP_FIRST,
+        [STOMP_DISCONNECT_DRAINING] = 1 << STOMP_DISCONNECT_RELEASING,
+        [STOMP_DISCONNECT_RELEASING] = 1 << STOMP_STEP_FIRST,
+    };
+    assert(ALLOWED[c->step] & 1 << next);
+    assert(next != STOMP_STEP_FIRST || !topology_is_waiting(&c->call));
+    assert(next <= STOMP_CONNECT_LOGGING_IN || c->state >= STOMP_RUNNING);
+    c->step = next;
+}
+
 void stomp_answered(struct topology_call *call, const struct broker_result *r)
 {
     struct stomp_client *c = container_of(call, struct stomp_client, call);
@@ -93,7 +117,8 @@ static bool handle(struct stomp_client *c, struct span bytes)
     } else if (!command->handle(c, &f)) {
         return false;
     }
-    c->step = 0;
+    stomp_step_move(c, STOMP_STEP_FIRST);
+    c->send_requests = 0;
     if (!c->committing) {
         stomp_receipt(c);
     }

@@ -4,13 +4,13 @@
 #include "node/protocol/stomp/client.h"
 #include "node/session/publisher_queue.h"
 
-// Bits of `step`, for what has been asked of the broker.
+// The bits of `send_requests`.
 enum { HAS_DECLARED = 1, HAS_REPLY_QUEUE = 2, HAS_BARRIER = 4 };
 
-static bool is_first(struct stomp_client *c, uint32_t step)
+static bool is_first(struct stomp_client *c, uint8_t request)
 {
-    const bool was_done = c->step & step;
-    c->step |= step;
+    const bool was_done = c->send_requests & request;
+    c->send_requests |= request;
     return !was_done;
 }
 

@@ -287,19 +287,17 @@ static bool may_subscribe(struct stomp_client *c, const struct stomp_destination
     return true;
 }
 
-enum { STEP_NAME, STEP_LOOK, STEP_DECLARE, STEP_BIND, STEP_CONSUME, STEP_STARTED };
-
 // Each step may start a request to the broker. The permissions of the later steps are checked before the
 // queue is declared, so that a refusal leaves no queue behind.
 static void take_step(struct stomp_client *c, const struct stomp_frame *f, const struct request *r)
 {
     const struct stomp_destination *d = &r->destination;
-    const uint32_t step = c->step++;
-    if (step == STEP_NAME) {
+    const enum stomp_step step = c->step;
+    if (step == STOMP_STEP_FIRST) {
         stomp_name_queue(c, f, d);
-    } else if (step == STEP_LOOK && !exists(c, d)) {
+    } else if (step == STOMP_SUBSCRIBE_LOOK && !exists(c, d)) {
         topology_read_barrier(&c->call, &c->session, stomp_answered);
-    } else if (step == STEP_DECLARE && may_subscribe(c, d) && d->kind != STOMP_EXISTING_QUEUE) {
+    } else if (step == STOMP_SUBSCRIBE_DECLARE && may_subscribe(c, d) && d->kind != STOMP_EXISTING_QUEUE) {
         if (d->kind == STOMP_QUEUE) {
             stomp_declare_once(c, f, d);
         } else if (exists(c, d)) {
@@ -308,9 +306,9 @@ static void take_step(struct stomp_client *c, const struct stomp_frame *f, const
             stomp_fail(c, "not_found", "NOT_FOUND - no exchange '%.*s' in vhost '%.*s'",
                        SPAN_TEXT(d->exchange), SPAN_TEXT(c->session.vhost_name));
         }
-    } else if (step == STEP_BIND && d->kind == STOMP_EXCHANGE) {
+    } else if (step == STOMP_SUBSCRIBE_BIND && d->kind == STOMP_EXCHANGE) {
         topology_bind(&c->call, &c->session, binding_of(c, d), stomp_answered);
-    } else if (step == STEP_CONSUME) {
+    } else if (step == STOMP_SUBSCRIBE_CONSUME) {
         const struct queue_consume consume = {.prefetch = (uint32_t)r->prefetch,
                                               .arguments = buf_span(&c->service->table)};
         struct stomp_subscription *s = start(c, r->prefix, r->id, r->ack, consume);
@@ -322,22 +320,22 @@ static void take_step(struct stomp_client *c, const struct stomp_frame *f, const
 
 bool stomp_subscribe(struct stomp_client *c, const struct stomp_frame *f)
 {
-    if (c->step == STEP_STARTED) {
+    if (c->step == STOMP_SUBSCRIBE_STARTED) {
         c->has_receipt = false;  // on_started has seen to it.
         return true;
     }
     struct request r;
-    while (c->step < STEP_STARTED && stomp_is_open(c) && !topology_is_waiting(&c->call) &&
+    while (c->step != STOMP_SUBSCRIBE_STARTED && stomp_is_open(c) && !topology_is_waiting(&c->call) &&
            !c->awaits_access && read_request(c, f, &r)) {
         take_step(c, f, &r);
-        c->step -= c->awaits_access;
+        if (!c->awaits_access) {
+            stomp_step_move(c, c->step == STOMP_STEP_FIRST ? STOMP_SUBSCRIBE_LOOK : c->step + 1);
+        }
     }
     return false;
 }
 
 // ---- UNSUBSCRIBE ----
-
-enum { STEP_END, STEP_DELETE, STEP_AWAIT_AUTO_DELETE, STEP_ENDED };
 
 static void begin_unsubscribe(struct stomp_client *c, const struct stomp_frame *f)
 {
@@ -351,7 +349,8 @@ static void begin_unsubscribe(struct stomp_client *c, const struct stomp_frame *
     } else if (!s) {
         stomp_fail(c, "No subscription found", "there is no subscription '%s'", escape_name(id).text);
     } else if (stomp_is_durable(c, f, &is_durable)) {
-        c->step = is_durable && s->has_own_queue ? STEP_DELETE : STEP_AWAIT_AUTO_DELETE;
+        stomp_step_move(c, is_durable && s->has_own_queue ? STOMP_UNSUBSCRIBE_DELETE
+                                                          : STOMP_UNSUBSCRIBE_AUTO_DELETE);
         c->queue_name.len = 0;
         buf_span_bytes(&c->queue_name, s->base.queue_name);
         end(s, QUEUE_END_CANCELLED, true);
@@ -362,7 +361,10 @@ static void begin_unsubscribe(struct stomp_client *c, const struct stomp_frame *
 // It waits until unacknowledged messages are back, and until a queue that ends with the subscription is gone.
 bool stomp_unsubscribe(struct stomp_client *c, const struct stomp_frame *f)
 {
-    if (c->step == STEP_END) {
+    if (c->step == STOMP_UNSUBSCRIBE_ENDED) {
+        return true;
+    }
+    if (c->step == STOMP_STEP_FIRST) {
         begin_unsubscribe(c, f);
     }
     if (!stomp_is_open(c) || !list_is_empty(&c->ending)) {
@@ -370,12 +372,12 @@ bool stomp_unsubscribe(struct stomp_client *c, const struct stomp_frame *f)
     }
     struct session_error error;
     const struct broker_queue *q = topology_queue_find(&c->session, buf_span(&c->queue_name), &error);
-    if (c->step == STEP_DELETE) {
+    if (c->step == STOMP_UNSUBSCRIBE_DELETE) {
         topology_queue_delete(&c->call, &c->session,
                               (struct broker_queue_delete){.name = buf_span(&c->queue_name)}, stomp_answered);
-    } else if (c->step == STEP_AWAIT_AUTO_DELETE && q && q->is_auto_delete) {
+    } else if (q && q->is_auto_delete) {
         topology_await_auto_delete(&c->call, &c->session, q, stomp_answered);
     }
-    c->step = STEP_ENDED;
+    stomp_step_move(c, STOMP_UNSUBSCRIBE_ENDED);
     return !topology_is_waiting(&c->call);
 }
