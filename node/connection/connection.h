@@ -189,7 +189,7 @@ struct connection {
     bool has_backlog;     // A pause has left input, and nothing is read before that has been offered again.
     bool is_busy;         // It has had much traffic lately, so its empty buffers are kept.
     bool is_hangup_told;  // The protocol has had CAUSE_HANGUP.
-    bool copies_bodies;   // Each frame must be in one part, for a WebSocket's text messages.
+    bool copies_bodies;   // Each frame must be in one part, because a WebSocket compresses it.
 };
 
 // `session` may be NULL. The connection starts by reading.

@@ -141,7 +141,7 @@ static void accept_upgrade(struct websocket *w, struct websocket_upgrade *u)
         w->inner = endpoint->protocol->create(w->upgrading->service, w->socket, &w->upgrading->peer);
         assert(w->inner->is_reading);
         w->inner->io = &INNER_IO;
-        w->inner->copies_bodies = endpoint->websocket->frame_bytes != NULL;
+        w->inner->copies_bodies = w->compresses && endpoint->websocket->frame_bytes;
         if (has_http_login) {
             endpoint->websocket->take_http_login(w->inner, user, password);
         }
@@ -263,18 +263,23 @@ static struct span compressed(struct websocket *w, struct span message)
     return websocket_deflate(pool->deflater, message, clock_mono_ns(pool->clock));
 }
 
-// Returns how many bytes of the protocol's output it has copied into frames.
-static size_t put_frames(struct websocket *w, struct span rest)
+// Returns how many bytes of the protocol's output it has copied into frames. `next` is the part of the output
+// behind `rest`, and may be empty. A frame that does not end in `rest` has that part as its shared body.
+static size_t put_frames(struct websocket *w, struct span rest, struct span next)
 {
     size_t (*frame_bytes)(struct span) = w->socket->endpoint->websocket->frame_bytes;
     const size_t all = rest.len;
     while (rest.len > 0 && w->outer.out.len < BATCH_BYTES) {
-        const size_t n = frame_bytes ? frame_bytes(rest) : rest.len < BATCH_BYTES ? rest.len : BATCH_BYTES;
-        const struct span message = span_of(rest.ptr, n), packed = compressed(w, message);
-        const bool is_text = frame_bytes && !config_of(w)->is_binary && utf8_is_valid(message);
+        size_t n = frame_bytes ? frame_bytes(rest) : min_size(rest.len, BATCH_BYTES);
+        n = min_size(n, next.len > 0 ? connection_output_waiting(w->inner) - (all - rest.len) : rest.len);
+        const bool has_shared_body = n > rest.len;
+        assert(!has_shared_body || !w->compresses);
+        const struct span message = span_of(rest.ptr, min_size(n, rest.len)), packed = compressed(w, message);
+        const bool is_text = frame_bytes && !config_of(w)->is_binary && utf8_is_valid(message) &&
+                             (!has_shared_body || utf8_is_valid(next));
         websocket_header_put(&w->outer.out, is_text ? WEBSOCKET_TEXT : WEBSOCKET_BINARY, packed.len > 0,
                              packed.len > 0 ? packed.len : n);
-        if (packed.len == 0 && (n == rest.len || n > COPIED_BYTES_MAX)) {
+        if (packed.len == 0 && (n >= rest.len || n > COPIED_BYTES_MAX)) {
             w->direct_bytes = n;
             break;
         }
@@ -292,7 +297,9 @@ static void fill_output(struct websocket *w)
     const int count = connection_output(w->inner, parts, BATCH_PARTS);
     size_t taken = 0;
     for (int i = 0; i < count && w->outer.out.len < BATCH_BYTES && w->direct_bytes == 0; i++) {
-        taken += put_frames(w, span_of(parts[i].ptr, parts[i].len));
+        const struct span next =
+            i + 1 < count ? span_of(parts[i + 1].ptr, parts[i + 1].len) : span_of(NULL, 0);
+        taken += put_frames(w, span_of(parts[i].ptr, parts[i].len), next);
     }
     if (taken > 0) {
         connection_output_taken(w->inner, taken);
@@ -320,9 +327,11 @@ static int output(void *connection, struct output_part *parts, int max)
         w->is_writing = false;
     }
     int count = connection_output(&w->outer, parts, max);
-    if (w->direct_bytes > 0 && count < max && connection_output(w->inner, &parts[count], 1) == 1) {
-        parts[count].len = min_size(parts[count].len, w->direct_bytes);
-        count++;
+    size_t left = w->direct_bytes;
+    const int end = left > 0 ? count + connection_output(w->inner, &parts[count], max - count) : count;
+    for (; count < end && left > 0; count++) {
+        parts[count].len = min_size(parts[count].len, left);
+        left -= parts[count].len;
     }
     return count;
 }

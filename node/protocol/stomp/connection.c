@@ -193,7 +193,6 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     session_init(&c->session, c->service->sessions, &stomp_sessions[peer->is_websocket][STOMP_1_0], peer);
     c->session.handshake_ms = c->service->settings->login_timeout_ms;
     connection_accept(&c->conn, c->service->connections, &OPS, socket, &c->session);
-    c->conn.copies_bodies = peer->is_websocket;
     connection_set_timeout(&c->conn, c->session.handshake_ms);
     return &c->conn;
 }

@@ -59,7 +59,8 @@ static void free_scratch(void *service)
     }
 }
 
-// A heartbeat, or a frame with the line feed behind it.
+// A heartbeat, or a frame with the line feed behind it. Of a frame with a shared body, `output` has only the
+// head.
 static size_t frame_bytes(struct span output)
 {
     struct stomp_scan scan = {0};
@@ -67,7 +68,9 @@ static size_t frame_bytes(struct span output)
     if (output.ptr[0] == '\n') {
         return 1;
     }
-    return stomp_frame_scan(&scan, output, output.len, &size) == RC_OK ? size + 1 : output.len;
+    const enum rc rc = stomp_frame_scan(&scan, output, SIZE_MAX, &size);
+    const bool is_head = rc == RC_MORE && scan.has_length && scan.body_at == output.len;
+    return rc == RC_OK || is_head ? size + 1 : output.len;
 }
 
 static const char *const subprotocols[] = {"v12.stomp", "v11.stomp", "v10.stomp", NULL};

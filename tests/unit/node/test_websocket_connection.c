@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: world
-// The deadlines of slow clients over WebSocket, with STOMP inside, on a real node with a simulated clock.
+// Large bodies and slow clients over WebSocket, with STOMP inside, on a real node with a simulated clock.
+#include "node/base/reader.h"
 #include "tests/unit/node/protocol_fixture.h"
 
 #define CONFIG "web_stomp.tcp.port = 15674\nvm_memory_high_watermark.absolute = 32MiB"
@@ -34,7 +35,70 @@ static struct peer *open_web_stomp(uint16_t heartbeat_s)
     return p;
 }
 
+// Checks that the next WebSocket message is one whole MESSAGE frame with this body.
+static void expect_message(struct reader *r, uint8_t first_byte, struct span body)
+{
+    ck_assert_uint_eq(reader_u8(r), first_byte);
+    const uint8_t short_len = reader_u8(r);
+    const uint64_t len = short_len == 127 ? reader_u64be(r) : short_len == 126 ? reader_u16be(r) : short_len;
+    ck_assert_uint_gt(len, body.len + 2);
+    const struct span head = reader_span(r, len - body.len - 2);
+    ck_assert(span_starts_with(head, "MESSAGE\n"));
+    ck_assert_mem_eq(head.ptr + head.len - 2, "\n\n", 2);
+    ck_assert(span_equal(reader_span(r, body.len), body));
+    ck_assert(span_equal(reader_span(r, 2), span_of("\0\n", 2)));
+}
+
+static void publish_body(struct peer *p, const char *key, struct span body)
+{
+    struct buf properties = {0};
+    content_properties_put(&properties, &(struct content_properties){0});
+    amqp_send_basic_publish(
+        &p->out, 1,
+        &(struct amqp_basic_publish){.exchange = span_str("amq.topic"), .routing_key = span_str(key)});
+    content_frames_put(&p->out, 1, 131072, buf_span(&properties), body);
+    peer_flush(p);
+    wait_ms(1000);
+    buf_deinit(&properties);
+}
+
 // ---- tests ----
+
+// The output is charged for its buffer and for what is left of a shared body. So the charge falls with the
+// first bytes that the socket takes only if the body was not copied.
+START_TEST(a_large_body_leaves_in_one_message_without_a_copy)
+{
+    enum { LARGE_BYTES = 2 << 20, TEXT = 0x81, BINARY = 0x82 };
+    fixture_begin(1, "web_stomp.tcp.port = 15674");
+    struct peer *admin = peer_open(DIALECT_AMQP09, 0), *p = open_web_stomp(0);
+    amqp09_declare(admin, "q", "classic", 0);
+    stomp_put_consume(p, "q");
+    send_message(p);
+    wait_ms(1000);
+    p->received.len = 0;
+    world_socket_set_reading(p->socket, false);
+    struct buf bytes = {0};
+    memset(buf_extend(&bytes, LARGE_BYTES), 'm', LARGE_BYTES);
+    buf_u8(&bytes, 0xff);
+    const struct span text = span_of(bytes.ptr, LARGE_BYTES), binary = buf_span(&bytes);
+    publish_body(admin, "q", text);
+    ck_assert_uint_gt(fixture_budget()->accounts[BUDGET_OUTPUT].used, LARGE_BYTES / 2);
+    ck_assert_uint_lt(fixture_budget()->accounts[BUDGET_OUTPUT].used, LARGE_BYTES);
+    publish_body(admin, "q", span_str("before"));
+    publish_body(admin, "q", binary);
+    publish_body(admin, "q", span_str("behind"));
+    world_socket_set_reading(p->socket, true);
+    wait_ms(5000);
+    struct reader r = reader_of(buf_span(&p->received));
+    expect_message(&r, TEXT, text);
+    expect_message(&r, TEXT, span_str("before"));
+    expect_message(&r, BINARY, binary);
+    expect_message(&r, TEXT, span_str("behind"));
+    ck_assert_uint_eq(reader_left(&r), 0);
+    buf_deinit(&bytes);
+    fixture_end();
+}
+END_TEST
 
 // The SUBSCRIBE has already stopped the reading when the SEND meets the alarm.
 START_TEST(a_client_that_an_alarm_blocks_need_not_read)
@@ -106,6 +170,7 @@ int main(void)
 {
     TCase *tests = tcase_create("websocket");
     tcase_set_timeout(tests, 60);
+    tcase_add_test(tests, a_large_body_leaves_in_one_message_without_a_copy);
     tcase_add_test(tests, a_client_that_an_alarm_blocks_need_not_read);
     tcase_add_test(tests, a_stuck_reader_is_closed_for_a_consumer_that_needs_the_memory);
     tcase_add_test(tests, a_client_stays_while_it_sends_heartbeats_and_is_closed_when_they_stop);
