@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A packet for this node is posted to its worker. The carrier takes one for another node on the session lane.
+#include "node/base/block.h"
 #include "node/base/limits.h"
 #include "node/broker/nodes.h"
 #include "node/session/reply.h"
@@ -64,7 +65,10 @@ static void arrive(void *arg)
             p->to->relay.received(p->to->relay.ctx, p->from_node, &p->head, p->payload);
         }
     } else {
+        // In a block, a large reply can stay where it is until the socket has taken it.
+        struct block *block = p->payload.len >= BLOCK_BYTES_MIN ? block_adopt(&p->memory) : NULL;
         replies_receive(p->to, p->from_node, &p->head, p->payload);
+        block_release(block);
     }
     atomic_fetch_sub_explicit(&p->to->courier.shared_posted_bytes, p->size, memory_order_relaxed);
     packet_free(p);

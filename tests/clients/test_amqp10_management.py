@@ -180,6 +180,19 @@ def test_replies_come_from_both_protocols_and_need_credit(nodes):
         assert manage("GET", address).status == 404
 
 
+@pytest.mark.parametrize("node", ["n1", "n2"])
+def test_replies_of_several_megabytes_arrive_whole_and_in_order(nodes, node):
+    with connect(nodes) as c, nodes.connect(node) as old:
+        link, address = attach_replies(c)
+        c.flow(link, 0, 3, echo=True)
+        c.expect("flow")
+        bodies = [bytes(range(251)) * 12000, b"small", bytes(range(241)) * 9000]
+        channel = old.channel()
+        for body in bodies:
+            channel.basic_publish("", address.removeprefix("/queues/"), body)
+        assert [amqp10.body(split(c.receive().message)[2]) == body for body in bodies] == [True] * 3
+
+
 def test_a_request_from_amqp_0_9_1_gets_its_reply(nodes):
     with connect(nodes, "n2") as c, nodes.connect("n1") as old:
         Management(c)("PUT", "/queues/service", typed("quorum"))

@@ -394,7 +394,7 @@ bool amqp10_on_disposition(struct amqp10_session *s, const struct amqp10_composi
 
 // direct.c
 // Sends the message settled, as soon as the link's credit and the session's window allow.
-void amqp10_direct_send(struct amqp10_link *l, struct span message);
+void amqp10_direct_send(struct amqp10_link *l, const struct amqp10_outgoing *message);
 bool amqp10_direct_has_credit(const struct amqp10_link *l);  // For one more than those that wait.
 void amqp10_direct_run(struct amqp10_link *l);
 void amqp10_reply_start(struct amqp10_link *l);

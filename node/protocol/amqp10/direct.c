@@ -2,7 +2,7 @@
 // Links on which the client receives without a queue: answers to management requests, and direct reply-to.
 //
 // A message is taken only if the link has credit for it. It may still have to wait for the session's window
-// or for room in the output.
+// or for room in the output, and only then is a large body copied.
 #include "node/base/mem.h"
 #include "node/message/message_amqp10.h"
 #include "node/protocol/amqp10/client.h"
@@ -19,15 +19,18 @@ bool amqp10_direct_has_credit(const struct amqp10_link *l)
     return l->credit > l->unsent_count - (l->held_pos > 0);
 }
 
-void amqp10_direct_send(struct amqp10_link *l, struct span message)
+void amqp10_direct_send(struct amqp10_link *l, const struct amqp10_outgoing *message)
 {
-    if (l->message_max > 0 && message.len > l->message_max) {
+    const size_t len = message->head.len + message->body.len;
+    if (l->message_max > 0 && len > l->message_max) {
         amqp10_session_fail(l->session, AMQP10_TOO_LARGE,
                             "a message exceeds the receiver's max-message-size");
-    } else if (l->unsent_count == 0 && amqp10_send_frames(l, &(struct amqp10_outgoing){.head = message})) {
+    } else if (l->unsent_count == 0 && amqp10_send_frames(l, message)) {
         l->held_number++;
     } else {
-        buf_str32(&l->message, message);
+        buf_u32(&l->message, (uint32_t)len);
+        buf_span_bytes(&l->message, message->head);
+        buf_span_bytes(&l->message, message->body);
         l->unsent_count++;
         amqp10_link_charge(l);
         amqp10_link_due(l);
@@ -72,10 +75,12 @@ static bool on_reply(struct reply_consumer *consumer, const struct queue_message
         return false;
     }
     service->message.len = 0;
-    message_put_amqp10(&(struct convert_message){m->exchange, m->routing_key, m->header, .body = m->body},
-                       &(struct message_attempt){.is_first = true}, &service->converted, &service->scratch,
-                       &service->message);
-    amqp10_direct_send(l, buf_span(&service->message));
+    const struct span body = message_put_amqp10_head(
+        &(struct convert_message){m->exchange, m->routing_key, m->header, .body = m->body},
+        &(struct message_attempt){.is_first = true}, &service->converted, &service->scratch,
+        &service->message);
+    amqp10_direct_send(l, &(struct amqp10_outgoing){
+                              .head = buf_span(&service->message), .body = body, .block = block_of(body)});
     return true;
 }
 

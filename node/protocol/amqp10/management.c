@@ -220,7 +220,7 @@ static void respond(struct amqp10_link *to, const struct amqp10_request *r, stru
         amqp10_put(message, amqp10_number(AMQP10_NULL, 0));
     }
     buf_span_bytes(message, buf_span(&r->response));
-    amqp10_direct_send(to, buf_span(message));
+    amqp10_direct_send(to, &(struct amqp10_outgoing){.head = buf_span(message)});
 }
 
 static bool read_request(struct span message, struct amqp10_value *fields, struct amqp10_value *body)
