@@ -59,6 +59,11 @@ static inline bool publisher_queue_is_open(const struct publisher_queue *pq)
 {
     return pq->session && !pq->is_ended;
 }
+// Whether its session has ended although the queue was not deleted.
+static inline bool publisher_queue_is_lost(const struct publisher_queue *pq)
+{
+    return !publisher_queue_is_open(pq) && !pq->is_deleted;
+}
 // Opens a session if there is none. The result stays valid until the next publisher_route or publisher_trim,
 // or for as long as `holds` is above zero.
 struct publisher_queue *publisher_queue_open(struct publisher *p, const struct broker_queue *q);
@@ -129,13 +134,14 @@ static inline bool publisher_route_is_routed(const struct publisher_route *route
 struct shared_route *shared_route_hold(struct shared_route *r);
 void shared_route_release(struct shared_route *r);
 struct publisher_queue *const *shared_route_queues(const struct shared_route *r);
-bool shared_route_is_open(const struct shared_route *r);  // All its queues are.
+bool shared_route_has_lost_queue(const struct shared_route *r);  // See publisher_queue_is_lost.
 // Checks only that the user may publish to the exchange.
 MUST_USE enum publish_status publisher_check(struct publisher *p, struct span exchange,
                                              struct session_error *error);
 MUST_USE enum publish_status publisher_route(struct publisher *p, const struct publication *m,
                                              struct publisher_route *route, struct session_error *error);
-// Returns the message's confirm number, or 0. All queues of the route must be open. If the body is disposable
-// the last queue may take its memory; `block` is then the block that it lies in, or NULL.
+// Returns the message's confirm number, or 0. All queues of the route must be open, unless it is shared. If
+// the body is disposable the last queue may take its memory; `block` is then the block that it lies in, or
+// NULL.
 uint64_t publisher_send(struct publisher *p, const struct publisher_route *route, struct queue_publish *m,
                         struct block *block);

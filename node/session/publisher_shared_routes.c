@@ -69,12 +69,12 @@ struct publisher_queue *const *shared_route_queues(const struct shared_route *r)
     return r->queues;
 }
 
-bool shared_route_is_open(const struct shared_route *r)
+bool shared_route_has_lost_queue(const struct shared_route *r)
 {
     for (uint32_t i = 0; i < r->count; i++) {
-        if (!publisher_queue_is_open(r->queues[i])) {
-            return false;
+        if (publisher_queue_is_lost(r->queues[i])) {
+            return true;
         }
     }
-    return true;
+    return false;
 }

@@ -132,6 +132,26 @@ def test_a_job_stays_if_the_commit_cannot_publish_its_result(site, queue):
     assert site.ready(queue) == 1
 
 
+@pytest.mark.parametrize("width", [3, 20])  # A wide route leads over the sessions that publishers share.
+def test_a_commit_leaves_out_a_queue_that_was_deleted_since_the_publish(site, queue, width):
+    names = [f"{queue}-{n}" for n in range(width)]
+    with site.connect() as connection:
+        admin, channel = connection.channel(), connection.channel()
+        for name in names:
+            site.queue(name, kind="classic")
+            admin.queue_bind(name, "amq.direct", queue)
+        channel.tx_select()
+        channel.basic_publish("amq.direct", queue, b"first")
+        channel.basic_publish("", names[1], b"only for the deleted queue")
+        channel.basic_publish("amq.direct", queue, b"second")
+        channel.basic_ack(channel.basic_get(queue)[0].delivery_tag)
+        admin.queue_delete(names.pop(1))
+        channel.tx_commit()
+        for name in names:
+            assert [admin.basic_get(name, auto_ack=True)[2] for _ in range(3)] == [b"first", b"second", None]
+    assert site.ready(queue) == 0
+
+
 def test_a_commit_fails_if_a_timeout_has_returned_its_message(site, queue):
     with site.connect() as connection:
         channel, tags = connection.channel(), []

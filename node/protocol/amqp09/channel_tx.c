@@ -187,6 +187,22 @@ void channel_tx_settle(struct channel *ch, const struct unacked_entry *e, enum q
 
 // ---- commit -------------------------------------------------------------------------------------
 
+// Makes `queues` the route, without those that were deleted. They move to the end, where they are still held.
+static void route_to_open_queues(struct publisher_route *route, struct publisher_queue **queues)
+{
+    const uint32_t count = route->count, immediate = count - route->delaying;
+    route->queues = queues;
+    route->count = route->delaying = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        struct publisher_queue *pq = queues[i];
+        if (publisher_queue_is_open(pq)) {
+            queues[i] = queues[route->count];
+            queues[route->count++] = pq;
+            route->delaying += i >= immediate;
+        }
+    }
+}
+
 // Publishes or returns the next kept message. `own_at` is the position of its route in tx->queues, and moves on.
 static void publish_next(struct channel *ch, struct reader *r, uint32_t *own_at)
 {
@@ -201,8 +217,9 @@ static void publish_next(struct channel *ch, struct reader *r, uint32_t *own_at)
     if (route.shared) {
         route.queues = shared_route_queues(route.shared);
     } else if (route.count > 0) {
-        route.queues = ch->tx->queues + *own_at;
+        struct publisher_queue **queues = ch->tx->queues + *own_at;
         *own_at += route.count;
+        route_to_open_queues(&route, queues);
     }
     const bool is_returned = reader_u8(r) != 0;
     struct client_message in = {0};
@@ -222,19 +239,19 @@ static void publish_next(struct channel *ch, struct reader *r, uint32_t *own_at)
     }
 }
 
-// False: a queue is gone (the connection has failed).
+// Returns false, and closes the channel, if a queue that still exists is out of reach.
 static bool publish_kept(struct channel *ch)
 {
     struct transaction *tx = ch->tx;
-    bool is_open = true;
-    for (uint32_t i = 0; is_open && i < tx->queues_count; i++) {
-        is_open = publisher_queue_is_open(tx->queues[i]);
+    bool is_lost = false;
+    for (uint32_t i = 0; !is_lost && i < tx->queues_count; i++) {
+        is_lost = publisher_queue_is_lost(tx->queues[i]);
     }
-    for (uint32_t i = 0; is_open && i < tx->shared_count; i++) {
-        is_open = shared_route_is_open(tx->shared[i]);
+    for (uint32_t i = 0; !is_lost && i < tx->shared_count; i++) {
+        is_lost = shared_route_has_lost_queue(tx->shared[i]);
     }
-    if (!is_open) {
-        channel_fail(ch, REPLY_RESOURCE_ERROR, AMQP_TX_COMMIT_ID, "a queue of the transaction is gone");
+    if (is_lost) {
+        channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_TX_COMMIT_ID, "a queue of the transaction is unavailable");
         return false;
     }
     struct reader r = reader_of(buf_span(&tx->messages));
