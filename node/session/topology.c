@@ -168,6 +168,17 @@ void topology_bind(struct topology_call *call, struct session *session, struct b
     }
 }
 
+void topology_unbind_own(struct topology_call *call, struct session *session, struct broker_bind d,
+                         topology_done_fn *done)
+{
+    struct broker_vhost *v = begin_in_vhost(call, session, done);
+    if (v) {
+        d.connection = session->id;
+        d.is_unbind = true;
+        broker_bind(broker_of(session), v, BROKER_ITSELF, &d, answered, call->request);
+    }
+}
+
 void topology_exchange_declare(struct topology_call *call, struct session *session,
                                const struct broker_exchange_declare *d, topology_done_fn *done)
 {

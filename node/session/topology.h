@@ -35,6 +35,9 @@ void topology_queue_delete(struct topology_call *call, struct session *session, 
                            topology_done_fn *done);
 void topology_bind(struct topology_call *call, struct session *session, struct broker_bind d,
                    topology_done_fn *done);
+// Removes a binding that the protocol has made and no longer needs, whatever the user may do now.
+void topology_unbind_own(struct topology_call *call, struct session *session, struct broker_bind d,
+                         topology_done_fn *done);
 
 void topology_exchange_declare(struct topology_call *call, struct session *session,
                                const struct broker_exchange_declare *d, topology_done_fn *done);

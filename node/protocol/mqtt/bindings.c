@@ -261,15 +261,13 @@ bool mqtt_unbind_stale(struct mqtt_client *c, mqtt_step_fn *step)
         return false;
     }
     mqtt_wait(c, step);
-    broker_bind(c->service->shared->broker, session_vhost(&c->session), BROKER_ITSELF,
-                &(struct broker_bind){.source = binding.source,
-                                      .destination = binding.destination,
-                                      .key = binding.key,
-                                      .arguments = binding.arguments,
-                                      .to_queue = true,
-                                      .is_unbind = true,
-                                      .connection = c->session.id},
-                mqtt_broker_done, c);
+    topology_unbind_own(&c->request->call, &c->session,
+                        (struct broker_bind){.source = binding.source,
+                                             .destination = binding.destination,
+                                             .key = binding.key,
+                                             .arguments = binding.arguments,
+                                             .to_queue = true},
+                        mqtt_topology_done);
     return true;
 }
 
