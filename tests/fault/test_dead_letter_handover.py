@@ -237,7 +237,7 @@ def test_letters_of_version_0_2_survive_the_upgrade_a_new_policy_and_snapshots()
         wait_until(lambda: column("messages_dlx") == 1500, "the letters")
         applied = column("applied_index")
         restart_from_a_snapshot()
-        wait_until(lambda: "level 4" in node.do("logs", "n1").stdout, "the new cluster level")
+        wait_until(lambda: node.json("n1", "cluster_status")["cluster_level"] >= 4, "the new cluster level")
         wait_until(lambda: column("messages_dlx") == 1500, "the letters after the upgrade")
         applied = column("applied_index") + 1
         put_policy(node, "n1", "old", {})
