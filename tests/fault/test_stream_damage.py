@@ -202,7 +202,7 @@ def test_a_burst_of_stored_offsets_keeps_the_last_one_of_each_reference():
                 for reference in references:
                     client.store_offset(reference, stream, offset)
             client.store_offset("late", stream, 5)
-            assert client.declare_publisher(9, stream) == Code.OK  # The node has read all of them.
+            assert client.delete_publisher(9) == Code.NO_PUBLISHER  # The node has read all of them.
         assert [client.query_offset(r, stream) for r in references] == [(Code.OK, 1)] * 3
         assert client.query_offset("late", stream) == (Code.OK, 5)
         assert total(cluster, "n1", "dropped_references") == 0
