@@ -12,8 +12,12 @@ SIM_LIBS := $(foreach d,sim sim-node sim-node-image sim-clients,$(B)/lib/tests-$
 # come first, so the archives' members that they replace are left out. Only the image_ functions stay visible.
 OBJCOPY ?= objcopy
 SIM_IMAGE_O := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/sim/node/image/*.c) node/server/main.c)
+# The sanitizers put 13 MB of tables among the variables that start as pointers. Copying those at each change of
+# node would take most of the time, so a sanitized image shares that section. No node writes to it.
+SHARE_SANITIZER_TABLES := /^ *\.data\.shared/s/}/*(.data.rel.local) }/
 $(B)/lib/tests-sim-node-image.a: tests/sim/node/image/image.ld $(SIM_IMAGE_O) $(SIM_NODE_LIBS)
-	$(LD) -r -T $< --wrap=node_create --wrap=host_turn --wrap=host_wal_done -o $(@:.a=.o) $(SIM_IMAGE_O) \
+	@sed '$(if $(SAN),$(SHARE_SANITIZER_TABLES))' $< >$(@:.a=.ld)
+	$(LD) -r -T $(@:.a=.ld) --wrap=node_create --wrap=host_turn --wrap=host_wal_done -o $(@:.a=.o) $(SIM_IMAGE_O) \
 	  --start-group $(SIM_NODE_LIBS) --end-group
 	$(OBJCOPY) --wildcard --keep-global-symbol='image_*' $(@:.a=.o)
 	@rm -f $@; $(AR) rcs $@ $(@:.a=.o) && rm $(@:.a=.o)

@@ -63,7 +63,12 @@ static size_t size_of(struct image_range r)
 __attribute__((no_sanitize_address)) static void copy(uint8_t *to, const uint8_t *from, size_t bytes)
 {
 #ifdef __SANITIZE_ADDRESS__
-    for (size_t i = 0; i < bytes; i += sizeof(uint64_t)) {
+    typedef uint64_t piece __attribute__((vector_size(32), aligned(1), may_alias));
+    size_t i = 0;
+    for (; i + sizeof(piece) <= bytes; i += sizeof(piece)) {
+        *(volatile piece *)(void *)(to + i) = *(const piece *)(const void *)(from + i);
+    }
+    for (; i < bytes; i += sizeof(uint64_t)) {
         *(volatile uint64_t *)(void *)(to + i) = *(const uint64_t *)(const void *)(from + i);
     }
 #else
