@@ -324,7 +324,7 @@ START_TEST(a_transaction_reaches_more_queues_than_a_channel_keeps_sessions_with)
 }
 END_TEST
 
-START_TEST(a_commit_into_a_queue_that_is_gone_is_506)
+START_TEST(a_commit_leaves_out_a_queue_that_was_deleted)
 {
     begin(_i);
     SEND(t, 1, tx_select, );
@@ -333,8 +333,23 @@ START_TEST(a_commit_into_a_queue_that_is_gone_is_506)
     struct queue_session *s = stub_session("q");
     s->cb->ended(s->ctx, s, true);
     SEND(t, 1, tx_commit, );
-    struct amqp_method m = EXPECT(t, 0, CONNECTION_CLOSE);
-    ck_assert_uint_eq(m.connection_close.reply_code, 506);
+    turn(t);
+    EXPECT(t, 1, TX_COMMIT_OK);
+    end();
+}
+END_TEST
+
+START_TEST(a_commit_into_a_queue_that_is_out_of_reach_is_406)
+{
+    begin(_i);
+    SEND(t, 1, tx_select, );
+    EXPECT(t, 1, TX_SELECT_OK);
+    publish(t, 1, "", "q", "a");
+    struct queue_session *s = stub_session("q");
+    s->cb->ended(s->ctx, s, false);
+    SEND(t, 1, tx_commit, );
+    struct amqp_method m = EXPECT(t, 1, CHANNEL_CLOSE);
+    ck_assert_uint_eq(m.channel_close.reply_code, 406);
     end();
 }
 END_TEST
@@ -361,6 +376,7 @@ int main(void)
     ADD(a_rollback_forgets_publishes_and_unsettles);
     ADD(transactions_have_their_errors);
     ADD(a_transaction_reaches_more_queues_than_a_channel_keeps_sessions_with);
-    ADD(a_commit_into_a_queue_that_is_gone_is_506);
+    ADD(a_commit_leaves_out_a_queue_that_was_deleted);
+    ADD(a_commit_into_a_queue_that_is_out_of_reach_is_406);
     return suite_run("amqp09_channel", c);
 }
