@@ -226,3 +226,14 @@ def test_puback_tells_a_full_queue_from_one_that_is_down(cluster, connect):
         assert old.publish("refused/down") == 0  # The first message gets no PUBACK.
         cluster.do("kill", "n3")
         assert p.publish("refused/down") == 0x83
+
+
+def test_a_message_at_qos_0_does_not_pass_one_whose_packet_id_is_being_stored(connect):
+    with connect("n1", "ordered", **LASTING) as subscriber:
+        assert subscriber.subscribe("ordered/state", 2) == 2
+        subscriber.disconnect()
+    with connect("n2") as publisher:
+        for payload, qos in (b"offline", 2), (b"online", 0), (b"end", 1):
+            publisher.publish("ordered/state", payload, qos)
+    with connect("n1", "ordered", **LASTING) as subscriber:
+        assert [subscriber.expect(PUBLISH).payload for _ in range(3)] == [b"offline", b"online", b"end"]

@@ -405,6 +405,9 @@ void mqtt_settle(const struct mqtt_origin *origin, enum queue_settle how);
 // Sends a PUBLISH at QoS 1 or 2 as soon as it may, and gives it its packet id.
 void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const struct mqtt_origin *origin);
 void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p);  // PUBACK, PUBREC or PUBCOMP.
+// Keeps a message at QoS 0 in its queue's order. Returns false if no earlier one of that queue is unsent.
+bool mqtt_flights_hold_back(struct mqtt_client *c, const struct mqtt_publish *p,
+                            const struct mqtt_source *source);
 void mqtt_flights_turn(struct mqtt_client *c);
 void mqtt_flights_forget_source(struct mqtt_client *c, const struct mqtt_source *source);
 void mqtt_flights_put(const struct mqtt_client *c, struct buf *to);

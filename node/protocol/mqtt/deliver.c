@@ -137,7 +137,9 @@ static void send_message(struct mqtt_client *c, const struct mqtt_message *m, co
     } else {
         // QoS 0 is at most once. But what another member has left unacknowledged must not be lost.
         if (!origin->is_redelivered || (origin->source->shared && m->qos > 0)) {
-            mqtt_send_publish(c, &p);
+            if (!mqtt_flights_hold_back(c, &p, origin->source)) {
+                mqtt_send_publish(c, &p);
+            }
             mqtt_delivered(c);
         }
         mqtt_settle(origin, QUEUE_ACK);

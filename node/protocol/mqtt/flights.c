@@ -50,6 +50,7 @@ struct mqtt_flight {
     struct buf packet;    // While it is unsent.
     struct block *block;  // Held if the packet lacks its payload,
     struct span payload;  // which then lies there.
+    struct buf later;     // Packets at QoS 0 that came after it from its queue, while it is unsent.
     uint16_t id;
     uint8_t qos, state;
     bool is_inherited;
@@ -94,7 +95,9 @@ static void drop_packet(struct mqtt_client *c, struct mqtt_flight *f)
     if (f->packet.len == 0) {
         return;
     }
-    c->unsent_bytes -= f->packet.len + f->payload.len;
+    c->unsent_bytes -= f->packet.len + f->payload.len + f->later.len;
+    buf_deinit(&f->later);
+    f->later = (struct buf){0};
     connection_keep_withheld(&c->conn, c->unsent_bytes);
     buf_deinit(&f->packet);
     block_release(f->block);
@@ -305,6 +308,23 @@ void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
     }
 }
 
+bool mqtt_flights_hold_back(struct mqtt_client *c, const struct mqtt_publish *p,
+                            const struct mqtt_source *source)
+{
+    assert(p->qos == 0);
+    for (struct list *item = c->unsent.prev; source && item != &c->unsent; item = item->prev) {
+        struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        if (f->origin.source == source) {
+            const size_t before = f->later.len;
+            mqtt_put_publish(&f->later, c->version, p);
+            c->unsent_bytes += f->later.len - before;
+            connection_keep_withheld(&c->conn, c->unsent_bytes);
+            return true;
+        }
+    }
+    return false;
+}
+
 void mqtt_flights_turn(struct mqtt_client *c)
 {
     if (c->has_releases) {
@@ -320,6 +340,7 @@ void mqtt_flights_turn(struct mqtt_client *c)
         if (f->block) {
             connection_put_part(&c->conn, f->block, f->payload);
         }
+        buf_span_bytes(&c->conn.out, buf_span(&f->later));
         drop_packet(c, f);
         list_remove(&f->link);
         note_sent(c, f);
