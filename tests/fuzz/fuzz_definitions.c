@@ -8,11 +8,18 @@
 #include "node/mgmt/definitions/definitions_diff.h"
 #include "tests/fuzz/fuzz_main.h"
 
-// The Makefile has the linker put this in place of the metadata store's function.
+// The Makefile has the linker put these two in place of the functions that tell the cluster's level.
 uint32_t fuzz_level(const struct metastore *m, uint32_t worker) __asm__("__wrap_metastore_level");
 uint32_t fuzz_level(const struct metastore *m, uint32_t worker)
 {
     return CLUSTER_LEVEL_OWN;
+}
+
+bool fuzz_has_level(const struct session_service *s,
+                    enum cluster_level level) __asm__("__wrap_session_service_has_level");
+bool fuzz_has_level(const struct session_service *s, enum cluster_level level)
+{
+    return true;
 }
 
 static const char *const entries[SECTIONS] = {
