@@ -7,6 +7,7 @@
 #include "node/protocol/mqtt/direct.h"
 #include "node/protocol/mqtt/expiry.h"
 #include "node/protocol/mqtt/peers.h"
+#include "node/protocol/mqtt/retained.h"
 #include "node/session/publisher.h"
 #include "proto/mqtt/topic.h"
 

@@ -193,9 +193,7 @@ static void count_vhost(void *ctx, struct broker_vhost *v, struct span name)
     ++*(uint64_t *)ctx;
 }
 
-// Whether a vhost may hold `own` of something while the cluster holds `total`. It may always have its equal
-// part of the limit, so no vhost can starve another, and the total stays below twice the limit.
-static bool is_within(const struct mqtt_service *s, uint64_t total, uint64_t own, uint64_t limit)
+bool mqtt_is_within(const struct mqtt_service *s, uint64_t total, uint64_t own, uint64_t limit)
 {
     if (total <= limit) {
         return true;
@@ -207,9 +205,9 @@ static bool is_within(const struct mqtt_service *s, uint64_t total, uint64_t own
 
 static bool sessions_fit(const struct mqtt_service *s, struct span vhost, uint64_t factor)
 {
-    return is_within(s, s->store.usage[MQTT_SESSIONS].bytes / factor + 1,
-                     mqtt_store_usage(s, vhost, MQTT_SESSIONS).bytes / factor + 1,
-                     s->settings.sessions_bytes_max);
+    return mqtt_is_within(s, s->store.usage[MQTT_SESSIONS].bytes / factor + 1,
+                          mqtt_store_usage(s, vhost, MQTT_SESSIONS).bytes / factor + 1,
+                          s->settings.sessions_bytes_max);
 }
 
 bool mqtt_sessions_are_full(const struct mqtt_service *s, struct span vhost)
@@ -220,20 +218,6 @@ bool mqtt_sessions_are_full(const struct mqtt_service *s, struct span vhost)
 bool mqtt_sessions_are_overfull(const struct mqtt_service *s, struct span vhost)
 {
     return !sessions_fit(s, vhost, 2);
-}
-
-// A message may always replace one that is no smaller.
-static bool retained_fits(const struct mqtt_service *s, struct span vhost, const struct mqtt_key *key,
-                          size_t bytes)
-{
-    const struct mqtt_record *old = mqtt_store_find(s, vhost, MQTT_RETAINED, key);
-    const struct mqtt_usage all = s->store.usage[MQTT_RETAINED],
-                            own = mqtt_store_usage(s, vhost, MQTT_RETAINED);
-    const size_t freed = old ? old->payload.len : 0;
-    return bytes <= freed || (bytes <= META_PAYLOAD_MAX &&
-                              is_within(s, all.bytes + bytes - freed, own.bytes + bytes - freed,
-                                        s->settings.retained_bytes_max) &&
-                              (old || is_within(s, all.count + 1, own.count + 1, s->settings.retained_max)));
 }
 
 // ---- writing ----
@@ -333,8 +317,8 @@ static void on_session_written(void *ctx, const struct meta_result *result)
     free(w);
 }
 
-static void require_unchanged(struct meta_command *command, const struct mqtt_key *key,
-                              const struct mqtt_record *seen)
+void mqtt_require_unchanged(struct meta_command *command, const struct mqtt_key *key,
+                            const struct mqtt_record *seen)
 {
     const struct meta_path path = mqtt_store_path(MQTT_SESSIONS, key);
     meta_require(command, &path, seen ? META_IF_VERSION : META_IF_ABSENT, seen ? seen->version : 0);
@@ -356,7 +340,7 @@ static void add_session_change(struct meta_command *command, const struct mqtt_s
     } else if (old && !change->keeps_old) {
         meta_delete(command, &path, META_IF_VERSION, old->version);
     } else {
-        require_unchanged(command, change->key, old);
+        mqtt_require_unchanged(command, change->key, old);
     }
 }
 
@@ -375,42 +359,4 @@ void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change
         w->will = mqtt_will_begin(s, change, &command);
     }
     mqtt_store_submit(s, &command, on_session_written, w);
-}
-
-// ---- retained messages ----
-
-bool mqtt_retained_add(struct mqtt_service *s, struct meta_command *command, struct span vhost,
-                       const struct mqtt_message *m)
-{
-    if (m->payload.len > META_PAYLOAD_MAX) {
-        return false;
-    }
-    const struct mqtt_key key = mqtt_key_for(vhost, m->topic);
-    if (m->payload.len == 0) {
-        const struct meta_path path = mqtt_store_path(MQTT_RETAINED, &key);
-        meta_delete(command, &path, META_IF_ANY, 0);
-        return true;
-    }
-    struct buf payload = {0};
-    mqtt_retained_put(&payload, vhost, m);
-    const bool fits = retained_fits(s, vhost, &key, payload.len);
-    if (fits) {
-        mqtt_store_put(command, MQTT_RETAINED, &key, buf_span(&payload));
-    }
-    buf_deinit(&payload);
-    return fits;
-}
-
-bool mqtt_retain(struct mqtt_service *s, struct span vhost, const struct mqtt_key *publisher,
-                 const struct mqtt_message *m, meta_done_fn *done, void *ctx)
-{
-    struct meta_command command;
-    meta_command_init(&command);
-    require_unchanged(&command, publisher, mqtt_store_find(s, vhost, MQTT_SESSIONS, publisher));
-    if (!mqtt_retained_add(s, &command, vhost, m)) {
-        meta_command_deinit(&command);
-        return false;
-    }
-    mqtt_store_submit(s, &command, done, ctx);
-    return true;
 }

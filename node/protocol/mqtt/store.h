@@ -65,6 +65,10 @@ void mqtt_store_delete(struct mqtt_service *s, const struct mqtt_record *record,
 void mqtt_store_join(struct mqtt_service *s, struct span vhost, struct span filter, meta_done_fn *done,
                      void *ctx);
 
+// Whether a vhost may hold `own` of something while the cluster holds `total`. It may always have its equal
+// part of the limit, so no vhost can starve another, and the total stays below twice the limit.
+bool mqtt_is_within(const struct mqtt_service *s, uint64_t total, uint64_t own, uint64_t limit);
+
 // ---- sessions ----
 
 // Whether new sessions, and new subscriptions of stored ones, must be refused in a vhost.
@@ -89,16 +93,9 @@ struct mqtt_session_change {
 void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change *change, meta_done_fn *done,
                         void *ctx);
 
-// ---- retained messages ----
-
-// Adds the storing of the message to a command, or the clearing of its topic if it has no payload. Returns
-// false, and adds nothing, if a limit does not allow it.
-MUST_USE bool mqtt_retained_add(struct mqtt_service *s, struct meta_command *command, struct span vhost,
-                                const struct mqtt_message *m);
-// Submits such a command, unless it returns false. The command fails if the record of the publisher's client
-// id changes first.
-MUST_USE bool mqtt_retain(struct mqtt_service *s, struct span vhost, const struct mqtt_key *publisher,
-                          const struct mqtt_message *m, meta_done_fn *done, void *ctx);
+// Makes the command fail unless the record of that client id is still `seen`, which may be NULL.
+void mqtt_require_unchanged(struct meta_command *command, const struct mqtt_key *key,
+                            const struct mqtt_record *seen);
 // Whether a command has failed because a record was not what its writer had seen.
 static inline bool mqtt_is_conflict(enum rc rc)
 {
