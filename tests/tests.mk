@@ -48,6 +48,11 @@ $(B)/warren-load: $(LOAD_LIBS)
 	$(CC) $(LDFLAGS_ALL) -o $@ -Wl,--whole-archive $(B)/lib/tests-tools.a -Wl,--no-whole-archive $(LOAD_LIBS) $(LIBS_ALL)
 test-programs: $(B)/warren-load
 
+$(eval $(call archive_rule,tests/fleet))
+$(B)/warren-fleet: $(B)/obj/tests/fleet/main.o $(foreach d,tests-fleet proto-mqtt node-base,$(B)/lib/$(d).a)
+	$(CC) $(LDFLAGS_ALL) -o $@ $^ $(LIBS_ALL)
+test-programs: $(B)/warren-fleet
+
 # ---- clients that keep books: chaos and soak -------------------------------------------------------------------
 $(eval $(call archive_rule,tests/ledger))
 LEDGER_LIBS := $(foreach d,node/perf proto/amqp09 node/base,$(B)/lib/$(subst /,-,$(d)).a)
@@ -117,6 +122,11 @@ bench-programs: $(BENCHES:%=$(B)/tests/bench/%)
 bench-faults: test-deps
 	@$(SUBMAKE) releases programs test-programs
 	@WARREN_BENCH=1 $(PYTEST) -rP $$(grep -lE 'report_time|IS_BENCH|^from turns' tests/*/test_*.py)
+# MQTT's loads beside Mosquitto, and beside RabbitMQ with BENCH_FLAGS="--rabbitmq PORT PID".
+.PHONY: bench-mqtt
+bench-mqtt: test-deps
+	@$(SUBMAKE) programs $(B)/warren-fleet
+	@WARREN_BUILD=$(abspath $(B)) tests/bench/mqtt.py $(BENCH_FLAGS)
 # Parts by themselves, then a local cluster under load. Figures drift on a shared machine.
 bench: all
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) bench-programs test-programs

@@ -15,8 +15,7 @@ from pathlib import Path
 from loads import LOADS, PERF, STREAM, TOP, Broker, Limit, Load, Meter
 
 sys.path.insert(0, str(TOP / "tests" / "lib"))
-import sandbox  # noqa: E402
-from waiting import wait_until  # noqa: E402
+from fleet import mosquitto  # noqa: E402
 from warren import Cluster  # noqa: E402
 
 PARTS = ("fast", "slow", "distance")
@@ -65,21 +64,6 @@ def local_warren(is_distant: bool = False) -> Iterator[Broker]:
         stack.enter_context(cluster)
         kinds = {"amqp": "amqp", STREAM: "stream", "mqtt": "mqtt", "stomp": "stomp"}
         yield Broker(*(f"{scheme}://127.0.0.1:{cluster.port('n1', kind)}" for scheme, kind in kinds.items()))
-
-
-@contextlib.contextmanager
-def local_mosquitto() -> Iterator[Broker]:
-    """It keeps a window of 1,000 messages with QoS 1, and drops none of them."""
-    port = sandbox.take().spare_port()
-    conf = Path(scratch("mosquitto.conf"))
-    conf.write_text(f"listener {port} 127.0.0.1\nallow_anonymous true\nset_tcp_nodelay true\n"
-                    "log_type error\nmax_inflight_messages 1000\nmax_queued_messages 2000\n")
-    with subprocess.Popen(["/usr/sbin/mosquitto", "-c", str(conf)]) as mosquitto:
-        try:
-            wait_until(lambda: not sandbox.is_unused(port), "Mosquitto to listen")
-            yield Broker(f"mqtt://127.0.0.1:{port}")
-        finally:
-            mosquitto.terminate()
 
 
 @contextlib.contextmanager
@@ -152,7 +136,8 @@ def print_distance(loads: list[Load], seconds: int, rounds: int) -> None:
 
 def print_beside_mosquitto(loads: list[Load], ours: Meter, rounds: int) -> None:
     print("\n| Load | Warren | Mosquitto | Ratio |\n|---|--:|--:|--:|")
-    with local_mosquitto() as broker:
+    with mosquitto("max_inflight_messages 1000", "max_queued_messages 2000") as (port, _):
+        broker = Broker(f"mqtt://127.0.0.1:{port}")
         for load in loads:
             mine, theirs = medians(load, [ours, Meter(broker, ours.seconds)], rounds)
             print(f"| {load.name} | {cell(load, mine)} | {cell(load, theirs)} | {mine / theirs:.1f} |")
