@@ -27,6 +27,7 @@ static const struct {
     [BUDGET_OUTPUT] = {"output", 14, 0},
     [BUDGET_MANAGEMENT] = {"management", 5, 0},
     [BUDGET_ACCESS] = {"access", 2, 0},
+    [BUDGET_MQTT] = {"mqtt", 8, 0},
 };
 
 void budget_init(struct budget *b)

@@ -25,6 +25,7 @@ enum budget_kind {
     BUDGET_OUTPUT,        // Bytes that clients have not taken yet.
     BUDGET_MANAGEMENT,    // Management requests and answers between nodes. Only worker 0 has any.
     BUDGET_ACCESS,        // Questions to authentication back ends, and the answers that connections keep.
+    BUDGET_MQTT,          // Subscriptions, wills, ids and topic aliases of connected MQTT clients.
     BUDGET_KINDS
 };
 

@@ -179,6 +179,20 @@ void topology_unbind_own(struct topology_call *call, struct session *session, st
     }
 }
 
+void topology_queue_delete_unattended(struct session_service *service, struct broker_vhost *v,
+                                      struct broker_queue_delete d, broker_done_fn *done, void *ctx)
+{
+    d.connection = 0;
+    broker_queue_delete(service->config.broker, v, BROKER_ITSELF, &d, done, ctx);
+}
+
+void topology_bind_unattended(struct session_service *service, struct broker_vhost *v, struct broker_bind d,
+                              broker_done_fn *done, void *ctx)
+{
+    d.connection = 0;
+    broker_bind(service->config.broker, v, BROKER_ITSELF, &d, done, ctx);
+}
+
 void topology_exchange_declare(struct topology_call *call, struct session *session,
                                const struct broker_exchange_declare *d, topology_done_fn *done)
 {

@@ -39,6 +39,13 @@ void topology_bind(struct topology_call *call, struct session *session, struct b
 void topology_unbind_own(struct topology_call *call, struct session *session, struct broker_bind d,
                          topology_done_fn *done);
 
+// For a protocol that looks after its queues and bindings while no client is connected. These act in the
+// broker's own name and check no permission. The answer cannot be abandoned.
+void topology_queue_delete_unattended(struct session_service *service, struct broker_vhost *v,
+                                      struct broker_queue_delete d, broker_done_fn *done, void *ctx);
+void topology_bind_unattended(struct session_service *service, struct broker_vhost *v, struct broker_bind d,
+                              broker_done_fn *done, void *ctx);
+
 void topology_exchange_declare(struct topology_call *call, struct session *session,
                                const struct broker_exchange_declare *d, topology_done_fn *done);
 void topology_exchange_delete(struct topology_call *call, struct session *session, struct span name,

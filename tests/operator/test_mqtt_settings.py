@@ -102,12 +102,12 @@ def test_nothing_of_a_client_reaches_an_internal_exchange(node):
 
 def test_large_wills_are_charged_and_refused_when_memory_is_short(node):
     def used():
-        return scrape(node).total("warren_memory_share_used_bytes", kind="routes")
+        return scrape(node).total("warren_memory_share_used_bytes", kind="mqtt")
 
     clients, will = [], {"topic": "large", "payload": bytes(60000)}
     while (c := connect(node, will=will)).connack.reason == 0:
         clients.append(c)
-        assert len(clients) < 100
+        assert len(clients) * 60000 < 0.08 * (512 << 20)
     assert c.connack.reason == 0x97 and used() >= len(clients) * 60000 > 0
     assert connect(node, will={"topic": "small", "payload": "x"}).connack.reason == 0
     for c in clients:

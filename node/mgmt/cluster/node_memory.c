@@ -98,7 +98,7 @@ static void assign_heap(json_t *memory, const struct measurement *m, uint64_t he
     assign(memory, "quorum_queue_dlx_procs", charged[BUDGET_DEAD_LETTERS], &heap);
     assign(memory, "connection_channels",
            charged[BUDGET_PUBLISHES] + charged[BUDGET_LEADER_WAITS] + charged[BUDGET_TRANSACTIONS] +
-               charged[BUDGET_ROUTES],
+               charged[BUDGET_ROUTES] + charged[BUDGET_MQTT],
            &heap);
     assign(memory, "other_system", heap, &heap);
 }

@@ -19,9 +19,9 @@ static struct mqtt_client *client_of(const struct connection *conn)
 bool mqtt_keep(struct mqtt_client *c, uint64_t bytes)
 {
     struct budget *b = c->service->shared->budget;
-    budget_set(b, BUDGET_ROUTES, &c->kept_charged, c->kept_charged + bytes);
+    budget_set(b, BUDGET_MQTT, &c->kept_charged, c->kept_charged + bytes);
     return c->kept_charged <= KEPT_BYTES_FREE ||
-           b->accounts[BUDGET_ROUTES].used <= b->accounts[BUDGET_ROUTES].target;
+           b->accounts[BUDGET_MQTT].used <= b->accounts[BUDGET_MQTT].target;
 }
 
 // ---- output ----

@@ -179,7 +179,7 @@ static uint64_t number_of(const struct mqtt_message *m)
 
 void mqtt_forget_delivered(struct mqtt_client *c)
 {
-    budget_release(c->service->shared->budget, BUDGET_ROUTES,
+    budget_release(c->service->shared->budget, BUDGET_MQTT,
                    (uint64_t)map_count(&c->delivered) * DELIVERED_BYTES);
     map_deinit(&c->delivered);
     map_init_u64(&c->delivered);
@@ -196,7 +196,7 @@ static void note_delivered(struct mqtt_client *c, const struct mqtt_message *m)
     }
     if (!map_get(&c->delivered, number_of(m))) {
         map_put(&c->delivered, number_of(m), c);
-        budget_charge(c->service->shared->budget, BUDGET_ROUTES, DELIVERED_BYTES);
+        budget_charge(c->service->shared->budget, BUDGET_MQTT, DELIVERED_BYTES);
     }
 }
 

@@ -72,7 +72,7 @@ void mqtt_release(struct mqtt_client *c)
 {
     uint32_t pos = 0;
     for (struct mqtt_source *source; (source = map_next(&c->sources, &pos, NULL, NULL));) {
-        mqtt_source_end(source, QUEUE_END_DISCONNECTED, !c->is_lasting);
+        mqtt_source_end(source, QUEUE_END_DISCONNECTED, !c->is_lasting || c->expiry_s == 0);
     }
     list_each(item, &c->subscriptions)
     {
@@ -116,7 +116,7 @@ static void client_free(struct mqtt_client *c)
     session_deinit(&c->session);
     timer_cancel(&c->service->timers, &c->timer);
     list_remove(&c->wait_link);
-    budget_release(c->service->shared->budget, BUDGET_ROUTES, c->kept_charged);
+    budget_release(c->service->shared->budget, BUDGET_MQTT, c->kept_charged);
     buf_deinit(&c->will);
     free(c->id);
     free(c);

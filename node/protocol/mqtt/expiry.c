@@ -1,10 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A record that needs attention at some time has a timer on every node, and the live node with the lowest id
 // acts on it. If two nodes do so at once, the conditions of their writes let only one of them succeed.
-//
-// An expired session ends in steps, so that another node can go on after any of them: its record is marked as
-// ended, each queue is deleted on the condition that the record is unchanged, and then the record goes. A
-// client that returns meanwhile replaces the record, and so keeps whatever queue it declares.
 #include "node/base/slice.h"
 #include "node/broker/nodes.h"
 #include "node/protocol/mqtt/client.h"
@@ -180,48 +176,32 @@ static void on_written(void *ctx, const struct meta_result *result)
     ((struct mqtt_service *)ctx)->expiry.writes--;
 }
 
-struct queue_deletion {
+struct ending {
     struct mqtt_service *service;
     struct mqtt_key key;
     struct buf vhost;
 };
 
-static void on_queue_deleted(void *ctx, const struct broker_result *result)
+// The deletion of a queue does not change the record, so nothing else would make it due again.
+static void on_end_step(void *ctx, enum rc rc)
 {
-    struct queue_deletion *d = ctx;
-    struct mqtt_record *record = mqtt_store_find(d->service, buf_span(&d->vhost), MQTT_SESSIONS, &d->key);
-    if (record && result->rc == RC_OK) {
-        set_timer(d->service, record, due_at(d->service, record));
+    struct ending *e = ctx;
+    struct mqtt_record *record = mqtt_store_find(e->service, buf_span(&e->vhost), MQTT_SESSIONS, &e->key);
+    if (record && rc == RC_OK) {
+        set_timer(e->service, record, due_at(e->service, record));
     }
-    d->service->expiry.writes--;
-    buf_deinit(&d->vhost);
-    free(d);
+    e->service->expiry.writes--;
+    buf_deinit(&e->vhost);
+    free(e);
 }
 
-static void end_session(struct mqtt_service *s, const struct mqtt_record *old, struct mqtt_session_record *r)
+static void end_session(struct mqtt_service *s, const struct mqtt_record *old,
+                        const struct mqtt_session_record *r)
 {
-    struct broker_vhost *v = broker_vhost_find(s->shared->broker, r->vhost);
-    const struct broker_queue *q = mqtt_session_queue(v, r->client_id, 0);
-    q = q ? q : mqtt_session_queue(v, r->client_id, 1);
-    if (q && r->expiry_s == 0 && r->will.len == 0 && r->subscriptions.len == 0) {
-        struct queue_deletion *d = mem_alloc(sizeof(*d));
-        *d = (struct queue_deletion){.service = s, .key = old->key};
-        buf_span_bytes(&d->vhost, r->vhost);
-        mqtt_session_queue_delete(s, v, q, &old->key, on_queue_deleted, d);
-        return;
-    }
-    const struct span will = r->will;
-    r->expiry_s = 0;
-    r->will.len = r->subscriptions.len = 0;
-    mqtt_session_write(s,
-                       &(struct mqtt_session_change){.key = &old->key,
-                                                     .vhost = r->vhost,
-                                                     .client_id = r->client_id,
-                                                     .old = old,
-                                                     .record = q ? r : NULL,
-                                                     .will = will,
-                                                     .leaves_shared_queues = true},
-                       on_written, s);
+    struct ending *e = mem_alloc(sizeof(*e));
+    *e = (struct ending){.service = s, .key = old->key};
+    buf_span_bytes(&e->vhost, r->vhost);
+    mqtt_session_end_step(s, old, *r, on_end_step, e);
 }
 
 // Returns false if it has started no write.

@@ -108,14 +108,14 @@ static void review(struct mqtt_service *s, struct broker_vhost *v, const char *c
                     escape_name(r.wide_key).text, escape_name(span_str(name.text)).text);
     }
     s->is_narrowing = true;
-    broker_bind(s->shared->broker, v, BROKER_ITSELF,
-                &(struct broker_bind){.source = r.binding.source,
-                                      .destination = span_str(name.text),
-                                      .key = is_unbind ? r.wide_key : r.plain_key,
-                                      .arguments = is_unbind ? r.binding.arguments : span_str(""),
-                                      .to_queue = true,
-                                      .is_unbind = is_unbind},
-                on_changed, s);
+    topology_bind_unattended(s->sessions, v,
+                             (struct broker_bind){.source = r.binding.source,
+                                                  .destination = span_str(name.text),
+                                                  .key = is_unbind ? r.wide_key : r.plain_key,
+                                                  .arguments = is_unbind ? r.binding.arguments : span_str(""),
+                                                  .to_queue = true,
+                                                  .is_unbind = is_unbind},
+                             on_changed, s);
 }
 
 bool mqtt_old_bindings_are_due(const struct mqtt_service *s)

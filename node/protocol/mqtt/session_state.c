@@ -55,6 +55,10 @@ void mqtt_session_record_changed(struct mqtt_client *c, const struct mqtt_sessio
         record->connection != 0) {
         mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
     }
+    if (c->is_lasting && record && !is_of_another && mqtt_session_is_ended(record)) {
+        c->expiry_s = 0;
+        mqtt_close(c, MQTT_ADMINISTRATIVE, "its session has been ended");
+    }
     mqtt_schedule(c);
 }
 
@@ -260,11 +264,11 @@ static bool will_waits_for_alarm(struct mqtt_client *c)
         return false;
     }
     if (c->kept_charged < c->will.cap + sizeof(*c)) {
-        if (budget_is_spent(s->shared->budget, BUDGET_ROUTES)) {
+        if (budget_is_spent(s->shared->budget, BUDGET_MQTT)) {
             drop_will(c, "there is a resource alarm, and no memory for it to wait in");
             return false;
         }
-        budget_set(s->shared->budget, BUDGET_ROUTES, &c->kept_charged, c->kept_charged + sizeof(*c));
+        budget_set(s->shared->budget, BUDGET_MQTT, &c->kept_charged, c->kept_charged + sizeof(*c));
     }
     mqtt_wait_in(c, &s->wills.alarmed);
     return true;

@@ -70,10 +70,11 @@ static void delete_unless_found(void *ctx)
         return;
     }
     const struct meta_path guard = mqtt_store_path(MQTT_JOINS, &search->key);
-    broker_queue_delete(search->service->shared->broker, v, BROKER_ITSELF,
-                        &(struct broker_queue_delete){
-                            .name = q->name, .guard = &guard, .guard_version = search->joins_version},
-                        search_end, search);
+    topology_queue_delete_unattended(search->service->sessions, v,
+                                     (struct broker_queue_delete){.name = q->name,
+                                                                  .guard = &guard,
+                                                                  .guard_version = search->joins_version},
+                                     search_end, search);
 }
 
 static void look_at_sessions(void *ctx, const struct meta_result *barrier)

@@ -276,12 +276,13 @@ void mqtt_session_queue_delete(struct mqtt_service *s, struct broker_vhost *v, c
     const struct meta_path guard = mqtt_store_path(MQTT_SESSIONS, key);
     const struct mqtt_record *record =
         mqtt_store_find(s, span_str(broker_vhost_info(v)->name), MQTT_SESSIONS, key);
-    broker_queue_delete(s->shared->broker, v, BROKER_ITSELF,
-                        &(struct broker_queue_delete){.name = q->name,
-                                                      .is_operator = true,
-                                                      .guard = &guard,
-                                                      .guard_version = record ? record->version : 0},
-                        done, ctx);
+    topology_queue_delete_unattended(
+        s->sessions, v,
+        (struct broker_queue_delete){.name = q->name,
+                                     .is_operator = true,
+                                     .guard = &guard,
+                                     .guard_version = record ? record->version : 0},
+        done, ctx);
 }
 
 struct session_write {

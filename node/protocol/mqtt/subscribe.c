@@ -43,7 +43,7 @@ static bool has_room(const struct mqtt_client *c, struct span filter)
 {
     return c->subscriptions_count < MQTT_SUBSCRIPTIONS_MAX &&
            (!is_stored(c, filter) || can_store(c, filter)) &&
-           (c->subscriptions_count == 0 || !budget_is_spent(c->service->shared->budget, BUDGET_ROUTES));
+           (c->subscriptions_count == 0 || !budget_is_spent(c->service->shared->budget, BUDGET_MQTT));
 }
 
 struct mqtt_subscription *mqtt_subscription_add(struct mqtt_client *c, const struct mqtt_terms *t)
@@ -53,7 +53,7 @@ struct mqtt_subscription *mqtt_subscription_add(struct mqtt_client *c, const str
     sub->terms.filter.ptr = memcpy(sub + 1, t->filter.ptr, t->filter.len);
     list_add_tail(&c->subscriptions, &sub->link);
     c->subscriptions_count++;
-    budget_charge(c->service->shared->budget, BUDGET_ROUTES, memory_of(t->filter));
+    budget_charge(c->service->shared->budget, BUDGET_MQTT, memory_of(t->filter));
     return sub;
 }
 
@@ -63,7 +63,7 @@ void mqtt_subscription_free(struct mqtt_subscription *sub)
     map_cursor_close(&sub->retained);
     list_remove(&sub->link);
     sub->client->subscriptions_count--;
-    budget_release(sub->client->service->shared->budget, BUDGET_ROUTES, memory_of(sub->terms.filter));
+    budget_release(sub->client->service->shared->budget, BUDGET_MQTT, memory_of(sub->terms.filter));
     sub->client->retained_due -= sub->retained_rounds > 0;
     free(sub);
 }

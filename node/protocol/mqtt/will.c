@@ -70,7 +70,7 @@ static struct mqtt_will *will_create(struct mqtt_service *s, const struct mqtt_s
     buf_str16(&w->bytes, change->client_id);
     buf_u8(&w->bytes, '\0');
     buf_span_bytes(&w->bytes, change->will);
-    budget_charge(s->shared->budget, BUDGET_ROUTES, memory_of(w));
+    budget_charge(s->shared->budget, BUDGET_MQTT, memory_of(w));
     return w;
 }
 
@@ -87,7 +87,7 @@ static void will_free(struct mqtt_will *w)
     } else {
         map_remove_bytes(by_key, mqtt_key_span(&w->key));
     }
-    budget_release(w->service->shared->budget, BUDGET_ROUTES, memory_of(w));
+    budget_release(w->service->shared->budget, BUDGET_MQTT, memory_of(w));
     buf_deinit(&w->bytes);
     free(w);
 }
