@@ -154,6 +154,9 @@ struct queue_lane *queue_lane_to(struct queue_lanes *l, uint32_t node, uint32_t 
 size_t queue_lane_begin(struct queue_lane *lane, enum queue_item_type type, uint64_t group,
                         struct queue_session_id session, uint32_t attach)
 {
+    if (lane->out.cap == 0) {
+        buf_reserve(&lane->out, lane->posted_bytes);  // Growing from nothing would copy the batch once more.
+    }
     return queue_item_begin(&lane->out, type, group, session, attach);
 }
 
@@ -293,6 +296,7 @@ static void post_to_worker(struct queue_lane *lane, size_t last_at, struct block
                                   .lent = block ? block_lend(block, with_room) : NULL,
                                   .tail = tail,
                                   .last_at = last_at};
+        lane->posted_bytes = lane->out.len;
         buf_init(&lane->out);
         l->post(l->post_ctx, lane->worker, letter_open, letter);
     }

@@ -36,6 +36,7 @@ struct queue_lane {
     struct queue_lanes *lanes;
     uint32_t node, worker;
     struct buf out;             // Items of the batch being filled.
+    size_t posted_bytes;        // The size of the last batch that went to another worker.
     struct carrier_link *link;  // Always empty if the node is our own.
 };
 
