@@ -531,39 +531,6 @@ static void push_query(struct queue_session *s)
     }
 }
 
-static void put_end_ranges(struct buf *body, const struct map *consumers, enum queue_settle how)
-{
-    uint32_t pos = 0;
-    const struct queue_client_consumer *c;
-    while ((c = map_next(consumers, &pos, NULL, NULL)) != NULL) {
-        const struct queue_settle_wire ranges[] = {
-            {.first = 0, .last = c->last, .consumer = c->id, .how = how},
-            {.first = c->last + 1, .last = UINT64_MAX, .consumer = c->id, .how = QUEUE_UNSEEN}};
-        buf_bytes(body, ranges, sizeof(ranges));
-    }
-}
-
-// The end says which deliveries the channel has seen. The queue takes them back in the same step as the consumers, so a
-// message cannot pass from one dying consumer to the next and be counted each time.
-static void push_end(struct queue_session *s)
-{
-    if (!s->is_closing || s->is_end_sent || s->pending[QUEUE_STREAM_PUBLISH].count > 0 ||
-        s->pending[QUEUE_STREAM_CONTROL].count > 0) {
-        return;
-    }
-    struct buf body = {0};
-    const uint32_t count = map_count(&s->consumers) + map_count(&s->cancelled);
-    if (count > 0 && queue_service_is_third_level(s->service)) {
-        const enum queue_settle how = queue_end_is_failure(s->end_cause) ? QUEUE_RETURN : QUEUE_RELEASE;
-        buf_u32(&body, 2 * count);
-        put_end_ranges(&body, &s->consumers, how);
-        put_end_ranges(&body, &s->cancelled, how);
-    }
-    s->is_end_sent = true;
-    queue_client_push(s, QUEUE_COMMAND_END, 0, 0, buf_span(&body));
-    buf_deinit(&body);
-}
-
 // Sends what is pending above sent[stream] as COMMANDS items. False: the lane is full, go on later.
 static bool send_lane(struct queue_session *s, enum queue_stream stream)
 {
@@ -669,7 +636,7 @@ void queue_session_turn(struct queue_session *s)
     if (!s->is_closing) {
         push_query(s);
     }
-    push_end(s);
+    queue_end_push(s);
     if (!send_pending(s) && s->state == SESSION_ATTACHED) {
         list_add_tail(&s->service->dirty_sessions, &s->dirty);  // Polled.
     }

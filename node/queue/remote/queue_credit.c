@@ -56,6 +56,11 @@ void queue_credit_withhold(struct queue_session *s, struct queue_client_consumer
     c->withheld_seq = push_window(s, c, 0, 0, &behind_last);
 }
 
+void queue_credit_stop(struct queue_session *s, struct queue_client_consumer *c)
+{
+    push_window(s, c, 0, 0, NULL);
+}
+
 void queue_session_revoke(struct queue_session *s, uint32_t consumer)
 {
     struct queue_client_consumer *c = find_running(s, consumer);

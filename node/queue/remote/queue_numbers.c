@@ -109,3 +109,12 @@ bool queue_numbers_has_unsettled(const struct queue_numbers *n)
 {
     return n->current.unsettled > 0 || n->earlier_count > n->settled_runs;
 }
+
+uint64_t queue_numbers_unsettled(const struct queue_numbers *n)
+{
+    uint64_t sum = n->current.unsettled;
+    for (uint32_t i = 0; i < n->earlier_count; i++) {
+        sum += n->earlier[i].unsettled;
+    }
+    return sum;
+}

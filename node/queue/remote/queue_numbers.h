@@ -35,3 +35,4 @@ bool queue_numbers_settle(struct queue_numbers *n, uint64_t *first, uint64_t las
                           uint64_t *log_last);
 
 bool queue_numbers_has_unsettled(const struct queue_numbers *n);
+uint64_t queue_numbers_unsettled(const struct queue_numbers *n);  // Takes a step for each run.

@@ -29,6 +29,7 @@ enum {
     QUEUE_TAKEN_STEP_BYTES = LIMIT_REMOTE_CONSUMER_WINDOW / 4,  // The leader is told of taken bytes in such steps.
     QUEUE_CREDIT_STEP = LIMIT_PREFETCH_UNLIMITED / 4,           // Messages per credit command.
     QUEUE_SETTLE_RANGES = 4096,            // In one command.
+    QUEUE_RETURN_SLICE = 16384,            // Deliveries that a closing session gives back with one command.
     QUEUE_TRACES = 64,                     // Attaches of a session whose answers may still come: bits of its `traces`.
     QUEUE_DELETED_GROUPS = 4096,           // Deleted groups remembered, to answer sessions that come late.
 };
@@ -90,6 +91,7 @@ struct queue_client_consumer {
     uint64_t last;         // The log's number of its latest delivery.
     uint64_t overdue;      // Its deliveries up to this number of the log have gone back after a timeout.
     struct queue_numbers numbers;
+    uint64_t given_back;   // How many of its unsettled deliveries queue_end.c has returned.
     uint64_t taken;        // Bytes since attach or resume,
     uint64_t told;         // and what of it the leader was told.
     uint64_t waiting;      // Bytes delivered and not taken.
@@ -125,6 +127,7 @@ struct queue_session {
     enum queue_session_state state;
     bool is_closing;              // Mute: no call backs.
     enum queue_end end_cause;     // Set with is_closing.
+    bool is_returning;            // It is closing, its consumers get nothing more, and it returns what they hold.
     bool is_end_sent;             // END is among the pending commands.
     bool was_open;
     uint8_t attach_doublings;     // Of its attach timeout, since it was last attached.
@@ -247,7 +250,11 @@ void queue_settles_add_logged(struct queue_session *s, uint32_t consumer, uint64
                               enum queue_settle how);
 void queue_settles_push(struct queue_session *s);  // Encodes them at the end of the control sequence.
 
+// queue_end.c: hands in the next command that a closing session needs in order to end, if it is due.
+void queue_end_push(struct queue_session *s);
+
 // queue_credit.c
+void queue_credit_stop(struct queue_session *s, struct queue_client_consumer *c);      // It is given nothing more.
 void queue_credit_withhold(struct queue_session *s, struct queue_client_consumer *c);  // `admits` has refused a delivery.
 void queue_credit_applied(struct queue_session *s, uint32_t consumer, uint64_t seq);   // Of a QUEUE_COMMAND_CREDIT.
 void queue_credit_send(struct queue_session *s, struct queue_client_consumer *c);      // The credit that is due, if any.

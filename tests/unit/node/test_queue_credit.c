@@ -95,11 +95,64 @@ START_TEST(a_grant_that_an_election_loses_is_used_once)
 }
 END_TEST
 
+static void hold(void *ctx, struct queue_session *s, uint32_t consumer, const struct queue_message *m)
+{
+    delivered++;
+    queue_session_taken(s, consumer, m->body.len);
+}
+
+static uint64_t index_of_returned(uint32_t place)
+{
+    return queue_ref_index(queue_returns_at(&state()->returns, place)->ref);
+}
+
+// An election falls between the slices. The consumer has credit left, but gets nothing back.
+START_TEST(a_closing_session_returns_many_messages_in_slices)
+{
+    enum { HELD = 3 * QUEUE_RETURN_SLICE + 100 };
+    static const struct queue_callbacks callbacks = {.deliver = hold};
+    const struct queue_target target = world_target();
+    const struct span key = span_str("k");
+    w = world_create(1, settings_plain());
+    delivered = 0;
+    session = queue_session_open(w->hosts[_i].q, &target, &callbacks, NULL);
+    for (uint32_t i = 0; i < HELD; i++) {
+        queue_session_publish(
+            session, &(struct queue_publish){
+                         .routing_keys = &key, .routing_keys_count = 1, .body = key, .expiry_ms = -1});
+    }
+    queue_session_consume(session, &(struct queue_consume){.consumer = CONSUMER, .tag = key});
+    for (int i = 0; i < 20000 && delivered < HELD; i++) {
+        rounds(w, 1);
+    }
+    ck_assert_uint_eq(state()->unacked_count, HELD);
+
+    queue_session_close(session, QUEUE_END_DISCONNECTED);
+    for (int i = 0; i < 5000 && state()->busy; i++) {
+        const uint64_t before = state()->unacked_count;
+        rounds(w, 1);
+        ck_assert_uint_le(before - state()->unacked_count, QUEUE_RETURN_SLICE);
+        if (before == HELD && state()->unacked_count < HELD) {
+            world_elect(w, w->leader % MEMBERS + 1, 0, true);
+            rounds(w, 1);
+        }
+    }
+    ck_assert_uint_eq(state()->returns.count, HELD);
+    for (uint32_t i = 0; i < HELD; i++) {
+        ck_assert(i == 0 || index_of_returned(i - 1) < index_of_returned(i));
+        ck_assert_uint_eq(queue_returns_at(&state()->returns, i)->failed, 1);
+    }
+    queue_fsm_check(state());
+    world_destroy(w);
+}
+END_TEST
+
 int main(void)
 {
     TCase *c = tcase_create("credit");
     tcase_set_timeout(c, 60);
     tcase_add_test(c, a_large_grant_does_not_wait_for_its_commit);
     tcase_add_loop_test(c, a_grant_that_an_election_loses_is_used_once, 1, NODES + 1);
+    tcase_add_loop_test(c, a_closing_session_returns_many_messages_in_slices, MEMBERS, NODES + 1);
     return suite_run("queue_credit", c);
 }
