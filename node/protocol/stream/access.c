@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Finding streams and checking permissions for a connection.
 #include "node/base/log.h"
+#include "node/broker/super_stream.h"
 #include "node/protocol/stream/client.h"
-#include "node/protocol/stream/super_stream.h"
 
 // A command may name thousands of streams. Those that a back end has not decided on by then are refused.
 #define ACCESS_WAIT_NS (60 * NS_PER_S)

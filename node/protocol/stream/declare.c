@@ -4,9 +4,9 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/broker/queues.h"
+#include "node/broker/super_stream.h"
 #include "node/protocol/stream/arguments.h"
 #include "node/protocol/stream/client.h"
-#include "node/protocol/stream/super_stream.h"
 #include "proto/amqp09/table.h"
 #include <stdlib.h>
 

@@ -2,8 +2,8 @@
 // Metadata, Route and Partitions, which are answered from this worker's projection of the metadata store.
 #include "node/broker/nodes.h"
 #include "node/broker/route.h"
+#include "node/broker/super_stream.h"
 #include "node/protocol/stream/client.h"
-#include "node/protocol/stream/super_stream.h"
 
 // Client libraries give up, or pause for seconds, when a stream has no leader. An election is usually over
 // much sooner, so Metadata waits for it.

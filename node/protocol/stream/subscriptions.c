@@ -3,8 +3,8 @@
 // That of a single active consumer is opened when the client has answered ConsumerUpdate.
 #include "node/base/log.h"
 #include "node/base/metrics.h"
+#include "node/broker/super_stream.h"
 #include "node/protocol/stream/client.h"
-#include "node/protocol/stream/super_stream.h"
 #include "node/queue/queue_type.h"
 #include "node/session/observer.h"
 #include <stdio.h>

@@ -3,12 +3,12 @@
 #include "node/alarm/limits.h"
 #include "node/base/mem.h"
 #include "node/broker/exchanges.h"
+#include "node/broker/super_stream.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
 #include "node/mgmt/streams/stream_request.h"
 #include "node/protocol/stream/arguments.h"
 #include "node/protocol/stream/server.h"
-#include "node/protocol/stream/super_stream.h"
 #include <ctype.h>
 #include <inttypes.h>
 #include <stdio.h>

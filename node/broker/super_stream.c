@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Looking up super streams. super_stream_change.c creates and deletes them.
-#include "node/protocol/stream/super_stream.h"
+#include "node/broker/super_stream.h"
 #include "node/broker/exchanges.h"
 #include "node/broker/queues.h"
 #include <stdlib.h>

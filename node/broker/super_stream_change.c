@@ -7,9 +7,9 @@
 #include "node/base/map.h"
 #include "node/broker/exchanges.h"
 #include "node/broker/queues.h"
+#include "node/broker/super_stream.h"
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
-#include "node/protocol/stream/super_stream.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
