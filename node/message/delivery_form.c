@@ -83,9 +83,3 @@ struct span message_put_amqp10_head(const struct convert_message *m, const struc
     buf_span_bytes(to, front);
     return form.body;
 }
-
-void message_put_amqp10(const struct convert_message *m, const struct message_attempt *attempt,
-                        struct convert_buffers *buffers, struct buf *scratch, struct buf *to)
-{
-    buf_span_bytes(to, message_put_amqp10_head(m, attempt, buffers, scratch, to));
-}

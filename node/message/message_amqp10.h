@@ -8,11 +8,8 @@ struct message_attempt {
     uint32_t failures;  // Its failed deliveries.
 };
 
-// Appends the encoded message. The bare message of one that was published in AMQP 1.0 is unchanged.
-// `buffers` and `scratch` are overwritten.
-void message_put_amqp10(const struct convert_message *m, const struct message_attempt *attempt,
-                        struct convert_buffers *buffers, struct buf *scratch, struct buf *to);
-// The same without the last part of the message, which is returned and need not be copied. That lies in
-// `m->body` or in `buffers`.
+// Appends the encoded message without its last part, which is returned and need not be copied. That lies in
+// `m->body` or in `buffers`. The bare message of one that was published in AMQP 1.0 is unchanged. `buffers`
+// and `scratch` are overwritten.
 struct span message_put_amqp10_head(const struct convert_message *m, const struct message_attempt *attempt,
                                     struct convert_buffers *buffers, struct buf *scratch, struct buf *to);

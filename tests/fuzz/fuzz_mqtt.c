@@ -20,7 +20,8 @@ static void convert_both_ways(struct span own_header, struct span payload)
     static struct buf scratch, delivered;
     struct amqp10_sections sections;
     delivered.len = 0;
-    message_put_amqp10(&m, &(struct message_attempt){0}, &converted, &scratch, &delivered);
+    buf_span_bytes(&delivered, message_put_amqp10_head(&m, &(struct message_attempt){0}, &converted, &scratch,
+                                                       &delivered));
     assert(amqp10_sections_read(buf_span(&delivered), &sections) == RC_OK &&
            span_equal(sections.data, payload));
     message_convert(&m, &converted);

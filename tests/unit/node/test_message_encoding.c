@@ -186,7 +186,7 @@ static void use_in_every_way(struct span bytes)
     struct mqtt_message_buffers mqtt_buffers = {0};
     struct mqtt_message mqtt;
     struct amqp10_sections sections;
-    message_put_amqp10(&m, &(struct message_attempt){0}, &buffers, &scratch, &out);
+    buf_span_bytes(&out, message_put_amqp10_head(&m, &(struct message_attempt){0}, &buffers, &scratch, &out));
     ck_assert_int_eq(amqp10_sections_read(buf_span(&out), &sections), RC_OK);
     ck_assert(mqtt_message_of(&m, &mqtt_buffers, &mqtt));
     message_with_counts(bytes, 1, 1, &out, &scratch);
