@@ -13,6 +13,11 @@ static bool is_usable(const struct subscription *s)
     return s->queue && !s->is_queue_gone;
 }
 
+static bool is_running(const struct subscription *s)
+{
+    return s->queue || s->is_reader;
+}
+
 static void count(struct subscription *s, enum metrics_flow event, uint64_t n)
 {
     metrics_flow(s->protocol, s->type, s->group, event, n);
@@ -186,7 +191,6 @@ static void describe(struct subscription *s, struct session *session, const stru
                      const struct queue_consume *c, enum metrics_protocol protocol)
 {
     *s = (struct subscription){.session = session,
-
                                .group = q->target->group,
                                .prefetch = c->prefetch,
                                .type = q->type,
@@ -210,6 +214,19 @@ void subscription_join(struct subscription *s, struct session *session, uint16_t
     s->prefetch = prefetch;
     s->queue = queue;
     queue_session_consume(queue, c);
+}
+
+void subscription_read(struct subscription *s, struct session *session, const struct broker_queue *q,
+                       const struct queue_consume *c, enum metrics_protocol protocol)
+{
+    describe(s, session, q, c, protocol);
+    s->is_reader = s->is_no_ack = true;
+    subscription_announce(s);
+}
+
+void subscription_count_chunk(struct subscription *s, uint64_t messages)
+{
+    count(s, METRIC_DELIVER, messages);
 }
 
 bool subscription_start(struct subscription *s, struct session *session, const struct broker_queue *q,
@@ -237,14 +254,14 @@ bool subscription_start(struct subscription *s, struct session *session, const s
 
 bool subscription_end(struct subscription *s, enum queue_end cause, struct queue_wait *w)
 {
-    if (!s->queue) {
+    if (!is_running(s)) {
         return false;
     }
     bool is_waiting = false;
     if (w && is_usable(s) && (queue_session_is_led(s->queue) || queue_session_is_settling(s->queue))) {
         assert(!s->is_guest);
         is_waiting = queue_session_close_then(s->queue, cause, w);
-    } else if (!s->is_guest) {
+    } else if (s->queue && !s->is_guest) {
         queue_session_close(s->queue, cause);
     }
     if (starting == s) {
@@ -257,6 +274,7 @@ bool subscription_end(struct subscription *s, enum queue_end cause, struct queue
     free((void *)s->queue_name.ptr);
     s->queue_name = s->tag = s->arguments = (struct span){0};
     s->queue = NULL;
+    s->is_reader = false;
     return is_waiting;
 }
 
@@ -352,10 +370,10 @@ bool subscription_is_allowed(struct subscription *s, struct session_error *error
     return !s->queue || session_require(s->session, ACCESS_READ, "queue", s->queue_name, error);
 }
 
-void subscription_list(const struct subscription *s, const struct channel_info *channel,
-                       consumer_info_fn *on_consumer, void *ctx)
+static void list(const struct subscription *s, const struct channel_info *channel, const char *activity,
+                 consumer_info_fn *on_consumer, void *ctx)
 {
-    if (!s->queue || !on_consumer) {
+    if (!is_running(s) || !on_consumer) {
         return;
     }
     const struct channel_info own = {.session = s->session,
@@ -368,8 +386,21 @@ void subscription_list(const struct subscription *s, const struct channel_info *
                                              .consumer_tag = s->tag,
                                              .group = s->group,
                                              .session = s->queue,
+                                             .activity = activity,
                                              .is_ack_required = !s->is_no_ack,
                                              .is_exclusive = s->is_exclusive,
                                              .prefetch_count = s->prefetch,
                                              .arguments = s->arguments});
+}
+
+void subscription_list(const struct subscription *s, const struct channel_info *channel,
+                       consumer_info_fn *on_consumer, void *ctx)
+{
+    list(s, channel, NULL, on_consumer, ctx);
+}
+
+void subscription_list_reader(const struct subscription *s, const char *activity,
+                              consumer_info_fn *on_consumer, void *ctx)
+{
+    list(s, NULL, activity, on_consumer, ctx);
 }

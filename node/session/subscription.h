@@ -47,7 +47,8 @@ struct subscription {
     enum queue_type type : 8;
     enum metrics_protocol protocol : 8;
     bool is_no_ack : 1, is_exclusive : 1;
-    bool is_guest : 1;  // See subscription_join.
+    bool is_guest : 1;   // See subscription_join.
+    bool is_reader : 1;  // See subscription_read.
     bool is_started : 1, is_lost : 1;
     bool is_queue_gone : 1;     // `queue` takes no more commands.
     bool is_queue_deleted : 1;  // It is lost because the queue was deleted.
@@ -65,6 +66,12 @@ MUST_USE bool subscription_start(struct subscription *s, struct session *session
 void subscription_join(struct subscription *s, struct session *session, uint16_t channel,
                        const struct broker_queue *q, struct queue_session *queue,
                        const struct queue_consume *c, uint32_t prefetch, enum metrics_protocol protocol);
+// For the stream protocol, which reads whole chunks through node/queue/stream.h and settles nothing. The
+// owner has checked the permission, and gives the tag and arguments in `c`. There is no queue session. Of
+// this header the owner then uses subscription_count_chunk, subscription_list_reader and subscription_end.
+void subscription_read(struct subscription *s, struct session *session, const struct broker_queue *q,
+                       const struct queue_consume *c, enum metrics_protocol protocol);
+void subscription_count_chunk(struct subscription *s, uint64_t messages);  // It has been sent.
 // Makes the consumer known as started. Returns false if it was so already.
 bool subscription_announce(struct subscription *s);
 // Gives back what is unsettled, as `cause` says. No callback follows. Harmless if it has not started or has
@@ -101,6 +108,9 @@ MUST_USE bool subscription_is_allowed(struct subscription *s, struct session_err
 // For `cursor_step`. `channel` may be NULL for a protocol without channels.
 void subscription_list(const struct subscription *s, const struct channel_info *channel,
                        consumer_info_fn *on_consumer, void *ctx);
+// The same after subscription_read. `activity` is as in struct consumer_info.
+void subscription_list_reader(const struct subscription *s, const char *activity,
+                              consumer_info_fn *on_consumer, void *ctx);
 
 // consumer_arguments.c: checks that `q` can have this consumer, and fills in the fields of `c` that come from
 // the queue and from `c->arguments`. subscription_start includes it.

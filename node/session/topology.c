@@ -4,6 +4,7 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/reply_code.h"
+#include "node/broker/super_stream.h"
 #include "node/session/reply.h"
 #include "node/session/service.h"
 #include <stdio.h>
@@ -214,6 +215,40 @@ void topology_exchange_delete(struct topology_call *call, struct session *sessio
     }
 }
 
+static void take_back(struct topology_call *call)
+{
+    buf_deinit(&call->request->name);
+    free(call->request);
+    call->request = NULL;
+}
+
+bool topology_super_stream_create(struct topology_call *call, struct session *session,
+                                  struct super_stream_request request, struct broker_result *refusal,
+                                  topology_done_fn *done)
+{
+    request.vhost = session->vhost_name;
+    request.user = session_caller(session);
+    if (!super_stream_create(broker_of(session), &request, refusal, answered, begin(call, session, done))) {
+        take_back(call);
+        return false;
+    }
+    return true;
+}
+
+bool topology_super_stream_delete(struct topology_call *call, struct session *session, struct span name,
+                                  struct broker_result *refusal, topology_done_fn *done)
+{
+    const struct super_stream_request request = {
+        .vhost = session->vhost_name, .user = session_caller(session), .name = name};
+    begin(call, session, done)->deed = "delete super stream";
+    buf_span_bytes(&call->request->name, name);
+    if (!super_stream_delete(broker_of(session), &request, refusal, answered, call->request)) {
+        take_back(call);
+        return false;
+    }
+    return true;
+}
+
 static void on_purged(void *ctx, struct queue_session *s, uint64_t token, uint64_t count)
 {
     (void)s;
@@ -332,8 +367,7 @@ bool topology_release(struct topology_call *call, struct session *session, topol
         return call != NULL;
     }
     if (call) {
-        call->request = NULL;
-        free(request);
+        take_back(call);
     }
     return false;
 }

@@ -50,6 +50,15 @@ void topology_exchange_declare(struct topology_call *call, struct session *sessi
                                const struct broker_exchange_declare *d, topology_done_fn *done);
 void topology_exchange_delete(struct topology_call *call, struct session *session, struct span name,
                               bool if_unused, topology_done_fn *done);
+// These two are like super_stream_create and super_stream_delete (broker/super_stream.h). If they return
+// false, `done` is not called. The change goes on to its end even if the call is abandoned.
+struct super_stream_request;
+MUST_USE bool topology_super_stream_create(struct topology_call *call, struct session *session,
+                                           struct super_stream_request request, struct broker_result *refusal,
+                                           topology_done_fn *done);
+MUST_USE bool topology_super_stream_delete(struct topology_call *call, struct session *session,
+                                           struct span name, struct broker_result *refusal,
+                                           topology_done_fn *done);
 // Removes the ready messages of a queue that is no log, and counts them in the result's `messages`. The
 // caller checks the permission. It fails with 541 once the queue has had no leader for some seconds.
 void topology_queue_purge(struct topology_call *call, struct session *session, const struct broker_queue *q,

@@ -202,18 +202,6 @@ void client_resume(struct stream_client *c)
     connection_wake(&c->conn);
 }
 
-bool client_take_back(struct stream_client *c)
-{
-    assert(c->is_lent);
-    c->is_lent = false;
-    if (c->conn.state == CONNECTION_DETACHED) {
-        client_free(c);
-        return false;
-    }
-    client_resume(c);
-    return c->state == CLIENT_OPEN;
-}
-
 // ---- as a session ----
 
 static struct stream_client *client_of_session(const struct session *session)
@@ -326,7 +314,6 @@ void stream_session_visit(struct session *session, const struct stream_server_vi
 static void client_free(struct stream_client *c)
 {
     assert(c->state == CLIENT_CLOSED);
-    assert(!c->is_lent);
     connection_deinit(&c->conn);
     session_deinit(&c->session);
     map_deinit(&c->publishers);
@@ -340,9 +327,7 @@ static void detached(struct connection *conn)
 {
     struct stream_client *c = client_of(conn);
     client_disconnect(c, NULL);
-    if (!c->is_lent) {
-        client_free(c);
-    }
+    client_free(c);
 }
 
 static void *create(void *service, struct client_socket *socket, const struct client_peer *peer)

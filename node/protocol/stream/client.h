@@ -71,9 +71,8 @@ struct stream_client {
     enum client_wait wait;
     struct client_request request;
     struct topology_call call;  // Of Create and Delete, and of a read barrier.
-    bool is_lent;  // A change of a super stream will call back, so the struct must outlive its socket.
-    bool has_stored_offset;   // In the frames of this read.
-    bool has_ignored_offset;  // A StoreOffset was ignored and logged.
+    bool has_stored_offset;     // In the frames of this read.
+    bool has_ignored_offset;    // A StoreOffset was ignored and logged.
 
     size_t skip_bytes;   // What is still to come of a frame that is too large.
     uint32_t frame_max;  // Of incoming frames.
@@ -108,8 +107,6 @@ static inline struct stream_client *client_of(const struct connection *conn)
 void client_wait(struct stream_client *c, enum client_wait wait);
 // Ends the current wait. The connection continues in the server's next turn.
 void client_resume(struct stream_client *c);
-// Ends a wait during which the connection was lent. Returns false if it has closed, and may have been freed.
-bool client_take_back(struct stream_client *c);
 
 // Ends a frame that was begun in `c->conn.out`, and has it sent.
 void client_send(struct stream_client *c, size_t at);

@@ -73,11 +73,11 @@ static enum stream_code conclude(struct stream_client *c, const struct broker_re
     const enum stream_key key = c->request.key;
     const enum stream_code code = code_of(c, result);
     const char *kind = key == STREAM_KEY_CREATE || key == STREAM_KEY_DELETE ? "stream" : "super stream";
-    // topology_queue_delete records its successes itself.
-    if ((key == STREAM_KEY_DELETE && result->rc != RC_OK) || key == STREAM_KEY_DELETE_SUPER_STREAM) {
+    const bool is_deletion = key == STREAM_KEY_DELETE || key == STREAM_KEY_DELETE_SUPER_STREAM;
+    if (is_deletion && result->rc != RC_OK) {  // topology.h records the successes.
         const struct log_actor actor = {
             .user = c->session.user_name, .via = "Stream", .address = c->session.name};
-        log_audit(&actor, result->rc == RC_OK ? NULL : result->text, "delete %s '%s' in vhost '%s'", kind,
+        log_audit(&actor, result->text, "delete %s '%s' in vhost '%s'", kind,
                   escape_name(buf_span(&c->subject)).text, escape_name(c->session.vhost_name).text);
     } else if (code != STREAM_CODE_OK && code != STREAM_CODE_STREAM_EXISTS) {
         log_warning("connection %s: cannot create %s '%s': %s", c->session.name, kind,
@@ -91,15 +91,6 @@ static void on_stream_done(struct topology_call *call, const struct broker_resul
     struct stream_client *c = container_of(call, struct stream_client, call);
     client_respond(c, conclude(c, result));
     client_resume(c);
-}
-
-static void on_super_stream_done(void *ctx, const struct broker_result *result)
-{
-    struct stream_client *c = ctx;
-    const enum stream_code code = conclude(c, result);
-    if (client_take_back(c)) {
-        client_respond(c, code);
-    }
 }
 
 // ---- the commands ----
@@ -165,9 +156,8 @@ static void respond_or_wait(struct stream_client *c, struct span name, bool is_s
         return;
     }
     await_broker(c, name, STREAM_CODE_OK);
-    c->is_lent = true;
     if (!is_started) {
-        on_super_stream_done(c, refusal);
+        on_stream_done(&c->call, refusal);
     }
 }
 
@@ -192,8 +182,6 @@ void handle_create_super_stream(struct stream_client *c, const struct stream_com
     }
     put_arguments(c, &command->properties, &arguments);
     const struct super_stream_request request = {
-        .vhost = c->session.vhost_name,
-        .user = session_caller(&c->session),
         .name = strip_name(command->name, &stripped),
         .partitions = partitions,
         .partitions_count = command->names.count,
@@ -202,7 +190,7 @@ void handle_create_super_stream(struct stream_client *c, const struct stream_com
     };
     struct broker_result refusal;
     const bool is_started =
-        super_stream_create(c->server->config.broker, &request, &refusal, on_super_stream_done, c);
+        topology_super_stream_create(&c->call, &c->session, request, &refusal, on_stream_done);
     respond_or_wait(c, request.name, is_started, &refusal);
     free(partitions);
     buf_deinit(&stripped);
@@ -214,10 +202,8 @@ void handle_delete_super_stream(struct stream_client *c, const struct stream_com
     if (client_barrier_first(c)) {
         return;
     }
-    const struct super_stream_request request = {
-        .vhost = c->session.vhost_name, .user = session_caller(&c->session), .name = command->name};
     struct broker_result refusal;
     const bool is_started =
-        super_stream_delete(c->server->config.broker, &request, &refusal, on_super_stream_done, c);
-    respond_or_wait(c, request.name, is_started, &refusal);
+        topology_super_stream_delete(&c->call, &c->session, command->name, &refusal, on_stream_done);
+    respond_or_wait(c, command->name, is_started, &refusal);
 }

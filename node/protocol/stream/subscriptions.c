@@ -2,18 +2,18 @@
 // Subscribe, Credit, Deliver, Unsubscribe and ConsumerUpdate. A subscription has a reader while it is active.
 // That of a single active consumer is opened when the client has answered ConsumerUpdate.
 #include "node/base/log.h"
-#include "node/base/metrics.h"
 #include "node/broker/super_stream.h"
 #include "node/protocol/stream/client.h"
 #include "node/queue/queue_type.h"
-#include "node/session/observer.h"
+#include "node/session/subscription.h"
 #include <stdio.h>
 #include <stdlib.h>
 
 #define UPDATE_TIMEOUT_NS (60 * NS_PER_S)
 enum { COPY_BYTES_MAX = 2 << 10 };  // Smaller chunks are copied, which is cheaper than holding them.
 
-struct subscription {
+struct stream_subscription {
+    struct subscription common;
     struct list link;  // stream_client.deliverable
     struct stream_client *client;
     uint64_t stream;
@@ -28,8 +28,7 @@ struct subscription {
     bool is_answered;          // Subscribe was answered.
     bool is_active;
     uint8_t id;
-    struct span name;  // It points into `texts`, as do the properties.
-    struct stream_items properties;
+    struct stream_items properties;  // They point into `texts`.
     uint8_t texts[];
 };
 
@@ -43,13 +42,13 @@ static void find_update_deadline(struct stream_client *c)
 {
     c->update_until_ns = UINT64_MAX;
     uint32_t at = 0;
-    for (struct subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
+    for (struct stream_subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
         c->update_until_ns =
             s->update_until_ns < c->update_until_ns ? s->update_until_ns : c->update_until_ns;
     }
 }
 
-static void close_reader(struct subscription *s)
+static void close_reader(struct stream_subscription *s)
 {
     list_remove(&s->link);
     if (s->reader) {
@@ -58,16 +57,7 @@ static void close_reader(struct subscription *s)
     }
 }
 
-static void observe(const struct subscription *s, bool is_open)
-{
-    char tag[sizeof("stream.subid-255")];
-    snprintf(tag, sizeof(tag), "stream.subid-%u", s->id);
-    session_observe_consumer(
-        &(struct observed_consumer){.session = &s->client->session, .queue = s->name, .tag = span_str(tag)},
-        is_open);
-}
-
-static void subscription_free(struct subscription *s)
+static void subscription_free(struct stream_subscription *s)
 {
     struct stream_client *c = s->client;
     close_reader(s);
@@ -78,13 +68,12 @@ static void subscription_free(struct subscription *s)
     if (s->update_until_ns != UINT64_MAX) {
         find_update_deadline(c);
     }
-    metrics_client(c->server->config.metrics, METRIC_CONSUMERS, -1);
-    observe(s, false);
+    subscription_end(&s->common, QUEUE_END_CANCELLED, NULL);
     free(s);
 }
 
 // Answers Subscribe. A subscription that is refused is freed.
-static void answer(struct subscription *s, enum stream_code code)
+static void answer(struct stream_subscription *s, enum stream_code code)
 {
     s->is_answered = true;
     client_respond(s->client, code);
@@ -96,7 +85,7 @@ static void answer(struct subscription *s, enum stream_code code)
 
 // ---- delivering ----
 
-static void mark_deliverable(struct subscription *s)
+static void mark_deliverable(struct stream_subscription *s)
 {
     if (s->reader && s->is_answered && s->credit > 0 && list_is_empty(&s->link)) {
         list_add_tail(&s->client->deliverable, &s->link);
@@ -108,7 +97,7 @@ static void release_chunk(void *hold)
     stream_hold_release(hold);
 }
 
-static void send_chunk(struct subscription *s, const struct stream_chunk *chunk)
+static void send_chunk(struct stream_subscription *s, const struct stream_chunk *chunk)
 {
     struct stream_client *c = s->client;
     struct buf *out = &c->conn.out;
@@ -130,14 +119,14 @@ static void send_chunk(struct subscription *s, const struct stream_chunk *chunk)
     s->credit--;
     s->consumed += chunk->records;
     s->next_offset = chunk->first_offset + chunk->records;
-    metrics_flow(c->server->config.metrics, QUEUE_STREAM, s->stream, METRIC_DELIVER, chunk->records);
-    history_vhost_count(c->session.history, METRIC_DELIVER, chunk->records);
+    subscription_count_chunk(&s->common, chunk->records);
 }
 
 void subscriptions_deliver(struct stream_client *c)
 {
     while (!list_is_empty(&c->deliverable) && connection_has_room(&c->conn)) {
-        struct subscription *s = list_entry(list_pop(&c->deliverable), struct subscription, link);
+        struct stream_subscription *s =
+            list_entry(list_pop(&c->deliverable), struct stream_subscription, link);
         const struct stream_chunk *chunk = stream_reader_peek(s->reader);
         if (chunk && !connection_takes(&c->conn, chunk->data_bytes)) {
             list_add_head(&c->deliverable, &s->link);
@@ -151,7 +140,7 @@ void subscriptions_deliver(struct stream_client *c)
 
 void handle_credit(struct stream_client *c, const struct stream_command *command)
 {
-    struct subscription *s = map_get(&c->subscriptions, command->id);
+    struct stream_subscription *s = map_get(&c->subscriptions, command->id);
     if (s) {
         s->credit += s->credit < UINT32_MAX - UINT16_MAX ? command->credit : 0;
         mark_deliverable(s);
@@ -172,7 +161,7 @@ void handle_credit(struct stream_client *c, const struct stream_command *command
 
 static void on_opened(void *ctx, uint64_t offset)
 {
-    struct subscription *s = ctx;
+    struct stream_subscription *s = ctx;
     s->next_offset = offset;
     if (!s->is_answered) {
         answer(s, STREAM_CODE_OK);
@@ -181,24 +170,24 @@ static void on_opened(void *ctx, uint64_t offset)
 
 static void on_readable(void *ctx)
 {
-    struct subscription *s = ctx;
+    struct stream_subscription *s = ctx;
     mark_deliverable(s);
     subscriptions_deliver(s->client);
 }
 
 static void on_ended(void *ctx, enum rc rc)
 {
-    struct subscription *s = ctx;
+    struct stream_subscription *s = ctx;
     if (!s->is_answered) {
         answer(s, rc == RC_NOT_FOUND  ? STREAM_CODE_NO_STREAM
                   : rc == RC_CONFLICT ? STREAM_CODE_PRECONDITION_FAILED
                                       : STREAM_CODE_NOT_AVAILABLE);
     } else {
-        client_drop_stream(s->client, s->stream, s->name);
+        client_drop_stream(s->client, s->stream, s->common.queue_name);
     }
 }
 
-static void open_reader(struct subscription *s, struct stream_start start)
+static void open_reader(struct stream_subscription *s, struct stream_start start)
 {
     static const struct stream_reader_callbacks CALLBACKS = {on_opened, on_readable, on_ended};
     struct buf filters = {0};
@@ -230,7 +219,7 @@ static void on_joined(void *ctx)
 
 static void on_update(void *ctx, bool is_active)
 {
-    struct subscription *s = ctx;
+    struct stream_subscription *s = ctx;
     struct stream_client *c = s->client;
     close_reader(s);
     s->is_active = is_active;
@@ -248,7 +237,7 @@ static void on_update(void *ctx, bool is_active)
 void handle_consumer_update(struct stream_client *c, const struct stream_command *command)
 {
     uint32_t at = 0;
-    for (struct subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
+    for (struct stream_subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
         if (s->update_until_ns == UINT64_MAX || s->update_correlation != command->correlation) {
             continue;
         }
@@ -262,7 +251,7 @@ void handle_consumer_update(struct stream_client *c, const struct stream_command
     }
 }
 
-static void join_group(struct subscription *s, struct span group_name)
+static void join_group(struct stream_subscription *s, struct span group_name)
 {
     static const struct group_member_callbacks CALLBACKS = {on_joined, on_update, on_ended};
     struct stream_client *c = s->client;
@@ -270,10 +259,11 @@ static void join_group(struct subscription *s, struct span group_name)
     const bool is_partition = stream_items_find(&s->properties, "super-stream", &super_stream);
     const struct group_member_info info = {
         .vhost = c->session.vhost_name,
-        .stream_name = s->name,
+        .stream_name = s->common.queue_name,
         .connection = span_str(c->session.name),
-        .partition =
-            is_partition ? super_stream_index(session_vhost(&c->session), super_stream, s->name) : -1,
+        .partition = is_partition
+                         ? super_stream_index(session_vhost(&c->session), super_stream, s->common.queue_name)
+                         : -1,
         .subscription = s->id,
     };
     s->member = consumer_groups_join(c->server->groups, s->stream, group_name, &info, &CALLBACKS, s);
@@ -281,27 +271,33 @@ static void join_group(struct subscription *s, struct span group_name)
 
 // ---- subscribing ----
 
-static struct subscription *subscription_create(struct stream_client *c, uint64_t stream,
-                                                const struct stream_command *command)
+static struct stream_subscription *subscription_create(struct stream_client *c, uint64_t stream,
+                                                       const struct stream_command *command)
 {
-    const struct span name = command->name, properties = command->properties.bytes;
-    struct subscription *s = mem_alloc(sizeof(*s) + name.len + properties.len);
-    *s = (struct subscription){
+    const struct span properties = command->properties.bytes;
+    struct stream_subscription *s = mem_alloc(sizeof(*s) + properties.len);
+    *s = (struct stream_subscription){
         .client = c,
         .stream = stream,
         .start = client_start_of(command),
         .credit = command->credit,
         .update_until_ns = UINT64_MAX,
         .id = command->id,
-        .properties = {span_of(s->texts + name.len, properties.len), command->properties.count}};
-    s->name = span_of(memcpy(s->texts, name.ptr, name.len), name.len);
+        .properties = {span_of(s->texts, properties.len), command->properties.count}};
     if (properties.len > 0) {
-        memcpy(s->texts + name.len, properties.ptr, properties.len);
+        memcpy(s->texts, properties.ptr, properties.len);
     }
     list_init(&s->link);
     map_put(&c->subscriptions, s->id, s);
-    metrics_client(c->server->config.metrics, METRIC_CONSUMERS, 1);
-    observe(s, true);
+    // As in RabbitMQ, it counts as a consumer on channel 0 whose arguments are its properties.
+    char tag[sizeof("stream.subid-255")];
+    snprintf(tag, sizeof(tag), "stream.subid-%u", s->id);
+    struct buf arguments = {0};
+    stream_items_put_table(&s->properties, &arguments);
+    subscription_read(&s->common, &c->session, broker_queue_find(session_vhost(&c->session), command->name),
+                      &(struct queue_consume){.tag = span_str(tag), .arguments = buf_span(&arguments)},
+                      c->server->config.metrics);
+    buf_deinit(&arguments);
     return s;
 }
 
@@ -333,7 +329,7 @@ void handle_subscribe(struct stream_client *c, const struct stream_command *comm
         client_respond(c, code);
         return;
     }
-    struct subscription *s = subscription_create(c, stream, command);
+    struct stream_subscription *s = subscription_create(c, stream, command);
     client_wait(c, CLIENT_WAITS_FOR_ANSWER);
     if (is_single_active) {
         join_group(s, group_name);
@@ -345,7 +341,7 @@ void handle_subscribe(struct stream_client *c, const struct stream_command *comm
 
 void handle_unsubscribe(struct stream_client *c, const struct stream_command *command)
 {
-    struct subscription *s = map_get(&c->subscriptions, command->id);
+    struct stream_subscription *s = map_get(&c->subscriptions, command->id);
     client_respond(c, s ? STREAM_CODE_OK : STREAM_CODE_NO_SUBSCRIPTION);
     if (s) {
         subscription_free(s);
@@ -355,7 +351,7 @@ void handle_unsubscribe(struct stream_client *c, const struct stream_command *co
 uint32_t subscriptions_drop(struct stream_client *c, uint64_t stream)
 {
     uint32_t at = 0, count = 0;
-    for (struct subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
+    for (struct stream_subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
         if (s->stream == stream && !s->is_answered) {
             answer(s, STREAM_CODE_NOT_AVAILABLE);
         } else if (s->stream == stream || stream == 0) {
@@ -369,14 +365,14 @@ uint32_t subscriptions_drop(struct stream_client *c, uint64_t stream)
 void subscriptions_check_access(struct stream_client *c)
 {
     uint32_t at = 0;
-    for (struct subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
-        if (!client_require(c, ACCESS_READ, "queue", s->name)) {
-            client_drop_stream(c, s->stream, s->name);
+    for (struct stream_subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
+        if (!client_require(c, ACCESS_READ, "queue", s->common.queue_name)) {
+            client_drop_stream(c, s->stream, s->common.queue_name);
         }
     }
 }
 
-static const char *activity_of(const struct subscription *s)
+static const char *activity_of(const struct stream_subscription *s)
 {
     return !s->member ? "up" : s->is_active ? "single_active" : "waiting";
 }
@@ -384,10 +380,10 @@ static const char *activity_of(const struct subscription *s)
 void subscriptions_visit(struct stream_client *c, const struct stream_server_visitor *visitor, void *ctx)
 {
     uint32_t at = 0;
-    for (struct subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
+    for (struct stream_subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
         visitor->subscription(ctx, &(struct stream_subscription_row){
                                        .session = &c->session,
-                                       .stream = s->name,
+                                       .stream = s->common.queue_name,
                                        .id = s->id,
                                        .consumed = s->consumed,
                                        .offset = s->next_offset > 0 ? s->next_offset - 1 : 0,
@@ -400,31 +396,13 @@ void subscriptions_visit(struct stream_client *c, const struct stream_server_vis
     }
 }
 
-// As in RabbitMQ, a subscription is listed as a consumer on channel 0 whose arguments are its properties.
 bool subscriptions_cursor_step(struct channel_cursor *at, channel_info_fn *on_channel,
                                consumer_info_fn *on_consumer, void *ctx)
 {
     (void)on_channel;
-    const struct subscription *s = map_cursor_next(&at->consumers);
-    if (!s || !on_consumer) {
-        return s != NULL;
+    const struct stream_subscription *s = map_cursor_next(&at->consumers);
+    if (s) {
+        subscription_list_reader(&s->common, activity_of(s), on_consumer, ctx);
     }
-    const struct session *session = &s->client->session;
-    const struct channel_info channel = {.session = session,
-                                         .connection_id = session->id,
-                                         .connection_name = span_str(session->name),
-                                         .user = session->user_name,
-                                         .vhost = session->vhost_name};
-    struct buf tag = {0}, arguments = {0};
-    buf_printf(&tag, "stream.subid-%u", s->id);
-    stream_items_put_table(&s->properties, &arguments);
-    on_consumer(ctx, &(struct consumer_info){.channel = &channel,
-                                             .queue_name = s->name,
-                                             .consumer_tag = buf_span(&tag),
-                                             .group = s->stream,
-                                             .activity = activity_of(s),
-                                             .arguments = buf_span(&arguments)});
-    buf_deinit(&tag);
-    buf_deinit(&arguments);
-    return true;
+    return s != NULL;
 }
