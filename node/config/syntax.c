@@ -114,6 +114,16 @@ static bool is_key(const char *text)
     return text[0] != '\0';
 }
 
+// The commercial edition of RabbitMQ has web_amqp.tls.* where the other WebSocket plugins have ssl.*.
+static const char *current_name(struct loader *l, const char *key)
+{
+    static const char theirs[] = "web_amqp.tls.";
+    if (span_starts_with(span_str(key), theirs)) {
+        return config_text(l->config, "web_amqp.ssl.%s", key + strlen(theirs));
+    }
+    return key_canonical(key);
+}
+
 static enum rc parse_line(struct loader *l, const char *path, char *line, const char *origin)
 {
     if (strncmp(line, "include", 7) == 0 && isspace((unsigned char)line[7]) &&
@@ -143,7 +153,7 @@ static enum rc parse_line(struct loader *l, const char *path, char *line, const 
         return loader_fail(l, origin, "a value that starts with ''' must end with ''' at the end of a line");
     }
     struct config_setting *s =
-        setting_put(l->config, key_canonical(key), quoted ? quoted : without_comment(value), origin);
+        setting_put(l->config, current_name(l, key), quoted ? quoted : without_comment(value), origin);
     s->is_bare = !quoted;
     s->is_literal = false;
     return RC_OK;

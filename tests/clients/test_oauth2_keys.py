@@ -341,7 +341,6 @@ def test_wrong_settings_stop_the_start_by_name(box, authority, tmp_path):
             "type must be RSA, EC",
         ),
         (f"auth_oauth2.signing_keys.k = {authority.issue('locked', password='x').key}", "has a password"),
-        (issuer + console, "needs 'management.oauth_client_id'"),
         (issuer + console + "management.oauth_response_type = token", "(expected code)"),
         (
             issuer + console + "management.oauth_provider_url = javascript:1",

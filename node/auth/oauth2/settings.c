@@ -299,10 +299,12 @@ static enum rc derive_console(struct loader *l, struct oauth2_settings *all)
         TRY(derive_sign_in(l, all, server));
         has_any |= server->has_sign_in;
     }
-    return has_any ? RC_OK
-                   : loader_fail(l, origin_under(l, "management.oauth_enabled"),
-                                 "signing in to the console needs 'management.oauth_client_id', and "
-                                 "'auth_oauth2.issuer' or 'management.oauth_provider_url'");
+    if (!has_any) {
+        loader_warn(l, origin_under(l, "management.oauth_enabled"),
+                    "'management.oauth_enabled' has no effect, because signing in to the console needs "
+                    "'management.oauth_client_id', and 'auth_oauth2.issuer' or 'management.oauth_provider_url'");
+    }
+    return RC_OK;
 }
 
 // Most of these values are free text, in which the quotes would only make every token fail.

@@ -256,6 +256,11 @@ bool entry_put_topic_permission(struct entry_put *put, json_t *entry)
 
 static bool read_priority(json_t *value, int64_t *out, struct buf *why)
 {
+    const double real = json_real_value(value);  // Some generators write every number as 1.0.
+    if (json_is_real(value) && real > -0x1p53 && real < 0x1p53 && real == (double)(int64_t)real) {
+        *out = (int64_t)real;
+        return true;
+    }
     const char *text = json_string_value(value);
     char *end = NULL;
     errno = 0;

@@ -6,6 +6,8 @@
 #include "node/protocol/mqtt/client.h"
 #include "node/protocol/registry.h"
 
+enum { PREFETCH_MAX = 10000 };
+
 #define CONFIG_OWNER struct mqtt_settings
 
 static const struct config_key keys[] = {
@@ -23,7 +25,8 @@ static const struct config_key keys[] = {
     {"vhost", KEY_TEXT(vhost), "/", "The vhost of clients that have no other."},
     {"exchange", KEY_TEXT(exchange), "amq.topic",
      "The topic exchange of MQTT. It must be the same on all nodes."},
-    {"prefetch", KEY_U32(prefetch, 1, 10000), "10", "The most unacknowledged deliveries to a client."},
+    {"prefetch", KEY_U32(prefetch, 0, PREFETCH_MAX), "10",
+     "The most unacknowledged deliveries to a client. 0 stands for the highest value."},
     {"mailbox_soft_limit", KEY_U32(waiting_direct_max, 0, INT32_MAX), "0",
      "A subscriber without a queue loses messages while so many wait for its socket. With 0, it does while "
      "1 MiB waits."},
@@ -79,6 +82,9 @@ static void *start(const struct protocol_setup *setup)
     s->shared = session_service_config(setup->sessions);
     s->metastore = setup->metastore;
     s->settings = *(const struct mqtt_settings *)setup->own_settings;
+    if (s->settings.prefetch == 0) {
+        s->settings.prefetch = PREFETCH_MAX;
+    }
     s->message_bytes_max = setup->settings->max_message_size;
     s->properties_bytes_max = message_properties_max(setup->settings->frame_max);
     for (uint32_t i = 0; i < MQTT_VERSIONS; i++) {
