@@ -90,12 +90,15 @@ struct config_setting {
     bool is_ignored;  // A key of RabbitMQ that has no effect here.
     bool is_bare;     // Read from a file without quotes.
     bool is_literal;  // Not from a file, so $(NAME) and `encrypted:` mean nothing in it.
+    bool is_optional;  // A value that is not valid gets a warning, and does not stop the start.
 };
 
 struct node_config {
     // Node and cluster
     char *node_name;
     char *data_dir;
+    char *resumed_host;  // This host, if the node goes on with the data and name of another host; or NULL.
+    struct config_list unused_data;  // Folders beside data_dir with the data of a node that did not run.
     char *control_socket;
     char *cluster_name;
     struct config_list cluster_tags, node_tags;  // Each name is followed by its value.

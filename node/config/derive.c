@@ -162,7 +162,7 @@ enum rc derive_all(struct loader *l)
 {
     struct node_config *c = l->config;
     TRY(derive_name(l));
-    derive_paths(l);
+    TRY(derive_paths(l));
     if (!c->enabled_plugins_file) {
         const char *path = config_text(c, "%s/enabled_plugins", l->directory ? l->directory : "/etc/warren");
         c->enabled_plugins_file = derived(c, "warren.enabled_plugins_file", path);

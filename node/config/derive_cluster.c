@@ -122,6 +122,9 @@ static enum rc derive_addresses(struct loader *l)
             c->cluster_interface ? "distribution.listener.interface" : "warren.cluster.advertised_address";
         return loader_fail(l, node_config_origin(c, key), "the value of '%s' is not an address", key);
     }
+    if (!c->advertised_address && c->resumed_host && is_any_address(c->cluster_address)) {
+        c->advertised_address = config_text(c, "%s:%u", c->resumed_host, port_of(c->cluster_address));
+    }
     if (!c->advertised_address) {
         c->advertised_address = is_any_address(c->cluster_address)
                                     ? default_address(c, c->node_name, port_of(c->cluster_address))

@@ -92,7 +92,7 @@ MUST_USE enum rc loader_finish(struct loader *l);
 
 // node_name.c
 MUST_USE enum rc derive_name(struct loader *l);
-void derive_paths(struct loader *l);  // The data directory and the command socket.
+MUST_USE enum rc derive_paths(struct loader *l);  // The data directory and the command socket.
 
 // keys_auth.c
 bool key_is_of_chain(const char *key);

@@ -3,12 +3,12 @@
 //
 // A node that is not given a whole name takes the one that the list of peers has for its host. Since the name
 // selects the default data directory, a node that changed it would come up empty. So a name that has data on
-// this host always comes first.
+// this host always comes first. A container gets a new host name whenever it is made anew, so the only node
+// on its volume comes next.
 #include "node/config/node_name.h"
-#include "consensus/peer/identity.h"
+#include "node/config/data_folders.h"
 #include "node/config/loader.h"
 #include <arpa/inet.h>
-#include <errno.h>
 #include <ifaddrs.h>
 #include <libgen.h>
 #include <stdio.h>
@@ -94,11 +94,6 @@ static const char *listed_name(const struct node_config *c, const char *prefix)
 
 // ---- Data directories ----
 
-static bool exists(struct node_config *c, const char *dir, const char *name)
-{
-    return access(config_text(c, "%s/%s", dir, name), F_OK) == 0;
-}
-
 // The image names the directory where RabbitMQ's image keeps its data. If a volume is mounted there, or on
 // its parent, the data must go there too: anywhere else it would be lost with the container.
 static const char *mounted_volume(struct loader *l)
@@ -116,6 +111,7 @@ struct data_place {
     const char *origin;
     const char *overruled;  // The origin of a variable that has no effect, or NULL.
     bool depends_on_name;
+    const char *parent;  // Set if it depends on the name.
 };
 
 // RabbitMQ's variables only replace the default, and never hide data that is already there.
@@ -133,31 +129,70 @@ static struct data_place place_of(struct loader *l, const char *name)
         base = mounted_volume(l);
         origin = "environment variable WARREN_OPTIONAL_VOLUME";
     }
-    if ((!dir && !base) || exists(c, data_root, name)) {
+    if ((!dir && !base) || data_folder_has(c, data_root, name)) {
         return (struct data_place){config_text(c, "%s/%s", data_root, name), "default",
-                                   dir || base ? origin : NULL, true};
+                                   dir || base ? origin : NULL, true, data_root};
     }
-    return (struct data_place){dir ? dir : config_text(c, "%s/%s", base, name), origin, NULL, !dir};
+    return (struct data_place){dir ? dir : config_text(c, "%s/%s", base, name), origin, NULL, !dir, base};
 }
 
-// The name of the node whose data is where a node called `name` would keep it, or NULL. A node that has never
-// been a member of a cluster has no data, unless it is on its way into one.
+// The name of the node whose data is where a node called `name` would keep it, or NULL. A damaged directory
+// must be reported, not left behind.
 static const char *owner_of_data(struct loader *l, const char *name)
+{
+    const struct data_place place = place_of(l, name);
+    return data_folder_owner(l->config, place.path, place.depends_on_name ? name : NULL);
+}
+
+// The data directories that this node might have under any name.
+static struct config_list possible_folders(struct loader *l, const char *name)
 {
     struct node_config *c = l->config;
     const struct data_place place = place_of(l, name);
-    struct buf bytes = {0};
-    struct identity id;
-    const int failure = files_read_whole(config_text(c, "%s/identity", place.path), &bytes);
-    const bool is_known = failure == 0 && identity_decode(buf_span(&bytes), &id) == RC_OK;
-    buf_deinit(&bytes);
-    if (is_known) {
-        return !identity_is_blank(&id) || exists(c, place.path, "rejoin") ? config_text(c, "%s", id.name)
-                                                                          : NULL;
+    struct config_list folders = {0};
+    if (!place.depends_on_name) {
+        config_list_add(c, &folders, config_text(c, "%s", place.path));
+        return folders;
     }
-    // A damaged directory must be reported, not left behind.
-    const bool is_used = failure == ENOENT ? exists(c, place.path, "rejoin") : exists(c, place.path, ".");
-    return is_used && place.depends_on_name ? name : NULL;
+    data_folder_children(c, place_of(l, "@").parent, &folders);
+    data_folder_children(c, data_root, &folders);
+    return folders;
+}
+
+static const char *last_part(const char *path)
+{
+    return strrchr(path, '/') ? strrchr(path, '/') + 1 : path;
+}
+
+// The only node on the volume, if it is from a host of another name and was alone there. Otherwise NULL.
+static const char *name_to_resume(struct loader *l, const char *usual, const char *prefix)
+{
+    struct node_config *c = l->config;
+    const struct config_list folders = possible_folders(l, usual);
+    const char *found = NULL;
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < folders.count; i++) {
+        const char *folder = folders.items[i], *owner = data_folder_owner(c, folder, "");
+        const bool is_resumed = data_folder_was_resumed_on(c, folder, strchr(usual, '@') + 1);
+        if (is_resumed && !owner && l->sources->is_lenient && data_folder_has(c, folder, "control.sock") &&
+            strchr(last_part(folder), '@')) {
+            return last_part(folder);  // It has just been reset, and still runs under its old name.
+        }
+        count += owner != NULL;
+        if (!owner || !strchr(owner, '@') || !span_starts_with(span_str(owner), prefix) ||
+            strcmp(place_of(l, owner).path, folder) != 0) {
+            continue;
+        }
+        if (is_resumed) {
+            return owner;
+        }
+        if (!node_name_is_on_this_host(owner) && data_folder_began_alone(c, folder) &&
+            !data_folder_is_in_use(c, folder)) {
+            found = owner;
+        }
+    }
+    const bool has_peers = c->peers_count > 0 || strcmp(c->discovery.backend, "classic_config") != 0;
+    return count == 1 && !has_peers ? found : NULL;
 }
 
 // ---- The name ----
@@ -172,13 +207,14 @@ static const char *usual_name(struct loader *l)
     }
     const char *short_name = config_text(c, "warren@%.*s", (int)strcspn(host.text, "."), host.text);
     const char *use_long = environment_text(l, "RABBITMQ_USE_LONGNAME");
-    const bool is_long = use_long && strcmp(use_long, "true") == 0 && !exists(c, data_root, short_name);
+    const bool is_long =
+        use_long && strcmp(use_long, "true") == 0 && !data_folder_has(c, data_root, short_name);
     return is_long ? config_text(c, "warren@%s", host.text) : short_name;
 }
 
 static bool has_socket(struct loader *l, const char *name)
 {
-    return name && exists(l->config, place_of(l, name).path, "control.sock");
+    return name && data_folder_has(l->config, place_of(l, name).path, "control.sock");
 }
 
 // A host can start without its address, or get another. Its node must not come up empty for that.
@@ -218,6 +254,9 @@ static void complete_name(struct loader *l)
             name && span_starts_with(span_str(name), prefix) && node_name_is_on_this_host(name) ? name : NULL;
     }
     name = name ? name : listed_address_with_data(l, prefix);
+    if (!name && (name = name_to_resume(l, usual, prefix))) {
+        c->resumed_host = config_text(c, "%s", strchr(usual, '@') + 1);
+    }
     const char *origin = name ? "the data directory" : "the list of peers";
     name = name ? name : listed ? listed : usual;
     // A node that has just been reset still runs under its old name, where a tool must find it.
@@ -258,6 +297,13 @@ enum rc derive_name(struct loader *l)
         return loader_fail(l, node_config_origin(c, "nodename"),
                            "the node name '%s' is longer than 255 bytes", c->node_name);
     }
+    if (c->resumed_host) {
+        loader_warn(
+            l, place_of(l, c->node_name).path,
+            "this host is now %s, and the node goes on with this data as %s; give the container a fixed "
+            "hostname, or set nodename",
+            c->resumed_host, c->node_name);
+    }
     warn_if_unlisted(l);
     if (!c->cluster_name) {
         c->cluster_name = derived(c, "cluster_name", c->node_name);
@@ -265,11 +311,56 @@ enum rc derive_name(struct loader *l)
     return RC_OK;
 }
 
-void derive_paths(struct loader *l)
+// A node that started empty on RabbitMQ's volume would look as if everything had been lost.
+static enum rc check_for_rabbitmq(struct loader *l, const struct data_place *place)
 {
     struct node_config *c = l->config;
+    const char *theirs = place->depends_on_name ? data_folder_of_rabbitmq(c, place->parent, 2)
+                                                : data_folder_of_rabbitmq(c, place->path, 2);
+    if (!theirs) {
+        return RC_OK;
+    }
+    const char *origin = place->origin ? place->origin : node_config_origin(c, "warren.data_dir");
+    if (data_folder_owner(c, place->path, NULL)) {
+        loader_warn(l, origin,
+                    "%s holds data of RabbitMQ, which Warren does not read; see `warrenctl migrate`", theirs);
+        return RC_OK;
+    }
+    return loader_fail(
+        l, NULL,
+        "%s holds data of RabbitMQ, which Warren cannot read. Nothing was changed. Start RabbitMQ on "
+        "it again, give Warren an empty volume or another warren.data_dir, and copy the "
+        "definitions and messages with `warrenctl migrate`",
+        theirs);
+}
+
+static void find_unused_data(struct loader *l, const struct data_place *place)
+{
+    struct node_config *c = l->config;
+    const struct config_list folders = possible_folders(l, c->node_name);
+    const char *own = files_identity(l, place->path);
+    for (uint32_t i = 0; i < folders.count; i++) {
+        char *folder = folders.items[i];
+        if (strcmp(files_identity(l, folder), own) != 0 && data_folder_has(c, folder, "identity") &&
+            data_folder_owner(c, folder, "") && !data_folder_is_in_use(c, folder)) {
+            config_list_add(c, &c->unused_data, folder);
+            loader_warn(
+                l, folder,
+                "this node, %s, does not use the data in this folder; to go on with it, set nodename to %s",
+                c->node_name, data_folder_owner(c, folder, last_part(folder)));
+        }
+    }
+}
+
+enum rc derive_paths(struct loader *l)
+{
+    struct node_config *c = l->config;
+    const struct data_place place = place_of(l, c->node_name);
+    if (!l->sources->is_lenient) {
+        TRY(check_for_rabbitmq(l, &place));
+        find_unused_data(l, &place);
+    }
     if (!c->data_dir) {
-        const struct data_place place = place_of(l, c->node_name);
         if (place.overruled) {
             loader_warn(l, place.overruled, "it has no effect, because this node has data in %s", data_root);
         }
@@ -279,4 +370,5 @@ void derive_paths(struct loader *l)
         c->control_socket =
             derived(c, "warren.control_socket", config_text(c, "%s/control.sock", c->data_dir));
     }
+    return RC_OK;
 }

@@ -231,6 +231,9 @@ static void address_of_listener(const struct target *t, json_t *listener, const 
 {
     const char *host = command_option(t->command, "address");
     const char *bound = json_string_value(json_object_get(listener, "interface"));
+    if (t->config.resumed_host && strcmp(node, t->config.node_name) == 0) {
+        node = t->config.resumed_host;
+    }
     if (!host) {
         const bool is_wildcard = !bound || bound[0] == '\0' || mgmt_has_word("0.0.0.0 :: [::]", bound);
         host = !is_wildcard ? bound : strchr(node, '@') ? strchr(node, '@') + 1 : node;

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/server/daemon.h"
 #include "node/base/log.h"
+#include "node/config/data_folders.h"
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sysexits.h>
@@ -34,6 +36,21 @@ void daemon_close_console(void)
     }
     if (nothing > STDERR_FILENO) {
         close(nothing);
+    }
+}
+
+void daemon_note_resumed_host(const struct node_config *config)
+{
+    if (!config->resumed_host) {
+        return;
+    }
+    char path[PATH_MAX];
+    snprintf(path, sizeof(path), "%s/" DATA_FOLDER_RESUMED_FILE, config->data_dir);
+    FILE *f = fopen(path, "we");
+    const bool is_written =
+        f && fprintf(f, "%s\n", config->resumed_host) > 0 && fflush(f) == 0 && fsync(fileno(f)) == 0;
+    if (!f || fclose(f) != 0 || !is_written) {
+        log_warning("cannot write %s: %s", path, strerror(errno));
     }
 }
 

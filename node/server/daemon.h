@@ -9,6 +9,10 @@ void daemon_detach(void);
 // Lets go of the terminal's input and output.
 void daemon_close_console(void);
 
+// Notes in the data directory that its node now runs on this host, if it came from another. Tools and later
+// starts find it by that. A failure is logged, and the node goes on.
+void daemon_note_resumed_host(const struct node_config *config);
+
 // These do nothing without warren.pid_file. A failure is logged, and the node goes on.
 void daemon_write_pid_file(const struct node_config *config);
 void daemon_remove_pid_file(const struct node_config *config);

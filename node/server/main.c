@@ -221,6 +221,7 @@ int main(int argc, char **argv)
     enum rc rc = node_create(n, &error);
     if (rc == RC_OK) {
         daemon_write_pid_file(&n->config);  // Only now is it certain that no other node has the directory.
+        daemon_note_resumed_host(&n->config);
     }
     if (rc == RC_OK && discovery_is_by_dns(n)) {
         rc = discovery_run(n);

@@ -1,5 +1,4 @@
 """A node takes the name that the list of peers has for its host, and rabbit@HOST finds a node."""
-import json
 import os
 import re
 import subprocess
@@ -8,40 +7,10 @@ from contextlib import ExitStack
 import pytest
 
 from lone_node import Node, round_trip
+from named_host import Host, listing
 from rabbitmq_tools import Tools
 from waiting import wait_until
 from warren import release_build
-
-
-def on_host(host):
-    """A command prefix that gives the command another host name."""
-    unshare = ["unshare", "--uts"] + ([] if os.geteuid() == 0 else ["--map-root-user"])
-    return [*unshare, "sh", "-c", f'hostname {host} && exec "$@"', "sh"]
-
-
-class Host(Node):
-    """A node without a nodename. Its data directory is named after it, unless `has_data_dir`."""
-
-    def __init__(self, box, host, has_data_dir=False):
-        super().__init__(box, wrap=on_host(host))
-        self.env["RABBITMQ_MNESIA_BASE"] = self.data
-        dropped = "nodename" if has_data_dir else "nodename|warren.data_dir"
-        self.basics = re.sub(f"^({dropped}) = .*\n", "", self.basics, flags=re.M)
-        self.basics += f"warren.cluster.advertised_address = 127.0.0.1:{self.cluster_port}\n"
-        self.configure("")
-        self.tools = Tools(self.directory, self.conf, {"RABBITMQ_MNESIA_BASE": self.data}, self.wrap)
-
-    def ctl(self, *args, check=True):
-        return self.tools.run("rabbitmqctl", "-q", *args, exit_code=0 if check else None)
-
-    def json(self, *args):
-        return json.loads(self.ctl(*args, "--formatter", "json").stdout)
-
-
-def listing(peers):
-    return "warren.cluster_secret = secret\n" + "".join(
-        f"cluster_formation.classic_config.nodes.{i} = {name}\n"
-        f"warren.peer_address.{name} = 127.0.0.1:{port}\n" for i, (name, port) in enumerate(peers.items(), 1))
 
 
 def test_one_file_that_lists_rabbit_at_each_host_forms_the_cluster(box):

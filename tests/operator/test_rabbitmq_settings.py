@@ -14,7 +14,8 @@ def test_console_sign_in_without_a_client_only_warns(box):
 
 
 def test_the_operators_spelling_of_tls_for_web_amqp_is_taken(box, tmp_path):
-    conf = "web_amqp.tls.port = 15677\n" + Identity(tmp_path, "authority").issue("server").options("web_amqp.tls")
+    server = Identity(tmp_path, "authority").issue("server")
+    conf = "web_amqp.tls.port = 15677\n" + server.options("web_amqp.tls")
     done = Node(box, conf).run("--check-config")
     assert done.returncode == 0 and "web_amqp.ssl.port = 15677" in done.stdout
 

@@ -300,9 +300,10 @@ static enum rc derive_console(struct loader *l, struct oauth2_settings *all)
         has_any |= server->has_sign_in;
     }
     if (!has_any) {
-        loader_warn(l, origin_under(l, "management.oauth_enabled"),
-                    "'management.oauth_enabled' has no effect, because signing in to the console needs "
-                    "'management.oauth_client_id', and 'auth_oauth2.issuer' or 'management.oauth_provider_url'");
+        loader_warn(
+            l, origin_under(l, "management.oauth_enabled"),
+            "'management.oauth_enabled' has no effect, because signing in to the console needs "
+            "'management.oauth_client_id', and 'auth_oauth2.issuer' or 'management.oauth_provider_url'");
     }
     return RC_OK;
 }

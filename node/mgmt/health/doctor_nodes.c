@@ -212,6 +212,21 @@ static void check_stall(struct doctor *d, const char *node, json_t *status, json
                       1000);
 }
 
+static void check_unused_data(struct doctor *d, const char *node, json_t *folders)
+{
+    for (size_t i = 0; i < json_array_size(folders); i++) {
+        doctor_report(d,
+                      (struct finding){.severity = SEVERITY_WARNING,
+                                       .check = "unused_data",
+                                       .node = node,
+                                       .advice =
+                                           "to go on with that data, set nodename to the name of its folder; "
+                                           "otherwise move the folder away. Then restart the node"},
+                      "When %s started, %s held the data of a node that was not running.", node,
+                      json_string_value(json_array_get(folders, i)));
+    }
+}
+
 // ---- This node, while it does not serve ----
 
 static struct finding waiting_finding(struct doctor *d, const char *why, const struct peer_info *refuser)
@@ -365,6 +380,7 @@ static void check_node(void *ctx, const struct broker_node *n)
                       "The disk of %s has failed again, so its replicas neither vote nor acknowledge.", node);
     }
     check_certificates(d, node, json_object_get(facts, "certificates"));
+    check_unused_data(d, node, json_object_get(facts, "unused_data"));
     check_auth_backends(d, node, json_object_get(facts, "auth_backends"));
     doctor_check_events(d, node, facts);
 }

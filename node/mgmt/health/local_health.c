@@ -110,6 +110,11 @@ static void answer(void *ctx)
                               "damaged_streams", h->damaged.vhosts, "streams_with_losses", h->lost.vhosts,
                               "streams_not_voting", h->not_voting.vhosts, "probe_path", h->stalled_path,
                               "probe_stall_ms", (json_int_t)h->stalled_ms);
+    json_t *unused = json_array();
+    for (uint32_t i = 0; i < c->settings->unused_data.count; i++) {
+        json_array_append_new(unused, json_text(c->settings->unused_data.items[i]));
+    }
+    json_object_set_new(facts, "unused_data", unused);
     json_object_set_new(facts, "events", event_status_json(r->mgmt));
     json_object_set_new(facts, "traces", traces_json(r->mgmt));
     json_object_set_new(facts, "auth_backends", auth_backends_json(r->mgmt));

@@ -103,7 +103,8 @@ static void *start(const struct protocol_setup *setup)
     const struct stream_settings *own = setup->own_settings;
     const struct session_service_config *shared = session_service_config(setup->sessions);
     const char *node_name = shared->cluster.node_name;
-    const char *tls_host = own->advertised_tls_host ? own->advertised_tls_host : own->advertised_host;
+    const char *host = own->advertised_host ? own->advertised_host : setup->settings->resumed_host;
+    const char *tls_host = own->advertised_tls_host ? own->advertised_tls_host : host;
     return stream_server_create(&(struct stream_server_config){
         .sessions = setup->sessions,
         .connections = setup->connections,
@@ -117,7 +118,7 @@ static void *start(const struct protocol_setup *setup)
         .node_id = shared->cluster.node_id,
         .incarnation = shared->cluster.incarnation,
         .node_name = node_name,
-        .advertised = {advertised(node_name, own->advertised_host, own->advertised_port, setup->port),
+        .advertised = {advertised(node_name, host, own->advertised_port, setup->port),
                        advertised(node_name, tls_host, own->advertised_tls_port, setup->tls_port)},
         .frame_max = own->frame_max,
         .initial_frame_max = own->initial_frame_max,

@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/config/data_folders.h"
+#include "consensus/consensus.h"
+#include "consensus/peer/identity.h"
+#include "node/config/loader.h"
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <sys/file.h>
+#include <unistd.h>
+
+static const char *path_in(struct node_config *c, const char *folder, const char *name)
+{
+    return config_text(c, "%s/%s", folder, name);
+}
+
+bool data_folder_has(struct node_config *c, const char *folder, const char *name)
+{
+    return access(path_in(c, folder, name), F_OK) == 0;
+}
+
+static int may_be_folder(const struct dirent *entry)
+{
+    return entry->d_name[0] != '.' && entry->d_type != DT_REG;
+}
+
+void data_folder_children(struct node_config *c, const char *parent, struct config_list *out)
+{
+    struct dirent **entries;
+    const int count = scandir(parent, &entries, may_be_folder, alphasort);
+    for (int i = 0; i < count; i++) {
+        char *path = config_text(c, "%s/%s", parent, entries[i]->d_name);
+        if (data_folder_has(c, path, ".")) {
+            config_list_add(c, out, path);
+        }
+        free(entries[i]);
+    }
+    if (count >= 0) {
+        free(entries);
+    }
+}
+
+const char *data_folder_owner(struct node_config *c, const char *folder, const char *if_damaged)
+{
+    struct buf bytes = {0};
+    struct identity id;
+    const int failure = files_read_whole(path_in(c, folder, "identity"), &bytes);
+    const bool is_known = failure == 0 && identity_decode(buf_span(&bytes), &id) == RC_OK;
+    buf_deinit(&bytes);
+    if (is_known) {
+        const bool has_data = !identity_is_blank(&id) || data_folder_has(c, folder, "rejoin");
+        return has_data ? config_text(c, "%s", id.name) : NULL;
+    }
+    return data_folder_has(c, folder, failure == ENOENT ? "rejoin" : ".") ? if_damaged : NULL;
+}
+
+bool data_folder_began_alone(struct node_config *c, const char *folder)
+{
+    struct buf bytes = {0};
+    struct config members;
+    const size_t checksum_bytes = sizeof(uint32_t);
+    const bool is_read = files_read_whole(path_in(c, folder, "metadata-members"), &bytes) == 0 &&
+                         bytes.len > checksum_bytes &&
+                         config_decode(span_of(bytes.ptr, bytes.len - checksum_bytes), &members) == RC_OK;
+    buf_deinit(&bytes);
+    // A node that has joined begins with the members that were there before it.
+    struct identity id;
+    bytes = (struct buf){0};
+    const bool is_known = files_read_whole(path_in(c, folder, "identity"), &bytes) == 0 &&
+                          identity_decode(buf_span(&bytes), &id) == RC_OK;
+    buf_deinit(&bytes);
+    return is_read && is_known && members.count == 1 && members.members[0].node_id == id.node_id;
+}
+
+bool data_folder_was_resumed_on(struct node_config *c, const char *folder, const char *host)
+{
+    const char *line = files_read_secret(c, path_in(c, folder, DATA_FOLDER_RESUMED_FILE));
+    return line && strcmp(line, host) == 0;
+}
+
+bool data_folder_is_in_use(struct node_config *c, const char *folder)
+{
+    const int fd = open(path_in(c, folder, "LOCK"), O_RDONLY | O_CLOEXEC);
+    if (fd < 0) {
+        return false;
+    }
+    const bool is_locked = flock(fd, LOCK_SH | LOCK_NB) != 0 && errno == EWOULDBLOCK;
+    close(fd);
+    return is_locked;
+}
+
+const char *data_folder_of_rabbitmq(struct node_config *c, const char *folder, uint32_t depth)
+{
+    // Every version of RabbitMQ makes one of these at its first start.
+    static const char *const marks[] = {"msg_stores", "rabbit_serial", "schema.DAT", "cluster_nodes.config"};
+    for (size_t i = 0; i < sizeof(marks) / sizeof(marks[0]); i++) {
+        if (data_folder_has(c, folder, marks[i])) {
+            return folder;
+        }
+    }
+    struct config_list children = {0};
+    if (depth > 0 && !data_folder_has(c, folder, "identity")) {
+        data_folder_children(c, folder, &children);
+    }
+    const char *found = NULL;
+    for (uint32_t i = 0; !found && i < children.count; i++) {
+        found = data_folder_of_rabbitmq(c, children.items[i], depth - 1);
+    }
+    return found;
+}
