@@ -19,6 +19,7 @@ struct alarm_limits {
     struct alarm_limit disk_free;  // Less is an alarm.
     struct alarm_limit memory;     // More is an alarm.
     bool is_disk_unwatched;        // An operator has turned the limit of free disk space off.
+    uint32_t raised_by_hand;       // The alarms that `eval` has set, whatever the limits say.
 };
 // RabbitMQ's defaults.
 void alarm_limits_default(struct alarm_limits *l);

@@ -125,7 +125,8 @@ void monitor_set_limits(struct monitor *m, const struct alarm_limits *limits, vo
 static void tell(struct monitor *m, struct change *change)
 {
     struct seen *s = mem_zalloc(sizeof(*s));
-    *s = (struct seen){.monitor = m, .view = m->now, .bits = m->bits, .change = change};
+    const uint32_t bits = m->bits | m->now.limits.raised_by_hand;
+    *s = (struct seen){.monitor = m, .view = m->now, .bits = bits, .change = change};
     m->config.post(m->config.ctx, 0, on_seen, s);
 }
 

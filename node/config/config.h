@@ -62,6 +62,7 @@ typedef const char *config_queue_type_fn(const char *text, struct buf *names);
 
 struct config_log {
     bool is_console_on;
+    char *console_stdio;      // "stderr" or "stdout".
     char *console_formatter;  // "plaintext" or "json".
     char *file;               // A whole path; NULL: no log file.
     char *file_formatter;
@@ -117,6 +118,7 @@ struct node_config {
     char *pid_file;        // NULL: none.
     char *enabled_plugins_file;
     char *enabled_plugins;  // Names separated by commas, or NULL. node/plugin reads both.
+    bool has_exact_plugins;  // No plugin is on by default, and rabbitmq-plugins changes the file.
 
     // Client connections
     struct config_listeners amqp;

@@ -33,6 +33,26 @@ static const char removed_tls_endings[] = "CACERTFILE|CERTFILE|DEPTH|FAIL_IF_NO_
 static const char *const ignored_variables[] = {"RABBITMQ_FEATURE_FLAGS", "RABBITMQ_QUORUM_DIR",
                                                 "RABBITMQ_STREAM_DIR"};
 
+// Only the scripts in Bitnami's image read these. A name that ends in _ stands for all that start with it.
+static const char *const bitnami_variables[][2] = {
+    {"RABBITMQ_USERNAME", "RABBITMQ_DEFAULT_USER"},
+    {"RABBITMQ_PASSWORD", "RABBITMQ_DEFAULT_PASS"},
+    {"RABBITMQ_PASSWORD_FILE", "default_pass in a file"},
+    {"RABBITMQ_SECURE_PASSWORD", "RABBITMQ_DEFAULT_PASS"},
+    {"RABBITMQ_UPDATE_PASSWORD", "warrenctl change_password"},
+    {"RABBITMQ_VHOST", "RABBITMQ_DEFAULT_VHOST"},
+    {"RABBITMQ_NODE_NAME", "RABBITMQ_NODENAME"},
+    {"RABBITMQ_ERL_COOKIE", "RABBITMQ_ERLANG_COOKIE"},
+    {"RABBITMQ_ERL_COOKIE_FILE", "warren.cluster_secret in a file"},
+    {"RABBITMQ_PLUGINS", "RABBITMQ_ENABLED_PLUGINS"},
+    {"RABBITMQ_FORCE_BOOT", "warrenctl force_boot"},
+    {"RABBITMQ_LOAD_DEFINITIONS", "definitions.local.path in a file"},
+    {"RABBITMQ_DEFINITIONS_FILE", "definitions.local.path in a file"},
+    {"RABBITMQ_ENABLE_LDAP", "auth_backends in a file"},
+    {"RABBITMQ_LDAP_", "auth_ldap.* in a file"},
+    {"RABBITMQ_ULIMIT_NOFILES", "the container's limit of open files"},
+};
+
 const char *environment_get(const struct loader *l, const char *name)
 {
     const size_t n = strlen(name);
@@ -72,6 +92,33 @@ static enum rc refuse_if_removed(struct loader *l, const char *entry)
         }
     }
     return RC_OK;
+}
+
+static void warn_if_bitnami(struct loader *l, const char *entry)
+{
+    const size_t name_len = strcspn(entry, "=");
+    if (entry[name_len] == '\0' || entry[name_len + 1] == '\0') {
+        return;
+    }
+    for (size_t i = 0; i < sizeof(bitnami_variables) / sizeof(bitnami_variables[0]); i++) {
+        const char *known = bitnami_variables[i][0];
+        const size_t n = strlen(known);
+        if (strncmp(entry, known, n) == 0 && (n == name_len || known[n - 1] == '_')) {
+            loader_warn(l, origin_of(l, config_text(l->config, "%.*s", (int)name_len, entry)),
+                        "it belongs to Bitnami's image and has no effect in Warren; use %s",
+                        bitnami_variables[i][1]);
+        }
+    }
+}
+
+// The cluster operator writes this file anew for each pod, and expects all pods to run just what it lists.
+static void recognise_cluster_operator(struct loader *l)
+{
+    const char *variable = "RABBITMQ_ENABLED_PLUGINS_FILE", *file = environment_text(l, variable);
+    if (file && strcmp(file, "/operator/enabled_plugins") == 0 &&
+        !setting_find(l->config, "warren.exact_plugins")) {
+        setting_put(l->config, "warren.exact_plugins", "true", origin_of(l, variable));
+    }
 }
 
 // The two variables change one half each of the default listener.
@@ -120,6 +167,7 @@ enum rc environment_read(struct loader *l)
 {
     for (char *const *entry = l->sources->environment; entry && *entry && !l->sources->is_lenient; entry++) {
         TRY(refuse_if_removed(l, *entry));
+        warn_if_bitnami(l, *entry);
     }
     for (size_t i = 0; i < sizeof(variable_keys) / sizeof(variable_keys[0]); i++) {
         const char *value = environment_text(l, variable_keys[i][0]);
@@ -132,6 +180,7 @@ enum rc environment_read(struct loader *l)
             loader_warn(l, origin_of(l, ignored_variables[i]), "it has no effect in Warren");
         }
     }
+    recognise_cluster_operator(l);
     read_default_listener(l);
     read_log_variables(l);
     return RC_OK;

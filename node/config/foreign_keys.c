@@ -110,7 +110,6 @@ const struct foreign_key foreign_keys[] = {
 
     // Logging
     IGNORED_UNLESS("log.exchange|journald|syslog", "false", logging),
-    IGNORED_UNLESS("log.console.stdio", "stderr", "the console log goes to standard error"),
     IGNORED_UNLESS("log.console.use_colors", "false|off", logging),
     IGNORED("log.exchange|journald|syslog.**", logging),
     IGNORED("log.console.color_esc_seqs.*", logging),

@@ -19,6 +19,9 @@ const struct config_key config_node_keys[] = {
      "configuration file."},
     {"warren.enabled_plugins", KEY_TEXT(enabled_plugins), NULL,
      "Further plugins to enable, separated by commas."},
+    {"warren.exact_plugins", KEY_BOOL(has_exact_plugins), "false",
+     "Runs only the plugins that are enabled by name, and has `rabbitmq-plugins` change their file, as in "
+     "RabbitMQ. Under RabbitMQ's cluster operator the default is `true`."},
     {"warren.workers", KEY_U32(workers, 0, 16), "0",
      "The number of worker threads. 0 means one less than the usable cores, and at least one."},
     KEY_END,

@@ -12,7 +12,9 @@ static const char levels[] = "debug|info|notice|warning|error|critical|alert|eme
 
 const struct config_key config_log_keys[] = {
     {"default.level", KEY_INDEX(log.default_level, levels), "info", "The lowest level that is logged."},
-    {"console", KEY_BOOL(log.is_console_on), "true", "Logs to standard error."},
+    {"console", KEY_BOOL(log.is_console_on), "true", "Logs to the console."},
+    {"console.stdio", KEY_CHOICE(log.console_stdio, "stderr|stdout"), "stderr",
+     "Whether the console is standard error or standard output."},
     {"console.level", KEY_INDEX(log.console_level, levels), NULL, "The lowest level on the console."},
     {"console.formatter", KEY_CHOICE(log.console_formatter, "plaintext|json"), "plaintext",
      "The format on the console."},

@@ -6,7 +6,7 @@
 static const struct {
     const char *verbs, *reason;
 } absent[] = {
-    {"eval eval_file exec remote_shell", "It runs Erlang code."},
+    {"eval_file exec remote_shell", "It runs Erlang code."},
     {"erlang_version maybe_stuck observer resolver_info runtime_thread_stats",
      "It inspects the Erlang runtime. See doctor, longest_turns and resolve_hostname."},
     {"encode decode encrypt_conf_value decrypt_conf_value list_ciphers list_hashes",

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/cluster_view.h"
 #include "node/broker/nodes.h"
+#include "node/config/config.h"
 
 struct counting {
     struct mgmt *mgmt;
@@ -83,4 +84,17 @@ const char *node_not_running(struct mgmt *c)
     struct cluster_view view;
     cluster_view_get(c, &view);
     return cluster_has_majority(&view) ? NULL : view.refusal;
+}
+
+uint32_t cluster_target_size(struct mgmt *c)
+{
+    const uint32_t hint = c->config.settings->discovery.size_hint;
+    return hint > 0 ? hint : 1;
+}
+
+bool cluster_has_reached_target_size(struct mgmt *c)
+{
+    struct cluster_view view;
+    cluster_view_get(c, &view);
+    return view.nodes >= cluster_target_size(c);
 }

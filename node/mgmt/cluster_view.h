@@ -17,6 +17,11 @@ static inline bool cluster_has_majority(const struct cluster_view *v)
     return v->voters_up > v->voters / 2;
 }
 
+// The number of members that the configuration expects, and whether there are as many. Members that are down
+// count: Kubernetes kills a pod that fails this check, which would turn one failure into two.
+uint32_t cluster_target_size(struct mgmt *c);
+bool cluster_has_reached_target_size(struct mgmt *c);
+
 // The names of all nodes, or of those that are up, or down, as a new sorted array.
 enum cluster_nodes { NODES_ALL, NODES_UP, NODES_DOWN };
 json_t *cluster_node_names(struct mgmt *c, enum cluster_nodes which);

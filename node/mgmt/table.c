@@ -72,6 +72,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_login_attempt_ops) \
     X(mgmt_hash_weight_ops) \
     X(mgmt_old_script_ops) \
+    X(mgmt_eval_ops) \
     X(mgmt_cli_own_ops) \
     X(mgmt_member_change_ops) \
     X(mgmt_leaders_ops) \

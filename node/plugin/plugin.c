@@ -216,12 +216,13 @@ static plugin_set with_configured_listeners(const struct node_config *config)
 
 plugin_set plugins_to_run(const struct node_config *config, struct plugin_choice choice)
 {
-    plugin_set wanted = choice.enabled | with_configured_listeners(config), needed = 0;
+    plugin_set implied = with_configured_listeners(config), needed = 0;
     const struct plugin *p;
     for (uint32_t i = 0; (p = plugin_at(i)); i++) {
-        wanted |= p->is_on_by_default ? bit(i) : 0;
+        implied |= p->is_on_by_default ? bit(i) : 0;
         needed |= p->needed_by && p->needed_by(config) ? bit(i) : 0;
     }
+    const plugin_set wanted = choice.enabled | (config->has_exact_plugins ? 0 : implied);
     return plugins_with_needs((wanted & ~plugins_with_dependants(choice.disabled)) | needed);
 }
 

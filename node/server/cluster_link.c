@@ -74,8 +74,10 @@ static void open_metadata(void *ctx)
 
 static void on_waiting(void *ctx, const char *text)
 {
-    (void)ctx;
     supervisor_notify(*text ? "" : "READY=1", *text ? text : "running");
+    if (*text == '\0') {
+        listeners_note_start(ctx, START_NODE_IS_UP);
+    }
 }
 
 static void fail(void *ctx)

@@ -276,6 +276,24 @@ static void on_accepted(void *ctx, const struct endpoint *endpoint, int fd)
     worker_post(w->worker, adopt, h);
 }
 
+// Test libraries wait for RabbitMQ's wording, here and in listeners_note_start.
+static void log_opened(const struct node_listener *l)
+{
+    log_notice("listening for %s on %s", l->purpose, l->endpoint.address);
+    if (l->plugin == 0) {
+        log_info("started %s listener on %s", l->endpoint.tls ? "TLS (SSL)" : "TCP", l->endpoint.address);
+    }
+}
+
+void listeners_note_start(struct node *n, enum start_step step)
+{
+    const uint32_t before = atomic_fetch_or(&n->listeners.shared_started, step);
+    if (before != START_ALL && (before | step) == START_ALL) {
+        log_notice("Server startup complete; %d plugins started.",
+                   __builtin_popcountll(atomic_load(&n->listeners.shared_plugins)));
+    }
+}
+
 static void update_all(struct node *n, bool is_http, uv_loop_t *loop, listener_accepted_fn *accepted,
                        void *ctx, struct buf *error)
 {
@@ -290,7 +308,7 @@ static void update_all(struct node *n, bool is_http, uv_loop_t *loop, listener_a
             l->open = NULL;
             log_notice("no longer listening for %s on %s", l->purpose, l->endpoint.address);
         } else if (net_listener_open(loop, &l->endpoint, accepted, ctx, &l->open, &why) == RC_OK) {
-            log_notice("listening for %s on %s", l->purpose, l->endpoint.address);
+            log_opened(l);
         } else if (error) {
             buf_printf(error, "%s%.*s", error->len > 0 ? "; " : "", (int)why.len, (const char *)why.ptr);
             why.len = 0;

@@ -22,6 +22,8 @@ struct node_listener {
     struct net_listener *open;  // Worker 0's; NULL while it is closed.
 };
 
+enum start_step { START_HTTP_LISTENS = 1, START_NODE_IS_UP = 2, START_ALL = 3 };  // Bits.
+
 struct listeners {
     struct node_listener *all;
     uint32_t count;
@@ -33,6 +35,7 @@ struct listeners {
     _Atomic plugin_set shared_plugins;  // Those that run.
     _Atomic plugin_set shared_named;    // Those that were enabled by name, and what they need.
     _Atomic bool shared_is_suspended;   // Only the HTTP listeners are open.
+    _Atomic uint32_t shared_started;    // enum start_step: those that are done. Sequentially consistent.
     struct quota sockets;
     struct quota connections[PROTOCOLS_MAX];  // On each protocol's ports, by its number.
     struct quota websocket_connections[PROTOCOLS_MAX];
@@ -43,6 +46,9 @@ struct listeners {
 MUST_USE enum rc listeners_prepare(struct node *n, struct buf *error);
 // Any thread. A new reference: [{"protocol", "interface", "port", "purpose"}].
 json_t *listeners_json(void *node);
+
+// Any thread. After the last step, logs once that the start is complete.
+void listeners_note_start(struct node *n, enum start_step step);
 
 // Any thread. Fails if a port is taken that is closed now and would be open with these plugins.
 MUST_USE enum rc listeners_probe(void *node, plugin_set plugins, struct buf *error);

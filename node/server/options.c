@@ -171,6 +171,10 @@ static void open_log(const struct node_config *c)
         .rotation_bytes = log->rotation_bytes,
         .rotation_count = log->rotation_count,
     };
+    // The report of a crash then goes where the log goes.
+    if (strcmp(log->console_stdio, "stdout") == 0 && dup2(STDOUT_FILENO, STDERR_FILENO) < 0) {
+        log_warning("cannot log to standard output: %s", strerror(errno));
+    }
     log_set_node(c->node_name);
     const int failure = log_configure(&outputs);
     if (failure != 0) {

@@ -30,7 +30,7 @@ enum rc switches_load(struct node *n, struct buf *error)
     struct buf text = {0};
     (void)!plugin_file_read_configured(&n->config, &configured, &text);  // switches_check_config has warned.
     char *path = plugin_file_in(n->config.data_dir);
-    const enum rc rc = plugin_file_read(path, &changes, error);
+    const enum rc rc = n->config.has_exact_plugins ? RC_OK : plugin_file_read(path, &changes, error);
     const struct plugin_choice choice = plugin_choice_merge(configured.choice, changes.choice);
     const plugin_set running = plugins_to_run(&n->config, choice);
     atomic_store(&n->listeners.shared_plugins, running);

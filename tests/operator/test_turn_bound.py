@@ -31,6 +31,7 @@ set_log_level info
 await_online_nodes 1
 enable_feature_flag all
 set_disk_free_limit 50MB
+eval rabbit_nodes:reached_target_cluster_size().
 set_vm_memory_high_watermark 0.6
 ? check_port_listener 1
 check_protocol_listener amqp

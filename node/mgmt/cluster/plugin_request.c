@@ -12,7 +12,7 @@ struct work {
     struct plugin_request *p;
     const char *verb;
     json_t *args;
-    char *changes_path;  // NULL without a data directory.
+    char *changes_path;  // NULL without a data directory, and if the list of plugins is exact.
     struct plugin_file configured, changes;
     struct plugin_choice choice;  // Of both files together.
     plugin_set to_run, running;
@@ -273,13 +273,21 @@ static void prune_absent(const struct work *w, struct plugin_file *f)
     f->absent = kept;
 }
 
+// The cluster operator passes on the list with which a node also starts, and repeats the command until it
+// succeeds. So plugins that Warren lacks only get a warning, as they do at the start.
+static bool sets_exact_list(const struct work *w)
+{
+    return is_verb(w, "set") && w->p->config->has_exact_plugins;
+}
+
 // Changes the choice in `f`, which is the file that takes precedence, and writes it.
 static json_t *change_file(struct work *w, const char *path, struct plugin_file *f)
 {
     const plugin_set on = is_verb(w, "disable") ? 0 : w->named;
-    const plugin_set off = is_verb(w, "disable") ? w->named
-                           : is_verb(w, "set")   ? (w->to_run | w->running) & ~plugins_with_needs(on)
-                                                 : 0;
+    plugin_set off = is_verb(w, "disable") ? w->named : 0;
+    if (is_verb(w, "set") && !sets_exact_list(w)) {
+        off = (w->to_run | w->running) & ~plugins_with_needs(on);
+    }
     json_t *refusal = refuse_if_needed(w, off);
     if (refusal) {
         return refusal;
@@ -306,7 +314,7 @@ static json_t *change(struct work *w)
     if (!is_verb(w, "set") && has_flag(w, "all") == (json_array_size(w->args) > 0)) {
         return usage_error("give either the names of plugins or --all");
     }
-    if (w->unknown.len > 0 && !is_verb(w, "disable")) {
+    if (w->unknown.len > 0 && !is_verb(w, "disable") && !sets_exact_list(w)) {
         return failure(is_verb(w, "set") ? EXIT_DATAERR : EXIT_SOFTWARE,
                        json_sprintf("plugins_not_found: Warren does not have %s. Nothing was changed; "
                                     "'rabbitmq-plugins list' shows the plugins that it has.",
@@ -360,10 +368,11 @@ static json_t *run(struct work *w)
 
 json_t *plugin_request_run(struct plugin_request *p)
 {
+    const bool keeps_changes = p->data_dir && !p->config->has_exact_plugins;
     struct work w = {.p = p,
                      .verb = json_string_value(json_object_get(p->request, "verb")),
                      .args = json_object_get(p->request, "args"),
-                     .changes_path = p->data_dir ? plugin_file_in(p->data_dir) : NULL};
+                     .changes_path = keeps_changes ? plugin_file_in(p->data_dir) : NULL};
     json_t *answer = run(&w);
     plugin_file_deinit(&w.configured);
     plugin_file_deinit(&w.changes);

@@ -134,7 +134,7 @@ static json_t *log_files(const struct node_config *settings)
         json_array_append_new(files, json_text(log_path()));
     }
     if (settings->log.is_console_on) {
-        json_array_append_new(files, json_string("<stderr>"));
+        json_array_append_new(files, json_sprintf("<%s>", settings->log.console_stdio));
     }
     return files;
 }

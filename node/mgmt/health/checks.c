@@ -122,14 +122,16 @@ static void check_cluster_size(struct mgmt_request *r)
 {
     struct cluster_view view;
     cluster_view_get(r->mgmt, &view);
-    const uint32_t hint = r->mgmt->config.settings->discovery.size_hint, target = hint > 0 ? hint : 1;
-    const bool is_reached = view.nodes_up >= target;
-    conclude(r, is_reached,
-             json_pack("{s:I, s:I}", "online", (json_int_t)view.nodes_up, "target", (json_int_t)target),
-             is_reached
-                 ? json_sprintf("Target cluster size has been reached on node %s", node_of(r))
-                 : json_sprintf("Target cluster size has not been reached on node %s: %u of %u nodes are up",
-                                node_of(r), view.nodes_up, target));
+    const uint32_t target = cluster_target_size(r->mgmt);
+    const bool is_reached = cluster_has_reached_target_size(r->mgmt);
+    conclude(
+        r, is_reached,
+        json_pack("{s:I, s:I, s:I}", "members", (json_int_t)view.nodes, "online", (json_int_t)view.nodes_up,
+                  "target", (json_int_t)target),
+        is_reached
+            ? json_sprintf("Target cluster size has been reached on node %s", node_of(r))
+            : json_sprintf("Target cluster size has not been reached on node %s: %u of %u nodes have joined",
+                           node_of(r), view.nodes, target));
 }
 
 static void nothing_to_check(struct mgmt_request *r)
@@ -305,7 +307,8 @@ static const struct mgmt_op ops[] = {
      .flags = MGMT_BEFORE_READY},
     {.name = "has_reached_target_cluster_size",
      .run = check_cluster_size,
-     .help = "Fails while fewer nodes are up than cluster_formation.target_cluster_size_hint.",
+     .help = "Fails while the cluster has fewer members than cluster_formation.target_cluster_size_hint. "
+             "Members that are down count too.",
      .banner = "Checking if target cluster size has been reached on node {node} ...",
      .access = MGMT_ANYONE},
     {.name = "node_health_check",
