@@ -161,10 +161,10 @@ static void rebuild(struct map *m)
     assert(live == m->count);
     m->entries_len = live;
     if (live + 1 > m->entries_cap / 4 * 3 || m->entries_cap == 0) {
-        m->entries_cap = m->entries_cap ? m->entries_cap * 2 : 8;
+        m->entries_cap = m->entries_cap ? m->entries_cap * 2 : 2;  // Many maps never have a second entry.
         m->entries = mem_realloc(m->entries, m->entries_cap * slot_size(m));
     }
-    uint32_t cap = 16;
+    uint32_t cap = 4;
     while (cap < m->entries_cap * 2) {
         cap *= 2;
     }

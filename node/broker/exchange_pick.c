@@ -38,7 +38,7 @@ static void forget_choices(struct exchange *x, struct binding *b)
 static int compare_destinations(const struct binding *a, const struct binding *b)
 {
     return a->is_to_queue != b->is_to_queue ? a->is_to_queue - b->is_to_queue
-                                            : span_compare(a->destination, b->destination);
+                                            : span_compare(binding_destination(a), binding_destination(b));
 }
 
 static int compare_choices(const void *left, const void *right)
@@ -79,7 +79,7 @@ static const struct choices *choices_of(struct exchange *x, bool (*keep)(struct 
     {
         const struct binding *b = list_entry(item, struct binding, in_source);
         all->items[count++] =
-            (struct choice){b, mix(hash_more(HASH_START + b->is_to_queue, b->destination)), 1};
+            (struct choice){b, mix(hash_more(HASH_START + b->is_to_queue, binding_destination(b))), 1};
     }
     qsort(all->items, count, sizeof(all->items[0]), compare_choices);
     for (uint32_t i = 0; i < count; i++) {
@@ -211,7 +211,7 @@ static bool keep_weighted(struct choices *kept, struct choice *next)
     const struct choice *last = kept->count > 0 ? &kept->items[kept->count - 1] : NULL;
     int32_t weight;
     if ((last && compare_destinations(last->binding, next->binding) == 0) ||
-        !parse_weight(next->binding->key, &weight) || weight < 1) {
+        !parse_weight(binding_key(next->binding), &weight) || weight < 1) {
         return false;
     }
     next->weight = (uint32_t)weight;
@@ -221,7 +221,11 @@ static bool keep_weighted(struct choices *kept, struct choice *next)
 
 static int compare_with_choice(const void *binding, const void *choice)
 {
-    return compare_destinations(binding, ((const struct choice *)choice)->binding);
+    const struct broker_binding *wanted = binding;
+    const struct binding *other = ((const struct choice *)choice)->binding;
+    return wanted->to_queue != other->is_to_queue
+               ? wanted->to_queue - other->is_to_queue
+               : span_compare(wanted->destination, binding_destination(other));
 }
 
 uint32_t broker_binding_weight(struct broker_vhost *v, const struct broker_binding *b)
@@ -229,10 +233,10 @@ uint32_t broker_binding_weight(struct broker_vhost *v, const struct broker_bindi
     struct exchange *x = vhost_exchange(v, b->source);
     const struct choices *all =
         x && x->pub.type == EXCHANGE_CONSISTENT_HASH ? choices_of(x, keep_weighted) : NULL;
-    const struct binding wanted = {.destination = b->destination, .is_to_queue = b->to_queue};
     const struct choice *c =
-        all ? bsearch(&wanted, all->items, all->count, sizeof(all->items[0]), compare_with_choice) : NULL;
-    return c && span_equal(c->binding->key, b->key) && span_equal(c->binding->arguments, b->arguments)
+        all ? bsearch(b, all->items, all->count, sizeof(all->items[0]), compare_with_choice) : NULL;
+    return c && span_equal(binding_key(c->binding), b->key) &&
+                   span_equal(binding_arguments(c->binding), b->arguments)
                ? c->weight
                : 0;
 }
@@ -299,7 +303,7 @@ static bool check_local_binding(struct span key, struct span arguments, const en
 
 static bool is_local(const struct routing *r, const struct binding *b)
 {
-    const struct queue_target *t = b->to_queue ? b->to_queue->pub.target : NULL;
+    const struct queue_target *t = binding_queue(b) ? binding_queue(b)->pub.target : NULL;
     return t && t->members_count > 0 && t->members[0].node_id == r->broker->config.node_id;
 }
 

@@ -42,20 +42,20 @@ static void direct_add(struct exchange *x, struct binding *b)
         x->index = mem_alloc(sizeof(struct map));
         map_init_bytes(x->index);
     }
-    struct binding_set *set = map_get_bytes(x->index, b->key);
+    struct binding_set *set = map_get_bytes(x->index, binding_key(b));
     if (!set) {
         set = mem_zalloc(sizeof(*set));
-        map_put_bytes(x->index, b->key, set);
+        map_put_bytes(x->index, binding_key(b), set);
     }
     binding_set_add(set, b);
 }
 
 static void direct_remove(struct exchange *x, struct binding *b)
 {
-    struct binding_set *set = map_get_bytes(x->index, b->key);
+    struct binding_set *set = map_get_bytes(x->index, binding_key(b));
     binding_set_remove(set, b);
     if (set->count == 0) {
-        free(map_remove_bytes(x->index, b->key));
+        free(map_remove_bytes(x->index, binding_key(b)));
     }
     if (map_count(x->index) == 0) {
         map_deinit(x->index);

@@ -136,7 +136,7 @@ static void headers_route(struct exchange *x, struct routing *r)
     }
     list_each(item, &x->bindings) {
         const struct binding *b = list_entry(item, struct binding, in_source);
-        if (headers_match(b->arguments, r)) {
+        if (headers_match(binding_arguments(b), r)) {
             routing_follow(r, b);
         }
     }

@@ -12,25 +12,49 @@
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
 
+enum { BINDING_ID_BYTES = 16 };
+
+// Every worker has every binding, and a fleet of MQTT devices has hundreds of thousands, so it is one small block.
 struct binding {
     struct list in_source;       // Of source->bindings, in order of arrival.
     struct list in_destination;  // Of the destination's `incoming`, or of a list in the vhost's `waiting`.
     struct exchange *source;
-    struct exchange *to_exchange;  // One of the two, or neither while the destination is not (yet) known.
-    struct queue *to_queue;
-    bool is_to_queue;
-    uint32_t slot;               // Its position in a struct binding_set.
-    uint64_t told;               // Generation of the projection that last told of it.
+    void *destination;           // A struct queue or exchange, or a struct awaited_destination if `is_waiting`.
     uint64_t version;            // Of the record: a later binding has a higher one.
-    struct span destination, key, arguments;  // Owned copies.
+    uint8_t id[BINDING_ID_BYTES];  // Its key in source->by_leaf.
+    uint32_t slot;               // Its position in a struct binding_set.
+    uint32_t told;               // Generation of the projection that last told of it, cut.
+    uint32_t arguments_len;
+    uint32_t key_len : 30;
+    bool is_to_queue : 1;
+    bool is_waiting : 1;         // Its destination is not (yet) known.
+    uint8_t bytes[];             // The key, and then the arguments.
 };
+static inline struct span binding_key(const struct binding *b)
+{
+    return span_of(b->bytes, b->key_len);
+}
+static inline struct span binding_arguments(const struct binding *b)
+{
+    return span_of(b->bytes + b->key_len, b->arguments_len);
+}
+// These two return NULL if the destination is of the other kind, or is not known.
+static inline struct queue *binding_queue(const struct binding *b)
+{
+    return b->is_to_queue && !b->is_waiting ? b->destination : NULL;
+}
+static inline struct exchange *binding_exchange(const struct binding *b)
+{
+    return !b->is_to_queue && !b->is_waiting ? b->destination : NULL;
+}
+struct span binding_destination(const struct binding *b);  // Its name.
 
 struct exchange {
     struct broker_exchange pub;  // First.
     struct broker_vhost *vhost;
     struct list bindings;   // struct binding.in_source
     struct list incoming;   // struct binding.in_destination of exchange-to-exchange bindings
-    struct map by_leaf;     // "kind/destination/leaf" -> binding
+    struct map by_leaf;     // binding.id -> binding
     struct list in_idle;    // Of the vhost's idle_exchanges.
     void *index;            // Belongs to its type (exchange_type.h).
     struct span alternate;  // Inside pub.arguments or a policy.
@@ -83,7 +107,7 @@ struct broker_vhost {
     struct map exchanges, queues, permissions, topic_permissions;
     struct policies policies;
     struct map parameters;  // Component -> a map of its parameters by name (vhost_parameters.c).
-    // Bindings whose destination is not there: its name -> a list of them. Index 1 is for queues.
+    // Bindings whose destination is not there: its name -> struct awaited_destination. Index 1 is for queues.
     struct map waiting[2];
     struct list idle_exchanges;         // Auto-delete exchanges that have lost their last binding.
     struct exchange *default_exchange;  // Not stored; there in every vhost.

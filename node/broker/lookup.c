@@ -27,8 +27,8 @@ void broker_bound_queue_each(const struct broker_exchange *x, broker_bound_queue
 {
     list_each(item, &container_of(x, struct exchange, pub)->bindings) {
         const struct binding *b = list_entry(item, struct binding, in_source);
-        if (b->to_queue) {
-            each(ctx, &b->to_queue->pub, b->arguments);
+        if (binding_queue(b)) {
+            each(ctx, &binding_queue(b)->pub, binding_arguments(b));
         }
     }
 }
@@ -39,7 +39,7 @@ void broker_queue_binding_each(const struct broker_queue *q, void (*each)(void *
     list_each(item, &container_of(q, struct queue, pub)->incoming)
     {
         const struct binding *b = list_entry(item, struct binding, in_destination);
-        each(ctx, &(struct broker_binding){b->source->pub.name, b->destination, b->key, b->arguments, .to_queue = true});
+        each(ctx, &(struct broker_binding){b->source->pub.name, binding_destination(b), binding_key(b), binding_arguments(b), .to_queue = true});
     }
 }
 
@@ -52,7 +52,7 @@ bool broker_binding_next(struct map_cursor *cursor, struct broker_binding *out)
 {
     const struct binding *b = map_cursor_next(cursor);
     if (b) {
-        *out = (struct broker_binding){b->source->pub.name, b->destination, b->key, b->arguments, b->is_to_queue};
+        *out = (struct broker_binding){b->source->pub.name, binding_destination(b), binding_key(b), binding_arguments(b), b->is_to_queue};
     }
     return b != NULL;
 }
@@ -71,8 +71,8 @@ size_t broker_binding_each_like(struct broker_vhost *v, const struct broker_bind
     {
         const struct binding *b = list_entry(item, struct binding, in_destination);
         count++;
-        if (b->source == source && span_equal(b->key, like->key)) {
-            each(ctx, &(struct broker_binding){like->source, b->destination, b->key, b->arguments, like->to_queue});
+        if (b->source == source && span_equal(binding_key(b), like->key)) {
+            each(ctx, &(struct broker_binding){like->source, binding_destination(b), binding_key(b), binding_arguments(b), like->to_queue});
         }
     }
     return count;

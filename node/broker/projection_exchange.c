@@ -5,8 +5,10 @@
 // only while both are there. Meanwhile it waits in the vhost's `waiting`, under the destination's name.
 // Every change takes constant time, however many bindings and exchanges there are.
 #include "node/base/metrics.h"
+#include "node/base/slab.h"
 #include "node/broker/exchange_type.h"
 #include "proto/broker.pb-c.h"
+#include <openssl/sha.h>
 #include <stdlib.h>
 
 struct exchange *vhost_exchange(struct broker_vhost *v, struct span name)
@@ -16,46 +18,67 @@ struct exchange *vhost_exchange(struct broker_vhost *v, struct span name)
 
 // ---- destinations ----
 
-static void wait_for_destination(struct binding *b)
+struct awaited_destination {
+    struct list bindings;  // binding.in_destination
+    struct span name;      // It lies behind this struct.
+};
+
+struct span binding_destination(const struct binding *b)
 {
-    struct map *waiting = &b->source->vhost->waiting[b->is_to_queue];
-    struct list *others = map_get_bytes(waiting, b->destination);
-    if (!others) {
-        others = mem_alloc(sizeof(*others));
-        list_init(others);
-        map_put_bytes(waiting, b->destination, others);
+    if (b->is_waiting) {
+        return ((const struct awaited_destination *)b->destination)->name;
     }
-    list_add_tail(others, &b->in_destination);
+    return b->is_to_queue ? binding_queue(b)->pub.name : binding_exchange(b)->pub.name;
 }
 
-static void find_destination(struct binding *b)
+static void wait_for_destination(struct binding *b, struct span name)
+{
+    struct map *waiting = &b->source->vhost->waiting[b->is_to_queue];
+    struct awaited_destination *awaited = map_get_bytes(waiting, name);
+    if (!awaited) {
+        awaited = mem_alloc(sizeof(*awaited) + name.len);
+        list_init(&awaited->bindings);
+        awaited->name = span_of(awaited + 1, name.len);
+        if (name.len > 0) {
+            memcpy(awaited + 1, name.ptr, name.len);
+        }
+        map_put_bytes(waiting, awaited->name, awaited);
+    }
+    list_add_tail(&awaited->bindings, &b->in_destination);
+    b->destination = awaited;
+    b->is_waiting = true;
+}
+
+static void find_destination(struct binding *b, struct span name)
 {
     route_changes_note_binding(b);
-    if (b->is_to_queue && (b->to_queue = vhost_queue(b->source->vhost, b->destination))) {
-        list_add_tail(&b->to_queue->incoming, &b->in_destination);
-    } else if (!b->is_to_queue && (b->to_exchange = vhost_exchange(b->source->vhost, b->destination))) {
-        list_add_tail(&b->to_exchange->incoming, &b->in_destination);
-    } else {
-        wait_for_destination(b);
+    struct queue *q = b->is_to_queue ? vhost_queue(b->source->vhost, name) : NULL;
+    struct exchange *x = b->is_to_queue ? NULL : vhost_exchange(b->source->vhost, name);
+    if (!q && !x) {
+        wait_for_destination(b, name);
+        return;
     }
+    list_add_tail(q ? &q->incoming : &x->incoming, &b->in_destination);
+    b->destination = q ? (void *)q : (void *)x;
+    b->is_waiting = false;
 }
 
 static void leave_destination(struct binding *b)
 {
     list_remove(&b->in_destination);
-    struct map *waiting = &b->source->vhost->waiting[b->is_to_queue];
-    if (!b->to_queue && !b->to_exchange && list_is_empty(map_get_bytes(waiting, b->destination))) {
-        free(map_remove_bytes(waiting, b->destination));
+    struct awaited_destination *awaited = b->is_waiting ? b->destination : NULL;
+    if (awaited && list_is_empty(&awaited->bindings)) {
+        free(map_remove_bytes(&b->source->vhost->waiting[b->is_to_queue], awaited->name));
     }
 }
 
 void resolve_waiting(struct broker_vhost *v, struct span name, bool is_queue)
 {
-    struct list *bindings = map_remove_bytes(&v->waiting[is_queue], name);
-    for (struct list *item; bindings && (item = list_pop(bindings));) {
-        find_destination(list_entry(item, struct binding, in_destination));
+    struct awaited_destination *awaited = map_remove_bytes(&v->waiting[is_queue], name);
+    for (struct list *item; awaited && (item = list_pop(&awaited->bindings));) {
+        find_destination(list_entry(item, struct binding, in_destination), name);
     }
-    free(bindings);
+    free(awaited);
 }
 
 void forget_destination(struct list *incoming)
@@ -63,30 +86,30 @@ void forget_destination(struct list *incoming)
     for (struct list *item; (item = list_pop(incoming));) {
         struct binding *b = list_entry(item, struct binding, in_destination);
         route_changes_note_binding(b);
-        b->to_queue = NULL;
-        b->to_exchange = NULL;
-        wait_for_destination(b);
+        wait_for_destination(b, binding_destination(b));
     }
 }
 
 // ---- bindings ----
 
-// The key of a binding in its source's by_leaf.
-static void binding_id(struct buf *to, bool is_to_queue, struct span destination, struct span leaf)
+// The key of a binding in its source's by_leaf. Clients choose the names, so the hash must resist collisions.
+static struct span binding_id(uint8_t hash[SHA256_DIGEST_LENGTH], bool is_to_queue, struct span destination,
+                              struct span leaf)
 {
-    buf_u8(to, is_to_queue);
-    buf_str16(to, destination);
-    buf_span_bytes(to, leaf);
+    struct buf all = {0};
+    buf_u8(&all, is_to_queue);
+    buf_str16(&all, destination);
+    buf_span_bytes(&all, leaf);
+    SHA256(all.ptr, all.len, hash);
+    buf_deinit(&all);
+    return span_of(hash, BINDING_ID_BYTES);
 }
 
 bool exchange_has_binding(const struct exchange *x, bool is_to_queue, struct span destination,
                           struct span leaf)
 {
-    struct buf id = {0};
-    binding_id(&id, is_to_queue, destination, leaf);
-    const bool is_there = map_get_bytes(&x->by_leaf, buf_span(&id)) != NULL;
-    buf_deinit(&id);
-    return is_there;
+    uint8_t hash[SHA256_DIGEST_LENGTH];
+    return map_get_bytes(&x->by_leaf, binding_id(hash, is_to_queue, destination, leaf)) != NULL;
 }
 
 static struct binding *binding_create(struct exchange *x, bool is_to_queue, struct span destination,
@@ -96,16 +119,22 @@ static struct binding *binding_create(struct exchange *x, bool is_to_queue, stru
     if (!r) {
         return NULL;
     }
-    struct binding *b = mem_zalloc(sizeof(*b));
+    static_assert(META_PAYLOAD_MAX < 1 << 30, "binding.key_len");
+    struct binding *b = slab_zalloc(sizeof(*b) + r->key.len + r->arguments.len);
     b->source = x;
     b->is_to_queue = is_to_queue;
-    b->destination = copy_span(destination);
-    b->key = copy_span(span_of(r->key.data, r->key.len));
-    b->arguments = copy_span(span_of(r->arguments.data, r->arguments.len));
+    b->key_len = r->key.len & 0x3fffffff;
+    b->arguments_len = (uint32_t)r->arguments.len;
+    if (r->key.len > 0) {
+        memcpy(b->bytes, r->key.data, r->key.len);
+    }
+    if (r->arguments.len > 0) {
+        memcpy(b->bytes + r->key.len, r->arguments.data, r->arguments.len);
+    }
     warren__binding_record__free_unpacked(r, NULL);
     list_add_tail(&x->bindings, &b->in_source);
     list_remove(&x->in_idle);
-    find_destination(b);
+    find_destination(b, destination);
     if (exchange_kind(x->pub.type)->add) {
         exchange_kind(x->pub.type)->add(x, b);
     }
@@ -124,10 +153,7 @@ static void binding_free(struct binding *b)
     if (x->pub.is_auto_delete && list_is_empty(&x->bindings)) {
         list_add_tail(&x->vhost->idle_exchanges, &x->in_idle);
     }
-    free_span(b->destination);
-    free_span(b->key);
-    free_span(b->arguments);
-    free(b);
+    slab_free(b, sizeof(*b) + b->key_len + b->arguments_len);
 }
 
 void binding_told(struct broker_vhost *v, const struct meta_change *c)
@@ -138,21 +164,21 @@ void binding_told(struct broker_vhost *v, const struct meta_change *c)
         return;  // The source went first, and took its bindings along.
     }
     const bool is_to_queue = span_equal(names[5], span_str("queue"));
-    struct buf id = {0};
-    binding_id(&id, is_to_queue, names[6], names[7]);
-    struct binding *b = map_get_bytes(&x->by_leaf, buf_span(&id));
+    uint8_t hash[SHA256_DIGEST_LENGTH];
+    const struct span id = binding_id(hash, is_to_queue, names[6], names[7]);
+    struct binding *b = map_get_bytes(&x->by_leaf, id);
     if (b && (c->is_deleted || b->version != c->version)) {
-        binding_free(map_remove_bytes(&x->by_leaf, buf_span(&id)));
+        binding_free(map_remove_bytes(&x->by_leaf, id));
         b = NULL;
     }
     if (!b && !c->is_deleted && (b = binding_create(x, is_to_queue, names[6], c->payload))) {
         b->version = c->version;
-        map_put_bytes(&x->by_leaf, buf_span(&id), b);
+        memcpy(b->id, id.ptr, id.len);
+        map_put_bytes(&x->by_leaf, span_of(b->id, id.len), b);
     }
     if (b) {
-        b->told = v->broker->generation;
+        b->told = (uint32_t)v->broker->generation;
     }
-    buf_deinit(&id);
 }
 
 // ---- exchanges ----
@@ -168,7 +194,7 @@ static struct exchange *exchange_create(struct broker_vhost *v, const struct bro
     list_init(&x->bindings);
     list_init(&x->incoming);
     list_init(&x->in_idle);
-    map_init_bytes(&x->by_leaf);
+    map_init_borrowed(&x->by_leaf);
     return x;
 }
 
@@ -247,7 +273,7 @@ bool exchanges_sweep_step(struct broker_vhost *v, struct sweep *s)
     struct span id;
     const struct binding *b = x ? map_next(&x->by_leaf, &s->binding, NULL, &id) : NULL;
     if (b) {
-        if (b->told != v->broker->generation) {
+        if (b->told != (uint32_t)v->broker->generation) {
             binding_free(map_remove_bytes(&x->by_leaf, id));
         }
         s->exchange--;  // The next step finds the same one.
@@ -263,8 +289,8 @@ bool exchanges_sweep_step(struct broker_vhost *v, struct sweep *s)
 void exchanges_init(struct broker_vhost *v)
 {
     map_init_bytes(&v->exchanges);
-    map_init_bytes(&v->waiting[false]);
-    map_init_bytes(&v->waiting[true]);
+    map_init_borrowed(&v->waiting[false]);
+    map_init_borrowed(&v->waiting[true]);
     list_init(&v->idle_exchanges);
     v->default_exchange = exchange_create(
         v, &(struct broker_exchange){.name = span_str(""), .type = EXCHANGE_DIRECT, .is_durable = true});

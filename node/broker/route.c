@@ -59,10 +59,10 @@ void routing_follow(struct routing *w, const struct binding *b)
 {
     steps_add(1);
     w->has_matched = true;
-    if (b->to_queue) {
-        add_queue(w->broker, b->to_queue);
-    } else if (b->to_exchange) {
-        pass_on(w, b->to_exchange);
+    if (binding_queue(b)) {
+        add_queue(w->broker, binding_queue(b));
+    } else if (binding_exchange(b)) {
+        pass_on(w, binding_exchange(b));
     }
 }
 

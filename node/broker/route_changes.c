@@ -59,7 +59,7 @@ void route_changes_note_binding(const struct binding *binding)
     }
     const struct span vhost = span_str(x->vhost->name);
     uint64_t prefix = extend(0, vhost);
-    struct span rest = binding->key, word;
+    struct span rest = binding_key(binding), word;
     for (bool has_more = x->pub.type == EXCHANGE_TOPIC; has_more; prefix = extend(prefix, word)) {
         has_more = take_word(&rest, &word);
         if (span_equal(word, span_str("*")) || span_equal(word, span_str("#"))) {
@@ -67,7 +67,7 @@ void route_changes_note_binding(const struct binding *binding)
             return;
         }
     }
-    note(b, hash_of_whole_key(vhost, binding->key));
+    note(b, hash_of_whole_key(vhost, binding_key(binding)));
 }
 
 static bool has_changed(const struct broker *b, uint64_t hash, uint64_t version)

@@ -201,6 +201,32 @@ static bool headers_match(struct span arguments, struct span headers)
 }
 
 // data-plane §2.2.
+START_TEST(a_topic_word_may_have_any_number_of_followers)
+{
+    exchange("t", "topic", NULL);
+    queue("a");
+    queue("b");
+    queue("c");
+    bind_key("t", "b", "w.*");
+    bind_key("t", "c", "w.*");
+    char key[16];
+    for (int is_removal = 0; is_removal <= 1; is_removal++) {
+        for (int count = 1; count <= 20; count++) {
+            snprintf(key, sizeof(key), "w.%d", count);
+            bind_args("t", "queue", "a", key, span_str(""), is_removal);
+            for (int i = 1; i <= 20; i++) {
+                snprintf(key, sizeof(key), "w.%d", i);
+                ck_assert_str_eq(ROUTED("t", key), (i <= count) != is_removal ? "a b c" : "b c");
+            }
+        }
+    }
+    bind_args("t", "queue", "b", "w.*", span_str(""), true);
+    ck_assert_str_eq(ROUTED("t", "w.1"), "c");
+    bind_args("t", "queue", "c", "w.*", span_str(""), true);
+    ck_assert_str_eq(ROUTED("t", "w.1"), "");
+}
+END_TEST
+
 START_TEST(headers_match_all_any_and_presence)
 {
     struct buf args = {0}, headers = {0};
@@ -536,6 +562,7 @@ int main(void)
     tcase_add_test(t, the_default_exchange_reaches_the_queue_of_that_name);
     tcase_add_test(t, direct_compares_keys_byte_for_byte_and_reaches_a_queue_once);
     tcase_add_test(t, topic_words_match_as_the_specification_says);
+    tcase_add_test(t, a_topic_word_may_have_any_number_of_followers);
     tcase_add_test(t, headers_match_all_any_and_presence);
     tcase_add_test(t, exchange_graphs_are_cycle_safe_and_a_queue_is_reached_once);
     tcase_add_test(t, the_alternate_exchange_takes_what_no_binding_matched);
