@@ -5,8 +5,9 @@ SEEDS ?= 200
 $(eval $(call archive_rule,tests/sim))
 $(eval $(call archive_rule,tests/sim/node))
 $(eval $(call archive_rule,tests/sim/clients))
+$(eval $(call archive_rule,tests/mqtt_script))
 SIM_NODE_LIBS := $(filter-out %/node-console.a %/node-migrate.a %/node-perf.a,$(ARCHIVES)) $(B)/lib/gen.a
-SIM_LIBS := $(foreach d,sim sim-node sim-node-image sim-clients,$(B)/lib/tests-$(d).a) $(SIM_NODE_LIBS)
+SIM_LIBS := $(foreach d,sim sim-node sim-node-image sim-clients mqtt_script,$(B)/lib/tests-$(d).a) $(SIM_NODE_LIBS)
 
 # The whole node as one object, with its own C library calls, libuv and drivers (tests/sim/node/README.md). Those
 # come first, so the archives' members that they replace are left out. Only the image_ functions stay visible.
@@ -25,7 +26,7 @@ $(B)/lib/tests-sim-node-image.a: tests/sim/node/image/image.ld $(SIM_IMAGE_O) $(
 $(B)/sim: $(B)/obj/tests/sim/sim_main.o $(SIM_LIBS)
 	$(CC) $(LDFLAGS_ALL) -Wl,--wrap=host_group_add -o $@ $< -Wl,--start-group $(SIM_LIBS) -Wl,--end-group $(LIBS_ALL)
 
-SIM_KIND = $(if $(STREAMS),--streams) $(if $(NODES),--nodes) $(if $(ENGINE),--engine)
+SIM_KIND = $(if $(STREAMS),--streams) $(if $(NODES),--nodes) $(if $(SCRIPTS),--scripts) $(if $(ENGINE),--engine)
 sim: deps
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) SAN=$(SAN) $(B)/sim
 ifdef SEED
@@ -51,7 +52,9 @@ test-programs: $(B)/warren-load
 $(eval $(call archive_rule,tests/fleet))
 $(B)/warren-fleet: $(B)/obj/tests/fleet/main.o $(foreach d,tests-fleet proto-mqtt node-base,$(B)/lib/$(d).a)
 	$(CC) $(LDFLAGS_ALL) -o $@ $^ $(LIBS_ALL)
-test-programs: $(B)/warren-fleet
+$(B)/warren-mqtt-script: $(B)/obj/tests/mqtt_script/main.o $(foreach d,tests-mqtt_script proto-mqtt node-base,$(B)/lib/$(d).a)
+	$(CC) $(LDFLAGS_ALL) -o $@ $^ $(LIBS_ALL)
+test-programs: $(B)/warren-fleet $(B)/warren-mqtt-script
 
 # ---- clients that keep books: chaos and soak -------------------------------------------------------------------
 $(eval $(call archive_rule,tests/ledger))

@@ -34,6 +34,7 @@ static_assert(sizeof(struct report) <= PIPE_BUF, "a report is written whole");
 static bool is_garbled;          // Streams only, and their packets arrive with wrong bytes.
 static bool is_streams_only;     // Otherwise one seed in seven runs streams.
 static bool is_repair_only;      // Otherwise one seed in fourteen runs repairs.
+static bool is_scripts_only;     // Whole nodes play MQTT scripts (tests/mqtt_script).
 static bool is_nodes_only;       // Otherwise one seed in seven runs whole nodes,
 static bool is_engine_only;      // or with this, none.
 static bool is_telling = true;  // The events that led to a violation.
@@ -128,8 +129,9 @@ static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct re
     const uint64_t start = cpu_ns();
     const struct sim_app *app = seed % 7 == 6 ? &sim_classic_app : &sim_full_app;
     app = seed % 14 == 11 || is_repair_only ? &sim_repair_app : app;
+    const struct world_workload *workload = is_scripts_only ? &workload_script : world_workload_of(seed);
     const bool is_ok = runs_whole_nodes(seed)
-                           ? world_run(seed, world_workload_of(seed), is_verbose, &r->counters, &r->figures, trace,
+                           ? world_run(seed, workload, is_verbose, &r->counters, &r->figures, trace,
                                        violation, sizeof(violation))
                        : (seed % 7 == 5 && !is_repair_only) || is_streams_only
                            ? sim_stream_run(seed, is_garbled, is_verbose, &r->counters, trace, violation, sizeof(violation))
@@ -149,6 +151,9 @@ static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct re
 // What `make sim` needs, besides the seed, to run it again.
 static const char *make_variables(void)
 {
+    if (is_scripts_only) {
+        return "SCRIPTS=1 ";
+    }
     return is_nodes_only ? "NODES=1 " : is_engine_only ? "ENGINE=1 " : is_streams_only ? "STREAMS=1 " : "";
 }
 
@@ -296,6 +301,10 @@ int main(int argc, char **argv)
             is_nodes_only = true;
             continue;
         }
+        if (strcmp(argv[i], "--scripts") == 0) {
+            is_nodes_only = is_scripts_only = true;
+            continue;
+        }
         if (strcmp(argv[i], "--engine") == 0) {
             is_engine_only = true;
             continue;
@@ -314,7 +323,7 @@ int main(int argc, char **argv)
         } else if (strcmp(argv[i], "--jobs") == 0) {
             jobs = strtoull(value, NULL, 10);
         } else {
-            fprintf(stderr, "usage: sim [--streams|--garbled|--repair|--nodes|--engine] [--seeds N] [--first S] [--jobs J] [--terse] | --seed S [--verbose]\n");
+            fprintf(stderr, "usage: sim [--streams|--garbled|--repair|--nodes|--scripts|--engine] [--seeds N] [--first S] [--jobs J] [--terse] | --seed S [--verbose]\n");
             return 2;
         }
         i++;

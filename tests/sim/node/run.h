@@ -8,6 +8,8 @@ struct world_workload;
 
 // The workload of a seed. The clients define it (tests/sim/clients).
 const struct world_workload *world_workload_of(uint64_t seed);
+// Plays the MQTT script of the seed.
+extern const struct world_workload workload_script;
 
 // Like sim_run. The run's named figures are added to `figures`.
 bool world_run(uint64_t seed, const struct world_workload *workload, bool is_verbose,
