@@ -81,6 +81,12 @@ struct config_events {
     uint64_t trace_file_bytes_max;
 };
 
+// docs/doctor.md
+struct config_doctor {
+    uint32_t window_ms, interval_ms;
+    uint32_t backlog;
+};
+
 // One effective value and where it came from.
 struct config_setting {
     char *key;
@@ -202,6 +208,7 @@ struct node_config {
     bool is_prometheus_authenticated;
     struct config_log log;
     struct config_events events;
+    struct config_doctor doctor;
 
     // Where all this came from
     struct config_setting *settings;  // Every effective value, defaults included, sorted by key.

@@ -79,5 +79,11 @@ const struct config_key config_operator_keys[] = {
      NULL, "Queues whose names match are left out of the totals of messages and consumers."},
     {"prometheus.authentication.enabled", KEY_BOOL(is_prometheus_authenticated), "false",
      "Requires a user with the monitoring tag."},
+    {"warren.doctor.window", KEY_U32(doctor.window_ms, 1, 3600000), "60000",
+     "How long a consumer may be stuck or a backlog may last before doctor reports it, in ms."},
+    {"warren.doctor.backlog", KEY_U32(doctor.backlog, 1, INT32_MAX), "1000",
+     "The number of waiting messages that doctor takes for a backlog."},
+    {"warren.doctor.interval", KEY_U32(doctor.interval_ms, 0, INT32_MAX), "60000",
+     "The age, in ms, at which a scrape has doctor's metrics renewed. 0 turns these metrics off."},
     KEY_END,
 };

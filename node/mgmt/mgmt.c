@@ -350,6 +350,7 @@ void mgmt_attach(struct mgmt *c, struct host *host, struct broker *broker, struc
 void mgmt_destroy(struct mgmt *c)
 {
     node_totals_stop(c);
+    json_decref(c->findings.counts);
     backup_cuts_deinit(c);
     remote_deinit(c);
     timer_heap_deinit(&c->timers);

@@ -29,6 +29,11 @@ struct mgmt {
     uint64_t exports_count;
     struct list cuts;  // backup/backup_cut.c: the backups for which this node keeps messages.
     bool is_rebalancing;
+    struct {  // health/doctor_metrics.c: the last examination that a scrape has started.
+        json_t *counts;  // Owned; NULL before the first has ended.
+        uint64_t ended_ns;
+        bool is_running;
+    } findings;
     struct {  // What cluster_log.c has last seen.
         uint64_t next_ns, minority_since_ns;
         uint64_t down_hash;  // Of the set of nodes that are down.

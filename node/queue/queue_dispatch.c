@@ -125,6 +125,12 @@ void queue_session_pause(struct queue_session *s, bool is_paused)
     head_of(s)->ops->pause(s, is_paused);
 }
 
+bool queue_session_consumer_status(struct queue_session *s, uint32_t consumer, struct consumer_status *out)
+{
+    *out = (struct consumer_status){0};
+    return head_of(s)->ops->consumer_status && head_of(s)->ops->consumer_status(s, consumer, out);
+}
+
 const char *queue_drop_name(enum queue_drop reason)
 {
     static const char *const names[QUEUE_DROPS] = {"rejected",

@@ -8,6 +8,7 @@
 //
 // Thread: the worker of the queue service.
 #pragma once
+#include "node/queue/consumer_progress.h"
 #include "node/queue/queue_admin.h"
 #include "node/queue/queue_export.h"
 #include "node/queue/queue_measure.h"
@@ -28,6 +29,8 @@ struct queue_session_ops {
                    enum queue_settle how);
     void (*taken)(struct queue_session *s, uint32_t consumer, uint64_t bytes);
     void (*pause)(struct queue_session *s, bool is_paused);
+    // May be NULL. `out` is zeroed.
+    bool (*consumer_status)(struct queue_session *s, uint32_t consumer, struct consumer_status *out);
     // Both may be NULL if the type never has anything to wait for.
     bool (*sync)(struct queue_session *s, struct queue_wait *w);
     bool (*close_then)(struct queue_session *s, enum queue_end cause, struct queue_wait *w);

@@ -5,6 +5,7 @@
 #include "node/base/history.h"
 #include "node/base/map_cursor.h"
 
+struct consumer_status;
 struct queue_session;
 struct session;
 
@@ -31,7 +32,8 @@ struct consumer_info {
     const char
         *activity;  // "up", "single_active" or "waiting" if the protocol decides that. NULL: the queue does.
     uint32_t prefetch_count;
-    struct span arguments;  // Field table, content.
+    struct span arguments;                 // Field table, content.
+    const struct consumer_status *status;  // Never NULL.
 };
 typedef void consumer_info_fn(void *ctx, const struct consumer_info *info);
 

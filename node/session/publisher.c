@@ -5,6 +5,7 @@
 // turn's messages. A destroyed publisher is freed at the turn too, which lets any callback destroy it.
 #include "node/base/block.h"
 #include "node/session/publisher_parts.h"
+#include "node/session/unroutable.h"
 #include <stdlib.h>
 
 static struct span copy_into(uint8_t *to, struct span s)
@@ -83,6 +84,9 @@ static void count_message(struct publisher *p, const struct queue_publish *m, ui
     metrics_client(protocol, METRIC_ROUTED, routed);
     metrics_exchange_publish(p->config.vhost, m->exchange, routed);
     history_vhost_count(p->history, METRIC_PUBLISH, 1);
+    if (routed == 0) {
+        unroutable_note(p->service, &p->config, m);
+    }
 }
 
 uint64_t publisher_send(struct publisher *p, const struct publisher_route *route, struct queue_publish *m,

@@ -48,6 +48,7 @@ void session_service_destroy(struct session_service *s)
     auth_destroy(s->auth);  // Publishers have held grants until now.
     replies_deinit(&s->replies);
     carrier_deinit(&s->courier.carrier);
+    free(s->unroutable);
     buf_deinit(&s->stamped);
     buf_deinit(&s->mqtt_key);
     buf_deinit(&s->headers);

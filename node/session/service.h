@@ -39,6 +39,8 @@ struct session_service {
     struct session_observer observer;  // Likewise.
     struct relay_delays relay_delays;
     struct replies replies;
+    struct unroutable *unroutable;  // NULL until a message has reached no queue.
+    uint32_t unroutable_count;
     uint64_t report_at, report_not_before;  // When quotas_report is due, and how early it may be.
 
     // Work that must not happen inside a callback of a queue, and is put off to the turn.

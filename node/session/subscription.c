@@ -3,6 +3,7 @@
 #include "node/session/subscription.h"
 #include "node/base/reply_code.h"
 #include "node/message/internal.h"
+#include "node/queue/consumer_progress.h"
 #include "node/queue/queue_credit.h"
 #include "node/queue/queue_modify.h"
 #include "node/session/service.h"
@@ -193,6 +194,7 @@ static void describe(struct subscription *s, struct session *session, const stru
     *s = (struct subscription){.session = session,
                                .group = q->target->group,
                                .prefetch = c->prefetch,
+                               .consumer = c->consumer,
                                .type = q->type,
                                .protocol = protocol,
                                .is_no_ack = c->is_no_ack,
@@ -371,7 +373,7 @@ bool subscription_is_allowed(struct subscription *s, struct session_error *error
 }
 
 static void list(const struct subscription *s, const struct channel_info *channel, const char *activity,
-                 consumer_info_fn *on_consumer, void *ctx)
+                 const struct consumer_status *status, consumer_info_fn *on_consumer, void *ctx)
 {
     if (!is_running(s) || !on_consumer) {
         return;
@@ -390,17 +392,22 @@ static void list(const struct subscription *s, const struct channel_info *channe
                                              .is_ack_required = !s->is_no_ack,
                                              .is_exclusive = s->is_exclusive,
                                              .prefetch_count = s->prefetch,
-                                             .arguments = s->arguments});
+                                             .arguments = s->arguments,
+                                             .status = status});
 }
 
 void subscription_list(const struct subscription *s, const struct channel_info *channel,
                        consumer_info_fn *on_consumer, void *ctx)
 {
-    list(s, channel, NULL, on_consumer, ctx);
+    struct consumer_status status = {0};
+    if (is_usable(s)) {
+        queue_session_consumer_status(s->queue, s->consumer, &status);
+    }
+    list(s, channel, NULL, &status, on_consumer, ctx);
 }
 
 void subscription_list_reader(const struct subscription *s, const char *activity,
-                              consumer_info_fn *on_consumer, void *ctx)
+                              const struct consumer_status *status, consumer_info_fn *on_consumer, void *ctx)
 {
-    list(s, NULL, activity, on_consumer, ctx);
+    list(s, NULL, activity, status, on_consumer, ctx);
 }

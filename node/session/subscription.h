@@ -43,7 +43,8 @@ struct subscription {
     struct span queue_name, tag, arguments;  // In one allocation.
     uint64_t group;
     uint32_t prefetch;
-    uint16_t channel;  // For events; 0 in a protocol without channels.
+    uint32_t consumer;  // Its number in `queue`.
+    uint16_t channel;   // For events; 0 in a protocol without channels.
     enum queue_type type : 8;
     enum metrics_protocol protocol : 8;
     bool is_no_ack : 1, is_exclusive : 1;
@@ -108,9 +109,9 @@ MUST_USE bool subscription_is_allowed(struct subscription *s, struct session_err
 // For `cursor_step`. `channel` may be NULL for a protocol without channels.
 void subscription_list(const struct subscription *s, const struct channel_info *channel,
                        consumer_info_fn *on_consumer, void *ctx);
-// The same after subscription_read. `activity` is as in struct consumer_info.
+// The same after subscription_read. `activity` and `status` are as in struct consumer_info.
 void subscription_list_reader(const struct subscription *s, const char *activity,
-                              consumer_info_fn *on_consumer, void *ctx);
+                              const struct consumer_status *status, consumer_info_fn *on_consumer, void *ctx);
 
 // consumer_arguments.c: checks that `q` can have this consumer, and fills in the fields of `c` that come from
 // the queue and from `c->arguments`. subscription_start includes it.

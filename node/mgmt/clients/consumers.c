@@ -5,7 +5,9 @@
 // consumer queue, so the leaders of those queues are asked first. Nodes of the first release can only report
 // the consumers of the queues that they lead. Until the cluster is upgraded all nodes report that way, or
 // consumers would be listed twice or not at all.
+#include "node/mgmt/clients/consumers.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/clients/connections.h"
@@ -49,6 +51,16 @@ static json_int_t timeout_ms_of(const struct mgmt_rows *out, const struct consum
     return (json_int_t)queue_consumer_timeout_ms(c->queues(c->ctx, out->worker), &settings);
 }
 
+json_t *consumer_acknowledged_at(const struct consumer_status *status)
+{
+    const struct clock *clock = env_system_clock();
+    const uint64_t at_ns = status->progress.acknowledged_ns;
+    if (at_ns == 0) {
+        return json_null();
+    }
+    return json_integer(clock_wall_ms(clock) - (int64_t)((clock_mono_ns(clock) - at_ns) / NS_PER_MS));
+}
+
 static void add_channel_consumer(void *ctx, const struct consumer_info *i)
 {
     struct mgmt_rows *out = ctx;
@@ -69,6 +81,8 @@ static void add_channel_consumer(void *ctx, const struct consumer_info *i)
                   (json_int_t)i->prefetch_count, "active", strcmp(activity, "waiting") != 0,
                   "activity_status", activity, "arguments", mgmt_rows_table(out, i->arguments));
     json_object_set_new(row, "consumer_timeout", json_integer(timeout_ms_of(out, i)));
+    json_object_set_new(row, "messages_unacknowledged", json_integer((json_int_t)i->status->unacknowledged));
+    json_object_set_new(row, "last_acknowledged_at", consumer_acknowledged_at(i->status));
     json_object_del(channel, "pid");
     if (i->channel->number == 0) {  // The protocol has no channels.
         json_object_set_new(channel, "name", json_string(""));
@@ -194,7 +208,8 @@ static void list_consumers(struct mgmt_request *r)
 
 #define DEFAULTS "queue_name channel_pid consumer_tag ack_required prefetch_count active arguments"
 static const struct mgmt_listing consumers = {
-    .columns = DEFAULTS " activity_status exclusive vhost queue channel_details consumer_timeout",
+    .columns = DEFAULTS " activity_status exclusive vhost queue channel_details consumer_timeout"
+                        " messages_unacknowledged last_acknowledged_at",
     .defaults = DEFAULTS,
     .worker_rows = consumer_rows,
     .released_verb = "local_consumers"};

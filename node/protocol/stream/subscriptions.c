@@ -4,6 +4,7 @@
 #include "node/base/log.h"
 #include "node/broker/super_stream.h"
 #include "node/protocol/stream/client.h"
+#include "node/queue/consumer_progress.h"
 #include "node/queue/queue_type.h"
 #include "node/session/subscription.h"
 #include <stdio.h>
@@ -25,7 +26,10 @@ struct stream_subscription {
     uint64_t update_until_ns;  // When the unanswered ConsumerUpdate is overdue; UINT64_MAX without one.
     uint64_t consumed;         // Messages.
     uint64_t next_offset;      // Behind the last chunk sent.
-    bool is_answered;          // Subscribe was answered.
+    uint64_t moved_ns;         // When it began, or was last sent a chunk.
+    uint64_t credited_ns;      // Credit stands for an acknowledgement in this protocol.
+    struct log_progress log;
+    bool is_answered;  // Subscribe was answered.
     bool is_active;
     uint8_t id;
     struct stream_items properties;  // They point into `texts`.
@@ -124,6 +128,7 @@ static void send_chunk(struct stream_subscription *s, const struct stream_chunk 
 
 void subscriptions_deliver(struct stream_client *c)
 {
+    uint64_t now = 0;
     while (!list_is_empty(&c->deliverable) && connection_has_room(&c->conn)) {
         struct stream_subscription *s =
             list_entry(list_pop(&c->deliverable), struct stream_subscription, link);
@@ -133,6 +138,9 @@ void subscriptions_deliver(struct stream_client *c)
         } else if (chunk) {
             send_chunk(s, chunk);
             stream_reader_advance(s->reader);
+            now = now != 0 ? now : client_now(c);
+            s->moved_ns = now;
+            log_progress_note(&s->log, now, s->next_offset, stream_reader_lag(s->reader));
             mark_deliverable(s);
         }
     }
@@ -143,6 +151,7 @@ void handle_credit(struct stream_client *c, const struct stream_command *command
     struct stream_subscription *s = map_get(&c->subscriptions, command->id);
     if (s) {
         s->credit += s->credit < UINT32_MAX - UINT16_MAX ? command->credit : 0;
+        s->credited_ns = client_now(c);
         mark_deliverable(s);
     }
     // Credit has a response only if it is of no use now, and that response has no correlation id.
@@ -163,6 +172,8 @@ static void on_opened(void *ctx, uint64_t offset)
 {
     struct stream_subscription *s = ctx;
     s->next_offset = offset;
+    s->moved_ns = client_now(s->client);
+    s->log = (struct log_progress){0};
     if (!s->is_answered) {
         answer(s, STREAM_CODE_OK);
     }
@@ -402,7 +413,15 @@ bool subscriptions_cursor_step(struct channel_cursor *at, channel_info_fn *on_ch
     (void)on_channel;
     const struct stream_subscription *s = map_cursor_next(&at->consumers);
     if (s) {
-        subscription_list_reader(&s->common, activity_of(s), on_consumer, ctx);
+        const struct consumer_status status = {
+            .progress = {.moved_ns = s->moved_ns, .acknowledged_ns = s->credited_ns},
+            .is_unread = !connection_has_room(&s->client->conn),
+            .lacks_credit = s->credit == 0,
+            .offset = s->next_offset,
+            .lag = s->reader ? stream_reader_lag(s->reader) : 0,
+            .log = s->log,
+        };
+        subscription_list_reader(&s->common, activity_of(s), &status, on_consumer, ctx);
     }
     return s != NULL;
 }

@@ -197,6 +197,7 @@ static struct queue_client_consumer *consumer_add(struct queue_session *s, uint3
 {
     struct queue_client_consumer *c = mem_zalloc(sizeof(*c));
     c->id = id;
+    c->progress.moved_ns = queue_service_now(s->service);
     queue_numbers_init(&c->numbers);
     list_init(&c->due);
     s->has_consumed = true;
@@ -436,7 +437,20 @@ uint64_t queue_session_number(const struct queue_session *s)
     return s->head.ops == &session_ops ? s->id.counter : 0;
 }
 
+static bool session_consumer_status(struct queue_session *s, uint32_t consumer, struct consumer_status *out)
+{
+    const struct queue_client_consumer *c = map_get(&s->consumers, consumer);
+    if (c) {
+        out->progress = c->progress;
+        out->unacknowledged = queue_numbers_unsettled(&c->numbers) - c->given_back;
+        out->is_unread = s->is_paused || c->waiting > 0;
+        out->lacks_credit = c->is_counted && c->allowed == 0;
+    }
+    return c != NULL;
+}
+
 static const struct queue_session_ops session_ops = {
+    .consumer_status = session_consumer_status,
     .sync = session_sync,
     .close_then = session_close_then,
     .close = session_close,

@@ -478,6 +478,13 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
         got(s, c, m);
         return;
     }
+    if (!queue_numbers_has_unsettled(&c->numbers)) {
+        c->progress.moved_ns = now;
+    }
+    if (m->acquired_count >= PROGRESS_LOOP_RETURNS) {
+        c->progress.looped_ns = now;
+        c->progress.loop_returns = m->acquired_count;
+    }
     const struct queue_message shown = renumber(c, m);
     c->held += c->prefetch > 0;
     c->allowed -= c->is_counted;

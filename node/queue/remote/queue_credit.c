@@ -87,6 +87,9 @@ void queue_session_grant(struct queue_session *s, uint32_t consumer, uint32_t co
     if (c) {
         c->unsent_grant += count;
         c->allowed += count;
+        if (!queue_numbers_has_unsettled(&c->numbers)) {
+            c->progress.moved_ns = queue_service_now(s->service);
+        }
         queue_session_mark_consumer(s, c);
     }
 }

@@ -92,6 +92,7 @@ struct queue_client_consumer {
     uint64_t overdue;      // Its deliveries up to this number of the log have gone back after a timeout.
     struct queue_numbers numbers;
     uint64_t given_back;   // How many of its unsettled deliveries queue_end.c has returned.
+    struct consumer_progress progress;
     uint64_t taken;        // Bytes since attach or resume,
     uint64_t told;         // and what of it the leader was told.
     uint64_t waiting;      // Bytes delivered and not taken.

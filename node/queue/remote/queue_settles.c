@@ -71,6 +71,9 @@ static void translate_settle(struct queue_session *s, uint32_t consumer, uint64_
         if (!c->is_no_ack && (how == QUEUE_ACK || how == QUEUE_DISCARD || how == QUEUE_REJECT)) {
             s->has_final_settles = true;
             s->has_late_settle |= log_first <= c->overdue;
+            progress_note_acknowledged(&c->progress, queue_service_now(s->service));
+        } else if (how == QUEUE_RELEASE || how == QUEUE_RETURN) {
+            progress_note_requeued(&c->progress, queue_service_now(s->service), log_last - log_first + 1);
         }
     }
     if (!running && !queue_numbers_has_unsettled(&c->numbers)) {

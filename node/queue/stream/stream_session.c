@@ -161,6 +161,7 @@ static const struct queue_session_ops OPS = {
     .settle = stream_session_settle,
     .taken = stream_session_taken,
     .pause = session_pause,
+    .consumer_status = stream_session_consumer_status,
     .sync = session_sync,
     .close_then = session_close_then,
 };

@@ -26,12 +26,16 @@ struct stream_consumer {
     bool is_answered;       // consume_done was called.
     bool is_cancelled;
     bool has_skipped;  // It has met a compressed sub-batch.
+    bool has_settled;  // Since its last run.
+    struct consumer_progress progress;
+    struct log_progress log;
 
     // The position in the reader's current chunk.
     bool is_in_chunk;
     struct reader entries;  // What is left of the chunk.
     struct reader batch;    // What is left of the current sub-batch.
     uint64_t offset;        // Of the next message.
+    uint64_t chunk_offset;  // Of the chunk's first message.
     uint64_t known_end;     // The end of the stream when the chunk was entered.
 
     uint8_t name_len;
@@ -95,11 +99,13 @@ void stream_session_consume(struct queue_session *session, const struct queue_co
     struct stream_reader_options options;
     stream_session_arguments_read(consume->arguments, clock_wall_ms(s->all->clock), &s->all->scratch,
                                   &options);
+    options.measures_lag = true;
 
     struct stream_consumer *c = mem_zalloc(sizeof(*c) + consume->queue_name.len);
     c->session = s;
     c->id = consume->consumer;
     c->prefetch = consume->prefetch;
+    c->progress.moved_ns = clock_mono_ns(s->all->clock);
     c->first_offset = options.start.kind == STREAM_START_OFFSET ? options.start.offset : 0;
     c->name_len = (uint8_t)consume->queue_name.len;
     if (c->name_len > 0) {
@@ -126,6 +132,7 @@ void stream_session_settle(struct queue_session *session, uint32_t consumer, uin
     struct stream_consumer *c = consumer_find(stream_session_of(session), consumer);
     if (c) {
         c->settled += last - first + 1;
+        c->has_settled = true;
         stream_session_mark_due(c->session);
     }
 }
@@ -142,6 +149,32 @@ void stream_session_taken(struct queue_session *session, uint32_t consumer, uint
     c->unsent_bytes -= bytes < c->unsent_bytes ? bytes : c->unsent_bytes;
 }
 
+// The reader counts from the start of its current chunk.
+static uint64_t lag_of(struct stream_consumer *c)
+{
+    if (!c->is_opened || c->end != RC_OK || c->session->is_deleted) {
+        return 0;
+    }
+    const uint64_t lag = stream_reader_lag(c->reader);
+    const uint64_t passed = c->is_in_chunk ? c->offset - c->chunk_offset : 0;
+    return lag > passed ? lag - passed : 0;
+}
+
+bool stream_session_consumer_status(struct queue_session *session, uint32_t consumer,
+                                    struct consumer_status *out)
+{
+    struct stream_consumer *c = consumer_find(stream_session_of(session), consumer);
+    if (c) {
+        out->progress = c->progress;
+        out->log = c->log;
+        out->unacknowledged = c->delivered > c->settled ? c->delivered - c->settled : 0;
+        out->is_unread = c->session->is_paused || c->unsent_bytes > 0;
+        out->offset = c->offset;
+        out->lag = lag_of(c);
+    }
+    return c != NULL;
+}
+
 // ---- delivering ----
 
 // Returns false if the reader has no further chunk yet.
@@ -154,6 +187,7 @@ static bool enter_next_chunk(struct stream_consumer *c)
     c->is_in_chunk = chunk != NULL;
     c->entries = reader_of(chunk ? span_of(chunk->data, chunk->data_bytes) : span_of(NULL, 0));
     c->offset = chunk ? chunk->first_offset : c->offset;
+    c->chunk_offset = c->offset;
     c->known_end = chunk ? chunk->first_offset + stream_reader_lag(c->reader) : c->known_end;
     return c->is_in_chunk;
 }
@@ -223,6 +257,25 @@ static void deliver(struct stream_consumer *c)
     }
 }
 
+// The clock is read once for all deliveries and acknowledgements of a turn.
+static void deliver_and_note(struct stream_consumer *c)
+{
+    const uint64_t delivered = c->delivered;
+    const bool held_none = delivered <= c->settled, has_settled = c->has_settled;
+    c->has_settled = false;
+    deliver(c);
+    if (!has_settled && c->delivered == delivered) {
+        return;
+    }
+    const uint64_t now = clock_mono_ns(c->session->all->clock);
+    if (has_settled) {
+        progress_note_acknowledged(&c->progress, now);
+    } else if (held_none) {
+        c->progress.moved_ns = now;
+    }
+    log_progress_note(&c->log, now, c->offset, lag_of(c));
+}
+
 // Returns false once the consumer has ended. Each callback may have closed the session.
 static bool consumer_run(struct stream_consumer *c)
 {
@@ -246,7 +299,7 @@ static bool consumer_run(struct stream_consumer *c)
         s->callbacks->consumer_lost(s->head.ctx, stream_session_handle(s), c->id);
         return false;
     }
-    deliver(c);
+    deliver_and_note(c);
     return true;
 }
 

@@ -48,12 +48,14 @@ static inline struct queue_session *stream_session_handle(struct stream_session 
 
 void stream_session_mark_due(struct stream_session *s);
 
-// stream_session_consumer.c. The first four are the session's operations of the same names.
+// stream_session_consumer.c. The first five are the session's operations of the same names.
 void stream_session_consume(struct queue_session *session, const struct queue_consume *c);
 void stream_session_cancel(struct queue_session *session, uint32_t consumer);
 void stream_session_settle(struct queue_session *session, uint32_t consumer, uint64_t first, uint64_t last,
                            enum queue_settle how);
 void stream_session_taken(struct queue_session *session, uint32_t consumer, uint64_t bytes);
+bool stream_session_consumer_status(struct queue_session *session, uint32_t consumer,
+                                    struct consumer_status *out);
 // Answers, delivers and ends consumers.
 void stream_session_run_consumers(struct stream_session *s);
 void stream_session_free_consumers(struct stream_session *s);
