@@ -122,6 +122,27 @@ static void run_apply(struct meta_job *j)
     feed_ends(j->feed, &f->tree.meta);
 }
 
+// A transaction that is opened only for this must not be one that needs a commit.
+void meta_fsm_read(struct meta_fsm *f, struct span paths, struct buf *payloads)
+{
+    const bool is_idle = !f->tree.txn;
+    if (is_idle) {
+        must(kv_begin(f->generation->kv, false, &f->tree.txn), "begin read");
+    }
+    struct meta_path path;
+    for (struct reader r = reader_of(paths); reader_left(&r) > 0 && path_decode(&r, &path) == RC_OK;) {
+        struct tree_node_info node;
+        const bool exists = tree_get(&f->tree, &path, &node) && node.has_payload;
+        buf_u64(payloads, exists ? node.version : 0);
+        buf_str32(payloads, exists ? node.payload : span_str(""));
+    }
+    must(f->tree.rc, "read");
+    if (is_idle) {
+        kv_abort(f->tree.txn);
+        f->tree.txn = NULL;
+    }
+}
+
 static void tell_all(struct meta_job *j, bool is_reset)
 {
     struct meta_fsm *f = j->f;

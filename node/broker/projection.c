@@ -87,7 +87,7 @@ static void on_change(void *ctx, const struct meta_change *c)
 {
     struct broker *b = ctx;
     const struct meta_path *p = c->path;
-    if (is_named(p, 3, 0, BROKER_UNROUTED_ROOT)) {
+    if (is_named(p, 3, 0, BROKER_UNROUTED_ROOT) || is_named(p, 4, 0, BROKER_UNROUTED_ROOT)) {
         return;
     }
     if (is_named(p, 2, 0, PATH_LINKS) || is_named(p, 3, 0, PATH_LINKS)) {

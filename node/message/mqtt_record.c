@@ -4,7 +4,7 @@
 #include "proto/mqtt/packet.h"
 #include "proto/mqtt/topic.h"
 
-enum { RECORD_VERSION = 1, RECEIPT_BYTES = 19 };
+enum { RECORD_VERSION = 1, HEAD_VERSION = 2, PARTS_KEY_BYTES = 32, RECEIPT_BYTES = 19 };
 
 bool mqtt_topic_fits(struct span topic_or_filter)
 {
@@ -48,6 +48,9 @@ void mqtt_session_record_put(struct buf *to, const struct mqtt_session_record *r
     buf_str32(to, r->subscriptions);
     buf_str32(to, r->receipts);
     buf_str32(to, r->flights);
+    if (r->retained.len > 0) {
+        buf_str32(to, r->retained);
+    }
 }
 
 bool mqtt_session_record_read(struct span payload, struct mqtt_session_record *out)
@@ -65,6 +68,7 @@ bool mqtt_session_record_read(struct span payload, struct mqtt_session_record *o
     out->subscriptions = reader_str32(&r);
     out->receipts = reader_str32(&r);
     out->flights = reader_str32(&r);
+    out->retained = !r.is_bad && reader_left(&r) > 0 ? reader_str32(&r) : span_str("");
     return !r.is_bad && version == RECORD_VERSION;
 }
 
@@ -101,6 +105,25 @@ bool mqtt_terms_next(struct reader *r, struct mqtt_terms *out)
     return !r->is_bad;
 }
 
+void mqtt_owed_put(struct buf *to, const struct mqtt_owed *owed)
+{
+    buf_u64(to, owed->filter_hash);
+    buf_u64(to, owed->until);
+    buf_u32(to, owed->rounds);
+    buf_u64(to, owed->fingerprint);
+    buf_str16(to, owed->topic);
+}
+
+bool mqtt_owed_next(struct reader *r, struct mqtt_owed *out)
+{
+    out->filter_hash = reader_u64(r);
+    out->until = reader_u64(r);
+    out->rounds = reader_u32(r);
+    out->fingerprint = reader_u64(r);
+    out->topic = reader_str16(r);
+    return !r->is_bad;
+}
+
 void mqtt_will_put(struct buf *to, uint32_t delay_s, struct span user, const struct mqtt_message *m)
 {
     struct buf own_header = {0};
@@ -129,14 +152,20 @@ bool mqtt_will_read(struct span will, struct span *user, struct mqtt_message *ou
 
 // ---- retained messages ----
 
-void mqtt_retained_put(struct buf *to, struct span vhost, const struct mqtt_message *m)
+static void put_retained_start(struct buf *to, uint8_t version, struct span vhost,
+                               const struct mqtt_message *m)
 {
-    buf_u8(to, RECORD_VERSION);
+    buf_u8(to, version);
     buf_str8(to, vhost);
     const size_t at = to->len;
     buf_u32(to, 0);
     mqtt_message_put_header(to, m);
     buf_patch_u32(to, at, (uint32_t)(to->len - at - sizeof(uint32_t)));
+}
+
+void mqtt_retained_put(struct buf *to, struct span vhost, const struct mqtt_message *m)
+{
+    put_retained_start(to, RECORD_VERSION, vhost, m);
     buf_span_bytes(to, m->payload);
 }
 
@@ -153,6 +182,54 @@ int64_t mqtt_message_expires_at(const struct mqtt_message *m)
 {
     const int64_t lifetime_ms = m->expiry_s * INT64_C(1000) + 1;
     return m->published_at_ms < INT64_MAX - lifetime_ms ? m->published_at_ms + lifetime_ms : INT64_MAX;
+}
+
+void mqtt_retained_head_put(struct buf *to, struct span record, const struct mqtt_message *m,
+                            struct span parts_key)
+{
+    assert(parts_key.len == PARTS_KEY_BYTES);
+    struct mqtt_message bare = *m;
+    bare.properties.len = 0;
+    put_retained_start(to, HEAD_VERSION, mqtt_record_vhost(record), &bare);
+    buf_span_bytes(to, parts_key);
+    buf_u32(to, (uint32_t)record.len);
+    buf_u32(to, (uint32_t)m->payload.len);
+}
+
+bool mqtt_retained_head_read(struct span payload, struct mqtt_retained_head *out)
+{
+    *out = (struct mqtt_retained_head){.record_bytes = (uint32_t)payload.len};
+    struct reader r = reader_of(payload);
+    if (reader_u8(&r) != HEAD_VERSION) {
+        const bool is_read = mqtt_retained_read(payload, &out->message);
+        out->payload_bytes = (uint32_t)out->message.payload.len;
+        return is_read;
+    }
+    reader_str8(&r);
+    const struct span own_header = reader_str32(&r);
+    out->parts_key = reader_span(&r, PARTS_KEY_BYTES);
+    out->record_bytes = reader_u32(&r);
+    out->payload_bytes = reader_u32(&r);
+    return reader_end(&r) == RC_OK && out->record_bytes > out->payload_bytes &&
+           mqtt_message_read(own_header, span_str(""), &out->message);
+}
+
+void mqtt_parts_record_put(struct buf *to, const struct mqtt_parts_record *r)
+{
+    buf_u8(to, RECORD_VERSION);
+    buf_str8(to, r->vhost);
+    buf_str16(to, r->topic);
+    buf_u8(to, r->is_complete);
+}
+
+bool mqtt_parts_record_read(struct span payload, struct mqtt_parts_record *out)
+{
+    struct reader r = reader_of(payload);
+    const uint8_t version = reader_u8(&r);
+    out->vhost = reader_str8(&r);
+    out->topic = reader_str16(&r);
+    out->is_complete = reader_u8(&r);
+    return reader_end(&r) == RC_OK && version == RECORD_VERSION;
 }
 
 // ---- backups ----
@@ -192,6 +269,15 @@ static bool subscriptions_are_valid(struct span stored)
     return !r.is_bad;
 }
 
+static bool owed_are_valid(struct span stored)
+{
+    struct reader r = reader_of(stored);
+    for (struct mqtt_owed owed; reader_left(&r) > 0 && mqtt_owed_next(&r, &owed);) {
+        r.is_bad |= !mqtt_topic_fits(owed.topic);
+    }
+    return !r.is_bad;
+}
+
 static bool session_is_valid(struct span payload)
 {
     struct mqtt_session_record r;
@@ -200,6 +286,7 @@ static bool session_is_valid(struct span payload)
     return mqtt_session_record_read(payload, &r) && r.client_id.len > 0 && mqtt_text_is_valid(r.client_id) &&
            r.offline_since_ms >= 0 && subscriptions_are_valid(r.subscriptions) &&
            r.receipts.len % RECEIPT_BYTES == 0 && flights_are_valid(r.flights) &&
+           owed_are_valid(r.retained) &&
            (r.will.len == 0 || (mqtt_will_read(r.will, &user, &will) && mqtt_topic_fits(will.topic)));
 }
 
@@ -216,9 +303,10 @@ bool mqtt_batch_read(struct span bytes, struct mqtt_batch *out)
     for (r = reader_of(out->records); !r.is_bad && reader_left(&r) > 0; out->count++) {
         const struct span payload = reader_str32(&r);
         struct mqtt_message m;
-        r.is_bad |=
-            payload.len > META_PAYLOAD_MAX || !span_equal(mqtt_record_vhost(payload), out->vhost) ||
-            !(out->kind == MQTT_SESSIONS ? session_is_valid(payload) : mqtt_retained_read(payload, &m));
+        const bool is_valid = out->kind == MQTT_SESSIONS
+                                  ? payload.len <= META_PAYLOAD_MAX && session_is_valid(payload)
+                                  : mqtt_retained_read(payload, &m) && mqtt_topic_fits(m.topic);
+        r.is_bad |= !is_valid || !span_equal(mqtt_record_vhost(payload), out->vhost);
     }
     return !r.is_bad;
 }
@@ -247,6 +335,14 @@ struct span mqtt_batch_restore(const struct mqtt_batch *b, struct span payload, 
         restored_time(b, r.offline_since_ms != 0 ? r.offline_since_ms : b->saved_at_ms, now_ms);
     r.node_id = 0;
     r.incarnation = r.connection = 0;
+    struct buf retained = {0};
+    struct reader stored = reader_of(r.retained);
+    for (struct mqtt_owed owed; mqtt_owed_next(&stored, &owed);) {
+        owed.until = UINT64_MAX;  // The restored messages have other indexes.
+        mqtt_owed_put(&retained, &owed);
+    }
+    r.retained = buf_span(&retained);
     mqtt_session_record_put(to, &r);
+    buf_deinit(&retained);
     return r.client_id;
 }

@@ -25,6 +25,7 @@ struct mqtt_session_record {
     uint32_t expiry_s;         // UINT32_MAX: it never expires.
     struct span will;          // Empty if there is none.
     struct span subscriptions, receipts, flights;
+    struct span retained;  // A sequence of struct mqtt_owed. 0.3.0 ignores it.
 };
 MUST_USE bool mqtt_session_record_read(struct span payload, struct mqtt_session_record *out);
 void mqtt_session_record_put(struct buf *to, const struct mqtt_session_record *r);
@@ -54,6 +55,17 @@ static inline uint8_t mqtt_queue_qos(const struct mqtt_terms *t)
 void mqtt_terms_put(struct buf *to, const struct mqtt_terms *t);
 bool mqtt_terms_next(struct reader *r, struct mqtt_terms *out);
 
+// Retained messages that a subscription is still owed: the rest of a scan, or one that is not acknowledged.
+struct mqtt_owed {
+    uint64_t filter_hash;
+    uint64_t until;        // The index of the metadata store after which messages are left out.
+    uint32_t rounds;       // Of the scan, or 0 for one message.
+    uint64_t fingerprint;  // Of that message.
+    struct span topic;     // Its topic, or the one after which the scan goes on.
+};
+void mqtt_owed_put(struct buf *to, const struct mqtt_owed *owed);
+bool mqtt_owed_next(struct reader *r, struct mqtt_owed *out);
+
 enum { MQTT_FLIGHT_SENT = 0, MQTT_FLIGHT_RECEIVED = 1, MQTT_FLIGHT_COMPLETE = 5 };  // States in `flights`.
 
 // A will is kept as bytes: its delay in seconds (u32), a user name (str8), and the message's own header and
@@ -67,6 +79,24 @@ MUST_USE bool mqtt_will_read(struct span will, struct span *user, struct mqtt_me
 void mqtt_retained_put(struct buf *to, struct span vhost, const struct mqtt_message *m);
 MUST_USE bool mqtt_retained_read(struct span payload, struct mqtt_message *out);
 int64_t mqtt_message_expires_at(const struct mqtt_message *m);  // It must have an expiry.
+
+// What `mqtt/retained/KEY` says, whether it is the whole record or names the parts of one.
+struct mqtt_retained_head {
+    struct mqtt_message message;           // If there are parts, it lacks its properties and its payload.
+    struct span parts_key;                 // Empty if there are none.
+    uint32_t record_bytes, payload_bytes;  // Of the whole.
+};
+// `m` is what `record` holds.
+void mqtt_retained_head_put(struct buf *to, struct span record, const struct mqtt_message *m,
+                            struct span parts_key);
+MUST_USE bool mqtt_retained_head_read(struct span payload, struct mqtt_retained_head *out);
+
+struct mqtt_parts_record {
+    struct span vhost, topic;
+    bool is_complete;
+};
+void mqtt_parts_record_put(struct buf *to, const struct mqtt_parts_record *r);
+MUST_USE bool mqtt_parts_record_read(struct span payload, struct mqtt_parts_record *out);
 
 // ---- backups ----
 

@@ -29,6 +29,8 @@ struct protocol_setup {
     struct connection_set *connections;
     struct metastore *metastore;
     struct host *host;
+    // The protocol's own on this node, and NULL at first. Workers start at the same time.
+    _Atomic(void *) *node_state;
     enum metrics_protocol metrics;  // Under which it counts.
     uint16_t port, tls_port;        // Of its first listener of each kind; 0 if there is none.
 };

@@ -115,6 +115,7 @@ struct node {
     struct monitor *monitor;        // Admin thread's; asked on worker 0.
     _Atomic uint64_t shared_watermark;  // In bytes. Worker 0 writes it, and the others size their budgets (relaxed).
     _Atomic uint32_t shared_alarms;  // alarms.all, for the other workers (relaxed; a post follows each change).
+    _Atomic(void *) shared_protocols[PROTOCOLS_MAX];  // protocol_setup.node_state. Sequentially consistent.
     struct node_worker workers[WORKERS_MAX];
     uint32_t workers_count;
 

@@ -18,7 +18,7 @@ static uint16_t first_port(const struct listeners *listeners, const struct proto
 
 void protocols_attach(struct node_worker *w)
 {
-    const struct node *n = w->node;
+    struct node *n = w->node;
     const struct protocol_type *t;
     connection_set_init(&w->connections, &w->budget, session_service_config(w->sessions)->clock);
     socket_pool_serve(w->sockets, &websocket_protocol, &w->connections);
@@ -30,6 +30,7 @@ void protocols_attach(struct node_worker *w)
                                               .connections = &w->connections,
                                               .metastore = n->cluster.metastore,
                                               .host = w->host,
+                                              .node_state = &n->shared_protocols[i],
                                               .metrics = (enum metrics_protocol)i,
                                               .port = first_port(&n->listeners, t->wire, false),
                                               .tls_port = first_port(&n->listeners, t->wire, true)});

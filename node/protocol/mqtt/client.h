@@ -55,13 +55,6 @@ enum mqtt_successor {
     MQTT_SUCCESSOR_HAS_BEGUN,  // This one must not change the session or publish its will any more.
 };
 
-// How far the PUBLISH at the front of the input has come.
-enum mqtt_progress {
-    MQTT_PUBLISH_IS_NEW,
-    MQTT_PUBLISH_IS_RETAINED,  // It has been stored, if it is to be retained.
-    MQTT_PUBLISH_HAS_BARRIER,  // It has also passed a read barrier.
-};
-
 // A queue that the client consumes from: one of its session's own, or that of a shared subscription.
 struct mqtt_source {
     struct subscription consumer;
@@ -89,12 +82,11 @@ struct mqtt_subscription {
         MQTT_BINDING_IS_INHERITED,  // resume.c has yet to look at it.
         MQTT_BINDING_IS_LOST,       // The same, and its queue was gone.
     } binding;
-    uint32_t retained_rounds;    // So many SUBSCRIBEs have yet to bring their retained messages.
-    bool is_scanning;            // A wildcard is being matched against them,
-    struct map_cursor retained;  // and has come so far.
-    struct mqtt_node *node;      // Set if the subscription is direct.
-    struct list direct_link;     // In that node.
-    struct mqtt_source *source;  // Set if it is shared.
+    struct mqtt_subscription *same_filter;  // See matching.c.
+    struct mqtt_scan *scan;                 // See retained_send.c.
+    struct topic_node *node;                // Set if the subscription is direct.
+    struct list direct_link;                // In that node.
+    struct mqtt_source *source;             // Set if it is shared.
 };
 
 struct mqtt_client {
@@ -153,13 +145,15 @@ struct mqtt_client {
     uint64_t serial;           // Of the last message id.
     struct buf allowed_topic;  // The user may publish to it while permissions have `allowed_version`.
     uint64_t allowed_version;
-    enum mqtt_progress progress;
+    uint32_t stored_packets;  // So many of the next PUBLISH packets are stored, if they are to be retained.
+    bool has_passed_barrier;  // The first of them has waited for a read barrier.
     bool is_publisher_full;
 
     // subscribe.c
     struct list subscriptions;
     uint32_t subscriptions_count;
-    uint32_t retained_due;                         // The subscriptions that have `retained_rounds`.
+    struct topic_tree filters;                     // See matching.c.
+    struct mqtt_retained_work *retained;           // See retained_send.c. It is mostly NULL.
     struct mqtt_source *own[MQTT_SESSION_QUEUES];  // By QoS. NULL while the session has no such queue.
     struct map sources;                            // All of them, by address.
     uint32_t ending_sources;
@@ -333,6 +327,10 @@ bool mqtt_session_end(struct mqtt_client *c);
 // Returns false if the packet has to wait, and is to be passed again.
 MUST_USE bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p,
                                   struct span later_input);
+// Makes the message of a later PUBLISH, whose serial follows that one. Returns false unless the packet will
+// be accepted and routed without a change to the session.
+bool mqtt_publish_preview(struct mqtt_client *c, const struct mqtt_publish *p, uint64_t serial,
+                          struct mqtt_message *out);
 // Whether a QoS 2 message has been routed, and its queues have not all answered.
 bool mqtt_has_unconfirmed_receipt(const struct mqtt_client *c);
 // Whether the stored form has a QoS 2 message that is not known to be routed.
@@ -352,6 +350,44 @@ struct mqtt_subscription *mqtt_subscription_add(struct mqtt_client *c, const str
 void mqtt_subscription_free(struct mqtt_subscription *sub);
 // Makes sure that the client consumes from the subscription's queue. Returns false if it cannot.
 MUST_USE bool mqtt_subscription_consume(struct mqtt_subscription *sub);
+
+// ---- matching.c ----
+
+// For a subscription that is in the client's list, and counted.
+void mqtt_matching_add(struct mqtt_subscription *sub);
+void mqtt_matching_remove(struct mqtt_subscription *sub);
+struct mqtt_subscription *mqtt_subscription_find(const struct mqtt_client *c, struct span filter);
+// Passes each subscription that matches and is not shared. Returns how many filters or levels it has
+// compared.
+typedef void mqtt_match_fn(void *ctx, const struct mqtt_subscription *sub);
+uint64_t mqtt_subscriptions_match(const struct mqtt_client *c, struct span topic, mqtt_match_fn *each,
+                                  void *ctx);
+
+// ---- retained_publish.c ----
+
+// Begins to store the message, or has the client run again when it may. Returns false if a limit refuses it.
+MUST_USE bool mqtt_retain(struct mqtt_client *c, const struct mqtt_message *m, struct span later_input);
+
+// ---- retained_send.c ----
+
+// The subscription is to get the retained messages. Live ones wait from now on.
+void mqtt_retained_grant(struct mqtt_subscription *sub, bool is_new);
+// Just before SUBACK, and after a read barrier. `is_routed_to` says that the barrier has passed and that
+// every worker knows of the subscriptions. Returns true if the session must be stored first.
+bool mqtt_retained_begin(struct mqtt_client *c, bool is_routed_to);
+void mqtt_retained_send(struct mqtt_client *c);
+void mqtt_retained_settle(struct mqtt_client *c, uint64_t fingerprint);
+bool mqtt_retained_is_holding(const struct mqtt_client *c);  // Messages from queues must wait.
+// Keeps a direct message for later if it must wait. `is_for_scan` says that a matching subscription has a
+// scan.
+bool mqtt_retained_hold_back(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m,
+                             bool is_for_scan);
+// Whether a live message was published before a retained one that this new subscription has got.
+bool mqtt_retained_has_overtaken(const struct mqtt_subscription *sub, const struct mqtt_message *m);
+void mqtt_retained_put_owed(const struct mqtt_client *c, struct buf *to);
+void mqtt_retained_load_owed(struct mqtt_client *c, struct span stored);
+void mqtt_retained_forget(struct mqtt_subscription *sub);
+void mqtt_retained_end(struct mqtt_client *c);
 
 // ---- bindings.c ----
 
@@ -386,7 +422,12 @@ void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_a
 // Appends a PUBLISH to the output, with a topic alias if the client takes them. A large payload is not
 // copied.
 void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p);
-void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m);
+// Returns the steps of matching.
+uint64_t mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m);
+void mqtt_deliver_held(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m);
+struct mqtt_origin;
+void mqtt_deliver_retained(const struct mqtt_subscription *sub, const struct mqtt_message *m,
+                           const struct mqtt_origin *origin);
 void mqtt_forget_delivered(struct mqtt_client *c);
 void mqtt_deliveries_pause_if_full(struct mqtt_client *c);
 void mqtt_deliveries_turn(struct mqtt_client *c);
@@ -396,6 +437,7 @@ void mqtt_deliveries_turn(struct mqtt_client *c);
 // Where a delivery came from. `source` is NULL for a retained message.
 struct mqtt_origin {
     struct mqtt_source *source;
+    struct mqtt_client *owed_to;  // Set for a retained message that a lasting session must get.
     uint64_t number;
     uint64_t fingerprint;  // Recognizes the message when it is delivered again. 0 if nothing will.
     bool is_redelivered;

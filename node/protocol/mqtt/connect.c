@@ -77,7 +77,7 @@ static bool keep_will(struct mqtt_client *c)
                                          .has_expiry = has_expiry,
                                          .expiry_s = has_expiry ? expiry.number : 0,
                                          .publisher = c->publisher_number,
-                                         .id = {c->nonce, ++c->serial},
+                                         .id = {c->nonce, MQTT_WILL_SERIAL},
                                          .topic = will->topic,
                                          .properties = mqtt_annotate(c->service, will->properties, c->id),
                                          .payload = will->payload});

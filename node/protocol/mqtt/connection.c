@@ -230,6 +230,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     struct mqtt_service *s = service;
     struct mqtt_client *c = mem_zalloc(sizeof(*c));
     c->service = s;
+    c->serial = MQTT_WILL_SERIAL;
     list_init(&c->wait_link);
     list_init(&c->fanout_link);
     list_init(&c->subscriptions);

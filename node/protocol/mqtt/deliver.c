@@ -6,11 +6,9 @@
 // one.
 #include "node/base/log.h"
 #include "node/base/reply_code.h"
-#include "node/base/steps.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/protocol/mqtt/trace.h"
 
-enum { RETAINED_PER_TURN = 512 };
 enum { QOS0_PREFETCH = 256 };  // Such a message is acknowledged as soon as it is in the output.
 enum { DELIVERED_MAX = 4096, DELIVERED_BYTES = 32 };  // Of mqtt_client.delivered, and for each id in it.
 enum { ALIAS_BYTES_MAX = 5 };  // The property, and one more byte for each of two lengths.
@@ -18,7 +16,9 @@ enum { ALIAS_BYTES_MAX = 5 };  // The property, and one more byte for each of tw
 // What the matching subscriptions ask for. Their ids are in mqtt_service.subscription_ids.
 struct wish {
     bool is_matched, is_queued, keeps_retain;
+    bool has_scan;  // One of them may still be owed retained messages.
     uint8_t qos;
+    uint32_t steps;  // Of finding them.
     // By the QoS of a session's queue: one of them is bound to it, or once was.
     bool is_bound[MQTT_SESSION_QUEUES], was_bound[MQTT_SESSION_QUEUES];
 };
@@ -30,6 +30,7 @@ static void add_wish(struct wish *w, const struct mqtt_subscription *sub, const 
     }
     const uint8_t qos = sub->terms.options & MQTT_OPTION_QOS;
     w->is_matched = true;
+    w->has_scan |= sub->scan != NULL;
     w->is_queued |= !sub->node;
     w->is_bound[mqtt_queue_qos(&sub->terms)] |= !sub->node;
     w->was_bound[!mqtt_queue_qos(&sub->terms)] |= (sub->terms.flags & MQTT_HAS_MOVED) != 0;
@@ -47,24 +48,24 @@ static struct wish no_wish(struct mqtt_client *c)
     return (struct wish){0};
 }
 
-static bool matches(const struct mqtt_terms *t, struct span topic)
+struct wishing {
+    struct wish wish;
+    const struct mqtt_message *message;
+};
+
+static void add_live_wish(void *ctx, const struct mqtt_subscription *sub)
 {
-    uint8_t undotted[MQTT_TOPIC_BYTES_MAX];
-    return mqtt_filter_matches(t->filter, topic) ||
-           ((t->flags & MQTT_MATCHES_KEY) && mqtt_filter_matches(t->filter, mqtt_topic_of(topic, undotted)));
+    struct wishing *w = ctx;
+    if (!mqtt_retained_has_overtaken(sub, w->message)) {
+        add_wish(&w->wish, sub, w->message);
+    }
 }
 
 static struct wish own_wish(struct mqtt_client *c, const struct mqtt_message *m)
 {
-    struct wish w = no_wish(c);
-    list_each(item, &c->subscriptions)
-    {
-        const struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
-        if (!sub->source && matches(&sub->terms, m->topic)) {
-            add_wish(&w, sub, m);
-        }
-    }
-    return w;
+    struct wishing w = {no_wish(c), m};
+    w.wish.steps = (uint32_t)mqtt_subscriptions_match(c, m->topic, add_live_wish, &w);
+    return w.wish;
 }
 
 static struct span properties_for(struct mqtt_service *s, const struct mqtt_message *m)
@@ -208,13 +209,14 @@ static bool was_delivered(const struct mqtt_client *c, const struct mqtt_message
 // ---- direct subscriptions ----
 
 // A message that also matches a subscription with a queue comes that way.
-void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m)
+static bool comes_directly(const struct mqtt_client *c, const struct wish *w)
 {
-    steps_add(c->subscriptions_count);
-    const struct wish w = own_wish(c, m);
-    if (mqtt_is_closed(c) || !w.is_matched || w.is_queued) {
-        return;
-    }
+    return !mqtt_is_closed(c) && w->is_matched && !w->is_queued;
+}
+
+static void send_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m,
+                        const struct wish *w)
+{
     const bool is_shared = mqtt_fanout_has(c->service, m->payload) && !c->conn.copies_bodies;
     if (is_too_slow(c) || lacks_memory_for(c, m->properties.len + (is_shared ? 0 : m->payload.len))) {
         c->service->counters[MQTT_COUNT_DROPPED]++;
@@ -225,9 +227,26 @@ void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const stru
             mqtt_trace_direct(c, exchange, m);
         }
         note_delivered(c, m);
-        send_message(c, m, &w, &(struct mqtt_origin){0});
+        send_message(c, m, w, &(struct mqtt_origin){0});
         c->waiting_direct +=
             c->service->settings.waiting_direct_max > 0 && connection_output_waiting(&c->conn) > 0;
+    }
+}
+
+uint64_t mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m)
+{
+    const struct wish w = own_wish(c, m);
+    if (comes_directly(c, &w) && !(c->retained && mqtt_retained_hold_back(c, exchange, m, w.has_scan))) {
+        send_direct(c, exchange, m, &w);
+    }
+    return w.steps;
+}
+
+void mqtt_deliver_held(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m)
+{
+    const struct wish w = own_wish(c, m);
+    if (comes_directly(c, &w)) {
+        send_direct(c, exchange, m, &w);
     }
 }
 
@@ -240,7 +259,8 @@ static struct mqtt_source *source_of(struct subscription *consumer)
 
 static bool is_full(const struct mqtt_client *c)
 {
-    return c->state != MQTT_OPEN || !connection_has_room(&c->conn) || c->unsent_bytes >= c->conn.window;
+    return c->state != MQTT_OPEN || !connection_has_room(&c->conn) || c->unsent_bytes >= c->conn.window ||
+           mqtt_retained_is_holding(c);
 }
 
 static void set_paused(struct mqtt_client *c, bool is_paused)
@@ -436,68 +456,22 @@ void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_a
 
 // ---- retained messages ----
 
-static void send_retained(struct mqtt_subscription *sub, const struct mqtt_record *record)
+void mqtt_deliver_retained(const struct mqtt_subscription *sub, const struct mqtt_message *m,
+                           const struct mqtt_origin *origin)
 {
-    struct mqtt_client *c = sub->client;
-    struct mqtt_message m;
-    if (!record || !mqtt_retained_read(record->payload, &m) ||
-        !mqtt_filter_matches(sub->terms.filter, m.topic) ||
-        (m.has_expiry && mqtt_message_expires_at(&m) <= mqtt_wall_ms(c->service))) {
-        return;
-    }
-    struct wish w = no_wish(c);
-    add_wish(&w, sub, &m);
+    struct wish w = no_wish(sub->client);
+    add_wish(&w, sub, m);
     w.keeps_retain = true;
     if (w.is_matched) {
-        send_message(c, &m, &w, &(struct mqtt_origin){0});
-    }
-}
-
-// Looks at one retained message.
-static void retained_step(struct mqtt_subscription *sub)
-{
-    struct mqtt_client *c = sub->client;
-    struct mqtt_service *s = c->service;
-    const struct mqtt_record *record;
-    if (mqtt_topic_is_valid(sub->terms.filter)) {
-        const struct mqtt_key key = mqtt_key_for(c->session.vhost_name, sub->terms.filter);
-        record = mqtt_store_find(s, c->session.vhost_name, MQTT_RETAINED, &key);
+        send_message(sub->client, m, &w, origin);
     } else {
-        if (!sub->is_scanning) {
-            mqtt_store_open(s, c->session.vhost_name, MQTT_RETAINED, &sub->retained);
-        }
-        record = map_cursor_next(&sub->retained);
-        sub->is_scanning = record != NULL;
-    }
-    send_retained(sub, record);
-    if (!sub->is_scanning && --sub->retained_rounds == 0) {
-        c->retained_due--;
-    }
-}
-
-static void send_retained_messages(struct mqtt_client *c)
-{
-    int steps = 0;
-    list_each(item, &c->subscriptions)
-    {
-        struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
-        while (sub->retained_rounds > 0) {
-            // The size of the next message is not known, so it counts as a large one.
-            if (is_full(c) || !list_is_empty(&c->unsent) ||
-                !connection_takes(&c->conn, CONNECTION_LARGE_BYTES)) {
-                return;
-            }
-            if (++steps > RETAINED_PER_TURN) {
-                mqtt_schedule(c);
-                return;
-            }
-            retained_step(sub);
-        }
+        mqtt_settle(origin, QUEUE_ACK);
     }
 }
 
 void mqtt_deliveries_turn(struct mqtt_client *c)
 {
+    mqtt_retained_send(c);
     if (!is_full(c)) {
         set_paused(c, false);
         uint32_t pos = 0;
@@ -509,8 +483,5 @@ void mqtt_deliveries_turn(struct mqtt_client *c)
             source->untaken_bytes = 0;
         }
         c->has_untaken = false;
-    }
-    if (c->retained_due > 0 && !c->request) {  // They follow SUBACK.
-        send_retained_messages(c);
     }
 }

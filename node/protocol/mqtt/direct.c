@@ -6,42 +6,6 @@ enum { SEARCH_STEPS_FREE = 1000 };  // For each message. Further ones come out o
 enum { INTEREST_BYTES_MAX = 64 };   // Of a first level, because the key of a long topic is cut.
 enum { BACKLOG_BYTES = 16 << 20 };  // Further messages are dropped.
 
-struct mqtt_node {
-    struct list subscriptions;  // mqtt_subscription.direct_link
-    uint32_t users;             // The subscriptions here and below.
-    struct mqtt_node *parent;
-    struct span key;  // It lies behind this struct.
-};
-
-// The result is valid until the next call.
-static struct span key_of(struct mqtt_direct *d, const struct mqtt_node *parent, struct span level)
-{
-    d->key.len = 0;
-    buf_u64(&d->key, (uintptr_t)parent);
-    buf_span_bytes(&d->key, level);
-    return buf_span(&d->key);
-}
-
-static struct mqtt_node *child_of(struct mqtt_direct *d, const struct mqtt_node *parent, struct span level)
-{
-    return map_get_bytes(&d->nodes, key_of(d, parent, level));
-}
-
-static struct mqtt_node *child_hold(struct mqtt_direct *d, struct mqtt_node *parent, struct span level)
-{
-    struct mqtt_node *node = child_of(d, parent, level);
-    if (!node) {
-        const struct span key = key_of(d, parent, level);
-        node = mem_alloc(sizeof(*node) + key.len);
-        *node = (struct mqtt_node){.parent = parent, .key = span_of(node + 1, key.len)};
-        memcpy(node + 1, key.ptr, key.len);
-        list_init(&node->subscriptions);
-        map_put_bytes(&d->nodes, node->key, node);
-    }
-    node->users++;
-    return node;
-}
-
 // Takes a topic, a filter or a routing key. A dot, and what stands for it under mqtt.sparkplug, end the
 // first level too, so that all three agree.
 static unsigned interest_of(struct span vhost, struct span text)
@@ -64,12 +28,17 @@ void mqtt_direct_add(struct mqtt_subscription *sub)
 {
     struct mqtt_direct *d = &sub->client->service->direct;
     const struct span vhost = sub->client->session.vhost_name;
-    sub->node = child_hold(d, NULL, vhost);
-    struct mqtt_levels levels = {.rest = sub->terms.filter};
-    for (struct span level; mqtt_levels_next(&levels, &level);) {
-        sub->node = child_hold(d, sub->node, level);
+    struct topic_tree *tree = map_get_bytes(&d->vhosts, vhost);
+    if (!tree) {
+        tree = mem_zalloc(sizeof(*tree));
+        map_put_bytes(&d->vhosts, vhost, tree);
     }
-    list_add_tail(&sub->node->subscriptions, &sub->direct_link);
+    sub->node = topic_tree_add(tree, sub->terms.filter);
+    if (!sub->node->value) {
+        sub->node->value = mem_alloc(sizeof(struct list));
+        list_init(sub->node->value);
+    }
+    list_add_tail(sub->node->value, &sub->direct_link);
     d->counts[interest_of(vhost, sub->terms.filter)]++;
     mqtt_filters_count(&d->filters, vhost, sub->terms.filter, true, &d->changes);
 }
@@ -84,14 +53,16 @@ void mqtt_direct_remove(struct mqtt_subscription *sub)
     mqtt_filters_count(&d->filters, sub->client->session.vhost_name, sub->terms.filter, false, &d->changes);
     sub->client->service->peers.announce_at_ns = 0;
     list_remove(&sub->direct_link);
-    while (sub->node) {
-        struct mqtt_node *node = sub->node;
-        sub->node = node->parent;
-        if (--node->users == 0) {
-            map_remove_bytes(&d->nodes, node->key);
-            free(node);
-        }
+    struct topic_tree *tree = map_get_bytes(&d->vhosts, sub->client->session.vhost_name);
+    struct list *others = sub->node->value;
+    if (list_is_empty(others)) {
+        topic_tree_remove(tree, sub->node);
+        free(others);
     }
+    if (!tree->first_levels) {
+        free(map_remove_bytes(&d->vhosts, sub->client->session.vhost_name));
+    }
+    sub->node = NULL;
 }
 
 uint64_t mqtt_direct_interests(const struct mqtt_direct *d)
@@ -151,7 +122,7 @@ static bool is_of_interest(const struct mqtt_service *s, struct span vhost, stru
 bool mqtt_direct_has_subscriber(void *service, struct span vhost, const struct queue_publish *m)
 {
     struct mqtt_service *s = service;
-    if (map_count(&s->direct.nodes) == 0 && map_count(&s->peers.interested) == 0) {
+    if (map_count(&s->direct.vhosts) == 0 && map_count(&s->peers.interested) == 0) {
         return false;
     }
     const struct span key = mqtt_key_cut(m->routing_keys[0]);
@@ -184,12 +155,11 @@ struct match {
     bool is_large;        // Its subscribers are only collected (fanout.c).
 };
 
-static void deliver_to(const struct match *m, const struct mqtt_node *node)
+static void deliver_to(void *ctx, void *value)
 {
-    if (!node) {
-        return;
-    }
-    list_each(item, &node->subscriptions)
+    const struct match *m = ctx;
+    struct list *subscriptions = value;
+    list_each(item, subscriptions)
     {
         struct mqtt_client *c = list_entry(item, struct mqtt_subscription, direct_link)->client;
         m->service->direct.steps++;
@@ -200,41 +170,24 @@ static void deliver_to(const struct match *m, const struct mqtt_node *node)
         if (m->is_large) {
             list_add_tail(&m->service->direct.receivers, &c->fanout_link);
         } else {
-            m->service->direct.steps += c->subscriptions_count + m->copy_steps;
-            mqtt_deliver_direct(c, m->exchange, &m->message);
+            m->service->direct.steps += mqtt_deliver_direct(c, m->exchange, &m->message) + m->copy_steps;
         }
     }
 }
 
-static void match_below(const struct match *m, const struct mqtt_node *node, struct mqtt_levels levels)
-{
-    if (!node) {
-        return;
-    }
-    struct mqtt_direct *d = &m->service->direct;
-    d->steps++;
-    deliver_to(m, child_of(d, node, span_str("#")));
-    struct span level;
-    if (!mqtt_levels_next(&levels, &level)) {
-        deliver_to(m, node);
-        return;
-    }
-    match_below(m, child_of(d, node, level), levels);
-    match_below(m, child_of(d, node, span_str("+")), levels);
-}
-
 static void deliver_here(struct mqtt_service *s, struct span vhost, const struct convert_message *stored)
 {
-    const struct mqtt_node *root = child_of(&s->direct, NULL, vhost);
+    const struct topic_tree *tree = map_get_bytes(&s->direct.vhosts, vhost);
     struct match m = {.service = s, .exchange = stored->exchange};
     s->direct.steps++;
-    if (root && mqtt_read_delivered(s, stored, &m.message)) {
+    if (tree && mqtt_read_delivered(s, stored, &m.message)) {
         m.copy_steps = (stored->header.len + stored->body.len) / MQTT_STEP_BYTES;
         m.is_large = m.message.properties.len + m.message.payload.len >= BUDGET_WINDOW_MIN;
         s->direct.messages++;
         struct mqtt_key_storage storage;
-        match_below(&m, root,
-                    (struct mqtt_levels){.rest = levels_of(&m.message, stored->routing_key, &storage)});
+        const uint64_t steps =
+            topic_tree_match(tree, levels_of(&m.message, stored->routing_key, &storage), deliver_to, &m);
+        s->direct.steps += steps;
         mqtt_fanout_begin(s, m.exchange, &m.message);
     }
 }
@@ -324,10 +277,10 @@ void mqtt_direct_publish(void *service, struct span vhost, const struct queue_pu
     if (m->routing_keys[0].len > MQTT_KEY_BYTES_MAX) {
         return;  // It cannot be a topic.
     }
-    if (map_count(&s->direct.nodes) > 0 && m->body_more.len == 0) {
+    if (map_count(&s->direct.vhosts) > 0 && m->body_more.len == 0) {
         const struct convert_message whole = {m->exchange, m->routing_keys[0], m->header, .body = m->body};
         deliver_or_defer(s, vhost, &whole);
-    } else if (map_count(&s->direct.nodes) > 0) {
+    } else if (map_count(&s->direct.vhosts) > 0) {
         struct buf joined = {0};
         put_message(&joined, vhost, m);
         mqtt_direct_receive(s, buf_span(&joined));

@@ -8,6 +8,7 @@
 #pragma once
 #include "node/base/map.h"
 #include "node/protocol/mqtt/filters.h"
+#include "node/protocol/mqtt/topic_tree.h"
 #include "node/queue/queue.h"
 
 struct mqtt_client;
@@ -20,8 +21,7 @@ enum { MQTT_INTEREST_BITS = 64 };
 enum { MQTT_STEPS_PER_TURN = 200000, MQTT_STEP_BYTES = 64 };
 
 struct mqtt_direct {
-    struct map
-        nodes;  // The address of a node's parent, and its level -> the node. A root's level is its vhost.
+    struct map vhosts;  // Name -> struct topic_tree. Its values are lists of mqtt_subscription.direct_link.
     uint32_t counts[MQTT_INTEREST_BITS];  // The subscriptions behind each bit.
     struct mqtt_filters filters;
     struct buf changes;          // Of `filters`, since the other workers were last told.
@@ -33,7 +33,6 @@ struct mqtt_direct {
     struct buf backlog;          // Messages that wait for a later turn, from backlog_pos on.
     size_t backlog_pos;
     uint64_t backlog_charged;
-    struct buf key;     // Scratch memory.
     uint64_t deferred;  // Counts the messages that had to wait.
 };
 

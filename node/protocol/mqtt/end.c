@@ -102,6 +102,7 @@ static bool is_drained(struct mqtt_client *c)
 
 static void client_free(struct mqtt_client *c)
 {
+    mqtt_retained_end(c);
     list_each(item, &c->subscriptions)
     {
         mqtt_subscription_free(list_entry(item, struct mqtt_subscription, link));

@@ -53,10 +53,6 @@ static uint64_t owner_key(const struct mqtt_session_record *r)
 static int64_t due_at(const struct mqtt_service *s, const struct mqtt_record *record)
 {
     struct mqtt_session_record r;
-    struct mqtt_message m;
-    if (record->kind == MQTT_RETAINED) {
-        return mqtt_retained_read(record->payload, &m) && m.has_expiry ? mqtt_message_expires_at(&m) : NEVER;
-    }
     if (record->kind != MQTT_SESSIONS || !mqtt_session_record_read(record->payload, &r)) {
         return NEVER;
     }
@@ -237,12 +233,8 @@ static int64_t act_on(struct mqtt_service *s, const struct mqtt_record *record, 
     if (at_ms > now_ms) {
         return at_ms;
     }
-    if (s->is_stopping || !mqtt_is_first_live_node(s) ||
-        (record->kind == MQTT_SESSIONS && !act_on_session(s, record))) {
+    if (s->is_stopping || !mqtt_is_first_live_node(s) || !act_on_session(s, record)) {
         return now_ms + POSTPONE_MS;
-    }
-    if (record->kind == MQTT_RETAINED) {
-        mqtt_store_delete(s, record, on_written, s);
     }
     s->expiry.writes++;
     return now_ms + RETRY_MS;

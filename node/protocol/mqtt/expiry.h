@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What happens to stored sessions and retained messages while no client is there: wills are published, and
+// What happens to stored sessions while no client is there: wills are published, and
 // what has expired is deleted. Owner thread: the worker's. Only the first worker of a node has anything to
 // do.
 #pragma once

@@ -63,8 +63,7 @@ void mqtt_fanout_continue(struct mqtt_service *s)
     struct mqtt_fanout *f = d->fanout;
     for (struct list *item; (item = list_pop(&d->receivers));) {
         struct mqtt_client *c = list_entry(item, struct mqtt_client, fanout_link);
-        mqtt_deliver_direct(c, f->exchange, &f->message);
-        d->steps += c->subscriptions_count + f->bytes / MQTT_STEP_BYTES;
+        d->steps += mqtt_deliver_direct(c, f->exchange, &f->message) + f->bytes / MQTT_STEP_BYTES;
         if (d->steps >= MQTT_STEPS_PER_TURN && !list_is_empty(&d->receivers)) {
             return;
         }

@@ -119,6 +119,8 @@ void mqtt_settle(const struct mqtt_origin *origin, enum queue_settle how)
 {
     if (origin->source) {
         subscription_settle(&origin->source->consumer, origin->number, origin->number, how);
+    } else if (origin->owed_to) {
+        mqtt_retained_settle(origin->owed_to, origin->fingerprint);
     }
 }
 

@@ -248,7 +248,7 @@ static void after_answer(struct mqtt_client *c)
 
 static void after_barrier(struct mqtt_client *c)
 {
-    c->progress = MQTT_PUBLISH_HAS_BARRIER;
+    c->has_passed_barrier = true;
 }
 
 // Returns false if the message waits, because its binding may just have been made on another worker.
@@ -269,8 +269,7 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
     }
     struct publish_result result;
     struct session_error error;
-    const enum rc rc = mqtt_route(s, c->publisher, m, p->qos > 0 && c->progress != MQTT_PUBLISH_HAS_BARRIER,
-                                  &result, &error);
+    const enum rc rc = mqtt_route(s, c->publisher, m, p->qos > 0 && !c->has_passed_barrier, &result, &error);
     if (rc == RC_DENIED && mqtt_must_wait(c, after_answer)) {
         return false;
     }
@@ -362,18 +361,8 @@ static void after_owning(struct mqtt_client *c)
     }
 }
 
-// After a conflict the message is stored again, unless a later connection has closed this one.
-static void after_retaining(struct mqtt_client *c)
-{
-    if (c->rc == RC_OK) {
-        c->progress = MQTT_PUBLISH_IS_RETAINED;
-    } else if (!mqtt_is_conflict(c->rc)) {
-        mqtt_close(c, MQTT_FAILED, "a retained message cannot be stored");
-    }
-}
-
 static struct mqtt_message message_of(struct mqtt_client *c, const struct mqtt_publish *p, struct span topic,
-                                      const struct receipt *receipt)
+                                      const struct receipt *receipt, uint64_t serial)
 {
     struct mqtt_property expiry;
     const bool has_expiry = mqtt_properties_find(p->properties, MQTT_MESSAGE_EXPIRY, &expiry);
@@ -384,17 +373,48 @@ static struct mqtt_message message_of(struct mqtt_client *c, const struct mqtt_p
                                  .expiry_s = has_expiry ? expiry.number : 0,
                                  .published_at_ms = mqtt_wall_ms(c->service),
                                  .publisher = c->publisher_number,
-                                 .id =
-                                     receipt ? receipt->id : (struct mqtt_message_id){c->nonce, ++c->serial},
+                                 .id = receipt ? receipt->id : (struct mqtt_message_id){c->nonce, serial},
                                  .topic = topic,
                                  .properties = mqtt_annotate(c->service, p->properties, c->id),
                                  .payload = p->payload};
 }
 
-// A retained message is stored before it is routed, so a new subscriber gets it one way or the other.
-static bool publish(struct mqtt_client *c, const struct mqtt_publish *p, const struct mqtt_message *m)
+// A packet that gives an alias another topic would change the meaning of those behind it.
+static bool preview_topic(const struct mqtt_client *c, const struct mqtt_publish *p, struct span *topic)
 {
-    if (!p->is_retained || c->progress != MQTT_PUBLISH_IS_NEW ||
+    struct mqtt_property alias;
+    if (!mqtt_properties_find(p->properties, MQTT_TOPIC_ALIAS, &alias)) {
+        *topic = p->topic;
+        return topic->len > 0 && mqtt_topic_fits(*topic) && mqtt_topic_is_valid(*topic);
+    }
+    if (!c->aliases || alias.number == 0 || alias.number > c->service->settings.topic_aliases_max) {
+        return false;
+    }
+    *topic = buf_span(&c->aliases[alias.number - 1]);
+    return topic->len > 0 && (p->topic.len == 0 || span_equal(p->topic, *topic));
+}
+
+bool mqtt_publish_preview(struct mqtt_client *c, const struct mqtt_publish *p, uint64_t serial,
+                          struct mqtt_message *out)
+{
+    const struct receipt *receipt = p->qos == 2 ? map_get(&c->receipts, p->id) : NULL;
+    const bool is_ready =
+        p->qos < 2 || (receipt ? !receipt->is_routed && receipt->change <= c->saved : !c->is_lasting);
+    struct span topic;
+    if (!is_ready || ((receipt || p->is_duplicate) && is_unconfirmed(c, p->id)) ||
+        !preview_topic(c, p, &topic) || p->payload.len > c->service->message_bytes_max ||
+        !is_allowed(c, topic)) {
+        return false;
+    }
+    *out = message_of(c, p, topic, receipt, serial + 1);
+    return true;
+}
+
+// A retained message is stored before it is routed, so a new subscriber gets it one way or the other.
+static bool publish(struct mqtt_client *c, const struct mqtt_publish *p, const struct mqtt_message *m,
+                    struct span later_input)
+{
+    if (!p->is_retained || c->stored_packets > 0 ||
         !mqtt_exchange_takes_messages(c->service, session_vhost(&c->session))) {
         return route(c, p, m);
     }
@@ -406,8 +426,7 @@ static bool publish(struct mqtt_client *c, const struct mqtt_publish *p, const s
     if (c->saving != 0) {
         return false;  // That write would be a conflict.
     }
-    if (mqtt_retain(c->service, c->session.vhost_name, &c->key, m, mqtt_meta_done, c)) {
-        mqtt_wait(c, after_retaining);
+    if (mqtt_retain(c, m, later_input)) {
         return false;
     }
     refuse(c, p, m->topic, MQTT_QUOTA_EXCEEDED);
@@ -443,8 +462,8 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
     if (receipt && receipt->change > c->saved) {
         return false;
     }
-    const struct mqtt_message m = message_of(c, p, topic, receipt);
-    return publish(c, p, &m);
+    const struct mqtt_message m = message_of(c, p, topic, receipt, c->serial + 1);
+    return publish(c, p, &m, later_input);
 }
 
 bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, struct span later_input)
@@ -470,7 +489,9 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
     } else if (!handle_checked(c, p, topic, later_input)) {
         return false;
     }
-    c->progress = MQTT_PUBLISH_IS_NEW;
+    c->serial++;
+    c->stored_packets -= c->stored_packets > 0;
+    c->has_passed_barrier = false;
     return true;
 }
 

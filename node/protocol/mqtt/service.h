@@ -18,6 +18,7 @@ enum {
     MQTT_SESSION_QUEUES = 2,        // One for QoS 0, and one for the higher levels.
     MQTT_PACED_SLOTS = 64,
     MQTT_VERSIONS = 3,
+    MQTT_WILL_SERIAL = 1,  // In the id of a will. The other messages of a connection count on from there.
 };
 
 struct mqtt_settings {
@@ -31,6 +32,7 @@ struct mqtt_settings {
     uint64_t retained_bytes_max, sessions_bytes_max;
     bool allows_anonymous, uses_certificate, disconnects_unauthorized;
     bool has_sparkplug, adds_client_id;
+    bool has_retained_max, has_retained_bytes_max;  // Otherwise these limits follow the watermark.
 };
 
 enum mqtt_counter {
@@ -79,6 +81,7 @@ struct mqtt_service {
     struct map unchecked;  // The key of a session -> its vhost's name (old_bindings.c).
     bool is_narrowing;     // One of their bindings is being changed.
     struct mqtt_store store;
+    struct mqtt_retained retained;
     struct mqtt_expiry expiry;
     struct mqtt_peers peers;
     struct mqtt_direct direct;

@@ -125,7 +125,7 @@ static void on_saved(void *ctx, const struct meta_result *result)
 // A client that was never accepted has not loaded all of the state, and leaves it as it is.
 static void save(struct mqtt_client *c, struct mqtt_session_change change, struct mqtt_session_record record)
 {
-    struct buf subscriptions = {0}, receipts = {0}, flights = {0};
+    struct buf subscriptions = {0}, receipts = {0}, flights = {0}, retained = {0};
     if (c->was_accepted) {
         list_each(item, &c->subscriptions)
         {
@@ -141,6 +141,8 @@ static void save(struct mqtt_client *c, struct mqtt_session_change change, struc
         mqtt_flights_put(c, &flights);
         record.receipts = buf_span(&receipts);
         record.flights = buf_span(&flights);
+        mqtt_retained_put_owed(c, &retained);
+        record.retained = buf_span(&retained);
     }
     record.will = c->is_lasting && change.will.len == 0 ? buf_span(&c->will) : span_str("");
     record.expiry_s = c->expiry_s;
@@ -149,6 +151,7 @@ static void save(struct mqtt_client *c, struct mqtt_session_change change, struc
     buf_deinit(&subscriptions);
     buf_deinit(&receipts);
     buf_deinit(&flights);
+    buf_deinit(&retained);
 }
 
 static void keep_lasting_record(struct mqtt_client *c)

@@ -40,7 +40,6 @@ void mqtt_check_invariants(const struct mqtt_client *c)
     assert(c->state != MQTT_OPEN || !c->is_lasting || c->ownership == MQTT_HAS_RECORD);
     assert(c->was_accepted || !c->publisher);
     assert(c->saved <= c->changes && c->saving <= c->changes);
-    assert(c->retained_due <= c->subscriptions_count);
     assert(c->sent_count <= map_count(&c->flights_by_id));
     assert(c->state < MQTT_DRAINING || map_count(&c->sources) == 0);
     assert(c->state < MQTT_STORING || (c->wait != MQTT_ANSWER && !c->publisher));

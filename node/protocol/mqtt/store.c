@@ -102,12 +102,13 @@ static void on_change(void *ctx, const struct meta_change *change)
 {
     struct mqtt_service *s = ctx;
     const struct meta_path *p = change->path;
+    mqtt_retained_on_change(s, change);
     if (p->depth != 3 || !span_equal(p->names[0], span_str(BROKER_UNROUTED_ROOT)) ||
         p->names[2].len != sizeof(struct mqtt_key) || change->payload.len == 0) {
         return;
     }
     for (enum mqtt_record_kind kind = 0; kind < MQTT_RECORD_KINDS; kind++) {
-        if (span_equal(p->names[1], span_str(kind_names[kind]))) {
+        if (kind != MQTT_RETAINED && span_equal(p->names[1], span_str(kind_names[kind]))) {
             note_change(s, kind, change);
         }
     }
@@ -122,6 +123,7 @@ static void on_reset(void *ctx)
 {
     struct mqtt_service *s = ctx;
     s->store.generation++;
+    mqtt_retained_on_reset(s);
 }
 
 static void drop_unreported(struct mqtt_service *s, struct mqtt_vhost_records *v, struct map *records)
@@ -143,6 +145,7 @@ static void on_loaded(void *ctx, uint64_t index)
     (void)index;
     struct mqtt_service *s = ctx;
     s->store.is_loaded = true;
+    mqtt_retained_on_loaded(s);
     uint32_t pos = 0;
     struct span name;
     for (struct mqtt_vhost_records *v; (v = map_next(&s->store.vhosts, &pos, NULL, &name));) {
@@ -239,16 +242,6 @@ void mqtt_store_put(struct meta_command *command, enum mqtt_record_kind kind, co
     const struct meta_path path = mqtt_store_path(kind, key);
     meta_put(command, &path, payload, META_IF_ANY, 0);
     keep_while_vhost(command, mqtt_record_vhost(payload));
-}
-
-void mqtt_store_delete(struct mqtt_service *s, const struct mqtt_record *record, meta_done_fn *done,
-                       void *ctx)
-{
-    const struct meta_path path = mqtt_store_path(record->kind, &record->key);
-    struct meta_command command;
-    meta_command_init(&command);
-    meta_delete(&command, &path, META_IF_VERSION, record->version);
-    mqtt_store_submit(s, &command, done, ctx);
 }
 
 void mqtt_store_join(struct mqtt_service *s, struct span vhost, struct span filter, meta_done_fn *done,

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Lasting sessions and retained messages, which are records of the metadata store (docs/formats.md). Every
-// worker keeps a copy of all of them. Owner thread: the worker's.
+// Lasting sessions and joins, which are records of the metadata store (docs/formats.md). Every worker keeps a
+// copy of all of them. retained.h has the retained messages. Owner thread: the worker's.
 #pragma once
 #include "metastore/metastore.h"
 #include "node/base/map_cursor.h"
@@ -58,9 +58,6 @@ struct meta_path mqtt_store_path(enum mqtt_record_kind kind, const struct mqtt_k
 void mqtt_store_put(struct meta_command *command, enum mqtt_record_kind kind, const struct mqtt_key *key,
                     struct span payload);
 void mqtt_store_submit(struct mqtt_service *s, struct meta_command *command, meta_done_fn *done, void *ctx);
-// Deletes the record if it has not changed meanwhile.
-void mqtt_store_delete(struct mqtt_service *s, const struct mqtt_record *record, meta_done_fn *done,
-                       void *ctx);
 // Changes the record of joins of a shared subscription. It fails with RC_NOT_FOUND if there is no queue.
 void mqtt_store_join(struct mqtt_service *s, struct span vhost, struct span filter, meta_done_fn *done,
                      void *ctx);

@@ -2,7 +2,6 @@
 // SUBSCRIBE and UNSUBSCRIBE. Their filters are handled one after the other, because each may need a queue and
 // a binding. SUBACK is sent once the session is stored and every node routes to the new subscriptions.
 #include "node/base/reply_code.h"
-#include "node/base/steps.h"
 #include "node/broker/policies.h"
 #include "node/protocol/mqtt/client.h"
 
@@ -53,6 +52,7 @@ struct mqtt_subscription *mqtt_subscription_add(struct mqtt_client *c, const str
     sub->terms.filter.ptr = memcpy(sub + 1, t->filter.ptr, t->filter.len);
     list_add_tail(&c->subscriptions, &sub->link);
     c->subscriptions_count++;
+    mqtt_matching_add(sub);
     budget_charge(c->service->shared->budget, BUDGET_MQTT, memory_of(t->filter));
     return sub;
 }
@@ -60,25 +60,12 @@ struct mqtt_subscription *mqtt_subscription_add(struct mqtt_client *c, const str
 void mqtt_subscription_free(struct mqtt_subscription *sub)
 {
     mqtt_direct_remove(sub);
-    map_cursor_close(&sub->retained);
+    mqtt_retained_forget(sub);
+    mqtt_matching_remove(sub);
     list_remove(&sub->link);
     sub->client->subscriptions_count--;
     budget_release(sub->client->service->shared->budget, BUDGET_MQTT, memory_of(sub->terms.filter));
-    sub->client->retained_due -= sub->retained_rounds > 0;
     free(sub);
-}
-
-static struct mqtt_subscription *find(struct mqtt_client *c, struct span filter)
-{
-    steps_add(c->subscriptions_count);
-    list_each(item, &c->subscriptions)
-    {
-        struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
-        if (span_equal(sub->terms.filter, filter)) {
-            return sub;
-        }
-    }
-    return NULL;
 }
 
 bool mqtt_subscription_is_allowed(struct mqtt_client *c, const struct mqtt_terms *t, bool is_direct)
@@ -178,8 +165,7 @@ static void grant(struct mqtt_client *c, struct mqtt_subscription *sub, bool is_
     sub->terms = (struct mqtt_terms){sub->terms.filter, t->id, t->options, t->flags};
     if (!mqtt_filter_is_shared(t->filter) && !(t->options & MQTT_OPTION_RETAINED_NEVER) &&
         (is_new || !(t->options & MQTT_OPTION_RETAINED_IF_NEW))) {
-        c->retained_due += sub->retained_rounds == 0;
-        sub->retained_rounds += sub->retained_rounds < UINT32_MAX;
+        mqtt_retained_grant(sub, is_new);
     }
     unbind_and_answer(c);
 }
@@ -267,7 +253,7 @@ static void after_binding(struct mqtt_client *c)
         return;
     }
     const struct mqtt_terms *t = &c->request->terms;
-    struct mqtt_subscription *known = find(c, t->filter);
+    struct mqtt_subscription *known = mqtt_subscription_find(c, t->filter);
     struct mqtt_subscription *sub = known ? known : mqtt_subscription_add(c, t);
     if (consume(sub, t)) {
         mqtt_direct_remove(sub);
@@ -284,7 +270,7 @@ static void after_moving(struct mqtt_client *c)
 {
     const struct mqtt_request *r = c->request;
     if (c->rc != RC_OK) {
-        struct mqtt_subscription *sub = find(c, r->terms.filter);
+        struct mqtt_subscription *sub = mqtt_subscription_find(c, r->terms.filter);
         sub->terms = r->former;
         sub->terms.flags |= MQTT_HAS_MOVED;  // The command may take effect all the same.
     }
@@ -316,7 +302,7 @@ static void move_to_other_queue(struct mqtt_client *c, struct mqtt_subscription 
 static void use_queue(struct mqtt_client *c)
 {
     const struct mqtt_terms *t = &c->request->terms;
-    struct mqtt_subscription *known = find(c, t->filter);
+    struct mqtt_subscription *known = mqtt_subscription_find(c, t->filter);
     if (!known && mqtt_filter_is_shared(t->filter)) {
         join(c);
     } else if (known && !known->node && mqtt_queue_qos(&known->terms) != mqtt_queue_qos(t)) {
@@ -349,7 +335,7 @@ static uint8_t flags_for(const struct mqtt_terms *t, const struct mqtt_subscript
 static void subscribe(struct mqtt_client *c)
 {
     struct mqtt_terms *t = &c->request->terms;
-    struct mqtt_subscription *sub = find(c, t->filter);
+    struct mqtt_subscription *sub = mqtt_subscription_find(c, t->filter);
     t->flags = flags_for(t, sub);
     struct broker_vhost *v = session_vhost(&c->session);
     const struct broker_exchange *x =
@@ -388,7 +374,7 @@ static void after_leaving(struct mqtt_client *c)
 
 static void unsubscribe(struct mqtt_client *c)
 {
-    struct mqtt_subscription *sub = find(c, c->request->terms.filter);
+    struct mqtt_subscription *sub = mqtt_subscription_find(c, c->request->terms.filter);
     if (!sub) {
         answer_filter(c, MQTT_NO_SUBSCRIPTION);
         return;
@@ -417,12 +403,22 @@ static void answer(struct mqtt_client *c)
         mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user lacks a permission for a subscription");
     }
     mqtt_request_free(c);
+    mqtt_retained_send(c);
+}
+
+static void after_barrier(struct mqtt_client *c)
+{
+    if (mqtt_retained_begin(c, c->rc == RC_OK && !c->request->round.is_incomplete)) {
+        mqtt_session_save_then(c, answer);
+    } else {
+        answer(c);
+    }
 }
 
 // The barrier brings the retained messages up to date.
 static void after_announcing(struct mqtt_client *c)
 {
-    mqtt_barrier_then(c, answer);
+    mqtt_barrier_then(c, after_barrier);
 }
 
 static void after_saving(struct mqtt_client *c)

@@ -140,6 +140,7 @@ static void load(struct mqtt_client *c)
     }
     mqtt_receipts_load(c, record.receipts);
     mqtt_flights_load(c, record.flights);
+    mqtt_retained_load_owed(c, record.retained);
     mqtt_subscriptions_resume(c);
 }
 

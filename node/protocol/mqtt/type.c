@@ -51,11 +51,12 @@ static const struct config_key keys[] = {
      "The largest packet after CONNECT."},
     {"topic_alias_maximum", KEY_U32(topic_aliases_max, 0, 1024), "16",
      "The most topic aliases of a client, in each direction."},
-    {"retained_message_store.max_messages", KEY_LIMIT(retained_max, 0), "100000",
-     "The most retained messages in the cluster. A vhost may always have its equal part of this and the next "
-     "two limits."},
-    {"retained_message_store.max_size_bytes", KEY_U64(retained_bytes_max, 0, UINT64_MAX), "32MiB",
-     "Their greatest total size. Every worker keeps a copy in memory."},
+    {"retained_message_store.max_messages", KEY_LIMIT(retained_max, 0), NULL,
+     "The most retained messages in the cluster. The default is one for each 2 KiB of the memory watermark, "
+     "and at "
+     "least 100,000. A vhost may always have its equal part of this and the next two limits."},
+    {"retained_message_store.max_size_bytes", KEY_U64(retained_bytes_max, 0, UINT64_MAX), NULL,
+     "Their greatest total size. The default is a quarter of the memory watermark, and at least 32 MiB."},
     {"session_store.max_size_bytes", KEY_U64(sessions_bytes_max, 0, UINT64_MAX), "64MiB",
      "The size of all persistent sessions, without their messages, from which new ones are refused."},
     KEY_END,
@@ -85,6 +86,10 @@ static void *start(const struct protocol_setup *setup)
     if (s->settings.prefetch == 0) {
         s->settings.prefetch = PREFETCH_MAX;
     }
+    s->settings.has_retained_max =
+        node_config_origin(setup->settings, "mqtt.retained_message_store.max_messages") != NULL;
+    s->settings.has_retained_bytes_max =
+        node_config_origin(setup->settings, "mqtt.retained_message_store.max_size_bytes") != NULL;
     s->message_bytes_max = setup->settings->max_message_size;
     s->properties_bytes_max = message_properties_max(setup->settings->frame_max);
     for (uint32_t i = 0; i < MQTT_VERSIONS; i++) {
@@ -99,11 +104,12 @@ static void *start(const struct protocol_setup *setup)
     map_init_u64(&s->expiry.owners);
     map_init_bytes(&s->clients);
     map_init_bytes(&s->unchecked);
-    map_init_borrowed(&s->direct.nodes);
+    map_init_bytes(&s->direct.vhosts);
     list_init(&s->direct.receivers);
     uint64_t seed;
     s->shared->random(&seed, sizeof(seed));
     mqtt_filters_init(&s->direct.filters, seed | 1, 0);
+    mqtt_retained_init(s, setup->node_state);
     mqtt_store_init(s);
     mqtt_peers_init(s);
     s->delivered.exchange = span_str(s->settings.exchange);
@@ -121,6 +127,7 @@ static void turn_begin(void *service)
     mqtt_timers_turn(service);
     mqtt_lease_turn(service);
     mqtt_expiry_turn(service);
+    mqtt_retained_turn(service);
     mqtt_wills_turn(service);
     mqtt_old_bindings_turn(service);
 }
@@ -140,7 +147,7 @@ static uint64_t next(const void *service)
         return 0;
     }
     const uint64_t clients_ns = min_u64(timer_heap_next(&s->timers), mqtt_lease_next(s));
-    const uint64_t records_ns = min_u64(mqtt_expiry_next(s), mqtt_wills_next(s));
+    const uint64_t records_ns = min_u64(min_u64(mqtt_expiry_next(s), s->retained.due_ns), mqtt_wills_next(s));
     return min_u64(min_u64(clients_ns, records_ns), mqtt_peers_next(s));
 }
 

@@ -40,6 +40,7 @@ struct mqtt_will {
     struct span vhost, client_id, user;
     struct mqtt_message message;
     struct list link;  // mqtt_wills.routed
+    struct mqtt_reservation reservation;
     struct publisher *publisher;
     struct mqtt_round round;
 };
@@ -157,7 +158,8 @@ struct mqtt_will *mqtt_will_begin(struct mqtt_service *s, const struct mqtt_sess
         return NULL;
     }
     w->message.published_at_ms = mqtt_wall_ms(s);
-    if (w->message.is_retained && !(command && mqtt_retained_add(s, command, w->vhost, &w->message))) {
+    if (w->message.is_retained &&
+        !(command && mqtt_retained_add(s, command, &w->reservation, w->vhost, &w->message))) {
         log_warning("the MQTT will for the topic '%s' is not retained: there is no room for it",
                     escape_name(w->message.topic).text);
     }
@@ -224,6 +226,7 @@ void mqtt_will_end(struct mqtt_will *w, bool is_published)
 {
     struct mqtt_service *s = w->service;
     assert(w->state == STORING);
+    mqtt_reservation_release(s, &w->reservation);
     if (!is_published) {
         will_free(w);
     } else if (!w->is_abandoned && mqtt_now_ns(s) < w->since_ns + LATE_MS * NS_PER_MS) {

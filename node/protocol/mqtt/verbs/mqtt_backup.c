@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Saving and restoring the retained messages and lasting sessions of one vhost (docs/backup.md).
 //
-// The node keeps nothing between two requests of a backup. The records of each kind are divided into parts by
-// a hash of their keys, and the cursor names the kind, the next part and the number of parts.
+// The node keeps nothing between two requests of a backup. Retained messages come first, so that a restored
+// will can replace one. Their cursor is "t" and the last topic. Sessions are divided into parts by a hash of
+// their keys, and their cursor names the kind, the next part and the number of parts.
 #include "node/base/slice.h"
 #include "node/mgmt/backup/backup.h"
 #include "node/protocol/mqtt/client.h"
@@ -27,20 +28,19 @@ static bool save_record(void *ctx)
     struct saving *s = ctx;
     const struct mqtt_record *record = map_cursor_next(&s->records);
     if (record && hash_u64(mqtt_key_number(&record->key)) % s->at.parts == s->at.part &&
-        !(record->kind == MQTT_SESSIONS && mqtt_session_is_only_owner(record->payload))) {
+        !mqtt_session_is_only_owner(record->payload)) {
         buf_str32(&s->batch, record->payload);
         s->count++;
     }
     return record != NULL;
 }
 
-// Retained messages come first, so that a restored will can replace one.
 static json_t *next_cursor(const struct position *at)
 {
     if (at->part + 1 < at->parts) {
         return json_sprintf("%" PRIu64 ":%" PRIu64 ":%" PRIu64, at->kind, at->part + 1, at->parts);
     }
-    return at->kind == MQTT_RETAINED ? json_sprintf("%d:0:0", MQTT_SESSIONS) : NULL;
+    return NULL;
 }
 
 static void answer_saved(void *ctx)
@@ -58,13 +58,64 @@ static bool read_cursor(const char *text, struct position *at)
     at->kind = strtoull(text, &end, 10);
     at->part = *end == ':' ? strtoull(end + 1, &end, 10) : UINT64_MAX;
     at->parts = *end == ':' ? strtoull(end + 1, &end, 10) : 0;
-    return *end == '\0' && at->kind <= MQTT_RETAINED && (at->part == 0 || at->part < at->parts);
+    return *end == '\0' && at->kind == MQTT_SESSIONS && (at->part == 0 || at->part < at->parts);
+}
+
+struct saving_retained {
+    struct mgmt_request *request;
+    struct mqtt_page *page;
+    struct buf batch;
+};
+
+static void answer_page(void *ctx)
+{
+    struct saving_retained *s = ctx;
+    uint64_t count = 0;
+    struct reader r = reader_of(buf_span(&s->page->items));
+    for (struct mqtt_page_item item; mqtt_page_next(&r, &item); count++) {
+        buf_str32(&s->batch, item.record);
+    }
+    json_t *cursor = s->page->has_more
+                         ? json_sprintf("t%.*s", (int)s->page->after.len,
+                                        s->page->after.len > 0 ? (char *)s->page->after.ptr : "")
+                         : json_sprintf("%d:0:0", MQTT_SESSIONS);
+    mgmt_answer(s->request,
+                backup_batch_answer(count > 0 ? buf_span(&s->batch) : span_str(""), count, cursor));
+    mqtt_page_free(s->page);
+    buf_deinit(&s->batch);
+    free(s);
+}
+
+static void backup_retained(struct mgmt_request *r, struct span after)
+{
+    struct mqtt_service *service = request_protocol(r, "mqtt");
+    const struct mqtt_batch head = {.vhost = span_str(broker_vhost_info(request_vhost(r))->name),
+                                    .kind = MQTT_RETAINED,
+                                    .saved_at_ms = mqtt_wall_ms(service)};
+    struct saving_retained *s = mem_alloc(sizeof(*s));
+    *s = (struct saving_retained){.request = r};
+    mqtt_batch_put_head(&s->batch, &head);
+    s->page = mqtt_page_read(service, &(struct mqtt_page_query){.vhost = head.vhost,
+                                                                .after = after,
+                                                                .until = UINT64_MAX,
+                                                                .count_max = UINT32_MAX,
+                                                                .bytes_max = PART_BYTES,
+                                                                .ready = answer_page,
+                                                                .ctx = s});
+    if (s->page->is_ready) {
+        answer_page(s);
+    }
 }
 
 static void backup_mqtt(struct mgmt_request *r)
 {
-    struct position at = {.kind = MQTT_RETAINED};
-    if (request_arg(r, 0) && !read_cursor(request_arg(r, 0), &at)) {
+    const char *cursor = request_arg(r, 0) ? request_arg(r, 0) : "t";
+    if (cursor[0] == 't') {
+        backup_retained(r, span_str(cursor + 1));
+        return;
+    }
+    struct position at;
+    if (!read_cursor(cursor, &at)) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the cursor is malformed");
         return;
     }
@@ -107,6 +158,24 @@ static void on_restored(void *ctx, const struct meta_result *result)
     }
 }
 
+static bool exists(const struct restoring *s, struct span name, const struct mqtt_key *key)
+{
+    if (s->batch.kind == MQTT_RETAINED) {
+        return mqtt_retained_exists(s->service, s->batch.vhost, name);
+    }
+    return mqtt_store_find(s->service, s->batch.vhost, s->batch.kind, key) != NULL;
+}
+
+static bool has_large_record(struct span records)
+{
+    for (struct reader r = reader_of(records); reader_left(&r) > 0;) {
+        if (reader_str32(&r).len > META_PAYLOAD_MAX) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void restore_some(void *ctx)
 {
     struct restoring *s = ctx;
@@ -123,12 +192,22 @@ static void restore_some(void *ctx)
     s->writing = 0;
     for (int i = 0; i < COMMAND_RECORDS_MAX && command.bytes.len < COMMAND_BYTES && reader_left(&s->rest) > 0;
          i++) {
+        const struct reader before = s->rest;
         payload.len = 0;
         const struct span name =
             mqtt_batch_restore(&s->batch, reader_str32(&s->rest), mqtt_wall_ms(s->service), &payload);
         const struct mqtt_key key = mqtt_key_for(s->batch.vhost, name);
-        if (!overwrites && mqtt_store_find(s->service, s->batch.vhost, s->batch.kind, &key)) {
+        if (!overwrites && exists(s, name, &key)) {
             s->kept++;
+        } else if (payload.len > META_PAYLOAD_MAX && s->writing > 0) {
+            s->rest = before;
+            break;
+        } else if (payload.len > META_PAYLOAD_MAX) {
+            s->writing = 1;
+            mqtt_retained_store_large(s->service, buf_span(&payload), NULL, on_restored, s);
+            buf_deinit(&payload);
+            meta_command_deinit(&command);
+            return;
         } else {
             mqtt_store_put(&command, s->batch.kind, &key, buf_span(&payload));
             s->writing++;
@@ -151,7 +230,9 @@ static void restore_mqtt(struct mgmt_request *r)
     if (!mqtt_batch_read(json_attachment(r->request), &batch) ||
         !span_equal(batch.vhost, span_str(broker_vhost_info(request_vhost(r))->name))) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the batch is malformed, or is for another vhost");
-    } else if (!session_service_has_level(service->sessions, CLUSTER_LEVEL_FOURTH)) {
+    } else if (!session_service_has_level(service->sessions, has_large_record(batch.records)
+                                                                 ? CLUSTER_LEVEL_FIFTH
+                                                                 : CLUSTER_LEVEL_FOURTH)) {
         mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE,
                   "they cannot be restored until every node of the cluster runs this version of Warren");
     } else {

@@ -1,0 +1,563 @@
+// SPDX-License-Identifier: Apache-2.0
+// The retained messages that a SUBSCRIBE brings, and their order with live messages.
+//
+// A subscription begins at an index of the metadata store, which is taken after every worker routes to it and
+// before SUBACK. A message is stored before it is routed. So:
+//
+//   - What was stored up to that index comes as a retained message, and what is stored later comes live.
+//   - Live messages wait until the retained ones are sent: in their queues, or here if they have none.
+//   - A live message may be older than a retained one of its publisher that has been sent. It was then
+//     published before SUBACK, so a new subscription does not get it.
+//
+// A lasting session stores how far each scan has come, and the topics that are not acknowledged yet. The next
+// connection sends those again, with their fingerprints and so with their packet ids, and then goes on.
+#include "node/protocol/mqtt/client.h"
+
+enum {
+    PAGE_MESSAGES = 128,
+    PAGE_BYTES = 32 << 10,
+    PAGES_PER_TURN = 16,
+    OWED_BYTES_MAX = 32 << 10,  // No page is read while so much of the session's record is for them.
+    LINGER_MS = 10000,          // So long after a scan, older live messages are expected.
+    PUBLISHERS_MAX = 4096,      // In all scans of a client.
+    PUBLISHER_BYTES = 32,
+};
+
+// It exists from the granting of a subscription until nothing is left to send or to drop.
+struct mqtt_scan {
+    struct list link;          // In `due` while it has rounds, and then in `lingering`.
+    struct list granted_link;  // In `granted` until SUBACK.
+    struct mqtt_subscription *sub;
+    uint32_t rounds;  // So many SUBSCRIBEs have yet to bring their messages.
+    uint64_t until;   // The index at which the subscription begins, or 0 while that is not known.
+    struct buf after;
+    bool is_new;            // No earlier SUBSCRIBE is owed the live messages.
+    struct map publishers;  // A connection -> the greatest serial that was sent, as a number in the pointer.
+    uint64_t ends_at_ns;    // While it lingers.
+};
+
+// A message that a lasting session has not acknowledged.
+struct owed {
+    struct list link;
+    struct mqtt_subscription *sub;
+    uint64_t until, fingerprint;
+    struct span topic;  // It lies behind this struct.
+};
+
+// A client has this only while there is something in it.
+struct mqtt_retained_work {
+    struct list granted, due, lingering;  // struct mqtt_scan
+    struct list sent, inherited;          // struct owed
+    size_t owed_bytes;
+    uint32_t publishers;
+    struct mqtt_page *page;  // For the first inherited message, or else for the first scan that is due.
+    bool is_holding;         // Live messages wait.
+    bool has_changed;        // What the session stores is no longer empty, or must become so.
+    struct buf held;         // Direct messages, from `held_pos` on: the exchange, own header and payload.
+    size_t held_pos;
+    uint64_t charged;
+};
+
+static struct mqtt_retained_work *work_of(struct mqtt_client *c)
+{
+    if (!c->retained) {
+        struct mqtt_retained_work *w = c->retained = mem_zalloc(sizeof(*w));
+        list_init(&w->granted);
+        list_init(&w->due);
+        list_init(&w->lingering);
+        list_init(&w->sent);
+        list_init(&w->inherited);
+    }
+    return c->retained;
+}
+
+static void charge(struct mqtt_client *c)
+{
+    struct mqtt_retained_work *w = c->retained;
+    budget_set(c->service->shared->budget, BUDGET_OUTPUT, &w->charged,
+               w->held.cap + w->owed_bytes + (uint64_t)w->publishers * PUBLISHER_BYTES);
+}
+
+static void drop_page(struct mqtt_retained_work *w)
+{
+    mqtt_page_free(w->page);
+    w->page = NULL;
+}
+
+static bool is_stored(const struct mqtt_subscription *sub)
+{
+    return sub->client->is_lasting && (sub->terms.options & MQTT_OPTION_QOS) > 0;
+}
+
+// ---- scans ----
+
+static struct mqtt_scan *scan_of(struct mqtt_subscription *sub)
+{
+    if (!sub->scan) {
+        sub->scan = mem_zalloc(sizeof(*sub->scan));
+        sub->scan->sub = sub;
+        list_init(&sub->scan->link);
+        list_init(&sub->scan->granted_link);
+        map_init_u64(&sub->scan->publishers);
+    }
+    return sub->scan;
+}
+
+static void scan_free(struct mqtt_scan *scan)
+{
+    scan->sub->client->retained->publishers -= map_count(&scan->publishers);
+    scan->sub->scan = NULL;
+    list_remove(&scan->link);
+    list_remove(&scan->granted_link);
+    map_deinit(&scan->publishers);
+    buf_deinit(&scan->after);
+    free(scan);
+}
+
+static void add_rounds(struct mqtt_scan *scan, uint32_t rounds)
+{
+    struct mqtt_retained_work *w = work_of(scan->sub->client);
+    if (scan->rounds == 0) {
+        list_remove(&scan->link);
+        list_add_tail(&w->due, &scan->link);
+    }
+    scan->rounds += min_u32(rounds, UINT32_MAX - scan->rounds);
+    w->is_holding = true;
+}
+
+static void end_round(struct mqtt_scan *scan)
+{
+    struct mqtt_client *c = scan->sub->client;
+    scan->after.len = 0;
+    if (--scan->rounds > 0) {
+        return;
+    }
+    if (map_count(&scan->publishers) == 0) {
+        scan_free(scan);
+        return;
+    }
+    scan->ends_at_ns = mqtt_now_ns(c->service) + LINGER_MS * NS_PER_MS;
+    list_remove(&scan->link);
+    list_add_tail(&c->retained->lingering, &scan->link);
+}
+
+void mqtt_retained_grant(struct mqtt_subscription *sub, bool is_new)
+{
+    struct mqtt_scan *scan = scan_of(sub);
+    add_rounds(scan, 1);
+    scan->is_new = is_new;
+    list_remove(&scan->granted_link);
+    list_add_tail(&sub->client->retained->granted, &scan->granted_link);
+    mqtt_deliveries_pause_if_full(sub->client);
+}
+
+bool mqtt_retained_begin(struct mqtt_client *c, bool is_routed_to)
+{
+    const struct mqtt_service *s = c->service;
+    const uint64_t until =
+        is_routed_to ? metastore_seen(s->metastore, s->shared->cluster.worker) : UINT64_MAX;
+    bool must_be_stored = false;
+    for (struct list *item; c->retained && (item = list_pop(&c->retained->granted));) {
+        struct mqtt_scan *scan = list_entry(item, struct mqtt_scan, granted_link);
+        const bool has_begun = scan->until != 0;
+        scan->until = until;
+        scan->is_new &= is_routed_to;
+        if (!is_stored(scan->sub)) {
+            continue;
+        }
+        if (has_begun || mqtt_retained_may_match(s, c->session.vhost_name, scan->sub->terms.filter)) {
+            must_be_stored = c->retained->has_changed = true;
+        } else {
+            scan_free(scan);
+        }
+    }
+    return must_be_stored;
+}
+
+// ---- messages that are not acknowledged ----
+
+static void owed_add(struct list *list, const struct owed *draft)
+{
+    struct owed *o = mem_alloc(sizeof(*o) + draft->topic.len);
+    *o = *draft;
+    o->topic.ptr = memcpy(o + 1, draft->topic.ptr, draft->topic.len);
+    list_add_tail(list, &o->link);
+    o->sub->client->retained->owed_bytes += sizeof(*o) + o->topic.len;
+}
+
+static void owed_free(struct owed *o)
+{
+    o->sub->client->retained->owed_bytes -= sizeof(*o) + o->topic.len;
+    list_remove(&o->link);
+    free(o);
+}
+
+void mqtt_retained_settle(struct mqtt_client *c, uint64_t fingerprint)
+{
+    if (!c->retained) {
+        return;
+    }
+    list_each(item, &c->retained->sent)
+    {
+        struct owed *o = list_entry(item, struct owed, link);
+        if (o->fingerprint == fingerprint) {
+            owed_free(o);
+            return;
+        }
+    }
+}
+
+// NULL stands for all subscriptions.
+static void forget_owed(struct list *list, const struct mqtt_subscription *sub)
+{
+    list_each(item, list)
+    {
+        struct owed *o = list_entry(item, struct owed, link);
+        if (!sub || o->sub == sub) {
+            owed_free(o);
+        }
+    }
+}
+
+void mqtt_retained_forget(struct mqtt_subscription *sub)
+{
+    struct mqtt_retained_work *w = sub->client->retained;
+    if (!w) {
+        return;
+    }
+    drop_page(w);
+    forget_owed(&w->sent, sub);
+    forget_owed(&w->inherited, sub);
+    if (sub->scan) {
+        scan_free(sub->scan);
+    }
+}
+
+// ---- live messages ----
+
+static void note_publisher(struct mqtt_scan *scan, struct mqtt_message_id id)
+{
+    struct mqtt_client *c = scan->sub->client;
+    const uintptr_t known = (uintptr_t)map_get(&scan->publishers, id.connection);
+    if (known == 0 && (c->retained->publishers == PUBLISHERS_MAX ||
+                       budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT))) {
+        return;
+    }
+    if (id.serial > known) {
+        c->retained->publishers += known == 0;
+        map_put(&scan->publishers, id.connection,
+                (void *)(uintptr_t)id.serial);  // NOLINT(performance-no-int-to-ptr)
+    }
+}
+
+// A will is the last message of its connection, and a message of another protocol has no id.
+bool mqtt_retained_has_overtaken(const struct mqtt_subscription *sub, const struct mqtt_message *m)
+{
+    return sub->scan && m->id.serial > MQTT_WILL_SERIAL &&
+           m->id.serial <= (uintptr_t)map_get(&sub->scan->publishers, m->id.connection);
+}
+
+bool mqtt_retained_is_holding(const struct mqtt_client *c)
+{
+    return c->retained && c->retained->is_holding;
+}
+
+// A message that is dropped may have replaced a retained one, which the scans must then send after all.
+static void drop_live(struct mqtt_client *c)
+{
+    c->service->counters[MQTT_COUNT_DROPPED]++;
+    list_each(item, &c->retained->due)
+    {
+        struct mqtt_scan *scan = list_entry(item, struct mqtt_scan, link);
+        if (scan->until == UINT64_MAX) {
+            return;
+        }
+        scan->until = scan->until != 0 ? UINT64_MAX : 0;
+    }
+}
+
+bool mqtt_retained_hold_back(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m,
+                             bool is_for_scan)
+{
+    struct mqtt_retained_work *w = c->retained;
+    if (!w || (w->held.len == 0 && !(is_for_scan && w->is_holding))) {
+        return false;
+    }
+    if (w->held.len - w->held_pos >= c->conn.window ||
+        budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT)) {
+        drop_live(c);
+        return true;
+    }
+    buf_str8(&w->held, exchange);
+    const size_t at = w->held.len;
+    buf_u32(&w->held, 0);
+    mqtt_message_put_header(&w->held, m);
+    buf_patch_u32(&w->held, at, (uint32_t)(w->held.len - at - sizeof(uint32_t)));
+    buf_str32(&w->held, m->payload);
+    charge(c);
+    return true;
+}
+
+static void release_held(struct mqtt_client *c)
+{
+    struct mqtt_retained_work *w = c->retained;
+    while (w->held_pos < w->held.len && c->state == MQTT_OPEN && connection_has_room(&c->conn)) {
+        struct reader r = reader_of(span_of(w->held.ptr + w->held_pos, w->held.len - w->held_pos));
+        const struct span exchange = reader_str8(&r), header = reader_str32(&r), payload = reader_str32(&r);
+        w->held_pos += r.pos;
+        struct mqtt_message m;
+        if (mqtt_message_read(header, payload, &m)) {
+            mqtt_deliver_held(c, exchange, &m);
+        }
+    }
+    if (w->held_pos > 0 && w->held_pos >= w->held.len / 2) {
+        buf_consume(&w->held, w->held_pos);
+        buf_shrink(&w->held, 0);
+        w->held_pos = 0;
+    }
+}
+
+// ---- sending ----
+
+// `draft` lacks only the topic, and the fingerprint if the message is new.
+static void send_one(struct owed draft, const struct mqtt_message *m)
+{
+    struct mqtt_client *c = draft.sub->client;
+    struct mqtt_origin origin = {0};
+    if (is_stored(draft.sub) && m->qos > 0) {
+        draft.topic = m->topic;
+        if (draft.fingerprint == 0) {
+            draft.fingerprint = hash_u64(c->nonce + ++c->service->retained.deliveries) | 1;
+        }
+        owed_add(&c->retained->sent, &draft);
+        origin = (struct mqtt_origin){.owed_to = c, .fingerprint = draft.fingerprint, .is_unique = true};
+    }
+    mqtt_deliver_retained(draft.sub, m, &origin);
+}
+
+// `scan` is NULL for an inherited message.
+static void send_page(struct mqtt_client *c, struct mqtt_scan *scan, struct owed draft)
+{
+    struct reader r = reader_of(buf_span(&c->retained->page->items));
+    for (struct mqtt_page_item item; c->state == MQTT_OPEN && mqtt_page_next(&r, &item);) {
+        struct mqtt_message m;
+        if (!mqtt_retained_read(item.record, &m)) {
+            continue;
+        }
+        if (scan && scan->is_new && scan->until != UINT64_MAX && item.is_recent) {
+            note_publisher(scan, m.id);
+        }
+        send_one(draft, &m);
+    }
+}
+
+static void on_page_ready(void *ctx)
+{
+    mqtt_schedule(ctx);
+}
+
+// Returns false while the page is being read. It has no more messages than may be sent at once, or only one.
+static bool has_page(struct mqtt_subscription *sub, struct span filter, struct span after, uint64_t until)
+{
+    struct mqtt_client *c = sub->client;
+    struct mqtt_retained_work *w = c->retained;
+    if (!w->page) {
+        const uint32_t room = c->sent_count < c->window ? c->window - c->sent_count : 1;
+        const bool needs_room = (sub->terms.options & MQTT_OPTION_QOS) > 0;
+        w->page = mqtt_page_read(
+            c->service,
+            &(struct mqtt_page_query){.vhost = c->session.vhost_name,
+                                      .filter = filter,
+                                      .after = after,
+                                      .until = until,
+                                      .count_max = needs_room ? min_u32(room, PAGE_MESSAGES) : PAGE_MESSAGES,
+                                      .bytes_max = PAGE_BYTES,
+                                      .ready = on_page_ready,
+                                      .ctx = c});
+    }
+    return w->page->is_ready;
+}
+
+// Returns false if it has to wait.
+static bool send_next_page(struct mqtt_client *c)
+{
+    struct mqtt_retained_work *w = c->retained;
+    if (!list_is_empty(&w->inherited)) {
+        struct owed *o = list_entry(w->inherited.next, struct owed, link);
+        if (!has_page(o->sub, o->topic, span_str(""), o->until)) {
+            return false;
+        }
+        send_page(c, NULL, *o);
+        if (!w->page->has_more) {
+            owed_free(o);
+        }
+    } else {
+        struct mqtt_scan *scan = list_entry(w->due.next, struct mqtt_scan, link);
+        if (w->owed_bytes >= OWED_BYTES_MAX ||
+            !has_page(scan->sub, scan->sub->terms.filter, buf_span(&scan->after), scan->until)) {
+            return false;
+        }
+        send_page(c, scan, (struct owed){.sub = scan->sub, .until = scan->until});
+        scan->after.len = 0;
+        buf_span_bytes(&scan->after, buf_span(&w->page->after));
+        if (!w->page->has_more) {
+            end_round(scan);
+        }
+    }
+    drop_page(w);
+    return true;
+}
+
+static bool has_more(const struct mqtt_retained_work *w)
+{
+    return !list_is_empty(&w->due) || !list_is_empty(&w->inherited);
+}
+
+// The size of the next message is not known, so it counts as a large one. A page that has been read is
+// charged already.
+static bool can_take_page(struct mqtt_client *c)
+{
+    if (c->retained->page) {
+        return c->state == MQTT_OPEN;
+    }
+    return c->state == MQTT_OPEN && connection_has_room(&c->conn) && list_is_empty(&c->unsent) &&
+           connection_takes(&c->conn, CONNECTION_LARGE_BYTES);
+}
+
+static void end_lingering(struct mqtt_client *c)
+{
+    list_each(item, &c->retained->lingering)
+    {
+        struct mqtt_scan *scan = list_entry(item, struct mqtt_scan, link);
+        if (scan->ends_at_ns > mqtt_now_ns(c->service)) {
+            mqtt_schedule_at(c, scan->ends_at_ns);
+            return;
+        }
+        scan_free(scan);
+    }
+}
+
+void mqtt_retained_send(struct mqtt_client *c)
+{
+    struct mqtt_retained_work *w = c->retained;
+    if (!w || c->request) {  // They follow SUBACK.
+        return;
+    }
+    for (int pages = 0; has_more(w) && can_take_page(c) && send_next_page(c); pages++) {
+        if (pages == PAGES_PER_TURN) {
+            mqtt_schedule(c);
+            break;
+        }
+    }
+    if (!has_more(w) && (!w->is_holding || list_is_empty(&c->unsent))) {
+        w->is_holding = false;
+        release_held(c);
+    }
+    end_lingering(c);
+    charge(c);
+    if (w->is_holding || !list_is_empty(&w->sent)) {
+        return;
+    }
+    if (w->has_changed) {
+        w->has_changed = false;
+        mqtt_session_changed(c);
+    }
+    if (w->held.len == 0 && list_is_empty(&w->lingering)) {
+        mqtt_retained_end(c);
+    }
+}
+
+void mqtt_retained_end(struct mqtt_client *c)
+{
+    struct mqtt_retained_work *w = c->retained;
+    if (!w) {
+        return;
+    }
+    drop_page(w);
+    forget_owed(&w->sent, NULL);
+    forget_owed(&w->inherited, NULL);
+    list_splice(&w->due, &w->lingering);
+    list_each(item, &w->due)
+    {
+        scan_free(list_entry(item, struct mqtt_scan, link));
+    }
+    budget_release(c->service->shared->budget, BUDGET_OUTPUT, w->charged);
+    buf_deinit(&w->held);
+    free(w);
+    c->retained = NULL;
+}
+
+// ---- the stored form ----
+
+static void put_owed(const struct list *list, struct buf *to)
+{
+    list_each(item, list)
+    {
+        const struct owed *o = list_entry(item, struct owed, link);
+        mqtt_owed_put(to, &(struct mqtt_owed){.filter_hash = hash_bytes(o->sub->terms.filter),
+                                              .until = o->until,
+                                              .fingerprint = o->fingerprint,
+                                              .topic = o->topic});
+    }
+}
+
+void mqtt_retained_put_owed(const struct mqtt_client *c, struct buf *to)
+{
+    if (!c->retained) {
+        return;
+    }
+    put_owed(&c->retained->sent, to);
+    put_owed(&c->retained->inherited, to);
+    list_each(item, &c->retained->due)
+    {
+        const struct mqtt_scan *scan = list_entry(item, struct mqtt_scan, link);
+        if (is_stored(scan->sub) && scan->until != 0) {
+            mqtt_owed_put(to, &(struct mqtt_owed){.filter_hash = hash_bytes(scan->sub->terms.filter),
+                                                  .until = scan->until,
+                                                  .rounds = scan->rounds,
+                                                  .topic = buf_span(&scan->after)});
+        }
+    }
+}
+
+static void load_one(struct mqtt_subscription *sub, const struct mqtt_owed *stored)
+{
+    struct mqtt_retained_work *w = work_of(sub->client);
+    w->is_holding = w->has_changed = true;
+    if (stored->rounds > 0) {
+        struct mqtt_scan *scan = scan_of(sub);
+        add_rounds(scan, stored->rounds);
+        scan->until = stored->until;
+        scan->after.len = 0;
+        buf_span_bytes(&scan->after, stored->topic);
+    } else if (mqtt_topic_is_valid(stored->topic) && mqtt_filter_matches(sub->terms.filter, stored->topic)) {
+        owed_add(&w->inherited, &(struct owed){.sub = sub,
+                                               .until = stored->until,
+                                               .fingerprint = stored->fingerprint,
+                                               .topic = stored->topic});
+    }
+}
+
+void mqtt_retained_load_owed(struct mqtt_client *c, struct span stored)
+{
+    if (stored.len == 0) {
+        return;
+    }
+    struct map by_hash;
+    map_init_u64(&by_hash);
+    list_each(item, &c->subscriptions)
+    {
+        struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
+        if (!mqtt_filter_is_shared(sub->terms.filter)) {
+            map_put(&by_hash, hash_bytes(sub->terms.filter), sub);
+        }
+    }
+    struct reader r = reader_of(stored);
+    for (struct mqtt_owed owed; mqtt_owed_next(&r, &owed);) {
+        struct mqtt_subscription *sub = map_get(&by_hash, owed.filter_hash);
+        if (sub) {
+            load_one(sub, &owed);
+        }
+    }
+    map_deinit(&by_hash);
+}

@@ -1,0 +1,306 @@
+// SPDX-License-Identifier: Apache-2.0
+// Retained messages on whole nodes: their order with live ones, reconnects, limits and large payloads.
+// links: world
+#include "tests/unit/node/mqtt_fixture.h"
+#include <stdlib.h>
+
+enum { NUMBERS_MAX = 1024 };
+
+// ---- helpers ----
+
+static void wait_us(uint64_t us)
+{
+    struct sim *s = world_sim(fixture.world);
+    sim_run_until(s, s->now + us * SIM_MS / 1000);
+}
+
+static void add_retained(struct peer *p, const char *topic, struct span payload, uint8_t qos, uint16_t id)
+{
+    mqtt_add_publish(
+        p, (struct mqtt_publish){
+               .qos = qos, .id = id, .is_retained = true, .topic = span_str(topic), .payload = payload});
+}
+
+static void add_number(struct peer *p, const char *topic, unsigned number)
+{
+    char payload[16];
+    snprintf(payload, sizeof(payload), "%u", number);
+    add_retained(p, topic, span_str(payload), 1, (uint16_t)(number + 1));
+}
+
+// Retains the numbers below `count`, each on the topic "n/" and its remainder.
+static void retain_numbers(struct peer *p, unsigned count, unsigned topics)
+{
+    for (unsigned i = 0; i < count; i++) {
+        char topic[16];
+        snprintf(topic, sizeof(topic), "n/%u", i % topics);
+        add_number(p, topic, i);
+    }
+    for (unsigned i = 0; i < count; i++) {
+        ck_assert_uint_lt(mqtt_expect(p, MQTT_PUBACK), MQTT_FAILED);
+    }
+}
+
+static unsigned number_in(struct span payload)
+{
+    char text[16];
+    snprintf(text, sizeof(text), "%.*s", (int)payload.len, payload.ptr);
+    return (unsigned)strtoul(text, NULL, 10);
+}
+
+struct taken {
+    unsigned numbers[NUMBERS_MAX], count;
+};
+
+// Takes and acknowledges messages until `t` has `count_max` or no more come. The rest stays in `received`.
+static void take(struct peer *p, struct taken *t, unsigned count_max)
+{
+    for (unsigned quiet = 0; quiet < 10; quiet++) {
+        wait_ms(30);
+        struct buf rest = {0};
+        size_t pos = 0, before = 0;
+        for (struct packet packet; (packet = mqtt_next(p, &pos)).type != 0;
+             before = pos, quiet *= rest.len > 0) {
+            const struct mqtt_publish *m = &packet.publish;
+            if (packet.type == MQTT_PUBREL) {
+                mqtt_put_ack(&p->out, MQTT_5, MQTT_PUBCOMP, packet.id, MQTT_SUCCESS);
+            } else if (packet.type == MQTT_PUBLISH && t->count == count_max) {
+                buf_bytes(&rest, p->received.ptr + before, pos - before);
+            } else if (packet.type == MQTT_PUBLISH) {
+                t->numbers[t->count++] = number_in(m->payload);
+                if (m->qos > 0) {
+                    mqtt_put_ack(&p->out, MQTT_5, m->qos == 1 ? MQTT_PUBACK : MQTT_PUBREC, m->id,
+                                 MQTT_SUCCESS);
+                }
+            }
+        }
+        buf_bytes(&rest, p->received.ptr + pos, p->received.len - pos);
+        buf_deinit(&p->received);
+        p->received = rest;
+        if (p->out.len > 0) {
+            mqtt_send(p);
+        }
+    }
+}
+
+static struct packet first_publish(const struct peer *p)
+{
+    size_t pos = 0;
+    struct packet packet;
+    while ((packet = mqtt_next(p, &pos)).type != 0 && packet.type != MQTT_PUBLISH) {
+    }
+    return packet;
+}
+
+static void hang_up(struct peer *p)
+{
+    world_socket_reset(p->socket);
+    p->socket = NULL;
+    wait_ms(100);
+}
+
+static struct buf pattern(size_t bytes, unsigned seed)
+{
+    struct buf b = {0};
+    for (size_t i = 0; i < bytes; i++) {
+        buf_u8(&b, (uint8_t)(i % 251 + i / 65536 + seed));
+    }
+    return b;
+}
+
+static void expect_payload(uint32_t node, const char *filter, struct span payload)
+{
+    struct peer *p = mqtt_open_subscriber((struct login){.node = node}, filter, 1);
+    for (int i = 0; i < 100 && first_publish(p).type == 0; i++) {
+        wait_ms(20);
+    }
+    const struct packet packet = first_publish(p);
+    ck_assert_int_eq(packet.type, payload.len > 0 ? MQTT_PUBLISH : 0);
+    ck_assert(payload.len == 0 ||
+              (packet.publish.is_retained && span_equal(packet.publish.payload, payload)));
+    hang_up(p);
+}
+
+// ---- tests ----
+
+// _i is the QoS of the subscription.
+START_TEST(a_subscriber_never_gets_an_older_value_after_a_newer_one)
+{
+    enum { VALUES = 12 };
+    fixture_begin(3, NULL);
+    struct peer *publisher = mqtt_open((struct login){.node = 1});
+    struct peer *subscriber = mqtt_open((struct login){.node = 2});
+    for (unsigned round = 0; round < 80; round++) {
+        char topic[16];
+        snprintf(topic, sizeof(topic), "t/%u", round);
+        mqtt_publish(publisher, topic, "0", true);
+        for (unsigned value = 1; value <= VALUES; value++) {
+            if (value == round % 8 + 1) {
+                mqtt_add_subscribe(subscriber, topic, (uint8_t)_i);
+                mqtt_send(subscriber);
+            }
+            add_number(publisher, topic, value);
+            mqtt_send(publisher);
+            wait_us(round / 8 * 150);
+        }
+        struct taken t = {0};
+        take(subscriber, &t, NUMBERS_MAX);
+        ck_assert_uint_gt(t.count, 0);
+        for (unsigned i = 1; i < t.count; i++) {
+            ck_assert_msg(t.numbers[i] == t.numbers[i - 1] + 1, "round %u: %u follows %u", round,
+                          t.numbers[i], t.numbers[i - 1]);
+        }
+        ck_assert_uint_eq(t.numbers[t.count - 1], VALUES);
+        publisher->received.len = 0;
+    }
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_live_message_waits_for_the_retained_ones_before_it)
+{
+    fixture_begin(1, NULL);
+    struct peer *publisher = mqtt_open((struct login){.node = 1});
+    retain_numbers(publisher, 50, 50);
+    struct peer *subscriber = mqtt_open_subscriber((struct login){.node = 1, .receive_max = 2}, "n/#", 1);
+    mqtt_publish(publisher, "n/49", "100", false);
+    mqtt_publish(publisher, "n/48", "101", true);
+    struct taken t = {0};
+    take(subscriber, &t, NUMBERS_MAX);
+    ck_assert_uint_eq(t.count, 51);  // The first value of n/48 was replaced before its turn.
+    ck_assert_uint_eq(t.numbers[49], 100);
+    ck_assert_uint_eq(t.numbers[50], 101);
+    fixture_end();
+}
+END_TEST
+
+// _i is the QoS.
+START_TEST(a_persistent_session_gets_the_rest_of_its_retained_messages_after_a_reconnect)
+{
+    fixture_begin(3, NULL);
+    struct peer *publisher = mqtt_open((struct login){.node = 1});
+    for (unsigned i = 0; i < 100; i++) {
+        char topic[16], payload[16];
+        snprintf(topic, sizeof(topic), "n/%u", i);
+        snprintf(payload, sizeof(payload), "%u", i);
+        add_retained(publisher, topic, span_str(payload), (uint8_t)_i, (uint16_t)(i + 1));
+    }
+    mqtt_publish(publisher, "other", "x", true);
+    wait_ms(1000);
+    struct peer *first =
+        mqtt_open_subscriber((struct login){1, "hub", .is_lasting = true}, "n/+", (uint8_t)_i);
+    struct taken t = {0};
+    take(first, &t, 20);
+    const struct packet unacknowledged = first_publish(first);
+    ck_assert_int_eq(unacknowledged.type, MQTT_PUBLISH);
+    hang_up(first);
+
+    struct peer *second = mqtt_open((struct login){2, "hub", .is_lasting = true});
+    wait_ms(100);
+    const struct packet again = first_publish(second);
+    ck_assert_int_eq(again.type, MQTT_PUBLISH);
+    ck_assert(again.publish.is_duplicate && again.publish.is_retained);
+    ck_assert_uint_eq(again.publish.id, unacknowledged.publish.id);
+    take(second, &t, NUMBERS_MAX);
+    ck_assert_uint_eq(t.count, 100);
+    bool is_seen[100] = {0};
+    for (unsigned i = 0; i < t.count; i++) {
+        ck_assert(!is_seen[t.numbers[i]]);
+        is_seen[t.numbers[i]] = true;
+    }
+    hang_up(second);
+    take(mqtt_open((struct login){3, "hub", .is_lasting = true}), &t, NUMBERS_MAX);
+    ck_assert_uint_eq(t.count, 100);
+    fixture_end();
+}
+END_TEST
+
+// The simulated time counts round trips to the metadata store, whatever the machine does.
+START_TEST(retained_publishes_of_one_client_share_their_writes)
+{
+    fixture_begin(3, NULL);
+    struct peer *p = mqtt_open((struct login){.node = 2});
+    const struct sim *s = world_sim(fixture.world);
+    const uint64_t start = s->now;
+    for (unsigned i = 0; i < 10; i++) {
+        mqtt_publish(p, "single", "x", true);
+    }
+    const uint64_t ten = s->now - start;
+    retain_numbers(p, 1000, 20);
+    ck_assert_uint_lt(s->now - start - ten, 3 * ten);
+    struct taken t = {0};
+    take(mqtt_open_subscriber((struct login){.node = 3}, "n/#", 0), &t, NUMBERS_MAX);
+    ck_assert_uint_eq(t.count, 20);
+    for (unsigned i = 0; i < t.count; i++) {
+        ck_assert_uint_ge(t.numbers[i], 980);
+    }
+    fixture_end();
+}
+END_TEST
+
+// The first limit is on the size, and the second on the number.
+START_TEST(the_limits_hold_when_many_clients_retain_at_once)
+{
+    enum { CLIENTS = 45 };
+    fixture_begin(3, _i == 0 ? "mqtt.retained_message_store.max_size_bytes = 105000"
+                             : "mqtt.retained_message_store.max_messages = 10");
+    struct peer *clients[CLIENTS];
+    for (unsigned i = 0; i < CLIENTS; i++) {
+        clients[i] = mqtt_open((struct login){.node = i % 3 + 1});
+    }
+    struct buf payload = pattern(10000, 0);
+    for (unsigned i = 0; i < CLIENTS; i++) {
+        char topic[16];
+        snprintf(topic, sizeof(topic), "n/%u", i);
+        add_retained(clients[i], topic, buf_span(&payload), 1, 1);
+        mqtt_send(clients[i]);
+    }
+    unsigned accepted = 0;
+    for (unsigned i = 0; i < CLIENTS; i++) {
+        accepted += mqtt_expect(clients[i], MQTT_PUBACK) != MQTT_QUOTA_EXCEEDED;
+    }
+    ck_assert_uint_eq(accepted, 10);
+    struct taken t = {0};
+    take(mqtt_open_subscriber((struct login){.node = 1}, "n/#", 1), &t, NUMBERS_MAX);
+    ck_assert_uint_eq(t.count, 10);
+    buf_deinit(&payload);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_retained_message_of_any_size_is_kept_replaced_and_cleared)
+{
+    static const size_t SIZES[] = {1300000, 2500000, 50000, 1 << 20, 5, 1300000};
+    fixture_begin(3, NULL);
+    struct peer *p = mqtt_open((struct login){.node = 1});
+    struct buf payload = {0};
+    for (unsigned i = 0; i < sizeof(SIZES) / sizeof(SIZES[0]); i++) {
+        buf_deinit(&payload);
+        payload = pattern(SIZES[i], i);
+        add_retained(p, "map/floor", buf_span(&payload), 1, 1);
+        ck_assert_uint_lt(mqtt_expect(p, MQTT_PUBACK), MQTT_FAILED);
+        expect_payload(i % 3 + 1, "map/+", buf_span(&payload));
+    }
+    inject(WORLD_KILL, 2, 100);
+    wait_ms(8000);
+    expect_payload(2, "map/floor", buf_span(&payload));
+    mqtt_publish(p, "map/floor", "", true);
+    expect_payload(3, "map/#", span_str(""));
+    buf_deinit(&payload);
+    fixture_end();
+}
+END_TEST
+
+int main(void)
+{
+    TCase *tests = tcase_create("mqtt_retained");
+    tcase_set_timeout(tests, 120);
+    tcase_add_loop_test(tests, a_subscriber_never_gets_an_older_value_after_a_newer_one, 0, 2);
+    tcase_add_test(tests, a_live_message_waits_for_the_retained_ones_before_it);
+    tcase_add_loop_test(tests, a_persistent_session_gets_the_rest_of_its_retained_messages_after_a_reconnect,
+                        1, 3);
+    tcase_add_test(tests, retained_publishes_of_one_client_share_their_writes);
+    tcase_add_loop_test(tests, the_limits_hold_when_many_clients_retain_at_once, 0, 2);
+    tcase_add_test(tests, a_retained_message_of_any_size_is_kept_replaced_and_cleared);
+    return suite_run("mqtt_retained", tests);
+}
