@@ -88,8 +88,11 @@ static void on_resolved(uv_poll_t *handle, int status, int events)
     if (answer.count > 0) {
         addrs_take(p, &answer);
     }
-    for (int i = 0; i < PEER_LANES; i++) {
-        struct lane *l = &p->lanes[i];
+    if (p->addrs_len == 0) {
+        path_direct_failed(p, LINK_FAULT_UNRESOLVED, net_now(p->net));
+    }
+    for (int i = 0; i <= PEER_LANES; i++) {
+        struct lane *l = i < PEER_LANES ? &p->lanes[i] : &p->probe;
         if (p->addrs_len > 0) {
             l->retry_at = 0;
         } else if (!l->out) {
@@ -170,9 +173,32 @@ void lane_retry(struct lane *l)
     }
 }
 
-static void dial_failed(struct lane *l, bool is_refused, uint64_t begun_at)
+static enum link_fault fault_of(int error)
+{
+    switch (error) {
+    case ECONNREFUSED:
+        return LINK_FAULT_REFUSED;
+    case ETIMEDOUT:
+        return LINK_FAULT_TIMED_OUT;
+    case ECONNRESET:
+    case EPIPE:
+        return LINK_FAULT_RESET;
+    default:
+        return LINK_FAULT_UNREACHABLE;
+    }
+}
+
+static void dial_failed(struct lane *l, int error, uint64_t begun_at)
 {
     struct peer *p = l->peer;
+    if (l->id == LANE_CONTROL) {
+        path_direct_failed(p, fault_of(error), begun_at);
+    }
+    if (p->addrs_len == 0) {
+        lane_retry(l);  // The addresses were dropped meanwhile.
+        return;
+    }
+    const bool is_refused = error == ECONNREFUSED && !p->path.is_refusal_misleading;
     bool is_known_good = p->addr_tried == 0 && p->is_greeted;
     p->is_round_refused = p->is_round_refused && is_refused;
     p->addr_next = (p->addr_next + 1) % p->addrs_len;
@@ -196,22 +222,66 @@ static void dial_failed(struct lane *l, bool is_refused, uint64_t begun_at)
     }
 }
 
-void lane_dial_failed(struct lane *l, bool is_refused)
+void lane_dial_failed(struct lane *l, int error)
 {
+    if (l->out->is_bridged) {
+        lane_bridge_failed(l, false);  // It is the bridge that has not answered.
+        return;
+    }
     uint64_t begun_at = l->out->begun_at;
     link_close(l->out);
     assert(l->out == NULL);
     net_wake(l->peer->net);  // For the next one: nothing else may be due.
-    if (l->peer->addrs_len == 0) {
-        lane_retry(l);  // The addresses were dropped meanwhile.
-        return;
-    }
-    dial_failed(l, is_refused, begun_at);
+    dial_failed(l, error, begun_at);
 }
 
-void lane_dial(struct lane *l)
+int dial_socket(const struct sockaddr_in6 *address, int *fd_out)
 {
-    assert(l->out == NULL);
+    const struct sockaddr *to = (const struct sockaddr *)address;
+    const int fd = socket(to->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    if (fd < 0) {
+        return EMFILE;
+    }
+    int one = 1;
+    unsigned int timeout_ms = LINK_STALL_NS / 1000000;
+    // Both only sharpen timing; a kernel without them still works.
+    (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
+    (void)setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &timeout_ms, sizeof(timeout_ms));
+    socklen_t len = to->sa_family == AF_INET ? sizeof(struct sockaddr_in) : sizeof(struct sockaddr_in6);
+    if (connect(fd, to, len) != 0 && errno != EINPROGRESS) {
+        const int error = errno;
+        close(fd);
+        return error;
+    }
+    *fd_out = fd;
+    return 0;
+}
+
+int dial_result(int fd)
+{
+    int error = 0;
+    socklen_t len = sizeof(error);
+    return getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &len) == 0 ? error : errno;
+}
+
+static void watch_dial(struct lane *l, int fd, uint64_t begun_at)
+{
+    struct peer *p = l->peer;
+    struct link *k = link_create(p->net, fd, true);
+    k->peer = p;
+    k->lane = l->id;
+    k->worker = l->worker;
+    k->is_probe = l == &p->probe;
+    k->is_bridged = !k->is_probe && p->path.bridge != 0;
+    k->begun_at = begun_at;
+    k->deadline = begun_at + LINK_DIAL_NS;
+    l->out = k;
+    list_add_tail(&p->net->dialling, &k->item);
+    link_begin(k, UV_WRITABLE);
+}
+
+static void dial_directly(struct lane *l)
+{
     struct peer *p = l->peer;
     struct peer_net *n = p->net;
     if (p->resolving) {
@@ -225,36 +295,74 @@ void lane_dial(struct lane *l)
             return;
         }
     }
-    const struct sockaddr *to = (const struct sockaddr *)&p->addrs[p->addr_next];
     if (l->id == LANE_CONTROL) {
         p->dialled_at = p->addrs[p->addr_next];
     }
     n->metrics.dials++;
     uint64_t begun_at = net_now(n);
-    int fd = socket(to->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-    if (fd < 0) {
+    int fd = -1;
+    const int error = dial_socket(&p->addrs[p->addr_next], &fd);
+    if (error == 0) {
+        watch_dial(l, fd, begun_at);
+    } else if (error == EMFILE) {
         lane_retry(l);  // Out of descriptors: says nothing of the peer.
+    } else {
+        dial_failed(l, error, begun_at);
+    }
+}
+
+// ---- Through a bridge ----
+
+static void dial_bridge(struct lane *l)
+{
+    struct peer *p = l->peer;
+    const struct peer *bridge = path_bridge(p);
+    int fd = -1;
+    p->net->metrics.dials++;
+    if (bridge && dial_socket(&bridge->reached_at, &fd) == 0) {
+        watch_dial(l, fd, net_now(p->net));
         return;
     }
-    int one = 1;
-    unsigned int timeout_ms = LINK_STALL_NS / 1000000;
-    // Both only sharpen timing; a kernel without them still works.
-    (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
-    (void)setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &timeout_ms, sizeof(timeout_ms));
-    socklen_t len = to->sa_family == AF_INET ? sizeof(struct sockaddr_in) : sizeof(struct sockaddr_in6);
-    if (connect(fd, to, len) != 0 && errno != EINPROGRESS) {
-        bool is_refused = errno == ECONNREFUSED;
-        close(fd);
-        dial_failed(l, is_refused, begun_at);
-        return;
+    p->path.has_bridge_failed |= l->id == LANE_CONTROL;
+    lane_retry(l);
+}
+
+bool lane_ask_bridge(struct lane *l)
+{
+    struct peer *p = l->peer;
+    const struct peer *bridge = path_bridge(p);
+    struct link *control = bridge ? bridge->lanes[LANE_CONTROL].out : NULL;
+    if (!link_is_open(control)) {
+        return false;
     }
-    struct link *k = link_create(n, fd, true);
-    k->peer = p;
-    k->lane = l->id;
-    k->worker = l->worker;
-    k->begun_at = begun_at;
-    k->deadline = begun_at + LINK_DIAL_NS;
-    l->out = k;
-    list_add_tail(&n->dialling, &k->item);
-    link_begin(k, UV_WRITABLE);
+    struct bridge_request request = {
+        .from_node = p->net->self.node_id, .to_node = p->node_id, .slot = (uint32_t)(l - p->lanes)};
+    bridge_request_sign(&request, &control->bridge_key);
+    struct buf frame = {0};
+    bridge_request_encode(&frame, &request);
+    const bool is_written = link_write_whole(&l->out->transport, &frame);
+    buf_deinit(&frame);
+    return is_written;
+}
+
+void lane_bridge_failed(struct lane *l, bool is_refused)
+{
+    struct peer *p = l->peer;
+    const uint64_t begun_at = l->out->begun_at;
+    link_lost(l->out);
+    if (is_refused && l->id == LANE_CONTROL) {
+        struct liveness_out out;
+        liveness_refused(&p->liveness, net_now(p->net), begun_at, true, &out);
+        peer_verdicts(p, &out);
+    }
+}
+
+void lane_dial(struct lane *l)
+{
+    assert(l->out == NULL);
+    if (l->peer->path.bridge != 0 && l != &l->peer->probe) {
+        dial_bridge(l);
+    } else {
+        dial_directly(l);
+    }
 }

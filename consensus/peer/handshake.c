@@ -180,6 +180,9 @@ static enum rc on_dialler_proof(struct handshake *h, const struct frame *f, stru
     if (f->type != FRAME_PROOF || peer_proof_decode(f->envelope, &p) != RC_OK) {
         return fail(h, RC_MALFORMED);
     }
+    if (h->second_secret.len > 0 && !mac_is_right(h, "warren dial", &p)) {
+        h->secret = h->second_secret;
+    }
     if (!mac_is_right(h, "warren dial", &p)) {
         const char *text = "the cluster secrets of the two nodes differ";
         proof_put(h, "warren accept", REFUSED_SECRET, text, to);
@@ -246,6 +249,12 @@ void handshake_accept(struct handshake *h, struct buf *to)
     assert(h->state == HANDSHAKE_JUDGE);
     proof_put(h, "warren accept", REFUSED_NONE, "", to);
     h->state = HANDSHAKE_DONE;
+}
+
+void handshake_bridge_key(const struct handshake *h, uint8_t *out)
+{
+    assert(h->state == HANDSHAKE_DONE);
+    mac_compute(h, "warren bridge", out);
 }
 
 void handshake_refuse(struct handshake *h, enum peer_refusal why, const char *text, struct buf *to)

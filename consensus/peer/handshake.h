@@ -27,6 +27,7 @@ enum handshake_state {
 struct handshake {
     enum handshake_state state;
     struct span secret;         // Borrowed for the struct's life; not empty.
+    struct span second_secret;  // An acceptor's owner may set it. If the dialler proves it, it becomes `secret`.
     struct peer_hello own;      // With our nonce and the lane.
     struct peer_hello peer;     // Valid from CHALLENGED / PROVEN on; to be believed from JUDGE / DONE on, or if
     bool is_peer_proven;        // this is set (a refusal by an acceptor that knows the secret).
@@ -52,6 +53,8 @@ MUST_USE enum rc handshake_step(struct handshake *h, const struct frame *f, stru
 // Acceptor in JUDGE: ends it well, or refuses with a reason and words. Appends the frame.
 void handshake_accept(struct handshake *h, struct buf *to);
 void handshake_refuse(struct handshake *h, enum peer_refusal why, const char *text, struct buf *to);
+// Derives PEER_MAC_BYTES that only the two ends of this connection know. The handshake must be DONE.
+void handshake_bridge_key(const struct handshake *h, uint8_t *out);
 
 // The peer is about to give its cluster up for that of `own`: the acceptor's own node has a say in it.
 bool hello_is_joiner(const struct peer_hello *own, const struct peer_hello *peer);

@@ -45,6 +45,8 @@ void peer_hello_encode(struct buf *to, const struct peer_hello *h, bool is_chall
     m.lane = h->lane;
     m.worker = h->worker;
     m.is_blank = h->is_blank;
+    m.is_bridged = h->is_bridged;
+    m.is_probe = h->is_probe;
     m.list_hash = h->list_hash;
     m.feature_level = h->feature_level;
     m.n_fsm_versions = h->fsms_len;
@@ -73,6 +75,8 @@ static bool hello_take(const hello_pb *m, struct peer_hello *out)
         .lane = m->lane,
         .worker = m->worker,
         .is_blank = m->is_blank,
+        .is_bridged = m->is_bridged,
+        .is_probe = m->is_probe,
         .list_hash = m->list_hash,
         .feature_level = m->feature_level,
     };
@@ -165,6 +169,8 @@ void peer_beat_encode(struct buf *to, const struct peer_beat *b)
     m.meta_commit = b->meta_commit;
     m.alarms = (uint32_t)b->alarms;
     m.leads_moved = (int32_t)b->leads_moved;
+    m.n_reaches = b->reaches_len;
+    m.reaches = (uint32_t *)b->reaches;
     pb_pack(to, &m.base);
 }
 
@@ -185,6 +191,9 @@ enum rc peer_beat_decode(struct span envelope, struct peer_beat *out)
         .alarms = m->alarms,
         .leads_moved = m->leads_moved,
     };
+    for (size_t i = 0; i < m->n_reaches && i < PEER_REACHES_MAX; i++) {
+        out->reaches[out->reaches_len++] = m->reaches[i];
+    }
     warren__peer__beat__free_unpacked(m, NULL);
     return RC_OK;
 }

@@ -20,6 +20,7 @@ enum {
     PEER_MAC_BYTES = 32,
     PEER_FSMS_MAX = 16,       // State machines a hello names.
     PEER_FSM_NAME_MAX = 31,
+    PEER_REACHES_MAX = 64,    // Nodes that a beat lists.
     PEER_TEXT_MAX = 767,      // Bytes of a refusal's text.
     PEER_GREETING_MAX = 4096  // Bytes of one frame, and all that is buffered, before the proof.
 };
@@ -41,7 +42,8 @@ enum peer_refusal {
     REFUSED_LANE,
     REFUSED_FULL,
     REFUSED_DENIED,
-    REFUSED_COUNT
+    REFUSED_COUNT,
+    REFUSED_CERTIFICATE,  // TLS has failed. It is never sent: on the wire, a wrong host name is REFUSED_NAME.
 };
 
 struct peer_fsm_version {
@@ -61,6 +63,8 @@ struct peer_hello {
     uint32_t lane;  // enum net_lane.
     uint32_t worker;  // The dialler's worker that sends on the link.
     bool is_blank;
+    bool is_bridged;  // The dialler has opened the connection through a third node.
+    bool is_probe;    // The connection only tests the direct path.
     char name[PEER_NAME_MAX + 1];
     char address[PEER_ADDRESS_MAX + 1];
     char joins[PEER_NAME_MAX + 1];  // A member about to give its cluster up: the node whose one it joins. Else empty.
@@ -84,6 +88,8 @@ struct peer_beat {
     uint64_t meta_commit;      // Metadata group's commit index.
     uint64_t alarms;           // The sender's own resource alarms, bits (node/alarm).
     int64_t leads_moved;       // Queues it leads, less those whose records name it first; fits 32 bits.
+    uint32_t reaches_len;
+    uint32_t reaches[PEER_REACHES_MAX];  // Ids of the nodes that it hears steadily over direct links.
 };
 
 // Append an envelope. A challenge is a hello in a wrapping of its own.

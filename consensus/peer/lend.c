@@ -15,11 +15,6 @@ struct lane *peer_lane(struct peer *p, enum net_lane lane, uint32_t worker)
     return &p->lanes[worker == 0 ? lane : LANE_COUNT + (worker - 1) * 2 + (lane == LANE_SESSION)];
 }
 
-static bool is_open(const struct link *l)
-{
-    return l && l->state == LINK_OPEN;
-}
-
 bool lend_may_dial(const struct lane *l)
 {
     const struct peer *p = l->peer;
@@ -35,8 +30,8 @@ void lend_link(struct link *l)
     const struct lane *control = &p->lanes[LANE_CONTROL];
     struct lane *lane = peer_lane(p, l->lane, l->worker);
     const bool is_wanted = l->is_dialled
-                               ? is_open(control->out) && lend_may_dial(lane)
-                               : is_open(control->in) && n->lending.lend && n->upcalls && p->node_id;
+                               ? link_is_open(control->out) && lend_may_dial(lane)
+                               : link_is_open(control->in) && n->lending.lend && n->upcalls && p->node_id;
     // Neither side sends anything between the last proof and the hand-over.
     if (!is_wanted || l->in_pos != l->in_len) {
         link_lost(l);

@@ -8,7 +8,6 @@
 #include "consensus/peer/traffic.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -21,7 +20,8 @@ struct link *link_create(struct peer_net *n, int fd, bool is_dialled)
     l->net = n;
     l->is_dialled = is_dialled;
     l->state = is_dialled ? LINK_CONNECTING : LINK_GREETING;
-    l->is_securing = n->tls && (!is_dialled || n->tls->is_dialled);
+    l->is_securing = n->tls && !is_dialled;
+    l->fault = LINK_FAULT_RESET;
     transport_init_plain(&l->transport, fd);
     return l;
 }
@@ -62,12 +62,17 @@ static void list_leave(struct link *l)
     list_remove(&l->item);
 }
 
+struct lane *link_lane(const struct link *l)
+{
+    return l->is_probe ? &l->peer->probe : peer_lane(l->peer, l->lane, l->worker);
+}
+
 void link_close(struct link *l)
 {
     assert(l->state != LINK_CLOSED);
     list_leave(l);
     if (l->peer) {
-        struct lane *lane = peer_lane(l->peer, l->lane, l->worker);
+        struct lane *lane = link_lane(l);
         if (l->lane == LANE_CONTROL && l->state == LINK_OPEN) {
             lend_recall(l->peer, l->is_dialled);
         }
@@ -96,16 +101,23 @@ void link_lost(struct link *l)
     bool was_open = l->state == LINK_OPEN;
     bool is_dialled = l->is_dialled;
     enum net_lane lane_id = l->lane;
+    struct lane *lane = p ? link_lane(l) : NULL;
     link_close(l);
     if (!p || p->is_removed) {
         return;
     }
-    struct lane *lane = peer_lane(p, lane_id, l->worker);
     uint64_t now = net_now(p->net);
     if (was_open && lane_id == LANE_CONTROL) {
         struct liveness_out out;
         liveness_closed(&p->liveness, now, is_dialled, &out);
         assert(out.changes_len == 0);  // So that this may be called from within a flush.
+    }
+    if (is_dialled && !was_open && lane_id == LANE_CONTROL && l->fault != LINK_FAULT_NONE) {
+        if (l->is_bridged) {
+            p->path.has_bridge_failed = true;
+        } else {
+            path_direct_failed(p, l->fault, l->begun_at);
+        }
     }
     if (is_dialled) {
         if (was_open) {
@@ -140,14 +152,14 @@ void link_poll(struct link *l)
 // ---- greeting ----------------------------------------------------------------------------------------------------
 
 // A fresh socket takes a few hundred bytes at once; if not, the connection is no good.
-static bool greeting_write(struct link *l, const struct buf *b)
+bool link_write_whole(struct transport *t, const struct buf *b)
 {
     if (b->len == 0) {
         return true;
     }
     struct iovec iov = {.iov_base = b->ptr, .iov_len = b->len};
     size_t taken = 0;
-    return transport_writev(&l->transport, &iov, 1, &taken) == RC_OK && taken == b->len;
+    return transport_writev(t, &iov, 1, &taken) == RC_OK && taken == b->len;
 }
 
 static struct handshake *greeting_new(struct link *l, struct peer_hello *own)
@@ -155,6 +167,8 @@ static struct handshake *greeting_new(struct link *l, struct peer_hello *own)
     *own = l->net->self;
     own->lane = (uint32_t)l->lane;
     own->worker = l->worker;
+    own->is_bridged = l->is_bridged;
+    own->is_probe = l->is_probe;
     l->net->random(own->nonce, PEER_NONCE_BYTES);
     l->greeting = mem_zalloc(sizeof(*l->greeting));
     return l->greeting;
@@ -166,10 +180,12 @@ void link_greet_as_dialler(struct link *l)
     struct handshake *h = greeting_new(l, &own);
     struct buf to;
     buf_init(&to);
-    handshake_dial(h, buf_span(&l->net->secret), &own, l->peer->name, &to);
+    l->uses_second_secret = l->peer->uses_second_secret;
+    const struct buf *secret = l->uses_second_secret ? &l->net->second_secret : &l->net->secret;
+    handshake_dial(h, buf_span(secret), &own, l->peer->name, &to);
     l->state = LINK_GREETING;
     l->deadline = net_now(l->net) + LINK_GREETING_NS;
-    bool is_written = greeting_write(l, &to);
+    bool is_written = link_write_whole(&l->transport, &to);
     buf_deinit(&to);
     if (!is_written) {
         link_lost(l);
@@ -183,6 +199,7 @@ static void greet_as_acceptor(struct link *l)
     struct peer_hello own;
     struct handshake *h = greeting_new(l, &own);
     handshake_listen(h, buf_span(&l->net->secret), &own);
+    h->second_secret = buf_span(&l->net->second_secret);
 }
 
 // The acceptor's word on a dialler that knows the secret. Sets l->peer if it is good.
@@ -219,7 +236,34 @@ static void judge(struct link *l, struct buf *to)
     l->peer = p;
     l->lane = (enum net_lane)h->peer.lane;
     l->worker = h->peer.worker;
+    l->is_bridged = h->peer.is_bridged;
     handshake_accept(h, to);
+}
+
+static void dial_succeeded(struct link *l)
+{
+    struct peer *p = l->peer;
+    p->has_tried_other_secret = false;
+    if (p->refusal != REFUSED_NONE) {
+        p->refusal = REFUSED_NONE;
+        net_changed(l->net);
+    }
+    if (!l->is_bridged) {
+        p->reached_at = l->lane == LANE_CONTROL ? p->dialled_at : p->reached_at;
+        p->addr_tried = 0;
+        p->is_round_refused = true;
+    }
+}
+
+// A probe has shown that the direct path works, and replaces no link.
+static void probe_ended(struct link *l)
+{
+    if (l->is_dialled) {
+        dial_succeeded(l);
+        path_probe_succeeded(l->peer, net_now(l->net));
+        net_wake(l->net);
+    }
+    link_close(l);
 }
 
 static void opened(struct link *l)
@@ -229,22 +273,23 @@ static void opened(struct link *l)
     struct lane *lane = &p->lanes[l->lane];
     list_leave(l);
     l->incarnation = l->greeting->peer.incarnation;
+    if (l->lane == LANE_CONTROL) {
+        handshake_bridge_key(l->greeting, l->bridge_key.bytes);
+    }
     greeting_free(l);
     l->state = LINK_OPEN;
     n->metrics.links_open++;
     uint64_t now = net_now(n);
+    l->opened_at = now;
     struct liveness_out out = {.changes_len = 0};
     if (l->is_dialled) {
         assert(lane->out == l);
-        if (p->refusal != REFUSED_NONE) {
-            p->refusal = REFUSED_NONE;
-            net_changed(n);
-        }
+        dial_succeeded(l);
         lane->backoff_ns = 0;
         lane->progress_at = now;
-        p->reached_at = l->lane == LANE_CONTROL ? p->dialled_at : p->reached_at;
-        p->addr_tried = 0;
-        p->is_round_refused = true;
+        if (l->lane == LANE_CONTROL) {
+            path_control_opened(p);
+        }
     } else {
         if (lane->in) {
             link_lost(lane->in);  // What it still held is older than what comes now, and the sender knows it lost.
@@ -272,6 +317,27 @@ static void opened(struct link *l)
     net_wake(n);
 }
 
+// With two secrets, a refused dial is followed by one with the other. Returns true if that one is still untried.
+static bool switch_secret(struct link *l)
+{
+    struct peer *p = l->peer;
+    if (!l->is_dialled || l->greeting->refusal != REFUSED_SECRET || l->net->second_secret.len == 0) {
+        return false;
+    }
+    p->uses_second_secret = !l->uses_second_secret;
+    const bool is_untried = !p->has_tried_other_secret;
+    p->has_tried_other_secret = true;
+    return is_untried;
+}
+
+// An acceptor refuses a name only because the dialler's certificate is for another host.
+static enum peer_refusal refusal_kind(const struct link *l)
+{
+    const struct handshake *h = l->greeting;
+    const bool is_by_acceptor = l->is_dialled == h->is_refused_by_peer;
+    return h->refusal == REFUSED_NAME && is_by_acceptor ? REFUSED_CERTIFICATE : h->refusal;
+}
+
 // The greeting failed: says so where it matters, and ends the link.
 static void greeting_failed(struct link *l, enum rc rc)
 {
@@ -287,7 +353,13 @@ static void greeting_failed(struct link *l, enum rc rc)
         link_lost(l);
         return;
     }
+    if (switch_secret(l)) {
+        l->fault = LINK_FAULT_NONE;
+        link_lost(l);
+        return;
+    }
     n->metrics.refused++;
+    l->fault = link_fault_of_refusal(refusal_kind(l));
     struct peer *p = l->is_dialled ? l->peer : peer_find(n, h->peer.name);
     bool is_patient = h->refusal != REFUSED_IN_USE;  // Others will not change their mind within milliseconds.
     // Who dials while the node of that name holds a dial of ours is somebody else (or it after a restart: then our link
@@ -303,7 +375,7 @@ static void greeting_failed(struct link *l, enum rc rc)
     if (is_joiner) {
         log_notice("node %s wants to join the cluster of this node: %s", h->peer.name, h->text);
     } else if (p && !is_other && (l->is_dialled || h->is_peer_proven)) {
-        peer_refused(p, h->refusal, h->text, h->is_refused_by_peer);
+        peer_refused(p, refusal_kind(l), h->text, h->is_refused_by_peer);
     } else if (now >= n->stranger_logged_at) {
         n->stranger_logged_at = now + NET_LOG_NS;
         log_warning("refused a connection that says it is node %s: %s", h->peer.name, h->text);
@@ -320,7 +392,7 @@ static void greeting_failed(struct link *l, enum rc rc)
         return;
     }
     if (l->is_dialled && is_patient) {
-        peer_lane(l->peer, l->lane, l->worker)->backoff_ns = DIAL_BACKOFF_MAX_NS / 2;
+        link_lane(l)->backoff_ns = DIAL_BACKOFF_MAX_NS / 2;
     }
     link_lost(l);
 }
@@ -330,7 +402,7 @@ static void hand_over_tool(struct link *l, struct buf *to)
 {
     struct peer_net *n = l->net;
     handshake_accept(l->greeting, to);
-    if (!greeting_write(l, to)) {
+    if (!link_write_whole(&l->transport, to)) {
         link_lost(l);
         return;
     }
@@ -367,12 +439,14 @@ static void greet(struct link *l, const struct frame *f)
             rc = RC_DENIED;
         }
     }
-    bool is_written = greeting_write(l, &to);
+    bool is_written = link_write_whole(&l->transport, &to);
     buf_deinit(&to);
     if (rc != RC_OK && rc != RC_PENDING) {
         greeting_failed(l, rc);
     } else if (!is_written) {
         link_lost(l);
+    } else if (rc == RC_OK && (l->is_probe || (!l->is_dialled && h->peer.is_probe))) {
+        probe_ended(l);
     } else if (rc == RC_OK) {
         (l->worker == 0 ? opened : lend_link)(l);
     }
@@ -391,6 +465,7 @@ static void on_beat(struct link *l, const struct frame *f)
         return;
     }
     p->beat = b;
+    path_beat_arrives(p, net_now(n));
     struct liveness_out out;
     liveness_beat(&p->liveness, net_now(n), b.incarnation, b.number, b.echo, &out);
     if (out.is_beat_due) {
@@ -469,6 +544,10 @@ static void in_resize(struct link *l, size_t cap)
 static void malformed(struct link *l, enum rc rc)
 {
     struct peer_net *n = l->net;
+    if (!l->peer && link_tls_refuses_plain(l)) {
+        link_lost(l);
+        return;
+    }
     if (!l->peer) {
         greeting_failed(l, RC_MALFORMED);
         return;
@@ -482,6 +561,47 @@ static void malformed(struct link *l, enum rc rc)
     link_lost(l);
 }
 
+// A dialled link has reached its peer, directly or through a bridge.
+static void link_reached(struct link *l)
+{
+    l->state = LINK_GREETING;
+    l->deadline = net_now(l->net) + LINK_GREETING_NS;
+    l->is_securing = l->net->tls && l->net->tls->is_dialled;
+    if (!l->is_securing || link_tls_step(l)) {
+        link_greet_as_dialler(l);
+    }
+}
+
+// The peer says nothing before the dialler does, so no bytes may follow the answer.
+static void on_bridge_answer(struct link *l, const struct frame *f)
+{
+    enum bridge_answer answer = BRIDGE_UNAVAILABLE;
+    if (f->type != FRAME_BRIDGE_REPLY || bridge_answer_decode(f->envelope, &answer) != RC_OK || l->in_pos != l->in_len) {
+        malformed(l, RC_MALFORMED);
+    } else if (answer == BRIDGE_CONNECTED) {
+        link_reached(l);
+    } else {
+        lane_bridge_failed(link_lane(l), answer == BRIDGE_REFUSED);
+    }
+}
+
+static void on_greeting_frame(struct link *l, const struct frame *f)
+{
+    if (f->type == FRAME_BRIDGE && l->greeting->state == HANDSHAKE_LISTENING && !l->transport.session) {
+        const enum rc rc = tunnel_open(l, f);
+        if (rc == RC_DENIED) {
+            l->net->metrics.refused++;
+            link_lost(l);
+        } else if (rc != RC_OK) {
+            malformed(l, rc);
+        }
+    } else if (link_tls_refuses_plain(l)) {
+        link_lost(l);
+    } else {
+        greet(l, f);
+    }
+}
+
 // Hands out the whole frames that are there, and makes room for the next one.
 static void link_parse(struct link *l)
 {
@@ -489,7 +609,7 @@ static void link_parse(struct link *l)
         struct frame f;
         size_t size = 0;
         enum rc rc = frame_decode(span_of(l->in + l->in_pos, l->in_len - l->in_pos), &f, &size);
-        bool is_too_early = l->state == LINK_GREETING && size > PEER_GREETING_MAX;
+        bool is_too_early = l->state != LINK_OPEN && size > PEER_GREETING_MAX;
         if (is_too_early || (rc != RC_OK && rc != RC_MORE)) {
             malformed(l, is_too_early ? RC_TOO_LARGE : rc);
             return;
@@ -504,8 +624,10 @@ static void link_parse(struct link *l)
             return;
         }
         l->in_pos += size;
-        if (l->state == LINK_GREETING) {
-            greet(l, &f);
+        if (l->state == LINK_BRIDGING) {
+            on_bridge_answer(l, &f);
+        } else if (l->state == LINK_GREETING) {
+            on_greeting_frame(l, &f);
         } else {
             link_frame(l, &f);
         }
@@ -543,7 +665,7 @@ static void link_read(struct link *l)
         }
         l->read_at = l->net->is_closing ? 0 : net_now(l->net);
         link_parse(l);
-        if (l->state == LINK_CLOSED) {
+        if (l->state == LINK_CLOSED || l->is_securing) {
             return;
         }
         if (got < space) {
@@ -567,20 +689,17 @@ void link_shrink(struct link *l, uint64_t now)
 
 static void link_connected(struct link *l)
 {
-    struct lane *lane = peer_lane(l->peer, l->lane, l->worker);
-    int error = 0;
-    socklen_t len = sizeof(error);
-    if (getsockopt(l->transport.fd, SOL_SOCKET, SO_ERROR, &error, &len) != 0) {
-        error = errno;
-    }
+    const int error = dial_result(l->transport.fd);
     if (error != 0) {
-        lane_dial_failed(lane, error == ECONNREFUSED);
-        return;
-    }
-    l->state = LINK_GREETING;
-    l->deadline = net_now(l->net) + LINK_GREETING_NS;
-    if (!l->is_securing || link_tls_step(l)) {
-        link_greet_as_dialler(l);
+        lane_dial_failed(link_lane(l), error);
+    } else if (!l->is_bridged) {
+        link_reached(l);
+    } else if (lane_ask_bridge(link_lane(l))) {
+        l->state = LINK_BRIDGING;
+        l->deadline = net_now(l->net) + LINK_GREETING_NS;
+        link_poll(l);
+    } else {
+        link_lost(l);
     }
 }
 

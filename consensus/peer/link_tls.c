@@ -3,6 +3,7 @@
 //
 // Plain and TLS links share the cluster port. A TLS record starts with the bytes 22 and 3. A greeting starts
 // with its length in little-endian order, and is always shorter than such a record would make it seem.
+// Where TLS is required, the only plain frame that is served is a request for a bridge (bridge_wire.h).
 #include "consensus/peer/peer_internal.h"
 #include "node/base/log.h"
 #include <errno.h>
@@ -42,8 +43,9 @@ static void report(struct link *l, const char *why)
 {
     l->net->metrics.refused++;
     if (l->is_dialled) {
-        l->peer->lanes[l->lane].backoff_ns = DIAL_BACKOFF_MAX_NS / 2;
-        peer_refused(l->peer, REFUSED_SECRET, why, false);
+        link_lane(l)->backoff_ns = DIAL_BACKOFF_MAX_NS / 2;
+        l->fault = LINK_FAULT_CERTIFICATE;
+        peer_refused(l->peer, REFUSED_CERTIFICATE, why, false);
     } else {
         log_stranger(l, why);
     }
@@ -69,11 +71,17 @@ static enum rc choose_as_acceptor(struct link *l)
     }
     if (first[0] == 22 && first[1] == 3 && first[2] != 0) {
         tls->start(tls->ctx, &l->transport, NULL);
-    } else if (tls->is_required) {
-        report(l, "it does not use TLS, which this node requires");
-        return RC_DENIED;
     }
     return RC_OK;
+}
+
+bool link_tls_refuses_plain(struct link *l)
+{
+    if (l->is_dialled || l->transport.session || !l->net->tls || !l->net->tls->is_required) {
+        return false;
+    }
+    report(l, "it does not use TLS, which this node requires");
+    return true;
 }
 
 static enum rc shake_hands(struct link *l)
@@ -89,6 +97,7 @@ static enum rc shake_hands(struct link *l)
         report(l, tls->failure(&l->transport));
     } else if (rc == RC_NOT_CONNECTED && l->is_dialled && !l->peer->is_greeted) {
         report(l, "it closed the connection during the TLS handshake; check that it has TLS turned on");
+        l->fault = LINK_FAULT_RESET;  // It may also be the network's doing.
     }
     return rc;
 }

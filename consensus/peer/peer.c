@@ -47,6 +47,9 @@ struct peer *peer_obtain(struct peer_net *n, const char *name, const char *addre
         output_init(&p->lanes[i].output);
         list_init(&p->lanes[i].dirty);
     }
+    p->probe = (struct lane){.peer = p, .id = LANE_CONTROL};
+    output_init(&p->probe.output);
+    list_init(&p->probe.dirty);
     list_add_tail(&n->peers, &p->item);
     n->peers_len++;
     net_wake(n);
@@ -58,6 +61,7 @@ void peer_free(struct peer *p)
     for (int i = 0; i < PEER_LANES; i++) {
         output_deinit(&p->lanes[i].output);
     }
+    output_deinit(&p->probe.output);
     free(p);
 }
 
@@ -73,6 +77,9 @@ void peer_drop(struct peer *p)
         if (p->lanes[i].in) {
             link_close(p->lanes[i].in);
         }
+    }
+    if (p->probe.out) {
+        link_close(p->probe.out);
     }
     if (p->node_id) {
         map_remove(&n->by_id, p->node_id);
@@ -287,6 +294,7 @@ void peer_beat_send(struct peer *p)
     if (n->hooks.beat_fill) {
         n->hooks.beat_fill(n->hooks.ctx, &b);
     }
+    path_fill_beat(p, &b);
     b.number = liveness_next_beat(&p->liveness);
     struct buf envelope;
     buf_init(&envelope);

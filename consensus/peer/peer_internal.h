@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the files of the net share: peer_net.c (table of peers, timer, public calls), link.c (one connection), dial.c
-// (addresses and dialling), listen.c (the port). Not for other folders. Thread: the loop's.
+// (addresses and dialling), listen.c (the port), path.c and tunnel.c (bridges). Not for other folders.
+// Thread: the loop's.
 //
 // A link is one TCP connection. It ends by link_lost (policy: what the peer's detector and the lane's redial
 // make of it), which ends in link_close (mechanics: detaches it, frees it once libuv lets go). After any
 // upcall the link or the peer may be gone: links are then CLOSED, peers `is_removed`; both stay allocated
 // until the loop's next turn.
 #pragma once
+#include "consensus/peer/bridge_wire.h"
 #include "consensus/peer/handshake.h"
 #include "consensus/peer/lookup.h"
 #include "consensus/peer/output.h"
@@ -37,7 +39,8 @@ enum {
     PEER_BEAT_OUTPUT_MAX = 256 << 10,
 };
 
-enum link_state { LINK_CONNECTING, LINK_GREETING, LINK_OPEN, LINK_CLOSED };
+// A dialled link is in LINK_BRIDGING while it waits for the answer of a bridge.
+enum link_state { LINK_CONNECTING, LINK_BRIDGING, LINK_GREETING, LINK_OPEN, LINK_CLOSED };
 
 struct link {
     struct list item;            // In net->greetings while accepted and unproven, or in net->dialling.
@@ -47,6 +50,10 @@ struct link {
     uint32_t worker;             // Likewise. Unless it is 0, the link is lent out when it opens.
     bool is_dialled;
     bool is_securing;            // In LINK_GREETING: TLS is being negotiated, and the greeting has not begun.
+    bool is_bridged;             // It runs through a third node. An accepted link knows that from the proof on.
+    bool is_probe;               // Dialled, for the peer's `probe`.
+    bool uses_second_secret;     // Dialled.
+    enum link_fault fault;       // Dialled: what to record if it ends before it is open.
     enum link_state state;
     struct transport transport;
     uv_poll_t poll;
@@ -55,9 +62,11 @@ struct link {
     uint8_t *in;                 // Receive buffer; unparsed bytes are in[in_pos..in_len).
     size_t in_cap, in_pos, in_len;
     uint64_t begun_at;           // When dialled or accepted.
-    uint64_t deadline;           // For CONNECTING and GREETING.
+    uint64_t deadline;           // Until it is OPEN.
+    uint64_t opened_at;
     uint64_t read_at;            // Last bytes.
     uint64_t incarnation;        // Of the peer at the greeting.
+    struct bridge_key bridge_key;  // Of an OPEN control link.
 };
 
 struct lane {
@@ -74,6 +83,23 @@ struct lane {
     uint64_t backoff_ns;
     uint64_t progress_at;   // When output.taken last changed or output was empty.
     uint64_t progress_taken;
+};
+
+// How we dial a peer (path.c).
+struct path {
+    uint32_t bridge;          // The id of the node through which we dial, or 0 for the direct path.
+    bool has_bridge_failed;   // The last dial of the control lane through it has failed.
+    uint32_t logged_bridge;   // The value of `bridge` when the control lane last opened.
+    uint32_t shunned;         // The last bridge that was given up, and when.
+    uint64_t shunned_at;
+    bool is_failing;          // The last direct dial has failed.
+    enum link_fault fault;    // Why the last one that failed did so, and when it was begun.
+    uint64_t failed_at;
+    uint64_t working_at;      // Since when all probes have succeeded, unless is_failing.
+    bool is_refusal_misleading;  // Direct dials were refused while the peer ran, so that is no sign of its death.
+    uint64_t steady_at;       // Since when its beats have come without a gap.
+    uint64_t witnessed_at;    // Since when another node has been reaching it. 0 if none does.
+    uint64_t alive_at;        // When it was last found alive.
 };
 
 struct peer {
@@ -97,7 +123,11 @@ struct peer {
     enum peer_refusal refusal;         // REFUSED_NONE once it has accepted a dial of ours.
     char refusal_text[PEER_TEXT_MAX + 1];
     bool is_awaiting_us;    // See struct peer_info.
+    bool uses_second_secret;  // For the next dial.
+    bool has_tried_other_secret;  // The one that is not in use was refused, and no dial has succeeded since.
     struct lane lanes[PEER_LANES];
+    struct path path;
+    struct lane probe;      // Dials directly, like the control lane, while the lanes are bridged. It carries no frames.
     struct sockaddr_in6 addrs[LOOKUP_ADDRS_MAX];  // Big enough for either family.
     uint32_t addrs_len, addr_next, addr_tried;  // Round over the addresses; addr_next is where the last success was.
     struct sockaddr_in6 dialled_at, reached_at;  // Of the control lane: its last dial, and the last that was greeted.
@@ -111,7 +141,7 @@ struct peer_net {
     uv_loop_t *loop;
     const struct clock *clock;
     void (*random)(void *to, uint64_t bytes);
-    struct buf secret;
+    struct buf secret, second_secret;
     struct peer_hello self;
     const struct net_upcalls *upcalls;
     struct peer_net_hooks hooks;
@@ -128,6 +158,8 @@ struct peer_net {
     struct list dialling;           // struct link.item: dialled, not open.
     uint32_t greetings_len, greetings_max;
     struct list dirty;              // struct lane.dirty
+    struct list tunnels;             // tunnel.c
+    uint8_t *tunnel_scratch;
     uv_poll_t listener;
     int listener_fd;
     uint64_t listener_at;           // Out of descriptors: not polled until then; 0: polled.
@@ -144,6 +176,17 @@ struct peer_net {
     uint64_t malformed_logged_at, stranger_logged_at;
     struct peer_net_metrics metrics;
 };
+
+static inline bool link_is_open(const struct link *l)
+{
+    return l && l->state == LINK_OPEN;
+}
+
+// Only a cluster at this level is sure to have no node that cannot read a request for a bridge.
+static inline bool net_may_bridge(const struct peer_net *n)
+{
+    return n->self.protocol_min >= CLUSTER_LEVEL_FIFTH;
+}
 
 // peer_net.c
 uint64_t net_now(const struct peer_net *n);
@@ -180,6 +223,8 @@ void link_close(struct link *l);
 void link_lost(struct link *l);
 void link_poll(struct link *l);
 void link_greet_as_dialler(struct link *l);
+struct lane *link_lane(const struct link *l);  // The link must have a peer.
+bool link_write_whole(struct transport *t, const struct buf *b);  // A small frame on a new connection.
 void link_shrink(struct link *l, uint64_t now);
 
 // lend.c
@@ -192,6 +237,8 @@ void lend_recall(struct peer *p, bool is_dialled);
 // Takes TLS a step further on a link that is securing. Returns true when the greeting may begin. The link may be closed.
 bool link_tls_step(struct link *l);
 void link_tls_report(struct link *l);  // Logs why a read failed during the greeting, if TLS knows.
+// Returns true, and logs it, if an accepted link is plain although TLS is required.
+bool link_tls_refuses_plain(struct link *l);
 // Checks that an accepted link's certificate is for the host of the node that it greets as.
 enum peer_refusal link_tls_judge(const struct link *l, const char *name, char *text);
 
@@ -199,11 +246,35 @@ enum peer_refusal link_tls_judge(const struct link *l, const char *name, char *t
 enum rc listener_open(struct peer_net *n, const char *address);
 void listener_watch(struct peer_net *n);
 
+// path.c
+enum link_fault link_fault_of_refusal(enum peer_refusal why);
+bool path_is_direct(const struct peer *p);      // It is alive, and neither direction is bridged.
+struct peer *path_bridge(const struct peer *p);  // NULL if the path is direct, or the bridge has been removed.
+void path_beat_arrives(struct peer *p, uint64_t now);  // Before the failure detector hears of it.
+void path_fill_beat(const struct peer *to, struct peer_beat *b);
+void path_direct_failed(struct peer *p, enum link_fault fault, uint64_t begun_at);
+void path_probe_succeeded(struct peer *p, uint64_t now);
+void path_control_opened(struct peer *p);  // The one that we dialled.
+void path_run(struct peer *p, uint64_t now);
+void path_describe(const struct peer *p, struct peer_info *out);
+
+// tunnel.c
+// Serves the FRAME_BRIDGE with which an accepted link begins. With RC_OK the link is closed. After RC_MALFORMED, or
+// RC_DENIED for a request that no peer has signed, the caller ends it.
+MUST_USE enum rc tunnel_open(struct link *l, const struct frame *f);
+void tunnels_run(struct peer_net *n, uint64_t now);  // Closes those that have lost an end.
+void tunnels_close(struct peer_net *n);
+
 // dial.c
+// Begins to connect. These two return 0 or an errno.
+int dial_socket(const struct sockaddr_in6 *address, int *fd_out);
+int dial_result(int fd);
 void lane_dial(struct lane *l);
 void lane_retry(struct lane *l);
-// The connect of the lane's dial failed. Ends the link.
-void lane_dial_failed(struct lane *l, bool is_refused);
+// The connect of the lane's dial failed with that errno. Ends the link.
+void lane_dial_failed(struct lane *l, int error);
+bool lane_ask_bridge(struct lane *l);     // Its link has connected to the bridge. False if that cannot be asked.
+void lane_bridge_failed(struct lane *l, bool is_refused);  // Ends the link. `is_refused`: by the peer's port.
 void dial_forget(struct peer *p);  // Addresses known and lookups under way.
 // "host:port", "[v6]:port". False if it is not of that shape.
 bool address_split(const char *address, char *host, size_t host_max, uint16_t *port_out);

@@ -12,6 +12,7 @@
 #include "node/base/limits.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -204,8 +205,14 @@ static void run_peer(struct peer *p, uint64_t now, bool is_late, uint64_t *next)
     if (!p->is_removed && p->is_id_new) {
         peer_announce(p);
     }
+    if (!p->is_removed) {
+        path_run(p, now);
+    }
     for (int i = 0; i < PEER_LANES && !p->is_removed; i++) {
         run_lane(&p->lanes[i], now, next);
+    }
+    if (!p->is_removed && p->path.bridge != 0) {
+        run_lane(&p->probe, now, next);
     }
     if (p->is_removed) {
         return;
@@ -236,8 +243,9 @@ static void run_deadlines(struct peer_net *n, uint64_t now, uint64_t *next)
             continue;
         }
         if (l->state == LINK_CONNECTING) {
-            lane_dial_failed(peer_lane(l->peer, l->lane, l->worker), false);  // Timed out is not refused: no verdict, no upcall.
+            lane_dial_failed(link_lane(l), ETIMEDOUT);  // Timed out is not refused: no verdict, no upcall.
         } else {
+            l->fault = LINK_FAULT_TIMED_OUT;
             link_lost(l);
         }
         due(next, now);
@@ -289,6 +297,7 @@ void net_run(struct peer_net *n)
             break;
         }
     }
+    tunnels_run(n, now);
     if (n->is_changed && !n->is_closing) {
         n->is_changed = false;
         if (n->hooks.changed) {
@@ -370,6 +379,7 @@ enum rc peer_net_create(const struct peer_net_config *c, struct peer_net **out)
     list_init(&n->greetings);
     list_init(&n->dialling);
     list_init(&n->dirty);
+    list_init(&n->tunnels);
     map_init_u64(&n->by_id);
     buf_init(&n->secret);
     enum rc rc = listener_open(n, c->listen);
@@ -383,6 +393,7 @@ enum rc peer_net_create(const struct peer_net_config *c, struct peer_net **out)
         return rc;
     }
     buf_span_bytes(&n->secret, c->secret);
+    buf_span_bytes(&n->second_secret, c->second_secret);
     n->handles = 2;
     uv_timer_init(n->loop, &n->timer);
     n->timer.timer_cb = on_timer;
@@ -405,6 +416,7 @@ void net_handle_closed(struct peer_net *n)
     void *ctx = n->closed_ctx;
     map_deinit(&n->by_id);
     buf_deinit(&n->secret);
+    buf_deinit(&n->second_secret);
     free(n);
     if (closed) {
         closed(ctx);
@@ -439,6 +451,7 @@ void peer_net_close(struct peer_net *n, void (*done)(void *ctx), void *ctx)
     while (!list_is_empty(&n->peers)) {
         peer_drop(list_entry(n->peers.next, struct peer, item));
     }
+    tunnels_close(n);
     uv_close((uv_handle_t *)&n->timer, on_timer_closed);
 }
 
@@ -499,6 +512,7 @@ enum rc peer_net_add(struct peer_net *n, const char *name, const char *address, 
         for (int i = 0; i < LANE_COUNT; i++) {
             p->lanes[i].retry_at = 0;
         }
+        p->probe.retry_at = 0;
     }
     if (store_id) {
         memcpy(p->store_id, store_id, STORE_ID_BYTES);
@@ -574,6 +588,7 @@ void peer_net_each(struct peer_net *n, void (*each)(void *ctx, const struct peer
             .beat = p->beat,
             .heard_ns = p->liveness.heard_at,
         };
+        path_describe(p, &info);
         each(ctx, &info);
     }
 }

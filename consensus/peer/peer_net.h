@@ -30,7 +30,7 @@ struct peer_net_hooks {  // Each may be NULL.
     void (*found_stale)(void *ctx, const char *name);
     // A command line tool has proven the secret. The hook takes the connection.
     void (*tool_connected)(void *ctx, const struct transport *t);
-    // Fills the last five fields of our next beat.
+    // Fills in what our next beat says of the node's workers, disk, metadata, alarms and queues.
     void (*beat_fill)(void *ctx, struct peer_beat *b);
     // A beat of a node with an id arrived.
     void (*beat_seen)(void *ctx, uint32_t node_id, const struct peer_beat *b);
@@ -54,6 +54,7 @@ struct peer_net_config {
     void (*random)(void *to, uint64_t bytes);  // For nonces: env_system_random.
     const char *listen;                        // "host:port", host may be empty (all); port 0: any free one.
     struct span secret;                        // Copied. Not empty.
+    struct span second_secret;                 // Copied. If not empty, it is accepted too, and tried after a refusal.
     struct peer_hello self;                    // Name, ids, address, list hash, versions; lane and nonce are set here.
     const struct net_upcalls *upcalls;         // Borrowed; may be NULL until peer_net_set_upcalls.
     struct peer_net_hooks hooks;
@@ -107,6 +108,21 @@ void peer_net_loan_ended(struct peer_net *n, const struct lent_link *link);  // 
 // One small frame on the control lane by name, written at once (join exchange). RC_NOT_CONNECTED, RC_FULL.
 MUST_USE enum rc peer_net_send_named(struct peer_net *n, const char *name, enum frame_type type, struct span envelope);
 
+// Why a direct link to a peer cannot be opened.
+enum link_fault {
+    LINK_FAULT_NONE,
+    LINK_FAULT_REFUSED,
+    LINK_FAULT_TIMED_OUT,
+    LINK_FAULT_UNREACHABLE,
+    LINK_FAULT_RESET,
+    LINK_FAULT_UNRESOLVED,
+    // From here on, the peer answers and the handshake fails. No bridge is tried.
+    LINK_FAULT_CERTIFICATE,
+    LINK_FAULT_SECRET,
+    LINK_FAULT_DENIED,
+};
+const char *link_fault_text(enum link_fault fault);  // A clause such as "connections time out".
+
 struct peer_info {
     const char *name;
     const char *address;
@@ -118,6 +134,12 @@ struct peer_info {
     bool is_awaiting_us;            // A member of another cluster that was told that we join it, and has nothing against it.
     struct peer_beat beat;          // Last one heard; zeros before.
     uint64_t heard_ns;              // When, monotonic.
+    enum link_fault fault;          // The last one, until a direct link is in use again.
+    const char *bridge;             // The node through which we reach it, if it is alive. Otherwise NULL.
+    // If it is not alive to us although it runs: a node that reaches it, how many do, and for how long it has been so.
+    const char *seen_by;
+    uint32_t seen_by_count;
+    uint64_t cut_ns;
 };
 void peer_net_each(struct peer_net *n, void (*each)(void *ctx, const struct peer_info *p), void *ctx);
 // formation_decide with what the net knows of the `names` on the configured list. out->via is borrowed until the peer
@@ -132,5 +154,7 @@ struct peer_net_metrics {
     uint64_t links_open;     // Now: greeted, both directions.
     uint64_t links_greeting; // Now: accepted, not yet proven.
     uint64_t buffer_bytes;   // Now: receive buffers and unsent output.
+    uint64_t tunnels;         // Now: connections between two other nodes that this one bridges.
+    uint64_t bridged_bytes;
 };
 void peer_net_metrics(const struct peer_net *n, struct peer_net_metrics *out);

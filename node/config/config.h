@@ -111,6 +111,8 @@ struct node_config {
     struct config_list cluster_tags, node_tags;  // Each name is followed by its value.
     char *cluster_secret;      // NULL: none.
     char *cluster_secret_file;  // Already read into cluster_secret.
+    char *cluster_secret_accepted;       // A second secret, while the secret is being changed. NULL: none.
+    char *cluster_secret_accepted_file;  // Already read into cluster_secret_accepted.
     char *cluster_address;     // Where this node listens for other nodes: "host:port".
     char *advertised_address;  // What other nodes dial.
     char *cluster_interface;   // Already part of cluster_address, as is the next.

@@ -136,7 +136,7 @@ static enum rc derive_addresses(struct loader *l)
     return RC_OK;
 }
 
-static enum rc read_secret(struct loader *l, const char *path, const char *origin)
+static enum rc read_secret(struct loader *l, const char *key, const char *path, const char *origin, char **to)
 {
     struct node_config *c = l->config;
     const char *secret = files_read_secret(c, path);
@@ -144,10 +144,9 @@ static enum rc read_secret(struct loader *l, const char *path, const char *origi
         return loader_fail(l, origin, "cannot read a secret from %s: %s", path,
                            secret ? "its first line is empty" : strerror(errno));
     }
-    struct config_setting *s =
-        setting_put(c, "warren.cluster_secret", secret, config_text(c, "file %s", path));
+    struct config_setting *s = setting_put(c, key, secret, config_text(c, "file %s", path));
     s->is_secret = true;
-    c->cluster_secret = s->value;
+    *to = s->value;
     return RC_OK;
 }
 
@@ -158,7 +157,7 @@ static enum rc derive_secret(struct loader *l)
     const struct config_setting *file = setting_find(c, "warren.cluster_secret_file");
     const struct config_setting *text = setting_find(c, "warren.cluster_secret");
     if (c->cluster_secret_file && (!text || text->order < file->order)) {
-        return read_secret(l, c->cluster_secret_file, file->origin);
+        return read_secret(l, "warren.cluster_secret", c->cluster_secret_file, file->origin, &c->cluster_secret);
     }
     if (c->cluster_secret || (c->peers_count <= 1 && strcmp(c->discovery.backend, "classic_config") == 0)) {
         return RC_OK;
@@ -175,7 +174,22 @@ static enum rc derive_secret(struct loader *l)
     if ((st.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
         return loader_fail(l, NULL, "the cookie file %s must be accessible to its owner only", cookie);
     }
-    return read_secret(l, cookie, NULL);
+    return read_secret(l, "warren.cluster_secret", cookie, NULL, &c->cluster_secret);
+}
+
+static enum rc derive_accepted_secret(struct loader *l)
+{
+    struct node_config *c = l->config;
+    const char *key = "warren.cluster_secret_accepted";
+    const struct config_setting *file = setting_find(c, "warren.cluster_secret_accepted_file");
+    const struct config_setting *text = setting_find(c, key);
+    if (c->cluster_secret_accepted_file && (!text || text->order < file->order)) {
+        TRY(read_secret(l, key, c->cluster_secret_accepted_file, file->origin, &c->cluster_secret_accepted));
+    }
+    if (c->cluster_secret_accepted && !c->cluster_secret) {
+        return loader_fail(l, node_config_origin(c, key), "%s needs warren.cluster_secret", key);
+    }
+    return RC_OK;
 }
 
 static enum rc derive_tls(struct loader *l)
@@ -216,5 +230,6 @@ enum rc derive_cluster(struct loader *l)
     }
     TRY(derive_addresses(l));
     TRY(derive_tls(l));
-    return derive_secret(l);
+    TRY(derive_secret(l));
+    return derive_accepted_secret(l);
 }

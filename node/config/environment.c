@@ -10,6 +10,7 @@ static const char *const variable_keys[][2] = {
     {"WARREN_ZONE", "warren.zone"},
     {"RABBITMQ_ERLANG_COOKIE", "warren.cluster_secret"},
     {"WARREN_CLUSTER_SECRET", "warren.cluster_secret"},
+    {"WARREN_CLUSTER_SECRET_ACCEPTED", "warren.cluster_secret_accepted"},
     {"RABBITMQ_DEFAULT_USER", "default_user"},
     {"RABBITMQ_DEFAULT_PASS", "default_pass"},
     {"RABBITMQ_DEFAULT_VHOST", "default_vhost"},

@@ -185,16 +185,17 @@ static bool start_tls(struct client *c, const struct node_config *config, const 
     return rc == RC_OK;
 }
 
-bool client_open_cluster(struct client *c, const struct node_config *config, const char *name,
-                         const char *address, uint64_t deadline_ms, struct buf *error)
+static enum rc open_with_secret(struct client *c, const struct node_config *config, const char *secret,
+                                const char *name, const char *address, uint64_t deadline_ms,
+                                struct buf *error)
 {
     c->is_other_node = false;
     if (!client_open_tcp(c, address, deadline_ms, error)) {
-        return false;
+        return RC_NOT_CONNECTED;
     }
     if (config->cluster_tls_mode >= CLUSTER_TLS_PREFER && !start_tls(c, config, name, deadline_ms, error)) {
         client_close(c);
-        return false;
+        return RC_NOT_CONNECTED;
     }
     // A tool runs no state machine, so it agrees to any version.
     struct peer_hello own = {.protocol_min = PEER_PROTOCOL_MIN,
@@ -206,7 +207,7 @@ bool client_open_cluster(struct client *c, const struct node_config *config, con
     env_system_random(own.store_id, sizeof(own.store_id));
     struct handshake h;
     struct buf out = {0};
-    handshake_dial(&h, span_str(config->cluster_secret), &own, name, &out);
+    handshake_dial(&h, span_str(secret), &own, name, &out);
     const enum rc rc = shake_hands(c, &h, &out, deadline_ms);
     if (rc == RC_PEER_SECRET) {
         buf_printf(error, "the cluster secret is not the node's");
@@ -226,6 +227,19 @@ bool client_open_cluster(struct client *c, const struct node_config *config, con
     buf_deinit(&out);
     if (rc != RC_OK) {
         client_close(c);
+    }
+    return rc;
+}
+
+bool client_open_cluster(struct client *c, const struct node_config *config, const char *name,
+                         const char *address, uint64_t deadline_ms, struct buf *error)
+{
+    const size_t error_len = error->len;
+    const char *second = config->cluster_secret_accepted;
+    enum rc rc = open_with_secret(c, config, config->cluster_secret, name, address, deadline_ms, error);
+    if (rc == RC_PEER_SECRET && second && second[0] != '\0') {
+        error->len = error_len;
+        rc = open_with_secret(c, config, second, name, address, deadline_ms, error);
     }
     return rc == RC_OK;
 }

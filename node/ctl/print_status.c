@@ -207,6 +207,21 @@ static void put_by_node(struct buf *out, const char *title, json_t *nodes, const
     }
 }
 
+static void put_impaired_links(struct buf *out, json_t *links)
+{
+    if (json_array_size(links) > 0) {
+        put_heading(out, "Impaired Links");
+    }
+    for (size_t i = 0; i < json_array_size(links); i++) {
+        json_t *link = json_array_get(links, i);
+        if (json_is_string(json_object_get(link, "via"))) {
+            put_line(out, "From % to %: bridged by % (%)", link, "node peer via detail");
+        } else {
+            put_line(out, "From % to %: broken (%)", link, "node peer detail");
+        }
+    }
+}
+
 static void put_cluster_status(struct buf *out, json_t *o)
 {
     put_heading(out, "Basics");
@@ -228,6 +243,7 @@ static void put_cluster_status(struct buf *out, json_t *o)
     put_heading(out, "Alarms");
     put_alarms(out, json_object_get(o, "alarms"));
     put_names(out, "Network Partitions", "", NULL);
+    put_impaired_links(out, json_object_get(o, "impaired_links"));
     put_by_node(out, "Listeners", json_object_get(o, "listeners"),
                 "Node: %, interface: %, port: %, protocol: %, purpose: %",
                 "node interface port protocol purpose");

@@ -109,6 +109,7 @@ void target_init(struct target *t, const struct command *c)
     }
     if (c->secret) {
         t->config.cluster_secret = (char *)c->secret;
+        t->config.cluster_secret_accepted = NULL;
     }
     t->socket = c->socket ? c->socket : getenv("WARREN_CONTROL_SOCKET");
     t->socket = t->socket ? t->socket : t->config.control_socket;

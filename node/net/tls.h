@@ -27,8 +27,9 @@ MUST_USE enum rc tls_context_create(const struct config_tls *options, struct tls
 MUST_USE enum rc tls_context_create_outbound(const struct config_tls *options, struct tls_context **out,
                                              struct tls_error *error);
 void tls_context_destroy(struct tls_context *c);
-// Reads the files again. After an error the context keeps what it had.
-MUST_USE enum rc tls_context_reload(struct tls_context *c, struct tls_error *error);
+// Reads the files again. After an error the context keeps what it had. Unless `host` is NULL, a certificate
+// that is not valid for that host is an error.
+MUST_USE enum rc tls_context_reload(struct tls_context *c, const char *host, struct tls_error *error);
 // Whether a file has changed since it was last read, successfully or not.
 bool tls_context_is_stale(struct tls_context *c);
 // Whether the context's own certificate is valid for a host name or a numeric address.

@@ -199,11 +199,15 @@ static uint64_t files_stamp(const struct config_tls *o)
     return stamp;
 }
 
-enum rc tls_context_reload(struct tls_context *c, struct tls_error *error)
+enum rc tls_context_reload(struct tls_context *c, const char *host, struct tls_error *error)
 {
     const uint64_t stamp = files_stamp(c->options);
     SSL_CTX *fresh = SSL_CTX_new(TLS_method());
-    const enum rc rc = configure(fresh, c->options, error);
+    enum rc rc = configure(fresh, c->options, error);
+    if (rc == RC_OK && host && !tls_certificate_names_host(SSL_CTX_get0_certificate(fresh), host)) {
+        rc = fail(error, "certfile", "the certificate in %s is not valid for this node's host name %s",
+                  c->options->certfile, host);
+    }
     pthread_mutex_lock(&c->lock);
     SSL_CTX *unused = rc == RC_OK ? c->current : fresh;
     c->current = rc == RC_OK ? fresh : c->current;
@@ -228,7 +232,7 @@ enum rc tls_context_create(const struct config_tls *options, struct tls_context 
     struct tls_context *c = mem_zalloc(sizeof(*c));
     c->options = options;
     pthread_mutex_init(&c->lock, NULL);
-    const enum rc rc = tls_context_reload(c, error);
+    const enum rc rc = tls_context_reload(c, NULL, error);
     if (rc != RC_OK) {
         tls_context_destroy(c);
         return rc;

@@ -73,6 +73,11 @@ bool tls_set_is_empty(const struct tls_set *set)
     return true;
 }
 
+static const char *own_host(const struct tls_set *set)
+{
+    return strchr(set->config->node_name, '@') + 1;
+}
+
 enum rc tls_set_reload(struct tls_set *set, bool is_only_changed, struct buf *error)
 {
     enum rc rc = RC_OK;
@@ -82,7 +87,8 @@ enum rc tls_set_reload(struct tls_set *set, bool is_only_changed, struct buf *er
         if (!context || (is_only_changed && !tls_context_is_stale(context))) {
             continue;
         }
-        if (tls_context_reload(context, &why) == RC_OK) {
+        // Open links would hide another host's certificate until some node restarts and refuses it.
+        if (tls_context_reload(context, use == TLS_FOR_CLUSTER ? own_host(set) : NULL, &why) == RC_OK) {
             log_notice("reloaded the certificates of %s", tls_use_prefix(set, use));
             continue;
         }
@@ -120,7 +126,7 @@ void tls_set_warn(struct tls_set *set, int64_t now_s)
                                          &(struct expiry_check){.now_s = now_s});
         }
     }
-    const char *host = strchr(set->config->node_name, '@') + 1;
+    const char *host = own_host(set);
     if (set->contexts[TLS_FOR_CLUSTER] && !tls_context_names_host(set->contexts[TLS_FOR_CLUSTER], host)) {
         log_warning(
             "the certificate in %s is not valid for this node's host name %s, so other nodes will refuse it",

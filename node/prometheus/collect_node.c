@@ -9,6 +9,7 @@
 #include "node/base/version.h"
 #include "node/broker/exchanges.h"
 #include "node/broker/parameters.h"
+#include "node/cluster/cluster.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/prometheus/tables.h"
@@ -84,6 +85,22 @@ static void add_resources(struct scrape *s)
     }
     s->node[NODE_IS_DRAINING] = c->config.is_draining(c->config.ctx);
     s->node[NODE_LOG_LINES_DROPPED] = log_dropped();
+}
+
+static void count_peer(void *ctx, const struct peer_info *p)
+{
+    struct scrape *s = ctx;
+    s->node[NODE_BRIDGED_PEERS] += p->bridge != NULL;
+    s->node[NODE_CUT_OFF_PEERS] += p->seen_by != NULL;
+}
+
+static void add_bridges(struct scrape *s, struct peer_net *peers)
+{
+    struct peer_net_metrics m;
+    peer_net_metrics(peers, &m);
+    s->node[NODE_BRIDGE_CONNECTIONS] = m.tunnels;
+    s->node[NODE_BRIDGE_BYTES] = m.bridged_bytes;
+    peer_net_each(peers, count_peer, s);
 }
 
 static void add_wal(struct scrape *s, struct wal_thread *wal)
@@ -168,6 +185,9 @@ void collect_node(struct scrape *s)
 {
     add_identity(s);
     add_resources(s);
+    if (s->mgmt->config.cluster->peers) {
+        add_bridges(s, s->mgmt->config.cluster->peers);
+    }
     collect_auth(s);
     if (mgmt_events(s->mgmt)) {
         add_events(s, mgmt_events(s->mgmt));

@@ -208,6 +208,7 @@ void cluster_link_start(struct node *n)
         .tls = n->peer_tls.ctx ? &n->peer_tls : NULL,
         .secret =
             n->config.cluster_secret ? span_str(n->config.cluster_secret) : span_of(nobodys, sizeof(nobodys)),
+        .second_secret = span_str(n->config.cluster_secret_accepted ? n->config.cluster_secret_accepted : ""),
         .hooks = {.changed = on_peers_changed,
                   .join_frame = on_join_frame,
                   .admit = on_admit,

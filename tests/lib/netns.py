@@ -161,6 +161,12 @@ class NetCluster(Cluster):
         self.rule("-A", b, a)
         if not one_way: self.rule("-A", a, b)
 
+    def reject(self, a, b):
+        """Every packet between a and b is answered with a reset."""
+        for at, source in ((a, b), (b, a)):
+            sh(f"ip netns exec {PREFIX}{at} iptables -w -A INPUT -s {self.host(source)} -p tcp "
+               "! --tcp-flags RST RST -j REJECT --reject-with tcp-reset")
+
     def heal(self):
         for n in self.names(): sh(f"ip netns exec {PREFIX}{n} iptables -w -F INPUT")
 

@@ -13,6 +13,7 @@
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
 #include "node/mgmt/cluster/node_facts.h"
+#include "node/mgmt/cluster/peer_links.h"
 #include "node/mgmt/cluster/node_memory.h"
 #include "node/mgmt/cluster/plugin_request.h"
 #include "node/mgmt/cluster_view.h"
@@ -208,6 +209,7 @@ static void answer_status(struct status *s)
                         json_pack("{s:I, s:I, s:I}", "virtual_host_count", totals.vhosts, "queue_count",
                                   totals.queues, "connection_count", (json_int_t)s->connections));
     json_object_set_new(o, "tags", node_facts_tags_or_array(node_facts_tags(c)));
+    json_object_set_new(o, "peer_links", peer_links(c));
     if (request_is_http(s->request)) {
         node_facts_answer(s->request, o);
     } else {
@@ -233,6 +235,18 @@ static void on_node_status(void *ctx, uint32_t node_id, json_t *answer)
     json_object_set(s->statuses, node_name_of(s->request->mgmt, node_id), json_object_get(answer, "object"));
 }
 
+// A node that is down is no fault of a link.
+static void add_impaired_links(json_t *impaired, json_t *links)
+{
+    for (size_t i = 0; i < json_array_size(links); i++) {
+        json_t *link = json_array_get(links, i);
+        const char *state = json_string_value(json_object_get(link, "state"));
+        if (state && mgmt_has_word("bridged broken", state)) {
+            json_array_append(impaired, link);
+        }
+    }
+}
+
 static void add_running_node(struct mgmt *c, json_t *o, const char *name, json_t *node)
 {
     const struct broker_node *n = broker_node_find(c->broker, span_str(name));
@@ -249,6 +263,7 @@ static void add_running_node(struct mgmt *c, json_t *o, const char *name, json_t
         json_string(n && n->is_draining ? "marked for maintenance" : "not under maintenance"));
     json_object_set(json_object_get(o, "listeners"), name, json_object_get(node, "listeners"));
     json_object_set(json_object_get(o, "cpu_cores"), name, json_object_get(node, "processors"));
+    add_impaired_links(json_object_get(o, "impaired_links"), json_object_get(node, "peer_links"));
 }
 
 static void answer_cluster_status(void *ctx)
@@ -269,6 +284,7 @@ static void answer_cluster_status(void *ctx)
         "cluster_level", (json_int_t)metastore_level(c->metastore, 0));
     json_object_set_new(o, "cluster_level_possible", json_integer(cluster_level_possible(c)));
     json_object_set_new(o, "cluster_level_is_held", json_boolean(broker_level_is_held(c->broker)));
+    json_object_set_new(o, "impaired_links", json_array());
     for (size_t i = 0; i < json_array_size(running); i++) {
         const char *name = json_string_value(json_array_get(running, i));
         add_running_node(c, o, name, json_object_get(s->statuses, name));

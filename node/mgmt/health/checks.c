@@ -2,6 +2,7 @@
 // Health checks that a node answers from what it knows already. Their wording is RabbitMQ's, which probes
 // search for. In JSON a check gives "result", "message" and the details that the HTTP API needs.
 #include "node/config/config.h"
+#include "node/mgmt/cluster/peer_links.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
@@ -96,6 +97,13 @@ static void check_ready(struct mgmt_request *r)
         why = "its listeners are suspended";
     } else if (!why && !cluster_has_majority(&view)) {
         why = "it cannot reach a majority of the cluster";
+    }
+    const char *peer = why ? NULL : peer_links_cut_off_from(r->mgmt, view.nodes);
+    if (peer) {
+        conclude(r, false, NULL,
+                 json_sprintf("Node %s is not ready to serve clients: it cannot reach the running node %s",
+                              node_of(r), peer));
+        return;
     }
     conclude(r, !why, NULL,
              why ? json_sprintf("Node %s is not ready to serve clients: %s", node_of(r), why)
@@ -250,8 +258,8 @@ static const struct mgmt_op ops[] = {
      .flags = MGMT_BEFORE_READY},
     {.name = "check_ready",
      .run = check_ready,
-     .help = "Fails unless the node runs, reaches a majority, is not in maintenance mode and has not "
-             "suspended its listeners. This suits a readiness probe.",
+     .help = "Fails unless the node runs, reaches a majority and every node that does, is not in maintenance "
+             "mode and has not suspended its listeners. This suits a readiness probe.",
      .access = MGMT_ANYONE,
      .flags = MGMT_BEFORE_READY},
     {.name = "check_in_service",

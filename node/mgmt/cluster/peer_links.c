@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/mgmt/cluster/peer_links.h"
+#include "node/base/units.h"
+#include "node/cluster/cluster.h"
+
+// A bridge is up long before this, so a link that is about to be bridged does not affect readiness.
+#define CUT_OFF_NS (3 * NS_PER_S)
+
+static const char *state_of(const struct peer_info *p)
+{
+    if (p->verdict == NODE_ALIVE) {
+        return p->bridge ? "bridged" : "direct";
+    }
+    return p->seen_by ? "broken" : "down";
+}
+
+static const char *cause_of(enum link_fault fault)
+{
+    static const char *const names[] = {
+        [LINK_FAULT_REFUSED] = "refused",
+        [LINK_FAULT_TIMED_OUT] = "timed_out",
+        [LINK_FAULT_UNREACHABLE] = "unreachable",
+        [LINK_FAULT_RESET] = "reset",
+        [LINK_FAULT_UNRESOLVED] = "unresolved",
+        [LINK_FAULT_CERTIFICATE] = "certificate",
+        [LINK_FAULT_SECRET] = "secret",
+        [LINK_FAULT_DENIED] = "denied",
+    };
+    return names[fault];
+}
+
+static json_t *text_or_null(const char *text)
+{
+    return text ? json_text(text) : json_null();
+}
+
+static const char *detail_of(const struct peer_info *p)
+{
+    if (p->fault >= LINK_FAULT_CERTIFICATE && p->refusal) {
+        return p->refusal;
+    }
+    if (p->fault == LINK_FAULT_NONE) {
+        return p->verdict == NODE_ALIVE ? NULL : "no heartbeats arrive";
+    }
+    return link_fault_text(p->fault);
+}
+
+struct listing {
+    struct mgmt *mgmt;
+    json_t *links;
+};
+
+static void add_link(void *ctx, const struct peer_info *p)
+{
+    struct listing *l = ctx;
+    if (p->node_id == 0) {
+        return;
+    }
+    json_array_append_new(l->links, json_pack("{s:o, s:o, s:s, s:o, s:s?, s:o, s:o}", "node",
+                                              json_text(l->mgmt->config.node_name), "peer",
+                                              json_text(p->name), "state", state_of(p), "via",
+                                              text_or_null(p->bridge), "cause", cause_of(p->fault), "detail",
+                                              text_or_null(detail_of(p)), "seen_by", text_or_null(p->seen_by)));
+}
+
+json_t *peer_links(struct mgmt *c)
+{
+    struct listing l = {.mgmt = c, .links = json_array()};
+    if (c->config.cluster->peers) {
+        peer_net_each(c->config.cluster->peers, add_link, &l);
+    }
+    return l.links;
+}
+
+struct search {
+    uint32_t nodes_count;
+    const char *found;
+};
+
+// A peer that reaches only a minority leads nothing, so its loss is its own problem.
+static void match_cut(void *ctx, const struct peer_info *p)
+{
+    struct search *s = ctx;
+    if (p->cut_ns >= CUT_OFF_NS && 2 * (p->seen_by_count + 1) > s->nodes_count) {
+        s->found = p->name;
+    }
+}
+
+const char *peer_links_cut_off_from(struct mgmt *c, uint32_t nodes_count)
+{
+    struct search s = {.nodes_count = nodes_count};
+    if (c->config.cluster->peers) {
+        peer_net_each(c->config.cluster->peers, match_cut, &s);
+    }
+    return s.found;
+}

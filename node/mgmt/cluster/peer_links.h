@@ -1,0 +1,11 @@
+// SPDX-License-Identifier: Apache-2.0
+// The state of this node's links to the other members, for status, doctor and the readiness check.
+// Thread: worker 0.
+#pragma once
+#include "node/mgmt/operation.h"
+
+// Returns a new array with an object for each other member. docs/clustering.md describes the fields.
+json_t *peer_links(struct mgmt *c);
+// Returns the name of a member that serves a majority but that this node cannot reach, even through a bridge.
+// It is valid for this loop turn. NULL if there is none.
+const char *peer_links_cut_off_from(struct mgmt *c, uint32_t nodes_count);
