@@ -1,0 +1,181 @@
+"""A broken link between two nodes is bridged by a third, on hosts of their own, with and without TLS."""
+import contextlib
+import os
+import time
+
+import pytest
+
+from certificates import Identity
+from netns import NetCluster
+from waiting import wait_until
+from warren import Consumer, Publisher, check_deliveries, report_time
+
+pytestmark = pytest.mark.long
+TYPES = ("quorum", "classic", "stream")
+
+
+class SecuredCluster(NetCluster):
+    """Each node has its own certificate, and a file of its own with the authorities that it trusts."""
+
+    def prepare(self, stack):
+        self.ca = Identity(self.root, "ca")
+        self.identities = {n: self.ca.issue(n) for n in self.names()}
+
+    def configure(self, node):
+        super().configure(node)
+        with open(f"{self.root}/{node}.conf", "a") as f:
+            f.write(self.identities[node].options("warren.cluster.tls"))
+
+
+def impaired(cluster, node):
+    links = cluster.json(node, "cluster_status")["impaired_links"]
+    return {(k["node"][:2], k["peer"][:2]): k for k in links}
+
+
+def await_links(cluster, state, *pairs):
+    """Waits until every node reports exactly these links as impaired, in both directions."""
+    wanted = {pair: state for a, b in pairs for pair in ((a, b), (b, a))}
+    for node in cluster.names():
+        wait_until(lambda: {pair: k["state"] for pair, k in impaired(cluster, node).items()} == wanted,
+                   f"{node} to report {wanted}", details=lambda: str(impaired(cluster, node)))
+    return impaired(cluster, "n1")
+
+
+def is_ready(cluster, node):
+    return cluster.ctl(node, "check_ready", check=False).returncode == 0
+
+
+def declare_on(cluster, node, prefix):
+    queues = [f"{prefix}-{kind}" for kind in TYPES]
+    for queue, kind in zip(queues, TYPES):
+        cluster.declare(node, queue, {"x-queue-type": kind, "x-queue-leader-locator": "client-local"})
+        wait_until(lambda: cluster.leader(node, queue) == node, f"{node} to lead {queue}")
+    return queues
+
+
+@contextlib.contextmanager
+def publishing(cluster, nodes, queues, **options):
+    publishers = [Publisher(cluster, n, q, name=n, **options) for n in nodes for q in queues]
+    try:
+        for p in publishers:
+            p.start()
+            p.await_ready()
+        yield publishers
+    finally:
+        for p in publishers:
+            p.stop()
+
+
+def await_new_confirms(publishers):
+    goals = [p.next for p in publishers]
+    for p, goal in zip(publishers, goals):
+        wait_until(lambda: p.confirmed and p.confirmed[-1] >= goal, f"confirms of {p.queue} on {p.node}",
+                   details=lambda: repr(p.error))
+
+
+def read_stream(cluster, node, queue, wanted):
+    with cluster.connect(node) as connection:
+        channel = connection.channel()
+        channel.basic_qos(prefetch_count=1000)
+        missing = set(wanted)
+        for method, _, body in channel.consume(queue, arguments={"x-stream-offset": "first"},
+                                               inactivity_timeout=30):
+            assert method, f"{len(missing)} confirmed messages are not in {queue}"
+            name, number, _ = body.split(b":", 2)
+            missing.discard((name.decode(), int(number)))
+            channel.basic_ack(method.delivery_tag)
+            if not missing:
+                return
+
+
+def check_nothing_is_lost(cluster, node, publishers):
+    assert all(p.drain() for p in publishers)
+    for queue in sorted({p.queue for p in publishers}):
+        its = [p for p in publishers if p.queue == queue]
+        if queue.endswith("stream"):
+            read_stream(cluster, node, queue, {(p.name_tag, n) for p in its for n in p.confirmed})
+            continue
+        consumer = Consumer(cluster, node, queue)
+        consumer.start()
+        for p in its:
+            consumer.wait_for(p.confirmed, name=p.name_tag)
+            assert not check_deliveries(consumer.got, p.confirmed, p.next, name=p.name_tag)
+        consumer.stop()
+
+
+@pytest.mark.parametrize("kind, nodes", [(NetCluster, 3), (SecuredCluster, 3), (SecuredCluster, 5)],
+                         ids=["plain-3", "tls-3", "tls-5"])
+def test_publishes_go_on_while_one_link_is_cut(kind, nodes):
+    with kind(nodes, conf="warren.workers = 2\n") as cluster:
+        for cause, cut in (("timed_out", cluster.cut), ("refused", cluster.reject)):
+            queues = declare_on(cluster, "n2", cause)
+            with publishing(cluster, cluster.names(), queues, rate=20) as publishers:
+                await_new_confirms(publishers)
+                cut("n2", "n3")
+                start = time.monotonic()
+                links = await_links(cluster, "bridged", ("n2", "n3"))
+                await_new_confirms(publishers)
+                report_time(f"longest wait for an answer, {cause}",
+                            max(p.longest_gap(start - 0.2) for p in publishers), 5)
+                for link in links.values():
+                    assert link["cause"] == cause and link["via"][:2] not in ("n2", "n3"), link
+                assert "From n3@localhost to n2@localhost: bridged by" in cluster.ctl("n1", "cluster_status").stdout
+                assert all(is_ready(cluster, n) for n in cluster.names())
+                for n in ("n2", "n3"):
+                    cluster.declare(n, f"declared-{cause}-{n}")
+
+                cluster.heal()
+                await_links(cluster, "direct")
+                await_new_confirms(publishers)
+                check_nothing_is_lost(cluster, "n3", publishers)
+
+
+def test_large_messages_cross_a_bridge_also_after_a_restart():
+    with SecuredCluster(3) as cluster:
+        cluster.declare("n2", "large", {"x-queue-type": "classic", "x-queue-leader-locator": "client-local"})
+        cluster.cut("n2", "n3")
+        cluster.do("kill", "n3")
+        cluster.do("start", "n3")
+        cluster.do("await", "n3")
+        await_links(cluster, "bridged", ("n2", "n3"))
+        bodies = [os.urandom(size) for size in (12_000_000, 1, 3_000_000)]
+        with cluster.connect("n3") as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            for body in bodies:
+                channel.basic_publish("", "large", body)
+            assert [channel.basic_get("large", auto_ack=True)[2] for _ in bodies] == bodies
+
+        cluster.do("kill", "n2")
+        cluster.await_log("n3", "node n2@localhost is dead")
+
+
+def test_no_bridge_gets_round_a_refused_certificate():
+    """n2 gets a certificate from an authority that only n1 trusts."""
+    with SecuredCluster(3) as cluster:
+        queues = declare_on(cluster, "n2", "refused")
+        other = Identity(cluster.root, "other-ca")
+        with open(cluster.ca.cert, "rb") as first, open(other.cert, "rb") as second:
+            both = other.write("both.pem", first.read() + second.read())
+        other.issue("n2")
+        for node in ("n1", "n2"):
+            with open(f"{cluster.root}/{node}.conf", "a") as f:
+                f.write(f"warren.cluster.tls.cacertfile = {both}\n")
+            cluster.do("kill", node)
+            cluster.do("start", node)
+            cluster.do("await", node)
+
+        for is_cut in (False, True):
+            if is_cut:
+                cluster.cut("n2", "n3")
+                dials = cluster.json("n3", "status")["uptime"]
+                wait_until(lambda: cluster.json("n3", "status")["uptime"] >= dials + 4, "attempts at a bridge")
+            wait_until(lambda: not is_ready(cluster, "n3"), "n3 to fail its readiness check")
+            assert is_ready(cluster, "n1")
+            links = impaired(cluster, "n1")
+            assert {k["state"] for k in links.values()} == {"broken"}
+            assert links["n3", "n2"]["cause"] == "certificate" and "unknown CA" in links["n3", "n2"]["detail"]
+        assert "bridges it" not in cluster.do("logs", "n3").stdout
+
+        with publishing(cluster, ["n3"], [q for q in queues if "classic" in q], limit=3) as (p,):
+            wait_until(lambda: len(p.nacked) == 3, "the refusals")
