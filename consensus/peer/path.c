@@ -15,12 +15,12 @@
 #include "node/base/minmax.h"
 #include "node/base/units.h"
 
-#define HEARD_NS (500 * NS_PER_MS)    // A longer gap between heartbeats ends a steady period.
-#define STEADY_NS NS_PER_S            // A node that has just come back gets this long to connect to everyone.
-#define ECHO_NS (300 * NS_PER_MS)     // A new link of the peer's gets this long to bring an echo.
-#define SHUNNED_NS NS_PER_S           // A bridge that has failed is not asked again for this long.
-#define PROBE_NS (500 * NS_PER_MS)    // Between two probes that succeed.
-#define STABLE_NS (5 * NS_PER_S)      // The bridge ends when all probes have succeeded for this long.
+#define HEARD_NS (500 * NS_PER_MS)  // A longer gap between heartbeats ends a steady period.
+#define STEADY_NS NS_PER_S          // A node that has just come back gets this long to connect to everyone.
+#define ECHO_NS (300 * NS_PER_MS)   // A new link of the peer's gets this long to bring an echo.
+#define SHUNNED_NS NS_PER_S         // A bridge that has failed is not asked again for this long.
+#define PROBE_NS (500 * NS_PER_MS)  // Between two probes that succeed.
+#define STABLE_NS (5 * NS_PER_S)    // The bridge ends when all probes have succeeded for this long.
 
 const char *link_fault_text(enum link_fault fault)
 {

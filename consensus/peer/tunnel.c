@@ -2,9 +2,9 @@
 // The third node's part of a bridge. It connects to the node that a request names, and then copies bytes
 // between the two sockets without reading them. TLS and the proof of the secret run between the two ends.
 //
-// A socket is read only while nothing waits to be written to the other, so a tunnel holds at most one read for
-// each direction, and a slow reader slows the writer down as on a direct link. When either connection ends,
-// both are closed.
+// A socket is read only while nothing waits to be written to the other, so a tunnel holds at most one read
+// for each direction, and a slow reader slows the writer down as on a direct link. When either connection
+// ends, both are closed.
 #include "consensus/peer/peer_internal.h"
 #include "node/base/mem.h"
 #include <errno.h>

@@ -157,7 +157,8 @@ static enum rc derive_secret(struct loader *l)
     const struct config_setting *file = setting_find(c, "warren.cluster_secret_file");
     const struct config_setting *text = setting_find(c, "warren.cluster_secret");
     if (c->cluster_secret_file && (!text || text->order < file->order)) {
-        return read_secret(l, "warren.cluster_secret", c->cluster_secret_file, file->origin, &c->cluster_secret);
+        return read_secret(l, "warren.cluster_secret", c->cluster_secret_file, file->origin,
+                           &c->cluster_secret);
     }
     if (c->cluster_secret || (c->peers_count <= 1 && strcmp(c->discovery.backend, "classic_config") == 0)) {
         return RC_OK;

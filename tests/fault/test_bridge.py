@@ -119,7 +119,8 @@ def test_publishes_go_on_while_one_link_is_cut(kind, nodes):
                             max(p.longest_gap(start - 0.2) for p in publishers), 5)
                 for link in links.values():
                     assert link["cause"] == cause and link["via"][:2] not in ("n2", "n3"), link
-                assert "From n3@localhost to n2@localhost: bridged by" in cluster.ctl("n1", "cluster_status").stdout
+                status = cluster.ctl("n1", "cluster_status").stdout
+                assert "From n3@localhost to n2@localhost: bridged by" in status
                 assert all(is_ready(cluster, n) for n in cluster.names())
                 for n in ("n2", "n3"):
                     cluster.declare(n, f"declared-{cause}-{n}")
@@ -168,8 +169,7 @@ def test_no_bridge_gets_round_a_refused_certificate():
         for is_cut in (False, True):
             if is_cut:
                 cluster.cut("n2", "n3")
-                dials = cluster.json("n3", "status")["uptime"]
-                wait_until(lambda: cluster.json("n3", "status")["uptime"] >= dials + 4, "attempts at a bridge")
+                time.sleep(4)  # For attempts at a bridge.
             wait_until(lambda: not is_ready(cluster, "n3"), "n3 to fail its readiness check")
             assert is_ready(cluster, "n1")
             links = impaired(cluster, "n1")

@@ -17,14 +17,10 @@ static const char *state_of(const struct peer_info *p)
 static const char *cause_of(enum link_fault fault)
 {
     static const char *const names[] = {
-        [LINK_FAULT_REFUSED] = "refused",
-        [LINK_FAULT_TIMED_OUT] = "timed_out",
-        [LINK_FAULT_UNREACHABLE] = "unreachable",
-        [LINK_FAULT_RESET] = "reset",
-        [LINK_FAULT_UNRESOLVED] = "unresolved",
-        [LINK_FAULT_CERTIFICATE] = "certificate",
-        [LINK_FAULT_SECRET] = "secret",
-        [LINK_FAULT_DENIED] = "denied",
+        [LINK_FAULT_REFUSED] = "refused",         [LINK_FAULT_TIMED_OUT] = "timed_out",
+        [LINK_FAULT_UNREACHABLE] = "unreachable", [LINK_FAULT_RESET] = "reset",
+        [LINK_FAULT_UNRESOLVED] = "unresolved",   [LINK_FAULT_CERTIFICATE] = "certificate",
+        [LINK_FAULT_SECRET] = "secret",           [LINK_FAULT_DENIED] = "denied",
     };
     return names[fault];
 }
@@ -56,11 +52,11 @@ static void add_link(void *ctx, const struct peer_info *p)
     if (p->node_id == 0) {
         return;
     }
-    json_array_append_new(l->links, json_pack("{s:o, s:o, s:s, s:o, s:s?, s:o, s:o}", "node",
-                                              json_text(l->mgmt->config.node_name), "peer",
-                                              json_text(p->name), "state", state_of(p), "via",
-                                              text_or_null(p->bridge), "cause", cause_of(p->fault), "detail",
-                                              text_or_null(detail_of(p)), "seen_by", text_or_null(p->seen_by)));
+    json_array_append_new(
+        l->links, json_pack("{s:o, s:o, s:s, s:o, s:s?, s:o, s:o}", "node",
+                            json_text(l->mgmt->config.node_name), "peer", json_text(p->name), "state",
+                            state_of(p), "via", text_or_null(p->bridge), "cause", cause_of(p->fault),
+                            "detail", text_or_null(detail_of(p)), "seen_by", text_or_null(p->seen_by)));
 }
 
 json_t *peer_links(struct mgmt *c)
