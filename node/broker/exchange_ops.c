@@ -216,6 +216,11 @@ static void exchange_declare_again(struct op *op)
         if (!op_fence_first(op)) {
             op_refuse_until_upgraded(op, "the exchanges of federation");
         }
+    } else if (exchange_kind(type)->is_of_fifth_level &&
+               metastore_level(op->broker->config.metastore, op->broker->config.worker) < CLUSTER_LEVEL_FIFTH) {
+        if (!op_fence_first(op)) {
+            op_refuse_until_upgraded(op, "JMS topic exchanges");
+        }
     } else if ((!exchange_kind(type)->is_of_third_level && !is_delaying) || broker_is_at_third_level(op->broker)) {
         exchange_create_submit(op);
     } else if (!op_fence_first(op)) {

@@ -96,6 +96,7 @@ static const struct exchange_kind *const kinds[EXCHANGE_TYPES] = {
     [EXCHANGE_RANDOM] = &random_exchange,
     [EXCHANGE_LOCAL_RANDOM] = &local_random_exchange,
     [EXCHANGE_FEDERATION_UPSTREAM] = &federation_upstream_exchange,
+    [EXCHANGE_JMS_TOPIC] = &jms_topic_exchange,
 };
 
 const struct exchange_kind *exchange_kind(enum exchange_type type)

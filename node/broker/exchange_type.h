@@ -12,7 +12,7 @@ struct routing {
     struct broker *broker;
     const struct span *keys;
     uint32_t keys_count;
-    uint64_t key_steps;  // The work done so far for the keys after the first.
+    uint64_t key_steps;  // The work done so far for the keys after the first, and for costly selectors.
     struct span headers, properties;
     struct buf sorted_headers;  // Made by the first headers exchange that meets a large table.
     bool is_cacheable;          // A type clears this if its choice depends on more than the keys.
@@ -43,7 +43,7 @@ static inline bool routing_step(struct routing *r, uint32_t key)
 struct exchange_kind {
     const char *name;
     bool is_of_third_level;  // It cannot be declared before CLUSTER_LEVEL_THIRD.
-    bool is_of_fourth_level;
+    bool is_of_fourth_level, is_of_fifth_level;
     bool (*check_arguments)(struct span arguments, struct buf *why);
     // `queue` is the type of the destination, or NULL if that is an exchange.
     bool (*check_binding)(struct span key, struct span arguments, const enum queue_type *queue,
@@ -56,7 +56,7 @@ struct exchange_kind {
 const struct exchange_kind *exchange_kind(enum exchange_type type);
 
 extern const struct exchange_kind topic_exchange, headers_exchange, consistent_hash_exchange,
-    modulus_hash_exchange, random_exchange, local_random_exchange, federation_upstream_exchange;
+    modulus_hash_exchange, random_exchange, local_random_exchange, federation_upstream_exchange, jms_topic_exchange;
 
 // Bindings in no particular order. A binding is in at most one set; adding and removing take constant time.
 struct binding_set {

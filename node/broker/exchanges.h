@@ -14,8 +14,9 @@ enum exchange_type {
     EXCHANGE_RANDOM,
     EXCHANGE_LOCAL_RANDOM,
     EXCHANGE_FEDERATION_UPSTREAM,
+    EXCHANGE_JMS_TOPIC,
 };
-enum { EXCHANGE_TYPES = EXCHANGE_FEDERATION_UPSTREAM + 1 };
+enum { EXCHANGE_TYPES = EXCHANGE_JMS_TOPIC + 1 };
 
 // An exchange of this type routes as the type in its argument x-delayed-type does, and delays the messages
 // that have the header x-delay (docs/delayed-messages.md).

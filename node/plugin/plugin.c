@@ -81,6 +81,8 @@ static const struct plugin own_plugins[] = {
      "The metrics of federation",
      {"rabbitmq_federation", "rabbitmq_prometheus"},
      .is_on_by_default = true},
+    {"rabbitmq_jms_topic_exchange", "The exchange type x-jms-topic", .is_on_by_default = true,
+     .exchange_type = "x-jms-topic"},
     {"rabbitmq_management",
      "The HTTP API and the web console",
      {"rabbitmq_management_agent", "rabbitmq_web_dispatch"},

@@ -362,6 +362,12 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
     const uint32_t replies = count_replies(&m->message);
     struct broker_route found;
     relay_route(p->service, source.vhost, p->config.vhost, source.exchange, m, &found);
+    if (found.is_too_costly && m->message.routing_keys_count == 1) {
+        session_refuse(error, REPLY_PRECONDITION_FAILED,
+                       "the selectors on the message's route take more than the limit of %d steps",
+                       BROKER_ROUTE_KEY_STEPS_MAX);
+        return PUBLISH_REFUSED;
+    }
     if (found.is_too_costly) {
         refuse_keys(&m->message, "routing", BROKER_ROUTE_KEY_STEPS_MAX, error);
         return PUBLISH_REFUSED;

@@ -134,7 +134,7 @@ static enum kind kind_of(const struct amqp10_value *key, const struct amqp10_val
     return KINDS;
 }
 
-static void program_clear(struct filter_program *p)
+void filter_program_clear(struct filter_program *p)
 {
     buf_deinit(&p->ops);
     buf_deinit(&p->texts);
@@ -147,7 +147,7 @@ static void put_in_force(struct amqp10_filter *f, enum kind kind, uint32_t index
 {
     for (enum kind other = 0; other < KINDS; other++) {
         if (other == kind || other == SQL || kind == SQL) {
-            program_clear(&f->programs[other]);
+            filter_program_clear(&f->programs[other]);
         }
     }
     f->programs[kind] = program;
@@ -169,7 +169,7 @@ struct amqp10_filter *amqp10_filter_create(const struct amqp10_value *filter_set
             f = f ? f : mem_zalloc(sizeof(*f));
             put_in_force(f, kind, index, program);
         } else {
-            program_clear(&program);
+            filter_program_clear(&program);
         }
     }
     return f;
@@ -178,7 +178,7 @@ struct amqp10_filter *amqp10_filter_create(const struct amqp10_value *filter_set
 void amqp10_filter_destroy(struct amqp10_filter *f)
 {
     for (enum kind kind = 0; f && kind < KINDS; kind++) {
-        program_clear(&f->programs[kind]);
+        filter_program_clear(&f->programs[kind]);
     }
     free(f);
 }

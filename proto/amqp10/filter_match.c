@@ -11,11 +11,12 @@ enum {
     BYTES_PER_STEP = 16,
     STEPS_PER_ITEM = 4,      // Decoding a value, or one operation.
     STEPS_PER_MESSAGE = 32,  // Finding the sections, which is also charged by their size.
-    STACK_MAX = AMQP10_SQL_TOKENS_MAX,
 };
 
 struct run {
     struct amqp10_sections sections;
+    filter_find_fn *find;  // If it is set, it takes the place of the application properties.
+    const void *ctx;
     int64_t now_ms;
     uint64_t steps;
 };
@@ -97,6 +98,9 @@ static struct filter_value operand(struct run *r, const struct filter_op *op, st
     case FILTER_PROPERTY:
         return read_field(r, &r->sections.properties, op->count);
     case FILTER_APPLICATION:
+        if (r->find) {
+            return r->find(r->ctx, text, &r->steps);
+        }
         return find_application(r, text, &found) ? filter_value_of(&found) : UNKNOWN;
     case FILTER_HOLDS_NULL:
         return truth(find_application(r, text, &found) && found.type == AMQP10_NULL);
@@ -243,6 +247,17 @@ static struct filter_value apply_binary(struct run *r, enum filter_code code, st
     return code < FILTER_ADD ? compare(r, code, a, b) : calculate(code, a, b);
 }
 
+static bool is_among(struct run *r, struct span text, struct span candidates)
+{
+    spend(r, candidates.len / BYTES_PER_STEP);
+    for (struct reader rest = reader_of(candidates); reader_left(&rest) > 0 && spend(r, 1);) {
+        if (span_equal(reader_str32(&rest), text)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static struct filter_value apply_unary(struct run *r, enum filter_code code, struct span text,
                                        struct filter_value v)
 {
@@ -256,6 +271,8 @@ static struct filter_value apply_unary(struct run *r, enum filter_code code, str
         return calculate(code == FILTER_NEGATE ? FILTER_SUBTRACT : FILTER_ADD, integer(0), v);
     case FILTER_LIKE:
         return v.type == FILTER_BYTES ? truth(is_like(r, v.bytes, text)) : UNKNOWN;
+    case FILTER_IN_TEXTS:
+        return v.type == FILTER_UNKNOWN ? UNKNOWN : truth(v.type == FILTER_BYTES && is_among(r, v.bytes, text));
     default:
         if (v.type != FILTER_BYTES || v.bytes.len < text.len || !spend(r, text.len / BYTES_PER_STEP)) {
             return truth(false);
@@ -275,22 +292,48 @@ static struct filter_value apply_in(struct run *r, const struct filter_value *va
     return values[0].type == FILTER_UNKNOWN ? UNKNOWN : truth(is_found);
 }
 
+static struct filter_value apply_between(struct run *r, const struct filter_value *values)
+{
+    const struct filter_value low = compare(r, FILTER_GREATER_OR_EQUAL, values[0], values[1]);
+    const struct filter_value high = compare(r, FILTER_LESS_OR_EQUAL, values[0], values[2]);
+    return low.type == FILTER_UNKNOWN || high.type == FILTER_UNKNOWN ? UNKNOWN : truth(low.is_true && high.is_true);
+}
+
 // Returns the new height of the stack.
 static uint32_t apply(struct run *r, const struct filter_op *op, struct span text, struct filter_value *stack,
                       uint32_t height)
 {
     const uint32_t taken = op->code <= FILTER_NOW  ? 0
                            : op->code < FILTER_AND ? 1
-                           : op->code != FILTER_IN ? 2
-                                                   : op->count + 1;
+                           : op->code < FILTER_IN  ? 2
+                           : op->code == FILTER_IN ? op->count + 1
+                                                   : 3;
     assert(height >= taken);
-    assert(height - taken < STACK_MAX);
+    assert(height - taken < FILTER_STACK_MAX);
     struct filter_value *first = &stack[height - taken];
     *first = op->code == FILTER_IN ? apply_in(r, first, op->count)
+             : taken == 3          ? apply_between(r, first)
              : taken == 2          ? apply_binary(r, op->code, first[0], first[1])
              : taken == 1          ? apply_unary(r, op->code, text, first[0])
                                    : operand(r, op, text);
     return height - taken + 1;
+}
+
+static bool run_program(struct run *r, const struct filter_program *p)
+{
+    struct filter_value stack[FILTER_STACK_MAX];
+    uint32_t height = 0;
+    struct reader ops = reader_of(buf_span(&p->ops));
+    const uint8_t *texts = reader_of(buf_span(&p->texts)).ptr;
+    for (struct filter_op op; reader_left(&ops) > 0 && spend(r, STEPS_PER_ITEM);) {
+        memcpy(&op, reader_take(&ops, sizeof(op)), sizeof(op));
+        height = apply(r, &op, span_of(texts + op.text_at, op.text_len), stack, height);
+    }
+    bool is_match = r->steps <= AMQP10_FILTER_STEPS_MAX;
+    for (uint32_t i = 0; i < height; i++) {
+        is_match = is_match && is(stack[i], true);
+    }
+    return is_match;
 }
 
 bool filter_run(const struct filter_program *p, struct span message, int64_t now_ms, uint64_t *steps)
@@ -299,20 +342,18 @@ bool filter_run(const struct filter_program *p, struct span message, int64_t now
     if (amqp10_sections_read(message, &r.sections) != RC_OK) {
         r.sections = (struct amqp10_sections){0};
     }
-    struct filter_value stack[STACK_MAX];
-    uint32_t height = 0;
-    struct reader ops = reader_of(buf_span(&p->ops));
-    const uint8_t *texts = reader_of(buf_span(&p->texts)).ptr;
-    for (struct filter_op op; reader_left(&ops) > 0 && spend(&r, STEPS_PER_ITEM);) {
-        memcpy(&op, reader_take(&ops, sizeof(op)), sizeof(op));
-        height = apply(&r, &op, span_of(texts + op.text_at, op.text_len), stack, height);
-    }
-    bool is_match = r.steps <= AMQP10_FILTER_STEPS_MAX;
-    for (uint32_t i = 0; i < height; i++) {
-        is_match = is_match && is(stack[i], true);
-    }
+    const bool is_match = run_program(&r, p);
     const uint64_t spent = r.steps + STEPS_PER_MESSAGE + message.len / BYTES_PER_STEP;
     *steps += spent;
     steps_add(spent);
+    return is_match;
+}
+
+bool filter_run_on(const struct filter_program *p, filter_find_fn *find, const void *ctx, uint64_t *steps)
+{
+    struct run r = {.find = find, .ctx = ctx};
+    const bool is_match = p->ops.len > 0 && run_program(&r, p);
+    *steps += r.steps;
+    steps_add(r.steps);
     return is_match;
 }

@@ -30,6 +30,7 @@ enum filter_code {
     FILTER_NEGATE,
     FILTER_POSITIVE,
     FILTER_LIKE,  // The pattern is in `text`.
+    FILTER_IN_TEXTS,  // The candidates are in `text`, each behind its length (buf_str32).
     FILTER_PREFIX,
     FILTER_SUFFIX,
     // These replace the two top values.
@@ -48,11 +49,13 @@ enum filter_code {
     FILTER_REMAINDER,
     // This replaces a value and the `count` candidates above it.
     FILTER_IN,
+    // This replaces a value and the two bounds above it.
+    FILTER_BETWEEN,
 };
 
 // The wildcards in a compiled pattern. UTF-8 has neither byte.
 enum { FILTER_ANY_CHARACTER = 0xfe, FILTER_ANY_TEXT = 0xff };
-enum { FILTER_PROPERTY_FIELDS = 13 };
+enum { FILTER_PROPERTY_FIELDS = 13, FILTER_STACK_MAX = AMQP10_SQL_TOKENS_MAX };
 
 struct filter_op {
     enum filter_code code;
@@ -67,13 +70,20 @@ struct filter_program {
 
 // filter.c. Appends an operation with a copy of `text`.
 void filter_emit(struct filter_program *p, struct filter_op op, struct span text);
+void filter_program_clear(struct filter_program *p);
 // The index of a field of the properties, whose words are joined by `separator`. -1 if there is none.
 int filter_property_index(struct span name, char separator);
 
 // filter_sql.c. Returns false if the expression is not valid.
 bool filter_sql_compile(struct span expression, struct filter_program *to);
+// Compiles a pattern of LIKE. `escape` may be empty. Returns false, after one more byte, if it ends in that.
+bool filter_put_pattern(struct buf *to, struct span pattern, struct span escape);
 
 // filter_match.c
 struct filter_value filter_value_of(const struct amqp10_value *v);
 // Whether the program leaves only values that are true.
 bool filter_run(const struct filter_program *p, struct span message, int64_t now_ms, uint64_t *steps);
+// The same for properties that are not in an AMQP 1.0 message. `find` adds its work to `steps`. An empty
+// program matches nothing.
+typedef struct filter_value filter_find_fn(const void *ctx, struct span name, uint64_t *steps);
+bool filter_run_on(const struct filter_program *p, filter_find_fn *find, const void *ctx, uint64_t *steps);

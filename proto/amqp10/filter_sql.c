@@ -292,7 +292,7 @@ static size_t count_characters(struct span text)
 }
 
 // Returns false if the pattern ends with its escape character.
-static bool put_pattern(struct buf *to, struct span pattern, struct span escape)
+bool filter_put_pattern(struct buf *to, struct span pattern, struct span escape)
 {
     struct reader r = reader_of(pattern);
     while (reader_left(&r) > 0) {
@@ -314,7 +314,7 @@ static void parse_like(struct parser *p)
     const bool has_escape = accept(p, "ESCAPE");
     const struct span escape = has_escape ? buf_span(&p->text) : span_of(NULL, 0);
     require(p, !has_escape || (p->token == STRING && count_characters(escape) == 1));
-    require(p, put_pattern(&pattern, buf_span(&written), escape));
+    require(p, filter_put_pattern(&pattern, buf_span(&written), escape));
     filter_emit(p->to, (struct filter_op){.code = FILTER_LIKE}, buf_span(&pattern));
     if (has_escape) {
         advance(p);

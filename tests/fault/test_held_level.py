@@ -5,6 +5,7 @@ import urllib.request
 from pathlib import Path
 
 import pytest
+from pika.exceptions import ConnectionClosedByBroker
 
 from amqp10_client import Client as Amqp10
 from every_type import Queues
@@ -106,6 +107,8 @@ def test_all_nodes_return_to_the_previous_release(tmp_path, founders, joined):
 def test_only_enabling_its_flag_by_name_raises_a_held_level(tmp_path):
     with old_cluster(3) as cluster:
         hold_and_upgrade(cluster, ["n1", "n2"])
+        with pytest.raises(ConnectionClosedByBroker, match="540.*JMS topic exchanges are not available"):
+            cluster.connect("n1").channel().exchange_declare("selectors", "x-jms-topic")
         refused = cluster.ctl("n1", "enable_feature_flag", "warren_level_5", check=False)
         assert refused.returncode != 0 and "n3@localhost" in refused.stderr and "older" in refused.stderr
         cluster.do("stop", "n3")

@@ -204,7 +204,7 @@ WRONG = [
     ({"topic_permissions": [{**V, "user": "new", "exchange": "x", "write": "", "read": ""}]}, "exchange 'x'"),
     ({"policies": [{**V, "name": "p", "pattern": "", "definition": {"expires": 0}}]}, "queue expiry"),
     ({"parameters": [{**V, "component": "shovel", "name": "s", "value": {}}]}, "'src-uri' is required"),
-    ({"exchanges": [{**V, "name": "x", "type": "x-jms-topic"}]}, "unknown exchange type"),
+    ({"exchanges": [{**V, "name": "x", "type": "x-recent-history"}]}, "unknown exchange type"),
     ({"exchanges": [{**V, "name": "x", "type": "x-delayed-message"}]}, "x-delayed-type"),
     ({"queues": [{"vhost": "nope", "name": "q"}]}, "the vhost is neither"),
     ({"queues": [{**V, "name": "q", "arguments": {"x-max-age": "1h"}}]}, "invalid arg 'x-max-age'"),

@@ -90,3 +90,51 @@ def exchange_type_local_random(b: Broker) -> None:
     mistake(b, "an exchange", ("exchange.bind", {"destination": "amq.fanout", "source": "local~"}))
     prepare(c, *(bind(queue, "local~", "") for queue in queues))
     spread(b, "local~", queues, ONE_KEY)
+
+
+N, CITY = '{\'ident\',<<"n">>}', '{\'ident\',<<"city">>}'
+SELECTORS = [
+    "true", "false", f"{{'>',{N},1}}", f"{{'<=',{N},1.5}}", f"{{'<>',{N},2}}", f"{{'=',{{'-',{N}}},-2}}",
+    f"{{'=',{{'/',{{'*',{{'+',{N},1}},3}},2}},4.5}}", f"{{'>=',{{'-',{N},1}},1.0E0}}",
+    f"{{'between',{N},2,3}}", f"{{'not_between',{N},{{'range',2,3}}}}", f"{{'not',{{'between',1,2,{N}}}}}",
+    f"{{'is_null',{N}}}", f"{{'not_null',{CITY}}}", f"{{'not',{{'=',{CITY},<<\"Bern\">>}}}}",
+    f"{{'like',{CITY},<<\"B%\">>,no_escape}}", f"{{'not_like',{CITY},<<\"_ern\">>,no_escape}}",
+    f"{{'like',{CITY},<<\"50!%\">>,<<\"!\">>}}", f"{{'like',{CITY},<<\"50\\\\%\">>,<<\"\\\\\">>}}",
+    f"{{'in',{CITY},[<<\"Bern\">>,<<\"Köln\">>]}}", f"{{'not_in',{CITY},[<<\"Bern\">>]}}", f"{{'in',{N},[1,3]}}",
+    f"{{'in',{CITY},[{','.join(f'<<{chr(34)}{i}%{chr(34)}>>' for i in range(300))}]}}",
+    f"{{'or',{{'>',{N},1}},{{'ident',<<\"on\">>}}}}", f"{{'and',{{'>',{N},1}},{{'not_null',{CITY}}}}}",
+    "{'=',{'ident',<<\"on\">>},false}", f"{{'=',{N},<<\"1\">>}}",
+]
+HEADERS: list[dict[str, object]] = [
+    {}, {"n": 1}, {"n": 2, "city": "Bern"}, {"n": 3, "city": "Köln"}, {"n": 1 << 30, "city": "50%"},
+    {"city": "Berlin", "on": True}, {"city": "500", "on": False},
+]
+
+
+def select(queue: str, selector: str, verb: str = "queue.bind") -> Step:
+    arguments = {"rjms_erlang_selector": selector + ".", "rjms_version": "3.4.0"}
+    return verb, {"queue": queue, "exchange": "jms~", "routing_key": "topic", "arguments": arguments}
+
+
+@scenario
+def exchange_type_jms_topic(b: Broker) -> None:
+    mistake(b, "declare", exchange("jms~", "x-jms-topic", {"rjms_version": "3.4.0"}))
+    c = b.login()
+    c.declare("q~", x_queue_type="classic")
+    c.is_quiet = True
+    c.call(1, "confirm.select")
+    for selector in SELECTORS:
+        prepare(c, select("q~", selector))
+        counts = []
+        for headers in HEADERS:
+            c.publish("jms~", "any key", props={"headers": headers})
+            c.until("basic.ack")
+            counts.append(c.call(1, "queue.purge", queue="q~").message_count)
+        b.note(f"{selector[:90]}: {counts}")
+        prepare(c, select("q~", selector, "queue.unbind"))
+    for selector in ("{'>',", "{'frobnicate',1}", f"{{'like',{CITY},<<\"a\">>,<<\"ab\">>}}", "n > 1"):
+        refused = b.login()
+        refused.is_quiet = True
+        refused.send(1, *select("q~", selector)[:1], **select("q~", selector)[1])
+        answer = refused.until("channel.close")
+        b.note(f"{selector}: {answer.reply_code}, {'invalid JMS selector' in str(answer.reply_text)}")
