@@ -421,6 +421,10 @@ static void complete(struct channel *ch, struct span body, bool is_last_try)
             channel_return(ch, in.exchange, in.routing_key, m.message.header, body);
         }
         send_message(ch, &m.message, &route);
+        // PHP's extension waits for ever if a later return overtakes this confirm.
+        if (is_unroutable && ch->is_confirming) {
+            publisher_flush(ch->publisher);
+        }
     }
     channel_content_drop(ch);
 }

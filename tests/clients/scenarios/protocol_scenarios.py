@@ -1247,6 +1247,17 @@ def header_of_several_kilobytes(b):
 
 
 @scenario
+def confirms_of_unroutable_messages_in_one_write(b):
+    c = b.login()
+    c.call(1, "confirm.select")
+    with c.one_write():
+        for mandatory in (False, True, False, False, True):
+            c.publish("amq.direct", "nowhere~", mandatory=mandatory)
+    while c.until("basic.ack").delivery_tag < 5:
+        pass
+
+
+@scenario
 def confirms_of_deleted_queues(b):
     c = b.login(channels=2)
     c.declare("q~")
