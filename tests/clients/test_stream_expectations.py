@@ -37,6 +37,14 @@ def test_two_publishers_of_a_connection_are_stored_in_the_order_of_sending(singl
         assert [body for _, body in client.read(41)] == [b"first", *bodies]
 
 
+def test_last_starts_near_the_end_of_one_large_frame(single):
+    with connect(single) as client:
+        stream = new_stream(client)
+        client.write(0, 0, [b"%d" % n for n in range(1000)])
+        assert client.subscribe(0, stream, "last") == Code.OK
+        assert [offset for offset, _ in client.read(8)] == list(range(992, 1000))
+
+
 def test_a_large_frame_becomes_several_chunks(single):
     with connect(single) as client:
         stream = new_stream(client)

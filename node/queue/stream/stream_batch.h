@@ -5,6 +5,8 @@
 // The payload is the entries as a chunk holds them (head.index bytes), a stream_batch_entry_wire for each
 // (head.value of them), and the publisher's reference. head.flag says if it is something else.
 #pragma once
+#include "node/base/minmax.h"
+#include "node/base/units.h"
 #include <assert.h>
 #include <stdint.h>
 
@@ -12,6 +14,10 @@ enum {
     STREAM_BATCH_BYTES =
         256 << 10,                // A batch is closed before it would exceed this. One entry may be larger.
     STREAM_CHUNK_ENTRIES = 2048,  // Of a batch and of a chunk, since readers start and give credit by chunk.
+    // After a pause of STREAM_BURST_GAP_MS, batches and chunks start with this many entries, and double as in
+    // RabbitMQ. So the last chunk of a burst is not all of it.
+    STREAM_FIRST_CHUNK_ENTRIES = 32,
+    STREAM_BURST_GAP_MS = 100,
     STREAM_BATCH_ENTRIES = 8192,  // A batch from version 0.2 may have this many.
 };
 
@@ -29,3 +35,24 @@ struct stream_batch_entry_wire {
     uint32_t filter_hash;
 } __attribute__((packed));
 static_assert(sizeof(struct stream_batch_entry_wire) == 20, "it is sent as it is");
+
+// How many entries the next batch or chunk may have. It starts zeroed.
+struct stream_burst {
+    uint32_t entries_max;
+    uint64_t ends_at_ns;
+};
+
+// Call it before a batch or chunk begins.
+static inline void stream_burst_note(struct stream_burst *b, uint64_t now_ns)
+{
+    if (now_ns >= b->ends_at_ns) {
+        b->entries_max = STREAM_FIRST_CHUNK_ENTRIES;
+    }
+    b->ends_at_ns = now_ns + STREAM_BURST_GAP_MS * NS_PER_MS;
+}
+
+// Call it when one is full.
+static inline void stream_burst_grow(struct stream_burst *b)
+{
+    b->entries_max = min_u32(2 * b->entries_max, STREAM_CHUNK_ENTRIES);
+}

@@ -42,6 +42,7 @@ struct stream_publisher {
     struct chunk_buf *open;  // The entries of the batch that is being gathered, or NULL,
     struct buf open_table;   // and their stream_batch_entry_wire.
     size_t size_hint;        // Of the previous batch.
+    struct stream_burst burst;
     struct list batches;     // Unconfirmed, oldest first.
     struct list *unsent;     // The first one that this attempt has not sent; `&batches` if there is none.
     size_t bytes;            // Unconfirmed.
@@ -123,10 +124,12 @@ static uint8_t *reserve(struct stream_publisher *p, size_t bytes)
 {
     if (p->open != NULL &&
         (p->open->len + bytes > STREAM_BATCH_BYTES ||
-         p->open_table.len == STREAM_CHUNK_ENTRIES * sizeof(struct stream_batch_entry_wire))) {
+         p->open_table.len == p->burst.entries_max * sizeof(struct stream_batch_entry_wire))) {
         close_batch(p);
+        stream_burst_grow(&p->burst);
     }
     if (p->open == NULL) {
+        stream_burst_note(&p->burst, clock_mono_ns(p->client.service->config.store.clock));
         const size_t least = bytes + sizeof(struct stream_batch_entry_wire) + p->reference_len;
         const size_t hint = budget_window(p->client.service->config.budget, BUDGET_PUBLISHES, p->size_hint);
         p->open = chunk_buf_create(hint > least ? hint : least);

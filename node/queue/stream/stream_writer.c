@@ -40,6 +40,7 @@ struct stream_writer {
     uint64_t barrier_wanted, barrier_started, barrier_passed;
     uint64_t load_at_ns, idle_at_ns;
     uint64_t chunks_since_snapshot;
+    struct stream_burst burst;
 
     // The chunk that is being gathered.
     struct chunk_buf *open;
@@ -185,10 +186,12 @@ static void add_entries(struct stream_replica *r, const struct batch_view *batch
     struct stream_writer *w = r->writer;
     if (w->entries > 0 &&
         (w->open->len + batch->data.len > CHUNK_DATA_BYTES + CHUNK_HEAD_MAX ||
-         w->entries + batch->count > STREAM_CHUNK_ENTRIES || w->records + batch->records > INT32_MAX)) {
+         w->entries + batch->count > w->burst.entries_max || w->records + batch->records > INT32_MAX)) {
         seal(r);
+        stream_burst_grow(&w->burst);
     }
     if (w->open == NULL) {
+        stream_burst_note(&w->burst, r->service->now_ns);
         w->open = chunk_begin(batch->data.len + 2 * STREAM_REFERENCE_MAX * (batch->reference.len > 0));
         w->bloom_bytes = r->stream->settings.filter_bytes;
         memset(w->bloom, 0, w->bloom_bytes);
