@@ -199,6 +199,9 @@ static void put_rows(struct buf *out, const struct command *c, json_t *answer)
     json_t *columns = json_object_get(answer, "columns"), *rows = json_object_get(answer, "rows");
     const bool is_result = json_is_true(json_object_get(answer, "is_result"));
     const bool is_csv = c->formatter == FORMAT_CSV, has_columns = json_array_size(columns) > 0;
+    if (c->is_rabbitmq_name && !is_csv) {
+        print_tables_as_terms(rows);
+    }
     if (c->formatter == FORMAT_PRETTY_TABLE && has_columns && json_array_size(rows) > 0) {
         put_pretty_table(out, columns, rows, !c->has_no_headers);
         return;
@@ -229,8 +232,8 @@ static void put_json(struct buf *out, const struct command *c, json_t *answer)
     }
     if (!object && error) {
         json_decref(shown);
-        shown = json_pack("{s:s, s:O, s:O*}", "result", "error", "message", error, "outcome",
-                          json_object_get(answer, "outcome"));
+        shown = json_pack("{s:s, s:O, s:O*, s:O*}", "result", "error", "message", error, "outcome",
+                          json_object_get(answer, "outcome"), "queues", json_object_get(answer, "queues"));
     }
     json_append(out, shown);
     buf_u8(out, '\n');

@@ -35,6 +35,7 @@ static void on_checked(struct http_request *r, json_t *answer)
     if (!has_passed) {
         json_t *reason = json_object_get(object, "message");
         json_object_set(body, "reason", reason ? reason : json_object_get(answer, "error"));
+        json_object_set(body, "queues", json_object_get(answer, "queues"));
         add_alarms(body, json_object_get(object, "alarms"));
     }
     if (json_is_string(json_object_get(body, "missing"))) {

@@ -3,6 +3,7 @@
 #include "node/base/metrics.h"
 #include "node/base/version.h"
 #include "node/http/route.h"
+#include "node/protocol/registry.h"
 
 static void version(struct http_request *r)
 {
@@ -55,6 +56,23 @@ static void ask_node(struct http_request *r, json_t *operation, http_answer_fn *
     http_ask(r, operation, next);
 }
 
+// The versions of a protocol share one entry.
+static void add_attempts(json_t *attempts, const char *protocol, json_int_t good, json_int_t bad)
+{
+    for (size_t i = 0; i < json_array_size(attempts); i++) {
+        json_t *entry = json_array_get(attempts, i);
+        if (strcmp(json_string_value(json_object_get(entry, "protocol")), protocol) == 0) {
+            good += json_integer_value(json_object_get(entry, "auth_attempts_succeeded"));
+            bad += json_integer_value(json_object_get(entry, "auth_attempts_failed"));
+            json_array_remove(attempts, i);
+            break;
+        }
+    }
+    json_array_append_new(attempts,
+                          json_pack("{s:s, s:I, s:I, s:I}", "protocol", protocol, "auth_attempts", good + bad,
+                                    "auth_attempts_failed", bad, "auth_attempts_succeeded", good));
+}
+
 // A node of 0.2 knows no verb for this, but has the counters.
 static void on_metrics(struct http_request *r, json_t *answer)
 {
@@ -70,9 +88,7 @@ static void on_metrics(struct http_request *r, json_t *answer)
         const json_int_t bad =
             json_integer_value(json_object_get(counters, metrics_client_names[METRIC_AUTH_FAILED]));
         if (good + bad > 0) {
-            json_array_append_new(attempts, json_pack("{s:s, s:I, s:I, s:I}", "protocol", protocol,
-                                                      "auth_attempts", good + bad, "auth_attempts_failed",
-                                                      bad, "auth_attempts_succeeded", good));
+            add_attempts(attempts, protocol_unversioned_label(protocol), good, bad);
         }
     }
     listing_respond(r, attempts);

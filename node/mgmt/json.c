@@ -171,6 +171,29 @@ json_t *json_table_object(struct span table)
     return object;
 }
 
+static void replace_nulls(json_t *value)
+{
+    for (size_t i = 0; i < json_array_size(value); i++) {
+        replace_nulls(json_array_get(value, i));
+        if (json_is_null(json_array_get(value, i))) {
+            json_array_set_new(value, i, json_string("undefined"));
+        }
+    }
+    for (void *it = json_object_iter(value); it; it = json_object_iter_next(value, it)) {
+        replace_nulls(json_object_iter_value(it));
+        if (json_is_null(json_object_iter_value(it))) {
+            json_object_iter_set_new(value, it, json_string("undefined"));
+        }
+    }
+}
+
+json_t *json_table_shown(struct span table)
+{
+    json_t *object = json_table_object(table);
+    replace_nulls(object);
+    return object;
+}
+
 // A control character becomes six bytes.
 uint64_t json_text_memory(struct span text)
 {

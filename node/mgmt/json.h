@@ -16,6 +16,8 @@ json_t *json_text(const char *text);
 json_t *json_table(struct span table);
 // An AMQP field table as an object, as the HTTP API has it.
 json_t *json_table_object(struct span table);
+// The same with "undefined" for a void value, as the HTTP API shows it.
+json_t *json_table_shown(struct span table);
 
 // About how much memory json_table_object takes for a table, together with the text that it becomes. An empty
 // table has five bytes in a message and some hundred as JSON.

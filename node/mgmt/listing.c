@@ -46,7 +46,7 @@ bool mgmt_rows_excludes(const struct mgmt_rows *out, const char *column, struct 
 
 json_t *mgmt_rows_table(const struct mgmt_rows *out, struct span table)
 {
-    return request_is_http(out->request) ? json_table_object(table) : json_table(table);
+    return request_is_http(out->request) ? json_table_shown(table) : json_table(table);
 }
 
 void mgmt_rows_add(struct mgmt_rows *out, json_t *object)

@@ -59,6 +59,18 @@ enum metrics_protocol protocol_version_metrics(enum metrics_protocol number, uin
     return version == 0 ? number : first_free + version - 1;
 }
 
+const char *protocol_unversioned_label(const char *label)
+{
+    for (uint32_t i = 0; i < COUNT; i++) {
+        for (const char *const *version = types[i]->version_labels; version && *version; version++) {
+            if (strcmp(*version, label) == 0) {
+                return types[i]->metrics_label;
+            }
+        }
+    }
+    return label;
+}
+
 const char *protocol_metrics_label(enum metrics_protocol number)
 {
     for (uint32_t i = 0; i < COUNT; i++) {

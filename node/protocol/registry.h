@@ -87,5 +87,7 @@ uint32_t protocol_number(const char *name);  // There must be a protocol of that
 const struct config_listeners *protocol_listeners(const struct node_config *c, uint32_t number);
 // Returns NULL if nothing counts under that number.
 const char *protocol_metrics_label(enum metrics_protocol number);
+// The label of the protocol itself for that of one of its versions. Any other label is returned as it is.
+const char *protocol_unversioned_label(const char *label);
 // The number under which a protocol counts for the entry `version` of its version_labels.
 enum metrics_protocol protocol_version_metrics(enum metrics_protocol number, uint32_t version);

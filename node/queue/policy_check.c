@@ -164,11 +164,21 @@ static bool is_valid_in_policy(const struct policy_key *k, const struct table_va
     return false;
 }
 
-static void explain_unknown_key(struct span key, const struct policy_key *k, struct buf *why)
+static void explain_unknown_key(struct span key, const struct table_value *v, const struct policy_key *k, struct buf *why)
 {
-    buf_printf(why, "'%.*s' is not a recognised %spolicy setting", TEXT(key),
-               k && k->noun ? "operator " : "");
-    if (span_starts_with(key, "ha-")) {
+    buf_printf(why, "[{<<\"%.*s\">>,", TEXT(key));
+    int64_t number;
+    if (table_value_integer(v, &number)) {
+        buf_printf(why, "%lld", (long long)number);
+    } else if (v->type == TABLE_STRING) {
+        buf_printf(why, "<<\"%.*s\">>", TEXT(v->bytes));
+    } else {
+        table_value_print(v, why);
+    }
+    buf_printf(why, "}] are not recognised policy settings");
+    if (k && k->noun) {
+        buf_printf(why, ": an operator policy cannot have this key");
+    } else if (span_starts_with(key, "ha-")) {
         buf_printf(why, ": classic queues are not mirrored; use quorum queues");
     } else if (span_equal(key, span_str("queue-master-locator"))) {
         buf_printf(why, ": use queue-leader-locator");
@@ -214,7 +224,7 @@ bool policy_check_definition(struct span definition, bool is_operator, struct bu
     while (table_next(&reader, &key, &v)) {
         const struct policy_key *k = policy_key_find(key);
         if (!k || !k->noun || (is_operator && k->with_operator_policy == RULE_NONE)) {
-            explain_unknown_key(key, k, why);
+            explain_unknown_key(key, &v, k, why);
             return false;
         }
         if (!is_valid_in_policy(k, &v)) {

@@ -67,5 +67,12 @@ def test_the_quorum_check_names_only_queues_that_the_user_may_see():
         cluster.do("stop", "n3")
         check = "health/checks/node-is-quorum-critical"
         wait_until(lambda: "foreign-quorum" in str(api.request("GET", check).body), "the check to fail")
-        reason = Api(cluster, login="tenant:p").expect(503, "GET", check)["reason"]
+        failure = Api(cluster, login="tenant:p").expect(503, "GET", check)
+        # The entries are those of RabbitMQ's amqqueue:to_printable and rabbit_upgrade_preparation.
+        assert sorted(failure["queues"], key=lambda entry: entry["name"]) == [
+            *({"name": f"own-{kind}", "readable_name": f"queue 'own-{kind}' in vhost 'own'", "virtual_host": "own",
+               "type": f"rabbit_{kind}_queue"} for kind in ("quorum", "stream")),
+            {"name": "rabbitmq_metadata", "readable_name": "rabbitmq_metadata", "virtual_host": "(not applicable)",
+             "type": "process"}]
+        reason = failure["reason"]
         assert "own-quorum" in reason and "own-stream" in reason and "foreign" not in reason

@@ -58,7 +58,7 @@ static void add_protocols(void *ctx, uint32_t worker)
     (void)worker;
     for (enum metrics_protocol p = 0; p < METRICS_PROTOCOLS; p++) {
         if (protocol_metrics_label(p)) {
-            add(ctx, json_pack("{s:s}", "protocol", protocol_metrics_label(p)),
+            add(ctx, json_pack("{s:s}", "protocol", protocol_unversioned_label(protocol_metrics_label(p))),
                 (uint64_t)metrics_own.client[p][METRIC_AUTH_SUCCEEDED],
                 (uint64_t)metrics_own.client[p][METRIC_AUTH_FAILED]);
         }

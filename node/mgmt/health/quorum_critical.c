@@ -69,8 +69,17 @@ struct namer {
     const struct critical *critical;
     const char *vhost;
     struct buf *out;
+    json_t *queues;  // The same for programs.
     uint32_t named;
 };
+
+// Takes the four texts.
+static void add_entry(struct namer *n, json_t *name, json_t *readable_name, json_t *vhost, json_t *type)
+{
+    json_array_append_new(n->queues, json_pack("{s:o, s:o, s:o, s:o}", "name", name, "readable_name", readable_name,
+                                               "virtual_host", vhost, "type", type));
+    n->named++;
+}
 
 static void name_queue(void *ctx, const struct broker_queue *q)
 {
@@ -78,7 +87,9 @@ static void name_queue(void *ctx, const struct broker_queue *q)
     for (uint32_t i = 0; i < n->critical->count && i < NAMED_MAX; i++) {
         if (n->critical->groups[i] == q->target->group) {
             buf_printf(n->out, "\n%s in virtual host '%s'", escape_name(q->name).text, escape_name(span_str(n->vhost)).text);
-            n->named++;
+            add_entry(n, json_span(q->name),
+                      json_sprintf("queue '%s' in vhost '%s'", escape_name(q->name).text, escape_name(span_str(n->vhost)).text),
+                      json_text(n->vhost), json_sprintf("rabbit_%s_queue", queue_type_name(q->type)));
         }
     }
 }
@@ -99,20 +110,24 @@ static void fail(struct critical *c)
 {
     struct mgmt_request *r = c->request;
     struct buf names = {0};
-    struct namer n = {.critical = c, .out = &names};
+    struct namer n = {.critical = c, .out = &names, .queues = json_array()};
     for (uint32_t i = 0; i < c->count && i < NAMED_MAX; i++) {
         if (c->groups[i] == META_GROUP_ID) {
             buf_printf(&names, "\nmetadata store");
-            n.named++;
+            add_entry(&n, json_string("rabbitmq_metadata"), json_string("rabbitmq_metadata"),
+                      json_string("(not applicable)"), json_string("process"));
         }
     }
     broker_vhost_each(r->mgmt->broker, name_vhost, &n);
     if (c->count > n.named) {
         buf_printf(&names, "\nand %u more", c->count - n.named);
     }
-    mgmt_error(r, EXIT_UNAVAILABLE, "%sNode %s reported local queues with minimum online quorum:%.*s",
+    struct buf text = {0};
+    buf_printf(&text, "%sNode %s reported local queues with minimum online quorum:%.*s",
               c->is_waiting ? "Error: timed out. " : "", r->mgmt->config.node_name, (int)names.len,
               (const char *)names.ptr);
+    mgmt_answer(r, json_pack("{s:i, s:o, s:o}", "exit", EXIT_UNAVAILABLE, "error", json_span(buf_span(&text)), "queues", n.queues));
+    buf_deinit(&text);
     buf_deinit(&names);
 }
 

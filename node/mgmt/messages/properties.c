@@ -45,7 +45,7 @@ static json_t *value_of(const struct property *p, const void *field)
     case KIND_TIMESTAMP:
         return json_unsigned(*(const uint64_t *)field);
     default:
-        return json_table_object(*(const struct span *)field);
+        return json_table_shown(*(const struct span *)field);
     }
 }
 

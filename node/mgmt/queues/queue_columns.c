@@ -68,7 +68,7 @@ static json_t *arguments(const struct queue_row *row, uint64_t stats)
     if (!request_is_http(row->request)) {
         return json_table(row->queue->arguments);
     }
-    json_t *object = json_table_object(row->queue->arguments);  // RabbitMQ always shows the type here.
+    json_t *object = json_table_shown(row->queue->arguments);  // RabbitMQ always shows the type here.
     json_object_set_new(object, "x-queue-type", json_string(queue_type_name(row->queue->type)));
     return object;
 }
