@@ -42,7 +42,8 @@ static void add(struct exchange *x, struct binding *b)
         map_init_u64(x->index);
     }
     struct filter_program *selector = mem_zalloc(sizeof(*selector));
-    (void)compile(b->arguments, selector);  // It was checked, and one that stays empty matches nothing.
+    // It was checked, and one that stays empty matches nothing.
+    (void)compile(binding_arguments(b), selector);
     map_put(x->index, (uintptr_t)b, selector);
 }
 

@@ -56,7 +56,8 @@ struct exchange_kind {
 const struct exchange_kind *exchange_kind(enum exchange_type type);
 
 extern const struct exchange_kind topic_exchange, headers_exchange, consistent_hash_exchange,
-    modulus_hash_exchange, random_exchange, local_random_exchange, federation_upstream_exchange, jms_topic_exchange;
+    modulus_hash_exchange, random_exchange, local_random_exchange, federation_upstream_exchange,
+    jms_topic_exchange;
 
 // Bindings in no particular order. A binding is in at most one set; adding and removing take constant time.
 struct binding_set {

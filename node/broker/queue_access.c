@@ -71,6 +71,19 @@ bool broker_queue_refuses(struct broker *b, const struct broker_queue *pub, uint
     return queue_is_locked(b, q, connection, why) || queue_is_down(b, q, why);
 }
 
+uint32_t broker_queue_absent_node(struct broker *b, const struct broker_queue *q, uint64_t *incarnation)
+{
+    if (queue_is_replicated(q->target) || !q->is_durable || q->lost) {
+        return 0;
+    }
+    const uint32_t home = queue_home(q);
+    if (home == b->config.node_id || host_node_is_alive(b->config.host, home)) {
+        return 0;
+    }
+    *incarnation = queue_node_incarnation(b->config.queues, home);
+    return home;
+}
+
 bool broker_queue_refuses_get(struct broker *b, const struct broker_queue *q, struct broker_result *why)
 {
     if (!q->is_single_active ||

@@ -111,9 +111,15 @@ static bool may_delete(struct op *op, const struct queue *q)
     if (!op->is_operator && op_is_locked_out(op, q)) {
         return false;
     }
-    // A damaged queue can always be deleted. One whose node is merely down still holds its messages.
-    const bool is_forced = (op->is_operator || q->pub.lost) && !has_conditions(op, q);
-    return is_forced || !op_finds_queue_down(op, q);
+    // As in RabbitMQ, a queue that is down has no consumers, but may have messages. Its node removes them
+    // when it returns.
+    struct broker_result why;
+    if (op->if_empty && has_conditions(op, q) && queue_is_down(op->broker, q, &why)) {
+        op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED, "queue '%.*s' in vhost '%s' not empty",
+                  SPAN_ARGS(op->name), op->vhost);
+        return false;
+    }
+    return true;
 }
 
 // The projection has no such queue. It may be behind, or the record may be one that this node cannot read.

@@ -55,7 +55,7 @@ struct broker_queue_delete {
     struct span name;
     bool if_unused, if_empty;
     bool wants_counts;  // Ask the queue for the result's `messages` first.
-    bool is_operator;   // Also delete a queue that a connection owns, or whose node is down.
+    bool is_operator;   // Also delete a queue that a connection owns.
     uint64_t connection;
     // Unless NULL, the deletion fails with RC_STALE if this record of the metadata store does not have
     // `guard_version` at that moment. 0 stands for its absence. The path is copied, and has at most three
@@ -74,7 +74,10 @@ void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct broker
 // if not: 405 if another connection owns it, 404 if it is not replicated and its node is down.
 bool broker_queue_refuses(struct broker *b, const struct broker_queue *q, uint64_t connection,
                           struct broker_result *why);
-// The same for basic.get alone, which a single active consumer may rule out (405).
+// The node of a durable queue that is not replicated, if that node is down or has begun to be silent, and
+// otherwise 0. `incarnation` is the last that was heard of it, or 0.
+uint32_t broker_queue_absent_node(struct broker *b, const struct broker_queue *q, uint64_t *incarnation);
+// Like broker_queue_refuses for basic.get alone, which a single active consumer may rule out (405).
 bool broker_queue_refuses_get(struct broker *b, const struct broker_queue *q, struct broker_result *why);
 // Call when a connection ends, however it ends. Returns false if it owns no queue. Otherwise its exclusive
 // queues are deleted, and `done` (which may be NULL) runs once they are gone or the first attempt has failed.

@@ -164,7 +164,8 @@ static bool is_valid_in_policy(const struct policy_key *k, const struct table_va
     return false;
 }
 
-static void explain_unknown_key(struct span key, const struct table_value *v, const struct policy_key *k, struct buf *why)
+static void explain_unknown_key(struct span key, const struct table_value *v, const struct policy_key *k,
+                                struct buf *why)
 {
     buf_printf(why, "[{<<\"%.*s\">>,", TEXT(key));
     int64_t number;

@@ -12,6 +12,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/link/supervisor.h"
+#include "node/session/absent_node.h"
 #include <stdlib.h>
 #include <time.h>
 
@@ -199,6 +200,9 @@ static void begin(void *arg)
         return;
     }
     (void)queue_service_stop_step(w->queues, QUEUE_STOP_FORWARD);  // It is waited for after the connections.
+    if (w->number == 0) {
+        absent_node_announce_stop(w->sessions);
+    }
     drain_begin(w, false);
 }
 

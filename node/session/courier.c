@@ -3,6 +3,7 @@
 #include "node/base/block.h"
 #include "node/base/limits.h"
 #include "node/broker/nodes.h"
+#include "node/session/absent_node.h"
 #include "node/session/reply.h"
 #include "node/session/service.h"
 #include "proto/pb_span.h"
@@ -60,6 +61,8 @@ static void arrive(void *arg)
     struct packet *p = arg;
     if (p->head.kind == CLUSTER__COURIER_KIND__QUOTAS) {
         quotas_receive(p->to, p->from_node, &p->head, p->payload);
+    } else if (p->head.kind == CLUSTER__COURIER_KIND__NODE_STOPPING) {
+        absent_node_receive(p->to, &p->head);
     } else if (p->head.kind >= CLUSTER__COURIER_KIND__MQTT_MESSAGES) {
         if (p->to->relay.received) {
             p->to->relay.received(p->to->relay.ctx, p->from_node, &p->head, p->payload);

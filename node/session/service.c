@@ -30,6 +30,7 @@ struct session_service *session_service_create(const struct session_service_conf
     replies_init(&s->replies);
     list_init(&s->sessions);
     map_init_u64(&s->by_id);
+    map_init_u64(&s->stopped_nodes);
     list_init(&s->dirty);
     list_init(&s->destroyed);
     list_init(&s->dying);
@@ -41,8 +42,9 @@ void session_service_destroy(struct session_service *s)
 {
     assert(list_is_empty(&s->sessions));
     map_deinit(&s->by_id);
+    map_deinit(&s->stopped_nodes);
     timer_heap_deinit(&s->expiries);
-    timer_heap_deinit(&s->purges);
+    timer_heap_deinit(&s->requests);
     relay_delays_deinit(s);
     shared_sessions_deinit(s);
     auth_destroy(s->auth);  // Publishers have held grants until now.
@@ -105,7 +107,7 @@ void session_service_turn(struct session_service *s)
     const uint64_t now = clock_mono_ns(s->config.clock);
     auth_turn(s->auth);
     timer_heap_fire(&s->expiries, now, session_expiry_due);
-    timer_heap_fire(&s->purges, now, topology_purge_due);
+    timer_heap_fire(&s->requests, now, topology_request_due);
     relay_delays_turn(s, now);
     replies_expire(&s->replies, now);
     if (now >= s->report_at) {
@@ -124,7 +126,7 @@ uint64_t session_service_next(const struct session_service *s)
     const uint64_t login_at = auth_next(s->auth), expiry_at = timer_heap_next(&s->expiries);
     next = login_at < next ? login_at : next;
     next = expiry_at < next ? expiry_at : next;
-    next = timer_heap_next(&s->purges) < next ? timer_heap_next(&s->purges) : next;
+    next = timer_heap_next(&s->requests) < next ? timer_heap_next(&s->requests) : next;
     const uint64_t delayed_at = timer_heap_next(&s->relay_delays.timers);
     next = delayed_at < next ? delayed_at : next;
     const uint64_t shared_at = shared_sessions_next(s);

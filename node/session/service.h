@@ -28,7 +28,8 @@ struct session_service {
     uint32_t alarms;           // SESSION_ALARM_ bits.
     struct auth *auth;
     struct timer_heap expiries;  // session.expiry
-    struct timer_heap purges;    // Of topology.c.
+    struct timer_heap requests;  // Of topology.c.
+    struct map stopped_nodes;    // By node id, the incarnation that has announced its stop.
     uint64_t access_version;     // Of the users and vhosts that the sessions were last checked against.
 
     struct shared_sessions shared;
@@ -73,8 +74,8 @@ bool session_close(struct session *session, const char *reason);
 void session_login_answered(struct login_wait *w, enum login_result result, struct principal *user);
 void session_expiry_due(struct timer *t);
 
-// topology.c: the callback of the timers in `purges`.
-void topology_purge_due(struct timer *t);
+// topology.c: the callback of the timers in `requests`.
+void topology_request_due(struct timer *t);
 
 // publisher.c: the publishers' part of the turn, and of the service's end.
 void publishers_turn(struct session_service *s);

@@ -4,13 +4,16 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/reply_code.h"
+#include "node/base/units.h"
 #include "node/broker/super_stream.h"
+#include "node/session/absent_node.h"
 #include "node/session/reply.h"
 #include "node/session/service.h"
 #include <stdio.h>
 #include <stdlib.h>
 
 static const uint64_t PURGE_CHECK_NS = 500000000;
+static const uint64_t NODE_CHECK_NS = 250 * NS_PER_MS;
 
 // Copies of what session_audit reads.
 struct session_actor {
@@ -27,8 +30,16 @@ struct topology_request {
     struct buf name;
     struct session_actor *actor;  // For the audit log as well, once the session may be gone.
     bool is_vhost_gone;
-    struct queue_session *purged;  // While a purge is under way,
-    struct timer check;            // with the next look at whether its queue has a leader.
+    struct queue_session *purged;  // While a purge is under way.
+    struct timer check;            // The next look at the leader of that queue, or at the awaited node.
+
+    // The wait for the node of the queue `name`.
+    bool is_awaiting_node;
+    uint64_t await_until;  // 0 until it first begins.
+    uint64_t charged;      // Its part of BUDGET_INPUT.
+    bool is_declaration;   // It is made again after the wait, with `name` and `arguments`.
+    struct broker_queue_declare declaration;
+    struct buf arguments;
 };
 
 static struct broker *broker_of(const struct session *session)
@@ -90,6 +101,7 @@ static void answered(void *ctx, const struct broker_result *answer)
         audit_abandoned(&request, answer);
     }
     buf_deinit(&request.name);
+    buf_deinit(&request.arguments);
 }
 
 static struct topology_request *begin(struct topology_call *call, struct session *session,
@@ -117,10 +129,98 @@ static struct broker_vhost *begin_in_vhost(struct topology_call *call, struct se
 // Closing the queue session keeps a purge that is not applied yet from being sent again.
 static void end_purge(struct topology_request *request, const struct broker_result *r)
 {
-    timer_cancel(&request->session->service->purges, &request->check);
+    timer_cancel(&request->session->service->requests, &request->check);
     queue_session_close(request->purged, QUEUE_END_FINISHED);
     answered(request, r);
 }
+
+// ---- waiting for a queue's node ----
+
+static uint64_t now_of(const struct session *session)
+{
+    return clock_mono_ns(session->service->config.clock);
+}
+
+static bool may_await_node(const struct topology_call *call, struct session *session, struct span queue)
+{
+    return call->awaits_nodes && absent_node_is_expected(session, queue) &&
+           !budget_is_tight(session->service->budget, BUDGET_INPUT);
+}
+
+static void check_node_later(struct topology_request *request)
+{
+    timer_set(&request->session->service->requests, &request->check,
+              now_of(request->session) + NODE_CHECK_NS);
+}
+
+static void begin_node_wait(struct topology_request *request, size_t held_bytes)
+{
+    request->is_awaiting_node = true;
+    if (request->await_until == 0) {
+        request->await_until = now_of(request->session) + TOPOLOGY_NODE_WAIT_MS * NS_PER_MS;
+    }
+    budget_set(request->session->service->budget, BUDGET_INPUT, &request->charged, held_bytes);
+    check_node_later(request);
+}
+
+static void end_node_wait(struct topology_request *request)
+{
+    struct session_service *s = request->session->service;
+    request->is_awaiting_node = false;
+    timer_cancel(&s->requests, &request->check);
+    budget_set(s->budget, BUDGET_INPUT, &request->charged, 0);
+}
+
+// The broker is asked before any wait, so that a user without the permission is refused at once.
+static void declared(void *ctx, const struct broker_result *r)
+{
+    struct topology_request *request = ctx;
+    if (r->rc == RC_NOT_CONNECTED && request->call && request->is_declaration &&
+        (request->await_until == 0 || now_of(request->session) < request->await_until) &&
+        may_await_node(request->call, request->session, buf_span(&request->name))) {
+        begin_node_wait(request, 2 * request->arguments.len);  // The caller has them too.
+    } else {
+        answered(request, r);
+    }
+}
+
+static void check_node(struct topology_request *request)
+{
+    struct session *session = request->session;
+    const struct span name = buf_span(&request->name);
+    const bool is_absent = absent_node_is_expected(session, name);
+    if (is_absent && request->call->awaits_nodes && now_of(session) < request->await_until) {
+        check_node_later(request);
+        return;
+    }
+    end_node_wait(request);
+    struct broker_vhost *v = session_vhost(session);
+    struct broker_result r = {.rc = RC_OK};
+    request->is_vhost_gone = !v;
+    if (v && request->is_declaration) {
+        broker_queue_declare(broker_of(session), v, session_caller(session), &request->declaration, declared,
+                             request);
+    } else if (is_absent &&
+               broker_queue_refuses(broker_of(session), broker_queue_find(v, name), session->id, &r)) {
+        answered(request, &r);
+    } else {
+        answered(request, &(struct broker_result){.rc = RC_OK});
+    }
+}
+
+bool topology_queue_await(struct topology_call *call, struct session *session, struct span name,
+                          size_t held_bytes, topology_done_fn *done)
+{
+    if (!may_await_node(call, session, name)) {
+        return false;
+    }
+    struct topology_request *request = begin(call, session, done);
+    buf_span_bytes(&request->name, name);
+    begin_node_wait(request, held_bytes);
+    return true;
+}
+
+// ---- the requests ----
 
 void topology_abandon(struct topology_call *call)
 {
@@ -132,6 +232,9 @@ void topology_abandon(struct topology_call *call)
     }
     if (request && request->purged) {
         end_purge(request, NULL);
+    } else if (request && request->is_awaiting_node) {
+        end_node_wait(request);
+        answered(request, NULL);
     }
 }
 
@@ -139,10 +242,20 @@ void topology_queue_declare(struct topology_call *call, struct session *session,
                             struct broker_queue_declare d, topology_done_fn *done)
 {
     struct broker_vhost *v = begin_in_vhost(call, session, done);
-    if (v) {
-        d.connection = session->id;
-        broker_queue_declare(broker_of(session), v, session_caller(session), &d, answered, call->request);
+    if (!v) {
+        return;
     }
+    d.connection = session->id;
+    struct topology_request *request = call->request;
+    if (call->awaits_nodes) {
+        buf_span_bytes(&request->name, d.name);
+        buf_span_bytes(&request->arguments, d.arguments);
+        request->is_declaration = true;
+        request->declaration = d;
+        request->declaration.name = buf_span(&request->name);
+        request->declaration.arguments = buf_span(&request->arguments);
+    }
+    broker_queue_declare(broker_of(session), v, session_caller(session), &d, declared, request);
 }
 
 void topology_queue_delete(struct topology_call *call, struct session *session, struct broker_queue_delete d,
@@ -267,13 +380,15 @@ static void on_purge_ended(void *ctx, struct queue_session *s, bool is_deleted)
 static void check_purge_later(struct topology_request *request)
 {
     struct session_service *s = request->session->service;
-    timer_set(&s->purges, &request->check, clock_mono_ns(s->config.clock) + PURGE_CHECK_NS);
+    timer_set(&s->requests, &request->check, clock_mono_ns(s->config.clock) + PURGE_CHECK_NS);
 }
 
-void topology_purge_due(struct timer *t)
+void topology_request_due(struct timer *t)
 {
     struct topology_request *request = container_of(t, struct topology_request, check);
-    if (queue_session_is_led(request->purged)) {
+    if (request->is_awaiting_node) {
+        check_node(request);
+    } else if (queue_session_is_led(request->purged)) {
         check_purge_later(request);
     } else {
         end_purge(request, &(struct broker_result){.rc = RC_NO_QUORUM,

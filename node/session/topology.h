@@ -10,6 +10,8 @@
 #include "node/broker/queues.h"
 #include "node/session/session.h"
 
+enum { TOPOLOGY_NODE_WAIT_MS = 60000 };  // For the node of a classic queue. RabbitMQ waits as long.
+
 struct topology_call;
 
 // On failure `r->rc` is not RC_OK, and `r->code` and `r->text` are AMQP 0-9-1's reply code and an
@@ -19,6 +21,9 @@ typedef void topology_done_fn(struct topology_call *call, const struct broker_re
 // Embedded in its owner and zeroed at first. It carries one request at a time and must not move meanwhile.
 struct topology_call {
     struct topology_request *request;  // NULL if there is none.
+    // Set by the owner if a declaration, and topology_queue_await, may wait for a queue's node. Clearing it
+    // ends such a wait soon.
+    bool awaits_nodes;
 };
 
 static inline bool topology_is_waiting(const struct topology_call *call)
@@ -70,6 +75,12 @@ void topology_reply_probe(struct topology_call *call, struct session *session, s
 // Succeeds once this worker knows all that was committed before the call. A queue or exchange may just have
 // been declared through another node, so wait for this and look again before you report that there is none.
 void topology_read_barrier(struct topology_call *call, struct session *session, topology_done_fn *done);
+// Waits up to a minute for the node of a durable classic queue, if that node has crashed or is out of reach.
+// Returns false, and starts nothing, if there is no reason to wait. On success the caller looks for the queue
+// again, and otherwise it has the refusal. `held_bytes` is what the caller keeps meanwhile and has not
+// charged.
+bool topology_queue_await(struct topology_call *call, struct session *session, struct span name,
+                          size_t held_bytes, topology_done_fn *done);
 // Returns the queue if the session may use it now. Otherwise the code of the error is 404, or 405 if another
 // connection owns the queue. It checks no permission.
 const struct broker_queue *topology_queue_find(struct session *session, struct span name,

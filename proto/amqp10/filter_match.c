@@ -272,7 +272,8 @@ static struct filter_value apply_unary(struct run *r, enum filter_code code, str
     case FILTER_LIKE:
         return v.type == FILTER_BYTES ? truth(is_like(r, v.bytes, text)) : UNKNOWN;
     case FILTER_IN_TEXTS:
-        return v.type == FILTER_UNKNOWN ? UNKNOWN : truth(v.type == FILTER_BYTES && is_among(r, v.bytes, text));
+        return v.type == FILTER_UNKNOWN ? UNKNOWN
+                                        : truth(v.type == FILTER_BYTES && is_among(r, v.bytes, text));
     default:
         if (v.type != FILTER_BYTES || v.bytes.len < text.len || !spend(r, text.len / BYTES_PER_STEP)) {
             return truth(false);
@@ -296,7 +297,8 @@ static struct filter_value apply_between(struct run *r, const struct filter_valu
 {
     const struct filter_value low = compare(r, FILTER_GREATER_OR_EQUAL, values[0], values[1]);
     const struct filter_value high = compare(r, FILTER_LESS_OR_EQUAL, values[0], values[2]);
-    return low.type == FILTER_UNKNOWN || high.type == FILTER_UNKNOWN ? UNKNOWN : truth(low.is_true && high.is_true);
+    return low.type == FILTER_UNKNOWN || high.type == FILTER_UNKNOWN ? UNKNOWN
+                                                                     : truth(low.is_true && high.is_true);
 }
 
 // Returns the new height of the stack.

@@ -29,7 +29,7 @@ enum filter_code {
     FILTER_IS_NULL,
     FILTER_NEGATE,
     FILTER_POSITIVE,
-    FILTER_LIKE,  // The pattern is in `text`.
+    FILTER_LIKE,      // The pattern is in `text`.
     FILTER_IN_TEXTS,  // The candidates are in `text`, each behind its length (buf_str32).
     FILTER_PREFIX,
     FILTER_SUFFIX,

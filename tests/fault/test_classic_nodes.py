@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pika
 import pytest
+from amqp10_client import Client as Amqp10, Management
 from chaos import Ledger
 from pika.exceptions import ChannelClosedByBroker, ConnectionClosedByBroker, NackError
 from reshaping import forget
@@ -50,6 +51,13 @@ def take_all(channel, queue):
     return found
 
 
+def has_bytes(path, wanted):
+    try:
+        return path.is_file() and wanted in path.read_bytes()
+    except FileNotFoundError:
+        return False
+
+
 def start(cluster, node):
     cluster.do("start", node)
     cluster.do("await", node)
@@ -66,7 +74,7 @@ def test_clients_get_rabbitmqs_answers_while_the_node_is_down(cluster):
         delivered = []
         consumer.basic_consume("away", lambda *_: delivered.append(True))
         wait_until(lambda: connection.process_data_events(0.05) or delivered)
-        cluster.do("kill", "n3")
+        cluster.do("stop", "n3")
         try:
             wait_until(lambda: connection.process_data_events(0.05) or cancelled)
             for _ in range(3):
@@ -82,7 +90,6 @@ def test_clients_get_rabbitmqs_answers_while_the_node_is_down(cluster):
                 lambda channel: channel.basic_consume("away", print),
                 lambda channel: channel.basic_get("away"),
                 lambda channel: channel.queue_purge("away"),
-                lambda channel: channel.queue_delete("away"),
             ):
                 assert refusal(cluster, "n1", action) == (404, down)
             assert "away" in queue_names(cluster, "n2")
@@ -91,6 +98,46 @@ def test_clients_get_rabbitmqs_answers_while_the_node_is_down(cluster):
         wait_until(lambda: is_usable(cluster, "n1", "away"))
         publisher.basic_publish("", "away", b"after", PERSISTENT)
         assert take_all(consumer, "away") == [(b"before", True), (b"after", False)]
+
+
+@pytest.mark.smoke
+def test_management_requests_wait_for_a_crashed_node(cluster):
+    cluster.declare("n3", "awaited", CLASSIC)
+    with cluster.connect("n3") as connection:
+        confirming(connection).basic_publish("", "awaited", b"m", PERSISTENT)
+    requests = [("GET", "/queues/awaited"), ("PUT", "/queues/awaited", {"arguments": CLASSIC}),
+                ("DELETE", "/queues/awaited/messages")]
+    with Amqp10(cluster.port("n1")).open().begin() as client:
+        manage = Management(client)
+        cluster.do("kill", "n3")
+        try:
+            for request in requests:
+                manage.send(*request)
+            cluster.await_log("n1", "n3@localhost is dead")
+        finally:
+            start(cluster, "n3")
+        answers = [manage.answer() for _ in requests]
+    assert [answer.status for answer in answers] == [200, 200, 200]
+    assert answers[2].body == {b"message_count": 1}
+
+
+def test_a_queue_that_is_deleted_while_its_node_is_down_leaves_that_disk():
+    def segments():
+        return [path for path in Path(cluster.root, "n3").rglob("*")
+                if "wal" not in path.parts and has_bytes(path, b"deleted" * 1000)]
+
+    with Cluster(3, conf="warren.wal_file_bytes = 4194304\n") as cluster:
+        cluster.declare("n3", "deleted", CLASSIC)
+        with cluster.connect("n3") as connection:
+            channel = confirming(connection)
+            for _ in range(200):
+                channel.basic_publish("", "deleted", b"deleted" * 15000, PERSISTENT)
+        wait_until(segments, step_s=0.2)
+        cluster.do("kill", "n3")
+        with cluster.connect("n1") as connection:
+            assert connection.channel().queue_delete("deleted").method.message_count == 0
+        start(cluster, "n3")
+        wait_until(lambda: not segments(), step_s=0.2)
 
 
 @pytest.mark.parametrize("how", ["stop", "kill"])

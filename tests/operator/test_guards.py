@@ -70,9 +70,9 @@ def test_the_quorum_check_names_only_queues_that_the_user_may_see():
         failure = Api(cluster, login="tenant:p").expect(503, "GET", check)
         # The entries are those of RabbitMQ's amqqueue:to_printable and rabbit_upgrade_preparation.
         assert sorted(failure["queues"], key=lambda entry: entry["name"]) == [
-            *({"name": f"own-{kind}", "readable_name": f"queue 'own-{kind}' in vhost 'own'", "virtual_host": "own",
-               "type": f"rabbit_{kind}_queue"} for kind in ("quorum", "stream")),
-            {"name": "rabbitmq_metadata", "readable_name": "rabbitmq_metadata", "virtual_host": "(not applicable)",
-             "type": "process"}]
+            *({"name": f"own-{kind}", "readable_name": f"queue 'own-{kind}' in vhost 'own'",
+               "virtual_host": "own", "type": f"rabbit_{kind}_queue"} for kind in ("quorum", "stream")),
+            {"name": "rabbitmq_metadata", "readable_name": "rabbitmq_metadata",
+             "virtual_host": "(not applicable)", "type": "process"}]
         reason = failure["reason"]
         assert "own-quorum" in reason and "own-stream" in reason and "foreign" not in reason

@@ -29,8 +29,8 @@ def test_rabbitmqctl_shows_tables_as_terms_and_warrenctl_as_json(node, tmp_path)
         return subprocess.run([tmp_path / "rabbitmqctl", "-q", *words], env=env, check=True, text=True,
                               capture_output=True, timeout=60).stdout
 
-    with node.connect("n1", client_properties={"connection_name": "NAME", **VALUES}) as connection:
-        connection.channel().queue_declare("shown", durable=True, arguments={"x-max-length": 5, "x-queue-type": "quorum"})
+    with node.connect("n1", client_properties={"connection_name": "NAME", **VALUES}):
+        node.declare("n1", "shown", {"x-max-length": 5, "x-queue-type": "quorum"})
         assert f'{{"connection_name","NAME"}},{TERMS}]\n' in listed("list_connections", "client_properties")
         assert '[{"x-max-length",5},{"x-queue-type","quorum"}]' in listed("list_queues", "arguments")
         own_form = node.ctl("n1", "list_connections", "client_properties").stdout
@@ -53,7 +53,8 @@ def test_the_api_shows_a_void_value_as_undefined(node):
     headers = api.expect(200, "POST", "queues/%2F/void/get", request)[0]["properties"]["headers"]
     assert {key: headers[key] for key in shown} == shown
     # An import must not turn it into a text.
-    assert [b["arguments"] for b in api.get("definitions")["bindings"] if b["destination"] == "void"] == [values]
+    bindings = api.get("definitions")["bindings"]
+    assert [b["arguments"] for b in bindings if b["destination"] == "void"] == [values]
 
 
 @pytest.mark.parametrize("kind", ["policies", "operator-policies"])

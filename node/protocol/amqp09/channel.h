@@ -303,6 +303,7 @@ void channel_confirm_select(struct channel *ch, const struct amqp_confirm_select
 void channel_qos(struct channel *ch, const struct amqp_basic_qos *m);
 void channel_consume(struct channel *ch, const struct amqp_basic_consume *m);
 void channel_cancel(struct channel *ch, const struct amqp_basic_cancel *m);
+void channel_consume_withdraw(struct operation *op);  // Removes the consumer that it has not started yet.
 void channel_consume_done(struct channel_queue *cq, uint32_t consumer, enum rc rc);
 void channel_cancel_done(struct channel_queue *cq, uint32_t consumer);
 void channel_cancel_late(struct operation *op);  // The queue takes its time: answers in its place.
@@ -383,6 +384,8 @@ bool channel_refuses_log(struct channel *ch, const struct broker_queue *q, uint3
 // `then` gets the operation with its name filled in and must end it.
 void channel_with_queue(struct channel *ch, struct operation *op,
                         void (*then)(struct operation *op, const struct broker_queue *q));
+// Returns true if the queue's node is out of reach, and `then` is called after a wait for it.
+bool channel_awaits_node(struct operation *op);
 
 // ---- channel_tx.c -------------------------------------------------------------------------------
 

@@ -3,6 +3,7 @@
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/log.h"
+#include "node/session/absent_node.h"
 #include <stdlib.h>
 
 // ---- qos ----------------------------------------------------------------------------------------
@@ -186,6 +187,15 @@ void channel_consume(struct channel *ch, const struct amqp_basic_consume *m)
     channel_with_queue(ch, op, consume_found);
 }
 
+void channel_consume_withdraw(struct operation *op)
+{
+    struct consumer *k = op->method == AMQP_BASIC_CONSUME_ID ? channel_consumer(op->channel, op->consumer) : NULL;
+    if (k) {
+        consumer_remove(op->channel, k);
+    }
+    op->consumer = 0;
+}
+
 void channel_consume_done(struct channel_queue *cq, uint32_t consumer, enum rc rc)
 {
     struct channel *ch = channel_of(cq);
@@ -333,6 +343,11 @@ void channel_consumer_lost(struct channel_queue *cq, uint32_t consumer)
 {
     struct channel *ch = channel_of(cq);
     struct consumer *k = channel_consumer(ch, consumer);
+    const struct operation *op = channel_operation(ch, AMQP_BASIC_CONSUME_ID);
+    if (op && op->consumer == consumer && !queue_session_is_led(cq->base.session) &&
+        absent_node_is_expected(&ch->connection->session, cq->base.name)) {
+        return;  // The queue session ends next, and the request then waits for the node.
+    }
     // Without the capability the consumer just goes silent (data-plane §1.12), unless `ended` finds that the queue lives on.
     if (k && !consumer_lost(ch, k)) {
         cq->has_silent_loss = true;

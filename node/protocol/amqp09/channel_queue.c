@@ -141,6 +141,11 @@ static void end_operation(struct channel_queue *cq, bool is_deleted)
     if (!op || op->queue != cq || !list_is_empty(&op->sync.link)) {
         return;
     }
+    if (op->then && !is_deleted && channel_awaits_node(op)) {  // The request is repeated after that.
+        channel_consume_withdraw(op);
+        operation_unask(op);
+        return;
+    }
     struct span vhost = ch->connection->session.vhost_name;
     const struct broker_queue *q = is_deleted ? NULL : channel_find_queue(ch, cq->base.name);
     struct broker_result why;

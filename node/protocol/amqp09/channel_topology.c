@@ -54,8 +54,27 @@ bool channel_refuses_log(struct channel *ch, const struct broker_queue *q, uint3
     return true;
 }
 
+static void find_queue(struct operation *op);
+
+static void node_awaited(struct operation *op, const struct broker_result *r)
+{
+    op->started_at = amqp09_now(channel_service(op->channel));
+    if (!is_refused(op, r)) {
+        find_queue(op);
+    }
+}
+
+bool channel_awaits_node(struct operation *op)
+{
+    op->done = node_awaited;
+    return topology_queue_await(&op->call, session_of(op), name_of(op), op->arguments.len, operation_answered);
+}
+
 static void find_queue(struct operation *op)
 {
+    if (channel_awaits_node(op)) {
+        return;
+    }
     struct session_error error;
     const struct broker_queue *q = topology_queue_find(session_of(op), name_of(op), &error);
     if (q) {

@@ -147,6 +147,9 @@ void amqp09_leave(struct amqp09_client *c)
         if (channel_is_idle(ch)) {
             channel_leave(ch, false);
         } else {
+            if (ch->pending) {
+                ch->pending->call.awaits_nodes = false;
+            }
             channel_queues_pause(ch);  // A get may have been waiting for room.
             channel_go_on_later(ch);
         }

@@ -2,6 +2,7 @@
 // An operation is a channel's wait for an answer from the broker or from a queue. A channel has at most one.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
+#include "node/session/absent_node.h"
 #include <stdlib.h>
 
 static void operation_free(struct operation *op)
@@ -23,6 +24,7 @@ struct operation *operation_start(struct channel *ch, uint32_t method)
     struct operation *op = mem_zalloc(sizeof(*op));
     op->channel = ch;
     op->method = method;
+    op->call.awaits_nodes = ch->connection->state == AMQP09_RUNNING;
     op->started_at = amqp09_now(channel_service(ch));
     list_init(&op->link);
     list_init(&op->sync.link);
@@ -104,6 +106,8 @@ static void look_at_shared(struct operation *op, uint64_t waited_ms)
     }
     if (op->synced) {
         shared_synced(&op->sync);  // A queue without a leader can still be declared and deleted.
+    } else if (absent_node_is_expected(&op->channel->connection->session, span_of(op->name, op->name_len))) {
+        shared_synced(&op->sync);  // The request goes on to wait for that node.
     } else if (waited_ms >= OPERATION_WAIT_MS) {
         fail_without_majority(op, span_of(op->name, op->name_len));
     }
@@ -172,6 +176,9 @@ void operation_look(struct operation *op)
     // Behind a large message, or with a client that does not read, an answer may take as long as it likes.
     if (waited_ms < OPERATION_WAIT_MS || queue_session_is_led(cq->base.session)) {
         return;
+    }
+    if (absent_node_is_expected(&ch->connection->session, cq->base.name)) {
+        return;  // The queue session ends once the node counts as down.
     }
     fail_without_majority(op, cq->base.name);
 }

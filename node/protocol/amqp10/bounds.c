@@ -99,7 +99,7 @@ bool amqp10_has_too_many_unsettled(const struct amqp10_client *c)
 
 void amqp10_charge(struct amqp10_client *c)
 {
-    connection_keep_input(&c->conn, c->properties.cap + c->link_bytes);
+    connection_keep_input(&c->conn, c->properties.cap + c->link_bytes + c->parked_bytes);
 }
 
 static void charge_unfinished(struct amqp10_client *c, struct amqp10_link *l)

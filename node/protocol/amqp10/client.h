@@ -109,6 +109,12 @@ struct amqp10_client {
     bool is_token_accepted;       // and lets its user stay in the vhost.
     bool awaits_access;           // A back end is deciding on a permission. No frame is handled meanwhile.
     bool has_lost_outcomes;       // A link has finished although its queue may lack some.
+
+    // Frames that were put aside (parking.c), each with its length.
+    struct list parked;  // amqp10_session.parked_link
+    struct buf resumed;  // Those of one session, which are handled from `resumed_pos` on before any input.
+    size_t resumed_pos;
+    uint64_t parked_bytes;  // Of all these.
 };
 
 // What a client has sent so far: the messages of a link, or the transfer frames of a session.
@@ -135,6 +141,9 @@ struct amqp10_session {
     uint32_t remote_outgoing_window;  // As last announced. It is only listed.
     struct amqp10_traffic received;
     uint64_t alarm_bytes;  // Of the transfers that it has taken during the present alarm.
+    struct topology_call node_wait;
+    struct buf parked;  // The frame that waits for a queue's node, and those behind it.
+    struct list parked_link;
 };
 
 // An exchange and a routing key. The address of a queue has the default exchange.
@@ -318,6 +327,17 @@ void amqp10_session_stop(struct amqp10_session *s);
 void amqp10_session_fail(struct amqp10_session *s, const char *condition, const char *text);
 void amqp10_session_free(struct amqp10_session *s);  // Or retires it.
 void amqp10_session_free_if_unused(struct amqp10_session *s);
+
+// parking.c
+// If it returns true, the frame must be reported as not handled. It is handled from its start after the wait.
+bool amqp10_awaits_node(struct amqp10_session *s, struct span queue);
+void amqp10_park(struct amqp10_session *s, struct span frame);
+bool amqp10_may_park(const struct amqp10_client *c);
+void amqp10_unpark(struct amqp10_session *s);  // Drops the session's frames, and ends its wait.
+void amqp10_stop_awaiting_nodes(struct amqp10_client *c);
+// Hands over the frames of the sessions whose wait has ended. Returns false if `handle` has.
+bool amqp10_resume_parked(struct amqp10_client *c,
+                          bool (*handle)(struct amqp10_client *c, struct span frame));
 
 // link.c
 bool amqp10_on_attach(struct amqp10_session *s, const struct amqp10_composite *attach);

@@ -240,9 +240,40 @@ static void conclude_renewal_if_due(struct amqp10_client *c)
     }
 }
 
-static bool on_frame(struct connection *conn, struct span bytes)
+// Puts the frame aside if its session waits for a queue's node, or begins to with this frame.
+static bool handle_or_park(struct amqp10_client *c, const struct amqp10_frame *f, struct span bytes)
 {
-    struct amqp10_client *c = amqp10_client_of(conn);
+    const bool is_of_session = f->body.code != AMQP10_NOTHING && f->body.code != AMQP10_CLOSE;
+    struct amqp10_session *s =
+        is_of_session && !list_is_empty(&c->parked) ? map_get(&c->sessions, f->channel) : NULL;
+    if (s && s->parked.len > 0) {
+        if (c->resumed.len == 0 && !amqp10_may_park(c)) {
+            return false;
+        }
+        amqp10_park(s, bytes);
+        return true;
+    }
+    if (f->body.code == AMQP10_CLOSE && !list_is_empty(&c->parked)) {
+        amqp10_stop_awaiting_nodes(c);  // What the client has sent before is still answered.
+        return false;
+    }
+    const bool is_handled = handle_frame(c, f);
+    if (is_handled && c->resumed.len == 0) {
+        return true;
+    }
+    s = is_of_session ? map_get(&c->sessions, f->channel) : NULL;
+    if (s && is_handled) {
+        s->node_wait.awaits_nodes = true;
+    } else if (s && topology_is_waiting(&s->node_wait)) {
+        amqp10_park(s, bytes);
+        return true;
+    }
+    return is_handled;
+}
+
+static bool take_frame(struct amqp10_client *c, struct span bytes)
+{
+    struct connection *conn = &c->conn;
     conclude_renewal_if_due(c);
     if (c->steps > AMQP10_STEPS_MAX) {
         connection_wake(conn);
@@ -256,7 +287,7 @@ static bool on_frame(struct connection *conn, struct span bytes)
         amqp10_on_header(c, bytes);
     } else if (amqp10_frame_read(bytes, frame_bytes_max(c), &f) != RC_OK) {
         refuse_input(c, AMQP10_DECODE_ERROR, "the frame does not decode, or a field has the wrong type");
-    } else if (!handle_frame(c, &f)) {
+    } else if (!handle_or_park(c, &f, bytes)) {
         amqp10_retry_later(c);
         return false;
     }
@@ -265,9 +296,24 @@ static bool on_frame(struct connection *conn, struct span bytes)
     return true;
 }
 
+// A frame that waits has state in the connection, so no other frame may be handled before it.
+static bool resume_parked(struct amqp10_client *c)
+{
+    const bool is_under_way =
+        c->answers > 0 || c->range.is_under_way || c->is_renewing || topology_is_waiting(&c->call);
+    return (c->resumed.len == 0 && is_under_way) || amqp10_resume_parked(c, take_frame);
+}
+
+static bool on_frame(struct connection *conn, struct span bytes)
+{
+    struct amqp10_client *c = amqp10_client_of(conn);
+    return (c->parked_bytes == 0 || resume_parked(c)) && take_frame(c, bytes);
+}
+
 static void handled(struct connection *conn)
 {
     struct amqp10_client *c = amqp10_client_of(conn);
+    (void)resume_parked(c);  // If it has to wait, the connection is woken again.
     conclude_renewal_if_due(c);
     c->steps = 0;
 }
@@ -344,6 +390,7 @@ static void destroy(struct connection *conn)
     buf_deinit(&c->container);
     buf_deinit(&c->properties);
     buf_deinit(&c->dynamic_name);
+    buf_deinit(&c->resumed);
     map_deinit(&c->sessions);
     free(c);
 }
@@ -369,6 +416,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     c->drain_at = c->retry_at = UINT64_MAX;
     list_init(&c->waiting_link);
     list_init(&c->partials);
+    list_init(&c->parked);
     list_init(&c->stalled);
     list_init(&c->draining);
     map_init_u64(&c->consumers);

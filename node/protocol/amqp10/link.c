@@ -437,7 +437,7 @@ bool amqp10_on_attach(struct amqp10_session *s, const struct amqp10_composite *a
     struct amqp10_attach r = {
         .session = s, .attach = attach, .is_consumer = amqp10_uint(attach, ATTACH_IS_RECEIVER)};
     const bool is_found = check_fields(&r) && amqp10_terminus_find(&r);
-    if (topology_is_waiting(&c->call) ||
+    if (topology_is_waiting(&c->call) || topology_is_waiting(&s->node_wait) ||
         (!is_found && r.error.code == REPLY_ACCESS_REFUSED && amqp10_awaits_access(c))) {
         return false;
     }

@@ -77,10 +77,20 @@ static void describe_declared(struct amqp10_request *r, bool is_declared_durable
     }
 }
 
+// The broker has found the queue's node down, and has no objection to the user.
+static bool awaits_node(struct amqp10_request *r)
+{
+    return r->client->answers > 0 && r->client->answer.rc == RC_NOT_CONNECTED &&
+           amqp10_awaits_node(r->session, r->name);
+}
+
 void amqp10_queue_put(struct amqp10_request *r)
 {
     struct amqp10_client *c = r->client;
     struct broker_queue_declare d = {.name = r->name, .is_durable = true, .wants_counts = true};
+    if (awaits_node(r)) {
+        return;
+    }
     if (c->answers > 0 && c->answer.code == REPLY_PRECONDITION_FAILED &&
         strncmp(c->answer.text, "invalid arg", 11) == 0) {
         amqp10_request_fail(r, 409, "%s", c->answer.text);
@@ -112,6 +122,9 @@ static bool may_look(struct amqp10_request *r)
 void amqp10_queue_get(struct amqp10_request *r)
 {
     struct amqp10_client *c = r->client;
+    if (awaits_node(r)) {
+        return;
+    }
     if (c->answers > 0) {
         describe_declared(r, false);
     } else if (!reply_is_address(r->name)) {
@@ -153,8 +166,11 @@ void amqp10_queue_purge(struct amqp10_request *r)
         topology_read_barrier(&c->call, &c->session, amqp10_answered);
     } else if (c->answers > 1) {
         answer_count(r);
-    } else if (!session_require(&c->session, ACCESS_READ, "queue", r->name, &error) ||
-               !(q = topology_queue_find(&c->session, r->name, &error))) {
+    } else if (!session_require(&c->session, ACCESS_READ, "queue", r->name, &error)) {
+        amqp10_request_deny(r, &error);
+    } else if (amqp10_awaits_node(r->session, r->name)) {
+        return;
+    } else if (!(q = topology_queue_find(&c->session, r->name, &error))) {
         amqp10_request_deny(r, &error);
     } else if (queue_type_traits(q->type)->is_log) {
         amqp10_request_fail(r, 400, "a %s cannot be purged", queue_type_name(q->type));

@@ -86,6 +86,10 @@ void amqp10_session_stop(struct amqp10_session *s)
         return;
     }
     move(s, AMQP10_SESSION_ENDED);
+    if (topology_is_waiting(&s->node_wait)) {
+        topology_abandon(&s->node_wait);
+        connection_wake(&s->client->conn);  // The client's `end` may be among the frames that were put aside.
+    }
     struct amqp10_link *l;
     for (uint32_t pos = 0; (l = map_next(&s->links, &pos, NULL, NULL));) {
         amqp10_link_stop(l);
@@ -122,6 +126,7 @@ void amqp10_session_free(struct amqp10_session *s)
     for (uint32_t pos = 0; (l = map_next(&s->links, &pos, NULL, NULL));) {
         amqp10_link_free(l);
     }
+    amqp10_unpark(s);
     move(s, AMQP10_SESSION_RETIRED);
     session_channel_remove(&s->client->session, s->channel);
     map_remove(&s->client->sessions, s->channel);
@@ -145,6 +150,8 @@ static void on_begin(struct amqp10_client *c, uint16_t channel, const struct amq
     map_put(&c->sessions, channel, s);
     s->client = c;
     s->channel = channel;
+    s->node_wait.awaits_nodes = true;
+    list_init(&s->parked_link);
     s->next_incoming = amqp10_uint(begin, BEGIN_NEXT_OUTGOING);
     s->remote_window = amqp10_uint(begin, BEGIN_INCOMING_WINDOW);
     s->remote_outgoing_window = amqp10_uint(begin, BEGIN_OUTGOING_WINDOW);

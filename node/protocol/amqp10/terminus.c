@@ -167,6 +167,7 @@ static bool find_node(struct amqp10_attach *r)
     const struct span exchange = amqp10_exchange_of(&r->address), key = amqp10_key_of(&r->address);
     if (r->is_consumer) {
         return session_require(session, ACCESS_READ, "queue", key, &r->error) &&
+               !amqp10_awaits_node(r->session, key) &&
                (r->queue = topology_queue_find(session, key, &r->error)) != NULL;
     }
     if (!session_require(session, ACCESS_WRITE, "exchange",

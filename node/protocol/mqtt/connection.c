@@ -61,6 +61,7 @@ static void start_request(struct mqtt_client *c, struct span bytes, mqtt_step_fn
 {
     struct mqtt_request *r = c->request = mem_zalloc(sizeof(*r));
     r->client = c;
+    r->call.awaits_nodes = true;
     buf_span_bytes(&r->bytes, bytes);
     connection_keep_input(&c->conn, bytes.len);
     const enum mqtt_reason reason = mqtt_packet_decode(buf_span(&r->bytes), c->version, &r->packet);

@@ -85,6 +85,9 @@ void mqtt_release(struct mqtt_client *c)
 static bool is_drained(struct mqtt_client *c)
 {
     if (c->wait == MQTT_ANSWER) {
+        if (c->request) {
+            c->request->call.awaits_nodes = false;
+        }
         return false;
     }
     if (c->ending_sources == 0 && (!c->publisher || publisher_unconfirmed(c->publisher) == 0)) {

@@ -249,6 +249,13 @@ static bool must_wait_for_owner(const struct mqtt_client *c, const struct earlie
            !mqtt_owner_is_down(c->service, &e->record);
 }
 
+static void after_node_wait(struct mqtt_client *c)
+{
+    c->request->call.awaits_nodes = c->rc == RC_OK;  // After the deadline the client is refused.
+    connection_set_timeout(&c->conn, c->session.handshake_ms);
+    begin(c);
+}
+
 static void replace_earlier(struct mqtt_client *c, const struct earlier *e)
 {
     if (c->request->attempts++ == BEGIN_ATTEMPTS_MAX) {
@@ -266,6 +273,11 @@ static void replace_earlier(struct mqtt_client *c, const struct earlier *e)
             mqtt_wait(c, begin);
             mqtt_session_queue_delete(c->service, session_vhost(&c->session), q, &c->key, mqtt_broker_done,
                                       c);
+            return;
+        }
+        if (q && topology_queue_await(&c->request->call, &c->session, q->name, 0, mqtt_topology_done)) {
+            mqtt_wait(c, after_node_wait);
+            connection_set_timeout(&c->conn, TOPOLOGY_NODE_WAIT_MS + c->session.handshake_ms);
             return;
         }
         if (q && !topology_queue_find(&c->session, q->name, &error)) {

@@ -183,6 +183,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
                                               .large_frame_bytes = BUDGET_WINDOW_MIN};
     struct stomp_client *c = mem_zalloc(sizeof(*c));
     c->service = service;
+    c->call.awaits_nodes = true;
     c->queue_wait_at = UINT64_MAX;
     list_init(&c->ending);
     list_init(&c->untaken);

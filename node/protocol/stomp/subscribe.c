@@ -308,6 +308,8 @@ static void take_step(struct stomp_client *c, const struct stomp_frame *f, const
         }
     } else if (step == STOMP_SUBSCRIBE_BIND && d->kind == STOMP_EXCHANGE) {
         topology_bind(&c->call, &c->session, binding_of(c, d), stomp_answered);
+    } else if (step == STOMP_SUBSCRIBE_BIND) {
+        (void)topology_queue_await(&c->call, &c->session, buf_span(&c->queue_name), 0, stomp_answered);
     } else if (step == STOMP_SUBSCRIBE_CONSUME) {
         const struct queue_consume consume = {.prefetch = (uint32_t)r->prefetch,
                                               .arguments = buf_span(&c->service->table)};

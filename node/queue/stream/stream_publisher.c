@@ -43,10 +43,10 @@ struct stream_publisher {
     struct buf open_table;   // and their stream_batch_entry_wire.
     size_t size_hint;        // Of the previous batch.
     struct stream_burst burst;
-    struct list batches;     // Unconfirmed, oldest first.
-    struct list *unsent;     // The first one that this attempt has not sent; `&batches` if there is none.
-    size_t bytes;            // Unconfirmed.
-    uint64_t charged;        // To BUDGET_PUBLISHES.
+    struct list batches;  // Unconfirmed, oldest first.
+    struct list *unsent;  // The first one that this attempt has not sent; `&batches` if there is none.
+    size_t bytes;         // Unconfirmed.
+    uint64_t charged;     // To BUDGET_PUBLISHES.
     uint64_t last_sequence, confirmed, attempt;
     uint64_t send_at_ns, stall_at_ns, give_up_at_ns;
     bool is_closed, is_full, is_abandoned;

@@ -11,6 +11,7 @@
 #include "node/broker/nodes.h"
 #include "node/broker/parameters.h"
 #include "node/broker/route.h"
+#include "node/broker/super_stream.h"
 #include "node/broker/vhosts.h"
 #include "node/queue/queue_credit.h"
 #include "node/queue/queue_modify.h"
@@ -489,6 +490,20 @@ void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct broker
              d->if_empty ? " if-empty" : "");
     stub_op_add(done, ctx);
 }
+bool super_stream_create(struct broker *b, const struct super_stream_request *request,
+                         struct broker_result *refusal, broker_done_fn *done, void *ctx)
+{
+    (void)b;
+    (void)request;
+    (void)refusal;
+    stub_op_add(done, ctx);
+    return true;
+}
+bool super_stream_delete(struct broker *b, const struct super_stream_request *request,
+                         struct broker_result *refusal, broker_done_fn *done, void *ctx)
+{
+    return super_stream_create(b, request, refusal, done, ctx);
+}
 bool broker_queue_refuses(struct broker *b, const struct broker_queue *q, uint64_t connection,
                           struct broker_result *why)
 {
@@ -496,6 +511,13 @@ bool broker_queue_refuses(struct broker *b, const struct broker_queue *q, uint64
     (void)connection;
     *why = (struct broker_result){.rc = RC_DENIED, .code = 405, .text = "locked"};
     return q->is_exclusive;
+}
+uint32_t broker_queue_absent_node(struct broker *b, const struct broker_queue *q, uint64_t *incarnation)
+{
+    (void)b;
+    (void)q;
+    *incarnation = 0;
+    return 0;
 }
 bool broker_queue_refuses_get(struct broker *b, const struct broker_queue *q, struct broker_result *why)
 {

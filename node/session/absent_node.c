@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+// Each worker remembers which incarnation of each node has announced its stop (absent_node.h).
+#include "node/session/absent_node.h"
+#include "node/broker/nodes.h"
+#include "node/broker/queues.h"
+#include "node/session/service.h"
+
+bool absent_node_is_expected(struct session *session, struct span queue)
+{
+    struct session_service *s = session->service;
+    struct broker_vhost *v = session_vhost(session);
+    const struct broker_queue *q = v ? broker_queue_find(v, queue) : NULL;
+    uint64_t incarnation = 0;
+    const uint32_t node = q ? broker_queue_absent_node(s->config.broker, q, &incarnation) : 0;
+    if (node == 0) {
+        return false;
+    }
+    const uintptr_t stopped = (uintptr_t)map_get(&s->stopped_nodes, node);
+    return stopped == 0 || stopped != (uintptr_t)incarnation;
+}
+
+static void send_notice(struct session_service *s, uint32_t node, uint32_t worker, uint32_t stopping_node,
+                        uint64_t incarnation)
+{
+    Cluster__CourierHead head = CLUSTER__COURIER_HEAD__INIT;
+    head.kind = CLUSTER__COURIER_KIND__NODE_STOPPING;
+    head.asking_node = stopping_node;
+    head.incarnation = incarnation;
+    (void)courier_send(s, node, worker, &head, &(struct buf){0});  // Its loss only makes requests wait.
+}
+
+static void tell_node(void *ctx, const struct broker_node *n)
+{
+    struct session_service *s = ctx;
+    const struct session_cluster *own = &s->config.cluster;
+    if (n->node_id != own->node_id) {
+        send_notice(s, n->node_id, 0, own->node_id, own->incarnation);
+    }
+}
+
+void absent_node_announce_stop(struct session_service *s)
+{
+    if (session_service_has_level(s, CLUSTER_LEVEL_FIFTH)) {
+        broker_node_each(s->config.broker, tell_node, s);
+    }
+}
+
+void absent_node_receive(struct session_service *s, const Cluster__CourierHead *head)
+{
+    const struct session_cluster *own = &s->config.cluster;
+    if (head->incarnation == 0) {
+        return;
+    }
+    map_put(&s->stopped_nodes, head->asking_node, (void *)(uintptr_t)head->incarnation);
+    if (own->worker + 1 < own->workers) {
+        send_notice(s, own->node_id, own->worker + 1, head->asking_node, head->incarnation);
+    }
+}

@@ -1,0 +1,15 @@
+// SPDX-License-Identifier: Apache-2.0
+// Whether a request should wait for the node of a durable classic queue (docs/classic-queues.md).
+//
+// A node that has crashed is expected back soon, and one that was stopped on purpose is not. To tell them
+// apart, a node announces its orderly stop. If that packet is lost, requests wait as after a crash.
+// Thread: the worker's.
+#pragma once
+#include "node/session/courier.h"
+
+// True if the queue lives on one node only, and that node is out of reach without having announced a stop.
+bool absent_node_is_expected(struct session *session, struct span queue);
+// Tells all other nodes that this one is stopping. One worker calls it.
+void absent_node_announce_stop(struct session_service *s);
+// The courier's packet NODE_STOPPING.
+void absent_node_receive(struct session_service *s, const Cluster__CourierHead *head);
