@@ -112,6 +112,7 @@ void mqtt_owed_put(struct buf *to, const struct mqtt_owed *owed)
     buf_u32(to, owed->rounds);
     buf_u64(to, owed->fingerprint);
     buf_str16(to, owed->topic);
+    buf_str16(to, owed->record);
 }
 
 bool mqtt_owed_next(struct reader *r, struct mqtt_owed *out)
@@ -121,6 +122,7 @@ bool mqtt_owed_next(struct reader *r, struct mqtt_owed *out)
     out->rounds = reader_u32(r);
     out->fingerprint = reader_u64(r);
     out->topic = reader_str16(r);
+    out->record = reader_str16(r);
     return !r->is_bad;
 }
 

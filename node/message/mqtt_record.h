@@ -62,6 +62,7 @@ struct mqtt_owed {
     uint32_t rounds;       // Of the scan, or 0 for one message.
     uint64_t fingerprint;  // Of that message.
     struct span topic;     // Its topic, or the one after which the scan goes on.
+    struct span record;    // Of that message, if it is small. Otherwise it is looked up again.
 };
 void mqtt_owed_put(struct buf *to, const struct mqtt_owed *owed);
 bool mqtt_owed_next(struct reader *r, struct mqtt_owed *out);

@@ -376,6 +376,8 @@ void mqtt_retained_grant(struct mqtt_subscription *sub, bool is_new);
 // every worker knows of the subscriptions. Returns true if the session must be stored first.
 bool mqtt_retained_begin(struct mqtt_client *c, bool is_routed_to);
 void mqtt_retained_send(struct mqtt_client *c);
+// Before a message from a queue is sent. If no earlier connection has had it, retained ones go first.
+void mqtt_retained_precede(struct mqtt_client *c, uint64_t fingerprint);
 void mqtt_retained_settle(struct mqtt_client *c, uint64_t fingerprint);
 bool mqtt_retained_is_holding(const struct mqtt_client *c);  // Messages from queues must wait.
 // Keeps a direct message for later if it must wait. `is_for_scan` says that a matching subscription has a
@@ -450,6 +452,10 @@ void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p);  // PU
 // Keeps a message at QoS 0 in its queue's order. Returns false if no earlier one of that queue is unsent.
 bool mqtt_flights_hold_back(struct mqtt_client *c, const struct mqtt_publish *p,
                             const struct mqtt_source *source);
+// The fingerprint of the oldest message that an earlier connection has sent and that is still due, or 0.
+uint64_t mqtt_flights_oldest_inherited(const struct mqtt_client *c);
+// For a closed client: forgets the packet ids of retained messages that it has never been sent.
+void mqtt_flights_forget_retained(struct mqtt_client *c);
 void mqtt_flights_turn(struct mqtt_client *c);
 void mqtt_flights_forget_source(struct mqtt_client *c, const struct mqtt_source *source);
 void mqtt_flights_put(const struct mqtt_client *c, struct buf *to);

@@ -339,12 +339,13 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
         mqtt_settle(&origin, QUEUE_DISCARD);
         return;
     }
+    origin.fingerprint = c->is_lasting ? fingerprint_of(source, &m) : 0;
+    mqtt_retained_precede(c, origin.fingerprint);
     const struct wish w = wish_for(source, stored, &m);
     if (!w.is_queued || (!source->shared && was_delivered(c, &m))) {
         mqtt_settle(&origin, QUEUE_ACK);
         return;
     }
-    origin.fingerprint = c->is_lasting ? fingerprint_of(source, &m) : 0;
     origin.is_unique = m.id.connection != 0;
     send_message(c, &m, &w, &origin);
     if (c->sent_count >= c->window) {

@@ -143,6 +143,21 @@ static struct mqtt_flight *find_inherited(struct mqtt_client *c, const struct mq
     return NULL;
 }
 
+uint64_t mqtt_flights_oldest_inherited(const struct mqtt_client *c)
+{
+    list_each(item, &c->flights)
+    {
+        const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        if (!f->is_inherited) {
+            break;
+        }
+        if (f->state == SENT) {
+            return f->origin.fingerprint;
+        }
+    }
+    return 0;
+}
+
 static bool may_send(const struct mqtt_client *c, const struct mqtt_flight *f)
 {
     return c->sent_count < c->window && f->change <= c->saved;
@@ -370,6 +385,17 @@ void mqtt_flights_forget_source(struct mqtt_client *c, const struct mqtt_source 
                 move(f, RECEIVED);
             }
             c->has_releases = true;
+        }
+    }
+}
+
+void mqtt_flights_forget_retained(struct mqtt_client *c)
+{
+    list_each(item, &c->unsent)
+    {
+        struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        if (f->origin.owed_to && !f->origin.is_redelivered) {
+            flight_free(c, f);
         }
     }
 }

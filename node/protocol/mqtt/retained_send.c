@@ -9,17 +9,20 @@
 //   - A live message may be older than a retained one of its publisher that has been sent. It was then
 //     published before SUBACK, so a new subscription does not get it.
 //
-// A lasting session stores how far each scan has come, and the topics that are not acknowledged yet. The next
-// connection sends those again, with their fingerprints and so with their packet ids, and then goes on.
+// A lasting session stores how far each scan has come, and the messages that are not acknowledged yet. The
+// next connection sends those again, with their fingerprints and so with their packet ids, each in its place
+// among the unacknowledged messages of the queues. Then the scans go on.
 #include "node/protocol/mqtt/client.h"
 
 enum {
     PAGE_MESSAGES = 128,
     PAGE_BYTES = 32 << 10,
     PAGES_PER_TURN = 16,
-    OWED_BYTES_MAX = 32 << 10,  // No page is read while so much of the session's record is for them.
-    LINGER_MS = 10000,          // So long after a scan, older live messages are expected.
-    PUBLISHERS_MAX = 4096,      // In all scans of a client.
+    OWED_BYTES_MAX = 32 << 10,        // No page is read while so much of the session's record is for them.
+    KEPT_RECORD_BYTES_MAX = 4 << 10,  // Of a larger one, only the topic is stored.
+    REDELIVERY_MS = 2000,   // So long an unacknowledged message of a queue is expected to come again.
+    LINGER_MS = 10000,      // So long after a scan, older live messages are expected.
+    PUBLISHERS_MAX = 4096,  // In all scans of a client.
     PUBLISHER_BYTES = 32,
 };
 
@@ -41,7 +44,7 @@ struct owed {
     struct list link;
     struct mqtt_subscription *sub;
     uint64_t until, fingerprint;
-    struct span topic;  // It lies behind this struct.
+    struct span topic, record;  // They lie behind this struct. The record may be empty.
 };
 
 // A client has this only while there is something in it.
@@ -52,8 +55,10 @@ struct mqtt_retained_work {
     uint32_t publishers;
     struct mqtt_page *page;  // For the first inherited message, or else for the first scan that is due.
     bool is_holding;         // Live messages wait.
-    bool has_changed;        // What the session stores is no longer empty, or must become so.
-    struct buf held;         // Direct messages, from `held_pos` on: the exchange, own header and payload.
+    bool follows_queues;     // Unless they have been sent before, and are older than the next retained one.
+    uint64_t awaited, awaited_until_ns;  // The fingerprint of that older message, or 0.
+    bool has_changed;                    // What the session stores is no longer empty, or must become so.
+    struct buf held;  // Direct messages, from `held_pos` on: the exchange, own header and payload.
     size_t held_pos;
     uint64_t charged;
 };
@@ -176,18 +181,27 @@ bool mqtt_retained_begin(struct mqtt_client *c, bool is_routed_to)
 
 // ---- messages that are not acknowledged ----
 
+static size_t size_of(const struct owed *o)
+{
+    return sizeof(*o) + o->topic.len + o->record.len;
+}
+
 static void owed_add(struct list *list, const struct owed *draft)
 {
-    struct owed *o = mem_alloc(sizeof(*o) + draft->topic.len);
+    struct owed *o = mem_alloc(size_of(draft));
     *o = *draft;
-    o->topic.ptr = memcpy(o + 1, draft->topic.ptr, draft->topic.len);
+    uint8_t *behind = (uint8_t *)(o + 1);
+    o->topic.ptr = memcpy(behind, draft->topic.ptr, draft->topic.len);
+    if (draft->record.len > 0) {
+        o->record.ptr = memcpy(behind + o->topic.len, draft->record.ptr, draft->record.len);
+    }
     list_add_tail(list, &o->link);
-    o->sub->client->retained->owed_bytes += sizeof(*o) + o->topic.len;
+    o->sub->client->retained->owed_bytes += size_of(o);
 }
 
 static void owed_free(struct owed *o)
 {
-    o->sub->client->retained->owed_bytes -= sizeof(*o) + o->topic.len;
+    o->sub->client->retained->owed_bytes -= size_of(o);
     list_remove(&o->link);
     free(o);
 }
@@ -257,9 +271,25 @@ bool mqtt_retained_has_overtaken(const struct mqtt_subscription *sub, const stru
            m->id.serial <= (uintptr_t)map_get(&sub->scan->publishers, m->id.connection);
 }
 
+// Returns the fingerprint of a message of a queue that must come again before the next retained one, or 0.
+static uint64_t awaited_from_queue(const struct mqtt_client *c)
+{
+    const uint64_t oldest = c->retained->follows_queues ? mqtt_flights_oldest_inherited(c) : 0;
+    if (oldest == 0) {
+        return 0;
+    }
+    list_each(item, &c->retained->inherited)
+    {
+        if (list_entry(item, struct owed, link)->fingerprint == oldest) {
+            return 0;
+        }
+    }
+    return oldest;
+}
+
 bool mqtt_retained_is_holding(const struct mqtt_client *c)
 {
-    return c->retained && c->retained->is_holding;
+    return c->retained && c->retained->is_holding && awaited_from_queue(c) == 0;
 }
 
 // A message that is dropped may have replaced a retained one, which the scans must then send after all.
@@ -319,13 +349,14 @@ static void release_held(struct mqtt_client *c)
 
 // ---- sending ----
 
-// `draft` lacks only the topic, and the fingerprint if the message is new.
-static void send_one(struct owed draft, const struct mqtt_message *m)
+// `draft` lacks only the message, and the fingerprint if that is new.
+static void send_one(struct owed draft, struct span record, const struct mqtt_message *m)
 {
     struct mqtt_client *c = draft.sub->client;
     struct mqtt_origin origin = {0};
-    if (is_stored(draft.sub) && m->qos > 0) {
+    if (draft.fingerprint != 0 || (is_stored(draft.sub) && m->qos > 0)) {
         draft.topic = m->topic;
+        draft.record = record.len <= KEPT_RECORD_BYTES_MAX ? record : span_str("");
         if (draft.fingerprint == 0) {
             draft.fingerprint = hash_u64(c->nonce + ++c->service->retained.deliveries) | 1;
         }
@@ -347,7 +378,7 @@ static void send_page(struct mqtt_client *c, struct mqtt_scan *scan, struct owed
         if (scan && scan->is_new && scan->until != UINT64_MAX && item.is_recent) {
             note_publisher(scan, m.id);
         }
-        send_one(draft, &m);
+        send_one(draft, item.record, &m);
     }
 }
 
@@ -356,56 +387,86 @@ static void on_page_ready(void *ctx)
     mqtt_schedule(ctx);
 }
 
-// Returns false while the page is being read. It has no more messages than may be sent at once, or only one.
+// Returns false while the page is being read.
 static bool has_page(struct mqtt_subscription *sub, struct span filter, struct span after, uint64_t until)
 {
     struct mqtt_client *c = sub->client;
     struct mqtt_retained_work *w = c->retained;
     if (!w->page) {
-        const uint32_t room = c->sent_count < c->window ? c->window - c->sent_count : 1;
-        const bool needs_room = (sub->terms.options & MQTT_OPTION_QOS) > 0;
-        w->page = mqtt_page_read(
-            c->service,
-            &(struct mqtt_page_query){.vhost = c->session.vhost_name,
-                                      .filter = filter,
-                                      .after = after,
-                                      .until = until,
-                                      .count_max = needs_room ? min_u32(room, PAGE_MESSAGES) : PAGE_MESSAGES,
-                                      .bytes_max = PAGE_BYTES,
-                                      .ready = on_page_ready,
-                                      .ctx = c});
+        w->page = mqtt_page_read(c->service, &(struct mqtt_page_query){.vhost = c->session.vhost_name,
+                                                                       .filter = filter,
+                                                                       .after = after,
+                                                                       .until = until,
+                                                                       .count_max = PAGE_MESSAGES,
+                                                                       .bytes_max = PAGE_BYTES,
+                                                                       .ready = on_page_ready,
+                                                                       .ctx = c});
     }
     return w->page->is_ready;
 }
 
-// Returns false if it has to wait.
-static bool send_next_page(struct mqtt_client *c)
+// These two return false if they have to wait.
+static bool send_inherited(struct mqtt_client *c)
+{
+    struct owed *o = list_entry(c->retained->inherited.next, struct owed, link);
+    struct mqtt_message m;
+    if (mqtt_retained_read(o->record, &m)) {
+        if (!m.has_expiry || mqtt_message_expires_at(&m) > mqtt_wall_ms(c->service)) {
+            send_one(*o, o->record, &m);
+        }
+        owed_free(o);
+        return true;
+    }
+    if (!has_page(o->sub, o->topic, span_str(""), o->until)) {
+        return false;
+    }
+    send_page(c, NULL, *o);
+    if (!c->retained->page->has_more) {
+        owed_free(o);
+    }
+    drop_page(c->retained);
+    return true;
+}
+
+static bool continue_scan(struct mqtt_client *c)
 {
     struct mqtt_retained_work *w = c->retained;
-    if (!list_is_empty(&w->inherited)) {
-        struct owed *o = list_entry(w->inherited.next, struct owed, link);
-        if (!has_page(o->sub, o->topic, span_str(""), o->until)) {
-            return false;
-        }
-        send_page(c, NULL, *o);
-        if (!w->page->has_more) {
-            owed_free(o);
-        }
-    } else {
-        struct mqtt_scan *scan = list_entry(w->due.next, struct mqtt_scan, link);
-        if (w->owed_bytes >= OWED_BYTES_MAX ||
-            !has_page(scan->sub, scan->sub->terms.filter, buf_span(&scan->after), scan->until)) {
-            return false;
-        }
-        send_page(c, scan, (struct owed){.sub = scan->sub, .until = scan->until});
-        scan->after.len = 0;
-        buf_span_bytes(&scan->after, buf_span(&w->page->after));
-        if (!w->page->has_more) {
-            end_round(scan);
-        }
+    struct mqtt_scan *scan = list_entry(w->due.next, struct mqtt_scan, link);
+    if (w->owed_bytes >= OWED_BYTES_MAX ||
+        !has_page(scan->sub, scan->sub->terms.filter, buf_span(&scan->after), scan->until)) {
+        return false;
+    }
+    send_page(c, scan, (struct owed){.sub = scan->sub, .until = scan->until});
+    scan->after.len = 0;
+    buf_span_bytes(&scan->after, buf_span(&w->page->after));
+    if (!w->page->has_more) {
+        end_round(scan);
     }
     drop_page(w);
     return true;
+}
+
+// The queue may no longer have the message. The time only runs while the client could take it.
+static bool waits_for_queue(struct mqtt_client *c)
+{
+    struct mqtt_retained_work *w = c->retained;
+    const uint64_t awaited = awaited_from_queue(c), now_ns = mqtt_now_ns(c->service);
+    if (awaited == 0) {
+        return false;
+    }
+    if (c->sent_count >= c->window) {
+        w->awaited = 0;
+        return true;
+    }
+    if (awaited != w->awaited) {
+        w->awaited = awaited;
+        w->awaited_until_ns = now_ns + REDELIVERY_MS * NS_PER_MS;
+    }
+    w->follows_queues = now_ns < w->awaited_until_ns;
+    if (w->follows_queues) {
+        mqtt_schedule_at(c, w->awaited_until_ns);
+    }
+    return w->follows_queues;
 }
 
 static bool has_more(const struct mqtt_retained_work *w)
@@ -420,7 +481,9 @@ static bool can_take_page(struct mqtt_client *c)
     if (c->retained->page) {
         return c->state == MQTT_OPEN;
     }
-    return c->state == MQTT_OPEN && connection_has_room(&c->conn) && list_is_empty(&c->unsent) &&
+    const bool has_room =
+        list_is_empty(&c->retained->inherited) ? list_is_empty(&c->unsent) : c->unsent_bytes < c->conn.window;
+    return c->state == MQTT_OPEN && connection_has_room(&c->conn) && has_room &&
            connection_takes(&c->conn, CONNECTION_LARGE_BYTES);
 }
 
@@ -437,20 +500,41 @@ static void end_lingering(struct mqtt_client *c)
     }
 }
 
+static void send_some(struct mqtt_client *c)
+{
+    struct mqtt_retained_work *w = c->retained;
+    for (int pages = 0; has_more(w) && !waits_for_queue(c) && can_take_page(c);) {
+        const bool is_scan = list_is_empty(&w->inherited);
+        if (is_scan && pages++ == PAGES_PER_TURN) {
+            mqtt_schedule(c);
+            break;
+        }
+        if (!(is_scan ? continue_scan(c) : send_inherited(c))) {
+            break;
+        }
+    }
+    mqtt_deliveries_pause_if_full(c);
+}
+
+void mqtt_retained_precede(struct mqtt_client *c, uint64_t fingerprint)
+{
+    if (c->retained && c->retained->follows_queues && !map_get(&c->inherited, fingerprint)) {
+        c->retained->follows_queues = false;
+        if (!c->request) {
+            send_some(c);
+        }
+    }
+}
+
 void mqtt_retained_send(struct mqtt_client *c)
 {
     struct mqtt_retained_work *w = c->retained;
     if (!w || c->request) {  // They follow SUBACK.
         return;
     }
-    for (int pages = 0; has_more(w) && can_take_page(c) && send_next_page(c); pages++) {
-        if (pages == PAGES_PER_TURN) {
-            mqtt_schedule(c);
-            break;
-        }
-    }
+    send_some(c);
     if (!has_more(w) && (!w->is_holding || list_is_empty(&c->unsent))) {
-        w->is_holding = false;
+        w->is_holding = w->follows_queues = false;
         release_held(c);
     }
     end_lingering(c);
@@ -497,7 +581,8 @@ static void put_owed(const struct list *list, struct buf *to)
         mqtt_owed_put(to, &(struct mqtt_owed){.filter_hash = hash_bytes(o->sub->terms.filter),
                                               .until = o->until,
                                               .fingerprint = o->fingerprint,
-                                              .topic = o->topic});
+                                              .topic = o->topic,
+                                              .record = o->record});
     }
 }
 
@@ -523,7 +608,7 @@ void mqtt_retained_put_owed(const struct mqtt_client *c, struct buf *to)
 static void load_one(struct mqtt_subscription *sub, const struct mqtt_owed *stored)
 {
     struct mqtt_retained_work *w = work_of(sub->client);
-    w->is_holding = w->has_changed = true;
+    w->is_holding = w->follows_queues = w->has_changed = true;
     if (stored->rounds > 0) {
         struct mqtt_scan *scan = scan_of(sub);
         add_rounds(scan, stored->rounds);
@@ -534,7 +619,8 @@ static void load_one(struct mqtt_subscription *sub, const struct mqtt_owed *stor
         owed_add(&w->inherited, &(struct owed){.sub = sub,
                                                .until = stored->until,
                                                .fingerprint = stored->fingerprint,
-                                               .topic = stored->topic});
+                                               .topic = stored->topic,
+                                               .record = stored->record});
     }
 }
 

@@ -195,6 +195,19 @@ static void check_retained(struct ledger *l, const struct message *m, const stru
     }
 }
 
+// Nor does it get a live message after that publisher's later retained one, or the same one again.
+static void check_after_retained(struct ledger *l, const struct message *m, const struct sink *sink,
+                                 const struct reading *reading)
+{
+    const struct message *retained = reading->retained[m->publisher];
+    if (sink->kind == SINK_TEMPORARY && retained && retained->epoch == m->epoch && !retained->is_will &&
+        !m->is_will && m->id <= retained->id && m->sends == 1 && retained->sends == 1 &&
+        run_is_steady_since(l->run, m->sent_ns)) {
+        sim_violation(l->run->sim, "%s gets message %u after the retained message %u", sink->name, m->id,
+                      retained->id);
+    }
+}
+
 // ---- streams ----
 
 uint64_t ledger_stream_end(const struct ledger *l, const struct sink *sink)
@@ -276,9 +289,12 @@ struct message *ledger_deliver(struct ledger *l, const struct sink *sink, struct
     m->copies[sink->index].deliveries++;
     if (d->is_retained) {
         check_retained(l, m, sink, reading);
+        reading->retained[m->publisher] = m;
+        world_count(l->run->world, "retained_deliveries", 1);
     } else if (sink->kind == SINK_STREAM) {
         read_stream(l, m, sink, reading, d);
     } else {
+        check_after_retained(l, m, sink, reading);
         read_queue(l, m, sink, reading, d);
     }
     return m;

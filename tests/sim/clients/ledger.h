@@ -65,7 +65,8 @@ struct reading {
     uint64_t id;
     uint64_t started_ns;                      // When the client asked for it, or for its latest basic.get.
     const struct message *last[CLIENTS_MAX];  // The latest first delivery from each publisher.
-    uint64_t next_offset;                     // In a stream.
+    const struct message *retained[CLIENTS_MAX];  // The latest retained one from each.
+    uint64_t next_offset;                         // In a stream.
 };
 
 struct delivery {

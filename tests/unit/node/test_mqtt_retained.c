@@ -161,15 +161,16 @@ START_TEST(a_live_message_waits_for_the_retained_ones_before_it)
 {
     fixture_begin(1, NULL);
     struct peer *publisher = mqtt_open((struct login){.node = 1});
-    retain_numbers(publisher, 50, 50);
-    struct peer *subscriber = mqtt_open_subscriber((struct login){.node = 1, .receive_max = 2}, "n/#", 1);
-    mqtt_publish(publisher, "n/49", "100", false);
-    mqtt_publish(publisher, "n/48", "101", true);
+    retain_numbers(publisher, 300, 300);
+    struct peer *subscriber = mqtt_open_subscriber((struct login){.node = 1, .receive_max = 8}, "n/#", 1);
+    mqtt_publish(publisher, "n/99", "1000", false);
+    mqtt_publish(publisher, "n/98", "1001", true);
     struct taken t = {0};
     take(subscriber, &t, NUMBERS_MAX);
-    ck_assert_uint_eq(t.count, 51);  // The first value of n/48 was replaced before its turn.
-    ck_assert_uint_eq(t.numbers[49], 100);
-    ck_assert_uint_eq(t.numbers[50], 101);
+    ck_assert_uint_eq(t.count, 301);  // The first value of n/98 was replaced before its turn.
+    ck_assert_uint_eq(t.numbers[298], 99);
+    ck_assert_uint_eq(t.numbers[299], 1000);
+    ck_assert_uint_eq(t.numbers[300], 1001);
     fixture_end();
 }
 END_TEST
@@ -179,7 +180,7 @@ START_TEST(a_persistent_session_gets_the_rest_of_its_retained_messages_after_a_r
 {
     fixture_begin(3, NULL);
     struct peer *publisher = mqtt_open((struct login){.node = 1});
-    for (unsigned i = 0; i < 100; i++) {
+    for (unsigned i = 0; i < 300; i++) {
         char topic[16], payload[16];
         snprintf(topic, sizeof(topic), "n/%u", i);
         snprintf(payload, sizeof(payload), "%u", i);
@@ -202,15 +203,38 @@ START_TEST(a_persistent_session_gets_the_rest_of_its_retained_messages_after_a_r
     ck_assert(again.publish.is_duplicate && again.publish.is_retained);
     ck_assert_uint_eq(again.publish.id, unacknowledged.publish.id);
     take(second, &t, NUMBERS_MAX);
-    ck_assert_uint_eq(t.count, 100);
-    bool is_seen[100] = {0};
+    ck_assert_uint_eq(t.count, 300);
+    bool is_seen[300] = {0};
     for (unsigned i = 0; i < t.count; i++) {
         ck_assert(!is_seen[t.numbers[i]]);
         is_seen[t.numbers[i]] = true;
     }
     hang_up(second);
     take(mqtt_open((struct login){3, "hub", .is_lasting = true}), &t, NUMBERS_MAX);
-    ck_assert_uint_eq(t.count, 100);
+    ck_assert_uint_eq(t.count, 300);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(unacknowledged_retained_and_queued_messages_come_again_in_one_order)
+{
+    fixture_begin(3, NULL);
+    struct peer *publisher = mqtt_open((struct login){.node = 1});
+    mqtt_publish(publisher, "a", "1", true);
+    mqtt_publish(publisher, "b", "3", true);
+    struct peer *first = mqtt_open_subscriber((struct login){1, "hub", .is_lasting = true}, "a", 1);
+    mqtt_publish(publisher, "a", "2", true);
+    wait_ms(50);
+    mqtt_add_subscribe(first, "b", 1);
+    mqtt_expect(first, MQTT_SUBACK);
+    mqtt_publish(publisher, "b", "4", false);
+    wait_ms(50);
+    ck_assert_str_eq(mqtt_payloads(first), "1 2 3 4 ");
+    hang_up(first);
+    mqtt_publish(publisher, "a", "5", true);
+    struct peer *second = mqtt_open((struct login){2, "hub", .is_lasting = true});
+    wait_ms(200);
+    ck_assert_str_eq(mqtt_payloads(second), "1 2 3 4 5 ");
     fixture_end();
 }
 END_TEST
@@ -299,6 +323,7 @@ int main(void)
     tcase_add_test(tests, a_live_message_waits_for_the_retained_ones_before_it);
     tcase_add_loop_test(tests, a_persistent_session_gets_the_rest_of_its_retained_messages_after_a_reconnect,
                         1, 3);
+    tcase_add_test(tests, unacknowledged_retained_and_queued_messages_come_again_in_one_order);
     tcase_add_test(tests, retained_publishes_of_one_client_share_their_writes);
     tcase_add_loop_test(tests, the_limits_hold_when_many_clients_retain_at_once, 0, 2);
     tcase_add_test(tests, a_retained_message_of_any_size_is_kept_replaced_and_cleared);
