@@ -82,8 +82,8 @@ static void read_publish(struct decoder *d, uint8_t flags, struct mqtt_publish *
 {
     p->is_retained = flags & 1;
     p->qos = flags >> 1 & 3;
-    p->is_duplicate = flags & 8;
-    require(d, p->qos < 3 && (p->qos > 0 || !p->is_duplicate), MQTT_MALFORMED);
+    p->is_duplicate = p->qos > 0 && (flags & 8);  // At QoS 0 it means nothing, and RabbitMQ ignores it.
+    require(d, p->qos < 3, MQTT_MALFORMED);
     p->topic = mqtt_read_text(&d->r);
     p->id = p->qos > 0 ? read_id(d) : 0;
     p->properties = read_properties(d, MQTT_IN_PUBLISH);
