@@ -17,6 +17,6 @@
     WITH_ROUTES(stream) \
     PLAIN(stomp) \
     PLAIN(amqp10) \
-    PLAIN(mqtt) \
+    WITH_ROUTES(mqtt) \
     SAMPLE_PROTOCOLS(PLAIN, WITH_ROUTES)
 // clang-format on

@@ -379,12 +379,11 @@ static bool is_at_rest(struct player *p, struct buf *why)
         buf_printf(why, "c%u has no answer", current(p)->client);
         return false;
     }
-    for (uint32_t client = 0; client < SCRIPT_CLIENTS; client++) {
-        if (!is_client_at_rest(p, client, why)) {
-            return false;
-        }
+    bool is_resting = model_is_at_rest(&p->model, why);
+    for (uint32_t client = 0; is_resting && client < SCRIPT_CLIENTS; client++) {
+        is_resting = is_client_at_rest(p, client, why);
     }
-    return model_is_at_rest(&p->model, why);
+    return is_resting;
 }
 
 static void tend_client(struct player *p, uint32_t client, bool retries)

@@ -14,6 +14,7 @@ from browser import Browser
 from federation import Site
 from history import next_sample
 from http_api import Api, path
+from mqtt_raw import Mqtt
 from stream_client import Chunk
 from stream_testing import connect
 from waiting import wait_until
@@ -23,13 +24,14 @@ pytestmark = pytest.mark.long
 MARKUP = "<img src=x onerror=alert(1)>"
 PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "shovels", "federation", "connections",
          "channels", "consumers", "super-streams", "stream-publishers", "stream-consumers",
-         "vhosts", "users", "permissions", "authentication", "limits", "tracing", "definitions"]
+         "vhosts", "users", "permissions", "authentication", "limits", "tracing", "definitions",
+         "retained", "mqtt-sessions"]
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(3, env=stomp_raw.PROTOCOLS) as running:
+    with Cluster(3, env={"WARREN_PROTOCOLS": "stomp web_stomp mqtt"}) as running:
         yield running
 
 
@@ -415,6 +417,37 @@ def test_access_is_administered_exported_and_imported(page, api):
     page.see("anna", "nav")
     page.open("policies")
     assert page.texts("section > header button") == ["Add policy"]
+
+
+def test_retained_messages_and_mqtt_sessions_are_paged_and_cleared(page, api, cluster):
+    port = cluster.port("n1", "mqtt")
+    with Mqtt(port, MARKUP, clean=False, session_expiry=3600) as device:
+        device.subscribe(f"{MARKUP}/+", 1)
+        for topic in (MARKUP, "..", *(f"lamp/{i:02}" for i in range(60))):
+            device.publish(topic, b"on", retain=True)
+        Mqtt(port, "lamp-1", clean=False, session_expiry=3600).disconnect()
+        page.open("retained")
+        page.see(MARKUP)
+        page.click("Next")
+        page.see("lamp/59")
+        page.fill(search="+\n")
+        page.miss("lamp/59")
+        page.act("Delete", '//tr[td/b=".."]')
+        page.see("61 in all")
+        page.act("Clear many", filter="#/a", refusal="must be an MQTT topic")
+        page.act("Clear many", filter="lamp/#")
+        page.see("Cleared 60 retained messages.", ".toasts")
+        assert [item["topic"] for item in api.get("mqtt/retained/%2F")["items"]] == [MARKUP]
+
+        page.open("mqtt-sessions")
+        page.see(f"{MARKUP}/+")
+        page.act("Clear many", refusal="at least one")
+        page.act("Clear many", prefix="lamp-")
+        page.miss("lamp-1")
+        page.act("Delete")
+        page.see("There are no persistent sessions")
+        assert device.end() == 0x98
+    page.expected = [400]
 
 
 def test_shovels_show_their_error_and_move_messages(page, api, cluster):

@@ -173,6 +173,8 @@ list_stream_tracking q1
 ? activate_stream_consumer --stream q1 --reference none
 add_super_stream super
 delete_super_stream super
+clear_retained_messages #
+clear_mqtt_sessions --all
 ? close_all_connections test
 """
 # These come last. On a slow machine they outlast the time that a change has, and still take effect.

@@ -323,7 +323,8 @@ int main(int argc, char **argv)
         } else if (strcmp(argv[i], "--jobs") == 0) {
             jobs = strtoull(value, NULL, 10);
         } else {
-            fprintf(stderr, "usage: sim [--streams|--garbled|--repair|--nodes|--scripts|--engine] [--seeds N] [--first S] [--jobs J] [--terse] | --seed S [--verbose]\n");
+            fprintf(stderr, "usage: sim [--streams|--garbled|--repair|--nodes|--scripts|--engine] "
+                            "[--seeds N] [--first S] [--jobs J] [--terse] | --seed S [--verbose]\n");
             return 2;
         }
         i++;

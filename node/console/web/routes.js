@@ -7,6 +7,7 @@ import { DefinitionsPage } from "./pages/definitions.jsx";
 import { ExchangePage, ExchangesPage } from "./pages/exchanges.jsx";
 import { FederationPage } from "./pages/federation.jsx";
 import { LimitsPage } from "./pages/limits.jsx";
+import { MqttSessionsPage, RetainedPage } from "./pages/mqtt.jsx";
 import { NodesPage } from "./pages/nodes.jsx";
 import { OverviewPage } from "./pages/overview.jsx";
 import { PermissionsPage } from "./pages/permissions.jsx";
@@ -40,6 +41,7 @@ export const MENU = {
         { id: "queues", label: "Queues and streams", page: QueuesPage, detail: QueuePage },
         { id: "super-streams", label: "Super streams", page: SuperStreamsPage, detail: SuperStreamPage },
         { id: "exchanges", label: "Exchanges", page: ExchangesPage, detail: ExchangePage },
+        { id: "retained", label: "Retained messages", tag: "monitoring", page: RetainedPage },
         { id: "policies", label: "Policies", page: PoliciesPage },
         { id: "shovels", label: "Shovels", page: ShovelsPage },
         { id: "federation", label: "Federation", page: FederationPage },
@@ -48,6 +50,7 @@ export const MENU = {
         { id: "connections", label: "Connections", page: ConnectionsPage, detail: ConnectionPage },
         { id: "channels", label: "Channels", page: ChannelsPage, detail: ChannelPage },
         { id: "consumers", label: "Consumers", page: ConsumersPage },
+        { id: "mqtt-sessions", label: "MQTT sessions", tag: "monitoring", page: MqttSessionsPage },
         { id: "stream-publishers", label: "Stream publishers", page: StreamPublishersPage },
         { id: "stream-consumers", label: "Stream consumers", page: StreamConsumersPage },
     ],

@@ -322,6 +322,31 @@ interface AuthBackend {
     evictions: number;
 }
 
+interface OrderedPage<Row> {
+    items: Row[];
+    total_count: number;
+    next: string | null;
+}
+
+interface RetainedMessage {
+    topic: string;
+    payload_bytes: number;
+    qos: number;
+    published_at?: string;
+    expires_at?: string;
+}
+
+interface MqttSession {
+    client_id: string;
+    connected: boolean;
+    node?: string;
+    offline_since?: string;
+    expires_at?: string;
+    has_will: boolean;
+    subscriptions: number;
+    filters: string[];
+}
+
 interface Shovel extends Named {
     id: string;
     node: string;

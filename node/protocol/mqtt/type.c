@@ -180,8 +180,10 @@ static const struct protocol_counter counters[] = {
      MQTT_COUNT_TAKEOVERS},
 };
 
-extern const struct mgmt_subject mgmt_mqtt_ops, mgmt_mqtt_backup_ops;
-static const struct mgmt_subject *const verbs[] = {&mgmt_mqtt_ops, &mgmt_mqtt_backup_ops, NULL};
+extern const struct mgmt_subject mgmt_mqtt_ops, mgmt_mqtt_session_ops, mgmt_mqtt_retained_ops,
+    mgmt_mqtt_backup_ops;
+static const struct mgmt_subject *const verbs[] = {&mgmt_mqtt_ops, &mgmt_mqtt_session_ops,
+                                                   &mgmt_mqtt_retained_ops, &mgmt_mqtt_backup_ops, NULL};
 
 static const char *const version_labels[MQTT_VERSIONS + 1] = {"mqtt310", "mqtt311", "mqtt50", NULL};
 
