@@ -124,16 +124,43 @@ static void rename_old_http_keys(struct node_config *c)
     }
 }
 
+static enum rc judge_obstacle(struct loader *l, const struct obstacle *o)
+{
+    const bool is_unused = o->key && is_under_unused_backend(l, o->key);
+    if (is_unused || (o->substitute && node_config_origin_under(l->config, o->substitute))) {
+        loader_warn(l, o->origin, "'%s' has no effect in Warren, because %s", o->name,
+                    is_unused ? FOREIGN_UNUSED_BACKEND : config_text(l->config, "%s* is set", o->substitute));
+        return RC_OK;
+    }
+    return loader_fail(l, o->origin,
+                       "'%s' bears on access, durability or membership, and cannot be honoured, because %s%s", o->name,
+                       o->reason, o->substitute ? config_text(l->config, "; set %s*", o->substitute) : "");
+}
+
+// Turns the error of a setting that need not stop the start into a warning.
+static void drop_optional(struct loader *l, uint32_t index)
+{
+    struct node_config *c = l->config;
+    buf_printf(l->warnings, "%.*s; it has no effect\n", (int)l->error->len, (const char *)l->error->ptr);
+    l->error->len = 0;
+    c->settings_count--;
+    memmove(&c->settings[index], &c->settings[index + 1], (c->settings_count - index) * sizeof(c->settings[0]));
+}
+
 // Applies either the keys that make up the chains of back ends, or all others.
 static enum rc apply_all(struct loader *l, bool is_of_chain)
 {
     struct node_config *c = l->config;
-    for (uint32_t i = 0; i < c->settings_count; i++) {
+    for (uint32_t i = 0; i < c->settings_count;) {
         const enum rc rc = key_is_of_chain(c->settings[i].key) == is_of_chain ? apply(l, &c->settings[i]) : RC_OK;
+        if (rc != RC_OK && c->settings[i].is_optional && !c->settings[i].is_ignored) {
+            drop_optional(l, i);
+            continue;
+        }
         if (rc != RC_OK && !l->sources->is_lenient) {
             return rc;
         }
-        c->settings[i].is_ignored |= rc != RC_OK;
+        c->settings[i++].is_ignored |= rc != RC_OK;
     }
     return RC_OK;
 }
@@ -148,6 +175,9 @@ enum rc loader_finish(struct loader *l)
     sort_settings(c);
     TRY(apply_all(l, true));
     TRY(derive_chains(l));
+    for (uint32_t i = 0; i < l->obstacles.count && !l->sources->is_lenient; i++) {
+        TRY(judge_obstacle(l, l->obstacles.items[i]));
+    }
     TRY(apply_all(l, false));
     apply_defaults(c, &l->sections);
     const enum rc rc = derive_all(l);
@@ -160,8 +190,9 @@ enum rc node_config_load(struct node_config *c, const struct config_sources *sou
 {
     *c = (struct node_config){0};
     struct loader l = {.config = c, .sources = sources, .warnings = warnings, .error = error};
+    TRY(other_sources_read_variables(&l));
     TRY(files_read_all(&l));
-    TRY(sources->is_lenient ? RC_OK : other_sources_check(&l));
+    TRY(other_sources_read_terms(&l));
     TRY(environment_read(&l));
     if (sources->node_name) {
         setting_put(c, "nodename", sources->node_name, "command line");

@@ -180,6 +180,11 @@ enum rc derive_all(struct loader *l)
         p = l->sources->protocols ? l->sources->protocols(i) : NULL;
         TRY(p && p->websocket.prefix ? derive_websocket(l, &c->protocols[i].websocket, p) : RC_OK);
     }
+    // As in RabbitMQ, a certificate alone moves the HTTP API to its TLS port.
+    if (c->management.tls.certfile && c->management.tls_port == 0) {
+        c->management.tls_port = 15671;
+        setting_put(c, "management.ssl.port", "15671", node_config_origin(c, "management.ssl.certfile"));
+    }
     TRY(derive_http(l, &c->management, "management", 15672));
     return derive_http(l, &c->prometheus, "prometheus", 15692);
 }

@@ -376,7 +376,10 @@ static bool read_item(struct parser *p, struct erlang_term *t, uint32_t depth)
     if ((t->count & (t->count - 1)) == 0) {
         t->items = mem_realloc(t->items, (2 * (size_t)t->count + 1) * sizeof(*t->items));
     }
-    return read_term(p, &t->items[t->count++], depth + 1);
+    struct erlang_term *item = &t->items[t->count++];
+    const bool is_read = read_term(p, item, depth + 1);
+    item->end = p->at;
+    return is_read;
 }
 
 static bool read_map_value(struct parser *p, struct erlang_term *t, uint32_t depth)
@@ -441,6 +444,7 @@ bool erlang_parse(struct span source, struct erlang_term *out, struct erlang_err
         return fail(&p, 0, "the text has NUL bytes; save it as UTF-8");
     }
     if (read_term(&p, out, 0)) {
+        out->end = p.at;
         take_token(&p, ".");
         if (skip_blanks(&p) == END || fail(&p, p.at, "expected the end")) {
             return true;

@@ -22,6 +22,7 @@ struct erlang_term {
     enum erlang_type type;
     uint32_t line;  // Where it starts in the source, from 1.
     size_t at;      // The same in bytes.
+    size_t end;     // Behind its last byte. White space and comments may be included.
     char *text;     // In UTF-8, with a NUL behind it. NULL for a tuple, a list and a map.
     size_t text_len;
     struct erlang_term *items;

@@ -85,7 +85,7 @@ char *files_identity(struct loader *l, const char *path)
     return config_text(l->config, "%llu:%llu", (unsigned long long)st.st_dev, (unsigned long long)st.st_ino);
 }
 
-const char *files_default_directory(const struct loader *l)
+static const char *default_directory(const struct loader *l)
 {
     return l->sources->default_dir ? l->sources->default_dir : "/etc/warren";
 }
@@ -108,10 +108,16 @@ static int is_conf_file(const struct dirent *entry)
     return entry->d_name[0] != '.' && n > 5 && strcmp(entry->d_name + n - 5, ".conf") == 0;
 }
 
-static enum rc read_directory(struct loader *l, const char *path, const char *origin)
+static int is_visible_file(const struct dirent *entry)
+{
+    return entry->d_name[0] != '.' && entry->d_type != DT_DIR;
+}
+
+static enum rc read_entries(struct loader *l, const char *path, const char *origin,
+                            int (*is_wanted)(const struct dirent *))
 {
     struct dirent **entries;
-    const int count = scandir(path, &entries, is_conf_file, alphasort);
+    const int count = scandir(path, &entries, is_wanted, alphasort);
     if (count < 0) {
         return files_fail_to_read(l, origin, path, errno);
     }
@@ -124,6 +130,11 @@ static enum rc read_directory(struct loader *l, const char *path, const char *or
     }
     free(entries);
     return rc;
+}
+
+static enum rc read_directory(struct loader *l, const char *path, const char *origin)
+{
+    return read_entries(l, path, origin, is_conf_file);
 }
 
 static int is_glob_failure(const char *path, int failure)
@@ -182,7 +193,7 @@ static const char *named_file(struct loader *l)
                                                                                              : path;
 }
 
-// Whether RABBITMQ_CONFIG_FILE names a main file of Erlang terms, which other_sources_check reads.
+// Whether RABBITMQ_CONFIG_FILE names a main file of Erlang terms, which other_sources.c reads.
 static bool is_old_main_file(struct loader *l, const char *path)
 {
     if (path != environment_text(l, "RABBITMQ_CONFIG_FILE")) {
@@ -194,29 +205,79 @@ static bool is_old_main_file(struct loader *l, const char *path)
     return files_is_erlang(path);
 }
 
+// A node with a main file of Warren's own may share its host with a RabbitMQ, whose files are not meant for
+// it.
+void files_locate(struct loader *l)
+{
+    struct node_config *c = l->config;
+    const char *main_file = named_file(l), *default_dir = default_directory(l);
+    l->directory = !main_file                ? default_dir
+                   : is_directory(main_file) ? main_file
+                                             : directory_of(l, main_file);
+    l->directories = (struct config_list){0};
+    if (!l->sources->path && !environment_text(l, "WARREN_CONFIG_FILE")) {
+        const char *root = environment_text(l, "SYS_PREFIX");
+        if (files_is_absent(config_text(c, "%s/warren.conf", default_dir)) &&
+            (root || !l->sources->default_dir)) {
+            config_list_add(c, &l->directories, config_text(c, "%s/etc/rabbitmq", root ? root : ""));
+        }
+        config_list_add(c, &l->directories, config_text(c, "%s", default_dir));
+    }
+    config_list_remove(&l->directories, l->directory);
+    config_list_add(c, &l->directories, config_text(c, "%s", l->directory));
+}
+
+// Reads the file or directory `name` in each of the directories. Of several paths to one, the last counts.
+static enum rc read_defaults(struct loader *l, const char *name)
+{
+    const struct config_list *dirs = &l->directories;
+    for (uint32_t i = 0; i < dirs->count; i++) {
+        const char *path = config_text(l->config, "%s/%s", dirs->items[i], name);
+        bool is_skipped = files_is_absent(path);
+        for (uint32_t j = i + 1; j < dirs->count; j++) {
+            const char *later = config_text(l->config, "%s/%s", dirs->items[j], name);
+            is_skipped |= strcmp(files_identity(l, path), files_identity(l, later)) == 0;
+        }
+        if (!is_skipped) {
+            TRY(strcmp(name, "conf.d") == 0 ? read_directory(l, path, NULL) : read_file(l, path, NULL));
+        }
+    }
+    return RC_OK;
+}
+
+static enum rc read_main_files(struct loader *l, const char *main_file)
+{
+    const struct file_variable *named = environment_from_file(l, "RABBITMQ_CONFIG_FILE");
+    const bool is_ours = l->sources->path || environment_text(l, "WARREN_CONFIG_FILE");
+    if (named && is_ours) {
+        loader_warn(l, named->origin, "CONFIG_FILE has no effect, because the node was given %s", main_file);
+    }
+    if (!main_file) {
+        TRY(read_defaults(l, "rabbitmq.conf"));
+    } else if (is_directory(main_file)) {
+        TRY(read_directory(l, main_file, NULL));
+    } else if (!is_old_main_file(l, main_file)) {
+        TRY(read_file(l, main_file, named && !is_ours ? named->origin : NULL));
+    }
+    // rabbitmq-env.conf was written for RabbitMQ, and must not make the node lose a file of its own.
+    const char *own = config_text(l->config, "%s/warren.conf", default_directory(l));
+    return (!main_file || (named && !is_ours)) && !files_is_absent(own) ? read_file(l, own, NULL) : RC_OK;
+}
+
 enum rc files_read_all(struct loader *l)
 {
     const char *defaults = environment_text(l, "WARREN_DEFAULTS_FILE");
     TRY(defaults ? read_file(l, defaults, "environment variable WARREN_DEFAULTS_FILE") : RC_OK);
-    const char *main_file = named_file(l);
-    const char *dir = files_default_directory(l);
-    if (main_file && is_directory(main_file)) {
-        dir = NULL;
-        TRY(read_directory(l, main_file, NULL));
-    } else if (main_file) {
-        dir = directory_of(l, main_file);
-        TRY(is_old_main_file(l, main_file) ? RC_OK : read_file(l, main_file, NULL));
-    } else {
-        const char *ours = config_text(l->config, "%s/warren.conf", dir);
-        const char *theirs = config_text(l->config, "%s/rabbitmq.conf", dir);
-        TRY(files_is_absent(theirs) ? RC_OK : read_file(l, theirs, NULL));
-        TRY(files_is_absent(ours) ? RC_OK : read_file(l, ours, NULL));
-    }
-    l->directory = dir ? dir : main_file;
-    const char *more = environment_text(l, "RABBITMQ_CONFIG_FILES");
+    l->defaults_order = l->config->owned.count;
+    files_locate(l);
+    const char *main_file = named_file(l), *more = environment_text(l, "RABBITMQ_CONFIG_FILES");
+    TRY(read_main_files(l, main_file));
     if (more) {
-        return read_any(l, more, "environment variable RABBITMQ_CONFIG_FILES");
+        const char *origin = environment_origin(l, "RABBITMQ_CONFIG_FILES");
+        TRY(is_directory(more) ? read_entries(l, more, origin, is_visible_file) : read_any(l, more, origin));
+    } else if (!main_file || !is_directory(main_file)) {
+        TRY(read_defaults(l, "conf.d"));
     }
-    const char *conf_d = dir ? config_text(l->config, "%s/conf.d", dir) : NULL;
-    return conf_d && !files_is_absent(conf_d) ? read_directory(l, conf_d, NULL) : RC_OK;
+    l->files_order = l->config->owned.count;
+    return RC_OK;
 }

@@ -62,12 +62,19 @@ const struct foreign_key foreign_keys[] = {
     REFUSED("definitions.https.url", "Warren imports definitions from local files only"),
     IGNORED("definitions.tls|hashing.**", "Warren imports definitions from local files only"),
     REFUSED_UNLESS("queue_types.classic|quorum|stream.enabled", "true", "queue types cannot be turned off"),
-    IGNORED("exchange_types.local_random.enabled", "exchange types cannot be turned on or off"),
+    REFUSED_UNLESS("exchange_types.local_random.enabled", "true", "exchange types cannot be turned off"),
     IGNORED("runtime_parameters.limits.*", "Warren has no such limit for the whole cluster"),
     REFUSED_UNLESS("management.restrictions.*.disabled", "false", "the HTTP API has no such restriction"),
 
     // TLS
     REFUSED("trust_store.**", "Warren trusts client certificates by their authority only"),
+    REFUSED_UNLESS(
+        "amqp_client|amqp10_client.ssl_options.cacertfile",
+        "/etc/ssl/certs/ca-certificates.crt|/etc/pki/tls/certs/ca-bundle.crt",
+        "a shovel or federation link trusts the system's authorities unless its URI has cacertfile"),
+    REFUSED("amqp_client|amqp10_client.ssl_options.cacerts.*", inline_key),
+    REFUSED_UNLESS("amqp_client|amqp10_client.ssl_options.crl_check", "false",
+                   "shovels and federation links read no revocation lists"),
     REFUSED_UNLESS("ssl_options.crl_check", "false",
                    "Warren reads revocation lists from ssl_options.crlfile"),
     REFUSED("ssl_options.crl_sources.**", "Warren reads revocation lists from ssl_options.crlfile"),

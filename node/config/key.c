@@ -188,6 +188,11 @@ static const char *match(const char *pattern_text, const char *name)
     return wild ? wild : "";
 }
 
+bool key_matches(const char *pattern, const char *name)
+{
+    return match(pattern, name) != NULL;
+}
+
 struct span key_wildcard(const struct key_match *m, bool is_last)
 {
     struct span pattern = span_str(strchr(m->key->name, '*')), rest = span_str(m->rest), found = {0};

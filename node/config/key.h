@@ -155,6 +155,7 @@ struct key_match {
 
 // The segment that the key's first or last `*` matched, with its backslashes.
 struct span key_wildcard(const struct key_match *m, bool is_last);
+bool key_matches(const char *pattern, const char *name);
 bool key_find(const struct config_sections *all, const char *name, struct key_match *out);
 const struct foreign_key *key_find_foreign(const struct config_sections *all, const char *name);
 // The current name of a key that RabbitMQ also knows by an older one, or `name` itself.

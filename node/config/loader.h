@@ -6,7 +6,26 @@
 #pragma once
 #include "node/config/key.h"
 
-enum { CONFIG_CLUSTER_PORT = 25672 };
+enum {
+    CONFIG_CLUSTER_PORT = 25672,
+    CONFIG_SETTINGS_MAX = 10000,  // Lookups are linear; no real configuration comes near this.
+};
+
+// Something from RabbitMQ's other sources that Warren cannot apply, and that stops the start.
+struct obstacle {
+    char *name;
+    const char *origin;
+    const char *reason;      // Completes "... because ".
+    const char *key;         // Or NULL. If it belongs to a back end that no chain uses, a warning is enough.
+    const char *substitute;  // Or NULL. The same goes if a key that starts with this is set.
+};
+
+// An assignment in rabbitmq-env.conf that counts, under its name with the prefix RABBITMQ_.
+struct file_variable {
+    char *name;
+    const char *value;  // NULL if only a shell can work it out.
+    const char *origin;
+};
 
 struct loader {
     struct node_config *config;
@@ -14,8 +33,16 @@ struct loader {
     struct buf *warnings;
     struct buf *error;
     uint32_t include_depth;
-    const char *directory;            // Of the main file, once the files have been read.
-    struct config_sections sections;  // From loader_finish on.
+    const char *directory;  // Of the main file, from files_locate on.
+    // Where RabbitMQ's files may be, in rising precedence. The last is `directory`.
+    struct config_list directories;
+    struct config_sections sections;
+    // The highest `order` of a setting from the defaults file, and from any file in the syntax of
+    // rabbitmq.conf.
+    uint32_t defaults_order, files_order;
+    struct config_groups variables;  // struct file_variable
+    bool hides_variables;            // While it is set, they do not count.
+    struct config_groups obstacles;  // struct obstacle
 };
 
 // settings.c
@@ -36,6 +63,8 @@ MUST_USE enum rc loader_fail(struct loader *l, const char *origin, const char *f
 void loader_warn(struct loader *l, const char *origin, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
+void loader_add_obstacle(struct loader *l, struct obstacle obstacle);
+
 // syntax.c
 // Collects the settings in the text of one file.
 MUST_USE enum rc syntax_parse(struct loader *l, const char *path, struct span text);
@@ -43,6 +72,8 @@ MUST_USE enum rc syntax_parse(struct loader *l, const char *path, struct span te
 MUST_USE enum rc syntax_expand(struct loader *l, struct config_setting *s);
 
 // files.c
+// Finds the directories. It runs again once rabbitmq-env.conf, which may name the main file, has been read.
+void files_locate(struct loader *l);
 MUST_USE enum rc files_read_all(struct loader *l);
 // Reads the files that match `pattern`, which is relative to the directory of the file `from`.
 MUST_USE enum rc files_include(struct loader *l, const char *from, const char *pattern, const char *origin);
@@ -55,23 +86,24 @@ MUST_USE enum rc files_fail_to_read(struct loader *l, const char *origin, const 
 bool files_is_absent(const char *path);
 bool files_is_erlang(const char *path);                    // By its extension.
 char *files_identity(struct loader *l, const char *path);  // The same text for all paths of one file.
-const char *files_default_directory(const struct loader *l);
 
 // other_sources.c
-// Checks RabbitMQ's other files, and Erlang's arguments. It runs after files_read_all.
-MUST_USE enum rc other_sources_check(struct loader *l);
+MUST_USE enum rc other_sources_read_variables(struct loader *l);  // Before files_read_all.
+MUST_USE enum rc other_sources_read_terms(struct loader *l);      // After it.
 
-// erlang_settings.c
-// These fail at the first setting that bears on access, and warn of the others.
-MUST_USE enum rc erlang_settings_check_text(struct loader *l, const char *path, struct span text);
-MUST_USE enum rc erlang_settings_check_file(struct loader *l, const char *path, const char *origin);
-MUST_USE enum rc erlang_settings_check_arguments(struct loader *l, const char *origin, const char *arguments);
+// environment_file.c
+MUST_USE enum rc environment_file_read(struct loader *l, const char *path, const char *origin);
 
 // environment.c
-// The value of a variable, or NULL if it is not set.
+// The value of a variable from rabbitmq-env.conf or the environment, or NULL if it is not set.
 const char *environment_get(const struct loader *l, const char *name);
 // The same, but NULL also for an empty value.
 const char *environment_text(const struct loader *l, const char *name);
+const char *environment_origin(const struct loader *l, const char *name);
+// NULL unless rabbitmq-env.conf sets the variable.
+const struct file_variable *environment_from_file(const struct loader *l, const char *name);
+// What the process itself was given, or NULL.
+const char *environment_of_process(const struct loader *l, const char *name);
 MUST_USE enum rc environment_read(struct loader *l);
 
 // value.c

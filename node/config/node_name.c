@@ -23,7 +23,7 @@ static const char data_root[] = "/var/lib/warren";
 // In rising order of certainty.
 enum host_match { HOST_OTHER, HOST_LOCALHOST, HOST_ADDRESS, HOST_SHORT_NAME, HOST_SAME };
 
-static struct node_name own_host(void)
+struct node_name node_name_own_host(void)
 {
     struct node_name host = {"localhost"};
     gethostname(host.text, sizeof(host.text) - 1);
@@ -47,7 +47,7 @@ static enum host_match match_address(struct in_addr address)
 // No name is looked up: a node must come to the same name at every start, whatever DNS says then.
 static enum host_match match_host(const char *name)
 {
-    const struct node_name own = own_host();
+    const struct node_name own = node_name_own_host();
     const char *host = strchr(name, '@') ? strchr(name, '@') + 1 : "";
     const size_t len = strcspn(host, ".");
     if (strcasecmp(host, own.text) == 0) {
@@ -123,8 +123,7 @@ static struct data_place place_of(struct loader *l, const char *name)
     }
     const char *dir = environment_text(l, "RABBITMQ_MNESIA_DIR");
     const char *base = environment_text(l, "RABBITMQ_MNESIA_BASE");
-    const char *origin =
-        dir ? "environment variable RABBITMQ_MNESIA_DIR" : "environment variable RABBITMQ_MNESIA_BASE";
+    const char *origin = environment_origin(l, dir ? "RABBITMQ_MNESIA_DIR" : "RABBITMQ_MNESIA_BASE");
     if (!dir && !base) {
         base = mounted_volume(l);
         origin = "environment variable WARREN_OPTIONAL_VOLUME";
@@ -198,12 +197,12 @@ static const char *name_to_resume(struct loader *l, const char *usual, const cha
 // ---- The name ----
 
 // The name that the node has if neither its data nor the list of peers says otherwise.
-static const char *usual_name(struct loader *l)
+static const char *usual_name(struct loader *l, const char *given)
 {
     struct node_config *c = l->config;
-    const struct node_name host = own_host();
-    if (c->node_name) {
-        return config_text(c, "%s@%s", c->node_name, host.text);
+    const struct node_name host = node_name_own_host();
+    if (given) {
+        return config_text(c, "%s@%s", given, host.text);
     }
     const char *short_name = config_text(c, "warren@%.*s", (int)strcspn(host.text, "."), host.text);
     const char *use_long = environment_text(l, "RABBITMQ_USE_LONGNAME");
@@ -235,14 +234,24 @@ static const char *listed_address_with_data(struct loader *l, const char *prefix
     return NULL;
 }
 
-static void complete_name(struct loader *l)
+struct choice {
+    const char *name;
+    const char *origin;
+    const char *resumed_host;
+};
+
+// `given` has the configured name, which may lack its host or be NULL.
+static struct choice complete_name(struct loader *l, struct choice given)
 {
     struct node_config *c = l->config;
-    const struct node_name host = own_host();
-    const char *prefix = c->node_name ? config_text(c, "%s@", c->node_name) : "";
-    const char *usual = usual_name(l), *listed = listed_name(c, prefix);
+    if (given.name && strchr(given.name, '@')) {
+        return given;
+    }
+    const struct node_name host = node_name_own_host();
+    const char *prefix = given.name ? config_text(c, "%s@", given.name) : "";
+    const char *usual = usual_name(l, given.name), *listed = listed_name(c, prefix);
     // The last two find a node that took its name from a list of peers which has since been removed.
-    const char *former = c->node_name ? prefix : "rabbit@";
+    const char *former = given.name ? prefix : "rabbit@";
     const char *candidates[] = {usual, listed,
                                 config_text(c, "%s%.*s", former, (int)strcspn(host.text, "."), host.text),
                                 config_text(c, "%s%s", former, host.text)};
@@ -255,7 +264,7 @@ static void complete_name(struct loader *l)
     }
     name = name ? name : listed_address_with_data(l, prefix);
     if (!name && (name = name_to_resume(l, usual, prefix))) {
-        c->resumed_host = config_text(c, "%s", strchr(usual, '@') + 1);
+        given.resumed_host = strchr(usual, '@') + 1;
     }
     const char *origin = name ? "the data directory" : "the list of peers";
     name = name ? name : listed ? listed : usual;
@@ -263,8 +272,70 @@ static void complete_name(struct loader *l)
     for (size_t i = 0; l->sources->is_lenient && !has_socket(l, name) && i < CANDIDATES; i++) {
         name = has_socket(l, candidates[i]) ? candidates[i] : name;
     }
-    c->node_name = c->node_name || strcmp(name, usual) == 0 ? derived(c, "nodename", name)
-                                                            : setting_put(c, "nodename", name, origin)->value;
+    if (!given.origin) {
+        given.origin = strcmp(name, usual) == 0 ? "default" : origin;
+    }
+    given.name = name;
+    return given;
+}
+
+static bool has_data(struct loader *l, struct choice choice)
+{
+    const char *owner = owner_of_data(l, choice.name);
+    return owner && strcmp(owner, choice.name) == 0;
+}
+
+// The first variable of rabbitmq-env.conf that decides the name or the data directory, or NULL. One that only
+// a shell can work out comes before the others.
+static const struct file_variable *deciding_variable(struct loader *l, bool may_name)
+{
+    static const char *const names[] = {"RABBITMQ_NODENAME", "RABBITMQ_USE_LONGNAME", "RABBITMQ_MNESIA_DIR",
+                                        "RABBITMQ_MNESIA_BASE"};
+    const struct file_variable *found = NULL;
+    for (size_t i = may_name ? 0 : 2; i < (l->config->data_dir ? 2 : 4); i++) {
+        const struct file_variable *v = environment_from_file(l, names[i]);
+        found = v && (!found || !v->value) ? v : found;
+    }
+    return found;
+}
+
+// Earlier releases did not read rabbitmq-env.conf, so that file must not take a node away from its data.
+static enum rc choose_name(struct loader *l, struct choice *out)
+{
+    struct node_config *c = l->config;
+    const struct choice configured = {c->node_name, node_config_origin(c, "nodename"), NULL};
+    const bool may_name =
+        !c->node_name || strcmp(configured.origin, "environment variable RABBITMQ_NODENAME") == 0;
+    const struct file_variable *named = environment_from_file(l, "RABBITMQ_NODENAME");
+    const struct file_variable *deciding = deciding_variable(l, may_name);
+    if (named && !may_name) {
+        loader_warn(l, named->origin, "NODENAME has no effect, because nodename is set (%s)",
+                    configured.origin);
+    }
+    const bool is_named = named && may_name && named->value && named->value[0] != '\0';
+    *out = complete_name(l, is_named ? (struct choice){named->value, named->origin, NULL} : configured);
+    if (!deciding || (deciding->value && has_data(l, *out))) {
+        return RC_OK;
+    }
+    l->hides_variables = true;
+    const struct choice without = complete_name(l, configured);
+    if (has_data(l, without)) {
+        loader_warn(
+            l, deciding->origin,
+            "the name and data directory in this file have no effect, because the node has data as %s in %s",
+            without.name, place_of(l, without.name).path);
+        *out = without;
+        return RC_OK;
+    }
+    l->hides_variables = false;
+    if (!deciding->value && !l->sources->is_lenient) {
+        return loader_fail(
+            l, deciding->origin,
+            "%s decides which data the node has, and only a shell can work out its value; write the "
+            "value out, or set it in the node's environment instead",
+            deciding->name);
+    }
+    return RC_OK;
 }
 
 // A node that is not listed may be meant to join the others. If its host is listed, a mistake is more likely.
@@ -290,9 +361,10 @@ static void warn_if_unlisted(struct loader *l)
 enum rc derive_name(struct loader *l)
 {
     struct node_config *c = l->config;
-    if (!c->node_name || !strchr(c->node_name, '@')) {
-        complete_name(l);
-    }
+    struct choice choice;
+    TRY(choose_name(l, &choice));
+    c->node_name = setting_put(c, "nodename", choice.name, choice.origin)->value;
+    c->resumed_host = choice.resumed_host ? config_text(c, "%s", choice.resumed_host) : NULL;
     if (strlen(c->node_name) > UINT8_MAX) {
         return loader_fail(l, node_config_origin(c, "nodename"),
                            "the node name '%s' is longer than 255 bytes", c->node_name);
@@ -360,6 +432,7 @@ enum rc derive_paths(struct loader *l)
         TRY(check_for_rabbitmq(l, &place));
         find_unused_data(l, &place);
     }
+    l->hides_variables = false;
     if (!c->data_dir) {
         if (place.overruled) {
             loader_warn(l, place.overruled, "it has no effect, because this node has data in %s", data_root);

@@ -8,6 +8,7 @@ struct node_name {
     char text[UINT8_MAX + 1];
 };
 
+struct node_name node_name_own_host(void);
 // Whether the part of NAME@HOST behind the @ is this host, by its short or full name, as
 // localhost, or by one of its IPv4 addresses.
 bool node_name_is_on_this_host(const char *name);

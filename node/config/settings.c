@@ -156,6 +156,12 @@ enum rc loader_fail(struct loader *l, const char *origin, const char *format, ..
     return RC_INVALID;
 }
 
+void loader_add_obstacle(struct loader *l, struct obstacle obstacle)
+{
+    *(struct obstacle *)config_group_named(l->config, &l->obstacles, obstacle.name, sizeof(obstacle)) =
+        obstacle;
+}
+
 void loader_warn(struct loader *l, const char *origin, const char *format, ...)
 {
     va_list args;

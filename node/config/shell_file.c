@@ -14,6 +14,7 @@ struct parser {
     size_t at;
     uint32_t line;
     char *const *environment;
+    const char *host;
     struct shell_file *file;
     struct buf value;  // Of the assignment that is being read.
     bool is_computed;  // That value needs a shell.
@@ -64,8 +65,9 @@ static struct span take_name(struct parser *p)
 static void add_value_of(struct parser *p, struct span name)
 {
     for (uint32_t i = p->file->count; i-- > 0;) {
-        const struct shell_variable *v = &p->file->variables[i];
+        struct shell_variable *v = &p->file->variables[i];
         if (span_equal(span_str(v->name), name)) {
+            v->is_referred_to = true;
             p->is_computed |= !v->value;
             buf_span_bytes(&p->value, span_str(v->value ? v->value : ""));
             return;
@@ -77,6 +79,51 @@ static void add_value_of(struct parser *p, struct span name)
             return;
         }
     }
+    if (span_equal(name, span_str("HOSTNAME"))) {
+        buf_span_bytes(&p->value, span_str(p->host));
+    }
+}
+
+static bool take_text(struct parser *p, const char *text)
+{
+    const bool is_next = span_starts_with(span_of(p->text.ptr + p->at, p->text.len - p->at), text);
+    p->at += is_next ? strlen(text) : 0;
+    return is_next;
+}
+
+// Reads the rest of $(...) or `...` if its command only asks for the host's name.
+static bool take_hostname(struct parser *p, int closer)
+{
+    const size_t start = p->at;
+    const bool is_short = take_text(p, "hostname -s");
+    if ((is_short || take_text(p, "hostname")) && take(p, closer)) {
+        buf_bytes(&p->value, p->host, is_short ? strcspn(p->host, ".") : strlen(p->host));
+        return true;
+    }
+    p->at = start;
+    return false;
+}
+
+// Reads the rest of ${NAME:-WORD} if the word is plain text.
+static bool take_fallback(struct parser *p, struct span name)
+{
+    const size_t start = p->at, len_before = p->value.len;
+    if (name.len == 0 || !take_text(p, ":-")) {
+        return false;
+    }
+    while (peek(p) != END && !strchr("}$`\\\"'\n", peek(p))) {
+        p->at++;
+    }
+    const struct span word = span_of(p->text.ptr + start + 2, p->at - start - 2);
+    if (!take(p, '}')) {
+        p->at = start;
+        return false;
+    }
+    add_value_of(p, name);
+    if (p->value.len == len_before) {
+        buf_span_bytes(&p->value, word);
+    }
+    return true;
 }
 
 // Skips to the end of $(...), ${...} or `...`, whose beginning has been read.
@@ -104,12 +151,12 @@ static bool skip_computed(struct parser *p, int opener, int closer)
 static bool read_substitution(struct parser *p)
 {
     if (take(p, '(')) {
-        return skip_computed(p, '(', ')');
+        return take_hostname(p, ')') || skip_computed(p, '(', ')');
     }
     const bool has_braces = take(p, '{');
     const struct span name = take_name(p);
     if (has_braces && !take(p, '}')) {
-        return skip_computed(p, '{', '}');
+        return take_fallback(p, name) || skip_computed(p, '{', '}');
     }
     if (name.len > 0) {
         add_value_of(p, name);
@@ -146,7 +193,7 @@ static bool read_piece(struct parser *p, int *quote)
     } else if (c == '\\') {
         read_escape(p, *quote != 0);
     } else {
-        return c == '$' ? read_substitution(p) : skip_computed(p, '`', '`');
+        return c == '$' ? read_substitution(p) : take_hostname(p, '`') || skip_computed(p, '`', '`');
     }
     return true;
 }
@@ -198,6 +245,13 @@ static void skip_blanks_and_comment(struct parser *p)
     }
 }
 
+static void mark_exported(struct parser *p, struct span name)
+{
+    for (uint32_t i = 0; i < p->file->count; i++) {
+        p->file->variables[i].is_exported |= span_equal(span_str(p->file->variables[i].name), name);
+    }
+}
+
 // Reads up to and including the end of the line or a semicolon.
 static bool read_command(struct parser *p)
 {
@@ -209,8 +263,15 @@ static bool read_command(struct parser *p)
             if (!read_assignment(p, name)) {
                 return false;
             }
+            p->file->variables[p->file->count - 1].is_exported = is_export;
+        } else if (!is_export && span_equal(name, span_str("ulimit")) && ends_word(peek(p))) {
+            // The node raises its limit of open files by itself.
+            while (isalnum(peek(p)) || peek(p) == '-' || peek(p) == ' ' || peek(p) == '\t') {
+                p->at++;
+            }
         } else if (name.len > 0 && ends_word(peek(p)) &&
                    (is_export || span_equal(name, span_str("export")))) {
+            mark_exported(p, name);
             is_export = true;
         } else {
             return fail(p, p->line, not_an_assignment);
@@ -219,10 +280,10 @@ static bool read_command(struct parser *p)
     return true;
 }
 
-bool shell_file_parse(struct shell_file *f, struct span text, char *const *environment)
+bool shell_file_parse(struct shell_file *f, struct span text, char *const *environment, const char *host)
 {
     *f = (struct shell_file){0};
-    struct parser p = {.text = text, .line = 1, .environment = environment, .file = f};
+    struct parser p = {.text = text, .line = 1, .environment = environment, .host = host, .file = f};
     if (text.len > 0 && memchr(text.ptr, 0, text.len)) {
         return fail(&p, 1, "the file has NUL bytes; save it as UTF-8");
     }

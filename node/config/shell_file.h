@@ -8,9 +8,12 @@ enum { SHELL_VARIABLES_MAX = 1000, SHELL_VALUE_BYTES_MAX = 1 << 16 };
 
 struct shell_variable {
     char *name;
-    char
-        *value;  // With $NAME and ${NAME} replaced. NULL if only a shell can work it out, as with $(COMMAND).
+    // With $NAME, ${NAME}, ${NAME:-WORD}, $(hostname) and $(hostname -s) replaced. NULL if only a shell can
+    // work it out, as with any other command.
+    char *value;
     uint32_t line;
+    bool is_exported;
+    bool is_referred_to;  // By a later assignment.
 };
 
 struct shell_file {
@@ -20,7 +23,8 @@ struct shell_file {
     uint32_t error_line;
 };
 
-// `environment` has "NAME=value" strings up to a NULL, and may be NULL. Any command other than an assignment
-// or `export` is an error. Call shell_file_deinit in either case.
-MUST_USE bool shell_file_parse(struct shell_file *f, struct span text, char *const *environment);
+// `environment` has "NAME=value" strings up to a NULL, and may be NULL. Any command other than an assignment,
+// `export` or `ulimit` is an error. Call shell_file_deinit in either case.
+MUST_USE bool shell_file_parse(struct shell_file *f, struct span text, char *const *environment,
+                               const char *host);
 void shell_file_deinit(struct shell_file *f);

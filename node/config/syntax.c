@@ -7,7 +7,6 @@
 #include <ctype.h>
 
 enum {
-    SETTINGS_MAX = 10000,       // Lookups are linear; no real configuration comes near this.
     EXPANSIONS_MAX = 64,        // Per value; more means that keys refer to each other in a circle.
     VALUE_BYTES_MAX = 1 << 16,  // After expansion.
 };
@@ -144,8 +143,8 @@ static enum rc parse_line(struct loader *l, const char *path, char *line, const 
     if (!equals || !is_key(key)) {
         return loader_fail(l, origin, "expected 'key = value'");
     }
-    if (l->config->settings_count >= SETTINGS_MAX) {
-        return loader_fail(l, origin, "there are more than %d settings", SETTINGS_MAX);
+    if (l->config->settings_count >= CONFIG_SETTINGS_MAX) {
+        return loader_fail(l, origin, "there are more than %d settings", CONFIG_SETTINGS_MAX);
     }
     char *value = skip_blanks(equals + 1);
     const char *quoted = is_long ? before_long_quote(value + 3) : between_quotes(value);

@@ -206,10 +206,12 @@ static void cut_comment(struct loader *l, const struct config_key *key, struct c
 }
 
 // A password or a key may stand in the user part or the query of a URL, and in the parameters of an endpoint.
+// A signing key may be a shared secret.
 static bool may_hold_credential(const struct config_setting *s)
 {
     const char *authority = strstr(s->value, "://");
-    return strstr(s->key, "_endpoint_params.") || (authority && strpbrk(authority, "@?"));
+    return strstr(s->key, "_endpoint_params.") || strstr(s->key, ".signing_key_texts.") ||
+           (authority && strpbrk(authority, "@?"));
 }
 
 enum rc value_apply(struct loader *l, const struct key_match *m, struct config_setting *s)

@@ -492,14 +492,25 @@ def test_a_mistake_stops_the_start_and_names_its_place(box, line, message):
     assert done.returncode != 0 and message in done.stderr and "warren.conf, line" in done.stderr
 
 
-def test_queries_in_advanced_config_stop_the_start_because_the_defaults_allow_everything(box):
-    node = checked(box, "")
-    advanced = Path(node.directory, "advanced.config")
-    advanced.write_text("[\n%% {rabbitmq_auth_backend_ldap, []}\n].\n")
-    assert node.run("--check-config").returncode == 0
-    advanced.write_text("[{rabbitmq_auth_backend_ldap, [{vhost_access_query, {constant, false}}]}].\n")
-    done = node.run("--check-config")
-    assert done.returncode != 0 and "auth_ldap.queries.vhost_access" in done.stderr
+@pytest.mark.parametrize("name", ["advanced.config", "rabbitmq.config"])
+def test_a_file_of_erlang_terms_makes_ldap_the_only_back_end(box, name):
+    entries = [person("alice"), person("bob"), group("staff", ALICE)]
+    with LdapServer(entries) as server, Node(box) as node:
+        Path(node.directory, name).write_text(f"""
+            [{{rabbit, [{{auth_backends, [rabbit_auth_backend_ldap]}}]}},
+             {{rabbitmq_auth_backend_ldap, [
+               {{servers, ["127.0.0.1"]}}, {{port, {server.port}}},
+               {{user_dn_pattern, "{dn_of('NAME').replace('NAME', '${username}')}"}},
+               {{other_bind, {{"{READER}", "reader-secret"}}}},
+               {{vhost_access_query, {{'or', [  % Staff only
+                                      {in_group("staff")}]}}}}]}}].""")
+        node.start().connect(user="alice", password="secret").close()
+        for user, password in (("bob", "secret"), ("guest", "guest")):
+            with pytest.raises(pika.exceptions.AMQPConnectionError):
+                node.connect(user=user, password=password)
+        shown = node.ctl("environment").stdout
+        assert f"{name}, line 6 (rabbitmq_auth_backend_ldap.other_bind)" in shown
+        assert "reader-secret" not in shown + node.log() + node.run("--check-config").stdout
 
 
 def test_the_samples_of_the_manual_are_valid(box):

@@ -2,9 +2,14 @@
 import json
 from pathlib import Path
 
+import pika
+import pytest
+
 from certificates import Identity
 from lone_node import Node
 from mqtt_raw import PUBLISH, Mqtt
+from named_host import Host
+from tokens import Key
 
 
 def test_console_sign_in_without_a_client_only_warns(box):
@@ -35,3 +40,55 @@ def test_a_priority_in_definitions_may_be_written_as_a_real_number(box, tmp_path
     Path(tmp_path, "d.json").write_text(json.dumps({"vhosts": [{"name": "/"}], "policies": [policy]}))
     with Node(box, f"load_definitions = {tmp_path}/d.json\n").start() as node:
         assert json.loads(node.ctl("list_policies", "--formatter", "json").stdout)[0]["priority"] == 1
+
+
+def test_erlangs_arguments_replace_guest(box):
+    arguments = '-rabbit consumer_timeout 36000000 -rabbit default_user <<"app">> default_pass <<"hush">>'
+    with Node(box, env={"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": arguments}).start() as node:
+        node.connect(user="app", password="hush").close()
+        with pytest.raises(pika.exceptions.ProbableAuthenticationError):
+            node.connect()
+        rows = json.loads(node.ctl("environment", "--formatter", "json").stdout)
+        origin = "environment variable RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS (rabbit.consumer_timeout)"
+        assert {"key": "consumer_timeout", "value": "36000000", "origin": origin} in rows
+        assert "hush" not in str(rows) + node.log() + node.ctl("os_env").stdout + node.ctl("report").stdout
+
+
+@pytest.mark.parametrize("form", ["pem", "map", "json"])
+def test_signing_keys_and_scope_aliases_in_advanced_config(box, form):
+    key = Key("k.1")
+    members = ", ".join(f'<<"{name}">> => <<"{value}">>' for name, value in key.jwk().items())
+    term = {"pem": f'<<"{key.pem().decode()}">>', "map": f"#{{{members}}}",
+            "json": json.dumps(json.dumps(key.jwk()))}[form]
+    with Node(box) as node:
+        Path(node.directory, "advanced.config").write_text("""
+            [{rabbit, [{auth_backends, [rabbit_auth_backend_oauth2]}]},
+             {rabbitmq_auth_backend_oauth2, [
+               {resource_server_id, <<"rabbitmq">>},
+               {scope_aliases, #{<<"api://role.a">> =>
+                                 [<<"rabbitmq.read:*/*">>, <<"rabbitmq.configure:*/a">>]}},
+               {key_config, [{signing_keys, #{<<"k.1">> => {%s, %s}}}]}]}].""" % (form, term))
+        with node.start().connect(password=key.token(scope="api://role.a")) as connection:
+            connection.channel().queue_declare("a", durable=True)
+            with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="403"):
+                connection.channel().queue_declare("b", durable=True)
+        for token in (key.token(scope="api://role.b"), Key("k.1").token(scope="api://role.a")):
+            with pytest.raises(pika.exceptions.AMQPConnectionError):
+                node.connect(password=token)
+        assert "signing_key_texts.k\\.1 = ********" in node.run("--check-config").stdout.replace("'", "")
+
+
+@pytest.mark.parametrize("has_data", [False, True])
+def test_the_shell_file_names_a_node_but_never_takes_it_from_its_data(box, has_data):
+    with Host(box, "host1") as node:
+        if has_data:
+            node.start().ctl("add_vhost", "kept")
+            node.stop()
+        text = f"NODENAME=hare@`hostname -s`\nRABBITMQ_MNESIA_BASE={node.directory}/other\n"
+        Path(node.directory, "rabbitmq-env.conf").write_text(text)
+        for _ in range(2):
+            assert node.start().json("status")["node"] == ("warren@host1" if has_data else "hare@host1")
+            assert ({"name": "kept"} in node.json("list_vhosts")) == has_data
+            node.stop()
+        assert Path(node.directory, "other/hare@host1/identity").exists() != has_data
+        assert ("have no effect, because the node has data" in node.log()) == has_data

@@ -32,6 +32,7 @@
         "Where discovery looks, below the issuer. The default is `.well-known/openid-configuration`.") \
     ROW("discovery_endpoint_params.*", KEY_MAP(discovery_params), "A query parameter for discovery.") \
     ROW("signing_keys.*", KEY_FILE_MAP(key_files), "The file of the key with the id NAME, in PEM or as a JSON Web Key.") \
+    ROW("signing_key_texts.*", KEY_MAP(key_texts), "Such a key itself. Only RabbitMQ's `advanced.config` can say this.") \
     ROW("default_key", KEY_TEXT(default_key), "The id of the key for tokens without `kid`.") \
     ROW("algorithms.*", KEY_LIST(algorithms, SIGNING_ALGORITHMS), \
         "An algorithm to accept. The default is every one that fits the key.") \

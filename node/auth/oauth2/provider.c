@@ -189,6 +189,21 @@ bool provider_cancel_wait(struct provider *p, struct key_wait *w)
 
 // ---- opening ----
 
+static bool load_key_texts(struct provider *p, struct buf *error)
+{
+    const struct config_groups *texts = &p->config.settings->key_texts;
+    for (uint32_t i = 0; i < texts->count; i++) {
+        const struct config_entry *text = texts->items[i];
+        struct signing_key *key = signing_key_from_text(text->name, span_str(text->value), error);
+        if (!key || !key_set_put(&p->own_keys, key)) {
+            buf_printf(error, "%s (key %s)", key ? "there are too many signing keys" : "", text->name);
+            signing_key_release(key);
+            return false;
+        }
+    }
+    return true;
+}
+
 static bool load_key_files(struct provider *p, struct buf *error)
 {
     const struct config_groups *files = &p->config.settings->key_files;
@@ -211,7 +226,7 @@ struct provider *provider_open(const struct provider_config *config, struct buf 
     p->config = *config;
     p->discovers = s->issuer && (!s->jwks_uri || (s->needs_token_endpoint && !s->token_endpoint));
     list_init(&p->waits);
-    bool is_open = load_key_files(p, error);
+    bool is_open = load_key_files(p, error) && load_key_texts(p, error);
     if (is_open && (downloads(p) || (s->needs_token_endpoint && s->token_endpoint))) {
         p->fetcher = fetcher_create(
             &(struct fetcher_config){

@@ -87,6 +87,24 @@ static enum rc check_key_files(struct loader *l, const struct provider_settings 
     return rc;
 }
 
+static enum rc check_key_texts(struct loader *l, const struct provider_settings *p)
+{
+    enum rc rc = RC_OK;
+    for (uint32_t i = 0; rc == RC_OK && i < p->key_texts.count; i++) {
+        const struct config_entry *text = p->key_texts.items[i];
+        struct buf why = {0};
+        struct signing_key *key = signing_key_from_text(text->name, span_str(text->value), &why);
+        if (!key) {
+            const struct config_setting *s = setting_of(l, text->value);
+            rc = loader_fail(l, s->origin, "cannot use the value of '%s': %.*s", s->key, (int)why.len,
+                             (const char *)why.ptr);
+        }
+        signing_key_release(key);
+        buf_deinit(&why);
+    }
+    return rc;
+}
+
 static enum rc derive_provider(struct loader *l, struct provider_settings *p, const char *prefix)
 {
     const char *const urls[] = {p->issuer,
@@ -118,7 +136,7 @@ static enum rc derive_provider(struct loader *l, struct provider_settings *p, co
         loader_warn(l, origin_under(l, config_text(l->config, "%sdiscovery_", prefix)),
                     "the keys for discovery have no effect, because '%sissuer' is not set", prefix);
     }
-    const bool has_keys = p->issuer || p->jwks_uri || p->key_files.count > 0;
+    const bool has_keys = p->issuer || p->jwks_uri || p->key_files.count + p->key_texts.count > 0;
     if (p->is_used && !has_keys) {
         loader_warn(l, origin_under(l, prefix),
                     "no token can be verified until add_signing_key is run; set '%sissuer', 'jwks_uri' or "
@@ -127,6 +145,7 @@ static enum rc derive_provider(struct loader *l, struct provider_settings *p, co
     } else if (!p->is_used && (has_keys || p->name)) {
         loader_warn(l, origin_under(l, prefix), "no resource server uses the provider of '%s*'", prefix);
     }
+    TRY(check_key_texts(l, p));
     return check_key_files(l, p);
 }
 

@@ -15,6 +15,7 @@ struct provider_settings {
     char *discovery_path;
     struct config_groups discovery_params;  // struct config_entry
     struct config_groups key_files;         // struct config_entry
+    struct config_groups key_texts;         // struct config_entry
     char *default_key;
     struct config_list algorithms;  // Empty: all.
     char *verify_iss;

@@ -2,9 +2,12 @@
 // links: all
 // RabbitMQ's other sources of settings: Erlang terms, Erlang's arguments and rabbitmq-env.conf.
 #include "node/config/erlang_term.h"
+#include "node/config/loader.h"
+#include "node/config/node_name.h"
 #include "tests/unit/node/config_fixture.h"
 
-static const char only_ldap[] = "% Logins\n[{rabbit,\n  [{auth_backends, [rabbit_auth_backend_ldap]}]}].\n";
+static const char unknown_backend[] =
+    "% Logins\n[{rabbit,\n  [{auth_backends, [rabbit_auth_backend_ip_range]}]}].\n";
 
 // A value that starts with "DIR" is a path in the directory of the test.
 static void set_variable(const char *name, const char *value)
@@ -19,6 +22,14 @@ static void set_variable(const char *name, const char *value)
 static void warned(const char *text)
 {
     ck_assert_msg(strstr((const char *)warnings.ptr, text) != NULL, "%s", (const char *)warnings.ptr);
+}
+
+static void is_set(const char *key, const char *value, const char *origin)
+{
+    const struct config_setting *s = setting_find(&config, key);
+    ck_assert_msg(s != NULL, "%s is not set", key);
+    ck_assert_str_eq(s->value, value);
+    ck_assert_msg(strstr(s->origin, origin) != NULL, "%s", s->origin);
 }
 
 // ---- terms ----
@@ -104,49 +115,77 @@ END_TEST
 
 // ---- files ----
 
-START_TEST(a_setting_that_bears_on_access_stops_the_start)
+START_TEST(a_setting_that_cannot_be_applied_and_restricts_nobody_gets_a_warning)
 {
-    static const char *const cases[][3] = {
-        {"rabbit", "loopback_users", "[<<\"admin\">>]"},
-        {"rabbit", "tcp_listeners", "[]"},
-        {"rabbit", "tcp_listen_options", "[binary, {ip, {127, 0, 0, 1}}]"},
-        {"rabbit", "ssl_options", "[{verify, verify_peer}]"},
-        {"rabbit", "default_pass", "<<\"hush\">>"},
-        {"rabbit", "anonymous_login_user", "none"},
-        {"rabbitmq_auth_backend_oauth2", "scope_aliases", "#{<<\"a\">> => [<<\"b\">>]}"},
-        {"rabbitmq_management", "load_definitions", "\"/d.json\""},
-        {"rabbitmq_management", "listener", "[{port, 1}]"},
-        {"rabbitmq_mqtt", "allow_anonymous", "false"},
-        {"rabbitmq_prometheus", "authentication", "[{enabled, true}]"},
-        {"rabbitmq_trust_store", "directory", "\"/t\""},
-        {"kernel", "inet_dist_use_interface", "{127, 0, 0, 1}"},
-    };
-    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
-        char text[200], message[200];
-        const char *name = _i ? "rabbitmq.config" : "advanced.config";
-        snprintf(text, sizeof(text), "[{ra, []},\n {%s, [\n{%s, %s}]}].\n", cases[i][0], cases[i][1],
-                 cases[i][2]);
-        snprintf(message, sizeof(message), "/%s, line 3: '%s.%s' bears on access", name, cases[i][0],
-                 cases[i][1]);
-        write_file(name, text);
-        refused("", message);
-        ck_assert_ptr_null(strstr((char *)error.ptr, "hush"));
-    }
-    sources.is_lenient = true;  // warrenctl must still find the node.
+    write_file(
+        "advanced.config",
+        "\xEF\xBB\xBF%% {rabbit, [{auth_backends, []}]}\r[{rabbit, [{heartbeat, -1},\r"
+        "{num_ssl_acceptors, 1}, {tcp_listen_options, [binary, {backlog, 9}]}, {trace_vhosts, []}]},\n"
+        "{lager, [{handlers, [{ssl, \"hush\"}]}]}, {rabbitmq_auth_backend_ldap, [{anon_auth, true}]}].");
+    write_file("rabbitmq.config", "% Nothing\n");
     accepted("");
+    warned("advanced.config, line 2 (rabbit.heartbeat): the value '-1' of 'heartbeat' is not valid");
+    warned("advanced.config, line 3: 'rabbit.num_ssl_acceptors' has no effect");
+    warned("'rabbit.tcp_listen_options.binary' has no effect");
+    warned("'rabbit.trace_vhosts' has no effect");
+    warned("line 4: 'lager.handlers' has no effect");
+    warned("'rabbitmq_auth_backend_ldap.anon_auth' has no effect in Warren, because that backend is not in");
+    is_set("heartbeat", "60", "default");
+    is_set("tcp_listen_options.backlog", "9", "advanced.config, line 3 (rabbit.tcp_listen_options.backlog)");
 }
 END_TEST
 
-START_TEST(other_settings_get_a_warning_each)
+// RabbitMQ 4.3.6 was started with these sources, and had these values.
+START_TEST(sources_have_the_precedence_that_they_have_in_rabbitmq)
 {
     write_file("advanced.config",
-               "\xEF\xBB\xBF%% {rabbit, [{auth_backends, []}]}\r[{rabbit, [{consumer_timeout, "
-               "undefined},\r{num_ssl_acceptors, 1}, {tcp_listen_options, [{backlog, 9}]}]}].");
-    write_file("rabbitmq.config", "% Nothing\n");
+               "[{rabbit, [{channel_max, 22}, {frame_max, 22000},\n"
+               "{tcp_listen_options, [{backlog, 22}]}, {vhost_max, 21}, {vhost_max, 22}]}].");
+    write_file("rabbitmq-env.conf", "RABBITMQ_DEFAULT_VHOST=file\nDEFAULT_PASS=file\nDEFAULT_USER=file\n");
+    sources.environment = (char *[]){"RABBITMQ_DEFAULT_VHOST=env", "RABBITMQ_DEFAULT_PASS=env",
+                                     ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+S 1 -rabbit heartbeat 33 "
+                                      "frame_max 33000 consumer_timeout 31000 "
+                                      "consumer_timeout 32000 -rabbitmq_mqtt prefetch 33"),
+                                     NULL};
+    accepted("heartbeat = 11\nchannel_max = 11\nmqtt.prefetch = 11\ntcp_listen_options.backlog = 11\n"
+             "tcp_listen_options.keepalive = false\ndefault_user = conf\n");
+    is_set("heartbeat", "11", "warren.conf, line 1");
+    is_set("channel_max", "22", "advanced.config, line 1");
+    is_set("frame_max", "22000", "advanced.config, line 1");
+    is_set("consumer_timeout", "31000", "_ERL_ARGS (rabbit.consumer_timeout)");
+    is_set("mqtt.prefetch", "33", "_ERL_ARGS");
+    is_set("tcp_listen_options.backlog", "22", "advanced.config, line 2");
+    is_set("tcp_listen_options.keepalive", "true", "default");
+    is_set("vhost_max", "22", "advanced.config");
+    is_set("default_vhost", "file", "rabbitmq-env.conf, line 1");
+    is_set("default_pass", "env", "environment variable");
+    is_set("default_user", "file", "rabbitmq-env.conf, line 3");
+    warned("'rabbit.heartbeat' has no effect, because 'heartbeat' replaces it");
+    warned(
+        "line 5: 'tcp_listen_options.keepalive' has no effect, because 'rabbit.tcp_listen_options' replaces");
+}
+END_TEST
+
+START_TEST(a_setting_replaces_only_its_own_subject)
+{
+    write_file("advanced.config",
+               "[{rabbit, [{ssl_options, [{depth, 1}]}, {cluster_formation, [{node_type, disc}]},\n"
+               "{log, [{file, [{level, error}]}]}]}, {rabbitmq_management, [{load_definitions, none}]}].");
+    accepted("ssl_options.crlfile = /dev/null\ncluster_formation.classic_config.nodes.1 = a@b\nlog.dir = /l\n"
+             "load_definitions = /dev/null\n");
+    ck_assert(config.tls.crlfile && config.peers_count == 1 && config.log.dir && config.load_definitions);
+}
+END_TEST
+
+START_TEST(an_argument_counts_over_the_defaults_of_the_image)
+{
+    char defaults[300];
+    write_file("defaults", "loopback_users.guest = false\n");
+    snprintf(defaults, sizeof(defaults), "WARREN_DEFAULTS_FILE=%s", path_of("defaults"));
+    sources.environment = (char *[]){defaults, "ERL_FLAGS=-rabbit loopback_users [<<\"guest\">>]", NULL};
     accepted("");
-    warned("advanced.config, line 2: 'rabbit.consumer_timeout' has no effect");
-    warned("advanced.config, line 3: 'rabbit.num_ssl_acceptors' has no effect");
-    warned("'rabbit.tcp_listen_options' has no effect");
+    ck_assert_str_eq(joined(&config.loopback_users), "guest");
+    ck_assert_str_eq((char *)warnings.ptr, "");
 }
 END_TEST
 
@@ -170,14 +209,14 @@ START_TEST(files_are_found_wherever_rabbitmq_looks)
         set_variable(cases[i][0], cases[i][1]);
         write_file(cases[i][2], "[].");
         ck_assert_msg(load_files() == RC_OK, "%s", (char *)error.ptr);
-        write_file(cases[i][2], only_ldap);
+        write_file(cases[i][2], unknown_backend);
         ck_assert_msg(load_files() == RC_INVALID, "%s", cases[i][2]);
         ck_assert_ptr_nonnull(strstr((char *)error.ptr, path_of(cases[i][2])));
-        ck_assert_ptr_nonnull(strstr((char *)error.ptr, "line 3: 'rabbit.auth_backends'"));
+        ck_assert_ptr_nonnull(strstr((char *)error.ptr, "line 3 (rabbit.auth_backends)"));
         ck_assert_int_eq(remove(path_of(cases[i][2])), 0);
     }
     // With a file of its own, Warren can run beside a RabbitMQ on the same host.
-    write_file("etc/rabbitmq/advanced.config", only_ldap);
+    write_file("etc/rabbitmq/advanced.config", unknown_backend);
     accepted("");
 }
 END_TEST
@@ -192,14 +231,15 @@ END_TEST
 
 // ---- arguments and rabbitmq-env.conf ----
 
-START_TEST(erlangs_arguments_are_judged_like_the_files)
+START_TEST(arguments_that_cannot_be_honoured_stop_the_start)
 {
     static const char *const cases[][2] = {
-        {"+S 2 -rabbit auth_backends [ldap]", "_ERL_ARGS: 'rabbit.auth_backends' bears"},
-        {"-rabbit log [{a, \"] b\"}, c] loopback_users []", "'rabbit.loopback_users' bears"},
-        {"\"-rabbit log [ -rabbitmq_mqtt allow_anonymous false\"", "'rabbitmq_mqtt.allow_anonymous' bears"},
+        {"+S 2 -rabbit auth_backends [hush", "_ERL_ARGS: 'rabbit.auth_backends' bears"},
+        {"-rabbit log [{a, \"] b\"}, c] auth_mechanisms []", "'rabbit.auth_mechanisms' bears"},
+        {"\"-rabbit log [ -rabbitmq_mqtt allow_anonymous\"", "'rabbitmq_mqtt.allow_anonymous' bears"},
         {"-proto_dist inet_tls", "'-proto_dist' bears"},
-        {"-setcookie hush", "'-setcookie' bears"},
+        {"-ssl_dist_opt server_password hush", "'-ssl_dist_opt' bears"},
+        {"-args_file /a", "'-args_file' bears"},
         {"-config /nonexistent/a", "cannot open the configuration file /nonexistent/a.config"},
     };
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
@@ -207,49 +247,83 @@ START_TEST(erlangs_arguments_are_judged_like_the_files)
                      cases[i][0]);
         refused("", cases[i][1]);
         ck_assert_ptr_null(strstr((char *)error.ptr, "hush"));
+        sources.is_lenient = true;  // warrenctl must still find the node.
+        accepted("");
+        sources.is_lenient = false;
     }
-    set_variable("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "+sbwt none -rabbit cluster_name tls heartbeat -1");
-    accepted("");
-    warned("'+sbwt' has no effect");
-    warned("'rabbit.heartbeat' has no effect");
+    set_variable("ERL_FLAGS", "-proto_dist inet_tls");
+    accepted("warren.cluster.tls.mode = off\n");
+    warned("'-proto_dist' has no effect in Warren, because warren.cluster.tls.* is set");
 }
 END_TEST
 
-START_TEST(a_restriction_in_the_shell_file_stops_the_start)
+START_TEST(arguments_are_read_as_compose_files_write_them)
+{
+    set_variable(
+        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS",
+        "\"+sbwt none -proto_dist inet6_tcp -kernel inetrc '/e' -setcookie hush\n-rabbit consumer_timeout "
+        "undefined disk_free_limit '{mem_relative, 1.5}' -rabbitmq_management path_prefix \"/mq\"\"");
+    accepted("");
+    warned("'+sbwt' has no effect");
+    warned("'-proto_dist' has no effect");
+    warned("'kernel.inetrc' has no effect");
+    is_set("consumer_timeout", "infinity", "_ERL_ARGS");
+    is_set("disk_free_limit.relative", "1.5", "_ERL_ARGS");
+    is_set("management.path_prefix", "/mq", "_ERL_ARGS");
+    is_set("warren.cluster_secret", "hush", "_ERL_ARGS (-setcookie)");
+    accepted("warren.cluster_secret = own\n");
+    ck_assert_str_eq(config.cluster_secret, "own");
+}
+END_TEST
+
+START_TEST(a_line_of_the_shell_file_that_cannot_be_honoured_stops_the_start)
 {
     static const char *const cases[][2] = {
-        {"# a\r\nNODE_IP_ADDRESS=127.0.0.1\r\n", "line 2: NODE_IP_ADDRESS bears on access"},
-        {"A=1; export RABBITMQ_DEFAULT_PASS='hush'", "line 1: RABBITMQ_DEFAULT_PASS bears on access"},
-        {"CONFIG_FILE=/elsewhere/rabbitmq", "CONFIG_FILE bears on access"},
+        {"# a\r\nNODE_IP_ADDRESS=$(cat hush)\r\n", "line 2: NODE_IP_ADDRESS bears on access"},
+        {"CONFIG_FILE=/elsewhere/rabbitmq", "line 1: cannot open the configuration file /elsewhere/rabbitmq"},
         {"A=-rabbit\nSERVER_ERL_ARGS=\"+A 1 \\\n ${A} auth_backends []\"",
          "line 2: 'rabbit.auth_backends' bears"},
         {"A=`cat a`\nSERVER_START_ARGS=$A", "line 2: SERVER_START_ARGS bears on access"},
-        {"ADVANCED_CONFIG_FILE=$HERE/ldap", "/ldap, line 3: 'rabbit.auth_backends' bears"},
+        {"NODENAME=rabbit@$(hostname -f)", "line 1: RABBITMQ_NODENAME decides which data"},
+        {"ADVANCED_CONFIG_FILE=$HERE/other", "/other, line 3 (rabbit.auth_backends)"},
         {"A='\n'\n. /etc/more", "line 3: expected NAME=value"},
         {"if true; then NODE_PORT=1; fi", "line 1: expected NAME=value"},
         {"A=\"hush\n", "line 1: the closing quote is missing"},
     };
     set_variable("HERE", "DIR");
-    write_file("ldap", only_ldap);
+    write_file("other", unknown_backend);
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
         write_file("rabbitmq-env.conf", cases[i][0]);
         refused("", cases[i][1]);
         ck_assert_ptr_null(strstr((char *)error.ptr, "hush"));
     }
-    set_variable("RABBITMQ_CONF_ENV_FILE", "DIR/other");
-    write_file("other", "NODE_PORT=1");
-    refused("", "/other, line 1: NODE_PORT bears on access");
 }
 END_TEST
 
-START_TEST(other_lines_of_the_shell_file_get_a_warning)
+START_TEST(the_shell_file_sets_variables)
 {
-    set_variable("RABBITMQ_NODE_PORT", "5999");
-    write_file("rabbitmq-env.conf",
-               "NODENAME=rabbit@$(hostname -s) # NODE_PORT=1\nexport NODENAME\nNODE_PORT=1\n");
-    accepted("");
-    warned("rabbitmq-env.conf, line 1: NODENAME has no effect");
-    warned("line 3: NODE_PORT has no effect, because the environment has RABBITMQ_NODE_PORT");
+    set_variable("RABBITMQ_CONF_ENV_FILE", "DIR/shell");
+    write_file("main.conf", "heartbeat = $(BEAT)\n");
+    char text[500], name[300];
+    snprintf(text, sizeof(text),
+             "ulimit -n 65536\nNODENAME=rabbit@$(hostname -s) # NODE_PORT=1\nD=%s; CONFIG_FILE=$D/main\n"
+             "MNESIA_BASE=${NOWHERE:-/data}\nexport BEAT=7\nIO_THREAD_POOL_SIZE=8\nERLANG_COOKIE=theirs\n"
+             "LOG_BASE=`pwd`\n",
+             directory);
+    write_file("shell", text);
+    accepted("warren.cluster_secret = own\n");
+    const struct node_name host = node_name_own_host();
+    snprintf(name, sizeof(name), "/data/rabbit@%.*s", (int)strcspn(host.text, "."), host.text);
+    is_set("nodename", name + strlen("/data/"), "/shell, line 2");
+    is_set("warren.data_dir", name, "/shell, line 4");
+    is_set("heartbeat", "7", "main.conf, line 1");
+    is_set("warren.cluster_secret", "own", "warren.conf");
+    warned("line 6: IO_THREAD_POOL_SIZE is not a variable that Warren applies");
+    warned("line 7: RABBITMQ_ERLANG_COOKIE has no effect");
+    warned("line 8: LOG_BASE has no effect");
+    ck_assert_ptr_null(strstr((char *)warnings.ptr, "line 3"));
+    accepted("nodename = own@host\n");
+    ck_assert_str_eq(config.node_name, "own@host");
 }
 END_TEST
 
@@ -261,12 +335,15 @@ int main(void)
     tcase_add_test(tests, every_kind_of_literal_is_read);
     tcase_add_loop_test(tests, size_and_nesting_have_limits, 0, 2);
     tcase_add_test(tests, a_mistake_stops_the_start_with_its_line_and_shows_no_value);
-    tcase_add_loop_test(tests, a_setting_that_bears_on_access_stops_the_start, 0, 2);
-    tcase_add_test(tests, other_settings_get_a_warning_each);
+    tcase_add_test(tests, a_setting_that_cannot_be_applied_and_restricts_nobody_gets_a_warning);
+    tcase_add_test(tests, sources_have_the_precedence_that_they_have_in_rabbitmq);
+    tcase_add_test(tests, a_setting_replaces_only_its_own_subject);
+    tcase_add_test(tests, an_argument_counts_over_the_defaults_of_the_image);
     tcase_add_test(tests, files_are_found_wherever_rabbitmq_looks);
     tcase_add_loop_test(tests, a_file_that_cannot_be_read_stops_the_start, 0, 3);
-    tcase_add_test(tests, erlangs_arguments_are_judged_like_the_files);
-    tcase_add_test(tests, a_restriction_in_the_shell_file_stops_the_start);
-    tcase_add_test(tests, other_lines_of_the_shell_file_get_a_warning);
+    tcase_add_test(tests, arguments_that_cannot_be_honoured_stop_the_start);
+    tcase_add_test(tests, arguments_are_read_as_compose_files_write_them);
+    tcase_add_test(tests, a_line_of_the_shell_file_that_cannot_be_honoured_stops_the_start);
+    tcase_add_test(tests, the_shell_file_sets_variables);
     return suite_run("other sources", tests);
 }
