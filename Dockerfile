@@ -1,32 +1,41 @@
-# Warren's image: the programs, the libraries they load and a small shell. It runs as an ordinary user.
-# BASE may name any Debian 12 image that reaches a package mirror; it serves the build alone.
-#   docker build -t warren .
+# Warren's image (docs/containers.md). BASE may name any Debian 12 image that reaches a package mirror.
+#   docker build -t warren .                             starts as user 999
+#   docker build --target drop-in -t warren:drop-in .    starts as root, as RabbitMQ's image does
 ARG BASE=debian:12-slim
 FROM ${BASE} AS build
 RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends make >/dev/null
 WORKDIR /src
 COPY Makefile .
 RUN make -s deps
-COPY . .
-RUN make -s -j"$(nproc)" programs && deploy/image/assemble build /image && install -d -m750 /empty
+COPY proto proto
+COPY consensus consensus
+COPY metastore metastore
+COPY node node
+RUN make -s -j"$(nproc)" programs
+COPY LICENSE .
+COPY deploy/image deploy/image
+RUN deploy/image/assemble build /image
 
-FROM scratch AS node
+FROM ${BASE} AS files
+COPY deploy/image/prepare-base /tmp/prepare-base
+RUN /tmp/prepare-base && rm /tmp/prepare-base
 COPY --from=build /image/ /
-COPY --from=build --chown=999:999 /empty/ /var/lib/warren/
-COPY --from=build --chown=999:999 /empty/ /var/lib/rabbitmq/
-# A new volume takes the owner of the folder that it covers, and belongs to root if the image has none.
-COPY --from=build --chown=999:999 /empty/ /var/lib/rabbitmq/mnesia/
-COPY --from=build --chown=999:999 /empty/ /var/log/warren/
-COPY --from=build --chown=999:999 /empty/ /var/log/rabbitmq/
 ENV WARREN_DEFAULTS_FILE=/usr/share/warren/defaults.conf
 ENV WARREN_OPTIONAL_VOLUME=/var/lib/rabbitmq/mnesia
 ENV HOME=/var/lib/rabbitmq
-USER 999:999
+ENV LANG=C.UTF-8
 VOLUME /var/lib/warren
-EXPOSE 1883 5551 5552 5671 5672 8883 15671 15672 15674 15675 15678 15692 25672 61613 61614
+EXPOSE 1883 5551 5552 5671 5672 8883 15671 15672 15674 15675 15678 15691 15692 25672 61613 61614
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=5s --start-period=60s CMD ["warrenctl", "-q", "check_ready"]
 ENTRYPOINT ["docker-entrypoint.sh"]
+
+# The entry point takes over the data folders, and then starts the node as user 999.
+FROM files AS drop-in
+ENV WARREN_DROP_ROOT=true
+
+FROM files AS node
+USER 999:999
 
 # For scripts that ask for this target. The default image has `warrenctl migrate` too.
 FROM node AS migrate

@@ -9,7 +9,7 @@ TO       = $(DESTDIR)$(PREFIX)
 UNIT_DIR ?= $(PREFIX)/lib/systemd/system
 RABBITMQ_TOOLS := rabbitmqctl rabbitmq-diagnostics rabbitmq-queues rabbitmq-streams rabbitmq-upgrade rabbitmq-plugins
 
-.PHONY: install uninstall deb config-reference
+.PHONY: install uninstall deb dist config-reference
 
 # manual_page SOURCE, NAME, SECTION, SUMMARY
 manual_page = awk -v name=$(2) -v section=$(3) -v summary='$(4)' -v version=$(VERSION) \
@@ -24,6 +24,7 @@ install: all
 	for tool in $(RABBITMQ_TOOLS); do ln -sf ../../../bin/warrenctl "$(TO)/lib/warren/bin/$$tool"; done
 	ln -sf ../../../bin/warren "$(TO)/lib/warren/bin/rabbitmq-server"
 	install -m644 -Dt "$(TO)/share/doc/warren" deploy/warren.conf $(wildcard docs/*.md)
+	install -m644 -Dt "$(TO)/share/warren/monitoring" deploy/monitoring/alerts.yml deploy/monitoring/dashboard.json
 	install -m644 $(B)/console/licenses.txt "$(TO)/share/doc/warren/console-licenses.txt"
 	install -m644 -D deploy/systemd/warren.sysusers "$(TO)/lib/sysusers.d/warren.conf"
 	umask 022; sed 's|@PREFIX@|$(PREFIX)|' deploy/systemd/warren.service.in >"$(DESTDIR)$(UNIT_DIR)/warren.service"
@@ -47,13 +48,22 @@ uninstall:
 	  "$(DESTDIR)$(UNIT_DIR)/warren.service" "$(TO)/share/man/man8/warren.8" "$(TO)/share/man/man8/warrenctl.8" \
 	  "$(TO)/share/man/man5/warren.conf.5" "$(TO)/share/bash-completion/completions/warrenctl" \
 	  "$(TO)/share/zsh/site-functions/_warrenctl" "$(TO)/share/fish/vendor_completions.d/warrenctl.fish"
-	rm -rf "$(TO)/lib/warren" "$(TO)/share/doc/warren"
+	rm -rf "$(TO)/lib/warren" "$(TO)/share/warren" "$(TO)/share/doc/warren"
 
 deb: all
 	@rm -rf $(B)/deb
 	@$(MAKE) --no-print-directory -s install PREFIX=/usr UNIT_DIR=/lib/systemd/system \
 	  DESTDIR=$(abspath $(B))/deb/debian/warren
 	@STRIP=$(STRIP) deploy/debian/build-package $(B) $(VERSION)
+
+# The files of a release (docs/releases.md).
+ENGINE ?= docker
+IMAGE ?= warren
+IMAGE_FLAGS ?=
+dist:
+	@deploy/make-dist check $(ENGINE)
+	@$(MAKE) --no-print-directory deb
+	@deploy/make-dist write $(ENGINE) $(B) $(VERSION) $(IMAGE) $(IMAGE_FLAGS)
 
 # Rewrites the generated end of docs/configuration.md.
 config-reference: $(B)/warren

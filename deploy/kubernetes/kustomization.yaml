@@ -5,10 +5,15 @@ resources:
   - statefulset.yaml
   - services.yaml
   - disruption-budget.yaml
+# Uncomment what you need. docs/containers.md says what each of them needs first.
+components:
+#  - tls
+#  - backup
+#  - pod-monitor
 configMapGenerator:
   - name: warren
     files: [warren.conf]
 images:
   - name: warren
     newName: warren
-    newTag: latest
+    newTag: 0.4.0

@@ -22,5 +22,7 @@ spec:
   ports:
     - {name: amqp, port: 5672}
     - {name: stream, port: 5552}
+    - {name: mqtt, port: 1883}
+    - {name: stomp, port: 61613}
     - {name: management, port: 15672}
     - {name: prometheus, port: 15692}

@@ -14,6 +14,9 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: warren
+      annotations:
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "15692"
     spec:
       terminationGracePeriodSeconds: 360
       automountServiceAccountToken: false
@@ -61,6 +64,8 @@ spec:
           ports:
             - {name: amqp, containerPort: 5672}
             - {name: stream, containerPort: 5552}
+            - {name: mqtt, containerPort: 1883}
+            - {name: stomp, containerPort: 61613}
             - {name: management, containerPort: 15672}
             - {name: prometheus, containerPort: 15692}
             - {name: cluster, containerPort: 25672}

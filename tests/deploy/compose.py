@@ -1,4 +1,4 @@
-"""Builds the image and runs docker-compose.yaml with a real Docker engine. Not part of `make test`; about five minutes.
+"""Builds the image and runs docker-compose.yaml with a real Docker engine. Not part of `make test`; about ten minutes.
 
   /usr/bin/python3 -m pytest -s tests/deploy/compose.py
 
@@ -9,16 +9,19 @@ this machine (kept as BUILD/compose-base.tar, because it takes longest; BUILD is
 another base image. Where no engine can start everything is skipped with the reason.
 """
 import contextlib, glob, json, os, re, shutil, signal, socket, subprocess, tempfile, time
+from pathlib import Path
 
 import pika
 import pytest
 
 from base_image import NoBase, base_tar
+from commands import make_built
 from waiting import wait_until
-from warren import Cluster, Consumer, Publisher, check_deliveries, report_time, top
+from warren import PREVIOUS_RELEASE, Cluster, Consumer, Publisher, build, check_deliveries, release_build, report_time, top
 
 IMAGE, BASE, NODES = "warren-compose-test", "warren-compose-test-base", ("n1", "n2", "n3")
-IMAGE_BYTES_MAX = 43 * 1000 * 1000  # 40 MB on top of the C library and the shell.
+DROP_IN, DERIVED, PREVIOUS = (f"{IMAGE}-{kind}" for kind in ("drop-in", "derived", "previous"))
+ADDED_BYTES_MAX = 40 * 1000 * 1000  # On top of the base.
 pytestmark = pytest.mark.timeout(3600)
 
 
@@ -226,7 +229,7 @@ def cluster():
         try:
             engine = Engine()
             stack.callback(engine.stop)
-            if not engine.is_ours: stack.callback(run, "docker", "image", "rm", "-f", IMAGE, BASE, check=False)
+            if not engine.is_ours: stack.callback(run, "docker", "image", "rm", "-f", IMAGE, DROP_IN, DERIVED, PREVIOUS, BASE, check=False)
             info = run("docker", "info", "--format", "{{.ServerVersion}}, storage {{.Driver}}, cgroup v{{.CgroupVersion}}").stdout.strip()
             print(f"# engine: {'our own' if engine.is_ours else 'the one that runs'}, {info}", flush=True)
             c = Compose()
@@ -235,14 +238,18 @@ def cluster():
         except (NoEngine, NoBase) as reason:
             pytest.skip(str(reason))
         # With the host's network the build reaches the package mirror that the host reaches; an engine of our own has no other.
-        run("docker", "build", "--network", "host", "--build-arg", f"BASE={base}", "-t", IMAGE, ".", timeout=1800)
+        c.base, c.build_options = base, ["--network", "host", "--build-arg", f"BASE={base}"]
+        run("docker", "build", *c.build_options, "-t", IMAGE, ".", timeout=1800)
+        run("docker", "build", *c.build_options, "--target", "drop-in", "-t", DROP_IN, ".", timeout=1800)
         yield c
 
 
 def test_the_image_is_small_and_not_root(cluster):
     size, user = run("docker", "image", "inspect", "--format", "{{.Size}} {{.Config.User}}", IMAGE).stdout.split()
     print(f"# the image has {int(size) / 1e6:.1f} MB and runs as {user}")
-    assert int(size) <= IMAGE_BYTES_MAX, f"{size} bytes"
+    added = int(size) - int(run("docker", "image", "inspect", "--format", "{{.Size}}", cluster.base).stdout)
+    print(f"# that is {added / 1e6:.1f} MB more than its base")
+    assert added <= ADDED_BYTES_MAX
     assert user.split(":")[0] not in ("", "0", "root"), f"user '{user}'"
 
 
@@ -350,3 +357,167 @@ def test_data_outlives_the_containers(cluster):
     consumer.stop()
     assert len(publisher.confirmed) == 2000, f"only {len(publisher.confirmed)} of 2000 were confirmed"
     assert not check_deliveries(consumer.got, publisher.confirmed, 2000)
+
+
+# ---- files that were written for RabbitMQ's image, and for the previous release --------------------------------------
+
+class Single:
+    """One container without a network. A context manager that removes it."""
+
+    def __init__(self, image, *options):
+        self.name = run("docker", "create", "--network", "none", *options, image).stdout.strip()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *failure):
+        run("docker", "rm", "-f", "-v", self.name)
+
+    def start(self):
+        """Waits as Testcontainers does."""
+        def is_started():
+            log = run("docker", "logs", self.name)
+            assert run("docker", "inspect", "--format", "{{.State.Running}}", self.name).stdout == "true\n", log.stdout + log.stderr
+            return "Server startup complete" in log.stdout
+        run("docker", "start", self.name)
+        wait_until(is_started, "the end of the start on standard output", step_s=0.1)
+        return self
+
+    def execute(self, *command, options=(), check=True):
+        return run("docker", "exec", *options, self.name, *command, check=check).stdout
+
+    def node_user(self):
+        return re.search(r"^Uid:(.*)", self.execute("cat", "/proc/1/status"), re.M)[1].split()
+
+
+def test_drop_in_starts_on_a_folder_that_the_engine_has_made(cluster, tmp_path):
+    options = ("--hostname", "mq", "-v", f"{tmp_path}/data:/var/lib/rabbitmq")
+    with Single(IMAGE, *options) as mq:
+        done = run("docker", "start", "-a", mq.name, check=False)
+        assert done.returncode == 69 and "Permission denied (running as uid 999)" in done.stdout
+    with Single(DROP_IN, *options) as mq:
+        assert mq.start().node_user() == ["999"] * 4
+        mq.execute("rabbitmqctl", "add_vhost", "kept")
+        wait_until(lambda: "healthy" == run("docker", "inspect", "--format", "{{.State.Health.Status}}", mq.name).stdout.strip(), step_s=0.5)
+    assert {path.lstat().st_uid for path in (tmp_path / "data").rglob("*")} == {999}
+    with Single(IMAGE, *options, "--read-only", "--cap-drop", "ALL") as mq:
+        assert "kept" in mq.start().execute("rabbitmqctl", "-q", "list_vhosts")
+
+
+@pytest.mark.parametrize("image", [IMAGE, DROP_IN])
+@pytest.mark.parametrize("user, uid", [("rabbitmq", "999"), ("1000660000", "1000660000")])
+def test_users_can_be_named(cluster, image, user, uid):
+    with Single(image, "--user", user) as mq:
+        assert mq.start().node_user() == [uid] * 4
+        assert mq.execute("sh", "-c", "rabbitmq-diagnostics -q ping >/dev/null && id -un", options=("-u", "root")) == "root\n"
+
+
+def test_an_image_can_be_built_on_drop_in(cluster, tmp_path):
+    (tmp_path / "own.conf").write_text("heartbeat = 7\n")
+    (tmp_path / "own.conf").chmod(0o600)
+    (tmp_path / "Dockerfile").write_text(f"""FROM {DROP_IN}
+COPY --chown=rabbitmq:rabbitmq own.conf /etc/rabbitmq/conf.d/
+RUN echo 'channel_max = 77' >> /etc/rabbitmq/rabbitmq.conf
+RUN apt-get update -qq && apt-get install -y -qq --no-install-recommends netcat-openbsd
+RUN rabbitmq-plugins enable --offline rabbitmq_mqtt
+""")
+    run("docker", "build", "--network", "host", "-t", DERIVED, tmp_path, timeout=600)
+    with Single(DERIVED) as mq:
+        assert mq.start().node_user() == ["999"] * 4
+        settings = mq.execute("rabbitmqctl", "-s", "environment", "key", "value")
+        assert "heartbeat\t7\n" in settings and "channel_max\t77\n" in settings
+        mq.execute("nc", "-z", "127.0.0.1", "1883")
+
+
+def test_files_can_be_copied_in_before_the_start(cluster, tmp_path):
+    """As Testcontainers does."""
+    (tmp_path / "custom.conf").write_text("heartbeat = 7\n")
+    with Single(IMAGE, "-e", "RABBITMQ_CONFIG_FILE=/etc/rabbitmq/custom.conf") as mq:
+        run("docker", "cp", tmp_path / "custom.conf", f"{mq.name}:/etc/rabbitmq/")
+        assert "heartbeat\t7\n" in mq.start().execute("rabbitmqctl", "-s", "environment", "key", "value")
+        assert mq.execute("rabbitmqadmin", "declare", "queue", "name=q") == "queue declared\n"
+
+
+@pytest.mark.parametrize("folder", ["/var/lib/rabbitmq", "/var/lib/warren"])
+def test_a_new_container_without_a_host_name_goes_on_with_its_volume(cluster, folder):
+    volume = f"warrentest{os.getpid()}-nameless"
+    try:
+        with Single(IMAGE, "-v", f"{volume}:{folder}") as mq:
+            mq.start().execute("rabbitmqadmin", "declare", "queue", "name=kept", "queue_type=quorum")
+            host = mq.execute("hostname").strip()
+        with Single(IMAGE, "-v", f"{volume}:{folder}") as mq:
+            assert mq.start().execute("hostname").strip() != host
+            assert mq.execute("rabbitmqctl", "-s", "list_queues", "name", "state") == "kept\trunning\n"
+        with Single(IMAGE, "-v", f"{volume}:{folder}", "-e", "RABBITMQ_NODENAME=other@localhost") as mq:
+            assert f"warren@{host}" in mq.start().execute("warrenctl", "doctor", check=False)
+            assert f"warren@{host}" in run("docker", "logs", mq.name).stdout
+    finally:
+        run("docker", "volume", "rm", "-f", volume)
+
+
+def build_previous_image(folder):
+    """Unpacks the previous release's files, and makes its image from the programs that `make releases` has built."""
+    run("git", "archive", "-o", folder / "files.tar", PREVIOUS_RELEASE, "deploy", "Dockerfile", "docker-compose.yaml", "LICENSE")
+    run("tar", "-C", folder, "-xf", folder / "files.tar")
+    programs = folder / "programs"
+    programs.mkdir()
+    for name, source in (("warren", "warren"), ("warrenctl", "warrenctl"), ("warren-migrate", "warrenctl")):  # The last is not run.
+        (programs / name).symlink_to(Path(release_build(PREVIOUS_RELEASE), source))
+    (programs / "console").symlink_to(Path(build, "console"))
+    context = folder / "context"
+    subprocess.run(["deploy/image/assemble", programs, context / "image"], cwd=folder, check=True)
+    (context / "empty").mkdir(0o750)
+    last_stages = "FROM scratch" + (folder / "Dockerfile").read_text().split("FROM scratch", 1)[1]
+    (context / "Dockerfile").write_text(f"FROM scratch AS build\nCOPY . /\n{last_stages}")
+    run("docker", "build", "-t", PREVIOUS, context, timeout=600)
+
+
+def test_the_confined_services_of_the_previous_release_start_with_their_data(cluster, tmp_path):
+    build_previous_image(tmp_path)
+    old = Compose()
+    old.command += ["-f", tmp_path / "docker-compose.yaml"]
+    old.env.update(COMPOSE_PROJECT_NAME=f"warrenold{os.getpid()}", WARREN_IMAGE=PREVIOUS)
+    cluster.compose("down", timeout=180)
+    try:
+        old.compose("up", "-d", *NODES, timeout=300)
+        old.await_all()
+        old.declare("n1", "kept")
+        publisher = Publisher(old, "n2", "kept", limit=2000, size=1000)
+        publisher.start()
+        wait_until(lambda: len(publisher.confirmed) == 2000)
+        publisher.stop()
+        before = old.ctl("n1", "--version").stdout
+        old.compose("down", timeout=180)
+        old.env["WARREN_IMAGE"] = IMAGE
+        old.compose("up", "-d", *NODES, timeout=300)
+        old.await_all()
+        wait_until(old.is_healthy, "healthy containers", step_s=0.5)
+        assert old.ctl("n1", "--version").stdout != before
+        assert (old.inspect("n1", ".HostConfig.ReadonlyRootfs"), old.inspect("n1", ".HostConfig.CapDrop")) == ("true", "[ALL]")
+        consumer = Consumer(old, "n3", "kept")
+        consumer.start()
+        consumer.wait_for(range(2000))
+        consumer.stop()
+        assert not check_deliveries(consumer.got, publisher.confirmed, 2000)
+    finally:
+        old.compose("down", "-v", "-t", "5", check=False, timeout=180)
+
+
+def test_make_dist_writes_the_files_of_a_release(cluster):
+    if run("git", "status", "--porcelain").stdout:
+        pytest.skip("make dist needs a checkout without changes")
+    version, arch = run(f"{build}/warren", "--version").stdout.split()[1], run("dpkg", "--print-architecture").stdout.strip()
+    tags, dist = [f"{IMAGE}:{version}", f"{IMAGE}:{version}-drop-in"], Path(build, "dist")
+    source, package, image = f"warren-{version}.tar.gz", f"warren_{version}_{arch}.deb", f"warren-{version}-image-{arch}.tar.gz"
+    try:
+        make_built("dist", f"IMAGE={IMAGE}", f"IMAGE_FLAGS={' '.join(cluster.build_options)}")
+        checked = run("sh", "-c", f"cd {dist} && sha256sum -c SHA256SUMS").stdout
+        assert sorted(checked.splitlines()) == sorted(f"{name}: OK" for name in (source, package, image))
+        assert f"warren-{version}/Makefile" in run("tar", "-tf", dist / source).stdout.split()
+        run("docker", "image", "rm", *tags)
+        run("docker", "load", "-i", dist / image, timeout=600)
+        for tag, user in zip(tags, ("999\n", "0\n")):
+            with Single(tag) as mq:
+                assert mq.start().execute("id", "-u") == user
+    finally:
+        run("docker", "image", "rm", "-f", *tags, check=False)

@@ -1,18 +1,23 @@
-"""The image's files, run in a chroot, and the compose and Kubernetes files, checked against the programs.
+"""The image's files, run in namespaces, and the compose and Kubernetes files, checked against the programs.
 
 No container engine is used here. test_image.py builds the image, and compose.py runs an engine.
 """
+import json
 import os
 import re
-import subprocess
 import shlex
+import shutil
+import socket
 
+import pika
 import pytest
 import yaml
 
+from certificates import Identity
 from commands import run
-from lone_node import Node, round_trip, with_mounts
-from warren import build, top
+from containers import STARTED, Container, Image, Mount
+from lone_node import round_trip
+from warren import CONNECTION_LIMITS, build, top
 
 WARREN = os.path.join(build, "warren")
 
@@ -22,84 +27,145 @@ def read(path):
         return f.read()
 
 
-@pytest.fixture(scope="module")
-def image(tmp_path_factory):
-    if "WARREN_SANITIZED" in os.environ:
-        pytest.skip("the image is made of ordinary builds")
-    root = tmp_path_factory.mktemp("image") / "root"
-    run("deploy/image/assemble", build, root)
-    for name in ("proc", "dev", "var/lib/warren", "var/lib/rabbitmq"):
-        (root / name).mkdir()
-    return root
+@pytest.fixture(scope="module", params=["host", pytest.param("debian", marks=pytest.mark.long)])
+def image(request, tmp_path_factory):
+    return Image(tmp_path_factory.mktemp("image"), request.param == "debian")
 
 
-def test_the_image_adds_at_most_40_mb_to_a_c_library_and_a_shell(image):
-    base = re.compile(r"lib[cm]\.so|ld-linux|sh$")
-    assert sum(path.lstat().st_size for path in image.rglob("*") if not base.match(path.name)) < 40_000_000
+def connect(user="guest", password="guest", port=5672, **more):
+    credentials = pika.PlainCredentials(user, password)
+    return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", port, credentials=credentials,
+                                                             **CONNECTION_LIMITS, **more))
 
 
-def test_the_image_has_what_the_back_ends_load_on_demand(image):
-    for pattern in ("libcurl.so.4", "libldap*.so.*"):
-        assert list(image.rglob(pattern)), pattern
-    assert "BEGIN CERTIFICATE" in (image / "etc/ssl/certs/ca-certificates.crt").read_text()
+def owners(folder):
+    return {path.lstat().st_uid for path in [folder, *folder.rglob("*")]}
 
 
 @pytest.mark.parametrize("program", ["warren", "warrenctl"])
-def test_the_programs_do_not_load_those_libraries_at_their_start(program):
+def test_the_programs_do_not_load_libcurl_and_libldap_at_their_start(program):
     needed = run("ldd", os.path.join(build, program))
     assert "libssl" in needed and not re.search("libcurl|libldap", needed)
 
 
-def test_the_image_can_migrate(image):
-    done = subprocess.run(["unshare", "--map-root-user", "chroot", image, "/usr/bin/warren-migrate"],
-                          capture_output=True, text=True)
-    assert "warrenctl migrate --from URL" in done.stderr
+def test_the_image_can_migrate(image, tmp_path):
+    with Container(image, tmp_path, ["warren-migrate"]) as container:
+        assert container.wait() == 64 and "warrenctl migrate --from URL" in container.output("stderr")
 
 
-@pytest.mark.parametrize("arguments", [[], ["rabbitmq-server"]])
-def test_the_image_follows_the_conventions_of_rabbitmqs(image, box, arguments):
-    variables = re.findall(r"^ENV (\S+)$", read("Dockerfile"), re.M)
-    mounts = with_mounts({"/proc": image / "proc", "/dev": image / "dev"})
-    volume = ["sh", "-c", f'mount -t tmpfs tmpfs {image}/var/lib/rabbitmq && exec "$@"', "sh"]
-    chroot = ["/usr/sbin/chroot", *(["--userspec=999:999"] if os.geteuid() == 0 else []), image]
-    entry_point = re.search(r'^ENTRYPOINT \["(.*)"\]', read("Dockerfile"), re.M)[1]
-    command = ["env", *variables, "RABBITMQ_DEFAULT_VHOST=app", *chroot, f"/usr/bin/{entry_point}"]
+@pytest.mark.parametrize("command", [[], ["rabbitmq-server"]])
+def test_the_image_follows_the_conventions_of_rabbitmqs(image, tmp_path, command):
+    volume, conf = tmp_path / "volume", tmp_path / "conf"
+    for folder in (volume, conf):
+        folder.mkdir()
+        shutil.chown(folder, 999)
+    # Nothing listens at these addresses. The node starts only if it can load libcurl and libldap.
+    (conf / "rabbitmq.conf").write_text(
+        "auth_backends.1 = internal\nauth_backends.2 = oauth2\nauth_backends.3 = ldap\n"
+        "auth_ldap.servers.1 = 127.0.0.1\nauth_oauth2.resource_server_id = mq\n"
+        "auth_oauth2.jwks_uri = https://127.0.0.1:4443/keys\n")
     # As an image that is built on this one does.
-    run(*mounts, *command, "rabbitmq-plugins", "enable", "--offline", "rabbitmq_management")
-    command += arguments
-    with Node(box) as node:
-        # Nothing listens at these addresses. The node starts only if it can load libcurl and libldap.
-        logins = ("auth_backends.1 = internal\nauth_backends.2 = oauth2\nauth_backends.3 = ldap\n"
-                  f"auth_ldap.servers.1 = 127.0.0.1\nauth_ldap.port = {box.spare_port()}\n"
-                  "auth_oauth2.resource_server_id = mq\n"
-                  f"auth_oauth2.jwks_uri = https://127.0.0.1:{box.spare_port()}/keys\n")
-        basics = re.sub(r"warren.data_dir.*\n", "", node.basics)
-        (image / "etc/rabbitmq/rabbitmq.conf").write_text(basics + logins)
-        node.command = lambda: [*mounts, *volume, *command]
-        node.launch()
-        node.await_log(f"node {node.name} is up")
-        node.await_log("Failed to connect to 127.0.0.1")
-        round_trip(node.connect(virtual_host="app"))
-
-        def execute(script):
-            user = [] if os.geteuid() == 0 else ["--user", "--preserve-credentials"]
-            return run("nsenter", "-t", node.process.pid, "--mount", "--root", *user, "/bin/sh", "-c", script,
-                       env=dict(variable.split("=") for variable in variables))
-
-        health = re.search(r"^HEALTHCHECK .* CMD \[(.*)\]", read("Dockerfile"), re.M)[1].replace(",", "")
-        execute(f"{health} && rabbitmq-diagnostics -q ping")
-        settings = execute("rabbitmqctl -s environment key value")
-        assert f"warren.data_dir\t/var/lib/rabbitmq/mnesia/{node.name}\n" in settings
+    with Container(image, tmp_path, ["rabbitmq-plugins", "enable", "--offline", "rabbitmq_management"],
+                   mounts=[Mount(conf, "/etc/rabbitmq")]) as container:
+        assert container.wait() == 0
+    with Container(image, tmp_path, command, env={"RABBITMQ_DEFAULT_VHOST": "app"}, is_confined=True,
+                   mounts=[Mount(volume, "/var/lib/rabbitmq"),
+                           Mount(conf, "/etc/rabbitmq", True)]) as container:
+        container.await_line().await_line("Failed to connect to 127.0.0.1")
+        with container.in_its_network():
+            round_trip(connect(virtual_host="app"))
+        container.execute(*json.loads(re.search(r"^HEALTHCHECK .* CMD (.*)", read("Dockerfile"), re.M)[1]))
+        container.execute("bash", "-c", "/opt/rabbitmq/sbin/rabbitmq-diagnostics -q ping")
+        settings = container.execute("rabbitmqctl", "-s", "environment", "key", "value").stdout
+        assert "warren.data_dir\t/var/lib/rabbitmq/mnesia/warren@mq\n" in settings
         assert "loopback_users.guest\tfalse\n" in settings
-        assert execute("rabbitmq-plugins -q list -E -m") == "rabbitmq_management\n"
-        assert node.stop() == 0
+        assert container.execute("rabbitmq-plugins", "-q", "list", "-E",
+                                 "-m").stdout == "rabbitmq_management\n"
+        assert container.stop() == 0 and container.output("stderr") == ""
 
 
-def test_the_image_has_every_folder_that_a_volume_may_cover():
-    """A volume on a folder that the image lacks belongs to root. test_image.py starts a node on one."""
-    owned = re.findall(r"^COPY .*--chown=999:999 /empty/ (\S+)/$", read("Dockerfile"), re.M)
-    named = re.findall(r"^(?:VOLUME |ENV WARREN_OPTIONAL_VOLUME=|ENV HOME=)(\S+)$", read("Dockerfile"), re.M)
-    assert len(named) == 3 and {*named, "/var/log/rabbitmq", "/var/log/warren"} <= set(owned)
+def test_testcontainers_for_java_finds_the_node_ready_after_the_awaited_line(image, tmp_path):
+    """The modules for .NET, Node.js and Rust do a part of this. The last reads only standard output."""
+    (tmp_path / "custom").write_text("definitions.local.path = /etc/rabbitmq/definitions.json\n")
+    (tmp_path / "definitions").write_text(json.dumps({
+        "users": [{"name": "guest", "password": "guest", "tags": ["administrator"]}],
+        "vhosts": [{"name": "/"}],
+        "permissions": [{"user": "guest", "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}],
+        "queues": [{"name": "defined", "vhost": "/", "durable": True}]}))
+    files = {"/etc/rabbitmq/rabbitmq-custom.conf": tmp_path / "custom",
+             "/etc/rabbitmq/definitions.json": tmp_path / "definitions"}
+    env = {"RABBITMQ_DEFAULT_PASS": "guest", "RABBITMQ_CONFIG_FILE": "/etc/rabbitmq/rabbitmq-custom"}
+    with Container(image, tmp_path, env=env, files=files) as container, container.in_its_network():
+        container.await_line(step_s=0.001)
+        socket.create_connection(("127.0.0.1", 15672)).close()
+        channel = connect().channel()
+        channel.queue_declare("defined", passive=True)
+        container.execute("rabbitmqadmin", "declare", "queue", "name=declared")
+        channel.queue_declare("declared", passive=True)
+        container.execute("rabbitmq-plugins", "enable", "rabbitmq_mqtt", "rabbitmq_shovel")
+        socket.create_connection(("127.0.0.1", 1883)).close()
+        assert len(re.findall(r"Server startup complete; \d+ plugins started\.\n", container.output())) == 1
+
+
+def test_testcontainers_for_go_sees_the_tls_listener(image, tmp_path):
+    authority = Identity(tmp_path, "ca")
+    server = authority.issue("server", hosts=["127.0.0.1"])
+    (tmp_path / "conf").write_text(
+        "listeners.tcp = none\nlisteners.ssl.default = 5671\nssl_options.depth = 1\n"
+        "ssl_options.cacertfile = /etc/rabbitmq/ca_cert.pem\n"
+        "ssl_options.certfile = /etc/rabbitmq/rabbitmq_cert.pem\n"
+        "ssl_options.keyfile = /etc/rabbitmq/rabbitmq_key.pem\nssl_options.verify = verify_peer\n"
+        "ssl_options.fail_if_no_peer_cert = true\n")
+    conf = "/etc/rabbitmq/rabbitmq-testcontainers.conf"
+    files = {conf: tmp_path / "conf", "/etc/rabbitmq/ca_cert.pem": authority.cert,
+             "/etc/rabbitmq/rabbitmq_cert.pem": server.cert, "/etc/rabbitmq/rabbitmq_key.pem": server.key}
+    env = {"RABBITMQ_CONFIG_FILE": conf, "RABBITMQ_DEFAULT_USER": "admin", "RABBITMQ_DEFAULT_PASS": "pw"}
+    with Container(image, tmp_path, env=env, files=files) as container, container.in_its_network():
+        container.await_line().await_line("started TLS (SSL) listener on [::]:5671")
+        options = pika.SSLOptions(authority.client_context(authority.issue("client")))
+        round_trip(connect("admin", "pw", 5671, ssl_options=options))
+
+
+def test_any_user_id_runs_a_node(image, tmp_path):
+    """OpenShift picks a user that the image does not know, with group 0."""
+    with Container(image, tmp_path, user="1000660000:0", env={"RABBITMQ_LOGS": "mq.log"}) as container:
+        container.await_line()
+        container.execute("rabbitmq-plugins", "enable", "rabbitmq_stomp")
+        assert STARTED in container.execute("cat", "/var/log/rabbitmq/mq.log").stdout
+
+
+def test_the_image_has_the_user_and_the_folders_of_rabbitmqs(image, tmp_path):
+    """A new volume on a folder that the image lacks would belong to root."""
+    folders = ["/var/lib/rabbitmq", "/var/lib/rabbitmq/mnesia", "/etc/rabbitmq", "/etc/rabbitmq/conf.d",
+               "/var/log/rabbitmq", "/var/lib/warren", "/var/log/warren"]
+    script = f"id -u rabbitmq; id -u warren; stat -Lc '%a %U:%G %u:%g' {' '.join(folders)}"
+    with Container(image, tmp_path, ["sh", "-ec", script]) as container:
+        assert container.wait() == 0
+        assert container.output() == "999\n999\n" + "1777 rabbitmq:rabbitmq 999:999\n" * len(folders)
+
+
+@pytest.mark.parametrize("command", [[], ["rabbitmq-server"], ["sh", "-c", "exec rabbitmq-server"]])
+def test_the_target_drop_in_takes_over_a_folder_of_root_and_leaves_root_for_good(image, tmp_path, command):
+    volume, other = tmp_path / "data", tmp_path / "other"
+    volume.mkdir(0o700)
+    other.write_text("not the node's")
+    (volume / "link").symlink_to("/other")
+    with Container(image, tmp_path, command, target="drop-in",
+                   mounts=[Mount(volume, "/var/lib/rabbitmq"), Mount(other, "/other")]) as container:
+        container.await_line()
+        status = container.execute("cat", "/proc/1/status").stdout
+        for line in ("Name:\twarren", "Uid:" + "\t999" * 4, "Gid:" + "\t999" * 4, "CapPrm:\t" + "0" * 16,
+                     "NoNewPrivs:\t1"):
+            assert line in status.splitlines()
+        container.execute("rabbitmq-plugins", "enable", "rabbitmq_stomp")  # As root.
+        assert container.stop() == 0
+    assert (volume / "mnesia/warren@mq/wal").is_dir()
+    assert owners(volume) == {999} and owners(other) == {0}
+
+
+def test_the_target_drop_in_does_not_run_a_node_as_root_if_it_cannot_change_the_user(image, tmp_path):
+    with Container(image, tmp_path, target="drop-in", is_confined=True) as container:
+        assert container.wait() == 77 and "SETUID" in container.output("stderr")
 
 
 def test_one_service_of_the_compose_file_builds_the_image_for_all_nodes():
@@ -153,3 +219,11 @@ def test_the_kubernetes_manifests_fit_each_other_and_the_programs():
     commands += map(shlex.split, container["lifecycle"]["preStop"]["exec"]["command"][2].split(";"))
     for program, *args in commands:
         run(os.path.join(build, program), "--dry-run", *args)
+
+
+def test_the_manifests_and_examples_name_this_version_of_the_image():
+    version = run(WARREN, "--version").split()[1]
+    assert yaml.safe_load(read("deploy/kubernetes/kustomization.yaml"))["images"][0]["newTag"] == version
+    cluster = yaml.safe_load(read("deploy/operator/rabbitmq-cluster.yaml"))
+    assert cluster["spec"]["image"].endswith(f":{version}")
+    assert yaml.safe_load(read("deploy/chart/values.yaml"))["image"]["tag"] == version

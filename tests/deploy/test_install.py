@@ -1,12 +1,13 @@
 """make install, make deb, and the make targets of the local cluster."""
 import os
 import re
+import subprocess
 
 import pika
 import pytest
 
 from commands import make_built, run
-from warren import QUORUM, build
+from warren import QUORUM, build, top
 
 
 def files_under(root):
@@ -43,6 +44,17 @@ def test_completion_is_installed(prefix):
     assert "warrenctl" in run("bash", "-c", f". {script} && complete -p warrenctl")
 
 
+def test_the_alert_rules_and_the_dashboard_are_installed(prefix):
+    assert files_under(prefix / "share/warren/monitoring") == ["alerts.yml", "dashboard.json"]
+
+
+def test_make_dist_refuses_files_that_differ_from_the_commit(tmp_path):
+    run("git", "init", "--quiet", tmp_path)
+    (tmp_path / "new.c").touch()
+    done = subprocess.run([f"{top}/deploy/make-dist", "check", "true"], cwd=tmp_path, capture_output=True)
+    assert done.returncode == 1 and b"git status" in done.stderr
+
+
 def test_systemd_accepts_the_unit_and_rates_it_as_confined(prefix):
     unit = prefix / "lib/systemd/system/warren.service"
     assert run("sh", "-c", f"systemd-analyze verify --man=no {unit} 2>&1") == ""
@@ -67,7 +79,8 @@ def test_the_package_names_its_libraries_and_holds_the_service():
     assert re.search(r"libcurl.*libssl.*libuv.*libldap", run("dpkg-deb", "--field", package, "Depends"))
     listing = run("dpkg-deb", "--contents", package)
     for path in ("usr/bin/warren", "lib/systemd/system/warren.service", "usr/share/man/man8/warren.8.gz",
-                 "etc/warren/warren.conf", "usr/share/bash-completion/completions/warrenctl"):
+                 "etc/warren/warren.conf", "usr/share/bash-completion/completions/warrenctl",
+                 "usr/share/warren/monitoring/alerts.yml", "usr/share/warren/monitoring/dashboard.json"):
         assert re.search(rf"root/root .* \./{path}$", listing, re.M), path
 
 

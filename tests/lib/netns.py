@@ -35,9 +35,9 @@ def can_run():
 
 @contextlib.contextmanager
 def inside(namespace):
-    """Moves this thread, and the threads and processes that it starts meanwhile, into a network namespace."""
+    """Moves this thread, and the threads and processes that it starts meanwhile, into a network namespace, given by its name or its path."""
     libc = ctypes.CDLL(None)
-    with open("/proc/thread-self/ns/net") as home, open(f"/run/netns/{namespace}") as away:
+    with open("/proc/thread-self/ns/net") as home, open(os.path.join("/run/netns", namespace)) as away:
         assert libc.setns(away.fileno(), CLONE_NEWNET) == 0
         try:
             yield

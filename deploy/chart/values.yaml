@@ -1,0 +1,30 @@
+# Warren in the CloudPirates chart for RabbitMQ's official image (docs/operator-and-chart.md).
+image:
+  registry: registry.example.org
+  repository: warren
+  tag: "0.4.0"
+  imagePullPolicy: IfNotPresent
+replicaCount: 3
+peerDiscoveryK8sPlugin:
+  enabled: true
+metrics:
+  enabled: true
+config:
+  # Without the size hint, a first pod that has lost its volume would form a second cluster.
+  extraConfiguration: |
+    cluster_formation.target_cluster_size_hint = 3
+    default_queue_type = quorum
+resources:
+  requests: {cpu: "1", memory: 512Mi}
+  limits: {memory: 512Mi}
+readinessProbe:
+  initialDelaySeconds: 2
+  periodSeconds: 5
+customScripts:
+  # The chart leaves a pod 30 seconds to stop.
+  preStop:
+    enabled: true
+    command:
+      - /bin/sh
+      - -c
+      - rabbitmq-upgrade await_online_quorum_plus_one -t 15; rabbitmq-upgrade drain -t 5

@@ -1,0 +1,21 @@
+# Warren under RabbitMQ's cluster operator (docs/operator-and-chart.md). Only `image` is special to Warren.
+apiVersion: rabbitmq.com/v1beta1
+kind: RabbitmqCluster
+metadata:
+  name: mq
+spec:
+  image: registry.example.org/warren:0.4.0
+  replicas: 3
+  # A node asks DNS again until it finds its peers, so the usual pause of 30 seconds is not needed.
+  delayStartSeconds: 0
+  resources:
+    requests: {cpu: "1", memory: 512Mi}
+    limits: {memory: 512Mi}
+  persistence:
+    storage: 10Gi
+  rabbitmq:
+    additionalPlugins:
+      - rabbitmq_stream
+      - rabbitmq_shovel
+    additionalConfig: |
+      default_queue_type = quorum
