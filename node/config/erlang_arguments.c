@@ -72,6 +72,27 @@ static const char *unwrapped(struct loader *l, const char *text)
     return is_wrapped ? config_text(l->config, "%.*s", (int)len - 2, text + 1) : text;
 }
 
+// Text that is copied from a web page has no-break spaces, and dashes in place of hyphens.
+static const char *with_plain_separators(struct loader *l, const char *text)
+{
+    char *plain = config_text(l->config, "%s", text), *to = plain;
+    bool is_quoted = false;
+    for (const char *from = text; *from;) {
+        is_quoted ^= *from == '"';
+        if (!is_quoted && strncmp(from, "\xC2\xA0", 2) == 0) {
+            *to++ = ' ';
+            from += 2;
+        } else if (!is_quoted && strncmp(from, "\xE2\x80\x93", 3) == 0) {
+            *to++ = '-';
+            from += 3;
+        } else {
+            *to++ = *from++;
+        }
+    }
+    *to = '\0';
+    return plain;
+}
+
 // ---- settings ----
 
 // `value` is NULL if it is missing.
@@ -194,7 +215,7 @@ static enum rc read_flag(struct arguments *a, const char *flag)
 enum rc erlang_arguments_read(struct loader *l, const char *origin, const char *arguments,
                               enum erlang_pass pass, struct config_list *seen)
 {
-    struct arguments a = {l, origin, unwrapped(l, arguments), pass, seen};
+    struct arguments a = {l, origin, with_plain_separators(l, unwrapped(l, arguments)), pass, seen};
     for (const char *word; (word = next_word(l, &a.rest));) {
         if (is_flag(word)) {
             TRY(read_flag(&a, without_quotes(l, word)));

@@ -115,6 +115,9 @@ enum rc erlang_settings_read_text(struct loader *l, const char *path, struct spa
     const struct erlang_source source = {l, text, path, .has_lines = true, .yields = yields};
     struct erlang_term all;
     struct erlang_error error;
+    if (text.len == 0) {
+        loader_warn(l, path, "the file is empty");
+    }
     if (erlang_is_blank(text)) {
         return RC_OK;
     }

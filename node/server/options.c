@@ -151,7 +151,7 @@ _Noreturn static void print_settings(const struct node_config *c)
         const struct config_setting *s = &c->settings[i];
         if (!s->is_ignored && strcmp(s->origin, "default") != 0) {
             const char *quote = s->value[0] == '\0' || strpbrk(s->value, "# \t") ? "'" : "";
-            quote = strchr(config_setting_shown(s), '\n') ? "'''" : quote;
+            quote = strpbrk(config_setting_shown(s), "\r\n") ? "'''" : quote;
             buf_printf(&text, "%s = %s%s%s  # %s\n", s->key, quote, config_setting_shown(s), quote,
                        s->origin);
         }

@@ -276,6 +276,18 @@ START_TEST(arguments_are_read_as_compose_files_write_them)
 }
 END_TEST
 
+START_TEST(arguments_copied_from_a_web_page_are_not_lost)
+{
+    set_variable("ERL_FLAGS", "+S\xC2\xA0"
+                              "2\xC2\xA0\xE2\x80\x93rabbit\xC2\xA0"
+                              "default_user <<\"a\xC2\xA0\">>");
+    write_file("advanced.config", "");
+    accepted("");
+    is_set("default_user", "a\xC2\xA0", "ERL_FLAGS");
+    warned("advanced.config: the file is empty");
+}
+END_TEST
+
 START_TEST(a_line_of_the_shell_file_that_cannot_be_honoured_stops_the_start)
 {
     static const char *const cases[][2] = {
@@ -343,6 +355,7 @@ int main(void)
     tcase_add_loop_test(tests, a_file_that_cannot_be_read_stops_the_start, 0, 3);
     tcase_add_test(tests, arguments_that_cannot_be_honoured_stop_the_start);
     tcase_add_test(tests, arguments_are_read_as_compose_files_write_them);
+    tcase_add_test(tests, arguments_copied_from_a_web_page_are_not_lost);
     tcase_add_test(tests, a_line_of_the_shell_file_that_cannot_be_honoured_stops_the_start);
     tcase_add_test(tests, the_shell_file_sets_variables);
     return suite_run("other sources", tests);
