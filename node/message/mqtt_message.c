@@ -11,6 +11,12 @@
 enum { HEADER_VERSION = 1, QOS_BITS = 3, RETAINED = 4, HAS_EXPIRY = 8, DEDUPLICATED = 16 };
 enum { EXPIRY_MAX_S = 315360000 };  // The largest `expiration` is ten years.
 
+struct span mqtt_message_id_text(struct mqtt_message_id id, char to[MQTT_MESSAGE_ID_TEXT_BYTES])
+{
+    snprintf(to, MQTT_MESSAGE_ID_TEXT_BYTES, "mqtt-%016" PRIx64 "-%" PRIx64, id.connection, id.serial);
+    return span_str(to);
+}
+
 void mqtt_message_put_header(struct buf *to, const struct mqtt_message *m)
 {
     buf_u8(to, HEADER_VERSION);
@@ -33,6 +39,7 @@ bool mqtt_message_read(struct span own_header, struct span payload, struct mqtt_
     out->is_retained = flags & RETAINED;
     out->has_expiry = flags & HAS_EXPIRY;
     out->is_deduplicated = flags & DEDUPLICATED;
+    out->is_repeated = false;
     out->expiry_s = reader_u32(&r);
     out->published_at_ms = (int64_t)(reader_u64(&r) & INT64_MAX);
     out->publisher = reader_u64(&r);
@@ -104,7 +111,7 @@ static void convert(const struct convert_message *in, struct convert_buffers *bu
         p.flags |= PROPERTY_HEADERS;
         p.headers = buf_span(&buffers->sorted_table);
     }
-    char expiration[24], id[48];
+    char expiration[24], id[MQTT_MESSAGE_ID_TEXT_BYTES];
     if (m.has_expiry) {
         snprintf(expiration, sizeof(expiration), "%" PRIu64,
                  (m.expiry_s < EXPIRY_MAX_S ? m.expiry_s : EXPIRY_MAX_S) * UINT64_C(1000));
@@ -113,9 +120,8 @@ static void convert(const struct convert_message *in, struct convert_buffers *bu
         p.timestamp = (uint64_t)m.published_at_ms / 1000;
     }
     if (m.is_deduplicated) {
-        snprintf(id, sizeof(id), "mqtt-%016" PRIx64 "-%" PRIx64, m.id.connection, m.id.serial);
         p.flags |= PROPERTY_MESSAGE_ID;
-        p.message_id = span_str(id);
+        p.message_id = mqtt_message_id_text(m.id, id);
     }
     message_properties_put(&buffers->header, &p);
     out->header = buf_span(&buffers->header);

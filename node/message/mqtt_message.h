@@ -15,6 +15,7 @@ struct mqtt_message {
     uint8_t qos;
     bool is_retained, has_expiry;
     bool is_deduplicated;  // `id` is also its message-id, because it may be published again after a failure.
+    bool is_repeated;      // An earlier connection may have published it. This is not stored.
     uint32_t expiry_s;
     int64_t published_at_ms;
     uint64_t publisher;         // Stands for the vhost and the client id. 0 if it came by another protocol.
@@ -23,6 +24,10 @@ struct mqtt_message {
     struct span properties;  // Those of MQTT_IN_MESSAGE (proto/mqtt/fields.h).
     struct span payload;
 };
+
+// The message-id of a message that `is_deduplicated`.
+enum { MQTT_MESSAGE_ID_TEXT_BYTES = 48 };
+struct span mqtt_message_id_text(struct mqtt_message_id id, char to[MQTT_MESSAGE_ID_TEXT_BYTES]);
 
 // Appends the message's own header. Of its properties, only those that subscribers get are kept.
 void mqtt_message_put_header(struct buf *to, const struct mqtt_message *m);

@@ -167,6 +167,16 @@ enum queue_restored {
     QUEUE_RESTORED_DEAD_LETTER,  // Plus its enum message_death_reason.
 };
 
+// Whether the sender of a message may publish it again because it cannot know that it has arrived. A queue takes such
+// a message only once. It keeps the message-id for as long as the hook `is_in_doubt` says so.
+enum queue_repeat {
+    QUEUE_NEVER_REPEATED,
+    QUEUE_MAY_BE_REPEATED,
+    QUEUE_IS_REPEATED,  // It may be repeated too, and an earlier copy may even arrive after it.
+};
+// Replicas compare these fingerprints of message-ids, so this function must never change.
+void queue_id_fingerprint(struct span message_id, uint64_t out[2]);
+
 struct queue_publish {
     struct span exchange;
     const struct span *routing_keys;  // First is the published one; bcc[i] marks those hidden from consumers.
@@ -180,6 +190,7 @@ struct queue_publish {
     int64_t delay_ms;                 // It becomes ready after this long; 0: at once. Needs CLUSTER_LEVEL_THIRD.
     uint8_t priority;                 // 0..255; has_priority false: absent.
     uint8_t restored;                 // enum queue_restored. Needs CLUSTER_LEVEL_FOURTH.
+    uint8_t repeat;                   // enum queue_repeat. Needs CLUSTER_LEVEL_FIFTH.
     bool has_priority;
     bool is_persistent;
     bool skips_deduplication;         // Its message-id is neither checked nor remembered.
@@ -211,6 +222,9 @@ struct queue_consume {
     struct span tag;        // For listings.
     bool has_timeout;       // x-consumer-timeout, which overrides the queue's setting. Needs CLUSTER_LEVEL_THIRD.
     uint64_t timeout_ms;
+    // Unless 0, the consumer takes over from those with the same tag and no higher number. Their sessions end, and it gets
+    // what has come back in the order of the queue. It is refused if one has a higher number. Needs CLUSTER_LEVEL_FIFTH.
+    uint64_t succession;
     struct span arguments;  // The whole table of basic.consume, for queue types that have arguments of their own.
     struct span queue_name;
 };
@@ -352,6 +366,9 @@ struct queue_hooks {
     // Starts a read barrier of the metadata store, which ends with a later call of queue_service_barrier_done. NULL: this
     // node's policies and bindings are always current.
     void (*read_barrier)(void *ctx);
+    // Whether the sender of a message with `repeat` may still publish it again, by the metadata that this worker has. The
+    // sender commits that to the metadata store before it publishes. NULL: it may not.
+    bool (*is_in_doubt)(void *ctx, const uint64_t fingerprint[2]);
     size_t header_bytes_max;  // As in struct message_death.
     void *ctx;
 };

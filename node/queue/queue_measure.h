@@ -29,6 +29,7 @@ enum queue_measure {
     MEASURE_EXCLUSIVE,
     MEASURE_PRIORITIES,  // This and the next have theirs in `parts`, by priority and by node.
     MEASURE_READERS,
+    MEASURE_IDS_IN_DOUBT,
     QUEUE_MEASURES,
 };
 #define MEASURE_BIT(measure) (UINT64_C(1) << (measure))

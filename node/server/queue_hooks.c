@@ -2,6 +2,7 @@
 // The hooks of a worker's queue service (queue_hooks.h).
 #include "node/server/queue_hooks.h"
 #include "node/session/dead_letter.h"
+#include "node/session/relay.h"
 
 enum { QUORUM_CONSUMER_TIMEOUT_MS = 30 * 60 * 1000, BARRIER_TIMEOUT_MS = 2000 };
 
@@ -49,6 +50,11 @@ static void read_barrier(void *ctx)
     worker_wake(w->worker);
 }
 
+static bool is_in_doubt(void *ctx, const uint64_t fingerprint[2])
+{
+    return session_relay_is_in_doubt(((const struct node_worker *)ctx)->sessions, fingerprint);
+}
+
 void queue_hooks_attach(struct node_worker *w)
 {
     const size_t most = message_properties_max(w->node->config.frame_max);
@@ -60,6 +66,7 @@ void queue_hooks_attach(struct node_worker *w)
         .forwarder_close = dead_letter_close,
         .route = dead_letter_route,
         .read_barrier = read_barrier,
+        .is_in_doubt = is_in_doubt,
         .header_bytes_max = most > MESSAGE_COUNTS_BYTES_MAX ? most - MESSAGE_COUNTS_BYTES_MAX : 0,
         .ctx = w,
     };

@@ -15,10 +15,12 @@ struct session_relay {
     // Whether such a subscriber anywhere in the cluster wants the message, which then counts as routed.
     bool (*has_subscriber)(void *ctx, struct span vhost, const struct queue_publish *m);
     void (*received)(void *ctx, uint32_t node, const Cluster__CourierHead *head, struct span payload);
+    bool (*is_in_doubt)(void *ctx, const uint64_t fingerprint[2]);  // As in struct queue_hooks.
     void *ctx;
 };
 // A service has at most one relay, which is set before the first publish.
 void session_relay_set(struct session_service *s, const struct session_relay *relay);
+bool session_relay_is_in_doubt(const struct session_service *s, const uint64_t fingerprint[2]);
 // Takes the payload's memory. Delivery is at most once, and in order between two workers. Returns false if
 // the packet is dropped at once.
 bool session_relay_send(struct session_service *s, uint32_t node, uint32_t worker,

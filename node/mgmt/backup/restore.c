@@ -123,15 +123,19 @@ static void write_messages(struct mgmt_request *r, struct appender *a, struct sp
     buf_deinit(&keys);
 }
 
-static void write_ids(struct appender *a, struct span batch)
+// Below CLUSTER_LEVEL_FIFTH, the queue passes over the ids that were in doubt.
+static void write_ids(struct mgmt_request *r, struct appender *a, struct span batch)
 {
+    const bool is_fifth_level = metastore_level(r->mgmt->metastore, 0) >= CLUSTER_LEVEL_FIFTH;
     const struct span key = span_str("");
-    appender_message(a, &(struct queue_publish){.routing_keys = &key,
-                                                .routing_keys_count = 1,
-                                                .body = batch,
-                                                .expiry_ms = -1,
-                                                .is_persistent = true,
-                                                .restored = QUEUE_RESTORED_IDS});
+    appender_message(
+        a, &(struct queue_publish){.routing_keys = &key,
+                                   .routing_keys_count = 1,
+                                   .body = batch,
+                                   .expiry_ms = -1,
+                                   .is_persistent = true,
+                                   .repeat = is_fifth_level ? QUEUE_MAY_BE_REPEATED : QUEUE_NEVER_REPEATED,
+                                   .restored = QUEUE_RESTORED_IDS});
 }
 
 struct import {
@@ -208,7 +212,7 @@ static void restore_write(struct mgmt_request *r)
     } else {
         struct appender *a = appender_open(r->mgmt->queues, q->target);
         if (content == BACKUP_OF_IDS) {
-            write_ids(a, batch);
+            write_ids(r, a, batch);
         } else {
             write_messages(r, a, batch, is_fourth_level);
         }

@@ -374,6 +374,7 @@ static json_t *measured_parts(const struct queue_row *row, uint64_t measure)
     X(message_bytes_ram, measured_sum, HAS(BYTES_IN_MEMORY)) \
     X(messages_persistent, measured_sum, HAS(PERSISTENT)) \
     X(message_bytes_persistent, measured_sum, HAS(PERSISTENT_BYTES)) \
+    X(ids_in_doubt, measured_sum, HAS(IDS_IN_DOUBT)) \
     X(message_bytes_dlx, measured_sum, HAS(DEAD_LETTER_BYTES)) \
     X(messages_ready_returned, measured_sum, HAS(RETURNED)) \
     X(messages_active_priorities, measured_sum, HAS(PRIORITIES)) \

@@ -46,7 +46,9 @@ void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
     if (is_durable) {
         put_durable_arguments(c, &arguments);
     }
-    if ((t->options & MQTT_OPTION_QOS) == 2) {
+    // From the fifth level on, every queue knows a repeated message (publish.c).
+    if ((t->options & MQTT_OPTION_QOS) == 2 &&
+        !session_service_has_level(c->service->sessions, CLUSTER_LEVEL_FIFTH)) {
         table_put_i64(&arguments, "x-deduplication-window", DEDUPLICATION_WINDOW_MS);
     }
     mqtt_wait(c, step);

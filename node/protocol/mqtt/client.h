@@ -130,7 +130,9 @@ struct mqtt_client {
     bool is_lasting;  // Its record holds the whole session, which may outlast the connection.
     enum mqtt_ownership ownership;
     enum mqtt_successor successor;
-    uint64_t predecessor;     // The nonce in the record that it found, or 0.
+    uint64_t predecessor;  // The nonce in the record that it found, or 0.
+    uint64_t succession;   // The version of the record that it began with. A later connection has a higher
+                           // one. It is 0 if the session is not lasting, or the cluster's level is too low.
     uint64_t changes, saved;  // Count the changes of the state, and those that are stored.
     uint64_t saving;          // The change that is being written, or 0.
     uint64_t retry_at_ns;     // A write has failed, and is not repeated before then.
@@ -335,6 +337,9 @@ bool mqtt_publish_preview(struct mqtt_client *c, const struct mqtt_publish *p, u
 bool mqtt_has_unconfirmed_receipt(const struct mqtt_client *c);
 // Whether the stored form has a QoS 2 message that is not known to be routed.
 bool mqtt_receipts_are_in_doubt(struct span stored);
+// Adds those messages to mqtt_store.in_doubt, or takes them out if `sign` is -1.
+void mqtt_receipts_count_doubts(struct map *in_doubt, struct span stored, int sign);
+bool mqtt_is_in_doubt(void *service, const uint64_t fingerprint[2]);  // For struct session_relay.
 MUST_USE bool mqtt_handle_pubrel(struct mqtt_client *c, uint16_t id);
 void mqtt_acks_send(struct mqtt_client *c);
 void mqtt_receipts_put(const struct mqtt_client *c, struct buf *to);

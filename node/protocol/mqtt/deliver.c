@@ -383,15 +383,17 @@ static void on_lost(struct subscription *consumer, const struct session_error *w
     }
 }
 
-// A quorum queue puts returned messages behind those that were returned before. So a session takes all its
-// unacknowledged ones at once, even beyond its window, and they go back together.
+// A quorum queue puts returned messages behind those that were returned before. Without a succession, a
+// session therefore takes all its unacknowledged ones at once, even beyond its window, and they go back
+// together.
 static uint32_t prefetch_of(const struct mqtt_client *c, bool is_shared, uint8_t qos)
 {
     if (qos == 0) {
         return QOS0_PREFETCH;
     }
-    return is_shared ? c->window
-                     : max_u32(c->window, min_u32(c->inherited_count, c->service->settings.prefetch));
+    return is_shared || c->succession != 0
+               ? c->window
+               : max_u32(c->window, min_u32(c->inherited_count, c->service->settings.prefetch));
 }
 
 struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker_queue *q,
@@ -400,10 +402,11 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
     static const struct subscription_callbacks callbacks = {
         .started = on_started, .deliver = on_deliver, .lost = on_lost, .takes = on_takes};
     struct mqtt_source *source = mem_zalloc(sizeof(*source));
-    const struct subscription_config config = {
-        .callbacks = &callbacks,
-        .protocol = c->metrics,
-        .consume = {.prefetch = prefetch_of(c, shared != NULL, qos), .tag = span_str("mqtt")}};
+    const struct subscription_config config = {.callbacks = &callbacks,
+                                               .protocol = c->metrics,
+                                               .consume = {.prefetch = prefetch_of(c, shared != NULL, qos),
+                                                           .tag = span_str("mqtt"),
+                                                           .succession = shared ? 0 : c->succession}};
     struct session_error error;
     if (!topology_queue_find(&c->session, q->name, &error) ||
         !subscription_start(&source->consumer, &c->session, q, &config, &error)) {

@@ -4,8 +4,9 @@
 // A QoS 2 message of a stored session gets its message id, and that is stored under its packet id, before it
 // is routed. A connection that ends waits for the confirms and stores which messages are routed (end.c), so
 // the next one routes none of them again. If the node fails before PUBREC, the client's repetition is routed
-// again with the same message id, and the subscribers' queues drop it. PUBCOMP waits until the packet id is
-// gone from the record.
+// again with the same message id, and every queue that has it drops it. A queue keeps the id for as long as a
+// record has the message as not routed, which mqtt_store.in_doubt tells it. PUBCOMP waits until the packet id
+// is gone from the record.
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/protocol/mqtt/client.h"
@@ -155,6 +156,32 @@ bool mqtt_receipts_are_in_doubt(struct span stored)
         }
     }
     return false;
+}
+
+// A restore can put the same id into the records of two vhosts, so the map counts them.
+void mqtt_receipts_count_doubts(struct map *in_doubt, struct span stored, int sign)
+{
+    struct reader r = reader_of(stored);
+    for (struct receipt receipt; receipt_next(&r, &receipt);) {
+        if (receipt.is_routed) {
+            continue;
+        }
+        char text[MQTT_MESSAGE_ID_TEXT_BYTES];
+        uint64_t fingerprint[2];
+        queue_id_fingerprint(mqtt_message_id_text(receipt.id, text), fingerprint);
+        const uintptr_t count = (uintptr_t)map_get(in_doubt, fingerprint[0]) + (uintptr_t)sign;
+        if (count > 0) {
+            map_put(in_doubt, fingerprint[0], (void *)count);  // NOLINT(performance-no-int-to-ptr)
+        } else {
+            map_remove(in_doubt, fingerprint[0]);
+        }
+    }
+}
+
+bool mqtt_is_in_doubt(void *service, const uint64_t fingerprint[2])
+{
+    const struct mqtt_service *s = service;
+    return !s->store.is_loaded || map_get(&s->store.in_doubt, fingerprint[0]);
 }
 
 static bool has_room_for_ack(struct mqtt_client *c)
@@ -370,6 +397,7 @@ static struct mqtt_message message_of(struct mqtt_client *c, const struct mqtt_p
                                  .is_retained = p->is_retained,
                                  .has_expiry = has_expiry,
                                  .is_deduplicated = receipt && c->is_lasting,
+                                 .is_repeated = receipt && receipt->id.connection != c->nonce,
                                  .expiry_s = has_expiry ? expiry.number : 0,
                                  .published_at_ms = mqtt_wall_ms(c->service),
                                  .publisher = c->publisher_number,

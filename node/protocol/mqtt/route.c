@@ -92,6 +92,9 @@ enum rc mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqt
         return RC_MALFORMED;
     }
     publication.message.routing_keys = keys;
+    if (m->is_deduplicated && session_service_has_level(s->sessions, CLUSTER_LEVEL_FIFTH)) {
+        publication.message.repeat = m->is_repeated ? QUEUE_IS_REPEATED : QUEUE_MAY_BE_REPEATED;
+    }
     if (keys[1].ptr != keys[0].ptr && !span_equal(keys[0], keys[1])) {
         publication.message.bcc = hidden;
         publication.message.routing_keys_count = 2;

@@ -23,10 +23,19 @@ static void usage_add(struct mqtt_usage *usage, const struct mqtt_record *record
     }
 }
 
+static void count_doubts(struct mqtt_store *store, const struct mqtt_record *record, int sign)
+{
+    struct mqtt_session_record session;
+    if (record->kind == MQTT_SESSIONS && mqtt_session_record_read(record->payload, &session)) {
+        mqtt_receipts_count_doubts(&store->in_doubt, session.receipts, sign);
+    }
+}
+
 // The caller takes it out of its map.
 static void record_free(struct mqtt_service *s, struct mqtt_vhost_records *v, struct mqtt_record *record)
 {
     mqtt_expiry_remove(s, record);
+    count_doubts(&s->store, record, -1);
     usage_add(&s->store.usage[record->kind], record, -1);
     usage_add(&v->usage[record->kind], record, -1);
     free(record);
@@ -94,6 +103,7 @@ static void note_change(struct mqtt_service *s, enum mqtt_record_kind kind, cons
     usage_add(&s->store.usage[kind], record, 1);
     usage_add(&v->usage[kind], record, 1);
     map_put_bytes(&v->records[kind], name, record);
+    count_doubts(&s->store, record, 1);
     mqtt_expiry_add(s, record);
     mqtt_old_bindings_note(s, record);
 }
@@ -159,6 +169,7 @@ static void on_loaded(void *ctx, uint64_t index)
 void mqtt_store_init(struct mqtt_service *s)
 {
     map_init_bytes(&s->store.vhosts);
+    map_init_u64(&s->store.in_doubt);
     metastore_subscribe(
         s->metastore, s->shared->cluster.worker,
         &(struct meta_subscriber){.change = on_change, .reset = on_reset, .loaded = on_loaded, .ctx = s});

@@ -42,6 +42,7 @@ struct mqtt_vhost_records {
 struct mqtt_store {
     struct map vhosts;  // Name -> struct mqtt_vhost_records
     struct mqtt_usage usage[MQTT_RECORD_KINDS];
+    struct map in_doubt;  // Half of the fingerprint of each QoS 2 message that a record has as not routed.
     uint64_t generation;  // Raised when a snapshot replaces the metadata.
     bool is_loaded;
 };

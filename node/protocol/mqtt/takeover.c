@@ -129,10 +129,12 @@ static void load(struct mqtt_client *c)
         mqtt_accept(c);
         return;
     }
-    if (!mqtt_session_own_record(c, &record)) {
+    const struct mqtt_record *own = mqtt_session_own_record(c, &record);
+    if (!own) {
         mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
         return;
     }
+    c->succession = session_service_has_level(c->service->sessions, CLUSTER_LEVEL_FIFTH) ? own->version : 0;
     struct reader r = reader_of(record.subscriptions);
     for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
         mqtt_subscription_add(c, &t)->binding =

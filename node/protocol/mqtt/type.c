@@ -117,6 +117,7 @@ static void *start(const struct protocol_setup *setup)
                                                            .published = mqtt_direct_publish,
                                                            .has_subscriber = mqtt_direct_has_subscriber,
                                                            .received = mqtt_peers_receive,
+                                                           .is_in_doubt = mqtt_is_in_doubt,
                                                            .ctx = s});
     return s;
 }

@@ -7,6 +7,7 @@
 #include "node/queue/fifo/queue_command.h"
 #include "node/base/block.h"
 #include "node/message/annotate.h"
+#include "node/queue/fifo/queue_ids.h"
 #include "proto/record.h"
 
 enum queue_stream queue_command_stream(uint8_t kind)
@@ -43,6 +44,7 @@ static enum rc decode_checkout(struct reader *r, struct queue_command *out)
     out->checkout.priority = (int32_t)reader_u32(r);
     out->checkout.tag = reader_str16(r);
     out->checkout.timeout_ms = out->fixed.flags & QUEUE_FLAG_HAS_TIMEOUT ? reader_u64(r) : 0;
+    out->checkout.succession = out->fixed.flags & QUEUE_FLAG_HAS_SUCCESSION ? reader_u64(r) : 0;
     TRY(reader_end(r));
     return out->checkout.consumer > 0 && out->checkout.tag.len <= UINT8_MAX ? RC_OK : RC_MALFORMED;
 }
@@ -147,6 +149,10 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
         return out->is_unsynced <= 1 ? reader_end(r) : RC_MALFORMED;
     case QUEUE_COMMAND_DAMAGED:
         out->damaged_index = reader_u64(r);
+        return reader_end(r);
+    case QUEUE_COMMAND_FORGET:
+        out->forget.examined = reader_u32(r);
+        out->forget.ids = reader_span(r, reader_left(r) - reader_left(r) % sizeof(struct queue_id));
         return reader_end(r);
     case QUEUE_COMMAND_NODE_DOWN:
         out->node_down.node = reader_u32(r);
@@ -287,6 +293,8 @@ void queue_enqueue_write(uint8_t *to, size_t size, struct queue_session_id id, u
                             (p->has_priority ? QUEUE_FLAG_HAS_PRIORITY : 0) |
                             (p->skips_deduplication ? QUEUE_FLAG_SKIPS_DEDUPLICATION : 0) |
                             (p->is_retried ? QUEUE_FLAG_IS_RETRIED : 0) |
+                            (p->repeat != QUEUE_NEVER_REPEATED ? QUEUE_FLAG_MAY_BE_REPEATED : 0) |
+                            (p->repeat == QUEUE_IS_REPEATED ? QUEUE_FLAG_IS_REPEATED : 0) |
                             // The leader's node may not have heard of the level yet.
                             (p->restored ? QUEUE_FLAG_THIRD_LEVEL | QUEUE_FLAG_FOURTH_LEVEL : 0) |
                             (p->delay_ms > 0 ? QUEUE_FLAG_THIRD_LEVEL : 0)),
@@ -358,6 +366,9 @@ void queue_command_checkout(struct buf *to, const struct queue_consume *c)
     buf_str16(to, tag);
     if (c->has_timeout) {
         buf_u64(to, c->timeout_ms);
+    }
+    if (c->succession != 0) {
+        buf_u64(to, c->succession);
     }
 }
 

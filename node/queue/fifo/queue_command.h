@@ -35,9 +35,13 @@ enum queue_command_kind {
     QUEUE_COMMAND_FORWARDED = 16,  // Dead letters leave. u32 lost, u32 cycles (both only counted), u32 n, n x u64 index.
     QUEUE_COMMAND_REMOVE = 20,     // An operator deletes or moves messages. u8 is_moved, u32 n, n x u64 index, ascending.
     QUEUE_COMMAND_REPLICATION = 35,  // CLUSTER_LEVEL_FOURTH. u8 enum queue_replication.
-    QUEUE_COMMAND_AHEAD = 40,      // CLUSTER_LEVEL_FOURTH. u32: how many messages the leader may deliver early.
-    QUEUE_COMMAND_SYNC = 55,       // CLUSTER_LEVEL_FOURTH. u8: 1 if later commands may be applied before they are synced.
-    QUEUE_COMMAND_DAMAGED = 30,    // CLUSTER_LEVEL_FOURTH. A message cannot be read and is dropped. u64 index.
+    QUEUE_COMMAND_AHEAD = 40,  // CLUSTER_LEVEL_FOURTH. u32: how many messages the leader may deliver early.
+    QUEUE_COMMAND_SYNC =
+        55,  // CLUSTER_LEVEL_FOURTH. u8: 1 if later commands may be applied before they are synced.
+    QUEUE_COMMAND_DAMAGED = 30,  // CLUSTER_LEVEL_FOURTH. A message cannot be read and is dropped. u64 index.
+    // CLUSTER_LEVEL_FIFTH. u32: how many of the oldest ids in doubt were looked at. Then those to forget
+    // (struct queue_id).
+    QUEUE_COMMAND_FORGET = 60,
 };
 
 // Whether a queue is replicated from some entry of its log on (remote/queue_engine_switch.c). The values are stored.
@@ -92,6 +96,10 @@ enum queue_command_flag {
     // GET: it was answered early and is being sent again, so it takes nothing. Ignored without QUEUE_FLAG_FOURTH_LEVEL.
     QUEUE_FLAG_IS_ANSWERED = 2048,
     QUEUE_FLAG_TRANSACTIONAL = 4096,  // Control commands: the leader delivers nothing early to this session.
+    // The rest need CLUSTER_LEVEL_FIFTH.
+    QUEUE_FLAG_HAS_SUCCESSION = 1024,   // CHECKOUT: a u64 comes last.
+    QUEUE_FLAG_MAY_BE_REPEATED = 16384,  // ENQUEUE: see enum queue_repeat.
+    QUEUE_FLAG_IS_REPEATED = 32768,     // ENQUEUE, together with the last.
 };
 
 // Behind the fixed part of ENQUEUE; then exchange, keys, header, annotations, body.
@@ -139,6 +147,7 @@ struct queue_command {
             int32_t priority;
             struct span tag;
             uint64_t timeout_ms;  // With QUEUE_FLAG_HAS_TIMEOUT.
+            uint64_t succession;  // With QUEUE_FLAG_HAS_SUCCESSION.
         } checkout;
         struct {
             uint32_t consumer, add;
@@ -148,6 +157,10 @@ struct queue_command {
             uint32_t count;
             struct queue_modification modification;  // Only of a SETTLE with QUEUE_FLAG_MODIFIES.
         } settle;
+        struct {
+            uint32_t examined;
+            struct span ids;  // Whole ones, not aligned, in the queue's order.
+        } forget;
         uint8_t replication;
         uint32_t ahead_max;
         uint8_t is_unsynced;

@@ -92,6 +92,7 @@ void queue_fsm_deinit(struct queue_fsm *f)
         queue_heap_clear(&f->extra->delayed);
         queue_schedule_clear(&f->extra->schedule);
         queue_ids_clear(&f->extra->ids);
+        queue_ids_clear(&f->extra->doubtful);
         queue_bucket_clear(&f->extra->dead);
         queue_dead_clear_formers(f->extra);
         queue_added_clear(&f->extra->added);
@@ -183,7 +184,7 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
     struct queue_fsm_consumer *consumer;
     switch (c->fixed.kind) {
     case QUEUE_COMMAND_CHECKOUT:
-        queue_consumer_attach(f, s, c);
+        queue_consumer_attach(f, s, c, fx);
         return;
     case QUEUE_COMMAND_CREDIT:
         if (c->window.is_set) {
@@ -325,6 +326,9 @@ static void apply_leader_command(struct queue_fsm *f, const struct queue_command
         return;
     case QUEUE_COMMAND_DAMAGED:
         queue_fsm_drop_damaged(f, c->damaged_index, fx);
+        return;
+    case QUEUE_COMMAND_FORGET:
+        queue_repeat_forget(f, c);
         return;
     case QUEUE_COMMAND_REMOVE:
         queue_fsm_remove(f, c, fx);

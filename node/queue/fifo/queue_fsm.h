@@ -31,6 +31,7 @@ struct queue_fsm_consumer {
     uint8_t tag_len;
     bool has_timeout;      // Its own consumer timeout, which the leader watches.
     uint64_t timeout_ms;
+    uint64_t succession;  // As in struct queue_consume.
     uint64_t next_number;
     struct queue_unsettled *unsettled;  // [start, len): ascending numbers, with holes; [start] is none.
     uint32_t start, len, cap;
@@ -133,6 +134,10 @@ struct queue_unsynced {
     bool is_on;            // Commands may be applied before they are synced.
 };
 
+enum { QUEUE_FORGET_IDS_MAX = 8192 };  // That one QUEUE_COMMAND_FORGET looks at.
+// In a backup, this bit of an id's age says that it was in doubt.
+#define QUEUE_SAVED_IN_DOUBT (1ull << 62)
+
 // The annotations that consumers have added to messages (queue_fsm_modify.c).
 struct queue_added {
     struct map by_index;  // Zeroed while there are none.
@@ -147,6 +152,8 @@ struct queue_extra {
     uint64_t delayed_bytes;
     struct queue_schedule schedule;  // Messages that were published with a delay and are not due yet.
     struct queue_ids ids;            // For deduplication.
+    struct queue_ids doubtful;  // Of messages that may be repeated (queue_fsm_repeat.c). `taken_at` is the
+                                // time until which one is kept in any case.
     struct queue_dead_letter *window;  // The oldest dead letters.
     uint32_t window_count, window_cap;
     struct queue_bucket dead;          // The other dead letters. It is empty unless the window is full.

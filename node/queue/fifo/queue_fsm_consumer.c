@@ -222,10 +222,13 @@ static bool is_in_exclusive_use(const struct queue_fsm *f, bool wants_exclusive)
     return wants_exclusive ? other || f->settings.is_single_active : other && other->is_exclusive;
 }
 
-void queue_consumer_attach(struct queue_fsm *f, struct queue_fsm_session *s, const struct queue_command *c)
+void queue_consumer_attach(struct queue_fsm *f, struct queue_fsm_session *s, const struct queue_command *c,
+                           struct queue_effects *fx)
 {
-    if (f->is_abandoned || is_in_exclusive_use(f, (c->fixed.flags & QUEUE_FLAG_EXCLUSIVE) != 0)) {
-        queue_session_refuse(s, (struct queue_refusal){.consumer = c->checkout.consumer, .is_deleted = f->is_abandoned});
+    if (f->is_abandoned || is_in_exclusive_use(f, (c->fixed.flags & QUEUE_FLAG_EXCLUSIVE) != 0) ||
+        (c->checkout.succession != 0 && !queue_succession_begin(f, s, c, fx))) {
+        queue_session_refuse(
+            s, (struct queue_refusal){.consumer = c->checkout.consumer, .is_deleted = f->is_abandoned});
         return;
     }
     f->has_had_consumer = f->settings.is_auto_delete;
@@ -242,6 +245,7 @@ void queue_consumer_attach(struct queue_fsm *f, struct queue_fsm_session *s, con
     consumer->is_exclusive = (c->fixed.flags & QUEUE_FLAG_EXCLUSIVE) != 0;
     consumer->has_timeout = (c->fixed.flags & QUEUE_FLAG_HAS_TIMEOUT) != 0;
     consumer->timeout_ms = c->checkout.timeout_ms;
+    consumer->succession = c->checkout.succession;
     queue_consumer_set_cancelled(f, consumer, false);
     single_active_review(f, consumer);
     queue_consumer_refresh(f, consumer);

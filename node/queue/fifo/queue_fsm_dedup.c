@@ -77,22 +77,28 @@ void queue_fsm_prefetch(const struct queue_fsm *f, struct span payload)
 }
 
 // The list stays in the order of time, so an id counts as no older than those that the queue has already.
-void queue_dedup_restore(struct queue_fsm *f, struct span saved)
+static void restore_id(struct queue_fsm *f, struct queue_id id)
 {
-    if (f->settings.deduplication_window_ms == 0) {
-        return;
-    }
     struct queue_ids *ids = &queue_fsm_make_extra(f)->ids;
+    const int64_t age_ms = (int64_t)id.taken_at, taken_at = f->stamp_ms - age_ms;
+    if (ids->count < QUEUE_DEDUPLICATION_IDS_MAX && age_ms < retention_ms(f) &&
+        !queue_ids_has(ids, id.fingerprint, window_start(f))) {
+        const int64_t newest = ids->count > 0 ? (int64_t)queue_ids_at(ids, ids->count - 1)->taken_at : 0;
+        id.taken_at = (uint64_t)(taken_at > newest ? taken_at : newest) & QUEUE_TIME_MAX;
+        id.is_transient = id.is_transient && f->settings.is_classic;
+        queue_ids_push(ids, id);
+    }
+}
+
+void queue_dedup_restore(struct queue_fsm *f, struct span saved, bool takes_doubtful)
+{
     struct queue_id id;
-    for (struct reader r = reader_of(saved);
-         reader_left(&r) >= sizeof(id) && ids->count < QUEUE_DEDUPLICATION_IDS_MAX;) {
+    for (struct reader r = reader_of(saved); reader_left(&r) >= sizeof(id);) {
         memcpy(&id, reader_take(&r, sizeof(id)), sizeof(id));
-        const int64_t age_ms = (int64_t)id.taken_at, taken_at = f->stamp_ms - age_ms;
-        if (age_ms < retention_ms(f) && !queue_ids_has(ids, id.fingerprint, window_start(f))) {
-            const int64_t newest = ids->count > 0 ? (int64_t)queue_ids_at(ids, ids->count - 1)->taken_at : 0;
-            id.taken_at = (uint64_t)(taken_at > newest ? taken_at : newest) & QUEUE_TIME_MAX;
-            id.is_transient = id.is_transient && f->settings.is_classic;
-            queue_ids_push(ids, id);
+        if (takes_doubtful && (id.taken_at & QUEUE_SAVED_IN_DOUBT)) {
+            queue_repeat_restore(f, id);
+        } else if (f->settings.deduplication_window_ms > 0) {
+            restore_id(f, id);
         }
     }
 }

@@ -212,12 +212,17 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
 {
     const uint8_t restored = c->enqueue.fixed.restored;
     if (restored == QUEUE_RESTORED_IDS) {
-        queue_dedup_restore(f, c->enqueue.body);
+        queue_dedup_restore(f, c->enqueue.body, (c->fixed.flags & QUEUE_FLAG_MAY_BE_REPEATED) != 0);
         return true;
     }
     struct queue_id id;
-    const enum queue_dedup_verdict verdict =
-        f->settings.deduplication_window_ms > 0 ? queue_dedup_check(f, c, &id) : QUEUE_DEDUP_EXEMPT;
+    const bool may_be_repeated = (c->fixed.flags & QUEUE_FLAG_MAY_BE_REPEATED) != 0;
+    enum queue_dedup_verdict verdict = QUEUE_DEDUP_EXEMPT;
+    if (may_be_repeated) {
+        verdict = queue_repeat_check(f, c, &id);
+    } else if (f->settings.deduplication_window_ms > 0) {
+        verdict = queue_dedup_check(f, c, &id);
+    }
     if (verdict == QUEUE_DEDUP_DUPLICATE || verdict == QUEUE_DEDUP_FULL) {
         const bool is_duplicate = verdict == QUEUE_DEDUP_DUPLICATE;
         queue_fsm_count_drops(f, is_duplicate ? QUEUE_DROP_DUPLICATE : QUEUE_DROP_DEDUPLICATION_FULL, 1);
@@ -234,7 +239,9 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
         }
         return false;
     }
-    if (verdict == QUEUE_DEDUP_NEW) {
+    if (verdict == QUEUE_DEDUP_NEW && may_be_repeated) {
+        queue_repeat_remember(f, id);
+    } else if (verdict == QUEUE_DEDUP_NEW) {
         queue_ids_push(&queue_fsm_make_extra(f)->ids, id);
     }
     if (f->extra && f->extra->schedule.count > 0) {

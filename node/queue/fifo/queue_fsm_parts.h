@@ -69,11 +69,27 @@ uint64_t queue_fsm_unschedule(struct queue_fsm *f, bool (*is_chosen)(void *ctx, 
 // queue_fsm_dedup.c
 enum queue_dedup_verdict { QUEUE_DEDUP_EXEMPT, QUEUE_DEDUP_NEW, QUEUE_DEDUP_DUPLICATE, QUEUE_DEDUP_FULL };
 // For a queue with a window. If the message is new and the queue takes it, the caller remembers `id`.
-enum queue_dedup_verdict queue_dedup_check(struct queue_fsm *f, const struct queue_command *c, struct queue_id *id);
-void queue_dedup_forget(struct queue_fsm *f);        // Removes ids that the window no longer covers.
-int64_t queue_dedup_due(const struct queue_fsm *f);  // When that holds for all of them; INT64_MAX if there are none.
-void queue_dedup_restore(struct queue_fsm *f, struct span ids);  // The body of QUEUE_RESTORED_IDS.
+enum queue_dedup_verdict queue_dedup_check(struct queue_fsm *f, const struct queue_command *c,
+                                           struct queue_id *id);
+void queue_dedup_forget(struct queue_fsm *f);  // Removes ids that the window no longer covers.
+int64_t
+queue_dedup_due(const struct queue_fsm *f);  // When that holds for all of them; INT64_MAX if there are none.
+// The body of QUEUE_RESTORED_IDS. `takes_doubtful` is its QUEUE_FLAG_MAY_BE_REPEATED.
+void queue_dedup_restore(struct queue_fsm *f, struct span ids, bool takes_doubtful);
 void queue_dedup_drop_transient(struct queue_fsm *f);
+
+// queue_fsm_repeat.c: for an enqueue with QUEUE_FLAG_MAY_BE_REPEATED. If the message is new and the queue
+// takes it, the caller remembers `id`.
+enum queue_dedup_verdict queue_repeat_check(struct queue_fsm *f, const struct queue_command *c,
+                                            struct queue_id *id);
+void queue_repeat_remember(struct queue_fsm *f, struct queue_id id);
+void queue_repeat_restore(struct queue_fsm *f, struct queue_id saved);  // From a backup.
+void queue_repeat_forget(struct queue_fsm *f, const struct queue_command *c);
+
+// queue_fsm_succession.c: before the consumer of a checkout is attached. Returns false if a later one has
+// taken over.
+bool queue_succession_begin(struct queue_fsm *f, const struct queue_fsm_session *s,
+                            const struct queue_command *c, struct queue_effects *fx);
 
 // queue_fsm_dead.c
 void queue_fsm_die(struct queue_fsm *f, queue_ref ref, struct queue_death death);  // Dead-letters it or drops it.
@@ -95,12 +111,19 @@ MUST_USE enum rc queue_extra_restore(struct queue_fsm *f, struct reader *in);  /
 
 // queue_fsm_snapshot_lists.c
 // The other tags are in queue_fsm_snapshot.c.
-enum { QUEUE_TAG_SCHEDULED = 4, QUEUE_TAG_IDS = 5, QUEUE_TAG_FORMER = 6, QUEUE_TAG_EXCEPTIONS = 10, QUEUE_TAG_ADDED = 18 };
+enum {
+    QUEUE_TAG_SCHEDULED = 4,
+    QUEUE_TAG_IDS = 5,
+    QUEUE_TAG_FORMER = 6,
+    QUEUE_TAG_EXCEPTIONS = 10,
+    QUEUE_TAG_ADDED = 18
+};
+enum { QUEUE_TAG_DOUBTFUL = 20 };
 struct queue_lists {
     struct queue_scheduled *scheduled;
     size_t scheduled_count, scheduled_at;
-    struct queue_ids ids;
-    uint32_t ids_at;
+    struct queue_ids ids, doubtful;
+    uint32_t ids_at, doubtful_at;
     uint64_t exceptions[3];  // The allowance, and the number of damaged messages.
     bool has_exceptions;     // One of them is not 0, and they are still to be written.
     struct buf formers;  // One chunk for each, as a string. Those of the added annotations follow.
@@ -113,12 +136,14 @@ void queue_lists_free(struct queue_lists *l);
 MUST_USE enum rc queue_lists_restore_scheduled(struct queue_fsm *f, struct reader *in);  // Behind the tag.
 MUST_USE enum rc queue_lists_restore_exceptions(struct queue_fsm *f, struct reader *in);
 MUST_USE enum rc queue_lists_restore_ids(struct queue_fsm *f, struct reader *in);
+MUST_USE enum rc queue_lists_restore_doubtful(struct queue_fsm *f, struct reader *in);
 MUST_USE enum rc queue_lists_restore_former(struct queue_fsm *f, struct reader *in);
 
 // queue_fsm_consumer.c
 struct queue_fsm_consumer *queue_consumer_add(struct queue_fsm *f, struct queue_fsm_session *s, uint32_t id,
                                               int32_t priority, struct span tag);
-void queue_consumer_attach(struct queue_fsm *f, struct queue_fsm_session *s, const struct queue_command *c);
+void queue_consumer_attach(struct queue_fsm *f, struct queue_fsm_session *s, const struct queue_command *c,
+                           struct queue_effects *fx);
 void queue_consumer_cancel(struct queue_fsm *f, struct queue_fsm_consumer *c, struct queue_effects *fx);
 void queue_consumer_settle(struct queue_fsm *f, struct queue_fsm_consumer *c,
                            const struct queue_settle_wire *w, struct queue_effects *fx);

@@ -351,9 +351,10 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f)
     uint64_t n = 128 + f->ready_count * 8 + (uint64_t)f->returns.count * 16 + f->unacked_count * 24 +
                  f->nodes_count * 24ull;
     const struct queue_extra *extra = queue_fsm_extra(f);
-    n += (f->may_expire ? f->ready_count * 8 : 0) + extra->requeued.count * 24ull + extra->delayed.count * 32ull +
-         queue_fsm_dead_count(f) * 16 + extra->schedule.count * sizeof(struct queue_scheduled) +
-         extra->ids.count * sizeof(struct queue_id) + extra->added.bytes;
+    n += (f->may_expire ? f->ready_count * 8 : 0) + extra->requeued.count * 24ull +
+         extra->delayed.count * 32ull + queue_fsm_dead_count(f) * 16 +
+         extra->schedule.count * sizeof(struct queue_scheduled) +
+         ((uint64_t)extra->ids.count + extra->doubtful.count) * sizeof(struct queue_id) + extra->added.bytes;
     if (f->busy) {
         n += f->busy->sessions_count * 80ull + f->busy->consumers_count * 80ull;
     }
@@ -424,6 +425,8 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
         return queue_lists_restore_scheduled(r->fsm, &in);
     case QUEUE_TAG_IDS:
         return queue_lists_restore_ids(r->fsm, &in);
+    case QUEUE_TAG_DOUBTFUL:
+        return queue_lists_restore_doubtful(r->fsm, &in);
     case TAG_UNSYNCED:
         queue_fsm_make_extra(r->fsm)->unsynced.lost_before = reader_u64(&in);
         r->fsm->extra->unsynced.is_on = reader_u8(&in) != 0;

@@ -7,6 +7,8 @@
 // version 1 can hold encodes as nothing but zeros.
 #include "node/queue/fifo/queue_fsm_parts.h"
 
+enum { HAS_TIMEOUT = 1, HAS_SUCCESSION = 2 };  // A consumer's flags. The second is new in version 4.
+
 static void put_terms(struct buf *to, struct queue_terms terms)
 {
     buf_u64(to, (uint64_t)terms.level << 55 | (uint64_t)terms.was_unseen << 54 | terms.expires_at);
@@ -35,8 +37,11 @@ static void put_busy(struct buf *to, const struct queue_busy *b)
     list_each(l, &b->consumers)
     {
         const struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, in_queue);
-        buf_u8(to, c->has_timeout);
+        buf_u8(to, (c->has_timeout ? HAS_TIMEOUT : 0) | (c->succession != 0 ? HAS_SUCCESSION : 0));
         buf_u64(to, c->timeout_ms);
+        if (c->succession != 0) {
+            buf_u64(to, c->succession);
+        }
         for (uint32_t i = c->start; i < c->len; i++) {
             if (c->unsettled[i].ref != 0) {
                 put_terms(to, c->unsettled[i].terms);
@@ -69,7 +74,8 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
         put_busy(to, f->busy);
     }
     const bool has_chunks = extra->schedule.count > 0 || extra->allowance.count > 0 ||
-                            extra->added.bytes > 0 || extra->counters.dropped[QUEUE_DROP_DAMAGED] > 0;
+                            extra->added.bytes > 0 || extra->doubtful.count > 0 ||
+                            extra->counters.dropped[QUEUE_DROP_DAMAGED] > 0;
     for (size_t at = start; at < to->len; at++) {
         if (to->ptr[at] != 0 || has_chunks) {
             return true;
@@ -146,8 +152,10 @@ static void restore_busy(struct queue_fsm *f, struct reader *in)
     list_each(l, &f->busy->consumers)
     {
         struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, in_queue);
-        c->has_timeout = reader_u8(in) != 0;
+        const uint8_t flags = reader_u8(in);
+        c->has_timeout = (flags & HAS_TIMEOUT) != 0;
         c->timeout_ms = reader_u64(in);
+        c->succession = flags & HAS_SUCCESSION ? reader_u64(in) : 0;
         for (uint32_t i = c->start; i < c->len; i++) {
             c->unsettled[i].terms = read_terms(f, in);
         }

@@ -3,7 +3,8 @@
 //
 // Both lists can be long, so they have chunks of their own: a tag, and then whole items as they lie in
 // memory. Version 3 adds one chunk for each of the former settings of dead letters: the tag, u64 count, and
-// the settings. A further chunk has what a restore or damage has left in the state, if anything.
+// the settings. A further chunk has what a restore or damage has left in the state, if anything. Version 4
+// adds the ids that are in doubt.
 #include "node/base/crc32c.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
@@ -23,6 +24,7 @@ void queue_lists_freeze(const struct queue_fsm *f, struct queue_lists *to)
         to->scheduled = memcpy(mem_alloc(bytes), extra->schedule.items, bytes);
     }
     queue_ids_freeze(&extra->ids, &to->ids);
+    queue_ids_freeze(&extra->doubtful, &to->doubtful);
     for (uint32_t i = 0; i < extra->formers_count; i++) {
         struct buf chunk = {0};
         buf_u8(&chunk, QUEUE_TAG_FORMER);
@@ -38,7 +40,20 @@ void queue_lists_free(struct queue_lists *l)
 {
     free(l->scheduled);
     queue_ids_clear(&l->ids);
+    queue_ids_clear(&l->doubtful);
     buf_deinit(&l->formers);
+}
+
+static bool put_ids(struct buf *to, uint8_t tag, const struct queue_ids *ids, uint32_t *at)
+{
+    if (*at == ids->count) {
+        return false;
+    }
+    buf_u8(to, tag);
+    for (size_t n = 0; n < ITEMS_PER_CHUNK && *at < ids->count; n++) {
+        buf_bytes(to, queue_ids_at(ids, (*at)++), sizeof(struct queue_id));
+    }
+    return true;
 }
 
 bool queue_lists_chunk(struct queue_lists *l, struct buf *to)
@@ -63,14 +78,8 @@ bool queue_lists_chunk(struct queue_lists *l, struct buf *to)
         l->scheduled_at += count;
         return true;
     }
-    if (l->ids_at == l->ids.count) {
-        return false;
-    }
-    buf_u8(to, QUEUE_TAG_IDS);
-    for (size_t n = 0; n < ITEMS_PER_CHUNK && l->ids_at < l->ids.count; n++) {
-        buf_bytes(to, queue_ids_at(&l->ids, l->ids_at++), sizeof(struct queue_id));
-    }
-    return true;
+    return put_ids(to, QUEUE_TAG_IDS, &l->ids, &l->ids_at) ||
+           put_ids(to, QUEUE_TAG_DOUBTFUL, &l->doubtful, &l->doubtful_at);
 }
 
 uint32_t queue_lists_digest(const struct queue_lists *l, uint32_t crc)
@@ -83,6 +92,9 @@ uint32_t queue_lists_digest(const struct queue_lists *l, uint32_t crc)
     }
     for (uint32_t i = 0; i < l->ids.count; i++) {
         crc = crc32c(crc, queue_ids_at(&l->ids, i), sizeof(struct queue_id));
+    }
+    for (uint32_t i = 0; i < l->doubtful.count; i++) {
+        crc = crc32c(crc, queue_ids_at(&l->doubtful, i), sizeof(struct queue_id));
     }
     return l->formers.len > 0 ? crc32c(crc, l->formers.ptr, l->formers.len) : crc;
 }
@@ -109,6 +121,19 @@ enum rc queue_lists_restore_ids(struct queue_fsm *f, struct reader *in)
             return RC_MALFORMED;
         }
         queue_ids_push(&queue_fsm_make_extra(f)->ids, id);
+    }
+    return reader_end(in);
+}
+
+enum rc queue_lists_restore_doubtful(struct queue_fsm *f, struct reader *in)
+{
+    struct queue_id id;
+    while (reader_left(in) >= sizeof(id)) {
+        memcpy(&id, reader_take(in, sizeof(id)), sizeof(id));
+        if (id.taken_at > QUEUE_TIME_MAX) {
+            return RC_MALFORMED;
+        }
+        queue_repeat_remember(f, id);
     }
     return reader_end(in);
 }

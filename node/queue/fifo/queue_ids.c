@@ -8,11 +8,11 @@
 #include "node/base/mem.h"
 #include <stdlib.h>
 
-enum { PAGE_IDS = 128, SLOTS_MIN = 16, PREFETCH_AHEAD = 8 };
+enum { PAGE_SHIFT = 7, SMALL_PAGE_SHIFT = 3, SLOTS_MIN = 16, PREFETCH_AHEAD = 8 };
 
 struct queue_ids_page {
     uint32_t refs;  // The list and each snapshot that needs it.
-    struct queue_id ids[PAGE_IDS];
+    struct queue_id ids[];
 };
 
 // Two chains of a 64-bit mixer that start and absorb differently.
@@ -33,6 +33,26 @@ void queue_id_fingerprint(struct span message_id, uint64_t out[2])
 
 // ---- the list ----
 
+static unsigned page_shift(const struct queue_ids *s)
+{
+    return s->has_small_pages ? SMALL_PAGE_SHIFT : PAGE_SHIFT;
+}
+
+static uint64_t page_ids(const struct queue_ids *s)
+{
+    return UINT64_C(1) << page_shift(s);
+}
+
+static uint64_t page_of(const struct queue_ids *s, uint64_t position)
+{
+    return position >> page_shift(s);
+}
+
+static uint64_t place_in_page(const struct queue_ids *s, uint64_t position)
+{
+    return position & (page_ids(s) - 1);
+}
+
 static struct queue_ids_page **page_place(const struct queue_ids *s, uint64_t page)
 {
     return &s->pages[page & (s->pages_cap - 1)];
@@ -41,7 +61,7 @@ static struct queue_ids_page **page_place(const struct queue_ids *s, uint64_t pa
 // One more than the number of the last page in use.
 static uint64_t pages_end(const struct queue_ids *s)
 {
-    return (s->first + s->count + PAGE_IDS - 1) / PAGE_IDS;
+    return page_of(s, s->first + s->count + page_ids(s) - 1);
 }
 
 static void page_release(struct queue_ids_page *page)
@@ -55,7 +75,7 @@ const struct queue_id *queue_ids_at(const struct queue_ids *s, uint32_t n)
 {
     assert(n < s->count);
     const uint64_t position = s->first + n;
-    return &(*page_place(s, position / PAGE_IDS))->ids[position % PAGE_IDS];
+    return &(*page_place(s, page_of(s, position)))->ids[place_in_page(s, position)];
 }
 
 // Gives `s` a ring of its own with the same pages. The old ring is left to the caller.
@@ -64,19 +84,19 @@ static void copy_ring(struct queue_ids *s, uint32_t cap)
     const struct queue_ids old = *s;
     s->pages_cap = cap;
     s->pages = mem_alloc(cap * sizeof(struct queue_ids_page *));
-    for (uint64_t page = s->first / PAGE_IDS; page < pages_end(s); page++) {
+    for (uint64_t page = page_of(s, s->first); page < pages_end(s); page++) {
         *page_place(s, page) = *page_place(&old, page);
     }
 }
 
 static void add_page(struct queue_ids *s)
 {
-    if (pages_end(s) - s->first / PAGE_IDS == s->pages_cap) {
+    if (pages_end(s) - page_of(s, s->first) == s->pages_cap) {
         struct queue_ids_page **old = s->pages;
         copy_ring(s, s->pages_cap > 0 ? 2 * s->pages_cap : 2);
         free(old);
     }
-    struct queue_ids_page *page = mem_alloc(sizeof(*page));
+    struct queue_ids_page *page = mem_alloc(sizeof(*page) + page_ids(s) * sizeof(page->ids[0]));
     page->refs = 1;
     *page_place(s, pages_end(s)) = page;
 }
@@ -170,13 +190,13 @@ void queue_ids_prefetch(const struct queue_ids *s, const uint64_t fingerprint[2]
 void queue_ids_push(struct queue_ids *s, struct queue_id id)
 {
     const uint64_t position = s->first + s->count;
-    if (position % PAGE_IDS == 0) {
+    if (place_in_page(s, position) == 0) {
         add_page(s);
     }
     if (s->count >= s->slots_cap / 4 * 3) {
         resize_table(s, s->slots_cap > 0 ? 2 * s->slots_cap : SLOTS_MIN);
     }
-    (*page_place(s, position / PAGE_IDS))->ids[position % PAGE_IDS] = id;
+    (*page_place(s, page_of(s, position)))->ids[place_in_page(s, position)] = id;
     s->count++;
     put_slot(s, slot_of(s, &id, position));
 }
@@ -191,8 +211,8 @@ void queue_ids_pop(struct queue_ids *s)
     if (--s->count > PREFETCH_AHEAD) {
         queue_ids_prefetch(s, queue_ids_at(s, PREFETCH_AHEAD)->fingerprint);
     }
-    if (++s->first % PAGE_IDS == 0) {
-        page_release(*page_place(s, s->first / PAGE_IDS - 1));
+    if (place_in_page(s, ++s->first) == 0) {
+        page_release(*page_place(s, page_of(s, s->first) - 1));
     }
     if (s->slots_cap > SLOTS_MIN && s->count < s->slots_cap / 8) {
         resize_table(s, s->slots_cap / 2);
@@ -201,7 +221,7 @@ void queue_ids_pop(struct queue_ids *s)
 
 void queue_ids_clear(struct queue_ids *s)
 {
-    for (uint64_t page = s->first / PAGE_IDS; page < pages_end(s); page++) {
+    for (uint64_t page = page_of(s, s->first); page < pages_end(s); page++) {
         page_release(*page_place(s, page));
     }
     free(s->pages);
@@ -215,10 +235,13 @@ void queue_ids_freeze(const struct queue_ids *s, struct queue_ids *to)
     if (s->count == 0) {
         return;
     }
-    *to = (struct queue_ids){
-        .pages = s->pages, .first = s->first, .count = s->count, .pages_cap = s->pages_cap};
+    *to = (struct queue_ids){.pages = s->pages,
+                             .first = s->first,
+                             .count = s->count,
+                             .pages_cap = s->pages_cap,
+                             .has_small_pages = s->has_small_pages};
     copy_ring(to, s->pages_cap);
-    for (uint64_t page = s->first / PAGE_IDS; page < pages_end(s); page++) {
+    for (uint64_t page = page_of(s, s->first); page < pages_end(s); page++) {
         (*page_place(s, page))->refs++;
     }
 }

@@ -6,7 +6,7 @@
 // snapshot holds the pages and reads them on another thread.
 // Thread: the worker of the queue's group.
 #pragma once
-#include "node/base/buf.h"
+#include "node/queue/queue.h"
 
 struct queue_id {
     uint64_t fingerprint[2];
@@ -14,9 +14,6 @@ struct queue_id {
     uint64_t is_transient : 1;  // Its message does not survive a restart.
 };
 static_assert(sizeof(struct queue_id) == 24, "also its size in a snapshot");
-
-// Replicas compare fingerprints, so this function must never change.
-void queue_id_fingerprint(struct span message_id, uint64_t out[2]);
 
 struct queue_ids_page;
 struct queue_ids {
@@ -27,6 +24,7 @@ struct queue_ids {
     uint64_t seed;    // Of the table.
     uint32_t count;
     uint32_t pages_cap, slots_cap;  // Powers of two, or 0 while the set is empty.
+    bool has_small_pages;           // For a set that most often has a few ids. Set it while the set is empty.
 };
 
 // Whether an id with this fingerprint was taken at `since` or later.

@@ -13,13 +13,18 @@ enum {
     REFS_PER_ITEM = 16,  // A reference in a bucket is this much cheaper to copy than anything else.
 };
 
+static uint64_t ids_count(const struct queue_extra *extra)
+{
+    return (uint64_t)extra->ids.count + extra->doubtful.count;
+}
+
 uint64_t queue_preview_cost(const struct queue_fsm *f, uint32_t ready_max)
 {
     const struct queue_extra *extra = queue_fsm_extra(f);
     const uint64_t refs = (f->ready_count < ready_max ? f->ready_count : ready_max) + extra->dead.count;
     const uint64_t clients = f->busy ? (uint64_t)f->busy->sessions_count + f->busy->consumers_count : 0;
     return refs / REFS_PER_ITEM + clients + f->unacked_count + f->returns.count + extra->requeued.count +
-           extra->delayed.count + extra->window_count + (extra->ids.count <= IDS_MAX ? extra->ids.count : 0) +
+           extra->delayed.count + extra->window_count + (ids_count(extra) <= IDS_MAX ? ids_count(extra) : 0) +
            (f->big ? map_count(f->big) : 0);
 }
 
@@ -66,11 +71,12 @@ bool queue_preview_init(struct queue_preview *p, struct queue_fsm *f, uint32_t r
     }
     *p = (struct queue_preview){.first_departed = f->busy->departed,
                                 .omitted_due_ms = queue_fsm_schedule_due(f),
-                                .omits_ids = extra.ids.count > IDS_MAX};
+                                .omits_ids = ids_count(&extra) > IDS_MAX};
     const struct queue_load scheduled = {.count = extra.schedule.count, .bytes = extra.schedule.bytes};
     extra.schedule = (struct queue_schedule){0};
     extra.added = (struct queue_added){0};  // They decide nothing, and deliveries take them from the state.
     extra.ids = p->omits_ids ? (struct queue_ids){0} : extra.ids;
+    extra.doubtful = p->omits_ids ? (struct queue_ids){0} : extra.doubtful;
     struct queue_fsm view = *f;
     view.extra = f->extra ? &extra : NULL;
     queue_ready_init(&view.ready);
@@ -108,9 +114,11 @@ static bool is_supported(const struct queue_preview *p, const struct queue_comma
     case QUEUE_COMMAND_SETTLE:
         // The message could be sent again before the state has its annotations.
         return !(c->fixed.flags & QUEUE_FLAG_MODIFIES);
+    case QUEUE_COMMAND_CHECKOUT:
+        return c->checkout.succession == 0;
     case QUEUE_COMMAND_OPEN:
     case QUEUE_COMMAND_END:
-    case QUEUE_COMMAND_CHECKOUT:
+    case QUEUE_COMMAND_FORGET:
     case QUEUE_COMMAND_CREDIT:
     case QUEUE_COMMAND_CANCEL:
     case QUEUE_COMMAND_GET:

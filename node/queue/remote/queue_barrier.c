@@ -57,6 +57,7 @@ void queue_service_barrier_done(struct queue_service *q, bool has_passed)
     q->barriers.ended++;
     assert(q->barriers.ended == q->barriers.started);
     if (has_passed) {
+        q->barriers.last_passed = q->barriers.ended;
         queue_service_metadata_is_current(q);
     }
     if (q->barriers.wants_another) {
@@ -112,4 +113,9 @@ bool queue_barrier_has_ended(struct queue_replica *r, uint64_t number)
     }
     await(r);
     return false;
+}
+
+bool queue_barrier_has_passed(const struct queue_replica *r, uint64_t number)
+{
+    return !r->service->hooks.read_barrier || r->service->barriers.last_passed >= number;
 }

@@ -222,8 +222,10 @@ static void session_consume(struct queue_session *s, const struct queue_consume 
     known.has_timeout = c->has_timeout && queue_service_is_third_level(s->service);  // An older leader would refuse it.
     struct buf body = {0};
     queue_command_checkout(&body, &known);
-    uint16_t flags = (uint16_t)((c->is_no_ack ? QUEUE_FLAG_NO_ACK : 0) | (c->is_exclusive ? QUEUE_FLAG_EXCLUSIVE : 0) |
-                                (known.has_timeout ? QUEUE_FLAG_HAS_TIMEOUT : 0));
+    uint16_t flags =
+        (uint16_t)((c->is_no_ack ? QUEUE_FLAG_NO_ACK : 0) | (c->is_exclusive ? QUEUE_FLAG_EXCLUSIVE : 0) |
+                   (known.has_timeout ? QUEUE_FLAG_HAS_TIMEOUT : 0) |
+                   (c->succession != 0 ? QUEUE_FLAG_HAS_SUCCESSION : 0));
     queue_client_push(s, QUEUE_COMMAND_CHECKOUT, flags, c->consumer, buf_span(&body));
     buf_deinit(&body);
 }

@@ -69,6 +69,7 @@ static void part_give_up(struct part *p)
         part_move(p, PART_GONE);
         queue_view_deinit(&p->contents.view);
         queue_ids_clear(&p->contents.ids);
+        queue_ids_clear(&p->contents.doubtful);
         p->cut->arrivals -= p->arrivals;
     }
 }
@@ -102,6 +103,7 @@ static void part_close(struct part *p)
     struct queue_replica *r = p->replica;
     part_move(p, PART_CLOSED);
     queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->ids, &p->contents.ids);
+    queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->doubtful, &p->contents.doubtful);
     p->contents.now_ms = queue_clock_now(r);
     p->contents.wall_ms = host_wall_ms(r->service->config.host);
 }

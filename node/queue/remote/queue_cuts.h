@@ -7,7 +7,7 @@
 // What a scan reads: a queue's messages and remembered ids, with the two clocks at that moment.
 struct queue_contents {
     struct queue_view view;
-    struct queue_ids ids;
+    struct queue_ids ids, doubtful;
     int64_t now_ms, wall_ms;
     bool has_changed;  // The queue has applied a command since the view was made.
 };

@@ -380,8 +380,8 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
     queue_replica_flush(r);
     give_back_serving(r);
     static uint64_t (*const duties[])(struct queue_replica *, uint64_t) = {
-        queue_engine_turn, queue_clock_turn, queue_forward_turn, queue_timeout_turn, log_poisoned, queue_unused_turn,
-        queue_ahead_turn,  queue_sync_turn};
+        queue_engine_turn, queue_clock_turn, queue_forward_turn, queue_timeout_turn, log_poisoned,
+        queue_unused_turn, queue_ahead_turn, queue_sync_turn,    queue_forget_turn};
     uint64_t wake_at = r->leading->nodes_at > now ? r->leading->nodes_at : UINT64_MAX;
     for (size_t i = 0; i < sizeof(duties) / sizeof(duties[0]); i++) {
         const uint64_t at = duties[i](r, now);
@@ -423,6 +423,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     queue_forward_stop(r);
     timer_cancel(&r->service->timers, &l->timer);
     queue_ahead_free(r);
+    free(l->duties ? l->duties->forgetting : NULL);
     free(l->duties);
     queue_lengths_set_role(r, false);
     r->leading = NULL;  // Sessions that look for the leader now do not come back here.

@@ -25,6 +25,8 @@ struct queue_duties {
 
     bool has_unpinned;  // queue_lead_unpinned has been called, and no command has been proposed for it.
 
+    struct queue_forgetting *forgetting;  // While the queue has ids in doubt. It is one block.
+
     struct queue_ahead *ahead;    // While it delivers early.
     uint64_t ahead_paused_until;  // It does not before this time, because of a transfer.
 
@@ -108,8 +110,12 @@ uint64_t queue_timeout_turn(struct queue_replica *r, uint64_t now);
 bool queue_barrier_allows(struct queue_replica *r, bool is_for_session);
 uint64_t
 queue_barrier_start(struct queue_replica *r);  // Returns the number of a barrier that starts after this call.
-bool queue_barrier_has_ended(struct queue_replica *r, uint64_t number);  // If not, likewise.
+bool queue_barrier_has_ended(struct queue_replica *r, uint64_t number);         // If not, likewise.
+bool queue_barrier_has_passed(const struct queue_replica *r, uint64_t number);  // That one or a later one.
 enum { QUEUE_BARRIER_POLL_NS = 250 * QUEUE_NS_PER_MS };  // A barrier that fails gives nobody a turn.
+
+// queue_forget.c: the ids of messages that are no longer in doubt.
+uint64_t queue_forget_turn(struct queue_replica *r, uint64_t now);
 
 // queue_forward.c: dead-lettering.
 uint64_t queue_forward_turn(struct queue_replica *r, uint64_t now);

@@ -111,7 +111,8 @@ static uint64_t state_bytes(const struct queue_replica *r)
         const struct queue_extra *x = f->extra;
         bytes += sizeof(*x) + x->delayed.cap * sizeof(x->delayed.items[0]) +
                  x->schedule.cap * sizeof(x->schedule.items[0]) + x->ids.count * sizeof(struct queue_id) +
-                 x->ids.slots_cap * sizeof(x->ids.slots[0]) +
+                 x->doubtful.count * sizeof(struct queue_id) +
+                 ((uint64_t)x->ids.slots_cap + x->doubtful.slots_cap) * sizeof(x->ids.slots[0]) +
                  (x->window_cap + x->dead.count) * sizeof(struct queue_dead_letter);
     }
     return bytes + (r->leading && r->leading->serving ? r->leading->serving->held.bytes : 0);
@@ -151,6 +152,7 @@ static void measure_messages(const struct queue_fsm *f, struct queue_measures *o
     queue_measures_set(out, MEASURE_PERSISTENT, queue_fsm_persistent_count(f));
     queue_measures_set(out, MEASURE_PERSISTENT_BYTES, bytes - f->transient_bytes);
     queue_measures_set(out, MEASURE_DEAD_LETTER_BYTES, x->dead_bytes);
+    queue_measures_set(out, MEASURE_IDS_IN_DOUBT, x->doubtful.count);
     queue_measures_set(out, MEASURE_RETURNED, (uint64_t)f->returns.count + x->requeued.count);
     if (!f->settings.is_classic || f->settings.max_priority > 0) {
         uint32_t priority = QUEUE_PRIORITIES_CLASSIC;

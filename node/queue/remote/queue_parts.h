@@ -486,6 +486,7 @@ struct queue_node {
 // The read barriers of the metadata store that a worker's leaders share (queue_barrier.c).
 struct queue_barriers {
     uint64_t started, ended;  // How many. One runs at a time.
+    uint64_t last_passed;     // The number of the last of them that has passed.
     uint64_t passed_at;       // When the last one passed; valid if has_passed.
     uint64_t wanted_since;    // Since when one has been wanted and none has passed; 0: none is.
     bool has_passed, wants_another, has_waiters;

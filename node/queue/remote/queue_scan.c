@@ -17,7 +17,7 @@ struct queue_scan {
     struct queue_replica *replica;  // NULL once it has stopped leading.
     struct queue_scan_options options;
     struct queue_contents contents;
-    uint32_t ids_at;
+    uint32_t ids_at, doubtful_at;
     uint64_t end, position, removed, damaged;
     uint64_t removal_index;  // Of the removal that is not applied yet; 0: none.
     bool is_waiting;         // For the barrier or the read thread, which then frees a closed scan.
@@ -34,6 +34,7 @@ static void detach(struct queue_scan *s)
     list_remove(&s->link);
     queue_view_deinit(&s->contents.view);
     queue_ids_clear(&s->contents.ids);
+    queue_ids_clear(&s->contents.doubtful);
     s->replica = NULL;
 }
 
@@ -74,6 +75,7 @@ static void view_contents(struct queue_scan *s)
     queue_view_init(&s->contents.view, queue_replica_state(r), &s->options);
     if (s->options.has_ids) {
         queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->ids, &s->contents.ids);
+        queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->doubtful, &s->contents.doubtful);
     }
     s->contents.now_ms = queue_clock_now(r);
     s->contents.wall_ms = host_wall_ms(r->service->config.host);
@@ -270,7 +272,12 @@ enum rc queue_scan_ids(struct queue_scan *s, struct buf *to, size_t bytes_max)
         id.taken_at = (uint64_t)(age_ms > 0 ? age_ms : 0) & QUEUE_TIME_MAX;
         buf_bytes(to, &id, sizeof(id));
     }
-    return s->ids_at < s->contents.ids.count ? RC_MORE : RC_OK;
+    while (s->doubtful_at < s->contents.doubtful.count && to->len < bytes_max) {
+        struct queue_id id = *queue_ids_at(&s->contents.doubtful, s->doubtful_at++);
+        id.taken_at = QUEUE_SAVED_IN_DOUBT;
+        buf_bytes(to, &id, sizeof(id));
+    }
+    return s->ids_at < s->contents.ids.count || s->doubtful_at < s->contents.doubtful.count ? RC_MORE : RC_OK;
 }
 
 // ---- removing ----

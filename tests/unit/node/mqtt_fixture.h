@@ -45,7 +45,7 @@ static inline void mqtt_add_connect(struct peer *p, struct login l)
     buf_u8(&rest, MQTT_5);
     buf_u8(&rest, (uint8_t)(0xC0 | (l.is_lasting ? 0 : 0x02) | (l.will ? 0x2C : 0)));
     buf_u16be(&rest, 0);
-    mqtt_properties_put_number(&properties, MQTT_SESSION_EXPIRY, l.is_lasting ? 600 : 0);
+    mqtt_properties_put_number(&properties, MQTT_SESSION_EXPIRY, l.is_lasting ? 3600 : 0);
     if (l.receive_max > 0) {
         mqtt_properties_put_number(&properties, MQTT_RECEIVE_MAX, l.receive_max);
     }

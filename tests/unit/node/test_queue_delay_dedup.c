@@ -224,6 +224,82 @@ START_TEST(ids_are_known_for_exactly_the_window_and_up_to_the_bound)
 }
 END_TEST
 
+static bool takes_repeatable(uint32_t number, enum queue_repeat repeat)
+{
+    return publish_with_id(number, (struct queue_publish){.is_persistent = true, .repeat = (uint8_t)repeat});
+}
+
+// Looks at the oldest `count` ids, and forgets every second one.
+static void forget_alternate_ids(uint32_t count)
+{
+    kit_head(&k, QUEUE_COMMAND_FORGET, (struct queue_session_id){0}, 0);
+    buf_u32(&k.cmd, count);
+    for (uint32_t i = 0; i < count; i += 2) {
+        buf_bytes(&k.cmd, queue_ids_at(&k.fsm.extra->doubtful, i), sizeof(struct queue_id));
+    }
+    kit_apply(&k);
+}
+
+START_TEST(an_id_in_doubt_stays_until_it_is_forgotten_by_name)
+{
+    start((struct queue_settings){.deduplication_window_ms = _i, .deduplication_max_ids = 1});
+    for (uint32_t id = 0; id < 100; id++) {
+        ck_assert(takes_repeatable(id, QUEUE_MAY_BE_REPEATED));
+    }
+    kit_tick(&k, 100000000);
+    forget_alternate_ids(50);
+    go_on_from_a_snapshot();
+    ck_assert_uint_eq(k.fsm.extra->doubtful.count, 75);
+    for (uint32_t id = 0; id < 100; id++) {
+        ck_assert_int_eq(takes_repeatable(id, QUEUE_IS_REPEATED), id < 50 && id % 2 == 0);
+    }
+    ck_assert(takes(1));  // Another publisher's message is not compared with them.
+}
+END_TEST
+
+START_TEST(ids_in_doubt_come_back_from_a_backup_only_at_the_fifth_level)
+{
+    start((struct queue_settings){0});
+    ck_assert(takes_repeatable(7, QUEUE_MAY_BE_REPEATED));
+    struct queue_id saved = *queue_ids_at(&k.fsm.extra->doubtful, 0);
+    saved.taken_at = QUEUE_SAVED_IN_DOUBT;
+    forget_alternate_ids(1);
+    kit_enqueue(&k, session,
+                (struct queue_publish){.body = span_of(&saved, sizeof(saved)),
+                                       .restored = QUEUE_RESTORED_IDS,
+                                       .repeat = _i ? QUEUE_MAY_BE_REPEATED : QUEUE_NEVER_REPEATED});
+    ck_assert_int_eq(takes_repeatable(7, QUEUE_IS_REPEATED), !_i);
+}
+END_TEST
+
+// Returns whether the queue has attached the consumer.
+static bool consume_as(uint64_t counter, const char *tag, uint64_t succession)
+{
+    const struct queue_session_id id = kit_id(2, 1, counter);
+    kit_open(&k, id);
+    k.cmd.len = 0;
+    queue_command_head(&k.cmd, QUEUE_COMMAND_CHECKOUT, QUEUE_FLAG_HAS_SUCCESSION, id, 1, 0);
+    queue_command_checkout(&k.cmd,
+                           &(struct queue_consume){
+                               .consumer = 1, .prefetch = 5, .tag = span_str(tag), .succession = succession});
+    kit_apply(&k);
+    return queue_fsm_consumer_find(queue_fsm_session_find(&k.fsm, id), 1) != NULL;
+}
+
+START_TEST(a_late_consumer_does_not_take_over_from_its_successor)
+{
+    start((struct queue_settings){0});
+    takes(1);
+    ck_assert(consume_as(1, "device", 10));
+    ck_assert(consume_as(2, "device", 30));
+    ck_assert_ptr_null(queue_fsm_session_find(&k.fsm, kit_id(2, 1, 1)));
+    go_on_from_a_snapshot();
+    ck_assert(!consume_as(3, "device", 20));
+    ck_assert(consume_as(4, "another", 40));
+    ck_assert_uint_eq(kit_consumer(&k, kit_id(2, 1, 2), 1)->held, 1);
+}
+END_TEST
+
 START_TEST(a_snapshot_keeps_its_ids_while_the_queue_forgets_them)
 {
     enum { IDS = 60000 };  // More than one chunk holds.
@@ -288,6 +364,9 @@ int main(void)
     tcase_add_test(t, a_due_message_keeps_its_priority_and_starts_its_ttl);
     tcase_add_test(t, a_restart_drops_transient_pending_messages_and_their_ids);
     tcase_add_test(t, ids_are_known_for_exactly_the_window_and_up_to_the_bound);
+    tcase_add_loop_test(t, an_id_in_doubt_stays_until_it_is_forgotten_by_name, 0, 2);
+    tcase_add_loop_test(t, ids_in_doubt_come_back_from_a_backup_only_at_the_fifth_level, 0, 2);
+    tcase_add_test(t, a_late_consumer_does_not_take_over_from_its_successor);
     tcase_add_test(t, a_snapshot_keeps_its_ids_while_the_queue_forgets_them);
     tcase_add_test(t, a_damaged_snapshot_is_refused_or_restores_a_state_that_can_be_freed);
     tcase_add_test(t, the_fingerprint_does_not_change);
