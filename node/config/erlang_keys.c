@@ -12,21 +12,13 @@ static const char *const applications[][2] = {
     {"rabbitmq_auth_backend_http", "auth_http"},
     {"rabbitmq_auth_backend_ldap", "auth_ldap"},
     {"rabbitmq_auth_backend_oauth2", "auth_oauth2"},
-    {"rabbitmq_event_exchange", "event_exchange"},
-    {"rabbitmq_management", "management"},
-    {"rabbitmq_management_agent", "management_agent"},
-    {"rabbitmq_mqtt", "mqtt"},
-    {"rabbitmq_prometheus", "prometheus"},
-    {"rabbitmq_shovel", "shovel"},
-    {"rabbitmq_stomp", "stomp"},
-    {"rabbitmq_stream", "stream"},
-    {"rabbitmq_tracing", "tracing"},
-    {"rabbitmq_trust_store", "trust_store"},
-    {"rabbitmq_web_amqp", "web_amqp"},
     {"rabbitmq_web_dispatch", "http_dispatch"},
-    {"rabbitmq_web_mqtt", "web_mqtt"},
-    {"rabbitmq_web_stomp", "web_stomp"},
 };
+// The keys of these plugins start with their name, without "rabbitmq_".
+static const char plugins[] =
+    "rabbitmq_event_exchange|rabbitmq_management|rabbitmq_management_agent|rabbitmq_mqtt|rabbitmq_prometheus|"
+    "rabbitmq_shovel|rabbitmq_stomp|rabbitmq_stream|rabbitmq_tracing|rabbitmq_trust_store|rabbitmq_web_amqp|"
+    "rabbitmq_web_mqtt|rabbitmq_web_stomp";
 
 #define PROTOCOLS "rabbit|rabbitmq_mqtt|rabbitmq_stomp|rabbitmq_stream"
 #define WEB "rabbitmq_web_amqp|rabbitmq_web_mqtt|rabbitmq_web_stomp"
@@ -239,7 +231,8 @@ const char *erlang_application_prefix(const char *application)
             return applications[i][1];
         }
     }
-    return NULL;
+    const bool is_plugin = choice_index(span_str(plugins), span_str(application)) >= 0;
+    return is_plugin ? application + strlen("rabbitmq_") : NULL;
 }
 
 bool erlang_path_is_critical(const char *path)
