@@ -100,6 +100,8 @@ enum queue_command_flag {
     QUEUE_FLAG_HAS_SUCCESSION = 1024,   // CHECKOUT: a u64 comes last.
     QUEUE_FLAG_MAY_BE_REPEATED = 16384,  // ENQUEUE: see enum queue_repeat.
     QUEUE_FLAG_IS_REPEATED = 32768,     // ENQUEUE, together with the last.
+    // Set by the leader from CLUSTER_LEVEL_FIFTH on. A command without it does exactly what version 0.3 made of it.
+    QUEUE_FLAG_FIFTH_LEVEL = 8192,
 };
 
 // Behind the fixed part of ENQUEUE; then exchange, keys, header, annotations, body.

@@ -345,6 +345,7 @@ void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct q
     }
     f->is_third_level = (c->fixed.flags & QUEUE_FLAG_THIRD_LEVEL) != 0 || queue_settings_need_third_level(&f->settings);
     f->is_fourth_level = (c->fixed.flags & QUEUE_FLAG_FOURTH_LEVEL) != 0;
+    f->is_fifth_level = (c->fixed.flags & QUEUE_FLAG_FIFTH_LEVEL) != 0;
     const bool has_allowance = f->extra && f->extra->allowance.count > 0;
     const struct queue_load before = has_allowance ? queue_restored_load(f) : (struct queue_load){0};
     if (queue_command_has_session(c->fixed.kind)) {

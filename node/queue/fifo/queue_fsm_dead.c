@@ -53,7 +53,7 @@ void queue_fsm_die_counted(struct queue_fsm *f, struct queue_returned m, enum me
 {
     const bool is_settled = reason == MESSAGE_REJECTED || reason == MESSAGE_DELIVERY_LIMIT;
     struct queue_death death = {.reason = reason & 0xff};
-    if (!f->settings.is_classic && (is_settled || f->is_fourth_level)) {
+    if (f->settings.is_classic ? f->is_fifth_level : is_settled || f->is_fourth_level) {
         death.acquired = m.acquired & 0xfffffff;
         death.failed = m.failed & 0xfffffff;
     }

@@ -112,6 +112,7 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
     fixed.stamp_ms = queue_clock_now(r);
     fixed.flags |= queue_service_is_third_level(r->service) ? QUEUE_FLAG_THIRD_LEVEL : 0;
     fixed.flags |= queue_service_is_fourth_level(r->service) ? QUEUE_FLAG_FOURTH_LEVEL : 0;
+    fixed.flags |= queue_service_is_fifth_level(r->service) ? QUEUE_FLAG_FIFTH_LEVEL : 0;
     struct glog_part parts[2] = {{.ptr = &fixed, .len = sizeof(fixed)},
                                  {.ptr = payload.ptr + sizeof(fixed), .len = payload.len - sizeof(fixed)}};
     uint64_t term;

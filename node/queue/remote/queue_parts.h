@@ -542,9 +542,11 @@ struct queue_service {
     struct queue_hooks hooks;
     bool is_third_level;     // The cluster is known to be at CLUSTER_LEVEL_THIRD; ask queue_service_is_third_level.
     bool is_fourth_level;    // The same for CLUSTER_LEVEL_FOURTH.
+    bool is_fifth_level;     // The same for CLUSTER_LEVEL_FIFTH.
 };
 bool queue_service_is_third_level(struct queue_service *q);
 bool queue_service_is_fourth_level(struct queue_service *q);
+bool queue_service_is_fifth_level(struct queue_service *q);
 uint64_t queue_service_now(const struct queue_service *q);
 void queue_service_arm_check(struct queue_service *q);
 struct queue_node *queue_service_node(struct queue_service *q, uint32_t node);

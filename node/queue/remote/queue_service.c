@@ -36,6 +36,14 @@ bool queue_service_is_fourth_level(struct queue_service *q)
     return q->is_fourth_level;
 }
 
+bool queue_service_is_fifth_level(struct queue_service *q)
+{
+    if (!q->is_fifth_level) {
+        q->is_fifth_level = !q->config.level || q->config.level(q->config.led_ctx) >= CLUSTER_LEVEL_FIFTH;
+    }
+    return q->is_fifth_level;
+}
+
 void queue_service_arm_check(struct queue_service *q)
 {
     if (q->check_at == UINT64_MAX) {
