@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a new consumer may ask of a queue, whatever its protocol (subscription.h).
+#include "node/session/consumer_arguments.h"
 #include "node/base/reply_code.h"
 #include "node/session/service.h"
 #include "node/session/subscription.h"
@@ -17,6 +18,16 @@ static bool has_argument(void *ctx, const char *name)
 {
     struct table_value v;
     return table_find(*(const struct span *)ctx, name, &v);
+}
+
+static bool is_named(void *ctx, const char *name)
+{
+    return strcmp(*(const char **)ctx, name) == 0;
+}
+
+bool consumer_takes_argument(enum queue_type type, const char *name)
+{
+    return queue_type_foreign_consumer_argument(type, is_named, (void *)&name) == NULL;
 }
 
 // Leaves *out alone if the argument is absent.

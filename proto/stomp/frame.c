@@ -172,8 +172,8 @@ const char *stomp_frame_read(struct span bytes, enum stomp_version version, stru
     uint32_t lines = 0;
     for (struct span line; out->command.len > 0 && (line = take_line(&bytes)).len > 0;) {
         const uint8_t *colon = memchr(line.ptr, ':', line.len);
-        if (!colon || colon == line.ptr) {
-            return "a header has no name or no colon";
+        if (!colon) {
+            return "a header has no colon";
         }
         const size_t name_len = (size_t)(colon - line.ptr);
         struct stomp_header h = {span_of(line.ptr, name_len), span_of(colon + 1, line.len - name_len - 1)};

@@ -207,8 +207,6 @@ def test_link_properties_set_the_priority_and_the_timeout(nodes):
                    *[None] * 7, {("symbol", key): value})
             c.expect("attach")
 
-        attach(0, "rabbitmq:priority", "high")
-        assert condition(c.expect("detach")) == "amqp:precondition-failed"
         attach(1, "rabbitmq:consumer-timeout", uint(1000))
         fill(nodes, queue, 1)
         c.flow(1, 0, 1)

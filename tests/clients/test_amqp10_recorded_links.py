@@ -2,6 +2,7 @@
 
 To record again, run this file with the AMQP port of a RabbitMQ node and an empty virtual host.
 """
+import itertools
 import sys
 from pathlib import Path
 
@@ -138,10 +139,9 @@ def a_full_queue_is_named(broker):
 
 
 def a_dead_letter_keeps_its_delivery_count(broker):
-    """A classic queue shows the failures that a message brings along, and adds none to a dead letter."""
     loop = [("rejected",), ("rejected",), ("modified", True), ("rejected",), ("released",),
             ("modified", False, True), ("modified", True, True), ("accepted",)]
-    for source, target, outcomes in ("quorum", "quorum", loop), ("quorum", "classic", loop[:2]):
+    for source, target in itertools.product(("quorum", "classic"), repeat=2):
         names, c = [f"loop-{source}-{target}-{i}" for i in range(2)], broker.connect()
         queues = [broker.declare(name, kind, x_dead_letter_exchange="", x_dead_letter_routing_key=other)
                   for name, kind, other in zip(names, (source, target), reversed(names))]
@@ -149,7 +149,7 @@ def a_dead_letter_keeps_its_delivery_count(broker):
         for receiver in [c.receiver(queue) for queue in queues]:
             c.flow(receiver, 0, 100)
         counts = []
-        for outcome in outcomes:
+        for outcome in loop:
             delivery = c.receive()
             counts.append((split(delivery.message)[0] + [0] * 5)[4] or 0)
             c.settle(delivery, *outcome)
@@ -170,7 +170,34 @@ def an_expired_message_keeps_its_delivery_count(broker):
         c.settle(delivery, "rejected")
 
 
-SESSIONS = [a_settled_link_may_ask_for_the_second_receive_mode, only_the_annotation_x_cc_routes,
+def a_link_property_that_does_not_apply_has_no_effect(broker):
+    for kind, name, value in (("classic", "priority", "high"), ("stream", "priority", ("int", 1)),
+                              ("classic", "consumer-timeout", uint(60000))):
+        queue, c = broker.declare(f"{kind}-{name}", kind), broker.connect()
+        c.send("attach", "link", uint(0), True, None, None, described("source", queue), described("target"),
+               *[None] * 6, {("symbol", f"rabbitmq:{name}"): value})
+        yield kind, name, c.expect("attach").fields[5] is not None
+
+
+def a_sender_to_an_internal_exchange_is_refused(broker):
+    c = broker.connect()
+    c.attach(False, described("target", "/exchanges/amq.rabbitmq.trace"))
+    yield c.attached.fields[6], c.expect("detach").fields[2].fields[0]
+
+
+def needless_frames_and_fields_are_passed_over(broker):
+    c = broker.connect()
+    sender = c.sender(broker.declare("needless"))
+    c.send("detach", uint(7), True)
+    for number, (state, resume) in enumerate(((described("accepted"), None), (None, True))):
+        c.send("transfer", uint(sender), uint(number), b"tag", uint(0), False, False, None, state, resume,
+               payload=MESSAGE)
+        yield c.expect("disposition").fields[4].name
+
+
+SESSIONS = [a_link_property_that_does_not_apply_has_no_effect, a_sender_to_an_internal_exchange_is_refused,
+            needless_frames_and_fields_are_passed_over,
+            a_settled_link_may_ask_for_the_second_receive_mode, only_the_annotation_x_cc_routes,
             an_array_may_have_items_without_width, a_sender_is_detached_when_its_queue_is_deleted,
             a_sender_is_detached_when_it_misses_its_exchange,
             a_temporary_queue_is_gone_when_its_detach_is_answered, an_exclusive_queue_is_described_to_others,
@@ -190,7 +217,7 @@ def observe(session, port, vhost):
 @pytest.fixture(scope="module")
 def node():
     with Cluster(1) as cluster:
-        wait_until(lambda: cluster.json("n1", "cluster_status")["cluster_level"] >= 4, "level 4")
+        wait_until(lambda: cluster.json("n1", "cluster_status")["cluster_level"] >= 5, "level 5")
         yield cluster
 
 

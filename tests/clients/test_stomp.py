@@ -195,7 +195,7 @@ def test_an_endless_frame_is_cut_off_early_before_the_login(connect):
             ("SEND", {"destination": "/topic/a", **h}, "Invalid header")
             for h in [
                 {"message_id": "1"},
-                {"priority": "256"},
+                {"priority": "high"},
                 {"timestamp": "now"},
                 {"type": "t" * 256},
                 {"n" * 256: "v"},
@@ -213,7 +213,7 @@ def test_an_endless_frame_is_cut_off_early_before_the_login(connect):
             ("SUBSCRIBE", {"destination": "/topic/a", "id": 1, **h}, "Invalid header")
             for h in [
                 {"ack": "later"},
-                {"prefetch_count": "65536"},
+                {"prefetch_count": "many"},
                 {"x_max_length": "many"},
                 {"exclusive": "yes"},
                 {"id": "i" * 254},

@@ -101,7 +101,19 @@ def errors_have_the_same_texts(connect):
     yield ask(connect(logs_in=False), "SEND", destination="/topic/a")
 
 
-SESSIONS = [a_queue_is_declared_once_for_each_connection, only_send_has_a_content_length,
+def odd_values_are_taken(connect):
+    for headers in ({"prefetch_count": 70000}, {"prefetch_count": -1}, {"x_queue_name": ""},
+                    {"x_consumer_timeout": 60000}):
+        client = connect()
+        yield headers, ask(client, "SUBSCRIBE", destination="/topic/odd", id=1, ack="client", **headers)
+    for headers in {"priority": 300}, {"priority": -1}, {"": "no name"}:
+        yield headers, ask(connect(), "SEND", destination="/topic/nobody", **headers)
+    for headers in {"heart_beat": "-1,0"}, {"passcode": None}:
+        yield headers, connect(**headers).connected["version"]
+
+
+SESSIONS = [odd_values_are_taken,
+            a_queue_is_declared_once_for_each_connection, only_send_has_a_content_length,
             an_ack_may_follow_one_that_covers_it, nuls_between_frames_are_skipped,
             spaces_before_values_are_dropped_under_1_0, errors_have_the_same_texts]
 

@@ -3,6 +3,7 @@
 #include "node/base/percent.h"
 #include "node/base/units.h"
 #include "node/protocol/amqp10/client.h"
+#include "node/session/consumer_arguments.h"
 #include "proto/amqp09/table.h"
 
 bool amqp10_take_segment(struct span *text, char end, bool is_form, uint8_t to[UINT8_MAX], uint8_t *len)
@@ -197,13 +198,17 @@ static void read_integer(const struct amqp10_value *properties, const char *key,
     const struct amqp10_value v = amqp10_find(properties, key);
     if (is_integer(&v)) {
         table_put_i64(arguments, argument, (int64_t)v.number);
-    } else if (v.type != AMQP10_NULL) {
-        table_put_text(arguments, argument, "");
     }
 }
 
-void amqp10_link_properties_read(const struct amqp10_value *properties, struct buf *arguments)
+// A link's properties are wishes. One that does not apply to the queue has no effect, as in RabbitMQ.
+void amqp10_link_properties_read(const struct amqp10_value *properties, enum queue_type type,
+                                 struct buf *arguments)
 {
-    read_integer(properties, "rabbitmq:priority", "x-priority", arguments);
-    read_integer(properties, "rabbitmq:consumer-timeout", "x-consumer-timeout", arguments);
+    if (consumer_takes_argument(type, "x-priority")) {
+        read_integer(properties, "rabbitmq:priority", "x-priority", arguments);
+    }
+    if (consumer_takes_argument(type, "x-consumer-timeout")) {
+        read_integer(properties, "rabbitmq:consumer-timeout", "x-consumer-timeout", arguments);
+    }
 }

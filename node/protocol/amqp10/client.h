@@ -375,7 +375,8 @@ void amqp10_filtering_start(struct amqp10_link *l, const struct amqp10_value *fi
 void amqp10_filtering_stop(struct amqp10_link *l);
 bool amqp10_filtering_passes_over(struct subscription *s, const struct queue_message *m);
 bool amqp10_filtering_must_yield(const struct amqp10_link *l);
-void amqp10_link_properties_read(const struct amqp10_value *properties, struct buf *arguments);
+void amqp10_link_properties_read(const struct amqp10_value *properties, enum queue_type type,
+                                 struct buf *arguments);
 
 // publish.c
 void amqp10_publish_start(struct amqp10_link *l);

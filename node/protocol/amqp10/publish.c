@@ -342,10 +342,8 @@ static bool begin_delivery(struct amqp10_link *l, const struct amqp10_composite 
 {
     if (!amqp10_has(t, TRANSFER_ID)) {
         amqp10_link_fail(l, AMQP10_INVALID_FIELD, "the first transfer of a message needs a delivery-id");
-    } else if (amqp10_uint(t, TRANSFER_FORMAT) != 0 || amqp10_has(t, TRANSFER_STATE) ||
-               amqp10_uint(t, TRANSFER_RESUME)) {
-        amqp10_link_fail(l, AMQP10_NOT_IMPLEMENTED,
-                         "other message formats, transactions and resumed transfers are not supported");
+    } else if (amqp10_uint(t, TRANSFER_FORMAT) != 0) {
+        amqp10_link_fail(l, AMQP10_NOT_IMPLEMENTED, "only the message format 0 is supported");
     } else if (l->credit == 0) {
         amqp10_link_fail(l, "amqp:link:transfer-limit-exceeded", "the link has no credit");
     } else {

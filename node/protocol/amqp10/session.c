@@ -240,7 +240,8 @@ static bool on_link_frame(struct amqp10_session *s, const struct amqp10_frame *f
     case AMQP10_DISPOSITION:
         return amqp10_on_disposition(s, &f->body);
     default:
-        if ((l = find_link(s, amqp10_uint(&f->body, DETACH_HANDLE)))) {
+        // A repeated `detach` does no harm, and RabbitMQ passes over it too.
+        if ((l = map_get(&s->links, amqp10_uint(&f->body, DETACH_HANDLE)))) {
             if (!amqp10_link_finish(l, QUEUE_END_CANCELLED)) {
                 return false;
             }

@@ -175,7 +175,14 @@ static bool find_node(struct amqp10_attach *r)
         return false;
     }
     struct broker_vhost *v = session_vhost(session);
-    if (exchange.len > 0 ? broker_exchange_find(v, exchange) != NULL
+    const struct broker_exchange *x = exchange.len > 0 ? broker_exchange_find(v, exchange) : NULL;
+    if (x && x->is_internal) {
+        r->condition = AMQP10_UNAUTHORIZED;
+        return session_refuse(&r->error, 0,
+                              "forbidden to publish to internal exchange '%.*s' in vhost '%.*s'",
+                              SPAN_TEXT(exchange), SPAN_TEXT(session->vhost_name));
+    }
+    if (exchange.len > 0 ? x != NULL
                          : r->address.takes_subject || reply_is_address(key) || broker_queue_find(v, key)) {
         return true;
     }

@@ -2,8 +2,10 @@
 // Headers as the typed arguments of queues and consumers. The broker checks their ranges.
 #include "node/base/decimal.h"
 #include "node/base/escape.h"
+#include "node/base/minmax.h"
 #include "node/protocol/stomp/client.h"
 #include "node/queue/policy_keys.h"
+#include "node/session/consumer_arguments.h"
 #include <strings.h>
 
 static bool refuse(struct stomp_client *c, const char *name, struct span value, const char *expected)
@@ -25,6 +27,17 @@ bool stomp_flag(struct stomp_client *c, const struct stomp_frame *f, const char 
     }
     *value = is_word_in_any_case(text, "true");
     return *value || is_word_in_any_case(text, "false") || refuse(c, name, text, "true or false");
+}
+
+bool stomp_clamped_number(struct span text, uint64_t most, uint64_t *out)
+{
+    const struct span digits = stomp_without_indent(text);
+    const size_t sign = span_starts_with(digits, "-");
+    if (!stomp_number(span_of(digits.ptr + sign, digits.len - sign), UINT64_MAX, out)) {
+        return false;
+    }
+    *out = sign ? 0 : min_u64(*out, most);
+    return true;
 }
 
 bool stomp_is_durable(struct stomp_client *c, const struct stomp_frame *f, bool *value)
@@ -106,6 +119,14 @@ static void put_filters(struct span list, struct buf *table)
     table_end(table, at);
 }
 
+// RabbitMQ does not know this header, so it is no reason to refuse a queue that has no use for it.
+static bool takes_timeout(struct stomp_client *c)
+{
+    struct broker_vhost *v = session_vhost(&c->session);
+    const struct broker_queue *q = v ? broker_queue_find(v, buf_span(&c->queue_name)) : NULL;
+    return q && consumer_takes_argument(q->type, "x-consumer-timeout");
+}
+
 bool stomp_consumer_arguments(struct stomp_client *c, const struct stomp_frame *f, struct buf *table)
 {
     enum { ARGUMENTS_BYTES_MAX = 64 << 10 };
@@ -120,6 +141,6 @@ bool stomp_consumer_arguments(struct stomp_client *c, const struct stomp_frame *
     }
     return (!offset.ptr || put_offset(c, offset, table)) &&
            put_argument(c, f, "x-priority", KEY_INTEGER, table) &&
-           put_argument(c, f, "x-consumer-timeout", KEY_INTEGER, table) &&
+           (!takes_timeout(c) || put_argument(c, f, "x-consumer-timeout", KEY_INTEGER, table)) &&
            put_argument(c, f, "x-stream-match-unfiltered", KEY_FLAG, table);
 }

@@ -233,6 +233,8 @@ void stomp_declare_once(struct stomp_client *c, const struct stomp_frame *f,
 // Leaves `*value` alone if the header is absent.
 bool stomp_flag(struct stomp_client *c, const struct stomp_frame *f, const char *name, bool *value);
 bool stomp_is_durable(struct stomp_client *c, const struct stomp_frame *f, bool *value);  // Likewise.
+// Reads an integer. One below 0 or above `most` becomes that bound.
+bool stomp_clamped_number(struct span text, uint64_t most, uint64_t *out);
 // These overwrite `table`.
 bool stomp_queue_arguments(struct stomp_client *c, const struct stomp_frame *f, struct buf *table);
 bool stomp_consumer_arguments(struct stomp_client *c, const struct stomp_frame *f, struct buf *table);

@@ -55,8 +55,8 @@ static uint32_t whole_seconds(uint64_t ms)
 static bool read_heartbeats(struct stomp_client *c, struct span text, uint32_t *send_ms, uint32_t *receive_ms)
 {
     uint64_t sends = 0, expects = 0;
-    if (text.ptr && (!decimal_parse(take_item(&text), UINT32_MAX, &sends) ||
-                     !decimal_parse(take_item(&text), UINT32_MAX, &expects) || text.len > 0)) {
+    if (text.ptr && (!stomp_clamped_number(take_item(&text), UINT32_MAX, &sends) ||
+                     !stomp_clamped_number(take_item(&text), UINT32_MAX, &expects) || text.len > 0)) {
         stomp_fail(c, "Invalid header", "'heart-beat' must be two numbers with a comma between them");
         return false;
     }
@@ -163,8 +163,10 @@ static void log_in(struct stomp_client *c, struct span vhost, struct span user, 
         return;
     }
     // The default password goes with the default user only.
-    password = password.ptr ? password : span_str(user.ptr ? "" : settings->default_pass);
     user = user.ptr ? user : span_str(settings->default_user);
+    if (!password.ptr) {
+        password = span_str(stomp_is_word(user, settings->default_user) ? settings->default_pass : "");
+    }
     buf_span_bytes(&c->user, user);
     login_done(&c->session, session_login_password(&c->session, user, password));
 }

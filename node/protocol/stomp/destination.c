@@ -220,7 +220,7 @@ bool stomp_name_queue(struct stomp_client *c, const struct stomp_frame *f, const
         buf_span_bytes(&c->queue_name, d->key);
     } else if (is_durable && !id.ptr) {
         stomp_fail(c, "Missing Header", "Header 'id' is required for durable subscriptions");
-    } else if (chosen.ptr) {
+    } else if (chosen.len > 0) {
         buf_span_bytes(&c->queue_name, chosen);
     } else if (is_durable) {
         put_durable_name(&c->queue_name, d->key, id);

@@ -63,8 +63,8 @@ static const char *read_header(const struct stomp_header *h, struct content_prop
         p->flags |= is_persistent ? PROPERTY_DELIVERY_MODE : 0;
         p->delivery_mode = 2;
     } else if (stomp_is_word(h->name, "priority")) {
-        if (!stomp_number(h->value, UINT8_MAX, &number)) {
-            return "must be a number from 0 to 255";
+        if (!stomp_clamped_number(h->value, UINT8_MAX, &number)) {
+            return "must be a number";
         }
         p->flags |= PROPERTY_PRIORITY;
         p->priority = (uint8_t)number;

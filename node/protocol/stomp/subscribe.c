@@ -247,8 +247,8 @@ static bool read_request(struct stomp_client *c, const struct stomp_frame *f, st
                                                        : STOMP_ACK_AUTO;
     if (ack.ptr && r->ack == STOMP_ACK_AUTO && !stomp_is_word(ack, "auto")) {
         stomp_fail(c, "Invalid header", "'ack' must be auto, client or client-individual");
-    } else if (prefetch.ptr && !stomp_number(prefetch, UINT16_MAX, &r->prefetch)) {
-        stomp_fail(c, "Invalid header", "'prefetch-count' must be a number from 0 to 65535");
+    } else if (prefetch.ptr && !stomp_clamped_number(prefetch, UINT16_MAX, &r->prefetch)) {
+        stomp_fail(c, "Invalid header", "'prefetch-count' must be a number");
     } else if (r->id.len > STOMP_ID_MAX) {
         stomp_fail(c, "Invalid header", "a subscription needs an 'id' of at most %d bytes", STOMP_ID_MAX);
     } else if (stomp_subscription_find(c, r->prefix, r->id)) {

@@ -669,6 +669,19 @@ uint64_t queue_session_publish(struct queue_session *s, const struct queue_publi
     }
     return s->published;
 }
+bool queue_session_was_unsent(const struct queue_session *s, uint64_t seq)
+{
+    (void)s;
+    (void)seq;
+    return false;
+}
+bool queue_session_consumer_status(struct queue_session *s, uint32_t consumer, struct consumer_status *out)
+{
+    (void)s;
+    (void)consumer;
+    (void)out;
+    return false;
+}
 bool queue_session_was_refused(const struct queue_session *s)
 {
     (void)s;

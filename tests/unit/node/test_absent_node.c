@@ -314,6 +314,21 @@ START_TEST(the_queue_can_be_deleted_and_its_messages_do_not_return)
 }
 END_TEST
 
+START_TEST(a_commit_closes_only_its_channel)
+{
+    struct peer *p = peer_open(DIALECT_AMQP09, 0);
+    amqp_send_tx_select(&p->out, 1, &(struct amqp_tx_select){});
+    amqp09_publish(p, "away", 1);
+    take_down(WORLD_KILL, 10);
+    wait_ms(1000);
+    amqp_send_tx_commit(&p->out, 1, &(struct amqp_tx_commit){});
+    peer_flush(p);
+    wait_ms(2000);
+    ck_assert(has_text(p, "PRECONDITION_FAILED"));
+    ck_assert(!p->has_ended);
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("absent_node");
@@ -330,5 +345,6 @@ int main(void)
     tcase_add_loop_test(tests, what_is_sent_behind_the_request_is_bounded_and_not_lost, DIALECT_AMQP09,
                         DIALECT_AMQP10 + 1);
     tcase_add_loop_test(tests, the_queue_can_be_deleted_and_its_messages_do_not_return, 0, 2);
+    tcase_add_test(tests, a_commit_closes_only_its_channel);
     return suite_run("absent_node", tests);
 }

@@ -77,15 +77,15 @@ START_TEST(unroutable_is_acked_and_returned_first_if_mandatory)
     confirm_select();
     publish(t, 1, "nowhere", "k", "a");  // CF-03
     publish_mandatory("nowhere", "k", "b");
+    expect_ack(1, false);
     struct amqp_method m = EXPECT(t, 1, BASIC_RETURN);
     ck_assert_uint_eq(m.basic_return.reply_code, 312);
     EXPECT_TEXT(m.basic_return.reply_text, "NO_ROUTE");
     EXPECT_TEXT(m.basic_return.exchange, "nowhere");
     EXPECT_TEXT(m.basic_return.routing_key, "k");
     expect_content(t, 1, span_of(stub_no_properties, 2), span_str("b"));
-    expect_nothing(t);
+    expect_ack(2, false);
     turn(t);
-    expect_ack(2, true);
     expect_nothing(t);
     end();
 }
