@@ -6,7 +6,7 @@
 #include "node/base/buf.h"
 #include "node/base/map.h"
 
-enum { ROWS_WIDTH_MAX = 48 };
+enum { ROWS_WIDTH_MAX = 64 };
 #define ROWS_UNKNOWN UINT64_MAX  // A value that is not known, and is not printed.
 
 struct rows {

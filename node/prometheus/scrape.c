@@ -47,6 +47,8 @@ static const struct {
     [TABLE_STATIC_SHOVELS] = {1},
 };
 
+static_assert((int)NODE_COLUMNS <= (int)ROWS_WIDTH_MAX, "the widest table fits");
+
 static uint32_t width_of(enum table t)
 {
     if (t < TABLE_OWN_COUNTERS) {
