@@ -372,6 +372,10 @@ static void greeting_failed(struct link *l, enum rc rc)
         p->is_awaiting_us = h->is_peer_proven && h->is_refused_by_peer && h->refusal == REFUSED_CLUSTER &&
                             hello_is_joiner(&h->peer, &h->own);
     }
+    if (h->refusal == REFUSED_CLUSTER && h->is_peer_proven && !hello_is_joiner(&h->own, &h->peer) &&
+        !hello_is_joiner(&h->peer, &h->own)) {
+        strangers_note(&n->strangers, h->peer.name, now);
+    }
     if (is_joiner) {
         log_notice("node %s wants to join the cluster of this node: %s", h->peer.name, h->text);
     } else if (p && !is_other && (l->is_dialled || h->is_peer_proven)) {

@@ -13,6 +13,7 @@
 #include "consensus/peer/lookup.h"
 #include "consensus/peer/output.h"
 #include "consensus/peer/peer_net.h"
+#include "consensus/peer/strangers.h"
 #include "node/base/list.h"
 #include "node/base/map.h"
 #include <netinet/in.h>
@@ -154,6 +155,7 @@ struct peer_net {
     struct list peers, removed;     // struct peer.item
     struct map by_id;               // node id -> struct peer
     uint32_t peers_len;
+    struct strangers strangers;
     struct list greetings;          // struct link.item: accepted, unproven; oldest first.
     struct list dialling;           // struct link.item: dialled, not open.
     uint32_t greetings_len, greetings_max;

@@ -116,3 +116,31 @@ groups:
         annotations:
           summary: "The log of {{ $labels.instance }} is incomplete."
           description: Its output is too slow. Repair it, or raise the log level.
+      - alert: WarrenDoctorCritical
+        expr: max by (job) (warren_doctor_findings{severity="critical"}) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "doctor has {{ $value }} critical findings."
+          description: "`warrenctl doctor` on any node names them, and says what fixes each."
+      - alert: WarrenDoctorWarning
+        expr: max by (job) (warren_doctor_findings{severity="warning"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "doctor has had warnings for half an hour."
+          description: "`warrenctl doctor` names them. `warrenctl silence_finding` silences those that are intended."
+      - alert: WarrenQueueGrows
+        expr: max by (job, check) (warren_doctor_check_findings{check=~"unconsumed|consumer_stuck|consumer_slow|requeue_loop|dead_letters_waiting"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} queues grow ({{ $labels.check }})."
+          description: "`warrenctl doctor` names each queue and its consumer. See 'A queue keeps growing' in the runbook."
+      - alert: WarrenClusterLinkDown
+        expr: max by (job) (warren_doctor_check_findings{check="cluster_link"}) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Two running nodes cannot reach each other."
+          description: "`warrenctl doctor` names the link and the cause."

@@ -3,6 +3,7 @@
 // each other, then to what a request or the planner's move asks for. docs/queue-membership.md lists the
 // half-way states and what follows from each.
 #include "node/broker/membership.h"
+#include "node/broker/replicas.h"
 #include "node/base/log.h"
 #include "node/broker/repair.h"
 
@@ -349,7 +350,7 @@ static enum step remove_place(struct change *c, struct group *g, const struct co
         return STEP_NOTHING;
     }
     if (in->is_voter && !can_remove(b, c->queue, s->config, m->replica_id)) {
-        change_answer(c, RC_NO_QUORUM, "without it the members that are up would be no majority");
+        change_answer(c, RC_NO_QUORUM, MEMBER_REMOVAL_REFUSED);
         return STEP_NOTHING;
     }
     if (m->node_id == b->config.node_id) {

@@ -16,16 +16,10 @@ static void put_limit(struct http_request *r)
     }
     json_t *operation = route_operation(r);
     json_t *limits = json_pack("{s:O}", route_param(r, "limit"), is_clearing ? json_null() : value);
-    json_t *vhost = json_pack("{s:s?, s:O}", "name", route_param(r, "vhost"), "limits", limits);
-    char *text = json_dumps(route_param(r, "vhost") ? vhost : limits, JSON_COMPACT);
-    if (route_param(r, "vhost")) {
-        json_object_set_new(operation, "body", json_string(text));
-    } else {
-        operation_add_arg(operation, text);
-    }
+    char *text = json_dumps(limits, JSON_COMPACT);
+    operation_add_arg(operation, text);
     free(text);
     json_decref(limits);
-    json_decref(vhost);
     http_ask(r, operation, route_changed);
 }
 
@@ -350,8 +344,8 @@ const struct http_route http_access_routes[] = {
 
     {"GET", "vhost-limits", route_list, "list_vhost_limits", .columns = "vhost value"},
     {"GET", "vhost-limits/:vhost", route_list, "list_vhost_limits", .columns = "vhost value"},
-    {"PUT", "vhost-limits/:vhost/:limit", put_limit, .verb = "put_vhost"},
-    {"DELETE", "vhost-limits/:vhost/:limit", put_limit, .verb = "put_vhost"},
+    {"PUT", "vhost-limits/:vhost/:limit", put_limit, .verb = "update_vhost_limits"},
+    {"DELETE", "vhost-limits/:vhost/:limit", put_limit, .verb = "update_vhost_limits"},
     {"GET", "user-limits", route_list, "list_user_limits", .columns = "user value"},
     {"GET", "user-limits/:user", route_list, "list_user_limits", "--user", .columns = "user value"},
     {"PUT", "user-limits/:user/:limit", put_limit, "set_user_limits", .inputs = "user"},

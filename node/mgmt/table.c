@@ -21,6 +21,8 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_cli_node_ops) \
     X(mgmt_alarm_ops) \
     X(mgmt_doctor_ops) \
+    X(mgmt_silence_ops) \
+    X(mgmt_local_clients_ops) \
     X(mgmt_loop_turn_ops) \
     X(mgmt_local_health_ops) \
     X(mgmt_check_ops) \

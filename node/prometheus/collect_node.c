@@ -6,12 +6,15 @@
 #include "node/alarm/monitor.h"
 #include "node/base/log.h"
 #include "node/base/turn.h"
+#include "node/base/units.h"
 #include "node/base/version.h"
 #include "node/broker/exchanges.h"
 #include "node/broker/parameters.h"
 #include "node/cluster/cluster.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/events/event_status.h"
+#include "node/mgmt/health/doctor_metrics.h"
+#include "node/mgmt/health/finding.h"
 #include "node/prometheus/tables.h"
 #include <stdio.h>
 
@@ -181,6 +184,28 @@ static void add_events(struct scrape *s, struct events *e)
     }
 }
 
+static void add_count(struct scrape *s, enum table table, const char *label, const char *name)
+{
+    const uint64_t count = doctor_metrics_count(s->mgmt, name);
+    rows_label(&s->tables[table], label, span_str(name));
+    rows_add(&s->tables[table], &count);
+}
+
+static void add_findings(struct scrape *s)
+{
+    if (!s->tables[TABLE_FINDINGS].is_wanted || !doctor_metrics_renew(s->mgmt)) {
+        return;
+    }
+    for (size_t i = 0; i < SEVERITIES; i++) {
+        add_count(s, TABLE_FINDINGS, "severity", severity_names[i]);
+    }
+    for (const char *const *check = doctor_checks; *check; check++) {
+        add_count(s, TABLE_CHECKS, "check", *check);
+    }
+    const uint64_t age_s = doctor_metrics_age_ns(s->mgmt) / NS_PER_S;
+    rows_add(&s->tables[TABLE_EXAMINATION], &age_s);
+}
+
 void collect_node(struct scrape *s)
 {
     add_identity(s);
@@ -189,6 +214,7 @@ void collect_node(struct scrape *s)
         add_bridges(s, s->mgmt->config.cluster->peers);
     }
     collect_auth(s);
+    add_findings(s);
     if (mgmt_events(s->mgmt)) {
         add_events(s, mgmt_events(s->mgmt));
     }

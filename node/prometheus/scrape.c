@@ -45,6 +45,9 @@ static const struct {
     [TABLE_FEDERATION_LINKS] = {1},
     [TABLE_DYNAMIC_SHOVELS] = {1},
     [TABLE_STATIC_SHOVELS] = {1},
+    [TABLE_FINDINGS] = {1},
+    [TABLE_CHECKS] = {1},
+    [TABLE_EXAMINATION] = {1},
 };
 
 static_assert((int)NODE_COLUMNS <= (int)ROWS_WIDTH_MAX, "the widest table fits");

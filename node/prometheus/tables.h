@@ -46,6 +46,9 @@ enum table {
     TABLE_FEDERATION_LINKS,  // status
     TABLE_DYNAMIC_SHOVELS,   // status
     TABLE_STATIC_SHOVELS,    // status
+    TABLE_FINDINGS,          // severity
+    TABLE_CHECKS,            // check
+    TABLE_EXAMINATION,       // None. It has no row before doctor's first examination.
     TABLE_OWN_COUNTERS,      // protocol; one table for each protocol, with a column for each of its counters
     TABLES = TABLE_OWN_COUNTERS + PROTOCOLS_MAX
 };

@@ -6,6 +6,7 @@ import time
 import pytest
 
 from certificates import Identity
+from doctor import await_finding, problems
 from netns import NetCluster
 from waiting import wait_until
 from warren import Consumer, Publisher, check_deliveries, report_time
@@ -122,6 +123,10 @@ def test_publishes_go_on_while_one_link_is_cut(kind, nodes):
                 status = cluster.ctl("n1", "cluster_status").stdout
                 assert "From n3@localhost to n2@localhost: bridged by" in status
                 assert all(is_ready(cluster, n) for n in cluster.names())
+                for n in cluster.names():
+                    finding = await_finding(cluster, "cluster_link", n)
+                    assert (finding["node"], finding["peer"]) == ("n2@localhost", "n3@localhost")
+                    assert (finding["severity"], finding["cause"]) == ("warning", cause)
                 for n in ("n2", "n3"):
                     cluster.declare(n, f"declared-{cause}-{n}")
 
@@ -175,6 +180,11 @@ def test_no_bridge_gets_round_a_refused_certificate():
             links = impaired(cluster, "n1")
             assert {k["state"] for k in links.values()} == {"broken"}
             assert links["n3", "n2"]["cause"] == "certificate" and "unknown CA" in links["n3", "n2"]["detail"]
+            for node in cluster.names():
+                finding, = problems(cluster, node)
+                assert (finding["check"], finding["cause"]) == ("cluster_link", "certificate")
+                assert finding["severity"] == "critical" and "secret" not in finding["fix"]
+                assert "last_resort" not in finding
         assert "bridges it" not in cluster.do("logs", "n3").stdout
 
         with publishing(cluster, ["n3"], [q for q in queues if "classic" in q], limit=3) as (p,):

@@ -6,10 +6,10 @@ import subprocess
 from waiting import wait_until
 
 
-def findings(cluster, node="n1"):
-    done = cluster.ctl(node, "doctor", "--formatter", "json", check=False)
+def findings(cluster, node="n1", *options):
+    done = cluster.ctl(node, "doctor", *options, "--formatter", "json", check=False)
     answer = json.loads(done.stdout) if done.stdout.startswith("{") else {}
-    return answer.get("findings", [{"check": "no answer", "fix": ""}])
+    return answer.get("findings", [{"check": "no answer", "fix": "", "object": {}}])
 
 
 def await_finding(cluster, check, node="n1", limit_s=60):

@@ -9,10 +9,19 @@ from stream_testing import connect
 
 HELD = 3
 PROTOCOLS_ENV = {"WARREN_PROTOCOLS": "stomp mqtt"}
+PERSISTENT = pika.BasicProperties(delivery_mode=2)
+
+
+def amqp10_session(cluster, node):
+    return amqp10_client.Client(cluster.port(node)).open().begin()
+
+
+def stomp_session(cluster, node):
+    return stomp_raw.Client(stomp_raw.Tcp(cluster.port(node, "stomp"))).connect()
 
 
 class Holder:
-    """`socket` is the client's, and `held` its deliveries."""
+    """`socket` is the client's, and `held` its deliveries. After `acknowledge`, `take` waits for one more."""
 
     def __enter__(self):
         return self
@@ -26,17 +35,19 @@ class Holder:
 
 
 class Amqp09(Holder):
-    def __init__(self, cluster, node, queue, kind, prefetch=HELD):
-        self.connection = cluster.connect(node)
+    def __init__(self, cluster, node, queue, kind, prefetch=HELD, count=None):
+        self.connection = cluster.connect(node, heartbeat=0)
         self.socket = self.connection._impl._transport._sock
         self.channel = self.connection.channel()
         self.channel.basic_qos(prefetch_count=prefetch)
         arguments = {"x-stream-offset": "first"} if kind == "stream" else {}
         self.deliveries = self.channel.consume(queue, inactivity_timeout=60, arguments=arguments)
-        self.held = [self.next() for _ in range(prefetch)]
+        self.held = []
+        for _ in range(prefetch if count is None else count):
+            self.take()
 
-    def next(self):
-        return next(self.deliveries)[0].delivery_tag
+    def take(self):
+        self.held.append(next(self.deliveries)[0].delivery_tag)
 
     def acknowledge(self):
         self.channel.basic_ack(self.held.pop(0))
@@ -47,14 +58,18 @@ class Amqp09(Holder):
 
 class Amqp10(Holder):
     def __init__(self, cluster, node, queue, kind):
-        self.client = amqp10_client.Client(cluster.port(node))
-        self.client.open()
-        self.client.begin()
+        self.client = amqp10_session(cluster, node)
         self.socket = self.client.socket
         first = amqp10_client.stream_filter("rabbitmq:stream-offset-spec", "first")
-        link = self.client.receiver(f"/queues/{queue}", first if kind == "stream" else None)
-        self.client.flow(link, 0, HELD)
+        self.link = self.client.receiver(f"/queues/{queue}", first if kind == "stream" else None)
+        self.client.flow(self.link, 0, HELD)
+        self.count = HELD
         self.held = [self.client.receive() for _ in range(HELD)]
+
+    def take(self):
+        self.client.flow(self.link, self.count, 1)
+        self.held.append(self.client.receive())
+        self.count += 1
 
     def acknowledge(self):
         self.client.settle(self.held.pop(0), "accepted")
@@ -65,12 +80,14 @@ class Amqp10(Holder):
 
 class Stomp(Holder):
     def __init__(self, cluster, node, queue, kind):
-        link = stomp_raw.Tcp(cluster.port(node, "stomp"))
-        self.socket = link.socket
-        self.client = stomp_raw.Client(link).connect()
+        self.client = stomp_session(cluster, node)
+        self.socket = self.client.link.socket
         self.client.call("SUBSCRIBE", id=1, destination=f"/amq/queue/{queue}", ack="client-individual",
                          prefetch_count=HELD, **({"x_stream_offset": "first"} if kind == "stream" else {}))
         self.held = [self.client.expect("MESSAGE") for _ in range(HELD)]
+
+    def take(self):
+        self.held.append(self.client.expect("MESSAGE"))
 
     def acknowledge(self):
         self.client.call("ACK", id=self.held.pop(0).headers["ack"])
@@ -100,6 +117,9 @@ class Mqtt(Holder):
         self.socket = self.client.socket
         self.held = [self.client.expect(mqtt_raw.PUBLISH) for _ in range(HELD)]
 
+    def take(self):
+        self.held.append(self.client.expect(mqtt_raw.PUBLISH))
+
     def acknowledge(self):
         self.client.acknowledge(mqtt_raw.PUBACK, self.held.pop(0).id)
 
@@ -114,6 +134,9 @@ class Stream(Holder):
         self.client = connect(cluster, node)
         self.socket = self.client.socket
         self.client.subscribe(0, queue, "first", credit=1)
+        self.take()
+
+    def take(self):
         self.client.wait(Chunk)
 
     def acknowledge(self):
@@ -127,13 +150,14 @@ CASES = [*((holder, kind) for holder in (Amqp09, Amqp10, Stomp) for kind in ("qu
          (Mqtt, "classic"), (Stream, "stream")]
 
 
-def fill(cluster, node, queue, count):
-    """Each message is confirmed before the next, so that a stream has as many chunks."""
+def fill(cluster, node, queue, count, body=b"m", confirmed=1):
+    """The last messages are each confirmed before the next, so that a stream has at least as many chunks."""
     with cluster.connect(node) as connection:
         channel = connection.channel()
-        channel.confirm_delivery()
-        for _ in range(count):
-            channel.basic_publish("", queue, b"m", pika.BasicProperties(delivery_mode=2))
+        for left in range(count, 0, -1):
+            if left == min(confirmed, count):
+                channel.confirm_delivery()
+            channel.basic_publish("", queue, body, PERSISTENT)
 
 
 def filled_queue(cluster, holder, kind, name, count, **arguments):
@@ -142,5 +166,5 @@ def filled_queue(cluster, holder, kind, name, count, **arguments):
         name = Mqtt.prepare(cluster, "n1", name)
     else:
         cluster.declare("n1", name, {"x-queue-type": kind, **arguments})
-    fill(cluster, "n1", name, count)
+    fill(cluster, "n1", name, count, confirmed=count if holder is Stream else 1)
     return name

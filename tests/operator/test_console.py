@@ -189,6 +189,18 @@ def test_the_queue_list_shows_policies_and_features(page, api):
         api.expect(204, "DELETE", target)
 
 
+def test_dead_letters_that_wait_are_shown_on_their_queues_page(page, api):
+    api.put("queues/%2F/holding", {"durable": True, "arguments": {
+        "x-queue-type": "quorum", "x-dead-letter-exchange": "mispelt", "x-message-ttl": 0,
+        "x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish"}})
+    for _ in range(2):
+        api.publish("holding", "m")
+    page.open("queues")
+    page.click("holding")
+    page.see("Dead letters that wait to leave this queue: 2", "main")
+    api.expect(204, "DELETE", "queues/%2F/holding")
+
+
 def test_dead_letters_show_their_history_and_are_all_redriven(page, api):
     work = f"work {MARKUP}"
     declare(api, "dead")

@@ -115,7 +115,8 @@ def test_a_queue_that_refuses_publishes_because_it_is_full(single, kind, limit):
     assert "queue_full" not in checks(single)
     wait_until(lambda: publish_to_each(single, "n1", [kind], b"m", 60) == {kind: REFUSED}, "a refusal")
     finding = await_finding(single, "queue_full", limit_s=20)
-    assert finding["queue"] == kind and run_line(single, "n1", finding["last_resort"])
+    assert finding["queue"] == kind and "last_resort" not in finding
+    single.ctl("n1", "purge_queue", kind)
     assert publish_to_each(single, "n1", [kind], b"m", 60) == {kind: CONFIRMED}
     wait_until(lambda: "queue_full" not in checks(single), "the finding to end")
 

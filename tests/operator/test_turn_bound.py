@@ -40,6 +40,10 @@ check_protocol_listener amqp
 ? check_for_quorum_queues_without_an_elected_leader .*
 ? check_if_new_quorum_queue_replicas_have_finished_initial_sync
 ? doctor
+? doctor --backlog 1 --window 0.001
+silence_finding unconsumed q --prefix
+list_silences
+unsilence_finding unconsumed q
 ? reload_certificates
 enable rabbitmq_management
 ? list_trace_files
@@ -95,6 +99,7 @@ delete_trace_file one.log
 consume_event_stream --duration 0
 delete_vhost other
 set_vhost_limits '{"max-queues": 1000000}'
+update_vhost_limits '{"max-queues": 1000001}'
 clear_vhost_limits
 set_policy all .* '{"max-length-bytes": 1000000, "alternate-exchange": "amq.fanout"}'
 put_policy < {"name": "all", "pattern": "^q", "definition": {"max-length-bytes": 2000000}}

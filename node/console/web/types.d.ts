@@ -148,6 +148,7 @@ interface Queue extends Named, Flow {
     consumers?: number;
     message_bytes?: number;
     messages_delayed?: number;
+    messages_dlx?: number;
     dropped?: Counts;
     dead_lettered?: Counts;
     consumer_details?: Consumer[];

@@ -96,6 +96,14 @@ static void set_vhost_limits(struct mgmt_request *r)
     }
 }
 
+static void update_vhost_limits(struct mgmt_request *r)
+{
+    json_t *limits = request_json_arg(r, 0);
+    if (limits) {
+        update(r, json_pack("{s:s, s:o}", "name", request_vhost_name(r), "limits", limits));
+    }
+}
+
 static void clear_vhost_limits(struct mgmt_request *r)
 {
     replace_limits(r, json_object());
@@ -246,6 +254,13 @@ static const struct mgmt_op ops[] = {
      .help = "Replaces the limits of a vhost. JSON is an object with max-connections or max-queues; a "
              "negative number means no limit.",
      .banner = "Setting vhost limits to \"{0}\" for vhost \"{vhost}\" ...",
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "update_vhost_limits",
+     .run = update_vhost_limits,
+     .usage = "JSON",
+     .help = "Changes some limits of a vhost and keeps the others. JSON is as for set_vhost_limits, and null "
+             "removes a limit.",
+     .banner = "Updating the limits of vhost \"{vhost}\" with \"{0}\" ...",
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
     {.name = "clear_vhost_limits",
      .run = clear_vhost_limits,

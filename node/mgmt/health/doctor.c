@@ -1,85 +1,115 @@
 // SPDX-License-Identifier: Apache-2.0
 // doctor: says what is wrong or at risk in the cluster, and the command that mends each finding.
 //
-// It asks every node for its state once, and then applies the rules of the other doctor_*.c files.
+// It asks every node for its state once, and then applies the rules of the other doctor_*.c files. The rules
+// read the answers and not this node's own view, so that every node gives the same findings. A node that
+// cannot reach all running nodes passes the request on to one that reaches more of them.
 #include "node/mgmt/health/doctor.h"
 #include "node/base/mem.h"
-#include <stdarg.h>
-#include <stdio.h>
+#include "node/config/config.h"
+#include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/parse.h"
 #include <stdlib.h>
 
-static const char *const severity_names[SEVERITIES] = {"critical", "warning", "note"};
+enum { WINDOW_MAX_MS = 3600 * 1000 };
 
-// The steps in one sentence. A finding that needs only a command has nothing else in it.
-static json_t *fix_text(const struct finding *f)
+static void destroy(struct doctor *d)
 {
-    struct buf text = {0};
-    json_t *first = f->command ? f->command : f->inspect;
-    buf_printf(&text, "%s%s%s", f->advice ? f->advice : "", f->advice && first ? ": " : "",
-               first ? json_string_value(first) : "");
-    if (f->last_resort) {
-        buf_printf(&text, "%s%s: %s", text.len > 0 ? "; " : "", f->when, json_string_value(f->last_resort));
-    }
-    json_t *fix = json_span(buf_span(&text));
-    buf_deinit(&text);
-    return fix;
-}
-
-json_t *doctor_report(struct doctor *d, struct finding f, const char *format, ...)
-{
-    char text[4096];
-    va_list args;
-    va_start(args, format);
-    vsnprintf(text, sizeof(text), format, args);
-    va_end(args);
-    json_t *fix = fix_text(&f);
-    json_t *finding =
-        json_pack("{s:s, s:s, s:o, s:o, s:o*, s:o*, s:o*}", "severity", severity_names[f.severity], "check",
-                  f.check, "problem", json_text(text), "fix", fix, "node", f.node ? json_text(f.node) : NULL,
-                  "command", f.command, "last_resort", f.last_resort);
-    json_decref(f.inspect);
-    json_array_append_new(d->findings[f.severity], finding);
-    return finding;
-}
-
-static void finish(struct doctor *d)
-{
-    json_t *findings = json_array(), *rows = json_array();
-    const bool is_critical = json_array_size(d->findings[SEVERITY_CRITICAL]) > 0;
     for (size_t i = 0; i < SEVERITIES; i++) {
-        json_array_extend(findings, d->findings[i]);
         json_decref(d->findings[i]);
     }
+    silences_deinit(&d->silences);
+    json_decref(d->members);
+    json_decref(d->statuses);
+    json_decref(d->facts);
+    json_decref(d->links);
+    json_decref(d->relays);
+    free(d);
+}
+
+static json_t *rows_of(json_t *findings, uint32_t silenced)
+{
+    json_t *rows = json_array();
     for (size_t i = 0; i < json_array_size(findings); i++) {
         json_t *f = json_array_get(findings, i);
-        json_array_append_new(
-            rows, json_pack("[O, O]", json_object_get(f, "severity"), json_object_get(f, "problem")));
+        const char *severity = json_object_get(f, "silenced") ? "silenced" : text_at(f, "severity");
+        json_array_append_new(rows, json_pack("[s, O]", severity, json_object_get(f, "problem")));
         json_array_append_new(rows, json_pack("[s, O]", "  fix:", json_object_get(f, "fix")));
     }
     if (json_array_size(findings) == 0) {
         json_array_append_new(rows, json_pack("[s]", "No problems found."));
     }
-    mgmt_answer(d->request,
-                json_pack("{s:i, s:[], s:o, s:{s:s, s:o}}", "exit", is_critical ? EXIT_UNAVAILABLE : EXIT_OK,
-                          "columns", "rows", rows, "object", "result", is_critical ? "error" : "ok",
-                          "findings", findings));
-    json_decref(d->statuses);
-    json_decref(d->facts);
-    json_decref(d->links);
-    free(d);
+    if (silenced > 0) {
+        json_array_append_new(
+            rows, json_pack("[s, o]", "silenced", json_sprintf("%u more, which --all shows.", silenced)));
+    }
+    return rows;
+}
+
+static void finish(struct doctor *d)
+{
+    json_t *findings = json_array();
+    bool is_critical = false;
+    for (size_t i = 0; i < json_array_size(d->findings[SEVERITY_CRITICAL]); i++) {
+        is_critical |= !json_object_get(json_array_get(d->findings[SEVERITY_CRITICAL], i), "silenced");
+    }
+    for (size_t i = 0; i < SEVERITIES; i++) {
+        json_array_extend(findings, d->findings[i]);
+    }
+    json_t *rows = rows_of(findings, d->silenced);
+    mgmt_answer(d->request, json_pack("{s:i, s:[], s:o, s:{s:s, s:o, s:I}}", "exit",
+                                      is_critical ? EXIT_UNAVAILABLE : EXIT_OK, "columns", "rows", rows,
+                                      "object", "result", is_critical ? "error" : "ok", "findings", findings,
+                                      "silenced", (json_int_t)d->silenced));
+    destroy(d);
+}
+
+static void examine(struct doctor *d)
+{
+    cluster_view_get(d->request->mgmt, &d->view);
+    silences_load(&d->silences, d->request->mgmt);
+    doctor_check_majority(d);
+    doctor_check_reach(d);
+    doctor_check_nodes(d);
+    doctor_check_links(d);
+    doctor_check_queues(d, finish);
+}
+
+static void on_passed_on(void *ctx, json_t *answer)
+{
+    struct doctor *d = ctx;
+    if (!json_object_get(json_object_get(answer, "object"), "findings")) {
+        json_decref(answer);
+        examine(d);
+        return;
+    }
+    json_object_del(answer, "banner");
+    mgmt_answer(d->request, answer);
+    destroy(d);
+}
+
+// A request is passed on only once. The other node checks the caller's permissions itself.
+static void examine_or_pass_on(struct doctor *d)
+{
+    struct mgmt_request *r = d->request;
+    const uint32_t node_id = json_object_get(r->request, "context") ? 0 : doctor_better_placed(d);
+    if (node_id == 0) {
+        examine(d);
+        return;
+    }
+    json_t *request = json_copy(r->request);
+    json_object_del(request, "node");
+    json_object_set_new(request, "context", json_pack("{s:s}", "from", r->mgmt->config.node_name));
+    mgmt_ask(r->mgmt, node_id, request, request_left_ms(r) / 2, on_passed_on, d);
 }
 
 static void on_answers(void *ctx)
 {
     struct doctor *d = ctx;
-    if (--d->waiting > 0) {
-        return;
+    if (--d->waiting == 0) {
+        d->members = cluster_node_names(d->request->mgmt, NODES_ALL);
+        doctor_find_relays(d, examine_or_pass_on);
     }
-    cluster_view_get(d->request->mgmt, &d->view);
-    doctor_check_majority(d);
-    doctor_check_nodes(d);
-    doctor_check_links(d);
-    doctor_check_queues(d, finish);
 }
 
 static void on_status(void *ctx, uint32_t node_id, json_t *answer)
@@ -107,6 +137,44 @@ static void ask_all(struct doctor *d, const char *verb, uint32_t timeout_ms, mgm
                  timeout_ms, each, on_answers, d);
 }
 
+// Returns false if it has answered.
+static bool read_thresholds(struct doctor *d)
+{
+    struct mgmt_request *r = d->request;
+    const char *window = request_option(r, "window", NULL), *backlog = request_option(r, "backlog", NULL);
+    uint64_t window_ms = r->mgmt->config.settings->doctor.window_ms;
+    uint64_t messages = r->mgmt->config.settings->doctor.backlog;
+    if (window && (!mgmt_parse_timeout(window, &window_ms) || window_ms == 0 || window_ms > WINDOW_MAX_MS)) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "--window takes seconds, from 0.001 to 3600");
+        return false;
+    }
+    if (backlog && (!mgmt_parse_number(backlog, INT32_MAX, &messages) || messages == 0)) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "--backlog takes a number of messages, from 1");
+        return false;
+    }
+    d->window_ms = (uint32_t)window_ms;
+    d->backlog = (uint32_t)messages;
+    return true;
+}
+
+// Returns false if it has answered. A vhost that the caller may not see has no queues.
+static bool read_queue(struct doctor *d)
+{
+    struct mgmt_request *r = d->request;
+    const char *name = request_option(r, "queue", NULL), *vhost = request_vhost_name(r);
+    if (!name) {
+        return true;
+    }
+    struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(vhost));
+    const struct broker_queue *q = v && request_may_see(r, v) ? broker_queue_find(v, span_str(name)) : NULL;
+    if (!q) {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "there is no queue '%s' in vhost '%s'", name, vhost);
+        return false;
+    }
+    d->group = q->target->group;
+    return true;
+}
+
 static void doctor(struct mgmt_request *r)
 {
     struct doctor *d = mem_alloc(sizeof(*d));
@@ -114,11 +182,16 @@ static void doctor(struct mgmt_request *r)
                          .statuses = json_object(),
                          .facts = json_object(),
                          .links = json_array(),
+                         .relays = json_object(),
                          .findings = {json_array(), json_array(), json_array()}};
     const char *why = node_not_running(r->mgmt);
     if (why) {
         doctor_check_waiting(d, why);
         finish(d);
+        return;
+    }
+    if (!read_thresholds(d) || !read_queue(d)) {
+        destroy(d);
         return;
     }
     const uint32_t timeout_ms = request_node_timeout_ms(r), half_left_ms = request_left_ms(r) / 2;
@@ -134,9 +207,12 @@ static void doctor(struct mgmt_request *r)
 static const struct mgmt_op ops[] = {
     {.name = "doctor",
      .run = doctor,
+     .usage = "[--queue QUEUE] [--window SECONDS] [--backlog MESSAGES] [--all]",
      .help =
          "Says what is wrong or at risk in the cluster, and how to fix each finding. It fails if a finding "
-         "is critical.",
+         "is critical. --queue leaves out all other queues than that one of the vhost that -p names. "
+         "--window and --backlog replace the keys warren.doctor.window and warren.doctor.backlog. --all "
+         "includes silenced findings.",
      .banner = "Examining the cluster from node {node} ...",
      .access = MGMT_MANAGEMENT,
      .flags = MGMT_BEFORE_READY},

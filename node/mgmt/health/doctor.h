@@ -2,52 +2,81 @@
 // What the files of doctor share (docs/doctor.md). Thread: worker 0.
 #pragma once
 #include "node/mgmt/cluster_view.h"
+#include "node/mgmt/health/finding.h"
+#include "node/mgmt/health/silences.h"
 #include "node/mgmt/queues/queue_stats.h"
 
 enum { DOCTOR_STALL_MS = 1000 };  // A write that waits this long has stalled, as for a change of leader.
 
-enum severity { SEVERITY_CRITICAL, SEVERITY_WARNING, SEVERITY_NOTE, SEVERITIES };
-
 // One examination.
 struct doctor {
     struct mgmt_request *request;
+    uint32_t window_ms, backlog;  // As the keys warren.doctor.*, unless an option gives them.
+    uint64_t group;               // Of the only queue to examine, or 0.
     struct cluster_view view;
+    json_t *members;   // The names of all nodes, sorted.
     json_t *statuses;  // The answers to status, by node name.
-    json_t *facts;     // Those to local_health. A node of an earlier release has none.
+    json_t *facts;     // Those to local_health. A node of an earlier release has none, or fewer.
     json_t *links;     // The rows that doctor_links_request has brought.
+    json_t *relays;    // For each running node that this one cannot reach, the names of the nodes that can.
+    struct silences silences;
+    uint32_t silenced;  // How many findings, or queues of a finding, were left out.
     json_t *findings[SEVERITIES];
-    uint32_t waiting;  // Questions to all nodes that are under way.
+    uint32_t waiting;  // Questions to other nodes that are under way.
 };
 
-// Everything is borrowed, except that doctor_report takes the JSON strings. Any pointer but `check` may be
-// NULL.
-struct finding {
-    enum severity severity;
-    const char *check;
-    const char *node;
-    const char *advice;   // What to do by hand.
-    json_t *command;      // A shell line that mends the problem.
-    json_t *inspect;      // One that only shows more.
-    const char *when;     // The condition under which to use
-    json_t *last_resort;  // this one, which may give up messages.
-};
+// The value of a field. It is empty, or 0, if there is none.
+static inline const char *text_at(json_t *object, const char *key)
+{
+    const char *text = json_string_value(json_object_get(object, key));
+    return text ? text : "";
+}
+static inline double number_at(json_t *object, const char *key)
+{
+    return json_number_value(json_object_get(object, key));
+}
+static inline const char *doctor_member(const struct doctor *d, size_t i)  // NULL behind the last.
+{
+    return json_string_value(json_array_get(d->members, i));
+}
 
-// Returns the finding's object, borrowed.
-__attribute__((format(printf, 3, 4))) json_t *doctor_report(struct doctor *d, struct finding f,
-                                                            const char *format, ...);
+// doctor_reach.c
+// Fills in `relays`, and then calls `done`, possibly from inside the call.
+void doctor_find_relays(struct doctor *d, void (*done)(struct doctor *d));
+// The id of a node that reaches more of the cluster than this one and can answer in its place, or 0.
+uint32_t doctor_better_placed(struct doctor *d);
+bool doctor_node_is_up(struct doctor *d, uint32_t node_id);  // Whether any node reaches it.
+// What the nodes that have answered know of another one. The text is borrowed from the examination.
+struct peer_opinion {
+    bool is_dead;   // Its host refuses connections to it.
+    bool is_blank;  // It runs with an empty or damaged data directory, and waits to be replaced.
+    bool is_heard;  // A node gets its heartbeats.
+    const char *refusal;
+    int refusal_kind;  // enum peer_refusal
+};
+struct peer_opinion doctor_opinion_of(struct doctor *d, const char *node);
+// Whether there are signs that a node runs, although it has not answered. Its data must not be given up then.
+bool doctor_may_be_running(struct doctor *d, const char *node);
+void doctor_check_reach(struct doctor *d);
 
 // doctor_nodes.c
 void doctor_check_waiting(struct doctor *d, const char *why);  // This node does not serve.
 void doctor_check_majority(struct doctor *d);
 void doctor_check_nodes(struct doctor *d);
-// Whether a member runs with an empty or damaged data directory, and waits to be replaced.
-bool doctor_awaits_replacement(struct doctor *d, uint32_t node_id);
 
 // doctor_events.c. `facts` is the node's answer to local_health, or NULL.
 void doctor_check_events(struct doctor *d, const char *node, json_t *facts);
 
 // doctor_queues.c: applies the rules to each queue that the caller may see, and then calls `done`.
 void doctor_check_queues(struct doctor *d, void (*done)(struct doctor *d));
+
+// doctor_growth.c: why queues grow. It is given each available queue. growth_finish then asks the nodes about
+// their clients, reports, frees it and calls `done` later. The table must live until then.
+struct growth *growth_create(struct doctor *d, const struct queue_stats_table *stats);
+uint64_t growth_stats_mask(void);
+void growth_add_queue(struct growth *g, struct span vhost, const struct broker_queue *q,
+                      const struct queue_stats *s);
+void growth_finish(struct growth *g, void (*done)(void *ctx), void *ctx);
 
 // doctor_links.c
 json_t *doctor_links_request(void);  // For every node.

@@ -4,12 +4,6 @@
 
 enum { RECENT_S = 3600, TRACES_NAMED_MAX = 10 };
 
-static const char *text_at(json_t *object, const char *key)
-{
-    const char *text = json_string_value(json_object_get(object, key));
-    return text ? text : "";
-}
-
 static bool has_recent_error(json_t *row)
 {
     json_t *age = json_object_get(row, "last_error_age_s");

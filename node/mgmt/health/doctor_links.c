@@ -29,14 +29,32 @@ static bool is_stalled(json_t *row)
     return span_equal(cell(row, STATE), span_str("stalled"));
 }
 
+static struct subject subject_of(json_t *row)
+{
+    return (struct subject){"link", cell(row, VHOST), cell(row, NAME)};
+}
+
+// The rows come in the order of the nodes' answers, which differs from run to run.
+static bool goes_before(json_t *row, json_t *other)
+{
+    for (enum column column = KIND; column <= ERROR; column++) {
+        const int order = span_compare(cell(row, column), cell(other, column));
+        if (order != 0) {
+            return order < 0;
+        }
+    }
+    return false;
+}
+
 static void report(struct doctor *d, bool (*is_affected)(json_t *row), struct finding f, const char *problem)
 {
     json_t *first = NULL;
     size_t count = 0;
     for (size_t i = 0; i < json_array_size(d->links); i++) {
         json_t *row = json_array_get(d->links, i);
-        if (is_affected(row) && count++ == 0) {
-            first = row;
+        if (is_affected(row) && !doctor_leaves_out(d, f.check, subject_of(row))) {
+            count++;
+            first = !first || goes_before(row, first) ? row : first;
         }
     }
     if (!first) {
@@ -59,6 +77,7 @@ static void report(struct doctor *d, bool (*is_affected)(json_t *row), struct fi
     escape_text(&text, cell(first, ERROR));
     text.len -= text.ptr[text.len - 1] == '.';
     f.severity = SEVERITY_WARNING;
+    f.about = subject_of(first);
     f.inspect = json_string("warrenctl list_links");
     doctor_report(d, f, "%.*s.", SPAN_TEXT(buf_span(&text)));
     buf_deinit(&text);

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // doctor's rules for nodes: their membership, memory, disks and certificates.
 #include "node/alarm/alarms.h"
-#include "node/base/version.h"
 #include "node/broker/level_hold.h"
 #include "node/broker/users.h"
 #include "node/cluster/cluster.h"
@@ -15,52 +14,24 @@ enum {
     CERTIFICATE_WARNING_S = 28 * DAY_S,
 };
 
-static double number_at(json_t *object, const char *key)
-{
-    return json_number_value(json_object_get(object, key));
-}
-
-static const char *text_at(json_t *object, const char *key)
-{
-    const char *text = json_string_value(json_object_get(object, key));
-    return text ? text : "";
-}
-
 // ---- Links ----
 
-struct peer_search {
-    const char *name;  // NULL finds a peer that refuses or is refused.
-    struct peer_info found;
-};
-
-static void match_peer(void *ctx, const struct peer_info *p)
+static void keep_if_refusing(void *ctx, const struct peer_info *p)
 {
-    struct peer_search *s = ctx;
-    if (s->name ? strcmp(p->name, s->name) == 0 : p->refusal && p->refusal_kind != REFUSED_SELF) {
-        s->found = *p;
+    if (p->refusal && p->refusal_kind != REFUSED_SELF) {
+        *(struct peer_info *)ctx = *p;
     }
 }
 
-// Its strings are valid for this loop turn. All zeros if there is none.
-static struct peer_info find_peer(struct doctor *d, const char *name)
+// A peer that refuses or is refused, or all zeros. Its strings are valid for this loop turn.
+static struct peer_info find_refuser(struct doctor *d)
 {
-    struct peer_search search = {.name = name};
+    struct peer_info found = {0};
     struct peer_net *peers = d->request->mgmt->config.cluster->peers;
     if (peers) {
-        peer_net_each(peers, match_peer, &search);
+        peer_net_each(peers, keep_if_refusing, &found);
     }
-    return search.found;
-}
-
-static bool is_blank(const struct peer_info *p)
-{
-    return p->hello && p->hello->is_blank && p->verdict == NODE_ALIVE;
-}
-
-bool doctor_awaits_replacement(struct doctor *d, uint32_t node_id)
-{
-    const struct peer_info peer = find_peer(d, node_name_of(d->request->mgmt, node_id));
-    return is_blank(&peer);
+    return found;
 }
 
 static const char *refusal_advice(enum peer_refusal kind)
@@ -68,6 +39,9 @@ static const char *refusal_advice(enum peer_refusal kind)
     switch (kind) {
     case REFUSED_SECRET:
         return "give both nodes the same warren.cluster_secret, and restart the one that you changed";
+    case REFUSED_CERTIFICATE:
+        return "give each node a certificate for its own host, from an authority in the cacertfile of the "
+               "other";
     case REFUSED_VERSION:
         return "install the same version of Warren on both nodes";
     case REFUSED_CLUSTER:
@@ -265,11 +239,32 @@ static struct finding waiting_finding(struct doctor *d, const char *why, const s
     return f;
 }
 
+static void note_if_heard(void *ctx, const struct peer_info *p)
+{
+    *(bool *)ctx |= p->verdict == NODE_ALIVE && p->hello && !p->hello->is_blank;
+}
+
+// force_boot would give up what that member has.
+static bool hears_a_member(struct doctor *d)
+{
+    bool is_heard = false;
+    struct peer_net *peers = d->request->mgmt->config.cluster->peers;
+    if (peers) {
+        peer_net_each(peers, note_if_heard, &is_heard);
+    }
+    return is_heard;
+}
+
 void doctor_check_waiting(struct doctor *d, const char *why)
 {
     struct mgmt *c = d->request->mgmt;
-    const struct peer_info refuser = find_peer(d, NULL);
-    doctor_report(d, waiting_finding(d, why, &refuser), "%s serves no clients: %s.", c->config.node_name,
+    const struct peer_info refuser = find_refuser(d);
+    struct finding f = waiting_finding(d, why, &refuser);
+    if (f.last_resort && hears_a_member(d)) {
+        json_decref(f.last_resort);
+        f.last_resort = NULL;
+    }
+    doctor_report(d, f, "%s serves no clients: %s.", c->config.node_name,
                   refuser.refusal ? refuser.refusal : why);
     if (request_has_access(d->request, MGMT_MONITORING)) {
         json_t *certificates = local_certificates(c);
@@ -280,32 +275,52 @@ void doctor_check_waiting(struct doctor *d, const char *why)
 
 // ---- Members ----
 
+// Its links are reported instead if another node reaches it.
 static void report_absent(struct doctor *d, const char *node)
 {
-    const struct peer_info peer = find_peer(d, node);
+    const struct peer_opinion peer = doctor_opinion_of(d, node);
     struct finding f = {.severity = SEVERITY_CRITICAL, .check = "node_down", .node = node};
-    if (is_blank(&peer)) {
+    if (json_object_get(d->relays, node)) {
+        return;
+    }
+    if (peer.is_blank) {
         f.check = "node_replacing";
         f.advice = "it joins by itself once the other findings are mended; for its own view, on its host";
         f.inspect = json_string("warrenctl doctor");
         doctor_report(d, f, "%s runs, but its data is lost or damaged, and it waits to be replaced.", node);
         return;
     }
-    if (cluster_has_majority(&d->view)) {
+    if (cluster_has_majority(&d->view) && !doctor_may_be_running(d, node)) {
         f.when = "if it is gone for good";
         f.last_resort = json_sprintf("warrenctl forget_cluster_node --force %s", node);
     }
     if (peer.refusal) {
-        f.advice = refusal_advice(peer.refusal_kind);
-        doctor_report(d, f, "%s is %srefused: %s.", node, peer.verdict == NODE_DEAD ? "stopped or " : "",
-                      peer.refusal);
-    } else if (peer.verdict == NODE_DEAD) {
+        f.advice = refusal_advice((enum peer_refusal)peer.refusal_kind);
+        doctor_report(d, f, "%s is %srefused: %s.", node, peer.is_dead ? "stopped or " : "", peer.refusal);
+    } else if (peer.is_dead) {
         f.advice = "start it";
         doctor_report(d, f, "%s is not running.", node);
     } else {
         f.advice = "check its host, its log and the network";
         doctor_report(d, f, "%s does not answer.", node);
     }
+}
+
+static const char *version_of(struct doctor *d, const char *node)
+{
+    const char *version = text_at(json_object_get(d->statuses, node), "warren_version");
+    return *version ? version : "0.1";
+}
+
+static const char *newest_node(struct doctor *d)
+{
+    const char *newest = doctor_member(d, 0), *node;
+    for (size_t i = 1; (node = doctor_member(d, i)); i++) {
+        if (strverscmp(version_of(d, node), version_of(d, newest)) > 0) {
+            newest = node;
+        }
+    }
+    return newest;
 }
 
 static void check_state(struct doctor *d, const struct broker_node *n, const char *node, json_t *status)
@@ -327,8 +342,8 @@ static void check_state(struct doctor *d, const struct broker_node *n, const cha
         f.command = json_sprintf("warrenctl -n %s revive", node);
         doctor_report(d, f, "%s is in maintenance mode and serves no clients.", node);
     }
-    const char *version = text_at(status, "warren_version");
-    if (strcmp(version, WARREN_VERSION) != 0) {
+    const char *newest = newest_node(d);
+    if (strcmp(version_of(d, node), version_of(d, newest)) != 0) {
         doctor_report(
             d,
             (struct finding){.severity = SEVERITY_WARNING,
@@ -336,8 +351,7 @@ static void check_state(struct doctor *d, const struct broker_node *n, const cha
                              .node = node,
                              .advice = "upgrade the older nodes one at a time, each after",
                              .inspect = json_string("warrenctl -n NODE await_online_quorum_plus_one")},
-            "%s runs Warren %s, but %s runs " WARREN_VERSION ".", node, *version ? version : "0.1",
-            d->request->mgmt->config.node_name);
+            "%s runs Warren %s, but %s runs %s.", node, version_of(d, node), newest, version_of(d, newest));
     }
     if (number_at(json_object_get(status, "warren"), "log_lines_dropped") > 0) {
         doctor_report(
@@ -355,16 +369,37 @@ static uint32_t alarms_of(struct mgmt *c, uint32_t node_id)
     return node_id == c->config.node_id ? c->config.alarms->own : alarms_of_node(c->config.alarms, node_id);
 }
 
-static void check_node(void *ctx, const struct broker_node *n)
+static void check_raised_by_hand(struct doctor *d, const char *node, uint32_t raised, uint32_t alarm)
 {
-    struct doctor *d = ctx;
-    const char *node = node_name_of(d->request->mgmt, n->node_id);
+    if (raised & alarm) {
+        const struct finding f = {
+            .severity = SEVERITY_CRITICAL,
+            .check = "alarm",
+            .node = node,
+            .command =
+                json_sprintf("warrenctl -n %s eval 'rabbit_alarm:clear_alarm({resource_limit,%s,node()}).'",
+                             node, alarm_name(alarm))};
+        doctor_report(d, f,
+                      "The %s alarm of %s was set by hand, so all publishers of the cluster are blocked.",
+                      alarm_name(alarm), node);
+    }
+}
+
+static void check_node(struct doctor *d, const char *node)
+{
+    const struct broker_node *n = broker_node_find(d->request->mgmt->broker, span_str(node));
+    if (!n) {
+        return;  // It was forgotten a moment ago.
+    }
     json_t *status = json_object_get(d->statuses, node), *facts = json_object_get(d->facts, node);
     if (!status) {
         report_absent(d, node);
         return;
     }
-    const uint32_t alarms = alarms_of(d->request->mgmt, n->node_id);
+    const uint32_t by_hand = (uint32_t)number_at(facts, "alarms_raised_by_hand");
+    const uint32_t alarms = alarms_of(d->request->mgmt, n->node_id) & ~by_hand;
+    check_raised_by_hand(d, node, by_hand, ALARM_MEMORY);
+    check_raised_by_hand(d, node, by_hand, ALARM_DISK);
     check_state(d, n, node, status);
     check_memory(d, node, status, alarms & ALARM_MEMORY);
     if (!check_space(d, node, status, alarms & ALARM_DISK)) {
@@ -387,17 +422,27 @@ static void check_node(void *ctx, const struct broker_node *n)
 
 void doctor_check_majority(struct doctor *d)
 {
-    if (!cluster_has_majority(&d->view)) {
-        doctor_report(
-            d,
-            (struct finding){.severity = SEVERITY_CRITICAL,
-                             .check = "no_majority",
-                             .advice = "bring the missing nodes back",
-                             .when = "only if they are lost for good, stop this node and run",
-                             .last_resort = json_string("warrenctl force_boot")},
-            "Only %u of the %u nodes that vote are reachable, so nothing can be declared or changed.",
-            d->view.voters_up, d->view.voters);
+    if (cluster_has_majority(&d->view)) {
+        return;
     }
+    // force_boot gives up what all other nodes have.
+    bool is_alone = json_object_size(d->statuses) <= 1;
+    for (size_t i = 0; doctor_member(d, i); i++) {
+        is_alone &= !doctor_may_be_running(d, doctor_member(d, i)) ||
+                    doctor_opinion_of(d, doctor_member(d, i)).is_blank;
+    }
+    struct finding f = {.severity = SEVERITY_CRITICAL,
+                        .check = "no_majority",
+                        .advice =
+                            "bring the missing nodes back, or see \"The majority is lost\" in the runbook"};
+    if (is_alone) {
+        f.advice = "bring the missing nodes back";
+        f.when = "only if they are lost for good, stop this node and run";
+        f.last_resort = json_string("warrenctl force_boot");
+    }
+    doctor_report(d, f,
+                  "Only %u of the %u nodes that vote are reachable, so nothing can be declared or changed.",
+                  d->view.voters_up, d->view.voters);
 }
 
 static void check_cluster(struct doctor *d)
@@ -409,7 +454,7 @@ static void check_cluster(struct doctor *d)
             (struct finding){.severity = SEVERITY_WARNING,
                              .check = "two_nodes",
                              .advice = "on a third node",
-                             .inspect = json_sprintf("warrenctl join_cluster %s", c->config.node_name)},
+                             .inspect = json_sprintf("warrenctl join_cluster %s", doctor_member(d, 0))},
             "A cluster of two nodes loses its majority when either of them stops.");
     }
     struct broker_user user;
@@ -424,7 +469,6 @@ static void check_cluster(struct doctor *d)
     }
 }
 
-// Users without the monitoring tag see no details of nodes, but must learn why they cannot publish.
 static void check_level(struct doctor *d)
 {
     struct mgmt *c = d->request->mgmt;
@@ -441,13 +485,16 @@ static void check_level(struct doctor *d)
     }
 }
 
+// Users without the monitoring tag see no details of nodes, but must learn why they cannot publish.
 void doctor_check_nodes(struct doctor *d)
 {
     check_level(d);
     struct mgmt *c = d->request->mgmt;
     if (request_has_access(d->request, MGMT_MONITORING)) {
         check_cluster(d);
-        broker_node_each(c->broker, check_node, d);
+        for (size_t i = 0; doctor_member(d, i); i++) {
+            check_node(d, doctor_member(d, i));
+        }
     } else if (c->config.alarms->all != 0) {
         doctor_report(d,
                       (struct finding){.severity = SEVERITY_CRITICAL,

@@ -7,11 +7,11 @@
 #include "node/broker/vhosts.h"
 #include "node/mgmt/cluster/zones.h"
 #include "node/mgmt/health/doctor.h"
+#include "node/mgmt/health/ranking.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
 
 enum {
-    BACKLOG_MESSAGES = 10000,
     IMBALANCE_LEADERS = 10,  // Smaller differences are not worth a rebalance.
     SAFE_REPLICAS = 3,
     FULL_PERCENT = 80,  // A full quorum queue refuses publishes until it has fallen below this.
@@ -32,12 +32,11 @@ enum problem {
     NOT_VOTING,
     SHORT,
     FEW_REPLICAS,
-    UNCONSUMED,
     DROPPING,
     PROBLEMS
 };
 
-// A verb is run on the finding's first queue.
+// A verb is run on the finding's first queue. None may remove messages that a running node serves.
 static const struct rule {
     enum severity severity;
     const char *check, *problem, *advice;
@@ -68,10 +67,9 @@ static const struct rule {
     [NO_LEADER] =
         {SEVERITY_CRITICAL, "queue_down", "Without a leader, although most of the replicas' nodes are up",
          "an election takes seconds; if this lasts, the members' logs say which replicas are damaged",
-         .when = "if all are", .last_verb = "delete_queue"},
+         .inspect = "warrenctl list_queues --global vhost name members online"},
     [FULL] = {SEVERITY_WARNING, "queue_full", "At or near a length limit at which publishes are refused",
-              "consume its messages, or raise max-length or max-length-bytes", .when = "or discard them",
-              .last_verb = "purge_queue"},
+              "consume its messages, or raise max-length or max-length-bytes"},
     [LOST_MESSAGES] = {SEVERITY_WARNING, "damaged_messages",
                        "Messages were lost, because their only copy on disk was damaged",
                        "check the disk, restore them from a backup if you need them, and keep more replicas; "
@@ -92,17 +90,10 @@ static const struct rule {
     [FEW_REPLICAS] = {SEVERITY_WARNING, "few_replicas",
                       "Fewer than three replicas, so one node failure can stop them",
                       .command = "warrenctl grow_to_count 3 all --type all"},
-    [UNCONSUMED] = {SEVERITY_WARNING, "unconsumed", "A large backlog and no consumer", "start a consumer",
-                    .when = "or discard the messages", .last_verb = "purge_queue"},
     [DROPPING] = {SEVERITY_WARNING, "dropped_messages",
                   "Messages were dropped at the delivery limit or while being dead-lettered",
                   "set a dead-letter exchange that routes to a queue; for the counts",
                   .inspect = "warrenctl list_queues --global vhost name dropped"},
-};
-
-struct affected {
-    uint32_t count;
-    json_t *name, *vhost;  // Of the first queue.
 };
 
 struct examination {
@@ -110,7 +101,8 @@ struct examination {
     void (*done)(struct doctor *d);
     struct queue_stats_table *stats;
     struct span vhost;  // The one being walked.
-    struct affected affected[PROBLEMS];
+    struct ranking affected[PROBLEMS];
+    struct growth *growth;
     json_t *zones;
     struct map leaders;  // Node id -> how many replicated queues it leads.
 };
@@ -120,6 +112,7 @@ struct examination {
 struct members {
     uint32_t voters, up, writing;  // The voters, those whose node is up, and those whose disk works too.
     bool has_learner;              // On a node that is up, and meant to vote.
+    bool has_hidden;               // On a node that runs, but that this one cannot ask.
 };
 
 static bool is_stalled(struct doctor *d, const struct broker_queue *q, uint32_t node_id)
@@ -135,10 +128,11 @@ static struct members count_members(struct doctor *d, const struct broker_queue 
     const bool record_says_who_votes = queue_has_epochs(q->target);
     for (uint32_t i = 0; i < q->target->members_count; i++) {
         const struct member *m = &q->target->members[i];
-        const bool is_up = node_is_up(d->request->mgmt, m->node_id);
+        const bool is_up = doctor_node_is_up(d, m->node_id);
         if ((q->vacant | q->non_voters) >> i & 1) {
             continue;
         }
+        found.has_hidden |= is_up && !node_is_up(d->request->mgmt, m->node_id);
         if ((q->joining | q->filling) >> i & 1 || (record_says_who_votes && !m->is_voter)) {
             found.has_learner |= is_up;
             continue;
@@ -150,6 +144,19 @@ static struct members count_members(struct doctor *d, const struct broker_queue 
         found.writing += is_up && is_intact && !is_stalled(d, q, m->node_id);
     }
     return found;
+}
+
+// Such a node is refused, for example. What only it has must not be given up.
+static bool has_running_absentee(struct doctor *d, const struct broker_queue *q)
+{
+    for (uint32_t i = 0; i < q->target->members_count; i++) {
+        const char *node = node_name_of(d->request->mgmt, q->target->members[i].node_id);
+        if (!json_object_get(d->statuses, node) && doctor_may_be_running(d, node) &&
+            !doctor_opinion_of(d, node).is_blank) {
+            return true;
+        }
+    }
+    return false;
 }
 
 // The reason why the queue cannot take a publish, or PROBLEMS if it can.
@@ -164,27 +171,33 @@ static enum problem why_unavailable(struct doctor *d, const struct broker_queue 
     }
     if (m->up <= m->voters / 2) {
         const bool is_alone = q->target->members_count == 1;
-        return is_alone && doctor_awaits_replacement(d, q->target->members[0].node_id) ? BLOCKS_REPLACEMENT
-                                                                                       : DOWN;
+        const char *home = node_name_of(d->request->mgmt, q->target->members[0].node_id);
+        return is_alone && doctor_opinion_of(d, home).is_blank ? BLOCKS_REPLACEMENT : DOWN;
     }
     if (m->writing <= m->voters / 2) {
         return STALLED;
     }
-    if (has_leader) {
+    if (has_leader || m->has_hidden) {
         return PROBLEMS;
     }
     if (!queue_has_epochs(q->target)) {
         return NO_LEADER;
     }
     // Only the metadata store can give a stream a leader.
-    return !cluster_has_majority(&d->view) ? DOWN : m->up < m->voters ? WAITS_FOR_ABSENT : NO_LEADER;
+    if (!cluster_has_majority(&d->view)) {
+        return DOWN;
+    }
+    if (m->up == m->voters) {
+        return NO_LEADER;
+    }
+    return has_running_absentee(d, q) ? DOWN : WAITS_FOR_ABSENT;
 }
 
 static void note_if(struct examination *e, enum problem problem, const struct broker_queue *q, bool applies)
 {
-    if (applies && e->affected[problem].count++ == 0) {
-        e->affected[problem].name = json_span(q->name);
-        e->affected[problem].vhost = json_span(e->vhost);
+    if (applies &&
+        !doctor_leaves_out(e->doctor, rules[problem].check, (struct subject){"queue", e->vhost, q->name})) {
+        ranking_add(&e->affected[problem], e->vhost, q->name, 0);
     }
 }
 
@@ -217,12 +230,23 @@ static bool is_full(const struct broker_queue *q, const struct queue_stats *s)
             is_near(settings.max_length_bytes, s->values[STAT_READY_BYTES]));
 }
 
+// A queue that has lost nodes is short even if the cluster has no other node to offer, as after force_boot.
+static bool is_short(const struct broker_queue *q, const struct broker_replicas *replicas)
+{
+    return replicas->present < replicas->possible ||
+           (replicas->present < SAFE_REPLICAS && replicas->present < q->target->members_count &&
+            !replicas->is_moving);
+}
+
 static void check_queue(void *ctx, const struct broker_queue *q)
 {
     struct examination *e = ctx;
     struct doctor *d = e->doctor;
     struct queue_stats s;
     struct broker_replicas replicas;
+    if (d->group != 0 && d->group != q->target->group) {
+        return;
+    }
     queue_stats_get(e->stats, q->target->group, &s);
     broker_queue_replicas(d->request->mgmt->broker, q, &replicas);
     const struct members m = count_members(d, q);
@@ -236,16 +260,13 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     const uint64_t *dropped = s.values + STAT_DROPPED;
     note_if(e, NO_SPARE, q, m.up < m.voters && m.up == m.voters / 2 + 1);
     note_if(e, FULL, q, is_full(q, &s));
-    note_if(e, LOST_MESSAGES, q, dropped[QUEUE_DROP_DAMAGED] > 0);
-    note_if(e, LOST_MESSAGES, q, stream_has(e, q, "streams_with_losses"));
+    note_if(e, LOST_MESSAGES, q, dropped[QUEUE_DROP_DAMAGED] > 0 || stream_has(e, q, "streams_with_losses"));
     note_if(e, DAMAGED_REPLICA, q, stream_has(e, q, "damaged_streams"));
     note_if(e, NOT_VOTING, q, m.has_learner || stream_has(e, q, "streams_not_voting"));
-    note_if(e, SHORT, q, is_replicated && replicas.present < replicas.possible);
+    note_if(e, SHORT, q, is_replicated && is_short(q, &replicas));
     note_if(e, FEW_REPLICAS, q,
             is_replicated && replicas.wanted < SAFE_REPLICAS && d->view.nodes >= SAFE_REPLICAS);
-    note_if(e, UNCONSUMED, q,
-            !queue_type_traits(q->type)->is_log && s.values[STAT_READY] >= BACKLOG_MESSAGES &&
-                s.values[STAT_CONSUMERS] == 0);
+    growth_add_queue(e->growth, e->vhost, q, &s);
     note_if(e, DROPPING, q, dropped[QUEUE_DROP_DELIVERY_LIMIT] + dropped[QUEUE_DROP_DEAD_LETTER_LOST] > 0);
     if (is_replicated && m.voters > 1) {
         map_put(&e->leaders, s.leader_node, (void *)((uintptr_t)map_get(&e->leaders, s.leader_node) + 1));
@@ -254,31 +275,6 @@ static void check_queue(void *ctx, const struct broker_queue *q)
 
 // ---- Findings ----
 
-// Quotes a name for a shell. One with control characters needs the $'...' form of bash and POSIX.1-2024.
-static json_t *quoted(json_t *name)
-{
-    const struct span text = span_of(json_string_value(name), json_string_length(name));
-    bool has_control = false;
-    for (size_t i = 0; i < text.len; i++) {
-        has_control |= text.ptr[i] < ' ' || text.ptr[i] == 0x7f ||
-                       (text.ptr[i] == 0xc2 && i + 1 < text.len && text.ptr[i + 1] < 0xa0);
-    }
-    struct buf out = {0};
-    buf_printf(&out, has_control ? "$'" : "'");
-    for (size_t i = 0; i < text.len; i++) {
-        const uint8_t c = text.ptr[i];
-        if (has_control && (c < ' ' || c >= 0x7f || c == '\'' || c == '\\')) {
-            buf_printf(&out, "\\x%02x", c);
-        } else {
-            buf_printf(&out, c == '\'' ? "'\\'%c" : "%c", c);
-        }
-    }
-    buf_u8(&out, '\'');
-    json_t *result = json_span(buf_span(&out));
-    buf_deinit(&out);
-    return result;
-}
-
 static json_t *command_on(const char *verb, json_t *vhost, json_t *name)
 {
     return verb ? json_sprintf("warrenctl %s -p %s -- %s", verb, json_string_value(vhost),
@@ -286,14 +282,16 @@ static json_t *command_on(const char *verb, json_t *vhost, json_t *name)
                 : NULL;
 }
 
-static void report(struct doctor *d, const struct rule *rule, const struct affected *a)
+static void report(struct doctor *d, const struct rule *rule, const struct ranking *all)
 {
-    json_t *name = quoted(a->name), *vhost = quoted(a->vhost);
+    const struct ranked *a = &all->items[0];
+    json_t *name = shell_quoted(json_bytes(a->name)), *vhost = shell_quoted(json_bytes(a->vhost));
     char others[40];
-    snprintf(others, sizeof(others), " and %u more", a->count - 1);
+    snprintf(others, sizeof(others), " and %u more", all->count - 1);
     const struct finding f = {
         .severity = rule->severity,
         .check = rule->check,
+        .about = {"queue", json_bytes(a->vhost), json_bytes(a->name)},
         .advice = rule->advice,
         .command = rule->command ? json_string(rule->command) : command_on(rule->verb, vhost, name),
         .inspect = rule->inspect ? json_string(rule->inspect) : NULL,
@@ -302,9 +300,14 @@ static void report(struct doctor *d, const struct rule *rule, const struct affec
     };
     json_t *finding =
         doctor_report(d, f, "%s: queue %s in vhost %s%s.", rule->problem, json_string_value(name),
-                      json_string_value(vhost), a->count > 1 ? others : "");
-    json_object_update_new(finding, json_pack("{s:O, s:O, s:I}", "vhost", a->vhost, "queue", a->name, "count",
-                                              (json_int_t)a->count));
+                      json_string_value(vhost), all->count > 1 ? others : "");
+    json_t *objects = json_array();
+    for (const struct ranked *item = a; item < a + all->len; item++) {
+        json_array_append_new(objects, subject_json((struct subject){"queue", json_bytes(item->vhost),
+                                                                     json_bytes(item->name)}));
+    }
+    json_object_update_new(finding, json_pack("{s:O, s:O, s:I, s:o}", "vhost", a->vhost, "queue", a->name,
+                                              "count", (json_int_t)all->count, "objects", objects));
     json_decref(name);
     json_decref(vhost);
 }
@@ -316,7 +319,7 @@ static void check_balance(struct examination *e)
     uint32_t pos = 0;
     for (uintptr_t count; (count = (uintptr_t)map_next(&e->leaders, &pos, &node_id, NULL));) {
         total += count;
-        busiest = count > most ? node_id : busiest;
+        busiest = count > most || (count == most && node_id < busiest) ? node_id : busiest;
         most = count > most ? count : most;
     }
     const uint64_t share = total / (d->view.nodes_up > 0 ? d->view.nodes_up : 1);
@@ -357,7 +360,9 @@ static void check_zone(struct doctor *d, json_t *zone, size_t zones)
     if (zones < 2 || !cluster_has_majority(&d->view) || (all == 0 && !stops_metadata)) {
         return;
     }
-    struct finding f = {.severity = SEVERITY_WARNING, .check = "zone_loss"};
+    struct finding f = {.severity = SEVERITY_WARNING,
+                        .check = "zone_loss",
+                        .about = {.kind = "zone", .name = json_bytes(json_object_get(zone, "name"))}};
     if (d->view.nodes_up < d->view.nodes) {
         f.advice = "bring the missing nodes back";
     } else if (zones < SAFE_REPLICAS || stops_metadata) {
@@ -378,17 +383,10 @@ static void check_zone(struct doctor *d, json_t *zone, size_t zones)
 
 // ---- The walk ----
 
-static void on_walked(void *ctx)
+static void on_growth_checked(void *ctx)
 {
     struct examination *e = ctx;
-    for (size_t i = 0; i < PROBLEMS; i++) {
-        if (e->affected[i].count > 0) {
-            report(e->doctor, &rules[i], &e->affected[i]);
-        }
-        json_decref(e->affected[i].name);
-        json_decref(e->affected[i].vhost);
-    }
-    if (request_has_access(e->doctor->request, MGMT_MONITORING)) {
+    if (request_has_access(e->doctor->request, MGMT_MONITORING) && e->doctor->group == 0) {
         check_balance(e);
         for (size_t i = 0; i < json_array_size(e->zones); i++) {
             check_zone(e->doctor, json_array_get(e->zones, i), json_array_size(e->zones));
@@ -399,6 +397,18 @@ static void on_walked(void *ctx)
     queue_stats_destroy(e->stats);
     e->done(e->doctor);
     free(e);
+}
+
+static void on_walked(void *ctx)
+{
+    struct examination *e = ctx;
+    for (size_t i = 0; i < PROBLEMS; i++) {
+        if (e->affected[i].count > 0) {
+            report(e->doctor, &rules[i], &e->affected[i]);
+        }
+        ranking_deinit(&e->affected[i]);
+    }
+    growth_finish(e->growth, on_growth_checked, e);
 }
 
 static bool enter_vhost(void *ctx, struct broker_vhost *v, struct span name)
@@ -412,6 +422,7 @@ static void on_stats(void *ctx, struct queue_stats_table *stats)
 {
     struct examination *e = ctx;
     e->stats = stats;
+    e->growth = growth_create(e->doctor, stats);
     mgmt_walk(e->doctor->request->mgmt, "doctor",
               &(struct broker_visitor){.vhost = enter_vhost, .queue = check_queue}, on_walked, e);
 }
@@ -422,8 +433,9 @@ void doctor_check_queues(struct doctor *d, void (*done)(struct doctor *d))
     *e = (struct examination){.doctor = d, .done = done, .zones = zones_create(d->request->mgmt)};
     map_init_u64(&e->leaders);
     const struct queue_stats_wanted wanted = {
-        .mask = STAT_BITS(STAT_READY, 1) | STAT_BITS(STAT_CONSUMERS, 1) | STAT_BITS(STAT_READY_BYTES, 1) |
-                STAT_BITS(STAT_DELAYED, 1) | STAT_BITS(STAT_DEAD_LETTERS, 1) |
-                STAT_BITS(STAT_DROPPED, QUEUE_DROPS)};
+        .mask = STAT_BITS(STAT_READY, 1) | STAT_BITS(STAT_READY_BYTES, 1) | STAT_BITS(STAT_DELAYED, 1) |
+                STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_DROPPED, QUEUE_DROPS) | growth_stats_mask(),
+        .group = d->group,
+        .window_ms = d->window_ms};
     queue_stats_collect(d->request, &wanted, on_stats, e);
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // local_health: what doctor needs of a node beyond its status. It never blocks on the disk, so it also works
 // while that is stalled.
+#include "consensus/peer/strangers.h"
 #include "consensus/wal/wal.h"
 #include "node/alarm/disk_probe.h"
 #include "node/alarm/monitor.h"
@@ -44,6 +45,47 @@ json_t *local_certificates(struct mgmt *c)
         }
     }
     return all.rows;
+}
+
+static void add_peer(void *ctx, const struct peer_info *p)
+{
+    if (p->refusal_kind == REFUSED_SELF) {
+        return;
+    }
+    const bool is_heard = p->verdict == NODE_ALIVE;
+    json_object_set_new(
+        ctx, p->name,
+        json_pack("{s:b, s:b, s:b, s:o*, s:i}", "is_heard", is_heard, "is_dead", p->verdict == NODE_DEAD,
+                  "is_blank", is_heard && p->hello && p->hello->is_blank, "refusal",
+                  p->refusal ? json_text(p->refusal) : NULL, "refusal_kind", p->refusal_kind));
+}
+
+// What this node knows of each other one that it has dealt with, member or not.
+static json_t *peers_json(const struct mgmt_config *c)
+{
+    json_t *peers = json_object();
+    if (c->cluster->peers) {
+        peer_net_each(c->cluster->peers, add_peer, peers);
+    }
+    return peers;
+}
+
+static void add_stranger(void *names, const char *name)
+{
+    size_t at = 0;
+    while (at < json_array_size(names) && strcmp(json_string_value(json_array_get(names, at)), name) < 0) {
+        at++;
+    }
+    json_array_insert_new(names, at, json_text(name));
+}
+
+static json_t *strangers_json(const struct mgmt_config *c)
+{
+    json_t *names = json_array();
+    if (c->cluster->peers) {
+        peer_net_each_stranger(c->cluster->peers, add_stranger, names);
+    }
+    return names;
 }
 
 // Streams by vhost and name.
@@ -115,6 +157,10 @@ static void answer(void *ctx)
         json_array_append_new(unused, json_text(c->settings->unused_data.items[i]));
     }
     json_object_set_new(facts, "unused_data", unused);
+    json_object_set_new(facts, "peers", peers_json(c));
+    json_object_set_new(facts, "strangers", strangers_json(c));
+    json_object_set_new(facts, "alarms_raised_by_hand",
+                        json_integer(monitor_view(c->monitor)->limits.raised_by_hand));
     json_object_set_new(facts, "events", event_status_json(r->mgmt));
     json_object_set_new(facts, "traces", traces_json(r->mgmt));
     json_object_set_new(facts, "auth_backends", auth_backends_json(r->mgmt));

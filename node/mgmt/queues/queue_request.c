@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/queues/queue_request.h"
 #include "node/base/escape.h"
+#include "node/broker/replicas.h"
 #include "node/mgmt/listed_name.h"
 #include "node/mgmt/listing.h"
 
@@ -50,6 +51,10 @@ void mgmt_queue_done(void *ctx, enum rc rc, const char *text)
 {
     if (rc == RC_OK || rc == RC_EXISTS) {
         mgmt_ok(ctx, NULL);
+        return;
+    }
+    if (rc == RC_NO_QUORUM && strcmp(text, MEMBER_REMOVAL_REFUSED) == 0) {
+        mgmt_refuse(ctx, text);
         return;
     }
     const int exit_code = rc == RC_NO_QUORUM || rc == RC_TIMEOUT ? EXIT_TEMPFAIL

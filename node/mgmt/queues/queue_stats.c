@@ -12,6 +12,7 @@
 #include "node/mgmt/json.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/varint.h"
+#include "node/queue/letter_holdup.h"
 #include <math.h>
 #include <stdlib.h>
 
@@ -24,11 +25,14 @@ enum {
 // ---- Records ----
 
 // The bit of a statistic in a mask between nodes. Version 0.2 does not count damaged messages, so they come
-// last.
+// behind the others of that version.
 static unsigned wire_bit(unsigned stat)
 {
     enum { STAT_DAMAGED = STAT_DROPPED + QUEUE_DROP_DAMAGED };
-    return stat < STAT_DAMAGED ? stat : stat == STAT_DAMAGED ? QUEUE_STATS - 1 : stat - 1;
+    if (stat < STAT_DAMAGED || stat >= STAT_READY_BEFORE) {
+        return stat;
+    }
+    return stat == STAT_DAMAGED ? STAT_READY_BEFORE - 1 : stat - 1;
 }
 
 static uint64_t wire_mask(uint64_t stats)
@@ -91,11 +95,31 @@ struct local_stats {
     struct mgmt_request *request;
     struct queue_service *queues;  // Of the worker that is being visited.
     uint64_t mask, group;
+    uint32_t window_tick;  // In which the window began; 0 without one.
     struct buf records;
     struct buf led,
         used;  // uint64_t: the groups that the worker leads, and has counters for, and are still to do.
     struct buf changed;  // Likewise, those whose length has changed lately.
 };
+
+// These go into a record of their own, because of a leader's only those before STAT_FLOW are kept.
+static void add_backlog(struct local_stats *l, uint64_t group, const struct queue_info *info)
+{
+    if (l->window_tick == 0 || info->ready + info->dead_letters == 0) {
+        return;
+    }
+    const struct letter_holdup holdup = queue_letter_holdup(l->queues, group);
+    uint64_t values[QUEUE_STATS] = {[STAT_READY_BEFORE] = info->ready,
+                                    [STAT_LETTER_WAIT_MS] = holdup.wait_ms,
+                                    [STAT_LETTER_HAS_NO_ROUTE] = holdup.has_no_route};
+    const struct history_queue *q = history_queue_find(group);
+    if (q) {
+        struct series_cursor past;
+        series_cursor_open(&past, &q->series, q->values, HISTORY_QUEUE_FIELDS);
+        values[STAT_READY_BEFORE] = series_cursor_at(&past, l->window_tick)[HISTORY_READY];
+    }
+    put_record(&l->records, group, false, values, l->mask);
+}
 
 static void add_led(void *ctx, void *owner)
 {
@@ -118,6 +142,13 @@ static void add_led(void *ctx, void *owner)
     }
     values_of_info(&info, values);
     put_record(&l->records, group, true, values, l->mask);
+    add_backlog(l, group, &info);
+}
+
+static uint64_t first_deliveries(const uint64_t *flow)
+{
+    return flow[METRIC_DELIVER] + flow[METRIC_DELIVER_NO_ACK] + flow[METRIC_GET] + flow[METRIC_GET_NO_ACK] -
+           flow[METRIC_REDELIVER];
 }
 
 static void add_flow(void *ctx, const struct metrics_queue *q)
@@ -129,6 +160,13 @@ static void add_flow(void *ctx, const struct metrics_queue *q)
     for (size_t i = 0; i < METRICS_FLOW; i++) {
         values[STAT_FLOW + i] = q->flow[i];
         values[STAT_FLOW_RATE + i] = (uint64_t)llround(rates[i] * 1000);
+    }
+    if (l->window_tick != 0) {
+        struct series_cursor past;
+        series_cursor_open(&past, &q->series, q->flow, METRICS_FLOW);
+        const int64_t taken =
+            (int64_t)(first_deliveries(q->flow) - first_deliveries(series_cursor_at(&past, l->window_tick)));
+        values[STAT_TAKEN_SINCE] = taken > 0 ? (uint64_t)taken : 0;
     }
     put_record(&l->records, q->group, false, values, l->mask);
 }
@@ -169,6 +207,8 @@ static void begin_worker(void *ctx, uint32_t worker)
     struct local_stats *l = ctx;
     const struct mgmt_config *c = &l->request->mgmt->config;
     l->queues = c->queues(c->ctx, worker);
+    json_t *window_ms = json_object_get(json_object_get(l->request->request, "context"), "window_ms");
+    l->window_tick = window_ms ? series_tick_at(series_now_ms() - json_integer_value(window_ms)) : 0;
     const bool wants_flow = (l->mask & wire_mask(STAT_BITS(STAT_FLOW, 2 * METRICS_FLOW))) != 0;
     const bool wants_rates = (l->mask & wire_mask(STAT_BITS(STAT_LENGTH_RATE, HISTORY_LENGTHS))) != 0;
     if (l->group != 0) {
@@ -478,6 +518,10 @@ void queue_stats_collect(struct mgmt_request *r, const struct queue_stats_wanted
     json_t *request = json_pack("{s:s, s:[o, o]}", "verb", "local_queue_stats", "args",
                                 json_sprintf("%llu", (unsigned long long)wire_mask(t->wanted.mask)),
                                 json_sprintf("%llu", (unsigned long long)wanted->group));
+    if (wanted->window_ms > 0) {
+        json_object_set_new(request, "context",
+                            json_pack("{s:I}", "window_ms", (json_int_t)wanted->window_ms));
+    }
     if (wanted->is_local) {
         mgmt_ask(r->mgmt, r->mgmt->config.node_id, request, 0, on_own_node, t);
     } else {

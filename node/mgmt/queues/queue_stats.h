@@ -27,7 +27,12 @@ enum queue_stat {
     STAT_FLOW = STAT_DEAD_LETTERED + MESSAGE_DEATH_REASONS,  // One for each enum metrics_flow.
     STAT_FLOW_RATE = STAT_FLOW + METRICS_FLOW,               // The same, in thousandths per second.
     STAT_LENGTH_RATE = STAT_FLOW_RATE + METRICS_FLOW,  // Likewise for each enum history_length, but signed.
-    QUEUE_STATS = STAT_LENGTH_RATE + HISTORY_LENGTHS,
+    // The rest are 0 from nodes before version 0.4. The first two need a `window_ms`.
+    STAT_READY_BEFORE = STAT_LENGTH_RATE + HISTORY_LENGTHS,  // When the window began, or up to 5 s earlier.
+    STAT_TAKEN_SINCE,                                        // First deliveries since then.
+    STAT_LETTER_WAIT_MS,                                     // This and the next are a struct letter_holdup.
+    STAT_LETTER_HAS_NO_ROUTE,
+    QUEUE_STATS,
 };
 static_assert(QUEUE_STATS <= 62, "a set of statistics is a mask, and travels as a JSON integer");
 #define STAT_BITS(first, count) (((UINT64_C(1) << (count)) - 1) << (first))
@@ -41,6 +46,7 @@ struct queue_stats_wanted {
     uint64_t mask;   // Bits of enum queue_stat. The others may be 0 in the result.
     uint64_t group;  // Only this queue; 0 means all that the request covers.
     bool is_local;   // Asks only this node.
+    uint32_t window_ms;
 };
 
 struct queue_stats_table;

@@ -73,9 +73,10 @@ static void answer(struct rebalancing *b)
 {
     json_t *warning =
         b->failed > 0 ? json_sprintf("%u moves were not made; run the command again", b->failed) : NULL;
-    mgmt_answer(b->request,
-                json_pack("{s:i, s:o, s:O, s:o*}", "exit", b->failed > 0 ? EXIT_TEMPFAIL : EXIT_OK, "columns",
-                          plan_columns(), "rows", b->rows, "warning", warning));
+    json_t *remarks = moves_count(b) == 0 ? json_pack("[s]", "No replica needs to move.") : NULL;
+    mgmt_answer(b->request, json_pack("{s:i, s:o, s:O, s:o*, s:o*}", "exit",
+                                      b->failed > 0 ? EXIT_TEMPFAIL : EXIT_OK, "columns", plan_columns(),
+                                      "rows", b->rows, "warning", warning, "remarks", remarks));
     rebalancing_free(b);
 }
 

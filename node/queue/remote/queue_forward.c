@@ -9,6 +9,7 @@
 #include "node/base/backoff.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
+#include "node/queue/letter_holdup.h"
 #include "node/queue/remote/queue_forward_parts.h"
 #include <stdlib.h>
 
@@ -35,6 +36,19 @@ void queue_flight_free(struct queue_forwarding *w, struct flight *flight)
     map_remove(&w->flights, flight->index);
     buf_deinit(&flight->copy);
     free(flight);
+}
+
+struct letter_holdup queue_letter_holdup(struct queue_service *q, uint64_t group)
+{
+    const struct queue_replica *r = map_get(&q->replicas, group);
+    const struct queue_forwarding *w = r ? queue_forwarding_of(r) : NULL;
+    uint32_t pos = 0;
+    const struct flight *oldest = w ? map_next(&w->flights, &pos, NULL, NULL) : NULL;
+    if (!oldest) {
+        return (struct letter_holdup){0};
+    }
+    return (struct letter_holdup){(queue_service_now(q) - oldest->made_at) / QUEUE_NS_PER_MS,
+                                  oldest->has_no_route};
 }
 
 // ---- outcomes ----
@@ -240,6 +254,7 @@ static void start_window(struct queue_forwarding *w, bool may_start, bool is_ret
         if (!flight) {
             flight = mem_zalloc(sizeof(*flight));
             flight->index = index;
+            flight->made_at = queue_service_now(w->service);
             map_put(&w->flights, index, flight);
         }
         flight->seen = w->round;

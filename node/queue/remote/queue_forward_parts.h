@@ -22,6 +22,7 @@ struct flight {
     bool has_no_route;   // At least once: so it was at the last attempt.
     uint64_t bytes;      // Its share of queue_forwarding.bytes.
     uint64_t leaves_at;  // The index of the command that removes the letter.
+    uint64_t made_at;    // Monotonic.
     uint64_t seen;       // The last round that found it in the window.
     uint64_t barrier;    // It had no route, and is routed again after this read barrier; 0: none.
     struct buf copy;     // At most once: the new message, encoded as an enqueue.

@@ -126,6 +126,11 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                                 This queue is unavailable until it has a leader and most of its replicas.
                             </Notice>
                         )}
+                        {(queue.messages_dlx ?? 0) > 0 && (
+                            <Notice tone="warn">
+                                Dead letters that wait to leave this queue: {count(queue.messages_dlx)}
+                            </Notice>
+                        )}
                         <Tiles
                             of={[
                                 ["Ready", count(queue.messages_ready)],

@@ -1,0 +1,466 @@
+// SPDX-License-Identifier: Apache-2.0
+// doctor's rules for queues that grow, and for messages that reach no queue.
+//
+// A leader knows how long its queue is and was, but only a consumer's own node knows what the consumer does.
+// So the queues are examined first, and the nodes are then told which ones have messages waiting
+// (local_clients.h). None of these findings has a command, since purging a queue or closing a connection can
+// lose messages.
+#include "node/base/mem.h"
+#include "node/broker/exchanges.h"
+#include "node/mgmt/health/doctor.h"
+#include "node/mgmt/health/local_clients.h"
+#include "node/mgmt/health/ranking.h"
+#include "node/mgmt/varint.h"
+#include "node/mgmt/walk.h"
+#include <stdlib.h>
+
+enum {
+    LARGE_BACKLOG_FACTOR = 10,       // A backlog of so many times the threshold need not have lasted.
+    BACKLOGS_BYTES_MAX = 640 << 10,  // In base64 this still fits into one request.
+    UNROUTABLE_MIN = 10,             // Fewer are taken for replies to clients that have left.
+};
+
+enum cause { REQUEUE_LOOP, STUCK, SLOW, UNCONSUMED, DEAD_LETTERS, UNROUTABLE, CAUSES };
+static const char *const checks[CAUSES] = {"requeue_loop", "consumer_stuck",       "consumer_slow",
+                                           "unconsumed",   "dead_letters_waiting", "unroutable"};
+
+struct growth {
+    struct doctor *doctor;
+    const struct queue_stats_table *stats;
+    struct buf backlogs;  // As local_clients.h describes them.
+    json_t *consumers;    // The worst of each queue, by its group.
+    json_t *unroutable;   // By vhost and exchange, in one key.
+    void *next_consumer;  // An iterator of `consumers`.
+    struct ranking found[CAUSES];
+    void (*done)(void *ctx);
+    void *ctx;
+};
+
+struct growth *growth_create(struct doctor *d, const struct queue_stats_table *stats)
+{
+    struct growth *g = mem_zalloc(sizeof(*g));
+    g->doctor = d;
+    g->stats = stats;
+    g->consumers = json_object();
+    g->unroutable = json_object();
+    return g;
+}
+
+uint64_t growth_stats_mask(void)
+{
+    return STAT_BITS(STAT_READY, 1) | STAT_BITS(STAT_UNACKED, 1) | STAT_BITS(STAT_CONSUMERS, 1) |
+           STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_DEAD_LETTERED, MESSAGE_DEATH_REASONS) |
+           STAT_BITS(STAT_FLOW + METRIC_DELIVER, 2) |
+           STAT_BITS(STAT_READY_BEFORE, QUEUE_STATS - STAT_READY_BEFORE);
+}
+
+// ---- The words of a finding ----
+
+// Returns NULL if the object is silenced, or is not among those that are named.
+static struct ranked *rank(struct growth *g, enum cause cause, struct span vhost, struct span name,
+                           uint64_t size)
+{
+    if (doctor_leaves_out(g->doctor, checks[cause], (struct subject){.vhost = vhost, .name = name})) {
+        return NULL;
+    }
+    return ranking_add(&g->found[cause], vhost, name, size);
+}
+
+static void put_quoted(struct buf *out, const char *before, struct span name)
+{
+    json_t *text = json_span(name), *quoted = shell_quoted(json_bytes(text));
+    buf_printf(out, "%s%s", before, json_string_value(quoted));
+    json_decref(quoted);
+    json_decref(text);
+}
+
+static void put_queue(struct buf *out, const char *headline, struct span vhost, struct span name)
+{
+    buf_printf(out, "%s", headline);
+    put_quoted(out, ": queue ", name);
+    put_quoted(out, " in vhost ", vhost);
+}
+
+// Takes the content of `problem`. `listing` is a verb with its columns, to be run in the object's vhost.
+static void describe(struct ranked *item, struct buf *problem, const char *advice, const char *listing)
+{
+    struct buf inspect = {0};
+    const int verb_len = (int)strcspn(listing, " ");
+    buf_printf(&inspect, "warrenctl %.*s", verb_len, listing);
+    put_quoted(&inspect, " -p ", json_bytes(item->vhost));
+    buf_printf(&inspect, "%s", listing + verb_len);
+    item->details = json_pack("{s:o, s:s, s:o}", "problem", json_span(buf_span(problem)), "advice", advice,
+                              "inspect", json_span(buf_span(&inspect)));
+    buf_deinit(&inspect);
+    buf_deinit(problem);
+}
+
+// ---- What the leaders know ----
+
+// Such a queue only delays messages, which expire into another queue.
+static bool is_delay_line(const struct queue_settings *settings, const uint64_t *values)
+{
+    return settings->dead_lettering != QUEUE_DEAD_LETTER_NONE &&
+           (settings->has_message_ttl || values[STAT_DEAD_LETTERED + QUEUE_DROP_EXPIRED] > 0) &&
+           values[STAT_FLOW + METRIC_DELIVER] + values[STAT_FLOW + METRIC_DELIVER_NO_ACK] == 0;
+}
+
+static void check_unconsumed(struct growth *g, struct span vhost, const struct broker_queue *q,
+                             const uint64_t *values)
+{
+    const uint64_t ready = values[STAT_READY], backlog = g->doctor->backlog;
+    const bool is_backlog =
+        ready >= LARGE_BACKLOG_FACTOR * backlog || (ready >= backlog && values[STAT_READY_BEFORE] >= backlog);
+    if (values[STAT_CONSUMERS] > 0 || !is_backlog || values[STAT_TAKEN_SINCE] >= ready) {
+        return;
+    }
+    struct queue_settings settings;
+    broker_queue_settings(q, &settings);
+    struct ranked *item =
+        is_delay_line(&settings, values) ? NULL : rank(g, UNCONSUMED, vhost, q->name, ready);
+    if (!item) {
+        return;
+    }
+    const bool is_mqtt = span_starts_with(q->name, "mqtt-subscription-");
+    struct buf text = {0};
+    put_queue(&text, "A backlog and no consumer", vhost, q->name);
+    buf_printf(&text, " has %llu messages waiting%s.", (unsigned long long)ready,
+               is_mqtt ? " for an MQTT client that is offline" : "");
+    describe(item, &text,
+             is_mqtt ? "find out why that client stays away, and see" : "start its consumer, and see",
+             "list_queues name consumers messages_ready");
+}
+
+static void check_dead_letters(struct growth *g, struct span vhost, const struct broker_queue *q,
+                               const uint64_t *values)
+{
+    if (values[STAT_DEAD_LETTERS] == 0) {
+        return;
+    }
+    struct queue_settings settings;
+    broker_queue_settings(q, &settings);
+    struct broker_vhost *v = broker_vhost_find(g->doctor->request->mgmt->broker, vhost);
+    const struct span exchange = settings.dead_letter_exchange;
+    const bool is_missing = settings.dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE && v &&
+                            exchange.len > 0 && !broker_exchange_find(v, exchange);
+    if (!is_missing && values[STAT_LETTER_WAIT_MS] < g->doctor->window_ms) {
+        return;
+    }
+    struct ranked *item = rank(g, DEAD_LETTERS, vhost, q->name, values[STAT_DEAD_LETTERS]);
+    if (!item) {
+        return;
+    }
+    struct buf text = {0};
+    put_queue(&text, "Dead letters cannot leave", vhost, q->name);
+    buf_printf(&text, " keeps %llu of them, because", (unsigned long long)values[STAT_DEAD_LETTERS]);
+    put_quoted(&text, " its dead-letter exchange ", exchange);
+    const char *advice = "make room in the target queue or bring its node back, and see";
+    if (is_missing) {
+        buf_printf(&text, " does not exist.");
+        advice = "declare that exchange and bind a queue to it, or correct its name in the policy, and see";
+    } else if (values[STAT_LETTER_HAS_NO_ROUTE]) {
+        buf_printf(&text, " has no route for them.");
+        advice = "bind a queue to that exchange for their routing key, and see";
+    } else {
+        buf_printf(&text, " routes them to a queue that is full or down.");
+    }
+    describe(item, &text, advice, "list_queues name messages_dlx");
+}
+
+static unsigned signs_of(const struct doctor *d, const uint64_t *values)
+{
+    const uint64_t ready = values[STAT_READY], before = values[STAT_READY_BEFORE];
+    const uint64_t gained = before > ready ? before - ready : 0;
+    unsigned signs = values[STAT_UNACKED] > 0 ? BACKLOG_IS_ASSIGNED : 0;
+    if (ready > 0) {
+        signs |= before > 0 ? BACKLOG_WAITS | BACKLOG_LASTS : BACKLOG_WAITS;
+    }
+    // A new message waits for longer than a window, and that is not about to end.
+    if (ready >= d->backlog && before >= d->backlog && values[STAT_TAKEN_SINCE] < ready &&
+        gained * DRAIN_WINDOWS < ready) {
+        signs |= BACKLOG_GROWS;
+    }
+    return signs;
+}
+
+void growth_add_queue(struct growth *g, struct span vhost, const struct broker_queue *q,
+                      const struct queue_stats *s)
+{
+    if (queue_type_traits(q->type)->is_log) {
+        return;
+    }
+    check_unconsumed(g, vhost, q, s->values);
+    check_dead_letters(g, vhost, q, s->values);
+    const unsigned signs = signs_of(g->doctor, s->values);
+    if (signs != 0 && s->values[STAT_CONSUMERS] > 0 && g->backlogs.len < BACKLOGS_BYTES_MAX) {
+        put_varint(&g->backlogs, q->target->group);
+        put_varint(&g->backlogs, signs);
+    }
+}
+
+// ---- Consumers ----
+
+static void put_conduct(struct buf *out, json_t *row, enum cause cause)
+{
+    const double held = number_at(row, "messages_unacknowledged");
+    if (cause == REQUEUE_LOOP && number_at(row, "loop_returns") > 0) {
+        buf_printf(out, " was given a message that had come back %.0f times", number_at(row, "loop_returns"));
+    } else if (cause == REQUEUE_LOOP) {
+        buf_printf(out, " has requeued %.0f deliveries in a row", number_at(row, "requeues"));
+    } else if (held > 0) {
+        buf_printf(out, " holds %.0f unacknowledged", held);
+    } else if (cause == SLOW) {
+        buf_printf(out, " takes them too slowly");
+    } else {
+        buf_printf(out, json_is_true(json_object_get(row, "lacks_credit"))
+                            ? " gives no credit"
+                            : " does not read its connection, or has paused its deliveries");
+    }
+    json_t *at = json_object_get(row, "last_acknowledged_at");
+    if (json_is_integer(at)) {
+        json_t *time = json_time(json_integer_value(at));
+        buf_printf(out, ", and last acknowledged at %.19sZ.", json_string_value(time));
+        json_decref(time);
+    } else {
+        buf_printf(out, ", and has never acknowledged.");
+    }
+}
+
+static void put_consumer(struct buf *out, json_t *row, enum cause cause)
+{
+    const char *connection = text_at(row, "connection_name"), *arrow = strstr(connection, " -> ");
+    put_quoted(out, " The consumer ", json_bytes(json_object_get(row, "consumer_tag")));
+    buf_printf(out, " (%s, from ", text_at(row, "protocol"));
+    if (arrow) {
+        buf_printf(out, "%.*s", (int)(arrow - connection), connection);
+    } else {
+        put_quoted(out, "", span_str(connection));
+    }
+    buf_printf(out, " on %s)", text_at(row, "node"));
+    put_conduct(out, row, cause);
+    if (number_at(row, "alike") > 1) {
+        buf_printf(out, " It is one of %.0f such consumers.", number_at(row, "alike"));
+    }
+}
+
+static json_t *consumer_json(json_t *row)
+{
+    static const char *const fields[] = {"consumer_tag",
+                                         "connection_name",
+                                         "node",
+                                         "protocol",
+                                         "user",
+                                         "prefetch_count",
+                                         "messages_unacknowledged",
+                                         "last_acknowledged_at"};
+    json_t *consumer = json_object();
+    for (size_t i = 0; i < sizeof(fields) / sizeof(fields[0]); i++) {
+        json_object_set(consumer, fields[i], json_object_get(row, fields[i]));
+    }
+    return consumer;
+}
+
+static void check_consumer(struct growth *g, const struct broker_queue *q, struct span vhost, json_t *row)
+{
+    static const struct {
+        const char *headline, *advice;
+    } words[] = {
+        [REQUEUE_LOOP] = {"Messages are requeued again and again",
+                          "repair what fails in that application, or have it reject such messages into a "
+                          "dead-letter exchange, and see"},
+        [STUCK] = {"A consumer is stuck", "find out what that application waits for, and see"},
+        [SLOW] = {"Consumers are too slow",
+                  "add consumers or make them faster, raise their prefetch count if they are idle between "
+                  "messages, and see"},
+    };
+    const int sickness = (int)number_at(row, "sickness");
+    const enum cause cause = sickness == CONSUMER_REQUEUES ? REQUEUE_LOOP
+                             : sickness == CONSUMER_STUCK  ? STUCK
+                                                           : SLOW;
+    struct queue_stats s;
+    queue_stats_get(g->stats, q->target->group, &s);
+    const bool is_log = queue_type_traits(q->type)->is_log;
+    const uint64_t waiting = is_log ? (uint64_t)number_at(row, "lag") : s.values[STAT_READY];
+    struct ranked *item = rank(g, cause, vhost, q->name, waiting + s.values[STAT_UNACKED]);
+    if (!item) {
+        return;
+    }
+    struct buf text = {0};
+    put_queue(&text, words[cause].headline, vhost, q->name);
+    if (is_log) {
+        buf_printf(&text, " has %llu messages waiting for it.", (unsigned long long)waiting);
+    } else {
+        buf_printf(&text, " has %llu messages waiting and %llu unacknowledged.", (unsigned long long)waiting,
+                   (unsigned long long)s.values[STAT_UNACKED]);
+    }
+    put_consumer(&text, row, cause);
+    if (q->is_single_active || json_is_true(json_object_get(row, "is_single_active"))) {
+        buf_printf(&text, " It is the single active consumer, so no other one gets a message.");
+    }
+    describe(item, &text, words[cause].advice,
+             "list_consumers queue_name consumer_tag messages_unacknowledged last_acknowledged_at");
+    json_object_set_new(item->details, "consumer", consumer_json(row));
+}
+
+// The vhost of a row, unless it is gone or the caller may not see it.
+static struct broker_vhost *visible_vhost(struct growth *g, json_t *row)
+{
+    struct mgmt_request *r = g->doctor->request;
+    struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, json_bytes(json_object_get(row, "vhost")));
+    return v && request_may_see(r, v) ? v : NULL;
+}
+
+// The queue may have been deleted meanwhile.
+static bool check_next_consumer(void *ctx)
+{
+    struct growth *g = ctx;
+    if (!g->next_consumer) {
+        return false;
+    }
+    json_t *row = json_object_iter_value(g->next_consumer);
+    g->next_consumer = json_object_iter_next(g->consumers, g->next_consumer);
+    struct broker_vhost *v = visible_vhost(g, row);
+    const struct broker_queue *q = v ? broker_queue_find(v, json_bytes(json_object_get(row, "queue"))) : NULL;
+    if (q) {
+        check_consumer(g, q, json_bytes(json_object_get(row, "vhost")), row);
+    }
+    return true;
+}
+
+// ---- Unroutable messages ----
+
+static void check_unroutable(struct growth *g, json_t *row)
+{
+    struct broker_vhost *v = visible_vhost(g, row);
+    const struct span vhost = json_bytes(json_object_get(row, "vhost"));
+    const struct span name = json_bytes(json_object_get(row, "exchange"));
+    const uint64_t count = (uint64_t)number_at(row, "count");
+    const struct broker_exchange *x = v ? broker_exchange_find(v, name) : NULL;
+    struct ranked *item = x && count >= UNROUTABLE_MIN ? rank(g, UNROUTABLE, vhost, name, count) : NULL;
+    if (!item) {
+        return;
+    }
+    struct buf text = {0};
+    buf_printf(&text, "Messages reach no queue: %llu were lately published to ", (unsigned long long)count);
+    if (name.len > 0) {
+        put_quoted(&text, "exchange ", name);
+    } else {
+        buf_printf(&text, "the default exchange");
+    }
+    put_quoted(&text, " in vhost ", vhost);
+    put_quoted(&text, " without a route, such as one with the key ",
+               json_bytes(json_object_get(row, "routing_key")));
+    if (request_has_access(g->doctor->request, MGMT_MONITORING) && *text_at(row, "connection_name")) {
+        put_quoted(&text, " on the connection ", json_bytes(json_object_get(row, "connection_name")));
+    }
+    buf_printf(&text, ".");
+    describe(item, &text,
+             name.len > 0 ? "correct the routing key, or add a binding or an alternate exchange, and see"
+                          : "correct the routing key, or declare the queue of that name, and see",
+             name.len > 0 ? "list_bindings" : "list_queues name");
+    // To broadcast while nobody listens is often intended.
+    const bool is_broadcast =
+        x->type == EXCHANGE_FANOUT || span_starts_with(span_str(text_at(row, "protocol")), "mqtt");
+    json_object_set_new(item->details, "is_note", json_boolean(is_broadcast));
+}
+
+// The example is that of the worker with the most messages.
+static void merge_unroutable(struct growth *g, json_t *row)
+{
+    struct buf key = {0};
+    buf_str32(&key, json_bytes(json_object_get(row, "vhost")));
+    buf_span_bytes(&key, json_bytes(json_object_get(row, "exchange")));
+    json_t *kept = json_object_getn(g->unroutable, (const char *)key.ptr, key.len);
+    const double own = number_at(row, "count"), total = own + number_at(kept, "count");
+    if (!kept || own > number_at(kept, "most")) {
+        kept = json_copy(row);
+        json_object_set_new(kept, "most", json_real(own));
+        json_object_setn_new_nocheck(g->unroutable, (const char *)key.ptr, key.len, kept);
+    }
+    json_object_set_new(kept, "count", json_real(total));
+    buf_deinit(&key);
+}
+
+// ---- Reporting ----
+
+// Each object has a finding of its own. The last one also stands for those that are not named.
+static void report(struct growth *g, enum cause cause)
+{
+    const struct ranking *r = &g->found[cause];
+    for (uint32_t i = 0; i < r->len; i++) {
+        const struct ranked *item = &r->items[i];
+        const uint32_t others = i + 1 == r->len ? r->count - r->len : 0;
+        const char *kind = cause == UNROUTABLE ? "exchange" : "queue";
+        char more[64] = "";
+        if (others > 0) {
+            snprintf(more, sizeof(more), " The same holds for %u more that are not named.", others);
+        }
+        const struct finding f = {.severity = json_is_true(json_object_get(item->details, "is_note"))
+                                                  ? SEVERITY_NOTE
+                                                  : SEVERITY_WARNING,
+                                  .check = checks[cause],
+                                  .about = {kind, json_bytes(item->vhost), json_bytes(item->name)},
+                                  .advice = text_at(item->details, "advice"),
+                                  .inspect = json_incref(json_object_get(item->details, "inspect"))};
+        json_t *finding = doctor_report(g->doctor, f, "%s%s", text_at(item->details, "problem"), more);
+        json_object_update_new(finding, json_pack("{s:O, s:O, s:I, s:O*}", "vhost", item->vhost, kind,
+                                                  item->name, "count", (json_int_t)others + 1, "consumer",
+                                                  json_object_get(item->details, "consumer")));
+    }
+}
+
+static void on_checked(void *ctx)
+{
+    struct growth *g = ctx;
+    for (void *it = json_object_iter(g->unroutable); it && g->doctor->group == 0;
+         it = json_object_iter_next(g->unroutable, it)) {
+        check_unroutable(g, json_object_iter_value(it));
+    }
+    for (enum cause cause = 0; cause < CAUSES; cause++) {
+        report(g, cause);
+        ranking_deinit(&g->found[cause]);
+    }
+    mgmt_release(g->doctor->request->mgmt, g->consumers);
+    json_decref(g->unroutable);
+    g->done(g->ctx);
+    free(g);
+}
+
+static void on_clients(void *ctx, uint32_t node_id, json_t *answer)
+{
+    (void)node_id;
+    struct growth *g = ctx;
+    json_t *consumers = json_object_get(json_object_get(answer, "object"), "consumers");
+    json_t *unroutable = json_object_get(json_object_get(answer, "object"), "unroutable");
+    for (size_t i = 0; i < json_array_size(consumers); i++) {
+        json_t *row = json_copy(json_array_get(consumers, i));
+        const char *group = text_at(row, "group");
+        json_object_set_new(g->consumers, group,
+                            sick_consumers_merge(json_object_get(g->consumers, group), row));
+        json_decref(row);
+    }
+    for (size_t i = 0; i < json_array_size(unroutable); i++) {
+        merge_unroutable(g, json_array_get(unroutable, i));
+    }
+}
+
+static void on_all_clients(void *ctx)
+{
+    struct growth *g = ctx;
+    g->next_consumer = json_object_iter(g->consumers);
+    slice_start("doctor", check_next_consumer, on_checked, g);
+}
+
+void growth_finish(struct growth *g, void (*done)(void *ctx), void *ctx)
+{
+    struct doctor *d = g->doctor;
+    g->done = done;
+    g->ctx = ctx;
+    json_t *request = json_pack("{s:s, s:[o, o, o], s:{s:o}}", "verb", "local_client_health", "args",
+                                json_sprintf("%u", d->window_ms), json_sprintf("%u", d->backlog),
+                                json_sprintf("%llu", (unsigned long long)d->group), "context", "backlogs",
+                                json_base64(buf_span(&g->backlogs)));
+    buf_deinit(&g->backlogs);
+    mgmt_ask_all(d->request->mgmt, request, request_node_timeout_ms(d->request), on_clients, on_all_clients,
+                 g);
+}

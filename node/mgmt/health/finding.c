@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/mgmt/health/finding.h"
+#include "node/mgmt/health/doctor.h"
+#include <stdarg.h>
+
+const char *const severity_names[SEVERITIES] = {"critical", "warning", "note"};
+
+// clang-format off
+const char *const doctor_checks[] = {
+    "no_majority", "node_down", "node_waiting", "cannot_join", "node_forgotten", "node_damaged",
+    "node_replacing", "cluster_link", "other_cluster", "memory", "disk", "alarm", "disk_stalled",
+    "queue_stalled", "auth_backend", "certificate", "maintenance", "node_leaving", "queue_down",
+    "stream_waits", "queue_needs_recovery", "queue_lost", "queue_blocks_replacement", "queue_full",
+    "damaged_messages", "damaged_replica", "queue_at_risk", "replica_catching_up", "missing_replicas",
+    "few_replicas", "link_down", "link_stalled", "zone_loss", "unconsumed", "consumer_stuck",
+    "consumer_slow", "requeue_loop", "dead_letters_waiting", "unroutable", "dropped_messages",
+    "events_dropped", "event_vhost_missing", "trace_incomplete", "tracing", "level_held", "mixed_versions",
+    "two_nodes", "unbalanced", "default_password", "log_dropped", "unused_data", NULL,
+};
+// clang-format on
+
+json_t *subject_json(struct subject s)
+{
+    return json_pack("{s:s, s:o*, s:o*}", "kind", s.kind, "vhost",
+                     s.vhost.len > 0 ? json_span(s.vhost) : NULL, "name",
+                     strcmp(s.kind, "cluster") != 0 ? json_span(s.name) : NULL);
+}
+
+// The steps in one sentence. A finding that needs only a command has nothing else in it.
+static json_t *fix_text(const struct finding *f)
+{
+    struct buf text = {0};
+    json_t *first = f->command ? f->command : f->inspect;
+    buf_printf(&text, "%s%s%s", f->advice ? f->advice : "", f->advice && first ? ": " : "",
+               first ? json_string_value(first) : "");
+    if (f->last_resort) {
+        buf_printf(&text, "%s%s: %s", text.len > 0 ? "; " : "", f->when, json_string_value(f->last_resort));
+    }
+    json_t *fix = json_span(buf_span(&text));
+    buf_deinit(&text);
+    return fix;
+}
+
+bool doctor_leaves_out(struct doctor *d, const char *check, struct subject about)
+{
+    if (!silences_match(&d->silences, check, about.vhost, about.name) || request_flag(d->request, "all")) {
+        return false;
+    }
+    d->silenced++;
+    return true;
+}
+
+json_t *doctor_report(struct doctor *d, struct finding f, const char *format, ...)
+{
+    if (!f.about.kind) {
+        f.about =
+            (struct subject){.kind = f.node ? "node" : "cluster", .name = span_str(f.node ? f.node : "")};
+    }
+    char text[8192];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(text, sizeof(text), format, args);
+    va_end(args);
+    json_t *fix = fix_text(&f);
+    json_t *finding = json_pack(
+        "{s:s, s:s, s:o, s:o, s:o, s:o*, s:o*, s:o*}", "severity", severity_names[f.severity], "check",
+        f.check, "problem", json_text(text), "fix", fix, "object", subject_json(f.about), "node",
+        f.node ? json_text(f.node) : NULL, "command", f.command, "last_resort", f.last_resort);
+    json_decref(f.inspect);
+    if (doctor_leaves_out(d, f.check, f.about)) {
+        json_decref(finding);
+        return NULL;
+    }
+    if (silences_match(&d->silences, f.check, f.about.vhost, f.about.name)) {
+        json_object_set_new(finding, "silenced", json_true());
+    }
+    json_array_append_new(d->findings[f.severity], finding);
+    return finding;
+}
+
+// A name with control characters needs the $'...' form of bash and POSIX.1-2024.
+json_t *shell_quoted(struct span text)
+{
+    bool has_control = false;
+    for (size_t i = 0; i < text.len; i++) {
+        has_control |= text.ptr[i] < ' ' || text.ptr[i] == 0x7f ||
+                       (text.ptr[i] == 0xc2 && i + 1 < text.len && text.ptr[i + 1] < 0xa0);
+    }
+    struct buf out = {0};
+    buf_printf(&out, has_control ? "$'" : "'");
+    for (size_t i = 0; i < text.len; i++) {
+        const uint8_t c = text.ptr[i];
+        if (has_control && (c < ' ' || c >= 0x7f || c == '\'' || c == '\\')) {
+            buf_printf(&out, "\\x%02x", c);
+        } else {
+            buf_printf(&out, c == '\'' ? "'\\'%c" : "%c", c);
+        }
+    }
+    buf_u8(&out, '\'');
+    json_t *result = json_span(buf_span(&out));
+    buf_deinit(&out);
+    return result;
+}

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+// One finding of doctor, and its JSON (docs/doctor.md). Thread: worker 0.
+#pragma once
+#include "node/mgmt/json.h"
+
+struct doctor;
+
+enum severity { SEVERITY_CRITICAL, SEVERITY_WARNING, SEVERITY_NOTE, SEVERITIES };
+extern const char *const severity_names[SEVERITIES];
+
+// The names of all checks, up to a NULL. Only these have metrics and can be silenced.
+extern const char *const doctor_checks[];
+
+// What a finding is about.
+struct subject {
+    const char *kind;   // "queue", "exchange", "link", "zone", "node" or "cluster".
+    struct span vhost;  // Empty if it is in none.
+    struct span name;
+};
+json_t *subject_json(struct subject s);  // New reference.
+
+// Everything is borrowed, except that doctor_report takes the JSON strings. Any pointer but `check` may be
+// NULL.
+struct finding {
+    enum severity severity;
+    const char *check;
+    const char *node;
+    struct subject about;  // Without a kind it is `node`, or else the cluster.
+    const char *advice;    // What to do by hand.
+    json_t *command;       // A shell line that mends the problem.
+    json_t *inspect;       // One that only shows more.
+    const char *when;      // The condition under which to use
+    json_t *last_resort;   // this one, which may give up what no running node serves.
+};
+
+// Returns the finding's object, borrowed, or NULL if it is silenced.
+__attribute__((format(printf, 3, 4))) json_t *doctor_report(struct doctor *d, struct finding f,
+                                                            const char *format, ...);
+// For a rule that gathers objects before it reports them. If this returns true, the object has been counted
+// as silenced and is to be left out.
+bool doctor_leaves_out(struct doctor *d, const char *check, struct subject about);
+
+// Quotes a name for a shell. New reference.
+json_t *shell_quoted(struct span name);

@@ -1,0 +1,12 @@
+// SPDX-License-Identifier: Apache-2.0
+// Whether a queue's dead letters are held up, for doctor. Thread: the worker that owns the queue.
+#pragma once
+#include "node/queue/queue.h"
+
+// Of the oldest dead letter that the leader works on. All zeros if there is none, or the queue is not led
+// here.
+struct letter_holdup {
+    uint64_t wait_ms;   // Since this leader first tried to forward it.
+    bool has_no_route;  // So it was at the last attempt.
+};
+struct letter_holdup queue_letter_holdup(struct queue_service *q, uint64_t group);

@@ -1,0 +1,152 @@
+"""doctor tells the truth about a cluster that is split, forced or half upgraded."""
+import re
+import subprocess
+import time
+from pathlib import Path
+
+from doctor import await_finding, await_no_problems, findings, problems, run_line
+from engines import CLASSIC
+from every_type import NODES, Queues, start
+from holders import Amqp09, filled_queue
+from http_api import Api
+from probe import CONFIRMED, publish_to_each
+from reshaping import replace
+from waiting import wait_until
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build, top
+
+GIVES_UP_DATA = re.compile("delete_queue|purge_queue|forget_cluster_node|force_boot|force_reset|"
+                           "recover_queue|restart_stream")
+
+
+def assert_gives_up_nothing(found):
+    assert not [f for f in found if GIVES_UP_DATA.search(f["fix"])]
+
+
+def test_a_node_that_runs_with_another_secret_is_not_given_up():
+    with Cluster(3) as cluster:
+        Queues(cluster, "n3")
+        cluster.do("stop", "n3")
+        assert "forget_cluster_node" in await_finding(cluster, "node_down")["last_resort"]
+        conf = Path(cluster.root, "n3.conf")
+        conf.write_text(conf.read_text().replace("= local-cluster", "= another"))
+        cluster.do("start", "n3")
+        wait_until(lambda: "refused" in await_finding(cluster, "node_down")["problem"],
+                   "the refusal")
+        for node in NODES:
+            assert_gives_up_nothing(findings(cluster, node))
+
+
+def test_after_force_boot_the_missing_replicas_are_reported():
+    with Cluster(3) as cluster:
+        queues = Queues(cluster)
+        for node in NODES:
+            cluster.do("kill", node)
+        cluster.ctl("n1", "force_boot")
+        start(cluster, "n1")
+        queues.publish("n1")
+        finding = await_finding(cluster, "missing_replicas")
+        assert [queue["name"] for queue in finding["objects"]] == [queues["quorum"], queues["stream"]]
+
+
+def test_a_healthy_cluster_under_load_has_no_findings():
+    """The window is short, so that the load outlasts it and the history's five seconds."""
+    with Cluster(3, "warren.doctor.window = 3000\n") as cluster:
+        uris = ",".join(f"amqp://guest:guest@127.0.0.1:{cluster.port(node)}" for node in NODES)
+        loads = [subprocess.Popen([f"{build}/warren-perf", "-H", uris, "-x", "2", "-y", "2", "-c", "50", "-q",
+                                   "200", "-r", "500", "-z", "10", *kind], stdout=subprocess.DEVNULL)
+                 for kind in ([], ["-qq"], ["-sq"])]
+        try:
+            while all(load.poll() is None for load in loads):
+                for node in NODES:
+                    assert findings(cluster, node) == []
+                time.sleep(0.3)
+        finally:
+            assert [load.wait(60) for load in loads] == [0, 0, 0]
+
+
+def test_refusals_and_a_rebalance_without_work_are_worded_as_such():
+    with Cluster(3) as cluster:
+        queues = Queues(cluster)
+        assert "No replica needs to move" in cluster.ctl("n1", "rebalance", "--replicas").stdout
+        assert cluster.json("n1", "rebalance", "--replicas") == []
+        Api(cluster).expect(400, "PUT", "vhost-limits/%2F/max-nothing", {"value": 1})
+        cluster.await_log("n1", "update_vhost_limits")
+        cluster.do("kill", "n3")
+        await_finding(cluster, "node_down")
+        refusal = cluster.ctl("n1", "delete_member", queues["quorum"], "n2@localhost", check=False)
+        assert refusal.returncode == 75 and "Nothing was changed" in refusal.stderr
+        assert "outcome unknown" not in refusal.stderr
+
+
+def test_an_alarm_that_was_set_by_hand_is_not_blamed_on_the_memory(single):
+    single.ctl("n1", "eval", "rabbit_alarm:set_alarm({{resource_limit,memory,node()},[]}).")
+    finding, = problems(single)
+    assert "by hand" in finding["problem"] and run_line(single, "n1", finding["command"])
+    await_no_problems(single)
+
+
+def test_a_note_on_zones_can_be_silenced():
+    with Cluster(3, env={"WARREN_ZONES": "a b c"}) as cluster:
+        Queues(cluster)
+        assert await_finding(cluster, "zone_loss")["object"] == {"kind": "zone", "name": "a"}
+        cluster.ctl("n1", "silence_finding", "zone_loss", "a")
+        assert cluster.json("n1", "doctor") == {"result": "ok", "findings": [], "silenced": 1}
+
+
+def test_every_check_is_listed_for_metrics_and_silences_and_is_in_the_manual():
+    folder = Path(top, "node/mgmt/health")
+    table = (folder / "finding.c").read_text().split("doctor_checks[]")[1].split("}")[0]
+    listed = set(re.findall(r'"(\w+)"', table))
+    sources = "".join(path.read_text() for path in folder.glob("doctor*.c"))
+    used = set(re.findall(r'(?:\.check = |\{SEVERITY_\w+, )"(\w+)"', sources))
+    assert len(used) > 40 and used <= listed
+    assert {check for check in listed if f"`{check}`" not in Path(top, "docs/doctor.md").read_text()} == set()
+
+
+def test_a_single_node_is_not_short_of_replicas(single):
+    Queues(single)
+    assert problems(single) == []
+
+
+def test_a_node_that_founded_a_second_cluster_says_so():
+    with Cluster(3) as cluster:
+        cluster.do("wipe", "n1")
+        conf = Path(cluster.root, "n1.conf")
+        conf.write_text(re.sub(r".*(classic_config\.nodes|peer_address).*\n", "", conf.read_text()))
+        start(cluster, "n1")
+        wait_until(lambda: "n2@localhost, n3@localhost" in await_finding(cluster, "other_cluster")["problem"],
+                   "both nodes of the other cluster")
+        assert await_finding(cluster, "other_cluster")["severity"] == "critical"
+        wait_until(lambda: "refused" in await_finding(cluster, "node_down", "n2")["problem"], "n2's view")
+        assert_gives_up_nothing(findings(cluster, "n1") + findings(cluster, "n2"))
+
+
+def test_a_cluster_with_the_previous_release_gets_an_answer():
+    old, new = {"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}, {"WARREN_BUILD": build}
+    with Cluster(3, env=old) as cluster:
+        stuck = filled_queue(cluster, Amqp09, "quorum", "stuck", 10)
+        filled_queue(cluster, Amqp09, "quorum", "lonely", 10)
+        for command in ("stop", "start", "await"):
+            cluster.do(command, "n2", env=new)
+        assert "findings" in cluster.json("n1", "doctor")
+        cluster.env.update(new)
+        with Amqp09(cluster, "n2", stuck, "quorum"), Amqp09(cluster, "n3", stuck, "quorum"):
+            def named():
+                found = findings(cluster, "n2", "--window", 0.2, "--backlog", 1)
+                return {(f["check"], f["queue"]) for f in found if "queue" in f}
+            wait_until(lambda: named() == {("consumer_stuck", "stuck"), ("unconsumed", "lonely")}, "both")
+            rows = cluster.json("n2", "list_consumers", "messages_unacknowledged")
+            assert sorted(str(row["messages_unacknowledged"]) for row in rows) == ["", "3"]
+            cluster.ctl("n2", "silence_finding", "unconsumed")
+            assert named() == {("consumer_stuck", "stuck")}
+            assert "findings" in cluster.json("n1", "doctor")
+
+
+def test_a_moved_classic_queue_starts_again_if_its_new_node_loses_its_disk():
+    with Cluster(3) as cluster:
+        cluster.declare("n1", "moved", CLASSIC)
+        assert publish_to_each(cluster, "n1", ["moved"], b"m", 10) == {"moved": CONFIRMED}
+        cluster.ctl("n1", "move_queue", "moved", "n3@localhost")
+        replace(cluster, "n3")
+        wait_until(lambda: publish_to_each(cluster, "n1", ["moved"], b"m", 2) == {"moved": CONFIRMED},
+                   "the queue to start again", details=lambda: findings(cluster))
