@@ -52,11 +52,16 @@ static char *unescaped(struct node_config *c, const char *rest)
     return name;
 }
 
+static bool takes_infinity(const struct config_type *type)
+{
+    return type->kind == CONFIG_LIMIT || (type->kind == CONFIG_U64 && type->max == UINT64_MAX);
+}
+
 static bool store_number(struct node_config *c, const struct config_type *type, const char *value,
                          void *field)
 {
-    uint64_t n = CONFIG_UNLIMITED;
-    const bool is_infinite = type->kind == CONFIG_LIMIT && strcmp(value, "infinity") == 0;
+    uint64_t n = UINT64_MAX;
+    const bool is_infinite = takes_infinity(type) && strcmp(value, "infinity") == 0;
     if (!is_infinite && !parse_number(c, type, value, &n)) {
         return false;
     }
@@ -159,10 +164,10 @@ void value_describe(const struct config_type *type, struct buf *out)
 {
     if (type->kind == CONFIG_CALL) {
         buf_printf(out, "%s", type->choices);
+    } else if (takes_infinity(type)) {
+        buf_printf(out, "a number from %" PRIu64 ", or infinity", type->min);
     } else if (type->kind == CONFIG_U32 || type->kind == CONFIG_U64) {
         buf_printf(out, "a number from %" PRIu64 " to %" PRIu64, type->min, type->max);
-    } else if (type->kind == CONFIG_LIMIT) {
-        buf_printf(out, "a number from %" PRIu64 ", or infinity", type->min);
     } else if (type->kind == CONFIG_LISTENER) {
         buf_printf(out, "a port or address:port");
     } else if (type->choices) {

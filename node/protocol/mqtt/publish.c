@@ -426,8 +426,8 @@ bool mqtt_publish_preview(struct mqtt_client *c, const struct mqtt_publish *p, u
                           struct mqtt_message *out)
 {
     const struct receipt *receipt = p->qos == 2 ? map_get(&c->receipts, p->id) : NULL;
-    const bool is_ready =
-        p->qos < 2 || (receipt ? !receipt->is_routed && receipt->change <= c->saved : !c->is_lasting);
+    const bool is_ready = p->qos < 2 || (receipt ? !receipt->is_routed && receipt->change <= c->saved
+                                                 : !c->is_lasting && !p->is_duplicate);
     struct span topic;
     if (!is_ready || ((receipt || p->is_duplicate) && is_unconfirmed(c, p->id)) ||
         !preview_topic(c, p, &topic) || p->payload.len > c->service->message_bytes_max ||
@@ -485,6 +485,8 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
         receipt->change = mqtt_session_changed(c);
         if (c->is_lasting) {
             receipts_add_ahead(c, later_input, receipt->change);
+        } else {
+            c->serial--;  // The packet takes this one when it is handled, as mqtt_publish_preview expects.
         }
     }
     if (receipt && receipt->change > c->saved) {

@@ -280,6 +280,22 @@ static void send_filter(struct client *c, enum mqtt_type type)
     send_packet(c, type, 2);
 }
 
+// A subscription races with the storing of retained messages only for a few milliseconds.
+static void retain_now(struct sim *s, void *arg, uint64_t n)
+{
+    (void)s;
+    (void)n;
+    struct run *run = arg;
+    for (uint32_t i = 0; i < run->clients_count; i++) {
+        struct client *c = run->clients[i];
+        if (c->style.mqtt.retains && client_can_act(c) && run->phase == RUN_LOADED &&
+            run->ledger.messages_count < MESSAGES_MAX / 2) {
+            client_publish(c, 0, 0);
+            client_end_event(c);
+        }
+    }
+}
+
 static void subscribe(struct client *c)
 {
     const struct wire *w = c->wire;
@@ -287,6 +303,9 @@ static void subscribe(struct client *c)
         client_subscribed(c);
     } else {
         send_filter(c, MQTT_SUBSCRIBE);
+        for (int i = 0; i < 4 && c->style.sink->kind == SINK_TEMPORARY; i++) {
+            sim_at(c->run->sim, run_between(c->run, 0, 5 * SIM_MS), retain_now, c->run, 0);
+        }
     }
 }
 

@@ -23,6 +23,16 @@ static void add_device(struct run *run, struct route *route)
     client_create(run, &style);
 }
 
+// It subscribes again and again, and so gets the retained messages while newer ones are published.
+static void add_dashboard(struct run *run)
+{
+    struct sink *sink = topology_sink(&run->topology, NEAR_VHOST, SINK_TEMPORARY);
+    topology_subscribe(&run->topology, sink, "plant.#");
+    struct client_style style = choose_consumer(run, sink, &client_mqtt);
+    style.habits = HABIT_UNSUBSCRIBE | HABIT_CLOSE;
+    client_create(run, &style);
+}
+
 void workload_devices(struct run *run)
 {
     struct topology *t = &run->topology;
@@ -37,6 +47,9 @@ void workload_devices(struct run *run)
         if (sink->kind == SINK_SESSION && run_chance(run, 3)) {
             choose_intruder(run, NULL, sink);
         }
+    }
+    if (run_chance(run, 2)) {
+        add_dashboard(run);
     }
     for (uint64_t left = run_between(run, 1, 2); left > 0; left--) {
         char key[TOPOLOGY_NAME_BYTES];

@@ -239,6 +239,31 @@ START_TEST(unacknowledged_retained_and_queued_messages_come_again_in_one_order)
 }
 END_TEST
 
+START_TEST(a_session_with_many_filters_gets_each_message_once_at_the_highest_qos)
+{
+    fixture_begin(1, "mqtt.retained_message_store.max_size_bytes = infinity");
+    struct peer *p = mqtt_open_subscriber((struct login){1, "hub", .is_lasting = true}, "n/+/state", 0);
+    for (unsigned i = 0; i < 30; i++) {
+        char filter[16];
+        snprintf(filter, sizeof(filter), "n/%u/#", i);
+        mqtt_add_subscribe(p, filter, 1);
+        ck_assert_uint_eq(mqtt_expect(p, MQTT_SUBACK), 1);
+    }
+    mqtt_add_unsubscribe(p, "n/7/#");
+    ck_assert_uint_eq(mqtt_expect(p, MQTT_UNSUBACK), MQTT_SUCCESS);
+    struct peer *publisher = mqtt_open((struct login){.node = 1});
+    mqtt_publish(publisher, "n/3/state", "a", true);
+    mqtt_publish(publisher, "n/7/other", "b", true);
+    mqtt_publish(publisher, "n/29", "c", true);
+    wait_ms(50);
+    mqtt_publish(publisher, "n/7/state", "d", true);
+    wait_ms(50);
+    ck_assert_str_eq(mqtt_payloads(p), "a c d ");
+    ck_assert_uint_eq(first_publish(p).publish.qos, 1);
+    fixture_end();
+}
+END_TEST
+
 // The simulated time counts round trips to the metadata store, whatever the machine does.
 START_TEST(retained_publishes_of_one_client_share_their_writes)
 {
@@ -324,6 +349,7 @@ int main(void)
     tcase_add_loop_test(tests, a_persistent_session_gets_the_rest_of_its_retained_messages_after_a_reconnect,
                         1, 3);
     tcase_add_test(tests, unacknowledged_retained_and_queued_messages_come_again_in_one_order);
+    tcase_add_test(tests, a_session_with_many_filters_gets_each_message_once_at_the_highest_qos);
     tcase_add_test(tests, retained_publishes_of_one_client_share_their_writes);
     tcase_add_loop_test(tests, the_limits_hold_when_many_clients_retain_at_once, 0, 2);
     tcase_add_test(tests, a_retained_message_of_any_size_is_kept_replaced_and_cleared);

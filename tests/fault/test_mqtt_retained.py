@@ -1,0 +1,95 @@
+"""Large and many retained messages on real nodes: their memory, their backups, and the previous release."""
+import random
+
+import pytest
+
+from mqtt_raw import PUBACK, PUBLISH, Mqtt
+from waiting import wait_until
+from warren import Cluster, build, release_build
+
+MB = 1_000_000
+
+
+@pytest.fixture(scope="module")
+def node():
+    conf = "warren.workers = 3\nvm_memory_high_watermark.absolute = 600MB\n"
+    with Cluster(1, conf, env={"WARREN_PROTOCOLS": "mqtt"}) as running:
+        yield running
+
+
+def connect(cluster, name="n1", client_id="", **more):
+    return Mqtt(cluster.port(name, "mqtt"), client_id, **more)
+
+
+def retain(client, messages):
+    for topic, payload in messages.items():
+        client.send_message(topic, payload, 1, retain=True)
+    assert all(client.expect(PUBACK).reason < 0x80 for _ in messages)
+
+
+def retained(client, topic_filter, count):
+    client.subscribe(topic_filter, 1)
+    got = {m.topic: m.payload for m in (client.receive() for _ in range(count))}
+    client.publish(topic_filter.replace("#", "end"), b"end")
+    assert client.receive_until(b"end") == []
+    return got
+
+
+def memory(cluster):
+    return cluster.json("n1", "status")["memory"]
+
+
+def test_the_parts_of_a_replaced_message_are_deleted(node):
+    with connect(node) as client:
+        for i in range(15):
+            retain(client, {"map/floor": bytes([i]) * 2 * MB})
+        assert retained(client, "map/#", 1) == {"map/floor": bytes([14]) * 2 * MB}
+        retain(client, {"map/floor": b""})
+    wait_until(lambda: memory(node)["metadata_store_ets"] < 15 * MB, "the metadata store to shrink")
+
+
+def test_messages_of_every_size_come_back_from_a_backup_and_a_restart(node, tmp_path):
+    data = random.Random(1).randbytes
+    messages = {f"saved/{i}": data(size) for i, size in enumerate([1, 5000, 3 * MB, 200, 1_300_000, MB])}
+    messages |= {f"saved/many/{i}": data(20) for i in range(2500)}
+    with connect(node) as client:
+        retain(client, messages)
+    node.ctl("n1", "backup", tmp_path / "backup")
+    with Cluster(1, env={"WARREN_PROTOCOLS": "mqtt"}) as blank:
+        blank.ctl("n1", "restore", tmp_path / "backup")
+        blank.do("kill", "n1")
+        blank.do("start", "n1")
+        blank.do("await", "n1")
+        with connect(blank) as client:
+            assert retained(client, "saved/#", len(messages)) == messages
+
+
+def test_an_expired_message_gives_its_room_back():
+    conf = "mqtt.retained_message_store.max_messages = 1\n"
+    with Cluster(1, conf, env={"WARREN_PROTOCOLS": "mqtt"}) as one:
+        with connect(one) as client:
+            assert client.publish("first", b"x", retain=True, expiry=0) < 0x80
+            wait_until(lambda: client.publish("second", b"x", retain=True) < 0x80, "room")
+            assert client.publish("third", b"x", retain=True) == 0x97
+
+
+def test_beside_the_previous_release_no_message_has_parts_and_sessions_stay_readable():
+    lasting = {"client_id": "hub", "clean": False, "session_expiry": 600}
+    env = {"WARREN_BUILD": release_build("d8922e82"), "WARREN_PROTOCOLS": "mqtt"}
+    conf = "mqtt.retained_message_store.max_messages = 30\nmqtt.durable_queue_type = quorum\n"
+    with Cluster(3, conf, env) as cluster:
+        wait_until(lambda: cluster.json("n1", "cluster_status")["cluster_level"] == 4, "the level of 0.3.0")
+        cluster.do("stop", "n1")
+        cluster.do("start", "n1", env={"WARREN_BUILD": build})
+        cluster.do("await", "n1")
+        cluster.ctl("n1", "await_online_nodes", "3")
+        messages = {f"state/{i}": b"%d" % i for i in range(30)}
+        with connect(cluster) as client:
+            assert client.publish("large", bytes(1_300_000), retain=True) == 0x97
+            retain(client, messages)
+        with connect(cluster, **lasting) as hub:
+            hub.subscribe("state/#", 1)
+            hub.expect(PUBLISH)
+        with connect(cluster, "n2", **lasting) as hub:
+            assert hub.connack.present
+            assert retained(hub, "state/#", 30) == messages
