@@ -198,7 +198,7 @@ static void dial_failed(struct lane *l, int error, uint64_t begun_at)
         lane_retry(l);  // The addresses were dropped meanwhile.
         return;
     }
-    const bool is_refused = error == ECONNREFUSED && !p->path.is_refusal_misleading;
+    const bool is_refused = error == ECONNREFUSED;
     bool is_known_good = p->addr_tried == 0 && p->is_greeted;
     p->is_round_refused = p->is_round_refused && is_refused;
     p->addr_next = (p->addr_next + 1) % p->addrs_len;
@@ -206,7 +206,7 @@ static void dial_failed(struct lane *l, int error, uint64_t begun_at)
     bool is_round_over = p->addr_tried >= p->addrs_len;
     const bool is_same_address = memcmp(&p->dialled_at, &p->reached_at, sizeof(p->reached_at)) == 0;
     if (is_refused && l->id == LANE_CONTROL &&
-        (is_same_address || is_known_good || (is_round_over && p->is_round_refused))) {
+        (is_same_address || is_known_good || (is_round_over && p->is_round_refused)) && path_takes_refusal(p)) {
         struct liveness_out out;
         liveness_refused(&p->liveness, net_now(p->net), begun_at, is_same_address, &out);
         peer_verdicts(p, &out);

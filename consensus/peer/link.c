@@ -657,8 +657,12 @@ static void link_read(struct link *l)
             return;
         }
         if (rc != RC_OK) {
+            struct peer *closer = l->state == LINK_OPEN && l->transport.sys_error == 0 ? l->peer : NULL;
             link_tls_report(l);
             link_lost(l);
+            if (closer) {
+                path_closed_by_peer(closer);
+            }
             return;
         }
         l->in_len += got;

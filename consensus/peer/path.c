@@ -147,6 +147,31 @@ void path_direct_failed(struct peer *p, enum link_fault fault, uint64_t begun_at
     }
 }
 
+// A firewall that answers with resets looks much like a process that is gone. But the kernel closes the
+// connections that a process had dialled in good order. While another node still reports the peer, a refusal
+// therefore waits for such a close, which was sent at the same moment if the process is gone.
+bool path_takes_refusal(struct peer *p)
+{
+    struct path *r = &p->path;
+    if (r->is_refusal_misleading) {
+        return false;
+    }
+    r->is_refusal_held = r->closed_at < p->liveness.heard_at && find_witnesses(p, net_now(p->net)).count > 0;
+    return !r->is_refusal_held;
+}
+
+void path_closed_by_peer(struct peer *p)
+{
+    const uint64_t now = net_now(p->net);
+    p->path.closed_at = now;
+    if (p->path.is_refusal_held) {
+        p->path.is_refusal_held = false;
+        struct liveness_out out;
+        liveness_refused(&p->liveness, now, now, true, &out);
+        peer_verdicts(p, &out);
+    }
+}
+
 void path_probe_succeeded(struct peer *p, uint64_t now)
 {
     if (p->path.is_failing) {
@@ -161,6 +186,7 @@ void path_control_opened(struct peer *p)
 {
     struct path *r = &p->path;
     const struct peer *bridge = path_bridge(p);
+    r->is_refusal_held = false;
     if (bridge) {
         r->has_bridge_failed = false;
         r->is_refusal_misleading = r->is_failing && r->fault == LINK_FAULT_REFUSED;
@@ -196,6 +222,7 @@ static void take_path(struct peer *p, uint32_t bridge, uint64_t now)
     p->probe.retry_at = now;
     p->path.bridge = bridge;
     p->path.has_bridge_failed = false;
+    p->path.is_refusal_held = false;
 }
 
 // Packets that are dropped close no connection. Without a link from the peer there can be no echo, so the
@@ -290,5 +317,9 @@ void path_describe(const struct peer *p, struct peer_info *out)
         out->seen_by = w.next->name;
         out->seen_by_count = w.count;
         out->cut_ns = now - since;
+    } else if (r->alive_at == 0) {
+        out->has_stopped = r->fault == LINK_FAULT_REFUSED;
+    } else {
+        out->has_stopped = p->liveness.verdict == NODE_DEAD && r->closed_at + STEADY_NS >= r->alive_at;
     }
 }

@@ -98,6 +98,8 @@ struct path {
     uint64_t failed_at;
     uint64_t working_at;      // Since when all probes have succeeded, unless is_failing.
     bool is_refusal_misleading;  // Direct dials were refused while the peer ran, so that is no sign of its death.
+    bool is_refusal_held;     // A refusal has not been passed to the failure detector (path_takes_refusal).
+    uint64_t closed_at;       // When the peer last closed an open link in good order.
     uint64_t steady_at;       // Since when its beats have come without a gap.
     uint64_t witnessed_at;    // Since when another node has been reaching it. 0 if none does.
     uint64_t alive_at;        // When it was last found alive.
@@ -255,6 +257,8 @@ struct peer *path_bridge(const struct peer *p);  // NULL if the path is direct, 
 void path_beat_arrives(struct peer *p, uint64_t now);  // Before the failure detector hears of it.
 void path_fill_beat(const struct peer *to, struct peer_beat *b);
 void path_direct_failed(struct peer *p, enum link_fault fault, uint64_t begun_at);
+bool path_takes_refusal(struct peer *p);  // Whether a refused dial may count towards the verdict "dead".
+void path_closed_by_peer(struct peer *p);  // In good order. It may make upcalls.
 void path_probe_succeeded(struct peer *p, uint64_t now);
 void path_control_opened(struct peer *p);  // The one that we dialled.
 void path_run(struct peer *p, uint64_t now);

@@ -2,6 +2,7 @@
 // links: consensus/peer consensus consensus/raft consensus/solo proto node/base gen
 // Any bytes as frames between nodes, and their envelopes as greetings, beats and joins.
 #include "consensus/consensus.h"
+#include "consensus/peer/bridge_wire.h"
 #include "consensus/peer/hello.h"
 #include "consensus/peer/join.h"
 #include "proto/frame.h"
@@ -40,6 +41,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     }
     if (peer_beat_decode(bytes, &beat) != RC_OK || join_request_decode(bytes, &request) != RC_OK) {
         // Malformed is an answer too.
+    }
+    struct bridge_request bridge;
+    enum bridge_answer answer;
+    if (bridge_request_decode(bytes, &bridge) == RC_OK) {
+        assert(bridge.from_node != bridge.to_node);
+    }
+    if (bridge_answer_decode(bytes, &answer) == RC_OK) {
+        assert(answer <= BRIDGE_REFUSED);
     }
     if (join_reply_decode(bytes, &reply) == RC_OK) {
         join_reply_deinit(&reply);
