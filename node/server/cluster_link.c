@@ -5,6 +5,7 @@
 #include "node/server/data_dir.h"
 #include "node/server/node.h"
 #include "node/server/supervisor.h"
+#include "node/session/publisher_cut.h"
 
 enum {
     OPEN_RETRY_MS = 500,     // Of the metadata store, on a full disk.
@@ -12,6 +13,7 @@ enum {
     STALL_HEALTHY_MS = 500,  // A peer with less has a good disk (decision 7).
     STALL_HEARD_MS = 1000,   // What it said must be this young.
     STALL_AGAIN_MS = 30000,
+    CUT_CHECK_MS = 250,
 };
 
 // ---- What node/cluster asks of the server ----
@@ -133,6 +135,7 @@ void cluster_link_init(struct node *n)
 static void on_peers_changed(void *ctx)
 {
     ((struct node *)ctx)->alarms_at_ns = 0;
+    ((struct node *)ctx)->cut_check_at_ns = 0;
     worker_wake(((struct node *)ctx)->workers[0].worker);
 }
 
@@ -235,6 +238,38 @@ void cluster_link_start(struct node *n)
     member_start(&n->cluster);
 }
 
+// ---- Cuts ----
+
+static void find_cut(void *ctx, const struct peer_info *p)
+{
+    *(bool *)ctx |= p->node_id != 0 && p->verdict != NODE_ALIVE && !p->has_stopped;
+}
+
+static void begin_cut(void *arg)
+{
+    session_service_set_cut(((struct node_worker *)arg)->sessions, true);
+}
+
+static void end_cut(void *arg)
+{
+    session_service_set_cut(((struct node_worker *)arg)->sessions, false);
+}
+
+// A verdict wakes the worker, and so does the monitor.
+static void cut_turn(struct node *n, uint64_t now)
+{
+    if (now < n->cut_check_at_ns) {
+        return;
+    }
+    n->cut_check_at_ns = now + CUT_CHECK_MS * 1000000ull;
+    bool is_cut = false;
+    peer_net_each(n->cluster.peers, find_cut, &is_cut);
+    for (uint32_t i = 0; i < n->workers_count && is_cut != n->is_cut; i++) {
+        node_post(n, i, is_cut ? begin_cut : end_cut, &n->workers[i]);
+    }
+    n->is_cut = is_cut;
+}
+
 // ---- A stalled disk ----
 
 struct disks {
@@ -297,6 +332,7 @@ uint64_t cluster_link_turn(struct node *n, uint64_t now)
     }
     if (is_up) {
         stream_stalls_turn(n, now);
+        cut_turn(n, now);
     }
     stalled_nodes_turn(n, now);
     const uint64_t maintenance = maintenance_turn(n, now), stall = stall_turn(n, now);

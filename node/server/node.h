@@ -128,6 +128,8 @@ struct node {
     uint64_t alarms_at_ns;          // Other nodes' are looked at again; 0: at once.
     uint64_t stepped_down_at_ns;    // Last time this node gave up leading for a stall of its own; 0: never.
     struct stalled_nodes stalled;
+    bool is_cut;  // From some other member, as the workers were last told.
+    uint64_t cut_check_at_ns;
     struct app app;
     struct boot_definitions definitions;
     struct maintenance maintenance;

@@ -121,6 +121,11 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
             publisher_mark_delayed(m, route->delay_ms, &properties);
         }
         struct publisher_queue *pq = route->queues[i];
+        if (publisher_queue_rejects(pq, p)) {
+            confirms_settle(&p->confirms, number, true);
+            publisher_note_outcomes(p);
+            continue;
+        }
         m->is_body_disposable = is_disposable && i == route->count - 1;
         if (block) {
             block->is_disposable = m->is_body_disposable;

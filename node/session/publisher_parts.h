@@ -46,6 +46,16 @@ void publisher_mark_delayed(struct queue_publish *m, int64_t delay_ms, struct bu
 void publisher_queue_published(const struct publisher *from, struct publisher_queue *pq, uint64_t session_seq,
                                uint64_t token);
 void publisher_tell_refused(const struct publisher *p, uint64_t number, const struct publisher_queue *by);
+// Passes on the outcome of one publish. `token` is as above, but not 0.
+void publisher_queue_answer(struct publisher_queue *pq, uint64_t token, bool is_rejected);
+void publisher_queue_set_full(struct publisher_queue *pq, bool is_full);
+// publisher_cut.c: whether its publishes are rejected, and do not wait, if their queue is cut off.
+bool publisher_wants_answers(const struct publisher *p);
+// Whether a new publish of `from` is rejected for that reason. `pq` may be NULL.
+static inline bool publisher_queue_rejects(const struct publisher_queue *pq, const struct publisher *from)
+{
+    return pq && pq->is_stuck && pq->service->cut_at != 0 && publisher_wants_answers(from);
+}
 // A reason for the publisher to be full has come or gone.
 void publisher_count_full(struct publisher *p, bool is_full);
 void publisher_queue_drop(struct publisher_queue *pq);

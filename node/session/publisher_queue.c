@@ -30,7 +30,7 @@ void publisher_count_full(struct publisher *p, bool is_full)
     }
 }
 
-static void set_full(struct publisher_queue *pq, bool is_full)
+void publisher_queue_set_full(struct publisher_queue *pq, bool is_full)
 {
     if (pq->is_full != is_full) {
         pq->is_full = is_full;
@@ -59,6 +59,7 @@ static void free_if_unused(struct publisher_queue *pq)
     }
     list_remove(&pq->link);
     list_remove(&pq->dying_link);
+    list_remove(&pq->awaiting_link);
     free((void *)pq->name.ptr);
     deque_deinit(&pq->numbers);
     free(pq);
@@ -84,7 +85,7 @@ void publisher_queues_turn(struct session_service *s)
 void publisher_queue_drop(struct publisher_queue *pq)
 {
     struct publisher *p = pq->publisher;
-    set_full(pq, false);
+    publisher_queue_set_full(pq, false);
     if (!pq->is_ended) {
         unlist(pq);
     }
@@ -127,8 +128,21 @@ void publisher_tell_refused(const struct publisher *p, uint64_t number, const st
 {
     if (p->config.refused && !p->is_destroyed && number != 0) {
         p->config.refused(p->config.ctx, number, by->name,
-                          publisher_queue_is_open(by) && queue_session_was_refused(by->session));
+                          publisher_queue_is_open(by) && !by->is_stuck &&
+                              queue_session_was_refused(by->session));
     }
+}
+
+void publisher_queue_answer(struct publisher_queue *pq, uint64_t token, bool is_rejected)
+{
+    if (is_shared(pq)) {
+        shared_copy_settled(token, is_rejected ? pq : NULL);
+        return;
+    }
+    if (is_rejected) {
+        publisher_tell_refused(pq->publisher, token, pq);
+    }
+    confirms_settle(&pq->publisher->confirms, token, is_rejected);
 }
 
 static void settle_next(struct publisher_queue *pq, bool is_rejected)
@@ -136,17 +150,11 @@ static void settle_next(struct publisher_queue *pq, bool is_rejected)
     const uint64_t number = *(uint64_t *)deque_at(&pq->numbers, 0, sizeof(number));
     deque_pop(&pq->numbers, 1);
     pq->settled++;
-    if (number == 0) {
-        return;
+    pq->is_stuck = false;
+    pq->progress_at = 0;
+    if (number != 0) {
+        publisher_queue_answer(pq, number, is_rejected);
     }
-    if (is_shared(pq)) {
-        shared_copy_settled(number, is_rejected ? pq : NULL);
-        return;
-    }
-    if (is_rejected) {
-        publisher_tell_refused(pq->publisher, number, pq);
-    }
-    confirms_settle(&pq->publisher->confirms, number, is_rejected);
 }
 
 void publisher_queue_settled(void *ctx, struct queue_session *s, uint64_t through, const uint64_t *rejected,
@@ -176,7 +184,7 @@ void publisher_queue_writable(void *ctx, struct queue_session *s)
     struct publisher_queue *pq = ctx;
     (void)s;
     if (pq->publisher) {
-        set_full(pq, false);
+        publisher_queue_set_full(pq, false);
     }
 }
 
@@ -196,7 +204,7 @@ bool publisher_queue_ended(struct publisher_queue *pq, bool is_deleted)
         settle_next(pq, !is_deleted);
     }
     publisher_note_outcomes(p);
-    set_full(pq, false);
+    publisher_queue_set_full(pq, false);
     return is_known;
 }
 
@@ -236,6 +244,7 @@ struct publisher_queue *publisher_queue_open(struct publisher *p, const struct b
     pq->type = q->type;
     pq->name = span_of(mem_strndup(q->name.ptr, q->name.len), q->name.len);
     list_init(&pq->dying_link);
+    list_init(&pq->awaiting_link);
     list_add_tail(&p->queues, &pq->link);
     map_put(&p->queues_by_group, pq->group, pq);
     p->service->own_queues_count += !is_shared(pq);
@@ -269,7 +278,10 @@ void publisher_queue_published(const struct publisher *from, struct publisher_qu
         metrics_flow(from->config.protocol, pq->type, pq->group, METRIC_PUBLISH, 1);
     }
     *(uint64_t *)deque_push(&pq->numbers, sizeof(uint64_t)) = token;
+    if (list_is_empty(&pq->awaiting_link)) {
+        list_add_tail(&pq->service->awaiting, &pq->awaiting_link);
+    }
     if (!pq->is_full && queue_session_is_full(pq->session)) {
-        set_full(pq, true);
+        publisher_queue_set_full(pq, true);
     }
 }

@@ -21,8 +21,9 @@ enum { PUBLISHER_QUEUES_MAX = 1024 };
 
 // Lives until its publisher drops it or, once it has ended, until nothing holds it.
 struct publisher_queue {
-    struct list link;        // publisher.queues
-    struct list dying_link;  // session_service.dying
+    struct list link;           // publisher.queues
+    struct list dying_link;     // session_service.dying
+    struct list awaiting_link;  // session_service.awaiting
     struct session_service *service;
     struct publisher *publisher;    // NULL once the publisher has dropped the queue.
     struct queue_session *session;  // NULL once it is closed.
@@ -35,6 +36,9 @@ struct publisher_queue {
     bool is_ended;                // The session was ended by the queue's side.
     bool is_deleted;              // It ended because the queue was deleted.
     bool is_full;
+    // publisher_cut.c: it has made no progress for long, when it last did (0: just now), and its next check.
+    bool is_stuck;
+    uint64_t progress_at, check_at;
     bool was_used;  // It has had a publish since this was last cleared.
 };
 

@@ -109,6 +109,12 @@ void shared_copy_settled(uint64_t token, const struct publisher_queue *refuser)
     outcome_release(o);
 }
 
+bool shared_copy_wants_answer(uint64_t token)
+{
+    const struct outcome *o = (const struct outcome *)(uintptr_t)token;
+    return o->number != 0 && publisher_wants_answers(o->publisher);
+}
+
 // ---- fences -------------------------------------------------------------------------------------
 
 static void fence_free(struct fence *f)
@@ -163,6 +169,13 @@ static bool may_copy(struct publisher *p, const struct publisher_queue *pq)
            has_time(&p->service->shared, sender);
 }
 
+// The publisher's own session with the queue counts while a fence waits for it.
+static bool is_cut_off(struct publisher *p, const struct publisher_queue *pq)
+{
+    return p->service->cut_at != 0 &&
+           (publisher_queue_rejects(pq, p) || publisher_queue_rejects(publisher_queue_find(p, pq->group), p));
+}
+
 static void copy(struct outcome *o, struct publisher_queue *pq, const struct queue_publish *m)
 {
     struct publisher *p = o->publisher;
@@ -189,7 +202,7 @@ static bool advance(struct progress *g, struct queue_publish m, struct block *bl
     }
     for (; g->next < count; g->next++) {
         struct publisher_queue *pq = g->route->queues[g->next];
-        if (!publisher_queue_is_open(pq)) {
+        if (!publisher_queue_is_open(pq) || is_cut_off(p, pq)) {
             g->outcome->is_rejected |= !pq->is_deleted;
             for (uint32_t i = 0; i < behind->count; i++) {
                 behind->messages[i]->progress.outcome->is_rejected |= !pq->is_deleted;

@@ -34,6 +34,7 @@ struct session_service *session_service_create(const struct session_service_conf
     list_init(&s->dirty);
     list_init(&s->destroyed);
     list_init(&s->dying);
+    list_init(&s->awaiting);
     shared_sessions_init(s);
     return s;
 }
@@ -99,6 +100,7 @@ void session_service_turn(struct session_service *s)
         session_each(s, recheck, NULL);
         quotas_changed(s);
     }
+    publishers_cut_turn(s);
     shared_sessions_turn(s);
     publishers_turn(s);
     if (session_service_next(s) == UINT64_MAX) {
@@ -129,6 +131,8 @@ uint64_t session_service_next(const struct session_service *s)
     next = timer_heap_next(&s->requests) < next ? timer_heap_next(&s->requests) : next;
     const uint64_t delayed_at = timer_heap_next(&s->relay_delays.timers);
     next = delayed_at < next ? delayed_at : next;
+    const uint64_t cut_at = publishers_cut_next(s);
+    next = cut_at < next ? cut_at : next;
     const uint64_t shared_at = shared_sessions_next(s);
     next = shared_at < next ? shared_at : next;
     const uint64_t retry_at =

@@ -34,6 +34,8 @@ struct session_service {
 
     struct shared_sessions shared;
     uint32_t own_queues_count;  // Queue sessions that belong to one publisher.
+    uint64_t cut_at;            // Since when the node has been cut off from another, or 0.
+    struct list awaiting;       // publisher_queue.awaiting_link: they may have publishes without an outcome.
 
     struct courier courier;
     struct session_relay relay;        // Zeroed unless it was set.
@@ -79,6 +81,10 @@ void topology_request_due(struct timer *t);
 
 // publisher.c: the publishers' part of the turn, and of the service's end.
 void publishers_turn(struct session_service *s);
+
+// publisher_cut.c
+void publishers_cut_turn(struct session_service *s);
+uint64_t publishers_cut_next(const struct session_service *s);
 
 // reply.c
 void replies_init(struct replies *r);

@@ -14,7 +14,7 @@
 enum { IDS_PER_FRAME = 800 };
 // How long messages wait for a stream that has replicas, but no majority or no leader. Elections and most
 // restarts take less.
-#define UNAVAILABLE_NS (9 * NS_PER_S)
+#define UNAVAILABLE_NS (8 * NS_PER_S)
 
 struct client_publisher {
     struct stream_client *client;
