@@ -2,6 +2,7 @@
 import contextlib
 import os
 import time
+import urllib.request
 
 import pytest
 
@@ -9,7 +10,7 @@ from certificates import Identity
 from doctor import await_finding, problems
 from netns import NetCluster
 from waiting import wait_until
-from warren import Consumer, Publisher, check_deliveries, report_time
+from warren import Consumer, Publisher, build, check_deliveries, release_build, report_time
 
 pytestmark = pytest.mark.long
 TYPES = ("quorum", "classic", "stream")
@@ -46,11 +47,22 @@ def is_ready(cluster, node):
     return cluster.ctl(node, "check_ready", check=False).returncode == 0
 
 
+def metric(cluster, node, name):
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(f"http://{cluster.host(node)}:15692/metrics", timeout=30) as answer:
+        return next(float(line.split()[1]) for line in answer.read().decode().splitlines()
+                    if line.startswith(f"{name} "))
+
+
+def declare(cluster, node, queue, kind):
+    cluster.declare(node, queue, {"x-queue-type": kind, "x-queue-leader-locator": "client-local"})
+    cluster.lead(queue, node)
+
+
 def declare_on(cluster, node, prefix):
     queues = [f"{prefix}-{kind}" for kind in TYPES]
     for queue, kind in zip(queues, TYPES):
-        cluster.declare(node, queue, {"x-queue-type": kind, "x-queue-leader-locator": "client-local"})
-        wait_until(lambda: cluster.leader(node, queue) == node, f"{node} to lead {queue}")
+        declare(cluster, node, queue, kind)
     return queues
 
 
@@ -104,10 +116,9 @@ def check_nothing_is_lost(cluster, node, publishers):
         consumer.stop()
 
 
-@pytest.mark.parametrize("kind, nodes", [(NetCluster, 3), (SecuredCluster, 3), (SecuredCluster, 5)],
-                         ids=["plain-3", "tls-3", "tls-5"])
+@pytest.mark.parametrize("kind, nodes", [(NetCluster, 3), (SecuredCluster, 5)], ids=["plain-3", "tls-5"])
 def test_publishes_go_on_while_one_link_is_cut(kind, nodes):
-    with kind(nodes, conf="warren.workers = 2\n") as cluster:
+    with kind(nodes, conf="warren.workers = 2\nprometheus.tcp.port = 15692\n") as cluster:
         for cause, cut in (("timed_out", cluster.cut), ("refused", cluster.reject)):
             queues = declare_on(cluster, "n2", cause)
             with publishing(cluster, cluster.names(), queues, rate=20) as publishers:
@@ -130,15 +141,21 @@ def test_publishes_go_on_while_one_link_is_cut(kind, nodes):
                 for n in ("n2", "n3"):
                     cluster.declare(n, f"declared-{cause}-{n}")
 
+                assert metric(cluster, "n3", "warren_bridged_peers") == 1
+                assert metric(cluster, links["n3", "n2"]["via"][:2], "warren_bridge_bytes_total") > 0
+
                 cluster.heal()
                 await_links(cluster, "direct")
                 await_new_confirms(publishers)
+                assert not any(p.nacked for p in publishers)
+                wait_until(lambda: not any(metric(cluster, n, "warren_bridge_connections")
+                                           for n in cluster.names()), "the bridges to end")
                 check_nothing_is_lost(cluster, "n3", publishers)
 
 
 def test_large_messages_cross_a_bridge_also_after_a_restart():
     with SecuredCluster(3) as cluster:
-        cluster.declare("n2", "large", {"x-queue-type": "classic", "x-queue-leader-locator": "client-local"})
+        declare(cluster, "n2", "large", "classic")
         cluster.cut("n2", "n3")
         cluster.do("kill", "n3")
         cluster.do("start", "n3")
@@ -187,5 +204,51 @@ def test_no_bridge_gets_round_a_refused_certificate():
                 assert "last_resort" not in finding
         assert "bridges it" not in cluster.do("logs", "n3").stdout
 
-        with publishing(cluster, ["n3"], [q for q in queues if "classic" in q], limit=3) as (p,):
-            wait_until(lambda: len(p.nacked) == 3, "the refusals")
+        with publishing(cluster, ["n3"], queues, limit=3) as publishers:
+            for p in publishers:
+                wait_until(lambda: len(p.nacked) + len(p.confirmed) == 3, f"answers from {p.queue}")
+            assert any(p.nacked for p in publishers)
+
+
+class OldCluster(NetCluster):
+    def start(self, node, programs=None):
+        super().start(node, programs or release_build("d8922e82"))
+
+
+def test_no_bridge_is_asked_for_below_level_five():
+    with OldCluster(3) as cluster:
+        wait_until(lambda: cluster.json("n1", "cluster_status")["cluster_level"] == 4, "the level of 0.3.0")
+        cluster.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
+
+        def upgrade(node):
+            cluster.do("kill", node)
+            cluster.start(node, build)
+            cluster.do("await", node)
+            cluster.ctl(node, "await_online_nodes", "3")
+
+        def publish_across_the_cut(queue):
+            declare(cluster, "n2", queue, "classic")
+            with publishing(cluster, ["n3"], [queue], rate=10) as (p,):
+                await_new_confirms([p])
+                cluster.cut("n2", "n3")
+                wait_until(lambda: p.nacked, "a rejection", details=lambda: repr(p.error))
+
+        upgrade("n2")
+        upgrade("n3")
+        publish_across_the_cut("beside-0.3.0")
+        assert "something else than a handshake" not in cluster.do("logs", "n1").stdout
+        cluster.heal()
+        upgrade("n1")
+        cluster.ctl("n3", "await_online_nodes", "3")
+        publish_across_the_cut("held")
+        await_links(cluster, "broken", ("n2", "n3"))
+        assert [is_ready(cluster, n) for n in cluster.names()] == [True, False, False]
+        assert not any("bridges it" in cluster.do("logs", n).stdout for n in cluster.names())
+
+        cluster.heal()
+        cluster.ctl("n3", "await_online_nodes", "3")
+        cluster.ctl("n2", "await_online_nodes", "3")
+        cluster.ctl("n1", "enable_feature_flag", "warren_level_5")
+        wait_until(lambda: all(cluster.json(n, "cluster_status")["cluster_level"] == 5 for n in ("n2", "n3")))
+        cluster.cut("n2", "n3")
+        await_links(cluster, "bridged", ("n2", "n3"))

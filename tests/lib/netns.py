@@ -93,9 +93,9 @@ class NetCluster(Cluster):
         with open(f"{self.root}/{node}.conf", "w") as f:
             f.write("\n".join(lines) + "\n" + self.conf)
 
-    def start(self, node):
+    def start(self, node, programs=build):
         log = open(f"{self.root}/{node}.log", "ab")
-        self.processes[node] = subprocess.Popen(["ip", "netns", "exec", f"{PREFIX}{node}", f"{build}/warren", "--config", f"{self.root}/{node}.conf"],
+        self.processes[node] = subprocess.Popen(["ip", "netns", "exec", f"{PREFIX}{node}", f"{programs}/warren", "--config", f"{self.root}/{node}.conf"],
                                                 stdout=log, stderr=log, stdin=subprocess.DEVNULL)
 
     def do(self, what, *args, check=True, timeout=180, env=None):

@@ -14,7 +14,8 @@ HEAVY = ("test_memory.py", "test_backlog.py", "test_compaction.py", "test_large.
 # These take longest. They start first, so that the run does not end with one of them.
 SLOW = ("test_chaos.py", "test_rolling_upgrade.py", "test_shovels.py", "test_federation.py",
         "test_disk_full.py", "test_partition.py", "test_force_boot.py", "test_join.py", "test_restarts.py",
-        "test_minority.py", "test_damage.py", "test_versions.py", "test_membership.py")
+        "test_minority.py", "test_damage.py", "test_versions.py", "test_membership.py",
+        "test_bridge.py")
 
 
 def is_short(item):

@@ -1,4 +1,4 @@
-"""Mutual TLS between nodes and for warrenctl, and the rolling move from plain links."""
+"""Mutual TLS between nodes and for warrenctl, and the rolling changes to TLS and to a new secret."""
 import contextlib
 import os
 import signal
@@ -108,3 +108,47 @@ def test_remote_warrenctl_needs_a_certificate_and_the_secret(box, ca, tmp_path):
         stranger = Identity(ca.directory, "other-ca").issue("stranger").options(PREFIX)
         assert remote(f"{stranger}{PREFIX}.cacertfile = {ca.cert}\n").returncode != 0
         node.await_log("CN=stranger,O=Tests: it is signed by an unknown CA")
+
+
+def test_a_reload_refuses_the_certificate_of_another_host(box, ca):
+    with Node(box, ca.issue("node").options(PREFIX)) as node:
+        node.start()
+        ca.issue("node", hosts=("elsewhere",))
+        refused = node.ctl("reload_certificates", check=False)
+        assert refused.returncode == 65 and "not valid for this node's host name localhost" in refused.stderr
+        with socket.create_connection(("127.0.0.1", node.cluster_port)) as plain:
+            ca.client_context(ca.issue("peer")).wrap_socket(plain, server_hostname="localhost").close()
+        ca.issue("node")
+        node.ctl("reload_certificates")
+
+
+def test_the_secret_is_changed_one_node_at_a_time(box, tmp_path):
+    (tmp_path / "old").write_text("tls-test\n")
+    old, new = "warren.cluster_secret = tls-test\n", "warren.cluster_secret = new\n"
+    both = f"{new}warren.cluster_secret_accepted_file = {tmp_path}/old\n"
+
+    def is_let_in(node, secrets):
+        path = tmp_path / "tool.conf"
+        path.write_text(f"warren.data_dir = {tmp_path}\n{secrets}"
+                        f"warren.peer_address.{node.name} = 127.0.0.1:{node.cluster_port}\n")
+        command = [os.path.join(build, "warrenctl"), "--config", path, "-n", node.name, "list_users"]
+        result = subprocess.run(command, capture_output=True, text=True)
+        assert "guest" in result.stdout or "cluster secret" in result.stderr
+        return result.returncode == 0
+
+    with listed_nodes(box, 3) as nodes:
+        for node in nodes:
+            node.configure("")
+            node.launch()
+        nodes[0].wait().ctl("await_online_nodes", "3")
+        assert [is_let_in(nodes[0], secrets) for secrets in (old, new, both)] == [True, False, True]
+        for step in (both, new):
+            for node in nodes:
+                assert node.stop() == 0
+                node.configure(step)
+                node.start().ctl("await_online_nodes", "3")
+                assert is_let_in(node, new) and is_let_in(node, both)
+                assert is_let_in(node, old) == (step == both)
+                assert "tls-test" not in node.ctl("environment").stdout
+        assert not any("refuses this node" in node.log() for node in nodes)
+        assert not is_let_in(nodes[0], "warren.cluster_secret = a\nwarren.cluster_secret_accepted = b\n")

@@ -133,6 +133,7 @@ struct client {
     struct publication pending[CLIENT_PENDING_MAX];
     uint32_t pending_count;
     uint32_t probes_due;  // Bit i is set if route i still needs its last message.
+    uint64_t probes_ns;   // Not before this time, so that a full queue does not use up the ledger.
     bool is_commit_due, is_committing, is_rolling_back;
     uint64_t commit_ns;
 

@@ -92,7 +92,7 @@ struct message *client_publish(struct client *c, uint32_t route, uint32_t size)
 void client_send_due(struct client *c)
 {
     resend(c);
-    for (uint32_t route = 0; route < c->style.routes_count; route++) {
+    for (uint32_t route = 0; route < c->style.routes_count && run_now(c->run) >= c->probes_ns; route++) {
         struct message *m = c->probes_due >> route & 1 ? client_publish(c, route, BODY_BYTES_MIN) : NULL;
         if (m) {
             m->is_probe = true;
@@ -165,6 +165,7 @@ static void probe_again_if_full(struct client *c, const struct publication *p)
     if (p->message->is_probe && p->message->route->may_be_full) {
         p->message->is_probe = false;
         c->probes_due |= 1u << p->route;
+        c->probes_ns = run_now(c->run) + RUN_TICK_NS / 2;
     }
 }
 

@@ -173,6 +173,9 @@ static void advance_set_up(struct run *run, struct buf *why)
         world_begin_faults(run->world, run->load_ns);
         move(run, RUN_LOADED);
         operator_start(run);
+        if (run->breaks_link) {
+            run_break_link_soon(run);
+        }
         if (run->on_load) {
             run->on_load(run);
         }

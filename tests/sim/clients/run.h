@@ -58,6 +58,7 @@ struct run {
     uint32_t large_bodies_left;
     uint64_t outage_answer_ns;  // Unless 0, only one node fails, and the others must answer within this time.
     bool has_quorum_sessions;   // The queues of persistent MQTT sessions are quorum queues.
+    bool breaks_link;           // One link breaks during the load, and all that follows must work without it.
     void (*on_load)(struct run *run);  // Called when the load begins. May be NULL.
 
     uint32_t commands_count;  // Requests that the phases wait for.
@@ -96,6 +97,7 @@ bool run_node_has_failed_since(const struct run *run, uint32_t node, uint64_t si
 bool run_is_steady_since(const struct run *run, uint64_t since_ns);
 // Something is about to happen on that node which a fault could interrupt. One may follow within `within_ns`.
 void run_aim_fault(struct run *run, uint32_t node, uint64_t one_in, uint64_t within_ns);
+void run_break_link_soon(struct run *run);
 
 // ---- operator.c ----
 

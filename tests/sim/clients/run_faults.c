@@ -54,3 +54,20 @@ void run_aim_fault(struct run *run, uint32_t node, uint64_t one_in, uint64_t wit
     run->aimed_faults_left--;
     sim_at(run->sim, run_between(run, 0, within_ns), inject, run, node);
 }
+
+static void break_link(struct sim *s, void *arg, uint64_t unused)
+{
+    (void)s;
+    (void)unused;
+    struct run *run = arg;
+    const uint32_t node = world_any_node(run->world);
+    if (run_chance(run, 2)) {
+        world_reject_at_cuts(run->world);
+    }
+    world_break_link_for_good(run->world, node, node % world_nodes_count(run->world) + 1);
+}
+
+void run_break_link_soon(struct run *run)
+{
+    sim_at(run->sim, run_between(run, 0, run->load_ns / 2), break_link, run, 0);
+}

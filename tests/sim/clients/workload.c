@@ -6,6 +6,7 @@ void workload_forbid_faults(struct run *run)
 {
     world_forbid(run->world, RUN_FAILURES | RUN_ALARMS);
     run->aimed_faults_left = 0;
+    run->breaks_link = false;
 }
 
 // The strictest checks apply only while nothing fails, so one seed in four has no failure at all.
@@ -26,6 +27,7 @@ static struct run *prepare(struct world *w)
     if (!run_chance(run, 3)) {
         run->operator_actions &= ~OPERATOR_REVOKE;  // It makes a run longer.
     }
+    run->breaks_link = run_chance(run, 4);
     if (run_chance(run, 4)) {
         workload_forbid_faults(run);
         run->operator_actions &= ~(OPERATOR_CLOSE | OPERATOR_RESTART_LINK);

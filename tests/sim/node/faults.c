@@ -283,6 +283,20 @@ bool world_inject(struct world *w, enum world_fault fault, uint32_t node, uint32
     return true;
 }
 
+void world_reject_at_cuts(struct world *w)
+{
+    w->rejects_at_cuts = true;
+}
+
+void world_break_link_for_good(struct world *w, uint32_t node, uint32_t other)
+{
+    if (world_inject(w, WORLD_BROKEN_LINK, node, other, SIM_MS)) {
+        sim_log(&w->sim, "fault: that link stays broken");
+        world_count(w, "links_broken_for_good", 1);
+        w->cut_until[node - 1][other - 1] = w->cut_until[other - 1][node - 1] = UINT64_MAX;
+    }
+}
+
 void world_pause_before_sending(struct world *w, enum world_port port, struct span bytes,
                                 uint64_t duration_ns)
 {

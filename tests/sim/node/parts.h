@@ -95,6 +95,7 @@ struct world {
         uint64_t duration_ns;
     } aimed_pause;
     uint64_t cut_until[WORLD_NODES_MAX][WORLD_NODES_MAX];  // 0: the two reach each other.
+    bool rejects_at_cuts;
 };
 
 static inline struct machine *machine_of(struct world *w, uint32_t node)

@@ -86,13 +86,18 @@ void tcp_watch(struct tcp_socket *s, struct tcp_watcher *watcher, unsigned inter
 
 // ---- the network ----
 
-static bool is_reachable(const struct tcp_socket *from)
+static bool is_cut(const struct tcp_socket *from)
 {
     const struct machine *a = from->machine, *b = from->remote;
-    if (!b) {
+    return a && b && from->world->cut_until[a->number - 1][b->number - 1] != 0;
+}
+
+static bool is_reachable(const struct tcp_socket *from)
+{
+    if (!from->remote) {
         return from->peer->owner != TCP_VANISHED;
     }
-    return b->state != MACHINE_OFF && (!a || from->world->cut_until[a->number - 1][b->number - 1] == 0);
+    return from->remote->state != MACHINE_OFF && !is_cut(from);
 }
 
 static uint64_t draw_delay(const struct tcp_socket *s)
@@ -236,6 +241,10 @@ static void on_transmit(struct sim *sim, void *arg, uint64_t unused)
     struct tcp_socket *s = arg;
     s->is_sending = false;
     if (!has_work(s)) {
+        return;
+    }
+    if (is_cut(s) && s->world->rejects_at_cuts) {
+        fail(s, s->state == TCP_CONNECTING ? ECONNREFUSED : ECONNRESET);
         return;
     }
     if (!is_reachable(s)) {

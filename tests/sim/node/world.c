@@ -228,7 +228,7 @@ static struct world *world_create(uint64_t seed)
     for (uint32_t i = 0; i < WORLD_NODES_MAX; i++) {
         machine_init(&w->machines[i], w, i + 1);
     }
-    w->nodes_count = sim_chance(&w->sim, 6) ? 1 : WORLD_NODES_MAX;
+    w->nodes_count = sim_chance(&w->sim, 6) ? 1 : 3;
     draw_physics(w);
     faults_draw(w);
     return w;

@@ -26,7 +26,7 @@ struct world_socket;
 // Nodes are numbered from 1. Node 2 is named "n2@n2", and its host "n2" has the address 10.0.0.2. Each
 // listens on these ports, also on its own loopback address. The user guest, with the password guest, may log
 // in from anywhere.
-enum { WORLD_NODES_MAX = 3 };
+enum { WORLD_NODES_MAX = 5 };
 enum world_port {
     WORLD_AMQP = 5672,  // AMQP 0-9-1 and 1.0.
     WORLD_STREAM = 5552,
@@ -35,7 +35,7 @@ enum world_port {
 };
 
 struct sim *world_sim(struct world *w);
-uint32_t world_nodes_count(const struct world *w);  // 1 or 3.
+uint32_t world_nodes_count(const struct world *w);  // 1 or 3, unless the workload chooses.
 const char *world_node_name(const struct world *w, uint32_t node);
 const char *world_node_host(const struct world *w, uint32_t node);
 uint32_t world_any_node(struct world *w);  // A random one, which may be down.
@@ -104,6 +104,12 @@ bool world_is_calm(const struct world *w);  // From phase 4 on.
 // down.
 bool world_inject(struct world *w, enum world_fault fault, uint32_t node, uint32_t other,
                   uint64_t duration_ns);
+
+// From now on, what cannot cross a cut is answered with a reset, as by a firewall that rejects packets.
+void world_reject_at_cuts(struct world *w);
+// Breaks the link between two nodes for the rest of the run. It counts as a fault only at this moment, since
+// the third node is expected to bridge it.
+void world_break_link_for_good(struct world *w, uint32_t node, uint32_t other);
 
 // Pauses the next node that is about to send these bytes to that port, on a connection that it has opened. It
 // sends them when the pause ends. `bytes` must outlive the run.
