@@ -15,8 +15,10 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/reply_code.h"
+#include "node/broker/engine_change.h"
 #include "node/broker/membership.h"
 #include "node/broker/queue_parts.h"
+#include "node/broker/record.h"
 #include "node/broker/walk.h"
 #include <stdlib.h>
 
@@ -58,6 +60,20 @@ struct reaper {
 
 // ---- which queues have ended ----------------------------------------------------------------------------
 
+// At both ends of a move a classic queue runs on raft with one member. It shares that node's fate then too.
+static bool lives_on_one_node(const struct queue *q)
+{
+    if (!queue_is_replicated(q->pub.target)) {
+        return true;
+    }
+    if (!q->pub.is_changing_engine || q->pub.target->members_count != 1) {
+        return false;
+    }
+    struct queue_settings settings;
+    broker_queue_settings(&q->pub, &settings);
+    return engine_wanted(q->pub.type, q->pub.is_durable, &settings) == QUEUE_ENGINE_SOLO;
+}
+
 // The time from which a queue that is not replicated counts as ended by the fate of its node, or UINT64_MAX.
 static uint64_t ends_at(struct broker *b, const struct queue *q)
 {
@@ -81,14 +97,14 @@ static uint64_t ends_at(struct broker *b, const struct queue *q)
 
 bool queue_has_ended(struct broker *b, const struct queue *q)
 {
-    return q->is_doomed || (!queue_is_replicated(q->pub.target) && ends_at(b, q) <= membership_now(b));
+    return q->is_doomed || (lives_on_one_node(q) && ends_at(b, q) <= membership_now(b));
 }
 
 // The queue lived on this node under an id that went with a lost disk.
 static bool is_inherited(struct broker *b, const struct queue *q)
 {
     const struct broker_node *heir = q->pub.is_durable ? broker_node_successor(b, queue_home(&q->pub)) : NULL;
-    return heir && heir->node_id == b->config.node_id && !queue_is_replicated(q->pub.target);
+    return heir && heir->node_id == b->config.node_id && lives_on_one_node(q);
 }
 
 // ---- owners ---------------------------------------------------------------------------------------------
@@ -170,6 +186,20 @@ static void task_committed(struct op *op, const struct meta_result *r)
     }
 }
 
+// The new queue has no part in a move that the old one was making.
+static void drop_engine(struct buf *payload)
+{
+    const size_t group_bytes = sizeof(uint64_t);
+    Warren__QueueRecord *r =
+        warren__queue_record__unpack(NULL, payload->len - group_bytes, payload->ptr + group_bytes);
+    Warren__QueueRecord plain = *r;
+    plain.engine = NULL;
+    plain.plan = NULL;
+    payload->len = group_bytes;
+    record_pack(payload, &plain.base);
+    warren__queue_record__free_unpacked(r, NULL);
+}
+
 static void submit_restart(struct op *op, const struct queue *q)
 {
     struct broker *b = op->broker;
@@ -179,6 +209,9 @@ static void submit_restart(struct op *op, const struct queue *q)
     const struct queue_target founding = {.members_count = 1, .members = {{.node_id = b->config.node_id}}};
     struct buf payload = {0};
     queue_record_encode(q, &founding, NULL, 0, NULL, false, &payload);
+    if (q->pub.is_changing_engine) {
+        drop_engine(&payload);
+    }
     struct meta_path path = path_queue(span_str(op->vhost), op->name);
     struct meta_command c;
     meta_command_init(&c);
@@ -293,7 +326,7 @@ bool broker_connection_closed(struct broker *b, uint64_t connection, broker_done
 // Worker 0 watches the nodes on behalf of all workers.
 static void look_at(struct broker *b, struct queue *q)
 {
-    if (b->config.worker != 0 || queue_is_replicated(q->pub.target)) {
+    if (b->config.worker != 0 || !lives_on_one_node(q)) {
         return;
     }
     const uint64_t at = ends_at(b, q);

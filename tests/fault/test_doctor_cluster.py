@@ -1,16 +1,24 @@
 """doctor tells the truth about a cluster that is split, forced or half upgraded."""
+import json
+import os
 import re
+import signal
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+
+import pytest
 
 from doctor import await_finding, await_no_problems, findings, problems, run_line
 from engines import CLASSIC
 from every_type import NODES, Queues, start
 from holders import Amqp09, filled_queue
 from http_api import Api
+from large_topology import open_consumers
 from probe import CONFIRMED, publish_to_each
 from reshaping import replace
+from turns import no_stall
 from waiting import wait_until
 from warren import PREVIOUS_RELEASE, Cluster, build, release_build, top
 
@@ -143,10 +151,58 @@ def test_a_cluster_with_the_previous_release_gets_an_answer():
 
 
 def test_a_moved_classic_queue_starts_again_if_its_new_node_loses_its_disk():
-    with Cluster(3) as cluster:
-        cluster.declare("n1", "moved", CLASSIC)
-        assert publish_to_each(cluster, "n1", ["moved"], b"m", 10) == {"moved": CONFIRMED}
-        cluster.ctl("n1", "move_queue", "moved", "n3@localhost")
+    """The moves overlap, so that the disk is lost at many of their steps."""
+    names = [f"moved-{number}" for number in range(60)]
+    with Cluster(3) as cluster, ThreadPoolExecutor(30) as pool:
+        with cluster.connect("n1") as connection:
+            channel = connection.channel()
+            for name in names:
+                channel.queue_declare(name, durable=True, arguments=CLASSIC)
+        pid = cluster.pid("n3")
+        moves = [pool.submit(cluster.ctl, "n1", "move_queue", name, "n3@localhost", "-t", 5, check=False)
+                 for name in names]
+        assert moves[8].result().returncode == 0
+        os.kill(pid, signal.SIGKILL)
+        for move in moves:
+            move.cancel()
         replace(cluster, "n3")
-        wait_until(lambda: publish_to_each(cluster, "n1", ["moved"], b"m", 2) == {"moved": CONFIRMED},
-                   "the queue to start again", details=lambda: findings(cluster))
+
+        def all_take_messages():
+            found = {finding["check"]: finding for finding in findings(cluster)}
+            for queue in found.get("queue_needs_recovery", {}).get("objects", []):  # They had two voters.
+                cluster.ctl("n1", "recover_queue", queue["name"], check=False)
+            if {"queue_needs_recovery", "queue_lost"} & set(found):
+                return False
+            return set(publish_to_each(cluster, "n1", names, b"m", 2).values()) == {CONFIRMED}
+        wait_until(all_take_messages, "the queues to start again", details=lambda: findings(cluster))
+
+
+@pytest.mark.long
+@pytest.mark.alone
+@pytest.mark.timeout(900)
+def test_100000_sick_queues_do_not_stall_a_node(tmp_path):
+    queues, consumers = 100_000, 5000
+    path = tmp_path / "definitions.json"
+    names = [f"q{number}" for number in range(queues)]
+    path.write_text(json.dumps({
+        "queues": [{"vhost": "/", "name": name, "type": "classic"} for name in names],
+        "bindings": [{"vhost": "/", "source": "amq.fanout", "destination": name, "destination_type": "queue",
+                      "routing_key": ""} for name in names]}))
+    with Cluster(1, "warren.workers = 2\n") as cluster:
+        cluster.ctl("n1", "import_definitions", path, "-t", 600, timeout=600)
+        connections = open_consumers(cluster, "n1", consumers)
+        with cluster.connect("n1", heartbeat=0) as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            channel.basic_publish("amq.fanout", "", b"m")
+
+        def counts():
+            found = findings(cluster, "n1", "--backlog", 1, "--window", 0.1)
+            return {check: sum(f["count"] for f in found if f["check"] == check)
+                    for check in ("unconsumed", "consumer_stuck")}
+        expected = {"unconsumed": queues - consumers // 2, "consumer_stuck": 500}
+        wait_until(lambda: counts() == expected, "all findings", step_s=1, details=counts)
+        with no_stall(cluster):
+            assert counts() == expected
+        for connection in connections:
+            connection.drop()
