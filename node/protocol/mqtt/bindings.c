@@ -188,28 +188,31 @@ struct stale_search {
     bool is_found;
 };
 
+static bool uses(const struct stale_search *search, const struct mqtt_subscription *sub, struct span key)
+{
+    const struct mqtt_terms *t = &sub->terms;
+    struct mqtt_key_storage storage;
+    return !sub->node && !mqtt_filter_is_shared(t->filter) && mqtt_queue_qos(t) == search->qos &&
+           span_equal(mqtt_binding_key(search->client->service, t, &storage), key);
+}
+
 // Several filters can have one key: long ones, and those that differ only in "*" and "+" or in "." and "/".
 static bool is_wanted(const struct stale_search *search, const struct broker_binding *binding)
 {
     const struct mqtt_client *c = search->client;
-    bool is_used = false;
+    const struct mqtt_subscription *own = mqtt_subscription_find(c, c->request->terms.filter);
+    if (own && uses(search, own, binding->key)) {
+        struct mqtt_terms bound = own->terms;
+        return read_arguments(binding->arguments, &bound) == (c->version == MQTT_5) &&
+               bound.options == own->terms.options && bound.id == own->terms.id;
+    }
     list_each(item, &c->subscriptions)
     {
-        const struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
-        const struct mqtt_terms *t = &sub->terms;
-        struct mqtt_key_storage storage;
-        if (sub->node || mqtt_filter_is_shared(t->filter) || mqtt_queue_qos(t) != search->qos ||
-            !span_equal(mqtt_binding_key(c->service, t, &storage), binding->key)) {
-            continue;
+        if (uses(search, list_entry(item, struct mqtt_subscription, link), binding->key)) {
+            return true;
         }
-        if (span_equal(t->filter, c->request->terms.filter)) {
-            struct mqtt_terms bound = *t;
-            return read_arguments(binding->arguments, &bound) == (c->version == MQTT_5) &&
-                   bound.options == t->options && bound.id == t->id;
-        }
-        is_used = true;
     }
-    return is_used;
+    return false;
 }
 
 static void look_at_binding(void *ctx, const struct broker_binding *binding)
@@ -285,7 +288,8 @@ struct adoption {
 static void adopt_binding(void *ctx, const struct broker_binding *binding)
 {
     struct adoption *a = ctx;
-    if (map_count(&a->filters) == MQTT_SUBSCRIPTIONS_MAX ||
+    if (map_count(&a->filters) == a->service->settings.subscriptions_max ||
+        a->subscriptions->len >= META_PAYLOAD_MAX / 2 ||
         !span_equal(binding->source, span_str(a->service->settings.exchange))) {
         return;
     }

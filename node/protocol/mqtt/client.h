@@ -16,6 +16,8 @@
 #include "proto/mqtt/topic.h"
 #include <stdlib.h>
 
+enum { MQTT_SUBSCRIPTIONS_PER_TURN = 200 };  // That a client checks or restores when it connects.
+
 typedef void mqtt_step_fn(struct mqtt_client *c);
 
 // state.c has the allowed moves. Every state before MQTT_CLOSED may also move to that.
@@ -35,10 +37,11 @@ enum mqtt_state {
 
 // What the next step waits for.
 enum mqtt_wait {
-    MQTT_IDLE,     // There is no step, and packets are handled.
-    MQTT_READY,    // It runs in the next turn in which `saved` has reached `step_needs`.
-    MQTT_ANSWER,   // mqtt_resume, which will come even if the client is closed.
-    MQTT_BLOCKED,  // mqtt_unblock, which may never come.
+    MQTT_IDLE,      // There is no step, and packets are handled.
+    MQTT_READY,     // It runs in the next turn in which `saved` has reached `step_needs`.
+    MQTT_YIELDING,  // It runs in the next turn, and not in this one.
+    MQTT_ANSWER,    // mqtt_resume, which will come even if the client is closed.
+    MQTT_BLOCKED,   // mqtt_unblock, which may never come.
 };
 
 // Whether the connection has the record of its client id. session_state.c says which ones need it.
@@ -174,7 +177,7 @@ struct mqtt_client {
     bool has_releases;            // A flight may be ready for its PUBREL.
     bool has_untaken;             // A source may have `untaken_bytes`.
     bool are_sources_paused;      // As they were last told.
-    struct map delivered;         // The ids of messages that came directly, and may also come from a queue.
+    struct map delivered;         // The ids of messages that may come a second time in another way.
     struct list fanout_link;      // mqtt_direct.receivers
     uint64_t last_direct;         // The number of the last message that reached a direct subscription.
     uint64_t waiting_direct;      // About how many such messages are in the output,
@@ -199,7 +202,7 @@ struct mqtt_request {
     bool has_seen_will;  // The record has had one, which any node may be publishing.
     bool is_present;
     uint32_t allowed_count;    // So many stored subscriptions are known to be allowed,
-    uint64_t allowed_version;  // in this version of the record.
+    uint64_t allowed_version;  // as long as they have this hash.
 
     // SUBSCRIBE and UNSUBSCRIBE
     struct reader filters;
@@ -241,7 +244,8 @@ void mqtt_wait_in(struct mqtt_client *c, struct list *list);
 void mqtt_schedule_some(struct list *waiting, uint32_t count_max);
 void mqtt_timers_turn(struct mqtt_service *s);
 
-// These four name the next step. There must be none yet.
+// These five name the next step. There must be none yet.
+void mqtt_yield(struct mqtt_client *c, mqtt_step_fn *step);
 void mqtt_then(struct mqtt_client *c, mqtt_step_fn *step);
 void mqtt_then_if_saved(struct mqtt_client *c, mqtt_step_fn *step, uint64_t change);
 void mqtt_wait(struct mqtt_client *c, mqtt_step_fn *step);

@@ -171,7 +171,7 @@ static bool is_too_slow(struct mqtt_client *c)
            waiting >= budget_window(s->shared->budget, BUDGET_OUTPUT, UINT64_MAX);
 }
 
-// ---- a direct subscription that gets a queue ----
+// ---- messages that can come in two ways ----
 
 static uint64_t number_of(const struct mqtt_message *m)
 {
@@ -186,24 +186,32 @@ void mqtt_forget_delivered(struct mqtt_client *c)
     map_init_u64(&c->delivered);
 }
 
-// While the binding is being made, a message can come both ways. Only those of MQTT publishers have an id.
-static void note_delivered(struct mqtt_client *c, const struct mqtt_message *m)
+// `way` is a source, or the client for a direct subscription. Only messages of MQTT publishers have an id.
+static void note_delivered(struct mqtt_client *c, const struct mqtt_message *m, void *way)
 {
-    if (!c->request || !c->request->is_getting_queue || m->id.connection == 0) {
+    if (m->id.connection == 0) {
         return;
     }
     if (map_count(&c->delivered) == DELIVERED_MAX) {
         mqtt_forget_delivered(c);
     }
     if (!map_get(&c->delivered, number_of(m))) {
-        map_put(&c->delivered, number_of(m), c);
+        map_put(&c->delivered, number_of(m), way);
         budget_charge(c->service->shared->budget, BUDGET_MQTT, DELIVERED_BYTES);
     }
 }
 
-static bool was_delivered(const struct mqtt_client *c, const struct mqtt_message *m)
+// A subscription that has moved takes messages from both queues, and another binding may put a message into
+// the queue that it has left. A copy from the other queue is only dropped if it would go at QoS 0.
+static bool is_second_copy(struct mqtt_source *source, const struct mqtt_message *m, const struct wish *w)
 {
-    return map_count(&c->delivered) > 0 && m->id.connection != 0 && map_get(&c->delivered, number_of(m));
+    struct mqtt_client *c = source->client;
+    const bool may_be_known = map_count(&c->delivered) > 0 && m->id.connection != 0;
+    const void *way = may_be_known ? map_get(&c->delivered, number_of(m)) : NULL;
+    if (!way && (w->was_bound[0] || w->was_bound[1])) {
+        note_delivered(c, m, source);
+    }
+    return way == c || (way && way != source && (w->qos == 0 || m->qos == 0));
 }
 
 // ---- direct subscriptions ----
@@ -226,7 +234,9 @@ static void send_direct(struct mqtt_client *c, struct span exchange, const struc
         if (session_is_tracing(&c->session)) {
             mqtt_trace_direct(c, exchange, m);
         }
-        note_delivered(c, m);
+        if (c->request && c->request->is_getting_queue) {  // Meanwhile, a message can come both ways.
+            note_delivered(c, m, c);
+        }
         send_message(c, m, w, &(struct mqtt_origin){0});
         c->waiting_direct +=
             c->service->settings.waiting_direct_max > 0 && connection_output_waiting(&c->conn) > 0;
@@ -342,7 +352,7 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
     origin.fingerprint = c->is_lasting ? fingerprint_of(source, &m) : 0;
     mqtt_retained_precede(c, origin.fingerprint);
     const struct wish w = wish_for(source, stored, &m);
-    if (!w.is_queued || (!source->shared && was_delivered(c, &m))) {
+    if (!w.is_queued || (!source->shared && is_second_copy(source, &m, &w))) {
         mqtt_settle(&origin, QUEUE_ACK);
         return;
     }

@@ -477,7 +477,8 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
             mqtt_close(c, MQTT_RECEIVE_MAX_EXCEEDED, "too many QoS 2 messages are not released");
             return true;
         }
-        if (c->is_lasting && mqtt_sessions_are_overfull(c->service, c->session.vhost_name)) {
+        if (c->is_lasting && mqtt_sessions_are_overfull(c->service, c->session.vhost_name,
+                                                        map_count(&c->receipts) * sizeof(*receipt))) {
             mqtt_close(c, MQTT_QUOTA_EXCEEDED, "mqtt.session_store.max_size_bytes is exceeded");
             return true;
         }

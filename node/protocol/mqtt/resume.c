@@ -21,14 +21,20 @@ static void after_declaring(struct mqtt_client *c)
     }
 }
 
-// Returns true if it has begun with a subscription, waits for a back end, or has closed the connection.
+// Returns true if it has begun with a subscription, waits for a back end or the next turn, or has closed the
+// connection.
 static bool restore_next(struct mqtt_client *c)
 {
+    uint32_t count = 0;
     list_each(item, &c->subscriptions)
     {
         struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
         if (sub->binding == MQTT_BINDING_IS_READY) {
             continue;
+        }
+        if (count++ == MQTT_SUBSCRIPTIONS_PER_TURN) {
+            mqtt_yield(c, mqtt_subscriptions_resume);
+            return true;
         }
         if (!mqtt_choose_key(c->service, session_vhost(&c->session), mqtt_caller(c), &sub->terms)) {
             if (!mqtt_must_wait(c, mqtt_subscriptions_resume)) {

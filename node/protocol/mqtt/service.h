@@ -12,10 +12,9 @@
 #include "proto/mqtt/topic.h"
 
 enum {
-    MQTT_SUBSCRIPTIONS_MAX = 1000,  // Of one session. Further ones are refused.
-    MQTT_RECEIVE_MAX_OWN = 1024,    // A client's publishes that are not fully acknowledged.
-    MQTT_OUTPUT_BYTES = 1 << 20,    // No further message is added while so much waits for a client's socket.
-    MQTT_SESSION_QUEUES = 2,        // One for QoS 0, and one for the higher levels.
+    MQTT_RECEIVE_MAX_OWN = 1024,  // A client's publishes that are not fully acknowledged.
+    MQTT_OUTPUT_BYTES = 1 << 20,  // No further message is added while so much waits for a client's socket.
+    MQTT_SESSION_QUEUES = 2,      // One for QoS 0, and one for the higher levels.
     MQTT_PACED_SLOTS = 64,
     MQTT_VERSIONS = 3,
     MQTT_WILL_SERIAL = 1,  // In the id of a will. The other messages of a connection count on from there.
@@ -29,10 +28,12 @@ struct mqtt_settings {
     uint32_t retained_max, keep_alive_max_s;
     uint32_t waiting_direct_max;                 // 0: only their size is limited.
     struct config_cert_login id_in_certificate;  // Without `from`, client ids are not compared with it.
+    uint32_t subscriptions_max;                  // Of one session.
     uint64_t retained_bytes_max, sessions_bytes_max;
     bool allows_anonymous, uses_certificate, disconnects_unauthorized;
     bool has_sparkplug, adds_client_id;
-    bool has_retained_max, has_retained_bytes_max;  // Otherwise these limits follow the watermark.
+    bool has_retained_max, has_retained_bytes_max,
+        has_sessions_bytes_max;  // Otherwise these limits follow the watermark.
 };
 
 enum mqtt_counter {

@@ -113,6 +113,12 @@ void mqtt_then(struct mqtt_client *c, mqtt_step_fn *step)
     mqtt_then_if_saved(c, step, 0);
 }
 
+void mqtt_yield(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    set_step(c, step, MQTT_YIELDING, 0);
+    mqtt_schedule(c);
+}
+
 void mqtt_wait(struct mqtt_client *c, mqtt_step_fn *step)
 {
     set_step(c, step, MQTT_ANSWER, 0);
@@ -182,6 +188,9 @@ void mqtt_round_done(struct mqtt_round *round)
 
 void mqtt_steps_run(struct mqtt_client *c)
 {
+    if (c->wait == MQTT_YIELDING) {
+        c->wait = MQTT_READY;
+    }
     for (int count = 0; !mqtt_is_closed(c) && c->wait == MQTT_READY && c->saved >= c->step_needs; count++) {
         if (count == STEPS_PER_TURN) {
             mqtt_schedule(c);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A session's record is only replaced on the condition that it has the version that the writer saw. That
 // fences a connection that was taken over, and lets exactly one writer publish a will.
+#include "node/base/slab.h"
 #include "node/protocol/mqtt/client.h"
 
 enum { WRITE_TIMEOUT_MS = 10000 };
@@ -18,9 +19,8 @@ struct meta_path mqtt_store_path(enum mqtt_record_kind kind, const struct mqtt_k
 static void usage_add(struct mqtt_usage *usage, const struct mqtt_record *record, int sign)
 {
     usage->count += (uint64_t)sign;
-    if (record->kind != MQTT_SESSIONS || !mqtt_session_is_only_owner(record->payload)) {
-        usage->bytes += (uint64_t)sign * record->payload.len;
-    }
+    usage->bytes += (uint64_t)sign * record->payload.len;
+    usage->memory += (uint64_t)sign * record->memory;
 }
 
 static void count_doubts(struct mqtt_store *store, const struct mqtt_record *record, int sign)
@@ -38,7 +38,7 @@ static void record_free(struct mqtt_service *s, struct mqtt_vhost_records *v, st
     count_doubts(&s->store, record, -1);
     usage_add(&s->store.usage[record->kind], record, -1);
     usage_add(&v->usage[record->kind], record, -1);
-    free(record);
+    slab_free(record, sizeof(*record) + record->payload.len);
 }
 
 static void forget_vhost_if_empty(struct mqtt_store *store, struct mqtt_vhost_records *v, struct span name)
@@ -60,7 +60,7 @@ static struct mqtt_vhost_records *vhost_records(struct mqtt_store *store, struct
     if (!v) {
         v = mem_zalloc(sizeof(*v));
         for (enum mqtt_record_kind kind = 0; kind < MQTT_RECORD_KINDS; kind++) {
-            map_init_bytes(&v->records[kind]);
+            map_init_borrowed(&v->records[kind]);
         }
         map_put_bytes(&store->vhosts, name, v);
     }
@@ -85,24 +85,27 @@ static void note_change(struct mqtt_service *s, enum mqtt_record_kind kind, cons
     const struct span name = change->path->names[2], vhost = mqtt_record_vhost(change->payload);
     struct mqtt_vhost_records *v = vhost_records(&s->store, vhost);
     struct mqtt_record *old = map_get_bytes(&v->records[kind], name);
-    if (old) {
-        record_free(s, v, old);
-    }
     if (change->is_deleted) {
-        map_remove_bytes(&v->records[kind], name);
+        if (old) {
+            record_free(s, v, map_remove_bytes(&v->records[kind], name));
+        }
         forget_vhost_if_empty(&s->store, v, vhost);
         return;
     }
-    struct mqtt_record *record = mem_alloc(sizeof(*record) + change->payload.len);
+    struct mqtt_record *record = slab_zalloc(sizeof(*record) + change->payload.len);
     *record = (struct mqtt_record){.kind = kind,
                                    .version = change->version,
                                    .generation = s->store.generation,
                                    .payload = span_of(record + 1, change->payload.len)};
     memcpy(record->key.digits, name.ptr, name.len);
     memcpy(record + 1, change->payload.ptr, change->payload.len);
+    record->memory = kind == MQTT_SESSIONS ? mqtt_session_memory(s, record->payload) : 0;
     usage_add(&s->store.usage[kind], record, 1);
     usage_add(&v->usage[kind], record, 1);
-    map_put_bytes(&v->records[kind], name, record);
+    map_put_bytes(&v->records[kind], mqtt_key_span(&record->key), record);
+    if (old) {
+        record_free(s, v, old);
+    }
     count_doubts(&s->store, record, 1);
     mqtt_expiry_add(s, record);
     mqtt_old_bindings_note(s, record);
@@ -215,23 +218,6 @@ bool mqtt_is_within(const struct mqtt_service *s, uint64_t total, uint64_t own, 
     uint64_t vhosts = 0;
     broker_vhost_each(s->shared->broker, count_vhost, &vhosts);
     return own * vhosts <= limit;
-}
-
-static bool sessions_fit(const struct mqtt_service *s, struct span vhost, uint64_t factor)
-{
-    return mqtt_is_within(s, s->store.usage[MQTT_SESSIONS].bytes / factor + 1,
-                          mqtt_store_usage(s, vhost, MQTT_SESSIONS).bytes / factor + 1,
-                          s->settings.sessions_bytes_max);
-}
-
-bool mqtt_sessions_are_full(const struct mqtt_service *s, struct span vhost)
-{
-    return !sessions_fit(s, vhost, 1);
-}
-
-bool mqtt_sessions_are_overfull(const struct mqtt_service *s, struct span vhost)
-{
-    return !sessions_fit(s, vhost, 2);
 }
 
 // ---- writing ----

@@ -23,6 +23,7 @@ static inline struct span mqtt_key_span(const struct mqtt_key *key)
 struct mqtt_record {
     struct mqtt_key key;
     enum mqtt_record_kind kind;
+    uint32_t memory;     // What it counts towards the limit of sessions.
     struct timer timer;  // Belongs to expiry.c.
     uint64_t version;
     uint64_t generation;  // The store's, when it was last reported.
@@ -30,7 +31,8 @@ struct mqtt_record {
 };
 
 struct mqtt_usage {
-    uint64_t count, bytes;  // Of records, and of the payloads of those that outlast a connection.
+    uint64_t count, bytes;  // Of records, and of their payloads.
+    uint64_t memory;        // The sum of mqtt_record.memory.
 };
 
 // It exists while it has a record.
@@ -44,6 +46,7 @@ struct mqtt_store {
     struct mqtt_usage usage[MQTT_RECORD_KINDS];
     struct map in_doubt;  // Half of the fingerprint of each QoS 2 message that a record has as not routed.
     uint64_t generation;  // Raised when a snapshot replaces the metadata.
+    uint64_t watermark;   // The latest that was not meant to block publishers.
     bool is_loaded;
 };
 void mqtt_store_init(struct mqtt_service *s);
@@ -67,12 +70,18 @@ void mqtt_store_join(struct mqtt_service *s, struct span vhost, struct span filt
 // part of the limit, so no vhost can starve another, and the total stays below twice the limit.
 bool mqtt_is_within(const struct mqtt_service *s, uint64_t total, uint64_t own, uint64_t limit);
 
-// ---- sessions ----
+// ---- session_limits.c ----
 
+// What a node pays for the session with this record, its queues and its bindings, on all of its workers.
+uint32_t mqtt_session_memory(const struct mqtt_service *s, struct span payload);
+void mqtt_session_limits_turn(struct mqtt_service *s);
 // Whether new sessions, and new subscriptions of stored ones, must be refused in a vhost.
 bool mqtt_sessions_are_full(const struct mqtt_service *s, struct span vhost);
-// Whether the stored ones have grown to twice that limit, and may take no further will or packet id.
-bool mqtt_sessions_are_overfull(const struct mqtt_service *s, struct span vhost);
+// Whether a stored session must be refused so many bytes of a will, or of packet ids.
+bool mqtt_sessions_are_overfull(const struct mqtt_service *s, struct span vhost, size_t bytes);
+
+// ---- sessions ----
+
 // Deletes a queue of a session, unless its record, or the absence of one, changes first (RC_STALE).
 void mqtt_session_queue_delete(struct mqtt_service *s, struct broker_vhost *v, const struct broker_queue *q,
                                const struct mqtt_key *key, broker_done_fn *done, void *ctx);

@@ -7,7 +7,7 @@
 
 enum { LEVEL_BYTES = 96, JOIN_ATTEMPTS_MAX = 8 };
 // Of all filters in a session's record. The rest of it is for its will and its packet ids.
-enum { STORED_FILTER_BYTES_MAX = META_PAYLOAD_MAX / 2 };
+enum { STORED_FILTER_BYTES_MAX = META_PAYLOAD_MAX / 2, TERMS_BYTES = 8 };
 
 // Each level may need a node in the tree of direct subscriptions.
 static uint64_t memory_of(struct span filter)
@@ -27,11 +27,11 @@ static bool is_stored(const struct mqtt_client *c, struct span filter)
 
 static bool can_store(const struct mqtt_client *c, struct span filter)
 {
-    size_t bytes = filter.len;
+    size_t bytes = TERMS_BYTES + filter.len;
     list_each(item, &c->subscriptions)
     {
         const struct span other = list_entry(item, struct mqtt_subscription, link)->terms.filter;
-        bytes += is_stored(c, other) ? other.len : 0;
+        bytes += is_stored(c, other) ? TERMS_BYTES + other.len : 0;
     }
     return bytes <= STORED_FILTER_BYTES_MAX &&
            !(c->is_lasting && mqtt_sessions_are_full(c->service, c->session.vhost_name));
@@ -40,7 +40,7 @@ static bool can_store(const struct mqtt_client *c, struct span filter)
 // A client may always have one subscription.
 static bool has_room(const struct mqtt_client *c, struct span filter)
 {
-    return c->subscriptions_count < MQTT_SUBSCRIPTIONS_MAX &&
+    return c->subscriptions_count < c->service->settings.subscriptions_max &&
            (!is_stored(c, filter) || can_store(c, filter)) &&
            (c->subscriptions_count == 0 || !budget_is_spent(c->service->shared->budget, BUDGET_MQTT));
 }

@@ -77,8 +77,9 @@ static bool may_take_subscription(struct mqtt_client *c, const struct earlier *e
 }
 
 // Whoever continues a session also decides when it expires, so its queues need the configure permission in
-// any case. After a wait for a back end this goes on where it was, if the record has the same version.
-static bool may_take_over(struct mqtt_client *c, const struct earlier *e)
+// any case. After a wait for a back end this goes on where it was, if the record has the same subscriptions.
+// The same holds after it has yielded to `step`.
+static bool may_take_over(struct mqtt_client *c, const struct earlier *e, mqtt_step_fn *step)
 {
     for (uint8_t qos = 0; qos <= 1; qos++) {
         const struct broker_queue *q = e->queues[qos];
@@ -88,13 +89,18 @@ static bool may_take_over(struct mqtt_client *c, const struct earlier *e)
         }
     }
     struct mqtt_request *request = c->request;
-    const uint64_t version = e->stored ? e->stored->version : 0;
+    const uint64_t version = hash_bytes(e->record.subscriptions) + e->is_discarded;
     const uint32_t allowed_count = request->allowed_version == version ? request->allowed_count : 0;
     request->allowed_version = version;
     request->allowed_count = 0;
     struct reader r = reader_of(e->record.subscriptions);
     uint32_t count = 0;
     for (struct mqtt_terms t; mqtt_terms_next(&r, &t); count++) {
+        if (count == allowed_count + MQTT_SUBSCRIPTIONS_PER_TURN) {
+            request->allowed_count = count;
+            mqtt_yield(c, step);
+            return false;
+        }
         if (count >= allowed_count && !may_take_subscription(c, e, &t)) {
             request->allowed_count = count;
             return false;
@@ -103,17 +109,18 @@ static bool may_take_over(struct mqtt_client *c, const struct earlier *e)
     return true;
 }
 
-// Returns false if it has closed the connection, or waits for a back end and will then run the step again.
+// Returns false if it has closed the connection, or waits for a back end or the next turn and will then run
+// the step again.
 static bool check_earlier(struct mqtt_client *c, const struct earlier *e, mqtt_step_fn *step)
 {
     if (!session_vhost(&c->session)) {
         mqtt_close(c, MQTT_UNAVAILABLE, "the vhost is deleted");
         return false;
     }
-    if (may_take_over(c, e)) {
+    if (may_take_over(c, e, step)) {
         return true;
     }
-    if (!mqtt_must_wait(c, step)) {
+    if (c->wait != MQTT_YIELDING && !mqtt_must_wait(c, step)) {
         mqtt_close(c, MQTT_NOT_AUTHORIZED,
                    "the user may not have the queues or subscriptions of its client id");
     }
@@ -194,7 +201,7 @@ static bool needs_own_queue(struct span subscriptions)
 static bool exceeds_limit(const struct mqtt_client *c, const struct mqtt_record *old)
 {
     if (old && !mqtt_session_is_only_owner(old->payload)) {
-        return c->will.len > 0 && mqtt_sessions_are_overfull(c->service, c->session.vhost_name);
+        return mqtt_sessions_are_overfull(c->service, c->session.vhost_name, c->will.len);
     }
     return mqtt_sessions_are_full(c->service, c->session.vhost_name);
 }

@@ -57,8 +57,11 @@ static const struct config_key keys[] = {
      "least 100,000. A vhost may always have its equal part of this and the next two limits."},
     {"retained_message_store.max_size_bytes", KEY_U64(retained_bytes_max, 0, UINT64_MAX), NULL,
      "Their greatest total size. The default is a quarter of the memory watermark, and at least 32 MiB."},
-    {"session_store.max_size_bytes", KEY_U64(sessions_bytes_max, 0, UINT64_MAX), "64MiB",
-     "The size of all persistent sessions, without their messages, from which new ones are refused."},
+    {"session_store.max_size_bytes", KEY_U64(sessions_bytes_max, 0, UINT64_MAX), NULL,
+     "The memory that a node may spend on persistent sessions with their queues and bindings, but without "
+     "messages. The default is 80 % of the memory watermark."},
+    {"max_subscriptions_per_session", KEY_LIMIT(subscriptions_max, 1), "10000",
+     "The most subscriptions of one session."},
     KEY_END,
 };
 
@@ -90,6 +93,8 @@ static void *start(const struct protocol_setup *setup)
         node_config_origin(setup->settings, "mqtt.retained_message_store.max_messages") != NULL;
     s->settings.has_retained_bytes_max =
         node_config_origin(setup->settings, "mqtt.retained_message_store.max_size_bytes") != NULL;
+    s->settings.has_sessions_bytes_max =
+        node_config_origin(setup->settings, "mqtt.session_store.max_size_bytes") != NULL;
     s->message_bytes_max = setup->settings->max_message_size;
     s->properties_bytes_max = message_properties_max(setup->settings->frame_max);
     for (uint32_t i = 0; i < MQTT_VERSIONS; i++) {
@@ -125,6 +130,7 @@ static void *start(const struct protocol_setup *setup)
 static void turn_begin(void *service)
 {
     mqtt_direct_turn(service);
+    mqtt_session_limits_turn(service);
     mqtt_timers_turn(service);
     mqtt_lease_turn(service);
     mqtt_expiry_turn(service);

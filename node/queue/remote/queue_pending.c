@@ -9,7 +9,7 @@
 #include <stdlib.h>
 
 enum {
-    BLOCK_LEAST = 512,
+    BLOCK_LEAST = 128,
     BLOCK_KEPT = 1024,  // A block or a ring up to this size stays for the next command.
 };
 
@@ -70,7 +70,7 @@ static uint8_t *block_room(struct queue_pending *p, uint32_t len)
 static struct queue_pending_item *item_add(struct queue_pending *p)
 {
     if (p->count == p->cap) {
-        uint32_t cap = p->cap ? p->cap * 4 : 8;
+        uint32_t cap = p->cap ? p->cap * 4 : 2;
         struct queue_pending_item *items = mem_alloc(cap * sizeof(*items));
         for (uint32_t i = 0; i < p->count; i++) {
             items[i] = p->items[(p->head + i) & (p->cap - 1)];

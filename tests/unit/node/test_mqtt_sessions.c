@@ -234,6 +234,69 @@ START_TEST(a_subscriber_at_qos_2_gets_no_publish_refused)
 }
 END_TEST
 
+// ---- overlapping subscriptions ----
+
+// The key of "+/+" also matches the dot, and so brings the message into the queue that "#" has left.
+START_TEST(a_subscription_that_has_moved_gets_no_second_copy_through_another_binding)
+{
+    fixture_begin(1, NULL);
+    struct peer *p = mqtt_open_subscriber((struct login){1, "reader", .is_lasting = _i}, "#", 2);
+    const char *const filters[] = {"+/+/+", "#"};
+    for (uint8_t i = 0; i < 2; i++) {
+        mqtt_add_subscribe(p, filters[i], 1 - i);
+        ck_assert_uint_eq(mqtt_expect(p, MQTT_SUBACK), 1 - i);
+    }
+    mqtt_publish(mqtt_open((struct login){.node = 1}), "s/a.b", "once", false);
+    wait_ms(500);
+    ck_assert_str_eq(mqtt_payloads(p), "once ");
+}
+END_TEST
+
+// ---- limits ----
+
+static uint8_t subscribe_to_number(struct peer *p, int number)
+{
+    char filter[32];
+    snprintf(filter, sizeof(filter), "home/%d/state", number);
+    mqtt_add_subscribe(p, filter, 1);
+    return mqtt_expect(p, MQTT_SUBACK);
+}
+
+START_TEST(a_hub_keeps_as_many_subscriptions_as_the_key_allows)
+{
+    fixture_begin(1, "mqtt.max_subscriptions_per_session = 1500");
+    const struct login l = {1, "hub", .is_lasting = true};
+    struct peer *p = mqtt_open(l);
+    for (int i = 0; i < 1500; i++) {
+        ck_assert_uint_eq(subscribe_to_number(p, i), 1);
+    }
+    ck_assert_uint_eq(subscribe_to_number(p, 1500), MQTT_QUOTA_EXCEEDED);
+    p = mqtt_open(l);
+    mqtt_publish(mqtt_open((struct login){.node = 1}), "home/1499/state", "on", false);
+    wait_ms(500);
+    ck_assert_str_eq(mqtt_payloads(p), "on ");
+}
+END_TEST
+
+// With one worker, a session with a queue and a binding takes more than 1.5 kB, and its record 100 bytes.
+START_TEST(a_session_is_charged_for_its_queue_and_its_bindings)
+{
+    fixture_begin(1, "mqtt.session_store.max_size_bytes = 15000");
+    char id[] = "a";
+    for (;; id[0]++) {
+        struct peer *p = mqtt_dial((struct login){1, id, .is_lasting = true});
+        if (mqtt_expect(p, MQTT_CONNACK) != MQTT_SUCCESS || subscribe_to_number(p, id[0]) != 1) {
+            break;
+        }
+        ck_assert_int_le(id[0] - 'a', 10);
+    }
+    ck_assert_int_ge(id[0] - 'a', 7);
+    ck_assert_uint_eq(mqtt_expect(mqtt_dial((struct login){1, "late", .is_lasting = true}), MQTT_CONNACK),
+                      MQTT_QUOTA_EXCEEDED);
+    mqtt_open((struct login){1, "a", .is_lasting = true, .will = "offline"});
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("mqtt_sessions");
@@ -246,5 +309,9 @@ int main(void)
     tcase_add_test(tests, a_qos_2_message_that_comes_after_its_repetition_is_dropped);
     tcase_add_loop_test(tests, a_queue_remembers_only_the_qos_2_messages_in_flight, 0, 4);
     tcase_add_test(tests, a_subscriber_at_qos_2_gets_no_publish_refused);
+    tcase_add_loop_test(tests, a_subscription_that_has_moved_gets_no_second_copy_through_another_binding, 0,
+                        2);
+    tcase_add_test(tests, a_hub_keeps_as_many_subscriptions_as_the_key_allows);
+    tcase_add_test(tests, a_session_is_charged_for_its_queue_and_its_bindings);
     return suite_run("mqtt_sessions", tests);
 }
