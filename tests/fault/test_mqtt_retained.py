@@ -73,6 +73,26 @@ def test_an_expired_message_gives_its_room_back():
             assert client.publish("third", b"x", retain=True) == 0x97
 
 
+@pytest.mark.long
+def test_a_node_that_catches_up_by_a_snapshot_forgets_what_was_cleared():
+    conf = "warren.workers = 2\nmqtt.retained_message_store.max_messages = 4\n"
+    with Cluster(3, conf, env={"WARREN_PROTOCOLS": "mqtt"}) as cluster:
+        with connect(cluster, "n3") as client:
+            retain(client, {"s/kept": b"1", "s/changed": b"2", "s/cleared": b"3"})
+        cluster.do("stop", "n3")
+        with connect(cluster) as client:
+            retain(client, {"s/changed": b"4", "s/cleared": b""})
+            for i in range(250):  # The log is only cut when WAL files are full.
+                retain(client, {"s/busy": bytes([i]) * 600_000})
+        cluster.do("start", "n3")
+        cluster.do("await", "n3")
+        cluster.await_log("n3", "group 1: snapshot")
+        with connect(cluster, "n3") as client:
+            expected = {"s/kept": b"1", "s/changed": b"4", "s/busy": bytes([249]) * 600_000}
+            assert retained(client, "s/#", 3) == expected
+            assert client.publish("s/fourth", b"5", retain=True) < 0x80
+
+
 def test_beside_the_previous_release_no_message_has_parts_and_sessions_stay_readable():
     lasting = {"client_id": "hub", "clean": False, "session_expiry": 600}
     env = {"WARREN_BUILD": release_build("d8922e82"), "WARREN_PROTOCOLS": "mqtt"}
