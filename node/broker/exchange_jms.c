@@ -3,7 +3,7 @@
 //
 // The index maps the address of each binding to its compiled selector.
 #include "node/broker/exchange_type.h"
-#include "node/broker/jms_selector.h"
+#include "node/message/jms_selector.h"
 #include <stdlib.h>
 
 #define SELECTOR_ARGUMENT "rjms_erlang_selector"
@@ -12,13 +12,14 @@
 // needs beyond it counts towards the limit of the route, at this rate.
 enum { FREE_STEPS = 2000, STEPS_PER_ROUTE_STEP = 16 };
 
-static const char *compile(struct span arguments, struct filter_program *to)
+static struct jms_selector *selector_of(struct span arguments, const char **error)
 {
     struct span source;
     if (!table_find_string(arguments, SELECTOR_ARGUMENT, &source)) {
-        return "the binding needs the string argument " SELECTOR_ARGUMENT;
+        *error = "the binding needs the string argument " SELECTOR_ARGUMENT;
+        return NULL;
     }
-    return jms_selector_compile(source, to);
+    return jms_selector_create(source, error);
 }
 
 static bool check_binding(struct span key, struct span arguments, const enum queue_type *queue,
@@ -26,32 +27,32 @@ static bool check_binding(struct span key, struct span arguments, const enum que
 {
     (void)key;
     (void)queue;
-    struct filter_program selector = {0};
-    const char *error = compile(arguments, &selector);
-    filter_program_clear(&selector);
+    const char *error = NULL;
+    jms_selector_destroy(selector_of(arguments, &error));
     if (error) {
         buf_printf(why, "invalid JMS selector: %s", error);
     }
     return !error;
 }
 
+// A binding was checked when it was made. One that this version cannot read all the same matches nothing.
 static void add(struct exchange *x, struct binding *b)
 {
+    const char *error;
+    struct jms_selector *selector = selector_of(binding_arguments(b), &error);
+    if (!selector) {
+        selector = jms_selector_create(span_str("false"), &error);
+    }
     if (!x->index) {
         x->index = mem_alloc(sizeof(struct map));
         map_init_u64(x->index);
     }
-    struct filter_program *selector = mem_zalloc(sizeof(*selector));
-    // It was checked, and one that stays empty matches nothing.
-    (void)compile(binding_arguments(b), selector);
     map_put(x->index, (uintptr_t)b, selector);
 }
 
 static void remove_binding(struct exchange *x, struct binding *b)
 {
-    struct filter_program *selector = map_remove(x->index, (uintptr_t)b);
-    filter_program_clear(selector);
-    free(selector);
+    jms_selector_destroy(map_remove(x->index, (uintptr_t)b));
     if (map_count(x->index) == 0) {
         map_deinit(x->index);
         free(x->index);

@@ -354,7 +354,7 @@ bool filter_run(const struct filter_program *p, struct span message, int64_t now
 bool filter_run_on(const struct filter_program *p, filter_find_fn *find, const void *ctx, uint64_t *steps)
 {
     struct run r = {.find = find, .ctx = ctx};
-    const bool is_match = p->ops.len > 0 && run_program(&r, p);
+    const bool is_match = run_program(&r, p);
     *steps += r.steps;
     steps_add(r.steps);
     return is_match;

@@ -83,7 +83,6 @@ bool filter_put_pattern(struct buf *to, struct span pattern, struct span escape)
 struct filter_value filter_value_of(const struct amqp10_value *v);
 // Whether the program leaves only values that are true.
 bool filter_run(const struct filter_program *p, struct span message, int64_t now_ms, uint64_t *steps);
-// The same for properties that are not in an AMQP 1.0 message. `find` adds its work to `steps`. An empty
-// program matches nothing.
+// The same for properties that are not in an AMQP 1.0 message. `find` adds its work to `steps`.
 typedef struct filter_value filter_find_fn(const void *ctx, struct span name, uint64_t *steps);
 bool filter_run_on(const struct filter_program *p, filter_find_fn *find, const void *ctx, uint64_t *steps);

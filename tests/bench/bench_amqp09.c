@@ -6,7 +6,7 @@
 //
 //   bench_amqp09 [messages in millions] [body bytes]
 #include "node/base/log.h"
-#include "tests/unit/node/amqp09_stub.h"
+#include "tests/unit/node/amqp09_stub_queues.h"
 #include <time.h>
 
 enum { READ_BYTES = 256 << 10 };

@@ -7,7 +7,7 @@
 // LLVMFuzzerTestOneInput for libFuzzer (-DFUZZ_ENGINE); otherwise main runs it over random bytes:
 //   fuzz_amqp09 [rounds] [seed]
 #include "node/base/log.h"
-#include "tests/unit/node/amqp09_stub.h"
+#include "tests/unit/node/amqp09_stub_queues.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

@@ -3,7 +3,7 @@
 // Every test runs with its input whole and byte by byte.
 #pragma once
 #include "tests/unit/node/amqp09_client.h"
-#include "tests/unit/node/amqp09_stub.h"
+#include "tests/unit/node/amqp09_stub_queues.h"
 #include <check.h>
 
 #pragma GCC diagnostic ignored "-Wunused-function"  // Not every test file needs all of it.

@@ -2,7 +2,7 @@
 // The client side of a connection under test: sends frames, expects frames.
 // Included by one C file per program, as amqp09_stub.h.
 #pragma once
-#include "tests/unit/node/amqp09_stub.h"
+#include "tests/unit/node/amqp09_stub_queues.h"
 #include <check.h>
 
 struct test_client {

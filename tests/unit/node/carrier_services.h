@@ -5,7 +5,7 @@
 #include "node/queue/remote/queue_lane.h"
 #include "node/queue/stream/stream_parts.h"
 #include "node/session/service.h"
-#include "tests/unit/node/amqp09_stub.h"
+#include "tests/unit/node/amqp09_stub_queues.h"
 
 static struct {
     struct net net;

@@ -3,7 +3,7 @@
 // Connection life (data-plane §1.1-§1.5, §1.14): handshake rules, error classes, heartbeats, closing. Every
 // test runs with its input whole and byte by byte.
 #include "tests/unit/node/amqp09_client.h"
-#include "tests/unit/node/amqp09_stub.h"
+#include "tests/unit/node/amqp09_stub_queues.h"
 #include "tests/unit/suite.h"
 #include <check.h>
 

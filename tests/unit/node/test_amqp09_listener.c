@@ -5,7 +5,7 @@
 #include "node/net/socket_pool.h"
 #include "node/protocol/amqp09/listener.h"
 #include "tests/unit/node/amqp09_client.h"
-#include "tests/unit/node/amqp09_stub.h"
+#include "tests/unit/node/amqp09_stub_queues.h"
 #include "tests/unit/suite.h"
 #include <arpa/inet.h>
 #include <check.h>

@@ -4,7 +4,7 @@
 // limits.
 #include "consensus/host/net.h"
 #include "node/session/publisher.h"
-#include "tests/unit/node/amqp09_stub.h"
+#include "tests/unit/node/amqp09_stub_queues.h"
 #include "tests/unit/suite.h"
 #include <check.h>
 

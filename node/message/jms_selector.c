@@ -1,12 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 // Turns the syntax tree of a selector into a filter's program, and gives that the headers (jms_selector.h).
-#include "node/broker/jms_selector.h"
+#include "node/message/jms_selector.h"
+#include "node/base/mem.h"
 #include "node/base/utf8.h"
 #include "node/config/erlang_term.h"
 #include "proto/amqp09/table.h"
+#include "proto/amqp10/filter_program.h"
 #include <stdlib.h>
 
 enum { SOURCE_BYTES_MAX = 64 << 10, HEADER_STEPS = 4 };
+
+struct jms_selector {
+    struct filter_program program;
+};
 
 // The nodes whose items after the name are all expressions.
 static const struct operation {
@@ -178,7 +184,8 @@ static void compile(struct compiler *c, const struct erlang_term *t)
     }
 }
 
-const char *jms_selector_compile(struct span source, struct filter_program *to)
+// Returns NULL, or what is wrong.
+static const char *compile_source(struct span source, struct filter_program *to)
 {
     struct erlang_term tree;
     struct erlang_error error;
@@ -192,10 +199,26 @@ const char *jms_selector_compile(struct span source, struct filter_program *to)
     compile(&c, &tree);
     erlang_term_deinit(&tree);
     assert(c.error || c.height == 1);
-    if (c.error) {
-        filter_program_clear(to);
-    }
     return c.error;
+}
+
+struct jms_selector *jms_selector_create(struct span source, const char **error)
+{
+    struct jms_selector *s = mem_zalloc(sizeof(*s));
+    *error = compile_source(source, &s->program);
+    if (*error) {
+        jms_selector_destroy(s);
+        return NULL;
+    }
+    return s;
+}
+
+void jms_selector_destroy(struct jms_selector *s)
+{
+    if (s) {
+        filter_program_clear(&s->program);
+        free(s);
+    }
 }
 
 static struct filter_value value_of(const struct table_value *v)
@@ -235,7 +258,7 @@ static struct filter_value find_header(const void *ctx, struct span name, uint64
     return (struct filter_value){.type = FILTER_UNKNOWN};
 }
 
-bool jms_selector_matches(const struct filter_program *selector, struct span headers, uint64_t *steps)
+bool jms_selector_matches(const struct jms_selector *s, struct span headers, uint64_t *steps)
 {
-    return filter_run_on(selector, find_header, &headers, steps);
+    return filter_run_on(&s->program, find_header, &headers, steps);
 }
