@@ -2,9 +2,11 @@
 // `warrenctl backup`: the definitions, one queue after another, and what MQTT has stored in each vhost.
 //
 // The queues are read as parts of one cut (backup_cut.c). If one of them has dropped out of it, the whole
-// backup starts again. The last attempt saves such a queue as it is then, and says so.
+// backup starts again. The last attempt saves such a queue as it is then, and says so. What has gone to
+// standard output cannot be taken back, so such a backup fails where one to a file would start again.
 #include "node/ctl/backup.h"
 #include "node/mgmt/json.h"
+#include <unistd.h>
 
 enum { ATTEMPTS_MAX = 5, CUTS_MAX = 3, RETRY_MS = 200 };
 
@@ -80,6 +82,13 @@ static json_t *give_up_queue(struct backup *b, json_t *queue, json_t *error)
     return write_json(b, BACKUP_MISSING, missing) ? NULL : backup_file_error(&b->file, failed);
 }
 
+// Takes `error`.
+static json_t *give_up_pipe(json_t *queue, json_t *error)
+{
+    json_object_set_new(error, "exit", json_integer(EXIT_TEMPFAIL));
+    return backup_queue_error("the output is not a complete backup; run the command again", queue, error);
+}
+
 // A queue whose leader changes is started again, because its parts would be of different moments. One that
 // has been deleted is saved as empty.
 static json_t *save_queue(struct backup *b, json_t *queue)
@@ -90,6 +99,9 @@ static json_t *save_queue(struct backup *b, json_t *queue)
     for (int attempt = 1;; attempt++) {
         json_t *error = copy_queue(b, queue, is_in_cut);
         const bool had_begun = b->file.at.position > mark.position;
+        if (error && b->file.is_piped && (had_begun || backup_is_cut_lost(error))) {
+            return give_up_pipe(queue, error);
+        }
         b->totals = error ? totals : b->totals;
         const bool is_intact = error ? backup_file_cut(&b->file, mark) : b->file.error.len == 0;
         if (!is_intact || !error || backup_is_not_found(error)) {
@@ -228,6 +240,14 @@ static json_t *attempt(struct target *t, bool is_last)
 
 json_t *backup_run(struct target *t)
 {
+    const bool is_piped = strcmp(command_arg(t->command, 0), "-") == 0;
+    if (is_piped && t->command->output_file) {
+        return cli_error(EXIT_USAGE,
+                         "Error (argument validation): give the file's name in place of - and --file");
+    }
+    if (is_piped && isatty(STDOUT_FILENO)) {
+        return cli_error(EXIT_USAGE, "a backup is not written to a terminal; redirect standard output");
+    }
     for (int cuts = 1;; cuts++) {
         json_t *result = attempt(t, cuts == CUTS_MAX);
         if (!backup_is_cut_lost(result)) {

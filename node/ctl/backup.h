@@ -31,7 +31,6 @@ json_t *backup_file_error(const struct backup_file *f, const char *prefix);
 // With -p, leaves only that vhost and its users in the definitions. Gives an error if they have no such
 // vhost.
 json_t *backup_select_vhost(const struct target *t, json_t *definitions);
-bool backup_is_selected(const struct target *t, json_t *entry);  // By -p.
 // Appends a line for each entry of the array, with its "error". Of many, it shows only the first.
 void backup_list(struct buf *to, json_t *entries);
 json_t *backup_answer(const char *done, const struct backup_totals *totals, uint64_t bytes,
@@ -56,15 +55,30 @@ bool backup_has_driver(json_t *queue);
 // Takes `cursor`, which may be NULL. `token` may be 0.
 json_t *backup_read_batch(struct target *t, json_t *queue, json_t *cursor, json_int_t token);
 
-// restore_plan.c
+// ---- restore_choice.c: what -p and the names of queues choose from a backup ----
+
+bool restore_names_queues(const struct target *t);
+bool restore_is_chosen(const struct target *t, json_t *entry);  // A queue, or a vhost's records of MQTT.
+// Removes the rest from the definitions. Gives an error answer if they lack what was named, or else NULL.
+json_t *restore_choose(const struct target *t, json_t *definitions);
+
+// ---- restore_plan.c ----
+
 struct restore_plan {
     json_t *differences;  // For backup_list.
     json_t *replaced;  // ["queue" or "exchange", entry] for what must be deleted before it can be restored.
     json_t *kept;      // The definitions without the entries that differ.
     json_t *blocked;   // By restore_key: the queues that differ or are not empty.
 };
-// Compares a backup's definitions with the cluster. `filled` has the keys of the queues that have content in
-// the backup. Returns an error answer, or NULL. The plan must be deinitialized in either case.
+// Compares a backup's definitions with the cluster. `filled` has, by restore_key, the number of messages of
+// each queue that has content in the backup. If queues were named, all else that exists is removed from the
+// definitions. Returns an error answer, or NULL. The plan must be deinitialized in either case.
 json_t *restore_plan_make(struct restore_plan *p, struct target *t, json_t *definitions, json_t *filled);
 void restore_plan_deinit(struct restore_plan *p);
 char *restore_key(json_t *entry);  // What identifies an entry within its section. The caller frees it.
+
+// ---- restore_preview.c ----
+
+// Gives the answer to --dry-run, and appends to `warning`. `filled` is as for the plan.
+json_t *restore_preview(struct target *t, const struct restore_plan *p, json_t *definitions, json_t *filled,
+                        uint64_t mqtt_records, struct buf *warning);

@@ -142,12 +142,6 @@ json_t *backup_select_vhost(const struct target *t, json_t *definitions)
                : cli_error(EXIT_DATAERR, "there is no vhost '%s'", escape_name(span_str(vhost)).text);
 }
 
-bool backup_is_selected(const struct target *t, json_t *entry)
-{
-    const char *vhost = command_option(t->command, "vhost");
-    return !vhost || strcmp(vhost, json_string_value(json_object_get(entry, "vhost"))) == 0;
-}
-
 json_t *backup_answer(const char *done, const struct backup_totals *totals, uint64_t bytes,
                       struct span warning)
 {

@@ -26,20 +26,25 @@ struct backup_file {
     const char *path;
     char *partial_path;  // Of a file that is being written.
     int fd;
-    uint64_t size;  // Of a file that is being read.
+    // The backup goes to standard output, or comes from a standard input that can be read only once.
+    bool is_piped;
+    int copy_fd;    // An unnamed file with what has been read from a pipe, or -1.
+    uint64_t size;  // Of a file that is being read. That of a pipe is known at its end.
     struct backup_mark at;
     struct buf payload;  // Of the record that was read last.
     struct buf error;
 };
 
-// Writing goes to a temporary file, which takes the place of `path` only in backup_file_commit.
+// Writing goes to a temporary file, which takes the place of `path` only in backup_file_commit. The path
+// "-" is standard output, where nothing can be cut. From then on, what the program prints goes to standard
+// error.
 MUST_USE bool backup_file_create(struct backup_file *f, const char *path);
 MUST_USE bool backup_file_write(struct backup_file *f, enum backup_record kind, struct span payload);
 MUST_USE bool backup_file_cut(struct backup_file *f, struct backup_mark mark);  // Drops what follows.
 MUST_USE bool backup_file_commit(struct backup_file *f);
 
-// To read the records again, set f->at back.
-MUST_USE bool backup_file_open(struct backup_file *f, const char *path);
+// The path "-" is standard input. With `is_read_again`, f->at may be set back after BACKUP_END has been read.
+MUST_USE bool backup_file_open(struct backup_file *f, const char *path, bool is_read_again);
 // Reads and verifies the next record into f->payload. BACKUP_END is given only at the end of the file.
 MUST_USE bool backup_file_read(struct backup_file *f, enum backup_record *kind);
 

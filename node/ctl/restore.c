@@ -8,7 +8,9 @@
 #include "node/ctl/backup.h"
 #include "node/message/mqtt_record.h"
 #include "node/mgmt/definitions/definitions.h"
+#include <stdio.h>
 #include <stdlib.h>
+#include <unistd.h>
 
 enum { ALARM_POLL_MS = 500 };
 enum {
@@ -34,6 +36,7 @@ struct restore {
     struct target *target;
     struct backup_file file;
     json_t *definitions;
+    json_t *filled;       // By restore_key: the number of messages of each chosen queue that has content.
     struct buf contents;  // struct content.
     struct buf mqtt;      // struct backup_mark: where the selected batches of MQTT's records begin.
     json_t *failures;     // For backup_list.
@@ -79,7 +82,7 @@ static bool note_queue(struct restore *r, enum backup_record kind)
     if (is_valid && kind == BACKUP_QUEUE) {
         const struct content c = {.queue = json_incref(queue), .start = r->file.at};
         buf_bytes(&r->contents, &c, sizeof(c));
-    } else if (is_valid && backup_is_selected(r->target, queue)) {
+    } else if (is_valid && restore_is_chosen(r->target, queue)) {
         json_array_append(r->totals.missing, queue);
     }
     json_decref(queue);
@@ -118,7 +121,7 @@ static bool note_mqtt(struct restore *r, struct backup_mark start)
     struct mqtt_batch batch;
     json_t *entry = read_mqtt_batch(r, &batch);
     const bool is_valid = entry != NULL;
-    if (is_valid && backup_is_selected(r->target, entry)) {
+    if (is_valid && restore_is_chosen(r->target, entry)) {
         buf_bytes(&r->mqtt, &start, sizeof(start));
         r->totals.mqtt_records += batch.count;
     }
@@ -159,6 +162,11 @@ static bool verify(struct restore *r)
                        (unsigned long long)start.position);
             return false;
         }
+        if (r->file.is_piped && !r->target->command->is_quiet && r->file.payload.len >= PIECE_BYTES) {
+            char text[64];
+            snprintf(text, sizeof(text), "%.0f MB read", (double)r->file.at.position / 1e6);
+            target_progress(r->target, text);
+        }
     }
     return true;
 }
@@ -166,7 +174,7 @@ static bool verify(struct restore *r)
 // Remembered ids alone do not make a queue one with content: they can be added to those that it has.
 static bool has_content(const struct restore *r, const struct content *c)
 {
-    return (c->is_stream || c->counts.messages > 0) && backup_is_selected(r->target, c->queue);
+    return (c->is_stream || c->counts.messages > 0) && restore_is_chosen(r->target, c->queue);
 }
 
 static json_t *answer_check(struct restore *r)
@@ -287,15 +295,14 @@ static json_t *make_plan(struct restore *r)
 {
     size_t count;
     const struct content *all = contents_of(r, &count);
-    json_t *filled = json_object();
     for (size_t i = 0; i < count; i++) {
         if (has_content(r, &all[i])) {
-            add_key(filled, all[i].queue);
+            char *key = restore_key(all[i].queue);
+            json_object_set_new(r->filled, key, json_integer((json_int_t)all[i].counts.messages));
+            free(key);
         }
     }
-    json_t *error = restore_plan_make(&r->plan, r->target, r->definitions, filled);
-    json_decref(filled);
-    return error;
+    return restore_plan_make(&r->plan, r->target, r->definitions, r->filled);
 }
 
 // Gives the links that are to be restored once the messages are in place.
@@ -385,7 +392,7 @@ static json_t *load_contents(struct restore *r)
             struct content *c = &all[i];
             const bool is_due = pass == PASS_DEAD_LETTERS ? c->counts.dead_letters > 0
                                                           : c->is_stream == (pass == PASS_STREAMS);
-            if (is_due && backup_is_selected(r->target, c->queue)) {
+            if (is_due && restore_is_chosen(r->target, c->queue)) {
                 error = load_content(r, c, pass);
             }
         }
@@ -451,12 +458,31 @@ static json_t *answer_restored(const struct restore *r)
     return answer;
 }
 
+static json_t *load_all(struct restore *r)
+{
+    json_t *answer = restore_definitions(r);
+    answer = answer ? answer : load_contents(r);
+    answer = answer ? answer : load_mqtt(r);
+    answer = answer ? answer : import(r, r->links, r->failures);
+    return answer ? answer : answer_restored(r);
+}
+
+static json_t *preview(struct restore *r)
+{
+    json_t *error = make_plan(r);
+    return error ? error
+                 : restore_preview(r->target, &r->plan, r->definitions, r->filled, r->totals.mqtt_records,
+                                   &r->warning);
+}
+
 static json_t *run(struct restore *r)
 {
-    if (!backup_file_open(&r->file, command_arg(r->target->command, 0)) || !verify(r)) {
+    const struct command *c = r->target->command;
+    const bool is_check = command_has_flag(c, "check");
+    if (!backup_file_open(&r->file, command_arg(c, 0), !is_check && !c->is_dry_run) || !verify(r)) {
         return backup_file_error(&r->file, refused);
     }
-    json_t *answer = backup_select_vhost(r->target, r->definitions);
+    json_t *answer = restore_choose(r->target, r->definitions);
     if (answer) {
         return answer;
     }
@@ -465,14 +491,10 @@ static json_t *run(struct restore *r)
         backup_list(&r->warning, r->totals.missing);
         buf_u8(&r->warning, '\n');
     }
-    if (command_has_flag(r->target->command, "check")) {
+    if (is_check) {
         return answer_check(r);
     }
-    answer = restore_definitions(r);
-    answer = answer ? answer : load_contents(r);
-    answer = answer ? answer : load_mqtt(r);
-    answer = answer ? answer : import(r, r->links, r->failures);
-    answer = answer ? answer : answer_restored(r);
+    answer = c->is_dry_run ? preview(r) : load_all(r);
     if (r->warning.len > 0) {  // Beside an error, it may say why a queue is missing.
         json_object_set_new(answer, "warning", json_span(buf_span(&r->warning)));
     }
@@ -485,7 +507,11 @@ json_t *restore_run(struct target *t)
         return cli_error(EXIT_USAGE,
                          "Error (argument validation): --overwrite and --keep-existing exclude each other");
     }
-    struct restore r = {.target = t, .failures = json_array(), .totals.missing = json_array()};
+    if (strcmp(command_arg(t->command, 0), "-") == 0 && isatty(STDIN_FILENO)) {
+        return cli_error(EXIT_USAGE, "a backup is not read from a terminal; redirect standard input");
+    }
+    struct restore r = {
+        .target = t, .filled = json_object(), .failures = json_array(), .totals.missing = json_array()};
     json_t *answer = run(&r);
     target_progress_end(t);
     backup_file_close(&r.file);
@@ -498,6 +524,7 @@ json_t *restore_run(struct target *t)
     buf_deinit(&r.contents);
     buf_deinit(&r.mqtt);
     json_decref(r.definitions);
+    json_decref(r.filled);
     json_decref(r.links);
     json_decref(r.failures);
     json_decref(r.totals.missing);

@@ -38,6 +38,7 @@ static void add_difference(struct restore_plan *p, const struct section *s, json
 {
     json_t *difference = backup_name(entry, how);
     json_object_set_new(difference, "section", json_string(s->noun));
+    json_object_set_new(difference, "section_key", json_string(definitions_sections[s->section].key));
     json_object_set(difference, "user", json_object_get(entry, "user"));
     json_array_append_new(p->differences, difference);
     if (s->must_delete) {
@@ -96,6 +97,12 @@ static json_t *ask_differing_users(struct target *t, json_t *users)
     return differing;
 }
 
+// Named queues need their vhost and exchanges, but do not replace them.
+static bool is_only_needed(const struct target *t, const struct section *s)
+{
+    return restore_names_queues(t) && s->section != SECTION_QUEUES;
+}
+
 static json_t *compare_section(struct restore_plan *p, struct target *t, const struct section *s,
                                json_t *saved, json_t *present, json_t *filled)
 {
@@ -107,6 +114,8 @@ static json_t *compare_section(struct restore_plan *p, struct target *t, const s
         json_t *existing = json_object_get(index, key);
         if (!existing) {
             json_array_append(kept, entry);
+        } else if (is_only_needed(t, s)) {
+            // It stays as it is.
         } else if (definitions_difference(s->section, entry, existing)) {
             differing = may_ask ? ask_differing_users(t, saved) : differing;
             may_ask = false;
@@ -135,6 +144,9 @@ json_t *restore_plan_make(struct restore_plan *p, struct target *t, json_t *defi
         const char *key = definitions_sections[sections[i].section].key;
         error = compare_section(p, t, &sections[i], json_object_get(definitions, key),
                                 json_object_get(json_object_get(answer, "object"), key), filled);
+        if (is_only_needed(t, &sections[i])) {
+            json_object_set(definitions, key, json_object_get(p->kept, key));
+        }
     }
     json_decref(answer);
     return error;

@@ -225,7 +225,7 @@ static json_t *run_on_node(struct command *c)
     }
     struct target t;
     target_init(&t, c);
-    if (c->is_dry_run) {
+    if (c->is_dry_run && strcmp(c->verb, "restore") != 0) {  // A restore makes its own report.
         answer = dry_run(&t);
     } else {
         answer = local_verbs_run(&t);

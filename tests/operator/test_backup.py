@@ -1,5 +1,6 @@
 """warrenctl backup and restore."""
 import json
+import os
 import select
 import shutil
 import socket
@@ -456,3 +457,152 @@ def test_a_queue_that_is_emptied_during_a_backup_frees_the_disk(small_files, tmp
         result = warrenctl("--socket", tmp_path / "relay", "backup", tmp_path / "file", "--formatter", "json")
     assert json.loads(result.stdout)["messages"] == (0 if when == "in a cut that is given up" else 40)
     wait_until(lambda: bytes_outside_wal(node) < 10 * mib, "the disk to be freed", step_s=0.1)
+
+
+# ---- Named queues, --dry-run, and standard output and input ----
+
+@pytest.fixture
+def node():
+    with Cluster(1) as running:
+        yield running
+
+
+def command(node, *words):
+    return [Path(build, "warrenctl"), "--socket", f"{node.root}/n1/control.sock", *map(str, words)]
+
+
+def run(node, *words, code=0, **options):
+    done = subprocess.run(command(node, *words), **{"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, **options})
+    assert done.returncode == code, done.stderr
+    return done
+
+
+def state(node):
+    """The definitions, and the number of messages in each queue. A stream cannot be browsed, and has None."""
+    queues = node.json("n1", "list_queues", "name", "type")
+    return (node.ctl("n1", "export_definitions", "-").stdout,
+            {q["name"]: None if q["type"] == "stream" else len(node.json("n1", "browse", q["name"])["messages"])
+             for q in queues})
+
+
+def preview(node, *words, code=0):
+    before = state(node)
+    rows = json.loads(run(node, "restore", VERSION_1, "--dry-run", "--formatter", "json", *words, code=code).stdout)
+    assert state(node) == before
+    return {row["name"] or row["kind"]: (row["action"], row["messages"]) for row in rows}
+
+
+def test_a_backup_goes_through_a_pipe_into_another_cluster(node, tmp_path):
+    with Cluster(1) as source:
+        populate(source)
+        source.declare("n1", "large", CLASSIC)
+        body = os.urandom(3_000_000)
+        with source.connect("n1") as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            channel.basic_publish("", "large", body)
+        with subprocess.Popen(command(source, "backup", "-", "--formatter", "json"), stdout=subprocess.PIPE,
+                              stderr=subprocess.PIPE) as saving:
+            run(node, "restore", "-", stdin=saving.stdout, env={**os.environ, "TMPDIR": str(tmp_path)})
+            assert json.loads(saving.stderr.read().splitlines()[-1])["messages"] == 10
+        assert saving.returncode == 0 and list(tmp_path.iterdir()) == []
+
+        with subprocess.Popen(command(source, "backup", "-"), stdout=subprocess.PIPE, stderr=subprocess.PIPE) as saving:
+            saving.stdout.read(100)
+            saving.stdout.close()
+            assert b"cannot write standard output" in saving.stderr.read()
+        assert saving.returncode == 65
+    check_queues(node)
+    check_stream(node)
+    with node.connect("n1") as connection:
+        assert connection.channel().basic_get("large")[2] == body
+
+
+def test_a_pipe_that_is_cut_off_restores_nothing(node, tmp_path):
+    whole, before = VERSION_1.read_bytes(), state(node)
+    for content in [b"", whole[:12], whole[:len(whole) // 2], whole[:-12], whole[:-1], whole + b"\0"]:
+        assert b"nothing was restored: standard input" in run(node, "restore", "-", input=content, code=65).stderr
+    # Only a real restore from a pipe needs a copy.
+    no_room = {**os.environ, "TMPDIR": str(tmp_path / "absent")}
+    assert b"TMPDIR" in run(node, "restore", "-", input=whole, env=no_room, code=65).stderr
+    run(node, "restore", "-", "--check", input=whole, env=no_room)
+    run(node, "restore", "-", "--dry-run", input=whole, env=no_room)
+    assert state(node) == before
+    with VERSION_1.open("rb") as file:
+        run(node, "restore", "-", stdin=file, env=no_room)
+    check_queues(node)
+
+
+def test_a_backup_to_a_pipe_fails_where_it_would_start_again(node):
+    node.declare("n1", "large", CLASSIC)
+    with node.connect("n1") as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for _ in range(4):
+            channel.basic_publish("", "large", bytes(1_500_000), pika.BasicProperties(delivery_mode=2))
+    with subprocess.Popen(command(node, "backup", "-"), stdout=subprocess.PIPE, stderr=subprocess.PIPE) as saving:
+        begun = saving.stdout.read(100_000)
+        for step in ("stop", "start", "await"):
+            node.do(step, "n1")
+        output = begun + saving.stdout.read()
+        assert b"not a complete backup" in saving.stderr.read()
+    assert saving.returncode == 75
+    assert b"truncated" in run(node, "restore", "-", "--check", input=output, code=65).stderr
+
+
+def test_a_terminal_is_refused(node):
+    ours, theirs = os.openpty()
+    try:
+        assert b"terminal" in run(node, "backup", "-", stdout=theirs, code=64).stderr
+        assert b"terminal" in run(node, "restore", "-", stdin=theirs, code=64).stderr
+    finally:
+        os.close(ours)
+        os.close(theirs)
+
+
+def test_named_queues_are_restored_with_their_bindings_and_nothing_else(node):
+    assert b"no queue 'absent' in vhost '/'" in run(node, "restore", VERSION_1, "orders", "absent", code=65).stderr
+    assert b"in vhost 'shop'" in run(node, "restore", VERSION_1, "-p", "shop", "orders", code=65).stderr
+    assert state(node)[1] == {}
+    assert node.json("n1", "restore", VERSION_1, "orders", "log")["messages"] == 6
+    text, counts = state(node)
+    definitions = json.loads(text)
+    assert counts == {"orders": 3, "log": None} and definitions["policies"] == []
+    assert [[entry["name"] for entry in definitions[key]] for key in ("users", "vhosts", "exchanges")] == [
+        ["guest"], ["/"], ["events"]]
+    assert [(b["source"], b["destination"]) for b in definitions["bindings"]] == [("events", "orders")]
+    check_stream(node)
+
+    # An exchange that differs is not replaced for the sake of a queue.
+    with node.connect("n1") as connection:
+        channel = connection.channel()
+        channel.exchange_delete("events")
+        channel.exchange_declare("events", "fanout", durable=True)
+        channel.basic_get("orders", auto_ack=True)
+    assert b"not empty" in run(node, "restore", VERSION_1, "orders", code=65).stderr
+    assert node.json("n1", "restore", VERSION_1, "orders", "--overwrite")["messages"] == 3
+    text, counts = state(node)
+    assert counts["orders"] == 3 and json.loads(text)["exchanges"][0]["type"] == "fanout"
+
+
+def test_a_dry_run_says_what_a_restore_would_do_and_refuse(node):
+    rows = preview(node)
+    assert [rows[name] for name in ("orders", "ranked", "log")] == [("create", 3)] * 3
+    assert rows["policies"][0] == "import"
+    node.declare("n1", "orders", CLASSIC)
+    node.ctl("n1", "add_user", "app", "another")
+    node.ctl("n1", "restore", VERSION_1, "ranked")
+    node.ctl("n1", "purge_queue", "ranked")
+    rows = preview(node, code=65)
+    assert (rows["orders"], rows["app"], rows["ranked"]) == (("differs", ""), ("differs", ""), ("fill", 3))
+    assert preview(node, "--keep-existing")["orders"] == ("keep", "")
+    assert preview(node, "--overwrite")["orders"] == ("replace", 3)
+    assert preview(node, "log") == {"log": ("create", 3)}
+
+
+def test_a_dry_run_names_the_queue_that_does_not_fit():
+    with Cluster(1, conf="cluster_queue_limit = 2\n") as node:
+        failing = [name for name, (action, _) in preview(node, code=75).items() if action == "fail"]
+        assert len(failing) == 1
+        assert f"'{failing[0]}'".encode() in run(node, "restore", VERSION_1, code=75).stderr
+        assert preview(node, "--overwrite", *state(node)[1]).keys() >= state(node)[1].keys()

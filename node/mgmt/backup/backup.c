@@ -262,15 +262,18 @@ static const struct mgmt_op ops[] = {
      .help = "Saves the definitions, the messages of all queues, the streams and their stored offsets to a "
              "file, while the cluster runs. With -p it saves one vhost. A queue that is down fails the "
              "backup, unless "
-             "--skip-unavailable leaves its messages out. The file holds password hashes.",
+             "--skip-unavailable leaves its messages out. The file holds password hashes. The file \"-\" is "
+             "standard output.",
      .flags = MGMT_IN_CLI,
      .timeout_s = 120},
     {.name = "restore",
-     .usage = "FILE [--check] [--overwrite] [--keep-existing]",
+     .usage = "FILE [QUEUE...] [--check] [--overwrite] [--keep-existing]",
      .help =
          "Loads a backup into the cluster. It changes nothing if the file is damaged, or if an object "
          "differs or a queue has messages already; --overwrite replaces those, and --keep-existing leaves "
-         "them. With -p it loads one vhost. With --check it only verifies the file.",
+         "them. With -p it loads one vhost. With QUEUE it loads only those queues and streams of that vhost, "
+         "or of /, with their bindings. With --check it only verifies the file, and --dry-run lists what it "
+         "would do and refuse. The file \"-\" is standard input.",
      .flags = MGMT_IN_CLI,
      .timeout_s = 600},
     {.name = "backup_definitions", .run = backup_definitions, .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY},

@@ -3,7 +3,8 @@
 //
 // The answer's object has "document", which is what is left to import, "warnings" from definitions_prepare,
 // and "findings". A finding has a "section", an "entry" and either "unsupported" (the reason) or "differs" (a
-// field) with "is_replaced". Only with --overwrite does the document keep entries that differ.
+// field) with "is_replaced". Only with --overwrite does the document keep entries that differ. With --backup,
+// the rules of a restore apply.
 #include "node/config/config.h"
 #include "node/mgmt/definitions/definitions_diff.h"
 #include "node/mgmt/json.h"
@@ -81,6 +82,7 @@ static void on_compared(void *ctx)
     definitions_check(&(struct definitions_check){.links = entry_link_context(p->request->mgmt),
                                                   .broker = p->request->mgmt->broker,
                                                   .document = p->input.document,
+                                                  .is_backup = p->input.is_backup,
                                                   .refused = on_unsupported,
                                                   .done = on_checked,
                                                   .ctx = p});
@@ -146,6 +148,7 @@ static void plan_import(struct mgmt_request *r)
 {
     struct planning *p = mem_alloc(sizeof(*p));
     *p = (struct planning){.request = r,
+                           .input.is_backup = request_flag(r, "backup"),
                            .config = r->mgmt->config.settings,
                            .overwrites = request_flag(r, "overwrite"),
                            .permits_transient = config_list_has(&r->mgmt->config.settings->permitted_features,
@@ -156,7 +159,7 @@ static void plan_import(struct mgmt_request *r)
 static const struct mgmt_op ops[] = {
     {.name = "plan_import",
      .run = plan_import,
-     .usage = "[--overwrite]",
+     .usage = "[--overwrite] [--backup]",
      .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY | MGMT_READS_DEFINITIONS},
 };
 MGMT_SUBJECT(mgmt_import_plan_ops, NULL, ops);
