@@ -56,14 +56,17 @@ static const struct mgmt_op migrate_ops[] = {
     {.name = "migrate",
      .usage =
          "--from URL [--password-file PATH] [--amqp URL] [--cacert PATH] [--overwrite] [--keep-existing] "
-         "[--skip-unsupported] [--definitions-only] [--links WHEN]",
+         "[--skip-unsupported] [--definitions-only] [--copy] [--links WHEN]",
      .help =
          "Imports the definitions of a running RabbitMQ, moves its queued messages and copies its streams. "
          "URL is its HTTP API, such as http://admin@rabbit:15672. The password comes from the file, from "
          "WARREN_MIGRATE_PASSWORD or from standard input. --dry-run lists what would move and what is not "
          "supported, and -p chooses one vhost. After an interruption, run it again. WHEN says when shovels "
          "and "
-         "federation upstreams are imported: last (the default, after the messages), now or never.",
+         "federation upstreams are imported: last (the default, after the messages), now or never. --copy is "
+         "a rehearsal that leaves the messages at the source, where they become redelivered. It imports no "
+         "shovel or upstream, and refuses a queue that has consumers or a delivery limit, or that has "
+         "messages in Warren.",
      .flags = MGMT_IN_CLI},
 };
 MGMT_SUBJECT(mgmt_cli_migrate_ops, "Definitions", migrate_ops);

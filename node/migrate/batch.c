@@ -4,14 +4,19 @@
 #include "node/mgmt/json.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
+#include <stdio.h>
 
 enum { BATCH_BYTES = 512 << 10 };  // As base64 it still fits a request that one node passes to another.
 
 // The round trip makes sure that the source has read the acknowledgements before the connection is dropped.
 static void stop(struct batch *b, const char *why)
 {
+    if (b->leaves_messages) {
+        snprintf(b->failure, sizeof(b->failure), "%.*s", (int)strcspn(why, "\n"), why);
+        return;
+    }
     if (!b->reference && b->count > 0) {
-        source_requeue_all(b->source);
+        source_requeue(b->source, 0);
     }
     source_count(b->source);
     source_fail(b->source, "%.*s", (int)strcspn(why, "\n"), why);
@@ -41,10 +46,12 @@ static void acknowledge(struct batch *b, json_t *result)
     }
     b->confirmed += count;
     if (count == b->count) {
-        source_ack(b->source, b->tags[count - 1], true);
+        if (!b->leaves_messages) {
+            source_ack(b->source, b->tags[count - 1], true);
+        }
         return;
     }
-    for (size_t i = 0; i < b->count; i++) {
+    for (size_t i = 0; i < b->count && !b->leaves_messages; i++) {
         if (json_is_true(json_array_get(confirmed, i))) {
             source_ack(b->source, b->tags[i], false);
         }
@@ -55,7 +62,7 @@ static void acknowledge(struct batch *b, json_t *result)
 void batch_flush(struct batch *b)
 {
     // After a failure the source delivers these messages again, so storing them would only duplicate them.
-    if (b->count > 0 && !b->source->failure[0]) {
+    if (b->count > 0 && !b->source->failure[0] && !b->failure[0]) {
         struct buf text = {0};
         base64_encode(buf_span(&b->records), &text);
         json_t *body = json_stringn_nocheck((const char *)text.ptr, text.len);
@@ -88,6 +95,13 @@ void batch_add(struct batch *b, const struct source_message *message, const char
     if (b->count == BATCH_MESSAGES_MAX || b->records.len >= BATCH_BYTES) {
         batch_flush(b);
     }
+}
+
+void batch_add_from_queue(struct batch *b, const struct source_message *message)
+{
+    // A quorum queue adds these to a message that it delivers again, as it does after an interruption.
+    static const char *const counts[] = {"x-acquired-count", "x-delivery-count"};
+    batch_add(b, message, counts, b->is_quorum && message->is_redelivered ? 2 : 0);
 }
 
 void batch_deinit(struct batch *b)

@@ -10,12 +10,19 @@
 static const char *links_option(const struct migration *m)
 {
     const char *value = command_option(m->command, "links");
-    return value ? value : "last";
+    if (value) {
+        return value;
+    }
+    return command_has_flag(m->command, "copy") ? "never" : "last";
 }
 
 json_t *migration_check_links_option(const struct migration *m)
 {
     const char *value = links_option(m);
+    if (command_has_flag(m->command, "copy") && strcmp(value, "never") != 0) {
+        return cli_error(EXIT_USAGE,
+                         "--copy imports no shovels or upstreams, since they would take messages away");
+    }
     return strcmp(value, "last") == 0 || strcmp(value, "now") == 0 || strcmp(value, "never") == 0
                ? NULL
                : cli_error(EXIT_USAGE, "--links is last, now or never");
@@ -85,7 +92,7 @@ void migration_hold_links(struct migration *m, json_t *document, bool is_definit
                          -1,
                          is_imported ? advice_for(entry)
                          : is_never
-                             ? "--links never leaves it out"
+                             ? "--links never and --copy leave it out"
                              : "the run that moves the messages imports it; --links now does so at once");
     }
     if (is_imported && json_array_size(entries) > 0) {

@@ -20,12 +20,23 @@ static json_t *report_of(struct migration *m, json_t *refusal)
         warning = json_sprintf("%s%s", is_dry_run ? "a real run would be refused." : "nothing was migrated.",
                                json_string_value(refusal));
         exit_code = is_dry_run ? EXIT_OK : EXIT_DATAERR;
+    } else if (m->incomplete > 0 && command_has_flag(m->command, "copy")) {
+        warning =
+            json_sprintf("%zu of %zu queues are refused or incomplete. Remove the cause, purge an incomplete "
+                         "one in Warren, and run the command again.",
+                         m->incomplete, json_array_size(m->queues));
+        exit_code = EXIT_TEMPFAIL;
     } else if (m->incomplete > 0) {
         warning =
             json_sprintf("%zu of %zu queues are incomplete. Their other messages are still at the source; "
                          "remove the cause and run the command again.",
                          m->incomplete, json_array_size(m->queues));
         exit_code = EXIT_TEMPFAIL;
+    } else if (m->appended > 0) {
+        warning = json_sprintf(
+            "in %zu queues and streams, the source's messages come behind those that Warren had. "
+            "The rows of the kind 'order' name them.",
+            m->appended);
     }
     json_decref(refusal);
     return json_pack(

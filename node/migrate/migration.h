@@ -15,6 +15,7 @@ struct migration {
     json_t *links;  // A document with the shovels and upstreams that are yet to be imported, or NULL.
     bool imports_links_first;
     size_t incomplete;  // Queues and streams that need another run.
+    size_t appended;    // Those whose messages come behind others that Warren had.
     bool is_cut_off;    // One of the brokers cannot be reached, so the other queues are not tried.
     uint64_t progress_at_ms;
     bool shows_progress;  // A line of progress stands on the terminal.

@@ -250,6 +250,9 @@ json_t *migration_definitions(struct migration *m, json_t **refusal)
     if (has_flag(m, "overwrite") && has_flag(m, "keep-existing")) {
         return cli_error(EXIT_USAGE, "give either --overwrite or --keep-existing");
     }
+    if (has_flag(m, "copy") && has_flag(m, "definitions-only")) {
+        return cli_error(EXIT_USAGE, "give either --copy or --definitions-only");
+    }
     const char *vhost = command_option(m->command, "vhost");
     struct survey s = {0};
     json_t *error = migration_check_links_option(m);

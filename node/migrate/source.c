@@ -10,7 +10,19 @@
 #include <sys/time.h>
 
 enum { CHANNEL = 1, HEARTBEAT_S = 120, FRAME_MAX_BYTES = 1 << 20 };
-static const char CONSUMER_TAG[] = "warren-migrate";
+
+struct consumer_tag {
+    char text[32];
+};
+
+// A quorum queue would take a tag that it knows for the cancelled consumer, whose messages use up the
+// prefetch.
+static struct consumer_tag consumer_tag_of(const struct source *s)
+{
+    struct consumer_tag tag;
+    snprintf(tag.text, sizeof(tag.text), "warren-migrate-%u", s->consumers_started);
+    return tag;
+}
 
 static struct timeval timeval_of(uint32_t ms)
 {
@@ -127,15 +139,17 @@ static void consume(struct source *s, uint16_t prefetch, amqp_table_t arguments)
     }
     amqp_basic_qos(s->connection, CHANNEL, 0, prefetch, 0);
     if (check_rpc(s)) {
-        amqp_basic_consume(s->connection, CHANNEL, amqp_cstring_bytes(s->queue),
-                           amqp_cstring_bytes(CONSUMER_TAG), 0, /*no_ack=*/0, 0, arguments);
-        check_rpc(s);
+        s->consumers_started++;
+        const struct consumer_tag tag = consumer_tag_of(s);
+        amqp_basic_consume(s->connection, CHANNEL, amqp_cstring_bytes(s->queue), amqp_cstring_bytes(tag.text),
+                           0, /*no_ack=*/0, 0, arguments);
+        s->is_consuming = check_rpc(s);
     }
 }
 
-void source_consume(struct source *s)
+void source_consume(struct source *s, uint16_t prefetch)
 {
-    consume(s, SOURCE_PREFETCH, amqp_empty_table);
+    consume(s, prefetch, amqp_empty_table);
 }
 
 void source_consume_stream(struct source *s, int64_t offset)
@@ -158,8 +172,10 @@ static void send_method(struct source *s, amqp_method_number_t id, void *fields)
 
 void source_cancel(struct source *s)
 {
+    const struct consumer_tag tag = consumer_tag_of(s);
+    s->is_cancelling = true;
     send_method(s, AMQP_BASIC_CANCEL_METHOD,
-                &(amqp_basic_cancel_t){.consumer_tag = amqp_cstring_bytes(CONSUMER_TAG)});
+                &(amqp_basic_cancel_t){.consumer_tag = amqp_cstring_bytes(tag.text)});
 }
 
 void source_get(struct source *s)
@@ -172,9 +188,23 @@ void source_ack(struct source *s, uint64_t tag, bool is_multiple)
     send_method(s, AMQP_BASIC_ACK_METHOD, &(amqp_basic_ack_t){.delivery_tag = tag, .multiple = is_multiple});
 }
 
-void source_requeue_all(struct source *s)
+void source_stop_consuming(struct source *s)
 {
-    send_method(s, AMQP_BASIC_NACK_METHOD, &(amqp_basic_nack_t){.multiple = 1, .requeue = 1});
+    if (s->is_consuming && !s->is_cancelling) {
+        source_cancel(s);
+    }
+    for (struct source_message message; s->is_consuming && !s->failure[0];) {
+        if (source_next(s, s->address->timeout_ms, &message) == SOURCE_IDLE) {
+            source_fail(s, "the source did not answer in time");
+        }
+    }
+}
+
+void source_requeue(struct source *s, uint64_t tag)
+{
+    source_stop_consuming(s);
+    send_method(s, AMQP_BASIC_NACK_METHOD,
+                &(amqp_basic_nack_t){.delivery_tag = tag, .multiple = 1, .requeue = 1});
 }
 
 // ---- receiving ----
@@ -232,6 +262,8 @@ static enum source_event on_method(struct source *s, const amqp_method_t *method
         *out = (struct source_message){.tag = got->delivery_tag, .is_redelivered = got->redelivered};
         return read_content(s, got->exchange, got->routing_key, &out->record);
     case AMQP_BASIC_CANCEL_OK_METHOD:
+        s->is_consuming = s->is_cancelling = false;
+        return SOURCE_END;
     case AMQP_BASIC_GET_EMPTY_METHOD:
         return SOURCE_END;
     default:

@@ -18,7 +18,10 @@ struct source {
     const char *queue;
     amqp_connection_state_t connection;
     char failure[600];
-    bool is_unreachable;  // The failure concerns the broker, and not only this queue or vhost.
+    bool is_unreachable;         // The failure concerns the broker, and not only this queue or vhost.
+    uint32_t consumers_started;  // The number in the latest consumer's tag.
+    bool is_consuming;           // That consumer has been started, and source_next has not given its end.
+    bool is_cancelling;
     struct buf route, properties, body;
 };
 
@@ -46,7 +49,7 @@ struct source_counts {
 };
 struct source_counts source_count(struct source *s);
 
-void source_consume(struct source *s);
+void source_consume(struct source *s, uint16_t prefetch);
 // `offset` may be SOURCE_LAST_CHUNK, which delivers a single message.
 void source_consume_stream(struct source *s, int64_t offset);
 // The answers to these two come from source_next.
@@ -55,5 +58,8 @@ void source_get(struct source *s);
 enum source_event source_next(struct source *s, uint32_t wait_ms, struct source_message *out);
 
 void source_ack(struct source *s, uint64_t tag, bool is_multiple);
-// Requeues everything that is not acknowledged. RabbitMQ 4.3 does not count that as a failed delivery.
-void source_requeue_all(struct source *s);
+// Cancels the consumer, if there is one, and passes over the deliveries that are on their way.
+void source_stop_consuming(struct source *s);
+// Requeues what is not acknowledged up to `tag`, or all of it if that is 0. RabbitMQ 4.3 does not count that
+// as a failed delivery. It stops the consumer first, which would get the messages again.
+void source_requeue(struct source *s, uint64_t tag);

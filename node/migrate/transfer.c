@@ -4,7 +4,8 @@
 // Publishers may still be at work, so a queue is moved in a few rounds, each of about as many messages as
 // were ready at its start. AMQP 0-9-1 does not tell where a stream ends. The copy therefore looks up the
 // start of the last chunk, reads past it, and goes on until the source has no more to send.
-#include "node/migrate/batch.h"
+#include "node/ctl/backup.h"
+#include "node/migrate/copy.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 #include <inttypes.h>
@@ -21,8 +22,10 @@ enum {
 struct transfer {
     struct source source;
     struct batch batch;
-    bool is_quorum, is_auto_delete;
-    char note[200];  // For the report of a transfer that succeeded.
+    struct copy copy;
+    bool is_auto_delete;
+    bool is_resumed;  // An earlier run has copied a part of the stream.
+    char note[200];   // For the report of a transfer that succeeded.
 };
 
 static struct source_counts reopen(struct transfer *t)
@@ -36,13 +39,6 @@ static struct source_counts reopen(struct transfer *t)
 
 // ---- queues ----
 
-static void add_from_queue(struct transfer *t, const struct source_message *message)
-{
-    // A quorum queue adds these to a message that it delivers again, as it does after an interruption.
-    static const char *const counts[] = {"x-acquired-count", "x-delivery-count"};
-    batch_add(&t->batch, message, counts, t->is_quorum && message->is_redelivered ? 2 : 0);
-}
-
 // An auto-delete queue would be deleted with its messages when a consumer leaves.
 static void move_by_get(struct transfer *t, uint32_t ready)
 {
@@ -52,7 +48,7 @@ static void move_by_get(struct transfer *t, uint32_t ready)
         source_get(&t->source);
         event = source_next(&t->source, t->source.address->timeout_ms, &message);
         if (event == SOURCE_MESSAGE) {
-            add_from_queue(t, &message);
+            batch_add_from_queue(&t->batch, &message);
         } else if (event == SOURCE_IDLE) {
             source_fail(&t->source, "the source did not answer in time");
         }
@@ -62,7 +58,7 @@ static void move_by_get(struct transfer *t, uint32_t ready)
 static void move_by_consumer(struct transfer *t, uint32_t ready)
 {
     struct source *s = &t->source;
-    source_consume(s);
+    source_consume(s, SOURCE_PREFETCH);
     bool is_cancelled = false;
     uint32_t taken = 0, quiet_ms = 0;
     struct source_message message;
@@ -70,7 +66,7 @@ static void move_by_consumer(struct transfer *t, uint32_t ready)
         event = source_next(s, t->batch.count > 0 ? FLUSH_MS : QUIET_MS, &message);
         bool is_over = false;
         if (event == SOURCE_MESSAGE) {
-            add_from_queue(t, &message);
+            batch_add_from_queue(&t->batch, &message);
             quiet_ms = 0;
             is_over = ++taken >= ready;
         } else if (t->batch.count > 0) {
@@ -203,15 +199,67 @@ static bool has_type(json_t *queue, const char *type)
            strcmp(text_at(json_object_get(queue, "arguments"), "x-queue-type"), type) == 0;
 }
 
+// Asks whether Warren's queue has messages. One that does not exist yet has none.
+static bool has_messages_in_warren(struct transfer *t, json_t *queue)
+{
+    struct migration *m = t->batch.migration;
+    json_t *answer = backup_ask(&m->target, backup_request(&m->target, "restore_probe", queue));
+    if (!answer_is_ok(answer) && !backup_is_not_found(answer)) {
+        m->is_cut_off |= json_object_get(answer, "unreachable") != NULL;
+        source_fail(&t->source, "Warren: %s", text_at(answer, "error"));
+    }
+    const bool has_messages = json_is_false(json_object_get(answer, "is_empty"));
+    json_decref(answer);
+    return has_messages;
+}
+
+static void warn_of_earlier_messages(struct transfer *t, json_t *queue, bool is_stream)
+{
+    const char *text =
+        "Warren's queue had messages before, and the source's come behind them; any that --copy "
+        "left there are then in it twice";
+    if (t->is_resumed) {
+        text = "if anything was published to Warren's stream since the last run, the source's messages come "
+               "behind it";
+    } else if (is_stream) {
+        text = "Warren's stream has messages of its own, and the source's history comes behind them";
+    }
+    t->batch.migration->appended++;
+    migration_report(t->batch.migration, "order", queue, "warning", -1, text);
+}
+
+static void transfer_messages(struct transfer *t, struct source_counts counts, bool is_stream)
+{
+    if (is_stream) {
+        copy_stream(t, counts);
+    } else if (t->batch.leaves_messages) {
+        copy_queue(&t->batch, &t->copy, counts.ready);
+    } else {
+        move_queue(t, counts);
+    }
+}
+
+static const char *action_of(const struct transfer *t, bool is_stream)
+{
+    if (t->source.failure[0]) {
+        return "incomplete";
+    }
+    if (t->copy.refusal) {
+        return "refused";
+    }
+    return is_stream || t->batch.leaves_messages ? "copy" : "move";
+}
+
 void migration_transfer(struct migration *m, json_t *queue)
 {
-    const bool is_stream = has_type(queue, "stream");
+    const bool is_stream = has_type(queue, "stream"), is_dry_run = m->command->is_dry_run;
     struct transfer t = {.batch = {.migration = m,
                                    .source = &t.source,
                                    .vhost = text_at(queue, "vhost"),
                                    .queue = text_at(queue, "name"),
-                                   .reference = is_stream ? m->reference : NULL},
-                         .is_quorum = has_type(queue, "quorum"),
+                                   .reference = is_stream ? m->reference : NULL,
+                                   .is_quorum = has_type(queue, "quorum"),
+                                   .leaves_messages = !is_stream && command_has_flag(m->command, "copy")},
                          .is_auto_delete = json_is_true(json_object_get(queue, "auto_delete"))};
     if (m->is_cut_off) {
         m->incomplete++;
@@ -220,20 +268,29 @@ void migration_transfer(struct migration *m, json_t *queue)
     }
     source_open(&t.source, &m->address, t.batch.vhost, t.batch.queue);
     const struct source_counts counts = source_count(&t.source);
-    if (m->command->is_dry_run && counts.consumers > 0) {
+    const bool may_have_work = !t.source.failure[0] && (is_stream || counts.ready > 0);
+    const bool had_messages = may_have_work && has_messages_in_warren(&t, queue);
+    t.is_resumed = is_stream && had_messages && find_resume_offset(&t) > 0;
+    if (t.batch.leaves_messages && !t.source.failure[0]) {
+        copy_plan(&t.batch, &t.copy, queue, counts, had_messages);
+    }
+    if (counts.consumers > 0 && (is_dry_run || t.batch.leaves_messages)) {
         snprintf(t.note, sizeof(t.note), "the source has %u consumers", counts.consumers);
-    } else if (!m->command->is_dry_run && !t.source.failure[0]) {
-        (is_stream ? copy_stream : move_queue)(&t, counts);
+    } else if (t.batch.leaves_messages && counts.ready > 0) {
+        snprintf(t.note, sizeof(t.note), "at the source they are then marked as redelivered%s",
+                 t.batch.is_quorum ? ", and their x-acquired-count is one higher" : "");
+    }
+    if (!is_dry_run && !t.source.failure[0] && !t.copy.refusal) {
+        transfer_messages(&t, counts, is_stream);
     }
     source_close(&t.source);
-    const bool has_failed = t.source.failure[0] != '\0';
-    m->incomplete += has_failed;
+    const char *problem = t.source.failure[0] ? t.source.failure : t.copy.refusal;
+    const int64_t messages = is_dry_run && !t.copy.refusal ? counts.ready : (int64_t)t.batch.confirmed;
+    m->incomplete += problem != NULL;
     m->is_cut_off |= t.source.is_unreachable;
-    migration_report(m, "messages", queue,
-                     has_failed  ? "incomplete"
-                     : is_stream ? "copy"
-                                 : "move",
-                     m->command->is_dry_run ? counts.ready : (int64_t)t.batch.confirmed,
-                     has_failed ? t.source.failure : t.note);
+    migration_report(m, "messages", queue, action_of(&t, is_stream), messages, problem ? problem : t.note);
+    if (had_messages && messages > 0) {
+        warn_of_earlier_messages(&t, queue, is_stream);
+    }
     batch_deinit(&t.batch);
 }

@@ -338,3 +338,86 @@ def test_bad_input_is_named_without_the_password(source, target, url, options, c
 def test_only_the_migration_program_loads_its_libraries(program):
     loaded = subprocess.run(["ldd", os.path.join(build, program)], capture_output=True, text=True).stdout
     assert "libjansson" in loaded and "libcurl" not in loaded and "librabbitmq" not in loaded
+
+
+UNLIMITED = {"x-delivery-limit": -1}
+
+
+@pytest.mark.parametrize("kind, options", [
+    ("classic", {}), ("classic", {"auto_delete": True}), ("quorum", {"arguments": UNLIMITED}), ("stream", {}),
+    ("quorum", {"arguments": UNLIMITED | {"x-single-active-consumer": True}})])
+def test_a_copy_leaves_more_than_a_prefetch_count_at_the_source_in_order(migration, kind, options):
+    count = 2300
+    migration.fill("q", kind, count, **options)
+    row = migration.run("--copy")["messages", "q"]
+    assert (row["action"], row["messages"]) == ("copy", count)
+    again = migration.run("--copy", code=0 if kind == "stream" else 75)["messages", "q"]
+    assert (again["action"], again["messages"]) == ("copy" if kind == "stream" else "refused", 0)
+    assert migration.numbers(migration.target, "q", kind, count) == list(range(count))
+    left = migration.read(migration.source, "q", kind, count)
+    assert [int(body.split(b":")[1]) for _, _, body in left] == list(range(count))
+    assert {method.redelivered for method, _, _ in left} == {kind != "stream"}
+    assert not any("x-delivery-count" in (properties.headers or {}) for _, properties, _ in left)
+
+
+def test_a_copy_refuses_queues_that_it_could_harm(migration):
+    migration.fill("default", "quorum", 2)
+    migration.fill("strict", "quorum", 2, arguments={"x-delivery-limit": 0})
+    migration.fill("used", "classic", 3)
+    with migration.connect(migration.source) as connection:
+        channel = connection.channel()
+        channel.basic_qos(prefetch_count=1)
+        next(channel.consume("used"))
+        for options in (["--dry-run"], []):
+            rows = migration.run("--copy", *options, code=75)
+            for queue, reason in [("default", "delivery limit"), ("strict", "delivery limit"), ("used", "consumers")]:
+                assert rows["messages", queue]["action"] == "refused" and reason in rows["messages", queue]["detail"]
+    migration.api.put(path("operator-policies", migration.vhost, "copy"),
+                      {"pattern": ".*", "apply-to": "quorum_queues", "definition": {"delivery-limit": -1}})
+    rows = migration.run("--copy", code=75)
+    assert [rows["messages", queue]["messages"] for queue in ("default", "strict", "used")] == [2, 0, 3]
+    assert not any(method.redelivered for method, _, _ in migration.read(migration.source, "strict", "quorum", 2))
+
+
+@pytest.mark.parametrize("options, limit", [(["--copy"], -1), ([], 0)])
+def test_a_full_queue_in_warren_counts_no_failed_delivery_at_the_source(migration, options, limit):
+    migration.fill("q", "quorum", 1200, arguments={"x-delivery-limit": limit})
+    migration.run("--definitions-only")
+    policy = {"pattern": "q", "definition": {"max-length": 20, "overflow": "reject-publish"}}
+    Api(migration.target).put(path("policies", migration.vhost, "full"), policy)
+    row = migration.run(*options, code=75)["messages", "q"]
+    assert row["action"] == "incomplete" and "refused" in row["detail"]
+    left = migration.read(migration.source, "q", "quorum", 1200 if options else 1200 - row["messages"])
+    assert not any("x-delivery-count" in (properties.headers or {}) for _, properties, _ in left)
+
+
+def test_a_copy_imports_no_shovel(migration):
+    migration.api.put(path("parameters", "federation-upstream", migration.vhost, "up"),
+                      {"value": {"uri": f"amqp://127.0.0.1:{migration.source.port('n1')}"}})
+    assert migration.run("--copy")["federation-upstream", "up"]["action"] == "skip"
+    Api(migration.target).expect(404, "GET", path("parameters", "federation-upstream", migration.vhost, "up"))
+    assert migration.call("--copy", "--links", "now").returncode == 64
+    assert migration.call("--copy", "--definitions-only").returncode == 64
+
+
+def test_a_migration_after_a_copy_warns_of_the_copies(migration):
+    migration.fill("q", "classic", 3)
+    assert ("order", "q") not in migration.run("--copy")
+    for options in (["--dry-run"], []):
+        assert "twice" in migration.run(*options)["order", "q"]["detail"]
+    assert migration.numbers(migration.target, "q", "classic", 6) == [0, 1, 2, 0, 1, 2]
+
+
+def test_a_history_behind_a_streams_new_messages_gets_a_warning(migration):
+    migration.fill("q", "stream", 3)
+    migration.run("--definitions-only")
+    with migration.connect(migration.target) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        channel.basic_publish("", "q", b"new:9")
+    assert "come behind" in migration.call("--dry-run").stderr
+    assert "messages of its own" in migration.run()["order", "q"]["detail"]
+    assert migration.numbers(migration.target, "q", "stream", 4) == [9, 0, 1, 2]
+    assert ("order", "q") not in migration.run()
+    migration.fill("q", "stream", 1, start=3)
+    assert "since the last run" in migration.run()["order", "q"]["detail"]
