@@ -472,22 +472,25 @@ def command(node, *words):
 
 
 def run(node, *words, code=0, **options):
-    done = subprocess.run(command(node, *words), **{"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, **options})
+    options.setdefault("stdout", subprocess.PIPE)
+    done = subprocess.run(command(node, *words), stderr=subprocess.PIPE, **options)
     assert done.returncode == code, done.stderr
     return done
 
 
 def state(node):
-    """The definitions, and the number of messages in each queue. A stream cannot be browsed, and has None."""
-    queues = node.json("n1", "list_queues", "name", "type")
-    return (node.ctl("n1", "export_definitions", "-").stdout,
-            {q["name"]: None if q["type"] == "stream" else len(node.json("n1", "browse", q["name"])["messages"])
-             for q in queues})
+    """The definitions, and the number of messages in each queue. A stream has None."""
+    counts = {}
+    for queue in node.json("n1", "list_queues", "name", "type"):
+        name = queue["name"]
+        counts[name] = None if queue["type"] == "stream" else len(node.json("n1", "browse", name)["messages"])
+    return node.ctl("n1", "export_definitions", "-").stdout, counts
 
 
 def preview(node, *words, code=0):
     before = state(node)
-    rows = json.loads(run(node, "restore", VERSION_1, "--dry-run", "--formatter", "json", *words, code=code).stdout)
+    done = run(node, "restore", VERSION_1, "--dry-run", "--formatter", "json", *words, code=code)
+    rows = json.loads(done.stdout)
     assert state(node) == before
     return {row["name"] or row["kind"]: (row["action"], row["messages"]) for row in rows}
 
@@ -507,7 +510,8 @@ def test_a_backup_goes_through_a_pipe_into_another_cluster(node, tmp_path):
             assert json.loads(saving.stderr.read().splitlines()[-1])["messages"] == 10
         assert saving.returncode == 0 and list(tmp_path.iterdir()) == []
 
-        with subprocess.Popen(command(source, "backup", "-"), stdout=subprocess.PIPE, stderr=subprocess.PIPE) as saving:
+        with subprocess.Popen(command(source, "backup", "-"), stdout=subprocess.PIPE,
+                              stderr=subprocess.PIPE) as saving:
             saving.stdout.read(100)
             saving.stdout.close()
             assert b"cannot write standard output" in saving.stderr.read()
@@ -521,7 +525,8 @@ def test_a_backup_goes_through_a_pipe_into_another_cluster(node, tmp_path):
 def test_a_pipe_that_is_cut_off_restores_nothing(node, tmp_path):
     whole, before = VERSION_1.read_bytes(), state(node)
     for content in [b"", whole[:12], whole[:len(whole) // 2], whole[:-12], whole[:-1], whole + b"\0"]:
-        assert b"nothing was restored: standard input" in run(node, "restore", "-", input=content, code=65).stderr
+        refused = run(node, "restore", "-", input=content, code=65)
+        assert b"nothing was restored: standard input" in refused.stderr
     # Only a real restore from a pipe needs a copy.
     no_room = {**os.environ, "TMPDIR": str(tmp_path / "absent")}
     assert b"TMPDIR" in run(node, "restore", "-", input=whole, env=no_room, code=65).stderr
@@ -540,7 +545,8 @@ def test_a_backup_to_a_pipe_fails_where_it_would_start_again(node):
         channel.confirm_delivery()
         for _ in range(4):
             channel.basic_publish("", "large", bytes(1_500_000), pika.BasicProperties(delivery_mode=2))
-    with subprocess.Popen(command(node, "backup", "-"), stdout=subprocess.PIPE, stderr=subprocess.PIPE) as saving:
+    with subprocess.Popen(command(node, "backup", "-"), stdout=subprocess.PIPE,
+                          stderr=subprocess.PIPE) as saving:
         begun = saving.stdout.read(100_000)
         for step in ("stop", "start", "await"):
             node.do(step, "n1")
@@ -561,7 +567,8 @@ def test_a_terminal_is_refused(node):
 
 
 def test_named_queues_are_restored_with_their_bindings_and_nothing_else(node):
-    assert b"no queue 'absent' in vhost '/'" in run(node, "restore", VERSION_1, "orders", "absent", code=65).stderr
+    refused = run(node, "restore", VERSION_1, "orders", "absent", code=65)
+    assert b"no queue 'absent' in vhost '/'" in refused.stderr
     assert b"in vhost 'shop'" in run(node, "restore", VERSION_1, "-p", "shop", "orders", code=65).stderr
     assert state(node)[1] == {}
     assert node.json("n1", "restore", VERSION_1, "orders", "log")["messages"] == 6

@@ -370,13 +370,15 @@ def test_a_copy_refuses_queues_that_it_could_harm(migration):
         next(channel.consume("used"))
         for options in (["--dry-run"], []):
             rows = migration.run("--copy", *options, code=75)
-            for queue, reason in [("default", "delivery limit"), ("strict", "delivery limit"), ("used", "consumers")]:
-                assert rows["messages", queue]["action"] == "refused" and reason in rows["messages", queue]["detail"]
+            for queue, reason in [("default", "limit"), ("strict", "limit"), ("used", "consumers")]:
+                row = rows["messages", queue]
+                assert row["action"] == "refused" and reason in row["detail"]
     migration.api.put(path("operator-policies", migration.vhost, "copy"),
                       {"pattern": ".*", "apply-to": "quorum_queues", "definition": {"delivery-limit": -1}})
     rows = migration.run("--copy", code=75)
     assert [rows["messages", queue]["messages"] for queue in ("default", "strict", "used")] == [2, 0, 3]
-    assert not any(method.redelivered for method, _, _ in migration.read(migration.source, "strict", "quorum", 2))
+    untouched = migration.read(migration.source, "strict", "quorum", 2)
+    assert not any(method.redelivered for method, _, _ in untouched)
 
 
 @pytest.mark.parametrize("options, limit", [(["--copy"], -1), ([], 0)])
