@@ -25,6 +25,7 @@ def base_tar() -> str:
         run("unshare", "--mount", "--pid", "--fork", "--kill-child",
             "debootstrap", "--variant=minbase", "bookworm", folder, debian_mirror(), timeout=1200)
         run("chroot", folder, "apt-get", "clean")
+        os.chmod(folder, 0o755)  # It becomes the image's root, which user 999 must be able to enter.
         os.makedirs(build, exist_ok=True)
         run("tar", "-C", folder, "-cf", BASE_TAR + ".part", ".", timeout=300)
         os.rename(BASE_TAR + ".part", BASE_TAR)
