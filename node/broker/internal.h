@@ -25,7 +25,8 @@ struct binding {
     uint32_t slot;               // Its position in a struct binding_set.
     uint32_t told;               // Generation of the projection that last told of it, cut.
     uint32_t arguments_len;
-    uint32_t key_len : 30;
+    uint32_t key_len : 29;
+    bool shares_arguments : 1;   // The key is followed by a pointer to them, without the entry that repeats the key.
     bool is_to_queue : 1;
     bool is_waiting : 1;         // Its destination is not (yet) known.
     uint8_t bytes[];             // The key, and then the arguments.
@@ -34,10 +35,9 @@ static inline struct span binding_key(const struct binding *b)
 {
     return span_of(b->bytes, b->key_len);
 }
-static inline struct span binding_arguments(const struct binding *b)
-{
-    return span_of(b->bytes + b->key_len, b->arguments_len);
-}
+// For a binding that `shares_arguments`, the result is valid until the next broker_turn.
+struct span binding_arguments(const struct binding *b);
+void binding_arguments_expire(struct broker *b);
 // These two return NULL if the destination is of the other kind, or is not known.
 static inline struct queue *binding_queue(const struct binding *b)
 {
@@ -77,7 +77,7 @@ struct queue {
                                         // (membership.c); else NULL.
     struct telling *telling;            // Its replica here is lost, and the record does not say so yet; else NULL
                                         // (membership_lost.c).
-    uint64_t tail[];                    // The first pub.target, pub.name, pub.arguments and, unless it
+    uint64_t tail[];                    // The first pub.target, pub.name and, unless it
                                         // is durable, a struct queue_origin. Then the name of its declarer.
 };
 static_assert(sizeof(struct queue) <= 112, "an idle queue costs one small struct (engine-notes 7.9)");
@@ -139,6 +139,8 @@ struct broker {
     struct map vhosts, users, nodes, parameters;
     uint64_t level_hold_version;  // Of the parameter in level_hold.h; 0 if it is absent.
     struct map records;  // record.h
+    struct map arguments;  // shared_bytes.h
+    struct buf lent_arguments;  // Pointers to what binding_arguments has put together.
     struct map links;    // link_records.h
     struct list watchers;  // watch.h
     uint64_t access_version;

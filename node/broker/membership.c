@@ -283,6 +283,7 @@ void broker_member_change(struct broker *b, const struct broker_member_change *w
 // Those that wait get places; those that are due do their step.
 uint64_t broker_turn(struct broker *b)
 {
+    binding_arguments_expire(b);
     struct membership *m = b->membership;
     if (!b->config.host) {
         return UINT64_MAX;

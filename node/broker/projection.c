@@ -211,6 +211,7 @@ struct broker *broker_create(const struct broker_config *config)
     b->config = *config;
     b->subscriber = (struct meta_subscriber){.change = on_change, .reset = on_reset, .loaded = on_loaded, .ctx = b};
     map_init_bytes(&b->vhosts);
+    map_init_borrowed(&b->arguments);
     map_init_bytes(&b->users);
     map_init_bytes(&b->parameter_authors);
     map_init_bytes(&b->parameters);
@@ -243,6 +244,8 @@ void broker_destroy(struct broker *b)
     link_records_deinit(b);
     nodes_deinit(b);
     membership_deinit(b);
+    binding_arguments_expire(b);
+    map_deinit(&b->arguments);
     map_deinit(&b->vhosts);
     map_deinit(&b->replicas_by_node);
     map_deinit(&b->leads_by_node);

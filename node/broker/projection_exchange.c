@@ -7,6 +7,7 @@
 #include "node/base/metrics.h"
 #include "node/base/slab.h"
 #include "node/broker/exchange_type.h"
+#include "node/broker/shared_bytes.h"
 #include "proto/broker.pb-c.h"
 #include <openssl/sha.h>
 #include <stdlib.h>
@@ -90,6 +91,92 @@ void forget_destination(struct list *incoming)
     }
 }
 
+// ---- arguments ----
+
+// Every subscription of MQTT 5.0 has a binding whose arguments begin with this entry, and go on with one of a
+// few sets of options. Together they are larger than the rest of the binding.
+static void put_key_argument(struct buf *to, struct span key)
+{
+    table_put_string(to, "x-binding-key", key);
+}
+
+// Returns the length of that entry, or 0 if the arguments do not begin with it.
+static size_t key_argument_len(struct span key, struct span arguments)
+{
+    if (arguments.len == 0) {
+        return 0;
+    }
+    struct buf entry = {0};
+    put_key_argument(&entry, key);
+    const size_t len =
+        entry.len <= arguments.len && memcmp(entry.ptr, arguments.ptr, entry.len) == 0 ? entry.len : 0;
+    buf_deinit(&entry);
+    return len;
+}
+
+static struct span shared_arguments(const struct binding *b)
+{
+    struct span shared = {.len = b->arguments_len};
+    memcpy(&shared.ptr, b->bytes + b->key_len, sizeof(shared.ptr));
+    return shared;
+}
+
+struct span binding_arguments(const struct binding *b)
+{
+    if (!b->shares_arguments) {
+        return span_of(b->bytes + b->key_len, b->arguments_len);
+    }
+    struct buf whole = {0};
+    put_key_argument(&whole, binding_key(b));
+    buf_span_bytes(&whole, shared_arguments(b));
+    buf_bytes(&b->source->vhost->broker->lent_arguments, &whole, sizeof(whole));
+    return buf_span(&whole);
+}
+
+void binding_arguments_expire(struct broker *b)
+{
+    for (size_t at = 0; at < b->lent_arguments.len; at += sizeof(struct buf)) {
+        struct buf whole;
+        memcpy(&whole, b->lent_arguments.ptr + at, sizeof(whole));
+        buf_deinit(&whole);
+    }
+    buf_deinit(&b->lent_arguments);
+    b->lent_arguments = (struct buf){0};
+}
+
+// A topic exchange does not read the arguments when it routes.
+static struct binding *binding_alloc(struct exchange *x, struct span key, struct span arguments)
+{
+    static_assert(META_PAYLOAD_MAX < 1 << 29, "binding.key_len");
+    const size_t skipped = x->pub.type == EXCHANGE_TOPIC ? key_argument_len(key, arguments) : 0;
+    struct span kept = arguments;
+    if (skipped > 0) {
+        arguments = shared_bytes_hold(&x->vhost->broker->arguments,
+                                      span_of(arguments.ptr + skipped, arguments.len - skipped));
+        kept = span_of(&arguments.ptr, sizeof(arguments.ptr));
+    }
+    struct binding *b = slab_zalloc(sizeof(*b) + key.len + kept.len);
+    b->source = x;
+    b->key_len = key.len & 0x1fffffff;
+    b->arguments_len = (uint32_t)arguments.len;
+    b->shares_arguments = skipped > 0;
+    if (key.len > 0) {
+        memcpy(b->bytes, key.ptr, key.len);
+    }
+    if (kept.len > 0) {
+        memcpy(b->bytes + key.len, kept.ptr, kept.len);
+    }
+    return b;
+}
+
+static void binding_dealloc(struct binding *b)
+{
+    if (b->shares_arguments) {
+        shared_bytes_release(&b->source->vhost->broker->arguments, shared_arguments(b));
+    }
+    slab_free(b, sizeof(*b) + b->key_len + (b->shares_arguments ? sizeof(void *) : b->arguments_len));
+}
+
 // ---- bindings ----
 
 // The key of a binding in its source's by_leaf. Clients choose the names, so the hash must resist collisions.
@@ -119,18 +206,9 @@ static struct binding *binding_create(struct exchange *x, bool is_to_queue, stru
     if (!r) {
         return NULL;
     }
-    static_assert(META_PAYLOAD_MAX < 1 << 30, "binding.key_len");
-    struct binding *b = slab_zalloc(sizeof(*b) + r->key.len + r->arguments.len);
-    b->source = x;
+    struct binding *b =
+        binding_alloc(x, span_of(r->key.data, r->key.len), span_of(r->arguments.data, r->arguments.len));
     b->is_to_queue = is_to_queue;
-    b->key_len = r->key.len & 0x3fffffff;
-    b->arguments_len = (uint32_t)r->arguments.len;
-    if (r->key.len > 0) {
-        memcpy(b->bytes, r->key.data, r->key.len);
-    }
-    if (r->arguments.len > 0) {
-        memcpy(b->bytes + r->key.len, r->arguments.data, r->arguments.len);
-    }
     warren__binding_record__free_unpacked(r, NULL);
     list_add_tail(&x->bindings, &b->in_source);
     list_remove(&x->in_idle);
@@ -153,7 +231,7 @@ static void binding_free(struct binding *b)
     if (x->pub.is_auto_delete && list_is_empty(&x->bindings)) {
         list_add_tail(&x->vhost->idle_exchanges, &x->in_idle);
     }
-    slab_free(b, sizeof(*b) + b->key_len + b->arguments_len);
+    binding_dealloc(b);
 }
 
 void binding_told(struct broker_vhost *v, const struct meta_change *c)

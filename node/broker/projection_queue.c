@@ -9,6 +9,7 @@
 #include "node/broker/engine_change.h"
 #include "node/broker/held_replicas.h"
 #include "node/broker/repair.h"
+#include "node/broker/shared_bytes.h"
 #include "node/queue/policy.h"
 #include "node/queue/queue_driver.h"
 #include <stdlib.h>
@@ -87,14 +88,14 @@ struct queue_origin queue_origin_of(const struct queue *q)
 {
     struct queue_origin origin = {0};
     if (!q->pub.is_durable) {
-        memcpy(&origin, q->pub.arguments.ptr + q->pub.arguments.len, sizeof(origin));
+        memcpy(&origin, q->pub.name.ptr + q->pub.name.len, sizeof(origin));
     }
     return origin;
 }
 
 struct span broker_queue_declarer(const struct broker_queue *q)
 {
-    const uint8_t *at = q->arguments.ptr + q->arguments.len + (q->is_durable ? 0 : sizeof(struct queue_origin));
+    const uint8_t *at = q->name.ptr + q->name.len + (q->is_durable ? 0 : sizeof(struct queue_origin));
     return span_of(at, container_of(q, const struct queue, pub)->declarer_len);
 }
 
@@ -315,9 +316,9 @@ static Warren__QueueRecord *unpack_queue(const struct meta_change *c, enum queue
     return r;
 }
 
-static size_t queue_size(size_t target, size_t name, size_t arguments, bool is_durable)
+static size_t queue_size(size_t target, size_t name, bool is_durable)
 {
-    return sizeof(struct queue) + target + name + arguments + (is_durable ? 0 : sizeof(struct queue_origin));
+    return sizeof(struct queue) + target + name + (is_durable ? 0 : sizeof(struct queue_origin));
 }
 
 // One block for all that an unchanging record says. NULL: it does not decode.
@@ -328,8 +329,8 @@ static struct queue *queue_make(struct broker *b, struct span name, const struct
     if (!r) {
         return NULL;
     }
-    const size_t target = record_target_size(r), arguments = r->arguments.len;
-    const size_t size = queue_size(target, name.len, arguments, r->durable);
+    const size_t target = record_target_size(r);
+    const size_t size = queue_size(target, name.len, r->durable);
     const uint8_t declarer_len = r->declared_by.len <= UINT8_MAX ? (uint8_t)r->declared_by.len : 0;
     struct queue *q = slab_zalloc(size + declarer_len);
     if (declarer_len > 0) {
@@ -343,17 +344,14 @@ static struct queue *queue_make(struct broker *b, struct span name, const struct
     uint8_t *at = (uint8_t *)q->tail + target;
     memcpy(at, name.ptr, name.len);
     q->pub.name = span_of(at, name.len);
-    if (arguments > 0) {
-        memcpy(at + name.len, r->arguments.data, arguments);
-    }
-    q->pub.arguments = span_of(at + name.len, arguments);
+    q->pub.arguments = shared_bytes_hold(&b->arguments, span_of(r->arguments.data, r->arguments.len));
     q->pub.is_durable = r->durable;
     q->version = c->version;
     q->pub.is_auto_delete = r->auto_delete;
     q->pub.is_exclusive = !r->durable && r->owner != 0;
     if (!r->durable) {
         const struct queue_origin origin = {.incarnation = r->incarnation, .owner = r->owner};
-        memcpy(at + name.len + arguments, &origin, sizeof(origin));
+        memcpy(at + name.len, &origin, sizeof(origin));
     }
     bool is_single_active = false;
     table_find_bool(q->pub.arguments, "x-single-active-consumer", &is_single_active);
@@ -417,8 +415,9 @@ static void members_told(struct broker *b, struct queue *q, const struct meta_ch
 static void queue_free(struct queue *q)
 {
     forget_destination(&q->incoming);
+    shared_bytes_release(&q->vhost->broker->arguments, q->pub.arguments);
     target_free(q);
-    slab_free(q, queue_size(first_target_size(q), q->pub.name.len, q->pub.arguments.len, q->pub.is_durable) + q->declarer_len);
+    slab_free(q, queue_size(first_target_size(q), q->pub.name.len, q->pub.is_durable) + q->declarer_len);
 }
 
 void queue_remove(struct broker_vhost *v, struct queue *q)

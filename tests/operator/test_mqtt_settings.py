@@ -20,7 +20,7 @@ mqtt.max_keep_alive_seconds = 3000
 mqtt.mailbox_soft_limit = 20
 mqtt.message_interceptors.incoming.set_client_id_annotation.enabled = true
 mqtt.retained_message_store.max_messages = 6
-mqtt.session_store.max_size_bytes = 10000
+mqtt.session_store.max_size_bytes = 12000
 """
 
 

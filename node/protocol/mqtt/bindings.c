@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The queues of subscriptions and their bindings, which have the names and arguments that RabbitMQ gives
 // them. A session's record says what it has subscribed to. The arguments are read only if there is no record.
+#include "node/base/steps.h"
 #include "node/protocol/mqtt/client.h"
 
 #define OPTIONS_ARGUMENT "x-mqtt-subscription-opts"
@@ -143,24 +144,29 @@ void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step)
     bind_instead_of(c, NULL, step);
 }
 
-struct key_search {
-    struct span exchange, key;
-    bool is_found;
-};
-
-static void compare_key(void *ctx, const struct broker_binding *binding)
+// Visits the queue's bindings from the exchange of MQTT that have this key.
+static void each_with_key(struct mqtt_client *c, const struct broker_queue *q, struct span key,
+                          void (*each)(void *ctx, const struct broker_binding *binding), void *ctx)
 {
-    struct key_search *search = ctx;
-    search->is_found |=
-        span_equal(binding->key, search->key) && span_equal(binding->source, search->exchange);
+    const struct broker_binding like = {.source = span_str(c->service->settings.exchange),
+                                        .destination = q->name,
+                                        .key = key,
+                                        .to_queue = true};
+    steps_add(broker_binding_each_like(session_vhost(&c->session), &like, each, ctx));
 }
 
-static bool is_bound(const struct mqtt_service *s, const struct broker_queue *q, const struct mqtt_terms *t)
+static void note_found(void *ctx, const struct broker_binding *binding)
+{
+    (void)binding;
+    *(bool *)ctx = true;
+}
+
+static bool is_bound(struct mqtt_client *c, const struct broker_queue *q, const struct mqtt_terms *t)
 {
     struct mqtt_key_storage storage;
-    struct key_search search = {span_str(s->settings.exchange), mqtt_binding_key(s, t, &storage), false};
-    broker_queue_binding_each(q, compare_key, &search);
-    return search.is_found;
+    bool is_found = false;
+    each_with_key(c, q, mqtt_binding_key(c->service, t, &storage), note_found, &is_found);
+    return is_found;
 }
 
 // The key of a filter with a dot depends on the user, and old_bindings.c may have removed that of a long one.
@@ -176,8 +182,7 @@ bool mqtt_needs_binding(struct mqtt_client *c, const struct mqtt_terms *t)
         return false;
     }
     const struct mqtt_terms escaped = mqtt_with_other_key(t);
-    return !is_bound(c->service, q, t) ||
-           ((t->flags & MQTT_HAS_PLAIN_KEY) && is_bound(c->service, q, &escaped));
+    return !is_bound(c, q, t) || ((t->flags & MQTT_HAS_PLAIN_KEY) && is_bound(c, q, &escaped));
 }
 
 struct stale_search {
@@ -218,10 +223,7 @@ static bool is_wanted(const struct stale_search *search, const struct broker_bin
 static void look_at_binding(void *ctx, const struct broker_binding *binding)
 {
     struct stale_search *search = ctx;
-    if (!search->is_found &&
-        (span_equal(binding->key, search->keys[0]) || span_equal(binding->key, search->keys[1])) &&
-        span_equal(binding->source, span_str(search->client->service->settings.exchange)) &&
-        !is_wanted(search, binding)) {
+    if (!search->is_found && !is_wanted(search, binding)) {
         search->found = *binding;
         search->is_found = true;
     }
@@ -238,8 +240,8 @@ static bool find_stale(struct mqtt_client *c, struct broker_binding *out)
         const bool is_own = c->own[search.qos] || c->is_lasting;
         const struct broker_queue *q =
             is_own ? mqtt_session_queue(session_vhost(&c->session), span_str(c->id), search.qos) : NULL;
-        if (q) {
-            broker_queue_binding_each(q, look_at_binding, &search);
+        for (int form = 0; q && form < (span_equal(search.keys[0], search.keys[1]) ? 1 : 2); form++) {
+            each_with_key(c, q, search.keys[form], look_at_binding, &search);
         }
     }
     *out = search.found;

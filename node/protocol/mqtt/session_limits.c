@@ -2,18 +2,17 @@
 // The limit on the memory of persistent sessions (docs/limits.md).
 //
 // A session is charged by its record alone, so every node comes to a sum without asking another. The figures
-// are measured, and are those of the dearest case: a replica of its queue on this node, and bindings with the
-// arguments of MQTT 5.0.
+// are measured, and are those of the dearest case: a replica of its queue is on this node.
 #include "node/protocol/mqtt/client.h"
 
 enum {
     // On each worker, besides the names and filters.
     RECORD_BYTES = 130,
-    QUEUE_BYTES = 300,
-    BINDING_BYTES = 220,
-    LEVEL_BYTES = 16,
+    QUEUE_BYTES = 250,
+    BINDING_BYTES = 150,
+    LEVEL_BYTES = 24,
     // Once on the node.
-    REPLICA_BYTES = 900,
+    REPLICA_BYTES = 1600,
 };
 enum {
     WATERMARK_PERCENT = 80,
@@ -35,7 +34,7 @@ uint32_t mqtt_session_memory(const struct mqtt_service *s, struct span payload)
     bool has_second_queue = false;
     struct reader r = reader_of(record.subscriptions);
     for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
-        on_worker += BINDING_BYTES + 2 * min_u64(t.filter.len, MQTT_KEY_BYTES_MAX);
+        on_worker += BINDING_BYTES + min_u64(t.filter.len, MQTT_KEY_BYTES_MAX);
         for (size_t i = 0; i < t.filter.len && i < MQTT_KEY_BYTES_MAX; i++) {
             on_worker += t.filter.ptr[i] == '/' || t.filter.ptr[i] == '.' ? LEVEL_BYTES : 0;
         }

@@ -278,10 +278,10 @@ START_TEST(a_hub_keeps_as_many_subscriptions_as_the_key_allows)
 }
 END_TEST
 
-// With one worker, a session with a queue and a binding takes more than 1.5 kB, and its record 100 bytes.
+// With one worker, a session with a queue and a binding takes more than 2 kB, and its record 100 bytes.
 START_TEST(a_session_is_charged_for_its_queue_and_its_bindings)
 {
-    fixture_begin(1, "mqtt.session_store.max_size_bytes = 15000");
+    fixture_begin(1, "mqtt.session_store.max_size_bytes = 20000");
     char id[] = "a";
     for (;; id[0]++) {
         struct peer *p = mqtt_dial((struct login){1, id, .is_lasting = true});
