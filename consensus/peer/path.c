@@ -255,6 +255,9 @@ static void run_direct(struct peer *p, const struct witnesses *w, uint64_t now)
     if (is_alive(p) || bridge == 0 || !net_may_bridge(p->net)) {
         return;
     }
+    if (p->liveness.verdict == NODE_DEAD && now < p->path.alive_at + STEADY_NS) {
+        return;  // The others are about to find that too, and a quick restart must not end up bridged.
+    }
     if (is_silent(p, now)) {
         path_direct_failed(p, LINK_FAULT_TIMED_OUT, now);
     }
@@ -306,12 +309,14 @@ void path_describe(const struct peer *p, struct peer_info *out)
         out->bridge = bridge ? bridge->name : NULL;
         return;
     }
-    if (p->refusal != REFUSED_NONE && (r->fault == LINK_FAULT_NONE || r->fault >= LINK_FAULT_CERTIFICATE ||
-                                       r->has_bridge_failed || r->shunned_at + 2 * SHUNNED_NS > now)) {
+    // If the peer runs, a refusal that came through a bridge is what keeps it away, whatever ails the direct
+    // path.
+    const struct witnesses w = find_witnesses(p, now);
+    const bool is_network_fault = r->fault != LINK_FAULT_NONE && r->fault < LINK_FAULT_CERTIFICATE;
+    if (p->refusal != REFUSED_NONE && (w.count > 0 || !is_network_fault)) {
         out->fault = link_fault_of_refusal(p->refusal);
     }
     // The others' heartbeats go on listing a node for a moment after it has stopped.
-    const struct witnesses w = find_witnesses(p, now);
     const uint64_t since = max_u64(r->witnessed_at, r->alive_at);
     if (w.next && r->witnessed_at != 0 && now >= since + HEARD_NS) {
         out->seen_by = w.next->name;

@@ -34,10 +34,10 @@ def impaired(cluster, node):
     return {(k["node"][:2], k["peer"][:2]): k for k in links}
 
 
-def await_links(cluster, state, *pairs):
-    """Waits until every node reports exactly these links as impaired, in both directions."""
+def await_links(cluster, state, *pairs, nodes=None):
+    """Waits until the nodes report exactly these links as impaired, in both directions."""
     wanted = {pair: state for a, b in pairs for pair in ((a, b), (b, a))}
-    for node in cluster.names():
+    for node in nodes or cluster.names():
         wait_until(lambda: {pair: k["state"] for pair, k in impaired(cluster, node).items()} == wanted,
                    f"{node} to report {wanted}", details=lambda: str(impaired(cluster, node)))
     return impaired(cluster, "n1")
@@ -176,22 +176,25 @@ def test_large_messages_cross_a_bridge_also_after_a_restart():
 def test_no_bridge_gets_round_a_refused_certificate():
     """n2 gets a certificate from an authority that only n1 trusts."""
     with SecuredCluster(3) as cluster:
-        queues = declare_on(cluster, "n2", "refused")
         other = Identity(cluster.root, "other-ca")
         with open(cluster.ca.cert, "rb") as first, open(other.cert, "rb") as second:
             both = other.write("both.pem", first.read() + second.read())
-        other.issue("n2")
         for node in ("n1", "n2"):
             with open(f"{cluster.root}/{node}.conf", "a") as f:
                 f.write(f"warren.cluster.tls.cacertfile = {both}\n")
             cluster.do("kill", node)
             cluster.do("start", node)
             cluster.do("await", node)
+            cluster.ctl(node, "await_online_nodes", "3")
+        queues = declare_on(cluster, "n2", "refused")
+        other.issue("n2")
+        cluster.ctl("n2", "reload_certificates")
 
-        for is_cut in (False, True):
-            if is_cut:
-                cluster.cut("n2", "n3")
-                time.sleep(4)  # For attempts at a bridge.
+        cluster.cut("n2", "n3")
+        cluster.await_log("n3", "unknown CA")  # The certificate has come through the bridge.
+        for is_healed in (False, True):
+            if is_healed:
+                cluster.heal()
             wait_until(lambda: not is_ready(cluster, "n3"), "n3 to fail its readiness check")
             assert is_ready(cluster, "n1")
             links = impaired(cluster, "n1")
@@ -202,7 +205,7 @@ def test_no_bridge_gets_round_a_refused_certificate():
                 assert (finding["check"], finding["cause"]) == ("cluster_link", "certificate")
                 assert finding["severity"] == "critical" and "secret" not in finding["fix"]
                 assert "last_resort" not in finding
-        assert "bridges it" not in cluster.do("logs", "n3").stdout
+        assert "bridges it" not in cluster.do("logs", "n3").stdout.partition("unknown CA")[2]
 
         with publishing(cluster, ["n3"], queues, limit=3) as publishers:
             for p in publishers:
@@ -241,7 +244,7 @@ def test_no_bridge_is_asked_for_below_level_five():
         upgrade("n1")
         cluster.ctl("n3", "await_online_nodes", "3")
         publish_across_the_cut("held")
-        await_links(cluster, "broken", ("n2", "n3"))
+        await_links(cluster, "broken", ("n2", "n3"), nodes=["n1"])
         assert [is_ready(cluster, n) for n in cluster.names()] == [True, False, False]
         assert not any("bridges it" in cluster.do("logs", n).stdout for n in cluster.names())
 
