@@ -333,6 +333,14 @@ static bool counts_credit(const struct subscription *s)
     return is_usable(s) && !queue_type_traits(s->type)->is_log;
 }
 
+void subscription_set_prefetch(struct subscription *s, uint32_t prefetch)
+{
+    if (counts_credit(s)) {
+        queue_session_set_prefetch(s->queue, SUBSCRIPTION_CONSUMER, prefetch);
+        s->prefetch = prefetch;
+    }
+}
+
 void subscription_grant(struct subscription *s, uint32_t count)
 {
     if (counts_credit(s)) {

@@ -94,6 +94,9 @@ void subscription_pause(struct subscription *s, bool is_paused);
 // As queue_session_is_led. False once the queue is gone.
 bool subscription_is_led(const struct subscription *s);
 
+// Changes the prefetch count of a subscription that has one. It does nothing for a log.
+void subscription_set_prefetch(struct subscription *s, uint32_t prefetch);
+
 // For a subscription that `is_credited`. See queue_credit.h. They do nothing for a log, or once the queue is
 // gone.
 void subscription_grant(struct subscription *s, uint32_t count);

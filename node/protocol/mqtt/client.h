@@ -125,7 +125,10 @@ struct mqtt_client {
     enum metrics_protocol metrics;  // That of its version.
     uint16_t keep_alive_s;
     uint32_t expiry_s, packet_bytes_max;
-    uint32_t window;  // The most unacknowledged deliveries.
+    uint32_t window;             // The most unacknowledged deliveries.
+    uint32_t window_max;         // What window.c may raise it to.
+    uint32_t window_owed;        // The acknowledgements that are still to come of the last full window,
+    uint64_t window_full_at_ns;  // and when it was full.
     struct buf will;
     bool was_accepted;  // It has reached MQTT_OPEN.
 
@@ -442,6 +445,11 @@ void mqtt_deliver_retained(const struct mqtt_subscription *sub, const struct mqt
 void mqtt_forget_delivered(struct mqtt_client *c);
 void mqtt_deliveries_pause_if_full(struct mqtt_client *c);
 void mqtt_deliveries_turn(struct mqtt_client *c);
+
+// ---- window.c ----
+
+void mqtt_window_note_sent(struct mqtt_client *c);
+void mqtt_window_note_acknowledged(struct mqtt_client *c);
 
 // ---- flights.c ----
 

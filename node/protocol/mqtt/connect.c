@@ -154,8 +154,9 @@ static void read_settings(struct mqtt_client *c)
     const uint32_t implied_expiry_s = c->version == MQTT_5 || p->connect.is_clean ? 0 : UINT32_MAX;
     c->expiry_s = min_u32(mqtt_properties_number(p->properties, MQTT_SESSION_EXPIRY, implied_expiry_s),
                           settings->session_expiry_max_s);
-    c->window =
-        min_u32(mqtt_properties_number(p->properties, MQTT_RECEIVE_MAX, UINT16_MAX), settings->prefetch);
+    c->window_max =
+        min_u32(mqtt_properties_number(p->properties, MQTT_RECEIVE_MAX, UINT16_MAX), settings->window_max);
+    c->window = min_u32(c->window_max, settings->prefetch);
     c->packet_bytes_max = mqtt_properties_number(p->properties, MQTT_PACKET_SIZE_MAX, UINT32_MAX);
     c->packet_bytes_max = min_u32(c->packet_bytes_max, MQTT_VARINT_MAX);
     c->own_aliases_max =

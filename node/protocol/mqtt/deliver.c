@@ -359,7 +359,7 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
     origin.is_unique = m.id.connection != 0;
     send_message(c, &m, &w, &origin);
     if (c->sent_count >= c->window) {
-        mqtt_pacing_note(c->service, m.id.connection);
+        mqtt_pacing_note(c->service, m.id.connection, c->window);
     }
     mqtt_deliveries_pause_if_full(c);
 }
@@ -403,7 +403,7 @@ static uint32_t prefetch_of(const struct mqtt_client *c, bool is_shared, uint8_t
     }
     return is_shared || c->succession != 0
                ? c->window
-               : max_u32(c->window, min_u32(c->inherited_count, c->service->settings.prefetch));
+               : max_u32(c->window, min_u32(c->inherited_count, c->service->settings.window_max));
 }
 
 struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker_queue *q,

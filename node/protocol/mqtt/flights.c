@@ -17,7 +17,7 @@
 
 enum {
     INHERITED_SPARE = 256
-};  // So many inherited flights are kept beyond mqtt.prefetch. The oldest go first.
+};  // So many inherited flights are kept beyond the largest window. The oldest go first.
 
 // Those that are stored have the values of mqtt_record.h.
 enum state {
@@ -167,6 +167,7 @@ static void note_sent(struct mqtt_client *c, struct mqtt_flight *f)
 {
     f->is_counted = true;
     c->sent_count++;
+    mqtt_window_note_sent(c);
     list_add_tail(&c->flights, &f->link);
     mqtt_delivered(c);
 }
@@ -322,6 +323,7 @@ void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
             mqtt_settle(&f->origin, is_refusal ? QUEUE_DISCARD : QUEUE_ACK);
         }
         flight_free(c, f);
+        mqtt_window_note_acknowledged(c);
     }
 }
 
@@ -425,7 +427,7 @@ static void drop_oldest(struct mqtt_client *c, enum state state)
     list_each(item, &c->flights)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
-        if (f->state == state && c->inherited_count > c->service->settings.prefetch + INHERITED_SPARE) {
+        if (f->state == state && c->inherited_count > c->service->settings.window_max + INHERITED_SPARE) {
             flight_free(c, f);
         }
     }

@@ -28,7 +28,8 @@ struct mqtt_settings {
     uint32_t retained_max, keep_alive_max_s;
     uint32_t waiting_direct_max;                 // 0: only their size is limited.
     struct config_cert_login id_in_certificate;  // Without `from`, client ids are not compared with it.
-    uint32_t subscriptions_max;                  // Of one session.
+    uint32_t window_max;         // `prefetch` if that is set, and otherwise what a window may grow to.
+    uint32_t subscriptions_max;  // Of one session.
     uint64_t retained_bytes_max, sessions_bytes_max;
     bool allows_anonymous, uses_certificate, disconnects_unauthorized;
     bool has_sparkplug, adds_client_id;
@@ -47,6 +48,7 @@ enum mqtt_counter {
 struct mqtt_paced {
     uint64_t connection;  // As in struct mqtt_message_id.
     uint64_t until_turn;
+    uint32_t publishes_max;
 };
 
 // See lease.c. The times are monotonic.
@@ -180,7 +182,7 @@ MUST_USE enum rc mqtt_route(struct mqtt_service *s, struct publisher *p, const s
 // ---- pacing.c ----
 
 // A message from that connection has filled a subscriber's window. 0 stands for another protocol.
-void mqtt_pacing_note(struct mqtt_service *s, uint64_t connection);
+void mqtt_pacing_note(struct mqtt_service *s, uint64_t connection, uint32_t window);
 // The most PUBLISH packets of that connection to handle in this turn.
 uint32_t mqtt_pacing_limit(const struct mqtt_service *s, uint64_t connection);
 

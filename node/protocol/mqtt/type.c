@@ -10,6 +10,8 @@ enum { PREFETCH_MAX = 10000 };
 
 #define CONFIG_OWNER struct mqtt_settings
 
+enum { FIRST_WINDOW = 10, GROWN_WINDOW_MAX = 500 };
+
 static const struct config_key keys[] = {
     {"allow_anonymous", KEY_BOOL(allows_anonymous), "true",
      "Logs a client without a name and a password in as `anonymous_login_user`."},
@@ -25,8 +27,9 @@ static const struct config_key keys[] = {
     {"vhost", KEY_TEXT(vhost), "/", "The vhost of clients that have no other."},
     {"exchange", KEY_TEXT(exchange), "amq.topic",
      "The topic exchange of MQTT. It must be the same on all nodes."},
-    {"prefetch", KEY_U32(prefetch, 0, PREFETCH_MAX), "10",
-     "The most unacknowledged deliveries to a client. 0 stands for the highest value."},
+    {"prefetch", KEY_U32(prefetch, 0, PREFETCH_MAX), NULL,
+     "The most unacknowledged deliveries to a client. 0 stands for the highest value. By default it is 10, "
+     "and grows to 500 for a client that acknowledges quickly."},
     {"mailbox_soft_limit", KEY_U32(waiting_direct_max, 0, INT32_MAX), "0",
      "A subscriber without a queue loses messages while so many wait for its socket. With 0, it does while "
      "1 MiB waits."},
@@ -86,8 +89,12 @@ static void *start(const struct protocol_setup *setup)
     s->shared = session_service_config(setup->sessions);
     s->metastore = setup->metastore;
     s->settings = *(const struct mqtt_settings *)setup->own_settings;
-    if (s->settings.prefetch == 0) {
-        s->settings.prefetch = PREFETCH_MAX;
+    if (node_config_origin(setup->settings, "mqtt.prefetch")) {
+        s->settings.prefetch = s->settings.prefetch > 0 ? s->settings.prefetch : PREFETCH_MAX;
+        s->settings.window_max = s->settings.prefetch;
+    } else {
+        s->settings.prefetch = FIRST_WINDOW;
+        s->settings.window_max = GROWN_WINDOW_MAX;
     }
     s->settings.has_retained_max =
         node_config_origin(setup->settings, "mqtt.retained_message_store.max_messages") != NULL;

@@ -4,7 +4,7 @@
 #include "proto/mqtt/packet.h"
 #include "tests/sim/clients/workload.h"
 
-enum { MQTT_PREFETCH = 10 };  // The default of mqtt.prefetch, which a client before 5.0 cannot lower.
+enum { MQTT_PREFETCH = 10 };  // The fixed mqtt.prefetch, which a client before 5.0 cannot lower.
 
 enum sink_kind choose_queue_kind(const struct run *run)
 {
@@ -120,7 +120,9 @@ static void choose_subscription(const struct run *run, struct sink *sink, struct
     style->mqtt.is_persistent = is_persistent;
     style->mqtt.subscribe_qos = is_at_most_once ? 0 : (uint8_t)run_between(run, 1, 2);
     style->is_auto_ack = is_at_most_once;
-    if (style->mqtt.version != MQTT_5 || style->prefetch > MQTT_PREFETCH) {
+    if (run->has_growing_windows) {
+        style->mqtt.version = MQTT_5;  // Its Receive Maximum is what the checks go by.
+    } else if (style->mqtt.version != MQTT_5 || style->prefetch > MQTT_PREFETCH) {
         style->prefetch = MQTT_PREFETCH;
     }
     sink->is_direct = !is_persistent && is_at_most_once;

@@ -19,6 +19,10 @@ static struct run *prepare(struct world *w)
     world_configure(w, "stream.initial_credits = %u", run_chance(run, 2) ? 8 : 50000);
     run->has_quorum_sessions = run_chance(run, 2);
     world_configure(w, "mqtt.durable_queue_type = %s", run->has_quorum_sessions ? "quorum" : "classic");
+    run->has_growing_windows = run_chance(run, 2);
+    if (!run->has_growing_windows) {
+        world_configure(w, "mqtt.prefetch = 10");
+    }
     run->load_ns = run_between(run, 3 * SIM_S, 8 * SIM_S);
     run->large_bodies_left = run_chance(run, 4) ? 2 : 0;
     run->aimed_faults = WORLD_KILL | WORLD_POWER_CUT | WORLD_PAUSE | WORLD_CUT_OFF | WORLD_MEMORY_ALARM;

@@ -252,6 +252,27 @@ START_TEST(a_subscription_that_has_moved_gets_no_second_copy_through_another_bin
 }
 END_TEST
 
+// ---- the window ----
+
+START_TEST(the_window_follows_the_speed_of_the_client_unless_it_is_fixed)
+{
+    static const int expected[][6] = {
+        {10, 20, 40, 20, 10, 10}, {10, 20, 25, 12, 10, 10}, {10, 10, 10, 10, 10, 10}};
+    fixture_begin(1, _i == 2 ? "mqtt.prefetch = 10" : "mqtt.durable_queue_type = quorum");
+    struct login l = {1, "reader", .is_lasting = true, .receive_max = _i == 1 ? 25 : 0};
+    peer_close(mqtt_open_subscriber(l, "work", 1));
+    struct peer *sender = mqtt_open((struct login){.node = 1});
+    for (int i = 0; i < 150; i++) {
+        mqtt_publish(sender, "work", "x", false);
+    }
+    struct peer *p = mqtt_open(l);
+    for (int round = 0; round < 6; round++) {
+        wait_ms(round < 2 ? 30 : 2000);
+        ck_assert_int_eq(acknowledge_all(p), expected[_i][round]);
+    }
+}
+END_TEST
+
 // ---- limits ----
 
 static uint8_t subscribe_to_number(struct peer *p, int number)
@@ -313,5 +334,6 @@ int main(void)
                         2);
     tcase_add_test(tests, a_hub_keeps_as_many_subscriptions_as_the_key_allows);
     tcase_add_test(tests, a_session_is_charged_for_its_queue_and_its_bindings);
+    tcase_add_loop_test(tests, the_window_follows_the_speed_of_the_client_unless_it_is_fixed, 0, 3);
     return suite_run("mqtt_sessions", tests);
 }

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+// How many deliveries a client may have unacknowledged.
+//
+// A small window leaves the messages of a slow client in its queue, where another member of a shared
+// subscription can have them. It also limits a fast client to that many for each round trip. So unless
+// mqtt.prefetch is set, the window doubles when the client acknowledges a full one quickly, and halves when
+// that takes long.
+#include "node/protocol/mqtt/client.h"
+
+enum { QUICK_MS = 100, SLOW_MS = 1000 };
+
+static void resize(struct mqtt_client *c, uint32_t window)
+{
+    if (window == c->window) {
+        return;
+    }
+    c->window = window;
+    uint32_t pos = 0;
+    for (struct mqtt_source *source; (source = map_next(&c->sources, &pos, NULL, NULL));) {
+        if (source != c->own[0]) {
+            subscription_set_prefetch(&source->consumer, window);
+        }
+    }
+}
+
+void mqtt_window_note_sent(struct mqtt_client *c)
+{
+    if (c->window_owed == 0 && c->sent_count >= c->window && c->window_max > c->service->settings.prefetch) {
+        c->window_owed = c->window;
+        c->window_full_at_ns = mqtt_now_ns(c->service);
+    }
+}
+
+void mqtt_window_note_acknowledged(struct mqtt_client *c)
+{
+    if (c->window_owed == 0 || --c->window_owed > 0) {
+        return;
+    }
+    const uint64_t took_ms = (mqtt_now_ns(c->service) - c->window_full_at_ns) / NS_PER_MS;
+    if (took_ms < QUICK_MS) {
+        resize(c, min_u32(2 * c->window, c->window_max));
+    } else if (took_ms >= SLOW_MS) {
+        resize(c, max_u32(c->window / 2, c->service->settings.prefetch));
+    }
+}
