@@ -146,6 +146,7 @@ struct node_config {
     uint32_t sessions_per_connection_max, links_per_session_max;  // Of AMQP 1.0.
     uint32_t channels_per_node_max;      // Or CONFIG_UNLIMITED.
     uint32_t consumers_per_channel_max;  // Or CONFIG_UNLIMITED.
+    uint32_t transaction_messages_max;   // Or CONFIG_UNLIMITED.
     uint64_t max_message_size;
     bool overwrites_timestamp;  // This and the next apply only if node_config_origin knows their key.
     bool overwrites_routing_node;
@@ -203,6 +204,7 @@ struct node_config {
     bool is_basic_auth_disabled;
     uint64_t http_body_max_bytes;
     struct config_list http_allowed_origins;
+    struct config_browsers browsers;
     struct config_http prometheus;
     char *prometheus_path;
     char *prometheus_queue_filter;

@@ -159,6 +159,8 @@ static const struct erlang_rule rules[] = {
     RENAMED("rabbit.log.file.count", "rotation.count"),
     SHAPED("rabbit.log.console|file.formatter", NULL, FORM_FORMATTER),
     RENAMED("rabbitmq_tracing.directory", "dir"),
+    RENAMED("rabbitmq_management.content_security_policy", "csp.policy"),
+    RENAMED("rabbitmq_management.strict_transport_security", "hsts.policy"),
     RENAMED("rabbitmq_management.max_http_body_size", "http.max_body_size"),
     {"rabbitmq_management.cors_allow_origins", "cors.allow_origins", .if_empty = ""},
     {.path = NULL},

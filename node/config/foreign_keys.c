@@ -29,7 +29,7 @@ static const char old_listener[] = "management.tcp.* or management.ssl.* says th
     "honor_ecc_order|reuse_sessions|secure_renegotiate|client_renegotiation|log_alert|log_level|"            \
     "bypass_pem_cache"
 #define HTTP_TUNING                                                                                          \
-    "backlog|max_connections|compress|idle_timeout|inactivity_timeout|request_timeout|shutdown_timeout|"     \
+    "backlog|compress|idle_timeout|inactivity_timeout|request_timeout|shutdown_timeout|"                     \
     "max_keepalive"
 
 const struct foreign_key foreign_websocket_keys[] = {
@@ -131,8 +131,8 @@ const struct foreign_key foreign_keys[] = {
     IGNORED("management.listener.server.*", http_tuning),
     IGNORED("management.listener.port|ip|ssl_opts", old_listener),
     IGNORED("management.listener.ssl_opts.**", old_listener),
-    IGNORED("management.cors|csp|hsts|headers|http|definitions|sample_retention_policies.**", http_tuning),
-    IGNORED("management.http_log_dir|login_session_timeout|credential_encryption_secret|disable_stats|"
+    IGNORED("management.cors|csp|hsts|http|definitions|sample_retention_policies.**", http_tuning),
+    IGNORED("management.http_log_dir|credential_encryption_secret|disable_stats|"
             "enable_queue_totals|rates_mode|require_auth_for_api_reference",
             http_tuning),
     IGNORED("http_dispatch.access_log_dir", http_tuning),
@@ -149,7 +149,6 @@ const struct foreign_key foreign_keys[] = {
     IGNORED("product.name|version", "Warren's product name and banner are fixed"),
     IGNORED("motd_file", "Warren's product name and banner are fixed"),
     IGNORED_UNLESS("reverse_dns_lookups", "false", "Warren shows clients by their numeric address"),
-    IGNORED("channel_tx_message_max", "a transaction is limited by its size in memory"),
     IGNORED("listeners.startup_delay", "listeners open as soon as the node is ready"),
     IGNORED("net_ticktime|cluster_keepalive_interval", "Warren's failure detector has fixed timing"),
 

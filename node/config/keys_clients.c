@@ -41,6 +41,8 @@ const struct config_key config_client_keys[] = {
      "The most sessions on an AMQP 1.0 connection."},
     {"link_max_per_session", KEY_U32(links_per_session_max, 1, UINT32_MAX), "256",
      "The most links in an AMQP 1.0 session."},
+    {"channel_tx_message_max", KEY_LIMIT(transaction_messages_max, 1), "infinity",
+     "The most uncommitted publishes of an AMQP 0-9-1 transaction. Its size is limited in any case."},
     {"max_message_size", KEY_U64(max_message_size, 1, LIMIT_MESSAGE_BYTES_MAX), "16MiB",
      "The largest message body."},
     {"message_interceptors.incoming.set_header_timestamp.overwrite", KEY_BOOL(overwrites_timestamp), NULL,

@@ -2,11 +2,24 @@
 // The keys of shovels.h. node/link/shovel checks the definitions of static shovels, as it does dynamic ones.
 #include "node/config/key.h"
 
+#define VERSIONS "tlsv1.3|tlsv1.2|tlsv1.1|tlsv1"
 #define CONFIG_OWNER struct config_shovels
 
 const struct config_key config_shovels_keys[] = {
     {"runtime_parameters.limits.shovel", KEY_LIMIT(dynamic_max, 0), "infinity",
      "The most dynamic shovels in the cluster."},
+    {"runtime_parameters.limits.federation-upstream", KEY_LIMIT(upstreams_max, 0), "infinity",
+     "The most federation upstreams in the cluster. Warren takes 1,000 at most."},
+    {"runtime_parameters.limits.federation-upstream-set", KEY_LIMIT(upstream_sets_max, 0), "infinity",
+     "The same for sets of upstreams."},
+    {"amqp_client.ssl_options.versions.*", KEY_LIST(amqp09_tls.versions, VERSIONS), "tlsv1.3 tlsv1.2",
+     "A TLS version for shovels and federation links over AMQP 0-9-1 whose URI names none."},
+    {"amqp_client.ssl_options.depth", KEY_U32(amqp09_tls.depth, 0, UINT8_MAX), "10",
+     "The most intermediate certificates in the server's chain, for such a link whose URI has no `depth`."},
+    {"amqp10_client.ssl_options.versions.*", KEY_LIST(amqp10_tls.versions, VERSIONS), "tlsv1.3 tlsv1.2",
+     "A TLS version for shovels over AMQP 1.0 whose URI names none."},
+    {"amqp10_client.ssl_options.depth", KEY_U32(amqp10_tls.depth, 0, UINT8_MAX), "10",
+     "The most intermediate certificates in the server's chain, for such a shovel whose URI has no `depth`."},
     {"shovel.topology.predeclared", KEY_BOOL(is_predeclared), "false",
      "The default of `src-predeclared` and `dest-predeclared`."},
     {"shovel.delete_after_duration_floor", KEY_U32(duration_floor_s, 1, INT32_MAX), "60",

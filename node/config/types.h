@@ -72,6 +72,15 @@ struct config_http {
     char *tls_ip;
     uint32_t tls_port;  // 0: no TLS listener.
     struct config_tls tls;
+    uint32_t connections_max,
+        tls_connections_max;  // Only of the HTTP API and Prometheus. Or CONFIG_UNLIMITED.
+};
+
+// What the HTTP API tells browsers. A text that is NULL is not configured.
+struct config_browsers {
+    char *content_policy, *transport_security;
+    char *content_type_options, *frame_options, *referrer_policy, *xss_protection;
+    uint32_t session_minutes;  // Or CONFIG_UNLIMITED.
 };
 
 // The WebSocket listeners of one client protocol.

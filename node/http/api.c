@@ -34,12 +34,37 @@ static bool is_foreign(const struct http_request *r)
     return origin && !(host && authority && strcasecmp(authority + 3, host) == 0);
 }
 
+void http_set_content_policy(struct http_request *r, const char *own)
+{
+    // A browser enforces each of the policies that a comma separates.
+    const char *configured = r->server->config->node->browsers.content_policy;
+    struct buf both = {0};
+    buf_printf(&both, "%s%s%s%c", own, configured ? ", " : "", configured ? configured : "", '\0');
+    http_set_header(r, "Content-Security-Policy", (const char *)both.ptr);
+    buf_deinit(&both);
+}
+
+static void set_configured_headers(struct http_request *r)
+{
+    const struct config_browsers *b = &r->server->config->node->browsers;
+    const char *const headers[][2] = {{"Strict-Transport-Security", b->transport_security},
+                                      {"X-Content-Type-Options", b->content_type_options},
+                                      {"X-Frame-Options", b->frame_options},
+                                      {"Referrer-Policy", b->referrer_policy},
+                                      {"X-XSS-Protection", b->xss_protection}};
+    for (size_t i = 0; i < sizeof(headers) / sizeof(headers[0]); i++) {
+        if (headers[i][1]) {
+            http_set_header(r, headers[i][0], headers[i][1]);
+        }
+    }
+}
+
 static void set_common_headers(struct http_request *r)
 {
     http_set_header(r, "Cache-Control", "no-cache");
     http_set_header(r, "Vary", "origin");
-    http_set_header(r, "X-Content-Type-Options", "nosniff");
-    http_set_header(r, "Content-Security-Policy", HTTP_CONTENT_POLICY);
+    set_configured_headers(r);
+    http_set_content_policy(r, HTTP_CONTENT_POLICY);
     const char *origin = http_header(r, "Origin");
     if (origin && is_allowed_origin(r, origin)) {
         http_set_header(r, "Access-Control-Allow-Origin", origin);

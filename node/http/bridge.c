@@ -37,7 +37,8 @@ struct bridge {
     uint64_t phase_deadline_ns;  // UINT64_MAX: none.
     uint64_t discard_until_ns;   // 0: input is not being discarded.
     uint64_t input_ns;           // When input last arrived.
-    bool is_counted;             // In the server's connections_count.
+    bool is_tls;
+    bool is_counted;  // In the server's connections_count.
 };
 
 static uint64_t now_ns(const struct bridge *b)
@@ -103,6 +104,7 @@ static void on_poll(uv_poll_t *poll, int status, int events)
 static void uncount(struct bridge *b)
 {
     b->server->connections_count -= b->is_counted;
+    b->server->tls_connections_count -= b->is_counted && b->is_tls;
     b->is_counted = false;
     list_remove(&b->link);
 }
@@ -156,6 +158,27 @@ static bool make_room(struct http_server *s)
     return true;
 }
 
+// The same for the limit that is configured for the plain or the TLS port.
+static bool make_room_on_port(struct http_server *s, bool is_tls)
+{
+    const struct node_config *node = s->config->node;
+    const struct config_http *ports = s->site == &http_api_site ? &node->management : &node->prometheus;
+    const uint32_t count =
+        is_tls ? s->tls_connections_count : s->connections_count - s->tls_connections_count;
+    if (count < (is_tls ? ports->tls_connections_max : ports->connections_max)) {
+        return true;
+    }
+    list_each(l, &s->closable)
+    {
+        struct bridge *unused = list_entry(l, struct bridge, link);
+        if (unused->is_tls == is_tls) {
+            drop(unused);
+            return true;
+        }
+    }
+    return false;
+}
+
 // ---- The protocol ----
 
 // The pair's two descriptors count against the node's limit, as the client's socket does.
@@ -177,10 +200,15 @@ static bool open_pair(struct quota *sockets, int pair[2])
 static void *bridge_create(void *service, struct client_socket *socket, const struct client_peer *peer)
 {
     struct bridge *b = mem_alloc(sizeof(*b));
-    *b = (struct bridge){.server = service, .socket = socket, .fd = -1, .phase_deadline_ns = UINT64_MAX};
+    *b = (struct bridge){.server = service,
+                         .socket = socket,
+                         .is_tls = peer->tls != NULL,
+                         .fd = -1,
+                         .phase_deadline_ns = UINT64_MAX};
     list_init(&b->link);
     int pair[2];
-    if (!make_room(b->server) || !open_pair(b->server->config->sockets, pair)) {
+    if (!make_room_on_port(b->server, b->is_tls) || !make_room(b->server) ||
+        !open_pair(b->server->config->sockets, pair)) {
         buf_printf(&b->to_client, "HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n"
                                   "Content-Length: 20\r\n\r\ntoo many connections");
         b->progress_ns = now_ns(b);
@@ -196,6 +224,7 @@ static void *bridge_create(void *service, struct client_socket *socket, const st
         b->client->bridge = b;
         b->is_counted = true;
         b->server->connections_count++;
+        b->server->tls_connections_count += b->is_tls;
         bridge_enter(b, BRIDGE_IDLE, 0);
     }
     update(b);

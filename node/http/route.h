@@ -80,6 +80,8 @@ bool sign_in_route(struct http_request *r);
 void sign_in_set_policy(struct http_request *r);
 #define HTTP_CONTENT_POLICY                                                                                  \
     "default-src 'self'; img-src 'self' data:; object-src 'none'; frame-ancestors 'none'"
+// Sets the header Content-Security-Policy to `own` and the configured one.
+void http_set_content_policy(struct http_request *r, const char *own);
 
 // samples.c: the parameters *_age and *_incr.
 MUST_USE bool samples_check(struct http_request *r);  // False if one is not valid (answered).

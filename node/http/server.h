@@ -31,9 +31,9 @@ struct http_server {
     struct map clients;    // The daemon's descriptor -> struct http_client.
     struct list requests;  // Those that have not ended.
     struct http_budgets budgets;
-    uint32_t connections_count;
-    uint32_t fetches_count;  // The requests that have a `fetch`.
-    struct list closable;    // The bridges that may be closed to make room, the longest unused first.
+    uint32_t connections_count, tls_connections_count;  // The second are among the first.
+    uint32_t fetches_count;                             // The requests that have a `fetch`.
+    struct list closable;  // The bridges that may be closed to make room, the longest unused first.
 };
 
 struct http_server *http_server_create(const struct http_config *config, const struct http_site *site);

@@ -108,7 +108,7 @@ void sign_in_set_policy(struct http_request *r)
         struct buf policy = {0};
         buf_printf(&policy, "%s; connect-src 'self'%.*s%c", HTTP_CONTENT_POLICY,
                    SPAN_TEXT(buf_span(&origins)), '\0');
-        http_set_header(r, "Content-Security-Policy", (const char *)policy.ptr);
+        http_set_content_policy(r, (const char *)policy.ptr);
         buf_deinit(&policy);
     }
     buf_deinit(&origins);

@@ -175,6 +175,7 @@ static bool take_tls_parameter(const struct parameter *p, bool *is_known)
         return take_versions(p);
     }
     if (is_named(p, "depth")) {
+        uri->has_depth = true;
         return take_number(p, 0, UINT8_MAX, &uri->depth);
     }
     // A server always presents a certificate, so both values mean the same for a client.

@@ -32,7 +32,8 @@ struct link_uri {
     char *server_name;  // Sent as SNI and checked against the certificate, in place of `host`.
     bool is_verified, sends_server_name;
     uint8_t tls_versions;  // Bits. 0: the URI names none, so both may be used.
-    uint32_t depth;        // The most intermediate certificates.
+    bool has_depth;
+    uint32_t depth;  // The most intermediate certificates.
 
     char *hostname;           // AMQP 1.0: for the open frame.
     int64_t idle_timeout_ms;  // AMQP 1.0. -1: the default.

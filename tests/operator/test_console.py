@@ -532,6 +532,14 @@ def test_a_user_sees_only_what_its_tag_allows_and_is_logged_out_when_deleted(pag
     page.see("The user name or password is wrong")
 
 
+def test_a_session_ends_when_its_time_is_over(page):
+    assert page.driver.execute_script('return sessionStorage.getItem("warren.login-end")') == "Infinity"
+    page.driver.execute_script('sessionStorage.setItem("warren.login-end", Date.now())')
+    page.driver.refresh()
+    page.see("Your session has timed out")
+    page.see("Log in")
+
+
 def test_every_page_fits_a_phone_and_the_theme_is_remembered(page, api):
     declare(api, "w" * 200, "stream")
     page.click("Dark")

@@ -2,6 +2,7 @@
 import { accessToken, dropTokens, hasTokens, keepTokens, signOutAddress } from "./sign_in.js";
 
 const LOGIN_KEY = "warren.login";
+const END_KEY = "warren.login-end";
 
 /** Sends "change" after every attempted change, and "logout", with a notice, when the login is gone. */
 export const events = new EventTarget();
@@ -53,6 +54,9 @@ export async function request(method, target, { body, signal, login } = {}) {
             .some((segment) => /^\.{0,2}$/.test(segment))
     ) {
         throw new ApiError(400, 'A browser cannot address the names "." and "..". Use warrenctl.');
+    }
+    if (!login && Date.now() >= Number(sessionStorage.getItem(END_KEY) ?? Infinity)) {
+        endSession("Your session has timed out.");
     }
     if (!login && !hasLogin()) {
         throw new ApiError(401, "You are not logged in.");
@@ -113,17 +117,22 @@ export async function requireUnused(target) {
 
 export const hasLogin = () => hasTokens() || sessionStorage.getItem(LOGIN_KEY) !== null;
 
+/** @param {{login_session_timeout?: number}} user The answer of whoami, with the timeout in minutes. */
+function startSession(user) {
+    sessionStorage.setItem(END_KEY, String(Date.now() + (user.login_session_timeout ?? Infinity) * 60000));
+}
+
 /** @param {string} user @param {string} password */
 export async function logIn(user, password) {
     const login = btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)));
-    await request("GET", "whoami", { login: `Basic ${login}` });
+    startSession(await request("GET", "whoami", { login: `Basic ${login}` }));
     dropTokens();
     sessionStorage.setItem(LOGIN_KEY, login);
 }
 
 /** @param {import("./sign_in.js").Tokens} tokens */
 export async function logInWithTokens(tokens) {
-    await request("GET", "whoami", { login: `Bearer ${tokens.access}` });
+    startSession(await request("GET", "whoami", { login: `Bearer ${tokens.access}` }));
     sessionStorage.removeItem(LOGIN_KEY);
     keepTokens(tokens);
 }

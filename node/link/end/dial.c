@@ -2,6 +2,7 @@
 // From a URI to a connected transport (socket.h). Files are read on libuv's pool, and names are resolved on a
 // thread each, so nothing blocks the worker.
 #include "node/base/reply_code.h"
+#include "node/config/shovels.h"
 #include "node/link/end/socket.h"
 #include "node/link/moves.h"
 #include "node/net/tls.h"
@@ -226,6 +227,14 @@ static void begin_tls(struct end_socket *s)
         versions.items += uri->tls_versions == LINK_TLS_1_3;
         versions.count = 1;
     }
+    uint32_t depth = uri->depth;
+    const struct config_shovels *defaults = s->end->ends->config.defaults;
+    if (defaults) {
+        const struct config_link_tls *tls =
+            s->end->config.protocol == LINK_AMQP10 ? &defaults->amqp10_tls : &defaults->amqp09_tls;
+        versions = uri->tls_versions == 0 ? tls->versions : versions;
+        depth = uri->has_depth ? depth : tls->depth;
+    }
     move(s, SOCKET_LOADING_TLS);
     s->tls_job = mem_zalloc(sizeof(*s->tls_job));
     s->tls_job->socket = s;
@@ -234,7 +243,7 @@ static void begin_tls(struct end_socket *s)
                                               .cacertfile = copy_of(uri->cacertfile),
                                               .password = copy_of(uri->key_password),
                                               .is_peer_verified = uri->is_verified,
-                                              .depth = uri->depth,
+                                              .depth = depth,
                                               .versions = versions};
     const int rc = uv_queue_work(s->end->ends->config.loop, &s->tls_job->work, load_tls, on_tls_loaded);
     assert(rc == 0);

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Checks the values of the parameters federation-upstream and federation-upstream-set.
 #include "node/base/escape.h"
+#include "node/base/minmax.h"
+#include "node/config/config.h"
 #include "node/link/end.h"
 #include "node/link/federation/upstream.h"
 #include "node/session/session.h"
@@ -199,8 +201,12 @@ static bool check_set(const struct link_context *c, const char *vhost, const jso
 
 static int64_t upstreams_limit(const struct node_config *settings)
 {
-    (void)settings;
-    return UPSTREAMS_MAX;
+    return min_u32(settings->shovels.upstreams_max, UPSTREAMS_MAX);
+}
+
+static int64_t sets_limit(const struct node_config *settings)
+{
+    return min_u32(settings->shovels.upstream_sets_max, UPSTREAMS_MAX);
 }
 
 const struct link_component federation_upstream_component = {.name = "federation-upstream",
@@ -210,4 +216,4 @@ const struct link_component federation_upstream_component = {.name = "federation
 const struct link_component federation_upstream_set_component = {.name = "federation-upstream-set",
                                                                  .plugin = "rabbitmq_federation_common",
                                                                  .check = check_set,
-                                                                 .limit = upstreams_limit};
+                                                                 .limit = sets_limit};

@@ -301,8 +301,13 @@ static void whoami(struct mgmt_request *r)
     for (uint32_t i = 0; u && i < u->tags_count; i++) {
         json_array_append_new(tags, json_text(u->tags[i]));
     }
-    mgmt_object(r, json_pack("{s:o, s:o, s:b}", "name", json_span(request_user(r)), "tags", tags,
-                             "is_internal_user", !u || !u->grants));
+    json_t *answer = json_pack("{s:o, s:o, s:b}", "name", json_span(request_user(r)), "tags", tags,
+                               "is_internal_user", !u || !u->grants);
+    const uint32_t minutes = r->mgmt->config.settings->browsers.session_minutes;
+    if (minutes != CONFIG_UNLIMITED) {
+        json_object_set_new(answer, "login_session_timeout", json_integer(minutes));
+    }
+    mgmt_object(r, answer);
 }
 
 static void cluster_name(struct mgmt_request *r)

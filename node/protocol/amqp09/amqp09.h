@@ -27,6 +27,7 @@ struct amqp09_config {
     bool permits_global_qos;                      // deprecated_features.permit.global_qos
     bool has_consumers_max;                       // Whether the next field applies.
     uint32_t consumers_max;                       // Per channel.
+    uint32_t transaction_messages_max;            // 0: no limit.
 };
 struct amqp09 *amqp09_create(const struct amqp09_config *config);
 // All connections must have been destroyed.

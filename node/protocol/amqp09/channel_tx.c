@@ -152,6 +152,12 @@ void channel_tx_publish(struct channel *ch, const struct client_message *m, cons
 {
     struct transaction *tx = ch->tx;
     struct buf *b = &tx->messages;
+    const uint32_t most = channel_service(ch)->config.transaction_messages_max;
+    if (most > 0 && tx->messages_count >= most) {
+        channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_BASIC_PUBLISH_ID,
+                     "transaction has reached the maximum of %u uncommitted publishes", most);
+        return;
+    }
     if (!charge(ch, m->properties.len + m->body.len)) {
         return;
     }

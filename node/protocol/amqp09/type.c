@@ -20,6 +20,7 @@ static void *start(const struct protocol_setup *setup)
         .permits_global_qos = config_list_has(&settings->permitted_features, span_str("global_qos")),
         .has_consumers_max = settings->consumers_per_channel_max != CONFIG_UNLIMITED,
         .consumers_max = settings->consumers_per_channel_max,
+        .transaction_messages_max = settings->transaction_messages_max,
         .frame_max = settings->frame_max,
         .initial_frame_max = settings->initial_frame_max,
         .heartbeat_s = (uint16_t)settings->heartbeat_s,
