@@ -7,7 +7,7 @@
 
 enum { LEVEL_BYTES = 96, JOIN_ATTEMPTS_MAX = 8 };
 // Of all filters in a session's record. The rest of it is for its will and its packet ids.
-enum { STORED_FILTER_BYTES_MAX = META_PAYLOAD_MAX / 2, TERMS_BYTES = 8 };
+enum { STORED_FILTER_BYTES_MAX = META_PAYLOAD_MAX / 2, STORED_FILTERS_MAX = 16384 };
 
 // Each level may need a node in the tree of direct subscriptions.
 static uint64_t memory_of(struct span filter)
@@ -27,13 +27,14 @@ static bool is_stored(const struct mqtt_client *c, struct span filter)
 
 static bool can_store(const struct mqtt_client *c, struct span filter)
 {
-    size_t bytes = TERMS_BYTES + filter.len;
+    size_t bytes = filter.len, count = 1;
     list_each(item, &c->subscriptions)
     {
         const struct span other = list_entry(item, struct mqtt_subscription, link)->terms.filter;
-        bytes += is_stored(c, other) ? TERMS_BYTES + other.len : 0;
+        bytes += is_stored(c, other) ? other.len : 0;
+        count += is_stored(c, other);
     }
-    return bytes <= STORED_FILTER_BYTES_MAX &&
+    return bytes <= STORED_FILTER_BYTES_MAX && count <= STORED_FILTERS_MAX &&
            !(c->is_lasting && mqtt_sessions_are_full(c->service, c->session.vhost_name));
 }
 
