@@ -119,7 +119,7 @@ static bool has_properties_as_sent(const struct model *m, const struct arrival *
     if (m->script->versions[a->client] == MQTT_5) {
         script_put_properties(m->script, message, &sent);
     }
-    for (uint8_t id = 1; id < MQTT_PROPERTY_IDS; id++) {
+    for (uint32_t id = 1; id < MQTT_PROPERTY_IDS; id++) {
         struct reader r = reader_of(a->packet->properties);
         for (struct mqtt_property p; mqtt_property_next(&r, &p);) {
             if (p.id == id && id != MQTT_SUBSCRIPTION_ID) {
@@ -194,7 +194,7 @@ void model_on_message(struct model *m, uint32_t client, const struct mqtt_publis
         return;
     }
     due->is_done = true;
-    if (!due->is_optional) {
+    if (!due->is_optional && !due->is_unrecorded) {
         record(m, &a, due);
     }
 }

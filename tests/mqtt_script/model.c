@@ -51,6 +51,7 @@ static void route_to(struct model *m, uint32_t client, uint32_t message, bool is
     for (uint32_t copy = 0; copy < matches; copy++) {
         struct due due = due_of(m, message, best);
         due.is_overlapping = matches > 1;
+        due.is_unrecorded = due.is_overlapping && c->is_holding;
         due.is_optional = is_optional || copy > 0 || (due.qos == 0 && (!c->is_connected || c->is_holding));
         due.is_safe = due.qos > 0 && c->is_persistent && best->has_spread && !sent->is_will;
         add_due(m, client < SCRIPT_FIRST_MEMBER ? c : &m->clients[SCRIPT_FIRST_MEMBER], due);

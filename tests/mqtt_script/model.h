@@ -13,7 +13,8 @@ struct due {
     bool is_stored;       // It is a retained message for a new subscription.
     bool is_overlapping;  // Several subscriptions match, so the broker chooses how many copies it sends.
     bool is_optional;
-    bool is_safe;  // No fault excuses its loss.
+    bool is_unrecorded;  // Whether the client ever acknowledges it depends on which copies the broker sends.
+    bool is_safe;        // No fault excuses its loss.
     bool is_done;
     // It has arrived, as the client's nth message, and was not acknowledged.
     uint32_t held_as, held_by_connection;

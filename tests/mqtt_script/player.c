@@ -146,8 +146,10 @@ static void check_answer(struct player *p, const char *what, uint32_t got, uint3
 static void repeat_step(struct player *p)
 {
     const struct step *step = current(p);
+    const bool is_persistent = p->model.clients[step->client].is_persistent;
     for (uint32_t i = 0; i < step->messages_count && p->is_disturbed; i++) {
-        if (p->flights[i] == FLIGHT_SENT) {
+        const bool is_exactly_once = is_persistent && p->script.messages[step->message + i].qos == 2;
+        if (p->flights[i] == FLIGHT_SENT && !is_exactly_once) {
             model_doubt(&p->model, step->message + i);
         }
     }
@@ -234,6 +236,9 @@ static void on_ack(struct player *p, uint32_t client, enum mqtt_type type, struc
         p->flights[i] != (type == MQTT_PUBCOMP ? FLIGHT_RELEASED : FLIGHT_SENT)) {
         model_fail(&p->model, "c%u gets an unexpected packet of type %d for the id %u", client, type, id);
     } else if (reason >= MQTT_FAILED && !(type == MQTT_PUBCOMP && p->is_disturbed)) {
+        for (uint32_t later = i; later < current(p)->messages_count; later++) {
+            model_doubt(&p->model, current(p)->message + later);  // Some queues may have taken it.
+        }
         on_setback(p, client, "has a message refused", reason);
     } else if (type == MQTT_PUBREC) {
         p->flights[i] = FLIGHT_RELEASED;

@@ -104,18 +104,20 @@ static bool chance(struct generator *g, uint32_t one_in)
     return pick(g, one_in) == 0;
 }
 
-static bool is_5(const struct generator *g, uint8_t client)
+static bool is_5(const struct generator *g, uint32_t client)
 {
     return g->script->versions[client] == MQTT_5;
 }
 
-static struct step *add_step(struct generator *g, enum step_kind kind, uint8_t client)
+static struct step *add_step(struct generator *g, enum step_kind kind, uint32_t client)
 {
     struct script *s = g->script;
     assert(s->steps_count < SCRIPT_STEPS_MAX);
     struct step *step = &s->steps[s->steps_count++];
-    *step = (struct step){
-        .kind = kind, .client = client, .node = pick(g, 3), .message = s->steps_count * SCRIPT_BURST_MAX};
+    *step = (struct step){.kind = kind,
+                          .client = (uint8_t)client,
+                          .node = pick(g, 3),
+                          .message = s->steps_count * SCRIPT_BURST_MAX};
     if (kind == STEP_DISCONNECT || kind == STEP_DROP) {
         g->clients[client].is_connected = false;
     }
@@ -134,7 +136,7 @@ static struct script_message *add_message(struct generator *g, struct step *step
     return m;
 }
 
-static struct step *add_connect(struct generator *g, uint8_t client, bool is_clean, bool is_persistent)
+static struct step *add_connect(struct generator *g, uint32_t client, bool is_clean, bool is_persistent)
 {
     // Whether a take-over that resumes the session publishes the will is open. That must not decide what is
     // retained.
@@ -152,7 +154,7 @@ static struct step *add_connect(struct generator *g, uint8_t client, bool is_cle
     return step;
 }
 
-static void add_random_connect(struct generator *g, uint8_t client)
+static void add_random_connect(struct generator *g, uint32_t client)
 {
     const bool is_clean = chance(g, 4), is_persistent = !chance(g, 4);
     struct step *step = add_connect(g, client, is_clean, is_persistent);
@@ -163,7 +165,7 @@ static void add_random_connect(struct generator *g, uint8_t client)
     }
 }
 
-static void add_subscribe(struct generator *g, uint8_t client)
+static void add_subscribe(struct generator *g, uint32_t client)
 {
     struct step *step = add_step(g, STEP_SUBSCRIBE, client);
     step->filter = chance(g, 4) ? g->clients[client].last_filter : pick(g, SCRIPT_FILTER_SHARED);
@@ -178,7 +180,7 @@ static void add_subscribe(struct generator *g, uint8_t client)
     g->clients[client].is_holding = step->stops_acknowledging;
 }
 
-static void add_publish(struct generator *g, uint8_t client)
+static void add_publish(struct generator *g, uint32_t client)
 {
     struct step *step = add_step(g, STEP_PUBLISH, client);
     struct script_message *first = add_message(g, step);
@@ -193,7 +195,7 @@ static void add_publish(struct generator *g, uint8_t client)
     }
 }
 
-static void add_device_step(struct generator *g, uint8_t client)
+static void add_device_step(struct generator *g, uint32_t client)
 {
     const uint8_t choice = pick(g, 20);
     if (!g->clients[client].is_connected || choice < 2) {
@@ -216,14 +218,14 @@ static void add_device_step(struct generator *g, uint8_t client)
 
 static void add_ending(struct generator *g)
 {
-    for (uint8_t client = SCRIPT_FIRST_DEVICE; client < SCRIPT_FIRST_MEMBER; client++) {
+    for (uint32_t client = SCRIPT_FIRST_DEVICE; client < SCRIPT_FIRST_MEMBER; client++) {
         add_connect(g, client, false, true);
     }
-    for (uint8_t topic = 0; topic < SCRIPT_TOPICS; topic++) {
+    for (uint32_t topic = 0; topic < SCRIPT_TOPICS; topic++) {
         *add_message(g, add_step(g, STEP_PUBLISH, SCRIPT_WITNESS)) =
-            (struct script_message){.topic = topic, .qos = 1, .is_retained = true, .is_empty = true};
+            (struct script_message){.topic = (uint8_t)topic, .qos = 1, .is_retained = true, .is_empty = true};
     }
-    for (uint8_t client = 0; client < SCRIPT_CLIENTS; client++) {
+    for (uint32_t client = 0; client < SCRIPT_CLIENTS; client++) {
         add_connect(g, client, true, false);
         add_step(g, STEP_DISCONNECT, client);
     }
@@ -235,7 +237,7 @@ void script_generate(struct script *s, uint64_t seed)
     s->seed = seed;
     struct generator g = {.script = s};
     rng_seed(&g.rng, seed);
-    for (uint8_t client = 0; client < SCRIPT_CLIENTS; client++) {
+    for (uint32_t client = 0; client < SCRIPT_CLIENTS; client++) {
         s->versions[client] = client != SCRIPT_WITNESS && chance(&g, 2) ? MQTT_311 : MQTT_5;
         for (uint32_t filter = 0; filter < SCRIPT_FILTERS; filter++) {
             g.clients[client].fixed_options[filter] = chance(&g, 4) ? MQTT_OPTION_NO_LOCAL : 0;
@@ -244,7 +246,7 @@ void script_generate(struct script *s, uint64_t seed)
     }
     add_connect(&g, SCRIPT_WITNESS, false, true);
     add_step(&g, STEP_SUBSCRIBE, SCRIPT_WITNESS)->options = 2;
-    for (uint8_t client = SCRIPT_FIRST_MEMBER; client < SCRIPT_CLIENTS; client++) {
+    for (uint32_t client = SCRIPT_FIRST_MEMBER; client < SCRIPT_CLIENTS; client++) {
         add_connect(&g, client, false, true);
     }
     const uint8_t shared_qos = pick(&g, 3);

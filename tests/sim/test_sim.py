@@ -67,3 +67,9 @@ def test_a_simulated_node_calls_nothing_that_is_not_simulated_or_known_to_be_har
 @pytest.mark.parametrize("fault", ["commit_by_counting_an_old_term", "session_repeat_applied_twice"])
 def test_a_fault_patch_is_found(fault):
     run("tests/sim/sim_faults", "--build", build, fault)
+
+
+@pytest.mark.parametrize("first, seeds", [(1, 24), pytest.param(25, 200, marks=pytest.mark.long)])
+def test_mqtt_scripts_have_no_violation(first, seeds):
+    report = simulate("--scripts", "--first", first, "--seeds", seeds)
+    assert report["node_seeds"] == seeds and report["crashes"] > 0

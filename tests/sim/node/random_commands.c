@@ -26,10 +26,9 @@ static const char *const of_cluster[] = {
     "force_gc",
 };
 static const char *const of_vhost[] = {
-    "list_consumers",           "list_exchanges",   "list_bindings",
-    "list_unresponsive_queues", "shovel_status",    "list_stream_consumers",
-    "list_stream_publishers",   "force_checkpoint", "list_queues",
-    "list_retained_messages",   "list_mqtt_sessions",
+    "list_consumers", "list_exchanges",         "list_bindings",          "list_unresponsive_queues",
+    "shovel_status",  "list_stream_consumers",  "list_stream_publishers", "force_checkpoint",
+    "list_queues",    "list_retained_messages", "list_mqtt_sessions",
 };
 static const char *const of_queue[] = {"quorum_status", "stream_status", "peek", "reclaim_quorum_memory"};
 

@@ -119,10 +119,11 @@ export function RetainedPage() {
     const run = (form) => clear(withQuery(source, { filter: form.text("filter") }), "retained message");
     return (
         <>
-            <Heading title="Retained messages" note={`The last retained MQTT message of each topic in ${vhost}.`}>
+            <Heading title="Retained messages" note={`What new MQTT subscribers get in ${vhost}.`}>
                 {mayClear && (
-                    <Action label="Clear many" title={`Clear in ${vhost}`} verb="Clear" tone="danger" run={run}>
-                        <Field label="Topic filter" name="filter" required hint="Such as sensors/+/state or #." />
+                    <Action label="Clear many" verb="Clear" tone="danger" run={run}>
+                        <p>The matching messages in {vhost} are removed.</p>
+                        <Field label="Topic filter" name="filter" required hint="Such as sensors/+ or #." />
                     </Action>
                 )}
             </Heading>
@@ -151,7 +152,8 @@ function Filters({ session: { filters, subscriptions } }) {
     );
 }
 
-const SESSION_END = "The client is disconnected. Its subscriptions, its waiting messages and its will are lost.";
+const SESSION_END =
+    "The client is disconnected. Its subscriptions, its waiting messages and its will are lost.";
 
 /** @param {{vhost: string, source: string}} props */
 function ClearSessions({ vhost, source }) {

@@ -8,10 +8,6 @@
 // An unknown parameter is refused, since a misspelt condition would clear more than was meant.
 static bool check_query(struct http_request *r, const char *argument)
 {
-    if (r->body.len > 0) {
-        http_fail(r, 400, "this route takes its parameters in the query, and no body");
-        return false;
-    }
     const char *name;
     json_t *value;
     json_object_foreach(r->query, name, value)
@@ -72,7 +68,11 @@ static void list_retained(struct http_request *r)
 
 static void clear_retained(struct http_request *r)
 {
-    ask(r, operation_of(r, "filter"), on_cleared);
+    json_t *operation = operation_of(r, "filter");
+    if (operation && !http_query(r, "filter")) {
+        operation_add_arg(operation, "");  // It is refused after the permissions have been checked.
+    }
+    ask(r, operation, on_cleared);
 }
 
 static void list_sessions(struct http_request *r)
