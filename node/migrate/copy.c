@@ -3,14 +3,17 @@
 // and then requeues them all. A prefetch count has 16 bits and a quorum queue does not take 0 for unlimited,
 // so one consumer after another takes a part and is cancelled.
 //
-// If the connection breaks, a quorum queue counts a failed delivery of all that were held. Their counts are
-// not known before they are delivered, so a queue with any delivery limit is refused.
+// If the connection breaks, a quorum queue counts a failed delivery of all that were held, and before
+// RabbitMQ 4.3 it counts every requeue too. A queue is refused if that would cost it messages even in a copy
+// that ends well, or all its messages in one that does not.
 #include "node/migrate/copy.h"
 #include "node/base/minmax.h"
 #include "node/base/percent.h"
 #include "node/migrate/http_get.h"
+#include <stdlib.h>
 
 enum {
+    DEFAULT_DELIVERY_LIMIT = 20,
     QUIET_MS = 500,  // After this long without a message, the source is asked whether it has any.
     RETURN_POLL_MS = 5,
     RETURN_WAIT_MS =
@@ -43,15 +46,52 @@ static json_t *read_queue(struct batch *b)
     return queue;
 }
 
-// The stricter of the argument and the policy applies, and the default of 20 if there is neither.
-static bool has_delivery_limit(json_t *queue)
+// Returns 100 times the major version plus the minor one, or 0 if the source does not say.
+static long read_version(struct batch *b)
+{
+    json_t *overview, *error = http_get(&b->migration->address, "/api/overview", &overview);
+    long version = 0;
+    if (!error) {
+        char *end;
+        version = 100 * strtol(text_at(overview, "rabbitmq_version"), &end, 10);
+        version += *end == '.' ? strtol(end + 1, NULL, 10) : 0;
+        json_decref(overview);
+    }
+    json_decref(error);
+    return version;
+}
+
+// The stricter of the argument and the policy applies, and from RabbitMQ 4.0 on a default if there is
+// neither. Returns a negative number for no limit.
+static json_int_t delivery_limit(json_t *queue, long version)
 {
     json_t *argument = json_object_get(json_object_get(queue, "arguments"), "x-delivery-limit");
     json_t *policy = json_object_get(json_object_get(queue, "effective_policy_definition"), "delivery-limit");
     if (!argument && !policy) {
-        return true;
+        return version / 100 == 3 ? -1 : DEFAULT_DELIVERY_LIMIT;
     }
-    return (argument && json_integer_value(argument) >= 0) || (policy && json_integer_value(policy) >= 0);
+    const json_int_t first = argument ? json_integer_value(argument) : -1;
+    const json_int_t second = policy ? json_integer_value(policy) : -1;
+    if (first < 0 || (second >= 0 && second < first)) {
+        return second;
+    }
+    return first;
+}
+
+static const char *judge_delivery_limit(struct batch *b)
+{
+    json_t *queue = read_queue(b);
+    const long version = read_version(b);
+    const json_int_t limit = delivery_limit(queue, version);
+    json_decref(queue);
+    if (limit == 0) {
+        return "its delivery limit is 0, so an interrupted copy would make the source drop every message";
+    }
+    if (limit > 0 && version < 403) {
+        return "it has a delivery limit, against which RabbitMQ before 4.3 counts a copy; lift the limit "
+               "there";
+    }
+    return NULL;
 }
 
 void copy_plan(struct batch *b, struct copy *c, json_t *queue, struct source_counts counts, bool is_in_warren)
@@ -69,13 +109,7 @@ void copy_plan(struct batch *b, struct copy *c, json_t *queue, struct source_cou
     } else if (c->has_one_consumer && counts.ready > UINT16_MAX) {
         c->refusal = "its single active consumer cannot hold more than 65535 messages";
     } else if (b->is_quorum) {
-        json_t *now = read_queue(b);
-        if (has_delivery_limit(now)) {
-            c->refusal =
-                "it has a delivery limit, so an interrupted copy could make the source drop messages; "
-                "set delivery-limit to -1 there";
-        }
-        json_decref(now);
+        c->refusal = judge_delivery_limit(b);
     }
 }
 

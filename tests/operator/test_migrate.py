@@ -344,7 +344,7 @@ UNLIMITED = {"x-delivery-limit": -1}
 
 
 @pytest.mark.parametrize("kind, options", [
-    ("classic", {}), ("classic", {"auto_delete": True}), ("quorum", {"arguments": UNLIMITED}), ("stream", {}),
+    ("classic", {}), ("classic", {"auto_delete": True}), ("quorum", {}), ("stream", {}),
     ("quorum", {"arguments": UNLIMITED | {"x-single-active-consumer": True}})])
 def test_a_copy_leaves_more_than_a_prefetch_count_at_the_source_in_order(migration, kind, options):
     count = 2300
@@ -361,7 +361,9 @@ def test_a_copy_leaves_more_than_a_prefetch_count_at_the_source_in_order(migrati
 
 
 def test_a_copy_refuses_queues_that_it_could_harm(migration):
-    migration.fill("default", "quorum", 2)
+    migration.fill("by-policy", "quorum", 2)
+    migration.api.put(path("policies", migration.vhost, "strict"),
+                      {"pattern": "by-policy", "definition": {"delivery-limit": 0}})
     migration.fill("strict", "quorum", 2, arguments={"x-delivery-limit": 0})
     migration.fill("used", "classic", 3)
     with migration.connect(migration.source) as connection:
@@ -370,13 +372,12 @@ def test_a_copy_refuses_queues_that_it_could_harm(migration):
         next(channel.consume("used"))
         for options in (["--dry-run"], []):
             rows = migration.run("--copy", *options, code=75)
-            for queue, reason in [("default", "limit"), ("strict", "limit"), ("used", "consumers")]:
+            for queue, reason in [("by-policy", "limit"), ("strict", "limit"), ("used", "consumers")]:
                 row = rows["messages", queue]
                 assert row["action"] == "refused" and reason in row["detail"]
-    migration.api.put(path("operator-policies", migration.vhost, "copy"),
-                      {"pattern": ".*", "apply-to": "quorum_queues", "definition": {"delivery-limit": -1}})
+    migration.api.expect(204, "DELETE", path("policies", migration.vhost, "strict"))
     rows = migration.run("--copy", code=75)
-    assert [rows["messages", queue]["messages"] for queue in ("default", "strict", "used")] == [2, 0, 3]
+    assert [rows["messages", queue]["messages"] for queue in ("by-policy", "strict", "used")] == [2, 0, 3]
     untouched = migration.read(migration.source, "strict", "quorum", 2)
     assert not any(method.redelivered for method, _, _ in untouched)
 
