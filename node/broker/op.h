@@ -21,7 +21,7 @@ struct op {
     struct grants_wait access;
     void (*check_again)(struct op *op);  // After a back end has answered about a permission. NULL: `again`.
     bool is_passive, is_durable, is_exclusive, is_auto_delete, is_internal, to_queue, is_unbind;
-    bool is_above_limit, is_spread, ignores_owner;
+    bool is_above_limit, is_spread, ignores_owner, is_shown_durable;
     int64_t restored_at_ms;
     bool is_server_named, wants_counts, if_unused, if_empty, is_operator;  // As in queues.h.
     uint64_t connection;

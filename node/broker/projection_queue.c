@@ -346,6 +346,7 @@ static struct queue *queue_make(struct broker *b, struct span name, const struct
     q->pub.name = span_of(at, name.len);
     q->pub.arguments = shared_bytes_hold(&b->arguments, span_of(r->arguments.data, r->arguments.len));
     q->pub.is_durable = r->durable;
+    q->pub.is_shown_durable = r->durable || r->shown_durable;
     q->version = c->version;
     q->pub.is_auto_delete = r->auto_delete;
     q->pub.is_exclusive = !r->durable && r->owner != 0;

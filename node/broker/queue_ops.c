@@ -381,6 +381,8 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     }
     r.type = (char *)(uintptr_t)queue_type_name(type);
     r.durable = op->is_durable;
+    r.shown_durable =
+        op->is_shown_durable && metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FIFTH;
     r.auto_delete = op->is_auto_delete;
     r.arguments.data = (uint8_t *)(uintptr_t)op->arguments.ptr;
     r.arguments.len = op->arguments.len;
@@ -439,6 +441,7 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct broke
     op->is_passive = d->is_passive;
     op->is_durable = d->is_durable && !d->is_exclusive;
     op->is_exclusive = d->is_exclusive;
+    op->is_shown_durable = d->is_durable && d->is_exclusive && d->shows_durable;
     op->is_auto_delete = d->is_auto_delete;
     op->is_server_named = d->is_server_named;
     op->is_above_limit = d->is_above_limit;

@@ -80,6 +80,7 @@ void queue_record_encode(const struct queue *q, const struct queue_target *found
     Warren__QueueRecord r = WARREN__QUEUE_RECORD__INIT;
     r.type = (char *)(uintptr_t)queue_type_name(q->pub.type);
     r.durable = q->pub.is_durable;
+    r.shown_durable = q->pub.is_shown_durable && !q->pub.is_durable;
     r.arguments.data = (uint8_t *)(uintptr_t)q->pub.arguments.ptr;
     r.arguments.len = q->pub.arguments.len;
     r.declared_by = record_bytes(broker_queue_declarer(&q->pub));

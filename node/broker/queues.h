@@ -9,6 +9,7 @@ struct broker_queue {
     enum queue_type type : 8;
     bool is_durable : 1, is_single_active : 1;
     bool is_exclusive : 1, is_auto_delete : 1;  // An exclusive queue is never durable.
+    bool is_shown_durable : 1;                  // It is durable, or was declared so with `shows_durable`.
     bool is_changing_engine : 1;  // It is moving or going to solo. Nothing else may change its members.
     bool is_delaying : 1;         // It has x-delayed-delivery.
     uint8_t joining, non_voters;  // Members by position (bits): announced, not known to be in the group; not
@@ -38,6 +39,7 @@ struct broker_queue_declare {
     bool is_passive, is_durable, is_exclusive, is_auto_delete;
     bool is_server_named;  // The caller generated `name` because the client sent an empty one.
     bool ignores_owner;    // A passive declaration also finds another connection's exclusive queue.
+    bool shows_durable;    // An exclusive queue is described with `is_durable` as it is given here.
     bool is_above_limit;   // The vhost's max-queues does not apply.
     bool is_spread;        // Such queues take turns among the nodes, unless they are replicated.
     // Unless 0, it comes from a backup at this time of the wall clock, and may use deprecated features.

@@ -300,7 +300,7 @@ static void tell_queue(struct news *n, const ProtobufCMessage *record)
     table_put_text(&n->fields, "type",
                    queue_type_parse(span_str(r->type), &type) ? queue_type_traits(type)->module : r->type);
     if (n->change->is_created) {
-        table_put_bool(&n->fields, "durable", r->durable);
+        table_put_bool(&n->fields, "durable", r->durable || r->shown_durable);
         table_put_bool(&n->fields, "auto_delete", r->auto_delete);
         table_put_bool(&n->fields, "exclusive", r->owner != 0);
         put_placement(n, r);

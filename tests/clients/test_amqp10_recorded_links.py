@@ -118,7 +118,7 @@ def an_exclusive_queue_is_described_to_others(broker):
             made = owner("PUT", address, {"exclusive": True, "durable": durable})
             yield made.status, made.body[b"durable"], made.body[b"exclusive"]
         seen = broker.manage("GET", address)
-        yield seen.status, seen.status == 200 and seen.body[b"exclusive"]
+        yield seen.status, seen.body[b"durable"], seen.body[b"exclusive"]
 
 
 def a_durable_subscriber_may_ask_for_copies(broker):

@@ -47,7 +47,7 @@ static json_t *engine(const struct queue_row *row, uint64_t stats)
 static json_t *durable(const struct queue_row *row, uint64_t stats)
 {
     (void)stats;
-    return json_boolean(row->queue->is_durable);
+    return json_boolean(row->queue->is_shown_durable);
 }
 
 static json_t *auto_delete(const struct queue_row *row, uint64_t stats)

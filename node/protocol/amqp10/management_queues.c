@@ -59,8 +59,8 @@ static void describe(struct amqp10_request *r, const struct broker_queue *q, con
     amqp10_end(&r->response, at, AMQP10_MAP, 2 * (9u + (q->target != NULL) + (leader != NULL)));
 }
 
-// An exclusive queue is never stored as durable, but the answer to its declaration repeats what was asked
-// for.
+// Below CLUSTER_LEVEL_FIFTH, only the answer to its declaration knows that an exclusive queue was to be
+// durable.
 static void describe_declared(struct amqp10_request *r, bool is_declared_durable)
 {
     if (!amqp10_request_succeeded(r)) {
@@ -68,7 +68,7 @@ static void describe_declared(struct amqp10_request *r, bool is_declared_durable
     }
     const struct broker_queue *q = find(r);
     if (q) {
-        describe(r, q, queue_type_name(q->type), q->is_durable || is_declared_durable);
+        describe(r, q, queue_type_name(q->type), q->is_shown_durable || is_declared_durable);
     } else if (reply_is_address(r->name)) {
         describe(r, &(struct broker_queue){.name = r->name, .is_exclusive = true, .is_auto_delete = true},
                  "rabbit_volatile_queue", false);
@@ -87,7 +87,8 @@ static bool awaits_node(struct amqp10_request *r)
 void amqp10_queue_put(struct amqp10_request *r)
 {
     struct amqp10_client *c = r->client;
-    struct broker_queue_declare d = {.name = r->name, .is_durable = true, .wants_counts = true};
+    struct broker_queue_declare d = {
+        .name = r->name, .is_durable = true, .shows_durable = true, .wants_counts = true};
     if (awaits_node(r)) {
         return;
     }
