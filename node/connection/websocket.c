@@ -154,7 +154,7 @@ static void answer_upgrade(struct websocket *w, struct span request)
     const struct websocket_profile *profile = w->socket->endpoint->websocket;
     struct websocket_upgrade u;
     const int status = websocket_upgrade_read(request, profile->subprotocols, &u);
-    if (status != 400 && !span_equal(u.path, span_str(config_of(w)->path))) {
+    if (status != 400 && !websocket_upgrade_has_path(&u, config_of(w)->path)) {
         refuse(w, 404, "the path is not the one in ws_path");
     } else if (status != 101) {
         refuse(w, status, "the request is no WebSocket upgrade of version 13");

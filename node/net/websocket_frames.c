@@ -140,7 +140,8 @@ static enum websocket_status answer_to_close(const struct websocket_reader *r)
     if (!is_known) {
         return WEBSOCKET_PROTOCOL_ERROR;
     }
-    return utf8_is_valid(span_of(r->control + 2, r->control_len - 2u)) ? WEBSOCKET_NORMAL
+    // A browser tells its page our status and not its own, so the client's is repeated.
+    return utf8_is_valid(span_of(r->control + 2, r->control_len - 2u)) ? (enum websocket_status)code
                                                                        : WEBSOCKET_INVALID_TEXT;
 }
 

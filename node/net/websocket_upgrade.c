@@ -2,10 +2,10 @@
 // The opening handshake of WebSocket (websocket_upgrade.h).
 #include "node/net/websocket_upgrade.h"
 #include "node/base/base64.h"
+#include "node/base/percent.h"
 #include <openssl/sha.h>
 #include <strings.h>
 
-enum { KEY_CHARS = 24 };  // 16 bytes in base64.
 enum { WINDOW_BITS_MIN = 8 };
 
 // Removes the text up to the next separator from `rest`, and returns it without surrounding white space.
@@ -92,14 +92,32 @@ static bool read_deflate_offer(struct span offer, uint8_t *window_bits)
     return is_valid;
 }
 
+// A request that has come through a proxy may name the scheme and the host too (RFC 9112, section 3.2.2).
+static struct span path_of(struct span target)
+{
+    const struct span path = take(&target, '?');
+    struct span rest = path;
+    const struct span scheme = take(&rest, ':');
+    if ((!is_word(scheme, "http") && !is_word(scheme, "https")) || !span_starts_with(rest, "//")) {
+        return path;
+    }
+    const uint8_t *slash = memchr(rest.ptr + 2, '/', rest.len - 2);
+    return slash ? span_of(slash, rest.len - (size_t)(slash - rest.ptr)) : span_str("/");
+}
+
+// The drafts 7 and 8 have the frames of version 13.
+static bool is_known_version(struct span version)
+{
+    return is_word(version, "13") || is_word(version, "8") || is_word(version, "7");
+}
+
 int websocket_upgrade_read(struct span request, const char *const *subprotocols,
                            struct websocket_upgrade *out)
 {
     *out = (struct websocket_upgrade){0};
     struct span line = take(&request, '\n');
     const struct span method = take(&line, ' ');
-    struct span target = take(&line, ' ');
-    out->path = take(&target, '?');
+    out->path = path_of(take(&line, ' '));
     if (!span_equal(line, span_str("HTTP/1.1"))) {
         return 400;
     }
@@ -111,7 +129,7 @@ int websocket_upgrade_read(struct span request, const char *const *subprotocols,
         const struct span name = take(&line, ':'), value = take(&line, '\n');
         is_upgrade |= is_word(name, "Connection") && has_token(value, "upgrade");
         is_websocket |= is_word(name, "Upgrade") && has_token(value, "websocket");
-        has_version |= is_word(name, "Sec-WebSocket-Version") && is_word(value, "13");
+        has_version |= is_word(name, "Sec-WebSocket-Version") && is_known_version(value);
         if (is_word(name, "Sec-WebSocket-Key")) {
             out->key = value;
         } else if (is_word(name, "Sec-WebSocket-Protocol")) {
@@ -124,7 +142,7 @@ int websocket_upgrade_read(struct span request, const char *const *subprotocols,
             struct span rest = value;
             out->scheme = take(&rest, ' ');
             out->credentials = take(&rest, '\n');
-        } else if (is_word(name, "Origin")) {
+        } else if (is_word(name, "Origin") || is_word(name, "Sec-WebSocket-Origin")) {  // That of the drafts.
             if (out->origin.ptr) {
                 return 400;
             }
@@ -134,7 +152,26 @@ int websocket_upgrade_read(struct span request, const char *const *subprotocols,
     if (!is_upgrade || !is_websocket || !has_version) {
         return 426;
     }
-    return out->key.len == KEY_CHARS ? 101 : 400;
+    return out->key.len > 0 ? 101 : 400;
+}
+
+static struct span without_final_slash(struct span path)
+{
+    return span_of(path.ptr, path.len - (path.len > 0 && path.ptr[path.len - 1] == '/'));
+}
+
+bool websocket_upgrade_has_path(const struct websocket_upgrade *u, const char *path)
+{
+    const struct span wanted = without_final_slash(span_str(path));
+    struct span rest = without_final_slash(u->path);
+    if (span_equal(rest, wanted)) {
+        return true;
+    }
+    size_t at = 0;
+    for (uint8_t byte; at < wanted.len && percent_take(&rest, &byte) && byte == wanted.ptr[at];) {
+        at++;
+    }
+    return at == wanted.len && rest.len == 0;
 }
 
 bool websocket_upgrade_login(const struct websocket_upgrade *u, struct buf *text, struct span *user,
@@ -162,11 +199,13 @@ bool websocket_upgrade_login(const struct websocket_upgrade *u, struct buf *text
 void websocket_upgrade_accept(struct buf *to, const struct websocket_upgrade *u)
 {
     static const char guid[] = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-    uint8_t text[KEY_CHARS + sizeof(guid)], digest[SHA_DIGEST_LENGTH];
+    uint8_t digest[SHA_DIGEST_LENGTH];
     char accept[BASE64_TEXT_BYTES(SHA_DIGEST_LENGTH)];
-    memcpy(text, u->key.ptr, KEY_CHARS);
-    memcpy(text + KEY_CHARS, guid, sizeof(guid));
-    SHA1(text, sizeof(text) - 1, digest);
+    struct buf text = {0};
+    buf_span_bytes(&text, u->key);
+    buf_span_bytes(&text, span_str(guid));
+    SHA1(text.ptr, text.len, digest);
+    buf_deinit(&text);
     base64_write(span_of(digest, sizeof(digest)), accept);
     buf_printf(to,
                "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"

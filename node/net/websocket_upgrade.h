@@ -18,6 +18,8 @@ struct websocket_upgrade {
 // of the answer: 101, 400, 405 or 426.
 int websocket_upgrade_read(struct span request, const char *const *subprotocols,
                            struct websocket_upgrade *out);
+// Whether the request is for `path`. A slash at the end of either, and percent-encoding, make no difference.
+bool websocket_upgrade_has_path(const struct websocket_upgrade *u, const char *path);
 // Reads basic credentials, which it decodes into `text`, or a bearer token, which is the password of a user
 // without a name. Returns false for anything else.
 MUST_USE bool websocket_upgrade_login(const struct websocket_upgrade *u, struct buf *text, struct span *user,

@@ -74,14 +74,42 @@ def test_the_highest_offered_subprotocol_is_named(port, offered, chosen):
     "path, headers, status",
     [
         ("/other", {}, 404),
+        ("/ws/more", {}, 404),
+        ("//ws", {}, 404),
+        ("/w%7", {}, 404),
         ("/ws", {"Upgrade": "h2c"}, 426),
-        ("/ws", {"Sec-WebSocket-Version": "8"}, 426),
-        ("/ws", {"Sec-WebSocket-Key": "short"}, 400),
+        ("/ws", {"Sec-WebSocket-Version": "14"}, 426),
+        ("/ws", {"Sec-WebSocket-Key": ""}, 400),
         ("/ws", {"Cookie": "c" * 40000}, 431),
     ],
 )
 def test_a_bad_upgrade_is_refused(port, path, headers, status):
     assert WebSocket(port, path, headers).status == status
+
+
+@pytest.mark.parametrize(
+    "path, headers",
+    [
+        ("/ws/", {}),
+        ("/ws/?a=b", {}),
+        ("/%77s", {}),
+        ("http://localhost/ws", {}),
+        ("/ws", {"Sec-WebSocket-Version": "7"}),
+        ("/ws", {"Sec-WebSocket-Version": "8"}),
+        ("/ws", {"Sec-WebSocket-Key": "abc"}),
+        ("/ws", {"Sec-WebSocket-Key": "A" * 48}),
+    ],
+)
+def test_an_upgrade_that_rabbitmq_takes_is_taken(port, path, headers):
+    link = WebSocket(port, path, headers)
+    assert link.status == 101
+    Client(link).connect().close()
+
+
+def test_the_status_of_a_close_frame_is_repeated(port):
+    with Client(WebSocket(port)).connect() as client:
+        client.link.write((4000).to_bytes(2, "big") + b"logged out", CLOSE)
+        assert (client.read(), client.link.close_status) == (None, 4000)
 
 
 def test_messages_form_one_stream_and_each_frame_leaves_in_its_own(node, port):

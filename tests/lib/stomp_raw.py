@@ -56,6 +56,7 @@ class WebSocket(Tcp):
         )
         self.opcodes, self.compressed_sizes, self.close_status = [], [], None
         if self.status == 101:
+            key = sent["Sec-WebSocket-Key"]
             digest = hashlib.sha1(f"{key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11".encode()).digest()
             assert self.headers["Sec-WebSocket-Accept"] == base64.b64encode(digest).decode()
 
