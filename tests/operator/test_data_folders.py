@@ -8,6 +8,7 @@ import pytest
 
 from lone_node import Node
 from named_host import Host, listing, on_host
+from warren import PREVIOUS_RELEASE, QUORUM, build, release_build
 
 
 def move_to(node, host):
@@ -45,6 +46,48 @@ def test_a_container_made_anew_goes_on_with_its_data(box, has_data_dir):
         for verb in ("stop_app", "reset", "start_app"):
             node.ctl(verb)
         assert node.json("status")["node"] == "warren@third"
+
+
+def leave_message(node):
+    with node.connect() as connection:
+        channel = connection.channel()
+        channel.queue_declare("kept", durable=True, arguments=QUORUM)
+        channel.confirm_delivery()
+        channel.basic_publish("", "kept", b"left")
+
+
+def take_message(node):
+    with node.connect() as connection:
+        return connection.channel().basic_get("kept", auto_ack=True)[2]
+
+
+@pytest.mark.parametrize("has_data_dir", [False, True])
+def test_the_data_of_the_previous_release_is_resumed(box, has_data_dir):
+    with Host(box, "first", has_data_dir) as node:
+        node.programs = release_build(PREVIOUS_RELEASE)
+        leave_message(node.start())
+        node.programs = build
+        assert move_to(node, "second").start().json("status")["node"] == "warren@first"
+        assert take_message(node) == b"left"
+
+
+def test_a_founder_that_was_joined_is_found_at_its_new_address(box):
+    with Host(box, "first") as first, Host(box, "second") as second:
+        for node in (first, second):
+            node.configure("warren.cluster_secret = secret\n")
+            node.start()
+        second.ctl("join_cluster", f"warren@first=127.0.0.1:{first.cluster_port}")
+        first.ctl("await_online_nodes", "2")
+        leave_message(first)
+        address = f"127.0.0.1:{box.spare_port()}"
+        move_to(first, "new").configure("warren.cluster_secret = secret\n"
+                                        f"warren.cluster.listener = {address}\n"
+                                        f"warren.cluster.advertised_address = {address}\n")
+        assert first.start().json("status")["node"] == "warren@first"
+        assert take_message(second) == b"left"
+        second.stop()
+        leave_message(second.start())
+        assert take_message(first) == b"left"
 
 
 def test_data_that_is_not_resumed_is_named_by_the_log_and_by_doctor(box):
