@@ -19,6 +19,14 @@ enum { BEGIN_ATTEMPTS_MAX = 10 };
 static void claim(struct mqtt_client *c);
 static void begin(struct mqtt_client *c);
 
+// When a whole fleet connects at once, the node is the slow one, and a refusal would only add to its work. So
+// each stage has the whole of mqtt.login_timeout.
+static void enter_stage(struct mqtt_client *c, enum mqtt_state next)
+{
+    mqtt_move(c, next);
+    connection_set_timeout(&c->conn, c->session.handshake_ms);
+}
+
 // ---- permissions ----
 
 // What a CONNECT finds under its client id.
@@ -236,7 +244,7 @@ static void take_record(struct mqtt_client *c, const struct earlier *e)
     const bool needs_record = c->is_lasting || c->will.len > 0 || r->round.is_incomplete;
     c->ownership = needs_record ? MQTT_WANTS_RECORD : MQTT_NEEDS_NO_RECORD;
     c->predecessor = e->record.connection;
-    mqtt_move(c, MQTT_BEGINNING);
+    enter_stage(c, MQTT_BEGINNING);
     if (c->is_lasting && exceeds_limit(c, e->stored)) {
         mqtt_close(c, MQTT_QUOTA_EXCEEDED, "mqtt.session_store.max_size_bytes is reached");
     } else if (!needs_record && !e->stored) {
@@ -332,7 +340,7 @@ static void check(struct mqtt_client *c)
     find_earlier(c, &e);
     c->request->has_seen_will |= e.record.will.len > 0;
     if (check_earlier(c, &e, check)) {
-        mqtt_move(c, MQTT_CLAIMING);
+        enter_stage(c, MQTT_CLAIMING);
         claim(c);
     }
     buf_deinit(&e.adopted);
@@ -343,7 +351,7 @@ void mqtt_take_over(struct mqtt_client *c)
     struct map *clients = &c->service->clients;
     c->same_key = map_get_bytes(clients, mqtt_key_span(&c->key));
     map_put_bytes(clients, mqtt_key_span(&c->key), c);
-    mqtt_move(c, MQTT_CHECKING);
+    enter_stage(c, MQTT_CHECKING);
     if (c->request->packet.connect.client_id.len > 0) {
         mqtt_barrier_then(c, check);
     } else {  // Nobody has the id that it has just been given.

@@ -147,6 +147,20 @@ START_TEST(unacknowledged_messages_keep_their_order_after_their_node_has_died)
 }
 END_TEST
 
+// The silent node delays the claim by 3 s, and the wait for the will by as much again.
+START_TEST(a_connect_that_makes_progress_is_not_refused_at_the_login_timeout)
+{
+    begin_cluster("mqtt.login_timeout = 4500");
+    struct login l = {3, "device", .is_lasting = true, .will = "offline"};
+    mqtt_open(l);
+    inject(WORLD_PAUSE, 3, 30000);
+    l.node = 2;
+    const uint64_t began_ms = now_ms();
+    mqtt_open(l);
+    ck_assert_uint_gt(now_ms() - began_ms, 4500);
+}
+END_TEST
+
 // ---- QoS 2 ----
 
 // The queue has the message, but the session's record does not say so. A client may repeat it at any time.
@@ -335,5 +349,6 @@ int main(void)
     tcase_add_test(tests, a_hub_keeps_as_many_subscriptions_as_the_key_allows);
     tcase_add_test(tests, a_session_is_charged_for_its_queue_and_its_bindings);
     tcase_add_loop_test(tests, the_window_follows_the_speed_of_the_client_unless_it_is_fixed, 0, 3);
+    tcase_add_test(tests, a_connect_that_makes_progress_is_not_refused_at_the_login_timeout);
     return suite_run("mqtt_sessions", tests);
 }
