@@ -32,6 +32,7 @@ struct publisher_config {
     // If set, one call with is_multiple may stand for all open numbers up to its own. If not, every number is
     // reported by itself.
     bool is_cumulative;
+    bool is_patient;        // See publisher_set_patient.
     bool has_checked_keys;  // The owner checks topic permissions itself.
     // The publisher has as much outstanding as it may (true), or has room again (false). May be NULL.
     void (*full)(void *ctx, bool is_full);
@@ -65,6 +66,9 @@ struct publish_result {
 MUST_USE enum publish_status publisher_publish(struct publisher *p, const struct publication *m,
                                                struct publish_result *result, struct session_error *error);
 uint64_t publisher_unconfirmed(const struct publisher *p);
+// From now on its messages wait for a queue that is cut off, and are not rejected while they may still
+// arrive.
+void publisher_set_patient(struct publisher *p);
 // Reports the outcomes that are known now. session_service_turn does this for every publisher.
 void publisher_flush(struct publisher *p);
 

@@ -20,10 +20,15 @@ void session_service_set_cut(struct session_service *s, bool is_cut)
     s->cut_at = is_cut ? clock_mono_ns(s->config.clock) : 0;
 }
 
+void publisher_set_patient(struct publisher *p)
+{
+    p->config.is_patient = true;
+}
+
 // The node's own publishers, such as those of wills and events, have nobody to tell, and wait.
 bool publisher_wants_answers(const struct publisher *p)
 {
-    return p->config.confirmed && (p->config.session || p->config.user.name.len > 0);
+    return p->config.confirmed && !p->config.is_patient && (p->config.session || p->config.user.name.len > 0);
 }
 
 static void reject_outstanding(struct publisher_queue *pq)

@@ -300,6 +300,22 @@ static uint64_t fingerprint_of(const struct mqtt_source *source, const struct mq
     return hash_u64(hash_bytes(source->consumer.queue_name) ^ content) | 1;
 }
 
+static void note_bound_for_qos0(void *ctx, const struct mqtt_subscription *sub)
+{
+    *(bool *)ctx |= !sub->node && mqtt_queue_qos(&sub->terms) == 0;
+}
+
+// A topic with a dot is also routed as if that were a slash, and so reaches bindings that it does not match.
+static bool has_strayed_into_qos0_queue(struct mqtt_client *c, const struct mqtt_message *m)
+{
+    uint8_t undotted[MQTT_TOPIC_BYTES_MAX];
+    bool is_bound = false;
+    if (memchr(m->topic.ptr, '.', m->topic.len)) {
+        mqtt_subscriptions_match(c, mqtt_topic_of(m->topic, undotted), note_bound_for_qos0, &is_bound);
+    }
+    return is_bound;
+}
+
 static struct wish wish_for(const struct mqtt_source *source, const struct queue_message *stored,
                             const struct mqtt_message *m)
 {
@@ -315,6 +331,9 @@ static struct wish wish_for(const struct mqtt_source *source, const struct queue
     const uint8_t qos = source == c->own[1];
     if (!w.is_matched && !span_equal(stored->exchange, span_str(c->service->settings.exchange))) {
         return (struct wish){.is_queued = true, .qos = qos};  // It was sent to the queue itself.
+    }
+    if (qos == 0 && w.was_bound[0] && has_strayed_into_qos0_queue(c, m)) {
+        w.was_bound[0] = false;
     }
     w.is_queued = w.was_bound[qos] || (w.is_bound[qos] && (qos == 1 || !w.is_bound[1]));
     w.qos = qos == 0 ? 0 : w.qos;

@@ -294,6 +294,9 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
                                                                      .full = on_full,
                                                                      .ctx = c});
     }
+    if (m->is_deduplicated) {  // After a rejection it would be routed again, and some would get it twice.
+        publisher_set_patient(c->publisher);
+    }
     struct publish_result result;
     struct session_error error;
     const enum rc rc = mqtt_route(s, c->publisher, m, p->qos > 0 && !c->has_passed_barrier, &result, &error);
