@@ -16,6 +16,11 @@ $channel->setReturnCallback(function (int $code) {
     return true;
 });
 posix_kill((int)$argv[2], SIGSTOP);
+foreach (glob("/proc/$argv[2]/task/*/status") as $thread) {
+    while (!str_contains(file_get_contents($thread), "(stopped)")) {
+        usleep(1000);
+    }
+}
 $exchange->publish("first", "nowhere");
 $exchange->publish("second", "nowhere", AMQP_MANDATORY);
 posix_kill((int)$argv[2], SIGCONT);
