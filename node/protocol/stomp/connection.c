@@ -109,6 +109,16 @@ static void update_pause(struct connection *conn)
     stomp_update_pause(stomp_client_of(conn));
 }
 
+// A consumer that has gone must not keep its messages for the sake of a frame that waits for a queue's node.
+static void hung_up(struct connection *conn)
+{
+    struct stomp_client *c = stomp_client_of(conn);
+    if (map_count(&c->subscriptions) > 0) {
+        c->call.awaits_nodes = false;
+    }
+    stomp_update_pause(c);
+}
+
 static void taken(struct connection *conn, size_t bytes)
 {
     (void)bytes;
@@ -175,7 +185,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
                                               .handled = handled,
                                               .room_changed = update_pause,
                                               .taken = taken,
-                                              .hung_up = update_pause,
+                                              .hung_up = hung_up,
                                               .hangup_wait_ms = hangup_wait_ms,
                                               .deadline = deadline,
                                               .tick = tick,

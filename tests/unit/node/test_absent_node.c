@@ -251,6 +251,38 @@ START_TEST(other_channels_go_on_and_a_close_ends_the_wait)
 }
 END_TEST
 
+START_TEST(a_client_that_vanishes_during_the_wait_gives_its_messages_back)
+{
+    static const int dialects[] = {DIALECT_AMQP09, DIALECT_AMQP10, DIALECT_STOMP};
+    const int dialect = dialects[_i];
+    take_down(WORLD_KILL, 100);
+    wait_ms(1000);
+    struct peer *p = peer_open(dialect, 0);
+    DIALECTS[dialect].put_consume(p, "here");
+    peer_flush(p);
+    wait_ms(200);
+    ck_assert(has_text(p, "mmmmm"));
+    if (dialect == DIALECT_STOMP) {
+        put_declaring_send(p, "away");
+    } else if (dialect == DIALECT_AMQP09) {
+        put_get(p, "away");
+    } else {
+        put_begin(p);
+        amqp10_put_consume(p, "away");
+        set_channel(p, dialect, 2);
+    }
+    peer_flush(p);
+    wait_ms(1000);
+    peer_close(p);
+
+    struct peer *next = peer_open(DIALECT_AMQP09, 0);
+    amqp09_put_consume(next, "here");
+    peer_flush(next);
+    wait_ms(2500);
+    ck_assert(has_text(next, "mmmmm"));
+}
+END_TEST
+
 START_TEST(what_is_sent_behind_the_request_is_bounded_and_not_lost)
 {
     enum { SENT_BYTES = 12 << 20 };
@@ -342,6 +374,7 @@ int main(void)
     tcase_add_loop_test(tests, an_mqtt_session_is_resumed_if_its_node_returns_in_time, 0, 2);
     tcase_add_loop_test(tests, other_channels_go_on_and_a_close_ends_the_wait, DIALECT_AMQP09,
                         DIALECT_AMQP10 + 1);
+    tcase_add_loop_test(tests, a_client_that_vanishes_during_the_wait_gives_its_messages_back, 0, 3);
     tcase_add_loop_test(tests, what_is_sent_behind_the_request_is_bounded_and_not_lost, DIALECT_AMQP09,
                         DIALECT_AMQP10 + 1);
     tcase_add_loop_test(tests, the_queue_can_be_deleted_and_its_messages_do_not_return, 0, 2);
