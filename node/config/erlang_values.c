@@ -515,12 +515,21 @@ static bool is_encrypted(const struct erlang_term *t)
     return is_tuple(t, 2) && is_atom(&t->items[0], "encrypted");
 }
 
+// Many start scripts write the word of rabbitmq.conf for an empty list of loopback users.
+static bool is_empty(const struct erlang_place *p, const struct erlang_term *t)
+{
+    if (t->type >= ERLANG_LIST) {
+        return t->count == 0;
+    }
+    return strcmp(p->path, "rabbit.loopback_users") == 0 && name_of(t) && strcmp(t->text, "none") == 0;
+}
+
 void erlang_value_collect(const struct erlang_place *p, const struct erlang_term *t)
 {
     const struct erlang_rule *rule = erlang_rule_find(p->path);
     if (is_encrypted(t) || (is_tuple(t, 2) && is_encrypted(&t->items[1]))) {
         erlang_value_reject(p, t, "Warren cannot decrypt RabbitMQ's encrypted values");
-    } else if (rule->if_empty && t->type >= ERLANG_LIST && t->count == 0) {
+    } else if (rule->if_empty && is_empty(p, t)) {
         collect_as_empty(p, t, rule->if_empty);
     } else {
         collect_form(p, t, rule);

@@ -42,6 +42,14 @@ def test_a_priority_in_definitions_may_be_written_as_a_real_number(box, tmp_path
         assert json.loads(node.ctl("list_policies", "--formatter", "json").stdout)[0]["priority"] == 1
 
 
+@pytest.mark.parametrize("value", ['"none"', "none"])
+def test_the_word_none_in_erlangs_arguments_leaves_no_loopback_user(box, value):
+    """The start scripts of RabbitMQ's stream clients have the first form, which matches no user there."""
+    done = Node(box, env={"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": f"-rabbit loopback_users {value}"}).run(
+        "--check-config")
+    assert done.returncode == 0 and "loopback_users = none" in done.stdout, done.stderr
+
+
 def test_erlangs_arguments_replace_guest(box):
     arguments = '-rabbit consumer_timeout 36000000 -rabbit default_user <<"app">> default_pass <<"hush">>'
     with Node(box, env={"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": arguments}).start() as node:
