@@ -162,7 +162,7 @@ static bool make_room(struct http_server *s)
 static bool make_room_on_port(struct http_server *s, bool is_tls)
 {
     const struct node_config *node = s->config->node;
-    const struct config_http *ports = s->site == &http_api_site ? &node->management : &node->prometheus;
+    const struct config_http *ports = s->site->is_for_prometheus ? &node->prometheus : &node->management;
     const uint32_t count =
         is_tls ? s->tls_connections_count : s->connections_count - s->tls_connections_count;
     if (count < (is_tls ? ports->tls_connections_max : ports->connections_max)) {

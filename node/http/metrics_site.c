@@ -184,4 +184,4 @@ static void begin(struct http_request *r)
 }
 
 const struct http_site http_metrics_site = {
-    .begin = begin, .handle = handle, .connections_max = HTTP_CONNECTIONS_MAX / 4};
+    .begin = begin, .handle = handle, .connections_max = HTTP_CONNECTIONS_MAX / 4, .is_for_prometheus = true};

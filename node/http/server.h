@@ -14,6 +14,7 @@ struct http_site {
     void (*begin)(struct http_request *r);
     void (*handle)(struct http_request *r);  // The body has arrived too.
     uint32_t connections_max;
+    bool is_for_prometheus;  // Its ports are configured under `prometheus`, and not under `management`.
 };
 extern const struct http_site http_api_site, http_metrics_site;
 
