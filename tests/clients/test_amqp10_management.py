@@ -285,6 +285,15 @@ def test_sessions_and_links_are_listed(nodes, tmp_path):
             browser.driver.quit()
 
 
+def test_an_exclusive_queue_is_listed_as_durable_and_still_ends_with_its_connection(nodes):
+    wait_until(lambda: nodes.json("n1", "cluster_status")["cluster_level"] >= 5, "level 5")
+    with connect(nodes) as owner:
+        assert Management(owner)("PUT", "/queues/own", {"exclusive": True, "durable": True}).status == 201
+        assert nodes.queue_row("n2", "own", "durable", "exclusive") == {
+            "name": "own", "durable": True, "exclusive": True}
+    wait_until(lambda: {"name": "own"} not in nodes.json("n2", "list_queues", "name"), "the queue to go")
+
+
 def test_a_queue_whose_node_is_down_says_so(nodes):
     """This one is the last, because it stops two nodes."""
     with connect(nodes, "n3") as home, connect(nodes) as c:
