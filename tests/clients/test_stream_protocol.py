@@ -272,6 +272,19 @@ def test_an_empty_filter_value_is_no_value(cluster, client):
     assert [body for _, body in got] == [b"stream protocol", b"amqp", b"last"]
 
 
+def test_the_properties_of_subscriptions_take_a_bounded_amount_of_memory(cluster, client):
+    stream = new_stream(client)
+    large = {f"padding.{n}": "x" * 30000 for n in range(30)}
+    cluster.ctl("n1", "set_vm_memory_high_watermark", "absolute", "1GB")
+    codes = [client.subscribe(n, stream, properties=large) for n in range(60)]
+    assert (codes[0], codes[-1]) == (Code.OK, Code.PRECONDITION_FAILED)
+    assert client.subscribe(100, stream, properties={"filter.0": "a"}) == Code.OK
+    for n in range(codes.count(Code.OK)):
+        client.unsubscribe(n)
+    assert client.subscribe(0, stream, properties=large) == Code.OK
+    cluster.ctl("n1", "set_vm_memory_high_watermark", "0.6")
+
+
 def test_a_sub_batch_that_lies_is_refused_or_passed_on_untouched(cluster, client):
     stream = new_stream(client)
     two = [amqp10.message(b"a"), amqp10.message(b"b")]

@@ -91,6 +91,7 @@ struct stream_client {
     uint64_t unconfirmed;       // Entries of all publishers.
     uint64_t unavailable[4];    // A bit for each publisher id that ended because its stream is not available.
     struct map subscriptions;   // By id.
+    uint64_t property_bytes;    // Of all subscriptions, as they were sent.
     struct list deliverable;    // Subscriptions that may have a chunk to send, in the order of their turn.
     uint32_t last_correlation;  // Of our own requests.
 };

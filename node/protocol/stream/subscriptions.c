@@ -12,6 +12,10 @@
 
 #define UPDATE_TIMEOUT_NS (60 * NS_PER_S)
 enum { COPY_BYTES_MAX = 2 << 10 };  // Smaller chunks are copied, which is cheaper than holding them.
+enum {
+    PROPERTY_COPIES = 3,             // As they were sent, as the consumer's arguments, and as filters.
+    PROPERTY_BYTES_ALWAYS = 1 << 10  // A subscription may have this much, however short memory is.
+};
 
 struct stream_subscription {
     struct subscription common;
@@ -61,6 +65,18 @@ static void close_reader(struct stream_subscription *s)
     }
 }
 
+static void set_property_bytes(struct stream_client *c, uint64_t bytes)
+{
+    c->property_bytes = bytes;
+    connection_keep_input(&c->conn, PROPERTY_COPIES * bytes);
+}
+
+static bool has_room_for_properties(const struct stream_client *c, size_t bytes)
+{
+    return bytes <= PROPERTY_BYTES_ALWAYS ||
+           PROPERTY_COPIES * (c->property_bytes + bytes) <= budget_left(client_budget(c), BUDGET_INPUT) / 2;
+}
+
 static void subscription_free(struct stream_subscription *s)
 {
     struct stream_client *c = s->client;
@@ -72,6 +88,7 @@ static void subscription_free(struct stream_subscription *s)
     if (s->update_until_ns != UINT64_MAX) {
         find_update_deadline(c);
     }
+    set_property_bytes(c, c->property_bytes - s->properties.bytes.len);
     subscription_end(&s->common, QUEUE_END_CANCELLED, NULL);
     free(s);
 }
@@ -300,6 +317,7 @@ static struct stream_subscription *subscription_create(struct stream_client *c, 
     }
     list_init(&s->link);
     map_put(&c->subscriptions, s->id, s);
+    set_property_bytes(c, c->property_bytes + properties.len);
     // As in RabbitMQ, it counts as a consumer on channel 0 whose arguments are its properties.
     char tag[sizeof("stream.subid-255")];
     snprintf(tag, sizeof(tag), "stream.subid-%u", s->id);
@@ -334,6 +352,10 @@ void handle_subscribe(struct stream_client *c, const struct stream_command *comm
                (group_name.len > STREAM_REFERENCE_MAX || (is_single_active && !has_name))) {
         log_warning("connection %s: subscription %u needs a name of at most %d bytes", c->session.name,
                     command->id, STREAM_REFERENCE_MAX);
+        code = STREAM_CODE_PRECONDITION_FAILED;
+    } else if (code == STREAM_CODE_OK && !has_room_for_properties(c, command->properties.bytes.len)) {
+        log_warning("connection %s: there is no memory for the %zu bytes of properties of subscription %u",
+                    c->session.name, command->properties.bytes.len, command->id);
         code = STREAM_CODE_PRECONDITION_FAILED;
     }
     if (code != STREAM_CODE_OK) {
