@@ -104,7 +104,6 @@ def test_connected_has_the_highest_common_version_and_whole_seconds(connect):
     "headers, message",
     [
         ({"login": "guest", "passcode": "wrong"}, "Bad CONNECT"),
-        ({"login": "guest"}, "Bad CONNECT"),
         ({"host": "example.com"}, "Bad CONNECT"),
         ({"accept_version": "2.0"}, "Version mismatch"),
         ({"heart_beat": "soon"}, "Invalid header"),
@@ -112,6 +111,13 @@ def test_connected_has_the_highest_common_version_and_whole_seconds(connect):
 )
 def test_a_bad_connect_is_refused(connect, headers, message):
     assert connect(logs_in=False).refused("CONNECT", **headers) == message
+
+
+def test_the_default_password_opens_no_other_account(node, connect):
+    node.ctl("n1", "add_user", "other", "guest")
+    node.ctl("n1", "set_permissions", "other", ".*", ".*", ".*")
+    connect(login="other", passcode="guest")
+    assert connect(logs_in=False).refused("CONNECT", login="other") == "Bad CONNECT"
 
 
 def test_connect_comes_first_and_once(connect):
