@@ -6,6 +6,7 @@
 // to do. One annotation is no header: after an operator has moved the message, SINCE_MOVE says how many of
 // the first entries of x-death have been written since.
 #include "node/message/message.h"
+#include "node/base/minmax.h"
 #include "node/message/header.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
@@ -168,10 +169,10 @@ void message_record_death(const struct stored_message *m, const struct message_d
 {
     const size_t annotations_at = annotations->len;
     // As in RabbitMQ, only failed deliveries are carried to the next queue, and they stand for both counts.
-    const uint32_t failures = message_earlier_failures(m->annotations) + death->delivery_count;
+    const uint32_t earlier = message_earlier_failures(m->annotations);
     put_annotations(annotations, m, death);
-    put_counts(annotations, failures, failures);
     const size_t shown_len = annotations->len - annotations_at;
+    put_counts(annotations, earlier + death->delivery_count, earlier + death->delivery_count);
     put_since_move(annotations, m, death);
     struct content_properties properties;
     if (content_properties_read_checked(header_properties(m->header), &properties) != RC_OK) {
@@ -181,7 +182,9 @@ void message_record_death(const struct stored_message *m, const struct message_d
     const struct span old_headers =
         properties.flags & PROPERTY_HEADERS ? properties.headers : (struct span){0};
     struct buf joined = {0}, sorted = {0};
-    put_counts(&joined, failures, failures);  // Of equal keys, the first is kept.
+    // The headers go on from what they have shown, which leaves out the failures in classic queues.
+    const uint32_t shown = min_u32(earlier, message_earlier_failures(old_headers)) + death->delivery_count;
+    put_counts(&joined, shown, shown);  // Of equal keys, the first is kept.
     const size_t own_at = joined.len;
     table_put_sorted(&joined, old_headers, death_headers, DEATH_HEADERS);
     const size_t own_len = joined.len - own_at;
