@@ -120,7 +120,7 @@ def test_wills_cannot_grow_the_stored_sessions_without_a_bound(node):
         session(i).disconnect()
     will = {"topic": "will", "payload": bytes(30000), "will_delay": 600}
     clients = [session(i, will=will) for i in range(4)]
-    assert [c.connack.reason for c in clients] == [0, 0, 0x97, 0x97]
+    assert [c.connack.reason for c in clients] == [0, 0x97, 0x97, 0x97]  # The first passes the limit.
 
 
 def test_a_client_id_does_not_let_a_reader_delete_an_exclusive_queue(node):
