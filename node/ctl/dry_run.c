@@ -258,6 +258,64 @@ static void count_messages(struct run *r)
     }
 }
 
+// ---- MQTT ----
+
+// Counts the rows of all pages of a listing. Takes `args`.
+static void count_pages(struct run *r, const char *what, const char *listing, json_t *args)
+{
+    json_t *after = NULL;
+    do {
+        json_t *answer = ask_as(
+            r, listing,
+            json_pack("{s:O, s:{s:s, s:o*}}", "args", args, "options", "limit", "1000", "after", after));
+        if (answer) {
+            add(r, what, (json_int_t)json_array_size(json_object_get(answer, "rows")));
+        }
+        after = json_incref(json_object_get(answer, "next"));
+        json_decref(answer);
+    } while (after);
+    json_decref(args);
+}
+
+static void count_retained(struct run *r)
+{
+    if (first_arg(r)[0] == '\0') {
+        give_up(r, json_string("a real run would fail: the filter is empty"));
+    } else {
+        count_pages(r, "retained_messages", "list_retained_messages", json_pack("[s]", first_arg(r)));
+    }
+}
+
+// An id comes first among those that start with it.
+static void count_named_session(struct run *r)
+{
+    json_t *answer =
+        ask_as(r, "list_mqtt_sessions",
+               json_pack("{s:[], s:{s:s, s:s}}", "args", "options", "prefix", first_arg(r), "limit", "1"));
+    const char *id = json_string_value(json_array_get(json_array_get(json_object_get(answer, "rows"), 0), 0));
+    if (id && strcmp(id, first_arg(r)) == 0) {
+        add(r, "sessions", 1);
+    } else if (answer) {
+        give_up(r, json_string("a real run would fail: this client id has no persistent session"));
+    }
+    json_decref(answer);
+}
+
+static void count_sessions(struct run *r)
+{
+    const char *prefix = command_option(r->command, "prefix");
+    const bool has_conditions = prefix || command_option(r->command, "offline-for");
+    const int choices = (first_arg(r) != NULL) + has_conditions + command_has_flag(r->command, "all");
+    if (choices != 1 || (prefix && prefix[0] == '\0')) {
+        give_up(r,
+                json_string("a real run would fail: name a client id, choose sessions, or else say --all"));
+    } else if (first_arg(r)) {
+        count_named_session(r);
+    } else {
+        count_pages(r, "sessions", "list_mqtt_sessions", json_array());
+    }
+}
+
 // ---- Plans that the node makes ----
 
 static void count_planned(struct run *r)
@@ -308,6 +366,8 @@ static const struct counter {
     {"delete_messages", "delete", count_messages},
     {"move_messages", "move", count_messages},
     {"redrive", "try to move back", count_messages},
+    {"clear_retained_messages", "clear", count_retained},
+    {"clear_mqtt_sessions", "clear", count_sessions},
     {"grow grow_to_count", "add", count_planned},
     {"shrink", "remove", count_planned},
     {"post_upgrade", "move", count_planned},

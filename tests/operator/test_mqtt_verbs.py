@@ -142,6 +142,27 @@ def test_sessions_are_cleared_by_prefix_and_time_offline(site):
         assert connected.end() == 0x98
 
 
+def test_a_dry_run_counts_what_would_be_cleared(site):
+    def dry_run(verb, *args):
+        return site.cluster.json("n1", verb, "-p", site.vhost, "--dry-run", *args)
+
+    with site.connect() as client:
+        for i in range(1010):
+            client.send_message(f"a/{i}", b"x", retain=True)
+        client.publish("b", b"x", retain=True)
+    for client_id in ("a", "a1", "b1"):
+        site.session(client_id).disconnect()
+    site.rows("list_mqtt_sessions", count=3)
+    assert dry_run("clear_retained_messages", "a/+")["counts"] == {"retained_messages": 1010}
+    for args, count in (["a"], 1), (["--prefix", "a"], 2), (["--all"], 3), (["--offline-for", 3600], 0):
+        assert dry_run("clear_mqtt_sessions", *args)["counts"] == {"sessions": count}
+    for args in (["clear_mqtt_sessions"], ["clear_mqtt_sessions", "b"], ["clear_mqtt_sessions", "a", "--all"],
+                 ["clear_mqtt_sessions", "--prefix", ""], ["clear_retained_messages", ""]):
+        assert "a real run would fail" in site.ctl(*args, "--dry-run").stderr
+    assert site.http("GET", "retained")["total_count"] == 1011
+    assert site.http("GET", "sessions")["total_count"] == 3
+
+
 @pytest.mark.parametrize("method, kind, query", [
     ("DELETE", "sessions", {}), ("DELETE", "sessions", {"prefix": ""}), ("DELETE", "sessions", {"all": "no"}),
     ("DELETE", "sessions", {"prefix": "k", "offline": "60"}), ("DELETE", "sessions", {"offline_for": "0"}),
