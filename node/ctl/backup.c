@@ -20,6 +20,7 @@ struct backup {
     bool is_last_cut;
     json_t *outside_cut;  // The queues that were saved as of a later moment.
     bool has_mqtt;        // The node knows the requests for it.
+    bool *has_large;      // There are large retained messages. This outlasts the attempt.
     uint64_t damaged;     // Messages that their queues could not read.
 };
 
@@ -123,6 +124,25 @@ static json_t *save_queue(struct backup *b, json_t *queue)
     }
 }
 
+// The file's version is written first, so this is asked in advance. An older node knows no such request.
+static bool has_large_retained(struct target *t)
+{
+    json_t *answer = backup_ask(t, backup_request(t, "backup_mqtt_probe", NULL));
+    const bool has_large = json_is_true(json_object_get(answer, "has_large"));
+    json_decref(answer);
+    return has_large;
+}
+
+// The first large retained message has come after the file's version was written.
+static json_t *start_again_for_large(struct backup *b)
+{
+    *b->has_large = true;
+    json_t *error = cli_error(EXIT_TEMPFAIL, "the output is not a complete backup; run the command again: a "
+                                             "retained message above 1 MiB was stored meanwhile");
+    json_object_set_new(error, "is_cut_lost", json_boolean(!b->file.is_piped));
+    return error;
+}
+
 // Returns an error answer, or NULL. A vhost that has been deleted meanwhile has nothing.
 static json_t *save_mqtt(struct backup *b, json_t *vhost)
 {
@@ -135,6 +155,8 @@ static json_t *save_mqtt(struct backup *b, json_t *vhost)
         const struct span batch = json_attachment(answer);
         if (!backup_is_ok(answer) && !backup_is_not_found(answer)) {
             error = backup_queue_error(failed, vhost, json_incref(answer));
+        } else if (json_is_true(json_object_get(answer, "has_large")) && !*b->has_large) {
+            error = start_again_for_large(b);
         } else if (batch.len > 0 && !backup_file_write(&b->file, BACKUP_MQTT, batch)) {
             error = backup_file_error(&b->file, failed);
         }
@@ -214,9 +236,9 @@ static json_t *save(struct backup *b, json_t *definitions, json_int_t left_out)
 }
 
 // Returns the command's answer, or one for which backup_is_cut_lost holds.
-static json_t *attempt(struct target *t, bool is_last)
+static json_t *attempt(struct target *t, bool is_last, bool *has_large)
 {
-    struct backup b = {.target = t, .is_last_cut = is_last};
+    struct backup b = {.target = t, .is_last_cut = is_last, .has_large = has_large};
     json_t *answer = backup_cut_begin(&b.cut, t);
     if (!backup_is_ok(answer)) {
         backup_cut_end(&b.cut, t);
@@ -225,7 +247,9 @@ static json_t *attempt(struct target *t, bool is_last)
     b.totals.missing = json_array();
     b.outside_cut = json_array();
     b.has_mqtt = json_object_get(answer, "format") != NULL;
-    json_t *result = backup_file_create(&b.file, command_arg(t->command, 0))
+    *has_large = *has_large || has_large_retained(t);
+    const uint32_t version = *has_large ? (uint32_t)BACKUP_LARGE_VERSION : BACKUP_VERSION;
+    json_t *result = backup_file_create(&b.file, command_arg(t->command, 0), version)
                          ? save(&b, json_object_get(answer, "object"),
                                 json_integer_value(json_object_get(answer, "left_out")))
                          : backup_file_error(&b.file, failed);
@@ -248,8 +272,9 @@ json_t *backup_run(struct target *t)
     if (is_piped && isatty(STDOUT_FILENO)) {
         return cli_error(EXIT_USAGE, "a backup is not written to a terminal; redirect standard output");
     }
+    bool has_large = false;
     for (int cuts = 1;; cuts++) {
-        json_t *result = attempt(t, cuts == CUTS_MAX);
+        json_t *result = attempt(t, cuts >= CUTS_MAX, &has_large);
         if (!backup_is_cut_lost(result)) {
             return result;
         }

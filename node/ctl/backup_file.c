@@ -15,7 +15,7 @@ struct header_disk {
     char magic[8];
     uint32_t version;
 };
-static const struct header_disk header = {{'W', 'A', 'R', 'R', 'E', 'N', 'B', 'K'}, BACKUP_VERSION};
+static const struct header_disk newest = {{'W', 'A', 'R', 'R', 'E', 'N', 'B', 'K'}, BACKUP_LARGE_VERSION};
 
 struct record_head_disk {
     uint32_t kind, len;
@@ -87,8 +87,10 @@ static bool take_standard_output(struct backup_file *f)
     return (f->fd >= 0 && dup2(STDERR_FILENO, STDOUT_FILENO) >= 0) || fail(f, "write");
 }
 
-bool backup_file_create(struct backup_file *f, const char *path)
+bool backup_file_create(struct backup_file *f, const char *path, uint32_t version)
 {
+    struct header_disk header = newest;
+    header.version = version;
     *f = (struct backup_file){
         .path = path, .fd = -1, .copy_fd = -1, .at.crc = crc32c(0, &header, sizeof(header))};
     if (strcmp(path, "-") == 0) {
@@ -248,11 +250,11 @@ bool backup_file_open(struct backup_file *f, const char *path, bool is_read_agai
     if (!get(f, &found, sizeof(found))) {
         return false;
     }
-    if (memcmp(found.magic, header.magic, sizeof(header.magic)) != 0) {
+    if (memcmp(found.magic, newest.magic, sizeof(newest.magic)) != 0) {
         buf_printf(&f->error, "%s is not a backup of Warren", f->path);
-    } else if (found.version < 1 || found.version > BACKUP_VERSION) {
+    } else if (found.version < 1 || found.version > newest.version) {
         buf_printf(&f->error, "%s has format version %u, and this program reads versions 1 to %d", f->path,
-                   found.version, BACKUP_VERSION);
+                   found.version, BACKUP_LARGE_VERSION);
     }
     f->at.crc = crc32c(0, &found, sizeof(found));
     return f->error.len == 0;

@@ -4,6 +4,9 @@
 #pragma once
 #include "node/mgmt/backup/backup_batch.h"
 
+// A file has this version, and not BACKUP_VERSION, if it may hold a retained message above 1 MiB.
+enum { BACKUP_LARGE_VERSION = 3 };
+
 // The values are stored.
 enum backup_record {
     BACKUP_DEFINITIONS = 1,
@@ -38,7 +41,7 @@ struct backup_file {
 // Writing goes to a temporary file, which takes the place of `path` only in backup_file_commit. The path
 // "-" is standard output, where nothing can be cut. From then on, what the program prints goes to standard
 // error.
-MUST_USE bool backup_file_create(struct backup_file *f, const char *path);
+MUST_USE bool backup_file_create(struct backup_file *f, const char *path, uint32_t version);
 MUST_USE bool backup_file_write(struct backup_file *f, enum backup_record kind, struct span payload);
 MUST_USE bool backup_file_cut(struct backup_file *f, struct backup_mark mark);  // Drops what follows.
 MUST_USE bool backup_file_commit(struct backup_file *f);

@@ -166,3 +166,38 @@ def test_they_stay_whole_at_every_step_of_a_rolling_upgrade(queue_type):
         await_level(cluster, "n3", 5)
         stored["n3"].check("n3")
         mixed.check("n1")
+
+
+def test_the_previous_release_opens_and_restores_what_is_stored_at_a_held_level(tmp_path):
+    """Besides the usual state: retained messages that are owed, and large properties."""
+    large = [(f"k{i}", "v" * 50_000) for i in range(3)]
+
+    def check(cluster):
+        state.cluster, state.node = cluster, "n1"
+        with state.resume("hub") as hub:
+            assert hub.receive().properties["user"] == large
+        state.check("n1")
+
+    with old_cluster(1, "quorum") as node:
+        await_level(node, "n1", 4)
+        previous = node.env["WARREN_BUILD"]
+        node.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
+        run_this_version(node, "n1", "stop")
+        state = State(node, "n1", "held")
+        with state.connect("hub", **PERSISTENT) as hub, state.connect() as sender:
+            hub.subscribe("large", 1)
+            hub.subscribe("r/many/#", 1)
+            hub.expect(PUBLISH)
+            sender.publish("large", b"x", user=large)
+            hub.disconnect()
+        with state.connect("passing", will={"topic": "unheard", "payload": b"w"}):
+            node.ctl("n1", "force_checkpoint")
+            node.do("ctl", "n1", "backup", tmp_path / "backup", env={"WARREN_BUILD": build})
+            node.do("kill", "n1")
+        node.do("start", "n1", env={"WARREN_BUILD": previous})
+        node.do("await", "n1")
+        check(node)
+    with old_cluster(1, "quorum") as blank:
+        await_level(blank, "n1", 4)
+        blank.ctl("n1", "restore", tmp_path / "backup")
+        check(blank)

@@ -1,5 +1,6 @@
 """Large and many retained messages on real nodes: their memory, their backups, and the previous release."""
 import random
+import subprocess
 
 import pytest
 
@@ -62,6 +63,19 @@ def test_messages_of_every_size_come_back_from_a_backup_and_a_restart(node, tmp_
         blank.do("await", "n1")
         with connect(blank) as client:
             assert retained(client, "saved/#", len(messages)) == messages
+
+
+def test_a_backup_has_a_new_version_only_if_the_previous_release_cannot_restore_it(tmp_path):
+    def check_with_previous_release(name):
+        one.ctl("n1", "backup", tmp_path / name)
+        command = [f"{release_build('d8922e82')}/warrenctl", "restore", "--check", tmp_path / name]
+        return subprocess.run(command, capture_output=True, text=True)
+
+    with Cluster(1, env={"WARREN_PROTOCOLS": "mqtt"}) as one, connect(one) as client:
+        retain(client, {"map": bytes(1_300_000)})
+        assert "has format version 3" in check_with_previous_release("large").stderr
+        retain(client, {"map": bytes(MB)})
+        assert check_with_previous_release("small").returncode == 0
 
 
 def test_an_expired_message_gives_its_room_back():

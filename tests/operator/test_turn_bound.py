@@ -194,7 +194,7 @@ ELSEWHERE = {
                            "check_port_connectivity log_tail_stream force_standalone_khepri_boot",
     "are sent for a dry run": "plan_rebalance plan_grow plan_grow_to_count plan_shrink",
     "are made of other verbs": "backup restore migrate report",
-    "concern the MQTT records of one vhost, in batches": "backup_mqtt restore_mqtt",
+    "concern the MQTT records of one vhost, in batches": "backup_mqtt backup_mqtt_probe restore_mqtt",
     "concern the messages of one queue": "backup_read restore_probe restore_delete restore_write "
                                          "load_messages load_position",
     "take a node out of service": "stop shutdown stop_app start_app reset force_reset join_cluster "

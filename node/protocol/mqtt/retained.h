@@ -33,6 +33,7 @@ void mqtt_retained_on_reset(struct mqtt_service *s);
 void mqtt_retained_on_loaded(struct mqtt_service *s);
 struct mqtt_retained_usage mqtt_retained_usage(const struct mqtt_service *s, struct span vhost);
 bool mqtt_retained_exists(const struct mqtt_service *s, struct span vhost, struct span topic);
+bool mqtt_retained_has_large(const struct mqtt_service *s);  // Whether any message is stored in parts.
 
 // ---- retained_expiry.c ----
 

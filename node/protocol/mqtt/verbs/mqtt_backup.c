@@ -71,16 +71,19 @@ static void answer_page(void *ctx)
 {
     struct saving_retained *s = ctx;
     uint64_t count = 0;
+    bool has_large = false;
     struct reader r = reader_of(buf_span(&s->page->items));
     for (struct mqtt_page_item item; mqtt_page_next(&r, &item); count++) {
         buf_str32(&s->batch, item.record);
+        has_large |= item.record.len > META_PAYLOAD_MAX;
     }
     json_t *cursor = s->page->has_more
                          ? json_sprintf("t%.*s", (int)s->page->after.len,
                                         s->page->after.len > 0 ? (char *)s->page->after.ptr : "")
                          : json_sprintf("%d:0:0", MQTT_SESSIONS);
-    mgmt_answer(s->request,
-                backup_batch_answer(count > 0 ? buf_span(&s->batch) : span_str(""), count, cursor));
+    json_t *answer = backup_batch_answer(count > 0 ? buf_span(&s->batch) : span_str(""), count, cursor);
+    json_object_set_new(answer, "has_large", json_boolean(has_large));
+    mgmt_answer(s->request, answer);
     mqtt_page_free(s->page);
     buf_deinit(&s->batch);
     free(s);
@@ -131,6 +134,12 @@ static void backup_mqtt(struct mgmt_request *r)
     mqtt_batch_put_head(&s->batch, &head);
     mqtt_store_open(service, head.vhost, head.kind, &s->records);
     slice_start("saving MQTT records", save_record, answer_saved, s);
+}
+
+static void backup_mqtt_probe(struct mgmt_request *r)
+{
+    mgmt_answer(r, json_pack("{s:i, s:b}", "exit", EXIT_OK, "has_large",
+                             mqtt_retained_has_large(request_protocol(r, "mqtt"))));
 }
 
 // ---- restore_mqtt ----
@@ -245,6 +254,7 @@ static void restore_mqtt(struct mgmt_request *r)
 
 static const struct mgmt_op ops[] = {
     {.name = "backup_mqtt", .run = backup_mqtt, .usage = "[CURSOR]", .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
+    {.name = "backup_mqtt_probe", .run = backup_mqtt_probe, .flags = MGMT_INTERNAL},
     {.name = "restore_mqtt",
      .run = restore_mqtt,
      .usage = "[--overwrite]",
