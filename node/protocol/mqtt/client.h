@@ -64,6 +64,7 @@ struct mqtt_source {
     struct mqtt_client *client;
     struct mqtt_subscription *shared;  // NULL for a queue of the session, and after UNSUBSCRIBE.
     uint64_t untaken_bytes;            // Of deliveries that the socket has not taken.
+    uint32_t unsettled;                // Deliveries that it has had and not settled.
     struct queue_wait wait;            // For what `state` says.
     struct buf shared_filter;
     enum mqtt_source_state {
@@ -162,6 +163,7 @@ struct mqtt_client {
     uint32_t subscriptions_count;
     struct topic_tree filters;                     // See matching.c.
     struct mqtt_retained_work *retained;           // See retained_send.c. It is mostly NULL.
+    struct mqtt_backlog *backlog;                  // See backlog.c. Likewise.
     struct mqtt_source *own[MQTT_SESSION_QUEUES];  // By QoS. NULL while the session has no such queue.
     struct map sources;                            // All of them, by address.
     uint32_t ending_sources;
@@ -384,6 +386,9 @@ MUST_USE bool mqtt_retain(struct mqtt_client *c, const struct mqtt_message *m, s
 
 // The subscription is to get the retained messages. Live ones wait from now on.
 void mqtt_retained_grant(struct mqtt_subscription *sub, bool is_new);
+// Whether a subscription that was just granted again may have older messages in its queue than the retained
+// ones, and no earlier retained message is due.
+bool mqtt_retained_follows_backlog(const struct mqtt_client *c);
 // Just before SUBACK, and after a read barrier. `is_routed_to` says that the barrier has passed and that
 // every worker knows of the subscriptions. Returns true if the session must be stored first.
 bool mqtt_retained_begin(struct mqtt_client *c, bool is_routed_to);
@@ -402,6 +407,15 @@ void mqtt_retained_put_owed(const struct mqtt_client *c, struct buf *to);
 void mqtt_retained_load_owed(struct mqtt_client *c, struct span stored);
 void mqtt_retained_forget(struct mqtt_subscription *sub);
 void mqtt_retained_end(struct mqtt_client *c);
+
+// ---- backlog.c: retained messages wait while the client has a backlog ----
+
+void mqtt_backlog_count_then(struct mqtt_client *c, mqtt_step_fn *step);
+bool mqtt_backlog_is_open(const struct mqtt_client *c);     // The counted messages may be delivered,
+bool mqtt_backlog_stops(const struct mqtt_source *source);  // but this source has none left.
+void mqtt_backlog_note_delivery(struct mqtt_source *source);
+void mqtt_backlog_turn(struct mqtt_client *c);
+void mqtt_backlog_end(struct mqtt_client *c);
 
 // ---- bindings.c ----
 

@@ -270,7 +270,7 @@ static struct mqtt_source *source_of(struct subscription *consumer)
 static bool is_full(const struct mqtt_client *c)
 {
     return c->state != MQTT_OPEN || !connection_has_room(&c->conn) || c->unsent_bytes >= c->conn.window ||
-           mqtt_retained_is_holding(c);
+           (mqtt_retained_is_holding(c) && !mqtt_backlog_is_open(c));
 }
 
 static void set_paused(struct mqtt_client *c, bool is_paused)
@@ -281,7 +281,7 @@ static void set_paused(struct mqtt_client *c, bool is_paused)
     c->are_sources_paused = is_paused;
     uint32_t pos = 0;
     for (struct mqtt_source *source; (source = map_next(&c->sources, &pos, NULL, NULL));) {
-        subscription_pause(&source->consumer, is_paused);
+        subscription_pause(&source->consumer, is_paused || mqtt_backlog_stops(source));
     }
 }
 
@@ -354,6 +354,8 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
     struct mqtt_origin origin = {
         .source = source, .number = stored->number, .is_redelivered = is_redelivered(stored)};
     source->untaken_bytes += stored->body.len;
+    source->unsettled++;
+    mqtt_backlog_note_delivery(source);
     c->has_untaken = true;
     mqtt_schedule(c);
     if (mqtt_is_closed(c) || (source->shared_filter.len > 0 && !source->shared)) {
@@ -386,7 +388,8 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
 static bool on_takes(struct subscription *consumer, uint64_t bytes)
 {
     struct mqtt_client *c = source_of(consumer)->client;
-    return connection_takes(&c->conn, bytes) && !c->are_sources_paused;
+    return connection_takes(&c->conn, bytes) && !c->are_sources_paused &&
+           !mqtt_backlog_stops(source_of(consumer));
 }
 
 static bool is_joining(const struct mqtt_source *source)
@@ -450,7 +453,7 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
     }
     list_init(&source->wait.link);
     map_put(&c->sources, (uintptr_t)source, source);
-    subscription_pause(&source->consumer, c->are_sources_paused);
+    subscription_pause(&source->consumer, c->are_sources_paused || mqtt_backlog_stops(source));
     return source;
 }
 
@@ -504,6 +507,7 @@ void mqtt_deliver_retained(const struct mqtt_subscription *sub, const struct mqt
 
 void mqtt_deliveries_turn(struct mqtt_client *c)
 {
+    mqtt_backlog_turn(c);
     mqtt_retained_send(c);
     if (!is_full(c)) {
         set_paused(c, false);

@@ -78,6 +78,7 @@ void mqtt_release(struct mqtt_client *c)
     {
         mqtt_direct_remove(list_entry(item, struct mqtt_subscription, link));
     }
+    mqtt_backlog_end(c);
     mqtt_flights_forget_retained(c);
     list_remove(&c->fanout_link);
     mqtt_move(c, MQTT_DRAINING);

@@ -118,6 +118,7 @@ static void flight_free(struct mqtt_client *c, struct mqtt_flight *f)
 void mqtt_settle(const struct mqtt_origin *origin, enum queue_settle how)
 {
     if (origin->source) {
+        origin->source->unsettled--;
         subscription_settle(&origin->source->consumer, origin->number, origin->number, how);
     } else if (origin->owed_to) {
         mqtt_retained_settle(origin->owed_to, origin->fingerprint);

@@ -8,6 +8,7 @@
 //   - Live messages wait until the retained ones are sent: in their queues, or here if they have none.
 //   - A live message may be older than a retained one of its publisher that has been sent. It was then
 //     published before SUBACK, so a new subscription does not get it.
+//   - One that existed already gets it, and what its queue has by then goes first (backlog.c).
 //
 // A lasting session stores how far each scan has come, and the messages that are not acknowledged yet. The
 // next connection sends those again, with their fingerprints and so with their packet ids, each in its place
@@ -18,8 +19,8 @@ enum {
     PAGE_MESSAGES = 128,
     PAGE_BYTES = 32 << 10,
     PAGES_PER_TURN = 16,
-    OWED_BYTES_MAX = 32 << 10,        // No page is read while so much of the session's record is for them.
-    KEPT_RECORD_BYTES_MAX = 4 << 10,  // Of a larger one, only the topic is stored.
+    OWED_BYTES_MAX = 32 << 10,           // No page is read while so much of the session's record is for them.
+    KEPT_RECORD_BYTES_MAX = UINT16_MAX,  // Of a larger one, only the topic is stored.
     REDELIVERY_MS = 2000,   // So long an unacknowledged message of a queue is expected to come again.
     LINGER_MS = 10000,      // So long after a scan, older live messages are expected.
     PUBLISHERS_MAX = 4096,  // In all scans of a client.
@@ -154,6 +155,25 @@ void mqtt_retained_grant(struct mqtt_subscription *sub, bool is_new)
     list_remove(&scan->granted_link);
     list_add_tail(&sub->client->retained->granted, &scan->granted_link);
     mqtt_deliveries_pause_if_full(sub->client);
+}
+
+bool mqtt_retained_follows_backlog(const struct mqtt_client *c)
+{
+    if (!c->retained || c->backlog || !list_is_empty(&c->retained->inherited)) {
+        return false;
+    }
+    bool follows = false;
+    list_each(item, &c->retained->due)
+    {
+        const struct mqtt_scan *scan = list_entry(item, struct mqtt_scan, link);
+        if (scan->rounds > 1 || list_is_empty(&scan->granted_link)) {
+            return false;
+        }
+        if (!follows && !scan->is_new && !scan->sub->node) {
+            follows = mqtt_retained_may_match(c->service, c->session.vhost_name, scan->sub->terms.filter);
+        }
+    }
+    return follows;
 }
 
 bool mqtt_retained_begin(struct mqtt_client *c, bool is_routed_to)
@@ -520,7 +540,7 @@ void mqtt_retained_precede(struct mqtt_client *c, uint64_t fingerprint)
 {
     if (c->retained && c->retained->follows_queues && !map_get(&c->inherited, fingerprint)) {
         c->retained->follows_queues = false;
-        if (!c->request) {
+        if (!c->request && !c->backlog) {
             send_some(c);
         }
     }
@@ -529,7 +549,7 @@ void mqtt_retained_precede(struct mqtt_client *c, uint64_t fingerprint)
 void mqtt_retained_send(struct mqtt_client *c)
 {
     struct mqtt_retained_work *w = c->retained;
-    if (!w || c->request) {  // They follow SUBACK.
+    if (!w || c->request || c->backlog) {  // They follow SUBACK.
         return;
     }
     send_some(c);

@@ -417,9 +417,18 @@ static void after_barrier(struct mqtt_client *c)
 }
 
 // The barrier brings the retained messages up to date.
-static void after_announcing(struct mqtt_client *c)
+static void after_counting(struct mqtt_client *c)
 {
     mqtt_barrier_then(c, after_barrier);
+}
+
+static void after_announcing(struct mqtt_client *c)
+{
+    if (mqtt_retained_follows_backlog(c)) {
+        mqtt_backlog_count_then(c, after_counting);
+    } else {
+        after_counting(c);
+    }
 }
 
 static void after_saving(struct mqtt_client *c)

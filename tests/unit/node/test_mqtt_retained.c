@@ -239,6 +239,75 @@ START_TEST(unacknowledged_retained_and_queued_messages_come_again_in_one_order)
 }
 END_TEST
 
+// Clients subscribe again after every reconnect. _i is the QoS of the subscription, plus 3 for quorum queues.
+START_TEST(queued_messages_come_before_the_retained_one_of_a_repeated_subscribe)
+{
+    const uint8_t qos = (uint8_t)(_i % 3);
+    const unsigned count = 600;
+    fixture_begin(3, _i >= 3 ? "mqtt.durable_queue_type = quorum" : NULL);
+    struct peer *publisher = mqtt_open((struct login){.node = 1});
+    hang_up(mqtt_open_subscriber((struct login){1, "hub", .is_lasting = true}, "n/0", qos));
+    retain_numbers(publisher, count, 1);
+    struct peer *hub = mqtt_dial((struct login){2, "hub", .is_lasting = true});
+    mqtt_add_subscribe(hub, "n/0", qos);
+    ck_assert_uint_eq(mqtt_expect(hub, MQTT_SUBACK), qos);
+    mqtt_publish(publisher, "n/0", "1000", false);
+    struct taken t = {0};
+    take(hub, &t, NUMBERS_MAX);
+    ck_assert_uint_eq(t.count, count + 2);
+    for (unsigned i = 0; i < count; i++) {
+        ck_assert_uint_eq(t.numbers[i], i);
+    }
+    ck_assert_uint_eq(t.numbers[count], count - 1);
+    ck_assert_uint_eq(t.numbers[count + 1], 1000);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_repeated_subscribe_brings_its_retained_message_although_the_queued_ones_expire)
+{
+    fixture_begin(1, NULL);
+    struct peer *publisher = mqtt_open((struct login){.node = 1});
+    struct peer *hub = mqtt_open_subscriber((struct login){1, "hub", true, .receive_max = 1}, "n", 1);
+    mqtt_publish(publisher, "n", "1", true);
+    struct mqtt_publish brief = message("n", "2", 1);
+    brief.properties = span_of("\2\0\0\0\1", 5);
+    mqtt_add_publish(publisher, brief);
+    mqtt_expect(publisher, MQTT_PUBACK);
+    mqtt_add_subscribe(hub, "n", 1);
+    mqtt_expect(hub, MQTT_SUBACK);
+    wait_ms(3000);
+    struct taken t = {0};
+    take(hub, &t, NUMBERS_MAX);
+    wait_ms(3000);
+    take(hub, &t, NUMBERS_MAX);
+    ck_assert_uint_eq(t.count, 2);
+    ck_assert_uint_eq(t.numbers[1], 1);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(an_unacknowledged_retained_message_comes_again_although_it_was_replaced)
+{
+    fixture_begin(1, NULL);
+    struct peer *publisher = mqtt_open((struct login){.node = 1});
+    struct buf payload = pattern(60000, 0);
+    add_retained(publisher, "map", buf_span(&payload), 1, 1);
+    mqtt_expect(publisher, MQTT_PUBACK);
+    struct peer *first = mqtt_open_subscriber((struct login){1, "hub", .is_lasting = true}, "map", 1);
+    wait_ms(100);
+    const uint16_t id = first_publish(first).publish.id;
+    hang_up(first);
+    mqtt_publish(publisher, "map", "new", true);
+    struct peer *second = mqtt_open((struct login){1, "hub", .is_lasting = true});
+    wait_ms(100);
+    const struct mqtt_publish again = first_publish(second).publish;
+    ck_assert(again.is_duplicate && again.id == id && span_equal(again.payload, buf_span(&payload)));
+    buf_deinit(&payload);
+    fixture_end();
+}
+END_TEST
+
 START_TEST(a_session_with_many_filters_gets_each_message_once_at_the_highest_qos)
 {
     fixture_begin(1, "mqtt.retained_message_store.max_size_bytes = infinity");
@@ -349,6 +418,9 @@ int main(void)
     tcase_add_loop_test(tests, a_persistent_session_gets_the_rest_of_its_retained_messages_after_a_reconnect,
                         1, 3);
     tcase_add_test(tests, unacknowledged_retained_and_queued_messages_come_again_in_one_order);
+    tcase_add_loop_test(tests, queued_messages_come_before_the_retained_one_of_a_repeated_subscribe, 0, 6);
+    tcase_add_test(tests, a_repeated_subscribe_brings_its_retained_message_although_the_queued_ones_expire);
+    tcase_add_test(tests, an_unacknowledged_retained_message_comes_again_although_it_was_replaced);
     tcase_add_test(tests, a_session_with_many_filters_gets_each_message_once_at_the_highest_qos);
     tcase_add_test(tests, retained_publishes_of_one_client_share_their_writes);
     tcase_add_loop_test(tests, the_limits_hold_when_many_clients_retain_at_once, 0, 2);
