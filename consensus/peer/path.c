@@ -18,6 +18,7 @@
 #define HEARD_NS (500 * NS_PER_MS)  // A longer gap between heartbeats ends a steady period.
 #define STEADY_NS NS_PER_S          // A node that has just come back gets this long to connect to everyone.
 #define ECHO_NS (300 * NS_PER_MS)   // A new link of the peer's gets this long to bring an echo.
+#define DOUBT_NS (700 * NS_PER_MS)  // From the verdict "suspect" until silence counts against the path.
 #define SHUNNED_NS NS_PER_S         // A bridge that has failed is not asked again for this long.
 #define PROBE_NS (500 * NS_PER_MS)  // Between two probes that succeed.
 #define STABLE_NS (5 * NS_PER_S)    // The bridge ends when all probes have succeeded for this long.
@@ -226,11 +227,12 @@ static void take_path(struct peer *p, uint32_t bridge, uint64_t now)
 }
 
 // Packets that are dropped close no connection. Without a link from the peer there can be no echo, so the
-// silence then says nothing about our own.
+// silence then says nothing about our own. A peer that stands still is silent too. A witness that is late
+// itself can list it for up to three times HEARD_NS, which DOUBT_NS outlasts.
 static bool is_silent(const struct peer *p, uint64_t now)
 {
     const struct lane *control = &p->lanes[LANE_CONTROL];
-    return !is_alive(p) && link_is_open(control->out) && control->in &&
+    return !is_alive(p) && now >= p->path.alive_at + DOUBT_NS && link_is_open(control->out) && control->in &&
            now >= control->out->opened_at + LIVENESS_SILENT_NS && now >= control->in->opened_at + ECHO_NS;
 }
 
@@ -266,19 +268,33 @@ static void run_direct(struct peer *p, const struct witnesses *w, uint64_t now)
     }
 }
 
+static bool is_bridge_in_doubt(const struct peer *p, const struct peer *bridge, uint64_t now)
+{
+    return !is_alive(p) &&
+           (p->path.has_bridge_failed || !path_is_direct(bridge) || !lists(bridge, p) || is_silent(p, now));
+}
+
 static void run_bridged(struct peer *p, uint64_t now)
 {
     struct path *r = &p->path;
     const struct peer *bridge = path_bridge(p);
     if (!r->is_failing && now >= r->working_at + STABLE_NS) {
         take_path(p, 0, now);
-    } else if (!bridge || !path_is_direct(bridge) || is_silent(p, now) ||
-               (!is_alive(p) && (r->has_bridge_failed || !lists(bridge, p)))) {
-        r->shunned = r->bridge;
-        r->shunned_at = now;
-        const struct witnesses others = find_witnesses(p, now);
-        take_path(p, needs_bridge(r) ? choose_bridge(r, &others, now) : 0, now);
+        return;
     }
+    if (bridge && !is_bridge_in_doubt(p, bridge, now)) {
+        return;
+    }
+    r->shunned = r->bridge;
+    r->shunned_at = now;
+    const struct witnesses others = find_witnesses(p, now);
+    const uint32_t next = needs_bridge(r) ? choose_bridge(r, &others, now) : 0;
+    // One of the nodes may only be slow, so open links are not closed for a path that is known to fail.
+    const bool has_no_better_path = next == 0 && r->is_failing;
+    if (bridge && has_no_better_path && link_is_open(p->lanes[LANE_CONTROL].out)) {
+        return;
+    }
+    take_path(p, next, now);
 }
 
 // It needs no deadline: whatever it waits for involves another node, whose heartbeats keep the net running.

@@ -254,10 +254,14 @@ enum rc tunnel_open(struct link *l, const struct frame *f)
 
 // ---- Ending ----
 
-static bool is_gone(struct peer_net *n, uint32_t node_id)
+// A node that is only suspected gets as long as a direct link that stalls.
+static bool is_gone(struct peer_net *n, uint32_t node_id, uint64_t now)
 {
     const struct peer *p = map_get(&n->by_id, node_id);
-    return !p || p->liveness.verdict != NODE_ALIVE;
+    if (!p || p->liveness.verdict == NODE_DEAD) {
+        return true;
+    }
+    return p->liveness.verdict == NODE_SUSPECT && now >= p->path.alive_at + LINK_STALL_NS;
 }
 
 // It needs no deadline, because the heartbeats of the two ends keep the net running.
@@ -266,10 +270,8 @@ void tunnels_run(struct peer_net *n, uint64_t now)
     list_each(item, &n->tunnels)
     {
         struct tunnel *t = list_entry(item, struct tunnel, item);
-        const bool is_over = t->state == TUNNEL_CONNECTING
-                                 ? now >= t->deadline
-                                 : is_gone(n, t->request.from_node) || is_gone(n, t->request.to_node);
-        if (is_over) {
+        const bool is_late = t->state == TUNNEL_CONNECTING && now >= t->deadline;
+        if (is_late || is_gone(n, t->request.from_node, now) || is_gone(n, t->request.to_node, now)) {
             close_tunnel(t);
         }
     }
