@@ -1,17 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 // Answering publishers while this node is cut off from another (docs/clustering.md, "Partitions").
 //
-// A queue session keeps its publishes until a leader has them, however long that takes. If a session makes no
-// progress during a cut, the clients that wait for confirms are told that those publishes are rejected, and
+// A queue session keeps its publishes until a leader has them, however long that takes. If a cut keeps a
+// session from its queue, the clients that wait for confirms are told that those publishes are rejected, and
 // their further ones are rejected at once. What the session holds stays in it, because a log may have a part
-// of it already. So a rejected message may still arrive, and the first progress ends the rejections.
+// of it already. So a rejected message may still arrive, and the first progress ends the rejections. A queue
+// that is within reach is waited for, however slow it is.
 #include "node/session/publisher_cut.h"
 #include "node/base/minmax.h"
 #include "node/base/units.h"
+#include "node/queue/queue_reachable.h"
 #include "node/session/publisher_parts.h"
 
 // With the second that the failure detector needs, an answer comes within 10 s.
 #define STUCK_NS (7 * NS_PER_S)
+#define ELECTION_NS (3 * NS_PER_S)  // A queue that has been slow gets this long once it is out of reach.
 #define CHECK_NS (250 * NS_PER_MS)
 enum { CHECKS_PER_TURN = 1024 };
 
@@ -25,6 +28,11 @@ void publisher_set_patient(struct publisher *p)
     p->config.is_patient = true;
 }
 
+bool publisher_is_cut_off(const struct publisher *p)
+{
+    return p->is_cut_off;
+}
+
 // The node's own publishers, such as those of wills and events, have nobody to tell, and wait.
 bool publisher_wants_answers(const struct publisher *p)
 {
@@ -34,13 +42,13 @@ bool publisher_wants_answers(const struct publisher *p)
 static void reject_outstanding(struct publisher_queue *pq)
 {
     const bool is_shared = pq->publisher == pq->service->shared.owner;
-    if (!is_shared && !publisher_wants_answers(pq->publisher)) {
+    if (!is_shared && !publisher_queue_rejects(pq, pq->publisher)) {
         return;
     }
     for (uint32_t i = 0; i < pq->numbers.count; i++) {
         uint64_t *slot = deque_at(&pq->numbers, i, sizeof(*slot));
         const uint64_t token = *slot;
-        if (token != 0 && (!is_shared || shared_copy_wants_answer(token))) {
+        if (token != 0 && (!is_shared || shared_copy_is_rejected(token, pq))) {
             *slot = 0;
             publisher_queue_answer(pq, token, true);
         }
@@ -56,6 +64,10 @@ static void check(struct publisher_queue *pq, uint64_t now)
     struct session_service *s = pq->service;
     if (pq->progress_at == 0) {
         pq->progress_at = now;
+    }
+    const bool is_in_reach = !queue_is_out_of_reach(s->config.queues, pq->session, pq->type, pq->group);
+    if (is_in_reach && pq->progress_at + STUCK_NS < now + ELECTION_NS) {
+        pq->progress_at = now + ELECTION_NS - STUCK_NS;
     }
     if (now >= max_u64(pq->progress_at, s->cut_at) + STUCK_NS) {
         pq->is_stuck = true;

@@ -13,6 +13,7 @@ struct publisher {
     struct publisher_config config;  // Its strings lie behind this struct.
     const struct publisher_extension *extension;
     bool is_destroyed;
+    bool is_cut_off;                // See publisher_is_cut_off.
     bool has_published;             // Counted in METRIC_PUBLISHERS.
     struct history_vhost *history;  // Held once `has_published` is set.
     bool is_sharing;  // Its routes lead over the worker's sessions (publisher_shared.h). It never ends.
@@ -51,10 +52,14 @@ void publisher_queue_answer(struct publisher_queue *pq, uint64_t token, bool is_
 void publisher_queue_set_full(struct publisher_queue *pq, bool is_full);
 // publisher_cut.c: whether its publishes are rejected, and do not wait, if their queue is cut off.
 bool publisher_wants_answers(const struct publisher *p);
-// Whether a new publish of `from` is rejected for that reason. `pq` may be NULL.
-static inline bool publisher_queue_rejects(const struct publisher_queue *pq, const struct publisher *from)
+// Returns true, and notes it in `from`, if a publish is to be rejected for that reason. `pq` may be NULL.
+static inline bool publisher_queue_rejects(const struct publisher_queue *pq, struct publisher *from)
 {
-    return pq && pq->is_stuck && pq->service->cut_at != 0 && publisher_wants_answers(from);
+    if (!pq || !pq->is_stuck || pq->service->cut_at == 0 || !publisher_wants_answers(from)) {
+        return false;
+    }
+    from->is_cut_off |= pq->is_replicated;
+    return true;
 }
 // A reason for the publisher to be full has come or gone.
 void publisher_count_full(struct publisher *p, bool is_full);

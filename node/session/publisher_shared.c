@@ -109,10 +109,10 @@ void shared_copy_settled(uint64_t token, const struct publisher_queue *refuser)
     outcome_release(o);
 }
 
-bool shared_copy_wants_answer(uint64_t token)
+bool shared_copy_is_rejected(uint64_t token, const struct publisher_queue *pq)
 {
     const struct outcome *o = (const struct outcome *)(uintptr_t)token;
-    return o->number != 0 && publisher_wants_answers(o->publisher);
+    return o->number != 0 && publisher_queue_rejects(pq, o->publisher);
 }
 
 // ---- fences -------------------------------------------------------------------------------------

@@ -73,4 +73,5 @@ void shared_send(struct publisher *p, const struct publisher_route *route, struc
 // A copy has its outcome. `token` is what was given to publisher_queue_published for it.
 // `refuser` is the queue if it has not taken the copy, and otherwise NULL.
 void shared_copy_settled(uint64_t token, const struct publisher_queue *refuser);
-bool shared_copy_wants_answer(uint64_t token);  // As publisher_wants_answers.
+// As publisher_queue_rejects, for a copy that waits in the shared session `pq`.
+bool shared_copy_is_rejected(uint64_t token, const struct publisher_queue *pq);

@@ -10,6 +10,7 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/protocol/mqtt/client.h"
+#include "node/session/publisher_cut.h"
 
 enum {
     ACKS_MAX = 2 * MQTT_RECEIVE_MAX_OWN
@@ -246,6 +247,10 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
         receipt->is_routed = !is_rejected;
     }
     mqtt_acks_send(c);
+    // An older client cannot be told, and sends the message again only on a new connection.
+    if (is_rejected && c->version != MQTT_5 && c->publisher && publisher_is_cut_off(c->publisher)) {
+        mqtt_close(c, MQTT_NOT_ACCEPTED, "this node is cut off from a queue");
+    }
 }
 
 static void on_full(void *ctx, bool is_full)

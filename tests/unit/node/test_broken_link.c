@@ -125,9 +125,9 @@ static const char *link_field(uint32_t node, uint32_t peer, const char *field)
     return text;
 }
 
-static uint64_t messages_in(const char *queue)
+static uint64_t queue_field(const char *queue, const char *field)
 {
-    json_t *answer = run(1, world_request("list_queues", "name", "messages", NULL));
+    json_t *answer = run(1, world_request("list_queues", "name", field, NULL));
     json_t *rows = json_object_get(answer, "rows");
     uint64_t count = 0;
     for (size_t i = 0; i < json_array_size(rows); i++) {
@@ -137,6 +137,11 @@ static uint64_t messages_in(const char *queue)
     }
     json_decref(answer);
     return count;
+}
+
+static uint64_t messages_in(const char *queue)
+{
+    return queue_field(queue, "messages");
 }
 
 // Starts the nodes, and declares a queue of each type that `leader` leads.
@@ -288,7 +293,104 @@ START_TEST(a_node_that_was_only_away_is_not_bridged)
 }
 END_TEST
 
-// ---- without one ----
+START_TEST(a_node_starts_across_a_broken_link_whichever_node_leads)
+{
+    const uint32_t node = (uint32_t)_i % 3 + 1, other = (node + (uint32_t)_i / 3) % 3 + 1;
+    begin(3, other, false);
+    inject(WORLD_BROKEN_LINK, node, other, LONG_MS);
+    inject(WORLD_KILL, node, 0, 100);
+    wait_ms(8000);
+    ck_assert(is_ready(node));
+    struct sender *s = add_sender(node, "classic");
+    publish_for(STEP_MS);
+    ck_assert_uint_eq(s->acked, 1);
+}
+END_TEST
+
+// ---- on an overloaded machine ----
+
+// Each node stands still again and again, for up to `longest_ms`.
+static void publish_haltingly(uint64_t ms, uint64_t longest_ms)
+{
+    struct sim *sim = world_sim(fixture.world);
+    for (uint64_t done = 0; done < ms; done += STEP_MS) {
+        for (uint32_t node = 1; node <= fixture.nodes; node++) {
+            if (!(world_node_faults(fixture.world, node) & WORLD_PAUSE) && sim_range(sim, 0, 100) < 15) {
+                inject(WORLD_PAUSE, node, 0, sim_range(sim, 1, longest_ms));
+            }
+        }
+        publish_for(STEP_MS);
+    }
+}
+
+// A node that halts is no bridge, so some messages may have been rejected, and may have arrived even so.
+static void check_each_arrived_once(void)
+{
+    wait_ms(5000);
+    uint64_t acked[TYPES] = {0}, sent[TYPES] = {0};
+    for (uint32_t i = 0; i < senders_count; i++) {
+        struct sender *s = &senders[i];
+        read_answers(s);
+        ck_assert_uint_eq(s->acked + s->nacked, s->sent);
+        const uint64_t before = s->acked;
+        send_one(s, 10);
+        wait_ms(STEP_MS);
+        read_answers(s);
+        ck_assert_msg(s->acked == before + 1, "%s on node %u is not confirmed again", s->key, i / TYPES + 1);
+        acked[i % TYPES] += s->acked;
+        sent[i % TYPES] += s->sent;
+    }
+    for (int type = 0; type < TYPES; type++) {
+        ck_assert_uint_ge(messages_in(TYPE_NAMES[type]), acked[type]);
+        ck_assert_uint_le(messages_in(TYPE_NAMES[type]), sent[type]);
+    }
+}
+
+// Node 1 reads the last heartbeat of node 2 late, and then fails to take its report back in time.
+START_TEST(a_node_that_stands_still_is_not_bridged_by_one_that_is_late)
+{
+    begin(3, 1, false);
+    wait_ms(2000 + 30 * (uint64_t)_i);
+    inject(WORLD_PAUSE, 1, 0, 350);
+    wait_ms(110);
+    inject(WORLD_PAUSE, 2, 0, 1500);
+    wait_ms(700);
+    inject(WORLD_PAUSE, 1, 0, 380);
+    wait_ms(700);
+    ck_assert_str_eq(link_field(3, 2, "cause"), "");  // The direct path has not been given up.
+    wait_ms(200);
+    ck_assert_str_eq(link_field(3, 2, "state"), "direct");
+}
+END_TEST
+
+START_TEST(the_only_bridge_is_kept_while_its_node_stands_still)
+{
+    begin(3, 2, false);
+    inject(WORLD_BROKEN_LINK, 2, 3, LONG_MS);
+    wait_ms(4000);
+    struct sender *s = add_sender(3, "classic");
+    publish_for(500);
+    inject(WORLD_PAUSE, _i ? 2 : 1, 0, 1500);
+    publish_for(5000);
+    ck_assert_uint_le(s->longest_gap, 1500 + 3 * STEP_MS);
+}
+END_TEST
+
+START_TEST(switches_of_path_among_halting_nodes_lose_and_repeat_nothing)
+{
+    begin(5, 2, _i % 2);
+    for (uint32_t i = 0; i < 5 * TYPES; i++) {
+        add_sender(i / TYPES + 1, TYPE_NAMES[i % TYPES]);
+    }
+    wait_ms(37 * (uint64_t)_i);
+    inject(WORLD_BROKEN_LINK, 2, 3, 6000);
+    publish_for(_i % 4 < 2 ? 0 : 4000);  // Then only the way back is hard.
+    publish_haltingly(14000, 1200);
+    check_each_arrived_once();
+}
+END_TEST
+
+// ---- without a bridge ----
 
 static void check_all_refused(void)
 {
@@ -387,6 +489,24 @@ START_TEST(so_is_one_that_speaks_the_stream_protocol)
 }
 END_TEST
 
+START_TEST(so_are_those_at_one_end_of_a_link_that_cannot_be_bridged)
+{
+    begin(5, 2, _i);
+    for (int type = 0; type < TYPES; type++) {
+        add_sender(3, TYPE_NAMES[type]);
+    }
+    wait_ms(500);
+    inject(WORLD_BROKEN_LINK, 2, 3, LONG_MS);
+    inject(WORLD_BROKEN_LINK, 2, 5, LONG_MS);
+    inject(WORLD_BROKEN_LINK, 3, 1, LONG_MS);
+    inject(WORLD_BROKEN_LINK, 3, 4, LONG_MS);
+    publish_for(10000);
+    for (struct sender *s = senders; s < senders + senders_count; s++) {
+        ck_assert_msg(s->acked + s->nacked == s->sent, "%s gets no answer", s->key);
+    }
+}
+END_TEST
+
 START_TEST(publishes_wait_for_nodes_that_are_known_to_have_stopped)
 {
     begin(3, 2, false);
@@ -402,6 +522,175 @@ START_TEST(publishes_wait_for_nodes_that_are_known_to_have_stopped)
 }
 END_TEST
 
+START_TEST(a_slow_queue_is_waited_for_although_another_node_is_silent)
+{
+    static const enum world_fault faults[] = {WORLD_DISK_STALL, WORLD_DISK_FULL, WORLD_MEMORY_ALARM};
+    begin(3, 2, false);
+    add_sender(2 + (uint32_t)_i % 2, "quorum");
+    add_sender(2 + (uint32_t)_i % 2, "stream");
+    inject(WORLD_POWER_CUT, 1, 0, LONG_MS);
+    publish_for(3000);
+    inject(faults[_i / 2], 2, 0, 12000);
+    for (struct sender *s = senders; s < senders + senders_count; s++) {
+        send_one(s, 10);
+    }
+    wait_ms(30000);
+    for (struct sender *s = senders; s < senders + senders_count; s++) {
+        read_answers(s);
+        ck_assert_msg(s->acked == s->sent, "%s: %u are refused", s->key, (unsigned)s->nacked);
+    }
+}
+END_TEST
+
+// ---- the other kinds of publishers ----
+
+static void put_mqtt_publish(struct peer *p, uint8_t qos)
+{
+    struct buf rest = {0};
+    mqtt_put_text(&rest, "quorum");
+    buf_u16be(&rest, 1);
+    buf_u8(&rest, 'm');
+    mqtt_put_short(p, (uint8_t)(0x30 | qos << 1), &rest);
+}
+
+static void put_mqtt_1(struct peer *p)
+{
+    put_mqtt_publish(p, 1);
+}
+
+static void put_mqtt_2(struct peer *p)
+{
+    put_mqtt_publish(p, 2);
+}
+
+static void put_stomp(struct peer *p)
+{
+    buf_printf(&p->out, "SEND\ndestination:/amq/queue/quorum\nreceipt:r\npersistent:true\n\nm%c", 0);
+}
+
+static void put_stomp_transaction(struct peer *p)
+{
+    buf_printf(&p->out, "BEGIN\ntransaction:t\n\n%cSEND\ndestination:/amq/queue/quorum\ntransaction:t\n\nm%c",
+               0, 0);
+    buf_printf(&p->out, "COMMIT\ntransaction:t\nreceipt:r\n\n%c", 0);
+}
+
+static void put_transaction(struct peer *p)
+{
+    amqp_send_tx_select(&p->out, 1, &(struct amqp_tx_select){});
+    amqp09_publish(p, "quorum", 1);
+    p->received.len = 0;
+    amqp_send_tx_commit(&p->out, 1, &(struct amqp_tx_commit){});
+}
+
+static void put_amqp10(struct peer *p)
+{
+    struct amqp10_writer w = amqp10_frame_begin(&p->out, 0, AMQP10_ATTACH);
+    amqp10_add_text(&w, "sender");
+    amqp10_add_number(&w, AMQP10_UINT, 0);
+    amqp10_add_flag(&w, false);
+    amqp10_add_nulls(&w, 2);
+    struct amqp10_writer source = amqp10_composite_begin(amqp10_field(&w), AMQP10_SOURCE);
+    amqp10_composite_end(&source);
+    struct amqp10_writer target = amqp10_composite_begin(amqp10_field(&w), AMQP10_TARGET);
+    amqp10_add_text(&target, "/queues/quorum");
+    amqp10_composite_end(&target);
+    amqp10_add_nulls(&w, 2);
+    amqp10_add_number(&w, AMQP10_UINT, 0);
+    amqp10_frame_end(&w, span_of(NULL, 0));
+    peer_flush(p);
+    p->received.len = 0;
+    w = amqp10_frame_begin(&p->out, 0, AMQP10_TRANSFER);
+    amqp10_add_number(&w, AMQP10_UINT, 0);
+    amqp10_add_number(&w, AMQP10_UINT, 0);
+    amqp10_add_nulls(&w, 2);
+    amqp10_add_flag(&w, false);
+    amqp10_frame_end(&w, span_of("\0\x53\x75\xa0\x01m", 6));
+}
+
+static const struct {
+    int dialect;
+    void (*put)(struct peer *p);
+    const char *words;  // Of the refusal. NULL: the connection is closed without an answer.
+} PUBLISHERS[] = {
+    {DIALECT_MQTT, put_mqtt_1, NULL},
+    {DIALECT_MQTT, put_mqtt_2, NULL},
+    {DIALECT_STOMP, put_stomp, "Message refused"},
+    {DIALECT_STOMP, put_stomp_transaction, "Message refused"},
+    {DIALECT_AMQP09, put_transaction, "partial tx completion"},
+    {DIALECT_AMQP10, put_amqp10, "unavailable"},
+};
+
+START_TEST(every_protocol_tells_its_publisher_within_ten_seconds)
+{
+    begin(3, 2, false);
+    struct peer *p = peer_open_at(3, PUBLISHERS[_i].dialect, 0);
+    PUBLISHERS[_i].put(p);
+    inject(WORLD_CUT_OFF, 3, 0, 12000);
+    peer_flush(p);
+    wait_ms(9900);
+    if (PUBLISHERS[_i].words) {
+        ck_assert(peer_has_received(p, span_str(PUBLISHERS[_i].words)));
+    } else {
+        ck_assert_uint_eq(p->received.len, 0);
+        ck_assert(p->has_ended);
+    }
+    wait_ms(10000);
+    ck_assert_uint_le(messages_in("quorum"), 1);
+}
+END_TEST
+
+static void command(json_t *request)
+{
+    json_t *answer = run(1, request);
+    ck_assert_int_eq(json_integer_value(json_object_get(answer, "exit")), 0);
+    json_decref(answer);
+}
+
+static void declare_without_replicas(uint32_t node, const char *name)
+{
+    struct peer *p = peer_open_at(node, DIALECT_AMQP09, 0);
+    struct buf arguments = {0};
+    table_put_text(&arguments, "x-queue-type", "quorum");
+    table_put_i32(&arguments, "x-quorum-initial-group-size", 1);
+    amqp_send_queue_declare(&p->out, 1,
+                            &(struct amqp_queue_declare){
+                                .queue = span_str(name), .durable = true, .arguments = buf_span(&arguments)});
+    peer_flush(p);
+    wait_ms(500);
+    ck_assert_uint_eq(world_queue_leader(fixture.world, "/", name), node);
+    buf_deinit(&arguments);
+}
+
+// The second message comes when publishes for the target are already being rejected.
+START_TEST(shovels_and_dead_letters_lose_nothing_while_their_target_is_cut_off)
+{
+    const bool is_shovel = _i;
+    begin(3, 1, false);
+    declare_without_replicas(3, "far");
+    command(is_shovel ? world_request("set_parameter", "shovel", "s",
+                                      "{\"src-uri\": \"amqp://\", \"src-queue\": \"quorum\", "
+                                      "\"dest-uri\": \"amqp://\", \"dest-queue\": \"far\"}",
+                                      NULL)
+                      : world_request("set_policy", "p", "^quorum$",
+                                      "{\"message-ttl\": 1, \"dead-letter-exchange\": \"\", "
+                                      "\"dead-letter-routing-key\": \"far\", \"overflow\": "
+                                      "\"reject-publish\", \"dead-letter-strategy\": \"at-least-once\"}",
+                                      NULL));
+    wait_ms(3000);
+    struct sender *s = add_sender(1, "quorum");
+    inject(WORLD_CUT_OFF, 3, 0, 120000);
+    send_one(s, 1000);
+    wait_ms(30000);
+    send_one(s, 1);
+    wait_ms(150000);
+    ck_assert_uint_eq(messages_in("quorum"), 0);
+    const uint64_t large = queue_field("far", "message_bytes") / 1000;
+    ck_assert(large == 1 || (is_shovel && large == 2));
+    ck_assert_uint_eq(messages_in("far"), large + 1);
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("broken link");
@@ -414,9 +703,17 @@ int main(void)
     tcase_add_loop_test(tests, another_bridge_takes_over_from_one_that_fails, 0, 6);
     tcase_add_test(tests, a_bridge_has_only_one_hop);
     tcase_add_loop_test(tests, a_node_that_was_only_away_is_not_bridged, 0, 4);
+    tcase_add_loop_test(tests, a_node_starts_across_a_broken_link_whichever_node_leads, 0, 6);
+    tcase_add_loop_test(tests, a_node_that_stands_still_is_not_bridged_by_one_that_is_late, 0, 4);
+    tcase_add_loop_test(tests, the_only_bridge_is_kept_while_its_node_stands_still, 0, 2);
+    tcase_add_loop_test(tests, switches_of_path_among_halting_nodes_lose_and_repeat_nothing, 0, 4);
     tcase_add_loop_test(tests, publishers_on_a_node_that_is_cut_off_are_refused_within_ten_seconds, 0, 4);
     tcase_add_test(tests, so_are_those_with_a_full_window_or_a_wide_route);
     tcase_add_test(tests, so_is_one_that_speaks_the_stream_protocol);
+    tcase_add_loop_test(tests, so_are_those_at_one_end_of_a_link_that_cannot_be_bridged, 0, 2);
     tcase_add_test(tests, publishes_wait_for_nodes_that_are_known_to_have_stopped);
+    tcase_add_loop_test(tests, a_slow_queue_is_waited_for_although_another_node_is_silent, 0, 6);
+    tcase_add_loop_test(tests, every_protocol_tells_its_publisher_within_ten_seconds, 0, 6);
+    tcase_add_loop_test(tests, shovels_and_dead_letters_lose_nothing_while_their_target_is_cut_off, 0, 2);
     return suite_run("broken_link", tests);
 }
