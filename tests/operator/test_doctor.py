@@ -52,7 +52,10 @@ def test_a_forgotten_node_is_told_how_to_join_again(cluster, absence):
                "n3 to be forgotten")
     cluster.do("resume" if absence == "pause" else "start", "n3")
     finding = await_finding(cluster, "node_forgotten", "n3", 15)
-    assert run_line(cluster, "n3", finding["command"])
+    assert "warrenctl" not in finding["fix"] and "move its data directory" in finding["fix"]
+    cluster.do("stop", "n3")
+    Path(cluster.root, "n3").rename(Path(cluster.root, "n3-forgotten"))
+    start(cluster, "n3")
     cluster.ctl("n1", "await_online_nodes", 3)
     await_no_problems(cluster, "n3")
 
@@ -69,6 +72,19 @@ def test_a_node_with_another_secret_cannot_join(cluster):
                            for f in findings(cluster)), "the cause on n1", 15)
 
 
+def test_the_messages_of_a_damaged_node_are_saved_from_a_copy_as_the_runbook_says(cluster, tmp_path):
+    queues = Queues(cluster, "n3")
+    queues.publish("n3")
+    for node in NODES:
+        cluster.do("stop", node)
+    Path(cluster.root, "n3", "store.failed").write_text("fdatasync: Input/output error\n")
+    cluster.ctl("n3", "force_boot")
+    start(cluster, "n3")
+    cluster.ctl("n3", "backup", tmp_path / "saved")
+    rows = cluster.json("n3", "list_queues", "name", "messages")
+    assert {row["name"]: row["messages"] for row in rows}[queues["classic"]] > 0
+
+
 def test_a_damaged_node_waits_for_its_classic_queue_whatever_that_is_called(cluster):
     name = "it's $(odd)\t\\ ü"
     cluster.declare("n3", name, {"x-queue-type": "classic"})
@@ -78,7 +94,8 @@ def test_a_damaged_node_waits_for_its_classic_queue_whatever_that_is_called(clus
     await_finding(cluster, "node_damaged", "n3", 15)
     finding = await_finding(cluster, "queue_blocks_replacement")
     assert checks(cluster) == {"node_replacing", "queue_blocks_replacement"}
-    assert finding["queue"] == name and run_line(cluster, "n1", finding["last_resort"])
+    assert finding["queue"] == name and "warrenctl" not in finding["fix"]
+    cluster.ctl("n1", "delete_queue", name)
     await_no_problems(cluster)
 
 

@@ -149,7 +149,7 @@ static bool check_space(struct doctor *d, const char *node, json_t *status, bool
         (struct finding){.severity = has_alarm || is_below ? SEVERITY_CRITICAL : SEVERITY_WARNING,
                          .check = "disk",
                          .node = node,
-                         .advice = "enlarge that file system, or find the queues to consume, purge or delete",
+                         .advice = "enlarge that file system, or consume the largest queues",
                          .inspect = json_string("warrenctl list_queues --global vhost name message_bytes "
                                                 "--sort message_bytes --reverse --page-size 10")},
         "%s has %.0f MB of free disk space in %s. %s", node, free_bytes / 1e6,
@@ -211,8 +211,8 @@ static struct finding waiting_finding(struct doctor *d, const char *why, const s
         f.command = json_string("warrenctl start_app");
     } else if (refuser->refusal && strstr(refuser->refusal, "was forgotten")) {
         f.check = "node_forgotten";
-        f.advice = "stop this node for good, or give up its data and let it join as a new node";
-        f.command = json_string("warrenctl stop_app && warrenctl force_reset && warrenctl start_app");
+        f.advice = "stop this node; to let it join as a new one, move its data directory away and start it. "
+                   "Keep that directory, which may have the only copy of its classic queues";
     } else if (refuser->refusal) {
         f.check = "cannot_join";
         f.advice = refusal_advice(refuser->refusal_kind);

@@ -52,8 +52,8 @@ static const struct rule {
               "delete it, and then declare it again or restore it from a backup", .verb = "delete_queue"},
     [BLOCKS_REPLACEMENT] = {SEVERITY_CRITICAL, "queue_blocks_replacement",
                             "Unavailable, because the only replica is on a node that waits to be replaced",
-                            .when = "give up its messages, so that the node can join",
-                            .last_verb = "delete_queue"},
+                            "that node may still have the messages, so stop it and copy its data directory; "
+                            "then see \"A disk failed, or a file is damaged\" in the runbook"},
     [DOWN] = {SEVERITY_CRITICAL, "queue_down", "Unavailable, because too few of the replicas' nodes are up",
               "bring the members' nodes back",
               .inspect = "warrenctl list_queues --global --offline vhost name members online"},
