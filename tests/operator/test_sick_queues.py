@@ -22,6 +22,7 @@ CONF = (f"warren.doctor.window = 300\nwarren.doctor.backlog = {BACKLOG}\nwarren.
 QUEUES = ("quorum", "classic")
 MANY = 10 * BACKLOG
 numbers = itertools.count()
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture(scope="module")
@@ -214,6 +215,11 @@ SICKNESSES = [
     (full, "queue_full", on(QUEUES)),
 ]
 TABLE = [(make, check, holder, kind) for make, check, cases in SICKNESSES for holder, kind in cases]
+# These rows need no history of the queue, so the default run has them.
+QUICK = [(stuck, "consumer_stuck", Amqp09, kind) for kind in TYPES] + [
+    (no_consumer, "unconsumed", Amqp09, "classic"),
+    (requeueing_everything, "requeue_loop", Amqp09, "classic"),
+    (misspelt_exchange, "dead_letters_waiting", Amqp09, "quorum")]
 
 
 @pytest.fixture(scope="module")
@@ -225,6 +231,16 @@ def ward():
             patient = Patient(cluster, stack, kind, holder)
             patients[make, holder, kind] = patient, make(patient)
         yield cluster, patients
+
+
+@pytest.mark.smoke
+@pytest.mark.parametrize("make, check, holder, kind", QUICK)
+def test_a_common_sickness_is_named(cluster, make, check, holder, kind):
+    with contextlib.ExitStack() as stack:
+        patient = Patient(cluster, stack, kind, holder)
+        words = make(patient)
+        wait_until(lambda: words in await_about(cluster, patient.name, check, "n3")["problem"], words)
+    cluster.ctl("n1", "delete_queue", patient.name)
 
 
 @pytest.mark.parametrize("make, check, holder, kind", TABLE)
@@ -365,6 +381,7 @@ def test_a_finding_is_counted_until_it_is_silenced(cluster):
         "parked-2"]
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("arguments, words", [
     (["silence_finding", "unconsumd"], "no such check"),
     (["silence_finding", "unconsumed", "--for", "soon"], "--for takes"),
@@ -377,6 +394,7 @@ def test_bad_input_is_refused(cluster, arguments, words):
     assert done.returncode != 0 and words in done.stderr
 
 
+@pytest.mark.smoke
 def test_a_tenant_learns_nothing_of_other_vhosts_and_silences_nothing(cluster):
     cluster.ctl("n1", "add_user", "tenant", "secret")
     cluster.ctl("n1", "set_user_tags", "tenant", "management")

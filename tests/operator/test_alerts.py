@@ -1,0 +1,37 @@
+"""promtool feeds series to the alert rules about doctor's findings, which must fire late enough and end."""
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import sandbox
+
+RULES = Path(sandbox.TOP, "deploy/monitoring/alerts.yml")
+GROWTH = ("unconsumed", "consumer_stuck", "consumer_slow", "requeue_loop", "dead_letters_waiting")
+# A series and its label, and the alert that it raises after so many minutes.
+CASES = [("warren_doctor_findings", 'severity="critical"', "WarrenDoctorCritical", 3),
+         ("warren_doctor_findings", 'severity="warning"', "WarrenDoctorWarning", 30),
+         ("warren_doctor_findings", 'severity="note"', None, 30),
+         ("warren_doctor_check_findings", 'check="cluster_link"', "WarrenClusterLinkDown", 3),
+         ("warren_doctor_check_findings", 'check="zone_loss"', None, 30),
+         *(("warren_doctor_check_findings", f'check="{check}"', "WarrenQueueGrows", 5) for check in GROWTH)]
+
+
+def firing_at(minute, alert):
+    samples = [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else []
+    return {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": f"{minute}m",
+            "exp_samples": samples}
+
+
+@pytest.mark.parametrize("name, label, alert, minutes", CASES)
+def test_a_finding_on_all_nodes_raises_one_alert_until_it_ends(tmp_path, name, label, alert, minutes):
+    values = f"2x{minutes + 1} 0x3"
+    series = [{"series": f'{name}{{job="warren",instance="{node}",{label}}}', "values": values}
+              for node in ("n1", "n2", "n3")]
+    checks = [firing_at(minutes - 1, None), firing_at(minutes + 1, alert), firing_at(minutes + 3, None)]
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
+    path = tmp_path / "test.json"
+    path.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
+    done = subprocess.run(["promtool", "test", "rules", path], capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
