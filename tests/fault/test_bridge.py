@@ -123,8 +123,8 @@ def test_publishes_go_on_while_one_link_is_cut(kind, nodes):
             queues = declare_on(cluster, "n2", cause)
             with publishing(cluster, cluster.names(), queues, rate=20) as publishers:
                 await_new_confirms(publishers)
-                cut("n2", "n3")
                 start = time.monotonic()
+                cut("n2", "n3")
                 links = await_links(cluster, "bridged", ("n2", "n3"))
                 await_new_confirms(publishers)
                 report_time(f"longest wait for an answer, {cause}",
