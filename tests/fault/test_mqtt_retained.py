@@ -1,10 +1,14 @@
 """Large and many retained messages on real nodes: their memory, their backups, and the previous release."""
+import os
 import random
+import signal
 import subprocess
+from contextlib import ExitStack
 
 import pytest
 
-from mqtt_raw import PUBACK, PUBLISH, Mqtt
+from mqtt_raw import PUBACK, PUBLISH, SUBACK, SUBSCRIBE, Mqtt, text
+from turns import no_stall
 from waiting import wait_until
 from warren import Cluster, build, release_build
 
@@ -63,6 +67,22 @@ def test_messages_of_every_size_come_back_from_a_backup_and_a_restart(node, tmp_
         blank.do("await", "n1")
         with connect(blank) as client:
             assert retained(client, "saved/#", len(messages)) == messages
+
+
+@pytest.mark.parametrize("topic_filter", ["wide/+/last", "wide/#"])
+def test_many_subscribers_with_a_wide_filter_do_not_stall_the_node(topic_filter):
+    with Cluster(1, "warren.workers = 1\n", env={"WARREN_PROTOCOLS": "mqtt"}) as one, ExitStack() as stack:
+        with connect(one) as client:
+            retain(client, {f"wide/{i}": b"x" for i in range(3000)} | {"wide/z/last": b"x"})
+        subscribers = [stack.enter_context(connect(one)) for _ in range(200)]
+        with no_stall(one):
+            os.kill(one.pid("n1"), signal.SIGSTOP)  # So that all the packets arrive in one turn.
+            for subscriber in subscribers:
+                subscriber.send(SUBSCRIBE, b"\0\1\0" + text(topic_filter) + b"\0", 2)
+            os.kill(one.pid("n1"), signal.SIGCONT)
+            for subscriber in subscribers:
+                subscriber.expect(SUBACK)
+                assert subscriber.expect(PUBLISH).retain
 
 
 def test_a_backup_has_a_new_version_only_if_the_previous_release_cannot_restore_it(tmp_path):

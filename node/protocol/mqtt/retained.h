@@ -15,6 +15,8 @@ struct mqtt_retained {
     uint64_t deliveries;     // Counts those to lasting sessions, for their fingerprints.
     uint64_t writing_bytes;  // Of this worker's clients.
     struct list waiting;     // mqtt_client.wait_link: they wait for one of those writes to end.
+    uint64_t scan_steps;     // What the scans of all clients have taken in this turn,
+    struct list deferred;    // and those that go on in a later one, in their order (retained_send.c).
 };
 
 struct mqtt_retained_usage {
@@ -38,6 +40,10 @@ bool mqtt_retained_has_large(const struct mqtt_service *s);  // Whether any mess
 // ---- retained_expiry.c ----
 
 void mqtt_retained_turn(struct mqtt_service *s);
+
+// ---- retained_send.c ----
+
+void mqtt_retained_scans_turn(struct mqtt_service *s);
 
 // ---- retained_read.c: messages come in the order of topic_tree.h, and expired ones are left out ----
 

@@ -65,6 +65,7 @@ void mqtt_retained_init(struct mqtt_service *s, _Atomic(void *) *node_state)
     }
     s->retained = (struct mqtt_retained){.index = index, .due_ns = UINT64_MAX};
     list_init(&s->retained.waiting);
+    list_init(&s->retained.deferred);
 }
 
 struct retained_index *retained_lock(const struct mqtt_service *s)

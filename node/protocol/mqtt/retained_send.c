@@ -13,12 +13,15 @@
 // A lasting session stores how far each scan has come, and the messages that are not acknowledged yet. The
 // next connection sends those again, with their fingerprints and so with their packet ids, each in its place
 // among the unacknowledged messages of the queues. Then the scans go on.
+#include "node/base/steps.h"
 #include "node/protocol/mqtt/client.h"
 
 enum {
     PAGE_MESSAGES = 128,
     PAGE_BYTES = 32 << 10,
-    PAGES_PER_TURN = 16,
+    PAGES_PER_TURN = 16,                 // Of one client.
+    STEPS_PER_TURN = 2 * STEPS_PER_MS,   // Of all clients. Further ones are deferred,
+    RESUMED_PER_TURN = 16,               // and so many of those get at least one page in each turn.
     OWED_BYTES_MAX = 32 << 10,           // No page is read while so much of the session's record is for them.
     KEPT_RECORD_BYTES_MAX = UINT16_MAX,  // Of a larger one, only the topic is stored.
     REDELIVERY_MS = 2000,   // So long an unacknowledged message of a queue is expected to come again.
@@ -50,6 +53,9 @@ struct owed {
 
 // A client has this only while there is something in it.
 struct mqtt_retained_work {
+    struct mqtt_client *client;
+    struct list deferred_link;            // mqtt_retained.deferred
+    bool is_resumed;                      // It has left that list, and has had no page since.
     struct list granted, due, lingering;  // struct mqtt_scan
     struct list sent, inherited;          // struct owed
     size_t owed_bytes;
@@ -68,6 +74,8 @@ static struct mqtt_retained_work *work_of(struct mqtt_client *c)
 {
     if (!c->retained) {
         struct mqtt_retained_work *w = c->retained = mem_zalloc(sizeof(*w));
+        w->client = c;
+        list_init(&w->deferred_link);
         list_init(&w->granted);
         list_init(&w->due);
         list_init(&w->lingering);
@@ -520,16 +528,43 @@ static void end_lingering(struct mqtt_client *c)
     }
 }
 
+void mqtt_retained_scans_turn(struct mqtt_service *s)
+{
+    s->retained.scan_steps = 0;
+    struct list *item;
+    for (int i = 0; i < RESUMED_PER_TURN && (item = list_pop(&s->retained.deferred)); i++) {
+        struct mqtt_retained_work *w = list_entry(item, struct mqtt_retained_work, deferred_link);
+        w->is_resumed = true;
+        mqtt_schedule(w->client);
+    }
+}
+
+// If it returns false, the client runs again when it is its turn.
+static bool may_scan(struct mqtt_retained_work *w, int pages)
+{
+    struct mqtt_retained *all = &w->client->service->retained;
+    if (w->is_resumed || (pages < PAGES_PER_TURN && all->scan_steps < STEPS_PER_TURN)) {
+        w->is_resumed = false;
+        return true;
+    }
+    if (list_is_empty(&w->deferred_link)) {
+        list_add_tail(&all->deferred, &w->deferred_link);
+    }
+    return false;
+}
+
 static void send_some(struct mqtt_client *c)
 {
     struct mqtt_retained_work *w = c->retained;
     for (int pages = 0; has_more(w) && !waits_for_queue(c) && can_take_page(c);) {
         const bool is_scan = list_is_empty(&w->inherited);
-        if (is_scan && pages++ == PAGES_PER_TURN) {
-            mqtt_schedule(c);
+        if (is_scan && !may_scan(w, pages++)) {
             break;
         }
-        if (!(is_scan ? continue_scan(c) : send_inherited(c))) {
+        const uint64_t steps_before = steps_taken;
+        const bool goes_on = is_scan ? continue_scan(c) : send_inherited(c);
+        c->service->retained.scan_steps += steps_taken - steps_before;
+        if (!goes_on) {
             break;
         }
     }
@@ -578,6 +613,7 @@ void mqtt_retained_end(struct mqtt_client *c)
         return;
     }
     drop_page(w);
+    list_remove(&w->deferred_link);
     forget_owed(&w->sent, NULL);
     forget_owed(&w->inherited, NULL);
     list_splice(&w->due, &w->lingering);

@@ -142,6 +142,7 @@ static void turn_begin(void *service)
     mqtt_lease_turn(service);
     mqtt_expiry_turn(service);
     mqtt_retained_turn(service);
+    mqtt_retained_scans_turn(service);
     mqtt_wills_turn(service);
     mqtt_old_bindings_turn(service);
 }
@@ -157,7 +158,8 @@ static uint64_t turn_end(void *service)
 static uint64_t next(const void *service)
 {
     const struct mqtt_service *s = service;
-    if (mqtt_direct_is_behind(&s->direct) || mqtt_old_bindings_are_due(s)) {
+    if (mqtt_direct_is_behind(&s->direct) || mqtt_old_bindings_are_due(s) ||
+        !list_is_empty(&s->retained.deferred)) {
         return 0;
     }
     const uint64_t clients_ns = min_u64(timer_heap_next(&s->timers), mqtt_lease_next(s));
