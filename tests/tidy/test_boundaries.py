@@ -12,6 +12,7 @@ CODECS = "only node/message, a protocol's folder and outbound clients include it
 PROTOCOLS = "nothing outside a protocol's folder includes its headers"
 USERS = "no protocol looks up a user"
 COPIES = "no protocol or link has its own socket buffers, heartbeats or deadlines for slow peers"
+SESSION = "protocols declare and consume through node/session"
 SYSTEM = "node/connection uses neither libuv nor the system"
 CODES = "AMQP reply codes are named"
 
@@ -54,6 +55,7 @@ VIOLATIONS = [
     ("node/link/end/reader.c", "void *a = transport_read;", COPIES, "has transport_read"),
     ("node/protocol/amqp10/beat.h", "uint64_t heartbeat_at;", COPIES, "has heartbeat_at"),
     ("node/protocol/stream/slow.c", "enum { OUTPUT_STUCK_MS = 1 };", COPIES, "has OUTPUT_STUCK_MS"),
+    ("node/protocol/stomp/own.c", "int a = broker_bind(1);", SESSION, "calls broker_bind"),
     ("node/connection/loop.c", "#include <uv.h>", SYSTEM, "includes uv.h"),
     ("node/session/number.c", 'int f(void) { return session_refuse(e, 404, "no"); }', CODES,
      "has the reply code 404 as a number"),
