@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The names of records and queues. What is too long for a name is replaced by its hash.
 #include "node/protocol/mqtt/service.h"
+#include "node/protocol/mqtt/strays.h"
 #include <openssl/sha.h>
 #include <stdio.h>
 
@@ -50,7 +51,7 @@ static struct mqtt_name name_of(const char *prefix, struct span part, const char
 
 struct mqtt_name mqtt_session_queue_name(struct span client_id, uint8_t qos)
 {
-    return name_of("mqtt-subscription-", client_id, qos == 0 ? "qos0" : "qos1");
+    return name_of(MQTT_SESSION_QUEUE_PREFIX, client_id, qos == 0 ? "qos0" : "qos1");
 }
 
 struct mqtt_name mqtt_shared_queue_name(struct span shared_filter)

@@ -304,7 +304,8 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
     }
     struct publish_result result;
     struct session_error error;
-    const enum rc rc = mqtt_route(s, c->publisher, m, p->qos > 0 && !c->has_passed_barrier, &result, &error);
+    const enum rc rc = mqtt_route(s, c->session.vhost_name, c->publisher, m,
+                                  p->qos > 0 && !c->has_passed_barrier, &result, &error);
     if (rc == RC_DENIED && mqtt_must_wait(c, after_answer)) {
         return false;
     }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Taking an MQTT message to the exchange.
 #include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/strays.h"
 #include "node/session/publisher_queue.h"
 
 #define CLIENT_ID_ANNOTATION "x-opt-mqtt-client-id"
@@ -76,8 +77,9 @@ static bool prepare_without_user_properties(struct mqtt_service *s, const struct
 
 // A topic with a dot gets a second, hidden routing key in the form that the bindings of MQTT subscribers
 // have. A message is routed by its whole keys, and stored with as much of them as AMQP 0-9-1 can carry.
-enum rc mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqtt_message *m, bool may_wait,
-                   struct publish_result *result, struct session_error *error)
+enum rc mqtt_route(struct mqtt_service *s, struct span vhost, struct publisher *p,
+                   const struct mqtt_message *m, bool may_wait, struct publish_result *result,
+                   struct session_error *error)
 {
     static const bool hidden[] = {false, true};
     struct mqtt_key_storage plain, escaped;
@@ -95,12 +97,20 @@ enum rc mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqt
     if (m->is_deduplicated && session_service_has_level(s->sessions, CLUSTER_LEVEL_FIFTH)) {
         publication.message.repeat = m->is_repeated ? QUEUE_IS_REPEATED : QUEUE_MAY_BE_REPEATED;
     }
+    struct mqtt_strays strays;
     if (keys[1].ptr != keys[0].ptr && !span_equal(keys[0], keys[1])) {
         publication.message.bcc = hidden;
         publication.message.routing_keys_count = 2;
+        mqtt_strays_init(&strays, s, vhost, keys[1]);
+        publication.skip = mqtt_strays_into;
+        publication.skip_ctx = &strays;
     }
     struct publisher_route route;
-    if (publisher_route(p, &publication, &route, error) != PUBLISH_OK) {
+    const enum publish_status status = publisher_route(p, &publication, &route, error);
+    if (publication.skip) {
+        mqtt_strays_deinit(&strays);
+    }
+    if (status != PUBLISH_OK) {
         return RC_DENIED;
     }
     result->routed = publisher_route_destinations(&route);

@@ -176,8 +176,9 @@ struct span mqtt_annotate(struct mqtt_service *s, struct span properties, const 
 // Publishes a message that mqtt_may_publish has allowed. With `may_wait`, it returns RC_PENDING and publishes
 // nothing if the message has no queue while this worker lacks committed metadata. Any other failure fills in
 // `error`.
-MUST_USE enum rc mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqtt_message *m,
-                            bool may_wait, struct publish_result *result, struct session_error *error);
+MUST_USE enum rc mqtt_route(struct mqtt_service *s, struct span vhost, struct publisher *p,
+                            const struct mqtt_message *m, bool may_wait, struct publish_result *result,
+                            struct session_error *error);
 
 // ---- pacing.c ----
 

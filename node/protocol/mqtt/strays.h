@@ -1,0 +1,21 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tells the queues that a message's plain routing key reaches by mistake. Thread: the service's worker.
+#pragma once
+#include "node/base/map.h"
+
+#define MQTT_SESSION_QUEUE_PREFIX "mqtt-subscription-"
+
+struct broker_queue;
+struct mqtt_service;
+
+// It lasts for the routing of one message.
+struct mqtt_strays {
+    struct mqtt_service *service;
+    struct span vhost;
+    struct map reached;  // The groups of the queues that the escaped key reaches.
+};
+
+void mqtt_strays_init(struct mqtt_strays *strays, struct mqtt_service *s, struct span vhost,
+                      struct span escaped_key);
+void mqtt_strays_deinit(struct mqtt_strays *strays);
+bool mqtt_strays_into(void *strays, const struct broker_queue *q);  // For `skip` in struct publication.
