@@ -283,6 +283,20 @@ static bool has_pages(const struct http_request *r)
                                            : paging == ROUTE_PAGED || !r->route->where;
 }
 
+// An empty parameter filters nothing.
+static void add_filters(const struct http_request *r, json_t *operation)
+{
+    json_t *names = split(r->route->filters), *where = json_object();
+    for (size_t i = 0; i < json_array_size(names); i++) {
+        const char *name = json_string_value(json_array_get(names, i)), *value = http_query(r, name);
+        if (value && *value != '\0') {
+            json_object_set_new(where, name, json_text(value));
+        }
+    }
+    json_object_set_new(operation, "where", where);
+    json_decref(names);
+}
+
 void route_list(struct http_request *r)
 {
     const char *known = mgmt_op_find(r->route->verb)->listing->columns, *sort = http_query(r, "sort");
@@ -297,6 +311,9 @@ void route_list(struct http_request *r)
     }
     json_t *operation = listing_operation(r, r->route->verb);
     json_object_set_new(operation, "query", json_deep_copy(r->kept));
+    if (r->route->filters && json_object_get(r->kept, "page")) {
+        add_filters(r, operation);
+    }
     if (!r->route->where && !r->route->fields) {
         narrow_columns(r, operation, known);
     }

@@ -24,7 +24,8 @@ struct http_route {
     // For listings: words "column=value" or "column=:parameter", which keep only the rows with that value.
     // "column" alone stands for "column=:column". A column may be a dotted path.
     const char *where;
-    const char *columns;            // For listings: the columns, separated by spaces. NULL means all.
+    const char *filters;  // For route_list: query parameters that a paged request passes on as conditions.
+    const char *columns;  // For listings: the columns, separated by spaces. NULL means all.
     const char *stateless_columns;  // The columns under disable_stats=true, if they are fewer.
     // For route_list, if the API's objects differ from the rows: words "field=column", or "column" for a
     // field of that name. A field may be "object.member". Other columns are left out.

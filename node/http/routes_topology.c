@@ -219,9 +219,9 @@ const struct http_route http_topology_routes[] = {
     {"GET", "exchanges/:vhost/:destination/bindings/destination", route_list, BINDINGS,
      .where = "destination destination_type=exchange"},
 
-    {"GET", "queues", route_list, QUEUES},
-    {"GET", "queues/detailed", route_list, QUEUES},
-    {"GET", "queues/:vhost", route_list, QUEUES},
+    {"GET", "queues", route_list, QUEUES, .filters = "type state"},
+    {"GET", "queues/detailed", route_list, QUEUES, .filters = "type state"},
+    {"GET", "queues/:vhost", route_list, QUEUES, .filters = "type state"},
     {"GET", "queues/:vhost/:name", get_queue, .verb = "list_queues"},
     {"PUT", "queues/:vhost/:name", put_queue, .verb = "put_queue"},
     {"DELETE", "queues/:vhost/:name", route_change, "delete_queue", .inputs = "name --if-empty --if-unused"},

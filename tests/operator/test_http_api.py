@@ -129,6 +129,21 @@ def test_lists_are_filtered_sorted_and_paged(api, vhost):
         api.expect(400, "GET", f"queues/{vhost}?{query}")
 
 
+def test_a_page_of_queues_is_filtered_by_type_and_state(api, vhost):
+    for kind in ("classic", "quorum", "stream"):
+        api.put(path("queues", vhost, kind), {"durable": True, "arguments": {"x-queue-type": kind}})
+
+    def listed(query):
+        page = api.get(f"queues/{vhost}?page=1&columns=name&{query}")
+        return [q["name"] for q in page["items"]], page["filtered_count"], page["total_count"]
+
+    wait_until(lambda: listed("state=running&type=") == (["classic", "quorum", "stream"], 3, 3))
+    assert listed("type=stream") == (["stream"], 1, 3)
+    assert listed("type=stream&name=quorum") == listed("state=down") == ([], 0, 3)
+    for query in ("type=lazy", "state=idle", "state=running+minority"):
+        api.expect(400, "GET", f"queues/{vhost}?page=1&{query}")
+
+
 def test_connections_of_other_nodes_are_listed_and_closed(cluster, api, vhost):
     connection = cluster.connect("n3", virtual_host=vhost)
     channel = connection.channel()

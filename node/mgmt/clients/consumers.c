@@ -10,6 +10,7 @@
 #include "node/base/units.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
+#include "node/config/config.h"
 #include "node/mgmt/clients/connections.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -61,6 +62,18 @@ json_t *consumer_acknowledged_at(const struct consumer_status *status)
     return json_integer(clock_wall_ms(clock) - (int64_t)((clock_mono_ns(clock) - at_ns) / NS_PER_MS));
 }
 
+// Null unless the consumer has held up messages for doctor's window.
+static json_t *stalled_ms_of(const struct mgmt_rows *out, const struct consumer_status *s)
+{
+    const bool holds_up = s->unacknowledged > 0 || s->is_unread || (s->lacks_credit && s->lag > 0);
+    if (!holds_up || s->progress.moved_ns == 0) {
+        return json_null();
+    }
+    const uint64_t ms = (clock_mono_ns(env_system_clock()) - s->progress.moved_ns) / NS_PER_MS;
+    return ms >= out->request->mgmt->config.settings->doctor.window_ms ? json_integer((json_int_t)ms)
+                                                                       : json_null();
+}
+
 static void add_channel_consumer(void *ctx, const struct consumer_info *i)
 {
     struct mgmt_rows *out = ctx;
@@ -83,6 +96,7 @@ static void add_channel_consumer(void *ctx, const struct consumer_info *i)
     json_object_set_new(row, "consumer_timeout", json_integer(timeout_ms_of(out, i)));
     json_object_set_new(row, "messages_unacknowledged", json_integer((json_int_t)i->status->unacknowledged));
     json_object_set_new(row, "last_acknowledged_at", consumer_acknowledged_at(i->status));
+    json_object_set_new(row, "stalled_ms", stalled_ms_of(out, i->status));
     json_object_del(channel, "pid");
     if (i->channel->number == 0) {  // The protocol has no channels.
         json_object_set_new(channel, "name", json_string(""));
@@ -209,7 +223,7 @@ static void list_consumers(struct mgmt_request *r)
 #define DEFAULTS "queue_name channel_pid consumer_tag ack_required prefetch_count active arguments"
 static const struct mgmt_listing consumers = {
     .columns = DEFAULTS " activity_status exclusive vhost queue channel_details consumer_timeout"
-                        " messages_unacknowledged last_acknowledged_at",
+                        " messages_unacknowledged last_acknowledged_at stalled_ms",
     .defaults = DEFAULTS,
     .worker_rows = consumer_rows,
     .released_verb = "local_consumers"};

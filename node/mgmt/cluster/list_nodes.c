@@ -112,6 +112,7 @@ static void add_node(void *ctx, const struct broker_node *n)
     json_object_update_new(row, json_pack("{s:o, s:s, s:b, s:b, s:[]}", "name", json_span(n->name), "type",
                                           "disc", "running", status != NULL, "being_drained", n->is_draining,
                                           "partitions"));
+    json_object_set_new(row, "zone", n->zone.len > 0 ? json_span(n->zone) : json_null());
     mgmt_rows_add(out, row);
 }
 
@@ -133,7 +134,7 @@ static const struct mgmt_listing nodes = {
         "rates_mode run_queue proc_used proc_total enabled_plugins applications cluster_links contexts "
         "auth_mechanisms exchange_types erlang_full_version sockets_total io_read_count io_write_count "
         "io_write_bytes io_sync_count io_sync_avg_time io_write_count_details "
-        "io_write_bytes_details io_sync_count_details",
+        "io_write_bytes_details io_sync_count_details zone peer_links",
     .defaults = "name running warren_version mem_used disk_free",
     .rows = node_rows};
 

@@ -79,7 +79,8 @@ static void report(struct doctor *d, bool (*is_affected)(json_t *row), struct fi
     f.severity = SEVERITY_WARNING;
     f.about = subject_of(first);
     f.inspect = json_string("warrenctl list_links");
-    doctor_report(d, f, "%.*s.", SPAN_TEXT(buf_span(&text)));
+    json_t *finding = doctor_report(d, f, "%.*s.", SPAN_TEXT(buf_span(&text)));
+    json_object_set_new(finding, "link_kind", json_span(cell(first, KIND)));
     buf_deinit(&text);
 }
 

@@ -27,6 +27,7 @@ struct queue_list {
     json_t *column_names, *rows;
     const struct queue_column **columns, *sort;
     bool only_online, only_offline, only_local;
+    json_t *only_type, *only_state;   // Borrowed from the request's conditions; NULL means any.
     struct queue_stats_table *stats;  // NULL if no column needs it.
     uint64_t wanted_measures;
     struct measure_table *measures;  // NULL until they are fetched.
@@ -163,6 +164,17 @@ static void answer_rows(void *ctx)
 
 // ---- Choosing and sorting ----
 
+static bool has_value(const struct queue_row *row, const char *column, const json_t *wanted)
+{
+    if (!wanted) {
+        return true;
+    }
+    json_t *value = queue_column_value(queue_column_find(column), row);
+    const bool is_equal = json_equal(value, wanted);
+    json_decref(value);
+    return is_equal;
+}
+
 static void consider_queue(void *ctx, const struct broker_queue *q)
 {
     struct queue_list *l = ctx;
@@ -171,11 +183,15 @@ static void consider_queue(void *ctx, const struct broker_queue *q)
                            broker_queue_declarer(q))) {
         return;
     }
-    if (l->sort || l->only_online || l->only_offline || l->only_local) {
+    if (l->sort || l->only_online || l->only_offline || l->only_local || l->only_type || l->only_state) {
         row_init(&row, l, l->vhost, q);
         const uint32_t leader = row.stats.leader_node;
         if ((l->only_online && leader == 0) || (l->only_offline && leader != 0) ||
             (l->only_local && leader != l->request->mgmt->config.node_id)) {
+            return;
+        }
+        if (!has_value(&row, "type", l->only_type) || !has_value(&row, "state", l->only_state)) {
+            l->query.total++;
             return;
         }
     }
@@ -329,6 +345,9 @@ static void collect_stats(struct queue_list *l)
         wanted.mask |= queue_column_stats(l->columns[i]);
         l->wanted_measures |= queue_column_measures(l->columns[i]);
     }
+    if (l->only_state) {
+        wanted.mask |= queue_column_stats(queue_column_find("state"));
+    }
     if (wanted.mask != 0 || l->only_online || l->only_offline || l->only_local) {
         queue_stats_collect(l->request, &wanted, choose_page, l);
     } else {
@@ -365,6 +384,26 @@ static void ask_consumers(struct queue_list *l)
     json_decref(request);
 }
 
+// Returns false if it has answered.
+static bool read_filters(struct queue_list *l)
+{
+    json_t *where = json_object_get(l->request->request, "where");
+    l->only_type = json_object_get(where, "type");
+    l->only_state = json_object_get(where, "state");
+    enum queue_type type;
+    if (l->only_type && !queue_type_parse(json_bytes(l->only_type), &type)) {
+        mgmt_fail(l->request, RC_INVALID, EXIT_USAGE,
+                  "cannot filter by this type: there is no such queue type");
+        return false;
+    }
+    const char *state = json_string_value(l->only_state);
+    if (l->only_state && (!state || strchr(state, ' ') || !mgmt_has_word("running minority down", state))) {
+        mgmt_fail(l->request, RC_INVALID, EXIT_USAGE, "the state must be running, minority or down");
+        return false;
+    }
+    return true;
+}
+
 static void list_queues(struct mgmt_request *r)
 {
     struct queue_list *l = mem_alloc(sizeof(*l));
@@ -372,7 +411,7 @@ static void list_queues(struct mgmt_request *r)
                              .only_online = request_flag(r, "online"),
                              .only_offline = request_flag(r, "offline"),
                              .only_local = request_flag(r, "local")};
-    if (!mgmt_query_init(&l->query, r)) {
+    if (!mgmt_query_init(&l->query, r) || !read_filters(l)) {
         list_free(l);
         return;
     }
