@@ -117,22 +117,23 @@ export async function requireUnused(target) {
 
 export const hasLogin = () => hasTokens() || sessionStorage.getItem(LOGIN_KEY) !== null;
 
-/** @param {{login_session_timeout?: number}} user The answer of whoami, with the timeout in minutes. */
-function startSession(user) {
+/** @param {Response} whoami It has the timeout, in minutes. */
+async function startSession(whoami) {
+    const user = await whoami.json();
     sessionStorage.setItem(END_KEY, String(Date.now() + (user.login_session_timeout ?? Infinity) * 60000));
 }
 
 /** @param {string} user @param {string} password */
 export async function logIn(user, password) {
     const login = btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)));
-    startSession(await request("GET", "whoami", { login: `Basic ${login}` }));
+    await startSession(await request("GET", "whoami", { login: `Basic ${login}` }));
     dropTokens();
     sessionStorage.setItem(LOGIN_KEY, login);
 }
 
 /** @param {import("./sign_in.js").Tokens} tokens */
 export async function logInWithTokens(tokens) {
-    startSession(await request("GET", "whoami", { login: `Bearer ${tokens.access}` }));
+    await startSession(await request("GET", "whoami", { login: `Bearer ${tokens.access}` }));
     sessionStorage.removeItem(LOGIN_KEY);
     keepTokens(tokens);
 }
