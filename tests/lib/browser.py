@@ -12,21 +12,34 @@ from selenium.webdriver.support.ui import Select, WebDriverWait
 
 FLAGS = ["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
          "--disable-component-update", "--disable-sync", "--disable-dev-shm-usage", "--no-proxy-server",
-         "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--window-size=1280,900"]
+         "--window-size=1280,900"]
+
+
+def row(text):
+    return f'//tr[td[normalize-space()="{text}"]]'
+
+
+def card(title):
+    return f'//section[header/h2[starts-with(., "{title}")]]'
 
 
 class Browser:
-    def __init__(self, port, downloads, prefix="", trusts_anyone=False):
+    def __init__(self, port, downloads, prefix="", trusts_anyone=False, host="127.0.0.1"):
         options = webdriver.ChromeOptions()
         options.accept_insecure_certs = trusts_anyone
         options.binary_location = shutil.which("chromium")
         for flag in FLAGS + (["--no-sandbox"] if os.geteuid() == 0 else []):
             options.add_argument(flag)
+        options.add_argument(f"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE {host}")
         options.add_experimental_option("prefs", {"download.default_directory": str(downloads)})
         options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
-        self.origin, self.downloads = f"http://127.0.0.1:{port}", downloads
+        self.origin, self.downloads = f"http://{host}:{port}", downloads
         self.driver = webdriver.Chrome(service=Service(shutil.which("chromedriver")), options=options)
         self.driver.get(self.origin + prefix)
+
+    def resize(self, width, height):
+        size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
+        self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
 
     def wait(self, condition, what):
         ignored = (NoSuchElementException, StaleElementReferenceException)

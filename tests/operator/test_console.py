@@ -10,7 +10,7 @@ from selenium.webdriver.common.keys import Keys
 
 import stomp_raw
 from auth_service import AuthService
-from browser import Browser
+from browser import Browser, card, row
 from federation import Site
 from history import next_sample
 from http_api import Api, path
@@ -64,14 +64,6 @@ def page(browser):
 
 def declare(api, name, kind="quorum", vhost="/"):
     api.put(path("queues", vhost, name), {"durable": True, "arguments": {"x-queue-type": kind}})
-
-
-def row(text):
-    return f'//tr[td[normalize-space()="{text}"]]'
-
-
-def card(title):
-    return f'//section[header/h2[starts-with(., "{title}")]]'
 
 
 @pytest.mark.smoke
@@ -181,9 +173,9 @@ def test_the_queue_list_shows_policies_and_features(page, api):
     api.put(path("policies", "/", MARKUP), policy)
     api.put("operator-policies/%2F/cap", policy | {"definition": {"max-length": 7}})
     page.open("queues")
-    cell = page.find('//td[a="featured"][.//*[@title="Policy key max-length: 7"]]')
-    assert cell.text.split("\n") == ["featured", f"policy {MARKUP}", "operator policy cap",
-                                     "auto-delete", "TTL", "length limit", "DLX"]
+    cell = page.find(f'{row("featured")}/td[.//*[starts-with(@title, "Policy key max-length: 7")]]')
+    assert [badge.get_attribute("textContent") for badge in cell.find_elements("class name", "badge")] == [
+        f"policy {MARKUP}", "operator policy cap", "auto-delete", "TTL", "length limit", "DLX"]
     assert page.texts("main img") == []
     for target in ("queues/%2F/featured", path("policies", "/", MARKUP), "operator-policies/%2F/cap"):
         api.expect(204, "DELETE", target)
@@ -197,7 +189,7 @@ def test_dead_letters_that_wait_are_shown_on_their_queues_page(page, api):
         api.publish("holding", "m")
     page.open("queues")
     page.click("holding")
-    page.see("Dead letters that wait to leave this queue: 2", "main")
+    page.see("Dead letters\n2", ".tiles")
     api.expect(204, "DELETE", "queues/%2F/holding")
 
 
@@ -244,14 +236,18 @@ RAISED_SHARE = """
 const [canvas, line] = arguments;
 const hex = getComputedStyle(canvas).getPropertyValue(`--series-${line}`).trim();
 const color = [1, 3, 5].map((at) => parseInt(hex.slice(at, at + 2), 16));
-const { data, width } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
+// The browser logs a warning if the chart's own canvas is read several times.
+const copy = new OffscreenCanvas(canvas.width, canvas.height).getContext("2d", { willReadFrequently: true });
+copy.drawImage(canvas, 0, 0);
+const { data, width } = copy.getImageData(0, 0, canvas.width, canvas.height);
 const drawn = [];
 for (let i = 0; i < data.length; i += 4) {
     if (data[i + 3] > 200 && color.every((part, k) => Math.abs(data[i + k] - part) < 12)) {
         drawn.push({ x: (i / 4) % width, y: Math.floor(i / 4 / width) });
     }
 }
-const extent = (pixels) => Math.max(...pixels.map((p) => p.x)) - Math.min(...pixels.map((p) => p.x));
+// Both ends count. In the chart of a day, a rise within the last minutes is only one pixel wide.
+const extent = (pixels) => 1 + Math.max(...pixels.map((p) => p.x)) - Math.min(...pixels.map((p) => p.x));
 const raised = drawn.filter((p) => p.y < drawn.at(-1).y - 4);
 return raised.length > 0 ? extent(raised) / extent(drawn) : 0;
 """
@@ -311,6 +307,42 @@ def test_charts_open_with_the_traffic_that_came_before(page, api, cluster, secon
     api.expect(204, "DELETE", path("vhosts", vhost))
 
 
+# Makes the answers about one queue look as if its messages had all come since the last half hour began.
+AFTER_A_HALF_HOUR = """
+const [name, seconds] = arguments;
+window.realFetch ??= window.fetch;
+window.fetch = async (target, options) => {
+    const response = await realFetch(target, options);
+    if (!target.includes(`/${name}?lengths_age=86400`)) {
+        return response;
+    }
+    const queue = await response.json();
+    const [ahead, ...past] = queue.messages_ready_details.samples;
+    past.forEach((point) => (point.sample = 0));
+    const now = new Date(ahead.timestamp - (1800 - seconds) * 1000);
+    return new Response(JSON.stringify(queue), { headers: { Date: now.toUTCString() } });
+};
+"""
+
+
+@pytest.mark.parametrize("seconds", [0, 13])
+def test_the_chart_of_a_day_shows_a_rise_just_after_a_half_hour(page, api, seconds):
+    declare(api, "rising")
+    api.publish("rising", "m")
+    page.driver.execute_script(AFTER_A_HALF_HOUR, "rising", seconds)
+    try:
+        page.open("queues", "/", "rising")
+        page.click("1 day")
+        page.wait(lambda: any("lengths_age=86400" in url for url in page.requests()), "the samples of a day")
+        page.wait(lambda: any("lengths_age=86400" in url for url in page.requests()), "them to be drawn")
+        assert raised_share(page, "Queued messages") < 0.03
+    finally:
+        page.driver.execute_script("window.fetch = realFetch")
+        page.click("10 min")
+        page.open("")
+        api.expect(204, "DELETE", "queues/%2F/rising")
+
+
 def test_a_name_that_a_browser_would_resolve_is_refused(page):
     page.open("queues")
     page.act("Add queue", name=".", refusal="cannot address")
@@ -367,11 +399,11 @@ def test_a_stomp_client_is_followed_from_its_consumer_to_its_connection_and_clos
     with stomp_raw.Client(stomp_raw.WebSocket(cluster.port("n2", "web_stomp"))).connect() as client:
         client.call("SUBSCRIBE", destination="/topic/news", id=MARKUP, x_queue_name="news")
         page.open("queues", "/", "news")
-        page.see(f"T_{MARKUP}")
+        page.find(row(f"T_{MARKUP}"))
         page.open("consumers")
         page.find(f'{row(f"T_{MARKUP}")}//a[contains(@href, "connections")]').click()
         page.see("Web STOMP 1.2")
-        page.see(f"T_{MARKUP}")
+        page.find(row(f"T_{MARKUP}"))
         page.act("Close connection")
         assert client.error().headers["message"] == "connection_forced"
     page.see("No client is connected")
@@ -546,8 +578,7 @@ def test_every_page_fits_a_phone_and_the_theme_is_remembered(page, api):
     page.driver.refresh()
     page.find('//html[@data-theme="dark"]')
     page.click("Light")
-    size = {"width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": False}
-    page.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
+    page.resize(360, 740)
     try:
         page.click("Menu")
         page.click("Nodes")
@@ -588,7 +619,8 @@ def test_the_map_predicts_and_shows_the_loss_of_nodes(page, api, cluster):
     page.see("The cluster has no majority")
     page.open("")
     page.see("This node has no majority", ".notice.bad")
-    page.see("n2@localhost is not running.\nFix: start it")
+    page.find('//summary[contains(., "n2@localhost is not running.")]').click()
+    page.see("Fix: start it")
     page.wait(lambda: re.search(r"Messages\s+–|–\s+Messages", page.text()), "a dash for the messages")
     page.open("vhosts")
     page.act("Add virtual host", name="refused", refusal="majority")

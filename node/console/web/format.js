@@ -51,8 +51,14 @@ export const flagged = (flags) => Object.keys(flags).filter((word) => flags[word
 /** Keeps the part of each node's name that tells it from the others. @param {string[]} names */
 export function shortNodeNames(names) {
     const parts = [0, 1].map((i) => names.map((name) => name.split("@")[i]?.split(".")[0]));
+    if (names.length === 1 && names[0].includes("@")) {
+        return /^(warren|rabbit)@/.test(names[0]) ? parts[1] : parts[0]; // Default names differ in the host.
+    }
     return (names.length > 1 && parts.find((part) => new Set(part).size === names.length)) || names;
 }
 
 /** @param {string} text */
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** A moment in the browser's time zone. @param {number} ms */
+export const localTime = (ms) => new Date(ms).toLocaleString("sv");

@@ -41,8 +41,8 @@ export function useRange(ranges = RANGES) {
 }
 
 /** @param {Range} range */
-export const rangeQuery = ({ age, step }) =>
-    ["lengths", "msg_rates", "data_rates"].map((kind) => `${kind}_age=${age}&${kind}_incr=${step}`).join("&");
+export const rangeQuery = ({ age, step }, kinds = ["lengths", "msg_rates", "data_rates"]) =>
+    kinds.map((kind) => `${kind}_age=${age}&${kind}_incr=${step}`).join("&");
 
 /**
  * Like usePoll, but the answer has the samples of the chosen range.

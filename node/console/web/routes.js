@@ -1,8 +1,9 @@
 // The pages, in the order of the menu, and the tag that each needs.
 import { AuthBackendsPage } from "./pages/auth_backends.jsx";
-import { ChannelPage, ChannelsPage, ConsumersPage } from "./pages/channels.jsx";
+import { ChannelPage, ChannelsPage } from "./pages/channels.jsx";
 import { ClusterMapPage } from "./pages/cluster_map.jsx";
 import { ConnectionPage, ConnectionsPage } from "./pages/connections.jsx";
+import { ConsumersPage } from "./pages/consumers.jsx";
 import { DefinitionsPage } from "./pages/definitions.jsx";
 import { ExchangePage, ExchangesPage } from "./pages/exchanges.jsx";
 import { FederationPage } from "./pages/federation.jsx";
@@ -35,7 +36,7 @@ export const MENU = {
     Cluster: [
         { id: "", label: "Overview", page: OverviewPage },
         { id: "map", label: "Cluster map", tag: "monitoring", page: ClusterMapPage },
-        { id: "nodes", label: "Nodes", tag: "monitoring", page: NodesPage },
+        { id: "nodes", label: "Nodes", tag: "monitoring", page: NodesPage, detail: NodesPage },
     ],
     Messaging: [
         { id: "queues", label: "Queues and streams", page: QueuesPage, detail: QueuePage },

@@ -48,10 +48,35 @@ interface SignInSettings {
     resource_servers: ResourceServer[];
 }
 
+interface Subject {
+    kind: "queue" | "exchange" | "link" | "zone" | "node" | "cluster";
+    vhost?: string;
+    name?: string;
+}
 interface Finding {
     severity: "critical" | "warning" | "note";
+    check: string;
     problem: string;
     fix: string;
+    object: Subject;
+    objects?: Subject[];
+    peer?: string;
+    link_kind?: string;
+    consumer?: { consumer_tag: string; connection_name: string };
+    silenced?: boolean;
+}
+interface Health {
+    findings: Finding[];
+    silenced: number;
+}
+interface Silence {
+    check: string;
+    vhost?: string;
+    name?: string;
+    prefix?: boolean;
+    until?: number;
+    expired: boolean;
+    reason?: string;
 }
 
 interface QueueType {
@@ -80,6 +105,13 @@ interface Overview {
     listeners: { node: string; protocol: string; ip_address: string; port: number }[];
 }
 
+interface PeerLink {
+    node: string;
+    peer: string;
+    state: "direct" | "bridged" | "broken" | "down";
+    via: string | null;
+    detail: string | null;
+}
 interface ClusterNode {
     name: string;
     running: boolean;
@@ -97,6 +129,9 @@ interface ClusterNode {
     sockets_used?: number;
     processors?: number;
     db_dir?: string;
+    zone?: string | null;
+    memory?: Table;
+    peer_links?: PeerLink[];
 }
 
 interface QueueSet {
@@ -110,7 +145,6 @@ interface MapZone {
     loss_stops: QueueSet;
 }
 interface MapNode extends ClusterNode {
-    zone: string | null;
     leads_metadata: boolean;
     leads: Counts;
     replicas: Counts;
@@ -244,7 +278,10 @@ interface Channel extends Named {
 interface Consumer {
     consumer_tag: string;
     queue: Named;
-    channel_details?: { name: string; connection_name: string };
+    channel_details?: { name: string; connection_name: string; user: string };
+    messages_unacknowledged?: number;
+    last_acknowledged_at?: number;
+    stalled_ms?: number;
     ack_required: boolean;
     exclusive: boolean;
     active: boolean;

@@ -1,15 +1,13 @@
-// Channels, and the consumers on them.
-import { inVhost, path } from "../api.js";
-import { count, flagged } from "../format.js";
+// Channels.
+import { path } from "../api.js";
+import { count } from "../format.js";
 import { CLIENT_RANGES, useSampled } from "../history.js";
 import { href } from "../router.js";
 import { useSession } from "../session.js";
 import { ChannelCharts } from "../ui/chart.jsx";
-import { Badge, Badges, Card, Facts, Heading, Loaded, State } from "../ui/layout.jsx";
-import { PagedTable, rateColumn, Table } from "../ui/table.jsx";
-
-/** @param {number} n */
-const prefetch = (n) => (n > 0 ? count(n) : "no limit");
+import { Badge, Card, Facts, Heading, Loaded, State } from "../ui/layout.jsx";
+import { PagedTable, rateColumn } from "../ui/table.jsx";
+import { Consumers, prefetch } from "./consumers.jsx";
 
 /** @type {import("../ui/table.jsx").Column<Channel>[]} */
 const FACT_COLUMNS = [
@@ -39,70 +37,6 @@ export const CHANNEL_COLUMNS = [
     rateColumn("Deliver", "message_stats.deliver_get"),
     rateColumn("Ack", "message_stats.ack"),
 ];
-
-/** @type {import("../ui/table.jsx").Column<Consumer>[]} */
-const CONSUMER_COLUMNS = [
-    {
-        label: "Queue",
-        sort: "queue_name",
-        cell: ({ queue }) => <a href={href("queues", queue.vhost, queue.name)}>{queue.name}</a>,
-    },
-    { label: "Tag", sort: "consumer_tag", cell: (c) => c.consumer_tag },
-    {
-        label: "Channel",
-        cell: ({ channel_details: on }) => on && (
-            <a href={on.name ? href("channels", on.name) : href("connections", on.connection_name)}>
-                {on.name || on.connection_name}
-            </a>
-        ),
-    },
-    { label: "State", sort: "active", cell: (c) => <State state={c.active ? "active" : "waiting"} /> },
-    {
-        label: "Mode",
-        cell: (c) => (
-            <Badges
-                words={flagged({
-                    [c.ack_required ? "manual ack" : "auto ack"]: true,
-                    exclusive: c.exclusive,
-                })}
-            />
-        ),
-    },
-    { label: "Prefetch", sort: "prefetch_count", isNumber: true, cell: (c) => prefetch(c.prefetch_count) },
-];
-
-/** @param {Consumer} c */
-const identifyConsumer = (c) => [c.channel_details, c.queue, c.consumer_tag];
-
-/** @param {{rows: Consumer[]}} props */
-export function Consumers({ rows }) {
-    return (
-        <Card title="Consumers">
-            <Table
-                rows={rows}
-                columns={CONSUMER_COLUMNS}
-                identify={identifyConsumer}
-                empty="There are no AMQP, MQTT or STOMP consumers."
-            />
-        </Card>
-    );
-}
-
-export function ConsumersPage() {
-    const { vhost } = useSession();
-    return (
-        <>
-            <Heading title="Consumers" />
-            <PagedTable
-                source={inVhost("consumers", vhost)}
-                sort="queue_name"
-                columns={CONSUMER_COLUMNS}
-                identify={identifyConsumer}
-                empty="There are no consumers."
-            />
-        </>
-    );
-}
 
 export function ChannelsPage() {
     const { may } = useSession();

@@ -1,27 +1,45 @@
 // Who leads what, and what the loss of each node would stop. The server works both out.
+import { useState } from "react";
 import { change } from "../api.js";
 import { capitalized, count, plural, sum } from "../format.js";
 import { usePoll } from "../poll.js";
 import { href } from "../router.js";
 import { useQueueTypes, useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";
-import { Card, Heading, Loaded, Notice } from "../ui/layout.jsx";
+import { Card, Heading, Loaded, Notice, ShortName } from "../ui/layout.jsx";
 import { NodeState } from "./nodes.jsx";
+import { LinkNotices, linksOf, LinkStates } from "./peer_links.jsx";
 
-const SQUARES_MAX = 60;
+const SQUARES_MAX = 40;
+const NAMES_AT_FIRST = 3;
 
-/** @param {{set: QueueSet}} props */
+/** The server names only the first few of a set. @param {{set: QueueSet}} props */
 function QueueLinks({ set }) {
-    const others = set.count - set.queues.length;
+    const [showsAll, setShowsAll] = useState(false);
+    const shown = showsAll ? set.queues : set.queues.slice(0, NAMES_AT_FIRST);
+    const others = set.count - shown.length;
     return (
-        <ul className="links">
-            {set.queues.map(({ vhost, name }) => (
+        <ul className="queue-names">
+            {shown.map(({ vhost, name }) => (
                 <li key={href(vhost, name)}>
-                    <a href={href("queues", vhost, name)}>{name}</a>
-                    {vhost !== "/" && <span className="muted"> in {vhost}</span>}
+                    <ShortName name={name} to={href("queues", vhost, name)} />
+                    {vhost !== "/" && (
+                        <span className="muted" title={vhost}>
+                            in {vhost}
+                        </span>
+                    )}
                 </li>
             ))}
-            {others > 0 && <li>and {count(others)} more</li>}
+            {(others > 0 || showsAll) && (
+                <li className="small">
+                    {others > 0 && `and ${count(others)} more`}
+                    {set.queues.length > NAMES_AT_FIRST && (
+                        <button aria-expanded={showsAll} onClick={() => setShowsAll(!showsAll)}>
+                            {showsAll ? "Show fewer" : `Show ${set.queues.length}`}
+                        </button>
+                    )}
+                </li>
+            )}
         </ul>
     );
 }
@@ -48,14 +66,14 @@ function Squares({ node, scale }) {
     );
 }
 
-/** @param {{node: MapNode}} props */
-function Loss({ node }) {
+/** @param {{node: MapNode, isCutOff: boolean}} props */
+function Loss({ node, isCutOff }) {
     const { loss_stops: stops, loss_stops_metadata: stopsMetadata, loss_moves: moves } = node;
     if (!node.running) {
         return (
             <div className="loss bad">
-                <h3>This node is down</h3>
-                <p>Its replicas are offline.</p>
+                <h3>This node is {isCutOff ? "cut off" : "down"}</h3>
+                <p>{isCutOff ? "It runs, but cannot be reached from here." : "Its replicas are offline."}</p>
             </div>
         );
     }
@@ -98,11 +116,17 @@ function ZoneCard({ zone }) {
     );
 }
 
-/** @param {{node: MapNode, scale: number}} props */
-function NodeCard({ node, scale }) {
+/** @param {{node: MapNode, scale: number, links: PeerLink[]}} props */
+function NodeCard({ node, scale, links }) {
     const types = useQueueTypes();
+    const isCutOff = links.length > 0;
+    const title = <a href={href("nodes", node.name)}>{node.name}</a>;
     return (
-        <Card title={node.name} action={<NodeState node={node} />}>
+        <Card title={title} action={<NodeState node={node} isCutOff={isCutOff} />}>
+            <div className="placement">
+                {node.zone && <p className="muted">Zone {node.zone}</p>}
+                {links.length > 0 && <LinkStates links={links} />}
+            </div>
             <Squares node={node} scale={scale} />
             <table className="roles">
                 <thead>
@@ -133,13 +157,13 @@ function NodeCard({ node, scale }) {
                     </tr>
                 </tbody>
             </table>
-            <Loss node={node} />
+            <Loss node={node} isCutOff={isCutOff} />
         </Card>
     );
 }
 
-/** @param {{map: ClusterMap}} props */
-function MapView({ map: { nodes, zones, unavailable, metadata } }) {
+/** @param {{map: ClusterMap, views: ClusterNode[]}} props `views` have each node's links. */
+function MapView({ map: { nodes, zones, unavailable, metadata }, views }) {
     const most = Math.max(1, ...nodes.map((node) => sum(node.replicas)));
     const scale = Math.ceil(most / SQUARES_MAX);
     const sorted = [...nodes].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
@@ -157,6 +181,16 @@ function MapView({ map: { nodes, zones, unavailable, metadata } }) {
                     <QueueLinks set={unavailable} />
                 </Notice>
             )}
+            <LinkNotices nodes={views} />
+            <div className="node-cards map">
+                {sorted.map((node) => (
+                    <NodeCard key={node.name} node={node} scale={scale} links={linksOf(node.name, views)} />
+                ))}
+            </div>
+            <p className="muted">
+                A square stands for {scale > 1 ? `up to ${count(scale)} replicas` : "one replica"}. Filled
+                squares are leaders, and outlined ones are not.
+            </p>
             {zones.length > 0 && (
                 <div className="node-cards">
                     {zones.map((zone) => (
@@ -164,15 +198,6 @@ function MapView({ map: { nodes, zones, unavailable, metadata } }) {
                     ))}
                 </div>
             )}
-            <div className="node-cards map">
-                {sorted.map((node) => (
-                    <NodeCard key={node.name} node={node} scale={scale} />
-                ))}
-            </div>
-            <p className="muted">
-                A square stands for {scale > 1 ? `up to ${count(scale)} replicas` : "one replica"}. Filled
-                squares are leaders, and outlined ones are not.
-            </p>
         </>
     );
 }
@@ -181,6 +206,8 @@ export function ClusterMapPage() {
     const { may } = useSession();
     /** @type {import("../poll.js").Polled<ClusterMap>} */
     const map = usePoll("cluster-map");
+    /** @type {import("../poll.js").Polled<ClusterNode[]>} */
+    const views = usePoll("nodes?columns=name,peer_links");
     const rebalance = () => change("POST", "rebalance/queues").then(() => "Rebalanced the leaders.");
     return (
         <>
@@ -191,7 +218,7 @@ export function ClusterMapPage() {
                     </Action>
                 )}
             </Heading>
-            <Loaded from={map}>{(data) => <MapView map={data} />}</Loaded>
+            <Loaded from={map}>{(data) => <MapView map={data} views={views.data ?? []} />}</Loaded>
         </>
     );
 }

@@ -9,7 +9,8 @@ import { ConnectionCharts } from "../ui/chart.jsx";
 import { Badge, Card, Facts, Heading, Loaded, pairs, State } from "../ui/layout.jsx";
 import { PagedTable, rateColumn, Table } from "../ui/table.jsx";
 import { SessionsOfConnection } from "./amqp_sessions.jsx";
-import { CHANNEL_COLUMNS, Consumers } from "./channels.jsx";
+import { CHANNEL_COLUMNS } from "./channels.jsx";
+import { Consumers } from "./consumers.jsx";
 import { ClientsOfConnection } from "./stream_clients.jsx";
 
 const FIELDS = "name,user_provided_name,vhost,user,node,state,protocol,ssl,channels," +

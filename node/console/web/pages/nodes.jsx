@@ -1,15 +1,25 @@
+import { path } from "../api.js";
 import { bytes, count, duration, UNKNOWN } from "../format.js";
+import { rangeQuery, useRange } from "../history.js";
 import { usePoll } from "../poll.js";
+import { href } from "../router.js";
 import { useSession } from "../session.js";
+import { NodeCharts } from "../ui/chart.jsx";
 import { Card, Facts, Heading, Loaded, Notice, State } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
+import { MemoryBreakdown } from "./node_memory.jsx";
+import { LinkNotices, linksOf, LinkStates } from "./peer_links.jsx";
 
-/** @param {{node: ClusterNode}} props */
-export function NodeState({ node }) {
+/**
+ * A node with a broken link runs, even if the one that serves the console gets no answer from it.
+ * @param {{node: ClusterNode, isCutOff?: boolean}} props
+ */
+export function NodeState({ node, isCutOff }) {
+    if (!node.running) {
+        return <State state={isCutOff ? "cut off" : "down"} />;
+    }
     const alarm = (node.mem_alarm && "memory alarm") || (node.disk_free_alarm && "disk alarm");
-    return (
-        <State state={node.running ? alarm || (node.being_drained ? "maintenance" : "running") : "down"} />
-    );
+    return <State state={alarm || (node.being_drained ? "maintenance" : "running")} />;
 }
 
 /** @param {{nodes: ClusterNode[]}} props */
@@ -42,16 +52,30 @@ function usage(used, limit, format) {
     );
 }
 
-/** @param {{nodes: ClusterNode[]}} props */
-export function NodeTable({ nodes }) {
+/** @param {{nodes: ClusterNode[], chosen?: string}} props */
+export function NodeTable({ nodes, chosen }) {
+    const links = (/** @type {ClusterNode} */ node) => linksOf(node.name, nodes);
     return (
         <Table
             rows={nodes}
             identify={(n) => [n.name]}
             empty="There are no nodes."
             columns={[
-                { label: "Name", cell: (n) => <b>{n.name}</b> },
-                { label: "State", cell: (n) => <NodeState node={n} /> },
+                {
+                    label: "Name",
+                    cell: (n) => (
+                        <a href={href("nodes", n.name)} aria-current={n.name === chosen || undefined}>
+                            {n.name}
+                        </a>
+                    ),
+                },
+                { label: "Zone", isHidden: !nodes.some((n) => n.zone), cell: (n) => n.zone ?? UNKNOWN },
+                { label: "State", cell: (n) => <NodeState node={n} isCutOff={links(n).length > 0} /> },
+                {
+                    label: "Links",
+                    isHidden: nodes.every((n) => links(n).length === 0),
+                    cell: (n) => <LinkStates links={links(n)} />,
+                },
                 { label: "Memory", cell: (n) => usage(n.mem_used, n.mem_limit, bytes) },
                 { label: "Free disk", isNumber: true, cell: (n) => bytes(n.disk_free) },
                 { label: "Connections", isNumber: true, cell: (n) => count(n.sockets_used) },
@@ -66,12 +90,13 @@ export function NodeTable({ nodes }) {
 function NodeCard({ node }) {
     const listeners = useSession().overview.listeners.filter((l) => l.node === node.name);
     return (
-        <Card title={node.name} action={<NodeState node={node} />}>
+        <Card title="Details">
             {!node.running ? (
                 <p className="empty">This node does not answer.</p>
             ) : (
                 <Facts
                     of={{
+                        "Zone": node.zone,
                         "Version": node.warren_version,
                         "Uptime": duration(node.uptime),
                         "Processors": node.processors,
@@ -97,22 +122,46 @@ function NodeCard({ node }) {
     );
 }
 
-export function NodesPage() {
+/** @param {{name: string}} props */
+function OneNode({ name }) {
+    /** @type {import("../poll.js").Polled<ClusterNode>} */
+    const polled = usePoll(`${path`nodes/${name}`}?${rangeQuery(useRange(), ["node_stats"])}`);
+    return (
+        <>
+            <h2>{name}</h2>
+            <Loaded from={polled}>
+                {(node) => (
+                    <>
+                        {node.running && <NodeCharts node={node} />}
+                        <div className="columns">
+                            {node.memory && <MemoryBreakdown memory={node.memory} />}
+                            <NodeCard node={node} />
+                        </div>
+                    </>
+                )}
+            </Loaded>
+        </>
+    );
+}
+
+/**
+ * All nodes, and below them the one in the address, or else the one that serves the console.
+ * @param {{names?: string[]}} props
+ */
+export function NodesPage({ names = [] } = {}) {
+    const { overview } = useSession();
+    const chosen = names[0] ?? overview.node;
     /** @type {import("../poll.js").Polled<ClusterNode[]>} */
     const nodes = usePoll("nodes");
     return (
         <>
             <Heading title="Nodes" />
             <NodeAlarms nodes={nodes.data ?? []} />
-            <Loaded from={nodes}>
-                {(all) => (
-                    <div className="node-cards">
-                        {all.map((node) => (
-                            <NodeCard key={node.name} node={node} />
-                        ))}
-                    </div>
-                )}
-            </Loaded>
+            <LinkNotices nodes={nodes.data ?? []} />
+            <Card>
+                <Loaded from={nodes}>{(all) => <NodeTable nodes={all} chosen={chosen} />}</Loaded>
+            </Card>
+            <OneNode name={chosen} />
         </>
     );
 }

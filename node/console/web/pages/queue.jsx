@@ -3,6 +3,7 @@ import { useState } from "react";
 import { change, path } from "../api.js";
 import { bytes, count, duration, flagged, UNKNOWN } from "../format.js";
 import { useSampled } from "../history.js";
+import { usePoll } from "../poll.js";
 import { go } from "../router.js";
 import { useQueueType } from "../session.js";
 import { Action } from "../ui/action.jsx";
@@ -12,7 +13,8 @@ import { Badge, Badges, Card, Facts, Heading, Loaded, Notice, pairs, State, Tile
 import { Table } from "../ui/table.jsx";
 import { Bindings } from "./bindings.jsx";
 import { Browse } from "./browse.jsx";
-import { Consumers } from "./channels.jsx";
+import { Consumers } from "./consumers.jsx";
+import { FindingList } from "./findings.jsx";
 import { GetMessages, Messages, Publish } from "./messages.jsx";
 import { Replicas } from "./replicas.jsx";
 import { MoveMessages } from "./shovels.jsx";
@@ -96,6 +98,37 @@ function Settings({ queue }) {
     );
 }
 
+/** @param {{queue: Queue, isStream?: boolean}} props */
+function Numbers({ queue, isStream }) {
+    /** @type {[string, string][]} */
+    const waiting = queue.messages_dlx ? [["Dead letters", count(queue.messages_dlx)]] : [];
+    return (
+        <Tiles
+            of={[
+                ["Ready", count(queue.messages_ready)],
+                ["Unacknowledged", count(queue.messages_unacknowledged)],
+                ...waiting,
+                isStream ? ["Segments", count(queue.segments)] : ["Delayed", count(queue.messages_delayed)],
+                ["Size", bytes(queue.message_bytes)],
+                ["Oldest message", duration(queue.oldest_message_age_ms)],
+                ["Memory", bytes(queue.memory)],
+                ["Consumers", count(queue.consumers)],
+                ["Consumer capacity", capacity(queue)],
+            ]}
+        />
+    );
+}
+
+/**
+ * The findings about one queue, with the silenced ones. doctor adds those about the cluster.
+ * @param {Named | undefined} queue
+ */
+function useFindings(queue) {
+    /** @type {import("../poll.js").Polled<Health>} */
+    const health = usePoll(queue ? path`health/findings/${queue.vhost}/${queue.name}?all=true` : null);
+    return (health.data?.findings ?? []).filter((finding) => finding.object.kind === "queue");
+}
+
 /** @param {{names: string[]}} props */
 export function QueuePage({ names: [vhost, name = ""] }) {
     /** @type {import("../poll.js").Polled<Queue>} */
@@ -103,6 +136,12 @@ export function QueuePage({ names: [vhost, name = ""] }) {
     const [messages, setMessages] = useState(/** @type {Message[] | null} */ (null));
     const known = polled.data;
     const { log: isLog, stream_protocol: isStream } = useQueueType(known?.type) ?? {};
+    const findings = useFindings(known);
+    const reported = findings.filter((finding) => !finding.silenced);
+    // Consumers of the stream protocol have a card of their own.
+    const consumers = (known?.consumer_details ?? []).filter(
+        (c) => !isStream || c.channel_details?.name !== "",
+    );
     const note = known && (
         <>
             <Badge>{known.type}</Badge> <State state={known.state} /> in vhost {vhost}
@@ -126,38 +165,17 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                                 This queue is unavailable until it has a leader and most of its replicas.
                             </Notice>
                         )}
-                        {(queue.messages_dlx ?? 0) > 0 && (
-                            <Notice tone="warn">
-                                Dead letters that wait to leave this queue: {count(queue.messages_dlx)}
-                            </Notice>
-                        )}
-                        <Tiles
-                            of={[
-                                ["Ready", count(queue.messages_ready)],
-                                ["Unacknowledged", count(queue.messages_unacknowledged)],
-                                isStream
-                                    ? ["Segments", count(queue.segments)]
-                                    : ["Delayed", count(queue.messages_delayed)],
-                                ["Consumers", count(queue.consumers)],
-                            ]}
-                        />
-                        <Tiles
-                            of={[
-                                ["Size", bytes(queue.message_bytes)],
-                                ["Oldest message", duration(queue.oldest_message_age_ms)],
-                                ["Memory", bytes(queue.memory)],
-                                ["Consumer capacity", capacity(queue)],
-                            ]}
-                        />
+                        {reported.length > 0 && <FindingList findings={reported} hasLinks={false} />}
+                        <Numbers queue={queue} isStream={isStream} />
                         <QueueCharts queue={queue} />
+                        <Consumers rows={consumers} ofQueue={findings} />
+                        {isStream && <ClientsOfStream stream={queue} />}
                         {!isLog && <Browse vhost={vhost} name={name} />}
                         <Replicas queue={queue} />
                         <div className="columns">
                             <Settings queue={queue} />
                             <Drops queue={queue} />
                         </div>
-                        {isStream && <ClientsOfStream stream={queue} />}
-<Consumers rows={(queue.consumer_details ?? []).filter((c) => !isStream || c.channel_details?.name !== "")} />
                         <Bindings vhost={vhost} name={name} side="queue" />
                     </>
                 )}

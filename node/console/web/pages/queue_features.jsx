@@ -40,20 +40,29 @@ export function Features({ queue }) {
     const features = Object.entries(FEATURES)
         .map(([label, keys]) => [label, keys.flatMap((key) => sourcesOf(queue, key)).join("\n")])
         .filter(([, sources]) => sources);
+    // The column may be too narrow for all of them.
+    const all = [
+        queue.policy && `policy ${queue.policy}`,
+        queue.operator_policy && `operator policy ${queue.operator_policy}`,
+        ...flags,
+        ...features.map(([label]) => label),
+    ];
+    const summary = all.filter(Boolean).join(", ");
+    const titled = (/** @type {string} */ detail = "") => `${detail}\n\nAll features: ${summary}`.trim();
     return (
-        <span className="features">
+        <span className="features" title={titled()}>
             {queue.policy && (
-                <Badge tone="accent" title={`Policy ${queue.policy}`}>
+                <Badge tone="accent" title={titled(`Policy ${queue.policy}`)}>
                     policy <bdi>{queue.policy}</bdi>
                 </Badge>
             )}
             {queue.operator_policy && (
-                <Badge tone="accent" title={`Operator policy ${queue.operator_policy}`}>
+                <Badge tone="accent" title={titled(`Operator policy ${queue.operator_policy}`)}>
                     operator policy <bdi>{queue.operator_policy}</bdi>
                 </Badge>
             )}
             {[...flags.map((flag) => [flag]), ...features].map(([label, sources]) => (
-                <Badge key={label} title={sources}>
+                <Badge key={label} title={titled(sources)}>
                     {label}
                 </Badge>
             ))}

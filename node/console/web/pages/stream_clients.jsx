@@ -64,6 +64,14 @@ const PUBLISHERS = {
     ],
 };
 
+/** @param {StreamConsumer} c */
+function stateOf({ active, credits, offset_lag: lag }) {
+    if (!active) {
+        return "waiting";
+    }
+    return credits === 0 && lag > 0 ? "no credit" : "active";
+}
+
 /** @type {Kind<StreamConsumer>} */
 const CONSUMERS = {
     list: "consumers",
@@ -73,7 +81,7 @@ const CONSUMERS = {
     columns: [
         STREAM,
         CONNECTION,
-        { label: "State", sort: "active", cell: (c) => <State state={c.active ? "active" : "waiting"} /> },
+        { label: "State", sort: "active", cell: (c) => <State state={stateOf(c)} /> },
         { label: "Properties", cell: (c) => pairs(c.properties) },
         number("Id", "subscription_id"),
         number("Consumed", "consumed"),

@@ -214,6 +214,25 @@ export function QueueCharts({ queue }) {
     return <Charts ranges={RANGES} charts={[messages, lengthChart(queue, queue)]} />;
 }
 
+/** @param {{node: ClusterNode}} props */
+export function NodeCharts({ node }) {
+    /** @param {string} label @param {"mem_used" | "disk_free" | "fd_used" | "sockets_used"} key */
+    const line = (label, key) => ({
+        label,
+        points: levels(node, key, answerTimes.get(node)),
+        value: node[key],
+    });
+    const open = [line("Connections", "sockets_used"), line("Open files", "fd_used")];
+    const written = rateChart("Log bytes per second", node, node, { io_write_bytes: "Written" });
+    const charts = [
+        { title: "Memory", lines: [line("Used", "mem_used")], isBytes: true },
+        { title: "Disk space", lines: [line("Free", "disk_free")], isBytes: true },
+        { title: "Connections and files", lines: open },
+        { ...written, isBytes: true },
+    ];
+    return <Charts ranges={RANGES} charts={charts} />;
+}
+
 /** @param {{exchange: Exchange}} props */
 export function ExchangeCharts({ exchange }) {
     const messages = messageChart(exchange, { publish_in: "In", publish_out: "Out" });

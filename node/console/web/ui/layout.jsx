@@ -88,11 +88,33 @@ export const Badges = ({ words }) => (
     </>
 );
 
-/** @param {{state: string}} props */
-export function State({ state }) {
-    const isBad = ["down", "failing", "minority", "blocked"].includes(state);
-    const isGood = ["running", "active", "leader", "follower", "writer", "replica"].includes(state);
-    return <span className={`state ${isGood ? "good" : isBad ? "bad" : "warn"}`}>{state}</span>;
+const SHORT_NAME = 24;
+const NAME_ENDING = 10;
+
+/**
+ * A name on one line. If it does not fit it loses its middle, since similar names often differ at the end.
+ * @param {{name: string, to?: string}} props
+ */
+export function ShortName({ name, to }) {
+    const letters = [...name];
+    const at = letters.length > SHORT_NAME ? letters.length - NAME_ENDING : letters.length;
+    return (
+        <a className="short-name" href={to} title={name} aria-label={to && name}>
+            <span>{letters.slice(0, at).join("")}</span>
+            {at < letters.length && <span>{letters.slice(at).join("")}</span>}
+        </a>
+    );
+}
+
+/** @param {{state: string, title?: string}} props */
+export function State({ state, title }) {
+    const isBad = ["down", "failing", "minority", "blocked", "stuck", "broken"].includes(state);
+    const isGood = ["running", "active", "leader", "follower", "writer", "replica", "direct"].includes(state);
+    return (
+        <span className={`state ${isGood ? "good" : isBad ? "bad" : "warn"}`} title={title}>
+            {state}
+        </span>
+    );
 }
 
 /**

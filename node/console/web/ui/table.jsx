@@ -16,6 +16,7 @@ const TYPING_PAUSE_MS = 250;
  * @property {string} [sort] The API's field.
  * @property {boolean} [isNumber]
  * @property {boolean} [isHidden]
+ * @property {string} [className] Of its cells.
  */
 
 /**
@@ -25,8 +26,8 @@ const TYPING_PAUSE_MS = 250;
  * @property {(field: string, isReversed: boolean) => void} set
  */
 
-/** @param {{label: string, isNumber?: boolean}} column */
-const classOf = (column) => (column.isNumber ? "number" : column.label ? undefined : "row-actions");
+/** @param {{label: string, isNumber?: boolean, className?: string}} column */
+const classOf = (column) => (column.isNumber ? "number" : column.label ? column.className : "row-actions");
 
 /** @template Row @param {{column: Column<Row>, order?: Order}} props */
 function Header({ column, order }) {
@@ -118,8 +119,30 @@ function Pager({ page, total, onPage }) {
     );
 }
 
-/** @param {{query: ReturnType<typeof useQuery>[0], update: ReturnType<typeof useQuery>[1]}} props */
-function Filter({ query, update }) {
+/** @typedef {{query: ReturnType<typeof useQuery>[0], update: ReturnType<typeof useQuery>[1]}} Address */
+/** @typedef {{field: string, label: string, values: string[]}} Choice A filter that the server applies. */
+
+/** @param {Address & {choice: Choice}} props */
+function ChoiceFilter({ choice: { field, label, values }, query, update }) {
+    return (
+        <select
+            name={`filter-${field}`}
+            aria-label={label}
+            value={query[field] ?? ""}
+            onChange={(e) => update({ [field]: e.target.value, page: "" })}
+        >
+            <option value="">Any {label.toLowerCase()}</option>
+            {values.map((value) => (
+                <option key={value} value={value}>
+                    {value}
+                </option>
+            ))}
+        </select>
+    );
+}
+
+/** @param {Address & {label: string}} props */
+function Filter({ label, query, update }) {
     const [typed, setTyped] = useState(query.name ?? "");
     useEffect(() => {
         if (typed !== (query.name ?? "")) {
@@ -131,8 +154,8 @@ function Filter({ query, update }) {
         <>
             <input
                 type="search"
-                aria-label="Filter by name"
-                placeholder="Filter by name"
+                aria-label={label}
+                placeholder={label}
                 value={typed}
                 onChange={(e) => setTyped(e.target.value)}
             />
@@ -156,12 +179,17 @@ function Filter({ query, update }) {
  * @param {string} [props.fields] Those to ask for, separated by commas; all by default.
  * @param {string} [props.sort] The first order.
  * @param {boolean} [props.hasFilter] By default, only a list that is ordered by name has one.
+ * @param {string} [props.filterLabel]
+ * @param {Choice[]} [props.choices]
+ * @param {React.ReactNode} [props.tools] More controls for the toolbar.
+ * @param {boolean} [props.isDense] Each row has one low line.
  * @param {Column<Row>[]} props.columns
  * @param {(row: Row) => unknown[]} props.identify
  * @param {string} props.empty
  */
 export function PagedTable({
-    source, fields = "", sort = "name", hasFilter = sort === "name", columns, identify, empty,
+    source, fields = "", sort = "name", hasFilter = sort === "name", filterLabel = "Filter by name",
+    choices = [], tools, isDense = false, columns, identify, empty,
 }) {
     const [query, update] = useQuery();
     const search = new URLSearchParams({
@@ -190,14 +218,18 @@ export function PagedTable({
     return (
         <Card>
             <div className="toolbar">
-                {hasFilter && <Filter query={query} update={update} />}
+                {hasFilter && <Filter label={filterLabel} query={query} update={update} />}
+                {choices.map((choice) => (
+                    <ChoiceFilter key={choice.field} choice={choice} query={query} update={update} />
+                ))}
                 <span className="muted" role="status">
                     {filtered === total ? `${count(total)} in all` : `${count(filtered)} of ${count(total)}`}
                 </span>
+                {tools}
             </div>
             <Loaded from={polled}>
                 {(page) => (
-                    <>
+                    <div className={isDense ? "dense" : undefined}>
                         <Table
                             columns={columns}
                             rows={page.items}
@@ -210,7 +242,7 @@ export function PagedTable({
                             total={page.filtered_count}
                             onPage={(n) => update({ page: `${n}` })}
                         />
-                    </>
+                    </div>
                 )}
             </Loaded>
         </Card>

@@ -1,0 +1,92 @@
+// Silencing a finding, and the list of silences.
+import { change, path } from "../api.js";
+import { localTime } from "../format.js";
+import { usePoll } from "../poll.js";
+import { useSession } from "../session.js";
+import { Action } from "../ui/action.jsx";
+import { Field, Select } from "../ui/form.jsx";
+import { Loaded } from "../ui/layout.jsx";
+import { Table } from "../ui/table.jsx";
+
+const DURATIONS = { "3600": "An hour", "86400": "A day", "604800": "A week", "": "Until it is removed" };
+
+/** @param {string} check @param {string} vhost @param {string | undefined} name */
+const silencePath = (check, vhost, name) =>
+    name === undefined ? path`health/silences/${check}` : path`health/silences/${check}/${vhost}/${name}`;
+
+/** @param {{finding: Finding}} props */
+export function SilenceFinding({ finding: { check, object } }) {
+    const { vhosts } = useSession();
+    // A node or a zone is in no vhost, but its silence has to name one.
+    const vhost = object.vhost ?? (vhosts.includes("/") ? "/" : vhosts[0]);
+    const scopes = {
+        ...(object.name ? { object: `Only for the ${object.kind} ${object.name}` } : {}),
+        check: "Everywhere",
+    };
+    /** @param {import("../ui/form.jsx").Form} form */
+    async function run(form) {
+        const name = form.text("scope") === "object" ? object.name : undefined;
+        const body = { for: form.text("for") || undefined, reason: form.text("reason") || undefined };
+        await change("PUT", silencePath(check, vhost, name), body);
+        return `Silenced ${check}.`;
+    }
+    return (
+        <Action label="Silence" title={`Silence ${check}?`} run={run}>
+            <p>This hides the finding from all users, from doctor, and from the metrics that alerts use.</p>
+            <Select label="Where" name="scope" options={scopes} />
+            <Select label="How long" name="for" options={DURATIONS} initial="86400" />
+            <Field label="Reason" name="reason" />
+        </Action>
+    );
+}
+
+/** @param {{silence: Silence}} props */
+function Unsilence({ silence: { check, vhost = "/", name } }) {
+    async function run() {
+        if (name === "") {
+            throw new Error("A browser cannot address the empty name. Use warrenctl unsilence_finding.");
+        }
+        await change("DELETE", silencePath(check, vhost, name));
+        return `Removed the silence of ${check}.`;
+    }
+    return (
+        <Action label="Remove" title={`Remove this silence of ${check}?`} run={run}>
+            <p>Its findings are reported again.</p>
+        </Action>
+    );
+}
+
+/** @param {Silence} silence */
+const scopeOf = ({ vhost, name, prefix }) =>
+    name === undefined ? "everywhere" : `${name}${prefix ? "…" : ""}${vhost === "/" ? "" : ` in ${vhost}`}`;
+
+/** @param {Silence} silence */
+const endOf = ({ until, expired }) => (expired ? "expired" : until ? localTime(until) : "removed");
+
+export function Silences() {
+    const { may } = useSession();
+    /** @type {import("../poll.js").Polled<Silence[]>} */
+    const polled = usePoll("health/silences?sort=check");
+    return (
+        <Loaded from={polled}>
+            {(rows) => (
+                <Table
+                    rows={rows}
+                    identify={(s) => [s.check, s.vhost, s.name]}
+                    empty="Nothing is silenced."
+                    columns={[
+                        { label: "Silenced check", cell: (s) => s.check },
+                        { label: "Where", cell: scopeOf },
+                        { label: "Until", cell: endOf },
+                        { label: "Reason", cell: (s) => String(s.reason ?? "") },
+                        {
+                            label: "",
+                            isHidden: !may("administrator"),
+                            cell: (s) => <Unsilence silence={s} />,
+                        },
+                    ]}
+                />
+            )}
+        </Loaded>
+    );
+}

@@ -1,0 +1,258 @@
+"""The console on a laptop's screen, with many queues, long names and sick consumers."""
+import re
+
+import pytest
+
+from browser import Browser, card, row
+from holders import HELD, Amqp09
+from http_api import Api, path
+from netns import NetCluster
+from waiting import wait_until
+from warren import Cluster, build, release_build
+
+pytestmark = pytest.mark.long
+MARKUP = "<img src=x onerror=alert(1)>"
+LONG = "billing.invoices.europe-west.customer-notifications.retry.after-five-minutes."
+WINDOW = 657  # What a browser's own bars leave of a screen of 1366 x 768.
+CONF = "warren.doctor.window = 1000\nmanagement.login_session_timeout = 600\n"
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3, CONF, env={"WARREN_ZONES": "east east west"}) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def api(cluster):
+    return Api(cluster)
+
+
+@pytest.fixture(scope="module")
+def browser(cluster, tmp_path_factory):
+    running = Browser(cluster.port("n1", "http"), tmp_path_factory.mktemp("downloads"))
+    running.resize(1366, WINDOW)
+    yield running
+    running.driver.quit()
+
+
+@pytest.fixture
+def page(browser, api):
+    browser.log_in()
+    browser.see("guest", "nav")
+    yield browser
+    assert browser.texts("main img") == []
+    browser.open("definitions")
+    assert browser.errors() == []
+    for queue in api.get("queues"):
+        api.expect(204, "DELETE", path("queues", queue["vhost"], queue["name"]))
+
+
+def declare(api, names, kind="classic", **arguments):
+    queues = [{"name": name, "vhost": "/", "durable": True, "auto_delete": False,
+               "arguments": {"x-queue-type": kind, **arguments}} for name in names]
+    api.expect(204, "POST", "definitions", {"queues": queues})
+
+
+def boxes(page, selector):
+    script = "return arguments[0].map(e => e.getBoundingClientRect().toJSON())"
+    return page.driver.execute_script(script, page.driver.find_elements("css selector", selector))
+
+
+def finding(text):
+    return f'//li[contains(@class, "finding")][contains(details/summary, "{text}")]'
+
+
+def cell(name, column, value):
+    return f'{row(name)}/td[@data-label="{column}"][.="{value}"]'
+
+
+def test_a_login_takes_the_configured_session_timeout(page):
+    left_ms = page.driver.execute_script('return String(sessionStorage["warren.login-end"] - Date.now())')
+    assert 500 * 60000 < float(left_ms) <= 600 * 60000
+
+
+def test_twenty_queues_with_long_names_and_features_fit_the_screen(page, api):
+    features = {"x-message-ttl": 60000, "x-max-length": 9, "x-dead-letter-exchange": "amq.fanout"}
+    declare(api, [f"{LONG}{i:02}" for i in range(25)], **features)
+    page.open("queues")
+    page.see("25 in all")
+    assert sum(box["bottom"] <= WINDOW for box in boxes(page, "tbody tr")) >= 20
+    assert boxes(page, "table")[0]["right"] <= boxes(page, ".card")[0]["right"]
+    ending, name = boxes(page, "tbody a > :last-child")[0], boxes(page, "tbody td")[0]
+    assert page.texts("tbody a > :last-child")[0] == "minutes.00" and ending["right"] <= name["right"]
+
+
+def test_the_queue_list_is_filtered_by_type_and_state_and_remembers_its_columns(page, api, cluster):
+    for kind in ("classic", "quorum", "stream"):
+        declare(api, [kind[0]], kind)
+    for _ in range(HELD + 1):
+        api.publish("q", "12345")
+    page.open("queues")
+    with Amqp09(cluster, "n2", "q", "quorum") as consumer:
+        page.find(cell("q", "Total", HELD + 1))
+
+        def has_ack_rate():
+            api.publish("q", "12345")
+            consumer.acknowledge()
+            consumer.take()
+            return page.find(f'{row("q")}/td[@data-label="Ack"]').text != "0/s"
+
+        page.wait(has_ack_rate, "a rate of acknowledgements")
+    page.fill(**{"filter-type": "quorum"})
+    page.see("1 of 3")
+    assert page.texts("tbody a") == ["q"]
+    page.fill(**{"filter-state": "down"})
+    page.see("Nothing matches the filter")
+    page.fill(**{"filter-type": "", "filter-state": "running"})
+    page.see("3 in all")
+
+    page.click("Columns")
+    for label in ("Size", "Leader"):
+        page.find(f'//label[.="{label}"]').click()
+    page.driver.refresh()
+    page.find(cell("q", "Size", f'{api.get("queues/%2F/q")["message_bytes"]} B'))
+    assert "Leader" not in page.texts("th")
+    page.click("Columns")
+    page.click("Reset")
+    page.wait(lambda: "Leader" in page.texts("th") and "Size" not in page.texts("th"), "the default columns")
+
+
+def test_stuck_consumers_are_not_green_and_come_before_the_replicas(page, api, cluster):
+    declare(api, [MARKUP], "quorum")
+    for _ in range(3 * HELD):
+        api.publish(MARKUP, "m")
+    with Amqp09(cluster, "n2", MARKUP, "quorum") as first, Amqp09(cluster, "n3", MARKUP, "quorum") as second:
+        first.acknowledge()
+        for address in (["consumers"], ["queues", "/", MARKUP]):
+            page.open(*address)
+            page.wait(lambda: page.texts('[data-label="State"] .bad') == ["stuck"] * 2, "both to be stuck")
+            assert page.texts('[data-label="Unacked"]') == [str(HELD)] * 2
+            ago, never = sorted(page.texts('[data-label="Last ack"]'))
+            assert re.fullmatch(r"\d+ (s|min) ago", ago) and never == "never"
+        page.find(finding("A consumer is stuck"))
+        assert page.texts("h2").index("Consumers") < page.texts("h2").index("Replicas")
+        page.find(f'{card("Consumers")}//input').send_keys(second.address + " ")
+        page.wait(lambda: page.texts('[data-label="Last ack"]') == ["never"], "only the second")
+
+        page.open("consumers")
+        page.find('//input[@type="search"]').send_keys("another")
+        page.see("0 of 2")
+        page.open("queues", "/", MARKUP)
+        api.expect(204, "DELETE", path("queues", "/", MARKUP, "contents"))
+        first.take()
+        for consumer in (first, second):
+            while consumer.held:
+                consumer.acknowledge()
+        page.wait(lambda: page.texts('[data-label="State"] .good') == ["active"] * 2, "both to be well")
+
+
+def hold_dead_letters(api, names):
+    declare(api, names, "quorum", **{
+        "x-dead-letter-exchange": "mispelt", "x-message-ttl": 0,
+        "x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish"})
+    for name in names:
+        api.publish(name, "m")
+
+
+def test_findings_take_one_line_link_to_their_object_and_are_silenced(page, api):
+    hold_dead_letters(api, [MARKUP, *(f"{LONG}{i}" for i in range(6))])
+    page.open("")
+    page.find('//button[starts-with(., "Show all")]')
+    assert boxes(page, ".chart")[0]["top"] < WINDOW - 100
+    page.find('//button[starts-with(., "Show all")]').click()
+    page.wait(lambda: page.text().count("Dead letters cannot leave") == 7, "all findings")
+    assert max(box["height"] for box in boxes(page, ".finding")) < 30
+    assert "Fix:" not in page.text()
+
+    page.find(f'{finding(MARKUP)}//summary').click()
+    page.see("Fix: declare that exchange")
+    page.act("Silence", finding(MARKUP), reason=MARKUP, **{"for": "3600"})
+    page.wait(lambda: page.text().count("Dead letters cannot leave") == 6, "the others to stay")
+    page.find(f'{finding("zone")}//summary').click()
+    page.act("Silence", finding("zone"), scope="check", **{"for": ""})
+    zones, letters = sorted(api.get("health/silences"), key=lambda s: s["check"], reverse=True)
+    assert zones == {"check": "zone_loss", "expired": False}
+    assert (letters["name"], letters["reason"], "until" in letters) == (MARKUP, MARKUP, True)
+
+    page.find('//button[contains(., " silenced")]').click()
+    page.find(f'{finding(MARKUP)}//b[.="silenced"]')
+    page.act("Remove", row("zone_loss"))
+    page.act("Remove", row("dead_letters_waiting"))
+    page.see("Nothing is silenced")
+    page.find(f'{finding(MARKUP)}[.//b="warning"]/a').click()
+    page.see(MARKUP, "h1")
+    page.see("Dead letters\n1", ".tiles")
+    page.see("its dead-letter exchange 'mispelt' does not exist", ".finding")
+    assert len(page.texts(".finding")) == 1
+
+
+def test_a_user_with_the_management_tag_gets_findings_without_what_it_may_not_do(page, api):
+    api.put("users/clerk", {"password": "p", "tags": "management"})
+    api.put("permissions/%2F/clerk", {"configure": ".*", "write": ".*", "read": ".*"})
+    hold_dead_letters(api, ["held"])
+    page.log_in("clerk", "p")
+    page.find(f'{finding("held")}//summary').click()
+    page.see("Fix:")
+    assert "Silence" not in page.text()
+    page.click("held")
+    page.see("does not exist", ".finding")
+
+
+def test_a_node_has_its_zone_charts_and_memory_breakdown(page, api):
+    page.open("nodes")
+    page.find(cell("n3@localhost", "Zone", "west"))
+    page.click("n3@localhost")
+    page.see("Zone\nwest", ".facts")
+    page.find(f'{card("Memory by category")}//th[.="Metadata store"]')
+    page.wait(lambda: re.search(r"Used [\d.]+ MiB", page.text(".legend")), "the memory in a legend")
+    assert len(page.texts("canvas")) == 4
+    assert any("nodes/n3%40localhost?node_stats_age" in url for url in page.requests())
+
+
+def test_the_map_stays_on_one_screen_when_many_queues_would_stop(page, api):
+    declare(api, [f"{LONG}{i}" for i in range(90)], **{"x-queue-leader-locator": "client-local"})
+    page.open("map")
+    page.find(f'{card("n1@")}//*[.="90 queues would stop:"]')
+    assert max(box["bottom"] for box in boxes(page, ".map .card")) <= WINDOW
+    page.click("Show 20", card("n1@"))
+    page.wait(lambda: len(page.texts(".map .queue-names a")) == 20, "the other names")
+
+
+class HeldCluster(NetCluster):
+    """It begins with 0.3.0 and stays at that level, which has no bridges."""
+
+    def start(self, node, programs=None):
+        super().start(node, programs or release_build("d8922e82"))
+
+    def __enter__(self):
+        super().__enter__()
+        with self.stack as stack:
+            wait_until(lambda: self.json("n1", "cluster_status")["cluster_level"] == 4, "the level of 0.3.0")
+            self.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
+            for node in self.names():
+                self.do("kill", node)
+                self.start(node, build)
+                self.do("await", node)
+                self.ctl(node, "await_online_nodes", "3")
+            self.stack = stack.pop_all()
+        return self
+
+
+@pytest.mark.parametrize("kind, state", [(NetCluster, "bridged"), (HeldCluster, "broken")])
+def test_an_impaired_link_is_shown_on_the_nodes_page_and_the_map(tmp_path, kind, state):
+    with kind(3, "management.tcp.port = 15672\n") as cluster:
+        page = Browser(15672, tmp_path, host=cluster.host("n1"))
+        try:
+            page.log_in()
+            page.see("guest", "nav")
+            cluster.reject("n2", "n3")
+            for name, place in (("nodes", row("n2@localhost")), ("map", card("n2@"))):
+                page.open(name)
+                page.find(f'{place}//li[.="{state} to n3@localhost"]')
+                page.see(f"The link between n2@localhost and n3@localhost is {state}", ".notice")
+                assert page.text().count("The link between") == 1
+            cluster.heal()
+            page.miss(state)
+        finally:
+            page.driver.quit()
