@@ -554,6 +554,7 @@ def test_a_user_sees_only_what_its_tag_allows_and_is_logged_out_when_deleted(pag
     for name in PAGES:
         page.open(name)
         assert page.texts("[role=alert]") == []
+    page.open("definitions")
     assert "needs the administrator tag" in page.text()
     assert page.errors() == []
 

@@ -1,5 +1,5 @@
 // The entry point: shows the login page or the console.
-import { useCallback, useEffect, useState } from "react";
+import { useCallback, useLayoutEffect, useState } from "react";
 import { createRoot } from "react-dom/client";
 import { events, hasLogin } from "./api.js";
 import { Login } from "./pages/login.jsx";
@@ -10,7 +10,8 @@ import { applyTheme } from "./theme.js";
 function App() {
     const [isLoggedIn, setLoggedIn] = useState(() => hasLogin() && !isSigningIn());
     const [notice, setNotice] = useState("");
-    useEffect(
+    // This must precede the shell's first request, which ends a session that has timed out.
+    useLayoutEffect(
         () =>
             events.addEventListener("logout", (event) => {
                 setNotice(/** @type {CustomEvent<string>} */ (event).detail);
