@@ -18,6 +18,7 @@ SCALE = float(os.environ.get("FLEET_SCALE", "1"))
 SESSIONS, CONNECTED, RETAINED = (int(count * SCALE) for count in (100_000, 15_000, 200_000))
 WATERMARK_MB = 8000 if IS_SANITIZED else 600
 KILLED = "n3"
+AT_ONCE = 2000  # The devices that connect at the same time, where not all do.
 
 
 class Run:
@@ -68,10 +69,10 @@ def fill(run):
     fleet.start("publish", "hub", topic="state/{message}/value", count=RETAINED // 10, size=200, retain=True)
     run.finish(f"{RETAINED:,} retained messages")
     fleet.start("open", "device", DEVICE_FILTERS, first=CONNECTED, count=SESSIONS - CONNECTED,
-                persistent=True, leaves=True)
+                persistent=True, leaves=True, at_once=AT_ONCE)
     run.finish(f"{SESSIONS - CONNECTED:,} sessions of absent devices")
     fleet.start("close", "device")
-    fleet.start("open", "device", DEVICE_FILTERS, count=CONNECTED, persistent=True)
+    fleet.start("open", "device", DEVICE_FILTERS, count=CONNECTED, persistent=True, at_once=AT_ONCE)
     run.finish(f"{CONNECTED:,} connected devices")
 
 
@@ -92,7 +93,8 @@ def collect(run):
     fleet.start("open", "reader", ["state/#"], expects=RETAINED, leaves=True)
     run.finish("one client reads all retained messages")
     fleet.start("open", "absent", DEVICE_FILTERS, prefix="device", first=CONNECTED,
-                count=SESSIONS - CONNECTED, persistent=True, present=True, expects=1, leaves=True)
+                count=SESSIONS - CONNECTED, persistent=True, present=True, expects=1, leaves=True,
+                at_once=AT_ONCE)
     run.finish("the absent devices fetch their messages", received=True)
 
 
