@@ -49,7 +49,8 @@ def check_shown_values(cluster, vhost):
     rows = Api(cluster).get(path("bindings", vhost.name, "e", "x0", "q", "q0"))
     shown = {row["routing_key"]: row["arguments"] for row in rows}
     for i, edge in enumerate(field_values.EDGES):
-        assert repr(shown[f"edge{i}"]) == repr({"v": field_values.shown(edge)}), edge
+        expected = repr({"v": field_values.shown(edge)}).replace("None", "'undefined'")  # As in RabbitMQ.
+        assert repr(shown[f"edge{i}"]) == expected, edge
     for queue in vhost.queues:
         if b"\0" not in queue.name:
             page = cluster.json("n1", "browse", "-p", vhost.name, queue.name.decode(), "--limit", 100)
