@@ -6,8 +6,9 @@
 // many jobs (decision 12). Snapshots. The host may take one when everything it handed over is applied, and
 // cuts the log there. So the frozen state must be at that index or a later one (a later one is fine: replay
 // skips), and synced (decision 12). The first ask answers "not now" and sets wants_freeze; from then on every
-// job ends with commit, sync and a fresh reader, so at any later ask the frozen state is exactly that of the
-// newest job done, however long it takes and however busy the group is. Restore. The stream is checked on
+// commit ends with a sync and a fresh reader. So do the next few jobs, so that an ask that is repeated soon
+// finds the state of the newest job done. Not all of them do, because a sync for each command is slow and the
+// next ask may be minutes away. Restore. The stream is checked on
 // worker 0 as it comes (sums, count, digest), and stored on the meta thread into a new generation that takes
 // the old one's place only when it is whole. A snapshot that says nothing new (the usual one at start-up) is
 // checked and dropped. The store failing ends the process (P6); its contents found damaged while running too:
@@ -21,6 +22,7 @@
 enum {
     META_COMMIT_BYTES = 4 << 20,  // Decision 12.
     META_RESTORE_TXN_BYTES = 16 << 20,
+    META_FREEZING_JOBS = 32,
 };
 
 struct fsm_snapshot {
@@ -323,7 +325,11 @@ static struct meta_job *job_create(struct meta_fsm *f, enum meta_job_kind kind)
 static void job_submit(struct meta_job *j)
 {
     struct meta_fsm *f = j->f;
-    j->wants_freeze = f->wants_freeze && (j->kind == META_JOB_APPLY || j->kind == META_JOB_COMMIT);
+    j->wants_freeze = f->wants_freeze && j->kind == META_JOB_COMMIT;
+    if (f->wants_freeze && j->kind == META_JOB_APPLY && f->freezing_jobs > 0) {
+        f->freezing_jobs--;
+        j->wants_freeze = true;
+    }
     f->in_flight++;
     exec_submit(f->config.exec, &j->job);
 }
@@ -446,6 +452,7 @@ static struct fsm_snapshot *snapshot_begin(void *ctx)
         f->wants_freeze = false;
         return s;
     }
+    f->freezing_jobs = META_FREEZING_JOBS;
     if (!f->wants_freeze || f->in_flight == 0) {
         f->wants_freeze = true;
         job_submit(job_create(f, META_JOB_COMMIT));

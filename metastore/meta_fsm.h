@@ -74,7 +74,8 @@ struct meta_fsm {
     struct meta_fsm_config config;
     uint32_t in_flight;           // Jobs.
     uint64_t handed;              // Index up to which entries were handed over, or restored.
-    bool wants_freeze;            // A snapshot was asked for: every job leaves a frozen state behind.
+    bool wants_freeze;            // A snapshot was asked for: every commit leaves a frozen state behind,
+    uint32_t freezing_jobs;       // and so do this many further jobs that apply entries.
     struct fsm_snapshot *frozen;  // As of the newest job done; NULL: none.
     uint64_t bytes;
     struct tree_snapshot_check *check;  // A restore is under way.

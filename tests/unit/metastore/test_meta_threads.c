@@ -223,12 +223,52 @@ START_TEST(snapshots_are_walked_while_entries_are_applied)
 }
 END_TEST
 
+// The store asks once when a log file is retired, and may not ask again for minutes.
+START_TEST(one_refused_snapshot_does_not_make_every_command_sync)
+{
+    enum { ENTRIES = 1000 };
+    queue_init(&back);
+    applied = told = 0;
+    struct thread meta;
+    struct meta_fsm f;
+    const struct meta_fsm_config config = {.exec = &meta.exec, .node_id = 1, .done = on_job, .role = on_role};
+    bool is_damaged;
+    bool is_new;
+    ck_assert_int_eq(meta_fsm_open(&f, &config, &is_damaged, &is_new), RC_OK);
+    thread_start(&meta, &back);
+    ck_assert_ptr_null(meta_fsm_ops.snapshot_begin(&f));
+    struct buf payload = {0};
+    uint32_t synced = 0;
+    for (uint64_t i = 1; i <= ENTRIES; i++) {
+        struct meta_command c;
+        meta_command_init(&c);
+        const struct meta_path p = path_text("q");
+        meta_put(&c, &p, span_str("payload"), META_IF_ANY, 0);
+        entry_of(&payload, &c, (struct command_ref){1, 0, i}, i);
+        const struct entry e = {.index = i, .term = 1, .kind = RECORD_ENTRY, .payload = buf_span(&payload)};
+        ck_assert_uint_eq(meta_fsm_ops.apply(&f, &e, 1), 0);
+        drain(&f, 0);
+        synced += f.frozen != NULL;
+    }
+    ck_assert_uint_lt(synced, ENTRIES / 10);
+    meta_fsm_submit(&f, META_JOB_COMMIT);
+    drain(&f, 0);
+    struct fsm_snapshot *s = meta_fsm_ops.snapshot_begin(&f);
+    ck_assert_ptr_nonnull(s);
+    meta_fsm_ops.snapshot_end(s);
+    thread_stop(&meta);
+    meta_fsm_close(&f);
+    buf_deinit(&payload);
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("meta_threads");
     TCase *t = tcase_create("threads");
     tcase_set_timeout(t, 120);
     tcase_add_loop_test(t, snapshots_are_walked_while_entries_are_applied, 0, BACKS);
+    tcase_add_test(t, one_refused_snapshot_does_not_make_every_command_sync);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_NORMAL);
