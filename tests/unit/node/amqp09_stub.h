@@ -15,6 +15,7 @@
 #include "node/broker/vhosts.h"
 #include "node/queue/queue_credit.h"
 #include "node/queue/queue_modify.h"
+#include "node/queue/queue_reachable.h"
 #include "proto/amqp09/table.h"
 #include <stdarg.h>
 #include <stdio.h>
@@ -627,6 +628,14 @@ bool queue_session_is_led(const struct queue_session *s)
 {
     assert(!s->is_closed);
     return !s->is_leaderless;
+}
+bool queue_is_out_of_reach(struct queue_service *q, const struct queue_session *s, enum queue_type type,
+                           uint64_t group)
+{
+    (void)q;
+    (void)type;
+    (void)group;
+    return s->is_leaderless;
 }
 // Of the last publish: what the queue needs to leave a large body where it is.
 static struct {
