@@ -5,7 +5,6 @@
 // so its sessions give up: unconfirmed publishes are rejected and consumers are cancelled. The node may only
 // be cut off, so a session that has given up still ends itself in the queue's log when it can.
 #include "node/base/units.h"
-#include "node/queue/queue_reachable.h"
 #include "node/queue/remote/queue_parts.h"
 
 // A node that is silent for this long counts as down. A node whose process is known to be gone counts at
@@ -64,26 +63,6 @@ enum queue_reach queue_reach_of(struct queue_service *q, const struct queue_targ
         return QUEUE_REACHABLE;
     }
     return is_awaited ? QUEUE_AWAITED : queue_is_replicated(t) ? QUEUE_REACHABLE : QUEUE_UNREACHABLE;
-}
-
-bool queue_is_out_of_reach(struct queue_service *q, const struct queue_session *s, enum queue_type type,
-                           uint64_t group)
-{
-    const struct host *host = q->config.host;
-    if (queue_type_traits(type)->has_driver) {
-        const struct queue_driver *driver = queue_driver_of(type);
-        const bool misses_leader =
-            driver->leader && !host_node_is_alive(host, driver->leader(queue_driver_ctx(q, type), group));
-        return misses_leader || !queue_session_is_led(s);
-    }
-    const struct queue_link *l = s->link;
-    uint32_t voters = 0, heard = 0;
-    for (uint32_t i = 0; i < l->target.members_count; i++) {
-        const struct member *m = &l->target.members[i];
-        voters += m->is_voter;
-        heard += m->is_voter && host_node_is_alive(host, m->node_id);
-    }
-    return 2 * heard <= voters || (l->leader_node != 0 && !host_node_is_alive(host, l->leader_node));
 }
 
 // A rejected publish may still have reached the queue. That is what basic.nack means to a client.
