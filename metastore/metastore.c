@@ -146,6 +146,11 @@ static void deliver_more(void *arg)
             return;
         }
         delivery_done(w, d);
+        // Each delivery looks at all requests that wait, even if it has no changes.
+        if (m->config.post && !list_is_empty(&w->deliveries) && !turn_has_time()) {
+            m->config.post(m->config.post_ctx, worker, deliver_more, list_entry(w->deliveries.next, struct delivery, link));
+            return;
+        }
     }
 }
 

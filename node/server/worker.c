@@ -15,6 +15,8 @@
 
 enum { SWEEP_BYTES = 1 << 20 };  // Of large bodies freed in a turn: a quarter of a millisecond.
 
+enum { JOBS_SLICE_MS = 8, JOBS_BETWEEN_LOOKS = 4 };
+
 struct post {
     struct job job;  // First; done runs fn.
     void (*fn)(void *arg);
@@ -29,18 +31,41 @@ struct worker {
     uv_prepare_t prepare;
     uv_timer_t timer;
     struct inbox inbox;
+    struct job *taken;  // Jobs from the inbox for which the last turn had no time.
     pthread_t thread;
     _Atomic bool shared_stop;  // Set by worker_stop, release.
     bool is_stopping;          // Worker's own.
 };
 
+// Runs the jobs that have been taken. With a slice, it stops when that is over.
+static void run_taken(struct worker *w, const struct turn_slice *slice)
+{
+    for (uint32_t count = 1; w->taken; count++) {
+        struct job *j = w->taken;
+        w->taken = inbox_next(j);
+        j->done(j);
+        if (slice && count % JOBS_BETWEEN_LOOKS == 0 && turn_slice_is_over(slice, env_system_clock())) {
+            return;
+        }
+    }
+}
+
+static void drain_slice(struct worker *w)
+{
+    if (!w->taken) {
+        w->taken = inbox_take(&w->inbox);
+    }
+    if (w->taken) {
+        const struct turn_slice slice = turn_slice_begin(env_system_clock(), JOBS_SLICE_MS);
+        run_taken(w, &slice);
+    }
+}
+
 static void drain(struct worker *w)
 {
-    for (struct job *j = inbox_take(&w->inbox); j;) {
-        struct job *next = inbox_next(j);
-        j->done(j);
-        j = next;
-    }
+    run_taken(w, NULL);
+    w->taken = inbox_take(&w->inbox);
+    run_taken(w, NULL);
 }
 
 static void on_timer(uv_timer_t *t)
@@ -73,15 +98,16 @@ static void on_prepare(uv_prepare_t *p)
 {
     struct worker *w = p->data;
     turn_doing("work from other threads");
-    drain(w);
+    drain_slice(w);
     if (atomic_load_explicit(&w->shared_stop, memory_order_acquire)) {
+        drain(w);
         close_all(w);
         return;
     }
     slice_run(env_system_clock());
     uint64_t deadline = w->config.turn(w->config.ctx);
     // What the turn itself posted to this worker must not wait for a wake-up that has been eaten.
-    if (atomic_load_explicit(&w->inbox.shared_head, memory_order_relaxed)) {
+    if (w->taken || atomic_load_explicit(&w->inbox.shared_head, memory_order_relaxed)) {
         deadline = 0;
     }
     if (block_sweep(SWEEP_BYTES) || slice_has_tasks()) {
