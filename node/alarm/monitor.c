@@ -50,6 +50,7 @@ struct monitor {
     struct monitor_view now;
     uint32_t bits;
     uint64_t disk_at_ms;  // Loop time.
+    uint64_t trim_at_ms;  // Free pages are not returned before then.
     uint64_t files_at_ms;
     bool is_disk_silent;  // Told that it cannot be asked.
     // Worker 0:
@@ -130,10 +131,25 @@ static void tell(struct monitor *m, struct change *change)
     m->config.post(m->config.ctx, 0, on_seen, s);
 }
 
+// Pages that are free but not returned to the system must not raise the alarm, or keep it up. Returning them
+// holds the allocator's locks for a while, so it is not repeated at once.
+static uint64_t measure_after_trim(struct monitor *m)
+{
+    enum { AFTER_SUCCESS_MS = 100, AFTER_FAILURE_MS = 5000 };
+    const uint64_t now = uv_now(m->timer.loop);
+    uint64_t measured = measure_memory_used();
+    if (measured > m->now.memory_limit && now >= m->trim_at_ms) {
+        mem_trim();
+        measured = measure_memory_used();
+        m->trim_at_ms = now + (measured > m->now.memory_limit ? AFTER_FAILURE_MS : AFTER_SUCCESS_MS);
+    }
+    return measured;
+}
+
 static void look_at_memory(struct monitor *m)
 {
     struct monitor_view *v = &m->now;
-    const uint64_t measured = measure_memory_used();
+    const uint64_t measured = measure_after_trim(m);
     v->memory_used = measured > 0 ? measured : v->memory_used;  // A failed reading must not clear the alarm.
     const bool was = m->bits & ALARM_MEMORY, is = v->memory_used > v->memory_limit;
     m->bits = is ? m->bits | ALARM_MEMORY : m->bits & ~(uint32_t)ALARM_MEMORY;

@@ -26,6 +26,9 @@ static void chunk_release(struct queue_chunk *c)
 static void bucket_grow(struct queue_bucket *b, bool has_words)
 {
     uint16_t cap = b->count < 16 ? 16 : b->count < QUEUE_CHUNK_REFS / 2 ? 128 : QUEUE_CHUNK_REFS;
+    if (!b->tail) {
+        cap = 3;  // Most queues of a fleet of devices hold a message or two.
+    }
     // Once a bucket has words it keeps them, or mixed messages would leave many chunks half empty.
     has_words = has_words || (b->tail && b->tail->has_words);
     struct queue_chunk *c = mem_alloc(sizeof(*c) + cap * sizeof(c->items[0]) * (has_words ? 2 : 1));
