@@ -53,7 +53,9 @@ static bool may_need_plain_key(const struct mqtt_record *session)
     struct reader filters = reader_of(record.subscriptions);
     for (struct mqtt_terms t; mqtt_terms_next(&filters, &t);) {
         steps_add(1);
-        if (t.flags & (MQTT_HAS_PLAIN_KEY | MQTT_MATCHES_KEY)) {
+        // old_bindings.c may have given a filter of 0.3.0 its plain key, which the record does not show.
+        const bool is_unchecked = !(t.flags & MQTT_KEY_IS_CHECKED) && memchr(t.filter.ptr, '.', t.filter.len);
+        if (is_unchecked || (t.flags & (MQTT_HAS_PLAIN_KEY | MQTT_MATCHES_KEY))) {
             return true;
         }
     }
