@@ -113,7 +113,8 @@ static bool has_plugin(void *ctx, const char *name)
 
 static void run_check(struct definitions_check check)
 {
-    static const struct node_config settings;
+    static const struct node_config settings = {
+        .shovels = {.upstreams_max = CONFIG_UNLIMITED, .upstream_sets_max = CONFIG_UNLIMITED}};
     check.links =
         &(struct link_context){.settings = &settings, .broker = check.broker, .has_plugin = has_plugin};
     check.done = on_checked;
