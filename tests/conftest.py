@@ -1,6 +1,9 @@
 """Fixtures that all process tests share."""
+import shutil
+
 import pytest
 
+import lone_node
 import sandbox
 from warren import Cluster
 
@@ -44,3 +47,13 @@ def pytest_runtest_makereport(item):
         for name, value in getattr(item, "funcargs", {}).items():
             if isinstance(value, Cluster):
                 report.sections.append((f"logs of {name}", value.log_ends()))
+
+
+@pytest.fixture(autouse=True)
+def lone_nodes_are_removed():
+    """Each node's log files take 276 MB, which would add up to more than a small disk has."""
+    first = len(lone_node.made)
+    yield
+    for node in lone_node.made[first:]:
+        if not node.process or node.process.poll() is not None:
+            shutil.rmtree(node.directory, ignore_errors=True)

@@ -9,6 +9,8 @@ import pika
 from waiting import wait_until
 from warren import build
 
+made = []  # Every Node so far. conftest.py removes their data.
+
 
 class Node:
     """A context manager that kills the process on exit. Later lines in `conf` replace the basic ones."""
@@ -18,6 +20,7 @@ class Node:
         self.port, self.cluster_port = box.spare_port(), box.spare_port()
         self.directory = os.path.join(box.directory, f"node-{self.port}-{time.monotonic_ns()}")
         os.makedirs(self.directory)
+        made.append(self)
         self.data = os.path.join(self.directory, "data")
         self.conf = os.path.join(self.directory, "warren.conf")
         self.log_path = os.path.join(self.directory, "output.log")
