@@ -11,7 +11,6 @@ struct queue_report {
     bool is_leader;
     bool has_leader;        // One was chosen, and this node can reach it.
     bool is_degraded;       // A member is on a node that this one cannot reach.
-    bool is_open;           // Its files have been opened.
     bool cannot_vote;       // It is new or may have lost chunks, and has not caught up yet.
     bool waits_for_absent;  // The running replicas are too few, or not complete enough, to choose a leader.
     bool is_damaged;        // Damage has been found and is not repaired yet.

@@ -72,6 +72,21 @@ def test_a_healthy_cluster_under_load_has_no_findings():
             assert [load.wait(60) for load in loads] == [0, 0, 0]
 
 
+@pytest.mark.parametrize("kind", ["classic", "quorum", "stream"])
+def test_queues_that_are_being_declared_and_deleted_are_not_taken_for_sick(kind):
+    def declare_and_delete(api, prefix):
+        for name in (f"queues/%2F/{prefix}{number}" for number in range(60)):
+            api.expect(201, "PUT", name, {"arguments": {"x-queue-type": kind}, "durable": True})
+            api.expect(204, "DELETE", name)
+
+    with Cluster(3) as cluster, ThreadPoolExecutor() as pool:
+        await_no_problems(cluster)
+        clients = [pool.submit(declare_and_delete, Api(cluster), prefix) for prefix in "abc"]
+        while not all(client.done() for client in clients):
+            assert findings(cluster) == []
+        assert [client.exception() for client in clients] == [None] * 3
+
+
 def test_refusals_and_a_rebalance_without_work_are_worded_as_such():
     with Cluster(3) as cluster:
         queues = Queues(cluster)

@@ -2,6 +2,7 @@
 // doctor's rules for queues and streams. Queues with the same problem make one finding, which names the first
 // of them.
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/broker/nodes.h"
 #include "node/broker/replicas.h"
 #include "node/broker/vhosts.h"
@@ -12,6 +13,7 @@
 #include <stdlib.h>
 
 enum {
+    SECOND_LOOK_MS = 1000,   // A queue without a leader is reported if it still has none after this time.
     IMBALANCE_LEADERS = 10,  // Smaller differences are not worth a rebalance.
     SAFE_REPLICAS = 3,
     FULL_PERCENT = 80,  // A full quorum queue refuses publishes until it has fallen below this.
@@ -104,7 +106,10 @@ struct examination {
     struct ranking affected[PROBLEMS];
     struct growth *growth;
     json_t *zones;
-    struct map leaders;  // Node id -> how many replicated queues it leads.
+    struct map leaders;     // Node id -> how many replicated queues it leads.
+    struct map leaderless;  // The groups of the queues that get a second look.
+    struct queue_stats_table *later_stats;
+    struct mgmt_timer timer;
 };
 
 // ---- One queue ----
@@ -251,6 +256,10 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     broker_queue_replicas(d->request->mgmt->broker, q, &replicas);
     const struct members m = count_members(d, q);
     const enum problem unavailable = why_unavailable(d, q, &m, &replicas, s.leader_node != 0);
+    if (unavailable == NO_LEADER) {
+        map_put(&e->leaderless, q->target->group, e);
+        return;
+    }
     if (unavailable != PROBLEMS) {
         note_if(e, unavailable, q, true);
         return;
@@ -394,14 +403,14 @@ static void on_growth_checked(void *ctx)
     }
     json_decref(e->zones);
     map_deinit(&e->leaders);
+    map_deinit(&e->leaderless);
     queue_stats_destroy(e->stats);
     e->done(e->doctor);
     free(e);
 }
 
-static void on_walked(void *ctx)
+static void report_all(struct examination *e)
 {
-    struct examination *e = ctx;
     for (size_t i = 0; i < PROBLEMS; i++) {
         if (e->affected[i].count > 0) {
             report(e->doctor, &rules[i], &e->affected[i]);
@@ -418,6 +427,51 @@ static bool enter_vhost(void *ctx, struct broker_vhost *v, struct span name)
     return request_may_see(e->doctor->request, v);
 }
 
+static void check_leader_again(void *ctx, const struct broker_queue *q)
+{
+    struct examination *e = ctx;
+    if (map_get(&e->leaderless, q->target->group)) {
+        struct queue_stats s;
+        queue_stats_get(e->later_stats, q->target->group, &s);
+        note_if(e, NO_LEADER, q, s.leader_node == 0);
+    }
+}
+
+static void on_walked_again(void *ctx)
+{
+    struct examination *e = ctx;
+    queue_stats_destroy(e->later_stats);
+    report_all(e);
+}
+
+static void on_later_stats(void *ctx, struct queue_stats_table *stats)
+{
+    struct examination *e = ctx;
+    e->later_stats = stats;
+    mgmt_walk(e->doctor->request->mgmt, "doctor",
+              &(struct broker_visitor){.vhost = enter_vhost, .queue = check_leader_again}, on_walked_again,
+              e);
+}
+
+static void look_again(void *ctx)
+{
+    struct examination *e = ctx;
+    const struct queue_stats_wanted wanted = {.mask = STAT_BITS(STAT_READY, 1), .group = e->doctor->group};
+    queue_stats_collect(e->doctor->request, &wanted, on_later_stats, e);
+}
+
+// A queue that is just being declared, deleted or handed over has no leader for a moment, and is not sick.
+static void on_walked(void *ctx)
+{
+    struct examination *e = ctx;
+    if (map_count(&e->leaderless) == 0) {
+        report_all(e);
+        return;
+    }
+    struct mgmt_request *r = e->doctor->request;
+    mgmt_after(r->mgmt, min_u32(SECOND_LOOK_MS, request_left_ms(r) / 4), look_again, e, &e->timer);
+}
+
 static void on_stats(void *ctx, struct queue_stats_table *stats)
 {
     struct examination *e = ctx;
@@ -432,6 +486,7 @@ void doctor_check_queues(struct doctor *d, void (*done)(struct doctor *d))
     struct examination *e = mem_alloc(sizeof(*e));
     *e = (struct examination){.doctor = d, .done = done, .zones = zones_create(d->request->mgmt)};
     map_init_u64(&e->leaders);
+    map_init_u64(&e->leaderless);
     const struct queue_stats_wanted wanted = {
         .mask = STAT_BITS(STAT_READY, 1) | STAT_BITS(STAT_READY_BYTES, 1) | STAT_BITS(STAT_DELAYED, 1) |
                 STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_DROPPED, QUEUE_DROPS) | growth_stats_mask(),

@@ -123,7 +123,7 @@ static void add_replica(void *ctx, const struct queue_report *s)
     struct health *h = ctx;
     name_if(&h->damaged, s, s->is_damaged);
     name_if(&h->lost, s, s->lost_chunks > 0);
-    name_if(&h->not_voting, s, !s->is_open || s->cannot_vote);
+    name_if(&h->not_voting, s, s->cannot_vote);
 }
 
 static void begin_worker(void *ctx, uint32_t worker)

@@ -234,6 +234,7 @@ static void on_opened(void *ctx, enum rc rc, const struct term_run *runs, uint32
     if (rc != RC_OK) {
         log_error(STREAM_FORMAT ": its files were written by a later version; this replica stays down",
                   STREAM_ARGS(r->stream));
+        r->is_unreadable = true;
         return;
     }
     const struct chunklog_status *log = chunklog_status(r->log);

@@ -58,7 +58,8 @@ struct stream_replica {
     struct list in_ready;
     struct stream_timer timer;
     uint8_t feeds_count;
-    bool is_founder;  // It saw the stream being declared, so it may lead epoch 1.
+    bool is_unreadable;  // A later version has written its files.
+    bool is_founder;     // It saw the stream being declared, so it may lead epoch 1.
     bool must_check_members, must_tell_readers, is_reading_first;
 };
 

@@ -9,7 +9,6 @@ static void add_log(const struct stream_replica *r, struct queue_report *out)
     const uint64_t first = log->base.end_offset, end = log->committed.end_offset;
     out->messages = end > first ? end - first : 0;
     const int position = stream_member_position(&r->stream->grant, r->service->config.node_id);
-    out->is_open = true;
     out->cannot_vote = !log->is_complete || position < 0 || !r->stream->grant.members[position].is_voter;
     out->waits_for_absent = election_waits_for_absent(r);
     out->is_damaged = r->repair != NULL || r->broken_through > log->base.index;
@@ -35,6 +34,7 @@ static void report_replica(const struct stream_replica *r, queue_report_fn *each
                                   .name = span_of(st->names + st->vhost_len, st->name_len),
                                   .is_leader = r->engine && replica_is_ready_leader(r),
                                   .has_leader = stream_reachable_leader(st) != 0,
+                                  .cannot_vote = r->is_unreadable,
                                   .epoch = st->grant.epoch,
                                   .readers = r->readers_count};
     for (uint32_t i = 0; i < st->grant.members_count; i++) {
