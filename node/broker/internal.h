@@ -211,9 +211,10 @@ void queue_told(struct broker_vhost *v, struct span name, const struct meta_chan
 void queue_remove(struct broker_vhost *v, struct queue *q);  // Its replica here and its data go, too.
 // The group's members when it was made: where every replica begins, whenever it is made.
 void queue_founding(const struct queue *q, struct queue_target *out);
-// The effective settings of a queue with this name and these arguments.
+// The effective settings of a queue with this name and these arguments. Unless `rules` is NULL, `out` has its
+// rules too, which are kept there.
 void vhost_queue_settings(struct broker_vhost *v, enum queue_type type, struct span name, struct span arguments,
-                          struct queue_settings *out);
+                          struct queue_settings *out, struct queue_rules *rules);
 void queue_settings_changed(struct broker *b, struct queue *q);  // A policy has changed its effective settings.
 bool queue_needs_settings_here(const struct broker *b, const struct queue *q);  // This worker acts on them.
 void queue_settings_of(const struct queue *q, struct queue_settings *out);

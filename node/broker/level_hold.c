@@ -14,3 +14,21 @@ void broker_level_hold_require(struct broker *b, struct meta_command *c)
     meta_require(c, &path, b->level_hold_version != 0 ? META_IF_VERSION : META_IF_ABSENT,
                  b->level_hold_version);
 }
+
+bool broker_is_at_fifth_level(struct broker *b)
+{
+    return metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FIFTH;
+}
+
+void broker_level_explain(struct broker *b, const char *features, struct buf *why)
+{
+    if (broker_level_is_held(b)) {
+        buf_printf(why,
+                   "%s are not available while the parameter " LEVEL_HOLD_PARAMETER
+                   " holds the cluster at level %u",
+                   features, metastore_level(b->config.metastore, b->config.worker));
+    } else {
+        buf_printf(why, "%s are not available until every node of the cluster runs this version of Warren",
+                   features);
+    }
+}

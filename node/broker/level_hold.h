@@ -12,3 +12,7 @@ struct meta_command;
 bool broker_level_is_held(struct broker *b);
 // Makes the command fail unless the parameter is still as this worker sees it.
 void broker_level_hold_require(struct broker *b, struct meta_command *c);
+
+bool broker_is_at_fifth_level(struct broker *b);
+// Appends why `features`, a plural such as "quotas", cannot be used at the cluster's level.
+void broker_level_explain(struct broker *b, const char *features, struct buf *why);

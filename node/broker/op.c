@@ -3,6 +3,7 @@
 #include "node/broker/op.h"
 #include "node/base/mem.h"
 #include "node/base/reply_code.h"
+#include "node/broker/level_hold.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -167,8 +168,10 @@ void op_submit(struct op *op, struct meta_command *c)
 
 void op_refuse_until_upgraded(struct op *op, const char *features)
 {
-    op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true,
-            "%s are not available until every node of the cluster runs this version of Warren", features);
+    struct buf why = {0};
+    broker_level_explain(op->broker, features, &why);
+    op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true, "%.*s", SPAN_ARGS(why));
+    buf_deinit(&why);
 }
 
 static void on_access_answered(struct grants_wait *w)

@@ -234,7 +234,7 @@ bool broker_policy_admits_upstream(struct broker_vhost *v, const struct broker_p
 }
 
 void vhost_queue_settings(struct broker_vhost *v, enum queue_type type, struct span name,
-                          struct span arguments, struct queue_settings *out)
+                          struct span arguments, struct queue_settings *out, struct queue_rules *rules)
 {
     const struct broker_policy *policy = first_match(v, &v->policies.ranked[false], 1u << type, name);
     const struct broker_policy *operator_policy = first_match(v, &v->policies.ranked[true], 1u << type, name);
@@ -246,6 +246,10 @@ void vhost_queue_settings(struct broker_vhost *v, enum queue_type type, struct s
         sources.operator_definition = operator_policy->definition;
     }
     policy_resolve(&sources, out);
+    if (rules) {
+        policy_resolve_rules(&sources, rules);
+        out->rules = queue_rules_are_set(rules) ? rules : NULL;
+    }
     out->metadata_version = 1 + v->policies.version;  // 1 is the version of a vhost that never had a policy.
 }
 
@@ -575,6 +579,13 @@ static void edit_policy(struct broker *b, const char *vhost, const char *name, b
                           : strcmp(new_key, POLICY_SYNC) == 0   ? "policies with " POLICY_SYNC
                           : strcmp(new_key, POLICY_ENGINE) == 0 ? "policies with " POLICY_ENGINE
                                                                 : "policies for federation";
+    const char *newest_key =
+        r ? policy_key_of_fifth_level(span_of(r->definition.data, r->definition.len)) : NULL;
+    if (newest_key) {
+        feature = strncmp(newest_key, "delivery-rate", strlen("delivery-rate")) == 0
+                      ? "policies with a delivery rate"
+                      : "policies with message groups";
+    }
     struct buf leaf = {0};
     const struct record_edit edit = {.path = path_policy(vhost, name, is_operator, &leaf),
                                      .fields = fields,
@@ -582,6 +593,7 @@ static void edit_policy(struct broker *b, const char *vhost, const char *name, b
                                      .needs = {path_vhost(span_str(vhost))},
                                      .feature = feature,
                                      .is_of_fourth_level = new_key != NULL,
+                                     .is_of_fifth_level = newest_key != NULL,
                                      .extend = raise_version};
     record_edit(b, &edit, done, ctx);
     buf_deinit(&leaf);

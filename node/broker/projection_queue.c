@@ -78,10 +78,15 @@ static void count_replicas(struct broker *b, const struct queue_target *t, int b
     }
 }
 
+static void settings_with_rules(const struct queue *q, struct queue_settings *out, struct queue_rules *rules)
+{
+    vhost_queue_settings(q->vhost, q->pub.type, q->pub.name, q->pub.arguments, out, rules);
+    out->is_auto_delete = q->pub.is_auto_delete;
+}
+
 void queue_settings_of(const struct queue *q, struct queue_settings *out)
 {
-    vhost_queue_settings(q->vhost, q->pub.type, q->pub.name, q->pub.arguments, out);
-    out->is_auto_delete = q->pub.is_auto_delete;
+    settings_with_rules(q, out, NULL);
 }
 
 struct queue_origin queue_origin_of(const struct queue *q)
@@ -159,7 +164,8 @@ static void start_replica(struct broker *b, struct queue *q, bool is_new)
         map_put(&b->held_replicas, group, q);
         return;
     }
-    queue_settings_of(q, &spec.settings);
+    struct queue_rules rules;
+    settings_with_rules(q, &spec.settings, &rules);
     queue_founding(q, &spec.target);
     enum rc rc = queue_replica_add(c->queues, &spec);
     if (rc == RC_STALE) {
@@ -227,7 +233,8 @@ void queue_settings_changed(struct broker *b, struct queue *q)
 {
     if (own_replica(b, q->pub.target) != 0 && is_owned_here(b, q)) {
         struct queue_settings settings;
-        queue_settings_of(q, &settings);
+        struct queue_rules rules;
+        settings_with_rules(q, &settings, &rules);
         queue_replica_settings(b->config.queues, q->pub.target->group, &settings);
         engine_change_note(b, q);
     }
@@ -484,6 +491,12 @@ void queue_told(struct broker_vhost *v, struct span name, const struct meta_chan
     if (queue_survives_here(b, q)) {
         membership_note(b, q);
     }
+}
+
+void broker_queue_rules(const struct broker_queue *q, struct queue_rules *out)
+{
+    struct queue_settings settings;
+    settings_with_rules(container_of(q, const struct queue, pub), &settings, out);
 }
 
 void broker_queue_settings(const struct broker_queue *q, struct queue_settings *out)

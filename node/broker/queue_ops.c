@@ -7,10 +7,12 @@
 // (queue_type.h) and from the table of arguments (policy.h).
 #include "node/base/metrics.h"
 #include "node/base/reply_code.h"
+#include "node/broker/level_hold.h"
 #include "node/broker/record.h"
 #include "node/broker/engine_change.h"
 #include "node/queue/policy.h"
 #include "node/queue/queue_driver.h"
+#include <stdio.h>
 
 static void declare_again(struct op *op);
 
@@ -204,6 +206,15 @@ static bool check_level(struct op *op, enum queue_type type)
         }
         return false;
     }
+    const char *rule = broker_is_at_fifth_level(op->broker) ? NULL : policy_argument_of_fifth_level(op->arguments);
+    if (rule) {
+        if (!await_level(op)) {
+            char queues[64];
+            snprintf(queues, sizeof(queues), "queues with '%s'", rule);
+            op_refuse_until_upgraded(op, queues);
+        }
+        return false;
+    }
     if (!queue_driver_is_ready(c->queues, type)) {
         op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true,
                 "queue type '%s' is not supported by this version of Warren", traits->name);
@@ -364,14 +375,14 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
 {
     struct broker *b = op->broker;
     struct queue_settings settings;
-    vhost_queue_settings(op_vhost(op), type, op->name, op->arguments, &settings);
+    vhost_queue_settings(op_vhost(op), type, op->name, op->arguments, &settings, NULL);
     uint32_t nodes[LIMIT_VOTERS];
     Warren__QueueRecord r = WARREN__QUEUE_RECORD__INIT;
     const struct engine_state state = {.engine = engine_wanted(type, op->is_durable, &settings)};
     Warren__QueueEngine engine = WARREN__QUEUE_ENGINE__INIT;
     engine_record_fill(&state, &engine);
     r.engine = state.engine != queue_type_traits(type)->default_engine ? &engine : NULL;
-    settings.engine = (uint8_t)state.engine;
+    settings.engine = state.engine & 0xf;
     r.n_member_nodes = queue_place(b, type, &settings, op->is_exclusive, op->is_spread, nodes);
     r.member_nodes = nodes;
     if (r.n_member_nodes == 0) {

@@ -142,3 +142,5 @@ bool broker_group_lives_without(const struct consensus_status *s, uint32_t node_
 
 // The settings that the queue's arguments and policies give it. Spans are borrowed until the end of the turn.
 void broker_queue_settings(const struct broker_queue *q, struct queue_settings *out);
+// Likewise its rules, which the settings above leave out.
+void broker_queue_rules(const struct broker_queue *q, struct queue_rules *out);

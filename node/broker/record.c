@@ -249,9 +249,11 @@ static void attempt(struct op *op)
     const struct record_edit *edit = &e->edit;
     const struct record *old = map_get_bytes(&op->broker->records, buf_span(&e->keys[0]));
     const char *refusal = old && edit->refusal ? edit->refusal(op->broker, &edit->path) : NULL;
+    const uint32_t level = edit->is_of_fifth_level    ? CLUSTER_LEVEL_FIFTH
+                           : edit->is_of_fourth_level ? CLUSTER_LEVEL_FOURTH
+                                                      : CLUSTER_LEVEL_THIRD;
     const bool is_early =
-        edit->feature && metastore_level(op->broker->config.metastore, op->broker->config.worker) <
-                             (edit->is_of_fourth_level ? CLUSTER_LEVEL_FOURTH : CLUSTER_LEVEL_THIRD);
+        edit->feature && metastore_level(op->broker->config.metastore, op->broker->config.worker) < level;
     if (is_early || refusal || edit->how == (old ? PUT_NEW : PUT_EXISTING)) {
         if (op_fence_first(op)) {
             return;  // Another node may have changed that a moment ago.

@@ -125,7 +125,7 @@ static void resolve_times(const struct policy_sources *s, struct queue_settings 
     if (integer_of(s, "deduplication-window", &out->deduplication_window_ms)) {
         integer_of(s, "deduplication-max-ids", &max_ids);
     }
-    out->deduplication_max_ids = (uint32_t)max_ids;
+    out->deduplication_max_ids = (uint32_t)max_ids & 0xfffffff;
     out->has_message_ttl = integer_of(s, "message-ttl", &out->message_ttl_ms);
     out->has_consumer_timeout = integer_of(s, "consumer-timeout", &out->consumer_timeout_ms);
     out->has_disconnected_timeout =
@@ -135,7 +135,7 @@ static void resolve_times(const struct policy_sources *s, struct queue_settings 
     const int retry = choice_of(s, "delayed-retry-type");
     int64_t min = 0, max = 0;
     if (retry > 0 && integer_of(s, "delayed-retry-min", &min) && min > 0) {
-        out->retry = (uint8_t)retry;
+        out->retry = (unsigned)retry & QUEUE_RETRY_ALL;
         out->retry_min_ms = min;
         out->retry_max_ms = integer_of(s, "delayed-retry-max", &max) && max > 0 ? max : 0;
     }
@@ -153,7 +153,7 @@ static void resolve_placement(const struct policy_sources *s, struct queue_setti
     struct span name;
     enum queue_engine engine;
     if (string_of(s, POLICY_ENGINE, &name) && queue_engine_parse(name, &engine)) {
-        out->engine = (uint8_t)engine;
+        out->engine = engine & 0xf;
     }
     const char *size_argument = queue_type_traits(s->type)->size_argument;
     out->initial_size = size_argument ? byte_of(s, size_argument + strlen("x-")) : 0;
@@ -181,7 +181,7 @@ static void resolve_keys(const struct policy_sources *sources, struct queue_sett
     out->max_age_ms = policy_value(sources, "max-age", &v) ? policy_age_ms(&v) : 0;
     out->filter_bytes = byte_of(sources, "stream-filter-size-bytes");
     const int sync = choice_of(sources, "stream-sync");
-    out->stream_sync = sync > 0 ? (uint8_t)sync : 0;
+    out->stream_sync = (sync > 0 ? (unsigned)sync : 0) & 3;
     out->syncs_at_interval = choice_of(sources, POLICY_SYNC) == 1;
     int64_t segment_bytes = 0;
     integer_of(sources, "stream-max-segment-size-bytes", &segment_bytes);

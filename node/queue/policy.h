@@ -46,6 +46,9 @@ MUST_USE bool policy_check_sync_reach(unsigned types, struct span definition, st
 // NULL.
 const char *policy_argument_of_fourth_level(struct span arguments);
 const char *policy_key_of_fourth_level(struct span definition);
+// The same for CLUSTER_LEVEL_FIFTH.
+const char *policy_argument_of_fifth_level(struct span arguments);
+const char *policy_key_of_fifth_level(struct span definition);
 
 // A policy may have one of these keys. They concern node/link, and not the queue itself.
 #define POLICY_UPSTREAM "federation-upstream"
@@ -61,6 +64,8 @@ struct policy_sources {
 // The effective value of one key, such as "max-length". Returns false if nothing sets it. A string points
 // into one of the sources.
 bool policy_value(const struct policy_sources *sources, const char *key, struct table_value *out);
-// Fills all of `out` except metadata_version and is_auto_delete; what nothing sets gets its default. Spans
-// in `out` point into the sources.
+// Fills all of `out` except metadata_version, is_auto_delete and rules; what nothing sets gets its default.
+// Spans in `out` point into the sources.
 void policy_resolve(const struct policy_sources *sources, struct queue_settings *out);
+// The same for the rules. Version 0.3 stored their arguments unchecked, so a wrong value counts as not set.
+void policy_resolve_rules(const struct policy_sources *sources, struct queue_rules *out);

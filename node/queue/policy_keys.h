@@ -43,6 +43,7 @@ struct policy_key {
     bool is_policy_only;                 // There is no such argument.
     bool is_unchecked_argument;          // As in RabbitMQ, any value is accepted as an argument.
     bool is_of_third_level;              // As an argument it needs CLUSTER_LEVEL_THIRD.
+    bool is_of_fifth_level;              // As an argument and in a policy it needs CLUSTER_LEVEL_FIFTH.
 };
 
 // In the order in which RabbitMQ checks arguments. The last row has no `argument`.

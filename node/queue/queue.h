@@ -260,8 +260,9 @@ enum queue_drop {
     QUEUE_DROP_DUPLICATE,           // Its message-id was taken within the deduplication window; the publisher got an ack.
     QUEUE_DROP_DEDUPLICATION_FULL,  // No further id could be remembered; the publisher got a nack.
     QUEUE_DROP_DAMAGED,             // Its only copy on disk failed its checksum.
+    QUEUE_DROP_GROUP_FULL,          // Its message group was at message-group-max-length; the publisher got a nack.
 };
-enum { QUEUE_DROPS = QUEUE_DROP_DAMAGED + 1 };
+enum { QUEUE_DROPS = QUEUE_DROP_GROUP_FULL + 1 };
 const char *queue_drop_name(enum queue_drop reason);  // Such as "delivery_limit".
 
 // Since the queue was declared. They are part of the replicated state.
@@ -273,12 +274,20 @@ struct queue_counters {
 // The consumer timeout of a queue with these settings, for a consumer that names none. 0 means no timeout.
 uint64_t queue_consumer_timeout_ms(const struct queue_service *q, const struct queue_settings *settings);
 
+enum { QUEUE_PAUSED_UNTIL_RESUMED = 1 };
+
 // Counts for declare-ok and listings: asks the leader, answers on this worker within `timeout_ms` (0s with the error).
 struct queue_info {
     uint64_t ready, unacked, consumers, ready_bytes, unacked_bytes;
     uint64_t active_consumers;  // declare-ok's count: in a quorum queue, without those behind a single active consumer.
     uint64_t delayed;           // Messages that wait for their delay or a delayed retry. They are not among `ready`.
     uint64_t dead_letters;      // Messages that wait to be dead-lettered. They are not among `ready`.
+    uint64_t groups;            // Message groups that have messages.
+    uint64_t blocked;           // Ready messages of groups that may not deliver now.
+    uint64_t before_grouping;   // Ready messages that were there before the groups were turned on.
+    uint64_t paused_until_ms;   // By the wall clock, or QUEUE_PAUSED_UNTIL_RESUMED. 0: the queue is not paused.
+    uint64_t held_back;         // Ready messages that a pause or the delivery rate does not let out now.
+    uint64_t rate_limited_ms;   // For how long its delivery rate has held messages back.
     struct queue_counters counters;
     uint32_t leader_node;  // Who answered; 0: nobody did.
     bool has_waiting_consumer;  // A consumer whose priority is not negative could take a message now.
@@ -355,6 +364,7 @@ struct queue_hooks {
     // The queue is auto-delete and has lost its last consumer, or x-expires has run out: delete it. Repeated every second
     // for as long as that holds.
     void (*unused)(void *ctx, void *owner);
+    void (*resumed)(void *ctx, void *owner);  // A pause has reached its deadline. May be NULL.
     // A forwarder publishes the dead-lettered messages of one queue. It reports each by one call of `done`, possibly
     // inside `forward`. A token that is forwarded again goes only to the targets that have not confirmed it, and
     // without `is_retried` only to those that were awaited. No call of `done` follows forwarder_close; what was forwarded is still sent.

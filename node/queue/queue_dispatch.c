@@ -144,7 +144,8 @@ const char *queue_drop_name(enum queue_drop reason)
                                                    "transient",
                                                    "duplicate",
                                                    "deduplication_full",
-                                                   "damaged"};
+                                                   "damaged",
+                                                   "group_full"};
     assert((unsigned)reason < QUEUE_DROPS);
     return names[reason];
 }

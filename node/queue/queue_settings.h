@@ -32,6 +32,34 @@ enum queue_locator { QUEUE_LOCATOR_DEFAULT, QUEUE_LOCATOR_CLIENT_LOCAL, QUEUE_LO
 enum { QUEUE_DELIVERY_LIMIT_DEFAULT = 20 };
 enum { QUEUE_DEDUPLICATION_IDS_DEFAULT = 3000000, QUEUE_DEDUPLICATION_IDS_MAX = 100000000 };
 
+// Where the key of a message's group comes from. The values are stored in logs.
+enum queue_group_by {
+    QUEUE_GROUP_BY_NONE = 0,
+    QUEUE_GROUP_BY_HEADER = 1,
+    QUEUE_GROUP_BY_ROUTING_KEY = 2,
+    QUEUE_GROUP_BY_GROUP_ID = 3,
+};
+
+enum { QUEUE_RATE_MAX = 1000000, QUEUE_RATE_PERIOD_DEFAULT_MS = 1000, QUEUE_RATE_PERIOD_MAX_MS = 86400000 };
+
+// The settings that restrict which message may be delivered, and when. They need CLUSTER_LEVEL_FIFTH. They
+// are kept apart from the others, so that a queue without them does not pay for their memory.
+struct queue_rules {
+    uint32_t rate;            // Deliveries in each period.
+    uint32_t rate_period_ms;  // At least 1 if there is a rate.
+
+    struct span group_header;  // With QUEUE_GROUP_BY_HEADER, its name. Borrowed, and at most 255 bytes long.
+    uint32_t group_concurrency;  // The most unsettled messages of one fair group.
+    uint32_t group_max_length;   // The most ready messages of one group.
+    uint8_t group_by;            // enum queue_group_by.
+    bool groups_are_fair;
+};
+
+static inline bool queue_rules_are_set(const struct queue_rules *rules)
+{
+    return rules->rate > 0 || rules->group_by != QUEUE_GROUP_BY_NONE;
+}
+
 struct queue_settings {
     // Settings with a lower version never replace these. It must rise with every change, and be the same on
     // every node.
@@ -47,7 +75,8 @@ struct queue_settings {
     int64_t retry_min_ms;             // Delayed retry waits retry_min_ms times the delivery count,
     int64_t retry_max_ms;             // but at most this long. 0: the same as retry_min_ms.
     int64_t deduplication_window_ms;  // A message-id is remembered for this long.
-    uint32_t deduplication_max_ids;   // 0: QUEUE_DEDUPLICATION_IDS_DEFAULT.
+
+    const struct queue_rules *rules;  // NULL if none is set. Borrowed like the spans.
 
     // Borrowed; whoever keeps the settings copies the bytes. Both are at most 255 bytes long.
     struct span dead_letter_exchange;  // Valid unless dead_lettering is NONE. Empty: the default exchange.
@@ -57,18 +86,19 @@ struct queue_settings {
     int64_t max_age_ms;
     uint32_t segment_bytes;
     uint8_t filter_bytes;
-    uint8_t stream_sync;  // 0: never; 1: at an interval; 2: before each commit.
+    uint8_t stream_sync : 2;  // 0: never; 1: at an interval; 2: before each commit.
 
     // Placement.
-    uint8_t engine;          // enum queue_engine: the one that is asked for, which it may not run on yet.
-    uint8_t leader_locator;  // enum queue_locator.
-    uint8_t initial_size;    // Replicas at creation; larger values are stored as 255.
-    uint8_t target_size;     // Replicas that membership reconciliation aims for; likewise.
+    uint8_t leader_locator : 2;  // enum queue_locator.
+    uint8_t engine : 4;          // enum queue_engine: the one that is asked for, which it may not run on yet.
+    uint8_t initial_size;        // Replicas at creation; larger values are stored as 255.
+    uint8_t target_size;         // Replicas that membership reconciliation aims for; likewise.
 
-    uint8_t overflow;        // enum queue_overflow.
-    uint8_t dead_lettering;  // enum queue_dead_lettering.
-    uint8_t retry;           // enum queue_retry.
-    uint8_t max_priority;    // Classic queues: the highest priority. 0: priorities are not used.
+    uint32_t deduplication_max_ids : 28;  // 0: QUEUE_DEDUPLICATION_IDS_DEFAULT.
+    uint32_t retry : 4;                   // enum queue_retry.
+    uint8_t overflow;                     // enum queue_overflow.
+    uint8_t dead_lettering;               // enum queue_dead_lettering.
+    uint8_t max_priority;                 // Classic queues: the highest priority. 0: priorities are not used.
     bool has_message_ttl : 1;
     bool has_consumer_timeout : 1;
     bool has_disconnected_timeout : 1;
@@ -82,6 +112,13 @@ struct queue_settings {
     bool is_classic : 1;
     bool syncs_at_interval : 1;  // queue-sync is `interval`. It counts only for a durable queue on solo.
 };
+
+// Never NULL.
+static inline const struct queue_rules *queue_rules_of(const struct queue_settings *s)
+{
+    static const struct queue_rules none;
+    return s->rules ? s->rules : &none;
+}
 
 #define QUEUE_SETTINGS_DEFAULT                                                                               \
     {                                                                                                        \

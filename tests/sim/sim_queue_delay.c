@@ -12,7 +12,7 @@ void sim_delay_draw(struct sim *s, struct book *b)
     b->has_delays = sim_chance(s, 3);
     if (sim_chance(s, 3)) {
         b->settings.deduplication_window_ms = (int64_t)sim_range(s, 1, WINDOW_MAX_MS);
-        b->settings.deduplication_max_ids = sim_chance(s, 4) ? (uint32_t)sim_range(s, 1, 200) : 0;
+        b->settings.deduplication_max_ids = (sim_chance(s, 4) ? sim_range(s, 1, 200) : 0) & 0xff;
     }
 }
 

@@ -31,7 +31,7 @@ void sim_expiry_draw(struct sim *s, struct queue_settings *q)
     q->has_message_ttl = !sim_chance(s, 3);
     q->message_ttl_ms = (int64_t)sim_range(s, 0, TTL_MAX_MS);
     q->delivery_limit = sim_chance(s, 2) ? 1 : -1;
-    q->retry = (uint8_t)rng_below(&s->rng, QUEUE_RETRY_ALL + 1);
+    q->retry = rng_below(&s->rng, QUEUE_RETRY_ALL + 1) & QUEUE_RETRY_ALL;
     q->retry_min_ms = (int64_t)sim_range(s, 1, 200);
     if (q->dead_lettering == QUEUE_DEAD_LETTER_AT_MOST_ONCE && sim_chance(s, 2)) {
         q->overflow = QUEUE_OVERFLOW_DROP_HEAD;

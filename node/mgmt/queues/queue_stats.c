@@ -25,14 +25,20 @@ enum {
 // ---- Records ----
 
 // The bit of a statistic in a mask between nodes. Version 0.2 does not count damaged messages, so they come
-// behind the others of that version.
+// behind the others of that version. Those that follow them in the enum are new in 0.4, and come last.
 static unsigned wire_bit(unsigned stat)
 {
-    enum { STAT_DAMAGED = STAT_DROPPED + QUEUE_DROP_DAMAGED };
-    if (stat < STAT_DAMAGED || stat >= STAT_READY_BEFORE) {
+    enum { STAT_DAMAGED = STAT_DROPPED + QUEUE_DROP_DAMAGED, NEWEST = STAT_DEAD_LETTERED - STAT_DAMAGED - 1 };
+    if (stat < STAT_DAMAGED) {
         return stat;
     }
-    return stat == STAT_DAMAGED ? STAT_READY_BEFORE - 1 : stat - 1;
+    if (stat == STAT_DAMAGED) {
+        return STAT_READY_BEFORE - NEWEST - 1;
+    }
+    if (stat < STAT_DEAD_LETTERED) {
+        return QUEUE_STATS - (STAT_DEAD_LETTERED - stat);
+    }
+    return stat < STAT_READY_BEFORE ? stat - NEWEST - 1 : stat - NEWEST;
 }
 
 static uint64_t wire_mask(uint64_t stats)
@@ -85,6 +91,11 @@ static void values_of_info(const struct queue_info *info, uint64_t *values)
     values[STAT_UNACKED_BYTES] = info->unacked_bytes;
     values[STAT_DELAYED] = info->delayed;
     values[STAT_DEAD_LETTERS] = info->dead_letters;
+    values[STAT_GROUPS] = info->groups;
+    values[STAT_BLOCKED] = info->blocked;
+    values[STAT_BEFORE_GROUPING] = info->before_grouping;
+    values[STAT_PAUSED_UNTIL_MS] = info->paused_until_ms;
+    values[STAT_RATE_LIMITED_MS] = info->rate_limited_ms;
     memcpy(values + STAT_DROPPED, info->counters.dropped, sizeof(info->counters.dropped));
     memcpy(values + STAT_DEAD_LETTERED, info->counters.dead_lettered, sizeof(info->counters.dead_lettered));
 }

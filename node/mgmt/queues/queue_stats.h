@@ -21,9 +21,14 @@ enum queue_stat {
     STAT_COMMIT_INDEX,
     STAT_APPLIED_INDEX,
     STAT_SNAPSHOT_INDEX,
-    STAT_BEHIND,   // The number of replicas that lack committed entries.
-    STAT_DROPPED,  // One for each enum queue_drop.
-    STAT_DEAD_LETTERED = STAT_DROPPED + QUEUE_DROPS,
+    STAT_BEHIND,                               // The number of replicas that lack committed entries.
+    STAT_DROPPED,                              // One for each enum queue_drop.
+    STAT_GROUPS = STAT_DROPPED + QUEUE_DROPS,  // This and the next four are as in struct queue_info.
+    STAT_BLOCKED,
+    STAT_BEFORE_GROUPING,
+    STAT_PAUSED_UNTIL_MS,
+    STAT_RATE_LIMITED_MS,
+    STAT_DEAD_LETTERED,                                      // One for each enum message_death_reason.
     STAT_FLOW = STAT_DEAD_LETTERED + MESSAGE_DEATH_REASONS,  // One for each enum metrics_flow.
     STAT_FLOW_RATE = STAT_FLOW + METRICS_FLOW,               // The same, in thousandths per second.
     STAT_LENGTH_RATE = STAT_FLOW_RATE + METRICS_FLOW,  // Likewise for each enum history_length, but signed.

@@ -125,7 +125,7 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
     case QUEUE_COMMAND_CONFIGURE:
         return decode_configure(r, &out->configure);
     case QUEUE_COMMAND_SETTINGS:
-        TRY(queue_settings_read(r, &out->configure));
+        TRY(queue_settings_read(r, &out->configure, &out->rules));
         return reader_end(r);
     case QUEUE_COMMAND_TICK:
         out->clock_offset_ms = (int64_t)reader_u64(r);

@@ -166,7 +166,10 @@ struct queue_command {
         uint8_t replication;
         uint32_t ahead_max;
         uint8_t is_unsynced;
-        struct queue_settings configure;  // Of CONFIGURE and SETTINGS.
+        struct {
+            struct queue_settings configure;  // Of CONFIGURE and SETTINGS.
+            struct queue_rules rules;         // `configure` may point here, so a command is not copied.
+        };
         int64_t clock_offset_ms;
         uint64_t damaged_index;
         struct {
@@ -216,8 +219,12 @@ bool queue_settings_need_third_level(const struct queue_settings *s);
 bool queue_settings_have_newer_feature(const struct queue_settings *s);  // The same, apart from being classic.
 // The body of QUEUE_COMMAND_SETTINGS, which snapshots hold too. The spans of what is read borrow from the input.
 void queue_settings_write(struct buf *to, const struct queue_settings *s);
-MUST_USE enum rc queue_settings_read(struct reader *r, struct queue_settings *out);
-// Copies the settings with the bytes of their spans; queue_settings_release frees those.
+// If there are rules, they are put into `rules`, to which `out` then points.
+MUST_USE enum rc queue_settings_read(struct reader *r, struct queue_settings *out, struct queue_rules *rules);
+// Whether `next` replaces the current settings. Below CLUSTER_LEVEL_FIFTH settings are logged without their rules, so
+// the same version may come once more with them.
+bool queue_settings_replace(const struct queue_settings *next, uint64_t current_version, bool current_has_rules);
+// Copies the settings with their rules and the bytes of their spans; queue_settings_release frees those.
 void queue_settings_copy(struct queue_settings *to, const struct queue_settings *from);
 void queue_settings_release(struct queue_settings *s);
 // The counters that version 0.2 has, as snapshots and answers between nodes hold them. Both have the later ones elsewhere.

@@ -17,13 +17,14 @@ enum {
     IS_CLASSIC = 64,
     HAS_DEDUPLICATION = 128,  // Its window and its limit follow the flags.
 };
+enum { HAS_RULES = 128 };  // In the byte of the overflow, from CLUSTER_LEVEL_FIFTH on. The rules come last.
 
 bool queue_settings_have_newer_feature(const struct queue_settings *s)
 {
     return s->has_message_ttl || s->has_consumer_timeout || s->has_disconnected_timeout ||
            s->is_auto_delete || s->dead_lettering != QUEUE_DEAD_LETTER_NONE ||
            s->retry != QUEUE_RETRY_DISABLED || s->expires_ms != 0 || s->max_priority != 0 ||
-           s->deduplication_window_ms != 0;
+           s->deduplication_window_ms != 0 || s->rules != NULL;
 }
 
 bool queue_settings_need_third_level(const struct queue_settings *s)
@@ -43,6 +44,32 @@ static int64_t read_duration(struct reader *r)
     return (int64_t)duration_of((int64_t)reader_u64(r));
 }
 
+static void write_rules(struct buf *to, const struct queue_rules *rules)
+{
+    buf_u32(to, rules->rate);
+    buf_u32(to, rules->rate_period_ms);
+    buf_u8(to, rules->group_by);
+    buf_u8(to, rules->groups_are_fair);
+    buf_u32(to, rules->group_concurrency);
+    buf_u32(to, rules->group_max_length);
+    buf_str8(to, rules->group_header);
+}
+
+static enum rc read_rules(struct reader *r, struct queue_rules *out)
+{
+    *out = (struct queue_rules){.rate = reader_u32(r)};
+    out->rate_period_ms = reader_u32(r);
+    out->group_by = reader_u8(r);
+    out->groups_are_fair = reader_u8(r) != 0;
+    out->group_concurrency = reader_u32(r);
+    out->group_max_length = reader_u32(r);
+    out->group_header = reader_str8(r);
+    const bool is_known = out->rate <= QUEUE_RATE_MAX && out->rate_period_ms <= QUEUE_RATE_PERIOD_MAX_MS &&
+                          (out->rate == 0 || out->rate_period_ms > 0) &&
+                          out->group_by <= QUEUE_GROUP_BY_GROUP_ID;
+    return is_known ? RC_OK : RC_MALFORMED;
+}
+
 void queue_settings_write(struct buf *to, const struct queue_settings *s)
 {
     buf_u64(to, s->metadata_version);
@@ -57,7 +84,7 @@ void queue_settings_write(struct buf *to, const struct queue_settings *s)
     buf_u64(to, duration_of(s->retry_max_ms));
     buf_str32(to, s->dead_letter_exchange);
     buf_str32(to, s->dead_letter_key);
-    buf_u8(to, s->overflow);
+    buf_u8(to, (uint8_t)(s->overflow | (s->rules ? HAS_RULES : 0)));
     buf_u8(to, s->dead_lettering);
     buf_u8(to, s->retry);
     buf_u8(to, s->max_priority);
@@ -72,9 +99,12 @@ void queue_settings_write(struct buf *to, const struct queue_settings *s)
         buf_u64(to, duration_of(s->deduplication_window_ms));
         buf_u32(to, s->deduplication_max_ids);
     }
+    if (s->rules) {
+        write_rules(to, s->rules);
+    }
 }
 
-enum rc queue_settings_read(struct reader *r, struct queue_settings *out)
+enum rc queue_settings_read(struct reader *r, struct queue_settings *out, struct queue_rules *rules)
 {
     *out = (struct queue_settings){.metadata_version = reader_u64(r)};
     out->max_length = (int64_t)reader_u64(r);
@@ -88,9 +118,11 @@ enum rc queue_settings_read(struct reader *r, struct queue_settings *out)
     out->retry_max_ms = read_duration(r);
     out->dead_letter_exchange = reader_str32(r);
     out->dead_letter_key = reader_str32(r);
-    out->overflow = reader_u8(r);
+    const uint8_t overflow = reader_u8(r);
+    out->overflow = overflow & (HAS_RULES - 1);
     out->dead_lettering = reader_u8(r);
-    out->retry = reader_u8(r);
+    const uint8_t retry = reader_u8(r);
+    out->retry = retry & QUEUE_RETRY_ALL;
     out->max_priority = reader_u8(r);
     const uint8_t flags = reader_u8(r);
     out->has_message_ttl = (flags & HAS_MESSAGE_TTL) != 0;
@@ -100,15 +132,29 @@ enum rc queue_settings_read(struct reader *r, struct queue_settings *out)
     out->is_single_active = (flags & IS_SINGLE_ACTIVE) != 0;
     out->is_auto_delete = (flags & IS_AUTO_DELETE) != 0;
     out->is_classic = (flags & IS_CLASSIC) != 0;
+    uint32_t max_ids = 0;
     if (flags & HAS_DEDUPLICATION) {
         out->deduplication_window_ms = read_duration(r);
-        out->deduplication_max_ids = reader_u32(r);
+        max_ids = reader_u32(r);
+        out->deduplication_max_ids = max_ids & 0xfffffff;
     }
-    const bool is_known = out->deduplication_max_ids <= QUEUE_DEDUPLICATION_IDS_MAX &&
+    if (overflow & HAS_RULES) {
+        TRY(read_rules(r, rules));
+        out->rules = rules;
+    }
+    const bool is_known = max_ids <= QUEUE_DEDUPLICATION_IDS_MAX &&
                           out->overflow <= QUEUE_OVERFLOW_REJECT_PUBLISH_DLX &&
-                          out->dead_lettering <= QUEUE_DEAD_LETTER_AT_LEAST_ONCE &&
-                          out->retry <= QUEUE_RETRY_ALL;
+                          out->dead_lettering <= QUEUE_DEAD_LETTER_AT_LEAST_ONCE && retry <= QUEUE_RETRY_ALL;
     return r->is_bad || !is_known ? RC_MALFORMED : RC_OK;
+}
+
+bool queue_settings_replace(const struct queue_settings *next, uint64_t current_version,
+                            bool current_has_rules)
+{
+    if (next->metadata_version == current_version) {
+        return next->rules && !current_has_rules;
+    }
+    return next->metadata_version > current_version;
 }
 
 static struct span span_copy(struct span s)
@@ -121,6 +167,12 @@ void queue_settings_copy(struct queue_settings *to, const struct queue_settings 
     *to = *from;
     to->dead_letter_exchange = span_copy(from->dead_letter_exchange);
     to->dead_letter_key = span_copy(from->dead_letter_key);
+    if (from->rules) {
+        struct queue_rules *rules = mem_alloc(sizeof(*rules));
+        *rules = *from->rules;
+        rules->group_header = span_copy(rules->group_header);
+        to->rules = rules;
+    }
 }
 
 void queue_settings_release(struct queue_settings *s)
@@ -128,4 +180,9 @@ void queue_settings_release(struct queue_settings *s)
     free((void *)s->dead_letter_exchange.ptr);
     free((void *)s->dead_letter_key.ptr);
     s->dead_letter_exchange = s->dead_letter_key = (struct span){0};
+    if (s->rules) {
+        free((void *)s->rules->group_header.ptr);
+        free((void *)s->rules);
+        s->rules = NULL;
+    }
 }

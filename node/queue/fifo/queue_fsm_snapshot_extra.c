@@ -166,7 +166,8 @@ enum rc queue_extra_restore(struct queue_fsm *f, struct reader *in)
 {
     if (reader_u8(in) != 0) {
         struct queue_settings settings;
-        TRY(queue_settings_read(in, &settings));
+        struct queue_rules rules;
+        TRY(queue_settings_read(in, &settings, &rules));
         queue_settings_copy(&f->settings, &settings);  // The version 1 part has no spans to release.
     }
     f->has_had_consumer = reader_u8(in) != 0;

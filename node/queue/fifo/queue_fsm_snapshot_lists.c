@@ -151,7 +151,8 @@ enum rc queue_lists_restore_former(struct queue_fsm *f, struct reader *in)
 {
     const uint64_t count = reader_u64(in);
     struct queue_settings settings;
-    TRY(queue_settings_read(in, &settings));
+    struct queue_rules rules;
+    TRY(queue_settings_read(in, &settings, &rules));
     if (count == 0 || settings.dead_lettering == QUEUE_DEAD_LETTER_NONE) {
         return RC_MALFORMED;
     }

@@ -79,7 +79,7 @@ static bool is_lazy(const struct queue_replica *r, const struct queue_command_wi
 
 static bool can_configure(struct queue_replica *r)
 {
-    return r->wanted && r->leading->configure_index <= r->applied &&
+    return r->wanted && queue_replica_wants_settings(r) && r->leading->configure_index <= r->applied &&
            (!queue_settings_need_third_level(r->wanted) || queue_service_is_third_level(r->service));
 }
 
@@ -162,9 +162,13 @@ static void configure(struct queue_replica *r)
     if (!can_configure(r)) {
         return;  // If it waits for the cluster's level, queue_service_nodes_changed brings us back.
     }
-    const bool is_new_kind = queue_settings_need_third_level(r->wanted);
+    struct queue_settings settings = *r->wanted;
+    if (!queue_service_is_fifth_level(r->service)) {
+        settings.rules = NULL;  // They come from arguments that an older version has accepted and ignored.
+    }
+    const bool is_new_kind = queue_settings_need_third_level(&settings);
     struct buf body = {0};
-    (is_new_kind ? queue_settings_write : queue_command_configure)(&body, r->wanted);
+    (is_new_kind ? queue_settings_write : queue_command_configure)(&body, &settings);
     if (queue_lead_propose(r, is_new_kind ? QUEUE_COMMAND_SETTINGS : QUEUE_COMMAND_CONFIGURE, buf_span(&body), &l->configure_index) != RC_OK) {
         l->configure_index = 0;
     }

@@ -404,6 +404,8 @@ static_assert(sizeof(struct queue_replica) <= 88, "an idle queue costs one small
 // The machine as it is, to be read, but for the stamp (below), the settings' version and `nodes`; until the next apply.
 const struct queue_fsm *queue_replica_state(const struct queue_replica *r);
 int64_t queue_replica_state_stamp(const struct queue_replica *r);
+// Whether `wanted` has something for the log. Rules that wait for CLUSTER_LEVEL_FIFTH do not count.
+bool queue_replica_wants_settings(struct queue_replica *r);
 // The machine itself, to be changed: made if there is none, given back by the next apply that leaves it plain.
 struct queue_fsm *queue_replica_machine(struct queue_replica *r);
 

@@ -120,10 +120,21 @@ static void drop_wanted(struct queue_replica *r)
     r->wanted = NULL;
 }
 
+static bool replaces_state(const struct queue_replica *r, const struct queue_settings *settings)
+{
+    return queue_settings_replace(settings, state_version(r), queue_replica_state(r)->settings.rules != NULL);
+}
+
+bool queue_replica_wants_settings(struct queue_replica *r)
+{
+    return r->wanted &&
+           (r->wanted->metadata_version > state_version(r) || queue_service_is_fifth_level(r->service));
+}
+
 // After anything that may have changed the state's settings.
 static void check_wanted(struct queue_replica *r)
 {
-    if (r->wanted && r->wanted->metadata_version <= state_version(r)) {
+    if (r->wanted && !replaces_state(r, r->wanted)) {
         drop_wanted(r);
         if (r->leading) {
             r->leading->nodes_at = 0;  // The time after which a silent node is given up may have changed.
@@ -133,15 +144,15 @@ static void check_wanted(struct queue_replica *r)
 
 static void want(struct queue_replica *r, const struct queue_settings *settings)
 {
-    const uint64_t version = settings->metadata_version + 1;  // 0 is what no record has.
+    struct queue_settings next = *settings;
+    next.metadata_version++;  // 0 is what no record has.
     r->wants_interval = settings->syncs_at_interval;
-    if (version <= (r->wanted ? r->wanted->metadata_version : state_version(r))) {
+    if (r->wanted ? next.metadata_version <= r->wanted->metadata_version : !replaces_state(r, &next)) {
         return;
     }
     drop_wanted(r);
     r->wanted = mem_alloc(sizeof(*r->wanted));
-    queue_settings_copy(r->wanted, settings);
-    r->wanted->metadata_version = version;
+    queue_settings_copy(r->wanted, &next);
 }
 
 // A queue's own counters move with its leader. The node's counters only ever rise, as a monitoring system expects.

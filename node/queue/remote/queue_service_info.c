@@ -71,6 +71,15 @@ void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, cons
     queue_counters_write(&lane->out, &info.counters);
     buf_u64(&lane->out, info.counters.dropped[QUEUE_DROP_DAMAGED]);
     buf_u8(&lane->out, info.has_waiting_consumer);
+    if (r && queue_service_is_fifth_level(r->service)) {
+        buf_u64(&lane->out, info.counters.dropped[QUEUE_DROP_GROUP_FULL]);
+        buf_u64(&lane->out, info.groups);
+        buf_u64(&lane->out, info.blocked);
+        buf_u64(&lane->out, info.before_grouping);
+        buf_u64(&lane->out, info.paused_until_ms);
+        buf_u64(&lane->out, info.rate_limited_ms);
+        buf_u64(&lane->out, info.held_back);
+    }
     queue_lane_end(lane, at);
 }
 
@@ -89,6 +98,15 @@ static void read_newer_counts(struct reader *r, struct queue_info *info)
         info->counters.dropped[QUEUE_DROP_DAMAGED] = reader_u64(r);
     }
     info->has_waiting_consumer = reader_left(r) > 0 && reader_u8(r) != 0;
+    if (reader_left(r) > 0) {
+        info->counters.dropped[QUEUE_DROP_GROUP_FULL] = reader_u64(r);
+        info->groups = reader_u64(r);
+        info->blocked = reader_u64(r);
+        info->before_grouping = reader_u64(r);
+        info->paused_until_ms = reader_u64(r);
+        info->rate_limited_ms = reader_u64(r);
+        info->held_back = reader_u64(r);
+    }
 }
 
 static void answer(struct queue_question *y, enum rc rc, const struct queue_info *info)

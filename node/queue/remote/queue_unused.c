@@ -34,7 +34,7 @@ static uint64_t expires_at(struct queue_replica *r, const struct queue_fsm *f, u
         d->used_at = is_consumed ? UINT64_MAX : now;
         d->proof_index = 0;
     }
-    if (is_consumed || r->wanted) {
+    if (is_consumed || queue_replica_wants_settings(r)) {
         return UINT64_MAX;  // Newer settings may take x-expires away.
     }
     const uint64_t at = d->used_at + (uint64_t)d->expires_ms * QUEUE_NS_PER_MS;

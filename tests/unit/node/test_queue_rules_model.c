@@ -292,7 +292,7 @@ static void configure(void)
     settings.has_message_ttl = below(3) == 0;
     settings.message_ttl_ms = below(80);
     settings.delivery_limit = is_classic ? -1 : (int64_t)below(4) - 1;
-    settings.retry = (uint8_t)(is_classic ? 0 : below(4));
+    settings.retry = (is_classic ? 0 : below(4)) & QUEUE_RETRY_ALL;
     settings.retry_min_ms = 1 + below(10);
     settings.retry_max_ms = 1 + below(20);
     kit_configure(&k, settings);
