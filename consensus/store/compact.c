@@ -24,12 +24,14 @@
 // was planned still is.
 //
 // Small segments are merged when `fan_in` of about one size are there: every byte is copied once per size
-// class, and the number of files stays near fan_in x classes + live bytes / size of a WAL file.
+// class, and the number of files stays near fan_in x classes + live bytes / size of a WAL file. A segment with
+// thousands of runs is not small, whatever its bytes: planning and publishing take time for each run.
 #include "consensus/store/compact.h"
 #include <inttypes.h>
 
 enum {
     FAN_IN = 8,
+    RUNS_MAX = 16384,  // About 10 ms to plan.
     CLASS_SHIFT = 3,  // Sizes of a class: up to 8 times as much.
     CLASSES = 8,
 };
@@ -42,6 +44,7 @@ enum {
 void compaction_init(struct store_worker *w)
 {
     w->compacting.fan_in = FAN_IN;
+    w->compacting.runs_max = RUNS_MAX;
 }
 
 void compaction_due(struct store *s)
@@ -77,13 +80,18 @@ static void take(struct compaction *c, struct segment *s)
         }
     } while (!atomic_compare_exchange_weak_explicit(&s->shared_refs, &refs, refs + 1, memory_order_relaxed, memory_order_relaxed));
     s->is_taken = true;
+    c->runs_count += s->runs_count;
     c->live += atomic_load_explicit(&s->shared_live_bytes, memory_order_relaxed);
     c->victims[c->victims_count++] = (struct victim){.segment = s};
 }
 
-static bool fits(const struct compaction *c, const struct pick *p, uint64_t live)
+static bool fits(const struct compaction *c, const struct pick *p, const struct segment *s)
 {
-    return c->victims_count < COMPACT_VICTIMS_MAX && (c->victims_count == 0 || c->live + live <= p->target);
+    if (c->victims_count == 0) {
+        return true;
+    }
+    return c->victims_count < COMPACT_VICTIMS_MAX && c->live + s->seen_live <= p->target &&
+           c->runs_count + s->runs_count <= c->worker->compacting.runs_max;
 }
 
 // Takes it if it is half dead, else sorts it into its class.
@@ -94,12 +102,13 @@ static void look_at(struct compaction *c, struct pick *p, struct segment *s, uin
         return;  // About to go.
     }
     // By the bytes of records: tables do not shrink by copying, and nothing is copied for ever.
-    const bool is_half_dead = s->data_bytes >= p->target / 64 && live < s->data_bytes / 2;
+    const bool has_many_runs = s->runs_count > c->worker->compacting.runs_max / 2;
+    const bool is_half_dead = (s->data_bytes >= p->target / 64 || has_many_runs) && live < s->data_bytes / 2;
     uint32_t class = 0;
     while (class < CLASSES && live < p->target >> (CLASS_SHIFT * class + 1)) {
         class++;
     }
-    if (!is_half_dead && class == 0) {
+    if (!is_half_dead && (class == 0 || has_many_runs)) {
         return;
     }
     if (live != s->seen_live) {
@@ -109,7 +118,7 @@ static void look_at(struct compaction *c, struct pick *p, struct segment *s, uin
     if (now_ns < s->seen_at + SETTLED_NS) {
         p->has_unsettled = true;
     } else if (is_half_dead) {
-        if (fits(c, p, live)) {
+        if (fits(c, p, s)) {
             take(c, s);
         }
     } else if (p->class_count[class - 1] < COMPACT_VICTIMS_MAX) {
@@ -133,7 +142,7 @@ static bool pick_victims(struct store_worker *w, struct compaction *c, uint64_t 
     for (uint32_t k = CLASSES; k-- > 0 && c->victims_count == 0;) {
         for (uint32_t i = 0; i < p.class_count[k] && p.class_count[k] >= w->compacting.fan_in; i++) {
             struct segment *s = p.class_members[k][i];
-            if (fits(c, &p, s->seen_live)) {
+            if (fits(c, &p, s)) {
                 take(c, s);
             }
         }
@@ -265,6 +274,7 @@ static void compaction_start(struct store_worker *w, uint64_t now_ns)
         return;
     }
     struct compaction *c = mem_zalloc(sizeof(*c));
+    c->worker = w;
     bool has_unsettled = false;
     atomic_store_explicit(&k->shared_is_due, false, memory_order_relaxed);
     k->look_at = now_ns + SETTLED_NS;
@@ -276,7 +286,6 @@ static void compaction_start(struct store_worker *w, uint64_t now_ns)
         free(c);
         return;
     }
-    c->worker = w;
     buf_init(&c->items);
     buf_init(&c->ranges);
     plan_begin(w, &c->plan, compaction_free);

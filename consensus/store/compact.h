@@ -38,6 +38,7 @@ struct compaction {
     struct job job;
     struct store_worker *worker;
     struct victim victims[COMPACT_VICTIMS_MAX];
+    uint32_t runs_count;  // In the victims' tables.
     uint32_t victims_count;
     uint64_t live;  // Bytes, about.
     uint64_t segment_seq;

@@ -194,6 +194,7 @@ struct compacting {
     struct compaction *job;       // In progress, or NULL.
     _Atomic bool shared_is_due;   // Relaxed: some segment lost live bytes or is new; have a look.
     uint32_t fan_in;              // Small segments of about one size that are merged.
+    uint32_t runs_max;            // Of the segments of one compaction, which is planned and published in one turn each.
     uint64_t look_at;             // Not before.
     uint64_t rate;                // Bytes per second now.
     uint64_t watched, watched_at; // A submission on its way to the WAL, and since when.
@@ -324,6 +325,7 @@ uint64_t compact_turn(struct store_worker *w, uint64_t now_ns);  // compact.c; b
 uint64_t removal_turn(struct store_worker *w, uint64_t now_ns);  // remove.c.
 void removal_pump(struct store_worker *w);               // Behind every flush.
 void leave_pump(struct store_worker *w);                 // From harvest_pump.
+bool leave_is_listing(const struct store_worker *w);     // No harvest may start.
 void checkpoint_again(struct store_worker *w);           // Writes the one for which there was no room.
 // harvest.c
 // The harvest waits for lazy entries that it laid down after this turn's submission, so another turn must follow.

@@ -707,7 +707,7 @@ void harvest_pump(struct store_worker *w)
         w->harvest->after = 0;
         exec_submit(w->exec, &w->harvest->job);
     }
-    if (w->harvest != NULL || w->is_harvest_blocked) {
+    if (w->harvest != NULL || w->is_harvest_blocked || leave_is_listing(w)) {
         return;
     }
     struct closed_file *f =

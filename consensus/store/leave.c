@@ -6,8 +6,14 @@
 //
 // (b) because plan and checkpoint go by the log in memory, which may be ahead of the disk by a truncation; a crash must
 // not bring back a tail whose middle is gone.
+//
+// The checkpoint's lines are taken in slices. No harvest starts meanwhile, so each line says what it would have said if
+// the file had been published just then. A group that is created meanwhile has all its records in later files.
 #include "consensus/store/core.h"
+#include "node/base/map_cursor.h"
 #include <inttypes.h>
+
+enum { LINES_A_SLICE = 8192 };
 
 struct leaving {
     struct list link;
@@ -17,6 +23,7 @@ struct leaving {
     uint64_t seq;
     uint64_t after;        // Submission that makes the published state durable.
     bool is_barrier_done;  // Cold reads from before the publication have run.
+    struct map_cursor unlisted;  // The groups that have no line yet.
     struct buf lines;
     uint32_t lines_count;
 };
@@ -33,6 +40,7 @@ static void leaving_free(struct store_worker *w, struct plan *p)
 {
     (void)w;
     struct leaving *l = container_of(p, struct leaving, plan);
+    map_cursor_close(&l->unlisted);
     buf_deinit(&l->lines);
     free(l);
 }
@@ -54,26 +62,38 @@ static void cold_barrier_done(struct job *job)
     exec_submit(container_of(job, struct leaving, job)->worker->hooks.reads, job);
 }
 
+static void list_groups(struct job *job)
+{
+    struct leaving *l = container_of(job, struct leaving, job);
+    struct store_worker *w = l->worker;
+    const uint32_t max = w->store->config.harvest_groups != 0 ? w->store->config.harvest_groups : LINES_A_SLICE;
+    const struct glog *g = NULL;
+    for (uint32_t i = 0; i < max && (g = map_cursor_next(&l->unlisted)) != NULL; i++) {
+        if (!g->is_unwritten) {
+            checkpoint_add(&l->lines, g, g->runs_count == 0 ? 0 : run_last(&g->runs[g->runs_count - 1]));
+            l->lines_count++;
+        }
+    }
+    l->after = w->submitted + 1;
+    l->job = (struct job){.run = barrier_run, .done = g != NULL ? list_groups : cold_barrier_done};
+    exec_submit(w->exec, &l->job);
+}
+
 void leave_begin(struct store_worker *w, uint64_t seq)
 {
     struct leaving *l = mem_zalloc(sizeof(*l));
     l->worker = w;
     l->seq = seq;
-    l->after = w->submitted + 1;
     buf_init(&l->lines);
-    uint32_t pos = 0;
-    const struct glog *g;
-    while ((g = map_next(&w->groups, &pos, NULL, NULL)) != NULL) {
-        if (g->is_unwritten) {
-            continue;
-        }
-        checkpoint_add(&l->lines, g, g->runs_count == 0 ? 0 : run_last(&g->runs[g->runs_count - 1]));
-        l->lines_count++;
-    }
+    map_cursor_open(&l->unlisted, &w->groups);
     plan_begin(w, &l->plan, leaving_free);
     list_add_tail(&w->leaving, &l->link);
-    l->job = (struct job){.run = barrier_run, .done = cold_barrier_done};
-    exec_submit(w->exec, &l->job);
+    list_groups(&l->job);
+}
+
+bool leave_is_listing(const struct store_worker *w)
+{
+    return !list_is_empty(&w->leaving) && list_entry(w->leaving.prev, struct leaving, link)->unlisted.map != NULL;
 }
 
 static void checkpoint_free(struct store_worker *w, struct plan *p)
@@ -177,10 +197,12 @@ static void leave_finish(struct store_worker *w, struct leaving *l)
     if (mine == NULL) {
         mine = mem_zalloc(sizeof(*mine));
         mine->seq = l->seq;
-        buf_init(&mine->lines);
+        mine->lines = l->lines;
+        buf_init(&l->lines);
         list_add_tail(&s->rounds, &mine->link);
+    } else {
+        buf_span_bytes(&mine->lines, buf_span(&l->lines));
     }
-    buf_span_bytes(&mine->lines, buf_span(&l->lines));
     mine->lines_count += l->lines_count;
     mine->workers_done++;
     is_last = mine->workers_done == s->config.workers;

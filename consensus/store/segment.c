@@ -367,6 +367,7 @@ static enum rc load_tables(struct disk *d, struct disk_file *f, uint64_t seq, st
     s->kind = h.kind;
     s->base_shift = is_far ? h.base_shift : 0;
     s->bytes = size;
+    s->runs_count = t.runs_count;
     s->data_bytes = segment_data_bytes(runs, t.runs_count);
     *out = s;
     *runs_out = runs;

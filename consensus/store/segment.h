@@ -90,6 +90,7 @@ struct segment {
     uint64_t origin;
     uint64_t bytes;  // File size.
     uint64_t data_bytes;  // Of all records that runs and snapshots name.
+    uint32_t runs_count;  // In its table.
     uint32_t kind;
     uint32_t base_shift;  // Unit of its runs' bases.
     _Atomic uint32_t shared_refs;  // Runs, snapshots and reads that use it; 0: the file may go. acq_rel: the

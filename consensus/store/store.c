@@ -81,6 +81,7 @@ struct segment *segment_create(struct store_worker *w, const struct segment_writ
     s->origin = written->kind == SEGMENT_RETIRED ? written->origin : 0;
     s->base_shift = written->base_shift;
     s->bytes = bytes;
+    s->runs_count = segment_runs_count(written);
     s->data_bytes = segment_data_bytes((const struct run_disk *)(const void *)written->runs.ptr,
                                        segment_runs_count(written));
     segment_hold(s);

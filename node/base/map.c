@@ -335,10 +335,12 @@ void map_cursor_close(struct map_cursor *c)
 {
     if (c->map) {
         struct map_cursor **at = &open_cursors;
-        while (*at != c) {
+        while (*at && *at != c) {
             at = &(*at)->next;
         }
-        *at = c->next;
+        if (*at) {  // Otherwise the thread that opened it has ended.
+            *at = c->next;
+        }
         c->map = NULL;
     }
 }

@@ -167,6 +167,25 @@ START_TEST(small_segments_become_one)
 }
 END_TEST
 
+START_TEST(one_compaction_takes_only_so_many_runs_and_a_segment_with_many_is_not_small)
+{
+    fx.workers[0]->compacting.fan_in = 2;
+    fx.workers[0]->compacting.runs_max = 3;
+    for (uint64_t g = 1; g <= 6; g++) {
+        append_many(&fx, g, 1, 50, 3);
+        fx.models[g].committed = 3;
+        glog_snapshot_request(log_of(&fx, g));
+        settle(&fx);
+    }
+    ck_assert_uint_eq(segments(&fx), 6);
+    compact(&fx);
+    ck_assert_uint_eq(segments(&fx), 2);
+    ck_assert_uint_eq(fx.workers[0]->compacting.finished, 2);
+    check_all(&fx);
+    crash_and_check(&fx, NULL);
+}
+END_TEST
+
 START_TEST(files_stay_few_however_many_snapshots_are_taken)
 {
     fx.workers[0]->compacting.fan_in = 4;
@@ -741,6 +760,7 @@ int main(void)
     tcase_add_test(t, a_segment_that_still_dies_is_left_alone_for_a_second);
     tcase_add_test(t, nothing_is_copied_for_ever_and_an_idle_store_asks_for_no_timer);
     tcase_add_test(t, small_segments_become_one);
+    tcase_add_test(t, one_compaction_takes_only_so_many_runs_and_a_segment_with_many_is_not_small);
     tcase_add_test(t, files_stay_few_however_many_snapshots_are_taken);
     tcase_add_test(t, a_segment_is_left_alone_until_a_checkpoint_covers_its_file);
     tcase_add_test(t, segments_with_groups_of_several_workers_are_merged_by_each_in_turn);
