@@ -16,6 +16,7 @@
 // before that worker's subscription has seen the index. While the table is walked nothing is told (callbacks
 // may submit).
 #include "metastore/metastore_internal.h"
+#include "node/base/turn.h"
 #include "proto/cluster_meta.pb-c.h"
 
 #define RESEND_SILENCE_NS (2000ull * MS)  // No result of a command that the leader took, or no answer at all.
@@ -64,8 +65,15 @@ static void request_end(struct request *r, enum rc rc, uint32_t failed_op, uint6
     }
 }
 
+static void wake(void *arg)
+{
+    (void)arg;
+}
+
 void requests_answer(struct metastore *m)
 {
+    enum { ANSWERS_BETWEEN_LOOKS = 64 };
+    uint32_t count = 0;
     struct list ended;
     list_init(&ended);
     list_splice(&ended, &m->ended);
@@ -79,6 +87,14 @@ void requests_answer(struct metastore *m)
         } else {
             metastore_post(m, r->worker, answer_posted, r);
         }
+        if (++count % ANSWERS_BETWEEN_LOOKS == 0 && !turn_has_time()) {
+            break;
+        }
+    }
+    list_splice(&ended, &m->ended);  // The rest keeps its order, and is answered in the next turn.
+    list_splice(&m->ended, &ended);
+    if (count >= ANSWERS_BETWEEN_LOOKS && !list_is_empty(&m->ended) && m->config.post) {
+        m->config.post(m->config.post_ctx, 0, wake, m);  // The turn of the store may be over.
     }
 }
 

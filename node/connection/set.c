@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the connections of one worker settle among themselves, whatever their protocols: who runs in the next
 // turn, who may add to unfinished messages, and who is closed so that a starved one gets memory.
+#include "node/base/turn.h"
 #include "node/connection/parts.h"
+
+enum { RUNS_SLICE_MS = 6, RUNS_BETWEEN_LOOKS = 16 };
 
 void connection_set_init(struct connection_set *set, struct budget *budget, const struct clock *clock)
 {
@@ -159,9 +162,18 @@ void connection_set_turn(struct connection_set *set)
     struct list due;
     list_init(&due);
     list_splice(&due, &set->due);
+    struct turn_slice slice = {0};
+    uint32_t count = 0;
     for (struct list *item; (item = list_pop(&due));) {
         connection_run(list_entry(item, struct connection, due_link));
+        if (++count == RUNS_BETWEEN_LOOKS) {
+            slice = turn_slice_begin(set->clock, RUNS_SLICE_MS);
+        } else if (count % RUNS_BETWEEN_LOOKS == 0 && turn_slice_is_over(&slice, set->clock)) {
+            break;
+        }
     }
+    list_splice(&due, &set->due);  // Those that were left out come first in the next turn.
+    list_splice(&set->due, &due);
 }
 
 uint64_t connection_set_next(const struct connection_set *set)

@@ -574,6 +574,36 @@ START_TEST(a_protocol_can_go_on_in_slices_without_its_socket)
 }
 END_TEST
 
+enum { CROWD = 200 };
+static struct connection crowd[CROWD];
+static uint32_t crowd_runs[CROWD];
+
+static void run_for_a_millisecond(struct connection *conn)
+{
+    crowd_runs[conn - crowd]++;
+    now_ns += NS_PER_MS;
+    connection_wake(conn);
+}
+
+START_TEST(connections_that_are_due_together_share_several_turns_and_none_is_passed_over)
+{
+    const struct connection_ops busy = {.run = run_for_a_millisecond};
+    for (struct connection *conn = crowd; conn < crowd + CROWD; conn++) {
+        *conn = (struct connection){.set = &set, .ops = &busy, .state = CONNECTION_DETACHED};
+        list_init(&conn->due_link);
+        connection_wake(conn);
+    }
+    while (crowd_runs[CROWD - 1] == 0) {
+        ck_assert_uint_le(crowd_runs[0], 1);
+        ck_assert_uint_eq(connection_set_next(&set), 0);
+        const uint64_t before = now_ns;
+        connection_set_turn(&set);
+        ck_assert_uint_lt(now_ns - before, 50 * NS_PER_MS);
+    }
+    list_init(&set.due);
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("connection");
@@ -581,6 +611,7 @@ int main(void)
     tcase_set_timeout(t, 60);
     tcase_add_loop_test(t, frames_arrive_whole_and_in_order_however_they_are_cut_and_paused, 0, 6);
     tcase_add_test(t, what_a_pause_has_left_is_handled_before_more_is_read);
+    tcase_add_test(t, connections_that_are_due_together_share_several_turns_and_none_is_passed_over);
     tcase_add_test(t, an_idle_connection_has_no_buffer_and_no_timer);
     tcase_add_test(t, only_the_oldest_large_frame_goes_on_while_their_share_is_spent);
     tcase_add_test(t, unfinished_messages_wait_while_publishes_have_spent_their_share);
