@@ -7,6 +7,7 @@
 // When it switches from its own sessions, a fence makes it wait at each queue that has not applied what went
 // the old way.
 #include "node/base/block.h"
+#include "node/base/minmax.h"
 #include "node/session/publisher_parts.h"
 #include <stdlib.h>
 
@@ -29,9 +30,13 @@ enum {
     GATHER_MESSAGE_BYTES_MAX = 4 << 10,
     BATCH_MESSAGES_MAX = 64,
     BATCH_BYTES_MAX = 64 << 10,
-    SWEEP_SESSIONS_MAX = 4096,  // Closed in one turn.
+    SWEEP_SESSIONS_MAX = 2048,  // Closed in one turn.
+    // A session takes about 2 kB here and on its queue's replicas. With one for every so many bytes of the
+    // budget's limit, the unused ones are closed sooner.
+    CROWDED_BYTES = 16 << 10,
 };
 #define SWEEP_NS 2000000000ull
+#define CROWDED_SWEEP_NS 100000000ull
 
 // A message until all its queues have answered.
 struct outcome {
@@ -443,8 +448,15 @@ static void serve_waiting(struct shared_sessions *all)
     all->is_interrupted |= all->work >= TURN_WORK;
 }
 
+static uint64_t next_sweep(const struct session_service *s)
+{
+    const uint64_t crowd = s->budget->accounts[BUDGET_PUBLISHES].limit / CROWDED_BYTES;
+    const bool is_crowded = map_count(&s->shared.owner->queues_by_group) > crowd;
+    return clock_mono_ns(s->config.clock) + (is_crowded ? CROWDED_SWEEP_NS : SWEEP_NS);
+}
+
 // Closes the sessions that are in no route and have had no publish since the last sweep.
-static void sweep(struct shared_sessions *all, uint64_t now)
+static void sweep(struct shared_sessions *all, uint64_t next_at)
 {
     uint32_t closed = 0;
     all->sweep_at = UINT64_MAX;
@@ -458,7 +470,7 @@ static void sweep(struct shared_sessions *all, uint64_t now)
             publisher_queue_drop(pq);
         } else {
             pq->was_used = false;
-            all->sweep_at = now + SWEEP_NS;
+            all->sweep_at = next_at;
         }
     }
 }
@@ -473,12 +485,12 @@ void shared_sessions_turn(struct session_service *s)
     all->work_each = TURN_WORK / (all->waiting_count > 0 ? all->waiting_count : 1);
     all->is_interrupted = false;
     serve_waiting(all);
-    if (all->has_unused && all->sweep_at == UINT64_MAX) {
-        all->sweep_at = clock_mono_ns(s->config.clock) + SWEEP_NS;
+    if (all->has_unused) {
+        all->sweep_at = min_u64(all->sweep_at, next_sweep(s));
     }
     all->has_unused = false;
     if (all->sweep_at != UINT64_MAX && clock_mono_ns(s->config.clock) >= all->sweep_at) {
-        sweep(all, clock_mono_ns(s->config.clock));
+        sweep(all, next_sweep(s));
     }
 }
 

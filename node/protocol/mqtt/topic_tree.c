@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/protocol/mqtt/topic_tree.h"
-#include "node/base/mem.h"
+#include "node/base/slab.h"
 #include "node/base/steps.h"
 #include "proto/mqtt/topic.h"
-#include <stdlib.h>
+#include <stddef.h>
 
 enum { LESSER, GREATER };
 
@@ -120,7 +120,7 @@ struct topic_node *topic_tree_add(struct topic_tree *t, struct span path)
     for (struct span level; mqtt_levels_next(&levels, &level);) {
         struct topic_node **children = children_of(t, parent), *node = find(*children, level);
         if (!node) {
-            node = mem_zalloc(sizeof(*node) + level.len);
+            node = slab_zalloc(offsetof(struct topic_node, level) + level.len);
             node->parent = parent;
             node->len = (uint16_t)level.len;
             node->height = 1;
@@ -141,7 +141,7 @@ void topic_tree_remove(struct topic_tree *t, struct topic_node *node)
         struct topic_node *parent = node->parent, **siblings = children_of(t, parent);
         *siblings = without(*siblings, node);
         t->bytes -= (uint64_t)TOPIC_NODE_BYTES + node->len;
-        free(node);
+        slab_free(node, offsetof(struct topic_node, level) + node->len);
         node = parent;
     }
 }
