@@ -16,6 +16,7 @@
 #include "node/broker/observer.h"
 #include "node/broker/rules_internal.h"
 #include "node/queue/policy.h"
+#include "node/queue/policy_rate.h"
 #include <stdlib.h>
 
 // What a policy can apply to, as bits: one for each queue type, and one for exchanges.
@@ -528,6 +529,7 @@ bool broker_policy_check(const struct broker_policy *p, struct buf *why)
            pattern_check(p->pattern, why) && policy_check_definition(p->definition, p->is_operator, why) &&
            check_federation(p, why) &&
            policy_check_engine_reach(targets_named(p->apply_to), p->definition, why) &&
+           policy_rate_check_definition(targets_named(p->apply_to), p->definition, why) &&
            policy_check_sync_reach(targets_named(p->apply_to), p->definition, why);
 }
 
@@ -582,9 +584,8 @@ static void edit_policy(struct broker *b, const char *vhost, const char *name, b
     const char *newest_key =
         r ? policy_key_of_fifth_level(span_of(r->definition.data, r->definition.len)) : NULL;
     if (newest_key) {
-        feature = strncmp(newest_key, "delivery-rate", strlen("delivery-rate")) == 0
-                      ? "policies with a delivery rate"
-                      : "policies with message groups";
+        feature = span_starts_with(span_str(newest_key), POLICY_RATE) ? "policies with a delivery rate"
+                                                                      : "policies with message groups";
     }
     struct buf leaf = {0};
     const struct record_edit edit = {.path = path_policy(vhost, name, is_operator, &leaf),

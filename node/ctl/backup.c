@@ -18,10 +18,11 @@ struct backup {
     struct backup_totals totals;
     struct backup_cut cut;
     bool is_last_cut;
-    json_t *outside_cut;  // The queues that were saved as of a later moment.
-    bool has_mqtt;        // The node knows the requests for it.
-    bool *has_large;      // There are large retained messages. This outlasts the attempt.
-    uint64_t damaged;     // Messages that their queues could not read.
+    json_t *outside_cut;         // The queues that were saved as of a later moment.
+    bool has_mqtt;               // The node knows the requests for it.
+    bool *is_newest;             // The file needs the newest version. This outlasts the attempt.
+    json_int_t paused_until_ms;  // Of the queue that was read last, as in struct queue_info.
+    uint64_t damaged;            // Messages that their queues could not read.
 };
 
 static bool write_json(struct backup *b, enum backup_record kind, json_t *value)
@@ -49,6 +50,32 @@ static bool write_batch(struct backup *b, json_t *queue, json_t *answer, bool is
     return is_written;
 }
 
+// What needs the newer version of the file has come after the version was written.
+static json_t *start_again_for(struct backup *b, const char *what)
+{
+    *b->is_newest = true;
+    json_t *error = cli_error(
+        EXIT_TEMPFAIL, "the output is not a complete backup; run the command again: %s meanwhile", what);
+    json_object_set_new(error, "is_cut_lost", json_boolean(!b->file.is_piped));
+    return error;
+}
+
+// Returns an error answer, or NULL.
+static json_t *save_pause(struct backup *b, json_t *queue)
+{
+    if (b->paused_until_ms == 0) {
+        return NULL;
+    }
+    if (!*b->is_newest) {
+        return start_again_for(b, "a queue was paused");
+    }
+    json_t *pause = backup_name(queue, NULL);
+    json_object_set_new(pause, "paused_until", json_integer(b->paused_until_ms));
+    const bool is_written = write_json(b, BACKUP_PAUSE, pause);
+    json_decref(pause);
+    return is_written ? NULL : backup_file_error(&b->file, failed);
+}
+
 // Returns the node's error, or NULL. An error of the file is left in b->file.
 static json_t *copy_queue(struct backup *b, json_t *queue, bool is_in_cut)
 {
@@ -66,6 +93,7 @@ static json_t *copy_queue(struct backup *b, json_t *queue, bool is_in_cut)
             json_attachment(answer).len == 0 || write_batch(b, queue, answer, b->file.at.position == start);
         cursor = is_written ? json_incref(json_object_get(answer, "cursor")) : NULL;
         b->damaged += cursor ? 0 : (uint64_t)json_integer_value(json_object_get(answer, "damaged"));
+        b->paused_until_ms = cursor ? 0 : json_integer_value(json_object_get(answer, "paused_until"));
         json_decref(answer);
     } while (cursor);
     return NULL;
@@ -125,22 +153,12 @@ static json_t *save_queue(struct backup *b, json_t *queue)
 }
 
 // The file's version is written first, so this is asked in advance. An older node knows no such request.
-static bool has_large_retained(struct target *t)
+static bool probe(struct target *t, const char *verb, const char *field)
 {
-    json_t *answer = backup_ask(t, backup_request(t, "backup_mqtt_probe", NULL));
-    const bool has_large = json_is_true(json_object_get(answer, "has_large"));
+    json_t *answer = backup_ask(t, backup_request(t, verb, NULL));
+    const bool has = json_is_true(json_object_get(answer, field));
     json_decref(answer);
-    return has_large;
-}
-
-// The first large retained message has come after the file's version was written.
-static json_t *start_again_for_large(struct backup *b)
-{
-    *b->has_large = true;
-    json_t *error = cli_error(EXIT_TEMPFAIL, "the output is not a complete backup; run the command again: a "
-                                             "retained message above 1 MiB was stored meanwhile");
-    json_object_set_new(error, "is_cut_lost", json_boolean(!b->file.is_piped));
-    return error;
+    return has;
 }
 
 // Returns an error answer, or NULL. A vhost that has been deleted meanwhile has nothing.
@@ -155,8 +173,8 @@ static json_t *save_mqtt(struct backup *b, json_t *vhost)
         const struct span batch = json_attachment(answer);
         if (!backup_is_ok(answer) && !backup_is_not_found(answer)) {
             error = backup_queue_error(failed, vhost, json_incref(answer));
-        } else if (json_is_true(json_object_get(answer, "has_large")) && !*b->has_large) {
-            error = start_again_for_large(b);
+        } else if (json_is_true(json_object_get(answer, "has_large")) && !*b->is_newest) {
+            error = start_again_for(b, "a retained message above 1 MiB was stored");
         } else if (batch.len > 0 && !backup_file_write(&b->file, BACKUP_MQTT, batch)) {
             error = backup_file_error(&b->file, failed);
         }
@@ -217,7 +235,9 @@ static json_t *save(struct backup *b, json_t *definitions, json_int_t left_out)
     }
     json_t *queues = json_object_get(definitions, "queues");
     for (size_t i = 0; i < json_array_size(queues); i++) {
+        b->paused_until_ms = 0;
         json_t *error = save_queue(b, json_array_get(queues, i));
+        error = error ? error : save_pause(b, json_array_get(queues, i));
         if (error) {
             return error;
         }
@@ -236,9 +256,9 @@ static json_t *save(struct backup *b, json_t *definitions, json_int_t left_out)
 }
 
 // Returns the command's answer, or one for which backup_is_cut_lost holds.
-static json_t *attempt(struct target *t, bool is_last, bool *has_large)
+static json_t *attempt(struct target *t, bool is_last, bool *is_newest)
 {
-    struct backup b = {.target = t, .is_last_cut = is_last, .has_large = has_large};
+    struct backup b = {.target = t, .is_last_cut = is_last, .is_newest = is_newest};
     json_t *answer = backup_cut_begin(&b.cut, t);
     if (!backup_is_ok(answer)) {
         backup_cut_end(&b.cut, t);
@@ -247,8 +267,9 @@ static json_t *attempt(struct target *t, bool is_last, bool *has_large)
     b.totals.missing = json_array();
     b.outside_cut = json_array();
     b.has_mqtt = json_object_get(answer, "format") != NULL;
-    *has_large = *has_large || has_large_retained(t);
-    const uint32_t version = *has_large ? (uint32_t)BACKUP_LARGE_VERSION : BACKUP_VERSION;
+    *is_newest = *is_newest || probe(t, "backup_mqtt_probe", "has_large") ||
+                 probe(t, "backup_pause_probe", "has_paused");
+    const uint32_t version = *is_newest ? (uint32_t)BACKUP_NEWEST_VERSION : BACKUP_VERSION;
     json_t *result = backup_file_create(&b.file, command_arg(t->command, 0), version)
                          ? save(&b, json_object_get(answer, "object"),
                                 json_integer_value(json_object_get(answer, "left_out")))
@@ -272,9 +293,9 @@ json_t *backup_run(struct target *t)
     if (is_piped && isatty(STDOUT_FILENO)) {
         return cli_error(EXIT_USAGE, "a backup is not written to a terminal; redirect standard output");
     }
-    bool has_large = false;
+    bool is_newest = false;
     for (int cuts = 1;; cuts++) {
-        json_t *result = attempt(t, cuts >= CUTS_MAX, &has_large);
+        json_t *result = attempt(t, cuts >= CUTS_MAX, &is_newest);
         if (!backup_is_cut_lost(result)) {
             return result;
         }

@@ -4,8 +4,8 @@
 #pragma once
 #include "node/mgmt/backup/backup_batch.h"
 
-// A file has this version, and not BACKUP_VERSION, if it may hold a retained message above 1 MiB.
-enum { BACKUP_LARGE_VERSION = 3 };
+// A file has this version, and not BACKUP_VERSION, if it may hold a retained message above 1 MiB or a pause.
+enum { BACKUP_NEWEST_VERSION = 3 };
 
 // The values are stored.
 enum backup_record {
@@ -17,6 +17,7 @@ enum backup_record {
     BACKUP_IDS = 6,
     BACKUP_MISSING = 7,  // Names a queue or stream whose content could not be saved.
     BACKUP_MQTT = 8,     // Retained messages or sessions of one vhost.
+    BACKUP_PAUSE = 9,    // Names a queue that is paused, and until when.
 };
 
 // A place between two records.

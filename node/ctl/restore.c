@@ -39,6 +39,7 @@ struct restore {
     json_t *filled;       // By restore_key: the number of messages of each chosen queue that has content.
     struct buf contents;  // struct content.
     struct buf mqtt;      // struct backup_mark: where the selected batches of MQTT's records begin.
+    json_t *pauses;       // The chosen queues that are paused, each with "paused_until".
     json_t *failures;     // For backup_list.
     struct restore_plan plan;
     struct backup_totals totals;
@@ -84,6 +85,25 @@ static bool note_queue(struct restore *r, enum backup_record kind)
         buf_bytes(&r->contents, &c, sizeof(c));
     } else if (is_valid && restore_is_chosen(r->target, queue)) {
         json_array_append(r->totals.missing, queue);
+    }
+    json_decref(queue);
+    return is_valid;
+}
+
+static bool note_pause(struct restore *r)
+{
+    json_t *queue = parse_record(&r->file);
+    const json_int_t until_ms = json_integer_value(json_object_get(queue, "paused_until"));
+    const bool is_valid = json_is_string(json_object_get(queue, "vhost")) &&
+                          json_is_string(json_object_get(queue, "name")) && until_ms > 0;
+    if (is_valid && restore_is_chosen(r->target, queue)) {
+        json_t *time = json_time(until_ms);
+        json_object_set_new(queue, "error",
+                            json_sprintf("until %s", until_ms == QUEUE_PAUSED_UNTIL_RESUMED
+                                                         ? "it is resumed"
+                                                         : json_string_value(time)));
+        json_decref(time);
+        json_array_append(r->pauses, queue);
     }
     json_decref(queue);
     return is_valid;
@@ -143,6 +163,8 @@ static bool verify_record(struct restore *r, enum backup_record kind, struct bac
         return note_queue(r, kind);
     case BACKUP_MQTT:
         return note_mqtt(r, start);
+    case BACKUP_PAUSE:
+        return note_pause(r);
     case BACKUP_END:
         return true;
     default:
@@ -334,6 +356,45 @@ static json_t *restore_definitions(struct restore *r)
     return import(r, r->plan.kept, r->failures);
 }
 
+// ---- pauses ----
+
+static void name_paused(struct restore *r, const char *headline, json_t *queues)
+{
+    if (json_array_size(queues) > 0) {
+        buf_printf(&r->warning, "%s", headline);
+        backup_list(&r->warning, queues);
+        buf_u8(&r->warning, '\n');
+    }
+}
+
+// They come before the messages, so that consumers get none. A queue that cannot be paused is left empty.
+static json_t *restore_pauses(struct restore *r)
+{
+    json_t *error = NULL, *paused = json_array();
+    for (size_t i = 0; i < json_array_size(r->pauses) && !error; i++) {
+        json_t *queue = json_array_get(r->pauses, i);
+        if (has_key(r->plan.blocked, queue)) {
+            continue;
+        }
+        json_t *request = backup_request(r->target, "restore_pause", queue);
+        json_array_append_new(
+            json_object_get(request, "args"),
+            json_sprintf("%lld", json_integer_value(json_object_get(queue, "paused_until"))));
+        json_t *answer = backup_ask(r->target, request);
+        if (!backup_is_ok(answer)) {
+            error = note_failure(r, queue, answer);
+            continue;
+        }
+        if (!json_object_get(answer, "is_over")) {
+            json_array_append(paused, queue);
+        }
+        json_decref(answer);
+    }
+    name_paused(r, "these queues are paused, as they were in the backup:", paused);
+    json_decref(paused);
+    return error;
+}
+
 // ---- messages ----
 
 // A batch that an alarm has refused was not written, so it can be sent again.
@@ -461,6 +522,7 @@ static json_t *answer_restored(const struct restore *r)
 static json_t *load_all(struct restore *r)
 {
     json_t *answer = restore_definitions(r);
+    answer = answer ? answer : restore_pauses(r);
     answer = answer ? answer : load_contents(r);
     answer = answer ? answer : load_mqtt(r);
     answer = answer ? answer : import(r, r->links, r->failures);
@@ -491,6 +553,9 @@ static json_t *run(struct restore *r)
         backup_list(&r->warning, r->totals.missing);
         buf_u8(&r->warning, '\n');
     }
+    if (is_check || c->is_dry_run) {
+        name_paused(r, "these queues are paused in the backup:", r->pauses);
+    }
     if (is_check) {
         return answer_check(r);
     }
@@ -510,8 +575,11 @@ json_t *restore_run(struct target *t)
     if (strcmp(command_arg(t->command, 0), "-") == 0 && isatty(STDIN_FILENO)) {
         return cli_error(EXIT_USAGE, "a backup is not read from a terminal; redirect standard input");
     }
-    struct restore r = {
-        .target = t, .filled = json_object(), .failures = json_array(), .totals.missing = json_array()};
+    struct restore r = {.target = t,
+                        .filled = json_object(),
+                        .pauses = json_array(),
+                        .failures = json_array(),
+                        .totals.missing = json_array()};
     json_t *answer = run(&r);
     target_progress_end(t);
     backup_file_close(&r.file);
@@ -526,6 +594,7 @@ json_t *restore_run(struct target *t)
     json_decref(r.definitions);
     json_decref(r.filled);
     json_decref(r.links);
+    json_decref(r.pauses);
     json_decref(r.failures);
     json_decref(r.totals.missing);
     buf_deinit(&r.warning);

@@ -315,6 +315,20 @@ static void tell_queue(struct news *n, const ProtobufCMessage *record)
     emit_named(n, n->change->is_created ? "queue.created" : "queue.deleted", n->names[3]);
 }
 
+void events_queue_paused(struct session_service *s, struct span vhost, struct span name, uint64_t until_ms,
+                         struct span user)
+{
+    if (!events_wanted(s)) {
+        return;
+    }
+    struct buf fields = {0};
+    table_put_string(&fields, "name", name);
+    if (until_ms > QUEUE_PAUSED_UNTIL_RESUMED) {
+        table_put_i64(&fields, "paused_until", (int64_t)until_ms);
+    }
+    emit_as(s, until_ms != 0 ? "queue.paused" : "queue.resumed", vhost, user, &fields);
+}
+
 static void tell_binding(struct news *n, const ProtobufCMessage *record)
 {
     const Warren__BindingRecord *r = (const Warren__BindingRecord *)record;

@@ -52,6 +52,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_unresponsive_ops) \
     X(mgmt_delete_queue_ops) \
     X(mgmt_purge_ops) \
+    X(mgmt_pause_ops) \
     X(mgmt_queue_ops) \
     X(mgmt_transfer_ops) \
     X(mgmt_publish_ops) \
@@ -84,6 +85,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_browse_step_ops) \
     X(mgmt_backup_cut_ops) \
     X(mgmt_restore_ops) \
+    X(mgmt_backup_pause_ops) \
     X(mgmt_queue_stats_ops) \
     X(mgmt_measure_ops) \
     X(mgmt_metrics_ops) \

@@ -72,8 +72,12 @@ static void add_led(struct scrape *s, const struct replica_name *n, const struct
         [COLUMN_BYTES] = info->ready_bytes + info->unacked_bytes,
         [COLUMN_DELAYED] = info->delayed,
         [COLUMN_DEAD_LETTERS] = info->dead_letters,
+        [COLUMN_PAUSED] = info->paused_until_ms != 0,
     };
     add_row(s, TABLE_QUEUES, n, values);
+    if (info->rate_limited_ms > 0) {
+        add_row(s, TABLE_QUEUE_RATES, n, &(uint64_t){info->rate_limited_ms * 1000});
+    }
     for (enum queue_drop i = 0; (int)i < QUEUE_DROPS; i++) {
         add_reason(&s->tables[TABLE_QUEUE_DROPS], n, queue_drop_name(i), info->counters.dropped[i]);
     }

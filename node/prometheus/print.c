@@ -31,6 +31,7 @@ static bool is_in_microseconds(const struct series *series)
 {
     const uint32_t c = series->column;
     return series->table == TABLE_COMMIT_LATENCY || series->table == TABLE_WORKERS ||
+           series->table == TABLE_QUEUE_RATES ||
            (series->table == TABLE_AUTH_BACKENDS && c == BACKEND_WAITED_US) ||
            (series->table == TABLE_RAFT && c == RAFT_LATENCY_US) ||
            (series->table == TABLE_NODE &&

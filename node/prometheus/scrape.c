@@ -32,6 +32,7 @@ static const struct {
     [TABLE_QUEUE_FLOWS] = {METRICS_FLOW, true},
     [TABLE_QUEUE_DROPS] = {1},
     [TABLE_QUEUE_DEATHS] = {1},
+    [TABLE_QUEUE_RATES] = {1},
     [TABLE_STREAM_SEGMENTS] = {1, true},
     [TABLE_STREAM_EPOCHS] = {1},
     [TABLE_STREAM_LAG] = {1, true, true},

@@ -209,6 +209,9 @@ static const struct series all[] = {
           "Messages that wait for their delay to end."),
     GAUGE("warren_queue_dead_letters_pending", QUEUES, COLUMN_DEAD_LETTERS, "queue_metrics",
           "Messages that wait to be dead-lettered."),
+    GAUGE("warren_queue_paused", QUEUES, COLUMN_PAUSED, "queue_metrics", "1 if the queue is paused."),
+    COUNTER("warren_queue_rate_limited_seconds_total", QUEUE_RATES, 0, "queue_metrics",
+            "The time in which the queue's delivery rate has kept messages from consumers."),
     COUNTER("warren_queue_messages_dropped_total", QUEUE_DROPS, 0, "queue_metrics",
             "Messages that the queue has dropped since it was declared."),
     COUNTER("warren_queue_messages_dead_lettered_total", QUEUE_DEATHS, 0, "queue_metrics",
@@ -288,7 +291,7 @@ static bool is_shown(const struct scrape *s, const struct series *series)
         return false;
     }
     const bool has_total = t != TABLE_QUEUE_INFO && t != TABLE_QUEUE_DROPS && t != TABLE_QUEUE_DEATHS &&
-                           t != TABLE_STREAM_EPOCHS;
+                           t != TABLE_QUEUE_RATES && t != TABLE_STREAM_EPOCHS;
     return t != TABLE_VHOSTS && t != TABLE_BINDINGS &&
            (s->endpoint == SCRAPE_PER_OBJECT || (s->endpoint == SCRAPE_AGGREGATED && has_total));
 }

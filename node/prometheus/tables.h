@@ -33,6 +33,7 @@ enum table {
     TABLE_QUEUE_FLOWS,       // vhost, queue; a column for each enum metrics_flow
     TABLE_QUEUE_DROPS,       // vhost, queue, reason
     TABLE_QUEUE_DEATHS,      // vhost, queue, reason
+    TABLE_QUEUE_RATES,       // vhost, queue
     TABLE_STREAM_SEGMENTS,   // vhost, queue
     TABLE_STREAM_EPOCHS,     // vhost, queue
     TABLE_STREAM_LAG,        // vhost, queue
@@ -124,6 +125,7 @@ enum queue_column {
     COLUMN_BYTES,
     COLUMN_DELAYED,
     COLUMN_DEAD_LETTERS,
+    COLUMN_PAUSED,
     QUEUE_COLUMNS
 };
 

@@ -2,6 +2,7 @@
 // From arguments, a policy and an operator policy to a queue's settings. The two policies are merged first;
 // the result then meets the argument. policy_keys.c has the rule for each key.
 #include "node/queue/policy_keys.h"
+#include "node/queue/policy_rate.h"
 #include "node/queue/queue_engine.h"
 
 static const struct table_value *choose(enum key_rule rule, const struct table_value *first,
@@ -31,6 +32,9 @@ static bool merged_value(const struct policy_key *k, struct span definition, str
 {
     struct table_value a, b;
     const char *name = policy_key_name(k);
+    if (k->with_operator_policy == RULE_SLOWER) {
+        return table_find(policy_rate_source(definition, operator_definition), name, out);
+    }
     const struct table_value *v =
         choose(k->with_operator_policy, find(definition, name, &a), find(operator_definition, name, &b));
     if (v) {

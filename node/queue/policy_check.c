@@ -2,6 +2,7 @@
 // Checks of queue arguments and policy definitions. The texts are RabbitMQ's, including the Erlang terms in
 // them, because people search for those.
 #include "node/queue/policy_keys.h"
+#include "node/queue/policy_rate.h"
 #include "node/queue/queue_engine.h"
 
 #define TEXT(s) (int)((s).len < 255 ? (s).len : 255), (s).len ? (const char *)(s).ptr : ""
@@ -35,6 +36,10 @@ static void explain(const struct policy_key *k, const struct table_value *v, str
     struct table_value exchange;
     if (k->kind == KEY_INTEGER) {
         explain_integer(k, v, reason);
+        if (reason->len == 0 && k->with_operator_policy == RULE_SLOWER &&
+            policy_rate_lacks_argument(arguments)) {
+            buf_printf(reason, "it needs x-" POLICY_RATE " too");
+        }
     } else if (v->type != (k->kind == KEY_FLAG ? TABLE_BOOL : TABLE_STRING)) {
         buf_printf(reason, "{unacceptable_type,%s}", table_type_name(v->type));
     } else if (k->kind == KEY_CHOICE && policy_choice(k->choices, v) < 0) {

@@ -90,6 +90,11 @@ const struct policy_key policy_keys[] = {
     {"x-queue-sync", "queue-sync value. Must be one of: commit, interval", .kind = KEY_CHOICE,
      .choices = queue_syncs, .wrong_choice = "expected commit or interval", .excludes_others = true,
      .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND},
+    // Warren's own: the delivery rate. policy_rate.c resolves the two as a pair.
+    {"x-delivery-rate", "delivery rate. Must be an integer from 1 to 1000000", 1, QUEUE_RATE_MAX, .excludes_others = true,
+     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SLOWER, .is_of_fifth_level = true},
+    {"x-delivery-rate-period", "delivery rate period. Must be from 1 to 86400000 milliseconds", 1, QUEUE_RATE_PERIOD_MAX_MS,
+     .excludes_others = true, .with_policy = RULE_SECOND, .with_operator_policy = RULE_SLOWER, .is_of_fifth_level = true},
     // The rest are no arguments of any queue type.
     {"x-target-group-size", "qq target count value", 1, INT64_MAX, .policy_types = CLASSIC,
      .excludes_others = true, .fits_with_raft = true, .is_policy_only = true, .with_operator_policy = RULE_LARGER},

@@ -20,6 +20,7 @@ enum key_rule {
     RULE_SECOND,
     RULE_SMALLER,
     RULE_LARGER,
+    RULE_SLOWER,    // The value from the source with the slower delivery rate (policy_rate.h).
     RULE_STRICTER,  // The smaller one, where a negative number stands for no limit.
 };
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The keys that need CLUSTER_LEVEL_FIFTH, and the rules that they come to (policy.h).
 #include "node/queue/policy_keys.h"
+#include "node/queue/policy_rate.h"
 
 const char *policy_argument_of_fifth_level(struct span arguments)
 {
@@ -30,4 +31,5 @@ void policy_resolve_rules(const struct policy_sources *sources, struct queue_rul
     if (queue_type_traits(sources->type)->has_driver) {
         return;
     }
+    policy_rate_resolve(sources, out);
 }

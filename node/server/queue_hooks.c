@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The hooks of a worker's queue service (queue_hooks.h).
 #include "node/server/queue_hooks.h"
+#include "node/event/events.h"
 #include "node/session/dead_letter.h"
 #include "node/session/relay.h"
 
@@ -24,6 +25,15 @@ static void delete_unused(void *ctx, void *owner)
 {
     struct node_worker *w = ctx;
     broker_queue_delete_unused(w->broker, owner);
+    worker_wake(w->worker);
+}
+
+static void tell_resumed(void *ctx, void *owner)
+{
+    struct node_worker *w = ctx;
+    struct span vhost, name;
+    broker_queue_describe(owner, &vhost, &name);
+    events_queue_paused(w->sessions, vhost, name, 0, span_str(""));
     worker_wake(w->worker);
 }
 
@@ -61,6 +71,7 @@ void queue_hooks_attach(struct node_worker *w)
     const struct queue_hooks hooks = {
         .describe = describe,
         .unused = delete_unused,
+        .resumed = tell_resumed,
         .forwarder_open = open_forwarder,
         .forward = dead_letter_forward,
         .forwarder_close = dead_letter_close,

@@ -3,6 +3,7 @@ import contextlib
 import os
 import subprocess
 import sys
+import time
 
 import kombu.pools
 import pytest
@@ -24,8 +25,8 @@ def urls(cluster, *nodes):
 
 
 @contextlib.contextmanager
-def worker(cluster, log, *nodes):
-    command = [sys.executable, "-m", "celery", "-A", "celery_app", "worker", "--pool", "solo", "-n", "w@test"]
+def worker(cluster, log, *nodes, name="w@test"):
+    command = [sys.executable, "-m", "celery", "-A", "celery_app", "worker", "--pool", "solo", "-n", name]
     env = {
         **os.environ,
         "PYTHONPATH": os.path.dirname(celery_app.__file__),
@@ -34,7 +35,7 @@ def worker(cluster, log, *nodes):
     with open(log, "w") as output:
         process = subprocess.Popen([*command, "-l", "info"], env=env, stdout=output, stderr=output)
     try:
-        wait_until(lambda: "w@test ready" in log.read_text() or process.poll() is not None, limit_s=90)
+        wait_until(lambda: f"{name} ready" in log.read_text() or process.poll() is not None, limit_s=90)
         assert process.poll() is None
         yield process
     finally:
@@ -81,6 +82,27 @@ def test_tasks_events_and_remote_control(tmp_path, default_queue_type, global_qo
         assert [queue["name"] for queue in queues["w@test"]] == ["celery"]
         app.control.shutdown()
         assert process.wait(60) == 0
+
+
+def test_four_workers_together_keep_to_the_rate_of_a_policy(tmp_path):
+    rate, count = 20, 60
+    logs = [tmp_path / f"worker{number}.log" for number in range(4)]
+    with Cluster(3) as cluster, contextlib.ExitStack() as stack:
+        cluster.ctl("n1", "set_policy", "rate", "^celery$", f'{{"delivery-rate": {rate}}}')
+        for log, node in zip(logs, ("n1", "n2", "n3", "n1")):
+            stack.enter_context(worker(cluster, log, node, name=f"{log.stem}@test"))
+        app = stack.enter_context(celery_app.make_app(urls(cluster, "n2")))
+        start = time.monotonic()
+
+        def all_have_run():
+            done = sum(log.read_text().count("succeeded in") for log in logs)
+            assert done <= 1 + rate * (time.monotonic() - start + 0.1)
+            return done == count
+
+        results = [app.send_task("add", (n, n)) for n in range(count)]
+        wait_until(all_have_run, "the tasks")
+        assert [result.get(timeout=60) for result in results] == [2 * n for n in range(count)]
+        assert all("succeeded in" in log.read_text() for log in logs)
 
 
 @pytest.mark.long

@@ -188,3 +188,35 @@ def test_an_import_does_not_hold_the_level(single, tmp_path):
     (tmp_path / "definitions.json").write_text(json.dumps(document))
     single.ctl("n1", "import_definitions", tmp_path / "definitions.json")
     assert not single.json("n1", "cluster_status")["cluster_level_is_held"]
+
+
+def test_a_pause_and_a_rate_wait_for_the_level():
+    rate = {"x-queue-type": "quorum", "x-delivery-rate": 1, "x-delivery-rate-period": 86400000}
+
+    def takes(queue):
+        with cluster.connect("n1") as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            channel.queue_purge(queue)
+            for _ in range(3):
+                channel.basic_publish("", queue, b"m")
+            return sum(channel.basic_get(queue, auto_ack=True)[0] is not None for _ in range(3))
+
+    with old_cluster(1) as cluster:
+        cluster.declare("n1", "early", rate)  # 0.3.0 stores the arguments, and ignores them.
+        hold_and_upgrade(cluster, ["n1"])
+        for command in (["pause_queue", "early"], ["set_policy", "p", "", '{"delivery-rate": 1}'],
+                        ["set_operator_policy", "p", "", '{"delivery-rate": 1}']):
+            refused = cluster.ctl("n1", *command, check=False)
+            assert refused.returncode != 0 and "warren_hold_level" in refused.stderr
+        with pytest.raises(ConnectionClosedByBroker, match="540.*x-delivery-rate.*warren_hold_level"):
+            cluster.declare("n1", "refused", rate)
+        cluster.ctl("n1", "set_policy", "p", "", '{"max-length": 2}')
+        wait_until(lambda: takes("early") == 2, "the length limit without the rate")
+        cluster.ctl("n1", "force_checkpoint")
+        run(cluster, "n1", previous())
+        assert takes("early") == 2
+        run(cluster, "n1", build)
+        cluster.ctl("n1", "enable_feature_flag", "warren_level_5")
+        wait_until(lambda: takes("early") == 0, "the rate")
+        cluster.ctl("n1", "pause_queue", "early")

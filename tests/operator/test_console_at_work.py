@@ -256,3 +256,19 @@ def test_an_impaired_link_is_shown_on_the_nodes_page_and_the_map(tmp_path, kind,
             page.miss(state)
         finally:
             page.driver.quit()
+
+
+def test_a_queue_is_paused_and_resumed_on_its_page(page, api):
+    target = path("queues", "/", MARKUP)
+    api.put(target, {"durable": True, "arguments": {"x-delivery-rate": 25}})
+    page.open("queues", "/", MARKUP)
+    page.see("25 in 1,000 ms")
+    page.act("Pause", seconds="3600")
+    page.see("This queue is paused until 2")
+    assert api.get(target)["paused_until"]
+    page.open("queues")
+    page.see("paused", "main table")
+    page.open("queues", "/", MARKUP)
+    page.act("Resume")
+    page.miss("This queue is paused")
+    assert api.get(target)["paused"] is False

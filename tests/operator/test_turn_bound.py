@@ -149,6 +149,8 @@ redrive new
 move_messages new q3 --all
 get_messages < {"queue": "q3", "count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}
 delete_messages new --all
+pause_queue new
+resume_queue new
 purge_queue new
 reclaim_quorum_memory new
 quorum_status new
@@ -196,7 +198,8 @@ ELSEWHERE = {
     "are made of other verbs": "backup restore migrate report",
     "concern the MQTT records of one vhost, in batches": "backup_mqtt backup_mqtt_probe restore_mqtt",
     "concern the messages of one queue": "backup_read restore_probe restore_delete restore_write "
-                                         "load_messages load_position",
+                                         "load_messages load_position restore_pause",
+    "collect the same statistics as list_queues": "backup_pause_probe",
     "take a node out of service": "stop shutdown stop_app start_app reset force_reset join_cluster "
                                   "drain revive forget_cluster_node",
 }

@@ -179,6 +179,10 @@ interface Queue extends Named, Flow {
     oldest_message_age_ms?: number;
     consumer_capacity?: number;
     delivery_limit?: number | "unlimited";
+    delivery_rate?: number;
+    delivery_rate_period?: number;
+    paused?: boolean;
+    paused_until?: string;
     consumers?: number;
     message_bytes?: number;
     messages_delayed?: number;

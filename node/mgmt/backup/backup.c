@@ -55,6 +55,7 @@ struct export
     bool is_at_ids;  // The messages have been read, and the ids for deduplication follow.
     bool has_ids;    // The batch is one of ids.
     uint64_t damaged;
+    uint64_t paused_until_ms;  // As in struct queue_info, when the last message had been read.
     struct buf batch;
     uint64_t messages;
 };
@@ -104,6 +105,10 @@ static void fill(void *arg)
         e->has_ids = e->batch.len == 0;
         e->rc = queue_scan_ids(e->scan, &e->batch, e->has_ids ? BACKUP_BATCH_BYTES : 0);
         e->damaged = queue_scan_damaged(e->scan);
+        struct queue_info info;
+        if (queue_replica_info(c->queues(c->ctx, e->worker), e->group, &info, NULL)) {
+            e->paused_until_ms = info.paused_until_ms;
+        }
         post(e, 0, on_filled);
     } else if (e->rc == RC_MORE && e->batch.len < BACKUP_BATCH_BYTES) {
         queue_scan_read(e->scan);
@@ -153,6 +158,9 @@ static void give_batch(struct export *e)
     }
     json_object_update_new(answer,
                            json_pack("{s:b, s:I}", "is_ids", e->has_ids, "damaged", (json_int_t)e->damaged));
+    if (e->paused_until_ms != 0) {
+        json_object_set_new(answer, "paused_until", json_integer((json_int_t)e->paused_until_ms));
+    }
     mgmt_answer(e->request, answer);
     e->request = NULL;
     if (e->rc == RC_MORE) {

@@ -17,6 +17,7 @@
 enum {
     LARGE_BACKLOG_FACTOR = 10,       // A backlog of so many times the threshold need not have lasted.
     BACKLOGS_BYTES_MAX = 640 << 10,  // In base64 this still fits into one request.
+    AT_RATE_PERCENT = 80,            // Consumers that take this much of a delivery rate are held back by it.
     UNROUTABLE_MIN = 10,             // Fewer are taken for replies to clients that have left.
 };
 
@@ -50,7 +51,7 @@ uint64_t growth_stats_mask(void)
 {
     return STAT_BITS(STAT_READY, 1) | STAT_BITS(STAT_UNACKED, 1) | STAT_BITS(STAT_CONSUMERS, 1) |
            STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_DEAD_LETTERED, MESSAGE_DEATH_REASONS) |
-           STAT_BITS(STAT_FLOW + METRIC_DELIVER, 2) |
+           STAT_BITS(STAT_PAUSED_UNTIL_MS, 1) | STAT_BITS(STAT_FLOW + METRIC_DELIVER, 2) |
            STAT_BITS(STAT_READY_BEFORE, QUEUE_STATS - STAT_READY_BEFORE);
 }
 
@@ -183,15 +184,30 @@ static unsigned signs_of(const struct doctor *d, const uint64_t *values)
     return signs;
 }
 
+// Whether a backlog is explained by the queue's delivery rate.
+static bool is_at_rate(const struct doctor *d, const struct broker_queue *q, const uint64_t *values)
+{
+    struct queue_rules rules;
+    broker_queue_rules(q, &rules);
+    const uint64_t allowed = rules.rate > 0 ? (uint64_t)rules.rate * d->window_ms / rules.rate_period_ms : 0;
+    return rules.rate > 0 && values[STAT_TAKEN_SINCE] >= allowed * AT_RATE_PERCENT / 100;
+}
+
 void growth_add_queue(struct growth *g, struct span vhost, const struct broker_queue *q,
                       const struct queue_stats *s)
 {
     if (queue_type_traits(q->type)->is_log) {
         return;
     }
-    check_unconsumed(g, vhost, q, s->values);
     check_dead_letters(g, vhost, q, s->values);
-    const unsigned signs = signs_of(g->doctor, s->values);
+    if (s->values[STAT_PAUSED_UNTIL_MS] != 0) {
+        return;
+    }
+    check_unconsumed(g, vhost, q, s->values);
+    unsigned signs = signs_of(g->doctor, s->values);
+    if ((signs & BACKLOG_WAITS) && is_at_rate(g->doctor, q, s->values)) {
+        signs &= BACKLOG_IS_ASSIGNED;
+    }
     if (signs != 0 && s->values[STAT_CONSUMERS] > 0 && g->backlogs.len < BACKLOGS_BYTES_MAX) {
         put_varint(&g->backlogs, q->target->group);
         put_varint(&g->backlogs, signs);
@@ -279,6 +295,9 @@ static void check_consumer(struct growth *g, const struct broker_queue *q, struc
                                                            : SLOW;
     struct queue_stats s;
     queue_stats_get(g->stats, q->target->group, &s);
+    if (s.values[STAT_PAUSED_UNTIL_MS] != 0) {
+        return;
+    }
     const bool is_log = queue_type_traits(q->type)->is_log;
     const uint64_t waiting = is_log ? (uint64_t)number_at(row, "lag") : s.values[STAT_READY];
     struct ranked *item = rank(g, cause, vhost, q->name, waiting + s.values[STAT_UNACKED]);

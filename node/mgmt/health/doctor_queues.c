@@ -35,6 +35,7 @@ enum problem {
     SHORT,
     FEW_REPLICAS,
     DROPPING,
+    PAUSED,
     PROBLEMS
 };
 
@@ -96,6 +97,8 @@ static const struct rule {
                   "Messages were dropped at the delivery limit or while being dead-lettered",
                   "set a dead-letter exchange that routes to a queue; for the counts",
                   .inspect = "warrenctl list_queues --global vhost name dropped"},
+    [PAUSED] = {SEVERITY_NOTE, "queue_paused", "Paused by an operator, so consumers get no messages",
+                "resume it when the reason for the pause is gone", .verb = "resume_queue"},
 };
 
 struct examination {
@@ -275,6 +278,7 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     note_if(e, SHORT, q, is_replicated && is_short(q, &replicas));
     note_if(e, FEW_REPLICAS, q,
             is_replicated && replicas.wanted < SAFE_REPLICAS && d->view.nodes >= SAFE_REPLICAS);
+    note_if(e, PAUSED, q, s.values[STAT_PAUSED_UNTIL_MS] != 0);
     growth_add_queue(e->growth, e->vhost, q, &s);
     note_if(e, DROPPING, q, dropped[QUEUE_DROP_DELIVERY_LIMIT] + dropped[QUEUE_DROP_DEAD_LETTER_LOST] > 0);
     if (is_replicated && m.voters > 1) {

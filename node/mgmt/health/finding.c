@@ -11,6 +11,7 @@ const char *const doctor_checks[] = {
     "node_replacing", "cluster_link", "other_cluster", "memory", "disk", "alarm", "disk_stalled",
     "queue_stalled", "auth_backend", "certificate", "maintenance", "node_leaving", "queue_down",
     "stream_waits", "queue_needs_recovery", "queue_lost", "queue_blocks_replacement", "queue_full",
+    "queue_paused",
     "damaged_messages", "damaged_replica", "queue_at_risk", "replica_catching_up", "missing_replicas",
     "few_replicas", "link_down", "link_stalled", "zone_loss", "unconsumed", "consumer_stuck",
     "consumer_slow", "requeue_loop", "dead_letters_waiting", "unroutable", "dropped_messages",

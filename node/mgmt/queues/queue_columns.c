@@ -160,6 +160,22 @@ static json_t *delayed_retry(const struct queue_row *row, uint64_t stats)
                               (long long)(s.retry_max_ms > 0 ? s.retry_max_ms : s.retry_min_ms));
 }
 
+static json_t *delivery_rate(const struct queue_row *row, uint64_t stats)
+{
+    (void)stats;
+    struct queue_rules rules;
+    broker_queue_rules(row->queue, &rules);
+    return rules.rate > 0 ? json_integer(rules.rate) : NULL;
+}
+
+static json_t *delivery_rate_period(const struct queue_row *row, uint64_t stats)
+{
+    (void)stats;
+    struct queue_rules rules;
+    broker_queue_rules(row->queue, &rules);
+    return rules.rate > 0 ? json_integer(rules.rate_period_ms) : NULL;
+}
+
 // RabbitMQ marks the queues that its plugins own. Here every queue is a client's.
 static json_t *is_internal(const struct queue_row *row, uint64_t stats)
 {
@@ -233,6 +249,19 @@ static json_t *count(const struct queue_row *row, uint64_t stats)
         sum += row->stats.values[__builtin_ctzll(stats)];
     }
     return row->stats.leader_node ? json_integer((json_int_t)sum) : NULL;
+}
+
+static json_t *paused(const struct queue_row *row, uint64_t stats)
+{
+    (void)stats;
+    return row->stats.leader_node ? json_boolean(row->stats.values[STAT_PAUSED_UNTIL_MS] != 0) : NULL;
+}
+
+static json_t *paused_until(const struct queue_row *row, uint64_t stats)
+{
+    (void)stats;
+    const uint64_t until_ms = row->stats.values[STAT_PAUSED_UNTIL_MS];
+    return until_ms > QUEUE_PAUSED_UNTIL_RESUMED ? json_time((int64_t)until_ms) : NULL;
 }
 
 // Raft's numbers are unknown for a stream, and for a queue that was asked on its own.
@@ -361,6 +390,10 @@ static json_t *measured_parts(const struct queue_row *row, uint64_t measure)
     X(declared_by, declared_by, 0) \
     X(delivery_limit, delivery_limit, 0) \
     X(delayed_retry, delayed_retry, 0) \
+    X(paused, paused, BIT(STAT_PAUSED_UNTIL_MS)) \
+    X(paused_until, paused_until, BIT(STAT_PAUSED_UNTIL_MS)) \
+    X(delivery_rate, delivery_rate, 0) \
+    X(delivery_rate_period, delivery_rate_period, 0) \
     X(internal, is_internal, 0) \
     X(internal_owner, is_internal, 0) \
     X(exclusive_consumer_pid, exclusive_channel, 0)

@@ -26,7 +26,9 @@ static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
     if (l) {
         l->count = NULL;
         l->has_count = true;
-        l->available = rc != RC_OK ? 0 : info->ready < UINT32_MAX ? (uint32_t)info->ready : UINT32_MAX;
+        // A drain does not wait for the end of a pause, or for a delivery rate.
+        const uint64_t ready = rc != RC_OK ? 0 : info->ready - (l->wants_drain ? info->held_back : 0);
+        l->available = ready < UINT32_MAX ? (uint32_t)ready : UINT32_MAX;
         amqp10_link_due(l);
     }
 }

@@ -8,7 +8,8 @@ static const char *const arguments[] = {
     "x-max-length-bytes", "x-max-priority", "x-overflow", "x-queue-mode", "x-queue-version",
     "x-single-active-consumer", "x-queue-type", "x-queue-master-locator", "x-queue-leader-locator",
     "x-delayed-delivery", "x-deduplication-window", "x-deduplication-max-ids", "x-consensus-engine",
-    "x-queue-sync", NULL};
+    "x-queue-sync",
+    "x-delivery-rate", "x-delivery-rate-period", NULL};
 // clang-format on
 static const char *const consumer_arguments[] = {"x-priority", NULL};
 

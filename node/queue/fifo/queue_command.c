@@ -147,6 +147,10 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
     case QUEUE_COMMAND_SYNC:
         out->is_unsynced = reader_u8(r);
         return out->is_unsynced <= 1 ? reader_end(r) : RC_MALFORMED;
+    case QUEUE_COMMAND_PAUSE:
+        out->pause_ms = reader_u64(r);
+        return out->pause_ms <= QUEUE_PAUSE_MAX_MS || out->pause_ms == QUEUE_PAUSE_UNTIL_RESUMED ? reader_end(r)
+                                                                                                 : RC_MALFORMED;
     case QUEUE_COMMAND_DAMAGED:
         out->damaged_index = reader_u64(r);
         return reader_end(r);

@@ -7,6 +7,7 @@
 #include "node/base/buf.h"
 #include "node/base/reader.h"
 #include "node/queue/queue_modify.h"
+#include "node/queue/queue_pause.h"
 
 enum { QUEUE_COMMAND_VERSION = 1 };
 
@@ -42,6 +43,7 @@ enum queue_command_kind {
     // CLUSTER_LEVEL_FIFTH. u32: how many of the oldest ids in doubt were looked at. Then those to forget
     // (struct queue_id).
     QUEUE_COMMAND_FORGET = 60,
+    QUEUE_COMMAND_PAUSE = 61,  // CLUSTER_LEVEL_FIFTH. u64: for how many ms, or one of the values in queue_pause.h.
 };
 
 // Whether a queue is replicated from some entry of its log on (remote/queue_engine_switch.c). The values are stored.
@@ -172,6 +174,7 @@ struct queue_command {
         };
         int64_t clock_offset_ms;
         uint64_t damaged_index;
+        uint64_t pause_ms;
         struct {
             uint32_t lost, cycles;
             struct span indexes;  // Whole u64, not aligned, in the order of the dead letters.

@@ -7,6 +7,7 @@
 // and who has credit gets a message before it is dropped for being one too many.
 //
 // Not here: reading messages, sending, time. The stamp of the command is the only clock.
+#include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
 
@@ -96,6 +97,7 @@ void queue_fsm_deinit(struct queue_fsm *f)
         queue_bucket_clear(&f->extra->dead);
         queue_dead_clear_formers(f->extra);
         queue_added_clear(&f->extra->added);
+        free(f->extra->pace);
         free(f->extra->window);
         free(f->extra);
     }
@@ -161,7 +163,7 @@ static void apply_get(struct queue_fsm *f, struct queue_fsm_session *s, struct q
     queue_fsm_expire_head(f, 0);
     // Where a single active consumer rules out a get, the channel has refused it already.
     const bool is_allowed = !f->settings.is_single_active || (f->settings.is_classic && f->is_fourth_level);
-    if (f->ready_count > 0 && is_allowed) {
+    if (f->ready_count > 0 && is_allowed && queue_pace_allows(f)) {
         struct queue_fsm_consumer *c = queue_fsm_consumer_find(s, 0);
         if (!c) {
             c = queue_consumer_add(f, s, 0, 0, (struct span){0});
@@ -277,6 +279,7 @@ static void apply_configure(struct queue_fsm *f, const struct queue_settings *s)
     }
     queue_restored_configure(f, s);
     queue_dead_configure(f, s);
+    queue_pace_configure(f, s);
     queue_settings_release(&f->settings);
     queue_settings_copy(&f->settings, s);
     queue_dedup_forget(f);
@@ -330,6 +333,9 @@ static void apply_leader_command(struct queue_fsm *f, const struct queue_command
     case QUEUE_COMMAND_FORGET:
         queue_repeat_forget(f, c);
         return;
+    case QUEUE_COMMAND_PAUSE:
+        queue_pace_pause(f, c->pause_ms);
+        return;
     case QUEUE_COMMAND_REMOVE:
         queue_fsm_remove(f, c, fx);
         return;
@@ -348,6 +354,9 @@ void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct q
     f->is_fifth_level = (c->fixed.flags & QUEUE_FLAG_FIFTH_LEVEL) != 0;
     const bool has_allowance = f->extra && f->extra->allowance.count > 0;
     const struct queue_load before = has_allowance ? queue_restored_load(f) : (struct queue_load){0};
+    if (queue_fsm_has_pace(f)) {
+        queue_pace_begin(f);
+    }
     if (queue_command_has_session(c->fixed.kind)) {
         apply_session_command(f, index, c, fx);
     } else {
@@ -361,6 +370,9 @@ void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct q
         queue_restored_shrink(f, before);
     }
     queue_fsm_enforce_limits(f);
+    if (queue_fsm_has_pace(f)) {
+        queue_pace_end(f);
+    }
     if (f->has_had_consumer && !queue_fsm_has_consumers(f)) {
         f->is_abandoned = true;
     }

@@ -165,6 +165,7 @@ struct queue_extra {
     int64_t clock_offset_ms;           // From the last tick.
     struct queue_unsynced unsynced;
     struct queue_added added;
+    struct queue_pace *pace;  // NULL unless it is paused or its rate has left a trace (queue_fsm_pace.h).
     struct queue_groups *groups;  // NULL while the queue has no message groups.
     const struct queue_modification *modification;  // Not state: that of the settle which is being applied, or NULL.
     struct queue_counters counters;

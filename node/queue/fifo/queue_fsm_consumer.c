@@ -7,6 +7,7 @@
 // living, so that one message that is never settled pins nothing.
 //
 // Order matters and is state: classes, waiting lists and the lists of attachment are all in the snapshot.
+#include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
 
@@ -402,6 +403,9 @@ static uint64_t give(struct queue_fsm *f, struct queue_fsm_consumer *c, struct q
         (struct queue_unsettled){.number = number, .ref = m.ref, .acquired = m.acquired, .failed = m.failed, .terms = m.terms});
     f->unacked_count++;
     f->unacked_bytes += queue_fsm_size(f, m.ref);
+    if (f->settings.rules) {
+        queue_pace_count(f);
+    }
     if (fx && c->mark != fx->round) {
         c->mark = fx->round;
         struct queue_effect *e = queue_effect_push(fx, QUEUE_EFFECT_DELIVER);
@@ -443,9 +447,14 @@ static struct queue_fsm_consumer *first_waiting(const struct queue_busy *b)
     return NULL;
 }
 
+bool queue_fsm_could_assign(const struct queue_fsm *f)
+{
+    return f->ready_count > 0 && f->busy && first_waiting(f->busy);
+}
+
 bool queue_consumer_offer(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx)
 {
-    struct queue_fsm_consumer *c = f->busy ? first_waiting(f->busy) : NULL;
+    struct queue_fsm_consumer *c = f->busy && queue_pace_allows(f) ? first_waiting(f->busy) : NULL;
     if (c) {
         give(f, c, m, fx);
         end_turn(c);
@@ -461,6 +470,9 @@ void queue_fsm_checkout(struct queue_fsm *f, uint64_t index, struct queue_effect
     }
     struct queue_fsm_consumer *c;
     for (uint32_t n = 0; f->ready_count > 0 && (c = first_waiting(f->busy)) != NULL; n++) {
+        if (!queue_pace_allows(f)) {
+            return;
+        }
         if (f->may_expire) {
             queue_fsm_expire_head(f, index);  // A message with a TTL of 0 can go to a consumer that waits.
             if (f->ready_count == 0) {

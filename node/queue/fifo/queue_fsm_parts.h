@@ -151,6 +151,7 @@ void queue_consumer_end(struct queue_fsm *f, struct queue_fsm_consumer *c, bool 
 // Head of ready -> c.
 uint64_t queue_consumer_take(struct queue_fsm *f, struct queue_fsm_consumer *c, struct queue_effects *fx);
 bool queue_consumer_offer(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx);  // False: nobody waits.
+bool queue_fsm_could_assign(const struct queue_fsm *f);  // A message and a consumer both wait.
 void queue_consumer_push(struct queue_fsm_consumer *c, struct queue_unsettled u);
 void queue_consumer_refresh(struct queue_fsm *f, struct queue_fsm_consumer *c);  // In or out of the waiting list.
 void queue_consumer_set_cancelled(struct queue_fsm *f, struct queue_fsm_consumer *c, bool is_cancelled);

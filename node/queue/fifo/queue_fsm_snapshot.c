@@ -11,6 +11,7 @@
 // writes. It is used only when there is such state, so a queue stays readable by older nodes while the cluster has any.
 // The digest is the sum over what a snapshot would hold, with references in list order, so it knows nothing of memory.
 #include "node/base/crc32c.h"
+#include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
 
@@ -441,6 +442,8 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
         return queue_lists_restore_exceptions(r->fsm, &in);
     case QUEUE_TAG_FORMER:
         return queue_lists_restore_former(r->fsm, &in);
+    case QUEUE_TAG_PACE:
+        return queue_pace_restore(r->fsm, &in);
     case QUEUE_TAG_ADDED:
         return queue_added_restore(r->fsm, &in);
     case TAG_PART:

@@ -5,6 +5,7 @@
 // delayed messages, the window of dead letters, and then further fields for the returned messages, sessions,
 // consumers and unsettled deliveries of the version 1 part, in the order that they have there. A state that
 // version 1 can hold encodes as nothing but zeros.
+#include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 
 enum { HAS_TIMEOUT = 1, HAS_SUCCESSION = 2 };  // A consumer's flags. The second is new in version 4.
@@ -73,9 +74,9 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
     if (f->busy) {
         put_busy(to, f->busy);
     }
-    const bool has_chunks = extra->schedule.count > 0 || extra->allowance.count > 0 ||
-                            extra->added.bytes > 0 || extra->doubtful.count > 0 ||
-                            extra->counters.dropped[QUEUE_DROP_DAMAGED] > 0;
+    const bool has_chunks = queue_fsm_has_pace(f) || extra->schedule.count > 0 ||
+                            extra->allowance.count > 0 || extra->added.bytes > 0 ||
+                            extra->doubtful.count > 0 || extra->counters.dropped[QUEUE_DROP_DAMAGED] > 0;
     for (size_t at = start; at < to->len; at++) {
         if (to->ptr[at] != 0 || has_chunks) {
             return true;

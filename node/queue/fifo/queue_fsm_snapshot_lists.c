@@ -6,6 +6,7 @@
 // the settings. A further chunk has what a restore or damage has left in the state, if anything. Version 4
 // adds the ids that are in doubt.
 #include "node/base/crc32c.h"
+#include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
 
@@ -33,6 +34,7 @@ void queue_lists_freeze(const struct queue_fsm *f, struct queue_lists *to)
         buf_str32(&to->formers, buf_span(&chunk));
         buf_deinit(&chunk);
     }
+    queue_pace_freeze(f, &to->formers);
     queue_added_freeze(&extra->added, &to->formers);
 }
 

@@ -6,6 +6,7 @@
 // while it still has the last message that it was made with. It also means that a message which leaves
 // after n others was among the first n + 1 before, which queue_fsm_new_term relies on.
 #include "node/queue/fifo/queue_preview.h"
+#include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 
 enum {
@@ -66,7 +67,8 @@ static void copy_state(struct queue_fsm *to, struct queue_fsm *from)
 bool queue_preview_init(struct queue_preview *p, struct queue_fsm *f, uint32_t ready_max)
 {
     struct queue_extra extra = *queue_fsm_extra(f);
-    if (!f->busy || extra.allowance.count > 0) {
+    // An election takes early deliveries back, and a rate would then not have counted them.
+    if (!f->busy || queue_pace_restricts(f) || extra.allowance.count > 0) {
         return false;
     }
     *p = (struct queue_preview){.first_departed = f->busy->departed,

@@ -8,7 +8,8 @@ static const char *const arguments[] = {
     "x-single-active-consumer", "x-queue-type", "x-quorum-initial-group-size", "x-delivery-limit",
     "x-message-ttl", "x-queue-leader-locator", "x-consumer-disconnected-timeout", "x-consumer-timeout",
     "x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max", "x-delayed-delivery",
-    "x-deduplication-window", "x-deduplication-max-ids", "x-consensus-engine", NULL};
+    "x-deduplication-window", "x-deduplication-max-ids", "x-consensus-engine",
+    "x-delivery-rate", "x-delivery-rate-period", NULL};
 // clang-format on
 static const char *const consumer_arguments[] = {"x-priority", "x-consumer-timeout", NULL};
 

@@ -7,6 +7,7 @@
 // the preview's ready list, and not yet the real one, are within the committed `ahead_max`. Otherwise the
 // preview waits at that entry. The leader raises `ahead_max` when half of it is in use, and lowers
 // it when it is not needed, because that many messages are marked as redelivered after a crash.
+#include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_preview.h"
 #include "node/queue/remote/queue_leader.h"
 #include <stdlib.h>
@@ -91,6 +92,9 @@ static bool frees_prefetch(const struct queue_server *v, const struct queue_comm
 static bool would_deliver(const struct queue_server *v, const struct queue_command *c)
 {
     const struct queue_fsm *f = queue_replica_state(v->replica);
+    if (queue_pace_restricts(f)) {
+        return false;
+    }
     switch (c->fixed.kind) {
     case QUEUE_COMMAND_ENQUEUE:
         return f->ready_count == 0 && queue_fsm_has_consumers(f) && queue_ahead_sends_unsynced(v->replica);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Consumer capacity: the share of recent time in which no ready message waited for a consumer to have room.
 // The leader looks once in each of its turns, and computes only when that state changes.
+#include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/queue_measure.h"
 #include "node/queue/remote/queue_leader.h"
 
@@ -23,6 +24,9 @@ void queue_capacity_note(struct queue_replica *r)
     if (f->busy && f->busy->attached_count > 0) {
         state =
             f->ready_count > 0 && f->ready_count > queue_ahead_count(r) ? CAPACITY_USED_UP : CAPACITY_FREE;
+        if (queue_fsm_has_pace(f) && (queue_pace_is_paused(f) || queue_pace_is_limiting(f))) {
+            state = CAPACITY_FREE;  // It is not the consumers that the messages wait for.
+        }
     }
     if (state != c->state) {
         const uint64_t now = queue_service_now(r->service);

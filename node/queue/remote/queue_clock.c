@@ -63,7 +63,8 @@ enum rc queue_clock_tick(struct queue_replica *r, uint64_t now)
 uint64_t queue_clock_turn(struct queue_replica *r, uint64_t now)
 {
     const struct queue_fsm *f = queue_replica_state(r);
-    const int64_t due = queue_fsm_due(f);
+    const int64_t messages_due = queue_fsm_due(f), pace_due = queue_pace_tick_due(r);
+    const int64_t due = messages_due < pace_due ? messages_due : pace_due;
     if (due == INT64_MAX) {
         return UINT64_MAX;
     }

@@ -65,7 +65,7 @@ struct queue_title queue_lead_title(const struct queue_replica *r)
 static bool is_lazy(const struct queue_replica *r, const struct queue_command_wire *command)
 {
     if (r->is_volatile || r->is_switching || group_can_replicate(r->handle) || !queue_replica_is_single(r) ||
-        command->kind == QUEUE_COMMAND_REPLICATION) {
+        command->kind == QUEUE_COMMAND_REPLICATION || command->kind == QUEUE_COMMAND_PAUSE) {
         return r->is_volatile;
     }
     if (command->kind == QUEUE_COMMAND_ENQUEUE) {
@@ -386,7 +386,7 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
     give_back_serving(r);
     static uint64_t (*const duties[])(struct queue_replica *, uint64_t) = {
         queue_engine_turn, queue_clock_turn, queue_forward_turn, queue_timeout_turn, log_poisoned,
-        queue_unused_turn, queue_ahead_turn, queue_sync_turn,    queue_forget_turn};
+        queue_unused_turn, queue_ahead_turn, queue_sync_turn,    queue_forget_turn, queue_pace_turn};
     uint64_t wake_at = r->leading->nodes_at > now ? r->leading->nodes_at : UINT64_MAX;
     for (size_t i = 0; i < sizeof(duties) / sizeof(duties[0]); i++) {
         const uint64_t at = duties[i](r, now);

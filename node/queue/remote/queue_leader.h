@@ -15,6 +15,9 @@ struct queue_duties {
     uint64_t tick_index;  // Of the last tick that this leader proposed.
     uint64_t ticked_at;
 
+    int64_t pause_ends_ms;  // The deadline of the pause as of the last turn, by the queue's time; 0: it was
+                            // running.
+
     int64_t expires_ms;    // The setting that `used_at` counts for.
     uint64_t used_at;      // UINT64_MAX while the queue has consumers.
     uint64_t proof_index;  // Of a tick that was proposed after x-expires ran out; 0: none.
@@ -53,6 +56,13 @@ void queue_clock_start(struct queue_replica *r);  // When the replica begins to 
 int64_t queue_clock_now(const struct queue_replica *r);
 uint64_t queue_clock_turn(struct queue_replica *r, uint64_t now);
 MUST_USE enum rc queue_clock_tick(struct queue_replica *r, uint64_t now);
+
+// queue_pace.c: the pause and the delivery rate.
+int64_t
+queue_pace_tick_due(const struct queue_replica *r);  // By the queue's time; INT64_MAX: they need no tick.
+uint64_t queue_pace_turn(struct queue_replica *r, uint64_t now);
+void queue_pace_info(const struct queue_replica *r,
+                     struct queue_info *info);  // After its counts. On any replica.
 
 // queue_unused.c: x-expires and auto-delete.
 void queue_unused_renew(struct queue_replica *r);

@@ -4,7 +4,9 @@
 //
 // The time of the last use is the leader's own, so a new leader starts the full period again. A leader that
 // has been replaced without knowing it sees no use either. It therefore commits a tick before it asks for the
-// deletion, which proves that it still leads. Dead letters are forwarded before a queue goes.
+// deletion, which proves that it still leads. A pause counts as use. Dead letters are forwarded before a
+// queue goes.
+#include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/remote/queue_leader.h"
 
 enum { ASK_AGAIN_NS = 1000 * QUEUE_NS_PER_MS };
@@ -28,7 +30,7 @@ bool queue_unused_is_ending(const struct queue_replica *r)
 static uint64_t expires_at(struct queue_replica *r, const struct queue_fsm *f, uint64_t now)
 {
     struct queue_duties *d = queue_lead_duties(r);
-    const bool is_consumed = queue_fsm_has_consumers(f) || f->unacked_count > 0;
+    const bool is_consumed = queue_fsm_has_consumers(f) || f->unacked_count > 0 || queue_pace_is_paused(f);
     if (is_consumed || d->used_at == UINT64_MAX || d->expires_ms != f->settings.expires_ms) {
         d->expires_ms = f->settings.expires_ms;
         d->used_at = is_consumed ? UINT64_MAX : now;

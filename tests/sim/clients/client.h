@@ -257,6 +257,10 @@ void client_hold(struct client *c, struct message *m, uint64_t tag);
 void client_unsubscribed(struct client *c);
 void client_cancelled(struct client *c, const char *why);  // By the broker.
 
+// ---- workload_pace.c ----
+
+void pace_check_delivery(struct client *c, const struct message *m);  // Only if the run has `pace`.
+
 // ---- client_checks.c ----
 
 void client_check_deadlines(struct client *c);

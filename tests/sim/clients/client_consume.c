@@ -177,6 +177,9 @@ struct message *client_delivered(struct client *c, const struct delivery *d)
     if (operator_has_revoked(c->run, c->style.user, c->style.vhost, m->sent_ns)) {
         client_violation(c, "gets message %u after its user has lost the permission", m->id);
     }
+    if (c->run->pace) {
+        pace_check_delivery(c, m);
+    }
     if (d->is_settled) {
         ledger_settle(m, sink, OUTCOME_ACCEPT);
     } else {

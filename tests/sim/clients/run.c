@@ -25,6 +25,7 @@ void run_destroy(void *state)
     ledger_deinit(&run->ledger);
     topology_deinit(&run->topology);
     buf_deinit(&run->backlog);
+    free(run->pace);
     free(run);
 }
 

@@ -61,6 +61,7 @@ struct run {
     bool has_growing_windows;   // mqtt.prefetch is not set.
     bool breaks_link;           // One link breaks during the load, and all that follows must work without it.
     void (*on_load)(struct run *run);  // Called when the load begins. May be NULL.
+    struct pace *pace;                 // One block, for the checks of workload_pace.c. May be NULL.
 
     uint32_t commands_count;  // Requests that the phases wait for.
     uint32_t listings_left;   // In RUN_DRAINING, the vhosts that have not been seen empty.

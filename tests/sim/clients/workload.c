@@ -59,12 +59,13 @@ WORKLOAD(links);
 WORKLOAD(devices);
 WORKLOAD(outage);
 WORKLOAD(stuck_readers);
+WORKLOAD(pace);
 
 const struct world_workload *world_workload_of(uint64_t seed)
 {
     static const struct world_workload *const TURNS[] = {
-        &queues, &queues, &links, &devices, &queues, &links, &devices, &outage,
-        &queues, &queues, &links, &devices, &queues, &links, &devices, &stuck_readers,
+        &queues, &queues, &links,   &devices, &queues, &links,   &devices,       &outage, &queues,
+        &queues, &links,  &devices, &queues,  &links,  &devices, &stuck_readers, &pace,   &pace,
     };
     return TURNS[seed % (sizeof(TURNS) / sizeof(TURNS[0]))];
 }

@@ -9,6 +9,7 @@ void workload_links(struct run *run);
 void workload_devices(struct run *run);
 void workload_outage(struct run *run);
 void workload_stuck_readers(struct run *run);
+void workload_pace(struct run *run);
 
 // Forbids the faults that the world and run_aim_fault would inject at random.
 void workload_forbid_faults(struct run *run);

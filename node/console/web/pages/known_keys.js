@@ -6,6 +6,8 @@ const SHARED = {
     "dead-letter-routing-key": "string",
     "dead-letter-strategy": "string",
     "delivery-limit": "number",
+    "delivery-rate": "number",
+    "delivery-rate-period": "number",
     "expires": "number",
     "max-age": "string",
     "max-length": "number",

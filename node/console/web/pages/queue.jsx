@@ -16,6 +16,7 @@ import { Browse } from "./browse.jsx";
 import { Consumers } from "./consumers.jsx";
 import { FindingList } from "./findings.jsx";
 import { GetMessages, Messages, Publish } from "./messages.jsx";
+import { deliveryRate, PausedBadge, PausedNotice, PauseOrResume } from "./queue_pause.jsx";
 import { Replicas } from "./replicas.jsx";
 import { MoveMessages } from "./shovels.jsx";
 import { ClientsOfStream } from "./stream_clients.jsx";
@@ -88,6 +89,7 @@ function Settings({ queue }) {
                     "Features": <Badges words={features} />,
                     "Engine": queue.engine,
                     "Delivery limit": queue.delivery_limit,
+                    "Delivery rate": deliveryRate(queue),
                     "Arguments": pairs(queue.arguments),
                     "Policy": queue.policy || "none",
                     "Operator policy": queue.operator_policy,
@@ -144,7 +146,8 @@ export function QueuePage({ names: [vhost, name = ""] }) {
     );
     const note = known && (
         <>
-            <Badge>{known.type}</Badge> <State state={known.state} /> in vhost {vhost}
+            <Badge>{known.type}</Badge> <State state={known.state} /> <PausedBadge queue={known} /> in vhost{" "}
+            {vhost}
         </>
     );
     return (
@@ -153,6 +156,7 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                 {known && <Publish vhost={vhost} exchange="" queue={name} />}
                 {known && !isLog && <GetMessages queue={known} onMessages={setMessages} />}
                 {known && !isLog && <MoveMessages queue={known} />}
+                {known && !isLog && <PauseOrResume queue={known} />}
                 {known && !isLog && <Purge queue={known} />}
                 {known && <DeleteQueue queue={known} />}
             </Heading>
@@ -165,6 +169,7 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                                 This queue is unavailable until it has a leader and most of its replicas.
                             </Notice>
                         )}
+                        <PausedNotice queue={queue} />
                         {reported.length > 0 && <FindingList findings={reported} hasLinks={false} />}
                         <Numbers queue={queue} isStream={isStream} />
                         <QueueCharts queue={queue} />

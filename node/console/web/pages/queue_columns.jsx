@@ -4,6 +4,7 @@ import { href } from "../router.js";
 import { useSession } from "../session.js";
 import { Badge, ShortName, State } from "../ui/layout.jsx";
 import { FEATURE_FIELDS, Features } from "./queue_features.jsx";
+import { PausedBadge } from "./queue_pause.jsx";
 
 /** @typedef {import("../ui/table.jsx").Column<Queue> & {fields: string}} QueueColumn */
 
@@ -121,7 +122,17 @@ export const queueColumns = (hasVhosts) => [
         className: "stretch-less",
         cell: (q) => q.arguments && <Features queue={q} />,
     },
-    { label: "State", fields: "state", sort: "state", cell: (q) => q.state && <State state={q.state} /> },
+    {
+        label: "State",
+        fields: "state,paused,paused_until",
+        sort: "state",
+        cell: (q) =>
+            q.paused && q.state === "running" ? (
+                <PausedBadge queue={q} />
+            ) : (
+                q.state && <State state={q.state} />
+            ),
+    },
     { label: "Leader", fields: REPLICA_FIELDS, sort: "leader", cell: (q) => <Leader queue={q} /> },
     optional({ label: "Replicas", fields: REPLICA_FIELDS, cell: (q) => <ReplicaBadges queue={q} /> }),
     number("Ready", "messages_ready"),

@@ -17,6 +17,7 @@ const FEATURES = {
     "delays": ["delayed-delivery"],
     "delayed retry": ["delayed-retry-type"],
     "deduplication": ["deduplication-window"],
+    "rate": ["delivery-rate", "delivery-rate-period"],
     "max age": ["max-age"],
 };
 
