@@ -44,7 +44,7 @@ test-programs: $(B)/sim
 
 # ---- load ----------------------------------------------------------------------------------------------------
 $(eval $(call archive_rule,tests/tools))
-LOAD_LIBS := $(B)/lib/tests-tools.a $(foreach d,node/perf proto/amqp09 node/base,$(B)/lib/$(subst /,-,$(d)).a)
+LOAD_LIBS := $(B)/lib/tests-tools.a $(foreach d,node/perf node/net proto/amqp09 node/base,$(B)/lib/$(subst /,-,$(d)).a)
 $(B)/warren-load: $(LOAD_LIBS)
 	$(CC) $(LDFLAGS_ALL) -o $@ -Wl,--whole-archive $(B)/lib/tests-tools.a -Wl,--no-whole-archive $(LOAD_LIBS) $(LIBS_ALL)
 test-programs: $(B)/warren-load
@@ -58,7 +58,7 @@ test-programs: $(B)/warren-fleet $(B)/warren-mqtt-script
 
 # ---- clients that keep books: chaos and soak -------------------------------------------------------------------
 $(eval $(call archive_rule,tests/ledger))
-LEDGER_LIBS := $(foreach d,node/perf proto/amqp09 node/base,$(B)/lib/$(subst /,-,$(d)).a)
+LEDGER_LIBS := $(foreach d,node/perf node/net proto/amqp09 node/base,$(B)/lib/$(subst /,-,$(d)).a)
 $(B)/warren-ledger: $(B)/lib/tests-ledger.a $(LEDGER_LIBS)
 	$(CC) $(LDFLAGS_ALL) -o $@ -Wl,--whole-archive $(B)/lib/tests-ledger.a -Wl,--no-whole-archive $(LEDGER_LIBS) $(LIBS_ALL)
 test-programs: $(B)/warren-ledger

@@ -2,8 +2,7 @@
 // TLS with OpenSSL, behind the transport table (node/base/transport.h).
 //
 // A context holds the certificates of one set of options and may be used by any thread. Reloading it affects
-// new handshakes only. A transport belongs to the thread that owns its socket. The process must ignore
-// SIGPIPE, because OpenSSL writes with write(2).
+// new handshakes only. A transport belongs to the thread that owns its socket.
 #pragma once
 #include "node/base/buf.h"
 #include "node/base/transport.h"

@@ -10,9 +10,6 @@
 #include <stdarg.h>
 #include <sys/stat.h>
 
-// A read takes up to this much ciphertext from the socket at once.
-enum { READ_AHEAD_BYTES = 64 << 10 };
-
 struct tls_context {
     const struct config_tls *options;
     pthread_mutex_t lock;  // Guards the next two. It is taken once per connection, never during I/O.
@@ -167,9 +164,7 @@ static enum rc set_protocol(SSL_CTX *ctx, const struct config_tls *o, struct tls
                                  (o->is_cipher_order_ours ? SSL_OP_CIPHER_SERVER_PREFERENCE : 0));
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_num_tickets(ctx, 0);
-    SSL_CTX_set_mode(ctx, SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER | SSL_MODE_RELEASE_BUFFERS);
-    SSL_CTX_set_read_ahead(ctx, 1);
-    SSL_CTX_set_default_read_buffer_len(ctx, READ_AHEAD_BYTES);
+    SSL_CTX_set_mode(ctx, SSL_MODE_RELEASE_BUFFERS);
     return RC_OK;
 }
 

@@ -1,23 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
 // TLS behind the transport table.
 //
-// Small pieces of output are gathered into full records. If the socket does not take a record, OpenSSL keeps
-// its ciphertext and expects the same plaintext again, which the transport's contract guarantees. Since
-// renegotiation is off, a read never has to write in order to go on, nor a write to read.
+// If the socket does not take all records, tls_socket.c keeps their ciphertext and expects the same plaintext
+// again, which the transport's contract guarantees. Since renegotiation is off, a read never has to write in
+// order to go on, nor a write to read.
 #include "node/base/mem.h"
 #include "node/net/tls_internal.h"
+#include "node/net/tls_socket.h"
 #include <arpa/inet.h>
 #include <errno.h>
 #include <openssl/err.h>
 #include <unistd.h>
 
-enum { RECORD_BYTES = 16 << 10, FAILURE_BYTES = 512 };
+enum { FAILURE_BYTES = 512 };
 
 struct tls_session {
     SSL *ssl;
-    char *failure;    // NULL until TLS itself fails.
-    bool is_starved;  // The last read ended because the socket was empty.
-    bool is_ended;    // A call has failed for good; transport.sys_error says how.
+    struct tls_socket socket;
+    char *failure;  // NULL until TLS itself fails.
+    bool is_ended;  // A call has failed for good; transport.sys_error says how.
 };
 
 SSL *tls_ssl_of(const struct transport *t)
@@ -68,12 +69,14 @@ static int accept_any(int is_valid, X509_STORE_CTX *store)
     return 1;
 }
 
-// Turns the result of a failed OpenSSL call into the transport's terms.
-static enum rc outcome(struct transport *t, int result)
+// Turns an SSL_ERROR_ code into the transport's terms.
+static enum rc outcome(struct transport *t, int kind)
 {
     struct tls_session *s = t->session;
     const int sys_error = errno;
-    const int kind = SSL_get_error(s->ssl, result);
+    if (kind == SSL_ERROR_NONE) {
+        return RC_OK;
+    }
     if (kind == SSL_ERROR_WANT_READ || kind == SSL_ERROR_WANT_WRITE) {
         t->want = kind == SSL_ERROR_WANT_READ ? TRANSPORT_WANT_READ : TRANSPORT_WANT_WRITE;
         return RC_PENDING;
@@ -94,18 +97,8 @@ static enum rc outcome(struct transport *t, int result)
 static enum rc tls_read(struct transport *t, void *to, size_t len, size_t *got)
 {
     struct tls_session *s = t->session;
-    enum rc rc = s->is_ended ? RC_NOT_CONNECTED : RC_OK;
     *got = 0;
-    while (rc == RC_OK && *got < len) {
-        size_t n = 0;
-        const int result = SSL_read_ex(s->ssl, (uint8_t *)to + *got, len - *got, &n);
-        rc = result == 1 ? RC_OK : outcome(t, result);
-        *got += n;
-        if (rc == RC_OK && *got < RECORD_BYTES && !SSL_has_pending(s->ssl)) {
-            break;  // After little input the socket is probably empty, and the poll will tell if not.
-        }
-    }
-    s->is_starved = rc == RC_PENDING;
+    const enum rc rc = s->is_ended ? RC_NOT_CONNECTED : outcome(t, tls_socket_read(&s->socket, to, len, got));
     s->is_ended = rc == RC_NOT_CONNECTED;
     return *got > 0 ? RC_OK : rc;
 }
@@ -113,39 +106,13 @@ static enum rc tls_read(struct transport *t, void *to, size_t len, size_t *got)
 static bool tls_has_buffered(const struct transport *t)
 {
     const struct tls_session *s = t->session;
-    return s->is_ended || (!s->is_starved && SSL_has_pending(s->ssl));
-}
-
-static enum rc write_record(struct transport *t, const void *bytes, size_t len, size_t *taken)
-{
-    size_t n = 0;
-    const int result = SSL_write_ex(tls_ssl_of(t), bytes, len, &n);
-    *taken += n;
-    return result == 1 ? RC_OK : outcome(t, result);
+    return s->is_ended || tls_socket_has_input(&s->socket);
 }
 
 static enum rc tls_writev(struct transport *t, const struct iovec *iov, int count, size_t *taken)
 {
-    uint8_t record[RECORD_BYTES];
-    size_t gathered = 0;
-    enum rc rc = RC_OK;
-    *taken = 0;
-    for (int i = 0; i < count && rc == RC_OK; i++) {
-        const uint8_t *at = iov[i].iov_base;
-        for (size_t left = iov[i].iov_len, n; left > 0 && rc == RC_OK; at += n, left -= n) {
-            n = left < RECORD_BYTES - gathered ? left : RECORD_BYTES - gathered;
-            if (n == RECORD_BYTES) {
-                rc = write_record(t, at, n, taken);
-                continue;
-            }
-            memcpy(record + gathered, at, n);
-            gathered = (gathered + n) % RECORD_BYTES;
-            rc = gathered == 0 ? write_record(t, record, RECORD_BYTES, taken) : RC_OK;
-        }
-    }
-    if (rc == RC_OK && gathered > 0) {
-        rc = write_record(t, record, gathered, taken);
-    }
+    struct tls_session *s = t->session;
+    const enum rc rc = outcome(t, tls_socket_writev(&s->socket, iov, count, taken));
     return rc == RC_PENDING && *taken > 0 ? RC_OK : rc;
 }
 
@@ -153,6 +120,7 @@ static void tls_close(struct transport *t)
 {
     struct tls_session *s = t->session;
     SSL_free(s->ssl);
+    tls_socket_deinit(&s->socket);
     free(s->failure);
     free(s);
     close(t->fd);
@@ -174,7 +142,7 @@ void tls_start(struct tls_context *c, struct transport *t, const char *host)
     t->ops = &ops;
     t->session = s;
     s->ssl = tls_context_connect(c);
-    if (!s->ssl || SSL_set_fd(s->ssl, t->fd) != 1 ||
+    if (!s->ssl || !tls_socket_init(&s->socket, s->ssl, t->fd) ||
         (host && (!host[0] || SSL_set1_host(s->ssl, host) != 1))) {
         set_failure(s, "TLS cannot start", "", tls_take_error());
         s->is_ended = true;
@@ -207,13 +175,12 @@ void tls_start_outbound(struct tls_context *c, struct transport *t, const char *
 
 enum rc tls_handshake(struct transport *t)
 {
-    const struct tls_session *s = t->session;
+    struct tls_session *s = t->session;
     if (s->is_ended) {
         return RC_NOT_CONNECTED;
     }
     ERR_clear_error();
-    const int result = SSL_do_handshake(s->ssl);
-    return result == 1 ? RC_OK : outcome(t, result);
+    return outcome(t, tls_socket_handshake(&s->socket));
 }
 
 const char *tls_failure(const struct transport *t)

@@ -107,12 +107,19 @@ bool load_socket_finish_connect(struct load_socket *s)
     return error == 0;
 }
 
-void load_socket_read(struct load_socket *s)
+static ssize_t read_more(struct load_socket *s)
 {
     buf_reserve(&s->in, READ_BYTES);
     uint8_t *to = s->in.ptr + s->in.len;
     const size_t space = s->in.cap - s->in.len;
     const ssize_t got = s->tls ? load_tls_read(s, to, space) : read(s->fd, to, space);
+    s->in.len += got > 0 ? (size_t)got : 0;
+    return got;
+}
+
+void load_socket_read(struct load_socket *s)
+{
+    const ssize_t got = read_more(s);
     if (got < 0 && (errno == EAGAIN || errno == EINTR)) {
         return;
     }
@@ -120,7 +127,9 @@ void load_socket_read(struct load_socket *s)
         load_socket_fail(s, "%s", got == 0 ? "the broker closed the connection" : strerror(errno));
         return;
     }
-    s->in.len += (size_t)got;
+    // An error behind the input comes again with the next read.
+    while (load_tls_has_input(s) && read_more(s) > 0) {
+    }
     s->read_ns = clock_mono_ns(env_system_clock());
     size_t at = 0;
     for (size_t used = 1; used > 0; at += used) {

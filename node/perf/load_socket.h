@@ -13,8 +13,8 @@ struct load_socket {
     void *ctx;
     // Called when the connection has failed. The socket is closed by then.
     void (*on_failure)(struct load_socket *s, const char *why);
-    int fd;              // -1 while there is no connection.
-    struct ssl_st *tls;  // NULL for a plain connection.
+    int fd;                  // -1 while there is no connection.
+    struct tls_socket *tls;  // NULL for a plain connection.
     struct buf in, out;
     size_t out_at;     // The bytes of `out` that have been written.
     uint64_t read_ns;  // The monotonic time of the last read.
@@ -56,5 +56,6 @@ static inline struct pollfd load_socket_poll(const struct load_socket *s)
 // including errno.
 void load_tls_start(struct load_socket *s, const char *host, const char *ca_file);
 ssize_t load_tls_read(struct load_socket *s, uint8_t *to, size_t len);
+bool load_tls_has_input(const struct load_socket *s);  // That the socket will not announce.
 ssize_t load_tls_write(struct load_socket *s, const uint8_t *from, size_t len);
 void load_tls_end(struct load_socket *s);
