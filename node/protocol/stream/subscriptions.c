@@ -4,6 +4,7 @@
 #include "node/base/log.h"
 #include "node/broker/super_stream.h"
 #include "node/protocol/stream/client.h"
+#include "node/protocol/stream/joined_chunk.h"
 #include "node/queue/consumer_progress.h"
 #include "node/queue/queue_type.h"
 #include "node/session/subscription.h"
@@ -118,6 +119,45 @@ static void release_chunk(void *hold)
     stream_hold_release(hold);
 }
 
+// Puts out the data of the reader's chunk and moves on. Returns how many of its bytes are not in the buffer.
+static size_t put_data(struct stream_subscription *s, const struct stream_chunk *chunk)
+{
+    struct connection *conn = &s->client->conn;
+    const size_t buffered = conn->out.len;
+    const struct span data = span_of(chunk->data, chunk->data_bytes);
+    if (data.len <= COPY_BYTES_MAX) {
+        buf_span_bytes(&conn->out, data);
+    } else {
+        connection_put_shared(conn, data, release_chunk, stream_hold(chunk));
+    }
+    stream_reader_advance(s->reader);
+    return data.len - (conn->out.len - buffered);
+}
+
+// Whether the consumer is further behind than its credit reaches with chunks like this one.
+static bool lacks_credit(struct stream_subscription *s, const struct stream_chunk *chunk)
+{
+    const uint64_t lag = stream_reader_lag(s->reader);
+    return lag >= JOIN_LAG_MIN && lag > (uint64_t)s->credit * chunk->records;
+}
+
+// The reader's chunk, if it may be sent as a part of `joined`.
+static const struct stream_chunk *next_to_join(struct stream_subscription *s,
+                                               const struct joined_chunk *joined)
+{
+    struct stream_client *c = s->client;
+    const struct stream_chunk *next = stream_reader_peek(s->reader);
+    if (!next || !joined_chunk_takes(joined, next, c->frame_max)) {
+        return NULL;
+    }
+    // The newest chunk keeps its id, because a client may have it from the statistics and wait for it.
+    if (stream_reader_lag(s->reader) <= next->records) {
+        return NULL;
+    }
+    return connection_output_waiting(&c->conn) + next->data_bytes <= c->conn.window ? next : NULL;
+}
+
+// Sends the reader's chunk, and perhaps some that follow it, for one credit.
 static void send_chunk(struct stream_subscription *s, const struct stream_chunk *chunk)
 {
     struct stream_client *c = s->client;
@@ -127,20 +167,23 @@ static void send_chunk(struct stream_subscription *s, const struct stream_chunk 
     if (c->deliver_version >= 2) {
         buf_u64be(out, chunk->committed_chunk_id);
     }
-    buf_bytes(out, chunk->header, sizeof(chunk->header));
-    stream_frame_end(out, at, chunk->data_bytes);
-    const struct span data = span_of(chunk->data, chunk->data_bytes);
-    if (data.len <= COPY_BYTES_MAX) {
-        buf_span_bytes(out, data);
-    } else {
-        connection_put_shared(&c->conn, data, release_chunk, stream_hold(chunk));
+    const size_t header_at = out->len;
+    buf_extend(out, STREAM_CHUNK_HEADER_BYTES);
+    const bool may_join = lacks_credit(s, chunk);
+    struct joined_chunk joined = joined_chunk_of(chunk);
+    size_t shared_bytes = put_data(s, chunk);
+    while (may_join && (chunk = next_to_join(s, &joined))) {
+        joined_chunk_add(&joined, chunk);
+        shared_bytes += put_data(s, chunk);
     }
+    joined_chunk_write_header(&joined, out->ptr + header_at);
+    stream_frame_end(out, at, shared_bytes);
     connection_send_delivery(&c->conn);
 
     s->credit--;
-    s->consumed += chunk->records;
-    s->next_offset = chunk->first_offset + chunk->records;
-    subscription_count_chunk(&s->common, chunk->records);
+    s->consumed += joined.records;
+    s->next_offset = joined.first_offset + joined.records;
+    subscription_count_chunk(&s->common, joined.records);
 }
 
 void subscriptions_deliver(struct stream_client *c)
@@ -154,7 +197,6 @@ void subscriptions_deliver(struct stream_client *c)
             list_add_head(&c->deliverable, &s->link);
         } else if (chunk) {
             send_chunk(s, chunk);
-            stream_reader_advance(s->reader);
             now = now != 0 ? now : client_now(c);
             s->moved_ns = now;
             log_progress_note(&s->log, now, s->next_offset, stream_reader_lag(s->reader));
