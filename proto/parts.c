@@ -22,9 +22,8 @@ size_t parts_cut(const struct iovec *ranges, int count, size_t offset, size_t mo
     return len;
 }
 
-// Makes room for `n` bytes, and for some of the `later` ones. Growing may copy, so a payload of known size
-// grows in large steps, and most are allocated once.
-static void reserve(struct buf *b, size_t n, uint64_t later)
+// Growing may copy, so a payload of known size grows in large steps, and most are allocated once.
+void assembly_reserve(struct buf *b, size_t n, uint64_t later)
 {
     if (b->cap - b->len < n) {
         const size_t needed = b->len + n, spare = (ASSEMBLY_GROWTH - 1) * needed;
@@ -44,7 +43,7 @@ enum rc assembly_add(struct assembly *a, uint64_t offset, uint64_t total, struct
     if (total == UINT64_MAX) {
         buf_reserve(&a->bytes, headroom + part.len);
     } else {
-        reserve(&a->bytes, headroom + part.len, total - a->offset);
+        assembly_reserve(&a->bytes, headroom + part.len, total - a->offset);
     }
     a->bytes.len += headroom;
     if (a->is_summed && a->summed == a->bytes.len && part.len > 0) {

@@ -27,6 +27,8 @@ struct assembly {
 // if the payload is now whole, and otherwise RC_MORE. RC_MALFORMED means that the part does not follow the
 // previous one or ends beyond the payload, and that nothing has changed.
 MUST_USE enum rc assembly_add(struct assembly *a, uint64_t offset, uint64_t total, struct span part);
+// Makes room in `b` for `n` bytes that have arrived, and within ASSEMBLY_GROWTH for the `later` ones.
+void assembly_reserve(struct buf *b, size_t n, uint64_t later);
 // Gives the bytes that are held, which must not be none, as a block. Further parts may follow.
 struct block *assembly_take_block(struct assembly *a);
 // Drops the first `n` bytes that are held. Further parts may follow.

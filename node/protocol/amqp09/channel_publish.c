@@ -13,6 +13,7 @@
 #include "node/protocol/amqp09/service.h"
 #include "node/base/block.h"
 #include "node/base/crc32c.h"
+#include "proto/parts.h"
 #include "proto/record.h"
 #include <stdlib.h>
 
@@ -58,18 +59,23 @@ static void body_release(struct channel *ch)
 }
 
 // A large body is gathered where it will stay: the command and the record around it are written in front of
-// it, and it is summed while its bytes are at hand.
+// it, and it is summed while its bytes are at hand. The buffer ends where the record will, because a doubled one
+// would be mapped anew for each message of 1 MiB, with a fault for every page.
 static void body_gather(struct channel *ch, struct span payload)
 {
+    const uint64_t later = ch->body_size - body_span(ch).len - payload.len;
     if (ch->body_size < BLOCK_BYTES_MIN) {
+        assembly_reserve(&ch->body, payload.len, later);
         buf_span_bytes(&ch->body, payload);
         return;
     }
     if (ch->body.len == 0) {
         ch->body_room = queue_publish_room(ch->publish.exchange.len, ch->publish.routing_key.len, ch->properties.len);
         ch->body_sum = 0;
+        assembly_reserve(&ch->body, ch->body_room + payload.len, later + RECORD_ALIGN);
         buf_extend(&ch->body, ch->body_room);
     }
+    assembly_reserve(&ch->body, payload.len + RECORD_ALIGN, later);
     ch->body_sum = crc32c_copy(ch->body_sum, buf_extend(&ch->body, payload.len), payload.ptr, payload.len);
 }
 
