@@ -130,6 +130,11 @@ bench-faults: test-deps
 bench-mqtt: test-deps
 	@$(SUBMAKE) programs $(B)/warren-fleet
 	@WARREN_BUILD=$(abspath $(B)) tests/bench/mqtt.py $(BENCH_FLAGS)
+# The tables of docs/performance.md. BENCH_FLAGS="--rabbitmq URI... --rabbitmq-slow-file FILE" adds a running RabbitMQ.
+.PHONY: bench-compare
+bench-compare: test-deps
+	@$(SUBMAKE) programs
+	@WARREN_BUILD=$(abspath $(B)) tests/bench/compare.py --mosquitto $(BENCH_FLAGS)
 # Parts by themselves, then a local cluster under load. Figures drift on a shared machine.
 bench: all
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) bench-programs test-programs

@@ -8,11 +8,11 @@ import os
 import statistics
 import subprocess
 import sys
-import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from loads import LOADS, PERF, STREAM, TOP, Broker, Limit, Load, Meter
+from loads import LOADS, STREAM, Broker, Limit, Load, Meter, RunFailed
+from scratch import BUILD, TOP, compiled, scratch
 
 sys.path.insert(0, str(TOP / "tests" / "lib"))
 from fleet import mosquitto  # noqa: E402
@@ -21,38 +21,26 @@ from warren import Cluster  # noqa: E402
 PARTS = ("fast", "slow", "distance")
 NODES = ("n1", "n2", "n3")
 ONE_WAY_US = 500
-LIMIT_SECONDS = 0.7
-# It lies beside the nodes' data, so that the bare broker uses the same disk.
-SCRATCH = tempfile.TemporaryDirectory(prefix="compare-", dir=os.environ.get("WARREN_TEST_DIR", PERF.parent))
-SLOW_FILE = Path(SCRATCH.name, "slow-syncs").absolute()
-
-
-def scratch(name: str) -> str:
-    return str(SLOW_FILE.with_name(name))
-
-
-@functools.cache
-def compiled(name: str, *flags: str) -> str:
-    source = TOP / "tests" / "bench" / f"{name}.c"
-    command = ["cc", "-O2", "-D_GNU_SOURCE", "-pthread", f"-I{TOP}", *flags, "-o", scratch(name), str(source)]
-    subprocess.run(command, check=True)
-    return scratch(name)
+SLOW_FILE = scratch("slow-syncs")
+failures: list[str] = []  # One failed run does not end a comparison that takes half an hour.
 
 
 def shim_settings() -> dict[str, str]:
     return {"LD_PRELOAD": compiled("slow_sync", "-shared", "-fPIC"), "SLOW_SYNC_FILE": str(SLOW_FILE)}
 
 
+def new_cluster(conf: Path) -> Cluster:
+    """Three nodes with default settings and those in `conf`, whose syncs are slow while SLOW_FILE exists."""
+    wrap = "env " + " ".join(f"{key}={value}" for key, value in shim_settings().items())
+    settings = {"WARREN_CONF": str(conf), "WARREN_WRAP": wrap, "WARREN_PROTOCOLS": "mqtt stomp"}
+    return Cluster(len(NODES), env=settings)
+
+
 @contextlib.contextmanager
 def local_warren(is_distant: bool = False) -> Iterator[Broker]:
-    """Three nodes with default settings, whose syncs are slow while SLOW_FILE exists.
-
-    Distant nodes reach each other only through late_relay.c.
-    """
-    conf = Path(scratch("compare.conf"))
-    wrap = "env " + " ".join(f"{key}={value}" for key, value in shim_settings().items())
-    cluster = Cluster(len(NODES), env={"WARREN_CONF": str(conf), "WARREN_WRAP": wrap,
-                                       "WARREN_PROTOCOLS": "mqtt stomp"})
+    """Distant nodes reach each other only through late_relay.c."""
+    conf = scratch("compare.conf")
+    cluster = new_cluster(conf)
     relayed = {node: cluster.sandbox.spare_port() for node in NODES if is_distant}
     conf.write_text("".join(f"warren.peer_address.{node}@localhost = 127.0.0.1:{port}\n"
                             for node, port in relayed.items()))
@@ -64,6 +52,28 @@ def local_warren(is_distant: bool = False) -> Iterator[Broker]:
         stack.enter_context(cluster)
         kinds = {"amqp": "amqp", STREAM: "stream", "mqtt": "mqtt", "stomp": "stomp"}
         yield Broker(*(f"{scheme}://127.0.0.1:{cluster.port('n1', kind)}" for scheme, kind in kinds.items()))
+
+
+@contextlib.contextmanager
+def local_warren_with_tls() -> Iterator[Broker]:
+    """The nodes require TLS of each other, and the first one takes it from clients."""
+    files = scratch("certificates")
+    if not files.exists():
+        subprocess.run([BUILD / "warren", "--trial-certificates", files, "localhost"], check=True,
+                       capture_output=True)
+    conf = scratch("tls.conf")
+    names = {"cacertfile": "ca.pem", "certfile": "localhost.pem", "keyfile": "localhost.key"}
+    conf.write_text("".join(f"{prefix}.{key} = {files / name}\n"
+                            for prefix in ("ssl_options", "warren.cluster.tls")
+                            for key, name in names.items()))
+    with new_cluster(conf) as cluster:
+        port = cluster.sandbox.spare_port()
+        cluster.do("stop", "n1")
+        with open(Path(cluster.root, "n1.conf"), "a") as own:
+            own.write(f"listeners.ssl.default = 127.0.0.1:{port}\n")
+        cluster.do("start", "n1")
+        cluster.do("await", "n1")
+        yield Broker(f"amqps://localhost:{port}", flags=f"--cacertfile {files / 'ca.pem'}")
 
 
 @contextlib.contextmanager
@@ -85,30 +95,45 @@ def require_slow_syncs(meter: Meter, file: Path) -> None:
 
 
 @functools.cache
-def bare_rate(limit: Limit, is_slow: bool) -> float:
-    numbers = map(str, (limit.copies, limit.size, limit.window, LIMIT_SECONDS))
+def bare_rate(limit: Limit, is_slow: bool, seconds: int) -> float:
+    numbers = map(str, (limit.copies, limit.size, limit.window, seconds))
     settings = {**os.environ, **shim_settings()} if is_slow else None
-    command = [compiled("bare_broker"), scratch("bare-log"), *numbers]
-    return float(subprocess.check_output(command, env=settings))
+    command = [compiled("bare_broker"), str(scratch("bare-log")), *numbers]
+    return float(subprocess.check_output(command, env=settings)) / limit.round_trips
 
 
-def machine_limit(load: Load, is_slow: bool) -> float | None:
+def machine_limit(load: Load, is_slow: bool, seconds: int) -> float | None:
     """The bare broker runs one sync at a time, so on the slow disk it is credited with overlapping ones."""
     if load.limit is None:
         return None
-    rate = bare_rate(load.limit, False)
+    rate = bare_rate(load.limit, False, seconds)
     if is_slow and load.limit.copies > 0:
-        rate = min(rate, load.limit.window * bare_rate(Limit(load.limit.copies, 1), True))
+        rate = min(rate, load.limit.window * bare_rate(Limit(load.limit.copies, 1), True, seconds))
     return rate if load.is_rate else 1000 / rate
 
 
 def cell(load: Load, value: float | None) -> str:
-    return "" if value is None else f"{value:,.0f}/s" if load.is_rate else f"{value:.2f} ms"
+    if value is None or math.isnan(value):
+        return "" if value is None else "failed"
+    return f"{value:,.0f}/s" if load.is_rate else f"{value:.2f} ms"
+
+
+def measure(meter: Meter, load: Load) -> float:
+    """Returns NaN if the run fails or gets nothing done."""
+    try:
+        value = meter.measure(load)
+        if value == 0:
+            raise RunFailed("nothing got through")
+        return value
+    except RunFailed as failure:
+        failures.append(f"{load.key} on {meter.broker.uris[load.scheme]}: {str(failure).strip()}")
+        return math.nan
 
 
 def medians(load: Load, meters: list[Meter], rounds: int) -> list[float]:
-    results = [[meter.measure(load) for meter in meters] for _ in range(rounds)]
-    return [statistics.median(column) for column in zip(*results, strict=True)]
+    results = [[measure(meter, load) for meter in meters] for _ in range(rounds)]
+    return [math.nan if any(map(math.isnan, column)) else statistics.median(column)
+            for column in zip(*results, strict=True)]
 
 
 def print_comparison(loads: list[Load], meters: list[Meter], rounds: int, is_slow: bool) -> dict[str, float]:
@@ -118,12 +143,53 @@ def print_comparison(loads: list[Load], meters: list[Meter], rounds: int, is_slo
     print("| Load | Flags | Warren | RabbitMQ | Ratio | Bare broker |\n|---|---|--:|--:|--:|--:|")
     for load in loads:
         ours, *theirs = medians(load, meters, rounds)
-        cells = [load.name, f"`{load.flags}`" if load.flags else "", cell(load, ours), "", ""]
+        flags = load.flags or load.pattern
+        cells = [load.name, f"`{flags}`" if flags else "", cell(load, ours), "", ""]
         if theirs:
+            cells[3] = cell(load, theirs[0])
+        if theirs and not math.isnan(ours + theirs[0]):
             ratios[load.name] = ours / theirs[0] if load.is_rate else theirs[0] / ours
-            cells[3:] = [cell(load, theirs[0]), f"{ratios[load.name]:.1f}"]
-        print(f"| {' | '.join(cells)} | {cell(load, machine_limit(load, is_slow))} |", flush=True)
+            cells[4] = f"{ratios[load.name]:.1f}"
+        limit = machine_limit(load, is_slow, meters[0].seconds)
+        print(f"| {' | '.join(cells)} | {cell(load, limit)} |", flush=True)
+    print_smallest_lead(ratios)
+    print_bytes_written(meters)
     return ratios
+
+
+def print_smallest_lead(ratios: dict[str, float]) -> None:
+    for name, ratio in sorted(ratios.items(), key=lambda item: item[1]):
+        if ratio >= 1:
+            print(f'\nWarren leads least in the row "{name}", with a ratio of {ratio:.2f}.')
+            return
+        print(f'\nRabbitMQ leads in the row "{name}", with a ratio of {ratio:.2f}.')
+
+
+def print_bytes_written(meters: list[Meter]) -> None:
+    """Prints what the meters have counted since the last call."""
+    if meters[0].bytes_written:
+        print("\n| Bytes written for each message, on each node that stores it | Warren | RabbitMQ |")
+        print("|---|--:|--:|")
+    for load in meters[0].bytes_written:
+        runs = [meter.bytes_written.get(load) for meter in meters]
+        cells = [f"{statistics.median(counts):,.0f}" if counts else "" for counts in runs] + [""]
+        print(f"| {load.name} | {cells[0]} | {cells[1]} |", flush=True)
+    for meter in meters:
+        meter.bytes_written.clear()
+
+
+def print_tls(loads: list[Load], plain: Meter, rounds: int) -> None:
+    """A second cluster, with TLS to its clients and between its nodes, takes turns with the plain one."""
+    if not loads:
+        return
+    print("\n| Load | Plain | TLS to clients and between nodes | Share |\n|---|--:|--:|--:|")
+    with local_warren_with_tls() as broker:
+        secure = Meter(broker, plain.seconds)
+        measure(secure, LOADS[0])  # The first run is not counted.
+        for load in loads:
+            without, with_tls = medians(load, [plain, secure], rounds)
+            share = "" if math.isnan(without + with_tls) else f"{100 * with_tls / without:.0f} %"
+            print(f"| {load.name} | {cell(load, without)} | {cell(load, with_tls)} | {share} |", flush=True)
 
 
 def print_distance(loads: list[Load], seconds: int, rounds: int) -> None:
@@ -190,7 +256,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--only", type=choose_loads,
                         help="loads, or words in their names, with commas between")
     parser.add_argument("--rounds", type=int, default=2)
-    parser.add_argument("--seconds", type=int, default=2)
+    parser.add_argument("--seconds", type=int, default=5, help="of each run")
     parser.add_argument("--chart", type=Path, help="an SVG file to write, with the ratios on the fast disk")
     args = parser.parse_args()
     if args.rounds < 1 or args.seconds < 1:
@@ -219,6 +285,7 @@ def compare(args: argparse.Namespace) -> None:
         meters = [stack.enter_context(contextlib.closing(Meter(broker, args.seconds))) for broker in brokers]
         for meter in meters:
             meter.measure(LOADS[0])  # A broker's first run pays for new files, and is about half as fast.
+        tls_loads = [load for load in args.only if load.with_tls and not args.warren]
         slow_loads = [load for load in args.only if load.on_slow_disk]
         if "slow" in args.parts and slow_loads:
             files = [SLOW_FILE, args.rabbitmq_slow_file][:len(meters)]
@@ -226,8 +293,10 @@ def compare(args: argparse.Namespace) -> None:
                 for meter, file in zip(meters, files, strict=True):
                     require_slow_syncs(meter, file)
                 print_comparison(slow_loads, meters, args.rounds, True)
+                print_tls(tls_loads, meters[0], args.rounds)
         if "fast" in args.parts:
             ratios = print_comparison(args.only, meters, args.rounds, False)
+            print_tls(tls_loads, meters[0], args.rounds)
             if args.chart:
                 args.chart.write_text(chart(ratios))
         if args.mosquitto:
@@ -242,6 +311,8 @@ def main() -> None:
     distant_loads = [load for load in args.only if load.at_a_distance]
     if "distance" in args.parts and distant_loads:
         print_distance(distant_loads, args.seconds, args.rounds)
+    if failures:
+        raise SystemExit("\n".join(["These runs failed:", *failures]))
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ import struct
 import sys
 import time
 
-from loads import TOP
+from scratch import TOP
 
 sys.path.insert(0, str(TOP / "tests" / "lib"))
 from mqtt_raw import CONNECT, SUBSCRIBE, packet, text  # noqa: E402

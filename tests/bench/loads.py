@@ -1,19 +1,24 @@
-"""The loads that compare.py runs, and how each is measured with warren-perf."""
+"""The loads that compare.py runs, and how each is measured with warren-perf or patterns.c."""
 import json
 import os
 import re
 import subprocess
 import time
 import uuid
+from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 
 import pika
 
-TOP = Path(__file__).resolve().parents[2]
-PERF = Path(os.environ.get("WARREN_BUILD", TOP / "build")) / "warren-perf"
+from scratch import BUILD, compiled, disk_bytes_written
+
+PERF = BUILD / "warren-perf"
 DECLARERS = 3
 STREAM = "rabbitmq-stream"
+
+
+class RunFailed(SystemExit):
+    """A broker refused a load, or did not keep up with it. Unless it is caught, it ends the program."""
 
 
 @dataclass(frozen=True)
@@ -22,6 +27,7 @@ class Limit:
     copies: int
     window: int
     size: int = 1000
+    round_trips: int = 1  # Of the client, for each step of a pattern.
 
 
 @dataclass(frozen=True)
@@ -33,7 +39,10 @@ class Load:
     limit: Limit | None = None
     backlog: int = 0  # The consumer is measured alone, on a queue that holds up to this many messages.
     scheme: str = "amqp"
+    pattern: str = ""  # The pattern and the queue type, as patterns.c takes them.
+    stored_copies: int = 0  # If it is not 0, the bytes written are counted and divided by it.
     on_slow_disk: bool = False
+    with_tls: bool = False
     at_a_distance: bool = False
     beside_mosquitto: bool = False
 
@@ -45,7 +54,8 @@ class Load:
 class Broker:
     """A broker's URIs, one for each protocol. AMQP 1.0 uses the address of AMQP 0-9-1."""
 
-    def __init__(self, *uris: str) -> None:
+    def __init__(self, *uris: str, flags: str = "") -> None:
+        self.flags = flags  # For every run of warren-perf with a time limit.
         self.uris = {re.sub(r"(s|\+tls)?://.*", "", uri): uri for uri in uris}
         self.amqp, self.stream = self.uris.get("amqp", ""), self.uris.get(STREAM, "")
         if self.amqp:
@@ -56,20 +66,38 @@ BUSY = "-c 1000 -q 1000"
 EACH = "-c 1 -q 1000"
 CLASSIC = "-f persistent"
 CONFIRMS = "confirmed_per_s"
+MEGABYTE = 1 << 20
+TWO_TRIPS = Limit(0, 1, round_trips=2)
+# The description of each pattern, and what the bare broker does for a classic and for a quorum queue.
+PATTERNS = {
+    "declare-publish": ("a declare before each publish", Limit(0, 1), Limit(0, 1)),
+    "channel-publish": ("a channel for each publish", TWO_TRIPS, TWO_TRIPS),
+    "megabyte": ("1 MiB published and received in turn", Limit(0, 1, MEGABYTE), Limit(3, 1, MEGABYTE)),
+    "get-empty": ("polled while it is empty", Limit(0, 1), Limit(0, 1)),
+    "consume-cancel": ("a consumer started and cancelled", TWO_TRIPS, TWO_TRIPS),
+    "requeue": ("100 messages requeued over and over", None, None),
+}
 LOADS = [
-    Load("quorum", "Quorum", f"-qq {BUSY}", limit=Limit(3, 1000), on_slow_disk=True, at_a_distance=True),
+    Load("quorum", "Quorum", f"-qq {BUSY}", limit=Limit(3, 1000), on_slow_disk=True, at_a_distance=True,
+         with_tls=True),
+    Load("quorum-backlog", "Quorum, a backlog builds", "-qq -c 1000 -y 0", CONFIRMS, Limit(3, 1000),
+         stored_copies=3, on_slow_disk=True),
     Load("quorum-confirm-each", "Quorum, each confirm awaited", f"-qq {EACH}", CONFIRMS, Limit(3, 1),
-         on_slow_disk=True, at_a_distance=True),
+         on_slow_disk=True, at_a_distance=True, with_tls=True),
     Load("quorum-confirm-each-20", "Quorum, the same with 20 publishers", f"-qq {EACH} -x 20", CONFIRMS,
          Limit(3, 20), on_slow_disk=True, at_a_distance=True),
     Load("quorum-drain-1", "Quorum, drained with prefetch 1", "-qq -q 1", limit=Limit(0, 1), backlog=60000,
          on_slow_disk=True, at_a_distance=True),
     Load("quorum-drain-10", "Quorum, drained with prefetch 10", "-qq -q 10", limit=Limit(0, 10),
          backlog=200000, on_slow_disk=True, at_a_distance=True),
-    Load("quorum-64kB", "Quorum, 64 KiB", "-qq -c 100 -q 100 -s 65536", limit=Limit(3, 100, 65536)),
+    Load("quorum-64kB", "Quorum, 64 KiB", "-qq -c 100 -q 100 -s 65536", limit=Limit(3, 100, 65536),
+         on_slow_disk=True),
     Load("quorum-declare", "Quorum, queues declared by three clients", "-qq", "declared_per_s",
-         Limit(3, DECLARERS)),
-    Load("classic", "Classic, persistent", f"{CLASSIC} {BUSY}", limit=Limit(1, 1000), on_slow_disk=True),
+         Limit(3, DECLARERS), on_slow_disk=True),
+    Load("classic", "Classic, persistent", f"{CLASSIC} {BUSY}", limit=Limit(1, 1000), on_slow_disk=True,
+         with_tls=True),
+    Load("classic-backlog", "Classic, a backlog builds", f"{CLASSIC} -c 1000 -y 0", CONFIRMS, Limit(1, 1000),
+         stored_copies=1, on_slow_disk=True),
     Load("classic-confirm-each", "Classic, each confirm awaited", f"{CLASSIC} {EACH}", CONFIRMS, Limit(1, 1),
          on_slow_disk=True),
     Load("classic-confirm-each-interval", "Classic, the same with `queue-sync` = `interval`",
@@ -80,7 +108,7 @@ LOADS = [
          backlog=200000, on_slow_disk=True),
     Load("classic-transient", "Classic, transient", BUSY, limit=Limit(0, 1000)),
     Load("stream-over-amqp", "Stream over AMQP", f"-sq {BUSY} -A 100"),
-    Load("stream-protocol", "Stream protocol", "", scheme=STREAM),
+    Load("stream-protocol", "Stream protocol", "", scheme=STREAM, on_slow_disk=True),
     Load("stream-replay-over-amqp", "Stream replay over AMQP", "-sq -q 1000 -A 100 --offset first",
          limit=Limit(1, 0), backlog=1000000),
     Load("stream-replay-1M", "Stream replay", "--offset first", limit=Limit(1, 0), backlog=1000000,
@@ -99,7 +127,14 @@ LOADS = [
     Load("quorum-1k-latency", "Quorum at 1,000/s, median latency", f"-qq {BUSY} -r 1000", "median",
          Limit(3, 1), at_a_distance=True),
     Load("quorum-1k-p99", "Quorum at 1,000/s, p99 latency", f"-qq {BUSY} -r 1000", "p99"),
+    Load("quorum-5k-latency", "Quorum at 5,000/s, median latency", f"-qq {BUSY} -r 5000", "median",
+         Limit(3, 1), on_slow_disk=True),
+    Load("quorum-5k-p99", "Quorum at 5,000/s, p99 latency", f"-qq {BUSY} -r 5000", "p99", on_slow_disk=True),
     Load("stream-10k-p99", "Stream at 10,000/s, p99 latency", "-r 10000", "p99", scheme=STREAM),
+    *(Load(f"{kind}/{pattern}", f"{kind.title()}, {description}", "", limit=limit,
+           pattern=f"{pattern} {kind}", on_slow_disk=True)
+      for pattern, (description, *limits) in PATTERNS.items()
+      for kind, limit in zip(("classic", "quorum"), limits, strict=True)),
 ]
 
 
@@ -107,11 +142,15 @@ def perf_command(uri: str, flags: str) -> list[str]:
     return [str(PERF), "--json", "--uri", uri, "-s", "1000", *flags.split()]
 
 
-def perf(uri: str, flags: str) -> dict:
-    done = subprocess.run(perf_command(uri, flags), capture_output=True, text=True)
+def output_of(command: list[str]) -> str:
+    done = subprocess.run(command, capture_output=True, text=True)
     if done.returncode != 0:
-        raise SystemExit(done.stderr)
-    return json.loads(done.stdout)
+        raise RunFailed(done.stderr)
+    return done.stdout
+
+
+def perf(uri: str, flags: str) -> dict:
+    return json.loads(output_of(perf_command(uri, flags)))
 
 
 def settle() -> None:
@@ -131,6 +170,7 @@ class Meter:
         self.broker = broker
         self.seconds = seconds
         self.full_stream = ""
+        self.bytes_written: dict[Load, list[float]] = {}  # For each message and copy, in each run.
 
     def close(self) -> None:
         if self.full_stream:
@@ -141,36 +181,70 @@ class Meter:
         """Returns a rate per second, or a latency in milliseconds."""
         uri = self.broker.uris[load.scheme]
         if load.figure == "declared_per_s":
-            return self.declare(load, max(5, round(self.declare(load, 10) * self.seconds / DECLARERS / 4)))
+            count, seconds = self.declare(load, 10)
+            each = max(5, round(count / seconds * self.seconds / DECLARERS / 4))
+            return self.repeat(lambda: self.declare(load, each))
+        if load.backlog and "--offset" in load.flags:
+            return self.repeat(lambda: self.replay(load, uri))
         if load.backlog:
-            return self.replay(load, uri) if "--offset" in load.flags else self.drain(load)
+            return self.repeat(lambda: self.drain(load))
+        if load.stored_copies:
+            return self.build_backlog(load, uri)
         settle()
-        result = perf(uri, f"{load.flags} -z {self.seconds}")
+        if load.pattern:
+            program = compiled("patterns", "-lrabbitmq")
+            return float(output_of([program, uri, *load.pattern.split(), str(self.seconds)]))
+        result = perf(uri, f"{load.flags} {self.broker.flags} -z {self.seconds}")
         if load.is_rate:
             return result[load.figure]
         if result["received_per_s"] < 0.9 * int(load.flags.split()[-1]):
-            raise SystemExit(f"{uri} does not sustain the rate of '{load.name}'")
+            raise RunFailed(f"{uri} does not sustain the rate of '{load.name}'")
         return result["consumer_latency_ms"][load.figure]
 
-    def consume(self, load: Load, uri: str, queue: str, count: int) -> float:
-        settle()
-        return perf(uri, f"{load.flags} -u {queue} -p -x 0 -D {count} -z {self.seconds}")[load.figure]
+    def repeat(self, run: Callable[[], tuple[int, float]]) -> float:
+        """The rate of a load that ends by itself. It is repeated until its times add up."""
+        count, seconds = 0, 0.0
+        while seconds < self.seconds:
+            more, took = run()
+            count, seconds = count + more, seconds + took
+        return count / seconds
 
-    def drain(self, load: Load) -> float:
+    def build_backlog(self, load: Load, uri: str) -> float:
+        """The queue is kept until the disk is quiet, so that writes which come later are counted too."""
+        queue = f"compare-{uuid.uuid4()}"
+        before = disk_bytes_written()
+        try:
+            result = perf(uri, f"{load.flags} -u {queue} -z {self.seconds}")
+            after = disk_bytes_written()
+        finally:
+            delete_queue(self.broker, queue)
+        if before is not None and after is not None and result["confirmed"] > 0:
+            written = (after - before) / result["confirmed"] / load.stored_copies
+            self.bytes_written.setdefault(load, []).append(written)
+        return result[load.figure]
+
+    def consume(self, load: Load, uri: str, queue: str, count: int) -> tuple[int, float]:
+        settle()
+        result = perf(uri, f"{load.flags} -u {queue} -p -x 0 -D {count} -z {self.seconds}")
+        return result["received"], result["seconds"]
+
+    def drain(self, load: Load) -> tuple[int, float]:
         queue = f"compare-{uuid.uuid4()}"
         try:
             filled = perf(self.broker.amqp, f"{load.flags} -u {queue} -y 0 -c 1000 -C {load.backlog} -z 1")
+            if filled["confirmed"] == 0:
+                raise RunFailed(f"{self.broker.amqp} confirmed no message to drain")
             return self.consume(load, self.broker.amqp, queue, filled["confirmed"])
         finally:
             delete_queue(self.broker, queue)
 
-    def replay(self, load: Load, uri: str) -> float:
+    def replay(self, load: Load, uri: str) -> tuple[int, float]:
         if not self.full_stream:
             self.full_stream = f"compare-{uuid.uuid4()}"
             perf(self.broker.stream, f"-u {self.full_stream} -y 0 -C {load.backlog}")
         return self.consume(load, uri, self.full_stream, load.backlog)
 
-    def declare(self, load: Load, each: int) -> float:
+    def declare(self, load: Load, each: int) -> tuple[int, float]:
         """Each client prints its result after it has declared its queues, and then deletes them."""
         settle()
         began = time.monotonic()
@@ -179,5 +253,5 @@ class Meter:
         results = [client.stdout.readline() for client in clients if client.stdout]
         took = time.monotonic() - began
         if any([client.wait() for client in clients]) or not all(results):
-            raise SystemExit(f"{self.broker.amqp} did not declare every queue")
-        return DECLARERS * each / took
+            raise RunFailed(f"{self.broker.amqp} did not declare every queue")
+        return DECLARERS * each, took

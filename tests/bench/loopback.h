@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What bare_broker.c and late_relay.c share. Any error ends the program.
+// What bare_broker.c, late_relay.c and patterns.c share. Any error ends the program.
 #pragma once
 #include <arpa/inet.h>
 #include <netinet/tcp.h>

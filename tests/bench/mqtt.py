@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from idle_subscribers import memory
-from loads import TOP
+from scratch import TOP
 
 sys.path.insert(0, str(TOP / "tests" / "lib"))
 from fleet import DEVICE_FILTERS, Fleet, complaints, mosquitto  # noqa: E402
