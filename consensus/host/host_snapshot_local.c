@@ -70,7 +70,7 @@ void host_snapshot_consider(struct group *g)
     }
     const uint64_t bytes = glog_bytes_since_snapshot(g->log);
     const bool is_long = bytes >= HOST_SNAPSHOT_MIN_BYTES && g->fsm->size_estimate != NULL &&
-                         bytes >= 4 * g->fsm->size_estimate(g->fsm_ctx);
+                         bytes >= 8 * g->fsm->size_estimate(g->fsm_ctx);
     if (is_long || has_dead(g)) {
         glog_snapshot_request(g->log);
     }

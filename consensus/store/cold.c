@@ -38,9 +38,14 @@ void cold_end(struct cold *c)
     }
 }
 
+static bool is_same_file(struct cold_file a, struct cold_file b)
+{
+    return a.seq == b.seq && a.is_segment == b.is_segment && a.is_in_place == b.is_in_place;
+}
+
 static enum rc file_open(struct cold *c, struct cold_file f)
 {
-    if (c->file != NULL && c->open.seq == f.seq && c->open.is_segment == f.is_segment) {
+    if (c->file != NULL && is_same_file(c->open, f)) {
         return RC_OK;
     }
     if (c->file != NULL) {
@@ -48,7 +53,9 @@ static enum rc file_open(struct cold *c, struct cold_file f)
         c->file = NULL;
     }
     char path[SEGMENT_PATH_MAX];
-    if (f.is_segment) {
+    if (f.is_in_place) {
+        segment_wal_path(f.seq, path);
+    } else if (f.is_segment) {
         segment_path(f.seq, true, path);
     } else {
         wal_file_path("wal", f.seq, path, sizeof(path));
@@ -78,14 +85,14 @@ static enum rc fill(struct cold *c, struct cold_file f, uint64_t position, size_
 
 static bool is_buffered(const struct cold *c, struct cold_file f, uint64_t position, size_t len)
 {
-    return c->buf_len > 0 && c->buf_file.seq == f.seq && c->buf_file.is_segment == f.is_segment &&
+    return c->buf_len > 0 && is_same_file(c->buf_file, f) &&
            position >= c->buf_pos && position - c->buf_pos + len <= c->buf_len;
 }
 
 // Chooses how much to read: twice as much as before if we go on about where the buffer ends.
 static void choose_ahead(struct cold *c, struct cold_file f, uint64_t position)
 {
-    bool goes_on = c->buf_len > 0 && c->buf_file.seq == f.seq && c->buf_file.is_segment == f.is_segment &&
+    bool goes_on = c->buf_len > 0 && is_same_file(c->buf_file, f) &&
                    position >= c->buf_pos && position - c->buf_pos <= c->buf_len + c->ahead;
     if (!goes_on) {
         c->ahead = COLD_AHEAD_MIN;
@@ -206,6 +213,25 @@ enum rc cold_stream(struct cold *c, struct cold_file f, uint64_t position, uint6
     return crc == r->crc ? RC_OK : RC_CORRUPT;
 }
 
+static enum rc skip_piece(void *ctx, struct span piece)
+{
+    (void)ctx;
+    (void)piece;
+    return RC_OK;
+}
+
+enum rc cold_verify(struct cold *c, struct cold_file f, uint64_t position, uint64_t group, uint64_t index,
+                    struct record_disk *r)
+{
+    uint64_t large = 0;
+    TRY(cold_large_size(c, f, position, &large));
+    if (large > 0) {
+        return cold_stream(c, f, position, group, index, r, skip_piece, NULL);
+    }
+    struct span record;
+    return cold_record(c, f, position, group, index, r, &record);
+}
+
 void cold_prefetch(struct cold *c, struct cold_file f, uint64_t position, uint64_t len)
 {
     uint8_t last;
@@ -291,6 +317,7 @@ enum rc cold_run_position(struct cold *c, const struct run *run, uint64_t index,
     }
     uint32_t offset = 0;
     TRY(read_u32(c, seq, arrays + (uint64_t)at * 4, &offset));
-    *position = ((uint64_t)run->base << run->segment->base_shift) + (uint64_t)offset * 8;
+    const uint64_t base = run->base == RUN_BASE_IN_PLACE ? 0 : run->base;
+    *position = (base << run->segment->base_shift) + (uint64_t)offset * 8;
     return RC_OK;
 }

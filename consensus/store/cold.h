@@ -18,7 +18,15 @@ enum {
 struct cold_file {
     uint64_t seq;
     bool is_segment;
+    bool is_in_place;  // The segment's WAL file instead of the segment itself.
 };
+
+// The file that holds a run's records. Its offset arrays are always in the segment itself.
+static inline struct cold_file cold_run_file(const struct run *run)
+{
+    return (struct cold_file){
+        .seq = run->segment->seq, .is_segment = true, .is_in_place = run->base == RUN_BASE_IN_PLACE};
+}
 
 struct cold_page {
     uint64_t seq;   // Segment; 0 free.
@@ -57,10 +65,13 @@ MUST_USE enum rc cold_large_size(struct cold *c, struct cold_file f, uint64_t po
 typedef enum rc cold_piece_fn(void *ctx, struct span piece);
 MUST_USE enum rc cold_stream(struct cold *c, struct cold_file f, uint64_t position, uint64_t group, uint64_t index,
                              struct record_disk *r, cold_piece_fn *piece, void *ctx);
+// Checks a record of any size as cold_record does, and gives only its header.
+MUST_USE enum rc cold_verify(struct cold *c, struct cold_file f, uint64_t position, uint64_t group, uint64_t index,
+                             struct record_disk *r);
 // Has [position, position + len) brought into the system's cache, in order, and waits until its end is there. For what is then
 // read from here and there. A hint: what cannot be read shows when it is.
 void cold_prefetch(struct cold *c, struct cold_file f, uint64_t position, uint64_t len);
 // Moves the record just read to the empty `to` without copying it, if it is a large one. False: it has to be copied.
 bool cold_take(struct cold *c, struct span record, struct buf *to);
-// File position of `index` in a run. RC_NOT_FOUND: the run has a hole there.
+// Position of `index` in cold_run_file. RC_NOT_FOUND: the run has a hole there.
 MUST_USE enum rc cold_run_position(struct cold *c, const struct run *run, uint64_t index, uint64_t *position);

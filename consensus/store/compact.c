@@ -23,6 +23,8 @@
 // come back: a run is replaced only if it is still there, as far as it still reaches; what was dead when it
 // was planned still is.
 //
+// Segments that share a WAL file (in_place.c) are judged together, by what is live of all of them.
+//
 // Small segments are merged when `fan_in` of about one size are there: every byte is copied once per size
 // class, and the number of files stays near fan_in x classes + live bytes / size of a WAL file. A segment with
 // thousands of runs is not small, whatever its bytes: planning and publishing take time for each run.
@@ -66,6 +68,7 @@ struct pick {
     struct segment *class_members[CLASSES][COMPACT_VICTIMS_MAX];
     uint32_t class_count[CLASSES];
     uint64_t target;     // Live bytes of one output.
+    struct map users;    // By the number of a WAL file that segments have linked: the first of them.
     bool has_unsettled;  // Look again in a while.
 };
 
@@ -94,6 +97,24 @@ static bool fits(const struct compaction *c, const struct pick *p, const struct 
            c->runs_count + s->runs_count <= c->worker->compacting.runs_max;
 }
 
+static void sum_wal_files(struct store *store, struct pick *p)
+{
+    list_each(item, &store->segments)
+    {
+        struct segment *s = list_entry(item, struct segment, all);
+        if (s->wal_bytes == 0) {
+            continue;
+        }
+        struct segment *first = map_get(&p->users, s->origin);
+        if (first == NULL) {
+            first = s;
+            first->wal_live = 0;
+            map_put(&p->users, s->origin, s);
+        }
+        first->wal_live += atomic_load_explicit(&s->shared_live_bytes, memory_order_relaxed);
+    }
+}
+
 // Takes it if it is half dead, else sorts it into its class.
 static void look_at(struct compaction *c, struct pick *p, struct segment *s, uint64_t now_ns)
 {
@@ -103,7 +124,14 @@ static void look_at(struct compaction *c, struct pick *p, struct segment *s, uin
     }
     // By the bytes of records: tables do not shrink by copying, and nothing is copied for ever.
     const bool has_many_runs = s->runs_count > c->worker->compacting.runs_max / 2;
-    const bool is_half_dead = (s->data_bytes >= p->target / 64 || has_many_runs) && live < s->data_bytes / 2;
+    bool is_half_dead = (s->data_bytes >= p->target / 64 || has_many_runs) && live < s->data_bytes / 2;
+    if (s->wal_bytes != 0) {
+        const struct segment *first = map_get(&p->users, s->origin);
+        is_half_dead = first->wal_live < (s->wal_bytes + s->bytes) / 2;  // Its own may be dead snapshots.
+        if (!is_half_dead) {
+            return;  // However small its own part is.
+        }
+    }
     uint32_t class = 0;
     while (class < CLASSES && live < p->target >> (CLASS_SHIFT * class + 1)) {
         class++;
@@ -131,7 +159,9 @@ static bool pick_victims(struct store_worker *w, struct compaction *c, uint64_t 
 {
     struct store *store = w->store;
     struct pick p = {.target = store->config.wal_file_bytes};
+    map_init_u64(&p.users);
     pthread_mutex_lock(&store->mutex);
+    sum_wal_files(store, &p);
     list_each(item, &store->segments)
     {
         struct segment *s = list_entry(item, struct segment, all);
@@ -148,6 +178,7 @@ static bool pick_victims(struct store_worker *w, struct compaction *c, uint64_t 
         }
     }
     pthread_mutex_unlock(&store->mutex);
+    map_deinit(&p.users);
     *has_unsettled = p.has_unsettled;
     return c->victims_count > 0;
 }

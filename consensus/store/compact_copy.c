@@ -25,7 +25,7 @@ static enum rc copy_one(struct compaction *c, struct compact_item *item, uint64_
         item->damage = rc == RC_NOT_FOUND ? RC_CORRUPT : rc;  // What is live in a run's span is in the run.
         return RC_OK;
     }
-    return copy_entry(&c->writer, cold, source_of(c, item), position, item->group, index,
+    return copy_entry(&c->writer, cold, cold_run_file(&item->run), position, item->group, index,
                       index <= item->committed, &item->damage);
 }
 

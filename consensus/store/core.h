@@ -237,6 +237,8 @@ struct store_worker {
     struct list closed;          // struct closed_file, ascending.
     uint64_t closed_seq;         // Highest told.
     struct harvest *harvest;     // In progress, or NULL.
+    uint32_t parts_share;        // Live share of the file being retired, in the parts that are done (in_place.h).
+    _Atomic uint32_t shared_live_share;  // Relaxed: the same of all parts, for the last file that it has judged.
     bool is_file_stuck;          // The last harvest was of a WAL file and found no room: snapshots go first.
     bool is_harvest_blocked;     // The disk was full: tried again when the next file is closed, or by
                                  // store_worker_room.
@@ -291,6 +293,7 @@ struct store {
     struct wal *wal;
     struct store_worker *workers;
     _Atomic uint64_t shared_next_segment;  // Relaxed: only the number matters.
+    _Atomic bool shared_keeps_in_place;    // Relaxed: store_keep_in_place.
     bool is_closing;
     bool is_lost;  // Damage was found that cannot be pinned to groups: every checkpoint says so from then on.
     // Around whole disk operations: of the cold threads and the WAL's, never a worker's.

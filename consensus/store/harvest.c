@@ -3,7 +3,7 @@
 //
 // Problem: WAL files must come free although some entries in them are needed for long. Idea: what a closed
 // file still holds of use is written to one sealed segment together with the snapshots that make the rest
-// useless.
+// useless. If most of the file is of use, the segment takes the file itself instead of copies (in_place.c).
 //
 // clang-format off
 //   plan (worker)     for each group with entries in the file: a frozen snapshot if it is worth it, and where
@@ -17,6 +17,7 @@
 //
 // Between plan and publication the log may be truncated (harvest_group.cut), replaced by an installed snapshot
 // (the same, cut at 1), or deleted (not found; or found again without is_harvested).
+#include "consensus/store/in_place.h"
 #include "consensus/store/lazy.h"
 #include <inttypes.h>
 #include <stdio.h>
@@ -25,11 +26,6 @@ enum {
     GROUPS_MAX = 2048,  // Of one harvest: 1 to 8 ms to plan, as much to publish.
     FILES_A_STEP = 4,   // Closed files that wait, for each slice more that is written at once,
     HASTE_MAX = 4,      // up to so many.
-};
-
-struct harvest_item {
-    uint32_t delta;   // Index - base of its group.
-    uint32_t offset;  // In the WAL file, / 8.
 };
 
 struct harvest_group {
@@ -71,6 +67,8 @@ struct harvest {
     uint64_t begin, end;  // Positions of the first and the last of them.
     uint64_t fetched;     // Up to here the file has been read ahead as a whole.
     uint32_t haste;       // So many slices at once.
+    uint32_t share;       // The worker's live share of the file, in this part and those before it (in_place.h).
+    uint64_t checked;     // Bytes of the entries that were left in place so far.
     // Writing goes on in slices, so that cold reads get their turn between them.
     struct segment_writer writer;
     bool has_writer;
@@ -114,7 +112,7 @@ static void harvest_free(struct store_worker *w, struct plan *p)
 
 // Whether freezing and encoding the state now frees enough: what becomes dead must outweigh what is written.
 // A backlog of which nothing dies gets one too now and then, for a start must read the log from the snapshot
-// on.
+// on. Those add an eighth to what is written, as in host_snapshot_consider.
 static bool is_worth_it(const struct glog *g, const struct harvest_group *hg)
 {
     const struct store_snapshot_source *src = &hg->source;
@@ -132,7 +130,7 @@ static bool is_worth_it(const struct glog *g, const struct harvest_group *hg)
         estimate = 128 + live_all * 8;
     }
     uint64_t dead = since / entries * (entries - live_entries) + since % entries;
-    return dead > estimate || since / 4 > estimate;
+    return dead > estimate || since / 8 > estimate;
 }
 
 // Freezes the group's state for a snapshot if that is asked for or worth it.
@@ -325,6 +323,7 @@ static void harvest_start(struct store_worker *w, uint64_t file_seq)
     h->file_seq = file_seq;
     h->begin = UINT64_MAX;
     h->haste = haste(w);
+    h->share = w->parts_share;
     buf_init(&h->groups);
     buf_init(&h->items);
     plan_begin(w, &h->plan, harvest_free);
@@ -354,6 +353,7 @@ static void harvest_start(struct store_worker *w, uint64_t file_seq)
     if (groups_count(h) == 0) {
         plan_end(w, &h->plan);
         if (file_seq != 0) {
+            in_place_report(w, w->parts_share);
             pop_closed(w);
             leave_begin(w, file_seq);
         }
@@ -440,9 +440,30 @@ static enum rc write_snapshot(struct segment_writer *w, struct harvest_group *hg
     return RC_OK;
 }
 
-// Copies one entry. Damage is the group's (law 2), not the disk's: the others go on.
+// Verifies one entry and names it where it lies. Returns what is wrong with it.
+static enum rc keep_entry(struct harvest *h, const struct harvest_group *hg, const struct harvest_item *item)
+{
+    const struct cold_file f = {.seq = h->file_seq};
+    const uint64_t index = hg->base + item->delta, position = (uint64_t)item->offset * 8;
+    struct record_disk r;
+    enum rc rc = cold_verify(&h->worker->cold, f, position, hg->group, index, &r);
+    if (rc == RC_CORRUPT && hg->keeps_damaged) {
+        struct span record;
+        rc = cold_damaged_entry(&h->worker->cold, f, position, hg->group, index, &r, &record);
+    }
+    TRY(rc);
+    segment_note_in_place(&h->writer, &r, position, index <= hg->committed);
+    h->checked += record_size(r.len);
+    return RC_OK;
+}
+
+// Copies one entry, unless it stays in place. Damage is the group's (law 2), not the disk's: the others go on.
 static enum rc write_entry(struct harvest *h, struct harvest_group *hg, const struct harvest_item *item)
 {
+    if (h->writer.wal_bytes != 0) {
+        hg->damage = keep_entry(h, hg, item);
+        return hg->damage;
+    }
     const struct cold_file f = {.seq = h->file_seq};
     const uint64_t index = hg->base + item->delta;
     enum rc rc = copy_entry(&h->writer, &h->worker->cold, f, (uint64_t)item->offset * 8, hg->group, index,
@@ -475,6 +496,12 @@ static enum rc write_lazy(struct segment_writer *w, const struct harvest_group *
     return rc;
 }
 
+// What slices are measured in.
+static uint64_t progress(const struct harvest *h)
+{
+    return h->writer.flushed + h->writer.out.len + h->checked;
+}
+
 // Goes on with a group's entries. RC_MORE: the slice is full.
 static enum rc write_entries(struct harvest *h, struct harvest_group *hg, uint64_t stop)
 {
@@ -484,7 +511,7 @@ static enum rc write_entries(struct harvest *h, struct harvest_group *hg, uint64
         hg->runs_at = segment_runs_count(w);
     }
     for (; h->next_item < hg->items_count; h->next_item++) {
-        if (w->flushed + w->out.len >= stop) {
+        if (progress(h) >= stop) {
             return RC_MORE;
         }
         enum rc rc = write_entry(h, hg, &items[h->next_item]);
@@ -504,7 +531,8 @@ static enum rc write_entries(struct harvest *h, struct harvest_group *hg, uint64
 static enum rc write_slice(struct harvest *h)
 {
     struct segment_writer *w = &h->writer;
-    uint64_t stop = w->flushed + w->out.len + copy_slice_bytes(h->worker->store) * h->haste;
+    const uint64_t written = w->flushed + w->out.len;
+    uint64_t stop = progress(h) + copy_slice_bytes(h->worker->store) * h->haste;
     struct buf chunk, records;
     buf_init(&chunk);
     buf_init(&records);
@@ -523,7 +551,7 @@ static enum rc write_slice(struct harvest *h)
     }
     buf_deinit(&chunk);
     buf_deinit(&records);
-    if (rc == RC_MORE) {
+    if (rc == RC_MORE && w->flushed + w->out.len > written) {
         TRY(segment_sync(w));
     }
     if (rc == RC_OK && disk_has_failed(h->worker->store->config.disk)) {
@@ -554,6 +582,24 @@ static bool fetch_slice(struct harvest *h)
     return true;
 }
 
+static enum rc writer_start(struct harvest *h)
+{
+    struct store *s = h->worker->store;
+    h->has_writer = true;
+    segment_writer_init(&h->writer, s->config.disk, h->segment_seq, h->file_seq,
+                        h->file_seq != 0 ? SEGMENT_RETIRED : SEGMENT_SNAPSHOTS, s->config.segment_reach);
+    enum rc rc = RC_OK;
+    if (h->file_seq != 0) {
+        const struct harvest_item *items = (const struct harvest_item *)(const void *)h->items.ptr;
+        rc = in_place_decide(h->worker, &h->writer, items, h->items.len / sizeof(*items), h->is_part, &h->share);
+    }
+    if (h->spread <= s->config.last_bytes / 2 || h->writer.wal_bytes != 0) {
+        h->writer.more_room = reserve_for_segment;
+        h->writer.more_room_ctx = s;
+    }
+    return rc;
+}
+
 static void harvest_run(struct job *job)
 {
     struct harvest *h = container_of(job, struct harvest, job);
@@ -563,17 +609,10 @@ static void harvest_run(struct job *job)
         h->rc = RC_MORE;
         return;
     }
-    if (!h->has_writer) {
-        h->has_writer = true;
-        segment_writer_init(&h->writer, d, h->segment_seq, h->file_seq,
-                            h->file_seq != 0 ? SEGMENT_RETIRED : SEGMENT_SNAPSHOTS,
-                            h->worker->store->config.segment_reach);
-        if (h->spread <= h->worker->store->config.last_bytes / 2) {
-            h->writer.more_room = reserve_for_segment;
-            h->writer.more_room_ctx = h->worker->store;
-        }
+    h->rc = h->has_writer ? RC_OK : writer_start(h);
+    if (h->rc == RC_OK) {
+        h->rc = write_slice(h);
     }
-    h->rc = write_slice(h);
     if (h->rc != RC_OK && h->rc != RC_MORE) {
         if (h->rc != RC_NO_SPACE) {
             log_critical("store: retiring WAL file %" PRIu64 " failed: %s", h->file_seq, rc_text(h->rc));
@@ -649,6 +688,7 @@ static bool publish_group(struct store_worker *w, const struct harvest *h, struc
 static void pop_closed(struct store_worker *w)
 {
     free(list_entry(list_pop(&w->closed), struct closed_file, link));
+    w->parts_share = 0;
 }
 
 static void publish(struct store_worker *w, const struct harvest *h)
@@ -687,6 +727,7 @@ static void harvest_done(struct job *job)
         return;
     }
     publish(w, h);
+    w->parts_share = h->share;
     const uint64_t seq = h->is_part ? 0 : h->file_seq;
     plan_end(w, &h->plan);
     if (seq != 0) {

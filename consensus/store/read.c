@@ -106,7 +106,7 @@ static enum rc item_record(struct read_plan *p, struct cold *cold, const struct 
         if (rc != RC_OK) {
             return rc == RC_NOT_FOUND ? RC_CORRUPT : rc;  // What is live in a run's span is in the run.
         }
-        struct cold_file f = {.seq = run->segment->seq, .is_segment = true};
+        const struct cold_file f = cold_run_file(run);
         TRY(item_find(cold, f, position, room));
         TRY(cold_record(cold, f, position, p->group, item->index, &r, record));
         return r.term == run->term ? RC_OK : RC_CORRUPT;
@@ -123,7 +123,7 @@ static enum rc put_damaged(struct read_plan *p, struct cold *cold, const struct 
         return RC_CORRUPT;
     }
     const struct run *run = item->kind == READ_RUN ? (const struct run *)(const void *)p->runs.ptr + item->at : NULL;
-    const struct cold_file f = {.seq = run ? run->segment->seq : item->seq, .is_segment = run != NULL};
+    const struct cold_file f = run ? cold_run_file(run) : (struct cold_file){.seq = item->seq};
     uint64_t position = item->at;
     struct record_disk r = {0};
     struct span found = {0};

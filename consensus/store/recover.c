@@ -9,6 +9,21 @@
 // ---- cleaning up
 // ------------------------------------------------------------------------------------------------
 
+// `seqs`: the numbers of segments that were just removed. Links that stay are removed by the next start.
+static void remove_links(struct disk *d, const struct buf *seqs)
+{
+    if (seqs->len == 0 || d->sync_dir(d, "seg") != RC_OK) {
+        return;
+    }
+    for (size_t i = 0; i < seqs->len / 8; i++) {
+        char path[SEGMENT_PATH_MAX];
+        segment_wal_path(recover_u64_at(seqs, i), path);
+        if (d->unlink(d, path) != RC_OK) {
+            log_warning("store: cannot remove %s", path);
+        }
+    }
+}
+
 // Removes what nobody refers to: superseded segments, older checkpoints. Not after damage: evidence; nor in salvage, before
 // there is a checkpoint that says so.
 static void clean_up(struct recovery *r)
@@ -16,6 +31,8 @@ static void clean_up(struct recovery *r)
     struct disk *d = r->store->config.disk;
     const bool is_kept = r->is_corrupt || r->store->config.is_salvage;
     char path[SEGMENT_PATH_MAX], name[SEGMENT_PATH_MAX - 8];
+    struct buf links;
+    buf_init(&links);
     for (size_t i = 0; i < r->segments.len / sizeof(struct segment *); i++) {
         struct segment *s;
         memcpy(&s, r->segments.ptr + i * sizeof(s), sizeof(s));
@@ -23,13 +40,19 @@ static void clean_up(struct recovery *r)
             continue;
         }
         segment_path(s->seq, true, path);
-        if (!is_kept && !s->is_evidence && d->unlink(d, path) != RC_OK) {
-            log_warning("store: cannot remove %s", path);
+        if (!is_kept && !s->is_evidence) {
+            if (d->unlink(d, path) != RC_OK) {
+                log_warning("store: cannot remove %s", path);
+            } else if (s->wal_bytes != 0) {
+                buf_u64(&links, s->seq);
+            }
         }
         list_remove(&s->all);
         r->store->segments_count--;
         free(s);
     }
+    remove_links(d, &links);
+    buf_deinit(&links);
     for (size_t i = 0; i + 1 < r->checkpoints.len / 8 && !is_kept; i++) {
         checkpoint_name(recover_u64_at(&r->checkpoints, i), name, sizeof(name));
         snprintf(path, sizeof(path), "seg/%s", name);
@@ -47,6 +70,7 @@ static struct store *store_create(const struct store_config *config)
     s->config = *config;
     s->workers = mem_zalloc(config->workers * sizeof(*s->workers));
     s->shared_next_segment = 1;
+    s->shared_keeps_in_place = config->keeps_in_place && !config->is_salvage;
     pthread_mutex_init(&s->mutex, NULL);
     pthread_mutex_init(&s->reserve_mutex, NULL);
     list_init(&s->rounds);

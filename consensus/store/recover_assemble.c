@@ -337,8 +337,7 @@ static enum rc read_config(struct glog *g, uint64_t index, struct config *out)
         return RC_CORRUPT;
     }
     TRY(cold_run_position(&g->worker->cold, run, index, &position));
-    TRY(cold_record(&g->worker->cold, (struct cold_file){.seq = run->segment->seq, .is_segment = true}, position,
-                    g->group, index, &rec, &record));
+    TRY(cold_record(&g->worker->cold, cold_run_file(run), position, g->group, index, &rec, &record));
     return config_decode(span_of(record.ptr + RECORD_HEADER_BYTES, rec.len), out);
 }
 

@@ -104,11 +104,34 @@ static bool parse_name(const char *name, const char *prefix, uint64_t *seq, bool
     return *is_temporary || digits[16] == '\0';
 }
 
+// A link to a WAL file whose segment was never sealed, or has been removed. Names come in order, so a sealed
+// segment is the last one that was listed before its link.
+static bool is_stray_link(const struct recovery *r, const char *name)
+{
+    enum { STEM = sizeof("seg-") - 1 + 16 };
+    char stem[STEM + 1] = {0};
+    uint64_t seq = 0;
+    bool is_temporary = false;
+    if (strlen(name) <= STEM || strcmp(name + STEM, ".wal") != 0) {
+        return false;
+    }
+    memcpy(stem, name, STEM);
+    if (!parse_name(stem, "seg-", &seq, &is_temporary)) {
+        return false;
+    }
+    return r->seqs.len == 0 || recover_u64_at(&r->seqs, r->seqs.len / 8 - 1) != seq;
+}
+
 static void on_name(void *ctx, const char *name)
 {
     struct recovery *r = ctx;
     uint64_t seq = 0;
     bool is_temporary = false;
+    if (is_stray_link(r, name)) {
+        buf_printf(&r->junk, "seg/%s", name);
+        buf_u8(&r->junk, 0);
+        return;
+    }
     bool is_segment = parse_name(name, "seg-", &seq, &is_temporary);
     if (!is_segment && !parse_name(name, "groups-", &seq, &is_temporary)) {
         return;  // Not ours (CR-11).
@@ -126,6 +149,10 @@ static void on_name(void *ctx, const char *name)
 static void remove_junk(struct recovery *r)
 {
     struct disk *d = r->store->config.disk;
+    // A process that was killed may have left the removal of a segment unsynced, and its link must not go first.
+    if (r->junk.len > 0 && d->sync_dir(d, "seg") != RC_OK) {
+        return;
+    }
     for (size_t at = 0; at < r->junk.len;) {
         const char *path = (const char *)r->junk.ptr + at;
         if (d->unlink(d, path) != RC_OK) {

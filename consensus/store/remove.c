@@ -11,6 +11,9 @@
 // A file that is cut must not look like a damaged segment to the next start: it gets its temporary name back first, and
 // that is made durable. What is left of it then goes at the start, like any temporary file.
 //
+// A segment's link to a WAL file goes after the segment. The file is cut only if it has no other name, in the WAL or of
+// another segment.
+//
 // What made a segment useless may have been laid down by another worker than the one that let go of it last, and is not
 // durable because all of that one's is. So a segment that several use goes round, and the last one removes it.
 #include "consensus/store/core.h"
@@ -32,6 +35,7 @@ struct removal {
     struct disk_file *file;  // Of the first one, once it is being cut.
     uint64_t left;           // Of its bytes.
     uint64_t bytes;          // Of all that are left.
+    bool is_at_link;         // Of the first one only the link to its WAL file is left.
     bool is_begun;           // All have their temporary names.
     bool is_resting;
 };
@@ -65,20 +69,37 @@ static void removal_free(struct store_worker *w, struct plan *p)
 }
 
 // A file that stays is found without users at the next start and goes then.
-static void removed(struct removal *r, struct segment *s, bool is_cut)
+static void remove_file(struct disk *d, const char *path)
 {
-    struct disk *d = r->worker->store->config.disk;
-    char path[SEGMENT_PATH_MAX];
-    segment_path(s->seq, !is_cut, path);
-    if (s->bytes > 0 && d->unlink(d, path) != RC_OK) {  // 0: nothing was written.
+    if (d->unlink(d, path) != RC_OK) {
         log_warning("store: cannot remove %s", path);
     }
-    r->bytes -= s->bytes;
+}
+
+static uint64_t bytes_of(const struct segment *s)
+{
+    return s->bytes + s->wal_bytes;
+}
+
+static void finished(struct removal *r, struct segment *s)
+{
+    r->bytes -= bytes_of(s);
     list_remove(&s->link);
     list_add_tail(&r->gone, &s->link);
 }
 
-// Small files go; large ones get their temporary names.
+// Leaves the link to a WAL file, if there is one, for the next start.
+static void removed(struct removal *r, struct segment *s, bool is_cut)
+{
+    char path[SEGMENT_PATH_MAX];
+    segment_path(s->seq, !is_cut, path);
+    if (s->bytes > 0) {  // 0: nothing was written.
+        remove_file(r->worker->store->config.disk, path);
+    }
+    finished(r, s);
+}
+
+// Small files go; large ones, and those with a WAL file, get their temporary names.
 static void begin(struct removal *r)
 {
     struct disk *d = r->worker->store->config.disk;
@@ -90,7 +111,7 @@ static void begin(struct removal *r)
         char to[SEGMENT_PATH_MAX];
         segment_path(s->seq, true, from);
         segment_path(s->seq, false, to);
-        if (s->bytes <= piece_of(r->worker) || d->rename(d, from, to) != RC_OK) {
+        if ((s->bytes <= piece_of(r->worker) && s->wal_bytes == 0) || d->rename(d, from, to) != RC_OK) {
             removed(r, s, false);
         } else {
             is_any = true;
@@ -105,30 +126,44 @@ static void begin(struct removal *r)
     r->is_begun = true;
 }
 
-static void cut(struct removal *r)
+// Cuts a piece off the file, which was `bytes` long at first. True: that was the last one, and the file is removed.
+static bool cut_file(struct removal *r, const char *path, uint64_t bytes)
 {
     struct disk *d = r->worker->store->config.disk;
-    struct segment *s = list_entry(r->segments.next, struct segment, link);
     const uint64_t piece = piece_of(r->worker);
     enum rc rc = RC_OK;
     if (r->file == NULL) {
-        char path[SEGMENT_PATH_MAX];
-        segment_path(s->seq, false, path);
-        rc = d->open(d, path, DISK_READ | DISK_WRITE, &r->file);
-        r->left = s->bytes;
+        r->left = disk_is_only_name(d, path) ? bytes : 0;
+        rc = r->left > piece ? d->open(d, path, DISK_READ | DISK_WRITE, &r->file) : RC_OK;
     }
     r->left = r->left > piece ? r->left - piece : 0;
     if (rc == RC_OK && r->left > 0) {
         rc = d->truncate(r->file, r->left);
     }
     if (rc == RC_OK && r->left > 0) {
-        return;
+        return false;
     }
     if (r->file != NULL) {
         d->close(r->file);
         r->file = NULL;
     }
-    removed(r, s, true);
+    remove_file(d, path);
+    return true;
+}
+
+static void cut(struct removal *r)
+{
+    struct segment *s = list_entry(r->segments.next, struct segment, link);
+    char path[SEGMENT_PATH_MAX];
+    segment_path(s->seq, false, path);
+    if (!r->is_at_link && !cut_file(r, path, s->bytes)) {
+        return;
+    }
+    segment_wal_path(s->seq, path);
+    r->is_at_link = s->wal_bytes != 0 && !cut_file(r, path, s->wal_bytes);
+    if (!r->is_at_link) {
+        finished(r, s);
+    }
 }
 
 static void run(struct job *job)
@@ -213,7 +248,7 @@ void removal_pump(struct store_worker *w)
             list_init(&r->gone);
         }
         list_add_tail(&r->segments, &s->link);
-        r->bytes += s->bytes;
+        r->bytes += bytes_of(s);
     }
     if (r != NULL) {
         k->job = r;
@@ -228,7 +263,7 @@ static uint64_t backlog(const struct store_worker *w, const struct removal *r)
     uint64_t bytes = r->bytes;
     list_each(l, &w->doomed)
     {
-        bytes += list_entry(l, struct segment, link)->bytes;
+        bytes += bytes_of(list_entry(l, struct segment, link));
     }
     return bytes;
 }

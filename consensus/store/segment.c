@@ -12,6 +12,7 @@
 // not at all, however large. So a run that begins beyond `reach` counts its offsets from a base of its own, and no
 // run goes on for longer than that.
 #include "consensus/store/segment.h"
+#include "consensus/wal/wal.h"
 #include "node/base/log.h"
 #include <inttypes.h>
 #include <stdio.h>
@@ -23,6 +24,12 @@ void segment_path(uint64_t seq, bool is_sealed, char out[SEGMENT_PATH_MAX])
 {
     int n = snprintf(out, SEGMENT_PATH_MAX, "seg/seg-%016llx%s", (unsigned long long)seq,
                      is_sealed ? "" : ".tmp");
+    assert(n > 0 && n < SEGMENT_PATH_MAX);
+}
+
+void segment_wal_path(uint64_t seq, char out[SEGMENT_PATH_MAX])
+{
+    int n = snprintf(out, SEGMENT_PATH_MAX, "seg/seg-%016llx.wal", (unsigned long long)seq);
     assert(n > 0 && n < SEGMENT_PATH_MAX);
 }
 
@@ -47,6 +54,11 @@ void segment_writer_deinit(struct segment_writer *w)
         char path[SEGMENT_PATH_MAX];
         segment_path(w->seq, false, path);
         (void)w->disk->unlink(w->disk, path);  // If it stays, the next start removes it.
+    }
+    if (w->wal_bytes != 0 && !w->is_named) {
+        char path[SEGMENT_PATH_MAX];
+        segment_wal_path(w->seq, path);
+        (void)w->disk->unlink(w->disk, path);  // Likewise.
     }
     buf_deinit(&w->out);
     buf_deinit(&w->arrays);
@@ -98,6 +110,9 @@ static struct segment_header_disk header_of(const struct segment_writer *w)
         .origin = w->kind == SEGMENT_COMPACTED ? 0 : w->origin,
         .base_shift = w->is_far ? w->base_shift : 0,
     };
+    if (w->wal_bytes != 0) {
+        h.version = SEGMENT_VERSION_LINKED;
+    }
     h.crc = crc32c(0, &h, offsetof(struct segment_header_disk, crc));
     return h;
 }
@@ -111,7 +126,25 @@ static enum rc writer_begin(struct segment_writer *w)
     const struct segment_header_disk h = header_of(w);
     memset(buf_extend(&w->out, SEGMENT_HEADER_BYTES), 0, SEGMENT_HEADER_BYTES);
     memcpy(w->out.ptr, &h, sizeof(h));
+    if (w->wal_bytes != 0) {
+        struct segment_link_disk link = {.wal_bytes = w->wal_bytes};
+        link.crc = crc32c(0, &link, offsetof(struct segment_link_disk, crc));
+        memcpy(w->out.ptr + sizeof(h), &link, sizeof(link));
+    }
     return RC_OK;
+}
+
+enum rc segment_link_wal(struct segment_writer *w, uint64_t bytes)
+{
+    assert(w->file == NULL && w->kind == SEGMENT_RETIRED);
+    assert(bytes > 0);
+    char from[SEGMENT_PATH_MAX], to[SEGMENT_PATH_MAX];
+    wal_file_path("wal", w->origin, from, sizeof(from));
+    segment_wal_path(w->seq, to);
+    TRY(w->disk->link(w->disk, from, to));
+    w->wal_bytes = bytes;
+    TRY(w->disk->sync_dir(w->disk, "seg"));
+    return writer_begin(w);
 }
 
 enum rc segment_write_raw(struct segment_writer *w, struct span bytes, uint64_t *position)
@@ -194,16 +227,17 @@ enum rc segment_write_entry(struct segment_writer *w, const struct record_disk *
     return RC_OK;
 }
 
-void segment_note_entry(struct segment_writer *w, const struct record_disk *r, uint64_t position,
-                        uint64_t len, bool is_committed)
+static void note(struct segment_writer *w, const struct record_disk *r, uint64_t position, uint64_t len,
+                 uint32_t flags)
 {
-    uint32_t flags = (is_committed ? RUN_COMMITTED : 0) | (r->kind == RECORD_CONFIG ? RUN_CONFIG : 0);
-    if (!continues_run(w, r, flags) || position - run_base(w) >= w->reach) {
+    const uint64_t reach = flags & RUN_IN_PLACE ? UINT64_MAX : w->reach;
+    flags |= r->kind == RECORD_CONFIG ? RUN_CONFIG : 0;
+    if (!continues_run(w, r, flags) || position - run_base(w) >= reach) {
         segment_end_run(w);
         w->has_run = true;
         w->run = (struct run_disk){
             .group = r->group, .origin = w->origin, .first = r->index, .term = r->term, .flags = flags};
-        w->run.base = position < w->reach ? 0 : (uint32_t)(position >> w->base_shift);
+        w->run.base = position < reach ? 0 : (uint32_t)(position >> w->base_shift);
         w->is_far |= w->run.base != 0;
     }
     const uint64_t offset = (position - run_base(w)) / 8;
@@ -213,6 +247,19 @@ void segment_note_entry(struct segment_writer *w, const struct record_disk *r, u
     w->run.bytes += len;
     buf_u32(&w->deltas, w->run.span);
     buf_u32(&w->offsets, (uint32_t)offset);
+}
+
+void segment_note_entry(struct segment_writer *w, const struct record_disk *r, uint64_t position,
+                        uint64_t len, bool is_committed)
+{
+    note(w, r, position, len, is_committed ? RUN_COMMITTED : 0);
+}
+
+void segment_note_in_place(struct segment_writer *w, const struct record_disk *r, uint64_t position,
+                           bool is_committed)
+{
+    assert(w->wal_bytes != 0);
+    note(w, r, position, record_size(r->len), RUN_IN_PLACE | (is_committed ? RUN_COMMITTED : 0));
 }
 
 void segment_add_snapshot(struct segment_writer *w, uint64_t group, uint64_t index, uint64_t term,
@@ -288,6 +335,7 @@ enum rc segment_seal(struct segment_writer *w, uint64_t *file_bytes)
         (void)w->disk->unlink(w->disk, from);  // If it stays, the next start removes it.
         return rc;
     }
+    w->is_named = true;
     rc = w->disk->sync_dir(w->disk, "seg");
     if (rc != RC_OK) {
         return RC_IO;  // Want of room is no excuse here: the file has its name.
@@ -308,7 +356,7 @@ struct run run_of(const struct run_disk *d, struct segment *s, uint64_t first, u
     assert(d->base <= base_max);
     struct run r = {.segment = s, .first = first, .term = d->term, .span = (uint32_t)(last - first)};
     r.index_pos = index_pos & (((uint64_t)1 << RUN_INDEX_POS_BITS) - 1);
-    r.base = d->base & ((1u << RUN_BASE_BITS) - 1);
+    r.base = (d->flags & RUN_IN_PLACE ? RUN_BASE_IN_PLACE : d->base) & ((1u << RUN_BASE_BITS) - 1);
     r.count = r.live = is_dense ? r.span + 1 : d->count;
     r.bytes = (uint32_t)(d->bytes / 8 * r.count / d->count);
     return r;
@@ -321,6 +369,26 @@ static enum rc read_exact(struct disk *d, struct disk_file *f, uint64_t at, void
     size_t got = 0;
     TRY(d->read(f, at, to, len, &got));
     return got == len ? RC_OK : RC_CORRUPT;
+}
+
+// The size of the segment's WAL file, which must be what the header says.
+static enum rc load_link(struct disk *d, struct disk_file *f, uint64_t seq, uint64_t *wal_bytes)
+{
+    struct segment_link_disk link;
+    TRY(read_exact(d, f, sizeof(struct segment_header_disk), &link, sizeof(link)));
+    if (link.crc != crc32c(0, &link, offsetof(struct segment_link_disk, crc))) {
+        return RC_CORRUPT;
+    }
+    char path[SEGMENT_PATH_MAX];
+    segment_wal_path(seq, path);
+    struct disk_file *wal = NULL;
+    enum rc rc = d->open(d, path, DISK_READ, &wal);
+    if (rc != RC_OK) {
+        return rc == RC_NO_FILE ? RC_CORRUPT : RC_SYSTEM;  // Else it may only want a descriptor or a right.
+    }
+    rc = d->size(wal, wal_bytes);
+    d->close(wal);
+    return rc == RC_OK && *wal_bytes != link.wal_bytes ? RC_CORRUPT : rc;
 }
 
 static enum rc load_tables(struct disk *d, struct disk_file *f, uint64_t seq, struct segment **out,
@@ -338,11 +406,15 @@ static enum rc load_tables(struct disk *d, struct disk_file *f, uint64_t seq, st
         h.seq != seq) {
         return RC_CORRUPT;
     }
-    const bool is_far = h.version == SEGMENT_VERSION_FAR;
+    const bool is_far = h.version == SEGMENT_VERSION_FAR || h.version == SEGMENT_VERSION_LINKED;
     if (h.version != SEGMENT_VERSION && !is_far) {  // All behind the header may look otherwise then.
         log_error("store: segment %" PRIu64 " has format version %u, this program knows %d", seq, h.version,
-                  SEGMENT_VERSION_FAR);
+                  SEGMENT_VERSION_LINKED);
         return RC_UNSUPPORTED;
+    }
+    uint64_t wal_bytes = 0;
+    if (h.version == SEGMENT_VERSION_LINKED) {
+        TRY(load_link(d, f, seq, &wal_bytes));
     }
     TRY(read_exact(d, f, size - sizeof(t), &t, sizeof(t)));
     if (t.magic != SEGMENT_TRAILER_MAGIC || t.crc != crc32c(0, &t, offsetof(struct segment_trailer_disk, crc)) ||
@@ -368,6 +440,7 @@ static enum rc load_tables(struct disk *d, struct disk_file *f, uint64_t seq, st
     s->base_shift = is_far ? h.base_shift : 0;
     s->bytes = size;
     s->runs_count = t.runs_count;
+    s->wal_bytes = wal_bytes;
     s->data_bytes = segment_data_bytes(runs, t.runs_count);
     *out = s;
     *runs_out = runs;

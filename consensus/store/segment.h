@@ -4,6 +4,9 @@
 // A segment is written once under a temporary name by the cold thread, sealed (data synced, renamed,
 // directory synced) and never changed. In memory there is one `struct segment` per file and one `struct run`
 // per run that is still live; offset arrays stay on disk.
+//
+// A segment may have a second file: a WAL file whose entries were left where they lie (in_place.c). The segment has a
+// hard link to it, which is made durable before the segment gets its name and is removed after that name is durably gone.
 #pragma once
 #include "consensus/consensus.h"
 #include "consensus/wal/disk.h"
@@ -17,6 +20,7 @@ enum {
     SEGMENT_HEADER_BYTES = 4096,
     SEGMENT_VERSION = 1,
     SEGMENT_VERSION_FAR = 2,  // With a run that counts from a base of its own: only when there is one.
+    SEGMENT_VERSION_LINKED = 3,  // With a WAL file: only when it has one.
     SEGMENT_PATH_MAX = 64,
 };
 #define SEGMENT_MAGIC 0x31474553574eu  // Little endian "NWSEG1".
@@ -41,12 +45,21 @@ struct segment_header_disk {
 };
 static_assert(sizeof(struct segment_header_disk) == 40, "segment header layout");
 
+// Follows the header in version 3.
+struct segment_link_disk {
+    uint64_t wal_bytes;  // Size of the WAL file.
+    uint32_t reserved;   // 0
+    uint32_t crc;        // Over everything before it.
+};
+static_assert(sizeof(struct segment_link_disk) == 16, "segment link layout");
+
 enum run_flag {
     RUN_SNAPSHOT = 1,  // Chunks of a snapshot: first/term are its index and term, count its chunks, index_pos
                        // is the file position of chunk 0.
     RUN_COMMITTED =
         2,  // All indexes lie at or below the snapshot of their group: no other version can be right.
     RUN_CONFIG = 4,  // One entry that is a RECORD_CONFIG.
+    RUN_IN_PLACE = 8,  // Its offsets are positions in the segment's WAL file, and its base is 0.
 };
 
 // One run: entries of one group, of one term, ascending. Dense: `count` offsets. Sparse (count < span + 1;
@@ -80,15 +93,17 @@ static_assert(sizeof(struct segment_trailer_disk) == 48, "trailer layout");
 
 struct segment {
     struct list link;  // In a worker's list of doomed ones.
-    struct list all;   // In store.segments while it has users. Under the store's mutex, like the next four.
+    struct list all;   // In store.segments while it has users. Under the store's mutex, like the next five.
     uint32_t home;     // The worker that compacts it; goes round if several workers' groups lie in it.
     bool is_taken;     // A compaction is at work on it.
     bool is_evidence;  // The start does not remove it, users or not.
     bool is_kept;      // Holds a record that does not check: stays as it is.
     uint64_t seen_live, seen_at;  // Live bytes when a compaction last looked, and since when they are that many.
+    uint64_t wal_live;  // While a compaction looks, in the first segment with this WAL file: live bytes of all of them.
     uint64_t seq;
     uint64_t origin;
     uint64_t bytes;  // File size.
+    uint64_t wal_bytes;  // Size of its WAL file; 0: it has none.
     uint64_t data_bytes;  // Of all records that runs and snapshots name.
     uint32_t runs_count;  // In its table.
     uint32_t kind;
@@ -105,6 +120,7 @@ enum {
     RUN_INDEX_POS_BITS = 42,
     RUN_BASE_BITS = 22,
     SEGMENT_BASE_SHIFT = 22,
+    RUN_BASE_IN_PLACE = (1 << RUN_BASE_BITS) - 1,  // In run.base, for RUN_IN_PLACE. It lies beyond SEGMENT_BYTES_MAX.
 };
 // A run's entries begin less than this behind its base: so their offsets fit into 32 bits, and its bytes too.
 #define SEGMENT_REACH ((uint64_t)16 << 30)
@@ -138,6 +154,7 @@ static inline uint64_t run_last(const struct run *r)
 struct run run_of(const struct run_disk *d, struct segment *s, uint64_t first, uint64_t last);
 
 void segment_path(uint64_t seq, bool is_sealed, char out[SEGMENT_PATH_MAX]);
+void segment_wal_path(uint64_t seq, char out[SEGMENT_PATH_MAX]);  // Of its link to a WAL file.
 
 // ---- writing (cold thread) ----------------------------------------------------------------------
 
@@ -150,6 +167,8 @@ struct segment_writer {
     uint64_t reach;       // SEGMENT_REACH, or less in a test.
     uint32_t base_shift;
     bool is_far;          // Some run has a base.
+    uint64_t wal_bytes;   // Size of the WAL file that it has linked; 0: none.
+    bool is_named;        // It has its final name, so the link is no longer the writer's to remove.
     // Called when a write finds no room for the file's first `bytes`; true: there is some now. NULL: nobody knows of any.
     bool (*more_room)(void *ctx, uint64_t bytes);
     void *more_room_ctx;
@@ -173,6 +192,11 @@ MUST_USE enum rc segment_write_entry(struct segment_writer *w, const struct reco
 // The same for a record whose bytes were appended by segment_write_raw, `len` of them from `position` on.
 void segment_note_entry(struct segment_writer *w, const struct record_disk *r, uint64_t position,
                         uint64_t len, bool is_committed);
+// Links the WAL file `origin`, which is `bytes` long, before anything is written. If the link fails (wal_bytes stays 0),
+// the writer can go on without it.
+MUST_USE enum rc segment_link_wal(struct segment_writer *w, uint64_t bytes);
+// As segment_note_entry, for a record at `position` of that WAL file.
+void segment_note_in_place(struct segment_writer *w, const struct record_disk *r, uint64_t position, bool is_committed);
 // Takes back the runs from number `from` on, the open one included (a record did not check): their bytes stay, unnamed.
 void segment_forget_runs(struct segment_writer *w, uint32_t from);
 // Appends bytes that belong to no run (snapshot chunks); returns their file position. RC_NO_SPACE also beyond
@@ -195,6 +219,7 @@ MUST_USE enum rc segment_seal(struct segment_writer *w, uint64_t *file_bytes);
 
 // ---- opening (start-up) -------------------------------------------------------------------------
 
-// Reads header, trailer and run table of a sealed segment. RC_CORRUPT if they are not whole.
+// Reads header, trailer and run table of a sealed segment. RC_CORRUPT if they are not whole, or if its WAL file
+// is missing or has another size.
 MUST_USE enum rc segment_load(struct disk *d, uint64_t seq, struct segment **out, struct run_disk **runs,
                               uint32_t *runs_count);

@@ -82,6 +82,7 @@ struct segment *segment_create(struct store_worker *w, const struct segment_writ
     s->base_shift = written->base_shift;
     s->bytes = bytes;
     s->runs_count = segment_runs_count(written);
+    s->wal_bytes = written->wal_bytes;
     s->data_bytes = segment_data_bytes((const struct run_disk *)(const void *)written->runs.ptr,
                                        segment_runs_count(written));
     segment_hold(s);
@@ -108,6 +109,9 @@ void segment_live_sub(struct store_worker *w, struct segment *s, uint64_t bytes)
 {
     uint64_t before = atomic_fetch_sub_explicit(&s->shared_live_bytes, bytes, memory_order_relaxed);
     assert(before >= bytes);
+    if (s->wal_bytes != 0) {
+        compaction_due(w->store);  // Segments of other workers may share its WAL file.
+    }
     atomic_store_explicit(&w->compacting.shared_is_due, true, memory_order_relaxed);
 }
 

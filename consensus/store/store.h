@@ -5,7 +5,7 @@
 // One `struct store` a node; one `struct store_worker` a worker, which owns that worker's arena chunks and group logs
 // (`struct glog`). The life of an entry: laid down in an arena chunk (with its sum) -> handed to the WAL in the turn's
 // submission -> durable -> may be evicted from memory (then read by file and offset) -> when its WAL file is retired
-// copied to a segment if it is live (above the snapshot, or in the live set) -> dropped when neither.
+// part of a segment if it is live (above the snapshot, or in the live set) -> dropped when neither.
 #pragma once
 #include "consensus/consensus.h"
 #include "consensus/wal/wal.h"
@@ -30,6 +30,7 @@ struct store_config {
     uint64_t reserve_bytes;      // Size of the file `wal/reserve` (reserve.c); 0: none is kept.
     uint64_t last_bytes;         // Size of the file `wal/reserve-last`, for what is small and frees much; 0: none is kept.
     bool is_wal_apart;           // `wal/` is on another file system than `seg/`, which then has reserves of its own.
+    bool keeps_in_place;         // As after store_keep_in_place.
     uint32_t wal_slice_bytes;  // Above this a record is written to the WAL in slices (wal.h, is_large); 0: the default.
     uint64_t random;
     uint8_t cluster_id[16];    // For the WAL (wal_config); zeros until known.
@@ -94,6 +95,9 @@ bool store_make_last_room(struct disk *d);
 bool store_yield_reserve(struct store *s, bool is_beside_wal, uint64_t bytes);
 // Any thread: the disk was full, or is nearly so; nothing more should be published.
 bool store_is_short(const struct store *s);
+// Any thread. From now on a WAL file that is mostly live becomes part of a segment instead of being copied from. Version
+// 0.3 cannot read such a segment, so it must be unable to open this data directory by then.
+void store_keep_in_place(struct store *s);
 struct wal *store_wal(struct store *s);
 
 struct store_snapshot_source {

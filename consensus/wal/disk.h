@@ -43,6 +43,10 @@ struct disk {
     enum rc (*truncate)(struct disk_file *f, uint64_t bytes);
     enum rc (*rename)(struct disk *d, const char *from, const char *to);
     enum rc (*unlink)(struct disk *d, const char *path);
+    // Gives the file `from` the further name `to`, which lasts once its directory is synced. RC_UNSUPPORTED: the file
+    // system cannot do that, or the two are on different ones. After any error there is no such name.
+    enum rc (*link)(struct disk *d, const char *from, const char *to);
+    enum rc (*count_names)(struct disk *d, const char *path, uint32_t *out);
     enum rc (*make_dir)(struct disk *d, const char *path);  // Fine if it is there.
     enum rc (*sync_dir)(struct disk *d, const char *path);
     // Regular files of a directory, names only, sorted by byte order; foreign entries (directories, FIFOs) are skipped.
@@ -64,6 +68,13 @@ static inline bool disk_has_failed(const struct disk *d)
 static inline void disk_fail(struct disk *d)
 {
     __atomic_store_n(&d->failed, true, __ATOMIC_RELEASE);
+}
+
+// Whether the file is known to have no other name. Only then may it be cut or used again.
+static inline bool disk_is_only_name(struct disk *d, const char *path)
+{
+    uint32_t names = 0;
+    return d->count_names(d, path, &names) == RC_OK && names == 1;
 }
 
 // Real disk on directory `root` (created if absent, locked against a second process: RC_BUSY).

@@ -372,6 +372,50 @@ static enum rc posix_unlink(struct disk *d, const char *path)
     return unlinkat(posix(d)->root_fd, path, 0) == 0 ? RC_OK : refuse("unlink", path);
 }
 
+static enum rc posix_count_names(struct disk *d, const char *path, uint32_t *out)
+{
+    struct stat st;
+    if (fstatat(posix(d)->root_fd, path, &st, 0) != 0) {
+        return refuse("stat", path);
+    }
+    *out = (uint32_t)st.st_nlink;
+    return RC_OK;
+}
+
+// The count of names is what keeps a file from being overwritten, so a file system that does not report the new one
+// is not used for links. Without a journal, the count lasts only once the file itself is synced.
+static enum rc link_confirm(struct disk_posix *d, const char *path)
+{
+    const int fd = fd_open(d, path, O_RDONLY);
+    if (fd < 0) {
+        return refuse("open", path);
+    }
+    enum rc rc = fsync(fd) == 0 ? RC_OK : fail(d, "sync");
+    fd_close(d, fd);
+    uint32_t names = 0;
+    if (rc == RC_OK) {
+        rc = posix_count_names(&d->base, path, &names);
+    }
+    return rc == RC_OK && names < 2 ? RC_UNSUPPORTED : rc;
+}
+
+static enum rc posix_link(struct disk *d, const char *from, const char *to)
+{
+    if (is_failed(posix(d))) {
+        return RC_IO;
+    }
+    const int root = posix(d)->root_fd;
+    if (linkat(root, from, root, to, 0) != 0) {
+        const bool is_unsupported = errno == EXDEV || errno == EPERM || errno == EOPNOTSUPP || errno == ENOSYS;
+        return is_unsupported ? RC_UNSUPPORTED : refuse("link", to);
+    }
+    const enum rc rc = link_confirm(posix(d), from);
+    if (rc != RC_OK) {
+        (void)unlinkat(root, to, 0);  // If it stays, nothing refers to it.
+    }
+    return rc;
+}
+
 static enum rc posix_make_dir(struct disk *d, const char *path)
 {
     if (is_failed(posix(d))) {
@@ -536,6 +580,8 @@ enum rc disk_posix_open(const char *root, struct disk **out)
         .truncate = posix_truncate,
         .rename = posix_rename,
         .unlink = posix_unlink,
+        .link = posix_link,
+        .count_names = posix_count_names,
         .make_dir = posix_make_dir,
         .sync_dir = posix_sync_dir,
         .list = posix_list,

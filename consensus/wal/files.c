@@ -6,6 +6,8 @@
 // header that does not check is damage, never an interrupted start. Free files are overwritten in place: their blocks
 // are written already, so that a sync has no metadata to carry (engine-notes §5.3). Before that the rename that freed
 // the file must be durable, else a crash could bring back the old name over the new content.
+//
+// A file that has another name has become part of a segment (store/in_place.c). It is never used again.
 #include "consensus/wal/internal.h"
 #include "node/base/log.h"
 #include <inttypes.h>
@@ -149,7 +151,8 @@ void wal_file_discard(struct wal *w, uint64_t seq, uint64_t bytes)
     char path[WAL_PATH_MAX];
     wal_file_path(w->dir, seq, name, sizeof(name));
     wal_free_path(w, seq, path);
-    bool is_kept = bytes == w->config.file_bytes && w->pool_count < WAL_POOL_MAX;
+    w->gives_files_away = !disk_is_only_name(d, name);
+    bool is_kept = bytes == w->config.file_bytes && w->pool_count < WAL_POOL_MAX && !w->gives_files_away;
     enum rc rc = is_kept ? d->rename(d, name, path) : d->unlink(d, name);
     if (rc != RC_OK) {
         // The file stays under its log name; the next start finds that it is below `first_seq` or superseded.

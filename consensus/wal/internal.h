@@ -106,6 +106,7 @@ struct wal {
     uint64_t fill_at;         // In the current file; UINT64_MAX: nothing is left. See wal_fill.
     uint64_t fill_free;       // The same of a free file, the one with this number.
     uint64_t fill_free_at;
+    bool gives_files_away;    // The last file that left became part of a segment, so the next ones are new.
     bool pool_is_dirty;       // The pool's renames are not known durable: sync the directory before reusing a file.
     // Batches.
     uint64_t batch_next;      // Number of the next batch.

@@ -42,6 +42,9 @@ enum {
     FILL_EVERY_MS = 8,    // Between two slices of zeros (wal_fill): 32 MB/s, which a slow disk can bear.
     FILL_BATCH_MAX = 32 << 10,  // Beside longer batches a sync is paid for by many, and the disk has enough to do;
     FILL_SYNC_MAX_NS = 1000000,  // so it has where a sync takes longer.
+    // While a backlog builds, each file is written only once, and zeros would double that. They then wait for so much
+    // quiet, or for batches that are mostly padding: a file of those is recycled.
+    FILL_AFTER_BACKLOG_MS = 1000,
 };
 
 struct retirement {
@@ -446,6 +449,7 @@ static void write_batch(struct runner *r)
     const struct wal_batch *b = &t->wal->batch;
     const bool has_records = b->head.count > 0, has_slice = b->slice_bytes > 0;
     const uint64_t bytes = b->padded_bytes + b->slice_bytes;
+    const bool is_backlog = t->wal->gives_files_away && b->head.total_len > b->padded_bytes / 2;
     const uint64_t start = t->start_ns = now_ns();
     // One large record may rightly take seconds: its bytes are allowed the time a slow disk needs for them,
     // so that only a disk that stands still looks old.
@@ -469,7 +473,7 @@ static void write_batch(struct runner *r)
     atomic_store_explicit(&t->shared_file_count, wal_file_count(t->wal), memory_order_relaxed);
     deliver(t);
     if (t->wants_fill && has_records && bytes <= FILL_BATCH_MAX && t->times.mean_ns <= FILL_SYNC_MAX_NS && !b->is_composed &&
-        t->busy_ns - t->fill_ns >= FILL_EVERY_MS * 1000000ull) {
+        !is_backlog && t->busy_ns - t->fill_ns >= FILL_EVERY_MS * 1000000ull) {
         fill(r, false);
     }
 }
@@ -481,7 +485,9 @@ static uint64_t idle_work_ns(const struct wal_thread *t)
     if (wal_syncs_running(w) > 0 || w->batch.is_composed || !(w->needs_mark || t->wants_fill)) {
         return UINT64_MAX;
     }
-    return t->busy_ns + (w->needs_mark ? MARK_AFTER_MS : FILL_EVERY_MS) * 1000000ull;
+    const bool is_filling = t->fill_ns == t->busy_ns;
+    const uint64_t fill_ms = w->gives_files_away && !is_filling ? FILL_AFTER_BACKLOG_MS : FILL_EVERY_MS;
+    return t->busy_ns + (w->needs_mark ? MARK_AFTER_MS : fill_ms) * 1000000ull;
 }
 
 // Does the next thing that is due. False: there is none.

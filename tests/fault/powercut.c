@@ -541,6 +541,21 @@ int renameat(int at, const char *from, int to_at, const char *to)
     return renamed(at, from, to_at, to);
 }
 
+int linkat(int at, const char *from, int to_at, const char *to, int flags)
+{
+    char full[PATH_MAX];
+    absolute(to_at, to, full);
+    pthread_mutex_lock(&lock);
+    int rc = REAL(linkat)(at, from, to_at, to, flags);
+    int e = errno;
+    if (rc == 0 && is_ours(full)) {
+        note_name(CREATED, full);
+    }
+    pthread_mutex_unlock(&lock);
+    errno = e;
+    return rc;
+}
+
 static int removed(int at, const char *path, int flags)
 {
     char full[PATH_MAX];

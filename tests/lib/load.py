@@ -121,12 +121,13 @@ def memory_of(pid):
 def data_of(cluster, node):
     """WAL files, and bytes of all files of a node."""
     top = os.path.join(cluster.root, node)
-    wal, size = 0, 0
+    wal, sizes = 0, {}  # By inode, because segments have hard links to WAL files.
     for directory, _, files in os.walk(top):
         for name in files:
-            size += os.stat(os.path.join(directory, name)).st_blocks * 512
+            found = os.stat(os.path.join(directory, name))
+            sizes[found.st_ino] = found.st_blocks * 512
             wal += directory.endswith("/wal") and name != "reserve"  # The room kept for a full disk is no log.
-    return wal, size
+    return wal, sum(sizes.values())
 
 
 def idle_of(cluster):

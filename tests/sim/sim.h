@@ -52,6 +52,7 @@ struct sim_counters {
     uint64_t events, commits, elections, crashes, torn_writes, partitions, violations;
     uint64_t proposals, acks, reads, frames, snapshots_taken, snapshots_installed, wal_files, cold_reads;
     uint64_t member_changes, wipes, flips, amnesiacs, full_disks;
+    uint64_t kept_in_place;  // Segments that took a WAL file as it was.
     uint64_t slept, woken_last;  // Machines that were not restored at a start; those that only the end has woken.
     // Longest: from the last fault until every group had a leader that committed, until everything had come to rest.
     uint64_t led_ns, settle_ns;
@@ -238,6 +239,7 @@ struct sim {
     uint32_t wal_slice_bytes;
     uint64_t segment_reach;
     uint32_t harvest_groups;
+    uint64_t in_place_from;  // The start of a node from which it keeps WAL files as segments, as after an upgrade.
     uint64_t removal_piece;
 };
 

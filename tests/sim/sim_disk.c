@@ -242,6 +242,37 @@ static enum rc sim_unlink(struct disk *d, const char *path)
     return RC_OK;
 }
 
+static enum rc sim_link(struct disk *d, const char *from, const char *to)
+{
+    struct sim_disk *s = sim(d);
+    if (!op_allowed(s) || entry_find(s, to) != NULL) {
+        return RC_IO;
+    }
+    const struct sim_entry *e = entry_find(s, from);
+    if (e == NULL || !path_has_parent(s, to)) {
+        return RC_NO_FILE;
+    }
+    struct inode *inode = e->inode;
+    entry_add(s, to, inode);
+    dir_change_add(s, DIR_CREATE, to, NULL, inode, NULL);
+    s->counters.links++;
+    return RC_OK;
+}
+
+static enum rc sim_count_names(struct disk *d, const char *path, uint32_t *out)
+{
+    struct sim_disk *s = sim(d);
+    const struct sim_entry *e = entry_find(s, path);
+    if (s->is_dead || e == NULL) {
+        return s->is_dead ? RC_IO : RC_NO_FILE;
+    }
+    *out = 0;
+    for (uint32_t i = 0; i < s->count; i++) {
+        *out += s->entries[i].inode == e->inode;
+    }
+    return RC_OK;
+}
+
 // Directories are made at start-up only and taken for durable at once.
 static enum rc sim_make_dir(struct disk *d, const char *path)
 {
@@ -333,6 +364,8 @@ struct sim_disk *sim_disk_create(void)
         .truncate = sim_truncate,
         .rename = sim_rename,
         .unlink = sim_unlink,
+        .link = sim_link,
+        .count_names = sim_count_names,
         .make_dir = sim_make_dir,
         .sync_dir = sim_sync_dir,
         .list = sim_list,

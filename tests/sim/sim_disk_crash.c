@@ -122,6 +122,14 @@ struct sim_disk *sim_disk_clone(const struct sim_disk *s)
     }
     for (uint32_t i = 0; i < s->count; i++) {
         const struct inode *from = s->entries[i].inode;
+        uint32_t first = 0;
+        while (s->entries[first].inode != from) {
+            first++;
+        }
+        if (first < i) {
+            entry_add(copy, s->entries[i].path, copy->entries[first].inode);
+            continue;
+        }
         struct inode *to = inode_create(copy);
         for (uint64_t p = 0; p < from->pages_cap; p++) {
             if (from->pages[p] != NULL) {

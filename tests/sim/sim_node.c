@@ -354,6 +354,7 @@ static bool node_open(struct sim_node *n, struct found *found)
         .wal_slice_bytes = s->wal_slice_bytes,
         .segment_reach = s->segment_reach,
         .harvest_groups = s->harvest_groups,
+        .keeps_in_place = n->incarnation >= s->in_place_from,
         .removal_piece = s->removal_piece,
         .random = rng_next(&n->rng),
         .on_wal_file_closed = on_wal_file_closed,

@@ -252,6 +252,7 @@ void sim_init(struct sim *s, uint64_t seed, const struct sim_app *app)
     s->wal_slice_bytes = sim_chance(s, 3) ? 0 : 8192u << rng_below(&s->rng, 5);
     // By the seed alone: the draws of older seeds stay what they are.
     s->harvest_groups = (uint32_t)(seed % 4);
+    s->in_place_from = seed % 5 == 0 ? 3 : 0;
     s->removal_piece = seed % 3 == 0 ? 0 : 1000 << seed % 5;
     s->segment_reach = seed % 3 == 0 ? 0 : 4096u << (seed / 3 % 6);
     sim_faults_draw(s);
@@ -424,6 +425,9 @@ bool sim_run(uint64_t seed, const struct sim_app *app, bool is_verbose, uint64_t
     }
     if (!s->is_violated) {
         calm_down(s);
+    }
+    for (uint32_t i = 0; i < s->nodes_count; i++) {
+        s->counters.kept_in_place += sim_disk_counters(s->nodes[i].disk)->links;
     }
     sim_counters_add(total, &s->counters);
     *trace = s->trace;

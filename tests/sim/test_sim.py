@@ -18,7 +18,8 @@ def simulate(*args):
 
 def test_the_first_seeds_have_no_violation():
     seeds = 30 if IS_SANITIZED else 150
-    assert simulate("--seeds", seeds)["seeds"] == seeds
+    report = simulate("--seeds", seeds)
+    assert report["seeds"] == seeds and report["kept_in_place"] > 0
 
 
 @pytest.mark.parametrize("seed", [3, 5, 11, 25])

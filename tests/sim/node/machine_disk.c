@@ -92,6 +92,18 @@ static enum rc unlink_file(struct disk *d, const char *path)
     return after_access()->unlink(medium(), path);
 }
 
+static enum rc link_file(struct disk *d, const char *from, const char *to)
+{
+    (void)d;
+    return after_access()->link(medium(), from, to);
+}
+
+static enum rc count_names(struct disk *d, const char *path, uint32_t *out)
+{
+    (void)d;
+    return after_access()->count_names(medium(), path, out);
+}
+
 static enum rc make_dir(struct disk *d, const char *path)
 {
     (void)d;
@@ -123,6 +135,8 @@ void machine_disk_init(struct machine_disk *d)
                             .truncate = truncate_file,
                             .rename = rename_file,
                             .unlink = unlink_file,
+                            .link = link_file,
+                            .count_names = count_names,
                             .make_dir = make_dir,
                             .sync_dir = sync_dir,
                             .list = list_dir};

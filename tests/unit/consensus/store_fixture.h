@@ -248,6 +248,7 @@ static bool is_dead(const struct fixture *f)
 static uint64_t fixture_reach;  // Of stores opened from now on.
 static uint32_t fixture_harvest_groups;
 static uint64_t fixture_removal_piece;
+static bool fixture_keeps_in_place;
 
 static void fixture_open(struct fixture *f)
 {
@@ -266,6 +267,7 @@ static void fixture_open(struct fixture *f)
         .last_bytes = f->config.last_bytes,
         .harvest_groups = fixture_harvest_groups,
         .removal_piece = fixture_removal_piece,
+        .keeps_in_place = fixture_keeps_in_place,
         .random = ++f->random,
         .on_wal_file_closed = on_closed,
         .on_wal_done = on_done,
