@@ -382,6 +382,8 @@ static void flush(struct client_socket *s)
     }
 }
 
+enum { ENDINGS_A_TURN = 256 };  // Each takes some 20 us, and thousands of clients may leave together.
+
 uint64_t socket_pool_flush(struct socket_pool *pool)
 {
     if (list_is_empty(&pool->to_flush)) {
@@ -390,8 +392,14 @@ uint64_t socket_pool_flush(struct socket_pool *pool)
     struct list now;
     list_init(&now);
     list_splice(&now, &pool->to_flush);
+    uint32_t endings = 0;
     for (struct list *item; (item = list_pop(&now));) {
-        flush(list_entry(item, struct client_socket, flush_link));
+        struct client_socket *s = list_entry(item, struct client_socket, flush_link);
+        if (s->phase == SOCKET_ENDING && ++endings > ENDINGS_A_TURN) {
+            list_add_tail(&pool->to_flush, item);
+        } else {
+            flush(s);
+        }
     }
     uint64_t next = list_is_empty(&pool->to_flush) ? UINT64_MAX : 0;
     for (uint32_t i = 0; i < pool->served_count; i++) {
