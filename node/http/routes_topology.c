@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes for exchanges, queues and bindings, and for publishing and getting messages.
-#include "node/base/escape.h"
 #include "node/base/percent.h"
 #include "node/http/route.h"
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/topology/binding_key.h"
-#include "node/queue/queue_pause.h"
 
 static void default_to(json_t *object, const char *key, json_t *value)
 {
@@ -138,29 +136,21 @@ static void rebalance(struct http_request *r)
     route_change(r);
 }
 
-// A misspelt "seconds" would pause the queue for good, so no other field is accepted.
+// The operation checks the body, once it has checked the user. The option is for the audit log.
 static void put_pause(struct http_request *r)
 {
-    json_t *seconds = strcmp(r->route->verb, "pause_queue") == 0 ? json_object_get(r->json, "seconds") : NULL;
-    for (void *it = json_object_iter(r->json); it; it = json_object_iter_next(r->json, it)) {
-        if (json_object_iter_value(it) != seconds || strcmp(json_object_iter_key(it), "seconds") != 0) {
-            http_fail(r, 400, "unknown field '%s'", escape_name(span_str(json_object_iter_key(it))).text);
-            return;
-        }
-    }
-    const json_int_t most = QUEUE_PAUSE_MAX_MS / 1000;
-    if (seconds && (json_integer_value(seconds) < 1 || json_integer_value(seconds) > most)) {
-        http_fail(r, 400, "'seconds' must be a whole number from 1 to %lld", most);
+    json_t *operation = route_operation(r);
+    if (!operation) {
         return;
     }
-    json_t *operation = route_operation(r);
-    if (operation && seconds) {
+    json_t *seconds = json_object_get(r->json, "seconds");
+    if (json_is_integer(seconds) && strcmp(r->route->verb, "pause_queue") == 0) {
         json_object_set_new(json_object_get(operation, "options"), "for",
                             json_sprintf("%lld", json_integer_value(seconds)));
     }
-    if (operation) {
-        http_ask(r, operation, route_changed);
-    }
+    json_object_set_new(operation, "document", r->json);
+    r->json = NULL;
+    http_ask(r, operation, route_changed);
 }
 
 // ---- Bindings ----

@@ -213,6 +213,7 @@ def test_a_pause_and_a_rate_wait_for_the_level():
             cluster.declare("n1", "refused", rate)
         cluster.ctl("n1", "set_policy", "p", "", '{"max-length": 2}')
         wait_until(lambda: takes("early") == 2, "the length limit without the rate")
+        assert not cluster.queue_row("n1", "early", "delivery_rate")["delivery_rate"]
         cluster.ctl("n1", "force_checkpoint")
         run(cluster, "n1", previous())
         assert takes("early") == 2

@@ -190,13 +190,32 @@ static void change(struct mgmt_request *r, uint64_t duration_ms)
     }
 }
 
+// A misspelt "seconds" would pause the queue for good, so the body of an HTTP request may have no other
+// field.
+static bool refuses_fields(struct mgmt_request *r, const char *known)
+{
+    json_t *body = json_object_get(r->request, "document");
+    for (void *it = json_object_iter(body); it; it = json_object_iter_next(body, it)) {
+        const struct span field = span_of(json_object_iter_key(it), json_object_iter_key_len(it));
+        if (!known || !span_equal(field, span_str(known))) {
+            mgmt_fail(r, RC_INVALID, EXIT_USAGE, "unknown field '%s'", escape_name(field).text);
+            return true;
+        }
+    }
+    return false;
+}
+
 static void pause_queue(struct mgmt_request *r)
 {
-    const char *text = request_option(r, "for", NULL);
+    if (refuses_fields(r, "seconds")) {
+        return;
+    }
+    const bool is_in_body = json_object_get(json_object_get(r->request, "document"), "seconds") != NULL;
+    const char *text = request_option(r, "for", is_in_body ? "" : NULL);
     uint64_t seconds = 0;
     if (text && (!decimal_parse(span_str(text), QUEUE_PAUSE_MAX_MS / 1000, &seconds) || seconds == 0)) {
-        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "--for must be a whole number of seconds from 1 to %llu",
-                  (unsigned long long)(QUEUE_PAUSE_MAX_MS / 1000));
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "%s must be a whole number of seconds from 1 to %llu",
+                  is_in_body ? "'seconds'" : "--for", (unsigned long long)(QUEUE_PAUSE_MAX_MS / 1000));
         return;
     }
     change(r, text ? seconds * 1000 : QUEUE_PAUSE_UNTIL_RESUMED);
@@ -204,7 +223,9 @@ static void pause_queue(struct mgmt_request *r)
 
 static void resume_queue(struct mgmt_request *r)
 {
-    change(r, QUEUE_RESUME);
+    if (!refuses_fields(r, NULL)) {
+        change(r, QUEUE_RESUME);
+    }
 }
 
 static const struct mgmt_op ops[] = {

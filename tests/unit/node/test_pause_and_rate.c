@@ -11,7 +11,7 @@ static struct peer *admin;
 
 static void set_up(void)
 {
-    fixture_begin(NODES, NULL);
+    fixture_begin(NODES, "warren.doctor.window = 10000");
     admin = peer_open_at(1, DIALECT_AMQP09, 0);
 }
 
@@ -57,20 +57,27 @@ static json_int_t column(uint32_t node, const char *name)
     return number;
 }
 
-static void publish(struct peer *p, int count, uint8_t delivery_mode)
+static void publish_as(struct peer *p, int count, const char *group, const char *body)
 {
     struct buf properties = {0};
-    content_properties_put(&properties, &(struct content_properties){.flags = PROPERTY_DELIVERY_MODE,
-                                                                     .delivery_mode = delivery_mode});
+    content_properties_put(&properties,
+                           &(struct content_properties){.flags = PROPERTY_DELIVERY_MODE | PROPERTY_APP_ID,
+                                                        .delivery_mode = 2,
+                                                        .app_id = span_str(group)});
     for (int i = 0; i < count; i++) {
         amqp_send_basic_publish(
             &p->out, 1,
             &(struct amqp_basic_publish){.exchange = span_str("amq.topic"), .routing_key = span_str("q")});
-        content_frames_put(&p->out, 1, 131072, buf_span(&properties), span_str(BODY));
+        content_frames_put(&p->out, 1, 131072, buf_span(&properties), span_str(body));
     }
     buf_deinit(&properties);
     peer_flush(p);
     wait_ms(300);
+}
+
+static void publish(struct peer *p, int count)
+{
+    publish_as(p, count, "", BODY);
 }
 
 // It does not let time pass.
@@ -88,13 +95,26 @@ static struct peer *consumer_at(uint32_t node)
     return p;
 }
 
-static int deliveries(const struct peer *p)
+static struct peer *consumer_without_acks(void)
+{
+    struct peer *p = peer_open_at(2, DIALECT_AMQP09, 0);
+    amqp_send_basic_consume(&p->out, 1, &(struct amqp_basic_consume){.queue = span_str("q"), .no_ack = true});
+    peer_flush(p);
+    return p;
+}
+
+static int count_of(const struct peer *p, const char *body)
 {
     int count = 0;
-    for (size_t at = 0; at + strlen(BODY) <= p->received.len; at++) {
-        count += memcmp(p->received.ptr + at, BODY, strlen(BODY)) == 0;
+    for (size_t at = 0; at + strlen(body) <= p->received.len; at++) {
+        count += memcmp(p->received.ptr + at, body, strlen(body)) == 0;
     }
     return count;
+}
+
+static int deliveries(const struct peer *p)
+{
+    return count_of(p, BODY);
 }
 
 static uint64_t await_deliveries(const struct peer *p, int count, uint64_t limit_ms)
@@ -117,7 +137,7 @@ START_TEST(a_queue_stays_paused_when_its_leader_is_killed)
     amqp09_declare(admin, "q", "quorum", 0);
     struct peer *consumer = consumer_at(2);
     run(3, world_request("pause_queue", "q", NULL));
-    publish(admin, 3, 2);
+    publish(admin, 3);
     fail_node(1, WORLD_KILL);
     wait_ms(20000);
     ck_assert(column(2, "paused") == 1 && deliveries(consumer) == 0);
@@ -132,7 +152,7 @@ START_TEST(a_pause_survives_a_power_cut_of_all_nodes_right_after_the_answer)
     amqp09_declare(admin, "q", TYPES[_i > 0], 0);
     if (_i == 2) {
         set_policy("{\"queue-sync\": \"interval\"}");
-        publish(admin, 1, 2);
+        publish(admin, 1);
     }
     run(2, world_request("pause_queue", "q", NULL));
     for (uint32_t node = 1; node <= NODES; node++) {
@@ -140,7 +160,7 @@ START_TEST(a_pause_survives_a_power_cut_of_all_nodes_right_after_the_answer)
     }
     wait_ms(20000);
     struct peer *consumer = consumer_at(2);
-    publish(peer_open_at(3, DIALECT_AMQP09, 0), 3, 2);
+    publish(peer_open_at(3, DIALECT_AMQP09, 0), 3);
     wait_ms(5000);
     ck_assert(column(2, "paused") == 1 && column(2, "messages_ready") >= 3 && deliveries(consumer) == 0);
 }
@@ -152,7 +172,7 @@ START_TEST(a_pause_of_2_s_ends_then_and_not_before)
     struct peer *consumer = consumer_at(2);
     const uint64_t asked_at = now_ms();
     run(3, world_request("pause_queue", "q", "--for=2", NULL));
-    publish(admin, 1, 2);
+    publish(admin, 1);
     const uint64_t waited_ms = await_deliveries(consumer, 1, 5000) - asked_at;
     ck_assert_uint_ge(waited_ms, 2000);
     ck_assert_uint_le(waited_ms, 2100);
@@ -179,7 +199,7 @@ START_TEST(a_pause_survives_a_change_of_engine_and_a_move)
     amqp09_declare(admin, "q", "classic", 0);
     struct peer *consumer = consumer_at(2);
     run(2, world_request("pause_queue", "q", NULL));
-    publish(admin, 3, 2);
+    publish(admin, 3);
     set_policy("{\"consensus-engine\": \"raft\"}");
     wait_ms(5000);
     run(1, world_request("clear_policy", "p", NULL));
@@ -209,7 +229,7 @@ START_TEST(five_consumers_on_three_nodes_share_a_rate_of_100)
 {
     amqp09_declare(admin, "q", TYPES[_i], 0);
     set_policy("{\"delivery-rate\": 100}");
-    publish(admin, 1500, 2);
+    publish(admin, 1500);
     struct peer *consumers[5];
     for (uint32_t i = 0; i < 5; i++) {
         consumers[i] = peer_open_at(1 + i % NODES, DIALECT_AMQP09, 0);
@@ -232,11 +252,26 @@ START_TEST(five_consumers_on_three_nodes_share_a_rate_of_100)
 }
 END_TEST
 
+START_TEST(doctor_does_not_call_consumers_slow_that_keep_up_with_the_rate)
+{
+    amqp09_declare(admin, "q", "quorum", 0);
+    set_policy("{\"delivery-rate\": 2}");
+    publish(admin, 15000);
+    consumer_without_acks();
+    wait_ms(30000);
+    json_t *answer = ask(1, world_request("doctor", NULL));
+    char *text = json_dumps(answer, JSON_COMPACT);
+    ck_assert_msg(strstr(text, "findings") && !strstr(text, "consumer_s"), "%s", text);
+    free(text);
+    json_decref(answer);
+}
+END_TEST
+
 START_TEST(an_election_grants_no_extra_delivery)
 {
     amqp09_declare(admin, "q", "quorum", 0);
     set_policy("{\"delivery-rate\": 1, \"delivery-rate-period\": 60000}");
-    publish(admin, 3, 2);
+    publish(admin, 3);
     struct peer *consumer = consumer_at(2);
     const uint64_t asked_at = now_ms();
     await_deliveries(consumer, 1, 1000);
@@ -252,7 +287,7 @@ START_TEST(the_log_of_an_empty_or_unconsumed_queue_does_not_grow)
     amqp09_declare(admin, "q", "quorum", 0);
     set_policy("{\"delivery-rate\": 2}");
     struct peer *consumer = consumer_at(2);
-    publish(admin, _i == 0 ? 2 : 100, 2);
+    publish(admin, _i == 0 ? 2 : 100);
     if (_i == 1) {
         peer_close(consumer);
     } else if (_i == 2) {
@@ -278,7 +313,7 @@ START_TEST(every_protocol_keeps_to_the_pause_and_the_rate)
     const char *name =
         json_string_value(json_array_get(json_array_get(json_object_get(names, "rows"), 0), 0));
     run(1, world_request("pause_queue", name, NULL));
-    publish(admin, 9, 2);
+    publish(admin, 9);
     wait_ms(3000);
     ck_assert_int_eq(deliveries(consumer), 0);
     run(1, world_request("resume_queue", name, NULL));
@@ -300,6 +335,7 @@ int main(void)
     tcase_add_test(tests, a_pause_survives_a_change_of_engine_and_a_move);
     tcase_add_test(tests, a_queue_without_a_leader_refuses_the_pause_for_good);
     tcase_add_loop_test(tests, five_consumers_on_three_nodes_share_a_rate_of_100, 0, 2);
+    tcase_add_test(tests, doctor_does_not_call_consumers_slow_that_keep_up_with_the_rate);
     tcase_add_test(tests, an_election_grants_no_extra_delivery);
     tcase_add_loop_test(tests, the_log_of_an_empty_or_unconsumed_queue_does_not_grow, 0, 3);
     tcase_add_loop_test(tests, every_protocol_keeps_to_the_pause_and_the_rate, 0, DIALECT_STREAM);
