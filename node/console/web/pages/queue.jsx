@@ -146,8 +146,8 @@ export function QueuePage({ names: [vhost, name = ""] }) {
     );
     const note = known && (
         <>
-            <Badge>{known.type}</Badge> <State state={known.state} /> <PausedBadge queue={known} /> in vhost{" "}
-            {vhost}
+            <Badge>{known.type}</Badge> <State state={known.state} /> <PausedBadge queue={known} />{" "}
+            in vhost {vhost}
         </>
     );
     return (
