@@ -131,7 +131,7 @@ groups:
           summary: "doctor has had warnings for half an hour."
           description: "`warrenctl doctor` names them. `warrenctl silence_finding` silences those that are intended."
       - alert: WarrenQueueGrows
-        expr: max by (job, check) (warren_doctor_check_findings{check=~"unconsumed|consumer_stuck|consumer_slow|requeue_loop|dead_letters_waiting"}) > 0
+        expr: max by (job, check) (warren_doctor_check_findings{check=~"unconsumed|groups_blocked|consumer_stuck|consumer_slow|requeue_loop|dead_letters_waiting"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -198,7 +198,8 @@ static bool check_choice(struct run *r)
 {
     const struct command *c = r->command;
     const bool is_selective = command_option(c, "ids") || command_option(c, "header") ||
-                              command_option(c, "routing-key") || command_option(c, "state");
+                              command_option(c, "routing-key") || command_option(c, "group") ||
+                              command_option(c, "state");
     return strcmp(c->verb, "redrive") == 0 || is_selective != command_has_flag(c, "all") ||
            give_up(r, json_string("a real run would fail: choose messages, or else say --all"));
 }

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Routes that browse, delete and move the messages of a queue (docs/browse-and-redrive.md).
+// Routes that browse, delete and move the messages of a queue (docs/browse-and-redrive.md), and that list
+// its message groups.
 #include "node/http/route.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
 
-#define FILTER "--header --routing_key --ids --state --after --limit"
+#define FILTER "--header --routing_key --group --ids --state --after --limit"
 
 // Operations take text, but a JSON client would rather write numbers, booleans and an array of ids.
 static json_t *as_text(json_t *value)
@@ -58,7 +59,20 @@ static void run(struct http_request *r)
     }
 }
 
+static void on_groups(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        http_respond_json(r, 200, listing_objects(r, answer, NULL));
+    }
+}
+
+static void list_groups(struct http_request *r)
+{
+    route_ask(r, on_groups);
+}
+
 const struct http_route http_message_routes[] = {
+    {"GET", "queues/:vhost/:name/groups", list_groups, "list_message_groups", .inputs = "name --limit"},
     {"GET", "queues/:vhost/:name/messages", run, "browse", .inputs = "name --truncate " FILTER},
     {"POST", "queues/:vhost/:name/messages/delete", run, "delete_messages", .inputs = "name --all " FILTER},
     {"POST", "queues/:vhost/:name/messages/move", run, "move_messages",

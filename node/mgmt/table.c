@@ -59,6 +59,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_get_ops) \
     X(mgmt_peek_ops) \
     X(mgmt_browse_ops) \
+    X(mgmt_message_group_ops) \
     X(mgmt_upkeep_ops) \
     X(mgmt_member_ops) \
     X(mgmt_move_queue_ops) \

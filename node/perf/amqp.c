@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// What warren-perf does over AMQP 0-9-1. It publishes to the default exchange.
+// What warren-perf does over AMQP 0-9-1.
 #include "node/base/mem.h"
 #include "node/perf/perf.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
+#include <stdio.h>
 #include <stdlib.h>
 
 enum { CHANNEL = AMQP_CLIENT_CHANNEL };
@@ -87,9 +88,16 @@ static void start(struct perf_client *c)
 
 static void publish(struct perf_client *c, uint64_t count)
 {
-    const uint8_t properties[] = {PROPERTY_DELIVERY_MODE >> 8, 0, c->run->options->is_persistent ? 2 : 1};
-    amqp_client_publish(&c->amqp, &(struct amqp_basic_publish){.routing_key = span_str(c->queue)},
-                        span_of(properties, sizeof(properties)), buf_span(&c->run->body));
+    const struct perf_options *o = c->run->options;
+    const uint8_t properties[] = {PROPERTY_DELIVERY_MODE >> 8, 0, o->is_persistent ? 2 : 1};
+    struct amqp_basic_publish method = {.exchange = span_str(o->exchange ? o->exchange : ""),
+                                        .routing_key = span_str(c->queue)};
+    char key[24];
+    if (o->routing_keys > 0) {
+        snprintf(key, sizeof(key), "%llu", (unsigned long long)(c->sent % o->routing_keys));
+        method.routing_key = span_str(key);
+    }
+    amqp_client_publish(&c->amqp, &method, span_of(properties, sizeof(properties)), buf_span(&c->run->body));
     perf_sent(c);
     (void)count;
 }

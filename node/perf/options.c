@@ -27,6 +27,9 @@ static const char help[] =
     "  -sq, --stream-queue         Declare streams\n"
     "  -qa, --queue-args K=V,K=V   Further queue arguments\n"
     "  -p, --predeclared           Do not declare the queue\n"
+    "  -e, --exchange NAME         Publish to this exchange, which must exist. Only for AMQP 0-9-1\n"
+    "      --routing-keys N        With --exchange, take the keys 0 to N-1 in turn. Default: the queue's "
+    "name\n"
     "  -s, --size BYTES            At least 12, which is the default\n"
     "  -f, --flag persistent       Publish with delivery mode 2; -qq and -sq imply it\n"
     "  -r, --rate N                Messages a second for each producer. Default: no limit\n"
@@ -47,7 +50,7 @@ static const char help[] =
     "With mqtt:// or mqtts:// it speaks MQTT 5.0. The queue's name is the topic, and every consumer gets\n"
     "every message. --confirm means QoS 1, --qos the Receive Maximum, and -f persistent lasting sessions.\n";
 
-enum { QUEUES = 256, QUORUM, STREAM, ARGUMENTS, OFFSET, CA_FILE, BATCH, JSON, HELP, VERSION };
+enum { QUEUES = 256, QUORUM, STREAM, ARGUMENTS, OFFSET, CA_FILE, BATCH, KEYS, JSON, HELP, VERSION };
 
 // clang-format off
 static const struct option flags[] = {
@@ -59,6 +62,7 @@ static const struct option flags[] = {
     {"qos", 1, NULL, 'q'}, {"multi-ack-every", 1, NULL, 'A'}, {"autoack", 0, NULL, 'a'},
     {"offset", 1, NULL, OFFSET}, {"batch-size", 1, NULL, BATCH}, {"time", 1, NULL, 'z'},
     {"pmessages", 1, NULL, 'C'}, {"cmessages", 1, NULL, 'D'}, {"json", 0, NULL, JSON},
+    {"exchange", 1, NULL, 'e'}, {"routing-keys", 1, NULL, KEYS},
     {"cacertfile", 1, NULL, CA_FILE}, {"help", 0, NULL, HELP}, {"version", 0, NULL, VERSION}, {0},
 };
 // clang-format on
@@ -184,6 +188,7 @@ static bool take_number(struct perf_options *o, int flag)
         {'q', &o->prefetch, 0, UINT16_MAX},     {'A', &o->ack_every, 1, UINT16_MAX},
         {BATCH, &o->batch, 1, UINT16_MAX},      {'z', &o->seconds, 1, UINT32_MAX},
         {'C', &o->publish_limit, 1, INT64_MAX}, {'D', &o->consume_limit, 1, INT64_MAX},
+        {KEYS, &o->routing_keys, 1, INT64_MAX},
     };
     for (size_t i = 0; i < sizeof(numbers) / sizeof(numbers[0]); i++) {
         if (numbers[i].flag == flag) {
@@ -227,6 +232,12 @@ static void take(struct perf_options *o, int flag)
             refuse("--offset needs first, last or next, not '%s'", optarg);
         }
         o->offset = optarg;
+        return;
+    case 'e':
+        if (strlen(optarg) >= PERF_NAME_BYTES) {
+            refuse("--exchange needs a name of at most %d bytes", PERF_NAME_BYTES - 1);
+        }
+        o->exchange = optarg;
         return;
     case CA_FILE:
         o->ca_file = optarg;
@@ -289,6 +300,9 @@ static void complete(struct perf_options *o)
     if (o->ca_file && !o->uris[0].is_tls) {
         refuse("--cacertfile needs a URI with TLS");
     }
+    if (o->exchange ? o->protocol != &perf_amqp : o->routing_keys > 0) {
+        refuse("--exchange is for AMQP 0-9-1, and --routing-keys needs it");
+    }
     if (o->offset && !is_stream) {
         refuse("--offset is for streams");
     }
@@ -307,7 +321,7 @@ void perf_options_parse(int argc, char **argv, struct perf_options *out)
 {
     *out = (struct perf_options){.producers = 1, .consumers = 1, .queues = 1, .size = PERF_STAMP_BYTES};
     for (int flag;
-         (flag = getopt_long_only(argc, argv, "h:H:x:y:u:ps:f:r:c:q:A:az:C:D:", flags, NULL)) != -1;) {
+         (flag = getopt_long_only(argc, argv, "h:H:x:y:u:e:ps:f:r:c:q:A:az:C:D:", flags, NULL)) != -1;) {
         take(out, flag);
     }
     if (optind < argc) {

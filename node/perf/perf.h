@@ -44,6 +44,8 @@ struct perf_options {
     } arguments[PERF_ARGUMENTS_MAX];
     uint32_t arguments_count;
     const char *offset, *ca_file;
+    const char *exchange;   // NULL: the default one.
+    uint64_t routing_keys;  // How many a producer takes in turn; 0: the key is the queue's name.
     uint64_t size, rate, confirm, prefetch, ack_every, batch;
     uint64_t seconds, publish_limit, consume_limit;
     bool is_persistent, is_autoack, is_predeclared, is_json;

@@ -71,6 +71,8 @@ static void add_led(struct scrape *s, const struct replica_name *n, const struct
         [COLUMN_UNACKED_BYTES] = info->unacked_bytes,
         [COLUMN_BYTES] = info->ready_bytes + info->unacked_bytes,
         [COLUMN_DELAYED] = info->delayed,
+        [COLUMN_GROUPS] = info->groups,
+        [COLUMN_BLOCKED] = info->blocked,
         [COLUMN_DEAD_LETTERS] = info->dead_letters,
         [COLUMN_PAUSED] = info->paused_until_ms != 0,
     };

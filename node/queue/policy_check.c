@@ -44,6 +44,8 @@ static void explain(const struct policy_key *k, const struct table_value *v, str
         buf_printf(reason, "{unacceptable_type,%s}", table_type_name(v->type));
     } else if (k->kind == KEY_CHOICE && policy_choice(k->choices, v) < 0) {
         buf_printf(reason, "%s", k->wrong_choice);
+    } else if (k->kind == KEY_GROUP_BY && !policy_parse_group_by(v, &(struct queue_rules){0})) {
+        buf_printf(reason, "expected header:NAME, routing-key or group-id");
     } else if (k->kind == KEY_AGE && policy_age_ms(v) == 0) {
         buf_printf(reason, "invalid_max_age");
     } else if (k->kind == KEY_NAME && v->bytes.len > NAME_BYTES_MAX) {
@@ -96,14 +98,18 @@ bool policy_check_arguments(enum queue_type type, struct span vhost, struct span
             out_of_range = k->out_of_range;
         }
     }
-    const char *foreign = argument_of_another_type(type, arguments);
+    const char *foreign = argument_of_another_type(type, arguments), *needed;
+    const char *baseless = policy_group_key_without_basis(arguments, true, &needed);
     if (foreign) {
         buf_printf(why, "invalid arg '%s' for queue '%.*s' in vhost '%.*s' of queue type %s", foreign,
                    TEXT(queue), TEXT(vhost), queue_type_traits(type)->module);
+    } else if (baseless) {
+        buf_printf(why, "invalid arg '%s' for queue '%.*s' in vhost '%.*s': it needs %s", baseless,
+                   TEXT(queue), TEXT(vhost), needed);
     } else if (out_of_range) {
         buf_printf(why, "%s", out_of_range);
     }
-    return !foreign && !out_of_range;
+    return !foreign && !baseless && !out_of_range;
 }
 
 const char *policy_argument_of_third_level(struct span arguments)
@@ -163,6 +169,8 @@ static bool is_valid_in_policy(const struct policy_key *k, const struct table_va
         return policy_choice(k->choices, v) >= 0;
     case KEY_AGE:
         return policy_age_ms(v) > 0;
+    case KEY_GROUP_BY:
+        return policy_parse_group_by(v, &(struct queue_rules){0});
     case KEY_FLAG:
         return v->type == TABLE_BOOL;
     }
@@ -239,6 +247,11 @@ bool policy_check_definition(struct span definition, bool is_operator, struct bu
             buf_printf(why, " is not a valid %s", k->noun);
             return false;
         }
+    }
+    const char *needed, *baseless = policy_group_key_without_basis(definition, false, &needed);
+    if (baseless) {
+        buf_printf(why, "%s needs %s in the same policy", baseless, needed);
+        return false;
     }
     if (policy_federation_keys(definition) > 1) {
         buf_printf(why, "cannot specify " POLICY_UPSTREAM ", " POLICY_UPSTREAM_SET

@@ -14,6 +14,7 @@ static const char *const locators[] = {"client-local",  "balanced",    "random",
                                        "least-leaders", "min-masters", NULL};
 static const char *const syncs[] = {"none", "interval", "commit", NULL};
 static const char *const queue_syncs[] = {"commit", "interval", NULL};
+static const char *const group_modes[] = {"ordered", "fair", NULL};
 static const char *const modes[] = {"default", "lazy", NULL};
 
 // clang-format off
@@ -84,6 +85,16 @@ const struct policy_key policy_keys[] = {
      .excludes_others = true, .with_policy = RULE_FIRST, .is_of_third_level = true},
     {"x-deduplication-max-ids", "maximum number of message ids", 1, QUEUE_DEDUPLICATION_IDS_MAX, .excludes_others = true, .with_policy = RULE_SMALLER,
      .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+    // Warren's own: message groups. policy_groups.c checks how they depend on one another.
+    {"x-message-group-by", "message group key. Must be one of: header:NAME, routing-key, group-id",
+     .kind = KEY_GROUP_BY, .excludes_others = true, .with_policy = RULE_FIRST, .is_of_fifth_level = true},
+    {"x-message-group-mode", "message group mode. Must be one of: ordered, fair", .kind = KEY_CHOICE,
+     .choices = group_modes, .wrong_choice = "expected ordered or fair", .excludes_others = true,
+     .with_policy = RULE_FIRST, .is_of_fifth_level = true},
+    {"x-message-group-concurrency", "message group concurrency. Must be a positive integer", 1, UINT32_MAX,
+     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_fifth_level = true},
+    {"x-message-group-max-length", "message group length. Must be a positive integer", 1, UINT32_MAX,
+     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_fifth_level = true},
     // Warren's own. policy_engine.c checks the argument, and whether the engine fits the type.
     {"x-consensus-engine", "engine. Must be one of: solo, raft, follow", .kind = KEY_ENGINE, .with_policy = RULE_FIRST, .with_operator_policy = RULE_SECOND},
     // Warren's own: whether a classic queue on solo waits for its syncs. policy_sync.c checks where it is set.

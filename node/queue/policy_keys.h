@@ -10,6 +10,7 @@ enum key_kind {
     KEY_AGE,      // A number and a unit, such as "7D".
     KEY_FLAG,
     KEY_ENGINE,  // The name of a consensus engine.
+    KEY_GROUP_BY,
 };
 
 // Which of two values counts. The first is the argument or the policy, the second the policy or the operator
@@ -60,5 +61,10 @@ bool policy_key_belongs_to(const struct policy_key *k, enum queue_type type);
 const struct policy_key *policy_key_find(struct span key);
 // The position of a string among `choices`, or -1.
 int policy_choice(const char *const *choices, const struct table_value *value);
+// policy_groups.c. Sets `group_by` and `group_header`, or returns false if the value is wrong.
+bool policy_parse_group_by(const struct table_value *value, struct queue_rules *out);
+// Returns a key of message groups that lacks another in the same table, which `needed` then names; or NULL.
+const char *policy_group_key_without_basis(struct span table, bool are_arguments, const char **needed);
+void policy_resolve_groups(const struct policy_sources *sources, struct queue_rules *out);
 // The milliseconds that an age stands for, or 0 if the value is no age.
 int64_t policy_age_ms(const struct table_value *value);

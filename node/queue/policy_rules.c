@@ -32,4 +32,5 @@ void policy_resolve_rules(const struct policy_sources *sources, struct queue_rul
         return;
     }
     policy_rate_resolve(sources, out);
+    policy_resolve_groups(sources, out);
 }

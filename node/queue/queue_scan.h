@@ -22,6 +22,7 @@ struct queue_scanned {
     uint32_t acquired_count, delivery_count;  // As in struct queue_message.
     int64_t ttl_ms;                           // Left to live once it is ready; -1 for no limit.
     int64_t due_ms;                 // When a delayed message becomes ready, by the wall clock; or 0.
+    int64_t age_ms;                 // Since it arrived.
     bool is_transient;              // A restart of its node would drop it.
     struct stored_message message;  // Borrowed for the call.
 };
@@ -34,6 +35,13 @@ struct queue_scan_options {
     // Unless 0, the scan gives the queue's whole part of this cut (queue_cut.h). Opening may fail with
     // RC_STALE.
     uint64_t cut;
+    // Only the messages of the message group with this fingerprint (group_key.h) are given.
+    bool has_group;
+    uint64_t group;
+    // For a whole scan of all states. Each message group comes in its order, so the ids may not ascend.
+    bool keeps_group_order;
+    // Unless 0, the scan lists this many of the longest message groups, and gives the oldest message of each.
+    uint32_t groups_limit;
     bool has_ids;      // For queue_scan_ids.
     bool will_remove;  // A queue has only one such scan at a time.
     // Returns false for a message that need not be read. May be NULL.
@@ -43,6 +51,15 @@ struct queue_scan_options {
     // Ends each operation below. RC_NOT_LEADER: the scan is of no further use.
     void (*done)(void *ctx, enum rc rc);
     void *ctx;
+};
+
+enum { QUEUE_LISTED_HOLDERS_MAX = 100 };
+struct queue_listed_group {
+    uint64_t fingerprint;  // 0: the keyless group.
+    uint64_t ready, unsettled;
+    uint64_t oldest_id;
+    struct buf holders;  // The tags of the consumers that hold its messages, each with a u8 length.
+    uint32_t holders_count;
 };
 
 struct queue_scan;
@@ -63,6 +80,8 @@ void queue_scan_remove(struct queue_scan *s, const uint64_t *ids, uint32_t count
 // May be called during an operation. No callback follows.
 void queue_scan_close(struct queue_scan *s);
 
+// What `groups_limit` asked for, the longest first. It is borrowed until the scan is closed.
+const struct queue_listed_group *queue_scan_groups(const struct queue_scan *s, size_t *count);
 uint64_t queue_scan_last(const struct queue_scan *s);      // No message that was asked for has a higher id.
 uint64_t queue_scan_position(const struct queue_scan *s);  // A new scan continues after this id.
 uint64_t queue_scan_removed(const struct queue_scan *s);   // By all calls of queue_scan_remove.

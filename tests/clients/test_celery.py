@@ -1,6 +1,7 @@
 """A real Celery worker with rpc results, events and remote control, also while a node is killed."""
 import contextlib
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -10,7 +11,7 @@ import pytest
 
 import celery_app
 from waiting import wait_until
-from warren import Cluster
+from warren import Cluster, report_time
 
 
 @pytest.fixture(autouse=True)
@@ -103,6 +104,33 @@ def test_four_workers_together_keep_to_the_rate_of_a_policy(tmp_path):
         wait_until(all_have_run, "the tasks")
         assert [result.get(timeout=60) for result in results] == [2 * n for n in range(count)]
         assert all("succeeded in" in log.read_text() for log in logs)
+
+
+@pytest.mark.parametrize("backlog", [2000, pytest.param(100000, marks=pytest.mark.long)])
+def test_a_policy_lets_a_tenants_task_pass_the_backlog_of_another(tmp_path, backlog):
+    log = tmp_path / "worker.log"
+    with Cluster(1) as node, celery_app.make_app(urls(node, "n1")) as app:
+        node.ctl("n1", "set_policy", "tenants", "^celery$",
+                 '{"message-group-by": "header:tenant", "message-group-mode": "fair"}',
+                 "--apply-to", "queues")
+        app.send_task("add", (1, 1), headers={"tenant": "large"}, ignore_result=True)
+        with node.connect("n1") as connection:  # Celery itself would take minutes to send so many.
+            channel = connection.channel()
+            _, properties, body = channel.basic_get("celery", auto_ack=True)
+            for number in range(backlog):
+                properties.headers["id"] = properties.correlation_id = f"large-{number}"
+                channel.basic_publish("", "celery", body, properties)
+        with worker(node, log, "n1") as process:
+            wait_until(lambda: "succeeded" in log.read_text(), "work on the backlog")
+            process.send_signal(signal.SIGSTOP)
+            task = app.send_task("add", (2, 3), headers={"tenant": "small"})
+            before, resumed_at = log.read_text().count("succeeded"), time.monotonic()
+            process.send_signal(signal.SIGCONT)
+            assert task.get(timeout=60, interval=0.01) == 5
+            report_time("the small tenant's task", time.monotonic() - resumed_at, 1)
+            wait_until(lambda: f"{task.id}] succeeded" in log.read_text(), "its line in the log")
+            passed_by = log.read_text().partition(f"{task.id}] succeeded")[0].count("succeeded") - before
+        assert passed_by <= 2 * app.conf.worker_prefetch_multiplier < backlog - before - passed_by
 
 
 @pytest.mark.long

@@ -221,3 +221,33 @@ def test_a_pause_and_a_rate_wait_for_the_level():
         cluster.ctl("n1", "enable_feature_flag", "warren_level_5")
         wait_until(lambda: takes("early") == 0, "the rate")
         cluster.ctl("n1", "pause_queue", "early")
+
+
+def test_message_groups_wait_for_the_level():
+    groups = {"x-queue-type": "quorum", "x-message-group-by": "routing-key"}
+
+    def takes():
+        with cluster.connect("n1") as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            channel.queue_purge("early")
+            for _ in range(3):
+                channel.basic_publish("", "early", b"m")
+            return sum(channel.basic_get("early")[0] is not None for _ in range(3))
+
+    with old_cluster(1) as cluster:
+        cluster.declare("n1", "early", groups)  # 0.3.0 stores the argument, and ignores it.
+        hold_and_upgrade(cluster, ["n1"])
+        with pytest.raises(ConnectionClosedByBroker, match="540.*x-message-group-by.*warren_hold_level"):
+            cluster.declare("n1", "refused", groups)
+        for command in (["set_policy", "p", "", '{"message-group-by": "group-id"}'],
+                        ["list_message_groups", "early"], ["delete_messages", "early", "--group", "early"]):
+            refused = cluster.ctl("n1", *command, check=False)
+            assert refused.returncode != 0 and "warren_hold_level" in refused.stderr
+        assert takes() == 3
+        cluster.ctl("n1", "force_checkpoint")
+        run(cluster, "n1", previous())
+        assert takes() == 3
+        run(cluster, "n1", build)
+        cluster.ctl("n1", "enable_feature_flag", "warren_level_5")
+        wait_until(lambda: takes() == 1, "the groups")

@@ -8,7 +8,8 @@ import pytest
 import sandbox
 
 RULES = Path(sandbox.TOP, "deploy/monitoring/alerts.yml")
-GROWTH = ("unconsumed", "consumer_stuck", "consumer_slow", "requeue_loop", "dead_letters_waiting")
+GROWTH = ("unconsumed", "groups_blocked", "consumer_stuck", "consumer_slow", "requeue_loop",
+          "dead_letters_waiting")
 # A series and its label, and the alert that it raises after so many minutes.
 CASES = [("warren_doctor_findings", 'severity="critical"', "WarrenDoctorCritical", 3),
          ("warren_doctor_findings", 'severity="warning"', "WarrenDoctorWarning", 30),

@@ -166,6 +166,18 @@ def test_messages_are_browsed_moved_and_deleted_one_by_one(page, api):
     assert [(m["payload"], m["redelivered"]) for m in left] == [(f"plain {i}", False) for i in range(20)]
 
 
+def test_the_longest_message_groups_are_shown_and_one_is_browsed(page, api):
+    api.put("queues/%2F/grouped", {"durable": True, "arguments": {"x-message-group-by": "header:k"}})
+    for key, payload in [("b", "b1"), (MARKUP, "a1"), (MARKUP, "a2"), ("", "n1")]:
+        api.publish("grouped", payload, properties={"headers": {"k": key}})
+    page.open("queues", "/", "grouped")
+    page.find(card("Longest message groups"))
+    page.wait(lambda: {MARKUP, "b", "no key"} <= set(page.texts("td")), "the keys")
+    page.see("Blocked")
+    page.fill(by_group="b\n")
+    page.wait(lambda: page.texts("summary code") == ["b1"], "the group's message")
+
+
 def test_the_queue_list_shows_policies_and_features(page, api):
     arguments = {"x-queue-type": "classic", "x-message-ttl": 0, "x-single-active-consumer": False}
     api.put("queues/%2F/featured", {"durable": True, "auto_delete": True, "arguments": arguments})

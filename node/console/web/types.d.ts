@@ -186,6 +186,9 @@ interface Queue extends Named, Flow {
     consumers?: number;
     message_bytes?: number;
     messages_delayed?: number;
+    messages_blocked?: number;
+    messages_before_grouping?: number;
+    message_groups?: number;
     messages_dlx?: number;
     dropped?: Counts;
     dead_lettered?: Counts;
@@ -200,6 +203,14 @@ interface Message {
     payload: string;
     payload_bytes: number;
     payload_encoding: string;
+}
+
+interface MessageGroup {
+    key: string | null;
+    ready: number;
+    unsettled: number;
+    oldest_age_ms: number | null;
+    consumers: string[];
 }
 
 interface StoredMessage extends Message {

@@ -95,6 +95,7 @@ static void fill(void *arg)
                                   &(struct queue_scan_options){.last = UINT64_MAX,
                                                                .states = MESSAGE_STATES_ALL,
                                                                .is_whole = true,
+                                                               .keeps_group_order = true,
                                                                .cut = e->cut,
                                                                .has_ids = e->format > 1,
                                                                .each = on_message,

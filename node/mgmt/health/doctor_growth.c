@@ -6,6 +6,7 @@
 // (local_clients.h). None of these findings has a command, since purging a queue or closing a connection can
 // lose messages.
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/broker/exchanges.h"
 #include "node/mgmt/health/doctor.h"
 #include "node/mgmt/health/local_clients.h"
@@ -21,9 +22,10 @@ enum {
     UNROUTABLE_MIN = 10,             // Fewer are taken for replies to clients that have left.
 };
 
-enum cause { REQUEUE_LOOP, STUCK, SLOW, UNCONSUMED, DEAD_LETTERS, UNROUTABLE, CAUSES };
-static const char *const checks[CAUSES] = {"requeue_loop", "consumer_stuck",       "consumer_slow",
-                                           "unconsumed",   "dead_letters_waiting", "unroutable"};
+enum cause { REQUEUE_LOOP, STUCK, SLOW, UNCONSUMED, GROUPS_BLOCKED, DEAD_LETTERS, UNROUTABLE, CAUSES };
+static const char *const checks[CAUSES] = {"requeue_loop", "consumer_stuck", "consumer_slow",
+                                           "unconsumed",   "groups_blocked", "dead_letters_waiting",
+                                           "unroutable"};
 
 struct growth {
     struct doctor *doctor;
@@ -51,7 +53,8 @@ uint64_t growth_stats_mask(void)
 {
     return STAT_BITS(STAT_READY, 1) | STAT_BITS(STAT_UNACKED, 1) | STAT_BITS(STAT_CONSUMERS, 1) |
            STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_DEAD_LETTERED, MESSAGE_DEATH_REASONS) |
-           STAT_BITS(STAT_PAUSED_UNTIL_MS, 1) | STAT_BITS(STAT_FLOW + METRIC_DELIVER, 2) |
+           STAT_BITS(STAT_BLOCKED, 1) | STAT_BITS(STAT_PAUSED_UNTIL_MS, 1) |
+           STAT_BITS(STAT_FLOW + METRIC_DELIVER, 2) |
            STAT_BITS(STAT_READY_BEFORE, QUEUE_STATS - STAT_READY_BEFORE);
 }
 
@@ -168,17 +171,48 @@ static void check_dead_letters(struct growth *g, struct span vhost, const struct
     describe(item, &text, advice, "list_queues name messages_dlx");
 }
 
+// A new message waits for longer than a window, and that is not about to end.
+static bool is_growing(const struct doctor *d, uint64_t ready, uint64_t before, uint64_t taken)
+{
+    const uint64_t gained = before > ready ? before - ready : 0;
+    return ready >= d->backlog && before >= d->backlog && taken < ready && gained * DRAIN_WINDOWS < ready;
+}
+
+static void check_blocked(struct growth *g, struct span vhost, const struct broker_queue *q,
+                          const uint64_t *values)
+{
+    const uint64_t blocked = values[STAT_BLOCKED];
+    const bool is_backlog =
+        blocked >= g->doctor->backlog &&
+        is_growing(g->doctor, values[STAT_READY], values[STAT_READY_BEFORE], values[STAT_TAKEN_SINCE]);
+    struct ranked *item = is_backlog ? rank(g, GROUPS_BLOCKED, vhost, q->name, blocked) : NULL;
+    if (!item) {
+        return;
+    }
+    struct buf text = {0}, listing = {0};
+    put_queue(&text, "Message groups have a backlog", vhost, q->name);
+    buf_printf(
+        &text,
+        " has %llu messages that wait for an earlier one of their group. More consumers would not help.",
+        (unsigned long long)blocked);
+    put_quoted(&listing, "list_message_groups ", q->name);
+    buf_u8(&listing, 0);
+    describe(item, &text, "find out what holds up the longest groups, or choose a finer key, and see",
+             (const char *)listing.ptr);
+    buf_deinit(&listing);
+}
+
+// No consumer may take a blocked message, so those are no sign against one.
 static unsigned signs_of(const struct doctor *d, const uint64_t *values)
 {
-    const uint64_t ready = values[STAT_READY], before = values[STAT_READY_BEFORE];
-    const uint64_t gained = before > ready ? before - ready : 0;
+    const uint64_t ready = values[STAT_READY] - min_u64(values[STAT_READY], values[STAT_BLOCKED]);
+    const uint64_t before =
+        values[STAT_READY_BEFORE] - min_u64(values[STAT_READY_BEFORE], values[STAT_BLOCKED]);
     unsigned signs = values[STAT_UNACKED] > 0 ? BACKLOG_IS_ASSIGNED : 0;
     if (ready > 0) {
         signs |= before > 0 ? BACKLOG_WAITS | BACKLOG_LASTS : BACKLOG_WAITS;
     }
-    // A new message waits for longer than a window, and that is not about to end.
-    if (ready >= d->backlog && before >= d->backlog && values[STAT_TAKEN_SINCE] < ready &&
-        gained * DRAIN_WINDOWS < ready) {
+    if (is_growing(d, ready, before, values[STAT_TAKEN_SINCE])) {
         signs |= BACKLOG_GROWS;
     }
     return signs;
@@ -204,6 +238,7 @@ void growth_add_queue(struct growth *g, struct span vhost, const struct broker_q
         return;
     }
     check_unconsumed(g, vhost, q, s->values);
+    check_blocked(g, vhost, q, s->values);
     unsigned signs = signs_of(g->doctor, s->values);
     if ((signs & BACKLOG_WAITS) && is_at_rate(g->doctor, q, s->values)) {
         signs &= BACKLOG_IS_ASSIGNED;

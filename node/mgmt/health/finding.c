@@ -13,7 +13,7 @@ const char *const doctor_checks[] = {
     "stream_waits", "queue_needs_recovery", "queue_lost", "queue_blocks_replacement", "queue_full",
     "queue_paused",
     "damaged_messages", "damaged_replica", "queue_at_risk", "replica_catching_up", "missing_replicas",
-    "few_replicas", "link_down", "link_stalled", "zone_loss", "unconsumed", "consumer_stuck",
+    "few_replicas", "link_down", "link_stalled", "zone_loss", "unconsumed", "groups_blocked", "consumer_stuck",
     "consumer_slow", "requeue_loop", "dead_letters_waiting", "unroutable", "dropped_messages",
     "events_dropped", "event_vhost_missing", "trace_incomplete", "tracing", "level_held", "mixed_versions",
     "two_nodes", "unbalanced", "default_password", "log_dropped", "unused_data", NULL,

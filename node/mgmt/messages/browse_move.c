@@ -4,7 +4,6 @@
 // The asking node checks the request and then has the queue's leader do one step after another
 // (browse_step.c). The first step fixes the highest id, so messages that arrive later are left alone.
 #include "node/base/escape.h"
-#include "node/base/reply_code.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/listed_name.h"
 #include "node/mgmt/messages/message_filter.h"
@@ -165,7 +164,8 @@ static void set_number(json_t *options, const char *name, uint64_t value)
 
 static void step(struct task *t)
 {
-    static const char *const passed[] = {"vhost", "header", "routing-key", "ids", "state", "trust-headers"};
+    static const char *const passed[] = {"vhost", "header", "routing-key",  "group",
+                                         "ids",   "state",  "trust-headers"};
     struct mgmt_request *r = t->request;
     if (is_moving(t) && r->mgmt->config.alarms->all != 0) {
         fail(t, RC_BUSY, EXIT_TEMPFAIL, "publishing is blocked by a memory or disk alarm");
@@ -199,25 +199,6 @@ static void step(struct task *t)
 
 // ---- checks; each returns false or NULL after answering ----
 
-static const struct broker_queue *find_source(struct mgmt_request *r)
-{
-    const struct broker_queue *q = listed_queue(request_vhost(r), request_name(r, 0));
-    q = request_require(r, ACCESS_READ, "queue", q ? q->name : request_name(r, 0)) ? request_queue(r) : NULL;
-    struct broker_result refusal;
-    if (q && queue_type_traits(q->type)->has_driver) {
-        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "'%s' is a %s; read it with a consumer", request_arg(r, 0),
-                  queue_type_name(q->type));
-    } else if (q && broker_queue_refuses(r->mgmt->broker, q, 0, &refusal) &&
-               (refusal.code == REPLY_NOT_FOUND ||
-                request_user(r).len > 0)) {  // An operator may see an exclusive queue.
-        mgmt_fail(r, refusal.code == REPLY_NOT_FOUND ? RC_NOT_CONNECTED : RC_CONFLICT, EXIT_UNAVAILABLE, "%s",
-                  refusal.text);
-    } else {
-        return q;
-    }
-    return NULL;
-}
-
 static bool check_removal(struct mgmt_request *r, const struct task *t, bool is_selective)
 {
     const char *target = request_arg(r, 1);
@@ -228,10 +209,10 @@ static bool check_removal(struct mgmt_request *r, const struct task *t, bool is_
         mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE,
                   "messages cannot be deleted or moved until every node runs this version of Warren");
     } else if (strcmp(r->op->name, "redrive") != 0 && is_selective == request_flag(r, "all")) {
-        mgmt_fail(
-            r, RC_INVALID, EXIT_USAGE,
-            "Error (argument validation): choose messages by ids, header, routing-key or state, or else "
-            "say all");
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE,
+                  "Error (argument validation): choose messages by ids, header, routing-key, group or state, "
+                  "or else "
+                  "say all");
     } else if (target && span_equal(span_str(target), request_name(r, 0))) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the target is the queue that holds the messages");
     } else if (target && !broker_queue_find(request_vhost(r), span_str(target))) {
@@ -264,8 +245,9 @@ static void start(struct mgmt_request *r, const char *action)
                   t.limit > PAGE_MAX ? "limit" : "truncate", t.limit > PAGE_MAX ? PAGE_MAX : TRUNCATE_MAX);
         return;
     }
-    const struct broker_queue *q = find_source(r);
-    if (q && (is_browsing || check_removal(r, &t, filter.is_selective))) {
+    const struct broker_queue *q = request_readable_queue(r);
+    if (q && (!filter.group || request_has_groups(r)) &&
+        (is_browsing || check_removal(r, &t, filter.is_selective))) {
         queue_target_copy(&t.target, q->target);
         t.messages = is_browsing ? json_array() : NULL;
         step(memcpy(mem_alloc(sizeof(t)), &t, sizeof(t)));

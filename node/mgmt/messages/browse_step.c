@@ -239,6 +239,8 @@ static void start(void *arg)
                               &(struct queue_scan_options){.after = s->filter.after,
                                                            .last = s->last,
                                                            .states = s->filter.states,
+                                                           .has_group = s->filter.group != NULL,
+                                                           .group = s->filter.fingerprint,
                                                            .will_remove = !s->messages,
                                                            .wants = wants,
                                                            .each = on_message,

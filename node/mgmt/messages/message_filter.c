@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/message_filter.h"
-#include "node/message/message.h"
+#include "node/base/reply_code.h"
+#include "node/broker/level_hold.h"
+#include "node/mgmt/listed_name.h"
 #include "node/mgmt/parse.h"
+#include "node/queue/group_key.h"
 #include "proto/amqp09/table.h"
 #include <stdlib.h>
 
@@ -44,6 +47,37 @@ bool request_number(struct mgmt_request *r, const char *name, uint64_t least, ui
     return true;
 }
 
+const struct broker_queue *request_readable_queue(struct mgmt_request *r)
+{
+    const struct broker_queue *q = listed_queue(request_vhost(r), request_name(r, 0));
+    q = request_require(r, ACCESS_READ, "queue", q ? q->name : request_name(r, 0)) ? request_queue(r) : NULL;
+    struct broker_result refusal;
+    if (q && queue_type_traits(q->type)->has_driver) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "'%s' is a %s; read it with a consumer", request_arg(r, 0),
+                  queue_type_name(q->type));
+    } else if (q && broker_queue_refuses(r->mgmt->broker, q, 0, &refusal) &&
+               (refusal.code == REPLY_NOT_FOUND ||
+                request_user(r).len > 0)) {  // An operator may see an exclusive queue.
+        mgmt_fail(r, refusal.code == REPLY_NOT_FOUND ? RC_NOT_CONNECTED : RC_CONFLICT, EXIT_UNAVAILABLE, "%s",
+                  refusal.text);
+    } else {
+        return q;
+    }
+    return NULL;
+}
+
+bool request_has_groups(struct mgmt_request *r)
+{
+    if (broker_is_at_fifth_level(r->mgmt->broker)) {
+        return true;
+    }
+    struct buf why = {0};
+    broker_level_explain(r->mgmt->broker, "message groups", &why);
+    mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%.*s", SPAN_TEXT(why));
+    buf_deinit(&why);
+    return false;
+}
+
 static bool read_ids(struct message_filter *f, struct mgmt_request *r)
 {
     const char *text = request_option(r, "ids", NULL);
@@ -82,6 +116,7 @@ bool message_filter_init(struct message_filter *f, struct mgmt_request *r, unsig
 {
     *f = (struct message_filter){.header = request_option(r, "header", NULL),
                                  .routing_key = request_option(r, "routing-key", NULL),
+                                 .group = request_option(r, "group", NULL),
                                  .states = states,
                                  .limit = INT64_MAX};
     const size_t name_len = f->header ? strcspn(f->header, "=") : 1;
@@ -91,8 +126,9 @@ bool message_filter_init(struct message_filter *f, struct mgmt_request *r, unsig
     if (f->routing_key && strlen(f->routing_key) > UINT8_MAX) {
         return refuse(r, "routing-key", "at most 255 bytes");
     }
-    f->is_selective =
-        f->header || f->routing_key || request_option(r, "ids", NULL) || request_option(r, "state", NULL);
+    f->fingerprint = f->group ? group_key_fingerprint(span_str(f->group)) : 0;
+    f->is_selective = f->header || f->routing_key || f->group || request_option(r, "ids", NULL) ||
+                      request_option(r, "state", NULL);
     return read_state(f, r) && request_number(r, "after", 0, &f->after) &&
            request_number(r, "limit", 1, &f->limit) && read_ids(f, r);
 }
@@ -133,8 +169,18 @@ static bool has_header(const char *wanted, struct span properties)
            (wanted[name_len] == '\0' || value_is(&value, span_str(wanted + name_len + 1)));
 }
 
+// The scan has compared the fingerprints. Two keys may share one, and the other's messages must stay.
+static bool has_group_key(const struct message_filter *f, const struct stored_message *m)
+{
+    struct buf key = {0};
+    const bool is_same =
+        group_key_recover(m, f->fingerprint, &key) && span_equal(buf_span(&key), span_str(f->group));
+    buf_deinit(&key);
+    return is_same;
+}
+
 bool message_filter_matches(const struct message_filter *f, const struct stored_message *m)
 {
     return (!f->routing_key || span_equal(m->routing_keys[0], span_str(f->routing_key))) &&
-           (!f->header || has_header(f->header, m->header));
+           (!f->header || has_header(f->header, m->header)) && (!f->group || has_group_key(f, m));
 }

@@ -6,7 +6,8 @@
 #include "node/queue/queue_scan.h"
 
 #define MESSAGE_FILTER_USAGE                                                                                 \
-    "[--header NAME=VALUE] [--routing-key KEY] [--ids IDS] [--state STATE] [--after ID] [--limit COUNT]"
+    "[--header NAME=VALUE] [--routing-key KEY] [--group KEY] [--ids IDS] [--state STATE] [--after ID] "      \
+    "[--limit COUNT]"
 
 enum {
     MESSAGE_STATES_ALL = (1 << QUEUE_MESSAGE_STATES) - 1,
@@ -16,10 +17,12 @@ enum {
 struct message_filter {
     const char *header;       // "NAME=VALUE", or "NAME" for any value. May be NULL.
     const char *routing_key;  // May be NULL.
+    const char *group;        // The key of a message group; empty for the keyless one. May be NULL.
+    uint64_t fingerprint;     // Of that key.
     struct buf ids;           // Ascending uint64_t; empty for all.
     unsigned states;          // As in struct queue_scan_options.
     uint64_t after, limit;
-    bool is_selective;  // It has a header, a routing key, ids or a state.
+    bool is_selective;  // It has a header, a routing key, a group, ids or a state.
 };
 
 // `states` are those that the operation works on. Returns false after answering the request.
@@ -27,6 +30,11 @@ MUST_USE bool message_filter_init(struct message_filter *f, struct mgmt_request 
 void message_filter_deinit(struct message_filter *f);
 bool message_filter_has_id(const struct message_filter *f, uint64_t id);
 bool message_filter_matches(const struct message_filter *f, const struct stored_message *m);
+
+// The quorum or classic queue that the first argument names, if the caller may read it. NULL: answered.
+const struct broker_queue *request_readable_queue(struct mgmt_request *r);
+// Whether the cluster's level allows message groups. Returns false after answering the request.
+MUST_USE bool request_has_groups(struct mgmt_request *r);
 
 const char *message_state_name(enum queue_message_state state);
 int message_id_compare(const void *a, const void *b);  // For qsort.

@@ -379,6 +379,9 @@ static json_t *measured_parts(const struct queue_row *row, uint64_t measure)
     X(messages_unacknowledged, count, BIT(STAT_UNACKED)) \
     X(messages_delayed, count, BIT(STAT_DELAYED)) \
     X(messages_dlx, count, BIT(STAT_DEAD_LETTERS)) \
+    X(messages_blocked, count, BIT(STAT_BLOCKED)) \
+    X(messages_before_grouping, count, BIT(STAT_BEFORE_GROUPING)) \
+    X(message_groups, count, BIT(STAT_GROUPS)) \
     X(message_bytes, count, BIT(STAT_READY_BYTES) | BIT(STAT_UNACKED_BYTES)) \
     X(message_bytes_ready, count, BIT(STAT_READY_BYTES)) \
     X(message_bytes_unacknowledged, count, BIT(STAT_UNACKED_BYTES)) \

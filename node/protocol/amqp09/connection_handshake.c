@@ -35,6 +35,7 @@ static void put_server_properties(const struct amqp09_client *c, struct buf *b)
     table_put_bool(b, "authentication_failure_close", true);
     table_put_bool(b, "per_consumer_qos", true);
     table_put_bool(b, "direct_reply_to", true);
+    table_put_bool(b, "message_groups", true);
     table_end(b, capabilities);
     table_put_string(b, "cluster_name", broker_cluster_name(c->service->shared->broker));
     table_put_text(b, "copyright", "Copyright (c) the Warren authors");

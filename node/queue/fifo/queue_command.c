@@ -29,6 +29,7 @@ static enum rc decode_enqueue(struct reader *r, struct queue_command *out)
         return RC_MALFORMED;
     }
     out->enqueue.size = size > 0 ? (uint32_t)size : 1;
+    out->enqueue.keys = span_of(p + sizeof(*e) + e->exchange_len, e->keys_len);
     out->enqueue.header = span_of(p + sizeof(*e) + e->exchange_len + e->keys_len, e->header_len);
     out->enqueue.body = span_of(p + sizeof(*e) + (rest - e->body_len), e->body_len);
     if (!(out->fixed.flags & QUEUE_FLAG_FOURTH_LEVEL)) {

@@ -144,7 +144,7 @@ struct queue_command {
         struct {
             struct queue_enqueue_wire fixed;
             uint32_t size;  // header + body, at least 1: what limits count.
-            struct span header, body;
+            struct span keys, header, body;
         } enqueue;
         struct {
             uint32_t consumer, prefetch;

@@ -9,6 +9,7 @@
 // Not here: reading messages, sending, time. The stamp of the command is the only clock.
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_groups.h"
 #include <stdlib.h>
 
 void queue_effects_init(struct queue_effects *fx)
@@ -78,10 +79,14 @@ void queue_fsm_init(struct queue_fsm *f, const struct queue_settings *settings)
     *f = (struct queue_fsm){0};
     queue_settings_copy(&f->settings, settings);
     queue_ready_init(&f->ready);
+    queue_fsm_groups_configure(f, 0, false);
 }
 
 void queue_fsm_deinit(struct queue_fsm *f)
 {
+    if (queue_fsm_groups(f)) {
+        queue_fsm_groups_free(f);
+    }
     while (f->busy) {
         struct queue_fsm_session *s = list_entry(f->busy->sessions.next, struct queue_fsm_session, link);
         queue_session_remove(f, s, false, NULL);
@@ -160,10 +165,10 @@ static void apply_window(struct queue_fsm *f, const struct queue_command *c, str
 static void apply_get(struct queue_fsm *f, struct queue_fsm_session *s, struct queue_effects *fx)
 {
     s->query_number = 0;
-    queue_fsm_expire_head(f, 0);
+    const bool has_next = queue_fsm_expire_next(f, 0) && queue_fsm_has_deliverable(f);
     // Where a single active consumer rules out a get, the channel has refused it already.
     const bool is_allowed = !f->settings.is_single_active || (f->settings.is_classic && f->is_fourth_level);
-    if (f->ready_count > 0 && is_allowed && queue_pace_allows(f)) {
+    if (has_next && is_allowed && queue_pace_allows(f)) {
         struct queue_fsm_consumer *c = queue_fsm_consumer_find(s, 0);
         if (!c) {
             c = queue_consumer_add(f, s, 0, 0, (struct span){0});
@@ -268,7 +273,7 @@ static void apply_session_command(struct queue_fsm *f, uint64_t index, const str
     }
 }
 
-static void apply_configure(struct queue_fsm *f, const struct queue_settings *s)
+static void apply_configure(struct queue_fsm *f, uint64_t index, const struct queue_settings *s)
 {
     if (!queue_settings_replace(s, f->settings.metadata_version, f->settings.rules != NULL)) {
         return;  // An older one never overrides.
@@ -280,8 +285,10 @@ static void apply_configure(struct queue_fsm *f, const struct queue_settings *s)
     queue_restored_configure(f, s);
     queue_dead_configure(f, s);
     queue_pace_configure(f, s);
+    const bool had_groups = queue_rules_of(&f->settings)->group_by != QUEUE_GROUP_BY_NONE;
     queue_settings_release(&f->settings);
     queue_settings_copy(&f->settings, s);
+    queue_fsm_groups_configure(f, index, had_groups);
     queue_dedup_forget(f);
     if (!f->busy || is_same_rule) {
         return;  // Who is active, or is to take over, stays.
@@ -296,12 +303,12 @@ static void apply_configure(struct queue_fsm *f, const struct queue_settings *s)
     }
 }
 
-static void apply_leader_command(struct queue_fsm *f, const struct queue_command *c, struct queue_effects *fx)
+static void apply_leader_command(struct queue_fsm *f, uint64_t index, const struct queue_command *c, struct queue_effects *fx)
 {
     switch (c->fixed.kind) {
     case QUEUE_COMMAND_CONFIGURE:
     case QUEUE_COMMAND_SETTINGS:
-        apply_configure(f, &c->configure);
+        apply_configure(f, index, &c->configure);
         return;
     case QUEUE_COMMAND_SYNC:
         queue_fsm_make_extra(f)->unsynced.is_on = c->is_unsynced;
@@ -360,16 +367,22 @@ void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct q
     if (queue_command_has_session(c->fixed.kind)) {
         apply_session_command(f, index, c, fx);
     } else {
-        apply_leader_command(f, c, fx);
+        apply_leader_command(f, index, c, fx);
     }
     queue_fsm_checkout(f, index, fx);
     if (f->may_expire && !f->has_more) {
         queue_fsm_expire_head(f, 0);
+        if (queue_fsm_groups(f)) {
+            queue_fsm_groups_expire(f, false);
+        }
     }
     if (has_allowance) {
         queue_restored_shrink(f, before);
     }
     queue_fsm_enforce_limits(f);
+    if (queue_fsm_groups(f)) {
+        queue_fsm_groups_end_command(f);
+    }
     if (queue_fsm_has_pace(f)) {
         queue_pace_end(f);
     }
@@ -426,7 +439,12 @@ void queue_fsm_check(const struct queue_fsm *f)
     assert(map_count(&extra->added.by_index) <= queue_fsm_live_count(f));
     assert(f->transient_count <= queue_fsm_live_count(f));
     assert(f->transient_count > 0 || f->transient_bytes == 0);
-    assert(count == f->ready_count);
+    if (extra->groups) {
+        queue_groups_check(extra->groups);
+        assert(extra->groups->unsettled <= f->unacked_count + extra->delayed.count);
+        assert(extra->groups->scheduled <= extra->schedule.count);
+    }
+    assert(count + queue_fsm_grouped_ready(f) == f->ready_count);
     assert(f->ready_count > 0 || f->ready_bytes == 0);
     uint32_t sessions = 0, consumers = 0, attached = 0;
     if (f->busy) {

@@ -33,8 +33,7 @@ static void mark_as_sent(struct queue_fsm *f, uint32_t count)
         struct queue_returned m = {.ref = queue_ready_pop(&f->ready, level - 1, &deadline)};
         m.terms = (struct queue_terms){
             .expires_at = deadline & QUEUE_TIME_MAX, .was_unseen = true, .level = level & 0x1ff};
-        f->ready_count--;
-        f->ready_bytes -= queue_fsm_size(f, m.ref);
+        queue_fsm_uncount_ready(f, m.ref);
         queue_fsm_push_requeued(f, m);
     }
 }

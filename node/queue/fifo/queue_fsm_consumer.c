@@ -418,6 +418,9 @@ static uint64_t give(struct queue_fsm *f, struct queue_fsm_consumer *c, struct q
 
 uint64_t queue_consumer_take(struct queue_fsm *f, struct queue_fsm_consumer *c, struct queue_effects *fx)
 {
+    if (queue_fsm_groups(f)) {
+        return give(f, c, queue_fsm_groups_pop_next(f), fx);
+    }
     struct queue_returned m;
     bool has = queue_fsm_pop_head(f, &m);
     assert(has);
@@ -449,7 +452,7 @@ static struct queue_fsm_consumer *first_waiting(const struct queue_busy *b)
 
 bool queue_fsm_could_assign(const struct queue_fsm *f)
 {
-    return f->ready_count > 0 && f->busy && first_waiting(f->busy);
+    return queue_fsm_has_deliverable(f) && f->busy && first_waiting(f->busy);
 }
 
 bool queue_consumer_offer(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx)
@@ -469,13 +472,14 @@ void queue_fsm_checkout(struct queue_fsm *f, uint64_t index, struct queue_effect
         return;
     }
     struct queue_fsm_consumer *c;
-    for (uint32_t n = 0; f->ready_count > 0 && (c = first_waiting(f->busy)) != NULL; n++) {
+    for (uint32_t n = 0; queue_fsm_has_deliverable(f) && (c = first_waiting(f->busy)) != NULL; n++) {
         if (!queue_pace_allows(f)) {
             return;
         }
         if (f->may_expire) {
-            queue_fsm_expire_head(f, index);  // A message with a TTL of 0 can go to a consumer that waits.
-            if (f->ready_count == 0) {
+            // A message with a TTL of 0 can go to a consumer that waits.
+            f->has_more = !queue_fsm_expire_next(f, index);
+            if (f->has_more || !queue_fsm_has_deliverable(f)) {
                 return;
             }
         }

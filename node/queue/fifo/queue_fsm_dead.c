@@ -45,6 +45,9 @@ void queue_fsm_die(struct queue_fsm *f, queue_ref ref, struct queue_death death)
         queue_fsm_drop(f, ref);
         return;
     }
+    if (queue_fsm_groups(f)) {
+        queue_fsm_groups_leave(f, ref);
+    }
     queue_dead_push(f, (struct queue_dead_letter){.ref = ref, .death = death});
     f->extra->counters.dead_lettered[death.reason]++;
 }
@@ -144,7 +147,7 @@ static struct queue_dead_letter bucket_pop(struct queue_bucket *b)
 static void drop_letter(struct queue_fsm *f, struct queue_dead_letter *letter)
 {
     f->extra->dead_bytes -= queue_fsm_size(f, letter->ref);
-    queue_fsm_drop(f, letter->ref);
+    queue_fsm_forget(f, letter->ref);
     letter->ref = 0;
 }
 
@@ -262,7 +265,7 @@ void queue_dead_drop_transient(struct queue_fsm *f)
         extra->dead_bytes -= queue_fsm_size(f, letter.ref);
         if (letter.ref & QUEUE_REF_TRANSIENT) {
             leave_former(extra, queue_fsm_dead_count(f));
-            queue_fsm_drop(f, letter.ref);
+            queue_fsm_forget(f, letter.ref);
         } else {
             queue_dead_push(f, letter);
         }

@@ -3,8 +3,11 @@
 //
 // Ready messages lie in three places. `returns` holds what consumers of a quorum queue gave back, and is
 // served first. The buckets hold messages that were never delivered. The `requeued` heap holds messages that
-// are back at their original position, which is in front of the bucket of their priority.
+// are back at their original position, which is in front of the bucket of their priority. A message with
+// the key of a group is in none of them (queue_fsm_groups.c).
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_groups.h"
+#include "node/queue/fifo/queue_view.h"
 #include <stdlib.h>
 
 const struct queue_extra *queue_fsm_extra(const struct queue_fsm *f)
@@ -50,7 +53,33 @@ uint64_t queue_fsm_size(const struct queue_fsm *f, queue_ref ref)
     return known ? (uint64_t)(uintptr_t)known : size;
 }
 
+void queue_fsm_count_ready(struct queue_fsm *f, queue_ref ref)
+{
+    f->ready_count++;
+    f->ready_bytes += queue_fsm_size(f, ref);
+    if (queue_fsm_groups(f)) {
+        queue_fsm_groups_count_ready(f, ref, true);
+    }
+}
+
+void queue_fsm_uncount_ready(struct queue_fsm *f, queue_ref ref)
+{
+    f->ready_count--;
+    f->ready_bytes -= queue_fsm_size(f, ref);
+    if (queue_fsm_groups(f)) {
+        queue_fsm_groups_count_ready(f, ref, false);
+    }
+}
+
 void queue_fsm_drop(struct queue_fsm *f, queue_ref ref)
+{
+    if (queue_fsm_groups(f)) {
+        queue_fsm_groups_leave(f, ref);
+    }
+    queue_fsm_forget(f, ref);
+}
+
+void queue_fsm_forget(struct queue_fsm *f, queue_ref ref)
 {
     if (f->extra && f->extra->added.bytes > 0) {
         queue_added_forget(&f->extra->added, queue_ref_index(ref));
@@ -100,6 +129,11 @@ static bool is_over(const struct queue_fsm *f, int64_t max_length, int64_t max_b
     return exceeds(max_length, count) || exceeds(max_bytes, bytes);
 }
 
+static bool pop_for_limit(struct queue_fsm *f, struct queue_returned *out)
+{
+    return queue_fsm_groups(f) ? queue_fsm_groups_pop_oldest(f, out) : queue_fsm_pop_head(f, out);
+}
+
 void queue_fsm_enforce_limits(struct queue_fsm *f)
 {
     const struct queue_settings *s = &f->settings;
@@ -111,7 +145,7 @@ void queue_fsm_enforce_limits(struct queue_fsm *f)
         const struct queue_load allowed = queue_fsm_extra(f)->allowance;
         const int64_t max_length = queue_restored_limit(s->max_length, allowed.count);
         const int64_t max_bytes = queue_restored_limit(s->max_length_bytes, allowed.bytes);
-        while (!f->has_more && is_over(f, max_length, max_bytes) && queue_fsm_pop_head(f, &m)) {
+        while (!f->has_more && is_over(f, max_length, max_bytes) && pop_for_limit(f, &m)) {
             queue_fsm_die_counted(f, m, MESSAGE_MAXLEN);
         }
     } else if (f->is_rejecting) {
@@ -198,13 +232,15 @@ void queue_fsm_make_ready(struct queue_fsm *f, queue_ref ref, uint32_t priority,
     const uint64_t deadline = deadline_of(f, ttl_ms);
     f->may_expire = deadline != 0 || (f->may_expire && queue_fsm_live_count(f) > 0);
     const struct queue_returned m = {.ref = ref, .terms = terms_of(f, priority, deadline)};
-    // A checkout would do the same, but only after a bucket was allocated for this one message.
-    if (f->ready_count == 0 && queue_consumer_offer(f, m, fx)) {
-        return;
+    if (queue_fsm_groups(f)) {
+        if (queue_fsm_groups_make_ready(f, m, fx)) {
+            return;
+        }
+    } else if (f->ready_count == 0 && queue_consumer_offer(f, m, fx)) {
+        return;  // A checkout would do the same, but only after a bucket was allocated for this one message.
     }
     queue_ready_push(&f->ready, priority, ref, deadline);
-    f->ready_count++;
-    f->ready_bytes += queue_fsm_size(f, ref);
+    queue_fsm_count_ready(f, ref);
 }
 
 bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c,
@@ -227,6 +263,11 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
         const bool is_duplicate = verdict == QUEUE_DEDUP_DUPLICATE;
         queue_fsm_count_drops(f, is_duplicate ? QUEUE_DROP_DUPLICATE : QUEUE_DROP_DEDUPLICATION_FULL, 1);
         return is_duplicate;
+    }
+    uint64_t group = 0;
+    if (queue_fsm_groups(f) && !queue_fsm_groups_admit(f, c, &group)) {
+        queue_fsm_count_drops(f, QUEUE_DROP_GROUP_FULL, 1);
+        return false;
     }
     const uint32_t size = size_of(f, c);
     if (!restored && refuses(f, size)) {
@@ -253,6 +294,9 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
     if (fx) {
         fx->arrival = (struct queue_arrival){ref, ttl_ms, f->is_third_level ? c->enqueue.fixed.delay_ms : 0};
     }
+    if (group != 0) {
+        queue_groups_add(f->extra->groups, group, ref, priority);
+    }
     if (restored) {
         queue_restored_place(f, ref, priority, &c->enqueue.fixed, fx);
     } else if (f->is_third_level && c->enqueue.fixed.delay_ms > 0) {
@@ -273,7 +317,7 @@ bool queue_fsm_is_requeued_next(const struct queue_fsm *f)
 
 bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out)
 {
-    if (f->ready_count == 0) {
+    if (f->ready_count == 0 || (queue_fsm_groups(f) && f->ready_count == queue_fsm_grouped_ready(f))) {
         return false;
     }
     if (f->returns.count > 0) {
@@ -289,8 +333,7 @@ bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out)
     if (f->busy) {
         f->busy->departed++;
     }
-    f->ready_count--;
-    f->ready_bytes -= queue_fsm_size(f, out->ref);
+    queue_fsm_uncount_ready(f, out->ref);
     return true;
 }
 
@@ -304,10 +347,28 @@ static uint64_t count_above(const struct queue_ready *ready, uint32_t level)
     return count;
 }
 
+static struct queue_returned peek_by_arrival(const struct queue_fsm *f, uint64_t position)
+{
+    const struct queue_scan_options ready = {
+        .last = UINT64_MAX, .states = 1u << QUEUE_IS_READY, .is_whole = true};
+    struct queue_view view;
+    struct queue_viewed m = {0};
+    queue_view_init(&view, f, &ready);
+    while (position > 0 && queue_view_next(&view, &m)) {
+        position--;
+    }
+    queue_view_deinit(&view);
+    return (struct queue_returned){.ref = m.ref, .acquired = m.acquired, .failed = m.failed};
+}
+
 bool queue_fsm_peek(const struct queue_fsm *f, uint64_t position, struct queue_returned *out)
 {
     if (position == 0 || position > f->ready_count) {
         return false;
+    }
+    if (queue_fsm_groups(f)) {
+        *out = peek_by_arrival(f, position);
+        return true;
     }
     if (position <= f->returns.count) {
         *out = *queue_returns_at(&f->returns, (uint32_t)position - 1);
@@ -341,18 +402,22 @@ bool queue_fsm_peek(const struct queue_fsm *f, uint64_t position, struct queue_r
 
 void queue_fsm_push_returned(struct queue_fsm *f, struct queue_returned m)
 {
+    if (queue_fsm_groups(f) && queue_fsm_groups_put_back(f, m)) {
+        return;
+    }
     queue_returns_push(&f->returns, m);
-    f->ready_count++;
-    f->ready_bytes += queue_fsm_size(f, m.ref);
+    queue_fsm_count_ready(f, m.ref);
 }
 
 void queue_fsm_push_requeued(struct queue_fsm *f, struct queue_returned m)
 {
     assert(m.terms.level > 0);
+    if (queue_fsm_groups(f) && queue_fsm_groups_put_back(f, m)) {
+        return;
+    }
     queue_heap_push(&queue_fsm_make_extra(f)->requeued, (uint64_t)(QUEUE_PRIORITIES_CLASSIC - m.terms.level),
                     m);
-    f->ready_count++;
-    f->ready_bytes += queue_fsm_size(f, m.ref);
+    queue_fsm_count_ready(f, m.ref);
 }
 
 void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_settle how,
@@ -393,14 +458,21 @@ uint64_t queue_fsm_purge(struct queue_fsm *f, const struct queue_command *c)
         f->extra->delayed_bytes = 0;
     }
     // Without large, transient or annotated messages there is nothing to undo for each one.
-    if (!f->big && f->transient_count == 0 && queue_fsm_extra(f)->requeued.count == 0 &&
-        queue_fsm_extra(f)->added.bytes == 0) {
+    const bool forgets_each = f->big || f->transient_count > 0 || queue_fsm_extra(f)->added.bytes > 0;
+    if (queue_fsm_groups(f)) {
+        queue_fsm_groups_purge(f, forgets_each);
+    }
+    if (!forgets_each && queue_fsm_extra(f)->requeued.count == 0) {
         queue_ready_clear(&f->ready);
         queue_returns_clear(&f->returns);
-        f->ready_count = f->ready_bytes = 0;
+        f->ready_count = 0;
     }
     for (struct queue_returned m; queue_fsm_pop_head(f, &m);) {
         queue_fsm_drop(f, m.ref);
+    }
+    f->ready_bytes = 0;
+    if (queue_fsm_groups(f)) {
+        queue_fsm_groups_cleared(f);
     }
     queue_fsm_count_drops(f, QUEUE_DROP_PURGED, count);
     return count;
@@ -414,9 +486,12 @@ static bool is_transient_ref(void *ctx, queue_ref ref)
 
 static void drop_transient(struct queue_fsm *f)
 {
+    if (queue_fsm_groups(f)) {
+        queue_fsm_groups_remove_returned(f, is_transient_ref, NULL);
+        queue_fsm_groups_drop_transient(f);
+    }
     struct queue_ready kept = {0};
     struct queue_heap requeued = {0};
-    uint64_t kept_count = 0, kept_bytes = 0;
     for (struct queue_returned m; queue_fsm_pop_head(f, &m);) {
         if (m.ref & QUEUE_REF_TRANSIENT) {
             queue_fsm_drop(f, m.ref);
@@ -424,13 +499,15 @@ static void drop_transient(struct queue_fsm *f)
             queue_heap_push(&requeued, 0, m);
         } else {
             queue_ready_push(&kept, m.terms.level - 1u, m.ref, m.terms.expires_at);
-            kept_count++;
-            kept_bytes += queue_fsm_size(f, m.ref);
         }
     }
-    f->ready = kept;
-    f->ready_count = kept_count;
-    f->ready_bytes = kept_bytes;
+    while (kept.top > 0) {
+        const uint32_t priority = kept.top - 1;
+        uint64_t deadline;
+        const queue_ref ref = queue_ready_pop(&kept, priority, &deadline);
+        queue_ready_push(&f->ready, priority, ref, deadline);
+        queue_fsm_count_ready(f, ref);
+    }
     while (requeued.count > 0) {
         queue_fsm_push_requeued(f, queue_heap_pop(&requeued));
     }

@@ -20,8 +20,12 @@ void queue_fsm_count_drops(struct queue_fsm *f, enum queue_drop reason, uint64_t
 bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c, struct queue_effects *fx);  // False: refused.
 // Puts a message at the end of its priority and starts its TTL. `ttl_ms` is its own, or -1.
 void queue_fsm_make_ready(struct queue_fsm *f, queue_ref ref, uint32_t priority, int64_t ttl_ms, struct queue_effects *fx);
-bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out);  // Off the ready list, in delivery order.
+bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out);  // Off the lists without a key, in their order.
 void queue_fsm_drop(struct queue_fsm *f, queue_ref ref);                   // The message is gone for good.
+void queue_fsm_forget(struct queue_fsm *f, queue_ref ref);                 // The same for one that has left its group.
+// A message without a key enters or leaves the ready lists.
+void queue_fsm_count_ready(struct queue_fsm *f, queue_ref ref);
+void queue_fsm_uncount_ready(struct queue_fsm *f, queue_ref ref);
 void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_settle how, struct queue_effects *fx);
 void queue_fsm_push_returned(struct queue_fsm *f, struct queue_returned m);   // Behind the other returned ones.
 void queue_fsm_push_requeued(struct queue_fsm *f, struct queue_returned m);   // To its original position.
@@ -31,10 +35,38 @@ uint64_t queue_fsm_purge(struct queue_fsm *f, const struct queue_command *c);  /
 // queue_fsm_time.c
 // Expires messages until the next one to be delivered is alive. The one at `spared_index` counts as alive.
 void queue_fsm_expire_head(struct queue_fsm *f, uint64_t spared_index);
+// The same before a delivery, also for groups. False: so many have expired that the next one may be dead too.
+bool queue_fsm_expire_next(struct queue_fsm *f, uint64_t spared_index);
 uint64_t queue_fsm_deadline(const struct queue_fsm *f, int64_t ttl_ms);  // From now on; 0 if it is too far away.
 void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms);         // No message lives longer than that from now on.
 void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms, struct queue_effects *fx);
 bool queue_fsm_delay(struct queue_fsm *f, struct queue_returned m, bool is_failed);  // False: no delay applies.
+
+// queue_fsm_groups.c
+uint64_t queue_fsm_grouped_ready(const struct queue_fsm *f);  // Ready messages with a key.
+// After the settings have changed at this index. `had_groups` is of the old ones.
+void queue_fsm_groups_configure(struct queue_fsm *f, uint64_t index, bool had_groups);
+MUST_USE enum rc queue_fsm_groups_restored(struct queue_fsm *f);  // The last step of a restore.
+// The rest are only for a queue with queue_fsm_groups.
+void queue_fsm_groups_free(struct queue_fsm *f);
+void queue_fsm_groups_end_command(struct queue_fsm *f);
+// Reads the key of an enqueue, which is 0 if it has none. False: its group is full.
+bool queue_fsm_groups_admit(struct queue_fsm *f, const struct queue_command *c, uint64_t *fingerprint);
+// These two return false if the message is left to the ordinary lists.
+bool queue_fsm_groups_make_ready(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx);
+bool queue_fsm_groups_put_back(struct queue_fsm *f, struct queue_returned m);
+void queue_fsm_groups_count_ready(struct queue_fsm *f, queue_ref ref, bool is_added);
+void queue_fsm_groups_leave(struct queue_fsm *f, queue_ref ref);       // It is dropped or dies.
+struct queue_returned queue_fsm_groups_pop_next(struct queue_fsm *f);  // There must be a deliverable one.
+bool queue_fsm_groups_pop_oldest(struct queue_fsm *f, struct queue_returned *out);
+bool queue_fsm_groups_expire_next(struct queue_fsm *f, uint64_t spared_index);  // As queue_fsm_expire_next.
+void queue_fsm_groups_expire(struct queue_fsm *f, bool is_tick);  // The next ready messages of all groups.
+void queue_fsm_groups_purge(struct queue_fsm *f, bool forgets_each);  // It leaves `ready_bytes` to the caller.
+void queue_fsm_groups_cleared(struct queue_fsm *f);                   // The ordinary lists were emptied at once.
+bool queue_fsm_groups_remove_queued(struct queue_fsm *f, uint64_t index);  // If it was never delivered.
+uint64_t queue_fsm_groups_remove_returned(struct queue_fsm *f, bool (*is_chosen)(void *ctx, queue_ref ref),
+                                          void *ctx);
+void queue_fsm_groups_drop_transient(struct queue_fsm *f);  // Those that were never delivered.
 
 // queue_fsm_modify.c
 // Before the consumer's deliveries in this range are settled.

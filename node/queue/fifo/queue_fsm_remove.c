@@ -43,8 +43,7 @@ static bool take_ready(void *ctx, queue_ref ref)
     if (!is_chosen(r, ref)) {
         return false;
     }
-    r->fsm->ready_count--;
-    r->fsm->ready_bytes -= queue_fsm_size(r->fsm, ref);
+    queue_fsm_uncount_ready(r->fsm, ref);
     queue_fsm_drop(r->fsm, ref);
     r->removed++;
     return true;
@@ -62,7 +61,7 @@ static bool take_delayed(void *ctx, queue_ref ref)
     return true;
 }
 
-static bool is_scheduled_chosen(void *ctx, queue_ref ref)
+static bool is_ref_chosen(void *ctx, queue_ref ref)
 {
     return is_chosen(ctx, ref);
 }
@@ -112,7 +111,13 @@ void queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, struct
     if (f->extra) {
         filter_heap(&r, &f->extra->requeued, take_ready);
         filter_heap(&r, &f->extra->delayed, take_delayed);
-        r.removed += (uint32_t)queue_fsm_unschedule(f, is_scheduled_chosen, &r);
+        r.removed += (uint32_t)queue_fsm_unschedule(f, is_ref_chosen, &r);
+    }
+    if (queue_fsm_groups(f)) {
+        r.removed += (uint32_t)queue_fsm_groups_remove_returned(f, is_ref_chosen, &r);
+        for (uint32_t i = 0; i < r.count; i++) {
+            r.removed += queue_fsm_groups_remove_queued(f, index_at(&r, i));
+        }
     }
     queue_ready_filter(&f->ready, r.count - r.removed, take_ready, &r);
     f->has_more = f->has_more && f->ready_count > 0;

@@ -6,6 +6,7 @@
 // delivered, so nothing is delivered after its deadline. A tick looks at the head of every list, and the
 // leader proposes one when queue_fsm_due has come.
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_groups.h"
 
 static bool has_passed(const struct queue_fsm *f, uint64_t deadline)
 {
@@ -62,6 +63,9 @@ void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms)
         shorten_heap(&f->extra->requeued, latest);
         shorten_heap(&f->extra->delayed, latest);
     }
+    if (queue_fsm_groups(f)) {
+        queue_groups_shorten_ttl(f->extra->groups, latest);
+    }
     if (!f->busy) {
         return;
     }
@@ -76,8 +80,7 @@ void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms)
 
 static void expire_ready(struct queue_fsm *f, struct queue_returned m)
 {
-    f->ready_count--;
-    f->ready_bytes -= queue_fsm_size(f, m.ref);
+    queue_fsm_uncount_ready(f, m.ref);
     queue_fsm_die_counted(f, m, MESSAGE_EXPIRED);
 }
 
@@ -99,6 +102,12 @@ void queue_fsm_expire_head(struct queue_fsm *f, uint64_t spared_index)
     for (struct queue_returned m; is_head_expired(f, spared_index) && queue_fsm_pop_head(f, &m);) {
         queue_fsm_die_counted(f, m, MESSAGE_EXPIRED);
     }
+}
+
+bool queue_fsm_expire_next(struct queue_fsm *f, uint64_t spared_index)
+{
+    queue_fsm_expire_head(f, spared_index);
+    return !queue_fsm_groups(f) || queue_fsm_groups_expire_next(f, spared_index);
 }
 
 static void expire_bucket(struct queue_fsm *f, const struct queue_bucket *b, uint32_t priority)
@@ -135,6 +144,9 @@ void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms, struct queue_e
     for (const struct queue_bucket *b; (b = queue_ready_below(&f->ready, &priority)) != NULL;) {
         expire_bucket(f, b, priority);
     }
+    if (queue_fsm_groups(f)) {
+        queue_fsm_groups_expire(f, true);
+    }
 }
 
 static int64_t sooner(int64_t due, uint64_t deadline)
@@ -157,6 +169,10 @@ int64_t queue_fsm_due(const struct queue_fsm *f)
     }
     if (extra->requeued.count > 0) {
         due = sooner(due, extra->requeued.items[0].message.terms.expires_at);
+    }
+    const struct queue_member *grouped = extra->groups ? queue_groups_next_to_expire(extra->groups) : NULL;
+    if (grouped) {
+        due = sooner(due, grouped->expires_at);
     }
     uint32_t priority = f->ready.top;
     for (const struct queue_bucket *b; (b = queue_ready_below(&f->ready, &priority)) != NULL;) {

@@ -46,6 +46,17 @@ struct queue_returned queue_heap_pop(struct queue_heap *h)
     return first;
 }
 
+struct queue_returned queue_heap_take(struct queue_heap *h, uint32_t at)
+{
+    assert(at < h->count);
+    const struct queue_heap_item item = h->items[at];
+    for (; at > 0; at = (at - 1) / 2) {
+        h->items[at] = h->items[(at - 1) / 2];
+    }
+    h->items[0] = item;
+    return queue_heap_pop(h);
+}
+
 void queue_heap_clear(struct queue_heap *h)
 {
     free(h->items);

@@ -17,5 +17,6 @@ struct queue_heap {
 };
 
 void queue_heap_push(struct queue_heap *h, uint64_t key, struct queue_returned message);
-struct queue_returned queue_heap_pop(struct queue_heap *h);  // It must not be empty.
+struct queue_returned queue_heap_pop(struct queue_heap *h);                // It must not be empty.
+struct queue_returned queue_heap_take(struct queue_heap *h, uint32_t at);  // Removes items[at].
 void queue_heap_clear(struct queue_heap *h);

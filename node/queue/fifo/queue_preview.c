@@ -68,7 +68,7 @@ bool queue_preview_init(struct queue_preview *p, struct queue_fsm *f, uint32_t r
 {
     struct queue_extra extra = *queue_fsm_extra(f);
     // An election takes early deliveries back, and a rate would then not have counted them.
-    if (!f->busy || queue_pace_restricts(f) || extra.allowance.count > 0) {
+    if (!f->busy || queue_pace_restricts(f) || extra.allowance.count > 0 || extra.groups) {
         return false;
     }
     *p = (struct queue_preview){.first_departed = f->busy->departed,

@@ -19,6 +19,7 @@ struct lane {
 struct builder {
     struct queue_view *view;
     const struct queue_scan_options *options;
+    const struct queue_groups *groups;  // May be NULL.
 };
 
 static const struct queue_run *runs_of(const struct queue_view *v)
@@ -39,7 +40,7 @@ static int by_index(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-static void sort_others(struct queue_view *v)
+void queue_view_sort(struct queue_view *v)
 {
     size_t count;
     struct queue_viewed *others = others_of(v, &count);
@@ -52,14 +53,15 @@ static void add(const struct builder *b, struct queue_viewed m)
 {
     struct queue_view *v = b->view;
     const uint64_t index = queue_ref_index(m.ref);
-    if (index <= b->options->after || index > v->last || !(b->options->states >> m.state & 1)) {
+    if (index <= b->options->after || index > v->last || !(b->options->states >> m.state & 1) ||
+        !queue_group_lane_admits(&v->grouped, b->groups, b->options, &m)) {
         return;
     }
     buf_bytes(&v->others, &m, sizeof(m));
     size_t count;
     const struct queue_viewed *others = others_of(v, &count);
     if (!b->options->is_whole && count == 2 * OTHERS_KEPT) {
-        sort_others(v);
+        queue_view_sort(v);
         v->others.len = OTHERS_KEPT * sizeof(m);
         v->last = queue_ref_index(others[OTHERS_KEPT - 1].ref);
     }
@@ -109,6 +111,9 @@ static void add_bucket(const struct builder *b, const struct queue_bucket *bucke
     if (bucket->count == 0 || !(b->options->states >> state & 1)) {
         return;
     }
+    if (b->options->has_group && (b->options->group != 0 || !b->groups || state != QUEUE_IS_READY)) {
+        return;
+    }
     struct lane lane = {.run = (uint32_t)(v->runs.len / sizeof(struct queue_run)),
                         .at = bucket->head_at,
                         .passed = b->options->after,
@@ -146,11 +151,28 @@ static void add_unsettled(const struct builder *b, const struct queue_busy *busy
     }
 }
 
+static void add_grouped(const struct builder *b)
+{
+    uint32_t pos = 0;
+    for (const struct queue_heap *h; (h = map_next(&b->groups->returned, &pos, NULL, NULL)) != NULL;) {
+        for (uint32_t i = 0; i < h->count; i++) {
+            struct queue_returned m = h->items[i].message;
+            m.terms.expires_at = queue_members_find(&b->groups->members, queue_ref_index(m.ref))->expires_at;
+            add_returned(b, m, QUEUE_IS_READY, 0);
+        }
+    }
+    b->view->count += queue_group_lane_open(&b->view->grouped, b->groups, b->options);
+}
+
 void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const struct queue_scan_options *o)
 {
     *v = (struct queue_view){.last = o->last};
-    const struct builder b = {.view = v, .options = o};
     const struct queue_extra *extra = queue_fsm_extra(f);
+    struct queue_scan_options options = *o;
+    if (o->has_group && o->group == 0 && extra->groups) {  // Earlier messages are not in the keyless group.
+        options.after = max_u64(o->after, extra->groups->state.began_index);
+    }
+    const struct builder b = {.view = v, .options = &options, .groups = extra->groups};
     for (uint32_t i = 0; i < f->returns.count; i++) {
         add_returned(&b, *queue_returns_at(&f->returns, i), QUEUE_IS_READY, 0);
     }
@@ -174,8 +196,12 @@ void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const stru
     for (const struct queue_bucket *bucket; (bucket = queue_ready_below(&f->ready, &priority)) != NULL;) {
         add_bucket(&b, bucket, QUEUE_IS_READY);
     }
-    sort_others(v);
-    v->count += v->others.len / sizeof(struct queue_viewed);
+    if (extra->groups) {
+        add_grouped(&b);
+    }
+    queue_view_sort(v);
+    v->appended_from = v->others.len / sizeof(struct queue_viewed);
+    v->count += v->appended_from;
 }
 
 static uint64_t time_after(uint64_t time_ms, int64_t ms)
@@ -204,6 +230,7 @@ void queue_view_deinit(struct queue_view *v)
     queue_runs_release(&v->runs);
     buf_deinit(&v->lanes);
     buf_deinit(&v->others);
+    queue_group_lane_close(&v->grouped);
     *v = (struct queue_view){0};
 }
 
@@ -235,10 +262,19 @@ bool queue_view_next(struct queue_view *v, struct queue_viewed *out)
             chosen = &lanes[i];
         }
     }
+    const bool is_grouped = v->grouped.head && queue_ref_index(v->grouped.head->ref) < lowest;
+    lowest = is_grouped ? queue_ref_index(v->grouped.head->ref) : lowest;
+    if (!is_grouped && !chosen && v->others_at >= v->appended_from &&
+        queue_group_lane_pop_aside(&v->grouped, out)) {
+        v->count--;
+        return true;
+    }
     if (lowest == UINT64_MAX || lowest > v->last) {
         return false;
     }
-    if (chosen) {
+    if (is_grouped) {
+        queue_group_lane_pop(&v->grouped, out);
+    } else if (chosen) {
         *out = viewed_at(runs_of(v)[chosen->run].chunk, chosen->at, chosen->state);
         chosen->passed = lowest;
     } else {

@@ -5,7 +5,7 @@
 // Thread: the worker of the queue's group.
 #pragma once
 #include "node/queue/fifo/queue_fsm.h"
-#include "node/queue/queue_scan.h"
+#include "node/queue/fifo/queue_group_lane.h"
 
 struct queue_viewed {
     queue_ref ref;
@@ -21,6 +21,8 @@ struct queue_view {
     struct buf lanes;   // A cursor for each bucket that has messages left.
     struct buf others;  // struct queue_viewed, ascending.
     size_t others_at;
+    size_t appended_from;  // The place in `others` of the first message that arrived after the view was made.
+    struct queue_group_lane grouped;
     uint64_t last;   // No index in the view is higher.
     uint64_t count;  // Not less than the number of messages that are left.
 };
@@ -30,6 +32,8 @@ struct queue_view {
 void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const struct queue_scan_options *o);
 // Adds a message that arrived at the queue's time `stamp_ms`, later than all that the view has.
 void queue_view_append(struct queue_view *v, const struct queue_arrival *a, int64_t stamp_ms);
+void queue_view_sort(
+    struct queue_view *v);  // For an empty view to which messages were appended in any order.
 void queue_view_deinit(struct queue_view *v);
 bool queue_view_next(struct queue_view *v, struct queue_viewed *out);
 // Adds the messages that are left to the live set of a snapshot.

@@ -7,6 +7,7 @@ static const char *const arguments[] = {
     "x-max-length", "x-max-length-bytes", "x-max-in-memory-length", "x-max-in-memory-bytes", "x-overflow",
     "x-single-active-consumer", "x-queue-type", "x-quorum-initial-group-size", "x-delivery-limit",
     "x-message-ttl", "x-queue-leader-locator", "x-consumer-disconnected-timeout", "x-consumer-timeout",
+    "x-message-group-by", "x-message-group-mode", "x-message-group-concurrency", "x-message-group-max-length",
     "x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max", "x-delayed-delivery",
     "x-deduplication-window", "x-deduplication-max-ids", "x-consensus-engine",
     "x-delivery-rate", "x-delivery-rate-period", NULL};

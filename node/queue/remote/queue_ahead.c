@@ -68,7 +68,9 @@ bool queue_ahead_is_in_time(const struct queue_replica *r)
 static bool is_allowed(struct queue_replica *r)
 {
     const struct queue_duties *d = r->leading->duties;
+    // After a crash, early deliveries would repeat earlier messages of a group while a later one is held.
     return r->service->stop_step == QUEUE_RUNNING && queue_service_is_fourth_level(r->service) &&
+           !queue_fsm_groups(queue_replica_state(r)) &&
            (!d || queue_service_now(r->service) >= d->ahead_paused_until);
 }
 

@@ -22,8 +22,8 @@ void queue_capacity_note(struct queue_replica *r)
     struct queue_capacity *c = &r->leading->serving->capacity;
     uint8_t state = CAPACITY_NO_CONSUMER;
     if (f->busy && f->busy->attached_count > 0) {
-        state =
-            f->ready_count > 0 && f->ready_count > queue_ahead_count(r) ? CAPACITY_USED_UP : CAPACITY_FREE;
+        state = queue_fsm_has_deliverable(f) && f->ready_count > queue_ahead_count(r) ? CAPACITY_USED_UP
+                                                                                      : CAPACITY_FREE;
         if (queue_fsm_has_pace(f) && (queue_pace_is_paused(f) || queue_pace_is_limiting(f))) {
             state = CAPACITY_FREE;  // It is not the consumers that the messages wait for.
         }

@@ -150,7 +150,7 @@ static struct queue_cold *plan(const struct queue_server_consumer *c, uint64_t a
         cold->last = u->number;
     }
     if (share < QUEUE_COLD_BYTES || c->fsm->is_cancelled || f->busy->consumers_count != 1 || f->returns.count > 0 ||
-        queue_fsm_extra(f)->requeued.count > 0) {
+        queue_fsm_extra(f)->requeued.count > 0 || queue_fsm_groups(f)) {
         return cold;
     }
     queue_ref refs[QUEUE_COLD_INDEXES];

@@ -2,6 +2,7 @@
 // The measures of a quorum or classic queue (queue_measure.h). Nothing is kept up to date for them: they are
 // worked out from the state, with one step for each chunk of the ready list and for each other message.
 #include "node/queue/queue_measure.h"
+#include "node/queue/fifo/queue_groups.h"
 #include "node/queue/remote/queue_leader.h"
 #include "proto/record.h"
 
@@ -62,6 +63,20 @@ static void add_bucket(struct census *c, const struct queue_bucket *b)
     }
 }
 
+// The log keeps its newest entries in memory, so the walk is short.
+static void add_grouped(struct census *c, const struct queue_groups *g)
+{
+    const struct queue_member *m = queue_members_oldest_ready(&g->members);
+    c->oldest = older_of(c->oldest, m ? m->ref : 0);
+    struct queue_members_cursor at =
+        queue_members_after(&g->members, c->cached_from > 0 ? c->cached_from - 1 : 0);
+    while ((m = queue_members_next(&g->members, &at)) != NULL) {
+        if (queue_member_is_ready(m)) {
+            add_message(c, m->ref);
+        }
+    }
+}
+
 static void count_ready(struct census *c)
 {
     const struct queue_fsm *f = c->fsm;
@@ -71,6 +86,9 @@ static void count_ready(struct census *c)
     }
     for (uint32_t i = 0; i < f->returns.count; i++) {
         add_message(c, queue_returns_at(&f->returns, i)->ref);
+    }
+    if (queue_fsm_groups(f)) {
+        add_grouped(c, queue_fsm_groups(f));
     }
     const struct queue_heap *requeued = &queue_fsm_extra(f)->requeued;
     for (uint32_t i = 0; i < requeued->count; i++) {
@@ -114,6 +132,7 @@ static uint64_t state_bytes(const struct queue_replica *r)
                  x->doubtful.count * sizeof(struct queue_id) +
                  ((uint64_t)x->ids.slots_cap + x->doubtful.slots_cap) * sizeof(x->ids.slots[0]) +
                  (x->window_cap + x->dead.count) * sizeof(struct queue_dead_letter);
+        bytes += x->groups ? queue_groups_bytes(x->groups) : 0;
     }
     return bytes + (r->leading && r->leading->serving ? r->leading->serving->held.bytes : 0);
 }
@@ -126,8 +145,9 @@ uint64_t queue_replica_bytes(struct queue_service *q, uint64_t group)
     }
     const struct queue_fsm *f = queue_replica_state(r);
     const struct queue_fsm_consumer *consumer = NULL;
+    const uint64_t listed = f->ready_count - (queue_fsm_groups(f) ? queue_fsm_groups(f)->ready : 0);
     uint64_t cached_from;
-    return group_memory(r->handle, &cached_from) + state_bytes(r) + f->ready_count * sizeof(queue_ref) +
+    return group_memory(r->handle, &cached_from) + state_bytes(r) + listed * sizeof(queue_ref) +
            f->unacked_count * sizeof(consumer->unsettled[0]);
 }
 
@@ -144,6 +164,24 @@ static void measure_memory(const struct census *ready, const struct census *unac
                            headers + bodies);
 }
 
+static void measure_priorities(const struct queue_fsm *f, struct queue_measures *out)
+{
+    const struct queue_groups *g = queue_fsm_groups(f);
+    uint32_t priority = QUEUE_PRIORITIES_CLASSIC;
+    const struct queue_bucket *b = queue_ready_below(&f->ready, &priority);
+    for (uint32_t at = g ? QUEUE_PRIORITIES_CLASSIC : f->ready.top; at-- > 0;) {
+        uint64_t count = g ? g->by_priority[at] : 0;
+        if (b && priority == at) {
+            count += b->count;
+            b = queue_ready_below(&f->ready, &priority);
+        }
+        if (count > 0) {
+            out->parts[out->parts_count++] = (struct queue_measure_part){at, count};
+        }
+    }
+    queue_measures_set(out, MEASURE_PRIORITIES, out->parts_count);
+}
+
 static void measure_messages(const struct queue_fsm *f, struct queue_measures *out)
 {
     const struct queue_extra *x = queue_fsm_extra(f);
@@ -153,13 +191,11 @@ static void measure_messages(const struct queue_fsm *f, struct queue_measures *o
     queue_measures_set(out, MEASURE_PERSISTENT_BYTES, bytes - f->transient_bytes);
     queue_measures_set(out, MEASURE_DEAD_LETTER_BYTES, x->dead_bytes);
     queue_measures_set(out, MEASURE_IDS_IN_DOUBT, x->doubtful.count);
-    queue_measures_set(out, MEASURE_RETURNED, (uint64_t)f->returns.count + x->requeued.count);
+    queue_measures_set(out, MEASURE_RETURNED,
+                       (uint64_t)f->returns.count + x->requeued.count +
+                           (x->groups ? x->groups->returned_count : 0));
     if (!f->settings.is_classic || f->settings.max_priority > 0) {
-        uint32_t priority = QUEUE_PRIORITIES_CLASSIC;
-        for (const struct queue_bucket *b; (b = queue_ready_below(&f->ready, &priority));) {
-            out->parts[out->parts_count++] = (struct queue_measure_part){priority, b->count};
-        }
-        queue_measures_set(out, MEASURE_PRIORITIES, out->parts_count);
+        measure_priorities(f, out);
     }
 }
 
@@ -215,6 +251,9 @@ static void measure_times(const struct queue_replica *r, uint64_t wanted, struct
 // The ready message that is delivered next, or 0.
 static queue_ref next_ready(const struct queue_fsm *f)
 {
+    if (queue_fsm_groups(f)) {
+        return queue_fsm_groups_next(f);
+    }
     if (f->returns.count > 0) {
         return queue_returns_at(&f->returns, 0)->ref;
     }

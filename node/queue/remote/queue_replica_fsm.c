@@ -552,6 +552,7 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
         .has_waiting_consumer = queue_fsm_has_waiting_consumer(f),
     };
     queue_pace_info(r, info);
+    queue_fsm_groups_info(f, info);
     if (status) {
         group_status(r->handle, status);
     }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Scans on the leader (queue_scan.h): a read barrier, a view of the state, and then the log entries of one
 // batch after another, from memory or on the read thread.
+#include "node/queue/fifo/queue_group_list.h"
 #include "node/queue/remote/queue_cuts.h"
 #include "node/queue/remote/queue_leader.h"
 #include "proto/record.h"
@@ -24,6 +25,7 @@ struct queue_scan {
     bool is_closed, is_drained;
     struct glog_read read;
     struct buf keys, annotated;
+    struct buf groups;   // struct queue_listed_group
     uint32_t at, count;  // pending[at..count) were taken from the view and not given yet.
     struct queue_viewed pending[QUEUE_SCAN_BATCH];
     uint64_t indexes[QUEUE_SCAN_BATCH];
@@ -48,6 +50,7 @@ void queue_scan_close(struct queue_scan *s)
     if (!s->is_waiting) {
         buf_deinit(&s->keys);
         buf_deinit(&s->annotated);
+        queue_group_list_free(&s->groups);
         free(s);
     }
 }
@@ -72,7 +75,11 @@ static bool resume(struct queue_scan *s)
 static void view_contents(struct queue_scan *s)
 {
     struct queue_replica *r = s->replica;
-    queue_view_init(&s->contents.view, queue_replica_state(r), &s->options);
+    if (s->options.groups_limit > 0) {
+        queue_group_list(queue_replica_state(r), s->options.groups_limit, &s->groups, &s->contents.view);
+    } else {
+        queue_view_init(&s->contents.view, queue_replica_state(r), &s->options);
+    }
     if (s->options.has_ids) {
         queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->ids, &s->contents.ids);
         queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->doubtful, &s->contents.doubtful);
@@ -172,6 +179,9 @@ static enum rc give(struct queue_scan *s, struct span payload)
     if (queue_stored_message_decode(payload, &s->keys, &m.message) != RC_OK) {
         return RC_CORRUPT;
     }
+    int64_t stamp_ms;
+    memcpy(&stamp_ms, payload.ptr + QUEUE_COMMAND_STAMP_AT, sizeof(stamp_ms));
+    m.age_ms = s->contents.now_ms > stamp_ms ? s->contents.now_ms - stamp_ms : 0;
     queue_added_apply(s->replica, m.id, &m.message.header, &m.message.body, &s->annotated);
     s->at++;
     s->position = m.id;
@@ -221,8 +231,8 @@ static void read_cold(struct queue_scan *s)
     struct group *g = s->replica->handle;
     uint32_t end = s->at + 1;
     uint64_t bytes = 0;
-    for (struct entry e;
-         end < s->count && bytes < BATCH_BYTES && group_entry(g, s->indexes[end], &e) == RC_COLD;) {
+    for (struct entry e; end < s->count && s->indexes[end] > s->indexes[end - 1] && bytes < BATCH_BYTES &&
+                         group_entry(g, s->indexes[end], &e) == RC_COLD;) {
         bytes += queue_ref_size(s->pending[end++].ref);
     }
     s->read = (struct glog_read){.group = s->replica->group,
@@ -352,6 +362,12 @@ uint64_t queue_scans_pin(const struct queue_replica *r, struct queue_snapshot *s
         }
     }
     return count;
+}
+
+const struct queue_listed_group *queue_scan_groups(const struct queue_scan *s, size_t *count)
+{
+    *count = s->groups.len / sizeof(struct queue_listed_group);
+    return (const struct queue_listed_group *)(const void *)s->groups.ptr;
 }
 
 uint64_t queue_scan_last(const struct queue_scan *s)

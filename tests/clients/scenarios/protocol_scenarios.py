@@ -39,6 +39,7 @@ def connection_start(b):
     c.hush(lambda: c.push(HEADER))
     m = c.hush(c.recv)
     keys = re.findall(r"(?:^\{|, |\{)([\w.]+)=", c.coder.read_table(m.server_properties))
+    keys = [key for key in keys if key != "message_groups"]  # It is Warren's own capability.
     b.note(f"{m.version_major}.{m.version_minor} {m.mechanisms} {m.locales} {keys}")
     c.drop()
 

@@ -23,7 +23,9 @@ void client_check_reason(struct client *c, const char *what)
     if (c->style.is_intruder || c->may_be_closed || run_has_failed_since(c->run, since_ns)) {
         return;
     }
-    if (!c->is_mute) {
+    if (c->style.sink && c->style.sink->has_timeout) {
+        world_count(c->run->world, "consumer_timeouts", 1);
+    } else if (!c->is_mute) {
         client_violation(c, "gets %s although nothing has failed", what);
     } else if (now + SLACK_NS < c->sent_ns + share_of_heartbeat_ns(c, c->style.protocol->silence_percent)) {
         client_violation(c, "gets %s after only %u ms of silence, with a heartbeat of %u s", what,

@@ -71,7 +71,7 @@ static void finalize_settled(struct client *c, bool is_promised)
     for (size_t pos = 0; is_promised && pos < c->settled.len; pos += sizeof(struct held)) {
         struct held h;
         memcpy(&h, c->settled.ptr + pos, sizeof(h));
-        if (run_is_steady_since(c->run, h.message->sent_ns)) {
+        if (run_is_steady_since(c->run, h.message->sent_ns) && !c->style.sink->has_timeout) {
             ledger_finalize(&c->run->ledger, h.message, c->style.sink, h.arrived_ns);
         }
     }
@@ -295,7 +295,7 @@ void client_end_transaction(struct client *c)
             h->state = HELD_THINKING;
             continue;
         }
-        if (removes(c, h) && c->style.protocol == &client_amqp09) {
+        if (removes(c, h) && c->style.protocol == &client_amqp09 && !c->style.sink->has_timeout) {
             ledger_finalize(&c->run->ledger, h->message, c->style.sink, h->arrived_ns);
         }
         remove_held(c, i);

@@ -270,6 +270,9 @@ static void read_queue(struct ledger *l, struct message *m, const struct sink *s
     }
     copy->subscription = reading->id;
     check_final(l, m, sink);
+    if (sink->group_concurrency > 0) {
+        ledger_check_group(l, m, sink);
+    }
     if (d->is_redelivered || (d->may_repeat_after_failure && run_has_failed_since(l->run, m->sent_ns))) {
         return;
     }

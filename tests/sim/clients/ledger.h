@@ -85,6 +85,7 @@ struct ledger_sink {
     uint64_t linger_ns;         // After a fault, the excuse lasts so much longer.
     uint32_t open_excuses;      // While there are any, every message may be lost.
     uint32_t failures;          // Ends of consumers that may have counted as a failed delivery.
+    uint64_t groups_ended_ns;   // When an operator first asked to turn its message groups off, or 0.
     struct buf offsets;         // In a stream: the message id (u32) at each offset, or 0 for none.
     struct reading stored;      // In a stream: the order of the offsets.
 };
@@ -114,8 +115,14 @@ void ledger_settle(struct message *m, const struct sink *sink, enum outcome outc
 void ledger_finalize(struct ledger *l, struct message *m, const struct sink *sink, uint64_t arrived_ns);
 uint64_t ledger_stream_end(const struct ledger *l, const struct sink *sink);  // After the last known offset.
 
+// ---- ledger_groups.c ----
+
+void ledger_check_group(struct ledger *l, const struct message *m,
+                        const struct sink *sink);  // At a delivery.
+
 // ---- ledger_loss.c ----
 
+bool ledger_may_be_lost(const struct ledger *l, const struct message *m, const struct sink *sink);
 // The sink may lose what has been sent so far, and what is sent until the cluster has been free of faults for
 // `linger_ns`.
 void ledger_excuse(struct ledger *l, const struct sink *sink, uint64_t linger_ns);

@@ -44,7 +44,7 @@ bool ledger_has_excuses(const struct ledger *l)
     return false;
 }
 
-static bool may_be_lost(const struct ledger *l, const struct message *m, const struct sink *sink)
+bool ledger_may_be_lost(const struct ledger *l, const struct message *m, const struct sink *sink)
 {
     const struct ledger_sink *state = &l->sinks[sink->index];
     if (state->open_excuses > 0 || m->sent_ns <= state->excused_until_ns) {
@@ -69,7 +69,7 @@ static const struct sink *debtor(const struct ledger *l, const struct message *m
 {
     for (; sink; sink = sink->dead_letters) {
         const struct copy *copy = &m->copies[sink->index];
-        if (copy->is_accepted || may_be_lost(l, m, sink)) {
+        if (copy->is_accepted || ledger_may_be_lost(l, m, sink)) {
             return NULL;
         }
         if (!copy->is_discarded) {
@@ -107,7 +107,7 @@ static void check_deadline(const struct ledger *l, const struct sink *sink)
     for (uint32_t i = 0; i < l->messages_count; i++) {
         const struct message *m = l->messages[i];
         if (m->state == MESSAGE_CONFIRMED && route_has_sink(m->route, sink) &&
-            m->copies[sink->index].deliveries == 0 && !may_be_lost(l, m, sink) &&
+            m->copies[sink->index].deliveries == 0 && !ledger_may_be_lost(l, m, sink) &&
             run_now(l->run) > m->confirmed_ns + sink->deadline_ns &&
             run_is_steady_since(l->run, m->sent_ns)) {
             sim_violation(l->run->sim, "%s has not delivered message %u of %u bytes within %u s", sink->name,

@@ -55,6 +55,7 @@ static struct run *prepare(struct world *w)
                                                .destroy = run_destroy}
 
 WORKLOAD(queues);
+WORKLOAD(groups);
 WORKLOAD(links);
 WORKLOAD(devices);
 WORKLOAD(outage);
@@ -64,8 +65,8 @@ WORKLOAD(pace);
 const struct world_workload *world_workload_of(uint64_t seed)
 {
     static const struct world_workload *const TURNS[] = {
-        &queues, &queues, &links,   &devices, &queues, &links,   &devices,       &outage, &queues,
-        &queues, &links,  &devices, &queues,  &links,  &devices, &stuck_readers, &pace,   &pace,
+        &queues, &queues,  &links,  &devices, &queues,  &links,         &devices, &outage, &queues, &queues,
+        &links,  &devices, &queues, &links,   &devices, &stuck_readers, &pace,    &pace,   &groups, &groups,
     };
     return TURNS[seed % (sizeof(TURNS) / sizeof(TURNS[0]))];
 }

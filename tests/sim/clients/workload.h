@@ -5,6 +5,7 @@
 
 // Each adds its topology and its clients to a run that workload.c has prepared.
 void workload_queues(struct run *run);
+void workload_groups(struct run *run);
 void workload_links(struct run *run);
 void workload_devices(struct run *run);
 void workload_outage(struct run *run);

@@ -147,8 +147,11 @@ function Results({ target, filter }) {
     );
 }
 
-/** A search reads the whole queue at worst, so it is not repeated at intervals. @param {Named} queue */
-export function Browse({ vhost, name }) {
+/**
+ * A search reads the whole queue at worst, so it is not repeated at intervals.
+ * @param {Named & {hasGroups?: boolean}} queue
+ */
+export function Browse({ vhost, name, hasGroups }) {
     const [search, setSearch] = useState({ number: 0, filter: "" });
     const target = path`queues/${vhost}/${name}/messages`;
 
@@ -156,7 +159,7 @@ export function Browse({ vhost, name }) {
     function submit(event) {
         event.preventDefault();
         const form = new Form(event.currentTarget);
-        const given = ["routing_key", "header", "state"].filter((field) => form.text(`by_${field}`));
+        const given = ["routing_key", "header", "group", "state"].filter((field) => form.text(`by_${field}`));
         setSearch({
             number: search.number + 1,
             filter: given.map((field) => path`&${field}=${form.text(`by_${field}`)}`).join(""),
@@ -171,6 +174,7 @@ export function Browse({ vhost, name }) {
             <form className="search" onSubmit={submit}>
                 <Field label="Routing key" name="by_routing_key" />
                 <Field label="Header" name="by_header" placeholder="name=value" />
+                {hasGroups && <Field label="Group" name="by_group" />}
                 <Select label="State" name="by_state" options={STATES} />
                 <button>Browse</button>
             </form>

@@ -13,6 +13,7 @@ import { Badge, Badges, Card, Facts, Heading, Loaded, Notice, pairs, State, Tile
 import { Table } from "../ui/table.jsx";
 import { Bindings } from "./bindings.jsx";
 import { Browse } from "./browse.jsx";
+import { hasGroups, MessageGroups } from "./message_groups.jsx";
 import { Consumers } from "./consumers.jsx";
 import { FindingList } from "./findings.jsx";
 import { GetMessages, Messages, Publish } from "./messages.jsx";
@@ -104,12 +105,21 @@ function Settings({ queue }) {
 function Numbers({ queue, isStream }) {
     /** @type {[string, string][]} */
     const waiting = queue.messages_dlx ? [["Dead letters", count(queue.messages_dlx)]] : [];
+    /** @type {[string, string][]} */
+    const groups = [
+        ["Groups", count(queue.message_groups)],
+        ["Blocked", count(queue.messages_blocked)],
+    ];
+    if (queue.messages_before_grouping) {
+        groups.push(["Before grouping", count(queue.messages_before_grouping)]);
+    }
     return (
         <Tiles
             of={[
                 ["Ready", count(queue.messages_ready)],
                 ["Unacknowledged", count(queue.messages_unacknowledged)],
                 ...waiting,
+                ...(hasGroups(queue) ? groups : []),
                 isStream ? ["Segments", count(queue.segments)] : ["Delayed", count(queue.messages_delayed)],
                 ["Size", bytes(queue.message_bytes)],
                 ["Oldest message", duration(queue.oldest_message_age_ms)],
@@ -175,7 +185,8 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                         <QueueCharts queue={queue} />
                         <Consumers rows={consumers} ofQueue={findings} />
                         {isStream && <ClientsOfStream stream={queue} />}
-                        {!isLog && <Browse vhost={vhost} name={name} />}
+                        {!isLog && hasGroups(queue) && <MessageGroups vhost={vhost} name={name} />}
+                        {!isLog && <Browse vhost={vhost} name={name} hasGroups={hasGroups(queue)} />}
                         <Replicas queue={queue} />
                         <div className="columns">
                             <Settings queue={queue} />

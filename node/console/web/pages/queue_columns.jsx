@@ -138,6 +138,8 @@ export const queueColumns = (hasVhosts) => [
     number("Ready", "messages_ready"),
     number("Unacked", "messages_unacknowledged"),
     optional(number("Delayed", "messages_delayed")),
+    optional(number("Groups", "message_groups")),
+    optional(number("Blocked", "messages_blocked")),
     optional(number("Dead letters", "messages_dlx")),
     { ...number("Total", "messages"), fields: "messages,messages_dlx", cell: (q) => <Total queue={q} /> },
     optional(number("Size", "message_bytes", bytes)),

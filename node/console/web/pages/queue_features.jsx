@@ -18,6 +18,7 @@ const FEATURES = {
     "delayed retry": ["delayed-retry-type"],
     "deduplication": ["deduplication-window"],
     "rate": ["delivery-rate", "delivery-rate-period"],
+    "groups": ["message-group-by"],
     "max age": ["max-age"],
 };
 

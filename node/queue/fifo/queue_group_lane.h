@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: Apache-2.0
+// The part of a view (queue_view.h) that concerns message groups. For queue_view.c only.
+//
+// The lane gives the grouped messages that were never delivered, in the order of the log. A backup must keep
+// the order of each group, which differs from that of the log once a delayed message has joined it. The
+// messages of such groups, and those that have yet to join one, are set aside and given last.
+#pragma once
+#include "node/queue/fifo/queue_groups.h"
+#include "node/queue/queue_scan.h"
+
+struct queue_viewed;
+
+// A zeroed lane gives nothing. A copy of the struct is a cursor of its own.
+struct queue_group_lane {
+    struct queue_members members;
+    struct queue_members_cursor at;
+    const struct queue_member *head;  // The next that it gives, or NULL.
+    uint32_t only_group;              // 0: it gives all groups.
+    uint8_t *is_aside;                // By group; may be NULL.
+    struct buf aside;
+    size_t aside_at;
+};
+
+// Whether the view takes a message that it has found elsewhere. One that is set aside is not taken. `g` may
+// be NULL.
+bool queue_group_lane_admits(struct queue_group_lane *l, const struct queue_groups *g,
+                             const struct queue_scan_options *o, struct queue_viewed *m);
+// After all those calls. Returns a number that is not less than that of the lane's messages.
+uint64_t queue_group_lane_open(struct queue_group_lane *l, const struct queue_groups *g,
+                               const struct queue_scan_options *o);
+void queue_group_lane_pop(struct queue_group_lane *l, struct queue_viewed *out);  // It must have a head.
+bool queue_group_lane_pop_aside(struct queue_group_lane *l, struct queue_viewed *out);
+void queue_group_lane_close(struct queue_group_lane *l);

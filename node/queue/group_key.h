@@ -1,0 +1,13 @@
+// SPDX-License-Identifier: Apache-2.0
+// The key of a message's group (docs/message-groups.md). Pure; any thread.
+#pragma once
+#include "node/message/message.h"
+#include "node/queue/queue_settings.h"
+
+// Never 0 unless the key is empty, which stands for the keyless group. The values are stored in snapshots.
+uint64_t group_key_fingerprint(struct span key);
+// The fingerprint of a message under these rules. `header` is the stored one, in any encoding.
+uint64_t group_key_of(const struct queue_rules *rules, struct span header, struct span routing_key);
+// Appends the key with this fingerprint. It looks at everything that any rules could choose, because the
+// message may have arrived under others than today's. Returns false if the message has no such key.
+bool group_key_recover(const struct stored_message *m, uint64_t fingerprint, struct buf *key);
