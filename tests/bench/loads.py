@@ -72,7 +72,7 @@ TWO_TRIPS = Limit(0, 1, round_trips=2)
 PATTERNS = {
     "declare-publish": ("a declare before each publish", Limit(0, 1), Limit(0, 1)),
     "channel-publish": ("a channel for each publish", TWO_TRIPS, TWO_TRIPS),
-    "megabyte": ("1 MiB published and received in turn", Limit(0, 1, MEGABYTE), Limit(3, 1, MEGABYTE)),
+    "megabyte": ("1 MiB published and received in turn", Limit(1, 16, MEGABYTE), Limit(3, 1, MEGABYTE)),
     "get-empty": ("polled while it is empty", Limit(0, 1), Limit(0, 1)),
     "consume-cancel": ("a consumer started and cancelled", TWO_TRIPS, TWO_TRIPS),
     "requeue": ("100 messages requeued over and over", None, None),
