@@ -84,11 +84,14 @@ static enum rc fragment_ranges(struct peer *p, struct iovec *iov, int *ranges)
     return rc;
 }
 
-// Few fragments at a time are without echo, so that they never fill the lane.
+// Few fragments at a time are without echo, so that they never fill the lane. A short end does not wait for one, which
+// may take a sync: the headers make a body of 1 MiB just too long for four fragments.
 static bool fragment_room(struct host *h, struct peer *p)
 {
     const struct fragment_send *f = &p->fragment;
-    return (f->count < HOST_FRAGMENTS || p->echoed >= f->marks[f->count % HOST_FRAGMENTS]) && host_frame_room(h, p);
+    const bool is_short_end = f->total - f->offset <= LIMIT_FRAME_BYTES / 16;
+    const bool is_echoed = f->count < HOST_FRAGMENTS || p->echoed >= f->marks[f->count % HOST_FRAGMENTS];
+    return (is_short_end || is_echoed) && host_frame_room(h, p);
 }
 
 void host_fragment_run(struct host *h, struct peer *p)

@@ -6,6 +6,10 @@
 #include "node/base/limits.h"
 #include <stdio.h>
 
+// A record up to this size is written whole, since it holds up others for less than a full batch does. In slices it
+// would wait for a sync each, and what its group writes next for one more.
+enum { WHOLE_RECORD_BYTES_MAX = LIMIT_WAL_BATCH_BYTES / 2 };
+
 // ---- cleaning up
 // ------------------------------------------------------------------------------------------------
 
@@ -80,7 +84,7 @@ static struct store *store_create(const struct store_config *config)
         w->store = s;
         w->index = i;
         arena_init(&w->arena, config->memtable_bytes / config->workers, config->wal_file_bytes);
-        w->large_bytes = config->wal_slice_bytes != 0 ? config->wal_slice_bytes : LIMIT_WAL_SLICE_BYTES;
+        w->large_bytes = config->wal_slice_bytes != 0 ? config->wal_slice_bytes : WHOLE_RECORD_BYTES_MAX;
         list_init(&w->out[LANE_ORDINARY]);
         list_init(&w->out[LANE_LARGE]);
         map_init_keyed(&w->groups);

@@ -6,8 +6,9 @@
 #include <sys/ioctl.h>
 
 enum {
-    OUTPUT_PARTS = 64,            // Of one flush.
-    OUTPUT_TURN_BYTES = 1 << 20,  // Then other sockets get their turn.
+    OUTPUT_PARTS = 64,  // Of one flush.
+    // Then other sockets get their turn. A body of 1 MiB fits with its frames.
+    OUTPUT_TURN_BYTES = (1 << 20) + (64 << 10),
 };
 
 // Lists what one turn may write.

@@ -102,6 +102,23 @@ START_TEST(an_entry_larger_than_a_frame_travels_in_fragments)
 }
 END_TEST
 
+// The times are simulated. In the first run the network is slow, and in the second the disks are.
+START_TEST(a_body_of_one_mebibyte_is_committed_after_one_round_trip_and_one_sync)
+{
+    s->wal_file_bytes = 16 << 20;
+    s->memtable_bytes = 32 << 20;
+    start();
+    run_ms(500);
+    s->faults.net_delay_min = _i == 0 ? 20 * SIM_MS : s->faults.net_delay_min;
+    s->faults.disk_delay_min = _i == 1 ? 40 * SIM_MS : s->faults.disk_delay_min;
+    ck_assert_int_eq(propose(1, 0, (1 << 20) + 100), RC_OK);
+    run_ms(30);
+    ck_assert_uint_eq(machine(1, 0)->entries, 0);
+    run_ms(45);
+    ck_assert_uint_eq(machine(1, 0)->entries, 1);
+}
+END_TEST
+
 START_TEST(small_entries_of_other_groups_pass_between_fragments)
 {
     s->groups[1].initial = s->groups[0].initial;  // Both led by node 1.
@@ -605,6 +622,7 @@ int main(void)
     tcase_add_test(t, idle_groups_cause_no_events);
     tcase_add_test(t, a_follower_refuses_proposals);
     tcase_add_test(t, an_entry_larger_than_a_frame_travels_in_fragments);
+    tcase_add_loop_test(t, a_body_of_one_mebibyte_is_committed_after_one_round_trip_and_one_sync, 0, 2);
     tcase_add_test(t, small_entries_of_other_groups_pass_between_fragments);
     tcase_add_test(t, a_dead_leader_is_replaced_and_catches_up_when_it_is_back);
     tcase_add_test(t, nothing_is_committed_without_a_majority);

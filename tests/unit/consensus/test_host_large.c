@@ -107,7 +107,7 @@ END_TEST
 // Those in memory have no need of a read, and still must not push in: what was read for the one whose turn it is would be dropped.
 START_TEST(large_entries_in_memory_wait_for_the_turn_of_those_on_disk)
 {
-    enum { GROUPS = 5, FRESH = GROUPS - 1, EACH = 3 };
+    enum { GROUPS = 5, FRESH = GROUPS - 1, EACH = 4 };
     start_groups(GROUPS);
     crash(3);
     for (uint32_t slot = 0; slot < FRESH; slot++) {
