@@ -252,6 +252,38 @@ START_TEST(five_consumers_on_three_nodes_share_a_rate_of_100)
 }
 END_TEST
 
+// Whether the deliveries stay unsettled or not, the first group's backlog does not delay the others.
+START_TEST(fair_groups_share_the_rate_evenly)
+{
+    static const char *const GROUPS[] = {"<a>", "<b>", "<c>"};
+    amqp09_declare(admin, "q", TYPES[_i % 2], 0);
+    set_policy(
+        "{\"delivery-rate\": 30, \"message-group-by\": \"group-id\", \"message-group-mode\": \"fair\"}");
+    for (int i = 0; i < 3; i++) {
+        publish_as(admin, i == 0 ? 1000 : 150, GROUPS[i], GROUPS[i]);
+    }
+    struct peer *consumer = _i < 2 ? consumer_at(2) : consumer_without_acks();
+    wait_ms(10000);
+    for (int i = 0; i < 3; i++) {
+        const int count = count_of(consumer, GROUPS[i]) / 2;  // In the property and in the body.
+        ck_assert_msg(count >= 99 && count <= 103, "group %s has had %d deliveries", GROUPS[i], count);
+    }
+}
+END_TEST
+
+START_TEST(messages_that_wait_for_their_group_cause_no_ticks)
+{
+    amqp09_declare(admin, "q", "quorum", 0);
+    set_policy("{\"delivery-rate\": 1, \"delivery-rate-period\": 10000, \"message-group-by\": \"group-id\"}");
+    publish_as(admin, 5, "a", BODY);
+    struct peer *consumer = consumer_at(2);
+    wait_ms(1000);
+    const json_int_t index = column(1, "last_index");
+    wait_ms(30000);
+    ck_assert(deliveries(consumer) == 1 && column(1, "last_index") == index);
+}
+END_TEST
+
 START_TEST(doctor_does_not_call_consumers_slow_that_keep_up_with_the_rate)
 {
     amqp09_declare(admin, "q", "quorum", 0);
@@ -335,6 +367,8 @@ int main(void)
     tcase_add_test(tests, a_pause_survives_a_change_of_engine_and_a_move);
     tcase_add_test(tests, a_queue_without_a_leader_refuses_the_pause_for_good);
     tcase_add_loop_test(tests, five_consumers_on_three_nodes_share_a_rate_of_100, 0, 2);
+    tcase_add_loop_test(tests, fair_groups_share_the_rate_evenly, 0, 4);
+    tcase_add_test(tests, messages_that_wait_for_their_group_cause_no_ticks);
     tcase_add_test(tests, doctor_does_not_call_consumers_slow_that_keep_up_with_the_rate);
     tcase_add_test(tests, an_election_grants_no_extra_delivery);
     tcase_add_loop_test(tests, the_log_of_an_empty_or_unconsumed_queue_does_not_grow, 0, 3);
