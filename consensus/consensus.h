@@ -67,6 +67,11 @@ enum consensus_msg_type {
     MSG_SNAPSHOT_DONE,  // From a follower: snapshot `index` is installed and durable.
 };
 
+// A read lease lasts this long, from before the round that proves it (docs/replication.md). Whoever must outwait one
+// waits a quarter longer, which covers clocks that run at different speeds.
+#define CONSENSUS_LEASE_NS UINT64_C(50000000)
+#define CONSENSUS_LEASE_WAIT_NS (CONSENSUS_LEASE_NS + CONSENSUS_LEASE_NS / 4)
+
 enum { CONSENSUS_TERM_RUNS = 8 };  // A batch with more changes of term is cut there.
 struct term_run {
     uint64_t first;  // First index of the run.
@@ -90,9 +95,11 @@ struct consensus_msg {
     uint64_t read_round;  // APPEND carries the newest round; the reply echoes it (P13). 0 none.
     uint32_t count;       // APPEND: entries that follow, from index + 1.
     uint32_t fsm_version;  // VOTE/PREVOTE: highest state machine version the candidate can run.
+    uint32_t lease_wait_ns;  // VOTE_REPLY: for so long, a lease that the voter has backed may still be in use.
     uint8_t runs_count;    // APPEND: terms of the entries.
     bool is_rejected;      // Replies.
     bool is_transfer;      // VOTE: overrides the sticky leader. PREVOTE_REPLY: does not lead the term it was asked in.
+    bool asks_lease;       // APPEND: the answer to this round backs a lease.
     struct term_run runs[CONSENSUS_TERM_RUNS];
 };
 
@@ -214,6 +221,12 @@ struct replica_start {
     uint64_t rng_seed;
     uint64_t now_ns;
     bool campaign_at_once;                   // First member of a brand-new group.
+    // No election is held for term 1. All members of a group must agree on this, unless none is its first leader.
+    bool reserves_first_term;
+    // This replica leads term 1 without an election, if it has seen no term yet. At most one start of one member may
+    // ever be told so, because nothing on its disk need say that it has led.
+    bool is_first_leader;
+    uint64_t lease_wait_until_ns;            // A lease that it backed before this start may be in use until then.
     // The last status of another engine that ran this replica until now, as the ready leader and only member of its
     // group. The new engine leads at once in the same term, and takes `durable`, `commit`, `applied` and `log_epoch`
     // from it. NULL at any other start.
@@ -265,6 +278,11 @@ struct consensus_ops {
     void (*sent)(struct replica *r, uint32_t i, uint64_t last_index_sent, uint64_t now_ns);
 
     enum rc (*read_barrier)(struct replica *r, uint64_t id, uint64_t now_ns, struct consensus_out *out);
+    // Both are NULL if the engine has no leases. On a leader, the round of the next read barrier also renews its lease.
+    void (*ask_lease)(struct replica *r, uint64_t now_ns);
+    // Lends the leader's lease to the member on that node, which may be itself. Returns for how long from `now_ns`
+    // nothing is committed that is not in that member's log, or 0.
+    uint64_t (*grant_lease)(struct replica *r, uint32_t node_id, uint64_t now_ns);
     enum rc (*transfer)(struct replica *r, uint64_t replica_id, uint64_t now_ns, struct consensus_out *out);
     enum rc (*change_members)(struct replica *r, const struct member_change *c, uint64_t now_ns,
                               struct consensus_out *out);
@@ -330,6 +348,8 @@ struct fsm_ops {
     uint32_t (*apply)(void *ctx, const struct entry *entries, uint32_t n);
     // Role, term or leader of the own group changed. Not part of the replicated state: only for effects.
     void (*role)(void *ctx, const struct consensus_status *status);
+    // The log ends at `last`. It is told before an entry is acknowledged or applied, and may be repeated. May be NULL.
+    void (*log_ends)(void *ctx, uint64_t last);
     // The lead is to be transferred. True: the machine has work to finish first, and calls group_transfer again within a
     // bounded time. May be NULL.
     bool (*defers_transfer)(void *ctx, uint32_t node_id);

@@ -443,6 +443,14 @@ static void role(void *ctx, const struct consensus_status *status)
     f->config.role(f->config.ctx, status);
 }
 
+static void log_ends(void *ctx, uint64_t last)
+{
+    struct meta_fsm *f = ctx;
+    if (f->config.log_ends) {
+        f->config.log_ends(f->config.ctx, last);
+    }
+}
+
 static struct fsm_snapshot *snapshot_begin(void *ctx)
 {
     struct meta_fsm *f = ctx;
@@ -548,6 +556,7 @@ const struct fsm_ops meta_fsm_ops = {
     .version = 1,
     .apply = apply,
     .role = role,
+    .log_ends = log_ends,
     .snapshot_begin = snapshot_begin,
     .snapshot_chunk = snapshot_chunk,
     .snapshot_live = snapshot_live,

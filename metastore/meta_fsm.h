@@ -67,6 +67,7 @@ struct meta_fsm_config {
     // Worker 0: a job came back. May take job->feed and ->results (sets them empty).
     void (*done)(void *ctx, struct meta_job *job);
     void (*role)(void *ctx, const struct consensus_status *status);
+    void (*log_ends)(void *ctx, uint64_t last);  // As in struct fsm_ops. May be NULL.
     void *ctx;
 };
 

@@ -346,6 +346,7 @@ enum rc metastore_open(const struct metastore_config *config, struct metastore *
         .session = m->session,
         .done = on_job,
         .role = on_role,
+        .log_ends = lease_log_ends,
         .ctx = m,
     };
     bool is_damaged;

@@ -97,6 +97,13 @@ void metastore_submit(struct metastore *m, uint32_t worker, struct meta_command 
 // 16).
 void metastore_fence(struct metastore *m, uint32_t worker, uint32_t timeout_ms, meta_done_fn *done,
                      void *ctx);
+// A fence that also asks for a read lease, for a caller that is likely to ask again soon. While this node has one, each
+// command of the cluster waits for this node too.
+void metastore_fence_for_lease(struct metastore *m, uint32_t worker, uint32_t timeout_ms, meta_done_fn *done,
+                               void *ctx);
+// On that worker. True if a lease proves that its projections contain everything committed before the call, so that no
+// fence is needed. It renews a lease that is about to end.
+bool metastore_is_proven_current(struct metastore *m, uint32_t worker);
 // Any thread: another node knows that this much is committed (its beat says so).
 void metastore_commit_heard(struct metastore *m, uint64_t commit);
 // Has this worker's projection seen everything that is known to be committed (from beats and appends)?

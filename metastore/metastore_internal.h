@@ -21,6 +21,7 @@ struct request {
     uint32_t timeout_ms;
     meta_done_fn *done;
     void *ctx;
+    bool wants_lease;  // Of a fence.
     struct meta_result result;
     // Worker 0.
     struct buf bytes;  // COMMAND: the encoded request.
@@ -64,6 +65,10 @@ struct metastore {
     _Atomic bool shared_is_damaged;
     _Atomic uint64_t shared_commit;  // Highest commit index known; relaxed, it only delays.
     uint64_t session;
+    // lease.c. Worker 0 writes the first two, and all three are sequentially consistent.
+    _Atomic uint64_t shared_lease_until;  // Monotonic time.
+    _Atomic uint64_t shared_log_end;      // The last index in this node's log.
+    _Atomic bool shared_is_renewing;
 
     // Worker 0.
     struct host *host;
@@ -105,6 +110,11 @@ void requests_answer(struct metastore *m);         // Tells what has ended.
 void requests_note_origins(struct metastore *m, const struct buf *results, struct buf *origins);
 void requests_on_frame(void *ctx, uint32_t node, enum net_lane lane, const struct frame *f);
 void requests_stamps_begin(struct metastore *m);     // It leads now.
+
+// lease.c, worker 0.
+void lease_log_ends(void *ctx, uint64_t last);
+bool lease_is_possible(const struct metastore *m);
+void lease_granted(struct metastore *m, uint64_t asked_at, uint64_t duration_ns);
 
 // metastore.c, worker 0.
 void metastore_proof_done(struct metastore *m, enum rc rc);

@@ -176,10 +176,11 @@ struct barrier {
     uint64_t counter;  // Of a request here, or
     uint32_t node;     // 0: here. Else who asked,
     uint64_t session;  // and its request.
+    bool wants_lease;
 };
 
 static void reply(struct metastore *m, uint32_t node, uint64_t session, uint64_t request, enum rc rc,
-                  uint64_t index, bool is_fence)
+                  uint64_t index, bool is_fence, uint64_t lease_ns)
 {
     Cluster__MetaReply msg = CLUSTER__META_REPLY__INIT;
     msg.session = session;
@@ -187,6 +188,7 @@ static void reply(struct metastore *m, uint32_t node, uint64_t session, uint64_t
     msg.rc = rc;
     msg.index = index;
     msg.is_fence = is_fence;
+    msg.lease_ns = (uint32_t)lease_ns;
     uint8_t bytes[64];
     const size_t size = cluster__meta_reply__get_packed_size(&msg);
     assert(size <= sizeof(bytes));
@@ -197,7 +199,7 @@ static void reply(struct metastore *m, uint32_t node, uint64_t session, uint64_t
 }
 
 // A fence passed (index), or did not (rc).
-static void fence_answered(struct metastore *m, uint64_t counter, enum rc rc, uint64_t index)
+static void fence_answered(struct metastore *m, uint64_t counter, enum rc rc, uint64_t index, uint64_t lease_ns)
 {
     struct request *r = map_get(&m->requests, counter);
     if (!r || r->kind == REQUEST_COMMAND || r->wait_index != 0) {
@@ -209,6 +211,7 @@ static void fence_answered(struct metastore *m, uint64_t counter, enum rc rc, ui
         m->due = r->resend_at < m->due ? r->resend_at : m->due;
         return;
     }
+    lease_granted(m, r->deadline - (uint64_t)r->timeout_ms * MS, lease_ns);
     if (index <= m->applied) {
         request_end(r, RC_OK, 0, index);
     } else {
@@ -221,14 +224,18 @@ static void barrier_done(void *ctx, enum rc rc)
     struct barrier *b = ctx;
     struct metastore *m = b->m;
     struct consensus_status st = {0};
+    uint64_t lease_ns = 0;
     if (rc == RC_OK) {
         group_status(m->group, &st);
     }
+    if (rc == RC_OK && b->wants_lease) {
+        lease_ns = group_grant_lease(m->group, b->node != 0 ? b->node : m->config.node_id);
+    }
     if (rc != RC_SHUTDOWN) {
         if (b->node == 0) {
-            fence_answered(m, b->counter, rc, st.applied);
+            fence_answered(m, b->counter, rc, st.applied, lease_ns);
         } else {
-            reply(m, b->node, b->session, b->counter, rc, st.applied, true);
+            reply(m, b->node, b->session, b->counter, rc, st.applied, true, lease_ns);
         }
     }
     free(b);
@@ -236,11 +243,12 @@ static void barrier_done(void *ctx, enum rc rc)
 }
 
 static void barrier_start(struct metastore *m, uint64_t counter, uint32_t node, uint64_t session,
-                          uint64_t timeout_ns)
+                          uint64_t timeout_ns, bool wants_lease)
 {
     struct barrier *b = mem_alloc(sizeof(*b));
     *b = (struct barrier){.m = m, .counter = counter, .node = node, .session = session};
-    group_read_barrier(m->group, timeout_ns, barrier_done, b);
+    b->wants_lease = wants_lease && lease_is_possible(m);
+    (b->wants_lease ? group_lease_barrier : group_read_barrier)(m->group, timeout_ns, barrier_done, b);
 }
 
 static enum rc send_to(struct metastore *m, struct request *r, uint32_t node, uint64_t at)
@@ -251,6 +259,7 @@ static enum rc send_to(struct metastore *m, struct request *r, uint32_t node, ui
     msg.session = m->session;
     msg.request = r->counter;
     msg.timeout_ms = (uint32_t)((r->deadline - at) / MS) + 1;
+    msg.wants_lease = r->wants_lease && lease_is_possible(m);
     uint8_t bytes[64];
     const size_t size = cluster__meta_request__get_packed_size(&msg);
     assert(size <= sizeof(bytes));
@@ -284,7 +293,7 @@ static void request_try(struct metastore *m, struct request *r, uint64_t at)
         if (r->kind == REQUEST_COMMAND) {
             rc = propose(m, buf_span(&r->bytes));
         } else {
-            barrier_start(m, r->counter, 0, 0, r->deadline - at);
+            barrier_start(m, r->counter, 0, 0, r->deadline - at, r->wants_lease);
             rc = RC_OK;
         }
     } else if (st.leader_node != 0 && st.leader_node != m->config.node_id) {
@@ -370,14 +379,14 @@ static void on_request(struct metastore *m, uint32_t node, const struct frame *f
     }
     if (msg->kind == CLUSTER__META_REQUEST__KIND__FENCE) {
         const uint32_t timeout = msg->timeout_ms < TIMEOUT_MAX_MS ? msg->timeout_ms : TIMEOUT_MAX_MS;
-        barrier_start(m, msg->request, node, msg->session, (uint64_t)timeout * MS);
+        barrier_start(m, msg->request, node, msg->session, (uint64_t)timeout * MS, msg->wants_lease);
     } else {
         // It comes from another process: everything is checked again before it can get into the log (law 5).
         enum rc rc = command_validate(f->raw);
         if (rc == RC_OK) {
             rc = propose(m, f->raw);
         }
-        reply(m, node, msg->session, msg->request, rc, 0, false);
+        reply(m, node, msg->session, msg->request, rc, 0, false, 0);
     }
     cluster__meta_request__free_unpacked(msg, NULL);
 }
@@ -392,7 +401,7 @@ static void on_reply(struct metastore *m, const struct frame *f)
         msg->session == m->session && msg->rc < RC_COUNT ? map_get(&m->requests, msg->request) : NULL;
     const enum rc rc = (enum rc)msg->rc;
     if (r && msg->is_fence) {
-        fence_answered(m, msg->request, rc, msg->index);
+        fence_answered(m, msg->request, rc, msg->index, msg->lease_ns);
     } else if (r && r->kind == REQUEST_COMMAND && rc != RC_OK) {
         if (is_final(rc)) {
             request_end(r, rc, 0, 0);
@@ -435,6 +444,7 @@ void request_start(void *arg)
         return;
     }
     if (r->kind == REQUEST_FENCE && m->fence && m->fence->timeout_ms == r->timeout_ms) {
+        m->fence->wants_lease = m->fence->wants_lease || r->wants_lease;
         list_add_tail(&m->fence->joined, &r->link);
         return;
     }
@@ -496,4 +506,13 @@ void metastore_fence(struct metastore *m, uint32_t worker, uint32_t timeout_ms, 
 {
     assert(worker < m->config.workers);
     request_hand_over(m, request_create(m, worker, REQUEST_FENCE, timeout_ms, done, ctx));
+}
+
+void metastore_fence_for_lease(struct metastore *m, uint32_t worker, uint32_t timeout_ms, meta_done_fn *done,
+                               void *ctx)
+{
+    assert(worker < m->config.workers);
+    struct request *r = request_create(m, worker, REQUEST_FENCE, timeout_ms, done, ctx);
+    r->wants_lease = true;
+    request_hand_over(m, r);
 }

@@ -199,11 +199,15 @@ static void execute_accept(struct group *g, uint64_t first, uint64_t last, struc
 
 static void execute_writes(struct group *g, struct consensus_out *out, struct span records, uint64_t first)
 {
+    // Only a first leader begins its term and its log in one step. Nobody waits for either yet (group_hurry).
+    const bool is_first_leader = out->has_hard_state && out->has_noop && out->append_index == 1;
     if (out->has_hard_state) {
         glog_write_hard_state(g->log, out->hard_state);
         group_work(g)->hard_state = out->hard_state;
         g->flags |= GROUP_WROTE_HARD_STATE;
-        group_mark_dirty(g);
+        if (!is_first_leader && !(out->accept_from == 1 && g->host->current_is_unhurried)) {
+            group_mark_dirty(g);  // Otherwise the entries do that.
+        }
     }
     if (out->truncate_from > 0) {
         glog_truncate(g->log, out->truncate_from);
@@ -227,7 +231,10 @@ static void execute_writes(struct group *g, struct consensus_out *out, struct sp
         assert(rc == RC_OK);
         group_tell_members(g, &out->config);
     }
-    if (out->has_noop || out->has_config) {
+    if (is_first_leader) {
+        group_work(g)->unhurried_from = 1;
+        group_mark_written(g, true);
+    } else if (out->has_noop || out->has_config) {
         g->flags |= GROUP_WROTE;
         group_mark_dirty(g);
     }
@@ -260,6 +267,11 @@ static void execute_role(struct group *g)
 void group_execute(struct group *g, struct consensus_out *out, struct span records, uint64_t first)
 {
     execute_writes(g, out, records, first);
+    if (g->fsm->log_ends) {
+        struct consensus_status st;
+        g->ops->status(g->replica, &st);
+        g->fsm->log_ends(g->fsm_ctx, st.last);
+    }
     execute_messages(g, out);
     if (out->role_changed) {
         execute_role(g);
@@ -396,6 +408,9 @@ static struct replica_start start_of(struct host *h, const struct group_spec *sp
         .rng_seed = rng_next(&h->rng),
         .now_ns = host_now(h),
         .campaign_at_once = spec->campaign_at_once,
+        .reserves_first_term = spec->reserves_first_term,
+        .is_first_leader = spec->is_first_leader && !r,
+        .lease_wait_until_ns = h->lease_wait_until,
     };
     if (r) {
         s.hard_state = r->hard_state;
@@ -521,6 +536,7 @@ enum rc host_group_add(struct host *h, const struct group_spec *spec, struct gro
     }
     group_timer_update(g);
     group_ready(g, GROUP_APPLY | GROUP_SEND | GROUP_ROLE);
+    host_first_append_deliver(g);
     *out = g;
     return RC_OK;
 }

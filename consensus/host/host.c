@@ -351,6 +351,7 @@ static void timers_run(struct host *h)
 // Commits that nothing carried, groups that were unknown elsewhere: their time has come.
 static void delayed_run(struct host *h)
 {
+    host_first_appends_expire(h, h->now);
     while (!list_is_empty(&h->news)) {
         struct group_work *w = list_entry(h->news.next, struct group_work, news);
         if (w->news_due > h->now) {
@@ -699,6 +700,7 @@ struct host *host_create(const struct host_config *config)
     struct host *h = mem_zalloc(sizeof(*h));
     h->config = *config;
     rng_seed(&h->rng, config->rng_seed);
+    h->lease_wait_until = config->uses_leases ? clock_mono_ns(config->clock) + CONSENSUS_LEASE_WAIT_NS : 0;
     h->upcalls = (struct net_upcalls){
         .frame = on_frame, .reset = on_reset, .writable = on_writable, .node_state = on_node_state, .ctx = h};
     struct list *lists[] = {&h->groups,     &h->ready,      &h->dirty,         &h->news,  &h->no_leader, &h->retries,
@@ -710,6 +712,7 @@ struct host *host_create(const struct host_config *config)
     map_init_keyed(&h->map);
     map_init_u64(&h->peer_map);
     map_init_u64(&h->retry_map);
+    map_init_u64(&h->first_appends);
     pb_arena_init(&h->arena);
     buf_init(&h->scratch);
     const struct store_hooks hooks = {
@@ -771,6 +774,8 @@ void host_destroy(struct host *h)
     buf_deinit(&h->scratch);
     map_deinit(&h->map);
     map_deinit(&h->peer_map);
+    host_first_appends_expire(h, UINT64_MAX);
+    map_deinit(&h->first_appends);
     map_deinit(&h->retry_map);
     timer_heap_deinit(&h->timers);
     free(h);

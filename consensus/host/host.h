@@ -35,6 +35,7 @@ struct host_config {
     // All of a closed WAL file's live content of this worker is in segments.
     void (*wal_retired)(void *ctx, uint64_t file_seq);
     void *ctx;
+    bool uses_leases;  // Its groups may have read leases, so after a start it waits out those that it has forgotten.
 };
 
 struct host *host_create(const struct host_config *config);
@@ -53,6 +54,8 @@ struct group_spec {
     const struct fsm_ops *fsm;
     void *fsm_ctx;
     bool campaign_at_once;       // Brand-new group: this member is the one that starts.
+    bool reserves_first_term;    // These two are as in struct replica_start.
+    bool is_first_leader;
     bool is_volatile;            // Brand-new, with a single replica, and never added again after a restart. It leads
                                  // at once and writes nothing until it has to.
     bool may_sleep;              // What was found on disk stays there until something needs the machine: until then
@@ -110,6 +113,12 @@ bool group_is_full(const struct group *g);
 // With RC_OK that is so while `done` runs, whatever came between.
 typedef void group_read_fn(void *ctx, enum rc rc);
 void group_read_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx);
+// A read barrier that also renews the leader's lease. Every member must know leases, and the host must use them.
+void group_lease_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx);
+// On the leader. Returns for how many nanoseconds from now the group commits nothing that is not in the log of the
+// member on that node, or 0 if that is not certain. Commits then wait for that member, unless it is the leader.
+uint64_t group_grant_lease(struct group *g, uint32_t node_id);
+bool host_uses_leases(const struct host *h);
 MUST_USE enum rc group_transfer(struct group *g, uint32_t node_id);
 MUST_USE enum rc group_change_members(struct group *g, const struct member_change *c);
 // What this group commits its leader tells at once, not within 5 ms with what follows: a message more for each commit.

@@ -292,6 +292,8 @@ struct host {
     struct list retries;
     struct map retry_map;  // Group, peer and kind (host.c) -> struct retry.
     struct list reads_done;
+    struct map first_appends;   // Group -> struct first_append (host_first_append.c), oldest first.
+    uint64_t syncs_asked;       // How often another node has asked for a sync.
     struct list snap_sends;     // struct snap_send.
     struct list snap_waiters;   // struct group_work: it has a snapshot to send when another transfer has ended.
     struct list snap_receives;  // struct snap_receive.
@@ -322,12 +324,20 @@ struct host {
     uint32_t handlers_count;
     struct list watchers;
     uint64_t read_id;
+    uint64_t lease_wait_until;  // An earlier run of this node may have backed leases that last until then.
     uint32_t current_node;  // Node of the message being stepped: where answers go whatever the configuration says.
     uint64_t current_from;
     bool current_is_unhurried;
     struct hurry hurry;
     struct host_metrics metrics;
 };
+
+// host_first_append.c
+// Keeps a checked append for a group that is not here. Returns false if it is not one to keep.
+bool host_first_append_keep(struct host *h, uint32_t node, const struct consensus_msg *m, struct span records);
+void host_first_append_deliver(struct group *g);  // The group has just been added.
+void host_first_appends_expire(struct host *h, uint64_t now);
+void host_step(struct group *g, uint32_t node, const struct consensus_msg *m, struct span records);  // host_recv.c
 
 // host.c
 struct peer *host_peer(struct host *h, uint32_t node);  // Made on first use.

@@ -53,6 +53,7 @@ Cluster__AppendHeader host_frame_header(const struct consensus_msg *m, uint64_t 
     a.commit = m->commit;
     a.read_round = m->read_round;
     a.count = m->count;
+    a.asks_lease = m->asks_lease;
     for (uint8_t i = 0; i < m->runs_count; i++) {
         runs[i * 2] = m->runs[i].first;
         runs[i * 2 + 1] = m->runs[i].term;
@@ -219,6 +220,7 @@ static void add_vote(struct host *h, struct peer *p, const struct consensus_msg 
     v.fsm_version = m->fsm_version;
     v.is_rejected = m->is_rejected;
     v.is_transfer = m->is_transfer;
+    v.lease_wait_ns = m->lease_wait_ns;
     host_pack_item(&p->votes, &v.base);
     if (p->votes.len >= VOTES_FRAME_BYTES) {
         votes_flush(h, p);

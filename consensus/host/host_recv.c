@@ -55,12 +55,16 @@ static void pass_on(struct host *h, uint32_t worker, uint32_t node, enum net_lan
     buf_deinit(&b);
 }
 
-static void step(struct host *h, struct group *g, uint32_t node, const struct consensus_msg *m, struct span records)
+void host_step(struct group *g, uint32_t node, const struct consensus_msg *m, struct span records)
 {
+    struct host *h = g->host;
     struct consensus_out out;
     consensus_out_reset(&out);
     h->current_node = node;
     h->current_from = m->from;
+    if (m->asks_lease || m->lease_wait_ns > 0) {
+        host_forget_time(h);  // The wait must not be counted from before the message was sent.
+    }
     g->ops->step(g->replica, m, host_now(h), &out);
     group_execute(g, &out, records, m->index + 1);
     h->current_node = 0;
@@ -89,6 +93,7 @@ static enum rc message_of(const Cluster__AppendHeader *a, struct consensus_msg *
         .read_round = a->read_round,
         .count = a->count,
         .runs_count = (uint8_t)(a->n_runs / 2),
+        .asks_lease = a->asks_lease != 0,
     };
     for (uint8_t i = 0; i < m->runs_count; i++) {
         m->runs[i] = (struct term_run){.first = a->runs[i * 2], .term = a->runs[i * 2 + 1]};
@@ -128,9 +133,13 @@ static enum rc records_check(const struct consensus_msg *m, struct span records)
     return records.len == 0 ? RC_OK : RC_MALFORMED;
 }
 
-static void on_append_item(struct host *h, uint32_t node, const Cluster__AppendHeader *a, struct span records)
+static void take_append(struct host *h, uint32_t node, const Cluster__AppendHeader *a, struct span records)
 {
     struct consensus_msg m;
+    if (a->term == 1 && a->prev_index == 0 && !map_get(&h->map, a->group) && message_of(a, &m) == RC_OK &&
+        records_check(&m, records) == RC_OK && host_first_append_keep(h, node, &m, records)) {
+        return;
+    }
     struct group *g = addressee(h, node, a->group, a->to, true);
     if (g == NULL) {
         return;
@@ -144,8 +153,13 @@ static void on_append_item(struct host *h, uint32_t node, const Cluster__AppendH
         log_warning("group %llu: append from node %u dropped: %s", (unsigned long long)a->group, node, rc_text(rc));
         return;
     }
+    host_step(g, node, &m, records);
+}
+
+static void on_append_item(struct host *h, uint32_t node, const Cluster__AppendHeader *a, struct span records)
+{
     h->current_is_unhurried = a->is_unhurried != 0;
-    step(h, g, node, &m, records);
+    take_append(h, node, a, records);
     h->current_is_unhurried = false;
 }
 
@@ -193,6 +207,7 @@ static void on_append(struct host *h, uint32_t node, const struct frame *f)
     }
     inflow_received(h, node, f, b->sent);
     h->hurry.is_asked = h->hurry.is_asked || b->asks_for_sync;
+    h->syncs_asked += b->asks_for_sync != 0;
 }
 
 static void assembly_drop(struct inflow *in)
@@ -301,7 +316,7 @@ static void on_acks(struct host *h, uint32_t node, const struct frame *f)
             .commit = a->commit,
             .is_rejected = a->is_rejected != 0,
         };
-        step(h, g, node, &m, span_of(NULL, 0));
+        host_step(g, node, &m, span_of(NULL, 0));
     }
 }
 
@@ -347,8 +362,9 @@ static void on_votes(struct host *h, uint32_t node, const struct frame *f)
             .fsm_version = v->fsm_version,
             .is_rejected = v->is_rejected != 0,
             .is_transfer = v->is_transfer != 0,
+            .lease_wait_ns = v->lease_wait_ns,
         };
-        step(h, g, node, &m, span_of(NULL, 0));
+        host_step(g, node, &m, span_of(NULL, 0));
     }
 }
 

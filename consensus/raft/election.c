@@ -138,6 +138,23 @@ void raft_become_follower(struct replica *r, uint64_t term, uint64_t leader, str
     }
 }
 
+static uint64_t next_term(const struct replica *r)
+{
+    return r->hard.term == 0 && r->reserves_first_term ? 2 : r->hard.term + 1;
+}
+
+// Nobody else can lead term 1, so it needs no votes. Its own vote need not be on disk first either, because no later
+// start of this replica is the first leader.
+static void lead_first_term(struct replica *r, uint64_t now_ns, struct consensus_out *out)
+{
+    assert(r->reserves_first_term);
+    assert(r->last == 0);
+    r->hard = r->persisted = (struct hard_state){.term = 1, .vote = r->id};
+    out->has_hard_state = true;
+    r->role = ROLE_CANDIDATE;
+    raft_become_leader(r, now_ns, out);
+}
+
 static void ask_voters(struct replica *r, enum consensus_msg_type type, bool is_transfer, struct consensus_out *out)
 {
     for (uint32_t i = 0; i < r->config->count; i++) {
@@ -146,7 +163,7 @@ static void ask_voters(struct replica *r, enum consensus_msg_type type, bool is_
             continue;
         }
         struct consensus_msg *m = raft_message(r, out, type, to->replica_id);
-        m->term = r->hard.term + (type == MSG_PREVOTE);
+        m->term = type == MSG_PREVOTE ? next_term(r) : r->hard.term;
         m->index = r->last;
         m->index_term = raft_term_at(r, r->last);
         m->fsm_version = r->fsm_version;
@@ -161,7 +178,7 @@ static void ask_voters(struct replica *r, enum consensus_msg_type type, bool is_
 static void candidate_start(struct replica *r, bool is_transfer, uint64_t now_ns, struct consensus_out *out)
 {
     assert(!r->is_amnesiac);
-    raft_become_follower(r, r->hard.term + 1, 0, out);
+    raft_become_follower(r, next_term(r), 0, out);
     r->role = ROLE_CANDIDATE;
     r->hard.vote = r->id;
     out->has_hard_state = true;
@@ -204,6 +221,10 @@ void raft_campaign(struct replica *r, bool is_transfer, uint64_t now_ns, struct 
     assert(r->role != ROLE_LEADER);
     if (!raft_may_campaign(r)) {
         raft_arm(r, now_ns);  // No deadline, but for one that hands over.
+        return;
+    }
+    if (r->is_first_leader && r->hard.term == 0 && r->last == 0) {
+        lead_first_term(r, now_ns, out);
         return;
     }
     if (is_transfer) {
@@ -293,6 +314,7 @@ void raft_vote(struct replica *r, const struct consensus_msg *m, uint64_t now_ns
     }
     struct consensus_msg *reply = raft_message(r, out, MSG_VOTE_REPLY, m->from);
     reply->is_rejected = !is_granted;
+    reply->lease_wait_ns = raft_lease_wait_ns(r, now_ns);
     out->msgs[out->msgs_count - 1].gate = GATE_AFTER_WAL;
 }
 
@@ -307,6 +329,7 @@ void raft_vote_reply(struct replica *r, const struct consensus_msg *m, uint64_t 
     if (r->role != ROLE_CANDIDATE || m->is_rejected || at < 0 || m->term != r->hard.term) {
         return;
     }
+    raft_lease_note(r, m->lease_wait_ns, now_ns);
     r->granted_mask |= (uint16_t)(1u << at);
     raft_check_votes(r, now_ns, out);
 }

@@ -132,6 +132,9 @@ void raft_append(struct replica *r, const struct consensus_msg *m, uint64_t now_
         return;  // Not from a leader of ours: two in one term cannot be.
     }
     follow(r, m, now_ns, out);
+    if (m->asks_lease) {
+        raft_lease_note(r, CONSENSUS_LEASE_WAIT_NS, now_ns);
+    }
     if (r->is_amnesiac) {
         reject(r, m, RAFT_HINT_AMNESIAC, out);
         return;

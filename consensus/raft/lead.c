@@ -58,11 +58,13 @@ void raft_become_leader(struct replica *r, uint64_t now_ns, struct consensus_out
     out->append_term = r->hard.term;
     raft_log_extend(r, 1, r->hard.term);
     raft_mark(r, now_ns);
+    raft_lease_wait_out(r, now_ns);
 }
 
 void raft_lead_free(struct replica *r)
 {
     free(r->lead->reads);
+    free(r->lead->lease);
     free(r->lead->more_marks);
     slab_free(r->lead, raft_lead_size(r->lead));
     r->lead = NULL;
@@ -79,7 +81,7 @@ static void messages_outdated(struct lead *lead)
     }
 }
 
-void raft_advance(struct replica *r)
+uint64_t raft_majority_index(const struct replica *r)
 {
     assert(r->role == ROLE_LEADER);
     uint64_t disks[LIMIT_MEMBERS];
@@ -98,7 +100,12 @@ void raft_advance(struct replica *r)
     }
     assert(count > 0);  // No configuration is without a voter.
     // The (n/2)-th largest of n, counted from 0, is on a majority: of 3 the second, of 4 and 5 the third.
-    uint64_t majority = disks[count / 2];
+    return disks[count / 2];
+}
+
+void raft_advance(struct replica *r)
+{
+    const uint64_t majority = raft_lease_limit(r, raft_majority_index(r));
     if (majority > r->commit && majority >= r->lead->term_first) {
         assert(majority <= r->last);
         r->commit = majority;
@@ -234,6 +241,7 @@ void raft_next_send(struct replica *r, uint32_t i, struct consensus_send *out)
         .index_term = previous == 0 ? 0 : raft_term_at(r, previous),
         .commit = r->commit,
         .read_round = r->lead->round,
+        .asks_lease = r->lead->lease && r->lead->lease->round != 0,
     };
     r->lead->is_round_sent = r->lead->is_round_sent || out->kind == SEND_APPEND;
 }
@@ -410,6 +418,9 @@ uint64_t raft_lead_deadline(const struct replica *r)
     if (lead->transfer_to != 0) {
         at = lead->transfer_deadline;
     }
+    if (lead->lease && lead->lease->wake_at != 0) {
+        at = min_u64(at, lead->lease->wake_at);
+    }
     if (lead->marks_count > 0 && lead->mark.index > r->commit && config_voters(r->config) > 1) {
         at = min_u64(at, lead->mark.at + RAFT_STUCK_NS);
     }
@@ -425,6 +436,10 @@ void raft_lead_timeout(struct replica *r, uint64_t now_ns, struct consensus_out 
 {
     struct lead *lead = r->lead;
     raft_mark(r, now_ns);
+    if (lead->lease) {
+        raft_advance(r);
+        raft_mark(r, now_ns);
+    }
     if (lead->marks_count > 0 && now_ns >= lead->mark.at + RAFT_STUCK_NS && config_voters(r->config) > 1) {
         raft_step_down(r, now_ns, out);
         return;

@@ -192,6 +192,7 @@ enum rc raft_change_members(struct replica *r, const struct member_change *c, ui
     config_copy(&to, r->config);
     TRY(apply_change(r, c, now_ns, &to));
     to.index = r->last + 1;
+    raft_lease_wait_out(r, now_ns);  // Later majorities need not overlap with the one that backs it.
     r->lead = lead_remap(r, &to);
     raft_config_set(r, &to);
     out->has_config = true;

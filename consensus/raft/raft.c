@@ -79,6 +79,7 @@ void raft_end(struct replica *r, const struct step_start *was, uint64_t now_ns, 
     if (r->role == ROLE_LEADER) {
         raft_mark(r, now_ns);
         raft_transfer_step(r, out);
+        raft_lease_step(r);
         raft_reads_step(r, out);
         out->wants_send = peers_want(r);
     } else if (r->deadline == RAFT_NEVER && !raft_leader_is_live(r)) {
@@ -137,6 +138,9 @@ static struct replica *raft_create(const struct replica_start *start)
     }
     r->is_amnesiac = start->is_amnesiac;
     r->fsm_version = start->fsm_version;
+    r->reserves_first_term = start->reserves_first_term;
+    r->is_first_leader = start->is_first_leader;
+    r->lease_wait_until = start->config.count > 1 ? start->lease_wait_until_ns : 0;
     r->random = start->rng_seed ^ (start->replica_id * UINT64_C(0xd6e8feb86659fd93)) ^ start->group;
     r->deadline = RAFT_NEVER;
     if (start->predecessor) {
@@ -584,6 +588,8 @@ const struct consensus_ops raft_ops = {
     .next_send = raft_next_send,
     .sent = raft_sent,
     .read_barrier = read_barrier,
+    .ask_lease = raft_lease_ask,
+    .grant_lease = raft_lease_grant,
     .transfer = transfer,
     .change_members = change_members,
     .snapshot_started = raft_snapshot_started,

@@ -64,6 +64,16 @@ struct pending_read {
     uint64_t round;  // Confirms it; 0: the term's no-op is not committed yet (P13).
 };
 
+// A leader has this only while a lease is asked for, in force or waited out (lease.c).
+struct lease {
+    uint64_t round;       // The round that is to renew it; 0: none is under way.
+    uint64_t asked_at;    // Before any message carried that round.
+    uint64_t until;       // The end of the lease.
+    uint64_t hold_until;  // Nothing is committed before this time, because of leases that the leader cannot track.
+    uint64_t wake_at;     // When a commit that a lease holds back can go on; 0: none is held back.
+    uint64_t lent_until[LIMIT_MEMBERS];  // By position in the configuration: commits wait for it until then.
+};
+
 // What only a leader needs; allocated while it leads.
 struct lead {
     uint64_t now;         // Newest time any call told.
@@ -78,6 +88,7 @@ struct lead {
     struct mark mark;         // The oldest,
     struct mark *more_marks;  // and the others: only while something is not committed long after it was proposed.
     struct pending_read *reads;  // Oldest first; grows to RAFT_READS_MAX.
+    struct lease *lease;         // May be NULL.
     uint32_t reads_count;
     uint32_t reads_cap;
     uint32_t peers_count;  // = config->count.
@@ -110,6 +121,7 @@ struct replica {
     uint64_t acked;               // Follower: last acknowledged in this term.
     uint64_t round_seen;          // Follower: newest read round of this term.
     uint64_t deadline;            // Not leader: when to campaign.
+    uint64_t lease_wait_until;    // A lease that this replica has backed or heard of may be in use until then.
     uint64_t random;              // State of the jitter.
     struct term_run *runs;        // Terms of the log, ascending by index and term; NULL while there is none.
     struct config *config;         // In force, cut behind its last member.
@@ -125,11 +137,13 @@ struct replica {
     bool is_amnesiac;
     bool is_installing;     // A snapshot is being received.
     bool is_suspected;      // Leader's node was not alive since its last message, or has it no more, or it leads no more.
+    bool reserves_first_term : 1;  // These two are as in struct replica_start.
+    bool is_first_leader : 1;
     uint8_t hand_over;      // enum hand_over.
     uint8_t founders;       // Members there is room for in first_config.
     uint64_t first_config[];  // struct config, cut: the one it began with. Unused after a change of members.
 };
-static_assert(sizeof(struct replica) <= 208, "an idle group costs one small struct");
+static_assert(sizeof(struct replica) <= 216, "an idle group costs one small struct");
 static_assert(LIMIT_MEMBERS <= 16, "members are kept in 16-bit masks");
 
 // ---- raft.c: before and after each step --------------------------------------------------------------------------
@@ -218,6 +232,7 @@ static inline struct peer *raft_peer(const struct replica *r, uint32_t i)
 void raft_append_reply(struct replica *r, const struct consensus_msg *m, struct consensus_out *out);
 void raft_snapshot_done(struct replica *r, const struct consensus_msg *m);
 void raft_advance(struct replica *r);
+uint64_t raft_majority_index(const struct replica *r);  // The last entry that a majority of voters has on disk.
 void raft_next_round(struct lead *lead);
 bool raft_peer_wants(const struct replica *r, uint32_t i);
 void raft_peer_probe(struct replica *r, uint32_t i);
@@ -251,3 +266,17 @@ int raft_best_successor(const struct replica *r, uint64_t except);
 enum rc raft_read_barrier(struct replica *r, uint64_t id);
 void raft_reads_step(struct replica *r, struct consensus_out *out);
 bool raft_reads_ready(const struct replica *r);
+uint64_t raft_fresh_round(struct lead *lead);            // A round that no message has carried yet.
+uint64_t raft_confirmed_round(const struct replica *r);  // The newest round that a majority of voters has answered.
+
+// ---- lease.c -----------------------------------------------------------------------------------------------------
+
+void raft_lease_ask(struct replica *r, uint64_t now_ns);
+uint64_t raft_lease_grant(struct replica *r, uint32_t node_id, uint64_t now_ns);
+void raft_lease_step(struct replica *r);  // After each step of a leader.
+// The leader gives up its lease, and commits nothing until every lease that it knows of has run out.
+void raft_lease_wait_out(struct replica *r, uint64_t now_ns);
+// Returns how far the leader may commit now, if a majority has `index`.
+uint64_t raft_lease_limit(struct replica *r, uint64_t index);
+void raft_lease_note(struct replica *r, uint64_t wait_ns, uint64_t now_ns);  // A lease may be in use for so long.
+uint32_t raft_lease_wait_ns(const struct replica *r, uint64_t now_ns);

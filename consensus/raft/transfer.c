@@ -124,8 +124,8 @@ void raft_step_down(struct replica *r, uint64_t now_ns, struct consensus_out *ou
 
 // ---- reads -------------------------------------------------------------------------------------------------------
 
-// A round no message has carried yet, shared by all who ask before one does.
-static uint64_t fresh_round(struct lead *lead)
+// All who ask before a message carries it share the round.
+uint64_t raft_fresh_round(struct lead *lead)
 {
     if (lead->is_round_sent) {
         raft_next_round(lead);
@@ -149,13 +149,13 @@ enum rc raft_read_barrier(struct replica *r, uint64_t id)
     struct pending_read *read = &lead->reads[lead->reads_count++];
     *read = (struct pending_read){.id = id, .index = r->commit, .round = 0};
     if (r->commit >= lead->term_first) {
-        read->round = fresh_round(lead);
+        read->round = raft_fresh_round(lead);
     }
     return RC_OK;
 }
 
-// The newest round a majority of voters has confirmed; a leader confirms itself.
-static uint64_t confirmed_round(const struct replica *r)
+// A leader confirms itself.
+uint64_t raft_confirmed_round(const struct replica *r)
 {
     uint64_t rounds[LIMIT_MEMBERS];
     uint32_t count = 0;
@@ -178,7 +178,7 @@ static uint64_t confirmed_round(const struct replica *r)
 bool raft_reads_ready(const struct replica *r)
 {
     const struct lead *lead = r->lead;
-    return lead->reads_count > 0 && lead->reads[0].round != 0 && lead->reads[0].round <= confirmed_round(r);
+    return lead->reads_count > 0 && lead->reads[0].round != 0 && lead->reads[0].round <= raft_confirmed_round(r);
 }
 
 void raft_reads_step(struct replica *r, struct consensus_out *out)
@@ -189,9 +189,9 @@ void raft_reads_step(struct replica *r, struct consensus_out *out)
     }
     for (uint32_t i = lead->reads_count; i > 0 && lead->reads[i - 1].round == 0; i--) {
         lead->reads[i - 1].index = r->commit;  // Asked before the no-op was committed: what counts is known only now.
-        lead->reads[i - 1].round = fresh_round(lead);
+        lead->reads[i - 1].round = raft_fresh_round(lead);
     }
-    uint64_t confirmed = confirmed_round(r);
+    uint64_t confirmed = raft_confirmed_round(r);
     uint32_t done = 0;
     while (done < lead->reads_count && lead->reads[done].round <= confirmed && out->reads_count < CONSENSUS_OUT_READS) {
         out->reads[out->reads_count].id = lead->reads[done].id;

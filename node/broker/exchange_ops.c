@@ -178,7 +178,7 @@ static void exchange_declare_again(struct op *op)
         return;
     }
     if (x) {
-        if (op_fence_first(op)) {
+        if (op_fence_unless_current(op)) {
             return;  // It may have been deleted through another node a moment ago.
         }
         if (exchange_equivalent(op, &x->pub)) {
@@ -441,7 +441,7 @@ static void bind_again(struct op *op)
         return;
     }
     if (has_binding(source, op)) {
-        if (!op_fence_first(op)) {  // It may have been unbound through another node a moment ago.
+        if (!op_fence_unless_current(op)) {  // It may have been unbound through another node a moment ago.
             op_ok(op);
         }
         return;

@@ -8,12 +8,13 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { FENCE_TIMEOUT_MS = 1000, SUBMIT_TIMEOUT_MS = 10000, OP_STRINGS = 8 };
+enum { FENCE_TIMEOUT_MS = 1000, SUBMIT_TIMEOUT_MS = 10000, FENCE_TRIES_MAX = 8, OP_STRINGS = 8 };
 
 struct op_full {
     struct op op;  // First.
     void *strings[OP_STRINGS];
     uint32_t strings_count;
+    uint32_t fence_tries;
     struct buf author;
 };
 
@@ -123,6 +124,31 @@ bool op_fence_first(struct op *op)
     }
     op->has_fenced = true;
     metastore_fence(op->broker->config.metastore, op->broker->config.worker, FENCE_TIMEOUT_MS, on_fenced, op);
+    return true;
+}
+
+// A node that sees a majority was merely paused, or has met an election, and may have missed a deletion.
+static void on_fenced_for_lease(void *ctx, const struct meta_result *r)
+{
+    struct op *op = ctx;
+    const struct broker_config *c = &op->broker->config;
+    if (r->rc != RC_TIMEOUT) {
+        on_fenced(op, r);
+    } else if (++container_of(op, struct op_full, op)->fence_tries < FENCE_TRIES_MAX) {
+        metastore_fence_for_lease(c->metastore, c->worker, FENCE_TIMEOUT_MS, on_fenced_for_lease, op);
+    } else {
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "the metadata store has not answered in time; try again");
+    }
+}
+
+bool op_fence_unless_current(struct op *op)
+{
+    const struct broker_config *c = &op->broker->config;
+    if (op->has_fenced || metastore_is_proven_current(c->metastore, c->worker)) {
+        return false;
+    }
+    op->has_fenced = true;
+    metastore_fence_for_lease(c->metastore, c->worker, FENCE_TIMEOUT_MS, on_fenced_for_lease, op);
     return true;
 }
 

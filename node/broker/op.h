@@ -57,6 +57,8 @@ void op_ok(struct op *op);
 #define op_refuse(op, rc, code, ...) op_fail(op, rc, code, false, __VA_ARGS__)
 // Runs op->again once after a metastore fence; false if that has been done: absence is proven.
 bool op_fence_first(struct op *op);
+// The same before answering that something exists already. It is also false if a read lease proves that.
+bool op_fence_unless_current(struct op *op);
 // Takes the command; op->committed is called with the outcome unless there was no majority (answered here,
 // decision 18).
 void op_submit(struct op *op, struct meta_command *c);

@@ -143,7 +143,7 @@ static bool is_owned_here(const struct broker *b, const struct queue *q)
 
 // What an earlier replica left here is not taken over (host_group_add). What a later one left is not touched: LMDB
 // fell back in a crash, so the record is behind the disk, and the one that names the later replica is on its way.
-static void start_replica(struct broker *b, struct queue *q, bool is_new)
+static void start_replica(struct broker *b, struct queue *q, bool is_new, uint64_t first_leader_incarnation)
 {
     const struct broker_config *c = &b->config;
     const uint64_t group = q->pub.target->group, replica = own_replica(b, q->pub.target);
@@ -160,6 +160,9 @@ static void start_replica(struct broker *b, struct queue *q, bool is_new)
         .is_volatile = !q->pub.is_durable,
         .campaign_at_once = is_new && replica == group + 1,
     };
+    // After a crash the record may be applied again with no log left, so only one run of the node is the first leader.
+    spec.is_first_leader = spec.campaign_at_once && first_leader_incarnation != 0 &&
+                           first_leader_incarnation == queue_node_incarnation(c->queues, c->node_id);
     if (b->holds_blank_replicas && !b->is_loaded && !spec.recovered && queue_is_replicated(q->pub.target)) {
         map_put(&b->held_replicas, group, q);
         return;
@@ -189,7 +192,7 @@ void broker_start_held_replicas(struct broker *b)
     b->holds_blank_replicas = false;
     uint32_t pos = 0;
     for (struct queue *q; (q = map_next(&b->held_replicas, &pos, NULL, NULL)) != NULL;) {
-        start_replica(b, q, false);
+        start_replica(b, q, false, 0);
     }
     map_deinit(&b->held_replicas);
     map_init_u64(&b->held_replicas);
@@ -329,13 +332,15 @@ static size_t queue_size(size_t target, size_t name, bool is_durable)
 }
 
 // One block for all that an unchanging record says. NULL: it does not decode.
-static struct queue *queue_make(struct broker *b, struct span name, const struct meta_change *c)
+static struct queue *queue_make(struct broker *b, struct span name, const struct meta_change *c,
+                                uint64_t *first_leader_incarnation)
 {
     enum queue_type type;
     Warren__QueueRecord *r = unpack_queue(c, &type);
     if (!r) {
         return NULL;
     }
+    *first_leader_incarnation = r->first_leader_incarnation;
     const size_t target = record_target_size(r);
     const size_t size = queue_size(target, name.len, r->durable);
     const uint8_t declarer_len = r->declared_by.len <= UINT8_MAX ? (uint8_t)r->declared_by.len : 0;
@@ -411,7 +416,7 @@ static void members_told(struct broker *b, struct queue *q, const struct meta_ch
             queue_replica_leave(b->config.queues, q->pub.target->group);
             lost_replica_gone(q);  // The next one has lost nothing yet.
         }
-        start_replica(b, q, false);
+        start_replica(b, q, false, 0);
     }
     queue_replica_engine(b->config.queues, q->pub.target);
     tell_driver(b, q, false);
@@ -471,7 +476,8 @@ void queue_told(struct broker_vhost *v, struct span name, const struct meta_chan
     if (q) {
         queue_remove(v, q);  // Another queue of the same name, made while this node was behind.
     }
-    q = queue_make(b, name, c);
+    uint64_t first_leader_incarnation = 0;
+    q = queue_make(b, name, c, &first_leader_incarnation);
     if (!q) {
         log_error("the record of queue '%.*s' does not decode; the queue is left alone", (int)name.len,
                   (const char *)name.ptr);
@@ -484,7 +490,7 @@ void queue_told(struct broker_vhost *v, struct span name, const struct meta_chan
     route_changes_note_queue(v, q->pub.name);
     count_replicas(b, q->pub.target, 1);
     resolve_waiting(v, name, true);
-    start_replica(b, q, b->is_loaded);
+    start_replica(b, q, b->is_loaded, first_leader_incarnation);
     tell_driver(b, q, b->is_loaded);
     reaper_queue_added(b, q);
     repair_queue_changed(b, q, true);

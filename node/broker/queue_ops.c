@@ -311,7 +311,7 @@ static void counted(void *ctx, enum rc rc, const struct queue_info *info)
 
 static void declare_existing(struct op *op, const struct queue *q)
 {
-    if (!op->is_passive && op_fence_first(op)) {
+    if (!op->is_passive && op_fence_unless_current(op)) {
         return;  // It may have been deleted through another node a moment ago.
     }
     if (op_finds_queue_down(op, q) ||
@@ -399,6 +399,10 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     r.arguments.len = op->arguments.len;
     r.declared_by = record_bytes(op_declarer(op));
     r.incarnation = op->is_durable ? 0 : queue_node_incarnation(b->config.queues, nodes[0]);
+    if (r.n_member_nodes > 1 && !queue_type_traits(type)->has_driver &&
+        metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FIFTH) {
+        r.first_leader_incarnation = queue_node_incarnation(b->config.queues, nodes[0]);
+    }
     r.owner = op->is_exclusive ? queue_owner_id(b, op->connection) : 0;
     if (queue_type_traits(type)->has_driver && metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FOURTH) {
         r.restored_at_ms = op->restored_at_ms;

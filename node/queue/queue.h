@@ -329,6 +329,7 @@ struct queue_service_config {
     // Looks a service up on another worker (start-up order is the driver's business).
     struct queue_service *(*peer)(void *ctx, uint32_t worker);
     uint32_t consumer_disconnected_timeout_ms;
+    uint32_t spare_session_ms;  // How long a closed session that only published is kept for the next channel. May be 0.
     // How long a consumer may hold a delivery if neither it nor its queue sets a time; 0: for ever.
     uint64_t consumer_timeout_ms, classic_consumer_timeout_ms;
     // A replica of this worker leads now and is ready. May be NULL. Called from inside calls: only to be noted.
@@ -435,6 +436,7 @@ struct queue_replica_spec {
     const struct store_group *recovered;   // NULL: brand-new.
     struct queue_settings settings;
     bool campaign_at_once;
+    bool is_first_leader;                  // As in struct replica_start.
     bool is_volatile;                      // The queue ends with this run of the node, so it syncs nothing.
 };
 MUST_USE enum rc queue_replica_add(struct queue_service *q, const struct queue_replica_spec *spec);

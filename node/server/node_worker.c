@@ -253,6 +253,7 @@ void node_worker_attach(struct node_worker *w)
         .wal_submit_ctx = w,
         .wal_retired = retire_wal_file,
         .ctx = w,
+        .uses_leases = true,
     };
     w->host = host_create(&h);
     struct queue_service_config q = {
@@ -273,6 +274,7 @@ void node_worker_attach(struct node_worker *w)
         .is_retired = is_retired,
         .level = level_of_cluster,
         .led_ctx = w,
+        .spare_session_ms = 200,
     };
     queue_hooks_configure(&n->config, &q);
     w->queues = queue_service_create(&q);

@@ -5,6 +5,7 @@
 // declared queue"), and answers become frames.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
+#include "node/queue/queue_forecast.h"
 
 static void set_name(struct operation *op, struct span name)
 {
@@ -271,6 +272,14 @@ static void declare_synced(struct operation *op)
     topology_queue_declare(&op->call, session_of(op), d, operation_answered);
 }
 
+// Whether the counts will include the channel's publishes without a wait for their commit.
+static bool is_forecast(struct channel *ch, const struct broker_queue *q)
+{
+    struct publisher_queue *pq = publisher_queue_find(ch->publisher, q->target->group);
+    return pq && publisher_queue_is_open(pq) && !publisher_has_shared_publishes(ch->publisher) &&
+           queue_session_forecast(pq->session);
+}
+
 void channel_queue_declare(struct channel *ch, const struct amqp_queue_declare *m)
 {
     char name[256];
@@ -290,7 +299,8 @@ void channel_queue_declare(struct channel *ch, const struct amqp_queue_declare *
     op->done = queue_declared;
     op->synced = declare_synced;
     if (!channel_reply_declare(op)) {
-        operation_sync(op, m->nowait ? NULL : channel_find_queue(ch, name_of(op)));
+        const struct broker_queue *q = m->nowait ? NULL : channel_find_queue(ch, name_of(op));
+        operation_sync(op, q && !m->passive && is_forecast(ch, q) ? NULL : q);
     }
 }
 

@@ -91,6 +91,20 @@ static bool frees_prefetch(const struct queue_server *v, const struct queue_comm
     return false;
 }
 
+// A message that comes back to an empty queue may go out again at once.
+static bool returns_message(const struct queue_command *c)
+{
+    struct reader ranges = reader_of(c->settle.ranges);
+    for (const uint8_t *p; (p = reader_take(&ranges, sizeof(struct queue_settle_wire))) != NULL;) {
+        struct queue_settle_wire w;
+        memcpy(&w, p, sizeof(w));
+        if (w.how == QUEUE_RELEASE || w.how == QUEUE_RETURN) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static bool would_deliver(const struct queue_server *v, const struct queue_command *c)
 {
     const struct queue_fsm *f = queue_replica_state(v->replica);
@@ -101,6 +115,9 @@ static bool would_deliver(const struct queue_server *v, const struct queue_comma
     case QUEUE_COMMAND_ENQUEUE:
         return f->ready_count == 0 && queue_fsm_has_consumers(f) && queue_ahead_sends_unsynced(v->replica);
     case QUEUE_COMMAND_SETTLE:
+        if (queue_ahead_sends_unsynced(v->replica) && queue_fsm_has_consumers(f) && returns_message(c)) {
+            return v->takes_early;
+        }
         return f->ready_count > 0 && v->takes_early && frees_prefetch(v, c);
     case QUEUE_COMMAND_CREDIT:  // A small amount is a grant (queue_credit.h), for which the consumer waits.
         return f->ready_count > 0 && v->takes_early && !c->window.is_set && c->credit.add < QUEUE_CREDIT_STEP;
@@ -140,6 +157,18 @@ static uint32_t distance(const struct queue_replica *r, uint32_t departed)
     return ahead > 0 ? (uint32_t)ahead : 0;
 }
 
+// After a cancel, a session gives back what it has not seen. If that is nothing, the consumer has gone.
+static bool is_for_former_consumer(const struct queue_replica *r, const struct queue_command *c)
+{
+    struct queue_settle_wire w;
+    memcpy(&w, c->settle.ranges.ptr, sizeof(w));
+    if (c->settle.count > 1 || w.how != QUEUE_UNSEEN || w.last != UINT64_MAX) {
+        return false;
+    }
+    struct queue_fsm_session *s = queue_fsm_session_find(queue_replica_state(r), c->session);
+    return s && !queue_fsm_consumer_find(s, w.consumer);
+}
+
 // A session sends an empty settle when it waits for the earlier ones.
 bool queue_ahead_can_wait(const struct queue_replica *r, struct span settle)
 {
@@ -147,6 +176,9 @@ bool queue_ahead_can_wait(const struct queue_replica *r, struct span settle)
     if (queue_command_decode(settle, &c) != RC_OK || c.settle.count == 0 ||
         (c.fixed.flags & QUEUE_FLAG_TRANSACTIONAL)) {
         return false;
+    }
+    if (is_for_former_consumer(r, &c)) {
+        return true;
     }
     for (uint32_t i = 0; i < c.settle.count; i++) {
         struct queue_settle_wire w;

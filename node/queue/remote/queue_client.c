@@ -25,7 +25,14 @@ struct queue_session *queue_client_open(void *service, const struct queue_target
 {
     struct queue_service *q = service;
     assert(t->members_count > 0 && t->members_count <= LIMIT_VOTERS);
-    struct queue_session *s = mem_zalloc(sizeof(*s));
+    struct queue_session *s = queue_spare_take(q, t->group);
+    if (s) {
+        s->cb = *cb;
+        s->head = (struct queue_session_head){.ops = &session_ops, .ctx = ctx};
+        queue_target_copy(&s->link->target, t);
+        return s;
+    }
+    s = mem_zalloc(sizeof(*s));
     s->service = q;
     s->cb = *cb;
     s->head = (struct queue_session_head){.ops = &session_ops, .ctx = ctx};
@@ -40,6 +47,8 @@ struct queue_session *queue_client_open(void *service, const struct queue_target
     list_init(&s->waits);
     list_init(&s->due_consumers);
     list_init(&s->dirty);
+    list_init(&s->spare_of_link);
+    list_init(&s->spare_of_service);
     map_put(&q->sessions, s->id.counter, s);
     s->link = queue_link_get(q, t);
     list_add_tail(&s->link->sessions, &s->in_link);
@@ -107,6 +116,8 @@ void queue_session_destroy(struct queue_session *s)
         // The service is ending. A turn tells those who wait before it frees a session.
     }
     map_remove(&s->service->sessions, s->id.counter);
+    queue_spare_forget(s);
+    queue_forecast_end(s);
     list_remove(&s->dirty);
     queue_session_move(s, SESSION_ENDED);
     list_remove(&s->in_link);
@@ -156,7 +167,7 @@ static uint64_t session_publish(struct queue_session *s, const struct queue_publ
     struct queue_pending *pending = &s->pending[QUEUE_STREAM_PUBLISH];
     s->service->metrics.published++;
     if (s->state == SESSION_ENDED) {
-        return pending->first++;  // The channel has been told that this session is no more.
+        return pending->first++ - s->publish_base;  // The channel has been told that this session is no more.
     }
     size_t size = queue_enqueue_size(p);
     assert(size <= UINT32_MAX);
@@ -167,8 +178,9 @@ static uint64_t session_publish(struct queue_session *s, const struct queue_publ
     }
     const uint64_t window = queue_session_charge(s, s->service->config.budget);
     s->is_full |= s->charged >= window;
+    queue_forecast_published(s, p, seq);
     queue_session_mark(s);
-    return seq;
+    return seq - s->publish_base;
 }
 
 static uint16_t control_flags(const struct queue_session *s)
@@ -426,7 +438,7 @@ static bool session_close_then(struct queue_session *s, enum queue_end cause, st
 
 bool queue_session_was_unsent(const struct queue_session *s, uint64_t seq)
 {
-    return s->head.ops == &session_ops && s->state != SESSION_ATTACHED && seq > s->in_doubt;
+    return s->head.ops == &session_ops && s->state != SESSION_ATTACHED && seq + s->publish_base > s->in_doubt;
 }
 
 bool queue_session_was_refused(const struct queue_session *s)
@@ -539,7 +551,7 @@ static void push_query(struct queue_session *s)
         return;
     }
     struct queue_query *y = list_entry(s->queries.next, struct queue_query, link);
-    if (y->seq == 0 && y->after <= s->applied[QUEUE_STREAM_PUBLISH]) {
+    if (y->seq == 0 && y->after <= s->applied[QUEUE_STREAM_PUBLISH] && !queue_probe_ask(s, y)) {
         if (y->kind == QUEUE_COMMAND_GET && !map_get(&s->consumers, 0)) {
             consumer_add(s, 0)->is_ready = true;
         }
@@ -652,9 +664,12 @@ void queue_session_turn(struct queue_session *s)
     if (!s->is_closing) {
         push_query(s);
     }
-    queue_end_push(s);
+    if (!queue_spare_keep(s)) {
+        queue_end_push(s);
+    }
     if (!send_pending(s) && s->state == SESSION_ATTACHED) {
         list_add_tail(&s->service->dirty_sessions, &s->dirty);  // Polled.
+        queue_forecast_spoil(s);
     }
     if (queue_session_waits(s)) {
         queue_service_arm_check(s->service);
@@ -684,6 +699,7 @@ void queue_session_seek(struct queue_session *s)
         s->led_at = queue_service_now(s->service);
         s->in_doubt = s->sent[QUEUE_STREAM_PUBLISH] > s->in_doubt ? s->sent[QUEUE_STREAM_PUBLISH] : s->in_doubt;
     }
+    queue_forecast_spoil(s);
     queue_session_move(s, SESSION_SEEKING);
     s->place = (struct queue_place){0};
 }
@@ -703,6 +719,7 @@ void queue_session_attach(struct queue_session *s, const struct queue_place *pla
     if (!list_is_empty(&s->queries)) {
         // An early answer may be lost with its leader. One that is committed is given again.
         list_entry(s->queries.next, struct queue_query, link)->is_answered = false;
+        list_entry(s->queries.next, struct queue_query, link)->probe = 0;
     }
     q->metrics.attaches++;
     struct buf *scratch = &q->scratch;

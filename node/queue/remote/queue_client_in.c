@@ -30,6 +30,9 @@ void queue_client_publishes_applied(struct queue_session *s, uint64_t through, c
         queue_pending_pop(p);
     }
     s->applied[QUEUE_STREAM_PUBLISH] = through;
+    if (through >= s->forecast_seq) {
+        queue_forecast_end(s);
+    }
     if (s->sent[QUEUE_STREAM_PUBLISH] < through) {
         s->sent[QUEUE_STREAM_PUBLISH] = through;
     }
@@ -37,14 +40,14 @@ void queue_client_publishes_applied(struct queue_session *s, uint64_t through, c
     for (uint32_t i = 0; i < count; i++) {
         for (uint64_t seq = rejected[i].first; seq <= rejected[i].last && seq <= through; seq++) {
             if (seq > before) {
-                buf_u64(&list, seq);
+                buf_u64(&list, seq - s->publish_base);
             }
         }
     }
     uint32_t n = (uint32_t)(list.len / sizeof(uint64_t));
     s->service->metrics.rejected += n;
     if (!s->is_closing && s->cb.settled) {
-        s->cb.settled(s->head.ctx, s, through, (const uint64_t *)(const void *)list.ptr, n);
+        s->cb.settled(s->head.ctx, s, through - s->publish_base, (const uint64_t *)(const void *)list.ptr, n);
     }
     buf_deinit(&list);
     const uint64_t window = queue_session_charge(s, s->service->config.budget);
@@ -292,6 +295,7 @@ void queue_client_ended(struct queue_session *s, bool is_deleted)
     }
     queue_session_seek(s);
     s->is_deleted = is_deleted;
+    queue_forecast_end(s);
     if (!is_deleted) {
         queue_home_reject_publishes(s);
     }
@@ -331,6 +335,7 @@ static void query_done(struct queue_session *s, struct queue_query *y, enum rc r
         }
     } else {
         s->service->metrics.gets++;
+        s->has_got_message = m != NULL;
         if (!s->is_closing && s->cb.get_done) {
             s->cb.get_done(s->head.ctx, s, done.token, rc, m, done.ready);
         }
@@ -362,6 +367,26 @@ void queue_client_query(struct queue_session *s, uint32_t attach, const struct q
         queue_session_mark(s);
     } else if (w->is_unreadable) {
         query_done(s, y, RC_CORRUPT, NULL);  // Not settled: it goes back with the channel.
+    }
+}
+
+void queue_client_probed(struct queue_session *s, uint32_t attach, uint64_t probe, bool is_empty)
+{
+    if (!is_current(s, attach) || list_is_empty(&s->queries)) {
+        return;
+    }
+    struct queue_query *y = list_entry(s->queries.next, struct queue_query, link);
+    if (y->probe == 0 || y->probe != probe) {
+        return;
+    }
+    s->asked_at = queue_service_now(s->service);
+    y->probe = 0;
+    if (is_empty) {
+        y->ready = 0;
+        query_done(s, y, RC_OK, NULL);
+    } else {
+        y->needs_log = true;
+        queue_session_mark(s);
     }
 }
 
@@ -629,6 +654,11 @@ void queue_client_item(struct queue_service *q, const struct queue_item *item)
     case QUEUE_ITEM_QUERY:
         is_good = read_query(s, item->attach, &r);
         break;
+    case QUEUE_ITEM_PROBED: {
+        const uint64_t probe = reader_u64(&r);
+        queue_client_probed(s, item->attach, probe, reader_u8(&r) == 1);
+        break;
+    }
     case QUEUE_ITEM_DELIVER:
         is_good = item_deliver(s, item, &r);
         break;

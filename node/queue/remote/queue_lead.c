@@ -100,6 +100,13 @@ static bool must_wait(struct queue_replica *r, uint8_t kind)
     return true;
 }
 
+// Nobody waits for the default settings of a new queue. The first command of a session has them synced.
+static bool is_first_configuration(const struct queue_replica *r, uint8_t kind)
+{
+    return kind == QUEUE_COMMAND_CONFIGURE && r->term == 1 && r->applied == 1 && !r->leading->serving &&
+           group_can_replicate(r->handle);
+}
+
 enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool is_reserved, uint64_t *index)
 {
     struct queue_command_wire fixed;
@@ -117,7 +124,8 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
                                  {.ptr = payload.ptr + sizeof(fixed), .len = payload.len - sizeof(fixed)}};
     uint64_t term;
     const bool lazy = is_lazy(r, &fixed);
-    const bool can_wait = !lazy && fixed.kind == QUEUE_COMMAND_SETTLE && queue_ahead_can_wait(r, payload);
+    const bool can_wait = !lazy && (is_first_configuration(r, fixed.kind) ||
+                                    (fixed.kind == QUEUE_COMMAND_SETTLE && queue_ahead_can_wait(r, payload)));
     const bool is_unsynced = !lazy && queue_sync_is_skipped(r, &fixed);
     enum rc rc = (lazy ? group_propose_lazy : is_unsynced ? group_propose_unsynced : can_wait ? group_propose_unhurried : group_propose)(
         r->handle, parts, payload.len > sizeof(fixed) ? 2 : 1, is_reserved, index, &term);
@@ -128,6 +136,7 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
     }
     if (rc == RC_OK) {
         r->leading->awaits_sync = !lazy && !is_unsynced;
+        r->leading->unapplied_enqueues += fixed.kind == QUEUE_COMMAND_ENQUEUE;
         r->service->metrics.commands_proposed++;
     } else {
         r->service->metrics.commands_refused++;
@@ -331,6 +340,7 @@ struct queue_serving *queue_replica_serving(struct queue_replica *r)
         list_init(&l->serving->dirty_consumers);
         list_init(&l->serving->stopped);
         list_init(&l->serving->commit_waiters);
+        list_init(&l->serving->probing);
         queue_pending_init(&l->serving->held, HELD_BLOCK, 1);
         l->serving->timeouts_at = UINT64_MAX;
     }
@@ -342,6 +352,7 @@ static void give_back_serving(struct queue_replica *r)
     struct queue_serving *s = r->leading->serving;
     if (s && list_is_empty(&s->servers) && s->held.count == 0) {
         r->leading->serving = NULL;
+        queue_probes_abandon(s);
         queue_pending_deinit(&s->held);
         free(s);
     }
@@ -459,6 +470,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     if (serving) {
         r->service->metrics.held_bytes -= serving->held.bytes;
         budget_release(r->service->config.budget, BUDGET_LEADER_WAITS, serving->held.bytes);
+        queue_probes_abandon(serving);
         queue_pending_deinit(&serving->held);
         free(serving);
     }
@@ -487,6 +499,7 @@ bool queue_replica_serves(struct queue_replica *r)
     }
     if (r->is_leader && r->handle) {
         group_wake(r->handle);
+        group_hurry(r->handle);
     }
     return false;
 }

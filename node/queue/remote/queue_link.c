@@ -17,6 +17,7 @@ struct queue_link *queue_link_get(struct queue_service *q, const struct queue_ta
         l->service = q;
         l->group = t->group;
         list_init(&l->sessions);
+        list_init(&l->spares);
         list_init(&l->seeking);
         map_put(&q->links, t->group, l);
     }

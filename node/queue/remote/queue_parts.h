@@ -55,8 +55,11 @@ struct queue_link {
     uint64_t group;
     struct queue_target target;
     struct list sessions;       // All of them.
+    struct list spares;         // Those that the next channel may take (queue_spare.c).
     uint32_t seekers;           // How many of them are in SESSION_SEEKING.
     uint32_t users;             // Sessions and questions.
+    uint32_t forecasts;         // Sessions whose pending publishes a declaration must count (queue_forecast.c).
+    bool can_forecast;          // The leader's last answer has said that it can count them.
     uint32_t leader_node;       // Believed; 0 unknown.
     uint32_t next_member;       // Round robin when nothing is known.
     struct timer retry;         // In service->retries while it waits for its next try.
@@ -111,6 +114,8 @@ struct queue_query {
     uint8_t kind;          // QUEUE_COMMAND_GET or PURGE.
     bool is_no_ack;
     bool is_answered;      // number and ready are known.
+    bool needs_log;        // A probe has not found the queue empty (queue_probe.c).
+    uint64_t probe;        // The number of its probe, while that waits for an answer. Otherwise 0.
     uint64_t token;
     uint64_t after;        // Publishes up to this seq must be applied first.
     uint64_t seq;          // 0: not handed in yet.
@@ -165,6 +170,15 @@ struct queue_session {
     struct buf modification;      // Encoded. Unless it is empty, it belongs to all of `settles`.
     struct list queries;          // First may be handed in.
     struct list waits;            // struct queue_wait, in the order in which they end.
+    uint64_t probes;              // How many it has sent.
+    bool has_got_message;         // Its last get has found one.
+    // queue_forecast.c
+    uint64_t forecast_seq;        // A declaration must count the publishes up to this one. 0 once they are applied.
+    uint64_t unforeseeable_seq;   // The last publish that cannot be counted before it is applied.
+    // queue_spare.c
+    uint64_t publish_base;        // The last seq of earlier owners. The present one counts its publishes from there.
+    struct list spare_of_link, spare_of_service;
+    uint64_t spare_until;         // 0 unless it is a spare, or has been one for too long.
 };
 
 // Charges the pending publishes to the budget, and returns how much the session may have now.
@@ -204,6 +218,7 @@ struct queue_question {  // queue_info_get.
     uint64_t ask_at;
     uint32_t asked_node;
     bool is_renewal;  // queue_info_renew.
+    bool is_forecast;  // It was last asked with the publishes that are not applied yet.
     struct {          // queue_info_forwarded.
         bool is_awaited;
         int64_t goal, gone;  // How many dead letters are to have left the queue, and how many had at the last answer.
@@ -253,6 +268,24 @@ void queue_settles_push(struct queue_session *s);  // Encodes them at the end of
 
 // queue_end.c: hands in the next command that a closing session needs in order to end, if it is due.
 void queue_end_push(struct queue_session *s);
+
+// queue_spare.c
+bool queue_spare_keep(struct queue_session *s);  // True if the session is a spare now, and is not to end yet.
+struct queue_session *queue_spare_take(struct queue_service *q, uint64_t group);  // NULL if there is none.
+void queue_spare_forget(struct queue_session *s);
+void queue_spares_turn(struct queue_service *q, uint64_t now);
+uint64_t queue_spares_next(const struct queue_service *q);
+
+// queue_forecast.c
+void queue_forecast_published(struct queue_session *s, const struct queue_publish *p, uint64_t seq);
+void queue_forecast_end(struct queue_session *s);    // Its publishes are applied, or never will be.
+void queue_forecast_spoil(struct queue_session *s);  // Some may not have reached the leader.
+bool queue_forecast_is_possible(struct queue_replica *r);
+uint64_t queue_forecast_ready(const struct queue_replica *r);  // How many the proposed publishes will add.
+
+// queue_probe.c
+bool queue_probe_ask(struct queue_session *s, struct queue_query *y);  // False: the query is to go through the log.
+void queue_client_probed(struct queue_session *s, uint32_t attach, uint64_t probe, bool is_empty);
 
 // queue_credit.c
 void queue_credit_stop(struct queue_session *s, struct queue_client_consumer *c);      // It is given nothing more.
@@ -310,6 +343,9 @@ struct queue_server_consumer {
     struct list commit_wait; // serving->commit_waiters.
 };
 
+// What a read barrier has shown for a probe that waits.
+enum queue_probe_proof { PROBE_UNPROVEN, PROBE_PROVING, PROBE_PROVEN, PROBE_UNPROVABLE };
+
 // One attached session at the leader.
 struct queue_server {
     struct queue_replica *replica;
@@ -330,6 +366,9 @@ struct queue_server {
     uint32_t told_active, told_newest;  // queue_activity.c: the consumers that it was last told about; 0: none.
     uint64_t accepted[QUEUE_STREAMS];  // Proposed, or held.
     uint64_t proposed_index;           // Of the last one accepted; 0 if it is held.
+    struct list probing;               // serving->probing, while `probe` waits for its answer.
+    uint64_t probe;
+    enum queue_probe_proof probe_proof;
     struct list consumers;
 };
 
@@ -345,6 +384,8 @@ struct queue_serving {  // What a leader needs for sessions.
     struct list dirty_servers, dirty_consumers, stopped;
     struct list commit_waiters;     // Consumers whose next early delivery is of a publish that is not committed.
     uint64_t woken_index;           // What was applied when they were last woken.
+    struct list probing;            // Servers whose probe is not answered yet (queue_probe.c),
+    struct queue_proof *proof;      // and the read barrier that is under way for them, or NULL.
     struct queue_pending held;      // Publishes that found the group full.
     uint64_t timeouts_at;           // When to look for consumers that have timed out.
     uint64_t timeouts_version;      // Of the settings, at the last look.
@@ -367,6 +408,7 @@ struct queue_leading {
     struct timer timer;             // In service->timers, while it waits for something.
     uint64_t disk_reads;            // Messages that it has read from disk for consumers,
     uint64_t disk_writes;           // and messages that it has had written at once.
+    uint32_t unapplied_enqueues;    // Those that it has proposed.
     bool awaits_sync;               // The last command was not proposed lazily.
     bool awaits_barrier;            // It gets a turn when the next read barrier has passed (queue_barrier.c).
 };
@@ -427,6 +469,11 @@ void queue_replica_role(struct queue_replica *r, const struct consensus_status *
 void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_deleted);
 void queue_replica_discard(struct queue_replica *r);  // Frees one that `is_deleted`, with its log.
 void queue_replica_lane_reset(struct queue_replica *r, uint32_t node);  // While leading.
+
+// queue_probe.c
+void queue_server_probe(struct queue_server *v, uint64_t probe);
+void queue_probes_answer(struct queue_replica *r);
+void queue_probes_abandon(struct queue_serving *serving);  // Before it is freed.
 
 // queue_lengths.c
 void queue_lengths_apply_begin(const struct queue_replica *r);
@@ -519,6 +566,8 @@ struct queue_service {
     struct list scans;       // queue_scan.c
     struct list cuts;        // queue_cut.c
     struct list doubts;      // queue_doubt.c
+    struct list spares;      // queue_spare.c, oldest first.
+    uint32_t spares_count;
     struct queue_effects effects;
     const struct queue_replica *applying;     // queue_lengths.c: the replica whose apply is running, or NULL,
     struct history_lengths applying_lengths;  // and its lengths as they were last reported.
@@ -538,6 +587,7 @@ struct queue_service {
     uint64_t poisoned_log_at;  // No queue logs drops at its delivery limit before this,
     uint64_t added_log_at;     // or annotations that it has dropped before this.
     bool wants_turn;         // Something came up since the last turn.
+    bool needs_host_turn;    // This turn has started a read barrier.
     bool is_held_first;      // Fairness between local sessions and held publishes of others, turn about.
     bool is_stopping;
     struct queue_metrics metrics;

@@ -177,6 +177,7 @@ void queue_server_free(struct queue_server *v)
     list_remove(&v->opening);
     list_remove(&v->dirty);
     list_remove(&v->stopped);
+    list_remove(&v->probing);
     struct queue_replica *r = v->replica;
     free(v);
     if (r->leading && list_is_empty(&r->leading->serving->servers)) {
@@ -194,6 +195,7 @@ static struct queue_server *server_add(struct queue_replica *r, struct queue_ses
     list_init(&v->dirty);
     list_init(&v->stopped);
     list_init(&v->opening);
+    list_init(&v->probing);
     struct queue_serving *serving = queue_replica_serving(r);
     list_add_tail(&serving->servers, &v->link);
     if (s) {
@@ -315,6 +317,7 @@ void queue_replica_attach(struct queue_replica *r, struct queue_session *local, 
     v->lane = lane;
     v->is_paused = false;
     list_remove(&v->stopped);
+    list_remove(&v->probing);
     memset(v->is_stopped, 0, sizeof(v->is_stopped));
     memset(v->is_expecting, 0, sizeof(v->is_expecting));
     if (local) {
@@ -529,6 +532,13 @@ static void item_to_server(struct queue_server *v, const struct queue_item *item
         }
         return;
     }
+    case QUEUE_ITEM_PROBE: {
+        const uint64_t probe = reader_u64(&in);
+        if (!in.is_bad) {
+            queue_server_probe(v, probe);
+        }
+        return;
+    }
     case QUEUE_ITEM_PAUSE:
         queue_server_pause(v, reader_u8(&in) != 0);
         return;
@@ -548,7 +558,7 @@ void queue_replica_item(struct queue_service *q, const struct queue_item *item)
     if (!r) {
         if (map_get(&q->deleted, item->group)) {
             queue_send_ended(lane, item->group, item->session, item->attach, true);
-        } else if (item->type == QUEUE_ITEM_ATTACH || item->type == QUEUE_ITEM_COMMANDS) {
+        } else if (item->type == QUEUE_ITEM_ATTACH || item->type == QUEUE_ITEM_COMMANDS || item->type == QUEUE_ITEM_PROBE) {
             queue_send_not_leader(lane, item->group, item->session, item->attach, 0, item->type == QUEUE_ITEM_ATTACH);
         }
         return;
@@ -560,7 +570,7 @@ void queue_replica_item(struct queue_service *q, const struct queue_item *item)
     struct queue_server *v = r->leading ? server_find(r, item->session) : NULL;
     if (v && !v->local && v->attach == item->attach) {
         item_to_server(v, item);
-    } else if (!v && item->type == QUEUE_ITEM_COMMANDS) {
+    } else if (!v && (item->type == QUEUE_ITEM_COMMANDS || item->type == QUEUE_ITEM_PROBE)) {
         queue_send_not_leader(lane, item->group, item->session, item->attach, queue_replica_leader_hint(r), false);
     }
 }
@@ -750,6 +760,7 @@ void queue_replica_flush(struct queue_replica *r)
         queue_activity_tell(v);
     }
     queue_activity_note(r);
+    queue_probes_answer(r);
     queue_ahead_advance(r);
     queue_capacity_note(r);
     list_splice(&round, &l->dirty_consumers);

@@ -229,6 +229,7 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     list_init(&q->dirty_leads);
     list_init(&q->leading);
     list_init(&q->doubts);
+    list_init(&q->spares);
     list_init(&q->scans);
     list_init(&q->cuts);
     list_init(&q->retired_forwardings);
@@ -384,9 +385,11 @@ uint64_t queue_service_turn(struct queue_service *q)
     carrier_recycle(&q->lanes.carrier);
     check_lanes(q, now);
     check_clocks(q, now);
+    queue_spares_turn(q, now);
     timer_heap_fire(&q->timers, now, on_leader_timer);
     timer_heap_fire(&q->retries, now, queue_link_due);
     q->is_held_first = !q->is_held_first;
+    q->needs_host_turn = false;
     for (int i = 0; i < TURN_ROUNDS; i++) {
         q->wants_turn = false;
         turn_links(q, now);
@@ -406,7 +409,7 @@ uint64_t queue_service_turn(struct queue_service *q)
     q->wants_turn = false;  // What is left waits for room.
     queue_cuts_turn(q);
     // Proposals want a host_turn, which may have been before this one.
-    return q->metrics.commands_proposed != proposed ? 0 : queue_service_next(q);
+    return q->metrics.commands_proposed != proposed || q->needs_host_turn ? 0 : queue_service_next(q);
 }
 
 static void sooner(uint64_t *at, uint64_t other)
@@ -429,6 +432,7 @@ uint64_t queue_service_next(const struct queue_service *q)
     sooner(&at, timer_heap_next(&q->retries));
     sooner(&at, q->check_at);
     sooner(&at, q->retired_at);
+    sooner(&at, queue_spares_next(q));
     sooner(&at, timer_heap_next(&q->timers));
     sooner(&at, queue_questions_next(q));
     return at;

@@ -40,7 +40,7 @@ void queue_info_forwarded(struct queue_service *q, const struct queue_target *t,
 }
 
 // RC_BUSY: the queue is about to be deleted. A declaration asks again until it is gone, and can then make a new one.
-static enum rc leader_info(struct queue_replica *r, bool is_renewal, struct queue_info *info)
+static enum rc leader_info(struct queue_replica *r, bool is_renewal, bool is_forecast, struct queue_info *info)
 {
     if (is_renewal && queue_unused_is_ending(r)) {
         return RC_BUSY;
@@ -49,6 +49,9 @@ static enum rc leader_info(struct queue_replica *r, bool is_renewal, struct queu
         queue_unused_renew(r);
     }
     queue_replica_info(r->service, r->group, info, NULL);
+    if (is_forecast) {
+        info->ready += queue_forecast_ready(r);
+    }
     return RC_OK;
 }
 
@@ -56,7 +59,8 @@ void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, cons
 {
     struct queue_info info = {0};
     const bool is_renewal = item->body.len > 0 && item->body.ptr[0] == 1;
-    const enum rc rc = r && queue_replica_serves(r) ? leader_info(r, is_renewal, &info) : RC_NOT_LEADER;
+    const bool is_forecast = item->body.len > 1 && item->body.ptr[1] == 1;
+    const enum rc rc = r && queue_replica_serves(r) ? leader_info(r, is_renewal, is_forecast, &info) : RC_NOT_LEADER;
     size_t at = queue_lane_begin(lane, QUEUE_ITEM_INFO_REPLY, item->group, item->session, item->attach);
     buf_u32(&lane->out, rc);
     buf_u32(&lane->out, r ? queue_replica_leader_hint(r) : 0);
@@ -79,6 +83,7 @@ void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, cons
         buf_u64(&lane->out, info.paused_until_ms);
         buf_u64(&lane->out, info.rate_limited_ms);
         buf_u64(&lane->out, info.held_back);
+        buf_u8(&lane->out, rc == RC_OK && queue_forecast_is_possible(r));
     }
     queue_lane_end(lane, at);
 }
@@ -139,9 +144,15 @@ static bool awaits_letters(struct queue_question *y, const struct queue_info *in
     return gone < y->letters.goal && now < y->letters.stalled_at && now < y->letters.until;
 }
 
-static void counted(struct queue_question *y, const struct queue_info *info, uint64_t now)
+static void counted(struct queue_question *y, const struct queue_info *info, bool can_forecast, uint64_t now)
 {
-    if (y->letters.is_awaited && awaits_letters(y, info, now)) {
+    const bool is_spoiled = y->is_forecast && !(can_forecast && y->target->can_forecast);
+    if (is_spoiled || y->target->forecasts == 0) {
+        y->target->can_forecast = can_forecast && !is_spoiled;
+    }
+    if (is_spoiled) {
+        y->ask_at = now + QUEUE_POLL_NS;
+    } else if (y->letters.is_awaited && awaits_letters(y, info, now)) {
         y->ask_at = now + LETTERS_ASK_AGAIN_NS;
     } else {
         answer(y, RC_OK, info);
@@ -157,19 +168,20 @@ static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
     }
     struct queue_place place;
     y->ask_at = now + ASK_AGAIN_NS;
+    y->is_forecast = y->is_renewal && y->target->forecasts > 0;
     if (map_get(&q->deleted, y->target->group)) {
         answer(y, RC_NOT_FOUND, &info);
     } else if (queue_home_is_down(y->target)) {
         answer(y, RC_NOT_CONNECTED, &info);
-    } else if (!queue_link_place(y->target, &place)) {
+    } else if ((y->is_forecast && !y->target->can_forecast) || !queue_link_place(y->target, &place)) {
         y->ask_at = now + QUEUE_RETRY_MIN_NS;
     } else if (place.local) {
-        if (leader_info(place.local, y->is_renewal, &info) != RC_OK) {
+        if (leader_info(place.local, y->is_renewal, y->is_forecast, &info) != RC_OK) {
             y->ask_at = now + QUEUE_RETRY_MIN_NS;
             return;
         }
         info.leader_node = q->config.node_id;
-        counted(y, &info, now);
+        counted(y, &info, queue_forecast_is_possible(place.local), now);
     } else {
         struct queue_session_id id = {.incarnation = q->config.incarnation,
                                       .counter = y->token,
@@ -177,6 +189,9 @@ static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
         y->asked_node = place.node;
         const size_t at = queue_lane_begin(place.lane, QUEUE_ITEM_INFO, y->target->group, id, 0);
         buf_u8(&place.lane->out, y->is_renewal);
+        if (y->is_forecast) {
+            buf_u8(&place.lane->out, 1);
+        }
         queue_lane_end(place.lane, at);
     }
 }
@@ -222,11 +237,12 @@ void queue_question_item(struct queue_service *q, const struct queue_item *item)
         info.ready_bytes = reader_u64(&r);
         info.unacked_bytes = reader_u64(&r);
         read_newer_counts(&r, &info);
+        const bool can_forecast = reader_left(&r) > 0 && reader_u8(&r) != 0;
         if (r.is_bad) {
             q->metrics.bad_items++;
         } else if (rc == RC_OK) {
             info.leader_node = y->asked_node;  // Asked of one at a time; a late answer of another is as good.
-            counted(y, &info, queue_service_now(q));
+            counted(y, &info, can_forecast, queue_service_now(q));
         } else {
             y->target->leader_node = hint;
             y->ask_at = queue_service_now(q) + QUEUE_RETRY_MIN_NS;

@@ -15,7 +15,9 @@ enum queue_item_type {
     QUEUE_ITEM_TAKEN = 3,     // u32 consumer, u64 bytes since attach or resume.
     QUEUE_ITEM_RESUME = 4,    // queue_cursor_wire: a gap; send again what is above it.
     QUEUE_ITEM_PAUSE = 5,     // u8 is_paused.
-    QUEUE_ITEM_INFO = 6,      // The session's counter is the asker's token. u8 is_renewal (none from an older program).
+    QUEUE_ITEM_INFO = 6,      // The session's counter is the asker's token. u8 is_renewal (none from an older program),
+                              // and u8 1 if it asks for a forecast, which needs CLUSTER_LEVEL_FIFTH.
+    QUEUE_ITEM_PROBE = 7,     // u64 number: is the queue empty? From CLUSTER_LEVEL_FIFTH on.
     QUEUE_ITEM_UP_LAST = 15,
     // Down.
     QUEUE_ITEM_ATTACHED = 16,    // State of the session: queue_applied_wire, ranges; then a query as QUEUE_ITEM_QUERY.
@@ -32,6 +34,8 @@ enum queue_item_type {
     QUEUE_ITEM_REFUSALS = 26,    // u8 ATTACHED or APPLIED, u32 length, struct queue_refusal...; then the body of that type.
     // From CLUSTER_LEVEL_FOURTH on.
     QUEUE_ITEM_ACTIVE = 27,      // u32: the consumer of this session that is the single active one; 0: none.
+    // From CLUSTER_LEVEL_FIFTH on.
+    QUEUE_ITEM_PROBED = 28,      // u64 number of the probe, u8 1 if the queue is certainly empty.
 };
 
 struct queue_item_wire {

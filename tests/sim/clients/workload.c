@@ -65,8 +65,9 @@ WORKLOAD(pace);
 const struct world_workload *world_workload_of(uint64_t seed)
 {
     static const struct world_workload *const TURNS[] = {
-        &queues, &queues,  &links,  &devices, &queues,  &links,         &devices, &outage, &queues, &queues,
-        &links,  &devices, &queues, &links,   &devices, &stuck_readers, &pace,    &pace,   &groups, &groups,
+        &queues, &queues, &links,  &devices, &queues,         &links,          &devices, &outage,
+        &queues, &queues, &links,  &devices, &queues,         &links,          &devices, &stuck_readers,
+        &pace,   &pace,   &groups, &groups,  &workload_reads, &workload_reads,
     };
     return TURNS[seed % (sizeof(TURNS) / sizeof(TURNS[0]))];
 }

@@ -12,6 +12,9 @@ void workload_outage(struct run *run);
 void workload_stuck_readers(struct run *run);
 void workload_pace(struct run *run);
 
+// It has clients of its own, and needs no run.
+extern const struct world_workload workload_reads;
+
 // Forbids the faults that the world and run_aim_fault would inject at random.
 void workload_forbid_faults(struct run *run);
 

@@ -14,6 +14,7 @@
 #include "node/broker/super_stream.h"
 #include "node/broker/vhosts.h"
 #include "node/queue/queue_credit.h"
+#include "node/queue/queue_forecast.h"
 #include "node/queue/queue_modify.h"
 #include "node/queue/queue_reachable.h"
 #include "proto/amqp09/table.h"
@@ -597,6 +598,11 @@ static bool stub_wait(struct queue_wait *w)
         list_add_tail(&stub.service.waits, &w->link);
     }
     return stub.service.is_slow;
+}
+bool queue_session_forecast(struct queue_session *s)
+{
+    assert(!s->is_closed);
+    return false;
 }
 bool queue_session_sync(struct queue_session *s, struct queue_wait *w)
 {

@@ -45,11 +45,13 @@ static void observe_replica(void *ctx, struct group *g)
     }
 }
 
-// Every new term and leader writes to the log, so the turns that follow a write show them all.
+// Every new term writes to the log, so the turns that follow a write show them all. A first leader begins
+// before its write.
 uint64_t __wrap_host_turn(struct host *h)
 {
+    const uint64_t elections = h->metrics.elections;
     const uint64_t next = __real_host_turn(h);
-    if (has_written) {
+    if (has_written || h->metrics.elections != elections) {
         has_written = false;
         host_group_each(h, observe_replica, NULL);
     }

@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+// Read leases, with which a replica knows for a short time that it misses no commit (docs/replication.md).
+//
+// A leader has a lease once a majority has answered a round that asked for one. Each voter remembers how long
+// that lease can last, and says so with its vote. Any later leader has the vote of one of them, and commits
+// nothing until that time is over. So elections and transfers go ahead as usual, and only the first commit of
+// the new term waits.
+//
+// The leader can lend its lease to a follower. Until that ends, it commits only what the follower has
+// acknowledged, so a follower that has applied its whole log is up to date.
+//
+// Leases exist only on demand. A group that nobody reads this way has none, and never waits for one.
+#include "consensus/raft/state.h"
+#include "node/base/mem.h"
+#include <stdlib.h>
+
+enum { MARGIN_NS = CONSENSUS_LEASE_WAIT_NS - CONSENSUS_LEASE_NS };
+
+static struct lease *lease_of(struct lead *lead)
+{
+    if (!lead->lease) {
+        lead->lease = mem_zalloc(sizeof(*lead->lease));
+    }
+    return lead->lease;
+}
+
+void raft_lease_note(struct replica *r, uint64_t wait_ns, uint64_t now_ns)
+{
+    if (wait_ns > 0) {
+        r->lease_wait_until =
+            max_u64(r->lease_wait_until, now_ns + min_u64(wait_ns, CONSENSUS_LEASE_WAIT_NS));
+    }
+}
+
+uint32_t raft_lease_wait_ns(const struct replica *r, uint64_t now_ns)
+{
+    return r->lease_wait_until > now_ns ? (uint32_t)(r->lease_wait_until - now_ns) : 0;
+}
+
+void raft_lease_ask(struct replica *r, uint64_t now_ns)
+{
+    if (r->role != ROLE_LEADER) {
+        return;
+    }
+    struct lease *lease = lease_of(r->lead);
+    if (lease->round != 0 && now_ns < lease->asked_at + CONSENSUS_LEASE_NS) {
+        return;
+    }
+    lease->round = raft_fresh_round(r->lead);
+    lease->asked_at = now_ns;
+    raft_lease_note(r, CONSENSUS_LEASE_WAIT_NS, now_ns);
+}
+
+void raft_lease_step(struct replica *r)
+{
+    struct lead *lead = r->lead;
+    struct lease *lease = lead->lease;
+    if (!lease) {
+        return;
+    }
+    if (lease->round != 0 && lease->round <= raft_confirmed_round(r)) {
+        lease->round = 0;
+        lease->until = lease->asked_at + CONSENSUS_LEASE_NS;
+    }
+    if (lease->wake_at == 0 && lead->now >= r->lease_wait_until) {
+        free(lease);
+        lead->lease = NULL;
+    }
+}
+
+uint64_t raft_lease_grant(struct replica *r, uint32_t node_id, uint64_t now_ns)
+{
+    struct lease *lease = r->role == ROLE_LEADER ? r->lead->lease : NULL;
+    if (!lease || now_ns >= lease->until || r->commit < r->lead->term_first || r->commit < r->config->index) {
+        return 0;
+    }
+    if (node_id != r->node_id) {
+        const struct member *m = config_find_node(r->config, node_id);
+        if (!m) {
+            return 0;
+        }
+        const uint32_t at = (uint32_t)(m - r->config->members);
+        const struct peer *p = raft_peer(r, at);
+        // A follower that holds a commit back gets no more time, or its stalled disk would stop the group.
+        if (p->is_regressed || p->match < max_u64(r->commit, raft_majority_index(r))) {
+            return 0;
+        }
+        lease->lent_until[at] = lease->until + MARGIN_NS;
+    }
+    return lease->until - now_ns;
+}
+
+void raft_lease_wait_out(struct replica *r, uint64_t now_ns)
+{
+    if (r->lead->lease || now_ns < r->lease_wait_until) {
+        *lease_of(r->lead) = (struct lease){.hold_until = r->lease_wait_until};
+    }
+}
+
+uint64_t raft_lease_limit(struct replica *r, uint64_t index)
+{
+    struct lead *lead = r->lead;
+    struct lease *lease = lead->lease;
+    if (!lease) {
+        return index;
+    }
+    lease->wake_at = 0;
+    if (index > r->commit && lead->now < lease->hold_until) {
+        lease->wake_at = lease->hold_until;
+        return r->commit;
+    }
+    uint64_t limit = index;
+    for (uint32_t i = 0; i < lead->peers_count; i++) {
+        if (lead->now < lease->lent_until[i] && raft_peer(r, i)->match < index) {
+            limit = min_u64(limit, raft_peer(r, i)->match);
+            lease->wake_at = min_u64(lease->wake_at != 0 ? lease->wake_at : RAFT_NEVER, lease->lent_until[i]);
+        }
+    }
+    return limit;
+}

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+// This node's read lease on the metadata, with which a worker answers from its projections without a fence.
+//
+// The leader grants the lease with its answer to a fence. Until it ends, nothing is committed that is not in
+// this node's log (consensus/raft/lease.c). So a worker that has seen the whole log is up to date. The end of
+// the log is published before an entry is acknowledged, and therefore before anybody can see its effect.
+#include "metastore/metastore_internal.h"
+#include "node/base/minmax.h"
+
+enum { RENEWAL_TIMEOUT_MS = 1000 };
+
+void lease_log_ends(void *ctx, uint64_t last)
+{
+    struct metastore *m = ctx;
+    atomic_store(&m->shared_log_end, last);
+}
+
+// A node of an older release would vote without mentioning the lease.
+bool lease_is_possible(const struct metastore *m)
+{
+    return host_uses_leases(m->host) && m->workers[0].level >= CLUSTER_LEVEL_FIFTH;
+}
+
+void lease_granted(struct metastore *m, uint64_t asked_at, uint64_t duration_ns)
+{
+    const uint64_t until = asked_at + min_u64(duration_ns, CONSENSUS_LEASE_NS);
+    if (duration_ns > 0 && until > atomic_load(&m->shared_lease_until)) {
+        atomic_store(&m->shared_lease_until, until);
+    }
+}
+
+static void renewed(void *ctx, const struct meta_result *r)
+{
+    struct metastore *m = ctx;
+    (void)r;  // Without an answer the lease runs out.
+    atomic_store(&m->shared_is_renewing, false);
+}
+
+bool metastore_is_proven_current(struct metastore *m, uint32_t worker)
+{
+    const struct worker *w = &m->workers[worker];
+    // The lease must cover the moment at which the end of the log is read, so the order matters.
+    const uint64_t until = atomic_load(&m->shared_lease_until);
+    const uint64_t log_end = atomic_load(&m->shared_log_end);
+    const uint64_t now = metastore_now(m);
+    if (now >= until || !w->is_loaded || w->seen < log_end) {
+        return false;
+    }
+    if (until - now < CONSENSUS_LEASE_NS / 2 && !atomic_exchange(&m->shared_is_renewing, true)) {
+        metastore_fence_for_lease(m, worker, RENEWAL_TIMEOUT_MS, renewed, m);
+    }
+    return true;
+}
