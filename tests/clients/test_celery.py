@@ -106,7 +106,7 @@ def test_four_workers_together_keep_to_the_rate_of_a_policy(tmp_path):
         assert all("succeeded in" in log.read_text() for log in logs)
 
 
-@pytest.mark.parametrize("backlog", [2000, pytest.param(100000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("backlog", [5000, pytest.param(100000, marks=pytest.mark.long)])
 def test_a_policy_lets_a_tenants_task_pass_the_backlog_of_another(tmp_path, backlog):
     log = tmp_path / "worker.log"
     with Cluster(1) as node, celery_app.make_app(urls(node, "n1")) as app:
@@ -130,7 +130,8 @@ def test_a_policy_lets_a_tenants_task_pass_the_backlog_of_another(tmp_path, back
             report_time("the small tenant's task", time.monotonic() - resumed_at, 1)
             wait_until(lambda: f"{task.id}] succeeded" in log.read_text(), "its line in the log")
             passed_by = log.read_text().partition(f"{task.id}] succeeded")[0].count("succeeded") - before
-        assert passed_by <= 2 * app.conf.worker_prefetch_multiplier < backlog - before - passed_by
+        prefetch = os.cpu_count() * app.conf.worker_prefetch_multiplier
+        assert passed_by <= 2 * prefetch < backlog - before - passed_by
 
 
 @pytest.mark.long
