@@ -50,6 +50,10 @@ static void on_policy_due(struct sim *s, void *arg, uint64_t unused)
         NULL, NULL);
     world_command(run->world, world_any_node(run->world),
                   world_request("list_message_groups", sink->name, NULL), NULL, NULL);
+    if (run_chance(run, 2)) {
+        world_command(run->world, world_any_node(run->world), world_request("force_checkpoint", NULL), NULL,
+                      NULL);
+    }
     free(text);
     json_decref(definition);
     sim_at(s, run_between(run, 0, run->load_ns / 2), on_policy_due, run, 0);
