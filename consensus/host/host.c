@@ -774,8 +774,7 @@ void host_destroy(struct host *h)
     buf_deinit(&h->scratch);
     map_deinit(&h->map);
     map_deinit(&h->peer_map);
-    host_first_appends_expire(h, UINT64_MAX);
-    map_deinit(&h->first_appends);
+    host_first_appends_deinit(h);
     map_deinit(&h->retry_map);
     timer_heap_deinit(&h->timers);
     free(h);

@@ -337,6 +337,7 @@ struct host {
 bool host_first_append_keep(struct host *h, uint32_t node, const struct consensus_msg *m, struct span records);
 void host_first_append_deliver(struct group *g);  // The group has just been added.
 void host_first_appends_expire(struct host *h, uint64_t now);
+void host_first_appends_deinit(struct host *h);
 void host_step(struct group *g, uint32_t node, const struct consensus_msg *m, struct span records);  // host_recv.c
 
 // host.c

@@ -57,3 +57,9 @@ void host_first_appends_expire(struct host *h, uint64_t now)
         free(map_remove(&h->first_appends, a->msg.group));
     }
 }
+
+void host_first_appends_deinit(struct host *h)
+{
+    host_first_appends_expire(h, UINT64_MAX);
+    map_deinit(&h->first_appends);
+}

@@ -344,6 +344,17 @@ void metastore_fence(struct metastore *m, uint32_t worker, uint32_t timeout_ms, 
 {
     metastore_submit(m, worker, NULL, timeout_ms, done, ctx);
 }
+void metastore_fence_for_lease(struct metastore *m, uint32_t worker, uint32_t timeout_ms, meta_done_fn *done,
+                               void *ctx)
+{
+    metastore_fence(m, worker, timeout_ms, done, ctx);
+}
+bool metastore_is_proven_current(struct metastore *m, uint32_t worker)
+{
+    (void)m;
+    (void)worker;
+    return false;
+}
 
 static uint32_t world_worker_of(void *ctx, uint64_t group)
 {

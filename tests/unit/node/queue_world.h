@@ -163,6 +163,22 @@ void group_read_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *don
                            g->applied >= g->w->commit && !g->w->is_unproven;
     done(ctx, is_proven ? RC_OK : RC_NOT_LEADER);
 }
+// This host has no read leases.
+bool host_uses_leases(const struct host *h)
+{
+    (void)h;
+    return false;
+}
+void group_lease_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx)
+{
+    group_read_barrier(g, timeout_ns, done, ctx);
+}
+uint64_t group_grant_lease(struct group *g, uint32_t node_id)
+{
+    (void)g;
+    (void)node_id;
+    return 0;
+}
 bool group_is_full(const struct group *g)
 {
     return g->w->full_rounds > 0;
