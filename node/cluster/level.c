@@ -78,6 +78,8 @@ static void save_done(struct job *job)
     if (n->level.rc != RC_OK) {
         log_warning("the cluster's level was not written to the identity file: %s; the next start does it",
                     rc_text(n->level.rc));
+    } else if (n->level.saved.level >= CLUSTER_LEVEL_FIFTH) {
+        store_keep_in_place(n->store);  // Only now does the identity file keep older programs out.
     }
 }
 

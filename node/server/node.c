@@ -66,6 +66,7 @@ static void store_config_of(struct node *n, struct store_config *out)
         .reserve_bytes = 2 * n->config.wal_file_bytes + n->config.wal_file_bytes / 8,
         .last_bytes = n->config.wal_file_bytes / 8,
         .is_wal_apart = !volumes_are_shared(n->config.data_dir, "wal", "seg"),
+        .keeps_in_place = n->cluster.identity.level >= CLUSTER_LEVEL_FIFTH,
         .random = seed,
         .must_exist = !identity_is_blank(&n->cluster.identity),
     };

@@ -38,7 +38,8 @@ def damage(cluster, pattern, number=DAMAGED, change=lambda old: bytes([old[0] ^ 
 
 def is_in_a_segment(cluster):
     segments = Path(cluster.root, "n1").glob("seg/seg-*[0-9a-f]")
-    return any(b"q:%d:" % DAMAGED in content_of(path) for path in segments)
+    files = [path for segment in segments for path in (segment, segment.with_suffix(".wal"))]
+    return any(b"q:%d:" % DAMAGED in content_of(path) for path in files)
 
 
 def start(cluster):

@@ -17,7 +17,7 @@ ROUNDS = size("FLIPS_ROUNDS", 1, long=5)
 rng = random.Random(SEED)
 QUEUES = ["flips0", "flips1", "flips2"]
 KINDS = {"log": "wal/wal-*", "segment": "seg/seg-*[0-9a-f]", "checkpoint": "seg/groups-*[0-9a-f]", "metadata": "meta/**/data.mdb",
-         "name of the metadata": "meta/CURRENT", "identity": "identity"}
+         "log kept by a segment": "seg/seg-*.wal", "name of the metadata": "meta/CURRENT", "identity": "identity"}
 published = dict.fromkeys(QUEUES, 0)
 confirmed = {q: [] for q in QUEUES}
 

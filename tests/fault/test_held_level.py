@@ -147,6 +147,35 @@ def test_the_level_rises_when_the_hold_ends(release):
         wait_until(lambda: level(node) == 5, "the new level")
 
 
+def test_a_backlog_is_written_once_only_after_the_level_has_risen():
+    bodies = [bytes([n]) * 100_000 for n in range(80)]
+
+    def publish(some):
+        with node.connect("n1") as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            for body in some:
+                channel.basic_publish("", "backlog", body)
+        wait_until(lambda: len(list(data.glob("wal/wal-*"))) == 1, "the full WAL files to be flushed")
+
+    with Cluster(1, "warren.wal_file_bytes = 1MiB\n", env={"WARREN_BUILD": previous()}) as node:
+        data = Path(node.root, "n1")
+        hold_and_upgrade(node, ["n1"])
+        node.declare("n1", "backlog", {"x-queue-type": "quorum"})
+        publish(bodies[:40])
+        assert not list(data.glob("seg/*.wal"))
+        run(node, "n1", previous())
+        run(node, "n1", build)
+        node.ctl("n1", "enable_feature_flag", "warren_level_5")
+        wait_until(lambda: (data / "identity").read_bytes()[4] == 5, "the level in the identity file")
+        publish(bodies[40:])
+        assert list(data.glob("seg/*.wal"))
+        run(node, "n1", build, "kill")
+        with node.connect("n1") as connection:
+            deliveries = connection.channel().consume("backlog", auto_ack=True, inactivity_timeout=30)
+            assert [body for _, _, body in itertools.islice(deliveries, len(bodies))] == bodies
+
+
 def test_shovels_drop_no_unroutable_message_while_that_cannot_be_turned_off():
     protocols = ["local", "amqp091", "amqp10"]
     with old_cluster(1) as node:

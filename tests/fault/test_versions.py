@@ -166,7 +166,7 @@ def of_segment(data): return with_sum(data[:8] + struct.pack("<I", 999) + data[1
 def of_checkpoint(data): return with_sum(data[:16] + struct.pack("<I", 999) + data[20:], 0, 4, 4096)
 
 
-FILES = [("identity", "identity", of_identity), ("a file of the log", "wal/wal-*", of_wal), ("a segment", "seg/seg-*", of_segment), ("a checkpoint", "seg/groups-*", of_checkpoint)]
+FILES = [("identity", "identity", of_identity), ("a file of the log", "wal/wal-*", of_wal), ("a segment", "seg/seg-*[0-9a-f]", of_segment), ("a checkpoint", "seg/groups-*", of_checkpoint)]
 
 
 def sums(c, node):

@@ -250,7 +250,7 @@ def test_a_message_that_was_lost_to_damage(kind):
         for body in (b"the first", b"the damaged one", b"the last"):
             assert publish_to_each(cluster, "n1", ["hit"], body, 60) == {"hit": CONFIRMED}
         cluster.declare("n1", "filler", {"x-queue-type": "classic"})
-        pattern = "streams/*/*.segment" if kind == "stream" else "seg/seg-*[0-9a-f]"
+        pattern = "streams/*/*.segment" if kind == "stream" else "seg/seg-*"
 
         def holders():
             publish_to_each(cluster, "n1", ["filler"], bytes(900_000), 60)
