@@ -262,6 +262,14 @@ enum rc wal_fill(struct wal *w, bool is_idle, bool *more)
     return disk_has_failed(d) ? rc : RC_OK;  // Else it was a help only, and is given up.
 }
 
+bool wal_fill_is_behind(const struct wal *w)
+{
+    if (w->pool_count == 0) {
+        return false;
+    }
+    return w->fill_free != w->pool[w->pool_count - 1] || w->fill_free_at <= w->offset;
+}
+
 void wal_trim(struct wal *w)
 {
     while (w->pool_count > w->config.reserve_files) {

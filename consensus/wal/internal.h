@@ -176,5 +176,8 @@ struct wal_file *wal_file_add(struct wal *w, uint64_t seq, uint64_t bytes);
 void wal_file_prepare(struct wal *w, uint64_t salt);
 // Begins the new file with the composed batch: header, batch, sync, rename to its name, directory sync.
 MUST_USE enum rc wal_file_begin(struct wal *w, struct disk_file **out);
+// Whether the next file has been filled less far than the log has come in the current one. Beside a load no more is
+// needed, and each slice delays a sync.
+bool wal_fill_is_behind(const struct wal *w);
 // A file nobody needs any more goes to the pool or is removed. Failing to do so is harmless and only logged.
 void wal_file_discard(struct wal *w, uint64_t seq, uint64_t bytes);

@@ -425,6 +425,7 @@ static enum rc write_alone(struct wal_thread *t)
         wal_complete(t->wal, rc);
     }
     if (rc == RC_OK && is_roll) {
+        deliver(t);  // The batch does not wait for the next file to be allocated.
         top_up(t);
     }
     return rc;
@@ -473,7 +474,7 @@ static void write_batch(struct runner *r)
     atomic_store_explicit(&t->shared_file_count, wal_file_count(t->wal), memory_order_relaxed);
     deliver(t);
     if (t->wants_fill && has_records && bytes <= FILL_BATCH_MAX && t->times.mean_ns <= FILL_SYNC_MAX_NS && !b->is_composed &&
-        !is_backlog && t->busy_ns - t->fill_ns >= FILL_EVERY_MS * 1000000ull) {
+        !is_backlog && wal_fill_is_behind(t->wal) && t->busy_ns - t->fill_ns >= FILL_EVERY_MS * 1000000ull) {
         fill(r, false);
     }
 }

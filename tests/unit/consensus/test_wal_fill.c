@@ -87,6 +87,17 @@ START_TEST(beside_a_load_only_the_free_file_is_filled_whose_zeros_no_batch_has_t
 }
 END_TEST
 
+START_TEST(beside_a_load_the_zeros_only_keep_pace_with_the_log)
+{
+    for (uint64_t slices = 1; slices <= 3; slices++) {
+        fx.wal->offset = slices * WAL_FILL_BYTES - WAL_HEADER_BYTES;
+        ck_assert(wal_fill_is_behind(fx.wal));
+        ck_assert(fill(false));
+        ck_assert(!wal_fill_is_behind(fx.wal));
+    }
+}
+END_TEST
+
 START_TEST(each_file_that_comes_next_is_looked_at_and_each_that_is_begun)
 {
     slices_left = 1;
@@ -173,6 +184,7 @@ int main(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, an_idle_log_fills_its_current_file_first_and_then_the_free_one);
     tcase_add_test(t, beside_a_load_only_the_free_file_is_filled_whose_zeros_no_batch_has_to_sync);
+    tcase_add_test(t, beside_a_load_the_zeros_only_keep_pace_with_the_log);
     tcase_add_test(t, each_file_that_comes_next_is_looked_at_and_each_that_is_begun);
     tcase_add_test(t, a_file_made_for_one_large_record_is_not_filled_for_it_is_not_used_again);
     tcase_add_test(t, while_the_store_is_short_of_room_nothing_is_filled);
