@@ -31,6 +31,7 @@
 // More than threads open at a time: each has one file, or two, and a connection may be quicker where one was given away.
 enum { SPARES = 32 };
 enum { HINT_BYTES = 128 << 10 };  // Of what will be read, at a time.
+enum { PAGE_BYTES = 4096, FOLIO_BYTES = 2 << 20, SMALL_WRITE_BYTES = 64 << 10 };
 
 struct disk_posix {
     struct disk base;
@@ -45,6 +46,9 @@ struct disk_file {
     struct disk_posix *disk;
     int fd;
     bool needs_fsync;  // Not preallocated by the file system: sizes change, fdatasync may not be trusted with them.
+    bool has_partial_pages;  // A write began or ended within a page.
+    uint64_t written_to;     // Where the last write ended.
+    uint64_t uncached_to;    // See uncache_ahead.
 };
 
 static struct disk_posix *posix(struct disk *d)
@@ -268,11 +272,31 @@ static enum rc write_some(struct disk_file *f, struct iovec *iov, int count, uin
     return RC_OK;
 }
 
+// Linux caches a file in pieces as large as the writes that made them, up to 2 MiB, and a write and its sync go through
+// all blocks of each piece that they touch. Small batches in a WAL file that was once written by large ones would take
+// twice the CPU time. So what is cached just ahead of small, consecutive writes is dropped. Only whole pages are written
+// there, so nothing has to be read back.
+static void uncache_ahead(struct disk_file *f, uint64_t offset, uint64_t len)
+{
+    const bool goes_on = offset == f->written_to && offset != 0;
+    f->written_to = offset + len;
+    f->has_partial_pages |= offset % PAGE_BYTES != 0 || len % PAGE_BYTES != 0;
+    if (!goes_on || f->has_partial_pages || len > SMALL_WRITE_BYTES) {
+        return;
+    }
+    const uint64_t next = (f->written_to / FOLIO_BYTES + 1) * FOLIO_BYTES;
+    if (f->uncached_to <= next) {
+        (void)posix_fadvise(f->fd, (off_t)next, FOLIO_BYTES, POSIX_FADV_DONTNEED);  // Only a hint.
+        f->uncached_to = next + FOLIO_BYTES;
+    }
+}
+
 static enum rc posix_writev(struct disk_file *f, const struct iovec *iov, int count, uint64_t offset)
 {
     if (is_failed(f->disk)) {
         return RC_IO;
     }
+    const uint64_t begin = offset;
     struct iovec part[IOV_MAX];  // 16 KiB; the caller's vectors stay as they are after a short write.
     while (count > 0) {
         int n = count < IOV_MAX ? count : IOV_MAX;
@@ -288,6 +312,7 @@ static enum rc posix_writev(struct disk_file *f, const struct iovec *iov, int co
         iov += n;
         count -= n;
     }
+    uncache_ahead(f, begin, offset - begin);
     return RC_OK;
 }
 

@@ -152,6 +152,43 @@ START_TEST(all_that_is_announced_to_be_read_is_brought_in)
 }
 END_TEST
 
+START_TEST(small_writes_keep_what_lies_ahead_of_them_even_if_it_is_not_synced)
+{
+    enum { LEN = 6 << 20, BLOCK = 4096, BLOCKS = 3 };
+    struct disk_file *f;
+    ck_assert_int_eq(real->open(real, "ahead", DISK_READ | DISK_WRITE | DISK_CREATE, &f), RC_OK);
+    uint8_t *bytes = malloc(LEN), *found = malloc(LEN);
+    memset(bytes, 1, LEN);
+    ck_assert_int_eq(real->writev(f, &(struct iovec){bytes, LEN}, 1, 0), RC_OK);
+    memset(bytes, 2, (size_t)BLOCKS * BLOCK);
+    for (uint64_t i = 0; i < BLOCKS; i++) {
+        ck_assert_int_eq(real->writev(f, &(struct iovec){bytes, BLOCK}, 1, i * BLOCK), RC_OK);
+    }
+    size_t got = 0;
+    ck_assert_int_eq(real->read(f, 0, found, LEN, &got), RC_OK);
+    ck_assert(got == LEN && memcmp(found, bytes, LEN) == 0);
+    real->close(f);
+    free(bytes);
+    free(found);
+}
+END_TEST
+
+START_TEST(a_link_is_a_second_name_that_outlives_the_first)
+{
+    struct disk *d = disk_of(_i);
+    ck_assert_int_eq(disk_replace(d, ".", "first", span_str("body")), RC_OK);
+    ck_assert_int_eq(d->make_dir(d, "other"), RC_OK);
+    ck_assert(disk_is_only_name(d, "first"));
+    ck_assert_int_eq(d->link(d, "first", "other/second"), RC_OK);
+    ck_assert(!disk_is_only_name(d, "first") && !disk_is_only_name(d, "other/second"));
+    ck_assert_int_ne(d->link(d, "first", "other/second"), RC_OK);
+    ck_assert_int_eq(d->unlink(d, "first"), RC_OK);
+    ck_assert(disk_is_only_name(d, "other/second") && !disk_is_only_name(d, "first"));
+    ck_assert_int_eq(d->link(d, "first", "other/third"), RC_NO_FILE);
+    ck_assert(!disk_has_failed(d));
+}
+END_TEST
+
 START_TEST(allocation_sets_the_size_and_reads_as_zeros)
 {
     struct disk *d = disk_of(_i);
@@ -565,6 +602,8 @@ int main(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_loop_test(t, what_was_written_is_read_over_many_vectors, 0, 2);
     tcase_add_test(t, all_that_is_announced_to_be_read_is_brought_in);
+    tcase_add_test(t, small_writes_keep_what_lies_ahead_of_them_even_if_it_is_not_synced);
+    tcase_add_loop_test(t, a_link_is_a_second_name_that_outlives_the_first, 0, 2);
     tcase_add_loop_test(t, allocation_sets_the_size_and_reads_as_zeros, 0, 2);
     tcase_add_loop_test(t, a_listing_is_sorted_and_has_regular_files_only, 0, 2);
     tcase_add_loop_test(t, missing_files_are_told_apart_from_errors, 0, 2);
