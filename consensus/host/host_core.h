@@ -47,7 +47,7 @@ enum {
 };
 #define HOST_CAMPAIGN_NS 20000ull              // this long for each that waits already.
 #define HOST_NEWS_NS (5 * 1000000ull)          // A commit that no append carried is announced after this.
-#define HOST_UNHURRIED_SEND_NS (4 * 1000000ull)  // Unhurried entries that follow each other are sent at most this often.
+#define HOST_UNHURRIED_SEND_NS (4 * 1000000ull)  // An unhurried entry is not sent so soon after another entry.
 #define HOST_UNHURRIED_NS (5 * 1000000ull)     // Unhurried entries are synced once no other sync has run for this long.
 #define HOST_ROOM_NS (1000000ull)              // Between two looks at a lane that others have filled.
 #define HOST_RETRY_NS (250 * 1000000ull)       // After "unknown group", and for snapshots that could not start.
@@ -123,7 +123,8 @@ struct group_work {
     uint64_t timed_index;     // The one proposal whose commit latency is being measured (0: none),
     uint64_t timed_at;        // and when it was made.
     uint64_t unhurried_from;  // On the leader, all entries from this one on are unhurried. 0: the last one is not.
-    uint64_t unhurried_sent_at;  // When an unhurried entry was last sent at once.
+    uint64_t sent_at;         // When a proposed entry was last sent at once.
+    bool is_send_held;        // The last one was not: it waits for another entry, or until `news_due`.
     uint64_t news_due;
     uint64_t feeding;         // Peers (by slot) for which a cold read is under way.
     struct config *config_applied;  // Only while the newest config entry is not applied: the one before it.

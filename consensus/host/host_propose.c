@@ -78,19 +78,19 @@ static enum rc propose(struct group *g, const struct glog_part *parts, uint32_t 
         return RC_OK;
     }
     // Waking every follower for each acknowledgement would cost more than delivering the next message.
-    const bool is_held = urgency == PROPOSE_UNHURRIED && w->unhurried_from != 0 &&
-                         host_now(g->host) < w->unhurried_sent_at + HOST_UNHURRIED_SEND_NS;
+    // Shortly after another entry, a further one is likely to come and take it along.
+    w->is_send_held = urgency == PROPOSE_UNHURRIED && host_now(g->host) < w->sent_at + HOST_UNHURRIED_SEND_NS;
     if (urgency == PROPOSE_ORDINARY) {
         w->unhurried_from = 0;
     } else if (w->unhurried_from == 0) {
         w->unhurried_from = *index_out;
     }
     group_mark_written(g, urgency == PROPOSE_UNHURRIED);
-    if (is_held) {
+    if (w->is_send_held) {
         out.wants_send = false;
         host_send_later(g);
     } else {
-        w->unhurried_sent_at = urgency == PROPOSE_UNHURRIED ? host_now(g->host) : w->unhurried_sent_at;
+        w->sent_at = host_now(g->host);
         group_ready(g, GROUP_SEND);
     }
     group_execute(g, &out, span_of(NULL, 0), 0);

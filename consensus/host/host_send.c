@@ -91,6 +91,14 @@ void host_send_later(struct group *g)
     }
 }
 
+// Whether an append after `previous` would carry only unhurried entries that may wait. A read barrier needs it for its round.
+static bool is_held(const struct group *g, uint64_t previous)
+{
+    const struct group_work *w = g->work;
+    return w && w->is_send_held && w->unhurried_from != 0 && previous + 1 >= w->unhurried_from &&
+           list_is_empty(&w->reads);
+}
+
 // Everything the engine has for peer number `i`, as far as there is room.
 static void send_peer(struct group *g, struct peer *p, uint32_t i, bool is_news_due)
 {
@@ -122,6 +130,10 @@ static void send_peer(struct group *g, struct peer *p, uint32_t i, bool is_news_
             continue;  // It may be told who sends, and rounds, meanwhile.
         }
         assert(s.msg.type == MSG_APPEND && s.last >= s.msg.index);
+        if (s.last > s.msg.index && is_held(g, s.msg.index)) {
+            host_send_later(g);
+            return;
+        }
         if (s.last > s.msg.index) {
             if (!send_entries(g, p, i, &s)) {
                 return;
@@ -146,6 +158,9 @@ void host_send_group(struct group *g, bool is_news_due)
     g->ops->status(g->replica, &st);
     if (st.role != ROLE_LEADER || (g->flags & GROUP_INSTALLING)) {
         return;
+    }
+    if (is_news_due && g->work) {
+        g->work->is_send_held = false;
     }
     for (uint32_t i = 0; i < st.config->count; i++) {
         if (st.config->members[i].node_id != h->config.node_id) {

@@ -60,6 +60,23 @@ START_TEST(unhurried_entries_that_are_held_back_are_committed_without_further_tr
 }
 END_TEST
 
+START_TEST(an_unhurried_entry_between_two_ordinary_ones_wakes_no_follower)
+{
+    start_counting();
+    ck_assert_int_eq(propose(1, 0, 100), RC_OK);
+    sim_run_until(s, s->now + (_i == 0 ? 400 : 2000) * SIM_US);  // Before or after the followers' answers.
+    const uint64_t first = status(1, 0).last;
+    propose_unhurried();
+    run_ms(2);
+    ck_assert_uint_eq(status(1, 0).commit, first);
+    ck_assert_uint_eq(status(2, 0).last, first);
+    ck_assert_int_eq(propose(1, 0, 100), RC_OK);
+    run_ms(2);
+    ck_assert_uint_eq(machine(1, 0)->entries, 3);
+    expect_syncs(2);
+}
+END_TEST
+
 START_TEST(an_ordinary_entry_of_any_group_takes_it_along)
 {
     start_counting();
@@ -123,6 +140,7 @@ int main(void)
     tcase_set_timeout(t, 60);
     tcase_add_test(t, an_unhurried_entry_is_replicated_at_once_and_synced_later);
     tcase_add_test(t, unhurried_entries_that_are_held_back_are_committed_without_further_traffic);
+    tcase_add_loop_test(t, an_unhurried_entry_between_two_ordinary_ones_wakes_no_follower, 0, 2);
     tcase_add_loop_test(t, an_ordinary_entry_of_any_group_takes_it_along, 0, 2);
     tcase_add_loop_test(t, hurrying_reaches_the_followers, 0, 2);
     tcase_add_test(t, a_stream_of_unhurried_entries_does_not_put_off_the_first);
