@@ -159,6 +159,20 @@ static void counted(struct queue_question *y, const struct queue_info *info, boo
     }
 }
 
+// Whether a session that waits for its turn may still hold publishes that a forecast must count. A long list is not searched.
+static bool may_hold_publishes(const struct list *due_sessions, const struct queue_link *l)
+{
+    enum { SEARCHED_MAX = 64 };
+    uint32_t searched = 0;
+    list_each (item, due_sessions) {
+        const struct queue_session *s = list_entry(item, struct queue_session, dirty);
+        if (++searched > SEARCHED_MAX || (s->link == l && s->forecast_seq > s->sent[QUEUE_STREAM_PUBLISH])) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
 {
     struct queue_info info = {0};
@@ -169,6 +183,10 @@ static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
     struct queue_place place;
     y->ask_at = now + ASK_AGAIN_NS;
     y->is_forecast = y->is_renewal && y->target->forecasts > 0;
+    if (y->is_forecast && (may_hold_publishes(&q->overdue_sessions, y->target) ||
+                           may_hold_publishes(&q->dirty_sessions, y->target))) {
+        y->target->can_forecast = false;  // The question would pass them, so it waits for their commit.
+    }
     if (map_get(&q->deleted, y->target->group)) {
         answer(y, RC_NOT_FOUND, &info);
     } else if (queue_home_is_down(y->target)) {

@@ -67,16 +67,21 @@ static void put_declare(struct peer *p, const char *type, const char *key, int32
     buf_deinit(&arguments);
 }
 
-static void put_publishes(struct peer *p, uint16_t channel, int count)
+static void put_publishes_to(struct peer *p, uint16_t channel, const char *key, int count)
 {
     struct buf properties = {0};
     content_properties_put(&properties,
                            &(struct content_properties){.flags = PROPERTY_DELIVERY_MODE, .delivery_mode = 2});
     for (int i = 0; i < count; i++) {
-        amqp_send_basic_publish(&p->out, channel, &(struct amqp_basic_publish){.routing_key = span_str("q")});
+        amqp_send_basic_publish(&p->out, channel, &(struct amqp_basic_publish){.routing_key = span_str(key)});
         content_frames_put(&p->out, channel, 131072, buf_span(&properties), span_str("m"));
     }
     buf_deinit(&properties);
+}
+
+static void put_publishes(struct peer *p, uint16_t channel, int count)
+{
+    put_publishes_to(p, channel, "q", count);
 }
 
 static void put_get(struct peer *p)
@@ -133,6 +138,56 @@ START_TEST(a_declare_counts_publishes_that_are_not_synced)
     put_declare(p, type, NULL, 0);
     send_and_wait(p, SOON_MS);
     ck_assert_uint_eq(declared_count(p), 5);
+}
+END_TEST
+
+static struct peer *open_with_channel_max(uint32_t node, uint16_t channel_max)
+{
+    struct peer *p = peer_connect_to(node, DIALECTS[DIALECT_AMQP09].port);
+    buf_bytes(&p->out, amqp_header_091, AMQP_HEADER_BYTES);
+    amqp_send_connection_start_ok(
+        &p->out, 0,
+        &(struct amqp_connection_start_ok){.mechanism = span_str("PLAIN"),
+                                           .response = span_of("\0guest\0guest", 12)});
+    amqp_send_connection_tune_ok(
+        &p->out, 0, &(struct amqp_connection_tune_ok){.channel_max = channel_max, .frame_max = 131072});
+    amqp_send_connection_open(&p->out, 0, &(struct amqp_connection_open){.virtual_host = span_str("/")});
+    amqp_send_channel_open(&p->out, 1, &(struct amqp_channel_open){});
+    peer_flush(p);
+    return p;
+}
+
+// A worker serves 1,024 sessions in a turn, and the declaring channel's is not among the first.
+START_TEST(a_declare_counts_its_publishes_behind_a_crowd_of_channels)
+{
+    enum { PEERS = 22, CHANNELS = 100 };
+    const uint32_t node = (uint32_t)_i;
+    declare_at(1, "classic", NULL, 0);
+    struct peer *crowd[PEERS];
+    for (int i = 0; i < PEERS; i++) {
+        crowd[i] = open_with_channel_max(node, CHANNELS);
+        amqp09_declare(crowd[i], "other", "classic", 0);
+        for (uint16_t channel = 2; channel <= CHANNELS; channel++) {
+            amqp_send_channel_open(&crowd[i]->out, channel, &(struct amqp_channel_open){});
+        }
+        send_and_wait(crowd[i], 10);
+        ck_assert_int_eq(count_received(crowd[i], AMQP_CHANNEL_OPEN_OK_ID, NULL), CHANNELS - 1);
+    }
+    struct peer *p = peer_open_at(node, DIALECT_AMQP09, 0);
+    for (uint32_t round = 1; round <= 5; round++) {
+        // The pause makes all of them arrive in one turn.
+        ck_assert(world_inject(fixture.world, WORLD_PAUSE, node, 0, SOON_MS * SIM_MS));
+        for (int i = 0; i < PEERS; i++) {
+            for (uint16_t channel = 1; channel <= CHANNELS; channel++) {
+                put_publishes_to(crowd[i], channel, "other", 1);
+            }
+            send_and_wait(crowd[i], 0);
+        }
+        put_publishes(p, 1, 1);
+        put_declare(p, "classic", NULL, 0);
+        send_and_wait(p, round == 1 ? 200 : 15);
+        ck_assert_uint_eq(declared_count(p), round);
+    }
 }
 END_TEST
 
@@ -267,6 +322,7 @@ int main(void)
     tcase_set_timeout(tests, 30);
     tcase_add_loop_test(tests, a_repeated_declare_asks_no_other_node, 1, NODES + 1);
     tcase_add_loop_test(tests, a_declare_counts_publishes_that_are_not_synced, 0, 4);
+    tcase_add_loop_test(tests, a_declare_counts_its_publishes_behind_a_crowd_of_channels, 1, 3);
     tcase_add_test(tests, a_declare_waits_for_publishes_that_a_new_limit_may_drop);
     tcase_add_test(tests, an_empty_get_writes_nothing_and_asks_no_follower);
     tcase_add_test(tests, an_empty_get_through_another_node_writes_nothing);
