@@ -58,6 +58,12 @@ bool queue_pace_is_limiting(const struct queue_fsm *f)
     return !queue_pace_allows(f) && !queue_pace_is_paused(f) && queue_fsm_could_assign(f);
 }
 
+bool queue_pace_holds_at(const struct queue_fsm *f, int64_t now_ms)
+{
+    const struct queue_pace *p = pace_of(f);
+    return queue_fsm_has_pace(f) && (p->paused_until_ms > now_ms || allowed_at(p) > now_ms);
+}
+
 int64_t queue_pace_due(const struct queue_fsm *f)
 {
     if (queue_pace_is_paused(f)) {

@@ -27,6 +27,7 @@ static inline bool queue_fsm_has_pace(const struct queue_fsm *f)
 bool queue_pace_is_paused(const struct queue_fsm *f);
 bool queue_pace_restricts(const struct queue_fsm *f);    // It is paused, or has a rate.
 bool queue_pace_is_limiting(const struct queue_fsm *f);  // A message and a consumer both wait for the rate.
+bool queue_pace_holds_at(const struct queue_fsm *f, int64_t now_ms);  // No assignment is allowed then.
 // The time at which a tick will end the pause or let a message go to a consumer; INT64_MAX if none will.
 int64_t queue_pace_due(const struct queue_fsm *f);
 // Sets what `info` says of the pause and the rate at `now_ms`, for which the wall clock shows `wall_ms`.

@@ -2,9 +2,10 @@
 // Finding a queue empty without a log entry, for clients that poll with basic.get.
 //
 // A session first sends a probe, which changes nothing. The leader answers "empty" if it has applied its
-// whole log, has no ready message, and knows that no other leader has committed anything. Its lease proves
-// that, or else a read barrier that began after the probe arrived. In every other case the session sends the
-// get as a command.
+// whole log, has no message that a get could take, and knows that no other leader has committed anything. Its
+// lease proves that, or else a read barrier that began after the probe arrived. In every other case the
+// session sends the get as a command.
+#include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/remote/queue_leader.h"
 #include <stdlib.h>
 
@@ -19,7 +20,8 @@ struct queue_proof {
 static bool looks_empty(struct queue_replica *r)
 {
     const struct queue_fsm *f = queue_replica_state(r);
-    if (f->ready_count > 0 || r->wanted || r->leading->serving->held.count > 0 || queue_unused_is_ending(r)) {
+    const bool has_message = queue_fsm_has_deliverable(f) && !queue_pace_holds_at(f, queue_clock_now(r));
+    if (has_message || r->wanted || r->leading->serving->held.count > 0 || queue_unused_is_ending(r)) {
         return false;
     }
     struct consensus_status status;

@@ -332,6 +332,47 @@ START_TEST(the_log_of_an_empty_or_unconsumed_queue_does_not_grow)
 }
 END_TEST
 
+static void poll_for(struct peer *p, uint64_t ms)
+{
+    for (const uint64_t end = now_ms() + ms; now_ms() < end; wait_ms(50)) {
+        amqp_send_basic_get(&p->out, 1, &(struct amqp_basic_get){.queue = span_str("q")});
+        world_socket_send(p->socket, buf_span(&p->out));
+        p->out.len = 0;
+    }
+}
+
+// The second message waits for a pause, for the rate or for its group, on the leader's node or another.
+START_TEST(polling_for_messages_that_are_held_back_writes_nothing)
+{
+    enum { PAUSE, RATE, GROUP };
+    const int reason = _i % 3;
+    amqp09_declare(admin, "q", "quorum", 0);
+    if (reason != PAUSE) {
+        set_policy(reason == RATE ? "{\"delivery-rate\": 1, \"delivery-rate-period\": 5000}"
+                                  : "{\"message-group-by\": \"group-id\"}");
+    }
+    struct peer *p = peer_open_at(_i < 3 ? 1 : 2, DIALECT_AMQP09, 0);
+    publish_as(admin, 1, "a", BODY);
+    poll_for(p, 200);
+    if (reason == PAUSE) {
+        run(1, world_request("pause_queue", "q", "--for=5", NULL));
+    }
+    publish_as(admin, 1, "a", BODY);
+    const json_int_t index = column(1, "last_index");
+    poll_for(p, 3000);
+    ck_assert_int_eq(deliveries(p), 1);
+    ck_assert_int_eq(column(1, "last_index"), index);
+
+    if (reason == GROUP) {
+        amqp_send_basic_ack(&p->out, 1, &(struct amqp_basic_ack){.delivery_tag = 1});
+    } else {
+        wait_ms(2000);
+    }
+    poll_for(p, 1);
+    ck_assert_int_eq(deliveries(p), 2);
+}
+END_TEST
+
 START_TEST(every_protocol_keeps_to_the_pause_and_the_rate)
 {
     if (DIALECTS[_i].queue_type) {
@@ -372,6 +413,7 @@ int main(void)
     tcase_add_test(tests, doctor_does_not_call_consumers_slow_that_keep_up_with_the_rate);
     tcase_add_test(tests, an_election_grants_no_extra_delivery);
     tcase_add_loop_test(tests, the_log_of_an_empty_or_unconsumed_queue_does_not_grow, 0, 3);
+    tcase_add_loop_test(tests, polling_for_messages_that_are_held_back_writes_nothing, 0, 6);
     tcase_add_loop_test(tests, every_protocol_keeps_to_the_pause_and_the_rate, 0, DIALECT_STREAM);
     return suite_run("pause_and_rate", tests);
 }
