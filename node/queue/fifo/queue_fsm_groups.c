@@ -57,13 +57,26 @@ static uint64_t keyless_live(const struct queue_fsm *f)
     return f->ready_count - g->ready + keyless_unsettled(f) + f->extra->schedule.count - g->scheduled;
 }
 
+// How many messages with a key can be delivered before any is settled. With many groups it is a lower bound.
+static uint64_t deliverable_at_once(const struct queue_groups *g)
+{
+    enum { GROUPS_EXAMINED = 64 };
+    const uint32_t examined = min_u32(g->eligible.count, GROUPS_EXAMINED);
+    uint64_t count = g->eligible.count - examined;
+    for (uint32_t i = 0; i < examined; i++) {
+        const struct queue_group *group = &g->table.items[g->eligible.items[i].group];
+        count += min_u32(group->ready, g->state.concurrency - group->unsettled);
+    }
+    return count;
+}
+
 void queue_fsm_groups_info(const struct queue_fsm *f, struct queue_info *info)
 {
     const struct queue_groups *g = queue_fsm_groups(f);
     if (g) {
         info->groups = g->table.count + (keyless_live(f) > g->state.earlier_live);
         info->blocked = g->blocked;
-        info->held_back = max_u64(info->held_back, g->blocked);
+        info->held_back = max_u64(info->held_back, g->ready - deliverable_at_once(g));
         info->before_grouping = g->state.earlier_ready;
     }
 }

@@ -421,6 +421,20 @@ START_TEST(a_million_of_one_group_do_not_hide_the_next_group)
 }
 END_TEST
 
+// An AMQP 1.0 drain asks for the others, and waits a second for any that do not come.
+START_TEST(a_message_counts_as_held_back_if_its_predecessor_will_block_it)
+{
+    publish_many(6, 2, 0);
+    publish("");
+    ck_assert_uint_eq(counts().held_back, 4);
+    get();
+    ck_assert_uint_eq(counts().held_back, 4);
+    rules.groups_are_fair = true;
+    configure();
+    ck_assert_uint_eq(counts().held_back, 0);
+}
+END_TEST
+
 START_TEST(a_group_takes_under_128_bytes_and_gives_them_back)
 {
     enum { GROUPS = 200000 };
@@ -648,6 +662,7 @@ int main(void)
     tcase_add_checked_fixture(t, start, stop);
     tcase_add_loop_test(t, every_delivery_is_the_one_that_a_plain_model_chooses, 0, 6);
     tcase_add_test(t, a_million_of_one_group_do_not_hide_the_next_group);
+    tcase_add_test(t, a_message_counts_as_held_back_if_its_predecessor_will_block_it);
     tcase_add_test(t, a_group_takes_under_128_bytes_and_gives_them_back);
     tcase_add_test(t, no_expired_message_is_delivered_however_many_there_are);
     tcase_add_test(t, fingerprints_with_equal_low_bits_are_all_found);
