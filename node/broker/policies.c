@@ -16,6 +16,7 @@
 #include "node/broker/observer.h"
 #include "node/broker/rules_internal.h"
 #include "node/queue/policy.h"
+#include "node/queue/policy_keys.h"
 #include "node/queue/policy_rate.h"
 #include <stdlib.h>
 
@@ -530,6 +531,7 @@ bool broker_policy_check(const struct broker_policy *p, struct buf *why)
            check_federation(p, why) &&
            policy_check_engine_reach(targets_named(p->apply_to), p->definition, why) &&
            policy_rate_check_definition(targets_named(p->apply_to), p->definition, why) &&
+           policy_check_groups_reach(targets_named(p->apply_to), p->definition, why) &&
            policy_check_sync_reach(targets_named(p->apply_to), p->definition, why);
 }
 

@@ -46,6 +46,20 @@ const char *policy_group_key_without_basis(struct span table, bool are_arguments
     return NULL;
 }
 
+bool policy_check_groups_reach(unsigned types, struct span definition, struct buf *why)
+{
+    struct table_value v;
+    if (!table_find(definition, "message-group-by", &v) ||
+        ((types & CLASSIC) && policy_definition_fits(QUEUE_CLASSIC, definition)) ||
+        ((types & QUORUM) && policy_definition_fits(QUEUE_QUORUM, definition))) {
+        return true;
+    }
+    buf_printf(
+        why,
+        "message-group-by: it applies only to quorum and classic queues, and this policy reaches neither");
+    return false;
+}
+
 static uint32_t limit_of(const struct policy_sources *sources, const char *key)
 {
     struct table_value v;

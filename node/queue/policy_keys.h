@@ -65,6 +65,9 @@ int policy_choice(const char *const *choices, const struct table_value *value);
 bool policy_parse_group_by(const struct table_value *value, struct queue_rules *out);
 // Returns a key of message groups that lacks another in the same table, which `needed` then names; or NULL.
 const char *policy_group_key_without_basis(struct span table, bool are_arguments, const char **needed);
+// Checks that the groups can apply to one of `types`, where bit i stands for the queue type i. If not,
+// returns false and appends the reason to `why`.
+MUST_USE bool policy_check_groups_reach(unsigned types, struct span definition, struct buf *why);
 void policy_resolve_groups(const struct policy_sources *sources, struct queue_rules *out);
 // The milliseconds that an age stands for, or 0 if the value is no age.
 int64_t policy_age_ms(const struct table_value *value);

@@ -307,6 +307,13 @@ def test_a_stream_has_no_groups(node, connection, channel, name):
     assert "stream" in node.ctl("n1", "list_message_groups", name, check=False).stderr
 
 
+@pytest.mark.parametrize("target, more", [("streams", {}), ("exchanges", {}), ("queues", {"max-age": "1D"})])
+def test_a_policy_whose_groups_would_reach_no_queue_is_refused(node, target, more):
+    policy = {"pattern": "refused", "apply-to": target, "definition": {"message-group-by": "group-id"} | more}
+    assert "message-group-by" in Api(node).expect(400, "PUT", "policies/%2F/refused", policy)["reason"]
+    Api(node).expect(404, "GET", "policies/%2F/refused")
+
+
 def test_a_declaration_with_other_groups_is_refused_and_the_argument_wins(node, connection, channel, name):
     declare_filled(channel, name, "quorum")
     with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="406.*x-message-group-by"):
