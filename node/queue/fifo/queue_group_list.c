@@ -3,6 +3,7 @@
 // message.
 #include "node/queue/fifo/queue_group_list.h"
 #include "node/base/minmax.h"
+#include "node/base/steps.h"
 #include <stdlib.h>
 
 struct row {
@@ -39,6 +40,7 @@ static void choose_longest(struct listing *l, uint32_t limit)
         }
         queue_group_heap_set(&chosen, i, (struct queue_group_rank){length, UINT32_MAX - i});
     }
+    steps_add(table->len / 2);
     for (uint32_t i = 0; i < chosen.count; i++) {
         const struct queue_group *group = &table->items[chosen.items[i].group];
         struct row *row = &l->rows[l->count++];

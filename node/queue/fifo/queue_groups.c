@@ -6,6 +6,7 @@
 #include "node/queue/fifo/queue_groups.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
+#include "node/base/steps.h"
 #include <stdlib.h>
 
 enum { UNSETTLED_BITS = 28, TRIM_FROM_PLACES = 1024 };
@@ -81,10 +82,11 @@ struct queue_group_rank queue_groups_rank(const struct queue_groups *g, uint32_t
     return (struct queue_group_rank){by_priority | min_u64(unsettled, (1u << UNSETTLED_BITS) - 1), turn};
 }
 
-static void note_next(struct queue_groups *g, uint32_t number, uint64_t index)
+// `m` is NULL if the group has no ready message.
+static void note_next(struct queue_groups *g, uint32_t number, const struct queue_member *m)
 {
     struct queue_group *group = &g->table.items[number];
-    const struct queue_member *m = index != 0 ? queue_members_find(&g->members, index) : NULL;
+    const uint64_t index = m ? queue_ref_index(m->ref) : 0;
     group->next = index & QUEUE_MEMBER_LINK_MAX;
     group->next_priority = m ? m->priority : 0;
     if (m && m->expires_at != 0) {
@@ -106,7 +108,7 @@ void queue_groups_refresh(struct queue_groups *g, uint32_t number)
         next = queue_ref_index(h->items[0].message.ref);
     }
     if (next != group->next) {
-        note_next(g, number, next);
+        note_next(g, number, next != 0 ? queue_members_find(&g->members, next) : NULL);
     }
     const bool is_eligible = next != 0 && group->unsettled < g->state.concurrency;
     g->blocked -= group->blocked;
@@ -130,7 +132,7 @@ void queue_groups_set_mode(struct queue_groups *g, bool is_fair, uint32_t concur
     }
     g->state.is_fair = is_fair;
     g->state.concurrency = concurrency;
-    queue_group_heap_clear(&g->eligible);
+    steps_add(g->table.len);
     for (uint32_t i = 1; i < g->table.len; i++) {
         if (g->table.items[i].fingerprint != 0) {
             queue_groups_refresh(g, i);
@@ -414,6 +416,7 @@ static uint32_t copy_group(struct queue_groups *to, struct queue_groups *from, u
 // Builds the index again in as little memory as it needs.
 static void rebuild(struct queue_groups *g, bool keeps_ready)
 {
+    steps_add(g->members.count / 2);
     struct queue_groups old = *g;
     *g = (struct queue_groups){.state = old.state};
     map_init_u64(&g->returned);
@@ -456,15 +459,14 @@ void queue_groups_shorten_ttl(struct queue_groups *g, uint64_t latest)
     struct queue_members_cursor at = {0};
     for (const struct queue_member *m; (m = queue_members_next(&g->members, &at)) != NULL;) {
         if (queue_member_is_ready(m) && (m->expires_at == 0 || m->expires_at > latest)) {
-            set_deadline(queue_members_change(&g->members, queue_ref_index(m->ref)), latest);
+            struct queue_member *changed = queue_members_change(&g->members, queue_ref_index(m->ref));
+            set_deadline(changed, latest);
+            if (group_of(g, changed)->next == queue_ref_index(changed->ref)) {
+                note_next(g, queue_member_group(changed), changed);
+            }
         }
     }
-    queue_group_heap_clear(&g->expiring);
-    for (uint32_t i = 1; i < g->table.len; i++) {
-        if (g->table.items[i].fingerprint != 0) {
-            note_next(g, i, g->table.items[i].next);
-        }
-    }
+    steps_add(g->members.count);
 }
 
 // ---- invariant ----

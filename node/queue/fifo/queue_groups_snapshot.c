@@ -5,13 +5,14 @@
 // builds the index with its ordinary operations, a chunk at a time, and no bytes can make it inconsistent.
 #include "node/base/crc32c.h"
 #include "node/base/mem.h"
+#include "node/base/steps.h"
 #include "node/queue/fifo/queue_groups.h"
 #include <stdlib.h>
 
 // In the order in which they are written.
 enum tag { TAG_STATE = QUEUE_TAG_GROUPS_FIRST, TAG_MEMBERS, TAG_GROUPS, TAG_ORDER, TAG_RETURNED, TAG_END };
 static_assert((int)TAG_RETURNED == (int)QUEUE_TAG_GROUPS_LAST, "the range of the tags");
-enum { RECORDS_PER_CHUNK = 16384 };  // Restoring them takes a few milliseconds.
+enum { RECORDS_PER_CHUNK = 4096 };  // Restoring them takes a few milliseconds.
 
 struct member_disk {
     queue_ref ref;
@@ -29,7 +30,6 @@ struct returned_disk {
 struct frozen_group {
     uint64_t fingerprint;
     uint64_t turn;  // Twice the turn, plus 1 if it is reordered.
-    uint64_t head;
 };
 
 struct queue_groups_frozen {
@@ -45,6 +45,7 @@ struct queue_groups_frozen {
     struct queue_members_cursor member_at;
     size_t at;
     uint64_t queued_at;
+    uint64_t *heads;  // The first of each group's list, by number; NULL until the lists are written.
 };
 
 static void freeze_returned(const struct queue_groups *g, struct buf *to)
@@ -80,9 +81,9 @@ struct queue_groups_frozen *queue_groups_freeze(const struct queue_groups *g, ui
     z->groups[0] = (struct frozen_group){0};
     for (uint32_t i = 1; i < z->groups_len; i++) {
         const struct queue_group *group = &g->table.items[i];
-        z->groups[i] =
-            (struct frozen_group){group->fingerprint, group->turn << 1 | group->is_reordered, group->head};
+        z->groups[i] = (struct frozen_group){group->fingerprint, group->turn << 1 | group->is_reordered};
     }
+    steps_add(z->groups_len);
     freeze_returned(g, &z->returned);
     return z;
 }
@@ -92,6 +93,7 @@ void queue_groups_frozen_free(struct queue_groups_frozen *z)
     if (z) {
         queue_members_clear(&z->members);
         free(z->groups);
+        free(z->heads);
         buf_deinit(&z->returned);
         free(z);
     }
@@ -132,6 +134,20 @@ static uint64_t successor(const struct queue_groups_frozen *z, uint64_t index)
     return 0;
 }
 
+// This spares the worker from copying them. Every index of a list but the first is also a link in that list,
+// so only the first is left when they are all combined by exclusive or.
+static uint64_t *find_heads(const struct queue_groups_frozen *z)
+{
+    uint64_t *heads = mem_zalloc((z->groups_len + 1ull) * sizeof(*heads));
+    struct queue_members_cursor at = {0};
+    for (const struct queue_member *m; (m = queue_members_next(&z->members, &at)) != NULL;) {
+        if (m->state == MEMBER_QUEUED || m->state == MEMBER_REMOVED) {
+            heads[queue_member_group(m)] ^= queue_ref_index(m->ref) ^ (uint64_t)m->link;
+        }
+    }
+    return heads;
+}
+
 // Each of these appends one record, or returns false at the end.
 
 static bool put_member(struct queue_groups_frozen *z, struct buf *to)
@@ -161,8 +177,11 @@ static bool put_group(struct queue_groups_frozen *z, struct buf *to)
 
 static bool put_queued(struct queue_groups_frozen *z, struct buf *to)
 {
+    if (!z->heads) {
+        z->heads = find_heads(z);
+    }
     while (z->queued_at == 0 && z->at < z->groups_len) {
-        z->queued_at = z->groups[z->at++].head;
+        z->queued_at = z->heads[z->at++];
     }
     if (z->queued_at == 0) {
         return false;
