@@ -1,5 +1,6 @@
 """Queues on several workers share the WAL files that a backlog leaves in place."""
 import itertools
+import shutil
 from pathlib import Path
 
 import pika
@@ -36,3 +37,31 @@ def test_one_queue_of_many_keeps_its_messages_but_not_their_files():
         with node.connect("n1") as connection:
             deliveries = connection.channel().consume(QUEUES[0], auto_ack=True, inactivity_timeout=30)
             assert [body for _, _, body in itertools.islice(deliveries, len(BODIES))] == BODIES
+
+
+def test_a_copy_without_hard_links_keeps_bodies_of_every_size():
+    """The sizes lie around those of a WAL file and of a record that is written whole."""
+    sizes = [100_000] * 20 + [(1 << 20) - 200, 1 << 20, 100, (2 << 20) - 200, 2 << 20] + [100_000] * 20
+    bodies = [bytes([n]) * size for n, size in enumerate(sizes)]
+    with Cluster(1, CONF) as node:
+        data, copy = Path(node.root, "n1"), Path(node.root, "copy")
+        with node.connect("n1") as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            for queue, kind in zip(QUEUES[:2], ["quorum", "classic"], strict=True):
+                channel.queue_declare(queue, durable=True, arguments={"x-queue-type": kind})
+                channel.queue_bind(queue, "amq.fanout")
+            for body in bodies:
+                channel.basic_publish("amq.fanout", "", body, pika.BasicProperties(delivery_mode=2))
+        wait_until(lambda: list(data.glob("seg/*.wal")), "a WAL file to be kept")
+        node.do("kill", "n1")
+        for folder in ("wal", "seg"):
+            shutil.copytree(data / folder, copy)
+            shutil.rmtree(data / folder)
+            copy.rename(data / folder)
+        node.do("start", "n1")
+        node.do("await", "n1")
+        with node.connect("n1") as connection:
+            for queue in QUEUES[:2]:
+                deliveries = connection.channel().consume(queue, auto_ack=True, inactivity_timeout=30)
+                assert [body for _, _, body in itertools.islice(deliveries, len(bodies))] == bodies
