@@ -15,6 +15,9 @@ static void put_defaults(struct broker *b, const struct broker_founding *f, stru
     permission_record_put(c, &(struct broker_permission){.user = f->user,
                                                          .vhost = f->vhost,
                                                          .patterns = {f->configure, f->write, f->read}});
+    if (defaults_find_quota(b, span_str(f->vhost))) {
+        meta_raise_level(c, CLUSTER_LEVEL_OWN);  // The only node would do that with its next command anyway.
+    }
     defaults_put(b, c, f->vhost, f->user);
 }
 

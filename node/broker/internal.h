@@ -137,6 +137,8 @@ struct broker {
     struct broker_config config;
     struct meta_subscriber subscriber;
     struct map vhosts, users, nodes, parameters;
+    struct map vhost_quotas, user_quotas;  // By name (quotas.c).
+    uint64_t quotas_version;
     uint64_t level_hold_version;  // Of the parameter in level_hold.h; 0 if it is absent.
     struct map records;  // record.h
     struct map arguments;  // shared_bytes.h
@@ -264,6 +266,11 @@ void link_record_told(struct broker *b, const struct meta_change *c);
 void link_records_deinit(struct broker *b);
 void watchers_tell(struct broker *b, const struct meta_change *c);  // NULL: everything has been loaded.
 
+// quotas.c
+void quota_told(struct broker *b, bool is_of_user, struct span name, const struct meta_change *c);
+void quotas_deinit(struct broker *b);
+void quota_delete_with_user(struct broker *b, struct meta_command *c, struct span user);
+
 // policies.c
 bool policies_hold_back(void *broker);  // For meta_subscriber.is_busy.
 void policies_init(struct broker_vhost *v);
@@ -281,6 +288,8 @@ struct meta_path path_vhost(struct span vhost);
 struct meta_path path_parameter(struct span name);
 #define PATH_PARAMETERS "runtime_params"
 #define PATH_LINKS "links"
+#define PATH_USER_QUOTAS "user_quotas"
+#define PATH_VHOST_QUOTA "quota"
 struct meta_path path_vhost_parameter(const char *vhost, const char *component, struct span name);
 #define PATH_POLICY "policy:"
 #define PATH_OPERATOR_POLICY "operator:"

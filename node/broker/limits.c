@@ -143,8 +143,23 @@ void op_require_exchange_fits(struct op *op, struct meta_command *c)
 
 // ---- vhosts ----
 
+bool broker_default_quota_is_possible(struct broker *b, struct span vhost, struct buf *why)
+{
+    struct buf reason = {0};
+    const bool is_possible = !defaults_find_quota(b, vhost) || broker_quotas_are_available(b, &reason);
+    if (!is_possible) {
+        buf_printf(why, "cannot create vhost '%.*s' with its quota from default_quotas: %.*s",
+                   SPAN_ARGS(vhost), SPAN_ARGS(reason));
+    }
+    buf_deinit(&reason);
+    return is_possible;
+}
+
 bool vhost_fits(struct broker *b, const struct meta_path *vhost, struct buf *why)
 {
+    if (!broker_default_quota_is_possible(b, vhost->names[1], why)) {
+        return false;
+    }
     const bool has_room = broker_room(b, COUNTED_VHOSTS) > 0;
     if (has_room && broker_room(b, COUNTED_EXCHANGES) >= VHOST_FIRST_EXCHANGES) {
         return true;

@@ -6,6 +6,7 @@
 //   links/KEY/state                              JSON
 //   node_placement/NODE                          PlacementRecord
 //   users/USER                                   UserRecord
+//   user_quotas/USER                             QuotaRecord
 //   runtime_params/NAME                          ParameterRecord
 //   vhosts/V                                     VhostRecord
 //   vhosts/V/user_permissions/USER               PermissionRecord, kept while users/USER is
@@ -13,6 +14,7 @@
 //   vhosts/V/operator:NAME                       PolicyRecord
 //   vhosts/V/policy:NAME                         PolicyRecord
 //   vhosts/V/policy_version                      empty; only its version counts (policies.c)
+//   vhosts/V/quota                               QuotaRecord
 //   vhosts/V/runtime_params/COMPONENT/NAME       ParameterRecord
 //   vhosts/V/exchanges/X                         ExchangeRecord
 //   vhosts/V/exchanges/X/bindings/KIND/DST/LEAF  BindingRecord, kept while the destination is; KIND = queue | exchange

@@ -64,6 +64,10 @@ static void on_change_in_vhost(struct broker *b, const struct meta_change *c)
     } else if (p->depth == 3 || is_named(p, 5, 2, PATH_PARAMETERS)) {
         records_note(b, c);
     }
+    if (is_named(p, 3, 2, PATH_VHOST_QUOTA)) {
+        quota_told(b, false, p->names[1], c);
+        return;
+    }
     struct broker_vhost *v = broker_vhost_find(b, p->names[1]);
     if (!v) {
         return;
@@ -113,6 +117,9 @@ static void on_change(void *ctx, const struct meta_change *c)
     } else if (is_named(p, 2, 0, "users")) {
         note_access(b, c);
         user_told(b, p->names[1], c);
+    } else if (is_named(p, 2, 0, PATH_USER_QUOTAS)) {
+        records_note(b, c);
+        quota_told(b, true, p->names[1], c);
     } else if (is_named(p, 2, 0, "runtime_params")) {
         records_note(b, c);
         parameter_told(b, p->names[1], c);
@@ -213,6 +220,8 @@ struct broker *broker_create(const struct broker_config *config)
     map_init_bytes(&b->vhosts);
     map_init_borrowed(&b->arguments);
     map_init_bytes(&b->users);
+    map_init_bytes(&b->vhost_quotas);
+    map_init_bytes(&b->user_quotas);
     map_init_bytes(&b->parameter_authors);
     map_init_bytes(&b->parameters);
     map_init_bytes(&b->records);
@@ -239,6 +248,7 @@ void broker_destroy(struct broker *b)
         vhost_free(v);
     }
     users_deinit(b);
+    quotas_deinit(b);
     parameters_deinit(b);
     records_deinit(b);
     link_records_deinit(b);

@@ -91,6 +91,14 @@ static bool check_limits(struct checking *c, const void *group)
     return check_pattern(c, "pattern", ((const struct config_default_limits *)group)->pattern);
 }
 
+static bool check_quota(struct checking *c, const void *group)
+{
+    const struct config_default_quota *d = group;
+    const struct broker_quota quota = defaults_quota(d, "/");
+    return check_pattern(c, "vhost_pattern", d->vhost_pattern) &&
+           (broker_quota_check(&quota, &c->why) || fail(c, ""));
+}
+
 static bool check_groups(struct checking *c, const char *prefix, const struct config_groups *groups,
                          bool (*check)(struct checking *c, const void *group))
 {
@@ -126,7 +134,8 @@ enum rc broker_rules_check(const struct node_config *config, struct buf *warning
         (rules->validator != VALIDATOR_REGEXP || check_pattern(&c, "regexp", rules->password_pattern)) &&
         check_groups(&c, "default_users", &rules->users, check_user) &&
         check_groups(&c, "default_policies.operator", &rules->policies, check_policy) &&
-        check_groups(&c, "default_limits.vhosts", &rules->limits, check_limits);
+        check_groups(&c, "default_limits.vhosts", &rules->limits, check_limits) &&
+        check_groups(&c, "default_quotas", &rules->quotas, check_quota);
     if (ok) {
         warn_of_default_pass(&c, warnings);
     }

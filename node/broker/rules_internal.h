@@ -2,6 +2,7 @@
 // What the files behind rules.h share with the other files of node/broker.
 #pragma once
 #include "node/broker/policies.h"
+#include "node/broker/quotas.h"
 #include "node/broker/record.h"
 #include "node/broker/rules.h"
 #include "node/config/rules.h"
@@ -19,6 +20,13 @@ void defaults_fill_limits(struct broker *b, struct span vhost, Warren__VhostReco
 void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except);
 // The result points into `d` and into `definition`, which must start empty.
 struct broker_policy defaults_policy(const struct config_default_policy *d, struct buf *definition);
+// The result points to `vhost`.
+struct broker_quota defaults_quota(const struct config_default_quota *d, const char *vhost);
+// The quota with which a new vhost starts, or NULL.
+const struct config_default_quota *defaults_find_quota(struct broker *b, struct span vhost);
+
+// quotas.c. For a vhost that the same command creates.
+void quota_record_put(struct meta_command *c, const struct broker_quota *q);
 
 // policies.c. Like the other *_record_put functions, for a vhost that the same command creates.
 void policy_record_put(struct meta_command *c, const char *vhost, const struct broker_policy *p);

@@ -173,6 +173,7 @@ void user_record_put(struct meta_command *c, const struct broker_user_info *u)
 static void disown_when_deleted(struct broker *b, struct meta_command *c, const struct meta_path *path, bool is_new)
 {
     (void)is_new;
+    quota_delete_with_user(b, c, path->names[1]);
     vhost_parameters_disown(b, c, path->names[1]);
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The users, operator policies and limits with which a new vhost starts.
+// The users, operator policies, limits and quota with which a new vhost starts.
 //
 // They are written by the command that creates the vhost, so no client ever finds it without them. Afterwards
 // they are ordinary objects, which operators may change or delete.
@@ -52,6 +52,35 @@ void defaults_fill_limits(struct broker *b, struct span vhost, Warren__VhostReco
         r->max_connections = record_limit(&storage[0], limit_of(d->max_connections));
         r->max_queues = record_limit(&storage[1], limit_of(d->max_queues));
     }
+}
+
+// ---- quotas ----
+
+const struct config_default_quota *defaults_find_quota(struct broker *b, struct span vhost)
+{
+    const struct config_default_quota *first = NULL;
+    for (uint32_t i = 0; b->config.rules && i < b->config.rules->quotas.count; i++) {
+        const struct config_default_quota *d = b->config.rules->quotas.items[i];
+        if ((!first || strcmp(d->name, first->name) < 0) && matches(b, d->vhost_pattern, vhost)) {
+            first = d;
+        }
+    }
+    return first;
+}
+
+struct broker_quota defaults_quota(const struct config_default_quota *d, const char *vhost)
+{
+    struct broker_quota q = {.owner = QUOTA_OF_VHOST, .name = vhost};
+    const struct config_integer settings[QUOTA_KEYS] = {d->max_bytes, d->max_messages, d->publish_rate,
+                                                        d->publish_bytes_rate};
+    for (enum quota_key key = 0; key < QUOTA_KEYS; key++) {
+        q.has[key] = settings[key].is_set;
+        q.limits[key] = settings[key].is_set ? settings[key].value : 0;
+    }
+    if (!d->overflow || !quota_overflow_parse(d->overflow, &q.overflow)) {
+        q.overflow = QUOTA_OVERFLOW_UNSET;
+    }
+    return q;
 }
 
 // ---- policies ----
@@ -129,6 +158,11 @@ static void put_user(struct broker *b, struct meta_command *c, const char *vhost
 void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except)
 {
     const struct config_rules *rules = b->config.rules;
+    const struct config_default_quota *default_quota = defaults_find_quota(b, span_str(vhost));
+    if (default_quota) {
+        const struct broker_quota quota = defaults_quota(default_quota, vhost);
+        quota_record_put(c, &quota);
+    }
     for (uint32_t i = 0; rules && i < rules->policies.count; i++) {
         const struct config_default_policy *d = rules->policies.items[i];
         if (matches(b, d->vhost_pattern, span_str(vhost))) {

@@ -32,6 +32,8 @@ static const struct config_section after_backends[] = {
      sizeof(struct config_default_policy)},
     {NULL, "default_limits.vhosts.", AT(rules.limits), config_default_limits_keys,
      sizeof(struct config_default_limits)},
+    {NULL, "default_quotas.", AT(rules.quotas), config_default_quota_keys,
+     sizeof(struct config_default_quota)},
     {"Queues", "", 0, .keys = config_queue_keys},
     {"Shovels", "", AT(shovels), .keys = config_shovels_keys},
     {NULL, "warren.shovels.", AT(shovels.statics), config_shovel_keys, sizeof(struct config_shovel)},

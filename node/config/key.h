@@ -120,6 +120,7 @@ extern const struct config_key config_cluster_tls_keys[], config_websocket_keys[
     config_websocket_text_keys[];
 extern const struct config_key config_rule_keys[], config_default_user_keys[], config_default_policy_keys[];
 extern const struct config_key config_default_limits_keys[];
+extern const struct config_key config_default_quota_keys[];
 extern const struct config_key config_shovels_keys[], config_shovel_keys[];
 extern const struct config_key config_chain_keys[], config_cached_backend_keys[], config_auth_keys[];
 extern const struct config_key config_event_keys[];

@@ -69,6 +69,22 @@ const struct config_key config_default_limits_keys[] = {
     KEY_END,
 };
 
+#undef CONFIG_OWNER
+#define CONFIG_OWNER struct config_default_quota
+
+const struct config_key config_default_quota_keys[] = {
+    {"*.vhost_pattern", KEY_PATTERN(vhost_pattern), NULL,
+     "The new virtual hosts that get this [quota](quotas.md). If several match, the first NAME in byte order "
+     "counts."},
+    {"*.max_bytes", KEY_BYTES(max_bytes), NULL, "Its `max-bytes`."},
+    {"*.max_messages", KEY_INTEGER(max_messages), NULL, "Its `max-messages`."},
+    {"*.overflow", KEY_CHOICE(overflow, "block|reject-publish"), NULL, "Its `overflow`."},
+    {"*.publish_rate_per_node", KEY_INTEGER(publish_rate), NULL, "Its `publish-rate-per-node`."},
+    {"*.publish_bytes_rate_per_node", KEY_BYTES(publish_bytes_rate), NULL,
+     "Its `publish-bytes-rate-per-node`."},
+    KEY_END,
+};
+
 static void warn_if_unused(struct loader *l, const char *key, enum config_validator user, const char *backend)
 {
     const char *origin = node_config_origin(l->config, key);

@@ -16,7 +16,7 @@ struct config_integer {
     int64_t value;
 };
 
-// In all three groups, a pattern that is not set is NULL and stands for ".*".
+// In all these groups, a pattern that is not set is NULL and stands for ".*".
 struct config_default_user {
     char *name;
     char *vhost_pattern;
@@ -39,6 +39,13 @@ struct config_default_limits {
     struct config_integer max_connections, max_queues;
 };
 
+struct config_default_quota {
+    char *name;
+    char *vhost_pattern;
+    char *overflow;  // NULL if it is not set.
+    struct config_integer max_bytes, max_messages, publish_rate, publish_bytes_rate;
+};
+
 enum config_validator { VALIDATOR_NONE, VALIDATOR_MIN_LENGTH, VALIDATOR_REGEXP };
 
 struct config_rules {
@@ -46,6 +53,7 @@ struct config_rules {
     struct config_groups users;                      // struct config_default_user
     struct config_groups policies;                   // struct config_default_policy
     struct config_groups limits;                     // struct config_default_limits
+    struct config_groups quotas;                     // struct config_default_quota
     int validator;                                   // enum config_validator
     uint32_t password_min_bytes;
     char *password_pattern;

@@ -63,6 +63,9 @@ enum connection_pause {
     PAUSE_ALARM = 8,   // A resource alarm. The peer may be stuck in a write, so CAUSE_UNREAD does not apply.
     PAUSE_LOGIN = 16,  // A back end has not answered yet.
     PAUSE_FLOW = 32,   // A queue is full, or too much waits for an answer.
+    // connection_admit sets the following. CAUSE_UNREAD does not apply to them either.
+    PAUSE_QUOTA = 64,  // The vhost is over its quota.
+    PAUSE_RATE = 128,  // A publish is ahead of its rate.
 };
 
 // None of these functions may free the connection, except `detached`, and `run` once it is detached.
@@ -189,6 +192,7 @@ struct connection {
     bool has_backlog;     // A pause has left input, and nothing is read before that has been offered again.
     bool is_busy;         // It has had much traffic lately, so its empty buffers are kept.
     bool is_hangup_told;  // The protocol has had CAUSE_HANGUP.
+    bool is_admitted;     // The quotas have let the frame at `in_pos` pass (admit.h).
     bool copies_bodies;   // Each frame must be in one part, because a WebSocket compresses it.
 };
 

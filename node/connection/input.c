@@ -197,6 +197,7 @@ static struct span handle_frames(struct connection *c, struct span input, uint64
             break;
         }
         c->front_size = 0;
+        c->is_admitted = false;
         c->frames++;
         input = span_of(input.ptr + size, input.len - size);
     }

@@ -110,7 +110,8 @@ static uint64_t suspect_ns(const struct connection *c)
 
 static uint64_t silent_at(const struct connection *c)
 {
-    const bool would_be_heard = c->is_reading || (c->is_full && connection_output_waiting(c) > 0);
+    const bool is_stuck = c->is_full && connection_output_waiting(c) > 0 && !(c->pauses & PAUSE_RATE);
+    const bool would_be_heard = c->is_reading || is_stuck;
     if (c->silence_ms == 0 || c->state != CONNECTION_OPEN || c->peer != PEER_PRESENT || !would_be_heard) {
         return UINT64_MAX;
     }
@@ -151,7 +152,7 @@ static void check_paused(struct connection *c, uint64_t now_ns)
     if (!is_paused(c)) {
         return;
     }
-    if (connection_output_waiting(c) == 0 || (c->pauses & PAUSE_ALARM)) {
+    if (connection_output_waiting(c) == 0 || (c->pauses & (PAUSE_ALARM | PAUSE_QUOTA | PAUSE_RATE))) {
         c->unread_checks = 0;
     } else if (++c->unread_checks >= CONNECTION_STALL_CHECKS) {
         connection_end_for(c, CAUSE_UNREAD);

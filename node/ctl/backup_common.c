@@ -119,6 +119,21 @@ static void add_users(json_t *users, json_t *permissions)
     }
 }
 
+// Leaves those of the vhost and of the users that are keys of `users`.
+static void keep_quotas(json_t *definitions, const char *vhost, json_t *users)
+{
+    json_t *all = json_object_get(definitions, "quotas"), *kept = json_array();
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        json_t *entry = json_array_get(all, i);
+        const char *user = json_string_value(json_object_get(entry, "user"));
+        const char *owner = json_string_value(json_object_get(entry, "vhost"));
+        if (user ? json_object_get(users, user) != NULL : owner && strcmp(owner, vhost) == 0) {
+            json_array_append(kept, entry);
+        }
+    }
+    definitions_set_section(definitions, SECTION_QUOTAS, kept);
+}
+
 json_t *backup_select_vhost(const struct target *t, json_t *definitions)
 {
     const char *vhost = command_option(t->command, "vhost");
@@ -127,7 +142,7 @@ json_t *backup_select_vhost(const struct target *t, json_t *definitions)
     }
     json_t *vhosts = json_pack("{s:b}", vhost, true), *users = json_object();
     for (int s = 0; s < SECTIONS; s++) {
-        if (s != SECTION_USERS) {
+        if (s != SECTION_USERS && s != SECTION_QUOTAS) {
             keep_named(definitions, definitions_sections[s].key, s == SECTION_VHOSTS ? "name" : "vhost",
                        vhosts);
         }
@@ -135,6 +150,7 @@ json_t *backup_select_vhost(const struct target *t, json_t *definitions)
     add_users(users, json_object_get(definitions, "permissions"));
     add_users(users, json_object_get(definitions, "topic_permissions"));
     keep_named(definitions, "users", "name", users);
+    keep_quotas(definitions, vhost, users);
     json_decref(vhosts);
     json_decref(users);
     return json_array_size(json_object_get(definitions, "vhosts")) > 0

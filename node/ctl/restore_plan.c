@@ -16,6 +16,7 @@ static const struct section {
     {SECTION_PERMISSIONS, "permissions of", false},
     {SECTION_TOPIC_PERMISSIONS, "topic permissions of", false},
     {SECTION_GLOBAL_PARAMETERS, "global parameter", false},
+    {SECTION_QUOTAS, "quota of", false},
     {SECTION_POLICIES, "policy", false},
     {SECTION_PARAMETERS, "parameter", false},
     {SECTION_EXCHANGES, "exchange", true},
@@ -127,7 +128,7 @@ static json_t *compare_section(struct restore_plan *p, struct target *t, const s
         }
         free(key);
     }
-    json_object_set_new(p->kept, definitions_sections[s->section].key, kept);
+    definitions_set_section(p->kept, s->section, kept);
     json_decref(index);
     json_decref(differing);
     return error;
@@ -145,7 +146,9 @@ json_t *restore_plan_make(struct restore_plan *p, struct target *t, json_t *defi
         error = compare_section(p, t, &sections[i], json_object_get(definitions, key),
                                 json_object_get(json_object_get(answer, "object"), key), filled);
         if (is_only_needed(t, &sections[i])) {
-            json_object_set(definitions, key, json_object_get(p->kept, key));
+            json_t *kept = json_object_get(p->kept, key);
+            definitions_set_section(definitions, sections[i].section,
+                                    kept ? json_incref(kept) : json_array());
         }
     }
     json_decref(answer);

@@ -198,6 +198,16 @@ void events_alarms_changed(struct session_service *s, uint32_t before, uint32_t 
     }
 }
 
+void events_quota_changed(struct session_service *s, const char *vhost, const char *key, bool is_over)
+{
+    if (events_wanted(s)) {
+        struct buf fields = {0};
+        table_put_text(&fields, "vhost", vhost);
+        table_put_text(&fields, "key", key);
+        events_emit(s, is_over ? "quota.exceeded" : "quota.cleared", &fields);
+    }
+}
+
 void events_maintenance_changed(struct session_service *s, bool is_on)
 {
     if (events_wanted(s)) {

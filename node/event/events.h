@@ -48,6 +48,7 @@ void events_emit(struct session_service *s, const char *key, struct buf *fields)
 
 // These ask events_wanted themselves.
 void events_alarms_changed(struct session_service *s, uint32_t before, uint32_t now);  // SESSION_ALARM_ bits.
+void events_quota_changed(struct session_service *s, const char *vhost, const char *key, bool is_over);
 void events_maintenance_changed(struct session_service *s, bool is_on);
 // `until_ms` is as `paused_until_ms` in struct queue_info, so 0 gives queue.resumed. `user` may be empty.
 void events_queue_paused(struct session_service *s, struct span vhost, struct span name, uint64_t until_ms,

@@ -2,6 +2,7 @@
 #include "node/event/outbox.h"
 #include "node/base/mem.h"
 #include "node/base/turn.h"
+#include "node/session/admission.h"
 #include <stdlib.h>
 
 struct letter {
@@ -60,6 +61,11 @@ void outbox_deinit(struct outbox *o)
 bool outbox_admits(struct outbox *o, size_t bytes)
 {
     const struct session_service_config *c = config_of(o);
+    if (vhost_is_over_quota(o->sessions, publisher_vhost(o->publisher))) {
+        vhost_count_refused(o->sessions, publisher_vhost(o->publisher));
+        tally_dropped(o->tally, c->clock, 1, "the vhost is over its quota");
+        return false;
+    }
     const bool has_room =
         o->bytes == 0 ? !budget_is_spent(c->budget, BUDGET_PUBLISHES)
                       : o->bytes + bytes <= budget_window(c->budget, BUDGET_PUBLISHES, OUTBOX_BYTES_MAX);

@@ -162,6 +162,10 @@ bool http_fail_with(struct http_request *r, json_t *answer)
         http_not_found(r);
         return true;
     }
+    if (strcmp(cause, "over_quota") == 0) {
+        http_fail(r, 429, "%s", error ? error : "a quota is exceeded");
+        return true;
+    }
     const bool is_unavailable = strcmp(cause, "unavailable") == 0 || strcmp(cause, "timeout") == 0;
     const unsigned status = is_unavailable ? 503 : strcmp(cause, "denied") == 0 ? 401 : 400;
     http_fail(r, status, "%s", error ? error : "the operation failed");

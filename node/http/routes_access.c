@@ -5,6 +5,18 @@
 #include "node/mgmt/json.h"
 #include <stdlib.h>
 
+// The body has the keys of the quota.
+static void put_quota(struct http_request *r)
+{
+    json_t *operation = route_operation(r);
+    if (operation) {
+        char *text = json_dumps(r->json, JSON_COMPACT);
+        operation_add_arg(operation, text ? text : "{}");
+        free(text);
+        http_ask(r, operation, route_changed);
+    }
+}
+
 // The path has the limit's name, and the body its value.
 static void put_limit(struct http_request *r)
 {
@@ -350,6 +362,14 @@ const struct http_route http_access_routes[] = {
     {"GET", "user-limits/:user", route_list, "list_user_limits", "--user", .columns = "user value"},
     {"PUT", "user-limits/:user/:limit", put_limit, "set_user_limits", .inputs = "user"},
     {"DELETE", "user-limits/:user/:limit", put_limit, "set_user_limits", .inputs = "user"},
+
+    {"GET", "quotas", route_list, .verb = "describe_quotas"},
+    {"GET", "quotas/vhosts/:vhost", route_one, "describe_quotas", .where = "kind=vhost name=:vhost"},
+    {"PUT", "quotas/vhosts/:vhost", put_quota, .verb = "set_quota"},
+    {"DELETE", "quotas/vhosts/:vhost", route_change, .verb = "clear_quota"},
+    {"GET", "quotas/users/:user", route_one, "describe_quotas", .where = "kind=user name=:user"},
+    {"PUT", "quotas/users/:user", put_quota, "set_quota", .inputs = "--user"},
+    {"DELETE", "quotas/users/:user", route_change, "clear_quota", .inputs = "--user"},
 
     {"GET", "policies", route_list, .verb = "list_policies"},
     {"GET", "policies/:vhost", route_list, .verb = "list_policies"},

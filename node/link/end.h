@@ -194,10 +194,13 @@ void link_end_pause(struct link_end *end, bool is_paused);
 enum link_pressure {
     LINK_WRITABLE,
     LINK_FULL,     // It has as much outstanding as it may.
-    LINK_BLOCKED,  // The broker has a resource alarm.
+    LINK_BLOCKED,  // The broker has a resource alarm, or the vhost is over its quota.
 };
 // Look after every publish. The end accepts messages in any state, but the owner must pause their source.
 enum link_pressure link_end_pressure(struct link_end *end);
+// Says once, when both are open, where the end's messages come from. If that is its own vhost, a quota treats
+// it as a connection that has a consumer.
+void link_end_set_source(struct link_end *end, const struct link_end *source);
 // Whether `failed` is about to be called, or has been. What is published then is dropped.
 bool link_end_has_failed(const struct link_end *end);
 // Copies the message, converting it if the peer needs that, and returns its number, which is consecutive

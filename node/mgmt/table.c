@@ -36,6 +36,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_signing_key_ops) \
     X(mgmt_permission_ops) \
     X(mgmt_vhost_ops) \
+    X(mgmt_quota_ops) \
     X(mgmt_policy_ops) \
     X(mgmt_link_ops) \
     X(mgmt_shovel_ops) \

@@ -214,6 +214,7 @@ void collect_node(struct scrape *s)
         add_bridges(s, s->mgmt->config.cluster->peers);
     }
     collect_auth(s);
+    collect_quotas(s);
     add_findings(s);
     if (mgmt_events(s->mgmt)) {
         add_events(s, mgmt_events(s->mgmt));

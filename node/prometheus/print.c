@@ -33,6 +33,7 @@ static bool is_in_microseconds(const struct series *series)
     return series->table == TABLE_COMMIT_LATENCY || series->table == TABLE_WORKERS ||
            series->table == TABLE_QUEUE_RATES ||
            (series->table == TABLE_AUTH_BACKENDS && c == BACKEND_WAITED_US) ||
+           (series->table == TABLE_QUOTAS && c == QUOTAS_THROTTLED_US) ||
            (series->table == TABLE_RAFT && c == RAFT_LATENCY_US) ||
            (series->table == TABLE_NODE &&
             (c == NODE_UPTIME_US || c == NODE_SYNC_US || c == NODE_SYNC_WAIT_US));

@@ -270,6 +270,16 @@ static const struct series all[] = {
     COUNTER("warren_link_messages_total", LINKS, LINKS_MOVED, NO_FAMILY,
             "Messages that links have moved since this node became their owner."),
 
+    // Quotas
+    GAUGE("warren_quota_limit", QUOTA_LIMITS, QUOTA_LIMIT_VALUE, NO_FAMILY, "A limit of a vhost's or a user's quota."),
+    GAUGE("warren_quota_used", QUOTA_LIMITS, QUOTA_LIMIT_USED, NO_FAMILY,
+          "What is used of it: storage in the whole cluster, or the last second's rate on this node."),
+    GAUGE("warren_quota_exceeded", QUOTAS, QUOTAS_EXCEEDED, NO_FAMILY, "1 while the vhost is over its quota."),
+    COUNTER("warren_quota_refused_total", QUOTAS, QUOTAS_REFUSED, NO_FAMILY,
+            "Messages that this node has refused or dropped because the vhost was over its quota."),
+    COUNTER("warren_quota_throttled_seconds_total", QUOTAS, QUOTAS_THROTTLED_US, NO_FAMILY,
+            "The time that publishers have waited for a rate on this node, added up."),
+
     // The same on every node
     GAUGE("rabbitmq_cluster_vhost_status", VHOSTS, 0, "vhost_status", "1 for each vhost."),
     GAUGE("rabbitmq_cluster_exchange_bindings", BINDINGS, BINDINGS_COUNT, "exchange_bindings",

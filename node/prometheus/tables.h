@@ -47,6 +47,8 @@ enum table {
     TABLE_FEDERATION_LINKS,  // status
     TABLE_DYNAMIC_SHOVELS,   // status
     TABLE_STATIC_SHOVELS,    // status
+    TABLE_QUOTA_LIMITS,      // vhost or user, key
+    TABLE_QUOTAS,            // vhost or user
     TABLE_FINDINGS,          // severity
     TABLE_CHECKS,            // check
     TABLE_EXAMINATION,       // None. It has no row before doctor's first examination.
@@ -113,6 +115,8 @@ enum { BACKEND_IS_FAILING, BACKEND_WAITING, BACKEND_WAITED_US, BACKEND_COLUMNS }
 enum { WAL_FILES, WAL_BYTES, WAL_BATCHES, WAL_COLUMNS };
 enum { RAFT_TERM, RAFT_SNAPSHOT, RAFT_APPLIED, RAFT_COMMIT, RAFT_WRITTEN, RAFT_LATENCY_US, RAFT_COLUMNS };
 enum { LINKS_DOWN, LINKS_STALLED, LINKS_MOVED, LINKS_COLUMNS };
+enum { QUOTA_LIMIT_VALUE, QUOTA_LIMIT_USED, QUOTA_LIMIT_COLUMNS };
+enum { QUOTAS_EXCEEDED, QUOTAS_REFUSED, QUOTAS_THROTTLED_US, QUOTAS_COLUMNS };
 enum { BINDINGS_COUNT, BINDINGS_EXCHANGE, BINDINGS_COLUMNS };
 
 enum queue_column {
@@ -218,8 +222,9 @@ void collect_links(struct scrape *s);  // On each worker.
 
 // ---- collect_node.c ----
 
-void collect_node(struct scrape *s);  // On worker 0.
-void collect_auth(struct scrape *s);  // collect_auth.c: a part of it.
+void collect_node(struct scrape *s);    // On worker 0.
+void collect_auth(struct scrape *s);    // collect_auth.c: a part of it.
+void collect_quotas(struct scrape *s);  // collect_quotas.c: likewise.
 // These visit the topology for a detailed scrape, on worker 0.
 bool collect_vhost(void *scrape, struct broker_vhost *v, struct span name);
 void collect_exchange(void *scrape, const struct broker_exchange *x);

@@ -14,6 +14,7 @@
 #include "node/queue/queue_measure.h"
 #include "node/queue/queue_node.h"
 #include "node/queue/queue_report.h"
+#include "node/queue/queue_use.h"
 
 // Each function has the contract of the function in queue.h that is named queue_session_NAME.
 struct queue_session_ops {
@@ -124,6 +125,8 @@ struct queue_driver {
     void (*count)(void *driver_ctx, struct queue_storage_counters *sum);
     // As queue_measure. `out` is empty.
     enum rc (*measure)(void *driver_ctx, uint64_t group, uint64_t wanted, struct queue_measures *out);
+    // As queue_use_of. If it is NULL, the type counts for no quota.
+    bool (*use)(void *driver_ctx, uint64_t group, struct queue_use *out);
 
     const struct queue_export_ops *export;
 };

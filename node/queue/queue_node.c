@@ -138,6 +138,14 @@ enum rc queue_measure(struct queue_service *q, enum queue_type type, uint64_t gr
                                   : RC_OK;
 }
 
+bool queue_use_of(struct queue_service *q, const struct queue_target *t, struct queue_use *out)
+{
+    if (!queue_type_traits(t->type)->has_driver) {
+        return queue_replica_use(q, t->group, out);
+    }
+    return drivers[t->type]->use && drivers[t->type]->use(queue_driver_ctx(q, t->type), t->group, out);
+}
+
 void queue_storage_counters(struct queue_service *q, struct queue_storage_counters *out)
 {
     *out = (struct queue_storage_counters){0};

@@ -495,6 +495,7 @@ enum rc node_start(struct node *n, struct buf *error)
     TRY(switches_load(n, error));
     TRY(n->app.is_stopped ? RC_OK : listeners_prepare(n, error));
     alarm_create(n);
+    n->quota_service = node_quota_service_create(n);
     enum rc rc = create_workers(n);
     if (rc == RC_OK && !n->app.is_stopped) {
         rc = start_threads(n);

@@ -104,6 +104,7 @@ struct node {
     struct executor *cold, *reads, *removal, *meta;
     struct node_drivers drivers;
     struct session_quotas *quotas;
+    struct quota_service *quota_service;
     struct auth_node *auth;
     struct events *events;
     struct net_share *share;        // All workers' way to `peers`.
@@ -178,6 +179,7 @@ uint64_t maintenance_turn(struct node *n, uint64_t now_ns);
 
 // alarm.c (worker 0)
 void alarm_create(struct node *n);              // Before the threads start.
+struct quota_service *node_quota_service_create(struct node *n);  // Likewise.
 void alarm_attach(struct node_worker *w);       // That worker's connections exist now.
 void alarm_beat(struct node *n, uint32_t node_id, const struct peer_beat *b);
 uint64_t alarm_turn(struct node *n, uint64_t now_ns);  // Returns when it wants to run again.

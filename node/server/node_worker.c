@@ -9,6 +9,7 @@
 #include "node/base/slice.h"
 #include "node/base/turn.h"
 #include "node/broker/held_replicas.h"
+#include "node/quota/quotas.h"
 #include "node/server/node.h"
 #include "node/server/queue_hooks.h"
 #include <stdlib.h>
@@ -315,6 +316,7 @@ void node_worker_attach(struct node_worker *w)
     socket_pool_follow_budget(w->sockets, &w->budget);
     make_sessions(w);
     events_attach(n->events, w->sessions);
+    quota_service_attach(n->quota_service, w->sessions);
     queue_hooks_attach(w);
     protocols_attach(w);
     worker_links_attach(w);
@@ -430,6 +432,7 @@ uint64_t node_worker_turn(void *ctx)
         next = earlier(next, host_turn(w->host));
         next = earlier(next, queue_service_turn(w->queues));
         turn_doing("output to clients and other nodes");
+        quota_service_turn(n->quota_service, w->number);
         session_service_turn(w->sessions);
         worker_links_turn(w);
         if (w->number == 0) {
@@ -464,6 +467,7 @@ uint64_t node_worker_turn(void *ctx)
         next = earlier(next, queue_drivers_next(w->queues));
         next = earlier(next, protocols_next(w));
         next = earlier(next, events_next(n->events, w->number));
+        next = earlier(next, quota_service_next(n->quota_service, w->number));
         next = earlier(next, worker_links_next(w));
         host_forget_time(w->host);
     }

@@ -63,6 +63,11 @@ static void arrive(void *arg)
         quotas_receive(p->to, p->from_node, &p->head, p->payload);
     } else if (p->head.kind == CLUSTER__COURIER_KIND__NODE_STOPPING) {
         absent_node_receive(p->to, &p->head);
+    } else if (p->head.kind == CLUSTER__COURIER_KIND__QUOTA_USE) {
+        const struct quota_source *source = &p->to->admissions.source;
+        if (source->received) {
+            source->received(source->ctx, p->from_node, p->head.incarnation, p->head.report, p->payload);
+        }
     } else if (p->head.kind >= CLUSTER__COURIER_KIND__MQTT_MESSAGES) {
         if (p->to->relay.received) {
             p->to->relay.received(p->to->relay.ctx, p->from_node, &p->head, p->payload);

@@ -36,6 +36,11 @@ struct publisher *publisher_create(struct session_service *s, const struct publi
     return p;
 }
 
+struct span publisher_vhost(const struct publisher *p)
+{
+    return p->config.vhost;
+}
+
 void publisher_extend(struct publisher *p, const struct publisher_extension *extension)
 {
     assert(list_is_empty(&p->queues));
@@ -153,6 +158,17 @@ enum publish_status publisher_publish(struct publisher *p, const struct publicat
         result->number = publisher_send(p, &route, &message, NULL);
     }
     return status;
+}
+
+uint64_t publisher_refuse(struct publisher *p)
+{
+    assert(p->config.confirmed);
+    assert(p->config.session);
+    admission_count_refused(p->config.session->admission, 1);
+    const uint64_t number = confirms_add(&p->confirms, 1);
+    confirms_settle(&p->confirms, number, true);
+    publisher_note_outcomes(p);
+    return number;
 }
 
 // ---- confirms -----------------------------------------------------------------------------------

@@ -65,6 +65,10 @@ struct publish_result {
 // number is used and `error` is filled in. A full publisher still accepts messages; its owner should pause.
 MUST_USE enum publish_status publisher_publish(struct publisher *p, const struct publication *m,
                                                struct publish_result *result, struct session_error *error);
+// Takes the next number for a message that the quota of the session's vhost refuses (admission_refuses), and
+// has `confirmed` report it as rejected.
+uint64_t publisher_refuse(struct publisher *p);
+struct span publisher_vhost(const struct publisher *p);
 uint64_t publisher_unconfirmed(const struct publisher *p);
 // From now on its messages wait for a queue that is cut off, and are not rejected while they may still
 // arrive.

@@ -28,6 +28,7 @@ struct session_service *session_service_create(const struct session_service_conf
                                                 .ctx = config->cluster.ctx});
     courier_init(s);
     replies_init(&s->replies);
+    admissions_init(&s->admissions);
     list_init(&s->sessions);
     map_init_u64(&s->by_id);
     map_init_u64(&s->stopped_nodes);
@@ -46,6 +47,7 @@ void session_service_destroy(struct session_service *s)
     map_deinit(&s->stopped_nodes);
     timer_heap_deinit(&s->expiries);
     timer_heap_deinit(&s->requests);
+    timer_heap_deinit(&s->admissions.timers);
     relay_delays_deinit(s);
     shared_sessions_deinit(s);
     auth_destroy(s->auth);  // Publishers have held grants until now.
@@ -108,6 +110,7 @@ void session_service_turn(struct session_service *s)
     }
     const uint64_t now = clock_mono_ns(s->config.clock);
     auth_turn(s->auth);
+    admissions_turn(s, now);
     timer_heap_fire(&s->expiries, now, session_expiry_due);
     timer_heap_fire(&s->requests, now, topology_request_due);
     relay_delays_turn(s, now);
@@ -135,6 +138,8 @@ uint64_t session_service_next(const struct session_service *s)
     next = cut_at < next ? cut_at : next;
     const uint64_t shared_at = shared_sessions_next(s);
     next = shared_at < next ? shared_at : next;
+    const uint64_t admitted_at = admissions_next(&s->admissions);
+    next = admitted_at < next ? admitted_at : next;
     const uint64_t retry_at =
         courier_is_idle(&s->courier) ? UINT64_MAX : clock_mono_ns(s->config.clock) + COURIER_RETRY_NS;
     return retry_at < next ? retry_at : next;
@@ -165,6 +170,14 @@ void session_describe(const struct session *session, struct session_details *out
 {
     *out = (struct session_details){.state = "running"};
     session->protocol->describe(session, out);
+    if (session->admission && strcmp(out->state, "closing") != 0 && strcmp(out->state, "blocked") != 0) {
+        const struct admission_status status = admission_status_of(session->admission);
+        if (status.is_blocked) {
+            out->state = "blocked";
+        } else if (status.is_throttled) {
+            out->state = "flow";
+        }
+    }
 }
 
 void session_each(struct session_service *s, void (*each)(void *ctx, struct session *session), void *ctx)

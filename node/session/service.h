@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The session service as the files of node/session see it. Owner thread: the worker's.
 #pragma once
+#include "node/session/admission.h"
 #include "node/session/courier.h"
 #include "node/session/observer.h"
 #include "node/session/publisher_shared.h"
@@ -16,6 +17,15 @@ struct replies {
     struct map probes_by_token;  // The same.
     uint64_t tokens;
     uint64_t dropped, log_at;  // Replies that were dropped, and when that may be logged again.
+};
+
+// The state of admission.c.
+struct admissions {
+    struct quota_source source;  // Zeroed unless it was set.
+    struct list all;             // admission.link
+    struct list changed;         // admission.changed_link: their owners are told at the turn.
+    struct timer_heap timers;
+    uint64_t changes;
 };
 
 struct session_service {
@@ -38,6 +48,7 @@ struct session_service {
     struct list awaiting;       // publisher_queue.awaiting_link: they may have publishes without an outcome.
 
     struct courier courier;
+    struct admissions admissions;
     struct session_relay relay;        // Zeroed unless it was set.
     struct session_observer observer;  // Likewise.
     struct relay_delays relay_delays;
@@ -81,6 +92,13 @@ void topology_request_due(struct timer *t);
 
 // publisher.c: the publishers' part of the turn, and of the service's end.
 void publishers_turn(struct session_service *s);
+
+// admission.c
+void admissions_init(struct admissions *all);
+// Gives an open session its admission if a quota applies to it.
+void admission_attach(struct session *session);
+void admissions_turn(struct session_service *s, uint64_t now_ns);
+uint64_t admissions_next(const struct admissions *all);
 
 // publisher_cut.c
 void publishers_cut_turn(struct session_service *s);

@@ -78,6 +78,8 @@ void session_end(struct session *session)
     login_cancel(&session->login);
     grants_wait_cancel(&session->access);
     timer_cancel(&session->service->expiries, &session->expiry);
+    admission_destroy(session->admission);
+    session->admission = NULL;
     if (session->is_open) {
         observe_connection(session, false);
         const struct broker_vhost *v = session_vhost(session);
@@ -161,6 +163,7 @@ bool session_open(struct session *session, struct span vhost, struct session_err
         history_count_bytes(&session->history->bytes, SERIES_TOTAL, d, session->bytes.totals[d]);
     }
     session->is_open = true;
+    admission_attach(session);
     observe_connection(session, true);
     log_info("connection %s: user '%s' authenticated and granted access to vhost '%.*s'", session->name,
              session->user.name, SPAN_TEXT(vhost));

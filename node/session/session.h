@@ -18,6 +18,7 @@
 #include "node/net/protocol.h"
 #include "node/session/listing.h"
 
+struct admission_gate;
 struct frame;
 struct net;
 struct session;
@@ -142,7 +143,7 @@ struct session_protocol {
     // Permissions may have changed since the session was opened. May be NULL. It is not called if a back end
     // is asked about the user's permissions, so the checks in it never have to wait.
     void (*access_changed)(struct session *session);
-    // May be NULL.
+    // Also called when a quota has begun or ceased to hold the session (admission.h). May be NULL.
     void (*alarms_changed)(struct session *session, uint32_t alarms);
 
     // Both may be NULL, and then the session has no rows in list_channels and list_consumers.
@@ -178,7 +179,9 @@ struct session {
     uint64_t vhost_serial;          // Tells the open vhost from a later one of the same name.
     struct history_vhost *history;  // Of the open vhost; NULL before session_open.
     struct history_bytes bytes;
-    uint32_t channels;  // Counted by session_channel_add.
+    struct admission_gate *admission;  // NULL as long as no quota has applied to the session.
+    uint32_t consumers;                // Subscriptions that have started.
+    uint32_t channels;                 // Counted by session_channel_add.
     bool is_logged_in, is_open;
     bool is_closing;   // protocol->close was called.
     bool has_expired;  // That was because the credentials expired.

@@ -27,6 +27,7 @@ static void count(struct subscription *s, enum metrics_flow event, uint64_t n)
 
 static void observe(const struct subscription *s, bool is_open)
 {
+    session_count_consumer(s->session, is_open);
     session_observe_consumer(
         &(struct observed_consumer){.session = s->session,
                                     .channel = s->channel,

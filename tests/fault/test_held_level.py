@@ -280,3 +280,21 @@ def test_message_groups_wait_for_the_level():
         run(cluster, "n1", build)
         cluster.ctl("n1", "enable_feature_flag", "warren_level_5")
         wait_until(lambda: takes() == 1, "the groups")
+
+
+def test_quotas_wait_for_the_level(tmp_path):
+    quotas = tmp_path / "quotas.json"
+    quotas.write_text(json.dumps({"quotas": [{"vhost": "/", "value": {"max-bytes": 1}}]}))
+    commands = [["set_quota", '{"max-bytes": 1}'], ["import_definitions", quotas],
+                ["set_quota", "--user", "guest", '{"publish-rate-per-node": 1}']]
+    with old_cluster(1) as cluster:
+        hold_and_upgrade(cluster, ["n1"])
+        for command in commands:
+            refused = cluster.ctl("n1", *command, check=False)
+            assert refused.returncode != 0
+            assert "quotas are not available while the parameter warren_hold_level" in refused.stderr
+        assert "quotas" not in json.loads(cluster.ctl("n1", "export_definitions", "-").stdout)
+        cluster.ctl("n1", "enable_feature_flag", "warren_level_5")
+        for command in commands:
+            cluster.ctl("n1", *command)
+        assert len(cluster.json("n1", "list_quotas")) == 2

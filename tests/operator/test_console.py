@@ -24,7 +24,7 @@ pytestmark = pytest.mark.long
 MARKUP = "<img src=x onerror=alert(1)>"
 PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "shovels", "federation", "connections",
          "channels", "consumers", "super-streams", "stream-publishers", "stream-consumers",
-         "vhosts", "users", "permissions", "authentication", "limits", "tracing", "definitions",
+         "vhosts", "users", "permissions", "authentication", "limits", "quotas", "tracing", "definitions",
          "retained", "mqtt-sessions"]
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
 

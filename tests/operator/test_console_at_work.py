@@ -272,3 +272,17 @@ def test_a_queue_is_paused_and_resumed_on_its_page(page, api):
     page.act("Resume")
     page.miss("This queue is paused")
     assert api.get(target)["paused"] is False
+
+
+def test_a_quota_is_set_shown_and_deleted(page, api):
+    page.open("quotas")
+    page.act("Set user quota", **{"user": MARKUP, "publish-rate-per-node": "2000"})
+    page.see("publish-rate-per-node: 0 of 2,000")
+    page.see(MARKUP, "main table")
+    api.expect(204, "DELETE", path("quotas", "users", MARKUP))
+    page.see("No user has a quota")
+    page.act("Set vhost quota", **{"vhost": "/", "max-messages": "0"})
+    page.see("blocking, consumers too")
+    assert api.get(path("quotas", "vhosts", "/"))["value"] == {"max-messages": 0, "overflow": "block"}
+    page.act("Delete")
+    page.see("No vhost has a quota")

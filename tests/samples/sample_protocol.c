@@ -3,6 +3,7 @@
 // have the numbers of that page's steps.
 #include "node/base/mem.h"
 #include "node/config/key.h"
+#include "node/connection/admit.h"
 #include "node/connection/client.h"
 #include "node/http/route.h"
 #include "node/plugin/plugin.h"
@@ -306,6 +307,11 @@ static bool take_frame(struct connection *conn, struct span line)
     const bool is_alarm = session_service_alarms(c->service->sessions) != 0;
     if (c->publisher && span_starts_with(line, "PUT") && (c->is_full || is_alarm)) {
         connection_pause(conn, PAUSE_ALARM, is_alarm);
+        return false;
+    }
+    const struct admission_request request = {.messages = 1, .bytes = line.len};
+    if (connection_needs_admission(conn) && span_starts_with(line, "PUT") &&
+        connection_admit(conn, &request) != ADMISSION_GRANTED) {
         return false;
     }
     handle(c, sample_take(&line, '\n'));

@@ -15,6 +15,7 @@ import { PermissionsPage } from "./pages/permissions.jsx";
 import { PoliciesPage } from "./pages/policies.jsx";
 import { QueuePage } from "./pages/queue.jsx";
 import { QueuesPage } from "./pages/queues.jsx";
+import { QuotasPage } from "./pages/quotas.jsx";
 import { ShovelsPage } from "./pages/shovels.jsx";
 import { StreamConsumersPage, StreamPublishersPage } from "./pages/stream_clients.jsx";
 import { SuperStreamPage, SuperStreamsPage } from "./pages/super_streams.jsx";
@@ -61,6 +62,7 @@ export const MENU = {
         { id: "permissions", label: "Permissions", tag: "administrator", page: PermissionsPage },
         { id: "authentication", label: "Authentication", tag: "monitoring", page: AuthBackendsPage },
         { id: "limits", label: "Limits", page: LimitsPage },
+        { id: "quotas", label: "Quotas", page: QuotasPage },
         { id: "tracing", label: "Events and tracing", tag: "monitoring", page: TracingPage },
         { id: "definitions", label: "Definitions", tag: "administrator", page: DefinitionsPage },
     ],

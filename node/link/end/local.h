@@ -4,6 +4,7 @@
 // It is a session like a client's, so it is listed, limited, checked and closed like one.
 #pragma once
 #include "node/link/end/driver.h"
+#include "node/session/admission.h"
 #include "node/session/publisher.h"
 #include "node/session/subscription.h"
 #include "node/session/topology.h"

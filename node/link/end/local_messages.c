@@ -245,6 +245,12 @@ static bool prepare(struct local_end *l, const struct link_message *m, struct pu
     return true;
 }
 
+static void on_rate_allows(void *ctx)
+{
+    const struct local_end *l = ctx;
+    end_wake(l->end);
+}
+
 void local_publish(void *driver, const struct link_message *m, uint64_t number, bool is_mandatory)
 {
     struct local_end *l = driver;
@@ -264,6 +270,9 @@ void local_publish(void *driver, const struct link_message *m, uint64_t number, 
         return;
     }
     assert(result.number == (l->end->config.confirms ? number : 0));
+    if (l->session.admission) {
+        admission_charge_and_wait(l->session.admission, 1, m->header.len + m->body.len, on_rate_allows, l);
+    }
     if (result.routed == 0) {
         metrics_client(LOCAL_METRICS, is_mandatory ? METRIC_UNROUTABLE_RETURNED : METRIC_UNROUTABLE_DROPPED,
                        1);
@@ -276,9 +285,19 @@ void local_publish(void *driver, const struct link_message *m, uint64_t number, 
 enum link_pressure local_pressure(const void *driver)
 {
     const struct local_end *l = driver;
-    return session_service_alarms(l->session.service) != 0 ? LINK_BLOCKED
-           : l->is_full                                    ? LINK_FULL
-                                                           : LINK_WRITABLE;
+    if (session_service_alarms(l->session.service) != 0 || admission_is_held(l->session.admission)) {
+        return LINK_BLOCKED;
+    }
+    return l->is_full || admission_is_throttled(l->session.admission) ? LINK_FULL : LINK_WRITABLE;
+}
+
+void link_end_set_source(struct link_end *end, const struct link_end *source)
+{
+    if (end->peer.is_local && source->peer.is_local && end->driver &&
+        span_equal(end->peer.vhost, source->peer.vhost)) {
+        struct local_end *l = end->driver;
+        session_count_consumer(&l->session, true);
+    }
 }
 
 // ---- both ----

@@ -129,6 +129,7 @@ static void on_ready(struct shovel *s)
     if (++s->ends_ready < 2 || s->state == SHOVEL_OVER) {
         return;
     }
+    link_end_set_source(s->destination, s->source);
     shovel_prepare_headers(s);
     if (s->remaining == 0) {
         shovel_move(s, SHOVEL_OVER);

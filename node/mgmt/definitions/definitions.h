@@ -17,6 +17,7 @@ enum definitions_section {
                                 // intended.
     SECTION_PERMISSIONS,
     SECTION_GLOBAL_PARAMETERS,
+    SECTION_QUOTAS,  // RabbitMQ and earlier releases do not know it, so it is written only if it has entries.
     SECTION_POLICIES,
     SECTION_PARAMETERS,
     SECTION_QUEUES,
@@ -34,6 +35,8 @@ extern const struct section_kind definitions_sections[SECTIONS];
 
 // Appends the sections of `more` to those of `all`. Returns false if one is no array.
 MUST_USE bool definitions_merge(json_t *all, json_t *more, struct buf *why);
+// Sets a section to an array, which it takes. An empty SECTION_QUOTAS is left out.
+void definitions_set_section(json_t *document, enum definitions_section section, json_t *entries);
 // Rewrites what older versions of RabbitMQ export, and removes entries that cannot or need not be imported.
 // With a `vhost`, all entries are moved there. Every change that matters adds a line to the array `warnings`.
 // An entry that is removed becomes null, so that the others keep their positions.

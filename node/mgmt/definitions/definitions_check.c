@@ -7,6 +7,7 @@
 // configured limits of the whole cluster apply to every document, a backup's too.
 #include "node/base/map.h"
 #include "node/base/slice.h"
+#include "node/broker/quotas.h"
 #include "node/broker/rules.h"
 #include "node/mgmt/definitions/definitions.h"
 #include <stdlib.h>
@@ -113,7 +114,8 @@ static void note_user(void *ctx, const char *name)
 
 static bool check_new_vhost(struct plan *p, const char *name)
 {
-    if (!has_room(p, COUNTED_VHOSTS, 1) || !has_room(p, COUNTED_EXCHANGES, VHOST_FIRST_EXCHANGES)) {
+    if (!has_room(p, COUNTED_VHOSTS, 1) || !has_room(p, COUNTED_EXCHANGES, VHOST_FIRST_EXCHANGES) ||
+        !broker_default_quota_is_possible(p->check.broker, span_str(name), &p->why)) {
         return false;
     }
     p->room[COUNTED_VHOSTS]--;
@@ -257,6 +259,9 @@ static bool check_in_vhost(struct plan *p, enum definitions_section s, json_t *e
 
 static bool check_entry(struct plan *p, enum definitions_section s, json_t *entry)
 {
+    if (s == SECTION_QUOTAS) {
+        return check_alone(p, s, entry) && (entry_field(entry, "user") || vhost_of(p, entry));
+    }
     if (s != SECTION_USERS && s != SECTION_VHOSTS && s != SECTION_GLOBAL_PARAMETERS) {
         return check_in_vhost(p, s, entry);
     }

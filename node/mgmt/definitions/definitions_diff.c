@@ -20,6 +20,7 @@ static const struct {
     [SECTION_TOPIC_PERMISSIONS] = {{"vhost", "user", "exchange"}, {"write", "read"}},
     [SECTION_PERMISSIONS] = {{"vhost", "user"}, {"configure", "write", "read"}},
     [SECTION_GLOBAL_PARAMETERS] = {{"name"}, {"value"}},
+    [SECTION_QUOTAS] = {{"vhost", "user"}, {"value"}},
     [SECTION_POLICIES] = {{"vhost", "name"}, {"pattern", "definition", "priority", "apply-to"}},
     [SECTION_PARAMETERS] = {{"vhost", "component", "name"}, {"value"}},
     [SECTION_QUEUES] = {{"vhost", "name"},
@@ -189,6 +190,6 @@ void definitions_compact(json_t *document)
                 json_array_append(kept, json_array_get(section, i));
             }
         }
-        json_object_set_new(document, definitions_sections[s].key, kept);
+        definitions_set_section(document, s, kept);
     }
 }

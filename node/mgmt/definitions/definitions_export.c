@@ -8,6 +8,7 @@
 #include "node/base/version.h"
 #include "node/broker/level_hold.h"
 #include "node/broker/parameters.h"
+#include "node/broker/quotas.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
@@ -154,6 +155,10 @@ static bool enter_vhost(void *ctx, struct broker_vhost *v, struct span name)
     map_init_bytes(&e->exchanges);
     map_init_bytes(&e->queues);
     add(e, SECTION_VHOSTS, entry_of_vhost(v));
+    const struct broker_quota *quota = broker_quota_find(e->broker, QUOTA_OF_VHOST, name);
+    if (quota) {
+        add(e, SECTION_QUOTAS, entry_of_quota(quota));
+    }
     json_t *parameters = json_array();
     entry_add_parameters(parameters, v);
     for (size_t i = 0; i < json_array_size(parameters); i++) {
@@ -174,6 +179,13 @@ static void add_global_parameters(struct broker *b, json_t *section)
         }
     }
     json_decref(all);
+}
+
+static void add_user_quota(void *ctx, const struct broker_quota *q)
+{
+    if (q->owner == QUOTA_OF_USER) {
+        add(ctx, SECTION_QUOTAS, entry_of_quota(q));
+    }
 }
 
 // The keys that say what a document is and where it comes from.
@@ -203,10 +215,11 @@ static void end_export(void *ctx)
     struct export *e = ctx;
     if (!e->only) {
         add_global_parameters(e->broker, e->sections[SECTION_GLOBAL_PARAMETERS]);
+        broker_quota_each(e->broker, add_user_quota, e);
     }
     for (int s = 0; s < SECTIONS; s++) {
         if (!e->only || definitions_sections[s].is_in_vhost_file) {
-            json_object_set(e->document, definitions_sections[s].key, e->sections[s]);
+            definitions_set_section(e->document, s, json_incref(e->sections[s]));
         }
         json_decref(e->sections[s]);
     }

@@ -12,6 +12,7 @@ const struct section_kind definitions_sections[SECTIONS] = {
     [SECTION_TOPIC_PERMISSIONS] = {"topic_permissions", entry_put_topic_permission, false},
     [SECTION_PERMISSIONS] = {"permissions", entry_put_permission, false},
     [SECTION_GLOBAL_PARAMETERS] = {"global_parameters", entry_put_global_parameter, false},
+    [SECTION_QUOTAS] = {"quotas", entry_put_quota, true},
     [SECTION_POLICIES] = {"policies", entry_put_policy, true},
     [SECTION_PARAMETERS] = {"parameters", entry_put_parameter, true},
     [SECTION_QUEUES] = {"queues", entry_put_queue, true},
@@ -45,6 +46,14 @@ bool definitions_merge(json_t *all, json_t *more, struct buf *why)
     }
     json_object_update_missing(all, more);
     return true;
+}
+
+void definitions_set_section(json_t *document, enum definitions_section section, json_t *entries)
+{
+    json_object_set_new(document, definitions_sections[section].key, entries);
+    if (section == SECTION_QUOTAS && json_array_size(entries) == 0) {
+        json_object_del(document, definitions_sections[section].key);
+    }
 }
 
 static const char *text_of(json_t *entry, const char *key)

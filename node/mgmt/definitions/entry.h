@@ -73,6 +73,13 @@ MUST_USE bool entry_put_link_parameter(struct entry_put *put, json_t *entry,
 // Adds who has set the parameter, so that an import gives the link no more access than it had.
 void entry_set_author(json_t *entry, const struct broker_parameter *p);
 
+// ---- quotas (entry_quota.c) ----
+
+// The entry has "vhost" or "user", and the keys of the quota as its "value".
+struct broker_quota;
+json_t *entry_of_quota(const struct broker_quota *q);
+entry_put_fn entry_put_quota;
+
 // ---- exchanges, queues and bindings (entry_topology.c) ----
 
 // The arguments are also given as they are stored if JSON would change their meaning, or with `is_exact`.

@@ -78,6 +78,14 @@ void growth_add_queue(struct growth *g, struct span vhost, const struct broker_q
                       const struct queue_stats *s);
 void growth_finish(struct growth *g, void (*done)(void *ctx), void *ctx);
 
+// doctor_quotas.c: the vhosts that are over their quota. It is given each available queue. The last function
+// reports them and frees it.
+struct quota_check *quota_check_create(struct doctor *d);
+uint64_t quota_check_stats_mask(void);
+void quota_check_add_queue(struct quota_check *c, struct span vhost, const struct broker_queue *q,
+                           const struct queue_stats *s);
+void quota_check_finish(struct quota_check *c);
+
 // doctor_links.c
 json_t *doctor_links_request(void);  // For every node.
 void doctor_check_links(struct doctor *d);

@@ -108,6 +108,7 @@ struct examination {
     struct span vhost;  // The one being walked.
     struct ranking affected[PROBLEMS];
     struct growth *growth;
+    struct quota_check *quotas;
     json_t *zones;
     struct map leaders;     // Node id -> how many replicated queues it leads.
     struct map leaderless;  // The groups of the queues that get a second look.
@@ -280,6 +281,7 @@ static void check_queue(void *ctx, const struct broker_queue *q)
             is_replicated && replicas.wanted < SAFE_REPLICAS && d->view.nodes >= SAFE_REPLICAS);
     note_if(e, PAUSED, q, s.values[STAT_PAUSED_UNTIL_MS] != 0);
     growth_add_queue(e->growth, e->vhost, q, &s);
+    quota_check_add_queue(e->quotas, e->vhost, q, &s);
     note_if(e, DROPPING, q, dropped[QUEUE_DROP_DELIVERY_LIMIT] + dropped[QUEUE_DROP_DEAD_LETTER_LOST] > 0);
     if (is_replicated && m.voters > 1) {
         map_put(&e->leaders, s.leader_node, (void *)((uintptr_t)map_get(&e->leaders, s.leader_node) + 1));
@@ -421,6 +423,7 @@ static void report_all(struct examination *e)
         }
         ranking_deinit(&e->affected[i]);
     }
+    quota_check_finish(e->quotas);
     growth_finish(e->growth, on_growth_checked, e);
 }
 
@@ -481,6 +484,7 @@ static void on_stats(void *ctx, struct queue_stats_table *stats)
     struct examination *e = ctx;
     e->stats = stats;
     e->growth = growth_create(e->doctor, stats);
+    e->quotas = quota_check_create(e->doctor);
     mgmt_walk(e->doctor->request->mgmt, "doctor",
               &(struct broker_visitor){.vhost = enter_vhost, .queue = check_queue}, on_walked, e);
 }
@@ -493,7 +497,8 @@ void doctor_check_queues(struct doctor *d, void (*done)(struct doctor *d))
     map_init_u64(&e->leaderless);
     const struct queue_stats_wanted wanted = {
         .mask = STAT_BITS(STAT_READY, 1) | STAT_BITS(STAT_READY_BYTES, 1) | STAT_BITS(STAT_DELAYED, 1) |
-                STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_DROPPED, QUEUE_DROPS) | growth_stats_mask(),
+                STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_DROPPED, QUEUE_DROPS) | growth_stats_mask() |
+                quota_check_stats_mask(),
         .group = d->group,
         .window_ms = d->window_ms};
     queue_stats_collect(d->request, &wanted, on_stats, e);

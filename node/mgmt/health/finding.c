@@ -16,7 +16,8 @@ const char *const doctor_checks[] = {
     "few_replicas", "link_down", "link_stalled", "zone_loss", "unconsumed", "groups_blocked", "consumer_stuck",
     "consumer_slow", "requeue_loop", "dead_letters_waiting", "unroutable", "dropped_messages",
     "events_dropped", "event_vhost_missing", "trace_incomplete", "tracing", "level_held", "mixed_versions",
-    "two_nodes", "unbalanced", "default_password", "log_dropped", "unused_data", NULL,
+    "two_nodes", "unbalanced", "default_password", "log_dropped", "unused_data", "over_quota",
+    NULL,
 };
 // clang-format on
 

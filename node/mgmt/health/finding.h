@@ -13,7 +13,7 @@ extern const char *const doctor_checks[];
 
 // What a finding is about.
 struct subject {
-    const char *kind;   // "queue", "exchange", "link", "zone", "node" or "cluster".
+    const char *kind;   // "queue", "exchange", "link", "zone", "vhost", "node" or "cluster".
     struct span vhost;  // Empty if it is in none.
     struct span name;
 };

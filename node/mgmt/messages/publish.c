@@ -7,6 +7,7 @@
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/messages/properties.h"
+#include "node/session/admission.h"
 #include "node/session/publisher.h"
 #include <stdlib.h>
 
@@ -104,10 +105,73 @@ static bool check_sizes(const struct mgmt_config *config, const struct client_me
     return why->len == 0;
 }
 
-static void publish_message(struct mgmt_request *r)
+// ---- quotas ----
+
+// A request that waits for a rate.
+struct throttled {
+    struct mgmt_request *request;
+    struct admission_gate *admission;
+};
+
+static void publish_message(struct mgmt_request *r, struct admission_gate *admission);
+
+static void on_rate_allows(void *ctx)
+{
+    const struct throttled t = *(struct throttled *)ctx;
+    free(ctx);
+    publish_message(t.request, t.admission);
+}
+
+static void fail_over_quota(struct mgmt_request *r, const char *why)
+{
+    mgmt_answer(r, json_pack("{s:i, s:o, s:s}", "exit", EXIT_TEMPFAIL, "error", json_text(why), "cause",
+                             "over_quota"));
+}
+
+static void refuse_for_quota(struct mgmt_request *r, struct admission_gate *a)
+{
+    const struct admission_status status = admission_status_of(a);
+    if (!status.is_held) {
+        fail_over_quota(r, "a publish rate would hold the message back for too long");
+        return;
+    }
+    admission_count_refused(a, 1);
+    if (status.rejects) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "Unable to publish message: %s", status.reason);
+    } else {
+        fail_over_quota(r, status.reason);
+    }
+}
+
+// False: the request has been answered, or it will be run again and `*held` has been taken for that.
+static bool admit(struct mgmt_request *r, const struct client_message *m, struct admission_gate **held)
+{
+    if (!*held) {
+        return true;
+    }
+    struct throttled *t = mem_alloc(sizeof(*t));
+    *t = (struct throttled){r, *held};
+    const struct admission_request request = {.messages = 1, .bytes = m->properties.len + m->body.len};
+    const enum admission_verdict verdict = admission_ask(t->admission, &request, on_rate_allows, t);
+    if (verdict == ADMISSION_THROTTLED && admission_wait_ms(t->admission) < request_left_ms(r) / 2) {
+        *held = NULL;
+        return false;
+    }
+    if (verdict != ADMISSION_GRANTED) {
+        refuse_for_quota(r, t->admission);
+    }
+    free(t);
+    return verdict == ADMISSION_GRANTED;
+}
+
+// ---- the request ----
+
+// Takes the admission, which may be NULL.
+static void publish_message(struct mgmt_request *r, struct admission_gate *admission)
 {
     if (r->mgmt->config.alarms->all != 0) {
         mgmt_fail(r, RC_BUSY, EXIT_TEMPFAIL, "publishing is blocked by a memory or disk alarm");
+        admission_destroy(admission);
         return;
     }
     struct span exchange, key;
@@ -124,13 +188,14 @@ static void publish_message(struct mgmt_request *r)
                                          .body = buf_span(&payload),
                                          .properties_max =
                                              message_properties_max(r->mgmt->config.settings->frame_max)};
-        if (check_sizes(&r->mgmt->config, &message, &why)) {
+        if (check_sizes(&r->mgmt->config, &message, &why) && admit(r, &message, &admission)) {
             send_message(r, &message);
         }
     }
     if (why.len > 0) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "%.*s", SPAN_TEXT(buf_span(&why)));
     }
+    admission_destroy(admission);
     buf_deinit(&properties);
     buf_deinit(&payload);
     buf_deinit(&why);
@@ -142,7 +207,8 @@ static void on_current(void *ctx, const struct broker_result *result)
     (void)result;
     struct mgmt_request *r = ctx;
     if (request_left_ms(r) > 0) {
-        publish_message(r);
+        struct session_service *sessions = r->mgmt->config.sessions(r->mgmt->config.ctx, 0);
+        publish_message(r, admission_create(sessions, span_str(request_vhost_name(r)), request_user(r)));
     } else {
         mgmt_fail(r, RC_BUSY, EXIT_TEMPFAIL, "the message could not be published in time");
     }

@@ -408,6 +408,11 @@ static void complete(struct channel *ch, struct span body, bool is_last_try)
         channel_fail_error(ch, PUBLISH, &error);
         return;
     }
+    if (ch->is_confirming && admission_refuses(ch->connection->session.admission)) {
+        ch->numbered = publisher_refuse(ch->publisher);
+        channel_content_drop(ch);
+        return;
+    }
     const bool is_unroutable = !publisher_route_is_routed(&route);
     if (is_unroutable && !is_last_try && shared->is_current &&
         (in.exchange.len == 0 || !shared->is_current(shared->ctx))) {

@@ -354,9 +354,21 @@ static void publishes_done(struct channel *ch, struct operation *op)
     await_settles(op);
 }
 
+// Returns false, and closes the channel, if the vhost's quota refuses the transaction.
+static bool fits_quota(struct channel *ch)
+{
+    struct admission_gate *admission = ch->connection->session.admission;
+    if (ch->tx->messages_count == 0 || !admission_refuses(admission)) {
+        return true;
+    }
+    admission_count_refused(admission, ch->tx->messages_count);
+    channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_TX_COMMIT_ID, "%s", admission_status_of(admission).reason);
+    return false;
+}
+
 void channel_tx_commit(struct channel *ch)
 {
-    if (!is_transactional(ch, AMQP_TX_COMMIT_ID) || !publish_kept(ch)) {
+    if (!is_transactional(ch, AMQP_TX_COMMIT_ID) || !fits_quota(ch) || !publish_kept(ch)) {
         return;
     }
     forget_publishes(ch);

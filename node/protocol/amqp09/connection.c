@@ -77,6 +77,7 @@ void amqp09_move(struct amqp09_client *c, enum amqp09_state next)
     if (next > AMQP09_RUNNING) {  // The client's close-ok must be read.
         connection_pause(&c->conn, PAUSE_ALARM, false);
         connection_pause(&c->conn, PAUSE_LOGIN, false);
+        connection_cancel_admission(&c->conn);
     }
 }
 
@@ -90,7 +91,7 @@ const char *amqp09_state_name(const struct amqp09_client *c)
         [AMQP09_LEAVING] = "closing",
     };
     if (c->state == AMQP09_RUNNING) {
-        return c->conn.pauses & PAUSE_ALARM ? "blocked" : c->conn.pauses ? "flow" : "running";
+        return c->conn.pauses & (PAUSE_ALARM | PAUSE_QUOTA) ? "blocked" : c->conn.pauses ? "flow" : "running";
     }
     return names[c->state];
 }
@@ -409,6 +410,9 @@ static bool take_frame(struct connection *conn, struct span bytes)
     if (c->state == AMQP09_HEADER) {
         protocol_header(c, bytes.ptr);
     } else if (amqp_frame_open(bytes, &f)) {
+        if (connection_needs_admission(conn) && f.type == AMQP_FRAME_HEADER && !amqp09_admit(c, &f)) {
+            return false;
+        }
         frame(c, &f);
     } else {
         fail_frame(c, RC_MALFORMED,

@@ -11,7 +11,7 @@
 #include "node/broker/route.h"
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
-#include "node/connection/connection.h"
+#include "node/connection/admit.h"
 #include "node/session/topology.h"
 #include "proto/amqp09/frame.h"
 #include "proto/amqp09/method.h"
@@ -129,7 +129,9 @@ struct channel *amqp09_channel(struct amqp09_client *c, uint16_t number);  // NU
 void amqp09_forget_channel(struct amqp09_client *c, struct channel *ch);
 // A content header or body has come: while an alarm is on the client is told and no longer read.
 void amqp09_note_publish(struct amqp09_client *c);
-void amqp09_set_blocked(struct amqp09_client *c, uint32_t alarms);  // Alarms changed.
+// Asks the quotas about the message whose content header this is. False: the frame must wait.
+MUST_USE bool amqp09_admit(struct amqp09_client *c, const struct amqp_frame *header);
+void amqp09_set_blocked(struct amqp09_client *c, uint32_t alarms);  // Alarms or quotas changed.
 const char *amqp09_state_name(const struct amqp09_client *c);
 // listing.c: the session's `describe`, `cursor_open` and `cursor_step`.
 void amqp09_describe(const struct session *session, struct session_details *out);

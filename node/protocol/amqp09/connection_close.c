@@ -176,7 +176,7 @@ static bool holds_messages(const struct amqp09_client *c)
 // back end may be slow, and a client that is gone will never take its output.
 uint32_t amqp09_hangup_wait_ms(const struct connection *conn)
 {
-    if (conn->pauses & (PAUSE_ALARM | PAUSE_OUTPUT | PAUSE_LOGIN)) {
+    if (conn->pauses & (PAUSE_ALARM | PAUSE_QUOTA | PAUSE_OUTPUT | PAUSE_LOGIN)) {
         return 0;
     }
     return holds_messages(amqp09_client_of(conn)) ? CONSUMER_HANGUP_MS : CONNECTION_STALL_MS;

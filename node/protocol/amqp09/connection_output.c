@@ -112,7 +112,17 @@ void amqp09_throttle(struct amqp09_client *c, int change)
     connection_pause(&c->conn, PAUSE_FLOW, c->throttles > 0);
 }
 
-// ---- blocked by an alarm (data-plane §1.14) -----------------------------------------------------
+// ---- blocked by an alarm or a quota (data-plane §1.14) -------------------------------------------
+
+static void tell_blocked(struct amqp09_client *c, const char *reason)
+{
+    if (c->has_blocked && !c->is_blocked_told) {
+        amqp_send_connection_blocked(amqp09_out(c), 0,
+                                     &(struct amqp_connection_blocked){.reason = span_str(reason)});
+        amqp09_out_done(c);
+        c->is_blocked_told = true;
+    }
+}
 
 void amqp09_note_publish(struct amqp09_client *c)
 {
@@ -120,24 +130,35 @@ void amqp09_note_publish(struct amqp09_client *c)
     if (alarms == 0 || (c->conn.pauses & PAUSE_ALARM) || c->state != AMQP09_RUNNING) {
         return;
     }
-    if (c->has_blocked) {
-        const char *reason = alarms == SESSION_ALARM_MEMORY ? "low on memory"
-                             : alarms == SESSION_ALARM_DISK ? "low on disk"
-                                                           : "low on memory & disk";
-        amqp_send_connection_blocked(amqp09_out(c), 0,
-                                     &(struct amqp_connection_blocked){.reason = span_str(reason)});
-        amqp09_out_done(c);
-        c->is_blocked_told = true;
-    }
+    tell_blocked(c, alarms == SESSION_ALARM_MEMORY ? "low on memory"
+                    : alarms == SESSION_ALARM_DISK ? "low on disk"
+                                                   : "low on memory & disk");
     connection_pause(&c->conn, PAUSE_ALARM, true);
+}
+
+bool amqp09_admit(struct amqp09_client *c, const struct amqp_frame *header)
+{
+    const struct channel *ch = c->state == AMQP09_RUNNING ? amqp09_channel(c, header->channel) : NULL;
+    struct content_header h;
+    if (!ch || content_header_read(header->payload, &h) != RC_OK ||
+        h.body_size > c->service->config.max_message_size) {
+        return true;  // It is not going to be published.
+    }
+    const struct admission_request request = {
+        .messages = 1, .bytes = h.properties.len + h.body_size, .can_be_refused = ch->is_confirming || ch->tx};
+    const enum admission_verdict verdict = connection_admit(&c->conn, &request);
+    if (verdict == ADMISSION_BLOCKED) {
+        tell_blocked(c, admission_status_of(c->session.admission).reason);
+    }
+    return verdict == ADMISSION_GRANTED;
 }
 
 void amqp09_set_blocked(struct amqp09_client *c, uint32_t alarms)
 {
-    if (alarms != 0 || !(c->conn.pauses & PAUSE_ALARM)) {
+    if (alarms != 0) {
         return;
     }
-    if (c->is_blocked_told) {
+    if (c->is_blocked_told && c->state == AMQP09_RUNNING && !admission_blocks(c->session.admission)) {
         amqp_send_connection_unblocked(amqp09_out(c), 0, &(struct amqp_connection_unblocked){});
         amqp09_out_done(c);
         c->is_blocked_told = false;

@@ -3,6 +3,7 @@
 //
 // Each link has a publisher of its own, so a slow queue holds back only the links that lead to it.
 #include "node/base/reply_code.h"
+#include "node/connection/admit.h"
 #include "node/protocol/amqp10/client.h"
 #include "node/session/publisher_queue.h"
 #include "proto/amqp10/sections.h"
@@ -279,6 +280,11 @@ static bool publish(struct amqp10_link *l, struct span message)
     if (!address) {
         return true;
     }
+    if (!l->is_incoming_settled && admission_refuses(c->session.admission)) {
+        admission_count_refused(c->session.admission, 1);
+        reject(l, AMQP10_OVER_LIMIT, admission_status_of(c->session.admission).reason);
+        return true;
+    }
     if (address == &storage && c->answers == 0 && is_queue_missing(c, address)) {
         topology_read_barrier(&c->call, &c->session, amqp10_answered);
         return false;
@@ -368,6 +374,26 @@ static bool has_room(struct amqp10_link *l, size_t bytes)
     return !amqp10_is_detached(l);
 }
 
+// Returns false if the transfer must wait. With the overflow `block`, the session's window stops the client.
+static bool admit(struct amqp10_link *l, const struct amqp10_frame *f)
+{
+    struct connection *conn = &l->session->client->conn;
+    if (!connection_needs_admission(conn) || !l->publisher) {
+        return true;
+    }
+    if (l->is_receiving) {
+        connection_charge_frame(conn, f->payload.len);
+        return true;
+    }
+    const bool is_settled = l->mode == AMQP10_SETTLED || amqp10_uint(&f->body, TRANSFER_SETTLED) != 0;
+    const struct admission_request request = {.messages = 1,
+                                              .bytes = f->payload.len,
+                                              .can_be_refused = !is_settled,
+                                              .is_held_by_protocol =
+                                                  !admission_status_of(conn->session->admission).rejects};
+    return connection_admit(conn, &request) == ADMISSION_GRANTED;
+}
+
 bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f)
 {
     const struct amqp10_composite *t = &f->body;
@@ -377,7 +403,7 @@ bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f)
     }
     const bool is_aborted = amqp10_uint(t, TRANSFER_ABORTED);
     const bool has_more = !is_aborted && amqp10_uint(t, TRANSFER_MORE);
-    if (!amqp10_may_receive(l->session->client)) {
+    if (!amqp10_may_receive(l->session->client) || !admit(l, f)) {
         return false;
     }
     if ((!l->is_receiving && !begin_delivery(l, t)) || !has_room(l, f->payload.len)) {

@@ -3,12 +3,15 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/protocol/amqp10/client.h"
+#include "node/session/admission.h"
 
 enum { WINDOW_MIN = 400, ALARM_BYTES_MAX = WINDOW_MIN * AMQP10_FRAME_MAX };
 
+// A quota that blocks the connection counts as an alarm.
 static bool has_alarm(const struct amqp10_session *s)
 {
-    return session_service_alarms(s->client->service->sessions) != 0;
+    return session_service_alarms(s->client->service->sessions) != 0 ||
+           admission_blocks(s->client->session.admission);
 }
 
 // During an alarm the client is told that the window is closed. What is left of it is still honoured, because

@@ -10,6 +10,7 @@
 #include "node/broker/vhosts.h"
 #include "node/connection/connection.h"
 #include "node/protocol/mqtt/service.h"
+#include "node/session/admission.h"
 #include "node/session/subscription.h"
 #include "node/session/topology.h"
 #include "proto/mqtt/packet.h"

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // MQTT on a connection (node/connection): the limits on packets, and their dispatch.
+#include "node/connection/admit.h"
 #include "node/connection/client.h"
 #include "node/protocol/mqtt/client.h"
 
@@ -103,6 +104,11 @@ static size_t frame_size(struct connection *conn, struct span input)
         mqtt_close(c, MQTT_TOO_LARGE, "a packet is larger than the configured maximum");
     } else if (size > CONTROL_BYTES_MAX && input.ptr[0] >> 4 != MQTT_PUBLISH) {
         mqtt_close(c, MQTT_TOO_LARGE, "a packet other than PUBLISH is larger than 1 MiB");
+    } else if (connection_needs_admission(conn) && input.ptr[0] >> 4 == MQTT_PUBLISH) {
+        const bool has_qos = (input.ptr[0] & 6) != 0;
+        const struct admission_request request = {
+            .messages = 1, .bytes = size, .can_be_refused = c->version == MQTT_5 && has_qos};
+        connection_admit(conn, &request);
     }
     return size;
 }

@@ -481,6 +481,13 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
     if ((receipt || p->is_duplicate) && is_unconfirmed(c, p->id)) {
         return true;
     }
+    // A retained message that is stored already must be routed too.
+    if (c->version == MQTT_5 && p->qos > 0 && c->stored_packets == 0 &&
+        admission_refuses(c->session.admission)) {
+        admission_count_refused(c->session.admission, 1);
+        acknowledge(c, p, 0, MQTT_QUOTA_EXCEEDED);
+        return true;
+    }
     if (p->qos == 2 && !receipt) {
         if (map_count(&c->receipts) >= MQTT_RECEIVE_MAX_OWN) {
             mqtt_close(c, MQTT_RECEIVE_MAX_EXCEEDED, "too many QoS 2 messages are not released");

@@ -63,6 +63,9 @@ struct mqtt_wills {
     struct list routed;    // Those that wait for confirms, oldest first.
     struct list alarmed;   // mqtt_client.wait_link: closed clients whose wills wait for the end of an alarm.
     uint64_t alarm_bytes;  // Of those that could not wait for the end of the present one.
+    struct list over_quota;  // Like `alarmed`, for those whose vhost is over its quota.
+    uint64_t quota_bytes;    // Like `alarm_bytes`, since the quotas last changed.
+    uint64_t quota_changes;  // As session_service_quota_changes has counted them by then.
 };
 
 struct mqtt_service {
@@ -208,6 +211,8 @@ void mqtt_wills_note_owner(struct mqtt_service *s, const struct mqtt_key *key, u
 // The next connection waits no longer for the wills of that id that are not routed yet. Without `is_for_all`,
 // this leaves out those whose session goes on.
 void mqtt_wills_abandon(struct mqtt_service *s, const struct mqtt_key *key, bool is_for_all);
+// Whether a resource alarm or the quota of the vhost holds its wills back.
+bool mqtt_wills_must_wait(const struct mqtt_service *s, struct span vhost);
 void mqtt_wills_turn(struct mqtt_service *s);
 uint64_t mqtt_wills_next(const struct mqtt_service *s);
 

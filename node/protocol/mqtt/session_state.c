@@ -217,7 +217,7 @@ static bool end_lasting_session(struct mqtt_client *c)
     }
     struct mqtt_session_change change = change_of(c, old);
     const bool is_will_due = c->expiry_s == 0 || mqtt_will_delay_s(buf_span(&c->will)) == 0;
-    if (is_will_due && !s->is_stopping && session_service_alarms(s->sessions) == 0) {
+    if (is_will_due && !s->is_stopping && !mqtt_wills_must_wait(s, c->session.vhost_name)) {
         change.will = buf_span(&c->will);
     }
     record.offline_since_ms = mqtt_wall_ms(s);
@@ -263,17 +263,22 @@ static bool will_waits_for_alarm(struct mqtt_client *c)
 {
     struct mqtt_service *s = c->service;
     if (c->will.len == 0 || c->successor != MQTT_NO_SUCCESSOR || s->is_stopping ||
-        session_service_alarms(s->sessions) == 0) {
+        !mqtt_wills_must_wait(s, c->session.vhost_name)) {
         return false;
     }
+    const bool has_alarm = session_service_alarms(s->sessions) != 0;
     if (c->kept_charged < c->will.cap + sizeof(*c)) {
+        if (!has_alarm && budget_is_tight(s->shared->budget, BUDGET_MQTT)) {  // The rest is for other vhosts.
+            drop_will(c, "its vhost is over its quota, and there is no memory for it to wait in");
+            return false;
+        }
         if (budget_is_spent(s->shared->budget, BUDGET_MQTT)) {
             drop_will(c, "there is a resource alarm, and no memory for it to wait in");
             return false;
         }
         budget_set(s->shared->budget, BUDGET_MQTT, &c->kept_charged, c->kept_charged + sizeof(*c));
     }
-    mqtt_wait_in(c, &s->wills.alarmed);
+    mqtt_wait_in(c, has_alarm ? &s->wills.alarmed : &s->wills.over_quota);
     return true;
 }
 

@@ -113,6 +113,7 @@ static void *start(const struct protocol_setup *setup)
     map_init_bytes(&s->wills.by_key);
     list_init(&s->wills.routed);
     list_init(&s->wills.alarmed);
+    list_init(&s->wills.over_quota);
     map_init_u64(&s->expiry.owners);
     map_init_bytes(&s->clients);
     map_init_bytes(&s->unchecked);
@@ -173,6 +174,7 @@ static void leave(void *service, bool is_stop, const char *why)
     s->is_stopping = is_stop;
     mqtt_close_all(s, why);
     mqtt_schedule_some(&s->wills.alarmed, UINT32_MAX);
+    mqtt_schedule_some(&s->wills.over_quota, UINT32_MAX);
 }
 
 static bool is_busy(const void *service)

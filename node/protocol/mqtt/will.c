@@ -6,7 +6,8 @@
 // queues have confirmed it and every worker with direct subscribers has it, and a new connection with the
 // same client id waits for that. A will that is too late for this wait is dropped.
 //
-// Like any other message, a will waits while there is a resource alarm. It cannot once its client is back.
+// Like any other message, a will waits while there is a resource alarm or its vhost is over its quota. It
+// cannot once its client is back.
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/protocol/mqtt/client.h"
@@ -144,6 +145,12 @@ static const char *why_refused(struct mqtt_will *w)
             return "its client is back during a resource alarm";
         }
         s->wills.alarm_bytes += w->bytes.len;
+    } else if (vhost_is_over_quota(s->sessions, w->vhost)) {
+        if (s->wills.quota_bytes + w->bytes.len > ALARM_BYTES_MAX) {
+            vhost_count_refused(s->sessions, w->vhost);
+            return "its client is back while its vhost is over its quota";
+        }
+        s->wills.quota_bytes += w->bytes.len;
     }
     return NULL;
 }
@@ -247,9 +254,19 @@ static uint64_t first_deadline(const struct mqtt_wills *wills)
     return list_entry(wills->routed.next, struct mqtt_will, link)->since_ns + CONFIRM_MS * NS_PER_MS;
 }
 
+bool mqtt_wills_must_wait(const struct mqtt_service *s, struct span vhost)
+{
+    return session_service_alarms(s->sessions) != 0 || vhost_is_over_quota(s->sessions, vhost);
+}
+
 void mqtt_wills_turn(struct mqtt_service *s)
 {
     struct mqtt_wills *wills = &s->wills;
+    if (wills->quota_changes != session_service_quota_changes(s->sessions)) {
+        wills->quota_changes = session_service_quota_changes(s->sessions);
+        wills->quota_bytes = 0;
+        list_splice(&wills->alarmed, &wills->over_quota);  // Each of them looks at its vhost again.
+    }
     if (session_service_alarms(s->sessions) == 0) {
         wills->alarm_bytes = 0;
         mqtt_schedule_some(&wills->alarmed, WILLS_PER_TURN);
@@ -262,5 +279,6 @@ void mqtt_wills_turn(struct mqtt_service *s)
 uint64_t mqtt_wills_next(const struct mqtt_service *s)
 {
     const bool is_alarm_over = !list_is_empty(&s->wills.alarmed) && session_service_alarms(s->sessions) == 0;
-    return is_alarm_over ? 0 : first_deadline(&s->wills);
+    const bool has_news = s->wills.quota_changes != session_service_quota_changes(s->sessions);
+    return is_alarm_over || has_news ? 0 : first_deadline(&s->wills);
 }

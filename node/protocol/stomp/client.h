@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the files of the STOMP server share. Owner thread: the worker's.
 #pragma once
-#include "node/connection/connection.h"
+#include "node/connection/admit.h"
 #include "node/session/publisher.h"
 #include "node/session/subscription.h"
 #include "node/session/topology.h"
@@ -107,6 +107,7 @@ struct stomp_client {
     bool has_http_login;     // The login in CONNECT does not count.
     struct buf http_login;   // Until the login starts: the user and the password as str32, or nothing.
 
+    bool owes_body;          // The rates have admitted the present SEND before its length was known.
     struct stomp_scan scan;  // Of the frame at the front of the input.
     uint64_t handled_bytes;  // What had been received when frames were last handled.
 
@@ -155,10 +156,10 @@ static inline bool stomp_is_open(const struct stomp_client *c)
     return c->state <= STOMP_RUNNING;
 }
 
-// Whether a SEND waits for the end of a resource alarm.
+// Whether a SEND waits for the end of a resource alarm, or for its vhost to be within its quota.
 static inline bool stomp_is_blocked(const struct stomp_client *c)
 {
-    return c->conn.pauses & PAUSE_ALARM;
+    return c->conn.pauses & (PAUSE_ALARM | PAUSE_QUOTA);
 }
 
 static inline struct stomp_client *stomp_client_of(const struct connection *conn)

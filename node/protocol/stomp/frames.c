@@ -134,6 +134,26 @@ static bool must_wait(const struct stomp_client *c)
            !list_is_empty(&c->ending) || stomp_receipts_are_full(c);
 }
 
+static bool has_header(struct span head, const char *line_start)
+{
+    return memmem(head.ptr, head.len, line_start, strlen(line_start)) != NULL;
+}
+
+// Asks the quotas about a SEND whose headers have come. `size` is 0 if its length is not known yet.
+static void admit(struct stomp_client *c, struct span input, size_t size)
+{
+    if (!span_starts_with(input, "SEND")) {
+        return;
+    }
+    const struct span head = span_of(input.ptr, c->scan.body_at);
+    const struct admission_request request = {.messages = 1,
+                                              .bytes = size > 0 ? size : head.len,
+                                              .can_be_refused = has_header(head, "\nreceipt:") ||
+                                                                has_header(head, "\ntransaction:")};
+    c->owes_body |= size == 0;
+    connection_admit(&c->conn, &request);
+}
+
 // The bytes between two frames count as a frame of their own.
 size_t stomp_frame_size(struct connection *conn, struct span input)
 {
@@ -153,6 +173,9 @@ size_t stomp_frame_size(struct connection *conn, struct span input)
         stomp_fail(c, "Invalid frame", "%s", c->scan.why);
     }
     const bool is_known = rc == RC_OK || (c->scan.has_length && c->scan.body_at > 0);
+    if (connection_needs_admission(conn) && c->scan.body_at > 0 && stomp_is_open(c)) {
+        admit(c, input, is_known ? size : 0);
+    }
     return is_known ? size : 0;
 }
 
@@ -191,6 +214,10 @@ bool stomp_on_frame(struct connection *conn, struct span bytes)
     if (c->committing && !run_commit(c)) {
         return false;
     }
+    if (c->owes_body && c->session.admission) {
+        admission_charge(c->session.admission, 0, bytes.len - c->scan.body_at);
+    }
+    c->owes_body = false;
     c->scan = (struct stomp_scan){0};
     return true;
 }

@@ -206,7 +206,11 @@ void stomp_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejec
     const size_t before = c->conn.out.len;
     const struct span next_id = send_receipts(c);
     if (r->rejected == r->confirmed + 1) {
-        put_error(c, "Message refused", "a queue is full or unavailable, and has not taken the message",
+        const struct admission_gate *admission = c->session.admission;
+        put_error(c, "Message refused",
+                  admission_refuses(admission)
+                      ? admission_status_of(admission).reason
+                      : "a queue is full or unavailable, and has not taken the message",
                   next_id);
         stomp_close(c);
     } else if (c->state == STOMP_FINISHING && r->waiting.len == 0) {

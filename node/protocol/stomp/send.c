@@ -76,6 +76,10 @@ static bool publish(struct stomp_client *c, const struct client_message *in)
         stomp_refuse_or_wait(c, &error);
         return false;
     }
+    if (!c->committing && c->has_receipt && admission_refuses(c->session.admission)) {
+        c->receipts.published = publisher_refuse(c->publisher);
+        return true;
+    }
     if (is_unroutable) {
         metrics_client(c->service->metrics, METRIC_UNROUTABLE_DROPPED, 1);
         history_vhost_count(c->session.history, HISTORY_DROP, 1);

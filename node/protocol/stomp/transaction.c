@@ -21,6 +21,7 @@ struct stomp_transaction {
     struct buf sends, settles;  // Each frame has its length in front.
     struct span rest;           // The frames of the present state that the commit has not handled.
     uint64_t charged;
+    uint64_t sends_count;
 };
 
 // A transaction goes through the states in their order, and may be dropped in any.
@@ -109,6 +110,7 @@ void stomp_transaction_add(struct stomp_client *c, const struct stomp_frame *f, 
     struct buf *frames = stomp_is_word(f->command, "SEND") ? &t->sends : &t->settles;
     if (frames->len + sizeof(uint32_t) + bytes.len <= frames->cap || has_room(c, bytes.len)) {
         buf_str32(frames, bytes);
+        t->sends_count += frames == &t->sends;
         charge(c, t);
     }
 }
@@ -116,7 +118,11 @@ void stomp_transaction_add(struct stomp_client *c, const struct stomp_frame *f, 
 bool stomp_commit(struct stomp_client *c, const struct stomp_frame *f)
 {
     struct span id;
-    if (find(c, f, &id)) {
+    const struct stomp_transaction *t = find(c, f, &id);
+    if (t && t->sends.len > 0 && admission_refuses(c->session.admission)) {
+        admission_count_refused(c->session.admission, t->sends_count);
+        stomp_fail(c, "Message refused", "%s", admission_status_of(c->session.admission).reason);
+    } else if (t) {
         c->committing = map_remove_bytes(&c->transactions, id);
         move(c, c->committing, TRANSACTION_SENDING);
     }

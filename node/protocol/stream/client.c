@@ -136,6 +136,9 @@ static size_t frame_size(struct connection *conn, struct span input)
     if (c->skip_bytes == 0) {
         uint32_t size;
         if (stream_frame_peek(input, size_max(c), &size) != RC_TOO_LARGE) {
+            if (connection_needs_admission(conn) && c->state == CLIENT_OPEN) {
+                publishers_admit(c, input, (size_t)size + STREAM_FRAME_SIZE_BYTES);
+            }
             return (size_t)size + STREAM_FRAME_SIZE_BYTES;
         }
         c->skip_bytes = (size_t)size + STREAM_FRAME_SIZE_BYTES;

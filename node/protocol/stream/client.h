@@ -8,7 +8,7 @@
 #pragma once
 #include "node/base/map.h"
 #include "node/base/units.h"
-#include "node/connection/connection.h"
+#include "node/connection/admit.h"
 #include "node/protocol/stream/server.h"
 #include "node/queue/stream.h"
 #include "node/session/topology.h"
@@ -185,6 +185,8 @@ uint32_t publishers_drop(struct stream_client *c, uint64_t stream);
 // Refuses the unconfirmed messages of streams that are not available, and drops those streams.
 void publishers_check_availability(struct stream_client *c, uint64_t now_ns);
 // Drops the streams that the user may no longer write to.
+// Asks the quotas about the frame at the start of `input` if it is a Publish.
+void publishers_admit(struct stream_client *c, struct span input, size_t frame_bytes);
 void publishers_check_access(struct stream_client *c);
 void publishers_visit(struct stream_client *c, const struct stream_server_visitor *visitor, void *ctx);
 

@@ -109,7 +109,7 @@ uint32_t client_hangup_wait_ms(const struct connection *conn)
 {
     const struct stream_client *c = client_of(conn);
     const bool can_finish =
-        c->state == CLIENT_OPEN && c->wait != CLIENT_WAITS_FOR_ALARM && conn->peer != PEER_GONE;
+        c->state == CLIENT_OPEN && !(conn->pauses & (PAUSE_ALARM | PAUSE_QUOTA)) && conn->peer != PEER_GONE;
     return can_finish ? HANGUP_WAIT_MS : 0;
 }
 

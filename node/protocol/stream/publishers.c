@@ -52,6 +52,32 @@ static bool waits_to_publish(struct client_publisher *p)
     return c->wait != CLIENT_WAITS_NOT;
 }
 
+// A refused message of a named publisher would be taken for a duplicate once a later one has been stored.
+static bool can_be_refused(const struct client_publisher *p)
+{
+    return p->reference.len == 0;
+}
+
+void publishers_admit(struct stream_client *c, struct span input, size_t frame_bytes)
+{
+    enum { HEAD_BYTES = STREAM_FRAME_SIZE_BYTES + 2 + 2 + 1 + 4, ENTRY_BYTES_MIN = 8 + 4 };
+    if (input.len < HEAD_BYTES || frame_bytes < HEAD_BYTES) {
+        return;
+    }
+    struct reader r = reader_of(input);
+    reader_u32be(&r);  // The size.
+    const uint16_t key = reader_u16be(&r);
+    reader_u16be(&r);  // The version.
+    const struct client_publisher *p = map_get(&c->publishers, reader_u8(&r));
+    if (key == STREAM_KEY_PUBLISH && p) {
+        const struct admission_request request = {
+            .messages = min_u64(reader_u32be(&r), frame_bytes / ENTRY_BYTES_MIN),
+            .bytes = frame_bytes - HEAD_BYTES,
+            .can_be_refused = can_be_refused(p)};
+        connection_admit(&c->conn, &request);
+    }
+}
+
 // ---- what the stream reports ----
 
 static void on_confirmed(void *ctx, const uint64_t *ids, uint32_t count)
@@ -326,6 +352,9 @@ static uint32_t publish_valid(struct client_publisher *p, const struct stream_co
         records += m.entry.records;
     }
     buf_deinit(&cleaned);
+    if (records > count && p->client->session.admission) {  // A sub-batch was admitted as one message.
+        admission_charge(p->client->session.admission, records - count, 0);
+    }
     if (records > 0) {
         metrics_received(p->client->server->config.metrics, records, r->pos / records);
         metrics_client(p->client->server->config.metrics, METRIC_RECEIVED_CONFIRM, count);
@@ -358,6 +387,12 @@ void handle_publish(struct stream_client *c, const struct stream_command *comman
         return;
     }
     if (waits_to_publish(p)) {
+        return;
+    }
+    if (can_be_refused(p) && admission_refuses(c->session.admission)) {
+        admission_count_refused(c->session.admission, command->messages.count);
+        p->errored += command->messages.count;
+        reject(c, command, r, command->messages.count, STREAM_CODE_PRECONDITION_FAILED);
         return;
     }
     const uint32_t count = publish_valid(p, command, &r);

@@ -3,6 +3,7 @@
 // worked out from the state, with one step for each chunk of the ready list and for each other message.
 #include "node/queue/queue_measure.h"
 #include "node/queue/fifo/queue_groups.h"
+#include "node/queue/queue_use.h"
 #include "node/queue/remote/queue_leader.h"
 #include "proto/record.h"
 
@@ -182,11 +183,16 @@ static void measure_priorities(const struct queue_fsm *f, struct queue_measures 
     queue_measures_set(out, MEASURE_PRIORITIES, out->parts_count);
 }
 
+static uint64_t all_bytes(const struct queue_fsm *f)
+{
+    const struct queue_extra *x = queue_fsm_extra(f);
+    return f->ready_bytes + f->unacked_bytes + x->delayed_bytes + x->schedule.bytes + x->dead_bytes;
+}
+
 static void measure_messages(const struct queue_fsm *f, struct queue_measures *out)
 {
     const struct queue_extra *x = queue_fsm_extra(f);
-    const uint64_t bytes =
-        f->ready_bytes + f->unacked_bytes + x->delayed_bytes + x->schedule.bytes + x->dead_bytes;
+    const uint64_t bytes = all_bytes(f);
     queue_measures_set(out, MEASURE_PERSISTENT, queue_fsm_persistent_count(f));
     queue_measures_set(out, MEASURE_PERSISTENT_BYTES, bytes - f->transient_bytes);
     queue_measures_set(out, MEASURE_DEAD_LETTER_BYTES, x->dead_bytes);
@@ -314,4 +320,18 @@ enum rc queue_replica_measure(struct queue_service *q, uint64_t group, uint64_t 
         measure_memory(&ready, &unacked, group_bytes, out);
     }
     return wants_heads ? measure_heads(r, &ready, &unacked, out) : RC_OK;
+}
+
+bool queue_replica_use(struct queue_service *q, uint64_t group, struct queue_use *out)
+{
+    const struct queue_replica *r = map_get(&q->replicas, group);
+    if (!r || !r->leading) {
+        return false;
+    }
+    const struct queue_fsm *f = queue_replica_state(r);
+    const struct queue_extra *x = queue_fsm_extra(f);
+    out->messages =
+        f->ready_count + f->unacked_count + x->delayed.count + x->schedule.count + queue_fsm_dead_count(f);
+    out->bytes = all_bytes(f);
+    return true;
 }

@@ -170,6 +170,7 @@ const struct queue_driver stream_queue_driver = {
     .change_replica = change_replica,
     .leader = leader,
     .report = stream_driver_report,
+    .use = stream_driver_use,
     .count = stream_driver_count,
     .measure = stream_driver_measure,
     .export = &stream_export_ops,

@@ -58,6 +58,16 @@ bool stream_driver_report(void *driver, struct map_cursor *at, queue_report_fn *
     return st != NULL;
 }
 
+bool stream_driver_use(void *driver, uint64_t group, struct queue_use *out)
+{
+    const struct stream *st = map_get(&stream_driver_service(driver)->streams, group);
+    if (!st || !st->replica || !st->replica->engine || !replica_is_ready_leader(st->replica)) {
+        return false;
+    }
+    *out = (struct queue_use){.bytes = chunklog_status(st->replica->log)->bytes};
+    return true;
+}
+
 void stream_driver_count(void *driver, struct queue_storage_counters *sum)
 {
     const struct queue_storage_counters *own = &stream_driver_service(driver)->counters;

@@ -55,6 +55,7 @@ struct client_style {
     uint32_t heartbeat_s;
     uint32_t habits;
     bool is_intruder;  // Its user may not do what it tries.
+    bool has_quota;    // A quota may keep the broker from reading it, so its answers have no deadlines.
 
     const struct route *routes[CLIENT_ROUTES_MAX];
     uint32_t routes_count;
@@ -260,6 +261,11 @@ void client_cancelled(struct client *c, const char *why);  // By the broker.
 // ---- workload_pace.c ----
 
 void pace_check_delivery(struct client *c, const struct message *m);  // Only if the run has `pace`.
+
+// ---- workload_quotas.c ----
+
+void quotas_check_confirm(struct client *c, const struct publication *p);  // Only if the run has `quotas`.
+void quotas_check_blocked(struct client *c, struct span reason);           // Of connection.blocked.
 
 // ---- client_checks.c ----
 

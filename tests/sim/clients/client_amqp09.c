@@ -353,6 +353,9 @@ static void on_method(struct client *c, const struct amqp_method *m)
         amqp_send_channel_close_ok(&c->out, CHANNEL, &(struct amqp_channel_close_ok){});
         client_refused(c, "channel.close '%.*s'", TEXT_OF(m->channel_close.reply_text));
         break;
+    case AMQP_CONNECTION_BLOCKED_ID:
+        quotas_check_blocked(c, m->connection_blocked.reason);
+        break;
     default:
         on_channel_method(c, m);
     }

@@ -37,7 +37,7 @@ void client_check_reason(struct client *c, const char *what)
 static bool is_overdue(const struct client *c, uint64_t since_ns, uint64_t limit_ns)
 {
     const uint64_t now = run_now(c->run);
-    return !c->is_stalled && now > max_u64(since_ns, c->reading_ns) + limit_ns &&
+    return !c->is_stalled && !c->style.has_quota && now > max_u64(since_ns, c->reading_ns) + limit_ns &&
            run_is_steady_since(c->run, now - limit_ns);
 }
 

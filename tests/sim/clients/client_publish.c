@@ -139,8 +139,12 @@ static void remove_pending(struct client *c, uint32_t index)
     memmove(&c->pending[index], &c->pending[index + 1], (c->pending_count - index) * sizeof(c->pending[0]));
 }
 
-static void confirm(struct client *c, struct message *m)
+static void confirm(struct client *c, const struct publication *p)
 {
+    struct message *m = p->message;
+    if (c->run->quotas) {
+        quotas_check_confirm(c, p);
+    }
     if (operator_has_revoked(c->run, c->style.user, c->style.vhost, m->sent_ns)) {
         client_violation(c, "has message %u confirmed after its user has lost the permission", m->id);
     }
@@ -181,7 +185,7 @@ void client_answered(struct client *c, uint64_t first, uint64_t last, bool is_co
         is_known = true;
         client_log(c, "has message %u %s", p->message->id, is_confirmed ? "confirmed" : "refused");
         if (is_confirmed) {
-            confirm(c, p->message);
+            confirm(c, p);
         } else {
             check_refusal(c, p);
             probe_again_if_full(c, p);
@@ -248,7 +252,7 @@ void client_committed(struct client *c)
     }
     client_log(c, "has %s", c->is_rolling_back ? "rolled back" : "committed");
     for (uint32_t i = 0; i < c->pending_count && !c->is_rolling_back; i++) {
-        confirm(c, c->pending[i].message);
+        confirm(c, &c->pending[i]);
     }
     if (c->held_count > 0 && !c->is_rolling_back) {
         const struct sink *sink = c->style.sink;

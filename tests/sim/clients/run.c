@@ -26,6 +26,7 @@ void run_destroy(void *state)
     topology_deinit(&run->topology);
     buf_deinit(&run->backlog);
     free(run->pace);
+    free(run->quotas);
     free(run);
 }
 

@@ -11,6 +11,7 @@ void workload_devices(struct run *run);
 void workload_outage(struct run *run);
 void workload_stuck_readers(struct run *run);
 void workload_pace(struct run *run);
+void workload_quotas(struct run *run);
 
 // It has clients of its own, and needs no run.
 extern const struct world_workload workload_reads;

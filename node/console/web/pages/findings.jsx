@@ -23,6 +23,9 @@ function pageOf({ check, object: { kind, vhost = "", name = "" }, link_kind: lin
     if (kind === "exchange") {
         return [exchangeName(name), href("exchanges", vhost, exchangeSegment(name))];
     }
+    if (check === "over_quota") {
+        return ["Quotas", href("quotas")];
+    }
     if (check === "default_password") {
         return may("administrator") ? ["Users", href("users")] : undefined;
     }

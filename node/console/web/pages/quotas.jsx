@@ -1,0 +1,119 @@
+import { change, path } from "../api.js";
+import { bytes, count } from "../format.js";
+import { usePoll } from "../poll.js";
+import { useSession } from "../session.js";
+import { Action, Delete } from "../ui/action.jsx";
+import { Field, Select, VhostSelect } from "../ui/form.jsx";
+import { Card, Heading, Loaded } from "../ui/layout.jsx";
+import { Table } from "../ui/table.jsx";
+
+/**
+ * @typedef {object} Quota
+ * @property {"vhost" | "user"} kind
+ * @property {string} name
+ * @property {Record<string, number | string>} value
+ * @property {Counts} used
+ * @property {string} state
+ * @property {boolean} holds_consumers
+ */
+
+const STORAGE = { "max-bytes": "Most bytes", "max-messages": "Most messages" };
+const RATES = {
+    "publish-rate-per-node": "Messages a second on each node",
+    "publish-bytes-rate-per-node": "Bytes a second on each node",
+};
+
+/** @param {{kind: "vhost" | "user"}} props */
+function SetQuota({ kind }) {
+    const keys = kind === "vhost" ? { ...STORAGE, ...RATES } : RATES;
+    /** @param {import("../ui/form.jsx").Form} form */
+    async function run(form) {
+        const given = Object.keys(keys).filter((key) => form.text(key) !== "");
+        /** @type {Quota["value"]} */
+        const quota = Object.fromEntries(given.map((key) => [key, Number(form.text(key))]));
+        if (given.some((key) => key in STORAGE)) {
+            quota.overflow = form.text("overflow");
+        }
+        await change("PUT", path`quotas/${`${kind}s`}/${form.text(kind)}`, quota);
+        return "Set the quota.";
+    }
+    return (
+        <Action label={`Set ${kind} quota`} verb="Save" run={run}>
+            <p>This replaces the whole quota. An empty field sets no limit.</p>
+            {kind === "vhost" ? <VhostSelect /> : <Field label="User" name="user" required />}
+            {Object.entries(keys).map(([key, label]) => (
+                <Field key={key} label={label} name={key} type="number" min={key in STORAGE ? 0 : 1} />
+            ))}
+            {kind === "vhost" && (
+                <Select label="When it is full" name="overflow" options={["block", "reject-publish"]} />
+            )}
+        </Action>
+    );
+}
+
+/** @param {{quota: Quota}} props */
+function Use({ quota }) {
+    return (
+        <>
+            {Object.entries(quota.used).map(([key, used]) => {
+                const format = key.includes("bytes") ? bytes : count;
+                return (
+                    <div key={key}>
+                        {key}: {format(used)} of {format(Number(quota.value[key]))}
+                    </div>
+                );
+            })}
+        </>
+    );
+}
+
+/** @param {{kind: "vhost" | "user", quotas: Quota[]}} props */
+function QuotaCard({ kind, quotas }) {
+    const { may, vhost } = useSession();
+    /** @type {import("../ui/table.jsx").Column<Quota>[]} */
+    const columns = [
+        { label: kind === "vhost" ? "Vhost" : "User", cell: (quota) => <b>{quota.name}</b> },
+        { label: "Use", cell: (quota) => <Use quota={quota} /> },
+        { label: "State", cell: (quota) => quota.state + (quota.holds_consumers ? ", consumers too" : "") },
+        {
+            label: "",
+            isHidden: !may("administrator"),
+            cell: ({ name }) => (
+                <Delete what={`the quota of ${name}`} target={path`quotas/${`${kind}s`}/${name}`}>
+                    Its limits will no longer apply.
+                </Delete>
+            ),
+        },
+    ];
+    return (
+        <Card
+            title={kind === "vhost" ? "Virtual hosts" : "Users"}
+            action={may("administrator") && <SetQuota kind={kind} />}
+        >
+            <Table
+                columns={columns}
+                identify={(quota) => [quota.name]}
+                empty={`No ${kind} has a quota.`}
+                rows={quotas.filter((q) => q.kind === kind && (kind === "user" || !vhost || q.name === vhost))}
+            />
+        </Card>
+    );
+}
+
+export function QuotasPage() {
+    /** @type {import("../poll.js").Polled<Quota[]>} */
+    const polled = usePoll("quotas");
+    return (
+        <>
+            <Heading title="Quotas" />
+            <Loaded from={polled}>
+                {(quotas) => (
+                    <>
+                        <QuotaCard kind="vhost" quotas={quotas} />
+                        <QuotaCard kind="user" quotas={quotas} />
+                    </>
+                )}
+            </Loaded>
+        </>
+    );
+}

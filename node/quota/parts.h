@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the files of node/quota share.
+#pragma once
+#include "node/base/map_cursor.h"
+#include "node/base/units.h"
+#include "node/quota/quota_state.h"
+#include "node/quota/quotas.h"
+#include <pthread.h>
+
+static const uint64_t QUOTA_ROUND_NS = 250 * NS_PER_MS;  // Use is added up and reported this often.
+
+// The sums over the queues of a vhost that one worker leads. Accesses are relaxed, and a post follows them.
+struct quota_part {
+    _Atomic uint64_t shared_used[QUOTA_STORAGE_KEYS], shared_queues;
+};
+
+// One quota as all workers of the node share it.
+struct quota_account {
+    uint32_t holders;  // Views. It is guarded by the service's mutex.
+    struct quota_meter meter;
+    // Worker 0 writes the level plus 256 times the key. Accesses are relaxed, and a post follows each change.
+    _Atomic uint32_t shared_verdict;
+    struct quota_part parts[];  // One for each worker.
+};
+
+// One quota as one worker sees it.
+struct quota_view {
+    struct quota_rule rule;
+    struct broker_quota quota;  // Its name lies in `id`.
+    struct quota_account *account;
+    uint32_t verdict;  // What the level and the reason of `rule` were made from.
+
+    // The rest is used on worker 0 only.
+    struct quota_state state;
+    struct quota_status status;
+    uint64_t counted[RATE_UNITS], counted_throttled_ns;  // The meter's totals when the last second ended.
+    bool is_throttling_here;
+
+    struct span id;  // The owner in one byte, and then the name. It lies behind this struct, with a NUL.
+};
+
+// A worker's walk over the queues of the vhosts that have a storage quota.
+struct quota_walk {
+    bool is_running;
+    struct map_cursor views, queues;
+    struct quota_view *view;  // Whose queues are being added up, or NULL.
+    uint64_t used[QUOTA_STORAGE_KEYS], queues_count;
+};
+
+struct quota_worker {
+    struct quota_service *service;
+    uint32_t number;
+    struct session_service *sessions;  // NULL until it is attached.
+    const struct session_service_config *config;
+    struct map views;         // By id.
+    uint32_t storage_views;   // Those of them that limit storage.
+    uint64_t quotas_version;  // Of the broker, when the views last followed it.
+    uint64_t rates_versions;  // Given out so far.
+    uint64_t round_at;        // When the next round begins; UINT64_MAX if this worker has no part in it.
+    struct quota_walk walk;
+    bool has_summed;  // Belongs to worker 0: this worker has ended a walk since the last report.
+};
+
+struct quota_service {
+    struct quota_service_config config;
+    pthread_mutex_t mutex;  // It is taken only when a quota comes or goes.
+    struct map accounts;    // By id.
+
+    // These belong to worker 0.
+    struct map reports;  // Node id -> the latest struct report from there.
+    uint64_t reports_sent;
+    bool has_reported;  // In this round.
+    uint64_t judge_at, judged_at;
+    uint64_t second_at;  // When the rates were last counted.
+
+    struct quota_worker workers[];
+};
+
+static inline uint64_t quota_now(const struct quota_worker *w)
+{
+    return clock_mono_ns(w->config->clock);
+}
+
+// views.c
+struct quota_view *quota_view_find(const struct quota_worker *w, enum quota_owner owner, struct span name);
+void quota_views_follow_broker(struct quota_worker *w);
+void quota_views_follow_verdicts(void *worker);
+
+// walk.c
+void quota_walk_start(struct quota_worker *w);  // Unless the last one is still running.
+void quota_walk_forget(struct quota_worker *w, const struct quota_view *view);
+
+// report.c, on worker 0
+// What one node uses of a quota.
+struct quota_use {
+    uint64_t version;  // Of the quota that `level` refers to.
+    enum quota_level level;
+    bool is_throttling;
+    uint64_t queues;
+    uint64_t used[QUOTA_KEYS];
+};
+struct quota_use quota_own_use(const struct quota_service *q, const struct quota_view *view);
+// Calls `each` for the other nodes that count and have reported on this quota.
+void quota_reported_each(const struct quota_service *q, const struct quota_view *view,
+                         void (*each)(void *ctx, const struct quota_use *use), void *ctx);
+void quota_report_send(struct quota_service *q);
+void quota_report_received(void *worker, uint32_t node, uint64_t incarnation, uint64_t number,
+                           struct span payload);
+// Forgets the reports of nodes that are down or have long been silent, and all if there is no quota.
+void quota_reports_expire(struct quota_service *q);
+
+// judge.c, on worker 0
+void quota_judge_soon(struct quota_service *q);
+void quota_judge(struct quota_service *q);
+void quota_worker_has_summed(void *worker);
+void quota_count_rates(struct quota_service *q);  // It does so once a second.
+void quota_tell_cleared(struct quota_service *q, const struct quota_view *view);
