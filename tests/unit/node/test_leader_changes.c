@@ -72,6 +72,21 @@ START_TEST(every_new_queue_is_led_by_the_node_that_declared_it)
 }
 END_TEST
 
+// No election is ever held for term 1.
+START_TEST(a_new_queue_is_led_without_an_election)
+{
+    enum { TERM_COLUMN = 8 };
+    amqp09_declare(peer_open_at((uint32_t)_i, DIALECT_AMQP09, 0), "q", "quorum", 0);
+    json_t *answer = run(1, world_request("quorum_status", "q", NULL));
+    const json_t *rows = json_object_get(answer, "rows");
+    ck_assert_uint_eq(json_array_size(rows), NODES);
+    for (size_t i = 0; i < NODES; i++) {
+        ck_assert_int_eq(json_integer_value(json_array_get(json_array_get(rows, i), TERM_COLUMN)), 1);
+    }
+    json_decref(answer);
+}
+END_TEST
+
 static void fill(struct peer *client, const char *queue)
 {
     struct buf properties = {0};
@@ -119,6 +134,7 @@ int main(void)
     tcase_add_checked_fixture(tests, set_up, fixture_end);
     tcase_set_timeout(tests, 30);
     tcase_add_loop_test(tests, every_new_queue_is_led_by_the_node_that_declared_it, 1, NODES + 1);
+    tcase_add_loop_test(tests, a_new_queue_is_led_without_an_election, 1, NODES + 1);
     tcase_add_test(tests, a_transfer_that_ends_in_time_neither_loses_nor_doubles_a_letter);
     return suite_run("leader_changes", tests);
 }
