@@ -2,11 +2,12 @@
 import json
 import os
 from fnmatch import fnmatchcase
+from pathlib import Path
 
 import pytest
 
 from commands import run
-from warren import build
+from warren import build, top
 
 IS_SANITIZED = "WARREN_SANITIZED" in os.environ
 
@@ -61,6 +62,13 @@ def test_a_simulated_node_calls_nothing_that_is_not_simulated_or_known_to_be_har
     called = [line.split()[1] for line in listed if len(line.split()) == 2]
     assert "kernel_wait" in called
     assert [name for name in called if not any(fnmatchcase(name, pattern) for pattern in harmless)] == []
+
+
+def test_every_fault_patch_still_applies():
+    patches = sorted(Path(top, "tests/sim/faults").glob("*.patch"))
+    assert patches
+    for patch in patches:
+        run("patch", "--dry-run", "--force", "-p1", "-d", top, "-i", patch)
 
 
 @pytest.mark.long
