@@ -181,6 +181,7 @@ static struct model {
     uint64_t clock, turns[MODEL_GROUPS];
 } model;
 
+// NOLINTNEXTLINE(bugprone-macro-parentheses): the argument is the name of a variable.
 #define EACH_MODELLED(m) for (struct modelled *m = model.messages; m < model.messages + model.count; m++)
 
 static uint32_t model_count(uint32_t group, enum state state)
