@@ -274,7 +274,7 @@ static enum rc write_some(struct disk_file *f, struct iovec *iov, int count, uin
 
 // Linux caches a file in pieces as large as the writes that made them, up to 2 MiB, and a write and its sync go through
 // all blocks of each piece that they touch. Small batches in a WAL file that was once written by large ones would take
-// twice the CPU time. So what is cached just ahead of small, consecutive writes is dropped. Only whole pages are written
+// more CPU time. So what is cached just ahead of small, consecutive writes is dropped. Only whole pages are written
 // there, so nothing has to be read back.
 static void uncache_ahead(struct disk_file *f, uint64_t offset, uint64_t len)
 {
