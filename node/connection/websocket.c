@@ -72,10 +72,11 @@ static void set_outer_reading(void *socket, bool is_on)
     client_socket_set_reading(socket, is_on);
 }
 
-// A client that an alarm blocks need not read, and the outer connection must know that too.
+// A client that an alarm or a quota holds need not read, and the outer connection must know that too.
 static void follow_alarm(struct websocket *w)
 {
-    connection_pause(&w->outer, PAUSE_ALARM, !w->inner->is_reading && (w->inner->pauses & PAUSE_ALARM));
+    const bool is_held = (w->inner->pauses & (PAUSE_ALARM | PAUSE_QUOTA | PAUSE_RATE)) != 0;
+    connection_pause(&w->outer, PAUSE_ALARM, !w->inner->is_reading && is_held);
 }
 
 static void set_inner_reading(void *socket, bool is_on)

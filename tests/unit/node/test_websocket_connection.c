@@ -126,6 +126,34 @@ START_TEST(a_client_that_an_alarm_blocks_need_not_read)
 }
 END_TEST
 
+START_TEST(a_client_that_a_quota_holds_need_not_read)
+{
+    static const char *const QUOTAS[] = {"{\"max-messages\": 0}", "{\"publish-bytes-rate-per-node\": 1}"};
+    fixture_begin(1, CONFIG);
+    struct peer *admin = peer_open(DIALECT_AMQP09, 0), *p = open_web_stomp(0);
+    amqp09_declare(admin, "q", "classic", 0);
+    for (int i = 0; i < SMALL_COUNT; i++) {
+        amqp09_publish(admin, "q", SMALL_BYTES);
+    }
+    world_command(fixture.world, 1, world_request("set_quota", QUOTAS[_i], NULL), NULL, NULL);
+    wait_ms(1000);
+    amqp09_publish(admin, "nobody", SMALL_BYTES);  // This uses up the rate for over an hour.
+    world_socket_set_reading(p->socket, false);
+    stomp_put_consume(p, "q");
+    buf_printf(&p->out, "SEND\ndestination:/topic/nobody\nreceipt:1\n\n%c", 0);
+    send_message(p);
+    wait_ms(50000);
+    world_socket_set_reading(p->socket, true);
+    wait_ms(1000);
+    ck_assert(!p->has_ended && !peer_has_received(p, span_str("RECEIPT\n")));
+    ck_assert_uint_gt(p->received.len, (size_t)SMALL_COUNT * SMALL_BYTES);
+    world_command(fixture.world, 1, world_request("clear_quota", NULL), NULL, NULL);
+    wait_ms(1000);
+    ck_assert(peer_has_received(p, span_str("RECEIPT\n")));
+    fixture_end();
+}
+END_TEST
+
 START_TEST(a_stuck_reader_is_closed_for_a_consumer_that_needs_the_memory)
 {
     fixture_begin(1, CONFIG);
@@ -172,6 +200,7 @@ int main(void)
     tcase_set_timeout(tests, 60);
     tcase_add_test(tests, a_large_body_leaves_in_one_message_without_a_copy);
     tcase_add_test(tests, a_client_that_an_alarm_blocks_need_not_read);
+    tcase_add_loop_test(tests, a_client_that_a_quota_holds_need_not_read, 0, 2);
     tcase_add_test(tests, a_stuck_reader_is_closed_for_a_consumer_that_needs_the_memory);
     tcase_add_test(tests, a_client_stays_while_it_sends_heartbeats_and_is_closed_when_they_stop);
     return suite_run("websocket_connection", tests);
