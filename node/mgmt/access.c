@@ -87,6 +87,13 @@ static void add_value(struct buf *line, json_t *value)
                 span_of(json_string_value(value), len < AUDIT_VALUE_MAX_BYTES ? len : AUDIT_VALUE_MAX_BYTES));
 }
 
+// A quota is that of a vhost unless the request names a user.
+static bool changes_vhost(struct mgmt_request *r)
+{
+    const bool is_for_quota = strstr(r->op->name, "_quota") != NULL;
+    return (r->op->flags & MGMT_IN_VHOST) || (is_for_quota && !request_option(r, "user", NULL));
+}
+
 // Returns true if it has hidden an argument.
 static bool describe_request(struct mgmt_request *r, struct buf *line)
 {
@@ -113,7 +120,7 @@ static bool describe_request(struct mgmt_request *r, struct buf *line)
             }
         }
     }
-    if (r->op->flags & MGMT_IN_VHOST) {
+    if (changes_vhost(r)) {
         buf_printf(line, " in vhost ");
         escape_json(line, span_str(request_option(r, "vhost", "/")));
     }

@@ -463,6 +463,17 @@ def test_use_and_state_are_listed_measured_logged_and_announced(cluster, tenant)
         ("quota.exceeded", "max-messages"), ("quota.cleared", "max-messages")]
 
 
+def test_the_audit_line_says_whose_quota_has_changed(cluster, tenant):
+    tenant.set({"max-messages": 7})
+    cluster.ctl("n1", "clear_quota", "-p", tenant.name)
+    cluster.ctl("n1", "clear_quota")
+    cluster.ctl("n1", "clear_quota", "--user", "audited")
+    cluster.await_log("n1", 'clear_quota --user "audited": ok')
+    log = cluster.do("logs", "n1").stdout
+    assert re.search(f'set_quota .*max-messages.* in vhost "{tenant.name}": ok', log)
+    assert f'clear_quota in vhost "{tenant.name}": ok' in log and 'clear_quota in vhost "/": ok' in log
+
+
 def test_limits_an_export_and_an_import_leave_a_quota_as_it_is(cluster, tenant, tmp_path):
     quota, rate = {"max-bytes": 1000, "overflow": "block"}, {"publish-rate-per-node": 5}
     tenant.set(quota)
