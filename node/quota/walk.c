@@ -8,7 +8,7 @@
 #include "node/queue/queue_use.h"
 #include "node/quota/parts.h"
 
-enum { QUEUES_PER_STEP = 64 };
+enum { QUEUES_PER_STEP = 64, STEPS_PER_QUEUE = 10 };  // A look at a queue misses the cache.
 
 // Returns false if there was no view left.
 static bool begin_next_vhost(struct quota_worker *w)
@@ -54,7 +54,7 @@ static bool step(void *worker)
             end_vhost(w);
             break;
         }
-        steps_add(1);
+        steps_add(STEPS_PER_QUEUE);
         struct queue_use use;
         if (queue_use_of(w->config->queues, q->target, &use)) {
             walk->used[QUOTA_MAX_BYTES] += use.bytes;

@@ -69,6 +69,10 @@ set_user_tags ann management
 set_user_limits ann '{"max-channels": 1}'
 list_user_limits --global
 clear_user_limits ann all
+set_quota '{"max-messages": 1000000000}'
+set_quota --user ann '{"publish-rate-per-node": 1}'
+list_quotas
+clear_quota --user ann
 set_permissions ann .* .* .*
 set_permissions_globally ann .* .* .*
 list_user_permissions ann
