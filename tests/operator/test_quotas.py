@@ -549,6 +549,29 @@ def test_a_new_vhost_gets_the_default_quota(cluster):
     cluster.ctl("n2", "delete_vhost", "trial-1")
 
 
+def test_transfers_that_have_waited_for_a_node_keep_to_the_rate(cluster, tenant):
+    tenant.channel("n3").queue_declare("away", durable=True, arguments={"x-queue-type": "classic"})
+    client = tenant.stack.enter_context(amqp10_client.Client(cluster.port("n1")))
+    handle = client.open(f"vhost:{tenant.name}").begin().sender("/queues/q")
+    tenant.set({"publish-bytes-rate-per-node": 1})
+    cluster.do("kill", "n3")
+    try:
+        away = path("queues", tenant.name, "away")
+        wait_until(lambda: tenant.api.request("GET", away).body.get("state") == "down", "the loss of n3")
+        client.send("attach", "waits", ("uint", 9), True, None, None,
+                    amqp10_client.described("source", "/queues/away"), amqp10_client.described("target"))
+        for _ in range(5):
+            client.transfer(handle, amqp10.message(b"m" * 10_000))
+    finally:
+        cluster.do("start", "n3")
+        cluster.do("await", "n3")
+    wait_until(lambda: tenant.count() > 0, "the first message")
+    time.sleep(QUIET_S)
+    assert tenant.count() == 1
+    tenant.api.expect(204, "DELETE", tenant.quota)
+    wait_until(lambda: tenant.count() == 5, "the others")
+
+
 def test_the_first_vhost_gets_a_default_quota_which_holds_after_a_restart():
     with Cluster(1, "default_quotas.all.max_messages = 0\n") as alone:
         alone.do("kill", "n1")

@@ -83,6 +83,7 @@ bool amqp10_resume_parked(struct amqp10_client *c, bool (*handle)(struct amqp10_
             return false;
         }
         c->resumed_pos = r.pos;
+        c->conn.is_admitted = false;  // The quotas are asked about each frame.
         if (reader_left(&r) == 0 || c->state != AMQP10_RUNNING) {
             set_parked_bytes(c, c->parked_bytes - c->resumed.len);
             buf_deinit(&c->resumed);
