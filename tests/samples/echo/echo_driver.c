@@ -307,8 +307,7 @@ static bool report(void *driver, struct map_cursor *at, queue_report_fn *each, v
                                          .vhost = buf_span(&q->vhost),
                                          .name = buf_span(&q->name),
                                          .is_leader = true,
-                                         .has_leader = true,
-                                         .is_open = true});
+                                         .has_leader = true});
     }
     return q != NULL;
 }
