@@ -140,7 +140,7 @@ def test_doctor_names_the_command_that_mends_a_finding(healthy):
     wait_until(lambda: not {"maintenance", "few_replicas"} & set(findings()[1]))
     wait_until(lambda: findings()[0] == 0, details=findings)
     healthy.do("kill", "n3")
-    wait_until(lambda: {"node_down", "queue_at_risk"} <= set(findings()[1]))
+    wait_until(lambda: {"node_down", "queue_at_risk"} <= set(findings()[1]), details=findings)
     assert findings()[0] == 69
 
 

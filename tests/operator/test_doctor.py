@@ -202,6 +202,9 @@ def test_too_few_replicas_and_one_that_cannot_vote_yet(cluster, kind):
         cluster.ctl("n1", "add_member" if kind == "quorum" else "add_replica", "lonely", "n3@localhost",
                     "--timeout", 2, check=False)
         assert await_finding(cluster, "replica_catching_up", limit_s=15)["queue"] == "lonely"
+        cluster.do("pause", "n3")
+        assert await_finding(cluster, "queue_at_risk", limit_s=30)["queue"] == "lonely"
+        cluster.do("resume", "n3")
         volumes["n3"].thaw()
         wait_until(lambda: run_line(cluster, "n1", finding["command"]) and not problems(cluster),
                    "three replicas")

@@ -121,6 +121,7 @@ struct examination {
 struct members {
     uint32_t voters, up, writing;  // The voters, those whose node is up, and those whose disk works too.
     bool has_learner;              // On a node that is up, and meant to vote.
+    bool has_absent_learner;       // The same on a node that is down.
     bool has_hidden;               // On a node that runs, but that this one cannot ask.
 };
 
@@ -144,6 +145,7 @@ static struct members count_members(struct doctor *d, const struct broker_queue 
         found.has_hidden |= is_up && !node_is_up(d->request->mgmt, m->node_id);
         if ((q->joining | q->filling) >> i & 1 || (record_says_who_votes && !m->is_voter)) {
             found.has_learner |= is_up;
+            found.has_absent_learner |= !is_up;
             continue;
         }
         const bool is_intact = !(q->lost >> i & 1);
@@ -271,7 +273,8 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     zones_add_queue(d->request->mgmt, e->zones, e->vhost, q);
     const bool is_replicated = queue_is_replicated(q->target);
     const uint64_t *dropped = s.values + STAT_DROPPED;
-    note_if(e, NO_SPARE, q, m.up < m.voters && m.up == m.voters / 2 + 1);
+    const bool lacks_a_member = m.up < m.voters || (is_replicated && m.has_absent_learner);
+    note_if(e, NO_SPARE, q, lacks_a_member && m.up == m.voters / 2 + 1);
     note_if(e, FULL, q, is_full(q, &s));
     note_if(e, LOST_MESSAGES, q, dropped[QUEUE_DROP_DAMAGED] > 0 || stream_has(e, q, "streams_with_losses"));
     note_if(e, DAMAGED_REPLICA, q, stream_has(e, q, "damaged_streams"));
