@@ -174,6 +174,17 @@ def test_the_verb_warns_of_what_can_lose_messages(cluster, channel, arguments, e
     assert cluster.ctl("n1", "resume_queue", "lossy").stderr == ""
 
 
+def test_a_consumer_times_out_during_a_pause(cluster, channel):
+    declare(channel, "slow", "quorum", consumer_timeout=2000)
+    publish(channel, "slow", b"m")
+    with cluster.connect("n2") as connection:
+        consumer = connection.channel()
+        await_count(consumer, subscribe(consumer, "slow"), 1)
+        cluster.ctl("n1", "pause_queue", "slow")
+        wait_for_ready(channel, "slow", 1)
+        assert channel.basic_get("slow")[0] is None
+
+
 def test_a_bad_pause_is_refused_by_name_and_changes_nothing(cluster, channel, api):
     declare(channel, "log", "stream")
     declare(channel, "kept")

@@ -378,6 +378,54 @@ def test_an_incoming_shovel_waits_and_one_within_the_vhost_goes_on(tenants):
     wait_until(lambda: full.count() == 5, "the incoming shovel")
 
 
+def test_an_incoming_federation_link_waits(tenants):
+    full, upstream = tenants(), tenants()
+    for each in (full, upstream):
+        each.admin.exchange_declare("shared", "fanout", durable=True)
+    full.admin.queue_bind("q", "shared")
+    full.api.put(path("parameters", "federation-upstream", full.name, "up"),
+                 {"value": {"uri": f"amqp:///{upstream.name}"}})
+    full.api.put(path("policies", full.name, "federated"),
+                 {"pattern": "^shared$", "apply-to": "exchanges", "definition": {"federation-upstream": "up"}})
+    wait_until(lambda: upstream.api.get(path("exchanges", upstream.name, "shared", "bindings", "source")),
+               "the link's binding")
+    full.set({"max-messages": 0}, "blocking")
+    upstream.admin.basic_publish("shared", "", b"m")
+    time.sleep(QUIET_S)
+    assert full.count() == 0
+    full.api.expect(204, "DELETE", full.quota)
+    wait_until(lambda: full.count() == 1, "the federated message")
+
+
+def test_a_redrive_passes_the_quota(cluster, tenant):
+    tenant.declare("dying", **{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "q"})
+    tenant.fill(1, queue="dying")
+    tenant.admin.basic_reject(tenant.admin.basic_get("dying")[0].delivery_tag, requeue=False)
+    wait_until(lambda: tenant.count() == 1, "the dead letter")
+    tenant.set({"max-messages": 0}, "blocking")
+    cluster.ctl("n2", "redrive", "-p", tenant.name, "q")
+    assert (tenant.count(), tenant.count("dying")) == (0, 1)
+
+
+def test_events_are_dropped_and_counted_while_their_vhost_is_over_quota(cluster):
+    api, quota = Api(cluster), path("quotas", "vhosts", "/")
+
+    def dropped():
+        return Scrape(cluster.port("n1", "prometheus")).total("warren_events_dropped_total")
+
+    with Listener(cluster, EVENTS, "user.created") as events:
+        api.expect(204, "PUT", quota, {"max-messages": 0})
+        try:
+            wait_until(lambda: api.get(quota)["state"] == "blocking", "the quota")
+            cluster.ctl("n1", "list_connections")  # A barrier, so that the workers have followed.
+            before = dropped()
+            cluster.ctl("n1", "add_user", "unannounced", "password")
+            wait_until(lambda: dropped() > before, "the dropped event")
+            assert events.take() == []
+        finally:
+            api.expect(204, "DELETE", quota)
+
+
 def test_a_restore_passes_the_quota_and_then_publishers_wait(cluster, tenant, tmp_path):
     tenant.fill(20, 1_000_000)
     tenant.set({"max-bytes": 10_000_000})
