@@ -6,6 +6,7 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <pthread.h>
+#include <sched.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -158,7 +159,9 @@ START_TEST(every_submission_of_every_worker_comes_back_in_order)
         pthread_join(workers[i].thread, NULL);
         ck_assert(workers[i].is_in_order);
     }
-    ck_assert_uint_eq(wal_thread_age_ns(thread), 0);
+    while (wal_thread_age_ns(thread) != 0) {  // It may still prepare a file or write a mark.
+        sched_yield();
+    }
     ck_assert_uint_ge(wal_thread_file_count(thread), 1);
     ck_assert_uint_gt(atomic_load(&shared_closed), 0);
     ck_assert_uint_lt(atomic_load(&shared_wakes), WORKERS * EACH / 2);  // Batched.
