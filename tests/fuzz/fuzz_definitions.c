@@ -44,6 +44,8 @@ static const char *const entries[SECTIONS] = {
         "{'vhost':'v','name':'q','durable':true,'arguments':{'x-queue-type':'classic','x-expires':9}}",
     [SECTION_BINDINGS] = "{'vhost':'v','source':'x','destination':'q','destination_type':'queue',"
                          "'routing_key':'k','arguments':{'x-match':'any','h':{'n':true}}}",
+    [SECTION_QUOTAS] = "{'vhost':'v','value':{'max-bytes':9,'overflow':'block'}},"
+                       "{'user':'u','value':{'publish-rate-per-node':5}}",
 };
 
 static void put_json(struct buf *to, const char *text)

@@ -81,7 +81,7 @@ def test_no_verb_prints_the_help_as_an_error():
 
 
 @pytest.mark.parametrize("words, wanted", [
-    ("list_qu", ["list_queues"]),
+    ("list_que", ["list_queues"]),
     ("list_queues messages_un", ["messages_unacknowledged", "messages_unacknowledged_details",
                                  "messages_unacknowledged_ram"]),
     ("delete_queue --if-e", ["--if-empty"]),
