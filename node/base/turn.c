@@ -12,6 +12,7 @@
 #include "node/base/units.h"
 
 enum { READ_EVERY_NS = 1000000, ACTIVITIES_MAX = 16, RECORDS_MAX = 64 };
+enum { LONG_TURN_MS = 10 };  // From then on, slices have a quarter of their length.
 
 struct activity {
     const char *what;
@@ -168,6 +169,10 @@ struct turn_steps turn_most_steps_since(int64_t since_ms)
 
 struct turn_slice turn_slice_begin(const struct clock *clock, uint32_t ms)
 {
+    // The parts of a turn add up, and what an early part admits makes work for the later ones.
+    if (own.turn_cpu_ns >= LONG_TURN_MS * NS_PER_MS) {
+        ms = (ms + 3) / 4;
+    }
     return (struct turn_slice){.end_ns = clock_mono_ns(clock) + (uint64_t)ms * NS_PER_MS,
                                .end_steps = steps_taken + (uint64_t)ms * STEPS_PER_MS};
 }

@@ -4,7 +4,7 @@
 #include "node/base/turn.h"
 #include "node/connection/parts.h"
 
-enum { RUNS_SLICE_MS = 6, RUNS_BETWEEN_LOOKS = 16 };
+enum { RUNS_SLICE_MS = 4, RUNS_BETWEEN_LOOKS = 16 };
 
 void connection_set_init(struct connection_set *set, struct budget *budget, const struct clock *clock)
 {

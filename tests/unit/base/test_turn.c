@@ -156,6 +156,17 @@ START_TEST(tasks_share_one_slice_and_a_short_one_overtakes_long_ones)
 }
 END_TEST
 
+START_TEST(a_slice_is_shorter_in_a_turn_that_is_long_already)
+{
+    ck_assert_uint_eq(turn_slice_begin(&test_clock, 8).end_ns, now_ns + 8ull * MS);
+    work("the first part", 20ull * MS);
+    turn_doing("the next part");
+    ck_assert_uint_eq(turn_slice_begin(&test_clock, 8).end_ns, now_ns + 2ull * MS);
+    turn_end();
+    ck_assert_uint_eq(turn_slice_begin(&test_clock, 8).end_ns, now_ns + 8ull * MS);
+}
+END_TEST
+
 static int finished;
 
 static void finish_in_order(void *ctx)
@@ -255,6 +266,7 @@ int main(void)
     tcase_add_test(t, deferred_calls_keep_their_order_and_share_the_slice);
     tcase_add_test(t, steps_are_counted_for_each_turn_whatever_the_clocks_say);
     tcase_add_test(t, a_task_ends_its_slice_by_steps);
+    tcase_add_test(t, a_slice_is_shorter_in_a_turn_that_is_long_already);
     tcase_add_test(t, a_loop_runs_out_of_time_by_steps);
     tcase_add_test(t, the_same_work_without_slices_shows_as_one_long_turn);
     suite_add_tcase(s, t);
