@@ -167,7 +167,7 @@ START_TEST(a_declare_counts_its_publishes_behind_a_crowd_of_channels)
     for (int i = 0; i < PEERS; i++) {
         crowd[i] = open_with_channel_max(node, CHANNELS);
         amqp09_declare(crowd[i], "other", "classic", 0);
-        for (uint16_t channel = 2; channel <= CHANNELS; channel++) {
+        for (uint16_t channel = 2; channel <= (uint16_t)CHANNELS; channel++) {
             amqp_send_channel_open(&crowd[i]->out, channel, &(struct amqp_channel_open){});
         }
         send_and_wait(crowd[i], 10);
@@ -178,7 +178,7 @@ START_TEST(a_declare_counts_its_publishes_behind_a_crowd_of_channels)
         // The pause makes all of them arrive in one turn.
         ck_assert(world_inject(fixture.world, WORLD_PAUSE, node, 0, SOON_MS * SIM_MS));
         for (int i = 0; i < PEERS; i++) {
-            for (uint16_t channel = 1; channel <= CHANNELS; channel++) {
+            for (uint16_t channel = 1; channel <= (uint16_t)CHANNELS; channel++) {
                 put_publishes_to(crowd[i], channel, "other", 1);
             }
             send_and_wait(crowd[i], 0);

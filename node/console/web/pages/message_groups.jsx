@@ -23,7 +23,8 @@ const COLUMNS = [
 
 /** Whether the queue has groups, or would put the next message into one. @param {Queue} queue */
 export function hasGroups(queue) {
-    const key = queue.arguments?.["x-message-group-by"] ?? queue.effective_policy_definition?.["message-group-by"];
+    const key = queue.arguments?.["x-message-group-by"] ??
+        queue.effective_policy_definition?.["message-group-by"];
     return key !== undefined || Boolean(queue.message_groups);
 }
 

@@ -94,7 +94,8 @@ function QuotaCard({ kind, quotas }) {
                 columns={columns}
                 identify={(quota) => [quota.name]}
                 empty={`No ${kind} has a quota.`}
-                rows={quotas.filter((q) => q.kind === kind && (kind === "user" || !vhost || q.name === vhost))}
+                rows={quotas.filter((q) => q.kind === kind &&
+                    (kind === "user" || !vhost || q.name === vhost))}
             />
         </Card>
     );
