@@ -103,10 +103,10 @@ static void inject(struct pair *p, enum world_fault fault, uint64_t duration_ns)
 // Some faults end within the lease, and some outlast an election.
 static void hit_reader(struct sim *s, void *arg, uint64_t round)
 {
-    static const enum world_fault FAULTS[] = {WORLD_PAUSE, WORLD_PAUSE, WORLD_CUT_OFF, WORLD_TRANSFER};
-    static const uint64_t DURATIONS_MS[] = {20, 200, 2000};
+    static const enum world_fault FAULTS[] = {WORLD_PAUSE, WORLD_CUT_OFF, WORLD_CUT_OFF, WORLD_TRANSFER};
+    static const uint64_t DURATIONS_MS[] = {20, 200, 2000, 4000};
     struct pair *p = arg;
-    const uint64_t duration_ns = DURATIONS_MS[sim_range(s, 0, 3)] * SIM_MS;
+    const uint64_t duration_ns = DURATIONS_MS[sim_range(s, 0, 4)] * SIM_MS;
     if (p->round == round) {
         inject(p, FAULTS[sim_range(s, 0, 4)], duration_ns);
     }
