@@ -241,7 +241,8 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
     a->number = 0;
     a->reason = is_rejected && a->reason != MQTT_QUOTA_EXCEEDED ? MQTT_NOT_ACCEPTED : a->reason;
     struct receipt *receipt = a->type == MQTT_PUBREC ? map_get(&c->receipts, a->id) : NULL;
-    if (receipt && is_rejected && c->version == MQTT_5) {
+    // A client that does not learn of the refusal repeats the message, which then needs its message id.
+    if (receipt && is_rejected && c->version == MQTT_5 && c->state == MQTT_OPEN) {
         a->change = receipt_remove(c, a->id);
     } else if (receipt) {
         receipt->is_routed = !is_rejected;

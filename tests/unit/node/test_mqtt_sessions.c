@@ -181,6 +181,25 @@ START_TEST(a_qos_2_message_arrives_once_however_late_it_is_repeated_after_its_no
 }
 END_TEST
 
+// The second subscriber's classic queue restarts, and refuses the message when nobody can be told of it.
+START_TEST(a_qos_2_message_arrives_once_if_one_queue_refuses_it_after_its_sender_has_left)
+{
+    begin_cluster("warren.workers = 2");
+    struct peer *reader = mqtt_open_subscriber((struct login){1, "reader", .is_lasting = true}, "work", 2);
+    mqtt_open_subscriber((struct login){3, "other", .is_lasting = true}, "work", 1);
+    struct peer *sender = mqtt_open((struct login){2, "sender", .is_lasting = true});
+    inject(WORLD_CUT_OFF, 3, 3000);
+    mqtt_add_publish(sender, message("work", "once", 2));
+    mqtt_send(sender);
+    ck_assert_int_eq(receive_for_ms(reader, 2500), 1);
+    peer_close(sender);
+    inject(WORLD_POWER_CUT, 3, 1000);
+    wait_ms(10000);
+    repeat_qos2(1);
+    ck_assert_int_eq(receive_for_ms(reader, 2000), 0);
+}
+END_TEST
+
 // The first node has routed the message while it was cut off, and sends it when the exchange is long over.
 START_TEST(a_qos_2_message_that_comes_after_its_repetition_is_dropped)
 {
@@ -341,6 +360,7 @@ int main(void)
     tcase_add_test(tests, unacknowledged_messages_keep_their_order_after_their_node_has_died);
     tcase_add_loop_test(tests, a_qos_2_message_arrives_once_however_late_it_is_repeated_after_its_node_died,
                         0, 4);
+    tcase_add_test(tests, a_qos_2_message_arrives_once_if_one_queue_refuses_it_after_its_sender_has_left);
     tcase_add_test(tests, a_qos_2_message_that_comes_after_its_repetition_is_dropped);
     tcase_add_loop_test(tests, a_queue_remembers_only_the_qos_2_messages_in_flight, 0, 4);
     tcase_add_test(tests, a_subscriber_at_qos_2_gets_no_publish_refused);
