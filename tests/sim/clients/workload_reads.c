@@ -17,6 +17,8 @@ enum { PAIRS = 2, CHANNEL = 1, PUBLISHING_CHANNEL = 2, FRAME_MAX = 131072, NAME_
 #define PATIENCE_NS (15 * SIM_S)
 // A node that finds no majority for this long answers a declaration from what it knows.
 #define BARRIER_NS SIM_S
+// After a cut has ended, a node can need this long to hear from the others again.
+#define RECONNECT_NS (5 * SIM_S)
 
 enum step {
     READER_CONNECTS,
@@ -207,6 +209,12 @@ static bool is_refusal(uint32_t method)
            method == AMQP_BASIC_NACK_ID || method == AMQP_BASIC_RETURN_ID;
 }
 
+static bool may_lack_majority(struct world *w, uint64_t at_ns)
+{
+    const uint64_t fault_ns = world_last_fault_ns(w, RUN_FAILURES, 0);
+    return fault_ns != 0 && fault_ns + RECONNECT_NS >= at_ns;
+}
+
 static void on_answer(struct pair *p, const struct amqp_method *m)
 {
     struct world *w = p->reads->world;
@@ -216,7 +224,7 @@ static void on_answer(struct pair *p, const struct amqp_method *m)
         world_count(w, "declares_after_a_delete", 1);
     }
     if (is_refusal(m->id) || (step == READER_DECLARES_DELETED && s->now - p->asked_ns >= BARRIER_NS &&
-                              world_last_fault_ns(w, RUN_FAILURES, 0) >= p->asked_ns)) {
+                              may_lack_majority(w, p->asked_ns))) {
         end_round(p);
         return;
     }
