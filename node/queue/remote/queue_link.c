@@ -21,7 +21,11 @@ struct queue_link *queue_link_get(struct queue_service *q, const struct queue_ta
         list_init(&l->seeking);
         map_put(&q->links, t->group, l);
     }
-    queue_target_copy(&l->target, t);  // The newest copy of the record.
+    // A session is opened with the current record, which queue_members_changed then keeps up to date. A
+    // question may bring an older one.
+    if (list_is_empty(&l->sessions)) {
+        queue_target_copy(&l->target, t);
+    }
     l->users++;
     return l;
 }

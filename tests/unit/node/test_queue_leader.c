@@ -344,6 +344,24 @@ START_TEST(a_declaration_renews_x_expires_and_a_listing_does_not)
 }
 END_TEST
 
+// An operator's request can be older than a move of the queue.
+START_TEST(a_question_with_outdated_members_does_not_mislead_the_sessions)
+{
+    struct client c;
+    struct queue_info info;
+    start(settings_plain());
+    open_on(NODES, &c);
+    struct queue_target outdated = world_target();
+    outdated.members_count = 1;
+    outdated.members[0].node_id = NODES;
+    queue_info_get(w->hosts[NODES].q, &outdated, 100, keep_info, &info);
+    publish(&c, 1, -1);
+    rounds(w, 1000);
+    ck_assert_uint_eq(state()->ready_count, 1);
+    world_destroy(w);
+}
+END_TEST
+
 // A message that is held from a get or by a cancelled consumer, in a quorum or a classic queue.
 START_TEST(a_queue_does_not_expire_while_a_message_is_held)
 {
@@ -573,6 +591,7 @@ int main(void)
     tcase_set_timeout(t, 60);
     tcase_add_loop_test(t, a_dying_connection_with_30_consumers_costs_a_message_one_count, 0, 2);
     tcase_add_loop_test(t, deliveries_that_were_never_sent_return_behind_the_seen_ones_without_a_count, 0, 2);
+    tcase_add_test(t, a_question_with_outdated_members_does_not_mislead_the_sessions);
     tcase_add_test(t, an_unused_classic_queue_keeps_no_machine_and_stays_classic);
     tcase_add_test(t, a_used_queue_gives_its_machine_back_and_remembers_its_sessions);
     tcase_add_loop_test(t, a_refused_consumer_is_told_whatever_happens_to_the_answer, 0, 2);
