@@ -82,6 +82,7 @@ static void add_settings(struct run *run, struct sink *sink)
     }
     if (sink->kind == SINK_QUORUM && run_chance(run, 3)) {
         sink->has_timeout = true;
+        run->large_bodies_left = 0;  // A slow socket would never carry one within the timeout.
         json_object_set_new(sink->arguments, "x-consumer-timeout", json_integer(100));
     }
 }
