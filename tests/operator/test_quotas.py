@@ -386,7 +386,8 @@ def test_an_incoming_federation_link_waits(tenants):
     full.api.put(path("parameters", "federation-upstream", full.name, "up"),
                  {"value": {"uri": f"amqp:///{upstream.name}"}})
     full.api.put(path("policies", full.name, "federated"),
-                 {"pattern": "^shared$", "apply-to": "exchanges", "definition": {"federation-upstream": "up"}})
+                 {"pattern": "^shared$", "apply-to": "exchanges",
+                  "definition": {"federation-upstream": "up"}})
     wait_until(lambda: upstream.api.get(path("exchanges", upstream.name, "shared", "bindings", "source")),
                "the link's binding")
     full.set({"max-messages": 0}, "blocking")
