@@ -44,6 +44,7 @@ struct turn_steps turn_most_steps_since(int64_t since_ms);
 
 // A slice is over after so many milliseconds, or after STEPS_PER_MS steps for each. The time protects a slow
 // machine, and the steps give a bound that holds on every machine. These two work on any thread.
+// A slice that begins in a turn that is long already has a quarter of its length.
 struct turn_slice turn_slice_begin(const struct clock *clock, uint32_t ms);
 bool turn_slice_is_over(const struct turn_slice *slice, const struct clock *clock);
 

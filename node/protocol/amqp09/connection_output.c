@@ -112,7 +112,7 @@ void amqp09_throttle(struct amqp09_client *c, int change)
     connection_pause(&c->conn, PAUSE_FLOW, c->throttles > 0);
 }
 
-// ---- blocked by an alarm or a quota (data-plane §1.14) -------------------------------------------
+// ---- connection.blocked and connection.unblocked, for an alarm or a quota ------------------------
 
 static void tell_blocked(struct amqp09_client *c, const char *reason)
 {
