@@ -93,12 +93,26 @@ static void end_round(struct pair *p)
 
 // ---- faults ----
 
-static void inject(struct pair *p, enum world_fault fault, uint64_t duration_ns)
+static bool inject(struct pair *p, enum world_fault fault, uint64_t duration_ns)
 {
     struct reads *reads = p->reads;
-    if (reads->aimed_faults_left > 0) {
-        reads->aimed_faults_left--;
-        world_inject(reads->world, fault, p->reader.node, 0, duration_ns);
+    if (reads->aimed_faults_left == 0) {
+        return false;
+    }
+    reads->aimed_faults_left--;
+    return world_inject(reads->world, fault, p->reader.node, 0, duration_ns);
+}
+
+// Leaves the end of its lease as the only thing that keeps a replaced leader from answering. A leader that is
+// only cut off steps down before the others elect. One that is only paused reads of the new term in the same
+// turn as the reader's request. So the pause outlasts an election, and a cut outlasts the pause.
+static void replace_unnoticed(struct pair *p)
+{
+    struct sim *s = p->reads->sim;
+    const uint64_t pause_ns = sim_range(s, 1300 * SIM_MS, 2000 * SIM_MS);
+    if (inject(p, WORLD_PAUSE, pause_ns)) {
+        world_inject(p->reads->world, WORLD_CUT_OFF, p->reader.node, 0,
+                     pause_ns + sim_range(s, SIM_MS, 300 * SIM_MS));
     }
 }
 
@@ -108,10 +122,15 @@ static void hit_reader(struct sim *s, void *arg, uint64_t round)
     static const enum world_fault FAULTS[] = {WORLD_PAUSE, WORLD_CUT_OFF, WORLD_CUT_OFF, WORLD_TRANSFER};
     static const uint64_t DURATIONS_MS[] = {20, 200, 2000, 4000};
     struct pair *p = arg;
-    const uint64_t duration_ns = DURATIONS_MS[sim_range(s, 0, 4)] * SIM_MS;
-    if (p->round == round) {
-        inject(p, FAULTS[sim_range(s, 0, 4)], duration_ns);
+    if (p->round != round) {
+        return;
     }
+    if (sim_chance(s, 3)) {
+        replace_unnoticed(p);
+        return;
+    }
+    const uint64_t duration_ns = DURATIONS_MS[sim_range(s, 0, 4)] * SIM_MS;
+    inject(p, FAULTS[sim_range(s, 0, 4)], duration_ns);
 }
 
 static void may_hit_reader(struct pair *p)
@@ -372,7 +391,7 @@ static void *create(struct world *w)
 static void start(void *state)
 {
     struct reads *reads = state;
-    world_begin_faults(reads->world, sim_range(reads->sim, 3 * SIM_S, 5 * SIM_S));
+    world_begin_faults(reads->world, sim_range(reads->sim, 4 * SIM_S, 8 * SIM_S));
     for (struct pair *p = reads->pairs; p < reads->pairs + PAIRS; p++) {
         begin_round(reads->sim, p, 0);
     }
