@@ -335,7 +335,7 @@ struct queue_serving *queue_replica_serving(struct queue_replica *r)
     if (!l->serving) {
         l->serving = mem_zalloc(sizeof(*l->serving));
         list_init(&l->serving->servers);
-        list_init(&l->serving->opening);
+        map_init_borrowed(&l->serving->opening);
         list_init(&l->serving->dirty_servers);
         list_init(&l->serving->dirty_consumers);
         list_init(&l->serving->stopped);

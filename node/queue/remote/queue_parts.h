@@ -354,8 +354,8 @@ struct queue_server {
     struct queue_lane *lane;      // NULL: local.
     struct queue_session *local;
     struct queue_fsm_session *fsm;  // NULL while opening.
+    struct map *opening;            // queue_serving.opening while it is in that, or NULL.
     struct list link;             // leading->servers.
-    struct list opening;          // leading->opening, while fsm is NULL.
     struct list dirty;            // leading->dirty_servers.
     struct list stopped;          // leading->stopped: commands were dropped; asked for again when there is room.
     bool is_stopped[QUEUE_STREAMS];
@@ -380,7 +380,7 @@ struct queue_capacity {  // queue_capacity.c
 
 struct queue_serving {  // What a leader needs for sessions.
     struct list servers;
-    struct list opening;            // Those of servers whose session is not in the state yet.
+    struct map opening;             // Session id -> server whose session is not in the state yet.
     struct list dirty_servers, dirty_consumers, stopped;
     struct list commit_waiters;     // Consumers whose next early delivery is of a publish that is not committed.
     uint64_t woken_index;           // What was applied when they were last woken.

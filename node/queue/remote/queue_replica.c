@@ -142,6 +142,28 @@ void queue_server_expect(struct queue_server *v, enum queue_stream stream)
 
 // ---- servers -------------------------------------------------------------------------------------------------------
 
+// The bytes of the id without its padding.
+static struct span opening_key(const struct queue_session_id *id)
+{
+    return span_of(id, offsetof(struct queue_session_id, node) + sizeof(id->node));
+}
+
+static struct queue_server *opening_find(const struct queue_serving *serving, struct queue_session_id id)
+{
+    return serving ? map_get_bytes(&serving->opening, opening_key(&id)) : NULL;
+}
+
+// An empty map holds no memory.
+static void opening_remove(struct queue_server *v)
+{
+    map_remove_bytes(v->opening, opening_key(&v->id));
+    if (map_count(v->opening) == 0) {
+        map_deinit(v->opening);
+        map_init_borrowed(v->opening);
+    }
+    v->opening = NULL;
+}
+
 static void server_mark(struct queue_server *v)
 {
     if (list_is_empty(&v->dirty)) {
@@ -174,7 +196,9 @@ void queue_server_free(struct queue_server *v)
         v->local->server = NULL;
     }
     list_remove(&v->link);
-    list_remove(&v->opening);
+    if (v->opening) {
+        opening_remove(v);
+    }
     list_remove(&v->dirty);
     list_remove(&v->stopped);
     list_remove(&v->probing);
@@ -194,7 +218,6 @@ static struct queue_server *server_add(struct queue_replica *r, struct queue_ses
     list_init(&v->consumers);
     list_init(&v->dirty);
     list_init(&v->stopped);
-    list_init(&v->opening);
     list_init(&v->probing);
     struct queue_serving *serving = queue_replica_serving(r);
     list_add_tail(&serving->servers, &v->link);
@@ -202,7 +225,8 @@ static struct queue_server *server_add(struct queue_replica *r, struct queue_ses
         s->user = v;
         memcpy(v->accepted, s->seq, sizeof(v->accepted));
     } else {
-        list_add_tail(&serving->opening, &v->opening);
+        v->opening = &serving->opening;
+        map_put_bytes(v->opening, opening_key(&v->id), v);
     }
     return v;
 }
@@ -213,17 +237,7 @@ static struct queue_server *server_find(struct queue_replica *r, struct queue_se
     if (s) {
         return s->user;
     }
-    const struct queue_serving *serving = r->leading->serving;
-    if (!serving) {
-        return NULL;
-    }
-    list_each (l, &serving->opening) {
-        struct queue_server *v = list_entry(l, struct queue_server, opening);
-        if (queue_session_id_equal(v->id, id)) {
-            return v;
-        }
-    }
-    return NULL;
+    return opening_find(r->leading->serving, id);
 }
 
 struct queue_server_consumer *queue_server_consumer_find(struct queue_server *v, uint32_t consumer)
@@ -584,17 +598,9 @@ static void effect_opened(struct queue_replica *r, const struct queue_effect *e)
     if (v) {
         return;  // Was open already.
     }
-    if (!r->leading->serving) {
-        return;
-    }
-    list_each (l, &r->leading->serving->opening) {
-        struct queue_server *at = list_entry(l, struct queue_server, opening);
-        if (queue_session_id_equal(at->id, e->id)) {
-            v = at;
-        }
-    }
+    v = opening_find(r->leading->serving, e->id);
     if (v) {
-        list_remove(&v->opening);
+        opening_remove(v);
         v->fsm = e->session;
         v->fsm->user = v;
         memcpy(v->accepted, v->fsm->seq, sizeof(v->accepted));

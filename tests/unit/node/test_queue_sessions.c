@@ -6,6 +6,7 @@
 // acknowledge, release and return. Whatever happens: each publish is applied once and settled once, deliveries come in
 // number order without repeats, each message reaches a client first exactly once, nothing is left behind.
 #include "node/base/crc32c.h"
+#include "node/base/steps.h"
 #include "proto/record.h"
 #include "queue_world.h"
 
@@ -437,6 +438,40 @@ START_TEST(replaying_all_frames_of_a_node_after_its_sessions_ended_changes_nothi
 }
 END_TEST
 
+// Opens so many sessions in one turn, each with a publish, and returns the steps until all are confirmed.
+static uint64_t steps_to_open(uint32_t node, uint32_t count)
+{
+    static const struct queue_callbacks callbacks = {.settled = on_settled, .ended = on_publisher_ended};
+    struct world *w = world_create(1, settings_plain());
+    const struct queue_target t = world_target();
+    const struct span key = span_str("k");
+    struct publisher *all = mem_zalloc(count * sizeof(*all));
+    rounds(w, 100);
+    const uint64_t before = steps_taken;
+    for (struct publisher *p = all; p < all + count; p++) {
+        p->s = queue_session_open(w->hosts[node].q, &t, &callbacks, p);
+        p->published = 1;
+        queue_session_publish(p->s, &(struct queue_publish){.routing_keys = &key, .routing_keys_count = 1, .expiry_ms = -1});
+    }
+    rounds(w, 100);
+    const uint64_t steps = steps_taken - before;
+    for (struct publisher *p = all; p < all + count; p++) {
+        ck_assert_uint_eq(p->settled, 1);
+        queue_session_close(p->s, QUEUE_END_DISCONNECTED);
+    }
+    rounds(w, 100);
+    world_destroy(w);
+    free(all);
+    return steps;
+}
+
+START_TEST(ten_times_the_sessions_that_open_at_once_take_ten_times_the_steps)
+{
+    const uint64_t few = steps_to_open((uint32_t)_i, 200);
+    ck_assert_uint_le(steps_to_open((uint32_t)_i, 2000), 12 * few);
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("queue_sessions");
@@ -452,6 +487,7 @@ int main(void)
     tcase_add_test(t, a_large_publish_of_a_session_that_takes_a_new_counter_has_its_true_sum_in_the_log);
     tcase_add_loop_test(t, what_was_given_back_before_a_consume_is_what_it_gets_first, 1, 5);
     tcase_add_test(t, replaying_all_frames_of_a_node_after_its_sessions_ended_changes_nothing);
+    tcase_add_loop_test(t, ten_times_the_sessions_that_open_at_once_take_ten_times_the_steps, 1, 3);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_ENV);
