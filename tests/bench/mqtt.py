@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from types import SimpleNamespace
 
 from idle_subscribers import memory
 from scratch import TOP
@@ -17,6 +18,7 @@ from fleet import DEVICE_FILTERS, Fleet, complaints, mosquitto  # noqa: E402
 from warren import Cluster  # noqa: E402
 
 PATIENCE_S = 20
+SHARED_S = 8  # The load of the shared subscription ends after so long, if not before.
 
 
 @dataclass
@@ -35,11 +37,15 @@ class Failed(Exception):
     pass
 
 
-def run(fleet: Fleet, received: bool = False) -> float:
-    result = fleet.wait(received=received, patience=PATIENCE_S)
+def finish(fleet: Fleet, **options: int) -> SimpleNamespace:
+    result: SimpleNamespace = fleet.wait(patience=PATIENCE_S, **options)
     if complaints(result):
         raise Failed("; ".join(complaints(result)))
-    return float(result.seconds)
+    return result
+
+
+def run(fleet: Fleet, received: bool = False) -> float:
+    return float(finish(fleet, received=received).seconds)
 
 
 @contextlib.contextmanager
@@ -65,7 +71,7 @@ def one_to_one(fleet: Fleet, _: Broker, scale: float) -> float:
 
 def devices_to_shared(fleet: Fleet, broker: Broker, scale: float) -> float:
     """RabbitMQ has no shared subscriptions, so one ordinary subscriber takes their place."""
-    devices, each = int(10_000 * scale), 10
+    devices, each = int(10_000 * scale), 20
     if broker.name == "RabbitMQ":
         fleet.start("open", "backend", ["report/#"])
     else:
@@ -73,7 +79,8 @@ def devices_to_shared(fleet: Fleet, broker: Broker, scale: float) -> float:
     fleet.start("open", "device", count=devices)
     run(fleet)
     fleet.start("publish", "device", topic="report/{device}", count=each, window=1, ahead=devices)
-    return devices * each / run(fleet, received=True)
+    result = finish(fleet, received=True, seconds=SHARED_S)
+    return float(result.received / result.seconds)
 
 
 def retained_publishes(fleet: Fleet, broker: Broker, _: float) -> float:
@@ -189,7 +196,7 @@ def main() -> None:
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     with (Cluster(3, env={"WARREN_PROTOCOLS": "mqtt", "WARREN_CONF": ""}) as cluster,
-          mosquitto("max_inflight_messages 1000", "max_queued_messages 20000") as (port, pid)):
+          mosquitto("max_inflight_messages 1000", "max_queued_messages 0") as (port, pid)):
         brokers = [Broker("Warren", cluster.port("n1", "mqtt"), [cluster.pid(n) for n in ("n1", "n2", "n3")]),
                    Broker("Mosquitto", port, [pid])]
         if args.rabbitmq:

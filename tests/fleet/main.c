@@ -184,6 +184,7 @@ static void wait_for_clients(struct fleet *f, struct command *c)
 {
     const uint32_t connected = take_number(c, "connected", UINT32_MAX);
     const uint32_t patience_s = take_number(c, "patience", 120);
+    const uint32_t limit_s = take_number(c, "seconds", UINT32_MAX);
     const bool needs_receipts = take_number(c, "received", 0);
     const double began = now_s();
     double progressed = began;
@@ -193,7 +194,7 @@ static void wait_for_clients(struct fleet *f, struct command *c)
         run_turn(f);
         progressed = f->progress == progress ? progressed : now_s();
         is_done = unfinished_devices(f) == 0 && f->unacknowledged == 0 && !(needs_receipts && f->missing > 0);
-        is_done = is_done || f->tally.connected >= connected;
+        is_done = is_done || f->tally.connected >= connected || now_s() - began >= limit_s;
     }
     answer(f, now_s() - began, is_done);
 }
