@@ -32,7 +32,6 @@ struct publisher_config {
     // If set, one call with is_multiple may stand for all open numbers up to its own. If not, every number is
     // reported by itself.
     bool is_cumulative;
-    bool is_patient;        // See publisher_set_patient.
     bool has_checked_keys;  // The owner checks topic permissions itself.
     // The publisher has as much outstanding as it may (true), or has room again (false). May be NULL.
     void (*full)(void *ctx, bool is_full);
@@ -71,8 +70,10 @@ uint64_t publisher_refuse(struct publisher *p);
 struct span publisher_vhost(const struct publisher *p);
 uint64_t publisher_unconfirmed(const struct publisher *p);
 // From now on its messages wait for a queue that is cut off, and are not rejected while they may still
-// arrive.
-void publisher_set_patient(struct publisher *p);
+// arrive. `stuck` is called where they would have been rejected, which may be inside a publish. It must not
+// use the publisher, and returns true if they are to be rejected after all.
+typedef bool publisher_stuck_fn(void *ctx, bool is_replicated);
+void publisher_set_patient(struct publisher *p, publisher_stuck_fn *stuck);
 // Reports the outcomes that are known now. session_service_turn does this for every publisher.
 void publisher_flush(struct publisher *p);
 

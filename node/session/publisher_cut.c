@@ -23,9 +23,9 @@ void session_service_set_cut(struct session_service *s, bool is_cut)
     s->cut_at = is_cut ? clock_mono_ns(s->config.clock) : 0;
 }
 
-void publisher_set_patient(struct publisher *p)
+void publisher_set_patient(struct publisher *p, publisher_stuck_fn *stuck)
 {
-    p->config.is_patient = true;
+    p->stuck = stuck;
 }
 
 bool publisher_is_cut_off(const struct publisher *p)
@@ -34,9 +34,13 @@ bool publisher_is_cut_off(const struct publisher *p)
 }
 
 // The node's own publishers, such as those of wills and events, have nobody to tell, and wait.
-bool publisher_wants_answers(const struct publisher *p)
+bool publisher_note_cut(struct publisher *p, const struct publisher_queue *pq)
 {
-    return p->config.confirmed && !p->config.is_patient && (p->config.session || p->config.user.name.len > 0);
+    if (p->stuck && (p->is_destroyed || !p->stuck(p->config.ctx, pq->is_replicated))) {
+        return false;
+    }
+    p->is_cut_off = p->config.confirmed && (p->config.session || p->config.user.name.len > 0);
+    return p->is_cut_off;
 }
 
 static void reject_outstanding(struct publisher_queue *pq)

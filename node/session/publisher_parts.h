@@ -14,6 +14,7 @@ struct publisher {
     const struct publisher_extension *extension;
     bool is_destroyed;
     bool is_cut_off;                // See publisher_is_cut_off.
+    publisher_stuck_fn *stuck;      // See publisher_set_patient.
     bool has_published;             // Counted in METRIC_PUBLISHERS.
     struct history_vhost *history;  // Held once `has_published` is set.
     bool is_sharing;  // Its routes lead over the worker's sessions (publisher_shared.h). It never ends.
@@ -50,16 +51,12 @@ void publisher_tell_refused(const struct publisher *p, uint64_t number, const st
 // Passes on the outcome of one publish. `token` is as above, but not 0.
 void publisher_queue_answer(struct publisher_queue *pq, uint64_t token, bool is_rejected);
 void publisher_queue_set_full(struct publisher_queue *pq, bool is_full);
-// publisher_cut.c: whether its publishes are rejected, and do not wait, if their queue is cut off.
-bool publisher_wants_answers(const struct publisher *p);
+// publisher_cut.c: notes that a queue of it is cut off. Returns false if its publishes wait all the same.
+bool publisher_note_cut(struct publisher *p, const struct publisher_queue *pq);
 // Returns true, and notes it in `from`, if a publish is to be rejected for that reason. `pq` may be NULL.
 static inline bool publisher_queue_rejects(const struct publisher_queue *pq, struct publisher *from)
 {
-    if (!pq || !pq->is_stuck || pq->service->cut_at == 0 || !publisher_wants_answers(from)) {
-        return false;
-    }
-    from->is_cut_off |= pq->is_replicated;
-    return true;
+    return pq && pq->is_stuck && pq->service->cut_at != 0 && publisher_note_cut(from, pq);
 }
 // A reason for the publisher to be full has come or gone.
 void publisher_count_full(struct publisher *p, bool is_full);

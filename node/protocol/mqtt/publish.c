@@ -227,6 +227,24 @@ static void on_refused(void *ctx, uint64_t number, struct span queue, bool is_at
     }
 }
 
+static void close_as_cut_off(struct mqtt_client *c)
+{
+    mqtt_close(c, MQTT_NOT_ACCEPTED, "this node is cut off from a queue");
+}
+
+// A QoS 2 message that is rejected and then repeated is routed again, and some would get it twice. So the
+// answer to a cut is the end of the connection, which still waits for the confirms (end.c). An unreplicated
+// queue soon refuses anyway, so a client that can be told of that, and will not repeat the message, is told.
+static bool on_stuck(void *ctx, bool is_replicated)
+{
+    struct mqtt_client *c = ctx;
+    if (!is_replicated && c->version == MQTT_5 && c->state == MQTT_OPEN && c->service->lease.has_majority) {
+        return true;
+    }
+    close_as_cut_off(c);
+    return false;
+}
+
 static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected)
 {
     (void)is_multiple;
@@ -249,8 +267,9 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
     }
     mqtt_acks_send(c);
     // An older client cannot be told, and sends the message again only on a new connection.
-    if (is_rejected && c->version != MQTT_5 && c->publisher && publisher_is_cut_off(c->publisher)) {
-        mqtt_close(c, MQTT_NOT_ACCEPTED, "this node is cut off from a queue");
+    if (is_rejected && c->version != MQTT_5 && c->publisher &&
+        (publisher_is_cut_off(c->publisher) || !c->service->lease.has_majority)) {
+        close_as_cut_off(c);
     }
 }
 
@@ -300,8 +319,8 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
                                                                      .full = on_full,
                                                                      .ctx = c});
     }
-    if (m->is_deduplicated) {  // After a rejection it would be routed again, and some would get it twice.
-        publisher_set_patient(c->publisher);
+    if (m->is_deduplicated) {
+        publisher_set_patient(c->publisher, on_stuck);
     }
     struct publish_result result;
     struct session_error error;

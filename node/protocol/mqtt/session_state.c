@@ -16,6 +16,7 @@
 #include "node/protocol/mqtt/client.h"
 
 enum { FINAL_WRITES_MAX = 60, RETRY_MS = 1000 };
+enum { QOS2_WRITE_MS = 7000 };  // With the wait for the lease, a publisher has its answer within 10 s.
 
 void mqtt_session_sign(const struct mqtt_client *c, struct mqtt_session_record *record)
 {
@@ -97,6 +98,7 @@ static void submit(struct mqtt_client *c, const struct mqtt_session_change *chan
 {
     assert(c->saving == 0);
     c->saving = ++c->changes;
+    c->saving_since_ns = mqtt_now_ns(c->service);
     mqtt_session_write(c->service, change, done, c);
 }
 
@@ -154,6 +156,17 @@ static void save(struct mqtt_client *c, struct mqtt_session_change change, struc
     buf_deinit(&retained);
 }
 
+// A QoS 2 message waits for the write. The write goes on when the connection is closed.
+static void limit_publisher_wait(struct mqtt_client *c)
+{
+    const uint64_t until_ns = c->saving_since_ns + QOS2_WRITE_MS * NS_PER_MS;
+    if (mqtt_now_ns(c->service) < until_ns) {
+        mqtt_schedule_at(c, until_ns);
+    } else {
+        mqtt_close(c, MQTT_FAILED, "its session cannot be stored in time for a QoS 2 message");
+    }
+}
+
 static void keep_lasting_record(struct mqtt_client *c)
 {
     struct mqtt_session_record record;
@@ -164,6 +177,9 @@ static void keep_lasting_record(struct mqtt_client *c)
         mqtt_close(c, MQTT_FAILED, "the cluster has taken this node for dead");
     } else if (c->saving == 0 && c->saved < c->changes) {
         save(c, change_of(c, old), record);
+    }
+    if (c->saving != 0 && map_count(&c->receipts) > 0) {
+        limit_publisher_wait(c);
     }
 }
 

@@ -99,6 +99,80 @@ START_TEST(a_reconnect_waits_for_a_qos_2_message_whose_queue_is_slow)
 }
 END_TEST
 
+// ---- partitions ----
+
+// The queue of the watchers is on node 3. The publisher's node is cut off, or that one.
+START_TEST(a_qos_2_publisher_that_is_cut_off_from_a_queue_is_answered_and_its_message_arrives_once)
+{
+    const struct watchers w = watch("exact");
+    struct peer *near = mqtt_open_subscriber((struct login){.node = 1}, "exact", 0);
+    struct peer *first = mqtt_open((struct login){1, "sender", .is_lasting = true});
+    ck_assert_uint_eq(mqtt_publish(first, "other", "", false), MQTT_NO_SUBSCRIBERS);
+    inject(WORLD_CUT_OFF, _i == 0 ? 1 : 3, 15000);
+    mqtt_add_publish(first, message("exact", "once", 2));
+    mqtt_send(first);
+    wait_ms(10000);
+    if (_i == 0) {
+        ck_assert(first->has_ended);
+        wait_ms(10000);
+        finish_qos2(mqtt_open((struct login){2, "sender", .is_lasting = true}), message("exact", "once", 2));
+        wait_ms(3000);
+        ck_assert_str_eq(mqtt_payloads(w.queued), "once ");
+    } else {
+        size_t pos = 0;
+        const struct packet answer = mqtt_next(first, &pos);
+        ck_assert_int_eq(answer.type, MQTT_PUBREC);
+        ck_assert_uint_eq(answer.reason, MQTT_NOT_ACCEPTED);
+        wait_ms(10000);
+    }
+    ck_assert_str_eq(mqtt_payloads(near), "once ");
+}
+END_TEST
+
+// The queue is replicated, and the cut comes between the routing of the message and its confirm.
+START_TEST(a_qos_2_message_that_a_cut_overtakes_is_answered_and_arrives_once)
+{
+    fixture_end();
+    fixture_begin(3, "mqtt.durable_queue_type = quorum");
+    struct peer *queued = mqtt_open_subscriber((struct login){3, "reader", .is_lasting = true}, "exact", 1);
+    struct peer *near = mqtt_open_subscriber((struct login){.node = 1}, "exact", 0);
+    struct peer *first = mqtt_open((struct login){1, "sender", .is_lasting = true});
+    mqtt_add_publish(first, message("exact", "once", 2));
+    mqtt_send(first);
+    struct sim *s = world_sim(fixture.world);
+    while (mqtt_payloads(near)[0] == '\0') {
+        sim_run_until(s, s->now + SIM_MS / 100);
+    }
+    inject(WORLD_CUT_OFF, 1, 15000);
+    wait_ms(10000);
+    ck_assert(first->has_ended);
+    wait_ms(15000);
+    finish_qos2(mqtt_open((struct login){2, "sender", .is_lasting = true}), message("exact", "once", 2));
+    wait_ms(3000);
+    ck_assert_str_eq(mqtt_payloads(queued), "once ");
+    ck_assert_str_eq(mqtt_payloads(near), "once ");
+}
+END_TEST
+
+START_TEST(an_older_publisher_that_is_cut_off_from_an_unreplicated_queue_is_closed)
+{
+    watch("exact");
+    struct peer *p = peer_connect_to(1, WORLD_MQTT);
+    struct buf rest = {0};
+    buf_bytes(&rest, "\0\4MQTT\4\2\0\0\0\0", 12);
+    mqtt_add(p, MQTT_CONNECT << 4, &rest);
+    ck_assert_uint_eq(mqtt_expect(p, MQTT_CONNACK), MQTT_SUCCESS);
+    inject(WORLD_CUT_OFF, _i == 1 ? 3 : 1, 60000);
+    wait_ms(_i == 2 ? 20000 : 0);
+    const struct mqtt_publish m = message("exact", "once", 1);
+    mqtt_put_publish(&p->out, 4, &m);
+    mqtt_send(p);
+    ck_assert(!p->has_ended);
+    wait_ms(10000);
+    ck_assert(p->has_ended);
+}
+END_TEST
+
 // ---- wills ----
 
 START_TEST(a_will_comes_before_the_messages_of_the_next_connection)
@@ -284,6 +358,10 @@ int main(void)
     tcase_set_timeout(tests, 60);
     tcase_add_loop_test(tests, a_qos_2_message_that_is_repeated_after_a_reconnect_arrives_once, 0, 4);
     tcase_add_test(tests, a_reconnect_waits_for_a_qos_2_message_whose_queue_is_slow);
+    tcase_add_loop_test(
+        tests, a_qos_2_publisher_that_is_cut_off_from_a_queue_is_answered_and_its_message_arrives_once, 0, 2);
+    tcase_add_test(tests, a_qos_2_message_that_a_cut_overtakes_is_answered_and_arrives_once);
+    tcase_add_loop_test(tests, an_older_publisher_that_is_cut_off_from_an_unreplicated_queue_is_closed, 0, 3);
     tcase_add_loop_test(tests, a_will_comes_before_the_messages_of_the_next_connection, 0, 16);
     tcase_add_loop_test(tests, a_will_that_an_alarm_holds_comes_before_the_next_connection, 0, 4);
     tcase_add_loop_test(tests, a_connection_on_a_frozen_node_does_nothing_after_the_next_one_began, 0, 8);
