@@ -2,12 +2,15 @@
 // Measures what this machine allows a broker that does nothing but move bytes, and prints messages per
 // second.
 //
-//     bare_broker FILE COPIES SIZE WINDOW SECONDS
+//     bare_broker FILE COPIES SIZE WINDOW SECONDS [RATE]
 //
 // A client keeps WINDOW messages of SIZE bytes under way over loopback. The leader passes whatever it has
 // read to its followers, writes and syncs it as they do, and sends it back once a majority has it. COPIES is
 // 0 (no disk), 1 or 3. With a WINDOW of 0 the leader only sends its file, as in the replay of a stream. The
 // logs are named after FILE.
+//
+// With RATE, the client sends that many messages a second, and the program prints the median and the 99th
+// percentile of their latency in milliseconds.
 #include "tests/bench/loopback.h"
 #include <fcntl.h>
 #include <poll.h>
@@ -150,10 +153,46 @@ static double run_client(int fd, uint64_t window_bytes, double seconds)
     return (double)received * 1e9 / (double)(now_ns() - began);
 }
 
+static int compare_times(const void *a, const void *b)
+{
+    const uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
+    return (x > y) - (x < y);
+}
+
+// A message's time runs from when it is sent, as in warren-perf.
+static void print_latencies(int fd, uint64_t size, uint64_t window, uint64_t rate, double seconds)
+{
+    static char bytes[READ_BYTES];
+    const uint64_t count = (uint64_t)((double)rate * seconds), began = now_ns();
+    uint64_t *times = calloc(count, sizeof(*times));
+    require(times && count > 0 && window > 0 && size > 0 && size <= READ_BYTES, "the arguments");
+    uint64_t sent = 0, done = 0, received = 0;
+    while (done < count) {
+        const uint64_t now = now_ns(), due = began + sent * 1000000000 / rate;
+        const bool may_send = sent < count && sent < done + window;
+        if (may_send && now >= due) {
+            times[sent++] = now;
+            send_all(fd, bytes, size);
+        } else {
+            const struct timespec wait = {(time_t)((due - now) / 1000000000),
+                                          (long)((due - now) % 1000000000)};
+            ppoll(&(struct pollfd){fd, POLLIN, 0}, 1, may_send ? &wait : NULL, NULL);
+        }
+        const ssize_t got = recv(fd, bytes, READ_BYTES, MSG_DONTWAIT);
+        received += got > 0 ? (uint64_t)got : 0;
+        for (; done < received / size; done++) {
+            times[done] = now_ns() - times[done];
+        }
+    }
+    qsort(times, count, sizeof(*times), compare_times);
+    printf("%.3f %.3f\n", (double)times[count / 2] / 1e6, (double)times[count * 99 / 100] / 1e6);
+    free(times);
+}
+
 int main(int argc, char **argv)
 {
-    if (argc != 6) {
-        fputs("Usage: bare_broker FILE COPIES SIZE WINDOW SECONDS\n", stderr);
+    if (argc != 6 && argc != 7) {
+        fputs("Usage: bare_broker FILE COPIES SIZE WINDOW SECONDS [RATE]\n", stderr);
         return 64;
     }
     const uint64_t copies = strtoull(argv[2], NULL, 10), size = strtoull(argv[3], NULL, 10),
@@ -173,6 +212,11 @@ int main(int argc, char **argv)
     int client;
     connect_pair(&client, &leader.input);
     require(pthread_create(&thread, NULL, window > 0 ? lead : replay, &leader) == 0, "thread");
-    printf("%.0f\n", run_client(client, window * size, strtod(argv[5], NULL)) / (double)size);
+    const double seconds = strtod(argv[5], NULL);
+    if (argc == 7) {
+        print_latencies(client, size, window, strtoull(argv[6], NULL, 10), seconds);
+    } else {
+        printf("%.0f\n", run_client(client, window * size, seconds) / (double)size);
+    }
     return 0;
 }

@@ -95,17 +95,27 @@ def require_slow_syncs(meter: Meter, file: Path) -> None:
 
 
 @functools.cache
-def bare_rate(limit: Limit, is_slow: bool, seconds: int) -> float:
-    numbers = map(str, (limit.copies, limit.size, limit.window, seconds))
+def bare_figures(limit: Limit, is_slow: bool, seconds: int) -> list[float]:
+    numbers = [limit.copies, limit.size, limit.window, seconds] + ([limit.rate] if limit.rate else [])
     settings = {**os.environ, **shim_settings()} if is_slow else None
-    command = [compiled("bare_broker"), str(scratch("bare-log")), *numbers]
-    return float(subprocess.check_output(command, env=settings)) / limit.round_trips
+    command = [compiled("bare_broker"), str(scratch("bare-log")), *map(str, numbers)]
+    return [float(word) for word in subprocess.check_output(command, env=settings).split()]
+
+
+def bare_rate(limit: Limit, is_slow: bool, seconds: int) -> float:
+    return bare_figures(limit, is_slow, seconds)[0] / limit.round_trips
 
 
 def machine_limit(load: Load, is_slow: bool, seconds: int) -> float | None:
     """The bare broker runs one sync at a time, so on the slow disk it is credited with overlapping ones."""
     if load.limit is None:
         return None
+    if load.limit.rate and is_slow:
+        one_commit_ms = 1000 / bare_rate(Limit(load.limit.copies, 1), True, seconds)
+        return one_commit_ms if load.figure == "median" else None
+    if load.limit.rate:
+        median, p99 = bare_figures(load.limit, False, seconds)
+        return median if load.figure == "median" else p99
     rate = bare_rate(load.limit, False, seconds)
     if is_slow and load.limit.copies > 0:
         rate = min(rate, load.limit.window * bare_rate(Limit(load.limit.copies, 1), True, seconds))

@@ -28,6 +28,7 @@ class Limit:
     window: int
     size: int = 1000
     round_trips: int = 1  # Of the client, for each step of a pattern.
+    rate: int = 0  # If it is not 0, the bare broker's latency is measured at this many messages a second.
 
 
 @dataclass(frozen=True)
@@ -125,11 +126,13 @@ LOADS = [
     Load("classic-1k-latency", "Classic at 1,000/s, median latency", f"{CLASSIC} {BUSY} -r 1000", "median",
          Limit(0, 1), on_slow_disk=True),
     Load("quorum-1k-latency", "Quorum at 1,000/s, median latency", f"-qq {BUSY} -r 1000", "median",
-         Limit(3, 1), at_a_distance=True),
-    Load("quorum-1k-p99", "Quorum at 1,000/s, p99 latency", f"-qq {BUSY} -r 1000", "p99"),
+         Limit(3, 1000, rate=1000), at_a_distance=True),
+    Load("quorum-1k-p99", "Quorum at 1,000/s, p99 latency", f"-qq {BUSY} -r 1000", "p99",
+         Limit(3, 1000, rate=1000)),
     Load("quorum-5k-latency", "Quorum at 5,000/s, median latency", f"-qq {BUSY} -r 5000", "median",
-         Limit(3, 1), on_slow_disk=True),
-    Load("quorum-5k-p99", "Quorum at 5,000/s, p99 latency", f"-qq {BUSY} -r 5000", "p99", on_slow_disk=True),
+         Limit(3, 1000, rate=5000), on_slow_disk=True),
+    Load("quorum-5k-p99", "Quorum at 5,000/s, p99 latency", f"-qq {BUSY} -r 5000", "p99",
+         Limit(3, 1000, rate=5000), on_slow_disk=True),
     Load("stream-10k-p99", "Stream at 10,000/s, p99 latency", "-r 10000", "p99", scheme=STREAM),
     *(Load(f"{kind}/{pattern}", f"{kind.title()}, {description}", "", limit=limit,
            pattern=f"{pattern} {kind}", on_slow_disk=True)
