@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: metastore node/base proto consensus consensus/raft consensus/solo gen
 // The metadata store as its callers see it: commands and fences.
+#include "node/base/steps.h"
+#include "node/base/turn.h"
 #include "tests/unit/metastore/metastore_nodes.h"
 
 START_TEST(a_command_is_answered_after_its_worker_has_seen_the_change)
@@ -249,6 +251,39 @@ START_TEST(a_minority_is_told_nothing_and_forgets_nothing)
 }
 END_TEST
 
+static uint64_t no_cpu_time(void)
+{
+    return 0;
+}
+
+static void on_costly_answer(void *ctx, const struct meta_result *r)
+{
+    ck_assert_int_eq(r->rc, RC_OK);
+    ++*(uint32_t *)ctx;
+    steps_add(STEPS_PER_MS / 10);
+}
+
+START_TEST(many_answers_are_given_in_several_turns)
+{
+    enum { REQUESTS = 2000 };
+    uint32_t answered = 0;
+    turn_watch("worker-0", &fake_clock, no_cpu_time);
+    for (int i = 0; i < REQUESTS; i++) {
+        metastore_fence(w.node[2].m, 0, 1000, on_costly_answer, &answered);
+    }
+    for (int turn = 0; turn < REQUESTS && answered < REQUESTS; turn++) {
+        const uint32_t before = answered;
+        turn_end();
+        for (uint32_t id = 1; id <= NODES; id++) {
+            node_pump(&w.node[id]);
+        }
+        frames_pump();
+        ck_assert_uint_le(answered - before, REQUESTS / 4);
+    }
+    ck_assert_uint_eq(answered, REQUESTS);
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("metastore");
@@ -268,6 +303,7 @@ int main(void)
     tcase_add_test(t, fences_that_begin_together_are_one_question_to_the_leader);
     tcase_add_test(t, a_leader_without_a_majority_passes_no_fence);
     tcase_add_test(t, a_minority_is_told_nothing_and_forgets_nothing);
+    tcase_add_test(t, many_answers_are_given_in_several_turns);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_NORMAL);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: node/protocol/amqp09 node/session node/message proto/amqp09 node/base node/net
 // The sockets: accepting, one write per turn, closing so that the peer sees everything, being held back.
+#include "node/net/client_socket.h"
 #include "node/net/listener.h"
 #include "node/net/socket_pool.h"
 #include "node/protocol/amqp09/listener.h"
@@ -356,6 +357,40 @@ START_TEST(a_silent_consumer_with_unread_output_gets_a_reset)
 }
 END_TEST
 
+START_TEST(many_sockets_that_end_together_are_closed_in_several_turns)
+{
+    enum { CLIENTS = 300, PER_TURN = 256 };
+    static struct quota many = {.max = CLIENTS};
+    static const struct endpoint crowded = {
+        .protocol = &amqp09_protocol, .sockets = &many, .connections = &many};
+    int clients[CLIENTS];
+    for (int i = 0; i < CLIENTS; i++) {
+        int pair[2];
+        ck_assert_int_eq(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, pair), 0);
+        clients[i] = pair[0];
+        socket_pool_adopt(pool, &crowded, pair[1]);
+    }
+    run_turn();
+    list_each(item, &pool->sockets)
+    {
+        client_socket_close(list_entry(item, struct client_socket, link), true);
+    }
+    for (int turn = 0; turn < 2; turn++) {
+        ck_assert_uint_eq(socket_pool_flush(pool), turn == 0 ? 0 : UINT64_MAX);
+        int closed = 0;
+        for (int i = 0; i < CLIENTS; i++) {
+            char byte;
+            closed += recv(clients[i], &byte, 1, 0) == 0;
+        }
+        ck_assert_int_eq(closed, turn == 0 ? PER_TURN : CLIENTS);
+    }
+    for (int i = 0; i < CLIENTS; i++) {
+        close(clients[i]);
+    }
+    dial();
+}
+END_TEST
+
 int main(void)
 {
     TCase *c = tcase_create("listener");
@@ -369,5 +404,6 @@ int main(void)
     tcase_add_test(c, addresses_that_are_none_are_refused);
     tcase_add_test(c, a_listener_that_has_stopped_lets_its_number_go_for_good);
     tcase_add_test(c, a_silent_consumer_with_unread_output_gets_a_reset);
+    tcase_add_test(c, many_sockets_that_end_together_are_closed_in_several_turns);
     return suite_run("amqp09_listener", c);
 }

@@ -3,6 +3,8 @@
 // Publishing on a channel (data-plane §1.9, §1.10, §1.17; cases PR, CF): orders of frames, codes, what
 // reaches the queues.
 #include "node/base/crc32c.h"
+#include "node/base/units.h"
+#include "node/session/publisher_parts.h"
 #include "node/session/service.h"
 #include "tests/unit/node/amqp09_channel_fixture.h"
 #include "tests/unit/suite.h"
@@ -619,6 +621,33 @@ START_TEST(unfinished_bodies_are_bounded_and_the_oldest_goes_on)
 }
 END_TEST
 
+// One session is many if the budget is small enough.
+START_TEST(unused_shared_sessions_are_closed_sooner_when_they_are_many)
+{
+    const bool are_many = _i == 1;
+    begin(0);
+    struct session_service *s = stub.sessions;
+    struct publisher *p = publisher_create(s, &(struct publisher_config){.vhost = span_str("/")});
+    publisher_share(p);
+    const struct span key = span_str("q");
+    const struct publication m = {.message = {.routing_keys = &key, .routing_keys_count = 1}};
+    struct publish_result result;
+    struct session_error error;
+    ck_assert_int_eq(publisher_publish(p, &m, &result, &error), PUBLISH_OK);
+    stub_settle("q", 1);
+    publisher_destroy(p);
+    s->budget->accounts[BUDGET_PUBLISHES].limit = are_many ? 8 << 10 : 1 << 30;
+    for (int turn = 0; turn < 10; turn++) {
+        ck_assert(turn > 0 || map_count(&s->shared.owner->queues_by_group) == 1);
+        shared_sessions_turn(s);
+        stub.now_ns += 50 * NS_PER_MS;
+    }
+    ck_assert_uint_eq(map_count(&s->shared.owner->queues_by_group), are_many ? 0 : 1);
+    stub.log.len = 0;
+    end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *c = tcase_create("channel");
@@ -654,5 +683,6 @@ int main(void)
     ADD(a_large_body_of_many_frames_is_handed_over_with_room_around_it_and_its_sum);
     ADD(unfinished_bodies_are_bounded_and_the_oldest_goes_on);
     tcase_add_test(c, an_empty_body_frame_before_a_large_one_does_not_end_the_node);
+    tcase_add_loop_test(c, unused_shared_sessions_are_closed_sooner_when_they_are_many, 0, 2);
     return suite_run("amqp09_publish", c);
 }
