@@ -2,12 +2,12 @@
 // Measures what this machine allows a broker that does nothing but move bytes, and prints messages per
 // second.
 //
-//     bare_broker FILE COPIES SIZE WINDOW SECONDS [RATE]
+//     bare_broker FILE COPIES SIZE WINDOW SECONDS [RATE | unsynced]
 //
 // A client keeps WINDOW messages of SIZE bytes under way over loopback. The leader passes whatever it has
 // read to its followers, writes and syncs it as they do, and sends it back once a majority has it. COPIES is
 // 0 (no disk), 1 or 3. With a WINDOW of 0 the leader only sends its file, as in the replay of a stream. The
-// logs are named after FILE.
+// logs are named after FILE. With "unsynced" they grow and are never synced, as if they were a stream's.
 //
 // With RATE, the client sends that many messages a second, and the program prints the median and the 99th
 // percentile of their latency in milliseconds.
@@ -15,6 +15,7 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <pthread.h>
+#include <string.h>
 #include <sys/sendfile.h>
 #include <unistd.h>
 
@@ -29,6 +30,7 @@ enum {
 struct replica {
     int input, log;  // `log` is -1 without a disk.
     off_t offset;
+    bool is_unsynced;
     int followers[FOLLOWERS];
     int followers_count;
     char batch[BATCH_BYTES];
@@ -72,6 +74,11 @@ static void send_all(int fd, const void *bytes, size_t len)
 
 static void store(struct replica *r, size_t len)
 {
+    if (r->is_unsynced) {
+        require(pwrite(r->log, r->batch, len, r->offset) == (ssize_t)len, "write");
+        r->offset += (off_t)len;
+        return;
+    }
     const size_t padded = (len + PAGE_BYTES - 1) / PAGE_BYTES * PAGE_BYTES;
     r->offset = r->offset + (off_t)padded > LOG_BYTES ? 0 : r->offset;
     require(pwrite(r->log, r->batch, padded, r->offset) == (ssize_t)padded && fdatasync(r->log) == 0, "sync");
@@ -191,8 +198,9 @@ static void print_latencies(int fd, uint64_t size, uint64_t window, uint64_t rat
 
 int main(int argc, char **argv)
 {
+    const bool is_unsynced = argc == 7 && strcmp(argv[6], "unsynced") == 0;
     if (argc != 6 && argc != 7) {
-        fputs("Usage: bare_broker FILE COPIES SIZE WINDOW SECONDS [RATE]\n", stderr);
+        fputs("Usage: bare_broker FILE COPIES SIZE WINDOW SECONDS [RATE | unsynced]\n", stderr);
         return 64;
     }
     const uint64_t copies = strtoull(argv[2], NULL, 10), size = strtoull(argv[3], NULL, 10),
@@ -200,11 +208,13 @@ int main(int argc, char **argv)
     static struct replica leader, followers[FOLLOWERS];
     pthread_t thread;
     leader.log = -1;
+    leader.is_unsynced = is_unsynced;
     if (copies > 0) {
         open_log(&leader, argv[1]);
     }
     for (; copies > 1 && leader.followers_count < FOLLOWERS; leader.followers_count++) {
         struct replica *r = &followers[leader.followers_count];
+        r->is_unsynced = is_unsynced;
         open_log(r, argv[1]);
         connect_pair(&leader.followers[leader.followers_count], &r->input);
         require(pthread_create(&thread, NULL, follow, r) == 0, "thread");
@@ -213,7 +223,7 @@ int main(int argc, char **argv)
     connect_pair(&client, &leader.input);
     require(pthread_create(&thread, NULL, window > 0 ? lead : replay, &leader) == 0, "thread");
     const double seconds = strtod(argv[5], NULL);
-    if (argc == 7) {
+    if (argc == 7 && !is_unsynced) {
         print_latencies(client, size, window, strtoull(argv[6], NULL, 10), seconds);
     } else {
         printf("%.0f\n", run_client(client, window * size, seconds) / (double)size);

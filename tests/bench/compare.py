@@ -99,11 +99,16 @@ def bare_figures(limit: Limit, is_slow: bool, seconds: int) -> list[float]:
     numbers = [limit.copies, limit.size, limit.window, seconds] + ([limit.rate] if limit.rate else [])
     settings = {**os.environ, **shim_settings()} if is_slow else None
     command = [compiled("bare_broker"), str(scratch("bare-log")), *map(str, numbers)]
+    if not limit.is_synced:
+        command.append("unsynced")
     return [float(word) for word in subprocess.check_output(command, env=settings).split()]
 
 
 def bare_rate(limit: Limit, is_slow: bool, seconds: int) -> float:
-    return bare_figures(limit, is_slow, seconds)[0] / limit.round_trips
+    step_s = 1 / bare_figures(limit, is_slow, seconds)[0]
+    if limit.round_trips > 1:
+        step_s += (limit.round_trips - 1) / bare_rate(Limit(0, 1), False, seconds)
+    return 1 / step_s
 
 
 def machine_limit(load: Load, is_slow: bool, seconds: int) -> float | None:
@@ -117,7 +122,7 @@ def machine_limit(load: Load, is_slow: bool, seconds: int) -> float | None:
         median, p99 = bare_figures(load.limit, False, seconds)
         return median if load.figure == "median" else p99
     rate = bare_rate(load.limit, False, seconds)
-    if is_slow and load.limit.copies > 0:
+    if is_slow and load.limit.copies > 0 and load.limit.is_synced:
         rate = min(rate, load.limit.window * bare_rate(Limit(load.limit.copies, 1), True, seconds))
     return rate if load.is_rate else 1000 / rate
 

@@ -27,8 +27,9 @@ class Limit:
     copies: int
     window: int
     size: int = 1000
-    round_trips: int = 1  # Of the client, for each step of a pattern.
+    round_trips: int = 1  # Of the client, for each step of a pattern. Only one of them waits for the copies.
     rate: int = 0  # If it is not 0, the bare broker's latency is measured at this many messages a second.
+    is_synced: bool = True
 
 
 @dataclass(frozen=True)
@@ -72,7 +73,8 @@ TWO_TRIPS = Limit(0, 1, round_trips=2)
 # The description of each pattern, and what the bare broker does for a classic and for a quorum queue.
 PATTERNS = {
     "declare-publish": ("a declare before each publish", Limit(0, 1), Limit(0, 1)),
-    "channel-publish": ("a channel for each publish", TWO_TRIPS, TWO_TRIPS),
+    # The answer to channel.close waits until the channel's persistent message is stored.
+    "channel-publish": ("a channel for each publish", Limit(1, 1, round_trips=2), Limit(3, 1, round_trips=2)),
     "megabyte": ("1 MiB published and received in turn", Limit(1, 16, MEGABYTE), Limit(3, 1, MEGABYTE)),
     "get-empty": ("polled while it is empty", Limit(0, 1), Limit(0, 1)),
     "consume-cancel": ("a consumer started and cancelled", TWO_TRIPS, TWO_TRIPS),
@@ -108,8 +110,9 @@ LOADS = [
     Load("classic-drain-10", "Classic, drained with prefetch 10", f"{CLASSIC} -q 10", limit=Limit(0, 10),
          backlog=200000, on_slow_disk=True),
     Load("classic-transient", "Classic, transient", BUSY, limit=Limit(0, 1000)),
-    Load("stream-over-amqp", "Stream over AMQP", f"-sq {BUSY} -A 100"),
-    Load("stream-protocol", "Stream protocol", "", scheme=STREAM, on_slow_disk=True),
+    Load("stream-over-amqp", "Stream over AMQP", f"-sq {BUSY} -A 100", limit=Limit(3, 1000, is_synced=False)),
+    Load("stream-protocol", "Stream protocol", "", limit=Limit(3, 10000, is_synced=False), scheme=STREAM,
+         on_slow_disk=True),
     Load("stream-replay-over-amqp", "Stream replay over AMQP", "-sq -q 1000 -A 100 --offset first",
          limit=Limit(1, 0), backlog=1000000),
     Load("stream-replay-1M", "Stream replay", "--offset first", limit=Limit(1, 0), backlog=1000000,
@@ -227,7 +230,6 @@ class Meter:
         return result[load.figure]
 
     def consume(self, load: Load, uri: str, queue: str, count: int) -> tuple[int, float]:
-        settle()
         result = perf(uri, f"{load.flags} -u {queue} -p -x 0 -D {count} -z {self.seconds}")
         return result["received"], result["seconds"]
 
@@ -237,14 +239,18 @@ class Meter:
             filled = perf(self.broker.amqp, f"{load.flags} -u {queue} -y 0 -c 1000 -C {load.backlog} -z 1")
             if filled["confirmed"] == 0:
                 raise RunFailed(f"{self.broker.amqp} confirmed no message to drain")
+            settle()
             return self.consume(load, self.broker.amqp, queue, filled["confirmed"])
         finally:
             delete_queue(self.broker, queue)
 
     def replay(self, load: Load, uri: str) -> tuple[int, float]:
+        """An uncounted replay comes first, because an idle stream may have left the page cache."""
         if not self.full_stream:
             self.full_stream = f"compare-{uuid.uuid4()}"
             perf(self.broker.stream, f"-u {self.full_stream} -y 0 -C {load.backlog}")
+        settle()
+        perf(self.broker.stream, f"--offset first -u {self.full_stream} -p -x 0 -D {load.backlog} -z 60")
         return self.consume(load, uri, self.full_stream, load.backlog)
 
     def declare(self, load: Load, each: int) -> tuple[int, float]:
