@@ -297,8 +297,13 @@ static void opened(struct link *l)
         lane->in = l;
     }
     for (int i = 0; i < LANE_COUNT && l->lane == LANE_CONTROL; i++) {
-        // It is there: whatever of ours waits to be dialled again need not wait.
         struct lane *other = &p->lanes[i];
+        if (l->is_dialled && i != LANE_CONTROL && link_is_open(other->out)) {
+            // The peer may have closed it along with the former control link, during a cut. An idle link would
+            // find that out only by losing its next frame.
+            link_lost(other->out);
+        }
+        // It is there: whatever of ours waits to be dialled again need not wait.
         if (!other->out && (l->is_dialled || i == LANE_CONTROL) && !p->resolving) {
             other->backoff_ns = 0;
             other->retry_at = now;

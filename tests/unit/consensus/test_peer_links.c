@@ -104,6 +104,26 @@ START_TEST(a_restarted_node_is_alive_again_under_its_new_incarnation_and_lanes_a
 }
 END_TEST
 
+static bool has_0_reopened_all_lanes(void)
+{
+    for (int lane = 0; lane < LANE_COUNT; lane++) {
+        if (nodes[0].resets[2][lane] != 2) {
+            return false;
+        }
+    }
+    return true;
+}
+
+// A peer that takes us for dead closes all our links, and during a cut we may hear of only one of them.
+START_TEST(a_new_control_link_replaces_the_idle_links_that_may_be_half_open)
+{
+    pair_start();
+    link_lost(peer_find(nodes[1].net, nodes[0].self.name)->lanes[LANE_CONTROL].in);
+    ck_assert(run_until(has_0_reopened_all_lanes, PATIENCE_MS));
+    ck_assert(run_until(is_01_up, PATIENCE_MS));
+}
+END_TEST
+
 // Its configuration gives it another port or host: the record that the others have of it does not change with that.
 START_TEST(a_member_that_comes_back_at_another_address_is_reached_there)
 {
@@ -716,6 +736,7 @@ int main(void)
     tcase_add_test(c, upcalls_that_are_set_late_are_told_of_the_nodes_and_lanes_that_are_there);
     tcase_add_test(c, three_nodes_make_a_full_mesh_and_beat);
     tcase_add_test(c, a_node_that_closes_and_refuses_is_dead_within_50_ms);
+    tcase_add_test(c, a_new_control_link_replaces_the_idle_links_that_may_be_half_open);
     tcase_add_test(c, a_restarted_node_is_alive_again_under_its_new_incarnation_and_lanes_are_reset);
     tcase_add_test(c, a_member_that_comes_back_at_another_address_is_reached_there);
     tcase_add_test(c, a_member_whose_former_address_has_gone_to_another_node_is_looked_for_again);
