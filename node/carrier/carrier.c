@@ -67,6 +67,7 @@ void carrier_reset(struct carrier *c, uint32_t node, uint64_t now_ns)
     }
     carrier_disconnected(link, now_ns);
     link->next_run = ((link->next_run >> 32) + 1) << 32 | 1;
+    link->owes_notice = link->has_sent_parts;
     link->run_sent = link->run_taken = link->stuck_since_ns = 0;
     // The last acknowledgements may have been lost with the connection.
     for (uint32_t i = 0; i < FRAME_WORKERS_MAX; i++) {

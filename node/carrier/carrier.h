@@ -122,6 +122,8 @@ struct carrier_link {
     struct list paused;              // Runs that wait for carrier_run_resume.
     size_t packet_bytes, run_bytes;  // Not sent yet.
     bool is_blocked;                 // The lane was full at the last flush.
+    bool has_sent_parts;             // The node may hold the beginning of a packet or run.
+    bool owes_notice;                // It has not been told yet that their rest will not come.
     uint64_t next_run;
     uint64_t run_sent, run_taken;  // Bytes of runs on this connection, and how many are acknowledged.
     uint64_t stuck_since_ns;       // Since then runs have waited for an acknowledgement; or 0.
@@ -171,7 +173,7 @@ void carrier_flush(struct carrier *c, uint64_t now_ns);  // All links, and the a
 void carrier_recycle(struct carrier *c);
 bool carrier_has_unsent(const struct carrier *c);
 // Our connection to the node is a new one. Packets that have not expired are sent from their start, and
-// everything else that waited for the old connection is dropped.
+// everything else that waited for the old connection is dropped, also by the receiver.
 void carrier_reset(struct carrier *c, uint32_t node, uint64_t now_ns);
 // Returns a node that has acknowledged nothing for `timeout_ns` while runs wait for that, or 0. The caller
 // resets it. Each such reset in a row doubles the time, up to `doublings` times, or else a slow line would

@@ -43,12 +43,17 @@ static void update_charge(struct carrier *c, struct carrier_inflow *in)
     budget_set(c->budget, BUDGET_PARTIAL, &in->charged, bytes);
 }
 
+static void forget_parts(struct carrier_inflow *in)
+{
+    assembly_reset(&in->packet);
+    forget_runs_before(in, UINT64_MAX);
+}
+
 void carrier_node_gone(struct carrier *c, uint32_t node)
 {
     struct carrier_link *link = carrier_find_link(c, node);
     for (uint32_t i = 0; link != NULL && i < FRAME_WORKERS_MAX; i++) {
-        assembly_reset(&link->inflows[i].packet);
-        forget_runs_before(&link->inflows[i], UINT64_MAX);
+        forget_parts(&link->inflows[i]);
         update_charge(c, &link->inflows[i]);
     }
 }
@@ -199,6 +204,10 @@ static bool receive_frame(struct carrier *c, uint32_t node, struct carrier_inflo
     a.envelope = cluster__carrier_frame__unpack(&c->arena.allocator, f->envelope.len, f->envelope.ptr);
     if (a.envelope == NULL || a.envelope->version != service->version) {
         return false;
+    }
+    if (a.envelope->abandons_parts) {
+        forget_parts(in);
+        return true;
     }
     if (f->type == FRAME_SESSION_TAKEN) {
         return service->receive_run != NULL && receive_taken(c, node, a.envelope);

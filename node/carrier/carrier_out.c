@@ -106,7 +106,7 @@ bool carrier_has_unsent(const struct carrier *c)
 {
     uint32_t pos = 0;
     for (const struct carrier_link *link; (link = carrier_next_link(c, &pos)) != NULL;) {
-        if (!list_is_empty(&link->packets) || !list_is_empty(&link->runs)) {
+        if (!list_is_empty(&link->packets) || !list_is_empty(&link->runs) || link->owes_notice) {
             return true;
         }
     }
@@ -123,7 +123,7 @@ static void envelope_init(const struct carrier *c, struct carrier_envelope *e)
     e->frame.version = c->service->version;
 }
 
-// `p` is NULL for an acknowledgement.
+// `p` is NULL for the carrier's own frames.
 static enum rc send_frame(struct carrier_link *link, struct carrier_envelope *e,
                           const struct carrier_packet *p, const struct iovec *raw, int count)
 {
@@ -197,6 +197,9 @@ static enum rc send_part(struct carrier_link *link, struct carrier_run *r, struc
         p->is_legacy = p->sent == 0 ? needs_legacy(link, &e) : p->is_legacy;
     }
     TRY(send_frame(link, &e, p, raw, count));
+    if (c->service->put_envelope == NULL && (r != NULL || len < p->bytes)) {
+        link->has_sent_parts = true;
+    }
     if (r != NULL) {
         r->offset += len;
         link->run_sent += len;
@@ -218,8 +221,26 @@ static bool is_window_full(const struct carrier_link *link)
            peer_has_level(link, NET_LEVEL_SESSION_TAKEN);
 }
 
+// The receiver cannot tell that our connection was replaced, and would keep what it has of an unfinished
+// packet or run. If this frame is lost too, the next carrier_reset repeats it.
+static enum rc send_notice(struct carrier_link *link)
+{
+    enum rc rc = RC_OK;
+    if (peer_has_level(link, NET_LEVEL_CARRIER)) {
+        struct carrier_envelope e;
+        envelope_init(link->carrier, &e);
+        e.frame.abandons_parts = true;
+        rc = send_frame(link, &e, NULL, NULL, 0);
+    }
+    link->owes_notice = rc == RC_FULL;
+    return rc;
+}
+
 static enum rc send_all(struct carrier_link *link)
 {
+    if (link->owes_notice) {
+        TRY(send_notice(link));
+    }
     while (!list_is_empty(&link->packets)) {
         TRY(send_part(link, NULL, list_entry(link->packets.next, struct carrier_packet, link)));
     }

@@ -201,6 +201,37 @@ START_TEST(what_has_arrived_of_a_packet_is_charged_until_it_ends)
 }
 END_TEST
 
+// The sender's frame goes to its own carrier, which stands for the receiver's.
+START_TEST(what_has_arrived_is_freed_when_the_sender_has_a_new_connection)
+{
+    struct carrier *c = &stub.sessions->courier.carrier;
+    Cluster__CourierHead head = CLUSTER__COURIER_HEAD__INIT;
+    struct buf payload = {0};
+    const size_t size = c->service->part_bytes + (size_t)_i;
+    memset(buf_extend(&payload, size), 0, size);
+    ck_assert(courier_send(stub.sessions, 2, 0, &head, &payload));
+    courier_turn(stub.sessions, 0);
+    Cluster__CarrierFrame e = CLUSTER__CARRIER_FRAME__INIT;
+    e.courier = &head;
+    e.total = 1500;
+    ck_assert(receive(FRAME_COURIER, &e, 1000));
+
+    services.sent_type = 0;
+    session_service_lane_reset(stub.sessions, 2);
+    courier_turn(stub.sessions, 0);
+    if (_i == 0) {  // Nothing was sent in parts.
+        ck_assert_int_eq(services.sent_type, 0);
+        return;
+    }
+    ck_assert_int_eq(services.sent_type, FRAME_COURIER);
+    envelope.len = 0;
+    buf_span_bytes(&envelope, buf_span(&services.sent_envelope));
+    services_receive(FRAME_COURIER, 0, buf_span(&envelope), span_of(NULL, 0));
+    ck_assert_uint_eq(charged(), 0);
+    ck_assert_uint_eq(bad_frames(), 0);
+}
+END_TEST
+
 static bool keep_everything(struct carrier *c, struct assembly *bytes)
 {
     return true;
@@ -224,7 +255,15 @@ START_TEST(runs_are_bounded_in_number_and_in_bytes)
         ck_assert(receive(FRAME_SESSION_FIRST, &e, run < 3 ? 1000 : 1) == (run < 3));
     }
     ck_assert_uint_eq(charged(), 2000);
-    carrier_node_gone(&services.lanes.carrier, 2);
+    if (_i == 0) {
+        carrier_node_gone(&services.lanes.carrier, 2);
+    } else {
+        Cluster__CarrierFrame notice = CLUSTER__CARRIER_FRAME__INIT;
+        notice.version = QUEUE_WIRE_VERSION;
+        notice.abandons_parts = true;
+        ck_assert(receive(FRAME_SESSION_FIRST, &notice, 0));
+    }
+    ck_assert_uint_eq(charged(), 0);
     ck_assert(receive(FRAME_SESSION_FIRST, &e, 1000));
     e.offset = 1000;
     ck_assert(!receive(FRAME_SESSION_FIRST, &e, 1));
@@ -248,6 +287,7 @@ int main(void)
     tcase_add_loop_test(tests, good_frames_still_work_after_every_flipped_bit, 0, EXAMPLES);
     tcase_add_loop_test(tests, the_fields_of_heads_have_limits, 0, 2);
     tcase_add_loop_test(tests, what_has_arrived_of_a_packet_is_charged_until_it_ends, 0, 4);
-    tcase_add_test(tests, runs_are_bounded_in_number_and_in_bytes);
+    tcase_add_loop_test(tests, what_has_arrived_is_freed_when_the_sender_has_a_new_connection, 0, 2);
+    tcase_add_loop_test(tests, runs_are_bounded_in_number_and_in_bytes, 0, 2);
     return suite_run("carrier", tests);
 }
