@@ -45,6 +45,7 @@ struct broadcast {
     struct span payload;
     uint32_t sent;
     bool has_left_out;  // A node that may be running.
+    bool has_down_nodes;
 };
 
 static struct broadcast broadcast_of(struct mqtt_service *s, Cluster__CourierKind kind)
@@ -61,6 +62,7 @@ static void send_to_node(void *ctx, const struct broker_node *n)
     struct broadcast *b = ctx;
     struct queue_service *queues = b->service->shared->queues;
     if (queue_node_is_down(queues, n->node_id)) {
+        b->has_down_nodes = true;
         b->has_left_out |=
             queue_node_ends_at(queues, n->node_id, queue_node_incarnation(queues, n->node_id)) != 0;
     } else if (send_to(b->service, n->node_id, 0, &b->head, b->payload)) {
@@ -85,7 +87,8 @@ static void round_start(struct broadcast *b, struct mqtt_round *round, void (*do
                                  .token = b->head.token,
                                  .deadline_ns = after_ms(s, MQTT_ROUND_TIMEOUT_MS),
                                  .unanswered = b->sent,
-                                 .is_incomplete = b->has_left_out};
+                                 .is_incomplete = b->has_left_out,
+                                 .has_down_nodes = b->has_down_nodes};
     map_put(&s->peers.rounds, round->token, round);
     list_add_tail(&s->peers.by_age, &round->link);
 }

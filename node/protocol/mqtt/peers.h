@@ -18,7 +18,8 @@ struct mqtt_round {
     struct list link;
     uint64_t token, deadline_ns;
     uint32_t unanswered;
-    bool is_incomplete;  // A node that may be running has not answered.
+    bool is_incomplete;   // A node that may be running has not answered.
+    bool has_down_nodes;  // A node was not asked. Even one that counts as dead may only be cut off.
 };
 
 // Another worker that has direct subscribers (direct.h).

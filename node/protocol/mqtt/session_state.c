@@ -5,7 +5,7 @@
 // something needs the order that the metadata store gives:
 //
 //   - It has a will, which must not follow a later connection. The will itself stays in memory.
-//   - A node has not answered its claim, and may still have an earlier connection.
+//   - A node is down or has not answered its claim, and may still have an earlier connection.
 //   - It is a member of a shared subscription, whose queue a take-over could delete.
 //
 // Such a session goes on without a majority, and writes its record when there is one again.

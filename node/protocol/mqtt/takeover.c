@@ -241,7 +241,8 @@ static void take_record(struct mqtt_client *c, const struct earlier *e)
     const bool is_continued = e->stored && !e->is_discarded;
     r->is_present = e->keeps_queue || (is_continued && !needs_own_queue(e->record.subscriptions));
     c->is_lasting = r->is_present || c->expiry_s > 0;
-    const bool needs_record = c->is_lasting || c->will.len > 0 || r->round.is_incomplete;
+    const bool may_have_rival = r->round.is_incomplete || r->round.has_down_nodes;
+    const bool needs_record = c->is_lasting || c->will.len > 0 || may_have_rival;
     c->ownership = needs_record ? MQTT_WANTS_RECORD : MQTT_NEEDS_NO_RECORD;
     c->predecessor = e->record.connection;
     enter_stage(c, MQTT_BEGINNING);

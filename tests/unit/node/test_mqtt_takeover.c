@@ -101,6 +101,22 @@ END_TEST
 
 // ---- partitions ----
 
+// Refused connections make a node look dead, as long as no third node says otherwise.
+START_TEST(a_connection_on_a_node_that_was_taken_for_dead_is_closed_when_it_is_back)
+{
+    struct peer *first = mqtt_open((struct login){.node = 1, .id = "device"});
+    world_reject_at_cuts(fixture.world);
+    inject(WORLD_KILL, 3, 3000);
+    wait_ms(1500);
+    inject(WORLD_CUT_OFF, 1, 8000);
+    wait_ms(4000);
+    struct peer *second = mqtt_open((struct login){.node = 2, .id = "device"});
+    wait_ms(10000);
+    ck_assert(first->has_ended);
+    ck_assert(!second->has_ended);
+}
+END_TEST
+
 // The queue of the watchers is on node 3. The publisher's node is cut off, or that one.
 START_TEST(a_qos_2_publisher_that_is_cut_off_from_a_queue_is_answered_and_its_message_arrives_once)
 {
@@ -360,6 +376,7 @@ int main(void)
     tcase_add_test(tests, a_reconnect_waits_for_a_qos_2_message_whose_queue_is_slow);
     tcase_add_loop_test(
         tests, a_qos_2_publisher_that_is_cut_off_from_a_queue_is_answered_and_its_message_arrives_once, 0, 2);
+    tcase_add_test(tests, a_connection_on_a_node_that_was_taken_for_dead_is_closed_when_it_is_back);
     tcase_add_test(tests, a_qos_2_message_that_a_cut_overtakes_is_answered_and_arrives_once);
     tcase_add_loop_test(tests, an_older_publisher_that_is_cut_off_from_an_unreplicated_queue_is_closed, 0, 3);
     tcase_add_loop_test(tests, a_will_comes_before_the_messages_of_the_next_connection, 0, 16);
