@@ -13,17 +13,20 @@ struct socket_pool {
     uv_loop_t *loop;
     const struct clock *clock;
     struct budget *budget;  // May be NULL.
+    int epoll;              // It has the sockets,
+    uv_poll_t poll;         // and the loop has it.
     struct {
         const struct protocol *protocol;
         void *service;
     } served[POOL_PROTOCOLS_MAX];
     uint32_t served_count;
-    struct list sockets;                  // client_socket.link, until their handles are closed.
+    struct list sockets;                  // client_socket.link, until their timers are closed.
     struct list to_flush;                 // client_socket.flush_link
     uint8_t *input;                       // LIMIT_CONNECTION_READ_BYTES, shared by all sockets.
     struct websocket_deflater *deflater;  // NULL until a WebSocket needs it.
     struct log_limit refusals;
-    bool is_closing;
+    bool is_behind;  // The latest turn may have left ready sockets.
+    bool is_closed;  // `poll` is closed, and the pool is freed with its last socket.
 };
 
 enum socket_phase {
@@ -31,7 +34,7 @@ enum socket_phase {
     SOCKET_OPEN,       // From here to ENDING there is a connection.
     SOCKET_ENDING,     // The protocol asked to close; its output is still being written.
     SOCKET_LINGERING,  // Our side is shut, and input is discarded until the client closes too.
-    SOCKET_GONE,       // The handles are closing.
+    SOCKET_GONE,       // The timer is closing.
 };
 
 // What is only needed until it is certain which protocol the connection belongs to.
@@ -52,11 +55,10 @@ struct client_socket {
     struct socket_opening *opening;  // NULL once the connection cannot be passed on.
     struct client_tls *tls;          // NULL on a plain socket.
     struct transport transport;
-    uv_poll_t poll;
     uv_timer_t timer;
     uint64_t armed_at;  // The deadline that the timer is set for; UINT64_MAX: none; 0: the closing deadline.
     enum socket_phase phase;
-    int polled;            // The events that are polled for now.
+    uint32_t polled;       // The events that are polled for now.
     bool wants_input;      // As the protocol last said.
     bool has_output_left;  // The socket did not take everything.
     bool is_abrupt;
@@ -64,7 +66,7 @@ struct client_socket {
     bool is_hangup_told;  // HANGUP_UNREAD was reported.
     bool is_input_ended;  // HANGUP_END_OF_INPUT was reported.
     bool is_broken;       // HANGUP_BROKEN was reported.
-    uint8_t handles;      // Not yet closed.
+    bool is_tick_due;     // The protocol's tick waits until the socket has been read.
 };
 
 // socket_pool.c

@@ -1,6 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Client sockets: uv_poll to learn of readiness, one shared buffer to read into, one flush per socket and
-// turn.
+// Client sockets: an epoll instance to learn of readiness, one shared buffer to read into, one flush per
+// socket and turn.
+//
+// libuv would report every ready socket in one turn, so the loop only watches the pool's epoll instance, and
+// a turn takes SOCKETS_A_TURN events from that. The kernel puts a socket that it has reported behind all the
+// other ready ones, so they take turns.
 //
 // A protocol's requests only put its socket on the flush list. A socket that is not to be read is polled for
 // a hangup only, so a client that is held back costs nothing and the kernel's window holds it back in turn.
@@ -9,39 +13,71 @@
 // client closes too or LINGER_MS have passed. Closing with unread input would make the kernel reset the
 // connection, and the client could lose our last frames.
 #include "node/base/limits.h"
+#include "node/base/log.h"
 #include "node/base/units.h"
 #include "node/net/client_socket.h"
 #include "node/net/tls.h"
 #include "node/net/websocket_deflate.h"
 #include <errno.h>
 #include <stdlib.h>
+#include <sys/epoll.h>
+#include <sys/ioctl.h>
 #include <sys/socket.h>
+#include <unistd.h>
 
 enum { LINGER_MS = 2000, READ_BYTES_MIN = 4 << 10 };
+enum { SOCKETS_A_TURN = 256 };  // A read and the work that it causes take up to some 30 us.
 
-static void on_events(uv_poll_t *poll, int status, int events);
 static void on_timer(uv_timer_t *timer);
+
+// A socket without events is taken out, because epoll always reports errors and hangups.
+static bool poll_for(struct client_socket *s, uint32_t events)
+{
+    if (events == s->polled) {
+        return true;
+    }
+    const int change = s->polled == 0 ? EPOLL_CTL_ADD : EPOLL_CTL_MOD;
+    struct epoll_event event = {.events = events, .data.ptr = s};
+    if (epoll_ctl(s->pool->epoll, events == 0 ? EPOLL_CTL_DEL : change, s->transport.fd, &event) != 0) {
+        return false;
+    }
+    s->polled = events;
+    return true;
+}
+
+static void stop_polling(struct client_socket *s)
+{
+    const bool is_stopped = poll_for(s, 0);
+    assert(is_stopped);
+    (void)is_stopped;
+}
 
 // ---- ending -------------------------------------------------------------------------------------
 
 static void free_pool_if_done(struct socket_pool *pool)
 {
-    if (pool->is_closing && list_is_empty(&pool->sockets)) {
+    if (pool->is_closed && list_is_empty(&pool->sockets)) {
         websocket_deflater_destroy(pool->deflater);
         free(pool->input);
         free(pool);
     }
 }
 
-static void on_handle_closed(uv_handle_t *handle)
+static void on_pool_closed(uv_handle_t *handle)
+{
+    struct socket_pool *pool = handle->data;
+    close(pool->epoll);
+    pool->is_closed = true;
+    free_pool_if_done(pool);
+}
+
+static void on_timer_closed(uv_handle_t *handle)
 {
     struct client_socket *s = handle->data;
     struct socket_pool *pool = s->pool;
-    if (--s->handles == 0) {
-        list_remove(&s->link);
-        free(s);
-        free_pool_if_done(pool);
-    }
+    list_remove(&s->link);
+    free(s);
+    free_pool_if_done(pool);
 }
 
 static void destroy_connection(struct client_socket *s, enum socket_phase next)
@@ -69,9 +105,8 @@ static void end(struct client_socket *s)
     destroy_connection(s, SOCKET_GONE);
     socket_opening_free(s);
     tls_client_free(s->tls);
-    // libuv must let go of the descriptor first, because another thread may reuse its number at once.
-    uv_close((uv_handle_t *)&s->poll, on_handle_closed);
-    uv_close((uv_handle_t *)&s->timer, on_handle_closed);
+    stop_polling(s);  // Closing does not do that while a child process still has the descriptor.
+    uv_close((uv_handle_t *)&s->timer, on_timer_closed);
     transport_close(&s->transport);
     quota_give_back(s->endpoint->sockets);
 }
@@ -174,33 +209,31 @@ static bool is_reading(const struct client_socket *s)
     return s->phase == SOCKET_OPEN && s->wants_input && !s->is_input_ended && !s->is_broken;
 }
 
-static int wanted_events(const struct client_socket *s)
+static uint32_t wanted_events(const struct client_socket *s)
 {
     if (s->phase == SOCKET_OPENING) {
-        return s->transport.want == TRANSPORT_WANT_WRITE ? UV_WRITABLE : UV_READABLE;
+        return s->transport.want == TRANSPORT_WANT_WRITE ? EPOLLOUT : EPOLLIN;
     }
     if (s->phase == SOCKET_LINGERING || s->is_broken) {
-        return s->is_broken ? 0 : UV_READABLE;
+        return s->is_broken ? 0 : EPOLLIN;
     }
-    const int output = s->has_output_left ? UV_WRITABLE : 0;
+    const uint32_t output = s->has_output_left ? EPOLLOUT : 0;
     if (is_reading(s)) {
-        return output | UV_READABLE;
+        return output | EPOLLIN;
     }
-    return output | (s->phase == SOCKET_OPEN && !s->is_hangup_told && !s->is_input_ended ? UV_DISCONNECT : 0);
+    return output | (s->phase == SOCKET_OPEN && !s->is_hangup_told && !s->is_input_ended ? EPOLLRDHUP : 0);
 }
 
 static void watch(struct client_socket *s)
 {
-    const int events = wanted_events(s);
-    if (events == s->polled) {
+    if (s->phase == SOCKET_GONE || poll_for(s, wanted_events(s))) {
         return;
     }
-    s->polled = events;
-    if (events == 0) {
-        uv_poll_stop(&s->poll);
-    } else {
-        uv_poll_start(&s->poll, events, on_events);
+    const int failure = errno;
+    if (log_limit_allows(&s->pool->refusals, clock_mono_ns(s->pool->clock))) {
+        log_error("cannot watch a client's socket, so it is closed: %s", strerror(failure));
     }
+    end(s);
 }
 
 // A later deadline than the one armed for is noticed when the timer fires.
@@ -216,13 +249,30 @@ static void arm(struct client_socket *s)
     uv_timer_start(&s->timer, on_timer, (at > now ? (at - now) / NS_PER_MS : 0) + 1, 0);
 }
 
+static void tick(struct client_socket *s)
+{
+    s->is_tick_due = false;
+    s->protocol->tick(s->connection);
+    arm(s);
+}
+
+static bool awaits_its_turn(const struct client_socket *s)
+{
+    int unread = 0;
+    return s->pool->is_behind && is_reading(s) && ioctl(s->transport.fd, FIONREAD, &unread) == 0 &&
+           unread > 0;
+}
+
 static void on_timer(uv_timer_t *timer)
 {
     struct client_socket *s = timer->data;
     if (s->phase == SOCKET_OPEN) {
         s->armed_at = UINT64_MAX;
-        s->protocol->tick(s->connection);
-        arm(s);
+        if (awaits_its_turn(s)) {
+            s->is_tick_due = true;  // Otherwise the client could be taken for silent.
+        } else {
+            tick(s);
+        }
         return;
     }
     if (s->phase == SOCKET_OPENING) {
@@ -312,27 +362,47 @@ static void on_error(struct client_socket *s)
     hang_up(s, HANGUP_BROKEN);
 }
 
-static void on_events(uv_poll_t *poll, int status, int events)
+static void on_events(struct client_socket *s, uint32_t reported)
 {
-    struct client_socket *s = poll->data;
-    if (status < 0) {
-        s->polled = 0;  // libuv has stopped watching.
+    if (s->polled == 0) {
+        return;  // The work for an earlier socket of this turn has ended it.
+    }
+    const bool has_failed = reported & EPOLLERR;
+    const uint32_t events = reported & EPOLLHUP ? s->polled : reported;
+    if (has_failed) {
+        stop_polling(s);
     }
     if (s->phase == SOCKET_OPENING) {
         open_further(s);
-    } else if (status < 0) {
+    } else if (has_failed) {
         on_error(s);
     } else if (s->phase == SOCKET_LINGERING) {
         discard_input(s);
     } else {
-        if (events & UV_WRITABLE) {
+        if (events & EPOLLOUT) {
             client_socket_want_flush(s);
         }
-        if ((events & UV_READABLE) && is_reading(s)) {
+        if ((events & EPOLLIN) && is_reading(s)) {
             read_input(s);
-        } else if ((events & UV_DISCONNECT) && s->phase == SOCKET_OPEN && !s->wants_input) {
+        } else if ((events & EPOLLRDHUP) && s->phase == SOCKET_OPEN && !s->wants_input) {
             hang_up(s, HANGUP_UNREAD);
         }
+    }
+    if (s->is_tick_due && s->phase == SOCKET_OPEN) {
+        tick(s);
+    }
+}
+
+static void on_sockets_ready(uv_poll_t *poll, int status, int events)
+{
+    (void)status;
+    (void)events;
+    struct socket_pool *pool = poll->data;
+    struct epoll_event ready[SOCKETS_A_TURN];
+    const int count = epoll_wait(pool->epoll, ready, SOCKETS_A_TURN, 0);
+    pool->is_behind = count == SOCKETS_A_TURN;
+    for (int i = 0; i < count; i++) {
+        on_events(ready[i].data.ptr, ready[i].events);
     }
 }
 
@@ -420,6 +490,13 @@ struct socket_pool *socket_pool_create(uv_loop_t *loop, const struct clock *cloc
     pool->input = mem_alloc(LIMIT_CONNECTION_READ_BYTES);
     list_init(&pool->sockets);
     list_init(&pool->to_flush);
+    pool->epoll = epoll_create1(EPOLL_CLOEXEC);
+    if (pool->epoll < 0 || uv_poll_init(loop, &pool->poll, pool->epoll) != 0) {
+        log_critical("cannot create an epoll instance for client sockets: %s", strerror(errno));
+        abort();
+    }
+    pool->poll.data = pool;
+    uv_poll_start(&pool->poll, UV_READABLE, on_sockets_ready);
     return pool;
 }
 
@@ -439,15 +516,8 @@ void socket_pool_adopt(struct socket_pool *pool, const struct endpoint *endpoint
 {
     struct client_socket *s = mem_zalloc(sizeof(*s));
     transport_init_plain(&s->transport, fd);
-    if (uv_poll_init(pool->loop, &s->poll, fd) != 0) {
-        transport_close(&s->transport);
-        quota_give_back(endpoint->sockets);
-        free(s);
-        return;
-    }
     uv_timer_init(pool->loop, &s->timer);
-    s->poll.data = s->timer.data = s;
-    s->handles = 2;
+    s->timer.data = s;
     s->pool = pool;
     s->endpoint = endpoint;
     s->protocol = endpoint->layer ? endpoint->layer : endpoint->protocol;
@@ -481,6 +551,5 @@ void socket_pool_drop_endpoint(struct socket_pool *pool, const struct endpoint *
 void socket_pool_destroy(struct socket_pool *pool)
 {
     socket_pool_drop_all(pool);
-    pool->is_closing = true;
-    free_pool_if_done(pool);
+    uv_close((uv_handle_t *)&pool->poll, on_pool_closed);
 }

@@ -19,7 +19,8 @@ void socket_pool_follow_budget(struct socket_pool *pool, struct budget *budget);
 // Names the service that is passed to the protocol's create() and flushed().
 void socket_pool_serve(struct socket_pool *pool, const struct protocol *protocol, void *service);
 
-// Takes an accepted socket and its unit of the endpoint's `sockets`. The pool must serve the protocol.
+// Takes an accepted, non-blocking socket and its unit of the endpoint's `sockets`. The pool must serve the
+// protocol.
 void socket_pool_adopt(struct socket_pool *pool, const struct endpoint *endpoint, int fd);
 // Last in a loop turn: writes each connection's output once, and does what the connections asked for.
 // Returns the monotonic time in ns by which the loop must take another turn.

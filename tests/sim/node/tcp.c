@@ -69,7 +69,7 @@ static void notify(struct tcp_socket *s)
         s->watcher->notify(s->watcher);
     } else if (list_is_empty(&s->ready_link)) {
         list_add_tail(&s->watcher->ready, &s->ready_link);
-        threads_wake(s->machine, s->watcher);
+        threads_wake(s->machine, s->watcher->outer ? s->watcher->outer : s->watcher);
     }
 }
 

@@ -18,6 +18,7 @@ enum tcp_event { TCP_READABLE = 1, TCP_WRITABLE = 2, TCP_PEER_CLOSED = 4, TCP_HA
 struct tcp_watcher {
     struct list ready;                            // Of tcp_socket.ready_link. Some may no longer be ready.
     void (*notify)(struct tcp_watcher *watcher);  // If set, it is called in place of waking a thread.
+    struct tcp_watcher *outer;  // If set, the thread waits for that one, which watches this.
 };
 
 enum tcp_state { TCP_NEW, TCP_LISTENING, TCP_CONNECTING, TCP_OPEN, TCP_BROKEN };

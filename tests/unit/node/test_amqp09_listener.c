@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: node/protocol/amqp09 node/session node/message proto/amqp09 node/base node/net
 // The sockets: accepting, one write per turn, closing so that the peer sees everything, being held back.
+#include "node/base/units.h"
 #include "node/net/client_socket.h"
 #include "node/net/listener.h"
 #include "node/net/socket_pool.h"
@@ -391,6 +392,112 @@ START_TEST(many_sockets_that_end_together_are_closed_in_several_turns)
 }
 END_TEST
 
+enum { CROWD = 300, READS_PER_TURN = 256 };
+
+static struct connection *connection_at(struct list *item)
+{
+    return &list_entry(item, struct amqp09_client, link)->conn;
+}
+
+static int open_connections(void)
+{
+    int count = 0;
+    list_each(item, &service->connections)
+    {
+        count += connection_at(item)->state == CONNECTION_OPEN && connection_at(item)->frames >= 4;
+    }
+    return count;
+}
+
+static void log_crowd_in(int clients[CROWD])
+{
+    static struct quota many = {.max = 2 * CROWD};
+    static const struct endpoint crowded = {
+        .protocol = &amqp09_protocol, .sockets = &many, .connections = &many};
+    struct buf in = greeting();
+    for (int i = 0; i < CROWD; i++) {
+        int pair[2];
+        ck_assert_int_eq(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, pair), 0);
+        clients[i] = pair[0];
+        socket_pool_adopt(pool, &crowded, pair[1]);
+        ck_assert_int_eq(send(clients[i], in.ptr, in.len, 0), (ssize_t)in.len);
+    }
+    for (int i = 0; i < 20; i++) {
+        run_turn();
+    }
+    ck_assert_int_eq(open_connections(), CROWD);
+    buf_deinit(&in);
+}
+
+static void send_heartbeats(const int clients[CROWD])
+{
+    static const uint8_t HEARTBEAT[] = {8, 0, 0, 0, 0, 0, 0, 0xce};
+    for (int i = 0; i < CROWD; i++) {
+        ck_assert_int_eq(send(clients[i], HEARTBEAT, sizeof(HEARTBEAT), MSG_NOSIGNAL), sizeof(HEARTBEAT));
+    }
+}
+
+static void close_crowd(const int clients[CROWD])
+{
+    for (int i = 0; i < CROWD; i++) {
+        close(clients[i]);
+    }
+    dial();
+}
+
+START_TEST(many_sockets_that_stay_ready_are_read_in_several_turns_and_equally_often)
+{
+    int clients[CROWD];
+    log_crowd_in(clients);
+    list_each(item, &service->connections)
+    {
+        connection_at(item)->reads = 0;
+    }
+    for (uint64_t turn = 1; turn <= 20; turn++) {
+        send_heartbeats(clients);
+        run_turn();
+        uint64_t all = 0;
+        list_each(item, &service->connections)
+        {
+            all += connection_at(item)->reads;
+            ck_assert_uint_ge(connection_at(item)->reads, turn * READS_PER_TURN / CROWD);
+        }
+        ck_assert_uint_eq(all, turn * READS_PER_TURN);
+    }
+    close_crowd(clients);
+}
+END_TEST
+
+START_TEST(a_client_whose_heartbeat_waits_to_be_read_is_not_taken_for_silent)
+{
+    heartbeat_s = 10;
+    int clients[CROWD];
+    log_crowd_in(clients);
+    stub.now_ns += 100 * NS_PER_S;  // The worker has stood still.
+    send_heartbeats(clients);
+    list_each(item, &service->connections)
+    {
+        connection_tick(connection_at(item));
+        ck_assert_uint_ne(connection_at(item)->suspect_until, UINT64_MAX);
+    }
+    run_turn();
+    stub.now_ns += NS_PER_S;
+    list_each(item, &pool->sockets)
+    {
+        uv_timer_t *timer = &list_entry(item, struct client_socket, link)->timer;
+        uv_timer_start(timer, timer->timer_cb, 0, 0);
+    }
+    run_turn();
+    run_turn();
+    ck_assert_int_eq(open_connections(), CROWD);
+    list_each(item, &service->connections)
+    {
+        ck_assert_uint_eq(connection_at(item)->suspect_until, UINT64_MAX);
+    }
+    close_crowd(clients);
+}
+END_TEST
+
 int main(void)
 {
     TCase *c = tcase_create("listener");
@@ -405,5 +512,7 @@ int main(void)
     tcase_add_test(c, a_listener_that_has_stopped_lets_its_number_go_for_good);
     tcase_add_test(c, a_silent_consumer_with_unread_output_gets_a_reset);
     tcase_add_test(c, many_sockets_that_end_together_are_closed_in_several_turns);
+    tcase_add_test(c, many_sockets_that_stay_ready_are_read_in_several_turns_and_equally_often);
+    tcase_add_test(c, a_client_whose_heartbeat_waits_to_be_read_is_not_taken_for_silent);
     return suite_run("amqp09_listener", c);
 }

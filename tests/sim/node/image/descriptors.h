@@ -5,3 +5,5 @@
 
 // Using a descriptor that is not an open socket is a violation.
 struct tcp_socket *descriptor_socket(int fd);
+// Returns NULL if the open descriptor is not an epoll instance.
+struct tcp_watcher *descriptor_epoll(int fd);

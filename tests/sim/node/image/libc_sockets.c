@@ -11,6 +11,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/epoll.h>
 #include <sys/eventfd.h>
 #include <sys/ioctl.h>
 #include <unistd.h>
@@ -22,7 +23,8 @@ enum { FIRST_FD = 3, DESCRIPTORS_MAX = 1024 };
 
 struct descriptor {
     bool is_open;
-    struct tcp_socket *socket;  // NULL for an event descriptor.
+    struct tcp_socket *socket;  // NULL for an event descriptor or an epoll instance.
+    struct tcp_watcher *epoll;
     uint64_t count;
 };
 
@@ -67,12 +69,26 @@ struct tcp_socket *descriptor_socket(int fd)
     return descriptors[fd].socket;
 }
 
+struct tcp_watcher *descriptor_epoll(int fd)
+{
+    return descriptor_of(fd)->epoll;
+}
+
+int epoll_create1(int flags)
+{
+    assert(flags == EPOLL_CLOEXEC);
+    const int fd = open_descriptor(NULL);
+    descriptors[fd].epoll = mem_zalloc(sizeof(struct tcp_watcher));
+    list_init(&descriptors[fd].epoll->ready);
+    return fd;
+}
+
 int close(int fd)
 {
     struct descriptor *d = descriptor_of(fd);
     d->is_open = false;
     if (d->socket && d->socket->watcher) {
-        kernel_panic("closes the descriptor %d while libuv watches it", fd);
+        kernel_panic("closes the descriptor %d while it is watched", fd);
     }
     if (d->socket) {
         tcp_close(d->socket);
@@ -223,12 +239,13 @@ int setsockopt(int fd, int level, int option, const void *value, socklen_t len)
 
 int ioctl(int fd, unsigned long request, ...)
 {
-    if (request != SIOCOUTQNSD) {
+    if (request != SIOCOUTQNSD && request != FIONREAD) {
         return fail(ENOTTY);
     }
     va_list args;
     va_start(args, request);
-    *va_arg(args, int *) = (int)tcp_bytes_len(&descriptor_socket(fd)->out);
+    const struct tcp_socket *s = descriptor_socket(fd);
+    *va_arg(args, int *) = (int)tcp_bytes_len(request == FIONREAD ? &s->in : &s->out);
     va_end(args);
     return 0;
 }

@@ -14,6 +14,7 @@ struct loop {
     struct tcp_watcher watcher;
     struct list handles;
     struct list timers;  // The earliest first.
+    uv_poll_t *epoll;    // The handle of the one epoll instance that it may watch, or NULL.
     struct list prepares, woken, closing, finished_work;
     uint32_t references;  // Active handles that are referenced, and work that is under way.
     uint32_t spins;       // Iterations in a row that neither waited nor had input.
@@ -266,7 +267,7 @@ static void run_wake_ups(struct loop *l)
 
 int uv_poll_init(uv_loop_t *loop, uv_poll_t *poll, int fd)
 {
-    if (descriptor_socket(fd)->watcher == &loop_of(loop)->watcher) {
+    if (!descriptor_epoll(fd) && descriptor_socket(fd)->watcher == &loop_of(loop)->watcher) {
         return UV_EEXIST;
     }
     poll->io_watcher.fd = fd;
@@ -275,7 +276,10 @@ int uv_poll_init(uv_loop_t *loop, uv_poll_t *poll, int fd)
 
 int uv_poll_stop(uv_poll_t *poll)
 {
-    if (uv_is_active((uv_handle_t *)poll)) {
+    if (poll == loop_of(poll->loop)->epoll) {
+        loop_of(poll->loop)->epoll = NULL;
+        stop(poll);
+    } else if (uv_is_active((uv_handle_t *)poll)) {
         tcp_watch(descriptor_socket(poll->io_watcher.fd), NULL, 0, NULL);
         stop(poll);
     }
@@ -292,7 +296,15 @@ int uv_poll_start(uv_poll_t *poll, int events, uv_poll_cb ready)
                               (events & UV_DISCONNECT ? TCP_PEER_CLOSED : 0);
     poll->poll_cb = ready;
     start(poll);
-    tcp_watch(descriptor_socket(poll->io_watcher.fd), &loop_of(poll->loop)->watcher, interest, poll);
+    struct loop *l = loop_of(poll->loop);
+    struct tcp_watcher *epoll = descriptor_epoll(poll->io_watcher.fd);
+    if (epoll) {
+        assert(!l->epoll && events == UV_READABLE);
+        l->epoll = poll;
+        epoll->outer = &l->watcher;
+    } else {
+        tcp_watch(descriptor_socket(poll->io_watcher.fd), &l->watcher, interest, poll);
+    }
     return 0;
 }
 
@@ -310,10 +322,10 @@ static void report(struct tcp_socket *s)
     }
 }
 
-static uint32_t find_ready(struct loop *l, struct tcp_socket **ready)
+static uint32_t find_ready(struct tcp_watcher *watcher, struct tcp_socket **ready)
 {
     uint32_t count = 0;
-    list_each(item, &l->watcher.ready)
+    list_each(item, &watcher->ready)
     {
         struct tcp_socket *s = list_entry(item, struct tcp_socket, ready_link);
         if (tcp_events(s) == 0) {
@@ -325,6 +337,11 @@ static uint32_t find_ready(struct loop *l, struct tcp_socket **ready)
     return count;
 }
 
+static bool is_epoll_ready(const struct loop *l, struct tcp_socket **ready)
+{
+    return l->epoll && find_ready(descriptor_epoll(l->epoll->io_watcher.fd), ready) > 0;
+}
+
 // ---- the loop ----
 
 static void wait_for_input(uv_loop_t *loop, struct tcp_socket **ready)
@@ -333,8 +350,8 @@ static void wait_for_input(uv_loop_t *loop, struct tcp_socket **ready)
     const uv_timer_t *timer = first_timer(l);
     const bool is_due = (timer && timer->timeout <= loop->time) || !list_is_empty(&l->closing) ||
                         loop->stop_flag || l->references == 0;
-    const bool has_input =
-        find_ready(l, ready) > 0 || !list_is_empty(&l->woken) || !list_is_empty(&l->finished_work);
+    const bool has_input = find_ready(&l->watcher, ready) > 0 || is_epoll_ready(l, ready) ||
+                           !list_is_empty(&l->woken) || !list_is_empty(&l->finished_work);
     if (!is_due && !has_input) {
         l->spins = 0;
         kernel_wait(&l->watcher,
@@ -359,11 +376,14 @@ static void iterate(uv_loop_t *loop)
     struct tcp_socket *ready[READY_MAX];
     wait_for_input(loop, ready);
     uv_update_time(loop);
-    const uint32_t count = find_ready(l, ready);
+    const uint32_t count = find_ready(&l->watcher, ready);
     for (uint32_t i = 0; i < count; i++) {
         if (ready[i]->watcher == &l->watcher) {
             report(ready[i]);
         }
+    }
+    if (is_epoll_ready(l, ready)) {
+        l->epoll->poll_cb(l->epoll, 0, UV_READABLE);
     }
     run_wake_ups(l);
     while (!list_is_empty(&l->closing)) {
