@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Insertion-ordered hash maps (map.h): a dense array in order, and an open-addressing index of positions.
+// Many maps never have a second entry, so the first array is small and is searched without an index.
 #include "node/base/map.h"
 #include "node/base/map_cursor.h"
 #include "node/base/mem.h"
@@ -15,6 +16,7 @@ struct map_slot {
     uint8_t *bytes;  // A bytes key: an owned copy unless the map borrows.
 };
 
+enum { FIRST_ENTRIES_CAP = 2 };
 enum { INDEX_FREE = 0 };
 #define INDEX_DELETED UINT32_MAX
 
@@ -161,8 +163,11 @@ static void rebuild(struct map *m)
     assert(live == m->count);
     m->entries_len = live;
     if (live + 1 > m->entries_cap / 4 * 3 || m->entries_cap == 0) {
-        m->entries_cap = m->entries_cap ? m->entries_cap * 2 : 2;  // Many maps never have a second entry.
+        m->entries_cap = m->entries_cap ? m->entries_cap * 2 : FIRST_ENTRIES_CAP;
         m->entries = mem_realloc(m->entries, m->entries_cap * slot_size(m));
+    }
+    if (m->entries_cap == FIRST_ENTRIES_CAP) {
+        return;
     }
     uint32_t cap = 4;
     while (cap < m->entries_cap * 2) {
@@ -183,11 +188,19 @@ static bool slot_matches(const struct map *m, const struct map_slot *s, uint64_t
            (!m->has_bytes || bytes.len == 0 || memcmp(s->bytes, bytes.ptr, bytes.len) == 0);
 }
 
-// Returns the place in the index of the key, or UINT32_MAX.
+// Returns the place of the key in the index, or its position if there is no index, or UINT32_MAX.
 static uint32_t find(const struct map *m, uint64_t key, struct span bytes)
 {
     steps_add(STEPS_FOR_LOOKUP);
     if (m->count == 0) {
+        return UINT32_MAX;
+    }
+    if (!m->index) {
+        for (uint32_t pos = 0; pos < m->entries_len; pos++) {
+            if (slot_at(m, pos)->value && slot_matches(m, slot_at(m, pos), key, bytes)) {
+                return pos;
+            }
+        }
         return UINT32_MAX;
     }
     uint32_t mask = m->index_cap - 1;
@@ -200,10 +213,15 @@ static uint32_t find(const struct map *m, uint64_t key, struct span bytes)
     return UINT32_MAX;
 }
 
+static struct map_slot *slot_found(const struct map *m, uint32_t found)
+{
+    return slot_at(m, m->index ? m->index[found] - 1 : found);
+}
+
 static void *get(const struct map *m, uint64_t key, struct span bytes)
 {
     uint32_t i = find(m, key, bytes);
-    return i == UINT32_MAX ? NULL : slot_at(m, m->index[i] - 1)->value;
+    return i == UINT32_MAX ? NULL : slot_found(m, i)->value;
 }
 
 static void put(struct map *m, uint64_t key, struct span bytes, void *value)
@@ -211,14 +229,15 @@ static void put(struct map *m, uint64_t key, struct span bytes, void *value)
     assert(value);
     uint32_t i = find(m, key, bytes);
     if (i != UINT32_MAX) {
-        struct map_slot *old = slot_at(m, m->index[i] - 1);
+        struct map_slot *old = slot_found(m, i);
         old->value = value;
         if (m->is_borrowing) {
             old->bytes = (uint8_t *)(uintptr_t)bytes.ptr;  // The new value's.
         }
         return;
     }
-    if (m->entries_len == m->entries_cap || (m->entries_len + m->index_dirty + 1) * 4 > m->index_cap * 3) {
+    const bool is_index_full = m->index && (m->entries_len + m->index_dirty + 1) * 4 > m->index_cap * 3;
+    if (m->entries_len == m->entries_cap || is_index_full) {
         rebuild(m);
     }
     struct map_slot *s = slot_at(m, m->entries_len);
@@ -231,7 +250,9 @@ static void put(struct map *m, uint64_t key, struct span bytes, void *value)
     if (m->has_bytes) {
         s->bytes = m->is_borrowing ? (uint8_t *)(uintptr_t)bytes.ptr : (uint8_t *)mem_strndup(bytes.ptr, bytes.len);
     }
-    index_insert(m, key_hash(m, key), m->entries_len);
+    if (m->index) {
+        index_insert(m, key_hash(m, key), m->entries_len);
+    }
     m->entries_len++;
     m->count++;
 }
@@ -242,7 +263,7 @@ static void *take_out(struct map *m, uint64_t key, struct span bytes)
     if (i == UINT32_MAX) {
         return NULL;
     }
-    struct map_slot *s = slot_at(m, m->index[i] - 1);
+    struct map_slot *s = slot_found(m, i);
     void *value = s->value;
     s->value = NULL;
     if (m->has_bytes) {
@@ -251,8 +272,10 @@ static void *take_out(struct map *m, uint64_t key, struct span bytes)
         }
         s->bytes = NULL;
     }
-    m->index[i] = INDEX_DELETED;
-    m->index_dirty++;
+    if (m->index) {
+        m->index[i] = INDEX_DELETED;
+        m->index_dirty++;
+    }
     m->count--;
     return value;
 }

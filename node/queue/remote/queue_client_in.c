@@ -162,6 +162,7 @@ static void controls_applied(struct queue_session *s, uint64_t through)
         s->applied[QUEUE_STREAM_CONTROL] = p->first;
         queue_pending_pop(p);
         if (item.kind == QUEUE_COMMAND_CHECKOUT) {
+            queue_pending_trim(p);  // The consumer may be idle for a long time.
             consume_done(s, item.aux);
         } else if (item.kind == QUEUE_COMMAND_CANCEL) {
             cancel_done(s, item.aux);

@@ -156,3 +156,13 @@ void queue_pending_pop(struct queue_pending *p)
         free(b);
     }
 }
+
+void queue_pending_trim(struct queue_pending *p)
+{
+    if (p->count == 0) {
+        const uint32_t block_bytes = p->block_bytes;
+        const uint64_t first = p->first;
+        queue_pending_deinit(p);
+        queue_pending_init(p, block_bytes, first);
+    }
+}

@@ -40,6 +40,8 @@ const struct queue_pending_item *queue_pending_at(const struct queue_pending *p,
 // The same bytes of a large command are in memory elsewhere, in a block: keeps those in place of its own.
 void queue_pending_share(struct queue_pending *p, uint64_t seq, struct span bytes);
 void queue_pending_pop(struct queue_pending *p);
+// If nothing is pending, frees what was kept for the next command.
+void queue_pending_trim(struct queue_pending *p);
 static inline uint64_t queue_pending_last(const struct queue_pending *p)  // Seq of the newest; first - 1 if empty.
 {
     return p->first + p->count - 1;

@@ -77,6 +77,28 @@ START_TEST(a_map_agrees_with_an_array_under_random_use)
 }
 END_TEST
 
+START_TEST(a_map_of_two_entries_needs_no_index_and_grows_into_one)
+{
+    struct map m;
+    map_init_bytes(&m);
+    map_put_bytes(&m, span_str("a"), number(1));
+    map_put_bytes(&m, span_str("b"), number(2));
+    map_put_bytes(&m, span_str("b"), number(3));
+    ck_assert_ptr_null(m.index);
+    ck_assert_ptr_eq(map_remove_bytes(&m, span_str("a")), number(1));
+    ck_assert_ptr_null(map_get_bytes(&m, span_str("a")));
+    ck_assert_ptr_null(map_remove_bytes(&m, span_str("a")));
+    ck_assert_ptr_eq(map_get_bytes(&m, span_str("b")), number(3));
+    map_put_bytes(&m, span_str("a"), number(4));
+    map_put_bytes(&m, span_str("c"), number(5));
+    ck_assert_uint_eq(map_count(&m), 3);
+    ck_assert_ptr_eq(map_get_bytes(&m, span_str("a")), number(4));
+    ck_assert_ptr_eq(map_get_bytes(&m, span_str("b")), number(3));
+    ck_assert_ptr_eq(map_get_bytes(&m, span_str("c")), number(5));
+    map_deinit(&m);
+}
+END_TEST
+
 START_TEST(a_borrowing_map_has_the_keys_of_its_values)
 {
     struct named {
@@ -258,6 +280,7 @@ int main(void)
     tcase_set_timeout(t, 60);
     tcase_add_test(t, iteration_is_the_order_of_insertion_whatever_was_removed);
     tcase_add_test(t, a_map_agrees_with_an_array_under_random_use);
+    tcase_add_test(t, a_map_of_two_entries_needs_no_index_and_grows_into_one);
     tcase_add_test(t, a_borrowing_map_has_the_keys_of_its_values);
     tcase_add_test(t, entries_may_be_removed_while_iterating);
     tcase_add_test(t, a_cursor_returns_each_lasting_entry_once_while_the_map_changes);
