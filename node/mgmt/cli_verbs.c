@@ -65,8 +65,8 @@ static const struct mgmt_op migrate_ops[] = {
          "and "
          "federation upstreams are imported: last (the default, after the messages), now or never. --copy is "
          "a rehearsal that leaves the messages at the source, where they become redelivered. It imports no "
-         "shovel or upstream, and refuses a queue that has consumers or a delivery limit, or that has "
-         "messages in Warren.",
+         "shovel or upstream, and refuses a queue that has consumers, that has messages in Warren, or whose "
+         "delivery limit could cost it messages.",
      .flags = MGMT_IN_CLI},
 };
 MGMT_SUBJECT(mgmt_cli_migrate_ops, "Definitions", migrate_ops);
