@@ -192,7 +192,8 @@ static void print_latencies(int fd, uint64_t size, uint64_t window, uint64_t rat
         }
     }
     qsort(times, count, sizeof(*times), compare_times);
-    printf("%.3f %.3f\n", (double)times[count / 2] / 1e6, (double)times[count * 99 / 100] / 1e6);
+    const uint64_t median = times[count / 2], p99 = times[count * 99 / 100];
+    printf("%.3f %.3f\n", (double)median / 1e6, (double)p99 / 1e6);
     free(times);
 }
 
