@@ -10,9 +10,10 @@
 enum {
     JOIN_LAG_MIN = 1000,  // A consumer that is fewer messages behind gets the chunks as they are stored.
     JOIN_SPAN_MS = 10,    // Messages get the first chunk's timestamp, so it is at most this much too early.
-    // Neither is more than the leader puts into a stored chunk.
-    JOIN_ENTRIES_MAX = 2048,
-    JOIN_DATA_BYTES_MAX = 512 << 10,
+    // More than the 10,000 messages that client libraries publish without a confirm, so that one credit
+    // buys what a publisher sends in the same time.
+    JOIN_ENTRIES_MAX = 16384,
+    JOIN_DATA_BYTES_MAX = 1 << 20,  // The default size of a frame, even if the client allows larger ones.
 };
 
 struct joined_chunk {

@@ -5,7 +5,7 @@
 #include "tests/unit/node/protocol_fixture.h"
 #include <zlib.h>
 
-enum { PER_CHUNK = 20, MESSAGES_MAX = 40000, HEADER_BYTES = 48, DATA_SECTION_BYTES = 8 };
+enum { PER_CHUNK = 20, MESSAGES_MAX = 80000, HEADER_BYTES = 48, DATA_SECTION_BYTES = 8 };
 
 static struct peer *publisher, *consumer;
 static uint32_t body_bytes;
@@ -113,14 +113,13 @@ static void consume_all(void)
     ck_assert_uint_eq(got.messages, published);
 }
 
-// One chunk, and then a millisecond passes.
-static void publish_chunk(void)
+static void publish_messages(uint32_t count)
 {
     struct buf *out = &publisher->out;
     const size_t at = stream_frame_begin(out, STREAM_KEY_PUBLISH, 1);
     buf_u8(out, 0);
-    buf_u32be(out, PER_CHUNK);
-    for (int i = 0; i < PER_CHUNK; i++, published++) {
+    buf_u32be(out, count);
+    for (uint32_t i = 0; i < count; i++, published++) {
         buf_u64be(out, published);
         buf_u32be(out, DATA_SECTION_BYTES + body_bytes);
         buf_bytes(out, "\0\x53\x75\xb0", 4);
@@ -130,6 +129,12 @@ static void publish_chunk(void)
     }
     stream_frame_end(out, at, 0);
     send_now(publisher);
+}
+
+// One chunk, and then a millisecond passes.
+static void publish_chunk(void)
+{
+    publish_messages(PER_CHUNK);
     wait_ms(1);
 }
 
@@ -172,6 +177,23 @@ START_TEST(a_consumer_with_one_credit_keeps_up_with_small_chunks)
         }
     }
     ck_assert_uint_lt(published - got.messages, 2000);
+    consume_all();
+}
+END_TEST
+
+// Each round publishes more than a stored chunk can hold, in entries or in bytes.
+START_TEST(a_consumer_with_one_credit_keeps_up_with_full_chunks)
+{
+    enum { ROUNDS = 12, PER_ROUND = 6000 };
+    begin(NULL);
+    body_bytes = _i == 0 ? 8 : 100;
+    subscribe(1);
+    for (int round = 0; round < ROUNDS; round++) {
+        publish_messages(PER_ROUND);
+        wait_ms(4);
+        consume();
+    }
+    ck_assert_uint_le(published - got.messages, 4 * PER_ROUND);
     consume_all();
 }
 END_TEST
@@ -245,6 +267,7 @@ int main(void)
     tcase_add_checked_fixture(tests, NULL, fixture_end);
     tcase_set_timeout(tests, 60);
     tcase_add_loop_test(tests, a_consumer_with_one_credit_keeps_up_with_small_chunks, 0, 2);
+    tcase_add_loop_test(tests, a_consumer_with_one_credit_keeps_up_with_full_chunks, 0, 2);
     tcase_add_test(tests, a_consumer_that_is_little_behind_gets_the_chunks_as_they_are_stored);
     tcase_add_test(tests, joined_chunks_keep_close_timestamps_and_the_id_of_the_newest);
     tcase_add_test(tests, chunks_are_not_joined_across_a_stored_offset);
