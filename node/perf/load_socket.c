@@ -11,7 +11,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
-enum { READ_BYTES = 256 << 10, REASON_BYTES = 512 };
+enum { READ_BYTES = 256 << 10, READ_ALIGNMENT = 64, REASON_BYTES = 512 };
 
 void load_socket_close(struct load_socket *s)
 {
@@ -107,6 +107,15 @@ bool load_socket_finish_connect(struct load_socket *s)
     return error == 0;
 }
 
+// A large buffer from malloc begins 16 bytes into a page, and the kernel's data often begins at the start of
+// one. Some AMD processors copy three times slower between two such addresses, and the tool would then
+// measure itself. So the input begins at an aligned address.
+static void pad_input(struct load_socket *s)
+{
+    buf_reserve(&s->in, READ_BYTES + READ_ALIGNMENT);
+    s->in.len = s->in_at = -(uintptr_t)s->in.ptr % READ_ALIGNMENT;
+}
+
 static ssize_t read_more(struct load_socket *s)
 {
     buf_reserve(&s->in, READ_BYTES);
@@ -119,6 +128,9 @@ static ssize_t read_more(struct load_socket *s)
 
 void load_socket_read(struct load_socket *s)
 {
+    if (s->in.len == 0) {
+        pad_input(s);
+    }
     const ssize_t got = read_more(s);
     if (got < 0 && (errno == EAGAIN || errno == EINTR)) {
         return;
@@ -131,14 +143,17 @@ void load_socket_read(struct load_socket *s)
     while (load_tls_has_input(s) && read_more(s) > 0) {
     }
     s->read_ns = clock_mono_ns(env_system_clock());
-    size_t at = 0;
+    size_t at = s->in_at;
     for (size_t used = 1; used > 0; at += used) {
         used = s->read_frame(s->ctx, span_of(s->in.ptr + at, s->in.len - at));
         if (s->fd < 0) {
             return;
         }
     }
-    buf_consume(&s->in, at);
+    if (at > s->in_at) {
+        memmove(s->in.ptr + s->in_at, s->in.ptr + at, s->in.len - at);
+        s->in.len -= at - s->in_at;
+    }
 }
 
 void load_socket_write(struct load_socket *s)

@@ -16,6 +16,7 @@ struct load_socket {
     int fd;                  // -1 while there is no connection.
     struct tls_socket *tls;  // NULL for a plain connection.
     struct buf in, out;
+    size_t in_at;      // The bytes of `in` that are only padding.
     size_t out_at;     // The bytes of `out` that have been written.
     uint64_t read_ns;  // The monotonic time of the last read.
 };
