@@ -2,11 +2,11 @@
 // Encodes and verifies chunks. The data has the CRC-32 that clients check; everything else is covered by a
 // CRC32C at the end of the trailer, so a chunk's place in the log can be trusted without reading its data.
 #include "consensus/chunklog/chunk.h"
+#include "consensus/chunklog/chunk_crc.h"
 #include "node/base/crc32c.h"
 #include "node/base/map.h"
 #include "node/base/mem.h"
 #include "node/base/reader.h"
-#include <libdeflate.h>
 #include <stdlib.h>
 
 enum {
@@ -116,7 +116,7 @@ enum rc chunk_decode(struct span bytes, struct chunk *out)
 
 bool chunk_data_is_intact(const struct chunk *c)
 {
-    return libdeflate_crc32(0, c->data.ptr, c->data.len) == c->data_crc;
+    return chunk_crc(c->data) == c->data_crc;
 }
 
 void chunk_client_header(const uint8_t *head, uint8_t out[CHUNK_HEADER_BYTES])
@@ -149,7 +149,7 @@ struct chunk_slice chunk_seal(struct chunk_buf *buf, const struct chunk *c)
     buf_u64be(&head, (uint64_t)c->timestamp_ms);
     buf_u64be(&head, c->epoch);
     buf_u64be(&head, c->first_offset);
-    buf_u32be(&head, libdeflate_crc32(0, buf->bytes + CHUNK_HEAD_MAX, data_bytes));
+    buf_u32be(&head, chunk_crc(span_of(buf->bytes + CHUNK_HEAD_MAX, data_bytes)));
     buf_u32be(&head, (uint32_t)data_bytes);
     buf_u32be(&head, (uint32_t)trailer_bytes);
     buf_u32(&head, (uint32_t)c->bloom.len);  // One byte of length and three reserved ones.

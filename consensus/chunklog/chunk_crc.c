@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+// libdeflate computes the checksum. Its version in Debian 12 multiplies 16 bytes at a time, so processors that
+// can multiply 32 first fold long data into a short block with the same checksum, which is twice as fast.
+//
+// Data is a polynomial over GF(2), and only its remainder counts. A block can therefore be multiplied by the
+// remainder of x^n and added to the block that lies n bits behind it.
+#include "consensus/chunklog/chunk_crc.h"
+#include <libdeflate.h>
+
+#if defined(__x86_64__)
+#include <immintrin.h>
+
+enum { LANES = 4, LANE_BYTES = 32, BLOCK_BYTES = LANES * LANE_BYTES, FOLD_BYTES_MIN = 4 * BLOCK_BYTES };
+
+// The remainders of x^(1024 + 32) and x^(1024 - 32), with their bits reversed and shifted left by one.
+static const long long FIRST_HALF_FACTOR = 0x1e88ef372, SECOND_HALF_FACTOR = 0x14a7fe880;
+
+#define WIDE __attribute__((target("avx2,vpclmulqdq")))
+
+WIDE static inline __m256i load(const uint8_t *at)
+{
+    return _mm256_loadu_si256((const __m256i *)(const void *)at);
+}
+
+WIDE static inline __m256i fold_into(__m256i lane, const uint8_t *next)
+{
+    const __m256i factors =
+        _mm256_set_epi64x(SECOND_HALF_FACTOR, FIRST_HALF_FACTOR, SECOND_HALF_FACTOR, FIRST_HALF_FACTOR);
+    const __m256i first = _mm256_clmulepi64_epi128(lane, factors, 0x00);
+    const __m256i second = _mm256_clmulepi64_epi128(lane, factors, 0x11);
+    return _mm256_xor_si256(_mm256_xor_si256(first, second), load(next));
+}
+
+// Folds all whole blocks of `data` into `block`, and returns how many bytes they had.
+WIDE static size_t fold(struct span data, uint8_t block[BLOCK_BYTES])
+{
+    __m256i lanes[LANES];
+    for (size_t i = 0; i < LANES; i++) {
+        lanes[i] = load(data.ptr + i * LANE_BYTES);
+    }
+    lanes[0] = _mm256_xor_si256(lanes[0], _mm256_set_epi32(0, 0, 0, 0, 0, 0, 0, -1));  // The initial value.
+    size_t at = BLOCK_BYTES;
+    for (; data.len - at >= BLOCK_BYTES; at += BLOCK_BYTES) {
+#pragma GCC unroll 4
+        for (size_t i = 0; i < LANES; i++) {
+            lanes[i] = fold_into(lanes[i], data.ptr + at + i * LANE_BYTES);
+        }
+    }
+    memcpy(block, lanes, BLOCK_BYTES);
+    return at;
+}
+#endif
+
+uint32_t chunk_crc(struct span data)
+{
+#if defined(__x86_64__)
+    if (data.len >= FOLD_BYTES_MIN && __builtin_cpu_supports("avx2") && __builtin_cpu_supports("vpclmulqdq")) {
+        uint8_t block[BLOCK_BYTES];
+        const size_t folded = fold(data, block);
+        // The block has the initial value already. libdeflate inverts its argument, and so starts from 0.
+        const uint32_t crc = libdeflate_crc32(UINT32_MAX, block, sizeof(block));
+        return libdeflate_crc32(crc, data.ptr + folded, data.len - folded);
+    }
+#endif
+    return libdeflate_crc32(0, data.ptr, data.len);
+}
