@@ -156,6 +156,7 @@ struct mqtt_client {
     uint64_t serial;           // Of the last message id.
     struct buf allowed_topic;  // The user may publish to it while permissions have `allowed_version`.
     uint64_t allowed_version;
+    uint64_t held_since_ns;   // When the next PUBLISH began to wait for the metadata store, or 0.
     uint32_t stored_packets;  // So many of the next PUBLISH packets are stored, if they are to be retained.
     bool has_passed_barrier;  // The first of them has waited for a read barrier.
     bool is_publisher_full;
@@ -351,6 +352,8 @@ bool mqtt_receipts_are_in_doubt(struct span stored);
 // Adds those messages to mqtt_store.in_doubt, or takes them out if `sign` is -1.
 void mqtt_receipts_count_doubts(struct map *in_doubt, struct span stored, int sign);
 bool mqtt_is_in_doubt(void *service, const uint64_t fingerprint[2]);  // For struct session_relay.
+// Closes the connection if a PUBLISH has waited too long for a majority.
+void mqtt_publish_turn(struct mqtt_client *c);
 MUST_USE bool mqtt_handle_pubrel(struct mqtt_client *c, uint16_t id);
 void mqtt_acks_send(struct mqtt_client *c);
 void mqtt_receipts_put(const struct mqtt_client *c, struct buf *to);

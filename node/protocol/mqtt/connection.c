@@ -175,6 +175,9 @@ static void on_handled(struct connection *conn)
     if (c->state == MQTT_OPEN) {
         mqtt_session_turn(c);
     }
+    if (c->state == MQTT_OPEN) {
+        mqtt_publish_turn(c);
+    }
     if (!mqtt_is_closed(c) && c->wait != MQTT_IDLE) {
         connection_hold(conn);
     }

@@ -15,6 +15,10 @@
 enum {
     ACKS_MAX = 2 * MQTT_RECEIVE_MAX_OWN
 };  // While so many wait, no further packet that needs one is read.
+enum {
+    HELD_MS = 7000,  // With the wait for the lease, a publisher has its answer within 10 s.
+    HELD_RECHECK_MS = 500,
+};
 
 struct receipt {
     uint16_t packet_id;
@@ -533,15 +537,8 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
     return publish(c, p, &m, later_input);
 }
 
-bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, struct span later_input)
+static bool handle_admitted(struct mqtt_client *c, const struct mqtt_publish *p, struct span later_input)
 {
-    if (session_service_alarms(c->service->sessions) != 0) {
-        connection_pause(&c->conn, PAUSE_ALARM, true);
-        return false;
-    }
-    if (c->is_publisher_full || !has_room_for_ack(c) || !mqtt_lease_holds(c)) {
-        return false;
-    }
     struct span topic;
     if (!resolve_topic(c, p, &topic)) {
         return true;
@@ -560,6 +557,40 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
     c->stored_packets -= c->stored_packets > 0;
     c->has_passed_barrier = false;
     return true;
+}
+
+bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, struct span later_input)
+{
+    const uint64_t held_since_ns = c->held_since_ns;
+    c->held_since_ns = 0;
+    if (session_service_alarms(c->service->sessions) != 0) {
+        connection_pause(&c->conn, PAUSE_ALARM, true);
+        return false;
+    }
+    if (c->is_publisher_full || !has_room_for_ack(c)) {
+        return false;
+    }
+    if (mqtt_lease_holds(c) && handle_admitted(c, p, later_input)) {
+        return true;
+    }
+    c->held_since_ns = held_since_ns != 0 ? held_since_ns : mqtt_now_ns(c->service);
+    return false;
+}
+
+// A write fails by itself only after 10 s, and the message may have waited for the lease before it.
+void mqtt_publish_turn(struct mqtt_client *c)
+{
+    if (c->held_since_ns == 0) {
+        return;
+    }
+    const uint64_t now = mqtt_now_ns(c->service), check_at_ns = c->held_since_ns + HELD_MS * NS_PER_MS;
+    if (now < check_at_ns) {
+        mqtt_schedule_at(c, check_at_ns);
+    } else if (mqtt_lease_holds(c) && !c->service->lease.has_majority) {
+        mqtt_close(c, MQTT_FAILED, "a message cannot be stored without a majority");
+    } else {
+        mqtt_schedule_at(c, now + HELD_RECHECK_MS * NS_PER_MS);
+    }
 }
 
 void mqtt_publish_deinit(struct mqtt_client *c)

@@ -189,6 +189,37 @@ START_TEST(an_older_publisher_that_is_cut_off_from_an_unreplicated_queue_is_clos
 }
 END_TEST
 
+// Bit 0 chooses the kind of session. With bit 1, the node has just heard from a majority.
+START_TEST(a_publisher_of_a_retained_message_on_a_node_that_is_cut_off_is_closed_in_time)
+{
+    watch("status");
+    struct peer *p = come_online(device(1, _i));
+    wait_ms(_i & 2 ? 0 : 5000);
+    inject(WORLD_CUT_OFF, 1, 60000);
+    struct mqtt_publish m = message("status", "busy", 1);
+    m.is_retained = true;
+    mqtt_add_publish(p, m);
+    mqtt_send(p);
+    wait_ms(6000);
+    ck_assert(!p->has_ended);
+    wait_ms(3900);
+    ck_assert(p->has_ended);
+}
+END_TEST
+
+START_TEST(a_retained_message_waits_through_a_short_cut)
+{
+    watch("status");
+    struct peer *p = come_online(device(1, _i));
+    inject(WORLD_CUT_OFF, 1, 3000);
+    ck_assert_uint_eq(mqtt_publish(p, "status", "busy", true), MQTT_SUCCESS);
+    wait_ms(5000);
+    inject(WORLD_CUT_OFF, 1, 20000);
+    wait_ms(15000);
+    ck_assert(!p->has_ended);
+}
+END_TEST
+
 // ---- wills ----
 
 START_TEST(a_will_comes_before_the_messages_of_the_next_connection)
@@ -286,6 +317,7 @@ END_TEST
 START_TEST(a_will_waits_for_a_majority)
 {
     const struct watchers w = watch("status");
+    watch("status");
     struct peer *p = come_online(device(1, _i));
     inject(WORLD_CUT_OFF, 1, 25000);
     wait_ms(2000);
@@ -379,6 +411,9 @@ int main(void)
     tcase_add_test(tests, a_connection_on_a_node_that_was_taken_for_dead_is_closed_when_it_is_back);
     tcase_add_test(tests, a_qos_2_message_that_a_cut_overtakes_is_answered_and_arrives_once);
     tcase_add_loop_test(tests, an_older_publisher_that_is_cut_off_from_an_unreplicated_queue_is_closed, 0, 3);
+    tcase_add_loop_test(tests, a_publisher_of_a_retained_message_on_a_node_that_is_cut_off_is_closed_in_time,
+                        0, 4);
+    tcase_add_loop_test(tests, a_retained_message_waits_through_a_short_cut, 0, 2);
     tcase_add_loop_test(tests, a_will_comes_before_the_messages_of_the_next_connection, 0, 16);
     tcase_add_loop_test(tests, a_will_that_an_alarm_holds_comes_before_the_next_connection, 0, 4);
     tcase_add_loop_test(tests, a_connection_on_a_frozen_node_does_nothing_after_the_next_one_began, 0, 8);
