@@ -293,6 +293,7 @@ def test_quotas_wait_for_the_level(tmp_path):
             refused = cluster.ctl("n1", *command, check=False)
             assert refused.returncode != 0
             assert "quotas are not available while the parameter warren_hold_level" in refused.stderr
+            assert "again completes" not in refused.stderr
         assert "quotas" not in json.loads(cluster.ctl("n1", "export_definitions", "-").stdout)
         cluster.ctl("n1", "enable_feature_flag", "warren_level_5")
         for command in commands:
