@@ -105,9 +105,9 @@ def bare_figures(limit: Limit, is_slow: bool, seconds: int) -> list[float]:
 
 
 def bare_rate(limit: Limit, is_slow: bool, seconds: int) -> float:
-    step_s = 1 / bare_figures(limit, is_slow, seconds)[0]
-    if limit.round_trips > 1:
-        step_s += (limit.round_trips - 1) / bare_rate(Limit(0, 1), False, seconds)
+    step_s = limit.commits / bare_figures(limit, is_slow, seconds)[0]
+    if limit.round_trips > limit.commits:
+        step_s += (limit.round_trips - limit.commits) / bare_rate(Limit(0, 1), False, seconds)
     return 1 / step_s
 
 
@@ -123,7 +123,8 @@ def machine_limit(load: Load, is_slow: bool, seconds: int) -> float | None:
         return median if load.figure == "median" else p99
     rate = bare_rate(load.limit, False, seconds)
     if is_slow and load.limit.copies > 0 and load.limit.is_synced:
-        rate = min(rate, load.limit.window * bare_rate(Limit(load.limit.copies, 1), True, seconds))
+        commits_per_s = bare_rate(Limit(load.limit.copies, 1), True, seconds)
+        rate = min(rate, load.limit.window * commits_per_s / load.limit.commits)
     return rate if load.is_rate else 1000 / rate
 
 

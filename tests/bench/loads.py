@@ -27,7 +27,8 @@ class Limit:
     copies: int
     window: int
     size: int = 1000
-    round_trips: int = 1  # Of the client, for each step of a pattern. Only one of them waits for the copies.
+    round_trips: int = 1  # Of the client, for each step of a pattern.
+    commits: int = 1  # So many of the round trips wait for the copies.
     rate: int = 0  # If it is not 0, the bare broker's latency is measured at this many messages a second.
     is_synced: bool = True
 
@@ -40,6 +41,7 @@ class Load:
     figure: str = "received_per_s"
     limit: Limit | None = None
     backlog: int = 0  # The consumer is measured alone, on a queue that holds up to this many messages.
+    fill: str = ""  # The flags with which the stream of a replay is written.
     scheme: str = "amqp"
     pattern: str = ""  # The pattern and the queue type, as patterns.c takes them.
     stored_copies: int = 0  # If it is not 0, the bytes written are counted and divided by it.
@@ -69,7 +71,6 @@ EACH = "-c 1 -q 1000"
 CLASSIC = "-f persistent"
 CONFIRMS = "confirmed_per_s"
 MEGABYTE = 1 << 20
-TWO_TRIPS = Limit(0, 1, round_trips=2)
 # The description of each pattern, and what the bare broker does for a classic and for a quorum queue.
 PATTERNS = {
     "declare-publish": ("a declare before each publish", Limit(0, 1), Limit(0, 1)),
@@ -77,7 +78,8 @@ PATTERNS = {
     "channel-publish": ("a channel for each publish", Limit(1, 1, round_trips=2), Limit(3, 1, round_trips=2)),
     "megabyte": ("1 MiB published and received in turn", Limit(1, 16, MEGABYTE), Limit(3, 1, MEGABYTE)),
     "get-empty": ("polled while it is empty", Limit(0, 1), Limit(0, 1)),
-    "consume-cancel": ("a consumer started and cancelled", TWO_TRIPS, TWO_TRIPS),
+    "consume-cancel": ("a consumer started and cancelled", Limit(0, 1, round_trips=2),
+                       Limit(3, 1, round_trips=2, commits=2)),
     "requeue": ("100 messages requeued over and over", None, None),
 }
 LOADS = [
@@ -117,6 +119,9 @@ LOADS = [
          limit=Limit(1, 0), backlog=1000000),
     Load("stream-replay-1M", "Stream replay", "--offset first", limit=Limit(1, 0), backlog=1000000,
          scheme=STREAM),
+    # Fewer messages are in flight, so both brokers store smaller chunks.
+    Load("stream-replay-small-chunks", "Stream replay, written with `-c 1000`", "--offset first",
+         limit=Limit(1, 0), backlog=1000000, fill="-c 1000", scheme=STREAM),
     Load("amqp10-quorum", "AMQP 1.0, quorum", f"-qq {BUSY}", limit=Limit(3, 1000), scheme="amqp10"),
     Load("mqtt-qos1", "MQTT QoS 1, persistent session", f"{CLASSIC} {BUSY}", limit=Limit(1, 1000),
          scheme="mqtt"),
@@ -141,6 +146,8 @@ LOADS = [
            pattern=f"{pattern} {kind}", on_slow_disk=True)
       for pattern, (description, *limits) in PATTERNS.items()
       for kind, limit in zip(("classic", "quorum"), limits, strict=True)),
+    Load("classic/channel-publish-interval", "Classic, a channel for each publish, with `interval`", "",
+         limit=Limit(0, 1, round_trips=2), pattern="channel-publish classic-interval", on_slow_disk=True),
 ]
 
 
@@ -176,6 +183,7 @@ class Meter:
         self.broker = broker
         self.seconds = seconds
         self.full_stream = ""
+        self.fill = ""  # With which it was written.
         self.bytes_written: dict[Load, list[float]] = {}  # For each message and copy, in each run.
 
     def close(self) -> None:
@@ -246,9 +254,10 @@ class Meter:
 
     def replay(self, load: Load, uri: str) -> tuple[int, float]:
         """An uncounted replay comes first, because an idle stream may have left the page cache."""
-        if not self.full_stream:
-            self.full_stream = f"compare-{uuid.uuid4()}"
-            perf(self.broker.stream, f"-u {self.full_stream} -y 0 -C {load.backlog}")
+        if not self.full_stream or self.fill != load.fill:
+            self.close()
+            self.full_stream, self.fill = f"compare-{uuid.uuid4()}", load.fill
+            perf(self.broker.stream, f"{load.fill} -u {self.full_stream} -y 0 -C {load.backlog}")
         settle()
         perf(self.broker.stream, f"--offset first -u {self.full_stream} -p -x 0 -D {load.backlog} -z 60")
         return self.consume(load, uri, self.full_stream, load.backlog)

@@ -3,6 +3,8 @@
 // in a second. It speaks AMQP 0-9-1 through librabbitmq, on one connection and with a queue of its own.
 //
 //     patterns URI PATTERN QUEUE_TYPE SECONDS
+//
+// The type "classic-interval" is a classic queue with x-queue-sync = interval.
 #include "tests/bench/loopback.h"
 #include <amqp.h>
 #include <amqp_tcp_socket.h>
@@ -22,7 +24,7 @@ struct client {
     amqp_connection_state_t connection;
     amqp_bytes_t queue;
     const char *queue_type;
-    bool has_no_delivery_limit;
+    bool has_no_delivery_limit, syncs_at_intervals;
     uint8_t *body;  // LARGE_BYTES.
 };
 
@@ -75,7 +77,13 @@ static void declare(struct client *c)
          {.kind = AMQP_FIELD_KIND_UTF8, .value.bytes = amqp_cstring_bytes(c->queue_type)}},
         {amqp_cstring_bytes("x-delivery-limit"), {.kind = AMQP_FIELD_KIND_I32, .value.i32 = -1}},
     };
-    const amqp_table_t table = {.num_entries = c->has_no_delivery_limit ? 2 : 1, .entries = arguments};
+    if (c->syncs_at_intervals) {
+        arguments[1] = (amqp_table_entry_t){
+            amqp_cstring_bytes("x-queue-sync"),
+            {.kind = AMQP_FIELD_KIND_UTF8, .value.bytes = amqp_cstring_bytes("interval")}};
+    }
+    const amqp_table_t table = {.num_entries = c->has_no_delivery_limit || c->syncs_at_intervals ? 2 : 1,
+                                .entries = arguments};
     check(amqp_queue_declare(c->connection, MAIN_CHANNEL, c->queue, false, true, false, false, table) != NULL,
           "queue.declare");
 }
@@ -211,8 +219,10 @@ int main(int argc, char **argv)
     char name[64];
     memset(body, 'p', sizeof(body));
     snprintf(name, sizeof(name), "patterns-%d-%llu", (int)getpid(), (unsigned long long)now_ns());
+    const bool syncs_at_intervals = strcmp(argv[3], "classic-interval") == 0;
     struct client c = {.queue = amqp_cstring_bytes(name),
-                       .queue_type = argv[3],
+                       .queue_type = syncs_at_intervals ? "classic" : argv[3],
+                       .syncs_at_intervals = syncs_at_intervals,
                        .has_no_delivery_limit = pattern->step == requeue && strcmp(argv[3], "quorum") == 0,
                        .body = body};
     log_in(&c, argv[1]);
