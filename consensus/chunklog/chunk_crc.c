@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// libdeflate computes the checksum. Its version in Debian 12 multiplies 16 bytes at a time, so processors that
-// can multiply 32 first fold long data into a short block with the same checksum, which is twice as fast.
+// libdeflate computes the checksum. Its version in Debian 12 multiplies 16 bytes at a time, so processors
+// that can multiply 32 first fold long data into a short block with the same checksum, which is twice as
+// fast.
 //
 // Data is a polynomial over GF(2), and only its remainder counts. A block can therefore be multiplied by the
 // remainder of x^n and added to the block that lies n bits behind it.
@@ -54,7 +55,8 @@ WIDE static size_t fold(struct span data, uint8_t block[BLOCK_BYTES])
 uint32_t chunk_crc(struct span data)
 {
 #if defined(__x86_64__)
-    if (data.len >= FOLD_BYTES_MIN && __builtin_cpu_supports("avx2") && __builtin_cpu_supports("vpclmulqdq")) {
+    if (data.len >= FOLD_BYTES_MIN && __builtin_cpu_supports("avx2") &&
+        __builtin_cpu_supports("vpclmulqdq")) {
         uint8_t block[BLOCK_BYTES];
         const size_t folded = fold(data, block);
         // The block has the initial value already. libdeflate inverts its argument, and so starts from 0.

@@ -48,7 +48,7 @@ static const char help[] =
     "With amqp10:// or amqp10s:// it speaks AMQP 1.0. --confirm means unsettled transfers, and --qos\n"
     "the link credit, which is 65535 by default.\n"
     "With mqtt:// or mqtts:// it speaks MQTT 5.0. The queue's name is the topic, and every consumer gets\n"
-    "every message. --confirm means QoS 1, --qos the Receive Maximum, and -f persistent lasting sessions.\n";
+    "every message. --confirm means QoS 1, --qos the Receive Maximum, and -f persistent keeps sessions.\n";
 
 enum { QUEUES = 256, QUORUM, STREAM, ARGUMENTS, OFFSET, CA_FILE, BATCH, KEYS, JSON, HELP, VERSION };
 
