@@ -1,4 +1,5 @@
 """Permission checks that wait for a back end: what goes on meanwhile, and what happens with the answer."""
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from threading import Event
@@ -10,7 +11,7 @@ from access_probes import PROBES, PROTOCOLS, Refused
 from auth_service import AuthService
 from http_api import Api
 from metrics import Scrape
-from mqtt_raw import Mqtt
+from mqtt_raw import PUBACK, Mqtt
 from stomp_raw import Client as Stomp
 from stream_client import Code, MetadataUpdate, StreamClient
 from tenants import connect, depth, refusal
@@ -330,6 +331,20 @@ def test_an_mqtt_subscription_waits_for_permissions_that_are_dropped_in_its_midd
         finally:
             is_done.set()
         forgetting.result()
+
+
+@pytest.mark.long
+def test_an_mqtt_publisher_waits_for_a_slow_service_on_a_node_without_a_majority(service):
+    with Gate("topic") as gate, Cluster(3, CONF + service.conf(), env=PROTOCOLS) as cluster:
+        service.add("patient", answer=gate)
+        with Mqtt(cluster.port("n1", "mqtt"), "patient", user="patient", password="secret") as client:
+            cluster.do("kill", "n2")
+            cluster.do("kill", "n3")
+            packet_id = client.send_message("slow", b"late", 1)
+            gate.await_request()
+            time.sleep(10)  # A wait for a majority would have been ended by now.
+            gate.opened.set()
+            assert client.expect(PUBACK).id == packet_id
 
 
 def test_a_user_about_whom_the_service_is_silent_delays_no_other_user_of_it(node, service):

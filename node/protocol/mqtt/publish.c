@@ -573,14 +573,16 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
     if (mqtt_lease_holds(c) && handle_admitted(c, p, later_input)) {
         return true;
     }
-    c->held_since_ns = held_since_ns != 0 ? held_since_ns : mqtt_now_ns(c->service);
+    if (c->wait != MQTT_BLOCKED) {  // An auth back end needs no majority, and has its own deadline.
+        c->held_since_ns = held_since_ns != 0 ? held_since_ns : mqtt_now_ns(c->service);
+    }
     return false;
 }
 
 // A write fails by itself only after 10 s, and the message may have waited for the lease before it.
 void mqtt_publish_turn(struct mqtt_client *c)
 {
-    if (c->held_since_ns == 0) {
+    if (c->held_since_ns == 0 || c->stored_packets > 0) {  // A message that is stored must be routed too.
         return;
     }
     const uint64_t now = mqtt_now_ns(c->service), check_at_ns = c->held_since_ns + HELD_MS * NS_PER_MS;

@@ -317,7 +317,6 @@ END_TEST
 START_TEST(a_will_waits_for_a_majority)
 {
     const struct watchers w = watch("status");
-    watch("status");
     struct peer *p = come_online(device(1, _i));
     inject(WORLD_CUT_OFF, 1, 25000);
     wait_ms(2000);
