@@ -88,9 +88,8 @@ static void finish(struct import *im)
     }
     const bool is_temporary = im->rc == RC_TIMEOUT || im->rc == RC_NO_QUORUM;
     mgmt_fail(im->request, im->rc, is_temporary ? EXIT_TEMPFAIL : EXIT_UNAVAILABLE,
-              "the import stopped part of the way, %s: %.*s",
-              is_temporary ? "and importing again completes it" : "because an entry was refused",
-              SPAN_TEXT(buf_span(&im->why)));
+              "the import stopped part of the way%s: %.*s",
+              is_temporary ? ", and importing again completes it" : "", SPAN_TEXT(buf_span(&im->why)));
     import_free(im);
 }
 
