@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// libdeflate computes the checksum. Its version in Debian 12 multiplies 16 bytes at a time, so processors
-// that can multiply 32 first fold long data into a short block with the same checksum, which is twice as
-// fast.
+// libdeflate computes the checksum, but its version in Debian 12 multiplies only 16 bytes at a time. If the
+// processor can multiply 32 bytes at a time, long data is first folded into a short block with the same
+// checksum, which is twice as fast.
 //
 // Data is a polynomial over GF(2), and only its remainder counts. A block can therefore be multiplied by the
 // remainder of x^n and added to the block that lies n bits behind it.
