@@ -134,11 +134,10 @@ static size_t put_data(struct stream_subscription *s, const struct stream_chunk 
     return data.len - (conn->out.len - buffered);
 }
 
-// Whether the consumer is further behind than its credit reaches with chunks like this one.
-static bool lacks_credit(struct stream_subscription *s, const struct stream_chunk *chunk)
+// Whether the consumer is further behind than its credit reaches with chunks of so many records.
+static bool lacks_credit(const struct stream_subscription *s, uint64_t lag, uint32_t records)
 {
-    const uint64_t lag = stream_reader_lag(s->reader);
-    return lag >= JOIN_LAG_MIN && lag > (uint64_t)s->credit * chunk->records;
+    return lag >= JOIN_LAG_MIN && lag > (uint64_t)s->credit * records;
 }
 
 // The reader's chunk, if it may be sent as a part of `joined`.
@@ -169,10 +168,10 @@ static void send_chunk(struct stream_subscription *s, const struct stream_chunk 
     }
     const size_t header_at = out->len;
     buf_extend(out, STREAM_CHUNK_HEADER_BYTES);
-    const bool may_join = lacks_credit(s, chunk);
+    const uint64_t lag = stream_reader_lag(s->reader);
     struct joined_chunk joined = joined_chunk_of(chunk);
     size_t shared_bytes = put_data(s, chunk);
-    while (may_join && (chunk = next_to_join(s, &joined))) {
+    while (lacks_credit(s, lag, joined.records) && (chunk = next_to_join(s, &joined))) {
         joined_chunk_add(&joined, chunk);
         shared_bytes += put_data(s, chunk);
     }
