@@ -15,8 +15,8 @@ static void put_defaults(struct broker *b, const struct broker_founding *f, stru
     permission_record_put(c, &(struct broker_permission){.user = f->user,
                                                          .vhost = f->vhost,
                                                          .patterns = {f->configure, f->write, f->read}});
-    if (defaults_find_quota(b, span_str(f->vhost))) {
-        meta_raise_level(c, CLUSTER_LEVEL_OWN);  // The only node would do that with its next command anyway.
+    if (!f->raises_level && defaults_find_quota(b, span_str(f->vhost))) {
+        meta_raise_level(c, CLUSTER_LEVEL_OWN);  // The quota needs it.
     }
     defaults_put(b, c, f->vhost, f->user);
 }
@@ -26,6 +26,9 @@ void broker_found(struct broker *b, const struct broker_founding *f, meta_done_f
     struct meta_command c;
     meta_command_init(&c);
     node_record_put(b, &c, f->node_name, f->store_id, f->address, f->node_id, f->replica_id, NULL);
+    if (f->raises_level) {
+        meta_raise_level(&c, CLUSTER_LEVEL_OWN);
+    }
     if (f->has_defaults) {
         put_defaults(b, f, &c);
     }

@@ -61,6 +61,7 @@ struct broker_founding {
     struct span node_name, store_id, address;
     uint32_t node_id;
     uint64_t replica_id;
+    bool raises_level;  // To this program's own, so that the first client finds every feature.
     bool has_defaults;  // False: there is no default vhost or user, and the rest is ignored.
     const char *vhost, *user, *password;
     const char *const *tags;

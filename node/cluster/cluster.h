@@ -168,6 +168,7 @@ uint64_t force_turn(struct cluster *n, uint64_t now_ns, bool is_up);
 
 // level.c (worker 0 of a member). Returns when it wants to run again.
 uint64_t level_turn(struct cluster *n, uint64_t now_ns);
+bool level_has_older_peer(struct cluster *n);  // One that is connected, and may be about to join.
 
 // admission.c (worker 0): a JOIN frame arrived.
 void admission_asked(struct cluster *n, const struct frame *f);

@@ -2,7 +2,7 @@
 // The cluster's level (base/level.h) is raised, and this node follows it.
 //
 // The leader of the metadata group proposes its program's level once every member is there and says in its hello that it
-// knows it, unless an operator holds the level (broker/level_hold.h).
+// knows it, unless an operator holds the level (broker/level_hold.h). A new cluster gets it with its founding record.
 // Until then all work by the old rules, and any node may go back to the old program. A node that has seen the
 // command keeps older programs out: of the cluster by its hello, which offers no protocol below the level, and of its data
 // directory by the identity file, whose version the level is.
@@ -33,6 +33,13 @@ static void count_peer(void *ctx, const struct peer_info *p)
         c->has_older |= is_older;
         c->ready += !is_older && p->node_id != 0;
     }
+}
+
+bool level_has_older_peer(struct cluster *n)
+{
+    struct census c = {0};
+    peer_net_each(n->peers, count_peer, &c);
+    return c.has_older;
 }
 
 static bool may_raise(struct cluster *n)
@@ -101,7 +108,6 @@ uint64_t level_turn(struct cluster *n, uint64_t now)
     if (level > n->identity.level) {
         follow(n, level);
     } else if (level < CLUSTER_LEVEL_OWN && !broker_level_is_held(n->broker) && now >= n->level.at_ns && may_raise(n)) {
-        // A new cluster gets here before its listeners open, so its first client already finds the level raised.
         n->level.at_ns = now + AGAIN_NS;
         raise_level(n);
     }

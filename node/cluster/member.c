@@ -351,6 +351,7 @@ static void write_founding(struct cluster *n)
         .address = span_str(n->config->advertised_address),
         .node_id = n->identity.node_id,
         .replica_id = n->identity.replica_id,
+        .raises_level = !level_has_older_peer(n),
         .has_defaults = !n->config->load_definitions,
         .vhost = n->config->default_vhost,
         .user = n->config->default_user,

@@ -10,7 +10,9 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-enum { DELAY_US = 2000 };
+#ifndef DELAY_US
+#define DELAY_US 2000
+#endif
 
 static int sync_late(long call, int fd)
 {
