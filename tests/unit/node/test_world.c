@@ -37,6 +37,24 @@ static void greet(struct client *c, uint32_t node)
     wait_ms(10);
 }
 
+static int count_metadata_voters(void)
+{
+    enum { MEMBERSHIP_COLUMN = 2 };
+    json_t *answer = NULL;
+    world_command(world, 1, world_request("metadata_store_status", NULL), keep_answer, &answer);
+    while (!answer) {
+        wait_ms(1);
+    }
+    const json_t *rows = json_object_get(answer, "rows");
+    int voters = 0;
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        const json_t *membership = json_array_get(json_array_get(rows, i), MEMBERSHIP_COLUMN);
+        voters += strcmp(json_string_value(membership), "voter") == 0;
+    }
+    json_decref(answer);
+    return voters;
+}
+
 // ---- tests ----
 
 START_TEST(a_client_that_does_not_read_gets_its_bytes_later)
@@ -95,6 +113,9 @@ END_TEST
 
 START_TEST(a_node_that_is_cut_off_changes_nothing_until_the_cut_heals)
 {
+    while (count_metadata_voters() < 3) {  // A node takes clients a moment before it is a voter.
+        wait_ms(10);
+    }
     ck_assert(world_inject(world, WORLD_CUT_OFF, 3, 0, 20 * SIM_S));
     ck_assert_int_ne(ask(3, world_request("add_vhost", "a", "--timeout=5", NULL), "exit"), 0);
     ck_assert_int_eq(ask(1, world_request("add_vhost", "b", NULL), "exit"), 0);
