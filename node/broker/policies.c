@@ -15,9 +15,9 @@
 #include "node/base/turn.h"
 #include "node/broker/observer.h"
 #include "node/broker/rules_internal.h"
-#include "node/queue/policy.h"
-#include "node/queue/policy_keys.h"
-#include "node/queue/policy_rate.h"
+#include "node/queue/policy/policy.h"
+#include "node/queue/policy/policy_keys.h"
+#include "node/queue/policy/policy_rate.h"
 #include <stdlib.h>
 
 // What a policy can apply to, as bits: one for each queue type, and one for exchanges.

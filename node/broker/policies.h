@@ -11,7 +11,7 @@ struct broker_policy {
     const char *name, *pattern;
     const char *apply_to;  // "all", "exchanges", "queues", "classic_queues", "quorum_queues" or "streams".
     int64_t priority;
-    struct span definition;  // A field table without its length (node/queue/policy.h).
+    struct span definition;  // A field table without its length (node/queue/policy/policy.h).
     bool is_operator;
 };
 typedef void broker_policy_fn(void *ctx, const struct broker_policy *p);

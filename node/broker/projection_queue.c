@@ -10,7 +10,7 @@
 #include "node/broker/held_replicas.h"
 #include "node/broker/repair.h"
 #include "node/broker/shared_bytes.h"
-#include "node/queue/policy.h"
+#include "node/queue/policy/policy.h"
 #include "node/queue/queue_driver.h"
 #include <stdlib.h>
 

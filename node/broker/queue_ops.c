@@ -10,7 +10,7 @@
 #include "node/broker/level_hold.h"
 #include "node/broker/record.h"
 #include "node/broker/engine_change.h"
-#include "node/queue/policy.h"
+#include "node/queue/policy/policy.h"
 #include "node/queue/queue_driver.h"
 #include <stdio.h>
 

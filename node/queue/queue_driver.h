@@ -3,7 +3,7 @@
 // header. docs/adding-a-queue-type.md walks through it.
 //
 // The session calls of queue.h go through the table at the head of each session (queue_dispatch.c). Quorum
-// and classic queues share the implementation in node/queue/remote. Any other type sets `has_driver` in its
+// and classic queues share the code in client/, wire/ and leader/. Any other type sets `has_driver` in its
 // traits and defines a struct queue_driver, which queue_node.c plugs into each worker's queue service.
 //
 // Thread: the worker of the queue service.

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/queue/fifo node/queue/remote consensus consensus/raft consensus/solo proto node/base gen
+// links: node/queue/fifo consensus consensus/raft consensus/solo proto node/base gen
 // Any bytes as queue commands in a log, as session items and deliveries between nodes.
 #include "node/queue/fifo/queue_command.h"
-#include "node/queue/remote/queue_wire.h"
+#include "node/queue/wire/queue_wire.h"
 #include "tests/fuzz/fuzz_main.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Queues in the simulator: what sim_queue.c (nodes, books) and sim_queue_client.c (channels) share.
 #pragma once
-#include "node/queue/remote/queue_parts.h"
+#include "node/queue/wire/queue_parts.h"
 #include "tests/sim/sim_observe.h"
 
 enum { SIM_CONSUMERS = 4 };  // 0 is for gets.

@@ -5,7 +5,7 @@
 #include "node/broker/parameters.h"
 #include "node/broker/vhosts.h"
 #include "node/link/end.h"
-#include "node/queue/policy.h"
+#include "node/queue/policy/policy.h"
 #include <stdlib.h>
 
 enum { DEFAULT_PREFETCH = 1000, DEFAULT_DELAY_MS = 5000 };

@@ -3,7 +3,7 @@
 //
 // The checks here are those that need no knowledge of what exists. The broker repeats them when it declares.
 #include "node/mgmt/definitions/entry.h"
-#include "node/queue/policy.h"
+#include "node/queue/policy/policy.h"
 
 // ---- from the broker ----
 

@@ -7,7 +7,7 @@
 #include "node/broker/policies.h"
 #include "node/mgmt/clients/connections.h"
 #include "node/mgmt/history/fields.h"
-#include "node/queue/policy.h"
+#include "node/queue/policy/policy.h"
 
 struct queue_column {
     const char *name;

@@ -4,7 +4,7 @@
 #include "node/base/escape.h"
 #include "node/base/minmax.h"
 #include "node/protocol/stomp/client.h"
-#include "node/queue/policy_keys.h"
+#include "node/queue/policy/policy_keys.h"
 #include "node/session/consumer_arguments.h"
 #include <strings.h>
 

@@ -46,7 +46,7 @@ enum queue_command_kind {
     QUEUE_COMMAND_PAUSE = 61,  // CLUSTER_LEVEL_FIFTH. u64: for how many ms, or one of the values in queue_pause.h.
 };
 
-// Whether a queue is replicated from some entry of its log on (remote/queue_engine_switch.c). The values are stored.
+// Whether a queue is replicated from some entry of its log on (leader/queue_engine_switch.c). The values are stored.
 enum queue_replication { QUEUE_AS_FOUNDED = 0, QUEUE_SINGLE = 1, QUEUE_REPLICATED = 2 };
 
 struct queue_session_id {
@@ -74,7 +74,7 @@ struct queue_command_wire {
     uint64_t counter;
     uint64_t seq;         // In the kind's sequence.
     uint64_t known;       // Publishes up to this seq are settled at the sender: their rejections may be forgotten.
-    int64_t stamp_ms;     // The queue's time (remote/queue_clock.c). It never falls within a group.
+    int64_t stamp_ms;     // The queue's time (leader/queue_clock.c). It never falls within a group.
 };
 static_assert(sizeof(struct queue_command_wire) == 48, "fixed part");
 enum { QUEUE_COMMAND_STAMP_AT = 40 };

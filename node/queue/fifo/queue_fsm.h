@@ -128,7 +128,7 @@ struct queue_former {
     struct queue_settings settings;
 };
 
-// The state behind queue-sync = interval (remote/queue_sync.c).
+// The state behind queue-sync = interval (leader/queue_sync.c).
 struct queue_unsynced {
     uint64_t lost_before;  // The last crash may have taken back deliveries of the messages below this index.
     bool is_on;            // Commands may be applied before they are synced.

@@ -2,7 +2,7 @@
 // Dead letters in the state machine: messages that have died and wait for the leader to forward them.
 //
 // Both strategies keep a dead letter here, because its log entry must stay until the leader has read it. They
-// differ in when the leader proposes QUEUE_COMMAND_FORWARDED (node/queue/remote/queue_forward.c).
+// differ in when the leader proposes QUEUE_COMMAND_FORWARDED (node/queue/leader/queue_forward.c).
 //
 // From CLUSTER_LEVEL_FOURTH on a letter belongs to the exchange that was set when it died. Neither a purge
 // nor a policy takes it away. The letters are in the order of their deaths, so a count for each of the former

@@ -2,7 +2,7 @@
 // Messages that their sender may publish again (enum queue_repeat).
 //
 // The queue keeps the id of such a message until its leader has found that the sender knows of its arrival
-// (remote/queue_forget.c). So the ids are those of the messages in flight, and none is ever refused.
+// (leader/queue_forget.c). So the ids are those of the messages in flight, and none is ever refused.
 //
 // A message is repeated when the node that first sent it is taken for dead. That node may only be silent, and
 // deliver its copy after the sender has long been satisfied. So the id of a repetition stays for some time.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/queue/stream/stream_session_arguments.h"
 #include "node/base/units.h"
-#include "node/queue/policy_keys.h"
+#include "node/queue/policy/policy_keys.h"
 #include "proto/amqp09/table.h"
 
 static const char OFFSET[] = "x-stream-offset";

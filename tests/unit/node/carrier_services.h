@@ -2,8 +2,8 @@
 // The three services that use the carrier, on node 1, for tests that give them frames from node 2. They have
 // no queues and no streams. One consumer of direct replies exists, and its key is all zeros.
 #pragma once
-#include "node/queue/remote/queue_lane.h"
 #include "node/queue/stream/stream_parts.h"
+#include "node/queue/wire/queue_lane.h"
 #include "node/session/service.h"
 #include "tests/unit/node/amqp09_stub_queues.h"
 

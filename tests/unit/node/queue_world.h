@@ -5,7 +5,7 @@
 // It defines the functions of host.h that node/queue calls, so tests link node/queue without consensus. Nodes 1..3 are
 // members, node 4 only has clients. Everything is driven by world_round and is the same for the same seed.
 #pragma once
-#include "node/queue/remote/queue_parts.h"
+#include "node/queue/wire/queue_parts.h"
 #include "proto/record.h"
 #include "wire.h"
 

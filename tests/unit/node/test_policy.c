@@ -2,7 +2,7 @@
 // Which value counts when arguments, a policy and an operator policy meet, and which definitions are refused.
 // The errors for arguments are compared with RabbitMQ's in tests/clients/scenarios/scenarios_arguments.py.
 // links: node/queue proto/amqp09 node/base
-#include "node/queue/policy_keys.h"
+#include "node/queue/policy/policy_keys.h"
 #include "tests/unit/suite.h"
 #include <stdlib.h>
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // A worker with more sessions than one turn serves.
 #include "queue_world.h"
 #include "tests/unit/suite.h"

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // Log payloads of the queue: round trips, and every prefix and bit flip of each kind (decision 2).
 #include "queue_kit.h"
-#include "node/queue/remote/queue_wire.h"
+#include "node/queue/wire/queue_wire.h"
 #include "proto/record.h"
 
 // ---- helpers -------------------------------------------------------------------------------------------------------

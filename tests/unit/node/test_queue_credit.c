@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // Absolute credit (queue_credit.h) together with early deliveries.
 #include "node/base/crc32c.h"
 #include "node/queue/queue_credit.h"

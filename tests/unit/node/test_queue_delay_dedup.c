@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // Delayed messages and deduplication in the state machine, against plain arrays and through snapshots.
 #include "proto/amqp09/content.h"
 #include "queue_kit.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // The queue's state machine, rule by rule (data-plane §1.12, §1.13, §4; decisions 1, 8, 9).
 #include "queue_kit.h"
 #include <malloc.h>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // Peers whose session items have wrong bytes under a right checksum. No node may end because of them.
 #include "node/base/crc32c.h"
 #include "node/queue/queue_credit.h"

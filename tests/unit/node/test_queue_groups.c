@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // Message groups in the state machine: single rules, a plain model of all of them, snapshots and memory.
 #include "node/queue/fifo/queue_group_list.h"
 #include "node/queue/group_key.h"

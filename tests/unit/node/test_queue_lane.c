@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // Lanes between two nodes: what is large goes in parts and holds nobody up (queue_lane.h; law 4).
-#include "node/queue/remote/queue_parts.h"
+#include "node/queue/wire/queue_parts.h"
 #include "wire.h"
 
 enum { GROUP = 77, LARGE = 16 << 20, AHEAD = 512 << 10, FRAME_PARTS_MAX = 128 << 10 };

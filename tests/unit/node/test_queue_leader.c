@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // What a queue's leader does by itself, and what sessions hear of it. Tests that loop over nodes run once
 // with the session on the leader's node and once on a node without a replica. A round of the world is one
 // millisecond.

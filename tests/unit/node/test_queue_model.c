@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // The queue's state machine against a plain model, at random; snapshots of every state on the way.
 //
 // The model knows each message's fate by the rules alone: ready, held by one consumer, or gone. After every command the

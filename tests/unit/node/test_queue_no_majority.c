@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // Sessions with a queue that has no majority for long: what was given up meanwhile is not done later, and nothing is lost.
 #include "node/base/crc32c.h"
 #include "proto/record.h"

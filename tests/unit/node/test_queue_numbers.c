@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // The consecutive delivery numbers of a consumer, against a plain array of the log's numbers.
 #include "node/base/env.h"
-#include "node/queue/remote/queue_numbers.h"
+#include "node/queue/wire/queue_numbers.h"
 #include "tests/unit/suite.h"
 
 enum { DELIVERIES = 5000 };

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // The preview of a queue's state against the real state machine, and what a new term makes of early
 // deliveries.
 #include "node/base/env.h"

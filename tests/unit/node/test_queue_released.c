@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // A log and snapshots that release 1a3e3d4 wrote. This version must reach the same states and write the same
 // bytes: then it opens old data, and old and new replicas of one queue agree and can read each other's
 // snapshots.

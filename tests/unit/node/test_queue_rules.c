@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // Rules of the state machine that the model in test_queue_rules_model.c does not reach: consumers, large
 // numbers of messages, and damaged input.
 #include "queue_kit.h"

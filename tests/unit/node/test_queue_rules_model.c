@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // Delivery order, expiry, limits, delayed retry and dead letters against a model that is one plain array.
 //
 // Messages are taken with basic.get, so the model can predict each one. After every command the order of the

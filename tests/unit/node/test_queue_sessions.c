@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // Queue sessions against a leader, wires and a log that fail at every step (decision 1; node/queue/README.md).
 //
 // One workload, many faults: publishers on a member, on the leader's node and on a node without a replica; consumers that

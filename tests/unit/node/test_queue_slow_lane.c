@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // Sessions and replicas over a lane that is slow or full: they wait for it, and begin nothing anew (queue_lane.h; decision 10).
 #include "queue_world.h"
 

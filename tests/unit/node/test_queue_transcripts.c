@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // Queue sessions, told step by step: one session or two, one thing that goes wrong, what everybody sees (decision 1,
 // node/queue/README.md). The same under a workload and random faults: test_queue_sessions.c.
 #include "queue_world.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base node/queue/fifo node/queue/remote proto gen
+// links: node/base node/queue/fifo proto gen
 // Views of a queue and QUEUE_COMMAND_REMOVE, against a list of the messages that should be there.
 #include "node/queue/fifo/queue_view.h"
 #include "queue_kit.h"

@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: Apache-2.0
+// Whether this node hears a queue's leader and its majority (node/queue/queue_reachable.h).
+#include "node/queue/queue_reachable.h"
+#include "node/queue/wire/queue_parts.h"
+
+bool queue_is_out_of_reach(struct queue_service *q, const struct queue_session *s, enum queue_type type,
+                           uint64_t group)
+{
+    const struct host *host = q->config.host;
+    if (queue_type_traits(type)->has_driver) {
+        const struct queue_driver *driver = queue_driver_of(type);
+        const bool misses_leader =
+            driver->leader && !host_node_is_alive(host, driver->leader(queue_driver_ctx(q, type), group));
+        return misses_leader || !queue_session_is_led(s);
+    }
+    const struct queue_link *l = s->link;
+    uint32_t voters = 0, heard = 0;
+    for (uint32_t i = 0; i < l->target.members_count; i++) {
+        const struct member *m = &l->target.members[i];
+        voters += m->is_voter;
+        heard += m->is_voter && host_node_is_alive(host, m->node_id);
+    }
+    return 2 * heard <= voters || (l->leader_node != 0 && !host_node_is_alive(host, l->leader_node));
+}

@@ -1,0 +1,278 @@
+// SPDX-License-Identifier: Apache-2.0
+// Questions for a queue's counts (queue_info_get): asked of the leader, wherever it is, again and again until
+// it answers or the asker's time is over. A question has no session; its token takes the place of a session's counter.
+#include "node/queue/leader/queue_leader.h"
+#include <stdlib.h>
+
+enum { ASK_AGAIN_NS = 50000000 };
+// How queue_info_forwarded waits for dead letters.
+enum { LETTERS_ASK_AGAIN_NS = 5 * QUEUE_NS_PER_MS, LETTERS_STALL_NS = 1000 * QUEUE_NS_PER_MS };
+#define LETTERS_WAIT_NS 5000000000ull
+
+void queue_question_ask(void *service, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
+{
+    struct queue_service *q = service;
+    struct queue_question *y = mem_zalloc(sizeof(*y));
+    y->target = queue_link_get(q, t);
+    y->token = (uint64_t)q->config.worker << 48 | q->next_token++;
+    y->deadline = queue_service_now(q) + (uint64_t)timeout_ms * 1000000;
+    y->done = done;
+    y->ctx = ctx;
+    list_add_tail(&q->questions, &y->link);
+    q->wants_turn = true;
+}
+
+void queue_question_renew(void *service, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
+{
+    struct queue_service *q = service;
+    queue_question_ask(q, t, timeout_ms, done, ctx);
+    list_entry(q->questions.prev, struct queue_question, link)->is_renewal = true;
+}
+
+void queue_info_forwarded(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
+{
+    if (queue_type_traits(t->type)->has_driver) {
+        queue_info_get(q, t, timeout_ms, done, ctx);
+        return;
+    }
+    queue_question_ask(q, t, timeout_ms, done, ctx);
+    list_entry(q->questions.prev, struct queue_question, link)->letters.is_awaited = true;
+}
+
+// RC_BUSY: the queue is about to be deleted. A declaration asks again until it is gone, and can then make a new one.
+static enum rc leader_info(struct queue_replica *r, bool is_renewal, bool is_forecast, struct queue_info *info)
+{
+    if (is_renewal && queue_unused_is_ending(r)) {
+        return RC_BUSY;
+    }
+    if (is_renewal) {
+        queue_unused_renew(r);
+    }
+    queue_replica_info(r->service, r->group, info, NULL);
+    if (is_forecast) {
+        info->ready += queue_forecast_ready(r);
+    }
+    return RC_OK;
+}
+
+void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, const struct queue_item *item)
+{
+    struct queue_info info = {0};
+    const bool is_renewal = item->body.len > 0 && item->body.ptr[0] == 1;
+    const bool is_forecast = item->body.len > 1 && item->body.ptr[1] == 1;
+    const enum rc rc = r && queue_replica_serves(r) ? leader_info(r, is_renewal, is_forecast, &info) : RC_NOT_LEADER;
+    size_t at = queue_lane_begin(lane, QUEUE_ITEM_INFO_REPLY, item->group, item->session, item->attach);
+    buf_u32(&lane->out, rc);
+    buf_u32(&lane->out, r ? queue_replica_leader_hint(r) : 0);
+    buf_u64(&lane->out, info.ready);
+    buf_u64(&lane->out, info.unacked);
+    buf_u64(&lane->out, info.consumers);
+    buf_u64(&lane->out, info.ready_bytes);
+    buf_u64(&lane->out, info.unacked_bytes);
+    buf_u64(&lane->out, info.active_consumers);
+    buf_u64(&lane->out, info.delayed);
+    buf_u64(&lane->out, info.dead_letters);
+    queue_counters_write(&lane->out, &info.counters);
+    buf_u64(&lane->out, info.counters.dropped[QUEUE_DROP_DAMAGED]);
+    buf_u8(&lane->out, info.has_waiting_consumer);
+    if (r && queue_service_is_fifth_level(r->service)) {
+        buf_u64(&lane->out, info.counters.dropped[QUEUE_DROP_GROUP_FULL]);
+        buf_u64(&lane->out, info.groups);
+        buf_u64(&lane->out, info.blocked);
+        buf_u64(&lane->out, info.before_grouping);
+        buf_u64(&lane->out, info.paused_until_ms);
+        buf_u64(&lane->out, info.rate_limited_ms);
+        buf_u64(&lane->out, info.held_back);
+        buf_u8(&lane->out, rc == RC_OK && queue_forecast_is_possible(r));
+    }
+    queue_lane_end(lane, at);
+}
+
+// An older program sends none of these.
+static void read_newer_counts(struct reader *r, struct queue_info *info)
+{
+    info->active_consumers = info->consumers;
+    if (reader_left(r) == 0) {
+        return;
+    }
+    info->active_consumers = reader_u64(r);
+    info->delayed = reader_u64(r);
+    info->dead_letters = reader_u64(r);
+    queue_counters_read(r, &info->counters);
+    if (reader_left(r) > 0) {
+        info->counters.dropped[QUEUE_DROP_DAMAGED] = reader_u64(r);
+    }
+    info->has_waiting_consumer = reader_left(r) > 0 && reader_u8(r) != 0;
+    if (reader_left(r) > 0) {
+        info->counters.dropped[QUEUE_DROP_GROUP_FULL] = reader_u64(r);
+        info->groups = reader_u64(r);
+        info->blocked = reader_u64(r);
+        info->before_grouping = reader_u64(r);
+        info->paused_until_ms = reader_u64(r);
+        info->rate_limited_ms = reader_u64(r);
+        info->held_back = reader_u64(r);
+    }
+}
+
+static void answer(struct queue_question *y, enum rc rc, const struct queue_info *info)
+{
+    list_remove(&y->link);
+    queue_link_put(y->target);
+    queue_info_fn *done = y->done;
+    void *ctx = y->ctx;
+    free(y);
+    done(ctx, rc, info);
+}
+
+// Whether to ask again, because dead letters that waited at the first answer are still on their way.
+static bool awaits_letters(struct queue_question *y, const struct queue_info *info, uint64_t now)
+{
+    int64_t died = 0;
+    for (size_t i = 0; i < MESSAGE_DEATH_REASONS; i++) {
+        died += (int64_t)info->counters.dead_lettered[i];
+    }
+    const int64_t gone = died - (int64_t)info->dead_letters;
+    if (y->letters.until == 0 || gone > y->letters.gone) {
+        y->letters.gone = gone;
+        y->letters.stalled_at = now + LETTERS_STALL_NS;
+    }
+    if (y->letters.until == 0) {
+        y->letters.goal = died;
+        y->letters.until = now + LETTERS_WAIT_NS;
+        y->deadline += LETTERS_WAIT_NS;
+    }
+    return gone < y->letters.goal && now < y->letters.stalled_at && now < y->letters.until;
+}
+
+static void counted(struct queue_question *y, const struct queue_info *info, bool can_forecast, uint64_t now)
+{
+    const bool is_spoiled = y->is_forecast && !(can_forecast && y->target->can_forecast);
+    if (is_spoiled || y->target->forecasts == 0) {
+        y->target->can_forecast = can_forecast && !is_spoiled;
+    }
+    if (is_spoiled) {
+        y->ask_at = now + QUEUE_POLL_NS;
+    } else if (y->letters.is_awaited && awaits_letters(y, info, now)) {
+        y->ask_at = now + LETTERS_ASK_AGAIN_NS;
+    } else {
+        answer(y, RC_OK, info);
+    }
+}
+
+// Whether a session that waits for its turn may still hold publishes that a forecast must count. A long list is not searched.
+static bool may_hold_publishes(const struct list *due_sessions, const struct queue_link *l)
+{
+    enum { SEARCHED_MAX = 64 };
+    uint32_t searched = 0;
+    list_each (item, due_sessions) {
+        const struct queue_session *s = list_entry(item, struct queue_session, dirty);
+        if (++searched > SEARCHED_MAX || (s->link == l && s->forecast_seq > s->sent[QUEUE_STREAM_PUBLISH])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
+{
+    struct queue_info info = {0};
+    if (now >= y->deadline) {
+        answer(y, RC_TIMEOUT, &info);
+        return;
+    }
+    struct queue_place place;
+    y->ask_at = now + ASK_AGAIN_NS;
+    y->is_forecast = y->is_renewal && y->target->forecasts > 0;
+    if (y->is_forecast && (may_hold_publishes(&q->overdue_sessions, y->target) ||
+                           may_hold_publishes(&q->dirty_sessions, y->target))) {
+        y->target->can_forecast = false;  // The question would pass them, so it waits for their commit.
+    }
+    if (map_get(&q->deleted, y->target->group)) {
+        answer(y, RC_NOT_FOUND, &info);
+    } else if (queue_home_is_down(y->target)) {
+        answer(y, RC_NOT_CONNECTED, &info);
+    } else if ((y->is_forecast && !y->target->can_forecast) || !queue_link_place(y->target, &place)) {
+        y->ask_at = now + QUEUE_RETRY_MIN_NS;
+    } else if (place.local) {
+        if (leader_info(place.local, y->is_renewal, y->is_forecast, &info) != RC_OK) {
+            y->ask_at = now + QUEUE_RETRY_MIN_NS;
+            return;
+        }
+        info.leader_node = q->config.node_id;
+        counted(y, &info, queue_forecast_is_possible(place.local), now);
+    } else {
+        struct queue_session_id id = {.incarnation = q->config.incarnation,
+                                      .counter = y->token,
+                                      .node = q->config.node_id};
+        y->asked_node = place.node;
+        const size_t at = queue_lane_begin(place.lane, QUEUE_ITEM_INFO, y->target->group, id, 0);
+        buf_u8(&place.lane->out, y->is_renewal);
+        if (y->is_forecast) {
+            buf_u8(&place.lane->out, 1);
+        }
+        queue_lane_end(place.lane, at);
+    }
+}
+
+void queue_questions_turn(struct queue_service *q, uint64_t now)
+{
+    struct list round;
+    list_init(&round);
+    list_splice(&round, &q->questions);
+    while (!list_is_empty(&round)) {
+        struct queue_question *y = list_entry(list_pop(&round), struct queue_question, link);
+        list_add_tail(&q->questions, &y->link);
+        if (y->ask_at <= now || y->deadline <= now) {
+            ask(q, y, now);
+        }
+    }
+}
+
+uint64_t queue_questions_next(const struct queue_service *q)
+{
+    uint64_t at = UINT64_MAX;
+    list_each (l, &q->questions) {
+        const struct queue_question *y = list_entry(l, struct queue_question, link);
+        uint64_t next = y->ask_at < y->deadline ? y->ask_at : y->deadline;
+        at = next < at ? next : at;
+    }
+    return at;
+}
+
+void queue_question_item(struct queue_service *q, const struct queue_item *item)
+{
+    list_each (l, &q->questions) {
+        struct queue_question *y = list_entry(l, struct queue_question, link);
+        if (y->token != item->session.counter || item->session.incarnation != q->config.incarnation) {
+            continue;
+        }
+        struct reader r = reader_of(item->body);
+        enum rc rc = (enum rc)reader_u32(&r);
+        uint32_t hint = reader_u32(&r);
+        struct queue_info info = {.ready = reader_u64(&r)};
+        info.unacked = reader_u64(&r);
+        info.consumers = reader_u64(&r);
+        info.ready_bytes = reader_u64(&r);
+        info.unacked_bytes = reader_u64(&r);
+        read_newer_counts(&r, &info);
+        const bool can_forecast = reader_left(&r) > 0 && reader_u8(&r) != 0;
+        if (r.is_bad) {
+            q->metrics.bad_items++;
+        } else if (rc == RC_OK) {
+            info.leader_node = y->asked_node;  // Asked of one at a time; a late answer of another is as good.
+            counted(y, &info, can_forecast, queue_service_now(q));
+        } else {
+            y->target->leader_node = hint;
+            y->ask_at = queue_service_now(q) + QUEUE_RETRY_MIN_NS;
+        }
+        return;
+    }
+}
+
+void queue_questions_abort(struct queue_service *q)
+{
+    struct queue_info info = {0};
+    while (!list_is_empty(&q->questions)) {
+        answer(list_entry(q->questions.next, struct queue_question, link), RC_SHUTDOWN, &info);
+    }
+}

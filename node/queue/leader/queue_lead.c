@@ -1,0 +1,538 @@
+// SPDX-License-Identifier: Apache-2.0
+// The lead of a queue's replica: taking and giving it up, and what a leader proposes by itself.
+//
+// Once ready, a leader sees to it that nothing stands still in its queue: newer settings are put into the log, nodes that
+// are gone are declared down (decision 8), a checkout that stopped at its bound goes on, publishes that were held go in
+// when there is room. Each of these is proposed once and looked at again when that index is applied.
+#include "node/base/log.h"
+#include "node/base/slab.h"
+#include "node/queue/leader/queue_cuts.h"
+#include "node/queue/leader/queue_leader.h"
+#include <stdio.h>
+#include <stdlib.h>
+
+enum { HELD_BLOCK = 64 << 10 };
+// Drops at the delivery limit are logged at most this often for one queue, and for all queues of a worker.
+#define POISONED_LOG_QUEUE_NS 10000000000ull
+#define POISONED_LOG_WORKER_NS 100000000ull
+
+void queue_replica_mark(struct queue_replica *r)
+{
+    assert(r->leading);
+    r->service->wants_turn = true;
+    if (list_is_empty(&r->leading->dirty)) {
+        list_add_tail(&r->service->dirty_leads, &r->leading->dirty);
+    }
+}
+
+uint32_t queue_replica_leader_hint(const struct queue_replica *r)
+{
+    if (r->leading) {
+        return r->service->config.node_id;
+    }
+    struct consensus_status status;
+    group_status(r->handle, &status);
+    return status.leader_node;
+}
+
+struct queue_duties *queue_lead_duties(struct queue_replica *r)
+{
+    if (!r->leading->duties) {
+        r->leading->duties = mem_zalloc(sizeof(*r->leading->duties));
+    }
+    return r->leading->duties;
+}
+
+struct queue_title queue_lead_title(const struct queue_replica *r)
+{
+    const struct queue_hooks *hooks = &r->service->hooks;
+    struct queue_title title;
+    if (!hooks->describe) {
+        snprintf(title.text, sizeof(title.text), "queue group %llu", (unsigned long long)r->group);
+        return title;
+    }
+    struct span vhost, name;
+    hooks->describe(hooks->ctx, r->owner, &vhost, &name);
+    snprintf(title.text, sizeof(title.text), "queue '%s' in vhost '%s'", escape_name(name).text, escape_name(vhost).text);
+    return title;
+}
+
+// ---- proposing -----------------------------------------------------------------------------------------------------
+
+// Whether a crash may take the command back. That is so in a classic queue as long as no persistent message is affected,
+// because a restart ends all of its sessions and drops its transient messages anyway.
+// The count of lost dead letters may follow after the persistent messages that it counts have left.
+static bool is_lazy(const struct queue_replica *r, const struct queue_command_wire *command)
+{
+    if (r->is_volatile || r->is_switching || group_can_replicate(r->handle) || !queue_replica_is_single(r) ||
+        command->kind == QUEUE_COMMAND_REPLICATION || command->kind == QUEUE_COMMAND_PAUSE) {
+        return r->is_volatile;
+    }
+    if (command->kind == QUEUE_COMMAND_ENQUEUE) {
+        return !(command->flags & QUEUE_FLAG_PERSISTENT);
+    }
+    if (command->kind == QUEUE_COMMAND_FORWARDED && queue_fsm_live_count(queue_replica_state(r)) == 0) {
+        return false;
+    }
+    return r->leading->synced_index <= r->applied && queue_fsm_persistent_count(queue_replica_state(r)) == 0;
+}
+
+static bool can_configure(struct queue_replica *r)
+{
+    return r->wanted && queue_replica_wants_settings(r) && r->leading->configure_index <= r->applied &&
+           (!queue_settings_need_third_level(r->wanted) || queue_service_is_third_level(r->service));
+}
+
+// Any command can expire or drop messages, so none may overtake settings that are known or may be on their way.
+static bool must_wait(struct queue_replica *r, uint8_t kind)
+{
+    if (!group_can_replicate(r->handle) && r->service->stop_step == QUEUE_STOP_CLOSE) {
+        return true;
+    }
+    if (!queue_barrier_allows(r, queue_command_has_session(kind))) {
+        return true;
+    }
+    if (!can_configure(r) || kind == QUEUE_COMMAND_CONFIGURE || kind == QUEUE_COMMAND_SETTINGS ||
+        (kind == QUEUE_COMMAND_OPEN && !queue_replica_state(r)->may_expire)) {
+        return false;
+    }
+    queue_replica_mark(r);
+    return true;
+}
+
+// Nobody waits for the default settings of a new queue. The first command of a session has them synced.
+static bool is_first_configuration(const struct queue_replica *r, uint8_t kind)
+{
+    return kind == QUEUE_COMMAND_CONFIGURE && r->term == 1 && r->applied == 1 && !r->leading->serving &&
+           group_can_replicate(r->handle);
+}
+
+enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool is_reserved, uint64_t *index)
+{
+    struct queue_command_wire fixed;
+    assert(payload.len >= sizeof(fixed));
+    memcpy(&fixed, payload.ptr, sizeof(fixed));
+    assert(r->leading);
+    if (must_wait(r, fixed.kind)) {
+        return RC_BUSY;
+    }
+    fixed.stamp_ms = queue_clock_now(r);
+    fixed.flags |= queue_service_is_third_level(r->service) ? QUEUE_FLAG_THIRD_LEVEL : 0;
+    fixed.flags |= queue_service_is_fourth_level(r->service) ? QUEUE_FLAG_FOURTH_LEVEL : 0;
+    fixed.flags |= queue_service_is_fifth_level(r->service) ? QUEUE_FLAG_FIFTH_LEVEL : 0;
+    struct glog_part parts[2] = {{.ptr = &fixed, .len = sizeof(fixed)},
+                                 {.ptr = payload.ptr + sizeof(fixed), .len = payload.len - sizeof(fixed)}};
+    uint64_t term;
+    const bool lazy = is_lazy(r, &fixed);
+    const bool can_wait = !lazy && (is_first_configuration(r, fixed.kind) ||
+                                    (fixed.kind == QUEUE_COMMAND_SETTLE && queue_ahead_can_wait(r, payload)));
+    const bool is_unsynced = !lazy && queue_sync_is_skipped(r, &fixed);
+    enum rc rc = (lazy ? group_propose_lazy : is_unsynced ? group_propose_unsynced : can_wait ? group_propose_unhurried : group_propose)(
+        r->handle, parts, payload.len > sizeof(fixed) ? 2 : 1, is_reserved, index, &term);
+    if (rc == RC_OK && !lazy && fixed.kind == QUEUE_COMMAND_ENQUEUE) {
+        r->leading->synced_index = *index;
+        metrics_own.disk[METRIC_DISK_WRITES]++;
+        r->leading->disk_writes++;
+    }
+    if (rc == RC_OK) {
+        r->leading->awaits_sync = !lazy && !is_unsynced;
+        r->leading->unapplied_enqueues += fixed.kind == QUEUE_COMMAND_ENQUEUE;
+        r->service->metrics.commands_proposed++;
+    } else {
+        r->service->metrics.commands_refused++;
+    }
+    return rc;
+}
+
+enum rc queue_lead_propose(struct queue_replica *r, enum queue_command_kind kind, struct span body, uint64_t *index)
+{
+    struct buf *scratch = &r->service->scratch;
+    scratch->len = 0;
+    queue_command_head(scratch, kind, 0, (struct queue_session_id){0}, 0, 0);
+    buf_span_bytes(scratch, body);
+    enum rc rc = queue_replica_propose(r, buf_span(scratch), true, index);
+    if (rc != RC_OK) {
+        queue_replica_mark(r);  // Again in the next turn, if we still lead.
+    }
+    return rc;
+}
+
+void queue_lead_unpinned(struct queue_replica *r)
+{
+    queue_lead_duties(r)->has_unpinned = true;
+    queue_replica_mark(r);
+}
+
+// ---- a turn of the leader ------------------------------------------------------------------------------------------
+
+static void configure(struct queue_replica *r)
+{
+    struct queue_leading *l = r->leading;
+    if (!can_configure(r)) {
+        return;  // If it waits for the cluster's level, queue_service_nodes_changed brings us back.
+    }
+    struct queue_settings settings = *r->wanted;
+    if (!queue_service_is_fifth_level(r->service)) {
+        settings.rules = NULL;  // They come from arguments that an older version has accepted and ignored.
+    }
+    const bool is_new_kind = queue_settings_need_third_level(&settings);
+    struct buf body = {0};
+    (is_new_kind ? queue_settings_write : queue_command_configure)(&body, &settings);
+    if (queue_lead_propose(r, is_new_kind ? QUEUE_COMMAND_SETTINGS : QUEUE_COMMAND_CONFIGURE, buf_span(&body), &l->configure_index) != RC_OK) {
+        l->configure_index = 0;
+    }
+    buf_deinit(&body);
+}
+
+static void go_on(struct queue_replica *r)
+{
+    struct queue_leading *l = r->leading;
+    const struct queue_service_config *c = &r->service->config;
+    const struct queue_fsm *f = queue_replica_state(r);
+    const bool resumes = queue_fsm_wants_resume(f) && (!c->level || c->level(c->led_ctx) >= CLUSTER_LEVEL_SECOND);
+    const bool has_unpinned = l->duties && l->duties->has_unpinned;
+    if ((resumes || f->has_more || has_unpinned) && l->continue_index <= r->applied) {
+        const enum queue_command_kind kind = resumes ? QUEUE_COMMAND_RESUME_ACTIVE : QUEUE_COMMAND_CONTINUE;
+        if (queue_lead_propose(r, kind, (struct span){0}, &l->continue_index) != RC_OK) {
+            l->continue_index = 0;
+        } else if (has_unpinned) {
+            l->duties->has_unpinned = false;
+        }
+    }
+}
+
+static void propose_held(struct queue_replica *r)
+{
+    struct queue_serving *l = r->leading->serving;
+    if (!l) {
+        return;
+    }
+    while (l->held.count > 0 && !group_is_full(r->handle)) {
+        const struct queue_pending_item *item = queue_pending_at(&l->held, l->held.first);
+        uint64_t index;
+        if (queue_replica_propose(r, span_of(item->ptr, item->len), false, &index) != RC_OK) {
+            break;
+        }
+        r->service->metrics.held_bytes -= item->len;
+        budget_release(r->service->config.budget, BUDGET_LEADER_WAITS, item->len);
+        queue_pending_pop(&l->held);
+    }
+    if (l->held.count > 0) {
+        queue_replica_mark(r);
+        return;
+    }
+    // Room again: those whose commands were dropped go on.
+    if (!list_is_empty(&l->stopped) && group_is_full(r->handle)) {
+        queue_replica_mark(r);
+        return;
+    }
+    struct list *item;
+    while ((item = list_pop(&l->stopped)) != NULL) {
+        struct queue_server *v = list_entry(item, struct queue_server, stopped);
+        for (int i = 0; i < QUEUE_STREAMS; i++) {
+            if (v->is_stopped[i]) {
+                v->is_stopped[i] = false;
+                queue_server_expect(v, (enum queue_stream)i);
+            }
+        }
+    }
+}
+
+// When is this (node, incarnation) down: 0 now, a time, or UINT64_MAX: not at all as things are (decisions 7, 8).
+static uint64_t node_ends_at(struct queue_service *q, uint32_t node, uint64_t incarnation, uint64_t timeout_ms)
+{
+    if (node == q->config.node_id) {
+        return incarnation < q->config.incarnation ? 0 : UINT64_MAX;
+    }
+    struct queue_node *n = queue_service_node(q, node);
+    if (n->is_known && n->incarnation > incarnation) {
+        return 0;
+    }
+    bool is_alive = n->is_known ? n->verdict == NODE_ALIVE : host_node_is_alive(q->config.host, node);
+    if (is_alive) {
+        return UINT64_MAX;
+    }
+    if (n->is_known && n->verdict == NODE_DEAD && n->incarnation == incarnation) {
+        return 0;
+    }
+    if (q->config.is_retired && q->config.is_retired(q->config.led_ctx, node)) {
+        return 0;  // If we started after that node ended, no verdict on it ever comes.
+    }
+    return n->since + timeout_ms * QUEUE_NS_PER_MS;
+}
+
+uint64_t queue_node_ends_at(struct queue_service *q, uint32_t node, uint64_t incarnation)
+{
+    return node_ends_at(q, node, incarnation, q->config.consumer_disconnected_timeout_ms);
+}
+
+// Its node may have gone while the open was on its way: whoever looked at the nodes then saw no session of it.
+void queue_replica_session_opened(struct queue_replica *r, struct queue_session_id id)
+{
+    if (queue_node_ends_at(r->service, id.node, id.incarnation) != UINT64_MAX) {
+        r->leading->nodes_at = 0;
+        queue_replica_mark(r);
+    }
+}
+
+// Once for all queues of the worker.
+static void log_node_down(struct queue_service *q, struct queue_session_id id)
+{
+    struct queue_node *n = queue_service_node(q, id.node);
+    if (n->logged_down != id.incarnation) {
+        n->logged_down = id.incarnation;
+        log_info("node %u (incarnation %llu) is down, its consumers' messages return", id.node,
+                 (unsigned long long)id.incarnation);
+    }
+}
+
+static void look_at_nodes(struct queue_replica *r, uint64_t now)
+{
+    struct queue_leading *l = r->leading;
+    if (now < l->nodes_at || l->down_index > r->applied) {
+        return;
+    }
+    l->nodes_at = UINT64_MAX;
+    const struct queue_busy *busy = queue_replica_state(r)->busy;
+    if (!busy) {
+        return;
+    }
+    const struct queue_settings *settings = &queue_replica_state(r)->settings;
+    const uint64_t timeout_ms = settings->has_disconnected_timeout ? (uint64_t)settings->disconnected_timeout_ms
+                                                                   : r->service->config.consumer_disconnected_timeout_ms;
+    uint32_t seen_node = 0;
+    uint64_t seen_incarnation = 0;
+    list_each (item, &busy->sessions) {
+        const struct queue_session_id id = list_entry(item, struct queue_fsm_session, link)->id;
+        if (id.node == seen_node && id.incarnation == seen_incarnation) {
+            continue;
+        }
+        seen_node = id.node;
+        seen_incarnation = id.incarnation;
+        uint64_t at = node_ends_at(r->service, id.node, id.incarnation, timeout_ms);
+        if (at > now) {
+            l->nodes_at = at < l->nodes_at ? at : l->nodes_at;
+            continue;
+        }
+        l->nodes_at = 0;  // Look again when this one is applied.
+        struct buf body = {0};
+        buf_u32(&body, id.node);
+        buf_u64(&body, id.incarnation);
+        if (queue_lead_propose(r, QUEUE_COMMAND_NODE_DOWN, buf_span(&body), &l->down_index) == RC_OK) {
+            r->service->metrics.node_downs++;
+            log_node_down(r->service, id);
+        } else {
+            l->down_index = 0;
+        }
+        buf_deinit(&body);
+        break;
+    }
+}
+
+struct queue_serving *queue_replica_serving(struct queue_replica *r)
+{
+    struct queue_leading *l = r->leading;
+    if (!l->serving) {
+        l->serving = mem_zalloc(sizeof(*l->serving));
+        list_init(&l->serving->servers);
+        map_init_borrowed(&l->serving->opening);
+        list_init(&l->serving->dirty_servers);
+        list_init(&l->serving->dirty_consumers);
+        list_init(&l->serving->stopped);
+        list_init(&l->serving->commit_waiters);
+        list_init(&l->serving->probing);
+        queue_pending_init(&l->serving->held, HELD_BLOCK, 1);
+        l->serving->timeouts_at = UINT64_MAX;
+    }
+    return l->serving;
+}
+
+static void give_back_serving(struct queue_replica *r)
+{
+    struct queue_serving *s = r->leading->serving;
+    if (s && list_is_empty(&s->servers) && s->held.count == 0) {
+        r->leading->serving = NULL;
+        queue_probes_abandon(s);
+        queue_pending_deinit(&s->held);
+        free(s);
+    }
+}
+
+static uint64_t log_poisoned(struct queue_replica *r, uint64_t now)
+{
+    struct queue_service *q = r->service;
+    struct queue_duties *d = r->leading->duties;
+    if (!d || d->poisoned == 0) {
+        return UINT64_MAX;
+    }
+    if (now < d->poisoned_log_at) {
+        return d->poisoned_log_at;
+    }
+    if (now < q->poisoned_log_at) {
+        return now + POISONED_LOG_QUEUE_NS / 10;
+    }
+    log_warning("%s dropped %llu message%s at its delivery limit of %lld, because it has no dead-letter exchange",
+                queue_lead_title(r).text, (unsigned long long)d->poisoned, d->poisoned == 1 ? "" : "s",
+                (long long)queue_replica_state(r)->settings.delivery_limit);
+    d->poisoned = 0;
+    d->poisoned_log_at = now + POISONED_LOG_QUEUE_NS;
+    q->poisoned_log_at = now + POISONED_LOG_WORKER_NS;
+    return UINT64_MAX;
+}
+
+void queue_replica_turn(struct queue_replica *r, uint64_t now)
+{
+    assert(r->leading);
+    list_remove(&r->leading->dirty);
+    if (!queue_barrier_allows(r, false)) {
+        queue_replica_flush(r);
+        timer_set(&r->service->timers, &r->leading->timer, now + QUEUE_BARRIER_POLL_NS);
+        return;
+    }
+    configure(r);
+    look_at_nodes(r, now);
+    propose_held(r);
+    go_on(r);
+    queue_replica_flush(r);
+    give_back_serving(r);
+    static uint64_t (*const duties[])(struct queue_replica *, uint64_t) = {
+        queue_engine_turn, queue_clock_turn, queue_forward_turn, queue_timeout_turn, log_poisoned,
+        queue_unused_turn, queue_ahead_turn, queue_sync_turn,    queue_forget_turn, queue_pace_turn};
+    uint64_t wake_at = r->leading->nodes_at > now ? r->leading->nodes_at : UINT64_MAX;
+    for (size_t i = 0; i < sizeof(duties) / sizeof(duties[0]); i++) {
+        const uint64_t at = duties[i](r, now);
+        wake_at = at < wake_at ? at : wake_at;
+    }
+    timer_set(&r->service->timers, &r->leading->timer, wake_at);
+}
+
+// ---- the lead ------------------------------------------------------------------------------------------------------
+
+void queue_replica_lead_start(struct queue_replica *r)
+{
+    assert(!r->leading);
+    queue_lengths_set_role(r, true);
+    struct queue_leading *l = slab_zalloc(sizeof(*l));
+    list_init(&l->dirty);
+    list_add_tail(&r->service->leading, &l->in_service);
+    l->replica = r;
+    r->leading = l;
+    r->service->metrics.leading++;
+    queue_clock_start(r);
+    if (r->must_end_sessions) {
+        queue_recovery_end_sessions(r);
+    }
+    queue_replica_mark(r);
+    queue_link_leader(r->service, r->group, r->service->config.node_id);
+    if (r->service->config.led) {
+        r->service->config.led(r->service->config.led_ctx, r->owner);
+    }
+}
+
+// Drops all that is volatile. Sessions are told where to go.
+void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_deleted)
+{
+    struct queue_leading *l = r->leading;
+    if (!l) {
+        return;
+    }
+    queue_forward_stop(r);
+    timer_cancel(&r->service->timers, &l->timer);
+    queue_ahead_free(r);
+    free(l->duties ? l->duties->forgetting : NULL);
+    free(l->duties);
+    queue_lengths_set_role(r, false);
+    r->leading = NULL;  // Sessions that look for the leader now do not come back here.
+    queue_doubts_lead_stop(r);
+    queue_heads_forget(r);
+    queue_scans_lead_stop(r);
+    queue_cuts_lead_stop(r);
+    const bool has_answered_all = r->service->stop_step == QUEUE_STOP_CLOSE && !r->is_leader && r->handle && !group_can_replicate(r->handle);
+    struct queue_serving *serving = l->serving;
+    while (serving && !list_is_empty(&serving->servers)) {
+        struct list *item = serving->servers.next;
+        struct queue_server *v = list_entry(item, struct queue_server, link);
+        struct queue_session *local = v->local;
+        struct queue_lane *lane = v->lane;
+        struct queue_session_id id = v->id;
+        uint32_t attach = v->attach;
+        queue_server_free(v);
+        if (local && is_deleted) {
+            queue_client_ended(local, true);
+        } else if (local) {
+            queue_client_not_leader(local, attach, r->service->config.node_id, hint, false);
+        } else if (is_deleted) {
+            queue_send_ended(lane, r->group, id, attach, true);
+        } else {
+            queue_send_not_leader(lane, r->group, id, attach, hint, has_answered_all);
+        }
+    }
+    if (serving) {
+        r->service->metrics.held_bytes -= serving->held.bytes;
+        budget_release(r->service->config.budget, BUDGET_LEADER_WAITS, serving->held.bytes);
+        queue_probes_abandon(serving);
+        queue_pending_deinit(&serving->held);
+        free(serving);
+    }
+    list_remove(&l->in_service);
+    list_remove(&l->dirty);
+    r->service->metrics.leading--;
+    slab_free(l, sizeof(*l));
+}
+
+bool queue_replica_poll_ready(struct queue_replica *r)
+{
+    if (!r->leading && r->is_leader && r->handle) {
+        struct consensus_status status;
+        group_status(r->handle, &status);
+        if (status.role == ROLE_LEADER && status.is_ready && status.term == r->term) {
+            queue_replica_lead_start(r);
+        }
+    }
+    return r->leading != NULL;
+}
+
+bool queue_replica_serves(struct queue_replica *r)
+{
+    if (r->leading || queue_replica_poll_ready(r)) {
+        return true;
+    }
+    if (r->is_leader && r->handle) {
+        group_wake(r->handle);
+        group_hurry(r->handle);
+    }
+    return false;
+}
+
+void queue_replica_role(struct queue_replica *r, const struct consensus_status *status)
+{
+    bool is_leader = status->role == ROLE_LEADER;
+    if (r->leading && (!is_leader || status->term != r->term)) {
+        queue_replica_lead_stop(r, status->leader_node, false);
+    }
+    r->is_leader = is_leader;
+    r->term = status->term;
+    if (!r->handle) {
+        return;  // Still being added.
+    }
+    if (is_leader) {
+        queue_replica_poll_ready(r);  // Else the first entry of the term makes it ready when it is applied.
+    } else {
+        queue_link_leader(r->service, r->group, status->leader_node);
+    }
+}
+
+// The connection to `node` is a new one: its sessions must attach again to hear what was lost.
+void queue_replica_lane_reset(struct queue_replica *r, uint32_t node)
+{
+    if (!r->leading->serving) {
+        return;
+    }
+    list_each (item, &r->leading->serving->servers) {
+        struct queue_server *v = list_entry(item, struct queue_server, link);
+        if (v->lane && v->lane->node == node) {
+            queue_send_not_leader(v->lane, r->group, v->id, v->attach, r->service->config.node_id, false);
+            queue_server_free(v);
+        }
+    }
+}

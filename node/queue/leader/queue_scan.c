@@ -1,0 +1,391 @@
+// SPDX-License-Identifier: Apache-2.0
+// Scans on the leader (queue_scan.h): a read barrier, a view of the state, and then the log entries of one
+// batch after another, from memory or on the read thread.
+#include "node/queue/fifo/queue_group_list.h"
+#include "node/queue/leader/queue_cuts.h"
+#include "node/queue/leader/queue_leader.h"
+#include "proto/record.h"
+#include <stdlib.h>
+
+enum {
+    BATCH_BYTES = 1 << 20,
+    PASSED_MAX = 16 * QUEUE_SCAN_BATCH,  // Messages that one batch looks at without reading them.
+};
+#define BARRIER_TIMEOUT_NS 3000000000ull
+
+struct queue_scan {
+    struct list link;               // In service->scans while `replica` is set.
+    struct queue_replica *replica;  // NULL once it has stopped leading.
+    struct queue_scan_options options;
+    struct queue_contents contents;
+    uint32_t ids_at, doubtful_at;
+    uint64_t end, position, removed, damaged;
+    uint64_t removal_index;  // Of the removal that is not applied yet; 0: none.
+    bool is_waiting;         // For the barrier or the read thread, which then frees a closed scan.
+    bool is_closed, is_drained;
+    struct glog_read read;
+    struct buf keys, annotated;
+    struct buf groups;   // struct queue_listed_group
+    uint32_t at, count;  // pending[at..count) were taken from the view and not given yet.
+    struct queue_viewed pending[QUEUE_SCAN_BATCH];
+    uint64_t indexes[QUEUE_SCAN_BATCH];
+};
+
+static void detach(struct queue_scan *s)
+{
+    list_remove(&s->link);
+    queue_view_deinit(&s->contents.view);
+    queue_ids_clear(&s->contents.ids);
+    queue_ids_clear(&s->contents.doubtful);
+    s->replica = NULL;
+}
+
+void queue_scan_close(struct queue_scan *s)
+{
+    if (s->replica && s->replica->leading && s->options.is_whole && s->contents.has_changed) {
+        queue_lead_unpinned(s->replica);
+    }
+    detach(s);
+    s->is_closed = true;
+    if (!s->is_waiting) {
+        buf_deinit(&s->keys);
+        buf_deinit(&s->annotated);
+        queue_group_list_free(&s->groups);
+        free(s);
+    }
+}
+
+// Returns false if the operation that waited cannot go on.
+static bool resume(struct queue_scan *s)
+{
+    s->is_waiting = false;
+    if (s->is_closed) {
+        queue_scan_close(s);
+        return false;
+    }
+    if (!s->replica) {
+        s->options.done(s->options.ctx, RC_NOT_LEADER);
+        return false;
+    }
+    return true;
+}
+
+// ---- opening ----
+
+static void view_contents(struct queue_scan *s)
+{
+    struct queue_replica *r = s->replica;
+    if (s->options.groups_limit > 0) {
+        queue_group_list(queue_replica_state(r), s->options.groups_limit, &s->groups, &s->contents.view);
+    } else {
+        queue_view_init(&s->contents.view, queue_replica_state(r), &s->options);
+    }
+    if (s->options.has_ids) {
+        queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->ids, &s->contents.ids);
+        queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->doubtful, &s->contents.doubtful);
+    }
+    s->contents.now_ms = queue_clock_now(r);
+    s->contents.wall_ms = host_wall_ms(r->service->config.host);
+}
+
+static void on_barrier(void *ctx, enum rc rc)
+{
+    struct queue_scan *s = ctx;
+    if (!resume(s)) {
+        return;
+    }
+    if (rc != RC_OK) {
+        s->options.done(s->options.ctx, RC_NOT_LEADER);
+        return;
+    }
+    struct queue_replica *r = s->replica;
+    s->options.last = s->options.last < r->applied ? s->options.last : r->applied;
+    if (s->options.cut != 0) {
+        rc = queue_cut_take(r, s->options.cut, &s->contents);
+    } else {
+        view_contents(s);
+    }
+    s->end = s->contents.view.last < s->options.last ? s->contents.view.last : s->options.last;
+    s->options.done(s->options.ctx, rc);
+}
+
+static bool has_remover(const struct queue_replica *r)
+{
+    list_each(item, &r->service->scans)
+    {
+        const struct queue_scan *s = list_entry(item, struct queue_scan, link);
+        if (s->replica == r && s->options.will_remove) {
+            return true;
+        }
+    }
+    return false;
+}
+
+struct queue_scan *queue_scan_open(struct queue_service *q, uint64_t group,
+                                   const struct queue_scan_options *options)
+{
+    struct queue_scan *s = mem_zalloc(sizeof(*s));
+    list_init(&s->link);
+    s->options = *options;
+    s->position = options->after;
+    struct queue_replica *r = map_get(&q->replicas, group);
+    if (!r || !queue_replica_serves(r)) {
+        options->done(options->ctx, RC_NOT_LEADER);
+    } else if (options->will_remove && has_remover(r)) {
+        options->done(options->ctx, RC_BUSY);
+    } else {
+        s->replica = r;
+        s->is_waiting = true;
+        list_add_tail(&q->scans, &s->link);
+        group_read_barrier(r->handle, BARRIER_TIMEOUT_NS, on_barrier, s);
+    }
+    return s;
+}
+
+// ---- reading ----
+
+static void refill(struct queue_scan *s)
+{
+    const struct queue_scan_options *o = &s->options;
+    s->at = s->count = 0;
+    for (uint32_t passed = 0; s->count < QUEUE_SCAN_BATCH && passed < PASSED_MAX && !s->is_drained;
+         passed++) {
+        struct queue_viewed *m = &s->pending[s->count];
+        s->is_drained = !queue_view_next(&s->contents.view, m);
+        if (!s->is_drained && (!o->wants || o->wants(o->ctx, queue_ref_index(m->ref)))) {
+            s->indexes[s->count++] = queue_ref_index(m->ref);
+        }
+    }
+}
+
+// Gives pending[at]. Returns RC_MORE if the caller wants another.
+static enum rc give(struct queue_scan *s, struct span payload)
+{
+    const struct queue_viewed *v = &s->pending[s->at];
+    const int64_t ttl_ms =
+        (int64_t)v->expires_at -
+        ((int64_t)v->due_at > s->contents.now_ms ? (int64_t)v->due_at : s->contents.now_ms);
+    struct queue_scanned m = {
+        .id = queue_ref_index(v->ref),
+        .state = (enum queue_message_state)v->state,
+        .reason = (enum message_death_reason)v->reason,
+        .acquired_count = v->acquired,
+        .delivery_count = v->failed,
+        .ttl_ms = v->expires_at == 0 ? -1
+                  : ttl_ms > 0       ? ttl_ms
+                                     : 0,
+        .due_ms = v->due_at != 0 ? (int64_t)v->due_at - s->contents.now_ms + s->contents.wall_ms : 0,
+        .is_transient = (v->ref & QUEUE_REF_TRANSIENT) != 0};
+    if (queue_stored_message_decode(payload, &s->keys, &m.message) != RC_OK) {
+        return RC_CORRUPT;
+    }
+    int64_t stamp_ms;
+    memcpy(&stamp_ms, payload.ptr + QUEUE_COMMAND_STAMP_AT, sizeof(stamp_ms));
+    m.age_ms = s->contents.now_ms > stamp_ms ? s->contents.now_ms - stamp_ms : 0;
+    queue_added_apply(s->replica, m.id, &m.message.header, &m.message.body, &s->annotated);
+    s->at++;
+    s->position = m.id;
+    return s->options.each(s->options.ctx, &m) ? RC_MORE : RC_OK;
+}
+
+// Passes over pending[at]. If the drop cannot be proposed now, the next reader of the message does it.
+static enum rc skip_damaged(struct queue_scan *s)
+{
+    s->position = s->indexes[s->at++];
+    s->damaged++;
+    (void)queue_damaged_drop(s->replica, s->position);
+    return RC_MORE;
+}
+
+static void end_batch(struct queue_scan *s, enum rc rc)
+{
+    if (rc == RC_OK || rc == RC_MORE) {
+        rc = s->at == s->count && s->is_drained ? RC_OK : RC_MORE;
+        s->position = rc == RC_OK && s->end > s->position ? s->end : s->position;
+    }
+    s->options.done(s->options.ctx, rc);
+}
+
+static void on_read(struct glog_read *read)
+{
+    struct queue_scan *s = read->owner;
+    struct buf bytes = read->bytes;
+    if (resume(s)) {
+        enum rc rc = read->read_count > 0 ? RC_MORE : read->rc;
+        uint64_t at = 0, size = 0;
+        for (uint32_t i = 0; i < read->read_count && rc == RC_MORE; i++, at += size) {
+            struct record_disk head;
+            const enum rc peeked = record_peek(span_of(bytes.ptr + at, bytes.len - at), &head, &size);
+            rc = peeked != RC_OK ? RC_CORRUPT
+                 : head.flags & RECORD_FLAG_DAMAGED
+                     ? skip_damaged(s)
+                     : give(s, span_of(bytes.ptr + at + RECORD_HEADER_BYTES, head.len));
+        }
+        end_batch(s, rc);
+    }
+    buf_deinit(&bytes);
+}
+
+static void read_cold(struct queue_scan *s)
+{
+    struct group *g = s->replica->handle;
+    uint32_t end = s->at + 1;
+    uint64_t bytes = 0;
+    for (struct entry e; end < s->count && s->indexes[end] > s->indexes[end - 1] && bytes < BATCH_BYTES &&
+                         group_entry(g, s->indexes[end], &e) == RC_COLD;) {
+        bytes += queue_ref_size(s->pending[end++].ref);
+    }
+    s->read = (struct glog_read){.group = s->replica->group,
+                                 .indexes = &s->indexes[s->at],
+                                 .indexes_count = end - s->at,
+                                 .bytes_max = 2 * BATCH_BYTES,
+                                 .done = on_read,
+                                 .owner = s};
+    s->is_waiting = true;
+    group_entry_read(g, &s->read);
+}
+
+void queue_scan_read(struct queue_scan *s)
+{
+    if (!resume(s)) {
+        return;
+    }
+    if (s->at == s->count) {
+        refill(s);
+    }
+    enum rc rc = RC_MORE;
+    for (size_t bytes = 0; rc == RC_MORE && s->at < s->count && bytes < BATCH_BYTES;) {
+        struct entry e = {0};
+        rc = group_entry(s->replica->handle, s->indexes[s->at], &e);
+        if (rc == RC_COLD && bytes == 0) {
+            read_cold(s);
+            return;
+        }
+        rc = rc == RC_COLD                   ? RC_OK
+             : rc != RC_OK                   ? rc
+             : e.flags & RECORD_FLAG_DAMAGED ? skip_damaged(s)
+                                             : give(s, e.payload);
+        bytes += e.payload.len;
+    }
+    end_batch(s, rc);
+}
+
+enum rc queue_scan_ids(struct queue_scan *s, struct buf *to, size_t bytes_max)
+{
+    static_assert(sizeof(struct queue_id) == QUEUE_SCAN_ID_BYTES, "an id is saved as it lies in memory");
+    if (!s->replica) {
+        return RC_NOT_LEADER;
+    }
+    while (s->ids_at < s->contents.ids.count && to->len < bytes_max) {
+        struct queue_id id = *queue_ids_at(&s->contents.ids, s->ids_at++);
+        const int64_t age_ms = s->contents.now_ms - (int64_t)id.taken_at;
+        id.taken_at = (uint64_t)(age_ms > 0 ? age_ms : 0) & QUEUE_TIME_MAX;
+        buf_bytes(to, &id, sizeof(id));
+    }
+    while (s->doubtful_at < s->contents.doubtful.count && to->len < bytes_max) {
+        struct queue_id id = *queue_ids_at(&s->contents.doubtful, s->doubtful_at++);
+        id.taken_at = QUEUE_SAVED_IN_DOUBT;
+        buf_bytes(to, &id, sizeof(id));
+    }
+    return s->ids_at < s->contents.ids.count || s->doubtful_at < s->contents.doubtful.count ? RC_MORE : RC_OK;
+}
+
+// ---- removing ----
+
+void queue_scan_remove(struct queue_scan *s, const uint64_t *ids, uint32_t count, bool is_moved)
+{
+    if (!resume(s)) {
+        return;
+    }
+    struct buf body = {0};
+    buf_u8(&body, is_moved);
+    buf_u32(&body, count);
+    buf_bytes(&body, ids, count * sizeof(*ids));
+    const enum rc rc =
+        queue_service_is_third_level(s->replica->service)
+            ? queue_lead_propose(s->replica, QUEUE_COMMAND_REMOVE, buf_span(&body), &s->removal_index)
+            : RC_UNSUPPORTED;
+    buf_deinit(&body);
+    if (rc != RC_OK) {
+        s->removal_index = 0;
+        s->options.done(s->options.ctx, rc == RC_BUSY ? RC_NOT_LEADER : rc);
+    }
+}
+
+// ---- what the replica tells ----
+
+void queue_scans_applied(struct queue_replica *r, uint32_t removed)
+{
+    list_each(item, &r->service->scans)
+    {
+        struct queue_scan *s = list_entry(item, struct queue_scan, link);
+        s->contents.has_changed |= s->replica == r;
+        if (s->replica == r && s->removal_index == r->applied) {
+            s->removal_index = 0;
+            s->removed += removed;
+            s->options.done(s->options.ctx, RC_OK);
+        }
+    }
+}
+
+void queue_scans_lead_stop(struct queue_replica *r)
+{
+    list_each(item, &r->service->scans)
+    {
+        struct queue_scan *s = list_entry(item, struct queue_scan, link);
+        if (s->replica != r) {
+            continue;
+        }
+        detach(s);
+        if (s->removal_index != 0) {
+            s->removal_index = 0;
+            s->options.done(s->options.ctx, RC_NOT_LEADER);
+        }
+    }
+}
+
+uint64_t queue_scans_pin(const struct queue_replica *r, struct queue_snapshot *snapshot)
+{
+    uint64_t count = 0;
+    list_each(item, &r->service->scans)
+    {
+        const struct queue_scan *s = list_entry(item, struct queue_scan, link);
+        if (s->replica != r) {
+            continue;
+        }
+        count += s->contents.view.count + s->count - s->at;
+        for (uint32_t i = s->at; snapshot && i < s->count; i++) {
+            queue_snapshot_pin(snapshot, s->indexes[i]);
+        }
+        if (snapshot) {
+            queue_view_pin(&s->contents.view, snapshot);
+        }
+    }
+    return count;
+}
+
+const struct queue_listed_group *queue_scan_groups(const struct queue_scan *s, size_t *count)
+{
+    *count = s->groups.len / sizeof(struct queue_listed_group);
+    return (const struct queue_listed_group *)(const void *)s->groups.ptr;
+}
+
+uint64_t queue_scan_last(const struct queue_scan *s)
+{
+    return s->options.last;
+}
+
+uint64_t queue_scan_position(const struct queue_scan *s)
+{
+    return s->position;
+}
+
+uint64_t queue_scan_removed(const struct queue_scan *s)
+{
+    return s->removed;
+}
+
+uint64_t queue_scan_damaged(const struct queue_scan *s)
+{
+    return s->damaged;
+}

@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+// Queues that ask to be deleted: after their last consumer (auto-delete), or after a time without use
+// (x-expires).
+//
+// The time of the last use is the leader's own, so a new leader starts the full period again. A leader that
+// has been replaced without knowing it sees no use either. It therefore commits a tick before it asks for the
+// deletion, which proves that it still leads. A pause counts as use. Dead letters are forwarded before a
+// queue goes.
+#include "node/queue/fifo/queue_fsm_pace.h"
+#include "node/queue/leader/queue_leader.h"
+
+enum { ASK_AGAIN_NS = 1000 * QUEUE_NS_PER_MS };
+
+void queue_unused_renew(struct queue_replica *r)
+{
+    struct queue_duties *d = r->leading->duties;
+    if (d && d->expires_ms > 0) {
+        d->used_at = queue_service_now(r->service);
+        d->proof_index = 0;
+        queue_replica_mark(r);
+    }
+}
+
+bool queue_unused_is_ending(const struct queue_replica *r)
+{
+    return queue_replica_state(r)->is_abandoned || (r->leading->duties && r->leading->duties->ask_at != 0);
+}
+
+// Returns 0 once it is proven that x-expires has run out, and otherwise when to look again.
+static uint64_t expires_at(struct queue_replica *r, const struct queue_fsm *f, uint64_t now)
+{
+    struct queue_duties *d = queue_lead_duties(r);
+    const bool is_consumed = queue_fsm_has_consumers(f) || f->unacked_count > 0 || queue_pace_is_paused(f);
+    if (is_consumed || d->used_at == UINT64_MAX || d->expires_ms != f->settings.expires_ms) {
+        d->expires_ms = f->settings.expires_ms;
+        d->used_at = is_consumed ? UINT64_MAX : now;
+        d->proof_index = 0;
+    }
+    if (is_consumed || queue_replica_wants_settings(r)) {
+        return UINT64_MAX;  // Newer settings may take x-expires away.
+    }
+    const uint64_t at = d->used_at + (uint64_t)d->expires_ms * QUEUE_NS_PER_MS;
+    if (now < at) {
+        return at;
+    }
+    if (d->proof_index == 0) {
+        d->proof_index = queue_clock_tick(r, now) == RC_OK ? d->tick_index : 0;
+        return UINT64_MAX;
+    }
+    return d->proof_index <= r->applied ? 0 : UINT64_MAX;
+}
+
+uint64_t queue_unused_turn(struct queue_replica *r, uint64_t now)
+{
+    const struct queue_fsm *f = queue_replica_state(r);
+    if (!queue_unused_is_ending(r)) {
+        if (f->settings.expires_ms == 0) {
+            if (r->leading->duties) {
+                r->leading->duties->expires_ms = 0;
+            }
+            return UINT64_MAX;
+        }
+        const uint64_t at = expires_at(r, f, now);
+        if (at != 0) {
+            return at;
+        }
+    }
+    if (queue_fsm_dead_count(f) > 0) {
+        return UINT64_MAX;
+    }
+    struct queue_duties *d = queue_lead_duties(r);
+    const struct queue_hooks *hooks = &r->service->hooks;
+    if (now >= d->ask_at) {
+        d->ask_at = now + ASK_AGAIN_NS;
+        if (hooks->unused) {
+            hooks->unused(hooks->ctx, r->owner);
+        }
+    }
+    return d->ask_at;
+}

@@ -1,0 +1,177 @@
+// SPDX-License-Identifier: Apache-2.0
+// Every queue argument and policy key of RabbitMQ 4.3, and how to read their values.
+#include "node/queue/policy/policy_keys.h"
+#include "node/base/decimal.h"
+
+#define TEN_YEARS_MS 315360000000
+
+// The positions in the lists of overflows, retry types and syncs are their values in queue_settings.h.
+static const char *const overflows[] = {"drop-head", "reject-publish", "reject-publish-dlx", NULL};
+static const char *const retry_types[] = {"disabled", "failed", "returned", "all", NULL};
+static const char *const strategies[] = {"at-most-once", "at-least-once", NULL};
+// All but the first mean "balanced".
+static const char *const locators[] = {"client-local",  "balanced",    "random",
+                                       "least-leaders", "min-masters", NULL};
+static const char *const syncs[] = {"none", "interval", "commit", NULL};
+static const char *const queue_syncs[] = {"commit", "interval", NULL};
+static const char *const group_modes[] = {"ordered", "fair", NULL};
+static const char *const modes[] = {"default", "lazy", NULL};
+
+// clang-format off
+const struct policy_key policy_keys[] = {
+    {"x-expires", "queue expiry", 1, TEN_YEARS_MS, .excludes_others = true,
+     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+    {"x-message-ttl", "message TTL", 0, TEN_YEARS_MS, .excludes_others = true,
+     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+    {"x-dead-letter-exchange", "dead letter exchange name", .kind = KEY_NAME,
+     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_third_level = true},
+    {"x-dead-letter-routing-key", "dead letter routing key", .kind = KEY_NAME,
+     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_third_level = true},
+    {"x-dead-letter-strategy", "dead letter strategy", .kind = KEY_CHOICE, .choices = strategies,
+     .wrong_choice = "invalid_dlx_strategy", .excludes_others = true,
+     .with_policy = RULE_FIRST, .is_of_third_level = true},
+    {"x-max-length", "maximum length", 0, INT64_MAX, .excludes_others = true,
+     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
+    {"x-max-length-bytes", "maximum length in bytes", 0, INT64_MAX,
+     .with_policy = RULE_SMALLER, .policy_wins = STREAM, .with_operator_policy = RULE_SMALLER},
+    {"x-max-in-memory-length", "maximum number of messages in memory", 0, INT64_MAX,
+     .excludes_others = true, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
+    {"x-max-in-memory-bytes", "maximum memory in bytes", 0, INT64_MAX,
+     .excludes_others = true, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
+    {"x-max-priority", NULL, 0, UINT8_MAX, .kind = KEY_INTEGER},
+    {"x-overflow", "overflow value", .kind = KEY_CHOICE, .choices = overflows,
+     .wrong_choice = "invalid_overflow", .excludes_others = true,
+     .with_policy = RULE_FIRST, .policy_wins = QUORUM, .with_operator_policy = RULE_SECOND},
+    {"x-queue-mode", "queue-mode value", .kind = KEY_CHOICE, .choices = modes, .is_unchecked_argument = true, .excludes_others = true, .with_policy = RULE_FIRST},
+    {"x-queue-version", "queue-version value", 1, 2, .with_policy = RULE_FIRST,
+     .with_operator_policy = RULE_SECOND},
+    {"x-single-active-consumer", .kind = KEY_FLAG},
+    {"x-consumer-timeout", "consumer timeout", 0, INT64_MAX, .with_policy = RULE_SMALLER,
+     .policy_types = CLASSIC, .is_of_third_level = true},
+    {"x-consumer-disconnected-timeout", "consumer disconnected timeout", 0, INT64_MAX,
+     .with_policy = RULE_SMALLER, .is_of_third_level = true},
+    {"x-quorum-initial-group-size", NULL, 1, INT64_MAX, .kind = KEY_INTEGER},
+    {"x-max-age", "max age", .kind = KEY_AGE, .excludes_others = true,
+     .with_policy = RULE_SECOND},
+    {"x-stream-max-segment-size-bytes", "segment size", 0, 3000000000,
+     .out_of_range = "Exceeded max value for x-stream-max-segment-size-bytes", .excludes_others = true,
+     .with_policy = RULE_SECOND},
+    {"x-stream-filter-size-bytes", "filter size. Valid range is 16-255", 16, UINT8_MAX,
+     .out_of_range = "Invalid value for x-stream-filter-size-bytes", .with_policy = RULE_SECOND},
+    // Warren's own: when a stream's data is synced to disk.
+    {"x-stream-sync", "stream-sync value. Must be one of: none, interval, commit", .kind = KEY_CHOICE,
+     .choices = syncs, .wrong_choice = "expected none, interval or commit",
+     .excludes_others = true, .with_policy = RULE_SECOND},
+    {"x-initial-cluster-size", "cluster size", 1, INT64_MAX, .excludes_others = true,
+     .with_policy = RULE_SECOND},
+    {"x-queue-leader-locator", "queue leader locator value", .kind = KEY_CHOICE, .choices = locators,
+     .wrong_choice = "invalid_queue_locator_arg",
+     .with_policy = RULE_SECOND},
+    {"x-queue-master-locator", .kind = KEY_CHOICE, .choices = locators, .is_unchecked_argument = true},
+    {"x-delivery-limit", "delivery limit", INT64_MIN, INT64_MAX,
+     .excludes_others = true, .with_policy = RULE_STRICTER, .with_operator_policy = RULE_STRICTER},
+    {"x-delayed-retry-type", "delayed retry type. Must be one of: all, failed, returned, disabled",
+     .kind = KEY_CHOICE, .choices = retry_types, .is_unchecked_argument = true,
+     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND, .is_of_third_level = true},
+    {"x-delayed-retry-min", "delayed retry minimum delay. Must be a positive integer", 1, INT64_MAX,
+     .is_unchecked_argument = true, .with_policy = RULE_SMALLER,
+     .with_operator_policy = RULE_LARGER, .is_of_third_level = true},
+    {"x-delayed-retry-max", "delayed retry maximum delay. Must be a positive integer", 1, INT64_MAX,
+     .is_unchecked_argument = true, .with_policy = RULE_SMALLER,
+     .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+    // Warren's own: delayed messages and deduplication.
+    {"x-delayed-delivery", .kind = KEY_FLAG, .is_of_third_level = true},
+    {"x-deduplication-window", "deduplication window", 1, TEN_YEARS_MS,
+     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_third_level = true},
+    {"x-deduplication-max-ids", "maximum number of message ids", 1, QUEUE_DEDUPLICATION_IDS_MAX, .excludes_others = true, .with_policy = RULE_SMALLER,
+     .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+    // Warren's own: message groups. policy_groups.c checks how they depend on one another.
+    {"x-message-group-by", "message group key. Must be one of: header:NAME, routing-key, group-id",
+     .kind = KEY_GROUP_BY, .excludes_others = true, .with_policy = RULE_FIRST, .is_of_fifth_level = true},
+    {"x-message-group-mode", "message group mode. Must be one of: ordered, fair", .kind = KEY_CHOICE,
+     .choices = group_modes, .wrong_choice = "expected ordered or fair", .excludes_others = true,
+     .with_policy = RULE_FIRST, .is_of_fifth_level = true},
+    {"x-message-group-concurrency", "message group concurrency. Must be a positive integer", 1, UINT32_MAX,
+     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_fifth_level = true},
+    {"x-message-group-max-length", "message group length. Must be a positive integer", 1, UINT32_MAX,
+     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_fifth_level = true},
+    // Warren's own. policy_engine.c checks the argument, and whether the engine fits the type.
+    {"x-consensus-engine", "engine. Must be one of: solo, raft, follow", .kind = KEY_ENGINE, .with_policy = RULE_FIRST, .with_operator_policy = RULE_SECOND},
+    // Warren's own: whether a classic queue on solo waits for its syncs. policy_sync.c checks where it is set.
+    {"x-queue-sync", "queue-sync value. Must be one of: commit, interval", .kind = KEY_CHOICE,
+     .choices = queue_syncs, .wrong_choice = "expected commit or interval", .excludes_others = true,
+     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND},
+    // Warren's own: the delivery rate. policy_rate.c resolves the two as a pair.
+    {"x-delivery-rate", "delivery rate. Must be an integer from 1 to 1000000", 1, QUEUE_RATE_MAX, .excludes_others = true,
+     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SLOWER, .is_of_fifth_level = true},
+    {"x-delivery-rate-period", "delivery rate period. Must be from 1 to 86400000 milliseconds", 1, QUEUE_RATE_PERIOD_MAX_MS,
+     .excludes_others = true, .with_policy = RULE_SECOND, .with_operator_policy = RULE_SLOWER, .is_of_fifth_level = true},
+    // The rest are no arguments of any queue type.
+    {"x-target-group-size", "qq target count value", 1, INT64_MAX, .policy_types = CLASSIC,
+     .excludes_others = true, .fits_with_raft = true, .is_policy_only = true, .with_operator_policy = RULE_LARGER},
+    {"x-alternate-exchange", "alternate exchange name", .kind = KEY_NAME, .is_policy_only = true},
+    {"x-" POLICY_UPSTREAM, "federation upstream name", .kind = KEY_NAME, .is_policy_only = true},
+    {"x-" POLICY_UPSTREAM_SET, "federation upstream set name", .kind = KEY_NAME, .is_policy_only = true},
+    {"x-" POLICY_UPSTREAM_PATTERN, "federation upstream pattern", .kind = KEY_NAME, .is_policy_only = true},
+    {0},
+};
+// clang-format on
+
+bool policy_key_belongs_to(const struct policy_key *k, enum queue_type type)
+{
+    const struct queue_traits *traits = queue_type_traits(type);
+    for (const char *const *name = traits->arguments; *name; name++) {
+        if (strcmp(*name, k->argument) == 0) {
+            return true;
+        }
+    }
+    return k->fits_with_raft && traits->default_engine == QUEUE_ENGINE_RAFT;
+}
+
+const struct policy_key *policy_key_find(struct span key)
+{
+    for (const struct policy_key *k = policy_keys; k->argument; k++) {
+        if (span_equal(key, span_str(policy_key_name(k)))) {
+            return k;
+        }
+    }
+    return NULL;
+}
+
+int policy_choice(const char *const *choices, const struct table_value *value)
+{
+    for (int i = 0; value->type == TABLE_STRING && choices[i]; i++) {
+        if (span_equal(value->bytes, span_str(choices[i]))) {
+            return i;
+        }
+    }
+    return -1;
+}
+
+bool policy_is_same_age(struct span arguments, struct span others, const char *name)
+{
+    struct table_value a, b;
+    return strcmp(name, "x-max-age") == 0 && table_find(arguments, name, &a) &&
+           table_find(others, name, &b) && policy_age_ms(&a) > 0 && policy_age_ms(&a) == policy_age_ms(&b);
+}
+
+int64_t policy_age_ms(const struct table_value *value)
+{
+    static const char units[] = {'s', 'm', 'h', 'D', 'M', 'Y'};
+    static const int64_t seconds[] = {1, 60, 3600, 86400, 30 * 86400, 365 * 86400};
+    if (value->type != TABLE_STRING || value->bytes.len < 2) {
+        return 0;
+    }
+    const struct span text = value->bytes;
+    const char *unit = memchr(units, text.ptr[text.len - 1], sizeof(units));
+    if (!unit) {
+        return 0;
+    }
+    // Longer ages are cut to one that no stream will reach and that can be added to any time.
+    const int64_t unit_ms = seconds[unit - units] * 1000, count_max = 100 * TEN_YEARS_MS / unit_ms;
+    uint64_t count = 0;
+    if (!decimal_parse_capped(span_of(text.ptr, text.len - 1), (uint64_t)count_max, &count)) {
+        return 0;
+    }
+    return (int64_t)count * unit_ms;
+}

@@ -1,0 +1,439 @@
+// SPDX-License-Identifier: Apache-2.0
+// One worker's queue sessions and replicas, held together: turns, frames, nodes, clocks (queue.h).
+//
+// A turn: links look for leaders, replicas and sessions that asked for it do their proposals and sends, clocks are
+// looked at, lanes are flushed. Replicas and sessions take turns at going first, so that neither the publishes held for
+// other nodes nor those of this worker starve the others of a full group. What is still in the lists after
+// that waits for room and is polled. Applies happen in host_turn; what they caused leaves in the next turn,
+// all at once, which queue_service_next asks for.
+//
+// A start or a fail-over puts every queue on these lists at once, so each list is served QUEUE_TURN_BATCH at a time.
+#include "node/base/log.h"
+#include "node/queue/leader/queue_cuts.h"
+#include "node/queue/leader/queue_leader.h"
+#include <stdlib.h>
+
+enum { TURN_ROUNDS = 3 };
+
+uint64_t queue_service_now(const struct queue_service *q)
+{
+    return host_now(q->config.host);
+}
+
+bool queue_service_is_third_level(struct queue_service *q)
+{
+    if (!q->is_third_level) {  // A level never falls.
+        q->is_third_level = !q->config.level || q->config.level(q->config.led_ctx) >= CLUSTER_LEVEL_THIRD;
+    }
+    return q->is_third_level;
+}
+
+bool queue_service_is_fourth_level(struct queue_service *q)
+{
+    if (!q->is_fourth_level) {
+        q->is_fourth_level = !q->config.level || q->config.level(q->config.led_ctx) >= CLUSTER_LEVEL_FOURTH;
+    }
+    return q->is_fourth_level;
+}
+
+bool queue_service_is_fifth_level(struct queue_service *q)
+{
+    if (!q->is_fifth_level) {
+        q->is_fifth_level = !q->config.level || q->config.level(q->config.led_ctx) >= CLUSTER_LEVEL_FIFTH;
+    }
+    return q->is_fifth_level;
+}
+
+void queue_service_arm_check(struct queue_service *q)
+{
+    if (q->check_at == UINT64_MAX) {
+        q->check_at = queue_service_now(q) + QUEUE_CHECK_NS;
+    }
+}
+
+struct queue_node *queue_service_node(struct queue_service *q, uint32_t node)
+{
+    struct queue_node *n = map_get(&q->nodes, node);
+    if (!n) {
+        n = mem_zalloc(sizeof(*n));
+        n->node = node;
+        n->verdict = NODE_SUSPECT;
+        n->since = queue_service_now(q);
+        map_put(&q->nodes, node, n);
+    }
+    return n;
+}
+
+// ---- arriving ------------------------------------------------------------------------------------------------------
+
+static void forward(struct queue_service *q, uint32_t worker, const struct queue_item *item)
+{
+    struct queue_lane *lane = queue_lane_to(&q->lanes, q->config.node_id, worker);
+    size_t at = queue_lane_begin(lane, item->type, item->group, item->session, item->attach);
+    buf_span_bytes(&lane->out, item->body);
+    buf_span_bytes(&lane->out, q->lanes.lent);
+    queue_lane_end(lane, at);
+    q->wants_turn = true;
+}
+
+static void receive(struct queue_service *q, struct span items)
+{
+    host_forget_time(q->config.host);  // As in queue_service_turn.
+    struct reader r = reader_of(items);
+    struct queue_item item;
+    while (queue_item_next(&r, &item) == RC_OK) {
+        bool is_up = item.type <= QUEUE_ITEM_UP_LAST;
+        // The answer would go to the node and worker that the item names, which need not exist.
+        if (is_up && q->lanes.sender != 0 && item.session.node != q->lanes.sender) {
+            q->metrics.bad_items++;
+            continue;
+        }
+        uint32_t worker = is_up ? q->config.worker_of(q->config.post_ctx, item.group)
+                                : queue_session_id_worker(item.session);
+        if (worker != q->config.worker) {
+            if (worker < q->config.workers) {
+                forward(q, worker, &item);
+            } else {
+                q->metrics.bad_items++;
+            }
+        } else if (is_up) {
+            queue_replica_item(q, &item);
+        } else if (item.type == QUEUE_ITEM_INFO_REPLY) {
+            queue_question_item(q, &item);
+        } else {
+            queue_client_item(q, &item);
+        }
+    }
+    q->wants_turn = true;
+}
+
+static void on_leader_timer(struct timer *t)
+{
+    queue_replica_mark(container_of(t, struct queue_leading, timer)->replica);
+}
+
+static void on_frame(void *ctx, uint32_t node, enum net_lane lane, const struct frame *f)
+{
+    (void)lane;
+    struct queue_service *q = ctx;
+    queue_lanes_frame(&q->lanes, q, node, f);
+}
+
+void queue_service_nodes_changed(struct queue_service *q)
+{
+    q->nodes_changes++;
+    queue_drivers_nodes_changed(q);
+    list_each (l, &q->leading) {
+        struct queue_leading *leading = list_entry(l, struct queue_leading, in_service);
+        // Idle queues know no node; they look when a session opens.
+        if (queue_replica_state(leading->replica)->busy || leading->replica->wanted) {
+            leading->nodes_at = 0;
+            queue_replica_mark(leading->replica);
+        }
+    }
+}
+
+static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, uint64_t incarnation)
+{
+    struct queue_service *q = ctx;
+    struct queue_node *n = queue_service_node(q, node);
+    if (!n->is_known || n->verdict == NODE_ALIVE || verdict == NODE_ALIVE) {
+        n->since = queue_service_now(q);  // Suspect then dead counts from the first doubt.
+    }
+    n->is_known = true;
+    n->verdict = verdict;
+    n->incarnation = incarnation;
+    if (verdict == NODE_ALIVE) {
+        queue_links_hurry(q);
+    } else {
+        queue_link_node_lost(q, node, true);
+    }
+    if (verdict == NODE_DEAD) {
+        carrier_node_gone(&q->lanes.carrier, node);
+    }
+    queue_service_nodes_changed(q);
+    q->wants_turn = true;
+}
+
+// What was said between a node and us may be lost: our sessions there attach again.
+static void attach_again(struct queue_service *q, uint32_t node)
+{
+    queue_link_node_lost(q, node, false);
+    queue_links_hurry(q);
+    q->wants_turn = true;
+}
+
+static void on_lane_reset(void *ctx, uint32_t node, enum net_lane lane)
+{
+    struct queue_service *q = ctx;
+    if (lane == LANE_SESSION) {
+        queue_lanes_reset(&q->lanes, node);
+        list_each (l, &q->leading) {
+            queue_replica_lane_reset(list_entry(l, struct queue_leading, in_service)->replica, node);
+        }
+        attach_again(q, node);
+    }
+}
+
+static void on_lane_writable(void *ctx, uint32_t node, enum net_lane lane)
+{
+    struct queue_service *q = ctx;
+    if (lane == LANE_SESSION) {
+        queue_lane_to(&q->lanes, node, 0)->link->is_blocked = false;
+        q->wants_turn = true;
+    }
+}
+
+// ---- life ----------------------------------------------------------------------------------------------------------
+
+struct queue_service *queue_service_create(const struct queue_service_config *config)
+{
+    assert(config->host && config->net && config->worker_of);
+    assert(config->worker < config->workers && config->workers <= UINT16_MAX);
+    struct queue_service *q = mem_zalloc(sizeof(*q));
+    q->config = *config;
+    budget_init(&q->own_budget);
+    q->config.budget = config->budget ? config->budget : &q->own_budget;
+    list_init(&q->cold_waiters);
+    static const struct queue_driver driver = {.open = queue_client_open, .info = queue_question_ask, .renew = queue_question_renew};
+    for (unsigned type = 0; type < queue_type_count(); type++) {
+        if (!queue_type_traits((enum queue_type)type)->has_driver) {
+            queue_driver_plug(q, (enum queue_type)type, &driver, q);
+        }
+    }
+    q->lanes = (struct queue_lanes){
+        .net = config->net,
+        .budget = q->config.budget,
+        .node = config->node_id,
+        .worker = config->worker,
+        .post = config->post,
+        .post_ctx = config->post_ctx,
+        .peer = config->peer,
+        .receive = receive,
+        .renewed = attach_again,
+    };
+    queue_lanes_init(&q->lanes);
+    map_init_u64(&q->sessions);
+    map_init_u64(&q->links);
+    map_init_keyed(&q->replicas);
+    map_init_u64(&q->restores);
+    map_init_u64(&q->nodes);
+    map_init_u64(&q->deleted);
+    map_init_u64(&q->heads);
+    list_init(&q->dirty_sessions);
+    list_init(&q->seeking);
+    list_init(&q->overdue_links);
+    list_init(&q->overdue_sessions);
+    list_init(&q->overdue_leads);
+    list_init(&q->questions);
+    list_init(&q->dirty_leads);
+    list_init(&q->leading);
+    list_init(&q->doubts);
+    list_init(&q->spares);
+    list_init(&q->scans);
+    list_init(&q->cuts);
+    list_init(&q->retired_forwardings);
+    q->retired_at = UINT64_MAX;
+    queue_effects_init(&q->effects);
+    q->next_counter = q->next_token = 1;
+    q->check_at = UINT64_MAX;
+    q->wall_base_ms = host_wall_ms(config->host) - (int64_t)(queue_service_now(q) / QUEUE_NS_PER_MS);
+    host_on_frames(config->host, FRAME_SESSION_FIRST, FRAME_SESSION_LAST, on_frame, q);
+    q->watcher = (struct host_watcher){
+        .node_state = on_node_state, .lane_reset = on_lane_reset, .lane_writable = on_lane_writable, .ctx = q};
+    host_watch(config->host, &q->watcher);
+    return q;
+}
+
+void queue_service_hooks(struct queue_service *q, const struct queue_hooks *hooks)
+{
+    list_each (l, &q->leading) {
+        struct queue_replica *r = list_entry(l, struct queue_leading, in_service)->replica;
+        queue_forward_stop(r);
+        queue_replica_mark(r);
+    }
+    queue_forward_close_retired(q);
+    q->hooks = hooks ? *hooks : (struct queue_hooks){0};
+}
+
+void queue_service_destroy(struct queue_service *q)
+{
+    queue_service_hooks(q, NULL);
+    queue_cuts_destroy(q);
+    queue_questions_abort(q);
+    queue_doubts_abandon(q);
+    uint32_t pos = 0;
+    struct queue_session *s;
+    while ((s = map_next(&q->sessions, &pos, NULL, NULL)) != NULL) {
+        queue_session_destroy(s);
+    }
+    pos = 0;
+    struct queue_replica *r;
+    while ((r = map_next(&q->replicas, &pos, NULL, NULL)) != NULL) {
+        queue_replica_remove(q, r->group, false);
+    }
+    pos = 0;
+    struct queue_node *n;
+    while ((n = map_next(&q->nodes, &pos, NULL, NULL)) != NULL) {
+        free(n);
+    }
+    assert(map_count(&q->links) == 0);
+    map_deinit(&q->sessions);
+    map_deinit(&q->links);
+    map_deinit(&q->replicas);
+    map_deinit(&q->restores);
+    map_deinit(&q->nodes);
+    map_deinit(&q->deleted);
+    map_deinit(&q->heads);
+    queue_effects_deinit(&q->effects);
+    buf_deinit(&q->scratch);
+    buf_deinit(&q->ranges);
+    timer_heap_deinit(&q->timers);
+    timer_heap_deinit(&q->retries);
+    queue_lanes_deinit(&q->lanes);
+    free(q);
+}
+
+void queue_service_metrics(const struct queue_service *q, struct queue_metrics *out)
+{
+    *out = q->metrics;
+    out->bad_items += q->lanes.carrier.bad_frames;
+}
+
+// ---- turns ---------------------------------------------------------------------------------------------------------
+
+// Those that are overdue are served first. Whoever asks meanwhile waits until they all have been.
+static struct list *batch_of(struct list *overdue, struct list *asking)
+{
+    if (list_is_empty(overdue)) {
+        list_splice(overdue, asking);
+    }
+    return overdue;
+}
+
+static bool is_overdue(const struct queue_service *q)
+{
+    return !list_is_empty(&q->overdue_links) || !list_is_empty(&q->overdue_sessions) || !list_is_empty(&q->overdue_leads);
+}
+
+static void turn_links(struct queue_service *q, uint64_t now)
+{
+    struct list *batch = batch_of(&q->overdue_links, &q->seeking);
+    for (int i = 0; i < QUEUE_TURN_BATCH && !list_is_empty(batch); i++) {
+        queue_link_turn(list_entry(list_pop(batch), struct queue_link, seeking), now);
+    }
+}
+
+static void turn_replicas(struct queue_service *q, uint64_t now)
+{
+    struct list *batch = batch_of(&q->overdue_leads, &q->dirty_leads);
+    for (int i = 0; i < QUEUE_TURN_BATCH && !list_is_empty(batch); i++) {
+        queue_replica_turn(list_entry(list_pop(batch), struct queue_leading, dirty)->replica, now);
+    }
+}
+
+static void turn_sessions(struct queue_service *q)
+{
+    struct list *batch = batch_of(&q->overdue_sessions, &q->dirty_sessions);
+    for (int i = 0; i < QUEUE_TURN_BATCH && !list_is_empty(batch); i++) {
+        queue_session_turn(list_entry(list_pop(batch), struct queue_session, dirty));
+    }
+}
+
+static void check_clocks(struct queue_service *q, uint64_t now)
+{
+    if (!q->checked.map) {
+        if (now < q->check_at) {
+            return;
+        }
+        map_cursor_open(&q->checked, &q->sessions);
+        q->check_at = UINT64_MAX;
+        q->has_waiting_session = false;
+    }
+    struct queue_session *s;
+    for (int i = 0; i < QUEUE_TURN_BATCH && (s = map_cursor_next(&q->checked)) != NULL; i++) {
+        queue_home_check_stall(s, now);
+        queue_session_check(s, now);
+        q->has_waiting_session |= queue_session_waits(s);
+    }
+    if (q->checked.map || (!q->has_waiting_session && q->check_at == UINT64_MAX)) {
+        return;
+    }
+    // Very many sessions are walked less often, so that the walks take a small and constant share of the time.
+    enum { SESSIONS_PER_PERIOD = 1000, PERIODS_MAX = 10 };
+    const uint64_t periods = 1 + map_count(&q->sessions) / SESSIONS_PER_PERIOD;
+    q->check_at = now + QUEUE_CHECK_NS * (periods < PERIODS_MAX ? periods : PERIODS_MAX);
+}
+
+// The lane begins anew as if its connection had: sessions attach again on either side, and send what is owed.
+static void check_lanes(struct queue_service *q, uint64_t now)
+{
+    const uint32_t node = carrier_stuck(&q->lanes.carrier, now, QUEUE_TAKEN_TIMEOUT_NS, QUEUE_TAKEN_DOUBLINGS);
+    if (node != 0) {
+        log_warning("node %u has taken no part of a large message for %llu s or more; what is under way to it is sent anew",
+                    node, QUEUE_TAKEN_TIMEOUT_NS / 1000000000);
+        q->metrics.lanes_stuck++;
+        on_lane_reset(q, node, LANE_SESSION);
+    }
+}
+
+uint64_t queue_service_turn(struct queue_service *q)
+{
+    // A command must not be stamped with a time from before it arrived, or its delay and its TTL would end early.
+    host_forget_time(q->config.host);
+    uint64_t now = queue_service_now(q), proposed = q->metrics.commands_proposed;
+    carrier_recycle(&q->lanes.carrier);
+    check_lanes(q, now);
+    check_clocks(q, now);
+    queue_spares_turn(q, now);
+    timer_heap_fire(&q->timers, now, on_leader_timer);
+    timer_heap_fire(&q->retries, now, queue_link_due);
+    q->is_held_first = !q->is_held_first;
+    q->needs_host_turn = false;
+    for (int i = 0; i < TURN_ROUNDS; i++) {
+        q->wants_turn = false;
+        turn_links(q, now);
+        if (q->is_held_first) {
+            turn_replicas(q, now);
+        }
+        turn_sessions(q);
+        turn_replicas(q, now);
+        queue_deliver_wake(q);
+        queue_forward_retired_turn(q, now);
+        queue_questions_turn(q, now);
+        if (!q->wants_turn || is_overdue(q)) {
+            break;
+        }
+    }
+    queue_lanes_flush(&q->lanes);
+    q->wants_turn = false;  // What is left waits for room.
+    queue_cuts_turn(q);
+    // Proposals want a host_turn, which may have been before this one.
+    return q->metrics.commands_proposed != proposed || q->needs_host_turn ? 0 : queue_service_next(q);
+}
+
+static void sooner(uint64_t *at, uint64_t other)
+{
+    if (other < *at) {
+        *at = other;
+    }
+}
+
+uint64_t queue_service_next(const struct queue_service *q)
+{
+    if (q->wants_turn || is_overdue(q) || q->checked.map) {
+        return 0;
+    }
+    uint64_t at = UINT64_MAX, now = queue_service_now(q);
+    if (!list_is_empty(&q->dirty_sessions) || !list_is_empty(&q->dirty_leads) || !list_is_empty(&q->seeking) ||
+        queue_lanes_have_work(&q->lanes)) {
+        at = now + QUEUE_POLL_NS;
+    }
+    sooner(&at, timer_heap_next(&q->retries));
+    sooner(&at, q->check_at);
+    sooner(&at, q->retired_at);
+    sooner(&at, queue_spares_next(q));
+    sooner(&at, timer_heap_next(&q->timers));
+    sooner(&at, queue_questions_next(q));
+    return at;
+}

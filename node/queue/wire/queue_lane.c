@@ -1,0 +1,378 @@
+// SPDX-License-Identifier: Apache-2.0
+// Lanes (queue_lane.h), the way out: items become batches and runs for the carrier, or letters to other workers.
+#include "node/queue/wire/queue_lane.h"
+#include "node/base/mem.h"
+#include "node/queue/wire/queue_parts.h"
+#include <stdlib.h>
+
+enum {
+    BATCH_BYTES = LIMIT_FRAME_BYTES - 1024,  // Room for frame head and envelope.
+    WAITING_BYTES_MAX = 2 << 20,  // A lane that has this much waiting takes no more.
+    FREE_BATCHES = 32,
+};
+
+struct batch {
+    struct carrier_packet packet;  // Its link is in queue_lanes.free while the batch is unused.
+    enum frame_type type;
+    struct buf bytes;
+    struct block *shared;  // Released with it; NULL: none.
+    struct span tail;      // Lies in `shared` and follows `bytes`.
+};
+
+struct run {
+    struct carrier_run run;
+    uint64_t group;
+    struct queue_session_id session;
+    bool is_up;
+};
+
+struct letter {  // To another worker.
+    struct queue_service *to;
+    void (*receive)(struct queue_service *q, struct span items);
+    struct buf bytes;
+    struct block *lent;  // Holds `tail`; NULL: the items are whole.
+    struct span tail;    // The end of the last item,
+    size_t last_at;      // which starts here.
+};
+
+static struct batch *batch_take(struct queue_lanes *l)
+{
+    struct list *item = list_pop(&l->free);
+    struct batch *b = item ? list_entry(item, struct batch, packet.link) : mem_zalloc(sizeof(*b));
+    l->free_count -= item != NULL;
+    *b = (struct batch){.type = FRAME_SESSION_FIRST, .bytes = {.ptr = b->bytes.ptr, .cap = b->bytes.cap}};
+    return b;
+}
+
+static void batch_free(struct batch *b)
+{
+    buf_deinit(&b->bytes);
+    free(b);
+}
+
+static struct queue_lanes *lanes_of(struct carrier *c)
+{
+    return container_of(c, struct queue_lanes, carrier);
+}
+
+static void batch_release(struct carrier *c, struct carrier_packet *p)
+{
+    struct queue_lanes *l = lanes_of(c);
+    struct batch *b = container_of(p, struct batch, packet);
+    block_release(b->shared);
+    if (l->free_count >= FREE_BATCHES || b->bytes.cap > 2 * LIMIT_FRAME_BYTES) {
+        batch_free(b);
+        return;
+    }
+    list_add_tail(&l->free, &p->link);
+    l->free_count++;
+}
+
+static int batch_describe(const struct carrier_packet *p, struct carrier_envelope *e, struct iovec *ranges)
+{
+    const struct batch *b = container_of(p, struct batch, packet);
+    e->type = b->type;
+    ranges[0] = (struct iovec){.iov_base = b->bytes.ptr, .iov_len = b->bytes.len};
+    ranges[1] = (struct iovec){.iov_base = (void *)b->tail.ptr, .iov_len = b->tail.len};
+    return 2;
+}
+
+static void run_free(struct carrier_run *r)
+{
+    free(container_of(r, struct run, run));
+}
+
+static struct carrier *carrier_of_worker(struct carrier *c, uint32_t worker)
+{
+    const struct queue_lanes *l = lanes_of(c);
+    struct queue_service *q = l->peer ? l->peer(l->post_ctx, worker) : NULL;
+    return q ? &q->lanes.carrier : NULL;
+}
+
+static void post_for_carrier(struct carrier *c, uint32_t worker, void (*fn)(void *arg), void *arg)
+{
+    lanes_of(c)->post(lanes_of(c)->post_ctx, worker, fn, arg);
+}
+
+static const struct carrier_service SESSIONS = {
+    .lane = LANE_SESSION,
+    .type = FRAME_SESSION_FIRST,
+    .version = QUEUE_WIRE_VERSION,
+    .part_bytes = SIZE_MAX,  // A batch fits in a frame, and older nodes could not reassemble one.
+    .arriving_bytes_max = LIMIT_MESSAGE_BYTES_MAX + LIMIT_SESSION_BYTES + (2 << 20),
+    .has_two_turns = true,
+    .describe = batch_describe,
+    .release = batch_release,
+    .receive = queue_lanes_on_packet,
+    .run_ended = run_free,
+    .receive_run = queue_lanes_on_run,
+    .peer = carrier_of_worker,
+    .post = post_for_carrier,
+};
+
+void queue_lanes_init(struct queue_lanes *l)
+{
+    map_init_u64(&l->by_key);
+    carrier_init(&l->carrier, &SESSIONS, l->net, l->budget, l->worker);
+    list_init(&l->free);
+    l->free_count = 0;
+}
+
+void queue_lanes_deinit(struct queue_lanes *l)
+{
+    uint32_t pos = 0;
+    struct queue_lane *lane;
+    while ((lane = map_next(&l->by_key, &pos, NULL, NULL)) != NULL) {
+        buf_deinit(&lane->out);
+        free(lane);
+    }
+    map_deinit(&l->by_key);
+    carrier_deinit(&l->carrier);
+    while (!list_is_empty(&l->free)) {
+        batch_free(list_entry(list_pop(&l->free), struct batch, packet.link));
+    }
+}
+
+struct queue_lane *queue_lane_to(struct queue_lanes *l, uint32_t node, uint32_t worker)
+{
+    if (node != l->node) {
+        worker = 0;  // The other side knows its workers.
+    }
+    uint64_t key = (uint64_t)node << 16 | worker;
+    struct queue_lane *lane = map_get(&l->by_key, key);
+    if (!lane) {
+        lane = mem_zalloc(sizeof(*lane));
+        lane->lanes = l;
+        lane->node = node;
+        lane->worker = worker;
+        lane->link = carrier_link(&l->carrier, node);
+        map_put(&l->by_key, key, lane);
+    }
+    return lane;
+}
+
+size_t queue_lane_begin(struct queue_lane *lane, enum queue_item_type type, uint64_t group,
+                        struct queue_session_id session, uint32_t attach)
+{
+    if (lane->out.cap == 0) {
+        buf_reserve(&lane->out, lane->posted_bytes);  // Growing from nothing would copy the batch once more.
+    }
+    return queue_item_begin(&lane->out, type, group, session, attach);
+}
+
+// Hands the first `len` bytes of the lane's items to the carrier. The rest starts the next batch.
+static void seal(struct queue_lane *lane, size_t len)
+{
+    if (len == 0) {
+        return;
+    }
+    struct batch *b = batch_take(lane->lanes);
+    struct buf rest = b->bytes;
+    buf_bytes(&rest, lane->out.ptr + len, lane->out.len - len);
+    b->bytes = lane->out;
+    b->packet.bytes = b->bytes.len = len;
+    lane->out = rest;
+    carrier_send(lane->link, &b->packet);
+}
+
+static struct run *run_of(struct queue_lane *lane, const struct queue_item_wire *w)
+{
+    bool is_up = w->type <= QUEUE_ITEM_UP_LAST;
+    list_each (l, &lane->link->runs) {
+        struct run *r = list_entry(l, struct run, run.link);
+        if (r->session.counter == w->counter && r->session.node == w->node && r->group == w->group &&
+            r->is_up == is_up) {
+            return r;
+        }
+    }
+    return NULL;
+}
+
+bool queue_lane_takes(struct queue_lane *lane, size_t bytes, enum queue_item_type type, uint64_t group,
+                      struct queue_session_id session)
+{
+    if (lane->link->is_blocked || lane->link->packet_bytes + lane->out.len >= WAITING_BYTES_MAX) {
+        return false;
+    }
+    if (lane->link->run_bytes < WAITING_BYTES_MAX) {
+        return true;
+    }
+    const struct queue_item_wire w = {
+        .type = (uint8_t)type, .group = group, .counter = session.counter, .node = session.node};
+    return bytes <= BATCH_BYTES / 2 && run_of(lane, &w) == NULL;
+}
+
+bool queue_lane_is_sending(struct queue_lane *lane, uint64_t group, struct queue_session_id session)
+{
+    const struct queue_item_wire up = {.type = QUEUE_ITEM_COMMANDS,
+                                       .group = group,
+                                       .counter = session.counter,
+                                       .node = session.node};
+    return run_of(lane, &up) != NULL;
+}
+
+// Moves the last item, which starts at `at`, out of the lane into a batch of its own.
+static struct batch *batch_of_item(struct queue_lane *lane, size_t at)
+{
+    struct batch *b = batch_take(lane->lanes);
+    buf_bytes(&b->bytes, lane->out.ptr + at, lane->out.len - at);
+    b->packet.bytes = b->bytes.len;
+    lane->out.len = at;
+    return b;
+}
+
+static void run_start(struct queue_lane *lane, const struct queue_item_wire *w, struct batch *first)
+{
+    struct run *r = mem_alloc(sizeof(*r));
+    r->group = w->group;
+    r->session = (struct queue_session_id){.incarnation = w->incarnation, .counter = w->counter, .node = w->node};
+    r->is_up = w->type <= QUEUE_ITEM_UP_LAST;
+    carrier_run_start(lane->link, &r->run, &first->packet);
+}
+
+// Moves the last item behind a run. The net may be reading a batch that has begun to leave, so that cannot grow.
+static void run_append(struct queue_lane *lane, struct run *r, size_t at)
+{
+    struct batch *last = list_entry(r->run.packets.prev, struct batch, packet.link);
+    if (last->packet.sent > 0 || last->packet.link.prev == &r->run.packets) {
+        carrier_run_add(lane->link, &r->run, &batch_of_item(lane, at)->packet);
+        return;
+    }
+    buf_bytes(&last->bytes, lane->out.ptr + at, lane->out.len - at);
+    carrier_run_grow(lane->link, &last->packet, lane->out.len - at);
+    lane->out.len = at;
+}
+
+void queue_lane_end(struct queue_lane *lane, size_t at)
+{
+    queue_item_end(&lane->out, at);
+    if (lane->node == lane->lanes->node) {
+        return;
+    }
+    struct queue_item_wire w;
+    memcpy(&w, lane->out.ptr + at, sizeof(w));
+    struct run *r = run_of(lane, &w);
+    const bool is_large = lane->out.len - at > BATCH_BYTES;
+    if (r) {
+        run_append(lane, r, at);
+    } else if (is_large) {
+        run_start(lane, &w, batch_of_item(lane, at));
+    } else if (lane->out.len > BATCH_BYTES) {
+        seal(lane, at);
+    }
+    if (is_large) {
+        buf_shrink(&lane->out, 2 * LIMIT_FRAME_BYTES);
+    }
+}
+
+static void letter_open(void *arg)
+{
+    struct letter *letter = arg;
+    const struct span all = buf_span(&letter->bytes);
+    letter->receive(letter->to, span_of(all.ptr, letter->last_at));
+    if (letter->lent) {
+        block_borrow(letter->lent);
+        letter->to->lanes.lent = letter->tail;
+        letter->receive(letter->to, span_of(all.ptr + letter->last_at, all.len - letter->last_at));
+        letter->to->lanes.lent = span_of(NULL, 0);
+        letter->lent->has_room = false;
+        block_release(letter->lent);
+    }
+    buf_deinit(&letter->bytes);
+    free(letter);
+}
+
+// Posts the lane's items. With a block, the last item starts at `last_at` and goes on with `tail`, which is lent.
+static void post_to_worker(struct queue_lane *lane, size_t last_at, struct block *block, struct span tail,
+                           bool with_room)
+{
+    struct queue_lanes *l = lane->lanes;
+    struct queue_service *to = lane->out.len > 0 && l->peer ? l->peer(l->post_ctx, lane->worker) : NULL;
+    if (to) {
+        struct letter *letter = mem_alloc(sizeof(*letter));
+        *letter = (struct letter){.to = to,
+                                  .receive = l->receive,
+                                  .bytes = lane->out,
+                                  .lent = block ? block_lend(block, with_room) : NULL,
+                                  .tail = tail,
+                                  .last_at = last_at};
+        lane->posted_bytes = lane->out.len;
+        buf_init(&lane->out);
+        l->post(l->post_ctx, lane->worker, letter_open, letter);
+    }
+    lane->out.len = 0;
+}
+
+void queue_lane_end_shared(struct queue_lane *lane, size_t at, struct block *block, struct span tail)
+{
+    struct queue_item_wire w;
+    memcpy(&w, lane->out.ptr + at, sizeof(w));
+    if (lane->node == lane->lanes->node) {
+        // A command may become the log's record where it lies. The leader then stamps it, which does not change
+        // what the session would send again: the next leader stamps it anew.
+        queue_item_end(&lane->out, at);
+        post_to_worker(lane, at, block, tail, w.type == QUEUE_ITEM_COMMANDS);
+        return;
+    }
+    if (tail.len < BATCH_BYTES || run_of(lane, &w)) {
+        buf_span_bytes(&lane->out, tail);  // Behind something of the same session.
+        queue_lane_end(lane, at);
+        return;
+    }
+    w.len = (uint32_t)(lane->out.len - at + tail.len);
+    memcpy(lane->out.ptr + at, &w, sizeof(w));
+    struct batch *b = batch_of_item(lane, at);
+    b->shared = block_hold(block);
+    b->tail = tail;
+    b->packet.bytes += tail.len;
+    run_start(lane, &w, b);
+}
+
+static void hand_over(struct queue_lane *lane)
+{
+    if (lane->node == lane->lanes->node) {
+        post_to_worker(lane, lane->out.len, NULL, span_of(NULL, 0), false);
+    } else {
+        seal(lane, lane->out.len);
+    }
+}
+
+void queue_lanes_flush(struct queue_lanes *l)
+{
+    uint32_t pos = 0;
+    struct queue_lane *lane;
+    while ((lane = map_next(&l->by_key, &pos, NULL, NULL)) != NULL) {
+        hand_over(lane);
+    }
+    carrier_flush(&l->carrier, 0);
+}
+
+bool queue_lanes_have_work(const struct queue_lanes *l)
+{
+    uint32_t pos = 0;
+    const struct queue_lane *lane;
+    while ((lane = map_next(&l->by_key, &pos, NULL, NULL)) != NULL) {
+        if (lane->out.len > 0) {
+            return true;
+        }
+    }
+    return carrier_has_unsent(&l->carrier);
+}
+
+void queue_lanes_reset(struct queue_lanes *l, uint32_t node)
+{
+    if (node == l->node) {
+        return;
+    }
+    struct queue_lane *lane = map_get(&l->by_key, (uint64_t)node << 16);
+    if (lane) {
+        lane->out.len = 0;
+    }
+    carrier_reset(&l->carrier, node, 0);
+    // One worker says it for all.
+    if (l->worker == 0 && (!l->net->level || l->net->level(l->net, node) >= NET_LEVEL_SESSION_NEW)) {
+        struct batch *b = batch_take(l);
+        b->type = FRAME_SESSION_NEW;
+        carrier_send(carrier_link(&l->carrier, node), &b->packet);
+    }
+}
