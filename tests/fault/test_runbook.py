@@ -2,7 +2,7 @@
 
 Other files cover these: freeing a full disk (test_full_volumes.py, test_split_disks.py), a damaged log on a
 single node (test_force_boot.py), a disk that fails twice (test_bad_disk.py), a stalled disk
-(test_guarantees.py) and doctor (../operator/test_doctor.py).
+(test_guarantees.py) and doctor (../monitoring/test_doctor.py).
 """
 import shutil
 import struct

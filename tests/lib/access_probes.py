@@ -1,4 +1,4 @@
-"""Tries one action as one user on each protocol, for the table in tests/operator/test_access_control.py.
+"""Tries one action as one user on each protocol, for the table in tests/access/test_access_control.py.
 
 A probe is a context manager that logs in and opens a vhost. That and each of its actions either succeeds or
 raises Refused, and any other answer of the broker fails the test. An action is left out where the protocol

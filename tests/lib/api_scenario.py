@@ -1,6 +1,6 @@
 """One vhost with traffic on every queue type, and the requests that show it through the HTTP API.
 
-It runs against RabbitMQ (tests/operator/record_api_shapes.py) and against Warren (test_http_fields.py), and
+It runs against RabbitMQ (tests/http/record_api_shapes.py) and against Warren (test_http_fields.py), and
 changes nothing outside its own vhost and users. `broker.port(node, kind)` gives the ports.
 """
 import re

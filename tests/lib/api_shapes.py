@@ -1,6 +1,6 @@
 """The shape of an answer of the HTTP API: its status, and the path, types and fixed values of each field.
 
-tests/operator/api_shapes.txt has the shapes that RabbitMQ gives for api_scenario.py:
+tests/http/api_shapes.txt has the shapes that RabbitMQ gives for api_scenario.py:
 
     GET queues/{v}/quorum 200
      consumer_details[].prefetch_count integer [3]
@@ -17,7 +17,7 @@ from collections import namedtuple
 from pathlib import Path
 
 TOP = Path(__file__).resolve().parents[2]
-RECORDING = TOP / "tests/operator/api_shapes.txt"
+RECORDING = TOP / "tests/http/api_shapes.txt"
 TYPE_NAMES = {type(None): "null", bool: "boolean", int: "integer", float: "real", str: "string",
               list: "array", dict: "object"}
 

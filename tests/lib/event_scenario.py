@@ -1,5 +1,5 @@
 """Steps that cause internal events and traced messages. They run against RabbitMQ for the recording
-(tests/operator/record_events.py), and against Warren for the comparison (test_events.py, test_tracing.py)."""
+(tests/monitoring/record_events.py), and against Warren for the comparison (test_events.py, test_tracing.py)."""
 import contextlib
 import json
 import re
@@ -16,7 +16,7 @@ from stomp_raw import Client as Stomp
 from stream_client import StreamClient
 from waiting import wait_until
 
-RECORDING = Path(__file__).resolve().parents[1] / "operator" / "rabbitmq_events.json"
+RECORDING = Path(__file__).resolve().parents[1] / "monitoring" / "rabbitmq_events.json"
 EVENTS, TRACE = "amq.rabbitmq.event", "amq.rabbitmq.trace"
 ALL = {"configure": ".*", "write": ".*", "read": ".*"}
 

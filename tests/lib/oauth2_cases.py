@@ -18,7 +18,7 @@ import pika
 from http_api import Api, path
 from tokens import rsa_key
 
-RECORDING = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "clients", "oauth2_rabbitmq.json")
+RECORDING = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "access", "oauth2_rabbitmq.json")
 CONF = """
 auth_backends.1 = oauth2
 auth_backends.2 = internal

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a client can do to a broker with AMQP 0-9-1 and quorum queues: scenarios for tests/clients/test_protocol.py
+"""What a client can do to a broker with AMQP 0-9-1 and quorum queues: scenarios for tests/amqp09/test_protocol.py
 (against stored transcripts of RabbitMQ 4.3) and diff_rabbitmq.py (against the real one). Each takes an amqp_raw.Broker.
 """
 import re, struct, time

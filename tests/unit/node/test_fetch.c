@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: node/net node/base
-// The outbound HTTP client against a socket that the test serves by hand. tests/clients/test_oauth2_keys.py
+// The outbound HTTP client against a socket that the test serves by hand. tests/access/test_oauth2_keys.py
 // covers TLS.
 #include "node/net/fetch.h"
 #include "tests/unit/suite.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The times and counts of quotas, with whole nodes on the simulated clock. What each protocol is told is in
-// tests/operator/test_quotas.py.
+// tests/limits/test_quotas.py.
 // links: world
 #include "tests/unit/node/protocol_fixture.h"
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: proto/amqp10 node/base
-// The bounds and corners of filter expressions. tests/clients/test_amqp10_filters.py compares their meaning
+// The bounds and corners of filter expressions. tests/amqp10/test_amqp10_filters.py compares their meaning
 // with RabbitMQ's.
 #include "proto/amqp10/filter_program.h"
 #include "proto/amqp10/sections.h"

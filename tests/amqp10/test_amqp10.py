@@ -555,7 +555,7 @@ def test_rhea_loses_nothing_when_the_leader_is_killed(kind, scheme):
         queue = declare(cluster, kind)
         leader = wait_until(lambda: cluster.leader("n1", queue), "a leader")
         port = cluster.port("n3" if leader == "n2" else "n2", "web_amqp" if scheme == "ws" else "amqp")
-        seen = json.loads(run("node", "tests/clients/rhea_client.js", f"{scheme}://127.0.0.1:{port}/ws",
+        seen = json.loads(run("node", "tests/amqp10/rhea_client.js", f"{scheme}://127.0.0.1:{port}/ws",
                               queue,
                               1500, cluster.pid(leader), timeout=2 * LIMIT_S))
     assert seen["status"] == ["1", "200", 3] and sorted(seen["accepted"]) == list(range(1500))

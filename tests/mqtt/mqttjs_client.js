@@ -1,4 +1,4 @@
-// The mqtt.js client of tests/fault/test_mqtt_clients.py. It takes two URLs, a protocol version and a name,
+// The mqtt.js client of tests/mqtt/test_mqtt_clients.py. It takes two URLs, a protocol version and a name,
 // which is the topic and the id of a lasting session. It publishes each line of its input at QoS 1 and prints
 // each message that it receives. Once the input has ended and all is acknowledged, it prints "acknowledged".
 const mqtt = require('mqtt');

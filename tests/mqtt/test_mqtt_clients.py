@@ -58,7 +58,7 @@ class Paho:
 def start_clients(stack, cluster):
     def mqttjs(name, kind, url, version):
         urls = [url % cluster.port(node, kind) for node in ("n1", "n3")]
-        return Programs(stack, ["node", "tests/clients/mqttjs_client.js", *urls, version, name])
+        return Programs(stack, ["node", "tests/mqtt/mqttjs_client.js", *urls, version, name])
 
     def mosquitto(program, node, *more):
         return [program, "-L", f"mqtt://127.0.0.1:{cluster.port(node, 'mqtt')}/mosquitto", "-q", "1", *more]

@@ -82,7 +82,7 @@ def test_stompjs_loses_nothing_over_websocket_when_the_leader_is_killed():
         cluster.declare("n1", "orders")
         cluster.lead("orders", "n1")
         urls = [f"ws://127.0.0.1:{cluster.port(node, 'web_stomp')}/ws" for node in ("n2", "n3")]
-        command = ("node", "tests/clients/stompjs_client.js", *urls, "orders", cluster.pid("n1"))
+        command = ("node", "tests/stomp/stompjs_client.js", *urls, "orders", cluster.pid("n1"))
         seen = json.loads(run(*command, timeout=300))
         numbers = list(range(1000))
         assert (seen["receipts"], seen["extensions"]) == (numbers, "permessage-deflate")

@@ -1,7 +1,7 @@
 """MQTT sessions are answered as RabbitMQ 4.3 answers them, or as docs/differences.md says.
 
 To record again, run this file with the MQTT and HTTP ports of a RabbitMQ node and an empty virtual host. It
-needs tests/lib and tests/clients/scenarios in PYTHONPATH.
+needs tests/lib in PYTHONPATH.
 """
 import sys
 from pathlib import Path

@@ -11,7 +11,7 @@ NUMBERS = list(range(2000))
 @pytest.fixture(scope="module")
 def seen(cluster):
     urls = [f"amqp://guest:guest@127.0.0.1:{cluster.port(node)}" for node in ("n1", "n3")]
-    return json.loads(run("node", "tests/clients/amqplib_client.js", *urls, cluster.pid("n2"), timeout=180))
+    return json.loads(run("node", "tests/amqp09/amqplib_client.js", *urls, cluster.pid("n2"), timeout=180))
 
 
 def test_every_publish_is_confirmed_while_a_node_is_killed(seen):

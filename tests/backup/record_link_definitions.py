@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Makes definitions/rabbitmq-4.3-links.json: defines shovels and federation in a RabbitMQ, and exports them.
 
-    tests/operator/record_link_definitions.py AMQP_PORT HTTP_PORT
+    tests/backup/record_link_definitions.py AMQP_PORT HTTP_PORT
 
 The broker runs on 127.0.0.1 with the plugins for federation, shovels and management.
 Every link stays inside it.
