@@ -1,4 +1,4 @@
-# Warren's image (docs/containers.md). BASE may name any Debian 12 image that reaches a package mirror.
+# Warren's image (docs/reference/containers.md). BASE may name any Debian 12 image that reaches a package mirror.
 #   docker build -t warren .                             starts as user 999
 #   docker build --target drop-in -t warren:drop-in .    starts as root, as RabbitMQ's image does
 ARG BASE=debian:12-slim

@@ -1,5 +1,5 @@
-# Warren's build file. docs/installation.md has the targets and variables for building, and
-# docs/testing.md those for tests.
+# Warren's build file. docs/operating/installation.md has the targets and variables for building, and
+# docs/internals/testing.md those for tests.
 #
 # Every folder with C files becomes one archive; programs and tests link the archives they need. A unit test
 # says which on a line of its own: "// links: node/base proto" (transitive archives must be named too, leaf last

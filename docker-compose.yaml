@@ -1,4 +1,4 @@
-# Three nodes with volumes of their own, behind a load balancer (docs/containers.md).
+# Three nodes with volumes of their own, behind a load balancer (docs/reference/containers.md).
 #   docker compose up -d --build
 #   docker compose exec n1 warrenctl cluster_status
 # `docker compose down` keeps the data, and `down -v` deletes it. All ports are open to this host only. For more

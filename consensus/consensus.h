@@ -67,8 +67,8 @@ enum consensus_msg_type {
     MSG_SNAPSHOT_DONE,  // From a follower: snapshot `index` is installed and durable.
 };
 
-// A read lease lasts this long, from before the round that proves it (docs/replication.md). Whoever must outwait one
-// waits a quarter longer, which covers clocks that run at different speeds.
+// A read lease lasts this long, from before the round that proves it (docs/internals/replication.md). Whoever must
+// outwait one waits a quarter longer, which covers clocks that run at different speeds.
 #define CONSENSUS_LEASE_NS UINT64_C(50000000)
 #define CONSENSUS_LEASE_WAIT_NS (CONSENSUS_LEASE_NS + CONSENSUS_LEASE_NS / 4)
 

@@ -3,7 +3,7 @@
 //
 // A voter reports after it has been fenced, so its log can no longer grow. Every committed chunk is on a
 // majority, so a log that is not behind those of a majority has them all, provided that none of that majority
-// has lost chunks. docs/stream-internals.md explains the exceptions.
+// has lost chunks. docs/internals/stream-internals.md explains the exceptions.
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -1,4 +1,4 @@
-# Installation and the Debian package (docs/installation.md). Included by the Makefile.
+# Installation and the Debian package (docs/operating/installation.md). Included by the Makefile.
 PREFIX  ?= /usr/local
 DESTDIR ?=
 # Runs a program that was just built, such as "qemu-aarch64 -L SYSROOT" in a cross build.
@@ -23,14 +23,15 @@ install: all
 	  "$(TO)/share/fish/vendor_completions.d"
 	for tool in $(RABBITMQ_TOOLS); do ln -sf ../../../bin/warrenctl "$(TO)/lib/warren/bin/$$tool"; done
 	ln -sf ../../../bin/warren "$(TO)/lib/warren/bin/rabbitmq-server"
-	install -m644 -Dt "$(TO)/share/doc/warren" deploy/warren.conf $(wildcard docs/*.md)
+	install -m644 -Dt "$(TO)/share/doc/warren" deploy/warren.conf README.md CHANGELOG.md
+	for folder in docs docs/*/; do install -m644 -Dt "$(TO)/share/doc/warren/$$folder" $$folder/*.* || exit; done
 	install -m644 -Dt "$(TO)/share/warren/monitoring" deploy/monitoring/alerts.yml deploy/monitoring/dashboard.json
 	install -m644 $(B)/console/licenses.txt "$(TO)/share/doc/warren/console-licenses.txt"
 	install -m644 -D deploy/systemd/warren.sysusers "$(TO)/lib/sysusers.d/warren.conf"
 	umask 022; sed 's|@PREFIX@|$(PREFIX)|' deploy/systemd/warren.service.in >"$(DESTDIR)$(UNIT_DIR)/warren.service"
 	umask 022; $(call manual_page,deploy/man/warren.md,warren,8,a message broker for RabbitMQ clients)
 	umask 022; $(RUN) $(B)/warrenctl help --markdown | $(call manual_page,deploy/man/warrenctl.md -,warrenctl,8,manage a Warren cluster)
-	umask 022; $(call manual_page,docs/configuration.md,warren.conf,5,the configuration of a Warren node)
+	umask 022; $(call manual_page,docs/reference/configuration.md,warren.conf,5,the configuration of a Warren node)
 	umask 022; $(RUN) $(B)/warrenctl completion bash >"$(TO)/share/bash-completion/completions/warrenctl"
 	umask 022; $(RUN) $(B)/warrenctl completion zsh >"$(TO)/share/zsh/site-functions/_warrenctl"
 	umask 022; $(RUN) $(B)/warrenctl completion fish >"$(TO)/share/fish/vendor_completions.d/warrenctl.fish"
@@ -56,7 +57,7 @@ deb: all
 	  DESTDIR=$(abspath $(B))/deb/debian/warren
 	@STRIP=$(STRIP) deploy/debian/build-package $(B) $(VERSION)
 
-# The files of a release (docs/releases.md).
+# The files of a release (docs/reference/releases.md).
 ENGINE ?= docker
 IMAGE ?= warren
 IMAGE_FLAGS ?=
@@ -65,7 +66,7 @@ dist:
 	@$(MAKE) --no-print-directory deb
 	@deploy/make-dist write $(ENGINE) $(B) $(VERSION) $(IMAGE) $(IMAGE_FLAGS)
 
-# Rewrites the generated end of docs/configuration.md.
+# Rewrites the generated end of docs/reference/configuration.md.
 config-reference: $(B)/warren
-	@{ sed '/^<!-- Generated/q' docs/configuration.md && $(B)/warren --config-reference; } >$(B)/configuration.md
-	@mv $(B)/configuration.md docs/configuration.md
+	@{ sed '/^<!-- Generated/q' docs/reference/configuration.md && $(B)/warren --config-reference; } >$(B)/configuration.md
+	@mv $(B)/configuration.md docs/reference/configuration.md

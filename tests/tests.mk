@@ -130,7 +130,7 @@ bench-faults: test-deps
 bench-mqtt: test-deps
 	@$(SUBMAKE) programs $(B)/warren-fleet
 	@WARREN_BUILD=$(abspath $(B)) tests/bench/mqtt.py $(BENCH_FLAGS)
-# The tables of docs/performance.md. BENCH_FLAGS="--rabbitmq URI... --rabbitmq-slow-file FILE" adds a running RabbitMQ.
+# The tables of docs/internals/performance.md. BENCH_FLAGS="--rabbitmq URI... --rabbitmq-slow-file FILE" adds a running RabbitMQ.
 .PHONY: bench-compare
 bench-compare: test-deps
 	@$(SUBMAKE) programs

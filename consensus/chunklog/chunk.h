@@ -2,8 +2,8 @@
 // A chunk: the unit in which a stream is written, replicated and delivered.
 //
 // The 48-byte header and the data are those of the RabbitMQ stream protocol. The Bloom filter between them
-// and the trailer behind them are Warren's own and are never sent to clients. docs/stream-internals.md has
-// the layout. Thread: any; nothing here has state.
+// and the trailer behind them are Warren's own and are never sent to clients.
+// docs/internals/stream-internals.md has the layout. Thread: any; nothing here has state.
 #pragma once
 #include "node/base/buf.h"
 #include <stdatomic.h>

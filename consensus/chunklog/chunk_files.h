@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The files of a chunk log: their names, headers and records (docs/stream-internals.md). Private to this
-// folder. Thread: functions that take a disk or an open segment block, so they run in jobs.
+// The files of a chunk log: their names, headers and records (docs/internals/stream-internals.md). Private to
+// this folder. Thread: functions that take a disk or an open segment block, so they run in jobs.
 #pragma once
 #include "consensus/chunklog/chunk.h"
 #include "consensus/wal/disk.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Changing the engine of a running group (docs/consensus-engines.md).
+// Changing the engine of a running group (docs/reference/consensus-engines.md).
 //
 // All engines under the host use the same log, so nothing is written or copied. The new engine is created
 // from the status of the old one and goes on leading in the same term. That is safe because a group with one

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Read leases, with which a replica knows for a short time that it misses no commit (docs/replication.md).
+// Read leases, with which a replica knows for a short time that it misses no commit
+// (docs/internals/replication.md).
 //
 // A leader has a lease once a majority has answered a round that asked for one. Each voter remembers how long
 // that lease can last, and says so with its vote. Any later leader has the vote of one of them, and commits

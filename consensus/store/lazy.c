@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Lazy entries: the tail of a log that stays in memory until something needs it on disk.
-// docs/classic-queues.md says what users can rely on.
+// docs/reference/classic-queues.md says what users can rely on.
 //
 // Most transient messages are consumed within moments, so writing them is wasted work. A lazy entry lies in
 // the arena's lazy lane, which is never submitted to the WAL. It leaves in one of three ways:

@@ -52,7 +52,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: WARREN_NODENAME
               value: warren@$(POD_NAME).warren-nodes.$(POD_NAMESPACE)
-            # It is empty, which means no zone, unless the pod has this label. See docs/containers.md.
+            # It is empty, which means no zone, unless the pod has this label. See docs/reference/containers.md.
             - name: WARREN_ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: WARREN_CLUSTER_SECRET

@@ -1,4 +1,4 @@
-# Prometheus alert rules for Warren. They need only the aggregated /metrics endpoint; see docs/monitoring.md.
+# Prometheus alert rules for Warren. They need only the aggregated /metrics endpoint; see docs/reference/monitoring.md.
 groups:
   - name: warren
     rules:

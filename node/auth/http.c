@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The HTTP back end asks a service about each login, vhost, resource and topic (docs/external-logins.md).
+// The HTTP back end asks a service about each login, vhost, resource and topic
+// (docs/reference/external-logins.md).
 //
 // An answer that is neither `allow` nor `deny` is an error of the service. Its text is never shown, because a
 // service may echo the request with its password.

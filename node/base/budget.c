@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The shares of the memory watermark (budget.h). docs/limits.md states the same numbers.
+// The shares of the memory watermark (budget.h). docs/reference/limits.md states the same numbers.
 #include "node/base/budget.h"
 #include "node/base/mem.h"
 

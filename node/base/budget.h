@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The memory that clients can make a worker hold, by kind (decision 25, docs/limits.md).
+// The memory that clients can make a worker hold, by kind (decision 25, docs/reference/limits.md).
 //
 // Each kind has a share of the node's memory watermark, and each worker an equal part of that share. The
 // parts add up to a bound of the whole node, and no atomics or wake-ups between threads are needed.

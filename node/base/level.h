@@ -11,7 +11,7 @@ enum cluster_level {
     CLUSTER_LEVEL_FIRST = 1,
     CLUSTER_LEVEL_SECOND = 2,  // Versions in the metadata rise by the log; QUEUE_COMMAND_RESUME_ACTIVE.
     CLUSTER_LEVEL_THIRD = 3,   // Classic queues, streams, expiry, dead-lettering, policies and vhosts.
-    CLUSTER_LEVEL_FOURTH = 4,  // The commands and records of version 0.3 (docs/upgrading.md).
+    CLUSTER_LEVEL_FOURTH = 4,  // The commands and records of version 0.3 (docs/operating/upgrading.md).
     CLUSTER_LEVEL_FIFTH = 5,   // The commands and records of version 0.4.
     CLUSTER_LEVEL_OWN = CLUSTER_LEVEL_FIFTH,  // The highest that this program knows.
 };

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The node's log: one line per event, as text or JSON, to standard error, a file or both (docs/logging.md).
+// The node's log: one line per event, as text or JSON, to standard error, a file or both (docs/reference/logging.md).
 // Control characters in a message are escaped, so no input can forge a line. Any thread. A call never waits
 // for a reader of the log. Not for the message path: every call formats. In the simulator the sink is replaced.
 #pragma once

@@ -4,7 +4,8 @@
 // Time is divided into ticks of five seconds, which begin at multiples of that on the wall clock. The owner
 // keeps the current values and calls series_touch before it changes them. The first call in a tick stores
 // the values as they were when the tick began. Numbers that do not change therefore cost no time and no
-// memory. Older points are thinned out, and all series of a process share one bound (docs/limits.md).
+// memory. Older points are thinned out, and all series of a process share one bound
+// (docs/reference/limits.md).
 //
 // Thread: a series belongs to one worker, and must not move in memory. On a thread that has not called
 // series_start, nothing is stored and every past value equals the current one.

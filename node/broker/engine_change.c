@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Carries out the change of a queue's engine and the move of a queue (docs/consensus-engines.md).
+// Carries out the change of a queue's engine and the move of a queue (docs/reference/consensus-engines.md).
 //
 // The one owner is the queue's leader, on the worker that has the group. It asks queue_engine_plan.h for the
 // next step, takes it, and asks again. Members are added and removed through broker_member_change. A task

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The table of exchange types (docs/exchanges.md). Only files of node/broker include this.
+// The table of exchange types (docs/reference/exchanges.md). Only files of node/broker include this.
 //
 // A new type is a value of enum exchange_type, a `struct exchange_kind` and a row in exchange_type.c.
 #pragma once

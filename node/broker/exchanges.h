@@ -19,7 +19,7 @@ enum exchange_type {
 enum { EXCHANGE_TYPES = EXCHANGE_JMS_TOPIC + 1 };
 
 // An exchange of this type routes as the type in its argument x-delayed-type does, and delays the messages
-// that have the header x-delay (docs/delayed-messages.md).
+// that have the header x-delay (docs/reference/delayed-messages.md).
 #define EXCHANGE_DELAYED_NAME "x-delayed-message"
 #define EXCHANGE_DELAYED_ARGUMENT "x-delayed-type"
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The global parameter with which an operator keeps the cluster's level from rising (docs/upgrading.md).
-// broker.h says on which thread these functions run.
+// The global parameter with which an operator keeps the cluster's level from rising
+// (docs/operating/upgrading.md). broker.h says on which thread these functions run.
 #pragma once
 #include "node/broker/broker.h"
 

@@ -5,7 +5,8 @@
 // node is to have a replica, under which id: that alone starts and ends replicas, law 3) and the group's Raft
 // configuration (who votes and who is sent the log: the truth). One owner moves both, the group's leader, on
 // the worker that has the group. It never remembers what it was about to do: it compares the two and does the
-// next step, so a new leader goes on where the former one stopped. docs/queue-membership.md has the half-way states.
+// next step, so a new leader goes on where the former one stopped. docs/internals/queue-membership.md has the half-way
+// states.
 //
 // A `struct change` exists only for a queue that has something to do, and at most CHANGES_AT_ONCE of them do
 // something at a time. Ways in: a request (broker_member_change), a record that changed, a lead that began,

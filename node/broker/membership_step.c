@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The next step for one queue's members: record and configuration are compared and brought one step nearer to
-// each other, then to what a request or the planner's move asks for. docs/queue-membership.md lists the
+// each other, then to what a request or the planner's move asks for. docs/internals/queue-membership.md lists the
 // half-way states and what follows from each.
 #include "node/broker/membership.h"
 #include "node/broker/replicas.h"

@@ -2,7 +2,8 @@
 // The planner: where replicas belong, as pure functions of the nodes and of one queue's members.
 //
 // It serves quorum queues, streams and the voters of the metadata store alike. It reads no clock and keeps no
-// state, so any node reaches the same result from the same records. docs/queue-membership.md has the rules.
+// state, so any node reaches the same result from the same records. docs/internals/queue-membership.md has
+// the rules.
 #pragma once
 #include "node/base/limits.h"
 #include <stdbool.h>

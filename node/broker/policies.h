@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Policies and operator policies, and which of them applies to a queue or an exchange (docs/policies.md).
-// broker.h says on which thread these functions run, how long lookups stay valid and how operations answer.
+// Policies and operator policies, and which of them applies to a queue or an exchange
+// (docs/reference/policies.md). broker.h says on which thread these functions run, how long lookups stay
+// valid and how operations answer.
 #pragma once
 #include "node/broker/exchanges.h"
 #include "node/broker/queues.h"

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Deletes the records of queues that have ended although no client has deleted them (docs/classic-queues.md):
+// Deletes the records of queues that have ended although no client has deleted them
+// (docs/reference/classic-queues.md):
 //
 // - an exclusive queue whose connection has closed, noticed by the worker of that connection;
 // - an auto-delete or expired queue, noticed by its leader;

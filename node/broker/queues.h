@@ -97,7 +97,7 @@ void broker_queue_describe(const void *owner, struct span *vhost, struct span *n
 // The connection that owns an exclusive queue, and its worker on the queue's node. 0 for any other queue.
 uint64_t broker_queue_owner(const struct broker_queue *q, uint32_t *worker);
 
-// Members of a quorum queue (docs/queue-membership.md). Asked on the worker that owns the group, on
+// Members of a quorum queue (docs/internals/queue-membership.md). Asked on the worker that owns the group, on
 // the node that leads it; answered once, within `timeout_ms`. RC_OK: so it is now. RC_EXISTS: it was so.
 // RC_NOT_LEADER: ask the leader (if this node led and was to leave, it hands over first). RC_BUSY: another
 // request concerns this queue. RC_INVALID: the last member.
@@ -114,10 +114,10 @@ void broker_member_change(struct broker *b, const struct broker_member_change *c
                           broker_done_fn *done, void *ctx);
 // Why broker_queue_move_home refuses the queue, or NULL if it does not.
 const char *broker_queue_why_immovable(const struct broker_queue *q);
-// Moves a durable classic queue to a node (docs/consensus-engines.md). Asked like broker_member_change, at
-// CLUSTER_LEVEL_FOURTH. RC_OK: the move is under way and needs no further call. RC_EXISTS: the queue is on
-// that node. RC_BUSY: another change is under way. RC_NOT_LEADER, RC_NOT_CONNECTED, RC_INVALID, RC_TOO_LARGE,
-// RC_NO_QUORUM, RC_NOT_FOUND.
+// Moves a durable classic queue to a node (docs/reference/consensus-engines.md). Asked like
+// broker_member_change, at CLUSTER_LEVEL_FOURTH. RC_OK: the move is under way and needs no further call.
+// RC_EXISTS: the queue is on that node. RC_BUSY: another change is under way. RC_NOT_LEADER,
+// RC_NOT_CONNECTED, RC_INVALID, RC_TOO_LARGE, RC_NO_QUORUM, RC_NOT_FOUND.
 void broker_queue_move_home(struct broker *b, uint64_t group, uint32_t node_id, broker_done_fn *done,
                             void *ctx);
 // From queue_service_config.led. `owner` is a queue of this broker.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The quotas of vhosts and users as the metadata store has them (docs/quotas.md). node/quota applies them.
-// broker.h says on which thread these functions run, how long lookups stay valid and how operations answer.
+// The quotas of vhosts and users as the metadata store has them (docs/reference/quotas.md). node/quota
+// applies them. broker.h says on which thread these functions run, how long lookups stay valid and how
+// operations answer.
 #pragma once
 #include "node/broker/broker.h"
 

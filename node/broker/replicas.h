@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The replicas of a queue as its record describes them: how many it should have, where they move, and how it
-// is recovered once its majority is gone (docs/queue-membership.md).
+// is recovered once its majority is gone (docs/internals/queue-membership.md).
 // broker.h says on which thread these functions run, how long lookups stay valid and how operations answer.
 #pragma once
 #include "node/broker/planner.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Users, their passwords and their permissions (docs/access-control.md).
+// Users, their passwords and their permissions (docs/reference/access-control.md).
 // broker.h says on which thread these functions run, how long lookups stay valid and how operations answer.
 #pragma once
 #include "node/broker/broker.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Virtual hosts (docs/access-control.md).
+// Virtual hosts (docs/reference/access-control.md).
 // broker.h says on which thread these functions run, how long lookups stay valid and how operations answer.
 #pragma once
 #include "node/broker/broker.h"

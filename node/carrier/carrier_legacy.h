@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The layouts that release 0.2.0 has for stream and courier packets (docs/formats.md). They are sent until a
-// rolling upgrade is complete, and always accepted.
+// The layouts that release 0.2.0 has for stream and courier packets (docs/internals/formats.md). They are
+// sent until a rolling upgrade is complete, and always accepted.
 #pragma once
 #include "node/carrier/carrier.h"
 

@@ -19,8 +19,8 @@
 // (law 2). How one that has lost its memory is: lost.c.
 //
 // Forgetting deletes the node's record; the metadata group follows (member.c), and so do the leaders of the
-// queues with a member there (docs/queue-membership.md): they take it out, and give its place to another node if
-// there is one. That needs a majority of the other members, which is why a queue that would be left without
+// queues with a member there (docs/internals/queue-membership.md): they take it out, and give its place to another node
+// if there is one. That needs a majority of the other members, which is why a queue that would be left without
 // one is a reason to refuse. Who asked is answered when all have taken it out, or after 10 s.
 #include "node/base/log.h"
 #include "node/base/mem.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A node's settings, read once at start-up from files in the syntax of rabbitmq.conf, the environment and the
-// command line (docs/configuration.md).
+// command line (docs/reference/configuration.md).
 //
 // To add a setting, add a field here and a row to one of the keys_*.c tables, remove the key from
 // foreign_keys.c if it is listed there, and run `make config-reference`. The row holds the default and the
@@ -81,7 +81,7 @@ struct config_events {
     uint64_t trace_file_bytes_max;
 };
 
-// docs/doctor.md
+// docs/reference/doctor.md
 struct config_doctor {
     uint32_t window_ms, interval_ms;
     uint32_t backlog;

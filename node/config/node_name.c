@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The node's name, and the data directory that depends on it (docs/configuration.md, "The node's name").
+// The node's name, and the data directory that depends on it (docs/reference/configuration.md, "The node's
+// name").
 //
 // A node that is not given a whole name takes the one that the list of peers has for its host. Since the name
 // selects the default data directory, a node that changed it would come up empty. So a name that has data on

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The key reference of docs/configuration.md, generated from the tables.
+// The key reference of docs/reference/configuration.md, generated from the tables.
 #include "node/config/loader.h"
 
 static void put_name(struct buf *out, const char *prefix, const char *name)

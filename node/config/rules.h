@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The settings that say what may be created in the cluster, and what a new vhost starts with
-// (docs/access-control.md). The broker enforces them. All strings belong to the node_config.
+// (docs/reference/access-control.md). The broker enforces them. All strings belong to the node_config.
 #pragma once
 #include "node/config/types.h"
 

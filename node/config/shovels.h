@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The settings of shovels (docs/shovels.md). All strings belong to the node_config.
+// The settings of shovels (docs/reference/shovels.md). All strings belong to the node_config.
 #pragma once
 #include "node/config/rules.h"
 

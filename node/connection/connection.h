@@ -4,7 +4,7 @@
 //
 // A protocol embeds a struct connection and gives it a struct connection_ops. It is handed whole frames,
 // appends its output to `out`, and is asked to close for a cause. The owner of the socket calls the functions
-// at the end of this file. docs/limits.md states the bounds and deadlines for users.
+// at the end of this file. docs/reference/limits.md states the bounds and deadlines for users.
 //
 // Thread: the worker's. Nothing here touches a socket or frees the protocol's struct.
 #pragma once

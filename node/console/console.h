@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The files of the web console (docs/console.md), which are built into the program. Any thread.
+// The files of the web console (docs/reference/console.md), which are built into the program. Any thread.
 #pragma once
 #include "node/base/span.h"
 

@@ -4,4 +4,4 @@
 #include "node/base/buf.h"
 
 const char *absent_verb_reason(const char *verb);  // NULL for any other word.
-void absent_verbs_reference(struct buf *out);      // Appends the table for docs/cli.md.
+void absent_verbs_reference(struct buf *out);      // Appends the table for docs/reference/cli.md.

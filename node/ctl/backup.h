@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// `warrenctl backup` and `warrenctl restore` (docs/backup.md). The file is on this host, and the node is
-// asked for one batch at a time.
+// `warrenctl backup` and `warrenctl restore` (docs/reference/backup.md). The file is on this host, and the
+// node is asked for one batch at a time.
 #pragma once
 #include "node/ctl/backup_file.h"
 #include "node/ctl/target.h"
@@ -37,7 +37,7 @@ json_t *backup_answer(const char *done, const struct backup_totals *totals, uint
                       struct span warning);
 void backup_progress(struct target *t, const struct backup_totals *totals, uint64_t bytes);
 
-// ---- backup_cut.c: one moment for all queues (docs/backup.md) ----
+// ---- backup_cut.c: one moment for all queues (docs/reference/backup.md) ----
 
 struct backup_cut {
     json_int_t token;      // 0 if the asked node is too old for a cut.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A backup file: a header and records with chained checksums (docs/formats.md). The calls block.
+// A backup file: a header and records with chained checksums (docs/internals/formats.md). The calls block.
 // Each that returns false has appended the reason to f->error.
 #pragma once
 #include "node/mgmt/backup/backup_batch.h"

@@ -7,7 +7,7 @@
 void help_overview(struct buf *out, const char *program);
 void help_usage_line(struct buf *out, const char *program, const struct mgmt_op *op);
 void help_verb(struct buf *out, const char *program, const struct mgmt_op *op);
-// The verb reference of docs/cli.md.
+// The verb reference of docs/reference/cli.md.
 void help_reference(struct buf *out);
 // The verb that a mistyped one most likely means, or NULL.
 const char *help_suggestion(const char *typed);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// warrenctl: RabbitMQ's administration verbs under one program (docs/cli.md). Parses the line, adds what comes from
-// standard input or a file, asks the node, prints its answer and exits with a code of sysexits.h.
+// warrenctl: RabbitMQ's administration verbs under one program (docs/reference/cli.md). Parses the line, adds what
+// comes from standard input or a file, asks the node, prints its answer and exits with a code of sysexits.h.
 #include "node/base/escape.h"
 #include "node/base/version.h"
 #include "node/ctl/absent_verbs.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Internal events (docs/events.md): what happens on this node, published to the exchange amq.rabbitmq.event
-// and shown to consume_event_stream.
+// Internal events (docs/reference/events.md): what happens on this node, published to the exchange
+// amq.rabbitmq.event and shown to consume_event_stream.
 //
 // Any worker may emit an event. All of them pass through worker 0, which keeps them in the order of cause and
 // effect. Delivery is at most once.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Message tracing (docs/events.md). A trace copies the publishes and deliveries of one vhost on this node,
-// either to the exchange amq.rabbitmq.trace, which is the firehose, or to a sink such as a file.
+// Message tracing (docs/reference/events.md). A trace copies the publishes and deliveries of one vhost on
+// this node, either to the exchange amq.rabbitmq.trace, which is the firehose, or to a sink such as a file.
 //
 // Thread: worker 0, which hands each trace to the other workers.
 #pragma once

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The tables of routes that client protocols bring (docs/adding-a-protocol.md).
+// The tables of routes that client protocols bring (docs/internals/adding-a-protocol.md).
 #include "node/http/route.h"
 #include "node/protocol/protocol_list.h"
 

@@ -72,7 +72,8 @@ void http_login(struct http_request *r, http_step_fn *next);
 // The same for "user:password", which it takes.
 void http_login_as(struct http_request *r, struct buf *credentials, http_step_fn *next);
 
-// A management request (docs/management-protocol.md) on behalf of the request's user, without arguments yet.
+// A management request (docs/internals/management-protocol.md) on behalf of the request's user, without
+// arguments yet.
 json_t *http_operation(const struct http_request *r, const char *verb);
 void operation_add_arg(json_t *operation, const char *value);
 void operation_set(json_t *operation, const char *option, const char *value);  // NULL sets nothing.

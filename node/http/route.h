@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The routes of the management API (docs/http-api.md), and the handlers that most of them share.
+// The routes of the management API (docs/reference/http-api.md), and the handlers that most of them share.
 //
 // A route names a management operation, which checks the user's permissions. Handlers only translate.
 #pragma once

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Routes that browse, delete and move the messages of a queue (docs/browse-and-redrive.md), and that list
-// its message groups.
+// Routes that browse, delete and move the messages of a queue (docs/reference/browse-and-redrive.md), and
+// that list its message groups.
 #include "node/http/route.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The node's part in signing in to the console with OAuth 2 (docs/oauth2.md). The browser runs the flow and
-// keeps the tokens. The node tells it the settings, adds the client secret to its requests for tokens if
-// there is one, and passes on what the provider sends to the two addresses that RabbitMQ has for that.
+// The node's part in signing in to the console with OAuth 2 (docs/reference/oauth2.md). The browser runs the
+// flow and keeps the tokens. The node tells it the settings, adds the client secret to its requests for
+// tokens if there is one, and passes on what the provider sends to the two addresses that RabbitMQ has for
+// that.
 #include "node/auth/oauth2/oauth2.h"
 #include "node/console/console.h"
 #include "node/http/route.h"

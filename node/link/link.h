@@ -4,7 +4,7 @@
 //
 // A kind says which links should exist, and runs one when it is told to. The supervisor (supervisor.h) does
 // the rest: it chooses the one node that owns each link, starts and stops the link there, restarts it after
-// a failure, and lists its state. docs/links.md describes this for operators.
+// a failure, and lists its state. docs/reference/links.md describes this for operators.
 //
 // Thread: a link lives on one worker. The supervisor calls a kind only from links_turn, and what a link
 // reports takes effect in a later turn, so neither side is ever called from inside its own call.
@@ -68,7 +68,8 @@ struct link_kind {
     // Each link is the parameter of this component that has the link's name. May be NULL. The link's saved
     // state is then deleted together with the parameter.
     const char *component;
-    // The routing keys of its events (docs/events.md), and the status that they give a link that is down.
+    // The routing keys of its events (docs/reference/events.md), and the status that they give a link that is
+    // down.
     const char *status_event, *removed_event, *down_status;
 
     // These name the links that may exist, and any of them may be NULL. `plan` has the last word. The links

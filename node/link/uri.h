@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The URIs of shovels and federation upstreams (https://www.rabbitmq.com/docs/uri-spec, docs/shovels.md).
+// The URIs of shovels and federation upstreams (https://www.rabbitmq.com/docs/uri-spec,
+// docs/reference/shovels.md).
 //
 // No text that these functions produce contains a user name, a password or a value of the query.
 // Thread: any.

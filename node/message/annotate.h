@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Annotations that a consumer adds to a message when it gives it back (docs/amqp10.md). Pure, like message.h.
+// Annotations that a consumer adds to a message when it gives it back (docs/reference/amqp10.md). Pure, like
+// message.h.
 //
 // They travel as a series of entries: a key with a u8 length, and an encoded AMQP 1.0 value with a u16
 // length.

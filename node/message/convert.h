@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Converts messages between AMQP 0-9-1 and the AMQP 1.0 format in which streams store them. The mapping is
-// RabbitMQ's; docs/conversion.md has it as a table.
+// RabbitMQ's; docs/reference/conversion.md has it as a table.
 //
 // Every function is pure and may run on any thread.
 #pragma once

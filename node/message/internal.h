@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Removes from what comes from outside the annotations and headers that only the broker may write
-// (docs/conversion.md). Every way into the broker calls this. Pure, like message.h.
+// (docs/reference/conversion.md). Every way into the broker calls this. Pure, like message.h.
 #pragma once
 #include "node/base/buf.h"
 

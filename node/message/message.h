@@ -4,8 +4,8 @@
 // A message has a header and a body, and keeps the encoding in which it arrived. The header of an AMQP 0-9-1
 // message is its raw properties. Any other header has a tag that names the encoding, the protocol's own
 // header, and then the same properties, which were read from the message before it was enqueued
-// (docs/formats.md). The broker acts only on those properties, and records its own changes in them. The body
-// is converted when the message leaves by another protocol.
+// (docs/internals/formats.md). The broker acts only on those properties, and records its own changes in them.
+// The body is converted when the message leaves by another protocol.
 //
 // A message can also have annotations: a field table that only the broker writes. Today they record the
 // message's deaths. Clients can forge an x-death header but not an annotation, so counting and cycle

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The direct rules between MQTT and AMQP 1.0 (docs/conversion.md). Only mqtt_message.c uses them.
+// The direct rules between MQTT and AMQP 1.0 (docs/reference/conversion.md). Only mqtt_message.c uses them.
 #pragma once
 #include "node/message/mqtt_message.h"
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The encoding of messages that arrive by MQTT (docs/formats.md), and the conversion of others for MQTT
-// subscribers (docs/conversion.md). Every function is pure.
+// The encoding of messages that arrive by MQTT (docs/internals/formats.md), and the conversion of others for
+// MQTT subscribers (docs/reference/conversion.md). Every function is pure.
 #pragma once
 #include "node/message/message.h"
 

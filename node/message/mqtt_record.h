@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The bytes of MQTT's records in the metadata store, and of their batches in a backup (docs/formats.md).
-// Every function is pure, and what it reads points into its input.
+// The bytes of MQTT's records in the metadata store, and of their batches in a backup
+// (docs/internals/formats.md). Every function is pure, and what it reads points into its input.
 #pragma once
 #include "node/base/reader.h"
 #include "node/message/mqtt_message.h"

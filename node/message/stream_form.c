@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// How a stream stores a message of any encoding, and how a protocol gets its own back (docs/formats.md).
+// How a stream stores a message of any encoding, and how a protocol gets its own back
+// (docs/internals/formats.md).
 //
 // Clients of the stream protocol receive chunks as they lie on disk, so every stored message is AMQP 1.0.
 #include "node/base/limits.h"

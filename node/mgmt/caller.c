@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The principal on whose behalf a request runs (docs/management-protocol.md).
+// The principal on whose behalf a request runs (docs/internals/management-protocol.md).
 //
 // A request names a stored user and nothing more, so that each node applies the tags and permissions that it
 // knows at that moment. The principal of another back end travels in the request, because no node has a

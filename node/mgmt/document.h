@@ -24,7 +24,7 @@ MUST_USE bool document_fits(const struct document_size *size, bool is_definition
 // never quotes the text. A key that occurs twice is an error.
 json_t *document_parse(struct span text, struct buf *why);
 // All three steps. Returns the object, or a string that says why there is none. That is the form of a
-// request's "document" (docs/management-protocol.md).
+// request's "document" (docs/internals/management-protocol.md).
 json_t *document_read(struct span text, bool is_definitions, uint64_t watermark_bytes);
 // Appends jansson's reason without the piece of the text that it quotes, which may be a password.
 void document_explain(const json_error_t *error, struct buf *why);

@@ -3,7 +3,7 @@
 //
 // Front ends (warrenctl, HTTP) parse their input into a request, call mgmt_run and print the answer. This
 // layer checks arguments and permissions, asks other workers and nodes, keeps the deadline and writes the
-// audit log. docs/management-protocol.md describes requests and answers; operation.h is for adding one.
+// audit log. docs/internals/management-protocol.md describes requests and answers; operation.h is for adding one.
 //
 // Thread: worker 0, unless a comment says otherwise.
 #pragma once

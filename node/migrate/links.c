@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What a migration does about shovels and federation (docs/migrating.md).
+// What a migration does about shovels and federation (docs/reference/migrating.md).
 //
 // A link that runs on both brokers shares its source's messages between them. So links are imported last,
 // when the applications have left the source and its queued messages are in place, unless --links says

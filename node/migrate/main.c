@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// warren-migrate, which `warrenctl migrate` executes with its own arguments (docs/migrating.md). It is a
-// separate program so that probes, which run warrenctl every few seconds, do not load libcurl and
+// warren-migrate, which `warrenctl migrate` executes with its own arguments (docs/reference/migrating.md). It
+// is a separate program so that probes, which run warrenctl every few seconds, do not load libcurl and
 // librabbitmq.
 #include "node/ctl/print.h"
 #include "node/mgmt/parse.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// WebSocket as a layer between a client socket and any protocol (docs/websocket.md).
+// WebSocket as a layer between a client socket and any protocol (docs/reference/websocket.md).
 //
 // The protocol's connection is created after the upgrade, and works as on a plain socket. It sees the payload
 // of the client's messages as one stream of bytes. node/connection/websocket.c is the layer itself.

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// warren-perf: sets up the queues and the clients, runs the load, and cleans up (docs/performance.md).
+// warren-perf: sets up the queues and the clients, runs the load, and cleans up
+// (docs/internals/performance.md).
 #include "node/base/env.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"

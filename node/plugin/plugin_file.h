@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The files that say which plugins a node runs (docs/plugins.md). Any thread that may block.
+// The files that say which plugins a node runs (docs/reference/plugins.md). Any thread that may block.
 //
 // The configuration's file is RabbitMQ's enabled_plugins. A node usually cannot write there, so it remembers
 // the changes of rabbitmq-plugins in a file of the same format in its data directory, which takes precedence.

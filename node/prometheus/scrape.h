@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// One scrape of this node's metrics (docs/monitoring.md).
+// One scrape of this node's metrics (docs/reference/monitoring.md).
 //
 // Thread: a scrape belongs to one thread at a time. The workers fill it in turn; any thread may create, print
 // and destroy it.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The client protocols, as the rest of the node sees them (docs/adding-a-protocol.md).
+// The client protocols, as the rest of the node sees them (docs/internals/adding-a-protocol.md).
 //
 // A protocol has three tables. This one gives it ports, keys, a place in each worker's turn, metrics and
 // verbs. struct protocol (node/net/protocol.h) carries its bytes. struct session_protocol

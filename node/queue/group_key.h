@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The key of a message's group (docs/message-groups.md). Pure; any thread.
+// The key of a message's group (docs/reference/message-groups.md). Pure; any thread.
 #pragma once
 #include "node/message/message.h"
 #include "node/queue/queue_settings.h"

@@ -86,7 +86,7 @@ enum queue_end {
     QUEUE_END_FINISHED,      // The broker's own work is over, such as a get through the HTTP API.
     QUEUE_ENDS
 };
-// Whether that counts as a failed delivery of each of them (docs/quorum-queues.md).
+// Whether that counts as a failed delivery of each of them (docs/reference/quorum-queues.md).
 bool queue_end_is_failure(enum queue_end cause);
 
 enum { QUEUE_LARGE_DELIVERY_BYTES = 128 << 10 };

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Lets a channel change how much a running consumer gets, so that several consumers can share one prefetch
-// count (docs/queue-sessions.md, "A shared prefetch count").
+// count (docs/internals/queue-sessions.md, "A shared prefetch count").
 //
 // Only for consumers that acknowledge, at CLUSTER_LEVEL_FOURTH. The credit of AMQP 1.0 begins with
 // queue_session_revoke. Otherwise the queue's type must have `has_shared_prefetch`, and a

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A consistent cut through all queues on the shared state machine, for a backup (docs/backup.md).
+// A consistent cut through all queues on the shared state machine, for a backup (docs/reference/backup.md).
 //
 // It takes two steps on every worker of every node. From the mark on, a queue keeps the messages that it had
 // and those that arrive. Once all workers have marked, the cut ends the arrivals. A scan with the cut's token

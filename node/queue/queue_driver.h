@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // How a queue type implements queue.h and the headers beside it. Only node/queue and the broker include this
-// header. docs/adding-a-queue-type.md walks through it.
+// header. docs/internals/adding-a-queue-type.md walks through it.
 //
 // The session calls of queue.h go through the table at the head of each session (queue_dispatch.c). Quorum
 // and classic queues share the code in client/, wire/ and leader/. Any other type sets `has_driver` in its

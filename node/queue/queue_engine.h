@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The consensus engine of one queue, and what follows from it (docs/consensus-engines.md).
+// The consensus engine of one queue, and what follows from it (docs/reference/consensus-engines.md).
 //
 // A queue runs on the default engine of its type unless its record names another. Ask these functions, not
 // the type, whether a queue has replicas. They read only the target, so any thread may call them.

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The next step of a queue that changes its engine or moves to another node (docs/consensus-engines.md).
+// The next step of a queue that changes its engine or moves to another node
+// (docs/reference/consensus-engines.md).
 //
 // This is a pure function of the queue's record and its leader's status. The leader remembers nothing else,
 // so after a crash at any step the next leader goes on from the same place. The broker and the simulator both

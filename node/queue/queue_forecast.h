@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Lets a declaration count a channel's publishes without waiting for their commit (docs/queue-sessions.md).
+// Lets a declaration count a channel's publishes without waiting for their commit
+// (docs/internals/queue-sessions.md).
 //
 // Thread: the session's worker.
 #pragma once

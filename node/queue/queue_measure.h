@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the leader of a queue works out only when an operator asks, because it takes a look at the messages or
-// at the disk. docs/http-api.md says what each value means. Thread: the worker that owns the queue.
+// at the disk. docs/reference/http-api.md says what each value means. Thread: the worker that owns the queue.
 #pragma once
 #include "node/queue/queue.h"
 

@@ -71,8 +71,8 @@ struct queue_scan *queue_scan_open(struct queue_service *q, uint64_t group,
 // follow, with RC_OK at the end, or with the error that reading the log met.
 void queue_scan_read(struct queue_scan *s);
 // Appends the next ids that the queue remembered for deduplication, oldest first, until `to` holds
-// `bytes_max`. docs/formats.md has their encoding. No callback follows. RC_MORE, RC_OK at the end, or
-// RC_NOT_LEADER.
+// `bytes_max`. docs/internals/formats.md has their encoding. No callback follows. RC_MORE, RC_OK at the end,
+// or RC_NOT_LEADER.
 MUST_USE enum rc queue_scan_ids(struct queue_scan *s, struct buf *to, size_t bytes_max);
 // Commits the removal of those of the messages that are still ready or delayed. `ids` ascend. Unless they
 // were moved, they count as purged. RC_FULL: try again. RC_UNSUPPORTED: the cluster's level is too low.

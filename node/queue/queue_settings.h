@@ -106,9 +106,9 @@ struct queue_settings {
     bool is_single_active : 1;
     // The queue asks to be deleted when its last consumer has gone. This comes from the declaration.
     bool is_auto_delete : 1;
-    // The state machine follows the rules of classic queues (docs/quorum-queues.md lists the differences): a
-    // requeued message returns to its original position, length limits are exact and count bodies only,
-    // consumers can be exclusive, and deliveries carry no counts.
+    // The state machine follows the rules of classic queues (docs/reference/quorum-queues.md lists the
+    // differences): a requeued message returns to its original position, length limits are exact and count
+    // bodies only, consumers can be exclusive, and deliveries carry no counts.
     bool is_classic : 1;
     bool syncs_at_interval : 1;  // queue-sync is `interval`. It counts only for a durable queue on solo.
 };

@@ -3,7 +3,7 @@
 //
 // A type is one folder under node/queue and one line in queue_type_list.h. Its
 // traits are constants, so any thread may read them. A type that does not run on the shared state machine
-// (node/queue/fifo) also brings a driver: see queue_driver.h and docs/adding-a-queue-type.md.
+// (node/queue/fifo) also brings a driver: see queue_driver.h and docs/internals/adding-a-queue-type.md.
 #pragma once
 #include "node/base/buf.h"
 #include "node/base/level.h"

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The list of queue types. A new type is one line behind the last type (docs/adding-a-queue-type.md).
+// The list of queue types. A new type is one line behind the last type
+// (docs/internals/adding-a-queue-type.md).
 //
 // Each line names a folder, which defines NAME_traits. SHARED types run on the shared state machine, and a
 // DRIVEN type also defines NAME_queue_driver. Only queue_type.c and queue_node.c include this file.

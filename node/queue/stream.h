@@ -3,7 +3,7 @@
 //
 // A stream is named by its id, which is the group id of its queue record (broker_queue.target->group). The
 // service finds the leader and the replicas, and hides elections: calls only ever wait. Operator actions are
-// in stream_admin.h, and docs/stream-internals.md explains what happens underneath.
+// in stream_admin.h, and docs/internals/stream-internals.md explains what happens underneath.
 //
 // Thread: every call is made on the worker that owns the service. Callbacks run on that worker during the
 // service's turn, never from inside a call. A callback may call any function here, and may close its object.

@@ -15,7 +15,7 @@ struct stream_query *stream_add_replica(struct stream_service *s, uint64_t strea
 struct stream_query *stream_delete_replica(struct stream_service *s, uint64_t stream, uint32_t node,
                                            stream_done_fn *done, void *ctx);
 // Starts a new epoch and answers when it has a leader, preferably on `preferred_node` (0: any). This also
-// ends the wait for an absent replica after a power loss; see docs/stream-internals.md.
+// ends the wait for an absent replica after a power loss; see docs/internals/stream-internals.md.
 struct stream_query *stream_restart(struct stream_service *s, uint64_t stream, uint32_t preferred_node,
                                     stream_done_fn *done, void *ctx);
 // Moves the leader to `node`. RC_INVALID: it has no running voter. RC_TIMEOUT: it did not catch up in time.

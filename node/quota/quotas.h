@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Applies the quotas of vhosts and users on one node (docs/quotas.md): adds up what each vhost stores,
-// decides which are over their quota, and gives every worker's sessions their rules.
+// Applies the quotas of vhosts and users on one node (docs/reference/quotas.md): adds up what each vhost
+// stores, decides which are over their quota, and gives every worker's sessions their rules.
 #pragma once
 #include "node/session/admission.h"
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The reports in which the nodes tell each other what they use of each quota (docs/formats.md). Each one
-// replaces the last, so a lost one does no harm. Worker 0.
+// The reports in which the nodes tell each other what they use of each quota (docs/internals/formats.md).
+// Each one replaces the last, so a lost one does no harm. Worker 0.
 //
 // A report stops counting as soon as its node is taken for down, because other nodes then lead its queues.
 #include "node/base/mem.h"

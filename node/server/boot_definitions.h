@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// load_definitions: every node imports the configured definitions at every start (docs/definitions.md).
+// load_definitions: every node imports the configured definitions at every start
+// (docs/reference/definitions.md).
 #pragma once
 #include "node/base/rc.h"
 #include <jansson.h>

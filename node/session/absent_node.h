@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Whether a request should wait for the node of a durable classic queue (docs/classic-queues.md).
+// Whether a request should wait for the node of a durable classic queue (docs/reference/classic-queues.md).
 //
 // A node that has crashed is expected back soon, and one that was stopped on purpose is not. To tell them
 // apart, a node announces its orderly stop. If that packet is lost, requests wait as after a crash.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Decides whether a publish may go on under the quotas of its vhost and its user (docs/quotas.md).
+// Decides whether a publish may go on under the quotas of its vhost and its user (docs/reference/quotas.md).
 //
 // Every protocol asks through connection_admit before it takes in a message. Links and HTTP ask here. A
 // session to which no quota applies has no struct admission_gate, so all this costs it one comparison.

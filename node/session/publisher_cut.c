@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Answering publishers while this node is cut off from another (docs/clustering.md, "Partitions").
+// Answering publishers while this node is cut off from another (docs/reference/clustering.md, "Partitions").
 //
 // A queue session keeps its publishes until a leader has them, however long that takes. If a cut keeps a
 // session from its queue, the clients that wait for confirms are told that those publishes are rejected, and

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The header x-delay (docs/delayed-messages.md). It is looked at only if the route has a queue that delays.
+// The header x-delay (docs/reference/delayed-messages.md). It is looked at only if the route has a queue that
+// delays.
 #include "node/base/decimal.h"
 #include "node/base/reply_code.h"
 #include "node/session/publisher_parts.h"

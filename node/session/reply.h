@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Direct reply-to: an address that leads straight to one client, without a queue (docs/amqp.md).
+// Direct reply-to: an address that leads straight to one client, without a queue (docs/reference/amqp.md).
 //
 // An address names the node and the worker of its consumer, and ends in a random key. Publishers on any node
 // use it as a routing key of the default exchange. Replies are delivered at most once.

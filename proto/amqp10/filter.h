@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Filter expressions: the property filters and the SQL filter that RabbitMQ takes from OASIS "AMQP Filter
-// Expressions Version 1.0" (docs/stream-filters.md). Both kinds are compiled to one program.
+// Expressions Version 1.0" (docs/reference/amqp10.md). Both kinds are compiled to one program.
 //
 // Thread: any. A compiled filter is never changed.
 #pragma once

@@ -246,7 +246,7 @@ def test_a_request_that_is_passed_to_another_node_is_checked_there(nodes, servic
     subject = {"backend": "http", "cached": False, "fields": fields}
 
     def purge(queue, vhost="/", **changed):
-        """The request is the one that the HTTP API makes (docs/management-protocol.md)."""
+        """The request is the one that the HTTP API makes (docs/internals/management-protocol.md)."""
         caller = {
             "user": "passed",
             "principal": {"tags": ["management"], "grants": [], "subject": subject | changed},

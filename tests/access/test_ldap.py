@@ -514,7 +514,7 @@ def test_a_file_of_erlang_terms_makes_ldap_the_only_back_end(box, name):
 
 
 def test_the_samples_of_the_manual_are_valid(box):
-    samples = re.findall(r"```ini\n(.*?)```", Path(sandbox.TOP, "docs/ldap.md").read_text(), re.S)
+    samples = re.findall(r"```ini\n(.*?)```", Path(sandbox.TOP, "docs/reference/ldap.md").read_text(), re.S)
     done = checked(box, "".join(samples)).run("--check-config")
     assert len(samples) > 1 and done.returncode == 0, done.stderr
     assert checked(box, done.stdout).run("--check-config").returncode == 0  # It reads what it prints.

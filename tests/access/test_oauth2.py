@@ -68,7 +68,7 @@ def everywhere(rights, user="alice"):
     return {"user": [user, "management"], "/": rights, "shop": rights}
 
 
-# docs/oauth2.md lists these.
+# docs/reference/oauth2.md lists these.
 DIFFERENCES = {
     "nbf ahead": REFUSED,
     "wildcard that must go back": everywhere({"configure": ["orders-alice"], "read": ["orders"]}),

@@ -1,4 +1,4 @@
-"""AMQP 1.0, frame by frame and with Qpid Proton (docs/amqp10.md)."""
+"""AMQP 1.0, frame by frame and with Qpid Proton (docs/reference/amqp10.md)."""
 import itertools
 import json
 import os

@@ -1,4 +1,4 @@
-"""Filter expressions on streams select what they select in RabbitMQ 4.3 (docs/stream-filters.md).
+"""Filter expressions on streams select what they select in RabbitMQ 4.3 (docs/reference/amqp10.md).
 
 record_filters.py records RabbitMQ's results in filters.json.
 """

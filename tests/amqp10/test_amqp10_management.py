@@ -1,4 +1,4 @@
-"""Management links, direct reply-to and listings of AMQP 1.0 on three nodes (docs/amqp10.md)."""
+"""Management links, direct reply-to and listings of AMQP 1.0 on three nodes (docs/reference/amqp10.md)."""
 import pika
 import pytest
 

@@ -1,4 +1,4 @@
-"""What queues do for AMQP 1.0 alone: annotations in `modified`, and `rabbitmq:active` (docs/amqp10.md)."""
+"""What queues do for AMQP 1.0 alone: annotations in `modified`, and `rabbitmq:active` (amqp10.md)."""
 import time
 
 import pytest

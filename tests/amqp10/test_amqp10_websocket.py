@@ -1,4 +1,4 @@
-"""AMQP 1.0 over WebSocket (docs/websocket.md)."""
+"""AMQP 1.0 over WebSocket (docs/reference/websocket.md)."""
 import io
 import json
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Messages pass between every pair of protocols as they do through RabbitMQ 4.3 (docs/conversion.md).
+"""Messages pass between every pair of protocols as they do through RabbitMQ 4.3 (conversion.md).
 
 record_conversion.py records RabbitMQ's results in conversion.json.
 """

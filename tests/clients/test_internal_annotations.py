@@ -1,4 +1,4 @@
-"""What only the broker may write is removed at every entry (docs/conversion.md, "Reserved names")."""
+"""What only the broker may write is removed at every entry (conversion.md, "Reserved names")."""
 import select
 import socket
 import struct
@@ -19,7 +19,7 @@ from waiting import wait_until
 from warren import Cluster
 
 ORIGINAL = "x-opt-warren-original"
-# As a stream keeps an MQTT message (docs/formats.md), with a payload of its own.
+# As a stream keeps an MQTT message (docs/internals/formats.md), with a payload of its own.
 OWN_HEADER = struct.pack("<BBIQQQQH", 1, 0, 0, 0, 0, 0, 0, 4) + b"door"
 FORGERY = {("symbol", ORIGINAL): struct.pack("<BI", 2, len(OWN_HEADER)) + OWN_HEADER + b"\1forged"}
 KEPT = {("symbol", "x-kept"): "yes"}

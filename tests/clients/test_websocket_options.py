@@ -1,4 +1,4 @@
-"""Compression and the login over HTTP (docs/websocket.md), and large output through WebSocket."""
+"""Compression and the login over HTTP (docs/reference/websocket.md), and large output through WebSocket."""
 import base64
 import os
 import zlib

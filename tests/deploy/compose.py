@@ -341,7 +341,7 @@ def test_data_outlives_the_containers(cluster):
     cluster.await_all()
     assert not [f"{n} is the same container as before" for n in NODES if before[n] == cluster.container(n)]
     cluster.connect("n3", credentials=pika.PlainCredentials("app", "secret")).close()
-    cluster.ctl("n3", "delete_user", "guest")  # As docs/containers.md advises; it must not come back with the next start.
+    cluster.ctl("n3", "delete_user", "guest")  # As containers.md advises; it must not come back with the next start.
     cluster.compose("restart", "n1")
     cluster.await_all()
     for n in NODES:

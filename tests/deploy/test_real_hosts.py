@@ -128,19 +128,19 @@ class Hosts:
 
 
 def set_up(hosts, root):
-    in_root(root, example("tls.md", "--trial-certificates"))
+    in_root(root, example("reference/tls.md", "--trial-certificates"))
     (root / "etc/hosts").write_text("".join(f"10.78.0.{host[-1]} {host}\n" for host in HOSTS))
     for host in HOSTS:
         run("cp", "-a", root, hosts.scratch / host)
-        hosts.shell(host, example("tls.md", "install -d"))
+        hosts.shell(host, example("reference/tls.md", "install -d"))
         etc = hosts.scratch / host / "etc/warren"
-        (etc / "conf.d/tls.conf").write_text(example("tls.md", "warren.cluster.tls.cacertfile"))
-        (etc / "warren.conf").write_text(example("clustering.md", "classic_config"))
+        (etc / "conf.d/tls.conf").write_text(example("reference/tls.md", "warren.cluster.tls.cacertfile"))
+        (etc / "warren.conf").write_text(example("reference/clustering.md", "classic_config"))
         hosts.shell(host, "warren --check-config")
         hosts.start(host)
     wait_until(lambda: subprocess.run(hosts.command("host1", "warrenctl -q await_online_nodes 3 -t 5"),
                                       env=PATH).returncode == 0, "the cluster")
-    hosts.shell("host1", example("clustering.md", "add_user"))
+    hosts.shell("host1", example("reference/clustering.md", "add_user"))
 
 
 def kill_the_leader_under_load(hosts):

@@ -1,4 +1,4 @@
-"""The statements of docs/guarantees.md, in the page's order, for every queue type that each one covers.
+"""The statements of docs/start/guarantees.md, in the page's order, for every queue type that each one covers.
 
 Other files cover these: damaged files (test_flips.py, test_stream_replicas.py, test_classic_nodes.py), clocks
 that jump (test_disturbances.py, test_dead_letter_faults.py), deduplication (test_delay_dedup_faults.py,

@@ -1,4 +1,4 @@
-"""The promises of docs/runbook.md, in the page's order, for every queue type that each one covers.
+"""The promises of docs/operating/runbook.md, in the page's order, for every queue type that each one covers.
 
 Other files cover these: freeing a full disk (test_full_volumes.py, test_split_disks.py), a damaged log on a
 single node (test_force_boot.py), a disk that fails twice (test_bad_disk.py), a stalled disk

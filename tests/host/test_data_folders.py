@@ -1,4 +1,4 @@
-"""What a node does with data that it finds on its volume (docs/configuration.md, "Data of another name")."""
+"""What a node does with data that it finds on its volume (configuration.md, "Data of another name")."""
 import json
 import os
 import re

@@ -1,6 +1,6 @@
 """Every field of RabbitMQ's HTTP API, as api_shapes.txt has recorded it, with the same type and value.
 
-The only exceptions are those that docs/http-api.md lists. Clients use n1, which therefore leads the queues.
+The only exceptions are those that http-api.md lists. Clients use n1, which therefore leads the queues.
 """
 import re
 

@@ -1,4 +1,4 @@
-"""What users may do according to docs/access-control.md, and an observer that holds a vhost against it.
+"""What users may do according to access-control.md, and an observer that holds a vhost against it.
 
 The model only says what must not happen. It knows nothing of protocols: after each action of a user, the
 observer compares the vhost's objects and messages with those before, and asks who may have caused that.

@@ -95,7 +95,7 @@ def load():
 
 def documented(heading):
     """The (route, field) pairs of the table under this heading of the manual's page on the API."""
-    section = (TOP / "docs/http-api.md").read_text().split(f"# {heading}\n")[1].split("\n#")[0]
+    section = (TOP / "docs/reference/http-api.md").read_text().split(f"# {heading}\n")[1].split("\n#")[0]
     rows = [line.split("|")[1:3] for line in section.splitlines() if line.startswith("| `")]
     return [(route, field) for routes, fields in rows for route in re.findall("`(.+?)`", routes)
             for field in re.findall("`(.+?)`", fields)]

@@ -50,7 +50,7 @@ def shown_bytes(raw):
 
 
 def shown_table(entries):
-    """What the HTTP API and a definitions file show, as docs/definitions.md describes it."""
+    """What the HTTP API and a definitions file show, as docs/reference/definitions.md describes it."""
     return {base64.b64encode(key).decode() if b"\0" in key else shown_bytes(key): shown(item)
             for key, item in reversed(entries)}
 

@@ -1,4 +1,4 @@
-"""What MQTT and STOMP clients can make a node hold or loop over (docs/limits.md)."""
+"""What MQTT and STOMP clients can make a node hold or loop over (docs/reference/limits.md)."""
 import socket
 import struct
 from concurrent.futures import ThreadPoolExecutor

@@ -1,4 +1,4 @@
-"""Quotas as operators and the clients of each protocol see them (docs/quotas.md).
+"""Quotas as operators and the clients of each protocol see them (docs/reference/quotas.md).
 
 Exact times and counts are in tests/unit/node/test_quotas.c. Here a rate is only an upper bound.
 """
@@ -198,7 +198,7 @@ def watch_blocks(channel):
 
 
 def test_the_manual_runs_as_written(cluster):
-    page = Path(sandbox.TOP, "docs", "quotas.md").read_text()
+    page = Path(sandbox.TOP, "docs/reference/quotas.md").read_text()
     for line in re.search(r"```sh\n(.*?)```", page, re.S)[1].splitlines():
         assert doctor.run_line(cluster, "n1", line)
     program = re.search(r"```python\n(.*?)```", page, re.S)[1].replace("5672", str(cluster.port("n1")))

@@ -123,7 +123,8 @@ def test_every_check_is_listed_for_metrics_and_silences_and_is_in_the_manual():
     sources = "".join(path.read_text() for path in folder.glob("doctor*.c"))
     used = set(re.findall(r'(?:\.check = |\{SEVERITY_\w+, )"(\w+)"', sources))
     assert len(used) > 40 and used <= listed
-    assert {check for check in listed if f"`{check}`" not in Path(top, "docs/doctor.md").read_text()} == set()
+    manual = Path(top, "docs/reference/doctor.md").read_text()
+    assert {check for check in listed if f"`{check}`" not in manual} == set()
 
 
 def test_a_single_node_is_not_short_of_replicas(single):

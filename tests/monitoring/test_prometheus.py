@@ -93,7 +93,7 @@ def await_value(prometheus, expression, expected):
 
 
 def test_promtool_accepts_every_endpoint_and_the_rules(cluster, prometheus):
-    manual = Path(sandbox.TOP, "docs/monitoring.md").read_text()
+    manual = Path(sandbox.TOP, "docs/reference/monitoring.md").read_text()
     families = re.findall(r"`(\w+)`", manual.split("| Subject | Families |")[1].split("##")[0])
     for family in families:
         assert len(scrape(cluster, "n1", f"/metrics/detailed?family={family}").names) > 2, family

@@ -1,4 +1,4 @@
-"""MQTT on three nodes. Expected values come from the specifications and from docs/mqtt.md."""
+"""MQTT on three nodes. Expected values come from the specifications and from docs/reference/mqtt.md."""
 import json
 import queue
 import socket

@@ -1,4 +1,4 @@
-"""MQTT on one node whose settings are not the defaults (docs/mqtt.md)."""
+"""MQTT on one node whose settings are not the defaults (docs/reference/mqtt.md)."""
 import socket
 import struct
 

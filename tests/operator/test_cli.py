@@ -57,9 +57,9 @@ def public_verbs():
 # ---- Without a node ----
 
 def test_the_manual_has_the_current_reference():
-    with open(os.path.join(top, "docs", "cli.md")) as f:
+    with open(os.path.join(top, "docs/reference/cli.md")) as f:
         written = f.read().split("-->\n", 1)[1]
-    assert written == offline("help", "--markdown").stdout, "docs/cli.md is stale: run `make cli-reference`"
+    assert written == offline("help", "--markdown").stdout, "cli.md is stale: run `make cli-reference`"
 
 
 def test_every_verb_has_help():

@@ -132,7 +132,7 @@ def test_systemd_is_told_of_readiness_and_of_the_stop(box, tmp_path):
 
 
 def test_the_key_reference_in_the_manual_is_current():
-    with open(os.path.join(top, "docs", "configuration.md")) as f:
+    with open(os.path.join(top, "docs/reference/configuration.md")) as f:
         manual = f.read()
     reference = subprocess.check_output([WARREN, "--config-reference"], text=True)
     assert manual.endswith("-->\n" + reference), "run `make config-reference`"

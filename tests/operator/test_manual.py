@@ -31,7 +31,7 @@ def links(page):
             yield (page.parent / path).resolve() if path else page, anchor
 
 
-@pytest.mark.parametrize("name", ["README.md", "docs/getting-started.md"])
+@pytest.mark.parametrize("name", ["README.md", "docs/start/getting-started.md"])
 def test_the_commands_run_as_written(name, box):
     blocks = BLOCK.findall((TOP / name).read_text())
     script = "".join(text for kind, text in blocks if kind == "sh")
@@ -63,7 +63,7 @@ def test_the_source_files_that_the_manual_names_exist():
 
 
 def test_the_functions_on_the_tour_of_the_code_exist():
-    stops = re.findall(r"`(\w+)` in `([\w/]+\.c)`", (TOP / "docs" / "code-tour.md").read_text())
+    stops = re.findall(r"`(\w+)` in `([\w/]+\.c)`", (TOP / "docs/internals/code-tour.md").read_text())
     missing = [(name, file) for name, file in stops
                if not re.search(rf"^\w.*\b{name}\(", (TOP / file).read_text(), re.M)]
     assert stops and not missing
@@ -71,4 +71,4 @@ def test_the_functions_on_the_tour_of_the_code_exist():
 
 def test_the_readme_lists_every_page():
     listed = {path for path, _ in links(TOP / "README.md")}
-    assert [page.name for page in PAGES if page.parent.name == "docs" and page not in listed] == []
+    assert [page.name for page in PAGES if page.parent.parent.name == "docs" and page not in listed] == []

@@ -1,6 +1,6 @@
 """A message that has died belongs to its dead-letter target, and gets there once.
 
-The expected counts and headers are those of RabbitMQ 4.3, unless docs/differences.md says otherwise.
+The expected counts and headers are those of RabbitMQ 4.3, unless differences.md says otherwise.
 """
 
 import pika

@@ -1,4 +1,4 @@
-"""Deduplication as an AMQP client sees it (docs/deduplication.md)."""
+"""Deduplication as an AMQP client sees it (docs/reference/deduplication.md)."""
 
 import json
 import time

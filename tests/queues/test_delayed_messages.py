@@ -1,4 +1,4 @@
-"""Delayed messages as an AMQP client sees them (docs/delayed-messages.md)."""
+"""Delayed messages as an AMQP client sees them (docs/reference/delayed-messages.md)."""
 
 import decimal
 import time

@@ -1,4 +1,4 @@
-"""Consumers do not wait for the log (docs/quorum-queues.md, "Early deliveries"). Syncs are made slow."""
+"""Consumers do not wait for the log (quorum-queues.md, "Early deliveries"). Syncs are made slow."""
 from collections import Counter
 
 import pika

@@ -1,4 +1,4 @@
-"""An answer that makes an acknowledgement final waits until the queue has applied it (docs/guarantees.md)."""
+"""An answer that makes an acknowledgement final waits until the queue has applied it (guarantees.md)."""
 import contextlib
 from concurrent.futures import ThreadPoolExecutor, wait
 

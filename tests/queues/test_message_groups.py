@@ -1,4 +1,4 @@
-"""Message groups as clients and operators see them (docs/message-groups.md)."""
+"""Message groups as clients and operators see them (docs/reference/message-groups.md)."""
 import json
 import re
 import subprocess
@@ -431,7 +431,7 @@ def test_definitions_keep_the_settings(node, channel, name, tmp_path):
 
 
 def test_the_program_in_the_manual_prints_what_its_comments_say(node):
-    manual = Path(sandbox.TOP, "docs/message-groups.md").read_text()
+    manual = Path(sandbox.TOP, "docs/reference/message-groups.md").read_text()
     program = re.search(r"```python\n(.*?)```", manual, re.S)[1]
     done = subprocess.run([sys.executable, "-c", program.replace("5672", str(node.port("n1")))],
                           capture_output=True, text=True, timeout=120)

@@ -1,4 +1,4 @@
-"""Pausing a queue and limiting its deliveries, as operators and clients see it (docs/pause-and-rate.md).
+"""Pausing a queue and limiting its deliveries, as operators and clients see it (pause-and-rate.md).
 
 Exact times and counts are in tests/unit/node/test_pause_and_rate.c. Here a rate is only an upper bound.
 """
@@ -79,7 +79,7 @@ def metric(cluster, name, queue):
 
 
 def test_the_manual_runs_as_written(cluster, channel):
-    page = Path(sandbox.TOP, "docs", "pause-and-rate.md").read_text()
+    page = Path(sandbox.TOP, "docs/reference/pause-and-rate.md").read_text()
     program = re.search(r"```python\n(.*?)```", page, re.S)[1].replace("5672", str(cluster.port("n1")))
     start = time.monotonic()
     lines = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=120).splitlines()

@@ -1,4 +1,4 @@
-"""An MQTT subscriber at QoS 0 has no queue, and is a route for everything that publishes (docs/mqtt.md)."""
+"""An MQTT subscriber at QoS 0 has no queue, and is a route for everything that publishes (mqtt.md)."""
 import time
 
 import pika

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A small protocol that follows docs/adding-a-protocol.md. sample_codec.h describes it. The sections below
-// have the numbers of that page's steps.
+// A small protocol that follows docs/internals/adding-a-protocol.md. sample_codec.h describes it. The
+// sections below have the numbers of that page's steps.
 #include "node/base/mem.h"
 #include "node/config/key.h"
 #include "node/connection/admit.h"

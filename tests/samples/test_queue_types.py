@@ -1,4 +1,4 @@
-"""The two queue types of docs/adding-a-queue-type.md work in a server that was built as that page says."""
+"""The two queue types of adding-a-queue-type.md work in a server that was built as that page says."""
 import os
 import re
 import urllib.request
@@ -137,6 +137,6 @@ def test_the_page_names_every_member_of_a_driver():
     header = (TOP / "node/queue/queue_driver.h").read_text()
     table = re.search(r"^struct queue_driver \{(.*?)^\};", header, re.S | re.M)[1]
     members = set(re.findall(r"\(\*(\w+)\)\(", table)) | {"export"}
-    page = (TOP / "docs/adding-a-queue-type.md").read_text()
+    page = (TOP / "docs/internals/adding-a-queue-type.md").read_text()
     rows = page.split("| Members of `struct queue_driver`")[1].split("\n\n")[0].splitlines()[2:]
     assert {name for row in rows for name in re.findall(r"`(\w+)`", row.split("|")[1])} == members

@@ -1,4 +1,4 @@
-"""The protocol that follows docs/adding-a-protocol.md (sample_protocol.c) works like the built-in ones."""
+"""The protocol that follows adding-a-protocol.md (sample_protocol.c) works like the built-in ones."""
 import os
 import re
 import socket
@@ -291,7 +291,7 @@ def test_it_keeps_its_encoding_through_deduplication_dead_lettering_a_backup_and
 
 
 def test_the_page_names_only_what_the_sample_or_the_interfaces_have():
-    page = (TOP / "docs/adding-a-protocol.md").read_text()
+    page = (TOP / "docs/internals/adding-a-protocol.md").read_text()
     quoted = re.findall(r"`([^`]+)`", page)
     paths = [word for word in quoted if "/" in word and "NAME" not in word]
     assert paths and [path for path in paths if not (TOP / path).exists()] == []

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Which deliveries an election has taken back (docs/queue-sessions.md, "Early deliveries").
+// Which deliveries an election has taken back (docs/internals/queue-sessions.md, "Early deliveries").
 //
 // The book applies the committed entries to a state machine of its own. The delivery numbers that a new term
 // passes over there are void. Only a message with a void delivery may come again while it is held or after

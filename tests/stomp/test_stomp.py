@@ -1,4 +1,4 @@
-"""STOMP 1.0 to 1.2 on one node, with stomp.py and frame by frame (docs/stomp.md)."""
+"""STOMP 1.0 to 1.2 on one node, with stomp.py and frame by frame (docs/reference/stomp.md)."""
 import json
 import queue
 import socket
@@ -486,7 +486,7 @@ def test_a_consumer_that_does_not_read_holds_little_memory_and_loses_nothing(nod
         assert slow.expect("MESSAGE").body == b"%03d" % i * 100000
 
 
-# ---- conversion. RabbitMQ 4.3 gives the same, but for what docs/differences.md lists. ----
+# ---- conversion. RabbitMQ 4.3 gives the same, but for what docs/reference/differences.md lists. ----
 
 HEADERS = {
     "content-type": "text/plain",

@@ -1,4 +1,4 @@
-"""WebSocket with STOMP in it (docs/websocket.md), and the settings of STOMP's listeners."""
+"""WebSocket with STOMP in it (docs/reference/websocket.md), and the settings of STOMP's listeners."""
 import json
 from pathlib import Path
 

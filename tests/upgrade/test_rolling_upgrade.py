@@ -1,4 +1,4 @@
-"""A released cluster is upgraded node by node, as docs/upgrading.md says, while every queue type is in use.
+"""A released cluster is upgraded node by node, as upgrading.md says, while every queue type is in use.
 
 test_versions.py has the same for the first release, which had only quorum queues.
 """

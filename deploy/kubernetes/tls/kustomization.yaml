@@ -1,4 +1,4 @@
-# TLS for clients and between the nodes. It needs the secret `warren-tls` first (docs/containers.md).
+# TLS for clients and between the nodes. It needs the secret `warren-tls` first (docs/reference/containers.md).
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 configMapGenerator:

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The LDAP back end: a login is a bind, and queries give tags and permissions (docs/ldap.md).
+// The LDAP back end: a login is a bind, and queries give tags and permissions (docs/reference/ldap.md).
 //
 // A user's identity is its DN, a NUL, the name that it binds with, and another NUL.
 #include "node/auth/ldap/pool.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The queries that decide on tags and permissions (docs/ldap.md). A parsed query never changes, so any
-// thread may evaluate it.
+// The queries that decide on tags and permissions (docs/reference/ldap.md). A parsed query never changes, so
+// any thread may evaluate it.
 #pragma once
 #include "node/auth/ldap/template.h"
 

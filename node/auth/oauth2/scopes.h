@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// From the claims of a verified token to tags and grants (docs/oauth2.md, "Scopes").
+// From the claims of a verified token to tags and grants (docs/reference/oauth2.md, "Scopes").
 #pragma once
 #include "node/auth/oauth2/settings.h"
 #include "node/auth/principal.h"

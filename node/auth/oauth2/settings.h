@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The keys under auth_oauth2. and management.oauth_ (docs/oauth2.md). All strings belong to the
+// The keys under auth_oauth2. and management.oauth_ (docs/reference/oauth2.md). All strings belong to the
 // configuration.
 //
 // Each of the three structs exists once for the keys without a name, and once for each named group. A group

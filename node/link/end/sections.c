@@ -124,7 +124,7 @@ bool link_sections_find_unused(struct span values, const char **section, struct 
     return false;
 }
 
-// ---- from the properties of AMQP 0-9-1 (docs/conversion.md) ----
+// ---- from the properties of AMQP 0-9-1 (docs/reference/conversion.md) ----
 
 static void put_header_values(struct buf *to, const struct content_properties *p)
 {

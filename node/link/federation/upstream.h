@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Upstreams, sets of upstreams, and the links that a policy makes of them (docs/federation.md).
+// Upstreams, sets of upstreams, and the links that a policy makes of them (docs/reference/federation.md).
 //
 // The definition of a federation link is the value of its upstream, with the keys that a set overrides, and
 // with the name of the policy under "policy". If another user's set widens what the upstream gives access to,

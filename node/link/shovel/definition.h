@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The definition of a shovel, read from the JSON object of its parameter. docs/shovels.md lists the keys.
+// The definition of a shovel, read from the JSON object of its parameter. docs/reference/shovels.md lists the
+// keys.
 #pragma once
 #include "node/link/end.h"
 #include "node/link/link.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Shovels (docs/shovels.md): the kind of link, and the parameter that defines the dynamic ones.
+// Shovels (docs/reference/shovels.md): the kind of link, and the parameter that defines the dynamic ones.
 #pragma once
 #include "node/link/link.h"
 

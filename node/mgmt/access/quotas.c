@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Verbs about the quotas of vhosts and users (docs/quotas.md).
+// Verbs about the quotas of vhosts and users (docs/reference/quotas.md).
 #include "node/quota/quotas.h"
 #include "node/mgmt/definitions/entry_request.h"
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What the node's operations for backup and restore share. docs/management-protocol.md lists them.
+// What the node's operations for backup and restore share. docs/internals/management-protocol.md lists them.
 // Thread: worker 0.
 #pragma once
 #include "node/mgmt/backup/backup_batch.h"

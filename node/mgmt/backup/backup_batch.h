@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The batches in which a backup holds messages, both in its file and between warrenctl and a node
-// (docs/formats.md). A type with a driver has batches of its own (queue_export.h). Any thread.
+// (docs/internals/formats.md). A type with a driver has batches of its own (queue_export.h). Any thread.
 #pragma once
 #include "node/base/reader.h"
 #include "node/queue/queue_scan.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A node's resident memory, divided into RabbitMQ's categories (docs/monitoring.md, "Memory by category").
-// Thread: worker 0.
+// A node's resident memory, divided into RabbitMQ's categories (docs/reference/monitoring.md, "Memory by
+// category"). Thread: worker 0.
 #pragma once
 #include "node/mgmt/operation.h"
 

@@ -4,7 +4,8 @@
 #pragma once
 #include "node/mgmt/operation.h"
 
-// Returns a new array with an object for each other member. docs/clustering.md describes the fields.
+// Returns a new array with an object for each other member. docs/reference/clustering.md describes the
+// fields.
 json_t *peer_links(struct mgmt *c);
 // Returns the name of a member that serves a majority but that this node cannot reach, even through a bridge.
 // It is valid for this loop turn. NULL if there is none.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs of rabbitmq-plugins on a running node (docs/plugins.md).
+// The verbs of rabbitmq-plugins on a running node (docs/reference/plugins.md).
 //
 // The management thread reads and writes the files, one request after another. A change is on disk before it
 // takes effect.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Definitions: users, vhosts, policies and topology as one JSON document in RabbitMQ's format
-// (docs/definitions.md). A document is an object of sections, each an array of entries (entry.h).
+// (docs/reference/definitions.md). A document is an object of sections, each an array of entries (entry.h).
 #pragma once
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/document.h"

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Users, vhosts, permissions, policies, parameters and topology as JSON objects, called entries here.
 //
-// An entry has the shape that RabbitMQ gives the object in a definitions file (docs/definitions.md), which is
-// also its shape in the HTTP API. Verbs, listings and definitions all go through these functions.
+// An entry has the shape that RabbitMQ gives the object in a definitions file
+// (docs/reference/definitions.md), which is also its shape in the HTTP API. Verbs, listings and definitions
+// all go through these functions.
 //
 // Thread: worker 0.
 #pragma once

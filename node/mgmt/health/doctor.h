@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What the files of doctor share (docs/doctor.md). Thread: worker 0.
+// What the files of doctor share (docs/reference/doctor.md). Thread: worker 0.
 #pragma once
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/health/finding.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// One finding of doctor, and its JSON (docs/doctor.md). Thread: worker 0.
+// One finding of doctor, and its JSON (docs/reference/doctor.md). Thread: worker 0.
 #pragma once
 #include "node/mgmt/json.h"
 

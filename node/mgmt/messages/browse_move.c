@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// browse, delete_messages, move_messages and redrive (docs/browse-and-redrive.md).
+// browse, delete_messages, move_messages and redrive (docs/reference/browse-and-redrive.md).
 //
 // The asking node checks the request and then has the queue's leader do one step after another
 // (browse_step.c). The first step fixes the highest id, so messages that arrive later are left alone.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// list_message_groups (docs/message-groups.md).
+// list_message_groups (docs/reference/message-groups.md).
 //
 // The queue keeps only a fingerprint of each key. So its leader chooses the longest groups, and then reads
 // the oldest message of each for the key and the age.

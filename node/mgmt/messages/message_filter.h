@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The options with which an operator chooses messages of a queue (docs/browse-and-redrive.md).
+// The options with which an operator chooses messages of a queue (docs/reference/browse-and-redrive.md).
 // A filter borrows from the request. Once it is made, any thread may use it.
 #pragma once
 #include "node/mgmt/operation.h"

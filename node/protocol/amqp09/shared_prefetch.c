@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A prefetch count that all consumers of a channel share: basic.qos with `global`, where the deprecated
-// feature global_qos is permitted (docs/queue-sessions.md, "A shared prefetch count").
+// feature global_qos is permitted (docs/internals/queue-sessions.md, "A shared prefetch count").
 //
 // Each consumer starts with the whole count as its window, so a lone consumer and one with an empty queue
 // cost nothing. When a delivery arrives for which the channel has no room, it goes back to its queue, where

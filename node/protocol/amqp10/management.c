@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Management links: pairing them, and the form of requests and responses (OASIS AMQP Request-Response
-// Messaging with Link Pairing, and docs/amqp10.md).
+// Messaging with Link Pairing, and docs/reference/amqp10.md).
 #include "node/protocol/amqp10/management.h"
 #include "node/base/reply_code.h"
 #include "node/message/convert_values.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// One request on a management link (docs/amqp10.md). For the management*.c files.
+// One request on a management link (docs/reference/amqp10.md). For the management*.c files.
 //
 // A handler runs again after each answer of the broker, and goes by `client->answers`. It ends the request by
 // setting a status, or by ending the session.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The permissions that publishing and subscribing need (docs/access-control.md).
+// The permissions that publishing and subscribing need (docs/reference/access-control.md).
 //
 // A topic or a filter has several keys: the whole one, the one that is cut to 255 bytes, and the one in which
 // a dot does not separate words. Whichever a binding or a stored message really gets is checked too.

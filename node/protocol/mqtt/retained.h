@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The retained messages of the cluster, as one worker uses them. They are records of the metadata store
-// (docs/formats.md), and each node has one index of them for all its workers. Owner thread: the worker's.
+// (docs/internals/formats.md), and each node has one index of them for all its workers. Owner thread: the
+// worker's.
 #pragma once
 #include "metastore/reading.h"
 #include "node/protocol/mqtt/store.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Lasting sessions and joins, which are records of the metadata store (docs/formats.md). Every worker keeps a
-// copy of all of them. retained.h has the retained messages. Owner thread: the worker's.
+// Lasting sessions and joins, which are records of the metadata store (docs/internals/formats.md). Every
+// worker keeps a copy of all of them. retained.h has the retained messages. Owner thread: the worker's.
 #pragma once
 #include "metastore/metastore.h"
 #include "node/base/map_cursor.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sessions with a queue that is not replicated, while its node is down (docs/classic-queues.md).
+// Sessions with a queue that is not replicated, while its node is down (docs/reference/classic-queues.md).
 //
 // A session with a quorum queue waits for the next leader. A classic queue has no other leader to wait for,
 // so its sessions give up: unconfirmed publishes are rejected and consumers are cancelled. The node may only

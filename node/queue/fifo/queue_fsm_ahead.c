@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The state machine's part in early deliveries (docs/queue-sessions.md).
+// The state machine's part in early deliveries (docs/internals/queue-sessions.md).
 //
 // A leader may send messages whose assignment is not committed, but only as many as the committed state
 // allows with `ahead_max`. Those are always among the next `ahead_max` ready messages. A new term cannot

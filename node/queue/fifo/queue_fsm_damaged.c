@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Messages whose only copy on disk is damaged (docs/storage.md).
+// Messages whose only copy on disk is damaged (docs/internals/storage.md).
 //
 // A damaged publish is applied like a sound one, because later commands name messages by their place in the
 // queue. The leader finds the damage when it reads the message, and then proposes QUEUE_COMMAND_DAMAGED.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Deduplication by message-id (docs/deduplication.md).
+// Deduplication by message-id (docs/reference/deduplication.md).
 //
 // An id counts for as long as the present window covers the time when it was taken. Ids outside the window
 // are removed a few at a time, so that no command takes long, and lookups pass over those that are left.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Message groups in the state machine (docs/message-groups.md).
+// Message groups in the state machine (docs/reference/message-groups.md).
 //
 // Messages with a key are in the index (queue_groups.h), and count in `ready_count` and `ready_bytes` like
 // all others. The ordinary lists hold the keyless group, and the earlier messages, which were there before

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The pause and the delivery rate of a queue, which are conditions of every assignment
-// (docs/pause-and-rate.md). Times are the queue's own. Thread: as for queue_fsm.h.
+// (docs/reference/pause-and-rate.md). Times are the queue's own. Thread: as for queue_fsm.h.
 #pragma once
 #include "node/queue/fifo/queue_fsm.h"
 

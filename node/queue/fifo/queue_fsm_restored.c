@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Messages that come back from a backup (docs/backup.md).
+// Messages that come back from a backup (docs/reference/backup.md).
 //
 // Unacknowledged messages do not count towards a length limit, but they are ready after a restore. So that
 // drop-head does not take them, the queue gets an allowance: what it holds at the end of the restore stands

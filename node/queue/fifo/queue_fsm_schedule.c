@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Messages that are published with a delay (docs/delayed-messages.md).
+// Messages that are published with a delay (docs/reference/delayed-messages.md).
 //
 // Such a message waits in the schedule. When it is due it joins the end of its priority, as if it had been
 // published then. That happens at a tick, and before each publish so that no later message overtakes it.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The index of a queue's message groups (docs/message-groups.md): which message belongs to which group, in
-// what order each group delivers, and whose turn it is.
+// The index of a queue's message groups (docs/reference/message-groups.md): which message belongs to which
+// group, in what order each group delivers, and whose turn it is.
 //
 // A message with a key is a member from its arrival until it is settled for good or dies. A group delivers
 // its returned messages first, by rank, which counts first deliveries. Then it delivers the list of those

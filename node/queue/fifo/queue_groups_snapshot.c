@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The message groups in a snapshot (queue_groups.h). docs/formats.md describes the chunks.
+// The message groups in a snapshot (queue_groups.h). docs/internals/formats.md describes the chunks.
 //
 // A group is named by its fingerprint, and its list is written as the sequence of its indexes. So a restore
 // builds the index with its ordinary operations, a chunk at a time, and no bytes can make it inconsistent.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A leader runs ahead of the commit, so that a consumer does not wait for the disk after each acknowledgement
-// (docs/queue-sessions.md, "Early deliveries").
+// (docs/internals/queue-sessions.md, "Early deliveries").
 //
 // It applies what it has proposed to a preview of the state, and passes the preview's assignments to the
 // consumers' lists of early deliveries. An assignment is passed on only while the messages that have left

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// What the only replica of a queue does with a message that is damaged on its disk (docs/storage.md).
+// What the only replica of a queue does with a message that is damaged on its disk
+// (docs/internals/storage.md).
 #include "node/base/log.h"
 #include "node/queue/leader/queue_leader.h"
 

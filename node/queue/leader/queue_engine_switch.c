@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The leader's part in a change of engine: it brings its replica to the engine that the queue's record names
-// (docs/consensus-engines.md).
+// (docs/reference/consensus-engines.md).
 //
 // A queue on solo keeps transient messages in memory and drops them at every no-op, which stands for a
 // restart of its node. A replicated queue must do neither, and all replicas must agree at which entry that

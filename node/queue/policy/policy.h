@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Queue arguments and policy keys: which ones exist, which values they take, and which value wins when an
-// argument, a policy and an operator policy all set the same thing (docs/policies.md).
+// argument, a policy and an operator policy all set the same thing (docs/reference/policies.md).
 //
 // Arguments and policy definitions are both AMQP field tables without their length, already checked with
 // table_check. A policy key is the argument's name without "x-". Every function is pure and may run on any

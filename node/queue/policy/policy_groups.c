@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The keys of message groups (policy_keys.h, docs/message-groups.md).
+// The keys of message groups (policy_keys.h, docs/reference/message-groups.md).
 #include "node/queue/policy/policy_keys.h"
 
 #define HEADER_PREFIX "header:"

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A copy of a chunk, which a backup holds and a restore appends to another stream with the same offsets,
-// timestamp and filter. docs/formats.md has the encoding. Thread: any, apart from stream_publish_copy.
+// timestamp and filter. docs/internals/formats.md has the encoding. Thread: any, apart from
+// stream_publish_copy.
 #pragma once
 #include "node/base/buf.h"
 #include "node/queue/stream.h"

@@ -1,4 +1,4 @@
-"""Scenarios for the stream protocol. docs/streams.md lists where Warren answers otherwise on purpose."""
+"""Scenarios for the stream protocol. streams.md lists where Warren answers otherwise on purpose."""
 import struct
 
 import amqp10

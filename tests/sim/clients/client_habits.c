@@ -2,7 +2,7 @@
 // How clients misbehave during the load: they stop reading, fall mute, and leave in every way.
 #include "tests/sim/clients/client.h"
 
-// The broker may close a client that has read nothing for so long (docs/limits.md).
+// The broker may close a client that has read nothing for so long (docs/reference/limits.md).
 #define STUCK_NS (30 * SIM_S)
 
 void client_resume(struct client *c)

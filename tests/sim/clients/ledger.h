@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What became of every message, and the checks of docs/guarantees.md on that.
+// What became of every message, and the checks of docs/start/guarantees.md on that.
 //
 // The ledger knows only what clients have sent and received, and when there were faults. Clients see events
 // in another order than the one in which the broker caused them: a reader that has stalled may get a first

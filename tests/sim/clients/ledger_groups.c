@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The order within message groups (docs/message-groups.md). Each route of a grouped sink is one group.
+// The order within message groups (docs/reference/message-groups.md). Each route of a grouped sink is one
+// group.
 //
 // A delivery proves that the broker has committed the end of every earlier message of its group. That holds
 // whatever fails, and whichever consumers get the messages.

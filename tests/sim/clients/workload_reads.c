@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Answers that a node gives from a read lease must not be stale (docs/guarantees.md).
+// Answers that a node gives from a read lease must not be stale (docs/start/guarantees.md).
 //
 // A reader and a writer take turns, each on its own connection. The reader asks until its node has a lease.
 // The writer then changes the answer, often while a fault hits the reader's node, and the reader asks again

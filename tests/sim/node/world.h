@@ -169,7 +169,8 @@ void world_socket_abandon(
 
 // `answer` is borrowed. It is NULL if the node was down, or went down before it answered.
 typedef void world_answer_fn(void *ctx, const json_t *answer);
-// Runs a request of docs/management-protocol.md on that node, and takes `request`. `done` may be NULL.
+// Runs a request of docs/internals/management-protocol.md on that node, and takes `request`. `done` may be
+// NULL.
 void world_command(struct world *w, uint32_t node, json_t *request, world_answer_fn *done, void *ctx);
 // Builds a request from the words of a command line up to a NULL, such as "set_parameter", "--vhost=a",
 // "shovel", "s", "{...}". A word of the form --name=value or --name is an option.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: world
-// How long three nodes keep the messages of a backup's cut (docs/backup.md).
+// How long three nodes keep the messages of a backup's cut (docs/reference/backup.md).
 #include "tests/unit/node/protocol_fixture.h"
 
 enum { IDLE_MS = 60000, CUTS_MAX = 4, MESSAGES = 3 };

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Members of queues that are asked for: record and configuration converge, whatever half-way state they are found in
-// (docs/queue-membership.md has the table; the names of these tests are its rows).
+// (docs/internals/queue-membership.md has the table; the names of these tests are its rows).
 // links: node/broker proto/amqp09 gen node/base
 #include "tests/unit/node/membership_fixture.h"
 #include "tests/unit/suite.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Members of queues whose node went or lost its disk, and replicas that lost their memory: their places are filled, and
-// nothing that a majority needs is let go (docs/queue-membership.md has the table).
+// nothing that a majority needs is let go (docs/internals/queue-membership.md has the table).
 // links: node/broker proto/amqp09 gen node/base
 #include "node/broker/held_replicas.h"
 #include "tests/unit/node/membership_fixture.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: world
-// What a persistent MQTT session keeps, and what that costs, on three nodes (docs/mqtt.md).
+// What a persistent MQTT session keeps, and what that costs, on three nodes (docs/reference/mqtt.md).
 #include "tests/unit/node/mqtt_fixture.h"
 
 #define QUORUM "warren.workers = 2\nmqtt.durable_queue_type = quorum\n"

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: world
-// The connections of one MQTT client id follow each other in one order on three nodes (docs/mqtt.md).
+// The connections of one MQTT client id follow each other in one order on three nodes
+// (docs/reference/mqtt.md).
 #include "tests/unit/node/mqtt_fixture.h"
 
 // ---- fixture ----

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Saving and restoring the retained messages and lasting sessions of one vhost (docs/backup.md).
+// Saving and restoring the retained messages and lasting sessions of one vhost (docs/reference/backup.md).
 //
 // The node keeps nothing between two requests of a backup. Retained messages come first, so that a restored
 // will can replace one. Their cursor is "t" and the last topic. Sessions are divided into parts by a hash of
