@@ -3,6 +3,7 @@
 //
 // Categories say what a caller may do: RETRY (the same call may succeed later), PEER (another node's fault),
 // CLIENT (a client's fault; tell it), DISK (fatal for the store, engine-notes §1.9), BUG (a broken invariant).
+// The numbers are stored and sent to peers, so a new code goes at the end.
 #pragma once
 
 #define MUST_USE __attribute__((warn_unused_result))
@@ -40,7 +41,9 @@
     X(CORRUPT, DISK, "data on disk is damaged")                                                    \
     X(NO_FILE, DISK, "no such file")                                                               \
     X(SYSTEM, RETRY, "the operating system refused the call")                                      \
-    X(BUG, BUG, "internal error")
+    X(BUG, BUG, "internal error")                                                                  \
+    X(EXHAUSTED, RETRY, "the host is short of file descriptors, threads or memory")                \
+    X(INACCESSIBLE, RETRY, "a file cannot be opened or read at present")
 
 enum rc {
 #define RC_ENUM(name, category, text) RC_##name,
