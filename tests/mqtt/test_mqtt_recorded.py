@@ -1,4 +1,4 @@
-"""MQTT sessions are answered as RabbitMQ 4.3 answers them, or as docs/reference/differences.md says.
+"""MQTT sessions are answered as RabbitMQ 4.3 answers them, or as docs/reference/mqtt.md says.
 
 To record again, run this file with the MQTT and HTTP ports of a RabbitMQ node and an empty virtual host. It
 needs tests/lib in PYTHONPATH.
@@ -54,8 +54,8 @@ def test_session(site, session):
 
 
 def test_every_other_answer_is_a_difference_that_the_manual_lists():
-    manual = Path(top, "docs/reference/differences.md").read_text()
-    manual = manual.partition("\n## MQTT\n")[2].partition("\n## ")[0]
+    manual = Path(top, "docs/reference/mqtt.md").read_text()
+    manual = manual.partition("\n## Differences from RabbitMQ\n")[2].partition("\n## ")[0]
     lines = DIFFERENT.read_text().splitlines()
     assert lines[0].startswith("# ")
     assert [line for line in lines if line.startswith("# ") and f"\n| {line[2:]} |" not in manual] == []
