@@ -29,7 +29,7 @@ uint64_t host_now(const struct host *h)
         m->now = clock_mono_ns(h->config.clock);
         for (int tries = 0; tries < 3; tries++) {
             const uint64_t before = m->now;
-            m->wall_ms = clock_wall_ms(h->config.clock);
+            m->time_ms = clock_wall_ms(h->config.clock);
             m->now = clock_mono_ns(h->config.clock);
             if (m->now - before < 1000000) {
                 break;
@@ -45,10 +45,10 @@ void host_forget_time(struct host *h)
     h->is_now_known = false;
 }
 
-int64_t host_wall_ms(const struct host *h)
+int64_t host_time_ms(const struct host *h)
 {
     (void)host_now(h);
-    return h->wall_ms;
+    return h->time_ms;
 }
 
 struct peer *host_peer(struct host *h, uint32_t node)

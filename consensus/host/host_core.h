@@ -280,7 +280,7 @@ struct host {
     struct rng rng;
     struct net_upcalls upcalls;
     uint64_t now;
-    int64_t wall_ms;
+    int64_t time_ms;
     bool is_now_known;
     bool is_failed;  // The WAL failed: nothing leaves any more.
 

@@ -88,6 +88,10 @@ struct peer_beat {
     uint64_t meta_commit;      // Metadata group's commit index.
     uint64_t alarms;           // The sender's own resource alarms, bits (node/alarm).
     int64_t leads_moved;       // Queues it leads, less those whose records name it first; fits 32 bits.
+    int64_t wall_ms;           // The sender's wall clock. It is 0 from 0.4.0 and earlier.
+    int64_t time_ms;           // The cluster's time on the sender, or 0 if it does not know that yet.
+    bool is_time_agreed;       // That time goes back to a majority of the clocks.
+    bool is_recent;            // Set by the receiver: the heartbeat has spent less than a second on its way.
     uint32_t reaches_len;
     uint32_t reaches[PEER_REACHES_MAX];  // Ids of the nodes that it hears steadily over direct links.
 };

@@ -16,8 +16,9 @@ uint64_t rng_below(struct rng *r, uint64_t n);
 
 struct clock {
     uint64_t (*mono_ns)(void *ctx);  // Monotonic nanoseconds. Cheap; callers still cache it per loop turn.
-    int64_t (*wall_ms)(void *ctx);   // Milliseconds since 1970; used only to stamp commands and for people.
+    int64_t (*wall_ms)(void *ctx);   // Milliseconds since 1970 on this host. Nothing may expire by it.
     void *ctx;
+    struct cluster_time *cluster;  // See cluster_time.h. If NULL, the wall clock is the cluster's time.
 };
 static inline uint64_t clock_mono_ns(const struct clock *c)
 {

@@ -79,6 +79,7 @@ struct cluster {
     struct peer_net *peers;  // Worker 0.
     struct map recovered;    // group -> struct recovered; read-only once started, but for is_taken.
     enum membership membership;
+    struct timekeeper *timekeeper;  // Worker 0.
     bool is_founder;
     struct config meta_config;        // Initial one, to start the metadata group with.
     char via[PEER_NAME_MAX + 1];      // Whom we asked to let us in.

@@ -51,7 +51,7 @@ void link_entry_end_work(struct link_entry *e, enum link_work how)
 
 static int64_t wall_ms(const struct link_entry *e)
 {
-    return host_wall_ms(e->links->config.host);
+    return host_time_ms(e->links->config.host);
 }
 
 struct link_title link_entry_title(const struct link_entry *e)

@@ -237,7 +237,7 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     queue_effects_init(&q->effects);
     q->next_counter = q->next_token = 1;
     q->check_at = UINT64_MAX;
-    q->wall_base_ms = host_wall_ms(config->host) - (int64_t)(queue_service_now(q) / QUEUE_NS_PER_MS);
+    q->wall_base_ms = host_time_ms(config->host) - (int64_t)(queue_service_now(q) / QUEUE_NS_PER_MS);
     host_on_frames(config->host, FRAME_SESSION_FIRST, FRAME_SESSION_LAST, on_frame, q);
     q->watcher = (struct host_watcher){
         .node_state = on_node_state, .lane_reset = on_lane_reset, .lane_writable = on_lane_writable, .ctx = q};

@@ -51,7 +51,7 @@ static struct connection_set connections;
 const struct session_service_config *__wrap_session_service_config(const struct session_service *s);
 const struct session_service_config *__wrap_session_service_config(const struct session_service *s)
 {
-    static const struct clock clock = {mono_ns, wall_ms, NULL};
+    static const struct clock clock = {.mono_ns = mono_ns, .wall_ms = wall_ms};
     static const struct session_service_config config = {
         .budget = &budget, .clock = &clock, .random = no_random};
     return &config;

@@ -64,7 +64,7 @@ static void restore_pause(struct mgmt_request *r)
     if (!q) {
         return;
     }
-    const uint64_t now_ms = (uint64_t)host_wall_ms(r->mgmt->config.host);
+    const uint64_t now_ms = (uint64_t)host_time_ms(r->mgmt->config.host);
     uint64_t until_ms = 0;
     if (!decimal_parse(request_name(r, 0), INT64_MAX, &until_ms)) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the deadline of its pause is not valid");

@@ -101,7 +101,7 @@ static void write_messages(struct mgmt_request *r, struct appender *a, struct sp
                            bool is_fourth_level)
 {
     const bool skips_living = has_part(r, "dead_letters"), skips_dead = has_part(r, "living");
-    const int64_t now_ms = host_wall_ms(r->mgmt->config.host);
+    const int64_t now_ms = host_time_ms(r->mgmt->config.host);
     struct reader reader = reader_of(batch);
     struct buf keys = {0};
     struct convert_buffers buffers = {0};

@@ -172,7 +172,7 @@ static void write_next(struct import *im)
                             .done = on_written,
                             .ctx = w};
     put.is_spread = im->failures || request_flag(im->request, "spread");
-    put.restored_at_ms = im->failures ? host_wall_ms(im->mgmt->config.host) : 0;
+    put.restored_at_ms = im->failures ? host_time_ms(im->mgmt->config.host) : 0;
     put.events = mgmt_events(im->mgmt);
     request_act(im->request);
     const bool has_started = definitions_sections[im->section].put(&put, entry);

@@ -120,7 +120,7 @@ static void succeed(const struct pause *p, json_t *answer)
     if (p->duration_ms == QUEUE_PAUSE_UNTIL_RESUMED) {
         until_ms = QUEUE_PAUSED_UNTIL_RESUMED;
     } else if (p->duration_ms != QUEUE_RESUME) {
-        until_ms = (uint64_t)host_wall_ms(c->host) + p->duration_ms;
+        until_ms = (uint64_t)host_time_ms(c->host) + p->duration_ms;
     }
     if (until_ms != 0 || json_is_true(json_object_get(answer, "was_paused"))) {
         const struct span user = request_user(r);

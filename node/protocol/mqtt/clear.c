@@ -117,7 +117,7 @@ static void clear_next(struct clearing *c)
     }
     c->has_found = true;
     const bool must_mark = !mqtt_session_is_ended(&r);
-    r.offline_since_ms = must_mark ? mqtt_wall_ms(s) : r.offline_since_ms;
+    r.offline_since_ms = must_mark ? mqtt_time_ms(s) : r.offline_since_ms;
     r.will.len = 0;
     take_step(s, old, r, must_mark, (struct step){after_step, c});
 }

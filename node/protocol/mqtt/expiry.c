@@ -37,12 +37,12 @@ static int64_t will_due_at(const struct mqtt_session_record *r)
 
 bool mqtt_session_has_expired(const struct mqtt_service *s, const struct mqtt_session_record *r)
 {
-    return after_going_offline(r, r->expiry_s) <= mqtt_wall_ms(s);
+    return after_going_offline(r, r->expiry_s) <= mqtt_time_ms(s);
 }
 
 bool mqtt_will_is_due(const struct mqtt_service *s, const struct mqtt_session_record *r)
 {
-    return will_due_at(r) <= mqtt_wall_ms(s);
+    return will_due_at(r) <= mqtt_time_ms(s);
 }
 
 static uint64_t owner_key(const struct mqtt_session_record *r)
@@ -208,7 +208,7 @@ static bool act_on_session(struct mqtt_service *s, const struct mqtt_record *old
     assert(is_read);
     const bool is_orphaned = r.offline_since_ms == 0;
     const bool must_keep_will = r.will.len > 0 && mqtt_wills_must_wait(s, r.vhost);
-    r.offline_since_ms = is_orphaned ? mqtt_wall_ms(s) : r.offline_since_ms;
+    r.offline_since_ms = is_orphaned ? mqtt_time_ms(s) : r.offline_since_ms;
     if (must_keep_will && !is_orphaned) {
         return false;
     }
@@ -247,7 +247,7 @@ void mqtt_expiry_turn(struct mqtt_service *s)
         return;
     }
     watch_owners(s);
-    const int64_t now_ms = timer_heap_next(&e->timers) != UINT64_MAX ? mqtt_wall_ms(s) : 0;
+    const int64_t now_ms = timer_heap_next(&e->timers) != UINT64_MAX ? mqtt_time_ms(s) : 0;
     struct timer *t;
     for (int i = 0; i < RECORDS_PER_TURN && e->writes < WRITES_MAX &&
                     (t = timer_heap_first_due(&e->timers, (uint64_t)now_ms));
@@ -266,7 +266,7 @@ uint64_t mqtt_expiry_next(const struct mqtt_service *s)
     }
     const uint64_t due_ms = timer_heap_next(&e->timers);
     if (due_ms != UINT64_MAX && e->writes < WRITES_MAX) {
-        const uint64_t now_ms = (uint64_t)mqtt_wall_ms(s), left_ms = due_ms > now_ms ? due_ms - now_ms : 0;
+        const uint64_t now_ms = (uint64_t)mqtt_time_ms(s), left_ms = due_ms > now_ms ? due_ms - now_ms : 0;
         next_ns = mqtt_now_ns(s) + (left_ms < SLEEP_MAX_MS ? left_ms : SLEEP_MAX_MS) * NS_PER_MS;
     }
     uint32_t pos = 0;

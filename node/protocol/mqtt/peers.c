@@ -161,7 +161,7 @@ void mqtt_peers_claim(struct mqtt_client *c)
 {
     struct mqtt_peers *p = &c->service->peers;
     if (c->request->claimed_at == 0) {
-        p->claimed_at = max_u64(p->claimed_at + 1, (uint64_t)mqtt_wall_ms(c->service));
+        p->claimed_at = max_u64(p->claimed_at + 1, (uint64_t)mqtt_time_ms(c->service));
         c->request->claimed_at = p->claimed_at;
     }
     start_claim(c, false);

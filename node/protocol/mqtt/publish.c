@@ -432,7 +432,7 @@ static struct mqtt_message message_of(struct mqtt_client *c, const struct mqtt_p
                                  .is_deduplicated = receipt && c->is_lasting,
                                  .is_repeated = receipt && receipt->id.connection != c->nonce,
                                  .expiry_s = has_expiry ? expiry.number : 0,
-                                 .published_at_ms = mqtt_wall_ms(c->service),
+                                 .published_at_ms = mqtt_time_ms(c->service),
                                  .publisher = c->publisher_number,
                                  .id = receipt ? receipt->id : (struct mqtt_message_id){c->nonce, serial},
                                  .topic = topic,

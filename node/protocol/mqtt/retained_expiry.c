@@ -67,7 +67,7 @@ static void free_gone_entries(struct sweep *w)
 static void delete_expired(struct sweep *w)
 {
     struct timer_heap *timers = &w->index->timers;
-    const uint64_t now_ms = (uint64_t)mqtt_wall_ms(w->service);
+    const uint64_t now_ms = (uint64_t)mqtt_time_ms(w->service);
     struct buf topic = {0};
     struct timer *t;
     while ((t = timer_heap_first_due(timers, now_ms)) && may_delete(w)) {

@@ -33,7 +33,7 @@ static bool take_if_valid(void *ctx, const struct topic_node *node)
 // Returns whether there may be more.
 static bool search_from(struct search *search, struct buf *after)
 {
-    search->now_ms = mqtt_wall_ms(search->service);
+    search->now_ms = mqtt_time_ms(search->service);
     struct topic_scan scan = {.filter = search->filter,
                               .after = buf_span(after),
                               .steps = search->steps,

@@ -439,7 +439,7 @@ static bool send_inherited(struct mqtt_client *c)
     struct owed *o = list_entry(c->retained->inherited.next, struct owed, link);
     struct mqtt_message m;
     if (mqtt_retained_read(o->record, &m)) {
-        if (!m.has_expiry || mqtt_message_expires_at(&m) > mqtt_wall_ms(c->service)) {
+        if (!m.has_expiry || mqtt_message_expires_at(&m) > mqtt_time_ms(c->service)) {
             send_one(*o, o->record, &m);
         }
         owed_free(o);

@@ -105,7 +105,7 @@ static inline uint64_t mqtt_now_ns(const struct mqtt_service *s)
     return clock_mono_ns(s->shared->clock);
 }
 
-static inline int64_t mqtt_wall_ms(const struct mqtt_service *s)
+static inline int64_t mqtt_time_ms(const struct mqtt_service *s)
 {
     return clock_wall_ms(s->shared->clock);
 }

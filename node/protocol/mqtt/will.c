@@ -164,7 +164,7 @@ struct mqtt_will *mqtt_will_begin(struct mqtt_service *s, const struct mqtt_sess
         drop(w, refusal);
         return NULL;
     }
-    w->message.published_at_ms = mqtt_wall_ms(s);
+    w->message.published_at_ms = mqtt_time_ms(s);
     if (w->message.is_retained &&
         !(command && mqtt_retained_add(s, command, &w->reservation, w->vhost, &w->message))) {
         log_warning("the MQTT will for the topic '%s' is not retained: there is no room for it",

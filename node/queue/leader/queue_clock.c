@@ -31,7 +31,7 @@ void queue_clock_start(struct queue_replica *r)
 {
     const int64_t stamp = queue_replica_state_stamp(r);
     const int64_t offset = queue_fsm_extra(queue_replica_state(r))->clock_offset_ms;
-    const int64_t wall = host_wall_ms(r->service->config.host),
+    const int64_t wall = host_time_ms(r->service->config.host),
                   steady = r->service->wall_base_ms + monotonic_ms(r);
     const int64_t readings[] = {wall, wall + offset, steady, steady + offset};
     int64_t now = INT64_MAX;
@@ -48,7 +48,7 @@ int64_t queue_clock_now(const struct queue_replica *r)
 
 static int64_t offset_of(const struct queue_replica *r)
 {
-    const int64_t offset = queue_clock_now(r) - host_wall_ms(r->service->config.host);
+    const int64_t offset = queue_clock_now(r) - host_time_ms(r->service->config.host);
     return offset > -SKEW_MS && offset < SKEW_MS ? 0 : offset;
 }
 

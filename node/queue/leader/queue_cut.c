@@ -106,7 +106,7 @@ static void part_close(struct part *p)
     queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->ids, &p->contents.ids);
     queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->doubtful, &p->contents.doubtful);
     p->contents.now_ms = queue_clock_now(r);
-    p->contents.wall_ms = host_wall_ms(r->service->config.host);
+    p->contents.wall_ms = host_time_ms(r->service->config.host);
 }
 
 static void on_barrier(void *ctx, enum rc rc)

@@ -15,7 +15,7 @@ bool queue_damaged_is_taken(void *replica, const struct entry *e)
         return r->leading && queue_service_is_fourth_level(r->service) && queue_damaged_drop(r, e->index);
     }
     const struct queue_fsm *f = queue_replica_state(r);
-    const int64_t now_ms = host_wall_ms(r->service->config.host) + queue_fsm_extra(f)->clock_offset_ms;
+    const int64_t now_ms = host_time_ms(r->service->config.host) + queue_fsm_extra(f)->clock_offset_ms;
     return queue_fsm_takes_damaged(f, e->payload, now_ms + STAMP_AHEAD_MS);
 }
 

@@ -110,7 +110,7 @@ static void record_death(struct queue_forwarding *w, struct queue_death death, b
     struct message_death record = {
         .reason = (enum message_death_reason)death.reason,
         .queue = buf_span(&w->name),
-        .time_s = (uint64_t)host_wall_ms(w->service->config.host) / 1000,
+        .time_s = (uint64_t)host_time_ms(w->service->config.host) / 1000,
         .delivery_count = death.failed,
         .header_bytes_max = w->service->hooks.header_bytes_max,
     };

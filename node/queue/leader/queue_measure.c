@@ -229,7 +229,7 @@ static void measure_clients(const struct queue_fsm *f, struct queue_measures *ou
 
 static void measure_times(const struct queue_replica *r, uint64_t wanted, struct queue_measures *out)
 {
-    const int64_t now = queue_clock_now(r), to_wall = host_wall_ms(r->service->config.host) - now;
+    const int64_t now = queue_clock_now(r), to_wall = host_time_ms(r->service->config.host) - now;
     const int64_t stamp = queue_replica_state_stamp(r);
     if (stamp > 0 && now - stamp >= IDLE_AFTER_MS) {
         queue_measures_set(out, MEASURE_IDLE_SINCE, (uint64_t)(stamp + to_wall));

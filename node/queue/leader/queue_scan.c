@@ -85,7 +85,7 @@ static void view_contents(struct queue_scan *s)
         queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->doubtful, &s->contents.doubtful);
     }
     s->contents.now_ms = queue_clock_now(r);
-    s->contents.wall_ms = host_wall_ms(r->service->config.host);
+    s->contents.wall_ms = host_time_ms(r->service->config.host);
 }
 
 static void on_barrier(void *ctx, enum rc rc)

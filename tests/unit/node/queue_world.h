@@ -108,7 +108,7 @@ void host_forget_time(struct host *h)
 {
     h->cached_now = 0;
 }
-int64_t host_wall_ms(const struct host *h)
+int64_t host_time_ms(const struct host *h)
 {
     return (int64_t)(h->w->now / 1000000) + h->wall_ahead_ms;
 }

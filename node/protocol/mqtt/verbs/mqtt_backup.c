@@ -94,7 +94,7 @@ static void backup_retained(struct mgmt_request *r, struct span after)
     struct mqtt_service *service = request_protocol(r, "mqtt");
     const struct mqtt_batch head = {.vhost = span_str(broker_vhost_info(request_vhost(r))->name),
                                     .kind = MQTT_RETAINED,
-                                    .saved_at_ms = mqtt_wall_ms(service)};
+                                    .saved_at_ms = mqtt_time_ms(service)};
     struct saving_retained *s = mem_alloc(sizeof(*s));
     *s = (struct saving_retained){.request = r};
     mqtt_batch_put_head(&s->batch, &head);
@@ -125,7 +125,7 @@ static void backup_mqtt(struct mgmt_request *r)
     const struct mqtt_service *service = request_protocol(r, "mqtt");
     const struct mqtt_batch head = {.vhost = span_str(broker_vhost_info(request_vhost(r))->name),
                                     .kind = (enum mqtt_record_kind)at.kind,
-                                    .saved_at_ms = mqtt_wall_ms(service)};
+                                    .saved_at_ms = mqtt_time_ms(service)};
     if (at.parts == 0) {
         at.parts = mqtt_store_usage(service, head.vhost, head.kind).bytes / PART_BYTES + 1;
     }
@@ -204,7 +204,7 @@ static void restore_some(void *ctx)
         const struct reader before = s->rest;
         payload.len = 0;
         const struct span name =
-            mqtt_batch_restore(&s->batch, reader_str32(&s->rest), mqtt_wall_ms(s->service), &payload);
+            mqtt_batch_restore(&s->batch, reader_str32(&s->rest), mqtt_time_ms(s->service), &payload);
         const struct mqtt_key key = mqtt_key_for(s->batch.vhost, name);
         if (!overwrites && exists(s, name, &key)) {
             s->kept++;
