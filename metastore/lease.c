@@ -5,6 +5,7 @@
 // this node's log (consensus/raft/lease.c). So a worker that has seen the whole log is up to date. The end of
 // the log is published before an entry is acknowledged, and therefore before anybody can see its effect.
 #include "metastore/metastore_internal.h"
+#include "node/base/feature.h"
 #include "node/base/minmax.h"
 
 enum { RENEWAL_TIMEOUT_MS = 1000 };
@@ -18,7 +19,7 @@ void lease_log_ends(void *ctx, uint64_t last)
 // A node of an older release would vote without mentioning the lease.
 bool lease_is_possible(const struct metastore *m)
 {
-    return host_uses_leases(m->host) && m->workers[0].level >= CLUSTER_LEVEL_FIFTH;
+    return host_uses_leases(m->host) && feature_is_enabled(FEATURE_READ_LEASES, m->workers[0].level);
 }
 
 void lease_granted(struct metastore *m, uint64_t asked_at, uint64_t duration_ns)

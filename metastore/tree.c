@@ -10,6 +10,7 @@
 // tables.
 #include "consensus/consensus.h"
 #include "metastore/tree_internal.h"
+#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "proto/record.h"
 #include <stdlib.h>
@@ -154,7 +155,7 @@ static void take_payload(struct tree *t, const struct command_op *op)
 // saw before holds for nothing that came after. At the first level they count from 1.
 static uint64_t next_version(const struct tree *t, uint64_t last)
 {
-    return t->meta.level >= CLUSTER_LEVEL_SECOND && last < t->meta.applied_index ? t->meta.applied_index : last + 1;
+    return feature_is_enabled(FEATURE_RISING_VERSIONS, t->meta.level) && last < t->meta.applied_index ? t->meta.applied_index : last + 1;
 }
 
 // Makes the missing parents and the node itself. Returns its id.

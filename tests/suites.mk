@@ -65,8 +65,8 @@ tsan:
 	@$(MAKE) --no-print-directory B=build/tsan SAN=thread OPT="-O1 -g" sanitized
 
 # The upgrade tests start from the programs of each release, compiled from the repository's history.
-PREVIOUS_RELEASE := d8922e82
-RELEASES := 1a3e3d4 98634b1 $(PREVIOUS_RELEASE)
+PREVIOUS_RELEASE := 2c9fa478
+RELEASES := 1a3e3d4 98634b1 d8922e82 $(PREVIOUS_RELEASE)
 previous-release: build/releases/$(PREVIOUS_RELEASE)/build/warren
 releases: $(RELEASES:%=build/releases/%/build/warren)
 build/releases/%/build/warren: | deps

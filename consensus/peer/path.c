@@ -11,6 +11,7 @@
 //
 // Each node chooses for the links that it dials, so the two directions may take different paths.
 #include "consensus/peer/peer_internal.h"
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
 #include "node/base/units.h"
@@ -75,7 +76,7 @@ void path_beat_arrives(struct peer *p, uint64_t now)
 
 void path_fill_beat(const struct peer *to, struct peer_beat *b)
 {
-    if (to->hello.protocol_max < CLUSTER_LEVEL_FIFTH) {
+    if (!feature_is_enabled(FEATURE_BRIDGES, to->hello.protocol_max)) {
         return;
     }
     const uint64_t now = net_now(to->net);

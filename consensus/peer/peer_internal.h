@@ -14,6 +14,7 @@
 #include "consensus/peer/output.h"
 #include "consensus/peer/peer_net.h"
 #include "consensus/peer/strangers.h"
+#include "node/base/feature.h"
 #include "node/base/list.h"
 #include "node/base/map.h"
 #include <netinet/in.h>
@@ -189,7 +190,7 @@ static inline bool link_is_open(const struct link *l)
 // Only a cluster at this level is sure to have no node that cannot read a request for a bridge.
 static inline bool net_may_bridge(const struct peer_net *n)
 {
-    return n->self.protocol_min >= CLUSTER_LEVEL_FIFTH;
+    return feature_is_enabled(FEATURE_BRIDGES, n->self.protocol_min);
 }
 
 // peer_net.c

@@ -4,7 +4,7 @@
 // All replicas must make the same of an entry, whichever program runs them and whenever it is replayed. So a change to what
 // a command does, or a new command, needs a new level here and waits for it. A cluster's level is raised by a committed
 // command once all its nodes know the new one (node/cluster/level.c), and never falls. What concerns only two nodes and
-// no log needs none: enum net_level.
+// no log needs none: enum net_level. Code asks for a feature by its name (feature.h), and never for one of these numbers.
 #pragma once
 
 enum cluster_level {
@@ -13,5 +13,6 @@ enum cluster_level {
     CLUSTER_LEVEL_THIRD = 3,   // Classic queues, streams, expiry, dead-lettering, policies and vhosts.
     CLUSTER_LEVEL_FOURTH = 4,  // The commands and records of version 0.3 (docs/operating/upgrading.md).
     CLUSTER_LEVEL_FIFTH = 5,   // The commands and records of version 0.4.
-    CLUSTER_LEVEL_OWN = CLUSTER_LEVEL_FIFTH,  // The highest that this program knows.
+    CLUSTER_LEVEL_SIXTH = 6,   // The commands and records of version 0.5.
+    CLUSTER_LEVEL_OWN = CLUSTER_LEVEL_SIXTH,  // The highest that this program knows.
 };

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a new cluster starts with, written in one command by its first node.
+#include "node/base/feature.h"
 #include "node/broker/rules_internal.h"
 
 enum { BOOTSTRAP_TIMEOUT_MS = 10000 };
@@ -16,7 +17,7 @@ static void put_defaults(struct broker *b, const struct broker_founding *f, stru
                                                          .vhost = f->vhost,
                                                          .patterns = {f->configure, f->write, f->read}});
     if (!f->raises_level && defaults_find_quota(b, span_str(f->vhost))) {
-        meta_raise_level(c, CLUSTER_LEVEL_OWN);  // The quota needs it.
+        meta_raise_level(c, feature_level(FEATURE_QUOTAS));
     }
     defaults_put(b, c, f->vhost, f->user);
 }

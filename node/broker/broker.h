@@ -88,8 +88,8 @@ bool broker_is_loaded(const struct broker *b);  // The metastore's content is he
 // What an operation that writes a record expects to find.
 enum broker_put { PUT_ANY, PUT_NEW, PUT_EXISTING };
 #define BROKER_NO_LIMIT INT64_MIN  // The value of a limit that was never set or was cleared.
-// Whether every node runs a version that knows policies, vhost metadata and the like (node/base/level.h).
-bool broker_is_at_third_level(const struct broker *b);
+// The cluster's level as this worker knows it, for feature_is_enabled.
+uint32_t broker_level(const struct broker *b);
 
 struct broker_result {
     enum rc rc;            // RC_OK or the kind of failure.

@@ -6,6 +6,7 @@
 // exists only while its queue has something to do, and it holds nothing that a new leader would need.
 #include "node/broker/engine_change.h"
 #include "node/base/escape.h"
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/broker/membership.h"
@@ -240,7 +241,8 @@ static void run(struct task *t)
         return;
     }
     // An older node accepts x-consensus-engine as an unknown argument. It takes effect after the upgrade.
-    if (b->is_resetting || !broker_is_at_fourth_level(b) || broker_queue_recovering_on(b, &q->pub) != 0) {
+    if (b->is_resetting || !feature_is_enabled(FEATURE_ENGINE_CHOICE, broker_level(b)) ||
+        broker_queue_recovering_on(b, &q->pub) != 0) {
         answer(t, RC_BUSY, "the queue cannot be changed yet");
         schedule(t, PACE_RETRY);
         return;

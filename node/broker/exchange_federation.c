@@ -2,6 +2,7 @@
 // The exchange type x-federation-upstream, which a downstream broker declares here: a fanout that drops the
 // messages that have crossed enough links, or have been at that downstream already.
 #include "node/broker/exchange_federation.h"
+#include "node/base/feature.h"
 #include "node/broker/exchange_type.h"
 
 static bool has_string(struct span table, const char *key, struct span wanted)
@@ -75,6 +76,6 @@ static void match(struct exchange *x, struct routing *r)
 }
 
 const struct exchange_kind federation_upstream_exchange = {.name = "x-federation-upstream",
-                                                           .is_of_fourth_level = true,
+                                                           .feature = FEATURE_FEDERATION_EXCHANGES,
                                                            .check_arguments = check_arguments,
                                                            .match = match};

@@ -2,6 +2,7 @@
 // The exchange type x-jms-topic. A message follows each binding whose selector its headers satisfy.
 //
 // The index maps the address of each binding to its compiled selector.
+#include "node/base/feature.h"
 #include "node/broker/exchange_type.h"
 #include "node/message/jms_selector.h"
 #include <stdlib.h>
@@ -78,7 +79,7 @@ static void match(struct exchange *x, struct routing *r)
 }
 
 const struct exchange_kind jms_topic_exchange = {.name = "x-jms-topic",
-                                                 .is_of_fifth_level = true,
+                                                 .feature = FEATURE_JMS_EXCHANGES,
                                                  .check_binding = check_binding,
                                                  .add = add,
                                                  .remove = remove_binding,

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // exchange.declare, exchange.delete, bind and unbind (data-plane §1.10): checks in RabbitMQ's order, one command each.
+#include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/broker/exchange_type.h"
 #include "node/broker/replicas.h"
@@ -210,21 +211,16 @@ static void exchange_declare_again(struct op *op)
         return;
     }
     const bool is_delaying = span_equal(op->type, span_str(EXCHANGE_DELAYED_NAME));
+    enum feature feature = exchange_kind(type)->feature;
+    if (is_delaying && feature_level(feature) <= feature_level(FEATURE_DELAYED_EXCHANGES)) {
+        feature = FEATURE_DELAYED_EXCHANGES;
+    }
     if (!exchange_type_check_arguments(type, op->arguments, &why)) {
         op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED, "%.*s", SPAN_ARGS(why));
-    } else if (exchange_kind(type)->is_of_fourth_level && !broker_is_at_fourth_level(op->broker)) {
-        if (!op_fence_first(op)) {
-            op_refuse_until_upgraded(op, "the exchanges of federation");
-        }
-    } else if (exchange_kind(type)->is_of_fifth_level &&
-               metastore_level(op->broker->config.metastore, op->broker->config.worker) < CLUSTER_LEVEL_FIFTH) {
-        if (!op_fence_first(op)) {
-            op_refuse_until_upgraded(op, "JMS topic exchanges");
-        }
-    } else if ((!exchange_kind(type)->is_of_third_level && !is_delaying) || broker_is_at_third_level(op->broker)) {
+    } else if (feature_is_enabled(feature, broker_level(op->broker))) {
         exchange_create_submit(op);
     } else if (!op_fence_first(op)) {
-        op_refuse_until_upgraded(op, is_delaying ? "delayed message exchanges" : "hash and random exchanges");
+        op_refuse_until_upgraded(op, feature_refusal(feature));
     }
     buf_deinit(&why);
 }

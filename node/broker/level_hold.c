@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/broker/level_hold.h"
+#include "node/base/feature.h"
 #include "node/broker/internal.h"
 #include "node/broker/parameters.h"
 
@@ -15,20 +16,18 @@ void broker_level_hold_require(struct broker *b, struct meta_command *c)
                  b->level_hold_version);
 }
 
-bool broker_is_at_fifth_level(struct broker *b)
-{
-    return metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FIFTH;
-}
-
-void broker_level_explain(struct broker *b, const char *features, struct buf *why)
+void broker_level_explain(struct broker *b, struct buf *why)
 {
     if (broker_level_is_held(b)) {
-        buf_printf(why,
-                   "%s are not available while the parameter " LEVEL_HOLD_PARAMETER
-                   " holds the cluster at level %u",
-                   features, metastore_level(b->config.metastore, b->config.worker));
+        buf_printf(why, " while the parameter " LEVEL_HOLD_PARAMETER " holds the cluster at level %u",
+                   broker_level(b));
     } else {
-        buf_printf(why, "%s are not available until every node of the cluster runs this version of Warren",
-                   features);
+        buf_printf(why, FEATURE_UNTIL_UPGRADED);
     }
+}
+
+void broker_feature_explain(struct broker *b, enum feature feature, struct buf *why)
+{
+    buf_printf(why, "%s", feature_refusal(feature));
+    broker_level_explain(b, why);
 }

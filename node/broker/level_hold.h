@@ -2,6 +2,7 @@
 // The global parameter with which an operator keeps the cluster's level from rising
 // (docs/operating/upgrading.md). broker.h says on which thread these functions run.
 #pragma once
+#include "node/base/feature.h"
 #include "node/broker/broker.h"
 
 struct meta_command;
@@ -13,6 +14,7 @@ bool broker_level_is_held(struct broker *b);
 // Makes the command fail unless the parameter is still as this worker sees it.
 void broker_level_hold_require(struct broker *b, struct meta_command *c);
 
-bool broker_is_at_fifth_level(struct broker *b);
-// Appends why `features`, a plural such as "quotas", cannot be used at the cluster's level.
-void broker_level_explain(struct broker *b, const char *features, struct buf *why);
+// Appends why a feature cannot be used at the cluster's level.
+void broker_feature_explain(struct broker *b, enum feature feature, struct buf *why);
+// Appends only the end of that sentence, which says what the level waits for.
+void broker_level_explain(struct broker *b, struct buf *why);

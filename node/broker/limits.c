@@ -4,6 +4,7 @@
 // The projection refuses what is above a limit already. It cannot see creations that are under way on other
 // workers and nodes, so the command that creates an object also has the store count. If that fails, the
 // operation starts again with a projection that has caught up.
+#include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/broker/rules_internal.h"
 
@@ -44,7 +45,7 @@ void broker_explain_limit(const struct broker *b, enum broker_counted kind, stru
 
 static bool store_can_count(const struct broker *b)
 {
-    return metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FOURTH;
+    return feature_is_enabled(FEATURE_COUNTED_CONDITIONS, broker_level(b));
 }
 
 static void require_total(struct broker *b, struct meta_command *c, const char *folder, uint64_t max)

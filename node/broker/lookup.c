@@ -78,9 +78,9 @@ size_t broker_binding_each_like(struct broker_vhost *v, const struct broker_bind
     return count;
 }
 
-bool broker_is_at_third_level(const struct broker *b)
+uint32_t broker_level(const struct broker *b)
 {
-    return metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_THIRD;
+    return metastore_level(b->config.metastore, b->config.worker);
 }
 
 uint64_t broker_version(const struct broker *b)

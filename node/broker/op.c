@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Life of an operation (op.h): created with copies of what was asked, answered at the worker's next turn, freed.
 #include "node/broker/op.h"
+#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/base/reply_code.h"
 #include "node/broker/level_hold.h"
@@ -42,7 +43,7 @@ struct op *op_create_for(struct broker *b, struct broker_vhost *v, struct broker
 struct span op_declarer(const struct op *op)
 {
     const struct broker *b = op->broker;
-    const bool is_stored = metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FOURTH;
+    const bool is_stored = feature_is_enabled(FEATURE_DECLARERS, broker_level(b));
     return is_stored && op->user.len <= UINT8_MAX ? op->user : span_str("");
 }
 
@@ -192,10 +193,11 @@ void op_submit(struct op *op, struct meta_command *c)
     meta_command_deinit(c);
 }
 
-void op_refuse_until_upgraded(struct op *op, const char *features)
+void op_refuse_until_upgraded(struct op *op, const char *refusal)
 {
     struct buf why = {0};
-    broker_level_explain(op->broker, features, &why);
+    buf_printf(&why, "%s", refusal);
+    broker_level_explain(op->broker, &why);
     op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true, "%.*s", SPAN_ARGS(why));
     buf_deinit(&why);
 }

@@ -43,7 +43,7 @@ static inline struct broker_caller op_caller(const struct op *op)
 {
     return (struct broker_caller){.name = op->user, .grants = op->grants, .client_id = op->client_id};
 }
-// Who a new record names as its declarer: nobody for an operator, and before CLUSTER_LEVEL_FOURTH.
+// Who a new record names as its declarer: nobody for an operator, and before FEATURE_DECLARERS.
 struct span op_declarer(const struct op *op);
 struct span op_copy(struct op *op, struct span s);       // Freed with the op.
 struct span op_copy_name(struct op *op, struct span s);  // Without CR and LF (data-plane §1.10).
@@ -62,8 +62,8 @@ bool op_fence_unless_current(struct op *op);
 // Takes the command; op->committed is called with the outcome unless there was no majority (answered here,
 // decision 18).
 void op_submit(struct op *op, struct meta_command *c);
-// Answers 540: `features`, in the plural, need a cluster at CLUSTER_LEVEL_THIRD.
-void op_refuse_until_upgraded(struct op *op, const char *features);
+// Answers 540 with a refusal like those of feature_refusal, and with what the cluster's level waits for.
+void op_refuse_until_upgraded(struct op *op, const char *refusal);
 // Call it after a check has failed. True: a back end has yet to decide, and the op is run again after that.
 MUST_USE bool op_waits_for_access(struct op *op);
 // Checks one permission. False: it has answered 403, or waits as above. `kind` is "queue" or "exchange".

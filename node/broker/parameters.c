@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Global parameters (parameters.h).
 #include "node/broker/parameters.h"
+#include "node/base/feature.h"
 #include "node/broker/level_hold.h"
 #include "node/broker/record.h"
 #include <stdlib.h>
@@ -80,7 +81,7 @@ static void put(struct broker *b, const char *name, const json_t *value, enum br
     const struct record_edit edit = {.path = path_parameter(span_str(name)),
                                      .fields = value ? &r.base : NULL,
                                      .how = how,
-                                     .feature = "global parameters"};
+                                     .feature = FEATURE_GLOBAL_PARAMETERS};
     record_edit(b, &edit, done, ctx);
     free(json);
 }

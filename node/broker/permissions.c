@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Permissions on vhosts and on the routing keys of topic exchanges. Both kinds have the same record.
+#include "node/base/feature.h"
 #include "node/broker/record.h"
 #include <ctype.h>
 #include <stdio.h>
@@ -238,7 +239,7 @@ static struct record_edit edit_of(const struct broker_permission *p, bool is_top
                                .needs = {path_user(user), path_vhost(vhost)}};
     if (is_topic) {
         edit.path = path_topic_permissions(vhost, user);
-        edit.feature = "topic permissions";
+        edit.feature = FEATURE_TOPIC_PERMISSIONS;
     }
     if (p->exchange) {
         edit.path.names[edit.path.depth++] = span_str(p->exchange);
@@ -261,8 +262,7 @@ void broker_permission_put(struct broker *b, const struct broker_permission *p, 
         edit.needs[2] = path_exchange(span_str(p->vhost), span_str(p->exchange));
     } else if (p->exchange) {
         // The default exchange has no record. Version 0.2 would mix up such permissions of different users.
-        edit.feature = "topic permissions on the default exchange";
-        edit.is_of_fourth_level = true;
+        edit.feature = FEATURE_DEFAULT_EXCHANGE_TOPICS;
     }
     record_edit(b, &edit, done, ctx);
 }

@@ -9,6 +9,7 @@
 // so that a costly pattern cannot hold up declarations.
 #include "node/broker/policies.h"
 #include "node/base/escape.h"
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/map_cursor.h"
 #include "node/base/slice.h"
@@ -577,17 +578,11 @@ static void edit_policy(struct broker *b, const char *vhost, const char *name, b
                         const Warren__PolicyRecord *r, broker_done_fn *done, void *ctx)
 {
     const ProtobufCMessage *fields = r ? &r->base : NULL;
-    const char *new_key =
-        r ? policy_key_of_fourth_level(span_of(r->definition.data, r->definition.len)) : NULL;
-    const char *feature = !new_key                              ? "policies"
-                          : strcmp(new_key, POLICY_SYNC) == 0   ? "policies with " POLICY_SYNC
-                          : strcmp(new_key, POLICY_ENGINE) == 0 ? "policies with " POLICY_ENGINE
-                                                                : "policies for federation";
-    const char *newest_key =
-        r ? policy_key_of_fifth_level(span_of(r->definition.data, r->definition.len)) : NULL;
-    if (newest_key) {
-        feature = span_starts_with(span_str(newest_key), POLICY_RATE) ? "policies with a delivery rate"
-                                                                      : "policies with message groups";
+    enum feature feature = FEATURE_POLICIES;
+    const struct policy_key *newest =
+        r ? policy_newest_key(span_of(r->definition.data, r->definition.len), false) : NULL;
+    if (newest && feature_level(newest->feature) > feature_level(feature)) {
+        feature = newest->feature;
     }
     struct buf leaf = {0};
     const struct record_edit edit = {.path = path_policy(vhost, name, is_operator, &leaf),
@@ -595,8 +590,6 @@ static void edit_policy(struct broker *b, const char *vhost, const char *name, b
                                      .how = fields ? PUT_ANY : PUT_EXISTING,
                                      .needs = {path_vhost(span_str(vhost))},
                                      .feature = feature,
-                                     .is_of_fourth_level = new_key != NULL,
-                                     .is_of_fifth_level = newest_key != NULL,
                                      .extend = raise_version};
     record_edit(b, &edit, done, ctx);
     buf_deinit(&leaf);

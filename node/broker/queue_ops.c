@@ -5,12 +5,13 @@
 // it, so a queue either exists with its members or not at all. The checks run in RabbitMQ's order, because
 // clients see which of several faults is reported. What differs between types comes from their traits
 // (queue_type.h) and from the table of arguments (policy.h).
+#include "node/base/feature.h"
 #include "node/base/metrics.h"
 #include "node/base/reply_code.h"
 #include "node/broker/level_hold.h"
 #include "node/broker/record.h"
 #include "node/broker/engine_change.h"
-#include "node/queue/policy/policy.h"
+#include "node/queue/policy/policy_keys.h"
 #include "node/queue/queue_driver.h"
 #include <stdio.h>
 
@@ -191,27 +192,21 @@ static bool check_level(struct op *op, enum queue_type type)
 {
     const struct broker_config *c = &op->broker->config;
     const struct queue_traits *traits = queue_type_traits(type);
-    const char *newest = policy_argument_of_fourth_level(op->arguments);
-    const char *argument = newest ? newest : policy_argument_of_third_level(op->arguments);
-    const uint32_t argument_level = newest ? CLUSTER_LEVEL_FOURTH : CLUSTER_LEVEL_THIRD;
-    const bool is_type_new = metastore_level(c->metastore, c->worker) < traits->level &&
-                             traits->level > CLUSTER_LEVEL_FIRST;
-    if (is_type_new || (argument && metastore_level(c->metastore, c->worker) < argument_level)) {
-        if (!await_level(op)) {
-            op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true,
-                    "queue %s '%s' is not available until every node of the cluster runs this version of "
-                    "Warren (queue '%.*s')",
-                    is_type_new ? "type" : "argument", is_type_new ? traits->name : argument,
-                    SPAN_ARGS(op->name));
+    const struct policy_key *key = policy_newest_key(op->arguments, true);
+    const bool is_type_new = !feature_is_enabled(traits->feature, broker_level(op->broker));
+    if (is_type_new || (key && !feature_is_enabled(key->feature, broker_level(op->broker)))) {
+        if (await_level(op)) {
+            return false;
         }
-        return false;
-    }
-    const char *rule = broker_is_at_fifth_level(op->broker) ? NULL : policy_argument_of_fifth_level(op->arguments);
-    if (rule) {
-        if (!await_level(op)) {
-            char queues[64];
-            snprintf(queues, sizeof(queues), "queues with '%s'", rule);
-            op_refuse_until_upgraded(op, queues);
+        if (!is_type_new && broker_level_is_held(op->broker)) {
+            char refusal[96];
+            snprintf(refusal, sizeof(refusal), "queues with '%s' are not available", key->argument);
+            op_refuse_until_upgraded(op, refusal);
+        } else {
+            op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true,
+                    "queue %s '%s' is not available" FEATURE_UNTIL_UPGRADED " (queue '%.*s')",
+                    is_type_new ? "type" : "argument", is_type_new ? traits->name : key->argument,
+                    SPAN_ARGS(op->name));
         }
         return false;
     }
@@ -393,18 +388,18 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     r.type = (char *)(uintptr_t)queue_type_name(type);
     r.durable = op->is_durable;
     r.shown_durable =
-        op->is_shown_durable && metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FIFTH;
+        op->is_shown_durable && feature_is_enabled(FEATURE_DURABLE_EXCLUSIVE_QUEUES, broker_level(b));
     r.auto_delete = op->is_auto_delete;
     r.arguments.data = (uint8_t *)(uintptr_t)op->arguments.ptr;
     r.arguments.len = op->arguments.len;
     r.declared_by = record_bytes(op_declarer(op));
     r.incarnation = op->is_durable ? 0 : queue_node_incarnation(b->config.queues, nodes[0]);
     if (r.n_member_nodes > 1 && !queue_type_traits(type)->has_driver &&
-        metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FIFTH) {
+        feature_is_enabled(FEATURE_FIRST_LEADERS, broker_level(b))) {
         r.first_leader_incarnation = queue_node_incarnation(b->config.queues, nodes[0]);
     }
     r.owner = op->is_exclusive ? queue_owner_id(b, op->connection) : 0;
-    if (queue_type_traits(type)->has_driver && metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FOURTH) {
+    if (queue_type_traits(type)->has_driver && feature_is_enabled(FEATURE_EXACT_RESTORE, broker_level(b))) {
         r.restored_at_ms = op->restored_at_ms;
     }
     submit_record(op, &r, ended);

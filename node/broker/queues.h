@@ -115,7 +115,7 @@ void broker_member_change(struct broker *b, const struct broker_member_change *c
 // Why broker_queue_move_home refuses the queue, or NULL if it does not.
 const char *broker_queue_why_immovable(const struct broker_queue *q);
 // Moves a durable classic queue to a node (docs/reference/consensus-engines.md). Asked like
-// broker_member_change, at CLUSTER_LEVEL_FOURTH. RC_OK: the move is under way and needs no further call.
+// broker_member_change, with FEATURE_QUEUE_MOVES. RC_OK: the move is under way and needs no further call.
 // RC_EXISTS: the queue is on that node. RC_BUSY: another change is under way. RC_NOT_LEADER,
 // RC_NOT_CONNECTED, RC_INVALID, RC_TOO_LARGE, RC_NO_QUORUM, RC_NOT_FOUND.
 void broker_queue_move_home(struct broker *b, uint64_t group, uint32_t node_id, broker_done_fn *done,

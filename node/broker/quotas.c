@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Quotas: their projection, their checks and changes to them.
 #include "node/broker/quotas.h"
+#include "node/base/feature.h"
 #include "node/base/map_cursor.h"
 #include "node/broker/level_hold.h"
 #include "node/broker/rules_internal.h"
@@ -164,10 +165,10 @@ bool broker_quota_check(const struct broker_quota *q, struct buf *why)
 
 bool broker_quotas_are_available(struct broker *b, struct buf *why)
 {
-    if (!broker_is_at_fifth_level(b)) {
-        broker_level_explain(b, "quotas", why);
+    if (!feature_is_enabled(FEATURE_QUOTAS, broker_level(b))) {
+        broker_feature_explain(b, FEATURE_QUOTAS, why);
     }
-    return broker_is_at_fifth_level(b);
+    return feature_is_enabled(FEATURE_QUOTAS, broker_level(b));
 }
 
 // ---- changes ----
@@ -199,7 +200,7 @@ void quota_record_put(struct meta_command *c, const struct broker_quota *q)
 // The projection is not asked whether there is one, because another node may just have set it.
 void quota_delete_with_user(struct broker *b, struct meta_command *c, struct span user)
 {
-    if (broker_is_at_fifth_level(b)) {
+    if (feature_is_enabled(FEATURE_QUOTAS, broker_level(b))) {
         const struct meta_path path = path_of(QUOTA_OF_USER, user);
         meta_delete(c, &path, META_IF_ANY, 0);
     }

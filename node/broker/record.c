@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The kept bytes of small records, and edits of them (record.h).
 #include "node/broker/record.h"
+#include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include <stdlib.h>
 
@@ -249,17 +250,13 @@ static void attempt(struct op *op)
     const struct record_edit *edit = &e->edit;
     const struct record *old = map_get_bytes(&op->broker->records, buf_span(&e->keys[0]));
     const char *refusal = old && edit->refusal ? edit->refusal(op->broker, &edit->path) : NULL;
-    const uint32_t level = edit->is_of_fifth_level    ? CLUSTER_LEVEL_FIFTH
-                           : edit->is_of_fourth_level ? CLUSTER_LEVEL_FOURTH
-                                                      : CLUSTER_LEVEL_THIRD;
-    const bool is_early =
-        edit->feature && metastore_level(op->broker->config.metastore, op->broker->config.worker) < level;
+    const bool is_early = !feature_is_enabled(edit->feature, broker_level(op->broker));
     if (is_early || refusal || edit->how == (old ? PUT_NEW : PUT_EXISTING)) {
         if (op_fence_first(op)) {
             return;  // Another node may have changed that a moment ago.
         }
         if (is_early) {
-            op_refuse_until_upgraded(op, edit->feature);
+            op_refuse_until_upgraded(op, feature_refusal(edit->feature));
         } else if (refusal) {
             op_refuse(op, RC_DENIED, REPLY_PRECONDITION_FAILED, "%s", refusal);
         } else {

@@ -34,9 +34,7 @@ struct record_edit {
     // Users, vhosts or exchanges that must exist; depth 0 ends the list. A record that is written is deleted
     // together with any of them.
     struct meta_path needs[RECORD_NEEDS_MAX];
-    const char *feature;              // Names what must wait for CLUSTER_LEVEL_THIRD; NULL if nothing must.
-    bool is_of_fourth_level;          // The feature must wait for CLUSTER_LEVEL_FOURTH instead.
-    bool is_of_fifth_level;           // Or for CLUSTER_LEVEL_FIFTH.
+    uint8_t feature;                  // The enum feature that the edit needs.
     const ProtobufCMessage *initial;  // What a new record has before the edit. May be NULL.
     // Whether a limit allows the record, which does not exist, to be created. May be NULL.
     bool (*fits)(struct broker *b, const struct meta_path *path, struct buf *why);

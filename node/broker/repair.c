@@ -5,6 +5,7 @@
 // Everything that was begun is in the records, so the next leader of the metadata store only has to look at
 // all queues once. One node starts all repairs, which is what makes the limit on copies hold.
 #include "node/broker/repair.h"
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
@@ -281,11 +282,12 @@ void repair_nodes_changed(struct broker *b)
     }
 }
 
-// Before CLUSTER_LEVEL_FOURTH no move can be written, so each leader fills its queue's vacant places itself.
+// Without FEATURE_REPLICA_MOVES no move can be written, so each leader fills its queue's vacant places
+// itself.
 struct replica_move repair_move_of(struct broker *b, const struct queue *q)
 {
     struct replica_move move = queue_plan_of(q).move;
-    if (q->pub.vacant != 0 && !broker_is_at_fourth_level(b)) {
+    if (q->pub.vacant != 0 && !feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(b))) {
         struct planner_cluster c;
         struct planner_queue described;
         planner_cluster_of_records(b, &c);
@@ -301,7 +303,8 @@ struct replica_move repair_move_of(struct broker *b, const struct queue *q)
 static bool may_plan(struct broker *b)
 {
     struct group *g = b->config.worker == 0 ? metastore_group(b->config.metastore) : NULL;
-    if (g == NULL || !b->is_loaded || b->is_resetting || !broker_is_at_fourth_level(b)) {
+    if (g == NULL || !b->is_loaded || b->is_resetting ||
+        !feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(b))) {
         return false;
     }
     struct consensus_status s;

@@ -9,11 +9,6 @@
 
 enum { SAFE_SIZE = 3 };  // The fewest replicas that survive the loss of one.
 
-bool broker_is_at_fourth_level(const struct broker *b)
-{
-    return metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FOURTH;
-}
-
 static const struct queue *queue_of(const struct broker_queue *q)
 {
     return container_of(q, const struct queue, pub);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Users: their projection, logging in, and changes to them.
+#include "node/base/feature.h"
 #include "node/broker/record.h"
 #include <stdlib.h>
 
@@ -206,9 +207,9 @@ void broker_user_put(struct broker *b, const struct broker_user_info *u, uint32_
     struct record_edit edit = {.path = path_user(span_str(u->name)), .fields = &r.base, .how = how, .fits = may_take_name, .extend = disown_when_created};
     edit.mask = fill_record(&r, limits, u, parts);
     if (parts != USER_PASSWORD) {
-        edit.feature = "user tags and limits";
+        edit.feature = FEATURE_USER_TAGS_AND_LIMITS;
     } else if (u->password.algorithm != PASSWORD_SHA256) {
-        edit.feature = "password hashes other than SHA-256";
+        edit.feature = FEATURE_PASSWORD_HASHES;
     }
     record_edit(b, &edit, done, ctx);
 }

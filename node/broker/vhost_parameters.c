@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The runtime parameters of a vhost that are stored as they were given (parameters.h).
+#include "node/base/feature.h"
 #include "node/broker/parameters.h"
 #include "node/broker/record.h"
 #include <stdlib.h>
@@ -162,8 +163,7 @@ void broker_vhost_parameter_put(struct broker *b, const char *vhost, const struc
     const struct record_edit edit = {.path = path_vhost_parameter(vhost, p->component, span_str(p->name)),
                                      .fields = &r.base,
                                      .needs = {path_vhost(span_str(vhost))},
-                                     .feature = "shovels and federation upstreams",
-                                     .is_of_fourth_level = true};
+                                     .feature = FEATURE_LINK_PARAMETERS};
     record_edit(b, &edit, done, ctx);
     free(json);
 }

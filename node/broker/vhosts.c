@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Virtual hosts: their projection and changes to them.
+#include "node/base/feature.h"
 #include "node/base/history.h"
 #include "node/broker/rules_internal.h"
 #include <stdlib.h>
@@ -218,7 +219,7 @@ void broker_vhost_put(struct broker *b, const struct broker_vhost_info *info, ui
                                      .fields = &r.base,
                                      .mask = parts | RECORD_FIELD(0),
                                      .how = how,
-                                     .feature = "changes to virtual hosts",
+                                     .feature = FEATURE_VHOSTS,
                                      .initial = &initial.base,
                                      .fits = vhost_fits,
                                      .extend = set_up_if_new};
@@ -237,7 +238,7 @@ void broker_vhost_delete(struct broker *b, const char *name, broker_done_fn *don
 {
     const struct record_edit edit = {.path = path_vhost(span_str(name)),
                                      .how = PUT_EXISTING,
-                                     .feature = "changes to virtual hosts",
+                                     .feature = FEATURE_VHOSTS,
                                      .refusal = refuse_if_protected};
     record_edit(b, &edit, done, ctx);
 }

@@ -88,8 +88,8 @@ struct carrier_service {
     void (*release)(struct carrier *c, struct carrier_packet *p);
     // Returns false if the packet is malformed.
     bool (*receive)(struct carrier *c, const struct carrier_arrival *a);
-    // Only with a `legacy_type`: whether the cluster has reached CLUSTER_LEVEL_FOURTH.
-    bool (*is_fourth_level)(struct carrier *c);
+    // Only with a `legacy_type`: the cluster's level.
+    uint32_t (*cluster_level)(struct carrier *c);
     // Only for a service that has an envelope of its own and receives its frames itself. Appends the envelope
     // of the part that starts at `p->sent`. Each run of such a service pauses after every part until
     // carrier_run_resume, and only its runs wait for `lane_bytes_max`.

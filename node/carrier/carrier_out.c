@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Sending. The net borrows a payload until it is flushed, so a packet of which anything may have been handed
 // over is released only in a later turn, even if it is dropped.
+#include "node/base/feature.h"
 #include "node/carrier/carrier_internal.h"
 #include "node/carrier/carrier_legacy.h"
 
@@ -155,7 +156,7 @@ static bool needs_legacy(const struct carrier_link *link, const struct carrier_e
     if (c->service->legacy_type == 0 || !carrier_legacy_can_encode(e)) {
         return false;
     }
-    if (!c->service->is_fourth_level(c)) {
+    if (!feature_is_enabled(FEATURE_ENVELOPES, c->service->cluster_level(c))) {
         return true;
     }
     // A peer that has not greeted this process yet has no level. It is a member, so it knows the cluster's.

@@ -16,6 +16,7 @@
 //
 // Once the node is up the others are forgotten like by forget_cluster_node, which gives each group a configuration without
 // them. Then the file goes. Until then nobody is let in, and each start does all of this again, finding done what was done.
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/broker/replicas.h"
 #include "node/cluster/cluster.h"
@@ -287,7 +288,7 @@ static void recover_stream(struct unsettled *u, const struct broker_queue *q)
 {
     struct broker_replicas replicas;
     broker_queue_replicas(u->broker, q, &replicas);
-    if (replicas.needs_recovery && broker_is_at_fourth_level(u->broker)) {
+    if (replicas.needs_recovery && feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(u->broker))) {
         u->node->force.recovering++;
         broker_queue_recover(u->broker, q, &(struct broker_recovery){.survivor = u->own}, on_recovered, u->node);
     }

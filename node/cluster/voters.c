@@ -4,6 +4,7 @@
 //
 // Raft has no change that takes a vote away. Such a member is removed, and then taken in again as a learner.
 // It keeps its log meanwhile.
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/broker/replicas.h"
 #include "node/cluster/cluster.h"
@@ -148,7 +149,7 @@ bool zone_record(struct cluster *n)
     if (!own || span_equal(own->zone, span_str(zone))) {
         return false;
     }
-    if (!n->is_recording_zone && broker_is_at_fourth_level(n->broker)) {
+    if (!n->is_recording_zone && feature_is_enabled(FEATURE_ZONES, broker_level(n->broker))) {
         n->is_recording_zone = true;
         broker_node_set_zone(n->broker, own->name, zone, on_zone_recorded, n);
     }

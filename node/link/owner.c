@@ -5,6 +5,7 @@
 // take turns in an order that depends on the link, which spreads the links and passes over nodes that cannot
 // run one. After that only the owner changes the record, except that revoke.c releases the links of a node
 // that is down, and that a restart raises the epoch.
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
@@ -198,8 +199,9 @@ static bool may_create_record(const struct review *r)
 {
     const struct links *s = r->links;
     char why[128];
-    if (metastore_level(s->config.metastore, s->config.worker) < CLUSTER_LEVEL_FOURTH) {
-        snprintf(why, sizeof(why), "links do not run until every node runs this version of Warren");
+    if (!feature_is_enabled(FEATURE_LINKS, metastore_level(s->config.metastore, s->config.worker))) {
+        snprintf(why, sizeof(why), "%s until every node runs this version of Warren",
+                 feature_refusal(FEATURE_LINKS));
     } else if (broker_link_count(s->broker) >= LINKS_MAX) {
         snprintf(why, sizeof(why), "the cluster already has its limit of %d links", LINKS_MAX);
     } else {

@@ -124,7 +124,7 @@ struct queue_callbacks {
     // set aside for it, and it gets no more except by queue_credit.h. NULL: it always may.
     bool (*admits)(void *ctx, struct queue_session *s, uint32_t consumer);
     // Whether the consumer is the single active one. It is called some time after consume_done, after each change, and
-    // again after an election. Needs CLUSTER_LEVEL_FOURTH and a queue that is no log. May be NULL.
+    // again after an election. Needs FEATURE_ACTIVITY_NOTICES and a queue that is no log. May be NULL.
     void (*activity)(void *ctx, struct queue_session *s, uint32_t consumer, bool is_active);
 };
 
@@ -182,15 +182,15 @@ struct queue_publish {
     const struct span *routing_keys;  // First is the published one; bcc[i] marks those hidden from consumers.
     const bool *bcc;                  // May be NULL.
     uint32_t routing_keys_count;
-    struct span header;               // In any encoding (message.h). A tag needs CLUSTER_LEVEL_FOURTH.
+    struct span header;               // In any encoding (message.h). A tag needs FEATURE_MESSAGE_ENCODINGS.
     struct span annotations;          // As in struct stored_message; empty for a client's message.
     struct span body;                 // May come in two pieces:
     struct span body_more;            // ... continued.
     int64_t expiry_ms;                // Per-message TTL, -1 none.
-    int64_t delay_ms;                 // It becomes ready after this long; 0: at once. Needs CLUSTER_LEVEL_THIRD.
+    int64_t delay_ms;                 // It becomes ready after this long; 0: at once. Needs FEATURE_DELAYS.
     uint8_t priority;                 // 0..255; has_priority false: absent.
-    uint8_t restored;                 // enum queue_restored. Needs CLUSTER_LEVEL_FOURTH.
-    uint8_t repeat;                   // enum queue_repeat. Needs CLUSTER_LEVEL_FIFTH.
+    uint8_t restored;                 // enum queue_restored. Needs FEATURE_EXACT_RESTORE.
+    uint8_t repeat;                   // enum queue_repeat. Needs FEATURE_REPEATED_PUBLISHES.
     bool has_priority;
     bool is_persistent;
     bool skips_deduplication;         // Its message-id is neither checked nor remembered.
@@ -220,10 +220,10 @@ struct queue_consume {
     bool is_single_active;  // The queue has a single active consumer, whose successor must continue in order.
     int32_t priority;
     struct span tag;        // For listings.
-    bool has_timeout;       // x-consumer-timeout, which overrides the queue's setting. Needs CLUSTER_LEVEL_THIRD.
+    bool has_timeout;       // x-consumer-timeout, which overrides the queue's setting. Needs FEATURE_CONSUMER_TIMEOUTS.
     uint64_t timeout_ms;
     // Unless 0, the consumer takes over from those with the same tag and no higher number. Their sessions end, and it gets
-    // what has come back in the order of the queue. It is refused if one has a higher number. Needs CLUSTER_LEVEL_FIFTH.
+    // what has come back in the order of the queue. It is refused if one has a higher number. Needs FEATURE_CONSUMER_SUCCESSION.
     uint64_t succession;
     struct span arguments;  // The whole table of basic.consume, for queue types that have arguments of their own.
     struct span queue_name;

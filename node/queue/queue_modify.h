@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // A settle that also changes the message, as the outcome `modified` of AMQP 1.0 does.
 //
-// Only for a queue that is no log, at CLUSTER_LEVEL_FOURTH. A classic queue ignores the change. Thread: the
-// session's worker.
+// Only for a queue that is no log, with FEATURE_MODIFYING_SETTLES. A classic queue ignores the change.
+// Thread: the session's worker.
 #pragma once
 #include "node/queue/queue.h"
 

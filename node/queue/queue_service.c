@@ -9,6 +9,7 @@
 //
 // A start or a fail-over puts every queue on these lists at once, so each list is served QUEUE_TURN_BATCH at a time.
 #include "node/base/log.h"
+#include "node/base/minmax.h"
 #include "node/queue/leader/queue_cuts.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
@@ -20,28 +21,12 @@ uint64_t queue_service_now(const struct queue_service *q)
     return host_now(q->config.host);
 }
 
-bool queue_service_is_third_level(struct queue_service *q)
+uint32_t queue_service_level(struct queue_service *q)
 {
-    if (!q->is_third_level) {  // A level never falls.
-        q->is_third_level = !q->config.level || q->config.level(q->config.led_ctx) >= CLUSTER_LEVEL_THIRD;
+    if (q->level < CLUSTER_LEVEL_OWN) {  // A level never falls.
+        q->level = q->config.level ? max_u32(q->level, q->config.level(q->config.led_ctx)) : CLUSTER_LEVEL_OWN;
     }
-    return q->is_third_level;
-}
-
-bool queue_service_is_fourth_level(struct queue_service *q)
-{
-    if (!q->is_fourth_level) {
-        q->is_fourth_level = !q->config.level || q->config.level(q->config.led_ctx) >= CLUSTER_LEVEL_FOURTH;
-    }
-    return q->is_fourth_level;
-}
-
-bool queue_service_is_fifth_level(struct queue_service *q)
-{
-    if (!q->is_fifth_level) {
-        q->is_fifth_level = !q->config.level || q->config.level(q->config.led_ctx) >= CLUSTER_LEVEL_FIFTH;
-    }
-    return q->is_fifth_level;
+    return q->level;
 }
 
 void queue_service_arm_check(struct queue_service *q)

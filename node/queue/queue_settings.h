@@ -42,7 +42,7 @@ enum queue_group_by {
 
 enum { QUEUE_RATE_MAX = 1000000, QUEUE_RATE_PERIOD_DEFAULT_MS = 1000, QUEUE_RATE_PERIOD_MAX_MS = 86400000 };
 
-// The settings that restrict which message may be delivered, and when. They need CLUSTER_LEVEL_FIFTH. They
+// The settings that restrict which message may be delivered, and when. They need FEATURE_QUEUE_RULES. They
 // are kept apart from the others, so that a queue without them does not pay for their memory.
 struct queue_rules {
     uint32_t rate;            // Deliveries in each period.

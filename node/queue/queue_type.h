@@ -6,7 +6,6 @@
 // (node/queue/fifo) also brings a driver: see queue_driver.h and docs/internals/adding-a-queue-type.md.
 #pragma once
 #include "node/base/buf.h"
-#include "node/base/level.h"
 #include "node/base/span.h"
 #include <stdbool.h>
 
@@ -28,11 +27,11 @@ enum queue_delete_flags {
 };
 
 struct queue_traits {
-    const char *name;          // The value of x-queue-type.
-    const char *module;        // RabbitMQ's name for the type in error texts, such as "rabbit_quorum_queue".
-    const char *plural;        // As in "Number of quorum queues".
-    enum cluster_level level;  // Declaring is refused until the cluster has reached this level.
-    bool has_driver;           // It does not run on the shared state machine (queue_driver.h).
+    const char *name;    // The value of x-queue-type.
+    const char *module;  // RabbitMQ's name for the type in error texts, such as "rabbit_quorum_queue".
+    const char *plural;  // As in "Number of quorum queues".
+    uint8_t feature;     // The enum feature that declaring it needs.
+    bool has_driver;     // It does not run on the shared state machine (queue_driver.h).
 
     // Settings (policy.h).
     const char *apply_to;  // The apply-to of a policy for this type alone.

@@ -4,6 +4,7 @@
 // Listeners stay closed until the import has ended, so that the first client finds its user and its queues.
 // In a new cluster the import waits for all listed nodes, because a queue is placed on the nodes that are
 // members when it is declared. During a rolling upgrade it waits for the last node, and clients do not.
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/units.h"
 #include "node/mgmt/definitions/definitions.h"
@@ -172,7 +173,8 @@ uint64_t boot_definitions_turn(struct node *n, uint64_t now_ns)
     uint32_t members = 0;
     broker_vhost_each(b, note_vhost, &is_in_use);
     broker_node_each(b, count_node, &members);
-    if (!broker_is_at_third_level(b) || (!is_in_use && members < n->config.peers_count)) {
+    if (!feature_is_enabled(FEATURE_DEFINITIONS_IMPORT, broker_level(b)) ||
+        (!is_in_use && members < n->config.peers_count)) {
         if (is_in_use) {
             let_clients_in(n);
             d->retry_at_ns = now_ns + RETRY_NS;  // An upgrade may take long, and this is not free.

@@ -3,6 +3,7 @@
 #include "node/server/node.h"
 #include "node/auth/backend.h"
 #include "node/base/cpu_clock.h"
+#include "node/base/feature.h"
 #include "node/base/turn.h"
 #include "node/server/http_thread.h"
 #include "node/alarm/volumes.h"
@@ -66,7 +67,7 @@ static void store_config_of(struct node *n, struct store_config *out)
         .reserve_bytes = 2 * n->config.wal_file_bytes + n->config.wal_file_bytes / 8,
         .last_bytes = n->config.wal_file_bytes / 8,
         .is_wal_apart = !volumes_are_shared(n->config.data_dir, "wal", "seg"),
-        .keeps_in_place = n->cluster.identity.level >= CLUSTER_LEVEL_FIFTH,
+        .keeps_in_place = feature_is_enabled(FEATURE_SEGMENTS_IN_PLACE, n->cluster.identity.level),
         .random = seed,
         .must_exist = !identity_is_blank(&n->cluster.identity),
     };

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/server/queue_drivers.h"
+#include "node/base/feature.h"
 #include "node/broker/nodes.h"
 #include "node/broker/queue_grant.h"
 #include "node/broker/replicas.h"
@@ -63,14 +64,15 @@ static struct queue_peer describe_node(void *ctx, uint32_t node_id)
         return (struct queue_peer){.is_alive = host_node_is_alive(w->host, node_id),
                                    .is_draining = known != NULL && known->is_draining};
     }
-    const struct broker_node *successor =
-        broker_is_at_fourth_level(w->broker) ? NULL : broker_node_successor(w->broker, node_id);
+    const struct broker_node *successor = feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(w->broker))
+                                              ? NULL
+                                              : broker_node_successor(w->broker, node_id);
     return (struct queue_peer){.is_retired = true, .successor = successor != NULL ? successor->node_id : 0};
 }
 
-static bool is_fourth_level(void *ctx)
+static uint32_t cluster_level(void *ctx)
 {
-    return broker_is_at_fourth_level(((const struct node_worker *)ctx)->broker);
+    return broker_level(((const struct node_worker *)ctx)->broker);
 }
 
 struct grant_request {
@@ -115,7 +117,7 @@ void drivers_attach(struct node_worker *w)
         .worker_of = worker_of,
         .post = post,
         .node = describe_node,
-        .is_fourth_level = is_fourth_level,
+        .cluster_level = cluster_level,
         .grant = grant,
         .ctx = w,
     };

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Each worker remembers which incarnation of each node has announced its stop (absent_node.h).
 #include "node/session/absent_node.h"
+#include "node/base/feature.h"
 #include "node/broker/nodes.h"
 #include "node/broker/queues.h"
 #include "node/session/service.h"
@@ -40,7 +41,7 @@ static void tell_node(void *ctx, const struct broker_node *n)
 
 void absent_node_announce_stop(struct session_service *s)
 {
-    if (session_service_has_level(s, CLUSTER_LEVEL_FIFTH)) {
+    if (feature_is_enabled(FEATURE_STOP_NOTICES, session_service_level(s))) {
         broker_node_each(s->config.broker, tell_node, s);
     }
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a new consumer may ask of a queue, whatever its protocol (subscription.h).
 #include "node/session/consumer_arguments.h"
+#include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/session/service.h"
 #include "node/session/subscription.h"
@@ -82,10 +83,10 @@ static bool read_arguments(const struct session *session, const struct broker_qu
     c->priority = (int32_t)(priority > INT32_MAX ? INT32_MAX : priority < INT32_MIN ? INT32_MIN : priority);
     c->has_timeout = has_argument(&c->arguments, "x-consumer-timeout");
     c->timeout_ms = (uint64_t)timeout_ms;
-    if (c->has_timeout && !session_service_has_level(session->service, CLUSTER_LEVEL_THIRD)) {
-        return session_refuse(error, REPLY_NOT_IMPLEMENTED,
-                              "consumer argument 'x-consumer-timeout' is not available until every node of "
-                              "the cluster runs this version of Warren");
+    if (c->has_timeout &&
+        !feature_is_enabled(FEATURE_CONSUMER_TIMEOUTS, session_service_level(session->service))) {
+        return session_refuse(error, REPLY_NOT_IMPLEMENTED, "%s" FEATURE_UNTIL_UPGRADED,
+                              feature_refusal(FEATURE_CONSUMER_TIMEOUTS));
     }
     return true;
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A packet for this node is posted to its worker. The carrier takes one for another node on the session lane.
 #include "node/base/block.h"
+#include "node/base/feature.h"
 #include "node/base/limits.h"
 #include "node/broker/nodes.h"
 #include "node/session/absent_node.h"
@@ -121,7 +122,7 @@ bool courier_send(struct session_service *s, uint32_t node, uint32_t worker, con
         return post(s, node, worker, p);
     }
     if (is_outbox_full(c, waiting_bytes_max(p)) || !broker_node_by_id(s->config.broker, node) ||
-        !session_service_has_level(s, CLUSTER_LEVEL_THIRD)) {
+        !feature_is_enabled(FEATURE_COURIER, session_service_level(s))) {
         packet_free(p);
         return false;
     }
@@ -164,9 +165,9 @@ static void release(struct carrier *c, struct carrier_packet *carried)
     packet_free(p);
 }
 
-static bool is_fourth_level(struct carrier *c)
+static uint32_t cluster_level(struct carrier *c)
 {
-    return session_service_has_level(service_of(c), CLUSTER_LEVEL_FOURTH);
+    return session_service_level(service_of(c));
 }
 
 // ---- from other nodes ---------------------------------------------------------------------------
@@ -193,7 +194,7 @@ static const struct carrier_service COURIER = {
     .describe = describe,
     .release = release,
     .receive = receive,
-    .is_fourth_level = is_fourth_level,
+    .cluster_level = cluster_level,
 };
 
 void courier_init(struct session_service *s)

@@ -83,9 +83,9 @@ struct session_observer *session_service_observer(struct session_service *s)
     return &s->observer;
 }
 
-bool session_service_has_level(const struct session_service *s, enum cluster_level level)
+uint32_t session_service_level(const struct session_service *s)
 {
-    return !s->config.level || s->config.level(s->config.ctx) >= level;
+    return s->config.level ? s->config.level(s->config.ctx) : CLUSTER_LEVEL_OWN;
 }
 
 static void recheck(void *ctx, struct session *session)

@@ -80,8 +80,8 @@ struct session_service *session_service_create(const struct session_service_conf
 void session_service_destroy(struct session_service *s);
 const struct session_service_config *session_service_config(const struct session_service *s);
 struct auth *session_service_auth(const struct session_service *s);
-// Whether every node of the cluster knows the features of that level.
-bool session_service_has_level(const struct session_service *s, enum cluster_level level);
+// The cluster's level, for feature_is_enabled.
+uint32_t session_service_level(const struct session_service *s);
 // Runs in every loop turn, after the queues and before the net and the sockets are written. It reports
 // confirms and reacts to changed users, vhosts and permissions.
 void session_service_turn(struct session_service *s);

@@ -15,11 +15,10 @@ uint32_t fuzz_level(const struct metastore *m, uint32_t worker)
     return CLUSTER_LEVEL_OWN;
 }
 
-bool fuzz_has_level(const struct session_service *s,
-                    enum cluster_level level) __asm__("__wrap_session_service_has_level");
-bool fuzz_has_level(const struct session_service *s, enum cluster_level level)
+uint32_t fuzz_session_level(const struct session_service *s) __asm__("__wrap_session_service_level");
+uint32_t fuzz_session_level(const struct session_service *s)
 {
-    return true;
+    return CLUSTER_LEVEL_OWN;
 }
 
 static const char *const entries[SECTIONS] = {

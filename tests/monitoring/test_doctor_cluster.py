@@ -20,7 +20,7 @@ from probe import CONFIRMED, publish_to_each
 from reshaping import replace
 from turns import no_stall
 from waiting import wait_until
-from warren import PREVIOUS_RELEASE, Cluster, build, release_build, top
+from warren import Cluster, build, release_build, top
 
 GIVES_UP_DATA = re.compile("delete_queue|purge_queue|forget_cluster_node|force_boot|force_reset|"
                            "recover_queue|restart_stream")
@@ -145,8 +145,9 @@ def test_a_node_that_founded_a_second_cluster_says_so():
         assert_gives_up_nothing(findings(cluster, "n1") + findings(cluster, "n2"))
 
 
-def test_a_cluster_with_the_previous_release_gets_an_answer():
-    old, new = {"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}, {"WARREN_BUILD": build}
+@pytest.mark.long
+def test_a_cluster_with_0_3_0_gets_an_answer():
+    old, new = {"WARREN_BUILD": release_build("d8922e82")}, {"WARREN_BUILD": build}
     with Cluster(3, env=old) as cluster:
         stuck = filled_queue(cluster, Amqp09, "quorum", "stuck", 10)
         filled_queue(cluster, Amqp09, "quorum", "lonely", 10)

@@ -3,7 +3,9 @@ import pytest
 
 from mqtt_raw import NO_LOCAL, PUBCOMP, PUBLISH, PUBREC, PUBREL, RETAIN_AS_PUBLISHED, Mqtt
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import LEVEL, Cluster, build, release_build
+
+pytestmark = pytest.mark.long
 
 NODES = ["n1", "n2", "n3"]
 PERSISTENT = {"clean": False, "session_expiry": 3600}
@@ -143,7 +145,7 @@ def test_a_single_node_opens_them(queue_type, how):
         first, second = State(node, "n1", "first"), State(node, "n1", "second")
         run_this_version(node, "n1", how)
         first.check("n1")
-        await_level(node, "n1", 5)
+        await_level(node, "n1", LEVEL)
         node.env["WARREN_BUILD"] = build
         assert len(node.json("n1", "list_retained_messages", "-p", "second")) == len(RETAINED) + 1
         assert [row["client_id"] for row in node.json("n1", "list_mqtt_sessions", "-p", "second")] == [
@@ -152,7 +154,7 @@ def test_a_single_node_opens_them(queue_type, how):
         second.check("n1")
 
 
-@pytest.mark.parametrize("queue_type", ["quorum", pytest.param("classic", marks=pytest.mark.long)])
+@pytest.mark.parametrize("queue_type", ["quorum", "classic"])
 def test_they_stay_whole_at_every_step_of_a_rolling_upgrade(queue_type):
     with old_cluster(3, queue_type) as cluster:
         await_level(cluster, "n1", 4)
@@ -163,7 +165,7 @@ def test_they_stay_whole_at_every_step_of_a_rolling_upgrade(queue_type):
             State(cluster, node, f"from-{node}").check("n3")  # The old release reads what the new one stores.
         mixed = State(cluster, "n3", "mixed")
         run_this_version(cluster, "n3", "stop")
-        await_level(cluster, "n3", 5)
+        await_level(cluster, "n3", LEVEL)
         stored["n3"].check("n3")
         mixed.check("n1")
 

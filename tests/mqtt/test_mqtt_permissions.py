@@ -114,6 +114,7 @@ def test_a_long_client_id_counts_in_full_in_a_topic_permission(node):
         assert c.subscribe("d" * 256 + "/a") == NOT_AUTHORIZED
 
 
+@pytest.mark.long
 def test_wide_bindings_that_0_3_0_has_stored_are_narrowed_without_their_client():
     with Cluster(1, env=ENV | {"WARREN_BUILD": release_build("d8922e82")}) as old:
         await_mqtt(old)

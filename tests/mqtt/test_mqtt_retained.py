@@ -85,6 +85,7 @@ def test_many_subscribers_with_a_wide_filter_do_not_stall_the_node(topic_filter)
                 assert subscriber.expect(PUBLISH).retain
 
 
+@pytest.mark.long
 def test_a_backup_has_a_new_version_only_if_the_previous_release_cannot_restore_it(tmp_path):
     def check_with_previous_release(name):
         one.ctl("n1", "backup", tmp_path / name)
@@ -127,6 +128,7 @@ def test_a_node_that_catches_up_by_a_snapshot_forgets_what_was_cleared():
             assert client.publish("s/fourth", b"5", retain=True) < 0x80
 
 
+@pytest.mark.long
 def test_beside_the_previous_release_no_message_has_parts_and_sessions_stay_readable():
     lasting = {"client_id": "hub", "clean": False, "session_expiry": 600}
     env = {"WARREN_BUILD": release_build("d8922e82"), "WARREN_PROTOCOLS": "mqtt"}

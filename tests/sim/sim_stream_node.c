@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The nodes of the stream world: their workers and executors, and the model of the metadata store.
 #include "consensus/chunklog/chunk_boot.h"
+#include "node/base/level.h"
 #include "node/queue/stream/stream_replica.h"
 #include "tests/sim/sim_stream.h"
 #include <inttypes.h>
@@ -293,10 +294,10 @@ static struct stream_node describe_node(void *ctx, uint32_t id)
     return (struct stream_node){.is_alive = id == worker->node->id || worker->node->sees[id]};
 }
 
-static bool is_fourth_level(void *ctx)
+static uint32_t cluster_level(void *ctx)
 {
     (void)ctx;
-    return true;
+    return CLUSTER_LEVEL_OWN;
 }
 
 // ---- life ----
@@ -330,7 +331,7 @@ static void worker_start(struct world_node *n, uint32_t number)
         .post = post,
         .peer = peer,
         .node = describe_node,
-        .is_fourth_level = is_fourth_level,
+        .cluster_level = cluster_level,
         .scrub_rate = w->has_flips ? 8 << 20 : 0,
         .write_grant = write_grant,
         .ctx = worker,

@@ -1,4 +1,4 @@
-"""While the cluster's level is held, every node can run this version and then return to 0.3.0."""
+"""While the cluster's level is held, every node can run this version and then return to its release."""
 import itertools
 import json
 import urllib.request
@@ -13,17 +13,19 @@ from mqtt_raw import Mqtt
 from shovels import ShovelSite
 from stomp_raw import Client as Stomp
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import LEVEL, PREVIOUS_RELEASE, RELEASE_LEVELS, Cluster, build, release_build
 
+pytestmark = pytest.mark.long
+OLD = "d8922e82"  # The first release whose level can be held.
 HOLD = ("set_global_parameter", "warren_hold_level")
 
 
 def previous():
-    return release_build("d8922e82")
+    return release_build(OLD)
 
 
-def old_cluster(nodes):
-    return Cluster(nodes, env={"WARREN_BUILD": previous(), "WARREN_PROTOCOLS": "mqtt stomp"})
+def old_cluster(nodes, release=OLD):
+    return Cluster(nodes, env={"WARREN_BUILD": release_build(release), "WARREN_PROTOCOLS": "mqtt stomp"})
 
 
 def run(cluster, node, programs, how="stop"):
@@ -36,8 +38,8 @@ def level(cluster, node="n1"):
     return cluster.json(node, "cluster_status")["cluster_level"]
 
 
-def hold_and_upgrade(cluster, nodes):
-    wait_until(lambda: level(cluster) == 4, "the level of 0.3.0")
+def hold_and_upgrade(cluster, nodes, release=OLD):
+    wait_until(lambda: level(cluster) == RELEASE_LEVELS[release], "the level of the release")
     cluster.ctl("n1", *HOLD, "true")
     for node in nodes:
         run(cluster, node, build)
@@ -73,11 +75,14 @@ def check_other_protocols(cluster):
         assert [channel.basic_get("mixed", auto_ack=True)[2] for _ in range(3)] == [b"stomp", b"amqp", None]
 
 
-@pytest.mark.parametrize("founders, joined", [(1, 0), (2, 1), pytest.param(3, 0, marks=pytest.mark.long)])
-def test_all_nodes_return_to_the_previous_release(tmp_path, founders, joined):
+@pytest.mark.parametrize("release, founders, joined", [
+    pytest.param(PREVIOUS_RELEASE, 1, 0, marks=pytest.mark.smoke),
+    pytest.param(PREVIOUS_RELEASE, 2, 1, marks=pytest.mark.smoke),
+    (PREVIOUS_RELEASE, 3, 0), (OLD, 1, 0), (OLD, 2, 1), (OLD, 3, 0)])
+def test_all_nodes_return_to_the_previous_release(tmp_path, release, founders, joined):
     nodes = [f"n{i + 1}" for i in range(founders + joined)]
-    with old_cluster(founders) as cluster:
-        hold_and_upgrade(cluster, nodes[:founders])
+    with old_cluster(founders, release) as cluster:
+        hold_and_upgrade(cluster, nodes[:founders], release)
         for node in nodes[founders:]:
             cluster.do("add", node)
             cluster.nodes += 1
@@ -88,15 +93,15 @@ def test_all_nodes_return_to_the_previous_release(tmp_path, founders, joined):
         cluster.ctl("n1", "force_checkpoint")
         cluster.ctl("n1", "backup", tmp_path / "backup")
         before = definitions(cluster)
-        assert [level(cluster, node) for node in nodes] == [4] * len(nodes)
+        assert [level(cluster, node) for node in nodes] == [RELEASE_LEVELS[release]] * len(nodes)
         for node in nodes:
-            run(cluster, node, previous())
-        cluster.env["WARREN_BUILD"] = previous()
+            run(cluster, node, release_build(release))
+        cluster.env["WARREN_BUILD"] = release_build(release)
         assert definitions(cluster) == before
         queues.check("n1")
         check_other_protocols(cluster)
-    with old_cluster(1) as blank:
-        wait_until(lambda: level(blank) == 4, "the level of 0.3.0")
+    with old_cluster(1, release) as blank:
+        wait_until(lambda: level(blank) == RELEASE_LEVELS[release], "the level of the release")
         blank.ctl("n1", "restore", tmp_path / "backup")
         assert "warren_hold_level" not in blank.ctl("n1", "list_global_parameters").stdout
         queues.cluster = blank
@@ -120,12 +125,13 @@ def test_only_enabling_its_flag_by_name_raises_a_held_level(tmp_path):
 
         assert "is held" in cluster.ctl("n1", "enable_feature_flag", "all").stdout
         status = cluster.json("n2", "cluster_status")
-        assert [status[f"cluster_level{key}"] for key in ("", "_possible", "_is_held")] == [4, 5, True]
+        assert [status[f"cluster_level{key}"] for key in ("", "_possible", "_is_held")] == [4, LEVEL, True]
         assert {"name": "warren_level_5", "state": "disabled"} in cluster.json("n2", "list_feature_flags")
         assert "level_held" in cluster.ctl("n2", "doctor", "--formatter", "json", check=False).stdout
         url = f"http://127.0.0.1:{cluster.port('n2', 'prometheus')}/metrics"
         metrics = urllib.request.urlopen(url).read()
-        assert b"\nwarren_cluster_level 4\n" in metrics and b"\nwarren_cluster_level_possible 5\n" in metrics
+        assert b"\nwarren_cluster_level 4\n" in metrics
+        assert b"\nwarren_cluster_level_possible %d\n" % LEVEL in metrics
 
         cluster.ctl("n2", "enable_feature_flag", "warren_level_5")
         assert level(cluster, "n2") == 5
@@ -144,7 +150,7 @@ def test_the_level_rises_when_the_hold_ends(release):
         hold_and_upgrade(node, ["n1"])
         assert level(node) == 4
         node.ctl("n1", *release)
-        wait_until(lambda: level(node) == 5, "the new level")
+        wait_until(lambda: level(node) == LEVEL, "the new level")
 
 
 def test_a_backlog_is_written_once_only_after_the_level_has_risen():

@@ -13,7 +13,7 @@ from raw_client import login
 from stream_client import Code
 from stream_testing import connect
 from waiting import wait_until
-from warren import Cluster, build, release_build
+from warren import RELEASE_LEVELS, Cluster, build, release_build
 
 pytestmark = pytest.mark.long
 NODES = ("n1", "n2", "n3")
@@ -202,8 +202,7 @@ CONTENTS = {
     "98634b1": [(part, kind) for part in (Basics, Times, Deaths) for kind in ("quorum", "classic")]
     + [(Retries, "quorum"), (Streams, "stream")],
 }
-CONTENTS["d8922e82"] = CONTENTS["98634b1"]
-LEVELS = {"98634b1": 3, "d8922e82": 4}
+CONTENTS["2c9fa478"] = CONTENTS["d8922e82"] = CONTENTS["98634b1"]
 
 
 def name_of(place, part, kind):
@@ -252,12 +251,14 @@ def flush(cluster, channel):
 
 
 @pytest.mark.parametrize("release, end", [("1a3e3d4", "kill"), ("98634b1", "kill"), ("98634b1", "stop"),
-                                          ("d8922e82", "kill"), ("d8922e82", "stop")])
+                                          ("d8922e82", "kill"), ("d8922e82", "stop"),
+                                          ("2c9fa478", "kill"), ("2c9fa478", "stop")])
 def test_the_data_of_a_release_opens_whole(release, end):
     conf = "warren.wal_file_bytes = 1MiB\n"
     with Cluster(3, conf, env={"WARREN_BUILD": release_build(release)}) as cluster:
-        wait_until(lambda: release not in LEVELS
-                   or cluster.json("n1", "cluster_status")["cluster_level"] == LEVELS[release], "its level")
+        wait_until(lambda: release not in RELEASE_LEVELS
+                   or cluster.json("n1", "cluster_status")["cluster_level"] == RELEASE_LEVELS[release],
+                   "its level")
         channel = confirming(cluster.connect("n1"))
         make_topology(cluster, channel, release)
         for place in PLACES:

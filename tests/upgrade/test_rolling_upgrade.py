@@ -174,6 +174,11 @@ def roll(release, old_level):
                 check_large_messages(cluster, f"large-{kind}-{node}", kind, "n2")
 
 
+def test_a_cluster_rolls_from_0_4_0_under_load_on_every_queue_type():
+    roll("2c9fa478", 5)
+
+
+@pytest.mark.long
 def test_a_cluster_rolls_from_0_3_0_under_load_on_every_queue_type():
     roll("d8922e82", 4)
 

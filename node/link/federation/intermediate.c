@@ -13,6 +13,7 @@
 // RabbitMQ and Warren 0.3.0 use the suffixes A and B in turn. So does this file until the cluster has left
 // that version, because such a node may take the link over. If both exist then, an earlier switch was cut
 // short and either may be the complete one. The link completes A, deletes B, and switches as usual.
+#include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/base/reply_code.h"
 #include "node/base/utf8.h"
@@ -388,7 +389,8 @@ void intermediate_on_saved(struct link *l)
 
 void intermediate_begin(struct exchange_link *x)
 {
-    x->has_letters = !session_service_has_level(x->forwarder.link->context->sessions, CLUSTER_LEVEL_FIFTH);
+    x->has_letters = !feature_is_enabled(FEATURE_FEDERATION_OWNER_NAMES,
+                                         session_service_level(x->forwarder.link->context->sessions));
     exchange_link_move(x, EXCHANGE_CLEARING);
     for (size_t i = 0; i < json_array_size(saved_others(x)); i++) {
         delete_exchange(x, json_string_value(json_array_get(saved_others(x), i)));

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Checks the values of the parameters federation-upstream and federation-upstream-set.
 #include "node/base/escape.h"
+#include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/config/config.h"
 #include "node/link/end.h"
@@ -153,7 +154,7 @@ static bool check_uris(const struct link_context *c, const json_t *uris, struct 
         if (!link_end_check_uri(c->broker, LINK_AMQP09, text, user, why)) {
             return false;
         }
-        if (!session_service_has_level(c->sessions, CLUSTER_LEVEL_FIFTH) &&
+        if (!feature_is_enabled(FEATURE_LINK_OPTIONS, session_service_level(c->sessions)) &&
             link_uris_name_versions(&text, 1)) {
             buf_printf(why, "'versions' cannot be used until every node runs this version of Warren");
             return false;

@@ -3,6 +3,7 @@
 //
 // A dynamic shovel is a parameter of its vhost. A static one comes from the configuration file and has no
 // vhost.
+#include "node/base/feature.h"
 #include "node/broker/parameters.h"
 #include "node/broker/vhosts.h"
 #include "node/config/key.h"
@@ -71,8 +72,9 @@ static bool check(const struct link_context *c, const char *vhost, const json_t 
     if (!check_value(c->broker, c->settings, value, user, why)) {
         return false;
     }
-    const char *novelty =
-        session_service_has_level(c->sessions, CLUSTER_LEVEL_FIFTH) ? NULL : novelty_of(c->settings, value);
+    const char *novelty = feature_is_enabled(FEATURE_LINK_OPTIONS, session_service_level(c->sessions))
+                              ? NULL
+                              : novelty_of(c->settings, value);
     if (novelty) {
         buf_printf(why, "%s cannot be used until every node runs this version of Warren", novelty);
     }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a shovel changes in a message: its route, its properties, the forward headers and its id (run.h).
+#include "node/base/feature.h"
 #include "node/broker/parameters.h"
 #include "node/link/end/sections.h"
 #include "node/link/shovel/run.h"
@@ -191,7 +192,7 @@ bool shovel_needs_route(const struct shovel *s, const struct link_message *publi
         return d->unroutable == UNROUTABLE_KEEP;
     }
     // Below this level no definition can ask to keep such messages, so they are kept as in version 0.3.0.
-    if (!session_service_has_level(s->link->context->sessions, CLUSTER_LEVEL_FIFTH)) {
+    if (!feature_is_enabled(FEATURE_LINK_OPTIONS, session_service_level(s->link->context->sessions))) {
         return true;
     }
     if (d->destination.address) {

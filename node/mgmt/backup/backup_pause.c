@@ -2,6 +2,7 @@
 // The node's side of saving and restoring pauses. A backup learns of each one when it reads the queue
 // (backup.c).
 #include "node/base/decimal.h"
+#include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/broker/level_hold.h"
 #include "node/mgmt/backup/backup.h"
@@ -48,7 +49,7 @@ static void on_stats(void *ctx, struct queue_stats_table *stats)
 
 static void backup_pause_probe(struct mgmt_request *r)
 {
-    if (broker_is_at_fifth_level(r->mgmt->broker)) {
+    if (feature_is_enabled(FEATURE_QUEUE_PAUSE, broker_level(r->mgmt->broker))) {
         queue_stats_collect(r, &(struct queue_stats_wanted){.mask = STAT_BITS(STAT_PAUSED_UNTIL_MS, 1)},
                             on_stats, r);
     } else {

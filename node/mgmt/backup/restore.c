@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The node's side of `warrenctl restore`: whether a queue is empty, deleting what is to be replaced, and
 // appending one batch to a queue.
+#include "node/base/feature.h"
 #include "node/mgmt/backup/backup.h"
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/messages/appender.h"
@@ -97,8 +98,7 @@ static int64_t restored_ttl_ms(const struct queue_scanned *m)
     return own_ms >= 0 ? own_ms : -1;
 }
 
-static void write_messages(struct mgmt_request *r, struct appender *a, struct span batch,
-                           bool is_fourth_level)
+static void write_messages(struct mgmt_request *r, struct appender *a, struct span batch, bool is_exact)
 {
     const bool skips_living = has_part(r, "dead_letters"), skips_dead = has_part(r, "living");
     const int64_t now_ms = host_time_ms(r->mgmt->config.host);
@@ -109,24 +109,25 @@ static void write_messages(struct mgmt_request *r, struct appender *a, struct sp
         if (m.state == QUEUE_IS_DEAD_LETTER ? skips_dead : skips_living) {
             continue;
         }
-        if (!is_fourth_level) {
+        if (!is_exact) {
             m.message = message_converted(&m.message, &buffers);
         }
         struct queue_publish p = queue_publish_of(&m.message);
         p.expiry_ms = restored_ttl_ms(&m);
         p.delay_ms = m.due_ms > now_ms ? m.due_ms - now_ms : 0;
         p.is_persistent |= !m.is_transient;
-        p.restored = is_fourth_level ? restored_as(&m) : QUEUE_NOT_RESTORED;
+        p.restored = is_exact ? restored_as(&m) : QUEUE_NOT_RESTORED;
         appender_message(a, &p);
     }
     convert_buffers_deinit(&buffers);
     buf_deinit(&keys);
 }
 
-// Below CLUSTER_LEVEL_FIFTH, the queue passes over the ids that were in doubt.
+// Without FEATURE_REPEATED_PUBLISHES, the queue passes over the ids that were in doubt.
 static void write_ids(struct mgmt_request *r, struct appender *a, struct span batch)
 {
-    const bool is_fifth_level = metastore_level(r->mgmt->metastore, 0) >= CLUSTER_LEVEL_FIFTH;
+    const bool knows_repeats =
+        feature_is_enabled(FEATURE_REPEATED_PUBLISHES, metastore_level(r->mgmt->metastore, 0));
     const struct span key = span_str("");
     appender_message(
         a, &(struct queue_publish){.routing_keys = &key,
@@ -134,7 +135,7 @@ static void write_ids(struct mgmt_request *r, struct appender *a, struct span ba
                                    .body = batch,
                                    .expiry_ms = -1,
                                    .is_persistent = true,
-                                   .repeat = is_fifth_level ? QUEUE_MAY_BE_REPEATED : QUEUE_NEVER_REPEATED,
+                                   .repeat = knows_repeats ? QUEUE_MAY_BE_REPEATED : QUEUE_NEVER_REPEATED,
                                    .restored = QUEUE_RESTORED_IDS});
 }
 
@@ -175,8 +176,8 @@ static bool is_valid(const struct broker_queue *q, struct span batch, enum backu
 }
 
 // Whether something would be lost if the batch were published like new messages.
-static bool needs_fourth_level(const struct broker_queue *q, enum backup_content content,
-                               const struct backup_counts *counts)
+static bool needs_exact_restore(const struct broker_queue *q, enum backup_content content,
+                                const struct backup_counts *counts)
 {
     struct queue_settings s;
     broker_queue_settings(q, &s);
@@ -194,7 +195,7 @@ static void restore_write(struct mgmt_request *r)
     const enum backup_content content = queue_type_traits(q->type)->has_driver ? BACKUP_OF_CHUNKS
                                         : has_part(r, "ids")                   ? BACKUP_OF_IDS
                                                                                : BACKUP_OF_MESSAGES;
-    const bool is_fourth_level = metastore_level(r->mgmt->metastore, 0) >= CLUSTER_LEVEL_FOURTH;
+    const bool is_exact = feature_is_enabled(FEATURE_EXACT_RESTORE, metastore_level(r->mgmt->metastore, 0));
     const struct span batch = json_attachment(r->request);
     struct backup_counts counts = {0};
     if (r->mgmt->config.alarms->all != 0) {
@@ -202,11 +203,9 @@ static void restore_write(struct mgmt_request *r)
                                  "publishing is blocked by a memory or disk alarm", "again", true));
     } else if (batch.len == 0 || !is_valid(q, batch, content, &counts)) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the batch is malformed, or is for another type of queue");
-    } else if (!is_fourth_level && needs_fourth_level(q, content, &counts)) {
-        mgmt_fail(
-            r, RC_UNSUPPORTED, EXIT_UNAVAILABLE,
-            "a queue with a length limit, dead letters or remembered ids cannot be restored until every "
-            "node of the cluster runs this version of Warren");
+    } else if (!is_exact && needs_exact_restore(q, content, &counts)) {
+        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%s" FEATURE_UNTIL_UPGRADED,
+                  feature_refusal(FEATURE_EXACT_RESTORE));
     } else if (content == BACKUP_OF_CHUNKS) {
         write_parts(r, q, batch);
     } else {
@@ -214,7 +213,7 @@ static void restore_write(struct mgmt_request *r)
         if (content == BACKUP_OF_IDS) {
             write_ids(r, a, batch);
         } else {
-            write_messages(r, a, batch, is_fourth_level);
+            write_messages(r, a, batch, is_exact);
         }
         appender_finish(a, r, on_messages_written, r);
     }

@@ -6,6 +6,7 @@
 // the consumers of the queues that they lead. Until the cluster is upgraded all nodes report that way, or
 // consumers would be listed twice or not at all.
 #include "node/mgmt/clients/consumers.h"
+#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/base/units.h"
 #include "node/broker/queues.h"
@@ -211,7 +212,7 @@ static void run_listing(void *ctx)
 static void list_consumers(struct mgmt_request *r)
 {
     json_object_del(r->request, "context");
-    if (metastore_level(r->mgmt->metastore, 0) < CLUSTER_LEVEL_THIRD) {
+    if (!feature_is_enabled(FEATURE_CONSUMER_LISTING, metastore_level(r->mgmt->metastore, 0))) {
         mgmt_listing_run(r);
         return;
     }

@@ -2,6 +2,7 @@
 // Feature flags, for tools that list or enable them. Warren has cluster levels instead (node/base/level.h),
 // which rise by themselves once every node knows them, unless an operator holds them. Each flag shows whether
 // the level it needs is reached, and enabling it by name raises a held level.
+#include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/broker/level_hold.h"
 #include "node/broker/nodes.h"
@@ -19,12 +20,12 @@ static const char internal[] = "A step in the history of RabbitMQ's internals; i
 static const char upgrades[] = "Marks a release of RabbitMQ whose behaviour Warren has";
 static const struct flag {
     const char *name;
-    enum cluster_level level;
+    enum feature feature;
     enum demand demand;
     const char *description;
     const char *plugin;  // NULL for one of the broker itself.
 } flags[] = {
-#define ALWAYS CLUSTER_LEVEL_FIRST
+#define ALWAYS FEATURE_NONE
     {"classic_mirrored_queue_version", ALWAYS, HARD, internal, NULL},
     {"classic_queue_type_delivery_support", ALWAYS, HARD, internal, NULL},
     {"detailed_queues_endpoint", ALWAYS, SOFT, "The route /api/queues/detailed", "rabbitmq_management"},
@@ -42,54 +43,76 @@ static const struct flag {
     {"message_containers_deaths_v2", ALWAYS, SOFT, internal, NULL},
     {"quorum_queue", ALWAYS, HARD, "Quorum queues", NULL},
     {"quorum_queue_non_voters", ALWAYS, SOFT, "New replicas vote once they have caught up", NULL},
-    {"rabbit_exchange_type_local_random", CLUSTER_LEVEL_THIRD, SOFT, "The exchange type x-local-random",
-     NULL},
+    {"rabbit_exchange_type_local_random", FEATURE_HASH_AND_RANDOM_EXCHANGES, SOFT,
+     "The exchange type x-local-random", NULL},
     {"rabbitmq_4.0.0", ALWAYS, SOFT, upgrades, NULL},
     {"rabbitmq_4.1.0", ALWAYS, SOFT, upgrades, NULL},
     {"rabbitmq_4.2.0", ALWAYS, SOFT, upgrades, NULL},
     {"rabbitmq_4.3.0", ALWAYS, OPTIONAL, upgrades, NULL},
-    {"restart_streams", CLUSTER_LEVEL_THIRD, HARD, "Restarting a stream with a preferred leader", NULL},
-    {"stream_filtering", CLUSTER_LEVEL_THIRD, HARD, "Filtering in streams", NULL},
-    {"stream_queue", CLUSTER_LEVEL_THIRD, HARD, "Streams", NULL},
+    {"restart_streams", FEATURE_STREAMS, HARD, "Restarting a stream with a preferred leader", NULL},
+    {"stream_filtering", FEATURE_STREAMS, HARD, "Filtering in streams", NULL},
+    {"stream_queue", FEATURE_STREAMS, HARD, "Streams", NULL},
     {"stream_sac_coordinator_unblock_group", ALWAYS, HARD, internal, NULL},
-    {"stream_single_active_consumer", CLUSTER_LEVEL_THIRD, HARD, "Single active consumers of streams", NULL},
-    {"stream_update_config_command", CLUSTER_LEVEL_THIRD, HARD, "Policies change streams that exist", NULL},
+    {"stream_single_active_consumer", FEATURE_STREAMS, HARD, "Single active consumers of streams", NULL},
+    {"stream_update_config_command", FEATURE_STREAMS, HARD, "Policies change streams that exist", NULL},
     {"tie_binding_to_dest_with_keep_while_cond", ALWAYS, OPTIONAL, internal, NULL},
     {"topic_binding_projection_v4", ALWAYS, OPTIONAL, internal, NULL},
     {"topic_binding_projection_v5", ALWAYS, OPTIONAL, internal, NULL},
     {"track_qq_members_uids", ALWAYS, OPTIONAL, internal, NULL},
     {"tracking_records_in_ets", ALWAYS, HARD, internal, NULL},
-    {"user_limits", CLUSTER_LEVEL_THIRD, HARD, "Limits on a user's connections and channels", NULL},
-    {"virtual_host_metadata", CLUSTER_LEVEL_THIRD, HARD, "Descriptions and tags of virtual hosts", NULL},
-    {"warren_level_2", CLUSTER_LEVEL_SECOND, OPTIONAL, "Cluster level 2", "warren"},
-    {"warren_level_3", CLUSTER_LEVEL_THIRD, OPTIONAL,
-     "Cluster level 3: classic queues, streams, policies and vhosts", "warren"},
-    {"warren_level_4", CLUSTER_LEVEL_FOURTH, OPTIONAL, "Cluster level 4", "warren"},
-    {"warren_level_5", CLUSTER_LEVEL_FIFTH, OPTIONAL, "Cluster level 5", "warren"},
+    {"user_limits", FEATURE_USER_TAGS_AND_LIMITS, HARD, "Limits on a user's connections and channels", NULL},
+    {"virtual_host_metadata", FEATURE_VHOSTS, HARD, "Descriptions and tags of virtual hosts", NULL},
 #undef ALWAYS
 };
-enum { FLAGS = sizeof(flags) / sizeof(flags[0]) };
+// Behind those comes a flag for each cluster level above the first.
+enum {
+    RABBITMQ_FLAGS = sizeof(flags) / sizeof(flags[0]),
+    FLAGS = RABBITMQ_FLAGS + CLUSTER_LEVEL_OWN - CLUSTER_LEVEL_FIRST
+};
 
-static bool is_enabled(struct mgmt *c, const struct flag *f)
+struct listed_flag {
+    char name[64];
+    char description[128];
+    uint32_t level;
+    enum demand demand;
+    const char *plugin;
+};
+
+static struct listed_flag flag_at(size_t i)
 {
-    return metastore_level(c->metastore, 0) >= f->level;
+    struct listed_flag f = {.demand = OPTIONAL, .plugin = "warren"};
+    if (i < RABBITMQ_FLAGS) {
+        snprintf(f.name, sizeof(f.name), "%s", flags[i].name);
+        snprintf(f.description, sizeof(f.description), "%s", flags[i].description);
+        f.level = feature_level(flags[i].feature);
+        f.demand = flags[i].demand;
+        f.plugin = flags[i].plugin ? flags[i].plugin : "rabbit";
+        return f;
+    }
+    f.level = (uint32_t)(i - RABBITMQ_FLAGS) + CLUSTER_LEVEL_FIRST + 1;
+    snprintf(f.name, sizeof(f.name), "warren_level_%u", f.level);
+    snprintf(f.description, sizeof(f.description), "Cluster level %u%s", f.level,
+             f.level == feature_level(FEATURE_CLASSIC_QUEUES)
+                 ? ": classic queues, streams, policies and vhosts"
+                 : "");
+    return f;
 }
 
-static json_t *flag_json(struct mgmt *c, const struct flag *f)
+static json_t *flag_json(struct mgmt *c, struct listed_flag f)
 {
     static const char *const demands[] = {[OPTIONAL] = "none", [SOFT] = "soft", [HARD] = "hard"};
-    return json_pack("{s:s, s:s, s:s, s:s, s:s, s:s, s:s, s:s, s:[]}", "name", f->name, "state",
-                     is_enabled(c, f) ? "enabled" : "disabled", "stability",
-                     f->demand == OPTIONAL ? "stable" : "required", "provided_by",
-                     f->plugin ? f->plugin : "rabbit", "desc", f->description, "doc_url", "", "require_level",
-                     demands[f->demand], "experiment_level", "supported", "callbacks");
+    return json_pack("{s:s, s:s, s:s, s:s, s:s, s:s, s:s, s:s, s:[]}", "name", f.name, "state",
+                     metastore_level(c->metastore, 0) >= f.level ? "enabled" : "disabled", "stability",
+                     f.demand == OPTIONAL ? "stable" : "required", "provided_by", f.plugin, "desc",
+                     f.description, "doc_url", "", "require_level", demands[f.demand], "experiment_level",
+                     "supported", "callbacks");
 }
 
 json_t *feature_flags_json(struct mgmt *c)
 {
     json_t *all = json_array();
     for (size_t i = 0; i < FLAGS; i++) {
-        json_array_append_new(all, flag_json(c, &flags[i]));
+        json_array_append_new(all, flag_json(c, flag_at(i)));
     }
     return all;
 }
@@ -97,7 +120,7 @@ json_t *feature_flags_json(struct mgmt *c)
 static void flag_rows(struct mgmt_rows *out)
 {
     for (size_t i = 0; i < FLAGS; i++) {
-        mgmt_rows_add(out, flag_json(out->request->mgmt, &flags[i]));
+        mgmt_rows_add(out, flag_json(out->request->mgmt, flag_at(i)));
     }
 }
 
@@ -179,9 +202,10 @@ static void enable_feature_flag(struct mgmt_request *r)
     bool is_known = false;
     uint32_t wanted = 0;
     for (size_t i = 0; i < FLAGS; i++) {
-        if (is_all || strcmp(request_arg(r, 0), flags[i].name) == 0) {
+        const struct listed_flag flag = flag_at(i);
+        if (is_all || strcmp(request_arg(r, 0), flag.name) == 0) {
             is_known = true;
-            wanted = max_u32(wanted, flags[i].level);
+            wanted = max_u32(wanted, flag.level);
         }
     }
     if (!is_known) {

@@ -5,6 +5,7 @@
 // flight at once so that they share the syncs of the metadata log. It is not atomic: if the majority is lost
 // half way, importing the same file again completes it. A restore differs in that it goes on without an entry
 // that is refused, and lists it among the "failures" of its answer.
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/reply_code.h"
 #include "node/broker/parameters.h"
@@ -252,10 +253,9 @@ static bool check_options(struct mgmt_request *r)
 // Returns false if it has answered.
 static bool check_level(struct mgmt_request *r)
 {
-    if (!broker_is_at_third_level(r->mgmt->broker)) {
-        mgmt_fail(
-            r, RC_UNSUPPORTED, EXIT_UNAVAILABLE,
-            "definitions cannot be imported until every node of the cluster runs this version of Warren");
+    if (!feature_is_enabled(FEATURE_DEFINITIONS_IMPORT, broker_level(r->mgmt->broker))) {
+        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%s" FEATURE_UNTIL_UPGRADED,
+                  feature_refusal(FEATURE_DEFINITIONS_IMPORT));
         return false;
     }
     return true;

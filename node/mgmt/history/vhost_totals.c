@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/history/vhost_totals.h"
 #include "metastore/metastore.h"
+#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/mgmt/history/collect.h"
 #include "node/mgmt/walk.h"
@@ -18,7 +19,7 @@ struct vhost_totals {
 
 bool vhost_totals_are_kept(struct mgmt *c)
 {
-    return metastore_level(c->metastore, 0) >= CLUSTER_LEVEL_FOURTH;
+    return feature_is_enabled(FEATURE_VHOST_TOTALS, metastore_level(c->metastore, 0));
 }
 
 static uint64_t read_counter(json_t *object, const char *name, double *rate)

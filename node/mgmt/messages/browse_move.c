@@ -4,6 +4,7 @@
 // The asking node checks the request and then has the queue's leader do one step after another
 // (browse_step.c). The first step fixes the highest id, so messages that arrive later are left alone.
 #include "node/base/escape.h"
+#include "node/base/feature.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/listed_name.h"
 #include "node/mgmt/messages/message_filter.h"
@@ -205,9 +206,9 @@ static bool check_removal(struct mgmt_request *r, const struct task *t, bool is_
     if (is_moving(t) && !request_require(r, ACCESS_WRITE, "exchange", span_str("amq.default"))) {
         return false;
     }
-    if (!broker_is_at_third_level(r->mgmt->broker)) {
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE,
-                  "messages cannot be deleted or moved until every node runs this version of Warren");
+    if (!feature_is_enabled(FEATURE_MESSAGE_REMOVAL, broker_level(r->mgmt->broker))) {
+        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%s until every node runs this version of Warren",
+                  feature_refusal(FEATURE_MESSAGE_REMOVAL));
     } else if (strcmp(r->op->name, "redrive") != 0 && is_selective == request_flag(r, "all")) {
         mgmt_fail(r, RC_INVALID, EXIT_USAGE,
                   "Error (argument validation): choose messages by ids, header, routing-key, group or state, "

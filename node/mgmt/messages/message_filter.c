@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/message_filter.h"
+#include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/broker/level_hold.h"
 #include "node/mgmt/listed_name.h"
@@ -68,11 +69,11 @@ const struct broker_queue *request_readable_queue(struct mgmt_request *r)
 
 bool request_has_groups(struct mgmt_request *r)
 {
-    if (broker_is_at_fifth_level(r->mgmt->broker)) {
+    if (feature_is_enabled(FEATURE_MESSAGE_GROUPS, broker_level(r->mgmt->broker))) {
         return true;
     }
     struct buf why = {0};
-    broker_level_explain(r->mgmt->broker, "message groups", &why);
+    broker_feature_explain(r->mgmt->broker, FEATURE_MESSAGE_GROUPS, &why);
     mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%.*s", SPAN_TEXT(why));
     buf_deinit(&why);
     return false;

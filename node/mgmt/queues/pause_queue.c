@@ -6,6 +6,7 @@
 #include "node/mgmt/queues/pause_queue.h"
 #include "node/base/decimal.h"
 #include "node/base/escape.h"
+#include "node/base/feature.h"
 #include "node/broker/level_hold.h"
 #include "node/broker/queues.h"
 #include "node/event/events.h"
@@ -157,9 +158,9 @@ void request_pause_queue(struct mgmt_request *r, const struct broker_queue *q, u
                   escape_name(q->name).text, queue_type_name(q->type));
         return;
     }
-    if (!broker_is_at_fifth_level(r->mgmt->broker)) {
+    if (!feature_is_enabled(FEATURE_QUEUE_PAUSE, broker_level(r->mgmt->broker))) {
         struct buf why = {0};
-        broker_level_explain(r->mgmt->broker, "paused queues", &why);
+        broker_feature_explain(r->mgmt->broker, FEATURE_QUEUE_PAUSE, &why);
         mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%.*s", (int)why.len, (const char *)why.ptr);
         buf_deinit(&why);
         return;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // basic.qos, basic.consume and basic.cancel, and the ways in which a consumer ends without being asked to.
+#include "node/base/feature.h"
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/log.h"
@@ -17,7 +18,7 @@ void channel_qos(struct channel *ch, const struct amqp_basic_qos *m)
     // Unless it is permitted and every node can do it, `global` is ignored. As in RabbitMQ, a count for each
     // consumer removes the shared one.
     const bool is_shared = m->global && channel_service(ch)->config.permits_global_qos &&
-                           session_service_has_level(ch->connection->session.service, CLUSTER_LEVEL_FOURTH);
+                           feature_is_enabled(FEATURE_CONSUMER_CREDIT, session_service_level(ch->connection->session.service));
     shared_prefetch_set(ch, is_shared ? m->prefetch_count : 0);
     ch->prefetch = is_shared ? ch->prefetch : m->prefetch_count;
     amqp_send_basic_qos_ok(channel_out(ch), ch->number, &(struct amqp_basic_qos_ok){});

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Direct reply-to as a channel offers it: the consumer of the pseudo-queue amq.rabbitmq.reply-to, and the
 // answers to other methods that name it or a reply address. node/session/reply.h carries the replies.
+#include "node/base/feature.h"
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/session/observer.h"
@@ -45,12 +46,10 @@ static void consume_at_level(struct operation *op, uint64_t waited_ms)
 {
     struct channel *ch = op->channel;
     struct session *session = &ch->connection->session;
-    if (!session_service_has_level(session->service, CLUSTER_LEVEL_THIRD)) {
+    if (!feature_is_enabled(FEATURE_DIRECT_REPLY_TO, session_service_level(session->service))) {
         if (waited_ms >= LEVEL_WAIT_MS) {
-            channel_fail(
-                ch, REPLY_NOT_IMPLEMENTED, op->method,
-                "direct reply-to is not available until every node of the cluster runs this version of "
-                "Warren");
+            channel_fail(ch, REPLY_NOT_IMPLEMENTED, op->method, "%s" FEATURE_UNTIL_UPGRADED,
+                         feature_refusal(FEATURE_DIRECT_REPLY_TO));
         }
         return;
     }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // SASL and `open`, and what node/session asks of a connection.
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/version.h"
 #include "node/broker/parameters.h"
@@ -199,9 +200,10 @@ static void on_open(struct amqp10_client *c, const struct amqp10_composite *open
         amqp10_close(c, AMQP10_NOT_ALLOWED, "idle-time-out must be 0 or at least 1000");
     } else if (c->session.peer.is_over_limit) {
         amqp10_close(c, AMQP10_OVER_LIMIT, "the limit of connections on this port is reached");
-    } else if (!session_service_has_level(c->service->sessions, CLUSTER_LEVEL_FOURTH)) {
-        amqp10_close(c, AMQP10_NOT_ALLOWED,
-                     "AMQP 1.0 is not available until every node of the cluster runs this version of Warren");
+    } else if (!feature_is_enabled(FEATURE_AMQP10, session_service_level(c->service->sessions))) {
+        char why[128];
+        snprintf(why, sizeof(why), "%s" FEATURE_UNTIL_UPGRADED, feature_refusal(FEATURE_AMQP10));
+        amqp10_close(c, AMQP10_NOT_ALLOWED, why);
     } else if (!session_open(&c->session, vhost, &error)) {
         if (!amqp10_awaits_access(c)) {
             refuse_vhost(c, vhost, error.text);

@@ -59,8 +59,8 @@ static void describe(struct amqp10_request *r, const struct broker_queue *q, con
     amqp10_end(&r->response, at, AMQP10_MAP, 2 * (9u + (q->target != NULL) + (leader != NULL)));
 }
 
-// Below CLUSTER_LEVEL_FIFTH, only the answer to its declaration knows that an exclusive queue was to be
-// durable.
+// Without FEATURE_DURABLE_EXCLUSIVE_QUEUES, only the answer to its declaration knows that an exclusive queue
+// was to be durable.
 static void describe_declared(struct amqp10_request *r, bool is_declared_durable)
 {
     if (!amqp10_request_succeeded(r)) {

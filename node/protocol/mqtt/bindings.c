@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The queues of subscriptions and their bindings, which have the names and arguments that RabbitMQ gives
 // them. A session's record says what it has subscribed to. The arguments are read only if there is no record.
+#include "node/base/feature.h"
 #include "node/base/steps.h"
 #include "node/protocol/mqtt/client.h"
 
@@ -47,9 +48,9 @@ void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
     if (is_durable) {
         put_durable_arguments(c, &arguments);
     }
-    // From the fifth level on, every queue knows a repeated message (publish.c).
+    // With repeated publishes enabled, every queue knows a repeated message (publish.c).
     if ((t->options & MQTT_OPTION_QOS) == 2 &&
-        !session_service_has_level(c->service->sessions, CLUSTER_LEVEL_FIFTH)) {
+        !feature_is_enabled(FEATURE_REPEATED_PUBLISHES, session_service_level(c->service->sessions))) {
         table_put_i64(&arguments, "x-deduplication-window", DEDUPLICATION_WINDOW_MS);
     }
     mqtt_wait(c, step);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // CONNECT and DISCONNECT. A CONNECT logs in, opens the vhost, takes over its client id (takeover.c), and is
 // then accepted.
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/broker/parameters.h"
 #include "node/protocol/mqtt/client.h"
@@ -191,7 +192,7 @@ void mqtt_connect(struct mqtt_client *c)
     struct mqtt_property method;
     c->session.protocol = mqtt_session_protocol(c->version, c->session.peer.is_websocket);
     c->metrics = c->service->metrics[c->version - MQTT_31];
-    if (!session_service_has_level(c->service->sessions, CLUSTER_LEVEL_FOURTH)) {
+    if (!feature_is_enabled(FEATURE_MQTT, session_service_level(c->service->sessions))) {
         mqtt_close(c, MQTT_UNAVAILABLE, "MQTT needs every node of the cluster to run 0.3.0 or later");
     } else if (mqtt_properties_find(p->properties, MQTT_AUTH_METHOD, &method)) {
         mqtt_close(c, MQTT_BAD_AUTH_METHOD, "enhanced authentication is not supported");

@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "node/base/feature.h"
 #include "node/broker/nodes.h"
 #include "node/protocol/mqtt/client.h"
 
@@ -116,7 +117,7 @@ static void announce(struct mqtt_service *s, struct mqtt_round *round, void (*do
     b.head.value = mqtt_direct_interests(&s->direct);
     b.head.incarnation = s->shared->cluster.incarnation;
     s->peers.announce_at_ns = b.head.value != 0 ? after_ms(s, ANNOUNCE_INTERVAL_MS) : UINT64_MAX;
-    if (session_service_has_level(s->sessions, CLUSTER_LEVEL_FIFTH)) {
+    if (feature_is_enabled(FEATURE_MQTT_FILTER_REPORTS, session_service_level(s->sessions))) {
         b.head.seed = s->direct.filters.seed;
         b.head.report = s->direct.filters.version;
         b.head.is_whole = !s->peers.has_announced_filters;

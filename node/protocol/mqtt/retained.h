@@ -133,7 +133,7 @@ MUST_USE bool mqtt_retained_add(struct mqtt_service *s, struct meta_command *com
 
 // Adds a writer's conditions to its last command, or returns false to end the write with RC_CONFLICT.
 typedef bool mqtt_conditions_fn(void *ctx, struct meta_command *command);
-// Stores a copy of a larger record in several commands. It needs CLUSTER_LEVEL_FIFTH. `conditions` may be
-// NULL.
+// Stores a copy of a larger record in several commands. It needs FEATURE_MQTT_LARGE_RETAINED. `conditions`
+// may be NULL.
 void mqtt_retained_store_large(struct mqtt_service *s, struct span record, mqtt_conditions_fn *conditions,
                                meta_done_fn *done, void *ctx);

@@ -4,6 +4,7 @@
 // A message is stored before it is routed, and stays in the input meanwhile. One command also stores the
 // retained messages that have arrived behind it, so a burst costs one round trip, and keeps its order among
 // the client's other packets. The command fails if a later connection has taken the client id.
+#include "node/base/feature.h"
 #include "node/protocol/mqtt/client.h"
 
 enum {
@@ -35,7 +36,7 @@ static enum mqtt_room batch_add(struct batch *b, const struct mqtt_message *m)
     buf_patch_u32(&b->records, at, (uint32_t)bytes);
     enum mqtt_room room = MQTT_HAS_ROOM;
     if (m->payload.len > 0 && bytes > META_PAYLOAD_MAX &&
-        !session_service_has_level(s->sessions, CLUSTER_LEVEL_FIFTH)) {
+        !feature_is_enabled(FEATURE_MQTT_LARGE_RETAINED, session_service_level(s->sessions))) {
         room = MQTT_HAS_NO_ROOM;
     } else if (m->payload.len > 0) {
         room = mqtt_retained_reserve(s, &b->reservation, vhost, m->topic, bytes, true);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Taking an MQTT message to the exchange.
+#include "node/base/feature.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/protocol/mqtt/strays.h"
 #include "node/session/publisher_queue.h"
@@ -94,7 +95,8 @@ enum rc mqtt_route(struct mqtt_service *s, struct span vhost, struct publisher *
         return RC_MALFORMED;
     }
     publication.message.routing_keys = keys;
-    if (m->is_deduplicated && session_service_has_level(s->sessions, CLUSTER_LEVEL_FIFTH)) {
+    if (m->is_deduplicated &&
+        feature_is_enabled(FEATURE_REPEATED_PUBLISHES, session_service_level(s->sessions))) {
         publication.message.repeat = m->is_repeated ? QUEUE_IS_REPEATED : QUEUE_MAY_BE_REPEATED;
     }
     struct mqtt_strays strays;

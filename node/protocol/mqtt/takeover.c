@@ -12,6 +12,7 @@
 //   4. If the record has had a will, it waits until no worker is still publishing that.
 //
 // session_state.c says which connections can do without a record.
+#include "node/base/feature.h"
 #include "node/protocol/mqtt/client.h"
 
 enum { BEGIN_ATTEMPTS_MAX = 10 };
@@ -149,7 +150,10 @@ static void load(struct mqtt_client *c)
         mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
         return;
     }
-    c->succession = session_service_has_level(c->service->sessions, CLUSTER_LEVEL_FIFTH) ? own->version : 0;
+    c->succession =
+        feature_is_enabled(FEATURE_CONSUMER_SUCCESSION, session_service_level(c->service->sessions))
+            ? own->version
+            : 0;
     struct reader r = reader_of(record.subscriptions);
     for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
         mqtt_subscription_add(c, &t)->binding =

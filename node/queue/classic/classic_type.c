@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "node/base/feature.h"
 #include "node/queue/queue_settings.h"
 #include "node/queue/queue_type.h"
 
@@ -29,7 +30,7 @@ const struct queue_traits classic_traits = {
     .has_delays = true,
     .default_engine = QUEUE_ENGINE_SOLO,
     .other_engine = QUEUE_ENGINE_RAFT,
-    .level = CLUSTER_LEVEL_THIRD,
+    .feature = FEATURE_CLASSIC_QUEUES,
     .can_be_temporary = true,
     .delete_flags = QUEUE_DELETE_FLAGS_CHECKED,
     .has_exclusive_consumers = true,

@@ -7,6 +7,7 @@
 // Nothing leaves the pending list before it was applied, so a new attach only sets the marks back, to what the leader has.
 //
 // Answers: queue_client_in.c. Where the leader is: queue_link.c.
+#include "node/base/feature.h"
 #include "node/queue/wire/queue_parts.h"
 #include "proto/record.h"
 #include <stdlib.h>
@@ -231,7 +232,7 @@ static void session_consume(struct queue_session *s, const struct queue_consume 
     consumer->prefetch = c->is_no_ack ? 0 : c->prefetch;
     consumer->has_credit = c->is_no_ack || c->prefetch == 0;
     struct queue_consume known = *c;
-    known.has_timeout = c->has_timeout && queue_service_is_third_level(s->service);  // An older leader would refuse it.
+    known.has_timeout = c->has_timeout && feature_is_enabled(FEATURE_CONSUMER_TIMEOUTS, queue_service_level(s->service));  // An older leader would refuse it.
     struct buf body = {0};
     queue_command_checkout(&body, &known);
     uint16_t flags =
@@ -264,7 +265,7 @@ static void session_cancel(struct queue_session *s, uint32_t consumer)
         return;
     }
     c->is_cancelling = true;
-    if (c->is_single_active && c->is_ready && queue_service_is_fourth_level(s->service)) {
+    if (c->is_single_active && c->is_ready && feature_is_enabled(FEATURE_ACTIVITY_NOTICES, queue_service_level(s->service))) {
         // The deliveries that are on their way arrive before the answer to this empty settle. The hand-over follows it.
         const uint32_t ranges = 0;
         queue_client_push(s, QUEUE_COMMAND_SETTLE, 0, consumer, span_of(&ranges, sizeof(ranges)));

@@ -3,6 +3,7 @@
 //
 // Every answer names the attach it belongs to; those of an earlier one are dropped, since the new attach tells the same
 // and more. Call backs may use the session in any way, closing included: a session is freed in a turn only.
+#include "node/base/feature.h"
 #include "node/queue/wire/queue_parts.h"
 #include <stdlib.h>
 
@@ -136,7 +137,7 @@ void queue_client_timed_out(struct queue_session *s, uint32_t attach, const stru
         holder->overdue = through;
     }
     const bool is_news = c && !c->is_cancelling;
-    if (is_news && c->id != 0 && queue_service_is_fourth_level(s->service)) {
+    if (is_news && c->id != 0 && feature_is_enabled(FEATURE_ACTIVITY_NOTICES, queue_service_level(s->service))) {
         c->is_withdrawn = true;
         queue_client_hand_over(s, c, through);
     } else {

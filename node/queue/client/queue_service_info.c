@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Questions for a queue's counts (queue_info_get): asked of the leader, wherever it is, again and again until
 // it answers or the asker's time is over. A question has no session; its token takes the place of a session's counter.
+#include "node/base/feature.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
 
@@ -75,7 +76,7 @@ void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, cons
     queue_counters_write(&lane->out, &info.counters);
     buf_u64(&lane->out, info.counters.dropped[QUEUE_DROP_DAMAGED]);
     buf_u8(&lane->out, info.has_waiting_consumer);
-    if (r && queue_service_is_fifth_level(r->service)) {
+    if (r && feature_is_enabled(FEATURE_MESSAGE_GROUPS, queue_service_level(r->service))) {
         buf_u64(&lane->out, info.counters.dropped[QUEUE_DROP_GROUP_FULL]);
         buf_u64(&lane->out, info.groups);
         buf_u64(&lane->out, info.blocked);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Queue sessions, client side: settles are joined into ranges, which become commands at the next turn.
+#include "node/base/feature.h"
 #include "node/queue/wire/queue_parts.h"
 #include "proto/record.h"
 
@@ -31,7 +32,7 @@ static void add_settle(struct queue_session *s, uint32_t consumer, uint64_t firs
     }
     s->service->metrics.settled++;
     release_prefetch(s, consumer, first, last);
-    if (how > QUEUE_DISCARD && !queue_service_is_third_level(s->service)) {
+    if (how > QUEUE_DISCARD && !feature_is_enabled(FEATURE_SETTLE_REASONS, queue_service_level(s->service))) {
         how =
             how == QUEUE_UNSEEN ? QUEUE_RELEASE : QUEUE_DISCARD;  // The nearest that an older replica knows.
     }
@@ -119,7 +120,9 @@ void queue_settles_push(struct queue_session *s)
 {
     // The leader's node may not have heard of the level yet.
     const uint16_t modifies =
-        s->modification.len > 0 ? QUEUE_FLAG_MODIFIES | QUEUE_FLAG_THIRD_LEVEL | QUEUE_FLAG_FOURTH_LEVEL : 0;
+        s->modification.len > 0
+            ? QUEUE_FLAG_MODIFIES | queue_level_flags(feature_level(FEATURE_MODIFYING_SETTLES))
+            : 0;
     const uint16_t flags = (uint16_t)(modifies | (s->head.is_transactional ? QUEUE_FLAG_TRANSACTIONAL : 0));
     uint32_t at = 0;
     while (at < s->settles_count) {

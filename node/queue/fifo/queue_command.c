@@ -403,3 +403,35 @@ void queue_counters_read(struct reader *r, struct queue_counters *out)
         out->dead_lettered[i] = reader_u64(r);
     }
 }
+
+// The levels that changed what an existing command does, highest first.
+static const struct {
+    uint8_t level;
+    uint16_t flag;
+} level_flags[] = {
+    {CLUSTER_LEVEL_FIFTH, QUEUE_FLAG_FIFTH_LEVEL},
+    {CLUSTER_LEVEL_FOURTH, QUEUE_FLAG_FOURTH_LEVEL},
+    {CLUSTER_LEVEL_THIRD, QUEUE_FLAG_THIRD_LEVEL},
+};
+enum { LEVEL_FLAGS = sizeof(level_flags) / sizeof(level_flags[0]) };
+
+uint16_t queue_level_flags(uint32_t level)
+{
+    uint16_t flags = 0;
+    for (size_t i = 0; i < LEVEL_FLAGS; i++) {
+        if (level >= level_flags[i].level) {
+            flags |= level_flags[i].flag;
+        }
+    }
+    return flags;
+}
+
+uint8_t queue_flags_level(uint16_t flags)
+{
+    for (size_t i = 0; i < LEVEL_FLAGS; i++) {
+        if (flags & level_flags[i].flag) {
+            return level_flags[i].level;
+        }
+    }
+    return CLUSTER_LEVEL_FIRST;
+}

@@ -105,6 +105,9 @@ enum queue_command_flag {
     // Set by the leader from CLUSTER_LEVEL_FIFTH on. A command without it does exactly what version 0.3 made of it.
     QUEUE_FLAG_FIFTH_LEVEL = 8192,
 };
+// The flags with which a leader marks its commands at a cluster level, and the level that such flags stand for.
+uint16_t queue_level_flags(uint32_t level);
+uint8_t queue_flags_level(uint16_t flags);
 
 // Behind the fixed part of ENQUEUE; then exchange, keys, header, annotations, body.
 // A key: u16 length, its top bit set if BCC; bytes.
@@ -218,7 +221,7 @@ void queue_command_head(struct buf *to, enum queue_command_kind kind, uint16_t f
 void queue_command_checkout(struct buf *to, const struct queue_consume *c);  // Behind the head.
 void queue_command_configure(struct buf *to, const struct queue_settings *s);
 // True if the state machine uses a setting that only QUEUE_COMMAND_SETTINGS can carry.
-bool queue_settings_need_third_level(const struct queue_settings *s);
+bool queue_settings_need_full_form(const struct queue_settings *s);
 bool queue_settings_have_newer_feature(const struct queue_settings *s);  // The same, apart from being classic.
 // The body of QUEUE_COMMAND_SETTINGS, which snapshots hold too. The spans of what is read borrow from the input.
 void queue_settings_write(struct buf *to, const struct queue_settings *s);

@@ -17,7 +17,7 @@ enum {
     IS_CLASSIC = 64,
     HAS_DEDUPLICATION = 128,  // Its window and its limit follow the flags.
 };
-enum { HAS_RULES = 128 };  // In the byte of the overflow, from CLUSTER_LEVEL_FIFTH on. The rules come last.
+enum { HAS_RULES = 128 };  // In the byte of the overflow, with FEATURE_QUEUE_RULES. The rules come last.
 
 bool queue_settings_have_newer_feature(const struct queue_settings *s)
 {
@@ -27,7 +27,7 @@ bool queue_settings_have_newer_feature(const struct queue_settings *s)
            s->deduplication_window_ms != 0 || s->rules != NULL;
 }
 
-bool queue_settings_need_third_level(const struct queue_settings *s)
+bool queue_settings_need_full_form(const struct queue_settings *s)
 {
     return s->is_classic || queue_settings_have_newer_feature(s);
 }

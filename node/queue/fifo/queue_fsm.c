@@ -7,6 +7,7 @@
 // and who has credit gets a message before it is dropped for being one too many.
 //
 // Not here: reading messages, sending, time. The stamp of the command is the only clock.
+#include "node/base/feature.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_groups.h"
@@ -133,7 +134,7 @@ static void apply_settle(struct queue_fsm *f, const struct queue_command *c, str
         struct queue_settle_wire w;
         memcpy(&w, c->settle.ranges.ptr + i * sizeof(w), sizeof(w));
         struct queue_fsm_consumer *consumer = queue_fsm_consumer_find(s, w.consumer);
-        if (consumer && w.how <= (f->is_fourth_level ? QUEUE_WITHHELD : QUEUE_REJECT)) {
+        if (consumer && w.how <= (feature_is_enabled(FEATURE_CONSUMER_CREDIT, f->command_level) ? QUEUE_WITHHELD : QUEUE_REJECT)) {
             if (f->extra && f->extra->modification) {
                 queue_added_put(f, consumer, &w, f->extra->modification->annotations, fx);
             }
@@ -167,7 +168,7 @@ static void apply_get(struct queue_fsm *f, struct queue_fsm_session *s, struct q
     s->query_number = 0;
     const bool has_next = queue_fsm_expire_next(f, 0) && queue_fsm_has_deliverable(f);
     // Where a single active consumer rules out a get, the channel has refused it already.
-    const bool is_allowed = !f->settings.is_single_active || (f->settings.is_classic && f->is_fourth_level);
+    const bool is_allowed = !f->settings.is_single_active || (f->settings.is_classic && feature_is_enabled(FEATURE_GET_BESIDE_SINGLE_ACTIVE, f->command_level));
     if (has_next && is_allowed && queue_pace_allows(f)) {
         struct queue_fsm_consumer *c = queue_fsm_consumer_find(s, 0);
         if (!c) {
@@ -206,7 +207,7 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
         }
         return;
     case QUEUE_COMMAND_SETTLE:
-        if ((c->fixed.flags & QUEUE_FLAG_MODIFIES) && f->is_fourth_level && !f->settings.is_classic) {
+        if ((c->fixed.flags & QUEUE_FLAG_MODIFIES) && feature_is_enabled(FEATURE_MODIFYING_SETTLES, f->command_level) && !f->settings.is_classic) {
             apply_modifying(f, c, s, fx);
         } else {
             apply_settle(f, c, s, fx);
@@ -224,7 +225,7 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
     case QUEUE_COMMAND_PURGE:
         s->query_kind = c->fixed.kind;
         s->query_seq = c->fixed.seq;
-        if (f->is_fourth_level && (c->fixed.flags & QUEUE_FLAG_IS_ANSWERED)) {
+        if (feature_is_enabled(FEATURE_EARLY_DELIVERIES, f->command_level) && (c->fixed.flags & QUEUE_FLAG_IS_ANSWERED)) {
             s->query_number = s->query_ready = 0;
         } else if (c->fixed.kind == QUEUE_COMMAND_GET) {
             apply_get(f, s, fx);
@@ -356,9 +357,10 @@ void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct q
     if (c->fixed.stamp_ms > f->stamp_ms) {
         f->stamp_ms = c->fixed.stamp_ms;
     }
-    f->is_third_level = (c->fixed.flags & QUEUE_FLAG_THIRD_LEVEL) != 0 || queue_settings_need_third_level(&f->settings);
-    f->is_fourth_level = (c->fixed.flags & QUEUE_FLAG_FOURTH_LEVEL) != 0;
-    f->is_fifth_level = (c->fixed.flags & QUEUE_FLAG_FIFTH_LEVEL) != 0;
+    f->command_level = queue_flags_level(c->fixed.flags);
+    if (!feature_is_enabled(FEATURE_QUEUE_SETTINGS, f->command_level) && queue_settings_need_full_form(&f->settings)) {
+        f->command_level = (uint8_t)feature_level(FEATURE_QUEUE_SETTINGS);
+    }
     const bool has_allowance = f->extra && f->extra->allowance.count > 0;
     const struct queue_load before = has_allowance ? queue_restored_load(f) : (struct queue_load){0};
     if (queue_fsm_has_pace(f)) {

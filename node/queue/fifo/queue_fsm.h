@@ -191,9 +191,7 @@ struct queue_fsm {
     bool is_abandoned;                  // An auto-delete queue has lost its last consumer. It takes no new one.
     uint8_t replication;                // enum queue_replication.
     bool may_expire;                    // Not state: false only if no message has a deadline.
-    bool is_third_level;                // Not state: the command being applied follows the rules of CLUSTER_LEVEL_THIRD.
-    bool is_fourth_level : 1;           // The same for CLUSTER_LEVEL_FOURTH.
-    bool is_fifth_level : 1;            // The same for CLUSTER_LEVEL_FIFTH.
+    uint8_t command_level;              // Not state: the cluster level whose rules the command being applied follows.
     uint32_t ignored;                   // Not state: commands that did not decode.
 };
 static_assert(sizeof(struct queue_fsm) <= 328, "an idle queue is small");

@@ -4,9 +4,10 @@
 // Both strategies keep a dead letter here, because its log entry must stay until the leader has read it. They
 // differ in when the leader proposes QUEUE_COMMAND_FORWARDED (node/queue/leader/queue_forward.c).
 //
-// From CLUSTER_LEVEL_FOURTH on a letter belongs to the exchange that was set when it died. Neither a purge
-// nor a policy takes it away. The letters are in the order of their deaths, so a count for each of the former
-// settings tells which letter has which.
+// With FEATURE_LASTING_DEAD_LETTERS a letter belongs to the exchange that was set when it died. Neither a
+// purge nor a policy takes it away. The letters are in the order of their deaths, so a count for each of the
+// former settings tells which letter has which.
+#include "node/base/feature.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
 
@@ -56,7 +57,8 @@ void queue_fsm_die_counted(struct queue_fsm *f, struct queue_returned m, enum me
 {
     const bool is_settled = reason == MESSAGE_REJECTED || reason == MESSAGE_DELIVERY_LIMIT;
     struct queue_death death = {.reason = reason & 0xff};
-    if (f->settings.is_classic ? f->is_fifth_level : is_settled || f->is_fourth_level) {
+    if (f->settings.is_classic ? feature_is_enabled(FEATURE_CLASSIC_DEATH_COUNTS, f->command_level)
+                               : is_settled || feature_is_enabled(FEATURE_DEATH_COUNTS, f->command_level)) {
         death.acquired = m.acquired & 0xfffffff;
         death.failed = m.failed & 0xfffffff;
     }
@@ -217,7 +219,7 @@ static uint64_t drop_oldest(struct queue_fsm *f, uint64_t most)
 
 uint64_t queue_dead_purge(struct queue_fsm *f, const struct queue_command *c)
 {
-    if (!f->is_fourth_level) {
+    if (!feature_is_enabled(FEATURE_LASTING_DEAD_LETTERS, f->command_level)) {
         return drop_oldest(f, UINT64_MAX);
     }
     // If another purge came first, the letters behind the window are not those that the leader counted.
@@ -235,7 +237,7 @@ static bool has_same_route(const struct queue_settings *a, const struct queue_se
 void queue_dead_configure(struct queue_fsm *f, const struct queue_settings *next)
 {
     uint64_t current;
-    if (!f->is_fourth_level) {
+    if (!feature_is_enabled(FEATURE_LASTING_DEAD_LETTERS, f->command_level)) {
         const uint64_t most = next->dead_lettering == QUEUE_DEAD_LETTER_NONE ? UINT64_MAX : 0;
         queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_LOST, drop_oldest(f, most));
     } else if (count_current(f, &current) && current > 0 && !has_same_route(&f->settings, next)) {

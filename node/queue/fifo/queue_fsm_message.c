@@ -5,6 +5,8 @@
 // served first. The buckets hold messages that were never delivered. The `requeued` heap holds messages that
 // are back at their original position, which is in front of the bucket of their priority. A message with
 // the key of a group is in none of them (queue_fsm_groups.c).
+#include "node/base/feature.h"
+#include "node/base/minmax.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_groups.h"
 #include "node/queue/fifo/queue_view.h"
@@ -26,7 +28,7 @@ struct queue_extra *queue_fsm_make_extra(struct queue_fsm *f)
 
 void queue_fsm_count_drops(struct queue_fsm *f, enum queue_drop reason, uint64_t count)
 {
-    if (f->is_third_level && count > 0) {
+    if (feature_is_enabled(FEATURE_DROP_COUNTS, f->command_level) && count > 0) {
         queue_fsm_make_extra(f)->counters.dropped[reason] += count;
     }
 }
@@ -201,7 +203,8 @@ static uint32_t size_of(const struct queue_fsm *f, const struct queue_command *c
         return e->body_len;
     }
     const uint64_t added = sizeof(uint32_t) + e->annotations_len;  // With the length of the header table.
-    const bool has_died = f->is_fourth_level && e->annotations_len > 0 && added < e->header_len;
+    const bool has_died = feature_is_enabled(FEATURE_DEAD_LETTER_SIZES, f->command_level) &&
+                          e->annotations_len > 0 && added < e->header_len;
     return c->enqueue.size - (has_died ? (uint32_t)added : 0);
 }
 
@@ -222,8 +225,9 @@ static queue_ref admit(struct queue_fsm *f, uint64_t index, const struct queue_c
 
 static struct queue_terms terms_of(const struct queue_fsm *f, uint32_t priority, uint64_t deadline)
 {
-    return (struct queue_terms){.expires_at = deadline & QUEUE_TIME_MAX,
-                                .level = (f->is_third_level ? priority + 1 : 0) & 0x1ff};
+    return (struct queue_terms){
+        .expires_at = deadline & QUEUE_TIME_MAX,
+        .level = (feature_is_enabled(FEATURE_MESSAGE_TERMS, f->command_level) ? priority + 1 : 0) & 0x1ff};
 }
 
 void queue_fsm_make_ready(struct queue_fsm *f, queue_ref ref, uint32_t priority, int64_t ttl_ms,
@@ -271,7 +275,8 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
     }
     const uint32_t size = size_of(f, c);
     if (!restored && refuses(f, size)) {
-        const bool is_retried = f->is_fourth_level && (c->fixed.flags & QUEUE_FLAG_IS_RETRIED);
+        const bool is_retried = feature_is_enabled(FEATURE_RETRIED_DEAD_LETTERS, f->command_level) &&
+                                (c->fixed.flags & QUEUE_FLAG_IS_RETRIED);
         if (f->settings.overflow == QUEUE_OVERFLOW_REJECT_PUBLISH_DLX && !is_retried &&
             f->settings.dead_lettering != QUEUE_DEAD_LETTER_NONE) {
             queue_fsm_die(f, admit(f, index, c, size), (struct queue_death){.reason = MESSAGE_MAXLEN});
@@ -290,16 +295,19 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
     }
     const queue_ref ref = admit(f, index, c, size);
     const uint32_t priority = priority_of(&f->settings, c);
-    const int64_t ttl_ms = f->is_third_level ? c->enqueue.fixed.expiry_ms : -1;
+    const int64_t ttl_ms =
+        feature_is_enabled(FEATURE_EXPIRY, f->command_level) ? c->enqueue.fixed.expiry_ms : -1;
     if (fx) {
-        fx->arrival = (struct queue_arrival){ref, ttl_ms, f->is_third_level ? c->enqueue.fixed.delay_ms : 0};
+        fx->arrival = (struct queue_arrival){
+            ref, ttl_ms,
+            feature_is_enabled(FEATURE_DELAYS, f->command_level) ? c->enqueue.fixed.delay_ms : 0};
     }
     if (group != 0) {
         queue_groups_add(f->extra->groups, group, ref, priority);
     }
     if (restored) {
         queue_restored_place(f, ref, priority, &c->enqueue.fixed, fx);
-    } else if (f->is_third_level && c->enqueue.fixed.delay_ms > 0) {
+    } else if (feature_is_enabled(FEATURE_DELAYS, f->command_level) && c->enqueue.fixed.delay_ms > 0) {
         queue_fsm_schedule(f, ref, priority, ttl_ms, c->enqueue.fixed.delay_ms);
     } else {
         queue_fsm_make_ready(f, ref, priority, ttl_ms, fx);
@@ -517,7 +525,7 @@ static void drop_transient(struct queue_fsm *f)
 
 void queue_fsm_restart(struct queue_fsm *f)
 {
-    f->is_third_level = true;
+    f->command_level = (uint8_t)max_u32(f->command_level, feature_level(FEATURE_CLASSIC_QUEUES));
     while (f->busy) {
         queue_session_remove(f, list_entry(f->busy->sessions.next, struct queue_fsm_session, link), false,
                              NULL);

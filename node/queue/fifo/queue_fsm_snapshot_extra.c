@@ -55,7 +55,7 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
 {
     const struct queue_extra *extra = queue_fsm_extra(f);
     const size_t start = to->len;
-    const bool has_settings = queue_settings_need_third_level(&f->settings);
+    const bool has_settings = queue_settings_need_full_form(&f->settings);
     buf_u8(to, has_settings);
     if (has_settings) {
         queue_settings_write(to, &f->settings);

@@ -88,7 +88,7 @@ void queue_ready_freeze(struct queue_ready *r, struct buf *runs);  // Appends st
 void queue_bucket_freeze(const struct queue_bucket *b, uint32_t priority, struct buf *runs);
 void queue_runs_release(struct buf *runs);
 
-// What a message keeps while it is outside its bucket. All of it is 0 for one that left it before CLUSTER_LEVEL_THIRD.
+// What a message keeps while it is outside its bucket. All of it is 0 for one that left it before FEATURE_MESSAGE_TERMS.
 struct queue_terms {
     uint64_t expires_at : 54;  // In the queue's time; 0: never.
     uint64_t was_unseen : 1;   // It came back as QUEUE_UNSEEN, so later messages may have overtaken it.

@@ -4,6 +4,7 @@
 // Once ready, a leader sees to it that nothing stands still in its queue: newer settings are put into the log, nodes that
 // are gone are declared down (decision 8), a checkout that stopped at its bound goes on, publishes that were held go in
 // when there is room. Each of these is proposed once and looked at again when that index is applied.
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/slab.h"
 #include "node/queue/leader/queue_cuts.h"
@@ -80,7 +81,7 @@ static bool is_lazy(const struct queue_replica *r, const struct queue_command_wi
 static bool can_configure(struct queue_replica *r)
 {
     return r->wanted && queue_replica_wants_settings(r) && r->leading->configure_index <= r->applied &&
-           (!queue_settings_need_third_level(r->wanted) || queue_service_is_third_level(r->service));
+           (!queue_settings_need_full_form(r->wanted) || feature_is_enabled(FEATURE_QUEUE_SETTINGS, queue_service_level(r->service)));
 }
 
 // Any command can expire or drop messages, so none may overtake settings that are known or may be on their way.
@@ -117,9 +118,7 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
         return RC_BUSY;
     }
     fixed.stamp_ms = queue_clock_now(r);
-    fixed.flags |= queue_service_is_third_level(r->service) ? QUEUE_FLAG_THIRD_LEVEL : 0;
-    fixed.flags |= queue_service_is_fourth_level(r->service) ? QUEUE_FLAG_FOURTH_LEVEL : 0;
-    fixed.flags |= queue_service_is_fifth_level(r->service) ? QUEUE_FLAG_FIFTH_LEVEL : 0;
+    fixed.flags |= queue_level_flags(queue_service_level(r->service));
     struct glog_part parts[2] = {{.ptr = &fixed, .len = sizeof(fixed)},
                                  {.ptr = payload.ptr + sizeof(fixed), .len = payload.len - sizeof(fixed)}};
     uint64_t term;
@@ -172,10 +171,10 @@ static void configure(struct queue_replica *r)
         return;  // If it waits for the cluster's level, queue_service_nodes_changed brings us back.
     }
     struct queue_settings settings = *r->wanted;
-    if (!queue_service_is_fifth_level(r->service)) {
+    if (!feature_is_enabled(FEATURE_QUEUE_RULES, queue_service_level(r->service))) {
         settings.rules = NULL;  // They come from arguments that an older version has accepted and ignored.
     }
-    const bool is_new_kind = queue_settings_need_third_level(&settings);
+    const bool is_new_kind = queue_settings_need_full_form(&settings);
     struct buf body = {0};
     (is_new_kind ? queue_settings_write : queue_command_configure)(&body, &settings);
     if (queue_lead_propose(r, is_new_kind ? QUEUE_COMMAND_SETTINGS : QUEUE_COMMAND_CONFIGURE, buf_span(&body), &l->configure_index) != RC_OK) {
@@ -187,9 +186,9 @@ static void configure(struct queue_replica *r)
 static void go_on(struct queue_replica *r)
 {
     struct queue_leading *l = r->leading;
-    const struct queue_service_config *c = &r->service->config;
     const struct queue_fsm *f = queue_replica_state(r);
-    const bool resumes = queue_fsm_wants_resume(f) && (!c->level || c->level(c->led_ctx) >= CLUSTER_LEVEL_SECOND);
+    const bool resumes = queue_fsm_wants_resume(f) &&
+                         feature_is_enabled(FEATURE_RESUMED_ACTIVE_CONSUMER, queue_service_level(r->service));
     const bool has_unpinned = l->duties && l->duties->has_unpinned;
     if ((resumes || f->has_more || has_unpinned) && l->continue_index <= r->applied) {
         const enum queue_command_kind kind = resumes ? QUEUE_COMMAND_RESUME_ACTIVE : QUEUE_COMMAND_CONTINUE;

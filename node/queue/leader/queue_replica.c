@@ -8,6 +8,7 @@
 // Order: a command is proposed only if it is the next of its sequence. Publishes that find the group full wait in one list
 // for all sessions of other nodes, up to a bound; control commands use the reserve and wait for nobody (decision 10).
 // A session on this worker keeps its own commands, so nothing of it is held here.
+#include "node/base/feature.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
 
@@ -406,7 +407,7 @@ enum rc queue_server_command(struct queue_server *v, struct span payload)
         return RC_GAP;
     }
     struct buf purge = {0};
-    if (c.fixed.kind == QUEUE_COMMAND_PURGE && queue_service_is_fourth_level(r->service)) {
+    if (c.fixed.kind == QUEUE_COMMAND_PURGE && feature_is_enabled(FEATURE_LASTING_DEAD_LETTERS, queue_service_level(r->service))) {
         buf_bytes(&purge, &c.fixed, sizeof(c.fixed));
         queue_forward_extend_purge(r, &purge);
         payload = buf_span(&purge);

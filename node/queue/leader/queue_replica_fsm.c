@@ -7,6 +7,7 @@
 // An empty queue without sessions whose arguments say nothing has a plain state: nothing but a stamp, the version
 // of its settings, and the highest session counter of each worker that has used it. Such a machine is not kept:
 // it is made when a command comes, and given back when it is plain again.
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/slab.h"
 #include "node/queue/leader/queue_cuts.h"
@@ -128,7 +129,7 @@ static bool replaces_state(const struct queue_replica *r, const struct queue_set
 bool queue_replica_wants_settings(struct queue_replica *r)
 {
     return r->wanted &&
-           (r->wanted->metadata_version > state_version(r) || queue_service_is_fifth_level(r->service));
+           (r->wanted->metadata_version > state_version(r) || feature_is_enabled(FEATURE_QUEUE_RULES, queue_service_level(r->service)));
 }
 
 // After anything that may have changed the state's settings.

@@ -6,6 +6,7 @@
 // QUEUE_COMMAND_SYNC turns it on before the first such command, and off when the setting or the engine
 // changes or the node stops in good order. A start that finds it on marks every message from before as
 // redelivered.
+#include "node/base/feature.h"
 #include "node/queue/leader/queue_leader.h"
 
 static bool is_on(const struct queue_replica *r)
@@ -37,7 +38,8 @@ bool queue_sync_is_skipped(const struct queue_replica *r, const struct queue_com
 
 bool queue_sync_is_settled(const struct queue_replica *r)
 {
-    return is_on(r) == (is_wanted(r) && queue_service_is_fourth_level(r->service));
+    return is_on(r) ==
+           (is_wanted(r) && feature_is_enabled(FEATURE_QUEUE_SYNC, queue_service_level(r->service)));
 }
 
 uint64_t queue_sync_turn(struct queue_replica *r, uint64_t now)

@@ -204,3 +204,13 @@ void policy_resolve(const struct policy_sources *sources, struct queue_settings 
     }
     resolve_keys(sources, out);
 }
+
+void policy_resolve_rules(const struct policy_sources *sources, struct queue_rules *out)
+{
+    *out = (struct queue_rules){0};
+    if (queue_type_traits(sources->type)->has_driver) {
+        return;
+    }
+    policy_rate_resolve(sources, out);
+    policy_resolve_groups(sources, out);
+}

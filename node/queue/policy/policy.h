@@ -16,8 +16,6 @@ MUST_USE bool policy_check_arguments(enum queue_type type, struct span vhost, st
                                      struct span arguments, struct buf *why);
 // True if the argument is an age and both tables give the same duration, such as 24h and 1D.
 bool policy_is_same_age(struct span arguments, struct span others, const char *name);
-// Returns an argument that must be refused until the cluster is at CLUSTER_LEVEL_THIRD, or NULL.
-const char *policy_argument_of_third_level(struct span arguments);
 
 // Checks the definition of a policy or an operator policy. If it is wrong, returns false and appends an
 // explanation that names the key to `why`.
@@ -42,13 +40,6 @@ MUST_USE bool policy_check_engine_reach(unsigned types, struct span definition, 
 // Like the two checks of the engine, for the key queue-sync.
 MUST_USE bool policy_check_sync_argument(bool is_durable, struct span arguments, struct buf *why);
 MUST_USE bool policy_check_sync_reach(unsigned types, struct span definition, struct buf *why);
-// Return an argument or a policy key that must be refused until the cluster is at CLUSTER_LEVEL_FOURTH, or
-// NULL.
-const char *policy_argument_of_fourth_level(struct span arguments);
-const char *policy_key_of_fourth_level(struct span definition);
-// The same for CLUSTER_LEVEL_FIFTH.
-const char *policy_argument_of_fifth_level(struct span arguments);
-const char *policy_key_of_fifth_level(struct span definition);
 
 // A policy may have one of these keys. They concern node/link, and not the queue itself.
 #define POLICY_UPSTREAM "federation-upstream"

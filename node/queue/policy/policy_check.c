@@ -112,26 +112,6 @@ bool policy_check_arguments(enum queue_type type, struct span vhost, struct span
     return !foreign && !baseless && !out_of_range;
 }
 
-const char *policy_argument_of_third_level(struct span arguments)
-{
-    struct table_value v;
-    for (const struct policy_key *k = policy_keys; k->argument; k++) {
-        if (k->is_of_third_level && table_find(arguments, k->argument, &v)) {
-            return k->argument;
-        }
-    }
-    return NULL;
-}
-
-const char *policy_argument_of_fourth_level(struct span arguments)
-{
-    struct table_value v;
-    if (policy_engine_in(arguments, "x-" POLICY_ENGINE) != QUEUE_ENGINE_DEFAULT) {
-        return "x-" POLICY_ENGINE;
-    }
-    return table_find(arguments, "x-" POLICY_SYNC, &v) ? "x-" POLICY_SYNC : NULL;
-}
-
 // ---- definitions ----
 
 uint32_t policy_federation_keys(struct span definition)
@@ -140,18 +120,6 @@ uint32_t policy_federation_keys(struct span definition)
     return (uint32_t)table_find(definition, POLICY_UPSTREAM, &v) +
            table_find(definition, POLICY_UPSTREAM_SET, &v) +
            table_find(definition, POLICY_UPSTREAM_PATTERN, &v);
-}
-
-const char *policy_key_of_fourth_level(struct span definition)
-{
-    struct table_value v;
-    if (policy_federation_keys(definition) > 0) {
-        return POLICY_UPSTREAM;
-    }
-    if (policy_engine_in(definition, POLICY_ENGINE) != QUEUE_ENGINE_DEFAULT) {
-        return POLICY_ENGINE;
-    }
-    return table_find(definition, POLICY_SYNC, &v) ? POLICY_SYNC : NULL;
 }
 
 static bool is_valid_in_policy(const struct policy_key *k, const struct table_value *v)

@@ -2,6 +2,7 @@
 // Every queue argument and policy key of RabbitMQ 4.3, and how to read their values.
 #include "node/queue/policy/policy_keys.h"
 #include "node/base/decimal.h"
+#include "node/base/feature.h"
 
 #define TEN_YEARS_MS 315360000000
 
@@ -20,16 +21,16 @@ static const char *const modes[] = {"default", "lazy", NULL};
 // clang-format off
 const struct policy_key policy_keys[] = {
     {"x-expires", "queue expiry", 1, TEN_YEARS_MS, .excludes_others = true,
-     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER, .feature = FEATURE_EXPIRY},
     {"x-message-ttl", "message TTL", 0, TEN_YEARS_MS, .excludes_others = true,
-     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER, .feature = FEATURE_EXPIRY},
     {"x-dead-letter-exchange", "dead letter exchange name", .kind = KEY_NAME,
-     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_third_level = true},
+     .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_DEAD_LETTERING},
     {"x-dead-letter-routing-key", "dead letter routing key", .kind = KEY_NAME,
-     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_third_level = true},
+     .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_DEAD_LETTERING},
     {"x-dead-letter-strategy", "dead letter strategy", .kind = KEY_CHOICE, .choices = strategies,
      .wrong_choice = "invalid_dlx_strategy", .excludes_others = true,
-     .with_policy = RULE_FIRST, .is_of_third_level = true},
+     .with_policy = RULE_FIRST, .feature = FEATURE_DEAD_LETTERING},
     {"x-max-length", "maximum length", 0, INT64_MAX, .excludes_others = true,
      .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
     {"x-max-length-bytes", "maximum length in bytes", 0, INT64_MAX,
@@ -47,9 +48,9 @@ const struct policy_key policy_keys[] = {
      .with_operator_policy = RULE_SECOND},
     {"x-single-active-consumer", .kind = KEY_FLAG},
     {"x-consumer-timeout", "consumer timeout", 0, INT64_MAX, .with_policy = RULE_SMALLER,
-     .policy_types = CLASSIC, .is_of_third_level = true},
+     .policy_types = CLASSIC, .feature = FEATURE_CONSUMER_TIMEOUTS},
     {"x-consumer-disconnected-timeout", "consumer disconnected timeout", 0, INT64_MAX,
-     .with_policy = RULE_SMALLER, .is_of_third_level = true},
+     .with_policy = RULE_SMALLER, .feature = FEATURE_CONSUMER_TIMEOUTS},
     {"x-quorum-initial-group-size", NULL, 1, INT64_MAX, .kind = KEY_INTEGER},
     {"x-max-age", "max age", .kind = KEY_AGE, .excludes_others = true,
      .with_policy = RULE_SECOND},
@@ -72,47 +73,52 @@ const struct policy_key policy_keys[] = {
      .excludes_others = true, .with_policy = RULE_STRICTER, .with_operator_policy = RULE_STRICTER},
     {"x-delayed-retry-type", "delayed retry type. Must be one of: all, failed, returned, disabled",
      .kind = KEY_CHOICE, .choices = retry_types, .is_unchecked_argument = true,
-     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND, .is_of_third_level = true},
+     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND, .feature = FEATURE_DELAYS},
     {"x-delayed-retry-min", "delayed retry minimum delay. Must be a positive integer", 1, INT64_MAX,
      .is_unchecked_argument = true, .with_policy = RULE_SMALLER,
-     .with_operator_policy = RULE_LARGER, .is_of_third_level = true},
+     .with_operator_policy = RULE_LARGER, .feature = FEATURE_DELAYS},
     {"x-delayed-retry-max", "delayed retry maximum delay. Must be a positive integer", 1, INT64_MAX,
      .is_unchecked_argument = true, .with_policy = RULE_SMALLER,
-     .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+     .with_operator_policy = RULE_SMALLER, .feature = FEATURE_DELAYS},
     // Warren's own: delayed messages and deduplication.
-    {"x-delayed-delivery", .kind = KEY_FLAG, .is_of_third_level = true},
+    {"x-delayed-delivery", .kind = KEY_FLAG, .feature = FEATURE_DELAYS},
     {"x-deduplication-window", "deduplication window", 1, TEN_YEARS_MS,
-     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_third_level = true},
+     .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_DEDUPLICATION},
     {"x-deduplication-max-ids", "maximum number of message ids", 1, QUEUE_DEDUPLICATION_IDS_MAX, .excludes_others = true, .with_policy = RULE_SMALLER,
-     .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+     .with_operator_policy = RULE_SMALLER, .feature = FEATURE_DEDUPLICATION},
     // Warren's own: message groups. policy_groups.c checks how they depend on one another.
     {"x-message-group-by", "message group key. Must be one of: header:NAME, routing-key, group-id",
-     .kind = KEY_GROUP_BY, .excludes_others = true, .with_policy = RULE_FIRST, .is_of_fifth_level = true},
+     .kind = KEY_GROUP_BY, .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_MESSAGE_GROUPS},
     {"x-message-group-mode", "message group mode. Must be one of: ordered, fair", .kind = KEY_CHOICE,
      .choices = group_modes, .wrong_choice = "expected ordered or fair", .excludes_others = true,
-     .with_policy = RULE_FIRST, .is_of_fifth_level = true},
+     .with_policy = RULE_FIRST, .feature = FEATURE_MESSAGE_GROUPS},
     {"x-message-group-concurrency", "message group concurrency. Must be a positive integer", 1, UINT32_MAX,
-     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_fifth_level = true},
+     .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_MESSAGE_GROUPS},
     {"x-message-group-max-length", "message group length. Must be a positive integer", 1, UINT32_MAX,
-     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_fifth_level = true},
+     .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_MESSAGE_GROUPS},
     // Warren's own. policy_engine.c checks the argument, and whether the engine fits the type.
-    {"x-consensus-engine", "engine. Must be one of: solo, raft, follow", .kind = KEY_ENGINE, .with_policy = RULE_FIRST, .with_operator_policy = RULE_SECOND},
+    {"x-consensus-engine", "engine. Must be one of: solo, raft, follow", .kind = KEY_ENGINE, .with_policy = RULE_FIRST, .with_operator_policy = RULE_SECOND,
+     .feature = FEATURE_ENGINE_CHOICE},
     // Warren's own: whether a classic queue on solo waits for its syncs. policy_sync.c checks where it is set.
     {"x-queue-sync", "queue-sync value. Must be one of: commit, interval", .kind = KEY_CHOICE,
      .choices = queue_syncs, .wrong_choice = "expected commit or interval", .excludes_others = true,
-     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND},
+     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND,
+     .feature = FEATURE_QUEUE_SYNC},
     // Warren's own: the delivery rate. policy_rate.c resolves the two as a pair.
     {"x-delivery-rate", "delivery rate. Must be an integer from 1 to 1000000", 1, QUEUE_RATE_MAX, .excludes_others = true,
-     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SLOWER, .is_of_fifth_level = true},
+     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SLOWER, .feature = FEATURE_DELIVERY_RATE},
     {"x-delivery-rate-period", "delivery rate period. Must be from 1 to 86400000 milliseconds", 1, QUEUE_RATE_PERIOD_MAX_MS,
-     .excludes_others = true, .with_policy = RULE_SECOND, .with_operator_policy = RULE_SLOWER, .is_of_fifth_level = true},
+     .excludes_others = true, .with_policy = RULE_SECOND, .with_operator_policy = RULE_SLOWER, .feature = FEATURE_DELIVERY_RATE},
     // The rest are no arguments of any queue type.
     {"x-target-group-size", "qq target count value", 1, INT64_MAX, .policy_types = CLASSIC,
      .excludes_others = true, .fits_with_raft = true, .is_policy_only = true, .with_operator_policy = RULE_LARGER},
     {"x-alternate-exchange", "alternate exchange name", .kind = KEY_NAME, .is_policy_only = true},
-    {"x-" POLICY_UPSTREAM, "federation upstream name", .kind = KEY_NAME, .is_policy_only = true},
-    {"x-" POLICY_UPSTREAM_SET, "federation upstream set name", .kind = KEY_NAME, .is_policy_only = true},
-    {"x-" POLICY_UPSTREAM_PATTERN, "federation upstream pattern", .kind = KEY_NAME, .is_policy_only = true},
+    {"x-" POLICY_UPSTREAM, "federation upstream name", .kind = KEY_NAME, .is_policy_only = true,
+     .feature = FEATURE_FEDERATION_POLICIES},
+    {"x-" POLICY_UPSTREAM_SET, "federation upstream set name", .kind = KEY_NAME, .is_policy_only = true,
+     .feature = FEATURE_FEDERATION_POLICIES},
+    {"x-" POLICY_UPSTREAM_PATTERN, "federation upstream pattern", .kind = KEY_NAME, .is_policy_only = true,
+     .feature = FEATURE_FEDERATION_POLICIES},
     {0},
 };
 // clang-format on
@@ -136,6 +142,23 @@ const struct policy_key *policy_key_find(struct span key)
         }
     }
     return NULL;
+}
+
+const struct policy_key *policy_newest_key(struct span table, bool are_arguments)
+{
+    const struct policy_key *newest = NULL;
+    uint32_t level = feature_level(FEATURE_NONE);
+    for (const struct policy_key *k = policy_keys; k->argument; k++) {
+        if (feature_level(k->feature) <= level || (are_arguments && k->is_policy_only)) {
+            continue;
+        }
+        struct table_value v;
+        if (table_find(table, are_arguments ? k->argument : policy_key_name(k), &v)) {
+            newest = k;
+            level = feature_level(k->feature);
+        }
+    }
+    return newest;
 }
 
 int policy_choice(const char *const *choices, const struct table_value *value)

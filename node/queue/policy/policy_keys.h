@@ -44,8 +44,7 @@ struct policy_key {
     bool fits_with_raft;                 // It excludes no type if the same policy chooses the engine raft.
     bool is_policy_only;                 // There is no such argument.
     bool is_unchecked_argument;          // As in RabbitMQ, any value is accepted as an argument.
-    bool is_of_third_level;              // As an argument it needs CLUSTER_LEVEL_THIRD.
-    bool is_of_fifth_level;              // As an argument and in a policy it needs CLUSTER_LEVEL_FIFTH.
+    uint8_t feature;                     // The enum feature that it needs.
 };
 
 // In the order in which RabbitMQ checks arguments. The last row has no `argument`.
@@ -59,6 +58,9 @@ static inline const char *policy_key_name(const struct policy_key *k)
 // that run on raft by default.
 bool policy_key_belongs_to(const struct policy_key *k, enum queue_type type);
 const struct policy_key *policy_key_find(struct span key);
+// The key among these arguments, or in this definition, whose feature has the highest level. NULL if none
+// needs a feature.
+const struct policy_key *policy_newest_key(struct span table, bool are_arguments);
 // The position of a string among `choices`, or -1.
 int policy_choice(const char *const *choices, const struct table_value *value);
 // policy_groups.c. Sets `group_by` and `group_header`, or returns false if the value is wrong.

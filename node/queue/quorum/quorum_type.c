@@ -23,7 +23,6 @@ const struct queue_traits quorum_traits = {
     .has_relaxed_redeclare = true,
     .has_delays = true,
     .default_engine = QUEUE_ENGINE_RAFT,
-    .level = CLUSTER_LEVEL_FIRST,
     .delete_flags = QUEUE_DELETE_FLAGS_REFUSED,
     .size_argument = "x-quorum-initial-group-size",
     .has_delivery_counts = true,

@@ -158,9 +158,9 @@ static void release(struct carrier *c, struct carrier_packet *carried)
     packet_free(container_of(carried, struct stream_packet, carried));
 }
 
-static bool is_fourth_level(struct carrier *c)
+static uint32_t cluster_level(struct carrier *c)
 {
-    return service_of(c)->config.is_fourth_level(service_of(c)->config.ctx);
+    return service_of(c)->config.cluster_level(service_of(c)->config.ctx);
 }
 
 static bool is_full(const struct carrier_link *link)
@@ -258,7 +258,7 @@ static const struct carrier_service STREAMS = {
     .describe = describe,
     .release = release,
     .receive = receive,
-    .is_fourth_level = is_fourth_level,
+    .cluster_level = cluster_level,
 };
 
 void stream_links_init(struct stream_service *s)

@@ -94,9 +94,9 @@ static struct stream_node describe_node(void *ctx, uint32_t node_id)
                                 .successor = p.successor};
 }
 
-static bool is_fourth_level(void *ctx)
+static uint32_t cluster_level(void *ctx)
 {
-    return env_of(ctx)->is_fourth_level(env_of(ctx)->ctx);
+    return env_of(ctx)->cluster_level(env_of(ctx)->ctx);
 }
 
 static void write_grant(void *ctx, const struct stream_record *record, void (*done)(void *arg, enum rc rc),
@@ -177,7 +177,7 @@ void *stream_driver_create(enum queue_type type, const struct queue_driver_env *
         .post = post,
         .peer = peer,
         .node = describe_node,
-        .is_fourth_level = is_fourth_level,
+        .cluster_level = cluster_level,
         .scrub_rate = env->scrub_rate,
         .write_grant = write_grant,
         .ctx = d,

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A replica that finds a damaged chunk asks the other members for a copy until it gets one. Once every one of
 // them has answered that it has none, the chunk is given up, so that it blocks no writer, reader or follower.
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/queue/stream/stream_replica.h"
 #include <inttypes.h>
@@ -208,7 +209,8 @@ static void answer(struct stream_replica *r, const struct fetch_read *read, cons
     const struct stream_head_wire head = {.kind = PACKET_FETCHED,
                                           .outcome = slice != NULL ? OUTCOME_OK : OUTCOME_DAMAGED,
                                           .index = read->index};
-    if (position >= 0 && (slice != NULL || c->is_fourth_level(c->ctx))) {
+    if (position >= 0 &&
+        (slice != NULL || feature_is_enabled(FEATURE_STREAM_DAMAGE_REPORTS, c->cluster_level(c->ctx)))) {
         replica_send(r, (uint32_t)position, head, slice, slice != NULL);
     }
 }

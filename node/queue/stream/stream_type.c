@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "node/base/feature.h"
 #include "node/queue/queue_type.h"
 #include "node/queue/stream/stream_session_arguments.h"
 
@@ -19,7 +20,7 @@ const struct queue_traits stream_traits = {
     .arguments = arguments,
     .has_chunks = true,
     .default_engine = QUEUE_ENGINE_FOLLOW,
-    .level = CLUSTER_LEVEL_THIRD,
+    .feature = FEATURE_STREAMS,
     .has_driver = true,
     .delete_flags = QUEUE_DELETE_FLAGS_IGNORED,
     .size_argument = "x-initial-cluster-size",

@@ -249,7 +249,7 @@ void queue_client_active(struct queue_session *s, uint32_t attach, uint32_t cons
 void queue_client_item(struct queue_service *q, const struct queue_item *item);
 
 // Cancels the consumer and, in the same command, gives back what it has not seen and its deliveries up to `overdue`.
-// Needs CLUSTER_LEVEL_FOURTH.
+// Needs FEATURE_CONSUMER_CREDIT.
 void queue_client_hand_over(struct queue_session *s, struct queue_client_consumer *c, uint64_t overdue);
 void queue_session_end_waits(struct queue_session *s);  // Those whose commands are applied; all once the session has ended.
 void queue_client_publishes_applied(struct queue_session *s, uint64_t through, const struct queue_seq_range *rejected, uint32_t count);
@@ -446,7 +446,7 @@ static_assert(sizeof(struct queue_replica) <= 88, "an idle queue costs one small
 // The machine as it is, to be read, but for the stamp (below), the settings' version and `nodes`; until the next apply.
 const struct queue_fsm *queue_replica_state(const struct queue_replica *r);
 int64_t queue_replica_state_stamp(const struct queue_replica *r);
-// Whether `wanted` has something for the log. Rules that wait for CLUSTER_LEVEL_FIFTH do not count.
+// Whether `wanted` has something for the log. Rules that wait for FEATURE_QUEUE_RULES do not count.
 bool queue_replica_wants_settings(struct queue_replica *r);
 // The machine itself, to be changed: made if there is none, given back by the next apply that leaves it plain.
 struct queue_fsm *queue_replica_machine(struct queue_replica *r);
@@ -592,13 +592,10 @@ struct queue_service {
     bool is_stopping;
     struct queue_metrics metrics;
     struct queue_hooks hooks;
-    bool is_third_level;     // The cluster is known to be at CLUSTER_LEVEL_THIRD; ask queue_service_is_third_level.
-    bool is_fourth_level;    // The same for CLUSTER_LEVEL_FOURTH.
-    bool is_fifth_level;     // The same for CLUSTER_LEVEL_FIFTH.
+    uint32_t level;          // The highest that the cluster is known to have. Ask queue_service_level.
 };
-bool queue_service_is_third_level(struct queue_service *q);
-bool queue_service_is_fourth_level(struct queue_service *q);
-bool queue_service_is_fifth_level(struct queue_service *q);
+// The cluster's level, for feature_is_enabled.
+uint32_t queue_service_level(struct queue_service *q);
 uint64_t queue_service_now(const struct queue_service *q);
 void queue_service_arm_check(struct queue_service *q);
 struct queue_node *queue_service_node(struct queue_service *q, uint32_t node);

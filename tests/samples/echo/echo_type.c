@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A queue type with its own driver: what a channel publishes comes back to that channel, and to no other.
+#include "node/base/feature.h"
 #include "node/queue/queue_type.h"
 
 static const char *const arguments[] = {"x-queue-type", NULL};
@@ -9,7 +10,7 @@ const struct queue_traits echo_traits = {
     .name = "echo",
     .module = "warren_echo_queue",
     .plural = "echo queues",
-    .level = CLUSTER_LEVEL_FOURTH,
+    .feature = FEATURE_REPLICA_MOVES,  // A real type has a feature of its own.
     .has_driver = true,
     .apply_to = "echo_queues",
     .arguments = arguments,

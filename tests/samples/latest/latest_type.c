@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A queue type on the shared state machine: a replicated queue that keeps only its newest ready message.
+#include "node/base/feature.h"
 #include "node/queue/queue_settings.h"
 #include "node/queue/queue_type.h"
 
@@ -15,7 +16,7 @@ const struct queue_traits latest_traits = {
     .name = "latest",
     .module = "warren_latest_queue",
     .plural = "latest queues",
-    .level = CLUSTER_LEVEL_FOURTH,
+    .feature = FEATURE_REPLICA_MOVES,  // A real type has a feature of its own.
     .apply_to = "latest_queues",
     .arguments = arguments,
     .adjust_settings = adjust_settings,

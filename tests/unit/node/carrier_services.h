@@ -46,11 +46,6 @@ static uint32_t services_peer_level(struct net *n, uint32_t node)
     return services.peer_level;
 }
 
-static bool services_is_fourth_level(void *ctx)
-{
-    return services.is_fourth_level;
-}
-
 static uint32_t services_cluster_level(void *ctx)
 {
     return services.is_fourth_level ? CLUSTER_LEVEL_FOURTH : CLUSTER_LEVEL_THIRD;
@@ -119,7 +114,7 @@ static void services_start(void)
         .store = {.clock = &stub_clock, .generation = 1, .open_logs_max = 1},
         .worker_of = services_worker_of,
         .node = services_node,
-        .is_fourth_level = services_is_fourth_level,
+        .cluster_level = services_peer_level,
     });
     services.lanes = (struct queue_lanes){
         .net = &services.net, .budget = &services.budget, .node = 1, .receive = services_items};

@@ -129,7 +129,7 @@ static inline void kit_node_down(struct kit *k, uint32_t node, uint64_t incarnat
 
 static inline void kit_configure(struct kit *k, struct queue_settings s)
 {
-    const bool is_new_kind = queue_settings_need_third_level(&s);
+    const bool is_new_kind = queue_settings_need_full_form(&s);
     kit_head(k, is_new_kind ? QUEUE_COMMAND_SETTINGS : QUEUE_COMMAND_CONFIGURE, kit_id(0, 0, 0), 0);
     (is_new_kind ? queue_settings_write : queue_command_configure)(&k->cmd, &s);
     kit_apply(k);

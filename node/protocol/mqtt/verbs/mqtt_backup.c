@@ -4,6 +4,7 @@
 // The node keeps nothing between two requests of a backup. Retained messages come first, so that a restored
 // will can replace one. Their cursor is "t" and the last topic. Sessions are divided into parts by a hash of
 // their keys, and their cursor names the kind, the next part and the number of parts.
+#include "node/base/feature.h"
 #include "node/base/slice.h"
 #include "node/mgmt/backup/backup.h"
 #include "node/protocol/mqtt/client.h"
@@ -239,9 +240,9 @@ static void restore_mqtt(struct mgmt_request *r)
     if (!mqtt_batch_read(json_attachment(r->request), &batch) ||
         !span_equal(batch.vhost, span_str(broker_vhost_info(request_vhost(r))->name))) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the batch is malformed, or is for another vhost");
-    } else if (!session_service_has_level(service->sessions, has_large_record(batch.records)
-                                                                 ? CLUSTER_LEVEL_FIFTH
-                                                                 : CLUSTER_LEVEL_FOURTH)) {
+    } else if (!feature_is_enabled(has_large_record(batch.records) ? FEATURE_MQTT_LARGE_RETAINED
+                                                                   : FEATURE_MQTT,
+                                   session_service_level(service->sessions))) {
         mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE,
                   "they cannot be restored until every node of the cluster runs this version of Warren");
     } else {
