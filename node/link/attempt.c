@@ -3,7 +3,7 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
-#include "node/link/moves.h"
+#include "node/base/moves.h"
 #include "node/link/supervisor_parts.h"
 #include <stdarg.h>
 #include <stdio.h>

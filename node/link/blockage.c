@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/link/blockage.h"
+#include "node/base/moves.h"
 #include "node/base/units.h"
-#include "node/link/moves.h"
 #include <assert.h>
 
 static void move(struct blockage *b, enum blockage_state next)

@@ -7,9 +7,9 @@
 // unroutable and be sent again, but none that was dropped is ever reported as confirmed.
 #include "node/base/crc32c.h"
 #include "node/base/minmax.h"
+#include "node/base/moves.h"
 #include "node/base/reply_code.h"
 #include "node/link/end/amqp09.h"
-#include "node/link/moves.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/frame.h"
 #include <stdio.h>

@@ -2,9 +2,9 @@
 // A remote AMQP 1.0 end: SASL, the connection, the session and attaching links (amqp10.h).
 #include "node/link/end/amqp10.h"
 #include "node/base/minmax.h"
+#include "node/base/moves.h"
 #include "node/base/reply_code.h"
 #include "node/base/version.h"
-#include "node/link/moves.h"
 #include "proto/amqp09/table.h"
 #include "proto/amqp10/sections.h"
 #include <stdio.h>

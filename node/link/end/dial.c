@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // From a URI to a connected transport (socket.h). Files are read on libuv's pool, and names are resolved on a
 // thread each, so nothing blocks the worker.
+#include "node/base/moves.h"
 #include "node/base/reply_code.h"
 #include "node/config/shovels.h"
 #include "node/link/end/socket.h"
-#include "node/link/moves.h"
 #include "node/net/tls.h"
 #include <errno.h>
 #include <netinet/tcp.h>

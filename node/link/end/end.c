@@ -2,11 +2,11 @@
 // The life of an end, whatever its kind (end.h, driver.h).
 #include "node/base/escape.h"
 #include "node/base/minmax.h"
+#include "node/base/moves.h"
 #include "node/base/reply_code.h"
 #include "node/base/utf8.h"
 #include "node/broker/vhosts.h"
 #include "node/link/end/driver.h"
-#include "node/link/moves.h"
 #include "proto/amqp10/sections.h"
 #include <stdarg.h>
 #include <stdio.h>

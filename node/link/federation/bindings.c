@@ -4,9 +4,9 @@
 // A pass first makes the bindings that are missing and then removes those that it did not meet, so a binding
 // that replaces another leaves no gap. Downstream bindings with the same key and arguments share one.
 #include "node/base/mem.h"
+#include "node/base/moves.h"
 #include "node/base/turn.h"
 #include "node/link/federation/exchange_link.h"
-#include "node/link/moves.h"
 #include <stdlib.h>
 
 enum {

@@ -3,12 +3,12 @@
 // bindings would match, and publishes that to the downstream exchange.
 #include "node/link/federation/exchange_link.h"
 #include "node/base/mem.h"
+#include "node/base/moves.h"
 #include "node/base/units.h"
 #include "node/broker/nodes.h"
 #include "node/broker/parameters.h"
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
-#include "node/link/moves.h"
 #include <stdlib.h>
 
 enum { CHECK_INTERVAL_MS = 10000 };

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The states of a running shovel, what holds in all of them, and its timers (run.h).
 #include "node/base/minmax.h"
-#include "node/link/moves.h"
+#include "node/base/moves.h"
 #include "node/link/shovel/run.h"
 
 // Several things can end a shovel in one turn.

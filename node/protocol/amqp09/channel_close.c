@@ -5,6 +5,7 @@
 // channel handed them and have taken back what it held. A client that has seen close-ok or the error can
 // therefore rely on finding its messages in the queues. Each wait has a deadline.
 #include "node/base/log.h"
+#include "node/base/moves.h"
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include <stdarg.h>
@@ -12,16 +13,14 @@
 
 static void move(struct channel *ch, enum channel_state next)
 {
-#define TO(state) (1u << CHANNEL_##state)
     static const uint32_t ALLOWED[] = {
-        [CHANNEL_OPEN] = TO(FAILING) | TO(LEAVING) | TO(GONE),
-        [CHANNEL_FAILING] = TO(CLOSING) | TO(GONE),
-        [CHANNEL_LEAVING] = TO(GONE),
-        [CHANNEL_CLOSING] = TO(GONE),
+        [CHANNEL_OPEN] = MOVE_TO(CHANNEL_FAILING) | MOVE_TO(CHANNEL_LEAVING) | MOVE_TO(CHANNEL_GONE),
+        [CHANNEL_FAILING] = MOVE_TO(CHANNEL_CLOSING) | MOVE_TO(CHANNEL_GONE),
+        [CHANNEL_LEAVING] = MOVE_TO(CHANNEL_GONE),
+        [CHANNEL_CLOSING] = MOVE_TO(CHANNEL_GONE),
         [CHANNEL_GONE] = 0,
     };
-#undef TO
-    assert(ALLOWED[ch->state] & (1u << next));
+    assert(move_is_allowed(ALLOWED, ch->state, next));
     assert((ch->state == CHANNEL_OPEN) == (ch->publisher != NULL) || next == CHANNEL_GONE);
     if (next == CHANNEL_CLOSING || next == CHANNEL_GONE) {  // All its work has ended.
         assert(!ch->publisher && !ch->tx && !ch->reply);

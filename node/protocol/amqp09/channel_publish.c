@@ -9,6 +9,7 @@
 // unroutable one while the projection is known to be behind, for at most 100 ms. Both hold the whole message
 // and the frames behind it. One to a queue's name that is not there waits for the end of the turn in any case: what
 // says that the queue is there may have come with it and not be read yet.
+#include "node/base/moves.h"
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/block.h"
@@ -24,12 +25,12 @@ enum { KEEP_BYTES = 2 << 10 };  // Of a channel's buffers between two messages.
 
 static void content_move(struct channel *ch, enum content_state next)
 {
-    static const uint8_t ALLOWED[] = {
-        [CONTENT_NONE] = 1 << CONTENT_NONE | 1 << CONTENT_HEADER,
-        [CONTENT_HEADER] = 1 << CONTENT_NONE | 1 << CONTENT_BODY,
-        [CONTENT_BODY] = 1 << CONTENT_NONE,
+    static const uint32_t ALLOWED[] = {
+        [CONTENT_NONE] = MOVE_TO(CONTENT_NONE) | MOVE_TO(CONTENT_HEADER),
+        [CONTENT_HEADER] = MOVE_TO(CONTENT_NONE) | MOVE_TO(CONTENT_BODY),
+        [CONTENT_BODY] = MOVE_TO(CONTENT_NONE),
     };
-    assert(ALLOWED[ch->content] & 1 << next);
+    assert(move_is_allowed(ALLOWED, ch->content, next));
     assert(ch->body.len == 0);  // Bytes are gathered only within CONTENT_BODY.
     ch->content = next;
 }

@@ -7,6 +7,7 @@
 // After an error the input is still framed, so that close-ok is recognised, but nothing else is looked at;
 // after a framing error nothing is looked at any more. In both cases the socket goes after a bounded time
 // (data-plane §1.5).
+#include "node/base/moves.h"
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/log.h"
@@ -57,20 +58,18 @@ static const struct session_protocol protocol = {.name = "AMQP 0-9-1",
 
 void amqp09_move(struct amqp09_client *c, enum amqp09_state next)
 {
-#define TO(state) (1u << AMQP09_##state)
     static const uint32_t ALLOWED[] = {
-        [AMQP09_HEADER] = TO(STARTING) | TO(SILENT) | TO(CLOSED),
-        [AMQP09_STARTING] = TO(TUNING) | TO(SILENT) | TO(CLOSED),
-        [AMQP09_TUNING] = TO(OPENING) | TO(CLOSING) | TO(SILENT) | TO(CLOSED),
-        [AMQP09_OPENING] = TO(RUNNING) | TO(CLOSING) | TO(SILENT) | TO(CLOSED),
-        [AMQP09_RUNNING] = TO(LEAVING) | TO(CLOSING) | TO(CLOSED),
-        [AMQP09_LEAVING] = TO(CLOSING) | TO(SILENT) | TO(CLOSED),
-        [AMQP09_CLOSING] = TO(SILENT) | TO(CLOSED),
-        [AMQP09_SILENT] = TO(CLOSED),
+        [AMQP09_HEADER] = MOVE_TO(AMQP09_STARTING) | MOVE_TO(AMQP09_SILENT) | MOVE_TO(AMQP09_CLOSED),
+        [AMQP09_STARTING] = MOVE_TO(AMQP09_TUNING) | MOVE_TO(AMQP09_SILENT) | MOVE_TO(AMQP09_CLOSED),
+        [AMQP09_TUNING] = MOVE_TO(AMQP09_OPENING) | MOVE_TO(AMQP09_CLOSING) | MOVE_TO(AMQP09_SILENT) | MOVE_TO(AMQP09_CLOSED),
+        [AMQP09_OPENING] = MOVE_TO(AMQP09_RUNNING) | MOVE_TO(AMQP09_CLOSING) | MOVE_TO(AMQP09_SILENT) | MOVE_TO(AMQP09_CLOSED),
+        [AMQP09_RUNNING] = MOVE_TO(AMQP09_LEAVING) | MOVE_TO(AMQP09_CLOSING) | MOVE_TO(AMQP09_CLOSED),
+        [AMQP09_LEAVING] = MOVE_TO(AMQP09_CLOSING) | MOVE_TO(AMQP09_SILENT) | MOVE_TO(AMQP09_CLOSED),
+        [AMQP09_CLOSING] = MOVE_TO(AMQP09_SILENT) | MOVE_TO(AMQP09_CLOSED),
+        [AMQP09_SILENT] = MOVE_TO(AMQP09_CLOSED),
         [AMQP09_CLOSED] = 0,
     };
-#undef TO
-    assert(ALLOWED[c->state] & (1u << next));
+    assert(move_is_allowed(ALLOWED, c->state, next));
     assert(c->state == AMQP09_RUNNING || c->state == AMQP09_LEAVING || list_is_empty(&c->channel_list));
     assert(next != AMQP09_RUNNING || c->session.is_open);
     c->state = next;

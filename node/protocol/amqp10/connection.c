@@ -3,6 +3,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
+#include "node/base/moves.h"
 #include "node/connection/client.h"
 #include "node/protocol/amqp10/client.h"
 
@@ -42,17 +43,17 @@ static void release(struct amqp10_client *c)
 
 void amqp10_move(struct amqp10_client *c, enum amqp10_state next)
 {
-    static const uint8_t ALLOWED[] = {
-        [AMQP10_AWAITS_SASL_HEADER] = 1 << AMQP10_AWAITS_LOGIN | 1 << AMQP10_CLOSED,
-        [AMQP10_AWAITS_LOGIN] = 1 << AMQP10_LOGGING_IN | 1 << AMQP10_CLOSED,
-        [AMQP10_LOGGING_IN] = 1 << AMQP10_AWAITS_HEADER | 1 << AMQP10_CLOSED,
-        [AMQP10_AWAITS_HEADER] = 1 << AMQP10_AWAITS_OPEN | 1 << AMQP10_CLOSED,
-        [AMQP10_AWAITS_OPEN] = 1 << AMQP10_RUNNING | 1 << AMQP10_CLOSING | 1 << AMQP10_CLOSED,
-        [AMQP10_RUNNING] = 1 << AMQP10_CLOSING | 1 << AMQP10_CLOSED,
-        [AMQP10_CLOSING] = 1 << AMQP10_CLOSED,
+    static const uint32_t ALLOWED[] = {
+        [AMQP10_AWAITS_SASL_HEADER] = MOVE_TO(AMQP10_AWAITS_LOGIN) | MOVE_TO(AMQP10_CLOSED),
+        [AMQP10_AWAITS_LOGIN] = MOVE_TO(AMQP10_LOGGING_IN) | MOVE_TO(AMQP10_CLOSED),
+        [AMQP10_LOGGING_IN] = MOVE_TO(AMQP10_AWAITS_HEADER) | MOVE_TO(AMQP10_CLOSED),
+        [AMQP10_AWAITS_HEADER] = MOVE_TO(AMQP10_AWAITS_OPEN) | MOVE_TO(AMQP10_CLOSED),
+        [AMQP10_AWAITS_OPEN] = MOVE_TO(AMQP10_RUNNING) | MOVE_TO(AMQP10_CLOSING) | MOVE_TO(AMQP10_CLOSED),
+        [AMQP10_RUNNING] = MOVE_TO(AMQP10_CLOSING) | MOVE_TO(AMQP10_CLOSED),
+        [AMQP10_CLOSING] = MOVE_TO(AMQP10_CLOSED),
         [AMQP10_CLOSED] = 0,
     };
-    assert(ALLOWED[c->state] & 1 << next);
+    assert(move_is_allowed(ALLOWED, c->state, next));
     const bool was_running = c->state == AMQP10_RUNNING;
     c->state = next;
     topology_abandon(&c->call);

@@ -9,6 +9,7 @@
 // take them first, so a round that brings nothing for a while is the last one.
 #include "node/base/limits.h"
 #include "node/base/mem.h"
+#include "node/base/moves.h"
 #include "node/protocol/amqp10/client.h"
 
 enum { GRANT_MAX = LIMIT_PREFETCH_UNLIMITED };
@@ -74,14 +75,15 @@ static void grant(struct amqp10_link *l, uint32_t wanted)
 // A drain may be given up in any state, and waits for deliveries anew after each one.
 static void move(struct amqp10_link *l, enum amqp10_drain next)
 {
-    static const uint8_t ALLOWED[] = {
-        [AMQP10_DRAIN_NONE] = 1 << AMQP10_DRAIN_SYNCING | 1 << AMQP10_DRAIN_TAKING,
-        [AMQP10_DRAIN_SYNCING] = 1 << AMQP10_DRAIN_COUNTING,
-        [AMQP10_DRAIN_COUNTING] = 1 << AMQP10_DRAIN_TAKING | 1 << AMQP10_DRAIN_DONE,
-        [AMQP10_DRAIN_TAKING] = 1 << AMQP10_DRAIN_SYNCING | 1 << AMQP10_DRAIN_TAKING | 1 << AMQP10_DRAIN_DONE,
+    static const uint32_t ALLOWED[] = {
+        [AMQP10_DRAIN_NONE] = MOVE_TO(AMQP10_DRAIN_SYNCING) | MOVE_TO(AMQP10_DRAIN_TAKING),
+        [AMQP10_DRAIN_SYNCING] = MOVE_TO(AMQP10_DRAIN_COUNTING),
+        [AMQP10_DRAIN_COUNTING] = MOVE_TO(AMQP10_DRAIN_TAKING) | MOVE_TO(AMQP10_DRAIN_DONE),
+        [AMQP10_DRAIN_TAKING] =
+            MOVE_TO(AMQP10_DRAIN_SYNCING) | MOVE_TO(AMQP10_DRAIN_TAKING) | MOVE_TO(AMQP10_DRAIN_DONE),
         [AMQP10_DRAIN_DONE] = 0,
     };
-    assert(next == AMQP10_DRAIN_NONE || (ALLOWED[l->drain] & 1 << next));
+    assert(next == AMQP10_DRAIN_NONE || move_is_allowed(ALLOWED, l->drain, next));
     assert(next == AMQP10_DRAIN_NONE || (l->wants_drain && l->subscription.queue));
     assert(list_is_empty(&l->draining_link) || next == AMQP10_DRAIN_TAKING);
     l->drain = next;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Attaching, refusing and detaching links (OASIS AMQP 1.0, part 2, section 2.6).
 #include "node/base/mem.h"
+#include "node/base/moves.h"
 #include "node/base/percent.h"
 #include "node/base/reply_code.h"
 #include "node/message/convert_values.h"
@@ -49,15 +50,15 @@ static void release(struct amqp10_link *l);
 void amqp10_link_move(struct amqp10_link *l, enum amqp10_link_state next)
 {
     enum { ENDS = 1 << AMQP10_LINK_FINISHING | 1 << AMQP10_LINK_DETACHED };
-    static const uint8_t ALLOWED[] = {
-        [AMQP10_LINK_ATTACHING] = 1 << AMQP10_LINK_ATTACHED | ENDS,
-        [AMQP10_LINK_ATTACHED] = 1 << AMQP10_LINK_TIMED_OUT | ENDS,
-        [AMQP10_LINK_TIMED_OUT] = 1 << AMQP10_LINK_ATTACHED | ENDS,
-        [AMQP10_LINK_FINISHING] = 1 << AMQP10_LINK_DETACHED,
-        [AMQP10_LINK_DETACHED] = 1 << AMQP10_LINK_RETIRED,
+    static const uint32_t ALLOWED[] = {
+        [AMQP10_LINK_ATTACHING] = MOVE_TO(AMQP10_LINK_ATTACHED) | ENDS,
+        [AMQP10_LINK_ATTACHED] = MOVE_TO(AMQP10_LINK_TIMED_OUT) | ENDS,
+        [AMQP10_LINK_TIMED_OUT] = MOVE_TO(AMQP10_LINK_ATTACHED) | ENDS,
+        [AMQP10_LINK_FINISHING] = MOVE_TO(AMQP10_LINK_DETACHED),
+        [AMQP10_LINK_DETACHED] = MOVE_TO(AMQP10_LINK_RETIRED),
         [AMQP10_LINK_RETIRED] = 0,
     };
-    assert(ALLOWED[l->state] & 1 << next);
+    assert(move_is_allowed(ALLOWED, l->state, next));
     l->state = next;
     if (next == AMQP10_LINK_DETACHED) {
         release(l);

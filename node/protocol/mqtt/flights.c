@@ -13,6 +13,7 @@
 // A flight that a connection has inherited from an earlier one has no source, so step 3 cannot be proven for
 // it. Its fingerprint is therefore kept after PUBCOMP. At QoS 1 the ids are stored only when the connection
 // ends.
+#include "node/base/moves.h"
 #include "node/protocol/mqtt/client.h"
 
 enum {
@@ -32,14 +33,13 @@ static_assert((int)SENT == MQTT_FLIGHT_SENT && (int)RECEIVED == MQTT_FLIGHT_RECE
                   (int)COMPLETE == MQTT_FLIGHT_COMPLETE,
               "the stored states");
 
-#define TO(state) (1u << (state))
 // A flight goes back to RECEIVED if its source ends before the proof.
 static const uint32_t MOVES[] = {
-    [SENT] = TO(RECEIVED),
-    [RECEIVED] = TO(SETTLED),
-    [SETTLED] = TO(SYNCING) | TO(RELEASED) | TO(RECEIVED),
-    [SYNCING] = TO(RELEASED) | TO(RECEIVED),
-    [RELEASED] = TO(COMPLETE),
+    [SENT] = MOVE_TO(RECEIVED),
+    [RECEIVED] = MOVE_TO(SETTLED),
+    [SETTLED] = MOVE_TO(SYNCING) | MOVE_TO(RELEASED) | MOVE_TO(RECEIVED),
+    [SYNCING] = MOVE_TO(RELEASED) | MOVE_TO(RECEIVED),
+    [RELEASED] = MOVE_TO(COMPLETE),
     [COMPLETE] = 0,
 };
 
@@ -59,7 +59,7 @@ struct mqtt_flight {
 
 static void move(struct mqtt_flight *f, enum state next)
 {
-    assert(MOVES[f->state] & TO(next));
+    assert(move_is_allowed(MOVES, f->state, next));
     assert(f->packet.len == 0);
     assert(next != SYNCING || f->origin.source);
     assert((f->id == 0) == (next == COMPLETE));

@@ -1,30 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
 // The states of a client and of its consumers with their allowed moves, and the waiting between its steps.
 #include "node/base/log.h"
+#include "node/base/moves.h"
 #include "node/protocol/mqtt/client.h"
 
 enum { STEPS_PER_TURN = 128, BARRIER_TIMEOUT_MS = 1000 };
 
-#define TO(state) (1u << (state))
-
 // A client goes back to MQTT_CLAIMING if somebody else has written the record first.
 static const uint32_t CLIENT_MOVES[MQTT_STATES] = {
-    [MQTT_NEW] = TO(MQTT_LOGGING_IN) | TO(MQTT_CLOSED),
-    [MQTT_LOGGING_IN] = TO(MQTT_CHECKING) | TO(MQTT_CLOSED),
-    [MQTT_CHECKING] = TO(MQTT_CLAIMING) | TO(MQTT_CLOSED),
-    [MQTT_CLAIMING] = TO(MQTT_BEGINNING) | TO(MQTT_CLOSED),
-    [MQTT_BEGINNING] = TO(MQTT_CLAIMING) | TO(MQTT_OPEN) | TO(MQTT_CLOSED),
-    [MQTT_OPEN] = TO(MQTT_CLOSED),
-    [MQTT_CLOSED] = TO(MQTT_DRAINING),
-    [MQTT_DRAINING] = TO(MQTT_STORING),
-    [MQTT_STORING] = TO(MQTT_ENDED),
+    [MQTT_NEW] = MOVE_TO(MQTT_LOGGING_IN) | MOVE_TO(MQTT_CLOSED),
+    [MQTT_LOGGING_IN] = MOVE_TO(MQTT_CHECKING) | MOVE_TO(MQTT_CLOSED),
+    [MQTT_CHECKING] = MOVE_TO(MQTT_CLAIMING) | MOVE_TO(MQTT_CLOSED),
+    [MQTT_CLAIMING] = MOVE_TO(MQTT_BEGINNING) | MOVE_TO(MQTT_CLOSED),
+    [MQTT_BEGINNING] = MOVE_TO(MQTT_CLAIMING) | MOVE_TO(MQTT_OPEN) | MOVE_TO(MQTT_CLOSED),
+    [MQTT_OPEN] = MOVE_TO(MQTT_CLOSED),
+    [MQTT_CLOSED] = MOVE_TO(MQTT_DRAINING),
+    [MQTT_DRAINING] = MOVE_TO(MQTT_STORING),
+    [MQTT_STORING] = MOVE_TO(MQTT_ENDED),
 };
 
-#define TO_END (TO(MQTT_SOURCE_ENDING) | TO(MQTT_SOURCE_ABANDONING))
+#define TO_END (MOVE_TO(MQTT_SOURCE_ENDING) | MOVE_TO(MQTT_SOURCE_ABANDONING))
 static const uint32_t SOURCE_MOVES[MQTT_SOURCE_STATES] = {
-    [MQTT_SOURCE_RUNNING] = TO(MQTT_SOURCE_SYNCING) | TO_END,
-    [MQTT_SOURCE_SYNCING] = TO(MQTT_SOURCE_SYNCED) | TO_END,
-    [MQTT_SOURCE_SYNCED] = TO(MQTT_SOURCE_RUNNING) | TO_END,
+    [MQTT_SOURCE_RUNNING] = MOVE_TO(MQTT_SOURCE_SYNCING) | TO_END,
+    [MQTT_SOURCE_SYNCING] = MOVE_TO(MQTT_SOURCE_SYNCED) | TO_END,
+    [MQTT_SOURCE_SYNCED] = MOVE_TO(MQTT_SOURCE_RUNNING) | TO_END,
 };
 
 void mqtt_check_invariants(const struct mqtt_client *c)
@@ -48,7 +47,7 @@ void mqtt_check_invariants(const struct mqtt_client *c)
 
 void mqtt_move(struct mqtt_client *c, enum mqtt_state next)
 {
-    assert(CLIENT_MOVES[c->state] & TO(next));
+    assert(move_is_allowed(CLIENT_MOVES, c->state, next));
     c->state = next;
     c->was_accepted |= next == MQTT_OPEN;
     mqtt_check_invariants(c);
@@ -56,7 +55,7 @@ void mqtt_move(struct mqtt_client *c, enum mqtt_state next)
 
 void mqtt_source_move(struct mqtt_source *source, enum mqtt_source_state next)
 {
-    assert(SOURCE_MOVES[source->state] & TO(next));
+    assert(move_is_allowed(SOURCE_MOVES, source->state, next));
     source->state = next;
 }
 

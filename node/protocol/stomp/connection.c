@@ -2,6 +2,7 @@
 // The life of a STOMP connection: its states, and what node/connection asks of it.
 #include "node/base/escape.h"
 #include "node/base/log.h"
+#include "node/base/moves.h"
 #include "node/base/units.h"
 #include "node/connection/client.h"
 #include "node/protocol/stomp/client.h"
@@ -27,15 +28,15 @@ static void check_invariants(const struct stomp_client *c)
 
 void stomp_move(struct stomp_client *c, enum stomp_state next)
 {
-    static const uint8_t ALLOWED[] = {
-        [STOMP_STARTING] = 1 << STOMP_LOGGING_IN | 1 << STOMP_CLOSED,
-        [STOMP_LOGGING_IN] = 1 << STOMP_OPENING | 1 << STOMP_CLOSED,
-        [STOMP_OPENING] = 1 << STOMP_RUNNING | 1 << STOMP_CLOSED,
-        [STOMP_RUNNING] = 1 << STOMP_FINISHING | 1 << STOMP_CLOSED,
-        [STOMP_FINISHING] = 1 << STOMP_CLOSED,
+    static const uint32_t ALLOWED[] = {
+        [STOMP_STARTING] = MOVE_TO(STOMP_LOGGING_IN) | MOVE_TO(STOMP_CLOSED),
+        [STOMP_LOGGING_IN] = MOVE_TO(STOMP_OPENING) | MOVE_TO(STOMP_CLOSED),
+        [STOMP_OPENING] = MOVE_TO(STOMP_RUNNING) | MOVE_TO(STOMP_CLOSED),
+        [STOMP_RUNNING] = MOVE_TO(STOMP_FINISHING) | MOVE_TO(STOMP_CLOSED),
+        [STOMP_FINISHING] = MOVE_TO(STOMP_CLOSED),
         [STOMP_CLOSED] = 0,
     };
-    assert(ALLOWED[c->state] & 1 << next);
+    assert(move_is_allowed(ALLOWED, c->state, next));
     c->state = next;
     if (next > STOMP_RUNNING) {
         topology_abandon(&c->call);

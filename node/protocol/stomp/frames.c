@@ -1,29 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
 // The way from a STOMP connection's input to the handler of each frame.
 #include "node/base/escape.h"
+#include "node/base/moves.h"
 #include "node/protocol/stomp/client.h"
 
 enum { COMMITTED_PER_TURN = 2048 };  // Then other connections get their turn.
 
 void stomp_step_move(struct stomp_client *c, enum stomp_step next)
 {
-    static const uint16_t ALLOWED[] = {
-        [STOMP_STEP_FIRST] = 1 << STOMP_STEP_FIRST | 1 << STOMP_CONNECT_LOGGING_IN |
-                             1 << STOMP_SUBSCRIBE_LOOK | 1 << STOMP_UNSUBSCRIBE_DELETE |
-                             1 << STOMP_UNSUBSCRIBE_AUTO_DELETE | 1 << STOMP_DISCONNECT_DRAINING,
-        [STOMP_CONNECT_LOGGING_IN] = 1 << STOMP_STEP_FIRST,
-        [STOMP_SUBSCRIBE_LOOK] = 1 << STOMP_SUBSCRIBE_DECLARE,
-        [STOMP_SUBSCRIBE_DECLARE] = 1 << STOMP_SUBSCRIBE_BIND,
-        [STOMP_SUBSCRIBE_BIND] = 1 << STOMP_SUBSCRIBE_CONSUME,
-        [STOMP_SUBSCRIBE_CONSUME] = 1 << STOMP_SUBSCRIBE_STARTED,
-        [STOMP_SUBSCRIBE_STARTED] = 1 << STOMP_STEP_FIRST,
-        [STOMP_UNSUBSCRIBE_DELETE] = 1 << STOMP_UNSUBSCRIBE_ENDED,
-        [STOMP_UNSUBSCRIBE_AUTO_DELETE] = 1 << STOMP_UNSUBSCRIBE_ENDED,
-        [STOMP_UNSUBSCRIBE_ENDED] = 1 << STOMP_STEP_FIRST,
-        [STOMP_DISCONNECT_DRAINING] = 1 << STOMP_DISCONNECT_RELEASING,
-        [STOMP_DISCONNECT_RELEASING] = 1 << STOMP_STEP_FIRST,
+    static const uint32_t ALLOWED[] = {
+        [STOMP_STEP_FIRST] = MOVE_TO(STOMP_STEP_FIRST) | MOVE_TO(STOMP_CONNECT_LOGGING_IN) |
+                             MOVE_TO(STOMP_SUBSCRIBE_LOOK) | MOVE_TO(STOMP_UNSUBSCRIBE_DELETE) |
+                             MOVE_TO(STOMP_UNSUBSCRIBE_AUTO_DELETE) | MOVE_TO(STOMP_DISCONNECT_DRAINING),
+        [STOMP_CONNECT_LOGGING_IN] = MOVE_TO(STOMP_STEP_FIRST),
+        [STOMP_SUBSCRIBE_LOOK] = MOVE_TO(STOMP_SUBSCRIBE_DECLARE),
+        [STOMP_SUBSCRIBE_DECLARE] = MOVE_TO(STOMP_SUBSCRIBE_BIND),
+        [STOMP_SUBSCRIBE_BIND] = MOVE_TO(STOMP_SUBSCRIBE_CONSUME),
+        [STOMP_SUBSCRIBE_CONSUME] = MOVE_TO(STOMP_SUBSCRIBE_STARTED),
+        [STOMP_SUBSCRIBE_STARTED] = MOVE_TO(STOMP_STEP_FIRST),
+        [STOMP_UNSUBSCRIBE_DELETE] = MOVE_TO(STOMP_UNSUBSCRIBE_ENDED),
+        [STOMP_UNSUBSCRIBE_AUTO_DELETE] = MOVE_TO(STOMP_UNSUBSCRIBE_ENDED),
+        [STOMP_UNSUBSCRIBE_ENDED] = MOVE_TO(STOMP_STEP_FIRST),
+        [STOMP_DISCONNECT_DRAINING] = MOVE_TO(STOMP_DISCONNECT_RELEASING),
+        [STOMP_DISCONNECT_RELEASING] = MOVE_TO(STOMP_STEP_FIRST),
     };
-    assert(ALLOWED[c->step] & 1 << next);
+    assert(move_is_allowed(ALLOWED, c->step, next));
     assert(next != STOMP_STEP_FIRST || !topology_is_waiting(&c->call));
     assert(next <= STOMP_CONNECT_LOGGING_IN || c->state >= STOMP_RUNNING);
     c->step = next;

@@ -3,6 +3,7 @@
 //
 // Nothing here reacts to single events. Each run compares the store's records with this worker's members and
 // takes the next step, so a command that fails, or takes effect after its timeout, is mended by a later run.
+#include "node/base/moves.h"
 #include "node/protocol/stream/consumer_groups_parts.h"
 
 #define RETRY_NS (UINT64_C(100) * 1000 * 1000)
@@ -42,16 +43,14 @@ static bool holds_lock(const struct group_member *m)
 
 void group_member_move(struct group_member *m, enum member_state next)
 {
-#define TO(state) (1u << MEMBER_##state)
     static const uint32_t ALLOWED[] = {
-        [MEMBER_JOINING] = TO(WAITING) | TO(ENDED),
-        [MEMBER_WAITING] = TO(ACTIVE) | TO(ENDED),
-        [MEMBER_ACTIVE] = TO(STEPPING_DOWN) | TO(ENDED),
-        [MEMBER_STEPPING_DOWN] = TO(WAITING) | TO(ENDED),
+        [MEMBER_JOINING] = MOVE_TO(MEMBER_WAITING) | MOVE_TO(MEMBER_ENDED),
+        [MEMBER_WAITING] = MOVE_TO(MEMBER_ACTIVE) | MOVE_TO(MEMBER_ENDED),
+        [MEMBER_ACTIVE] = MOVE_TO(MEMBER_STEPPING_DOWN) | MOVE_TO(MEMBER_ENDED),
+        [MEMBER_STEPPING_DOWN] = MOVE_TO(MEMBER_WAITING) | MOVE_TO(MEMBER_ENDED),
         [MEMBER_ENDED] = 0,
     };
-#undef TO
-    assert(ALLOWED[m->state] & (1u << next));
+    assert(move_is_allowed(ALLOWED, m->state, next));
     assert(next != MEMBER_ACTIVE || holds_lock(m));
     m->state = next;
 }

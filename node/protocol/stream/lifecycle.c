@@ -2,6 +2,7 @@
 // A connection's states and timers, and the ways in which it ends.
 #include "node/base/log.h"
 #include "node/base/minmax.h"
+#include "node/base/moves.h"
 #include "node/protocol/stream/client.h"
 
 enum {
@@ -10,19 +11,17 @@ enum {
         10000,  // How long commands that were received may wait after the client has closed its side.
 };
 
-#define TO(state) (1u << CLIENT_##state)
 static const uint32_t ALLOWED_MOVES[] = {
-    [CLIENT_AWAITS_PROPERTIES] = TO(AWAITS_HANDSHAKE) | TO(CLOSED),
-    [CLIENT_AWAITS_HANDSHAKE] = TO(AWAITS_LOGIN) | TO(CLOSED),
-    [CLIENT_AWAITS_LOGIN] = TO(AWAITS_TUNE) | TO(REFUSING) | TO(CLOSED),
-    [CLIENT_AWAITS_TUNE] = TO(AWAITS_OPEN) | TO(CLOSED),
-    [CLIENT_AWAITS_OPEN] = TO(OPEN) | TO(REFUSING) | TO(CLOSED),
-    [CLIENT_OPEN] = TO(REFUSING) | TO(CLOSING) | TO(CLOSED),
-    [CLIENT_REFUSING] = TO(CLOSED),
-    [CLIENT_CLOSING] = TO(CLOSED),
+    [CLIENT_AWAITS_PROPERTIES] = MOVE_TO(CLIENT_AWAITS_HANDSHAKE) | MOVE_TO(CLIENT_CLOSED),
+    [CLIENT_AWAITS_HANDSHAKE] = MOVE_TO(CLIENT_AWAITS_LOGIN) | MOVE_TO(CLIENT_CLOSED),
+    [CLIENT_AWAITS_LOGIN] = MOVE_TO(CLIENT_AWAITS_TUNE) | MOVE_TO(CLIENT_REFUSING) | MOVE_TO(CLIENT_CLOSED),
+    [CLIENT_AWAITS_TUNE] = MOVE_TO(CLIENT_AWAITS_OPEN) | MOVE_TO(CLIENT_CLOSED),
+    [CLIENT_AWAITS_OPEN] = MOVE_TO(CLIENT_OPEN) | MOVE_TO(CLIENT_REFUSING) | MOVE_TO(CLIENT_CLOSED),
+    [CLIENT_OPEN] = MOVE_TO(CLIENT_REFUSING) | MOVE_TO(CLIENT_CLOSING) | MOVE_TO(CLIENT_CLOSED),
+    [CLIENT_REFUSING] = MOVE_TO(CLIENT_CLOSED),
+    [CLIENT_CLOSING] = MOVE_TO(CLIENT_CLOSED),
     [CLIENT_CLOSED] = 0,
 };
-#undef TO
 
 static void stop_work(struct stream_client *c)
 {
@@ -50,7 +49,7 @@ static void check_invariants(const struct stream_client *c)
 
 void client_enter(struct stream_client *c, enum client_state state)
 {
-    assert(ALLOWED_MOVES[c->state] & (1u << state));
+    assert(move_is_allowed(ALLOWED_MOVES, c->state, state));
     c->state = state;
     if (state > CLIENT_OPEN) {
         stop_work(c);

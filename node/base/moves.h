@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Each state machine of node/link has a table with the states to which each state may move.
+// A state machine has a table with the states to which each state may move.
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
