@@ -199,8 +199,8 @@ static void add_findings(struct scrape *s)
     for (size_t i = 0; i < SEVERITIES; i++) {
         add_count(s, TABLE_FINDINGS, "severity", severity_names[i]);
     }
-    for (const char *const *check = doctor_checks; *check; check++) {
-        add_count(s, TABLE_CHECKS, "check", *check);
+    for (size_t i = 0; i < DOCTOR_CHECKS; i++) {
+        add_count(s, TABLE_CHECKS, "check", doctor_check_names[i]);
     }
     const uint64_t age_s = doctor_metrics_age_ns(s->mgmt) / NS_PER_S;
     rows_add(&s->tables[TABLE_EXAMINATION], &age_s);

@@ -20,7 +20,7 @@ from probe import CONFIRMED, publish_to_each
 from reshaping import replace
 from turns import no_stall
 from waiting import wait_until
-from warren import Cluster, build, release_build, top
+from warren import Cluster, build, release_build
 
 GIVES_UP_DATA = re.compile("delete_queue|purge_queue|forget_cluster_node|force_boot|force_reset|"
                            "recover_queue|restart_stream")
@@ -114,17 +114,6 @@ def test_a_note_on_zones_can_be_silenced():
         assert await_finding(cluster, "zone_loss")["object"] == {"kind": "zone", "name": "a"}
         cluster.ctl("n1", "silence_finding", "zone_loss", "a")
         assert cluster.json("n1", "doctor") == {"result": "ok", "findings": [], "silenced": 1}
-
-
-def test_every_check_is_listed_for_metrics_and_silences_and_is_in_the_manual():
-    folder = Path(top, "node/mgmt/health")
-    table = (folder / "finding.c").read_text().split("doctor_checks[]")[1].split("}")[0]
-    listed = set(re.findall(r'"(\w+)"', table))
-    sources = "".join(path.read_text() for path in folder.glob("doctor*.c"))
-    used = set(re.findall(r'(?:\.check = |\{SEVERITY_\w+, )"(\w+)"', sources))
-    assert len(used) > 40 and used <= listed
-    manual = Path(top, "docs/reference/doctor.md").read_text()
-    assert {check for check in listed if f"`{check}`" not in manual} == set()
 
 
 def test_a_single_node_is_not_short_of_replicas(single):

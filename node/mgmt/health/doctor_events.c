@@ -16,7 +16,7 @@ static void check_trace(struct doctor *d, const char *node, json_t *trace)
     if (is_stopped || has_recent_error(trace)) {
         doctor_report(d,
                       (struct finding){.severity = SEVERITY_WARNING,
-                                       .check = "trace_incomplete",
+                                       .check = CHECK_TRACE_INCOMPLETE,
                                        .node = node,
                                        .advice = "narrow its filter, or stop it",
                                        .inspect = json_string("warrenctl list_traces")},
@@ -26,7 +26,7 @@ static void check_trace(struct doctor *d, const char *node, json_t *trace)
         doctor_report(
             d,
             (struct finding){.severity = SEVERITY_NOTE,
-                             .check = "tracing",
+                             .check = CHECK_TRACING,
                              .node = node,
                              .advice = "when it has done its job, end it with trace_off or stop_trace",
                              .inspect = json_string("warrenctl list_traces")},
@@ -40,7 +40,7 @@ void doctor_check_events(struct doctor *d, const char *node, json_t *facts)
     if (json_is_true(json_object_get(events, "lacks_vhost"))) {
         doctor_report(d,
                       (struct finding){.severity = SEVERITY_WARNING,
-                                       .check = "event_vhost_missing",
+                                       .check = CHECK_EVENT_VHOST_MISSING,
                                        .node = node,
                                        .advice = "add that vhost, or change event_exchange.vhost"},
                       "%s publishes no events, because the vhost '%s' does not exist.", node,
@@ -48,7 +48,7 @@ void doctor_check_events(struct doctor *d, const char *node, json_t *facts)
     } else if (has_recent_error(events)) {
         doctor_report(d,
                       (struct finding){.severity = SEVERITY_WARNING,
-                                       .check = "events_dropped",
+                                       .check = CHECK_EVENTS_DROPPED,
                                        .node = node,
                                        .advice = "check the queues that are bound to amq.rabbitmq.event",
                                        .inspect = json_string("warrenctl event_status")},

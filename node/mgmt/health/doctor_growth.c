@@ -23,9 +23,9 @@ enum {
 };
 
 enum cause { REQUEUE_LOOP, STUCK, SLOW, UNCONSUMED, GROUPS_BLOCKED, DEAD_LETTERS, UNROUTABLE, CAUSES };
-static const char *const checks[CAUSES] = {"requeue_loop", "consumer_stuck", "consumer_slow",
-                                           "unconsumed",   "groups_blocked", "dead_letters_waiting",
-                                           "unroutable"};
+static const enum doctor_check checks[CAUSES] = {
+    CHECK_REQUEUE_LOOP,   CHECK_CONSUMER_STUCK,       CHECK_CONSUMER_SLOW, CHECK_UNCONSUMED,
+    CHECK_GROUPS_BLOCKED, CHECK_DEAD_LETTERS_WAITING, CHECK_UNROUTABLE};
 
 struct growth {
     struct doctor *doctor;

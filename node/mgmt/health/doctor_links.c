@@ -88,12 +88,12 @@ void doctor_check_links(struct doctor *d)
 {
     report(
         d, is_down,
-        (struct finding){.check = "link_down",
+        (struct finding){.check = CHECK_LINK_DOWN,
                          .advice = "correct the link's definition or bring its other broker back, and see"},
         "is down");
     report(d, is_stalled,
            (struct finding){
-               .check = "link_stalled",
+               .check = CHECK_LINK_STALLED,
                .advice = "make the destination accept the messages, which wait at their source, and see"},
            "moves no messages");
 }

@@ -73,7 +73,7 @@ static void check_certificates(struct doctor *d, const char *node, json_t *certi
         doctor_report(
             d,
             (struct finding){.severity = left_s <= 0 || is_early ? SEVERITY_CRITICAL : SEVERITY_WARNING,
-                             .check = "certificate",
+                             .check = CHECK_CERTIFICATE,
                              .node = node,
                              .advice = "put a valid certificate into that file, and then run",
                              .command = json_sprintf("warrenctl -n %s reload_certificates", node)},
@@ -99,7 +99,7 @@ static void check_auth_backends(struct doctor *d, const char *node, json_t *back
             .severity = !is_failing ? SEVERITY_NOTE
                         : is_recent ? SEVERITY_CRITICAL
                                     : SEVERITY_WARNING,
-            .check = "auth_backend",
+            .check = CHECK_AUTH_BACKEND,
             .node = node,
             .advice =
                 "check that its server runs and can be reached from this node, and check its settings; then",
@@ -119,7 +119,7 @@ static void check_memory(struct doctor *d, const char *node, json_t *status, boo
         doctor_report(
             d,
             (struct finding){.severity = has_alarm || used >= limit ? SEVERITY_CRITICAL : SEVERITY_WARNING,
-                             .check = "memory",
+                             .check = CHECK_MEMORY,
                              .node = node,
                              .advice = "consume backlogs, or raise the limit",
                              .command =
@@ -147,7 +147,7 @@ static bool check_space(struct doctor *d, const char *node, json_t *status, bool
     doctor_report(
         d,
         (struct finding){.severity = has_alarm || is_below ? SEVERITY_CRITICAL : SEVERITY_WARNING,
-                         .check = "disk",
+                         .check = CHECK_DISK,
                          .node = node,
                          .advice = "enlarge that file system, or consume the largest queues",
                          .inspect = json_string("warrenctl list_queues --global vhost name message_bytes "
@@ -169,7 +169,7 @@ static void check_stall(struct doctor *d, const char *node, json_t *status, json
     }
     doctor_report(d,
                   (struct finding){.severity = SEVERITY_CRITICAL,
-                                   .check = "disk_stalled",
+                                   .check = CHECK_DISK_STALLED,
                                    .node = node,
                                    .advice = "check that disk and its file system (frozen, detached or "
                                              "throttled), and see the kernel's log on its host",
@@ -191,7 +191,7 @@ static void check_unused_data(struct doctor *d, const char *node, json_t *folder
     for (size_t i = 0; i < json_array_size(folders); i++) {
         doctor_report(d,
                       (struct finding){.severity = SEVERITY_WARNING,
-                                       .check = "unused_data",
+                                       .check = CHECK_UNUSED_DATA,
                                        .node = node,
                                        .advice =
                                            "to go on with that data, set nodename to the name of its folder; "
@@ -206,26 +206,26 @@ static void check_unused_data(struct doctor *d, const char *node, json_t *folder
 static struct finding waiting_finding(struct doctor *d, const char *why, const struct peer_info *refuser)
 {
     const struct mgmt_config *c = &d->request->mgmt->config;
-    struct finding f = {.severity = SEVERITY_CRITICAL, .check = "node_waiting", .node = c->node_name};
+    struct finding f = {.severity = SEVERITY_CRITICAL, .check = CHECK_NODE_WAITING, .node = c->node_name};
     if (c->is_app_stopped) {
         f.command = json_string("warrenctl start_app");
     } else if (refuser->refusal && strstr(refuser->refusal, "was forgotten")) {
-        f.check = "node_forgotten";
+        f.check = CHECK_NODE_FORGOTTEN;
         f.advice = "stop this node; to let it join as a new one, move its data directory away and start it. "
                    "Keep that directory, which may have the only copy of its classic queues";
     } else if (refuser->refusal) {
-        f.check = "cannot_join";
+        f.check = CHECK_CANNOT_JOIN;
         f.advice = refusal_advice(refuser->refusal_kind);
     } else if (strstr(why, "waiting for room")) {
-        f.check = "disk";
+        f.check = CHECK_DISK;
         f.advice = "free some space on the file system of its data directory";
     } else if (c->cluster->is_lost) {
-        f.check = "node_damaged";
+        f.check = CHECK_NODE_DAMAGED;
         f.advice = "check its disk, and run doctor on another node to see what holds up its replacement";
         f.when = "if no other node can return, stop this one and run";
         f.last_resort = json_string("warrenctl force_boot");
     } else if (c->cluster->membership != MEMBERSHIP_MEMBER) {
-        f.check = "cannot_join";
+        f.check = CHECK_CANNOT_JOIN;
         f.advice =
             "check that the nodes named run, that their cluster port can be reached, and that all have "
             "the same list of nodes; then";
@@ -279,12 +279,12 @@ void doctor_check_waiting(struct doctor *d, const char *why)
 static void report_absent(struct doctor *d, const char *node)
 {
     const struct peer_opinion peer = doctor_opinion_of(d, node);
-    struct finding f = {.severity = SEVERITY_CRITICAL, .check = "node_down", .node = node};
+    struct finding f = {.severity = SEVERITY_CRITICAL, .check = CHECK_NODE_DOWN, .node = node};
     if (json_object_get(d->relays, node)) {
         return;
     }
     if (peer.is_blank) {
-        f.check = "node_replacing";
+        f.check = CHECK_NODE_REPLACING;
         f.advice = "it joins by itself once the other findings are mended; for its own view, on its host";
         f.inspect = json_string("warrenctl doctor");
         doctor_report(d, f, "%s runs, but its data is lost or damaged, and it waits to be replaced.", node);
@@ -327,18 +327,18 @@ static void check_state(struct doctor *d, const struct broker_node *n, const cha
 {
     struct finding f = {.node = node};
     if (*text_at(status, "waiting_for")) {
-        f.check = "node_waiting";
+        f.check = CHECK_NODE_WAITING;
         f.inspect = json_sprintf("warrenctl -n %s await_startup", node);
         doctor_report(d, f, "%s serves no clients: %s.", node, text_at(status, "waiting_for"));
     }
     f = (struct finding){.severity = SEVERITY_WARNING, .node = node};
     if (n->is_leaving) {
-        f.check = "node_leaving";
+        f.check = CHECK_NODE_LEAVING;
         f.advice = "finish that, or add --cancel to keep the node";
         f.command = json_sprintf("warrenctl decommission %s", node);
         doctor_report(d, f, "%s is being decommissioned and gets no new replicas.", node);
     } else if (n->is_draining) {
-        f.check = "maintenance";
+        f.check = CHECK_MAINTENANCE;
         f.command = json_sprintf("warrenctl -n %s revive", node);
         doctor_report(d, f, "%s is in maintenance mode and serves no clients.", node);
     }
@@ -347,7 +347,7 @@ static void check_state(struct doctor *d, const struct broker_node *n, const cha
         doctor_report(
             d,
             (struct finding){.severity = SEVERITY_WARNING,
-                             .check = "mixed_versions",
+                             .check = CHECK_MIXED_VERSIONS,
                              .node = node,
                              .advice = "upgrade the older nodes one at a time, each after",
                              .inspect = json_string("warrenctl -n NODE await_online_quorum_plus_one")},
@@ -357,7 +357,7 @@ static void check_state(struct doctor *d, const struct broker_node *n, const cha
         doctor_report(
             d,
             (struct finding){.severity = SEVERITY_NOTE,
-                             .check = "log_dropped",
+                             .check = CHECK_LOG_DROPPED,
                              .node = node,
                              .advice = "check the program that reads its standard error, and the log's disk"},
             "%s has dropped log lines.", node);
@@ -374,7 +374,7 @@ static void check_raised_by_hand(struct doctor *d, const char *node, uint32_t ra
     if (raised & alarm) {
         const struct finding f = {
             .severity = SEVERITY_CRITICAL,
-            .check = "alarm",
+            .check = CHECK_ALARM,
             .node = node,
             .command =
                 json_sprintf("warrenctl -n %s eval 'rabbit_alarm:clear_alarm({resource_limit,%s,node()}).'",
@@ -409,7 +409,7 @@ static void check_node(struct doctor *d, const char *node)
         doctor_report(d,
                       (struct finding){
                           .severity = SEVERITY_CRITICAL,
-                          .check = "node_damaged",
+                          .check = CHECK_NODE_DAMAGED,
                           .node = node,
                           .advice = "stop it, replace the disk, and start it with an empty data directory"},
                       "The disk of %s has failed again, so its replicas neither vote nor acknowledge.", node);
@@ -432,7 +432,7 @@ void doctor_check_majority(struct doctor *d)
                     doctor_opinion_of(d, doctor_member(d, i)).is_blank;
     }
     struct finding f = {.severity = SEVERITY_CRITICAL,
-                        .check = "no_majority",
+                        .check = CHECK_NO_MAJORITY,
                         .advice =
                             "bring the missing nodes back, or see \"The majority is lost\" in the runbook"};
     if (is_alone) {
@@ -452,7 +452,7 @@ static void check_cluster(struct doctor *d)
         doctor_report(
             d,
             (struct finding){.severity = SEVERITY_WARNING,
-                             .check = "two_nodes",
+                             .check = CHECK_TWO_NODES,
                              .advice = "on a third node",
                              .inspect = json_sprintf("warrenctl join_cluster %s", doctor_member(d, 0))},
             "A cluster of two nodes loses its majority when either of them stops.");
@@ -463,7 +463,7 @@ static void check_cluster(struct doctor *d)
         !config_list_has(&c->config.settings->loopback_users, span_str("guest"))) {
         doctor_report(d,
                       (struct finding){.severity = SEVERITY_NOTE,
-                                       .check = "default_password",
+                                       .check = CHECK_DEFAULT_PASSWORD,
                                        .inspect = json_string("warrenctl change_password guest")},
                       "The user guest has its default password and is not restricted to loopback addresses.");
     }
@@ -477,7 +477,7 @@ static void check_level(struct doctor *d)
         doctor_report(d,
                       (struct finding){
                           .severity = SEVERITY_NOTE,
-                          .check = "level_held",
+                          .check = CHECK_LEVEL_HELD,
                           .advice = "once you no longer need a way back to the previous version, enable the "
                                     "level's feature flag",
                           .inspect = json_string("warrenctl list_feature_flags")},
@@ -498,7 +498,7 @@ void doctor_check_nodes(struct doctor *d)
     } else if (c->config.alarms->all != 0) {
         doctor_report(d,
                       (struct finding){.severity = SEVERITY_CRITICAL,
-                                       .check = "alarm",
+                                       .check = CHECK_ALARM,
                                        .advice = "ask an operator to run",
                                        .inspect = json_string("warrenctl doctor")},
                       "A node is short of memory or disk space, so all publishers are blocked.");

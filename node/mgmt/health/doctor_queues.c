@@ -42,62 +42,63 @@ enum problem {
 // A verb is run on the finding's first queue. None may remove messages that a running node serves.
 static const struct rule {
     enum severity severity;
-    const char *check, *problem, *advice;
+    enum doctor_check check;
+    const char *problem, *advice;
     const char *command, *verb, *inspect;
     const char *when, *last_verb;
 } rules[PROBLEMS] = {
-    [NEEDS_RECOVERY] = {SEVERITY_CRITICAL, "queue_needs_recovery",
+    [NEEDS_RECOVERY] = {SEVERITY_CRITICAL, CHECK_QUEUE_NEEDS_RECOVERY,
                         "Unavailable, because most of the replicas are gone for good",
                         "go on from the best replica that is left, giving up what only the others had",
                         .verb = "recover_queue"},
-    [LOST] = {SEVERITY_CRITICAL, "queue_lost",
+    [LOST] = {SEVERITY_CRITICAL, CHECK_QUEUE_LOST,
               "Unavailable, because every replica is damaged or gone for good",
               "delete it, and then declare it again or restore it from a backup", .verb = "delete_queue"},
-    [BLOCKS_REPLACEMENT] = {SEVERITY_CRITICAL, "queue_blocks_replacement",
+    [BLOCKS_REPLACEMENT] = {SEVERITY_CRITICAL, CHECK_QUEUE_BLOCKS_REPLACEMENT,
                             "Unavailable, because the only replica is on a node that waits to be replaced",
                             "that node may still have the messages, so stop it and copy its data directory; "
                             "then see \"A disk failed, or a file is damaged\" in the runbook"},
-    [DOWN] = {SEVERITY_CRITICAL, "queue_down", "Unavailable, because too few of the replicas' nodes are up",
-              "bring the members' nodes back",
+    [DOWN] = {SEVERITY_CRITICAL, CHECK_QUEUE_DOWN,
+              "Unavailable, because too few of the replicas' nodes are up", "bring the members' nodes back",
               .inspect = "warrenctl list_queues --global --offline vhost name members online"},
-    [STALLED] = {SEVERITY_CRITICAL, "queue_stalled", "Unable to confirm, because of a stalled disk",
+    [STALLED] = {SEVERITY_CRITICAL, CHECK_QUEUE_STALLED, "Unable to confirm, because of a stalled disk",
                  "repair the disks of the members' nodes",
                  .inspect = "warrenctl list_queues --global vhost name members"},
-    [WAITS_FOR_ABSENT] = {SEVERITY_CRITICAL, "stream_waits",
+    [WAITS_FOR_ABSENT] = {SEVERITY_CRITICAL, CHECK_STREAM_WAITS,
                           "Without a leader, because a running replica may have lost confirmed messages",
                           "start the node that is down", .when = "or give up what only that node has",
                           .last_verb = "restart_stream"},
     [NO_LEADER] =
-        {SEVERITY_CRITICAL, "queue_down", "Without a leader, although most of the replicas' nodes are up",
+        {SEVERITY_CRITICAL, CHECK_QUEUE_DOWN, "Without a leader, although most of the replicas' nodes are up",
          "an election takes seconds; if this lasts, the members' logs say which replicas are damaged",
          .inspect = "warrenctl list_queues --global vhost name members online"},
-    [FULL] = {SEVERITY_WARNING, "queue_full", "At or near a length limit at which publishes are refused",
+    [FULL] = {SEVERITY_WARNING, CHECK_QUEUE_FULL, "At or near a length limit at which publishes are refused",
               "consume its messages, or raise max-length or max-length-bytes"},
-    [LOST_MESSAGES] = {SEVERITY_WARNING, "damaged_messages",
+    [LOST_MESSAGES] = {SEVERITY_WARNING, CHECK_DAMAGED_MESSAGES,
                        "Messages were lost, because their only copy on disk was damaged",
                        "check the disk, restore them from a backup if you need them, and keep more replicas; "
                        "the node's log names them"},
-    [DAMAGED_REPLICA] = {SEVERITY_WARNING, "damaged_replica", "A replica is damaged and not repaired yet",
+    [DAMAGED_REPLICA] = {SEVERITY_WARNING, CHECK_DAMAGED_REPLICA, "A replica is damaged and not repaired yet",
                          "check the disk; a chunk is repaired once the other replicas' nodes are up, and a "
                          "missing segment once the node whose log names it is restarted"},
-    [NO_SPARE] = {SEVERITY_WARNING, "queue_at_risk", "One more node failure away from losing the majority",
-                  "bring the members' nodes back",
+    [NO_SPARE] = {SEVERITY_WARNING, CHECK_QUEUE_AT_RISK,
+                  "One more node failure away from losing the majority", "bring the members' nodes back",
                   .inspect = "warrenctl list_queues --global vhost name members online"},
-    [NOT_VOTING] = {SEVERITY_WARNING, "replica_catching_up",
+    [NOT_VOTING] = {SEVERITY_WARNING, CHECK_REPLICA_CATCHING_UP,
                     "A new replica is being filled and cannot vote yet",
                     "stop no node until this succeeds on each",
                     .inspect = "warrenctl check_if_new_quorum_queue_replicas_have_finished_initial_sync"},
-    [SHORT] = {SEVERITY_WARNING, "missing_replicas", "Fewer replicas than wanted",
+    [SHORT] = {SEVERITY_WARNING, CHECK_MISSING_REPLICAS, "Fewer replicas than wanted",
                "they are refilled on nodes that are up and have no replica, so add or start such a node",
                .inspect = "warrenctl list_queues --global vhost name members online"},
-    [FEW_REPLICAS] = {SEVERITY_WARNING, "few_replicas",
+    [FEW_REPLICAS] = {SEVERITY_WARNING, CHECK_FEW_REPLICAS,
                       "Fewer than three replicas, so one node failure can stop them",
                       .command = "warrenctl grow_to_count 3 all --type all"},
-    [DROPPING] = {SEVERITY_WARNING, "dropped_messages",
+    [DROPPING] = {SEVERITY_WARNING, CHECK_DROPPED_MESSAGES,
                   "Messages were dropped at the delivery limit or while being dead-lettered",
                   "set a dead-letter exchange that routes to a queue; for the counts",
                   .inspect = "warrenctl list_queues --global vhost name dropped"},
-    [PAUSED] = {SEVERITY_NOTE, "queue_paused", "Paused by an operator, so consumers get no messages",
+    [PAUSED] = {SEVERITY_NOTE, CHECK_QUEUE_PAUSED, "Paused by an operator, so consumers get no messages",
                 "resume it when the reason for the pause is gone", .verb = "resume_queue"},
 };
 
@@ -344,7 +345,7 @@ static void check_balance(struct examination *e)
     if (most > share + share / 2 + IMBALANCE_LEADERS) {
         doctor_report(d,
                       (struct finding){.severity = SEVERITY_NOTE,
-                                       .check = "unbalanced",
+                                       .check = CHECK_UNBALANCED,
                                        .command = json_string("warrenctl rebalance all")},
                       "%s leads %llu of %llu replicated queues.",
                       node_name_of(d->request->mgmt, (uint32_t)busiest), (unsigned long long)most,
@@ -379,7 +380,7 @@ static void check_zone(struct doctor *d, json_t *zone, size_t zones)
         return;
     }
     struct finding f = {.severity = SEVERITY_WARNING,
-                        .check = "zone_loss",
+                        .check = CHECK_ZONE_LOSS,
                         .about = {.kind = "zone", .name = json_bytes(json_object_get(zone, "name"))}};
     if (d->view.nodes_up < d->view.nodes) {
         f.advice = "bring the missing nodes back";

@@ -116,7 +116,7 @@ static void report(struct doctor *d, const struct full_vhost *v)
     put_largest(&text, queues, v);
     const struct finding f = {
         .severity = holds_consumers ? SEVERITY_CRITICAL : SEVERITY_WARNING,
-        .check = "over_quota",
+        .check = CHECK_OVER_QUOTA,
         .about = {"vhost", json_bytes(v->name), json_bytes(v->name)},
         .advice = "consume or purge messages down to 90 % of the quota, or raise it with set_quota",
         .inspect = json_sprintf("warrenctl list_queues -p %s name messages message_bytes consumers",

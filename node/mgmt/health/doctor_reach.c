@@ -209,7 +209,7 @@ static void check_link(struct doctor *d, const char *first, const char *second)
     json_t *finding =
         doctor_report(d,
                       (struct finding){.severity = is_broken ? SEVERITY_CRITICAL : SEVERITY_WARNING,
-                                       .check = "cluster_link",
+                                       .check = CHECK_CLUSTER_LINK,
                                        .node = first,
                                        .advice = link_advice(cause)},
                       "The link between %s and %s is down, although both run.%.*s", first, second,
@@ -237,7 +237,7 @@ static void check_strangers(struct doctor *d, const char *node)
         doctor_report(
             d,
             (struct finding){.severity = SEVERITY_CRITICAL,
-                             .check = "other_cluster",
+                             .check = CHECK_OTHER_CLUSTER,
                              .node = node,
                              .advice =
                                  "find out which cluster is the right one; if a node has lost its disk and "

@@ -5,21 +5,11 @@
 
 const char *const severity_names[SEVERITIES] = {"critical", "warning", "note"};
 
-// clang-format off
-const char *const doctor_checks[] = {
-    "no_majority", "node_down", "node_waiting", "cannot_join", "node_forgotten", "node_damaged",
-    "node_replacing", "cluster_link", "other_cluster", "memory", "disk", "alarm", "disk_stalled",
-    "queue_stalled", "auth_backend", "certificate", "maintenance", "node_leaving", "queue_down",
-    "stream_waits", "queue_needs_recovery", "queue_lost", "queue_blocks_replacement", "queue_full",
-    "queue_paused",
-    "damaged_messages", "damaged_replica", "queue_at_risk", "replica_catching_up", "missing_replicas",
-    "few_replicas", "link_down", "link_stalled", "zone_loss", "unconsumed", "groups_blocked", "consumer_stuck",
-    "consumer_slow", "requeue_loop", "dead_letters_waiting", "unroutable", "dropped_messages",
-    "events_dropped", "event_vhost_missing", "trace_incomplete", "tracing", "level_held", "mixed_versions",
-    "two_nodes", "unbalanced", "default_password", "log_dropped", "unused_data", "over_quota",
-    NULL,
+const char *const doctor_check_names[DOCTOR_CHECKS] = {
+#define CHECK(constant, name, cause, fix) name,
+#include "node/mgmt/health/findings.def"
+#undef CHECK
 };
-// clang-format on
 
 json_t *subject_json(struct subject s)
 {
@@ -43,9 +33,10 @@ static json_t *fix_text(const struct finding *f)
     return fix;
 }
 
-bool doctor_leaves_out(struct doctor *d, const char *check, struct subject about)
+bool doctor_leaves_out(struct doctor *d, enum doctor_check check, struct subject about)
 {
-    if (!silences_match(&d->silences, check, about.vhost, about.name) || request_flag(d->request, "all")) {
+    if (!silences_match(&d->silences, doctor_check_names[check], about.vhost, about.name) ||
+        request_flag(d->request, "all")) {
         return false;
     }
     d->silenced++;
@@ -66,14 +57,14 @@ json_t *doctor_report(struct doctor *d, struct finding f, const char *format, ..
     json_t *fix = fix_text(&f);
     json_t *finding = json_pack(
         "{s:s, s:s, s:o, s:o, s:o, s:o*, s:o*, s:o*}", "severity", severity_names[f.severity], "check",
-        f.check, "problem", json_text(text), "fix", fix, "object", subject_json(f.about), "node",
-        f.node ? json_text(f.node) : NULL, "command", f.command, "last_resort", f.last_resort);
+        doctor_check_names[f.check], "problem", json_text(text), "fix", fix, "object", subject_json(f.about),
+        "node", f.node ? json_text(f.node) : NULL, "command", f.command, "last_resort", f.last_resort);
     json_decref(f.inspect);
     if (doctor_leaves_out(d, f.check, f.about)) {
         json_decref(finding);
         return NULL;
     }
-    if (silences_match(&d->silences, f.check, f.about.vhost, f.about.name)) {
+    if (silences_match(&d->silences, doctor_check_names[f.check], f.about.vhost, f.about.name)) {
         json_object_set_new(finding, "silenced", json_true());
     }
     json_array_append_new(d->findings[f.severity], finding);

@@ -8,8 +8,13 @@ struct doctor;
 enum severity { SEVERITY_CRITICAL, SEVERITY_WARNING, SEVERITY_NOTE, SEVERITIES };
 extern const char *const severity_names[SEVERITIES];
 
-// The names of all checks, up to a NULL. Only these have metrics and can be silenced.
-extern const char *const doctor_checks[];
+enum doctor_check {
+#define CHECK(constant, name, cause, fix) CHECK_##constant,
+#include "node/mgmt/health/findings.def"
+#undef CHECK
+    DOCTOR_CHECKS
+};
+extern const char *const doctor_check_names[DOCTOR_CHECKS];
 
 // What a finding is about.
 struct subject {
@@ -19,11 +24,10 @@ struct subject {
 };
 json_t *subject_json(struct subject s);  // New reference.
 
-// Everything is borrowed, except that doctor_report takes the JSON strings. Any pointer but `check` may be
-// NULL.
+// Everything is borrowed, except that doctor_report takes the JSON strings. Any pointer may be NULL.
 struct finding {
     enum severity severity;
-    const char *check;
+    enum doctor_check check;
     const char *node;
     struct subject about;  // Without a kind it is `node`, or else the cluster.
     const char *advice;    // What to do by hand.
@@ -38,7 +42,7 @@ __attribute__((format(printf, 3, 4))) json_t *doctor_report(struct doctor *d, st
                                                             const char *format, ...);
 // For a rule that gathers objects before it reports them. If this returns true, the object has been counted
 // as silenced and is to be left out.
-bool doctor_leaves_out(struct doctor *d, const char *check, struct subject about);
+bool doctor_leaves_out(struct doctor *d, enum doctor_check check, struct subject about);
 
 // Quotes a name for a shell. New reference.
 json_t *shell_quoted(struct span name);

@@ -91,8 +91,8 @@ static struct parameter_name parameter_name(struct mgmt_request *r)
 
 static bool is_check(const char *name)
 {
-    for (const char *const *check = doctor_checks; *check; check++) {
-        if (strcmp(*check, name) == 0) {
+    for (size_t i = 0; i < DOCTOR_CHECKS; i++) {
+        if (strcmp(doctor_check_names[i], name) == 0) {
             return true;
         }
     }
