@@ -1,4 +1,4 @@
-# Warren in the CloudPirates chart for RabbitMQ's official image (docs/reference/operator-and-chart.md).
+# Warren in the CloudPirates chart for RabbitMQ's official image (docs/operating/kubernetes.md).
 image:
   registry: registry.example.org
   repository: warren

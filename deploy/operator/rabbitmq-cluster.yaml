@@ -1,4 +1,4 @@
-# Warren under RabbitMQ's cluster operator (docs/reference/operator-and-chart.md). Only `image` is special to Warren.
+# Warren under RabbitMQ's cluster operator (docs/operating/kubernetes.md). Only `image` is special to Warren.
 apiVersion: rabbitmq.com/v1beta1
 kind: RabbitmqCluster
 metadata:

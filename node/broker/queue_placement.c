@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Chooses the nodes of a new queue (docs/start/queue-types.md, "Placement").
+// Chooses the nodes of a new queue (docs/reference/clustering.md, "Placement").
 //
 // The planner chooses the members of a replicated queue. Its first leader is the local node or, with the
 // "balanced" locator, the member that leads the fewest queues. A queue that is not replicated goes where such

@@ -29,7 +29,7 @@ PATH = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 def example(page, containing):
     """The first code block of a page of the manual that contains this text."""
     blocks = re.findall(r"```\w*\n(.*?)```", Path(top, "docs", page).read_text(), re.S)
-    return next(block for block in blocks if containing in block)
+    return re.sub(r"^\$ ", "", next(block for block in blocks if containing in block), flags=re.M)
 
 
 def in_root(root, script):
@@ -128,19 +128,19 @@ class Hosts:
 
 
 def set_up(hosts, root):
-    in_root(root, example("reference/tls.md", "--trial-certificates"))
+    in_root(root, example("operating/cluster.md", "--trial-certificates"))
     (root / "etc/hosts").write_text("".join(f"10.78.0.{host[-1]} {host}\n" for host in HOSTS))
     for host in HOSTS:
         run("cp", "-a", root, hosts.scratch / host)
-        hosts.shell(host, example("reference/tls.md", "install -d"))
+        hosts.shell(host, example("operating/cluster.md", "install -d"))
         etc = hosts.scratch / host / "etc/warren"
-        (etc / "conf.d/tls.conf").write_text(example("reference/tls.md", "warren.cluster.tls.cacertfile"))
-        (etc / "warren.conf").write_text(example("reference/clustering.md", "classic_config"))
+        (etc / "conf.d/tls.conf").write_text(example("operating/cluster.md", "warren.cluster.tls.cacertfile"))
+        (etc / "warren.conf").write_text(example("operating/cluster.md", "classic_config"))
         hosts.shell(host, "warren --check-config")
         hosts.start(host)
     wait_until(lambda: subprocess.run(hosts.command("host1", "warrenctl -q await_online_nodes 3 -t 5"),
                                       env=PATH).returncode == 0, "the cluster")
-    hosts.shell("host1", example("reference/clustering.md", "add_user"))
+    hosts.shell("host1", example("operating/cluster.md", "add_user"))
 
 
 def kill_the_leader_under_load(hosts):

@@ -6,12 +6,9 @@ import contextlib
 import itertools
 import json
 import re
-import subprocess
-import sys
 import threading
 import time
 from concurrent.futures import Future
-from pathlib import Path
 
 import pika
 import pytest
@@ -19,7 +16,6 @@ import pytest
 import amqp10
 import amqp10_client
 import doctor
-import sandbox
 import stomp_raw
 import stream_client
 from event_scenario import ALL, EVENTS, TRACE, Listener, connect
@@ -195,19 +191,6 @@ def watch_blocks(channel):
     channel.connection.add_on_connection_blocked_callback(lambda _, frame: seen.append(frame.method.reason))
     channel.connection.add_on_connection_unblocked_callback(lambda *_: seen.append(None))
     return lambda: channel.connection.process_data_events(0) or seen
-
-
-def test_the_manual_runs_as_written(cluster):
-    page = Path(sandbox.TOP, "docs/reference/quotas.md").read_text()
-    for line in re.search(r"```sh\n(.*?)```", page, re.S)[1].splitlines():
-        assert doctor.run_line(cluster, "n1", line)
-    program = re.search(r"```python\n(.*?)```", page, re.S)[1].replace("5672", str(cluster.port("n1")))
-    lines = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=120).splitlines()
-    assert int(re.fullmatch(r"shop was refused after (\d+) messages", lines[0])[1]) >= 1000
-    assert lines[1:] == ["/ goes on"]
-    for line in "".join(re.findall(r"```sh\n(.*?)```", page, re.S)[1:]).splitlines():
-        assert doctor.run_line(cluster, "n1", line)
-    cluster.ctl("n1", "delete_vhost", "shop")
 
 
 # ---- storage ----

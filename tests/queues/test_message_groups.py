@@ -1,16 +1,12 @@
 """Message groups as clients and operators see them (docs/reference/message-groups.md)."""
 import json
 import re
-import subprocess
-import sys
 import time
-from pathlib import Path
 
 import pika
 import pytest
 
 import amqp10
-import sandbox
 from amqp10_client import Client as Amqp10
 from dead_letters import counters, declare, declare_with_target, put_policy, ready, take_all, wait_for_ready
 from doctor import findings
@@ -428,15 +424,6 @@ def test_definitions_keep_the_settings(node, channel, name, tmp_path):
     Api(node).expect(204, "POST", "definitions/%2F", {"queues": exported})
     send(channel, name, "a1 a2 b1")
     assert [channel.basic_get(name)[2] for _ in range(3)] == [b"a1", b"b1", None]
-
-
-def test_the_program_in_the_manual_prints_what_its_comments_say(node):
-    manual = Path(sandbox.TOP, "docs/reference/message-groups.md").read_text()
-    program = re.search(r"```python\n(.*?)```", manual, re.S)[1]
-    done = subprocess.run([sys.executable, "-c", program.replace("5672", str(node.port("n1")))],
-                          capture_output=True, text=True, timeout=120)
-    assert done.stdout.splitlines() == re.findall(r"# (.*)", program), done.stderr
-    assert len(done.stdout.splitlines()) == 3
 
 
 # ---- size ----

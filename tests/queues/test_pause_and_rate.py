@@ -5,16 +5,12 @@ Exact times and counts are in tests/unit/node/test_pause_and_rate.c. Here a rate
 import datetime
 import json
 import re
-import subprocess
-import sys
 import time
-from pathlib import Path
 
 import pika
 import pytest
 
 import doctor
-import sandbox
 from amqp10_client import Client as Amqp10
 from dead_letters import declare, publish, ready, take_all, wait_for_ready
 from event_scenario import EVENTS, Listener
@@ -76,18 +72,6 @@ def await_count(channel, tags, count):
 def metric(cluster, name, queue):
     ports = [cluster.port(node, "prometheus") for node in ("n1", "n2", "n3")]
     return sum(Scrape(port, "/metrics/per-object").total(name, queue=queue) for port in ports)
-
-
-def test_the_manual_runs_as_written(cluster, channel):
-    page = Path(sandbox.TOP, "docs/reference/pause-and-rate.md").read_text()
-    program = re.search(r"```python\n(.*?)```", page, re.S)[1].replace("5672", str(cluster.port("n1")))
-    start = time.monotonic()
-    lines = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=120).splitlines()
-    assert time.monotonic() - start >= 1.8
-    assert [line.split()[-1] for line in lines] == [str(number) for number in range(20)]
-    for line in "".join(re.findall(r"```sh\n(.*?)```", page, re.S)).splitlines():
-        assert doctor.run_line(cluster, "n1", line)
-    assert row(cluster, "api-calls", "paused", "delivery_rate", "delivery_rate_period") == [False, 100, 60000]
 
 
 # ---- pause ----

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // queue-sync = interval: a classic queue on solo applies its commands before they are synced
-// (docs/start/guarantees.md).
+// (docs/reference/classic-queues.md).
 //
 // A crash can then take back any number of deliveries, so the log says when that is possible.
 // QUEUE_COMMAND_SYNC turns it on before the first such command, and off when the setting or the engine

@@ -11,6 +11,7 @@ import sandbox
 TOP = Path(sandbox.TOP)
 TRACKED = subprocess.check_output(["git", "ls-files"], cwd=TOP, text=True).split()
 PAGES = [TOP / name for name in TRACKED if name.endswith(".md")]
+PAGE_PATH = r"\bdocs/[\w/-]+\.md"
 BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.M | re.S)
 
 
@@ -69,6 +70,39 @@ def test_the_functions_on_the_tour_of_the_code_exist():
     assert stops and not missing
 
 
-def test_the_readme_lists_every_page():
-    listed = {path for path, _ in links(TOP / "README.md")}
-    assert [page.name for page in PAGES if page.parent.parent.name == "docs" and page not in listed] == []
+@pytest.mark.parametrize("index, folders", [("README.md", ["start", "applications", "operating"]),
+                                            ("docs/README.md", ["reference", "internals"])])
+def test_every_page_is_listed(index, folders):
+    listed = {path for path, _ in links(TOP / index)}
+    pages = {page for folder in folders for page in (TOP / "docs" / folder).glob("*.md")}
+    assert pages and pages - listed == set()
+
+
+def matches(pattern, *where):
+    """The texts that `git grep` finds in the work tree or in a commit."""
+    done = subprocess.run(["git", "grep", "-IohP", pattern, *where], cwd=TOP, capture_output=True, text=True)
+    assert done.returncode in (0, 1), done.stderr
+    return set(done.stdout.splitlines())
+
+
+def test_the_pages_that_the_code_names_exist():
+    named = matches(PAGE_PATH, "--", ":!*.md")
+    assert named and [path for path in named if not (TOP / path).exists()] == []
+
+
+def test_what_released_programs_and_alert_rules_point_to_exists():
+    reference = TOP / "docs/reference"
+    releases = re.findall(r"^\| [\d.]+ \| `(\w+)`", (reference / "releases.md").read_text(), re.M)
+    shipped = [*releases, "HEAD", "--", "deploy/monitoring"]
+    paths = matches(PAGE_PATH, *shipped)
+    assert paths and [path for path in paths if not (TOP / path).exists()] == []
+
+    sections = matches(r"""[A-Z][\w ,]+(?=\\?["'] in the runbook)""", *shipped, "node/*.c")
+    headings = re.findall(r"^## (.*)", (TOP / "docs/operating/runbook.md").read_text(), re.M)
+    assert sections and sections - set(headings) == set()
+
+    # `warren --config-reference` prints links that are relative to configuration.md.
+    targets = matches(r"(?<=\]\()[\w-]+\.md[#\w-]*", *shipped, "node/*.c")
+    assert targets
+    for name, _, anchor in (target.partition("#") for target in targets):
+        assert anchor in {"", *anchors(reference / name)}

@@ -1,0 +1,89 @@
+"""The examples of the guides work as written (docs/internals/contributing.md, "The manual")."""
+import contextlib
+import functools
+import io
+import re
+import subprocess
+import textwrap
+from pathlib import Path
+
+import pytest
+
+import sandbox
+from warren import Cluster, build
+
+DOCS = Path(sandbox.TOP, "docs")
+GUIDES = [f"{folder}/{page.name}" for folder in ("start", "applications", "operating")
+          for page in sorted((DOCS / folder).glob("*.md"))]
+STARTS_ITS_OWN_CLUSTER = "start/getting-started.md"  # test_manual.py runs it.
+# The ports of `make cluster` that examples may use.
+PORTS = {"5672": ("n1", "amqp"), "5552": ("n1", "stream"), "1883": ("n1", "mqtt"), "1884": ("n2", "mqtt"),
+         "15672": ("n1", "http"), "15681": ("n1", "web_stomp"), "15692": ("n1", "prometheus")}
+PROGRAMS = ("python", "sh", "js")
+
+
+def blocks(guide, *kinds):
+    found = re.findall(r"^ *```(\w*)\n(.*?)^ *```$", (DOCS / guide).read_text(), re.M | re.S)
+    return [(kind, textwrap.dedent(text)) for kind, text in found if kind in kinds]
+
+
+def output_of(*command, **options):
+    done = subprocess.run(command, capture_output=True, text=True, stdin=subprocess.DEVNULL, **options)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3, env={"WARREN_PROTOCOLS": "mqtt stomp web_stomp"}) as running:
+        yield running
+
+
+def run_example(cluster, kind, text, variables, directory):
+    """Returns what the example prints. `variables` passes from one Python example to the next."""
+    text = re.sub(rf"\b({'|'.join(PORTS)})\b", lambda port: str(cluster.port(*PORTS[port[0]])), text)
+    if kind == "python":
+        with contextlib.redirect_stdout(io.StringIO()) as printed:
+            exec(text, variables)
+        return printed.getvalue()
+    env = {**cluster.env, "PATH": f"{build}:{cluster.env['PATH']}",
+           "WARREN_CONTROL_SOCKET": f"{cluster.root}/n1/control.sock",
+           "NODE_PATH": f"{sandbox.TOP}/tests/node_modules"}
+    interpreter = ["node", "-e"] if kind == "js" else ["bash", "-euxc"]
+    return output_of(*interpreter, text, env=env, cwd=directory)
+
+
+@pytest.mark.parametrize("guide", [g for g in GUIDES if blocks(g, *PROGRAMS) and g != STARTS_ITS_OWN_CLUSTER])
+def test_the_examples_print_what_the_guide_shows(guide, cluster, tmp_path):
+    variables, printed = {}, None
+    for kind, text in blocks(guide, *PROGRAMS, "text"):
+        if kind == "text":
+            assert printed == text
+        else:
+            printed = run_example(cluster, kind, text, variables, tmp_path)
+    if "connection" in variables:
+        variables["connection"].close()
+
+
+@pytest.mark.parametrize("guide", [g for g in GUIDES if blocks(g, "ini")])
+def test_the_settings_are_valid(guide, tmp_path):
+    output_of(f"{build}/warren", "--trial-certificates", tmp_path / "tls", "host1")
+    text = "".join(text for _, text in blocks(guide, "ini")).replace("tls/node.", "tls/host1.")
+    path = tmp_path / "warren.conf"
+    path.write_text(re.sub("/etc/warren|/var/log/warren", str(tmp_path), text))
+    done = subprocess.run([f"{build}/warren", "--node", "warren@host1", "--data-dir", tmp_path / "data",
+                           "--check-config", path], capture_output=True, text=True)
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+@functools.cache
+def options_of(*verb):
+    return set(re.findall(r"--[\w-]+", output_of(f"{build}/warrenctl", "help", *verb)))
+
+
+def test_the_commands_for_real_hosts_name_verbs_and_options_that_exist():
+    text = "".join((DOCS / guide).read_text() for guide in GUIDES)
+    commands = re.findall(r"warrenctl (\w+)([^`#|\n]*)", text)
+    unknown = [(verb, option) for verb, rest in commands
+               for option in set(re.findall(r"--[\w-]+", rest)) - options_of(verb) - options_of()]
+    assert commands and not unknown
