@@ -1,4 +1,6 @@
 """A Debian 12 root file system to build the image on, for machines that reach no image registry."""
+import contextlib
+import fcntl
 import os
 import shutil
 import tempfile
@@ -13,6 +15,16 @@ class NoBase(Exception):
     """Why this machine cannot make one."""
 
 
+@contextlib.contextmanager
+def one_at_a_time(name):
+    """Lets one of several parallel tests make a file that they all need, while the others wait."""
+    os.makedirs(build, exist_ok=True)
+    with open(os.path.join(build, f"{name}.lock"), "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
+@one_at_a_time("compose-base")
 def base_tar() -> str:
     """Makes it with debootstrap from this machine's package mirror, and keeps it for the next run."""
     if os.path.exists(BASE_TAR):
@@ -26,7 +38,6 @@ def base_tar() -> str:
             "debootstrap", "--variant=minbase", "bookworm", folder, debian_mirror(), timeout=1200)
         run("chroot", folder, "apt-get", "clean")
         os.chmod(folder, 0o755)  # It becomes the image's root, which user 999 must be able to enter.
-        os.makedirs(build, exist_ok=True)
         run("tar", "-C", folder, "-cf", BASE_TAR + ".part", ".", timeout=300)
         os.rename(BASE_TAR + ".part", BASE_TAR)
     finally:

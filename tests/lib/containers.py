@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 import pytest
 
-from base_image import base_tar
+from base_image import base_tar, one_at_a_time
 from commands import run
 from lone_node import with_mounts
 from netns import inside
@@ -42,6 +42,7 @@ def prepare(root, from_host, *options):
         env={"PATH": PATH})
 
 
+@one_at_a_time("image-base")
 def debian_base():
     """A minimal Debian with the image's packages. It is kept for the next run."""
     root = Path(build, "image-base-" + hashlib.sha256(PREPARE_BASE.read_bytes()).hexdigest()[:12])

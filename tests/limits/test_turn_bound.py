@@ -149,6 +149,7 @@ publish_message < {"exchange": "", "routing_key": "new", "properties": {}, "payl
     "payload_encoding": "string"}
 peek new 1
 browse new
+list_message_groups new
 redrive new
 move_messages new q3 --all
 get_messages < {"queue": "q3", "count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}

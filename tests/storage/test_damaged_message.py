@@ -90,6 +90,25 @@ def test_a_damaged_message_is_moved_from_the_log_to_a_segment():
         consume_the_rest(cluster, DAMAGED + 100)
 
 
+def zero_three_messages(cluster):
+    """Zeroes all from within one body to within the second next, and returns the number of the first.
+
+    A WAL file that became a segment has padding behind each batch, so the distance between bodies varies.
+    """
+    contents = {path: path.read_bytes() for path in Path(cluster.root, "n1").glob("seg/seg-*")}
+    for first in DAMAGED, DAMAGED - 2:  # A file may end among three messages.
+        spans = {path: (content.find(b"q:%d:" % first), content.find(b"q:%d:" % (first + 2)))
+                 for path, content in contents.items()}
+        spans = {path: (start, end) for path, (start, end) in spans.items() if 0 <= start < end}
+        for path, (start, end) in spans.items():
+            with path.open("r+b") as file:
+                file.seek(start + 20)
+                file.write(bytes(end - start))
+        if spans:
+            return first
+    pytest.fail("no segment has the three messages")
+
+
 @pytest.mark.parametrize("reader", ["get", "backup"])
 def test_a_block_of_a_segment_is_zeroed(reader, tmp_path):
     """That takes the headers of some records too."""
@@ -99,13 +118,13 @@ def test_a_block_of_a_segment_is_zeroed(reader, tmp_path):
         fill(cluster, "other", CLASSIC, 600, size=10000)
         wait_until(lambda: is_in_a_segment(cluster), "the log file to be flushed")
         cluster.do("stop", "n1")
-        assert damage(cluster, "seg/seg-*", change=lambda old: bytes(2500))
+        first = zero_three_messages(cluster)
         start(cluster)
         if reader == "backup":
             assert "damaged on disk were left out: 3" in cluster.ctl("n1", "backup", tmp_path / "file").stderr
         connection = log_in(cluster, "/")
         numbers = [int(body.split(b":")[1]) for body, _ in drain(connection, "q")]
-        assert numbers == [n for n in range(COUNT) if not DAMAGED <= n < DAMAGED + 3]
+        assert numbers == [n for n in range(COUNT) if not first <= n < first + 3]
         assert ask(connection, "queue.declare", queue="q", passive=True).message_count == 0
         wait_until(lambda: dropped(cluster) == (0, 3), "the loss to be counted")
 
