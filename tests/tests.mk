@@ -80,6 +80,15 @@ $(B)/samples/warren $(B)/samples/warrenctl: $(SAMPLE_O) $(ARCHIVES) $(B)/lib/gen
 samples: $(B)/samples/warren $(B)/samples/warrenctl
 test-programs: samples
 
+# Rewrites all generated parts of the manual.
+.PHONY: manual
+manual: $(B)/tests/manual/print_tables cli-reference config-reference
+	tests/manual/update_reference.py $<
+$(B)/tests/manual/print_tables: $(B)/obj/tests/manual/print_tables.o $(ARCHIVES) $(B)/lib/gen.a
+	@mkdir -p $(@D)
+	$(CC) $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(ARCHIVES) $(B)/lib/gen.a -Wl,--end-group $(LIBS_ALL)
+test-programs: $(B)/tests/manual/print_tables
+
 # make chaos [CHAOS_S=1800] [CHAOS_SEED=n]: faults on real processes at full length. make soak [SOAK_S=1200].
 CHAOS_S ?= 1800
 SOAK_S ?= 1200

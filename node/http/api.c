@@ -106,8 +106,7 @@ static json_t *match(const struct http_request *r, const char *pattern)
     return params;
 }
 
-// Returns NULL behind the last table.
-static const struct http_route *table_at(size_t number)
+const struct http_route *route_table_at(size_t number)
 {
     const size_t own = sizeof(tables) / sizeof(tables[0]);
     return number < own ? tables[number] : http_protocol_routes[number - own];
@@ -116,8 +115,8 @@ static const struct http_route *table_at(size_t number)
 // Sets the request's route, or lists the methods that its path has in `allowed`.
 static void find_route(struct http_request *r, struct buf *allowed)
 {
-    for (size_t t = 0; table_at(t); t++) {
-        for (const struct http_route *route = table_at(t); route->path; route++) {
+    for (size_t t = 0; route_table_at(t); t++) {
+        for (const struct http_route *route = route_table_at(t); route->path; route++) {
             json_t *params = match(r, route->path);
             if (params && strcmp(route->method, r->method) == 0) {
                 r->route = route;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Bounds the memory that the requests of one site hold together (docs/reference/limits.md).
+// Bounds the memory that the requests of one site hold together (docs/reference/http-api.md).
 //
 // Each budget is a share of the memory watermark. A request that does not fit waits until others have ended,
 // and smaller ones may pass it. A request that is alone always fits, so a budget never refuses for good.

@@ -46,6 +46,7 @@ extern const struct http_route http_sign_in_routes[];
 extern const struct http_route http_federation_routes[], http_shovel_routes[];
 // The tables of the client protocols, up to a NULL. They are searched after those above.
 extern const struct http_route *const http_protocol_routes[];
+const struct http_route *route_table_at(size_t number);  // All of these tables; NULL after the last.
 
 const char *route_param(const struct http_request *r, const char *name);  // NULL if the route has none.
 // The same for the name of a queue or an exchange, which may contain a NUL. Empty if the route has none.

@@ -1,4 +1,4 @@
-"""What an AMQP 1.0 client can make a node hold or loop over (docs/reference/limits.md)."""
+"""What an AMQP 1.0 client can make a node hold or loop over (docs/reference/amqp10.md)."""
 import socket
 import struct
 

@@ -106,3 +106,9 @@ def test_what_released_programs_and_alert_rules_point_to_exists():
     assert targets
     for name, _, anchor in (target.partition("#") for target in targets):
         assert anchor in {"", *anchors(reference / name)}
+
+
+def test_the_generated_tables_are_current():
+    done = subprocess.run([TOP / "tests/manual/update_reference.py", "--check",
+                           f"{sandbox.BUILD}/tests/manual/print_tables"], capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr

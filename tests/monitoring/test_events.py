@@ -60,7 +60,7 @@ def event(key, **headers):
 
 
 def as_in_warren(step, events):
-    """Applies the differences that docs/reference/differences.md lists."""
+    """Applies the differences that docs/reference/events.md lists."""
     kept = []
     for one in events:
         key, headers = one["key"], one["headers"]

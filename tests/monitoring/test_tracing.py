@@ -62,7 +62,7 @@ def await_file(api, target, text):
 # ---- The firehose ----
 
 def as_in_warren(step, copies):
-    """Applies the differences that docs/reference/differences.md lists."""
+    """Applies the differences that docs/reference/events.md lists."""
     for copy in copies:
         headers = copy["headers"]
         if "hidden" in headers["routing_keys"]:

@@ -100,7 +100,7 @@ def collect(run):
 
 def test_a_fleet_survives_a_reconnect_of_all_and_the_loss_of_a_node():
     # One is the default on two cores. Each further worker has its own copy of the sessions' bindings and
-    # records, for which this watermark has no room (docs/reference/limits.md).
+    # records, for which this watermark has no room (docs/reference/mqtt.md).
     workers = os.environ.get("WARREN_TEST_WORKERS", "1")
     conf = (f"vm_memory_high_watermark.absolute = {WATERMARK_MB}MB\nmqtt.durable_queue_type = quorum\n"
             f"warren.workers = {workers}\n{os.environ.get('FLEET_CONF', '')}\n")

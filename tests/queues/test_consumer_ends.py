@@ -1,7 +1,7 @@
 """Which ends of a consumer count as a failed delivery (docs/reference/quorum-queues.md).
 
 To run the tests of AMQP and STOMP against RabbitMQ, set ENDS_PEER to its AMQP, HTTP and STOMP ports.
-Only UNSUBSCRIBE differs there (docs/reference/differences.md).
+Only UNSUBSCRIBE differs there (docs/reference/stomp.md).
 """
 import os
 

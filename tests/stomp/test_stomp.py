@@ -486,7 +486,7 @@ def test_a_consumer_that_does_not_read_holds_little_memory_and_loses_nothing(nod
         assert slow.expect("MESSAGE").body == b"%03d" % i * 100000
 
 
-# ---- conversion. RabbitMQ 4.3 gives the same, but for what docs/reference/differences.md lists. ----
+# ---- conversion. RabbitMQ 4.3 gives the same, but for what docs/reference/conversion.md lists. ----
 
 HEADERS = {
     "content-type": "text/plain",

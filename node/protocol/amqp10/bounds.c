@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What the sessions and links of a connection may hold, and their charge (docs/reference/limits.md).
+// What the sessions and links of a connection may hold, and their charge (docs/reference/amqp10.md).
 #include "node/protocol/amqp10/client.h"
 
 enum {

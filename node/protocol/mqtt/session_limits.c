@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The limit on the memory of persistent sessions (docs/reference/limits.md).
+// The limit on the memory of persistent sessions (docs/reference/mqtt.md).
 //
 // A session is charged by its record alone, so every node comes to a sum without asking another. The figures
 // are measured, and are those of the dearest case: a replica of its queue is on this node.

@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+// Prints the server's tables for update_reference.py. Each line has the name of a table and the fields of one
+// row, separated by tabs.
+#include "node/http/route.h"
+#include "node/mgmt/table.h"
+#include "node/prometheus/tables.h"
+#include <stdio.h>
+
+static void print_routes(void)
+{
+    for (size_t t = 0; route_table_at(t); t++) {
+        for (const struct http_route *route = route_table_at(t); route->path; route++) {
+            const struct mgmt_op *op = route->verb ? mgmt_op_find(route->verb) : NULL;
+            const bool has_help = op && !(op->flags & MGMT_INTERNAL);
+            printf("routes\t%s\t%s\t%s\n", route->method, route->path, has_help ? op->name : "");
+        }
+    }
+}
+
+static void print_series(const char *table, enum scrape_endpoint endpoint)
+{
+    struct scrape scrape = {.endpoint = endpoint};
+    series_add_protocols(&scrape);
+    size_t position = 0;
+    for (const struct series *series; (series = series_next(&scrape, &position));) {
+        if (series->type) {
+            printf("%s\t%s\t%s\t%s\n", table, series->name, series->families, series->help);
+        }
+    }
+    buf_deinit(&scrape.own_series);
+}
+
+static void print_findings(void)
+{
+#define CHECK(constant, name, cause, fix) printf("findings\t%s\t%s\t%s\n", name, cause, fix);
+#include "node/mgmt/health/findings.def"
+#undef CHECK
+}
+
+static void print_features(void)
+{
+#define FEATURE(name, level, refusal) printf("features\t%d\t%s\n", level, refusal);
+#include "node/base/features.def"
+#undef FEATURE
+}
+
+int main(void)
+{
+    print_routes();
+    print_series("series", SCRAPE_PER_OBJECT);
+    print_series("totals", SCRAPE_AGGREGATED);
+    print_findings();
+    print_features();
+    return fflush(stdout) == 0 ? 0 : 1;
+}
