@@ -145,20 +145,35 @@ def test_an_export_of_rabbitmq_3_imports(single):
     assert code == 0 and output.count("Warning") == 5, output
     single.ctl("n1", "authenticate_user", "old", "password")
     now = export(single, "-p", "old")
-    assert now["policies"] == [
-        {
-            "name": "cap",
-            "pattern": "",
-            "definition": {"max-length": 9},
-            "priority": 0,
-            "apply-to": "classic_queues",
-        }
+    assert [(p["name"], p["apply-to"], p["definition"]) for p in now["policies"]] == [
+        ("cap", "all", {"max-length": 9, "queue-mode": "default"}),
+        ("ha", "all", {"queue-mode": "default"}),
     ]
     assert [(q["name"], q["type"]) for q in now["queues"]] == [("lazy", "classic")]
     single.ctl("n1", "set_permissions", "-p", "old", "old", ".*", ".*", ".*")
     with connect(single, "n1", "old", "old", "password") as connection:
         connection.channel().queue_unbind("lazy", "x", "")
     assert len(now["bindings"]) == 1 and export(single, "-p", "old")["bindings"] == []
+
+
+@pytest.mark.parametrize("apply_to", ["all", "queues"])
+def test_a_policy_that_only_mirrors_still_hides_those_below_it(single, apply_to):
+    tenant = Tenant(single)
+    both = {"ha": {"pattern": "", "priority": 1, "apply-to": apply_to, "definition": {"ha-mode": "all"}},
+            "low": {"pattern": "", "definition": {"max-length-bytes": 10}}}
+    document = {
+        "policies": [{"name": name, **policy} for name, policy in both.items()],
+        "parameters": [{"component": "operator_policy", "name": name, "value": both[name]} for name in both],
+        "queues": [{"name": kind, "type": kind} for kind in ("classic", "quorum", "stream")],
+    }
+    code, output = run_import(single, document, "-p", tenant.vhost)
+    assert code == 0, output
+    rows = tenant.json("list_queues", "name", "policy", "operator_policy")
+    assert {q["name"]: (q["policy"], q["operator_policy"]) for q in rows} == {
+        "classic": ("ha", "ha"), "quorum": ("low", "low"), "stream": ("low", "low")}
+    exchange = {"name": "amq.topic", "policy": "ha" if apply_to == "all" else "low"}
+    assert exchange in tenant.json("list_exchanges", "name", "policy")
+    assert output.count("NOT replicated") == 2
 
 
 def test_what_belongs_to_a_connection_is_not_exported(single):

@@ -131,30 +131,43 @@ static bool rename_key(json_t *object, const char *from, const char *to)
     return json_object_del(object, from) == 0;
 }
 
+// In RabbitMQ 3, the keys for mirroring and the master locator keep a policy away from quorum queues and
+// streams. Everywhere else it hides the policies of lower priority, even if it has no other key. Both stay
+// true here, with the help of keys that have no effect. Returns false if the policy applied to nothing.
+static bool keep_place(json_t *policy, bool is_operator)
+{
+    json_t *definition = json_object_get(policy, "definition");
+    const char *apply_to = text_of(policy, "apply-to");
+    const bool is_for_all = apply_to[0] == '\0' || strcmp(apply_to, "all") == 0;
+    if (mgmt_has_word("quorum_queues streams", is_for_all ? "all" : apply_to)) {
+        return false;
+    }
+    if (is_for_all && !is_operator) {
+        // No value of apply-to means classic queues and exchanges, but this key excludes the other types.
+        json_object_update_missing_new(definition, json_pack("{s:s}", "queue-mode", "default"));
+    } else if (is_for_all || strcmp(apply_to, "queues") == 0) {
+        json_object_set_new(policy, "apply-to", json_string("classic_queues"));
+    }
+    if (json_object_size(definition) == 0) {
+        json_object_set_new(definition, "queue-version", json_integer(2));
+    }
+    return true;
+}
+
 // `policy` has the pattern, the definition and apply-to.
-static const char *upgrade_policy(json_t *policy, bool *is_skipped)
+static const char *upgrade_policy(json_t *policy, bool is_operator, bool *is_skipped)
 {
     json_t *definition = json_object_get(policy, "definition");
     const bool was_mirrored = remove_mirroring(definition);
     if (!rename_key(definition, "queue-master-locator", "queue-leader-locator") && !was_mirrored) {
         return NULL;
     }
-    *is_skipped = json_object_size(definition) == 0;
+    *is_skipped = !keep_place(policy, is_operator);
     if (*is_skipped) {
-        return "skipped, because it only mirrors classic queues; use quorum queues for replication";
+        return "skipped, because its keys for classic queues kept it from applying to anything";
     }
-    // These keys kept the policy away from the other queue types. Its limits must not reach them now.
-    const char *apply_to = text_of(policy, "apply-to");
-    const bool is_for_all = apply_to[0] == '\0' || strcmp(apply_to, "all") == 0;
-    if (is_for_all && json_object_get(definition, "alternate-exchange")) {
-        return "its keys for mirroring or the master locator were removed or renamed, so it may now apply to "
-               "quorum queues and streams too";
-    }
-    if (is_for_all || strcmp(apply_to, "queues") == 0) {
-        json_object_set_new(policy, "apply-to", json_string("classic_queues"));
-    }
-    return was_mirrored ? "its ha-* keys were removed, because classic queues are not mirrored; use quorum "
-                          "queues for replication"
+    return was_mirrored ? "its ha-* keys were removed, so its queues are NOT replicated; use quorum queues "
+                          "for that. The policy stays, and still hides those of lower priority"
                         : "queue-master-locator was renamed to queue-leader-locator";
 }
 
@@ -183,7 +196,7 @@ static const char *upgrade(enum definitions_section section, json_t *entry, bool
     const char *name = text_of(entry, "name"), *component = text_of(entry, "component");
     switch (section) {
     case SECTION_POLICIES:
-        return upgrade_policy(entry, is_skipped);
+        return upgrade_policy(entry, false, is_skipped);
     case SECTION_PARAMETERS:
         if (strcmp(component, "federation-upstream") == 0 &&
             json_object_del(json_object_get(entry, "value"), "ha-policy") == 0) {
@@ -191,7 +204,7 @@ static const char *upgrade(enum definitions_section section, json_t *entry, bool
                    "instead";
         }
         return strcmp(component, "policy") == 0 || strcmp(component, "operator_policy") == 0
-                   ? upgrade_policy(json_object_get(entry, "value"), is_skipped)
+                   ? upgrade_policy(json_object_get(entry, "value"), strcmp(component, "policy") != 0, is_skipped)
                    : NULL;
     case SECTION_QUEUES:
         return upgrade_queue(entry, is_skipped);
