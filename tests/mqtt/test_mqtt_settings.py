@@ -21,6 +21,8 @@ mqtt.mailbox_soft_limit = 20
 mqtt.message_interceptors.incoming.set_client_id_annotation.enabled = true
 mqtt.retained_message_store.max_messages = 6
 mqtt.session_store.max_size_bytes = 12000
+mqtt.default_user = quiet:device
+mqtt.default_pass = of-device
 """
 
 
@@ -141,3 +143,15 @@ def test_a_protocol_error_closes_a_websocket_with_1002(node, last, status):
     link.write(packet(CONNECT, text("MQTT") + b"\4\2\0\0" + text("web")) + last)
     assert link.message() == (BINARY, b"\x20\2\0\0")
     assert link.message() == (CLOSE, struct.pack(">H", status))
+
+
+def test_an_anonymous_client_is_the_default_user_and_never_guest(node):
+    def anonymous():
+        return Mqtt(node.port("n1", "mqtt"), "nameless", user=None, password=None)
+
+    assert anonymous().connack.reason == 0x86
+    node.ctl("n1", "add_user", "device", "of-device")
+    node.ctl("n1", "set_permissions", "-p", "quiet", "device", ".*", ".*", ".*")
+    with anonymous() as client:
+        assert client.connack.reason == 0
+        assert {"user": "device", "vhost": "quiet"} in node.json("n1", "list_connections", "user", "vhost")

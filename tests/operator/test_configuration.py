@@ -79,12 +79,14 @@ def test_the_default_user_gets_the_configured_vhost_and_permissions(box):
 
 def test_warrenctl_shows_each_value_and_its_origin(box):
     conf = "heartbeat = 7\nwarren.cluster_secret = top-secret\nmqtt.default_pass = top-secret\n"
+    conf += "mqtt.retained_message_store = top-secret\n"
     with Node(box, conf, env={"RABBITMQ_DEFAULT_PASS": "top-secret"}) as node:
         settings = settings_of(node.start())
         assert settings["heartbeat"] == ("7", f"{node.conf}, line {node.basics.count(chr(10)) + 1}")
         assert settings["default_pass"] == ("********", "environment variable RABBITMQ_DEFAULT_PASS")
         assert settings["channel_max"] == ("2047", "default")
-        assert settings["mqtt.default_pass"][0] == "(ignored)"
+        assert settings["mqtt.default_pass"][0] == "********"
+        assert settings["mqtt.retained_message_store"][0] == "(ignored)"
         assert "top-secret" not in str(settings) + node.log() + node.run("--check-config").stdout
 
 

@@ -47,14 +47,18 @@ static enum login_result log_in(struct mqtt_client *c)
     const bool is_nameless = !p->has_user && !p->has_password;
     const bool is_certified = is_nameless && settings->uses_certificate && tls && tls->login_name;
     struct span user = p->user;
+    if (is_nameless && !is_certified && settings->default_user) {
+        user = span_str(settings->default_user);
+    }
     choose_vhost(c, is_certified, &user);
     session_introduce(&c->session, buf_span(&c->request->vhost), span_str(c->id));
     if (is_certified) {
         return session_login_certificate(&c->session);
     }
     if (is_nameless && settings->allows_anonymous && login->anonymous_user && login->anonymous_pass) {
-        return session_login_password(&c->session, span_str(login->anonymous_user),
-                                      span_str(login->anonymous_pass));
+        const char *password = settings->default_pass ? settings->default_pass : login->anonymous_pass;
+        user = settings->default_user ? user : span_str(login->anonymous_user);
+        return session_login_password(&c->session, user, span_str(password));
     }
     return p->has_user && p->has_password ? session_login_password(&c->session, user, p->password)
                                           : LOGIN_REFUSED;

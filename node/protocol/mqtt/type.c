@@ -15,6 +15,9 @@ enum { FIRST_WINDOW = 10, GROWN_WINDOW_MAX = 500 };
 static const struct config_key keys[] = {
     {"allow_anonymous", KEY_BOOL(allows_anonymous), "true",
      "Logs a client without a name and a password in as `anonymous_login_user`."},
+    {"default_user", KEY_TEXT(default_user), NULL,
+     "Takes the place of `anonymous_login_user` for MQTT, unless that is `none`."},
+    {"default_pass", KEY_SECRET(default_pass), NULL, "Takes the place of `anonymous_login_pass` for MQTT."},
     {"ssl_cert_login", KEY_BOOL(uses_certificate), "false", "Logs such a client in by its certificate."},
     {"ssl_cert_client_id_from",
      KEY_CHOICE(id_in_certificate.from,
@@ -76,8 +79,6 @@ static const struct foreign_key foreign[] = {
     FOREIGN_IGNORED("retained_message_store|retained_message_store_dets_sync_interval",
                     "retained messages are kept in the metadata store"),
     FOREIGN_IGNORED("subscription_ttl", "mqtt.max_session_expiry_interval_seconds has replaced it"),
-    FOREIGN_IGNORED("default_user|default_pass",
-                    "anonymous_login_user and anonymous_login_pass have replaced it"),
     FOREIGN_IGNORED("message_interceptors.**", "MQTT has no other interceptor than set_client_id_annotation"),
     {.name = NULL},
 };
