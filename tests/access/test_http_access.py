@@ -100,3 +100,21 @@ def test_lists_leave_out_other_vhosts_and_users(single, users):
         for user in ("management", "monitoring"):
             assert users[user].request("DELETE", path("connections", name)).status in (401, 404)
         assert len(users["monitoring"].get("connections")) == 1
+
+
+def test_a_policymaker_sees_only_the_silences_of_its_own_vhosts(single):
+    api = Api(single)
+    api.put("users/silent", {"password": "secret", "tags": "policymaker"})
+    for vhost in ("silent-own", "silent-other", "silent-gone"):
+        api.put(path("vhosts", vhost))
+        single.ctl("n1", "silence_finding", "-p", vhost, "over_quota", "orders")
+    api.put("permissions/silent-own/silent", {"configure": "", "write": "", "read": ""})
+    api.expect(204, "DELETE", "vhosts/silent-gone")
+
+    def silences(client):
+        return {p["value"]["vhost"]: p["name"] for p in client.get("global-parameters")
+                if p["name"].startswith("warren_silence_")}
+
+    policymaker = Api(single, login="silent:secret")
+    assert silences(policymaker).keys() == {"silent-own"}
+    policymaker.expect(404, "GET", path("global-parameters", silences(api)["silent-other"]))

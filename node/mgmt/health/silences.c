@@ -14,6 +14,15 @@ static bool is_silence(struct span name, const json_t *value)
     return span_starts_with(name, PREFIX) && json_is_string(json_object_get(value, "check"));
 }
 
+bool silence_is_hidden(struct mgmt_request *r, struct span name, const json_t *value)
+{
+    const json_t *vhost = json_object_get(value, "vhost");
+    if (!is_silence(name, value) || !vhost || request_has_access(r, MGMT_MONITORING)) {
+        return false;
+    }
+    return !request_may_see(r, broker_vhost_find(r->mgmt->broker, json_bytes(vhost)));
+}
+
 static bool has_expired(const json_t *value)
 {
     const json_t *until = json_object_get(value, "until");

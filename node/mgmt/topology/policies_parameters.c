@@ -4,6 +4,7 @@
 #include "node/link/uri.h"
 #include "node/mgmt/cluster/node_facts.h"
 #include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/health/silences.h"
 
 // rabbitmqctl ends with 69 for a wrong or missing policy or parameter.
 static void put(struct mgmt_request *r, entry_put_fn *how, json_t *entry)
@@ -182,6 +183,12 @@ static void parameter_rows(struct mgmt_rows *out, struct broker_vhost *v, struct
 static void global_parameter_rows(struct mgmt_rows *out)
 {
     json_t *parameters = entry_global_parameters(out->request->mgmt->broker);
+    for (size_t i = json_array_size(parameters); i-- > 0;) {
+        json_t *p = json_array_get(parameters, i);
+        if (silence_is_hidden(out->request, json_bytes(json_object_get(p, "name")), json_object_get(p, "value"))) {
+            json_array_remove(parameters, i);
+        }
+    }
     if (request_is_http(out->request)) {
         node_facts_add_parameters(out->request->mgmt, parameters);
     }
