@@ -204,7 +204,8 @@ static const char *upgrade(enum definitions_section section, json_t *entry, bool
                    "instead";
         }
         return strcmp(component, "policy") == 0 || strcmp(component, "operator_policy") == 0
-                   ? upgrade_policy(json_object_get(entry, "value"), strcmp(component, "policy") != 0, is_skipped)
+                   ? upgrade_policy(json_object_get(entry, "value"), strcmp(component, "policy") != 0,
+                                    is_skipped)
                    : NULL;
     case SECTION_QUEUES:
         return upgrade_queue(entry, is_skipped);

@@ -185,7 +185,8 @@ static void global_parameter_rows(struct mgmt_rows *out)
     json_t *parameters = entry_global_parameters(out->request->mgmt->broker);
     for (size_t i = json_array_size(parameters); i-- > 0;) {
         json_t *p = json_array_get(parameters, i);
-        if (silence_is_hidden(out->request, json_bytes(json_object_get(p, "name")), json_object_get(p, "value"))) {
+        if (silence_is_hidden(out->request, json_bytes(json_object_get(p, "name")),
+                              json_object_get(p, "value"))) {
             json_array_remove(parameters, i);
         }
     }

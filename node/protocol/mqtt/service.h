@@ -23,7 +23,7 @@ enum {
 struct mqtt_settings {
     char *vhost, *exchange;
     char *default_user, *default_pass;  // NULL: the anonymous login of all protocols applies.
-    char *durable_queue_type;  // NULL: the type that queues have without x-queue-type.
+    char *durable_queue_type;           // NULL: the type that queues have without x-queue-type.
     uint32_t prefetch, session_expiry_max_s, login_timeout_ms, topic_aliases_max;
     uint32_t unauthenticated_packet_bytes_max, packet_bytes_max;
     uint32_t retained_max, keep_alive_max_s;
