@@ -4,6 +4,7 @@
 #include "node/base/mem.h"
 #include "node/broker/queues.h"
 #include "node/prometheus/tables.h"
+#include "node/queue/figures.h"
 #include "node/queue/queue_report.h"
 
 bool scrape_shows_queue(struct scrape *s, struct span vhost, struct span name)
@@ -62,18 +63,11 @@ static void add_led(struct scrape *s, const struct replica_name *n, const struct
     if (s->endpoint == SCRAPE_AGGREGATED && s->pattern && mgmt_pattern_matches(s->pattern, n->name)) {
         return;
     }
+    uint64_t all[QUEUE_STATS] = {0};
+    figures_from_info(info, all);
     const uint64_t values[QUEUE_COLUMNS] = {
-        [COLUMN_READY] = info->ready,
-        [COLUMN_UNACKED] = info->unacked,
-        [COLUMN_MESSAGES] = info->ready + info->unacked + info->delayed + info->dead_letters,
-        [COLUMN_CONSUMERS] = info->consumers,
-        [COLUMN_READY_BYTES] = info->ready_bytes,
-        [COLUMN_UNACKED_BYTES] = info->unacked_bytes,
-        [COLUMN_BYTES] = info->ready_bytes + info->unacked_bytes,
-        [COLUMN_DELAYED] = info->delayed,
-        [COLUMN_GROUPS] = info->groups,
-        [COLUMN_BLOCKED] = info->blocked,
-        [COLUMN_DEAD_LETTERS] = info->dead_letters,
+#define SHOWN(column, figures, ...) [COLUMN_##column] = figures_sum(all, figures),
+#include "node/queue/figures.def"
         [COLUMN_PAUSED] = info->paused_until_ms != 0,
     };
     add_row(s, TABLE_QUEUES, n, values);

@@ -17,7 +17,6 @@
     COUNTER("rabbitmq_global_messages_" name "_total", table, column, NO_FAMILY, help)
 #define DEAD_LETTERED(name, column) \
     GLOBAL("dead_lettered_" name, DEAD_LETTERS, column, "Messages that left their queue for the reason " name ".")
-#define QUEUE(name, column, families, help) GAUGE("rabbitmq_queue_" name, QUEUES, column, families, help)
 #define CHANNEL(name, column, help) GAUGE("rabbitmq_" name, CHANNELS, column, "channel_metrics", help)
 #define PUBLISHES(name, column, help) \
     COUNTER("rabbitmq_channel_messages_" name "_total", CHANNELS, column, "channel_exchange_metrics", help)
@@ -198,21 +197,9 @@ static const struct series all[] = {
 
     // Queues
     GAUGE("rabbitmq_queue_info", QUEUE_INFO, 0, QUEUE_FAMILIES, "Names a replica's queue type and role."),
-    QUEUE("messages_ready", COLUMN_READY, "queue_coarse_metrics", "Messages that wait for a consumer."),
-    QUEUE("messages_unacked", COLUMN_UNACKED, "queue_coarse_metrics", "Messages that wait for an ack."),
-    QUEUE("messages", COLUMN_MESSAGES, "queue_coarse_metrics", "All messages in the queue."),
-    QUEUE("consumers", COLUMN_CONSUMERS, "queue_consumer_count queue_metrics", "Consumers of the queue."),
-    QUEUE("messages_ready_bytes", COLUMN_READY_BYTES, "queue_metrics", "The size of the ready messages."),
-    QUEUE("messages_unacked_bytes", COLUMN_UNACKED_BYTES, "queue_metrics", "The size of the unacked messages."),
-    QUEUE("messages_bytes", COLUMN_BYTES, "queue_metrics", "The size of the ready and unacked messages."),
-    GAUGE("warren_queue_messages_delayed", QUEUES, COLUMN_DELAYED, "queue_metrics",
-          "Messages that wait for their delay to end."),
-    GAUGE("warren_queue_message_groups", QUEUES, COLUMN_GROUPS, "queue_metrics",
-          "Message groups that have messages."),
-    GAUGE("warren_queue_messages_blocked", QUEUES, COLUMN_BLOCKED, "queue_metrics",
-          "Ready messages that wait for an earlier one of their group to be settled."),
-    GAUGE("warren_queue_dead_letters_pending", QUEUES, COLUMN_DEAD_LETTERS, "queue_metrics",
-          "Messages that wait to be dead-lettered."),
+#define SHOWN(column, figures, label, kind, metric, families, help) \
+    kind(metric, QUEUES, COLUMN_##column, families, help),
+#include "node/queue/figures.def"
     GAUGE("warren_queue_paused", QUEUES, COLUMN_PAUSED, "queue_metrics", "1 if the queue is paused."),
     COUNTER("warren_queue_rate_limited_seconds_total", QUEUE_RATES, 0, "queue_metrics",
             "The time in which the queue's delivery rate has kept messages from consumers."),

@@ -278,16 +278,11 @@ enum { QUEUE_PAUSED_UNTIL_RESUMED = 1 };
 
 // Counts for declare-ok and listings: asks the leader, answers on this worker within `timeout_ms` (0s with the error).
 struct queue_info {
-    uint64_t ready, unacked, consumers, ready_bytes, unacked_bytes;
+    // `ready`, `unacked`, `consumers` and the other figures. Delayed messages and dead letters are not among `ready`.
+#define FIELD(id, NAME, field) uint64_t field;
+#include "node/queue/figures.def"
     uint64_t active_consumers;  // declare-ok's count: in a quorum queue, without those behind a single active consumer.
-    uint64_t delayed;           // Messages that wait for their delay or a delayed retry. They are not among `ready`.
-    uint64_t dead_letters;      // Messages that wait to be dead-lettered. They are not among `ready`.
-    uint64_t groups;            // Message groups that have messages.
-    uint64_t blocked;           // Ready messages of groups that may not deliver now.
-    uint64_t before_grouping;   // Ready messages that were there before the groups were turned on.
-    uint64_t paused_until_ms;   // By the wall clock, or QUEUE_PAUSED_UNTIL_RESUMED. 0: the queue is not paused.
     uint64_t held_back;         // Ready messages that a pause or the delivery rate does not let out now.
-    uint64_t rate_limited_ms;   // For how long its delivery rate has held messages back.
     struct queue_counters counters;
     uint32_t leader_node;  // Who answered; 0: nobody did.
     bool has_waiting_consumer;  // A consumer whose priority is not negative could take a message now.

@@ -444,3 +444,6 @@ interface Upstream extends Named {
 interface UpstreamSet extends Named {
     value: Table[];
 }
+
+/** The field and label of each row of node/queue/figures.def. The bundler defines it. */
+declare const QUEUE_FIGURES: [keyof Queue, string][];

@@ -284,12 +284,13 @@ static void overview(struct mgmt_request *r)
         count_own(o, "list_channels", on_own_channels);
     }
     json_object_set_new(o->object, "sample_retention_policies", history_retention_json());
-    struct queue_stats_wanted wanted = {.mask = STAT_BITS(STAT_READY, 3) | STAT_BITS(STAT_DELAYED, 2)};
+    struct queue_stats_wanted wanted = {.mask = STAT(READY) | STAT(UNACKED) | STAT(CONSUMERS) |
+                                                STAT(DELAYED) | STAT(DEAD_LETTERS)};
     o->has_vhosts = vhost_totals_are_kept(c);
     if (o->has_vhosts) {
         vhost_totals_collect(r, NULL, on_vhost_totals, o);
     } else {
-        wanted.mask |= STAT_BITS(STAT_FLOW, 2 * METRICS_FLOW);
+        wanted.mask |= STAT_FLOWS;
     }
     queue_stats_collect(r, &wanted, on_queue_stats, o);
 }

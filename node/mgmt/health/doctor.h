@@ -5,6 +5,7 @@
 #include "node/mgmt/health/finding.h"
 #include "node/mgmt/health/silences.h"
 #include "node/mgmt/queues/queue_stats.h"
+#include "node/queue/figures.h"
 
 enum { DOCTOR_STALL_MS = 1000 };  // A write that waits this long has stalled, as for a change of leader.
 
@@ -73,7 +74,7 @@ void doctor_check_queues(struct doctor *d, void (*done)(struct doctor *d));
 // doctor_growth.c: why queues grow. It is given each available queue. growth_finish then asks the nodes about
 // their clients, reports, frees it and calls `done` later. The table must live until then.
 struct growth *growth_create(struct doctor *d, const struct queue_stats_table *stats);
-uint64_t growth_stats_mask(void);
+stat_set growth_stats_mask(void);
 void growth_add_queue(struct growth *g, struct span vhost, const struct broker_queue *q,
                       const struct queue_stats *s);
 void growth_finish(struct growth *g, void (*done)(void *ctx), void *ctx);
@@ -81,7 +82,7 @@ void growth_finish(struct growth *g, void (*done)(void *ctx), void *ctx);
 // doctor_quotas.c: the vhosts that are over their quota. It is given each available queue. The last function
 // reports them and frees it.
 struct quota_check *quota_check_create(struct doctor *d);
-uint64_t quota_check_stats_mask(void);
+stat_set quota_check_stats_mask(void);
 void quota_check_add_queue(struct quota_check *c, struct span vhost, const struct broker_queue *q,
                            const struct queue_stats *s);
 void quota_check_finish(struct quota_check *c);

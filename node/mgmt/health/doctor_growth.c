@@ -49,13 +49,13 @@ struct growth *growth_create(struct doctor *d, const struct queue_stats_table *s
     return g;
 }
 
-uint64_t growth_stats_mask(void)
+stat_set growth_stats_mask(void)
 {
     return STAT_BITS(STAT_READY, 1) | STAT_BITS(STAT_UNACKED, 1) | STAT_BITS(STAT_CONSUMERS, 1) |
            STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_DEAD_LETTERED, MESSAGE_DEATH_REASONS) |
            STAT_BITS(STAT_BLOCKED, 1) | STAT_BITS(STAT_PAUSED_UNTIL_MS, 1) |
-           STAT_BITS(STAT_FLOW + METRIC_DELIVER, 2) |
-           STAT_BITS(STAT_READY_BEFORE, QUEUE_STATS - STAT_READY_BEFORE);
+           STAT_BITS(STAT_FLOW + METRIC_DELIVER, 2) | STAT(READY_BEFORE) | STAT(TAKEN_SINCE) |
+           STAT(LETTER_WAIT_MS) | STAT(LETTER_HAS_NO_ROUTE);
 }
 
 // ---- The words of a finding ----

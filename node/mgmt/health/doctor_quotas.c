@@ -52,7 +52,7 @@ struct quota_check *quota_check_create(struct doctor *d)
     return c;
 }
 
-uint64_t quota_check_stats_mask(void)
+stat_set quota_check_stats_mask(void)
 {
     return STAT_BITS(STAT_READY, 1) | STAT_BITS(STAT_UNACKED, 1) | STAT_BITS(STAT_DELAYED, 1) |
            STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_READY_BYTES, 1) |

@@ -12,59 +12,58 @@
 
 struct queue_column {
     const char *name;
-    json_t *(*value)(const struct queue_row *row, uint64_t stats);
-    uint64_t stats;
+    json_t *(*value)(const struct queue_row *row, stat_set stats);
+    stat_set stats;
     uint64_t measures;  // If there are any, `value` is given these instead.
 };
 
-#define BIT(stat) STAT_BITS(stat, 1)
-#define LEADER BIT(STAT_TERM)
+#define LEADER STAT(TERM)
 
 // ---- From the queue's record ----
 
-static json_t *name(const struct queue_row *row, uint64_t stats)
+static json_t *name(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_span(row->queue->name);
 }
 
-static json_t *vhost(const struct queue_row *row, uint64_t stats)
+static json_t *vhost(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_span(row->vhost);
 }
 
-static json_t *type(const struct queue_row *row, uint64_t stats)
+static json_t *type(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_string(queue_type_name(row->queue->type));
 }
 
-static json_t *engine(const struct queue_row *row, uint64_t stats)
+static json_t *engine(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_string(queue_engine_name(queue_engine_of(row->queue->target)));
 }
 
-static json_t *durable(const struct queue_row *row, uint64_t stats)
+static json_t *durable(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_boolean(row->queue->is_shown_durable);
 }
 
-static json_t *auto_delete(const struct queue_row *row, uint64_t stats)
+static json_t *auto_delete(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_boolean(row->queue->is_auto_delete);
 }
 
-static json_t *exclusive(const struct queue_row *row, uint64_t stats)
+static json_t *exclusive(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return json_boolean(row->queue->is_exclusive);
 }
 
-static json_t *arguments(const struct queue_row *row, uint64_t stats)
+static json_t *arguments(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     if (!request_is_http(row->request)) {
@@ -75,7 +74,7 @@ static json_t *arguments(const struct queue_row *row, uint64_t stats)
     return object;
 }
 
-static json_t *owner_pid(const struct queue_row *row, uint64_t stats)
+static json_t *owner_pid(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     uint32_t worker;
@@ -84,28 +83,28 @@ static json_t *owner_pid(const struct queue_row *row, uint64_t stats)
     return connection != 0 ? connection_pid(node, worker, connection) : NULL;
 }
 
-static json_t *declared_by(const struct queue_row *row, uint64_t stats)
+static json_t *declared_by(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct span user = broker_queue_declarer(row->queue);
     return user.len > 0 ? json_span(user) : NULL;
 }
 
-static json_t *policy(const struct queue_row *row, uint64_t stats)
+static json_t *policy(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct broker_policy *p = broker_queue_policy(row->queue, false);
     return p ? json_text(p->name) : NULL;
 }
 
-static json_t *operator_policy(const struct queue_row *row, uint64_t stats)
+static json_t *operator_policy(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct broker_policy *p = broker_queue_policy(row->queue, true);
     return p ? json_text(p->name) : NULL;
 }
 
-static json_t *effective_policy(const struct queue_row *row, uint64_t stats)
+static json_t *effective_policy(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct broker_policy *p = broker_queue_policy(row->queue, false),
@@ -119,7 +118,7 @@ static json_t *effective_policy(const struct queue_row *row, uint64_t stats)
 
 // What is in effect, which on raft is `commit` whatever a policy says. Queues that sync nothing for a confirm
 // have no value.
-static json_t *queue_sync(const struct queue_row *row, uint64_t stats)
+static json_t *queue_sync(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct broker_queue *q = row->queue;
@@ -135,7 +134,7 @@ static json_t *queue_sync(const struct queue_row *row, uint64_t stats)
     return json_string(engine == QUEUE_ENGINE_SOLO && settings.syncs_at_interval ? "interval" : "commit");
 }
 
-static json_t *delivery_limit(const struct queue_row *row, uint64_t stats)
+static json_t *delivery_limit(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     if (!queue_type_traits(row->queue->type)->has_delivery_counts) {
@@ -146,7 +145,7 @@ static json_t *delivery_limit(const struct queue_row *row, uint64_t stats)
     return s.delivery_limit < 0 ? json_string("unlimited") : json_integer(s.delivery_limit);
 }
 
-static json_t *delayed_retry(const struct queue_row *row, uint64_t stats)
+static json_t *delayed_retry(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     static const char *const kinds[] = {
@@ -172,14 +171,14 @@ static struct queue_rules rules_in_force(const struct queue_row *row)
     return rules;
 }
 
-static json_t *delivery_rate(const struct queue_row *row, uint64_t stats)
+static json_t *delivery_rate(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct queue_rules rules = rules_in_force(row);
     return rules.rate > 0 ? json_integer(rules.rate) : NULL;
 }
 
-static json_t *delivery_rate_period(const struct queue_row *row, uint64_t stats)
+static json_t *delivery_rate_period(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const struct queue_rules rules = rules_in_force(row);
@@ -187,14 +186,14 @@ static json_t *delivery_rate_period(const struct queue_row *row, uint64_t stats)
 }
 
 // RabbitMQ marks the queues that its plugins own. Here every queue is a client's.
-static json_t *is_internal(const struct queue_row *row, uint64_t stats)
+static json_t *is_internal(const struct queue_row *row, stat_set stats)
 {
     (void)row;
     (void)stats;
     return json_false();
 }
 
-static json_t *exclusive_channel(const struct queue_row *row, uint64_t stats)
+static json_t *exclusive_channel(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     json_t *queues = json_object_getn(row->exclusive_channels, (const char *)row->vhost.ptr, row->vhost.len);
@@ -214,13 +213,13 @@ static json_t *nodes_of(const struct queue_row *row, bool only_online)
     return names;
 }
 
-static json_t *members(const struct queue_row *row, uint64_t stats)
+static json_t *members(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return nodes_of(row, false);
 }
 
-static json_t *online(const struct queue_row *row, uint64_t stats)
+static json_t *online(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return nodes_of(row, true);
@@ -228,21 +227,21 @@ static json_t *online(const struct queue_row *row, uint64_t stats)
 
 // ---- From the leader ----
 
-static json_t *leader(const struct queue_row *row, uint64_t stats)
+static json_t *leader(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return row->stats.leader_node ? json_text(node_name_of(row->request->mgmt, row->stats.leader_node))
                                   : NULL;
 }
 
-static json_t *node(const struct queue_row *row, uint64_t stats)
+static json_t *node(const struct queue_row *row, stat_set stats)
 {
     json_t *led_by = leader(row, stats);
     return led_by ? led_by
                   : json_text(node_name_of(row->request->mgmt, row->queue->target->members[0].node_id));
 }
 
-static json_t *state(const struct queue_row *row, uint64_t stats)
+static json_t *state(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     if (row->stats.leader_node == 0) {
@@ -252,22 +251,19 @@ static json_t *state(const struct queue_row *row, uint64_t stats)
 }
 
 // The sum of the column's statistics.
-static json_t *count(const struct queue_row *row, uint64_t stats)
+static json_t *count(const struct queue_row *row, stat_set stats)
 {
-    uint64_t sum = 0;
-    for (; stats != 0; stats &= stats - 1) {
-        sum += row->stats.values[__builtin_ctzll(stats)];
-    }
+    const uint64_t sum = figures_sum(row->stats.values, stats);
     return row->stats.leader_node ? json_integer((json_int_t)sum) : NULL;
 }
 
-static json_t *paused(const struct queue_row *row, uint64_t stats)
+static json_t *paused(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return row->stats.leader_node ? json_boolean(row->stats.values[STAT_PAUSED_UNTIL_MS] != 0) : NULL;
 }
 
-static json_t *paused_until(const struct queue_row *row, uint64_t stats)
+static json_t *paused_until(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     const uint64_t until_ms = row->stats.values[STAT_PAUSED_UNTIL_MS];
@@ -275,23 +271,23 @@ static json_t *paused_until(const struct queue_row *row, uint64_t stats)
 }
 
 // Raft's numbers are unknown for a stream, and for a queue that was asked on its own.
-static json_t *raft_count(const struct queue_row *row, uint64_t stats)
+static json_t *raft_count(const struct queue_row *row, stat_set stats)
 {
     return row->stats.values[STAT_TERM] > 0 ? count(row, stats) : NULL;
 }
 
-static json_t *by_reason(const struct queue_row *row, uint64_t stats)
+static json_t *by_reason(const struct queue_row *row, stat_set stats)
 {
     json_t *reasons = row->stats.leader_node ? json_object() : NULL;
-    const int first = __builtin_ctzll(stats);
-    for (int i = 0; reasons && i < __builtin_popcountll(stats); i++) {
+    const unsigned first = stat_set_first(stats);
+    for (unsigned i = 0; reasons && (stats >> (first + i) & 1); i++) {
         json_object_set_new(reasons, queue_drop_name((enum queue_drop)i),
                             json_integer((json_int_t)row->stats.values[first + i]));
     }
     return reasons;
 }
 
-static json_t *message_stats(const struct queue_row *row, uint64_t stats)
+static json_t *message_stats(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     double rates[METRICS_FLOW];
@@ -302,45 +298,38 @@ static json_t *message_stats(const struct queue_row *row, uint64_t stats)
 }
 
 // The sum of the column's rates.
-static json_t *length_details(const struct queue_row *row, uint64_t stats)
+static json_t *length_details(const struct queue_row *row, stat_set stats)
 {
-    uint64_t sum = 0;
-    for (; stats != 0; stats &= stats - 1) {
-        sum += row->stats.values[__builtin_ctzll(stats)];
-    }
+    const uint64_t sum = figures_sum(row->stats.values, stats);
     return row->stats.leader_node ? details_of_rate((double)(int64_t)sum / 1000) : NULL;
 }
 
 // ---- From the leader's measures, all of which are known ----
 
-static json_t *measured_sum(const struct queue_row *row, uint64_t measures)
+static json_t *measured_sum(const struct queue_row *row, stat_set measures)
 {
-    uint64_t sum = 0;
-    for (; measures != 0; measures &= measures - 1) {
-        sum += row->measures.values[__builtin_ctzll(measures)];
-    }
-    return json_unsigned(sum);
+    return json_unsigned(figures_sum(row->measures.values, measures));
 }
 
-static json_t *measured_time(const struct queue_row *row, uint64_t measure)
+static json_t *measured_time(const struct queue_row *row, stat_set measure)
 {
-    return json_time((int64_t)row->measures.values[__builtin_ctzll(measure)]);
+    return json_time((int64_t)row->measures.values[stat_set_first(measure)]);
 }
 
 // Without consumers RabbitMQ has the integer 0.
-static json_t *measured_share(const struct queue_row *row, uint64_t measure)
+static json_t *measured_share(const struct queue_row *row, stat_set measure)
 {
-    const uint64_t share = row->measures.values[__builtin_ctzll(measure)];
+    const uint64_t share = row->measures.values[stat_set_first(measure)];
     return share == QUEUE_CAPACITY_NONE ? json_integer(0) : json_real((double)share / QUEUE_CAPACITY_FULL);
 }
 
-static json_t *measured_tag(const struct queue_row *row, uint64_t measure)
+static json_t *measured_tag(const struct queue_row *row, stat_set measure)
 {
     (void)measure;
     return json_span(row->measures.consumer_tag);
 }
 
-static json_t *measured_parts(const struct queue_row *row, uint64_t measure)
+static json_t *measured_parts(const struct queue_row *row, stat_set measure)
 {
     json_t *parts = json_object();
     for (uint32_t i = 0; i < row->measures.parts_count; i++) {
@@ -355,7 +344,8 @@ static json_t *measured_parts(const struct queue_row *row, uint64_t measure)
 }
 
 // clang-format off
-#define COLUMNS(X) \
+// The plain counts of node/queue/figures.def come behind these.
+#define FIRST_COLUMNS(X) \
     X(name, name, 0) \
     X(vhost, vhost, 0) \
     X(type, type, 0) \
@@ -374,37 +364,27 @@ static json_t *measured_parts(const struct queue_row *row, uint64_t measure)
     X(pid, leader, LEADER) \
     X(node, node, LEADER) \
     X(members, members, 0) \
-    X(online, online, 0) \
-    X(messages, count, BIT(STAT_READY) | BIT(STAT_UNACKED) | BIT(STAT_DELAYED) | BIT(STAT_DEAD_LETTERS)) \
-    X(messages_ready, count, BIT(STAT_READY)) \
-    X(messages_unacknowledged, count, BIT(STAT_UNACKED)) \
-    X(messages_delayed, count, BIT(STAT_DELAYED)) \
-    X(messages_dlx, count, BIT(STAT_DEAD_LETTERS)) \
-    X(messages_blocked, count, BIT(STAT_BLOCKED)) \
-    X(messages_before_grouping, count, BIT(STAT_BEFORE_GROUPING)) \
-    X(message_groups, count, BIT(STAT_GROUPS)) \
-    X(message_bytes, count, BIT(STAT_READY_BYTES) | BIT(STAT_UNACKED_BYTES)) \
-    X(message_bytes_ready, count, BIT(STAT_READY_BYTES)) \
-    X(message_bytes_unacknowledged, count, BIT(STAT_UNACKED_BYTES)) \
-    X(consumers, count, BIT(STAT_CONSUMERS)) \
+    X(online, online, 0)
+
+#define COLUMNS(X) \
     X(messages_dropped, count, STAT_BITS(STAT_DROPPED, QUEUE_DROPS)) \
     X(dropped, by_reason, STAT_BITS(STAT_DROPPED, QUEUE_DROPS)) \
     X(dead_lettered, by_reason, STAT_BITS(STAT_DEAD_LETTERED, MESSAGE_DEATH_REASONS)) \
-    X(message_stats, message_stats, STAT_BITS(STAT_FLOW, 2 * METRICS_FLOW)) \
+    X(message_stats, message_stats, STAT_FLOWS) \
     X(messages_details, length_details, STAT_BITS(STAT_LENGTH_RATE, HISTORY_LENGTHS)) \
-    X(messages_ready_details, length_details, BIT(STAT_LENGTH_RATE + HISTORY_READY)) \
-    X(messages_unacknowledged_details, length_details, BIT(STAT_LENGTH_RATE + HISTORY_UNACKED)) \
-    X(term, raft_count, BIT(STAT_TERM)) \
-    X(last_index, raft_count, BIT(STAT_LAST_INDEX)) \
-    X(commit_index, raft_count, BIT(STAT_COMMIT_INDEX)) \
-    X(applied_index, raft_count, BIT(STAT_APPLIED_INDEX)) \
-    X(snapshot_index, raft_count, BIT(STAT_SNAPSHOT_INDEX)) \
-    X(replicas_behind, raft_count, BIT(STAT_BEHIND)) \
+    X(messages_ready_details, length_details, STAT_BITS(STAT_LENGTH_RATE + HISTORY_READY, 1)) \
+    X(messages_unacknowledged_details, length_details, STAT_BITS(STAT_LENGTH_RATE + HISTORY_UNACKED, 1)) \
+    X(term, raft_count, STAT(TERM)) \
+    X(last_index, raft_count, STAT(LAST_INDEX)) \
+    X(commit_index, raft_count, STAT(COMMIT_INDEX)) \
+    X(applied_index, raft_count, STAT(APPLIED_INDEX)) \
+    X(snapshot_index, raft_count, STAT(SNAPSHOT_INDEX)) \
+    X(replicas_behind, raft_count, STAT(BEHIND)) \
     X(declared_by, declared_by, 0) \
     X(delivery_limit, delivery_limit, 0) \
     X(delayed_retry, delayed_retry, 0) \
-    X(paused, paused, BIT(STAT_PAUSED_UNTIL_MS)) \
-    X(paused_until, paused_until, BIT(STAT_PAUSED_UNTIL_MS)) \
+    X(paused, paused, STAT(PAUSED_UNTIL_MS)) \
+    X(paused_until, paused_until, STAT(PAUSED_UNTIL_MS)) \
     X(delivery_rate, delivery_rate, 0) \
     X(delivery_rate_period, delivery_rate_period, 0) \
     X(internal, is_internal, 0) \
@@ -443,10 +423,16 @@ static json_t *measured_parts(const struct queue_row *row, uint64_t measure)
 // clang-format on
 
 #define WORD(column, function, stats) #column " "
-const char queue_column_names[] = COLUMNS(WORD) MEASURED_COLUMNS(WORD);
+const char queue_column_names[] = FIRST_COLUMNS(WORD)
+#define SHOWN(column, ...) #column " "
+#include "node/queue/figures.def"
+    COLUMNS(WORD) MEASURED_COLUMNS(WORD);
 #define ROW(column, function, stats) {#column, function, stats, 0},
 #define MEASURED_ROW(column, function, measures) {#column, function, LEADER, measures},
-static const struct queue_column columns[] = {COLUMNS(ROW) MEASURED_COLUMNS(MEASURED_ROW)};
+static const struct queue_column columns[] = {
+#define SHOWN(column, figures, ...) ROW(column, count, figures)
+#include "node/queue/figures.def"
+    FIRST_COLUMNS(ROW) COLUMNS(ROW) MEASURED_COLUMNS(MEASURED_ROW)};
 
 const struct queue_column *queue_column_find(const char *column)
 {
@@ -458,7 +444,7 @@ const struct queue_column *queue_column_find(const char *column)
     return &columns[i];
 }
 
-uint64_t queue_column_stats(const struct queue_column *column)
+stat_set queue_column_stats(const struct queue_column *column)
 {
     return column->stats;
 }

@@ -19,6 +19,6 @@ struct queue_column;
 extern const char queue_column_names[];                          // Separated by spaces.
 const struct queue_column *queue_column_find(const char *name);  // `name` must be one of those.
 // The statistics that the column needs. Any bit also means that it needs the leader.
-uint64_t queue_column_stats(const struct queue_column *column);
+stat_set queue_column_stats(const struct queue_column *column);
 uint64_t queue_column_measures(const struct queue_column *column);  // Bits of enum queue_measure.
 json_t *queue_column_value(const struct queue_column *column, const struct queue_row *row);

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A node answers "local_queue_stats" with records in base64, since JSON numbers would cost ten times as much.
-// A record is a sequence of varints: the group, a mask of enum queue_stat shifted left by one with the low
-// bit set by a leader, and one value for each bit of the mask. Values of zero are left out. The table keeps
-// the records as they came and decodes them on demand.
+// The table keeps the records (stats_record.h) as they came and decodes them on demand.
 #include "node/mgmt/queues/queue_stats.h"
 #include "node/base/base64.h"
 #include "node/base/mem.h"
@@ -11,101 +9,25 @@
 #include "node/broker/vhosts.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/listing.h"
-#include "node/mgmt/varint.h"
+#include "node/mgmt/queues/stats_record.h"
 #include "node/queue/letter_holdup.h"
 #include <math.h>
 #include <stdlib.h>
 
 enum {
     ASK_TIMEOUT_MS = 1000,  // For one queue; an election takes less.
+    LOW_IDS = 63,           // These are in the argument of a request, and the rest in its context.
     ASKS_AT_ONCE = 256,
     FAILURES_MAX = 2 * ASKS_AT_ONCE,  // After so many timeouts in a row, the remaining queues are not asked.
 };
-
-// ---- Records ----
-
-// The bit of a statistic in a mask between nodes. Version 0.2 does not count damaged messages, so they come
-// behind the others of that version. Those that follow them in the enum are new in 0.4, and come last.
-static unsigned wire_bit(unsigned stat)
-{
-    enum { STAT_DAMAGED = STAT_DROPPED + QUEUE_DROP_DAMAGED, NEWEST = STAT_DEAD_LETTERED - STAT_DAMAGED - 1 };
-    if (stat < STAT_DAMAGED) {
-        return stat;
-    }
-    if (stat == STAT_DAMAGED) {
-        return STAT_READY_BEFORE - NEWEST - 1;
-    }
-    if (stat < STAT_DEAD_LETTERED) {
-        return QUEUE_STATS - (STAT_DEAD_LETTERED - stat);
-    }
-    return stat < STAT_READY_BEFORE ? stat - NEWEST - 1 : stat - NEWEST;
-}
-
-static uint64_t wire_mask(uint64_t stats)
-{
-    uint64_t mask = 0;
-    for (unsigned i = 0; i < QUEUE_STATS; i++) {
-        mask |= (stats >> i & 1) << wire_bit(i);
-    }
-    return mask;
-}
-
-// `wanted` is a wire_mask.
-static void put_record(struct buf *out, uint64_t group, bool is_leader, const uint64_t *values,
-                       uint64_t wanted)
-{
-    uint64_t mask = 0, by_bit[QUEUE_STATS];
-    for (unsigned i = 0; i < QUEUE_STATS; i++) {
-        by_bit[wire_bit(i)] = values[i];
-        mask |= (uint64_t)(values[i] != 0) << wire_bit(i);
-    }
-    mask &= wanted;
-    put_varint(out, group);
-    put_varint(out, mask << 1 | is_leader);
-    for (; mask != 0; mask &= mask - 1) {
-        put_varint(out, by_bit[__builtin_ctzll(mask)]);
-    }
-}
-
-// Adds the record's values to `values`, unless that is NULL. Returns whether it is a leader's.
-static bool read_record(struct reader *r, uint64_t *group, uint64_t *values)
-{
-    *group = read_varint(r);
-    const uint64_t head = read_varint(r);
-    uint64_t by_bit[64] = {0};
-    for (uint64_t mask = head >> 1; mask != 0; mask &= mask - 1) {
-        by_bit[__builtin_ctzll(mask)] = read_varint(r);
-    }
-    for (unsigned i = 0; values && i < QUEUE_STATS; i++) {
-        values[i] += by_bit[wire_bit(i)];
-    }
-    return head & 1;
-}
-
-static void values_of_info(const struct queue_info *info, uint64_t *values)
-{
-    values[STAT_READY] = info->ready;
-    values[STAT_UNACKED] = info->unacked;
-    values[STAT_CONSUMERS] = info->consumers;
-    values[STAT_READY_BYTES] = info->ready_bytes;
-    values[STAT_UNACKED_BYTES] = info->unacked_bytes;
-    values[STAT_DELAYED] = info->delayed;
-    values[STAT_DEAD_LETTERS] = info->dead_letters;
-    values[STAT_GROUPS] = info->groups;
-    values[STAT_BLOCKED] = info->blocked;
-    values[STAT_BEFORE_GROUPING] = info->before_grouping;
-    values[STAT_PAUSED_UNTIL_MS] = info->paused_until_ms;
-    values[STAT_RATE_LIMITED_MS] = info->rate_limited_ms;
-    memcpy(values + STAT_DROPPED, info->counters.dropped, sizeof(info->counters.dropped));
-    memcpy(values + STAT_DEAD_LETTERED, info->counters.dead_lettered, sizeof(info->counters.dead_lettered));
-}
 
 // ---- A node's own records ----
 
 struct local_stats {
     struct mgmt_request *request;
     struct queue_service *queues;  // Of the worker that is being visited.
-    uint64_t mask, group;
+    stat_set ids;
+    uint64_t group;
     uint32_t window_tick;  // In which the window began; 0 without one.
     struct buf records;
     struct buf led,
@@ -113,7 +35,7 @@ struct local_stats {
     struct buf changed;  // Likewise, those whose length has changed lately.
 };
 
-// These go into a record of their own, because of a leader's only those before STAT_FLOW are kept.
+// These go into a record of their own, because they are among the figures_of_nodes.
 static void add_backlog(struct local_stats *l, uint64_t group, const struct queue_info *info)
 {
     if (l->window_tick == 0 || info->ready + info->dead_letters == 0) {
@@ -129,7 +51,7 @@ static void add_backlog(struct local_stats *l, uint64_t group, const struct queu
         series_cursor_open(&past, &q->series, q->values, HISTORY_QUEUE_FIELDS);
         values[STAT_READY_BEFORE] = series_cursor_at(&past, l->window_tick)[HISTORY_READY];
     }
-    put_record(&l->records, group, false, values, l->mask);
+    stats_record_put(&l->records, group, false, values, l->ids);
 }
 
 static void add_led(void *ctx, void *owner)
@@ -151,8 +73,8 @@ static void add_led(void *ctx, void *owner)
     for (uint32_t i = 0; i < s.config->count; i++) {
         values[STAT_BEHIND] += s.config->members[i].node_id != s.leader_node && !(s.level_at >> i & 1);
     }
-    values_of_info(&info, values);
-    put_record(&l->records, group, true, values, l->mask);
+    figures_from_info(&info, values);
+    stats_record_put(&l->records, group, true, values, l->ids);
     add_backlog(l, group, &info);
 }
 
@@ -179,7 +101,7 @@ static void add_flow(void *ctx, const struct metrics_queue *q)
             (int64_t)(first_deliveries(q->flow) - first_deliveries(series_cursor_at(&past, l->window_tick)));
         values[STAT_TAKEN_SINCE] = taken > 0 ? (uint64_t)taken : 0;
     }
-    put_record(&l->records, q->group, false, values, l->mask);
+    stats_record_put(&l->records, q->group, false, values, l->ids);
 }
 
 // These go into a record of their own, because a stream's leader has no other.
@@ -192,7 +114,7 @@ static void add_length_rates(struct local_stats *l, const struct history_queue *
         for (size_t i = 0; i < HISTORY_LENGTHS; i++) {
             values[STAT_LENGTH_RATE + i] = (uint64_t)llround(rates[i] * 1000);
         }
-        put_record(&l->records, q->group, false, values, l->mask);
+        stats_record_put(&l->records, q->group, false, values, l->ids);
     }
 }
 
@@ -220,8 +142,8 @@ static void begin_worker(void *ctx, uint32_t worker)
     l->queues = c->queues(c->ctx, worker);
     json_t *window_ms = json_object_get(json_object_get(l->request->request, "context"), "window_ms");
     l->window_tick = window_ms ? series_tick_at(series_now_ms() - json_integer_value(window_ms)) : 0;
-    const bool wants_flow = (l->mask & wire_mask(STAT_BITS(STAT_FLOW, 2 * METRICS_FLOW))) != 0;
-    const bool wants_rates = (l->mask & wire_mask(STAT_BITS(STAT_LENGTH_RATE, HISTORY_LENGTHS))) != 0;
+    const bool wants_flow = (l->ids & stats_record_ids(STAT_FLOWS)) != 0;
+    const bool wants_rates = (l->ids & stats_record_ids(STAT_BITS(STAT_LENGTH_RATE, HISTORY_LENGTHS))) != 0;
     if (l->group != 0) {
         buf_u64(&l->led, l->group);
     } else {
@@ -280,8 +202,10 @@ static void answer_local_stats(void *ctx)
 static void local_queue_stats(struct mgmt_request *r)
 {
     struct local_stats *l = mem_alloc(sizeof(*l));
+    const json_t *high_ids = json_object_get(json_object_get(r->request, "context"), "high_ids");
     *l = (struct local_stats){.request = r,
-                              .mask = strtoull(request_arg(r, 0), NULL, 10),
+                              .ids = strtoull(request_arg(r, 0), NULL, 10) |
+                                     (stat_set)json_integer_value(high_ids) << LOW_IDS,
                               .group = strtoull(request_arg(r, 1), NULL, 10)};
     mgmt_walk_workers(r->mgmt, "queue statistics", begin_worker, add_next, answer_local_stats, l);
 }
@@ -326,7 +250,7 @@ static void index_record(struct queue_stats_table *t, struct piece *piece)
     struct reader r = reader_of(span_of(t->records.ptr + piece->from, piece->end - piece->from));
     struct place e = {.offset = piece->from, .node_id = piece->node_id};
     uint64_t group;
-    read_record(&r, &group, NULL);
+    stats_record_read(&r, &group, NULL);
     piece->from = r.is_bad ? piece->end : piece->end - reader_left(&r);
     if (!r.is_bad) {
         e.previous = (uint32_t)(uintptr_t)map_get(&t->last_entry, group);
@@ -355,12 +279,14 @@ void queue_stats_get(const struct queue_stats_table *t, uint64_t group, struct q
         const struct place *e = &entries[at - 1];
         struct reader r = reader_of(span_of(t->records.ptr + e->offset, t->records.len - e->offset));
         uint64_t values[QUEUE_STATS] = {0}, same_group;
-        if (!read_record(&r, &same_group, values)) {
-            for (size_t i = STAT_FLOW; i < QUEUE_STATS; i++) {
-                out->values[i] += values[i];
+        if (!stats_record_read(&r, &same_group, values)) {
+            for (stat_set left = figures_of_nodes; left != 0; left &= left - 1) {
+                out->values[stat_set_first(left)] += values[stat_set_first(left)];
             }
         } else if (out->leader_node == 0 || values[STAT_TERM] > out->values[STAT_TERM]) {
-            memcpy(out->values, values, STAT_FLOW * sizeof(values[0]));
+            for (stat_set left = STAT_BITS(0, QUEUE_STATS) & ~figures_of_nodes; left != 0; left &= left - 1) {
+                out->values[stat_set_first(left)] = values[stat_set_first(left)];
+            }
             out->leader_node = e->node_id;
         }
     }
@@ -414,9 +340,9 @@ static void on_info(void *ctx, enum rc rc, const struct queue_info *info)
     struct queue_stats_table *t = q->table;
     if (rc == RC_OK && info->leader_node != 0) {
         uint64_t values[QUEUE_STATS] = {0};
-        values_of_info(info, values);
+        figures_from_info(info, values);
         const size_t from = t->records.len;
-        put_record(&t->records, q->group, true, values, wire_mask(t->wanted.mask));
+        stats_record_put(&t->records, q->group, true, values, stats_record_ids(t->wanted.mask));
         index_record(t, &(struct piece){from, t->records.len, info->leader_node});
     }
     t->failures = rc == RC_OK ? 0 : t->failures + 1;
@@ -448,7 +374,7 @@ static bool has_leader(const struct queue_stats_table *t, uint64_t group)
     for (size_t at = (uintptr_t)map_get(&t->last_entry, group); at != 0; at = entries[at - 1].previous) {
         const size_t offset = entries[at - 1].offset;
         struct reader r = reader_of(span_of(t->records.ptr + offset, t->records.len - offset));
-        if (read_record(&r, &group, NULL)) {
+        if (stats_record_read(&r, &group, NULL)) {
             return true;
         }
     }
@@ -526,12 +452,15 @@ void queue_stats_collect(struct mgmt_request *r, const struct queue_stats_wanted
         .request = r, .wanted = *wanted, .missing = json_array(), .done = done, .ctx = ctx};
     t->wanted.mask |= STAT_BITS(STAT_TERM, 1);
     map_init_u64(&t->last_entry);
+    const stat_set ids = stats_record_ids(t->wanted.mask);
     json_t *request = json_pack("{s:s, s:[o, o]}", "verb", "local_queue_stats", "args",
-                                json_sprintf("%llu", (unsigned long long)wire_mask(t->wanted.mask)),
+                                json_sprintf("%llu", (unsigned long long)(ids & STAT_BITS(0, LOW_IDS))),
                                 json_sprintf("%llu", (unsigned long long)wanted->group));
-    if (wanted->window_ms > 0) {
+    if (wanted->window_ms > 0 || ids >> LOW_IDS != 0) {
         json_object_set_new(request, "context",
-                            json_pack("{s:I}", "window_ms", (json_int_t)wanted->window_ms));
+                            json_pack("{s:o*, s:I}", "window_ms",
+                                      wanted->window_ms > 0 ? json_integer(wanted->window_ms) : NULL,
+                                      "high_ids", (json_int_t)(ids >> LOW_IDS)));
     }
     if (wanted->is_local) {
         mgmt_ask(r->mgmt, r->mgmt->config.node_id, request, 0, on_own_node, t);

@@ -2,6 +2,7 @@
 // Questions for a queue's counts (queue_info_get): asked of the leader, wherever it is, again and again until
 // it answers or the asker's time is over. A question has no session; its token takes the place of a session's counter.
 #include "node/base/feature.h"
+#include "node/queue/figures.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
 
@@ -85,6 +86,7 @@ void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, cons
         buf_u64(&lane->out, info.rate_limited_ms);
         buf_u64(&lane->out, info.held_back);
         buf_u8(&lane->out, rc == RC_OK && queue_forecast_is_possible(r));
+        figures_write_tagged(&lane->out, &info);
     }
     queue_lane_end(lane, at);
 }
@@ -257,6 +259,7 @@ void queue_question_item(struct queue_service *q, const struct queue_item *item)
         info.unacked_bytes = reader_u64(&r);
         read_newer_counts(&r, &info);
         const bool can_forecast = reader_left(&r) > 0 && reader_u8(&r) != 0;
+        figures_read_tagged(&r, &info);
         if (r.is_bad) {
             q->metrics.bad_items++;
         } else if (rc == RC_OK) {

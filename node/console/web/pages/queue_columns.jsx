@@ -1,4 +1,5 @@
 // The columns that the list of queues can have. It asks only for the fields of those that are shown.
+/* global QUEUE_FIGURES */
 import { bytes, count, duration, perSecond, plural, shortNodeNames, UNKNOWN } from "../format.js";
 import { href } from "../router.js";
 import { useSession } from "../session.js";
@@ -137,10 +138,7 @@ export const queueColumns = (hasVhosts) => [
     optional({ label: "Replicas", fields: REPLICA_FIELDS, cell: (q) => <ReplicaBadges queue={q} /> }),
     number("Ready", "messages_ready"),
     number("Unacked", "messages_unacknowledged"),
-    optional(number("Delayed", "messages_delayed")),
-    optional(number("Groups", "message_groups")),
-    optional(number("Blocked", "messages_blocked")),
-    optional(number("Dead letters", "messages_dlx")),
+    ...QUEUE_FIGURES.filter(([, label]) => label).map(([field, label]) => optional(number(label, field))),
     { ...number("Total", "messages"), fields: "messages,messages_dlx", cell: (q) => <Total queue={q} /> },
     optional(number("Size", "message_bytes", bytes)),
     optional(number("Memory", "memory", bytes)),
