@@ -184,7 +184,8 @@ enum rc queue_command_decode(struct span payload, struct queue_command *out)
         return RC_MALFORMED;
     }
     memcpy(&out->fixed, p, sizeof(out->fixed));
-    if (out->fixed.version != QUEUE_COMMAND_VERSION) {
+    const bool is_level = out->fixed.version >= CLUSTER_LEVEL_SIXTH && out->fixed.version <= CLUSTER_LEVEL_OWN;
+    if (out->fixed.version != QUEUE_COMMAND_VERSION && !is_level) {
         return RC_MALFORMED;
     }
     out->session = (struct queue_session_id){
@@ -404,7 +405,7 @@ void queue_counters_read(struct reader *r, struct queue_counters *out)
     }
 }
 
-// The levels that changed what an existing command does, highest first.
+// The levels that have a flag, highest first.
 static const struct {
     uint8_t level;
     uint16_t flag;
@@ -426,10 +427,21 @@ uint16_t queue_level_flags(uint32_t level)
     return flags;
 }
 
-uint8_t queue_flags_level(uint16_t flags)
+void queue_command_set_level(struct queue_command_wire *fixed, uint32_t level)
 {
+    fixed->flags |= queue_level_flags(level);
+    if (level >= CLUSTER_LEVEL_SIXTH) {
+        fixed->version = (uint8_t)level;
+    }
+}
+
+uint8_t queue_command_level(const struct queue_command_wire *fixed)
+{
+    if (fixed->version != QUEUE_COMMAND_VERSION) {
+        return fixed->version;
+    }
     for (size_t i = 0; i < LEVEL_FLAGS; i++) {
-        if (flags & level_flags[i].flag) {
+        if (fixed->flags & level_flags[i].flag) {
             return level_flags[i].level;
         }
     }

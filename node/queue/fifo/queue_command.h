@@ -9,6 +9,7 @@
 #include "node/queue/queue_modify.h"
 #include "node/queue/queue_pause.h"
 
+// A session sends this version. From CLUSTER_LEVEL_SIXTH on, the leader logs the cluster's level in its place.
 enum { QUEUE_COMMAND_VERSION = 1 };
 
 enum queue_command_kind {
@@ -105,9 +106,10 @@ enum queue_command_flag {
     // Set by the leader from CLUSTER_LEVEL_FIFTH on. A command without it does exactly what version 0.3 made of it.
     QUEUE_FLAG_FIFTH_LEVEL = 8192,
 };
-// The flags with which a leader marks its commands at a cluster level, and the level that such flags stand for.
-uint16_t queue_level_flags(uint32_t level);
-uint8_t queue_flags_level(uint16_t flags);
+uint16_t queue_level_flags(uint32_t level);  // The flags that a command has at a cluster level.
+// The leader marks each command with the cluster level whose rules it follows, and every replica reads that.
+void queue_command_set_level(struct queue_command_wire *fixed, uint32_t level);
+uint8_t queue_command_level(const struct queue_command_wire *fixed);
 
 // Behind the fixed part of ENQUEUE; then exchange, keys, header, annotations, body.
 // A key: u16 length, its top bit set if BCC; bytes.

@@ -357,7 +357,7 @@ void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct q
     if (c->fixed.stamp_ms > f->stamp_ms) {
         f->stamp_ms = c->fixed.stamp_ms;
     }
-    f->command_level = queue_flags_level(c->fixed.flags);
+    f->command_level = queue_command_level(&c->fixed);
     if (!feature_is_enabled(FEATURE_QUEUE_SETTINGS, f->command_level) && queue_settings_need_full_form(&f->settings)) {
         f->command_level = (uint8_t)feature_level(FEATURE_QUEUE_SETTINGS);
     }

@@ -118,7 +118,7 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
         return RC_BUSY;
     }
     fixed.stamp_ms = queue_clock_now(r);
-    fixed.flags |= queue_level_flags(queue_service_level(r->service));
+    queue_command_set_level(&fixed, queue_service_level(r->service));
     struct glog_part parts[2] = {{.ptr = &fixed, .len = sizeof(fixed)},
                                  {.ptr = payload.ptr + sizeof(fixed), .len = payload.len - sizeof(fixed)}};
     uint64_t term;
