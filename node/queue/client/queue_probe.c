@@ -7,6 +7,7 @@
 // session sends the get as a command.
 #include "node/base/feature.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
+#include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
 

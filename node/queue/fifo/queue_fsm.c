@@ -10,7 +10,6 @@
 #include "node/base/feature.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
-#include "node/queue/fifo/queue_groups.h"
 #include <stdlib.h>
 
 void queue_effects_init(struct queue_effects *fx)
@@ -80,13 +79,13 @@ void queue_fsm_init(struct queue_fsm *f, const struct queue_settings *settings)
     *f = (struct queue_fsm){0};
     queue_settings_copy(&f->settings, settings);
     queue_ready_init(&f->ready);
-    queue_fsm_groups_configure(f, 0, false);
+    ready_form_configure(f, 0, false);
 }
 
 void queue_fsm_deinit(struct queue_fsm *f)
 {
-    if (queue_fsm_groups(f)) {
-        queue_fsm_groups_free(f);
+    if (ready_form(f)->release) {
+        ready_form(f)->release(f);
     }
     while (f->busy) {
         struct queue_fsm_session *s = list_entry(f->busy->sessions.next, struct queue_fsm_session, link);
@@ -289,7 +288,7 @@ static void apply_configure(struct queue_fsm *f, uint64_t index, const struct qu
     const bool had_groups = queue_rules_of(&f->settings)->group_by != QUEUE_GROUP_BY_NONE;
     queue_settings_release(&f->settings);
     queue_settings_copy(&f->settings, s);
-    queue_fsm_groups_configure(f, index, had_groups);
+    ready_form_configure(f, index, had_groups);
     queue_dedup_forget(f);
     if (!f->busy || is_same_rule) {
         return;  // Who is active, or is to take over, stays.
@@ -374,16 +373,16 @@ void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct q
     queue_fsm_checkout(f, index, fx);
     if (f->may_expire && !f->has_more) {
         queue_fsm_expire_head(f, 0);
-        if (queue_fsm_groups(f)) {
-            queue_fsm_groups_expire(f, false);
+        if (ready_form(f)->expire) {
+            ready_form(f)->expire(f, false);
         }
     }
     if (has_allowance) {
         queue_restored_shrink(f, before);
     }
     queue_fsm_enforce_limits(f);
-    if (queue_fsm_groups(f)) {
-        queue_fsm_groups_end_command(f);
+    if (ready_form(f)->end_command) {
+        ready_form(f)->end_command(f);
     }
     if (queue_fsm_has_pace(f)) {
         queue_pace_end(f);
@@ -441,12 +440,10 @@ void queue_fsm_check(const struct queue_fsm *f)
     assert(map_count(&extra->added.by_index) <= queue_fsm_live_count(f));
     assert(f->transient_count <= queue_fsm_live_count(f));
     assert(f->transient_count > 0 || f->transient_bytes == 0);
-    if (extra->groups) {
-        queue_groups_check(extra->groups);
-        assert(extra->groups->unsettled <= f->unacked_count + extra->delayed.count);
-        assert(extra->groups->scheduled <= extra->schedule.count);
+    if (ready_form(f)->check) {
+        ready_form(f)->check(f);
     }
-    assert(count + queue_fsm_grouped_ready(f) == f->ready_count);
+    assert(count + ready_form_summary(f).ready == f->ready_count);
     assert(f->ready_count > 0 || f->ready_bytes == 0);
     uint32_t sessions = 0, consumers = 0, attached = 0;
     if (f->busy) {

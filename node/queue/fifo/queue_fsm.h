@@ -256,19 +256,6 @@ void queue_fsm_new_term(struct queue_fsm *f);
 void queue_fsm_restart(struct queue_fsm *f);
 
 const struct queue_extra *queue_fsm_extra(const struct queue_fsm *f);  // Never NULL.
-// The index of the message groups (queue_groups.h), or NULL.
-static inline struct queue_groups *queue_fsm_groups(const struct queue_fsm *f)
-{
-    return f->extra ? f->extra->groups : NULL;
-}
-uint64_t queue_fsm_blocked(const struct queue_fsm *f);  // Ready messages of groups that may not deliver now.
-// Whether a consumer with room could be given a message, as far as the groups decide that.
-static inline bool queue_fsm_has_deliverable(const struct queue_fsm *f)
-{
-    return f->ready_count > 0 && (!queue_fsm_groups(f) || f->ready_count > queue_fsm_blocked(f));
-}
-void queue_fsm_groups_info(const struct queue_fsm *f, struct queue_info *info);  // Sets the counts of groups.
-queue_ref queue_fsm_groups_next(const struct queue_fsm *f);  // Of a queue with groups: the next delivery, or 0.
 // The annotations that consumers have added to the message at this index, or none. Borrowed until the next change.
 struct span queue_fsm_added(const struct queue_fsm *f, uint64_t index);
 uint64_t queue_fsm_dead_count(const struct queue_fsm *f);

@@ -418,13 +418,7 @@ static uint64_t give(struct queue_fsm *f, struct queue_fsm_consumer *c, struct q
 
 uint64_t queue_consumer_take(struct queue_fsm *f, struct queue_fsm_consumer *c, struct queue_effects *fx)
 {
-    if (queue_fsm_groups(f)) {
-        return give(f, c, queue_fsm_groups_pop_next(f), fx);
-    }
-    struct queue_returned m;
-    bool has = queue_fsm_pop_head(f, &m);
-    assert(has);
-    return give(f, c, m, fx);
+    return give(f, c, ready_form(f)->pop_next(f), fx);
 }
 
 // The consumer was given a message: it is the turn of the next one.

@@ -46,9 +46,7 @@ void queue_fsm_die(struct queue_fsm *f, queue_ref ref, struct queue_death death)
         queue_fsm_drop(f, ref);
         return;
     }
-    if (queue_fsm_groups(f)) {
-        queue_fsm_groups_leave(f, ref);
-    }
+    ready_form(f)->note(f, ref, READY_GONE);
     queue_dead_push(f, (struct queue_dead_letter){.ref = ref, .death = death});
     f->extra->counters.dead_lettered[death.reason]++;
 }

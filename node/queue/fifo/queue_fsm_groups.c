@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Message groups in the state machine (docs/reference/message-groups.md).
+// Message groups as a form of the ready messages (ready_form.h, docs/reference/message-groups.md).
 //
 // Messages with a key are in the index (queue_groups.h), and count in `ready_count` and `ready_bytes` like
 // all others. The ordinary lists hold the keyless group, and the earlier messages, which were there before
@@ -33,16 +33,41 @@ static void decrease(uint64_t *count, uint64_t by)
 
 // ---- counts ----
 
-uint64_t queue_fsm_blocked(const struct queue_fsm *f)
+static uint64_t deliverable(const struct queue_fsm *f)
 {
-    const struct queue_groups *g = queue_fsm_groups(f);
-    return g ? g->blocked : 0;
+    return f->ready_count - f->extra->groups->blocked;
 }
 
-uint64_t queue_fsm_grouped_ready(const struct queue_fsm *f)
+static struct ready_summary summary(const struct queue_fsm *f)
 {
-    const struct queue_groups *g = queue_fsm_groups(f);
-    return g ? g->ready : 0;
+    const struct queue_groups *g = f->extra->groups;
+    return (struct ready_summary){.ready = g->ready,
+                                  .returned = g->returned_count,
+                                  .by_priority = g->by_priority,
+                                  .memory_bytes = queue_groups_bytes(g),
+                                  .snapshot_bytes = g->members.count * 32 + g->table.count * 16ull};
+}
+
+static queue_ref visit(const struct queue_fsm *f, uint64_t from, void (*each)(void *ctx, queue_ref ref),
+                       void *ctx)
+{
+    const struct queue_members *members = &f->extra->groups->members;
+    struct queue_members_cursor at = queue_members_after(members, from > 0 ? from - 1 : 0);
+    for (const struct queue_member *m; (m = queue_members_next(members, &at)) != NULL;) {
+        if (queue_member_is_ready(m)) {
+            each(ctx, m->ref);
+        }
+    }
+    const struct queue_member *oldest = queue_members_oldest_ready(members);
+    return oldest ? oldest->ref : 0;
+}
+
+static void check(const struct queue_fsm *f)
+{
+    const struct queue_groups *g = f->extra->groups;
+    queue_groups_check(g);
+    assert(g->unsettled <= f->unacked_count + f->extra->delayed.count);
+    assert(g->scheduled <= f->extra->schedule.count);
 }
 
 static uint64_t keyless_unsettled(const struct queue_fsm *f)
@@ -70,33 +95,18 @@ static uint64_t deliverable_at_once(const struct queue_groups *g)
     return count;
 }
 
-void queue_fsm_groups_info(const struct queue_fsm *f, struct queue_info *info)
+static void describe(const struct queue_fsm *f, struct queue_info *info)
 {
-    const struct queue_groups *g = queue_fsm_groups(f);
-    if (g) {
-        info->groups = g->table.count + (keyless_live(f) > g->state.earlier_live);
-        info->blocked = g->blocked;
-        info->held_back = max_u64(info->held_back, g->ready - deliverable_at_once(g));
-        info->before_grouping = g->state.earlier_ready;
-    }
-}
-
-void queue_fsm_groups_count_ready(struct queue_fsm *f, queue_ref ref, bool is_added)
-{
-    struct queue_groups_state *state = &f->extra->groups->state;
-    if (queue_ref_index(ref) >= state->began_index) {
-        return;
-    }
-    if (is_added) {
-        state->earlier_ready++;
-    } else {
-        decrease(&state->earlier_ready, 1);
-    }
+    const struct queue_groups *g = f->extra->groups;
+    info->groups = g->table.count + (keyless_live(f) > g->state.earlier_live);
+    info->blocked = g->blocked;
+    info->held_back = max_u64(info->held_back, g->ready - deliverable_at_once(g));
+    info->before_grouping = g->state.earlier_ready;
 }
 
 // ---- settings ----
 
-void queue_fsm_groups_configure(struct queue_fsm *f, uint64_t index, bool had_groups)
+void ready_form_configure(struct queue_fsm *f, uint64_t index, bool had_groups)
 {
     const struct queue_rules *rules = queue_rules_of(&f->settings);
     if (rules->group_by == QUEUE_GROUP_BY_NONE) {
@@ -116,17 +126,17 @@ void queue_fsm_groups_configure(struct queue_fsm *f, uint64_t index, bool had_gr
     queue_groups_set_mode(g, rules->groups_are_fair, rules->groups_are_fair ? fair_concurrency : 1);
 }
 
-void queue_fsm_groups_free(struct queue_fsm *f)
+static void release(struct queue_fsm *f)
 {
     queue_groups_destroy(f->extra->groups);
     f->extra->groups = NULL;
 }
 
-void queue_fsm_groups_end_command(struct queue_fsm *f)
+static void end_command(struct queue_fsm *f)
 {
     struct queue_groups *g = f->extra->groups;
     if (g->members.count == 0 && queue_rules_of(&f->settings)->group_by == QUEUE_GROUP_BY_NONE) {
-        queue_fsm_groups_free(f);
+        release(f);
     } else {
         queue_groups_trim(g);
     }
@@ -134,7 +144,7 @@ void queue_fsm_groups_end_command(struct queue_fsm *f)
 
 // ---- in and back ----
 
-bool queue_fsm_groups_admit(struct queue_fsm *f, const struct queue_command *c, uint64_t *fingerprint)
+static bool admit(struct queue_fsm *f, const struct queue_command *c, uint64_t *fingerprint)
 {
     const struct queue_rules *rules = queue_rules_of(&f->settings);
     struct reader keys = reader_of(c->enqueue.keys);
@@ -144,7 +154,12 @@ bool queue_fsm_groups_admit(struct queue_fsm *f, const struct queue_command *c, 
     return *fingerprint == 0 || !queue_groups_is_full(f->extra->groups, *fingerprint, max_length);
 }
 
-bool queue_fsm_groups_make_ready(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx)
+static void enter(struct queue_fsm *f, uint64_t fingerprint, queue_ref ref, uint32_t priority)
+{
+    queue_groups_add(f->extra->groups, fingerprint, ref, priority);
+}
+
+static bool add(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx)
 {
     struct queue_groups *g = f->extra->groups;
     const uint64_t index = queue_ref_index(m.ref);
@@ -169,7 +184,7 @@ bool queue_fsm_groups_make_ready(struct queue_fsm *f, struct queue_returned m, s
     return true;
 }
 
-bool queue_fsm_groups_put_back(struct queue_fsm *f, struct queue_returned m)
+static bool put_back(struct queue_fsm *f, struct queue_returned m)
 {
     if (!queue_groups_put_back(f->extra->groups, m)) {
         return false;
@@ -179,11 +194,31 @@ bool queue_fsm_groups_put_back(struct queue_fsm *f, struct queue_returned m)
     return true;
 }
 
-void queue_fsm_groups_leave(struct queue_fsm *f, queue_ref ref)
+static void note(struct queue_fsm *f, queue_ref ref, enum ready_event event)
 {
     struct queue_groups *g = f->extra->groups;
-    if (!queue_groups_leave(g, queue_ref_index(ref)) && queue_ref_index(ref) < g->state.began_index) {
-        decrease(&g->state.earlier_live, 1);
+    const uint64_t index = queue_ref_index(ref);
+    const bool is_earlier = index < g->state.began_index;
+    switch (event) {
+    case READY_LISTED:
+        g->state.earlier_ready += is_earlier;
+        break;
+    case READY_UNLISTED:
+        decrease(&g->state.earlier_ready, is_earlier);
+        break;
+    case READY_DUE:
+        queue_groups_note_due(g, index);
+        break;
+    case READY_RETRYING:
+        if (queue_groups_of(g, index)) {
+            queue_groups_hold(g, index);
+        }
+        break;
+    case READY_GONE:
+        if (!queue_groups_leave(g, index)) {
+            decrease(&g->state.earlier_live, is_earlier);
+        }
+        break;
     }
 }
 
@@ -262,7 +297,7 @@ static struct head oldest_ready(const struct queue_fsm *f)
     }
 }
 
-queue_ref queue_fsm_groups_next(const struct queue_fsm *f)
+static queue_ref next(const struct queue_fsm *f)
 {
     return next_to_deliver(f).ref;
 }
@@ -296,12 +331,12 @@ static struct queue_returned take(struct queue_fsm *f, struct head head, bool is
     return m;
 }
 
-struct queue_returned queue_fsm_groups_pop_next(struct queue_fsm *f)
+static struct queue_returned pop_next(struct queue_fsm *f)
 {
     return take(f, next_to_deliver(f), true);
 }
 
-bool queue_fsm_groups_pop_oldest(struct queue_fsm *f, struct queue_returned *out)
+static bool pop_oldest(struct queue_fsm *f, struct queue_returned *out)
 {
     if (f->ready_count == 0) {
         return false;
@@ -317,7 +352,7 @@ static bool is_expired(const struct queue_fsm *f, struct head head)
     return head.expires_at != 0 && (int64_t)head.expires_at <= f->stamp_ms;
 }
 
-bool queue_fsm_groups_expire_next(struct queue_fsm *f, uint64_t spared_index)
+static bool expire_next(struct queue_fsm *f, uint64_t spared_index)
 {
     for (int n = 0;; n++) {
         const struct head head = next_to_deliver(f);
@@ -331,7 +366,7 @@ bool queue_fsm_groups_expire_next(struct queue_fsm *f, uint64_t spared_index)
     }
 }
 
-void queue_fsm_groups_expire(struct queue_fsm *f, bool is_tick)
+static void expire(struct queue_fsm *f, bool is_tick)
 {
     for (int left = is_tick ? EXPIRE_PER_TICK : EXPIRE_PER_COMMAND; left > 0; left--) {
         const struct head head = head_of_member(queue_groups_next_to_expire(f->extra->groups));
@@ -342,6 +377,16 @@ void queue_fsm_groups_expire(struct queue_fsm *f, bool is_tick)
     }
 }
 
+static uint64_t next_expiry(const struct queue_fsm *f)
+{
+    return head_of_member(queue_groups_next_to_expire(f->extra->groups)).expires_at;
+}
+
+static void shorten_ttl(struct queue_fsm *f, uint64_t latest)
+{
+    queue_groups_shorten_ttl(f->extra->groups, latest);
+}
+
 // ---- removing ----
 
 static void forget(void *ctx, queue_ref ref)
@@ -349,20 +394,17 @@ static void forget(void *ctx, queue_ref ref)
     queue_fsm_forget(ctx, ref);
 }
 
-void queue_fsm_groups_purge(struct queue_fsm *f, bool forgets_each)
+static void purge(struct queue_fsm *f, bool forgets_each)
 {
     f->ready_count -= f->extra->groups->ready;
     queue_groups_purge(f->extra->groups, forgets_each ? forget : NULL, f);
-}
-
-void queue_fsm_groups_cleared(struct queue_fsm *f)
-{
+    queue_fsm_purge_lists(f, forgets_each);
     struct queue_groups_state *state = &f->extra->groups->state;
     decrease(&state->earlier_live, state->earlier_ready);
     state->earlier_ready = 0;
 }
 
-bool queue_fsm_groups_remove_queued(struct queue_fsm *f, uint64_t index)
+static bool remove_queued(struct queue_fsm *f, uint64_t index)
 {
     const struct queue_member *m = queue_members_find(&f->extra->groups->members, index);
     if (!m || m->state != MEMBER_QUEUED) {
@@ -390,8 +432,7 @@ static bool forget_chosen(void *ctx, queue_ref ref)
     return true;
 }
 
-uint64_t queue_fsm_groups_remove_returned(struct queue_fsm *f, bool (*is_chosen)(void *ctx, queue_ref ref),
-                                          void *ctx)
+static uint64_t remove_returned(struct queue_fsm *f, bool (*is_chosen)(void *ctx, queue_ref ref), void *ctx)
 {
     const uint64_t before = f->ready_count;
     struct choice choice = {.fsm = f, .is_chosen = is_chosen, .ctx = ctx};
@@ -399,38 +440,54 @@ uint64_t queue_fsm_groups_remove_returned(struct queue_fsm *f, bool (*is_chosen)
     return before - f->ready_count;
 }
 
-void queue_fsm_groups_drop_transient(struct queue_fsm *f)
+static uint64_t remove_chosen(struct queue_fsm *f, struct span indexes, ready_choice_fn *is_chosen, void *ctx)
 {
+    uint64_t removed = remove_returned(f, is_chosen, ctx);
+    for (struct reader r = reader_of(indexes); reader_left(&r) >= sizeof(uint64_t);) {
+        removed += remove_queued(f, reader_u64(&r));
+    }
+    return removed;
+}
+
+static bool is_transient(void *ctx, queue_ref ref)
+{
+    (void)ctx;
+    return (ref & QUEUE_REF_TRANSIENT) != 0;
+}
+
+static void drop_transient(struct queue_fsm *f)
+{
+    remove_returned(f, is_transient, NULL);
     const struct queue_members *members = &f->extra->groups->members;
     struct queue_members_cursor at = {0};
     for (const struct queue_member *m; (m = queue_members_next(members, &at)) != NULL;) {
         const uint64_t index = queue_ref_index(m->ref);
-        if ((m->ref & QUEUE_REF_TRANSIENT) && queue_fsm_groups_remove_queued(f, index)) {
+        if ((m->ref & QUEUE_REF_TRANSIENT) && remove_queued(f, index)) {
             at = queue_members_after(members, index);
         }
     }
 }
-
-// ---- snapshots ----
-
-enum rc queue_fsm_groups_restored(struct queue_fsm *f)
-{
-    const struct queue_groups *g = queue_fsm_groups(f);
-    if (!g) {
-        return queue_rules_of(&f->settings)->group_by == QUEUE_GROUP_BY_NONE ? RC_OK : RC_MALFORMED;
-    }
-    struct queue_members_cursor at = {0};
-    for (const struct queue_member *m; (m = queue_members_next(&g->members, &at)) != NULL;) {
-        if (queue_member_is_ready(m)) {
-            const uint64_t size = queue_fsm_size(f, m->ref);
-            f->ready_count++;
-            f->ready_bytes += size;
-            f->may_expire |= m->expires_at != 0;
-            f->transient_count += (m->ref & QUEUE_REF_TRANSIENT) != 0;
-            f->transient_bytes += m->ref & QUEUE_REF_TRANSIENT ? size : 0;
-        }
-    }
-    const bool is_whole = g->unsettled <= f->unacked_count + f->extra->delayed.count &&
-                          g->scheduled <= f->extra->schedule.count;
-    return is_whole ? RC_OK : RC_MALFORMED;
-}
+const struct ready_form ready_form_groups = {
+    .admit = admit,
+    .enter = enter,
+    .add = add,
+    .put_back = put_back,
+    .note = note,
+    .deliverable = deliverable,
+    .next = next,
+    .pop_next = pop_next,
+    .pop_for_limit = pop_oldest,
+    .purge = purge,
+    .remove = remove_chosen,
+    .drop_transient = drop_transient,
+    .expire_next = expire_next,
+    .expire = expire,
+    .next_expiry = next_expiry,
+    .shorten_ttl = shorten_ttl,
+    .visit = visit,
+    .summary = summary,
+    .describe = describe,
+    .check = check,
+    .end_command = end_command,
+    .release = release,
+};

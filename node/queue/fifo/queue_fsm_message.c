@@ -3,12 +3,11 @@
 //
 // Ready messages lie in three places. `returns` holds what consumers of a quorum queue gave back, and is
 // served first. The buckets hold messages that were never delivered. The `requeued` heap holds messages that
-// are back at their original position, which is in front of the bucket of their priority. A message with
-// the key of a group is in none of them (queue_fsm_groups.c).
+// are back at their original position, which is in front of the bucket of their priority. These are the
+// ordinary lists. The form of a queue may keep messages elsewhere (ready_form.h).
 #include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
-#include "node/queue/fifo/queue_groups.h"
 #include "node/queue/fifo/queue_view.h"
 #include <stdlib.h>
 
@@ -59,25 +58,19 @@ void queue_fsm_count_ready(struct queue_fsm *f, queue_ref ref)
 {
     f->ready_count++;
     f->ready_bytes += queue_fsm_size(f, ref);
-    if (queue_fsm_groups(f)) {
-        queue_fsm_groups_count_ready(f, ref, true);
-    }
+    ready_form(f)->note(f, ref, READY_LISTED);
 }
 
 void queue_fsm_uncount_ready(struct queue_fsm *f, queue_ref ref)
 {
     f->ready_count--;
     f->ready_bytes -= queue_fsm_size(f, ref);
-    if (queue_fsm_groups(f)) {
-        queue_fsm_groups_count_ready(f, ref, false);
-    }
+    ready_form(f)->note(f, ref, READY_UNLISTED);
 }
 
 void queue_fsm_drop(struct queue_fsm *f, queue_ref ref)
 {
-    if (queue_fsm_groups(f)) {
-        queue_fsm_groups_leave(f, ref);
-    }
+    ready_form(f)->note(f, ref, READY_GONE);
     queue_fsm_forget(f, ref);
 }
 
@@ -131,11 +124,6 @@ static bool is_over(const struct queue_fsm *f, int64_t max_length, int64_t max_b
     return exceeds(max_length, count) || exceeds(max_bytes, bytes);
 }
 
-static bool pop_for_limit(struct queue_fsm *f, struct queue_returned *out)
-{
-    return queue_fsm_groups(f) ? queue_fsm_groups_pop_oldest(f, out) : queue_fsm_pop_head(f, out);
-}
-
 void queue_fsm_enforce_limits(struct queue_fsm *f)
 {
     const struct queue_settings *s = &f->settings;
@@ -147,7 +135,7 @@ void queue_fsm_enforce_limits(struct queue_fsm *f)
         const struct queue_load allowed = queue_fsm_extra(f)->allowance;
         const int64_t max_length = queue_restored_limit(s->max_length, allowed.count);
         const int64_t max_bytes = queue_restored_limit(s->max_length_bytes, allowed.bytes);
-        while (!f->has_more && is_over(f, max_length, max_bytes) && pop_for_limit(f, &m)) {
+        while (!f->has_more && is_over(f, max_length, max_bytes) && ready_form(f)->pop_for_limit(f, &m)) {
             queue_fsm_die_counted(f, m, MESSAGE_MAXLEN);
         }
     } else if (f->is_rejecting) {
@@ -236,12 +224,8 @@ void queue_fsm_make_ready(struct queue_fsm *f, queue_ref ref, uint32_t priority,
     const uint64_t deadline = deadline_of(f, ttl_ms);
     f->may_expire = deadline != 0 || (f->may_expire && queue_fsm_live_count(f) > 0);
     const struct queue_returned m = {.ref = ref, .terms = terms_of(f, priority, deadline)};
-    if (queue_fsm_groups(f)) {
-        if (queue_fsm_groups_make_ready(f, m, fx)) {
-            return;
-        }
-    } else if (f->ready_count == 0 && queue_consumer_offer(f, m, fx)) {
-        return;  // A checkout would do the same, but only after a bucket was allocated for this one message.
+    if (ready_form(f)->add(f, m, fx)) {
+        return;
     }
     queue_ready_push(&f->ready, priority, ref, deadline);
     queue_fsm_count_ready(f, ref);
@@ -269,7 +253,7 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
         return is_duplicate;
     }
     uint64_t group = 0;
-    if (queue_fsm_groups(f) && !queue_fsm_groups_admit(f, c, &group)) {
+    if (!ready_form(f)->admit(f, c, &group)) {
         queue_fsm_count_drops(f, QUEUE_DROP_GROUP_FULL, 1);
         return false;
     }
@@ -303,7 +287,7 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
             feature_is_enabled(FEATURE_DELAYS, f->command_level) ? c->enqueue.fixed.delay_ms : 0};
     }
     if (group != 0) {
-        queue_groups_add(f->extra->groups, group, ref, priority);
+        ready_form(f)->enter(f, group, ref, priority);
     }
     if (restored) {
         queue_restored_place(f, ref, priority, &c->enqueue.fixed, fx);
@@ -325,7 +309,8 @@ bool queue_fsm_is_requeued_next(const struct queue_fsm *f)
 
 bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out)
 {
-    if (f->ready_count == 0 || (queue_fsm_groups(f) && f->ready_count == queue_fsm_grouped_ready(f))) {
+    if (f->ready_count == 0 ||
+        (f->ready.top == 0 && f->returns.count == 0 && !queue_fsm_is_requeued_next(f))) {
         return false;
     }
     if (f->returns.count > 0) {
@@ -374,7 +359,7 @@ bool queue_fsm_peek(const struct queue_fsm *f, uint64_t position, struct queue_r
     if (position == 0 || position > f->ready_count) {
         return false;
     }
-    if (queue_fsm_groups(f)) {
+    if (!ready_form(f)->is_plain) {
         *out = peek_by_arrival(f, position);
         return true;
     }
@@ -410,7 +395,7 @@ bool queue_fsm_peek(const struct queue_fsm *f, uint64_t position, struct queue_r
 
 void queue_fsm_push_returned(struct queue_fsm *f, struct queue_returned m)
 {
-    if (queue_fsm_groups(f) && queue_fsm_groups_put_back(f, m)) {
+    if (ready_form(f)->put_back(f, m)) {
         return;
     }
     queue_returns_push(&f->returns, m);
@@ -420,7 +405,7 @@ void queue_fsm_push_returned(struct queue_fsm *f, struct queue_returned m)
 void queue_fsm_push_requeued(struct queue_fsm *f, struct queue_returned m)
 {
     assert(m.terms.level > 0);
-    if (queue_fsm_groups(f) && queue_fsm_groups_put_back(f, m)) {
+    if (ready_form(f)->put_back(f, m)) {
         return;
     }
     queue_heap_push(&queue_fsm_make_extra(f)->requeued, (uint64_t)(QUEUE_PRIORITIES_CLASSIC - m.terms.level),
@@ -455,6 +440,19 @@ void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_s
 
 // ---- purge and restart ----
 
+void queue_fsm_purge_lists(struct queue_fsm *f, bool forgets_each)
+{
+    if (!forgets_each && queue_fsm_extra(f)->requeued.count == 0) {
+        queue_ready_clear(&f->ready);
+        queue_returns_clear(&f->returns);
+        f->ready_count = 0;
+    }
+    for (struct queue_returned m; queue_fsm_pop_head(f, &m);) {
+        queue_fsm_drop(f, m.ref);
+    }
+    f->ready_bytes = 0;
+}
+
 uint64_t queue_fsm_purge(struct queue_fsm *f, const struct queue_command *c)
 {
     uint64_t count = f->ready_count + queue_dead_purge(f, c) + queue_fsm_unschedule(f, NULL, NULL);
@@ -467,21 +465,7 @@ uint64_t queue_fsm_purge(struct queue_fsm *f, const struct queue_command *c)
     }
     // Without large, transient or annotated messages there is nothing to undo for each one.
     const bool forgets_each = f->big || f->transient_count > 0 || queue_fsm_extra(f)->added.bytes > 0;
-    if (queue_fsm_groups(f)) {
-        queue_fsm_groups_purge(f, forgets_each);
-    }
-    if (!forgets_each && queue_fsm_extra(f)->requeued.count == 0) {
-        queue_ready_clear(&f->ready);
-        queue_returns_clear(&f->returns);
-        f->ready_count = 0;
-    }
-    for (struct queue_returned m; queue_fsm_pop_head(f, &m);) {
-        queue_fsm_drop(f, m.ref);
-    }
-    f->ready_bytes = 0;
-    if (queue_fsm_groups(f)) {
-        queue_fsm_groups_cleared(f);
-    }
+    ready_form(f)->purge(f, forgets_each);
     queue_fsm_count_drops(f, QUEUE_DROP_PURGED, count);
     return count;
 }
@@ -494,9 +478,8 @@ static bool is_transient_ref(void *ctx, queue_ref ref)
 
 static void drop_transient(struct queue_fsm *f)
 {
-    if (queue_fsm_groups(f)) {
-        queue_fsm_groups_remove_returned(f, is_transient_ref, NULL);
-        queue_fsm_groups_drop_transient(f);
+    if (ready_form(f)->drop_transient) {
+        ready_form(f)->drop_transient(f);
     }
     struct queue_ready kept = {0};
     struct queue_heap requeued = {0};

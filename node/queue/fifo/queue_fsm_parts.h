@@ -2,6 +2,7 @@
 // What the files of the state machine share among themselves. Not for others.
 #pragma once
 #include "node/queue/fifo/queue_fsm.h"
+#include "node/queue/fifo/ready_form.h"
 
 // Added to a period that must not end early. Stamps are rounded down, and each leader's clock is up to a
 // millisecond off the wall clock from which it was set.
@@ -15,6 +16,8 @@ void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct q
 void queue_fsm_set_ahead_max(struct queue_fsm *f, uint32_t count);
 
 // queue_fsm_message.c: where messages go.
+// Empties the ordinary lists. Without `forgets_each`, there is nothing to undo for a single message.
+void queue_fsm_purge_lists(struct queue_fsm *f, bool forgets_each);
 struct queue_extra *queue_fsm_make_extra(struct queue_fsm *f);
 void queue_fsm_count_drops(struct queue_fsm *f, enum queue_drop reason, uint64_t count);
 bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c, struct queue_effects *fx);  // False: refused.
@@ -41,32 +44,6 @@ uint64_t queue_fsm_deadline(const struct queue_fsm *f, int64_t ttl_ms);  // From
 void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms);         // No message lives longer than that from now on.
 void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms, struct queue_effects *fx);
 bool queue_fsm_delay(struct queue_fsm *f, struct queue_returned m, bool is_failed);  // False: no delay applies.
-
-// queue_fsm_groups.c
-uint64_t queue_fsm_grouped_ready(const struct queue_fsm *f);  // Ready messages with a key.
-// After the settings have changed at this index. `had_groups` is of the old ones.
-void queue_fsm_groups_configure(struct queue_fsm *f, uint64_t index, bool had_groups);
-MUST_USE enum rc queue_fsm_groups_restored(struct queue_fsm *f);  // The last step of a restore.
-// The rest are only for a queue with queue_fsm_groups.
-void queue_fsm_groups_free(struct queue_fsm *f);
-void queue_fsm_groups_end_command(struct queue_fsm *f);
-// Reads the key of an enqueue, which is 0 if it has none. False: its group is full.
-bool queue_fsm_groups_admit(struct queue_fsm *f, const struct queue_command *c, uint64_t *fingerprint);
-// These two return false if the message is left to the ordinary lists.
-bool queue_fsm_groups_make_ready(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx);
-bool queue_fsm_groups_put_back(struct queue_fsm *f, struct queue_returned m);
-void queue_fsm_groups_count_ready(struct queue_fsm *f, queue_ref ref, bool is_added);
-void queue_fsm_groups_leave(struct queue_fsm *f, queue_ref ref);       // It is dropped or dies.
-struct queue_returned queue_fsm_groups_pop_next(struct queue_fsm *f);  // There must be a deliverable one.
-bool queue_fsm_groups_pop_oldest(struct queue_fsm *f, struct queue_returned *out);
-bool queue_fsm_groups_expire_next(struct queue_fsm *f, uint64_t spared_index);  // As queue_fsm_expire_next.
-void queue_fsm_groups_expire(struct queue_fsm *f, bool is_tick);  // The next ready messages of all groups.
-void queue_fsm_groups_purge(struct queue_fsm *f, bool forgets_each);  // It leaves `ready_bytes` to the caller.
-void queue_fsm_groups_cleared(struct queue_fsm *f);                   // The ordinary lists were emptied at once.
-bool queue_fsm_groups_remove_queued(struct queue_fsm *f, uint64_t index);  // If it was never delivered.
-uint64_t queue_fsm_groups_remove_returned(struct queue_fsm *f, bool (*is_chosen)(void *ctx, queue_ref ref),
-                                          void *ctx);
-void queue_fsm_groups_drop_transient(struct queue_fsm *f);  // Those that were never delivered.
 
 // queue_fsm_modify.c
 // Before the consumer's deliveries in this range are settled.

@@ -113,11 +113,8 @@ void queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, struct
         filter_heap(&r, &f->extra->delayed, take_delayed);
         r.removed += (uint32_t)queue_fsm_unschedule(f, is_ref_chosen, &r);
     }
-    if (queue_fsm_groups(f)) {
-        r.removed += (uint32_t)queue_fsm_groups_remove_returned(f, is_ref_chosen, &r);
-        for (uint32_t i = 0; i < r.count; i++) {
-            r.removed += queue_fsm_groups_remove_queued(f, index_at(&r, i));
-        }
+    if (ready_form(f)->remove) {
+        r.removed += (uint32_t)ready_form(f)->remove(f, r.indexes, is_ref_chosen, &r);
     }
     queue_ready_filter(&f->ready, r.count - r.removed, take_ready, &r);
     f->has_more = f->has_more && f->ready_count > 0;

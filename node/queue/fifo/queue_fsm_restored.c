@@ -6,7 +6,6 @@
 // in for its limits. A new message then pushes out only as much as it needs. The allowance shrinks with each
 // message that leaves in another way, and ends when a limit is lowered.
 #include "node/queue/fifo/queue_fsm_parts.h"
-#include "node/queue/fifo/queue_groups.h"
 
 struct queue_load queue_restored_load(const struct queue_fsm *f)
 {
@@ -25,9 +24,7 @@ static void await_retry(struct queue_fsm *f, queue_ref ref, uint32_t priority,
                                       .level = (priority + 1) & 0x1ff};
     struct queue_extra *extra = queue_fsm_make_extra(f);
     f->may_expire |= expires;
-    if (extra->groups && queue_groups_of(extra->groups, queue_ref_index(ref))) {
-        queue_groups_hold(extra->groups, queue_ref_index(ref));
-    }
+    ready_form(f)->note(f, ref, READY_RETRYING);
     queue_heap_push(&extra->delayed, due, (struct queue_returned){.ref = ref, .terms = terms});
     extra->delayed_bytes += queue_fsm_size(f, ref);
 }

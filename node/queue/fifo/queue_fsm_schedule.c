@@ -4,7 +4,6 @@
 // Such a message waits in the schedule. When it is due it joins the end of its priority, as if it had been
 // published then. That happens at a tick, and before each publish so that no later message overtakes it.
 #include "node/queue/fifo/queue_fsm_parts.h"
-#include "node/queue/fifo/queue_groups.h"
 
 // One command makes at most this many ready. The leader goes on ticking while more are due.
 enum { RELEASE_PER_COMMAND = 8192 };
@@ -38,9 +37,7 @@ void queue_fsm_release_due(struct queue_fsm *f, struct queue_effects *fx)
         const struct queue_scheduled m = queue_schedule_pop(&f->extra->schedule);
         const int64_t ttl = (int64_t)m.ttl_ms;
         f->extra->schedule.bytes -= queue_fsm_size(f, m.ref);
-        if (queue_fsm_groups(f)) {
-            queue_groups_note_due(f->extra->groups, queue_ref_index(m.ref));
-        }
+        ready_form(f)->note(f, m.ref, READY_DUE);
         queue_fsm_make_ready(f, m.ref, m.priority, ttl == QUEUE_SCHEDULE_NO_TTL ? -1 : ttl, fx);
     }
 }

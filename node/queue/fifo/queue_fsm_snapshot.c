@@ -14,7 +14,6 @@
 #include "node/base/crc32c.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
-#include "node/queue/fifo/queue_groups.h"
 #include <stdlib.h>
 
 enum { TAG_PART = 1, TAG_READY = 2, TAG_READY_WORDS = 3, PART_BYTES = LIMIT_SNAPSHOT_CHUNK_BYTES - 64 };
@@ -31,7 +30,7 @@ struct queue_snapshot {
     struct buf others;    // queue_ref of every message that is not in a run, for the live set.
     struct buf pinned;    // struct live_range: entries that scans still need, which may be live anyway.
     struct queue_lists lists;
-    struct queue_groups_frozen *groups;  // May be NULL.
+    struct ready_frozen *form;  // May be NULL.
     struct queue_unsynced unsynced;  // Until its chunk is written.
     uint8_t replication;  // Until its chunk is written.
     uint32_t ahead_max;   // Likewise.
@@ -199,7 +198,7 @@ struct queue_snapshot *queue_fsm_freeze(struct queue_fsm *f)
     buf_deinit(&extra);
     collect_refs(f, &s->others);
     queue_lists_freeze(f, &s->lists);
-    s->groups = queue_groups_freeze(queue_fsm_groups(f), queue_fsm_extra(f)->counters.dropped[QUEUE_DROP_GROUP_FULL]);
+    s->form = ready_form_freeze(f);
     s->unsynced = queue_fsm_extra(f)->unsynced;
     s->replication = f->replication;
     s->ahead_max = queue_fsm_ahead_max(f);
@@ -242,7 +241,7 @@ bool queue_snapshot_chunk(struct queue_snapshot *s, struct buf *to)
     if (s->runs_at < s->runs.len) {
         return write_runs(s, to);
     }
-    if (queue_lists_chunk(&s->lists, to) || queue_groups_chunk(s->groups, to)) {
+    if (queue_lists_chunk(&s->lists, to) || ready_frozen_chunk(s->form, to)) {
         return true;
     }
     if (s->unsynced.is_on || s->unsynced.lost_before != 0) {
@@ -281,7 +280,7 @@ void queue_snapshot_free(struct queue_snapshot *s)
     buf_deinit(&s->others);
     buf_deinit(&s->pinned);
     queue_lists_free(&s->lists);
-    queue_groups_frozen_free(s->groups);
+    ready_frozen_free(s->form);
     free(s);
 }
 
@@ -327,7 +326,7 @@ void queue_snapshot_live(struct queue_snapshot *s, struct buf *out)
         memcpy(&ref, s->others.ptr + at, sizeof(ref));
         add_index(&ranges, queue_ref_index(ref));
     }
-    queue_groups_indexes(s->groups, add_index, &ranges);
+    ready_frozen_indexes(s->form, add_index, &ranges);
     buf_span_bytes(&ranges, buf_span(&s->pinned));
     queue_schedule_indexes(s->lists.scheduled, s->lists.scheduled_count, add_index, &ranges);
     size_t count = ranges.len / sizeof(struct live_range);
@@ -362,9 +361,7 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f)
          extra->delayed.count * 32ull + queue_fsm_dead_count(f) * 16 +
          extra->schedule.count * sizeof(struct queue_scheduled) +
          ((uint64_t)extra->ids.count + extra->doubtful.count) * sizeof(struct queue_id) + extra->added.bytes;
-    if (extra->groups) {
-        n += extra->groups->members.count * 32 + extra->groups->table.count * 16ull;
-    }
+    n += ready_form_summary(f).snapshot_bytes;
     if (f->busy) {
         n += f->busy->sessions_count * 80ull + f->busy->consumers_count * 80ull;
     }
@@ -374,7 +371,7 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f)
 uint64_t queue_fsm_digest(struct queue_fsm *f)
 {
     struct queue_snapshot *s = queue_fsm_freeze(f);
-    uint32_t rest = crc32c(f->replication | s->ahead_max << 8, s->rest.ptr, s->rest.len), ready = queue_lists_digest(&s->lists, queue_groups_digest(s->groups));
+    uint32_t rest = crc32c(f->replication | s->ahead_max << 8, s->rest.ptr, s->rest.len), ready = queue_lists_digest(&s->lists, ready_frozen_digest(s->form));
     rest ^= (uint32_t)(s->unsynced.lost_before << 1 | s->unsynced.is_on);
     struct queue_run run;
     for (size_t at = 0; at < s->runs.len; at += sizeof(run)) {
@@ -427,9 +424,8 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
 {
     struct reader in = reader_of(chunk);
     const uint8_t tag = reader_u8(&in);
-    if (tag >= QUEUE_TAG_GROUPS_FIRST && tag <= QUEUE_TAG_GROUPS_LAST) {
-        struct queue_extra *extra = queue_fsm_make_extra(r->fsm);
-        return queue_groups_restore(&extra->groups, &extra->counters.dropped[QUEUE_DROP_GROUP_FULL], tag, &in);
+    if (ready_form_owns_tag(tag)) {
+        return ready_form_restore_chunk(r->fsm, tag, &in);
     }
     switch (tag) {
     case TAG_READY:
@@ -672,20 +668,16 @@ static enum rc restore_rest(struct queue_fsm *f, struct span rest)
     return f->extra ? RC_MALFORMED : RC_OK;  // Dead letters without their settings.
 }
 
+static enum rc restore_and_count(struct queue_fsm *f, struct span rest)
+{
+    const enum rc rc = restore_rest(f, rest);
+    count_messages(f);
+    return rc;
+}
+
 enum rc queue_restore_end(struct queue_restore *r)
 {
-    // The groups' counts have the messages of the rest already, so those are put back without them.
-    struct queue_groups *groups = queue_fsm_groups(r->fsm);
-    if (groups) {
-        r->fsm->extra->groups = NULL;
-    }
-    enum rc rc = restore_rest(r->fsm, buf_span(&r->rest));
-    count_messages(r->fsm);
-    if (groups) {
-        r->fsm->extra->groups = groups;
-    }
-    const enum rc groups_rc = queue_fsm_groups_restored(r->fsm);
-    rc = rc == RC_OK ? groups_rc : rc;
+    const enum rc rc = ready_form_restore_end(r->fsm, restore_and_count, buf_span(&r->rest));
     if (rc == RC_OK && r->ahead_max <= LIMIT_EARLY_DELIVERIES) {
         queue_fsm_set_ahead_max(r->fsm, r->ahead_max);
     }

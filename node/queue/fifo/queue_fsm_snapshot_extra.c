@@ -74,7 +74,7 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
     if (f->busy) {
         put_busy(to, f->busy);
     }
-    const bool has_chunks = queue_fsm_has_pace(f) || extra->groups ||
+    const bool has_chunks = queue_fsm_has_pace(f) || !ready_form(f)->is_plain ||
                             extra->counters.dropped[QUEUE_DROP_GROUP_FULL] > 0 || extra->schedule.count > 0 ||
                             extra->allowance.count > 0 || extra->added.bytes > 0 ||
                             extra->doubtful.count > 0 || extra->counters.dropped[QUEUE_DROP_DAMAGED] > 0;

@@ -6,7 +6,6 @@
 // delivered, so nothing is delivered after its deadline. A tick looks at the head of every list, and the
 // leader proposes one when queue_fsm_due has come.
 #include "node/queue/fifo/queue_fsm_parts.h"
-#include "node/queue/fifo/queue_groups.h"
 
 static bool has_passed(const struct queue_fsm *f, uint64_t deadline)
 {
@@ -63,8 +62,8 @@ void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms)
         shorten_heap(&f->extra->requeued, latest);
         shorten_heap(&f->extra->delayed, latest);
     }
-    if (queue_fsm_groups(f)) {
-        queue_groups_shorten_ttl(f->extra->groups, latest);
+    if (ready_form(f)->shorten_ttl) {
+        ready_form(f)->shorten_ttl(f, latest);
     }
     if (!f->busy) {
         return;
@@ -107,7 +106,7 @@ void queue_fsm_expire_head(struct queue_fsm *f, uint64_t spared_index)
 bool queue_fsm_expire_next(struct queue_fsm *f, uint64_t spared_index)
 {
     queue_fsm_expire_head(f, spared_index);
-    return !queue_fsm_groups(f) || queue_fsm_groups_expire_next(f, spared_index);
+    return !ready_form(f)->expire_next || ready_form(f)->expire_next(f, spared_index);
 }
 
 static void expire_bucket(struct queue_fsm *f, const struct queue_bucket *b, uint32_t priority)
@@ -144,8 +143,8 @@ void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms, struct queue_e
     for (const struct queue_bucket *b; (b = queue_ready_below(&f->ready, &priority)) != NULL;) {
         expire_bucket(f, b, priority);
     }
-    if (queue_fsm_groups(f)) {
-        queue_fsm_groups_expire(f, true);
+    if (ready_form(f)->expire) {
+        ready_form(f)->expire(f, true);
     }
 }
 
@@ -170,9 +169,8 @@ int64_t queue_fsm_due(const struct queue_fsm *f)
     if (extra->requeued.count > 0) {
         due = sooner(due, extra->requeued.items[0].message.terms.expires_at);
     }
-    const struct queue_member *grouped = extra->groups ? queue_groups_next_to_expire(extra->groups) : NULL;
-    if (grouped) {
-        due = sooner(due, grouped->expires_at);
+    if (ready_form(f)->next_expiry) {
+        due = sooner(due, ready_form(f)->next_expiry(f));
     }
     uint32_t priority = f->ready.top;
     for (const struct queue_bucket *b; (b = queue_ready_below(&f->ready, &priority)) != NULL;) {

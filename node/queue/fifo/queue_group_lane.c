@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Message groups in a view (queue_group_lane.h).
 #include "node/queue/fifo/queue_group_lane.h"
+#include "node/base/minmax.h"
 #include "node/queue/fifo/queue_view.h"
 #include <stdlib.h>
 
@@ -10,9 +11,19 @@ struct aside {
 };
 #define DUE_LATER (1ull << 63)
 
-bool queue_group_lane_admits(struct queue_group_lane *l, const struct queue_groups *g,
+uint64_t queue_group_lane_after(const struct queue_fsm *f, const struct queue_scan_options *o)
+{
+    const struct queue_groups *g = queue_fsm_extra(f)->groups;
+    if (g && o->has_group && o->group == 0) {  // Earlier messages are not in the keyless group.
+        return max_u64(o->after, g->state.began_index);
+    }
+    return o->after;
+}
+
+bool queue_group_lane_admits(struct queue_group_lane *l, const struct queue_fsm *f,
                              const struct queue_scan_options *o, struct queue_viewed *m)
 {
+    const struct queue_groups *g = queue_fsm_extra(f)->groups;
     if (!g || (!o->has_group && !o->keeps_group_order) || m->state == QUEUE_IS_DEAD_LETTER) {
         return !o->has_group;
     }
@@ -102,9 +113,22 @@ static void advance(struct queue_group_lane *l)
     } while (l->head && !gives(l, l->head));
 }
 
-uint64_t queue_group_lane_open(struct queue_group_lane *l, const struct queue_groups *g,
-                               const struct queue_scan_options *o)
+uint64_t queue_group_lane_open(struct queue_group_lane *l, const struct queue_fsm *f,
+                               const struct queue_scan_options *o,
+                               void (*add)(const void *ctx, struct queue_returned m), const void *ctx)
 {
+    const struct queue_groups *g = queue_fsm_extra(f)->groups;
+    if (!g) {
+        return 0;
+    }
+    uint32_t pos = 0;
+    for (const struct queue_heap *h; (h = map_next(&g->returned, &pos, NULL, NULL)) != NULL;) {
+        for (uint32_t i = 0; i < h->count; i++) {
+            struct queue_returned m = h->items[i].message;
+            m.terms.expires_at = queue_members_find(&g->members, queue_ref_index(m.ref))->expires_at;
+            add(ctx, m);
+        }
+    }
     l->only_group = o->has_group && o->group != 0 ? queue_group_find(&g->table, o->group) : 0;
     if (!(o->states >> QUEUE_IS_READY & 1) || (o->has_group && l->only_group == 0)) {
         return 0;

@@ -6,6 +6,7 @@
 // messages of such groups, and those that have yet to join one, are set aside and given last.
 #pragma once
 #include "node/queue/fifo/queue_groups.h"
+#include "node/queue/fifo/ready_form.h"
 #include "node/queue/queue_scan.h"
 
 struct queue_viewed;
@@ -21,13 +22,16 @@ struct queue_group_lane {
     size_t aside_at;
 };
 
-// Whether the view takes a message that it has found elsewhere. One that is set aside is not taken. `g` may
-// be NULL.
-bool queue_group_lane_admits(struct queue_group_lane *l, const struct queue_groups *g,
+// The index behind which the view begins.
+uint64_t queue_group_lane_after(const struct queue_fsm *f, const struct queue_scan_options *o);
+// Whether the view takes a message that it has found elsewhere. One that is set aside is not taken.
+bool queue_group_lane_admits(struct queue_group_lane *l, const struct queue_fsm *f,
                              const struct queue_scan_options *o, struct queue_viewed *m);
-// After all those calls. Returns a number that is not less than that of the lane's messages.
-uint64_t queue_group_lane_open(struct queue_group_lane *l, const struct queue_groups *g,
-                               const struct queue_scan_options *o);
+// After all those calls. It passes the returned messages of groups to `add`, and returns a number that is not
+// less than that of the lane's messages.
+uint64_t queue_group_lane_open(struct queue_group_lane *l, const struct queue_fsm *f,
+                               const struct queue_scan_options *o,
+                               void (*add)(const void *ctx, struct queue_returned m), const void *ctx);
 void queue_group_lane_pop(struct queue_group_lane *l, struct queue_viewed *out);  // It must have a head.
 bool queue_group_lane_pop_aside(struct queue_group_lane *l, struct queue_viewed *out);
 void queue_group_lane_close(struct queue_group_lane *l);

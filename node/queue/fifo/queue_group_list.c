@@ -123,7 +123,7 @@ void queue_group_list(const struct queue_fsm *f, uint32_t limit, struct buf *row
 {
     assert(limit > 0);
     *view = (struct queue_view){.last = UINT64_MAX};
-    struct listing l = {.groups = queue_fsm_groups(f), .count = 1};
+    struct listing l = {.groups = queue_fsm_extra(f)->groups, .count = 1};
     if (!l.groups) {
         return;
     }

@@ -72,23 +72,6 @@ void queue_groups_filter_returned(struct queue_groups *g, bool (*take)(void *ctx
 void queue_groups_shorten_ttl(struct queue_groups *g, uint64_t latest);
 void queue_groups_trim(struct queue_groups *g);  // Frees the memory of groups that have gone, if it is much.
 
-// ---- snapshots (queue_groups_snapshot.c) ----
-
-enum { QUEUE_TAG_GROUPS_FIRST = 30, QUEUE_TAG_GROUPS_LAST = 34 };
-
-struct queue_groups_frozen;
-// `g` may be NULL. So is the result if there is nothing to write.
-struct queue_groups_frozen *queue_groups_freeze(const struct queue_groups *g, uint64_t refused);
-bool queue_groups_chunk(struct queue_groups_frozen *z, struct buf *to);  // False: nothing was left to write.
-uint32_t queue_groups_digest(const struct queue_groups_frozen *z);
-// Calls `each` with the index of every member in the state MEMBER_QUEUED or MEMBER_RETURNED, ascending.
-void queue_groups_indexes(const struct queue_groups_frozen *z, void (*each)(struct buf *to, uint64_t index),
-                          struct buf *to);
-void queue_groups_frozen_free(struct queue_groups_frozen *z);
-// `in` is behind the tag. The first chunk makes `*g`.
-MUST_USE enum rc queue_groups_restore(struct queue_groups **g, uint64_t *refused, uint8_t tag,
-                                      struct reader *in);
-
 // ---- for queue_groups_snapshot.c ----
 
 // Brings the heaps and the count of blocked messages up to date with the group, or removes it if it is empty.

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// The message groups in a snapshot (queue_groups.h). docs/internals/formats.md describes the chunks.
+// The message groups in a snapshot (ready_form.h). docs/internals/formats.md describes the chunks.
 //
 // A group is named by its fingerprint, and its list is written as the sequence of its indexes. So a restore
 // builds the index with its ordinary operations, a chunk at a time, and no bytes can make it inconsistent.
 #include "node/base/crc32c.h"
 #include "node/base/mem.h"
 #include "node/base/steps.h"
+#include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_groups.h"
 #include <stdlib.h>
 
 // In the order in which they are written.
-enum tag { TAG_STATE = QUEUE_TAG_GROUPS_FIRST, TAG_MEMBERS, TAG_GROUPS, TAG_ORDER, TAG_RETURNED, TAG_END };
-static_assert((int)TAG_RETURNED == (int)QUEUE_TAG_GROUPS_LAST, "the range of the tags");
+enum tag { TAG_STATE = 30, TAG_MEMBERS, TAG_GROUPS, TAG_ORDER, TAG_RETURNED, TAG_END };
 enum { RECORDS_PER_CHUNK = 4096 };  // Restoring them takes a few milliseconds.
 
 struct member_disk {
@@ -32,7 +32,7 @@ struct frozen_group {
     uint64_t turn;  // Twice the turn, plus 1 if it is reordered.
 };
 
-struct queue_groups_frozen {
+struct ready_frozen {
     uint64_t refused;
     bool has_groups;
     struct queue_groups_state state;
@@ -64,13 +64,15 @@ static void freeze_returned(const struct queue_groups *g, struct buf *to)
     }
 }
 
-struct queue_groups_frozen *queue_groups_freeze(const struct queue_groups *g, uint64_t refused)
+struct ready_frozen *ready_form_freeze(const struct queue_fsm *f)
 {
+    const struct queue_groups *g = queue_fsm_extra(f)->groups;
+    const uint64_t refused = queue_fsm_extra(f)->counters.dropped[QUEUE_DROP_GROUP_FULL];
     if (!g && refused == 0) {
         return NULL;
     }
-    struct queue_groups_frozen *z = mem_alloc(sizeof(*z));
-    *z = (struct queue_groups_frozen){.refused = refused, .has_groups = g != NULL, .tag = TAG_STATE};
+    struct ready_frozen *z = mem_alloc(sizeof(*z));
+    *z = (struct ready_frozen){.refused = refused, .has_groups = g != NULL, .tag = TAG_STATE};
     if (!g) {
         return z;
     }
@@ -88,7 +90,7 @@ struct queue_groups_frozen *queue_groups_freeze(const struct queue_groups *g, ui
     return z;
 }
 
-void queue_groups_frozen_free(struct queue_groups_frozen *z)
+void ready_frozen_free(struct ready_frozen *z)
 {
     if (z) {
         queue_members_clear(&z->members);
@@ -99,7 +101,7 @@ void queue_groups_frozen_free(struct queue_groups_frozen *z)
     }
 }
 
-void queue_groups_indexes(const struct queue_groups_frozen *z, void (*each)(struct buf *to, uint64_t index),
+void ready_frozen_indexes(const struct ready_frozen *z, void (*each)(struct buf *to, uint64_t index),
                           struct buf *to)
 {
     struct queue_members_cursor at = {0};
@@ -112,7 +114,7 @@ void queue_groups_indexes(const struct queue_groups_frozen *z, void (*each)(stru
 
 // ---- writing ----
 
-static struct member_disk member_record(const struct queue_groups_frozen *z, const struct queue_member *m)
+static struct member_disk member_record(const struct ready_frozen *z, const struct queue_member *m)
 {
     const uint64_t expires_at = queue_member_is_ready(m) ? m->expires_at : 0;
     return (struct member_disk){.ref = m->ref,
@@ -122,7 +124,7 @@ static struct member_disk member_record(const struct queue_groups_frozen *z, con
 }
 
 // The index of the message that follows in its group's list, or 0.
-static uint64_t successor(const struct queue_groups_frozen *z, uint64_t index)
+static uint64_t successor(const struct ready_frozen *z, uint64_t index)
 {
     const struct queue_member *m = queue_members_find(&z->members, index);
     while (m->link != 0) {
@@ -136,7 +138,7 @@ static uint64_t successor(const struct queue_groups_frozen *z, uint64_t index)
 
 // This spares the worker from copying them. Every index of a list but the first is also a link in that list,
 // so only the first is left when they are all combined by exclusive or.
-static uint64_t *find_heads(const struct queue_groups_frozen *z)
+static uint64_t *find_heads(const struct ready_frozen *z)
 {
     uint64_t *heads = mem_zalloc((z->groups_len + 1ull) * sizeof(*heads));
     struct queue_members_cursor at = {0};
@@ -150,7 +152,7 @@ static uint64_t *find_heads(const struct queue_groups_frozen *z)
 
 // Each of these appends one record, or returns false at the end.
 
-static bool put_member(struct queue_groups_frozen *z, struct buf *to)
+static bool put_member(struct ready_frozen *z, struct buf *to)
 {
     for (const struct queue_member *m; (m = queue_members_next(&z->members, &z->member_at)) != NULL;) {
         if (m->state != MEMBER_REMOVED) {
@@ -162,7 +164,7 @@ static bool put_member(struct queue_groups_frozen *z, struct buf *to)
     return false;
 }
 
-static bool put_group(struct queue_groups_frozen *z, struct buf *to)
+static bool put_group(struct ready_frozen *z, struct buf *to)
 {
     while (z->at < z->groups_len) {
         const struct frozen_group *group = &z->groups[z->at++];
@@ -175,7 +177,7 @@ static bool put_group(struct queue_groups_frozen *z, struct buf *to)
     return false;
 }
 
-static bool put_queued(struct queue_groups_frozen *z, struct buf *to)
+static bool put_queued(struct ready_frozen *z, struct buf *to)
 {
     if (!z->heads) {
         z->heads = find_heads(z);
@@ -191,7 +193,7 @@ static bool put_queued(struct queue_groups_frozen *z, struct buf *to)
     return true;
 }
 
-static bool put_returned(struct queue_groups_frozen *z, struct buf *to)
+static bool put_returned(struct ready_frozen *z, struct buf *to)
 {
     if (z->at == z->returned.len) {
         return false;
@@ -201,10 +203,10 @@ static bool put_returned(struct queue_groups_frozen *z, struct buf *to)
     return true;
 }
 
-bool queue_groups_chunk(struct queue_groups_frozen *z, struct buf *to)
+bool ready_frozen_chunk(struct ready_frozen *z, struct buf *to)
 {
-    static bool (*const put[])(struct queue_groups_frozen *, struct buf *) = {put_member, put_group,
-                                                                              put_queued, put_returned};
+    static bool (*const put[])(struct ready_frozen *, struct buf *) = {put_member, put_group, put_queued,
+                                                                       put_returned};
     if (z && z->tag == TAG_STATE) {
         buf_u8(to, (uint8_t)z->tag++);
         buf_u64(to, z->refused);
@@ -226,7 +228,7 @@ bool queue_groups_chunk(struct queue_groups_frozen *z, struct buf *to)
 }
 
 // It is a sum wherever the order depends on the numbers of the groups.
-uint32_t queue_groups_digest(const struct queue_groups_frozen *z)
+uint32_t ready_frozen_digest(const struct ready_frozen *z)
 {
     if (!z) {
         return 0;
@@ -346,13 +348,19 @@ static bool restore_returned(struct queue_groups *g, struct reader *in)
     return true;
 }
 
-enum rc queue_groups_restore(struct queue_groups **g, uint64_t *refused, uint8_t tag, struct reader *in)
+bool ready_form_owns_tag(uint8_t tag)
+{
+    return tag >= TAG_STATE && tag < TAG_END;
+}
+
+enum rc ready_form_restore_chunk(struct queue_fsm *f, uint8_t tag, struct reader *in)
 {
     static bool (*const restore[])(struct queue_groups *, struct reader *) = {
         restore_member, restore_group, restore_queued, restore_returned};
-    assert(tag >= TAG_STATE && tag < TAG_END);
+    assert(ready_form_owns_tag(tag));
+    struct queue_groups **g = &queue_fsm_make_extra(f)->groups;
     if (tag == TAG_STATE) {
-        return restore_state(g, refused, in);
+        return restore_state(g, &f->extra->counters.dropped[QUEUE_DROP_GROUP_FULL], in);
     }
     while (reader_left(in) > 0) {
         if (!*g || !restore[tag - TAG_MEMBERS](*g, in)) {
@@ -360,4 +368,43 @@ enum rc queue_groups_restore(struct queue_groups **g, uint64_t *refused, uint8_t
         }
     }
     return RC_OK;
+}
+
+static enum rc count_restored(struct queue_fsm *f)
+{
+    const struct queue_groups *g = queue_fsm_extra(f)->groups;
+    if (!g) {
+        return queue_rules_of(&f->settings)->group_by == QUEUE_GROUP_BY_NONE ? RC_OK : RC_MALFORMED;
+    }
+    struct queue_members_cursor at = {0};
+    for (const struct queue_member *m; (m = queue_members_next(&g->members, &at)) != NULL;) {
+        if (queue_member_is_ready(m)) {
+            const uint64_t size = queue_fsm_size(f, m->ref);
+            f->ready_count++;
+            f->ready_bytes += size;
+            f->may_expire |= m->expires_at != 0;
+            f->transient_count += (m->ref & QUEUE_REF_TRANSIENT) != 0;
+            f->transient_bytes += m->ref & QUEUE_REF_TRANSIENT ? size : 0;
+        }
+    }
+    const bool is_whole = g->unsettled <= f->unacked_count + f->extra->delayed.count &&
+                          g->scheduled <= f->extra->schedule.count;
+    return is_whole ? RC_OK : RC_MALFORMED;
+}
+
+enum rc ready_form_restore_end(struct queue_fsm *f,
+                               enum rc (*restore_rest)(struct queue_fsm *f, struct span rest),
+                               struct span rest)
+{
+    // The groups' counts have the messages of the rest already, so those are put back without them.
+    struct queue_groups *groups = queue_fsm_extra(f)->groups;
+    if (groups) {
+        f->extra->groups = NULL;
+    }
+    const enum rc rc = restore_rest(f, rest);
+    if (groups) {
+        f->extra->groups = groups;
+    }
+    const enum rc groups_rc = count_restored(f);
+    return rc == RC_OK ? groups_rc : rc;
 }

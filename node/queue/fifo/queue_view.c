@@ -5,6 +5,7 @@
 // lane passes over them: they are the ones that are not above everything before them.
 #include "node/queue/fifo/queue_view.h"
 #include "node/base/minmax.h"
+#include "node/queue/fifo/ready_form.h"
 #include <stdlib.h>
 
 enum { OTHERS_KEPT = 16384 };  // By a view that need not be whole. It holds twice as many while it is made.
@@ -19,7 +20,7 @@ struct lane {
 struct builder {
     struct queue_view *view;
     const struct queue_scan_options *options;
-    const struct queue_groups *groups;  // May be NULL.
+    const struct queue_fsm *fsm;
 };
 
 static const struct queue_run *runs_of(const struct queue_view *v)
@@ -54,7 +55,7 @@ static void add(const struct builder *b, struct queue_viewed m)
     struct queue_view *v = b->view;
     const uint64_t index = queue_ref_index(m.ref);
     if (index <= b->options->after || index > v->last || !(b->options->states >> m.state & 1) ||
-        !queue_group_lane_admits(&v->grouped, b->groups, b->options, &m)) {
+        !queue_group_lane_admits(&v->grouped, b->fsm, b->options, &m)) {
         return;
     }
     buf_bytes(&v->others, &m, sizeof(m));
@@ -111,7 +112,8 @@ static void add_bucket(const struct builder *b, const struct queue_bucket *bucke
     if (bucket->count == 0 || !(b->options->states >> state & 1)) {
         return;
     }
-    if (b->options->has_group && (b->options->group != 0 || !b->groups || state != QUEUE_IS_READY)) {
+    if (b->options->has_group &&
+        (b->options->group != 0 || ready_form(b->fsm)->is_plain || state != QUEUE_IS_READY)) {
         return;
     }
     struct lane lane = {.run = (uint32_t)(v->runs.len / sizeof(struct queue_run)),
@@ -151,17 +153,9 @@ static void add_unsettled(const struct builder *b, const struct queue_busy *busy
     }
 }
 
-static void add_grouped(const struct builder *b)
+static void add_returned_to_group(const void *builder, struct queue_returned m)
 {
-    uint32_t pos = 0;
-    for (const struct queue_heap *h; (h = map_next(&b->groups->returned, &pos, NULL, NULL)) != NULL;) {
-        for (uint32_t i = 0; i < h->count; i++) {
-            struct queue_returned m = h->items[i].message;
-            m.terms.expires_at = queue_members_find(&b->groups->members, queue_ref_index(m.ref))->expires_at;
-            add_returned(b, m, QUEUE_IS_READY, 0);
-        }
-    }
-    b->view->count += queue_group_lane_open(&b->view->grouped, b->groups, b->options);
+    add_returned(builder, m, QUEUE_IS_READY, 0);
 }
 
 void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const struct queue_scan_options *o)
@@ -169,10 +163,8 @@ void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const stru
     *v = (struct queue_view){.last = o->last};
     const struct queue_extra *extra = queue_fsm_extra(f);
     struct queue_scan_options options = *o;
-    if (o->has_group && o->group == 0 && extra->groups) {  // Earlier messages are not in the keyless group.
-        options.after = max_u64(o->after, extra->groups->state.began_index);
-    }
-    const struct builder b = {.view = v, .options = &options, .groups = extra->groups};
+    options.after = queue_group_lane_after(f, o);
+    const struct builder b = {.view = v, .options = &options, .fsm = f};
     for (uint32_t i = 0; i < f->returns.count; i++) {
         add_returned(&b, *queue_returns_at(&f->returns, i), QUEUE_IS_READY, 0);
     }
@@ -196,9 +188,7 @@ void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const stru
     for (const struct queue_bucket *bucket; (bucket = queue_ready_below(&f->ready, &priority)) != NULL;) {
         add_bucket(&b, bucket, QUEUE_IS_READY);
     }
-    if (extra->groups) {
-        add_grouped(&b);
-    }
+    v->count += queue_group_lane_open(&v->grouped, f, &options, add_returned_to_group, &b);
     queue_view_sort(v);
     v->appended_from = v->others.len / sizeof(struct queue_viewed);
     v->count += v->appended_from;

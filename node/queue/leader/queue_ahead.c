@@ -10,6 +10,7 @@
 #include "node/base/feature.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_preview.h"
+#include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
 
@@ -72,7 +73,7 @@ static bool is_allowed(struct queue_replica *r)
     // After a crash, early deliveries would repeat earlier messages of a group while a later one is held.
     return r->service->stop_step == QUEUE_RUNNING &&
            feature_is_enabled(FEATURE_EARLY_DELIVERIES, queue_service_level(r->service)) &&
-           !queue_fsm_groups(queue_replica_state(r)) &&
+           ready_form(queue_replica_state(r))->is_plain &&
            (!d || queue_service_now(r->service) >= d->ahead_paused_until);
 }
 

@@ -2,6 +2,7 @@
 // Consumer capacity: the share of recent time in which no ready message waited for a consumer to have room.
 // The leader looks once in each of its turns, and computes only when that state changes.
 #include "node/queue/fifo/queue_fsm_pace.h"
+#include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_leader.h"
 #include "node/queue/queue_measure.h"
 

@@ -13,6 +13,7 @@
 // All reads are charged to BUDGET_QUEUE_READS. When it is spent, consumers wait in line for their next read. When it is
 // tight, a consumer that cannot be sent anything gives up what was read for it, so that stuck ones cannot use it up.
 #include "node/base/log.h"
+#include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_leader.h"
 #include "proto/record.h"
 #include <stdlib.h>
@@ -150,7 +151,7 @@ static struct queue_cold *plan(const struct queue_server_consumer *c, uint64_t a
         cold->last = u->number;
     }
     if (share < QUEUE_COLD_BYTES || c->fsm->is_cancelled || f->busy->consumers_count != 1 || f->returns.count > 0 ||
-        queue_fsm_extra(f)->requeued.count > 0 || queue_fsm_groups(f)) {
+        queue_fsm_extra(f)->requeued.count > 0 || !ready_form(f)->is_plain) {
         return cold;
     }
     queue_ref refs[QUEUE_COLD_INDEXES];

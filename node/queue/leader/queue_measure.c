@@ -2,7 +2,7 @@
 // The measures of a quorum or classic queue (queue_measure.h). Nothing is kept up to date for them: they are
 // worked out from the state, with one step for each chunk of the ready list and for each other message.
 #include "node/queue/queue_measure.h"
-#include "node/queue/fifo/queue_groups.h"
+#include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_leader.h"
 #include "node/queue/queue_use.h"
 #include "proto/record.h"
@@ -37,8 +37,9 @@ static void add_cached(struct census *c, queue_ref ref)
     c->cached_bytes += queue_fsm_size(c->fsm, ref);
 }
 
-static void add_message(struct census *c, queue_ref ref)
+static void add_message(void *census, queue_ref ref)
 {
+    struct census *c = census;
     c->oldest = older_of(c->oldest, ref);
     if (is_cached(c, ref)) {
         add_cached(c, ref);
@@ -64,20 +65,6 @@ static void add_bucket(struct census *c, const struct queue_bucket *b)
     }
 }
 
-// The log keeps its newest entries in memory, so the walk is short.
-static void add_grouped(struct census *c, const struct queue_groups *g)
-{
-    const struct queue_member *m = queue_members_oldest_ready(&g->members);
-    c->oldest = older_of(c->oldest, m ? m->ref : 0);
-    struct queue_members_cursor at =
-        queue_members_after(&g->members, c->cached_from > 0 ? c->cached_from - 1 : 0);
-    while ((m = queue_members_next(&g->members, &at)) != NULL) {
-        if (queue_member_is_ready(m)) {
-            add_message(c, m->ref);
-        }
-    }
-}
-
 static void count_ready(struct census *c)
 {
     const struct queue_fsm *f = c->fsm;
@@ -88,8 +75,9 @@ static void count_ready(struct census *c)
     for (uint32_t i = 0; i < f->returns.count; i++) {
         add_message(c, queue_returns_at(&f->returns, i)->ref);
     }
-    if (queue_fsm_groups(f)) {
-        add_grouped(c, queue_fsm_groups(f));
+    if (ready_form(f)->visit) {  // The log keeps its newest entries in memory, so the walk is short.
+        const queue_ref oldest = ready_form(f)->visit(f, c->cached_from, add_message, c);
+        c->oldest = older_of(c->oldest, oldest);
     }
     const struct queue_heap *requeued = &queue_fsm_extra(f)->requeued;
     for (uint32_t i = 0; i < requeued->count; i++) {
@@ -133,7 +121,7 @@ static uint64_t state_bytes(const struct queue_replica *r)
                  x->doubtful.count * sizeof(struct queue_id) +
                  ((uint64_t)x->ids.slots_cap + x->doubtful.slots_cap) * sizeof(x->ids.slots[0]) +
                  (x->window_cap + x->dead.count) * sizeof(struct queue_dead_letter);
-        bytes += x->groups ? queue_groups_bytes(x->groups) : 0;
+        bytes += ready_form_summary(f).memory_bytes;
     }
     return bytes + (r->leading && r->leading->serving ? r->leading->serving->held.bytes : 0);
 }
@@ -146,7 +134,7 @@ uint64_t queue_replica_bytes(struct queue_service *q, uint64_t group)
     }
     const struct queue_fsm *f = queue_replica_state(r);
     const struct queue_fsm_consumer *consumer = NULL;
-    const uint64_t listed = f->ready_count - (queue_fsm_groups(f) ? queue_fsm_groups(f)->ready : 0);
+    const uint64_t listed = f->ready_count - ready_form_summary(f).ready;
     uint64_t cached_from;
     return group_memory(r->handle, &cached_from) + state_bytes(r) + listed * sizeof(queue_ref) +
            f->unacked_count * sizeof(consumer->unsettled[0]);
@@ -167,11 +155,11 @@ static void measure_memory(const struct census *ready, const struct census *unac
 
 static void measure_priorities(const struct queue_fsm *f, struct queue_measures *out)
 {
-    const struct queue_groups *g = queue_fsm_groups(f);
+    const uint32_t *others = ready_form_summary(f).by_priority;
     uint32_t priority = QUEUE_PRIORITIES_CLASSIC;
     const struct queue_bucket *b = queue_ready_below(&f->ready, &priority);
-    for (uint32_t at = g ? QUEUE_PRIORITIES_CLASSIC : f->ready.top; at-- > 0;) {
-        uint64_t count = g ? g->by_priority[at] : 0;
+    for (uint32_t at = others ? QUEUE_PRIORITIES_CLASSIC : f->ready.top; at-- > 0;) {
+        uint64_t count = others ? others[at] : 0;
         if (b && priority == at) {
             count += b->count;
             b = queue_ready_below(&f->ready, &priority);
@@ -198,8 +186,7 @@ static void measure_messages(const struct queue_fsm *f, struct queue_measures *o
     queue_measures_set(out, MEASURE_DEAD_LETTER_BYTES, x->dead_bytes);
     queue_measures_set(out, MEASURE_IDS_IN_DOUBT, x->doubtful.count);
     queue_measures_set(out, MEASURE_RETURNED,
-                       (uint64_t)f->returns.count + x->requeued.count +
-                           (x->groups ? x->groups->returned_count : 0));
+                       (uint64_t)f->returns.count + x->requeued.count + ready_form_summary(f).returned);
     if (!f->settings.is_classic || f->settings.max_priority > 0) {
         measure_priorities(f, out);
     }
@@ -254,25 +241,12 @@ static void measure_times(const struct queue_replica *r, uint64_t wanted, struct
     }
 }
 
-// The ready message that is delivered next, or 0.
-static queue_ref next_ready(const struct queue_fsm *f)
-{
-    if (queue_fsm_groups(f)) {
-        return queue_fsm_groups_next(f);
-    }
-    if (f->returns.count > 0) {
-        return queue_returns_at(&f->returns, 0)->ref;
-    }
-    return queue_fsm_is_requeued_next(f) ? f->extra->requeued.items[0].message.ref
-                                         : queue_ready_at(&f->ready, 0);
-}
-
 // As in RabbitMQ, the head's timestamp is the lower one of the next delivery and the oldest unacknowledged.
 static enum rc measure_heads(struct queue_replica *r, const struct census *ready,
                              const struct census *unacked, struct queue_measures *out)
 {
     const queue_ref refs[QUEUE_HEADS] = {older_of(ready->oldest, unacked->oldest), unacked->oldest,
-                                         next_ready(ready->fsm)};
+                                         ready_form(ready->fsm)->next(ready->fsm)};
     struct queue_head heads[QUEUE_HEADS];
     const enum rc rc = queue_heads_get(r, refs, heads);
     if (heads[0].stamp_ms > 0) {

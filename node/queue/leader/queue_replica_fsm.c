@@ -10,6 +10,7 @@
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/slab.h"
+#include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_cuts.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
@@ -559,7 +560,9 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
         .has_waiting_consumer = queue_fsm_has_waiting_consumer(f),
     };
     queue_pace_info(r, info);
-    queue_fsm_groups_info(f, info);
+    if (ready_form(f)->describe) {
+        ready_form(f)->describe(f, info);
+    }
     if (status) {
         group_status(r->handle, status);
     }

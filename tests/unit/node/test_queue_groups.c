@@ -2,6 +2,7 @@
 // links: node/base node/queue/fifo proto gen
 // Message groups in the state machine: single rules, a plain model of all of them, snapshots and memory.
 #include "node/queue/fifo/queue_group_list.h"
+#include "node/queue/fifo/ready_form.h"
 #include "node/queue/group_key.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
@@ -117,7 +118,9 @@ static void purge(void)
 static struct queue_info counts(void)
 {
     struct queue_info info = {0};
-    queue_fsm_groups_info(&k.fsm, &info);
+    if (ready_form(&k.fsm)->describe) {
+        ready_form(&k.fsm)->describe(&k.fsm, &info);
+    }
     return info;
 }
 
@@ -418,7 +421,7 @@ START_TEST(a_million_of_one_group_do_not_hide_the_next_group)
     ck_assert_uint_eq(kit_consumer(&k, session, 1)->held, 2);
     ck_assert_uint_eq(queue_ref_index(kit_held(&k, session, 1, 1)->ref), other);
     ck_assert_uint_eq(counts().blocked, 999999);
-    ck_assert_uint_le(queue_groups_bytes(queue_fsm_groups(&k.fsm)), 24300000);
+    ck_assert_uint_le(queue_groups_bytes(queue_fsm_extra(&k.fsm)->groups), 24300000);
 }
 END_TEST
 
@@ -443,7 +446,7 @@ START_TEST(a_group_takes_under_128_bytes_and_gives_them_back)
     ck_assert_uint_eq(get(), held);
     publish_many(GROUPS, GROUPS, 1000);
     ck_assert_uint_eq(counts().groups, GROUPS + 1);
-    ck_assert_uint_le(queue_groups_bytes(queue_fsm_groups(&k.fsm)), GROUPS * (24 + 128));
+    ck_assert_uint_le(queue_groups_bytes(queue_fsm_extra(&k.fsm)->groups), GROUPS * (24 + 128));
     go_on_from_a_snapshot();
     kit_tick(&k, 2000);
     ck_assert_uint_gt(k.fsm.ready_count, GROUPS / 2);  // One command does not expire them all.
@@ -451,7 +454,7 @@ START_TEST(a_group_takes_under_128_bytes_and_gives_them_back)
         kit_tick(&k, 0);
     }
     ck_assert_uint_eq(counts().groups, 1);
-    ck_assert_uint_le(queue_groups_bytes(queue_fsm_groups(&k.fsm)), 200000);
+    ck_assert_uint_le(queue_groups_bytes(queue_fsm_extra(&k.fsm)->groups), 200000);
     publish("held");
     ck_assert_uint_eq(get(), 0);
 }
@@ -495,7 +498,7 @@ START_TEST(earlier_messages_go_first_and_later_ones_keep_their_groups)
 {
     rules.group_by = QUEUE_GROUP_BY_NONE;
     configure();
-    ck_assert_ptr_null(queue_fsm_groups(&k.fsm));
+    ck_assert_ptr_null(queue_fsm_extra(&k.fsm)->groups);
     const uint64_t first = publish("a"), second = publish("a");
     rules.group_by = QUEUE_GROUP_BY_ROUTING_KEY;
     configure();
@@ -526,7 +529,7 @@ START_TEST(earlier_messages_go_first_and_later_ones_keep_their_groups)
     settle(a1, QUEUE_ACK);
     ck_assert_uint_eq(get(), a2);
     settle(a2, QUEUE_ACK);
-    ck_assert_ptr_null(queue_fsm_groups(&k.fsm));
+    ck_assert_ptr_null(queue_fsm_extra(&k.fsm)->groups);
 }
 END_TEST
 
@@ -619,8 +622,8 @@ START_TEST(a_damaged_snapshot_is_refused_or_restores_a_consistent_index)
     kit_snapshot(&k.fsm, &bytes);
     for (size_t bit = 0; bit < bytes.len * 8; bit++) {
         bytes.ptr[bit / 8] ^= (uint8_t)(1 << bit % 8);
-        if (kit_restore(&k.fsm, buf_span(&bytes)) == RC_OK && queue_fsm_groups(&k.fsm)) {
-            queue_groups_check(queue_fsm_groups(&k.fsm));
+        if (kit_restore(&k.fsm, buf_span(&bytes)) == RC_OK && queue_fsm_extra(&k.fsm)->groups) {
+            queue_groups_check(queue_fsm_extra(&k.fsm)->groups);
         }
         bytes.ptr[bit / 8] ^= (uint8_t)(1 << bit % 8);
     }
