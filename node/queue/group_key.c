@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The key of a message's group (group_key.h).
 #include "node/queue/group_key.h"
+#include "node/message/text_properties.h"
 #include "node/queue/fifo/queue_ids.h"
 #include "proto/amqp09/table.h"
 
@@ -56,6 +57,19 @@ uint64_t group_key_of(const struct queue_rules *rules, struct span header, struc
     return fingerprint;
 }
 
+static struct span value_of(struct span header, const struct text_property *t)
+{
+    struct content_properties properties;
+    message_properties_of(header, &properties);
+    return properties.flags & t->flag ? *text_property_field(&properties, t) : (struct span){0};
+}
+
+uint64_t group_key_of_property(const struct queue_rules *rules, struct span header)
+{
+    const struct text_property *t = text_property_find(rules->group_header);
+    return rules->group_by == QUEUE_GROUP_BY_HEADER && t ? group_key_fingerprint(value_of(header, t)) : 0;
+}
+
 static bool take_if_equal(struct span candidate, uint64_t fingerprint, struct buf *key)
 {
     const bool is_equal = group_key_fingerprint(candidate) == fingerprint;
@@ -67,8 +81,10 @@ static bool take_if_equal(struct span candidate, uint64_t fingerprint, struct bu
 
 bool group_key_recover(const struct stored_message *m, uint64_t fingerprint, struct buf *key)
 {
-    bool is_found = fingerprint == 0 || take_if_equal(m->routing_keys[0], fingerprint, key) ||
-                    take_if_equal(group_id_of(m->header), fingerprint, key);
+    bool is_found = fingerprint == 0 || take_if_equal(m->routing_keys[0], fingerprint, key);
+    for (size_t i = 0; !is_found && i < TEXT_PROPERTIES; i++) {
+        is_found = take_if_equal(value_of(m->header, &text_properties[i]), fingerprint, key);
+    }
     struct table_reader headers = table_reader_of(message_headers_of(m->header));
     struct buf scratch = {0};
     struct span name;

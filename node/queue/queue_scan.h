@@ -38,7 +38,10 @@ struct queue_scan_options {
     // Only the messages of the message group with this fingerprint (group_key.h) are given.
     bool has_group;
     uint64_t group;
-    // For a whole scan of all states. Each message group comes in its order, so the ids may not ascend.
+    uint64_t second_group;  // Unless 0, those of this one are given too.
+    // Each message group comes in its order, so the ids may not ascend. A scan that is not whole gives a
+    // message early if it goes before one with a lower id. Its position does not move for that message, so
+    // the next scan gives it again unless it was removed.
     bool keeps_group_order;
     // Unless 0, the scan lists this many of the longest message groups, and gives the oldest message of each.
     uint32_t groups_limit;

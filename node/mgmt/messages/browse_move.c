@@ -91,6 +91,18 @@ static json_t *removal_answer(const struct task *t)
     return answer;
 }
 
+static void answer_task(const struct task *t)
+{
+    json_t *answer = t->messages ? page_answer(t) : removal_answer(t);
+    const bool may_be_cut = strlen(request_option(t->request, "group", "")) >= GROUP_KEY_LISTED_MAX - 3;
+    if (t->is_at_end && t->matched == 0 && may_be_cut) {
+        json_object_set_new(
+            answer, "warning",
+            json_string("no message matches. A listing cuts long keys off, so give the whole key."));
+    }
+    mgmt_answer(t->request, answer);
+}
+
 static void task_free(struct task *t)
 {
     json_decref(t->messages);
@@ -147,7 +159,7 @@ static void on_step(void *ctx, json_t *answer)
     } else if (json_string_length(failure) > 0) {
         fail(t, RC_NOT_CONNECTED, EXIT_TEMPFAIL, json_string_value(failure));
     } else if (is_done) {
-        mgmt_answer(t->request, t->messages ? page_answer(t) : removal_answer(t));
+        answer_task(t);
         task_free(t);
     } else if (!has_time) {
         fail(t, RC_NOT_CONNECTED, EXIT_TEMPFAIL, "the time is up");

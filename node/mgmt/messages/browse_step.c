@@ -132,7 +132,10 @@ static bool on_message(void *ctx, const struct queue_scanned *m)
 
 static void read_on(struct step *s)
 {
-    if (s->is_at_end || has_enough(s) || now_ns(s) >= s->ends_at_ns ||
+    // Otherwise the next step would read the same messages again.
+    const bool has_advanced =
+        queue_scan_position(s->scan) > s->filter.after || queue_scan_removed(s->scan) > 0;
+    if (s->is_at_end || has_enough(s) || (has_advanced && now_ns(s) >= s->ends_at_ns) ||
         (s->mover && *mover_failure(s->mover) != '\0')) {
         finish(s, RC_OK);
     } else {
@@ -241,6 +244,8 @@ static void start(void *arg)
                                                            .states = s->filter.states,
                                                            .has_group = s->filter.group != NULL,
                                                            .group = s->filter.fingerprint,
+                                                           .second_group = s->filter.decoded_fingerprint,
+                                                           .keeps_group_order = s->is_moving,
                                                            .will_remove = !s->messages,
                                                            .wants = wants,
                                                            .each = on_message,

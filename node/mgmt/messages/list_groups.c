@@ -11,7 +11,6 @@
 enum {
     LIMIT_DEFAULT = 100,
     LIMIT_MAX = 1000,
-    KEY_BYTES_MAX = 1024,  // Of a longer key only the start is shown.
     WATCHDOG_MS = 10000,
 };
 static const char *const columns[] = {"key", "ready", "unsettled", "oldest_age_ms", "consumers"};
@@ -67,11 +66,11 @@ static json_t *row_of(const struct queue_listed_group *g)
 
 static json_t *key_json(struct span key)
 {
-    size_t len = key.len < KEY_BYTES_MAX ? key.len : KEY_BYTES_MAX;
-    while (len < key.len && len > KEY_BYTES_MAX - 3 && (key.ptr[len] & 0xc0) == 0x80) {
+    size_t len = key.len < GROUP_KEY_LISTED_MAX ? key.len : GROUP_KEY_LISTED_MAX;
+    while (len < key.len && len > GROUP_KEY_LISTED_MAX - 3 && (key.ptr[len] & 0xc0) == 0x80) {
         len--;  // It does not end inside a character.
     }
-    return json_span(span_of(key.ptr, len));
+    return group_key_json(span_of(key.ptr, len));
 }
 
 static bool on_message(void *ctx, const struct queue_scanned *m)

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/message_filter.h"
+#include "node/base/base64.h"
 #include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/broker/level_hold.h"
@@ -113,6 +114,28 @@ static bool read_state(struct message_filter *f, struct mgmt_request *r)
                                                              : "ready or delayed");
 }
 
+json_t *group_key_json(struct span key)
+{
+    return key.len > 0 && memchr(key.ptr, '\0', key.len) ? json_base64(key) : json_span(key);
+}
+
+static bool is_listed_as(struct span key, const char *text)
+{
+    json_t *listed = group_key_json(key);
+    const bool is_same = span_equal(json_bytes(listed), span_str(text));
+    json_decref(listed);
+    return is_same;
+}
+
+static uint64_t decoded_fingerprint(const char *text)
+{
+    struct buf key = {0};
+    const bool is_key = base64_decode(span_str(text), &key) && is_listed_as(buf_span(&key), text);
+    const uint64_t fingerprint = is_key ? group_key_fingerprint(buf_span(&key)) : 0;
+    buf_deinit(&key);
+    return fingerprint;
+}
+
 bool message_filter_init(struct message_filter *f, struct mgmt_request *r, unsigned states)
 {
     *f = (struct message_filter){.header = request_option(r, "header", NULL),
@@ -128,6 +151,7 @@ bool message_filter_init(struct message_filter *f, struct mgmt_request *r, unsig
         return refuse(r, "routing-key", "at most 255 bytes");
     }
     f->fingerprint = f->group ? group_key_fingerprint(span_str(f->group)) : 0;
+    f->decoded_fingerprint = f->group ? decoded_fingerprint(f->group) : 0;
     f->is_selective = f->header || f->routing_key || f->group || request_option(r, "ids", NULL) ||
                       request_option(r, "state", NULL);
     return read_state(f, r) && request_number(r, "after", 0, &f->after) &&
@@ -174,8 +198,9 @@ static bool has_header(const char *wanted, struct span properties)
 static bool has_group_key(const struct message_filter *f, const struct stored_message *m)
 {
     struct buf key = {0};
-    const bool is_same =
-        group_key_recover(m, f->fingerprint, &key) && span_equal(buf_span(&key), span_str(f->group));
+    const bool is_found =
+        group_key_recover(m, f->fingerprint, &key) || group_key_recover(m, f->decoded_fingerprint, &key);
+    const bool is_same = is_found && is_listed_as(buf_span(&key), f->group);
     buf_deinit(&key);
     return is_same;
 }

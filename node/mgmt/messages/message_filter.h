@@ -15,12 +15,13 @@ enum {
 };
 
 struct message_filter {
-    const char *header;       // "NAME=VALUE", or "NAME" for any value. May be NULL.
-    const char *routing_key;  // May be NULL.
-    const char *group;        // The key of a message group; empty for the keyless one. May be NULL.
-    uint64_t fingerprint;     // Of that key.
-    struct buf ids;           // Ascending uint64_t; empty for all.
-    unsigned states;          // As in struct queue_scan_options.
+    const char *header;            // "NAME=VALUE", or "NAME" for any value. May be NULL.
+    const char *routing_key;       // May be NULL.
+    const char *group;             // The key of a message group; empty for the keyless one. May be NULL.
+    uint64_t fingerprint;          // Of that key.
+    uint64_t decoded_fingerprint;  // Of the key that is listed as `group` in base64, or 0.
+    struct buf ids;                // Ascending uint64_t; empty for all.
+    unsigned states;               // As in struct queue_scan_options.
     uint64_t after, limit;
     bool is_selective;  // It has a header, a routing key, a group, ids or a state.
 };
@@ -41,3 +42,7 @@ int message_id_compare(const void *a, const void *b);  // For qsort.
 // Reads an option that is a whole number of at least `least`, and leaves *value alone if it is absent.
 // Returns false after answering the request.
 MUST_USE bool request_number(struct mgmt_request *r, const char *name, uint64_t least, uint64_t *value);
+
+enum { GROUP_KEY_LISTED_MAX = 1024 };  // Of a longer key only the start is listed.
+// The text for the key of a message group. What cannot be an argument of a command is given in base64.
+json_t *group_key_json(struct span key);

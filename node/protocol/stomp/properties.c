@@ -1,42 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The headers of SEND as AMQP 0-9-1 properties, and those properties as the headers of MESSAGE.
 #include "node/base/escape.h"
+#include "node/message/text_properties.h"
 #include "node/protocol/stomp/client.h"
 #include <inttypes.h>
 #include <stdio.h>
-
-#define AT(field) offsetof(struct content_properties, field)
-static const struct text_property {
-    const char *header;
-    uint16_t flag;
-    size_t offset;
-} text_properties[] = {
-    {"content-type", PROPERTY_CONTENT_TYPE, AT(content_type)},
-    {"content-encoding", PROPERTY_CONTENT_ENCODING, AT(content_encoding)},
-    {"correlation-id", PROPERTY_CORRELATION_ID, AT(correlation_id)},
-    {"reply-to", PROPERTY_REPLY_TO, AT(reply_to)},
-    {"expiration", PROPERTY_EXPIRATION, AT(expiration)},
-    {"amqp-message-id", PROPERTY_MESSAGE_ID, AT(message_id)},
-    {"type", PROPERTY_TYPE, AT(type)},
-    {"user-id", PROPERTY_USER_ID, AT(user_id)},
-    {"app-id", PROPERTY_APP_ID, AT(app_id)},
-};
-enum { TEXT_PROPERTIES = sizeof(text_properties) / sizeof(text_properties[0]) };
-
-static struct span *field_of(struct content_properties *p, const struct text_property *t)
-{
-    return (struct span *)((char *)p + t->offset);
-}
-
-static const struct text_property *find_text_property(struct span name)
-{
-    for (size_t i = 0; i < TEXT_PROPERTIES; i++) {
-        if (stomp_is_word(name, text_properties[i].header)) {
-            return &text_properties[i];
-        }
-    }
-    return NULL;
-}
 
 // These belong to a frame and not to its message.
 static bool is_frame_header(struct span name)
@@ -51,11 +19,11 @@ static const char *read_header(const struct stomp_header *h, struct content_prop
     if (is_frame_header(h->name)) {
         return NULL;
     }
-    const struct text_property *t = find_text_property(h->name);
+    const struct text_property *t = text_property_find(h->name);
     uint64_t number;
     if (t) {
         p->flags |= t->flag;
-        *field_of(p, t) = h->value;
+        *text_property_field(p, t) = h->value;
         return h->value.len > UINT8_MAX ? "may have at most 255 bytes" : NULL;
     }
     if (stomp_is_word(h->name, "persistent")) {
@@ -115,7 +83,7 @@ static bool is_reserved(struct span name)
 // A header does not override a property of the same name.
 static bool is_shadowed(const struct content_properties *p, struct span name)
 {
-    const struct text_property *t = find_text_property(name);
+    const struct text_property *t = text_property_find(name);
     const uint16_t flag = t                                   ? t->flag
                           : stomp_is_word(name, "persistent") ? PROPERTY_DELIVERY_MODE
                           : stomp_is_word(name, "priority")   ? PROPERTY_PRIORITY
@@ -160,7 +128,8 @@ void stomp_properties_put(struct stomp_client *c, struct span header)
     }
     for (size_t i = 0; i < TEXT_PROPERTIES; i++) {
         if (p.flags & text_properties[i].flag) {
-            stomp_put(c, &c->conn.out, text_properties[i].header, *field_of(&p, &text_properties[i]));
+            stomp_put(c, &c->conn.out, text_properties[i].header,
+                      *text_property_field(&p, &text_properties[i]));
         }
     }
     if (p.flags & PROPERTY_DELIVERY_MODE) {

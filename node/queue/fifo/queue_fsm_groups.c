@@ -8,6 +8,7 @@
 //
 // The index exists while the settings ask for groups or a message still has one. After the settings have
 // ended, the remaining groups keep their last mode.
+#include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_groups.h"
@@ -106,6 +107,27 @@ static void describe(const struct queue_fsm *f, struct queue_info *info)
 
 // ---- settings ----
 
+static void put_repeats_first(struct queue_fsm *f)
+{
+    if (feature_is_enabled(FEATURE_GROUPS_RESUME_IN_ORDER, f->command_level)) {
+        queue_groups_put_repeats_first(f->extra->groups);
+    }
+}
+
+static bool has_resuming_consumer(const struct queue_fsm *f)
+{
+    if (!f->busy) {
+        return false;
+    }
+    list_each(item, &f->busy->consumers)
+    {
+        if (list_entry(item, struct queue_fsm_consumer, in_queue)->succession != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void ready_form_configure(struct queue_fsm *f, uint64_t index, bool had_groups)
 {
     const struct queue_rules *rules = queue_rules_of(&f->settings);
@@ -124,6 +146,9 @@ void ready_form_configure(struct queue_fsm *f, uint64_t index, bool had_groups)
     }
     const uint32_t fair_concurrency = rules->group_concurrency > 0 ? rules->group_concurrency : UINT32_MAX;
     queue_groups_set_mode(g, rules->groups_are_fair, rules->groups_are_fair ? fair_concurrency : 1);
+    if (has_resuming_consumer(f)) {
+        put_repeats_first(f);
+    }
 }
 
 static void release(struct queue_fsm *f)
@@ -150,6 +175,9 @@ static bool admit(struct queue_fsm *f, const struct queue_command *c, uint64_t *
     struct reader keys = reader_of(c->enqueue.keys);
     const struct span routing_key = reader_span(&keys, reader_u16(&keys) & QUEUE_KEY_MAX);
     *fingerprint = group_key_of(rules, c->enqueue.header, routing_key);
+    if (*fingerprint == 0 && feature_is_enabled(FEATURE_GROUP_KEYS_FROM_PROPERTIES, f->command_level)) {
+        *fingerprint = group_key_of_property(rules, c->enqueue.header);
+    }
     const uint32_t max_length = c->enqueue.fixed.restored ? 0 : rules->group_max_length;
     return *fingerprint == 0 || !queue_groups_is_full(f->extra->groups, *fingerprint, max_length);
 }
@@ -157,6 +185,13 @@ static bool admit(struct queue_fsm *f, const struct queue_command *c, uint64_t *
 static void enter(struct queue_fsm *f, uint64_t fingerprint, queue_ref ref, uint32_t priority)
 {
     queue_groups_add(f->extra->groups, fingerprint, ref, priority);
+}
+
+static void rank_keyless(struct queue_groups *g, queue_ref ref)
+{
+    if (g->state.repeats_first && !map_get(&g->keyless_ranks, queue_ref_index(ref))) {
+        map_put(&g->keyless_ranks, queue_ref_index(ref), (void *)(uintptr_t)++g->state.ranks);
+    }
 }
 
 static bool add(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx)
@@ -170,6 +205,9 @@ static bool add(struct queue_fsm *f, struct queue_returned m, struct queue_effec
         const bool is_delivered = is_first && queue_consumer_offer(f, m, fx);
         if (is_new || is_delivered) {
             g->state.keyless_turn = ++g->state.turns;
+        }
+        if (is_delivered) {
+            rank_keyless(g, m.ref);
         }
         return is_delivered;
     }
@@ -217,6 +255,7 @@ static void note(struct queue_fsm *f, queue_ref ref, enum ready_event event)
     case READY_GONE:
         if (!queue_groups_leave(g, index)) {
             decrease(&g->state.earlier_live, is_earlier);
+            map_remove(&g->keyless_ranks, index);
         }
         break;
     }
@@ -278,8 +317,12 @@ static struct head next_to_deliver(const struct queue_fsm *f)
     if (grouped.source == FROM_NOWHERE || keyless.source == FROM_NOWHERE) {
         return grouped.source == FROM_NOWHERE ? keyless : grouped;
     }
-    const struct queue_group_rank other = queue_groups_rank(
-        g, keyless.priority, keyless_unsettled(f), queue_ref_index(keyless.ref), g->state.keyless_turn);
+    struct queue_group_rank other = queue_groups_rank(g, keyless.priority, keyless_unsettled(f),
+                                                      queue_ref_index(keyless.ref), g->state.keyless_turn);
+    if (g->state.repeats_first && keyless.source != FROM_BUCKET) {
+        other =
+            (struct queue_group_rank){0, (uintptr_t)map_get(&g->keyless_ranks, queue_ref_index(keyless.ref))};
+    }
     const bool is_keyless = other.major != rank.major ? other.major < rank.major : other.minor < rank.minor;
     return is_keyless ? keyless : grouped;
 }
@@ -325,6 +368,7 @@ static struct queue_returned take(struct queue_fsm *f, struct head head, bool is
         m.terms.level = (head.priority + 1) & 0x1ff;
     }
     if (is_delivery) {
+        rank_keyless(g, m.ref);
         g->state.keyless_turn = ++g->state.turns;
     }
     queue_fsm_uncount_ready(f, m.ref);
@@ -398,7 +442,7 @@ static void purge(struct queue_fsm *f, bool forgets_each)
 {
     f->ready_count -= f->extra->groups->ready;
     queue_groups_purge(f->extra->groups, forgets_each ? forget : NULL, f);
-    queue_fsm_purge_lists(f, forgets_each);
+    queue_fsm_purge_lists(f, forgets_each || map_count(&f->extra->groups->keyless_ranks) > 0);
     struct queue_groups_state *state = &f->extra->groups->state;
     decrease(&state->earlier_live, state->earlier_ready);
     state->earlier_ready = 0;
@@ -479,6 +523,7 @@ const struct ready_form ready_form_groups = {
     .pop_for_limit = pop_oldest,
     .purge = purge,
     .remove = remove_chosen,
+    .put_repeats_first = put_repeats_first,
     .drop_transient = drop_transient,
     .expire_next = expire_next,
     .expire = expire,

@@ -66,5 +66,8 @@ bool queue_succession_begin(struct queue_fsm *f, const struct queue_fsm_session 
         queue_session_remove(f, other->session, false, fx);
     }
     sort_returns(&f->returns);
+    if (ready_form(f)->put_repeats_first) {
+        ready_form(f)->put_repeats_first(f);
+    }
     return true;
 }

@@ -7,9 +7,21 @@
 
 struct aside {
     uint64_t order;  // The rank of a message that was delivered, or DUE_LATER plus the time when one is due.
+    uint64_t tie;    // Decides between equal orders.
     struct queue_viewed message;
 };
 #define DUE_LATER (1ull << 63)
+
+// A move makes a delayed message ready at once, so there it must also wait for the rest of its group.
+static bool goes_aside(const struct queue_group *group, const struct queue_scan_options *o)
+{
+    return group->is_reordered || (!o->is_whole && group->scheduled > 0);
+}
+
+static bool is_chosen(uint64_t fingerprint, const struct queue_scan_options *o)
+{
+    return !o->has_group || fingerprint == o->group || (fingerprint != 0 && fingerprint == o->second_group);
+}
 
 uint64_t queue_group_lane_after(const struct queue_fsm *f, const struct queue_scan_options *o)
 {
@@ -29,21 +41,22 @@ bool queue_group_lane_admits(struct queue_group_lane *l, const struct queue_fsm 
     }
     const struct queue_member *member = queue_members_find(&g->members, queue_ref_index(m->ref));
     const struct queue_group *group = member ? &g->table.items[queue_member_group(member)] : NULL;
-    if (o->has_group) {
-        return (group ? group->fingerprint : 0) == o->group;
+    if (!is_chosen(group ? group->fingerprint : 0, o)) {
+        return false;
     }
-    if (!member) {
+    if (!member || !o->keeps_group_order) {
         return true;
     }
     if (member->state == MEMBER_UNSETTLED && m->state == QUEUE_IS_DELAYED && m->acquired == 0) {
         m->acquired = 1;  // A restore has reset its count, by which the next one would know it as a retry.
     }
     const bool is_scheduled = member->state == MEMBER_SCHEDULED;
-    if (is_scheduled || group->is_reordered) {
-        const struct aside item = {is_scheduled ? DUE_LATER | m->due_at : member->link, *m};
+    if (is_scheduled || goes_aside(group, o)) {
+        const struct aside item = {is_scheduled ? DUE_LATER | m->due_at : member->link,
+                                   queue_ref_index(m->ref), *m};
         buf_bytes(&l->aside, &item, sizeof(item));
     }
-    return !is_scheduled && !group->is_reordered;
+    return !is_scheduled && !goes_aside(group, o);
 }
 
 static struct queue_viewed viewed_of(const struct queue_member *m)
@@ -57,10 +70,11 @@ static int by_order(const void *a, const void *b)
     if (x->order != y->order) {
         return x->order < y->order ? -1 : 1;
     }
-    return queue_ref_index(x->message.ref) < queue_ref_index(y->message.ref) ? -1 : 1;
+    return x->tie < y->tie ? -1 : 1;
 }
 
-static void set_list_aside(struct queue_group_lane *l, const struct queue_groups *g, uint32_t group)
+static void set_list_aside(struct queue_group_lane *l, const struct queue_groups *g, uint32_t group,
+                           const struct queue_scan_options *o)
 {
     if (!l->is_aside) {
         l->is_aside = mem_zalloc(g->table.len);
@@ -69,13 +83,16 @@ static void set_list_aside(struct queue_group_lane *l, const struct queue_groups
     for (uint64_t index = g->table.items[group].head; index != 0;) {
         const struct queue_member *m = queue_members_find(&g->members, index);
         const struct aside item = {.message = viewed_of(m)};
-        buf_bytes(&l->aside, &item, m->state == MEMBER_QUEUED ? sizeof(item) : 0);
+        if (m->state == MEMBER_QUEUED && index > o->after && index <= o->last) {
+            buf_bytes(&l->aside, &item, sizeof(item));
+        }
         index = m->link;
     }
 }
 
 // First come those that were delivered, then the lists, and then those that are not due yet.
-static void order_aside(struct queue_group_lane *l, const struct queue_groups *g)
+static void order_aside(struct queue_group_lane *l, const struct queue_groups *g,
+                        const struct queue_scan_options *o)
 {
     struct buf found = l->aside;
     struct aside *items = (struct aside *)(void *)found.ptr;
@@ -89,8 +106,9 @@ static void order_aside(struct queue_group_lane *l, const struct queue_groups *g
         buf_bytes(&l->aside, &items[at], sizeof(*items));
     }
     for (uint32_t i = 1; i < g->table.len; i++) {
-        if (g->table.items[i].is_reordered) {
-            set_list_aside(l, g, i);
+        const struct queue_group *group = &g->table.items[i];
+        if ((o->states >> QUEUE_IS_READY & 1) && goes_aside(group, o) && is_chosen(group->fingerprint, o)) {
+            set_list_aside(l, g, i, o);
         }
     }
     for (; at < count; at++) {
@@ -99,10 +117,32 @@ static void order_aside(struct queue_group_lane *l, const struct queue_groups *g
     buf_deinit(&found);
 }
 
+// After order_aside. The order of each item becomes the index at which it is given.
+static void merge_aside(struct queue_group_lane *l, const struct queue_groups *g)
+{
+    struct aside *items = (struct aside *)(void *)l->aside.ptr;
+    const size_t count = l->aside.len / sizeof(*items);
+    uint64_t *lowest = mem_zalloc(g->table.len * sizeof(*lowest));  // By group.
+    for (size_t at = count; at-- > 0;) {
+        const uint64_t index = queue_ref_index(items[at].message.ref);
+        const uint32_t group = queue_member_group(queue_members_find(&g->members, index));
+        if (lowest[group] == 0 || index < lowest[group]) {
+            lowest[group] = index;
+        }
+        items[at].order = lowest[group];
+        items[at].tie = at;
+        items[at].message.is_early = lowest[group] < index;
+    }
+    free(lowest);
+    qsort(items, count, sizeof(*items), by_order);
+    l->merges_aside = true;
+}
+
 static bool gives(const struct queue_group_lane *l, const struct queue_member *m)
 {
     const uint32_t group = queue_member_group(m);
-    return m->state == MEMBER_QUEUED && (l->only_group == 0 || group == l->only_group) &&
+    return m->state == MEMBER_QUEUED &&
+           (l->gives_all || group == l->only_groups[0] || group == l->only_groups[1]) &&
            !(l->is_aside && l->is_aside[group]);
 }
 
@@ -129,12 +169,18 @@ uint64_t queue_group_lane_open(struct queue_group_lane *l, const struct queue_fs
             add(ctx, m);
         }
     }
-    l->only_group = o->has_group && o->group != 0 ? queue_group_find(&g->table, o->group) : 0;
-    if (!(o->states >> QUEUE_IS_READY & 1) || (o->has_group && l->only_group == 0)) {
-        return 0;
-    }
     if (o->keeps_group_order) {
-        order_aside(l, g);
+        order_aside(l, g, o);
+    }
+    if (!o->is_whole && l->aside.len > 0) {
+        merge_aside(l, g);
+    }
+    l->gives_all = !o->has_group;
+    l->only_groups[0] = o->group != 0 ? queue_group_find(&g->table, o->group) : 0;
+    l->only_groups[1] = o->second_group != 0 ? queue_group_find(&g->table, o->second_group) : 0;
+    const bool has_groups = l->gives_all || l->only_groups[0] != 0 || l->only_groups[1] != 0;
+    if (!(o->states >> QUEUE_IS_READY & 1) || !has_groups) {
+        return l->aside.len / sizeof(struct aside);
     }
     queue_members_freeze(&g->members, &l->members);
     l->at = queue_members_after(&l->members, o->after);
@@ -142,19 +188,41 @@ uint64_t queue_group_lane_open(struct queue_group_lane *l, const struct queue_fs
     return g->ready + l->aside.len / sizeof(struct aside);
 }
 
+static const struct aside *first_aside(const struct queue_group_lane *l)
+{
+    return l->aside_at < l->aside.len ? (const struct aside *)(const void *)(l->aside.ptr + l->aside_at)
+                                      : NULL;
+}
+
+static struct queue_viewed take_aside(struct queue_group_lane *l)
+{
+    const struct aside *item = first_aside(l);
+    l->aside_at += sizeof(*item);
+    return item->message;
+}
+
+uint64_t queue_group_lane_next(const struct queue_group_lane *l)
+{
+    const uint64_t head = l->head ? queue_ref_index(l->head->ref) : UINT64_MAX;
+    return l->merges_aside && first_aside(l) ? min_u64(head, first_aside(l)->order) : head;
+}
+
 void queue_group_lane_pop(struct queue_group_lane *l, struct queue_viewed *out)
 {
-    *out = viewed_of(l->head);
-    advance(l);
+    if (l->head && queue_ref_index(l->head->ref) == queue_group_lane_next(l)) {
+        *out = viewed_of(l->head);
+        advance(l);
+    } else {
+        *out = take_aside(l);
+    }
 }
 
 bool queue_group_lane_pop_aside(struct queue_group_lane *l, struct queue_viewed *out)
 {
-    if (l->aside_at == l->aside.len) {
+    if (l->merges_aside || !first_aside(l)) {
         return false;
     }
-    *out = ((const struct aside *)(const void *)(l->aside.ptr + l->aside_at))->message;
-    l->aside_at += sizeof(struct aside);
+    *out = take_aside(l);
     return true;
 }
 

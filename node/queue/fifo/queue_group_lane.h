@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The part of a view (queue_view.h) that concerns message groups. For queue_view.c only.
 //
-// The lane gives the grouped messages that were never delivered, in the order of the log. A backup must keep
-// the order of each group, which differs from that of the log once a delayed message has joined it. The
-// messages of such groups, and those that have yet to join one, are set aside and given last.
+// The lane gives the grouped messages that were never delivered, in the order of the log. A backup and a move
+// must keep the order of each group, which differs from that of the log once a delayed message has joined it.
+// The messages of such groups, and those that have yet to join one, are set aside. A whole view gives them
+// last. Any other gives each at the lowest index among it and those behind it in its group.
 #pragma once
 #include "node/queue/fifo/queue_groups.h"
 #include "node/queue/fifo/ready_form.h"
@@ -16,8 +17,9 @@ struct queue_group_lane {
     struct queue_members members;
     struct queue_members_cursor at;
     const struct queue_member *head;  // The next that it gives, or NULL.
-    uint32_t only_group;              // 0: it gives all groups.
-    uint8_t *is_aside;                // By group; may be NULL.
+    uint32_t only_groups[2];          // Unless it `gives_all`. 0 is no group.
+    bool gives_all, merges_aside;
+    uint8_t *is_aside;  // By group; may be NULL.
     struct buf aside;
     size_t aside_at;
 };
@@ -32,6 +34,8 @@ bool queue_group_lane_admits(struct queue_group_lane *l, const struct queue_fsm 
 uint64_t queue_group_lane_open(struct queue_group_lane *l, const struct queue_fsm *f,
                                const struct queue_scan_options *o,
                                void (*add)(const void *ctx, struct queue_returned m), const void *ctx);
-void queue_group_lane_pop(struct queue_group_lane *l, struct queue_viewed *out);  // It must have a head.
+// The index at which its next message is to be given, or UINT64_MAX.
+uint64_t queue_group_lane_next(const struct queue_group_lane *l);
+void queue_group_lane_pop(struct queue_group_lane *l, struct queue_viewed *out);  // It must have one.
 bool queue_group_lane_pop_aside(struct queue_group_lane *l, struct queue_viewed *out);
 void queue_group_lane_close(struct queue_group_lane *l);

@@ -10,12 +10,14 @@
 #include <stdlib.h>
 
 enum { UNSETTLED_BITS = 28, TRIM_FROM_PLACES = 1024 };
+#define BEHIND_REPEATS (1ull << 63)
 
 struct queue_groups *queue_groups_create(void)
 {
     struct queue_groups *g = mem_zalloc(sizeof(*g));
     g->state.concurrency = 1;
     map_init_u64(&g->returned);
+    map_init_u64(&g->keyless_ranks);
     return g;
 }
 
@@ -36,6 +38,7 @@ static void clear(struct queue_groups *g)
 void queue_groups_destroy(struct queue_groups *g)
 {
     clear(g);
+    map_deinit(&g->keyless_ranks);
     free(g);
 }
 
@@ -77,9 +80,10 @@ struct queue_group_rank queue_groups_rank(const struct queue_groups *g, uint32_t
 {
     const uint64_t by_priority = (uint64_t)(QUEUE_PRIORITIES_CLASSIC - 1 - priority) << UNSETTLED_BITS;
     if (!g->state.is_fair) {
-        return (struct queue_group_rank){by_priority, index};
+        return (struct queue_group_rank){by_priority, BEHIND_REPEATS | index};
     }
-    return (struct queue_group_rank){by_priority | min_u64(unsettled, (1u << UNSETTLED_BITS) - 1), turn};
+    return (struct queue_group_rank){by_priority | min_u64(unsettled, (1u << UNSETTLED_BITS) - 1),
+                                     BEHIND_REPEATS | turn};
 }
 
 // `m` is NULL if the group has no ready message.
@@ -102,10 +106,11 @@ static void note_next(struct queue_groups *g, uint32_t number, const struct queu
 void queue_groups_refresh(struct queue_groups *g, uint32_t number)
 {
     struct queue_group *group = &g->table.items[number];
-    uint64_t next = group->head;
+    uint64_t next = group->head, rank = 0;
     if (group->has_returned) {
         const struct queue_heap *h = map_get(&g->returned, number);
         next = queue_ref_index(h->items[0].message.ref);
+        rank = h->items[0].key;
     }
     if (next != group->next) {
         note_next(g, number, next != 0 ? queue_members_find(&g->members, next) : NULL);
@@ -114,7 +119,9 @@ void queue_groups_refresh(struct queue_groups *g, uint32_t number)
     g->blocked -= group->blocked;
     group->blocked = is_eligible ? 0 : group->ready;
     g->blocked += group->blocked;
-    if (is_eligible) {
+    if (is_eligible && group->has_returned && g->state.repeats_first) {
+        queue_group_heap_set(&g->eligible, number, (struct queue_group_rank){0, rank});
+    } else if (is_eligible) {
         queue_group_heap_set(&g->eligible, number,
                              queue_groups_rank(g, group->next_priority, group->unsettled, next, group->turn));
     } else {
@@ -137,6 +144,19 @@ void queue_groups_set_mode(struct queue_groups *g, bool is_fair, uint32_t concur
         if (g->table.items[i].fingerprint != 0) {
             queue_groups_refresh(g, i);
         }
+    }
+}
+
+void queue_groups_put_repeats_first(struct queue_groups *g)
+{
+    if (g->state.repeats_first) {
+        return;
+    }
+    g->state.repeats_first = true;
+    steps_add(map_count(&g->returned));
+    uint32_t pos = 0;
+    for (uint64_t number; map_next(&g->returned, &pos, &number, NULL) != NULL;) {
+        queue_groups_refresh(g, (uint32_t)number);
     }
 }
 
@@ -418,7 +438,7 @@ static void rebuild(struct queue_groups *g, bool keeps_ready)
 {
     steps_add(g->members.count / 2);
     struct queue_groups old = *g;
-    *g = (struct queue_groups){.state = old.state};
+    *g = (struct queue_groups){.state = old.state, .keyless_ranks = old.keyless_ranks};
     map_init_u64(&g->returned);
     struct queue_members_cursor at = {0};
     for (const struct queue_member *m; (m = queue_members_next(&old.members, &at)) != NULL;) {

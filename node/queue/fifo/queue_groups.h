@@ -21,7 +21,8 @@ struct queue_groups_state {
     uint64_t earlier_live;  // Messages without a group from before that entry, apart from dead letters.
     uint64_t earlier_ready;
     uint32_t concurrency;  // Of a group with a key; UINT32_MAX: no limit.
-    uint32_t is_fair;
+    uint16_t is_fair;
+    uint16_t repeats_first;  // All returned messages go before the others, by rank. It is never turned off.
 };
 
 struct queue_groups {
@@ -31,6 +32,7 @@ struct queue_groups {
     struct queue_group_heap eligible;  // By whose turn it is.
     struct queue_group_heap expiring;  // By the deadline of the next ready message, if it has one.
     struct map returned;               // Group -> struct queue_heap, whose keys are ranks.
+    struct map keyless_ranks;          // With `repeats_first`: index -> rank, of delivered keyless messages.
     uint64_t ready, returned_count, unsettled,
         scheduled;                                   // Members in these states. `ready` has the returned.
     uint64_t blocked;                                // Ready members of groups that are not eligible.
@@ -40,6 +42,7 @@ struct queue_groups {
 struct queue_groups *queue_groups_create(void);
 void queue_groups_destroy(struct queue_groups *g);
 void queue_groups_set_mode(struct queue_groups *g, bool is_fair, uint32_t concurrency);
+void queue_groups_put_repeats_first(struct queue_groups *g);
 uint64_t queue_groups_bytes(const struct queue_groups *g);
 void queue_groups_check(const struct queue_groups *g);  // Asserts the full invariant.
 
@@ -58,7 +61,8 @@ struct queue_returned queue_groups_take(struct queue_groups *g, uint64_t index, 
 bool queue_groups_put_back(struct queue_groups *g, struct queue_returned m);  // False: it is no member.
 bool queue_groups_leave(struct queue_groups *g, uint64_t index);              // Likewise.
 
-// The lower, the sooner. `index` is that of the group's next message.
+// The lower, the sooner. `index` is that of the group's next message. With `repeats_first`, a returned
+// message has {0, its rank} instead, which is lower than all of these.
 struct queue_group_rank queue_groups_rank(const struct queue_groups *g, uint32_t priority, uint64_t unsettled,
                                           uint64_t index, uint64_t turn);
 // The next message of the group whose turn it is, and of the one whose next message expires first; or NULL.

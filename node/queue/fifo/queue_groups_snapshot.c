@@ -11,7 +11,7 @@
 #include <stdlib.h>
 
 // In the order in which they are written.
-enum tag { TAG_STATE = 30, TAG_MEMBERS, TAG_GROUPS, TAG_ORDER, TAG_RETURNED, TAG_END };
+enum tag { TAG_STATE = 30, TAG_MEMBERS, TAG_GROUPS, TAG_ORDER, TAG_RETURNED, TAG_KEYLESS, TAG_END };
 enum { RECORDS_PER_CHUNK = 4096 };  // Restoring them takes a few milliseconds.
 
 struct member_disk {
@@ -27,6 +27,10 @@ struct returned_disk {
     uint64_t was_unseen;
 };
 
+struct keyless_disk {
+    uint64_t index, rank;
+};
+
 struct frozen_group {
     uint64_t fingerprint;
     uint64_t turn;  // Twice the turn, plus 1 if it is reordered.
@@ -40,6 +44,7 @@ struct ready_frozen {
     struct frozen_group *groups;  // By number.
     uint32_t groups_len;
     struct buf returned;  // struct returned_disk
+    struct buf keyless;   // struct keyless_disk
 
     enum tag tag;  // What is written next, and from where.
     struct queue_members_cursor member_at;
@@ -87,6 +92,11 @@ struct ready_frozen *ready_form_freeze(const struct queue_fsm *f)
     }
     steps_add(z->groups_len);
     freeze_returned(g, &z->returned);
+    uint32_t pos = 0;
+    for (struct keyless_disk k;
+         (k.rank = (uintptr_t)map_next(&g->keyless_ranks, &pos, &k.index, NULL)) != 0;) {
+        buf_bytes(&z->keyless, &k, sizeof(k));
+    }
     return z;
 }
 
@@ -97,6 +107,7 @@ void ready_frozen_free(struct ready_frozen *z)
         free(z->groups);
         free(z->heads);
         buf_deinit(&z->returned);
+        buf_deinit(&z->keyless);
         free(z);
     }
 }
@@ -193,20 +204,30 @@ static bool put_queued(struct ready_frozen *z, struct buf *to)
     return true;
 }
 
-static bool put_returned(struct ready_frozen *z, struct buf *to)
+static bool put_next(struct ready_frozen *z, const struct buf *records, size_t size, struct buf *to)
 {
-    if (z->at == z->returned.len) {
+    if (z->at == records->len) {
         return false;
     }
-    buf_bytes(to, z->returned.ptr + z->at, sizeof(struct returned_disk));
-    z->at += sizeof(struct returned_disk);
+    buf_bytes(to, records->ptr + z->at, size);
+    z->at += size;
     return true;
+}
+
+static bool put_returned(struct ready_frozen *z, struct buf *to)
+{
+    return put_next(z, &z->returned, sizeof(struct returned_disk), to);
+}
+
+static bool put_keyless(struct ready_frozen *z, struct buf *to)
+{
+    return put_next(z, &z->keyless, sizeof(struct keyless_disk), to);
 }
 
 bool ready_frozen_chunk(struct ready_frozen *z, struct buf *to)
 {
     static bool (*const put[])(struct ready_frozen *, struct buf *) = {put_member, put_group, put_queued,
-                                                                       put_returned};
+                                                                       put_returned, put_keyless};
     if (z && z->tag == TAG_STATE) {
         buf_u8(to, (uint8_t)z->tag++);
         buf_u64(to, z->refused);
@@ -248,6 +269,9 @@ uint32_t ready_frozen_digest(const struct ready_frozen *z)
     for (size_t i = 0; i < z->returned.len; i += sizeof(struct returned_disk)) {
         crc += crc32c(0, z->returned.ptr + i, sizeof(struct returned_disk));
     }
+    for (size_t i = 0; i < z->keyless.len; i += sizeof(struct keyless_disk)) {
+        crc += crc32c(0, z->keyless.ptr + i, sizeof(struct keyless_disk));
+    }
     return crc;
 }
 
@@ -269,7 +293,8 @@ static enum rc restore_state(struct queue_groups **g, uint64_t *refused, struct 
         return *g ? RC_MALFORMED : reader_end(in);
     }
     struct queue_groups_state state;
-    if (!take(in, &state, sizeof(state)) || state.concurrency == 0 || state.is_fair > 1) {
+    if (!take(in, &state, sizeof(state)) || state.concurrency == 0 || state.is_fair > 1 ||
+        state.repeats_first > 1) {
         return RC_MALFORMED;
     }
     *g = queue_groups_create();
@@ -348,6 +373,16 @@ static bool restore_returned(struct queue_groups *g, struct reader *in)
     return true;
 }
 
+static bool restore_keyless(struct queue_groups *g, struct reader *in)
+{
+    struct keyless_disk record;
+    if (!take(in, &record, sizeof(record)) || record.rank == 0) {
+        return false;
+    }
+    map_put(&g->keyless_ranks, record.index, (void *)(uintptr_t)record.rank);
+    return true;
+}
+
 bool ready_form_owns_tag(uint8_t tag)
 {
     return tag >= TAG_STATE && tag < TAG_END;
@@ -356,7 +391,7 @@ bool ready_form_owns_tag(uint8_t tag)
 enum rc ready_form_restore_chunk(struct queue_fsm *f, uint8_t tag, struct reader *in)
 {
     static bool (*const restore[])(struct queue_groups *, struct reader *) = {
-        restore_member, restore_group, restore_queued, restore_returned};
+        restore_member, restore_group, restore_queued, restore_returned, restore_keyless};
     assert(ready_form_owns_tag(tag));
     struct queue_groups **g = &queue_fsm_make_extra(f)->groups;
     if (tag == TAG_STATE) {

@@ -54,8 +54,8 @@ static void add(const struct builder *b, struct queue_viewed m)
 {
     struct queue_view *v = b->view;
     const uint64_t index = queue_ref_index(m.ref);
-    if (index <= b->options->after || index > v->last || !(b->options->states >> m.state & 1) ||
-        !queue_group_lane_admits(&v->grouped, b->fsm, b->options, &m)) {
+    if (index <= b->options->after || index > b->options->last || !(b->options->states >> m.state & 1) ||
+        !queue_group_lane_admits(&v->grouped, b->fsm, b->options, &m) || index > v->last) {
         return;
     }
     buf_bytes(&v->others, &m, sizeof(m));
@@ -252,8 +252,8 @@ bool queue_view_next(struct queue_view *v, struct queue_viewed *out)
             chosen = &lanes[i];
         }
     }
-    const bool is_grouped = v->grouped.head && queue_ref_index(v->grouped.head->ref) < lowest;
-    lowest = is_grouped ? queue_ref_index(v->grouped.head->ref) : lowest;
+    const bool is_grouped = queue_group_lane_next(&v->grouped) < lowest;
+    lowest = min_u64(lowest, queue_group_lane_next(&v->grouped));
     if (!is_grouped && !chosen && v->others_at >= v->appended_from &&
         queue_group_lane_pop_aside(&v->grouped, out)) {
         v->count--;

@@ -11,9 +11,10 @@ struct queue_viewed {
     queue_ref ref;
     uint32_t acquired, failed;
     uint64_t expires_at;  // In the queue's time; 0: never.
-    uint64_t due_at : 56;
-    uint64_t state : 4;   // enum queue_message_state
-    uint64_t reason : 4;  // Of a dead letter: enum message_death_reason.
+    uint64_t due_at : 55;
+    uint64_t is_early : 1;  // It comes before its index is reached, for the order of its message group.
+    uint64_t state : 4;     // enum queue_message_state
+    uint64_t reason : 4;    // Of a dead letter: enum message_death_reason.
 };
 
 struct queue_view {

@@ -52,6 +52,8 @@ struct ready_form {
     // ---- the messages outside the ordinary lists; each of these may be NULL ----
     // `indexes` has the chosen ones as u64. Returns how many it has removed.
     uint64_t (*remove)(struct queue_fsm *f, struct span indexes, ready_choice_fn *is_chosen, void *ctx);
+    // A consumer that may resume has attached. From now on, returned messages go first and in their order.
+    void (*put_repeats_first)(struct queue_fsm *f);
     void (*drop_transient)(struct queue_fsm *f);
     bool (*expire_next)(struct queue_fsm *f, uint64_t spared_index);  // As queue_fsm_expire_next.
     void (*expire)(struct queue_fsm *f, bool is_tick);   // A bounded number of those that are due.

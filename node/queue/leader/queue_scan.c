@@ -159,6 +159,14 @@ static void refill(struct queue_scan *s)
     }
 }
 
+static void pass(struct queue_scan *s)
+{
+    if (!s->pending[s->at].is_early) {
+        s->position = s->indexes[s->at];
+    }
+    s->at++;
+}
+
 // Gives pending[at]. Returns RC_MORE if the caller wants another.
 static enum rc give(struct queue_scan *s, struct span payload)
 {
@@ -184,17 +192,16 @@ static enum rc give(struct queue_scan *s, struct span payload)
     memcpy(&stamp_ms, payload.ptr + QUEUE_COMMAND_STAMP_AT, sizeof(stamp_ms));
     m.age_ms = s->contents.now_ms > stamp_ms ? s->contents.now_ms - stamp_ms : 0;
     queue_added_apply(s->replica, m.id, &m.message.header, &m.message.body, &s->annotated);
-    s->at++;
-    s->position = m.id;
+    pass(s);
     return s->options.each(s->options.ctx, &m) ? RC_MORE : RC_OK;
 }
 
 // Passes over pending[at]. If the drop cannot be proposed now, the next reader of the message does it.
 static enum rc skip_damaged(struct queue_scan *s)
 {
-    s->position = s->indexes[s->at++];
     s->damaged++;
-    (void)queue_damaged_drop(s->replica, s->position);
+    (void)queue_damaged_drop(s->replica, s->indexes[s->at]);
+    pass(s);
     return RC_MORE;
 }
 
