@@ -112,7 +112,8 @@ def test_a_listed_key_chooses_its_group(node, channel, name, key):
 
 def test_a_key_of_text_is_not_chosen_by_its_base64(node, channel, name):
     declare_filled(channel, name, "quorum", "a1")
-    assert node.json("n1", "delete_messages", name, "--group", base64.b64encode(b"a").decode())["removed"] == 0
+    encoded = base64.b64encode(b"a").decode()
+    assert node.json("n1", "delete_messages", name, "--group", encoded)["removed"] == 0
 
 
 def test_a_key_that_was_cut_off_gets_a_warning(node, channel, name):
