@@ -211,6 +211,13 @@ void path_control_opened(struct peer *p)
 // The peer's links stay. It chooses their path itself.
 static void take_path(struct peer *p, uint32_t bridge, uint64_t now)
 {
+    if (bridge != 0) {
+        const struct peer *third = map_get(&p->net->by_id, bridge);
+        assert(third != p);
+        assert(!third || path_is_direct(third));  // A bridge has one hop.
+        assert(p->path.is_failing);
+        assert(p->path.fault < LINK_FAULT_CERTIFICATE);  // It never gets round a refusal.
+    }
     for (int i = 0; i < PEER_LANES; i++) {
         struct lane *l = &p->lanes[i];
         if (l->out) {

@@ -7,6 +7,7 @@
 // ends, both are closed.
 #include "consensus/peer/peer_internal.h"
 #include "node/base/mem.h"
+#include "node/base/moves.h"
 #include <errno.h>
 #include <stdlib.h>
 
@@ -36,6 +37,40 @@ struct tunnel {
     int handles;        // Those that libuv has not closed yet.
 };
 
+static void move(struct tunnel *t, enum tunnel_state next)
+{
+    static const uint32_t allowed[] = {
+        [TUNNEL_CONNECTING] = MOVE_TO(TUNNEL_OPEN) | MOVE_TO(TUNNEL_CLOSED),
+        [TUNNEL_OPEN] = MOVE_TO(TUNNEL_CLOSED),
+        [TUNNEL_CLOSED] = 0,
+    };
+    assert(move_is_allowed(allowed, t->state, next));
+    t->state = next;
+}
+
+// An end that has bytes to write waits for room, and its other end is not read meanwhile.
+static void check_end(const struct tunnel_end *e, const struct tunnel_end *other)
+{
+    assert(e->unsent.len <= READ_BYTES);
+    if (e->unsent.len > 0) {
+        assert(e->tunnel->state == TUNNEL_OPEN);
+        assert(e->poll_events & UV_WRITABLE);
+        assert(!(other->poll_events & UV_READABLE));
+    }
+}
+
+// The invariants of a tunnel that is in the net's list.
+static void check(const struct tunnel *t)
+{
+    assert(t->state != TUNNEL_CLOSED);
+    assert(t->handles == 2);
+    assert(t->net->metrics.tunnels > 0);
+    assert(t->net->metrics.tunnels <= TUNNELS_MAX);
+    assert(t->state == TUNNEL_OPEN || t->from.poll_events == 0);
+    check_end(&t->from, &t->to);
+    check_end(&t->to, &t->from);
+}
+
 static struct tunnel_end *other_end(struct tunnel_end *e)
 {
     return e == &e->tunnel->from ? &e->tunnel->to : &e->tunnel->from;
@@ -60,8 +95,7 @@ static void close_end(struct tunnel_end *e)
 
 static void close_tunnel(struct tunnel *t)
 {
-    assert(t->state != TUNNEL_CLOSED);
-    t->state = TUNNEL_CLOSED;
+    move(t, TUNNEL_CLOSED);
     list_remove(&t->item);
     t->net->metrics.tunnels--;
     close_end(&t->from);
@@ -157,7 +191,7 @@ static enum rc finish_connecting(struct tunnel *t)
     if (!send_answer(&t->from.transport, error == 0 ? BRIDGE_CONNECTED : answer_for(error)) || error != 0) {
         return RC_NOT_CONNECTED;
     }
-    t->state = TUNNEL_OPEN;
+    move(t, TUNNEL_OPEN);
     return RC_OK;
 }
 
@@ -172,6 +206,7 @@ static void on_poll(uv_poll_t *handle, int status, int events)
     }
     watch_open(&t->from);
     watch_open(&t->to);
+    check(t);
 }
 
 static void init_end(struct tunnel *t, struct tunnel_end *e, int fd)
@@ -195,6 +230,7 @@ static void start_tunnel(struct peer_net *n, const struct bridge_request *reques
     list_add_tail(&n->tunnels, &t->item);
     n->metrics.tunnels++;
     n->handles++;
+    check(t);
 }
 
 // The dialler has given that connection up, though its close may never arrive.

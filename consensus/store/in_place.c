@@ -73,6 +73,7 @@ static uint32_t share_of(struct disk *d, struct disk_file *file, uint64_t bytes,
         }
         share += probes[i] < end;
     }
+    assert(share <= IN_PLACE_PROBES);
     return share;
 }
 
@@ -106,6 +107,7 @@ enum rc in_place_decide(struct store_worker *w, struct segment_writer *writer,
                         const struct harvest_item *items, size_t count, bool is_part, uint32_t *share)
 {
     struct store *s = w->store;
+    assert(writer->wal_bytes == 0);  // A segment has at most one WAL file.
     if (!atomic_load_explicit(&s->shared_keeps_in_place, memory_order_relaxed)) {
         return RC_OK;
     }
@@ -119,6 +121,7 @@ enum rc in_place_decide(struct store_worker *w, struct segment_writer *writer,
         return RC_OK;
     }
     const enum rc rc = segment_link_wal(writer, bytes);
+    assert(rc != RC_OK || writer->wal_bytes == bytes);
     if (rc == RC_UNSUPPORTED &&
         atomic_exchange_explicit(&s->shared_keeps_in_place, false, memory_order_relaxed)) {
         log_notice("store: no hard link can be made from wal/ to seg/, so a backlog is written to both");

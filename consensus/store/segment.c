@@ -259,6 +259,8 @@ void segment_note_in_place(struct segment_writer *w, const struct record_disk *r
                            bool is_committed)
 {
     assert(w->wal_bytes != 0);
+    assert(w->kind == SEGMENT_RETIRED);
+    assert(position % RECORD_ALIGN == 0);
     note(w, r, position, record_size(r->len), RUN_IN_PLACE | (is_committed ? RUN_COMMITTED : 0));
 }
 
