@@ -21,6 +21,7 @@ struct uv_loop_s;
 // ---- the ends of one worker ---------------------------------------------------------------------
 
 struct config_shovels;
+struct quota;
 struct link_ends_config {
     struct uv_loop_s *loop;
     struct session_service *sessions;  // Also gives the clock, the budget, the broker and the alarms.
@@ -28,6 +29,7 @@ struct link_ends_config {
     uint64_t message_bytes_max;             // A larger delivery fails its end.
     size_t properties_bytes_max;            // As in struct client_message, for publishes of local ends.
     const struct config_shovels *defaults;  // For TLS. May be NULL.
+    struct quota *sockets;                  // Each remote end takes one unit. May be NULL.
     // For tests: supplies a connected transport in place of TCP. It is not polled, but read in every turn.
     void (*connect)(void *ctx, struct transport *out);
     void *ctx;

@@ -13,12 +13,14 @@ struct websocket_profile;
 // A bound on something that several threads take and give back.
 struct quota {
     _Atomic uint32_t shared_used;  // Relaxed: it guards no other memory.
-    uint32_t max;
+    _Atomic uint32_t max;          // It may be lowered below what is in use.
+    struct quota *within;          // A wider quota, from which each unit is taken too. May be NULL.
 };
 
 static inline bool quota_take(struct quota *q)
 {
-    if (atomic_fetch_add_explicit(&q->shared_used, 1, memory_order_relaxed) < q->max) {
+    if (atomic_fetch_add_explicit(&q->shared_used, 1, memory_order_relaxed) < q->max &&
+        (!q->within || quota_take(q->within))) {
         return true;
     }
     atomic_fetch_sub_explicit(&q->shared_used, 1, memory_order_relaxed);
@@ -27,7 +29,9 @@ static inline bool quota_take(struct quota *q)
 
 static inline void quota_give_back(struct quota *q)
 {
-    atomic_fetch_sub_explicit(&q->shared_used, 1, memory_order_relaxed);
+    for (; q; q = q->within) {
+        atomic_fetch_sub_explicit(&q->shared_used, 1, memory_order_relaxed);
+    }
 }
 
 struct endpoint {

@@ -50,7 +50,7 @@ static void admit(struct net_listener *l, int fd)
         log_warning(
             "refused a connection on %s: the node has %u client sockets, which is all that its limit of "
             "open files and ranch_connection_max allow",
-            e->address, e->sockets->max);
+            e->address, atomic_load(&e->sockets->shared_used));
     }
 }
 

@@ -103,7 +103,7 @@ struct queue_driver {
     bool (*survey)(void *driver_ctx, uint64_t group, struct queue_survey *out);
 
     // As in queue_node.h.
-    void *(*node_start)(struct disk *disk, uint32_t workers, uint64_t rng_seed);
+    void *(*node_start)(struct disk *disk, uint32_t workers, uint32_t files_max, uint64_t rng_seed);
     void (*node_stop)(void *shared);
     void (*start)(void *driver_ctx, bool may_sweep);
     void (*turn)(void *driver_ctx);

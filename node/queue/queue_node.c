@@ -20,12 +20,13 @@ const struct queue_driver *queue_driver_of(enum queue_type type)
     return drivers[type];
 }
 
-void queue_node_start(struct queue_node_drivers *n, struct disk *disk, uint32_t workers, uint64_t rng_seed)
+void queue_node_start(struct queue_node_drivers *n, struct disk *disk, uint32_t workers, uint32_t files_max,
+                      uint64_t rng_seed)
 {
     for (unsigned type = 0; type < TYPES; type++) {
         assert(queue_type_traits(type)->has_driver == (drivers[type] != &no_driver));
         n->shared[type] =
-            drivers[type]->node_start ? drivers[type]->node_start(disk, workers, rng_seed) : NULL;
+            drivers[type]->node_start ? drivers[type]->node_start(disk, workers, files_max, rng_seed) : NULL;
     }
 }
 

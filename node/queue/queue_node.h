@@ -45,7 +45,9 @@ struct queue_node_drivers {
     void *shared[QUEUE_TYPES_MAX];
 };
 // Main thread: before the workers start, and after they and the executors have stopped. Both may block.
-void queue_node_start(struct queue_node_drivers *n, struct disk *disk, uint32_t workers, uint64_t rng_seed);
+// A driver may keep `files_max` files open, which is at least two for each worker.
+void queue_node_start(struct queue_node_drivers *n, struct disk *disk, uint32_t workers, uint32_t files_max,
+                      uint64_t rng_seed);
 void queue_node_stop(struct queue_node_drivers *n);
 
 // Creates this worker's drivers and plugs them in. Call it before the broker subscribes to the metadata

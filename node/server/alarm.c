@@ -175,6 +175,7 @@ uint64_t alarm_turn(struct node *n, uint64_t now)
     if (watermark != atomic_load_explicit(&n->shared_watermark, memory_order_relaxed)) {
         atomic_store_explicit(&n->shared_watermark, watermark, memory_order_relaxed);
     }
+    descriptors_turn(&n->descriptors, n->cluster.peers, now);  // The monitor causes a turn every second.
     const uint64_t room = room_turn(n, now), others = others_turn(n, now);
     return room < others ? room : others;
 }

@@ -207,7 +207,7 @@ void cluster_link_start(struct node *n)
         .clock = env_system_clock(),
         .random = env_system_random,
         .listen = n->config.cluster_address,
-        .greetings_max = n->listeners.reserved_files / 4,
+        .greetings_max = n->descriptors.plan.greetings,
         .tls = n->peer_tls.ctx ? &n->peer_tls : NULL,
         .secret =
             n->config.cluster_secret ? span_str(n->config.cluster_secret) : span_of(nobodys, sizeof(nobodys)),

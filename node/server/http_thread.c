@@ -75,7 +75,7 @@ enum rc http_thread_start(struct node *n, struct http_thread **out)
                                                 .loop = worker_loop(t->loop),
                                                 .clock = env_system_clock(),
                                                 .pool = t->pool,
-                                                .sockets = &n->listeners.sockets,
+                                                .sockets = &n->descriptors.clients,
                                                 .mgmt = n->mgmt,
                                                 .oauth2 = auth_node_shared(n->auth, &oauth2_backend),
                                                 .post_to_mgmt = post_to_mgmt,

@@ -16,6 +16,7 @@ void worker_links_attach(struct node_worker *w)
         &(struct link_ends_config){.loop = worker_loop(w->worker),
                                    .sessions = w->sessions,
                                    .connections = &w->connections,
+                                   .sockets = &n->descriptors.sockets,
                                    .defaults = &n->config.shovels,
                                    .message_bytes_max = n->config.max_message_size,
                                    .properties_bytes_max = message_properties_max(n->config.frame_max)});

@@ -2,7 +2,6 @@
 // From the configuration to listening sockets, and from an accepted socket to a worker.
 //
 // Each port has one listening socket, so a second process cannot share it unnoticed.
-#include "node/alarm/measure.h"
 #include "node/base/log.h"
 #include "node/connection/websocket.h"
 #include "node/http/http.h"
@@ -10,22 +9,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
-
-// Descriptors that clients cannot take: for the log, segments, other nodes and warrenctl.
-enum { RESERVED_FILES_MIN = 128, RESERVED_FILES_SHARE = 8, RESERVED_FILES_MAX = 8192 };
-
-static void share_descriptors(struct listeners *l, const struct node_config *config)
-{
-    const uint64_t files = measure_files_max();
-    uint64_t reserved = files / RESERVED_FILES_SHARE;
-    reserved = reserved < RESERVED_FILES_MIN ? RESERVED_FILES_MIN : reserved;
-    reserved = reserved > RESERVED_FILES_MAX ? RESERVED_FILES_MAX : reserved;
-    reserved = reserved > files / 4 * 3 ? files / 4 * 3 : reserved;
-    const uint32_t allowed = (uint32_t)(files - reserved);
-    log_info("the limit of %llu open files allows %u client connections", (unsigned long long)files, allowed);
-    l->sockets.max = allowed < config->sockets_max ? allowed : config->sockets_max;
-    l->reserved_files = (uint32_t)reserved;
-}
 
 // "[::]" leaves IPv4 to a listener on "0.0.0.0" with the same port.
 static bool has_ipv4_twin(const struct config_list *addresses, const char *address)
@@ -64,7 +47,7 @@ static void add(struct node *n, uint32_t protocol, bool is_tls)
                          .tls = is_tls ? n->tls.contexts[TLS_FOR_CLIENTS] : NULL,
                          .cert_login = &n->config.cert_login,
                          .handshake_timeout_ms = n->config.tls_handshake_timeout_ms,
-                         .sockets = &l->sockets,
+                         .sockets = &n->descriptors.clients,
                          .connections = &l->connections[protocol]},
             .protocol_name = is_tls ? joined(p->name, "/ssl") : p->name,
             .purpose = is_tls ? joined(p->purpose, " over TLS") : p->purpose,
@@ -96,7 +79,7 @@ static void add_websocket(struct node *n, uint32_t protocol, bool is_tls)
                      .websocket = p->websocket,
                      .websocket_config = config,
                      .layer = &websocket_protocol,
-                     .sockets = &l->sockets,
+                     .sockets = &n->descriptors.clients,
                      .connections = &l->websocket_connections[protocol]},
         .protocol_name = joined(is_tls ? "https/web-" : "http/web-", p->name),
         .purpose = joined(p->purpose, is_tls ? " over WebSocket with TLS" : " over WebSocket"),
@@ -132,7 +115,7 @@ static void add_http(struct node *n, const struct http_listeners *p, bool is_tls
                      .options = {.backlog = HTTP_CONNECTIONS_MAX, .is_nodelay = true},
                      .tls = is_tls ? n->tls.contexts[p->tls] : NULL,
                      .handshake_timeout_ms = n->config.tls_handshake_timeout_ms,
-                     .sockets = &l->sockets,
+                     .sockets = &n->descriptors.clients,
                      .connections = &l->http_connections},
         .protocol_name = p->names[is_tls],
         .purpose = p->purposes[is_tls],
@@ -170,7 +153,7 @@ static bool skip_if_optional(const struct node_listener *l, struct buf *error)
 enum rc listeners_prepare(struct node *n, struct buf *error)
 {
     struct listeners *l = &n->listeners;
-    share_descriptors(l, &n->config);
+    descriptors_log(&n->descriptors);
     l->is_plain_amqp_off = n->config.amqp.is_tcp_off;
     for (uint32_t i = 0; protocol_at(i); i++) {
         add(n, i, false);

@@ -27,16 +27,14 @@ enum start_step { START_HTTP_LISTENS = 1, START_NODE_IS_UP = 2, START_ALL = 3 };
 struct listeners {
     struct node_listener *all;
     uint32_t count;
-    uint32_t reserved_files;  // Descriptors that clients cannot take.
-    bool is_plain_amqp_off;   // A plain default listener then opens only for a plugin in `shared_named`.
-    uint32_t next_worker;     // Worker 0's.
+    bool is_plain_amqp_off;  // A plain default listener then opens only for a plugin in `shared_named`.
+    uint32_t next_worker;    // Worker 0's.
     // Worker 0 writes these three, and then has each thread follow them (switches.c). Sequentially
     // consistent.
     _Atomic plugin_set shared_plugins;  // Those that run.
     _Atomic plugin_set shared_named;    // Those that were enabled by name, and what they need.
     _Atomic bool shared_is_suspended;   // Only the HTTP listeners are open.
     _Atomic uint32_t shared_started;    // enum start_step: those that are done. Sequentially consistent.
-    struct quota sockets;
     struct quota connections[PROTOCOLS_MAX];  // On each protocol's ports, by its number.
     struct quota websocket_connections[PROTOCOLS_MAX];
     struct quota http_connections;

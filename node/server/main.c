@@ -15,7 +15,6 @@
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/resource.h>
 #include <unistd.h>
 
 // Large messages get pages of their own, given back when they are gone: left to itself the allocator learns
@@ -38,18 +37,6 @@ static void configure_memory(void)
     pthread_attr_setstacksize(&attributes, 8 << 20);
     pthread_setattr_default_np(&attributes);
 #endif
-}
-
-// Idle clients cost a descriptor each: take all we may.
-static void raise_descriptor_limit(void)
-{
-    struct rlimit r;
-    if (getrlimit(RLIMIT_NOFILE, &r) == 0 && r.rlim_cur < r.rlim_max) {
-        r.rlim_cur = r.rlim_max;
-        if (setrlimit(RLIMIT_NOFILE, &r) != 0) {
-            log_warning("the limit of open files stays at %llu", (unsigned long long)r.rlim_cur);
-        }
-    }
 }
 
 static sigset_t signals;       // Those that end the process; blocked everywhere, taken by the main thread.
@@ -195,7 +182,6 @@ int main(int argc, char **argv)
     options_apply(argc, argv, &n->config, &n->tls);
     configure_memory();
     json_set_alloc_funcs(allocate_for_json, free);
-    raise_descriptor_limit();
     signal(SIGPIPE, SIG_IGN);
     // Signals are taken by this thread alone; all others inherit the mask.
     sigemptyset(&signals);
@@ -213,6 +199,7 @@ int main(int argc, char **argv)
     if (n->config.workers == 0) {
         n->config.workers = default_workers();
     }
+    descriptors_init(&n->descriptors, &n->config);
     if (boot_definitions_read(n) != RC_OK) {
         return 78;  // EX_CONFIG
     }

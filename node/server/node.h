@@ -25,6 +25,7 @@
 #include "node/net/tls_set.h"
 #include "node/server/boot_definitions.h"
 #include "node/server/app.h"
+#include "node/server/descriptors.h"
 #include "node/server/events.h"
 #include "node/server/executor.h"
 #include "node/server/leader_log.h"
@@ -98,6 +99,7 @@ struct node {
     struct cluster cluster;
     struct tls_set tls;
     struct peer_tls peer_tls;
+    struct descriptors descriptors;
     struct listeners listeners;
     uint32_t discovered_count;      // Peers that DNS listed at start-up. Main thread.
     struct wal_thread *wal;

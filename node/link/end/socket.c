@@ -4,6 +4,7 @@
 // Input is read into memory that the worker's ends share. Output gathers during a loop turn and is written
 // once. The connection has the buffers, the heartbeats and the deadlines for a slow peer.
 #include "node/link/end/socket.h"
+#include "node/net/endpoint.h"
 #include "node/net/tls.h"
 #include <stdlib.h>
 #include <uv.h>
@@ -255,11 +256,19 @@ void end_socket_start(struct end_socket *s, struct link_end *end, const struct s
         .want_flush = want_flush, .set_reading = set_reading, .close = close_socket};
     *s = (struct end_socket){.end = end, .wire = wire, .lookup_fd = -1, .transport.fd = -1};
     connection_init(&s->conn, end->ends->config.connections, &OPS, &IO, s, NULL);
+    struct quota *sockets = end->ends->config.sockets;
+    if (sockets && !quota_take(sockets)) {
+        end_fail(end, 0,
+                 "cannot connect: clients and links have all sockets that the limit of open files allows");
+        return;
+    }
+    s->quota = sockets;
     dial_begin(s);
 }
 
 void end_socket_deinit(struct end_socket *s)
 {
     dial_deinit(s);
+    quota_give_back(s->quota);
     connection_deinit(&s->conn);
 }

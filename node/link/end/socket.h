@@ -34,6 +34,7 @@ struct end_socket {
     struct link_end *end;
     const struct socket_wire *wire;
     enum socket_step step;
+    struct quota *quota;      // Of which it holds one unit, or NULL.
     struct tls_job *tls_job;  // While it is loading.
     struct tls_context *tls;
     int lookup_fd;  // -1 unless it is resolving.

@@ -35,7 +35,7 @@ struct stream_shared *stream_shared_create(const struct stream_shared_config *co
 
 // The members of struct queue_driver that other files implement.
 // stream_node.c
-void *stream_node_start(struct disk *disk, uint32_t workers, uint64_t rng_seed);
+void *stream_node_start(struct disk *disk, uint32_t workers, uint32_t files_max, uint64_t rng_seed);
 void stream_node_stop(void *shared);
 void *stream_driver_create(enum queue_type type, const struct queue_driver_env *env, void *shared);
 void stream_driver_turn(void *driver);

@@ -9,7 +9,7 @@
 #include <stdlib.h>
 
 enum {
-    OPEN_LOGS = 64,  // Per node. Each has two descriptors.
+    FILES_PER_LOG = 2,
     CACHE_BYTES = 8 << 20,
     STOP_SYNC_MS = 2000,
 };
@@ -35,7 +35,7 @@ struct stream_shared *stream_shared_create(const struct stream_shared_config *co
     return n;
 }
 
-void *stream_node_start(struct disk *disk, uint32_t workers, uint64_t rng_seed)
+void *stream_node_start(struct disk *disk, uint32_t workers, uint32_t files_max, uint64_t rng_seed)
 {
     char boot_id[ENV_BOOT_ID_BYTES];
     return stream_shared_create(
@@ -43,7 +43,7 @@ void *stream_node_start(struct disk *disk, uint32_t workers, uint64_t rng_seed)
                                        .boot_id = span_of(boot_id, env_system_boot_id(boot_id)),
                                        .rng_seed = rng_seed,
                                        .workers = workers,
-                                       .open_logs_max = OPEN_LOGS,
+                                       .open_logs_max = files_max / FILES_PER_LOG,
                                        .cache_bytes = CACHE_BYTES});
 }
 
