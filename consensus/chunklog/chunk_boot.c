@@ -68,7 +68,7 @@ uint64_t chunk_boot_begin(struct disk *disk, struct span boot_id, uint64_t rando
     const enum rc rc = boot_record(disk, generation, witness);
     if (rc != RC_OK) {
         log_warning("cannot write " BOOT_PATH ": %s; streams are checked as after a power loss", rc_text(rc));
-        return fresh;
+        return fresh + 1;  // See chunk_generation_is_recorded.
     }
     return generation;
 }

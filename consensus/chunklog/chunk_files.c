@@ -81,7 +81,8 @@ enum rc chunk_file_write(struct disk *disk, struct disk_file *f, uint64_t positi
 enum rc chunk_file_read(struct disk *disk, struct disk_file *f, uint64_t position, void *to, size_t len)
 {
     size_t got;
-    return disk->read(f, position, to, len, &got) == RC_OK && got == len ? RC_OK : RC_CORRUPT;
+    TRY(disk->read(f, position, to, len, &got));
+    return got == len ? RC_OK : RC_CORRUPT;
 }
 
 static void header_encode(enum chunk_file_kind kind, const uint64_t fields[FIELDS], struct buf *to)
@@ -135,7 +136,7 @@ enum rc chunklog_state_read(struct disk *disk, struct chunklog_id id, struct chu
         *out =
             (struct chunklog_state){.generation = fields[0], .first_index = fields[1], .synced = fields[2]};
     }
-    return rc == RC_CORRUPT ? RC_OK : rc;
+    return unless_damaged(rc);
 }
 
 enum rc chunklog_state_write(struct disk *disk, struct chunklog_id id, const struct chunklog_state *state,
@@ -163,9 +164,8 @@ enum rc segment_header_read(struct open_segment *s, struct segment_header *out)
     uint64_t own[FIELDS], copy[FIELDS];
     const enum rc own_rc = header_read(s->disk, s->data, CHUNK_FILE_SEGMENT, own);
     const enum rc copy_rc = header_read(s->disk, s->index, CHUNK_FILE_INDEX, copy);
-    if (own_rc == RC_UNSUPPORTED || copy_rc == RC_UNSUPPORTED) {
-        return RC_UNSUPPORTED;
-    }
+    TRY(unless_damaged(own_rc));
+    TRY(unless_damaged(copy_rc));
     const uint64_t *good = own_rc == RC_OK ? own : copy;
     if ((own_rc != RC_OK && copy_rc != RC_OK) || good[0] != s->first_index) {
         return RC_CORRUPT;

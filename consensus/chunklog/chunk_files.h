@@ -37,9 +37,16 @@ MUST_USE enum rc segment_unlink(struct disk *disk, struct chunklog_id id, uint64
 MUST_USE enum rc chunk_file_sync(struct disk *disk, struct chunk_path path);
 MUST_USE enum rc chunk_file_write(struct disk *disk, struct disk_file *f, uint64_t position,
                                   struct span bytes);
-// RC_CORRUPT if the file ends before `len` bytes or cannot be read.
+// RC_CORRUPT if the file ends before `len` bytes.
 MUST_USE enum rc chunk_file_read(struct disk *disk, struct disk_file *f, uint64_t position, void *to,
                                  size_t len);
+
+// Only RC_CORRUPT says something about the data (decision 36). Where a caller can work around damage, this
+// leaves the errors that must end the job instead.
+static inline enum rc unless_damaged(enum rc rc)
+{
+    return rc == RC_CORRUPT ? RC_OK : rc;
+}
 
 // ---- the state file ----
 
@@ -102,7 +109,7 @@ struct open_segment {
     bool is_rebuilt;      // The index has been rebuilt since the segment was opened.
 };
 
-// `flags` are those of disk.open. RC_NO_FILE, RC_IO, RC_NO_SPACE.
+// `flags` and the errors are those of disk.open.
 MUST_USE enum rc segment_open_files(struct disk *disk, struct chunklog_id id, uint64_t first_index, int flags,
                                     struct open_segment *out);
 void segment_close_files(struct open_segment *s);

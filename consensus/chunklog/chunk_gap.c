@@ -26,32 +26,35 @@ static bool fits(const struct open_segment *s, const struct gap *g)
            next->first_offset - g->before.end_offset <= UINT32_MAX;
 }
 
-static bool ends_at(struct open_segment *s, struct gap *g, uint64_t position, uint64_t file_bytes)
+// This and the next three return RC_CORRUPT if they do not find the end of the gap.
+static enum rc end_at(struct open_segment *s, struct gap *g, uint64_t position, uint64_t file_bytes)
 {
     struct buf scratch = {0};
     g->end = position;
     const enum rc rc = segment_read_any_chunk(s, position, file_bytes, false, &scratch, &g->next);
     buf_deinit(&scratch);
-    return rc == RC_OK && fits(s, g);
+    TRY(rc);
+    return fits(s, g) ? RC_OK : RC_CORRUPT;
 }
 
 static enum rc search(struct open_segment *s, struct gap *g, uint64_t file_bytes)
 {
     struct buf block = {0};
-    enum rc rc = RC_NOT_FOUND;
-    for (uint64_t from = g->position + SMALLEST_CHUNK; from < file_bytes && rc == RC_NOT_FOUND;
+    enum rc rc = RC_CORRUPT;
+    for (uint64_t from = g->position + SMALLEST_CHUNK; from < file_bytes && rc == RC_CORRUPT;
          from += SEARCH_BYTES) {
         const uint64_t left = file_bytes - from, wanted = SEARCH_BYTES + CHUNK_HEAD_MAX;
         const size_t len = left < wanted ? left : wanted;
         block.len = 0;
-        if (chunk_file_read(s->disk, s->data, from, buf_extend(&block, len), len) != RC_OK) {
-            rc = RC_CORRUPT;
+        const enum rc read = chunk_file_read(s->disk, s->data, from, buf_extend(&block, len), len);
+        if (read != RC_OK) {
+            rc = read;
+            break;
         }
-        for (size_t at = 0; at < len && at < SEARCH_BYTES && rc == RC_NOT_FOUND; at++) {
+        for (size_t at = 0; at < len && at < SEARCH_BYTES && rc == RC_CORRUPT; at++) {
             struct chunk c;
-            if (chunk_decode_head(span_of(block.ptr + at, len - at), &c) == RC_OK &&
-                ends_at(s, g, from + at, file_bytes)) {
-                rc = RC_OK;
+            if (chunk_decode_head(span_of(block.ptr + at, len - at), &c) == RC_OK) {
+                rc = end_at(s, g, from + at, file_bytes);
             }
         }
     }
@@ -64,15 +67,16 @@ static enum rc end_at_next_segment(struct open_segment *s, struct gap *g, uint64
 {
     struct open_segment next;
     struct segment_header header;
-    if (s->salvage.next_first == 0 ||
-        segment_open_files(s->disk, s->id, s->salvage.next_first, DISK_WRITE, &next) != RC_OK) {
+    if (s->salvage.next_first == 0) {
         return RC_CORRUPT;
     }
-    const enum rc rc = segment_header_read(&next, &header);
-    segment_close_files(&next);
+    enum rc rc = segment_open_files(s->disk, s->id, s->salvage.next_first, DISK_WRITE, &next);
     if (rc != RC_OK) {
-        return RC_CORRUPT;
+        return rc == RC_NO_FILE ? RC_CORRUPT : rc;
     }
+    rc = segment_header_read(&next, &header);
+    segment_close_files(&next);
+    TRY(rc);
     g->end = file_bytes;
     g->next = (struct chunk){.index = header.first_index,
                              .first_offset = header.first_offset,
@@ -93,13 +97,16 @@ static enum rc find_end(struct open_segment *s, struct gap *g, uint64_t file_byt
         if (end > file_bytes && g->index > s->salvage.whole_through) {
             return RC_CORRUPT;  // A crash has cut its write short.
         }
-        if (ends_at(s, g, end, file_bytes) ||
-            (end == file_bytes && end_at_next_segment(s, g, file_bytes) == RC_OK)) {
-            return RC_OK;
+        enum rc rc = end_at(s, g, end, file_bytes);
+        if (rc == RC_CORRUPT && end == file_bytes) {
+            rc = end_at_next_segment(s, g, file_bytes);
+        }
+        if (rc != RC_CORRUPT) {
+            return rc;
         }
     }
     const enum rc rc = search(s, g, file_bytes);
-    return rc == RC_NOT_FOUND ? end_at_next_segment(s, g, file_bytes) : rc;
+    return rc == RC_CORRUPT ? end_at_next_segment(s, g, file_bytes) : rc;
 }
 
 static enum rc read_before(struct open_segment *s, struct gap *g)

@@ -94,21 +94,26 @@ enum rc segment_scan(struct open_segment *s, uint64_t index, uint64_t position, 
         records.len = 0;
         while (has_more && index - block_first < BLOCK_RECORDS) {
             struct chunk c;
-            has_more =
-                index <= s->last_index && segment_read_chunk(s, position, file_bytes, index,
-                                                             index >= verify_from, &scratch, &c) == RC_OK;
+            has_more = index <= s->last_index;
+            if (has_more) {
+                rc = segment_read_chunk(s, position, file_bytes, index, index >= verify_from, &scratch, &c);
+                has_more = rc == RC_OK;
+            }
             if (has_more) {
                 const struct index_record record = index_record_of(&c, position);
                 index_record_encode(&record, index++, &records);
                 position += c.size;
             }
         }
+        if (unless_damaged(rc) != RC_OK) {
+            break;
+        }
         rc = chunk_file_write(s->disk, s->index, index_position(s->first_index, block_first),
                               buf_span(&records));
         if (rc == RC_OK && !has_more) {
             const enum rc passed = segment_pass_gap(s, file_bytes, &index, &position);
             has_more = passed == RC_OK;
-            rc = passed == RC_CORRUPT ? RC_OK : passed;
+            rc = unless_damaged(passed);
         }
     }
     buf_deinit(&scratch);
@@ -138,7 +143,7 @@ enum rc segment_records(struct open_segment *s, uint64_t index, uint32_t count, 
     assert(index >= s->first_index);
     assert(index + count - 1 <= s->last_index);
     const enum rc rc = read_records(s, index, count, out);
-    if (rc == RC_OK || s->is_rebuilt) {
+    if (rc != RC_CORRUPT || s->is_rebuilt) {
         return rc;
     }
     s->is_rebuilt = true;

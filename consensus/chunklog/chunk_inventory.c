@@ -63,7 +63,9 @@ enum rc chunk_find_segments(struct disk *disk, struct chunklog_id id, const stru
     }
     const uint64_t *firsts = (const uint64_t *)known->firsts.ptr;
     for (size_t i = 0; i < known->firsts.len / sizeof(*firsts); i++) {
-        if (probe_segment(disk, id, firsts[i]) != RC_NO_FILE) {
+        const enum rc rc = probe_segment(disk, id, firsts[i]);
+        if (rc != RC_NO_FILE) {
+            TRY(rc);
             buf_u64(out, firsts[i]);
         }
     }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the logs of one worker share: their jobs, their timers, and the removal of files that no log owns.
 #include "consensus/chunklog/chunklog_parts.h"
+#include "node/base/host_trouble.h"
 #include "node/base/log.h"
 #include <inttypes.h>
 #include <stdlib.h>
@@ -10,6 +11,8 @@ enum {
     CHECKPOINTS_MAX = 2,             // The background executor has other users, which must not starve.
 };
 #define TICK_NS (NS_PER_S / 4)
+#define SERIES_OVER_NS (HOST_TROUBLE_OVER_MS * NS_PER_MS)
+#define FAILING_NS NS_PER_S  // A shorter series of failures is not worth a change of leaders.
 
 static void job_run(struct job *job)
 {
@@ -33,6 +36,12 @@ static void job_done(struct job *job)
     j->store->has_failed |= j->rc != RC_OK && disk_has_failed(j->disk);
     if (j->rc == RC_NO_SPACE) {
         j->store->no_space_at_ns = j->store->now_ns;
+    }
+    if (j->is_repeated && j->rc != RC_OK) {
+        list_remove(&j->in_store);
+        list_add_tail(&j->store->postponed, &j->in_store);
+        j->store->repeat_at_ns = j->store->now_ns + NS_PER_S;
+        return;
     }
     if (j->finish != NULL) {
         j->finish(j);
@@ -77,13 +86,15 @@ struct chunk_store *chunk_store_create(const struct chunk_store_config *config)
     list_init(&store->waiting);
     list_init(&store->unrecorded);
     list_init(&store->jobs);
-    store->used_recorded = config->used;
+    list_init(&store->postponed);
+    store->used_recorded = config->used == CHUNK_USED_UNKNOWN ? 0 : config->used;
     store->now_ns = clock_mono_ns(config->clock);
     return store;
 }
 
 void chunk_store_destroy(struct chunk_store *store)
 {
+    list_splice(&store->jobs, &store->postponed);
     list_each(item, &store->jobs)
     {
         job_free(list_entry(item, struct chunk_job, in_store));
@@ -100,9 +111,22 @@ void chunk_store_destroy(struct chunk_store *store)
     free(store);
 }
 
+static bool has_timers(const struct chunk_store *store)
+{
+    return !list_is_empty(&store->timed) || !list_is_empty(&store->postponed);
+}
+
+static void repeat_postponed(struct chunk_store *store)
+{
+    for (struct list *item; (item = list_pop(&store->postponed)) != NULL;) {
+        list_add_tail(&store->jobs, item);
+        exec_submit(store->config.background, &list_entry(item, struct chunk_job, in_store)->job);
+    }
+}
+
 uint64_t chunk_store_turn(struct chunk_store *store)
 {
-    if (list_is_empty(&store->ready) && list_is_empty(&store->timed) && list_is_empty(&store->waiting)) {
+    if (list_is_empty(&store->ready) && !has_timers(store) && list_is_empty(&store->waiting)) {
         return UINT64_MAX;
     }
     store->now_ns = clock_mono_ns(store->config.clock);
@@ -118,6 +142,9 @@ uint64_t chunk_store_turn(struct chunk_store *store)
     for (struct list *item; (item = list_pop(&store->ready)) != NULL;) {
         chunklog_step(list_entry(item, struct chunklog, in_ready));
     }
+    if (store->now_ns >= store->repeat_at_ns) {
+        repeat_postponed(store);
+    }
     chunk_store_record_used(store);
     while (store->checkpoints < CHECKPOINTS_MAX && !list_is_empty(&store->waiting)) {
         struct chunklog *log = list_entry(list_pop(&store->waiting), struct chunklog, in_waiting);
@@ -125,7 +152,7 @@ uint64_t chunk_store_turn(struct chunk_store *store)
             chunklog_checkpoint(log);
         }
     }
-    return list_is_empty(&store->timed) ? UINT64_MAX : store->tick_at_ns;
+    return has_timers(store) ? store->tick_at_ns : UINT64_MAX;
 }
 
 bool chunk_store_is_full(const struct chunk_store *store)
@@ -141,6 +168,19 @@ bool chunk_store_has_failed(const struct chunk_store *store)
 uint64_t chunk_store_no_space_at(const struct chunk_store *store)
 {
     return store->no_space_at_ns;
+}
+
+void chunk_store_note_failure(struct chunk_store *store)
+{
+    if (store->failed_at_ns == 0 || store->now_ns >= store->failed_at_ns + SERIES_OVER_NS) {
+        store->failing_since_ns = store->now_ns;
+    }
+    store->failed_at_ns = store->now_ns;
+}
+
+uint64_t chunk_store_failing_at(const struct chunk_store *store)
+{
+    return store->failed_at_ns >= store->failing_since_ns + FAILING_NS ? store->failed_at_ns : 0;
 }
 
 uint32_t chunk_store_opening(const struct chunk_store *store)
@@ -176,7 +216,8 @@ static enum rc delete_files(struct chunk_job *job)
     }
     buf_deinit(&firsts);
     TRY(rc);
-    return job->disk->unlink(job->disk, chunk_file_path(job->id, 0, CHUNK_FILE_STATE).text);
+    rc = job->disk->unlink(job->disk, chunk_file_path(job->id, 0, CHUNK_FILE_STATE).text);
+    return rc == RC_NO_FILE ? RC_OK : rc;
 }
 
 static void delete_dispose(struct chunk_job *job)
@@ -184,11 +225,11 @@ static void delete_dispose(struct chunk_job *job)
     buf_deinit(&((struct delete_job *)job)->known.firsts);
 }
 
-// A failure needs no handling: the sweep of the next start finds what is left.
 static void submit_delete(struct chunk_store *store, struct chunklog_id id, struct known_segments known)
 {
     struct delete_job *j = chunk_job_create(store, NULL, sizeof(*j), delete_files, NULL);
     j->head.id = id;
+    j->head.is_repeated = true;
     j->head.dispose = delete_dispose;
     j->known = known;
     exec_submit(store->config.background, &j->head.job);
@@ -222,6 +263,7 @@ static void sweep_note(void *ctx, const char *name)
 static enum rc sweep_list(struct chunk_job *job)
 {
     struct sweep_job *j = (struct sweep_job *)job;
+    j->found.len = 0;
     for (uint32_t bucket = 0; bucket < CHUNK_BUCKETS; bucket++) {
         const enum rc rc = job->disk->list(job->disk, chunk_bucket_path(bucket).text, sweep_note, &j->found);
         if (rc != RC_OK && rc != RC_NO_FILE) {
@@ -254,6 +296,7 @@ void chunk_store_sweep(struct chunk_store *store, bool (*is_stale)(void *ctx, st
 {
     struct sweep_job *j = chunk_job_create(store, NULL, sizeof(*j), sweep_list, sweep_finish);
     j->head.dispose = sweep_dispose;
+    j->head.is_repeated = true;
     j->is_stale = is_stale;
     j->ctx = ctx;
     exec_submit(store->config.background, &j->head.job);

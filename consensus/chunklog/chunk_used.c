@@ -4,7 +4,7 @@
 #include "consensus/chunklog/chunk_used.h"
 #include "consensus/chunklog/chunklog_parts.h"
 #include "node/base/crc32c.h"
-#include "node/base/log.h"
+#include "node/base/minmax.h"
 
 #define USED_PATH CHUNK_ROOT "/used"
 
@@ -25,12 +25,13 @@ static uint32_t used_crc(const struct used_disk *u)
     return crc32c(0, u, offsetof(struct used_disk, crc));
 }
 
-static uint64_t read_from(struct disk *disk, struct disk_file *f)
+static enum rc read_from(struct disk *disk, struct disk_file *f, uint64_t *replica)
 {
     struct used_disk u;
-    const bool is_valid = chunk_file_read(disk, f, 0, &u, sizeof(u)) == RC_OK && u.crc == used_crc(&u) &&
-                          u.version == CHUNK_FILES_VERSION;
-    return is_valid ? u.replica : CHUNK_USED_UNKNOWN;
+    const enum rc rc = chunk_file_read(disk, f, 0, &u, sizeof(u));
+    const bool is_valid = rc == RC_OK && u.crc == used_crc(&u) && u.version == CHUNK_FILES_VERSION;
+    *replica = is_valid ? u.replica : CHUNK_USED_UNKNOWN;
+    return unless_damaged(rc);
 }
 
 uint64_t chunk_used_read(struct disk *disk)
@@ -39,16 +40,18 @@ uint64_t chunk_used_read(struct disk *disk)
     if (disk->open(disk, USED_PATH, DISK_READ, &f) != RC_OK) {
         return CHUNK_USED_UNKNOWN;
     }
-    const uint64_t replica = read_from(disk, f);
+    uint64_t replica;
+    const enum rc rc = read_from(disk, f, &replica);
     disk->close(f);
-    return replica;
+    return rc == RC_OK ? replica : CHUNK_USED_UNKNOWN;
 }
 
 // An unknown value stays unknown until the next start, because another store may have recorded a higher id.
 static enum rc raise_in(const struct used_job *j, struct disk_file *f)
 {
     struct disk *disk = j->head.disk;
-    const uint64_t old = read_from(disk, f);
+    uint64_t old;
+    TRY(read_from(disk, f, &old));
     const bool is_replaced = old < j->replica || (old == CHUNK_USED_UNKNOWN && j->is_first);
     struct used_disk u = {.replica = is_replaced ? j->replica : old, .version = CHUNK_FILES_VERSION};
     u.crc = used_crc(&u);
@@ -71,25 +74,24 @@ static void record_finish(struct chunk_job *job)
     const struct used_job *j = (const struct used_job *)job;
     struct chunk_store *store = job->store;
     store->is_recording_used = false;
-    if (job->rc != RC_OK) {
-        log_error("cannot write " USED_PATH ": %s", rc_text(job->rc));
-    } else if (j->replica > store->used_recorded) {
-        store->used_recorded = j->replica;
+    if (job->rc == RC_OK) {
+        store->used_recorded = max_u64(store->used_recorded, j->replica);
+        store->is_used_assumed &= !j->is_first;
     }
     for (struct list *item; (item = list_pop(&store->unrecorded)) != NULL;) {
         struct chunklog *log = list_entry(item, struct chunklog, in_unrecorded);
         if (job->rc != RC_OK) {
-            chunklog_set_timer(log, &log->retry_at_ns, NS_PER_S);
+            chunklog_retry_later(log, "write", job->rc);
         }
         chunklog_wake(log);
     }
 }
 
-static void submit(struct chunk_store *store, uint64_t replica, bool is_first)
+static void submit(struct chunk_store *store, uint64_t replica)
 {
     struct used_job *j = chunk_job_create(store, NULL, sizeof(*j), record, record_finish);
-    j->replica = replica;
-    j->is_first = is_first;
+    j->is_first = store->is_used_assumed;
+    j->replica = j->is_first ? max_u64(replica, store->config.used) : replica;
     store->is_recording_used = true;
     exec_submit(store->config.sync, &j->head.job);
 }
@@ -97,8 +99,9 @@ static void submit(struct chunk_store *store, uint64_t replica, bool is_first)
 void chunk_store_assume_used(struct chunk_store *store, uint64_t replica)
 {
     if (store->config.used == CHUNK_USED_UNKNOWN) {
-        store->config.used = store->used_recorded = replica;
-        submit(store, replica, true);
+        store->config.used = replica;
+        store->is_used_assumed = true;
+        submit(store, replica);
     }
 }
 
@@ -124,5 +127,5 @@ void chunk_store_record_used(struct chunk_store *store)
         const uint64_t replica = list_entry(item, struct chunklog, in_unrecorded)->options.id.replica;
         highest = replica > highest ? replica : highest;
     }
-    submit(store, highest, false);
+    submit(store, highest);
 }

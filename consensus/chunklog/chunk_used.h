@@ -7,7 +7,8 @@
 #pragma once
 #include "consensus/wal/disk.h"
 
-#define CHUNK_USED_UNKNOWN UINT64_MAX  // The file is absent or damaged, so any replica may have run here.
+// The file is absent, damaged or unreadable, so any replica may have run here.
+#define CHUNK_USED_UNKNOWN UINT64_MAX
 
 // Blocks. Call it once at start, before any store of the node runs.
 uint64_t chunk_used_read(struct disk *disk);

@@ -5,8 +5,12 @@
 // one checkpoint are under way at a time. Cutting and resetting wait for those to end and then run recovery
 // again, so there is one piece of code that makes the files and the table agree.
 #include "consensus/chunklog/chunklog_parts.h"
+#include "node/base/host_trouble.h"
+#include "node/base/log.h"
+#include <inttypes.h>
 #include <stdlib.h>
 
+#define REPORT_AGAIN_NS (60 * NS_PER_S)
 #define IDLE_NS NS_PER_S  // A log without appends for this long frees its chunks and descriptors.
 
 struct chunklog *chunklog_open(struct chunk_store *store, const struct chunklog_options *options,
@@ -291,6 +295,22 @@ void chunklog_set_timer(struct chunklog *log, uint64_t *timer, uint64_t delay_ns
     if (list_is_empty(&log->in_timed)) {
         list_add_tail(&log->store->timed, &log->in_timed);
     }
+}
+
+void chunklog_retry_later(struct chunklog *log, const char *verb, enum rc rc)
+{
+    const uint64_t stream = log->options.id.stream;
+    if (rc == RC_NO_FILE) {  // The disk reports all other errors by itself.
+        host_trouble_report_text(RC_INACCESSIBLE, "cannot %s the files in %s: the directory is missing", verb,
+                                 chunk_bucket_path(stream).text);
+    }
+    if (log->store->now_ns >= log->report_at_ns) {
+        log->report_at_ns = log->store->now_ns + REPORT_AGAIN_NS;
+        log_error("stream %" PRIu64 ": cannot %s its files in %s: %s; trying again every second", stream,
+                  verb, chunk_bucket_path(stream).text, rc_text(rc));
+    }
+    chunk_store_note_failure(log->store);
+    chunklog_set_timer(log, &log->retry_at_ns, NS_PER_S);
 }
 
 bool chunklog_tick(struct chunklog *log)

@@ -41,6 +41,9 @@ bool chunk_store_is_full(const struct chunk_store *store);
 bool chunk_store_has_failed(const struct chunk_store *store);
 // When a job last found the disk full, or 0. Such a job is repeated every second.
 uint64_t chunk_store_no_space_at(const struct chunk_store *store);
+// When a log last failed to open, read or write its files, if such failures have gone on for a second. Else
+// 0.
+uint64_t chunk_store_failing_at(const struct chunk_store *store);
 // Declares that no earlier run of the node had a replica with a higher id. It matters only if the node has no
 // record of its own (chunk_used.h). Call it before the first log is opened.
 void chunk_store_assume_used(struct chunk_store *store, uint64_t replica);
@@ -152,7 +155,8 @@ struct chunklog_read {
 
 struct chunklog_result {
     // RC_CORRUPT: chunk `damaged_index` does not verify (0: its place is not known). RC_STALE: the log was
-    // closed, cut or shortened meanwhile. RC_IO: a file could not be opened.
+    // closed, cut or shortened meanwhile. A temporary error of the host (host_error.h) says nothing about the
+    // data, and `damaged_index` is then the chunk that could not be read, or 0.
     enum rc rc;
     struct chunk_buf *buf;  // Borrowed. Verified chunks, or tracking items. NULL if none could be read.
     uint64_t last_index;    // Of the chunks in `buf`.
@@ -175,5 +179,5 @@ void chunklog_read(struct chunklog *log, const struct chunklog_read *read, chunk
 // the index describes is ignored.
 void chunklog_repair(struct chunklog *log, const struct chunk *c, struct chunk_slice slice);
 // Replaces a chunk by a filler that takes up the same offsets, unless the chunk verifies after all. One that
-// cannot be read is replaced only if `may_be_unreadable`.
-void chunklog_give_up(struct chunklog *log, uint64_t index, bool may_be_unreadable);
+// cannot be read may be sound, so it stays too.
+void chunklog_give_up(struct chunklog *log, uint64_t index);

@@ -27,6 +27,7 @@ struct chunklog_reopen {
     uint64_t cut_from;  // 0: nothing is cut.
     bool is_reset;
     bool is_suspect;  // Files were found missing or unusable while the log was open.
+    bool is_retry;    // A failed attempt may have removed files without syncing their directory.
     struct chunklog_base base;
 };
 
@@ -50,6 +51,7 @@ struct chunklog {
     uint64_t data_synced;         // Chunks up to here are synced, though perhaps not their index records.
     uint64_t expire_before;       // Retention wants the segments before this index removed.
     uint64_t appended_at_ns, sync_at_ns, checkpoint_at_ns, retry_at_ns;  // 0: not set.
+    uint64_t report_at_ns;  // A failed job is not logged before this.
     bool is_writing, is_syncing, is_checkpointing, must_delete;
     bool is_first_open;  // It counts in store->opening.
     bool knows_files;    // It has no segment file that is not in `segments`.
@@ -76,6 +78,7 @@ struct chunk_job {
     struct disk *disk;
     struct chunklog_id id;
     enum rc rc;
+    bool is_repeated;                        // It runs on the background executor until it has succeeded.
     enum rc (*work)(struct chunk_job *job);  // On the executor.
     void (*finish)(struct chunk_job *job);   // On the worker. May be NULL.
     void (*dispose)(struct chunk_job *job);  // Frees what the job owns. May be NULL.
@@ -108,18 +111,24 @@ struct chunk_store {
     struct chunk_inventory inventory;
     uint32_t opening;  // Logs whose first attempt to open has not ended.
     struct list logs, ready, timed, waiting, unrecorded, jobs;
+    struct list postponed;  // Failed jobs that are submitted again at `repeat_at_ns`.
+    uint64_t repeat_at_ns;
     uint64_t now_ns, tick_at_ns;
     uint64_t cached_bytes, unwritten_bytes;
     uint32_t checkpoints;  // Under way.
     uint64_t no_space_at_ns;
-    uint64_t used_recorded;  // The file streams/used covers the replica ids up to this one.
+    uint64_t failing_since_ns, failed_at_ns;  // The first and the last of a series of failures.
+    uint64_t used_recorded;                   // The file streams/used covers the replica ids up to this one.
     bool has_failed, is_recording_used;
+    bool is_used_assumed;  // config.used has yet to replace an unknown value in that file.
 };
 
 // chunk_store.c
 // Allocates a zeroed job of `bytes` whose first member is a struct chunk_job.
 void *chunk_job_create(struct chunk_store *store, struct chunklog *log, size_t bytes,
                        enum rc (*work)(struct chunk_job *job), void (*finish)(struct chunk_job *job));
+// A log cannot go on, because the host has refused one of its calls.
+void chunk_store_note_failure(struct chunk_store *store);
 void chunklog_delete_files(const struct chunklog *log);
 
 // chunk_inventory.c
@@ -143,6 +152,8 @@ void chunklog_step(struct chunklog *log);  // Starts whatever is due. It may fre
 bool chunklog_tick(struct chunklog *log);  // Runs its timers; returns false once it has none.
 void chunklog_free(struct chunklog *log);
 void chunklog_set_timer(struct chunklog *log, uint64_t *timer, uint64_t delay_ns);  // Unless it is set.
+// Reports that the log could not `verb` its files, and starts no job for a second.
+void chunklog_retry_later(struct chunklog *log, const char *verb, enum rc rc);
 void chunklog_evict(struct chunklog *log, uint64_t store_bytes_max);
 struct cached_chunk *chunklog_cached(const struct chunklog *log, uint64_t index);
 uint32_t chunklog_segment_of(const struct chunklog *log, uint64_t index);

@@ -5,6 +5,7 @@
 // again. A damaged chunk ends the result before it, and is reported only
 // by a read that starts at it.
 #include "consensus/chunklog/chunklog_parts.h"
+#include "node/base/host_error.h"
 #include <stdlib.h>
 
 enum { READ_CHUNKS_MAX = 1024 };
@@ -104,14 +105,16 @@ static struct chunk_run run_prefix(struct chunk_run run, size_t max_bytes)
     return run;
 }
 
-// Fills `buf` with the chunks up to the first that is damaged, and returns their number.
-static uint32_t read_run(struct open_segment *s, struct chunk_run run, struct chunk_buf *buf)
+// After a read error the run shrinks to its first chunk, since a bad sector may lie in a later one.
+static enum rc read_run(struct open_segment *s, struct chunk_run *run, struct chunk_buf *buf)
 {
-    assert(buf->cap >= run.bytes);
-    if (s->disk->read(s->data, run.position, buf->bytes, run.bytes, &buf->len) != RC_OK) {
-        buf->len = 0;
+    assert(buf->cap >= run->bytes);
+    const enum rc rc = s->disk->read(s->data, run->position, buf->bytes, run->bytes, &buf->len);
+    if (rc == RC_OK || run->count == 1) {
+        return rc;
     }
-    return verify(buf, run.first, run.records, run.count);
+    *run = run_prefix(*run, 0);
+    return s->disk->read(s->data, run->position, buf->bytes, run->bytes, &buf->len);
 }
 
 // Reads the index records of the chunks from `run->first` on, until they cover `bytes`.
@@ -147,7 +150,14 @@ static enum rc read_chunks(struct read_job *j, struct open_segment *s)
     TRY(load_records(s, read->max_bytes, records, &run));
     run = run_prefix(run, read->max_bytes);
     j->result.buf = chunk_buf_create(run.bytes);
-    const uint32_t count = read_run(s, run, j->result.buf);
+    const enum rc rc = read_run(s, &run, j->result.buf);
+    if (rc != RC_OK) {
+        chunk_buf_release(j->result.buf);
+        j->result.buf = NULL;
+        j->result.damaged_index = run.first;
+        return rc;
+    }
+    const uint32_t count = verify(j->result.buf, run.first, run.records, run.count);
     if (count == 0) {
         j->result.damaged_index = run.first;
         return RC_CORRUPT;
@@ -247,6 +257,9 @@ static void read_finish(struct chunk_job *job)
     j->result.rc = j->life != job->log->life || has_expired ? RC_STALE : job->rc;
     if (j->result.rc == RC_NO_FILE) {
         j->result.rc = RC_CORRUPT;
+    }
+    if (host_error_is_temporary(j->result.rc)) {
+        chunk_store_note_failure(job->store);
     }
     j->result.segment_last = j->last_index;
     j->done(j->ctx, &j->result);

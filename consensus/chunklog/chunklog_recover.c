@@ -4,6 +4,9 @@
 // If the page cache has survived since the log was last complete, only its last chunk can be torn. Otherwise
 // any write after the last checkpoint may be missing, so all chunks after it are verified. Older chunks are
 // not read here: damage in them is found when they are read, and repaired from another replica.
+//
+// A call that fails ends the attempt, and nothing is concluded from it. The next attempt starts afresh.
+#include "consensus/chunklog/chunk_boot.h"
 #include "consensus/chunklog/chunklog_parts.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
@@ -50,13 +53,22 @@ static enum rc note_dropped(struct recover_job *j, struct open_segment *s, uint6
     uint8_t head[CHUNK_HEAD_MAX];
     struct chunk c;
     const size_t len = min_u64(data_bytes - position, sizeof(head));
-    const bool is_cut_short =
-        chunk_file_read(s->disk, s->data, position, head, len) == RC_OK &&
-        (chunk_decode_head(span_of(head, len), &c) == RC_OK ? position + c.size > data_bytes
-                                                            : len < sizeof(head));
+    TRY(chunk_file_read(s->disk, s->data, position, head, len));
+    const bool is_cut_short = chunk_decode_head(span_of(head, len), &c) == RC_OK
+                                  ? position + c.size > data_bytes
+                                  : len < sizeof(head);
     const bool has_record = index_bytes > index_position(s->first_index, index);
     j->has_lost_chunks |= !is_cut_short || has_record || j->lacks_file || is_doubtful(j, index);
     return RC_OK;
+}
+
+static enum rc verify_chunk(struct open_segment *s, uint64_t position, uint64_t file_bytes, uint64_t index)
+{
+    struct buf scratch = {0};
+    struct chunk c;
+    const enum rc rc = segment_read_chunk(s, position, file_bytes, index, true, &scratch, &c);
+    buf_deinit(&scratch);
+    return rc;
 }
 
 // Steps back from the last trusted index record to one that verifies, together with its chunk if this is the
@@ -69,28 +81,26 @@ static enum rc find_anchor(struct recover_job *j, struct open_segment *s, bool i
     TRY(s->disk->size(s->data, &data_bytes));
     const uint64_t records = (index_bytes - min_u64(index_bytes, SEGMENT_HEADER_BYTES)) / INDEX_RECORD_BYTES;
     uint64_t index = min_u64(s->first_index - 1 + records, min_u64(j->trusted, s->last_index));
-    struct buf scratch = {0};
     *end_out = SEGMENT_HEADER_BYTES;
     for (; index >= s->first_index; index--) {
         uint8_t bytes[INDEX_RECORD_BYTES];
         struct index_record record;
-        struct chunk c;
-        if (chunk_file_read(s->disk, s->index, index_position(s->first_index, index), bytes, sizeof(bytes)) !=
-                RC_OK ||
-            !index_record_decode(bytes, index, &record)) {
+        TRY(chunk_file_read(s->disk, s->index, index_position(s->first_index, index), bytes, sizeof(bytes)));
+        if (!index_record_decode(bytes, index, &record)) {
             continue;
         }
         // Nobody could refill a replica that is alone, and dropping a damaged chunk would give its offsets
         // twice.
         const bool is_kept = j->options.is_alone && record.position + record.size <= data_bytes;
-        if (!is_newest || is_kept ||
-            segment_read_chunk(s, record.position, data_bytes, index, true, &scratch, &c) == RC_OK) {
+        const enum rc rc =
+            !is_newest || is_kept ? RC_OK : verify_chunk(s, record.position, data_bytes, index);
+        TRY(unless_damaged(rc));
+        if (rc == RC_OK) {
             *end_out = record.position + record.size;
             break;
         }
         j->has_lost_chunks = true;
     }
-    buf_deinit(&scratch);
     *index_out = index < s->first_index ? s->first_index - 1 : index;
     return RC_OK;
 }
@@ -251,7 +261,10 @@ static enum rc recover_segments(struct recover_job *j, const uint64_t *firsts, s
         j->has_lost_chunks |= firsts[i] <= j->limit && (i > kept || is_doubtful(j, firsts[i]));
         TRY(segment_unlink(job->disk, job->id, firsts[i]));
     }
-    return kept < count ? job->disk->sync_dir(job->disk, chunk_bucket_path(job->id.stream).text) : RC_OK;
+    if (kept == count && !j->reopen.is_retry) {
+        return RC_OK;
+    }
+    return job->disk->sync_dir(job->disk, chunk_bucket_path(job->id.stream).text);
 }
 
 // What recovery has verified may still be in the page cache only.
@@ -298,7 +311,8 @@ static enum rc conclude(struct recover_job *j)
         TRY(sync_recovered(j));
     }
     const bool must_sync = j->state.synced < before.synced || j->state.first_index < before.first_index ||
-                           (before.generation == CHUNK_GENERATION_SYNCED && !is_promised);
+                           (before.generation == CHUNK_GENERATION_SYNCED && !is_promised) ||
+                           (before.generation != 0 && !chunk_generation_is_recorded(j->generation));
     const bool has_changed = memcmp(&before, &j->state, sizeof(before)) != 0;
     return has_changed ? chunklog_state_write(j->head.disk, j->head.id, &j->state, must_sync) : RC_OK;
 }
@@ -329,6 +343,10 @@ static enum rc recover(struct chunk_job *job)
         rc = recover_segments(j, (const uint64_t *)firsts.ptr, firsts.len / sizeof(uint64_t));
     }
     j->was_complete |= j->is_unused && firsts.len == 0;
+    if (rc == RC_OK && firsts.len == 0 && j->options.is_alone && !j->was_complete) {
+        log_warning("stream %" PRIu64 ": its only replica has no segment in %s, so the stream starts empty",
+                    job->id.stream, chunk_bucket_path(job->id.stream).text);
+    }
     buf_deinit(&firsts);
     return rc == RC_OK ? conclude(j) : rc;
 }
@@ -371,11 +389,10 @@ static void recover_finish(struct chunk_job *job)
     } else if (job->rc == RC_UNSUPPORTED) {
         log->phase = CHUNKLOG_FAILED;
     } else {
-        log_error("stream %" PRIu64 ": cannot open its files in %s: %s; trying again in five seconds",
-                  job->id.stream, chunk_bucket_path(job->id.stream).text, rc_text(job->rc));
         log->phase = CHUNKLOG_TO_OPEN;
-        log->status.is_complete &= !j->has_lost_chunks;
-        chunklog_set_timer(log, &log->retry_at_ns, 5 * NS_PER_S);
+        log->reopen.is_suspect |= j->has_lost_chunks;  // The attempt may have removed the evidence.
+        log->reopen.is_retry = true;
+        chunklog_retry_later(log, "open", job->rc);
         return;
     }
     log->callbacks->opened(log->ctx, job->rc, (const struct term_run *)j->runs.ptr,

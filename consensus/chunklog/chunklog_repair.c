@@ -11,7 +11,6 @@ struct repair_job {
     struct segment_header segment;
     struct chunk chunk;
     struct chunk_slice slice;  // Empty until a filler has been made.
-    bool may_be_unreadable;
     uint32_t life;
     struct chunklog_repaired result;
 };
@@ -21,9 +20,7 @@ static enum rc read_damaged(struct repair_job *j, struct open_segment *s, const 
                             struct buf *bytes, struct chunk *old)
 {
     uint8_t *to = buf_extend(bytes, record->size);
-    if (s->disk->read(s->data, record->position, to, record->size, &bytes->len) != RC_OK) {
-        return j->may_be_unreadable ? RC_CORRUPT : RC_IO;
-    }
+    TRY(s->disk->read(s->data, record->position, to, record->size, &bytes->len));
     if (chunk_decode(buf_span(bytes), old) != RC_OK || old->index != j->result.index ||
         old->epoch != record->epoch) {
         return RC_CORRUPT;
@@ -138,11 +135,10 @@ void chunklog_repair(struct chunklog *log, const struct chunk *c, struct chunk_s
     }
 }
 
-void chunklog_give_up(struct chunklog *log, uint64_t index, bool may_be_unreadable)
+void chunklog_give_up(struct chunklog *log, uint64_t index)
 {
     struct repair_job *j = repair_job_create(log, index);
     if (j != NULL) {
-        j->may_be_unreadable = may_be_unreadable;
         exec_submit(log->store->config.write, &j->head.job);
     }
 }

@@ -6,8 +6,6 @@
 // begins and whether it is complete. Expired segments are removed only after a checkpoint says that they are,
 // so a crash cannot bring some of them back.
 #include "consensus/chunklog/chunklog_parts.h"
-#include "node/base/log.h"
-#include <inttypes.h>
 
 struct sync_job {
     struct chunk_job head;
@@ -70,9 +68,7 @@ static bool note_synced(struct sync_job *j)
 {
     struct chunklog *log = j->head.log;
     if (j->head.rc != RC_OK) {
-        log_error("stream %" PRIu64 ": cannot sync its files: %s; trying again in a second",
-                  j->head.id.stream, rc_text(j->head.rc));
-        chunklog_set_timer(log, &log->retry_at_ns, NS_PER_S);
+        chunklog_retry_later(log, "sync", j->head.rc);
         return false;
     }
     if (j->through > log->data_synced) {
@@ -93,6 +89,9 @@ static void sync_data_finish(struct chunk_job *job)
     struct chunklog *log = job->log;
     assert(log->is_syncing);
     log->is_syncing = false;
+    if (job->rc != RC_OK) {
+        chunklog_set_timer(log, &log->sync_at_ns, 0);
+    }
     if (note_synced((struct sync_job *)job)) {
         chunklog_update_stored(log);
         log->callbacks->advanced(log->ctx);
@@ -157,6 +156,9 @@ static void checkpoint_finish(struct chunk_job *job)
     assert(job->store->checkpoints > 0);
     log->is_checkpointing = false;
     job->store->checkpoints--;
+    if (job->rc != RC_OK) {
+        log->checkpoint_at_ns = job->store->now_ns;
+    }
     if (!note_synced(j)) {
         return;
     }

@@ -5,8 +5,6 @@
 // go first, so a valid index record never points at bytes that the kernel has not seen. A write that fails
 // for lack of space is repeated later at the same position.
 #include "consensus/chunklog/chunklog_parts.h"
-#include "node/base/log.h"
-#include <inttypes.h>
 #include <stdlib.h>
 
 enum { WRITE_CHUNKS_MAX = 1000 };  // Stays below IOV_MAX.
@@ -122,9 +120,7 @@ static void write_finish(struct chunk_job *job)
     assert(j->first_index == log->status.written + 1);
     log->is_writing = false;
     if (job->rc != RC_OK) {
-        log_error("stream %" PRIu64 ": cannot write chunk %" PRIu64 ": %s; trying again in a second",
-                  job->id.stream, j->first_index, rc_text(job->rc));
-        chunklog_set_timer(log, &log->retry_at_ns, NS_PER_S);
+        chunklog_retry_later(log, "write", job->rc);
         return;
     }
     log->status.written += j->count;

@@ -109,6 +109,7 @@ struct queue_driver {
     void (*turn)(void *driver_ctx);
     uint64_t (*next)(void *driver_ctx);
     uint64_t (*no_space_at)(void *driver_ctx);
+    uint64_t (*failing_at)(void *driver_ctx);
     void (*node_stalled)(void *driver_ctx, uint32_t node_id, bool is_stalled);
     uint32_t (*hand_over)(void *driver_ctx, bool is_stopping);
     uint32_t (*leading)(void *driver_ctx);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The table of drivers, and the calls that go to all of them (queue_node.h, queue_report.h).
+#include "node/base/minmax.h"
 #include "node/queue/queue_driver.h"
 #include "node/queue/queue_type_list.h"
 
@@ -75,6 +76,17 @@ uint64_t queue_drivers_next(struct queue_service *q)
         earliest = at < earliest ? at : earliest;
     }
     return earliest;
+}
+
+uint64_t queue_drivers_failing_at(struct queue_service *q)
+{
+    uint64_t latest = 0;
+    for (unsigned type = 0; type < TYPES; type++) {
+        if (drivers[type]->failing_at) {
+            latest = max_u64(latest, drivers[type]->failing_at(queue_driver_ctx(q, type)));
+        }
+    }
+    return latest;
 }
 
 uint64_t queue_drivers_no_space_at(struct queue_service *q)

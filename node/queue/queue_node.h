@@ -62,6 +62,8 @@ void queue_drivers_turn(struct queue_service *q);
 uint64_t queue_drivers_next(struct queue_service *q);
 // The last time that a write found no space, on the monotonic clock; or 0.
 uint64_t queue_drivers_no_space_at(struct queue_service *q);
+// When a driver last failed again to use its files, or 0. Other nodes then take over its leaderships.
+uint64_t queue_drivers_failing_at(struct queue_service *q);
 // A node's disk has stalled or recovered. It may be this node.
 void queue_drivers_node_stalled(struct queue_service *q, uint32_t node_id, bool is_stalled);
 // Asks the queues that this worker leads to move to other nodes, and returns how many still can. A node in

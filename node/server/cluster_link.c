@@ -169,7 +169,7 @@ static void fill_beat(void *ctx, struct peer_beat *b)
         b->worker_progress += atomic_load_explicit(&n->workers[i].shared_turns, memory_order_relaxed);
     }
     b->wal_age_ms = wal_thread_age_ns(n->wal) / 1000000u;
-    b->stream_age_ms = drivers_stall_age_ns(n) / 1000000u;
+    b->stream_age_ms = drivers_unusable_ns(n) / 1000000u;
     b->alarms = n->alarms.own;
     b->leads_moved = leads_own(n);
     struct group *g = n->cluster.metastore ? metastore_group(n->cluster.metastore) : NULL;

@@ -72,6 +72,7 @@ struct node_worker {
     struct host *host;              // These are NULL until the node is a member.
     struct queue_service *queues;
     _Atomic uint64_t shared_no_space_at_ns;  // Of the queue drivers, for the disk alarm (relaxed).
+    _Atomic uint64_t shared_failing_at_ns;   // Of the queue drivers, for the heartbeats (relaxed).
     struct broker *broker;
     struct session_service *sessions;
     struct host_watcher courier_watcher;

@@ -9,6 +9,7 @@
 
 #define COLD_JOB_NS UINT64_C(4000000000)  // The cold and read threads have long jobs, which are no stall.
 #define NO_SPACE_NS UINT64_C(6000000000)  // A write that found no space is repeated within this time.
+#define FAILING_NS UINT64_C(6000000000)   // Other nodes take a stall of this length for certain.
 
 enum rc drivers_start(struct node *n, void (*give_back)(void *ctx, uint32_t worker, struct job *job))
 {
@@ -42,6 +43,17 @@ uint64_t drivers_stall_age_ns(const struct node *n)
     const uint64_t segments = executor_job_age_ns(n->cold), reads = executor_job_age_ns(n->reads);
     const uint64_t cold = segments > reads ? segments : reads, longer = write > sync ? write : sync;
     return cold > longer + COLD_JOB_NS ? cold - COLD_JOB_NS : longer;
+}
+
+uint64_t drivers_unusable_ns(const struct node *n)
+{
+    for (uint32_t i = 0; i < n->workers_count; i++) {
+        const uint64_t at = atomic_load_explicit(&n->workers[i].shared_failing_at_ns, memory_order_relaxed);
+        if (at != 0 && clock_mono_ns(env_system_clock()) < at + FAILING_NS) {
+            return FAILING_NS;
+        }
+    }
+    return drivers_stall_age_ns(n);
 }
 
 // ---- what a driver asks of the worker ----
@@ -128,6 +140,8 @@ void drivers_attach(struct node_worker *w)
 void drivers_turn(struct node_worker *w)
 {
     atomic_store_explicit(&w->shared_no_space_at_ns, queue_drivers_no_space_at(w->queues),
+                          memory_order_relaxed);
+    atomic_store_explicit(&w->shared_failing_at_ns, queue_drivers_failing_at(w->queues),
                           memory_order_relaxed);
     queue_drivers_turn(w->queues);
 }

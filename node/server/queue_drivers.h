@@ -19,6 +19,8 @@ MUST_USE enum rc drivers_start(struct node *n,
 void drivers_stop(struct node *n);
 // How long the disk has held up the drivers. A disk without space counts as stalled too. Any thread.
 uint64_t drivers_stall_age_ns(const struct node *n);
+// The same for the choice of leaders, in which files that keep failing count as a long stall.
+uint64_t drivers_unusable_ns(const struct node *n);
 // The worker's thread. Attach before the broker subscribes to the metadata store.
 void drivers_attach(struct node_worker *w);
 void drivers_turn(struct node_worker *w);

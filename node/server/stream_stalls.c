@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // A stream changes its leader through the metadata store, which a node with a stalled disk cannot follow. So
 // the stalled node does not hand its streams over. It only reports the age of its oldest write, and the other
-// replicas depose it as if it were unreachable.
+// replicas depose it as if it were unreachable. A node that cannot open or read its files reports a stall
+// too.
 #include "node/server/stream_stalls.h"
 #include "node/base/log.h"
 #include "node/base/units.h"
@@ -43,7 +44,7 @@ static void tell_worker(void *arg)
 static void announce(struct node *n, struct node_stall stall, const char *name)
 {
     if (stall.is_stalled) {
-        log_warning("the disk of node %s has stalled, so streams avoid that node", name);
+        log_warning("the disk of node %s has stalled or keeps failing, so streams avoid that node", name);
     } else {
         log_notice("the disk of node %s no longer counts as stalled", name);
     }
@@ -100,5 +101,5 @@ void stream_stalls_turn(struct node *n, uint64_t now_ns)
     struct check c = {.node = n, .now_ns = now_ns};
     peer_net_each(n->cluster.peers, judge_peer, &c);
     judge(&c, n->cluster.identity.node_id, n->config.node_name, wal_thread_age_ns(n->wal) / NS_PER_MS,
-          drivers_stall_age_ns(n) / NS_PER_MS);
+          drivers_unusable_ns(n) / NS_PER_MS);
 }

@@ -111,6 +111,11 @@ static void start(void *ctx, bool may_sweep)
     stream_service_start(stream_driver_service(ctx), may_sweep);
 }
 
+static uint64_t failing_at(void *ctx)
+{
+    return chunk_store_failing_at(stream_service_store(stream_driver_service(ctx)));
+}
+
 static uint64_t no_space_at(void *ctx)
 {
     return chunk_store_no_space_at(stream_service_store(stream_driver_service(ctx)));
@@ -163,6 +168,7 @@ const struct queue_driver stream_queue_driver = {
     .turn = stream_driver_turn,
     .next = stream_driver_next,
     .no_space_at = no_space_at,
+    .failing_at = failing_at,
     .node_stalled = node_stalled,
     .hand_over = hand_over,
     .leading = leading,

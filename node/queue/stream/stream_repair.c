@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // A replica that finds a damaged chunk asks the other members for a copy until it gets one. Once every one of
 // them has answered that it has none, the chunk is given up, so that it blocks no writer, reader or follower.
+//
+// A chunk that cannot be read is overwritten with a copy too, which cures a bad sector. It is never given up.
 #include "node/base/feature.h"
+#include "node/base/host_error.h"
 #include "node/base/log.h"
 #include "node/queue/stream/stream_replica.h"
 #include <inttypes.h>
@@ -9,13 +12,14 @@
 
 enum { DAMAGES_MAX = 8 };  // A further one replaces the oldest, which is found again later.
 #define ASK_AGAIN_NS (500 * NS_PER_MS)
-#define UNREADABLE_NS (10000 * NS_PER_MS)  // A read error must last this long, since it may be temporary.
+#define UNREADABLE_NS (10000 * NS_PER_MS)  // A read error or a missing file gets this long to pass.
 
 struct damage {
     uint64_t index;
-    uint64_t found_ns, ask_at_ns;
-    uint64_t epoch;    // Of the grant that `lacking` refers to.
-    uint32_t lacking;  // Bit i is set if member i has no good copy.
+    uint64_t ask_at_ns;
+    uint64_t epoch;      // Of the grant that `lacking` refers to.
+    uint32_t lacking;    // Bit i is set if member i has no good copy.
+    bool is_unreadable;  // It is not known to be damaged.
 };
 
 struct stream_repair {
@@ -57,10 +61,46 @@ static void note_broken_segment(struct stream_replica *r, uint64_t last_index)
     }
 }
 
+static void add(struct stream_replica *r, struct damage d)
+{
+    r->repair = r->repair != NULL ? r->repair : mem_zalloc(sizeof(*r->repair));
+    if (r->repair->count == DAMAGES_MAX) {
+        forget(r->repair, r->repair->damages);
+    }
+    r->repair->damages[r->repair->count++] = d;
+    replica_wake(r);
+}
+
+static void note_unreadable(struct stream_replica *r, uint64_t index)
+{
+    const bool has_room = r->repair == NULL || r->repair->count < DAMAGES_MAX;
+    if (index != 0 && has_room && r->stream->grant.members_count > 1 && find(r, index) == NULL) {
+        const uint64_t now = clock_mono_ns(r->service->config.store.clock);
+        add(r, (struct damage){.index = index, .ask_at_ns = now + UNREADABLE_NS, .is_unreadable = true});
+    }
+}
+
+bool repair_has_damage(const struct stream_replica *r)
+{
+    for (uint32_t i = 0; r->repair != NULL && i < r->repair->count; i++) {
+        if (!r->repair->damages[i].is_unreadable) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void repair_note(struct stream_replica *r, const struct chunklog_result *result)
 {
-    if (result->rc != RC_CORRUPT || find(r, result->damaged_index) != NULL) {
+    if (host_error_is_temporary(result->rc)) {
+        note_unreadable(r, result->damaged_index);
+    }
+    struct damage *known = find(r, result->damaged_index);
+    if (result->rc != RC_CORRUPT || (known != NULL && !known->is_unreadable)) {
         return;
+    }
+    if (known != NULL) {
+        forget(r->repair, known);
     }
     if (result->damaged_index == 0) {
         note_broken_segment(r, result->segment_last);
@@ -71,13 +111,7 @@ void repair_note(struct stream_replica *r, const struct chunklog_result *result)
               r->stream->grant.members_count == 1 ? "there is no other replica"
                                                   : "it is fetched from another replica");
     r->service->counters.damaged_chunks++;
-    r->repair = r->repair != NULL ? r->repair : mem_zalloc(sizeof(*r->repair));
-    if (r->repair->count == DAMAGES_MAX) {
-        forget(r->repair, r->repair->damages);
-    }
-    r->repair->damages[r->repair->count++] = (struct damage){
-        .index = result->damaged_index, .found_ns = clock_mono_ns(r->service->config.store.clock)};
-    replica_wake(r);
+    add(r, (struct damage){.index = result->damaged_index});
 }
 
 void repair_done(struct stream_replica *r, const struct chunklog_repaired *result)
@@ -86,11 +120,14 @@ void repair_done(struct stream_replica *r, const struct chunklog_repaired *resul
     if (d == NULL) {
         return;
     }
+    const bool was_damaged = !d->is_unreadable;
     forget(r->repair, d);
     replica_wake(r);
     if (!result->is_lost) {
-        log_notice(STREAM_FORMAT ": the damaged chunk %" PRIu64 " was repaired", STREAM_ARGS(r->stream),
-                   result->index);
+        if (was_damaged) {
+            log_notice(STREAM_FORMAT ": the damaged chunk %" PRIu64 " was repaired", STREAM_ARGS(r->stream),
+                       result->index);
+        }
         return;
     }
     r->lost_chunks++;
@@ -114,7 +151,7 @@ static bool peek(struct stream_replica *r, uint64_t index, struct chunk_slice *s
 // The chunk is read once more, and kept if it verifies.
 static void give_up(struct stream_replica *r, const struct damage *d)
 {
-    chunklog_give_up(r->log, d->index, r->service->now_ns >= d->found_ns + UNREADABLE_NS);
+    chunklog_give_up(r->log, d->index);
 }
 
 static void give_up_if_lost(struct stream_replica *r, const struct damage *d)
@@ -215,7 +252,7 @@ static void answer(struct stream_replica *r, const struct fetch_read *read, cons
     }
 }
 
-// Notes a failed read, and returns whether reads have been failing for UNREADABLE_NS. A member keeps asking
+// Returns whether the segment has been missing or unusable for UNREADABLE_NS. A member keeps asking
 // until it has its answer, so a longer pause between its questions ends the series.
 static bool stays_unreadable(struct stream_replica *r, const struct fetch_read *read)
 {

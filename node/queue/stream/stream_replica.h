@@ -105,6 +105,7 @@ void repair_note(struct stream_replica *r,
                  const struct chunklog_result *result);  // Acts if it reports damage.
 void repair_receive(struct stream_replica *r, const struct stream_packet *p, uint32_t position);
 void repair_done(struct stream_replica *r, const struct chunklog_repaired *result);
+bool repair_has_damage(const struct stream_replica *r);
 void repair_run(struct stream_replica *r);
 void repair_destroy(struct stream_replica *r);
 

@@ -169,7 +169,7 @@ static inline void commit_through(uint64_t last, uint64_t epoch)
 static void fx_read(void *ctx, const struct chunklog_result *result)
 {
     fx.result = *result;
-    if (result->rc == RC_OK && result->buf != NULL) {
+    if (result->rc == RC_OK && result->buf != NULL && result->buf->len > 0) {
         ck_assert_int_eq(chunk_decode(chunk_slice_of(result->buf).bytes, &fx.first_read), RC_OK);
     }
 }

@@ -352,7 +352,7 @@ START_TEST(a_replica_that_is_alone_loses_only_the_damaged_chunks_with_its_index)
     for (uint64_t index = first; index < end; index++) {
         ck_assert_int_eq(read_files(CHUNKLOG_READ_INDEX, index), RC_CORRUPT);
         ck_assert_uint_eq(fx.result.damaged_index, index);
-        chunklog_give_up(fx.log, index, false);
+        chunklog_give_up(fx.log, index);
         settle();
     }
     restart(false);
