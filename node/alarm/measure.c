@@ -15,15 +15,19 @@
 
 enum { PATH_BYTES = 4096, TEXT_BYTES = 8192 };
 
-static size_t read_text(const char *path, char *to, size_t size)
+// A file that is absent or forbidden reads as empty. Returns false after any other error, which may pass.
+static bool read_text(const char *path, char *to, size_t size)
 {
+    to[0] = '\0';
     FILE *f = fopen(path, "re");
-    size_t n = f ? fread(to, 1, size - 1, f) : 0;
-    to[n] = '\0';
-    if (f) {
-        fclose(f);
+    if (!f) {
+        return errno == ENOENT || errno == ENOTDIR || errno == EACCES || errno == EPERM;
     }
-    return n;
+    const size_t n = fread(to, 1, size - 1, f);
+    const bool is_read = !ferror(f);
+    to[is_read ? n : 0] = '\0';
+    fclose(f);
+    return is_read;
 }
 
 // The number behind `key` in a text of lines "Key:  123 kB", in bytes; 0 if there is none.
@@ -33,57 +37,88 @@ static uint64_t kilobytes_of(const char *text, const char *key)
     return at ? strtoull(at + strlen(key), NULL, 10) * 1024 : 0;
 }
 
-// Each of these returns the limit that a group's directory sets, or UINT64_MAX, and leaves its file in `path`.
-typedef uint64_t limit_fn(const char *directory, bool is_v2, char path[PATH_BYTES]);
+struct search {
+    void (*visit)(struct search *s, const char *directory, bool is_v2);  // Notes the limits of one group.
+    uint64_t least;
+    char source[PATH_BYTES];  // The file that sets `least`.
+    char path[PATH_BYTES];    // The file that was read last.
+    bool has_failed;          // A limit may have been missed.
+    bool knows_hierarchy;
+};
+
+static void read_group_file(struct search *s, const char *directory, const char *file, char *to, size_t size)
+{
+    to[0] = '\0';
+    if (snprintf(s->path, PATH_BYTES, "%s/%s", directory, file) < PATH_BYTES && !read_text(s->path, to, size)) {
+        s->has_failed = true;
+    }
+}
 
 // Reads up to two positive numbers; "max" and -1 are none.
-static int read_numbers(const char *directory, const char *file, char path[PATH_BYTES], long long out[2])
+static int read_numbers(struct search *s, const char *directory, const char *file, long long out[2])
 {
-    char text[64];
-    if (snprintf(path, PATH_BYTES, "%s/%s", directory, file) >= PATH_BYTES) {
-        return 0;
-    }
-    read_text(path, text, sizeof(text));
-    char *end;
+    char text[64], *end;
+    read_group_file(s, directory, file, text, sizeof(text));
     out[0] = strtoll(text, &end, 10);
     out[1] = strtoll(end, NULL, 10);
     return out[0] <= 0 ? 0 : out[1] <= 0 ? 1 : 2;
 }
 
-static uint64_t memory_limit(const char *directory, bool is_v2, char path[PATH_BYTES])
+static void note_limit(struct search *s, uint64_t limit)
+{
+    if (limit > 0 && limit < s->least) {
+        s->least = limit;
+        memcpy(s->source, s->path, strlen(s->path) + 1);
+    }
+}
+
+// In version 1, a group also states the limit of the groups above it, which a container cannot see.
+static void note_hierarchy(struct search *s, const char *directory)
+{
+    static const char key[] = "hierarchical_memory_limit ";
+    char text[TEXT_BYTES];
+    read_group_file(s, directory, "memory.stat", text, sizeof(text));
+    const char *at = strstr(text, key);
+    if (at) {
+        note_limit(s, strtoull(at + strlen(key), NULL, 10));
+        s->knows_hierarchy = true;
+    }
+}
+
+// Above memory.high the kernel does not end the process, but slows it almost to a halt.
+static void memory_limit(struct search *s, const char *directory, bool is_v2)
 {
     long long n[2];
-    return read_numbers(directory, is_v2 ? "memory.max" : "memory.limit_in_bytes", path, n) ? (uint64_t)n[0] : UINT64_MAX;
+    if (read_numbers(s, directory, is_v2 ? "memory.max" : "memory.limit_in_bytes", n)) {
+        note_limit(s, (uint64_t)n[0]);
+    }
+    if (is_v2 && read_numbers(s, directory, "memory.high", n)) {
+        note_limit(s, (uint64_t)n[0]);
+    }
+    if (!is_v2 && !s->knows_hierarchy) {
+        note_hierarchy(s, directory);
+    }
 }
 
 // In whole cores, rounded up.
-static uint64_t cpu_limit(const char *directory, bool is_v2, char path[PATH_BYTES])
+static void cpu_limit(struct search *s, const char *directory, bool is_v2)
 {
     long long n[2], period[2];
-    if (is_v2 ? read_numbers(directory, "cpu.max", path, n) < 2
-              : !read_numbers(directory, "cpu.cfs_quota_us", path, n) ||
-                    !read_numbers(directory, "cpu.cfs_period_us", path, period)) {
-        return UINT64_MAX;
+    if (is_v2 ? read_numbers(s, directory, "cpu.max", n) == 2
+              : read_numbers(s, directory, "cpu.cfs_quota_us", n) &&
+                    read_numbers(s, directory, "cpu.cfs_period_us", period)) {
+        note_limit(s, (uint64_t)((n[0] - 1) / (is_v2 ? n[1] : period[0]) + 1));
     }
-    return (uint64_t)((n[0] - 1) / (is_v2 ? n[1] : period[0]) + 1);
 }
-
-struct search {
-    limit_fn *limit;
-    uint64_t least;
-    char source[PATH_BYTES];
-};
 
 // A limit of any group above ours binds too.
 static void least_upwards(struct search *s, const char *root, char *group, bool is_v2)
 {
     for (;;) {
-        char directory[PATH_BYTES], path[PATH_BYTES];
+        char directory[PATH_BYTES];
         const int len = snprintf(directory, sizeof(directory), "%s%s", root, strcmp(group, "/") == 0 ? "" : group);
-        const uint64_t limit = len < PATH_BYTES ? s->limit(directory, is_v2, path) : UINT64_MAX;
-        if (limit < s->least) {
-            s->least = limit;
-            memcpy(s->source, path, strlen(path) + 1);
+        if (len < PATH_BYTES) {
+            s->visit(s, directory, is_v2);
         }
         char *slash = strrchr(group, '/');
         if (!slash || strcmp(group, "/") == 0 || group[0] == '\0') {
@@ -125,17 +160,21 @@ static void search_groups(struct search *s, const char *root, const char *groups
     }
 }
 
-uint64_t measure_group_limit(const char *root, const char *groups_text, char *source, uint64_t source_size)
+uint64_t measure_group_limit(const char *root, const char *groups_text, struct measured_total *total)
 {
-    struct search s = {.limit = memory_limit, .least = UINT64_MAX};
+    struct search s = {.visit = memory_limit, .least = UINT64_MAX};
     search_groups(&s, root, groups_text, "memory");
-    snprintf(source, source_size, "%.*s", (int)source_size - 1, s.source);
+    total->is_doubtful |= s.has_failed;
+    if (s.least < total->bytes || total->bytes == 0) {
+        total->bytes = s.least;
+        snprintf(total->source, sizeof(total->source), "%.*s", (int)sizeof(total->source) - 1, s.source);
+    }
     return s.least;
 }
 
 uint64_t measure_group_cpus(const char *root, const char *groups_text)
 {
-    struct search s = {.limit = cpu_limit, .least = UINT64_MAX};
+    struct search s = {.visit = cpu_limit, .least = UINT64_MAX};
     search_groups(&s, root, groups_text, "cpu");
     return s.least;
 }
@@ -154,15 +193,10 @@ void measure_memory_total(uint64_t override_bytes, struct measured_total *out)
     if (override_bytes > 0) {
         return;
     }
-    read_text("/proc/meminfo", text, sizeof(text));
+    const bool is_read = read_text("/proc/meminfo", text, sizeof(text));
     *out = (struct measured_total){.bytes = kilobytes_of(text, "MemTotal:"), .source = "/proc/meminfo"};
-    char source[sizeof(out->source)];
-    read_text("/proc/self/cgroup", text, sizeof(text));
-    const uint64_t limit = measure_group_limit("/sys/fs/cgroup", text, source, sizeof(source));
-    if (limit < out->bytes || out->bytes == 0) {
-        out->bytes = limit;
-        memcpy(out->source, source, sizeof(source));
-    }
+    out->is_doubtful = !read_text("/proc/self/cgroup", text, sizeof(text)) || !is_read;
+    measure_group_limit("/sys/fs/cgroup", text, out);
 }
 
 uint64_t measure_memory_used(void)

@@ -8,10 +8,11 @@
 
 struct measured_total {
     uint64_t bytes;
-    char source[64];  // For the log: "/proc/meminfo", a control group's file, a setting.
+    char source[256];  // For the log: "/proc/meminfo", a control group's file, a setting.
+    bool is_doubtful;  // A file could not be read, so the true limit may be lower.
 };
 // Memory this process may use: the least of the machine's and what control groups (v2 along the own path, v1) allow; or
-// `override_bytes`, if that is not 0. Asked for once, at start.
+// `override_bytes`, if that is not 0.
 void measure_memory_total(uint64_t override_bytes, struct measured_total *out);
 // The cores that control groups allow this process, rounded up; UINT64_MAX without a quota.
 uint64_t measure_cpu_quota(void);
@@ -30,6 +31,6 @@ struct measured_threads {
 };
 struct measured_threads measure_threads(void);  // Of this process. It never waits for a disk.
 
-// For tests: the parts that read text. Control group files are looked for below `root`.
-uint64_t measure_group_limit(const char *root, const char *groups_text, char *source, uint64_t source_size);
+// For tests: the parts that read text. Control group files are looked for below `root`. The first also lowers `total`.
+uint64_t measure_group_limit(const char *root, const char *groups_text, struct measured_total *total);
 uint64_t measure_group_cpus(const char *root, const char *groups_text);

@@ -19,6 +19,7 @@
 
 enum {
     FILES_LISTED_PER_MS = 10,  // Spaces the listings of open files, so that they take about 1 % of a core.
+    TOTAL_INTERVAL_MS = 2000,  // Between readings of the memory limit.
 };
 
 // A change of limits on its way to the admin thread and back.
@@ -51,13 +52,37 @@ struct monitor {
     uint32_t bits;
     uint64_t disk_at_ms;  // Loop time.
     uint64_t trim_at_ms;  // Free pages are not returned before then.
-    uint64_t files_at_ms;
+    uint64_t files_at_ms, total_at_ms;
     bool is_disk_silent;  // Told that it cannot be asked.
     // Worker 0:
     struct monitor_view view;
     uint32_t told;
     struct disk_probe *probe;
 };
+
+static void apply_limits(struct monitor *m)
+{
+    m->now.memory_limit = alarm_limit_bytes(&m->now.limits.memory, m->now.memory_total);
+    atomic_store_explicit(&m->shared_watermark_bytes, m->now.memory_limit, memory_order_relaxed);
+    m->now.disk_limit = alarm_limit_bytes(&m->now.limits.disk_free, m->now.memory_total);
+}
+
+// A reading that has failed in part never raises the total.
+static void look_at_total(struct monitor *m)
+{
+    struct monitor_view *v = &m->now;
+    struct measured_total total;
+    measure_memory_total(m->config.memory_override, &total);
+    const bool is_raised = v->memory_total != 0 && total.bytes > v->memory_total;
+    if (total.bytes == v->memory_total || (is_raised && total.is_doubtful)) {
+        return;
+    }
+    v->memory_total = total.bytes;
+    apply_limits(m);
+    log_notice("memory high watermark %llu MiB of %llu MiB (%s), free disk limit %llu MB",
+               (unsigned long long)(v->memory_limit >> 20), (unsigned long long)(total.bytes >> 20), total.source,
+               (unsigned long long)(v->disk_limit / 1000000u));
+}
 
 struct monitor *monitor_create(const struct monitor_config *config)
 {
@@ -67,12 +92,9 @@ struct monitor *monitor_create(const struct monitor_config *config)
     volumes_find(config->path, &m->volumes);
     m->probe = disk_probe_create(&m->volumes);
     m->now = (struct monitor_view){.limits = config->limits,
-                                   .memory_total = config->memory_total,
                                    .disk_free = UINT64_MAX,
                                    .disk_path = config->path};
-    m->now.memory_limit = alarm_limit_bytes(&config->limits.memory, config->memory_total);
-    atomic_store_explicit(&m->shared_watermark_bytes, m->now.memory_limit, memory_order_relaxed);
-    m->now.disk_limit = alarm_limit_bytes(&config->limits.disk_free, config->memory_total);
+    look_at_total(m);
     m->view = m->now;
     return m;
 }
@@ -197,6 +219,10 @@ static void look(struct monitor *m, bool is_whole)
 {
     const uint64_t now = uv_now(m->timer.loop);
     trim_if_asked();
+    if (now >= m->total_at_ms) {
+        m->total_at_ms = now + TOTAL_INTERVAL_MS;
+        look_at_total(m);
+    }
     look_at_memory(m);
     count_files(m, now);
     if (is_whole || now >= m->disk_at_ms) {
@@ -222,9 +248,7 @@ static void on_async(uv_async_t *a)
         struct job *next = inbox_next(j);
         struct change *c = container_of(j, struct change, job);
         m->now.limits = c->limits;
-        m->now.memory_limit = alarm_limit_bytes(&c->limits.memory, m->now.memory_total);
-        atomic_store_explicit(&m->shared_watermark_bytes, m->now.memory_limit, memory_order_relaxed);
-        m->now.disk_limit = alarm_limit_bytes(&c->limits.disk_free, m->now.memory_total);
+        apply_limits(m);
         look(m, true);
         tell(m, c);
         j = next;

@@ -13,7 +13,7 @@ struct monitor;
 struct monitor_config {
     const char *path;  // Of the data; borrowed.
     struct alarm_limits limits;
-    uint64_t memory_total;
+    uint64_t memory_override;  // As for measure_memory_total.
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
     // Worker 0: the alarms of this node are now these.
     void (*changed)(void *ctx, uint32_t bits);

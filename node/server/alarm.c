@@ -49,11 +49,9 @@ static void on_monitor(void *ctx, uint32_t bits)
 
 void alarm_create(struct node *n)
 {
-    struct measured_total total;
-    measure_memory_total(n->config.total_memory, &total);
     struct monitor_config c = {.path = n->config.data_dir,
                                .limits = n->config.alarm_limits,
-                               .memory_total = total.bytes,
+                               .memory_override = n->config.total_memory,
                                .post = node_post,
                                .changed = on_monitor,
                                .ctx = n};
@@ -61,9 +59,6 @@ void alarm_create(struct node *n)
     n->monitor = monitor_create(&c);
     const struct monitor_view *v = monitor_view(n->monitor);
     atomic_store_explicit(&n->shared_watermark, v->memory_limit, memory_order_relaxed);
-    log_notice("memory high watermark %llu MiB of %llu MiB (%s), free disk limit %llu MB",
-               (unsigned long long)(v->memory_limit >> 20), (unsigned long long)(total.bytes >> 20),
-               total.source, (unsigned long long)(v->disk_limit / 1000000u));
 }
 
 void alarm_attach(struct node_worker *w)

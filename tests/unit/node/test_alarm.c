@@ -157,21 +157,30 @@ END_TEST
 
 START_TEST(the_least_limit_along_the_path_of_control_groups_counts)
 {
-    char root[] = "/tmp/warren-test-alarm-XXXXXX", source[256] = "";
+    char root[] = "/tmp/warren-test-alarm-XXXXXX";
+    struct measured_total total = {0};
     ck_assert_ptr_nonnull(mkdtemp(root));
-    ck_assert_uint_eq(measure_group_limit(root, "0::/\n", source, sizeof(source)), UINT64_MAX);
+    ck_assert_uint_eq(measure_group_limit(root, "0::/\n", &total), UINT64_MAX);
     write_file(root, "/a/memory.max", "1073741824\n");
     write_file(root, "/a/b/memory.max", "max\n");
-    ck_assert_uint_eq(measure_group_limit(root, "0::/a/b\n", source, sizeof(source)), 1ull << 30);
-    ck_assert_ptr_nonnull(strstr(source, "/a/memory.max"));
+    ck_assert_uint_eq(measure_group_limit(root, "0::/a/b\n", &total), 1ull << 30);
+    ck_assert_ptr_nonnull(strstr(total.source, "/a/memory.max"));
     write_file(root, "/memory.max", "536870912\n");  // Of a container, which sees its own group as the root.
-    ck_assert_uint_eq(measure_group_limit(root, "0::/a/b\n", source, sizeof(source)), 512ull << 20);
-    ck_assert_uint_eq(measure_group_limit(root, "0::/\n", source, sizeof(source)), 512ull << 20);
+    ck_assert_uint_eq(measure_group_limit(root, "0::/a/b\n", &total), 512ull << 20);
+    ck_assert_uint_eq(measure_group_limit(root, "0::/\n", &total), 512ull << 20);
     write_file(root, "/memory/docker/x/memory.limit_in_bytes", "268435456\n");
     ck_assert_uint_eq(
-        measure_group_limit(root, "12:cpu:/docker/x\n4:memory:/docker/x\n", source, sizeof(source)),
+        measure_group_limit(root, "12:cpu:/docker/x\n4:memory:/docker/x\n", &total),
         256ull << 20);
-    ck_assert_uint_eq(measure_group_limit(root, "12:cpu:/docker/x\n", source, sizeof(source)), UINT64_MAX);
+    ck_assert_uint_eq(measure_group_limit(root, "12:cpu:/docker/x\n", &total), UINT64_MAX);
+    write_file(root, "/a/b/memory.high", "134217728\n");
+    ck_assert_uint_eq(measure_group_limit(root, "0::/a/b\n", &total), 128ull << 20);
+    write_file(root, "/memory/memory.stat", "cache 0\nhierarchical_memory_limit 67108864\n");
+    ck_assert_uint_eq(measure_group_limit(root, "4:memory:/task/container\n", &total), 64ull << 20);
+    ck_assert(!total.is_doubtful);
+    write_file(root, "/c/memory.max/unreadable", "");
+    ck_assert_uint_eq(measure_group_limit(root, "0::/c\n", &total), 512ull << 20);
+    ck_assert(total.is_doubtful);
     ck_assert_uint_eq(measure_group_cpus(root, "0::/a/b\n"), UINT64_MAX);
     write_file(root, "/a/cpu.max", "250000 100000\n");
     write_file(root, "/a/b/cpu.max", "max 100000\n");

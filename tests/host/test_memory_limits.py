@@ -1,0 +1,74 @@
+"""The watermark follows the limit of the node's control group, whose files the test writes."""
+import json
+import resource
+import time
+from pathlib import Path
+
+import pytest
+
+from every_type import TYPES, Queues, start
+from lone_node import Node, with_mounts
+from probe import BLOCKED
+from waiting import wait_until
+from warren import Cluster
+
+MIB = 1 << 20
+VERSION_1 = "memory/memory.limit_in_bytes"
+GROUPS = {"memory.max": "0::/", "memory.high": "0::/", VERSION_1: "4:memory:/"}
+
+
+def set_limit(root, file, mib):
+    (root / "memory").mkdir(exist_ok=True)
+    (root / "next").write_text(f"{mib * MIB}\n")
+    (root / "next").rename(root / file)
+
+
+def wrapper(root, file):
+    """A script under which a program is in a group of that file's version, whatever this host has."""
+    (root / "cgroup").write_text(GROUPS[file] + "\n")
+    unshare = with_mounts({})[:-4]
+    (root / "enter").write_text(f"mount --bind {root} /sys/fs/cgroup && "
+                                f'mount --bind {root}/cgroup /proc/$$/cgroup && exec "$@"\n')
+    return [*unshare, "sh", str(Path(root, "enter"))]
+
+
+def watermark_mib(node):
+    status = json.loads(node.ctl("status", "--formatter", "json").stdout)
+    return round(status["vm_memory_high_watermark_limit"] / MIB)
+
+
+@pytest.mark.parametrize("file", GROUPS)
+def test_the_watermark_follows_the_limit(box, tmp_path, file):
+    set_limit(tmp_path, file, 1000)
+    with Node(box, wrap=wrapper(tmp_path, file)) as node:
+        assert watermark_mib(node.start()) == 600
+        set_limit(tmp_path, file, 500)
+        wait_until(lambda: watermark_mib(node) == 300, "a lower watermark", step_s=0.3)
+
+
+@pytest.mark.long
+def test_a_limit_that_cannot_be_read_stays_in_force(box, tmp_path):
+    set_limit(tmp_path, "memory.max", 1000)
+    with Node(box, wrap=wrapper(tmp_path, "memory.max")) as node:
+        before = resource.prlimit(node.start().process.pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (1, before[1]))
+        time.sleep(4)
+        resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, before)
+        assert watermark_mib(node) == 600 and node.log().count("memory high watermark") == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_lowered_limit_blocks_publishers_until_it_is_raised(tmp_path, nodes):
+    with Cluster(nodes) as cluster:
+        last = f"n{nodes}"
+        cluster.do("stop", last)
+        cluster.env["WARREN_WRAP"] = " ".join(wrapper(tmp_path, "memory.high"))
+        start(cluster, last)
+        cluster.ctl("n1", "await_online_nodes", nodes)
+        queues = Queues(cluster)
+        set_limit(tmp_path, "memory.high", 1)
+        wait_until(lambda: queues.attempt("n1") == dict.fromkeys(TYPES, BLOCKED), "the alarm", step_s=0.3)
+        set_limit(tmp_path, "memory.high", 8000)
+        queues.publish("n1")
+        queues.check(last)
