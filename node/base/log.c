@@ -187,7 +187,7 @@ static void emit(const struct event *e)
     const int saved_errno = errno;
     emit_to(&console, e);
     emit_to(&file, e);
-    if (file.is_on && rotation_bytes > 0 && rotation_count > 0) {
+    if (file.is_on) {
         log_output_rotate(&file.output, file_path, rotation_bytes, rotation_count);
     }
     if (e->level == LOG_CRITICAL) {

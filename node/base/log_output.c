@@ -24,8 +24,8 @@ static uint64_t now_ns(clockid_t clock)
     return (uint64_t)t.tv_sec * NS_PER_S + (uint64_t)t.tv_nsec;
 }
 
-// Returns how many lines could not be written.
-static uint64_t write_lines(int fd, struct span text)
+// Returns how many bytes were written.
+static size_t write_bytes(int fd, struct span text)
 {
     size_t at = 0;
     while (at < text.len) {
@@ -38,8 +38,14 @@ static uint64_t write_lines(int fd, struct span text)
             break;
         }
     }
+    return at;
+}
+
+// Returns how many lines could not be written.
+static uint64_t write_lines(int fd, struct span text)
+{
     uint64_t lost = 0;
-    for (; at < text.len; at++) {
+    for (size_t at = write_bytes(fd, text); at < text.len; at++) {
         lost += text.ptr[at] == '\n';
     }
     return lost;
@@ -98,7 +104,28 @@ static void look_at_descriptor(struct log_output *o)
     struct stat s;
     o->is_regular = fstat(o->fd, &s) == 0 && S_ISREG(s.st_mode);
     o->size = o->is_regular ? (uint64_t)s.st_size : 0;
+    o->is_mid_line &= o->size > 0;
     o->is_known = true;
+}
+
+// Only what is written counts towards a rotation, so that a full disk does not push the older files out.
+static bool append(struct log_output *o, struct span line)
+{
+    if (o->is_mid_line && write_bytes(o->fd, span_str("\n")) == 0) {
+        return false;
+    }
+    const size_t written = write_bytes(o->fd, line);
+    o->size += written;
+    o->is_mid_line = written > 0 && written < line.len;
+    return written == line.len;
+}
+
+// For a process that can start no thread, and has to say so.
+static bool write_if_ready(struct log_output *o, struct span line)
+{
+    struct pollfd ready = {.fd = o->fd, .events = POLLOUT};
+    return line.len <= PIPE_BUF && poll(&ready, 1, 0) == 1 && ready.revents == POLLOUT &&
+           write_lines(o->fd, line) == 0;
 }
 
 uint64_t log_output_write(struct log_output *o, struct span line)
@@ -109,12 +136,13 @@ uint64_t log_output_write(struct log_output *o, struct span line)
     }
     bool is_taken;
     if (o->is_regular) {
-        is_taken = write_lines(o->fd, line) == 0;
-        o->size += line.len;
+        is_taken = append(o, line);
+    } else if (!o->has_thread && !start_thread(o)) {
+        is_taken = write_if_ready(o, line);
     } else {
         // After a loss the queue must drain first, or short lines would slip in between the lost ones.
         const size_t capacity = o->dropped > 0 ? QUEUE_MAX_BYTES / 2 : QUEUE_MAX_BYTES;
-        is_taken = o->queued.len + line.len <= capacity && (o->has_thread || start_thread(o));
+        is_taken = o->queued.len + line.len <= capacity;
         if (is_taken) {
             buf_span_bytes(&o->queued, line);
             pthread_cond_broadcast(&o->changed);
@@ -131,6 +159,7 @@ uint64_t log_output_write(struct log_output *o, struct span line)
 static int open_locked(struct log_output *o, const char *path)
 {
     const int fd = open(path, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC | O_NONBLOCK | O_NOCTTY, 0640);
+    o->must_reopen = fd < 0 && o->fd >= 0;
     if (fd < 0) {
         return errno;
     }
@@ -156,14 +185,16 @@ int log_output_open(struct log_output *o, const char *path)
 void log_output_rotate(struct log_output *o, const char *path, uint64_t bytes, uint32_t count)
 {
     pthread_mutex_lock(&o->lock);
-    if (o->is_regular && o->size >= bytes) {
+    if (o->must_reopen) {
+        open_locked(o, path);
+    } else if (bytes > 0 && count > 0 && o->is_regular && o->size >= bytes) {
         char from[PATH_MAX + 16], to[PATH_MAX + 16];
         for (uint32_t i = count; i-- > 0;) {
             snprintf(to, sizeof(to), "%s.%u", path, i);
             snprintf(from, sizeof(from), "%s.%u", path, i - 1);
             rename(i > 0 ? from : path, to);  // Older files may not exist yet.
         }
-        open_locked(o, path);  // If it fails, lines go on into the old file.
+        open_locked(o, path);  // If it fails, lines go on into the old file until it succeeds.
         o->size = 0;
     }
     pthread_mutex_unlock(&o->lock);
