@@ -3,10 +3,14 @@
 // through that in one piece. So the two sides share no memory, and either may be gone first.
 //
 // There may be as many threads as peers that cannot be reached, and those of lookups given up until they end.
+// If the host allows no further thread, lookups take turns on one that exists from the start.
 #include "consensus/peer/lookup.h"
+#include "node/base/list.h"
 #include "node/base/mem.h"
+#include "node/base/thread.h"
 #include <netdb.h>
 #include <pthread.h>
+#include <semaphore.h>
 #include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
@@ -17,7 +21,17 @@ struct lookup {
     char *host;
     uint16_t port;
     int fd;  // The thread's end.
+    struct list link;
 };
+
+enum { WAITING_MAX = 16 };  // Each holds a descriptor. A further lookup fails, and its dialler tries again.
+
+static struct {
+    pthread_mutex_t mutex;  // Guards `waiting` and `capacity`.
+    struct list waiting;
+    uint32_t capacity;  // How many more may wait. It is 0 before lookup_start_spare.
+    sem_t added;
+} spare = {.mutex = PTHREAD_MUTEX_INITIALIZER};
 
 static _Atomic uint32_t shared_running;  // Relaxed: a gauge.
 
@@ -56,6 +70,51 @@ static void *thread_main(void *arg)
     return NULL;
 }
 
+static void *spare_main(void *arg)
+{
+    pthread_setname_np(pthread_self(), "lookup");
+    for (;;) {
+        if (sem_wait(&spare.added) == 0) {
+            pthread_mutex_lock(&spare.mutex);
+            struct list *item = list_pop(&spare.waiting);
+            spare.capacity++;
+            pthread_mutex_unlock(&spare.mutex);
+            thread_main(list_entry(item, struct lookup, link));
+        }
+    }
+    return arg;
+}
+
+enum rc lookup_start_spare(void)
+{
+    list_init(&spare.waiting);
+    sem_init(&spare.added, 0, 0);
+    pthread_t thread;
+    TRY(thread_report(thread_try_small(&thread, spare_main, NULL)));
+    pthread_detach(thread);
+    spare.capacity = WAITING_MAX;
+    return RC_OK;
+}
+
+static enum rc give_to_thread(struct lookup *l)
+{
+    pthread_t thread;
+    const int error = thread_try_small(&thread, thread_main, l);
+    if (error == 0) {
+        pthread_detach(thread);
+        return RC_OK;
+    }
+    pthread_mutex_lock(&spare.mutex);
+    const bool fits = spare.capacity > 0;
+    if (fits) {
+        spare.capacity--;
+        list_add_tail(&spare.waiting, &l->link);
+        sem_post(&spare.added);
+    }
+    pthread_mutex_unlock(&spare.mutex);
+    return fits ? RC_OK : thread_report(error);
+}
+
 enum rc lookup_begin(const char *host, uint16_t port, int *fd)
 {
     int ends[2];
@@ -64,9 +123,8 @@ enum rc lookup_begin(const char *host, uint16_t port, int *fd)
     }
     struct lookup *l = mem_alloc(sizeof(*l));
     *l = (struct lookup){.host = mem_strndup(host, strlen(host)), .port = port, .fd = ends[1]};
-    pthread_t thread;
     atomic_fetch_add_explicit(&shared_running, 1, memory_order_relaxed);
-    if (pthread_create(&thread, NULL, thread_main, l) != 0) {
+    if (give_to_thread(l) != RC_OK) {
         atomic_fetch_sub_explicit(&shared_running, 1, memory_order_relaxed);
         close(ends[0]);
         close(ends[1]);
@@ -74,7 +132,6 @@ enum rc lookup_begin(const char *host, uint16_t port, int *fd)
         free(l);
         return RC_SYSTEM;
     }
-    pthread_detach(thread);
     *fd = ends[0];
     return RC_OK;
 }

@@ -15,6 +15,8 @@ struct lookup_answer {
     struct sockaddr_in6 addrs[LOOKUP_ADDRS_MAX];  // Big enough for either family. With the port asked for.
 };
 
+// Starts the thread that looks names up when no other can be started. Call it once, before any lookup.
+MUST_USE enum rc lookup_start_spare(void);
 // Begins. `*fd` becomes readable when lookup_end has something to say; closing it instead gives the lookup up, at any
 // time. RC_SYSTEM: no descriptor or thread is to be had. Any thread.
 MUST_USE enum rc lookup_begin(const char *host, uint16_t port, int *fd);

@@ -276,7 +276,6 @@ enum rc measure_disk_free(const char *path, uint64_t *out)
         return RC_SYSTEM;
     }
     // Counted in fragments, not in blocks; what is kept for the superuser does not count (case AL-10).
-    // Without a free inode no file can be begun. A file system that has no fixed number of them reports 0 in all.
-    *out = s.f_files > 0 && s.f_favail == 0 ? 0 : (uint64_t)s.f_bavail * s.f_frsize;
+    *out = (uint64_t)s.f_bavail * s.f_frsize;
     return RC_OK;
 }

@@ -8,7 +8,7 @@
 //
 // A file system that cannot be asked keeps the alarm it had.
 #include "node/alarm/monitor.h"
-#include "node/alarm/disk_probe.h"
+#include "node/alarm/host_probe.h"
 #include "node/alarm/measure.h"
 #include "node/alarm/volumes.h"
 #include "node/base/log.h"
@@ -53,11 +53,12 @@ struct monitor {
     uint64_t disk_at_ms;  // Loop time.
     uint64_t trim_at_ms;  // Free pages are not returned before then.
     uint64_t files_at_ms, total_at_ms;
+    bool lacks_bytes, lacks_inodes;  // The reasons for the disk alarm.
     bool is_disk_silent;  // Told that it cannot be asked.
     // Worker 0:
     struct monitor_view view;
     uint32_t told;
-    struct disk_probe *probe;
+    struct host_probe *probe;
 };
 
 static void apply_limits(struct monitor *m)
@@ -90,7 +91,7 @@ struct monitor *monitor_create(const struct monitor_config *config)
     m->config = *config;
     inbox_init(&m->inbox);
     volumes_find(config->path, &m->volumes);
-    m->probe = disk_probe_create(&m->volumes);
+    m->probe = host_probe_create(&m->volumes);
     m->now = (struct monitor_view){.limits = config->limits,
                                    .disk_free = UINT64_MAX,
                                    .disk_path = config->path};
@@ -99,7 +100,7 @@ struct monitor *monitor_create(const struct monitor_config *config)
     return m;
 }
 
-struct disk_probe *monitor_disk_probe(struct monitor *m)
+struct host_probe *monitor_host_probe(struct monitor *m)
 {
     return m->probe;
 }
@@ -181,6 +182,17 @@ static void look_at_memory(struct monitor *m)
     }
 }
 
+static void look_at_inodes(struct monitor *m)
+{
+    const char *path = m->now.limits.is_disk_unwatched ? NULL : volumes_out_of_inodes(&m->volumes);
+    if (path && !m->lacks_inodes) {
+        log_error("the file system of %s has no free inode, which raises the disk alarm", path);
+    } else if (!path && m->lacks_inodes) {
+        log_notice("a lack of inodes no longer raises the disk alarm");
+    }
+    m->lacks_inodes = path != NULL;
+}
+
 static void look_at_disk(struct monitor *m)
 {
     struct monitor_view *v = &m->now;
@@ -197,8 +209,10 @@ static void look_at_disk(struct monitor *m)
     }
     m->is_disk_silent = false;
     v->disk_free = free_bytes;
-    const bool was = m->bits & ALARM_DISK, is = free_bytes < v->disk_limit && !v->limits.is_disk_unwatched;
-    m->bits = is ? m->bits | ALARM_DISK : m->bits & ~(uint32_t)ALARM_DISK;
+    look_at_inodes(m);
+    const bool was = m->lacks_bytes, is = free_bytes < v->disk_limit && !v->limits.is_disk_unwatched;
+    m->lacks_bytes = is;
+    m->bits = is || m->lacks_inodes ? m->bits | ALARM_DISK : m->bits & ~(uint32_t)ALARM_DISK;
     if (was != is) {
         log_notice("Free disk space is %s. Free bytes: %llu. Limit: %llu. Path: %s", is ? "insufficient" : "sufficient",
                    (unsigned long long)free_bytes, (unsigned long long)v->disk_limit, v->disk_path);
@@ -227,7 +241,7 @@ static void look(struct monitor *m, bool is_whole)
     count_files(m, now);
     if (is_whole || now >= m->disk_at_ms) {
         look_at_disk(m);
-        m->disk_at_ms = now + alarm_disk_interval_ms(m->now.disk_free, m->now.disk_limit);
+        m->disk_at_ms = now + alarm_disk_interval_ms(m->lacks_inodes ? 0 : m->now.disk_free, m->now.disk_limit);
     }
     const uint64_t wait = m->disk_at_ms > now ? m->disk_at_ms - now : 0;
     const uint64_t memory_wait = alarm_memory_interval_ms(m->now.memory_used, m->now.memory_limit);

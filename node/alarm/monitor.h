@@ -40,7 +40,7 @@ void monitor_set_limits(struct monitor *m, const struct alarm_limits *limits, vo
 const struct monitor_view *monitor_view(const struct monitor *m);
 // Worker 0: the descriptors that this process has open. Before Linux 6.2, the admin thread's last count of them.
 uint64_t monitor_files_open(const struct monitor *m);
-// Worker 0: the probe of the file systems that are watched (disk_probe.h). Borrowed.
-struct disk_probe *monitor_disk_probe(struct monitor *m);
+// Worker 0: the probe of the file systems that are watched (host_probe.h). Borrowed.
+struct host_probe *monitor_host_probe(struct monitor *m);
 // Any thread: the memory limit that is in force.
 uint64_t monitor_watermark_bytes(const struct monitor *m);

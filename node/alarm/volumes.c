@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/alarm/volumes.h"
+#include "node/alarm/host_facts.h"
 #include "node/alarm/measure.h"
 #include "node/base/mem.h"
 #include <dirent.h>
@@ -54,6 +55,24 @@ void volumes_find(const char *data_dir, struct volumes *out)
     closedir(dir);
 }
 
+void volumes_deinit(struct volumes *v)
+{
+    for (uint32_t i = 0; i < v->count; i++) {
+        free(v->items[i].path);
+    }
+    free(v->items);
+}
+
+const char *volumes_out_of_inodes(const struct volumes *v)
+{
+    for (uint32_t i = 0; i < v->count; i++) {
+        if (host_is_out_of_inodes(v->items[i].path)) {
+            return v->items[i].path;
+        }
+    }
+    return NULL;
+}
+
 const struct volume *volumes_fullest(const struct volumes *v, uint64_t *free_bytes)
 {
     const struct volume *fullest = &v->items[0];
@@ -72,7 +91,7 @@ const struct volume *volumes_fullest(const struct volumes *v, uint64_t *free_byt
     return fullest;
 }
 
-static uint64_t device_of(const char *data_dir, const char *name)
+uint64_t volumes_device_of(const char *data_dir, const char *name)
 {
     char path[PATH_MAX];
     struct stat s;
@@ -82,5 +101,5 @@ static uint64_t device_of(const char *data_dir, const char *name)
 
 bool volumes_are_shared(const char *data_dir, const char *first, const char *second)
 {
-    return device_of(data_dir, first) == device_of(data_dir, second);
+    return volumes_device_of(data_dir, first) == volumes_device_of(data_dir, second);
 }

@@ -15,9 +15,14 @@ struct volumes {
     uint32_t count;
 };
 
-// Looks at the data directory, its subdirectories and those of `streams/`. Called once, at the start.
+// Looks at the data directory, its subdirectories and those of `streams/`.
 void volumes_find(const char *data_dir, struct volumes *out);
+void volumes_deinit(struct volumes *v);
 // Returns the volume with the least free space, or the first that cannot be asked, with UINT64_MAX bytes.
 const struct volume *volumes_fullest(const struct volumes *v, uint64_t *free_bytes);
-// True if two subdirectories are on one file system. One that does not exist yet counts as its parent.
+// The path of the first volume that has no free inode, or NULL.
+const char *volumes_out_of_inodes(const struct volumes *v);
+// The file system of a subdirectory. One that does not exist yet counts as its parent.
+uint64_t volumes_device_of(const char *data_dir, const char *name);
+// True if two subdirectories are on one file system.
 bool volumes_are_shared(const char *data_dir, const char *first, const char *second);

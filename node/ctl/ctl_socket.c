@@ -7,6 +7,7 @@
 #include "node/base/inbox.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/thread.h"
 #include "node/ctl/socket_path.h"
 #include "node/mgmt/json.h"
 #include <errno.h>
@@ -22,6 +23,7 @@ enum {
     BACKLOG = 256,
     IDLE_MS = 10000,  // A client that neither sends a request nor takes its answer is then closed.
     ACCEPT_AGAIN_MS = 50,
+    LISTEN_AGAIN_MS = 1000,
 };
 
 struct ctl_socket {
@@ -334,27 +336,54 @@ static int open_listener(struct ctl_socket *s)
                     chmod(s->config.path, 0600) == 0 && listen(s->fd, BACKLOG) == 0;
     error = ok ? 0 : errno;
     socket_path_close(&at);
+    if (!ok && s->fd >= 0) {
+        close(s->fd);
+    }
     return error;
 }
 
+static void watch_listener(struct ctl_socket *s)
+{
+    uv_poll_init(&s->loop, &s->listener, s->fd);
+    s->listener.data = s;
+    accept_again(&s->accept_timer);
+}
+
+static void listen_again(uv_timer_t *t)
+{
+    struct ctl_socket *s = t->data;
+    if (open_listener(s) == 0) {
+        log_notice("the command socket %s is open now", s->config.path);
+        watch_listener(s);
+    } else {
+        uv_timer_start(t, listen_again, LISTEN_AGAIN_MS, 0);
+    }
+}
+
+// The socket needs an inode. Without one the node starts all the same, so that clients can free some.
 enum rc ctl_socket_start(const struct ctl_socket_config *config, struct ctl_socket **out)
 {
     struct ctl_socket *s = mem_zalloc(sizeof(*s));
     s->config = *config;
     *out = s;
+    inbox_init(&s->inbox);
+    if (uv_loop_init(&s->loop) != 0 || uv_async_init(&s->loop, &s->async, on_async) != 0) {
+        return RC_EXHAUSTED;
+    }
+    uv_timer_init(&s->loop, &s->accept_timer);
+    s->async.data = s->accept_timer.data = s;
     const int error = open_listener(s);
-    if (error != 0) {
+    if (error == 0) {
+        watch_listener(s);
+    } else if (error == ENOSPC || error == EDQUOT) {
+        log_error("cannot create the command socket %s, because there is no free inode or block; trying again every second",
+                  s->config.path);
+        uv_timer_start(&s->accept_timer, listen_again, LISTEN_AGAIN_MS, 0);
+    } else {
         log_error("cannot listen on the command socket %s: %s", s->config.path, strerror(error));
         return RC_SYSTEM;
     }
-    inbox_init(&s->inbox);
-    uv_loop_init(&s->loop);
-    uv_async_init(&s->loop, &s->async, on_async);
-    uv_timer_init(&s->loop, &s->accept_timer);
-    uv_poll_init(&s->loop, &s->listener, s->fd);
-    s->async.data = s->accept_timer.data = s->listener.data = s;
-    accept_again(&s->accept_timer);
-    return pthread_create(&s->thread, NULL, thread_main, s) == 0 ? RC_OK : RC_SYSTEM;
+    return thread_start(&s->thread, thread_main, s);
 }
 
 void ctl_socket_stop(struct ctl_socket *s)

@@ -21,6 +21,7 @@
 struct budget;
 struct exec;
 struct links;
+struct host_judge;
 struct mgmt;
 struct monitor;
 struct node_config;
@@ -72,6 +73,7 @@ struct mgmt_config {
     struct monitor *monitor;
     struct wal_thread *wal;
     uint64_t (*stream_stall_ns)(void *ctx);  // How long the disk has held up this node's streams.
+    void (*judge_host)(void *ctx, const struct host_judge *judge);  // See node/alarm/host_rules.h.
     const struct cluster *cluster;
     const uint8_t *cluster_id;  // CLUSTER_ID_BYTES; zeros until the node is a member.
     // Runs fn on a worker, within the time that management work has of each turn (node/base/slice.h).

@@ -3,6 +3,7 @@
 #include "node/server/executor.h"
 #include "node/base/env.h"
 #include "node/base/mem.h"
+#include "node/base/thread.h"
 #include "node/base/inbox.h"
 #include <assert.h>
 #include <errno.h>
@@ -83,10 +84,10 @@ enum rc executor_start(const struct executor_config *config, struct executor **o
     for (uint32_t i = 0; i < config->submitters; i++) {
         e->ports[i] = (struct port){.exec = {.submit = submit}, .executor = e, .submitter = i};
     }
-    if (e->wake_fd < 0 || pthread_create(&e->thread, NULL, thread_main, e) != 0) {
+    if (e->wake_fd < 0 || thread_start(&e->thread, thread_main, e) != RC_OK) {
         free(e->ports);
         free(e);
-        return RC_SYSTEM;
+        return RC_EXHAUSTED;
     }
     *out = e;
     return RC_OK;

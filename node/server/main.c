@@ -5,6 +5,7 @@
 #include "node/base/steps.h"
 #include "node/server/daemon.h"
 #include "node/server/discovery.h"
+#include "node/server/host_check.h"
 #include "node/server/node.h"
 #include "node/server/options.h"
 #include "node/server/supervisor.h"
@@ -179,7 +180,8 @@ int main(int argc, char **argv)
     struct node *n = mem_zalloc(sizeof(*n));
     n->argv = argv;
     app_recall(&n->app);
-    options_apply(argc, argv, &n->config, &n->tls);
+    signal(SIGXFSZ, SIG_IGN);  // A write beyond the file size limit then fails, and does not end the process.
+    const enum program_task task = options_apply(argc, argv, &n->config, &n->tls);
     configure_memory();
     json_set_alloc_funcs(allocate_for_json, free);
     signal(SIGPIPE, SIG_IGN);
@@ -200,10 +202,17 @@ int main(int argc, char **argv)
         n->config.workers = default_workers();
     }
     descriptors_init(&n->descriptors, &n->config);
+    if (task == TASK_CHECK_HOST) {
+        pthread_sigmask(SIG_UNBLOCK, &signals, NULL);
+        exit(host_check_print(n));
+    }
     if (boot_definitions_read(n) != RC_OK) {
         return 78;  // EX_CONFIG
     }
     log_notice("starting node %s on %s", n->config.node_name, n->config.data_dir);
+    if (host_check_start(n) != RC_OK) {
+        exit(69);
+    }
     struct buf error = {0};
     enum rc rc = node_create(n, &error);
     if (rc == RC_OK) {

@@ -6,12 +6,14 @@
 #include "node/base/feature.h"
 #include "node/base/turn.h"
 #include "node/server/http_thread.h"
+#include "node/alarm/host_probe.h"
 #include "node/alarm/volumes.h"
 #include "node/base/history.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
 #include "node/server/data_dir.h"
+#include "node/server/host_check.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/resource.h>
@@ -48,6 +50,13 @@ static bool is_queue_group(uint64_t group)
     return group != META_GROUP_ID;
 }
 
+// What one file's retirement may write, and the file that the log may have to begin meanwhile: the file goes
+// once what is known of it is in the log.
+uint64_t node_reserve_bytes(const struct node_config *config)
+{
+    return 2 * config->wal_file_bytes + config->wal_file_bytes / 8;
+}
+
 static void store_config_of(struct node *n, struct store_config *out)
 {
     uint64_t seed;
@@ -62,9 +71,7 @@ static void store_config_of(struct node *n, struct store_config *out)
         .wal_align = n->config.wal_align,
         .wal_reserve_files = 1,
         .keeps_damaged = is_queue_group,
-        // What one file's retirement may write, and the file that the log may have to begin meanwhile: the file goes
-        // once what is known of it is in the log.
-        .reserve_bytes = 2 * n->config.wal_file_bytes + n->config.wal_file_bytes / 8,
+        .reserve_bytes = node_reserve_bytes(&n->config),
         .last_bytes = n->config.wal_file_bytes / 8,
         .is_wal_apart = !volumes_are_shared(n->config.data_dir, "wal", "seg"),
         .keeps_in_place = feature_is_enabled(FEATURE_SEGMENTS_IN_PLACE, n->cluster.identity.level),
@@ -417,6 +424,7 @@ static enum rc with_room(struct node *n, enum rc (*step)(struct node *n, struct 
         }
         if (n->cluster.disk == NULL || !store_make_last_room(n->cluster.disk)) {
             if (!is_told) {
+                host_check_explain_no_space(n, error);
                 log_critical("%.*s; waiting for room", (int)error->len, (const char *)error->ptr);
             }
             is_told = true;
@@ -498,6 +506,9 @@ enum rc node_start(struct node *n, struct buf *error)
     alarm_create(n);
     n->quota_service = node_quota_service_create(n);
     enum rc rc = create_workers(n);
+    if (rc == RC_OK) {
+        rc = host_probe_start(monitor_host_probe(n->monitor));
+    }
     if (rc == RC_OK && !n->app.is_stopped) {
         rc = start_threads(n);
     }
@@ -533,6 +544,7 @@ enum rc node_start(struct node *n, struct buf *error)
         .forget = forget,
         .alarms = &n->alarms,
         .monitor = n->monitor,
+        .judge_host = host_check_running,
         .wal = n->wal,
         .stream_stall_ns = stream_stall_ns,
         .cluster = &n->cluster,

@@ -153,6 +153,7 @@ void node_stop(struct node *n);
 void node_fail(struct node *n);
 // The most that the metadata store may hold: 16 GiB, or less under a limit on the address space.
 uint64_t node_map_bytes(void);
+uint64_t node_reserve_bytes(const struct node_config *config);  // The largest file that a start creates.
 // The node id is known: opens the metadata store. Worker 0 before the workers' parts are made, or the main thread
 // before the workers run.
 MUST_USE enum rc node_open_metastore(struct node *n);

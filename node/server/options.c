@@ -28,6 +28,7 @@ static const char usage_text[] =
     "  --node NAME@HOST    Name the node.\n"
     "  -detached           Run in the background and log to a file, as rabbitmq-server does.\n"
     "  --check-config      Check the configuration, print the effective values and exit.\n"
+    "  --check-host        Check the limits and the data directory's file system, time a sync, and exit.\n"
     "  --config-reference  Print the reference of all configuration keys and exit.\n"
     "  --trial-certificates DIR HOST...\n"
     "                      Write a certificate authority and a certificate for each host into DIR, and "
@@ -41,6 +42,7 @@ enum option_id {
     NODE,
     DETACHED,
     CHECK_CONFIG,
+    CHECK_HOST,
     CONFIG_REFERENCE,
     TRIAL_CERTIFICATES,
     VERSION,
@@ -49,7 +51,8 @@ enum option_id {
 
 struct options {
     struct config_sources sources;
-    bool is_check;
+    bool is_check;  // Of the configuration or of the host.
+    enum program_task task;
 };
 
 _Noreturn static void print_and_exit(struct span text)
@@ -90,6 +93,8 @@ static void parse(int argc, char **argv, struct options *o)
         {"node", required_argument, NULL, NODE},
         {"detached", no_argument, NULL, DETACHED},
         {"check-config", no_argument, NULL, CHECK_CONFIG},
+        {"check-host", no_argument, NULL, CHECK_HOST},
+        {"check", no_argument, NULL, CHECK_CONFIG},  // This abbreviation would be ambiguous.
         {"config-reference", no_argument, NULL, CONFIG_REFERENCE},
         {"trial-certificates", required_argument, NULL, TRIAL_CERTIFICATES},
         {"version", no_argument, NULL, VERSION},
@@ -116,6 +121,9 @@ static void parse(int argc, char **argv, struct options *o)
             o->sources.has_no_console = true;
         } else if (id == CHECK_CONFIG) {
             o->is_check = true;
+        } else if (id == CHECK_HOST) {
+            o->is_check = true;
+            o->task = TASK_CHECK_HOST;
         } else if (id == CONFIG_REFERENCE) {
             print_reference();
         } else if (id == TRIAL_CERTIFICATES && optind == argc) {
@@ -188,7 +196,7 @@ static void open_log(const struct node_config *c)
     }
 }
 
-void options_apply(int argc, char **argv, struct node_config *c, struct tls_set *tls)
+enum program_task options_apply(int argc, char **argv, struct node_config *c, struct tls_set *tls)
 {
     struct options o = {.sources = {.environment = environ,
                                     .protocols = protocol_config_at,
@@ -218,7 +226,8 @@ void options_apply(int argc, char **argv, struct node_config *c, struct tls_set 
     if (is_detached) {
         daemon_close_console();
     }
-    if (o.is_check) {
+    if (o.is_check && o.task != TASK_CHECK_HOST) {
         print_settings(c);
     }
+    return o.task;
 }

@@ -3,6 +3,8 @@
 #pragma once
 #include "node/net/tls_set.h"
 
+enum program_task { TASK_SERVE, TASK_CHECK_HOST };
+
 // Parses the command line, loads the configuration and the certificates, and sets up the log. Ends the
 // process after an error, and after an option that only prints or checks something.
-void options_apply(int argc, char **argv, struct node_config *c, struct tls_set *tls);
+enum program_task options_apply(int argc, char **argv, struct node_config *c, struct tls_set *tls);

@@ -6,6 +6,7 @@
 #include "node/base/block.h"
 #include "node/base/env.h"
 #include "node/base/mem.h"
+#include "node/base/thread.h"
 #include "node/base/inbox.h"
 #include "node/base/slice.h"
 #include "node/base/turn.h"
@@ -154,7 +155,7 @@ static void *thread_main(void *arg)
 
 enum rc worker_start(struct worker *w)
 {
-    return pthread_create(&w->thread, NULL, thread_main, w) == 0 ? RC_OK : RC_SYSTEM;
+    return thread_start(&w->thread, thread_main, w);
 }
 
 void worker_stop(struct worker *w)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/auth/ldap/pool.h"
 #include "node/base/mem.h"
+#include "node/base/thread.h"
 #include "node/base/units.h"
 #include <pthread.h>
 #include <stdio.h>
@@ -215,7 +216,7 @@ static bool start_runner(struct ldap_pool *p, struct ldap_job *job)
     pthread_attr_setdetachstate(&attributes, PTHREAD_CREATE_DETACHED);
     pthread_attr_setstacksize(&attributes, STACK_BYTES);
     pthread_t thread;
-    const bool is_started = pthread_create(&thread, &attributes, runner_main, r) == 0;
+    const bool is_started = thread_report(pthread_create(&thread, &attributes, runner_main, r)) == RC_OK;
     pthread_attr_destroy(&attributes);
     p->runners_count += is_started;
     if (!is_started) {

@@ -186,6 +186,27 @@ static void check_stall(struct doctor *d, const char *node, json_t *status, json
                       1000);
 }
 
+// Reports what the node has found by node/alarm/host_rules.h. Returns true if it is out of inodes.
+static bool check_host(struct doctor *d, const char *node, json_t *findings)
+{
+    bool lacks_inodes = false;
+    for (size_t i = 0; i < json_array_size(findings); i++) {
+        json_t *found = json_array_get(findings, i);
+        const bool is_critical = json_is_true(json_object_get(found, "is_critical"));
+        struct finding f = {.severity = is_critical ? SEVERITY_CRITICAL : SEVERITY_WARNING,
+                            .node = node,
+                            .advice = text_at(found, "advice")};
+        while (f.check < DOCTOR_CHECKS && strcmp(doctor_check_names[f.check], text_at(found, "check")) != 0) {
+            f.check++;
+        }
+        if (f.check < DOCTOR_CHECKS) {  // A later release may have more checks.
+            doctor_report(d, f, "%s", text_at(found, "problem"));
+        }
+        lacks_inodes |= is_critical && f.check == CHECK_INODES;
+    }
+    return lacks_inodes;
+}
+
 static void check_unused_data(struct doctor *d, const char *node, json_t *folders)
 {
     for (size_t i = 0; i < json_array_size(folders); i++) {
@@ -402,7 +423,8 @@ static void check_node(struct doctor *d, const char *node)
     check_raised_by_hand(d, node, by_hand, ALARM_DISK);
     check_state(d, n, node, status);
     check_memory(d, node, status, alarms & ALARM_MEMORY);
-    if (!check_space(d, node, status, alarms & ALARM_DISK)) {
+    const bool lacks_inodes = check_host(d, node, json_object_get(facts, "host_findings"));
+    if (!check_space(d, node, status, (alarms & ALARM_DISK) && !lacks_inodes) && !lacks_inodes) {
         check_stall(d, node, status, facts);
     }
     if (json_is_true(json_object_get(facts, "has_failed_disk"))) {

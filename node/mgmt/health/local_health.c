@@ -3,7 +3,7 @@
 // while that is stalled.
 #include "consensus/peer/strangers.h"
 #include "consensus/wal/wal.h"
-#include "node/alarm/disk_probe.h"
+#include "node/alarm/host_probe.h"
 #include "node/alarm/monitor.h"
 #include "node/base/mem.h"
 #include "node/base/units.h"
@@ -99,6 +99,7 @@ struct health {
     struct named damaged, lost, not_voting;
     json_t *stalled_path;  // Where the probe has been waiting for `stalled_ms`, or NULL.
     uint64_t stalled_ms;
+    json_t *host_findings;
     struct mgmt_timer timer;
     struct queue_service *queues;  // Of the worker that is being visited.
     struct queue_report_walk replicas;
@@ -157,6 +158,7 @@ static void answer(void *ctx)
         json_array_append_new(unused, json_text(c->settings->unused_data.items[i]));
     }
     json_object_set_new(facts, "unused_data", unused);
+    json_object_set_new(facts, "host_findings", h->host_findings);
     json_object_set_new(facts, "peers", peers_json(c));
     json_object_set_new(facts, "strangers", strangers_json(c));
     json_object_set_new(facts, "alarms_raised_by_hand",
@@ -168,6 +170,13 @@ static void answer(void *ctx)
     free(h);
 }
 
+static void add_host_finding(void *all, const struct host_finding *f)
+{
+    json_array_append_new(all, json_pack("{s:s, s:b, s:o, s:s}", "check", host_subject_names[f->subject],
+                                         "is_critical", f->is_critical, "problem", json_text(f->problem),
+                                         "advice", f->advice));
+}
+
 // A stall that holds up a write already needs no further proof.
 static void await_probe(void *ctx)
 {
@@ -175,7 +184,7 @@ static void await_probe(void *ctx)
     struct mgmt *m = h->request->mgmt;
     const struct mgmt_config *c = &m->config;
     uint64_t age_ms;
-    const char *path = disk_probe_waiting_for(monitor_disk_probe(c->monitor), &age_ms);
+    const char *path = host_probe_waiting_for(monitor_host_probe(c->monitor), &age_ms);
     const uint64_t stall_ns = DOCTOR_STALL_MS * NS_PER_MS;
     if (path != NULL && age_ms >= PROBE_MS) {
         h->stalled_path = json_text(path);
@@ -185,6 +194,9 @@ static void await_probe(void *ctx)
         mgmt_after(m, PROBE_POLL_MS, await_probe, h, &h->timer);
         return;
     }
+    h->host_findings = json_array();
+    c->judge_host(c->ctx, &(struct host_judge){
+                              .node = c->node_name, .report = add_host_finding, .ctx = h->host_findings});
     mgmt_walk_workers(m, "local_health", begin_worker, continue_worker, answer, h);
 }
 
@@ -195,7 +207,7 @@ static void local_health(struct mgmt_request *r)
                          .damaged.vhosts = json_object(),
                          .lost.vhosts = json_object(),
                          .not_voting.vhosts = json_object()};
-    disk_probe_begin(monitor_disk_probe(r->mgmt->config.monitor));
+    host_probe_begin(monitor_host_probe(r->mgmt->config.monitor));
     await_probe(h);
 }
 

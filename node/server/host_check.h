@@ -1,0 +1,18 @@
+// SPDX-License-Identifier: Apache-2.0
+// Holds the host against what this node needs (node/alarm/host_rules.h). The node has its configuration and
+// its budget of descriptors. Thread: the main one, except where it says otherwise.
+#pragma once
+#include "node/base/buf.h"
+
+struct host_judge;
+struct node;
+
+// `warren --check-host`. It prints its report, changes no file, and returns the exit status.
+int host_check_print(const struct node *n);
+// Before any data is opened: logs the findings on limits, and fails if the node cannot run under them. It
+// then starts the threads that would otherwise start on demand, when the host may no longer allow it.
+MUST_USE enum rc host_check_start(const struct node *n);
+// Adds to the error of a full disk that it lacks inodes, if it does.
+void host_check_explain_no_space(const struct node *n, struct buf *error);
+// Worker 0, for doctor, after a probe was begun (node/alarm/host_probe.h).
+void host_check_running(void *node, const struct host_judge *judge);
