@@ -6,6 +6,7 @@
 // One round tries each address once, beginning with the one that worked last; the peer counts as refusing only if that
 // one, or all of them, refused.
 #include "consensus/peer/peer_internal.h"
+#include "node/base/host_trouble.h"
 #include "node/base/mem.h"
 #include <errno.h>
 #include <netinet/tcp.h>
@@ -239,7 +240,11 @@ int dial_socket(const struct sockaddr_in6 *address, int *fd_out)
 {
     const struct sockaddr *to = (const struct sockaddr *)address;
     const int fd = socket(to->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    if (fd < 0 && errno == EAFNOSUPPORT) {
+        return ENETUNREACH;  // This host has no IPv6, but the peer may have another address.
+    }
     if (fd < 0) {
+        host_trouble_report(HOST_CALL_ACCESS, errno, "create", "a socket for another node");
         return EMFILE;
     }
     int one = 1;

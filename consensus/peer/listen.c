@@ -3,8 +3,6 @@
 // Out of descriptors the port is left alone until the next beat: the loop must not spin on it.
 #include "consensus/peer/peer_internal.h"
 #include "node/base/listen_socket.h"
-#include "node/base/log.h"
-#include <errno.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
 #include <unistd.h>
@@ -33,14 +31,14 @@ static void on_listener(uv_poll_t *handle, int status, int events)
     (void)status;
     (void)events;
     for (int i = 0; i < LINK_ACCEPTS_PER_TURN; i++) {
-        int fd = accept4(n->listener_fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
-        if (fd >= 0) {
+        int fd;
+        const enum rc rc = listen_socket_accept(n->listener_fd, &fd);
+        if (rc == RC_OK) {
             accept_one(n, fd);
             continue;
         }
-        if (errno == EMFILE || errno == ENFILE || errno == ENOBUFS || errno == ENOMEM) {
+        if (rc != RC_PENDING) {
             // Polling would spin: the connection stays in the backlog. Try again a beat later.
-            log_error("cluster port: cannot accept a connection: %s", strerror(errno));
             uv_poll_stop(&n->listener);
             n->listener_at = net_now(n) + LIVENESS_BEAT_NS;
             net_wake(n);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Listening sockets.
 #include "node/base/listen_socket.h"
+#include "node/base/host_trouble.h"
 #include <errno.h>
 #include <netdb.h>
 #include <netinet/in.h>
@@ -76,4 +77,28 @@ uint16_t listen_socket_port(int fd)
     struct sockaddr_in6 at = {0};  // The port lies at the same place for both families.
     socklen_t len = sizeof(at);
     return getsockname(fd, (struct sockaddr *)&at, &len) == 0 ? ntohs(at.sin6_port) : 0;
+}
+
+enum rc listen_socket_accept(int fd, int *accepted)
+{
+    *accepted = accept4(fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+    if (*accepted >= 0) {
+        return RC_OK;
+    }
+    switch (errno) {
+    case EAGAIN:
+    case EINTR:
+    // These concern only one connection, which is gone (accept(2)).
+    case ECONNABORTED:
+    case ECONNRESET:
+    case EPROTO:
+    case ETIMEDOUT:
+    case ENETDOWN:
+    case ENETUNREACH:
+    case EHOSTDOWN:
+    case EHOSTUNREACH:
+        return RC_PENDING;
+    default:
+        return host_trouble_report(HOST_CALL_ACCESS, errno, "accept", "a connection");
+    }
 }

@@ -18,3 +18,6 @@ struct listen_request {
 // RC_SYSTEM otherwise; `*why` then is a static text.
 MUST_USE enum rc listen_socket_open(const struct listen_request *request, int *fd, const char **why);
 uint16_t listen_socket_port(int fd);
+// Takes a connection, non-blocking. RC_PENDING: there is none now. Any other error has been reported
+// (host_trouble.h) and leaves the connection in the backlog, so the caller must pause or it would spin.
+MUST_USE enum rc listen_socket_accept(int fd, int *accepted);

@@ -5,6 +5,7 @@
 // JSON is parsed, printed and freed here, so that large answers cost the worker little.
 #include "node/ctl/ctl_socket.h"
 #include "node/base/inbox.h"
+#include "node/base/listen_socket.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/thread.h"
@@ -285,8 +286,8 @@ static void on_connection(uv_poll_t *listener, int status, int events)
     (void)status;
     (void)events;
     struct ctl_socket *s = listener->data;
-    const int fd = s->clients < CLIENTS_MAX ? accept4(s->fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC) : -1;
-    if (fd < 0) {
+    int fd;
+    if (s->clients >= CLIENTS_MAX || listen_socket_accept(s->fd, &fd) != RC_OK) {
         uv_poll_stop(listener);  // The connection stays in the backlog, so polling would spin.
         uv_timer_start(&s->accept_timer, accept_again, ACCEPT_AGAIN_MS, 0);
         return;

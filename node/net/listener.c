@@ -60,16 +60,13 @@ static void on_readable(uv_poll_t *poll, int status, int events)
     (void)status;
     (void)events;
     for (int i = 0; i < ACCEPTS_PER_EVENT; i++) {
-        const int fd = accept4(l->fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
-        const int failure = errno;
-        if (fd >= 0) {
+        int fd;
+        const enum rc rc = listen_socket_accept(l->fd, &fd);
+        if (rc == RC_OK) {
             admit(l, fd);
-        } else if (failure == EAGAIN) {
+        } else if (rc == RC_PENDING) {
             return;
-        } else if (failure == EMFILE || failure == ENFILE || failure == ENOBUFS || failure == ENOMEM) {
-            if (may_log(l)) {
-                log_error("cannot accept connections: %s; raise the limit of open files", strerror(failure));
-            }
+        } else {
             uv_poll_stop(&l->poll);
             uv_timer_start(&l->retry, on_retry, ACCEPT_RETRY_MS, 0);
             return;

@@ -4,10 +4,12 @@ import json
 import os
 import resource
 import socket
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from every_type import Queues, start
+from injection import injected, needs_strace, thread_named
 from lone_node import Node, round_trip
 from raw_client import PERSISTENT, login
 from waiting import wait_until
@@ -91,3 +93,14 @@ def test_the_budget_follows_a_limit_that_changes_while_the_node_runs(box):
         assert connect_until_refused(crowd, node.port) < 128
         resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (1024, 1024))
         wait_until(lambda: is_admitted(crowd, node.port), "a further client")
+
+
+@needs_strace
+@pytest.mark.parametrize("error, text", [("ENFILE", "Too many open files"),
+                                         ("EPERM", "Operation not permitted")])
+def test_a_client_that_cannot_be_accepted_is_reported_and_waits(single, error, text):
+    with contextlib.ExitStack() as stack, ThreadPoolExecutor() as pool:
+        with injected([thread_named(single.pid("n1"), "worker-0")], "accept4", f"error={error}"):
+            client = pool.submit(is_admitted, stack, single.port("n1"))
+            single.await_log("n1", f"cannot accept a connection: {text}")
+        assert client.result()

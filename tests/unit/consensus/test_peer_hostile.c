@@ -4,6 +4,7 @@
 #include "consensus/peer/peer_internal.h"
 #include "tests/unit/consensus/peer_fixture.h"
 #include <sys/resource.h>
+#include <sys/syscall.h>
 
 // ---- tests: hostile bytes ----------------------------------------------------------------------------------------
 
@@ -522,6 +523,14 @@ static void count_lines(void *ctx, enum log_level level, const char *line)
     lines += strstr(line, "cannot accept") != NULL;
 }
 
+static unsigned accepts;
+
+int accept4(int fd, struct sockaddr *address, socklen_t *len, int flags)
+{
+    accepts++;
+    return (int)syscall(SYS_accept4, fd, address, len, flags);
+}
+
 static bool is_greeting(void)
 {
     return metrics_of(0).links_greeting == 1;
@@ -542,12 +551,13 @@ START_TEST(a_port_without_descriptors_rests_between_tries_and_goes_on_when_there
     for (int fd; count < LIMIT && (fd = open("/dev/null", O_RDONLY)) >= 0;) {
         taken[count++] = fd;
     }
-    lines = 0;
+    lines = accepts = 0;
     log_set_sink(count_lines, NULL);
     run_until(never, 500);
     log_set_sink(quiet, NULL);
-    ck_assert_uint_ge(lines, 2);
-    ck_assert_uint_le(lines, 10);
+    ck_assert_uint_eq(lines, 1);
+    ck_assert_uint_ge(accepts, 2);
+    ck_assert_uint_le(accepts, 10);
     while (count > 0) {
         close(taken[--count]);
     }
