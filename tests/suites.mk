@@ -51,6 +51,20 @@ test-slow: test-deps
 test-long: test-deps
 	@$(SUBMAKE) releases programs unit-programs test-programs
 	@$(RUN_SLOW); status=$$?; $(PYTEST) -m alone && exit $$status
+test-alone: test-deps
+	@$(SUBMAKE) releases programs unit-programs test-programs
+	@$(PYTEST) -m alone
+
+# The checklist of a release, and the two steps that only it runs. STEPS chooses some of tests/release/steps.txt.
+.PHONY: test-alone test-compose soak-protocols release-check
+release-check:
+	@tests/release/check --results $(B)/release-check $(STEPS)
+test-compose: test-deps
+	@$(SUBMAKE) previous-release programs
+	@$(PYTEST) -m "" tests/deploy/compose.py
+soak-protocols: test-deps
+	@$(SUBMAKE) programs
+	@$(PYTEST) -s tests/release/soak_protocols.py
 
 sanitized: test-deps
 	@$(SUBMAKE) releases $(ALL_PROGRAMS)

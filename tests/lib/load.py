@@ -124,7 +124,10 @@ def data_of(cluster, node):
     wal, sizes = 0, {}  # By inode, because segments have hard links to WAL files.
     for directory, _, files in os.walk(top):
         for name in files:
-            found = os.stat(os.path.join(directory, name))
+            try:
+                found = os.stat(os.path.join(directory, name))
+            except FileNotFoundError:
+                continue  # The node has just removed it.
             sizes[found.st_ino] = found.st_blocks * 512
             wal += directory.endswith("/wal") and name != "reserve"  # The room kept for a full disk is no log.
     return wal, sum(sizes.values())
