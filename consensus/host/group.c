@@ -377,6 +377,37 @@ void group_lost(struct group *g)
     group_ready(g, GROUP_ROLE);
 }
 
+void host_hook_damaged(void *host, uint64_t group, enum rc rc)
+{
+    (void)rc;  // The store has told of it.
+    struct group *g = host_group_find(host, group);
+    if (g != NULL) {
+        group_lost(g);
+    }
+}
+
+// A leader that cannot read its files hands over to a voter that is caught up. Without one it keeps leading.
+void host_hook_unreadable(void *host, uint64_t group)
+{
+    struct group *g = host_group_find(host, group);
+    if (g == NULL || group_is_gone(g)) {
+        return;
+    }
+    struct consensus_status st;
+    group_status(g, &st);
+    const uint32_t own = host_position_of(st.config, g->replica_id);
+    // Starting behind its own position keeps two such leaders from passing over a healthy third voter.
+    for (uint32_t step = 1; st.role == ROLE_LEADER && step < st.config->count; step++) {
+        const uint32_t i = (own + step) % st.config->count;
+        const struct member to = st.config->members[i];
+        if (to.is_voter && (st.level_at & 1u << i) && group_transfer(g, to.node_id) == RC_OK) {
+            log_warning("group %llu: its files cannot be read at present, so node %u is to lead it",
+                        (unsigned long long)group, to.node_id);
+            return;
+        }
+    }
+}
+
 bool group_outlives_damage(const struct fsm_ops *fsm, const struct config *config, uint64_t replica_id)
 {
     for (uint32_t i = 0; i < config->count; i++) {

@@ -662,15 +662,6 @@ static void hook_snapshot_taken(void *ctx, uint64_t group, uint64_t index, uint6
     }
 }
 
-static void hook_damaged(void *ctx, uint64_t group, enum rc rc)
-{
-    (void)rc;  // The store has told of it.
-    struct group *g = host_group_find(ctx, group);
-    if (g != NULL) {
-        group_lost(g);
-    }
-}
-
 // A group that has not been added yet only has its entries copied, which hides no damage.
 static bool hook_outlives_damage(void *ctx, uint64_t group)
 {
@@ -722,7 +713,8 @@ struct host *host_create(const struct host_config *config)
         .applied = hook_applied,
         .live_count = hook_live_count,
         .wal_retired = hook_wal_retired,
-        .damaged = hook_damaged,
+        .damaged = host_hook_damaged,
+        .unreadable = host_hook_unreadable,
         .outlives_damage = hook_outlives_damage,
         .removal = config->removal,
         .reads = config->reads,

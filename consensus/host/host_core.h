@@ -372,6 +372,8 @@ void group_campaign_waits(struct group *g);    // It campaigns and makes room fo
 void group_tell_members(struct group *g, const struct config *c);
 void group_fail(struct group *g, enum rc rc, const char *what);
 void group_lost(struct group *g);
+void host_hook_damaged(void *host, uint64_t group, enum rc rc);  // For store_hooks.
+void host_hook_unreadable(void *host, uint64_t group);
 // As store_hooks.outlives_damage: the machine can take damage, and this replica is the only voter.
 bool group_outlives_damage(const struct fsm_ops *fsm, const struct config *config, uint64_t replica_id);
 

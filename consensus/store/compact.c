@@ -38,7 +38,7 @@ enum {
     CLASSES = 8,
 };
 #define SETTLED_NS (1000 * 1000000ull)
-#define NO_SPACE_NS (5000 * 1000000ull)  // Until another try when the disk was full.
+#define PUT_OFF_NS (5000 * 1000000ull)  // Until another try after a temporary error.
 #define RATE_DEFAULT ((uint64_t)64 << 20)
 #define RATE_PARTS 64  // At worst this part of the budget is used.
 #define LATENCY_SLACK_NS (2 * 1000000ull)
@@ -345,6 +345,10 @@ static void tables_done(struct job *job)
     struct store_worker *w = c->worker;
     for (uint32_t i = 0; i < c->victims_count; i++) {
         struct victim *v = &c->victims[i];
+        if (host_error_is_temporary(v->rc)) {
+            c->is_put_off = true;
+            return;
+        }
         if (v->rc != RC_OK) {
             // The records may still be whole, and are read one by one: the damage shows when one of them is not.
             log_error("store: the tables of segment %" PRIu64 " are damaged: %s", v->segment->seq, rc_text(v->rc));
@@ -456,6 +460,11 @@ static void publish(struct compaction *c)
     }
 }
 
+static void copy_resume(struct store_worker *w, struct plan *p)
+{
+    exec_submit(w->exec, &container_of(p, struct compaction, plan)->job);
+}
+
 static void copy_done(struct job *job)
 {
     struct compaction *c = container_of(job, struct compaction, job);
@@ -469,8 +478,11 @@ static void copy_done(struct job *job)
         publish(c);
         w->compacting.finished++;
         w->compacting.copied_bytes += c->file_bytes;
-    } else if (c->rc == RC_NO_SPACE) {
-        c->is_out_of_space = true;  // compact_turn knows the time.
+    } else if (segment_awaits_sync(&c->writer, c->rc)) {
+        plan_retry(w, &c->plan, copy_resume);
+        return;
+    } else if (host_error_is_temporary(c->rc)) {
+        c->is_put_off = true;  // compact_turn knows the time.
         return;
     }
     plan_end(w, &c->plan);
@@ -530,9 +542,9 @@ uint64_t compact_turn(struct store_worker *w, uint64_t now_ns)
                                                                                                : UINT64_MAX;
     }
     watch_wal(w, now_ns);
-    if (c->is_out_of_space) {
+    if (c->is_put_off) {
         plan_end(w, &c->plan);
-        k->look_at = now_ns + NO_SPACE_NS;
+        k->look_at = now_ns + PUT_OFF_NS;
         return k->look_at;
     }
     if (!c->is_paused) {

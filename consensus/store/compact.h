@@ -56,7 +56,7 @@ struct compaction {
     enum rc rc;  // RC_MORE: another slice.
     // Pace. The worker's.
     bool is_paused;        // Between slices.
-    bool is_out_of_space;  // Given up, for now.
+    bool is_put_off;       // Given up for now, after a temporary error.
     uint64_t slice_at;     // When the last slice was started.
     uint64_t resume_at;    // 0: to be computed.
 };

@@ -95,6 +95,9 @@ static enum rc copy_items(struct compaction *c)
     for (; c->next_item < c->items_count; c->next_item++) {
         struct compact_item *item = &items[c->next_item];
         rc = item->is_snapshot ? copy_snapshot(c, item, stop) : copy_run(c, item, stop);
+        if (host_error_is_temporary(item->damage)) {
+            return item->damage;
+        }
         if (rc != RC_OK) {
             break;
         }
@@ -121,9 +124,9 @@ void compaction_copy_slice(struct job *job)
         segment_writer_init(&c->writer, d, c->segment_seq, 0, SEGMENT_COMPACTED,
                             c->worker->store->config.segment_reach);
     }
-    c->rc = copy_items(c);
-    if (c->rc != RC_OK && c->rc != RC_MORE) {
-        if (c->rc != RC_NO_SPACE) {
+    c->rc = c->writer.is_named ? segment_sync_name(&c->writer) : copy_items(c);
+    if (c->rc != RC_OK && c->rc != RC_MORE && !segment_awaits_sync(&c->writer, c->rc)) {
+        if (!host_error_is_temporary(c->rc)) {
             log_critical("store: writing segment %" PRIu64 " failed: %s", c->segment_seq, rc_text(c->rc));
             disk_fail(d);
         }

@@ -144,7 +144,7 @@ void glog_replace_run(struct glog *g, uint32_t at, const struct run *runs, uint3
 // Entries of a run that still count: the live ones at or below the snapshot, and all above it.
 uint64_t glog_live_in(const struct glog *g, const struct run *r);
 bool store_outlives_damage(const struct store_worker *w, uint64_t group);  // Asks the hook.
-// glog_damaged for the result of a read: RC_CORRUPT, RC_IO and RC_NO_FILE are damage. The group may be gone.
+// glog_damaged for the result of a read: RC_CORRUPT and RC_NO_FILE are damage. The group may be gone.
 void store_read_failed(struct store_worker *w, uint64_t group, enum rc rc, const char *what);
 // The one way in which anything leaves the log's end (P12): drops all indexes >= from, also live ones, from
 // every structure. The caller sets `last`.
@@ -160,12 +160,20 @@ void glog_put_control(struct glog *g, uint16_t kind, uint16_t flags, uint64_t in
 // Work that is out with the executor, listed so that closing the store can free it. First member of each
 // kind.
 struct plan {
-    struct list link;  // In worker->plans.
+    struct list link;  // In worker->plans or worker->retries.
     void (*free)(struct store_worker *w, struct plan *p);
+    void (*resume)(struct store_worker *w, struct plan *p);  // While it is in worker->retries.
+    uint32_t failed_reads;
 };
 void plan_begin(struct store_worker *w, struct plan *p,
                 void (*free_fn)(struct store_worker *w, struct plan *p));
 void plan_end(struct store_worker *w, struct plan *p);  // Unlists and frees it.
+// retry.c. The plan's job has met a temporary error, and `resume` is called after a pause.
+void plan_retry(struct store_worker *w, struct plan *p, void (*resume)(struct store_worker *w, struct plan *p));
+// Counts a temporary error of a read for `group`, whose host is told if they go on.
+void plan_count_failed_read(struct store_worker *w, struct plan *p, uint64_t group);
+void retry_flush_after(struct store_worker *w, enum rc rc);  // A flush or checkpoint has failed with `rc`.
+uint64_t retry_turn(struct store_worker *w, uint64_t now_ns);  // Returns when it is due, as store_worker_tidy.
 
 struct submission {
     struct wal_submission base;
@@ -226,6 +234,9 @@ struct store_worker {
     struct list submissions;  // All of them.
     struct list free_submissions;
     struct list plans;
+    struct list retries;       // Plans that wait to be resumed, oldest first.
+    uint64_t retry_at;         // When they are. It is 0 until retry_turn has seen them.
+    bool is_flush_retried;     // The flush and the checkpoint are tried again then too.
     struct list out[LANES];    // struct submission on its way, in order of turns.
     uint32_t large_bytes;      // A record above this goes by the large lane.
     uint64_t submitted;        // Number of the last turn that handed something to the WAL.
@@ -359,7 +370,7 @@ MUST_USE enum rc copy_entry(struct segment_writer *to, struct cold *cold, struct
 uint64_t copy_slice_bytes(const struct store *s);  // Written between two syncs.
 static inline bool rc_is_damage(enum rc rc)
 {
-    return rc == RC_CORRUPT || rc == RC_IO || rc == RC_NO_FILE;
+    return rc == RC_CORRUPT || rc == RC_NO_FILE;
 }
 
 // checkpoint.c

@@ -515,7 +515,7 @@ static enum rc write_entries(struct harvest *h, struct harvest_group *hg, uint64
             return RC_MORE;
         }
         enum rc rc = write_entry(h, hg, &items[h->next_item]);
-        if (hg->damage != RC_OK) {
+        if (hg->damage != RC_OK && !host_error_is_temporary(hg->damage)) {
             segment_forget_runs(w, hg->runs_at);
             h->next_item = 0;
             return RC_OK;
@@ -611,10 +611,10 @@ static void harvest_run(struct job *job)
     }
     h->rc = h->has_writer ? RC_OK : writer_start(h);
     if (h->rc == RC_OK) {
-        h->rc = write_slice(h);
+        h->rc = h->writer.is_named ? segment_sync_name(&h->writer) : write_slice(h);
     }
-    if (h->rc != RC_OK && h->rc != RC_MORE) {
-        if (h->rc != RC_NO_SPACE) {
+    if (h->rc != RC_OK && h->rc != RC_MORE && !segment_awaits_sync(&h->writer, h->rc)) {
+        if (!host_error_is_temporary(h->rc)) {
             log_critical("store: retiring WAL file %" PRIu64 " failed: %s", h->file_seq, rc_text(h->rc));
             disk_fail(d);
         }
@@ -703,12 +703,21 @@ static void publish(struct store_worker *w, const struct harvest *h)
     segment_release(w, s);
 }
 
+static void harvest_resume(struct store_worker *w, struct plan *p)
+{
+    exec_submit(w->exec, &container_of(p, struct harvest, plan)->job);
+}
+
 static void harvest_done(struct job *job)
 {
     struct harvest *h = container_of(job, struct harvest, job);
     struct store_worker *w = h->worker;
     if (h->rc == RC_MORE) {
         exec_submit(w->exec, &h->job);
+        return;
+    }
+    if (segment_awaits_sync(&h->writer, h->rc)) {
+        plan_retry(w, &h->plan, harvest_resume);
         return;
     }
     w->is_file_stuck = h->rc != RC_OK && h->file_seq != 0;
@@ -723,6 +732,7 @@ static void harvest_done(struct job *job)
             }
         }
         w->is_harvest_blocked = !h->has_room;
+        retry_flush_after(w, h->rc);
         plan_end(w, &h->plan);
         return;
     }

@@ -117,7 +117,7 @@ static void checkpoint_run(struct job *job)
         return;
     }
     c->rc = checkpoint_write_full(s, c->round->seq, buf_span(&c->round->lines), c->round->lines_count);
-    if (c->rc == RC_NO_SPACE) {
+    if (host_error_is_temporary(c->rc)) {
         return;
     }
     if (c->rc != RC_OK) {
@@ -164,7 +164,8 @@ static void checkpoint_done(struct job *job)
     struct store_worker *w = c->worker;
     struct store *s = w->store;
     uint64_t from = 1, to = 0;
-    if (c->rc == RC_NO_SPACE && !is_superseded(w, c)) {
+    if (host_error_is_temporary(c->rc) && !is_superseded(w, c)) {
+        retry_flush_after(w, c->rc);
         return;
     }
     if (c->rc == RC_OK) {

@@ -129,6 +129,9 @@ static enum rc put_damaged(struct read_plan *p, struct cold *cold, const struct 
     struct span found = {0};
     enum rc rc = run ? cold_run_position(cold, run, item->index, &position) : RC_OK;
     rc = rc == RC_OK ? cold_damaged_entry(cold, f, position, p->group, item->index, &r, &found) : rc;
+    if (host_error_is_temporary(rc)) {
+        return rc;
+    }
     if (rc != RC_OK && (rc != RC_CORRUPT || !run)) {
         return RC_CORRUPT;
     }
@@ -162,7 +165,7 @@ enum rc read_plan_execute(struct read_plan *p, struct cold *cold, size_t bytes_m
         }
     }
     cold_end(cold);
-    return rc;
+    return host_error_is_temporary(rc) && p->read_count > 0 ? RC_OK : rc;
 }
 
 // ---- glog_read ----------------------------------------------------------------------------------
@@ -195,6 +198,20 @@ static void read_run(struct job *job)
     r->read_count = j->read.read_count;
 }
 
+// The read is planned anew, because a WAL file that it referred to may have left during the pause.
+static void read_resume(struct store_worker *w, struct plan *p)
+{
+    struct glog_read_job *j = container_of(p, struct glog_read_job, plan);
+    struct glog *g = map_get(&w->groups, j->request->group);
+    if (g != NULL) {
+        read_plan_end(&j->read);
+        plan_request(j, g);
+    } else {
+        j->read.items_count = 0;
+    }
+    exec_submit(w->hooks.reads, &j->request->job);
+}
+
 static void read_done(struct job *job)
 {
     struct glog_read *r = container_of(job, struct glog_read, job);
@@ -207,6 +224,11 @@ static void read_done(struct job *job)
         plan_request(j, g);
         r->bytes.len = 0;
         exec_submit(w->hooks.reads, &r->job);
+        return;
+    }
+    if (g != NULL && host_error_is_temporary(r->rc)) {
+        plan_retry(w, &j->plan, read_resume);
+        plan_count_failed_read(w, &j->plan, r->group);
         return;
     }
     plan_end(w, &j->plan);

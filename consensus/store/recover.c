@@ -95,6 +95,7 @@ static struct store *store_create(const struct store_config *config)
         list_init(&w->submissions);
         list_init(&w->free_submissions);
         list_init(&w->plans);
+        list_init(&w->retries);
         list_init(&w->closed);
         list_init(&w->leaving);
         list_init(&w->doomed);
@@ -188,6 +189,7 @@ static enum rc recover(struct recovery *r, store_group_fn *each, void *each_ctx,
     TRY(open_wal(r, report_out));
     r->store->is_lost = r->is_corrupt;
     recover_assemble(r, each, each_ctx);
+    TRY(r->read_rc);
     if (r->is_later) {
         return RC_UNSUPPORTED;  // Everything stays as it is for the version that wrote it.
     }

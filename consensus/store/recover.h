@@ -46,6 +46,7 @@ struct recovery {
     bool is_corrupt;         // Damage that cannot be pinned to groups.
     bool lacks_checkpoint;   // In salvage: what there was cannot be read.
     bool is_later;           // Something was written by a later version: no damage, but nothing we could go on from.
+    enum rc read_rc;         // A temporary error while the groups were put together, whose reports are then void.
     struct buf runs;         // struct found_run.
     struct buf segments;     // struct segment *.
     struct buf seqs;         // u64: segment numbers found.

@@ -73,6 +73,10 @@ static void take_snapshot(struct recovery *r, struct finding *f, const struct fo
     } else {
         rc = read_header(g->worker, g->group, run, &h);
     }
+    if (host_error_is_temporary(rc)) {
+        r->read_rc = rc;
+        return;
+    }
     if (rc == RC_UNSUPPORTED) {
         log_error("store: snapshot %" PRIu64 " of group %" PRIu64 " was written by a later version", run->disk.first,
                   g->group);
@@ -260,6 +264,9 @@ static void assemble(struct recovery *r, struct finding *f, const struct found_r
     if (i < count && runs[i].disk.flags & RUN_SNAPSHOT) {
         take_snapshot(r, f, &runs[i]);
     }
+    if (r->read_rc != RC_OK) {
+        return;
+    }
     uint64_t snapshot = glog_snapshot_index(g);
     const uint64_t known = f->line_snapshot > f->installed ? f->line_snapshot : f->installed;
     if (snapshot < known) {
@@ -371,6 +378,10 @@ static void gather_configs(struct recovery *r, struct finding *f, const struct f
         enum rc rc = read_config(g, best[i], &found[n]);
         if (rc == RC_OK) {
             found[n++].index = best[i];
+            continue;
+        }
+        if (host_error_is_temporary(rc)) {
+            r->read_rc = rc;
             continue;
         }
         log_error("store: configuration %" PRIu64 " of group %" PRIu64 " %s", best[i], g->group,
@@ -491,6 +502,9 @@ void recover_assemble(struct recovery *r, store_group_fn *each, void *each_ctx)
         }
         if (f->exists || f->is_amnesiac) {
             assemble(r, f, runs + low, count);
+            if (r->read_rc != RC_OK) {
+                break;
+            }
             report(r, f, runs + low, count, each, each_ctx);
         } else {
             glog_free(f->log);

@@ -58,7 +58,12 @@ static bool turn(struct salvage *v)
         store_worker_flush(&s->workers[i], NULL, NULL);
     }
     while (wal_compose(s->wal)) {
-        wal_complete(s->wal, wal_write(s->wal));
+        const enum rc rc = wal_write(s->wal);
+        if (host_error_is_temporary(rc)) {
+            wal_abandon(s->wal);
+            return false;
+        }
+        wal_complete(s->wal, rc);
         has_moved = true;
     }
     for (struct list *l; (l = list_pop(&v->done)) != NULL; has_moved = true) {

@@ -338,12 +338,14 @@ enum rc segment_seal(struct segment_writer *w, uint64_t *file_bytes)
         return rc;
     }
     w->is_named = true;
-    rc = w->disk->sync_dir(w->disk, "seg");
-    if (rc != RC_OK) {
-        return RC_IO;  // Want of room is no excuse here: the file has its name.
-    }
     *file_bytes = t.file_bytes;
-    return RC_OK;
+    return segment_sync_name(w);
+}
+
+enum rc segment_sync_name(struct segment_writer *w)
+{
+    assert(w->is_named);
+    return w->disk->sync_dir(w->disk, "seg");
 }
 
 struct run run_of(const struct run_disk *d, struct segment *s, uint64_t first, uint64_t last)
@@ -386,7 +388,7 @@ static enum rc load_link(struct disk *d, struct disk_file *f, uint64_t seq, uint
     struct disk_file *wal = NULL;
     enum rc rc = d->open(d, path, DISK_READ, &wal);
     if (rc != RC_OK) {
-        return rc == RC_NO_FILE ? RC_CORRUPT : RC_SYSTEM;  // Else it may only want a descriptor or a right.
+        return rc == RC_NO_FILE ? RC_CORRUPT : rc;
     }
     rc = d->size(wal, wal_bytes);
     d->close(wal);
@@ -459,7 +461,5 @@ enum rc segment_load(struct disk *d, uint64_t seq, struct segment **out, struct 
     TRY(d->open(d, path, DISK_READ, &f));
     enum rc rc = load_tables(d, f, seq, out, runs, runs_count);
     d->close(f);
-    // What cannot be read is lost to its groups, not to the node (engine-notes 1.9). One that cannot be opened may only
-    // want a descriptor or a right.
-    return rc == RC_IO ? RC_CORRUPT : rc;
+    return rc;
 }

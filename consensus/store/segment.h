@@ -216,6 +216,13 @@ MUST_USE enum rc segment_sync(struct segment_writer *w);  // What was written so
 // Writes tables and trailer, syncs, renames, syncs the directory. Afterwards the positions in `runs` are
 // absolute.
 MUST_USE enum rc segment_seal(struct segment_writer *w, uint64_t *file_bytes);
+// The last step of segment_seal. A start may find a segment that has its name, so it cannot be given up: this
+// step is repeated for as long as segment_awaits_sync holds for the result.
+MUST_USE enum rc segment_sync_name(struct segment_writer *w);
+static inline bool segment_awaits_sync(const struct segment_writer *w, enum rc rc)
+{
+    return w->is_named && host_error_is_temporary(rc);
+}
 
 // ---- opening (start-up) -------------------------------------------------------------------------
 

@@ -61,10 +61,14 @@ static enum rc chunks_check(const struct chunks *c, struct cold *cold)
 {
     uint64_t at = 0;
     struct span record;
-    while (at < c->at && chunk_at(c, cold, at, &record) == RC_OK) {
+    enum rc rc = RC_OK;
+    while (at < c->at && (rc = chunk_at(c, cold, at, &record)) == RC_OK) {
         at += record.len;
     }
     cold_end(cold);
+    if (host_error_is_temporary(rc)) {
+        return rc;
+    }
     return at <= c->at ? RC_OK : RC_INVALID;
 }
 
@@ -82,7 +86,7 @@ static enum rc chunks_read(struct chunks *c, struct cold *cold, size_t bytes_max
         c->at += record.len;
     }
     cold_end(cold);
-    return rc;
+    return host_error_is_temporary(rc) && to->len > 0 ? RC_OK : rc;
 }
 
 // They were not read as they should be. Another replica of the group may be here by now: it has lost nothing.
@@ -175,8 +179,13 @@ static void sending_done(struct job *job)
         g->hold = 0;
     }
     r->plan = NULL;
+    const uint64_t group = s->group;
+    const bool is_unreadable = host_error_is_temporary(r->rc);
     plan_end(w, &s->plan);
     r->done(r);
+    if (is_unreadable && w->hooks.unreadable != NULL) {
+        w->hooks.unreadable(w->hooks.ctx, group);  // The host repeats a transfer by itself.
+    }
 }
 
 // Plans the next live entries from index `from` on. False: there are none.
@@ -397,6 +406,8 @@ struct write_piece {
     uint64_t group;
     struct receive *receive;  // NULL: `early` says why. Outlives the piece (its drop comes behind it).
     enum rc early;
+    uint64_t segment_seq;     // Of `receive`, which may be dropped while the piece waits to be retried.
+    struct job *job;
 };
 
 static void piece_free(struct store_worker *w, struct plan *p)
@@ -409,7 +420,24 @@ static void write_run(struct job *job)
 {
     struct glog_snapshot_write *w = container_of(job, struct glog_snapshot_write, job);
     const struct write_piece *p = w->plan;
-    w->rc = p->receive == NULL ? p->early : receive_piece(p->receive, buf_span(&w->bytes), w->is_last);
+    if (p->receive == NULL) {
+        w->rc = p->early;
+    } else if (p->receive->writer.is_named) {
+        w->rc = segment_sync_name(&p->receive->writer);
+    } else {
+        w->rc = receive_piece(p->receive, buf_span(&w->bytes), w->is_last);
+    }
+}
+
+static void write_resume(struct store_worker *w, struct plan *plan)
+{
+    struct write_piece *p = container_of(plan, struct write_piece, plan);
+    const struct receive *current = map_get(&w->receives, p->group);
+    if (current == NULL || current->segment_seq != p->segment_seq) {
+        p->receive = NULL;
+        p->early = RC_BUSY;
+    }
+    exec_submit(w->exec, p->job);
 }
 
 // The received snapshot replaces everything.
@@ -456,6 +484,11 @@ static void write_done(struct job *job)
             discard_sealed(w, r);
         }
         req->rc = RC_BUSY;  // Broken off, or another transfer took its place.
+    } else if (r != NULL && req->is_last && segment_awaits_sync(&r->writer, req->rc)) {
+        p->segment_seq = r->segment_seq;
+        p->job = job;
+        plan_retry(w, &p->plan, write_resume);
+        return;
     } else if (r != NULL && req->rc != RC_OK) {
         glog_snapshot_write_abort(g);
     } else if (r != NULL && req->is_last) {
@@ -517,6 +550,7 @@ struct loading {
     struct chunks chunks;
     uint32_t next_chunk;
     bool is_missing;
+    struct job *job;
 };
 
 static void loading_free(struct store_worker *w, struct plan *p)
@@ -552,11 +586,23 @@ static enum rc load_deliver(struct glog_snapshot_load *l, struct loading *s)
     return RC_OK;
 }
 
+static void load_resume(struct store_worker *w, struct plan *p)
+{
+    exec_submit(w->exec, container_of(p, struct loading, plan)->job);
+}
+
 static void load_done(struct job *job)
 {
     struct glog_snapshot_load *l = container_of(job, struct glog_snapshot_load, job);
     struct loading *s = l->plan;
     struct store_worker *w = s->worker;
+    const struct glog *g = map_get(&w->groups, s->chunks.group);
+    if (host_error_is_temporary(l->rc) && g != NULL && s->chunks.segment->seq >= g->segment_floor) {
+        s->job = job;
+        plan_retry(w, &s->plan, load_resume);
+        plan_count_failed_read(w, &s->plan, g->group);
+        return;
+    }
     enum rc rc = l->rc == RC_OK ? load_deliver(l, s) : l->rc;
     l->position = s->chunks.at;
     if (rc == RC_OK && s->chunks.at < s->chunks.bytes) {

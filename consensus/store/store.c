@@ -6,6 +6,7 @@
 // because what they act on (truncations, deletions) may itself not be durable yet, and a crash would bring
 // back a log whose segments are gone.
 #include "consensus/store/lazy.h"
+#include "node/base/minmax.h"
 
 enum { RECOVERED_FILES_KEPT = 2 };
 
@@ -282,7 +283,8 @@ uint64_t store_worker_tidy(struct store_worker *w, uint64_t now_ns)
 {
     const uint64_t compact = compact_turn(w, now_ns);
     const uint64_t removal = removal_turn(w, now_ns);
-    return w->arena.is_sparing || harvest_needs_flush(w) ? now_ns : compact < removal ? compact : removal;
+    const uint64_t retry = retry_turn(w, now_ns);
+    return w->arena.is_sparing || harvest_needs_flush(w) ? now_ns : min_u64(retry, min_u64(compact, removal));
 }
 
 static bool has_any(const struct list *l)
@@ -409,6 +411,7 @@ static void worker_close(struct store_worker *w)
     while ((g = map_next(&w->groups, &pos, NULL, NULL)) != NULL) {
         glog_free(g);
     }
+    list_splice(&w->plans, &w->retries);
     while (!list_is_empty(&w->plans)) {
         plan_end(w, list_entry(w->plans.next, struct plan, link));
     }

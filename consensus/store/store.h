@@ -125,6 +125,9 @@ struct store_hooks {
     // neither vote nor acknowledge from now on (law 2). Told once; recorded: the next start finds it
     // amnesiac. NULL: nobody asks.
     void (*damaged)(void *ctx, uint64_t group, enum rc rc);
+    // A read that the group waits for keeps failing with a temporary error, and is still being retried. Repeated every
+    // few seconds. May be NULL.
+    void (*unreadable)(void *ctx, uint64_t group);
     // Whether the group goes on despite an entry that fails its checksum, because there is no other copy to rebuild it
     // from. Such an entry is copied as it is, and read with RECORD_FLAG_DAMAGED. NULL: no group does.
     bool (*outlives_damage)(void *ctx, uint64_t group);

@@ -46,7 +46,7 @@ static enum rc put_in_place(struct disk *d, const char *dir, const struct names 
     if (rc == RC_OK) {
         rc = d->rename(d, p->aside, p->path);
     }
-    if (rc == RC_NO_SPACE) {
+    if (host_error_is_temporary(rc)) {
         (void)d->unlink(d, p->aside);  // What there was room for is somebody else's. If it stays, the next try writes over it.
     }
     TRY(rc);
@@ -100,6 +100,17 @@ enum rc disk_replace_kept(struct disk *d, const char *dir, const char *name, str
         spare_make(d, p.aside, content.len);
     }
     return rc;
+}
+
+enum rc disk_has_file(struct disk *d, const char *path, bool *exists)
+{
+    struct disk_file *f = NULL;
+    const enum rc rc = d->open(d, path, DISK_READ, &f);
+    *exists = rc == RC_OK;
+    if (*exists) {
+        d->close(f);
+    }
+    return rc == RC_NO_FILE ? RC_OK : rc;
 }
 
 enum rc disk_read_all(struct disk *d, const char *path, size_t max, uint8_t **out_ptr, size_t *out_len)

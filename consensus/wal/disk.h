@@ -4,12 +4,16 @@
 // Paths are relative to the data directory the disk was opened on ("wal/...", "seg/..."). The real one is
 // disk_posix.c; the simulator's (tests/sim/sim_disk.h) keeps unsynced writes apart and loses or tears them at a crash.
 // Write and sync errors are final: after the first one the disk refuses everything (P6), see disk.failed.
+// Any call may also fail with a temporary error of host_error.h. It can then be repeated, except for a sync.
 #pragma once
-#include "node/base/rc.h"
+#include "node/base/host_error.h"
 #include "node/base/span.h"
 #include <sys/uio.h>
 
 struct disk_file;
+
+// The file that shows whose a folder is, in each one that can be a volume of its own.
+#define DISK_FOLDER_MARK ".store-id"
 
 enum disk_open_flag {
     DISK_READ = 1,
@@ -18,9 +22,9 @@ enum disk_open_flag {
 };
 
 struct disk {
-    enum rc (*open)(struct disk *d, const char *path, int flags, struct disk_file **out);  // RC_NO_FILE, RC_IO
+    enum rc (*open)(struct disk *d, const char *path, int flags, struct disk_file **out);  // RC_NO_FILE
     void (*close)(struct disk_file *f);
-    // Makes the file at least `bytes` long, on disk (fallocate; size known to the file system). RC_NO_SPACE:
+    // Makes the file at least `bytes` long and without holes, on disk (fallocate). RC_NO_SPACE:
     // its size is what it was, and no room was taken. RC_IO.
     enum rc (*allocate)(struct disk_file *f, uint64_t bytes);
     // Writes all or fails. Unsynced until sync. RC_NO_SPACE: parts may have been written; writing the same
@@ -58,6 +62,9 @@ struct disk {
     // A write or sync failed: nothing may be written any more, nothing be acknowledged. Several threads share it:
     // disk_has_failed, disk_fail.
     bool failed;
+    // Set before the threads start. A folder that then loses its mark has been unmounted, so nothing is
+    // created in it, and a file that is not found there is RC_INACCESSIBLE.
+    bool are_folders_marked;
 };
 
 static inline bool disk_has_failed(const struct disk *d)
@@ -81,6 +88,8 @@ static inline bool disk_is_only_name(struct disk *d, const char *path)
 MUST_USE enum rc disk_posix_open(const char *root, struct disk **out);
 void disk_posix_close(struct disk *d);
 
+// Fails if it cannot be told whether the file exists.
+MUST_USE enum rc disk_has_file(struct disk *d, const char *path, bool *exists);
 // Writes `content` to `path` atomically and durably / reads a whole file (caller frees *out_ptr).
 MUST_USE enum rc disk_replace(struct disk *d, const char *dir, const char *name, struct span content);
 // The same for a small file that must be replaceable on a disk without room: "<name>.spare" has its blocks already and

@@ -3,8 +3,8 @@
 //
 // A write that fails, or a sync that fails, is never tried again: the kernel reports a write-back error once and then
 // calls the pages clean although their content is gone (engine-notes §1.9). `failed` is set and everything that would
-// change the disk is refused from then on. No space is not a failure: nothing was promised, and there may be
-// room again.
+// change the disk is refused from then on. A shortage is not a failure: nothing was promised. host_error.h sorts
+// the errors, and the temporary ones are reported to host_trouble.h from here.
 //
 // A process whose clients have taken all descriptors must still find its own data: a file that cannot be opened is taken
 // for lost (law 2), and a segment that cannot be made ends the process. So a few descriptors are kept aside; one is given
@@ -12,8 +12,11 @@
 //
 // Threads: any that may block; a file belongs to one thread at a time. `failed` is read and written atomically.
 #include "consensus/wal/disk.h"
+#include "node/base/file_space.h"
+#include "node/base/host_trouble.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include <assert.h>
 #include <dirent.h>
 #include <errno.h>
@@ -32,6 +35,7 @@
 enum { SPARES = 32 };
 enum { HINT_BYTES = 128 << 10 };  // Of what will be read, at a time.
 enum { PAGE_BYTES = 4096, FOLIO_BYTES = 2 << 20, SMALL_WRITE_BYTES = 64 << 10 };
+enum { STAT_BLOCK_BYTES = 512 };  // The unit of st_blocks.
 
 struct disk_posix {
     struct disk base;
@@ -49,6 +53,7 @@ struct disk_file {
     bool has_partial_pages;  // A write began or ended within a page.
     uint64_t written_to;     // Where the last write ended.
     uint64_t uncached_to;    // See uncache_ahead.
+    char path[];             // As it was opened, for messages.
 };
 
 static struct disk_posix *posix(struct disk *d)
@@ -61,27 +66,71 @@ static bool is_failed(const struct disk_posix *d)
     return __atomic_load_n(&d->base.failed, __ATOMIC_ACQUIRE);
 }
 
-static enum rc fail(struct disk_posix *d, const char *what)
+// The result of a write or sync that has set errno.
+static enum rc fail(struct disk_posix *d, enum host_call call, const char *verb, const char *path)
 {
-    int error = errno;
-    if (error == ENOSPC || error == EDQUOT) {
-        log_error("disk: %s: %s", what, strerror(error));
-        return RC_NO_SPACE;
+    const int error = errno;
+    const enum rc rc = host_trouble_report(call, error, verb, path);
+    if (rc == RC_IO) {
+        disk_fail(&d->base);
+        log_critical("disk: cannot %s %s: %s; nothing more is written", verb, path, strerror(error));
     }
-    __atomic_store_n(&d->base.failed, true, __ATOMIC_RELEASE);
-    log_critical("disk: %s failed: %s; nothing more is written", what, strerror(error));
-    return RC_IO;
+    return rc;
 }
 
 // For calls that promise nothing about data.
-static enum rc refuse(const char *what, const char *path)
+static enum rc refuse(const char *verb, const char *path)
 {
-    if (errno == ENOENT) {
-        return RC_NO_FILE;
+    return host_trouble_report(HOST_CALL_ACCESS, errno, verb, path);
+}
+
+// Fails if `path` is in a folder that has lost its mark.
+static enum rc check_mounted(struct disk_posix *d, const char *path)
+{
+    static const char *const marks[] = {"wal/" DISK_FOLDER_MARK, "seg/" DISK_FOLDER_MARK, "streams/" DISK_FOLDER_MARK};
+    const size_t len = strcspn(path, "/");
+    for (size_t i = 0; d->base.are_folders_marked && i < sizeof(marks) / sizeof(marks[0]); i++) {
+        struct stat st;
+        if (strncmp(marks[i], path, len) != 0 || marks[i][len] != '/' || fstatat(d->root_fd, marks[i], &st, 0) == 0) {
+            continue;
+        }
+        if (errno != ENOENT) {
+            return refuse("reach", path);
+        }
+        host_trouble_report_text(RC_INACCESSIBLE, "cannot reach %s: %s is gone, so its volume may not be mounted", path, marks[i]);
+        return RC_INACCESSIBLE;
     }
-    int error = errno;
-    log_error("disk: %s %s: %s", what, path, strerror(error));
-    return error == ENOSPC || error == EDQUOT ? RC_NO_SPACE : RC_IO;
+    return RC_OK;
+}
+
+// ENOSPC does not tell a lack of inodes from a lack of bytes.
+static bool lacks_inodes(struct disk_posix *d, const char *path)
+{
+    char folder[PATH_MAX];
+    const char *slash = strrchr(path, '/');
+    snprintf(folder, sizeof(folder), "./%.*s", slash ? (int)(slash - path) : 0, path);
+    const int fd = openat(d->root_fd, folder, O_PATH | O_CLOEXEC);
+    if (fd < 0) {
+        return false;
+    }
+    struct statvfs v;
+    const bool lacks = fstatvfs(fd, &v) == 0 && v.f_files > 0 && v.f_favail == 0;
+    close(fd);
+    return lacks;
+}
+
+// As refuse, for a call that looks up or makes a name below the root.
+static enum rc refuse_name(struct disk_posix *d, const char *verb, const char *path)
+{
+    const int error = errno;
+    if (error == ENOENT) {
+        TRY(check_mounted(d, path));
+    }
+    if (error == ENOSPC && lacks_inodes(d, path)) {
+        host_trouble_report_text(RC_NO_SPACE, "cannot %s %s: its file system has no free inode", verb, path);
+        return RC_NO_SPACE;
+    }
+    return host_trouble_report(HOST_CALL_ACCESS, error, verb, path);
 }
 
 // As openat below the root, with a descriptor from those kept aside if there is no other.
@@ -125,19 +174,28 @@ static enum rc posix_open(struct disk *d, const char *path, int flags, struct di
     if ((flags & DISK_WRITE) && is_failed(posix(d))) {
         return RC_IO;
     }
+    if (flags & DISK_CREATE) {
+        TRY(check_mounted(posix(d), path));
+    }
     int mode = flags & DISK_WRITE ? O_RDWR : O_RDONLY;
     mode |= flags & DISK_CREATE ? O_CREAT : 0;
     // O_NONBLOCK: opening somebody's FIFO must not wait for its other end.
     int fd = fd_open(posix(d), path, mode | O_NONBLOCK);
     if (fd < 0) {
-        return refuse("open", path);
+        return refuse_name(posix(d), "open", path);
     }
     struct stat st;
-    if (fstat(fd, &st) != 0 || !S_ISREG(st.st_mode)) {
-        fd_close(posix(d), fd);
-        return RC_IO;
+    enum rc rc = fstat(fd, &st) == 0 ? RC_OK : refuse("stat", path);
+    if (rc == RC_OK && !S_ISREG(st.st_mode)) {
+        rc = RC_INACCESSIBLE;
+        host_trouble_report_text(rc, "cannot open %s: it is not a regular file", path);
     }
-    struct disk_file *f = mem_zalloc(sizeof(*f));
+    if (rc != RC_OK) {
+        fd_close(posix(d), fd);
+        return rc;
+    }
+    struct disk_file *f = mem_zalloc(sizeof(*f) + strlen(path) + 1);
+    memcpy(f->path, path, strlen(path));
     f->disk = posix(d);
     f->fd = fd;
     *out = f;
@@ -150,38 +208,8 @@ static void posix_close_file(struct disk_file *f)
     free(f);
 }
 
-static enum rc write_zeros(struct disk_file *f, uint64_t from, uint64_t to)
+static enum rc allocate_blocks(struct disk_file *f, uint64_t bytes)
 {
-    enum { CHUNK = 1 << 20 };
-    uint8_t *zeros = mem_zalloc(to - from < CHUNK ? to - from : CHUNK);
-    enum rc rc = RC_OK;
-    while (rc == RC_OK && from < to) {
-        size_t n = to - from < CHUNK ? to - from : CHUNK;
-        ssize_t done = pwrite(f->fd, zeros, n, (off_t)from);
-        if (done > 0) {
-            from += (uint64_t)done;
-        } else if (done == 0 || errno != EINTR) {
-            rc = fail(f->disk, "write of zeros");
-        }
-    }
-    free(zeros);
-    return rc;
-}
-
-static enum rc posix_allocate(struct disk_file *f, uint64_t bytes)
-{
-    struct stat st;
-    if (is_failed(f->disk) || fstat(f->fd, &st) != 0) {
-        return RC_IO;
-    }
-    if ((uint64_t)st.st_size >= bytes) {
-        return RC_OK;
-    }
-    // Asked first, so that a try in vain does not take what is left from others for as long as it lasts.
-    struct statvfs v;
-    if (fstatvfs(f->fd, &v) == 0 && bytes - (uint64_t)st.st_size > (uint64_t)v.f_bavail * v.f_frsize) {
-        return RC_NO_SPACE;
-    }
     int rc;
     do {
         rc = fallocate(f->fd, 0, 0, (off_t)bytes);
@@ -189,20 +217,39 @@ static enum rc posix_allocate(struct disk_file *f, uint64_t bytes)
     if (rc == 0) {
         return RC_OK;
     }
-    if (errno == EOPNOTSUPP || errno == ENOSYS) {
-        // The emulation in the C library writes a byte per block; whole chunks are quicker.
-        f->needs_fsync = true;
-        const enum rc written = write_zeros(f, (uint64_t)st.st_size, bytes);
-        if (written != RC_NO_SPACE) {
-            return written;
-        }
-        errno = ENOSPC;
+    if (errno != EOPNOTSUPP && errno != ENOSYS) {
+        return refuse("allocate", f->path);
     }
-    const enum rc result = fail(f->disk, "allocation");
-    if (result == RC_NO_SPACE && ftruncate(f->fd, st.st_size) != 0) {
-        return fail(f->disk, "truncation");
+    // The emulation in the C library writes a byte per block; whole chunks are quicker.
+    f->needs_fsync = true;
+    errno = file_space_fill(f->fd, bytes);
+    return errno == 0 ? RC_OK : fail(f->disk, HOST_CALL_WRITE, "allocate", f->path);
+}
+
+static enum rc posix_allocate(struct disk_file *f, uint64_t bytes)
+{
+    if (is_failed(f->disk)) {
+        return RC_IO;
     }
-    return result;
+    struct stat st;
+    if (fstat(f->fd, &st) != 0) {
+        return refuse("stat", f->path);
+    }
+    // A sparse copy of a file has its size without its blocks.
+    const uint64_t present = min_u64((uint64_t)st.st_size, (uint64_t)st.st_blocks * STAT_BLOCK_BYTES);
+    if (present >= bytes) {
+        return RC_OK;
+    }
+    // Asked first, so that a try in vain does not take what is left from others for as long as it lasts.
+    struct statvfs v;
+    if (fstatvfs(f->fd, &v) == 0 && bytes - present > (uint64_t)v.f_bavail * v.f_frsize) {
+        return RC_NO_SPACE;
+    }
+    const enum rc rc = allocate_blocks(f, bytes);
+    if (rc == RC_NO_SPACE && ftruncate(f->fd, st.st_size) != 0) {
+        return fail(f->disk, HOST_CALL_WRITE, "truncate", f->path);
+    }
+    return rc;
 }
 
 // What is allocated but was never written counts as a hole (lseek(2)), reliably so on these; it is then written in place.
@@ -217,8 +264,11 @@ static enum rc posix_fill(struct disk_file *f, uint64_t from, uint64_t to, uint6
 {
     struct stat st;
     *next = UINT64_MAX;
-    if (is_failed(f->disk) || fstat(f->fd, &st) != 0) {
+    if (is_failed(f->disk)) {
         return RC_IO;
+    }
+    if (fstat(f->fd, &st) != 0) {
+        return refuse("stat", f->path);
     }
     to = (uint64_t)st.st_size < to ? (uint64_t)st.st_size : to;
     const off_t hole = f->needs_fsync || from >= to || !writes_in_place(f->fd) ? -1 : lseek(f->fd, (off_t)from, SEEK_HOLE);
@@ -231,7 +281,10 @@ static enum rc posix_fill(struct disk_file *f, uint64_t from, uint64_t to, uint6
     }
     to = data >= 0 && (uint64_t)data < to ? (uint64_t)data : to;
     to = to - (uint64_t)hole < bytes ? to : (uint64_t)hole + bytes;
-    TRY(write_zeros(f, (uint64_t)hole, to));
+    errno = file_space_write_zeros(f->fd, (uint64_t)hole, to);
+    if (errno != 0) {
+        return fail(f->disk, HOST_CALL_WRITE, "write", f->path);
+    }
     // Begun at once, for the kernel would bring it all together later, and a batch would wait behind it.
     (void)sync_file_range(f->fd, hole, (off_t)(to - (uint64_t)hole), SYNC_FILE_RANGE_WRITE);
     *next = to;
@@ -260,11 +313,11 @@ static enum rc write_some(struct disk_file *f, struct iovec *iov, int count, uin
             continue;
         }
         if (done < 0) {
-            return fail(f->disk, "write");
+            return fail(f->disk, HOST_CALL_WRITE, "write", f->path);
         }
         if (done == 0) {
             errno = EIO;
-            return fail(f->disk, "write");
+            return fail(f->disk, HOST_CALL_WRITE, "write", f->path);
         }
         *offset += (uint64_t)done;
         iov_advance(&iov, &count, (size_t)done);
@@ -325,7 +378,7 @@ static enum rc posix_sync(struct disk_file *f)
     do {
         rc = f->needs_fsync ? fsync(f->fd) : fdatasync(f->fd);
     } while (rc != 0 && errno == EINTR);
-    return rc == 0 ? RC_OK : fail(f->disk, "sync");
+    return rc == 0 ? RC_OK : fail(f->disk, HOST_CALL_SYNC, "sync", f->path);
 }
 
 static enum rc posix_read(struct disk_file *f, uint64_t offset, void *to, size_t len, size_t *got)
@@ -337,7 +390,7 @@ static enum rc posix_read(struct disk_file *f, uint64_t offset, void *to, size_t
             continue;
         }
         if (n < 0) {
-            return refuse("read", "");
+            return refuse("read", f->path);
         }
         if (n == 0) {
             break;
@@ -361,7 +414,7 @@ static enum rc posix_size(struct disk_file *f, uint64_t *out)
 {
     struct stat st;
     if (fstat(f->fd, &st) != 0) {
-        return refuse("stat", "");
+        return refuse("stat", f->path);
     }
     *out = (uint64_t)st.st_size;
     return RC_OK;
@@ -377,7 +430,7 @@ static enum rc posix_truncate(struct disk_file *f, uint64_t bytes)
         rc = ftruncate(f->fd, (off_t)bytes);
     } while (rc != 0 && errno == EINTR);
     f->needs_fsync = true;
-    return rc == 0 ? RC_OK : fail(f->disk, "truncation");
+    return rc == 0 ? RC_OK : fail(f->disk, HOST_CALL_WRITE, "truncate", f->path);
 }
 
 static enum rc posix_rename(struct disk *d, const char *from, const char *to)
@@ -386,7 +439,7 @@ static enum rc posix_rename(struct disk *d, const char *from, const char *to)
         return RC_IO;
     }
     int root = posix(d)->root_fd;
-    return renameat(root, from, root, to) == 0 ? RC_OK : refuse("rename", from);
+    return renameat(root, from, root, to) == 0 ? RC_OK : refuse_name(posix(d), "rename", from);
 }
 
 static enum rc posix_unlink(struct disk *d, const char *path)
@@ -394,14 +447,14 @@ static enum rc posix_unlink(struct disk *d, const char *path)
     if (is_failed(posix(d))) {
         return RC_IO;
     }
-    return unlinkat(posix(d)->root_fd, path, 0) == 0 ? RC_OK : refuse("unlink", path);
+    return unlinkat(posix(d)->root_fd, path, 0) == 0 ? RC_OK : refuse_name(posix(d), "remove", path);
 }
 
 static enum rc posix_count_names(struct disk *d, const char *path, uint32_t *out)
 {
     struct stat st;
     if (fstatat(posix(d)->root_fd, path, &st, 0) != 0) {
-        return refuse("stat", path);
+        return refuse_name(posix(d), "stat", path);
     }
     *out = (uint32_t)st.st_nlink;
     return RC_OK;
@@ -415,7 +468,7 @@ static enum rc link_confirm(struct disk_posix *d, const char *path)
     if (fd < 0) {
         return refuse("open", path);
     }
-    enum rc rc = fsync(fd) == 0 ? RC_OK : fail(d, "sync");
+    enum rc rc = fsync(fd) == 0 ? RC_OK : fail(d, HOST_CALL_SYNC, "sync", path);
     fd_close(d, fd);
     uint32_t names = 0;
     if (rc == RC_OK) {
@@ -429,6 +482,7 @@ static enum rc posix_link(struct disk *d, const char *from, const char *to)
     if (is_failed(posix(d))) {
         return RC_IO;
     }
+    TRY(check_mounted(posix(d), to));
     const int root = posix(d)->root_fd;
     if (linkat(root, from, root, to, 0) != 0) {
         const bool is_unsupported = errno == EXDEV || errno == EPERM || errno == EOPNOTSUPP || errno == ENOSYS;
@@ -446,7 +500,8 @@ static enum rc posix_make_dir(struct disk *d, const char *path)
     if (is_failed(posix(d))) {
         return RC_IO;
     }
-    return mkdirat(posix(d)->root_fd, path, 0750) == 0 || errno == EEXIST ? RC_OK : refuse("mkdir", path);
+    TRY(check_mounted(posix(d), path));
+    return mkdirat(posix(d)->root_fd, path, 0750) == 0 || errno == EEXIST ? RC_OK : refuse_name(posix(d), "create", path);
 }
 
 static enum rc posix_sync_dir(struct disk *d, const char *path)
@@ -456,7 +511,7 @@ static enum rc posix_sync_dir(struct disk *d, const char *path)
     }
     int fd = fd_open(posix(d), path, O_RDONLY | O_DIRECTORY);
     if (fd < 0) {
-        return refuse("open directory", path);
+        return refuse_name(posix(d), "open", path);
     }
     int rc;
     do {
@@ -464,7 +519,7 @@ static enum rc posix_sync_dir(struct disk *d, const char *path)
     } while (rc != 0 && errno == EINTR);
     enum rc result = RC_OK;
     if (rc != 0) {
-        (void)fail(posix(d), "directory sync");
+        (void)fail(posix(d), HOST_CALL_SYNC, "sync", path);
         disk_fail(d);
         result = RC_IO;
     }
@@ -481,19 +536,24 @@ static enum rc posix_list(struct disk *d, const char *path, void (*each)(void *c
 {
     int fd = fd_open(posix(d), path, O_RDONLY | O_DIRECTORY);
     if (fd < 0) {
-        return refuse("open directory", path);
+        return refuse_name(posix(d), "open", path);
     }
     DIR *dir = fdopendir(fd);
     if (dir == NULL) {
+        const enum rc rc = refuse("list", path);
         fd_close(posix(d), fd);
-        return RC_IO;
+        return rc;
     }
     char **names = NULL;
     size_t count = 0, cap = 0;
     errno = 0;
     for (struct dirent *e; (e = readdir(dir)) != NULL; errno = 0) {
         struct stat st;
-        if (fstatat(dirfd(dir), e->d_name, &st, AT_SYMLINK_NOFOLLOW) != 0 || !S_ISREG(st.st_mode)) {
+        const bool is_found = fstatat(dirfd(dir), e->d_name, &st, AT_SYMLINK_NOFOLLOW) == 0;
+        if (!is_found && errno != ENOENT) {
+            break;  // A file that is left out would be taken for lost.
+        }
+        if (!is_found || !S_ISREG(st.st_mode)) {
             continue;  // Directories, FIFOs, links: not ours (CR-11).
         }
         if (count == cap) {
@@ -502,7 +562,7 @@ static enum rc posix_list(struct disk *d, const char *path, void (*each)(void *c
         }
         names[count++] = mem_strndup(e->d_name, strlen(e->d_name));
     }
-    enum rc rc = errno == 0 ? RC_OK : RC_IO;
+    enum rc rc = errno == 0 ? RC_OK : refuse("list", path);
     closedir(dir);
     if (count > 0) {
         qsort(names, count, sizeof(*names), name_compare);
@@ -564,7 +624,7 @@ static enum rc make_root(const char *root)
         if (mkdir(path, 0750) == 0) {
             TRY(sync_parent(path));
         } else if (errno != EEXIST) {
-            return refuse("mkdir", path);
+            return refuse("create", path);
         }
         path[i] = kept;
     }
@@ -576,7 +636,7 @@ static enum rc root_lock(struct disk_posix *d, const char *root)
 {
     d->lock_fd = openat(d->root_fd, "LOCK", O_RDWR | O_CREAT | O_CLOEXEC, 0640);
     if (d->lock_fd < 0) {
-        return refuse("open", "LOCK");
+        return refuse_name(d, "open", "LOCK");
     }
     if (flock(d->lock_fd, LOCK_EX | LOCK_NB) == 0) {
         return RC_OK;

@@ -94,7 +94,12 @@ static enum rc file_take(struct wal *w, uint64_t bytes, uint64_t *free_seq, stru
             TRY(d->sync_dir(d, w->dir));
             w->pool_is_dirty = false;
         }
-        *free_seq = w->pool[--w->pool_count];  // There as a rule: nothing is made then.
+        *free_seq = w->pool[w->pool_count - 1];  // There as a rule: nothing is made then.
+        const enum rc rc = file_make(w, *free_seq, bytes, out);
+        if (rc == RC_OK || rc == RC_NO_SPACE) {
+            w->pool_count--;
+        }
+        return rc;
     }
     return file_make(w, *free_seq, bytes, out);
 }
@@ -109,7 +114,8 @@ static void file_give_back(struct wal *w, uint64_t free_seq)
     }
 }
 
-enum rc wal_file_begin(struct wal *w, struct disk_file **out)
+// Sets `next_file`, or leaves nothing behind that a start would take for part of the log.
+static enum rc next_file_write(struct wal *w)
 {
     struct disk *d = w->config.disk;
     const struct wal_batch *b = &w->batch;
@@ -127,20 +133,30 @@ enum rc wal_file_begin(struct wal *w, struct disk_file **out)
     if (rc == RC_OK) {
         rc = d->rename(d, path, name);
     }
-    if (rc == RC_NO_SPACE) {  // Nobody relies on the file yet, not even on its name.
-        d->close(f);
-        file_give_back(w, free_seq);
-        return rc;
-    }
     if (rc == RC_OK) {
-        rc = d->sync_dir(d, w->dir);
+        w->next_file = f;
+        return RC_OK;
     }
+    d->close(f);
+    if (host_error_is_temporary(rc)) {  // Nobody relies on the file yet, not even on its name.
+        file_give_back(w, free_seq);
+    }
+    return rc;
+}
+
+enum rc wal_file_begin(struct wal *w, struct disk_file **out)
+{
+    struct disk *d = w->config.disk;
+    if (w->next_file == NULL) {
+        TRY(next_file_write(w));
+    }
+    const enum rc rc = d->sync_dir(d, w->dir);
     if (rc != RC_OK) {
-        d->close(f);
-        return rc == RC_NO_SPACE ? RC_IO : rc;
+        return rc == RC_NO_SPACE ? RC_INACCESSIBLE : rc;  // It is too late to try a smaller file.
     }
     w->pool_is_dirty = false;
-    *out = f;
+    *out = w->next_file;
+    w->next_file = NULL;
     return RC_OK;
 }
 
@@ -196,10 +212,12 @@ void wal_set_frugal(struct wal *w, bool is_frugal)
 bool wal_top_up(struct wal *w)
 {
     uint64_t number;
+    w->is_spare_put_off = false;
     while (wal_is_short(w) && !__atomic_load_n(&w->shared_is_frugal, __ATOMIC_RELAXED) && free_number(w, &number)) {
         struct disk_file *f = NULL;
         const enum rc rc = file_make(w, number, w->config.file_bytes, &f);
         if (rc != RC_OK) {
+            w->is_spare_put_off = rc != RC_NO_SPACE;
             return false;
         }
         w->config.disk->close(f);

@@ -93,6 +93,7 @@ struct wal {
     struct list files;        // struct wal_file, oldest first; the current one is the last.
     uint32_t files_count;
     struct disk_file *file;   // The current one, NULL before the first was begun.
+    struct disk_file *next_file;  // It holds the composed batch and has its name, which is not synced yet.
     uint64_t seq;             // Its number; without one the highest number ever seen.
     uint64_t file_bytes;
     uint64_t offset;          // Where the next batch goes.
@@ -102,6 +103,7 @@ struct wal {
     uint64_t prev_last;
     uint64_t pool[WAL_POOL_MAX];  // Numbers of free files.
     uint32_t pool_count;
+    bool is_spare_put_off;    // The last wal_top_up failed, but not for lack of space.
     bool shared_is_frugal;    // wal_set_frugal; relaxed.
     uint64_t fill_at;         // In the current file; UINT64_MAX: nothing is left. See wal_fill.
     uint64_t fill_free;       // The same of a free file, the one with this number.
@@ -125,8 +127,6 @@ void wal_compose_whole(struct wal *w);
 
 // wal_write_small without asking others for their room.
 MUST_USE enum rc wal_write_own(struct wal *w);
-// Forgets the composed batch and all submissions, as a crash would.
-void wal_abandon(struct wal *w);
 
 // Adds to a list of vectors that grows.
 static inline void wal_iov_add(struct iovec **iov, int *count, int *cap, const void *ptr, uint64_t len)

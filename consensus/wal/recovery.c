@@ -166,7 +166,7 @@ static enum rc new_file(struct recovery *r, const struct scan_file *last, uint32
     wal_submit(w, s);
     wal_compose_whole(w);
     enum rc rc = asks_others ? wal_write_small(w) : wal_write_own(w);
-    if (rc == RC_NO_SPACE) {
+    if (host_error_is_temporary(rc)) {
         wal_abandon(w);
     } else {
         wal_complete(w, rc);
@@ -435,9 +435,10 @@ static void pool_fill(struct recovery *r)
         wal_free_path(w, seq, path);
         struct disk_file *f = NULL;
         uint64_t bytes = 0;
-        bool is_fit = w->pool_count < WAL_POOL_MAX && d->open(d, path, DISK_READ, &f) == RC_OK;
+        bool is_fit = w->pool_count < WAL_POOL_MAX && d->open(d, path, DISK_READ | DISK_WRITE, &f) == RC_OK;
         if (is_fit) {
             is_fit = d->size(f, &bytes) == RC_OK && bytes == w->config.file_bytes;
+            is_fit = is_fit && d->allocate(f, bytes) == RC_OK;  // It may be a sparse copy.
             d->close(f);
         }
         if (is_fit) {

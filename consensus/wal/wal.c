@@ -12,7 +12,7 @@
 // are. Those that
 //   name a group have an order of their own: region.c.
 // - After the first failed write or sync nothing is written again and everything completes with that error
-// (P6). Want of room is
+// (P6). A temporary error is
 //   no failure as long as nothing was synced: the batch stays composed and is written again, to the same place.
 //
 // Deliberately not here: threads, retries, and any knowledge of what a record means.
@@ -54,6 +54,9 @@ void wal_close(struct wal *w)
     }
     assert(!w->batch.is_composed);
     wal_syncs_close(w);
+    if (w->next_file != NULL) {
+        w->config.disk->close(w->next_file);
+    }
     if (w->file != NULL) {
         w->config.disk->close(w->file);
     }

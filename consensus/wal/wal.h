@@ -103,7 +103,7 @@ void wal_hurry(struct wal *w);  // The unhurried submissions so far wait no long
 // Gathers waiting submissions into one batch (<= LIMIT_WAL_BATCH_BYTES unless it is one record) and the next slice of a
 // large one, rolling to a new file where needed. False: nothing to write.
 MUST_USE bool wal_compose(struct wal *w);
-// pwritev + fdatasync of the composed batch. RC_NO_SPACE: nothing was promised and the batch stays composed:
+// pwritev + fdatasync of the composed batch. After a temporary error nothing was promised and the batch stays composed:
 // the same call is to be made again later, whatever else (wal_submit, wal_retire) happens between. Any other
 // error goes to wal_complete.
 MUST_USE enum rc wal_write(struct wal *w);
@@ -111,6 +111,8 @@ MUST_USE enum rc wal_write(struct wal *w);
 // on, for what a full disk is emptied with (settles, snapshots of what is left) is little.
 MUST_USE enum rc wal_write_small(struct wal *w);
 void wal_complete(struct wal *w, enum rc rc);
+// Forgets the composed batch and all submissions, as a crash would.
+void wal_abandon(struct wal *w);
 // True if something waits that is to start a batch. wal_compose may still refuse it while syncs are running.
 bool wal_is_due(const struct wal *w);
 
@@ -119,7 +121,7 @@ bool wal_is_due(const struct wal *w);
 enum { WAL_SYNCS_MAX = 4 };
 struct wal_sync;
 bool wal_can_start(const struct wal *w);
-// Writes the batch, after which the next one may be composed. RC_NO_SPACE, RC_BUSY: it stays composed and is left to
+// Writes the batch, after which the next one may be composed. After RC_BUSY or a temporary error it stays composed and is left to
 // wal_write. Any other error goes to wal_complete.
 MUST_USE enum rc wal_start(struct wal *w, struct wal_sync **out);
 // Blocks. Any thread may call it, while the driver goes on with other calls.

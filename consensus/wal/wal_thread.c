@@ -241,9 +241,10 @@ static void tell(struct wal_thread *t, _Atomic bool *flag, bool is_on, const cha
     }
 }
 
+// Only a lack of space stops the cluster's publishers. After another error the next file brings the next try.
 static void top_up(struct wal_thread *t)
 {
-    tell(t, &t->shared_is_short, !wal_top_up(t->wal), "the file that is kept in reserve");
+    tell(t, &t->shared_is_short, !wal_top_up(t->wal) && !t->wal->is_spare_put_off, "the file that is kept in reserve");
     t->wants_fill = true;
 }
 
@@ -337,7 +338,7 @@ static void count_sync(struct wal_thread *t, uint64_t took_us, uint64_t bytes)
     atomic_fetch_add_explicit(&t->shared_bytes, bytes, memory_order_relaxed);
 }
 
-// Publishes the age of the oldest write or sync. A batch that waits for room keeps the age of its first try.
+// Publishes the age of the oldest write or sync. A batch that is retried keeps the age of its first try.
 static void set_late(struct runner *r, uint64_t late_ns)
 {
     struct wal_thread *t = r->driver;
@@ -347,7 +348,7 @@ static void set_late(struct runner *r, uint64_t late_ns)
         const uint64_t at = t->runners[i].late_ns;
         oldest = at != 0 && (oldest == 0 || at < oldest) ? at : oldest;
     }
-    if (!wal_thread_is_stuck(t)) {
+    if (t->tries == 0) {
         atomic_store_explicit(&t->shared_batch_start_ns, oldest, memory_order_relaxed);
     }
 }
@@ -413,13 +414,13 @@ static enum rc write_shared(struct runner *r)
     return rc;
 }
 
-// Writes and syncs the composed batch with nothing beside it. Without room it is to be written again later.
+// Writes and syncs the composed batch with nothing beside it. After a temporary error it is to be written again later.
 static enum rc write_alone(struct wal_thread *t)
 {
     const bool is_roll = t->wal->batch.is_roll;
     const enum rc rc = t->tries < SMALL_AFTER ? wal_write(t->wal) : wal_write_small(t->wal);
-    t->tries = rc == RC_NO_SPACE ? t->tries + 1 : 0;
-    t->retry_ns = rc == RC_NO_SPACE ? now_ns() + ROOM_RETRY_MS * 1000000ull : 0;
+    t->tries = host_error_is_temporary(rc) ? t->tries + 1 : 0;
+    t->retry_ns = t->tries > 0 ? now_ns() + ROOM_RETRY_MS * 1000000ull : 0;
     tell(t, &t->shared_is_stuck, rc == RC_NO_SPACE, "the log's next file");
     if (rc == RC_OK) {
         wal_complete(t->wal, rc);
@@ -457,7 +458,7 @@ static void write_batch(struct runner *r)
     set_late(r, start + bytes * SLOW_DISK_NS_PER_BYTE);
     const enum rc rc = wal_can_start(t->wal) ? write_shared(r) : write_alone(t);
     set_late(r, 0);
-    if (rc == RC_NO_SPACE || rc == RC_BUSY) {
+    if (host_error_is_temporary(rc) || rc == RC_BUSY) {
         return;
     }
     if (rc != RC_OK || t->wal->has_failed) {
@@ -498,7 +499,7 @@ static bool work(struct runner *r, bool must_stop)
     const uint64_t now = t->looked_ns = now_ns();
     if (now >= next_start_ns(t) && (t->wal->batch.is_composed || wal_compose(t->wal))) {
         write_batch(r);
-        return !must_stop || !wal_thread_is_stuck(t);
+        return !must_stop || t->tries == 0;
     }
     if (t->wal->has_failed) {
         die(t, RC_IO);

@@ -22,7 +22,7 @@ static void fail_start(void *ctx, const char *what, enum rc rc)
 {
     struct node *n = ctx;
     struct buf cause = {0};
-    if (rc != RC_IO || !data_dir_explain(n->config.data_dir, &cause)) {
+    if (rc != RC_INACCESSIBLE || !data_dir_explain(n->config.data_dir, &cause)) {
         buf_printf(&cause, "%s", rc_text(rc));
     }
     log_critical("%s: %.*s", what, (int)cause.len, (const char *)cause.ptr);

@@ -478,7 +478,7 @@ enum rc node_create(struct node *n, struct buf *error)
 {
     const enum rc rc = open_data(n, error);
     struct buf cause = {0};
-    if (rc == RC_IO && data_dir_explain(n->config.data_dir, &cause)) {
+    if (rc == RC_INACCESSIBLE && data_dir_explain(n->config.data_dir, &cause)) {
         buf_deinit(error);
         *error = cause;
     }
