@@ -98,10 +98,10 @@ static inline void kv_close(struct kv *kv)
 struct kv *kv_mem_create(void);
 
 // The published generation below `dir` (absolute; made if absent). RC_NO_FILE: none was ever published (or
-// its name was lost). RC_CORRUPT: there was one, but it cannot be opened. RC_IO, RC_NO_SPACE.
+// its name was lost). RC_CORRUPT: there was one, but it is damaged. Other errors are those of host_error.h.
 MUST_USE enum rc kv_lmdb_open(const char *dir, uint64_t map_bytes, struct kv **out);
 // A new empty generation beside the published one, not published yet. kv_publish removes the others' files
-// (also while they are open: their readers go on). Of both: RC_NO_SPACE leaves all as it was, and the same may be tried
+// (also while they are open: their readers go on). Of both: a temporary error leaves all as it was, and the same may be tried
 // again (kv_lmdb_pause).
 MUST_USE enum rc kv_lmdb_create(const char *dir, uint64_t map_bytes, struct kv **out);
 // No generation is the published one any more; durable. For a node that begins a new life.
@@ -114,7 +114,7 @@ void kv_lmdb_set_more_room(bool (*fn)(void *ctx, uint64_t bytes), void *ctx);
 // Before the meta thread is stopped: commits wait no more. One for which there is no room is dropped; the log
 // has its content.
 void kv_lmdb_stop_waiting(void);
-// Called after RC_NO_SPACE of kv_lmdb_create and kv_publish, on the meta thread, before the next try: waits a while.
+// Called after a temporary error of kv_lmdb_create and kv_publish, on the meta thread, before the next try: waits a while.
 // `is_first`: says so in the log. False: nobody waits any more (kv_lmdb_stop_waiting).
 bool kv_lmdb_pause(bool is_first);
 // For tests: asked instead of the file system. Returns 0 or an errno; NULL: the file system again.

@@ -9,12 +9,16 @@
 // MDB_NOTLS: readers move between threads (begun on the meta thread, walked on the cold one). Never
 // MDB_NOSYNC (decision 12). A commit that meets a full disk loses its transaction, whose commands were
 // answered already (the Raft log has them): so its blocks are allocated before it is begun, and without room it waits.
+// If it meets a shortage all the same, as it may where a file system copies on write, its changes are made again.
 // LMDB has no checksums: rows carry their own (tree_rows.c), and kv_lmdb_guard
 // turns what a damaged file does to the library (faults, failed checks) into RC_CORRUPT while the start-up
 // check reads everything once. This is a driver: it is the one file of metastore/ that calls the file system.
 #include "metastore/kv.h"
+#include "node/base/file_space.h"
+#include "node/base/host_trouble.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/reader.h"
 #include "node/base/steps.h"
 #include <dirent.h>
 #include <errno.h>
@@ -38,7 +42,7 @@ struct kv_lmdb {
     char *dir;  // Owned; the metastore's directory.
     uint64_t generation;
     bool is_incomplete;  // A commit was dropped, for nobody waited: what this says must not be found again.
-    uint64_t allocated;  // Bytes of data.mdb that have blocks; UINT64_MAX: the file system does not do that.
+    uint64_t allocated;  // Bytes of data.mdb that have blocks.
 };
 
 struct lmdb_txn {
@@ -48,12 +52,31 @@ struct lmdb_txn {
     uint64_t put_bytes;             // Keys and values, so far.
     uint64_t changes;               // Rows put and removed, so far.
     uint64_t leaves, branches;      // Pages of the tables when it began; a write transaction's.
+    struct buf redo;                // Its changes: u8 table, u8 whether it is a put, str16 key, str32 value.
 };
 
 static const char *const table_names[KV_TABLES] = {
     [KV_META] = "meta",   [KV_NODE] = "node", [KV_BY_ID] = "by_id", [KV_KW] = "kw",
     [KV_KWREV] = "kwrev", [KV_TRIG] = "trig", [KV_DEDUP] = "dedup",
 };
+
+static _Atomic bool shared_is_short;    // Of the process: its stores share a disk. Relaxed: a gauge.
+
+static void set_short(bool is_short)
+{
+    atomic_store_explicit(&shared_is_short, is_short, memory_order_relaxed);
+}
+
+// The result for an errno. `verb` is followed by "the metadata store" in messages.
+static enum rc rc_of_host(enum host_call call, int error, const char *verb)
+{
+    const enum rc rc = host_trouble_report(call, error, verb, "the metadata store");
+    set_short(rc == RC_NO_SPACE);
+    if (!host_error_is_temporary(rc)) {
+        log_error("cannot %s the metadata store: %s", verb, strerror(error));
+    }
+    return rc;
+}
 
 static enum rc rc_of(int e)
 {
@@ -63,8 +86,6 @@ static enum rc rc_of(int e)
     case MDB_NOTFOUND:
         return RC_NOT_FOUND;
     case MDB_MAP_FULL:
-    case ENOSPC:
-    case EDQUOT:
         return RC_NO_SPACE;
     case MDB_PANIC:
     case MDB_TXN_FULL:
@@ -72,10 +93,12 @@ static enum rc rc_of(int e)
         log_error("metadata store: lmdb: %s", mdb_strerror(e));
         return RC_IO;
     default:
+        if (e > 0 && e != EINVAL) {
+            return rc_of_host(HOST_CALL_WRITE, e, "write");
+        }
+        // LMDB's own codes say that what it found makes no sense, and so does EINVAL.
         log_error("metadata store: lmdb: %s", mdb_strerror(e));
-        // LMDB's own codes say that what it found makes no sense, and so do EINVAL and EFBIG (a map larger
-        // than any file).
-        return e < 0 || e == EINVAL || e == EFBIG ? RC_CORRUPT : RC_IO;
+        return RC_CORRUPT;
     }
 }
 
@@ -128,6 +151,33 @@ static enum rc lmdb_get(struct kv_txn *txn, enum kv_table table, struct span key
     return RC_OK;
 }
 
+static void redo_add(struct lmdb_txn *t, enum kv_table table, bool is_put, struct span key, struct span value)
+{
+    buf_u8(&t->redo, (uint8_t)table);
+    buf_u8(&t->redo, is_put);
+    buf_str16(&t->redo, key);
+    buf_str32(&t->redo, value);
+}
+
+// Makes the changes of a failed commit in a new transaction, and commits that. Returns LMDB's code.
+static int redo_commit(struct kv_lmdb *k, struct span redo)
+{
+    MDB_txn *txn;
+    int e = mdb_txn_begin(k->env, NULL, 0, &txn);
+    for (struct reader r = reader_of(redo); e == MDB_SUCCESS && reader_left(&r) > 0;) {
+        const MDB_dbi dbi = k->dbi[reader_u8(&r)];
+        const bool is_put = reader_u8(&r);
+        MDB_val key = val_of(reader_str16(&r));
+        MDB_val value = val_of(reader_str32(&r));
+        e = is_put ? mdb_put(txn, dbi, &key, &value, 0) : mdb_del(txn, dbi, &key, NULL);
+        e = e == MDB_NOTFOUND ? MDB_SUCCESS : e;
+        if (e != MDB_SUCCESS) {
+            mdb_txn_abort(txn);
+        }
+    }
+    return e == MDB_SUCCESS ? mdb_txn_commit(txn) : e;
+}
+
 static enum rc lmdb_put(struct kv_txn *txn, enum kv_table table, struct span key, struct span value)
 {
     steps_add(STEPS_FOR_STORED_RECORD);
@@ -138,6 +188,7 @@ static enum rc lmdb_put(struct kv_txn *txn, enum kv_table table, struct span key
     MDB_val v = val_of(value);
     t->put_bytes += key.len + value.len;
     t->changes++;
+    redo_add(t, table, true, key, value);
     return rc_of(mdb_put(t->mdb, dbi_of(t, table), &k, &v, 0));
 }
 
@@ -148,6 +199,7 @@ static enum rc lmdb_remove(struct kv_txn *txn, enum kv_table table, struct span 
     assert(txn->is_write);
     MDB_val k = val_of(key);
     t->changes++;
+    redo_add(t, table, false, key, span_str(""));
     return rc_of(mdb_del(t->mdb, dbi_of(t, table), &k, NULL));
 }
 
@@ -197,7 +249,6 @@ enum {
     ROOM_RETRY_NS = 100000000,
 };
 
-static _Atomic bool shared_is_short;    // Of the process: its stores share a disk. Relaxed: a gauge.
 static _Atomic bool shared_is_hurried;  // No waiting any more (release, acquire).
 
 static int allocate_file(int fd, uint64_t bytes)
@@ -209,6 +260,20 @@ static int (*allocate)(int fd, uint64_t bytes) = allocate_file;
 void kv_lmdb_set_allocate(int (*fn)(int fd, uint64_t bytes))
 {
     allocate = fn ? fn : allocate_file;
+}
+
+// Without fallocate the file grows by zeros, which LMDB ignores behind its last page. It would refuse them in
+// a new file, so there they only prove that the space is free.
+static int allocate_or_fill(int fd, uint64_t bytes, bool must_stay_empty)
+{
+    int error = allocate(fd, bytes);
+    if (error == EOPNOTSUPP || error == ENOSYS || error == EINVAL) {
+        error = file_space_fill(fd, bytes);
+        if (must_stay_empty && ftruncate(fd, 0) != 0) {
+            return ENOSPC;  // The caller makes a new file.
+        }
+    }
+    return error;
 }
 
 static bool (*more_room)(void *ctx, uint64_t bytes);
@@ -227,7 +292,7 @@ static bool ask_for_room(uint64_t bytes)
 
 static bool means_full(int error)
 {
-    return error == ENOSPC || error == EDQUOT;
+    return host_error_rc(HOST_CALL_ACCESS, error) == RC_NO_SPACE;
 }
 
 bool kv_lmdb_is_short(void)
@@ -246,7 +311,7 @@ static bool has_room(struct kv_lmdb *k, uint64_t need)
     MDB_envinfo info;
     MDB_stat s;
     mdb_filehandle_t fd;
-    if (k->allocated == UINT64_MAX || mdb_env_info(k->env, &info) != 0 || mdb_env_stat(k->env, &s) != 0 ||
+    if (mdb_env_info(k->env, &info) != 0 || mdb_env_stat(k->env, &s) != 0 ||
         mdb_env_get_fd(k->env, &fd) != 0) {
         return true;
     }
@@ -255,28 +320,25 @@ static bool has_room(struct kv_lmdb *k, uint64_t need)
         return true;
     }
     uint64_t wanted = end + SPARE_BYTES;
-    int e = allocate(fd, wanted);
+    int e = allocate_or_fill(fd, wanted, false);
     if (means_full(e)) {
         wanted = end > k->allocated ? end : k->allocated;
         do {
-            e = k->allocated >= end ? 0 : allocate(fd, end);
+            e = k->allocated >= end ? 0 : allocate_or_fill(fd, end, false);
         } while (means_full(e) && ask_for_room(need));
     }
-    const bool is_full = means_full(e);
     if (e == 0) {
         k->allocated = wanted;
-    } else if (!is_full) {
-        k->allocated = UINT64_MAX;  // As it was before: a full disk ends the process.
+        set_short(false);
+        return true;
     }
-    atomic_store_explicit(&shared_is_short, is_full, memory_order_relaxed);
-    return !is_full;
+    return rc_of_host(HOST_CALL_ACCESS, e, "allocate") != RC_NO_SPACE;  // After another error the commit may still fit.
 }
 
 bool kv_lmdb_pause(bool is_first)
 {
     const struct timespec pause = {.tv_nsec = ROOM_RETRY_NS};
-    atomic_store_explicit(&shared_is_short, true, memory_order_relaxed);
-    if (is_first) {
+    if (is_first && kv_lmdb_is_short()) {
         log_error("metadata store: the disk is full: changes wait until there is room");
     }
     if (atomic_load_explicit(&shared_is_hurried, memory_order_acquire)) {
@@ -297,11 +359,11 @@ static bool room_wait(struct kv_lmdb *k, uint64_t need)
     return true;
 }
 
-// Gives a file of a few pages its blocks before it is written. RC_NO_SPACE; file systems that do not do that pass.
-static enum rc allocate_small(int fd, uint64_t bytes)
+// Gives a file of a few pages its blocks before it is written. Only a lack of space is an error.
+static enum rc allocate_small(int fd, uint64_t bytes, bool must_stay_empty)
 {
-    const bool is_full = means_full(allocate(fd, bytes));
-    atomic_store_explicit(&shared_is_short, is_full, memory_order_relaxed);
+    const bool is_full = means_full(allocate_or_fill(fd, bytes, must_stay_empty));
+    set_short(is_full);
     return is_full ? RC_NO_SPACE : RC_OK;
 }
 
@@ -318,6 +380,21 @@ static uint64_t room_needed(struct kv_lmdb *k, const struct lmdb_txn *t)
     return COMMIT_BYTES + COMMIT_FACTOR * t->put_bytes + page * copied;
 }
 
+static enum rc commit_or_redo(struct kv_lmdb *k, struct lmdb_txn *t)
+{
+    int e = mdb_txn_commit(t->mdb);
+    for (bool is_first = true; e > 0 && host_error_is_temporary(rc_of(e)); is_first = false) {
+        const bool has_more_room = means_full(e) && ask_for_room(room_needed(k, t));
+        if (!has_more_room && !kv_lmdb_pause(is_first)) {
+            k->is_incomplete = true;
+            return RC_OK;
+        }
+        e = redo_commit(k, buf_span(&t->redo));
+    }
+    set_short(false);
+    return rc_of(e);
+}
+
 static enum rc lmdb_commit(struct kv_txn *txn)
 {
     struct lmdb_txn *t = container_of(txn, struct lmdb_txn, txn);
@@ -325,12 +402,13 @@ static enum rc lmdb_commit(struct kv_txn *txn)
     close_cursors(t);
     struct kv_lmdb *k = container_of(txn->kv, struct kv_lmdb, kv);
     enum rc rc = RC_OK;
-    if (room_wait(k, room_needed(k, t))) {
-        rc = rc_of(mdb_txn_commit(t->mdb));
+    if (!k->is_incomplete && room_wait(k, room_needed(k, t))) {
+        rc = commit_or_redo(k, t);
     } else {
         k->is_incomplete = true;
         mdb_txn_abort(t->mdb);
     }
+    buf_deinit(&t->redo);
     free(t);
     return rc;
 }
@@ -340,6 +418,7 @@ static void lmdb_abort(struct kv_txn *txn)
     struct lmdb_txn *t = container_of(txn, struct lmdb_txn, txn);
     close_cursors(t);
     mdb_txn_abort(t->mdb);
+    buf_deinit(&t->redo);
     free(t);
 }
 
@@ -380,23 +459,19 @@ static void path_of(char out[PATH_MAX], const char *dir, const char *format, uin
     assert(n > 0 && n < PATH_MAX);
 }
 
-static enum rc rc_of_errno(const char *what)
+static enum rc rc_of_errno(const char *verb)
 {
-    if (errno == ENOSPC || errno == EDQUOT) {
-        return RC_NO_SPACE;  // Who waits for room says so, once.
-    }
-    log_error("metadata store: %s: %s", what, strerror(errno));
-    return RC_IO;
+    return rc_of_host(HOST_CALL_ACCESS, errno, verb);
 }
 
 static enum rc dir_sync(const char *dir)
 {
     const int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0) {
-        return rc_of_errno("open directory");
+        return rc_of_errno("open a directory of");
     }
     const int e = fsync(fd);
-    const enum rc rc = e == 0 ? RC_OK : rc_of_errno("sync directory");
+    const enum rc rc = e == 0 ? RC_OK : rc_of_host(HOST_CALL_SYNC, errno, "sync a directory of");
     close(fd);
     return rc;
 }
@@ -404,7 +479,7 @@ static enum rc dir_sync(const char *dir)
 static enum rc dir_make(const char *dir)
 {
     if (mkdir(dir, 0700) != 0) {
-        return errno == EEXIST ? RC_OK : rc_of_errno("make directory");
+        return errno == EEXIST ? RC_OK : rc_of_errno("create a directory of");
     }
     char parent[PATH_MAX];
     path_of(parent, dir, "..", 0);
@@ -416,13 +491,15 @@ static enum rc current_read(const char *dir, uint64_t *generation)
 {
     char path[PATH_MAX];
     path_of(path, dir, "CURRENT", 0);
-    FILE *f = fopen(path, "re");
-    if (!f) {
-        return errno == ENOENT ? RC_NO_FILE : rc_of_errno("open CURRENT");
+    const int fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (fd < 0) {
+        return errno == ENOENT ? RC_NO_FILE : rc_of_errno("open CURRENT of");
     }
     char text[32];
-    const size_t n = fread(text, 1, sizeof(text) - 1, f);
-    fclose(f);
+    const ssize_t n = pread(fd, text, sizeof(text) - 1, 0);
+    const enum rc rc = n < 0 ? rc_of_errno("read CURRENT of") : RC_OK;
+    close(fd);
+    TRY(rc);
     text[n] = '\0';
     char *end;
     *generation = strtoull(text, &end, 10);
@@ -439,16 +516,16 @@ static enum rc current_write(const char *dir, uint64_t generation)
     path_of(path, dir, "CURRENT", 0);
     const int fd = open(aside, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     if (fd < 0) {
-        return rc_of_errno("open CURRENT.tmp");
+        return rc_of_errno("open CURRENT.tmp of");
     }
-    enum rc rc = allocate_small(fd, (uint64_t)n);
-    if (rc == RC_OK && (write(fd, text, (size_t)n) != n || fsync(fd) != 0)) {
-        rc = rc_of_errno("write CURRENT.tmp");
+    enum rc rc = allocate_small(fd, (uint64_t)n, false);
+    if (rc == RC_OK && (pwrite(fd, text, (size_t)n, 0) != n || fsync(fd) != 0)) {
+        rc = rc_of_host(HOST_CALL_WRITE, errno, "write CURRENT.tmp of");
     }
     close(fd);
     TRY(rc);
     if (rename(aside, path) != 0) {
-        return rc_of_errno("rename CURRENT.tmp");
+        return rc_of_errno("rename CURRENT.tmp of");
     }
     return dir_sync(dir);
 }
@@ -458,7 +535,7 @@ enum rc kv_lmdb_forget(const char *dir)
     char path[PATH_MAX];
     path_of(path, dir, "CURRENT", 0);
     if (unlink(path) != 0 && errno != ENOENT) {
-        return rc_of_errno("remove CURRENT");
+        return rc_of_errno("remove CURRENT of");
     }
     return dir_sync(dir);
 }
@@ -524,7 +601,10 @@ static enum rc env_map(struct kv_lmdb *k, uint64_t wanted_bytes)
             log_warning("metadata store: this host allows a map of only %llu MiB", (unsigned long long)(bytes >> 20));
         }
         if (error != ENOMEM || bytes <= MAP_BYTES_MIN) {
-            return rc_of(error);
+            if (error == EFBIG) {
+                return RC_CORRUPT;  // The file asks for a map that is larger than any file.
+            }
+            return error > 0 && error != EINVAL ? rc_of_host(HOST_CALL_ACCESS, error, "open") : rc_of(error);
         }
         mdb_env_close(k->env);
         k->env = NULL;
@@ -614,43 +694,45 @@ static enum rc generation_open(const char *dir, uint64_t generation, uint64_t ma
 }
 
 // LMDB writes both files before anything can wait for room, and dies of a lock file, which it maps, without blocks.
-static enum rc generation_allocate(const char *dir, uint64_t generation)
+static enum rc generation_allocate(const char *dir, uint64_t generation, bool is_lock)
 {
-    static const struct {
-        const char *name;
-        uint64_t bytes;
-    } files[] = {{"gen-%llu/data.mdb", COMMIT_BYTES}, {"gen-%llu/lock.mdb", LOCK_BYTES}};
-    for (size_t i = 0; i < sizeof(files) / sizeof(files[0]); i++) {
-        char path[PATH_MAX];
-        path_of(path, dir, files[i].name, generation);
-        const int fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
-        if (fd < 0) {
-            return rc_of_errno("make a generation");
-        }
-        const enum rc rc = allocate_small(fd, files[i].bytes);
-        close(fd);
-        TRY(rc);
+    char path[PATH_MAX];
+    path_of(path, dir, is_lock ? "gen-%llu/lock.mdb" : "gen-%llu/data.mdb", generation);
+    const int fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    if (fd < 0) {
+        return rc_of_errno("open a file of");
     }
-    return RC_OK;
+    const enum rc rc = allocate_small(fd, is_lock ? LOCK_BYTES : COMMIT_BYTES, !is_lock);
+    close(fd);
+    return rc;
 }
 
 static enum rc generation_make(const char *dir, uint64_t map_bytes, struct kv **out)
 {
     TRY(dir_make(dir));
     uint64_t current = 0;
-    if (current_read(dir, &current) != RC_OK) {
-        current = 0;  // Unreadable or absent: the new number only has to be new.
+    enum rc rc = current_read(dir, &current);
+    if (host_error_is_temporary(rc)) {
+        return rc;
+    }
+    if (rc != RC_OK) {
+        current = 0;  // Damaged or absent: the new number only has to be new.
     }
     const uint64_t highest = generations_each(dir, NULL, 0);
     const uint64_t generation = (highest > current ? highest : current) + 1;
     char path[PATH_MAX];
     path_of(path, dir, "gen-%llu", generation);
-    TRY(dir_make(path));
-    enum rc rc = generation_allocate(dir, generation);
+    if (mkdir(path, 0700) != 0) {  // It exists if the listing has failed. kv_publish syncs the name.
+        return rc_of_errno("create a directory of");
+    }
+    rc = generation_allocate(dir, generation, false);
+    if (rc == RC_OK) {
+        rc = generation_allocate(dir, generation, true);
+    }
     if (rc == RC_OK) {
         rc = generation_open(dir, generation, map_bytes, out);
     }
-    if (rc == RC_NO_SPACE) {
+    if (host_error_is_temporary(rc)) {
         generation_remove(dir, generation, 0);
     }
     return rc;
@@ -673,9 +755,17 @@ enum rc kv_lmdb_open(const char *dir, uint64_t map_bytes, struct kv **out)
     char path[PATH_MAX];
     path_of(path, dir, "gen-%llu/data.mdb", generation);
     struct stat st;
-    if (stat(path, &st) != 0 || st.st_size == 0) {
+    if (stat(path, &st) != 0) {
+        return errno == ENOENT ? RC_CORRUPT : rc_of_errno("stat");
+    }
+    if (st.st_size == 0) {
         return RC_CORRUPT;  // LMDB would make an empty one.
     }
+    enum rc rc;
+    do {
+        rc = generation_allocate(dir, generation, true);  // It may be a sparse copy.
+    } while (rc == RC_NO_SPACE && ask_for_room(LOCK_BYTES));
+    TRY(rc);
     return generation_open(dir, generation, map_bytes, out);
 }
 

@@ -14,6 +14,7 @@
 // checked and dropped. The store failing ends the process (P6); its contents found damaged while running too:
 // the next start rebuilds it.
 #include "metastore/meta_fsm.h"
+#include "node/base/host_error.h"
 #include "node/base/limits.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
@@ -73,9 +74,9 @@ static struct kv *store_create(struct meta_fsm *f)
     }
     struct kv *kv = NULL;
     enum rc rc = RC_NO_SPACE;
-    for (bool is_first = true; rc == RC_NO_SPACE; is_first = false) {
+    for (bool is_first = true; host_error_is_temporary(rc); is_first = false) {
         rc = kv_lmdb_create(f->config.dir, f->config.map_bytes, &kv);
-        if (rc == RC_NO_SPACE && !kv_lmdb_pause(is_first)) {
+        if (host_error_is_temporary(rc) && !kv_lmdb_pause(is_first)) {
             return kv_mem_create();  // The process ends: what goes into it the next one hears again.
         }
     }
@@ -86,13 +87,22 @@ static struct kv *store_create(struct meta_fsm *f)
 static void publish(struct kv *kv)
 {
     enum rc rc = RC_NO_SPACE;
-    for (bool is_first = true; rc == RC_NO_SPACE; is_first = false) {
+    for (bool is_first = true; host_error_is_temporary(rc); is_first = false) {
         rc = kv_publish(kv);
-        if (rc == RC_NO_SPACE && !kv_lmdb_pause(is_first)) {
+        if (host_error_is_temporary(rc) && !kv_lmdb_pause(is_first)) {
             return;  // The process ends; the next one finds what was published before.
         }
     }
     must(rc, "publish");
+}
+
+static void forget(const char *dir)
+{
+    enum rc rc = kv_lmdb_forget(dir);
+    for (bool is_first = true; host_error_is_temporary(rc) && kv_lmdb_pause(is_first); is_first = false) {
+        rc = kv_lmdb_forget(dir);
+    }
+    must(rc, "forget");
 }
 
 static void feed_ends(struct feed *f, const struct tree_meta *m)
@@ -280,8 +290,7 @@ static void job_run(struct job *job)
         break;
     case META_JOB_FRESH:
         if (f->config.dir) {
-            must(kv_lmdb_forget(f->config.dir),
-                 "forget");  // Not to be found again, whatever happens from here on.
+            forget(f->config.dir);  // Not to be found again, whatever happens from here on.
         }
         f->is_published = false;
         take_over(j, generation_create(store_create(f)));
