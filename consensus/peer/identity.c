@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Identity file (identity.h).
 //
-// Layout, little endian: magic u32, version u16, reserved u16, store id 16, cluster id 16, node id u32, replica id u64,
+// Layout, little endian: magic u32, version u16, flags u16, store id 16, cluster id 16, node id u32, replica id u64,
 // incarnation u64, name (u16 length and bytes), crc32c u32 of everything before. The file is replaced as a whole (new
 // file, sync, rename, directory sync), so it is the old or the new one after a crash, never a mixture. It has a spare: peers
 // must tell this start from the one before, also on a disk without room.
@@ -15,10 +15,12 @@
 enum {
     IDENTITY_MAGIC = 0x44494e57,  // "WNID"
     IDENTITY_FILE_MAX = 4096,  // Far above what a file of this version can be.
+    FLAG_MARKED_FOLDERS = 1,
+    COPY_STARTS_MAX = 1000000,  // The copy is renewed long before so many starts have followed it.
     IDENTITY_FIXED_BYTES = 8 + STORE_ID_BYTES + CLUSTER_ID_BYTES + 4 + 8 + 8,
 };
 
-enum rc identity_write(struct disk *disk, const struct identity *id)
+static struct buf encode(const struct identity *id)
 {
     assert(id->incarnation > 0);
     assert(id->level >= CLUSTER_LEVEL_FIRST);
@@ -26,7 +28,7 @@ enum rc identity_write(struct disk *disk, const struct identity *id)
     buf_init(&b);
     buf_u32(&b, IDENTITY_MAGIC);
     buf_u16(&b, (uint16_t)id->level);
-    buf_u16(&b, 0);
+    buf_u16(&b, id->has_marked_folders ? FLAG_MARKED_FOLDERS : 0);
     buf_bytes(&b, id->store_id, STORE_ID_BYTES);
     buf_bytes(&b, id->cluster_id, CLUSTER_ID_BYTES);
     buf_u32(&b, id->node_id);
@@ -34,6 +36,12 @@ enum rc identity_write(struct disk *disk, const struct identity *id)
     buf_u64(&b, id->incarnation);
     buf_str16(&b, span_str(id->name));
     buf_u32(&b, crc32c(0, b.ptr, b.len));
+    return b;
+}
+
+enum rc identity_write(struct disk *disk, const struct identity *id)
+{
+    struct buf b = encode(id);
     enum rc rc = disk_replace_kept(disk, ".", "identity", buf_span(&b));
     buf_deinit(&b);
     return rc;
@@ -57,8 +65,8 @@ enum rc identity_decode(struct span bytes, struct identity *out)
     if (level < CLUSTER_LEVEL_FIRST || level > CLUSTER_LEVEL_OWN) {
         return RC_UNSUPPORTED;
     }
-    (void)reader_u16(&r);
-    *out = (struct identity){.level = level};
+    const uint16_t flags = reader_u16(&r);
+    *out = (struct identity){.level = level, .has_marked_folders = flags & FLAG_MARKED_FOLDERS};
     memcpy(out->store_id, reader_take(&r, STORE_ID_BYTES), STORE_ID_BYTES);
     memcpy(out->cluster_id, reader_take(&r, CLUSTER_ID_BYTES), CLUSTER_ID_BYTES);
     out->node_id = reader_u32(&r);
@@ -72,10 +80,23 @@ enum rc identity_decode(struct span bytes, struct identity *out)
     return RC_OK;
 }
 
+static enum rc read_file(struct disk *disk, const char *path, struct identity *out)
+{
+    uint8_t *bytes = NULL;
+    size_t len = 0;
+    enum rc rc = disk_read_all(disk, path, IDENTITY_FILE_MAX, &bytes, &len);
+    if (rc == RC_OK) {
+        rc = identity_decode(span_of(bytes, len), out);
+    }
+    free(bytes);
+    return rc == RC_TOO_LARGE ? RC_CORRUPT : rc;
+}
+
 static void count_file(void *ctx, const char *name)
 {
-    (void)name;
-    (*(uint32_t *)ctx)++;
+    if (strncmp(name, DISK_FOLDER_MARK, strlen(DISK_FOLDER_MARK)) != 0) {  // Nor its temporary file.
+        (*(uint32_t *)ctx)++;
+    }
 }
 
 // Fails if the directory holds logs although it has no identity file.
@@ -104,39 +125,63 @@ enum rc identity_open(struct disk *disk, const char *name, void (*random)(void *
     if (name_len > IDENTITY_NAME_MAX) {
         return RC_TOO_LARGE;
     }
-    uint8_t *bytes = NULL;
-    size_t len = 0;
-    enum rc rc = disk_read_all(disk, "identity", IDENTITY_FILE_MAX, &bytes, &len);
+    const enum rc rc = read_file(disk, "identity", out);
     if (rc == RC_NO_FILE) {
         TRY(check_blank(disk));
         *out = (struct identity){.level = CLUSTER_LEVEL_FIRST};
         random(out->store_id, STORE_ID_BYTES);
         memcpy(out->name, name, name_len);
-    } else if (rc == RC_OK) {
-        rc = identity_decode(span_of(bytes, len), out);
-        free(bytes);
-        TRY(rc);
-        if (strcmp(out->name, name) != 0) {
-            log_error("the data directory belongs to node %s, not to %s", out->name, name);
-            return RC_CONFLICT;
-        }
-    } else {
-        return rc == RC_TOO_LARGE ? RC_CORRUPT : rc;
+    } else if (rc != RC_OK) {
+        return rc;
+    } else if (strcmp(out->name, name) != 0) {
+        log_error("the data directory belongs to node %s, not to %s", out->name, name);
+        return RC_CONFLICT;
     }
     out->incarnation++;
-    return identity_write(disk, out);
+    return RC_OK;
+}
+
+enum rc identity_open_copy(struct disk *disk, const char *name, struct identity *out)
+{
+    const enum rc rc = read_file(disk, IDENTITY_COPY_PATH, out);
+    if (rc == RC_NO_FILE || (rc == RC_OK && identity_is_blank(out))) {
+        return RC_CORRUPT;
+    }
+    TRY(rc);
+    out->incarnation += COPY_STARTS_MAX;
+    return strcmp(out->name, name) == 0 ? RC_OK : RC_CONFLICT;
+}
+
+static bool is_copy_current(const struct identity *copy, const struct identity *id)
+{
+    return memcmp(copy->store_id, id->store_id, STORE_ID_BYTES) == 0 &&
+           memcmp(copy->cluster_id, id->cluster_id, CLUSTER_ID_BYTES) == 0 && copy->node_id == id->node_id &&
+           copy->has_marked_folders == id->has_marked_folders && id->incarnation < copy->incarnation + COPY_STARTS_MAX / 2;
+}
+
+void identity_keep_copy(struct disk *disk, const struct identity *id)
+{
+    struct identity copy;
+    if (identity_is_blank(id) || (read_file(disk, IDENTITY_COPY_PATH, &copy) == RC_OK && is_copy_current(&copy, id))) {
+        return;
+    }
+    struct buf b = encode(id);
+    const enum rc rc = disk_replace(disk, "meta", "identity", buf_span(&b));
+    buf_deinit(&b);
+    if (rc != RC_OK) {
+        log_warning("cannot write " IDENTITY_COPY_PATH ": %s; the next start does it", rc_text(rc));
+    }
 }
 
 enum rc identity_rename_blank(struct disk *disk, const char *name, void (*random)(void *to, uint64_t bytes))
 {
     assert(strlen(name) <= IDENTITY_NAME_MAX);
-    uint8_t *bytes = NULL;
-    size_t len = 0;
     struct identity id;
-    const bool is_known = disk_read_all(disk, "identity", IDENTITY_FILE_MAX, &bytes, &len) == RC_OK &&
-                          identity_decode(span_of(bytes, len), &id) == RC_OK;
-    free(bytes);
-    if (!is_known || !identity_is_blank(&id) || strcmp(id.name, name) == 0) {
+    const enum rc rc = read_file(disk, "identity", &id);
+    if (host_error_is_temporary(rc)) {
+        return rc;
+    }
+    if (rc != RC_OK || !identity_is_blank(&id) || strcmp(id.name, name) == 0) {
         return RC_OK;
     }
     log_notice("node %s has never been in a cluster, so its data directory passes to %s", id.name, name);

@@ -11,6 +11,7 @@
 #include "node/base/level.h"
 
 enum { IDENTITY_NAME_MAX = 255 };
+#define IDENTITY_COPY_PATH "meta/identity"  // Every release empties that folder when a node gives up its data.
 
 struct identity {
     uint8_t store_id[STORE_ID_BYTES];      // Minted with the directory; never changes.
@@ -19,6 +20,7 @@ struct identity {
     uint64_t replica_id;                   // Of this node in the metadata group; 0: blank.
     uint64_t incarnation;                  // Of this start; > 0.
     uint32_t level;                        // Highest enum cluster_level seen here; the version of the file.
+    bool has_marked_folders;               // Each folder has its DISK_FOLDER_MARK. Older releases clear this.
     char name[IDENTITY_NAME_MAX + 1];      // Node name the directory belongs to.
 };
 
@@ -27,13 +29,18 @@ static inline bool identity_is_blank(const struct identity *id)
     return id->node_id == 0;
 }
 
-// Reads the file, or mints a store id if the directory is empty, and writes it back with the incarnation raised. When
-// this returns RC_OK that is on disk. `random` fills bytes with randomness.
+// Reads the file, or mints a store id if the directory is empty, and raises the incarnation. It changes nothing on
+// disk: identity_write must follow before the first packet. `random` fills bytes with randomness.
 // RC_CONFLICT: the directory belongs to another node name. RC_CORRUPT: the file is damaged, or missing beside data
 // (a store that lost its identity must not start as a blank one, law 2). RC_UNSUPPORTED: written by a later version.
-// Disk errors as they are. RC_NO_SPACE: the file is as it was, and the same may be tried again.
+// Disk errors as they are.
 MUST_USE enum rc identity_open(struct disk *disk, const char *name, void (*random)(void *to, uint64_t bytes),
                                struct identity *out);
+// Instead of identity_open, if that finds damage: reads the copy, and raises the incarnation beyond any that was used
+// since it was made. RC_CORRUPT: there is no sound copy. Other errors as for identity_open.
+MUST_USE enum rc identity_open_copy(struct disk *disk, const char *name, struct identity *out);
+// Renews a member's copy if it is out of date. After an error the next start does that.
+void identity_keep_copy(struct disk *disk, const struct identity *id);
 // Gives a blank directory that has another name this one, with a new store id. Any other directory is left for
 // identity_open to judge. Disk errors as they are.
 MUST_USE enum rc identity_rename_blank(struct disk *disk, const char *name, void (*random)(void *to, uint64_t bytes));

@@ -33,7 +33,7 @@ static void remove_links(struct disk *d, const struct buf *seqs)
 static void clean_up(struct recovery *r)
 {
     struct disk *d = r->store->config.disk;
-    const bool is_kept = r->is_corrupt || r->store->config.is_salvage;
+    const bool is_kept = r->is_corrupt || r->store->config.is_salvage || r->store->config.is_read_only;
     char path[SEGMENT_PATH_MAX], name[SEGMENT_PATH_MAX - 8];
     struct buf links;
     buf_init(&links);
@@ -116,10 +116,11 @@ static enum rc open_wal(struct recovery *r, struct wal_report *report_out)
         .dir = "wal",
         .file_bytes = c->wal_file_bytes,
         .align = c->wal_align,
-        .reserve_files = c->wal_reserve_files,
+        .reserve_files = c->is_read_only ? 0 : c->wal_reserve_files,
         .slice_bytes = c->wal_slice_bytes,
         .random = c->random,
         .must_exist = c->must_exist,
+        .is_read_only = c->is_read_only,
         .is_salvage = c->is_salvage,
         .on_file_closed = c->on_wal_file_closed,
         .on_done = c->on_wal_done,
@@ -185,7 +186,9 @@ static enum rc recover(struct recovery *r, store_group_fn *each, void *each_ctx,
         recover_guess(r);
     }
     // The checkpoint's name is durable before the files it covers go; and what was removed is room now, not later.
-    TRY(r->store->config.disk->sync_dir(r->store->config.disk, "seg"));
+    if (!r->store->config.is_read_only) {
+        TRY(r->store->config.disk->sync_dir(r->store->config.disk, "seg"));
+    }
     TRY(open_wal(r, report_out));
     r->store->is_lost = r->is_corrupt;
     recover_assemble(r, each, each_ctx);
@@ -224,7 +227,7 @@ enum rc store_open(const struct store_config *config, store_group_fn *each, void
         }
     }
     recovery_deinit(&r);
-    if (rc == RC_OK) {
+    if (rc == RC_OK && !config->is_read_only) {
         reserve_start(s);
     }
     *out = s;

@@ -165,6 +165,10 @@ static void remove_junk(struct recovery *r)
 enum rc recover_names(struct recovery *r)
 {
     struct disk *d = r->store->config.disk;
+    if (r->store->config.is_read_only) {
+        const enum rc rc = d->list(d, "seg", on_name, r);
+        return rc == RC_NO_FILE ? RC_OK : rc;
+    }
     TRY(d->make_dir(d, "seg"));
     TRY(d->list(d, "seg", on_name, r));
     remove_junk(r);

@@ -35,6 +35,7 @@ struct store_config {
     uint64_t random;
     uint8_t cluster_id[16];    // For the WAL (wal_config); zeros until known.
     bool must_exist;           // There has been a store here before: see wal_config.
+    bool is_read_only;         // Everything is read and judged, and nothing is changed. No worker may be bound.
     bool is_salvage;           // For store_salvage.
     // Whether a damaged entry of this group in the WAL is left for its host to judge (has_damaged_entry). NULL: of none.
     bool (*keeps_damaged)(uint64_t group);

@@ -246,6 +246,14 @@ static enum rc last_kept(struct recovery *r, const struct scan_file *last, uint3
     return rc;
 }
 
+static enum rc batches_replay(struct recovery *r)
+{
+    for (uint32_t i = 0; i < r->batches_count; i++) {
+        TRY(recovery_batch_replay(r, &r->batches[i]));
+    }
+    return RC_OK;
+}
+
 // The last file that counts is loaded and scanned: secure its tail, then replay it.
 static enum rc last_replay(struct recovery *r, struct scan_file *last)
 {
@@ -267,8 +275,8 @@ static enum rc last_replay(struct recovery *r, struct scan_file *last)
     if (rc == RC_OK && is_copied) {
         tail_moved(r, from, &s);
     }
-    for (uint32_t i = 0; rc == RC_OK && i < r->batches_count; i++) {
-        rc = recovery_batch_replay(r, &r->batches[i]);
+    if (rc == RC_OK) {
+        rc = batches_replay(r);
     }
     free(s.ranges);
     free(copy);
@@ -361,7 +369,7 @@ static enum rc chain_replay(struct recovery *r)
         }
         if (end == SCAN_CUT) {
             drop_behind(r, i);
-            return last_replay(r, f);
+            return r->config->is_read_only ? batches_replay(r) : last_replay(r, f);
         }
         f->is_empty = end == SCAN_END;
         for (uint32_t k = 0; k < r->batches_count; k++) {
@@ -376,6 +384,9 @@ static enum rc chain_replay(struct recovery *r)
                 break;
             }
         }
+    }
+    if (r->config->is_read_only) {
+        return RC_OK;
     }
     // An empty log, or one that is damaged: nothing is copied, the new file goes behind the newest there is.
     r->batches_count = 0;
@@ -400,9 +411,14 @@ static enum rc directory_read(struct recovery *r)
         memcpy(parent, r->w->dir, (size_t)(slash - r->w->dir));
         parent[slash - r->w->dir] = '\0';
     }
-    TRY(d->make_dir(d, r->w->dir));
-    TRY(d->sync_dir(d, parent));
-    TRY(d->list(d, r->w->dir, on_name, r));
+    if (!r->config->is_read_only) {
+        TRY(d->make_dir(d, r->w->dir));
+        TRY(d->sync_dir(d, parent));
+    }
+    const enum rc rc = d->list(d, r->w->dir, on_name, r);
+    if (rc != RC_OK && rc != RC_NO_FILE) {
+        return rc;
+    }
     for (uint32_t i = 0; i < r->files_count; i++) {
         TRY(header_read(r, &r->files[i]));
     }
@@ -417,10 +433,12 @@ static enum rc files_below_first(struct recovery *r, uint32_t *skip)
     while (*skip < r->files_count && r->files[*skip].seq < r->first_seq) {
         const struct scan_file *f = &r->files[*skip];
         r->batch_seen = wal_max(r->batch_seen, f->is_header_ok ? f->header.first_batch : 0);
-        wal_file_discard(r->w, f->seq, f->bytes);
+        if (!r->config->is_read_only) {
+            wal_file_discard(r->w, f->seq, f->bytes);
+        }
         *skip += 1;
     }
-    return *skip > 0 ? d->sync_dir(d, r->w->dir) : RC_OK;
+    return *skip > 0 && !r->config->is_read_only ? d->sync_dir(d, r->w->dir) : RC_OK;
 }
 
 static void pool_fill(struct recovery *r)
@@ -456,7 +474,9 @@ static enum rc recover(struct recovery *r)
     if (r->files_count > 0) {
         w->seq = r->files[r->files_count - 1].seq;
     }
-    pool_fill(r);
+    if (!r->config->is_read_only) {
+        pool_fill(r);
+    }
     uint32_t old;
     TRY(files_below_first(r, &old));
     struct scan_file *all = r->files;
@@ -475,7 +495,7 @@ static enum rc recover(struct recovery *r)
     for (uint32_t i = old; i < all_count; i++) {
         if (all[i].is_chained) {
             wal_file_add(w, all[i].seq, all[i].bytes)->is_empty = all[i].is_empty;
-        } else {
+        } else if (!r->config->is_read_only) {
             wal_file_discard(w, all[i].seq, all[i].bytes);
         }
     }

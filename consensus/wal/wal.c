@@ -82,6 +82,7 @@ void wal_set_callbacks(struct wal *w, void (*on_file_closed)(void *ctx, uint64_t
 void wal_submit(struct wal *w, struct wal_submission *s)
 {
     assert(s->ranges_count > 0 || s->bytes == 0);
+    assert(!w->config.is_read_only);
     if (s->group != 0) {
         s->after = w->submitted;
         list_add_tail(&w->named, &s->link);

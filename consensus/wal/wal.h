@@ -54,6 +54,7 @@ struct wal_config {
     uint32_t slice_bytes;    // Of a large submission in one batch; 0: LIMIT_WAL_SLICE_BYTES.
     uint64_t random;         // Seed for salts.
     bool must_exist;         // There has been a log here: without any file everything is lost, not new (law 2).
+    bool is_read_only;       // The log is replayed where it lies and nothing is changed. Nothing may be submitted.
     bool is_salvage;         // What can be read behind damage is replayed, too, and a new file is begun or it fails. The
                              // log is given up afterwards (store_salvage).
     // A file was closed (full); it may be retired. Driver's thread.

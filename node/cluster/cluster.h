@@ -34,6 +34,7 @@ struct cluster_hooks {
 
 // By an operator's word this node is all there is (force.c). Worker 0's once started.
 struct force {
+    bool is_asked;  // The file was there at the start.
     bool is_looking;        // It may not be: other nodes are looked for.
     bool is_on;             // From the start until nothing is left of what was there before.
     bool was_on;            // The same, as of the start: for all workers.
@@ -90,6 +91,7 @@ struct cluster {
     char joined_to[PEER_NAME_MAX + 1];  // Target of join_cluster; empty: none.
     char joined_address[PEER_ADDRESS_MAX + 1];
     bool is_lost;  // A member whose disk vouches for nothing (lost.c): asks to be replaced.
+    bool is_loss_noted;  // Its new store id is on disk.
     uint8_t lost_cluster_id[CLUSTER_ID_BYTES];
     bool is_healing;    // Blank after that, by the note: joins whoever of the cluster is there.
     bool is_rejoining;  // Blank by the note of rejoin.c: joins `joined_to` and nobody else.
@@ -138,6 +140,9 @@ member_set_alone(struct cluster *n);       // Start-up: the metadata group is to
 void member_introduce(struct cluster *n);  // What this node says of itself has changed: tells the others.
 void member_ask(struct cluster *n, const char *via);  // Sends a JOIN there, if it is time to.
 
+// Start-up: reads the first members of the metadata group if its log has none. Only temporary errors fail.
+MUST_USE enum rc member_prepare(struct cluster *n);
+
 // lost.c: a member whose disk vouches for nothing.
 // Start-up, behind the recovery: sets is_lost if the node is to be replaced. Not if that was done for a
 // failing disk in the last ten minutes: told in the log, and it goes on as it is. Disk errors of writing the
@@ -154,12 +159,13 @@ bool voters_step(struct cluster *n, struct group *metadata,
 bool zone_record(struct cluster *n);  // Writes this node's zone to the metadata store if that has another.
 
 // stale.c
-bool stale_is_marked(struct cluster *n);                     // At start-up.
 void stale_refused_by(struct cluster *n, const char *name);  // A peer_net_hooks.found_stale.
 void stale_refuse_regressed(struct cluster *n,
                             const struct consensus_status *metadata);  // On the metadata leader.
 
 // force.c: force_boot.
+MUST_USE enum rc force_find(struct cluster *n);    // Start-up: sets `is_asked`.
+MUST_USE enum rc force_forget(struct cluster *n);  // Removes the request from the disk.
 // Start-up, between identity and store: looks whether it was asked for and may be done. Errors of the disk.
 MUST_USE enum rc force_prepare(struct cluster *n);
 MUST_USE enum rc force_repair(struct cluster *n,

@@ -35,11 +35,22 @@ static enum rc remove_file(struct disk *d, const char *name)
     return rc == RC_NO_FILE ? RC_OK : rc;
 }
 
+enum rc force_find(struct cluster *n)
+{
+    return disk_has_file(n->disk, FORCE_FILE, &n->force.is_asked);
+}
+
+enum rc force_forget(struct cluster *n)
+{
+    TRY(remove_file(n->disk, FORCE_FILE));
+    return n->disk->sync_dir(n->disk, ".");
+}
+
 static enum rc refuse(struct cluster *n, const char *why)
 {
     log_critical("force_boot is refused: %s. Nothing was changed", why);
-    TRY(remove_file(n->disk, FORCE_FILE));
-    return n->disk->sync_dir(n->disk, ".");
+    n->force.is_asked = false;
+    return force_forget(n);
 }
 
 // ---- may it be done? ---------------------------------------------------------------------------------------------
@@ -83,8 +94,11 @@ enum rc force_prepare(struct cluster *n)
     char dir[4096], why[200];
     meta_dir(n, dir, sizeof(dir));
     buf_deinit(&n->force.others);
-    n->force = (struct force){0};
+    n->force = (struct force){.is_asked = true};
     const enum rc known = metastore_survey(dir, n->map_bytes, look_at_record, n);
+    if (host_error_is_temporary(known)) {
+        return known;
+    }
     if (known != RC_OK || n->force.nodes == 0) {
         snprintf(why, sizeof(why), "the metadata store cannot be read (%s), so nothing says which nodes and queues there are",
                  known == RC_OK ? "it is empty" : rc_text(known));

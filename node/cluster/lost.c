@@ -3,8 +3,9 @@
 // the log of the metadata group is damaged or gone. What such a node had promised nobody knows, so it must
 // not take part under its identity (law 2); it heals by coming back as a new one.
 //
-// The process mints a store id, notes it ("lost - - STORE"), and greets with it as a blank node that asks to
-// be let in, while all its data stays where it is. Only when the cluster has replaced it (admission.c: the
+// The process mints a store id and greets with it as a blank node. Once it hears a member, it notes the id
+// ("lost - - STORE INCARNATION") and asks to be let in, while all its data stays as it is.
+// Only when the cluster has replaced it (admission.c: the
 // metadata leader with a majority, and no queue whose other members are short of one, because this disk may
 // hold what they lack) it notes "wipe", starts itself again, wipes, and joins under the new store id like any
 // wiped node. A majority of such nodes waits for an operator, with all data in place; so does one that is alone, which
@@ -12,6 +13,7 @@
 //
 // A disk that fails again soon after that is not healed a second time: it would only fill and fail for ever.
 #include "node/base/log.h"
+#include "node/base/minmax.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/note.h"
 #include <stdio.h>
@@ -50,12 +52,12 @@ static enum rc set_healed(struct disk *d)
 }
 
 // NULL: the directory is as good as it was.
-static const char *what_is_lost(struct cluster *n)
+static const char *what_is_lost(struct cluster *n, bool is_stale)
 {
     if (n->is_store_suspect) {
         return "the disk failed under an earlier process";
     }
-    if (stale_is_marked(n)) {
+    if (is_stale && !n->force.was_on) {
         return "the data directory is an old copy";
     }
     const struct store_group *meta = node_recovered(n, META_GROUP_ID);
@@ -78,8 +80,14 @@ static void forget_note(struct cluster *n, bool is_there)
 enum rc lost_check(struct cluster *n)
 {
     struct note t;
-    const bool is_noted = note_read(n->disk, &t) == RC_OK && t.kind == NOTE_LOST && t.has_store_id;
-    const char *what = identity_is_blank(&n->identity) ? NULL : what_is_lost(n);
+    bool is_stale;
+    TRY(disk_has_file(n->disk, STALE_FILE, &is_stale));
+    const enum rc rc = note_read(n->disk, &t);
+    if (host_error_is_temporary(rc)) {
+        return rc;
+    }
+    const bool is_noted = rc == RC_OK && t.kind == NOTE_LOST && t.has_store_id;
+    const char *what = identity_is_blank(&n->identity) ? NULL : what_is_lost(n, is_stale);
     if (!what) {
         forget_note(n, is_noted);
         return RC_OK;
@@ -96,8 +104,12 @@ enum rc lost_check(struct cluster *n)
     if (!is_noted) {
         t = (struct note){.kind = NOTE_LOST, .has_store_id = true};
         env_system_random(t.store_id, sizeof(t.store_id));
+    } else {
+        // Peers may know this store id, and the identity file, which counts the other starts, is left as it is.
+        n->identity.incarnation = t.incarnation = max_u64(n->identity.incarnation, t.incarnation + 1);
         TRY(note_write(n->disk, &t));
     }
+    n->is_loss_noted = is_noted;
     log_critical("%s: what this node had promised is not known, so it takes part in nothing. It asks its "
                  "cluster to be replaced; its data stays until that is "
                  "done. If there is no other node, or none that will ever be there again, `warrenctl force_boot` and another start "
@@ -129,11 +141,26 @@ static void consider(void *ctx, const struct peer_info *p)
     }
 }
 
+// The cluster may record the new store id as soon as it is asked, so the id must outlive this process by then.
+static bool note_loss(struct cluster *n)
+{
+    if (n->is_lost && !n->is_loss_noted) {
+        struct note t = {.kind = NOTE_LOST, .has_store_id = true, .incarnation = n->identity.incarnation};
+        memcpy(t.store_id, n->identity.store_id, sizeof(t.store_id));
+        enum rc rc = note_write(n->disk, &t);
+        if (rc == RC_NO_SPACE && store_make_last_room(n->disk)) {
+            rc = note_write(n->disk, &t);
+        }
+        n->is_loss_noted = rc == RC_OK;
+    }
+    return !n->is_lost || n->is_loss_noted;
+}
+
 void lost_ask(struct cluster *n)
 {
     struct choice c = {.node = n};
     peer_net_each(n->peers, consider, &c);
-    if (n->ask[0] != '\0' || c.name[0] != '\0') {
+    if ((n->ask[0] != '\0' || c.name[0] != '\0') && note_loss(n)) {
         member_ask(n, n->ask[0] != '\0' ? n->ask : c.name);
     } else {
         node_wait_for(n, n->is_lost ? "waiting for members of the cluster to replace this node, which lost "

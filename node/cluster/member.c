@@ -129,15 +129,29 @@ static enum rc meta_config_load(struct cluster *n)
     return rc == RC_OK && n->meta_config.count == 0 ? RC_CORRUPT : rc;
 }
 
+static bool knows_members(struct cluster *n)
+{
+    const struct store_group *recovered = node_recovered(n, META_GROUP_ID);
+    return n->meta_config.count > 0 || (recovered && (recovered->config.count > 0 || recovered->snapshot_config.count > 0));
+}
+
+enum rc member_prepare(struct cluster *n)
+{
+    const enum rc rc = identity_is_blank(&n->identity) || knows_members(n) ? RC_OK : meta_config_load(n);
+    if (rc != RC_OK) {
+        n->meta_config.count = 0;
+    }
+    return host_error_is_temporary(rc) ? rc : RC_OK;
+}
+
 bool member_start_metadata(struct cluster *n)
 {
     const struct store_group *recovered = node_recovered(n, META_GROUP_ID);
-    const bool is_known = recovered && (recovered->config.count > 0 || recovered->snapshot_config.count > 0);
-    if (n->meta_config.count == 0 && !is_known && meta_config_load(n) != RC_OK) {
+    if (!knows_members(n)) {
         log_critical(
             "the log of the metadata group is lost on this node, and with it what the node had promised. On "
             "another member: `warrenctl "
-            "forget_cluster_node %s`; then delete %s and start the node: it joins anew and is filled again",
+            "forget_cluster_node %s`; then move %s away and start the node: it joins anew and is filled again",
             n->config->node_name, n->config->data_dir);
         n->hooks.fail(n->hooks.ctx);
         return false;
@@ -159,17 +173,20 @@ void member_await_majority(struct cluster *n)
 
 static void become_member(struct cluster *n)
 {
+    identity_keep_copy(n->disk, &n->identity);
     member_introduce(n);
     n->hooks.became_member(n->hooks.ctx);
 }
 
-// Of a node that founds or joins. True: it does so again when there is room.
-static bool is_for_want_of_room(struct cluster *n, enum rc rc)
+// Of a node that founds or joins. True: it tries again later.
+static bool waits_for_host(struct cluster *n, enum rc rc)
 {
     if (rc == RC_NO_SPACE) {
         node_wait_for(n, "waiting for room on the disk, to become a member of the cluster");
+    } else if (host_error_is_temporary(rc)) {
+        node_wait_for(n, "waiting to become a member of the cluster: %s", rc_text(rc));
     }
-    return rc == RC_NO_SPACE;
+    return host_error_is_temporary(rc);
 }
 
 static void found(struct cluster *n)
@@ -181,7 +198,7 @@ static void found(struct cluster *n)
     if (rc == RC_OK) {
         rc = identity_set_member(n->disk, &n->identity, cluster_id, 1, 1);
     }
-    if (is_for_want_of_room(n, rc)) {
+    if (waits_for_host(n, rc)) {
         return;
     }
     if (rc != RC_OK) {
@@ -234,7 +251,7 @@ static void joined(struct cluster *n, const struct join_reply *r)
     if (rc == RC_OK) {
         rc = identity_set_member(n->disk, &n->identity, r->cluster_id, r->node_id, r->replica_id);
     }
-    if (is_for_want_of_room(n, rc)) {
+    if (waits_for_host(n, rc)) {
         return;
     }
     if (rc != RC_OK) {
@@ -306,8 +323,8 @@ static void look_at_own_record(struct cluster *n, uint32_t node_id, bool is_know
 {
     if (is_known && node_id > n->identity.node_id) {
         log_critical("the cluster knows %s by another disk than %s: that one was started under this name and "
-                     "took this node's place. Delete the data directory "
-                     "and start the node: it joins anew and is filled from the others",
+                     "took this node's place. Move the data directory away, which may have the only copy of its "
+                     "classic queues, and start the node: it joins anew and is filled from the others",
                      n->config->node_name, n->config->data_dir);
         n->hooks.fail(n->hooks.ctx);
     }
@@ -413,7 +430,7 @@ enum peer_refusal member_admit(struct cluster *n, const struct peer_hello *h, ch
     }
     snprintf(text, PEER_TEXT_MAX + 1,
              "node %.255s thinks it is a member of the cluster of node %.255s, but that disagrees: it was "
-             "forgotten. Delete its data directory and start it again to take it in as a new node",
+             "forgotten. Move its data directory away and start it again to take it in as a new node",
              h->name, n->config->node_name);
     return REFUSED_DENIED;
 }

@@ -144,14 +144,14 @@ static enum rc wipe_dir(struct wipe *w, const char *dir)
     return sync_both(w);
 }
 
-static bool exists(struct disk *d, const char *path)
+static enum rc wipe_if_there(struct wipe *w, const char *path, const char *name)
 {
-    struct disk_file *f;
-    if (d->open(d, path, DISK_READ, &f) != RC_OK) {
-        return false;
+    bool exists;
+    TRY(disk_has_file(w->disk, path, &exists));
+    if (exists) {
+        wipe_file(w, name);
     }
-    d->close(f);
-    return true;
+    return w->rc;
 }
 
 static enum rc wipe_all(struct wipe *w)
@@ -163,15 +163,15 @@ static enum rc wipe_all(struct wipe *w)
     for (uint32_t bucket = 0; bucket < CHUNK_BUCKETS; bucket++) {
         TRY(wipe_dir(w, chunk_bucket_path(bucket).text));
     }
+    w->dir = CHUNK_ROOT;
+    w->to[0] = '\0';
+    TRY(wipe_if_there(w, CHUNK_ROOT "/" DISK_FOLDER_MARK, DISK_FOLDER_MARK));
     // The identity last: without it what lies beside it counts as damage.
     static const char *const files[] = {"store.failed", STALE_FILE, "metadata-members", "identity"};
     w->dir = ".";
     w->to[0] = '\0';
     for (size_t i = 0; i < sizeof(files) / sizeof(files[0]); i++) {
-        if (!w->data_dir || exists(w->disk, files[i])) {
-            wipe_file(w, files[i]);
-        }
-        TRY(w->rc);
+        TRY(wipe_if_there(w, files[i], files[i]));
     }
     return sync_both(w);
 }
@@ -188,20 +188,29 @@ enum rc note_finish_reset(struct disk *d)
 }
 
 // The identity moves last, so a move that a crash interrupted goes on into the same directory.
+static enum rc find_aside_number(struct disk *d, uint32_t *number)
+{
+    *number = 0;
+    for (bool is_taken = true; is_taken;) {
+        char path[64];
+        snprintf(path, sizeof(path), "set-aside-%u/identity", ++*number);
+        TRY(disk_has_file(d, path, &is_taken));
+    }
+    return RC_OK;
+}
+
 uint32_t note_aside_number(struct disk *d)
 {
-    for (uint32_t n = 1;; n++) {
-        char path[64];
-        snprintf(path, sizeof(path), "set-aside-%u/identity", n);
-        if (!exists(d, path)) {
-            return n;
-        }
-    }
+    uint32_t number;
+    (void)find_aside_number(d, &number);  // It is only shown to the operator.
+    return number;
 }
 
 enum rc note_set_aside(struct disk *d, const char *data_dir)
 {
     struct wipe w = {.disk = d, .data_dir = data_dir};
-    snprintf(w.aside, sizeof(w.aside), "set-aside-%u", note_aside_number(d));
+    uint32_t number;
+    TRY(find_aside_number(d, &number));
+    snprintf(w.aside, sizeof(w.aside), "set-aside-%u", number);
     return wipe_all(&w);
 }

@@ -209,7 +209,7 @@ static enum rc is_joinable(struct cluster *n, const char *name, const char *addr
     if (nodes > 1) {
         snprintf(text, size,
                  "this node is a member of a cluster of %u nodes. To move it, stop it, run `warrenctl "
-                 "forget_cluster_node %s` on another member, delete its data directory, start it and join again",
+                 "forget_cluster_node %s` on another member, move its data directory away, start it and join again",
                  nodes, n->config->node_name);
         return RC_CONFLICT;
     }

@@ -8,16 +8,6 @@
 #include "node/cluster/cluster.h"
 #include "node/cluster/note.h"
 
-bool stale_is_marked(struct cluster *n)
-{
-    struct disk_file *file;
-    if (n->force.was_on || n->disk->open(n->disk, STALE_FILE, DISK_READ, &file) != RC_OK) {
-        return false;
-    }
-    n->disk->close(file);
-    return true;
-}
-
 void stale_refused_by(struct cluster *n, const char *name)
 {
     if (identity_is_blank(&n->identity) || atomic_load_explicit(&n->shared_restart, memory_order_relaxed)) {

@@ -12,6 +12,9 @@ enum { DEPTH_MAX = 3 };  // As deep as a stream's files lie.
 
 static bool blame(const char *path, int error, struct buf *out)
 {
+    if (error == EIO || host_error_rc(HOST_CALL_ACCESS, error) != RC_INACCESSIBLE) {
+        return false;  // That says nothing about the path.
+    }
     buf_printf(out, "cannot use %s: %s (running as uid %u)", path, strerror(error), (unsigned)geteuid());
     return true;
 }
@@ -57,4 +60,12 @@ bool data_dir_explain(const char *dir, struct buf *out)
         slash[slash == path] = '\0';
     }
     return faccessat(AT_FDCWD, path, W_OK | X_OK, AT_EACCESS) != 0 && blame(path, errno, out);
+}
+
+bool data_dir_may_recover(const char *dir, enum rc rc)
+{
+    struct buf cause = {0};
+    const bool is_forbidden = rc == RC_INACCESSIBLE && data_dir_explain(dir, &cause);
+    buf_deinit(&cause);
+    return host_error_is_temporary(rc) && !is_forbidden;
 }

@@ -9,9 +9,11 @@
 #include "node/alarm/host_probe.h"
 #include "node/alarm/volumes.h"
 #include "node/base/history.h"
+#include "node/base/host_trouble.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
+#include "node/cluster/folder_marks.h"
 #include "node/server/data_dir.h"
 #include "node/server/host_check.h"
 #include <stdio.h>
@@ -103,24 +105,34 @@ void node_close_store(struct node *n)
     n->cluster.store = NULL;
 }
 
-enum rc node_open_store(struct node *n, struct buf *error)
+static enum rc open_store(struct node *n, bool is_read_only, struct buf *error)
 {
     struct store_config c;
     store_config_of(n, &c);
+    c.is_read_only = is_read_only;
     struct wal_report report;
     enum rc rc = store_open(&c, on_recovered, n, &report, &n->cluster.store);
     if (rc != RC_OK) {
+        node_close_store(n);
         buf_printf(error, "cannot open the log store in %s: %s", n->config.data_dir, why_not(rc));
         return rc;
     }
     n->cluster.is_log_suspect = n->cluster.is_store_suspect || report.is_corrupt;
     n->cluster.is_memory_lost = n->cluster.is_store_suspect || (report.is_corrupt && !report.corrupt_groups_known);
+    if (is_read_only && !report.is_corrupt) {
+        return RC_OK;
+    }
     log_notice("recovered %u groups, %llu records, %llu MB of log; %llu bytes of an unsynced tail dropped%s",
                map_count(&n->cluster.recovered), (unsigned long long)report.records,
                (unsigned long long)(report.bytes >> 20), (unsigned long long)report.dropped_tail_bytes,
                report.is_corrupt ? "; THE LOG IS DAMAGED: the replicas touched neither vote nor acknowledge"
                                  : "");
     return RC_OK;
+}
+
+enum rc node_open_store(struct node *n, struct buf *error)
+{
+    return open_store(n, false, error);
 }
 
 static void wake_worker(void *ctx, uint32_t worker)
@@ -337,15 +349,13 @@ enum rc node_open_metastore(struct node *n)
 
 // A write or sync of this directory failed in an earlier process (P6): what was acknowledged may be missing,
 // although it can be read. So nothing here is vouched for (engine-notes §1.9).
-static void look_for_mark(struct node *n)
+static enum rc look_for_mark(struct node *n)
 {
-    struct disk_file *f;
-    if (n->cluster.disk->open(n->cluster.disk, "store.failed", DISK_READ, &f) != RC_OK) {
-        return;
+    TRY(disk_has_file(n->cluster.disk, "store.failed", &n->cluster.is_store_suspect));
+    if (n->cluster.is_store_suspect) {
+        log_critical("the disk failed under this node (%s/store.failed says when and how): check it", n->config.data_dir);
     }
-    n->cluster.disk->close(f);
-    n->cluster.is_store_suspect = true;
-    log_critical("the disk failed under this node (%s/store.failed says when and how): check it", n->config.data_dir);
+    return RC_OK;
 }
 
 // ---- opening what is there ------------------------------------------------------------------------------------------
@@ -366,24 +376,45 @@ static enum rc prepare(struct node *n, struct buf *error)
 {
     enum rc rc = rejoin_prepare(&n->cluster);
     if (rc != RC_OK) {
-        buf_printf(error, "the data in %s cannot be given up to join another cluster: %s", n->config.data_dir,
+        buf_printf(error, "the file rejoin in %s cannot be read or carried out: %s", n->config.data_dir,
                    rc_text(rc));
     }
     return rc;
+}
+
+// For a damaged identity file. force_boot is used up by this, since it would also give up the other nodes.
+static enum rc restore_identity(struct cluster *c)
+{
+    TRY(identity_open_copy(c->disk, c->config->node_name, &c->identity));
+    c->force.is_asked = false;
+    TRY(force_forget(c));
+    TRY(identity_write(c->disk, &c->identity));
+    log_warning("force_boot: the identity file was restored from " IDENTITY_COPY_PATH);
+    return RC_OK;
+}
+
+static void advise_on_identity(struct cluster *c, struct buf *error)
+{
+    struct identity copy;
+    buf_printf(error, ". Nothing was changed, and the messages are not affected, so keep the directory. ");
+    if (identity_open_copy(c->disk, c->config->node_name, &copy) == RC_CORRUPT) {
+        buf_printf(error, "First copy this node's identity file from a backup of any age to " IDENTITY_COPY_PATH ". ");
+    }
+    buf_printf(error, "Run `warrenctl force_boot` and start the node, which restores the file from " IDENTITY_COPY_PATH);
 }
 
 static enum rc open_identity(struct node *n, struct buf *error)
 {
     enum rc rc = n->cluster.is_rejoining ? RC_OK : identity_rename_blank(n->cluster.disk, n->config.node_name, env_system_random);
     rc = rc == RC_OK ? identity_open(n->cluster.disk, n->config.node_name, env_system_random, &n->cluster.identity) : rc;
+    if (rc == RC_CORRUPT && n->cluster.force.is_asked) {
+        rc = restore_identity(&n->cluster);
+    }
     if (rc != RC_OK) {
         buf_printf(error, "the identity file in %s cannot be used: %s", n->config.data_dir,
                    rc == RC_CONFLICT ? "the directory belongs to a node of another name" : why_not(rc));
         if (rc == RC_CORRUPT) {
-            buf_printf(error,
-                       "; nothing here can be vouched for without it: delete the data directory %s and start "
-                       "the node, which comes back as a new one",
-                       n->config.data_dir);
+            advise_on_identity(&n->cluster, error);
         }
     }
     return rc;
@@ -407,7 +438,7 @@ static enum rc look_for_loss(struct node *n, struct buf *error)
 {
     enum rc rc = lost_check(&n->cluster);
     if (rc != RC_OK) {
-        buf_printf(error, "the file rejoin in %s cannot be written: %s", n->config.data_dir, rc_text(rc));
+        buf_printf(error, "the files rejoin and stale in %s cannot be used: %s", n->config.data_dir, rc_text(rc));
     }
     return rc;
 }
@@ -436,6 +467,78 @@ static enum rc with_room(struct node *n, enum rc (*step)(struct node *n, struct 
     }
 }
 
+// Reads and judges everything, and changes no stored data. A node that has lost its memory stays like that.
+static enum rc judge_data(struct node *n, struct buf *error)
+{
+    struct cluster *c = &n->cluster;
+    TRY(look_for_mark(n));
+    TRY(force_find(c));
+    TRY(with_room(n, open_identity, error));
+    TRY(rejoin_check(c));
+    TRY(with_room(n, look_for_force, error));
+    TRY(folder_marks_check(c, error));
+    TRY(open_store(n, true, error));
+    if (c->is_memory_lost && !c->is_store_suspect && !identity_is_blank(&c->identity)) {
+        TRY(folder_marks_check_segments(c, error));
+    }
+    return c->force.is_on ? RC_OK : with_room(n, look_for_loss, error);
+}
+
+static enum rc write_identity(struct node *n, struct buf *error)
+{
+    struct cluster *c = &n->cluster;
+    enum rc rc = folder_marks_write(c->disk, c->identity.store_id);
+    c->identity.has_marked_folders = rc == RC_OK;
+    if (rc == RC_OK || rc == RC_NO_SPACE) {  // A full disk leaves the marks to a later start.
+        rc = identity_write(c->disk, &c->identity);
+    }
+    if (rc != RC_OK) {
+        buf_printf(error, "the identity file in %s cannot be written: %s", n->config.data_dir, rc_text(rc));
+    }
+    return rc;
+}
+
+static enum rc read_members(struct node *n, struct buf *error)
+{
+    const enum rc rc = member_prepare(&n->cluster);
+    if (rc != RC_OK) {
+        buf_printf(error, "the file metadata-members in %s cannot be read: %s", n->config.data_dir, rc_text(rc));
+    }
+    return rc;
+}
+
+// A start that has begun to write does not refuse any more for a temporary error. It waits.
+static enum rc with_retries(struct node *n, enum rc (*step)(struct node *n, struct buf *error), struct buf *error)
+{
+    for (bool is_first = true;; is_first = false) {
+        const enum rc rc = with_room(n, step, error);
+        if (!data_dir_may_recover(n->config.data_dir, rc)) {
+            return rc;
+        }
+        if (!is_first && n->pause()) {
+            return RC_SHUTDOWN;
+        }
+        error->len = 0;
+    }
+}
+
+static enum rc open_for_writing(struct node *n, struct buf *error)
+{
+    node_close_store(n);
+    uint64_t room = UINT64_MAX;
+    if (measure_disk_free(n->config.data_dir, &room) == RC_OK && room < 2 * n->config.wal_file_bytes) {
+        store_make_room(n->cluster.disk);  // A start writes: a new log file, the identity.
+    }
+    TRY(with_retries(n, write_identity, error));
+    n->cluster.disk->are_folders_marked = n->cluster.identity.has_marked_folders;
+    TRY(with_retries(n, node_open_store, error));
+    if (n->cluster.force.is_on) {
+        TRY(with_retries(n, repair_if_forced, error));
+        TRY(with_retries(n, look_for_loss, error));
+    }
+    return with_retries(n, read_members, error);
+}
+
 static enum rc open_data(struct node *n, struct buf *error)
 {
     map_init_u64(&n->cluster.recovered);
@@ -455,32 +558,27 @@ static enum rc open_data(struct node *n, struct buf *error)
     TRY(with_room(n, open_disk, error));
     if (n->app.is_stopped) {
         n->workers_count = 1;
-        return RC_OK;
-    }
-    uint64_t room = UINT64_MAX;
-    if (measure_disk_free(n->config.data_dir, &room) == RC_OK && room < 2 * n->config.wal_file_bytes) {
-        store_make_room(n->cluster.disk);  // A start writes: a new log file, the identity.
+        return switches_load(n, error);
     }
     TRY(with_room(n, prepare, error));
-    look_for_mark(n);
-    TRY(with_room(n, open_identity, error));
-    if (rejoin_check(&n->cluster) != RC_OK) {
-        buf_printf(error, "the file rejoin in %s cannot be removed", n->config.data_dir);
-        return RC_IO;
-    }
-    TRY(with_room(n, look_for_force, error));
-    TRY(with_room(n, node_open_store, error));
-    TRY(with_room(n, repair_if_forced, error));
-    return with_room(n, look_for_loss, error);
+    TRY(judge_data(n, error));
+    TRY(switches_load(n, error));
+    TRY(listeners_prepare(n, error));
+    return n->cluster.is_lost ? RC_OK : open_for_writing(n, error);
 }
 
 enum rc node_create(struct node *n, struct buf *error)
 {
     const enum rc rc = open_data(n, error);
     struct buf cause = {0};
+    struct host_trouble trouble;
     if (rc == RC_INACCESSIBLE && data_dir_explain(n->config.data_dir, &cause)) {
         buf_deinit(error);
         *error = cause;
+    } else if (host_error_is_temporary(rc) && host_trouble_find(rc, &trouble)) {
+        error->len = 0;
+        buf_printf(error, "cannot use the data directory %s: %s. Start the node again when that is mended",
+                   n->config.data_dir, trouble.text);
     }
     return rc;
 }
@@ -501,8 +599,6 @@ static void open_metastore_early(struct node *n)
 
 enum rc node_start(struct node *n, struct buf *error)
 {
-    TRY(switches_load(n, error));
-    TRY(n->app.is_stopped ? RC_OK : listeners_prepare(n, error));
     alarm_create(n);
     n->quota_service = node_quota_service_create(n);
     enum rc rc = create_workers(n);

@@ -15,7 +15,9 @@ enum rc drivers_start(struct node *n, void (*give_back)(void *ctx, uint32_t work
 {
     uint64_t random;
     env_system_random(&random, sizeof(random));
-    queue_node_start(&n->drivers.all, n->cluster.disk, n->workers_count, n->descriptors.plan.streams, random);
+    if (!n->cluster.is_lost) {  // It runs no queue, and must leave their files as they are.
+        queue_node_start(&n->drivers.all, n->cluster.disk, n->workers_count, n->descriptors.plan.streams, random);
+    }
     struct executor_config config = {
         .name = "stream-write", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
     TRY(executor_start(&config, &n->drivers.write));
@@ -28,7 +30,9 @@ void drivers_stop(struct node *n)
     executor_stop(n->drivers.write);
     executor_stop(n->drivers.sync);
     buf_deinit(&n->drivers.stalls.nodes);
-    queue_node_stop(&n->drivers.all);
+    if (!n->cluster.is_lost) {
+        queue_node_stop(&n->drivers.all);
+    }
 }
 
 uint64_t drivers_stall_age_ns(const struct node *n)

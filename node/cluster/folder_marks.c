@@ -1,0 +1,137 @@
+// SPDX-License-Identifier: Apache-2.0
+// A mark is one line: the store id in hexadecimal, the folder's name, and a checksum of both.
+//
+//   The folder has                 The start
+//   its own mark                   goes on.
+//   a sound mark of something else refuses: it is another node's volume, or another folder's.
+//   an empty or damaged mark       goes on. An operator says with an empty one that the volume is lost.
+//   no mark, but files             goes on. They are from an older release, or were moved with `mv folder/*`.
+//   neither, or does not exist     refuses, unless the store is from an older release and may never have used it.
+#include "node/cluster/folder_marks.h"
+#include "consensus/chunklog/chunk_files.h"
+#include "node/base/crc32c.h"
+#include <stdio.h>
+#include <stdlib.h>
+
+enum { MARK_BYTES_MAX = 128, SUM_BYTES = 9 };
+enum mark_state { MARK_ABSENT, MARK_OWN, MARK_FOREIGN, MARK_ILLEGIBLE };
+
+static const char *const folders[] = {"wal", "seg", "meta", CHUNK_ROOT};
+
+static struct buf mark_of(const uint8_t *store_id, const char *folder)
+{
+    struct buf mark = {0};
+    for (int i = 0; i < STORE_ID_BYTES; i++) {
+        buf_printf(&mark, "%02x", store_id[i]);
+    }
+    buf_printf(&mark, " %s ", folder);
+    buf_printf(&mark, "%08x\n", crc32c(0, mark.ptr, mark.len));
+    return mark;
+}
+
+static bool is_sound(struct span mark)
+{
+    if (mark.len <= SUM_BYTES) {
+        return false;
+    }
+    char sum[SUM_BYTES + 1];
+    snprintf(sum, sizeof(sum), "%08x\n", crc32c(0, mark.ptr, mark.len - SUM_BYTES));
+    return memcmp(mark.ptr + mark.len - SUM_BYTES, sum, SUM_BYTES) == 0;
+}
+
+static enum rc read_mark(struct disk *d, const uint8_t *store_id, const char *folder, enum mark_state *out)
+{
+    char path[32];
+    snprintf(path, sizeof(path), "%s/" DISK_FOLDER_MARK, folder);
+    uint8_t *bytes = NULL;
+    size_t len = 0;
+    const enum rc rc = disk_read_all(d, path, MARK_BYTES_MAX, &bytes, &len);
+    *out = rc == RC_NO_FILE ? MARK_ABSENT : MARK_ILLEGIBLE;
+    if (rc == RC_OK && is_sound(span_of(bytes, len))) {
+        struct buf own = mark_of(store_id, folder);
+        *out = span_equal(buf_span(&own), span_of(bytes, len)) ? MARK_OWN : MARK_FOREIGN;
+        buf_deinit(&own);
+    }
+    free(bytes);
+    return rc == RC_NO_FILE || rc == RC_TOO_LARGE ? RC_OK : rc;
+}
+
+// A mount point may hold files of others, such as a .keep.
+static void note_if_ours(void *has_files, const char *name)
+{
+    static const char *const prefixes[] = {"wal-", "seg-", "groups-", "reserve", "CURRENT", "identity", "boot", "used"};
+    for (size_t i = 0; i < sizeof(prefixes) / sizeof(prefixes[0]); i++) {
+        *(bool *)has_files |= span_starts_with(span_str(name), span_str(prefixes[i]));
+    }
+}
+
+static enum rc check_folder(struct cluster *n, const char *folder, bool is_needed, struct buf *error)
+{
+    const char *dir = n->config->data_dir;
+    enum mark_state state;
+    TRY(read_mark(n->disk, n->identity.store_id, folder, &state));
+    // An older release leaves the marks as they are when it gives the directory a new id.
+    if (state == MARK_FOREIGN && n->identity.has_marked_folders) {
+        buf_printf(error,
+                   "%s/%s is marked as another node's, or as another folder. Nothing was changed. Mount the right "
+                   "volume there and start the node again. If this is the right one, empty its file " DISK_FOLDER_MARK,
+                   dir, folder);
+        return RC_CONFLICT;
+    }
+    if (state != MARK_ABSENT || !is_needed) {
+        return RC_OK;
+    }
+    bool has_files = false;
+    const enum rc rc = n->disk->list(n->disk, folder, note_if_ours, &has_files);
+    if (has_files || (rc != RC_OK && rc != RC_NO_FILE)) {
+        return rc;
+    }
+    buf_printf(error,
+               "%s/%s is %s, so its volume may not be mounted. Nothing was changed. Mount it and start the node "
+               "again. Only if its content is lost for good, create the empty file %s/%s/" DISK_FOLDER_MARK
+               " to go on without it",
+               dir, folder, rc == RC_OK ? "empty" : "missing", dir, folder);
+    return RC_CONFLICT;
+}
+
+// Whether every release has put a file into the folder by the time that the node has this identity.
+static bool is_always_used(const struct identity *id, const char *folder)
+{
+    if (strcmp(folder, CHUNK_ROOT) == 0) {
+        return id->level > CLUSTER_LEVEL_SECOND;
+    }
+    return strcmp(folder, "wal") == 0;
+}
+
+enum rc folder_marks_check(struct cluster *n, struct buf *error)
+{
+    const struct identity *id = &n->identity;
+    for (size_t i = 0; !identity_is_blank(id) && i < sizeof(folders) / sizeof(folders[0]); i++) {
+        const bool is_needed = !n->force.is_asked && (id->has_marked_folders || is_always_used(id, folders[i]));
+        TRY(check_folder(n, folders[i], is_needed, error));
+    }
+    return RC_OK;
+}
+
+enum rc folder_marks_check_segments(struct cluster *n, struct buf *error)
+{
+    return check_folder(n, "seg", !n->force.is_asked, error);
+}
+
+enum rc folder_marks_write(struct disk *d, const uint8_t *store_id)
+{
+    for (size_t i = 0; i < sizeof(folders) / sizeof(folders[0]); i++) {
+        enum mark_state state;
+        TRY(read_mark(d, store_id, folders[i], &state));
+        if (state == MARK_OWN) {
+            TRY(d->sync_dir(d, folders[i]));  // A process that was killed may have left the name unsynced.
+            continue;
+        }
+        TRY(d->make_dir(d, folders[i]));
+        struct buf mark = mark_of(store_id, folders[i]);
+        const enum rc rc = disk_replace(d, folders[i], DISK_FOLDER_MARK, buf_span(&mark));
+        buf_deinit(&mark);
+        TRY(rc);
+    }
+    return d->sync_dir(d, ".");
+}
