@@ -13,7 +13,8 @@ enum {
     REPORT_EVERY_READS = 10,
 };
 
-void plan_retry(struct store_worker *w, struct plan *p, void (*resume)(struct store_worker *w, struct plan *p))
+void plan_retry(struct store_worker *w, struct plan *p,
+                void (*resume)(struct store_worker *w, struct plan *p))
 {
     p->resume = resume;
     list_remove(&p->link);

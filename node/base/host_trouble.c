@@ -9,7 +9,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-enum { LOG_AGAIN_MS = 10000 };
+enum { LOG_AGAIN_MS = 10000, LASTING_MS = 500 };
 
 struct record {
     struct host_trouble trouble;
@@ -82,4 +82,15 @@ bool host_trouble_find(enum rc rc, struct host_trouble *out)
     *out = r->trouble;
     pthread_mutex_unlock(&mutex);
     return is_current;
+}
+
+bool host_trouble_find_lasting(struct host_trouble *out)
+{
+    static const enum rc codes[] = {RC_INACCESSIBLE, RC_EXHAUSTED, RC_NO_SPACE};
+    for (size_t i = 0; i < sizeof(codes) / sizeof(codes[0]); i++) {
+        if (host_trouble_find(codes[i], out) && out->lasted_ms >= LASTING_MS) {
+            return true;
+        }
+    }
+    return false;
 }

@@ -22,3 +22,5 @@ enum rc host_trouble_report(enum host_call call, int error, const char *verb, co
 void host_trouble_report_text(enum rc rc, const char *format, ...) __attribute__((format(printf, 2, 3)));
 // Gives the trouble with this result code, or returns false if there is none now.
 bool host_trouble_find(enum rc rc, struct host_trouble *out);
+// Gives a trouble that is more than a brief failure. A lack of space is given only if there is no other.
+bool host_trouble_find_lasting(struct host_trouble *out);

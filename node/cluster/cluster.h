@@ -34,7 +34,7 @@ struct cluster_hooks {
 
 // By an operator's word this node is all there is (force.c). Worker 0's once started.
 struct force {
-    bool is_asked;  // The file was there at the start.
+    bool is_asked;          // The file was there at the start.
     bool is_looking;        // It may not be: other nodes are looked for.
     bool is_on;             // From the start until nothing is left of what was there before.
     bool was_on;            // The same, as of the start: for all workers.
@@ -90,7 +90,7 @@ struct cluster {
     char ask[PEER_NAME_MAX + 1];  // Who decides on us, as another member said; empty: nobody in particular.
     char joined_to[PEER_NAME_MAX + 1];  // Target of join_cluster; empty: none.
     char joined_address[PEER_ADDRESS_MAX + 1];
-    bool is_lost;  // A member whose disk vouches for nothing (lost.c): asks to be replaced.
+    bool is_lost;        // A member whose disk vouches for nothing (lost.c): asks to be replaced.
     bool is_loss_noted;  // Its new store id is on disk.
     uint8_t lost_cluster_id[CLUSTER_ID_BYTES];
     bool is_healing;    // Blank after that, by the note: joins whoever of the cluster is there.

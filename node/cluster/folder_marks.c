@@ -6,10 +6,12 @@
 //   a sound mark of something else refuses: it is another node's volume, or another folder's.
 //   an empty or damaged mark       goes on. An operator says with an empty one that the volume is lost.
 //   no mark, but files             goes on. They are from an older release, or were moved with `mv folder/*`.
-//   neither, or does not exist     refuses, unless the store is from an older release and may never have used it.
+//   neither, or does not exist     refuses, unless the store is from an older release and may never have used
+//   it.
 #include "node/cluster/folder_marks.h"
 #include "consensus/chunklog/chunk_files.h"
 #include "node/base/crc32c.h"
+#include "node/base/feature.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -59,9 +61,10 @@ static enum rc read_mark(struct disk *d, const uint8_t *store_id, const char *fo
 // A mount point may hold files of others, such as a .keep.
 static void note_if_ours(void *has_files, const char *name)
 {
-    static const char *const prefixes[] = {"wal-", "seg-", "groups-", "reserve", "CURRENT", "identity", "boot", "used"};
+    static const char *const prefixes[] = {"wal-",    "seg-",     "groups-", "reserve",
+                                           "CURRENT", "identity", "boot",    "used"};
     for (size_t i = 0; i < sizeof(prefixes) / sizeof(prefixes[0]); i++) {
-        *(bool *)has_files |= span_starts_with(span_str(name), span_str(prefixes[i]));
+        *(bool *)has_files |= span_starts_with(span_str(name), prefixes[i]);
     }
 }
 
@@ -72,10 +75,12 @@ static enum rc check_folder(struct cluster *n, const char *folder, bool is_neede
     TRY(read_mark(n->disk, n->identity.store_id, folder, &state));
     // An older release leaves the marks as they are when it gives the directory a new id.
     if (state == MARK_FOREIGN && n->identity.has_marked_folders) {
-        buf_printf(error,
-                   "%s/%s is marked as another node's, or as another folder. Nothing was changed. Mount the right "
-                   "volume there and start the node again. If this is the right one, empty its file " DISK_FOLDER_MARK,
-                   dir, folder);
+        buf_printf(
+            error,
+            "%s/%s is marked as another node's, or as another folder. Nothing was changed. Mount the right "
+            "volume there and start the node again. If this is the right one, empty its "
+            "file " DISK_FOLDER_MARK,
+            dir, folder);
         return RC_CONFLICT;
     }
     if (state != MARK_ABSENT || !is_needed) {
@@ -86,11 +91,12 @@ static enum rc check_folder(struct cluster *n, const char *folder, bool is_neede
     if (has_files || (rc != RC_OK && rc != RC_NO_FILE)) {
         return rc;
     }
-    buf_printf(error,
-               "%s/%s is %s, so its volume may not be mounted. Nothing was changed. Mount it and start the node "
-               "again. Only if its content is lost for good, create the empty file %s/%s/" DISK_FOLDER_MARK
-               " to go on without it",
-               dir, folder, rc == RC_OK ? "empty" : "missing", dir, folder);
+    buf_printf(
+        error,
+        "%s/%s is %s, so its volume may not be mounted. Nothing was changed. Mount it and start the node "
+        "again. Only if its content is lost for good, create the empty file %s/%s/" DISK_FOLDER_MARK
+        " to go on without it",
+        dir, folder, rc == RC_OK ? "empty" : "missing", dir, folder);
     return RC_CONFLICT;
 }
 
@@ -98,7 +104,7 @@ static enum rc check_folder(struct cluster *n, const char *folder, bool is_neede
 static bool is_always_used(const struct identity *id, const char *folder)
 {
     if (strcmp(folder, CHUNK_ROOT) == 0) {
-        return id->level > CLUSTER_LEVEL_SECOND;
+        return feature_is_enabled(FEATURE_STREAMS, id->level);
     }
     return strcmp(folder, "wal") == 0;
 }
@@ -107,7 +113,8 @@ enum rc folder_marks_check(struct cluster *n, struct buf *error)
 {
     const struct identity *id = &n->identity;
     for (size_t i = 0; !identity_is_blank(id) && i < sizeof(folders) / sizeof(folders[0]); i++) {
-        const bool is_needed = !n->force.is_asked && (id->has_marked_folders || is_always_used(id, folders[i]));
+        const bool is_needed =
+            !n->force.is_asked && (id->has_marked_folders || is_always_used(id, folders[i]));
         TRY(check_folder(n, folders[i], is_needed, error));
     }
     return RC_OK;

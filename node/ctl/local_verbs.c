@@ -202,7 +202,8 @@ static json_t *force_boot(struct target *t)
     }
     const int dir_fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     int fd = -1;
-    if (dir_fd < 0 || (faccessat(dir_fd, "identity", F_OK, 0) != 0 && faccessat(dir_fd, "meta/identity", F_OK, 0) != 0)) {
+    if (dir_fd < 0 ||
+        (faccessat(dir_fd, "identity", F_OK, 0) != 0 && faccessat(dir_fd, "meta/identity", F_OK, 0) != 0)) {
         answer = cli_error(
             EXIT_UNAVAILABLE,
             "%s is not the data directory of a node. Name the command socket in it with --socket", dir);

@@ -10,6 +10,7 @@
 #include "node/alarm/volumes.h"
 #include "node/base/history.h"
 #include "node/base/host_trouble.h"
+#include "node/base/listen_socket.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
@@ -401,6 +402,7 @@ static void advise_on_identity(struct cluster *c, struct buf *error)
         buf_printf(error, "First copy this node's identity file from a backup of any age to " IDENTITY_COPY_PATH ". ");
     }
     buf_printf(error, "Run `warrenctl force_boot` and start the node, which restores the file from " IDENTITY_COPY_PATH);
+    buf_printf(error, ". Replacing the node with forget_cluster_node would lose the queues that only it has");
 }
 
 static enum rc open_identity(struct node *n, struct buf *error)
@@ -484,6 +486,19 @@ static enum rc judge_data(struct node *n, struct buf *error)
     return c->force.is_on ? RC_OK : with_room(n, look_for_loss, error);
 }
 
+static enum rc probe_cluster_port(struct node *n, struct buf *error)
+{
+    int fd;
+    const char *why;
+    const enum rc rc = listen_socket_open(&(struct listen_request){.address = n->config.cluster_address}, &fd, &why);
+    if (rc != RC_OK) {
+        buf_printf(error, "cannot listen for other nodes on %s: %s", n->config.cluster_address, rc == RC_BUSY ? "address in use" : why);
+        return rc;
+    }
+    close(fd);
+    return RC_OK;
+}
+
 static enum rc write_identity(struct node *n, struct buf *error)
 {
     struct cluster *c = &n->cluster;
@@ -564,6 +579,7 @@ static enum rc open_data(struct node *n, struct buf *error)
     TRY(judge_data(n, error));
     TRY(switches_load(n, error));
     TRY(listeners_prepare(n, error));
+    TRY(probe_cluster_port(n, error));
     return n->cluster.is_lost ? RC_OK : open_for_writing(n, error);
 }
 

@@ -46,7 +46,7 @@ def flip(files):
 
 
 def says_what_to_do(log):
-    return any(word in log for word in ("forget_cluster_node", "delete the data directory", "Delete its data directory"))
+    return any(word in log for word in ("forget_cluster_node", "Move its data directory away"))
 
 
 def is_whole(c, node):

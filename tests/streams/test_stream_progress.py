@@ -55,6 +55,8 @@ def test_a_replica_that_lost_its_files_does_not_help_a_stale_replica_to_lead(los
             cluster.do("kill", node)
         if loss == "the streams directory":
             shutil.rmtree(Path(cluster.root, "n3", "streams"))
+            Path(cluster.root, "n3", "streams").mkdir()
+            Path(cluster.root, "n3", "streams", ".store-id").touch()  # The volume is lost for good.
         for path in files(cluster, "n3", "*"):
             path.unlink()
         start(cluster, "n2", "n3")

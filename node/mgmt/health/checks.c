@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Health checks that a node answers from what it knows already. Their wording is RabbitMQ's, which probes
 // search for. In JSON a check gives "result", "message" and the details that the HTTP API needs.
+#include "node/base/host_trouble.h"
 #include "node/config/config.h"
 #include "node/mgmt/cluster/peer_links.h"
 #include "node/mgmt/cluster_view.h"
@@ -74,6 +75,16 @@ static void check_in_service(struct mgmt_request *r)
     conclude(r, !why, NULL,
              why ? json_sprintf("Node %s is not in service: %s", node_of(r), why)
                  : json_sprintf("Node %s is in service", node_of(r)));
+}
+
+static void check_host_errors(struct mgmt_request *r)
+{
+    struct host_trouble trouble;
+    if (host_trouble_find_lasting(&trouble)) {
+        conclude(r, false, NULL, json_sprintf("Node %s keeps retrying: %s", node_of(r), trouble.text));
+    } else {
+        conclude(r, true, NULL, json_sprintf("Node %s reports no errors of its host", node_of(r)));
+    }
 }
 
 static void check_connection_limit(struct mgmt_request *r)
@@ -266,6 +277,11 @@ static const struct mgmt_op ops[] = {
      .run = check_in_service,
      .help = "Fails while the node starts or is in maintenance mode.",
      .access = MGMT_ANYONE,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "check_host_errors",
+     .run = check_host_errors,
+     .help = "Fails while the node keeps failing to open, read or create a file, or is short of a resource.",
+     .access = MGMT_MONITORING,
      .flags = MGMT_BEFORE_READY},
     {.name = "check_connection_limit",
      .run = check_connection_limit,

@@ -94,3 +94,4 @@ void doctor_check_links(struct doctor *d);
 // local_health.c: the certificates that this node uses, with the seconds until each begins and ends. New
 // array.
 json_t *local_certificates(struct mgmt *c);
+json_t *local_host_trouble(void);  // JSON null if there is none.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // doctor's rules for nodes: their membership, memory, disks and certificates.
 #include "node/alarm/alarms.h"
+#include "node/base/host_trouble.h"
 #include "node/broker/level_hold.h"
 #include "node/broker/users.h"
 #include "node/cluster/cluster.h"
@@ -207,6 +208,23 @@ static bool check_host(struct doctor *d, const char *node, json_t *findings)
     return lacks_inodes;
 }
 
+static void check_host_trouble(struct doctor *d, const char *node, json_t *trouble, bool is_full)
+{
+    if (!json_is_object(trouble) || (is_full && json_is_true(json_object_get(trouble, "is_space")))) {
+        return;
+    }
+    struct finding f = {.severity = SEVERITY_CRITICAL, .check = CHECK_HOST_TROUBLE, .node = node};
+    if (json_is_true(json_object_get(trouble, "is_shortage"))) {
+        f.advice = "raise that limit or free what has run out; the node then goes on by itself";
+    } else {
+        f.advice =
+            "check that volume, its permissions and the kernel's log, and keep the files; the node goes "
+            "on by itself once it can use them";
+    }
+    doctor_report(d, f, "%s has been retrying for %.0f s: %s.", node, number_at(trouble, "lasted_ms") / 1000,
+                  text_at(trouble, "text"));
+}
+
 static void check_unused_data(struct doctor *d, const char *node, json_t *folders)
 {
     for (size_t i = 0; i < json_array_size(folders); i++) {
@@ -281,7 +299,8 @@ void doctor_check_waiting(struct doctor *d, const char *why)
     struct mgmt *c = d->request->mgmt;
     const struct peer_info refuser = find_refuser(d);
     struct finding f = waiting_finding(d, why, &refuser);
-    if (f.last_resort && hears_a_member(d)) {
+    struct host_trouble passing;
+    if (f.last_resort && (hears_a_member(d) || host_trouble_find_lasting(&passing))) {
         json_decref(f.last_resort);
         f.last_resort = NULL;
     }
@@ -291,6 +310,9 @@ void doctor_check_waiting(struct doctor *d, const char *why)
         json_t *certificates = local_certificates(c);
         check_certificates(d, c->config.node_name, certificates);
         json_decref(certificates);
+        json_t *trouble = local_host_trouble();
+        check_host_trouble(d, c->config.node_name, trouble, f.check == CHECK_DISK);
+        json_decref(trouble);
     }
 }
 
@@ -424,7 +446,9 @@ static void check_node(struct doctor *d, const char *node)
     check_state(d, n, node, status);
     check_memory(d, node, status, alarms & ALARM_MEMORY);
     const bool lacks_inodes = check_host(d, node, json_object_get(facts, "host_findings"));
-    if (!check_space(d, node, status, (alarms & ALARM_DISK) && !lacks_inodes) && !lacks_inodes) {
+    const bool is_full = check_space(d, node, status, (alarms & ALARM_DISK) && !lacks_inodes) || lacks_inodes;
+    check_host_trouble(d, node, json_object_get(facts, "host_trouble"), is_full);
+    if (!is_full) {
         check_stall(d, node, status, facts);
     }
     if (json_is_true(json_object_get(facts, "has_failed_disk"))) {

@@ -5,6 +5,7 @@
 #include "consensus/wal/wal.h"
 #include "node/alarm/host_probe.h"
 #include "node/alarm/monitor.h"
+#include "node/base/host_trouble.h"
 #include "node/base/mem.h"
 #include "node/base/units.h"
 #include "node/cluster/cluster.h"
@@ -45,6 +46,16 @@ json_t *local_certificates(struct mgmt *c)
         }
     }
     return all.rows;
+}
+
+json_t *local_host_trouble(void)
+{
+    struct host_trouble t;
+    if (!host_trouble_find_lasting(&t)) {
+        return json_null();
+    }
+    return json_pack("{s:o, s:I, s:b, s:b}", "text", json_text(t.text), "lasted_ms", (json_int_t)t.lasted_ms,
+                     "is_shortage", t.rc != RC_INACCESSIBLE, "is_space", t.rc == RC_NO_SPACE);
 }
 
 static void add_peer(void *ctx, const struct peer_info *p)
@@ -159,6 +170,7 @@ static void answer(void *ctx)
     }
     json_object_set_new(facts, "unused_data", unused);
     json_object_set_new(facts, "host_findings", h->host_findings);
+    json_object_set_new(facts, "host_trouble", local_host_trouble());
     json_object_set_new(facts, "peers", peers_json(c));
     json_object_set_new(facts, "strangers", strangers_json(c));
     json_object_set_new(facts, "alarms_raised_by_hand",

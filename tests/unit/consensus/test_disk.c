@@ -293,7 +293,7 @@ START_TEST(the_root_is_made_with_its_parents)
 }
 END_TEST
 
-// A write beyond the limit of file sizes fails with EFBIG: an error like EIO as far as we are concerned.
+// A write beyond the limit of file sizes is only a shortage. One to a file that is open for reading fails.
 START_TEST(after_a_failed_write_the_real_disk_refuses_everything)
 {
     struct disk_file *f;
@@ -303,9 +303,14 @@ START_TEST(after_a_failed_write_the_real_disk_refuses_everything)
     struct rlimit limit = {.rlim_cur = 100000, .rlim_max = RLIM_INFINITY};
     ck_assert_int_eq(setrlimit(RLIMIT_FSIZE, &limit), 0);
     struct iovec iov = {.iov_base = dir, .iov_len = 10};
-    ck_assert_int_eq(real->writev(f, &iov, 1, 200000), RC_IO);
+    ck_assert_int_eq(real->writev(f, &iov, 1, 200000), RC_NO_SPACE);
     limit.rlim_cur = RLIM_INFINITY;
     ck_assert_int_eq(setrlimit(RLIMIT_FSIZE, &limit), 0);
+    ck_assert(!real->failed);
+    struct disk_file *read_only;
+    ck_assert_int_eq(real->open(real, "f", DISK_READ, &read_only), RC_OK);
+    ck_assert_int_eq(real->writev(read_only, &iov, 1, 0), RC_IO);
+    real->close(read_only);
     ck_assert(real->failed);
     ck_assert_int_eq(real->writev(f, &iov, 1, 0), RC_IO);
     ck_assert_int_eq(real->sync(f), RC_IO);

@@ -39,10 +39,16 @@ static void teardown(void)
     ck_assert_int_eq(system(command), 0);
 }
 
+static enum rc start(struct disk *d, const char *name, struct identity *id)
+{
+    TRY(identity_open(d, name, env_system_random, id));
+    return identity_write(d, id);
+}
+
 static struct identity open_ok(void)
 {
     struct identity id;
-    ck_assert_int_eq(identity_open(disk, "n1@h", env_system_random, &id), RC_OK);
+    ck_assert_int_eq(start(disk, "n1@h", &id), RC_OK);
     return id;
 }
 
@@ -98,7 +104,7 @@ END_TEST
 START_TEST(a_directory_of_another_node_is_refused)
 {
     struct identity id = open_ok();
-    ck_assert_int_eq(identity_open(disk, "n2@h", env_system_random, &id), RC_CONFLICT);
+    ck_assert_int_eq(start(disk, "n2@h", &id), RC_CONFLICT);
     id = open_ok();
     ck_assert_uint_eq(id.incarnation, 2);  // The refused start changed nothing.
 }
@@ -117,12 +123,12 @@ START_TEST(any_flipped_bit_and_any_cut_of_the_file_is_damage_and_not_blankness)
         f = file_open("identity", "w");
         ck_assert_uint_eq(fwrite(bytes, 1, len, f), len);
         fclose(f);
-        ck_assert_int_eq(identity_open(disk, "n1@h", env_system_random, &id), RC_CORRUPT);
+        ck_assert_int_eq(start(disk, "n1@h", &id), RC_CORRUPT);
         bytes[i] ^= 0x10;
         f = file_open("identity", "w");
         ck_assert_uint_eq(fwrite(bytes, 1, i, f), i);
         fclose(f);
-        ck_assert_int_eq(identity_open(disk, "n1@h", env_system_random, &id), RC_CORRUPT);
+        ck_assert_int_eq(start(disk, "n1@h", &id), RC_CORRUPT);
     }
 }
 END_TEST
@@ -136,7 +142,7 @@ START_TEST(a_directory_with_logs_but_no_identity_is_damage_and_not_blank)
     snprintf(path, sizeof(path), "%s/identity", root);
     ck_assert_int_eq(unlink(path), 0);
     fclose(file_open("wal/00000001.wal", "w"));
-    ck_assert_int_eq(identity_open(disk, "n1@h", env_system_random, &id), RC_CORRUPT);
+    ck_assert_int_eq(start(disk, "n1@h", &id), RC_CORRUPT);
 }
 END_TEST
 
@@ -160,7 +166,7 @@ START_TEST(every_start_raises_the_incarnation_on_a_disk_that_is_full_to_the_last
     struct sim_disk *s = sim_disk_create();
     struct identity id = {0};
     for (uint64_t i = 1; i < 8; i++) {
-        ck_assert_int_eq(identity_open(sim_disk_base(s), "n1@h", env_system_random, &id), RC_OK);
+        ck_assert_int_eq(start(sim_disk_base(s), "n1@h", &id), RC_OK);
         ck_assert_uint_eq(id.incarnation, i);
         fill(s);
         sim_disk_kill(s);
@@ -174,16 +180,16 @@ START_TEST(a_start_without_a_spare_on_a_full_disk_leaves_the_identity_as_it_was)
     struct sim_disk *s = sim_disk_create();
     struct disk *d = sim_disk_base(s);
     struct identity id = {0};
-    ck_assert_int_eq(identity_open(d, "n1@h", env_system_random, &id), RC_OK);
+    ck_assert_int_eq(start(d, "n1@h", &id), RC_OK);
     ck_assert_int_eq(d->unlink(d, "identity.spare"), RC_OK);
     ck_assert_int_eq(d->sync_dir(d, "."), RC_OK);
     fill(s);
     for (int i = 0; i < 3; i++) {
-        ck_assert_int_eq(identity_open(d, "n1@h", env_system_random, &id), RC_NO_SPACE);
+        ck_assert_int_eq(start(d, "n1@h", &id), RC_NO_SPACE);
         ck_assert(!d->failed);
     }
     sim_disk_set_budget(s, UINT64_MAX);
-    ck_assert_int_eq(identity_open(d, "n1@h", env_system_random, &id), RC_OK);
+    ck_assert_int_eq(start(d, "n1@h", &id), RC_OK);
     ck_assert_uint_eq(id.incarnation, 2);
     ck_assert(sim_disk_exists(s, "identity.spare"));
     sim_disk_destroy(s);
@@ -198,19 +204,19 @@ START_TEST(an_incarnation_that_was_told_is_never_told_again_over_power_failures_
     rng_seed(&rng, (uint64_t)_i + 1);
     struct identity id = {0};
     uint64_t told = 0;
-    ck_assert_int_eq(identity_open(sim_disk_base(s), "n1@h", env_system_random, &id), RC_OK);
+    ck_assert_int_eq(start(sim_disk_base(s), "n1@h", &id), RC_OK);
     told = id.incarnation;
     fill(s);
     for (int i = 0; i < 20; i++) {
         sim_disk_crash_after(s, rng_below(&rng, 10));
-        if (identity_open(sim_disk_base(s), "n1@h", env_system_random, &id) == RC_OK) {
+        if (start(sim_disk_base(s), "n1@h", &id) == RC_OK) {
             ck_assert_uint_gt(id.incarnation, told);
             told = id.incarnation;
         }
         sim_disk_crash(s, &rng);
     }
     sim_disk_set_budget(s, UINT64_MAX);
-    ck_assert_int_eq(identity_open(sim_disk_base(s), "n1@h", env_system_random, &id), RC_OK);
+    ck_assert_int_eq(start(sim_disk_base(s), "n1@h", &id), RC_OK);
     ck_assert_uint_gt(id.incarnation, told);
     sim_disk_destroy(s);
 }

@@ -473,7 +473,7 @@ static enum rc unreadable_open(struct disk *d, const char *path, int flags, stru
 
 static enum rc unreadable_read(struct disk_file *f, uint64_t offset, void *to, size_t len, size_t *got)
 {
-    return f == unreadable.file ? RC_IO : unreadable.real.read(f, offset, to, len, got);
+    return f == unreadable.file ? RC_INACCESSIBLE : unreadable.real.read(f, offset, to, len, got);
 }
 
 static void unreadable_close(struct disk_file *f)
@@ -482,7 +482,7 @@ static void unreadable_close(struct disk_file *f)
     unreadable.real.close(f);
 }
 
-START_TEST(a_segment_that_cannot_be_read_at_the_start_costs_its_group_its_memory_and_not_the_node)
+START_TEST(a_segment_that_cannot_be_read_at_one_start_is_whole_at_the_next)
 {
     append_many(&fx, 1, 1, 300, 10);
     request_snapshot(1, 10);
@@ -490,15 +490,19 @@ START_TEST(a_segment_that_cannot_be_read_at_the_start_costs_its_group_its_memory
     append_many(&fx, 2, 1, 50, 3);
     settle(&fx);
     segment_path(log_of(&fx, 1)->snapshot->segment->seq, true, unreadable.path);
+    const struct store_config config = fx.store->config;
     fixture_close(&fx);
     struct disk *d = sim_disk_base(fx.disk);
     unreadable.real = *d;
     d->open = unreadable_open;
     d->read = unreadable_read;
     d->close = unreadable_close;
+    struct wal_report report;
+    ck_assert_int_eq(store_open(&config, NULL, NULL, &report, &fx.store), RC_INACCESSIBLE);
+    *d = unreadable.real;
     fixture_open(&fx);
-    ck_assert_ptr_nonnull(fx.store);
-    ck_assert(fx.found[1].is_amnesiac);
+    ck_assert(!fx.found[1].is_amnesiac);
+    ck_assert_uint_eq(fx.found[1].snapshot_index, 10);
     ck_assert_uint_eq(fx.found[2].last, 3);
     ck_assert(!fx.found[2].is_amnesiac);
 }
@@ -634,7 +638,7 @@ int main(void)
     tcase_add_test(t, the_log_is_cut_only_when_the_snapshot_is_durable);
     tcase_add_test(t, nothing_of_the_memtable_is_left_after_an_install);
     tcase_add_test(t, a_mark_that_is_laid_down_again_may_be_lost_again);
-    tcase_add_test(t, a_segment_that_cannot_be_read_at_the_start_costs_its_group_its_memory_and_not_the_node);
+    tcase_add_test(t, a_segment_that_cannot_be_read_at_one_start_is_whole_at_the_next);
     tcase_add_test(t, a_place_that_no_piece_begins_at_is_refused_and_is_no_damage);
     tcase_add_test(t, a_damaged_piece_is_refused_and_leaves_the_log_as_it_was);
     tcase_add_loop_test(t, an_installed_snapshot_that_is_lost_with_its_segment_makes_the_group_amnesiac, 0, 2);
