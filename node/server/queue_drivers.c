@@ -16,7 +16,8 @@ enum rc drivers_start(struct node *n, void (*give_back)(void *ctx, uint32_t work
     uint64_t random;
     env_system_random(&random, sizeof(random));
     if (!n->cluster.is_lost) {  // It runs no queue, and must leave their files as they are.
-        queue_node_start(&n->drivers.all, n->cluster.disk, n->workers_count, n->descriptors.plan.streams, random);
+        queue_node_start(&n->drivers.all, n->cluster.disk, n->workers_count, n->descriptors.plan.streams,
+                         random);
     }
     struct executor_config config = {
         .name = "stream-write", .submitters = n->workers_count, .give_back = give_back, .ctx = n};

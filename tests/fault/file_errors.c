@@ -69,7 +69,7 @@ static bool fails(const char *call, enum kind kind, int fd, const char *name)
     return true;
 }
 
-#define REAL(call) ((__typeof__(&call))dlsym(RTLD_NEXT, #call))
+#define REAL(call) ((__typeof__(&(call)))dlsym(RTLD_NEXT, #call))
 #define WRAP(type, call, kind, fd, name, parameters, ...)                                                    \
     type call parameters                                                                                     \
     {                                                                                                        \

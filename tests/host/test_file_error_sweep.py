@@ -2,7 +2,7 @@
 
 The operation fails once, or all fail for a while from it on. Unless a write or sync has failed, the node
 either refuses to start and changes nothing, or finishes the workload. After a healthy restart it has every
-confirmed message. SWEEP_SEED chooses the sample, and SWEEP_STEP=k thins the whole sweep to every kth operation.
+confirmed message. SWEEP_SEED chooses the sample, and SWEEP_STEP=k thins the sweep to every kth operation.
 """
 import contextlib
 import errno
@@ -181,5 +181,6 @@ def test_every_operation(library, error):
         count = max(one.run_case(error, 0, 0) for one in subjects)  # It varies a little with timing.
         print(f"# {count} operations can fail with {error}")
         numbers = range(1, count + 1, int(os.environ.get("SWEEP_STEP", 1)))
-        runs = [pool.submit(one.failures, error, numbers[at::NODES_AT_ONCE]) for at, one in enumerate(subjects)]
+        runs = [pool.submit(one.failures, error, numbers[at::NODES_AT_ONCE])
+                for at, one in enumerate(subjects)]
         assert not [failure for run in runs for failure in run.result()]

@@ -135,7 +135,8 @@ def test_the_advice_for_a_lost_identity_file_keeps_the_data(nodes, damage):
     queues.check("n1")
 
 
-@pytest.mark.parametrize("cause", ["Input/output error", pytest.param("not be mounted", marks=pytest.mark.long)])
+@pytest.mark.parametrize("cause", ["Input/output error",
+                                   pytest.param("not be mounted", marks=pytest.mark.long)])
 def test_consumers_outlast_segments_that_cannot_be_read(nodes, errors, cause):
     queues = backlog(nodes)
     trouble = errors.failing(Path(nodes.root, "n1", "seg"), READ, errno.EIO)
