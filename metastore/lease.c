@@ -4,6 +4,8 @@
 // The leader grants the lease with its answer to a fence. Until it ends, nothing is committed that is not in
 // this node's log (consensus/raft/lease.c). So a worker that has seen the whole log is up to date. The end of
 // the log is published before an entry is acknowledged, and therefore before anybody can see its effect.
+//
+// The only member of a cluster needs no lease, because nobody can have seen a change that it has not applied.
 #include "metastore/metastore_internal.h"
 #include "node/base/feature.h"
 #include "node/base/minmax.h"
@@ -14,6 +16,16 @@ void lease_log_ends(void *ctx, uint64_t last)
 {
     struct metastore *m = ctx;
     atomic_store(&m->shared_log_end, last);
+}
+
+// This runs in every turn. A node that joins needs several turns of this one before it can answer a client.
+void lease_note_status(struct metastore *m, const struct consensus_status *status)
+{
+    const bool is_alone = host_uses_leases(m->host) && status->role == ROLE_LEADER && status->is_ready &&
+                          status->config->count == 1;
+    if (is_alone != atomic_load(&m->shared_is_alone)) {
+        atomic_store(&m->shared_is_alone, is_alone);
+    }
 }
 
 // A node of an older release would vote without mentioning the lease.
@@ -40,6 +52,9 @@ static void renewed(void *ctx, const struct meta_result *r)
 bool metastore_is_proven_current(struct metastore *m, uint32_t worker)
 {
     const struct worker *w = &m->workers[worker];
+    if (atomic_load(&m->shared_is_alone)) {
+        return w->is_loaded && w->seen >= atomic_load(&m->shared_applied);
+    }
     // The lease must cover the moment at which the end of the log is read, so the order matters.
     const uint64_t until = atomic_load(&m->shared_lease_until);
     const uint64_t log_end = atomic_load(&m->shared_log_end);

@@ -190,6 +190,7 @@ static void on_job(void *ctx, struct meta_job *j)
 {
     struct metastore *m = ctx;
     m->applied = j->index;
+    atomic_store(&m->shared_applied, j->index);
     m->clock_ms = j->clock_ms > m->clock_ms ? j->clock_ms : m->clock_ms;
     m->nodes = j->nodes;
     m->bytes = j->bytes;
@@ -291,6 +292,7 @@ uint64_t metastore_turn(struct metastore *m)
         struct consensus_status st;
         group_status(m->group, &st);
         metastore_commit_heard(m, st.commit);
+        lease_note_status(m, &st);
     }
     list_each(i, &m->sent)
     {

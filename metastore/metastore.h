@@ -101,8 +101,8 @@ void metastore_fence(struct metastore *m, uint32_t worker, uint32_t timeout_ms, 
 // command of the cluster waits for this node too.
 void metastore_fence_for_lease(struct metastore *m, uint32_t worker, uint32_t timeout_ms, meta_done_fn *done,
                                void *ctx);
-// On that worker. True if a lease proves that its projections contain everything committed before the call, so that no
-// fence is needed. It renews a lease that is about to end.
+// On that worker. True if its projections are proven to contain every change that any worker of any node had seen before the
+// call, so that no fence is needed. It renews a lease that is about to end.
 bool metastore_is_proven_current(struct metastore *m, uint32_t worker);
 // Any thread: another node knows that this much is committed (its beat says so).
 void metastore_commit_heard(struct metastore *m, uint64_t commit);

@@ -69,6 +69,9 @@ struct metastore {
     _Atomic uint64_t shared_lease_until;  // Monotonic time.
     _Atomic uint64_t shared_log_end;      // The last index in this node's log.
     _Atomic bool shared_is_renewing;
+    // Worker 0 writes these too, and they are sequentially consistent.
+    _Atomic bool shared_is_alone;     // This node is the only member, and has applied what it had before its start.
+    _Atomic uint64_t shared_applied;  // It is raised before any worker is told of the change.
 
     // Worker 0.
     struct host *host;
@@ -113,6 +116,7 @@ void requests_stamps_begin(struct metastore *m);     // It leads now.
 
 // lease.c, worker 0.
 void lease_log_ends(void *ctx, uint64_t last);
+void lease_note_status(struct metastore *m, const struct consensus_status *status);
 bool lease_is_possible(const struct metastore *m);
 void lease_granted(struct metastore *m, uint64_t asked_at, uint64_t duration_ns);
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The life of a connection: its states, a peer that hangs up, and the ways in which it ends.
 #include "node/connection/parts.h"
+#include "node/connection/routes.h"
 
 // A transaction may always have this much, however many others there are.
 enum { SMALL_TRANSACTION_BYTES = 64 << 10 };
@@ -210,6 +211,7 @@ void connection_deinit(struct connection *c)
 {
     release(c);
     list_remove(&c->due_link);
+    connection_end_route_wait(c);
 }
 
 // A transaction cannot be held back, because only its commit frees its memory.

@@ -163,6 +163,9 @@ struct connection {
     uint64_t unfinished_bytes;  // See connection_keep_unfinished.
     uint64_t partial_mark;      // The length of the unfinished messages when they last made progress.
 
+    uint64_t route_bytes;                // Publishes within so many bytes of the input may be routed,
+    struct connection_wait *route_wait;  // after this wait, unless it is NULL (routes.c). Owned.
+
     struct buf out;     // The protocol appends to this, and then calls connection_send.
     size_t out_pos;     // The bytes before this were taken.
     uint64_t out_gone;  // How many bytes were in `out` before those that are there now.

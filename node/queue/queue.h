@@ -369,8 +369,12 @@ struct queue_hooks {
     void (*forwarder_close)(void *forwarder);
     // Publishes nothing. NULL: every message has one target, which is reachable.
     struct queue_routed (*route)(void *forwarder, const struct stored_message *m);
+    // A message is routed only once the barrier that began after its death has passed. Barrier 0 has always passed. If the
+    // second hook returns false, `wake` is called later with the forwarder's `done_ctx`. NULL: no message waits.
+    uint64_t (*route_barrier)(void *forwarder);
+    bool (*may_route)(void *forwarder, uint64_t barrier, void (*wake)(void *done_ctx));
     // Starts a read barrier of the metadata store, which ends with a later call of queue_service_barrier_done. NULL: this
-    // node's policies and bindings are always current.
+    // node's policies are always current.
     void (*read_barrier)(void *ctx);
     // Whether the sender of a message with `repeat` may still publish it again, by the metadata that this worker has. The
     // sender commits that to the metadata store before it publishes. NULL: it may not.

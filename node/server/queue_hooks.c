@@ -76,6 +76,8 @@ void queue_hooks_attach(struct node_worker *w)
         .forward = dead_letter_forward,
         .forwarder_close = dead_letter_close,
         .route = dead_letter_route,
+        .route_barrier = dead_letter_barrier,
+        .may_route = dead_letter_may_route,
         .read_barrier = read_barrier,
         .is_in_doubt = is_in_doubt,
         .header_bytes_max = most > MESSAGE_COUNTS_BYTES_MAX ? most - MESSAGE_COUNTS_BYTES_MAX : 0,

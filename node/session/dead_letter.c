@@ -43,6 +43,8 @@ struct forwarder {
     struct map letters;  // By token.
     struct map targets;  // By group.
     uint32_t trim_at;
+    struct route_wait route_wait;
+    void (*wake)(void *ctx);  // Ends that wait.
 };
 
 // ---- outcomes ----
@@ -190,6 +192,29 @@ static enum queue_reach reach_of(const struct forwarder *f, const struct broker_
 {
     const enum queue_reach reach = queue_reach_of(f->service->config.queues, q->target);
     return reach == QUEUE_AWAITED && !q->is_durable ? QUEUE_UNREACHABLE : reach;
+}
+
+uint64_t dead_letter_barrier(void *forwarder)
+{
+    const struct forwarder *f = forwarder;
+    return route_barrier_begin(f->service);
+}
+
+static void on_barrier(struct route_wait *w)
+{
+    const struct forwarder *f = container_of(w, struct forwarder, route_wait);
+    f->wake(f->ctx);
+}
+
+bool dead_letter_may_route(void *forwarder, uint64_t barrier, void (*wake)(void *ctx))
+{
+    struct forwarder *f = forwarder;
+    if (route_barrier_has_passed(f->service, barrier)) {
+        return true;
+    }
+    f->wake = wake;
+    route_barrier_wait(f->service, &f->route_wait, on_barrier);
+    return false;
 }
 
 struct queue_routed dead_letter_route(void *forwarder, const struct stored_message *m)
@@ -356,6 +381,7 @@ void *dead_letter_open(struct session_service *s, struct span vhost, queue_forwa
     struct forwarder *f = mem_alloc(sizeof(*f));
     *f = (struct forwarder){.service = s, .done = done, .ctx = ctx, .trim_at = TARGETS_KEPT};
     buf_span_bytes(&f->vhost, vhost);
+    list_init(&f->route_wait.link);
     map_init_keyed(&f->letters);
     map_init_keyed(&f->targets);
     return f;
@@ -372,6 +398,7 @@ void dead_letter_close(void *forwarder)
     for (struct letter *l; (l = map_next(&f->letters, &pos, NULL, NULL)) != NULL;) {
         letter_free(f, l);
     }
+    list_remove(&f->route_wait.link);
     map_deinit(&f->letters);
     map_deinit(&f->targets);
     buf_deinit(&f->vhost);

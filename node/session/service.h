@@ -7,6 +7,7 @@
 #include "node/session/publisher_shared.h"
 #include "node/session/relay.h"
 #include "node/session/relay_route.h"
+#include "node/session/route_barrier.h"
 
 struct queue_publish;
 
@@ -47,6 +48,7 @@ struct session_service {
     uint64_t cut_at;            // Since when the node has been cut off from another, or 0.
     struct list awaiting;       // publisher_queue.awaiting_link: they may have publishes without an outcome.
 
+    struct route_barriers route_barriers;
     struct courier courier;
     struct admissions admissions;
     struct session_relay relay;        // Zeroed unless it was set.

@@ -70,9 +70,7 @@ struct session_service_config {
     const struct auth_backend *const *auth_backends;
     enum session_stamp timestamp;     // The timestamp property and the header timestamp_in_ms.
     enum session_stamp routing_node;  // The header x-routed-by.
-    // Whether this worker's projection has everything that is known to be committed. NULL means always.
-    bool (*is_current)(void *ctx);
-    uint32_t (*level)(void *ctx);  // The cluster's enum cluster_level. NULL means our own.
+    uint32_t (*level)(void *ctx);     // The cluster's enum cluster_level. NULL means our own.
     void *ctx;
 };
 struct session_service *session_service_create(const struct session_service_config *config);

@@ -134,3 +134,5 @@ const struct link_request *end_asked(const struct link_end *end);
 void end_deliver(struct link_end *end, const struct link_message *m, bool is_redelivered);
 // Numbers that have an outcome already, or were never used, are passed over.
 void end_confirm(struct link_end *end, uint64_t first, uint64_t last, enum link_outcome outcome);
+// Copies the bytes of the spans to `to`, one behind the other, and points the spans at the copies.
+void end_copy_spans(struct span *const *spans, size_t count, uint8_t *to);

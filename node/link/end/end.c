@@ -30,6 +30,17 @@ static struct span copy_of(struct span s)
     return span_of(mem_strndup(s.len > 0 ? (const void *)s.ptr : "", s.len), s.len);
 }
 
+void end_copy_spans(struct span *const *spans, size_t count, uint8_t *to)
+{
+    for (size_t i = 0; i < count; i++) {
+        if (spans[i]->len > 0) {
+            memcpy(to, spans[i]->ptr, spans[i]->len);
+        }
+        spans[i]->ptr = to;
+        to += spans[i]->len;
+    }
+}
+
 bool end_is_amqp10_message(struct span bytes)
 {
     struct amqp10_sections sections;
@@ -360,14 +371,7 @@ void link_end_request(struct link_end *end, const struct link_request *request, 
     struct span *const spans[] = {&copy.name, &copy.source, &copy.key, &copy.arguments, &copy.guard};
     struct queued_request *q = mem_alloc(sizeof(*q) + copy.name.len + copy.source.len + copy.key.len +
                                          copy.arguments.len + copy.guard.len);
-    uint8_t *at = (uint8_t *)(q + 1);
-    for (size_t i = 0; i < sizeof(spans) / sizeof(spans[0]); i++) {
-        if (spans[i]->len > 0) {
-            memcpy(at, spans[i]->ptr, spans[i]->len);
-        }
-        spans[i]->ptr = at;
-        at += spans[i]->len;
-    }
+    end_copy_spans(spans, sizeof(spans) / sizeof(spans[0]), (uint8_t *)(q + 1));
     *q = (struct queued_request){.request = copy, .done = done, .ctx = ctx};
     list_add_tail(&end->requests, &q->link);
     end_wake(end);

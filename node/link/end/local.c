@@ -221,6 +221,8 @@ static void *start(struct link_end *end)
     struct local_end *l = mem_zalloc(sizeof(*l));
     l->end = end;
     map_init_u64(&l->consumers);
+    list_init(&l->waiting);
+    list_init(&l->route_wait.link);
     table_put_string(&l->client_properties, "connection_name", end->config.name);
     session_init(&l->session, end->ends->config.sessions, &PROTOCOL,
                  &(struct client_peer){.is_loopback = end_is_privileged(end)});
@@ -237,6 +239,7 @@ static uint64_t run(void *driver, uint64_t now_ns)
         l->has_begun = true;
         log_in(l);
     }
+    local_waiting_run(l);
     return UINT64_MAX;
 }
 
@@ -250,6 +253,7 @@ static void free_driver(void *driver)
 {
     struct local_end *l = driver;
     topology_abandon(&l->call);
+    local_waiting_deinit(l);
     local_messages_deinit(l);
     topology_release(NULL, &l->session, NULL);
     session_deinit(&l->session);

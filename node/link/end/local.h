@@ -6,6 +6,7 @@
 #include "node/link/end/driver.h"
 #include "node/session/admission.h"
 #include "node/session/publisher.h"
+#include "node/session/route_barrier.h"
 #include "node/session/subscription.h"
 #include "node/session/topology.h"
 
@@ -35,7 +36,24 @@ struct local_end {
     struct publisher *publisher;
     struct number_set unroutable;  // Mandatory publishes without a route, until the publisher confirms them.
     bool is_full, trusts_user_id;
+
+    struct list waiting;  // The publishes that wait for a barrier, oldest first.
+    uint64_t waiting_bytes;
+    struct route_wait route_wait;
 };
+
+// The arguments of local_publish.
+struct local_publish {
+    struct link_message message;
+    uint64_t number;
+    bool is_mandatory;
+};
+
+// local_waiting.c
+void local_waiting_add(struct local_end *l, const struct local_publish *p, uint64_t barrier);  // Copies it.
+bool local_waiting_is_full(const struct local_end *l);
+void local_waiting_run(struct local_end *l);  // Sends those whose barrier has passed.
+void local_waiting_deinit(struct local_end *l);
 
 // local_messages.c
 void local_consume(struct local_end *l, const struct broker_queue *q, const struct link_request *r);
@@ -45,4 +63,5 @@ void local_messages_deinit(struct local_end *l);
 void local_settle(void *driver, struct number_range tags, enum link_settle how);
 void local_pause_changed(void *driver);
 void local_publish(void *driver, const struct link_message *m, uint64_t number, bool is_mandatory);
+void local_send(struct local_end *l, const struct local_publish *p);  // Routes it now, or fails the end.
 enum link_pressure local_pressure(const void *driver);

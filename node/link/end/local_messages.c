@@ -2,6 +2,7 @@
 // The messages of an end in this cluster: its consumers and its publisher (local.h).
 #include "node/base/reply_code.h"
 #include "node/link/end/local.h"
+#include "node/session/publisher_queue.h"
 #include "proto/amqp10/sections.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -251,12 +252,9 @@ static void on_rate_allows(void *ctx)
     end_wake(l->end);
 }
 
-void local_publish(void *driver, const struct link_message *m, uint64_t number, bool is_mandatory)
+void local_send(struct local_end *l, const struct local_publish *p)
 {
-    struct local_end *l = driver;
-    if (!l->publisher) {
-        start_publisher(l);
-    }
+    const struct link_message *m = &p->message;
     struct publication publication;
     struct publish_result result;
     struct session_error error;
@@ -269,16 +267,46 @@ void local_publish(void *driver, const struct link_message *m, uint64_t number, 
         end_fail(l->end, error.code, "%s", error.text);
         return;
     }
-    assert(result.number == (l->end->config.confirms ? number : 0));
-    if (l->session.admission) {
-        admission_charge_and_wait(l->session.admission, 1, m->header.len + m->body.len, on_rate_allows, l);
-    }
+    assert(result.number == (l->end->config.confirms ? p->number : 0));
     if (result.routed == 0) {
-        metrics_client(LOCAL_METRICS, is_mandatory ? METRIC_UNROUTABLE_RETURNED : METRIC_UNROUTABLE_DROPPED,
-                       1);
-        if (is_mandatory) {
-            number_set_add(&l->unroutable, number);
+        metrics_client(LOCAL_METRICS,
+                       p->is_mandatory ? METRIC_UNROUTABLE_RETURNED : METRIC_UNROUTABLE_DROPPED, 1);
+        if (p->is_mandatory) {
+            number_set_add(&l->unroutable, p->number);
         }
+    }
+}
+
+// A message that is going to be refused must fail the end before it waits. Otherwise it would be charged to
+// the rates, and without confirms it would be acknowledged at its source.
+static bool may_publish(struct local_end *l, const struct link_message *m)
+{
+    struct publication publication;
+    struct publisher_route route;
+    struct session_error error;
+    if (!prepare(l, m, &publication, &error) ||
+        publisher_route(l->publisher, &publication, &route, &error) != PUBLISH_OK) {
+        end_fail(l->end, error.code, "%s", error.text);
+        return false;
+    }
+    return true;
+}
+
+void local_publish(void *driver, const struct link_message *m, uint64_t number, bool is_mandatory)
+{
+    struct local_end *l = driver;
+    if (!l->publisher) {
+        start_publisher(l);
+    }
+    const struct local_publish p = {.message = *m, .number = number, .is_mandatory = is_mandatory};
+    const uint64_t barrier = route_barrier_begin(l->session.service);
+    if (barrier == 0 && list_is_empty(&l->waiting)) {
+        local_send(l, &p);
+    } else if (may_publish(l, m)) {
+        local_waiting_add(l, &p, barrier);
+    }
+    if (l->session.admission && !end_has_failed(l->end)) {
+        admission_charge_and_wait(l->session.admission, 1, m->header.len + m->body.len, on_rate_allows, l);
     }
 }
 
@@ -287,6 +315,9 @@ enum link_pressure local_pressure(const void *driver)
     const struct local_end *l = driver;
     if (session_service_alarms(l->session.service) != 0 || admission_is_held(l->session.admission)) {
         return LINK_BLOCKED;
+    }
+    if (local_waiting_is_full(l)) {
+        return LINK_FULL;
     }
     return l->is_full || admission_is_throttled(l->session.admission) ? LINK_FULL : LINK_WRITABLE;
 }

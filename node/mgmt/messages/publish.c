@@ -9,6 +9,7 @@
 #include "node/mgmt/messages/properties.h"
 #include "node/session/admission.h"
 #include "node/session/publisher.h"
+#include "node/session/route_barrier.h"
 #include <stdlib.h>
 
 struct publish {
@@ -202,22 +203,44 @@ static void publish_message(struct mgmt_request *r, struct admission_gate *admis
     json_decref(body);
 }
 
-static void on_current(void *ctx, const struct broker_result *result)
+// A request that waits until this node knows the bindings that were made through others.
+struct unrouted {
+    struct mgmt_request *request;
+    struct session_service *sessions;
+    uint64_t barrier;
+    struct route_wait wait;
+    struct mgmt_timer timer;
+};
+
+static void on_barrier_timeout(void *ctx)
 {
-    (void)result;
-    struct mgmt_request *r = ctx;
-    if (request_left_ms(r) > 0) {
-        struct session_service *sessions = r->mgmt->config.sessions(r->mgmt->config.ctx, 0);
-        publish_message(r, admission_create(sessions, span_str(request_vhost_name(r)), request_user(r)));
-    } else {
-        mgmt_fail(r, RC_BUSY, EXIT_TEMPFAIL, "the message could not be published in time");
+    struct unrouted *u = ctx;
+    mgmt_fail(u->request, RC_BUSY, EXIT_TEMPFAIL, "the message could not be published in time");
+    list_remove(&u->wait.link);
+    free(u);
+}
+
+static void on_barrier(struct route_wait *w)
+{
+    struct unrouted *u = container_of(w, struct unrouted, wait);
+    struct mgmt_request *r = u->request;
+    if (!route_barrier_has_passed(u->sessions, u->barrier)) {
+        route_barrier_wait(u->sessions, w, on_barrier);
+    } else if (request_left_ms(r) > 0) {  // Otherwise the timer is about to answer.
+        mgmt_timer_cancel(&u->timer);
+        publish_message(r, admission_create(u->sessions, span_str(request_vhost_name(r)), request_user(r)));
+        free(u);
     }
 }
 
-// The read barrier shows the bindings that were made through other nodes. It needs no majority.
 static void publish_when_current(struct mgmt_request *r)
 {
-    broker_read_barrier(r->mgmt->broker, on_current, r);
+    struct session_service *sessions = r->mgmt->config.sessions(r->mgmt->config.ctx, 0);
+    struct unrouted *u = mem_alloc(sizeof(*u));
+    *u = (struct unrouted){.request = r, .sessions = sessions, .barrier = route_barrier_begin(sessions)};
+    list_init(&u->wait.link);
+    mgmt_after(r->mgmt, request_left_ms(r), on_barrier_timeout, u, &u->timer);
+    on_barrier(&u->wait);
 }
 
 static const struct mgmt_op ops[] = {

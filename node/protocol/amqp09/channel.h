@@ -127,7 +127,6 @@ struct channel {
     struct list link;             // connection.channel_list, or amqp09.graves
     struct list ready_link;       // amqp09.ready
     struct list held_link;        // connection.held
-    struct list unroutable_link;  // amqp09.unroutable
     struct amqp09_client *connection;
     uint64_t serial;  // Unique in the worker: numbers are reused, serials are not.
     uint16_t number;
@@ -143,7 +142,6 @@ struct channel {
     struct buf body;               // Body bytes so far, unless the body came in one frame,
     size_t body_room;              // behind so much room for what the queue writes in front of a large one,
     uint32_t body_sum;             // and its CRC32C then.
-    uint64_t unroutable_until;     // A complete publish waits for the projection until then; 0: none.
 
     // Waiting
     struct operation *pending;
@@ -291,8 +289,6 @@ void channel_check_unacked(struct channel *ch);
 void channel_publish_method(struct channel *ch, const struct amqp_basic_publish *m);
 void channel_publish_header(struct channel *ch, struct span payload);
 void channel_publish_body(struct channel *ch, struct span payload);
-// Tries an unroutable publish again (projection may have caught up). Called by amqp09_turn_begin.
-void channel_publish_retry(struct channel *ch);
 void channel_content_drop(struct channel *ch);
 void channel_return(struct channel *ch, struct span exchange, struct span key, struct span properties,
                     struct span body);

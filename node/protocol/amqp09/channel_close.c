@@ -46,9 +46,7 @@ static void end_work(struct channel *ch)
     unacked_deinit(&ch->unacked);
     buf_deinit(&ch->held);
     buf_deinit(&ch->body);
-    ch->unroutable_until = 0;
     list_remove(&ch->ready_link);
-    list_remove(&ch->unroutable_link);
 }
 
 void channel_release(struct channel *ch)

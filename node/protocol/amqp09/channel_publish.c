@@ -5,10 +5,8 @@
 // spans into the input until the sessions copy them. Only what is cut off by the end of the input is held
 // (channel_hold), and bodies of several frames are gathered.
 //
-// Two publishes wait: one to an exchange that does not exist, until that is proven (decision 16), and an
-// unroutable one while the projection is known to be behind, for at most 100 ms. Both hold the whole message
-// and the frames behind it. One to a queue's name that is not there waits for the end of the turn in any case: what
-// says that the queue is there may have come with it and not be read yet.
+// A publish to an exchange that does not exist waits until that is proven (decision 16). It holds the whole
+// message and the frames behind it.
 #include "node/base/moves.h"
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
@@ -276,31 +274,6 @@ void channel_publish_again(struct channel *ch)
     complete(ch, body_span(ch), false);
 }
 
-static void wait_for_projection(struct channel *ch, struct span body)
-{
-    struct amqp09 *s = channel_service(ch);
-    keep(ch, body);
-    if (ch->unroutable_until == 0) {
-        ch->unroutable_until = amqp09_later(s, UNROUTABLE_WAIT_MS);
-    }
-    list_add_tail(&s->unroutable, &ch->unroutable_link);
-}
-
-void channel_publish_retry(struct channel *ch)
-{
-    struct amqp09 *s = channel_service(ch);
-    bool is_over = amqp09_now(s) >= ch->unroutable_until || s->shared->is_current(s->shared->ctx);
-    if (!is_over) {
-        list_add_tail(&s->unroutable, &ch->unroutable_link);
-        return;
-    }
-    ch->unroutable_until = 0;
-    complete(ch, body_span(ch), true);
-    if (channel_is_open(ch) && !ch->pending) {
-        channel_go_on_later(ch);
-    }
-}
-
 // ---- publishing ---------------------------------------------------------------------------------
 
 void channel_return(struct channel *ch, struct span exchange, struct span key, struct span properties,
@@ -384,7 +357,6 @@ static void send_message(struct channel *ch, struct queue_publish *m, const stru
 // wait.
 static void complete(struct channel *ch, struct span body, bool is_last_try)
 {
-    const struct session_service_config *shared = channel_service(ch)->shared;
     const struct client_message in = {.exchange = ch->publish.exchange,
                                       .routing_key = ch->publish.routing_key,
                                       .properties = ch->properties,
@@ -415,11 +387,6 @@ static void complete(struct channel *ch, struct span body, bool is_last_try)
         return;
     }
     const bool is_unroutable = !publisher_route_is_routed(&route);
-    if (is_unroutable && !is_last_try && shared->is_current &&
-        (in.exchange.len == 0 || !shared->is_current(shared->ctx))) {
-        wait_for_projection(ch, body);
-        return;
-    }
     const bool is_returned = is_unroutable && ch->publish.mandatory;
     channel_count_own(ch, METRIC_PUBLISH, 1);
     if (is_unroutable && !is_returned) {

@@ -8,6 +8,7 @@
 // after a framing error nothing is looked at any more. In both cases the socket goes after a bounded time
 // (data-plane §1.5).
 #include "node/base/moves.h"
+#include "node/connection/routes.h"
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/log.h"
@@ -410,6 +411,10 @@ static bool take_frame(struct connection *conn, struct span bytes)
         protocol_header(c, bytes.ptr);
     } else if (amqp_frame_open(bytes, &f)) {
         if (connection_needs_admission(conn) && f.type == AMQP_FRAME_HEADER && !amqp09_admit(c, &f)) {
+            return false;
+        }
+        if (f.type == AMQP_FRAME_HEADER && c->state == AMQP09_RUNNING && !connection_may_route(conn)) {
+            amqp09_note_publish(c);  // An alarm is announced without that wait.
             return false;
         }
         frame(c, &f);

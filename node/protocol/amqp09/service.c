@@ -24,7 +24,6 @@ struct amqp09 *amqp09_create(const struct amqp09_config *config)
     list_init(&s->connections);
     list_init(&s->ready);
     list_init(&s->graves);
-    list_init(&s->unroutable);
     list_init(&s->asked);
     list_init(&s->granting);
     return s;
@@ -82,31 +81,19 @@ void amqp09_turn_begin(struct amqp09 *s)
     }
 }
 
-static uint64_t channels_turn_end(struct amqp09 *s)
+static uint64_t channels_next(const struct amqp09 *s)
 {
-    struct list now;
-    struct list *item;
-    const bool has_waited = !list_is_empty(&s->unroutable);
-    take(&now, &s->unroutable);
-    while ((item = list_pop(&now))) {
-        channel_publish_retry(list_entry(item, struct channel, unroutable_link));
-    }
     if (!list_is_empty(&s->ready) || !list_is_empty(&s->graves)) {
         return 0;
     }
-    const uint64_t look_at = list_is_empty(&s->asked) ? UINT64_MAX : s->look_at;
-    if (list_is_empty(&s->unroutable)) {
-        return has_waited ? 0 : look_at;  // What was published then is sent in the next turn.
-    }
-    const uint64_t retry_at = amqp09_later(s, UNROUTABLE_RETRY_MS);
-    return retry_at < look_at ? retry_at : look_at;
+    return list_is_empty(&s->asked) ? UINT64_MAX : s->look_at;
 }
 
 uint64_t amqp09_turn_end(struct amqp09 *s)
 {
     s->converted.body.len = 0;
     buf_shrink(&s->converted.body, CONVERTED_KEEP_BYTES);
-    const uint64_t channels_at = channels_turn_end(s);
+    const uint64_t channels_at = channels_next(s);
     const uint64_t grants_at = shared_prefetch_turn(s);
     return grants_at < channels_at ? grants_at : channels_at;
 }

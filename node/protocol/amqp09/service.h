@@ -7,9 +7,6 @@
 #include "node/protocol/amqp09/connection.h"
 
 enum {
-    // An unroutable publish waits at most this long for a projection that is behind (decision 16).
-    UNROUTABLE_WAIT_MS = 100,
-    UNROUTABLE_RETRY_MS = 5,
     // What a queue without a majority does not answer is refused within 10 s (decision 18): this and one look.
     OPERATION_WAIT_MS = 9500,
     OPERATION_LOOK_MS = 500,
@@ -30,7 +27,6 @@ struct amqp09 {
     // Put off, because it must not happen inside a callback of a queue session or of the broker.
     struct list ready;       // channel.ready_link: an answer came, waiting frames go on.
     struct list graves;      // channel.link: released channels.
-    struct list unroutable;  // channel.unroutable_link: publishes waiting for the projection.
 
     struct list asked;  // operation.link: queues are to answer.
     uint64_t look_at;   // When to look for those that do not.

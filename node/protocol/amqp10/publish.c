@@ -4,6 +4,7 @@
 // Each link has a publisher of its own, so a slow queue holds back only the links that lead to it.
 #include "node/base/reply_code.h"
 #include "node/connection/admit.h"
+#include "node/connection/routes.h"
 #include "node/protocol/amqp10/client.h"
 #include "node/session/publisher_queue.h"
 #include "proto/amqp10/sections.h"
@@ -260,21 +261,13 @@ static void on_unroutable(struct amqp10_link *l)
     }
 }
 
-// Whether the message has no route while this worker has not yet seen the latest bindings.
-static bool may_miss_binding(struct amqp10_link *l, const struct publication *m)
-{
-    const struct session_service_config *shared = l->session->client->service->shared;
-    struct publisher_route route;
-    struct session_error error;
-    return shared->is_current && !shared->is_current(shared->ctx) &&
-           publisher_route(l->publisher, m, &route, &error) == PUBLISH_OK &&
-           !publisher_route_is_routed(&route);
-}
-
 // Returns false if it must be called again after a read barrier.
 static bool publish(struct amqp10_link *l, struct span message)
 {
     struct amqp10_client *c = l->session->client;
+    if (!connection_may_route(&c->conn)) {
+        return false;
+    }
     struct amqp10_address storage;
     const struct amqp10_address *address = check_message(l, message, &storage);
     if (!address) {
@@ -285,10 +278,6 @@ static bool publish(struct amqp10_link *l, struct span message)
         reject(l, AMQP10_OVER_LIMIT, admission_status_of(c->session.admission).reason);
         return true;
     }
-    if (address == &storage && c->answers == 0 && is_queue_missing(c, address)) {
-        topology_read_barrier(&c->call, &c->session, amqp10_answered);
-        return false;
-    }
     const struct client_message in = {.exchange = amqp10_exchange_of(address),
                                       .routing_key = amqp10_key_of(address),
                                       .body = message,
@@ -298,10 +287,6 @@ static bool publish(struct amqp10_link *l, struct span message)
     struct publish_result result;
     const bool is_prepared =
         publication_prepare_encoded(c->service->sessions, MESSAGE_AMQP10, &in, &publication, &error);
-    if (is_prepared && c->answers == 0 && may_miss_binding(l, &publication)) {
-        topology_read_barrier(&c->call, &c->session, amqp10_answered);
-        return false;
-    }
     const enum publish_status status =
         is_prepared ? publisher_publish(l->publisher, &publication, &result, &error) : PUBLISH_REFUSED;
     if (status == PUBLISH_REFUSED && error.code == REPLY_ACCESS_REFUSED && amqp10_awaits_access(c)) {

@@ -158,7 +158,6 @@ struct mqtt_client {
     uint64_t allowed_version;
     uint64_t held_since_ns;   // When the next PUBLISH began to wait for the metadata store, or 0.
     uint32_t stored_packets;  // So many of the next PUBLISH packets are stored, if they are to be retained.
-    bool has_passed_barrier;  // The first of them has waited for a read barrier.
     bool is_publisher_full;
 
     // subscribe.c

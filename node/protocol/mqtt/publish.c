@@ -9,6 +9,7 @@
 // is gone from the record.
 #include "node/base/escape.h"
 #include "node/base/log.h"
+#include "node/connection/routes.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/session/publisher_cut.h"
 
@@ -302,12 +303,7 @@ static void after_answer(struct mqtt_client *c)
     (void)c;
 }
 
-static void after_barrier(struct mqtt_client *c)
-{
-    c->has_passed_barrier = true;
-}
-
-// Returns false if the message waits, because its binding may just have been made on another worker.
+// Returns false if the message waits for the answer of an authorization back end.
 static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const struct mqtt_message *m)
 {
     struct mqtt_service *s = c->service;
@@ -328,13 +324,8 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
     }
     struct publish_result result;
     struct session_error error;
-    const enum rc rc = mqtt_route(s, c->session.vhost_name, c->publisher, m,
-                                  p->qos > 0 && !c->has_passed_barrier, &result, &error);
+    const enum rc rc = mqtt_route(s, c->session.vhost_name, c->publisher, m, &result, &error);
     if (rc == RC_DENIED && mqtt_must_wait(c, after_answer)) {
-        return false;
-    }
-    if (rc == RC_PENDING) {
-        mqtt_barrier_then(c, after_barrier);
         return false;
     }
     if (rc != RC_OK) {
@@ -555,7 +546,6 @@ static bool handle_admitted(struct mqtt_client *c, const struct mqtt_publish *p,
     }
     c->serial++;
     c->stored_packets -= c->stored_packets > 0;
-    c->has_passed_barrier = false;
     return true;
 }
 
@@ -570,7 +560,8 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
     if (c->is_publisher_full || !has_room_for_ack(c)) {
         return false;
     }
-    if (mqtt_lease_holds(c) && handle_admitted(c, p, later_input)) {
+    const bool may_route = connection_may_route(&c->conn);  // Both barriers run at the same time.
+    if (mqtt_lease_holds(c) && may_route && handle_admitted(c, p, later_input)) {
         return true;
     }
     if (c->wait != MQTT_BLOCKED) {  // An auth back end needs no majority, and has its own deadline.

@@ -79,8 +79,7 @@ static bool prepare_without_user_properties(struct mqtt_service *s, const struct
 // A topic with a dot gets a second, hidden routing key in the form that the bindings of MQTT subscribers
 // have. A message is routed by its whole keys, and stored with as much of them as AMQP 0-9-1 can carry.
 enum rc mqtt_route(struct mqtt_service *s, struct span vhost, struct publisher *p,
-                   const struct mqtt_message *m, bool may_wait, struct publish_result *result,
-                   struct session_error *error)
+                   const struct mqtt_message *m, struct publish_result *result, struct session_error *error)
 {
     static const bool hidden[] = {false, true};
     struct mqtt_key_storage plain, escaped;
@@ -116,9 +115,6 @@ enum rc mqtt_route(struct mqtt_service *s, struct span vhost, struct publisher *
         return RC_DENIED;
     }
     result->routed = publisher_route_destinations(&route);
-    if (result->routed == 0 && may_wait && s->shared->is_current && !s->shared->is_current(s->shared->ctx)) {
-        return RC_PENDING;
-    }
     keys[0] = stored_key;
     keys[1] = mqtt_key_cut(keys[1]);
     result->number = publisher_send(p, &route, &publication.message, NULL);

@@ -177,11 +177,9 @@ bool mqtt_exchange_takes_messages(const struct mqtt_service *s, struct broker_vh
 // The properties of a client's message, with its client id if the settings ask for that. The result is valid
 // until the next call.
 struct span mqtt_annotate(struct mqtt_service *s, struct span properties, const char *client_id);
-// Publishes a message that mqtt_may_publish has allowed. With `may_wait`, it returns RC_PENDING and publishes
-// nothing if the message has no queue while this worker lacks committed metadata. Any other failure fills in
-// `error`.
+// Publishes a message that mqtt_may_publish has allowed. A failure fills in `error`.
 MUST_USE enum rc mqtt_route(struct mqtt_service *s, struct span vhost, struct publisher *p,
-                            const struct mqtt_message *m, bool may_wait, struct publish_result *result,
+                            const struct mqtt_message *m, struct publish_result *result,
                             struct session_error *error);
 
 // ---- pacing.c ----

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // SEND. Every message is confirmed, whether or not it asks for a receipt.
 #include "node/config/config.h"
+#include "node/connection/routes.h"
 #include "node/protocol/stomp/client.h"
 #include "node/session/publisher_queue.h"
 
@@ -54,7 +55,6 @@ static bool has_reply_queue(struct stomp_client *c, struct span reply_to, struct
 
 static bool publish(struct stomp_client *c, const struct client_message *in)
 {
-    const struct session_service_config *shared = c->service->shared;
     struct publication m;
     struct publisher_route route;
     struct session_error error;
@@ -63,12 +63,7 @@ static bool publish(struct stomp_client *c, const struct client_message *in)
         return true;
     }
     const enum publish_status status = publisher_route(c->publisher, &m, &route, &error);
-    const bool is_unroutable = status == PUBLISH_OK && !publisher_route_is_routed(&route);
-    // The exchange, the queue or a binding may just have been made through another node.
-    const bool may_be_behind = status == PUBLISH_NO_EXCHANGE ||
-                               (is_unroutable && (in->exchange.len == 0 ||
-                                                  (shared->is_current && !shared->is_current(shared->ctx))));
-    if (may_be_behind && is_first(c, HAS_BARRIER)) {
+    if (status == PUBLISH_NO_EXCHANGE && is_first(c, HAS_BARRIER)) {
         topology_read_barrier(&c->call, &c->session, stomp_answered);
         return false;
     }
@@ -80,7 +75,7 @@ static bool publish(struct stomp_client *c, const struct client_message *in)
         c->receipts.published = publisher_refuse(c->publisher);
         return true;
     }
-    if (is_unroutable) {
+    if (!publisher_route_is_routed(&route)) {
         metrics_client(c->service->metrics, METRIC_UNROUTABLE_DROPPED, 1);
         history_vhost_count(c->session.history, HISTORY_DROP, 1);
     }
@@ -95,7 +90,7 @@ bool stomp_send(struct stomp_client *c, const struct stomp_frame *f)
         connection_pause(&c->conn, PAUSE_ALARM, true);
         return false;
     }
-    if (c->is_publisher_full) {
+    if (c->is_publisher_full || !connection_may_route(&c->conn)) {
         return false;
     }
     if (f->body.len > node->max_message_size) {

@@ -106,15 +106,6 @@ uint64_t queue_barrier_start(struct queue_replica *r)
     return number;
 }
 
-bool queue_barrier_has_ended(struct queue_replica *r, uint64_t number)
-{
-    if (!r->service->hooks.read_barrier || r->service->barriers.ended >= number) {
-        return true;
-    }
-    await(r);
-    return false;
-}
-
 bool queue_barrier_has_passed(const struct queue_replica *r, uint64_t number)
 {
     return !r->service->hooks.read_barrier || r->service->barriers.last_passed >= number;

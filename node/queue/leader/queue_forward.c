@@ -152,16 +152,19 @@ static struct addressed address(const struct queue_forwarding *w, const struct s
     return a;
 }
 
-// The binding that a letter needs may have been made through another node a moment ago.
-static bool awaits_barrier(struct queue_forwarding *w, struct flight *flight)
+static void on_barrier(void *ctx)
 {
-    if (w->role != FORWARDING_LEADS) {
-        return false;
+    queue_forwarding_wake(ctx);
+}
+
+// The binding that a letter needs may have been made through another node a moment ago. A node that is
+// stopping starts only the letters that it would otherwise lose, and those cannot wait.
+static bool may_route(struct queue_forwarding *w, const struct flight *flight)
+{
+    if (flight->barrier == 0 || w->service->stop_step != QUEUE_RUNNING) {
+        return true;
     }
-    flight->barrier = flight->barrier != 0 ? flight->barrier : queue_barrier_start(w->replica);
-    const bool awaits = !queue_barrier_has_ended(w->replica, flight->barrier);
-    w->awaits_barrier |= awaits;
-    return awaits;
+    return w->service->hooks.may_route(w->forwarder, flight->barrier, on_barrier);
 }
 
 static void start_without_route(struct queue_forwarding *w, struct flight *flight, bool has_cycle)
@@ -169,7 +172,7 @@ static void start_without_route(struct queue_forwarding *w, struct flight *fligh
     if (flight->is_at_least_once && w->role == FORWARDING_LEADS) {
         flight->has_no_route = true;
         retry_later(w, flight, FLIGHT_FAILED, "they have no route from the dead-letter exchange");
-    } else if (has_cycle || !awaits_barrier(w, flight)) {
+    } else {
         w->cycles += has_cycle;
         w->lost += !has_cycle;
         flight->state = FLIGHT_MAY_LEAVE;
@@ -241,8 +244,11 @@ static bool start(struct queue_forwarding *w, struct flight *flight, uint32_t po
 static void start_window(struct queue_forwarding *w, bool may_start, bool is_retry)
 {
     const struct queue_extra *extra = queue_fsm_extra(queue_replica_state(w->replica));
+    const struct queue_hooks *hooks = &w->service->hooks;
+    bool needs_barrier = hooks->route_barrier != NULL;  // The new flights of a round share one.
+    bool is_waiting = false;                            // Later letters must not overtake one that waits.
+    uint64_t barrier = 0;
     w->round++;
-    w->awaits_barrier = false;
     for (uint32_t i = 0; i < extra->window_count; i++) {
         const uint64_t index = queue_ref_index(extra->window[i].ref);
         struct flight *flight = map_get(&w->flights, index);
@@ -251,8 +257,13 @@ static void start_window(struct queue_forwarding *w, bool may_start, bool is_ret
         if (!flight && (!may_start || map_count(&w->flights) >= FLIGHTS_MAX)) {
             break;  // Flights are made in the order of the window, so no later letter has one.
         }
+        if (!flight && needs_barrier) {
+            barrier = hooks->route_barrier(w->forwarder);
+            needs_barrier = false;
+        }
         if (!flight) {
             flight = mem_zalloc(sizeof(*flight));
+            flight->barrier = barrier;
             flight->index = index;
             flight->made_at = queue_service_now(w->service);
             map_put(&w->flights, index, flight);
@@ -261,9 +272,13 @@ static void start_window(struct queue_forwarding *w, bool may_start, bool is_ret
         if (is_retry && flight->state == FLIGHT_FAILED) {
             flight->state = FLIGHT_NEW;
         }
-        if (may_start && flight->state == FLIGHT_NEW &&
-            (flight->barrier == 0 || !awaits_barrier(w, flight))) {
+        if (!may_start || is_waiting || flight->state != FLIGHT_NEW) {
+            continue;
+        }
+        if (may_route(w, flight)) {
             may_start = start(w, flight, i);
+        } else {
+            is_waiting = true;
         }
     }
     if (may_start) {
@@ -385,8 +400,7 @@ uint64_t queue_forwarding_run(struct queue_forwarding *w, bool may_start, uint64
         start_window(w, may_start, is_retry);
         start_leaving(w);
     }
-    return min_u64(w->retry_at != 0 ? w->retry_at : UINT64_MAX,
-                   w->awaits_barrier ? now + QUEUE_BARRIER_POLL_NS : UINT64_MAX);
+    return w->retry_at != 0 ? w->retry_at : UINT64_MAX;
 }
 
 void queue_forwarding_wake(struct queue_forwarding *w)

@@ -84,7 +84,6 @@ static void retire(struct queue_forwarding *w, enum forwarding_role role)
     w->replica->leading->duties->forwarding = NULL;
     w->role = role;
     w->committed = w->replica->applied;
-    w->awaits_barrier = false;
     list_add_tail(&w->service->retired_forwardings, &w->link);
     queue_forwarding_wake(w);
 }

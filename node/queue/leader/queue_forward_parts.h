@@ -24,7 +24,7 @@ struct flight {
     uint64_t leaves_at;  // The index of the command that removes the letter.
     uint64_t made_at;    // Monotonic.
     uint64_t seen;       // The last round that found it in the window.
-    uint64_t barrier;    // It had no route, and is routed again after this read barrier; 0: none.
+    uint64_t barrier;    // It is routed only after this barrier (struct queue_hooks).
     struct buf copy;     // At most once: the new message, encoded as an enqueue.
 };
 
@@ -54,7 +54,6 @@ struct queue_forwarding {
     uint64_t retry_at;               // 0: nothing waits for a retry.
     uint32_t nodes_changes;          // The service's count at the last turn.
     uint64_t settings_version;       // Likewise, of the queue's settings.
-    bool awaits_barrier;             // A letter did in the last round.
     struct queue_counters *counted;  // The node's counters for queues of its kind.
     uint64_t retry_ns, warn_at, busy_at;
     struct buf keys, header, annotations, command;  // Scratch.

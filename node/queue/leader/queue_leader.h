@@ -120,7 +120,6 @@ uint64_t queue_timeout_turn(struct queue_replica *r, uint64_t now);
 bool queue_barrier_allows(struct queue_replica *r, bool is_for_session);
 uint64_t
 queue_barrier_start(struct queue_replica *r);  // Returns the number of a barrier that starts after this call.
-bool queue_barrier_has_ended(struct queue_replica *r, uint64_t number);         // If not, likewise.
 bool queue_barrier_has_passed(const struct queue_replica *r, uint64_t number);  // That one or a later one.
 enum { QUEUE_BARRIER_POLL_NS = 250 * QUEUE_NS_PER_MS };  // A barrier that fails gives nobody a turn.
 

@@ -5,11 +5,15 @@
 // The writer then changes the answer, often while a fault hits the reader's node, and the reader asks again
 // as soon as the writer has been answered. A round in which anything is refused or lost proves nothing, and
 // the pair starts over with a new queue or exchange. Some new queues lose their first leader at once.
+//
+// A route is such an answer too. There the reader publishes, and the writer must find the confirmed message
+// in the queue that it has just bound.
 #include "node/base/mem.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/frame.h"
 #include "proto/amqp09/method.h"
 #include "proto/amqp09/table.h"
+#include "tests/sim/clients/route_change.h"
 #include "tests/sim/clients/workload.h"
 #include <stdlib.h>
 
@@ -33,6 +37,11 @@ enum step {
     WRITER_DELETES,
     READER_DECLARES_DELETED,
     WRITER_DECLARES_ANOTHER,
+    WRITER_CREATES_ROUTE,
+    READER_OPENS_CHANNEL,
+    READER_PUBLISHES,
+    WRITER_CHANGES_ROUTE,
+    WRITER_GETS,
     ROUND_ENDS,
 };
 
@@ -44,6 +53,9 @@ static const enum step GETTING[] = {
 static const enum step DECLARING[] = {READER_CONNECTS,         WRITER_CONNECTS,         READER_CREATES,
                                       READER_DECLARES,         READER_DECLARES,         WRITER_DELETES,
                                       READER_DECLARES_DELETED, WRITER_DECLARES_ANOTHER, ROUND_ENDS};
+static const enum step ROUTING[] = {
+    READER_CONNECTS,  WRITER_CONNECTS,      WRITER_CREATES_ROUTE, READER_OPENS_CHANNEL, READER_PUBLISHES,
+    READER_PUBLISHES, WRITER_CHANGES_ROUTE, READER_PUBLISHES,     WRITER_GETS,          ROUND_ENDS};
 
 struct caller {
     struct pair *pair;
@@ -60,6 +72,7 @@ struct pair {
     uint64_t asked_ns;
     char name[NAME_BYTES];
     const char *queue_type;  // NULL: the round is about an exchange.
+    struct route_change route;
 };
 
 struct reads {
@@ -68,6 +81,8 @@ struct reads {
     struct pair pairs[PAIRS];
     uint64_t rounds;
     uint32_t aimed_faults_left;
+    // A publish through that node has waited for so long that it may have failed to find a majority.
+    bool has_waited[WORLD_NODES_MAX + 1];
 };
 
 static void begin_round(struct sim *s, void *arg, uint64_t unused);
@@ -82,8 +97,14 @@ static void hang_up(struct caller *c)
     c->in.len = 0;
 }
 
+static bool is_publishing(const struct pair *p)
+{
+    return p->step && *p->step == READER_PUBLISHES;
+}
+
 static void end_round(struct pair *p)
 {
+    p->reads->has_waited[p->reader.node] |= is_publishing(p);
     hang_up(&p->reader);
     hang_up(&p->writer);
     p->step = NULL;
@@ -175,16 +196,16 @@ static void put_delete(const struct pair *p, struct buf *out)
     }
 }
 
-// The message is mandatory, because the writer's node may not know the queue yet.
-static void put_publish(const struct pair *p, struct buf *out)
+static void put_publish(const struct pair *p, struct span exchange, bool is_mandatory, struct buf *out)
 {
     struct buf properties = {0};
     content_properties_put(&properties,
                            &(struct content_properties){.flags = PROPERTY_DELIVERY_MODE, .delivery_mode = 2});
     amqp_send_confirm_select(out, PUBLISHING_CHANNEL, &(struct amqp_confirm_select){.nowait = true});
-    amqp_send_basic_publish(
-        out, PUBLISHING_CHANNEL,
-        &(struct amqp_basic_publish){.routing_key = span_str(p->name), .mandatory = true});
+    amqp_send_basic_publish(out, PUBLISHING_CHANNEL,
+                            &(struct amqp_basic_publish){.exchange = exchange,
+                                                         .routing_key = span_str(p->name),
+                                                         .mandatory = is_mandatory});
     content_frames_put(out, PUBLISHING_CHANNEL, FRAME_MAX, buf_span(&properties), span_str("m"));
     buf_deinit(&properties);
 }
@@ -234,6 +255,25 @@ static bool may_lack_majority(struct world *w, uint64_t at_ns)
     return fault_ns != 0 && fault_ns + RECONNECT_NS >= at_ns;
 }
 
+// Neither a short cut nor the node's own pause excuses a stale route.
+static bool may_route_without_majority(const struct pair *p)
+{
+    struct reads *reads = p->reads;
+    for (const struct pair *each = reads->pairs; each < reads->pairs + PAIRS; each++) {
+        if (is_publishing(each) && reads->sim->now - each->asked_ns >= BARRIER_NS) {
+            reads->has_waited[each->reader.node] = true;
+        }
+    }
+    for (uint32_t node = 1; node <= world_nodes_count(reads->world); node++) {
+        const uint32_t faults = node == p->reader.node ? RUN_FAILURES & ~WORLD_PAUSE : RUN_FAILURES;
+        const uint64_t fault_ns = world_last_fault_ns(reads->world, faults, node);
+        if (fault_ns != 0 && fault_ns + RECONNECT_NS >= p->asked_ns) {
+            return reads->has_waited[p->reader.node];
+        }
+    }
+    return false;
+}
+
 static void on_answer(struct pair *p, const struct amqp_method *m)
 {
     struct world *w = p->reads->world;
@@ -247,7 +287,15 @@ static void on_answer(struct pair *p, const struct amqp_method *m)
         end_round(p);
         return;
     }
-    if (step == WRITER_DECLARES_ANOTHER) {
+    if (step == READER_PUBLISHES && may_route_without_majority(p)) {
+        end_round(p);
+        return;
+    }
+    if (step == WRITER_GETS && m->id != AMQP_BASIC_GET_OK_ID) {
+        sim_violation(s, "node %u has confirmed a message for %s by a stale route", p->reader.node, p->name);
+    } else if (step == WRITER_GETS) {
+        world_count(w, "publishes_after_a_binding", 1);
+    } else if (step == WRITER_DECLARES_ANOTHER) {
         sim_violation(s, "node %u has answered a declaration of %s from before its deletion", p->reader.node,
                       p->name);
     } else if (step == READER_GETS && m->id != AMQP_BASIC_GET_OK_ID) {
@@ -312,11 +360,14 @@ static void take_step(struct pair *p)
         break;
     case READER_POLLS:
     case READER_GETS:
-        by = &p->reader;
+    case WRITER_GETS:
+        by = *p->step == WRITER_GETS ? &p->writer : &p->reader;
         amqp_send_basic_get(&out, CHANNEL,
                             &(struct amqp_basic_get){.queue = span_str(p->name), .no_ack = true});
         break;
+    case READER_OPENS_CHANNEL:
     case WRITER_OPENS_CHANNEL:
+        by = *p->step == WRITER_OPENS_CHANNEL ? &p->writer : &p->reader;
         amqp_send_channel_open(&out, PUBLISHING_CHANNEL, &(struct amqp_channel_open){0});
         break;
     case WRITER_CLOSES_CHANNEL:
@@ -324,7 +375,7 @@ static void take_step(struct pair *p)
         break;
     case WRITER_PUBLISHES:
         may_hit_reader(p);
-        put_publish(p, &out);
+        put_publish(p, span_str(""), true, &out);  // A node without a majority may not know the queue.
         break;
     case WRITER_DELETES:
         may_hit_reader(p);
@@ -332,6 +383,17 @@ static void take_step(struct pair *p)
         break;
     case WRITER_DECLARES_ANOTHER:  // It is refused if the reader has really made a new one.
         put_declare(p, true, &out);
+        break;
+    case WRITER_CREATES_ROUTE:
+        route_change_put_before(&p->route, &out);
+        break;
+    case READER_PUBLISHES:
+        by = &p->reader;
+        put_publish(p, route_change_exchange(&p->route), false, &out);
+        break;
+    case WRITER_CHANGES_ROUTE:
+        may_hit_reader(p);
+        route_change_put(&p->route, &out);
         break;
     case ROUND_ENDS:
         end_round(p);
@@ -365,6 +427,11 @@ static void begin_round(struct sim *s, void *arg, uint64_t unused)
     snprintf(p->name, sizeof(p->name), "read-%llu", (unsigned long long)p->round);
     p->queue_type = TYPES[sim_range(s, 0, 4)];
     p->step = p->queue_type && sim_chance(s, 2) ? GETTING : DECLARING;
+    if (p->queue_type && sim_chance(s, 3)) {
+        p->step = ROUTING;
+        p->route = (struct route_change){(enum former_route)sim_range(s, 0, FORMER_ROUTES), p->name,
+                                         p->queue_type, CHANNEL};
+    }
     p->reader.node = world_any_node(reads->world);
     p->writer.node = world_any_node(reads->world);
     sim_log(s, "%s is read on node %u and written on node %u", p->name, p->reader.node, p->writer.node);

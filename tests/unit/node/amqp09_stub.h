@@ -84,7 +84,6 @@ struct broker {
     struct buf log;
     uint64_t now_ns;
     int64_t wall_passed_ms;
-    bool is_current;
     struct login_config login;
     const struct auth_backend *const *auth_backends;
     struct session_service *sessions;
@@ -152,7 +151,6 @@ static void stub_init(void)
     stub.user_max_connections = stub.vhost.max_connections = stub.channels_max = -1;
     stub.level = CLUSTER_LEVEL_OWN;
     stub.has_vhost = true;
-    stub.is_current = true;
     static const char *const loopback_users[] = {"guest"};
     stub.login = (struct login_config){
         .anonymous_user = "guest", .anonymous_pass = "secret", .loopback_users = loopback_users, .loopback_users_count = 1};
@@ -170,12 +168,6 @@ static void stub_deinit(void)
         free(stub.service.sessions[i]);
     }
     buf_deinit(&stub.log);
-}
-
-static bool stub_is_current(void *ctx)
-{
-    (void)ctx;
-    return stub.is_current;
 }
 
 static void stub_random(void *to, uint64_t bytes)
@@ -226,7 +218,6 @@ static inline struct session_service_config stub_sessions_config(void)
         .channels_max = stub.channels_max,
         .login = stub.login,
         .auth_backends = stub.auth_backends,
-        .is_current = stub_is_current,
         .level = stub_level};
 }
 

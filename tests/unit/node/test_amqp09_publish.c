@@ -5,6 +5,7 @@
 #include "node/base/crc32c.h"
 #include "node/base/units.h"
 #include "node/session/publisher_parts.h"
+#include "node/session/route_barrier.h"
 #include "node/session/service.h"
 #include "tests/unit/node/amqp09_channel_fixture.h"
 #include "tests/unit/suite.h"
@@ -362,53 +363,95 @@ START_TEST(an_exchange_that_turns_up_during_the_proof_is_used)
 }
 END_TEST
 
-START_TEST(an_unroutable_publish_waits_for_a_projection_that_is_behind)
+// A metadata store that grants no lease.
+static struct {
+    uint32_t barriers;
+    bool is_behind;
+} store;
+
+static bool has_no_lease(void *ctx)
 {
-    begin(_i);
-    stub.is_current = false;
-    publish_mandatory("", "new", "a");
-    publish(t, 1, "", "q", "b");
+    (void)ctx;
+    return false;
+}
+
+static bool is_behind(void *ctx)
+{
+    (void)ctx;
+    return store.is_behind;
+}
+
+static void count_barrier(void *ctx, uint32_t timeout_ms)
+{
+    (void)ctx;
+    (void)timeout_ms;
+    store.barriers++;
+}
+
+static void begin_without_lease(int mode)
+{
+    begin(mode);
+    memset(&store, 0, sizeof(store));
+    route_barrier_attach(stub.sessions, &(struct route_source){has_no_lease, is_behind, count_barrier, NULL});
+}
+
+static void end_barrier(enum rc rc, uint64_t after_ms)
+{
+    stub.now_ns += after_ms * 1000000;
+    route_barrier_done(stub.sessions, rc);
     turn(t);
+}
+
+START_TEST(a_barrier_that_fails_across_a_freeze_does_not_release_a_publish)
+{
+    begin_without_lease(_i);
+    publish_mandatory("", "new", "");
+    end_barrier(RC_NO_QUORUM, 3000);
     expect_nothing(t);
-    expect_log("");
     stub_queue_add("new");
-    stub.is_current = true;
-    turn(t);
-    expect_nothing(t);
-    expect_log("publish new x= key=new body=a\npublish q x= key=q body=b\n");
+    end_barrier(RC_OK, 1);
+    expect_log("publish new x= key=new body=\n");
+    ck_assert_uint_eq(store.barriers, 2);
     end();
 }
 END_TEST
 
-// Declare-ok at another node, publish here: the news of the queue may be in the same round of input.
-START_TEST(a_publish_to_a_queue_that_is_not_there_waits_for_what_came_with_it)
+START_TEST(without_a_majority_only_the_first_publish_waits)
 {
-    begin(_i);
-    publish_mandatory("", "new", "a");
-    publish(t, 1, "", "q", "b");
+    begin_without_lease(_i);
+    publish(t, 1, "", "q", "");
     expect_log("");
-    stub_queue_add("new");
-    turn(t);
-    expect_nothing(t);
-    expect_log("publish new x= key=new body=a\npublish q x= key=q body=b\n");
-    publish_mandatory("", "missing", "c");
-    turn(t);
-    EXPECT(t, 1, BASIC_RETURN);
+    end_barrier(RC_NO_QUORUM, 1000);
+    publish(t, 1, "", "q", "b");
+    expect_log("publish q x= key=q body=\npublish q x= key=q body=b\n");
+    stub.now_ns += 3000000000;  // The node is frozen, and may have a majority again afterwards.
+    publish(t, 1, "", "q", "");
+    expect_log("");
+    end_barrier(RC_OK, 1);  // This one began before the publish.
+    expect_log("");
+    end_barrier(RC_OK, 1);
+    expect_log("publish q x= key=q body=\n");
     end();
 }
 END_TEST
 
-START_TEST(an_unroutable_publish_waits_at_most_100_ms)
+START_TEST(a_silent_majority_holds_publishes_for_8_s_or_while_the_node_is_behind)
 {
-    begin(_i);
-    stub.is_current = false;
-    publish_mandatory("", "new", "a");
-    stub.now_ns += 99000000;
-    turn(t);
-    expect_nothing(t);
-    stub.now_ns += 1000000;
-    turn(t);
-    EXPECT(t, 1, BASIC_RETURN);
+    begin_without_lease(_i);
+    publish(t, 1, "", "q", "");
+    for (int i = 0; i < 8; i++) {
+        expect_log("");
+        end_barrier(RC_TIMEOUT, 1000);
+    }
+    expect_log("publish q x= key=q body=\n");
+    store.is_behind = true;
+    publish(t, 1, "", "q", "");
+    for (int i = 0; i < 10; i++) {
+        end_barrier(RC_TIMEOUT, 1000);
+        expect_log("");
+    }
+    end_barrier(RC_OK, 1);
+    expect_log("publish q x= key=q body=\n");
     end();
 }
 END_TEST
@@ -671,9 +714,9 @@ int main(void)
     ADD(publishing_needs_permission_and_a_public_exchange);
     ADD(a_missing_exchange_is_proven_before_404_and_later_frames_wait);
     ADD(an_exchange_that_turns_up_during_the_proof_is_used);
-    ADD(an_unroutable_publish_waits_for_a_projection_that_is_behind);
-    ADD(a_publish_to_a_queue_that_is_not_there_waits_for_what_came_with_it);
-    ADD(an_unroutable_publish_waits_at_most_100_ms);
+    ADD(a_barrier_that_fails_across_a_freeze_does_not_release_a_publish);
+    ADD(without_a_majority_only_the_first_publish_waits);
+    ADD(a_silent_majority_holds_publishes_for_8_s_or_while_the_node_is_behind);
     ADD(cc_and_bcc_are_routing_keys_and_bcc_is_not_stored);
     ADD(routes_are_remembered_until_the_projection_changes);
     ADD(routes_are_computed_when_headers_may_decide);
