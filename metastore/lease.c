@@ -36,6 +36,7 @@ bool lease_is_possible(const struct metastore *m)
 
 void lease_granted(struct metastore *m, uint64_t asked_at, uint64_t duration_ns)
 {
+    assert(asked_at <= metastore_now(m));  // So no lease reaches further ahead than its length.
     const uint64_t until = asked_at + min_u64(duration_ns, CONSENSUS_LEASE_NS);
     if (duration_ns > 0 && until > atomic_load(&m->shared_lease_until)) {
         atomic_store(&m->shared_lease_until, until);
@@ -46,6 +47,7 @@ static void renewed(void *ctx, const struct meta_result *r)
 {
     struct metastore *m = ctx;
     (void)r;  // Without an answer the lease runs out.
+    assert(atomic_load(&m->shared_is_renewing));
     atomic_store(&m->shared_is_renewing, false);
 }
 

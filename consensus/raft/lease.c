@@ -25,6 +25,23 @@ static struct lease *lease_of(struct lead *lead)
     return lead->lease;
 }
 
+// Each lease ends before the time that this replica reports with a vote, and no borrower has missed a commit.
+static void check_invariants(struct replica *r)
+{
+    const struct lead *lead = r->lead;
+    const struct lease *lease = lead->lease;
+    assert(r->role == ROLE_LEADER);
+    assert(lease->round <= lead->round);
+    assert(lease->round == 0 || lease->asked_at + CONSENSUS_LEASE_WAIT_NS <= r->lease_wait_until);
+    assert(lease->until == 0 || lease->until + MARGIN_NS <= r->lease_wait_until);
+    assert(lease->hold_until <= r->lease_wait_until);
+    assert(lease->wake_at <= r->lease_wait_until);
+    for (uint32_t i = 0; i < lead->peers_count; i++) {
+        assert(lease->lent_until[i] <= r->lease_wait_until);
+        assert(lead->now >= lease->lent_until[i] || raft_peer(r, i)->match >= r->commit);
+    }
+}
+
 void raft_lease_note(struct replica *r, uint64_t wait_ns, uint64_t now_ns)
 {
     if (wait_ns > 0) {
@@ -63,6 +80,7 @@ void raft_lease_step(struct replica *r)
         lease->round = 0;
         lease->until = lease->asked_at + CONSENSUS_LEASE_NS;
     }
+    check_invariants(r);
     if (lease->wake_at == 0 && lead->now >= r->lease_wait_until) {
         free(lease);
         lead->lease = NULL;
@@ -88,6 +106,7 @@ uint64_t raft_lease_grant(struct replica *r, uint32_t node_id, uint64_t now_ns)
         }
         lease->lent_until[at] = lease->until + MARGIN_NS;
     }
+    check_invariants(r);
     return lease->until - now_ns;
 }
 

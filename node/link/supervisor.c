@@ -375,6 +375,8 @@ bool links_have_lease(struct links *s)
 static void on_renewed(void *ctx, const struct meta_result *r)
 {
     struct links *s = ctx;
+    assert(s->is_renewing);
+    assert(s->lease_until_ns <= s->renewing_since_ns + LINK_LEASE_MS * NS_PER_MS);
     s->is_renewing = false;
     if (r->rc == RC_OK) {
         s->lease_until_ns = s->renewing_since_ns + LINK_LEASE_MS * NS_PER_MS;

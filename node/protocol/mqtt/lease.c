@@ -15,11 +15,15 @@ enum {
     FROZEN_MS = BARRIER_TIMEOUT_MS + 1000,  // A barrier that fails so late says nothing about the present.
 };
 
+static_assert(RENEW_MS < LEASE_MS, "a lease is renewed before it ends");
+
 static void on_barrier(void *ctx, const struct meta_result *result)
 {
     struct mqtt_service *s = ctx;
     struct mqtt_lease *lease = &s->lease;
     const uint64_t now = mqtt_now_ns(s), asked_at = lease->asked_at_ns;
+    assert(lease->is_asking);
+    assert(asked_at <= now);
     lease->is_asking = false;
     if (result->rc == RC_OK) {
         lease->has_majority = true;
