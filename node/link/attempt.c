@@ -253,6 +253,19 @@ const json_t *link_state(const struct link *l)
     return container_of(l, const struct link_entry, pub)->state;
 }
 
+json_t *link_state_of_other(const struct link *l, const struct link_name *id)
+{
+    const struct link_entry *e = (const struct link_entry *)l;
+    char key[LINK_KEY_BYTES + 1];
+    link_key(e->kind, id, key);
+    const struct broker_link *record = broker_link_find(e->links->broker, span_str(key));
+    if (!record || strcmp(key, e->key) == 0) {
+        return NULL;
+    }
+    const struct span text = broker_link_state(e->links->broker, record);
+    return json_loadb((const char *)text.ptr, text.len, JSON_DECODE_ANY | JSON_ALLOW_NUL, NULL);
+}
+
 void link_save(struct link *l, json_t *state)
 {
     struct link_entry *e = entry_of(l);

@@ -151,6 +151,9 @@ void link_wake_at(struct link *l, uint64_t at_ns);
 
 // The state that the link saved last, here or on an earlier owner. It is borrowed, and NULL if there is none.
 const json_t *link_state(const struct link *l);
+// Gives the state that another link of the same kind has saved. NULL if there is none, or if `id` names `l`
+// itself.
+json_t *link_state_of_other(const struct link *l, const struct link_name *id);
 // Takes a small value and writes it to the metadata store in the background, unless another node has become
 // the owner. A link may call this often: only the latest value is written, a few times a second at most, and
 // once more before the link moves in good order. It may also be called inside `stop`.

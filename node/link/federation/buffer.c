@@ -200,5 +200,9 @@ void buffer_retire(struct forwarder *f)
 {
     struct exchange_link *x = exchange_link_of(f);
     buf_span_bytes(&x->buffer, saved_text(f->link, "buffer"));
-    intermediate_begin(x);
+    if (f->upstream.keeps_buffer) {
+        intermediate_retire(x, BUFFER_COLLECTS);
+    } else {
+        shared_buffer_examine(f);
+    }
 }

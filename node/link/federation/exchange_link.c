@@ -15,7 +15,7 @@ enum { CHECK_INTERVAL_MS = 10000 };
 
 // The moves that skip a save are those of a link with the suffixes A and B.
 static const uint32_t MOVES[] = {
-    [EXCHANGE_CONNECTING] = MOVE_TO(EXCHANGE_CLEARING),
+    [EXCHANGE_CONNECTING] = MOVE_TO(EXCHANGE_CLEARING) | MOVE_TO(EXCHANGE_RETIRED),
     [EXCHANGE_CLEARING] = MOVE_TO(EXCHANGE_SAVING_NAME) | MOVE_TO(EXCHANGE_DECLARING_BUFFER) |
                           MOVE_TO(EXCHANGE_DECLARING) | MOVE_TO(EXCHANGE_DELETING),
     [EXCHANGE_SAVING_NAME] = MOVE_TO(EXCHANGE_DECLARING_BUFFER) | MOVE_TO(EXCHANGE_DECLARING),
@@ -158,7 +158,8 @@ static const struct forwarder_ops running = {.source_key = "exchange",
                                              .consumer_changed = on_consuming,
                                              .upstream_failed = intermediate_note_failure,
                                              .wake = on_wake};
-static const struct forwarder_ops retiring = {.source_key = "exchange", .opened = buffer_retire};
+static const struct forwarder_ops retiring = {
+    .source_key = "exchange", .opened = buffer_retire, .wake = shared_buffer_examine};
 
 static void start(struct link *l)
 {

@@ -39,6 +39,33 @@ enum exchange_stage {
 
 enum { EXCHANGE_SUFFIX_BYTES = 40 };
 
+// Keys of the saved state.
+#define EXCHANGE_KEY_COMPLETE                                                                                \
+    "exchange"  // The suffix of the intermediate exchange that had all the bindings last.
+#define EXCHANGE_KEY_OTHERS "others"  // The suffixes of other ones that may exist, oldest first.
+
+// What becomes of the buffer queue of a link that is being retired.
+enum buffer_fate {
+    BUFFER_IS_DELETED,
+    BUFFER_STAYS,     // Only the link's intermediate exchanges are deleted.
+    BUFFER_COLLECTS,  // The link's bindings stay too, until a later link replaces them.
+};
+
+// Whether another link uses the same buffer queue. The highest value of any link counts.
+enum buffer_use {
+    USE_NONE,
+    USE_UNKNOWN,      // It has never connected, and may name the same broker.
+    USE_EXPECTED,     // It names the same broker, but has not made its bindings there.
+    USE_ESTABLISHED,  // Its bindings feed the buffer.
+};
+
+// The state of shared_buffer.c.
+struct buffer_sharing {
+    enum buffer_use use;
+    uint32_t look_ups;  // Those without an answer.
+    uint32_t polls;
+};
+
 struct exchange_link {
     struct forwarder forwarder;  // First.
     enum exchange_stage stage;
@@ -57,6 +84,10 @@ struct exchange_link {
     uint64_t check_at_ns;
     uint32_t checks;  // The requests of a check that have no answer yet.
     struct upstream_bindings bindings;
+
+    // These are used only while the link is being retired.
+    struct buffer_sharing sharing;
+    enum buffer_fate fate;
 };
 
 static inline struct exchange_link *exchange_link_of(struct forwarder *f)
@@ -75,8 +106,8 @@ void exchange_link_request(struct exchange_link *x, struct link_request r, link_
 void exchange_link_look_up(struct exchange_link *x, struct span exchange, link_answer_fn *done);
 
 // buffer.c
-// These are the first steps of a running link, and of one that is being retired. Both lead to
-// intermediate_begin.
+// These are the first steps of a running link, and of one that is being retired. They lead to
+// intermediate_begin and intermediate_retire.
 void buffer_build(struct forwarder *f);
 void buffer_retire(struct forwarder *f);
 // Declares the buffer queue, and leads to intermediate_build.
@@ -86,8 +117,14 @@ void buffer_check(struct exchange_link *x);
 // Whether the link may ever have declared a buffer queue.
 bool buffer_was_declared(const struct link *l);
 
+// shared_buffer.c: looks for other links that need the buffer queue, and leads to intermediate_retire.
+void shared_buffer_examine(struct forwarder *f);
+
 // intermediate.c: the steps from when the buffer has its name until the link consumes or is retired.
 void intermediate_begin(struct exchange_link *x);
+void intermediate_retire(struct exchange_link *x, enum buffer_fate fate);
+// The result is valid until the forwarder's scratch buffer is used again.
+struct span intermediate_name(struct exchange_link *x, const char *suffix);
 void intermediate_build(struct exchange_link *x);
 void intermediate_on_saved(struct link *l);
 void intermediate_note_failure(struct forwarder *f, const struct link_error *why);

@@ -22,22 +22,18 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-// The keys of the saved state.
-#define COMPLETE "exchange"  // The suffix of the exchange that had all the bindings last.
-#define OTHERS "others"      // The suffixes of other exchanges that may exist, oldest first.
-
 // A former owner may declare its exchange after its successor has deleted it. That exchange has no binding.
 // It is deleted again with each connection, until so many later ones have been saved.
 enum { OTHERS_MAX = 4 };
 
 static const char *saved_complete(const struct exchange_link *x)
 {
-    return json_string_value(json_object_get(link_state(x->forwarder.link), COMPLETE));
+    return json_string_value(json_object_get(link_state(x->forwarder.link), EXCHANGE_KEY_COMPLETE));
 }
 
 static const json_t *saved_others(const struct exchange_link *x)
 {
-    return json_object_get(link_state(x->forwarder.link), OTHERS);
+    return json_object_get(link_state(x->forwarder.link), EXCHANGE_KEY_OTHERS);
 }
 
 static void put_name(const struct exchange_link *x, const char *suffix, struct buf *name)
@@ -51,8 +47,7 @@ static void put_name(const struct exchange_link *x, const char *suffix, struct b
     buf_printf(name, " %s", suffix);
 }
 
-// The result is valid until the forwarder's scratch buffer is used again.
-static struct span name_of(struct exchange_link *x, const char *suffix)
+struct span intermediate_name(struct exchange_link *x, const char *suffix)
 {
     put_name(x, suffix, &x->forwarder.scratch);
     return buf_span(&x->forwarder.scratch);
@@ -89,17 +84,18 @@ static void request_deletion(struct exchange_link *x, struct link_request r)
 
 static void delete_exchange(struct exchange_link *x, const char *suffix)
 {
-    request_deletion(x, (struct link_request){.action = LINK_EXCHANGE_DELETE, .name = name_of(x, suffix)});
+    request_deletion(
+        x, (struct link_request){.action = LINK_EXCHANGE_DELETE, .name = intermediate_name(x, suffix)});
 }
 
 // ---- saving ----
 
 static void add_other(json_t *state, const char *suffix)
 {
-    json_t *others = json_object_get(state, OTHERS);
+    json_t *others = json_object_get(state, EXCHANGE_KEY_OTHERS);
     if (!others) {
         others = json_array();
-        json_object_set_new(state, OTHERS, others);
+        json_object_set_new(state, EXCHANGE_KEY_OTHERS, others);
     }
     json_array_append_new(others, json_string(suffix));
     if (json_array_size(others) > OTHERS_MAX) {
@@ -125,13 +121,13 @@ static void save_new_suffix(struct exchange_link *x)
 static void save_complete(struct exchange_link *x)
 {
     struct link *l = x->forwarder.link;
-    json_t *state = json_deep_copy(link_state(l)), *others = json_object_get(state, OTHERS);
+    json_t *state = json_deep_copy(link_state(l)), *others = json_object_get(state, EXCHANGE_KEY_OTHERS);
     json_array_remove(others, json_array_size(others) - 1);
     snprintf(x->replaced, sizeof(x->replaced), "%s", saved_complete(x) ? saved_complete(x) : "");
     if (x->replaced[0] != '\0') {
         add_other(state, x->replaced);
     }
-    json_object_set_new(state, COMPLETE, json_string(x->suffix));
+    json_object_set_new(state, EXCHANGE_KEY_COMPLETE, json_string(x->suffix));
     exchange_link_move(x, EXCHANGE_SAVING_COMPLETE);
     link_save_now(l, state);
 }
@@ -278,11 +274,13 @@ static void on_guard_declared(void *ctx, struct link_end *end, const struct link
 // The buffer queue keeps its name from one owner to the next, so its deletion is guarded by an exchange
 // without bindings. That existed while this node was still the owner, and a successor deletes it before it
 // consumes.
-static void delete_buffer(struct exchange_link *x)
+static void release_buffer(struct exchange_link *x)
 {
     const struct span guard = x->has_letters ? span_str("") : buf_span(&x->intermediate);
-    request_deletion(
-        x, (struct link_request){.action = LINK_QUEUE_DELETE, .name = buf_span(&x->buffer), .guard = guard});
+    if (x->fate == BUFFER_IS_DELETED) {
+        request_deletion(x, (struct link_request){
+                                .action = LINK_QUEUE_DELETE, .name = buf_span(&x->buffer), .guard = guard});
+    }
     if (!x->has_letters) {
         delete_exchange(x, x->suffix);
     }
@@ -298,7 +296,8 @@ static void on_handed_over(void *ctx, struct link_end *end, const struct link_an
         !forwarder_succeeded(&x->forwarder, answer, "keep the buffer queue bound")) {
         return;
     }
-    struct link_request next = {.name = buf_span(&x->buffer), .source = name_of(x, saved_complete(x))};
+    struct link_request next = {.name = buf_span(&x->buffer),
+                                .source = intermediate_name(x, saved_complete(x))};
     if (answer->code == REPLY_NOT_FOUND || answer->action == LINK_QUEUE_UNBIND) {
         exchange_link_move(x, EXCHANGE_RETIRED);
         link_finished(x->forwarder.link);
@@ -327,7 +326,7 @@ static void hand_over(struct exchange_link *x)
 
 bool intermediate_needs_hand_over(const struct link *l)
 {
-    return json_object_get(link_state(l), COMPLETE) != NULL;
+    return json_object_get(link_state(l), EXCHANGE_KEY_COMPLETE) != NULL;
 }
 
 // ---- the order of the steps ----
@@ -341,13 +340,13 @@ static void delete_replaced(struct exchange_link *x)
     delete_exchange(x, "A");
     delete_exchange(x, "B");
     if (x->is_retiring) {
-        delete_buffer(x);
+        release_buffer(x);
     }
 }
 
 static void proceed_after_clearing(struct exchange_link *x)
 {
-    if (x->is_retiring && x->forwarder.upstream.keeps_buffer) {
+    if (x->is_retiring && x->fate == BUFFER_COLLECTS) {
         hand_over(x);
     } else if (!x->has_letters) {
         save_new_suffix(x);
@@ -397,5 +396,17 @@ void intermediate_begin(struct exchange_link *x)
     }
     if (x->deletions == 0) {
         proceed_after_clearing(x);
+    }
+}
+
+// Without a saved exchange there is none to hand over, and those with the suffixes A and B are shared too.
+void intermediate_retire(struct exchange_link *x, enum buffer_fate fate)
+{
+    x->fate = fate;
+    if (fate != BUFFER_IS_DELETED && !saved_complete(x) && (fate == BUFFER_COLLECTS || !saved_others(x))) {
+        exchange_link_move(x, EXCHANGE_RETIRED);
+        link_finished(x->forwarder.link);
+    } else {
+        intermediate_begin(x);
     }
 }

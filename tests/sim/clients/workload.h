@@ -13,8 +13,8 @@ void workload_stuck_readers(struct run *run);
 void workload_pace(struct run *run);
 void workload_quotas(struct run *run);
 
-// It has clients of its own, and needs no run.
-extern const struct world_workload workload_reads;
+// These have clients of their own, and need no run.
+extern const struct world_workload workload_reads, workload_upstreams;
 
 // Forbids the faults that the world and run_aim_fault would inject at random.
 void workload_forbid_faults(struct run *run);
