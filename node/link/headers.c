@@ -80,7 +80,7 @@ void link_edit_drop_routing_keys(struct link_edit *e)
 {
     struct table_value keys;
     if (table_find(e->properties.headers, "CC", &keys)) {
-        table_put(&e->added, span_str("x-original-cc"), &keys);
+        table_put(&e->added, span_str(LINK_ORIGINAL_CC), &keys);
     }
     link_edit_remove(e, "CC");
     link_edit_remove(e, "BCC");

@@ -144,6 +144,23 @@ def test_cc_adds_no_queue_to_a_shovels_fixed_route(here, there, source, destinat
     assert [p.headers["x-original-cc"] for _, p, _ in there.take("out", b"amqp10")] == [["payments"]] * 2
 
 
+@pytest.mark.parametrize("source", PROTOCOLS)
+def test_a_header_named_x_cc_adds_no_queue_to_an_amqp10_address(node, here, there, source):
+    here.queue("in", "amq.topic")
+    for name in ("out", "payments"):
+        there.queue(name, kind="classic")
+    here.fill("in", [b"list"], headers={"x-cc": ["payments"]})
+    here.fill("in", [b"both"], headers={"x-cc": ["payments"], "CC": ["payments"]})
+    with Mqtt(node.port("n1", "mqtt"), user="here:guest") as device:
+        device.publish("t", b"mqtt", user=[("x-cc", "payments")])
+    here.fill("in", [b"text"], headers={"x-cc": "payments"})
+    here.shovel("s", **here.side("src", source, "in"), **there.side("dest", "amqp10", "out"))
+    here.await_shovel("s", lambda row: row.get("forwarded") == 4 or there.ready("payments"))
+    assert (there.ready("out"), there.ready("payments")) == (4, 0)
+    kept = [p.headers["x-original-cc"] for _, p, _ in there.take("out", b"text")]
+    assert kept == [["payments"], ["payments"], "payments", "payments"]
+
+
 def test_cc_routes_on_when_the_shovel_keeps_the_messages_own_key(here, there):
     here.queue("in")
     there.queue("copy", "amq.direct", "copy")

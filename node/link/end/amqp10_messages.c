@@ -281,9 +281,12 @@ void amqp10_end_publish(void *driver, const struct link_message *m, uint64_t num
     // A conversion has carried the id over, but an AMQP 1.0 message has been sent as it is.
     const struct span id =
         message_encoding_of(m->header) == MESSAGE_AMQP10 ? message_id_of(m->header) : span_of(NULL, 0);
-    const struct link_sections_change change = {.values = buf_span(&a->sections), .id = id};
+    // The end has a fixed address, and a conversion makes routing keys of any header that is named x-cc.
     const struct buf *head = &ends->sent_message;
-    if (id.len > 0 || link_sections_have_values(change.values)) {
+    const bool may_have_cc = head->len > 0 && memmem(head->ptr, head->len, "x-cc", strlen("x-cc")) != NULL;
+    const struct link_sections_change change = {
+        .values = buf_span(&a->sections), .id = id, .drops_routing_keys = may_have_cc};
+    if (id.len > 0 || may_have_cc || link_sections_have_values(change.values)) {
         buf_span_bytes(&ends->sent_message, body);
         body = span_str("");
         if (link_sections_rewrite(buf_span(&ends->sent_message), &change, &ends->sent_properties)) {

@@ -241,6 +241,8 @@ static void put_map(struct buf *to, enum amqp10_section section, const struct am
             count += 2;
         }
     }
+    bool keeps_cc = drops_routing_keys && are_annotations && !table_find(added, LINK_ORIGINAL_CC, &v) &&
+                    amqp10_find(own, LINK_ORIGINAL_CC).type == AMQP10_NULL;
     for (struct amqp10_items items = amqp10_items_of(own);;) {
         struct amqp10_value key, value;
         const struct span encoded_key = amqp10_next_encoded(&items, &key);
@@ -249,7 +251,12 @@ static void put_map(struct buf *to, enum amqp10_section section, const struct am
             break;
         }
         const bool is_dropped = drops_routing_keys && holds_routing_keys(section, key.bytes, &value);
-        if (!is_dropped && !table_find_span(added, key.bytes, &v)) {
+        if (is_dropped && keeps_cc) {
+            keeps_cc = false;
+            amqp10_put_symbol(to, LINK_ORIGINAL_CC);
+            buf_span_bytes(to, encoded_value);
+            count += 2;
+        } else if (!is_dropped && !table_find_span(added, key.bytes, &v)) {
             buf_span_bytes(to, encoded_key);
             buf_span_bytes(to, encoded_value);
             count += 2;

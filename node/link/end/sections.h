@@ -15,13 +15,16 @@ MUST_USE bool link_sections_find_unused(struct span values, const char **section
 // Appends the values that stand for these properties of AMQP 0-9-1.
 void link_sections_put_properties(struct buf *values, const struct content_properties *p);
 
+#define LINK_ORIGINAL_CC "x-original-cc"
+
 // Whether a message has the annotation x-cc, which holds further routing keys.
 bool link_sections_have_cc(struct span message);
 
 struct link_sections_change {
     struct span values;
     struct span id;           // Unless it is empty, a message without an id gets it.
-    bool drops_routing_keys;  // Leaves out the annotation x-cc, and lists that are named CC or BCC.
+    bool drops_routing_keys;  // Renames the annotation x-cc to x-original-cc, and leaves out lists named CC
+                              // or BCC.
 };
 // Whether `values` set anything.
 bool link_sections_have_values(struct span values);
