@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/ctl/client.h"
 #include "consensus/peer/handshake.h"
+#include "node/base/dial.h"
 #include "node/ctl/socket_path.h"
 #include "node/mgmt/json.h"
 #include "node/net/tls.h"
@@ -132,7 +133,9 @@ bool client_open_tcp(struct client *c, const char *address, uint64_t deadline_ms
     }
     int failure = EADDRNOTAVAIL;
     for (const struct addrinfo *a = found; a && failure != 0; a = a->ai_next) {
-        failure = connect_to(c, a->ai_addr, a->ai_addrlen, deadline_ms);
+        const uint64_t now_ms = min_u64(client_now_ms(), deadline_ms);
+        const uint64_t until_ms = a->ai_next ? now_ms + dial_share_ms(deadline_ms - now_ms) : deadline_ms;
+        failure = connect_to(c, a->ai_addr, a->ai_addrlen, until_ms);
     }
     freeaddrinfo(found);
     if (failure != 0) {

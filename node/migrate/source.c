@@ -2,6 +2,7 @@
 // Frames are read one by one, so that a message's properties are passed on as the bytes that the broker sent.
 #include "node/migrate/source.h"
 #include "node/base/units.h"
+#include "node/migrate/source_dial.h"
 #include <amqp_ssl_socket.h>
 #include <amqp_tcp_socket.h>
 #include <openssl/ssl.h>
@@ -22,11 +23,6 @@ static struct consumer_tag consumer_tag_of(const struct source *s)
     struct consumer_tag tag;
     snprintf(tag.text, sizeof(tag.text), "warren-migrate-%u", s->consumers_started);
     return tag;
-}
-
-static struct timeval timeval_of(uint32_t ms)
-{
-    return (struct timeval){.tv_sec = ms / MS_PER_S, .tv_usec = (suseconds_t)(ms % MS_PER_S) * US_PER_MS};
 }
 
 void source_fail(struct source *s, const char *format, ...)
@@ -97,9 +93,7 @@ void source_open(struct source *s, const struct address *a, const char *vhost, c
     amqp_set_handshake_timeout(s->connection, &timeout);
     amqp_set_rpc_timeout(s->connection, &timeout);
     amqp_socket_t *link = a->is_amqps ? new_tls_socket(s) : amqp_tcp_socket_new(s->connection);
-    s->is_unreachable =
-        !check_status(s, link ? amqp_socket_open_noblock(link, a->amqp_host, a->amqp_port, &timeout)
-                              : AMQP_STATUS_SSL_ERROR);
+    s->is_unreachable = !check_status(s, link ? source_dial(link, a) : AMQP_STATUS_SSL_ERROR);
     if (!s->is_unreachable && check_reply(s, amqp_login(s->connection, vhost, 0, FRAME_MAX_BYTES, HEARTBEAT_S,
                                                         AMQP_SASL_METHOD_PLAIN, a->user, a->password))) {
         amqp_channel_open(s->connection, CHANNEL);

@@ -2,6 +2,7 @@
 // A load client's socket and buffers. Every failure goes through on_failure, which decides whether the
 // program ends, counts it or connects again.
 #include "node/perf/load_socket.h"
+#include "node/base/dial.h"
 #include "node/base/env.h"
 #include <errno.h>
 #include <fcntl.h>
@@ -52,6 +53,12 @@ static void fail_to_connect(struct load_socket *s, const char *reason)
     s->on_failure(s, why);
 }
 
+// The limit also applies to connecting. 0 is the system's own.
+static void limit_silence(int fd, unsigned ms)
+{
+    setsockopt(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, &ms, sizeof(ms));
+}
+
 // Tries the host's addresses in turn.
 static bool open_socket(struct load_socket *s, const char *host, const char *port, int flags)
 {
@@ -66,6 +73,9 @@ static bool open_socket(struct load_socket *s, const char *host, const char *por
     for (const struct addrinfo *a = found; a && s->fd < 0; a = a->ai_next) {
         s->fd = socket(a->ai_family, SOCK_STREAM | SOCK_CLOEXEC | flags, 0);
         error = errno;
+        if (s->fd >= 0 && a->ai_next) {
+            limit_silence(s->fd, DIAL_SILENCE_MS);
+        }
         if (s->fd >= 0 && connect(s->fd, a->ai_addr, a->ai_addrlen) != 0 && errno != EINPROGRESS) {
             error = errno;
             load_socket_close(s);
@@ -76,6 +86,7 @@ static bool open_socket(struct load_socket *s, const char *host, const char *por
         fail_to_connect(s, strerror(error));
         return false;
     }
+    limit_silence(s->fd, 0);
     setsockopt(s->fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
     return true;
 }

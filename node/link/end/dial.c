@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // From a URI to a connected transport (socket.h). Files are read on libuv's pool, and names are resolved on a
 // thread each, so nothing blocks the worker.
+#include "node/base/dial.h"
 #include "node/base/moves.h"
 #include "node/base/reply_code.h"
 #include "node/config/shovels.h"
@@ -103,6 +104,8 @@ static void connect_next(struct end_socket *s, int error)
             set_options(fd);
             transport_init_plain(&s->transport, fd);
             socket_watch(s, fd, UV_WRITABLE);
+            s->silent_at_ns = min_u64(end_now(s->end) + DIAL_SILENCE_MS * NS_PER_MS, s->end->deadline_ns);
+            end_wake(s->end);
             return;
         }
         error = errno;
@@ -113,6 +116,20 @@ static void connect_next(struct end_socket *s, int error)
     end_fail(s->end, 0, "cannot connect: %s", strerror(error));
 }
 
+// The kernel of a frozen broker still accepts connections, so only the broker's first bytes count as an
+// answer.
+uint64_t dial_check_silence(struct end_socket *s, uint64_t now_ns)
+{
+    const uint32_t left = s->addresses.count - s->addresses_tried;
+    if (left == 0 || s->end->state != END_OPENING || s->conn.received_bytes > 0) {
+        return UINT64_MAX;
+    }
+    if (now_ns >= s->silent_at_ns) {
+        end_try_addresses(s->end, &s->addresses.addrs[s->addresses_tried], left);
+    }
+    return s->silent_at_ns;
+}
+
 // Each lookup holds a thread until the name service answers, even if its link has given up.
 enum { LOOKUPS_MAX = 256 };
 
@@ -120,8 +137,11 @@ static void resolve(struct end_socket *s)
 {
     const struct link_uri *uri = &s->end->uri;
     struct sockaddr_in6 *first = &s->addresses.addrs[0];
-    if (uv_ip4_addr(uri->host, uri->port, (struct sockaddr_in *)first) == 0 ||
-        uv_ip6_addr(uri->host, uri->port, first) == 0) {
+    if (s->end->untried.count > 0) {
+        s->addresses = s->end->untried;
+        connect_next(s, 0);
+    } else if (uv_ip4_addr(uri->host, uri->port, (struct sockaddr_in *)first) == 0 ||
+               uv_ip6_addr(uri->host, uri->port, first) == 0) {
         s->addresses.count = 1;
         connect_next(s, 0);
     } else if (lookup_running() >= LOOKUPS_MAX) {

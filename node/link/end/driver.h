@@ -5,6 +5,7 @@
 // queues the requests, numbers the messages, and stands between a driver and the owner's callbacks. A driver
 // is freed only in link_ends_turn, so it survives whatever a callback does.
 #pragma once
+#include "consensus/peer/lookup.h"
 #include "node/base/timer_heap.h"
 #include "node/base/units.h"
 #include "node/link/end.h"
@@ -77,7 +78,9 @@ struct link_end {
     enum end_owner owner;
     struct link_end_config config;  // Its spans are owned.
     uint32_t uris_tried;
-    struct link_uri uri;  // Of the current attempt.
+    struct link_uri uri;           // Of the current attempt.
+    struct lookup_answer untried;  // See end_try_addresses. Empty in the first attempt with a URI.
+    bool repeats_uri;              // The next attempt is for those addresses.
     struct link_peer peer;
     const struct end_driver *ops;
     void *driver;  // NULL between two attempts, and after a failure.
@@ -111,6 +114,9 @@ void end_wake(struct link_end *end);
 // Ends the attempt in the next turn. Only the first reason counts. Any function of a driver may call it.
 void end_fail(struct link_end *end, uint16_t code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
+// Ends an attempt whose address is silent. The next one has the same URI, and finds these further addresses
+// of its host in `untried`.
+void end_try_addresses(struct link_end *end, const struct sockaddr_in6 *addresses, uint32_t count);
 // For a delivery that cannot be passed on. The owner is told that the end has failed, but the connection
 // stays until it is closed in good order. Dropping it would count against the delivery limit of every
 // unsettled message, again with each attempt. The driver must still read the delivery and pass it to

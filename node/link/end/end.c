@@ -244,6 +244,17 @@ void end_fail(struct link_end *end, uint16_t code, const char *format, ...)
     move(end, end->state == END_OPENING ? END_UNCONNECTED : END_BROKEN);
 }
 
+void end_try_addresses(struct link_end *end, const struct sockaddr_in6 *addresses, uint32_t count)
+{
+    assert(end->state == END_OPENING);
+    assert(count > 0 && count <= LOOKUP_ADDRS_MAX);
+    memcpy(end->untried.addrs, addresses, count * sizeof(*addresses));
+    end->untried.count = count;
+    end->repeats_uri = true;
+    end->uris_tried--;
+    end_fail(end, 0, "an address of the host does not answer");
+}
+
 static bool is_listening(const struct link_end *end)
 {
     return end->state == END_OPEN && end->owner == OWNER_LISTENS;
@@ -493,6 +504,10 @@ static void try_next_uri(struct link_end *end, uint64_t now_ns)
     const struct link_end_config *c = &end->config;
     struct link_uri uri;
     struct buf why = {0};
+    if (!end->repeats_uri) {
+        end->untried.count = 0;
+    }
+    end->repeats_uri = false;
     buf_printf(&why, "a URI cannot be used: ");
     if (!read_uri(end->ends->shared->broker, c->protocol, c->uris[end->uris_tried++], c->definer, &uri,
                   &why)) {

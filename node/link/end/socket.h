@@ -40,6 +40,7 @@ struct end_socket {
     int lookup_fd;  // -1 unless it is resolving.
     struct lookup_answer addresses;
     uint32_t addresses_tried;
+    uint64_t silent_at_ns;  // When the next address is tried, unless this one has sent something.
     struct transport transport;
     struct uv_poll_s *poll;
     int polled;  // The events that `poll` waits for.
@@ -60,6 +61,8 @@ void end_socket_keep_message(struct end_socket *s, uint64_t bytes, bool is_waiti
 
 void dial_begin(struct end_socket *s);
 void dial_step(struct end_socket *s);  // The descriptor is ready.
+// Gives up an address that has been silent for too long. Returns when that is due, or UINT64_MAX.
+uint64_t dial_check_silence(struct end_socket *s, uint64_t now_ns);
 void dial_deinit(struct end_socket *s);
 void socket_watch(struct end_socket *s, int fd, int events);
 void socket_unwatch(struct end_socket *s);  // It must precede closing the descriptor.
