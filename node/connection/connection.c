@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The life of a connection: its states, a peer that hangs up, and the ways in which it ends.
 #include "node/connection/parts.h"
-#include "node/connection/routes.h"
+#include <stdlib.h>
 
 // A transaction may always have this much, however many others there are.
 enum { SMALL_TRANSACTION_BYTES = 64 << 10 };
@@ -204,6 +204,15 @@ void connection_detach(struct connection *c)
     release(c);
     if (c->ops->detached) {
         c->ops->detached(c);
+    }
+}
+
+void connection_end_route_wait(struct connection *c)
+{
+    if (c->route_wait) {
+        list_remove(&c->route_wait->wait.link);
+        free(c->route_wait);
+        c->route_wait = NULL;
     }
 }
 

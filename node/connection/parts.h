@@ -5,6 +5,7 @@
 #include "node/base/minmax.h"
 #include "node/base/units.h"
 #include "node/connection/connection.h"
+#include "node/session/route_barrier.h"
 
 enum {
     CONNECTION_CHECK_MS = 1000,
@@ -47,3 +48,11 @@ uint32_t connection_hangup_wait_ms(const struct connection *c);
 void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_grown);
 // If this connection has the oldest unfinished message and cannot go on with it, the next one that can does.
 void connection_yield_partial(struct connection *c);
+
+// The wait of routes.c. It is allocated apart, so that an idle connection stays small.
+struct connection_wait {
+    struct route_wait wait;
+    struct connection *connection;
+    uint64_t barrier;
+};
+void connection_end_route_wait(struct connection *c);

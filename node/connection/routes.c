@@ -5,29 +5,12 @@
 // bounded amount ahead.
 #include "node/connection/routes.h"
 #include "node/base/mem.h"
-#include "node/session/route_barrier.h"
+#include "node/connection/parts.h"
 #include "node/session/session.h"
-#include <stdlib.h>
-
-// It is allocated apart, so that an idle connection stays small.
-struct connection_wait {
-    struct route_wait wait;
-    struct connection *connection;
-    uint64_t barrier;
-};
 
 static void on_barrier(struct route_wait *w)
 {
     connection_wake(container_of(w, struct connection_wait, wait)->connection);
-}
-
-void connection_end_route_wait(struct connection *c)
-{
-    if (c->route_wait) {
-        list_remove(&c->route_wait->wait.link);
-        free(c->route_wait);
-        c->route_wait = NULL;
-    }
 }
 
 bool connection_prove_routes(struct connection *c)

@@ -5,9 +5,7 @@
 #pragma once
 #include "node/connection/connection.h"
 
-// These two are for node/connection only.
-bool connection_prove_routes(struct connection *c);
-void connection_end_route_wait(struct connection *c);
+bool connection_prove_routes(struct connection *c);  // For connection_may_route only.
 
 // A protocol asks this before it routes a message. If the answer is false, the frame must be offered again,
 // and the connection is woken for that. One proof covers all the input that has been read.

@@ -104,7 +104,7 @@ static void connect_next(struct end_socket *s, int error)
             set_options(fd);
             transport_init_plain(&s->transport, fd);
             socket_watch(s, fd, UV_WRITABLE);
-            s->silent_at_ns = min_u64(end_now(s->end) + DIAL_SILENCE_MS * NS_PER_MS, s->end->deadline_ns);
+            s->next_address_ns = min_u64(end_now(s->end) + DIAL_SILENCE_MS * NS_PER_MS, s->end->deadline_ns);
             end_wake(s->end);
             return;
         }
@@ -124,10 +124,10 @@ uint64_t dial_check_silence(struct end_socket *s, uint64_t now_ns)
     if (left == 0 || s->end->state != END_OPENING || s->conn.received_bytes > 0) {
         return UINT64_MAX;
     }
-    if (now_ns >= s->silent_at_ns) {
+    if (now_ns >= s->next_address_ns) {
         end_try_addresses(s->end, &s->addresses.addrs[s->addresses_tried], left);
     }
-    return s->silent_at_ns;
+    return s->next_address_ns;
 }
 
 // Each lookup holds a thread until the name service answers, even if its link has given up.

@@ -220,9 +220,9 @@ static bool has_input_without_poll(const struct end_socket *s)
 uint64_t end_socket_run(struct end_socket *s, uint64_t now_ns)
 {
     struct connection *c = &s->conn;
-    const uint64_t silent_at_ns = dial_check_silence(s, now_ns);
+    const uint64_t next_address_ns = dial_check_silence(s, now_ns);
     if (s->step != SOCKET_READY) {
-        return silent_at_ns;
+        return next_address_ns;
     }
     if (has_input_without_poll(s)) {
         read_once(s);
@@ -243,7 +243,7 @@ uint64_t end_socket_run(struct end_socket *s, uint64_t now_ns)
                      (c->is_reading ? UV_READABLE : 0) |
                          (connection_output_waiting(c) > 0 ? UV_WRITABLE : 0));
     }
-    return has_input_without_poll(s) ? now_ns : min_u64(connection_deadline(c), silent_at_ns);
+    return has_input_without_poll(s) ? now_ns : min_u64(connection_deadline(c), next_address_ns);
 }
 
 void end_socket_start(struct end_socket *s, struct link_end *end, const struct socket_wire *wire)

@@ -40,7 +40,7 @@ struct end_socket {
     int lookup_fd;  // -1 unless it is resolving.
     struct lookup_answer addresses;
     uint32_t addresses_tried;
-    uint64_t silent_at_ns;  // When the next address is tried, unless this one has sent something.
+    uint64_t next_address_ns;  // When the next address is tried, unless this one has sent something.
     struct transport transport;
     struct uv_poll_s *poll;
     int polled;  // The events that `poll` waits for.
