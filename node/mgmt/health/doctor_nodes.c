@@ -132,7 +132,7 @@ static void check_memory(struct doctor *d, const char *node, json_t *status, boo
 }
 
 // Returns true if the disk is full.
-static bool check_space(struct doctor *d, const char *node, json_t *status, bool has_alarm)
+static bool check_space(struct doctor *d, const char *node, json_t *status, json_t *trouble, bool has_alarm)
 {
     const double free_bytes = number_at(status, "disk_free"), limit = number_at(status, "disk_free_limit");
     const bool is_known = json_is_number(json_object_get(status, "disk_free"));
@@ -140,17 +140,26 @@ static bool check_space(struct doctor *d, const char *node, json_t *status, bool
     if (!has_alarm && !(is_known && free_bytes < limit * DISK_WARNING_FACTOR)) {
         return false;
     }
-    char effect[128] = "A write found no space, so all publishers of the cluster are blocked.";
+    const char *advice = "enlarge that file system, or consume the largest queues";
+    char effect[128 + HOST_TROUBLE_TEXT_BYTES] =
+        "A write found no space, so all publishers of the cluster are blocked.";
     if (is_below || !has_alarm) {
         snprintf(effect, sizeof(effect), "Below %.0f MB all publishers of the cluster are blocked.",
                  limit / 1e6);
+    } else if (json_is_true(json_object_get(trouble, "is_space"))) {
+        // A quota or a file size limit refuses writes although the file system has space.
+        advice = "raise the limit that the error names, or enlarge that file system, or consume the largest "
+                 "queues";
+        snprintf(effect, sizeof(effect),
+                 "A write found no space (%s), so all publishers of the cluster are blocked.",
+                 text_at(trouble, "text"));
     }
     doctor_report(
         d,
         (struct finding){.severity = has_alarm || is_below ? SEVERITY_CRITICAL : SEVERITY_WARNING,
                          .check = CHECK_DISK,
                          .node = node,
-                         .advice = "enlarge that file system, or consume the largest queues",
+                         .advice = advice,
                          .inspect = json_string("warrenctl list_queues --global vhost name message_bytes "
                                                 "--sort message_bytes --reverse --page-size 10")},
         "%s has %.0f MB of free disk space in %s. %s", node, free_bytes / 1e6,
@@ -446,8 +455,10 @@ static void check_node(struct doctor *d, const char *node)
     check_state(d, n, node, status);
     check_memory(d, node, status, alarms & ALARM_MEMORY);
     const bool lacks_inodes = check_host(d, node, json_object_get(facts, "host_findings"));
-    const bool is_full = check_space(d, node, status, (alarms & ALARM_DISK) && !lacks_inodes) || lacks_inodes;
-    check_host_trouble(d, node, json_object_get(facts, "host_trouble"), is_full);
+    json_t *trouble = json_object_get(facts, "host_trouble");
+    const bool is_full =
+        check_space(d, node, status, trouble, (alarms & ALARM_DISK) && !lacks_inodes) || lacks_inodes;
+    check_host_trouble(d, node, trouble, is_full);
     if (!is_full) {
         check_stall(d, node, status, facts);
     }
