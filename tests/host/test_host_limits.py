@@ -139,6 +139,23 @@ def test_shovels_with_tls_and_host_names_need_no_further_thread(box, tmp_path, n
         assert "only 0 threads" in await_finding(cluster, "threads")["problem"]
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_file_size_limit_holds_publishers_back_until_it_is_lifted(nodes):
+    conf = "warren.wal_file_bytes = 1MiB\n"
+    with Cluster(nodes, conf, {"WARREN_WRAP": "prlimit --fsize=3000000:"}) as cluster:
+        queues = Queues(cluster)
+        with cluster.connect("n1") as connection:
+            connection.channel().basic_publish("", queues["stream"], bytes(4_000_000))
+            wait_until(lambda: "File too large" in str(findings(cluster)), "the cause", step_s=0.3)
+            await_finding(cluster, "file_size")
+            queues.check("n1", ["quorum", "classic"])
+            for number in range(1, nodes + 1):
+                run("prlimit", "--pid", cluster.pid(f"n{number}"), "--fsize=unlimited")
+        queues.publish("n1")
+        queues.check("n1")
+
+
 def take_all_inodes(directory):
     directory.mkdir(exist_ok=True)
     with pytest.raises(OSError) as refusal:
