@@ -13,6 +13,7 @@
 // it laid down something (or holds gated messages) since the last submission. No upcall to a state machine or
 // client happens inside a call of theirs.
 #include "consensus/host/host_core.h"
+#include "node/base/cluster_time.h"
 #include <assert.h>
 #include <stdlib.h>
 
@@ -29,7 +30,7 @@ uint64_t host_now(const struct host *h)
         m->now = clock_mono_ns(h->config.clock);
         for (int tries = 0; tries < 3; tries++) {
             const uint64_t before = m->now;
-            m->time_ms = clock_wall_ms(h->config.clock);
+            m->time_ms = cluster_time_ms(h->config.clock);
             m->now = clock_mono_ns(h->config.clock);
             if (m->now - before < 1000000) {
                 break;
@@ -49,6 +50,11 @@ int64_t host_time_ms(const struct host *h)
 {
     (void)host_now(h);
     return h->time_ms;
+}
+
+const struct clock *host_clock(const struct host *h)
+{
+    return h->config.clock;
 }
 
 struct peer *host_peer(struct host *h, uint32_t node)

@@ -162,6 +162,7 @@ uint64_t host_turn(struct host *h);
 uint64_t host_now(const struct host *h);  // Cached monotonic ns of this turn.
 void host_forget_time(struct host *h);    // Drops the cached time. The driver calls it last before it waits.
 int64_t host_time_ms(const struct host *h);  // The cluster's time (cluster_time.h), cached with host_now.
+const struct clock *host_clock(const struct host *h);
 
 // The write-ahead log failed: nothing leaves this host any more, the process is to end (P6).
 bool host_is_failed(const struct host *h);

@@ -169,6 +169,9 @@ void peer_beat_encode(struct buf *to, const struct peer_beat *b)
     m.meta_commit = b->meta_commit;
     m.alarms = (uint32_t)b->alarms;
     m.leads_moved = (int32_t)b->leads_moved;
+    m.wall_ms = b->wall_ms;
+    m.time_ms = b->time_ms;
+    m.is_time_agreed = b->is_time_agreed;
     m.n_reaches = b->reaches_len;
     m.reaches = (uint32_t *)b->reaches;
     pb_pack(to, &m.base);
@@ -190,6 +193,9 @@ enum rc peer_beat_decode(struct span envelope, struct peer_beat *out)
         .meta_commit = m->meta_commit,
         .alarms = m->alarms,
         .leads_moved = m->leads_moved,
+        .wall_ms = m->wall_ms,
+        .time_ms = m->time_ms,
+        .is_time_agreed = m->is_time_agreed,
     };
     for (size_t i = 0; i < m->n_reaches && i < PEER_REACHES_MAX; i++) {
         out->reaches[out->reaches_len++] = m->reaches[i];

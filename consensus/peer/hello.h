@@ -92,6 +92,7 @@ struct peer_beat {
     int64_t time_ms;           // The cluster's time on the sender, or 0 if it does not know that yet.
     bool is_time_agreed;       // That time goes back to a majority of the clocks.
     bool is_recent;            // Set by the receiver: the heartbeat has spent less than a second on its way.
+    uint64_t arrived_ns;       // Set by the receiver, by its monotonic clock.
     uint32_t reaches_len;
     uint32_t reaches[PEER_REACHES_MAX];  // Ids of the nodes that it hears steadily over direct links.
 };

@@ -477,6 +477,8 @@ static void on_beat(struct link *l, const struct frame *f)
     path_beat_arrives(p, net_now(n));
     struct liveness_out out;
     liveness_beat(&p->liveness, net_now(n), b.incarnation, b.number, b.echo, &out);
+    p->beat.arrived_ns = net_now(n);
+    p->beat.is_recent = peer_beat_is_recent(p, &b);
     if (out.is_beat_due) {
         peer_beat_send(p);
     }

@@ -282,6 +282,18 @@ void peer_refused(struct peer *p, enum peer_refusal why, const char *text, bool 
     net_changed(p->net);
 }
 
+enum { BEATS_REMEMBERED = sizeof(((struct peer *)NULL)->beats_sent_at) / sizeof(uint64_t) };
+
+// A heartbeat was sent after the one of ours that it echoes.
+bool peer_beat_is_recent(const struct peer *p, const struct peer_beat *b)
+{
+    const uint64_t sent = p->liveness.beat_sent;
+    if (b->echo == 0 || b->echo > sent || sent - b->echo >= BEATS_REMEMBERED) {
+        return false;
+    }
+    return net_now(p->net) - p->beats_sent_at[b->echo % BEATS_REMEMBERED] < LIVENESS_SILENT_NS;
+}
+
 void peer_beat_send(struct peer *p)
 {
     struct peer_net *n = p->net;
@@ -296,6 +308,7 @@ void peer_beat_send(struct peer *p)
     }
     path_fill_beat(p, &b);
     b.number = liveness_next_beat(&p->liveness);
+    p->beats_sent_at[b.number % BEATS_REMEMBERED] = net_now(n);
     struct buf envelope;
     buf_init(&envelope);
     peer_beat_encode(&envelope, &b);

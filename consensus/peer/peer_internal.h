@@ -124,6 +124,7 @@ struct peer {
     struct peer_beat beat;
     struct liveness liveness;
     uint64_t beat_at;       // Our next beat.
+    uint64_t beats_sent_at[16];  // When our last heartbeats were sent, by their number.
     enum peer_refusal refusal;         // REFUSED_NONE once it has accepted a dial of ours.
     char refusal_text[PEER_TEXT_MAX + 1];
     bool is_awaiting_us;    // See struct peer_info.
@@ -216,6 +217,7 @@ void peer_announce(struct peer *p);
 void peer_learn(struct peer *p);
 void peer_verdicts(struct peer *p, const struct liveness_out *out);
 void peer_beat_send(struct peer *p);
+bool peer_beat_is_recent(const struct peer *p, const struct peer_beat *b);
 // Takes a believed hello. REFUSED_NONE, or why not and *text.
 enum peer_refusal peer_greet(struct peer *p, const struct peer_hello *h, char *text);
 void peer_hello_store(struct peer *p, const struct peer_hello *h);

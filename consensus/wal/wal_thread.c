@@ -25,6 +25,7 @@
 // A failed disk ends the process here (P6): nothing that was not acknowledged may be taken for done, and no vote given.
 #include "consensus/wal/internal.h"
 #include "consensus/wal/sync_times.h"
+#include "node/base/cpu_clock.h"
 #include "node/base/log.h"
 #include "node/base/ring.h"
 #include <pthread.h>
@@ -538,7 +539,7 @@ static void rest(struct runner *r)
     if (!is_syncing || (start_at != UINT64_MAX && !is_due)) {
         listen_for_input(t);
     }
-    const uint64_t alarm = r->alarm_ns;
+    const uint64_t alarm = r->alarm_ns == UINT64_MAX ? UINT64_MAX : env_system_wait_deadline_ns(r->alarm_ns);
     pthread_mutex_unlock(&t->mutex);
     // A timeout or a signal is as good as a wake-up.
     if (alarm == UINT64_MAX) {

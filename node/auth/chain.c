@@ -9,6 +9,7 @@
 // ones can still be asked and the client can still be answered.
 #include "node/auth/chain.h"
 #include "node/auth/request.h"
+#include "node/base/cluster_time.h"
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/units.h"
@@ -124,7 +125,7 @@ static enum login_result admit(struct login_attempt *l, struct auth_reply *reply
     if (p->name[0] == '\0' || (!reply->uses_stored_permissions && !utf8_is_valid(span_str(p->name)))) {
         return refuse(l, LOGIN_REFUSED, given_name(l), "the name is not valid");
     }
-    if (p->expires_at_ms != 0 && p->expires_at_ms <= clock_wall_ms(config->clock)) {
+    if (p->expires_at_ms != 0 && p->expires_at_ms <= cluster_time_ms(config->clock)) {
         return refuse(l, LOGIN_REFUSED, span_str(p->name), "the credentials have expired");
     }
     if (!l->is_loopback && is_loopback_user(&config->login, span_str(p->name))) {

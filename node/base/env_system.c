@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The real world behind env.h: the only file that asks the system for time and randomness.
+#include "node/base/cluster_time.h"
 #include "node/base/cpu_clock.h"
 #include "node/base/env.h"
 #include <stdio.h>
@@ -7,12 +8,24 @@
 #include <sys/random.h>
 #include <time.h>
 
+static uint64_t read_ns(clockid_t clock)
+{
+    struct timespec t;
+    clock_gettime(clock, &t);
+    return (uint64_t)t.tv_sec * 1000000000u + (uint64_t)t.tv_nsec;
+}
+
+// Unlike CLOCK_MONOTONIC, this clock runs on while the machine is suspended, so no lease outlives that.
 static uint64_t mono_ns(void *ctx)
 {
     (void)ctx;
-    struct timespec t;
-    clock_gettime(CLOCK_MONOTONIC, &t);
-    return (uint64_t)t.tv_sec * 1000000000u + (uint64_t)t.tv_nsec;
+    return read_ns(CLOCK_BOOTTIME);
+}
+
+uint64_t env_system_wait_deadline_ns(uint64_t at_ns)
+{
+    const uint64_t now_ns = mono_ns(NULL);
+    return read_ns(CLOCK_MONOTONIC) + (at_ns > now_ns ? at_ns - now_ns : 0);
 }
 
 static int64_t wall_ms(void *ctx)
@@ -25,14 +38,13 @@ static int64_t wall_ms(void *ctx)
 
 uint64_t env_system_cpu_ns(void)
 {
-    struct timespec t;
-    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &t);
-    return (uint64_t)t.tv_sec * 1000000000u + (uint64_t)t.tv_nsec;
+    return read_ns(CLOCK_THREAD_CPUTIME_ID);
 }
 
 const struct clock *env_system_clock(void)
 {
-    static const struct clock c = {.mono_ns = mono_ns, .wall_ms = wall_ms, .ctx = NULL};
+    static struct cluster_time cluster;
+    static const struct clock c = {.mono_ns = mono_ns, .wall_ms = wall_ms, .cluster = &cluster};
     return &c;
 }
 

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The copy of a published or delivered message, with the headers that RabbitMQ's firehose gives it.
+#include "node/base/cluster_time.h"
 #include "node/broker/vhosts.h"
 #include "node/event/parts.h"
 #include "node/event/topic_pattern.h"
@@ -166,7 +167,7 @@ static void copy_to(struct sighting *s, struct tap *tap)
         outbox_add(&tap->outbox, span_of(key.ptr, key.len < UINT8_MAX ? key.len : UINT8_MAX), &p, body);
     } else {
         const size_t before = tap->records.len;
-        buf_u64(&tap->records, (uint64_t)clock_wall_ms(t->events->config.clock));
+        buf_u64(&tap->records, (uint64_t)cluster_time_date_ms(t->events->config.clock));
         buf_str32(&tap->records, key);
         buf_str32(&tap->records, headers);
         buf_str32(&tap->records, body);

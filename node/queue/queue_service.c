@@ -222,7 +222,7 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     queue_effects_init(&q->effects);
     q->next_counter = q->next_token = 1;
     q->check_at = UINT64_MAX;
-    q->wall_base_ms = host_time_ms(config->host) - (int64_t)(queue_service_now(q) / QUEUE_NS_PER_MS);
+    queue_clock_poll(q);
     host_on_frames(config->host, FRAME_SESSION_FIRST, FRAME_SESSION_LAST, on_frame, q);
     q->watcher = (struct host_watcher){
         .node_state = on_node_state, .lane_reset = on_lane_reset, .lane_writable = on_lane_writable, .ctx = q};
@@ -366,6 +366,7 @@ uint64_t queue_service_turn(struct queue_service *q)
 {
     // A command must not be stamped with a time from before it arrived, or its delay and its TTL would end early.
     host_forget_time(q->config.host);
+    queue_clock_poll(q);
     uint64_t now = queue_service_now(q), proposed = q->metrics.commands_proposed;
     carrier_recycle(&q->lanes.carrier);
     check_lanes(q, now);

@@ -2,6 +2,7 @@
 // Connects node/cluster to the rest of the node: the links to other nodes, their heartbeats, and the workers'
 // parts, which are made once the node is a member. Worker 0.
 #include "node/base/log.h"
+#include "node/cluster/timekeeper.h"
 #include "node/server/data_dir.h"
 #include "node/server/node.h"
 #include "node/server/supervisor.h"
@@ -173,6 +174,7 @@ static void fill_beat(void *ctx, struct peer_beat *b)
     b->stream_age_ms = drivers_unusable_ns(n) / 1000000u;
     b->alarms = n->alarms.own;
     b->leads_moved = leads_own(n);
+    timekeeper_fill_beat(&n->cluster, b);
     struct group *g = n->cluster.metastore ? metastore_group(n->cluster.metastore) : NULL;
     if (g) {
         struct consensus_status s;
@@ -222,6 +224,7 @@ void cluster_link_start(struct node *n)
                   .beat_seen = on_beat,
                   .ctx = n},
     };
+    timekeeper_start(&n->cluster);
     member_hello(&n->cluster, &c.self);
     enum rc rc = peer_net_create(&c, &n->cluster.peers);
     if (rc != RC_OK) {
@@ -327,6 +330,7 @@ uint64_t cluster_link_turn(struct node *n, uint64_t now)
     for (uint32_t i = 0; i < n->workers_count; i++) {
         is_up = is_up && atomic_load_explicit(&n->workers[i].shared_is_fenced, memory_order_relaxed);
     }
+    timekeeper_turn(&n->cluster, now);
     const uint64_t next = member_turn(&n->cluster, now, is_up);
     if (n->cluster.membership != MEMBERSHIP_MEMBER) {
         return next;

@@ -4,6 +4,7 @@
 // Order in a turn: input that waited -> completions of the WAL -> sessions -> groups -> sessions again (what
 // was applied makes replies and deliveries) -> confirms -> sockets. Nothing waits for the next turn that this
 // one made ready.
+#include "node/base/cluster_time.h"
 #include "node/base/log.h"
 #include "node/base/series.h"
 #include "node/base/slice.h"
@@ -405,6 +406,7 @@ static void open_when_ready(struct node_worker *w)
     if (!atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed) && !w->is_fencing &&
         !atomic_load_explicit(&w->node->definitions.shared_holds_clients, memory_order_relaxed) &&
         w->drain.phase == DRAIN_NONE && broker_is_loaded(w->broker) &&
+        cluster_time_is_known(env_system_clock()) &&
         broker_node_find(w->broker, span_str(w->node->config.node_name))) {
         w->is_fencing = true;
         metastore_fence(w->node->cluster.metastore, w->number, 10000, on_fenced, w);

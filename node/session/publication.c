@@ -3,6 +3,7 @@
 // CC and BCC routing keys, and brings the properties into the form in which they are stored.
 //
 // Properties that are already in that form are not copied.
+#include "node/base/cluster_time.h"
 #include "node/base/decimal.h"
 #include "node/base/feature.h"
 #include "node/base/reply_code.h"
@@ -138,7 +139,7 @@ static void put_stamps(struct draft *d, enum session_stamp which)
     const struct session_service_config *config = &d->service->config;
     struct content_properties *p = &d->properties;
     if (config->timestamp == which) {
-        const int64_t now_ms = clock_wall_ms(config->clock);
+        const int64_t now_ms = cluster_time_date_ms(config->clock);
         table_put_i64(&d->service->stamped, "timestamp_in_ms", now_ms);
         if (which == STAMP_ALWAYS || !(p->flags & PROPERTY_TIMESTAMP)) {
             p->flags |= PROPERTY_TIMESTAMP;

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // A session's principal: logging in, new credentials, and expiry.
+#include "node/base/cluster_time.h"
 #include "node/base/log.h"
 #include "node/base/units.h"
 #include "node/session/service.h"
 
-enum { EXPIRY_CHECK_MAX_MS = 60000 };  // The wall clock may be set, so a distant expiry is looked at again.
+enum { EXPIRY_CHECK_MAX_MS = 60000 };  // The time may be corrected, so a distant expiry is looked at again.
 
 static struct login_origin origin_of(const struct session *session)
 {
@@ -41,7 +42,7 @@ static void watch_expiry(struct session *session)
         timer_cancel(&s->expiries, &session->expiry);
         return;
     }
-    int64_t left_ms = session->user.expires_at_ms - clock_wall_ms(s->config.clock);
+    int64_t left_ms = session->user.expires_at_ms - cluster_time_ms(s->config.clock);
     left_ms = left_ms < 0 ? 0 : left_ms > EXPIRY_CHECK_MAX_MS ? EXPIRY_CHECK_MAX_MS : left_ms;
     timer_set(&s->expiries, &session->expiry, clock_mono_ns(s->config.clock) + (uint64_t)left_ms * NS_PER_MS);
 }
@@ -49,7 +50,7 @@ static void watch_expiry(struct session *session)
 void session_expiry_due(struct timer *t)
 {
     struct session *session = container_of(t, struct session, expiry);
-    if (clock_wall_ms(session->service->config.clock) < session->user.expires_at_ms) {
+    if (cluster_time_ms(session->service->config.clock) < session->user.expires_at_ms) {
         watch_expiry(session);
     } else if (!session->is_closing) {
         session->has_expired = true;

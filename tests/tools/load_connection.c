@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 // A connection of warren-load. Opening it waits for the broker; afterwards the loop reads and writes.
-#include "node/base/env.h"
 #include "tests/tools/load.h"
 #include <stdio.h>
 #include <stdlib.h>
+#include <time.h>
 
 enum { ANSWER_S = 300 };
 
 uint64_t now_ns(void)
 {
-    return clock_mono_ns(env_system_clock());
+    struct timespec t;
+    clock_gettime(CLOCK_MONOTONIC, &t);
+    return (uint64_t)t.tv_sec * 1000000000u + (uint64_t)t.tv_nsec;
 }
 
 static void on_failure(struct load_socket *s, const char *why)

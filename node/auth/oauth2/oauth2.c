@@ -7,6 +7,7 @@
 #include "node/auth/backend.h"
 #include "node/auth/oauth2/claims.h"
 #include "node/auth/oauth2/token.h"
+#include "node/base/cluster_time.h"
 #include "node/base/escape.h"
 #include <pthread.h>
 #include <stdlib.h>
@@ -119,7 +120,7 @@ static enum auth_verdict admit(const struct oauth2 *o, struct auth_query *q, con
                             shown(issuer ? issuer : "").text);
     }
     const char *refusal =
-        claims_to_principal(o->settings->servers.items[server], t->claims, clock_wall_ms(q->config->clock),
+        claims_to_principal(o->settings->servers.items[server], t->claims, cluster_time_ms(q->config->clock),
                             o->settings->clock_skew_s, &q->principal);
     if (refusal) {
         return auth_because(q, AUTH_REFUSED, "%s; it is for '%s'", refusal, shown(q->principal.name).text);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a shovel changes in a message: its route, its properties, the forward headers and its id (run.h).
 #include "node/base/feature.h"
+#include "node/base/cluster_time.h"
 #include "node/broker/parameters.h"
 #include "node/link/end/sections.h"
 #include "node/link/shovel/run.h"
@@ -109,7 +110,7 @@ static struct span edit_header(struct shovel *s, const struct link_message *m, u
         link_edit_prepend(e, "x-shovelled", buf_span(&s->forward_table));
     }
     if (d->adds_timestamp) {
-        const int64_t now_ms = clock_wall_ms(s->link->context->clock);
+        const int64_t now_ms = cluster_time_date_ms(s->link->context->clock);
         table_put_i64(link_edit_added(e),
                       uses_annotations(s) ? "x-opt-shovelled-timestamp" : "x-shovelled-timestamp",
                       uses_annotations(s) ? now_ms : now_ms / 1000);

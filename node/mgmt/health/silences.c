@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // silence_finding, unsilence_finding and list_silences (silences.h).
+#include "node/base/cluster_time.h"
 #include "node/broker/parameters.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/health/doctor.h"
@@ -26,7 +27,7 @@ bool silence_is_hidden(struct mgmt_request *r, struct span name, const json_t *v
 static bool has_expired(const json_t *value)
 {
     const json_t *until = json_object_get(value, "until");
-    return json_is_integer(until) && json_integer_value(until) <= clock_wall_ms(env_system_clock());
+    return json_is_integer(until) && json_integer_value(until) <= cluster_time_ms(env_system_clock());
 }
 
 static void load_one(void *ctx, struct span name, const json_t *value)
@@ -153,7 +154,7 @@ static void silence_finding(struct mgmt_request *r)
     }
     if (seconds > 0) {
         json_object_set_new(value, "until",
-                            json_integer(clock_wall_ms(env_system_clock()) + (int64_t)seconds * 1000));
+                            json_integer(cluster_time_ms(env_system_clock()) + (int64_t)seconds * 1000));
     }
     broker_parameter_put(r->mgmt->broker, parameter_name(r).text, value, mgmt_broker_done, r);
     json_decref(value);

@@ -3,6 +3,7 @@
 //
 // A message that does not match causes no output, so nothing else would stop a long search. A link that has
 // used its part of a turn's steps pauses its stream, and goes on when it next runs.
+#include "node/base/cluster_time.h"
 #include "node/protocol/amqp10/client.h"
 
 enum { TURN_STEPS = 256 << 10 };  // A few milliseconds.
@@ -41,7 +42,7 @@ bool amqp10_filtering_passes_over(struct subscription *s, const struct queue_mes
     if (!l->filter) {
         return false;
     }
-    const int64_t now_ms = (int64_t)clock_wall_ms(l->session->client->service->shared->clock);
+    const int64_t now_ms = (int64_t)cluster_time_ms(l->session->client->service->shared->clock);
     if (amqp10_filter_matches(l->filter, m->body, now_ms, &l->filter_steps)) {
         return false;
     }

@@ -4,6 +4,7 @@
 // A connection may have very many of them. So a disposition with a wide range takes several turns, and the
 // records of a link that has ended are freed in slices. They stay in its session's map until then, and are
 // ignored there.
+#include "node/base/cluster_time.h"
 #include "node/base/mem.h"
 #include "node/message/annotate.h"
 #include "node/protocol/amqp10/client.h"
@@ -236,7 +237,7 @@ static const char *read_modification(const struct amqp10_client *c, const struct
     *out = (struct queue_modification){.annotations = buf_span(entries), .delay_ms = -1};
     const struct amqp10_value time = amqp10_find(map, "x-opt-delivery-time");
     if (time.type == AMQP10_TIMESTAMP || time.type == AMQP10_LONG || time.type == AMQP10_ULONG) {
-        const int64_t now_ms = clock_wall_ms(c->service->shared->clock);
+        const int64_t now_ms = cluster_time_ms(c->service->shared->clock);
         out->delay_ms = (int64_t)time.number > now_ms ? (int64_t)time.number - now_ms : 0;
     } else if (time.type != AMQP10_NULL) {
         return "x-opt-delivery-time must be a timestamp";

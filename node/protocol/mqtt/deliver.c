@@ -75,7 +75,7 @@ static struct span properties_for(struct mqtt_service *s, const struct mqtt_mess
     }
     s->properties.len = 0;
     if (m->has_expiry) {
-        const int64_t waited_s = (mqtt_time_ms(s) - m->published_at_ms) / 1000;
+        const int64_t waited_s = mqtt_age_ms(s, m->published_at_ms) / 1000;
         const uint32_t left_s = waited_s <= 0            ? m->expiry_s
                                 : waited_s < m->expiry_s ? m->expiry_s - (uint32_t)waited_s
                                                          : 0;

@@ -10,7 +10,7 @@ enum {
     WRITES_MAX = 256,
     POSTPONE_MS = 1000,    // For a record that another node should deal with, or whose will an alarm holds.
     RETRY_MS = 12000,      // A write has failed by then.
-    SLEEP_MAX_MS = 60000,  // The wall clock may be set meanwhile.
+    SLEEP_MAX_MS = 60000,  // The time may be corrected meanwhile.
 };
 static const int64_t NEVER = INT64_MAX;
 
@@ -23,26 +23,31 @@ struct owner {
 
 // ---- when a record is due ----
 
-static int64_t after_going_offline(const struct mqtt_session_record *r, uint32_t seconds)
+// How long it takes until the session has been offline for `seconds`.
+static int64_t left_ms(const struct mqtt_service *s, const struct mqtt_session_record *r, uint32_t seconds)
 {
-    return r->offline_since_ms == 0 || seconds == UINT32_MAX ? NEVER
-           : seconds == 0                                    ? 0  // Whatever this node's clock says.
-                                                             : r->offline_since_ms + seconds * INT64_C(1000);
+    if (r->offline_since_ms == 0 || seconds == UINT32_MAX) {
+        return NEVER;
+    }
+    if (seconds == 0) {
+        return 0;  // Whatever the clocks say.
+    }
+    return seconds * INT64_C(1000) - mqtt_age_ms(s, r->offline_since_ms);
 }
 
-static int64_t will_due_at(const struct mqtt_session_record *r)
+static int64_t will_left_ms(const struct mqtt_service *s, const struct mqtt_session_record *r)
 {
-    return r->will.len > 0 ? after_going_offline(r, mqtt_will_delay_s(r->will)) : NEVER;
+    return r->will.len > 0 ? left_ms(s, r, mqtt_will_delay_s(r->will)) : NEVER;
 }
 
 bool mqtt_session_has_expired(const struct mqtt_service *s, const struct mqtt_session_record *r)
 {
-    return after_going_offline(r, r->expiry_s) <= mqtt_time_ms(s);
+    return left_ms(s, r, r->expiry_s) <= 0;
 }
 
 bool mqtt_will_is_due(const struct mqtt_service *s, const struct mqtt_session_record *r)
 {
-    return will_due_at(r) <= mqtt_time_ms(s);
+    return will_left_ms(s, r) <= 0;
 }
 
 static uint64_t owner_key(const struct mqtt_session_record *r)
@@ -50,6 +55,7 @@ static uint64_t owner_key(const struct mqtt_session_record *r)
     return hash_u64(r->incarnation) + r->node_id;
 }
 
+// By mqtt_timer_ms. It is 0 for a record that is due now.
 static int64_t due_at(const struct mqtt_service *s, const struct mqtt_record *record)
 {
     struct mqtt_session_record r;
@@ -59,8 +65,12 @@ static int64_t due_at(const struct mqtt_service *s, const struct mqtt_record *re
     if (r.offline_since_ms == 0) {
         return ((const struct owner *)map_get(&s->expiry.owners, owner_key(&r)))->is_lost ? 0 : NEVER;
     }
-    const int64_t expiry_ms = after_going_offline(&r, r.expiry_s), will_ms = will_due_at(&r);
-    return will_ms < expiry_ms ? will_ms : expiry_ms;
+    const int64_t expiry_ms = left_ms(s, &r, r.expiry_s), will_ms = will_left_ms(s, &r);
+    const int64_t wait_ms = will_ms < expiry_ms ? will_ms : expiry_ms;
+    if (wait_ms == NEVER) {
+        return NEVER;
+    }
+    return wait_ms > 0 ? mqtt_timer_ms(s) + wait_ms : 0;
 }
 
 static void set_timer(struct mqtt_service *s, struct mqtt_record *record, int64_t at_ms)
@@ -240,14 +250,19 @@ static int64_t act_on(struct mqtt_service *s, const struct mqtt_record *record, 
     return now_ms + RETRY_MS;
 }
 
+static bool may_expire(const struct mqtt_service *s)
+{
+    return s->store.is_loaded && cluster_time_is_known(s->shared->clock);
+}
+
 void mqtt_expiry_turn(struct mqtt_service *s)
 {
     struct mqtt_expiry *e = &s->expiry;
-    if (!s->store.is_loaded) {
+    if (!may_expire(s)) {
         return;
     }
     watch_owners(s);
-    const int64_t now_ms = timer_heap_next(&e->timers) != UINT64_MAX ? mqtt_time_ms(s) : 0;
+    const int64_t now_ms = timer_heap_next(&e->timers) != UINT64_MAX ? mqtt_timer_ms(s) : 0;
     struct timer *t;
     for (int i = 0; i < RECORDS_PER_TURN && e->writes < WRITES_MAX &&
                     (t = timer_heap_first_due(&e->timers, (uint64_t)now_ms));
@@ -261,13 +276,13 @@ uint64_t mqtt_expiry_next(const struct mqtt_service *s)
 {
     const struct mqtt_expiry *e = &s->expiry;
     uint64_t next_ns = UINT64_MAX;
-    if (!s->store.is_loaded) {
+    if (!may_expire(s)) {
         return next_ns;
     }
     const uint64_t due_ms = timer_heap_next(&e->timers);
     if (due_ms != UINT64_MAX && e->writes < WRITES_MAX) {
-        const uint64_t now_ms = (uint64_t)mqtt_time_ms(s), left_ms = due_ms > now_ms ? due_ms - now_ms : 0;
-        next_ns = mqtt_now_ns(s) + (left_ms < SLEEP_MAX_MS ? left_ms : SLEEP_MAX_MS) * NS_PER_MS;
+        const uint64_t now_ms = (uint64_t)mqtt_timer_ms(s), wait_ms = due_ms > now_ms ? due_ms - now_ms : 0;
+        next_ns = mqtt_now_ns(s) + (wait_ms < SLEEP_MAX_MS ? wait_ms : SLEEP_MAX_MS) * NS_PER_MS;
     }
     uint32_t pos = 0;
     for (const struct owner *owner; (owner = map_next(&e->owners, &pos, NULL, NULL));) {

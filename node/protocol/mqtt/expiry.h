@@ -6,7 +6,7 @@
 #include "node/protocol/mqtt/store.h"
 
 struct mqtt_expiry {
-    struct timer_heap timers;  // mqtt_record.timer, in milliseconds of the wall clock.
+    struct timer_heap timers;  // mqtt_record.timer, by mqtt_timer_ms.
     struct map owners;         // A run of a node that has connected sessions -> struct owner
     uint32_t writes;           // Those that have no answer yet.
 };

@@ -12,7 +12,7 @@ enum {
     DELETIONS_MAX = 256,
     POSTPONE_MS = 1000,    // While another node should do it.
     RETRY_MS = 12000,      // A deletion has failed by then.
-    SLEEP_MAX_MS = 60000,  // The wall clock may be set meanwhile.
+    SLEEP_MAX_MS = 60000,  // The time may be corrected meanwhile.
 };
 
 // Commands are only collected under the lock.
@@ -33,7 +33,7 @@ static bool may_delete(struct sweep *w)
 {
     struct mqtt_service *s = w->service;
     if (s->is_stopping || w->index->generation != w->index->loaded_generation ||
-        !mqtt_is_first_live_node(s)) {
+        !cluster_time_is_known(s->shared->clock) || !mqtt_is_first_live_node(s)) {
         look_again(w, POSTPONE_MS);
         return false;
     }
@@ -67,11 +67,20 @@ static void free_gone_entries(struct sweep *w)
 static void delete_expired(struct sweep *w)
 {
     struct timer_heap *timers = &w->index->timers;
-    const uint64_t now_ms = (uint64_t)mqtt_time_ms(w->service);
+    const uint64_t now_ms = (uint64_t)mqtt_timer_ms(w->service);
     struct buf topic = {0};
     struct timer *t;
-    while ((t = timer_heap_first_due(timers, now_ms)) && may_delete(w)) {
+    for (int i = 0; (t = timer_heap_first_due(timers, now_ms)) && may_delete(w); i++) {
+        if (i == ENTRIES_PER_TURN) {
+            look_again(w, 0);
+            break;
+        }
         const struct retained_entry *e = container_of(t, struct retained_entry, timer);
+        const int64_t left_ms = retained_left_ms(w->service, e);
+        if (left_ms > 0) {
+            timer_set(timers, t, now_ms + (uint64_t)left_ms);
+            continue;
+        }
         topic_node_path(e->node, &topic);
         const struct mqtt_key key = mqtt_key_for(e->vhost->name, buf_span(&topic));
         const struct meta_path path = retained_path(&key);

@@ -232,7 +232,9 @@ static void note_message(const struct mqtt_service *s, struct retained_index *in
     list_add_tail(&index->entries, &e->link);
     count_entry(index, e, 1);
     if (e->expires_at_ms != 0) {
-        timer_set(&index->timers, &e->timer, (uint64_t)e->expires_at_ms);
+        const int64_t now_ms = mqtt_timer_ms(s);
+        const int64_t due_ms = now_ms + retained_left_ms(s, e);
+        timer_set(&index->timers, &e->timer, due_ms > 0 ? (uint64_t)due_ms : 0);
     }
 }
 

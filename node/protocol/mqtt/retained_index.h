@@ -51,7 +51,7 @@ struct retained_index {
     struct map vhosts;         // Name -> struct retained_vhost
     struct list entries;       // In the order in which they were last reported.
     struct map parts;          // Key -> struct retained_parts
-    struct timer_heap timers;  // retained_entry.timer, in milliseconds of the wall clock.
+    struct timer_heap timers;  // retained_entry.timer, by mqtt_timer_ms.
     uint32_t generation;       // Raised when a snapshot begins to replace the metadata,
     uint32_t
         loaded_generation;  // and when it has done so. Entries from before are gone, and are freed later.
@@ -70,6 +70,12 @@ struct retained_entry *retained_find(const struct retained_index *index, struct 
                                      struct span topic);
 void retained_entry_free(struct retained_index *index, struct retained_entry *e);
 struct mqtt_retained_usage retained_usage_of(const struct retained_index *index, struct span vhost);
+
+// How long a message that has an expiry still lives.
+static inline int64_t retained_left_ms(const struct mqtt_service *s, const struct retained_entry *e)
+{
+    return e->expires_at_ms - e->published_at_ms - mqtt_age_ms(s, e->published_at_ms);
+}
 
 static inline bool retained_is_gone(const struct retained_index *index, const struct retained_entry *e)
 {

@@ -15,7 +15,6 @@ struct search {
     uint64_t until;
     uint32_t steps;
     bool (*take)(struct search *search, const struct retained_entry *e);  // Returns false to stop before it.
-    int64_t now_ms;
     struct buf topic;  // Scratch memory.
 };
 
@@ -23,7 +22,7 @@ static bool take_if_valid(void *ctx, const struct topic_node *node)
 {
     struct search *search = ctx;
     const struct retained_entry *e = node->value;
-    const bool has_expired = e->expires_at_ms != 0 && e->expires_at_ms <= search->now_ms;
+    const bool has_expired = e->expires_at_ms != 0 && retained_left_ms(search->service, e) <= 0;
     if (has_expired || e->stored_at > search->until || retained_is_gone(search->service->retained.index, e)) {
         return true;
     }
@@ -33,7 +32,6 @@ static bool take_if_valid(void *ctx, const struct topic_node *node)
 // Returns whether there may be more.
 static bool search_from(struct search *search, struct buf *after)
 {
-    search->now_ms = mqtt_time_ms(search->service);
     struct topic_scan scan = {.filter = search->filter,
                               .after = buf_span(after),
                               .steps = search->steps,

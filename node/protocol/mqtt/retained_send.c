@@ -439,7 +439,7 @@ static bool send_inherited(struct mqtt_client *c)
     struct owed *o = list_entry(c->retained->inherited.next, struct owed, link);
     struct mqtt_message m;
     if (mqtt_retained_read(o->record, &m)) {
-        if (!m.has_expiry || mqtt_message_expires_at(&m) > mqtt_time_ms(c->service)) {
+        if (!m.has_expiry || mqtt_age_ms(c->service, m.published_at_ms) < m.expiry_s * INT64_C(1000)) {
             send_one(*o, o->record, &m);
         }
         owed_free(o);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The MQTT service of one worker: its settings, its clients, and what they share. Owner thread: the worker's.
 #pragma once
+#include "node/base/cluster_time.h"
 #include "node/base/units.h"
 #include "node/config/types.h"
 #include "node/message/mqtt_message.h"
@@ -106,9 +107,20 @@ static inline uint64_t mqtt_now_ns(const struct mqtt_service *s)
     return clock_mono_ns(s->shared->clock);
 }
 
+// How long ago mqtt_time_ms gave that stamp.
+static inline int64_t mqtt_age_ms(const struct mqtt_service *s, int64_t stamp_ms)
+{
+    return cluster_time_age_ms(s->shared->clock, stamp_ms);
+}
+
+static inline int64_t mqtt_timer_ms(const struct mqtt_service *s)
+{
+    return cluster_time_timer_ms(s->shared->clock);
+}
+
 static inline int64_t mqtt_time_ms(const struct mqtt_service *s)
 {
-    return clock_wall_ms(s->shared->clock);
+    return cluster_time_ms(s->shared->clock);
 }
 
 // ---- names.c ----

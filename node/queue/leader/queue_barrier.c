@@ -75,6 +75,9 @@ bool queue_barrier_allows(struct queue_replica *r, bool is_for_session)
 {
     struct queue_service *q = r->service;
     struct queue_barriers *b = &q->barriers;
+    if (!q->knows_time) {
+        return false;
+    }
     if (!q->hooks.read_barrier || (b->has_passed && !would_expire(r))) {
         return true;
     }

@@ -7,6 +7,7 @@
 //
 // A letter is routed before either step. If all its targets are down it stays in the queue, where it is safe.
 #include "node/base/backoff.h"
+#include "node/base/cluster_time.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
 #include "node/queue/leader/queue_forward_parts.h"
@@ -110,7 +111,7 @@ static void record_death(struct queue_forwarding *w, struct queue_death death, b
     struct message_death record = {
         .reason = (enum message_death_reason)death.reason,
         .queue = buf_span(&w->name),
-        .time_s = (uint64_t)host_time_ms(w->service->config.host) / 1000,
+        .time_s = (uint64_t)cluster_time_date_ms(host_clock(w->service->config.host)) / 1000,
         .delivery_count = death.failed,
         .header_bytes_max = w->service->hooks.header_bytes_max,
     };

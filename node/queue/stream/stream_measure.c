@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The measures of a stream (queue_measure.h). The time of its first message is read from the log once for
 // each time that retention moves the start.
+#include "node/base/cluster_time.h"
 #include "node/queue/stream/stream_driver.h"
 #include "node/queue/stream/stream_replica.h"
 
@@ -82,7 +83,7 @@ enum rc stream_driver_measure(void *driver, uint64_t group, uint64_t wanted, str
         queue_measures_set(out, MEASURE_FIRST_TIMESTAMP, 0);  // As in RabbitMQ.
     } else if (wanted & (MEASURE_BIT(MEASURE_FIRST_TIMESTAMP) | MEASURE_BIT(MEASURE_OLDEST_AGE_MS))) {
         TRY(find_first(r, log->base.end_offset));
-        const int64_t age = clock_wall_ms(s->config.store.clock) - r->first.timestamp_ms;
+        const int64_t age = cluster_time_age_ms(s->config.store.clock, r->first.timestamp_ms);
         if (r->first.timestamp_ms > 0) {
             queue_measures_set(out, MEASURE_FIRST_TIMESTAMP, (uint64_t)r->first.timestamp_ms);
             queue_measures_set(out, MEASURE_OLDEST_AGE_MS, age > 0 ? (uint64_t)age : 0);

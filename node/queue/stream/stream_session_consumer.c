@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // AMQP consumers of a stream. A consumer walks through its reader's chunks one message at a time, and stops
 // wherever its prefetch count or its window of unsent bytes runs out.
+#include "node/base/cluster_time.h"
 #include "node/base/log.h"
 #include "node/queue/stream/stream_session_arguments.h"
 #include "node/queue/stream/stream_session_parts.h"
@@ -97,7 +98,7 @@ void stream_session_consume(struct queue_session *session, const struct queue_co
     assert(consume->queue_name.len <= UINT8_MAX);
     struct stream_session *s = stream_session_of(session);
     struct stream_reader_options options;
-    stream_session_arguments_read(consume->arguments, clock_wall_ms(s->all->clock), &s->all->scratch,
+    stream_session_arguments_read(consume->arguments, cluster_time_ms(s->all->clock), &s->all->scratch,
                                   &options);
     options.measures_lag = true;
 

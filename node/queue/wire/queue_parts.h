@@ -577,7 +577,9 @@ struct queue_service {
     struct list cold_waiters;  // Consumers that wait for BUDGET_QUEUE_READS (queue_deliver.c).
     uint32_t cold_count;     // Read-aheads of consumers, under way or held (queue_deliver.c).
     uint64_t check_at;       // Waiting sessions and questions are looked at; UINT64_MAX: none wait.
-    int64_t wall_base_ms;    // The wall clock minus the monotonic clock, when the service was made.
+    bool knows_time;         // The cluster's time is known. Until then no leader proposes anything.
+    int64_t time_base_ms;    // That time minus the monotonic clock, when it became known,
+    int64_t seen_base_ms;    // and after its last jump.
     struct timer_heap timers;  // Of struct queue_leading.
     struct list retired_forwardings;  // queue_forward_end.c
     uint64_t retired_at;              // When one of them wants a turn.

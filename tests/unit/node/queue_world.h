@@ -108,6 +108,18 @@ void host_forget_time(struct host *h)
 {
     h->cached_now = 0;
 }
+static int64_t world_wall_ms(void *host)
+{
+    return host_time_ms(host);
+}
+
+const struct clock *host_clock(const struct host *h)
+{
+    static struct clock clock = {.wall_ms = world_wall_ms};
+    clock.ctx = (void *)h;
+    return &clock;
+}
+
 int64_t host_time_ms(const struct host *h)
 {
     return (int64_t)(h->w->now / 1000000) + h->wall_ahead_ms;

@@ -37,7 +37,7 @@ static bool read_session(const struct mqtt_record *stored, struct mqtt_session_r
 
 static bool is_chosen(const struct choice *c, const struct mqtt_session_record *r)
 {
-    const int64_t away_ms = r->offline_since_ms == 0 ? 0 : mqtt_time_ms(c->service) - r->offline_since_ms;
+    const int64_t away_ms = r->offline_since_ms == 0 ? 0 : mqtt_age_ms(c->service, r->offline_since_ms);
     return (c->offline_s == 0 || away_ms / MS_PER_S >= (int64_t)c->offline_s) &&
            r->client_id.len >= c->prefix.len &&
            span_equal(span_of(r->client_id.ptr, c->prefix.len), c->prefix);

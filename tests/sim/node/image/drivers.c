@@ -2,6 +2,7 @@
 // These take the place of the node's drivers for the clock, randomness, the data directory, measurements of
 // the system, and the HTTP server.
 #include "node/alarm/measure.h"
+#include "node/base/cluster_time.h"
 #include "node/base/cpu_clock.h"
 #include "node/base/minmax.h"
 #include "node/server/http_thread.h"
@@ -25,8 +26,14 @@ static int64_t wall_ms(void *ctx)
 
 const struct clock *env_system_clock(void)
 {
-    static const struct clock clock = {.mono_ns = mono_ns, .wall_ms = wall_ms};
+    static struct cluster_time cluster;
+    static const struct clock clock = {.mono_ns = mono_ns, .wall_ms = wall_ms, .cluster = &cluster};
     return &clock;
+}
+
+uint64_t env_system_wait_deadline_ns(uint64_t at_ns)
+{
+    return at_ns;
 }
 
 uint64_t env_system_cpu_ns(void)
