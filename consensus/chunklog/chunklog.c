@@ -210,25 +210,6 @@ void chunklog_set_alone(struct chunklog *log, bool is_alone)
     log->options.is_alone = is_alone;
 }
 
-void chunklog_retain(struct chunklog *log, uint64_t max_bytes, int64_t min_timestamp_ms)
-{
-    const struct chunklog_status *s = &log->status;
-    uint64_t bytes = s->bytes;
-    for (uint32_t i = 0; i + 1 < s->segments; i++) {
-        // The first chunk of the next segment holds the tracking state, so it must be safe first.
-        const uint64_t next = log->segments[i + 1].header.first_index;
-        const bool has_expired = bytes > max_bytes || log->segments[i].last_timestamp_ms < min_timestamp_ms;
-        if (!has_expired || next > s->committed.index || next > s->written) {
-            break;
-        }
-        bytes -= log->segments[i].bytes;
-        if (next > log->expire_before) {
-            log->expire_before = next;
-            chunklog_wake(log);
-        }
-    }
-}
-
 // ---- life ----
 
 static void reopen(struct chunklog *log, struct chunklog_reopen how)
@@ -277,6 +258,7 @@ void chunklog_free(struct chunklog *log)
     list_remove(&log->in_waiting);
     list_remove(&log->in_unrecorded);
     free(log->segments);
+    free(log->refill);
     free(log);
 }
 
@@ -347,6 +329,9 @@ static void step_open(struct chunklog *log)
         (is_sync_due || (chunklog_syncs_before_storing(log) && log->data_synced < log->status.written))) {
         chunklog_sync_data(log);
     }
+    if (log->refill != NULL) {
+        chunklog_refill_step(log);
+    }
     if (list_is_empty(&log->in_waiting) && chunklog_wants_checkpoint(log)) {
         list_add_tail(&store->waiting, &log->in_waiting);
     }
@@ -373,6 +358,8 @@ void chunklog_step(struct chunklog *log)
             return;
         }
         cache_clear(log);
+        free(log->refill);  // Recovery removes its files.
+        log->refill = NULL;
         chunklog_recover(log);
     }
 }

@@ -100,7 +100,7 @@ struct chunklog_callbacks {
     // The log was opened, cut or reset, and accepts calls again. `runs` are the epochs of its chunks. After
     // an error it can only be closed.
     void (*opened)(void *ctx, enum rc rc, const struct term_run *runs, uint32_t runs_count);
-    // `written`, `stored` or `base` has advanced.
+    // `written`, `stored` or `base` has changed.
     void (*advanced)(void *ctx);
     // A damaged chunk verifies again, after chunklog_repair or chunklog_give_up.
     void (*repaired)(void *ctx, const struct chunklog_repaired *result);
@@ -134,9 +134,27 @@ void chunklog_commit(struct chunklog *log, uint64_t index);
 void chunklog_set_complete(struct chunklog *log);
 void chunklog_set_sync(struct chunklog *log, enum chunklog_sync sync);
 void chunklog_set_alone(struct chunklog *log, bool is_alone);
-// Removes the oldest committed segments while the log is larger than `max_bytes`, and those whose newest
-// message is older than `min_timestamp_ms`. The newest segment always stays.
-void chunklog_retain(struct chunklog *log, uint64_t max_bytes, int64_t min_timestamp_ms);
+
+// ---- retention ----
+
+// Returns the first chunk to keep. Before it are the oldest committed segments while the log is larger than
+// `max_bytes`, and those whose newest message is older than `max_age_ms`. INT64_MAX sets no limit on the age.
+uint64_t chunklog_retention_point(const struct chunklog *log, uint64_t max_bytes, int64_t max_age_ms);
+// Removes the committed segments that end before chunk `index`. The newest segment always stays.
+void chunklog_expire_before(struct chunklog *log, uint64_t index);
+uint64_t chunklog_first_kept(const struct chunklog *log);  // The first chunk that is not about to be removed.
+// The header of the segment that holds chunk `index`, which the log must have.
+struct segment_header chunklog_segment_header(const struct chunklog *log, uint64_t index);
+
+// ---- refilling: the segment before the oldest one is copied from another replica, piece by piece ----
+
+// Returns false while the log takes no piece. Otherwise it gives the chunk that is needed next, or 0 for the
+// first one of that segment. `advanced` is called when a piece has been written.
+bool chunklog_refill_next(const struct chunklog *log, uint64_t *index_out);
+// `chunks` (borrowed) are consecutive, and need not be verified. `previous_epoch` is that of the segment's
+// header. RC_BUSY, RC_STALE: the piece is not the next one. RC_CORRUPT: it does not belong before this log.
+MUST_USE enum rc chunklog_refill(struct chunklog *log, uint64_t previous_epoch, struct chunk_slice chunks);
+void chunklog_refill_cancel(struct chunklog *log);  // Removes a segment that is not whole yet.
 
 // ---- reading ----
 

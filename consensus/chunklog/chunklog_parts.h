@@ -43,6 +43,7 @@ struct chunklog {
     struct chunklog_status status;
     struct chunklog_point recovered;  // The end of the log when it was opened.
     struct segment *segments;         // status.segments of them, oldest first.
+    struct chunklog_refill *refill;   // The segment before them while it is being copied, or NULL.
 
     // The newest chunks: a ring that ends at status.last. Uncommitted or unwritten ones never leave it.
     struct deque cache;  // struct cached_chunk
@@ -172,6 +173,13 @@ bool chunklog_syncs_before_storing(const struct chunklog *log);
 void chunklog_sync_data(struct chunklog *log);
 bool chunklog_wants_checkpoint(const struct chunklog *log);
 void chunklog_checkpoint(struct chunklog *log);
+
+// chunklog_retention.c
+// The first segment with a chunk from that time or later, or else the newest one.
+uint32_t chunklog_segment_at_time(const struct chunklog *log, int64_t timestamp_ms);
+
+// chunklog_refill.c
+void chunklog_refill_step(struct chunklog *log);
 
 // chunklog_recover.c
 void chunklog_recover(struct chunklog *log);

@@ -276,12 +276,13 @@ static uint32_t segment_for(const struct chunklog *log, const struct chunklog_re
     if (read->kind == CHUNKLOG_READ_INDEX) {
         return chunklog_segment_of(log, read->from);
     }
+    if (read->kind == CHUNKLOG_READ_TIMESTAMP) {
+        return chunklog_segment_at_time(log, (int64_t)read->from);
+    }
     uint32_t high = log->status.segments - 1, low = read->kind == CHUNKLOG_READ_TRACKING ? high : 0;
     while (low < high) {
         const uint32_t middle = (low + high) / 2;
-        if (read->kind == CHUNKLOG_READ_OFFSET
-                ? log->segments[middle + 1].header.first_offset > read->from
-                : log->segments[middle].last_timestamp_ms >= (int64_t)read->from) {
+        if (log->segments[middle + 1].header.first_offset > read->from) {
             high = middle;
         } else {
             low = middle + 1;

@@ -220,7 +220,9 @@ static void on_fetched(struct stream_replica *r, const struct stream_packet *p, 
         return;
     }
     const bool is_filler = c.entries == 0 && c.data.len > 0;
-    if (!is_copy || c.epoch != r->ops->term_at(r->engine, c.index)) {
+    // The engine does not know the epochs of refilled chunks, but chunklog_repair compares them too.
+    const bool is_refilled = c.index <= r->engine_base.index;
+    if (!is_copy || (!is_refilled && c.epoch != r->ops->term_at(r->engine, c.index))) {
         d->lacking |= 1u << position;
         give_up_if_lost(r, d);
     } else if (is_filler) {

@@ -13,7 +13,6 @@
 
 #define GRANT_RETRY_NS (100 * NS_PER_MS)
 #define REOPEN_RETRY_NS (10000 * NS_PER_MS)
-enum { AGE_CHECK_MS_MIN = 1000, AGE_CHECK_MS_MAX = 10000 };
 
 void replica_wake(struct stream_replica *r)
 {
@@ -176,6 +175,7 @@ static void follow_grant(struct stream_replica *r)
     r->epoch = g->epoch;
     r->leader_node = leader_node;
     r->must_tell_readers = r->readers_count > 0;
+    r->retention = (struct stream_retention){.expired_before = r->retention.expired_before};
     struct config config;
     struct consensus_out out;
     config_of(g, &config);
@@ -216,6 +216,9 @@ void replica_link_changed(struct stream_replica *r, uint32_t node, bool is_alive
     }
     struct consensus_out out;
     r->ops->node_alive(r->engine, node, is_alive, r->service->now_ns, &out);
+    if (r->feeds != NULL) {
+        r->feeds[position].knows_first = false;
+    }
     if (r->feeds != NULL && !is_alive) {
         r->feeds[position].readers = 0;
     }
@@ -249,6 +252,7 @@ static void on_opened(void *ctx, enum rc rc, const struct term_run *runs, uint32
     r->ops = consensus_engine(queue_engine_name(queue_type_traits(QUEUE_STREAM)->default_engine));
     assert(r->ops != NULL && !r->ops->traits.elects_itself && r->ops->traits.unit_is_chunk);
     r->engine = r->ops->create(&start);
+    r->engine_base = log->base;
     r->epoch = 0;
     replica_wake(r);
 }
@@ -266,6 +270,7 @@ static void on_repaired(void *ctx, const struct chunklog_repaired *result)
 void replica_suspend(struct stream_replica *r)
 {
     repair_destroy(r);
+    refill_destroy(r);
     stop_leading(r);
     if (r->engine != NULL) {
         r->ops->destroy(r->engine);
@@ -300,6 +305,7 @@ static void reconcile(struct stream_replica *r)
     r->ops->status(r->engine, &status);
     if (log->base.index > status.snapshot) {
         r->ops->snapshot_taken(r->engine, log->base.index, log->base.epoch);
+        r->engine_base = log->base;
     }
     if (log->stored > status.durable) {
         r->ops->durable(r->engine, status.log_epoch, log->stored, r->service->now_ns, &out);
@@ -312,38 +318,6 @@ static void reconcile(struct stream_replica *r)
     }
     if (!log->is_complete && r->ops->has_caught_up(r->engine)) {
         chunklog_set_complete(r->log);
-    }
-}
-
-// A restore may cut the same messages into other segments, so the limit on size waits for a new message. It
-// waits at most a day, so that a policy can still free the space of a stream that nobody writes.
-static bool is_as_restored(const struct stream_replica *r)
-{
-    enum { DAY_MS = 24 * 3600 * 1000 };
-    const int64_t at_ms = r->stream->settings.restored_at_ms;
-    return at_ms != 0 && chunklog_status(r->log)->last_timestamp_ms < at_ms &&
-           clock_wall_ms(r->service->config.store.clock) - at_ms < DAY_MS;
-}
-
-// Retention never removes the newest segment. When all its messages are too old, the leader starts another.
-static void retain(struct stream_replica *r)
-{
-    const struct stream_settings *settings = &r->stream->settings;
-    const struct chunklog_status *log = chunklog_status(r->log);
-    const bool has_messages = log->last.chunk_id >= (int64_t)log->segment_first_offset;
-    int64_t oldest_ms = INT64_MIN;
-    if (settings->max_age_ms > 0 && (log->segments > 1 || (has_messages && r->feeds != NULL))) {
-        oldest_ms = clock_wall_ms(r->service->config.store.clock) - settings->max_age_ms;
-        int64_t check_ms = settings->max_age_ms / 10;
-        check_ms = check_ms < AGE_CHECK_MS_MIN ? AGE_CHECK_MS_MIN : check_ms;
-        check_ms = check_ms > AGE_CHECK_MS_MAX ? AGE_CHECK_MS_MAX : check_ms;
-        replica_wake_at(r, r->service->now_ns + (uint64_t)check_ms * NS_PER_MS);
-    }
-    // Restored messages keep their timestamps, but their age counts from the restore.
-    oldest_ms = oldest_ms < settings->restored_at_ms ? INT64_MIN : oldest_ms;
-    chunklog_retain(r->log, is_as_restored(r) ? UINT64_MAX : settings->max_bytes, oldest_ms);
-    if (r->feeds != NULL && has_messages && log->last_timestamp_ms < oldest_ms) {
-        writer_start_segment(r);
     }
 }
 
@@ -400,7 +374,7 @@ void replica_run(struct stream_replica *r)
     }
     follow_grant(r);
     reconcile(r);
-    retain(r);
+    retention_run(r);
     report_length(r);
     if (r->feeds != NULL) {
         run_leader(r);
@@ -435,6 +409,10 @@ static void receive_from_member(struct stream_replica *r, const struct stream_pa
         election_receive(r, p, (uint32_t)position);
     } else if (p->head.kind == PACKET_FETCH || p->head.kind == PACKET_FETCHED) {
         repair_receive(r, p, (uint32_t)position);
+    } else if (p->head.kind == PACKET_RETAINED || p->head.kind == PACKET_HAS_OLDER) {
+        retention_receive(r, p, (uint32_t)position);
+    } else if (p->head.kind == PACKET_REFILL || p->head.kind == PACKET_REFILLED) {
+        refill_receive(r, p);
     } else if (p->head.kind != PACKET_READERS) {
         replication_receive(r, p);
     } else if (r->feeds != NULL) {

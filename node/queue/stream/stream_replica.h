@@ -18,6 +18,15 @@ struct stream_feed {
     uint64_t promote_index, promote_until_ns;
     uint32_t readers;
     bool is_reading;
+    bool knows_first;  // It has been told where the leader's log begins,
+    bool has_older;    // and has answered that it retains chunks before that.
+};
+
+struct stream_retention {
+    uint64_t expired_before;  // A leader has removed the chunks before this one on purpose.
+    uint64_t leader_first;    // The first chunk that this epoch's leader has announced, or 0,
+    uint64_t leader_commit;   // and its commit index at that time.
+    bool has_offered;         // This follower has told the leader that it retains older chunks.
 };
 
 struct stream_replica {
@@ -54,6 +63,9 @@ struct stream_replica {
         uint64_t known_end;               // The offset of a message plus 1, or 0,
         int64_t timestamp_ms;             // and its time.
     } first;
+    struct stream_retention retention;
+    struct stream_refill *refill;  // While it copies older segments from another replica.
+    struct chunklog_base engine_base;  // Where the engine's log begins. A refill does not move that back.
     struct list in_scrub;
     struct list in_ready;
     struct stream_timer timer;
@@ -109,6 +121,15 @@ bool repair_has_damage(const struct stream_replica *r);
 void repair_run(struct stream_replica *r);
 void repair_destroy(struct stream_replica *r);
 
+// stream_retention.c
+void retention_run(struct stream_replica *r);
+void retention_receive(struct stream_replica *r, const struct stream_packet *p, uint32_t position);
+
+// stream_refill.c
+void refill_run(struct stream_replica *r, int source);  // The position of the member to copy from, or -1.
+void refill_receive(struct stream_replica *r, const struct stream_packet *p);
+void refill_destroy(struct stream_replica *r);
+
 // stream_scrub.c
 void scrub_init(struct stream_service *s);
 void scrub_add(struct stream_replica *r);
@@ -117,6 +138,8 @@ void scrub_add(struct stream_replica *r);
 void writer_receive(struct stream_replica *r, struct stream_packet *p);  // Takes the packet.
 void writer_open_epoch(struct stream_replica *r);
 void writer_start_segment(struct stream_replica *r);
+// Lets the timestamps fall to the present, if the last one lies in the future.
+void writer_correct_time(struct stream_replica *r);
 void writer_barrier_passed(struct stream_replica *r, uint64_t id);
 void writer_run(struct stream_replica *r);
 uint64_t writer_memory(const struct stream_replica *r);   // In bytes.

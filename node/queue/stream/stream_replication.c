@@ -126,7 +126,7 @@ static bool feed_once(struct stream_replica *r, uint32_t position)
                                           .commit = send.msg.commit,
                                           .last = send.msg.hint_index,
                                           .round = send.msg.read_round,
-                                          .value = chunklog_status(r->log)->base.end_offset};
+                                          .value = r->engine_base.end_offset};
     replica_send(r, position, head, slices, count);
     r->ops->sent(r->engine, position, last, r->service->now_ns);
     for (uint32_t i = 0; i < count; i++) {
@@ -241,7 +241,7 @@ static void on_reset(struct stream_replica *r, const struct stream_packet *p)
 {
     const struct stream_head_wire *head = &p->head;
     const struct chunklog_status *log = chunklog_status(r->log);
-    if (head->index < log->base.index ||
+    if (head->index < r->engine_base.index ||
         (head->index <= log->last.index && r->ops->term_at(r->engine, head->index) == head->index_epoch)) {
         on_append(r, p);
         return;
@@ -261,5 +261,9 @@ void replication_receive(struct stream_replica *r, const struct stream_packet *p
         on_reset(r, p);
     } else if (p->head.kind == PACKET_APPEND_REPLY) {
         on_reply(r, &p->head);
+        // A follower that has restarted or reopened its log begins with a rejection.
+        if (r->feeds != NULL && p->head.flag) {
+            r->feeds[stream_member_position(&r->stream->grant, p->node)].knows_first = false;
+        }
     }
 }

@@ -4,6 +4,7 @@
 //
 // A writer exists only while the stream is in use. It begins by loading the tracking state from the log, and
 // requests wait in order until it has, or while the replicas are too far behind.
+#include "node/base/cluster_time.h"
 #include "node/base/log.h"
 #include "node/queue/stream/stream_batch.h"
 #include "node/queue/stream/stream_copy.h"
@@ -32,7 +33,7 @@ struct waiter {
 
 struct stream_writer {
     struct tracking tracking;
-    bool is_loading, is_loaded, wants_segment;
+    bool is_loading, is_loaded, wants_segment, is_correcting_time;
     bool has_warned[TRACKING_KINDS];  // Of the limit on references.
     struct list deferred;             // Packets.
     struct list confirms, answers;    // Waiters, in the order of their indexes.
@@ -52,24 +53,26 @@ struct stream_writer {
     uint8_t bloom[CHUNK_BLOOM_MAX];
 };
 
-static int64_t wall_ms(const struct stream_replica *r)
+static int64_t time_ms(const struct stream_replica *r)
 {
-    return clock_wall_ms(r->service->config.store.clock);
+    return cluster_time_ms(r->service->config.store.clock);
 }
 
 // ---- chunks ----
 
 // Takes `data`. A chunk without messages repeats the timestamp before it, so that retention by age sees the
-// age of the last message. Timestamps never fall, which the search by time relies on.
+// age of the last message. Timestamps never fall within a segment, which the search by time relies on.
 static void append_chunk(struct stream_replica *r, struct chunk_buf *data, struct chunk *c)
 {
     assert(r->feeds != NULL);
     const struct chunklog_status *log = chunklog_status(r->log);
-    const int64_t now = c->entries > 0 && c->timestamp_ms == 0 ? wall_ms(r) : c->timestamp_ms;
+    const int64_t now = c->entries > 0 && c->timestamp_ms == 0 ? time_ms(r) : c->timestamp_ms;
     c->index = log->last.index + 1;
     c->epoch = r->epoch;
     c->first_offset = log->last.end_offset;
-    c->timestamp_ms = now > log->last_timestamp_ms ? now : log->last_timestamp_ms;
+    const bool may_fall = r->writer != NULL && r->writer->is_correcting_time;
+    assert(!may_fall || (c->flags & CHUNK_STARTS_SEGMENT));
+    c->timestamp_ms = may_fall || now > log->last_timestamp_ms ? now : log->last_timestamp_ms;
     const struct chunk_slice slice = chunk_seal(data, c);
     c->size = (uint32_t)slice.bytes.len;
     chunklog_append(r->log, c, slice);
@@ -92,7 +95,9 @@ static uint8_t choose_flags(const struct stream_replica *r)
 {
     const struct stream_writer *w = r->writer;
     const struct chunklog_status *log = chunklog_status(r->log);
-    if (w->wants_segment || log->segment_bytes >= r->stream->settings.segment_bytes ||
+    // The snapshot that opens a segment does not count, or a large one would leave no room for messages.
+    const uint64_t full_bytes = r->stream->settings.segment_bytes + w->tracking.bytes;
+    if (w->wants_segment || log->segment_bytes >= full_bytes ||
         log->segment_chunks >= SEGMENT_CHUNKS_MAX) {
         return CHUNK_STARTS_SEGMENT | CHUNK_HAS_SNAPSHOT;
     }
@@ -114,7 +119,7 @@ static void seal(struct stream_replica *r)
                       .timestamp_ms = w->timestamp_ms,
                       .flags = choose_flags(r),
                       .bloom = span_of(w->bloom, w->has_filter_values ? w->bloom_bytes : 0)};
-    tracking_write(&w->tracking, c.flags & CHUNK_HAS_SNAPSHOT, wall_ms(r), &items);
+    tracking_write(&w->tracking, c.flags & CHUNK_HAS_SNAPSHOT, time_ms(r), &items);
     c.tracking = buf_span(&items);
     uint64_t index, epoch;
     struct consensus_out out;
@@ -128,6 +133,29 @@ static void seal(struct stream_replica *r)
     w->records = w->entries = 0;
     w->timestamp_ms = 0;
     w->has_offsets = w->has_filter_values = w->wants_segment = false;
+}
+
+static bool ends_in_future(const struct stream_replica *r, int64_t now_ms)
+{
+    return chunklog_status(r->log)->last_timestamp_ms > now_ms + CLUSTER_TIME_FUTURE_MS;
+}
+
+// A segment with one empty chunk records the present. It dates the segments before it that a wrong clock has
+// stamped, so later messages go into another.
+static void correct_time(struct stream_replica *r, int64_t now_ms)
+{
+    struct stream_writer *w = r->writer;
+    if (has_open_chunk(w)) {
+        seal(r);
+    }
+    log_warning(STREAM_FORMAT ": its last timestamp lies in the future; new messages get the present time",
+                STREAM_ARGS(r->stream));
+    w->timestamp_ms = now_ms;
+    w->wants_segment = w->is_correcting_time = true;
+    seal(r);
+    w->is_correcting_time = false;
+    w->wants_segment = true;
+    seal(r);
 }
 
 // ---- publishes ----
@@ -286,7 +314,7 @@ static struct tracking_item batch_item(const struct stream_replica *r, const str
     return (struct tracking_item){.kind = TRACKING_BATCH,
                                   .key = span_of(&p->head.client, sizeof(p->head.client)),
                                   .value = sequence,
-                                  .used_ms = wall_ms(r)};
+                                  .used_ms = time_ms(r)};
 }
 
 // A batch behind a gap is refused. Accepting it would make the missing one look like a duplicate later.
@@ -308,6 +336,9 @@ static void on_publish(struct stream_replica *r, const struct stream_packet *p)
         if (p->head.flag == STREAM_BATCH_OF_OFFSETS) {
             add_offsets(r, batch.data);
         } else {
+            if (ends_in_future(r, item.used_ms)) {
+                correct_time(r, item.used_ms);
+            }
             add_entries(r, &batch);
         }
         tracking_set(&w->tracking, &item);
@@ -428,6 +459,19 @@ static bool can_accept(const struct stream_replica *r)
 {
     return r->writer->is_loaded && r->pause_node == 0 &&
            r->writer->uncommitted_bytes < UNCOMMITTED_BYTES_MAX && !chunk_store_is_full(r->service->store);
+}
+
+// The writer may have to load first, and the caller comes again when it has.
+void writer_correct_time(struct stream_replica *r)
+{
+    const int64_t now_ms = time_ms(r);
+    if (!ends_in_future(r, now_ms)) {
+        return;
+    }
+    use_writer(r);
+    if (can_accept(r)) {
+        correct_time(r, now_ms);
+    }
 }
 
 void writer_receive(struct stream_replica *r, struct stream_packet *p)

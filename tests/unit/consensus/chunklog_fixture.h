@@ -18,6 +18,7 @@ static struct {
     struct list jobs;
     struct rng rng;
     uint64_t now, boot;
+    int64_t wall_ms;
     enum chunklog_sync sync;
     bool is_alone;
     size_t data_bytes;  // Of each new chunk.
@@ -31,6 +32,11 @@ static struct {
 static uint64_t fx_now(void *ctx)
 {
     return fx.now;
+}
+
+static int64_t fx_wall(void *ctx)
+{
+    return fx.wall_ms;
 }
 
 static void fx_submit(struct exec *exec, struct job *job)
@@ -83,7 +89,7 @@ static void fx_repaired(void *ctx, const struct chunklog_repaired *result)
 static inline void start(bool is_new)
 {
     static struct exec exec = {fx_submit};
-    static const struct clock clock = {.mono_ns = fx_now};
+    static const struct clock clock = {.mono_ns = fx_now, .wall_ms = fx_wall};
     static const struct chunklog_callbacks callbacks = {fx_opened, fx_advanced, fx_repaired};
     struct disk *disk = sim_disk_base(fx.disk);
     list_init(&fx.jobs);
@@ -110,6 +116,7 @@ static inline void set_up(enum chunklog_sync sync, uint64_t seed)
     fx.disk = sim_disk_create();
     fx.sync = sync;
     fx.now = 1;
+    fx.wall_ms = 100000;
     fx.data_bytes = DATA_BYTES;
     rng_seed(&fx.rng, seed);
     start(true);
@@ -163,6 +170,12 @@ static inline void commit_through(uint64_t last, uint64_t epoch)
 {
     append_through(last, epoch);
     chunklog_commit(fx.log, last);
+    settle();
+}
+
+static inline void retain(uint64_t max_bytes, int64_t max_age_ms)
+{
+    chunklog_expire_before(fx.log, chunklog_retention_point(fx.log, max_bytes, max_age_ms));
     settle();
 }
 

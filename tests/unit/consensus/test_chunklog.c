@@ -216,21 +216,16 @@ START_TEST(retention_removes_whole_committed_segments_but_never_the_newest)
     set_up(CHUNKLOG_SYNC_NONE, 1);
     append_through(14, 1);
     commit_through(4, 1);
-    chunklog_retain(fx.log, 0, INT64_MIN);
-    settle();
+    retain(0, INT64_MAX);
     ck_assert_uint_eq(fx.status->segments, 4);  // The chunk that starts the second segment is not committed.
     commit_through(14, 1);
-    chunklog_retain(fx.log, fx.status->bytes - 1, INT64_MIN);
-    settle();
+    retain(fx.status->bytes - 1, INT64_MAX);
     ck_assert(!has_segment(1) && has_segment(5));
-    chunklog_retain(fx.log, UINT64_MAX, 8000);
-    settle();
+    retain(UINT64_MAX, fx.wall_ms - 8000);
     ck_assert(has_segment(5));
-    chunklog_retain(fx.log, UINT64_MAX, 8001);
-    settle();
+    retain(UINT64_MAX, fx.wall_ms - 8001);
     ck_assert(!has_segment(5) && has_segment(9));
-    chunklog_retain(fx.log, 0, INT64_MAX);
-    settle();
+    retain(0, 0);
     restart(true);
     ck_assert_uint_eq(fx.status->segments, 1);
     ck_assert_uint_eq(fx.status->base.end_offset, 120);

@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: Apache-2.0
+// Where a replica's log begins. The leader applies the limits on size and age, and tells its followers.
+//
+// A follower never removes what the leader keeps. It removes what the leader has expired. A leader may also
+// lack history by accident, or not remember after a restart why it does. A follower keeps such history for as
+// long as the limits allow, and the leader copies it back.
+#include "node/base/cluster_time.h"
+#include "node/base/feature.h"
+#include "node/base/minmax.h"
+#include "node/queue/stream/stream_replica.h"
+
+enum { AGE_CHECK_MS_MIN = 1000, AGE_CHECK_MS_MAX = 10000, DAY_MS = 24 * 3600 * 1000 };
+
+// ---- the limits ----
+
+static int64_t age_of(const struct stream_replica *r, int64_t stamp_ms)
+{
+    return cluster_time_age_ms(r->service->config.store.clock, stamp_ms);
+}
+
+// A restore may cut the same messages into other segments, so the limit on size waits for a new message. It
+// waits at most a day, so that a policy can still free the space of a stream that nobody writes.
+static uint64_t max_bytes(const struct stream_replica *r)
+{
+    const int64_t at_ms = r->stream->settings.restored_at_ms;
+    const bool is_as_restored =
+        at_ms != 0 && chunklog_status(r->log)->last_timestamp_ms < at_ms && age_of(r, at_ms) < DAY_MS;
+    return is_as_restored ? UINT64_MAX : r->stream->settings.max_bytes;
+}
+
+// Restored messages keep their timestamps, but their age counts from the restore.
+static int64_t max_age_ms(const struct stream_replica *r)
+{
+    const struct stream_settings *s = &r->stream->settings;
+    if (s->max_age_ms <= 0 || (s->restored_at_ms != 0 && age_of(r, s->restored_at_ms) < s->max_age_ms)) {
+        return INT64_MAX;
+    }
+    return s->max_age_ms;
+}
+
+static void check_age_later(struct stream_replica *r)
+{
+    const uint64_t tenth_ms = (uint64_t)r->stream->settings.max_age_ms / 10;
+    const uint64_t wait_ms = min_u64(max_u64(tenth_ms, AGE_CHECK_MS_MIN), AGE_CHECK_MS_MAX);
+    replica_wake_at(r, r->service->now_ns + wait_ms * NS_PER_MS);
+}
+
+// Returns the first chunk that the limits keep.
+static uint64_t apply_limits(struct stream_replica *r)
+{
+    if (r->stream->settings.max_age_ms > 0 && chunklog_status(r->log)->segments > 1) {
+        check_age_later(r);
+    }
+    return chunklog_retention_point(r->log, max_bytes(r), max_age_ms(r));
+}
+
+// ---- the leader ----
+
+// Retention never removes the newest segment. When all its messages are too old, the leader starts another.
+static void age_newest_segment(struct stream_replica *r)
+{
+    const struct chunklog_status *log = chunklog_status(r->log);
+    if (r->stream->settings.max_age_ms <= 0 || log->last.chunk_id < (int64_t)log->base.end_offset) {
+        return;
+    }
+    check_age_later(r);
+    // A restore that brings timestamps from the future must not have each of its chunks corrected.
+    if (max_age_ms(r) == INT64_MAX) {
+        return;
+    }
+    writer_correct_time(r);
+    const bool has_messages = log->last.chunk_id >= (int64_t)log->segment_first_offset;
+    if (has_messages && age_of(r, log->last_timestamp_ms) > max_age_ms(r)) {
+        writer_start_segment(r);
+    }
+}
+
+static void decide(struct stream_replica *r)
+{
+    struct stream_retention *t = &r->retention;
+    const uint64_t first = apply_limits(r);
+    if (first > chunklog_first_kept(r->log)) {
+        t->expired_before = max_u64(t->expired_before, first);
+        chunklog_expire_before(r->log, first);
+    }
+    age_newest_segment(r);
+}
+
+static void announce(struct stream_replica *r)
+{
+    struct stream_retention *t = &r->retention;
+    const uint64_t first = chunklog_first_kept(r->log);
+    const bool has_moved = first != t->leader_first;
+    t->leader_first = first;
+    t->expired_before = min_u64(t->expired_before, first);
+    for (uint32_t i = 0; i < r->feeds_count; i++) {
+        struct stream_feed *feed = &r->feeds[i];
+        if (r->stream->grant.members[i].replica_id == r->id || (feed->knows_first && !has_moved)) {
+            continue;
+        }
+        feed->knows_first = true;
+        feed->has_older = false;
+        const struct stream_head_wire head = {.kind = PACKET_RETAINED,
+                                              .epoch = r->epoch,
+                                              .commit = chunklog_status(r->log)->committed.index,
+                                              .index = first,
+                                              .value = t->expired_before};
+        replica_send(r, i, head, NULL, 0);
+    }
+}
+
+// Returns the position of a follower with history that the leader lacks, or -1.
+static int follower_with_older(const struct stream_replica *r)
+{
+    for (uint32_t i = 0; r->retention.expired_before < r->retention.leader_first && i < r->feeds_count; i++) {
+        if (r->feeds[i].has_older) {
+            return (int)i;
+        }
+    }
+    return -1;
+}
+
+// ---- a follower ----
+
+static void follow(struct stream_replica *r, int leader)
+{
+    struct stream_retention *t = &r->retention;
+    const struct chunklog_status *log = chunklog_status(r->log);
+    if (chunklog_first_kept(r->log) < t->leader_first) {
+        chunklog_expire_before(r->log, min_u64(max_u64(t->expired_before, apply_limits(r)), t->leader_first));
+    }
+    // Only a follower that has caught up can tell what the limit on size leaves.
+    const bool has_older = chunklog_first_kept(r->log) < t->leader_first &&
+                           min_u64(log->committed.index, log->written) >= t->leader_commit;
+    if (has_older != t->has_offered) {
+        t->has_offered = has_older;
+        const struct stream_head_wire head = {
+            .kind = PACKET_HAS_OLDER, .epoch = r->epoch, .index = t->leader_first, .flag = has_older};
+        replica_send(r, (uint32_t)leader, head, NULL, 0);
+    }
+    refill_run(r, chunklog_first_kept(r->log) > t->leader_first ? leader : -1);
+}
+
+void retention_run(struct stream_replica *r)
+{
+    const struct stream_service_config *c = &r->service->config;
+    const bool is_led = feature_is_enabled(FEATURE_STREAM_RETENTION, c->cluster_level(c->ctx));
+    if (r->feeds != NULL) {
+        decide(r);
+        if (is_led && replica_is_ready_leader(r)) {
+            announce(r);
+            refill_run(r, follower_with_older(r));
+        }
+    } else if (r->retention.leader_first != 0) {
+        follow(r, stream_member_position(&r->stream->grant, r->leader_node));
+    } else if (!is_led) {
+        chunklog_expire_before(r->log, apply_limits(r));  // The leader may be of a release that tells nobody.
+    }
+}
+
+void retention_receive(struct stream_replica *r, const struct stream_packet *p, uint32_t position)
+{
+    struct stream_retention *t = &r->retention;
+    const struct stream_head_wire *head = &p->head;
+    if (head->epoch != r->epoch) {
+        return;
+    }
+    if (head->kind == PACKET_HAS_OLDER && r->feeds != NULL && head->index == t->leader_first) {
+        r->feeds[position].has_older = head->flag;
+    } else if (head->kind == PACKET_RETAINED && r->feeds == NULL && p->node == r->leader_node) {
+        *t = (struct stream_retention){
+            .expired_before = min_u64(max_u64(t->expired_before, head->value), head->index),
+            .leader_first = head->index,
+            .leader_commit = head->commit};
+    }
+}
