@@ -5,6 +5,7 @@
 #include "node/broker/level_hold.h"
 #include "node/broker/users.h"
 #include "node/cluster/cluster.h"
+#include "node/cluster/timekeeper.h"
 #include "node/mgmt/health/doctor.h"
 
 enum {
@@ -84,6 +85,22 @@ static void check_certificates(struct doctor *d, const char *node, json_t *certi
                           : state);
     }
     json_decref(seen);
+}
+
+static void check_clock(struct doctor *d, const char *node, double skew_ms)
+{
+    const double distance_ms = skew_ms < 0 ? -skew_ms : skew_ms;
+    if (distance_ms <= TIMEKEEPER_SKEW_MS) {
+        return;
+    }
+    doctor_report(d,
+                  (struct finding){.severity = SEVERITY_WARNING,
+                                   .check = CHECK_CLOCK_SKEW,
+                                   .node = node,
+                                   .advice = "compare the clocks of the hosts, and correct their time synchronisation",
+                                   .inspect = json_string("date -u")},
+                  "The clock of %s is %.0f s %s the cluster's time, by which messages and sessions expire.", node,
+                  distance_ms / 1000, skew_ms > 0 ? "ahead of" : "behind");
 }
 
 static void check_auth_backends(struct doctor *d, const char *node, json_t *backends)
@@ -472,6 +489,7 @@ static void check_node(struct doctor *d, const char *node)
                       "The disk of %s has failed again, so its replicas neither vote nor acknowledge.", node);
     }
     check_certificates(d, node, json_object_get(facts, "certificates"));
+    check_clock(d, node, number_at(facts, "clock_skew_ms"));
     check_unused_data(d, node, json_object_get(facts, "unused_data"));
     check_auth_backends(d, node, json_object_get(facts, "auth_backends"));
     doctor_check_events(d, node, facts);

@@ -9,6 +9,7 @@
 #include "node/base/mem.h"
 #include "node/base/units.h"
 #include "node/cluster/cluster.h"
+#include "node/cluster/timekeeper.h"
 #include "node/mgmt/access/backends.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/mgmt/health/doctor.h"
@@ -172,6 +173,7 @@ static void answer(void *ctx)
     json_object_set_new(facts, "host_findings", h->host_findings);
     json_object_set_new(facts, "host_trouble", local_host_trouble());
     json_object_set_new(facts, "peers", peers_json(c));
+    json_object_set_new(facts, "clock_skew_ms", json_integer(timekeeper_skew_ms(c->cluster)));
     json_object_set_new(facts, "strangers", strangers_json(c));
     json_object_set_new(facts, "alarms_raised_by_hand",
                         json_integer(monitor_view(c->monitor)->limits.raised_by_hand));
