@@ -175,7 +175,8 @@ static enum rc add_chunks(const struct chunklog_base *base, struct span rest, st
         TRY(chunk_decode(rest, &c));
         const struct index_record record = index_record_of(&c, to->segment.bytes);
         const bool follows = c.index == to->last.index + 1 && c.first_offset == to->last.end_offset;
-        const bool meets_log = c.index == base->index && c.epoch == base->epoch && record.end_offset == base->end_offset;
+        const bool meets_log =
+            c.index == base->index && c.epoch == base->epoch && record.end_offset == base->end_offset;
         if (!follows || !chunk_data_is_intact(&c) || (c.index >= base->index && !meets_log)) {
             return RC_CORRUPT;
         }
@@ -192,7 +193,8 @@ static void begin_refill(struct chunklog *log, uint64_t previous_epoch, const st
 {
     log->refill = mem_alloc(sizeof(*log->refill));
     *log->refill = (struct chunklog_refill){
-        .segment = {.header = {first->index, first->first_offset, previous_epoch}, .bytes = SEGMENT_HEADER_BYTES},
+        .segment = {.header = {first->index, first->first_offset, previous_epoch},
+                    .bytes = SEGMENT_HEADER_BYTES},
         .last = {.index = first->index - 1, .end_offset = first->first_offset, .chunk_id = -1},
         .until = log->status.base.index,
         .knew_files = log->knows_files,
@@ -245,6 +247,7 @@ void chunklog_refill_cancel(struct chunklog *log)
 void chunklog_refill_step(struct chunklog *log)
 {
     if (!log->is_checkpointing && is_obsolete(log)) {
-        submit(log, chunk_job_create(log->store, log, sizeof(struct refill_job), remove_segment, remove_finish));
+        submit(log,
+               chunk_job_create(log->store, log, sizeof(struct refill_job), remove_segment, remove_finish));
     }
 }

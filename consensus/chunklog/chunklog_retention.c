@@ -19,7 +19,8 @@ static uint32_t count_too_old(const struct chunklog *log, uint32_t from, int64_t
 {
     uint32_t count = from;
     for (uint32_t i = from; can_remove(log, i); i++) {
-        const int64_t age_ms = cluster_time_age_ms(log->store->config.clock, log->segments[i].last_timestamp_ms);
+        const int64_t age_ms =
+            cluster_time_age_ms(log->store->config.clock, log->segments[i].last_timestamp_ms);
         if (age_ms > max_age_ms) {
             count = i + 1;
         } else if (age_ms >= -CLUSTER_TIME_FUTURE_MS) {

@@ -104,16 +104,19 @@ static struct source find_source(struct time_choice *c, const struct time_input 
     }
     // The hold outlasts a heartbeat, so two clocks that are wrong one after the other are no majority.
     if (has_majority(&walls, in->clocks)) {
-        return (struct source){TIME_AGREED, median(&walls), c->state == TIME_AGREED ? TIME_MAJORITY_HOLD_MS : 0};
+        return (struct source){TIME_AGREED, median(&walls),
+                               c->state == TIME_AGREED ? TIME_MAJORITY_HOLD_MS : 0};
     }
     const struct source peer = best_peer(c, in);
     if (peer.state > c->state) {
         return peer;
     }
     if (c->state != TIME_UNKNOWN) {
-        return in->clocks == 1 ? (struct source){c->state, in->wall_ms, TIME_ALONE_HOLD_MS} : (struct source){0};
+        return in->clocks == 1 ? (struct source){c->state, in->wall_ms, TIME_ALONE_HOLD_MS}
+                               : (struct source){0};
     }
-    if (in->clocks > 0 && in->has_leader && (walls.count == in->clocks || has_waited(c, TIME_START_WAIT_MS))) {
+    if (in->clocks > 0 && in->has_leader &&
+        (walls.count == in->clocks || has_waited(c, TIME_START_WAIT_MS))) {
         return (struct source){.state = TIME_ASSUMED, .time_ms = median(&walls)};
     }
     return (struct source){0};

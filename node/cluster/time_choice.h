@@ -7,11 +7,11 @@
 
 enum {
     TIME_PEERS_MAX = 256,
-    TIME_AGREE_MS = 2000,        // Wall clocks agree if they are at most this far apart.
-    TIME_HEARD_MS = 1000,        // A peer's clock counts for this long after its heartbeat.
-    TIME_START_WAIT_MS = 5000,   // For absent peers, once a starting node could otherwise serve clients.
+    TIME_AGREE_MS = 2000,          // Wall clocks agree if they are at most this far apart.
+    TIME_HEARD_MS = 1000,          // A peer's clock counts for this long after its heartbeat.
+    TIME_START_WAIT_MS = 5000,     // For absent peers, once a starting node could otherwise serve clients.
     TIME_MAJORITY_HOLD_MS = 3000,  // How long a majority must insist on another time.
-    TIME_ALONE_HOLD_MS = 60000,  // The same for the wall clock of a lone node.
+    TIME_ALONE_HOLD_MS = 60000,    // The same for the wall clock of a lone node.
 };
 
 // It only ever rises.

@@ -84,8 +84,9 @@ static void log_changes(struct timekeeper *k, const struct cluster_time_setting 
     const int64_t offset_ms = k->choice.offset_ms;
     if (!k->has_logged_skew && llabs(offset_ms) > TIMEKEEPER_SKEW_MS) {
         k->has_logged_skew = true;
-        log_warning("this node's clock is %lld s %s the cluster's time; check the host's time synchronisation",
-                    (llabs(offset_ms) + 500) / 1000, offset_ms < 0 ? "ahead of" : "behind");
+        log_warning(
+            "this node's clock is %lld s %s the cluster's time; check the host's time synchronisation",
+            (llabs(offset_ms) + 500) / 1000, offset_ms < 0 ? "ahead of" : "behind");
     } else if (k->has_logged_skew && offset_ms == 0) {
         k->has_logged_skew = false;
         log_notice("this node's clock agrees with the cluster's time again");

@@ -173,8 +173,8 @@ void events_emit(struct session_service *s, const char *key, struct buf *fields)
 {
     struct events *e = events_of(s);
     struct event *event = mem_alloc(sizeof(*event));
-    *event =
-        (struct event){.events = e, .key = key, .time_ms = cluster_time_date_ms(e->config.clock), .fields = *fields};
+    *event = (struct event){
+        .events = e, .key = key, .time_ms = cluster_time_date_ms(e->config.clock), .fields = *fields};
     *fields = (struct buf){0};
     if (atomic_load_explicit(&e->shared_event_bytes, memory_order_relaxed) > IN_TRANSIT_BYTES_MAX) {
         tally_dropped(&e->tally, e->config.clock, 1, "the node makes events faster than it can publish them");

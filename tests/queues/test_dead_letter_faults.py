@@ -1,7 +1,6 @@
 """Expiry and at-least-once dead-lettering while leaders die, wall clocks jump and nodes are upgraded."""
 
 import os
-import struct
 import time
 
 import pytest
@@ -9,10 +8,10 @@ import pytest
 from dead_letters import (AT_LEAST_ONCE, counters, declare, declare_with_target, publish, ready, route_to,
                           take_all, wait_for_ready)
 from waiting import wait_until
-from warren import Cluster, Consumer, Publisher, build, compile_injector, release_build
+from wall_clock import YEAR_MS, WallClock
+from warren import Cluster, Consumer, Publisher, build, release_build
 
 pytestmark = pytest.mark.long
-YEAR_MS = 365 * 24 * 3600 * 1000
 
 
 def restart(cluster, node, env=None):
@@ -61,20 +60,6 @@ def test_no_confirmed_message_is_lost_between_a_queue_and_its_target(cluster, ta
     finally:
         consumer.stop()
     assert {number for _, number, _ in consumer.got} == set(publisher.confirmed)
-
-
-class WallClock:
-    """Shifts the wall clock of the nodes that are started with `env`."""
-
-    def __init__(self, directory):
-        library, self.path = compile_injector("clockjump", directory), os.path.join(directory, "offset")
-        with open(self.path, "wb") as f:
-            f.write(bytes(8))
-        self.env = {"WARREN_WRAP": f"env LD_PRELOAD={library} CLOCKJUMP_FILE={self.path}"}
-
-    def shift(self, ms):
-        with open(self.path, "r+b") as f:
-            f.write(struct.pack("<q", ms))
 
 
 def assert_ttl_is_kept(channel, name):

@@ -93,14 +93,15 @@ static void check_clock(struct doctor *d, const char *node, double skew_ms)
     if (distance_ms <= TIMEKEEPER_SKEW_MS) {
         return;
     }
-    doctor_report(d,
-                  (struct finding){.severity = SEVERITY_WARNING,
-                                   .check = CHECK_CLOCK_SKEW,
-                                   .node = node,
-                                   .advice = "compare the clocks of the hosts, and correct their time synchronisation",
-                                   .inspect = json_string("date -u")},
-                  "The clock of %s is %.0f s %s the cluster's time, by which messages and sessions expire.", node,
-                  distance_ms / 1000, skew_ms > 0 ? "ahead of" : "behind");
+    doctor_report(
+        d,
+        (struct finding){.severity = SEVERITY_WARNING,
+                         .check = CHECK_CLOCK_SKEW,
+                         .node = node,
+                         .advice = "compare the clocks of the hosts, and correct their time synchronisation",
+                         .inspect = json_string("date -u")},
+        "The clock of %s is %.0f s %s the cluster's time, by which messages and sessions expire.", node,
+        distance_ms / 1000, skew_ms > 0 ? "ahead of" : "behind");
 }
 
 static void check_auth_backends(struct doctor *d, const char *node, json_t *backends)

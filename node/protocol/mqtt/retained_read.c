@@ -15,7 +15,7 @@ struct search {
     uint64_t until;
     uint32_t steps;
     bool (*take)(struct search *search, const struct retained_entry *e);  // Returns false to stop before it.
-    struct buf topic;  // Scratch memory.
+    struct buf topic;                                                     // Scratch memory.
 };
 
 static bool take_if_valid(void *ctx, const struct topic_node *node)

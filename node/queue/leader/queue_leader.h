@@ -53,7 +53,8 @@ struct queue_title queue_lead_title(const struct queue_replica *r);
 
 // queue_clock.c: the queue's time, and ticks.
 void queue_clock_start(struct queue_replica *r);  // When the replica begins to lead.
-void queue_clock_poll(struct queue_service *q);   // Notices that the cluster's time has become known, or has jumped.
+void queue_clock_poll(
+    struct queue_service *q);  // Notices that the cluster's time has become known, or has jumped.
 int64_t queue_clock_now(const struct queue_replica *r);
 uint64_t queue_clock_turn(struct queue_replica *r, uint64_t now);
 MUST_USE enum rc queue_clock_tick(struct queue_replica *r, uint64_t now);

@@ -41,7 +41,8 @@ void refill_run(struct stream_replica *r, int source)
     if (r->refill == NULL) {
         r->refill = mem_zalloc(sizeof(*r->refill));
         log_notice(STREAM_FORMAT ": this replica lacks retained messages before offset %" PRIu64
-                                 ", and copies them from another", STREAM_ARGS(r->stream), base->end_offset);
+                                 ", and copies them from another",
+                   STREAM_ARGS(r->stream), base->end_offset);
     }
     struct stream_refill *f = r->refill;
     uint64_t next;
@@ -62,7 +63,8 @@ static void on_piece(struct stream_replica *r, const struct stream_packet *p)
         return;
     }
     if (chunklog_refill(r->log, p->head.index_epoch, p->slices[0]) == RC_CORRUPT) {
-        log_warning(STREAM_FORMAT ": the older messages of another replica do not fit this one's; trying again in a minute",
+        log_warning(STREAM_FORMAT
+                    ": the older messages of another replica do not fit this one's; trying again in a minute",
                     STREAM_ARGS(r->stream));
         r->refill->rest_until_ns = r->service->now_ns + MISMATCH_NS;
     }

@@ -64,7 +64,7 @@ struct stream_replica {
         int64_t timestamp_ms;             // and its time.
     } first;
     struct stream_retention retention;
-    struct stream_refill *refill;  // While it copies older segments from another replica.
+    struct stream_refill *refill;      // While it copies older segments from another replica.
     struct chunklog_base engine_base;  // Where the engine's log begins. A refill does not move that back.
     struct list in_scrub;
     struct list in_ready;

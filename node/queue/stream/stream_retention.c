@@ -168,9 +168,9 @@ void retention_receive(struct stream_replica *r, const struct stream_packet *p, 
     if (head->kind == PACKET_HAS_OLDER && r->feeds != NULL && head->index == t->leader_first) {
         r->feeds[position].has_older = head->flag;
     } else if (head->kind == PACKET_RETAINED && r->feeds == NULL && p->node == r->leader_node) {
-        *t = (struct stream_retention){
-            .expired_before = min_u64(max_u64(t->expired_before, head->value), head->index),
-            .leader_first = head->index,
-            .leader_commit = head->commit};
+        *t = (struct stream_retention){.expired_before =
+                                           min_u64(max_u64(t->expired_before, head->value), head->index),
+                                       .leader_first = head->index,
+                                       .leader_commit = head->commit};
     }
 }

@@ -97,8 +97,7 @@ static uint8_t choose_flags(const struct stream_replica *r)
     const struct chunklog_status *log = chunklog_status(r->log);
     // The snapshot that opens a segment does not count, or a large one would leave no room for messages.
     const uint64_t full_bytes = r->stream->settings.segment_bytes + w->tracking.bytes;
-    if (w->wants_segment || log->segment_bytes >= full_bytes ||
-        log->segment_chunks >= SEGMENT_CHUNKS_MAX) {
+    if (w->wants_segment || log->segment_bytes >= full_bytes || log->segment_chunks >= SEGMENT_CHUNKS_MAX) {
         return CHUNK_STARTS_SEGMENT | CHUNK_HAS_SNAPSHOT;
     }
     // A large state is written less often, so snapshots add at most 32 bytes to each chunk.

@@ -66,11 +66,12 @@ WORKLOAD(quotas);
 const struct world_workload *world_workload_of(uint64_t seed)
 {
     static const struct world_workload *const TURNS[] = {
-        &queues,         &queues,         &links,  &devices, &queues,
-        &links,          &devices,        &outage, &queues,  &queues,
-        &links,          &devices,        &queues, &links,   &devices,
-        &stuck_readers,  &pace,           &pace,   &groups,  &groups,
-        &workload_reads, &workload_reads, &quotas, &quotas,  &workload_upstreams,
+        &queues,          &queues,         &links,  &devices, &queues,
+        &links,           &devices,        &outage, &queues,  &queues,
+        &links,           &devices,        &queues, &links,   &devices,
+        &stuck_readers,   &pace,           &pace,   &groups,  &groups,
+        &workload_reads,  &workload_reads, &quotas, &quotas,  &workload_upstreams,
+        &workload_expiry,
     };
     return TURNS[seed % (sizeof(TURNS) / sizeof(TURNS[0]))];
 }

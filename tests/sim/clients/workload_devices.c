@@ -3,6 +3,7 @@
 // subscribers are sessions, visitors, and queues that are read with other protocols.
 #include "proto/mqtt/packet.h"
 #include "tests/sim/clients/workload.h"
+#include "tests/sim/node/clocks.h"
 
 enum {
     ABRUPT_HABITS = HABIT_DROP | HABIT_RESET | HABIT_TAKE_OVER,
@@ -35,6 +36,9 @@ static void add_dashboard(struct run *run)
 
 void workload_devices(struct run *run)
 {
+    if (run_chance(run, 4)) {
+        world_step_a_wall_clock(run->world);
+    }
     struct topology *t = &run->topology;
     for (uint64_t left = run_between(run, 1, 3); left > 0; left--) {
         struct sink *sink = topology_sink(t, NEAR_VHOST, choose_sink_kind(run));

@@ -2,6 +2,7 @@
 // Messages that the broker itself passes on: through shovels, federated exchanges and queues, and as dead
 // letters. Links run from the far vhost to the near one, within the cluster or over sockets.
 #include "tests/sim/clients/workload.h"
+#include "tests/sim/node/clocks.h"
 
 enum { NAME_BYTES = TOPOLOGY_NAME_BYTES };
 
@@ -242,6 +243,9 @@ static void add_expiring_queue(struct run *run)
 
 void workload_links(struct run *run)
 {
+    if (run_chance(run, 4)) {
+        world_step_a_wall_clock(run->world);
+    }
     static void (*const FLOWS[])(struct run *) = {add_shovel, add_shovel, add_federated_exchange,
                                                   add_federated_queue, add_expiring_queue};
     enum { FLOWS_COUNT = sizeof(FLOWS) / sizeof(FLOWS[0]) };

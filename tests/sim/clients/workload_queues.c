@@ -3,6 +3,7 @@
 // subscribers. Some queues have a delivery limit, a length limit or a dead-letter queue.
 #include "node/base/minmax.h"
 #include "tests/sim/clients/workload.h"
+#include "tests/sim/node/clocks.h"
 
 // Consumers that only ever end in good order must not wear the limit down.
 static void add_delivery_limit(struct run *run, struct sink *sink)
@@ -115,6 +116,9 @@ static void add_topic_flow(struct run *run)
 
 void workload_queues(struct run *run)
 {
+    if (run_chance(run, 4)) {
+        world_step_a_wall_clock(run->world);
+    }
     struct topology *t = &run->topology;
     add_queue_flow(run);
     if (run_chance(run, 3)) {

@@ -15,6 +15,7 @@
 #include "proto/amqp09/table.h"
 #include "tests/sim/clients/route_change.h"
 #include "tests/sim/clients/workload.h"
+#include "tests/sim/node/clocks.h"
 #include <stdlib.h>
 
 enum { PAIRS = 2, CHANNEL = 1, PUBLISHING_CHANNEL = 2, FRAME_MAX = 131072, NAME_BYTES = 24 };
@@ -452,6 +453,10 @@ static void *create(struct world *w)
         p->reader.pair = p->writer.pair = p;
     }
     world_set_nodes_count(w, sim_chance(reads->sim, 4) ? 5 : 3);
+    if (sim_chance(reads->sim, 2)) {
+        world_vary_clock_speeds(w);
+        world_step_a_wall_clock(w);
+    }
     return reads;
 }
 

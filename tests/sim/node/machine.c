@@ -221,17 +221,6 @@ uint32_t kernel_nodes_count(void)
     return thread_machine()->world->nodes_count;
 }
 
-uint64_t kernel_mono_ns(void)
-{
-    const struct machine *m = thread_machine();
-    return m->world->sim.now + m->clock_offset_ns;
-}
-
-int64_t kernel_wall_ms(void)
-{
-    return clock_wall_ms(&thread_machine()->world->sim.clock);
-}
-
 struct rng *kernel_rng(void)
 {
     return &thread_machine()->rng;

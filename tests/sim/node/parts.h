@@ -32,7 +32,10 @@ struct machine {
     enum machine_state state;
     bool is_paused;
     uint64_t starts;
-    uint64_t clock_offset_ns;  // Its monotonic clock is this far ahead of the world's.
+    uint64_t clock_offset_ns;  // Its monotonic clock is this far ahead of the world's at first.
+    uint32_t clock_slower_percent;
+    int64_t wall_ahead_ms;
+    uint64_t wall_wrong_in_start;  // Unless it is 0, the wall clock is right after any other start.
     struct rng rng;
     struct buf config;
     struct machine_disk disk;
@@ -113,6 +116,9 @@ static inline bool machine_has_fault(const struct machine *m, enum world_fault f
 {
     return m->fault_until[__builtin_ctz(fault)] != 0;
 }
+
+// clocks.c
+uint64_t clocks_true_duration_ns(const struct machine *m, uint64_t ns);  // Of one on its monotonic clock.
 
 // heap.c
 struct heap *heap_of_node(uint32_t node);  // The same in every run.

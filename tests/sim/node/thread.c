@@ -270,7 +270,7 @@ void kernel_wait(const void *on, uint64_t until_ns)
     if (until_ns != UINT64_MAX) {
         // The world's clock does not reach far, and returning early is allowed.
         const uint64_t wait_ns = until_ns > now_ns ? min_u64(until_ns - now_ns, 60 * SIM_S) : SIM_US;
-        t->waits_until = t->machine->world->sim.now + wait_ns;
+        t->waits_until = t->machine->world->sim.now + clocks_true_duration_ns(t->machine, wait_ns);
     }
     arm(t);
     suspend();
