@@ -332,7 +332,8 @@ static bool are_replicas_equal(struct books *b)
     for (uint32_t i = 0; are_equal && i < g->members_count; i++) {
         const struct stream_replica *r = replica_on(b, g->members[i].node_id);
         are_equal = r != NULL && g->members[i].is_voter && chunklog_status(r->log)->is_complete &&
-                    chunklog_status(r->log)->committed.index == chunklog_status(leader->log)->last.index;
+                    chunklog_status(r->log)->committed.index == chunklog_status(leader->log)->last.index &&
+                    chunklog_status(r->log)->base.index == chunklog_status(leader->log)->base.index;
     }
     return are_equal;
 }

@@ -148,6 +148,26 @@ static void flip_bit(struct world *w, const struct world_stream *s)
     }
 }
 
+// In the end every replica must begin at the same chunk again.
+static void lose_oldest_segment(struct world *w, const struct world_stream *s)
+{
+    struct world_node *n = &w->nodes[w->victim];
+    for (uint32_t i = 0; n->is_up && i < n->workers_count; i++) {
+        const struct stream *st = map_get(&n->workers[i].service->streams, s->id);
+        if (st == NULL || st->replica == NULL || st->replica->engine == NULL) {
+            continue;
+        }
+        const struct chunklog_id id = {s->id, st->replica->id};
+        const uint64_t first = chunklog_status(st->replica->log)->base.index + 1;
+        if (chunklog_retention_point(st->replica->log, 0, INT64_MAX) > first) {
+            crash(n, false);
+            const enum rc rc = segment_unlink(sim_disk_base(n->disk), id, first);
+            world_say(w, "n%u loses segment %" PRIu64 " of stream %" PRIu64 ": %s", n->id, first, s->id,
+                      rc_text(rc));
+        }
+    }
+}
+
 static void on_action_done(void *ctx, enum rc rc, const char *text)
 {
     world_say(ctx, "an operator's action has ended: %s %s", rc_text(rc), text);
@@ -206,6 +226,8 @@ static void on_fault(struct world *w, void *arg, uint64_t value, bool is_dropped
         wipe(w);
     } else if (kind < 35 && w->has_flips) {
         flip_bit(w, s);
+    } else if (kind < 35 && w->has_retention) {
+        lose_oldest_segment(w, s);
     } else if (kind >= 40) {
         stall_disk(w, n);
     } else {

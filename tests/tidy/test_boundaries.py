@@ -14,6 +14,7 @@ USERS = "no protocol looks up a user"
 COPIES = "no protocol or link has its own socket buffers, heartbeats or deadlines for slow peers"
 SESSION = "protocols declare and consume through node/session"
 SYSTEM = "node/connection uses neither libuv nor the system"
+WALL = "the manual lists every use of the wall clock"
 CODES = "AMQP reply codes are named"
 
 
@@ -57,10 +58,16 @@ VIOLATIONS = [
     ("node/protocol/stream/slow.c", "enum { OUTPUT_STUCK_MS = 1 };", COPIES, "has OUTPUT_STUCK_MS"),
     ("node/protocol/stomp/own.c", "int a = broker_bind(1);", SESSION, "calls broker_bind"),
     ("node/connection/loop.c", "#include <uv.h>", SYSTEM, "includes uv.h"),
+    ("node/session/age.c", "long a = clock_wall_ms(c);", WALL,
+     "reads the wall clock; use cluster_time.h, or list it in docs/internals/time.md"),
+    ("node/session/former.c", "long a = cluster_time_ms(c);", WALL,
+     "is listed in docs/internals/time.md, but does not read the wall clock"),
     ("node/session/number.c", 'int f(void) { return session_refuse(e, 404, "no"); }', CODES,
      "has the reply code 404 as a number"),
 ]
 ALLOWED = [
+    ("docs/internals/time.md",
+     "## Uses of the wall clock\n`consensus/wal/wal_thread.c`, `node/session/former.c`"),
     ("node/base/reply_code.h", "#define REPLY_LIST(X) X(NOT_FOUND, 404, false)"),
     ("node/protocol/mqtt/shared.c", "struct buf *out = &c->conn.out; int a = CONNECTION_STALL_MS;"),
     ("node/link/end/socket.c", "void *a = transport_read;"),
@@ -95,7 +102,7 @@ def findings(tmp_path_factory):
     return found
 
 
-@pytest.mark.parametrize("rule", [TYPES, ENGINES, CODECS, PROTOCOLS, USERS, COPIES, SYSTEM, CODES])
+@pytest.mark.parametrize("rule", [TYPES, ENGINES, CODECS, PROTOCOLS, USERS, COPIES, SYSTEM, WALL, CODES])
 def test_a_rule_reports_exactly_its_violations(findings, rule):
     expected = {f"{path}: {finding}" for path, _, broken, finding in VIOLATIONS if broken == rule}
     assert findings.get(rule) == expected
