@@ -154,13 +154,15 @@ static void draw(struct world *w)
 static void declare(struct world *w, struct world_stream *s)
 {
     const uint32_t first = (uint32_t)rng_below(&w->rng, w->nodes_count);
+    // Without a limit, only a refill can make up for a lost segment.
+    const bool has_size_limit = w->has_retention && !world_chance(w, 3);
     *s = (struct world_stream){
         .id = w->next_id++,
         .version = 1,
         .grant = {.epoch = 1,
                   .leader_node = first + 1,
                   .members_count = (uint32_t)world_range(w, 3, w->nodes_count)},
-        .settings = {.max_bytes = w->has_retention ? world_range(w, 2000, 20000) : UINT64_MAX,
+        .settings = {.max_bytes = has_size_limit ? world_range(w, 2000, 20000) : UINT64_MAX,
                      .max_age_ms = w->has_retention && world_chance(w, 2) ? 2000 : 0,
                      .segment_bytes = w->has_retention || w->has_flips || world_chance(w, 2) ? 3000 : 1 << 30,
                      .filter_bytes = STREAM_FILTER_BYTES_DEFAULT,
