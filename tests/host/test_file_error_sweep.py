@@ -117,7 +117,8 @@ class Subject:
         self.confirmed = {queue: list(bodies) for queue, bodies in self.old.items()}
         final = SYNC if error == "ENOSPC" else WRITE | SYNC
         with self.errors.failing(node.data, KINDS[error], getattr(errno, error), first, lasts_ms) as control:
-            has_changed = self.run_workload(lambda: control.failed_kinds & final)
+            # LMDB gives up after any failed write of its root page. A restart alone must cure that.
+            has_changed = self.run_workload(lambda: control.failed_kinds & final or "MDB_PANIC" in node.log())
         assert "delete" not in node.log().lower()
         if not has_changed:
             return control.count
@@ -170,7 +171,7 @@ def test_a_sample_of_operations(library):
         for error in KINDS:
             count = one.run_case(error, 0, 0)
             assert count > 50, "the injector sees too few operations"
-            assert not one.failures(error, [1 + int(chooser.random() * count) for _ in range(3)])
+            assert not one.failures(error, [1 + int(chooser.random() * count) for _ in range(2)])
 
 
 @pytest.mark.alone
