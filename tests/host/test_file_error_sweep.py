@@ -34,6 +34,8 @@ pytestmark = needs_preload
 KINDS = {"EIO": OPEN | CREATE | READ | STAT | NAME | ALLOCATE | WRITE | SYNC, "EMFILE": OPEN | CREATE,
          "ENOSPC": CREATE | NAME | ALLOCATE | WRITE | SYNC, "EACCES": OPEN | CREATE | NAME}
 PIKA_TRANSPORT = "pika.adapters.utils.io_services_utils._AsyncTransportBase"
+# pika raises the last two if the server ends while it connects.
+CONNECTION_ERRORS = (pika.exceptions.AMQPConnectionError, OSError, ValueError)
 DURATIONS_MS = (0, 200)
 NODES_AT_ONCE = 6  # A case mostly waits.
 CONF = "warren.wal_file_bytes = 1MiB\ndisk_free_limit.absolute = 0\nwarren.workers = 1\n"
@@ -101,7 +103,7 @@ class Subject:
             self.publish([f"new-{kind}" for kind in TYPES], b"first", 1, size=100)
             self.publish(TYPES, b"new", 4)
             self.read_all()
-        except pika.exceptions.AMQPConnectionError:
+        except CONNECTION_ERRORS:
             if not has_failed_write():
                 raise
         assert self.node.stop() == 0 or has_failed_write()
@@ -139,7 +141,8 @@ class Subject:
             try:
                 self.run_case(error, first, lasts_ms)
                 assert not watchdog.finished.is_set(), "the node hung"
-            except (AssertionError, pika.exceptions.AMQPError, subprocess.TimeoutExpired) as failure:
+            except (AssertionError, pika.exceptions.AMQPError, subprocess.TimeoutExpired,
+                    *CONNECTION_ERRORS) as failure:
                 call = self.errors.control.first_failure.decode()
                 found.append(f"{error} for {lasts_ms} ms at operation {first}, {call}: {failure!r:.300}")
                 print(found[-1], self.node.log()[-3000:], sep="\n", flush=True)
