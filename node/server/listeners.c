@@ -5,6 +5,7 @@
 #include "node/base/log.h"
 #include "node/connection/websocket.h"
 #include "node/http/http.h"
+#include "node/server/implied_listeners.h"
 #include "node/server/node.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -85,6 +86,7 @@ static void add_websocket(struct node *n, uint32_t protocol, bool is_tls)
         .purpose = joined(p->purpose, is_tls ? " over WebSocket with TLS" : " over WebSocket"),
         .plugin = plugin_named(span_str(p->websocket->plugin)),
         .is_plain_default = !is_tls && config->ports.is_port_default,
+        .has_configured_host = config->ports.ip != NULL,
     };
 }
 
@@ -121,6 +123,7 @@ static void add_http(struct node *n, const struct http_listeners *p, bool is_tls
         .purpose = p->purposes[is_tls],
         .plugin = plugin_named(span_str(p->plugin)),
         .is_http = true,
+        .has_configured_host = configured_ip != NULL,
         .is_plain_default = !is_tls && p->config->is_port_default,
         .is_optional = !is_tls && p->config->is_port_default,
     };
@@ -136,7 +139,8 @@ static bool is_enabled(const struct listeners *all, const struct node_listener *
 
 static bool is_wanted(const struct listeners *all, const struct node_listener *l)
 {
-    return !l->is_skipped && is_enabled(all, l) && (l->is_http || !atomic_load(&all->shared_is_suspended));
+    return !l->is_skipped && is_enabled(all, l) && implied_listener_is_chosen(all, l) &&
+           (l->is_http || !atomic_load(&all->shared_is_suspended));
 }
 
 // Returns whether the node can go on after the error, which is then cleared.
@@ -180,8 +184,9 @@ enum rc listeners_prepare(struct node *n, struct buf *error)
         add_http(n, &sites[i], false);
         add_http(n, &sites[i], true);
     }
+    implied_listeners_prepare(l, n->config.cluster_address);
     for (uint32_t i = 0; i < l->count; i++) {
-        const enum rc rc = is_enabled(l, &l->all[i]) ? net_listener_probe(&l->all[i].endpoint, error) : RC_OK;
+        const enum rc rc = is_wanted(l, &l->all[i]) ? net_listener_probe(&l->all[i].endpoint, error) : RC_OK;
         l->all[i].is_skipped = rc != RC_OK;
         if (rc != RC_OK && !skip_if_optional(&l->all[i], error)) {
             return rc;
@@ -202,23 +207,25 @@ enum rc listeners_probe(void *node, plugin_set plugins, struct buf *error)
     return RC_OK;
 }
 
-static void describe(json_t *all, const char *address, const char *protocol, const char *purpose)
+static void describe(json_t *all, const char *address, const char *protocol, const char *purpose,
+                     const char *exposed_by)
 {
     const char *colon = strrchr(address, ':');
-    json_array_append_new(all,
-                          json_pack("{s:s, s:s%, s:i, s:s}", "protocol", protocol, "interface", address,
-                                    (size_t)(colon - address), "port", atoi(colon + 1), "purpose", purpose));
+    json_array_append_new(all, json_pack("{s:s, s:s%, s:i, s:s, s:s*}", "protocol", protocol, "interface",
+                                         address, (size_t)(colon - address), "port", atoi(colon + 1),
+                                         "purpose", purpose, "exposed_by", exposed_by));
 }
 
 json_t *listeners_json(void *node)
 {
     struct node *n = node;
     json_t *all = json_array();
-    describe(all, n->config.cluster_address, "clustering", "inter-node and CLI tool communication");
+    describe(all, n->config.cluster_address, "clustering", "inter-node and CLI tool communication", NULL);
     for (uint32_t i = 0; i < n->listeners.count; i++) {
         const struct node_listener *l = &n->listeners.all[i];
         if (is_wanted(&n->listeners, l)) {
-            describe(all, l->endpoint.address, l->protocol_name, l->purpose);
+            describe(all, l->endpoint.address, l->protocol_name, l->purpose,
+                     implied_listener_exposed_by(&n->listeners, l));
         }
     }
     return all;
@@ -260,9 +267,15 @@ static void on_accepted(void *ctx, const struct endpoint *endpoint, int fd)
 }
 
 // Test libraries wait for RabbitMQ's wording, here and in listeners_note_start.
-static void log_opened(const struct node_listener *l)
+static void log_opened(const struct listeners *all, const struct node_listener *l)
 {
     log_notice("listening for %s on %s", l->purpose, l->endpoint.address);
+    const char *plugin = implied_listener_exposed_by(all, l);
+    if (plugin) {
+        log_warning("%s is open on all addresses, although other listeners have fixed ones; give it an "
+                    "address too, or close it with: warrenctl disable %s",
+                    l->endpoint.address, plugin);
+    }
     if (l->plugin == 0) {
         log_info("started %s listener on %s", l->endpoint.tls ? "TLS (SSL)" : "TCP", l->endpoint.address);
     }
@@ -283,15 +296,20 @@ static void update_all(struct node *n, bool is_http, uv_loop_t *loop, listener_a
     struct buf why = {0};
     for (uint32_t i = 0; i < n->listeners.count; i++) {
         struct node_listener *l = &n->listeners.all[i];
-        if (l->is_http != is_http || is_wanted(&n->listeners, l) == (l->open != NULL)) {
-            continue;
-        }
-        if (l->open) {
+        if (l->is_http == is_http && l->open && !is_wanted(&n->listeners, l)) {
             net_listener_close(l->open);
             l->open = NULL;
             log_notice("no longer listening for %s on %s", l->purpose, l->endpoint.address);
-        } else if (net_listener_open(loop, &l->endpoint, accepted, ctx, &l->open, &why) == RC_OK) {
-            log_opened(l);
+        }
+    }
+    // Twins share a port, so one is opened only after the other has been closed.
+    for (uint32_t i = 0; i < n->listeners.count; i++) {
+        struct node_listener *l = &n->listeners.all[i];
+        if (l->is_http != is_http || l->open || !is_wanted(&n->listeners, l)) {
+            continue;
+        }
+        if (net_listener_open(loop, &l->endpoint, accepted, ctx, &l->open, &why) == RC_OK) {
+            log_opened(&n->listeners, l);
         } else if (error) {
             buf_printf(error, "%s%.*s", error->len > 0 ? "; " : "", (int)why.len, (const char *)why.ptr);
             why.len = 0;

@@ -17,6 +17,8 @@ struct node_listener {
     plugin_set plugin;          // It is open only while that runs. Empty: always.
     bool is_http;               // The HTTP thread has it, and not worker 0.
     bool is_plain_default;      // It has no TLS, and nobody configured it.
+    bool has_configured_host;   // A key gives its address, though perhaps not its port.
+    bool is_loopback_twin;      // See implied_listeners.h.
     bool is_optional;           // Nobody configured it, so the node goes on if its port is taken.
     bool is_skipped;            // That has happened.
     struct net_listener *open;  // Worker 0's; NULL while it is closed.
@@ -27,8 +29,10 @@ enum start_step { START_HTTP_LISTENS = 1, START_NODE_IS_UP = 2, START_ALL = 3 };
 struct listeners {
     struct node_listener *all;
     uint32_t count;
-    bool is_plain_amqp_off;  // A plain default listener then opens only for a plugin in `shared_named`.
-    uint32_t next_worker;    // Worker 0's.
+    bool is_plain_amqp_off;   // A plain default listener then opens only for a plugin in `shared_named`.
+    bool is_on_loopback;      // Every configured listener is, the cluster's included.
+    bool has_fixed_address;   // One of those is not on all addresses.
+    uint32_t next_worker;     // Worker 0's.
     // Worker 0 writes these three, and then has each thread follow them (switches.c). Sequentially
     // consistent.
     _Atomic plugin_set shared_plugins;  // Those that run.
@@ -42,7 +46,8 @@ struct listeners {
 
 // Main thread, before the workers start. Builds the endpoints, and fails if a configured port is taken.
 MUST_USE enum rc listeners_prepare(struct node *n, struct buf *error);
-// Any thread. A new reference: [{"protocol", "interface", "port", "purpose"}].
+// Any thread. A new reference: [{"protocol", "interface", "port", "purpose"}]. A listener also has
+// "exposed_by" if implied_listener_exposed_by names a plugin.
 json_t *listeners_json(void *node);
 
 // Any thread. After the last step, logs once that the start is complete.

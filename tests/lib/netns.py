@@ -92,6 +92,8 @@ class NetCluster(Cluster):
             lines += [f"cluster_formation.classic_config.nodes.{n[1:]} = {n}@localhost", f"warren.peer_address.{n}@localhost = {self.host(n)}:25672"]
         with open(f"{self.root}/{node}.conf", "w") as f:
             f.write("\n".join(lines) + "\n" + self.conf)
+        with open(f"{self.root}/enabled_plugins", "w") as f:  # Otherwise doctor reports their default ports.
+            f.write("[rabbitmq_management,rabbitmq_prometheus,rabbitmq_stream].\n")
 
     def start(self, node, programs=build):
         log = open(f"{self.root}/{node}.log", "ab")

@@ -201,12 +201,49 @@ def test_a_damaged_record_of_changes_stops_the_start_rather_than_opening_a_port(
     assert done.returncode == 69 and path in done.stderr
 
 
-def test_without_plain_amqp_only_a_plugin_that_is_named_opens_its_default_port(box):
+def node_with_default_ports(box, conf=""):
     """The node has a network of its own, since the default ports are fixed."""
     own_network = ["unshare", "--net"] + ([] if os.geteuid() == 0 else ["--map-root-user"])
-    with Node(box, wrap=[*own_network, "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]) as node:
-        node.basics = re.sub(r"(?m)^(stream|management|prometheus)\..*\n", "", node.basics)
-        node.configure("listeners.tcp = none\n")
+    node = Node(box, wrap=[*own_network, "sh", "-c", 'ip link set lo up && exec "$@"', "sh"])
+    node.basics = re.sub(r"(?m)^(stream|management|prometheus)\..*\n", "", node.basics)
+    node.configure(conf)
+    return node
+
+
+def default_ports(node):
+    """For each that the kernel has open, whether it is on all addresses."""
+    node.await_log("Server startup complete")
+    rows = [row.split() for table in ("tcp", "tcp6")
+            for row in Path(f"/proc/{node.process.pid}/net/{table}").read_text().splitlines()[1:]]
+    addresses = [[int(part, 16) for part in row[1].split(":")] for row in rows if row[3] == "0A"]
+    return {port: host == 0 for host, port in addresses if port in (5552, 5672, 15672, 15692)}
+
+
+def open_port_findings(node):
+    findings = json.loads(node.ctl("doctor", "--formatter", "json", check=False).stdout)["findings"]
+    return [finding for finding in findings if finding["check"] == "open_port"]
+
+
+def test_a_node_on_loopback_opens_no_port_to_the_network_unasked(box):
+    with node_with_default_ports(box) as node:
+        assert default_ports(node.start()) == {5552: False, 15672: False, 15692: False}
+        node.ctl("enable", "rabbitmq_management")
+        assert default_ports(node) == {5552: False, 15672: True, 15692: False}
+        assert not open_port_findings(node)
+
+
+def test_beside_other_fixed_addresses_such_a_port_gets_a_warning_and_a_finding(box):
+    with node_with_default_ports(box, "listeners.tcp.default = 5672\nmanagement.tcp.ip = ::\n") as node:
+        assert default_ports(node.start()) == {5552: True, 5672: True, 15672: True, 15692: True}
+        assert "warrenctl disable rabbitmq_prometheus" in node.log() and len(open_port_findings(node)) == 2
+        node.ctl("enable", "rabbitmq_stream")
+        [finding] = open_port_findings(node)
+        node.ctl(*finding["command"].split()[3:])
+        assert 15692 not in default_ports(node) and not open_port_findings(node)
+
+
+def test_without_plain_amqp_only_a_plugin_that_is_named_opens_its_default_port(box):
+    with node_with_default_ports(box, "listeners.tcp = none\n") as node:
         Path(node.directory, "enabled_plugins").write_text("[rabbitmq_management].\n")
 
         def ports():

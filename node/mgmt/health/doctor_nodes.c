@@ -252,6 +252,25 @@ static void check_host_trouble(struct doctor *d, const char *node, json_t *troub
                   text_at(trouble, "text"));
 }
 
+static void check_open_ports(struct doctor *d, const char *node, json_t *listeners)
+{
+    for (size_t i = 0; i < json_array_size(listeners); i++) {
+        json_t *l = json_array_get(listeners, i);
+        if (!json_object_get(l, "exposed_by")) {
+            continue;
+        }
+        const struct finding f = {
+            .severity = SEVERITY_WARNING,
+            .check = CHECK_OPEN_PORT,
+            .node = node,
+            .advice = "give it an address in the configuration, or enable its plugin by name to keep it "
+                      "open; or close it",
+            .command = json_sprintf("warrenctl -n %s disable %s", node, text_at(l, "exposed_by"))};
+        doctor_report(d, f, "%s listens for %s on port %.0f of all addresses, which no setting asks for.",
+                      node, text_at(l, "purpose"), number_at(l, "port"));
+    }
+}
+
 static void check_unused_data(struct doctor *d, const char *node, json_t *folders)
 {
     for (size_t i = 0; i < json_array_size(folders); i++) {
@@ -491,6 +510,7 @@ static void check_node(struct doctor *d, const char *node)
     }
     check_certificates(d, node, json_object_get(facts, "certificates"));
     check_clock(d, node, number_at(facts, "clock_skew_ms"));
+    check_open_ports(d, node, json_object_get(status, "listeners"));
     check_unused_data(d, node, json_object_get(facts, "unused_data"));
     check_auth_backends(d, node, json_object_get(facts, "auth_backends"));
     doctor_check_events(d, node, facts);
