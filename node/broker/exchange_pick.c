@@ -10,6 +10,7 @@
 // wins. Adding or removing a destination moves only the messages that it wins.
 #include "node/base/decimal.h"
 #include "node/base/feature.h"
+#include "node/broker/exchange_hold.h"
 #include "node/broker/exchange_type.h"
 #include "node/broker/op.h"
 #include <math.h>
@@ -289,7 +290,9 @@ static void random_match(struct exchange *x, struct routing *r)
 static bool check_local_binding(struct span key, struct span arguments, const enum queue_type *queue,
                                 struct buf *why)
 {
-    (void)arguments;
+    if (!queue && table_find(arguments, EXCHANGE_HOLD_ARGUMENT, &(struct table_value){0})) {
+        return true;
+    }
     if (key.len > 0) {
         buf_printf(why, "Non empty binding '%.*s' key not permitted", SPAN_ARGS(key));
     } else if (!queue) {

@@ -15,19 +15,14 @@
 #include "node/base/slice.h"
 #include "node/base/turn.h"
 #include "node/broker/observer.h"
+#include "node/broker/policy_parts.h"
 #include "node/broker/rules_internal.h"
 #include "node/queue/policy/policy.h"
 #include "node/queue/policy/policy_keys.h"
 #include "node/queue/policy/policy_rate.h"
 #include <stdlib.h>
 
-// What a policy can apply to, as bits: one for each queue type, and one for exchanges.
-enum { EXCHANGES = 1 << QUEUE_TYPES_MAX, ALL_QUEUES = EXCHANGES - 1 };
-
-enum {
-    LOOKUP_RESERVE_STEPS = 5 * PATTERN_STEPS_MAX,  // Shared by the policies that are tried for one name.
-    HOLD_TURNS_MAX = 1000 / TURN_SLICE_MS,
-};
+enum { HOLD_TURNS_MAX = 1000 / TURN_SLICE_MS };
 
 // Changed policies, and how far they have been applied to the exchanges and then the queues of their vhost.
 struct policy_pass {
@@ -67,6 +62,17 @@ static uint32_t targets_named(const char *apply_to)
            (is_all || strcmp(apply_to, "exchanges") == 0 ? EXCHANGES : 0);
 }
 
+uint32_t policy_targets(const struct broker_policy *p)
+{
+    uint32_t targets = targets_named(p->apply_to);
+    for (unsigned type = 0; type < queue_type_count(); type++) {
+        if (!policy_definition_fits(type, p->definition)) {
+            targets &= ~(1u << type);
+        }
+    }
+    return targets;
+}
+
 // Gives the text, or NULL if the definition has none.
 static char *upstream_pattern_of(struct span definition)
 {
@@ -97,12 +103,7 @@ static struct policy *policy_create(struct span name, bool is_operator, struct s
         pattern_init(p->upstreams, upstreams);
         free(upstreams);
     }
-    p->targets = targets_named(r->apply_to);
-    for (unsigned type = 0; type < queue_type_count(); type++) {
-        if (!policy_definition_fits(type, p->pub.definition)) {
-            p->targets &= ~(1u << type);
-        }
-    }
+    p->targets = policy_targets(&p->pub);
     return p;
 }
 
@@ -138,9 +139,7 @@ static uint32_t rank_of(const struct policy_list *ranking, const struct broker_p
     uint32_t low = 0, high = ranking->count;
     while (low < high) {
         const uint32_t middle = (low + high) / 2;
-        const struct broker_policy *other = &ranking->items[middle]->pub;
-        if (other->priority != p->priority ? other->priority > p->priority
-                                           : strcmp(other->name, p->name) < 0) {
+        if (policy_precedes(&ranking->items[middle]->pub, p)) {
             low = middle + 1;
         } else {
             high = middle;
@@ -536,13 +535,18 @@ bool broker_policy_check(const struct broker_policy *p, struct buf *why)
            policy_check_sync_reach(targets_named(p->apply_to), p->definition, why);
 }
 
+void policy_version_raise(struct meta_command *c, struct span vhost)
+{
+    const struct meta_path path = path_in_vhost(vhost, span_str(PATH_POLICY_VERSION));
+    meta_put(c, &path, span_str(""), META_IF_ANY, 0);
+}
+
 static void raise_version(struct broker *b, struct meta_command *c, const struct meta_path *policy,
                           bool is_new)
 {
     (void)b;
     (void)is_new;
-    const struct meta_path path = path_in_vhost(policy->names[1], span_str(PATH_POLICY_VERSION));
-    meta_put(c, &path, span_str(""), META_IF_ANY, 0);
+    policy_version_raise(c, policy->names[1]);
 }
 
 // The result points into `leaf`.
@@ -569,21 +573,25 @@ void policy_record_put(struct meta_command *c, const char *vhost, const struct b
     record_pack(&payload, &r.base);
     const struct meta_path path = path_policy(vhost, p->name, p->is_operator, &leaf);
     meta_put(c, &path, buf_span(&payload), META_IF_ANY, 0);
-    raise_version(NULL, c, &path, true);
     buf_deinit(&leaf);
     buf_deinit(&payload);
+}
+
+enum feature policy_feature(struct span definition)
+{
+    const struct policy_key *newest = policy_newest_key(definition, false);
+    if (newest && feature_level(newest->feature) > feature_level(FEATURE_POLICIES)) {
+        return newest->feature;
+    }
+    return FEATURE_POLICIES;
 }
 
 static void edit_policy(struct broker *b, const char *vhost, const char *name, bool is_operator,
                         const Warren__PolicyRecord *r, broker_done_fn *done, void *ctx)
 {
     const ProtobufCMessage *fields = r ? &r->base : NULL;
-    enum feature feature = FEATURE_POLICIES;
-    const struct policy_key *newest =
-        r ? policy_newest_key(span_of(r->definition.data, r->definition.len), false) : NULL;
-    if (newest && feature_level(newest->feature) > feature_level(feature)) {
-        feature = newest->feature;
-    }
+    const enum feature feature =
+        r ? policy_feature(span_of(r->definition.data, r->definition.len)) : FEATURE_POLICIES;
     struct buf leaf = {0};
     const struct record_edit edit = {.path = path_policy(vhost, name, is_operator, &leaf),
                                      .fields = fields,

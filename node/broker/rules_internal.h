@@ -20,6 +20,8 @@ void defaults_fill_limits(struct broker *b, struct span vhost, Warren__VhostReco
 void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except);
 // The result points into `d` and into `definition`, which must start empty.
 struct broker_policy defaults_policy(const struct config_default_policy *d, struct buf *definition);
+// Tells of each operator policy with which a new vhost starts.
+void defaults_policy_each(struct broker *b, struct span vhost, broker_policy_fn *each, void *ctx);
 // The result points to `vhost`.
 struct broker_quota defaults_quota(const struct config_default_quota *d, const char *vhost);
 // The quota with which a new vhost starts, or NULL.
@@ -28,5 +30,6 @@ const struct config_default_quota *defaults_find_quota(struct broker *b, struct 
 // quotas.c. For a vhost that the same command creates.
 void quota_record_put(struct meta_command *c, const struct broker_quota *q);
 
-// policies.c. Like the other *_record_put functions, for a vhost that the same command creates.
+// policies.c. A command that puts policies must raise their vhost's version behind them.
 void policy_record_put(struct meta_command *c, const char *vhost, const struct broker_policy *p);
+void policy_version_raise(struct meta_command *c, struct span vhost);

@@ -112,12 +112,29 @@ struct broker_policy defaults_policy(const struct config_default_policy *d, stru
                                   .is_operator = true};
 }
 
-static void put_policy(struct meta_command *c, const char *vhost, const struct config_default_policy *d)
+void defaults_policy_each(struct broker *b, struct span vhost, broker_policy_fn *each, void *ctx)
 {
-    struct buf definition = {0};
-    const struct broker_policy policy = defaults_policy(d, &definition);
-    policy_record_put(c, vhost, &policy);
-    buf_deinit(&definition);
+    for (uint32_t i = 0; b->config.rules && i < b->config.rules->policies.count; i++) {
+        const struct config_default_policy *d = b->config.rules->policies.items[i];
+        if (matches(b, d->vhost_pattern, vhost)) {
+            struct buf definition = {0};
+            const struct broker_policy policy = defaults_policy(d, &definition);
+            each(ctx, &policy);
+            buf_deinit(&definition);
+        }
+    }
+}
+
+struct creation {
+    struct meta_command *command;
+    const char *vhost;
+};
+
+static void put_policy(void *ctx, const struct broker_policy *p)
+{
+    const struct creation *c = ctx;
+    policy_record_put(c->command, c->vhost, p);
+    policy_version_raise(c->command, span_str(c->vhost));
 }
 
 // ---- users ----
@@ -163,12 +180,7 @@ void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, c
         const struct broker_quota quota = defaults_quota(default_quota, vhost);
         quota_record_put(c, &quota);
     }
-    for (uint32_t i = 0; rules && i < rules->policies.count; i++) {
-        const struct config_default_policy *d = rules->policies.items[i];
-        if (matches(b, d->vhost_pattern, span_str(vhost))) {
-            put_policy(c, vhost, d);
-        }
-    }
+    defaults_policy_each(b, span_str(vhost), put_policy, &(struct creation){c, vhost});
     for (uint32_t i = 0; rules && i < rules->users.count; i++) {
         const struct config_default_user *d = rules->users.items[i];
         if (!(except && strcmp(d->name, except) == 0) && matches(b, d->vhost_pattern, span_str(vhost))) {

@@ -7,6 +7,9 @@
 
 // The global parameter that holds the digest of what was last imported with "skip if unchanged".
 #define DEFINITIONS_DIGEST "imported_definition_hash"
+// A plan sets this field of an entry that takes the place of an existing object. In the definitions of a
+// backup, such a queue or exchange is judged as if the existing one had been deleted.
+#define DEFINITIONS_REPLACES "is_replacement"
 
 // In the order in which they are imported: an entry depends only on entries of earlier sections.
 enum definitions_section {
@@ -84,6 +87,9 @@ struct definitions_check {
     // Each entry that fails is reported to `refused` and becomes null. Without that function the check stops
     // at the first one, and explains it in `why`.
     definitions_refused_fn *refused;
+    // Only a plan sets this. Each entry that an import would pass over is reported to it and becomes null.
+    // New queues are then also given the "type" that they would get.
+    definitions_refused_fn *skipped;
     struct buf *why;
     void (*done)(void *ctx);
     void *ctx;

@@ -5,11 +5,13 @@
 // is checked against the cluster as it will be by then. A max-queues that the document itself sets applies
 // only to queues that are declared later, because a limit can be set below what a vhost already has. The
 // configured limits of the whole cluster apply to every document, a backup's too.
+#include "node/base/feature.h"
 #include "node/base/map.h"
 #include "node/base/slice.h"
 #include "node/broker/quotas.h"
 #include "node/broker/rules.h"
 #include "node/mgmt/definitions/definitions.h"
+#include "node/queue/policy/policy_keys.h"
 #include <stdlib.h>
 
 // A vhost as it will be.
@@ -29,6 +31,7 @@ struct plan {
     int64_t room[COUNTED_KINDS];  // What the limits of the cluster still allow.
     json_t *link_parameters;      // As `planned` in struct entry_put.
     struct buf arguments, why;
+    const char *skipped_because;  // Why an import would pass over the entry that was checked last, or NULL.
 };
 
 static const char *text_of(json_t *entry, const char *key)
@@ -81,7 +84,7 @@ static bool find_exchange(const struct planned_vhost *v, struct span name, enum 
     const struct broker_exchange *now = v->now ? broker_exchange_find(v->now, name) : NULL;
     const uintptr_t planned = (uintptr_t)map_get_bytes(&v->exchanges, name);
     if (now || planned) {
-        *type = now ? now->type : (enum exchange_type)(planned - 1);
+        *type = planned ? (enum exchange_type)(planned - 1) : now->type;
     }
     return now || planned || broker_is_predeclared(name, type);
 }
@@ -91,9 +94,20 @@ static bool find_queue(const struct planned_vhost *v, struct span name, enum que
     const struct broker_queue *now = v->now ? broker_queue_find(v->now, name) : NULL;
     const uintptr_t planned = (uintptr_t)map_get_bytes(&v->queues, name);
     if (now || planned) {
-        *type = now ? now->type : (enum queue_type)(planned - 1);
+        *type = planned ? (enum queue_type)(planned - 1) : now->type;
     }
     return now || planned;
+}
+
+static bool is_exclusive(const struct planned_vhost *v, struct span queue)
+{
+    const struct broker_queue *now = v->now ? broker_queue_find(v->now, queue) : NULL;
+    return now && now->is_exclusive;
+}
+
+static bool is_replacement(const struct plan *p, json_t *entry)
+{
+    return p->check.is_backup && json_is_true(json_object_get(entry, DEFINITIONS_REPLACES));
 }
 
 // ---- one function per section ----
@@ -164,14 +178,15 @@ static bool check_exchange(struct plan *p, struct planned_vhost *v, json_t *entr
     if (!entry_read_exchange(entry, &d, &type, &p->arguments, &p->why)) {
         return false;
     }
-    if (find_exchange(v, d.name, &existing)) {
+    const int64_t added = find_exchange(v, d.name, &existing) ? 0 : 1;
+    if (added == 0 && !is_replacement(p, entry)) {
         return true;
     }
     if (!broker_exchange_type_is_enabled(p->check.broker, d.type, &p->why) ||
-        !has_room(p, COUNTED_EXCHANGES, 1)) {
+        !has_room(p, COUNTED_EXCHANGES, added)) {
         return false;
     }
-    p->room[COUNTED_EXCHANGES]--;
+    p->room[COUNTED_EXCHANGES] -= added;
     map_put_bytes(&v->exchanges, d.name, (void *)(uintptr_t)(1 + type));
     return true;
 }
@@ -183,18 +198,28 @@ static bool check_queue(struct plan *p, struct planned_vhost *v, json_t *entry)
     if (!entry_read_queue(entry, v->queue_type, &d, &type, &p->arguments, &p->why)) {
         return false;
     }
-    if (find_queue(v, d.name, &existing)) {
+    const int64_t added = find_queue(v, d.name, &existing) ? 0 : 1;
+    if (added == 0 && !is_replacement(p, entry)) {
+        p->skipped_because = is_exclusive(v, d.name) ? "an exclusive queue has that name" : NULL;
         return true;
+    }
+    if (p->check.skipped) {
+        const struct policy_key *newest = policy_newest_key(d.arguments, true);
+        if (newest && !feature_is_enabled(newest->feature, broker_level(p->check.broker))) {
+            buf_printf(&p->why, "the cluster's level does not allow %s yet", newest->argument);
+            return false;
+        }
+        json_object_set_new(entry, "type", json_string(queue_type_name(type)));
     }
     const int64_t count = (int64_t)map_count(&v->queues) + (v->now ? broker_vhost_queue_count(v->now) : 0);
     if (v->max_queues >= 0 && count >= v->max_queues) {
         buf_printf(&p->why, "it would exceed the vhost's limit of %lld queues", (long long)v->max_queues);
         return false;
     }
-    if (!has_room(p, COUNTED_QUEUES, 1)) {
+    if (!has_room(p, COUNTED_QUEUES, added)) {
         return false;
     }
-    p->room[COUNTED_QUEUES]--;
+    p->room[COUNTED_QUEUES] -= added;
     map_put_bytes(&v->queues, d.name, (void *)(uintptr_t)(1 + type));
     return true;
 }
@@ -215,6 +240,12 @@ static bool check_binding(struct plan *p, struct planned_vhost *v, json_t *entry
     const bool has_both_ends =
         find_exchange(v, d.source, &source) &&
         (d.to_queue ? find_queue(v, d.destination, &queue) : find_exchange(v, d.destination, &destination));
+    // The node declares its own exchanges, such as that of events, when it needs them.
+    if (!has_both_ends && !span_starts_with(d.source, "amq.rabbitmq.")) {
+        p->skipped_because = "its source or its destination does not exist";
+    } else if (d.to_queue && is_exclusive(v, d.destination)) {
+        p->skipped_because = "its destination is an exclusive queue";
+    }
     return !has_both_ends ||
            exchange_type_check_binding(source, d.key, d.arguments, d.to_queue ? &queue : NULL, &p->why);
 }
@@ -303,7 +334,12 @@ static bool check_next(void *ctx)
         p->next = 0;
         return ++p->section < SECTIONS;
     }
+    p->skipped_because = NULL;
     if (json_is_null(entry) || check_entry(p, p->section, entry)) {
+        if (p->skipped_because && p->check.skipped) {
+            p->check.skipped(p->check.ctx, p->section, entry, span_str(p->skipped_because));
+            json_array_set_new(section, index, json_null());
+        }
         return true;
     }
     if (!p->check.refused) {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Brokers and their versions write the same object in slightly different ways, so values are normalized
 // before they are compared. A field that the wanted entry leaves out is not compared, unless it is a flag
-// that exports only write when it is set, or a password.
+// that exports only write when it is set, a password, or a field of a policy that has a default.
 #include "node/mgmt/definitions/definitions_diff.h"
 #include "node/base/base64.h"
 #include <stdlib.h>
@@ -40,7 +40,9 @@ static char *identity_of(enum definitions_section s, json_t *entry)
     json_t *parts = json_array();
     for (const char *const *key = fields[s].identity; *key; key++) {
         json_t *part = json_object_get(entry, *key);
-        json_array_append(parts, part ? part : json_null());
+        const bool is_empty = !part || is_text(part, "") || entry_is_empty_list(part) ||
+                              (json_is_object(part) && json_object_size(part) == 0);
+        json_array_append(parts, is_empty ? json_null() : part);
     }
     char *text = json_dumps(parts, JSON_COMPACT | JSON_SORT_KEYS);
     json_decref(parts);
@@ -121,6 +123,16 @@ static bool has_same_limits(json_t *wanted, json_t *existing)
 static bool is_same(json_t *wanted, json_t *existing, const char *field)
 {
     json_t *given = json_field_at(wanted, span_str(field));
+    const char *password = json_string_value(json_object_get(wanted, "password"));
+    if (!given && password && strcmp(field, "password_hash") == 0) {
+        return definitions_user_has_password(existing, password);
+    }
+    if (!given && strcmp(field, "priority") == 0) {
+        return json_integer_value(json_object_get(existing, field)) == 0;
+    }
+    if (!given && strcmp(field, "apply-to") == 0) {
+        return is_text(json_object_get(existing, field), "all");
+    }
     const bool clears_password = strcmp(field, "password_hash") == 0 && !entry_field(wanted, "password");
     const bool is_false_if_absent =
         clears_password || strcmp(field, "internal") == 0 || strstr(field, "protected");
@@ -187,6 +199,7 @@ void definitions_compact(json_t *document)
         json_t *section = json_object_get(document, definitions_sections[s].key), *kept = json_array();
         for (size_t i = 0; i < json_array_size(section); i++) {
             if (!json_is_null(json_array_get(section, i))) {
+                entry_forget_bytes(json_array_get(section, i));
                 json_array_append(kept, json_array_get(section, i));
             }
         }

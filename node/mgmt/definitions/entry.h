@@ -59,6 +59,10 @@ entry_put_fn entry_put_user, entry_put_vhost;
 entry_put_fn entry_put_permission, entry_put_topic_permission;
 entry_put_fn entry_put_policy, entry_put_operator_policy;
 entry_put_fn entry_put_parameter, entry_put_global_parameter;
+// Reads a policy, or a parameter that is one, without checking its keys. Returns false for any other entry.
+// The result points into the entry and into `definition`, which must start empty.
+MUST_USE bool entry_read_policy(json_t *entry, bool is_parameter, struct broker_policy *p,
+                                struct buf *definition);
 // Deletes a runtime parameter. Returns false if no parameter can have that component and name.
 MUST_USE bool entry_delete_parameter(struct broker *b, const char *vhost, const char *component,
                                      const char *name, broker_done_fn *done, void *ctx);
@@ -106,6 +110,8 @@ MUST_USE bool entry_read_binding(json_t *entry, struct broker_bind *d, struct bu
 void entry_set_name(json_t *entry, const char *key, struct span name);
 MUST_USE bool entry_name(json_t *entry, const char *key, struct span *out,
                          struct buf *why);  // Points into the entry.
+// entry_name keeps decoded bytes in the entry. They must be removed before that is written as JSON.
+void entry_forget_bytes(json_t *entry);
 enum entry_exactness {
     ENTRY_EQUIVALENT,  // Numbers may come back with another width.
     ENTRY_IDENTICAL,

@@ -35,6 +35,15 @@ static json_t *decode_name(json_t *entry, const char *key)
     return json_object_set_new(entry, kept, name) == 0 ? name : NULL;
 }
 
+void entry_forget_bytes(json_t *entry)
+{
+    static const char *const kept[] = {"name_bytes", "type_bytes", "source_bytes", "destination_bytes",
+                                       "routing_key_bytes"};
+    for (size_t i = 0; i < sizeof(kept) / sizeof(kept[0]); i++) {
+        json_object_del(entry, kept[i]);
+    }
+}
+
 bool entry_name(json_t *entry, const char *key, struct span *out, struct buf *why)
 {
     char flag[KEY_BYTES];

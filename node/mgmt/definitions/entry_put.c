@@ -273,19 +273,27 @@ static bool read_priority(json_t *value, int64_t *out, struct buf *why)
 }
 
 // `entry` has the vhost and the name, and `value` the rest.
+static bool read_policy(json_t *entry, json_t *value, struct broker_policy *p, struct buf *definition,
+                        struct buf *why)
+{
+    p->apply_to = "all";
+    const bool ok = entry_text(entry, "name", &p->name, why) &&
+                    entry_text(value, "pattern", &p->pattern, why) &&
+                    entry_text(value, "apply-to", &p->apply_to, why) &&
+                    read_priority(entry_field(value, "priority"), &p->priority, why) &&
+                    entry_table(value, "definition", definition, why);
+    p->definition = buf_span(definition);
+    return ok;
+}
+
 static bool put_policy(struct entry_put *put, json_t *entry, json_t *value, bool is_operator)
 {
     const char *vhost = NULL;
-    struct broker_policy p = {.apply_to = "all", .is_operator = is_operator};
+    struct broker_policy p = {.is_operator = is_operator};
     struct buf definition = {0};
-    bool ok = entry_text(entry, "vhost", &vhost, &put->why) &&
-              entry_text(entry, "name", &p.name, &put->why) &&
-              entry_text(value, "pattern", &p.pattern, &put->why) &&
-              entry_text(value, "apply-to", &p.apply_to, &put->why) &&
-              read_priority(entry_field(value, "priority"), &p.priority, &put->why) &&
-              entry_table(value, "definition", &definition, &put->why);
-    p.definition = buf_span(&definition);
-    ok = ok && broker_policy_check(&p, &put->why);
+    const bool ok = entry_text(entry, "vhost", &vhost, &put->why) &&
+                    read_policy(entry, value, &p, &definition, &put->why) &&
+                    broker_policy_check(&p, &put->why);
     if (ok && put->done) {
         broker_policy_put(put->broker, vhost, &p, put->done, put->ctx);
     }
@@ -330,6 +338,20 @@ static bool names_policy(const char *component, bool *is_operator)
 {
     *is_operator = strcmp(component, "operator_policy") == 0;
     return *is_operator || strcmp(component, "policy") == 0;
+}
+
+bool entry_read_policy(json_t *entry, bool is_parameter, struct broker_policy *p, struct buf *definition)
+{
+    const char *component = json_string_value(json_object_get(entry, "component"));
+    *p = (struct broker_policy){0};
+    if (is_parameter && !(component && names_policy(component, &p->is_operator))) {
+        return false;
+    }
+    struct buf why = {0};
+    const bool ok =
+        read_policy(entry, is_parameter ? json_object_get(entry, "value") : entry, p, definition, &why);
+    buf_deinit(&why);
+    return ok;
 }
 
 static bool has_value(json_t *entry, struct buf *why)

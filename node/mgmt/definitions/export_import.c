@@ -5,12 +5,16 @@
 // flight at once so that they share the syncs of the metadata log. It is not atomic: if the majority is lost
 // half way, importing the same file again completes it. A restore differs in that it goes on without an entry
 // that is refused, and lists it among the "failures" of its answer.
+//
+// The changed policies of a vhost are first written together. One by one, a policy could apply for a moment
+// to a queue that another is about to hide from it, and its limit would drop messages.
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/reply_code.h"
 #include "node/broker/parameters.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/definitions/import_effects.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/mgmt/walk.h"
 #include <stdio.h>
@@ -24,6 +28,8 @@ struct import {
     struct mgmt_request *request;
     struct definitions_input input;  // Its digest is stored at the end.
     json_t *failures;                // Of a restore; NULL in an import.
+    struct import_effects effects;
+    uint32_t next_draft;  // The position in the map of the effects' drafts.
     enum definitions_section section;
     size_t next;       // In the section.
     bool is_at_links;  // The second pass over the parameters, which comes last.
@@ -46,15 +52,33 @@ static json_t *entries_of(const struct import *im)
 static void import_free(struct import *im)
 {
     definitions_input_deinit(im->mgmt, &im->input);
+    import_effects_deinit(&im->effects, im->mgmt);
     mgmt_release(im->mgmt, im->failures);
     buf_deinit(&im->why);
     free(im);
 }
 
+// These come first, because an answer shows only the first warnings.
+static void warn_of_cuts(struct import *im)
+{
+    json_t *warnings = json_array();
+    for (size_t i = 0; i < json_array_size(im->effects.cuts); i++) {
+        json_t *cut = json_array_get(im->effects.cuts, i);
+        json_array_append_new(warnings, json_sprintf("queue '%s' in vhost '%s': %s",
+                                                     json_string_value(json_object_get(cut, "name")),
+                                                     json_string_value(json_object_get(cut, "vhost")),
+                                                     json_string_value(json_object_get(cut, "detail"))));
+    }
+    json_array_extend(warnings, im->input.warnings);
+    json_decref(im->input.warnings);
+    im->input.warnings = warnings;
+}
+
 // Runs on the management thread, since every entry may have a warning.
 static void log_warnings(void *ctx)
 {
-    const struct import *im = ctx;
+    struct import *im = ctx;
+    warn_of_cuts(im);
     for (size_t i = 0; i < json_array_size(im->input.warnings); i++) {
         log_warning("importing definitions: %s", json_string_value(json_array_get(im->input.warnings, i)));
     }
@@ -202,6 +226,38 @@ static void on_event_exchange(void *ctx, const struct broker_result *r)
     advance(im);
 }
 
+static void on_draft_committed(void *ctx, const struct broker_result *r)
+{
+    struct import *im = ctx;
+    if (r->rc != RC_OK && im->rc == RC_OK) {
+        im->rc = r->rc;
+        buf_printf(&im->why, "%s", r->text);
+    }
+    im->in_flight--;
+    advance(im);
+}
+
+// Returns false when all are written. The entries are still put afterwards, which changes only those that a
+// draft has left out.
+static bool commit_drafts(struct import *im)
+{
+    while (im->rc == RC_OK && im->in_flight < IN_FLIGHT_MAX && request_left_ms(im->request) > 0) {
+        struct span name;
+        struct policy_draft *d = map_next(&im->effects.policies.drafts, &im->next_draft, NULL, &name);
+        if (!d) {
+            break;
+        }
+        struct broker_vhost *v = broker_vhost_find(im->mgmt->broker, name);
+        if (v && broker_vhost_queue_count(v) > 0 && policy_draft_changes(d) > 1) {
+            request_act(im->request);
+            policy_draft_commit(d, im->mgmt->broker, broker_vhost_info(v)->name, on_draft_committed, im);
+            mgmt_act_no_more(im->mgmt);
+            im->in_flight++;
+        }
+    }
+    return im->in_flight > 0;
+}
+
 static void next_section(struct import *im)
 {
     im->next = 0;
@@ -221,6 +277,9 @@ static void advance(struct import *im)
         if (im->section == SECTION_EXCHANGES && im->rc == RC_OK && !im->has_event_exchange) {
             im->has_event_exchange = true;
             im->in_flight += events_declare_exchange(mgmt_events(im->mgmt), on_event_exchange, im);
+        }
+        if (im->section == SECTION_POLICIES && im->next == 0 && commit_drafts(im)) {
+            return;
         }
         while (im->rc == RC_OK && im->next < count && im->in_flight < IN_FLIGHT_MAX) {
             write_next(im);
@@ -261,11 +320,16 @@ static bool check_level(struct mgmt_request *r)
     return true;
 }
 
+static void on_effects(void *ctx)
+{
+    advance(ctx);
+}
+
 static void on_checked(void *ctx)
 {
     struct import *im = ctx;
     if (im->input.why.len == 0) {
-        advance(im);
+        import_effects_find(&im->effects, im->request, im->input.document, NULL, on_effects, im);
         return;
     }
     mgmt_fail(im->request, RC_INVALID, EXIT_DATAERR, "nothing was %s: %.*s",

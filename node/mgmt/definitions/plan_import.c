@@ -2,11 +2,13 @@
 // plan_import: says what importing the definitions in the request's body would do, and changes nothing.
 //
 // The answer's object has "document", which is what is left to import, "warnings" from definitions_prepare,
-// and "findings". A finding has a "section", an "entry" and either "unsupported" (the reason) or "differs" (a
-// field) with "is_replaced". Only with --overwrite does the document keep entries that differ. With --backup,
-// the rules of a restore apply.
+// "findings", and the "changes", "cuts" and "queues" of import_effects.h. A finding has a "section", an
+// "entry" and one of "unsupported" (the reason), "skipped" (likewise) and "differs" (a field) with
+// "is_replaced". Only with --overwrite does the document keep entries that differ. With --backup, the rules
+// of a restore apply. If the request has "is_compared", its sender has already removed what exists.
 #include "node/config/config.h"
 #include "node/mgmt/definitions/definitions_diff.h"
+#include "node/mgmt/definitions/import_effects.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
@@ -15,6 +17,8 @@ struct planning {
     struct mgmt_request *request;
     struct definitions_input input;
     json_t *existing, *findings;
+    json_t *queues;  // All of the document, also those that exist.
+    struct import_effects effects;
     const struct node_config *config;
     bool overwrites, permits_transient;
 };
@@ -26,6 +30,17 @@ static void on_unsupported(void *ctx, enum definitions_section s, json_t *entry,
                                                  "entry", entry, "unsupported", json_span(why)));
 }
 
+static void on_skipped(void *ctx, enum definitions_section s, json_t *entry, struct span why)
+{
+    struct planning *p = ctx;
+    // An older warrenctl would take it for a difference.
+    if (json_is_true(json_object_get(p->request->request, "lists_skipped"))) {
+        json_array_append_new(p->findings,
+                              json_pack("{s:s, s:O, s:o}", "section", definitions_sections[s].key, "entry",
+                                        entry, "skipped", json_span(why)));
+    }
+}
+
 static bool on_differs(void *ctx, enum definitions_section s, json_t *entry, const char *field)
 {
     struct planning *p = ctx;
@@ -34,6 +49,7 @@ static bool on_differs(void *ctx, enum definitions_section s, json_t *entry, con
     json_array_append_new(p->findings,
                           json_pack("{s:s, s:O, s:s, s:b}", "section", definitions_sections[s].key, "entry",
                                     entry, "differs", field, "is_replaced", is_replaced));
+    json_object_set_new(entry, DEFINITIONS_REPLACES, json_boolean(is_replaced));
     return is_replaced;
 }
 
@@ -54,12 +70,15 @@ static void end_planning(void *ctx)
     struct definitions_input *in = &p->input;
     struct mgmt *c = p->request->mgmt;
     if (in->document) {
-        mgmt_object(p->request, json_pack("{s:O, s:O, s:o}", "document", in->document, "warnings",
-                                          in->warnings, "findings", p->findings));
+        mgmt_object(p->request,
+                    json_pack("{s:O, s:O, s:o, s:O, s:O, s:O}", "document", in->document, "warnings",
+                              in->warnings, "findings", p->findings, "changes", p->effects.changes, "cuts",
+                              p->effects.cuts, "queues", p->effects.queues));
     } else {
         mgmt_fail(p->request, RC_INVALID, EXIT_DATAERR, "the definitions cannot be read: %.*s",
                   SPAN_TEXT(buf_span(&in->why)));
     }
+    import_effects_deinit(&p->effects, c);
     definitions_input_deinit(c, in);
     free(p);
 }
@@ -67,13 +86,24 @@ static void end_planning(void *ctx)
 // Runs on the management thread.
 static void compact(void *ctx)
 {
-    definitions_compact(((struct planning *)ctx)->input.document);
+    struct planning *p = ctx;
+    definitions_compact(p->input.document);
+    for (size_t i = 0; i < json_array_size(p->findings); i++) {
+        entry_forget_bytes(json_object_get(json_array_get(p->findings, i), "entry"));
+    }
+    json_decref(p->queues);
+}
+
+static void on_effects(void *ctx)
+{
+    struct planning *p = ctx;
+    mgmt_offload(p->request->mgmt, "plan_import", compact, end_planning, p);
 }
 
 static void on_checked(void *ctx)
 {
     struct planning *p = ctx;
-    mgmt_offload(p->request->mgmt, "plan_import", compact, end_planning, p);
+    import_effects_find(&p->effects, p->request, p->input.document, p->queues, on_effects, p);
 }
 
 static void on_compared(void *ctx)
@@ -84,6 +114,7 @@ static void on_compared(void *ctx)
                                                   .document = p->input.document,
                                                   .is_backup = p->input.is_backup,
                                                   .refused = on_unsupported,
+                                                  .skipped = on_skipped,
                                                   .done = on_checked,
                                                   .ctx = p});
 }
@@ -114,6 +145,8 @@ static void compare(void *ctx)
 {
     struct planning *p = ctx;
     p->findings = json_array();
+    p->queues = json_array();
+    json_array_extend(p->queues, json_object_get(p->input.document, "queues"));
     ignore_salt(p, p->config->default_user, p->config->default_pass);
     for (uint32_t i = 0; i < p->config->rules.users.count; i++) {
         const struct config_default_user *d = p->config->rules.users.items[i];
@@ -121,7 +154,7 @@ static void compare(void *ctx)
     }
     definitions_diff(p->input.document, p->existing, on_differs, p);
     json_decref(p->existing);
-    if (!p->permits_transient) {
+    if (!p->permits_transient && !p->input.is_backup) {
         remove_transient_queues(json_object_get(p->input.document, "queues"), p);
     }
 }
@@ -137,10 +170,12 @@ static void on_exported(void *ctx, json_t *document, size_t left_out)
 static void on_read(void *ctx)
 {
     struct planning *p = ctx;
-    if (p->input.document) {
-        definitions_export(p->request->mgmt, NULL, on_exported, p);
-    } else {
+    if (!p->input.document) {
         end_planning(p);
+    } else if (json_is_true(json_object_get(p->request->request, "is_compared"))) {
+        on_exported(p, NULL, 0);
+    } else {
+        definitions_export(p->request->mgmt, NULL, on_exported, p);
     }
 }
 
@@ -148,6 +183,7 @@ static void plan_import(struct mgmt_request *r)
 {
     struct planning *p = mem_alloc(sizeof(*p));
     *p = (struct planning){.request = r,
+                           .input.vhost = request_option(r, "vhost", NULL),
                            .input.is_backup = request_flag(r, "backup"),
                            .config = r->mgmt->config.settings,
                            .overwrites = request_flag(r, "overwrite"),

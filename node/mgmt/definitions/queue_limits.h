@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: Apache-2.0
+// The settings by which a queue or a stream removes messages, and what they do to a backlog. Plans carry them
+// as JSON from a node to warrenctl. Pure; any thread.
+#pragma once
+#include "node/broker/policies.h"
+#include <jansson.h>
+
+struct queue_limits {
+    int64_t max_length, max_bytes, ttl_ms, expires_ms, max_age_ms;  // Each is -1 if it is not set.
+    bool is_log;
+    bool drops_head;    // Otherwise a full queue refuses messages.
+    bool is_exact;      // It counts only bodies, and takes no message beyond a limit.
+    bool dead_letters;  // What it removes goes to an exchange.
+};
+
+// Either policy may be NULL.
+struct queue_limits queue_limits_resolve(enum queue_type type, struct span arguments,
+                                         const struct broker_policy *policy,
+                                         const struct broker_policy *operator_policy);
+bool queue_limits_are_set(const struct queue_limits *l);
+json_t *queue_limits_json(const struct queue_limits *l);
+struct queue_limits queue_limits_read(json_t *object);  // NULL stands for no limits.
+// Appends, for example, "max-length 10, message-ttl 500 ms" or "no limits".
+void queue_limits_describe(const struct queue_limits *l, struct buf *to);
+
+// The shortest of the times that `after` has and that are shorter than in `before`, or -1 if there is none.
+int64_t queue_limits_shortened_ms(const struct queue_limits *before, const struct queue_limits *after);
+
+struct queue_backlog {
+    uint64_t messages;            // In any state.
+    uint64_t ready, ready_bytes;  // What the limits on length count.
+};
+
+enum { QUEUE_CUT_UNCOUNTED = -1 };
+// How many messages go when the limits change. It is QUEUE_CUT_UNCOUNTED if that depends on their sizes or
+// ages. `backlog` is NULL if it is not known; a result of 0 then holds for every backlog.
+int64_t queue_limits_cut(const struct queue_limits *before, const struct queue_limits *after,
+                         const struct queue_backlog *backlog);
+// How many more messages max-length lets in.
+uint64_t queue_limits_capacity(const struct queue_limits *l, const struct queue_backlog *backlog);
+// Whether max-length-bytes lets in so many more bytes.
+bool queue_limits_admit_bytes(const struct queue_limits *l, const struct queue_backlog *backlog,
+                              uint64_t bytes);
