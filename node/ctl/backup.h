@@ -37,6 +37,12 @@ json_t *backup_answer(const char *done, const struct backup_totals *totals, uint
                       struct span warning);
 void backup_progress(struct target *t, const struct backup_totals *totals, uint64_t bytes);
 
+char *restore_key(json_t *entry);  // What identifies an entry within its section. The caller frees it.
+// For objects whose keys are those of restore_key.
+json_t *restore_get(json_t *by_key, json_t *entry);
+void restore_put(json_t *by_key, json_t *entry, json_t *value);  // Takes the value.
+json_t *restore_index(json_t *entries);  // Gives such an object with the entries of an array.
+
 // ---- backup_cut.c: one moment for all queues (docs/reference/backup.md) ----
 
 struct backup_cut {
@@ -61,24 +67,3 @@ bool restore_names_queues(const struct target *t);
 bool restore_is_chosen(const struct target *t, json_t *entry);  // A queue, or a vhost's records of MQTT.
 // Removes the rest from the definitions. Gives an error answer if they lack what was named, or else NULL.
 json_t *restore_choose(const struct target *t, json_t *definitions);
-
-// ---- restore_plan.c ----
-
-struct restore_plan {
-    json_t *differences;  // For backup_list.
-    json_t *replaced;  // ["queue" or "exchange", entry] for what must be deleted before it can be restored.
-    json_t *kept;      // The definitions without the entries that differ.
-    json_t *blocked;   // By restore_key: the queues that differ or are not empty.
-};
-// Compares a backup's definitions with the cluster. `filled` has, by restore_key, the number of messages of
-// each queue that has content in the backup. If queues were named, all else that exists is removed from the
-// definitions. Returns an error answer, or NULL. The plan must be deinitialized in either case.
-json_t *restore_plan_make(struct restore_plan *p, struct target *t, json_t *definitions, json_t *filled);
-void restore_plan_deinit(struct restore_plan *p);
-char *restore_key(json_t *entry);  // What identifies an entry within its section. The caller frees it.
-
-// ---- restore_preview.c ----
-
-// Gives the answer to --dry-run, and appends to `warning`. `filled` is as for the plan.
-json_t *restore_preview(struct target *t, const struct restore_plan *p, json_t *definitions, json_t *filled,
-                        uint64_t mqtt_records, struct buf *warning);

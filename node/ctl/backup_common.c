@@ -5,6 +5,7 @@
 #include "node/ctl/backup.h"
 #include "node/mgmt/definitions/definitions.h"
 #include <stdio.h>
+#include <stdlib.h>
 
 enum { ENTRIES_SHOWN = 20 };
 
@@ -185,4 +186,42 @@ void backup_progress(struct target *t, const struct backup_totals *totals, uint6
     if (!t->command->is_quiet) {
         target_progress(t, text);
     }
+}
+
+char *restore_key(json_t *entry)
+{
+    if (json_object_get(entry, "destination")) {
+        return json_dumps(entry, JSON_COMPACT | JSON_SORT_KEYS);  // All the fields of a binding identify it.
+    }
+    json_t *fields = json_pack("[O?, O?, O?, O?, O?, O?]", json_object_get(entry, "vhost"),
+                               json_object_get(entry, "name_is_base64"), json_object_get(entry, "name"),
+                               json_object_get(entry, "user"), json_object_get(entry, "component"),
+                               json_object_get(entry, "exchange"));
+    char *key = json_dumps(fields, JSON_COMPACT);
+    json_decref(fields);
+    return key;
+}
+
+json_t *restore_get(json_t *by_key, json_t *entry)
+{
+    char *key = restore_key(entry);
+    json_t *value = json_object_get(by_key, key);
+    free(key);
+    return value;
+}
+
+void restore_put(json_t *by_key, json_t *entry, json_t *value)
+{
+    char *key = restore_key(entry);
+    json_object_set_new(by_key, key, value);
+    free(key);
+}
+
+json_t *restore_index(json_t *entries)
+{
+    json_t *index = json_object();
+    for (size_t i = 0; i < json_array_size(entries); i++) {
+        restore_put(index, json_array_get(entries, i), json_incref(json_array_get(entries, i)));
+    }
+    return index;
 }

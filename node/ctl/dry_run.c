@@ -5,6 +5,7 @@
 // out. The counts come from listings, and from verbs that only plan. If they cannot be had, the dry run still
 // succeeds, with a warning.
 #include "node/ctl/local_verbs.h"
+#include "node/ctl/plan_rows.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
 #include "node/queue/queue_type.h"
@@ -14,6 +15,7 @@ struct run {
     const struct command *command;
     json_t *counts;   // By what is counted, such as "ready_messages".
     json_t *warning;  // Why there are none, or why the real run would fail. May be NULL.
+    json_t *plan;     // Rows as in plan_rows.h, or NULL.
 };
 
 // Takes `why`. Returns false, so that a count can end with it.
@@ -329,15 +331,53 @@ static void count_planned(struct run *r)
     json_decref(verb);
 }
 
+static void add_finding(struct run *r, json_t *finding)
+{
+    json_t *entry = json_object_get(finding, "entry");
+    if (json_object_get(finding, "unsupported")) {
+        plan_rows_add_object(r->plan, text_at(finding, "section"), entry, "fail",
+                             text_at(finding, "unsupported"));
+    } else if (json_object_get(finding, "differs")) {
+        json_t *why = json_sprintf("it exists with another value of %s", text_at(finding, "differs"));
+        const bool is_replaced = json_is_true(json_object_get(finding, "is_replaced"));
+        plan_rows_add_object(r->plan, text_at(finding, "section"), entry, is_replaced ? "replace" : "keep",
+                             json_string_value(why));
+        json_decref(why);
+    }
+}
+
+static void list_plan(struct run *r, json_t *plan)
+{
+    json_t *findings = json_object_get(plan, "findings"), *warnings = json_object_get(plan, "warnings");
+    r->plan = json_array();
+    plan_rows_of_effects(r->plan, plan);
+    for (size_t i = 0; i < json_array_size(warnings); i++) {
+        plan_rows_add(r->plan, "definitions", NULL, "warning", PLAN_NO_COUNT,
+                      json_string_value(json_array_get(warnings, i)));
+    }
+    for (size_t i = 0; i < json_array_size(findings); i++) {
+        add_finding(r, json_array_get(findings, i));
+    }
+    plan_rows_of_new_objects(r->plan, json_object_get(plan, "document"), NULL);
+    const size_t cuts = json_array_size(json_object_get(plan, "cuts"));
+    if (cuts > 0 && !r->warning) {
+        r->warning =
+            json_sprintf("the policies would remove messages from %zu queues; see the rows 'cut'", cuts);
+    }
+}
+
 static void count_definitions(struct run *r)
 {
-    if (command_option(r->command, "vhost")) {
+    json_t *answer = ask_as(
+        r, "plan_import",
+        json_pack("{s:[], s:{s:s}, s:b}", "args", "options", "overwrite", "true", "lists_skipped", true));
+    json_t *plan = json_object_get(answer, "object"), *document = json_object_get(plan, "document");
+    const bool has_effects = json_object_get(plan, "cuts") != NULL;  // A node before 0.5.0 also ignores -p.
+    if (answer && !has_effects && command_option(r->command, "vhost")) {
         give_up(r, json_string("nothing was counted: that needs the definitions of a whole cluster"));
+        json_decref(answer);
         return;
     }
-    json_t *answer =
-        ask_as(r, "plan_import", json_pack("{s:[], s:{s:s}}", "args", "options", "overwrite", "true"));
-    json_t *plan = json_object_get(answer, "object"), *document = json_object_get(plan, "document");
     for (void *it = json_object_iter(document); it; it = json_object_iter_next(document, it)) {
         if (json_is_array(json_object_iter_value(it))) {
             add(r, json_object_iter_key(it), (json_int_t)json_array_size(json_object_iter_value(it)));
@@ -347,6 +387,9 @@ static void count_definitions(struct run *r)
     for (size_t i = 0; !r->warning && i < json_array_size(findings); i++) {
         const char *why = json_string_value(json_object_get(json_array_get(findings, i), "unsupported"));
         r->warning = why ? json_sprintf("a real run may fail: %s", why) : NULL;
+    }
+    if (has_effects) {
+        list_plan(r, plan);
     }
     json_decref(answer);
 }
@@ -392,6 +435,23 @@ static json_t *sentence_of(const struct run *r, const char *action)
     return sentence;
 }
 
+// The rows follow the sentence. In JSON they are the field "plan".
+static void show_plan(json_t *answer, json_t *rows)
+{
+    json_t *columns = plan_rows_columns(), *objects = json_array();
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        json_t *object = json_object();
+        for (size_t k = 0; k < json_array_size(columns); k++) {
+            json_object_set(object, json_string_value(json_array_get(columns, k)),
+                            json_array_get(json_array_get(rows, i), k));
+        }
+        json_array_append_new(objects, object);
+    }
+    json_array_extend(json_object_get(answer, "rows"), rows);
+    json_object_set_new(json_object_get(answer, "object"), "plan", objects);
+    json_decref(columns);
+}
+
 json_t *dry_run(struct target *t)
 {
     const struct command *c = t->command;
@@ -416,6 +476,10 @@ json_t *dry_run(struct target *t)
                                                  sentence, "is_result", true, "object", "result", "ok",
                                                  "message", sentence, "counts", r.counts));
     }
+    if (r.plan) {
+        show_plan(answer, r.plan);
+    }
+    json_decref(r.plan);
     json_decref(r.counts);
     return answer;
 }

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// `warrenctl restore`: verifies the whole file, compares it with the cluster, imports the definitions, and
+// `warrenctl restore`: verifies the whole file, makes a plan (restore_plan.h), imports the definitions, and
 // then reads the file again to load the messages. An object that fails is noted, and the others go on.
 //
 // Streams are loaded first, because a message that expires into one would take an offset that the backup
 // needs. Dead letters come last, so that they arrive behind what their targets held. Only MQTT's
 // sessions follow them, because those may publish their wills.
-#include "node/ctl/backup.h"
+#include "node/ctl/arrival.h"
+#include "node/ctl/restore_plan.h"
 #include "node/message/mqtt_record.h"
 #include "node/mgmt/definitions/definitions.h"
 #include <stdio.h>
@@ -26,6 +27,8 @@ struct content {
     struct backup_mark start;
     uint64_t end;
     struct backup_counts counts;
+    uint64_t confirmed;
+    struct queue_count before;  // Only of a queue that existed and has limits.
     bool is_stream;
     bool is_counted;  // Among the totals' queues.
 };
@@ -36,7 +39,6 @@ struct restore {
     struct target *target;
     struct backup_file file;
     json_t *definitions;
-    json_t *filled;       // By restore_key: the number of messages of each chosen queue that has content.
     struct buf contents;  // struct content.
     struct buf mqtt;      // struct backup_mark: where the selected batches of MQTT's records begin.
     json_t *pauses;       // The chosen queues that are paused, each with "paused_until".
@@ -51,21 +53,6 @@ static struct content *contents_of(const struct restore *r, size_t *count)
 {
     *count = r->contents.len / sizeof(struct content);
     return (struct content *)(void *)r->contents.ptr;
-}
-
-static bool has_key(json_t *set, json_t *entry)
-{
-    char *key = restore_key(entry);
-    const bool has = json_object_get(set, key) != NULL;
-    free(key);
-    return has;
-}
-
-static void add_key(json_t *set, json_t *entry)
-{
-    char *key = restore_key(entry);
-    json_object_set_new(set, key, json_true());
-    free(key);
 }
 
 // ---- verifying ----
@@ -225,40 +212,44 @@ static json_t *refuse_differences(const struct restore *r)
     return answer;
 }
 
-// Adds the entries that the node refuses to `failures`.
-static json_t *import_piece(struct restore *r, struct span text, json_t *failures)
+// Ends the document in `text`, imports it and clears it.
+static json_t *import_piece(struct restore *r, struct buf *text)
 {
+    buf_u8(text, '}');
     json_t *request = backup_request(r->target, "restore_definitions", NULL);
-    json_object_set_new(request, "body", json_span(text));
+    json_object_set_new(request, "body", json_span(buf_span(text)));
+    text->len = 0;
     json_t *answer = backup_ask(r->target, request);
     if (!backup_is_ok(answer)) {
         return answer;
     }
     const char *warning = json_string_value(json_object_get(answer, "warning"));
-    if (warning && failures == r->failures) {
+    if (warning) {
         buf_printf(&r->warning, "%s\n", warning);
     }
-    json_array_extend(failures, json_object_get(answer, "failures"));
+    json_array_extend(r->failures, json_object_get(answer, "failures"));
     json_decref(answer);
     return NULL;
 }
 
-static json_t *import(struct restore *r, json_t *definitions, json_t *failures)
+// A piece can have several sections, so that policies and operator policies change together.
+static json_t *import(struct restore *r, json_t *definitions)
 {
     json_t *error = NULL;
     struct buf text = {0};
     for (int s = 0; s < SECTIONS; s++) {
         json_t *entries = json_object_get(definitions, definitions_sections[s].key);
         for (size_t i = 0; i < json_array_size(entries) && !error;) {
-            text.len = 0;
-            buf_printf(&text, "{\"%s\":[", definitions_sections[s].key);
-            while (i < json_array_size(entries) && text.len < PIECE_BYTES) {
+            buf_printf(&text, "%c\"%s\":[", text.len == 0 ? '{' : ',', definitions_sections[s].key);
+            do {
                 json_append(&text, json_array_get(entries, i++));
                 buf_u8(&text, ',');
-            }
-            text.len--;
-            buf_printf(&text, "]}");
-            error = import_piece(r, buf_span(&text), failures);
+            } while (i < json_array_size(entries) && text.len < PIECE_BYTES);
+            text.ptr[text.len - 1] = ']';
+            error = text.len >= PIECE_BYTES ? import_piece(r, &text) : NULL;
+        }
+        if (!error && text.len > 0 && s != SECTION_POLICIES) {
+            error = import_piece(r, &text);
         }
     }
     buf_deinit(&text);
@@ -273,44 +264,25 @@ static json_t *note_failure(struct restore *r, json_t *entry, json_t *answer)
     }
     json_array_append_new(r->failures,
                           backup_name(entry, json_string_value(json_object_get(answer, "error"))));
-    add_key(r->plan.blocked, entry);
+    restore_put(r->plan.blocked, entry, json_true());
     json_decref(answer);
     return NULL;
 }
 
-static json_t *delete_replaced(struct restore *r, json_t *kind, json_t *entry)
+static json_t *delete_replaced(struct restore *r, const char *kind, json_t *replaced)
 {
-    json_t *request = backup_request(r->target, "restore_delete", entry);
-    json_array_append(json_object_get(request, "args"), kind);
-    json_t *answer = backup_ask(r->target, request);
-    if (!backup_is_ok(answer)) {
-        return note_failure(r, entry, answer);
-    }
-    json_decref(answer);
-    return NULL;
-}
-
-// The first import checks the definitions, so that nothing is deleted that cannot be declared again.
-static json_t *overwrite(struct restore *r)
-{
-    const size_t count = json_array_size(r->plan.replaced);
-    json_t *failures = json_array(), *failed = json_object();
-    json_t *error = count > 0 ? import(r, r->definitions, failures) : NULL;
-    for (size_t i = 0; i < json_array_size(failures); i++) {
-        add_key(failed, json_array_get(failures, i));
-    }
-    json_object_clear(r->plan.blocked);
-    for (size_t i = 0; i < count && !error; i++) {
-        json_t *pair = json_array_get(r->plan.replaced, i), *entry = json_array_get(pair, 1);
-        if (has_key(failed, entry)) {
-            add_key(r->plan.blocked, entry);
+    json_t *error = NULL;
+    for (void *it = json_object_iter(replaced); it && !error; it = json_object_iter_next(replaced, it)) {
+        json_t *request = backup_request(r->target, "restore_delete", json_object_iter_value(it));
+        json_array_append_new(json_object_get(request, "args"), json_string(kind));
+        json_t *answer = backup_ask(r->target, request);
+        if (backup_is_ok(answer)) {
+            json_decref(answer);
         } else {
-            error = delete_replaced(r, json_array_get(pair, 0), entry);
+            error = note_failure(r, json_object_iter_value(it), answer);
         }
     }
-    json_decref(failures);
-    json_decref(failed);
-    return error ? error : import(r, r->definitions, r->failures);
+    return error;
 }
 
 static json_t *make_plan(struct restore *r)
@@ -319,41 +291,46 @@ static json_t *make_plan(struct restore *r)
     const struct content *all = contents_of(r, &count);
     for (size_t i = 0; i < count; i++) {
         if (has_content(r, &all[i])) {
-            char *key = restore_key(all[i].queue);
-            json_object_set_new(r->filled, key, json_integer((json_int_t)all[i].counts.messages));
-            free(key);
+            restore_put(r->plan.filled, all[i].queue, json_integer((json_int_t)all[i].counts.messages));
         }
     }
-    return restore_plan_make(&r->plan, r->target, r->definitions, r->filled);
+    json_t *error = restore_plan_make(&r->plan, r->definitions);
+    if (!error && r->plan.unjudged) {
+        buf_printf(&r->warning, "the node has not checked the definitions against its limits: %s\n",
+                   json_string_value(r->plan.unjudged));
+    }
+    return error;
 }
 
-// Gives the links that are to be restored once the messages are in place.
-static json_t *hold_links(struct restore *r)
+static json_t *hold_exchanges(struct restore *r)
 {
-    json_t *kept = definitions_take_links(r->plan.kept), *all = definitions_take_links(r->definitions);
-    const bool overwrites = command_has_flag(r->target->command, "overwrite");
-    json_decref(overwrites ? kept : all);
-    return overwrites ? all : kept;
+    json_t *error = import(r, r->plan.holds), *failure = json_array_get(r->failures, 0);
+    if (!error && failure) {
+        error = backup_queue_error(
+            "nothing was restored, because an auto-delete exchange cannot be kept by a binding", failure,
+            cli_error(EXIT_TEMPFAIL, "%s", json_string_value(json_object_get(failure, "error"))));
+    }
+    return error;
 }
 
 static json_t *restore_definitions(struct restore *r)
 {
-    const struct command *c = r->target->command;
-    json_t *error = make_plan(r);
-    r->links = error ? NULL : hold_links(r);
-    if (error || json_array_size(r->plan.differences) == 0) {
-        return error ? error : import(r, r->plan.kept, r->failures);
+    struct restore_plan *p = &r->plan;
+    if (!p->overwrites && json_array_size(p->differences) > 0) {
+        if (!p->keeps_existing) {
+            return refuse_differences(r);
+        }
+        buf_printf(&r->warning, "these were left as they are:");
+        backup_list(&r->warning, p->differences);
+        buf_u8(&r->warning, '\n');
     }
-    if (command_has_flag(c, "overwrite")) {
-        return overwrite(r);
-    }
-    if (!command_has_flag(c, "keep-existing")) {
-        return refuse_differences(r);
-    }
-    buf_printf(&r->warning, "these were left as they are:");
-    backup_list(&r->warning, r->plan.differences);
-    buf_u8(&r->warning, '\n');
-    return import(r, r->plan.kept, r->failures);
+    r->links = definitions_take_links(p->document);
+    json_t *error = hold_exchanges(r);
+    json_array_extend(r->failures, p->failures);
+    error = error ? error : delete_replaced(r, "exchange", p->replaced_exchanges);
+    error = error ? error : delete_replaced(r, "queue", p->replaced_queues);
+    error = error ? error : import(r, p->document);
+    return error || !p->has_holds ? error : restore_release_holds(p, &r->warning);
 }
 
 // ---- pauses ----
@@ -373,7 +350,7 @@ static json_t *restore_pauses(struct restore *r)
     json_t *error = NULL, *paused = json_array();
     for (size_t i = 0; i < json_array_size(r->pauses) && !error; i++) {
         json_t *queue = json_array_get(r->pauses, i);
-        if (has_key(r->plan.blocked, queue)) {
+        if (!restore_plan_pauses(&r->plan, queue)) {
             continue;
         }
         json_t *request = backup_request(r->target, "restore_pause", queue);
@@ -408,6 +385,7 @@ static json_t *load_batch(struct restore *r, struct content *c, const char *part
         json_t *answer = backup_ask(r->target, request);
         const uint64_t confirmed = (uint64_t)json_integer_value(json_object_get(answer, "messages"));
         r->totals.messages += confirmed;
+        c->confirmed += confirmed;
         if (!c->is_counted && (confirmed > 0 || (c->is_stream && backup_is_ok(answer)))) {
             c->is_counted = true;
             r->totals.queues++;
@@ -429,8 +407,13 @@ static json_t *load_batch(struct restore *r, struct content *c, const char *part
 static json_t *load_content(struct restore *r, struct content *c, enum pass pass)
 {
     json_t *error = NULL;
+    const struct queue_limits limits = import_plan_limits(&r->plan.import, c->queue);
+    if (pass == PASS_QUEUES && queue_limits_are_set(&limits) && !restore_plan_declares(&r->plan, c->queue)) {
+        error = arrival_count(r->target, c->queue, &c->before);
+        error = error ? note_failure(r, c->queue, error) : NULL;
+    }
     r->file.at = c->start;
-    while (!error && r->file.at.position < c->end && !has_key(r->plan.blocked, c->queue)) {
+    while (!error && r->file.at.position < c->end && restore_plan_loads(&r->plan, c->queue)) {
         enum backup_record kind;
         if (!backup_file_read(&r->file, &kind)) {
             error = backup_file_error(&r->file, stopped);
@@ -443,6 +426,20 @@ static json_t *load_content(struct restore *r, struct content *c, enum pass pass
     return error;
 }
 
+static void check_arrival(struct restore *r, const struct content *c)
+{
+    if (c->is_stream && restore_plan_declares(&r->plan, c->queue)) {
+        return;  // Its retention waits.
+    }
+    struct buf why = {0};
+    r->totals.messages -=
+        arrival_missing(r->target, &r->plan.import, c->queue, &c->before, c->confirmed, &why);
+    if (why.len > 0) {
+        json_array_append_new(r->failures, backup_name(c->queue, (const char *)why.ptr));
+    }
+    buf_deinit(&why);
+}
+
 static json_t *load_contents(struct restore *r)
 {
     size_t count;
@@ -453,9 +450,12 @@ static json_t *load_contents(struct restore *r)
             struct content *c = &all[i];
             const bool is_due = pass == PASS_DEAD_LETTERS ? c->counts.dead_letters > 0
                                                           : c->is_stream == (pass == PASS_STREAMS);
-            if (is_due && restore_is_chosen(r->target, c->queue)) {
+            if (is_due && restore_plan_loads(&r->plan, c->queue)) {
                 error = load_content(r, c, pass);
             }
+        }
+        for (size_t i = 0; i < count && !error && pass == PASS_QUEUES; i++) {
+            check_arrival(r, &all[i]);
         }
     }
     return error;
@@ -525,16 +525,8 @@ static json_t *load_all(struct restore *r)
     answer = answer ? answer : restore_pauses(r);
     answer = answer ? answer : load_contents(r);
     answer = answer ? answer : load_mqtt(r);
-    answer = answer ? answer : import(r, r->links, r->failures);
+    answer = answer ? answer : import(r, r->links);
     return answer ? answer : answer_restored(r);
-}
-
-static json_t *preview(struct restore *r)
-{
-    json_t *error = make_plan(r);
-    return error ? error
-                 : restore_preview(r->target, &r->plan, r->definitions, r->filled, r->totals.mqtt_records,
-                                   &r->warning);
 }
 
 static json_t *run(struct restore *r)
@@ -544,6 +536,7 @@ static json_t *run(struct restore *r)
     if (!backup_file_open(&r->file, command_arg(c, 0), !is_check && !c->is_dry_run) || !verify(r)) {
         return backup_file_error(&r->file, refused);
     }
+    restore_plan_init(&r->plan, r->target, r->definitions);
     json_t *answer = restore_choose(r->target, r->definitions);
     if (answer) {
         return answer;
@@ -559,7 +552,11 @@ static json_t *run(struct restore *r)
     if (is_check) {
         return answer_check(r);
     }
-    answer = c->is_dry_run ? preview(r) : load_all(r);
+    answer = make_plan(r);
+    if (!answer) {
+        answer = c->is_dry_run ? restore_preview(&r->plan, r->pauses, r->totals.mqtt_records, &r->warning)
+                               : load_all(r);
+    }
     if (r->warning.len > 0) {  // Beside an error, it may say why a queue is missing.
         json_object_set_new(answer, "warning", json_span(buf_span(&r->warning)));
     }
@@ -575,11 +572,8 @@ json_t *restore_run(struct target *t)
     if (strcmp(command_arg(t->command, 0), "-") == 0 && isatty(STDIN_FILENO)) {
         return cli_error(EXIT_USAGE, "a backup is not read from a terminal; redirect standard input");
     }
-    struct restore r = {.target = t,
-                        .filled = json_object(),
-                        .pauses = json_array(),
-                        .failures = json_array(),
-                        .totals.missing = json_array()};
+    struct restore r = {
+        .target = t, .pauses = json_array(), .failures = json_array(), .totals.missing = json_array()};
     json_t *answer = run(&r);
     target_progress_end(t);
     backup_file_close(&r.file);
@@ -592,7 +586,6 @@ json_t *restore_run(struct target *t)
     buf_deinit(&r.contents);
     buf_deinit(&r.mqtt);
     json_decref(r.definitions);
-    json_decref(r.filled);
     json_decref(r.links);
     json_decref(r.pauses);
     json_decref(r.failures);

@@ -1,160 +1,112 @@
 // SPDX-License-Identifier: Apache-2.0
-// `warrenctl restore --dry-run`: a row for each object that differs, cannot be restored or gets messages, and
-// the number of the others. The node judges the definitions with plan_import, which changes nothing.
-#include "node/ctl/backup.h"
-#include "node/mgmt/definitions/definitions.h"
-#include "node/mgmt/json.h"
-#include <stdio.h>
-#include <stdlib.h>
+// `warrenctl restore --dry-run`: the plan as a table. What is lost comes first.
+#include "node/ctl/plan_rows.h"
+#include "node/ctl/restore_plan.h"
 
-struct preview {
-    json_t *rows;
-    json_t *filled;
-    json_t *listed;  // By restore_key: the queues that have a row.
-    size_t failures;
-};
-
-static const char *text_at(json_t *object, const char *key)
+static int64_t messages_of(const struct restore_plan *p, json_t *queue)
 {
-    const char *text = json_string_value(json_object_get(object, key));
-    return text ? text : "";
+    json_t *count = restore_get(p->filled, queue);
+    return count ? json_integer_value(count) : PLAN_NO_COUNT;
 }
 
-static json_t *name_of(json_t *entry)
+static void add_warnings(const struct restore_plan *p, json_t *queue, json_t *rows)
 {
-    if (json_object_get(entry, "destination")) {
-        return json_sprintf("%s -> %s", text_at(entry, "source"), text_at(entry, "destination"));
+    import_plan_compare(&p->import, queue, "in the backup", rows);
+    const struct queue_limits limits = import_plan_limits(&p->import, queue);
+    const int64_t messages = messages_of(p, queue);
+    const char *warning = NULL;
+    if (limits.is_log && queue_limits_are_set(&limits) && !restore_plan_declares(p, queue)) {
+        warning =
+            "the retention of a stream that exists applies at once; delete it first to get every message";
+    } else if (messages > 0 && import_plan_shortened_ms(&p->import, queue) >= 0) {
+        warning = "its messages can expire sooner than they would have";
+    } else if (limits.max_length >= 0 && messages > limits.max_length) {
+        warning = limits.drops_head
+                      ? "it comes back above its max-length, so each new message pushes out a restored one"
+                      : "it comes back above its max-length, so it refuses new messages";
     }
-    return json_string(text_at(entry, json_object_get(entry, "name") ? "name" : "user"));
-}
-
-// `entry` and `messages` may be NULL.
-static void add_row(struct preview *v, const char *kind, json_t *entry, const char *action, json_t *messages,
-                    const char *detail)
-{
-    json_array_append_new(v->rows,
-                          json_pack("[s, s, o, s, o, s]", kind, text_at(entry, "vhost"), name_of(entry),
-                                    action, messages ? json_incref(messages) : json_string(""), detail));
-}
-
-// Only the first row about a queue counts.
-static void add_queue(struct preview *v, json_t *queue, const char *action, bool gets_messages,
-                      const char *detail)
-{
-    char *key = restore_key(queue);
-    if (!json_object_get(v->listed, key)) {
-        add_row(v, "queues", queue, action, gets_messages ? json_object_get(v->filled, key) : NULL, detail);
-        json_object_set_new(v->listed, key, json_true());
+    if (warning) {
+        plan_rows_add(rows, "limit", queue, "warning", PLAN_NO_COUNT, warning);
     }
-    free(key);
 }
 
-static json_t *ask_node(struct target *t, json_t *document)
+static void add_difference(const struct restore_plan *p, json_t *d, json_t *rows)
 {
-    json_t *request = backup_request(t, "plan_import", NULL);
-    json_object_set_new(json_object_get(request, "options"), "backup", json_string("true"));
-    json_object_set_new(json_object_get(request, "options"), "overwrite", json_string("true"));
-    char *text = json_dumps(document, JSON_COMPACT);
-    json_object_set_new(request, "body", json_string(text));
-    free(text);
-    return backup_ask(t, request);
+    const char *section = text_at(d, "section_key"), *how = text_at(d, "error");
+    if (!p->overwrites) {
+        plan_rows_add(rows, section, d, p->keeps_existing ? "keep" : "differs", PLAN_NO_COUNT, how);
+        return;
+    }
+    // A queue or an exchange that cannot be replaced is among the failures.
+    const bool is_queue = strcmp(section, "queues") == 0, is_exchange = strcmp(section, "exchanges") == 0;
+    if (is_queue && restore_get(p->replaced_queues, d)) {
+        plan_rows_add(rows, section, d, "replace", messages_of(p, d), how);
+    } else if (!is_queue && (!is_exchange || restore_get(p->replaced_exchanges, d))) {
+        plan_rows_add(rows, section, d, "replace", PLAN_NO_COUNT, how);
+    }
 }
 
-static void add_failures(struct preview *v, json_t *findings)
+static void add_consequences(const struct restore_plan *p, json_t *pauses, json_t *rows)
 {
-    for (size_t i = 0; i < json_array_size(findings); i++) {
-        json_t *f = json_array_get(findings, i), *entry = json_object_get(f, "entry");
-        if (!json_object_get(f, "unsupported")) {
-            continue;
-        }
-        v->failures++;
-        if (strcmp(text_at(f, "section"), "queues") == 0) {
-            add_queue(v, entry, "fail", false, text_at(f, "unsupported"));
-        } else {
-            add_row(v, text_at(f, "section"), entry, "fail", NULL, text_at(f, "unsupported"));
+    json_array_extend(rows, p->losses);
+    plan_rows_of_effects(rows, p->import.judged);
+    json_t *queues = p->unjudged ? NULL : json_object_get(p->document, "queues");
+    for (size_t i = 0; i < json_array_size(queues); i++) {
+        add_warnings(p, json_array_get(queues, i), rows);
+    }
+    for (size_t i = 0; i < json_array_size(pauses); i++) {
+        json_t *queue = json_array_get(pauses, i);
+        if (restore_plan_pauses(p, queue)) {
+            plan_rows_add(rows, "deliveries", queue, "pause", PLAN_NO_COUNT, text_at(queue, "error"));
         }
     }
 }
 
-static void add_differences(struct preview *v, json_t *differences, const char *action)
+static void add_objects(const struct restore_plan *p, json_t *rows)
 {
-    for (size_t i = 0; i < json_array_size(differences); i++) {
-        json_t *d = json_array_get(differences, i);
-        if (strcmp(text_at(d, "section_key"), "queues") == 0) {
-            add_queue(v, d, action, strcmp(action, "replace") == 0, text_at(d, "error"));
-        } else {
-            add_row(v, text_at(d, "section_key"), d, action, NULL, text_at(d, "error"));
+    for (size_t i = 0; i < json_array_size(p->failures); i++) {
+        json_t *f = json_array_get(p->failures, i);
+        plan_rows_add(rows, text_at(f, "section_key"), f, "fail", PLAN_NO_COUNT, text_at(f, "error"));
+    }
+    json_t *written = p->unjudged ? p->document : json_object_get(p->import.judged, "document");
+    plan_rows_of_new_objects(rows, written, "queues");
+    for (size_t i = 0; i < json_array_size(p->differences); i++) {
+        add_difference(p, json_array_get(p->differences, i), rows);
+    }
+    json_t *queues = json_object_get(p->document, "queues");
+    for (size_t i = 0; i < json_array_size(queues); i++) {
+        json_t *q = json_array_get(queues, i);
+        if (!restore_get(p->existing, q)) {
+            plan_rows_add(rows, "queues", q, "create", messages_of(p, q), "");
+        } else if (!restore_get(p->replaced_queues, q)) {
+            plan_rows_add(rows, "queues", q, "fill", messages_of(p, q), "it exists and is empty");
         }
     }
+    plan_rows_of_counts(rows, written, "queues");
 }
 
-static void add_queues(struct preview *v, json_t *created, json_t *all)
+json_t *restore_preview(const struct restore_plan *p, json_t *pauses, uint64_t mqtt_records,
+                        struct buf *warning)
 {
-    for (size_t i = 0; i < json_array_size(created); i++) {
-        add_queue(v, json_array_get(created, i), "create", true, "");
-    }
-    for (size_t i = 0; i < json_array_size(all); i++) {
-        char *key = restore_key(json_array_get(all, i));
-        if (json_object_get(v->filled, key)) {
-            add_queue(v, json_array_get(all, i), "fill", true, "it exists and is empty");
-        }
-        free(key);
-    }
-}
-
-static void add_counts(struct preview *v, json_t *document)
-{
-    for (int s = 0; s < SECTIONS; s++) {
-        const size_t count = json_array_size(json_object_get(document, definitions_sections[s].key));
-        char detail[32];
-        snprintf(detail, sizeof(detail), "%zu object%s", count, count == 1 ? "" : "s");
-        if (count > 0 && s != SECTION_QUEUES) {
-            add_row(v, definitions_sections[s].key, NULL, "import", NULL, detail);
-        }
-    }
-}
-
-static void add_mqtt(struct preview *v, uint64_t records, bool overwrites)
-{
-    json_t *count = json_integer((json_int_t)records);
-    add_row(v, "mqtt", NULL, "import", count,
-            overwrites ? "retained messages and sessions; any that exist are replaced"
-                       : "retained messages and sessions; any that exist are kept");
-    json_decref(count);
-}
-
-json_t *restore_preview(struct target *t, const struct restore_plan *p, json_t *definitions, json_t *filled,
-                        uint64_t mqtt_records, struct buf *warning)
-{
-    const bool overwrites = command_has_flag(t->command, "overwrite");
-    const bool is_decided = overwrites || command_has_flag(t->command, "keep-existing");
-    struct preview v = {.rows = json_array(), .filled = filled, .listed = json_object()};
-    json_t *document = overwrites ? definitions : p->kept, *answer = ask_node(t, document);
-    json_t *judged = json_object_get(answer, "object");
-    int exit_code = EXIT_OK;
-    add_failures(&v, json_object_get(judged, "findings"));
-    add_differences(&v, p->differences, overwrites ? "replace" : is_decided ? "keep" : "differs");
-    add_queues(&v, json_object_get(p->kept, "queues"), json_object_get(definitions, "queues"));
-    add_counts(&v, judged ? json_object_get(judged, "document") : document);
+    json_t *rows = json_array();
+    add_consequences(p, pauses, rows);
+    add_objects(p, rows);
     if (mqtt_records > 0) {
-        add_mqtt(&v, mqtt_records, overwrites);
+        plan_rows_add(rows, "mqtt", NULL, "import", (int64_t)mqtt_records,
+                      p->overwrites ? "retained messages and sessions; any that exist are replaced"
+                                    : "retained messages and sessions; any that exist are kept");
     }
-    if (!judged) {
-        buf_printf(warning, "the node has not checked the definitions against its limits: %s\n",
-                   text_at(answer, "error"));
-    }
-    if (!is_decided && json_array_size(p->differences) > 0) {
+    int exit_code = EXIT_OK;
+    if (!p->overwrites && !p->keeps_existing && json_array_size(p->differences) > 0) {
         buf_printf(warning,
                    "a real run would be refused, because some objects exist already. Use --overwrite to "
                    "replace them, or --keep-existing to restore only the rest.");
         exit_code = EXIT_DATAERR;
-    } else if (v.failures > 0) {
-        buf_printf(warning, "a real run could not restore %zu of the objects.", v.failures);
+    } else if (json_array_size(p->failures) > 0) {
+        buf_printf(warning, "a real run could not restore %zu of the objects.", json_array_size(p->failures));
         exit_code = EXIT_TEMPFAIL;
     }
-    json_decref(answer);
-    json_decref(v.listed);
-    return json_pack("{s:i, s:s, s:[s, s, s, s, s, s], s:o}", "exit", exit_code, "banner",
-                     "Dry run: nothing was changed. A restore would do this:", "columns", "kind", "vhost",
-                     "name", "action", "messages", "detail", "rows", v.rows);
+    return json_pack("{s:i, s:s, s:o, s:o}", "exit", exit_code, "banner",
+                     "Dry run: nothing was changed. A restore would do this:", "columns", plan_rows_columns(),
+                     "rows", rows);
 }

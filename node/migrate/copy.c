@@ -9,6 +9,7 @@
 #include "node/migrate/copy.h"
 #include "node/base/minmax.h"
 #include "node/base/percent.h"
+#include "node/ctl/backup.h"
 #include "node/migrate/http_get.h"
 #include <stdlib.h>
 
@@ -29,6 +30,7 @@ struct part {
 // ---- whether it is safe ----
 
 // The statistics are some seconds old. Without them, the answer has the policy that applies now.
+// RabbitMQ 3 leaves it out, so there it is worked out from the definitions.
 static json_t *read_queue(struct batch *b)
 {
     struct buf path = {0};
@@ -40,6 +42,8 @@ static json_t *read_queue(struct batch *b)
     json_t *queue, *error = http_get(&b->migration->address, (const char *)path.ptr, &queue);
     if (error) {
         source_fail(b->source, "%s", text_at(error, "error"));
+    } else {
+        json_object_update_missing(queue, restore_get(b->migration->plan.origin, queue));
     }
     json_decref(error);
     buf_deinit(&path);

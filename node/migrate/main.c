@@ -32,19 +32,31 @@ static json_t *report_of(struct migration *m, json_t *refusal)
                          "remove the cause and run the command again.",
                          m->incomplete, json_array_size(m->queues));
         exit_code = EXIT_TEMPFAIL;
+    } else if (m->cut > 0) {
+        warning = json_sprintf("%zu queues and streams may lack messages because of their limits. The rows "
+                               "'incomplete' name them. "
+                               "The source still has a stream's messages: raise the limit, delete Warren's "
+                               "stream, and run the command again.",
+                               m->cut);
+        exit_code = EXIT_TEMPFAIL;
     } else if (m->appended > 0) {
         warning = json_sprintf(
             "in %zu queues and streams, the source's messages come behind those that Warren had. "
             "The rows of the kind 'order' name them.",
             m->appended);
     }
+    if (m->leaves_guest) {
+        json_t *both = json_sprintf("%s%s" GUEST_WARNING, warning ? json_string_value(warning) : "",
+                                    warning ? "\nWarning: " : "");
+        json_decref(warning);
+        warning = both;
+    }
     json_decref(refusal);
     return json_pack(
-        "{s:i, s:o, s:[s, s, s, s, s, s], s:O, s:o*}", "exit", exit_code, "banner",
+        "{s:i, s:o, s:o, s:O, s:o*}", "exit", exit_code, "banner",
         json_sprintf(is_dry_run ? "Dry run: this would be migrated from %s" : "Migration from %s",
                      m->address.http),
-        "columns", "kind", "vhost", "name", "action", "messages", "detail", "rows", m->rows, "warning",
-        warning);
+        "columns", plan_rows_columns(), "rows", m->rows, "warning", warning);
 }
 
 static json_t *migrate(const struct command *c)
@@ -62,6 +74,8 @@ static json_t *migrate(const struct command *c)
     json_decref(m.rows);
     json_decref(m.queues);
     json_decref(m.links);
+    json_decref(m.statistics);
+    import_plan_deinit(&m.plan);
     address_deinit(&m.address);
     target_deinit(&m.target);
     return answer;

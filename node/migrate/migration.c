@@ -27,26 +27,10 @@ bool answer_is_ok(json_t *answer)
     return json_integer_value(json_object_get(answer, "exit")) == EXIT_OK;
 }
 
-const char *text_at(json_t *object, const char *key)
-{
-    const char *text = json_string_value(json_object_get(object, key));
-    return text ? text : "";
-}
-
-static json_t *name_of(json_t *entry)
-{
-    if (json_object_get(entry, "destination")) {
-        return json_sprintf("%s -> %s", text_at(entry, "source"), text_at(entry, "destination"));
-    }
-    return json_text(text_at(entry, json_object_get(entry, "name") ? "name" : "user"));
-}
-
 void migration_report(struct migration *m, const char *kind, json_t *entry, const char *action,
                       int64_t messages, const char *detail)
 {
-    json_array_append_new(
-        m->rows, json_pack("[s, s, o, s, o, o]", kind, text_at(entry, "vhost"), name_of(entry), action,
-                           messages < 0 ? json_string("") : json_integer(messages), json_text(detail)));
+    plan_rows_add(m->rows, kind, entry, action, messages, detail);
 }
 
 void migration_progress(struct migration *m, const char *queue, uint64_t done, uint64_t total)

@@ -1,20 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
 // One run of `warrenctl migrate`, and its steps. Everything blocks, on the program's only thread.
 #pragma once
-#include "node/ctl/target.h"
+#include "node/ctl/import_plan.h"
+#include "node/ctl/plan_rows.h"
 #include "node/migrate/address.h"
+
+#define GUEST_WARNING                                                                                        \
+    "the source has no user guest, but Warren has. To remove it, run: warrenctl delete_user guest"
 
 struct migration {
     const struct command *command;
     struct target target;
     struct address address;
-    json_t *rows;    // The report: kind, vhost, name, action, messages and detail.
-    json_t *queues;  // The definitions of the source's queues whose messages are to be moved.
+    json_t *rows;        // The report: kind, vhost, name, action, messages and detail.
+    json_t *queues;      // The definitions of the source's queues whose messages are to be moved.
+    json_t *statistics;  // By restore_key: what the source last counted in each queue.
+    struct import_plan plan;
     // Under this name a stream in Warren remembers how far it has been copied from this source.
     char reference[256];
     json_t *links;  // A document with the shovels and upstreams that are yet to be imported, or NULL.
     bool imports_links_first;
     size_t incomplete;  // Queues and streams that need another run.
+    size_t cut;         // Those that did not keep all that arrived.
+    bool leaves_guest;  // Warren has the user guest, and the source has not.
     size_t appended;    // Those whose messages come behind others that Warren had.
     bool is_cut_off;    // One of the brokers cannot be reached, so the other queues are not tried.
     uint64_t progress_at_ms;
@@ -26,7 +34,6 @@ struct migration {
 // Runs a verb on the Warren node. Takes `args`, `options` and `body`, of which the last may be NULL.
 json_t *migration_ask(struct migration *m, const char *verb, json_t *args, json_t *options, json_t *body);
 bool answer_is_ok(json_t *answer);
-const char *text_at(json_t *object, const char *key);  // "" if there is no such text.
 // Adds a row about a definitions entry, which may be NULL. `messages` is -1 where it does not apply.
 void migration_report(struct migration *m, const char *kind, json_t *entry, const char *action,
                       int64_t messages, const char *detail);

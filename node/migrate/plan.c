@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The definitions: read from the source, judged by the Warren node (plan_import) and imported.
 #include "node/base/escape.h"
+#include "node/ctl/backup.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/migrate/http_get.h"
 #include "node/migrate/migration.h"
@@ -39,7 +40,9 @@ static json_t *read_source(struct migration *m, struct survey *s)
     json_t *error = http_get(a, "/api/overview", &s->overview);
     error = error ? error : http_get(a, "/api/definitions", &s->document);
     error = error ? error : http_get(a, "/api/exchanges?disable_stats=true", &s->exchanges);
-    error = error ? error : http_get(a, "/api/queues?columns=name,vhost,exclusive", &s->queues);
+    error = error ? error
+                  : http_get(a, "/api/queues?columns=name,vhost,exclusive,messages_ready,message_bytes_ready",
+                             &s->queues);
     if (!error && !json_is_array(json_object_get(s->document, "vhosts"))) {
         error = cli_error(EXIT_DATAERR, "%s/api/definitions is not an export of a whole cluster", a->http);
     }
@@ -151,8 +154,13 @@ static json_t *report_findings(struct migration *m, json_t *findings, json_t *le
     for (size_t i = 0; i < json_array_size(findings); i++) {
         json_t *f = json_array_get(findings, i), *entry = json_object_get(f, "entry");
         const char *section = text_at(f, "section");
-        if (json_object_get(f, "unsupported")) {
-            migration_report(m, section, entry, "unsupported", -1, text_at(f, "unsupported"));
+        const bool is_skipped = json_object_get(f, "skipped") != NULL;
+        if (is_skipped && strcmp(section, "queues") != 0) {
+            continue;
+        }
+        if (is_skipped || json_object_get(f, "unsupported")) {
+            migration_report(m, section, entry, "unsupported", -1,
+                             text_at(f, is_skipped ? "skipped" : "unsupported"));
             lacks_skip = !has_flag(m, "skip-unsupported");
             if (strcmp(section, "queues") == 0) {
                 json_array_append(left_out, entry);
@@ -169,6 +177,12 @@ static json_t *report_findings(struct migration *m, json_t *findings, json_t *le
                          -1, detail);
         lacks_decision = !is_decided;
     }
+    for (size_t i = 0; i < json_array_size(m->plan.withheld); i++) {
+        json_t *w = json_array_get(m->plan.withheld, i);
+        migration_report(m, text_at(w, "section"), json_object_get(w, "entry"),
+                         is_decided ? "keep" : "differs", -1, text_at(w, "why"));
+        lacks_decision = !is_decided;
+    }
     if (!lacks_decision && !lacks_skip) {
         return NULL;
     }
@@ -177,32 +191,35 @@ static json_t *report_findings(struct migration *m, json_t *findings, json_t *le
         lacks_skip ? " Some objects are unsupported; give --skip-unsupported to leave them out." : "");
 }
 
-static void report_imports(struct migration *m, json_t *document)
+// Every new cluster has guest as an administrator, and an import deletes nothing.
+static json_t *report_guest(struct migration *m, json_t *users)
 {
-    for (int s = 0; s < SECTIONS; s++) {
-        const size_t count = json_array_size(json_object_get(document, definitions_sections[s].key));
-        char detail[32];
-        snprintf(detail, sizeof(detail), "%zu object%s", count, count == 1 ? "" : "s");
-        if (count > 0) {
-            migration_report(m, definitions_sections[s].key, NULL, "import", -1, detail);
-        }
+    json_t *guest = json_pack("{s:s}", "name", "guest"), *answer = NULL;
+    if (!is_in(users, guest)) {
+        answer = migration_ask(m, "list_users", json_array(), json_object(), NULL);
     }
+    json_t *rows = json_object_get(answer, "rows");
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        m->leaves_guest |=
+            json_equal(json_array_get(json_array_get(rows, i), 0), json_object_get(guest, "name"));
+    }
+    if (m->leaves_guest) {
+        migration_report(m, "users", guest, "warning", -1, GUEST_WARNING);
+    }
+    json_t *error = answer && !answer_is_ok(answer) ? json_incref(answer) : NULL;
+    json_decref(guest);
+    json_decref(answer);
+    return error;
 }
 
 // ---- importing ----
 
-static json_t *ask_with_document(struct migration *m, const char *verb, json_t *options, json_t *document)
-{
-    char *text = json_dumps(document, JSON_COMPACT);
-    json_t *answer = migration_ask(m, verb, json_array(), options, json_string(text));
-    free(text);
-    return answer;
-}
-
 json_t *migration_import(struct migration *m, json_t *document)
 {
-    json_t *answer =
-        ask_with_document(m, "import_definitions", json_pack("{s:s}", "spread", "true"), document);
+    char *text = json_dumps(document, JSON_COMPACT);
+    json_t *answer = migration_ask(m, "import_definitions", json_array(),
+                                   json_pack("{s:s}", "spread", "true"), json_string(text));
+    free(text);
     report_warnings(m, json_object_get(answer, "warnings"));
     if (!answer_is_ok(answer)) {
         return answer;
@@ -213,9 +230,13 @@ json_t *migration_import(struct migration *m, json_t *document)
 
 static void choose_queues(struct migration *m, json_t *queues, json_t *left_out)
 {
-    for (size_t i = 0; !has_flag(m, "definitions-only") && i < json_array_size(queues); i++) {
+    for (size_t i = 0; i < json_array_size(queues); i++) {
         json_t *q = json_array_get(queues, i);
-        if (strncmp(text_at(q, "name"), "amq.", 4) != 0 && !is_in(left_out, q)) {
+        if (strncmp(text_at(q, "name"), "amq.", 4) == 0 || is_in(left_out, q)) {
+            continue;
+        }
+        import_plan_compare(&m->plan, q, "at the source", m->rows);
+        if (!has_flag(m, "definitions-only")) {
             json_array_append(m->queues, q);
         }
     }
@@ -223,25 +244,28 @@ static void choose_queues(struct migration *m, json_t *queues, json_t *left_out)
 
 static json_t *plan_and_import(struct migration *m, json_t *document, json_t **refusal)
 {
-    json_t *options = json_pack("{s:s*}", "overwrite", has_flag(m, "overwrite") ? "true" : NULL);
-    json_t *answer = ask_with_document(m, "plan_import", options, document);
-    if (!answer_is_ok(answer)) {
-        return answer;
+    import_plan_init(&m->plan, document, false);
+    json_t *error = import_plan_judge(&m->plan, &m->target, document, false);
+    if (error) {
+        return error;
     }
-    json_t *plan = json_object_get(answer, "object"), *left_out = json_array(), *error = NULL;
+    json_t *plan = m->plan.judged, *left_out = json_array();
+    plan_rows_of_effects(m->rows, plan);
     report_warnings(m, json_object_get(plan, "warnings"));
     *refusal = report_findings(m, json_object_get(plan, "findings"), left_out);
     choose_queues(m, json_object_get(document, "queues"), left_out);
     if (m->command->is_dry_run || !*refusal) {
         migration_hold_links(m, json_object_get(plan, "document"), has_flag(m, "definitions-only"));
-        report_imports(m, json_object_get(plan, "document"));
+        if (m->command->is_dry_run) {
+            plan_rows_of_new_objects(m->rows, json_object_get(plan, "document"), NULL);
+        }
+        plan_rows_of_counts(m->rows, json_object_get(plan, "document"), NULL);
     }
     if (!m->command->is_dry_run && !*refusal) {
         error = migration_import(m, json_object_get(plan, "document"));
         error = error || !m->imports_links_first ? error : migration_import_links(m);
     }
     json_decref(left_out);
-    json_decref(answer);
     return error;
 }
 
@@ -263,7 +287,9 @@ json_t *migration_definitions(struct migration *m, json_t **refusal)
     if (!error && !m->command->is_dry_run && strcmp(text_at(s.document, "product_name"), "Warren") == 0) {
         error = check_is_another_cluster(m);
     }
+    error = error ? error : report_guest(m, json_object_get(s.document, "users"));
     if (!error) {
+        m->statistics = restore_index(s.queues);
         add_internal_exchanges(&s);
         error = vhost ? keep_only(s.document, vhost) : NULL;
     }

@@ -4,8 +4,9 @@
 // Publishers may still be at work, so a queue is moved in a few rounds, each of about as many messages as
 // were ready at its start. AMQP 0-9-1 does not tell where a stream ends. The copy therefore looks up the
 // start of the last chunk, reads past it, and goes on until the source has no more to send.
-#include "node/ctl/backup.h"
+#include "node/ctl/arrival.h"
 #include "node/migrate/copy.h"
+#include "node/migrate/fit.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 #include <inttypes.h>
@@ -23,6 +24,9 @@ struct transfer {
     struct source source;
     struct batch batch;
     struct copy copy;
+    struct queue_count before;  // Warren's queue.
+    struct fit fit;
+    const char *refusal;  // Why the queue is not read, or NULL.
     bool is_auto_delete;
     bool is_resumed;  // An earlier run has copied a part of the stream.
     char note[200];   // For the report of a transfer that succeeded.
@@ -199,18 +203,38 @@ static bool has_type(json_t *queue, const char *type)
            strcmp(text_at(json_object_get(queue, "arguments"), "x-queue-type"), type) == 0;
 }
 
-// Asks whether Warren's queue has messages. One that does not exist yet has none.
-static bool has_messages_in_warren(struct transfer *t, json_t *queue)
+static void count_in_warren(struct transfer *t, json_t *queue)
 {
     struct migration *m = t->batch.migration;
-    json_t *answer = backup_ask(&m->target, backup_request(&m->target, "restore_probe", queue));
-    if (!answer_is_ok(answer) && !backup_is_not_found(answer)) {
-        m->is_cut_off |= json_object_get(answer, "unreachable") != NULL;
-        source_fail(&t->source, "Warren: %s", text_at(answer, "error"));
+    json_t *error = arrival_count(&m->target, queue, &t->before);
+    if (error) {
+        m->is_cut_off |= json_object_get(error, "unreachable") != NULL;
+        source_fail(&t->source, "Warren: %s", text_at(error, "error"));
     }
-    const bool has_messages = json_is_false(json_object_get(answer, "is_empty"));
-    json_decref(answer);
-    return has_messages;
+    json_decref(error);
+}
+
+// Decides what is to happen, and takes no message.
+static void plan_transfer(struct transfer *t, json_t *queue, struct source_counts counts, bool is_stream)
+{
+    struct migration *m = t->batch.migration;
+    if (!t->source.failure[0] && (is_stream || counts.ready > 0)) {
+        count_in_warren(t, queue);
+        t->fit = fit_judge(m, queue, is_stream, counts.ready, &t->before.backlog);
+    }
+    t->is_resumed = is_stream && t->before.exists && find_resume_offset(t) > 0;
+    if (t->batch.leaves_messages && !t->source.failure[0]) {
+        copy_plan(&t->batch, &t->copy, queue, counts, t->before.has_content);
+    }
+    t->refusal = !t->copy.refusal && t->fit.verdict == FIT_REFUSED ? t->fit.why : t->copy.refusal;
+    if (counts.consumers > 0 && (m->command->is_dry_run || t->batch.leaves_messages)) {
+        snprintf(t->note, sizeof(t->note), "the source has %u consumers", counts.consumers);
+    } else if (t->batch.leaves_messages && counts.ready > 0) {
+        snprintf(t->note, sizeof(t->note), "at the source they are then marked as redelivered%s",
+                 t->batch.is_quorum ? ", and their x-acquired-count is one higher" : "");
+    } else if (t->is_resumed && m->command->is_dry_run) {
+        snprintf(t->note, sizeof(t->note), "those that an earlier run has copied are passed over");
+    }
 }
 
 static void warn_of_earlier_messages(struct transfer *t, json_t *queue, bool is_stream)
@@ -239,15 +263,39 @@ static void transfer_messages(struct transfer *t, struct source_counts counts, b
     }
 }
 
-static const char *action_of(const struct transfer *t, bool is_stream)
+// Returns the number of messages in the report.
+static uint64_t report_transfer(struct transfer *t, json_t *queue, bool is_stream)
 {
+    struct migration *m = t->batch.migration;
+    struct buf loss = {0};
+    uint64_t messages = t->refusal ? 0 : t->fit.messages;
+    if (!m->command->is_dry_run) {
+        messages = t->batch.confirmed;
+        messages -=
+            m->is_cut_off ? 0 : arrival_missing(&m->target, &m->plan, queue, &t->before, messages, &loss);
+    }
+    const char *action = "incomplete", *problem = NULL;
     if (t->source.failure[0]) {
-        return "incomplete";
+        problem = t->source.failure;
+    } else if (t->refusal) {
+        action = "refused";
+        problem = t->refusal;
+    } else if (m->command->is_dry_run && t->fit.verdict == FIT_PART) {
+        problem = t->fit.why;
+    } else if (loss.len == 0) {
+        action = is_stream || t->batch.leaves_messages ? "copy" : "move";
     }
-    if (t->copy.refusal) {
-        return "refused";
+    m->incomplete += problem != NULL;
+    m->cut += loss.len > 0;
+    const char *rest = problem ? problem : t->note;
+    if (loss.len > 0) {
+        loss.len--;
+        buf_printf(&loss, "%s%s%c", rest[0] ? "; " : "", rest, '\0');
     }
-    return is_stream || t->batch.leaves_messages ? "copy" : "move";
+    migration_report(m, "messages", queue, action, (int64_t)messages,
+                     loss.len > 0 ? (const char *)loss.ptr : rest);
+    buf_deinit(&loss);
+    return messages;
 }
 
 void migration_transfer(struct migration *m, json_t *queue)
@@ -268,28 +316,14 @@ void migration_transfer(struct migration *m, json_t *queue)
     }
     source_open(&t.source, &m->address, t.batch.vhost, t.batch.queue);
     const struct source_counts counts = source_count(&t.source);
-    const bool may_have_work = !t.source.failure[0] && (is_stream || counts.ready > 0);
-    const bool had_messages = may_have_work && has_messages_in_warren(&t, queue);
-    t.is_resumed = is_stream && had_messages && find_resume_offset(&t) > 0;
-    if (t.batch.leaves_messages && !t.source.failure[0]) {
-        copy_plan(&t.batch, &t.copy, queue, counts, had_messages);
-    }
-    if (counts.consumers > 0 && (is_dry_run || t.batch.leaves_messages)) {
-        snprintf(t.note, sizeof(t.note), "the source has %u consumers", counts.consumers);
-    } else if (t.batch.leaves_messages && counts.ready > 0) {
-        snprintf(t.note, sizeof(t.note), "at the source they are then marked as redelivered%s",
-                 t.batch.is_quorum ? ", and their x-acquired-count is one higher" : "");
-    }
-    if (!is_dry_run && !t.source.failure[0] && !t.copy.refusal) {
+    plan_transfer(&t, queue, counts, is_stream);
+    if (!is_dry_run && !t.source.failure[0] && !t.refusal) {
         transfer_messages(&t, counts, is_stream);
     }
     source_close(&t.source);
-    const char *problem = t.source.failure[0] ? t.source.failure : t.copy.refusal;
-    const int64_t messages = is_dry_run && !t.copy.refusal ? counts.ready : (int64_t)t.batch.confirmed;
-    m->incomplete += problem != NULL;
+    const uint64_t messages = report_transfer(&t, queue, is_stream);
     m->is_cut_off |= t.source.is_unreachable;
-    migration_report(m, "messages", queue, action_of(&t, is_stream), messages, problem ? problem : t.note);
-    if (had_messages && messages > 0) {
+    if (t.before.has_content && messages > 0) {
         warn_of_earlier_messages(&t, queue, is_stream);
     }
     batch_deinit(&t.batch);

@@ -424,3 +424,66 @@ def test_a_history_behind_a_streams_new_messages_gets_a_warning(migration):
     assert ("order", "q") not in migration.run()
     migration.fill("q", "stream", 1, start=3)
     assert "since the last run" in migration.run()["order", "q"]["detail"]
+
+
+def set_policy_in_warren(migration, definition):
+    migration.run("--definitions-only")
+    Api(migration.target).put(path("policies", migration.vhost, "here"),
+                              {"pattern": "q", "definition": definition})
+
+
+@pytest.mark.parametrize("kind, definition", [
+    ("classic", {"max-length": 10}), ("quorum", {"max-length": 29}), ("classic", {"max-length-bytes": 599}),
+    ("quorum", {"message-ttl": 0})])
+def test_nothing_is_taken_that_a_limit_in_warren_would_drop(migration, kind, definition):
+    migration.fill("q", kind, 30)
+    set_policy_in_warren(migration, definition)
+    for options in (["--dry-run"], []):
+        rows = migration.run(*options, code=75)
+        assert (rows["messages", "q"]["action"], rows["messages", "q"]["messages"]) == ("refused", 0)
+        assert "here: policy 'here'" in rows["settings", "q"]["detail"]
+    assert migration.ready(migration.source, "q") == 30
+    Api(migration.target).expect(204, "DELETE", path("policies", migration.vhost, "here"))
+    assert migration.run()["messages", "q"]["messages"] == migration.ready(migration.target, "q") == 30
+
+
+def test_a_size_that_the_plan_cannot_know_stops_the_move_at_the_limit(migration):
+    """The bodies fit, but a quorum queue also counts the properties."""
+    migration.fill("q", "classic", 30)
+    target = Api(migration.target)
+    target.put(path("vhosts", migration.vhost))
+    target.put(path("queues", migration.vhost, "q"),
+               {"durable": True, "arguments": {"x-queue-type": "quorum", "x-max-length-bytes": 600}})
+    rows = migration.run("--keep-existing", code=75)
+    moved = rows["messages", "q"]["messages"]
+    assert ("limit", "q") in rows and 0 < moved < 30
+    assert migration.numbers(migration.target, "q", "quorum", moved) == list(range(moved))
+    assert migration.numbers(migration.source, "q", "classic", 30 - moved) == list(range(moved, 30))
+
+
+def test_the_report_counts_what_a_streams_retention_has_left(migration):
+    migration.fill("q", "stream", 2000, arguments={"x-stream-max-segment-size-bytes": 10_000})
+    set_policy_in_warren(migration, {"max-length-bytes": 80_000})
+    rows = migration.run(code=75)
+    held = rows["messages", "q"]["messages"]
+    assert ("limit", "q") in rows and f"{2000 - held} of 2000" in rows["messages", "q"]["detail"]
+    assert migration.numbers(migration.target, "q", "stream", held) == list(range(2000 - held, 2000))
+
+
+def test_deduplication_in_warren_drops_no_migrated_message(migration):
+    migration.fill("q", "quorum", 1)
+    for body in ("a", "b"):
+        migration.api.publish("q", body, migration.vhost, properties={"message_id": "same"})
+    set_policy_in_warren(migration, {"deduplication-window": 3_600_000})
+    assert migration.run()["messages", "q"]["messages"] == migration.ready(migration.target, "q") == 3
+
+
+def test_a_source_without_guest_gets_a_warning_with_the_command(migration, target):
+    assert ("users", "guest") not in migration.run("--dry-run")
+    with Cluster(1) as source:
+        Api(source).put(path("users", "mover"), {"password": PASSWORD, "tags": "administrator"})
+        hardened = Migration(source, target, "hardened")
+        source.ctl("n1", "delete_user", "guest")
+        assert hardened.run("--dry-run")["users", "guest"]["action"] == "warning"
+        done = hardened.call("--keep-existing")
+    assert done.returncode == 0 and "warrenctl delete_user guest" in done.stderr

@@ -203,7 +203,7 @@ ELSEWHERE = {
     "are made of other verbs": "backup restore migrate report",
     "concern the MQTT records of one vhost, in batches": "backup_mqtt backup_mqtt_probe restore_mqtt",
     "concern the messages of one queue": "backup_read restore_probe restore_delete restore_write "
-                                         "load_messages load_position restore_pause",
+                                         "load_messages load_position load_extent restore_pause",
     "collect the same statistics as list_queues": "backup_pause_probe",
     "take a node out of service": "stop shutdown stop_app start_app reset force_reset join_cluster "
                                   "drain revive forget_cluster_node",

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The node's side of `warrenctl restore`: whether a queue is empty, deleting what is to be replaced, and
+// The node's side of `warrenctl restore`: what a queue holds, deleting what is to be replaced, and
 // appending one batch to a queue.
 #include "node/base/feature.h"
 #include "node/mgmt/backup/backup.h"
@@ -13,13 +13,50 @@ enum { PROBE_MS = 10000 };
 
 // ---- restore_probe ----
 
+struct probe {
+    struct mgmt_request *request;
+    bool is_empty;
+};
+
+static void refuse_probe(struct mgmt_request *r, enum rc rc)
+{
+    mgmt_fail(r, RC_NOT_CONNECTED, EXIT_UNAVAILABLE, "it has no leader: %s", rc_text(rc));
+}
+
+static json_int_t removed_for(const struct queue_info *info, enum message_death_reason reason)
+{
+    return (json_int_t)(info->counters.dropped[reason] + info->counters.dead_lettered[reason]);
+}
+
+static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
+{
+    struct probe *p = ctx;
+    if (rc == RC_OK) {
+        const uint64_t messages = info->ready + info->unacked + info->delayed + info->dead_letters;
+        mgmt_answer(p->request,
+                    json_pack("{s:i, s:b, s:I, s:I, s:I, s:I, s:I}", "exit", EXIT_OK, "is_empty", p->is_empty,
+                              "messages", (json_int_t)messages, "ready",
+                              (json_int_t)(info->ready + info->delayed), "ready_bytes",
+                              (json_int_t)info->ready_bytes, "pushed_out", removed_for(info, MESSAGE_MAXLEN),
+                              "expired", removed_for(info, MESSAGE_EXPIRED)));
+    } else {
+        refuse_probe(p->request, rc);
+    }
+    free(p);
+}
+
 static void answer_probe(void *ctx, enum rc rc, bool is_empty)
 {
     struct mgmt_request *r = ctx;
-    if (rc == RC_OK) {
-        mgmt_answer(r, json_pack("{s:i, s:b}", "exit", EXIT_OK, "is_empty", is_empty));
-    } else {
-        mgmt_fail(r, RC_NOT_CONNECTED, EXIT_UNAVAILABLE, "it has no leader: %s", rc_text(rc));
+    if (rc != RC_OK) {
+        refuse_probe(r, rc);
+        return;
+    }
+    const struct broker_queue *q = request_vhost(r) ? request_backup_queue(r) : NULL;
+    if (q) {
+        struct probe *p = mem_alloc(sizeof(*p));
+        *p = (struct probe){r, is_empty};
+        queue_info_get(r->mgmt->queues, q->target, PROBE_MS, on_counted, p);
     }
 }
 
@@ -33,12 +70,28 @@ static void restore_probe(struct mgmt_request *r)
 
 // ---- restore_delete ----
 
+static void delete_binding(struct mgmt_request *r)
+{
+    struct broker_bind d;
+    struct buf arguments = {0}, why = {0};
+    if (entry_read_binding(json_object_get(r->request, "binding"), &d, &arguments, &why)) {
+        d.is_unbind = true;
+        broker_bind(r->mgmt->broker, request_vhost(r), request_caller(r), &d, mgmt_broker_done, r);
+    } else {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "%.*s", SPAN_TEXT(buf_span(&why)));
+    }
+    buf_deinit(&arguments);
+    buf_deinit(&why);
+}
+
 static void restore_delete(struct mgmt_request *r)
 {
     struct broker *b = r->mgmt->broker;
     struct broker_queue_delete what = {.is_operator = true};
     struct buf why = {0};
-    if (!entry_name(r->request, "queue", &what.name, &why)) {
+    if (strcmp(request_arg(r, 0), "binding") == 0) {
+        delete_binding(r);
+    } else if (!entry_name(r->request, "queue", &what.name, &why)) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "%.*s", SPAN_TEXT(buf_span(&why)));
     } else if (strcmp(request_arg(r, 0), "exchange") == 0) {
         broker_exchange_delete(b, request_vhost(r), request_caller(r), what.name, false, mgmt_broker_done, r);

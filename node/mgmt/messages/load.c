@@ -3,10 +3,16 @@
 // that they keep their exchange, routing key and user-id. The answer's object has "confirmed", with a boolean
 // for each message from the first on, and "failure" unless all were confirmed.
 //
+// The sender gives up its copy of what is confirmed. So the batch ends before the first message that would
+// take a queue beyond a length limit, where a publish would push out an older one.
+//
 // With --reference the target is a stream, which drops the sequences that it already has.
 // streams/load_position.c gives the last of them.
 #include "node/base/base64.h"
+#include "node/base/feature.h"
+#include "node/base/slice.h"
 #include "node/config/config.h"
+#include "node/mgmt/definitions/queue_limits.h"
 #include "node/mgmt/messages/appender.h"
 #include "node/mgmt/messages/load_record.h"
 #include "node/mgmt/streams/stream_request.h"
@@ -17,7 +23,10 @@ struct load {
     struct mgmt_request *request;
     struct appender *appender;
     bool has_reference;
-    json_t *failure;  // The first one, or NULL.
+    struct queue_limits limits;
+    struct queue_backlog backlog;  // With the messages of this batch so far. Unused without a length limit.
+    uint8_t restored;              // enum queue_restored
+    json_t *failure;               // The first one, or NULL.
 };
 
 static void note_failure(struct load *l, const char *text)
@@ -44,6 +53,28 @@ static void on_appended(void *ctx, const struct append_result *result)
     free(l);
 }
 
+static bool has_length_limit(const struct load *l)
+{
+    return !l->limits.is_log && (l->limits.max_length >= 0 || l->limits.max_bytes >= 0);
+}
+
+static bool admit(struct load *l, const struct queue_publish *p)
+{
+    const uint64_t bytes = p->body.len + (l->limits.is_exact ? 0 : p->header.len);
+    if (queue_limits_capacity(&l->limits, &l->backlog) > 0 &&
+        queue_limits_admit_bytes(&l->limits, &l->backlog, bytes)) {
+        l->backlog.ready++;
+        l->backlog.ready_bytes += bytes;
+        return true;
+    }
+    struct buf text = {0};
+    buf_printf(&text, "Warren refused a message, because the queue is full under ");
+    queue_limits_describe(&l->limits, &text);
+    l->failure = json_span(buf_span(&text));
+    buf_deinit(&text);
+    return false;
+}
+
 static void send_record(struct load *l, const struct load_record *m)
 {
     const struct mgmt_config *config = &l->request->mgmt->config;
@@ -63,6 +94,12 @@ static void send_record(struct load *l, const struct load_record *m)
         note_failure(l, error.text);
         return;
     }
+    if (has_length_limit(l) && !admit(l, &p.message)) {
+        return;
+    }
+    p.message.restored = l->restored;
+    p.message.is_retried = true;
+    p.message.skips_deduplication = true;  // The sender has taken them for different messages.
     // The sender gives up its own copy after the confirm, so even a transient message goes to disk.
     p.message.is_persistent = true;
     if (l->has_reference) {
@@ -90,6 +127,57 @@ static void send_batch(struct load *l)
     buf_deinit(&records);
 }
 
+// The queue's leader may still have a stricter limit that has just been lifted. A message that enters as if
+// it came from a backup pushes out no other even then.
+static enum queue_restored way_in(const struct load *l, const struct broker_queue *q)
+{
+    struct queue_rules rules;
+    broker_queue_rules(q, &rules);
+    if (l->limits.is_log || !l->limits.drops_head || rules.group_max_length > 0 ||
+        !feature_is_enabled(FEATURE_EXACT_RESTORE, broker_level(l->request->mgmt->broker))) {
+        return QUEUE_NOT_RESTORED;
+    }
+    return QUEUE_RESTORED;
+}
+
+static void append(struct load *l, const struct broker_queue *q)
+{
+    struct mgmt_request *r = l->request;
+    if (l->has_reference) {
+        l->appender =
+            appender_open_import(r->mgmt->queues, q->target, span_str(request_option(r, "reference", "")));
+    } else {
+        l->appender = appender_open(r->mgmt->queues, q->target);
+    }
+    l->restored = (uint8_t)way_in(l, q);
+    send_batch(l);
+    appender_finish(l->appender, r, on_appended, l);
+}
+
+static void append_counted(void *ctx)
+{
+    struct load *l = ctx;
+    const struct broker_queue *q = request_vhost(l->request) ? request_queue(l->request) : NULL;
+    if (q) {
+        append(l, q);
+    } else {
+        free(l);
+    }
+}
+
+static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
+{
+    struct load *l = ctx;
+    if (rc != RC_OK) {
+        mgmt_fail(l->request, RC_NOT_CONNECTED, EXIT_UNAVAILABLE, "the queue has no leader: %s", rc_text(rc));
+        free(l);
+        return;
+    }
+    l->backlog =
+        (struct queue_backlog){.ready = info->ready + info->delayed, .ready_bytes = info->ready_bytes};
+    slice_defer("load_messages", append_counted, l);
+}
+
 static void load_messages(struct mgmt_request *r)
 {
     if (r->mgmt->config.alarms->all != 0) {
@@ -103,13 +191,14 @@ static void load_messages(struct mgmt_request *r)
         return;
     }
     struct load *l = mem_alloc(sizeof(*l));
-    *l = (struct load){.request = r,
-                       .appender = reference
-                                       ? appender_open_import(r->mgmt->queues, q->target, span_str(reference))
-                                       : appender_open(r->mgmt->queues, q->target),
-                       .has_reference = reference != NULL};
-    send_batch(l);
-    appender_finish(l->appender, r, on_appended, l);
+    *l = (struct load){.request = r, .has_reference = reference != NULL};
+    l->limits = queue_limits_resolve(q->type, q->arguments, broker_queue_policy(q, false),
+                                     broker_queue_policy(q, true));
+    if (has_length_limit(l)) {
+        queue_info_get(r->mgmt->queues, q->target, request_left_ms(r), on_counted, l);
+    } else {
+        append(l, q);
+    }
 }
 
 static const struct mgmt_op ops[] = {

@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // load_position gives the last sequence that load_messages has stored in a stream under a reference.
+// load_extent says what a stream still holds, so that a restore or a migration can tell what retention took.
+#include "node/mgmt/backup/backup.h"
 #include "node/mgmt/streams/stream_request.h"
 
 static void on_position(void *ctx, enum rc rc, bool is_known, uint64_t sequence)
@@ -21,7 +23,26 @@ static void load_position(struct mgmt_request *r)
     }
 }
 
+static void on_extent(void *ctx, enum rc rc, const struct stream_stats *s)
+{
+    if (rc == RC_OK) {
+        mgmt_object(ctx, json_pack("{s:I, s:I, s:I}", "first_offset", (json_int_t)s->first_offset, "bytes",
+                                   (json_int_t)s->bytes, "segments", (json_int_t)s->segments));
+    } else {
+        mgmt_stream_unavailable(ctx, rc);
+    }
+}
+
+static void load_extent(struct mgmt_request *r)
+{
+    const struct broker_queue *q = request_backup_queue(r);
+    if (q) {
+        stream_query_stats(request_streams(r), q->target->group, 0, request_left_ms(r), on_extent, r);
+    }
+}
+
 static const struct mgmt_op ops[] = {
+    {.name = "load_extent", .run = load_extent, .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
     {.name = "load_position",
      .run = load_position,
      .usage = "STREAM --reference NAME",
