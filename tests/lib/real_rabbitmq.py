@@ -1,0 +1,125 @@
+"""A real RabbitMQ of a chosen version, from conda-forge, with the part of Cluster that clients need.
+
+The first use of a version installs it in build/rabbitmq/VERSION, or below WARREN_RABBITMQ_DIR. That needs
+`micromamba` on the PATH. The broker listens only on loopback, on the ports of a sandbox.
+"""
+import fcntl
+import os
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+import sandbox
+from waiting import wait_until
+from warren import Cluster
+
+START_LIMIT_S = 600
+LISTENERS = {
+    "rabbitmq_management": ("http", "management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {}"),
+    "rabbitmq_prometheus": ("prometheus", "prometheus.tcp.ip = 127.0.0.1\nprometheus.tcp.port = {}"),
+    "rabbitmq_stream": ("stream", "stream.listeners.tcp.1 = 127.0.0.1:{}"),
+    "rabbitmq_mqtt": ("mqtt", "mqtt.listeners.tcp.1 = 127.0.0.1:{}"),
+    "rabbitmq_stomp": ("stomp", "stomp.listeners.tcp.1 = 127.0.0.1:{}"),
+}
+
+
+def install(version: str) -> Path:
+    """Returns the directory of that version, such as "3.13.7"."""
+    parent = Path(os.environ.get("WARREN_RABBITMQ_DIR", Path(sandbox.TOP, "build", "rabbitmq")))
+    parent.mkdir(parents=True, exist_ok=True)
+    prefix = parent / version
+    with open(parent / "lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (prefix / "installed").exists():
+            assert shutil.which("micromamba"), f"installing RabbitMQ {version} needs micromamba on the PATH"
+            shutil.rmtree(prefix, ignore_errors=True)
+            subprocess.run(["micromamba", "create", "--yes", "--quiet", "--prefix", prefix,
+                            "--channel", "conda-forge", f"rabbitmq-server={version}"], check=True)
+            (prefix / "installed").touch()
+    return prefix
+
+
+class RabbitMQ:
+    """One node with the user guest. A context manager: up on entry, and gone with its data on exit."""
+    nodes = 1
+    name = "rabbit@localhost"
+
+    def __init__(self, version: str, conf: str = "", plugins: tuple[str, ...] = ("rabbitmq_management",)):
+        self.version, prefix = version, install(version)
+        self.sandbox = sandbox.take()
+        self.home = Path(self.sandbox.directory, "rabbitmq")
+        self.data, self.output = self.home / "mnesia", self.home / "output.log"
+        self.home.mkdir()
+        lines = [f"listeners.tcp.1 = 127.0.0.1:{self.port('n1')}"]
+        lines += [text.format(self.port("n1", kind)) for plugin, (kind, text) in LISTENERS.items()
+                  if plugin in plugins]
+        (self.home / "rabbitmq.conf").write_text("\n".join([*lines, conf, ""]))
+        (self.home / "enabled_plugins").write_text(f"[{','.join(plugins)}].\n")
+        # Schedulers that spin while they are idle would slow the rest of the test.
+        erlang = "-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none"
+        self.env = {
+            "PATH": f"{prefix}/lib/rabbitmq/sbin:{prefix}/bin:{os.environ['PATH']}",
+            "HOME": str(self.home),
+            "LANG": "C.UTF-8",
+            "ERL_EPMD_ADDRESS": "127.0.0.1",
+            "ERL_EPMD_PORT": str(self.sandbox.spare_port()),
+            "RABBITMQ_NODENAME": self.name,
+            "RABBITMQ_DIST_PORT": str(self.port("n1", "cluster")),
+            "RABBITMQ_MNESIA_BASE": str(self.data),
+            "RABBITMQ_LOG_BASE": str(self.home / "log"),
+            "RABBITMQ_CONFIG_FILE": str(self.home / "rabbitmq.conf"),
+            "RABBITMQ_ENABLED_PLUGINS_FILE": str(self.home / "enabled_plugins"),
+            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": erlang,
+            "RABBITMQ_CTL_ERL_ARGS": erlang,
+        }
+        self.epmd = self.server = None
+
+    def __enter__(self):
+        try:
+            # Erlang would otherwise start a port mapper that outlives the test.
+            self.epmd = subprocess.Popen(["epmd"], env=self.env)
+            wait_until(lambda: not subprocess.run(["epmd", "-names"], env=self.env,
+                                                  capture_output=True).returncode, "epmd to listen")
+            self.start()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        self.kill()
+        if self.epmd:
+            self.epmd.kill()
+            self.epmd.wait()
+        shutil.rmtree(self.home, ignore_errors=True)
+        self.sandbox.release()
+
+    def start(self) -> None:
+        def is_up():
+            assert self.server.poll() is None, self.output.read_text()
+            return "completed with" in self.output.read_text()
+
+        with self.output.open("w") as output:
+            self.server = subprocess.Popen(["rabbitmq-server"], env=self.env, cwd=self.home, stdout=output,
+                                           stderr=output, stdin=subprocess.DEVNULL, start_new_session=True)
+        wait_until(is_up, f"RabbitMQ {self.version} to start", START_LIMIT_S, step_s=0.2)
+
+    def stop(self) -> None:
+        """Stops it in good order. Its data stays."""
+        self.server.terminate()
+        self.server.wait(START_LIMIT_S)
+
+    def kill(self) -> None:
+        if self.server and self.server.poll() is None:
+            os.killpg(self.server.pid, signal.SIGKILL)
+            self.server.wait()
+
+    def rabbitmqctl(self, *words: str) -> str:
+        done = subprocess.run(["rabbitmqctl", *words], env=self.env, capture_output=True, text=True)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    port = Cluster.port
+    parameters = Cluster.parameters
+    connect = Cluster.connect
