@@ -29,10 +29,10 @@ enum start_step { START_HTTP_LISTENS = 1, START_NODE_IS_UP = 2, START_ALL = 3 };
 struct listeners {
     struct node_listener *all;
     uint32_t count;
-    bool is_plain_amqp_off;   // A plain default listener then opens only for a plugin in `shared_named`.
-    bool is_on_loopback;      // Every configured listener is, the cluster's included.
-    bool has_fixed_address;   // One of those is not on all addresses.
-    uint32_t next_worker;     // Worker 0's.
+    bool is_plain_amqp_off;  // A plain default listener then opens only for a plugin in `shared_named`.
+    bool is_on_loopback;     // Every configured listener is, the cluster's included.
+    bool has_fixed_address;  // One of those is not on all addresses.
+    uint32_t next_worker;    // Worker 0's.
     // Worker 0 writes these three, and then has each thread follow them (switches.c). Sequentially
     // consistent.
     _Atomic plugin_set shared_plugins;  // Those that run.

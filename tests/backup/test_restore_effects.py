@@ -30,8 +30,9 @@ def plan(tenant, *words):
 
 
 @pytest.mark.parametrize("kind, key, is_in_backup", [
-    ("topic", "k", True), ("topic", "k", False), ("x-consistent-hash", "3", True), ("x-local-random", "", True)])
-def test_the_auto_delete_exchange_of_a_replaced_queue_stays(single, tenant, tmp_path, kind, key, is_in_backup):
+    ("topic", "k", True), ("topic", "k", False), ("x-consistent-hash", "3", True),
+    ("x-local-random", "", True)])
+def test_a_replaced_queues_auto_delete_exchange_stays(single, tenant, tmp_path, kind, key, is_in_backup):
     channel = tenant.channel()
     fill(channel, "q", 1)
     tenant.ctl("backup", tmp_path / "file")

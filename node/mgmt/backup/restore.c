@@ -25,7 +25,7 @@ static void refuse_probe(struct mgmt_request *r, enum rc rc)
 
 static json_int_t removed_for(const struct queue_info *info, enum message_death_reason reason)
 {
-    return (json_int_t)(info->counters.dropped[reason] + info->counters.dead_lettered[reason]);
+    return (json_int_t)info->counters.dropped[reason] + (json_int_t)info->counters.dead_lettered[reason];
 }
 
 static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
@@ -36,7 +36,7 @@ static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
         mgmt_answer(p->request,
                     json_pack("{s:i, s:b, s:I, s:I, s:I, s:I, s:I}", "exit", EXIT_OK, "is_empty", p->is_empty,
                               "messages", (json_int_t)messages, "ready",
-                              (json_int_t)(info->ready + info->delayed), "ready_bytes",
+                              (json_int_t)info->ready + (json_int_t)info->delayed, "ready_bytes",
                               (json_int_t)info->ready_bytes, "pushed_out", removed_for(info, MESSAGE_MAXLEN),
                               "expired", removed_for(info, MESSAGE_EXPIRED)));
     } else {
