@@ -15,6 +15,7 @@ from waiting import wait_until
 from warren import Cluster
 
 START_LIMIT_S = 600
+ENDS_WITH_THE_TEST = ["setpriv", "--pdeathsig", "TERM"]
 LISTENERS = {
     "rabbitmq_management": ("http", "management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {}"),
     "rabbitmq_prometheus": ("prometheus", "prometheus.tcp.ip = 127.0.0.1\nprometheus.tcp.port = {}"),
@@ -78,7 +79,7 @@ class RabbitMQ:
     def __enter__(self):
         try:
             # Erlang would otherwise start a port mapper that outlives the test.
-            self.epmd = subprocess.Popen(["epmd"], env=self.env)
+            self.epmd = subprocess.Popen([*ENDS_WITH_THE_TEST, "epmd"], env=self.env)
             wait_until(lambda: not subprocess.run(["epmd", "-names"], env=self.env,
                                                   capture_output=True).returncode, "epmd to listen")
             self.start()
@@ -101,8 +102,9 @@ class RabbitMQ:
             return "completed with" in self.output.read_text()
 
         with self.output.open("w") as output:
-            self.server = subprocess.Popen(["rabbitmq-server"], env=self.env, cwd=self.home, stdout=output,
-                                           stderr=output, stdin=subprocess.DEVNULL, start_new_session=True)
+            self.server = subprocess.Popen([*ENDS_WITH_THE_TEST, "rabbitmq-server"], env=self.env,
+                                           cwd=self.home, stdout=output, stderr=output,
+                                           stdin=subprocess.DEVNULL, start_new_session=True)
         wait_until(is_up, f"RabbitMQ {self.version} to start", START_LIMIT_S, step_s=0.2)
 
     def stop(self) -> None:
