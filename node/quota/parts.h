@@ -28,7 +28,8 @@ struct quota_view {
     struct quota_rule rule;
     struct broker_quota quota;  // Its name lies in `id`.
     struct quota_account *account;
-    uint32_t verdict;  // What the level and the reason of `rule` were made from.
+    uint32_t verdict;                      // What the level and the reason of `rule` were made from.
+    uint64_t deleted[QUOTA_STORAGE_KEYS];  // Dead letters of deleted queues, until the walk has added them.
 
     // The rest is used on worker 0 only.
     struct quota_state state;

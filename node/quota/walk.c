@@ -24,9 +24,11 @@ static bool begin_next_vhost(struct quota_worker *w)
     }
     if (v) {
         walk->view = view;
-        walk->used[QUOTA_MAX_BYTES] = walk->used[QUOTA_MAX_MESSAGES] = walk->queues_count = 0;
+        walk->queues_count = 0;
+        memcpy(walk->used, view->deleted, sizeof(walk->used));
         broker_queue_cursor_open(v, &walk->queues);
     }
+    memset(view->deleted, 0, sizeof(view->deleted));
     return true;
 }
 
@@ -73,10 +75,21 @@ static void on_done(void *worker)
     config->post(config->ctx, 0, quota_worker_has_summed, w);
 }
 
+static void add_deleted(void *worker, struct span vhost, const struct queue_use *use)
+{
+    steps_add(STEPS_PER_QUEUE);
+    struct quota_view *view = quota_view_find(worker, QUOTA_OF_VHOST, vhost);
+    if (view) {
+        view->deleted[QUOTA_MAX_BYTES] += use->bytes;
+        view->deleted[QUOTA_MAX_MESSAGES] += use->messages;
+    }
+}
+
 void quota_walk_start(struct quota_worker *w)
 {
     if (!w->walk.is_running) {
         w->walk.is_running = true;
+        queue_deleted_use_each(w->config->queues, add_deleted, w);
         map_cursor_open(&w->walk.views, &w->views);
         slice_start("adding up quotas", step, on_done, w);
     }

@@ -241,7 +241,8 @@ void growth_add_queue(struct growth *g, struct span vhost, const struct broker_q
     check_blocked(g, vhost, q, s->values);
     unsigned signs = signs_of(g->doctor, s->values);
     if ((signs & BACKLOG_WAITS) && is_at_rate(g->doctor, q, s->values)) {
-        signs &= BACKLOG_IS_ASSIGNED;
+        // That leaves only a consumer that has been full for a whole window, which no rate explains.
+        signs &= BACKLOG_IS_ASSIGNED | BACKLOG_WAITS;
     }
     if (signs != 0 && s->values[STAT_CONSUMERS] > 0 && g->backlogs.len < BACKLOGS_BYTES_MAX) {
         put_varint(&g->backlogs, q->target->group);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The finding about a vhost that is over its quota, with its largest queues.
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/health/doctor.h"
 #include "node/quota/quotas.h"
@@ -8,11 +9,35 @@
 
 enum { LARGEST_MAX = 3 };
 
+// What fills a vhost.
+enum content { CONSUMABLE, DELAYED, STREAMS, DEAD_LETTERS, DELETED_QUEUES, CONTENTS };
+static const struct {
+    const char *name, *advice, *columns;
+} KINDS[CONTENTS] = {
+    [CONSUMABLE] = {NULL, "consume or purge messages down to 90 % of the quota, or raise it with set_quota",
+                    "consumers"},
+    [DELAYED] = {"delayed messages, which no consumer can take yet",
+                 "raise the quota with set_quota, or wait until the messages are due, or purge their queues",
+                 "messages_delayed"},
+    [STREAMS] = {"streams, which reading does not shrink",
+                 "raise the quota with set_quota, delete a stream, or lower its max-length-bytes or max-age "
+                 "by a policy; retention removes whole segments and never the last one",
+                 "type"},
+    [DEAD_LETTERS] = {"dead letters that wait for their target",
+                      "give the dead letters a target that takes them, or raise the quota with set_quota",
+                      "messages_dlx"},
+    [DELETED_QUEUES] = {"in no queue now, like the dead letters of deleted queues that wait for their target",
+                        "make room in the target or start its node, or raise the quota with set_quota; the "
+                        "log names the deleted queues",
+                        "state"},
+};
+
 struct full_vhost {
     json_t *name;
     struct quota_status status;
     int64_t limit;  // Of status.key.
     bool rejects;
+    uint64_t contents[CONTENTS];  // In the unit of status.key.
     struct {
         json_t *name;  // NULL if there are fewer.
         uint64_t size;
@@ -56,13 +81,14 @@ stat_set quota_check_stats_mask(void)
 {
     return STAT_BITS(STAT_READY, 1) | STAT_BITS(STAT_UNACKED, 1) | STAT_BITS(STAT_DELAYED, 1) |
            STAT_BITS(STAT_DEAD_LETTERS, 1) | STAT_BITS(STAT_READY_BYTES, 1) |
-           STAT_BITS(STAT_UNACKED_BYTES, 1);
+           STAT_BITS(STAT_UNACKED_BYTES, 1) | STAT_BITS(STAT_QUOTA_BYTES, 1);
 }
 
 static uint64_t size_of(const struct broker_queue *q, const struct queue_stats *s, enum quota_key key)
 {
     if (key == QUOTA_MAX_BYTES) {
-        return s->values[STAT_READY_BYTES] + s->values[STAT_UNACKED_BYTES];
+        return max_u64(s->values[STAT_QUOTA_BYTES],
+                       s->values[STAT_READY_BYTES] + s->values[STAT_UNACKED_BYTES]);
     }
     if (queue_type_traits(q->type)->is_log) {
         return 0;
@@ -71,12 +97,46 @@ static uint64_t size_of(const struct broker_queue *q, const struct queue_stats *
            s->values[STAT_DEAD_LETTERS];
 }
 
+static void add_contents(struct full_vhost *v, const struct broker_queue *q, const uint64_t *values,
+                         uint64_t size)
+{
+    if (queue_type_traits(q->type)->is_log) {
+        v->contents[STREAMS] += size;
+        return;
+    }
+    uint64_t consumable = values[STAT_READY] + values[STAT_UNACKED];
+    if (v->status.key == QUOTA_MAX_BYTES) {
+        consumable = values[STAT_READY_BYTES] + values[STAT_UNACKED_BYTES];
+    }
+    v->contents[CONSUMABLE] += consumable;
+    v->contents[values[STAT_DEAD_LETTERS] > values[STAT_DELAYED] ? DEAD_LETTERS : DELAYED] +=
+        size - consumable;
+}
+
+// What the quota counts and no queue has is taken to belong to deleted ones.
+static enum content main_content(const struct full_vhost *v)
+{
+    enum content most = CONSUMABLE;
+    uint64_t rest = v->status.used[v->status.key];
+    for (enum content kind = 0; kind < DELETED_QUEUES; kind++) {
+        rest -= min_u64(rest, v->contents[kind]);
+        if (v->contents[kind] > v->contents[most]) {
+            most = kind;
+        }
+    }
+    return rest > v->contents[most] ? DELETED_QUEUES : most;
+}
+
 void quota_check_add_queue(struct quota_check *c, struct span vhost, const struct broker_queue *q,
                            const struct queue_stats *s)
 {
     struct full_vhost *v = map_get_bytes(&c->vhosts, vhost);
-    const uint64_t size = v ? size_of(q, s, v->status.key) : 0;
-    if (!v || size <= v->largest[LARGEST_MAX - 1].size) {
+    if (!v) {
+        return;
+    }
+    const uint64_t size = size_of(q, s, v->status.key);
+    add_contents(v, q, s->values, size);
+    if (size <= v->largest[LARGEST_MAX - 1].size) {
         return;
     }
     size_t at = LARGEST_MAX - 1;
@@ -113,14 +173,18 @@ static void report(struct doctor *d, const struct full_vhost *v)
     if (holds_consumers) {
         buf_printf(&text, " It has reached 110 %%, so consumers that publish are %s too.", how);
     }
+    const enum content content = main_content(v);
+    if (KINDS[content].name) {
+        buf_printf(&text, " The largest part is %s.", KINDS[content].name);
+    }
     put_largest(&text, queues, v);
-    const struct finding f = {
-        .severity = holds_consumers ? SEVERITY_CRITICAL : SEVERITY_WARNING,
-        .check = CHECK_OVER_QUOTA,
-        .about = {"vhost", json_bytes(v->name), json_bytes(v->name)},
-        .advice = "consume or purge messages down to 90 % of the quota, or raise it with set_quota",
-        .inspect = json_sprintf("warrenctl list_queues -p %s name messages message_bytes consumers",
-                                json_string_value(name))};
+    const struct finding f = {.severity = holds_consumers ? SEVERITY_CRITICAL : SEVERITY_WARNING,
+                              .check = CHECK_OVER_QUOTA,
+                              .about = {"vhost", json_bytes(v->name), json_bytes(v->name)},
+                              .advice = KINDS[content].advice,
+                              .inspect =
+                                  json_sprintf("warrenctl list_queues -p %s name messages message_bytes %s",
+                                               json_string_value(name), KINDS[content].columns)};
     json_t *finding = doctor_report(d, f, "%.*s", SPAN_TEXT(buf_span(&text)));
     json_object_update_new(finding, json_pack("{s:O, s:o, s:b}", "vhost", v->name, "largest_queues", queues,
                                               "holds_consumers", holds_consumers));

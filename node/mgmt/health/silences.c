@@ -54,7 +54,7 @@ void silences_deinit(struct silences *s)
     json_decref(s->by_check);
 }
 
-static bool covers(json_t *silence, struct span vhost, struct span name)
+static bool covers(json_t *silence, struct span vhost, struct span name, bool is_about_vhost)
 {
     json_t *own = json_object_get(silence, "name");
     if (!own) {
@@ -64,6 +64,9 @@ static bool covers(json_t *silence, struct span vhost, struct span name)
     if (json_is_true(json_object_get(silence, "prefix")) && name.len > text.len) {
         name.len = text.len;
     }
+    if (is_about_vhost && text.len > 0) {  // Its name says which one, so it needs no -p.
+        vhost.len = 0;
+    }
     return span_equal(name, text) &&
            (vhost.len == 0 || span_equal(vhost, json_bytes(json_object_get(silence, "vhost"))));
 }
@@ -71,8 +74,9 @@ static bool covers(json_t *silence, struct span vhost, struct span name)
 bool silences_match(const struct silences *s, const char *check, struct span vhost, struct span name)
 {
     json_t *silences = json_object_get(s->by_check, check);
+    const bool is_about_vhost = strcmp(check, doctor_check_names[CHECK_OVER_QUOTA]) == 0;
     for (size_t i = 0; i < json_array_size(silences); i++) {
-        if (covers(json_array_get(silences, i), vhost, name)) {
+        if (covers(json_array_get(silences, i), vhost, name, is_about_vhost)) {
             return true;
         }
     }
@@ -192,7 +196,7 @@ static const struct mgmt_op ops[] = {
      .run = silence_finding,
      .usage = "CHECK [NAME] [--prefix] [--for SECONDS] [--reason TEXT]",
      .help = "Leaves the findings of a check out of doctor's answer and its metrics. NAME limits that to one "
-             "queue, exchange, link, node or zone, or with --prefix to those whose names begin so.",
+             "queue, exchange, link, vhost, node or zone, or with --prefix to those whose names begin so.",
      .banner = "Silencing the check {0} ...",
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
     {.name = "unsilence_finding",

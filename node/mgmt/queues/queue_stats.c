@@ -11,6 +11,7 @@
 #include "node/mgmt/listing.h"
 #include "node/mgmt/queues/stats_record.h"
 #include "node/queue/letter_holdup.h"
+#include "node/queue/queue_use.h"
 #include <math.h>
 #include <stdlib.h>
 
@@ -74,6 +75,10 @@ static void add_led(void *ctx, void *owner)
         values[STAT_BEHIND] += s.config->members[i].node_id != s.leader_node && !(s.level_at >> i & 1);
     }
     figures_from_info(&info, values);
+    struct queue_use use;
+    if (queue_use_of(l->queues, ((const struct broker_queue *)owner)->target, &use)) {
+        values[STAT_QUOTA_BYTES] = use.bytes;
+    }
     stats_record_put(&l->records, group, true, values, l->ids);
     add_backlog(l, group, &info);
 }

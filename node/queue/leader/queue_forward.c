@@ -439,6 +439,7 @@ struct queue_forwarding *queue_forwarding_create(struct queue_replica *r)
             &q->metrics.counted[f->settings.is_classic][queue_fsm_dead_settings(f, 0)->dead_lettering]};
     struct span vhost, name;
     q->hooks.describe(q->hooks.ctx, r->owner, &vhost, &name);
+    buf_span_bytes(&w->vhost, vhost);
     buf_span_bytes(&w->name, name);
     list_init(&w->link);
     map_init_keyed(&w->flights);
@@ -457,6 +458,7 @@ void queue_forwarding_destroy(struct queue_forwarding *w)
     w->service->hooks.forwarder_close(w->forwarder);
     list_remove(&w->link);
     map_deinit(&w->flights);
+    buf_deinit(&w->vhost);
     buf_deinit(&w->name);
     buf_deinit(&w->keys);
     buf_deinit(&w->header);

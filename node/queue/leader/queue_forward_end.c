@@ -10,6 +10,7 @@
 // Losses that can no longer enter the queue's counters are logged and go into those of the node.
 #include "node/base/log.h"
 #include "node/queue/leader/queue_forward_parts.h"
+#include "node/queue/queue_use.h"
 
 enum {
     TRANSFER_WAIT_NS = 1000 * QUEUE_NS_PER_MS,  // For the letters that are under way.
@@ -253,6 +254,20 @@ void queue_forward_retired_turn(struct queue_service *q, uint64_t now)
             close_retired(w);
         } else if (w->wake_at < q->retired_at) {
             q->retired_at = w->wake_at;
+        }
+    }
+}
+
+void queue_deleted_use_each(struct queue_service *q, queue_use_fn *each, void *ctx)
+{
+    list_each(item, &q->retired_forwardings)
+    {
+        const struct queue_forwarding *w = list_entry(item, struct queue_forwarding, link);
+        if (w->role == FORWARDING_ADOPTED) {
+            const struct queue_fsm *f = queue_replica_state(w->replica);
+            const struct queue_use use = {.messages = queue_fsm_dead_count(f),
+                                          .bytes = queue_fsm_extra(f)->dead_bytes};
+            each(ctx, buf_span(&w->vhost), &use);
         }
     }
 }

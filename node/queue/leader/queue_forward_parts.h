@@ -43,7 +43,7 @@ struct queue_forwarding {
     uint64_t wake_at;               // Of its next turn, unless it leads.
     uint64_t term;                  // In which it proposed.
     uint64_t committed;             // Its commands up to this index are known to be applied.
-    struct buf name;                // Of the queue.
+    struct buf vhost, name;         // Of the queue.
     struct queue_title title;
     void *forwarder;
     struct map flights;  // By index, in the order of the window.

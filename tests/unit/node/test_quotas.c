@@ -2,7 +2,7 @@
 // The times and counts of quotas, with whole nodes on the simulated clock. What each protocol is told is in
 // tests/limits/test_quotas.py.
 // links: world
-#include "tests/unit/node/protocol_fixture.h"
+#include "tests/unit/node/publisher_fixture.h"
 
 enum { NODES = 3, MB = 1000000 };
 #define BLOCKED "\0\x0a\0\x3c"    // The ids of connection.blocked,
@@ -29,35 +29,6 @@ static void set_up(void)
 
 // ---- operators ----
 
-static void keep_answer(void *ctx, const json_t *answer)
-{
-    *(json_t **)ctx = answer ? json_deep_copy(answer) : json_null();
-}
-
-// Takes the request and gives the answer, which is a success.
-static json_t *ask(uint32_t node, json_t *request)
-{
-    json_t *answer = NULL;
-    world_command(fixture.world, node, request, keep_answer, &answer);
-    while (!answer) {
-        wait_ms(1);
-    }
-    const json_t *status = json_object_get(answer, "exit");
-    ck_assert_msg(status && json_integer_value(status) == 0, "%s", json_dumps(answer, JSON_ENCODE_ANY));
-    return answer;
-}
-
-static void run(json_t *request)
-{
-    json_decref(ask(1, request));
-}
-
-static void set_quota(const char *quota)
-{
-    run(world_request("set_quota", quota, NULL));
-    wait_ms(100);
-}
-
 // Of the rows of a listing with one column, how many have that text.
 static size_t count_rows(uint32_t node, const char *verb, const char *column, const char *text)
 {
@@ -73,21 +44,6 @@ static size_t count_rows(uint32_t node, const char *verb, const char *column, co
 static bool is_over(uint32_t node)
 {
     return count_rows(node, "list_quotas", "state", "blocking") > 0;
-}
-
-static json_int_t messages_in(const char *queue)
-{
-    json_t *answer = ask(1, world_request("list_queues", "name", "messages", NULL));
-    json_t *rows = json_object_get(answer, "rows");
-    json_int_t count = -1;
-    for (size_t i = 0; i < json_array_size(rows); i++) {
-        json_t *row = json_array_get(rows, i);
-        if (strcmp(json_string_value(json_array_get(row, 0)), queue) == 0) {
-            count = json_integer_value(json_array_get(row, 1));
-        }
-    }
-    json_decref(answer);
-    return count;
 }
 
 // ---- clients ----
@@ -120,17 +76,7 @@ static struct peer *open_publisher(uint32_t node, uint16_t heartbeat_s)
 // No time passes.
 static void publish(struct peer *p, const char *key, int count, size_t bytes)
 {
-    struct buf body = {0};
-    memset(buf_extend(&body, bytes), 'm', bytes);
-    for (int i = 0; i < count; i++) {
-        amqp_send_basic_publish(
-            &p->out, 1,
-            &(struct amqp_basic_publish){.exchange = span_str("amq.topic"), .routing_key = span_str(key)});
-        content_frames_put(&p->out, 1, 131072, span_of("\0\0", 2), buf_span(&body));
-    }
-    buf_deinit(&body);
-    world_socket_send(p->socket, buf_span(&p->out));
-    p->out.len = 0;
+    peer_publish(p, DIALECT_AMQP09, key, count, bytes);
 }
 
 static int times_received(const struct peer *p, const char method[4])
@@ -262,6 +208,112 @@ START_TEST(a_change_of_leader_does_not_count_a_queue_twice)
 }
 END_TEST
 
+// ---- what fills a vhost, and what doctor says ----
+
+// Whether the text is in doctor's answer.
+static bool doctor_says(const char *text)
+{
+    json_t *answer = answer_of(2, world_request("doctor", NULL));
+    char *all = json_dumps(answer, 0);
+    const bool has = strstr(all, text) != NULL;
+    free(all);
+    json_decref(answer);
+    return has;
+}
+
+START_TEST(dead_letters_of_deleted_queues_count_until_they_have_left)
+{
+    amqp09_declare(admin, "full", "classic", 0);
+    run(world_request("set_policy", "full", "^full$", "{\"max-length\":0,\"overflow\":\"reject-publish\"}",
+                      NULL));
+    run(world_request("set_policy", "dying", "^dying$",
+                      "{\"message-ttl\":1,\"dead-letter-exchange\":\"\",\"dead-letter-routing-key\":\"full\","
+                      "\"dead-letter-strategy\":\"at-least-once\",\"overflow\":\"reject-publish\"}",
+                      NULL));
+    set_quota(_i == 0 ? "{\"max-messages\": 100}" : "{\"max-bytes\": 100000}");
+    for (int i = 0; i < 2; i++) {
+        ck_assert(!is_over(1));
+        amqp09_declare(admin, "dying", "quorum", 0);
+        publish(admin, "dying", 80, 1000);
+        wait_ms(2000);
+        run(world_request("delete_queue", "dying", NULL));
+        wait_ms(4000);
+    }
+    ck_assert(is_over(1) && is_over(2) && is_over(3));
+    ck_assert(doctor_says("dead letters of deleted queues") && !doctor_says("purge"));
+    run(world_request("delete_queue", "full", NULL));
+    wait_ms(6000);
+    ck_assert(!is_over(1));
+}
+END_TEST
+
+START_TEST(doctor_names_the_queue_whose_delayed_messages_fill_the_quota)
+{
+    struct buf table = {0}, properties = {0};
+    table_put_bool(&table, "x-delayed-delivery", true);
+    table_put_text(&table, "x-queue-type", "quorum");
+    amqp_send_queue_declare(&admin->out, 1,
+                            &(struct amqp_queue_declare){
+                                .queue = span_str("later"), .durable = true, .arguments = buf_span(&table)});
+    table.len = 0;
+    table_put_i32(&table, "x-delay", 3600000);
+    content_properties_put(
+        &properties, &(struct content_properties){.flags = PROPERTY_HEADERS, .headers = buf_span(&table)});
+    static const char BODY[5000];
+    amqp_send_basic_publish(&admin->out, 1, &(struct amqp_basic_publish){.routing_key = span_str("later")});
+    content_frames_put(&admin->out, 1, 131072, buf_span(&properties), span_of(BODY, sizeof(BODY)));
+    buf_deinit(&table);
+    buf_deinit(&properties);
+    amqp09_publish(admin, "q", 12);
+    set_quota("{\"max-bytes\": 4000}");
+    wait_ms(1000);
+    ck_assert(doctor_says("largest queues: 'later'") && doctor_says("delayed messages"));
+    run(world_request("purge_queue", "later", NULL));
+    wait_ms(3000);
+    ck_assert(!is_over(1));
+}
+END_TEST
+
+START_TEST(doctor_advises_retention_for_a_stream_that_fills_the_quota)
+{
+    amqp09_declare(admin, "log", "stream", 0);
+    amqp09_publish(admin, "log", 5000);
+    set_quota("{\"max-bytes\": 4000}");
+    wait_ms(1000);
+    ck_assert(doctor_says("largest queues: 'log'") && doctor_says("max-length-bytes") &&
+              !doctor_says("purge"));
+}
+END_TEST
+
+START_TEST(doctor_finds_a_stuck_consumer_under_a_slow_delivery_rate)
+{
+    run(world_request("set_policy", "slow", "^q$", "{\"delivery-rate\":1,\"delivery-rate-period\":50000}",
+                      NULL));
+    publish(admin, "q", 10, 10);
+    amqp_send_basic_qos(&admin->out, 1, &(struct amqp_basic_qos){.prefetch_count = 1});
+    amqp09_put_consume(admin, "q");
+    peer_flush(admin);
+    wait_ms(130000);
+    ck_assert(doctor_says("consumer_stuck"));
+    amqp_send_basic_ack(&admin->out, 1, &(struct amqp_basic_ack){.delivery_tag = 1});
+    peer_flush(admin);
+    ck_assert(!doctor_says("consumer_stuck") && !doctor_says("consumer_slow"));
+}
+END_TEST
+
+START_TEST(the_finding_is_silenced_by_the_name_of_its_vhost)
+{
+    run(world_request("add_vhost", "shop", NULL));
+    run(world_request("set_quota", "--vhost=shop", "{\"max-messages\": 0}", NULL));
+    run(world_request("silence_finding", "over_quota", "other", NULL));
+    wait_ms(1000);
+    ck_assert(doctor_says("over_quota"));
+    run(world_request("silence_finding", "over_quota", "shop", _i == 0 ? NULL : "--vhost=shop", NULL));
+    wait_ms(100);
+    ck_assert(!doctor_says("over_quota"));
+}
+END_TEST
+
 // ---- rates ----
 
 // The second rate fills the bucket with many messages between two timers.
@@ -343,6 +395,11 @@ int main(void)
     tcase_add_test(tests, a_quota_that_ends_within_a_memory_alarm_unblocks_only_with_the_alarm);
     tcase_add_loop_test(tests, the_vhost_stays_blocked_when_the_leader_of_its_largest_queue_dies, 0, 2);
     tcase_add_test(tests, a_change_of_leader_does_not_count_a_queue_twice);
+    tcase_add_loop_test(tests, dead_letters_of_deleted_queues_count_until_they_have_left, 0, 2);
+    tcase_add_test(tests, doctor_names_the_queue_whose_delayed_messages_fill_the_quota);
+    tcase_add_test(tests, doctor_advises_retention_for_a_stream_that_fills_the_quota);
+    tcase_add_test(tests, doctor_finds_a_stuck_consumer_under_a_slow_delivery_rate);
+    tcase_add_loop_test(tests, the_finding_is_silenced_by_the_name_of_its_vhost, 0, 2);
     tcase_add_loop_test(tests, ten_connections_share_a_rate_and_take_turns, 0, 2);
     tcase_add_test(tests, a_message_above_the_burst_passes_and_the_next_one_pays_for_it);
     tcase_add_loop_test(tests, a_publish_must_pass_both_rates_and_counts_once_for_two_queues, 0, 2);
