@@ -6,7 +6,9 @@
 static void resume(void *ctx)
 {
     struct connection *c = ctx;
-    connection_note_heard(c, connection_now(c));  // A peer that was held back has missed no heartbeat.
+    if (!c->is_reading) {
+        connection_note_heard(c, connection_now(c));  // A peer that was held back has missed no heartbeat.
+    }
     connection_set_pause(c, PAUSE_QUOTA, false);
     connection_set_pause(c, PAUSE_RATE, false);
     connection_wake(c);  // A frame that was put off has also held the connection.
@@ -24,18 +26,35 @@ enum admission_verdict connection_admit(struct connection *c, const struct admis
     return verdict;
 }
 
-void connection_charge_frame(struct connection *c, uint64_t bytes)
+bool connection_readmit(struct connection *c, bool can_be_refused)
 {
-    assert(connection_needs_admission(c));
-    admission_charge(c->session->admission, 0, bytes);
-    c->is_admitted = true;
+    struct admission_gate *gate = c->session->admission;
+    const struct admission_request request = {.can_be_refused = can_be_refused};
+    if (admission_is_held(gate) && admission_ask(gate, &request, resume, c) == ADMISSION_BLOCKED) {
+        connection_set_pause(c, PAUSE_QUOTA, true);
+        return false;
+    }
+    return true;
+}
+
+bool connection_pay(struct connection *c, uint64_t messages, uint64_t bytes)
+{
+    if (!admission_pay(c->session->admission, messages, bytes, resume, c)) {
+        connection_set_pause(c, PAUSE_RATE, true);
+        return false;
+    }
+    c->hangup_checks = CONNECTION_MOVED;
+    return true;
+}
+
+void connection_refund(const struct connection *c, uint64_t messages, uint64_t bytes)
+{
+    admission_refund(c->session->service, c->session->vhost_name, c->session->user_name, messages, bytes);
 }
 
 void connection_cancel_admission(struct connection *c)
 {
-    if (c->session->admission) {
-        admission_cancel(c->session->admission);
-    }
+    connection_leave_admission(c);
     if (c->pauses & (PAUSE_QUOTA | PAUSE_RATE)) {
         resume(c);
     }

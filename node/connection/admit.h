@@ -3,7 +3,8 @@
 //
 // A protocol asks as soon as it can tell that the next frame begins a message. Where one frame holds the
 // whole message it asks in `frame_size`, so that a blocked vhost keeps no unfinished messages in memory that
-// other vhosts need. A message that has been admitted is read to its end.
+// other vhosts need. A message that has been admitted is read to its end. The protocol then checks the
+// permissions, and pays the rates just before it publishes.
 //
 // Thread: the worker's.
 #pragma once
@@ -19,7 +20,19 @@ static inline bool connection_needs_admission(const struct connection *c)
 // Call it from `frame_size` or `frame`, if connection_needs_admission. Unless the publish is granted, the
 // connection is paused, and the frame must not be handled. It is offered again when the pause ends.
 enum admission_verdict connection_admit(struct connection *c, const struct admission_request *request);
-// In place of that, for a frame that continues a message.
-void connection_charge_frame(struct connection *c, uint64_t bytes);
+// Asks again about a message that was admitted and then put aside. If it returns false, the connection is
+// blocked until it is woken.
+MUST_USE bool connection_readmit(struct connection *c, bool can_be_refused);
+
+// Whether the protocol has to call connection_pay.
+static inline bool connection_has_rates(const struct connection *c)
+{
+    return c->session->admission && admission_has_rates(c->session->admission);
+}
+
+// If it returns false, the connection is paused, and is woken when the same call will succeed. After a
+// success the protocol calls publisher_note_payment, or connection_refund if it does not publish.
+MUST_USE bool connection_pay(struct connection *c, uint64_t messages, uint64_t bytes);
+void connection_refund(const struct connection *c, uint64_t messages, uint64_t bytes);
 // Ends such a pause of a connection that takes no more publishes, so that the peer's goodbye can be read.
 void connection_cancel_admission(struct connection *c);

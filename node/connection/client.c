@@ -17,8 +17,13 @@ static void close_socket(void *socket, bool is_abrupt)
     client_socket_close(socket, is_abrupt);
 }
 
+static uint32_t probe(void *socket, bool is_on)
+{
+    return client_socket_probe(socket, is_on);
+}
+
 const struct connection_io connection_client_io = {
-    .want_flush = want_flush, .set_reading = set_reading, .close = close_socket};
+    .want_flush = want_flush, .set_reading = set_reading, .close = close_socket, .probe = probe};
 
 void connection_accept(struct connection *c, struct connection_set *set, const struct connection_ops *ops,
                        struct client_socket *socket, struct session *session)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The life of a connection: its states, a peer that hangs up, and the ways in which it ends.
 #include "node/connection/parts.h"
+#include "node/session/admission.h"
 #include <stdlib.h>
 
 // A transaction may always have this much, however many others there are.
@@ -43,6 +44,7 @@ static void move(struct connection *c, enum connection_state next)
     if (next >= CONNECTION_CLOSED) {
         list_remove(&c->starved_link);
         list_remove(&c->holding_link);
+        connection_leave_admission(c);
     }
     if (next == CONNECTION_DETACHED) {
         c->socket = NULL;
@@ -138,7 +140,8 @@ void connection_end_for(struct connection *c, enum connection_cause cause)
 
 void connection_end_if_drained(struct connection *c)
 {
-    const bool has_work = c->state == CONNECTION_OPEN && (c->has_backlog || (c->pauses & PAUSE_HELD));
+    const bool has_work =
+        c->state == CONNECTION_OPEN && (c->has_backlog || (c->pauses & (PAUSE_HELD | PAUSE_RATE)));
     if (c->peer >= PEER_ENDED && !has_work && !c->is_hangup_told) {
         c->is_hangup_told = true;
         connection_end_for(c, CAUSE_HANGUP);
@@ -169,6 +172,9 @@ bool connection_hangup(struct connection *c, enum hangup how)
         connection_watch(c);
     }
     c->peer = peer;
+    if (c->session && c->session->admission) {
+        admission_note_hangup(c->session->admission);
+    }
     if (peer == PEER_GONE) {
         connection_stop_output(c);
     }

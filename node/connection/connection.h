@@ -63,10 +63,11 @@ enum connection_pause {
     PAUSE_ALARM = 8,   // A resource alarm. The peer may be stuck in a write, so CAUSE_UNREAD does not apply.
     PAUSE_LOGIN = 16,  // A back end has not answered yet.
     PAUSE_FLOW = 32,   // A queue is full, or too much waits for an answer.
-    // connection_admit sets the following. CAUSE_UNREAD does not apply to them either.
+    // admit.h sets the following. CAUSE_UNREAD does not apply to them either.
     PAUSE_QUOTA = 64,  // The vhost is over its quota.
     PAUSE_RATE = 128,  // A publish is ahead of its rate.
 };
+enum { PAUSES_OF_LIMITS = PAUSE_ALARM | PAUSE_QUOTA | PAUSE_RATE };  // See limited.c.
 
 // None of these functions may free the connection, except `detached`, and `run` once it is detached.
 struct connection_ops {
@@ -105,6 +106,15 @@ struct connection_ops {
     // noticed by writing to it, so with a shorter time than that default, it gets a heartbeat at that
     // interval.
     uint32_t (*hangup_wait_ms)(const struct connection *c);
+    // Whether others may be waiting for this client's end, apart from its consumers and exclusive queues.
+    bool (*is_awaited)(const struct connection *c);
+    // The peer has hung up, and a limit keeps its next publish waiting. This ends its consumers, gives back
+    // its deliveries and deletes its exclusive queues, while the publishes go on. It is called every second
+    // for as long as any of that is left. Without it, the connection is closed instead.
+    void (*release)(struct connection *c);
+    // Is shown all input that waits because of a limit, again and again, and may answer pings in it. The
+    // input begins with a frame and ends at `received_bytes`. Every frame still goes to `frame` later.
+    void (*look_ahead)(struct connection *c, struct span input);
     // Further timers of the protocol, as in struct protocol. They stop at CONNECTION_CLOSED.
     uint64_t (*deadline)(const struct connection *c);
     void (*tick)(struct connection *c, uint64_t now_ns);
@@ -120,6 +130,7 @@ struct connection_io {
     void (*want_flush)(void *socket);  // There is new output, or an earlier deadline.
     void (*set_reading)(void *socket, bool is_on);
     void (*close)(void *socket, bool is_abrupt);
+    uint32_t (*probe)(void *socket, bool is_on);  // As client_socket_probe. May be NULL.
 };
 
 // ---- the connections of one worker, of all protocols and links ----
@@ -185,18 +196,23 @@ struct connection {
 
     uint64_t received_bytes, sent_bytes, reads, writes, frames;  // For listings.
 
-    uint32_t window;      // Deliveries pause when more than this waits.
-    uint32_t stuck_mark;  // The low bits of `sent_bytes` when `stuck_checks` was last 0.
+    uint32_t window;        // Deliveries pause when more than this waits.
+    uint32_t stuck_mark;    // The low bits of `sent_bytes` when `stuck_checks` was last 0.
+    uint32_t limited_mark;  // The low bits of `received_bytes` when `limited_checks` was last 0.
+    uint8_t limited_checks, departed_checks;  // See limited.c.
     // Checks in a row, one a second, that have found no progress of that kind. Progress sets them to -1.
     int8_t unread_checks, stuck_checks, withheld_checks, partial_checks, paused_checks, hangup_checks;
     uint8_t pauses;  // enum connection_pause
-    bool is_reading, is_full, is_flush_wanted;
-    bool is_handling;     // The protocol may be looking at the input, which must stay where it is.
-    bool has_backlog;     // A pause has left input, and nothing is read before that has been offered again.
-    bool is_busy;         // It has had much traffic lately, so its empty buffers are kept.
-    bool is_hangup_told;  // The protocol has had CAUSE_HANGUP.
-    bool is_admitted;     // The quotas have let the frame at `in_pos` pass (admit.h).
-    bool copies_bodies;   // Each frame must be in one part, because a WebSocket compresses it.
+    bool is_reading : 1, is_full : 1, is_flush_wanted : 1;
+    bool is_handling : 1;  // The protocol may be looking at the input, which must stay where it is.
+    bool has_backlog : 1;  // A pause has left input, and nothing is read before that has been offered again.
+    bool is_busy : 1;      // It has had much traffic lately, so its empty buffers are kept.
+    bool is_hangup_told : 1;  // The protocol has had CAUSE_HANGUP.
+    bool is_admitted : 1;     // The quotas have let the frame at `in_pos` pass (admit.h).
+    bool is_limited : 1;      // A limit has paused it, and it has not caught up since.
+    bool is_release_due : 1;  // `release` is called when a publish next waits.
+    bool has_released : 1;    // `release` was called, so acknowledgements may name what is gone.
+    bool copies_bodies : 1;   // Each frame must be in one part, because a WebSocket compresses it.
 };
 
 // `session` may be NULL. The connection starts by reading.

@@ -4,7 +4,7 @@
 // Frames are handled where the socket's read has left them. Only a frame that is cut off, and what a pause
 // leaves over, is copied. That backlog is handled before anything more is read, or it would grow in every
 // turn that handles less than one read brings. So the buffer holds at most one frame, one read and
-// `read_ahead_bytes`.
+// `read_ahead_bytes`, or what limited.c reads ahead.
 #include "node/connection/parts.h"
 #include "node/session/session.h"
 
@@ -40,6 +40,9 @@ static bool wants_input(const struct connection *c)
     if (c->state != CONNECTION_OPEN || (c->pauses == 0 && !c->has_backlog)) {
         return true;
     }
+    if (c->is_limited && connection_reads_past_limit(c)) {
+        return true;
+    }
     const uint64_t ahead = budget_window(c->set->budget, BUDGET_INPUT, c->ops->read_ahead_bytes);
     return (c->pauses & ~PAUSE_HELD) == 0 && connection_input_waiting(c) < ahead;
 }
@@ -69,6 +72,7 @@ void connection_set_pause(struct connection *c, enum connection_pause reason, bo
     const uint8_t pauses = (uint8_t)(is_on ? c->pauses | reason : c->pauses & ~reason);
     if (pauses != c->pauses) {
         c->pauses = pauses;
+        c->is_limited |= (pauses & PAUSES_OF_LIMITS) != 0;
         update_reading(c);
     }
 }
@@ -254,6 +258,9 @@ static void handle(struct connection *c, struct span fresh)
     if (c->frames != frames_before) {
         c->hangup_checks = CONNECTION_MOVED;
     }
+    if (c->is_limited) {
+        connection_look_ahead(c);
+    }
     tidy_buffer(c);
     const size_t length = large_frame_length(c);
     if (length_before > 0 && c->frames != frames_before) {
@@ -262,6 +269,9 @@ static void handle(struct connection *c, struct span fresh)
     }
     charge(c, length > 0 && length != length_before && !c->has_backlog);
     update_reading(c);
+    if (c->is_limited) {
+        connection_release_if_due(c);
+    }
     connection_end_if_drained(c);
 }
 

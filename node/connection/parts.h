@@ -30,6 +30,13 @@ void connection_input_changed(struct connection *c);
 void connection_set_pause(struct connection *c, enum connection_pause reason, bool is_on);
 uint64_t connection_partial_length(const struct connection *c);
 
+// limited.c
+void connection_leave_admission(struct connection *c);  // It ends no pause.
+bool connection_reads_past_limit(const struct connection *c);
+void connection_look_ahead(struct connection *c);
+void connection_release_if_due(struct connection *c);
+void connection_check_limited(struct connection *c, uint64_t now_ns);
+
 // output.c
 void connection_size_window(struct connection *c);
 void connection_charge_output(struct connection *c);
@@ -41,6 +48,7 @@ void connection_watch(struct connection *c);  // Starts the check of every secon
 void connection_note_heard(struct connection *c, uint64_t now_ns);
 // There was a read or a write, the `count`th of its kind, and the one before it was at `before_ns`.
 void connection_note_traffic(struct connection *c, uint64_t count, uint64_t before_ns, uint64_t now_ns);
+void connection_send_heartbeat(struct connection *c, uint64_t now_ns);  // If it can have one now.
 uint32_t connection_hangup_wait_ms(const struct connection *c);
 
 // set.c

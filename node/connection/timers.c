@@ -103,6 +103,13 @@ static void send_heartbeat(struct connection *c, uint64_t now_ns)
     connection_send(c);
 }
 
+void connection_send_heartbeat(struct connection *c, uint64_t now_ns)
+{
+    if (may_send_heartbeat(c)) {
+        send_heartbeat(c, now_ns);
+    }
+}
+
 static uint64_t suspect_ns(const struct connection *c)
 {
     return min_u64(SUSPECT_MS, c->silence_ms / 2) * NS_PER_MS;
@@ -138,10 +145,15 @@ static bool is_paused(const struct connection *c)
     return c->state == CONNECTION_OPEN && (c->pauses != 0 || !c->is_reading);
 }
 
+// Under a rate nobody waits for the end, because limited.c releases what the client holds.
 static void check_hangup(struct connection *c)
 {
-    if (c->peer != PEER_PRESENT && c->state == CONNECTION_OPEN && !c->is_hangup_told &&
-        (uint32_t)++c->hangup_checks * CONNECTION_CHECK_MS >= connection_hangup_wait_ms(c)) {
+    if (c->peer == PEER_PRESENT || c->state != CONNECTION_OPEN || c->is_hangup_told) {
+        return;
+    }
+    const bool is_throttled = (c->pauses & PAUSE_RATE) || (c->is_limited && c->pauses == 0);
+    const uint32_t wait_ms = is_throttled ? CONNECTION_STALL_MS : connection_hangup_wait_ms(c);
+    if ((uint32_t)++c->hangup_checks * CONNECTION_CHECK_MS >= wait_ms) {
         c->is_hangup_told = true;
         connection_end_for(c, CAUSE_HANGUP);
     }
@@ -152,14 +164,15 @@ static void check_paused(struct connection *c, uint64_t now_ns)
     if (!is_paused(c)) {
         return;
     }
-    if (connection_output_waiting(c) == 0 || (c->pauses & (PAUSE_ALARM | PAUSE_QUOTA | PAUSE_RATE))) {
+    if (connection_output_waiting(c) == 0 || (c->pauses & PAUSES_OF_LIMITS)) {
         c->unread_checks = 0;
     } else if (++c->unread_checks >= CONNECTION_STALL_CHECKS) {
         connection_end_for(c, CAUSE_UNREAD);
         return;
     }
     const uint32_t wait_ms = connection_hangup_wait_ms(c);
-    if (c->is_reading || wait_ms == CONNECTION_STALL_MS || !may_send_heartbeat(c)) {
+    const bool is_end_known = c->is_limited && c->peer != PEER_PRESENT;
+    if (c->is_reading || is_end_known || wait_ms == CONNECTION_STALL_MS || !may_send_heartbeat(c)) {
         c->paused_checks = 0;
     } else if ((uint32_t)++c->paused_checks * CONNECTION_CHECK_MS >= wait_ms) {
         c->paused_checks = 0;
@@ -212,9 +225,11 @@ static void check(struct connection *c, uint64_t now_ns)
     c->check_at = now_ns + CONNECTION_CHECK_MS * NS_PER_MS;
     free_unused_buffers(c, now_ns);
     check_hangup(c);
+    connection_check_limited(c, now_ns);
     check_paused(c, now_ns);
     check_partial(c);
-    if (!c->is_busy && !is_paused(c) && c->peer == PEER_PRESENT && c->partial_charged == 0) {
+    if (!c->is_busy && !c->is_limited && !is_paused(c) && c->peer == PEER_PRESENT &&
+        c->partial_charged == 0) {
         c->check_at = UINT64_MAX;
     }
 }

@@ -75,7 +75,7 @@ static void set_outer_reading(void *socket, bool is_on)
 // A client that an alarm or a quota holds need not read, and the outer connection must know that too.
 static void follow_alarm(struct websocket *w)
 {
-    const bool is_held = (w->inner->pauses & (PAUSE_ALARM | PAUSE_QUOTA | PAUSE_RATE)) != 0;
+    const bool is_held = (w->inner->pauses & PAUSES_OF_LIMITS) != 0;
     connection_pause(&w->outer, PAUSE_ALARM, !w->inner->is_reading && is_held);
 }
 
@@ -91,8 +91,13 @@ static void close_socket(void *socket, bool is_abrupt)
     client_socket_close(socket, is_abrupt);
 }
 
-static const struct connection_io OUTER_IO = {want_flush, set_outer_reading, close_socket};
-static const struct connection_io INNER_IO = {want_flush, set_inner_reading, close_socket};
+static uint32_t probe(void *socket, bool is_on)
+{
+    return client_socket_probe(socket, is_on);
+}
+
+static const struct connection_io OUTER_IO = {want_flush, set_outer_reading, close_socket, NULL};
+static const struct connection_io INNER_IO = {want_flush, set_inner_reading, close_socket, probe};
 
 // ---- the upgrade ----
 

@@ -58,9 +58,10 @@ struct client_socket {
     uv_timer_t timer;
     uint64_t armed_at;  // The deadline that the timer is set for; UINT64_MAX: none; 0: the closing deadline.
     enum socket_phase phase;
-    uint32_t polled;       // The events that are polled for now.
-    bool wants_input;      // As the protocol last said.
-    bool has_output_left;  // The socket did not take everything.
+    uint32_t polled;                                  // The events that are polled for now.
+    uint16_t keepalive_idle_s, keepalive_interval_s;  // What to restore after probing; 0 at other times.
+    bool wants_input;                                 // As the protocol last said.
+    bool has_output_left;                             // The socket did not take everything.
     bool is_abrupt;
     bool is_counted;      // It holds a unit of the endpoint's `connections`.
     bool is_hangup_told;  // HANGUP_UNREAD was reported.

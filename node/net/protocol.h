@@ -103,6 +103,11 @@ char *client_socket_certificate_name(const struct client_socket *socket,
 // uses Nagle's algorithm holds its next one back until the delayed acknowledgement comes, 40 ms later.
 void client_socket_acknowledge(struct client_socket *socket);
 
+// Starts or stops frequent TCP keepalive probes, for a client whose heartbeats cannot be read. Returns for
+// how many ms its machine has not answered them or the output. That is 0 for a client that merely does not
+// read.
+uint32_t client_socket_probe(struct client_socket *socket, bool is_on);
+
 // The next three functions only record a request, which is acted on at the end of the loop turn. They never
 // call back into the protocol.
 

@@ -152,13 +152,14 @@ static void count_rates_of(struct quota_view *view, uint64_t elapsed_ms)
     const struct quota_meter *meter = view->rule.meter;
     for (enum rate_unit unit = 0; unit < RATE_UNITS; unit++) {
         const uint64_t total = atomic_load_explicit(&meter->shared_published[unit], memory_order_relaxed);
+        const int64_t gained = (int64_t)(total - view->counted[unit]);  // Refunds can make it negative.
         view->status.own_rates[unit] =
-            ((total - view->counted[unit]) * MS_PER_S + elapsed_ms / 2) / elapsed_ms;
+            gained > 0 ? ((uint64_t)gained * MS_PER_S + elapsed_ms / 2) / elapsed_ms : 0;
         view->counted[unit] = total;
     }
     const uint64_t throttled_ns = atomic_load_explicit(&meter->shared_throttled_ns, memory_order_relaxed);
     view->is_throttling_here = throttled_ns != view->counted_throttled_ns ||
-                               atomic_load_explicit(&meter->shared_waiting, memory_order_relaxed) > 0;
+                               atomic_load_explicit(&meter->queue.shared_queued, memory_order_relaxed) > 0;
     view->counted_throttled_ns = throttled_ns;
 }
 

@@ -22,9 +22,9 @@ struct quota_service *quota_service_create(const struct quota_service_config *co
     return q;
 }
 
-static const struct quota_rule *find_rule(void *worker, enum quota_owner owner, struct span name)
+static struct quota_rule *find_rule(void *worker, enum quota_owner owner, struct span name)
 {
-    const struct quota_view *view = quota_view_find(worker, owner, name);
+    struct quota_view *view = quota_view_find(worker, owner, name);
     return view ? &view->rule : NULL;
 }
 

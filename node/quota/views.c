@@ -34,6 +34,7 @@ static struct quota_account *account_hold(struct quota_service *q, struct span i
     struct quota_account *a = map_get_bytes(&q->accounts, id);
     if (!a) {
         a = mem_zalloc(sizeof(*a) + q->config.workers * sizeof(struct quota_part));
+        rate_queue_init(&a->meter.queue);
         map_put_bytes(&q->accounts, id, a);
     }
     a->holders++;
@@ -45,6 +46,7 @@ static void account_release(struct quota_service *q, struct span id, struct quot
 {
     pthread_mutex_lock(&q->mutex);
     if (--a->holders == 0) {
+        rate_queue_deinit(&a->meter.queue);
         free(map_remove_bytes(&q->accounts, id));
     }
     pthread_mutex_unlock(&q->mutex);
@@ -94,6 +96,7 @@ static struct quota_view *view_create(struct quota_worker *w, const struct broke
     view->id = id_of((uint8_t *)(view + 1), quota->owner, name);
     view->account = account_hold(w->service, view->id);
     view->rule.meter = &view->account->meter;
+    quota_waits_init(&view->rule.waits, w->sessions);
     map_put_bytes(&w->views, view->id, view);
     return view;
 }
@@ -123,7 +126,7 @@ static void follow_quota(void *worker, const struct broker_quota *quota)
     follow_rates(w, view);
     // Every worker does this, because one that has learnt of the change later has charged at the old rate.
     for (enum rate_unit unit = 0; view->rule.rates_version != rates_version && unit < RATE_UNITS; unit++) {
-        rate_forgive(&view->rule.meter->buckets[unit], quota_now(w));
+        rate_forgive(&view->rule.meter->queue.buckets[unit], quota_now(w));
     }
     follow_verdict(view);
     w->storage_views += quota_limits_storage(quota);
@@ -134,6 +137,7 @@ static void view_free(struct quota_worker *w, struct quota_view *view)
     if (view->state.level != QUOTA_WITHIN) {
         quota_tell_cleared(w->service, view);
     }
+    assert(view->rule.waits.count == 0);
     quota_walk_forget(w, view);
     account_release(w->service, view->id, view->account);
     free(view);

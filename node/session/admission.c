@@ -1,67 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// Admits publishes under quotas (admission.h).
-//
-// A publish that is ahead of a rate has paid already and waits on a timer. A publisher has at most one such
-// publish, so waiting publishers take turns without a list that the workers would have to share. At a high
-// rate the bucket gains many messages between two timers, and the first to wake would take them all. So while
-// others wait and the bucket is nearly empty, a publisher gets only its share of the time that it has waited.
-#include "node/base/minmax.h"
-#include "node/base/units.h"
-#include "node/session/service.h"
+// The life of a gate, and holding its publisher while its vhost is full (admission.h).
+#include "node/session/admission_parts.h"
 #include <stdlib.h>
-
-static const uint64_t CONTENDED_NS = 20 * NS_PER_MS;  // A bucket with less than this is nearly empty.
-static const uint64_t YIELD_NS = NS_PER_MS;           // The wait of a publisher that has used its share.
-
-enum admission_state {
-    IDLE,
-    BLOCKED,    // A request waits for its vhost.
-    THROTTLED,  // A request waits for `timer`.
-};
-
-struct admission_gate {
-    struct list link;          // admissions.all
-    struct list changed_link;  // admissions.changed
-    struct session_service *service;
-    struct session *session;  // May be NULL.
-    struct span names[QUOTA_OWNERS];
-    const struct quota_rule *rules[QUOTA_OWNERS];  // Either may be NULL.
-    uint64_t rates_versions[QUOTA_OWNERS];         // Of those rules; 0 for NULL.
-    enum admission_state state;
-    bool was_held, was_rejecting;  // As the session was last told.
-    bool must_resume;              // A wait has been ended outside the turn.
-    bool has_paid;                 // For `paid`, which is a request that has not been granted yet.
-    uint64_t paid[RATE_UNITS];
-    uint64_t share_ns;  // What it may still take while others wait.
-
-    // While it is THROTTLED.
-    struct timer timer;
-    struct quota_meter *awaited;
-    uint64_t since_ns, until_ns;
-
-    void (*resume)(void *ctx);
-    void *ctx;
-};
 
 static void add(_Atomic uint64_t *counter, uint64_t amount)
 {
     atomic_fetch_add_explicit(counter, amount, memory_order_relaxed);
 }
 
-static uint64_t now_of(const struct admission_gate *a)
-{
-    return clock_mono_ns(a->service->config.clock);
-}
-
-static void move(struct admission_gate *a, enum admission_state next)
-{
-    assert((a->state == IDLE) != (next == IDLE));
-    assert((a->awaited != NULL) == (next == THROTTLED));
-    a->state = next;
-}
-
-const struct quota_rule *session_service_quota_rule(struct session_service *s, enum quota_owner owner,
-                                                    struct span name)
+struct quota_rule *session_service_quota_rule(struct session_service *s, enum quota_owner owner,
+                                              struct span name)
 {
     const struct quota_source *source = &s->admissions.source;
     return source->find ? source->find(source->ctx, owner, name) : NULL;
@@ -69,8 +17,9 @@ const struct quota_rule *session_service_quota_rule(struct session_service *s, e
 
 struct admission_status admission_status_of(const struct admission_gate *a)
 {
-    struct admission_status status = {.is_blocked = a->state == BLOCKED,
-                                      .is_throttled = a->state == THROTTLED};
+    struct admission_status status = {.is_blocked = a->is_blocked,
+                                      .is_throttled = admission_step_waits(a->intake) ||
+                                                      admission_step_waits(a->payment)};
     const struct quota_rule *rule = a->rules[QUOTA_OF_VHOST];
     if (rule) {
         const bool has_consumer = a->session && a->session->consumers > 0;
@@ -81,173 +30,24 @@ struct admission_status admission_status_of(const struct admission_gate *a)
     return status;
 }
 
-// ---- rates ----
-
-static bool has_rates(const struct admission_gate *a)
-{
-    for (enum quota_owner owner = 0; owner < QUOTA_OWNERS; owner++) {
-        const struct quota_rule *rule = a->rules[owner];
-        if (rule && (rule->rates[RATE_MESSAGES] > 0 || rule->rates[RATE_BYTES] > 0)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-// What the tightest of the buckets has answered.
-struct payment {
-    int64_t wait_ns;  // As rate_take returns it.
-    uint64_t cost_ns;
-    struct quota_meter *meter;  // NULL if no rate applies.
-};
-
-static struct payment pay(struct admission_gate *a, const uint64_t amounts[RATE_UNITS], uint64_t now)
-{
-    struct payment tightest = {0};
-    for (enum quota_owner owner = 0; owner < QUOTA_OWNERS; owner++) {
-        const struct quota_rule *rule = a->rules[owner];
-        for (enum rate_unit unit = 0; rule && unit < RATE_UNITS; unit++) {
-            if (rule->rates[unit] == 0) {
-                continue;
-            }
-            const uint64_t cost_ns = rate_cost_ns(amounts[unit], rule->rates[unit]);
-            const int64_t wait_ns = rate_take(&rule->meter->buckets[unit], cost_ns, now);
-            add(&rule->meter->shared_published[unit], amounts[unit]);
-            if (!tightest.meter || wait_ns > tightest.wait_ns) {
-                tightest = (struct payment){wait_ns, cost_ns, rule->meter};
-            }
-        }
-    }
-    return tightest;
-}
-
-static void refund_to(const struct admission_gate *a, const struct quota_rule *rule)
-{
-    for (enum rate_unit unit = 0; rule && unit < RATE_UNITS; unit++) {
-        if (rule->rates[unit] > 0) {
-            rate_refund(&rule->meter->buckets[unit], rate_cost_ns(a->paid[unit], rule->rates[unit]));
-        }
-    }
-}
-
-// Returns 0 if the publisher may go on.
-static uint64_t wait_after(struct admission_gate *a, const struct payment *p)
-{
-    if (p->wait_ns > 0) {
-        return (uint64_t)p->wait_ns;
-    }
-    if (!p->meter || (uint64_t)-p->wait_ns >= CONTENDED_NS ||
-        atomic_load_explicit(&p->meter->shared_waiting, memory_order_relaxed) == 0) {
-        return 0;
-    }
-    if (p->cost_ns > a->share_ns) {
-        return YIELD_NS;
-    }
-    a->share_ns -= p->cost_ns;
-    return 0;
-}
-
-static void begin_wait(struct admission_gate *a, struct quota_meter *meter, uint64_t now, uint64_t until_ns)
-{
-    a->awaited = meter;
-    a->since_ns = now;
-    a->until_ns = until_ns;
-    atomic_fetch_add_explicit(&meter->shared_waiting, 1, memory_order_relaxed);
-    timer_set(&a->service->admissions.timers, &a->timer, until_ns);
-    move(a, THROTTLED);
-}
-
-static void end_wait(struct admission_gate *a)
-{
-    if (a->state == THROTTLED) {
-        const uint64_t waited_ns = now_of(a) - a->since_ns;
-        const uint32_t waiting =
-            atomic_fetch_sub_explicit(&a->awaited->shared_waiting, 1, memory_order_relaxed);
-        assert(waiting > 0);
-        add(&a->awaited->shared_throttled_ns, waited_ns);
-        a->share_ns = min_u64(waited_ns / waiting, CONTENDED_NS);
-        a->awaited = NULL;
-        timer_cancel(&a->service->admissions.timers, &a->timer);
-    }
-    if (a->state != IDLE) {
-        move(a, IDLE);
-    }
-}
-
-static void on_timer(struct timer *t)
-{
-    struct admission_gate *a = container_of(t, struct admission_gate, timer);
-    end_wait(a);
-    a->resume(a->ctx);
-}
-
-// Returns false if the publisher must wait.
-static bool pay_or_wait(struct admission_gate *a, const uint64_t amounts[RATE_UNITS])
-{
-    if (!has_rates(a)) {
-        return true;
-    }
-    const uint64_t now = now_of(a);
-    const struct payment payment = pay(a, amounts, now);
-    const uint64_t wait_ns = wait_after(a, &payment);
-    if (wait_ns > 0) {
-        end_wait(a);
-        begin_wait(a, payment.meter, now, now + wait_ns);
-    }
-    return wait_ns == 0;
-}
-
 enum admission_verdict admission_ask(struct admission_gate *a, const struct admission_request *request,
                                      void (*resume)(void *ctx), void *ctx)
 {
     a->resume = resume;
     a->ctx = ctx;
-    if (a->state != IDLE) {
-        return a->state == BLOCKED ? ADMISSION_BLOCKED : ADMISSION_THROTTLED;
-    }
     const struct admission_status status = admission_status_of(a);
-    if (status.is_held && !request->is_held_by_protocol && !(status.rejects && request->can_be_refused)) {
-        move(a, BLOCKED);
+    a->is_blocked =
+        status.is_held && !request->is_held_by_protocol && !(status.rejects && request->can_be_refused);
+    if (a->is_blocked) {
         return ADMISSION_BLOCKED;
     }
-    if (a->has_paid) {
-        a->has_paid = false;
-        return ADMISSION_GRANTED;
-    }
-    a->paid[RATE_MESSAGES] = request->messages;
-    a->paid[RATE_BYTES] = request->bytes;
-    a->has_paid = !pay_or_wait(a, a->paid);
-    return a->has_paid ? ADMISSION_THROTTLED : ADMISSION_GRANTED;
-}
-
-void admission_charge(struct admission_gate *a, uint64_t messages, uint64_t bytes)
-{
-    if (has_rates(a)) {
-        pay(a, (const uint64_t[RATE_UNITS]){[RATE_MESSAGES] = messages, [RATE_BYTES] = bytes}, now_of(a));
-    }
-}
-
-void admission_charge_and_wait(struct admission_gate *a, uint64_t messages, uint64_t bytes,
-                               void (*resume)(void *ctx), void *ctx)
-{
-    a->resume = resume;
-    a->ctx = ctx;
-    pay_or_wait(a, (const uint64_t[RATE_UNITS]){[RATE_MESSAGES] = messages, [RATE_BYTES] = bytes});
+    return admission_may_read(a, request->unread_bytes) ? ADMISSION_GRANTED : ADMISSION_THROTTLED;
 }
 
 void admission_cancel(struct admission_gate *a)
 {
-    end_wait(a);
-    for (enum quota_owner owner = 0; a->has_paid && owner < QUOTA_OWNERS; owner++) {
-        refund_to(a, a->rules[owner]);
-    }
-    a->has_paid = a->must_resume = false;
-}
-
-uint64_t admission_wait_ms(const struct admission_gate *a)
-{
-    const uint64_t now = now_of(a);
-    return a->state == THROTTLED && a->until_ns > now ? (a->until_ns - now) / NS_PER_MS : 0;
+    admission_leave_rates(a);
+    a->is_blocked = a->must_resume = false;
 }
 
 void admission_count_refused(struct admission_gate *a, uint64_t messages)
@@ -263,8 +63,8 @@ static void note_change(struct admission_gate *a)
     const struct admission_status status = admission_status_of(a);
     const bool is_news =
         status.is_held != a->was_held || (status.is_held && status.rejects != a->was_rejecting);
-    if (a->state == BLOCKED && (is_news || !status.is_held)) {
-        end_wait(a);
+    if (a->is_blocked && (is_news || !status.is_held)) {
+        a->is_blocked = false;
         a->must_resume = true;
     }
     if ((is_news || a->must_resume) && list_is_empty(&a->changed_link)) {
@@ -275,20 +75,15 @@ static void note_change(struct admission_gate *a)
 // A request that waits is made again under new rates. node/quota has forgiven the debts of the changed ones.
 static void follow_rules(struct admission_gate *a)
 {
-    bool is_unchanged[QUOTA_OWNERS];
     for (enum quota_owner owner = 0; owner < QUOTA_OWNERS; owner++) {
-        a->rules[owner] = session_service_quota_rule(a->service, owner, a->names[owner]);
-        const uint64_t version = a->rules[owner] ? a->rules[owner]->rates_version : 0;
-        is_unchanged[owner] = version == a->rates_versions[owner];
-        a->rates_versions[owner] = version;
-    }
-    if (!is_unchanged[QUOTA_OF_VHOST] || !is_unchanged[QUOTA_OF_USER]) {
-        for (enum quota_owner owner = 0; a->has_paid && owner < QUOTA_OWNERS; owner++) {
-            refund_to(a, is_unchanged[owner] ? a->rules[owner] : NULL);
+        struct quota_rule *rule = session_service_quota_rule(a->service, owner, a->names[owner]);
+        const uint64_t version = rule ? rule->rates_version : 0;
+        if (version != a->rates_versions[owner]) {
+            a->must_resume |= admission_is_throttled(a);
+            admission_leave_rates(a);
         }
-        a->has_paid = false;
-        a->must_resume |= a->state != IDLE;
-        end_wait(a);
+        a->rules[owner] = rule;
+        a->rates_versions[owner] = version;
     }
     note_change(a);
 }
@@ -397,7 +192,7 @@ void admissions_turn(struct session_service *s, uint64_t now_ns)
     for (struct list *item; (item = list_pop(&s->admissions.changed));) {
         tell_change(list_entry(item, struct admission_gate, changed_link));
     }
-    timer_heap_fire(&s->admissions.timers, now_ns, on_timer);
+    timer_heap_fire(&s->admissions.timers, now_ns, admission_poll_rates);
 }
 
 uint64_t admissions_next(const struct admissions *all)

@@ -140,6 +140,9 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
     if (immediate < route->count) {
         buf_deinit(&properties);
     }
+    if (p->paid_bytes > 0) {
+        publisher_track_payment(p, route);
+    }
     if (route->count == 0) {
         publisher_note_outcomes(p);
     }
@@ -156,6 +159,9 @@ enum publish_status publisher_publish(struct publisher *p, const struct publicat
         struct queue_publish message = m->message;
         result->routed = publisher_route_destinations(&route);
         result->number = publisher_send(p, &route, &message, NULL);
+    } else if (p->paid_bytes > 0) {
+        publisher_refund(p, p->paid_bytes);
+        p->paid_bytes = 0;
     }
     return status;
 }

@@ -64,6 +64,9 @@ struct publish_result {
 // number is used and `error` is filled in. A full publisher still accepts messages; its owner should pause.
 MUST_USE enum publish_status publisher_publish(struct publisher *p, const struct publication *m,
                                                struct publish_result *result, struct session_error *error);
+// The message that is sent next has been charged to the rates with this size (admission.h), and is refunded
+// if nobody takes it. 0 takes that back.
+void publisher_note_payment(struct publisher *p, uint64_t bytes);
 // Takes the next number for a message that the quota of the session's vhost refuses (admission_refuses), and
 // has `confirmed` report it as rejected.
 uint64_t publisher_refuse(struct publisher *p);

@@ -19,6 +19,7 @@ struct publisher {
     struct history_vhost *history;  // Held once `has_published` is set.
     bool is_sharing;  // Its routes lead over the worker's sessions (publisher_shared.h). It never ends.
     struct shared_sender sender;
+    uint64_t paid_bytes;  // See publisher_note_payment.
 
     struct confirms confirms;
     struct buf outcomes;  // struct confirm: taken from `confirms` and being reported.
@@ -65,3 +66,12 @@ void publisher_queues_drop(struct publisher *p);
 // Closes and frees what was put off.
 void publisher_queues_turn(struct session_service *s);
 extern const struct publisher_extension publisher_plain;
+
+// publisher_refund.c
+void publisher_refund(const struct publisher *p, uint64_t bytes);
+// Clears `paid_bytes`. Returns what is to be refunded if no queue of the route stores the message.
+uint64_t publisher_take_payment(struct publisher *p, const struct publisher_route *route);
+// Takes the payment of a message that has just been handed to the publisher's own sessions.
+void publisher_track_payment(struct publisher *p, const struct publisher_route *route);
+// The publishes up to that sequence number have an outcome.
+void publisher_settle_payments(struct publisher_queue *pq, uint64_t through, bool is_rejected);

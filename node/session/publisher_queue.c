@@ -61,6 +61,7 @@ static void free_if_unused(struct publisher_queue *pq)
     list_remove(&pq->dying_link);
     list_remove(&pq->awaiting_link);
     free((void *)pq->name.ptr);
+    publisher_settle_payments(pq, UINT64_MAX, false);
     deque_deinit(&pq->numbers);
     free(pq);
 }
@@ -152,6 +153,9 @@ static void settle_next(struct publisher_queue *pq, bool is_rejected)
     pq->settled++;
     pq->is_stuck = false;
     pq->progress_at = 0;
+    if (pq->paid_copies.count > 0) {
+        publisher_settle_payments(pq, pq->settled, is_rejected);
+    }
     if (number != 0) {
         publisher_queue_answer(pq, number, is_rejected);
     }

@@ -29,9 +29,10 @@ struct publisher_queue {
     struct queue_session *session;  // NULL once it is closed.
     uint64_t group;
     enum queue_type type;
-    struct span name;      // Owned.
-    struct deque numbers;  // uint64_t: the confirm number of each publish without an outcome; 0 for none.
-    uint32_t holds;        // The owner's references, such as consumers and unacknowledged deliveries.
+    struct span name;          // Owned.
+    struct deque numbers;      // uint64_t: the confirm number of each publish without an outcome; 0 for none.
+    struct deque paid_copies;  // Those of them that a rate has been charged for (publisher_refund.c).
+    uint32_t holds;            // The owner's references, such as consumers and unacknowledged deliveries.
     uint64_t settled, published;  // Sequence numbers of the session: with an outcome, and handed in.
     bool is_ended;                // The session was ended by the queue's side.
     bool is_deleted;              // It ended because the queue was deleted.

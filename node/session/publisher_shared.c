@@ -43,6 +43,7 @@ struct outcome {
     struct publisher *publisher;
     uint64_t number;      // For the confirm; 0: none.
     uint64_t copy_bytes;  // What each copy adds to shared_sender.bytes.
+    uint64_t paid_bytes;  // To be refunded to the rates; 0 once a queue has stored it.
     uint32_t open;        // Copies without an answer, and one more until all are made.
     bool is_rejected;
 };
@@ -88,6 +89,9 @@ static void outcome_release(struct outcome *o)
         confirms_settle(&p->confirms, o->number, o->is_rejected);
         publisher_note_outcomes(p);
     }
+    if (o->paid_bytes > 0) {
+        publisher_refund(p, o->paid_bytes);
+    }
     free(o);
     if (--p->sender.open > 0) {
         return;
@@ -108,6 +112,8 @@ void shared_copy_settled(uint64_t token, const struct publisher_queue *refuser)
     if (refuser) {
         o->is_rejected = true;
         publisher_tell_refused(o->publisher, o->number, refuser);
+    } else {
+        o->paid_bytes = 0;
     }
     o->publisher->sender.bytes -= o->copy_bytes;
     o->publisher->sender.copies--;
@@ -392,6 +398,9 @@ void shared_send(struct publisher *p, const struct publisher_route *route, struc
     struct outcome *o = mem_alloc(sizeof(*o));
     *o = (struct outcome){
         .publisher = p, .number = number, .copy_bytes = content_bytes(m) + COPY_OVERHEAD_BYTES, .open = 1};
+    if (p->paid_bytes > 0) {
+        o->paid_bytes = publisher_take_payment(p, route);
+    }
     p->service->shared.senders += p->sender.open++ == 0;
     struct progress progress = {.outcome = o,
                                 .route = route->shared,

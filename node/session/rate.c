@@ -31,6 +31,16 @@ static bool replace(struct rate_bucket *b, uint64_t *seen, uint64_t next)
     return is_done;
 }
 
+static int64_t wait_for(uint64_t missing_ns, uint64_t cost_ns)
+{
+    return (int64_t)(missing_ns + min_u64(cost_ns, BURST_NS)) - (int64_t)BURST_NS;
+}
+
+int64_t rate_wait(const struct rate_bucket *b, uint64_t cost_ns, uint64_t now_ns)
+{
+    return wait_for(max_u64(load(b), now_ns) - now_ns, cost_ns);
+}
+
 int64_t rate_take(struct rate_bucket *b, uint64_t cost_ns, uint64_t now_ns)
 {
     assert(cost_ns <= DEBT_MAX_NS);
@@ -38,7 +48,7 @@ int64_t rate_take(struct rate_bucket *b, uint64_t cost_ns, uint64_t now_ns)
     do {
         missing_ns = max_u64(full_at, now_ns) - now_ns;
     } while (!replace(b, &full_at, now_ns + min_u64(missing_ns + cost_ns, DEBT_MAX_NS)));
-    return (int64_t)(missing_ns + min_u64(cost_ns, BURST_NS)) - (int64_t)BURST_NS;
+    return wait_for(missing_ns, cost_ns);
 }
 
 void rate_refund(struct rate_bucket *b, uint64_t cost_ns)

@@ -2,8 +2,7 @@
 // The publish rates of one vhost or user, which all workers of a node share without a lock.
 //
 // Each rate is a bucket that holds one second's worth, and is stored as the time at which it is full again.
-// A publish always takes its cost at once, and learns how long it must wait for it. So publishes go in the
-// order in which they asked, whichever worker they are on.
+// rate_queue.h decides whose turn it is to take from it.
 //
 // Thread: any. All accesses are relaxed, because no other memory depends on these numbers.
 #pragma once
@@ -21,6 +20,8 @@ uint64_t rate_cost_ns(uint64_t amount, uint64_t per_second);
 // Takes the cost. A positive result is the time to wait. Otherwise it is minus what is left in the bucket.
 // A cost of over a second only waits for a full bucket, and those that follow wait for the rest.
 int64_t rate_take(struct rate_bucket *b, uint64_t cost_ns, uint64_t now_ns);
+// What rate_take would return now.
+int64_t rate_wait(const struct rate_bucket *b, uint64_t cost_ns, uint64_t now_ns);
 // Returns the cost of a publish that has not happened.
 void rate_refund(struct rate_bucket *b, uint64_t cost_ns);
 // Forgets what is owed beyond an empty bucket. That is for a change of the rate.

@@ -181,8 +181,9 @@ struct session {
     uint32_t consumers;                // Subscriptions that have started.
     uint32_t channels;                 // Counted by session_channel_add.
     bool is_logged_in, is_open;
-    bool is_closing;   // protocol->close was called.
-    bool has_expired;  // That was because the credentials expired.
+    bool may_own_queues;  // It has declared an exclusive queue since topology_release.
+    bool is_closing;      // protocol->close was called.
+    bool has_expired;     // That was because the credentials expired.
 };
 
 // Registers the session. `peer` is copied.

@@ -245,6 +245,7 @@ void topology_queue_declare(struct topology_call *call, struct session *session,
     if (!v) {
         return;
     }
+    session->may_own_queues |= d.is_exclusive;
     d.connection = session->id;
     struct topology_request *request = call->request;
     if (call->awaits_nodes) {
@@ -478,6 +479,7 @@ void topology_await_auto_delete(struct topology_call *call, struct session *sess
 bool topology_release(struct topology_call *call, struct session *session, topology_done_fn *done)
 {
     struct topology_request *request = call ? begin(call, session, done) : NULL;
+    session->may_own_queues = false;
     if (broker_connection_closed(broker_of(session), session->id, call ? succeeded : NULL, request)) {
         return call != NULL;
     }

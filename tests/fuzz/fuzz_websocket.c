@@ -6,8 +6,8 @@
 #include "node/connection/client.h"
 #include "node/connection/websocket.h"
 #include "node/net/client_socket.h"
-#include "node/session/session.h"
 #include "tests/fuzz/fuzz_main.h"
+#include "tests/unit/node/no_session.h"
 
 static const char UPGRADE[] = "GET /ws HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
                               "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: a, b\r\nOrigin: null\r\n"
@@ -21,12 +21,6 @@ struct echo {
 };
 
 static struct connection_set connections;
-
-// These connections have no session.
-uint32_t session_service_alarms(const struct session_service *s)
-{
-    abort();
-}
 
 static size_t frame_size(struct connection *c, struct span input)
 {

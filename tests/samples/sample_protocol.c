@@ -309,10 +309,16 @@ static bool take_frame(struct connection *conn, struct span line)
         connection_pause(conn, PAUSE_ALARM, is_alarm);
         return false;
     }
-    const struct admission_request request = {.messages = 1, .bytes = line.len};
+    const struct admission_request request = {0};
     if (connection_needs_admission(conn) && span_starts_with(line, "PUT") &&
         connection_admit(conn, &request) != ADMISSION_GRANTED) {
         return false;
+    }
+    if (c->publisher && connection_has_rates(conn) && span_starts_with(line, "PUT")) {
+        if (!connection_pay(conn, 1, line.len)) {
+            return false;
+        }
+        publisher_note_payment(c->publisher, line.len);  // The publisher refunds a line that it refuses.
     }
     handle(c, sample_take(&line, '\n'));
     return true;

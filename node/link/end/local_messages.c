@@ -252,6 +252,11 @@ static void on_rate_allows(void *ctx)
     end_wake(l->end);
 }
 
+static bool has_rates(const struct local_end *l)
+{
+    return l->session.admission && admission_has_rates(l->session.admission);
+}
+
 void local_send(struct local_end *l, const struct local_publish *p)
 {
     const struct link_message *m = &p->message;
@@ -263,6 +268,9 @@ void local_send(struct local_end *l, const struct local_publish *p)
         return;
     }
     publication.message.skips_deduplication = m->may_be_returning;
+    if (has_rates(l)) {
+        publisher_note_payment(l->publisher, m->header.len + m->body.len);
+    }
     if (publisher_publish(l->publisher, &publication, &result, &error) != PUBLISH_OK) {
         end_fail(l->end, error.code, "%s", error.text);
         return;
@@ -300,13 +308,17 @@ void local_publish(void *driver, const struct link_message *m, uint64_t number, 
     }
     const struct local_publish p = {.message = *m, .number = number, .is_mandatory = is_mandatory};
     const uint64_t barrier = route_barrier_begin(l->session.service);
-    if (barrier == 0 && list_is_empty(&l->waiting)) {
-        local_send(l, &p);
-    } else if (may_publish(l, m)) {
-        local_waiting_add(l, &p, barrier);
+    const bool must_wait = barrier != 0 || !list_is_empty(&l->waiting);
+    if ((must_wait || has_rates(l)) && !may_publish(l, m)) {
+        return;
     }
-    if (l->session.admission && !end_has_failed(l->end)) {
+    if (has_rates(l)) {
         admission_charge_and_wait(l->session.admission, 1, m->header.len + m->body.len, on_rate_allows, l);
+    }
+    if (must_wait) {
+        local_waiting_add(l, &p, barrier);
+    } else {
+        local_send(l, &p);
     }
 }
 

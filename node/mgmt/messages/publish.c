@@ -8,7 +8,7 @@
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/messages/properties.h"
 #include "node/session/admission.h"
-#include "node/session/publisher.h"
+#include "node/session/publisher_queue.h"
 #include "node/session/route_barrier.h"
 #include <stdlib.h>
 
@@ -47,7 +47,10 @@ static void on_timeout(void *ctx)
     end(p);
 }
 
-static void send_message(struct mgmt_request *r, struct client_message *message)
+static bool admit(struct mgmt_request *r, uint64_t bytes, struct admission_gate **held);
+
+static void send_message(struct mgmt_request *r, struct client_message *message,
+                         struct admission_gate **admission)
 {
     struct session_service *sessions = r->mgmt->config.sessions(r->mgmt->config.ctx, 0);
     message->user = request_principal(r);
@@ -60,10 +63,10 @@ static void send_message(struct mgmt_request *r, struct client_message *message)
                                                               .confirmed = on_confirmed,
                                                               .ctx = p});
     struct publication publication;
-    struct publish_result result;
+    struct publisher_route route;
     struct session_error error;
     if (!publication_prepare(sessions, message, &publication, &error) ||
-        publisher_publish(p->publisher, &publication, &result, &error) != PUBLISH_OK) {
+        publisher_route(p->publisher, &publication, &route, &error) != PUBLISH_OK) {
         const enum rc cause = error.code == REPLY_NOT_FOUND        ? RC_NOT_FOUND
                               : error.code == REPLY_ACCESS_REFUSED ? RC_DENIED
                                                                    : RC_INVALID;
@@ -73,7 +76,16 @@ static void send_message(struct mgmt_request *r, struct client_message *message)
         end(p);
         return;
     }
-    p->is_routed = result.routed > 0;
+    if (*admission) {
+        const uint64_t bytes = message->properties.len + message->body.len;
+        if (!admit(r, bytes, admission)) {
+            end(p);
+            return;
+        }
+        publisher_note_payment(p->publisher, bytes);
+    }
+    p->is_routed = publisher_route_is_routed(&route);
+    publisher_send(p->publisher, &route, &publication.message, NULL);
     mgmt_after(r->mgmt, request_left_ms(r), on_timeout, p, &p->timer);
 }
 
@@ -145,24 +157,24 @@ static void refuse_for_quota(struct mgmt_request *r, struct admission_gate *a)
 }
 
 // False: the request has been answered, or it will be run again and `*held` has been taken for that.
-static bool admit(struct mgmt_request *r, const struct client_message *m, struct admission_gate **held)
+static bool admit(struct mgmt_request *r, uint64_t bytes, struct admission_gate **held)
 {
-    if (!*held) {
-        return true;
+    if (admission_is_held(*held)) {
+        refuse_for_quota(r, *held);
+        return false;
     }
     struct throttled *t = mem_alloc(sizeof(*t));
     *t = (struct throttled){r, *held};
-    const struct admission_request request = {.messages = 1, .bytes = m->properties.len + m->body.len};
-    const enum admission_verdict verdict = admission_ask(t->admission, &request, on_rate_allows, t);
-    if (verdict == ADMISSION_THROTTLED && admission_wait_ms(t->admission) < request_left_ms(r) / 2) {
+    const bool has_paid = admission_pay(t->admission, 1, bytes, on_rate_allows, t);
+    if (!has_paid && admission_wait_ms(t->admission) < request_left_ms(r) / 2) {
         *held = NULL;
         return false;
     }
-    if (verdict != ADMISSION_GRANTED) {
+    if (!has_paid) {
         refuse_for_quota(r, t->admission);
     }
     free(t);
-    return verdict == ADMISSION_GRANTED;
+    return has_paid;
 }
 
 // ---- the request ----
@@ -189,8 +201,8 @@ static void publish_message(struct mgmt_request *r, struct admission_gate *admis
                                          .body = buf_span(&payload),
                                          .properties_max =
                                              message_properties_max(r->mgmt->config.settings->frame_max)};
-        if (check_sizes(&r->mgmt->config, &message, &why) && admit(r, &message, &admission)) {
-            send_message(r, &message);
+        if (check_sizes(&r->mgmt->config, &message, &why)) {
+            send_message(r, &message, &admission);
         }
     }
     if (why.len > 0) {

@@ -127,6 +127,7 @@ struct channel {
     struct list link;             // connection.channel_list, or amqp09.graves
     struct list ready_link;       // amqp09.ready
     struct list held_link;        // connection.held
+    struct list throttled_link;   // connection.throttled
     struct amqp09_client *connection;
     uint64_t serial;  // Unique in the worker: numbers are reused, serials are not.
     uint16_t number;
@@ -360,6 +361,7 @@ void channel_nack(struct channel *ch, const struct amqp_basic_nack *m);
 void channel_reject(struct channel *ch, const struct amqp_basic_reject *m);
 // The connection's remaining output will never be written. The deliveries in it go back without a count.
 void channel_return_unsent(struct channel *ch);
+void channel_return_all(struct channel *ch);  // Ends the consumers of a client that has gone, and requeues.
 void channel_recover(struct channel *ch, bool is_requeue, uint32_t method);
 
 // ---- channel_topology.c -------------------------------------------------------------------------
@@ -388,6 +390,7 @@ bool channel_awaits_node(struct operation *op);
 void channel_tx_select(struct channel *ch);
 void channel_tx_commit(struct channel *ch);
 void channel_tx_rollback(struct channel *ch);
+void channel_tx_note_payment(struct channel *ch, uint64_t bytes);  // It is refunded unless there is a commit.
 void channel_tx_free(struct channel *ch);
 // Buffers a routed publish / a settle until commit.
 void channel_tx_publish(struct channel *ch, const struct client_message *m, const struct publisher_route *route,
@@ -405,3 +408,9 @@ MUST_USE bool channel_waits_for_access(struct channel *ch, uint32_t method);
 void channel_end_access_wait(struct operation *op);  // Accepts any operation that has its channel.
 void channel_method(struct channel *ch, struct span payload);
 void channel_publish_again(struct channel *ch);
+
+// channel_rate.c
+// Charges the rates for the complete message. If it returns false, the channel must keep the message, and
+// channel_publish_again follows.
+MUST_USE bool channel_pay(struct channel *ch, uint64_t bytes);
+void channel_leave_rate(struct channel *ch);

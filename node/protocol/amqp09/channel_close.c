@@ -39,6 +39,7 @@ static void end_work(struct channel *ch)
     if (amqp09_is_peer_gone(ch->connection)) {
         channel_return_unsent(ch);
     }
+    channel_leave_rate(ch);
     channel_content_drop(ch);
     channel_consumers_free(ch);
     channel_reply_end(ch);

@@ -387,6 +387,10 @@ static void complete(struct channel *ch, struct span body, bool is_last_try)
         return;
     }
     const bool is_unroutable = !publisher_route_is_routed(&route);
+    if (connection_has_rates(&ch->connection->conn) && !channel_pay(ch, in.properties.len + body.len)) {
+        keep(ch, body);
+        return;
+    }
     const bool is_returned = is_unroutable && ch->publish.mandatory;
     channel_count_own(ch, METRIC_PUBLISH, 1);
     if (is_unroutable && !is_returned) {

@@ -70,6 +70,10 @@ static void settle_tags(struct channel *ch, uint64_t tag, bool is_multiple, enum
     if (tag == 0 && is_multiple) {
         tag = UINT64_MAX;  // All; none is fine too.
     } else if (!unacked_has(&ch->unacked, tag)) {
+        if (ch->connection->conn.has_released && !ch->tx) {
+            connection_stop_output(&ch->connection->conn);  // A close-ok would say that this has taken effect.
+            return;
+        }
         channel_fail(ch, REPLY_PRECONDITION_FAILED, method, "unknown delivery tag %llu",
                      (unsigned long long)tag);
         return;
@@ -131,6 +135,18 @@ void channel_return_unsent(struct channel *ch)
         }
     }
     run_end(&r);
+}
+
+void channel_return_all(struct channel *ch)
+{
+    struct consumer *k;
+    for (uint32_t pos = 0; (k = map_next(&ch->consumers, &pos, NULL, NULL));) {
+        channel_consumer_revoke(ch, k);
+    }
+    if (amqp09_is_peer_gone(ch->connection)) {
+        channel_return_unsent(ch);
+    }
+    settle_tags(ch, 0, true, QUEUE_RETURN, 0);
 }
 
 void channel_recover(struct channel *ch, bool is_requeue, uint32_t method)

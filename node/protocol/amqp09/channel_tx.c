@@ -21,6 +21,7 @@ struct transaction {
     uint32_t shared_count, shared_cap;
     uint64_t copied_bytes;            // What the commit copies into the channel's own sessions beyond one copy.
     uint64_t charged;                 // To BUDGET_TRANSACTIONS.
+    uint64_t paid_count, paid_bytes;  // Of the messages that the publish rates have been charged for.
     uint32_t awaited_count;  // The commit has settled, and the queues of so many `settles` are held and to be awaited.
     bool is_rejected;  // A queue has refused a message of the commit under way.
 };
@@ -35,6 +36,33 @@ static void release_shared(struct channel *ch)
     budget_set(ch->connection->budget, BUDGET_TRANSACTIONS, &tx->charged, 0);
 }
 
+void channel_tx_note_payment(struct channel *ch, uint64_t bytes)
+{
+    ch->tx->paid_count++;
+    ch->tx->paid_bytes += bytes;
+}
+
+static void refund_unpublished(struct channel *ch)
+{
+    struct transaction *tx = ch->tx;
+    if (tx->paid_count > 0) {
+        connection_refund(&ch->connection->conn, tx->paid_count, tx->paid_bytes);
+    }
+    tx->paid_count = tx->paid_bytes = 0;
+}
+
+// From here on it is the publisher that refunds a message which no queue takes.
+static void pass_on_payment(struct channel *ch, uint64_t bytes)
+{
+    struct transaction *tx = ch->tx;
+    if (tx->paid_count > 0) {
+        bytes = bytes < tx->paid_bytes ? bytes : tx->paid_bytes;
+        tx->paid_count--;
+        tx->paid_bytes -= bytes;
+        publisher_note_payment(ch->publisher, bytes);
+    }
+}
+
 void channel_tx_free(struct channel *ch)
 {
     struct transaction *tx = ch->tx;
@@ -42,6 +70,7 @@ void channel_tx_free(struct channel *ch)
         return;
     }
     release_shared(ch);
+    refund_unpublished(ch);
     free(tx->shared);
     buf_deinit(&tx->messages);
     free(tx->settles);
@@ -241,6 +270,7 @@ static void publish_next(struct channel *ch, struct reader *r, uint32_t *own_at)
     if (is_returned) {
         channel_return(ch, in.exchange, in.routing_key, m.message.header, in.body);
     } else {
+        pass_on_payment(ch, in.properties.len + in.body.len);
         publisher_send(ch->publisher, &route, &m.message, NULL);
     }
 }
@@ -272,6 +302,7 @@ static void forget_publishes(struct channel *ch)
 {
     struct transaction *tx = ch->tx;
     release_shared(ch);
+    refund_unpublished(ch);
     tx->copied_bytes = 0;
     for (uint32_t i = 0; i < tx->queues_count; i++) {
         publisher_queue_release(tx->queues[i], 1);

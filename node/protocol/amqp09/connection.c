@@ -455,6 +455,9 @@ struct amqp09_client *amqp09_client_create(struct amqp09 *s, const struct connec
                                               .close = amqp09_close_for,
                                               .detached = destroy,
                                               .handled = handled,
+                                              .run = amqp09_retry_throttled,
+                                              .is_awaited = amqp09_holds_messages,
+                                              .release = amqp09_release_early,
                                               .room_changed = amqp09_room_changed,
                                               .taken = amqp09_taken,
                                               .hangup_wait_ms = amqp09_hangup_wait_ms};
@@ -470,6 +473,7 @@ struct amqp09_client *amqp09_client_create(struct amqp09 *s, const struct connec
     c->frame_max = s->config.initial_frame_max != 0 ? s->config.initial_frame_max : INITIAL_FRAME_MAX;
     c->payload_max = c->frame_max;
     list_init(&c->held);
+    list_init(&c->throttled);
     list_init(&c->channel_list);
     map_init_u64(&c->channels);
     list_add_tail(&s->connections, &c->link);

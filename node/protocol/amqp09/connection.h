@@ -52,6 +52,7 @@ struct amqp09_client {
     uint32_t payload_max;  // Largest frame payload accepted now.
     uint32_t throttles;    // Reasons for PAUSE_FLOW: full sessions, too many waiting frames.
     bool has_much_waiting; // The frames behind its channels' operations count in `throttles`.
+    struct list throttled; // channel.throttled_link: the first one has the place in the rate's queue.
     struct list held;      // channel.held_link: contents that point into the input being parsed.
 
     struct taken_mark *marks;  // Ring.
@@ -131,6 +132,8 @@ void amqp09_forget_channel(struct amqp09_client *c, struct channel *ch);
 void amqp09_note_publish(struct amqp09_client *c);
 // Asks the quotas about the message whose content header this is. False: the frame must wait.
 MUST_USE bool amqp09_admit(struct amqp09_client *c, const struct amqp_frame *header);
+// The same for a channel whose waiting frames a rate has delayed, since the vhost may have filled meanwhile.
+MUST_USE bool amqp09_readmit(struct amqp09_client *c, const struct channel *ch);
 void amqp09_set_blocked(struct amqp09_client *c, uint32_t alarms);  // Alarms or quotas changed.
 const char *amqp09_state_name(const struct amqp09_client *c);
 // listing.c: the session's `describe`, `cursor_open` and `cursor_step`.
@@ -157,6 +160,9 @@ void amqp09_release(struct amqp09_client *c);
 // These are for struct connection_ops.
 void amqp09_close_for(struct connection *conn, enum connection_cause cause);
 uint32_t amqp09_hangup_wait_ms(const struct connection *conn);
+bool amqp09_holds_messages(const struct connection *conn);
+void amqp09_release_early(struct connection *conn);
+void amqp09_retry_throttled(struct connection *conn);  // In channel_rate.c.
 
 // connection_handshake.c: methods on channel 0 before the connection runs.
 void handshake_begin(struct amqp09_client *c);  // The header was ours: sends start.

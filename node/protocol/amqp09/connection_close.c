@@ -159,17 +159,43 @@ void amqp09_leave(struct amqp09_client *c)
 
 // ---- ends that the connection asks for ----------------------------------------------------------
 
-// Whether other clients could be waiting for this connection to end.
-static bool holds_messages(const struct amqp09_client *c)
+static bool holds_messages(const struct channel *ch)
 {
-    list_each(item, &c->channel_list)
+    uint64_t publishes, acks;
+    channel_tx_counts(ch, &publishes, &acks);
+    return ch->unacked.count > 0 || acks > 0 || map_count(&ch->consumers) > 0;
+}
+
+// Whether other clients could be waiting for this connection to end.
+bool amqp09_holds_messages(const struct connection *conn)
+{
+    list_each(item, &amqp09_client_of(conn)->channel_list)
     {
-        const struct channel *ch = list_entry(item, struct channel, link);
-        if (ch->unacked.count > 0 || map_count(&ch->consumers) > 0) {
+        if (holds_messages(list_entry(item, struct channel, link))) {
             return true;
         }
     }
     return false;
+}
+
+// A transaction must not be committed without its acknowledgements.
+void amqp09_release_early(struct connection *conn)
+{
+    struct amqp09_client *c = amqp09_client_of(conn);
+    list_each(item, &c->channel_list)
+    {
+        struct channel *ch = list_entry(item, struct channel, link);
+        if (!channel_is_open(ch) || !holds_messages(ch)) {
+            continue;
+        }
+        if (ch->tx) {
+            channel_fail(ch, REPLY_PRECONDITION_FAILED, 0,
+                         "the client has gone while its transaction was held back");
+        } else {
+            channel_return_all(ch);
+        }
+    }
+    topology_release(NULL, &c->session, NULL);
 }
 
 // A pause for the queues is short, and the rest of the input is read after it. An alarm may last for hours, a
@@ -179,7 +205,7 @@ uint32_t amqp09_hangup_wait_ms(const struct connection *conn)
     if (conn->pauses & (PAUSE_ALARM | PAUSE_QUOTA | PAUSE_OUTPUT | PAUSE_LOGIN)) {
         return 0;
     }
-    return holds_messages(amqp09_client_of(conn)) ? CONSUMER_HANGUP_MS : CONNECTION_STALL_MS;
+    return amqp09_holds_messages(conn) ? CONSUMER_HANGUP_MS : CONNECTION_STALL_MS;
 }
 
 static void on_hangup(struct amqp09_client *c)
@@ -187,7 +213,11 @@ static void on_hangup(struct amqp09_client *c)
     if (c->state == AMQP09_RUNNING) {
         log_warning("connection %s: client unexpectedly closed TCP connection", c->session.name);
         connection_stop_output(&c->conn);
-        amqp09_leave(c);
+        if (c->conn.pauses & PAUSE_RATE) {  // It has had no turn in all the time that it may wait.
+            amqp09_close_socket(c, false);
+        } else {
+            amqp09_leave(c);
+        }
     } else if (c->state != AMQP09_LEAVING) {  // One that is leaving may still be waiting for close-ok.
         amqp09_close_socket(c, false);
     }
@@ -195,6 +225,10 @@ static void on_hangup(struct amqp09_client *c)
 
 static void on_timeout(struct amqp09_client *c)
 {
+    if (c->state == AMQP09_LEAVING && c->conn.peer == PEER_PRESENT && !list_is_empty(&c->throttled)) {
+        amqp09_note_progress(c);  // A rate may take any time.
+        return;
+    }
     if (c->state == AMQP09_LEAVING) {
         amqp09_fail(c, REPLY_INTERNAL_ERROR, AMQP_CONNECTION_CLOSE_ID,
                     "what was sent before the close could not be completed in time");

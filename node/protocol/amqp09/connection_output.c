@@ -140,17 +140,28 @@ bool amqp09_admit(struct amqp09_client *c, const struct amqp_frame *header)
 {
     const struct channel *ch = c->state == AMQP09_RUNNING ? amqp09_channel(c, header->channel) : NULL;
     struct content_header h;
-    if (!ch || content_header_read(header->payload, &h) != RC_OK ||
+    if (!ch || ch->state == CHANNEL_FAILING || ch->state == CHANNEL_CLOSING ||
+        content_header_read(header->payload, &h) != RC_OK ||
         h.body_size > c->service->config.max_message_size) {
         return true;  // It is not going to be published.
     }
     const struct admission_request request = {
-        .messages = 1, .bytes = h.properties.len + h.body_size, .can_be_refused = ch->is_confirming || ch->tx};
+        .unread_bytes = h.properties.len + h.body_size, .can_be_refused = ch->is_confirming || ch->tx};
     const enum admission_verdict verdict = connection_admit(&c->conn, &request);
     if (verdict == ADMISSION_BLOCKED) {
         tell_blocked(c, admission_status_of(c->session.admission).reason);
     }
     return verdict == ADMISSION_GRANTED;
+}
+
+bool amqp09_readmit(struct amqp09_client *c, const struct channel *ch)
+{
+    if (ch->waiting.len == 0 || c->state != AMQP09_RUNNING ||
+        connection_readmit(&c->conn, ch->is_confirming || ch->tx)) {
+        return true;
+    }
+    tell_blocked(c, admission_status_of(c->session.admission).reason);
+    return false;
 }
 
 void amqp09_set_blocked(struct amqp09_client *c, uint32_t alarms)

@@ -141,6 +141,7 @@ struct amqp10_session {
     uint32_t remote_outgoing_window;  // As last announced. It is only listed.
     struct amqp10_traffic received;
     uint64_t alarm_bytes;  // Of the transfers that it has taken during the present alarm.
+    bool has_management;   // It has had a management link, so no alarm closes its window.
     struct topology_call node_wait;
     struct buf parked;  // The frame that waits for a queue's node, and those behind it.
     struct list parked_link;
@@ -211,7 +212,8 @@ struct amqp10_link {
     uint32_t incoming_id;
     uint32_t accepted_first, accepted_count;  // Delivery ids that are yet to be reported.
     bool is_receiving, is_incoming_settled, is_full;
-    bool is_queue_deleted;  // It is detached once its messages have their outcomes.
+    bool is_credit_withheld;  // The client is told that it has none, but `credit` is still honoured.
+    bool is_queue_deleted;    // It is detached once its messages have their outcomes.
     struct list partial_link, watched_link;
 
     // To the client.
@@ -321,7 +323,9 @@ bool amqp10_on_session_frame(struct amqp10_client *c, const struct amqp10_frame 
 struct amqp10_writer amqp10_session_frame(struct amqp10_session *s, enum amqp10_code code);
 void amqp10_send_flow(struct amqp10_session *s, const struct amqp10_link *l, bool is_drained);
 uint32_t amqp10_announced_window(const struct amqp10_session *s);
-void amqp10_session_open_window(struct amqp10_session *s);
+bool amqp10_is_blocked(const struct amqp10_session *s);  // By an alarm or a quota.
+// Tells the client its window and its credit, after `has_management` or amqp10_is_blocked may have changed.
+void amqp10_session_announce(struct amqp10_session *s);
 bool amqp10_session_finish(struct amqp10_session *s);  // amqp10_link_finish for all its links.
 void amqp10_session_stop(struct amqp10_session *s);
 void amqp10_session_fail(struct amqp10_session *s, const char *condition, const char *text);

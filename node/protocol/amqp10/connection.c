@@ -4,6 +4,7 @@
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/base/moves.h"
+#include "node/connection/admit.h"
 #include "node/connection/client.h"
 #include "node/protocol/amqp10/client.h"
 
@@ -59,6 +60,8 @@ void amqp10_move(struct amqp10_client *c, enum amqp10_state next)
     topology_abandon(&c->call);
     if (was_running) {
         release(c);
+        connection_pause(&c->conn, PAUSE_ALARM, false);
+        connection_cancel_admission(&c->conn);
     }
     check_invariants(c);
 }
@@ -349,6 +352,16 @@ static void hung_up(struct connection *conn)
     amqp10_update_pauses(amqp10_client_of(conn));
 }
 
+static void release_early(struct connection *conn)
+{
+    struct amqp10_client *c = amqp10_client_of(conn);
+    struct amqp10_link *l;
+    for (uint32_t pos = 0; (l = map_next(&c->consumers, &pos, NULL, NULL));) {
+        amqp10_link_fail(l, "amqp:link:detach-forced", connection_cause_text(CAUSE_HANGUP));
+    }
+    topology_release(NULL, &c->session, NULL);
+}
+
 static uint32_t hangup_wait_ms(const struct connection *conn)
 {
     if (map_count(&amqp10_client_of(conn)->consumers) == 0) {
@@ -407,6 +420,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
                                               .room_changed = room_changed,
                                               .taken = taken,
                                               .hung_up = hung_up,
+                                              .release = release_early,
                                               .hangup_wait_ms = hangup_wait_ms,
                                               .deadline = deadline,
                                               .tick = tick,

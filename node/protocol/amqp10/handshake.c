@@ -298,10 +298,10 @@ static void alarms_changed(struct session *session, uint32_t alarms)
     struct amqp10_session *s;
     for (uint32_t pos = 0; (s = map_next(&client_of(session)->sessions, &pos, NULL, NULL));) {
         if (!amqp10_is_ended(s)) {
-            amqp10_session_open_window(s);
-            amqp10_send_flow(s, NULL, false);
+            amqp10_session_announce(s);
         }
     }
+    connection_pause(&client_of(session)->conn, PAUSE_ALARM, false);
     connection_wake(&client_of(session)->conn);
 }
 

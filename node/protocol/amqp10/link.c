@@ -407,6 +407,11 @@ static bool start(struct amqp10_link *l, struct amqp10_attach *r)
     }
     if (l->node == AMQP10_NODE_MANAGEMENT) {
         amqp10_management_pair(l);
+        const bool is_first = !l->session->has_management;
+        l->session->has_management = true;
+        if (is_first && amqp10_is_blocked(l->session)) {
+            amqp10_session_announce(l->session);
+        }
     } else if (!l->is_consumer) {
         amqp10_publish_start(l);
     }

@@ -58,8 +58,13 @@ void amqp10_publish_run(struct amqp10_link *l)
         l->publisher ? amqp10_allowance(l->session->client, &l->received, CREDIT_MIN) : MANAGEMENT_CREDIT;
     const bool has_room = l->publisher ? !l->is_full && publisher_unconfirmed(l->publisher) < UNCONFIRMED_MAX
                                        : !l->pair || l->pair->unsent_count == 0;
-    if (l->credit <= most / 2 && has_room) {
+    const bool was_withheld = l->is_credit_withheld;
+    l->is_credit_withheld = l->publisher && l->session->has_management && amqp10_is_blocked(l->session);
+    const bool is_renewed = l->credit <= most / 2 && (has_room || was_withheld) && !l->is_credit_withheld;
+    if (is_renewed) {
         l->credit = most;
+    }
+    if (is_renewed || l->is_credit_withheld != was_withheld) {
         amqp10_send_flow(l->session, l, false);
     }
 }
@@ -261,7 +266,22 @@ static void on_unroutable(struct amqp10_link *l)
     }
 }
 
-// Returns false if it must be called again after a read barrier.
+// Returns false if the message waits for a rate. One that is going to be refused pays nothing.
+static bool pay(struct amqp10_link *l, const struct publication *m, size_t bytes)
+{
+    struct publisher_route route;
+    struct session_error error;
+    if (publisher_route(l->publisher, m, &route, &error) != PUBLISH_OK) {
+        return true;
+    }
+    if (!connection_pay(&l->session->client->conn, 1, bytes)) {
+        return false;
+    }
+    publisher_note_payment(l->publisher, bytes);
+    return true;
+}
+
+// Returns false if it must be called again after a wait.
 static bool publish(struct amqp10_link *l, struct span message)
 {
     struct amqp10_client *c = l->session->client;
@@ -287,6 +307,9 @@ static bool publish(struct amqp10_link *l, struct span message)
     struct publish_result result;
     const bool is_prepared =
         publication_prepare_encoded(c->service->sessions, MESSAGE_AMQP10, &in, &publication, &error);
+    if (is_prepared && connection_has_rates(&c->conn) && !pay(l, &publication, message.len)) {
+        return false;
+    }
     const enum publish_status status =
         is_prepared ? publisher_publish(l->publisher, &publication, &result, &error) : PUBLISH_REFUSED;
     if (status == PUBLISH_REFUSED && error.code == REPLY_ACCESS_REFUSED && amqp10_awaits_access(c)) {
@@ -366,16 +389,15 @@ static bool admit(struct amqp10_link *l, const struct amqp10_frame *f)
     if (!connection_needs_admission(conn) || !l->publisher) {
         return true;
     }
-    if (l->is_receiving) {
-        connection_charge_frame(conn, f->payload.len);
-        return true;
-    }
+    // No frame states the message's size, so the one that makes it large asks whether the rest may be read.
+    const size_t bytes = l->message.len + f->payload.len;
+    const bool may_become_large =
+        l->message.len < ADMISSION_LARGE_BYTES && amqp10_uint(&f->body, TRANSFER_MORE);
     const bool is_settled = l->mode == AMQP10_SETTLED || amqp10_uint(&f->body, TRANSFER_SETTLED) != 0;
-    const struct admission_request request = {.messages = 1,
-                                              .bytes = f->payload.len,
-                                              .can_be_refused = !is_settled,
-                                              .is_held_by_protocol =
-                                                  !admission_status_of(conn->session->admission).rejects};
+    const struct admission_request request = {
+        .unread_bytes = may_become_large ? bytes : 0,
+        .can_be_refused = !is_settled,
+        .is_held_by_protocol = l->is_receiving || !admission_status_of(conn->session->admission).rejects};
     return connection_admit(conn, &request) == ADMISSION_GRANTED;
 }
 

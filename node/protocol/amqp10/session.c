@@ -8,17 +8,23 @@
 enum { WINDOW_MIN = 400, ALARM_BYTES_MAX = WINDOW_MIN * AMQP10_FRAME_MAX };
 
 // A quota that blocks the connection counts as an alarm.
-static bool has_alarm(const struct amqp10_session *s)
+bool amqp10_is_blocked(const struct amqp10_session *s)
 {
     return session_service_alarms(s->client->service->sessions) != 0 ||
            admission_blocks(s->client->session.admission);
+}
+
+// Management requests need the window too, so the senders beside them are stopped by their credit instead.
+static bool is_window_closed(const struct amqp10_session *s)
+{
+    return amqp10_is_blocked(s) && !s->has_management;
 }
 
 // During an alarm the client is told that the window is closed. What is left of it is still honoured, because
 // those transfers may be on their way.
 uint32_t amqp10_announced_window(const struct amqp10_session *s)
 {
-    return has_alarm(s) ? 0 : s->incoming_window;
+    return is_window_closed(s) ? 0 : s->incoming_window;
 }
 
 static uint32_t full_window(const struct amqp10_session *s)
@@ -27,12 +33,26 @@ static uint32_t full_window(const struct amqp10_session *s)
 }
 
 // The window never shrinks, because the client may have used it already.
-void amqp10_session_open_window(struct amqp10_session *s)
+static void open_window(struct amqp10_session *s)
 {
-    if (!has_alarm(s)) {
+    if (!is_window_closed(s)) {
         s->incoming_window = s->incoming_window > full_window(s) ? s->incoming_window : full_window(s);
+    }
+}
+
+void amqp10_session_announce(struct amqp10_session *s)
+{
+    if (!amqp10_is_blocked(s)) {
         s->alarm_bytes = 0;
     }
+    open_window(s);
+    struct amqp10_link *l;
+    for (uint32_t pos = 0; s->has_management && (l = map_next(&s->links, &pos, NULL, NULL));) {
+        if (l->publisher) {
+            amqp10_publish_run(l);
+        }
+    }
+    amqp10_send_flow(s, NULL, false);
 }
 
 struct amqp10_writer amqp10_session_frame(struct amqp10_session *s, enum amqp10_code code)
@@ -50,7 +70,7 @@ void amqp10_send_flow(struct amqp10_session *s, const struct amqp10_link *l, boo
     if (l) {
         amqp10_add_number(&w, AMQP10_UINT, l->handle);
         amqp10_add_number(&w, AMQP10_UINT, l->delivery_count);
-        amqp10_add_number(&w, AMQP10_UINT, l->credit);
+        amqp10_add_number(&w, AMQP10_UINT, l->is_credit_withheld ? 0 : l->credit);
         amqp10_add_number(&w, AMQP10_UINT, l->available);
         amqp10_add_flag(&w, is_drained);
     }
@@ -160,7 +180,7 @@ static void on_begin(struct amqp10_client *c, uint16_t channel, const struct amq
     s->remote_outgoing_window = amqp10_uint(begin, BEGIN_OUTGOING_WINDOW);
     map_init_u64(&s->links);
     map_init_u64(&s->unsettled);
-    amqp10_session_open_window(s);
+    open_window(s);
     struct amqp10_writer w = amqp10_session_frame(s, AMQP10_BEGIN);
     amqp10_add_number(&w, AMQP10_USHORT, channel);
     amqp10_add_number(&w, AMQP10_UINT, s->next_outgoing);
@@ -202,16 +222,25 @@ static void on_flow(struct amqp10_session *s, const struct amqp10_composite *flo
     }
 }
 
+// Whether a sender has used up what was on its way when it was stopped. The limit on bytes is for a window
+// that has grown with small frames, and is now used for large ones.
+static bool must_wait_for_alarm(const struct amqp10_link *l)
+{
+    return l->session->alarm_bytes >= ALARM_BYTES_MAX ||
+           (l->is_credit_withheld && l->credit == 0 && !l->is_receiving);
+}
+
 static bool on_transfer(struct amqp10_session *s, const struct amqp10_frame *f)
 {
     if (s->incoming_window == 0) {
         amqp10_session_fail(s, "amqp:session:window-violation", "the incoming window is closed");
         return true;
     }
-    if (s->alarm_bytes >= ALARM_BYTES_MAX) {
-        return false;  // The window has grown with small frames, and is now used for large ones.
-    }
     struct amqp10_link *l = find_link(s, amqp10_uint(&f->body, TRANSFER_HANDLE));
+    if (l && l->publisher && must_wait_for_alarm(l)) {
+        connection_pause(&s->client->conn, PAUSE_ALARM, amqp10_is_blocked(s));
+        return false;
+    }
     if (l && l->is_consumer) {
         amqp10_link_fail(l, AMQP10_ILLEGAL_STATE, "a receiver cannot send a transfer");
     } else if (l && !amqp10_is_detached(l) && !amqp10_on_transfer(l, f)) {
@@ -220,10 +249,11 @@ static bool on_transfer(struct amqp10_session *s, const struct amqp10_frame *f)
     s->next_incoming++;
     s->incoming_window--;
     amqp10_traffic_add(&s->received, f->payload.len);
-    if (has_alarm(s)) {
+    if (amqp10_is_blocked(s)) {
         s->alarm_bytes += f->payload.len;
-    } else if (s->incoming_window <= full_window(s) / 2 && !amqp10_is_ended(s)) {
-        amqp10_session_open_window(s);
+    }
+    if (s->incoming_window <= full_window(s) / 2 && !amqp10_is_ended(s) && !is_window_closed(s)) {
+        open_window(s);
         amqp10_send_flow(s, NULL, false);
     }
     return true;

@@ -116,6 +116,11 @@ struct mqtt_client {
     uint8_t close_reason;
     uint64_t closed_at_ns;
 
+    // held.c
+    uint64_t looked_bytes;   // Of conn.received_bytes, those that have been searched for these two.
+    uint32_t pings_ahead;    // So many of the next PINGREQ packets have been answered.
+    bool has_goodbye_ahead;  // The waiting input has a DISCONNECT that withdraws the will.
+
     // connect.c
     struct mqtt_request *request;  // The CONNECT, SUBSCRIBE or UNSUBSCRIBE that is being handled.
     char *id;                      // The client id.
@@ -157,6 +162,7 @@ struct mqtt_client {
     struct buf allowed_topic;  // The user may publish to it while permissions have `allowed_version`.
     uint64_t allowed_version;
     uint64_t held_since_ns;   // When the next PUBLISH began to wait for the metadata store, or 0.
+    uint32_t paid_bytes;      // What the rates have been charged for the next PUBLISH, or 0.
     uint32_t stored_packets;  // So many of the next PUBLISH packets are stored, if they are to be retained.
     bool is_publisher_full;
 
@@ -352,6 +358,7 @@ bool mqtt_receipts_are_in_doubt(struct span stored);
 void mqtt_receipts_count_doubts(struct map *in_doubt, struct span stored, int sign);
 bool mqtt_is_in_doubt(void *service, const uint64_t fingerprint[2]);  // For struct session_relay.
 // Closes the connection if a PUBLISH has waited too long for a majority.
+void mqtt_publish_refund(struct mqtt_client *c);  // The next PUBLISH is not going to be routed.
 void mqtt_publish_turn(struct mqtt_client *c);
 MUST_USE bool mqtt_handle_pubrel(struct mqtt_client *c, uint16_t id);
 void mqtt_acks_send(struct mqtt_client *c);
@@ -496,3 +503,9 @@ void mqtt_flights_forget_source(struct mqtt_client *c, const struct mqtt_source 
 void mqtt_flights_put(const struct mqtt_client *c, struct buf *to);
 void mqtt_flights_load(struct mqtt_client *c, struct span stored);
 void mqtt_flights_deinit(struct mqtt_client *c);
+
+// held.c. These are for struct connection_ops.
+void mqtt_look_ahead(struct connection *conn, struct span input);
+void mqtt_put_probe(struct connection *conn);
+bool mqtt_has_will_due(const struct connection *conn);
+void mqtt_release_early(struct connection *conn);

@@ -106,8 +106,8 @@ static size_t frame_size(struct connection *conn, struct span input)
         mqtt_close(c, MQTT_TOO_LARGE, "a packet other than PUBLISH is larger than 1 MiB");
     } else if (connection_needs_admission(conn) && input.ptr[0] >> 4 == MQTT_PUBLISH) {
         const bool has_qos = (input.ptr[0] & 6) != 0;
-        const struct admission_request request = {
-            .messages = 1, .bytes = size, .can_be_refused = c->version == MQTT_5 && has_qos};
+        const struct admission_request request = {.unread_bytes = size > input.len ? size : 0,
+                                                  .can_be_refused = c->version == MQTT_5 && has_qos};
         connection_admit(conn, &request);
     }
     return size;
@@ -150,9 +150,13 @@ static bool on_frame(struct connection *conn, struct span bytes)
     } else if (p.type == MQTT_PUBREL) {
         return mqtt_handle_pubrel(c, p.id);
     } else if (p.type == MQTT_SUBSCRIBE || p.type == MQTT_UNSUBSCRIBE) {
-        start_request(c, bytes, mqtt_handle_filters);
+        if (!conn->has_released) {  // Otherwise the client has gone, and its consumers have ended.
+            start_request(c, bytes, mqtt_handle_filters);
+        }
     } else if (p.type == MQTT_DISCONNECT) {
         mqtt_disconnect(c, &p);
+    } else if (p.type == MQTT_PINGREQ && c->pings_ahead > 0) {
+        c->pings_ahead--;
     } else if (p.type == MQTT_PINGREQ) {
         mqtt_put_pingresp(&conn->out);
         mqtt_replied(c);
@@ -230,6 +234,10 @@ static const struct connection_ops OPS = {.frame_size = frame_size,
                                           .handled = on_handled,
                                           .room_changed = on_room_changed,
                                           .taken = on_taken,
+                                          .heartbeat = mqtt_put_probe,
+                                          .is_awaited = mqtt_has_will_due,
+                                          .release = mqtt_release_early,
+                                          .look_ahead = mqtt_look_ahead,
                                           .frames_per_turn = PACKETS_PER_TURN,
                                           .read_ahead_bytes = 1,  // It is read while no packet waits.
                                           .large_frame_bytes = LARGE_PACKET_BYTES,

@@ -42,7 +42,10 @@ void mqtt_close(struct mqtt_client *c, enum mqtt_reason reason, const char *why)
         mqtt_round_cancel(c->service, &c->request->round);
         mqtt_resume(c, RC_OK);
     }
-    if (!c->was_accepted) {
+    mqtt_publish_refund(c);
+    const bool is_at_fault =
+        reason != MQTT_SUCCESS && reason != MQTT_TAKEN_OVER && reason != MQTT_SHUTTING_DOWN;
+    if (!c->was_accepted || (c->has_goodbye_ahead && !is_at_fault)) {
         c->will.len = 0;
     }
     c->close_reason = (uint8_t)reason;

@@ -9,6 +9,7 @@
 // is gone from the record.
 #include "node/base/escape.h"
 #include "node/base/log.h"
+#include "node/connection/admit.h"
 #include "node/connection/routes.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/session/publisher_cut.h"
@@ -324,6 +325,9 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
     }
     struct publish_result result;
     struct session_error error;
+    if (c->session.admission) {  // A retained message has been stored, even if it has no route.
+        publisher_note_payment(c->publisher, p->is_retained ? 0 : c->paid_bytes);
+    }
     const enum rc rc = mqtt_route(s, c->session.vhost_name, c->publisher, m, &result, &error);
     if (rc == RC_DENIED && mqtt_must_wait(c, after_answer)) {
         return false;
@@ -332,6 +336,7 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
         mqtt_close(c, MQTT_NOT_ACCEPTED, error.text);
         return true;
     }
+    c->paid_bytes = 0;
     const bool is_wanted = result.routed > 0;
     metrics_client(c->metrics, METRIC_UNROUTABLE_DROPPED, !is_wanted);
     acknowledge(c, p, result.number, is_wanted ? MQTT_SUCCESS : MQTT_NO_SUBSCRIBERS);
@@ -485,6 +490,24 @@ static bool publish(struct mqtt_client *c, const struct mqtt_publish *p, const s
     return true;
 }
 
+// The packet may be handled several times after it has paid. Returns false if it waits for a rate.
+static bool pay(struct mqtt_client *c, const struct mqtt_publish *p, struct span topic)
+{
+    const size_t bytes = topic.len + p->properties.len + p->payload.len;
+    if (c->paid_bytes == 0 && connection_pay(&c->conn, 1, bytes)) {
+        c->paid_bytes = (uint32_t)bytes;
+    }
+    return c->paid_bytes > 0;
+}
+
+void mqtt_publish_refund(struct mqtt_client *c)
+{
+    if (c->paid_bytes > 0) {
+        connection_refund(&c->conn, 1, c->paid_bytes);
+        c->paid_bytes = 0;
+    }
+}
+
 static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, struct span topic,
                            struct span later_input)
 {
@@ -502,6 +525,9 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
         admission_count_refused(c->session.admission, 1);
         acknowledge(c, p, 0, MQTT_QUOTA_EXCEEDED);
         return true;
+    }
+    if (connection_has_rates(&c->conn) && !pay(c, p, topic)) {
+        return false;
     }
     if (p->qos == 2 && !receipt) {
         if (map_count(&c->receipts) >= MQTT_RECEIVE_MAX_OWN) {
@@ -544,6 +570,7 @@ static bool handle_admitted(struct mqtt_client *c, const struct mqtt_publish *p,
     } else if (!handle_checked(c, p, topic, later_input)) {
         return false;
     }
+    mqtt_publish_refund(c);
     c->serial++;
     c->stored_packets -= c->stored_packets > 0;
     return true;
@@ -564,7 +591,8 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
     if (mqtt_lease_holds(c) && may_route && handle_admitted(c, p, later_input)) {
         return true;
     }
-    if (c->wait != MQTT_BLOCKED) {  // An auth back end needs no majority, and has its own deadline.
+    // An auth back end needs no majority and has its own deadline, and a rate may take any time.
+    if (c->wait != MQTT_BLOCKED && !(c->conn.pauses & PAUSE_RATE)) {
         c->held_since_ns = held_since_ns != 0 ? held_since_ns : mqtt_now_ns(c->service);
     }
     return false;

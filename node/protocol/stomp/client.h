@@ -107,7 +107,6 @@ struct stomp_client {
     bool has_http_login;     // The login in CONNECT does not count.
     struct buf http_login;   // Until the login starts: the user and the password as str32, or nothing.
 
-    bool owes_body;          // The rates have admitted the present SEND before its length was known.
     struct stomp_scan scan;  // Of the frame at the front of the input.
     uint64_t handled_bytes;  // What had been received when frames were last handled.
 

@@ -40,6 +40,7 @@ void stomp_move(struct stomp_client *c, enum stomp_state next)
     c->state = next;
     if (next > STOMP_RUNNING) {
         topology_abandon(&c->call);
+        connection_cancel_admission(&c->conn);
         stomp_subscriptions_end(c, false);
     }
     check_invariants(c);
@@ -120,6 +121,13 @@ static void hung_up(struct connection *conn)
     stomp_update_pause(c);
 }
 
+static void release_early(struct connection *conn)
+{
+    struct stomp_client *c = stomp_client_of(conn);
+    stomp_subscriptions_end(c, false);
+    topology_release(NULL, &c->session, NULL);
+}
+
 static void taken(struct connection *conn, size_t bytes)
 {
     (void)bytes;
@@ -187,6 +195,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
                                               .room_changed = update_pause,
                                               .taken = taken,
                                               .hung_up = hung_up,
+                                              .release = release_early,
                                               .hangup_wait_ms = hangup_wait_ms,
                                               .deadline = deadline,
                                               .tick = tick,

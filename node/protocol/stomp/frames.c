@@ -78,6 +78,12 @@ static const struct command *find_command(struct span name)
     return NULL;
 }
 
+static bool is_about_subscription(const struct command *command)
+{
+    return command->handle == stomp_acknowledge || command->handle == stomp_subscribe ||
+           command->handle == stomp_unsubscribe;
+}
+
 static bool note_receipt(struct stomp_client *c, const struct stomp_frame *f)
 {
     const struct span id = stomp_header(f, "receipt");
@@ -115,6 +121,8 @@ static bool handle(struct stomp_client *c, struct span bytes)
     }
     if (command->joins_transactions && !is_committed && stomp_header(&f, "transaction").ptr) {
         stomp_transaction_add(c, &f, bytes);
+    } else if (c->conn.has_released && is_about_subscription(command)) {
+        connection_stop_output(&c->conn);  // A receipt would say that it has taken effect.
     } else if (!command->handle(c, &f)) {
         return false;
     }
@@ -147,12 +155,15 @@ static void admit(struct stomp_client *c, struct span input, size_t size)
         return;
     }
     const struct span head = span_of(input.ptr, c->scan.body_at);
-    const struct admission_request request = {.messages = 1,
-                                              .bytes = size > 0 ? size : head.len,
-                                              .can_be_refused = has_header(head, "\nreceipt:") ||
-                                                                has_header(head, "\ntransaction:")};
-    c->owes_body |= size == 0;
+    struct admission_request request = {.can_be_refused = has_header(head, "\nreceipt:") ||
+                                                          has_header(head, "\ntransaction:")};
+    if (size == 0 || size > input.len) {
+        request.unread_bytes = size > 0 ? size : input.len;
+    }
     connection_admit(&c->conn, &request);
+    if (size == 0 && input.len < ADMISSION_LARGE_BYTES) {
+        c->conn.is_admitted = false;  // It may still turn out to be large.
+    }
 }
 
 // The bytes between two frames count as a frame of their own.
@@ -215,10 +226,6 @@ bool stomp_on_frame(struct connection *conn, struct span bytes)
     if (c->committing && !run_commit(c)) {
         return false;
     }
-    if (c->owes_body && c->session.admission) {
-        admission_charge(c->session.admission, 0, bytes.len - c->scan.body_at);
-    }
-    c->owes_body = false;
     c->scan = (struct stomp_scan){0};
     return true;
 }

@@ -75,6 +75,13 @@ static bool publish(struct stomp_client *c, const struct client_message *in)
         c->receipts.published = publisher_refuse(c->publisher);
         return true;
     }
+    if (connection_has_rates(&c->conn)) {
+        const uint64_t bytes = in->properties.len + in->body.len;
+        if (!connection_pay(&c->conn, 1, bytes)) {
+            return false;
+        }
+        publisher_note_payment(c->publisher, bytes);
+    }
     if (!publisher_route_is_routed(&route)) {
         metrics_client(c->service->metrics, METRIC_UNROUTABLE_DROPPED, 1);
         history_vhost_count(c->session.history, HISTORY_DROP, 1);

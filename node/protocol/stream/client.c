@@ -155,7 +155,7 @@ static bool take_frame(struct connection *conn, struct span frame)
         return true;
     }
     dispatch(c, span_of(frame.ptr + STREAM_FRAME_SIZE_BYTES, frame.len - STREAM_FRAME_SIZE_BYTES));
-    if (c->wait > CLIENT_WAITS_FOR_ANSWER) {
+    if (c->wait > CLIENT_WAITS_FOR_ANSWER || (conn->pauses & PAUSE_RATE)) {
         return false;
     }
     c->request.has_barrier = false;
@@ -182,6 +182,11 @@ static void room_changed(struct connection *conn)
     if (connection_has_room(conn) && !list_is_empty(&client_of(conn)->deliverable)) {
         connection_wake(conn);
     }
+}
+
+static void release_early(struct connection *conn)
+{
+    subscriptions_drop(client_of(conn), 0);
 }
 
 // ---- waiting ----
@@ -341,6 +346,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
                                               .close = client_close_for,
                                               .detached = detached,
                                               .handled = handled,
+                                              .release = release_early,
                                               .room_changed = room_changed,
                                               .hangup_wait_ms = client_hangup_wait_ms,
                                               .deadline = client_deadline,

@@ -30,6 +30,7 @@ static void stop_work(struct stream_client *c)
         c->request.query = NULL;
     }
     topology_abandon(&c->call);
+    connection_cancel_admission(&c->conn);
     publishers_drop(c, 0);
     subscriptions_drop(c, 0);
     client_resume(c);
@@ -107,6 +108,9 @@ void client_refuse(struct stream_client *c, enum stream_code code)
 uint32_t client_hangup_wait_ms(const struct connection *conn)
 {
     const struct stream_client *c = client_of(conn);
+    if (conn->pauses & PAUSE_RATE) {
+        return CONNECTION_STALL_MS;
+    }
     const bool can_finish =
         c->state == CLIENT_OPEN && !(conn->pauses & (PAUSE_ALARM | PAUSE_QUOTA)) && conn->peer != PEER_GONE;
     return can_finish ? HANGUP_WAIT_MS : 0;

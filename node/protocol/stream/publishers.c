@@ -60,7 +60,7 @@ static bool can_be_refused(const struct client_publisher *p)
 
 void publishers_admit(struct stream_client *c, struct span input, size_t frame_bytes)
 {
-    enum { HEAD_BYTES = STREAM_FRAME_SIZE_BYTES + 2 + 2 + 1 + 4, ENTRY_BYTES_MIN = 8 + 4 };
+    enum { HEAD_BYTES = STREAM_FRAME_SIZE_BYTES + 2 + 2 + 1 + 4 };
     if (input.len < HEAD_BYTES || frame_bytes < HEAD_BYTES) {
         return;
     }
@@ -70,10 +70,8 @@ void publishers_admit(struct stream_client *c, struct span input, size_t frame_b
     reader_u16be(&r);  // The version.
     const struct client_publisher *p = map_get(&c->publishers, reader_u8(&r));
     if (key == STREAM_KEY_PUBLISH && p) {
-        const struct admission_request request = {
-            .messages = min_u64(reader_u32be(&r), frame_bytes / ENTRY_BYTES_MIN),
-            .bytes = frame_bytes - HEAD_BYTES,
-            .can_be_refused = can_be_refused(p)};
+        const struct admission_request request = {.unread_bytes = frame_bytes > input.len ? frame_bytes : 0,
+                                                  .can_be_refused = can_be_refused(p)};
         connection_admit(&c->conn, &request);
     }
 }
@@ -395,6 +393,10 @@ void handle_publish(struct stream_client *c, const struct stream_command *comman
         reject(c, command, r, command->messages.count, STREAM_CODE_PRECONDITION_FAILED);
         return;
     }
+    const bool has_rates = connection_has_rates(&c->conn);
+    if (has_rates && !connection_pay(&c->conn, command->messages.count, command->messages.bytes.len)) {
+        return;
+    }
     const uint32_t count = publish_valid(p, command, &r);
     if (p->shares_stream) {
         stream_publisher_flush(p->publisher);
@@ -409,6 +411,9 @@ void handle_publish(struct stream_client *c, const struct stream_command *comman
         log_warning(
             "connection %s: publisher %u sent a sub-batch whose count, size or compression is not valid",
             c->session.name, p->id);
+    }
+    if (refused > 0 && has_rates) {
+        connection_refund(&c->conn, refused, reader_left(&r));
     }
     p->errored += refused;
     reject(c, command, r, refused, STREAM_CODE_PRECONDITION_FAILED);

@@ -195,6 +195,11 @@ void world_socket_close(struct world_socket *s)
     watch(s);
 }
 
+void world_socket_kill(struct world_socket *s)
+{
+    leave(s, tcp_close);
+}
+
 void world_socket_reset(struct world_socket *s)
 {
     leave(s, tcp_abort);

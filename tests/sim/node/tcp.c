@@ -427,7 +427,13 @@ void tcp_close(struct tcp_socket *s)
 void tcp_vanish(struct tcp_socket *s)
 {
     disown(s, TCP_VANISHED);
+    s->vanished_at = s->world->sim.now;
     discard(&s->out);
+}
+
+uint64_t tcp_silent_ns(const struct tcp_socket *s)
+{
+    return s->peer && s->peer->owner == TCP_VANISHED ? s->world->sim.now - s->peer->vanished_at : 0;
 }
 
 void tcp_break(struct tcp_socket *s)

@@ -52,6 +52,8 @@ struct tcp_socket {
     bool is_sending;           // An event will transmit.
     uint64_t stalled_at;       // Since when the peer is unreachable, or 0.
     uint64_t user_timeout_ns;  // TCP_USER_TIMEOUT, or 0.
+    uint64_t vanished_at;
+    int keepalive_s;           // TCP_KEEPIDLE, which also stands for the interval, or 0 for the default.
     struct list link;          // In its machine's `sockets`, while it is owned.
     struct list backlog;       // A listener's head, or a connection's place in it.
     struct tcp_socket *older;  // All sockets of the run.
@@ -74,9 +76,10 @@ ssize_t tcp_receive(struct tcp_socket *s, void *to, size_t len, bool is_peek);
 int tcp_take_error(struct tcp_socket *s);
 void tcp_shutdown(struct tcp_socket *s);
 void tcp_close(struct tcp_socket *s);
-void tcp_abort(struct tcp_socket *s);   // Closes with a reset.
-void tcp_vanish(struct tcp_socket *s);  // Closes and tells nobody.
-void tcp_break(struct tcp_socket *s);   // Something on the way resets both ends.
+void tcp_abort(struct tcp_socket *s);                // Closes with a reset.
+void tcp_vanish(struct tcp_socket *s);               // Closes and tells nobody.
+void tcp_break(struct tcp_socket *s);                // Something on the way resets both ends.
+uint64_t tcp_silent_ns(const struct tcp_socket *s);  // Since the other end has vanished, or 0.
 
 // Watches for these events, and always for TCP_HANGUP and TCP_ERROR. A NULL watcher ends that.
 void tcp_watch(struct tcp_socket *s, struct tcp_watcher *watcher, unsigned interest, void *data);

@@ -157,10 +157,12 @@ void world_socket_set_reading(struct world_socket *s, bool is_on);
 // Half-closes after what was sent. The client still receives.
 void world_socket_shutdown(struct world_socket *s);
 
-// Each of these three frees the socket. No callback follows, and they may be called from one.
+// Each of these four frees the socket. No callback follows, and they may be called from one.
 // Closes after what was sent. As in TCP, bytes that the client has not read, or that arrive later, cause a
 // reset.
 void world_socket_close(struct world_socket *s);
+// The client's process dies. Its kernel closes after the bytes that it has taken, and the others are lost.
+void world_socket_kill(struct world_socket *s);
 void world_socket_reset(struct world_socket *s);  // What has not arrived yet may be lost.
 void world_socket_abandon(
     struct world_socket *s);  // The client's machine vanishes. The node is told nothing.

@@ -5,7 +5,7 @@
 #include "node/base/reader.h"
 #include "node/base/units.h"
 #include "node/connection/connection.h"
-#include "node/session/session.h"
+#include "tests/unit/node/no_session.h"
 #include "tests/unit/suite.h"
 
 // ---- fixture ----
@@ -27,13 +27,6 @@ static struct connection_ops ops;
 static struct budget budget;
 static uint64_t now_ns;
 static uint8_t filler[4 << 20];
-
-// These connections have no session.
-uint32_t session_service_alarms(const struct session_service *s)
-{
-    ck_abort();
-    return 0;
-}
 
 static struct client *client_of(const struct connection *conn)
 {
@@ -103,7 +96,7 @@ static uint64_t mono_ns(void *ctx)
 static void set_up(void)
 {
     static const struct clock CLOCK = {.mono_ns = mono_ns};
-    static const struct connection_io IO = {want_flush, set_reading, close_socket};
+    static const struct connection_io IO = {want_flush, set_reading, close_socket, NULL};
     ops = (struct connection_ops){.frame_size = frame_size,
                                   .frame = frame,
                                   .heartbeat = heartbeat,

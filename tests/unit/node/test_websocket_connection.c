@@ -137,7 +137,7 @@ START_TEST(a_client_that_a_quota_holds_need_not_read)
     }
     world_command(fixture.world, 1, world_request("set_quota", QUOTAS[_i], NULL), NULL, NULL);
     wait_ms(1000);
-    amqp09_publish(admin, "nobody", SMALL_BYTES);  // This uses up the rate for over an hour.
+    amqp09_publish(admin, "q", SMALL_BYTES);  // This uses up the rate for over an hour.
     world_socket_set_reading(p->socket, false);
     stomp_put_consume(p, "q");
     buf_printf(&p->out, "SEND\ndestination:/topic/nobody\nreceipt:1\n\n%c", 0);

@@ -230,6 +230,9 @@ int setsockopt(int fd, int level, int option, const void *value, socklen_t len)
     if (level == IPPROTO_TCP && option == TCP_USER_TIMEOUT) {
         s->user_timeout_ns = *(const unsigned *)value * NS_PER_MS;
     }
+    if (level == IPPROTO_TCP && option == TCP_KEEPIDLE) {
+        s->keepalive_s = *(const int *)value;
+    }
     if (level == SOL_SOCKET && option == SO_LINGER) {
         const struct linger *linger = value;
         s->resets_at_close = linger->l_onoff && linger->l_linger == 0;
@@ -250,9 +253,30 @@ int ioctl(int fd, unsigned long request, ...)
     return 0;
 }
 
+static int get_tcp_option(const struct tcp_socket *s, int option, void *value)
+{
+    const int keepalive_s = s->keepalive_s > 0 ? s->keepalive_s : 7200;
+    const uint32_t silent_ms = (uint32_t)(tcp_silent_ns(s) / NS_PER_MS);
+    if (option == TCP_KEEPIDLE || option == TCP_KEEPINTVL) {
+        *(int *)value = keepalive_s;
+    } else if (option == TCP_INFO) {
+        *(struct tcp_info *)value =
+            (struct tcp_info){.tcpi_retransmits = s->stalled_at != 0 ? 2 : 0,
+                              .tcpi_probes = (uint8_t)(silent_ms / 1000 / (uint32_t)keepalive_s),
+                              .tcpi_last_ack_recv = silent_ms,
+                              .tcpi_last_data_recv = silent_ms};
+    } else {
+        return fail(ENOPROTOOPT);
+    }
+    return 0;
+}
+
 int getsockopt(int fd, int level, int option, void *value, socklen_t *len)
 {
     (void)len;
+    if (level == IPPROTO_TCP) {
+        return get_tcp_option(descriptor_socket(fd), option, value);
+    }
     if (level != SOL_SOCKET || option != SO_ERROR) {
         return fail(ENOPROTOOPT);
     }

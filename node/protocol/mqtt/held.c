@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+// A client whose PUBLISH waits for an alarm, a quota or a rate (node/connection/limited.c).
+//
+// The server has no heartbeat of its own in MQTT, so the pings behind that packet are answered ahead of it.
+// A DISCONNECT there tells a client that has left in good order from one whose will is due.
+#include "node/base/log.h"
+#include "node/base/minmax.h"
+#include "node/protocol/mqtt/client.h"
+
+enum { UNREAD_CHECKS = 20 };  // How long a will waits for input that there is no memory to read.
+
+void mqtt_look_ahead(struct connection *conn, struct span input)
+{
+    struct mqtt_client *c = container_of(conn, struct mqtt_client, conn);
+    size_t seen = input.len - min_u64(conn->received_bytes - c->looked_bytes, input.len);
+    for (size_t size; !c->has_goodbye_ahead; seen += size) {
+        const struct span rest = span_of(input.ptr + seen, input.len - seen);
+        if (mqtt_packet_size(rest, &size) != RC_OK || size > rest.len) {
+            break;
+        }
+        struct mqtt_packet p;
+        if (rest.ptr[0] >> 4 == MQTT_PUBLISH ||
+            mqtt_packet_decode(span_of(rest.ptr, size), c->version, &p) != MQTT_SUCCESS) {
+            continue;
+        }
+        if (p.type == MQTT_PINGREQ) {
+            c->pings_ahead++;
+            mqtt_put_pingresp(&conn->out);
+            mqtt_replied(c);
+        } else if (p.type == MQTT_DISCONNECT && p.reason == MQTT_SUCCESS) {
+            c->has_goodbye_ahead = true;
+            connection_set_heartbeats(conn, 0, 0);
+        }
+    }
+    c->looked_bytes = conn->received_bytes - input.len + seen;
+}
+
+// It is sent only to a client with more waiting input than is read ahead, whose pings cannot be seen.
+void mqtt_put_probe(struct connection *conn)
+{
+    mqtt_put_pingresp(&conn->out);
+}
+
+bool mqtt_has_will_due(const struct connection *conn)
+{
+    const struct mqtt_client *c = container_of(conn, struct mqtt_client, conn);
+    return c->will.len > 0 && !c->has_goodbye_ahead;
+}
+
+// No message may follow the will, and the deliveries of a persistent session end only with its connection.
+void mqtt_release_early(struct connection *conn)
+{
+    struct mqtt_client *c = container_of(conn, struct mqtt_client, conn);
+    if (c->state != MQTT_OPEN) {
+        return;
+    }
+    struct mqtt_source *source;
+    for (uint32_t pos = 0; (source = map_next(&c->sources, &pos, NULL, NULL));) {
+        if (source->shared || !c->is_lasting) {
+            mqtt_source_end(source, QUEUE_END_DISCONNECTED, !c->is_lasting || c->expiry_s == 0);
+        }
+    }
+    if (!c->is_lasting) {
+        topology_release(NULL, &c->session, NULL);
+    }
+    const bool is_input_known = conn->peer >= PEER_ENDED || conn->departed_checks >= UNREAD_CHECKS;
+    if (is_input_known && !c->has_goodbye_ahead && (c->will.len > 0 || map_count(&c->sources) > 0)) {
+        log_warning("connection %s: closing: the client has gone without a DISCONNECT, so %zu bytes that "
+                    "were held back are dropped",
+                    c->session.name, connection_input_waiting(conn));
+        mqtt_close(c, MQTT_SUCCESS, NULL);
+    }
+}
