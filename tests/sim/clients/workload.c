@@ -71,7 +71,7 @@ const struct world_workload *world_workload_of(uint64_t seed)
         &links,           &devices,        &queues, &links,   &devices,
         &stuck_readers,   &pace,           &pace,   &groups,  &groups,
         &workload_reads,  &workload_reads, &quotas, &quotas,  &workload_upstreams,
-        &workload_expiry,
+        &workload_expiry, &workload_held,
     };
     return TURNS[seed % (sizeof(TURNS) / sizeof(TURNS[0]))];
 }

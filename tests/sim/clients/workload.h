@@ -14,7 +14,7 @@ void workload_pace(struct run *run);
 void workload_quotas(struct run *run);
 
 // These have clients of their own, and need no run.
-extern const struct world_workload workload_reads, workload_upstreams, workload_expiry;
+extern const struct world_workload workload_reads, workload_upstreams, workload_held, workload_expiry;
 
 // Forbids the faults that the world and run_aim_fault would inject at random.
 void workload_forbid_faults(struct run *run);
