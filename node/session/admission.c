@@ -20,6 +20,9 @@ struct admission_status admission_status_of(const struct admission_gate *a)
     struct admission_status status = {.is_blocked = a->is_blocked,
                                       .is_throttled = admission_step_waits(a->intake) ||
                                                       admission_step_waits(a->payment)};
+    if (a->payment == ADMISSION_PASSED && a->amounts[RATE_MESSAGES] > 0) {
+        status.is_throttled = true;  // The message has its turn, but waits until its publisher runs.
+    }
     const struct quota_rule *rule = a->rules[QUOTA_OF_VHOST];
     if (rule) {
         const bool has_consumer = a->session && a->session->consumers > 0;
