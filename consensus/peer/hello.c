@@ -42,6 +42,8 @@ void peer_hello_encode(struct buf *to, const struct peer_hello *h, bool is_chall
     m.store_id = pb_borrow(h->store_id, STORE_ID_BYTES);
     m.incarnation = h->incarnation;
     m.process_id = h->process_id;
+    m.progress_series = h->progress_series;
+    m.progress_count = h->progress_count;
     m.lane = h->lane;
     m.worker = h->worker;
     m.is_blank = h->is_blank;
@@ -72,6 +74,8 @@ static bool hello_take(const hello_pb *m, struct peer_hello *out)
         .node_id = m->node_id,
         .incarnation = m->incarnation,
         .process_id = m->process_id,
+        .progress_series = m->progress_series,
+        .progress_count = m->progress_count,
         .lane = m->lane,
         .worker = m->worker,
         .is_blank = m->is_blank,
@@ -164,6 +168,7 @@ void peer_beat_encode(struct buf *to, const struct peer_beat *b)
     m.number = b->number;
     m.echo = b->echo;
     m.worker_progress = b->worker_progress;
+    m.progress_count = b->progress_count;
     m.wal_age_ms = b->wal_age_ms;
     m.stream_age_ms = b->stream_age_ms;
     m.meta_commit = b->meta_commit;
@@ -188,6 +193,7 @@ enum rc peer_beat_decode(struct span envelope, struct peer_beat *out)
         .number = m->number,
         .echo = m->echo,
         .worker_progress = m->worker_progress,
+        .progress_count = m->progress_count,
         .wal_age_ms = m->wal_age_ms,
         .stream_age_ms = m->stream_age_ms,
         .meta_commit = m->meta_commit,

@@ -58,6 +58,7 @@ struct peer_hello {
     uint32_t node_id;      // 0 while blank.
     uint64_t incarnation;  // > 0
     uint64_t process_id;   // Random for each start; 0 from a program that sends none.
+    uint64_t progress_series, progress_count;  // As the process found them (node/cluster/progress.h).
     uint64_t list_hash;
     uint32_t feature_level;
     uint32_t lane;  // enum net_lane.
@@ -83,6 +84,7 @@ struct peer_proof {
 struct peer_beat {
     uint64_t incarnation, number, echo;
     uint64_t worker_progress;  // Sum of the workers' loop turns.
+    uint64_t progress_count;   // Rises after the sender has written data; 0 if it has none yet.
     uint64_t wal_age_ms;       // Age of the oldest write not yet synced.
     uint64_t stream_age_ms;    // How long the disk has held up the sender's streams.
     uint64_t meta_commit;      // Metadata group's commit index.

@@ -474,6 +474,9 @@ static void on_beat(struct link *l, const struct frame *f)
         return;
     }
     p->beat = b;
+    if (b.incarnation == p->hello.incarnation && p->process_id == p->hello.process_id && n->hooks.progress_seen) {
+        n->hooks.progress_seen(n->hooks.ctx, &p->hello, b.progress_count);
+    }
     path_beat_arrives(p, net_now(n));
     struct liveness_out out;
     liveness_beat(&p->liveness, net_now(n), b.incarnation, b.number, b.echo, &out);

@@ -229,7 +229,8 @@ enum peer_refusal peer_greet(struct peer *p, const struct peer_hello *hello, cha
                  h.name);
         return REFUSED_IDENTITY;
     }
-    if (is_old_copy(p, &h)) {
+    const struct peer_net_hooks *hooks = &p->net->hooks;
+    if (is_old_copy(p, &h) || (hooks->is_old_copy && hooks->is_old_copy(hooks->ctx, &h))) {
         snprintf(text, PEER_TEXT_MAX + 1, "%.255s has lost state that it had before: it runs on an old copy of its data directory",
                  h.name);
         return REFUSED_STALE;

@@ -543,6 +543,14 @@ void peer_net_mark_stale(struct peer_net *n, uint32_t node_id)
     }
 }
 
+void peer_net_beat_now(struct peer_net *n)
+{
+    list_each(item, &n->peers) {
+        list_entry(item, struct peer, item)->beat_at = 0;
+    }
+    net_wake(n);
+}
+
 void peer_net_set_self(struct peer_net *n, const struct peer_hello *self)
 {
     assert(strcmp(self->name, n->self.name) == 0);

@@ -28,6 +28,10 @@ struct peer_net_hooks {  // Each may be NULL.
     enum peer_refusal (*admit)(void *ctx, const struct peer_hello *h, char *text);
     // The node `name`, which proved the secret, says that our data directory is an old copy.
     void (*found_stale)(void *ctx, const char *name);
+    // Whether the peer that greets runs on an older state than one that it has reported.
+    bool (*is_old_copy)(void *ctx, const struct peer_hello *h);
+    // The peer that has greeted with `h` reports that count of its writes in a heartbeat.
+    void (*progress_seen)(void *ctx, const struct peer_hello *h, uint64_t count);
     // A command line tool has proven the secret. The hook takes the connection.
     void (*tool_connected)(void *ctx, const struct transport *t);
     // Fills in what our next beat says of the node's workers, disk, metadata, alarms and queues.
@@ -82,6 +86,7 @@ MUST_USE enum rc peer_net_add(struct peer_net *n, const char *name, const char *
 void peer_net_remove(struct peer_net *n, const char *name);
 // That node has lost state that it had acknowledged. Closes its links, and refuses it until it has another store id.
 void peer_net_mark_stale(struct peer_net *n, uint32_t node_id);
+void peer_net_beat_now(struct peer_net *n);  // The next heartbeats do not wait for their time.
 // Our identity changed (founded, joined, other versions): told to every peer on its lanes.
 void peer_net_set_self(struct peer_net *n, const struct peer_hello *self);
 

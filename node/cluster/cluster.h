@@ -11,6 +11,7 @@
 #include "node/broker/nodes.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
+#include "node/cluster/progress.h"
 #include "node/config/config.h"
 #include <stdatomic.h>
 
@@ -106,6 +107,7 @@ struct cluster {
     bool is_store_suspect;  // The mark of a failed disk was found (node.c).
     struct force force;
     struct level level;
+    struct progress progress;
     bool is_recording_zone;       // The command that records this node's zone is under way.
     bool is_founding;             // The founding command is under way.
     uint32_t admitting;           // Records of nodes that are let in, under way.

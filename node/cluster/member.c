@@ -69,6 +69,7 @@ void member_hello(struct cluster *n, struct peer_hello *h)
         .fsms_len = 2,
         .fsms = {{"queue", 1}, {"metadata", 1}},
     };
+    progress_fill_hello(n, h);
     if (n->is_probing) {
         snprintf(h->joins, sizeof(h->joins), "%s", n->joined_to);
     }

@@ -3,6 +3,7 @@
 // between starts it over.
 #include "node/cluster/note.h"
 #include "consensus/chunklog/chunk_files.h"
+#include "node/cluster/progress.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -167,7 +168,7 @@ static enum rc wipe_all(struct wipe *w)
     w->to[0] = '\0';
     TRY(wipe_if_there(w, CHUNK_ROOT "/" DISK_FOLDER_MARK, DISK_FOLDER_MARK));
     // The identity last: without it what lies beside it counts as damage.
-    static const char *const files[] = {"store.failed", STALE_FILE, "metadata-members", "identity"};
+    static const char *const files[] = {"store.failed", STALE_FILE, PROGRESS_FILE, "metadata-members", "identity"};
     w->dir = ".";
     w->to[0] = '\0';
     for (size_t i = 0; i < sizeof(files) / sizeof(files[0]); i++) {

@@ -2,6 +2,7 @@
 // Connects node/cluster to the rest of the node: the links to other nodes, their heartbeats, and the workers'
 // parts, which are made once the node is a member. Worker 0.
 #include "node/base/log.h"
+#include "node/base/minmax.h"
 #include "node/cluster/timekeeper.h"
 #include "node/server/data_dir.h"
 #include "node/server/node.h"
@@ -156,6 +157,16 @@ static void on_stale(void *ctx, const char *name)
     stale_refused_by(&((struct node *)ctx)->cluster, name);
 }
 
+static bool is_old_copy(void *ctx, const struct peer_hello *h)
+{
+    return progress_is_old_copy(&((struct node *)ctx)->cluster, h);
+}
+
+static void on_progress(void *ctx, const struct peer_hello *h, uint64_t count)
+{
+    progress_heard(&((struct node *)ctx)->cluster, h, count);
+}
+
 static void on_beat(void *ctx, uint32_t node_id, const struct peer_beat *b)
 {
     struct node *n = ctx;
@@ -170,6 +181,7 @@ static void fill_beat(void *ctx, struct peer_beat *b)
     for (uint32_t i = 0; i < n->workers_count; i++) {
         b->worker_progress += atomic_load_explicit(&n->workers[i].shared_turns, memory_order_relaxed);
     }
+    b->progress_count = n->cluster.progress.synced_count;
     b->wal_age_ms = wal_thread_age_ns(n->wal) / 1000000u;
     b->stream_age_ms = drivers_unusable_ns(n) / 1000000u;
     b->alarms = n->alarms.own;
@@ -219,6 +231,8 @@ void cluster_link_start(struct node *n)
                   .join_frame = on_join_frame,
                   .admit = on_admit,
                   .found_stale = on_stale,
+                  .is_old_copy = is_old_copy,
+                  .progress_seen = on_progress,
                   .tool_connected = on_tool_connected,
                   .beat_fill = fill_beat,
                   .beat_seen = on_beat,
@@ -331,13 +345,14 @@ uint64_t cluster_link_turn(struct node *n, uint64_t now)
         is_up = is_up && atomic_load_explicit(&n->workers[i].shared_is_fenced, memory_order_relaxed);
     }
     timekeeper_turn(&n->cluster, now);
-    const uint64_t next = member_turn(&n->cluster, now, is_up);
+    uint64_t next = member_turn(&n->cluster, now, is_up);
     if (n->cluster.membership != MEMBERSHIP_MEMBER) {
         return next;
     }
     if (is_up) {
         stream_stalls_turn(n, now);
         cut_turn(n, now);
+        next = min_u64(next, progress_turn(&n->cluster, executor_port(n->removal, 0), now));
     }
     stalled_nodes_turn(n, now);
     const uint64_t maintenance = maintenance_turn(n, now), stall = stall_turn(n, now);

@@ -148,6 +148,12 @@ static void turn_leaders(struct node_worker *w, uint64_t now)
     }
 }
 
+static bool are_connections_done(struct node_worker *w)
+{
+    const bool owes_count = w->number == 0 && w->node->cluster.progress.is_hurried;
+    return session_count(w->sessions) == 0 && !protocols_are_busy(w) && !owes_count;
+}
+
 uint64_t drain_turn(struct node_worker *w, uint64_t now)
 {
     struct drain *d = &w->drain;
@@ -160,8 +166,7 @@ uint64_t drain_turn(struct node_worker *w, uint64_t now)
     d->next_at = now + AGAIN_MS * NS_PER_MS;
     if (d->phase == DRAIN_LEADERS) {
         turn_leaders(w, now);
-    } else if (d->phase == DRAIN_CONNECTIONS &&
-               ((session_count(w->sessions) == 0 && !protocols_are_busy(w)) || now >= d->until)) {
+    } else if (d->phase == DRAIN_CONNECTIONS && (are_connections_done(w) || now >= d->until)) {
         finish(w);
     } else if (d->phase == DRAIN_QUEUES && (queue_service_stop_step(w->queues, d->queues_step) || now >= d->until)) {
         finish(w);
@@ -202,6 +207,7 @@ static void begin(void *arg)
     (void)queue_service_stop_step(w->queues, QUEUE_STOP_FORWARD);  // It is waited for after the connections.
     if (w->number == 0) {
         absent_node_announce_stop(w->sessions);
+        progress_hurry(&w->node->cluster.progress);
     }
     drain_begin(w, false);
 }

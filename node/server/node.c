@@ -136,9 +136,17 @@ enum rc node_open_store(struct node *n, struct buf *error)
     return open_store(n, false, error);
 }
 
+void node_note_write(struct node *n)
+{
+    if (progress_note_write(&n->cluster.progress)) {
+        worker_wake(n->workers[0].worker);
+    }
+}
+
 static void wake_worker(void *ctx, uint32_t worker)
 {
     struct node *n = ctx;
+    node_note_write(n);
     worker_wake(n->workers[worker].worker);
 }
 
@@ -422,6 +430,15 @@ static enum rc open_identity(struct node *n, struct buf *error)
     return rc;
 }
 
+static enum rc open_progress(struct node *n, struct buf *error)
+{
+    const enum rc rc = progress_open(&n->cluster);
+    if (rc != RC_OK) {
+        buf_printf(error, "the file " PROGRESS_FILE " in %s cannot be read: %s", n->config.data_dir, why_not(rc));
+    }
+    return rc;
+}
+
 static enum rc repair_if_forced(struct node *n, struct buf *error)
 {
     return force_repair(&n->cluster, error);
@@ -576,6 +593,7 @@ static enum rc open_data(struct node *n, struct buf *error)
         return switches_load(n, error);
     }
     TRY(with_room(n, prepare, error));
+    TRY(open_progress(n, error));
     TRY(judge_data(n, error));
     TRY(switches_load(n, error));
     TRY(listeners_prepare(n, error));

@@ -149,6 +149,7 @@ void node_close_store(struct node *n);
 MUST_USE enum rc node_salvage_store(struct node *n, uint64_t forget, struct store_salvaged *out);
 MUST_USE enum rc node_start(struct node *n, struct buf *error);
 void node_stop(struct node *n);
+void node_note_write(struct node *n);  // Any thread, after a write to the WAL or a stream.
 // Any thread. This node cannot go on, as the log says: it stops, and the process ends with an error.
 void node_fail(struct node *n);
 // The most that the metadata store may hold: 16 GiB, or less under a limit on the address space.

@@ -11,6 +11,13 @@
 #define NO_SPACE_NS UINT64_C(6000000000)  // A write that found no space is repeated within this time.
 #define FAILING_NS UINT64_C(6000000000)   // Other nodes take a stall of this length for certain.
 
+static void give_back_written(void *ctx, uint32_t worker, struct job *job)
+{
+    struct node *n = ctx;
+    node_note_write(n);
+    worker_give_back(n->workers[worker].worker, job);
+}
+
 enum rc drivers_start(struct node *n, void (*give_back)(void *ctx, uint32_t worker, struct job *job))
 {
     uint64_t random;
@@ -20,9 +27,10 @@ enum rc drivers_start(struct node *n, void (*give_back)(void *ctx, uint32_t work
                          random);
     }
     struct executor_config config = {
-        .name = "stream-write", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
+        .name = "stream-write", .submitters = n->workers_count, .give_back = give_back_written, .ctx = n};
     TRY(executor_start(&config, &n->drivers.write));
     config.name = "stream-sync";
+    config.give_back = give_back;
     return executor_start(&config, &n->drivers.sync);
 }
 
