@@ -28,3 +28,13 @@ static inline void sim_figures_add(struct sim_figures *f, const char *name, uint
     }
     f->all[at].value += amount;
 }
+
+static inline uint64_t sim_figures_get(const struct sim_figures *f, const char *name)
+{
+    for (uint32_t at = 0; at < f->count; at++) {
+        if (strcmp(f->all[at].name, name) == 0) {
+            return f->all[at].value;
+        }
+    }
+    return 0;
+}

@@ -242,7 +242,7 @@ static void print_costs(uint64_t *costs, uint64_t count)
 
 static int run_many(uint64_t first, uint64_t seeds, uint64_t jobs)
 {
-    struct report total = {0}, r;
+    struct report total = {0}, of_nodes = {0}, r;
     int fds[2];
     if (pipe(fds) != 0) {
         perror("pipe");
@@ -266,6 +266,9 @@ static int run_many(uint64_t first, uint64_t seeds, uint64_t jobs)
             costs[total.seeds] = r.cost_ns;
         }
         add(&total, &r);
+        if (sim_figures_get(&r.figures, "node_seeds") > 0) {
+            add(&of_nodes, &r);
+        }
     }
     while (wait(NULL) > 0) {
     }
@@ -274,6 +277,9 @@ static int run_many(uint64_t first, uint64_t seeds, uint64_t jobs)
     if (total.seeds < seeds) {
         printf("%llu seeds did not run\n", (unsigned long long)(seeds - total.seeds));
         total.counters.violations++;
+    }
+    if (of_nodes.seeds >= WORLD_LONG_RUN_SEEDS && !is_scripts_only) {
+        total.counters.violations += world_report_unreached(&of_nodes.counters, &of_nodes.figures);
     }
     print_report(&total);
     return total.counters.violations == 0 ? 0 : 1;

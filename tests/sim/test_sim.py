@@ -41,6 +41,10 @@ def test_the_first_seeds_of_whole_nodes_have_no_violation():
     seeds = 16 if IS_SANITIZED else 96
     report = simulate("--nodes", "--seeds", seeds)
     assert report["node_seeds"] == seeds and report["crashes"] > 0 and report["partitions"] > 0
+    if not IS_SANITIZED:
+        reached = ["snapshots", "cold_reads", "member_changes", "refused_starts",
+                   "failed_file_calls", "levels_raised"]
+        assert [name for name in reached if not report.get(name)] == []
 
 
 def test_a_seed_of_whole_nodes_is_the_same_run_alone_and_after_others():

@@ -46,7 +46,7 @@ static uint32_t choose_size(struct client *c)
         run->large_bodies_left--;
         return (uint32_t)run_between(run, 100000, 300000);
     }
-    return (uint32_t)run_between(run, BODY_BYTES_MIN, run_chance(run, 16) ? 9000 : 200);
+    return (uint32_t)run_between(run, BODY_BYTES_MIN, run_chance(run, 16) ? 9000 : run->body_bytes_max);
 }
 
 static struct message *new_message(struct client *c, uint32_t route, uint32_t size)

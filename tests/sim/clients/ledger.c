@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The checks on each delivery: nothing is invented, repeats are flagged, and the order holds.
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "tests/sim/clients/body.h"
 #include "tests/sim/clients/run.h"
 #include <inttypes.h>
@@ -13,6 +14,9 @@ void ledger_deinit(struct ledger *l)
     }
     for (uint32_t i = 0; i < SINKS_MAX; i++) {
         buf_deinit(&l->sinks[i].offsets);
+    }
+    for (uint32_t i = 0; i < l->removals_count; i++) {
+        buf_deinit(&l->removals[i].input);
     }
 }
 
@@ -269,6 +273,7 @@ static void read_queue(struct ledger *l, struct message *m, const struct sink *s
         copy->sent_after_ns = sent_after_ns;
     }
     copy->subscription = reading->id;
+    copy->present_ns = max_u64(copy->present_ns, reading->started_ns);
     check_final(l, m, sink);
     if (sink->group_concurrency > 0) {
         ledger_check_group(l, m, sink);

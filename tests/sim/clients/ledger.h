@@ -11,7 +11,7 @@
 
 struct run;
 
-enum { CLIENTS_MAX = 16, MESSAGES_MAX = 2048 };
+enum { CLIENTS_MAX = 16, MESSAGES_MAX = 2048, REMOVALS_MAX = 16 };
 
 enum message_state {
     MESSAGE_UNCOMMITTED,  // It is in an open transaction, or in one that was rolled back. It must not arrive.
@@ -39,6 +39,7 @@ struct copy {
     bool is_accepted, is_discarded;  // A consumer has said so, though the broker may not have heard it.
     uint64_t subscription;           // That of the latest delivery.
     uint64_t sent_after_ns;          // The broker has sent some delivery after this time.
+    uint64_t present_ns;             // It was still in the sink at this time.
     uint64_t final_ns;               // When the delivery arrived whose acknowledgement is final, or 0.
 };
 
@@ -90,6 +91,22 @@ struct ledger_sink {
     struct reading stored;      // In a stream: the order of the offsets.
 };
 
+// A purge, or the time from a queue's deletion until it exists again.
+struct removal {
+    struct run *run;
+    const struct sink *sink;
+    uint64_t until_ns;      // It has taken effect by then. UINT64_MAX while it is under way.
+    uint64_t linger_ns;     // Unless 0, a fault can delay its effect until so long after the fault's end.
+    uint32_t messages_max;  // It has removed no more than so many.
+    struct world_socket *socket;  // With `input`, for operator_purge.c.
+    struct buf input;
+};
+
+// How many missing messages have been put down to each removal.
+struct removal_charges {
+    uint32_t messages[REMOVALS_MAX];
+};
+
 struct ledger {
     struct run *run;
     struct message *messages[MESSAGES_MAX];  // By id less 1.
@@ -97,6 +114,8 @@ struct ledger {
     struct ledger_sink sinks[SINKS_MAX];
     const struct message *retained[ROUTES_MAX];  // The latest one that was confirmed.
     uint64_t readings_count;
+    struct removal removals[REMOVALS_MAX];
+    uint32_t removals_count;
 };
 
 void ledger_deinit(struct ledger *l);
@@ -119,6 +138,16 @@ uint64_t ledger_stream_end(const struct ledger *l, const struct sink *sink);  //
 
 void ledger_check_group(struct ledger *l, const struct message *m,
                         const struct sink *sink);  // At a delivery.
+
+// ---- ledger_removals.c ----
+
+struct removal *ledger_begin_removal(struct ledger *l, const struct sink *sink);  // NULL: there are too many.
+void ledger_end_removal(struct removal *r, uint64_t linger_ns);
+void ledger_extend_removals(struct ledger *l);  // At each tick.
+bool ledger_is_removing(const struct ledger *l);
+// Puts a missing message down to a removal. Returns false if none can have removed it besides those charged.
+bool ledger_charge_removal(const struct ledger *l, const struct message *m, const struct sink *sink,
+                           struct removal_charges *charges);
 
 // ---- ledger_loss.c ----
 

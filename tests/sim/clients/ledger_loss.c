@@ -41,10 +41,11 @@ bool ledger_has_excuses(const struct ledger *l)
             return true;
         }
     }
-    return false;
+    return ledger_is_removing(l);
 }
 
-bool ledger_may_be_lost(const struct ledger *l, const struct message *m, const struct sink *sink)
+// For any other reason than a purge or a deletion.
+static bool is_excused(const struct ledger *l, const struct message *m, const struct sink *sink)
 {
     const struct ledger_sink *state = &l->sinks[sink->index];
     if (state->open_excuses > 0 || m->sent_ns <= state->excused_until_ns) {
@@ -62,18 +63,27 @@ bool ledger_may_be_lost(const struct ledger *l, const struct message *m, const s
     return (sink->is_fragile || m->is_fragile || is_transient) && run_has_failed_since(l->run, m->sent_ns);
 }
 
+bool ledger_may_be_lost(const struct ledger *l, const struct message *m, const struct sink *sink)
+{
+    return is_excused(l, m, sink) || ledger_charge_removal(l, m, sink, &(struct removal_charges){0});
+}
+
 // ---- what is owed ----
 
 // Returns the sink that still owes the message, which is `sink` or the one for its dead letters, or NULL.
-static const struct sink *debtor(const struct ledger *l, const struct message *m, const struct sink *sink)
+static const struct sink *debtor(const struct ledger *l, const struct message *m, const struct sink *sink,
+                                 struct removal_charges *charges)
 {
     for (; sink; sink = sink->dead_letters) {
         const struct copy *copy = &m->copies[sink->index];
-        if (copy->is_accepted || ledger_may_be_lost(l, m, sink)) {
+        if (copy->is_accepted || is_excused(l, m, sink)) {
             return NULL;
         }
         if (!copy->is_discarded) {
-            return sink;
+            return ledger_charge_removal(l, m, sink, charges) ? NULL : sink;
+        }
+        if (ledger_may_be_lost(l, m, sink)) {
+            return NULL;  // The broker may have removed it without hearing of the discard.
         }
     }
     return NULL;
@@ -86,11 +96,13 @@ static bool must_arrive(const struct message *m, const struct sink *sink)
 
 bool ledger_is_complete(const struct ledger *l, struct buf *why)
 {
+    struct removal_charges charges = {0};
     const struct topology *t = &l->run->topology;
     for (uint32_t i = 0; i < l->messages_count; i++) {
         const struct message *m = l->messages[i];
         for (uint32_t k = 0; k < t->sinks_count; k++) {
-            const struct sink *sink = must_arrive(m, &t->sinks[k]) ? debtor(l, m, &t->sinks[k]) : NULL;
+            const struct sink *sink =
+                must_arrive(m, &t->sinks[k]) ? debtor(l, m, &t->sinks[k], &charges) : NULL;
             if (sink) {
                 const char *kind = m->is_will ? "will" : m->is_probe ? "last message" : "confirmed message";
                 buf_printf(why, "%s %u is lost or stuck: %s has delivered it %u times, and nobody settled it",
@@ -121,10 +133,11 @@ void ledger_tick(struct ledger *l)
 {
     const struct topology *t = &l->run->topology;
     const uint64_t now = run_now(l->run);
+    ledger_extend_removals(l);
     for (uint32_t i = 0; i < t->sinks_count; i++) {
         struct ledger_sink *state = &l->sinks[i];
-        const bool is_excused = state->excused_until_ns > 0 && state->excused_until_ns + RUN_TICK_NS >= now;
-        if (is_excused && run_last_fault_ns(l->run) + RUN_TICK_NS >= now) {
+        const bool has_excuse = state->excused_until_ns > 0 && state->excused_until_ns + RUN_TICK_NS >= now;
+        if (has_excuse && run_last_fault_ns(l->run) + RUN_TICK_NS >= now) {
             extend(state, now + RUN_TICK_NS);
         }
         if (t->sinks[i].deadline_ns > 0) {

@@ -5,9 +5,6 @@
 
 enum { OPTION_BYTES = 48 };
 
-// A command that has timed out may take effect later, but not after the cluster has recovered.
-#define UNKNOWN_OUTCOME_NS (RUN_RECOVERY_NS + 10 * SIM_S)
-
 static void command(struct run *run, json_t *request, world_answer_fn *done, void *ctx)
 {
     world_count(run->world, "operator_actions", 1);
@@ -19,11 +16,6 @@ static json_t *queue_request(const char *verb, const struct sink *sink, const ch
     char vhost[OPTION_BYTES];
     snprintf(vhost, sizeof(vhost), "--vhost=%s", sink->vhost);
     return world_request(verb, vhost, sink->name, argument, NULL);
-}
-
-static struct run *run_of(struct sink *sink)
-{
-    return container_of(sink - sink->index, struct run, topology.sinks[0]);
 }
 
 static void on_disruption_ended(void *ctx, const json_t *answer)
@@ -45,14 +37,17 @@ static void disrupt(struct run *run, json_t *request)
 
 static void on_purged(void *ctx, const json_t *answer)
 {
-    struct sink *sink = ctx;
-    ledger_close_excuse(&run_of(sink)->ledger, sink, run_answer_is_ok(answer) ? 0 : UNKNOWN_OUTCOME_NS);
+    ledger_end_removal(ctx, run_answer_is_ok(answer) ? 0 : RUN_UNKNOWN_OUTCOME_NS);
 }
 
 static void purge(struct run *run, struct sink *sink)
 {
-    ledger_open_excuse(&run->ledger, sink);
-    command(run, queue_request("purge_queue", sink, NULL), on_purged, sink);
+    struct removal *r = ledger_begin_removal(&run->ledger, sink);
+    if (r && run_chance(run, 8)) {
+        command(run, queue_request("purge_queue", sink, NULL), on_purged, r);
+    } else if (r) {
+        operator_purge_and_count(r);
+    }
 }
 
 static void on_put_back(void *ctx, const json_t *answer)
@@ -62,23 +57,41 @@ static void on_put_back(void *ctx, const json_t *answer)
     on_disruption_ended(run, answer);
 }
 
+static void end_deletion(struct run *run)
+{
+    if (run->deletion) {
+        ledger_end_removal(run->deletion, RUN_SPREAD_NS);
+        run->deletion = NULL;
+    }
+}
+
+static void on_declared_again(void *ctx, const json_t *answer)
+{
+    struct run *run = ctx;
+    on_put_back(run, answer);
+    if (!run->is_still_removed) {
+        end_deletion(run);
+    }
+}
+
 static void on_deleted(void *ctx, const json_t *answer)
 {
     struct run *run = ctx;
     run->is_still_removed |= !run_answer_is_ok(answer);
-    run_import(run, on_put_back, run);
+    run_import(run, on_declared_again, run);
 }
 
 static void delete_and_declare(struct run *run, struct sink *sink)
 {
-    if ((run->deleted_sinks >> sink->index & 1) || run->revoked_user) {
+    if (run->deletion || run->revoked_user) {
         return;
     }
-    run->needs_import = true;
-    run->deleted_sinks |= 1u << sink->index;
-    ledger_open_excuse(&run->ledger, sink);
-    run->disruptions++;
-    command(run, queue_request("delete_queue", sink, NULL), on_deleted, run);
+    run->deletion = ledger_begin_removal(&run->ledger, sink);
+    if (run->deletion) {
+        run->needs_import = true;
+        run->disruptions++;
+        command(run, queue_request("delete_queue", sink, NULL), on_deleted, run);
+    }
 }
 
 // ---- permissions ----
@@ -130,12 +143,7 @@ static void on_restored(void *ctx, const json_t *answer)
     if (!run_answer_is_ok(answer)) {
         return;
     }
-    for (uint32_t i = 0; i < run->topology.sinks_count; i++) {
-        if (run->deleted_sinks >> i & 1) {
-            ledger_close_excuse(&run->ledger, &run->topology.sinks[i], RUN_SPREAD_NS);
-        }
-    }
-    run->deleted_sinks = 0;
+    end_deletion(run);
     run->needs_import = run->is_still_removed = false;
 }
 

@@ -12,6 +12,7 @@ struct run *run_create(struct world *w)
     run->world = w;
     run->sim = world_sim(w);
     run->ledger.run = run;
+    run->body_bytes_max = 200;
     topology_init(&run->topology);
     return run;
 }
@@ -99,6 +100,12 @@ static void on_links_listed(void *ctx, const json_t *answer)
     }
 }
 
+static bool lacks_a_replica(const struct run *run, const json_t *row)
+{
+    return strcmp(cell_text(row, 1), "classic") != 0 &&
+           json_array_size(json_array_get(row, 3)) < world_nodes_count(run->world);
+}
+
 static void on_queues_listed(void *ctx, const json_t *answer)
 {
     struct run *run = ctx;
@@ -114,6 +121,8 @@ static void on_queues_listed(void *ctx, const json_t *answer)
             (!json_is_integer(count) || json_integer_value(count))) {
             buf_printf(&run->backlog, "queue '%s' is down or keeps %d messages", cell_text(row, 0),
                        (int)json_integer_value(count));
+        } else if (world_has_lost_data(run->world) && lacks_a_replica(run, row)) {
+            buf_printf(&run->backlog, "queue '%s' has not got its lost replica back", cell_text(row, 0));
         }
     }
     run->listings_left -= run->backlog.len == 0;
@@ -209,7 +218,8 @@ static bool are_queues_empty(struct run *run, struct buf *why)
     if (run->commands_count == 0) {
         // Messages flow from the far vhost to the near one, so it is asked first.
         const char *vhost = run->listings_left == 2 ? "--vhost=" FAR_VHOST : "--vhost=" NEAR_VHOST;
-        ask(run, world_request("list_queues", vhost, "name", "type", "messages", NULL), on_queues_listed);
+        ask(run, world_request("list_queues", vhost, "name", "type", "messages", "online", NULL),
+            on_queues_listed);
     }
     return false;
 }

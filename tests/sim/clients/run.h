@@ -12,6 +12,8 @@
 #define RUN_SPREAD_NS (500 * SIM_MS)
 // The cluster has this time to recover after a fault has ended.
 #define RUN_RECOVERY_NS (5 * SIM_S)
+// A command that has timed out may take effect later, but not after the cluster has recovered.
+#define RUN_UNKNOWN_OUTCOME_NS (RUN_RECOVERY_NS + 10 * SIM_S)
 
 // The faults that can end a connection, or lose or repeat a message that is not protected against them.
 enum {
@@ -56,6 +58,7 @@ struct run {
     uint32_t aimed_faults;       // The kinds that run_aim_fault chooses from.
     uint32_t aimed_faults_left;  // How many more it injects.
     uint32_t large_bodies_left;
+    uint32_t body_bytes_max;    // Of most other bodies.
     uint64_t outage_answer_ns;  // Unless 0, only one node fails, and the others must answer within this time.
     bool has_quorum_sessions;   // The queues of persistent MQTT sessions are quorum queues.
     bool has_growing_windows;   // mqtt.prefetch is not set.
@@ -70,7 +73,7 @@ struct run {
     uint64_t ready_ns;         // Since when the consumers and links have been ready for the load, or 0.
     uint32_t disruptions;      // Operators' commands under way that count as failures.
     uint64_t disrupted_ns;     // When the last of them ended.
-    uint32_t deleted_sinks;    // Bit i is set until sink i is known to exist again.
+    struct removal *deletion;  // Until its queue is known to exist again. May be NULL.
     bool needs_import;         // The operator has removed something that the definitions have.
     bool is_still_removed;     // A removal or the import after it has failed, which counts as a failure.
     const char *revoked_user;  // The user whose permissions in the near vhost are being taken away, or NULL.
@@ -109,6 +112,10 @@ void operator_start(struct run *run);
 void operator_tick(struct run *run);
 // Whether every node has known since before `since_ns` that the user has no permissions in that vhost.
 bool operator_has_revoked(const struct run *run, const char *user, const char *vhost, uint64_t since_ns);
+
+// ---- operator_purge.c ----
+
+void operator_purge_and_count(struct removal *r);  // Ends the removal when it has the answer.
 
 // ---- time and chance ----
 

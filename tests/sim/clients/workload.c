@@ -1,12 +1,41 @@
 // SPDX-License-Identifier: Apache-2.0
 // Which workload a seed runs, and the settings that all of them vary.
 #include "tests/sim/clients/workload.h"
+#include "node/base/level.h"
 
 void workload_forbid_faults(struct run *run)
 {
     world_forbid(run->world, RUN_FAILURES | RUN_ALARMS);
     run->aimed_faults_left = 0;
     run->breaks_link = false;
+}
+
+static bool is_replicated(const struct run *run, const struct client_style *style)
+{
+    if (style->mqtt.is_persistent && !run->has_quorum_sessions) {
+        return false;
+    }
+    return !style->sink || style->sink->kind != SINK_CLASSIC;
+}
+
+void workload_may_lose_data(struct run *run, uint64_t one_in)
+{
+    for (uint32_t i = 0; i < run->clients_count; i++) {
+        if (!is_replicated(run, &run->clients[i]->style)) {
+            return;
+        }
+    }
+    if (run_chance(run, one_in)) {
+        world_allow_data_loss(run->world);
+        run->breaks_link = false;  // A node that has no id cannot be bridged.
+    }
+}
+
+void workload_may_hold_level(struct run *run)
+{
+    if (run_chance(run, 5)) {
+        world_hold_level(run->world, CLUSTER_LEVEL_OWN - 1);
+    }
 }
 
 // The strictest checks apply only while nothing fails, so one seed in four has no failure at all.
@@ -55,6 +84,7 @@ static struct run *prepare(struct world *w)
                                                .destroy = run_destroy}
 
 WORKLOAD(queues);
+WORKLOAD(backlog);
 WORKLOAD(groups);
 WORKLOAD(links);
 WORKLOAD(devices);
@@ -66,11 +96,12 @@ WORKLOAD(quotas);
 const struct world_workload *world_workload_of(uint64_t seed)
 {
     static const struct world_workload *const TURNS[] = {
-        &queues,          &queues,         &links,  &devices, &queues,
-        &links,           &devices,        &outage, &queues,  &queues,
-        &links,           &devices,        &queues, &links,   &devices,
-        &stuck_readers,   &pace,           &pace,   &groups,  &groups,
-        &workload_reads,  &workload_reads, &quotas, &quotas,  &workload_upstreams,
+        &queues,          &queues,         &links,   &devices, &queues,
+        &links,           &devices,        &outage,  &queues,  &queues,
+        &links,           &devices,        &queues,  &links,   &devices,
+        &stuck_readers,   &pace,           &pace,    &groups,  &groups,
+        &workload_reads,  &workload_reads, &quotas,  &quotas,  &workload_upstreams,
+        &backlog,         &backlog,        &backlog, &backlog, &backlog,
         &workload_expiry, &workload_held,
     };
     return TURNS[seed % (sizeof(TURNS) / sizeof(TURNS[0]))];

@@ -5,6 +5,7 @@
 
 // Each adds its topology and its clients to a run that workload.c has prepared.
 void workload_queues(struct run *run);
+void workload_backlog(struct run *run);
 void workload_groups(struct run *run);
 void workload_links(struct run *run);
 void workload_devices(struct run *run);
@@ -18,6 +19,10 @@ extern const struct world_workload workload_reads, workload_upstreams, workload_
 
 // Forbids the faults that the world and run_aim_fault would inject at random.
 void workload_forbid_faults(struct run *run);
+// With that chance, one node loses data, provided that all sinks and sessions so far are replicated.
+void workload_may_lose_data(struct run *run, uint64_t one_in);
+// Now and then the cluster begins at the previous release's level. The workload needs no later feature.
+void workload_may_hold_level(struct run *run);
 
 // ---- choose.c ----
 

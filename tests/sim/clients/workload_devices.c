@@ -64,4 +64,5 @@ void workload_devices(struct run *run)
         }
         add_device(run, route);
     }
+    workload_may_hold_level(run);
 }

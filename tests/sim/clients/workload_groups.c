@@ -116,4 +116,5 @@ void workload_groups(struct run *run)
         client_create(run, &style);
     }
     run->operator_actions |= run_chance(run, 2) ? OPERATOR_PURGE : 0;
+    workload_may_hold_level(run);
 }

@@ -261,4 +261,5 @@ void workload_links(struct run *run)
     if (run->aimed_faults_left > 0 && run_chance(run, 2)) {
         run->operator_actions |= OPERATOR_RESTART_LINK;
     }
+    workload_may_hold_level(run);
 }

@@ -134,5 +134,8 @@ void workload_queues(struct run *run)
     }
     if (run_chance(run, 8)) {
         run->operator_actions |= OPERATOR_DELETE;
+    } else {
+        workload_may_lose_data(run, 2);  // A queue that is declared meanwhile may get fewer replicas.
     }
+    workload_may_hold_level(run);
 }

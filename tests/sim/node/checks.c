@@ -6,13 +6,15 @@
 
 // Of one replica, in the life of one process.
 struct replica_seen {
-    uint64_t replica_id, term, commit;
+    uint64_t replica_id, term, commit, last, snapshot;
+    bool is_amnesiac;
 };
 
 struct group_seen {
-    uint64_t leader_term;  // The highest term that had a leader.
-    uint64_t leader;       // Its node and the number of that node's start.
-    uint64_t commit;       // The highest that any leader has reported.
+    uint64_t leader_term;   // The highest term that had a leader.
+    uint64_t leader;        // Its node and the number of that node's start.
+    uint64_t commit;        // The highest that any leader has reported.
+    uint64_t config_index;  // Of the latest change of members.
 };
 
 static void *find_or_add(struct map *m, uint64_t key, size_t bytes)
@@ -53,6 +55,10 @@ static const char *check_leader(struct machine *m, uint64_t group, const struct 
             return "a new leader lacks committed entries";
         }
     }
+    if (st->config->index > g->config_index) {
+        s->counters.member_changes += g->commit > 0;
+        g->config_index = st->config->index;
+    }
     if (st->commit > g->commit) {
         s->counters.commits += st->commit - g->commit;
         g->commit = st->commit;
@@ -60,9 +66,11 @@ static const char *check_leader(struct machine *m, uint64_t group, const struct 
     return NULL;
 }
 
-static const char *check_replica(const struct replica_seen *before, const struct consensus_status *st)
+static const char *check_replica(const struct machine *m, const struct replica_seen *before,
+                                 const struct consensus_status *st)
 {
-    if (st->is_amnesiac || st->regressed > 0) {
+    if ((st->is_amnesiac && !data_loss_has_struck(m)) ||
+        (st->regressed > 0 && !world_has_lost_data(m->world))) {
         return "a replica has lost durable state, though no disk was damaged";
     }
     if (st->term < before->term) {
@@ -77,6 +85,17 @@ static const char *check_replica(const struct replica_seen *before, const struct
     return st->applied > st->commit ? "entries are applied that are not committed" : NULL;
 }
 
+static void count_changes(struct sim_counters *c, const struct replica_seen *before,
+                          const struct consensus_status *st)
+{
+    c->amnesiacs += st->is_amnesiac && !before->is_amnesiac;
+    if (before->replica_id != 0 && st->snapshot > before->snapshot) {
+        const bool is_installed = st->snapshot > before->last && st->role != ROLE_LEADER;
+        c->snapshots_installed += is_installed;
+        c->snapshots_taken += !is_installed;
+    }
+}
+
 void kernel_saw_replica(uint64_t group, uint64_t replica_id, const struct consensus_status *st)
 {
     struct machine *m = thread_machine();
@@ -84,7 +103,8 @@ void kernel_saw_replica(uint64_t group, uint64_t replica_id, const struct consen
     if (seen->replica_id != replica_id) {
         *seen = (struct replica_seen){0};
     }
-    const char *wrong = check_replica(seen, st);
+    const char *wrong = check_replica(m, seen, st);
+    count_changes(&m->world->sim.counters, seen, st);
     // A blank node has a metadata group of its own until it joins.
     if (!wrong && st->role == ROLE_LEADER && m->world->phase != PHASE_FORMING) {
         wrong = check_leader(m, group, st);
@@ -95,7 +115,25 @@ void kernel_saw_replica(uint64_t group, uint64_t replica_id, const struct consen
             m->number, (unsigned long long)group, wrong, (unsigned long long)st->term,
             (unsigned long long)st->last, (unsigned long long)st->commit, (unsigned long long)st->applied);
     }
-    *seen = (struct replica_seen){replica_id, st->term, st->commit};
+    *seen = (struct replica_seen){replica_id, st->term, st->commit, st->last, st->snapshot, st->is_amnesiac};
+}
+
+void kernel_saw_start(void)
+{
+    struct machine *m = thread_machine();
+    m->has_started = true;
+    m->may_refuse_start = false;
+    data_loss_check_start(m);
+}
+
+void kernel_saw_wal_file(void)
+{
+    thread_machine()->world->sim.counters.wal_files++;
+}
+
+void kernel_saw_cold_reads(uint64_t count)
+{
+    thread_machine()->world->sim.counters.cold_reads += count;
 }
 
 void checks_forget_process(struct machine *m)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Faults. None of them damages a disk, so none makes the loss of a confirmed, persistent message legitimate.
+// Faults. None of them makes the loss of a confirmed, persistent message legitimate.
 //
 // A machine has an end time for each kind of fault that affects it. One function, `settle`, ends those whose
 // time has come, so faults may overlap in any way.
@@ -7,16 +7,19 @@
 #include "tests/sim/node/parts.h"
 
 enum {
-    DOWN = WORLD_KILL | WORLD_POWER_CUT | WORLD_RESTART,
+    DOWN = WORLD_KILL | WORLD_POWER_CUT | WORLD_RESTART | WORLD_MISSING_FOLDER,
+    CALL_ERRORS = WORLD_FILE_ERRORS | WORLD_SOCKET_ERRORS,
     CUT = WORLD_CUT_OFF | WORLD_BROKEN_LINK,
-    OF_MACHINE = WORLD_MEMORY_ALARM | WORLD_DISK_ALARM | WORLD_DISK_STALL | WORLD_DISK_FULL,
+    OF_MACHINE = WORLD_MEMORY_ALARM | WORLD_DISK_ALARM | WORLD_DISK_STALL | WORLD_DISK_FULL | CALL_ERRORS,
+    OF_PROCESS = WORLD_RESTART | WORLD_PAUSE | WORLD_MAINTENANCE | WORLD_MISSING_FOLDER,  // They end with it.
     INSTANT = WORLD_PEER_RESET | WORLD_TRANSFER | WORLD_COMMANDS | WORLD_REPLICAS,
 };
 
-static const char *const fault_names[FAULT_KINDS] = {
-    "kills",        "power_cuts",    "restarts",    "pauses",      "cut_offs",
-    "broken_links", "memory_alarms", "disk_alarms", "peer_resets", "transfers",
-    "drains",       "commands",      "disk_stalls", "disk_fills",  "replica_changes",
+const char *const fault_names[FAULT_KINDS] = {
+    "kills",        "power_cuts",    "restarts",        "pauses",      "cut_offs",
+    "broken_links", "memory_alarms", "disk_alarms",     "peer_resets", "transfers",
+    "drains",       "commands",      "disk_stalls",     "disk_fills",  "replica_changes",
+    "file_errors",  "socket_errors", "missing_folders", "data_losses",
 };
 
 static int kind_of(uint32_t fault)
@@ -51,6 +54,15 @@ uint64_t world_last_fault_ns(const struct world *w, uint32_t faults, uint32_t no
 void world_forbid(struct world *w, uint32_t faults)
 {
     w->forbidden |= faults;
+}
+
+void world_favour(struct world *w, uint32_t faults)
+{
+    for (int kind = 0; kind < FAULT_KINDS; kind++) {
+        if (faults >> kind & 1) {
+            w->fault_every[kind] = sim_range(&w->sim, SIM_S / 2, 2 * SIM_S);
+        }
+    }
 }
 
 bool faults_are_over(struct world *w)
@@ -103,9 +115,18 @@ static void end_fault(struct machine *m, uint32_t fault)
     if (fault == WORLD_RESTART && m->state == MACHINE_STOPPING) {
         return;  // faults_node_stopped follows.
     }
+    if (fault == WORLD_DATA_LOSS && !machine_is_ready(m)) {
+        return;  // It is still being replaced.
+    }
+    if (fault == WORLD_MISSING_FOLDER && machine_is_up(m)) {
+        clear(m, OF_PROCESS);
+        machine_kill(m);
+    }
     clear(m, fault);
     if (fault & DOWN) {
         machine_start(m);
+    } else if (fault & CALL_ERRORS) {
+        call_errors_end(m, fault);
     } else if (fault == WORLD_PAUSE) {
         m->is_paused = false;
         threads_resume(m);
@@ -152,7 +173,7 @@ void faults_end_all(struct world *w)
 
 void faults_node_stopped(struct machine *m)
 {
-    clear(m, WORLD_MAINTENANCE);
+    clear(m, WORLD_MAINTENANCE | WORLD_MISSING_FOLDER);
     sim_at(&m->world->sim, SIM_MS, on_settle, m->world, 0);
 }
 
@@ -162,6 +183,22 @@ static void mark(struct machine *m, uint32_t fault, uint64_t until)
 {
     uint64_t *at = &m->fault_until[kind_of(fault)];
     *at = max_u64(*at, until);
+}
+
+void faults_node_ended(struct machine *m)
+{
+    struct sim *s = &m->world->sim;
+    const uint64_t pause_ns = sim_range(s, 100 * SIM_MS, SIM_S);
+    clear(m, OF_PROCESS);
+    mark(m, WORLD_KILL, s->now + pause_ns);
+    sim_at(s, pause_ns, on_settle, m->world, 0);
+}
+
+// Damage can show at any later time, so this fault lasts as long as any may.
+void faults_mark_data_loss(struct machine *m)
+{
+    world_count(m->world, fault_names[kind_of(WORLD_DATA_LOSS)], 1);
+    mark(m, WORLD_DATA_LOSS, UINT64_MAX - 1);
 }
 
 static void cut(struct machine *a, struct machine *b, uint32_t fault, uint64_t until)
@@ -204,7 +241,7 @@ static bool applies(const struct machine *m, uint32_t fault, uint32_t other)
     if (fault & OF_MACHINE) {
         return true;
     }
-    if (fault & (WORLD_KILL | WORLD_POWER_CUT)) {
+    if (fault & (WORLD_KILL | WORLD_POWER_CUT | WORLD_MISSING_FOLDER)) {
         return machine_is_up(m);
     }
     if (fault == WORLD_MAINTENANCE && machine_has_fault(m, fault)) {
@@ -219,8 +256,17 @@ static void begin_fault(struct machine *m, uint32_t fault, uint32_t other, uint6
     switch (fault) {
     case WORLD_KILL:
     case WORLD_POWER_CUT:
-        clear(m, WORLD_RESTART | WORLD_PAUSE | WORLD_MAINTENANCE);
+        clear(m, OF_PROCESS);
         (fault == WORLD_KILL ? machine_kill : machine_cut_power)(m);
+        break;
+    case WORLD_MISSING_FOLDER:
+        clear(m, OF_PROCESS);
+        machine_kill(m);
+        folders_start_without_one(m);
+        break;
+    case WORLD_FILE_ERRORS:
+    case WORLD_SOCKET_ERRORS:
+        call_errors_begin(m, fault);
         break;
     case WORLD_RESTART:
         machine_terminate(m);
@@ -253,6 +299,7 @@ static void begin_fault(struct machine *m, uint32_t fault, uint32_t other, uint6
         commands_change_replicas(w, m->number);
         break;
     case WORLD_DISK_FULL:
+        m->disk.was_found_full = false;
         sim_disk_set_budget(m->disk.medium, sim_disk_used(m->disk.medium) + sim_range(&w->sim, 0, 16 << 10));
         break;
     default:  // The node finds out when it next measures, or uses its disk.
@@ -265,6 +312,7 @@ bool world_inject(struct world *w, enum world_fault fault, uint32_t node, uint32
 {
     struct machine *m = machine_of(w, node);
     assert((fault == WORLD_BROKEN_LINK) == (other != 0));
+    assert(fault != WORLD_DATA_LOSS);
     if (!applies(m, fault, other)) {
         return false;
     }
@@ -325,6 +373,7 @@ void faults_draw(struct world *w)
     for (int kind = 0; kind < FAULT_KINDS; kind++) {
         w->fault_every[kind] = !is_quiet && sim_chance(s, 4) ? sim_range(s, SIM_S, 6 * SIM_S) : 0;
     }
+    w->fault_every[kind_of(WORLD_DATA_LOSS)] = 0;
     w->fault_every[kind_of(WORLD_PEER_RESET)] /= 4;
     w->fault_every[kind_of(WORLD_COMMANDS)] /= 4;
     w->fault_every[kind_of(WORLD_TRANSFER)] /= 3;
@@ -378,6 +427,9 @@ static void on_random_fault(struct sim *s, void *arg, uint64_t kind)
             world_inject(w, fault, n, other, draw_duration(s));
         }
     }
+    if ((fault & CALL_ERRORS) && !(w->forbidden & WORLD_KILL) && sim_chance(s, 4)) {
+        world_inject(w, WORLD_KILL, node, 0, SIM_MS);  // A start makes more calls than anything else.
+    }
     schedule(w, (int)kind);
 }
 
@@ -387,6 +439,8 @@ void world_begin_faults(struct world *w, uint64_t duration_ns)
     sim_log(&w->sim, "faults begin, for %.3f s", (double)duration_ns / SIM_S);
     w->phase = PHASE_FAULTS;
     w->faults_until = w->sim.now + duration_ns;
+    data_loss_schedule(w, duration_ns);
+    held_level_schedule(w, duration_ns);
     for (int kind = 0; kind < FAULT_KINDS; kind++) {
         if (w->fault_every[kind] > 0 && !(w->forbidden >> kind & 1)) {
             schedule(w, kind);

@@ -43,6 +43,10 @@ void machine_start(struct machine *m)
     rng_seed(&m->rng, rng_next(&m->world->sim.rng));
     m->state = MACHINE_RUNNING;
     m->starts++;
+    // A node that is being replaced begins by giving up its data.
+    m->has_digest =
+        (m->missing_folder || machine_has_fault(m, WORLD_FILE_ERRORS)) && !data_loss_has_struck(m);
+    m->digest = m->has_digest ? sim_disk_digest(m->disk.medium) : 0;
     threads_start_process(m, run_main);
 }
 
@@ -74,10 +78,12 @@ static void end_process(struct machine *m, bool is_power_cut)
         }
     }
     machine_disk_close_files(&m->disk);
+    folders_mount(m);
     checks_forget_process(m);
     heap_clear(m->heap);
     m->state = is_power_cut ? MACHINE_OFF : MACHINE_IDLE;
     m->is_paused = m->has_exited = m->wants_exec = false;
+    m->has_started = m->may_refuse_start = false;
     m->signals = 0;
     m->last_critical[0] = '\0';
 }
@@ -125,22 +131,49 @@ void machine_terminate(struct machine *m)
     sim_at(&m->world->sim, STOP_NS_MAX, on_stop_overdue, m, m->starts);
 }
 
+static bool has_failed_disk(const struct machine *m)
+{
+    return data_loss_has_struck(m) && m->world->loss.kind == LOSS_FAILED_WRITE;
+}
+
+static bool has_reason_to_end(const struct machine *m)
+{
+    if (m->wants_exec) {
+        // A node starts itself again when it joins a cluster, and when it is replaced.
+        return m->world->phase == PHASE_FORMING || data_loss_has_struck(m);
+    }
+    if (m->exit_status == 0) {
+        return m->state == MACHINE_STOPPING;
+    }
+    return m->may_refuse_start || has_failed_disk(m);
+}
+
 void machine_reap(struct machine *m)
 {
     struct sim *s = &m->world->sim;
-    const bool was_asked = m->state == MACHINE_STOPPING;
-    // A blank node starts itself again when it joins a cluster.
-    const bool starts_again = m->wants_exec && !was_asked && m->world->phase == PHASE_FORMING;
-    if (!starts_again && (!was_asked || m->exit_status != 0 || m->wants_exec)) {
+    const bool was_asked = m->state == MACHINE_STOPPING, wants_exec = m->wants_exec;
+    const bool is_orderly = was_asked && m->has_started && m->exit_status == 0;
+    if (!has_reason_to_end(m)) {
         sim_violation(s, "node %u %s by itself with status %d: %s", m->number,
-                      m->wants_exec ? "restarts" : "ends", m->exit_status, m->last_critical);
+                      wants_exec ? "restarts" : "ends", m->exit_status, m->last_critical);
+    } else if (m->may_refuse_start && m->exit_status != 0) {
+        world_count(m->world, "refused_starts", 1);
+        if (m->has_digest && !data_loss_has_struck(m) && sim_disk_digest(m->disk.medium) != m->digest) {
+            sim_violation(s, "node %u refuses to start, but has changed its data: %s", m->number,
+                          m->last_critical);
+        }
     }
     sim_log(s, "node %u: has ended", m->number);
     end_process(m, false);
-    if (starts_again) {
-        machine_start(m);
-    } else if (was_asked) {
+    if (is_orderly) {
+        data_loss_node_stopped(m);
+    }
+    if (was_asked) {
         faults_node_stopped(m);
+    } else if (wants_exec) {
+        machine_start(m);
+    } else {
+        faults_node_ended(m);
     }
 }
 
@@ -168,6 +201,16 @@ void kernel_exec(void)
 {
     thread_machine()->wants_exec = true;
     kernel_exit(0);
+}
+
+// That is how a node ends after a failed write.
+void kernel_abort(void)
+{
+    const struct machine *m = thread_machine();
+    if (!has_failed_disk(m)) {
+        kernel_panic("aborts");
+    }
+    kernel_exit(128 + SIGABRT);
 }
 
 void kernel_panic(const char *format, ...)

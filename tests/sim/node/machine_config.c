@@ -39,8 +39,8 @@ static void configure(struct machine *m)
     struct world *w = m->world;
     struct sim *s = &w->sim;
     put(m, "nodename = %s", m->name);
-    put(m, "warren.data_dir = /data");
-    put(m, "warren.control_socket = /data/control.sock");
+    put(m, "warren.data_dir = " KERNEL_DATA_PATH);
+    put(m, "warren.control_socket = " KERNEL_DATA_PATH "/control.sock");
     put(m, "warren.cluster_secret = simulated-cluster");
     for (uint32_t i = 0; i < w->nodes_count && w->nodes_count > 1; i++) {
         put(m, "cluster_formation.classic_config.nodes.%u = %s", i + 1, w->machines[i].name);

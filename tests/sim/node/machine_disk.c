@@ -50,14 +50,25 @@ static void close_file(struct disk_file *f)
     medium()->close(f);
 }
 
+// A full disk counts once, when the node first meets it.
+static enum rc count_if_full(enum rc rc)
+{
+    struct machine *m = thread_machine();
+    if (rc == RC_NO_SPACE && !m->disk.was_found_full) {
+        m->disk.was_found_full = true;
+        m->world->sim.counters.full_disks++;
+    }
+    return rc;
+}
+
 static enum rc allocate(struct disk_file *f, uint64_t bytes)
 {
-    return after_access()->allocate(f, bytes);
+    return count_if_full(after_access()->allocate(f, bytes));
 }
 
 static enum rc write_file(struct disk_file *f, const struct iovec *iov, int count, uint64_t offset)
 {
-    return after_access()->writev(f, iov, count, offset);
+    return count_if_full(after_access()->writev(f, iov, count, offset));
 }
 
 static enum rc sync_file(struct disk_file *f)
@@ -95,13 +106,8 @@ static enum rc unlink_file(struct disk *d, const char *path)
 static enum rc link_file(struct disk *d, const char *from, const char *to)
 {
     (void)d;
+    thread_machine()->world->sim.counters.kept_in_place++;
     return after_access()->link(medium(), from, to);
-}
-
-static enum rc count_names(struct disk *d, const char *path, uint32_t *out)
-{
-    (void)d;
-    return after_access()->count_names(medium(), path, out);
 }
 
 static enum rc make_dir(struct disk *d, const char *path)
@@ -123,6 +129,11 @@ static enum rc list_dir(struct disk *d, const char *path, void (*each)(void *ctx
     return medium()->list(medium(), path, each, ctx);
 }
 
+bool kernel_file_status(const char *path, struct sim_disk_status *out)
+{
+    return sim_disk_status(thread_machine()->disk.medium, path, out);
+}
+
 void machine_disk_init(struct machine_disk *d)
 {
     d->base = (struct disk){.open = open_file,
@@ -136,7 +147,6 @@ void machine_disk_init(struct machine_disk *d)
                             .rename = rename_file,
                             .unlink = unlink_file,
                             .link = link_file,
-                            .count_names = count_names,
                             .make_dir = make_dir,
                             .sync_dir = sync_dir,
                             .list = list_dir};
@@ -152,7 +162,6 @@ void machine_disk_close_files(struct machine_disk *d)
     }
     map_deinit(&d->open_files);
     map_init_u64(&d->open_files);
-    d->base.failed = false;
 }
 
 void machine_disk_deinit(struct machine_disk *d)

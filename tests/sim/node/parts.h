@@ -4,7 +4,7 @@
 #include "tests/sim/node/kernel.h"
 #include "tests/sim/node/world.h"
 
-enum { FAULT_KINDS = 15, THREADS_MAX = 96 };
+enum { FAULT_KINDS = 19, THREADS_MAX = 96 };
 static_assert(WORLD_ALL_FAULTS == (1 << FAULT_KINDS) - 1, "a bit for each kind");
 
 struct heap;
@@ -16,6 +16,13 @@ struct machine_disk {
     struct disk base;
     struct sim_disk *medium;
     struct map open_files;  // By address, to close them when the process dies.
+    bool was_found_full;    // Since it was last filled.
+};
+
+struct call_error {
+    int error;  // 0: the call works.
+    uint32_t one_in;
+    const char *folder;  // Only paths that begin with it fail.
 };
 
 enum machine_state {
@@ -49,6 +56,10 @@ struct machine {
     uint32_t threads_count;
     uint64_t signals;  // Pending, by bit.
     bool has_exited, wants_exec;
+    bool has_started;       // It has taken clients.
+    bool may_refuse_start;  // Before that, the host has given it a reason to end.
+    bool has_digest;        // If it does end then, its disk must still have this digest.
+    uint64_t digest;
     int exit_status;
     char last_critical[256];
     struct map replicas;  // checks.c: what was last seen of each, by group id.
@@ -57,6 +68,43 @@ struct machine {
     uint64_t fault_until[FAULT_KINDS];  // 0: it does not affect the machine.
     bool loses_power_in_sync;           // A power cut waits for the next sync.
     uint64_t fault_seen[FAULT_KINDS];   // When it last did.
+
+    struct call_error call_errors[CALL_KINDS];
+    const char *missing_folder;  // folders.c: the process runs without it. May be NULL.
+};
+
+enum loss_kind {
+    LOSS_WIPE,
+    LOSS_OLD_COPY,
+    LOSS_DAMAGE_IN_USE,
+    LOSS_DAMAGE_AT_REST,
+    LOSS_FAILED_WRITE,
+    LOSS_KINDS
+};
+
+struct data_loss {
+    enum {
+        LOSS_FORBIDDEN,
+        LOSS_ALLOWED,
+        LOSS_AT_STOP,   // It waits for the victim's orderly stop.
+        LOSS_AT_WRITE,  // It waits for a write or a sync.
+        LOSS_DONE,
+    } state;
+    enum loss_kind kind;
+    struct machine *victim;
+    uint32_t node_id;  // The victim's, before the loss.
+    bool needs_new_id;
+    struct sim_disk *copy;  // Of the victim's disk, until it is put back.
+};
+
+struct held_level {
+    enum {
+        LEVEL_FREE,
+        LEVEL_FOUNDING,
+        LEVEL_HOLDING,  // The operator's command is under way.
+        LEVEL_HELD,
+    } state;
+    uint32_t level;
 };
 
 // How the network, the disks and the scheduler behave in this run. Times are in nanoseconds.
@@ -87,6 +135,8 @@ struct world {
     struct list client_sockets, commands;
     struct map groups;          // checks.c
     char inspected_vhost[256];  // random_commands.c
+    struct data_loss loss;
+    struct held_level level;
 
     // faults.c
     uint32_t forbidden;
@@ -161,12 +211,37 @@ void client_sockets_free(struct world *w);
 void commands_free(struct world *w);
 
 // faults.c
+extern const char *const fault_names[FAULT_KINDS];
 void faults_draw(struct world *w);
 void faults_end_all(struct world *w);
 void faults_node_stopped(struct machine *m);  // After SIGTERM.
 void faults_sync_begins(struct machine *m, uint64_t takes_ns);
 void faults_node_sends(struct machine *m, uint16_t port, struct span bytes);  // On the thread that sends.
+void faults_node_ended(struct machine *m);  // By itself, for a good reason. Its supervisor starts it again.
+void faults_mark_data_loss(struct machine *m);
 bool faults_are_over(struct world *w);
+
+// call_errors.c. `fault` is WORLD_FILE_ERRORS or WORLD_SOCKET_ERRORS.
+void call_errors_begin(struct machine *m, uint32_t fault);
+void call_errors_end(struct machine *m, uint32_t fault);
+
+// folders.c
+const char *folders_any(struct sim *s);
+void folders_start_without_one(struct machine *m);
+void folders_mount(struct machine *m);  // When the process has ended.
+
+// data_loss.c
+void data_loss_schedule(struct world *w, uint64_t within_ns);
+void data_loss_node_stopped(struct machine *m);
+bool data_loss_fails_write(struct machine *m);  // Asked at each write and sync.
+bool data_loss_has_struck(const struct machine *m);
+void data_loss_check_start(struct machine *m);
+void data_loss_free(struct world *w);
+
+// held_level.c
+bool held_level_is_set(struct world *w, struct buf *why);  // The first call sets it.
+void held_level_schedule(struct world *w, uint64_t within_ns);
+uint32_t held_level_now(const struct world *w);  // The level that every node must come to.
 
 // random_commands.c
 void commands_move_leaders(struct world *w, uint32_t node);

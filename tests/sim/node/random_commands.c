@@ -79,12 +79,16 @@ static void change_a_replica(void *ctx, const json_t *answer)
     const json_t *row = any_row(w, answer);
     const char *queue = json_string_value(json_array_get(row, 0));
     const char *type = json_string_value(json_array_get(row, 1));
-    if (!queue || !type || w->phase != PHASE_FAULTS || strcmp(type, "stream") == 0) {
+    if (!queue || !type || w->phase != PHASE_FAULTS) {
         return;
     }
-    const char *verb = strcmp(type, "classic") == 0 ? "move_queue"
-                       : sim_chance(&w->sim, 2)     ? "add_member"
-                                                    : "delete_member";
+    const bool adds = sim_chance(&w->sim, 2);
+    const char *verb = "move_queue";
+    if (strcmp(type, "stream") == 0) {
+        verb = adds ? "add_replica" : "delete_replica";
+    } else if (strcmp(type, "classic") != 0) {
+        verb = adds ? "add_member" : "delete_member";
+    }
     ask_in_vhost(w, world_request(verb, queue, world_node_name(w, world_any_node(w)), NULL), NULL);
 }
 

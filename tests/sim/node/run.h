@@ -15,3 +15,8 @@ extern const struct world_workload workload_script;
 bool world_run(uint64_t seed, const struct world_workload *workload, bool is_verbose,
                struct sim_counters *total, struct sim_figures *figures, uint64_t *trace, char *violation,
                size_t violation_size);
+
+// A run of so many seeds of whole nodes must reach everything that coverage.c lists.
+enum { WORLD_LONG_RUN_SEEDS = 1000 };
+// Prints each count that is 0 in the sums of such a run, and returns how many are.
+uint32_t world_report_unreached(const struct sim_counters *counters, const struct sim_figures *figures);

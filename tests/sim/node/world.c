@@ -107,6 +107,12 @@ void world_set_steady(struct world *w, uint64_t client_buffer_bytes)
                                         .sync_delay_min = 200 * SIM_US};
 }
 
+void world_set_large_buffers(struct world *w)
+{
+    w->physics.client_buffer_bytes = 256 << 10;
+    w->physics.peer_buffer_bytes = 1 << 20;
+}
+
 typedef bool condition_fn(struct world *w, struct buf *why);
 
 // Runs until the condition holds. It is a violation if that takes longer than `limit_s`.
@@ -136,6 +142,14 @@ static bool all_are_ready(struct world *w, struct buf *why)
             buf_printf(why, "node %u takes no clients", node);
             return false;
         }
+        if (world_has_lost_data(w) && image_has_amnesiac()) {
+            buf_printf(why, "node %u keeps a replica that has lost state", node);
+            return false;
+        }
+        if (image_level() != held_level_now(w)) {
+            buf_printf(why, "node %u is at level %u", node, image_level());
+            return false;
+        }
     }
     return true;
 }
@@ -154,7 +168,10 @@ static bool fault_time_is_up(struct world *w, struct buf *why)
 
 static bool is_settled(struct world *w, struct buf *why)
 {
-    if (!w->workload->is_done(w->state, why) || !all_are_ready(w, why)) {
+    faults_end_all(w);  // A loss of data ends only once its node is back.
+    const bool is_done = w->workload->is_done(w->state, why);
+    buf_printf(why, "%s", is_done ? "" : ". ");
+    if (!all_are_ready(w, why) || !is_done) {
         return false;
     }
     buf_printf(why, "a node is still stopping, or cannot be revived");
@@ -178,7 +195,8 @@ static bool form_cluster(struct world *w, const struct world_workload *workload)
     for (uint32_t i = 0; i < w->nodes_count; i++) {
         sim_at(s, sim_range(s, 0, 50 * SIM_MS), on_start, &w->machines[i], 0);
     }
-    const bool is_formed = run_until(w, all_are_ready, FORMING_S, "the cluster has not formed");
+    const bool is_formed = run_until(w, all_are_ready, FORMING_S, "the cluster has not formed") &&
+                           run_until(w, held_level_is_set, FORMING_S, "the level is not held");
     w->phase = PHASE_DECLARING;
     return is_formed;
 }
@@ -249,6 +267,7 @@ static bool world_destroy(struct world *w, char *violation, size_t violation_siz
     client_sockets_free(w);
     tcp_free_all(w);
     checks_free(w);
+    data_loss_free(w);
     buf_deinit(&w->config);
     free(w);
     return is_ok;

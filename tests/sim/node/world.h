@@ -69,6 +69,8 @@ void world_set_nodes_count(struct world *w, uint32_t count);  // Overrides the s
 // Makes the network and the disks fast and even, and gives each client socket buffers of up to that size.
 void world_set_steady(struct world *w, uint64_t client_buffer_bytes);
 
+void world_set_large_buffers(struct world *w);  // For all sockets, so that megabytes take few events.
+
 // The kinds of fault. Each seed draws which of them it injects at random, and how often.
 enum world_fault {
     WORLD_KILL = 1 << 0,         // The process dies. Its sockets are reset, and what it wrote stays.
@@ -79,18 +81,27 @@ enum world_fault {
     WORLD_BROKEN_LINK = 1 << 5,  // The same between two nodes only.
     WORLD_MEMORY_ALARM = 1 << 6,
     WORLD_DISK_ALARM = 1 << 7,
-    WORLD_PEER_RESET = 1 << 8,    // A connection that a node has opened is reset: to a peer, or of a link.
-    WORLD_TRANSFER = 1 << 9,      // An operator moves leaders.
-    WORLD_MAINTENANCE = 1 << 10,  // An operator drains a node, which closes its clients, and revives it.
-    WORLD_COMMANDS = 1 << 11,     // An operator lists and inspects things.
-    WORLD_DISK_STALL = 1 << 12,   // No operation of the node's disk ends.
-    WORLD_DISK_FULL = 1 << 13,    // Files cannot grow. That also raises the disk alarm.
-    WORLD_REPLICAS =
-        1 << 14,  // An operator moves a classic queue, or adds or removes a quorum queue's replica.
-    WORLD_ALL_FAULTS = (1 << 15) - 1,
+    WORLD_PEER_RESET = 1 << 8,       // A connection that a node has opened is reset: to a peer, or of a link.
+    WORLD_TRANSFER = 1 << 9,         // An operator moves leaders.
+    WORLD_MAINTENANCE = 1 << 10,     // An operator drains a node, which closes its clients, and revives it.
+    WORLD_COMMANDS = 1 << 11,        // An operator lists and inspects things.
+    WORLD_DISK_STALL = 1 << 12,      // No operation of the node's disk ends.
+    WORLD_DISK_FULL = 1 << 13,       // Files cannot grow. That also raises the disk alarm.
+    WORLD_REPLICAS = 1 << 14,        // An operator moves a classic queue, or adds or removes a replica.
+    WORLD_FILE_ERRORS = 1 << 15,     // Some calls on files fail, in ways that lose no data.
+    WORLD_SOCKET_ERRORS = 1 << 16,   // Some calls on sockets, host names and threads fail.
+    WORLD_MISSING_FOLDER = 1 << 17,  // The process is killed, and starts once without one of its volumes.
+    WORLD_DATA_LOSS = 1 << 18,       // See world_allow_data_loss. It cannot be injected.
+    WORLD_ALL_FAULTS = (1 << 19) - 1,
 };
 // These kinds are not injected at random in this seed. The workload can still ask for them.
 void world_forbid(struct world *w, uint32_t faults);
+// These kinds are injected at random in this seed, unless they are forbidden.
+void world_favour(struct world *w, uint32_t faults);
+// Every queue will have three replicas, so one node's disk may be wiped, damaged, rolled back, or fail.
+void world_allow_data_loss(struct world *w);
+// The cluster begins at this level, and an operator lets it rise to the newest during phase 3.
+void world_hold_level(struct world *w, uint32_t level);
 
 // ---- faults -----------------------------------------------------------------------------------------------
 
@@ -104,6 +115,9 @@ bool world_is_calm(const struct world *w);  // From phase 4 on.
 // down.
 bool world_inject(struct world *w, enum world_fault fault, uint32_t node, uint32_t other,
                   uint64_t duration_ns);
+
+// Injects WORLD_FILE_ERRORS such that the node can create no file, and all other calls work.
+bool world_refuse_new_files(struct world *w, uint32_t node, uint64_t duration_ns);
 
 // From now on, what cannot cross a cut is answered with a reset, as by a firewall that rejects packets.
 void world_reject_at_cuts(struct world *w);
@@ -120,6 +134,7 @@ void world_pause_before_sending(struct world *w, enum world_port port, struct sp
 bool world_node_is_up(const struct world *w, uint32_t node);       // Its process runs, or is paused.
 uint32_t world_node_faults(const struct world *w, uint32_t node);  // The kinds that affect it now.
 uint64_t world_node_starts(const struct world *w, uint32_t node);  // 1 until its first restart.
+bool world_has_lost_data(const struct world *w);
 // When one of these kinds last affected the node (0: any node): now if one still does, and 0 if none ever
 // has.
 uint64_t world_last_fault_ns(const struct world *w, uint32_t faults, uint32_t node);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// These take the place of the node's drivers for the clock, randomness, the data directory, measurements of
-// the system, and the HTTP server.
+// These take the place of the node's drivers for the clock, randomness, measurements of the system, and
+// the HTTP server.
 #include "node/alarm/measure.h"
 #include "node/base/cluster_time.h"
 #include "node/base/cpu_clock.h"
@@ -54,20 +54,6 @@ uint64_t env_system_boot_id(char to[ENV_BOOT_ID_BYTES])
     return (uint64_t)snprintf(to, ENV_BOOT_ID_BYTES, "%s", kernel_boot_id());
 }
 
-// ---- consensus/wal/disk_posix.c ----
-
-enum rc disk_posix_open(const char *root, struct disk **out)
-{
-    (void)root;
-    *out = kernel_disk();
-    return RC_OK;
-}
-
-void disk_posix_close(struct disk *d)
-{
-    (void)d;
-}
-
 // ---- node/alarm/measure.c ----
 
 void measure_memory_total(uint64_t override_bytes, struct measured_total *out)
@@ -105,7 +91,7 @@ uint64_t measure_files_listed(void)
 
 uint64_t measure_files_max(void)
 {
-    return 1024;
+    return 65536;
 }
 
 struct measured_threads measure_threads(void)

@@ -24,6 +24,9 @@ int epoll_ctl(int epoll, int operation, int fd, struct epoll_event *event)
         tcp_watch(s, NULL, 0, NULL);
         return 0;
     }
+    if (operation == EPOLL_CTL_ADD && call_fails(CALL_WATCH, "")) {
+        return -1;
+    }
     unsigned interest = 0;
     for (int i = 0; i < EVENTS_COUNT; i++) {
         interest |= event->events & EVENTS[i].epoll ? EVENTS[i].tcp : 0;

@@ -49,11 +49,6 @@ int faccessat(int dir, const char *path, int mode, int flags)
     return absent();
 }
 
-int open(const char *path, int flags, ...)
-{
-    return absent();
-}
-
 int mkostemp(char *pattern, int flags)
 {
     return absent();
@@ -61,7 +56,8 @@ int mkostemp(char *pattern, int flags)
 
 int mkdir(const char *path, mode_t mode)
 {
-    return absent();
+    errno = strcmp(path, KERNEL_DATA_PATH) == 0 ? EEXIST : ENOENT;
+    return -1;
 }
 
 int unlink(const char *path)

@@ -156,7 +156,7 @@ void _exit(int status)
 
 void abort(void)
 {
-    kernel_panic("aborts");
+    kernel_abort();
 }
 
 void __assert_fail(const char *condition, const char *file, unsigned line, const char *function)

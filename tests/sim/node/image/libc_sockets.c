@@ -23,7 +23,8 @@ enum { FIRST_FD = 3, DESCRIPTORS_MAX = 1024 };
 
 struct descriptor {
     bool is_open;
-    struct tcp_socket *socket;  // NULL for an event descriptor or an epoll instance.
+    struct tcp_socket *socket;  // An event descriptor has none of these three.
+    struct open_file *file;
     struct tcp_watcher *epoll;
     uint64_t count;
 };
@@ -74,9 +75,27 @@ struct tcp_watcher *descriptor_epoll(int fd)
     return descriptor_of(fd)->epoll;
 }
 
+int descriptor_open_file(const struct open_file *f)
+{
+    const int fd = open_descriptor(NULL);
+    descriptors[fd].file = memcpy(mem_alloc(sizeof(*f)), f, sizeof(*f));
+    return fd;
+}
+
+struct open_file *descriptor_file(int fd)
+{
+    if (!descriptor_of(fd)->file) {
+        kernel_panic("uses the descriptor %d as a file", fd);
+    }
+    return descriptors[fd].file;
+}
+
 int epoll_create1(int flags)
 {
     assert(flags == EPOLL_CLOEXEC);
+    if (call_fails(CALL_EVENTS, "")) {
+        return -1;
+    }
     const int fd = open_descriptor(NULL);
     descriptors[fd].epoll = mem_zalloc(sizeof(struct tcp_watcher));
     list_init(&descriptors[fd].epoll->ready);
@@ -93,6 +112,10 @@ int close(int fd)
     if (d->socket) {
         tcp_close(d->socket);
     }
+    if (d->file && d->file->file) {
+        kernel_disk()->close(d->file->file);
+    }
+    free(d->file);
     return 0;
 }
 
@@ -101,6 +124,9 @@ int close(int fd)
 int eventfd(unsigned count, int flags)
 {
     assert(count == 0 && flags == EFD_CLOEXEC);
+    if (call_fails(CALL_EVENTS, "")) {
+        return -1;
+    }
     return open_descriptor(NULL);
 }
 
@@ -124,6 +150,9 @@ ssize_t write(int fd, const void *from, size_t len)
     if (d->socket) {
         return send(fd, from, len, 0);
     }
+    if (d->file) {
+        return pwrite(fd, from, len, 0);  // The node writes only one line in this way, to a new file.
+    }
     d->count++;
     kernel_wake(d);
     return (ssize_t)len;
@@ -137,13 +166,19 @@ int socket(int domain, int type, int protocol)
     if (domain == AF_INET6 || !(type & SOCK_NONBLOCK)) {
         return fail(EAFNOSUPPORT);
     }
+    if (call_fails(CALL_SOCKET, "")) {
+        return -1;
+    }
     return open_descriptor(kernel_socket());
 }
 
 int socketpair(int domain, int type, int protocol, int fds[2])
 {
     fds[0] = socket(domain, type, protocol);
-    fds[1] = socket(domain, type, protocol);
+    if (fds[0] < 0) {
+        return -1;
+    }
+    fds[1] = open_descriptor(kernel_socket());
     tcp_pair(descriptor_socket(fds[0]), descriptor_socket(fds[1]));
     return 0;
 }
@@ -161,6 +196,9 @@ int bind(int fd, __CONST_SOCKADDR_ARG address, socklen_t len)
     (void)len;
     const struct sockaddr_in in = ipv4_of(ADDRESS(address));
     const uint16_t port = in.sin_family == AF_UNIX ? KERNEL_COMMAND_PORT : ntohs(in.sin_port);
+    if (call_fails(CALL_BIND, "")) {
+        return -1;
+    }
     return (int)result_of(tcp_bind(descriptor_socket(fd), port));
 }
 
@@ -175,6 +213,9 @@ int accept4(int fd, __SOCKADDR_ARG address, socklen_t *len, int flags)
 {
     (void)len;
     assert(!ADDRESS(address) && (flags & SOCK_NONBLOCK));
+    if (call_fails(CALL_ACCEPT, "")) {
+        return -1;
+    }
     struct tcp_socket *accepted = tcp_accept(descriptor_socket(fd));
     return accepted ? open_descriptor(accepted) : fail(EAGAIN);
 }
@@ -183,17 +224,26 @@ int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t len)
 {
     (void)len;
     const struct sockaddr_in in = ipv4_of(ADDRESS(address));
+    if (call_fails(CALL_CONNECT, "")) {
+        return -1;
+    }
     return (int)result_of(tcp_connect(descriptor_socket(fd), ntohl(in.sin_addr.s_addr), ntohs(in.sin_port)));
 }
 
 ssize_t recv(int fd, void *to, size_t len, int flags)
 {
+    if (call_fails(CALL_RECEIVE, "")) {
+        return -1;
+    }
     return result_of(tcp_receive(descriptor_socket(fd), to, len, flags & MSG_PEEK));
 }
 
 ssize_t send(int fd, const void *from, size_t len, int flags)
 {
     (void)flags;
+    if (call_fails(CALL_SEND, "")) {
+        return -1;
+    }
     return result_of(tcp_send(descriptor_socket(fd), span_of(from, len)));
 }
 
@@ -288,6 +338,9 @@ static int put_address(uint32_t address, uint16_t port, struct sockaddr *to, soc
 {
     const struct sockaddr_in in = {
         .sin_family = AF_INET, .sin_port = htons(port), .sin_addr = {htonl(address)}};
+    if (call_fails(CALL_ADDRESS, "")) {
+        return -1;
+    }
     assert(*len >= sizeof(in));
     memcpy(to, &in, sizeof(in));
     *len = sizeof(in);
@@ -328,6 +381,11 @@ static bool resolve(const char *host, struct in_addr *out)
 int getaddrinfo(const char *host, const char *service, const struct addrinfo *hints, struct addrinfo **out)
 {
     (void)hints;
+    const int error =
+        host[0] == 'n' ? kernel_call_error(CALL_RESOLVE, "") : 0;  // An address needs no lookup.
+    if (error != 0) {
+        return error;
+    }
     struct sockaddr_in in = {.sin_family = strcmp(host, "::") == 0 ? AF_INET6 : AF_INET,
                              .sin_port = htons(service ? (uint16_t)atoi(service) : 0)};
     if (in.sin_family == AF_INET && !resolve(host, &in.sin_addr)) {

@@ -25,6 +25,10 @@ static void run_thread(void *arg)
 int pthread_create(pthread_t *thread, const pthread_attr_t *attributes, void *(*fn)(void *), void *arg)
 {
     (void)attributes;
+    const int error = kernel_call_error(CALL_THREAD, "");
+    if (error != 0) {
+        return error;
+    }
     struct posix_thread *t = mem_alloc(sizeof(*t));
     *t = (struct posix_thread){.fn = fn, .arg = arg};
     *thread = (pthread_t)t;

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Starts the node's own main function, and looks into the node for the world's checks. It changes nothing.
+// Starts the node's own main function, and looks into the node for the world's checks. It changes nothing
+// but the level at which some clusters are founded.
 #include "consensus/host/host_core.h"
 #include "node/base/level.h"
 #include "node/base/log.h"
+#include "node/base/minmax.h"
 #include "node/broker/queues.h"
 #include "node/queue/queue_admin.h"
 #include "node/server/node.h"
@@ -17,11 +19,17 @@ uint64_t __real_host_turn(struct host *h);
 uint64_t __wrap_host_turn(struct host *h);
 void __real_host_wal_done(struct host *h, struct wal_submission *s);
 void __wrap_host_wal_done(struct host *h, struct wal_submission *s);
+void __real_host_wal_file_closed(struct host *h, uint64_t seq);
+void __wrap_host_wal_file_closed(struct host *h, uint64_t seq);
+void __real_meta_raise_level(struct meta_command *c, enum cluster_level level);
+void __wrap_meta_raise_level(struct meta_command *c, enum cluster_level level);
 
 int main(int argc, char **argv);
 
 static struct node *node;
 static _Thread_local bool has_written;
+static _Thread_local uint64_t cold_reads;
+static bool has_started;
 
 enum rc __wrap_node_create(struct node *n, struct buf *error)
 {
@@ -33,6 +41,19 @@ void __wrap_host_wal_done(struct host *h, struct wal_submission *s)
 {
     has_written = true;
     __real_host_wal_done(h, s);
+}
+
+void __wrap_host_wal_file_closed(struct host *h, uint64_t seq)
+{
+    if (h == node->workers[0].host) {
+        kernel_saw_wal_file();
+    }
+    __real_host_wal_file_closed(h, seq);
+}
+
+void __wrap_meta_raise_level(struct meta_command *c, enum cluster_level level)
+{
+    __real_meta_raise_level(c, (enum cluster_level)kernel_level_to_propose(level));
 }
 
 static void observe_replica(void *ctx, struct group *g)
@@ -54,6 +75,14 @@ uint64_t __wrap_host_turn(struct host *h)
     if (has_written || h->metrics.elections != elections) {
         has_written = false;
         host_group_each(h, observe_replica, NULL);
+    }
+    if (h->metrics.cold_reads > cold_reads) {
+        kernel_saw_cold_reads(h->metrics.cold_reads - cold_reads);
+        cold_reads = h->metrics.cold_reads;
+    }
+    if (!has_started && image_is_ready()) {
+        has_started = true;
+        kernel_saw_start();
     }
     return next;
 }
@@ -80,11 +109,43 @@ bool image_is_ready(void)
         return false;
     }
     for (const struct node_worker *w = node->workers; w < node->workers + node->workers_count; w++) {
-        if (!w->shared_is_fenced || !w->shared_is_accepting || w->level != CLUSTER_LEVEL_OWN) {
+        if (!w->shared_is_fenced || !w->shared_is_accepting) {
             return false;
         }
     }
     return true;
+}
+
+uint32_t image_level(void)
+{
+    uint32_t level = UINT32_MAX;
+    for (uint32_t i = 0; i < node->workers_count; i++) {
+        level = min_u32(level, node->workers[i].level);
+    }
+    return level;
+}
+
+uint32_t image_node_id(void)
+{
+    return node->cluster.identity.node_id;
+}
+
+static void find_amnesiac(void *ctx, struct group *g)
+{
+    if (g->replica) {
+        struct consensus_status status;
+        group_status(g, &status);
+        *(bool *)ctx |= status.is_amnesiac;
+    }
+}
+
+bool image_has_amnesiac(void)
+{
+    bool is_found = false;
+    for (uint32_t i = 0; i < node->workers_count; i++) {
+        host_group_each(node->workers[i].host, find_amnesiac, &is_found);
+    }
+    return is_found;
 }
 
 bool image_leads(const char *vhost, const char *queue)
