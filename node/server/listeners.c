@@ -3,6 +3,7 @@
 //
 // Each port has one listening socket, so a second process cannot share it unnoticed.
 #include "node/base/log.h"
+#include "node/base/units.h"
 #include "node/connection/websocket.h"
 #include "node/http/http.h"
 #include "node/server/implied_listeners.h"
@@ -290,6 +291,16 @@ void listeners_note_start(struct node *n, enum start_step step)
     }
 }
 
+// The node has replicas and may have clients, so it does not end for a port.
+static void retry_later(struct listeners *l, struct buf *why)
+{
+    if (l->retry_at_ns == 0) {
+        log_error("%.*s; trying again every second", (int)why->len, (const char *)why->ptr);
+    }
+    why->len = 0;
+    l->retry_at_ns = clock_mono_ns(env_system_clock()) + NS_PER_S;
+}
+
 static void update_all(struct node *n, bool is_http, uv_loop_t *loop, listener_accepted_fn *accepted,
                        void *ctx, struct buf *error)
 {
@@ -313,6 +324,8 @@ static void update_all(struct node *n, bool is_http, uv_loop_t *loop, listener_a
         } else if (error) {
             buf_printf(error, "%s%.*s", error->len > 0 ? "; " : "", (int)why.len, (const char *)why.ptr);
             why.len = 0;
+        } else if (!is_http && n->listeners.has_opened) {
+            retry_later(&n->listeners, &why);
         } else if (!skip_if_optional(l, &why)) {
             log_critical("%.*s", (int)why.len, (const char *)why.ptr);
             node_fail(n);
@@ -364,7 +377,21 @@ void listeners_open(struct node_worker *w)
     atomic_store_explicit(&w->shared_is_accepting, true, memory_order_relaxed);
     if (w->number == 0) {
         listeners_update(w->node, NULL);
+        w->node->listeners.has_opened = true;
     }
+}
+
+uint64_t listeners_turn(struct node *n, uint64_t now_ns)
+{
+    struct listeners *l = &n->listeners;
+    if (l->retry_at_ns != 0 && l->retry_at_ns <= now_ns) {
+        listeners_update(n, NULL);
+    }
+    if (l->retry_at_ns <= now_ns) {
+        l->retry_at_ns = 0;
+        return UINT64_MAX;
+    }
+    return l->retry_at_ns;
 }
 
 void listeners_stop(struct node_worker *w)

@@ -33,6 +33,8 @@ struct listeners {
     bool is_on_loopback;     // Every configured listener is, the cluster's included.
     bool has_fixed_address;  // One of those is not on all addresses.
     uint32_t next_worker;    // Worker 0's.
+    bool has_opened;         // Worker 0's. The start is over, so a port that does not open is tried again.
+    uint64_t retry_at_ns;    // Worker 0's. When that is, or 0.
     // Worker 0 writes these three, and then has each thread follow them (switches.c). Sequentially
     // consistent.
     _Atomic plugin_set shared_plugins;  // Those that run.
@@ -49,6 +51,8 @@ MUST_USE enum rc listeners_prepare(struct node *n, struct buf *error);
 // Any thread. A new reference: [{"protocol", "interface", "port", "purpose"}]. A listener also has
 // "exposed_by" if implied_listener_exposed_by names a plugin.
 json_t *listeners_json(void *node);
+
+uint64_t listeners_turn(struct node *n, uint64_t now_ns);  // Worker 0. Returns when it wants to run again.
 
 // Any thread. After the last step, logs once that the start is complete.
 void listeners_note_start(struct node *n, enum start_step step);

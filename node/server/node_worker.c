@@ -480,6 +480,7 @@ uint64_t node_worker_turn(void *ctx)
     if (w->number == 0 && !n->app.is_stopped) {
         turn_doing("cluster upkeep");
         next = earlier(next, cluster_link_turn(n, clock_mono_ns(env_system_clock())));
+        next = earlier(next, listeners_turn(n, clock_mono_ns(env_system_clock())));
         next = earlier(next, alarm_turn(n, clock_mono_ns(env_system_clock())));
         if (n->ctl) {
             next = earlier(next, boot_definitions_turn(n, clock_mono_ns(env_system_clock())));
