@@ -226,6 +226,15 @@ static enum rc allocate_blocks(struct disk_file *f, uint64_t bytes)
     return errno == 0 ? RC_OK : fail(f->disk, HOST_CALL_WRITE, "allocate", f->path);
 }
 
+static enum rc set_size(struct disk_file *f, uint64_t bytes)
+{
+    int rc;
+    do {
+        rc = ftruncate(f->fd, (off_t)bytes);
+    } while (rc != 0 && errno == EINTR);
+    return rc == 0 ? RC_OK : fail(f->disk, HOST_CALL_WRITE, "truncate", f->path);
+}
+
 static enum rc posix_allocate(struct disk_file *f, uint64_t bytes)
 {
     if (is_failed(f->disk)) {
@@ -246,8 +255,8 @@ static enum rc posix_allocate(struct disk_file *f, uint64_t bytes)
         return RC_NO_SPACE;
     }
     const enum rc rc = allocate_blocks(f, bytes);
-    if (rc == RC_NO_SPACE && ftruncate(f->fd, st.st_size) != 0) {
-        return fail(f->disk, HOST_CALL_WRITE, "truncate", f->path);
+    if (rc == RC_NO_SPACE) {
+        TRY(set_size(f, (uint64_t)st.st_size));
     }
     return rc;
 }
@@ -425,12 +434,8 @@ static enum rc posix_truncate(struct disk_file *f, uint64_t bytes)
     if (is_failed(f->disk)) {
         return RC_IO;
     }
-    int rc;
-    do {
-        rc = ftruncate(f->fd, (off_t)bytes);
-    } while (rc != 0 && errno == EINTR);
     f->needs_fsync = true;
-    return rc == 0 ? RC_OK : fail(f->disk, HOST_CALL_WRITE, "truncate", f->path);
+    return set_size(f, bytes);
 }
 
 static enum rc posix_rename(struct disk *d, const char *from, const char *to)
