@@ -681,9 +681,9 @@ START_TEST(shovels_and_dead_letters_lose_nothing_while_their_target_is_cut_off)
     struct sender *s = add_sender(1, "quorum");
     inject(WORLD_CUT_OFF, 3, 0, 120000);
     send_one(s, 1000);
-    wait_ms(30000);
+    wait_ms(80000);  // If the shovel ran on node 3, its consumer holds the message for a minute.
     send_one(s, 1);
-    wait_ms(150000);
+    wait_ms(100000);
     ck_assert_uint_eq(messages_in("quorum"), 0);
     const uint64_t large = queue_field("far", "message_bytes") / 1000;
     ck_assert(large == 1 || (is_shovel && large == 2));
