@@ -23,6 +23,7 @@
 #include <sys/epoll.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
+#include <sysexits.h>
 #include <unistd.h>
 
 enum { LINGER_MS = 2000, READ_BYTES_MIN = 4 << 10 };
@@ -493,7 +494,8 @@ struct socket_pool *socket_pool_create(uv_loop_t *loop, const struct clock *cloc
     pool->epoll = epoll_create1(EPOLL_CLOEXEC);
     if (pool->epoll < 0 || uv_poll_init(loop, &pool->poll, pool->epoll) != 0) {
         log_critical("cannot create an epoll instance for client sockets: %s", strerror(errno));
-        abort();
+        log_flush();
+        _exit(EX_UNAVAILABLE);
     }
     pool->poll.data = pool;
     uv_poll_start(&pool->poll, UV_READABLE, on_sockets_ready);
