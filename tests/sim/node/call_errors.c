@@ -7,7 +7,7 @@
 #include <errno.h>
 #include <netdb.h>
 
-enum { ERRORS_MAX = 10 };
+enum { ERRORS_MAX = 10, AIMED_ONE_IN = 8 };
 
 static const struct call {
     const char *name;
@@ -109,12 +109,26 @@ bool world_refuse_new_files(struct world *w, uint32_t node, uint64_t duration_ns
     return true;
 }
 
+// A running node makes these calls so seldom that faults at random times mostly miss them.
+static void may_aim_at(struct machine *m, enum kernel_call call)
+{
+    struct world *w = m->world;
+    const bool is_rare = call == CALL_READ || call == CALL_CREATE || (call >= CALL_LIST && call <= CALL_LINK);
+    if (is_rare && m->has_started && m->call_errors[call].error == 0 &&
+        faults_are_drawn(w, WORLD_FILE_ERRORS) && sim_chance(&w->sim, AIMED_ONE_IN) &&
+        world_inject(w, WORLD_FILE_ERRORS, m->number, 0, sim_range(&w->sim, SIM_MS, SIM_S))) {
+        const int error = any_error(&w->sim, CALLS[call].passing);
+        arm(m, call, (struct call_error){.error = error, .one_in = 1, .folder = ""});
+    }
+}
+
 static int draw_error(struct machine *m, enum kernel_call call, const char *path)
 {
     struct sim *s = &m->world->sim;
     if (CALLS[call].final[0] != 0 && data_loss_fails_write(m)) {
         return any_error(s, CALLS[call].final);
     }
+    may_aim_at(m, call);
     const struct call_error *how = &m->call_errors[call];
     if (how->error == 0 || strncmp(path, how->folder, strlen(how->folder)) != 0) {
         return 0;

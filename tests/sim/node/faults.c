@@ -380,6 +380,11 @@ void faults_draw(struct world *w)
     w->fault_every[kind_of(WORLD_REPLICAS)] /= 3;
 }
 
+bool faults_are_drawn(const struct world *w, uint32_t fault)
+{
+    return w->phase == PHASE_FAULTS && w->fault_every[kind_of(fault)] > 0 && !(w->forbidden & fault);
+}
+
 // Some faults end before the failure detector has a verdict, and some outlast the owners' leases.
 static uint64_t draw_duration(struct sim *s)
 {
@@ -442,7 +447,7 @@ void world_begin_faults(struct world *w, uint64_t duration_ns)
     data_loss_schedule(w, duration_ns);
     held_level_schedule(w, duration_ns);
     for (int kind = 0; kind < FAULT_KINDS; kind++) {
-        if (w->fault_every[kind] > 0 && !(w->forbidden >> kind & 1)) {
+        if (faults_are_drawn(w, 1u << kind)) {
             schedule(w, kind);
         }
     }

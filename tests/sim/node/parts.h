@@ -213,6 +213,7 @@ void commands_free(struct world *w);
 // faults.c
 extern const char *const fault_names[FAULT_KINDS];
 void faults_draw(struct world *w);
+bool faults_are_drawn(const struct world *w, uint32_t fault);  // That kind now strikes at random.
 void faults_end_all(struct world *w);
 void faults_node_stopped(struct machine *m);  // After SIGTERM.
 void faults_sync_begins(struct machine *m, uint64_t takes_ns);

@@ -80,7 +80,7 @@ uint64_t __wrap_host_turn(struct host *h)
         kernel_saw_cold_reads(h->metrics.cold_reads - cold_reads);
         cold_reads = h->metrics.cold_reads;
     }
-    if (!has_started && image_is_ready()) {
+    if (!has_started && image_is_ready() && node->listeners.has_opened && !node->shared_has_failed) {
         has_started = true;
         kernel_saw_start();
     }
