@@ -31,7 +31,9 @@ static int result_of(enum rc rc)
 static struct open_file file_at(int dir, const char *name)
 {
     const char *parent = descriptor_file(dir)->path;
-    name += strncmp(name, "./", 2) == 0 ? 2 : 0;
+    if (strncmp(name, "./", 2) == 0) {
+        name = name[2] == '\0' ? "." : name + 2;
+    }
     struct open_file f = {0};
     const int len = strcmp(parent, ".") == 0 ? snprintf(f.path, sizeof(f.path), "%s", name)
                                              : snprintf(f.path, sizeof(f.path), "%s/%s", parent, name);
