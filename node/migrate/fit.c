@@ -35,6 +35,15 @@ static int64_t bytes_at_source(struct migration *m, json_t *queue, uint64_t read
     return is_current && json_is_integer(bytes) ? json_integer_value(bytes) : -1;
 }
 
+// A queue may let its last message pass the limit. That one is taken to have the average size.
+static bool admits_bytes(const struct queue_limits *limits, const struct queue_backlog *here, uint64_t ready,
+                         uint64_t bytes)
+{
+    const uint64_t last_bytes = bytes / max_u64(ready, 1);
+    const struct queue_backlog before_last = {.ready_bytes = here->ready_bytes + bytes - last_bytes};
+    return queue_limits_admit_bytes(limits, &before_last, last_bytes);
+}
+
 static struct fit judge_queue(struct migration *m, json_t *queue, const struct queue_limits *limits,
                               uint64_t ready, const struct queue_backlog *here)
 {
@@ -45,15 +54,17 @@ static struct fit judge_queue(struct migration *m, json_t *queue, const struct q
     }
     const uint64_t capacity = queue_limits_capacity(limits, here);
     const int64_t bytes = bytes_at_source(m, queue, ready);
-    const bool is_too_large =
-        ready > capacity || !queue_limits_admit_bytes(limits, here, bytes < 0 ? 0 : (uint64_t)bytes);
+    const bool has_too_many_bytes = !admits_bytes(limits, here, ready, bytes < 0 ? 0 : (uint64_t)bytes);
+    const bool is_too_large = ready > capacity || has_too_many_bytes;
     const bool has_retention = limits->is_log && limits->max_bytes >= 0;
     if (has_retention || (is_too_large && limits->drops_head)) {
         return verdict(FIT_REFUSED, 0, limits, "messages would be dropped; raise the limit");
     }
     if (is_too_large) {
-        return verdict(FIT_PART, min_u64(ready, capacity), limits,
-                       "some messages would be refused and stay at the source");
+        struct fit part = verdict(FIT_PART, min_u64(ready, capacity), limits,
+                                  "some messages would be refused and stay at the source");
+        part.is_exact = !has_too_many_bytes;
+        return part;
     }
     if (limits->max_bytes >= 0 && (bytes < 0 || !limits->is_exact)) {
         warn(m, queue, limits, "any messages beyond that size stay at the source");

@@ -13,6 +13,7 @@ enum fit_verdict {
 struct fit {
     enum fit_verdict verdict;
     uint64_t messages;  // How many will arrive at most.
+    bool is_exact;      // With FIT_PART: that many fit, as far as their sizes are known.
     char why[400];      // Empty with FIT_WHOLE.
 };
 

@@ -108,6 +108,23 @@ static void move_queue(struct transfer *t, struct source_counts counts)
     }
 }
 
+// Before RabbitMQ 4.3, a quorum queue counts a requeue towards its delivery limit, and may drop the message.
+// So it is asked for no message that Warren is known to refuse.
+static bool must_leave_the_rest(const struct transfer *t)
+{
+    return t->fit.verdict == FIT_PART && t->batch.is_quorum && !t->batch.leaves_messages;
+}
+
+// A consumer would be sent more than fits.
+static void move_what_fits(struct transfer *t)
+{
+    t->batch.expected = t->fit.messages;
+    move_by_get(t, (uint32_t)t->fit.messages);
+    batch_flush(&t->batch);
+    reopen(t);  // The orderly close makes sure that the source has read the acknowledgements.
+    source_fail(&t->source, "%s", t->fit.why);
+}
+
 // ---- streams ----
 
 static int64_t offset_of(struct source *s, const struct source_message *message)
@@ -227,6 +244,10 @@ static void plan_transfer(struct transfer *t, json_t *queue, struct source_count
         copy_plan(&t->batch, &t->copy, queue, counts, t->before.has_content);
     }
     t->refusal = !t->copy.refusal && t->fit.verdict == FIT_REFUSED ? t->fit.why : t->copy.refusal;
+    if (must_leave_the_rest(t) && !t->fit.is_exact) {
+        t->refusal = "its messages exceed max-length-bytes in Warren, and the source may count those that "
+                     "are refused as failed deliveries; raise the limit";
+    }
     if (counts.consumers > 0 && (m->command->is_dry_run || t->batch.leaves_messages)) {
         snprintf(t->note, sizeof(t->note), "the source has %u consumers", counts.consumers);
     } else if (t->batch.leaves_messages && counts.ready > 0) {
@@ -258,6 +279,8 @@ static void transfer_messages(struct transfer *t, struct source_counts counts, b
         copy_stream(t, counts);
     } else if (t->batch.leaves_messages) {
         copy_queue(&t->batch, &t->copy, counts.ready);
+    } else if (must_leave_the_rest(t)) {
+        move_what_fits(t);
     } else {
         move_queue(t, counts);
     }

@@ -392,6 +392,15 @@ def test_a_full_queue_in_warren_counts_no_failed_delivery_at_the_source(migratio
     assert row["action"] == "incomplete" and "refused" in row["detail"]
     left = migration.read(migration.source, "q", "quorum", 1200 if options else 1200 - row["messages"])
     assert not any("x-delivery-count" in (properties.headers or {}) for _, properties, _ in left)
+    assert options or not any(method.redelivered for method, _, _ in left)
+
+
+def test_a_quorum_queue_is_not_read_if_an_unknown_part_of_it_would_be_requeued(migration):
+    migration.fill("q", "quorum", 30)
+    set_policy_in_warren(migration, {"max-length-bytes": 100, "overflow": "reject-publish"})
+    for options in (["--dry-run"], []):
+        assert migration.run(*options, code=75)["messages", "q"]["action"] == "refused"
+    assert not any(method.redelivered for method, _, _ in migration.read(migration.source, "q", "quorum", 30))
 
 
 def test_a_copy_imports_no_shovel(migration):

@@ -202,3 +202,14 @@ def test_migrate_copies_no_queue_whose_policy_would_drop_what_is_requeued(single
     queue_under_policies(single, rabbitmq, "quorum", {"delivery-limit": 0})
     code, _ = run(single, *migrate_from(rabbitmq), "--copy")
     assert (code, len(drain(rabbitmq, "q"))) == (75, 30)
+
+
+@pytest.mark.alone
+def test_migrate_leaves_what_does_not_fit_in_spite_of_a_delivery_limit(single, rabbitmq):
+    queue_under_policies(single, rabbitmq, "quorum", {"delivery-limit": 1})
+    limit = '{"max-length": 9, "overflow": "reject-publish"}'
+    single.ctl("n1", "set_policy", "-p", VHOST, "--priority", "9", "full", "", limit)
+    for _ in range(2):
+        assert run(single, *migrate_from(rabbitmq))[0] == 75
+    arrived = model.state_of(single, VHOST).messages["q"]
+    assert arrived and arrived + drain(rabbitmq, "q") == [str(number) for number in range(30)]
