@@ -92,6 +92,17 @@ def test_only_overwrite_restores_a_policy_that_cuts_an_existing_queue(tenant, tm
     wait_until(lambda: depth(channel, "q") == 2)
 
 
+def test_a_length_limit_does_not_hide_what_a_time_to_live_removes(tenant, tmp_path):
+    file, channel = tmp_path / "file", tenant.channel()
+    tenant.ctl("set_policy", "short", "", '{"max-length": 4, "message-ttl": 1}')
+    tenant.ctl("backup", file)
+    tenant.ctl("clear_policy", "short")
+    fill(channel, "q", 5)
+    assert plan(tenant, file, "--overwrite")["backlog", "q"] == ("cut", "")
+    assert "up to 5 of its messages are dropped" in tenant.ctl("restore", file, "--overwrite").stderr
+    wait_until(lambda: depth(channel, "q") == 0)
+
+
 def test_no_queue_sees_half_of_the_imported_policies(single, tenant):
     def put(first, second):
         policies = [{"name": name, "pattern": pattern, "priority": 1, "definition": {"max-length": 100}}

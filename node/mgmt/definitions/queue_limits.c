@@ -120,6 +120,9 @@ int64_t queue_limits_cut(const struct queue_limits *before, const struct queue_l
     if (backlog && backlog->messages == 0) {
         return 0;
     }
+    if (queue_limits_shortened_ms(before, after) >= 0) {
+        return QUEUE_CUT_UNCOUNTED;
+    }
     if (is_tightened(before, after)) {
         if (!backlog || exceeds(backlog->ready_bytes, after->max_bytes)) {
             return QUEUE_CUT_UNCOUNTED;
@@ -128,7 +131,7 @@ int64_t queue_limits_cut(const struct queue_limits *before, const struct queue_l
             return (int64_t)backlog->ready - after->max_length;
         }
     }
-    return queue_limits_shortened_ms(before, after) >= 0 ? QUEUE_CUT_UNCOUNTED : 0;
+    return 0;
 }
 
 // Such a queue refuses messages only after one has taken it over a limit.
