@@ -107,7 +107,7 @@ def test_a_policymaker_sees_only_the_silences_of_its_own_vhosts(single):
     api.put("users/silent", {"password": "secret", "tags": "policymaker"})
     for vhost in ("silent-own", "silent-other", "silent-gone"):
         api.put(path("vhosts", vhost))
-        single.ctl("n1", "silence_finding", "-p", vhost, "over_quota", "orders")
+        single.ctl("n1", "silence_finding", "-p", vhost, "queue_down", "orders")
     api.put("permissions/silent-own/silent", {"configure": "", "write": "", "read": ""})
     api.expect(204, "DELETE", "vhosts/silent-gone")
 
@@ -118,3 +118,9 @@ def test_a_policymaker_sees_only_the_silences_of_its_own_vhosts(single):
     policymaker = Api(single, login="silent:secret")
     assert silences(policymaker).keys() == {"silent-own"}
     policymaker.expect(404, "GET", path("global-parameters", silences(api)["silent-other"]))
+
+    api.put(path("permissions", "/", "silent"), {"configure": "", "write": "", "read": ""})
+    for vhost in ("silent-own", "silent-other"):
+        single.ctl("n1", "silence_finding", "over_quota", vhost)
+    values = [p["value"] for p in policymaker.get("global-parameters") if "warren_silence_" in p["name"]]
+    assert [value["name"] for value in values if value["check"] == "over_quota"] == ["silent-own"]

@@ -15,11 +15,22 @@ static bool is_silence(struct span name, const json_t *value)
     return span_starts_with(name, PREFIX) && json_is_string(json_object_get(value, "check"));
 }
 
+// The NAME of such a check's silence is that of a vhost.
+static bool is_check_of_vhosts(const char *check)
+{
+    return strcmp(check, doctor_check_names[CHECK_OVER_QUOTA]) == 0;
+}
+
 bool silence_is_hidden(struct mgmt_request *r, struct span name, const json_t *value)
 {
     const json_t *vhost = json_object_get(value, "vhost");
     if (!is_silence(name, value) || !vhost || request_has_access(r, MGMT_MONITORING)) {
         return false;
+    }
+    const json_t *subject = json_object_get(value, "name");
+    const char *check = json_string_value(json_object_get(value, "check"));
+    if (is_check_of_vhosts(check) && json_string_length(subject) > 0) {
+        vhost = subject;
     }
     return !request_may_see(r, broker_vhost_find(r->mgmt->broker, json_bytes(vhost)));
 }
@@ -74,7 +85,7 @@ static bool covers(json_t *silence, struct span vhost, struct span name, bool is
 bool silences_match(const struct silences *s, const char *check, struct span vhost, struct span name)
 {
     json_t *silences = json_object_get(s->by_check, check);
-    const bool is_about_vhost = strcmp(check, doctor_check_names[CHECK_OVER_QUOTA]) == 0;
+    const bool is_about_vhost = is_check_of_vhosts(check);
     for (size_t i = 0; i < json_array_size(silences); i++) {
         if (covers(json_array_get(silences, i), vhost, name, is_about_vhost)) {
             return true;
