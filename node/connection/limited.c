@@ -5,12 +5,17 @@
 // Heartbeats and the end of the input are behind the publishes, so the end is found in other ways. The kernel
 // reports a close that has reached it, a write finds one that is stuck behind unsent bytes, and TCP keepalive
 // finds a machine that has gone. What the client holds is then released, and its publishes go on.
+//
+// None of that finds a frozen process, or a dead one behind a proxy. So a client that others may be waiting
+// for is read some way beyond its publish, which shows whether its heartbeats still come.
 #include "node/base/log.h"
 #include "node/connection/parts.h"
 #include "node/session/admission.h"
 
 enum {
-    READ_AHEAD_BYTES = 1 << 20,
+    READ_AHEAD_BYTES = 1 << 20,         // For pings, which a live client needs to have answered.
+    HEARTBEAT_AHEAD_BYTES = 256 << 10,  // For heartbeats.
+    TIGHT_AHEAD_BYTES = 64 << 10,       // For both, once long backlogs have used the memory for more.
     RELEASE_CHECKS = 3,     // A backlog that is handled sooner after a hangup keeps its acknowledgements.
     UNANSWERED_MS = 20000,  // With the release, this stays below CONNECTION_STALL_MS.
     UNANSWERED_MIN_MS = 5000,
@@ -27,13 +32,26 @@ void connection_leave_admission(struct connection *c)
     }
 }
 
+static bool is_awaited(const struct connection *c)
+{
+    if (c->session && (c->session->consumers > 0 || c->session->may_own_queues)) {
+        return true;
+    }
+    return c->ops->is_awaited && c->ops->is_awaited(c);
+}
+
 // ---- reading ahead ----
 
 // After a hangup the rest is in our kernel, where a reset would put it out of reach.
 bool connection_reads_past_limit(const struct connection *c)
 {
     const struct budget *budget = c->set->budget;
-    if ((c->pauses & (PAUSE_OUTPUT | PAUSE_PARTIAL | PAUSE_LOGIN)) || budget_is_tight(budget, BUDGET_INPUT)) {
+    if ((c->pauses & (PAUSE_OUTPUT | PAUSE_PARTIAL | PAUSE_LOGIN)) || budget_is_spent(budget, BUDGET_INPUT)) {
+        return false;
+    }
+    const size_t waiting = connection_input_waiting(c);
+    if (budget_is_tight(budget, BUDGET_INPUT) &&
+        waiting >= budget_window(budget, BUDGET_INPUT, TIGHT_AHEAD_BYTES)) {
         return false;
     }
     if (c->partial_charged > 0 && budget_is_tight(budget, BUDGET_PARTIAL)) {
@@ -42,7 +60,19 @@ bool connection_reads_past_limit(const struct connection *c)
     if (c->peer == PEER_HUNG_UP) {
         return true;
     }
-    return c->ops->look_ahead && connection_input_waiting(c) < c->front_size + READ_AHEAD_BYTES;
+    if (c->ops->look_ahead) {
+        return waiting < c->front_size + READ_AHEAD_BYTES;
+    }
+    if (c->pauses & PAUSE_ALARM) {
+        return false;  // As in RabbitMQ, a client need not send heartbeats during an alarm.
+    }
+    return c->silence_ms > 0 && waiting < HEARTBEAT_AHEAD_BYTES && is_awaited(c);
+}
+
+// A library may send no heartbeats while it waits for a confirm, and a short hold must not end its client.
+uint32_t connection_limited_silence_ms(const struct connection *c)
+{
+    return c->ops->look_ahead ? c->silence_ms : max_u32(c->silence_ms, UNANSWERED_MS);
 }
 
 void connection_look_ahead(struct connection *c)
@@ -54,14 +84,6 @@ void connection_look_ahead(struct connection *c)
 }
 
 // ---- the check of every second ----
-
-static bool is_awaited(const struct connection *c)
-{
-    if (c->session && (c->session->consumers > 0 || c->session->may_own_queues)) {
-        return true;
-    }
-    return c->ops->is_awaited && c->ops->is_awaited(c);
-}
 
 static uint32_t probe(const struct connection *c, bool is_on)
 {
@@ -129,6 +151,9 @@ void connection_check_limited(struct connection *c, uint64_t now_ns)
     if (!c->is_limited) {
         c->limited_checks = 0;
         probe(c, false);
+        if (connection_limited_silence_ms(c) > c->silence_ms) {
+            connection_note_heard(c, now_ns);  // The shorter timeout starts now.
+        }
     } else if (c->peer == PEER_PRESENT) {
         check_present(c, now_ns);
     } else {

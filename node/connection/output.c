@@ -265,8 +265,8 @@ void connection_output_taken(struct connection *c, size_t bytes)
     c->sent_at = now;
     c->sent_bytes += bytes;
     c->unread_checks = CONNECTION_MOVED;
-    if (!c->is_reading) {
-        connection_note_heard(c, now);  // It is the only sign of life that can reach us.
+    if (!c->is_reading || (c->is_limited && c->is_full)) {
+        connection_note_heard(c, now);  // It may be the only sign of life that can reach us.
     }
     if (c->session) {
         session_count_bytes(c->session, HISTORY_SENT, bytes);

@@ -33,6 +33,7 @@ uint64_t connection_partial_length(const struct connection *c);
 // limited.c
 void connection_leave_admission(struct connection *c);  // It ends no pause.
 bool connection_reads_past_limit(const struct connection *c);
+uint32_t connection_limited_silence_ms(const struct connection *c);  // In place of `silence_ms`.
 void connection_look_ahead(struct connection *c);
 void connection_release_if_due(struct connection *c);
 void connection_check_limited(struct connection *c, uint64_t now_ns);

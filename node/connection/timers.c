@@ -125,7 +125,8 @@ static uint64_t silent_at(const struct connection *c)
     if (c->suspect_until != UINT64_MAX) {
         return c->suspect_until;
     }
-    return c->heard_at + c->silence_ms * NS_PER_MS - suspect_ns(c);
+    const uint32_t silence_ms = c->is_limited && !is_stuck ? connection_limited_silence_ms(c) : c->silence_ms;
+    return c->heard_at + silence_ms * NS_PER_MS - suspect_ns(c);
 }
 
 static void on_silence(struct connection *c, uint64_t now_ns)

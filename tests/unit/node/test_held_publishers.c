@@ -264,9 +264,9 @@ END_TEST
 // ---- the end of a client that is held ----
 
 // It holds a delivery. Over AMQP 0-9-1, MQTT and STOMP it also has an exclusive queue.
-static struct peer *open_worker(void)
+static struct peer *open_worker(uint16_t heartbeat_s)
 {
-    struct peer *p = peer_open_consumer(dialect, 0, admin, "jobs");
+    struct peer *p = peer_open_consumer(dialect, heartbeat_s, admin, "jobs");
     if (dialect == DIALECT_AMQP09) {
         amqp_send_queue_declare(&p->out, 1, &(struct amqp_queue_declare){.exclusive = true});
     } else if (dialect == DIALECT_STOMP) {
@@ -291,7 +291,7 @@ static void expect_released_after(uint64_t ms)
 START_TEST(a_client_that_closes_gives_back_what_it_holds)
 {
     begin(_i);
-    struct peer *p = open_worker();
+    struct peer *p = open_worker(0);
     impose(2, SMALL);
     peer_publish(p, dialect, "in", 40, SMALL);
     if (dialect == DIALECT_AMQP09) {
@@ -312,7 +312,7 @@ END_TEST
 START_TEST(a_close_behind_input_that_the_node_does_not_read_is_noticed)
 {
     begin(_i);
-    struct peer *p = open_worker();
+    struct peer *p = open_worker(0);
     impose(1, 10000);
     peer_publish(p, dialect, "in", 160, 12000);
     wait_ms(100);
@@ -325,13 +325,45 @@ END_TEST
 START_TEST(a_client_whose_machine_has_gone_is_noticed)
 {
     begin_with(_i, "heartbeat = 10");
-    struct peer *p = open_worker();
+    struct peer *p = open_worker(0);
     impose(1, SMALL);
     peer_publish(p, dialect, "in", 100, SMALL);
     wait_ms(100);
     world_socket_abandon(p->socket);
     p->socket = NULL;
     expect_released_after(29000);
+}
+END_TEST
+
+START_TEST(a_client_that_freezes_is_noticed_by_its_heartbeats)
+{
+    begin_with(_i, "heartbeat = 5");
+    struct peer *p = open_worker(5);
+    impose(1, SMALL);
+    peer_publish(p, dialect, "in", 100, SMALL);
+    for (int i = 0; i < 8; i++) {
+        wait_ms(3000);
+        DIALECTS[dialect].put_heartbeat(p);
+        peer_flush(p);
+    }
+    ck_assert_uint_gt(rows_of("list_consumers"), 0);
+    if (limit == MEMORY_ALARM || limit == DISK_ALARM) {
+        lift();  // An alarm suspends heartbeats.
+    }
+    expect_released_after(29000);
+}
+END_TEST
+
+START_TEST(a_consumer_that_is_silent_during_a_short_hold_stays)
+{
+    begin(_i * DIALECTS_COUNT + DIALECT_AMQP09);
+    struct peer *p = open_worker(2);
+    impose(1, SMALL);
+    peer_publish(p, dialect, "in", 100, SMALL);
+    wait_ms(15000);
+    lift();
+    ck_assert(!p->has_ended);
+    ck_assert_int_eq(messages_in("in"), 100);
 }
 END_TEST
 
@@ -409,6 +441,24 @@ START_TEST(a_live_client_keeps_hearing_from_the_node_and_loses_nothing)
 }
 END_TEST
 
+START_TEST(a_ping_is_answered_beside_the_long_backlog_of_another_client)
+{
+    begin_with(MEMORY_ALARM * DIALECTS_COUNT + DIALECT_MQTT, NULL);
+    struct peer *flood = peer_open(dialect, 0), *p = peer_open(dialect, 0);
+    impose(1, SMALL);
+    peer_publish(flood, dialect, "in", 100, 10000);
+    wait_ms(1000);
+    ck_assert(budget_is_tight(fixture_budget(), BUDGET_INPUT));
+    peer_publish(p, dialect, "in", 1, SMALL);
+    wait_ms(1000);
+    p->received.len = 0;
+    DIALECTS[dialect].put_heartbeat(p);
+    peer_flush(p);
+    ck_assert_uint_eq(p->received.len, 2);
+    lift();
+}
+END_TEST
+
 START_TEST(large_messages_share_one_burst_and_wait_outside_the_node)
 {
     enum { CLIENTS = 12 };
@@ -479,10 +529,13 @@ int main(void)
     tcase_add_loop_test(t, a_client_that_closes_gives_back_what_it_holds, 0, UNDER_ALL);
     tcase_add_loop_test(t, a_close_behind_input_that_the_node_does_not_read_is_noticed, 0, UNDER_ALL);
     tcase_add_loop_test(t, a_client_whose_machine_has_gone_is_noticed, 0, UNDER_ALL);
+    tcase_add_loop_test(t, a_client_that_freezes_is_noticed_by_its_heartbeats, 0, UNDER_ALL);
+    tcase_add_loop_test(t, a_consumer_that_is_silent_during_a_short_hold_stays, 0, LIMITS);
     tcase_add_loop_test(t, a_will_does_not_wait_for_the_publishes_and_a_disconnect_behind_them_withdraws_it,
                         0, 2 * LIMITS);
     tcase_add_loop_test(t, a_publisher_moves_up_when_those_before_it_are_closed, 0, UNDER_ALL);
     tcase_add_loop_test(t, a_live_client_keeps_hearing_from_the_node_and_loses_nothing, 0, UNDER_ALL);
+    tcase_add_test(t, a_ping_is_answered_beside_the_long_backlog_of_another_client);
     tcase_add_loop_test(t, large_messages_share_one_burst_and_wait_outside_the_node, 0, UNDER_ALL);
     tcase_add_loop_test(t, publishes_behind_a_declare_keep_to_the_rate_and_precede_the_close, 0, 2);
     tcase_add_test(t, publishes_behind_a_declare_stop_when_the_vhost_has_filled);
