@@ -157,7 +157,11 @@ static void add_reported(void *ctx, const struct queue_report *r)
     s->node[NODE_LEADERLESS_QUEUES] += !r->has_leader;
     if (r->is_leader) {
         add_led(s, &n,
-                &(struct queue_info){.ready = r->messages, .ready_bytes = r->bytes, .consumers = r->readers});
+                &(struct queue_info){.ready = r->messages,
+                                     .ready_bytes = r->bytes,
+                                     .consumers = r->readers,
+                                     .stored = r->truncated + r->messages,
+                                     .truncated = r->truncated});
         s->node[NODE_DEGRADED_QUEUES] += r->is_degraded;
     }
     if (r->is_leader && has_chunks) {
@@ -187,6 +191,19 @@ static void add_drops(struct scrape *s, struct span module, const struct queue_c
         rows_label(&s->tables[TABLE_DROPS], "queue_type", module);
         rows_label(&s->tables[TABLE_DROPS], "reason", span_str(queue_drop_name(i)));
         rows_merge(&s->tables[TABLE_DROPS], &dropped[i]);
+    }
+}
+
+static void add_deletions(struct scrape *s, struct queue_service *queues, enum queue_type type)
+{
+    static const char *const reasons[QUEUE_DELETIONS] = {[QUEUE_DELETION_OTHER] = "queue_deleted",
+                                                         [QUEUE_DELETION_EXPIRY] = "queue_expired",
+                                                         [QUEUE_DELETION_AUTO] = "queue_auto_deleted"};
+    struct rows *t = &s->tables[TABLE_DROPS];
+    for (enum queue_deletion cause = 0; cause < QUEUE_DELETIONS; cause++) {
+        rows_label(t, "queue_type", span_str(queue_type_traits(type)->module));
+        rows_label(t, "reason", span_str(reasons[cause]));
+        rows_merge(t, &(uint64_t){queue_deleted_messages(queues, type, cause)});
     }
 }
 
@@ -237,6 +254,7 @@ void collect_queues_begin(struct scrape *s)
         if (counted) {
             add_drops(s, span_str(queue_type_traits(type)->module), counted);
         }
+        add_deletions(s, queues, type);
     }
     if (s->tables[TABLE_QUEUE_FLOWS].is_wanted && s->endpoint != SCRAPE_AGGREGATED) {
         metrics_queue_each(add_flow, s);

@@ -263,6 +263,12 @@ enum queue_drop {
     QUEUE_DROP_GROUP_FULL,          // Its message group was at message-group-max-length; the publisher got a nack.
 };
 enum { QUEUE_DROPS = QUEUE_DROP_GROUP_FULL + 1 };
+// The reasons for which a stored message leaves, as bits. The others refuse a publish, or tell what became of a dead letter.
+enum {
+    QUEUE_DROPS_OF_STORED = 1 << QUEUE_DROP_REJECTED | 1 << QUEUE_DROP_EXPIRED | 1 << QUEUE_DROP_MAXLEN |
+                            1 << QUEUE_DROP_DELIVERY_LIMIT | 1 << QUEUE_DROP_PURGED | 1 << QUEUE_DROP_TRANSIENT |
+                            1 << QUEUE_DROP_DAMAGED
+};
 const char *queue_drop_name(enum queue_drop reason);  // Such as "delivery_limit".
 
 // Since the queue was declared. They are part of the replicated state.
@@ -414,6 +420,9 @@ uint64_t queue_service_turn(struct queue_service *q);
 // once). A driver that runs one turn only takes the minimum of this and what host_turn returned.
 uint64_t queue_service_next(const struct queue_service *q);
 
+// Why a queue was deleted: by a request or with its connection or vhost, by x-expires, or as auto-delete.
+enum queue_deletion { QUEUE_DELETION_OTHER, QUEUE_DELETION_EXPIRY, QUEUE_DELETION_AUTO, QUEUE_DELETIONS };
+
 struct queue_metrics {  // Since start; read by others through the driver's published copy.
     uint64_t published, rejected, delivered, redelivered, settled, gets;  // Client side of this worker.
     uint64_t sessions, attaches, commands_resent, deliveries_repeated, gaps;
@@ -422,10 +431,13 @@ struct queue_metrics {  // Since start; read by others through the driver's publ
     uint64_t lanes_stuck;  // Lanes begun anew because a live node took no parts.
     // What queues counted while they were led here, by `is_classic` and `dead_lettering` of their settings.
     struct queue_counters counted[2][QUEUE_DEAD_LETTER_AT_LEAST_ONCE + 1];
+    uint64_t deleted[2][QUEUE_DELETIONS];  // Messages that went with their queue, by `is_classic`.
 };
 void queue_service_metrics(const struct queue_service *q, struct queue_metrics *out);
 // The part of `counted` that is reported under this type, by `dead_lettering`; or NULL.
 const struct queue_counters *queue_metrics_counted(const struct queue_metrics *m, enum queue_type type);
+// How many messages have gone with queues of this type, as far as this worker has reported them.
+uint64_t queue_deleted_messages(struct queue_service *q, enum queue_type type, enum queue_deletion cause);
 
 // The replicas' side: makes the state machine of a queue group on this worker (on projection of the queue record).
 struct queue_replica_spec {

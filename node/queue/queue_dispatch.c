@@ -2,6 +2,7 @@
 // The session calls of queue.h. Each is one indirect call to the queue type's implementation
 // (queue_driver.h).
 #include "node/queue/queue_driver.h"
+#include "node/queue/queue_report.h"
 
 static const struct queue_session_head *head_of(const struct queue_session *s)
 {
@@ -153,6 +154,21 @@ const char *queue_drop_name(enum queue_drop reason)
 const struct queue_counters *queue_metrics_counted(const struct queue_metrics *m, enum queue_type type)
 {
     return type == QUEUE_QUORUM || type == QUEUE_CLASSIC ? m->counted[type == QUEUE_CLASSIC] : NULL;
+}
+
+uint64_t queue_deleted_messages(struct queue_service *q, enum queue_type type, enum queue_deletion cause)
+{
+    if (type == QUEUE_QUORUM || type == QUEUE_CLASSIC) {
+        struct queue_metrics metrics;
+        queue_service_metrics(q, &metrics);
+        return metrics.deleted[type == QUEUE_CLASSIC][cause];
+    }
+    const struct queue_drivers *drivers = (const struct queue_drivers *)(const void *)q;
+    struct queue_storage_counters counters = {0};
+    if (cause == QUEUE_DELETION_OTHER && drivers->driver[type] && drivers->driver[type]->count) {
+        drivers->driver[type]->count(drivers->ctx[type], &counters);
+    }
+    return counters.deleted_messages;
 }
 
 void queue_drivers_nodes_changed(struct queue_service *q)

@@ -17,6 +17,7 @@ struct queue_report {
     uint64_t lost_chunks, lost_messages;  // Given up as damaged since the replica started.
     uint64_t epoch;
     uint64_t messages, bytes;  // Committed messages, and the size of this replica's files.
+    uint64_t truncated;        // The messages before those, which retention has removed.
     uint64_t memory_bytes;     // What the replica holds in memory.
     uint32_t segments;
     uint32_t readers;     // On the leader, those of all replicas.
@@ -27,6 +28,7 @@ struct queue_report {
 struct queue_storage_counters {
     uint64_t damaged_chunks, lost_chunks, lost_messages, scrubbed_bytes;
     uint64_t dropped_references;  // Offsets refused and sequences forgotten at the limit.
+    uint64_t deleted_messages;    // Those that went with their queue.
 };
 void queue_storage_counters(struct queue_service *q, struct queue_storage_counters *out);
 

@@ -47,6 +47,7 @@ class Queue:
     unrouted: list[Message] = field(default_factory=list)  # At-least-once letters that wait for a route.
     ids: set[str] = field(default_factory=set)
     is_rejecting: bool = False
+    stored: int = 0
     dropped: Counter[str] = field(default_factory=Counter)
     dead_lettered: Counter[str] = field(default_factory=Counter)
 
@@ -126,6 +127,7 @@ class Broker:
         if queue.refuses() and (is_retried or not self.dead_letters_refused(queue)):
             queue.dropped["publish_refused"] += 1
             return False
+        queue.stored += 1
         self.arrivals += 1
         message.arrival, message.failures, message.is_returned = self.arrivals, 0, False
         if queue.refuses():

@@ -289,7 +289,7 @@ class Conservation:
                 return
 
     def counts(self) -> dict[str, list[Any]]:
-        keys = ("messages_ready", "messages_delayed", "messages_dlx", "messages")
+        keys = ("messages_ready", "messages_delayed", "messages_dlx", "messages", "messages_stored")
         return {
             row["name"]: [*map(row.get, keys), nonzero(row.get("dropped")), nonzero(row.get("dead_lettered"))]
             for row in Api(self.cluster).get("queues/%2F")
@@ -301,7 +301,8 @@ class Conservation:
         expected = {}
         for name, queue in self.model.queues.items():
             lengths = [len(queue.ready), len(queue.delayed), len(queue.unrouted)]
-            expected[name] = [*lengths, sum(lengths), nonzero(queue.dropped), nonzero(queue.dead_lettered)]
+            reasons = [nonzero(queue.dropped), nonzero(queue.dead_lettered)]
+            expected[name] = [*lengths, sum(lengths), queue.stored, *reasons]
         try:
             wait_until(lambda: self.counts() == expected, "the counts of the model", step_s=0.005)
         except AssertionError as error:

@@ -5,6 +5,7 @@
 // At the end of a run every queue is drained: each confirmed message must have been taken by somebody who
 // acknowledged or discarded it; then all channels close, and nothing may be left: no message, no session, and
 // one state on all replicas.
+#include "node/queue/fifo/queue_fsm_account.h"
 #include "tests/sim/sim_apps.h"
 #include "tests/sim/sim_queue.h"
 #include <assert.h>
@@ -58,6 +59,7 @@ static uint64_t digest(const struct sim_observer *o, uint64_t *index)
     (void)index;
     struct queue_fsm *f = queue_replica_machine(r);
     queue_fsm_check(f);
+    assert(queue_account_is_balanced(f));
     return queue_fsm_digest(f);
 }
 

@@ -287,6 +287,24 @@ static json_t *by_reason(const struct queue_row *row, stat_set stats)
     return reasons;
 }
 
+static json_t *removed(const struct queue_row *row, stat_set stats)
+{
+    if (!row->stats.leader_node) {
+        return NULL;
+    }
+    const uint64_t *values = row->stats.values;
+    json_t *reasons =
+        json_pack("{s:I, s:I, s:I}", "dead_lettered", (json_int_t)values[STAT_FORWARDED], "moved",
+                  (json_int_t)values[STAT_MOVED], "retention", (json_int_t)values[STAT_TRUNCATED]);
+    for (enum queue_drop i = 0; (int)i < QUEUE_DROPS; i++) {
+        if (stats & STAT_BITS(STAT_DROPPED + i, 1)) {
+            json_object_set_new(reasons, queue_drop_name(i),
+                                json_integer((json_int_t)values[STAT_DROPPED + i]));
+        }
+    }
+    return reasons;
+}
+
 static json_t *message_stats(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
@@ -370,6 +388,7 @@ static json_t *measured_parts(const struct queue_row *row, stat_set measure)
     X(messages_dropped, count, STAT_BITS(STAT_DROPPED, QUEUE_DROPS)) \
     X(dropped, by_reason, STAT_BITS(STAT_DROPPED, QUEUE_DROPS)) \
     X(dead_lettered, by_reason, STAT_BITS(STAT_DEAD_LETTERED, MESSAGE_DEATH_REASONS)) \
+    X(removed, removed, STAT_REMOVALS) \
     X(message_stats, message_stats, STAT_FLOWS) \
     X(messages_details, length_details, STAT_BITS(STAT_LENGTH_RATE, HISTORY_LENGTHS)) \
     X(messages_ready_details, length_details, STAT_BITS(STAT_LENGTH_RATE + HISTORY_READY, 1)) \

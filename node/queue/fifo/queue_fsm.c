@@ -8,6 +8,7 @@
 //
 // Not here: reading messages, sending, time. The stamp of the command is the only clock.
 #include "node/base/feature.h"
+#include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
@@ -344,7 +345,11 @@ static void apply_leader_command(struct queue_fsm *f, uint64_t index, const stru
         queue_pace_pause(f, c->pause_ms);
         return;
     case QUEUE_COMMAND_REMOVE:
-        queue_fsm_remove(f, c, fx);
+        if (c->remove.is_moved) {
+            queue_account_count_moved(f, queue_fsm_remove(f, c, fx));
+        } else {
+            queue_fsm_count_drops(f, QUEUE_DROP_PURGED, queue_fsm_remove(f, c, fx));
+        }
         return;
     default:
         assert(c->fixed.kind == QUEUE_COMMAND_CONTINUE);
@@ -360,6 +365,7 @@ void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct q
     if (!feature_is_enabled(FEATURE_QUEUE_SETTINGS, f->command_level) && queue_settings_need_full_form(&f->settings)) {
         f->command_level = (uint8_t)feature_level(FEATURE_QUEUE_SETTINGS);
     }
+    queue_account_begin_command(f);
     const bool has_allowance = f->extra && f->extra->allowance.count > 0;
     const struct queue_load before = has_allowance ? queue_restored_load(f) : (struct queue_load){0};
     if (queue_fsm_has_pace(f)) {

@@ -169,6 +169,7 @@ struct queue_extra {
     struct queue_groups *groups;  // NULL while the queue has no message groups.
     const struct queue_modification *modification;  // Not state: that of the settle which is being applied, or NULL.
     struct queue_counters counters;
+    uint64_t moved, forwarded;  // Of the account: messages that an operator has moved, and dead letters that have left.
 };
 
 struct queue_fsm {
@@ -177,6 +178,7 @@ struct queue_fsm {
     struct queue_returns returns;
     uint64_t ready_count, ready_bytes;  // Returned ones included.
     uint64_t unacked_count, unacked_bytes;
+    uint64_t stored, acknowledged;      // Of the account (queue_fsm_account.h).
     struct map *big;                    // Index -> size of messages of 1 MiB and more; NULL if none.
     struct queue_busy *busy;
     struct queue_fsm_node *nodes;
@@ -194,7 +196,7 @@ struct queue_fsm {
     uint8_t command_level;              // Not state: the cluster level whose rules the command being applied follows.
     uint32_t ignored;                   // Not state: commands that did not decode.
 };
-static_assert(sizeof(struct queue_fsm) <= 328, "an idle queue is small");
+static_assert(sizeof(struct queue_fsm) <= 344, "an idle queue is small");
 
 enum queue_effect_kind {
     QUEUE_EFFECT_APPLIED,   // session->seq moved, or a repeat wants the answer again. Once per round and session.

@@ -27,7 +27,9 @@ static bool take_from(struct queue_fsm *f, struct queue_fsm_consumer *c, uint64_
             const struct queue_settle_wire w = {.first = u->number, .last = u->number, .how = QUEUE_ACK};
             // The session gives credit back only for what it has received.
             c->credit += c->id != 0 && c->prefetch == 0 && c->credit < UINT32_MAX;
+            const uint64_t acknowledged = f->acknowledged;
             queue_consumer_settle(f, c, &w, fx);
+            f->acknowledged = acknowledged;  // It counts as damaged instead.
             return true;
         }
     }
@@ -52,8 +54,7 @@ void queue_fsm_drop_damaged(struct queue_fsm *f, uint64_t index, struct queue_ef
 {
     const uint64_t before = queue_fsm_live_count(f);
     if (!take_unsettled(f, index, fx)) {
-        const struct queue_command removal = {
-            .remove = {.is_moved = true, .indexes = span_of(&index, sizeof(index))}};
+        const struct queue_command removal = {.remove = {.indexes = span_of(&index, sizeof(index))}};
         queue_fsm_remove(f, &removal, NULL);
     }
     queue_fsm_count_drops(f, QUEUE_DROP_DAMAGED, before - queue_fsm_live_count(f));

@@ -8,6 +8,7 @@
 // purge nor a policy takes it away. The letters are in the order of their deaths, so a count for each of the
 // former settings tells which letter has which.
 #include "node/base/feature.h"
+#include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
 
@@ -198,7 +199,7 @@ void queue_dead_forwarded(struct queue_fsm *f, const struct queue_command *c)
 {
     queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_LOST, c->forwarded.lost);
     queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_CYCLE, c->forwarded.cycles);
-    queue_fsm_remove_dead(f, c->forwarded.indexes);
+    queue_account_count_forwarded(f, queue_fsm_remove_dead(f, c->forwarded.indexes));
 }
 
 // Returns how many it has dropped.

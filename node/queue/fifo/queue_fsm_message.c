@@ -7,6 +7,7 @@
 // ordinary lists. The form of a queue may keep messages elsewhere (ready_form.h).
 #include "node/base/feature.h"
 #include "node/base/minmax.h"
+#include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_view.h"
 #include <stdlib.h>
@@ -206,6 +207,7 @@ static queue_ref admit(struct queue_fsm *f, uint64_t index, const struct queue_c
         map_put(f->big, index, (void *)(uintptr_t)size);  // NOLINT(performance-no-int-to-ptr)
     }
     const bool is_transient = f->settings.is_classic && !(c->fixed.flags & QUEUE_FLAG_PERSISTENT);
+    queue_account_count_stored(f);
     f->transient_count += is_transient;
     f->transient_bytes += is_transient ? size : 0;
     return queue_ref_make(index, size) | (is_transient ? QUEUE_REF_TRANSIENT : 0);

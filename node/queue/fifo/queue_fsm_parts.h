@@ -55,7 +55,8 @@ void queue_added_freeze(const struct queue_added *added, struct buf *chunks);  /
 MUST_USE enum rc queue_added_restore(struct queue_fsm *f, struct reader *in);  // Behind the tag.
 
 // queue_fsm_remove.c
-void queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, struct queue_effects *fx);
+// Returns how many messages it has removed, which the caller counts.
+uint32_t queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, struct queue_effects *fx);
 
 // queue_fsm_damaged.c
 void queue_fsm_drop_damaged(struct queue_fsm *f, uint64_t index, struct queue_effects *fx);

@@ -97,13 +97,13 @@ static void filter_returns(struct removal *r, struct queue_returns *returns)
     }
 }
 
-void queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, struct queue_effects *fx)
+uint32_t queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, struct queue_effects *fx)
 {
     struct removal r = {.fsm = f,
                         .indexes = c->remove.indexes,
                         .count = (uint32_t)(c->remove.indexes.len / sizeof(uint64_t))};
     if (r.count == 0) {
-        return;
+        return 0;
     }
     r.first = index_at(&r, 0);
     r.last = index_at(&r, r.count - 1);
@@ -118,8 +118,8 @@ void queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, struct
     }
     queue_ready_filter(&f->ready, r.count - r.removed, take_ready, &r);
     f->has_more = f->has_more && f->ready_count > 0;
-    queue_fsm_count_drops(f, QUEUE_DROP_PURGED, c->remove.is_moved ? 0 : r.removed);
     if (fx) {
         fx->removed += r.removed;
     }
+    return r.removed;
 }

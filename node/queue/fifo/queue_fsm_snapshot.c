@@ -12,6 +12,7 @@
 // writes. It is used only when there is such state, so a queue stays readable by older nodes while the cluster has any.
 // The digest is the sum over what a snapshot would hold, with references in list order, so it knows nothing of memory.
 #include "node/base/crc32c.h"
+#include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
@@ -34,6 +35,7 @@ struct queue_snapshot {
     struct queue_unsynced unsynced;  // Until its chunk is written.
     uint8_t replication;  // Until its chunk is written.
     uint32_t ahead_max;   // Likewise.
+    struct queue_account_disk account;  // Likewise.
 };
 
 static void encode_settings(const struct queue_fsm *f, struct buf *to)
@@ -200,6 +202,7 @@ struct queue_snapshot *queue_fsm_freeze(struct queue_fsm *f)
     queue_lists_freeze(f, &s->lists);
     s->form = ready_form_freeze(f);
     s->unsynced = queue_fsm_extra(f)->unsynced;
+    s->account = queue_account_freeze(f);
     s->replication = f->replication;
     s->ahead_max = queue_fsm_ahead_max(f);
     return s;
@@ -255,6 +258,12 @@ bool queue_snapshot_chunk(struct queue_snapshot *s, struct buf *to)
         buf_u8(to, TAG_REPLICATION);
         buf_u8(to, s->replication);
         s->replication = QUEUE_AS_FOUNDED;
+        return true;
+    }
+    if (s->account.stored > 0) {
+        buf_u8(to, QUEUE_TAG_ACCOUNT);
+        buf_bytes(to, &s->account, sizeof(s->account));
+        s->account.stored = 0;
         return true;
     }
     if (s->ahead_max > 0) {
@@ -373,6 +382,9 @@ uint64_t queue_fsm_digest(struct queue_fsm *f)
     struct queue_snapshot *s = queue_fsm_freeze(f);
     uint32_t rest = crc32c(f->replication | s->ahead_max << 8, s->rest.ptr, s->rest.len), ready = queue_lists_digest(&s->lists, ready_frozen_digest(s->form));
     rest ^= (uint32_t)(s->unsynced.lost_before << 1 | s->unsynced.is_on);
+    if (s->account.stored > 0) {
+        rest = crc32c(rest, &s->account, sizeof(s->account));
+    }
     struct queue_run run;
     for (size_t at = 0; at < s->runs.len; at += sizeof(run)) {
         memcpy(&run, s->runs.ptr + at, sizeof(run));
@@ -452,6 +464,8 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
         return queue_lists_restore_exceptions(r->fsm, &in);
     case QUEUE_TAG_FORMER:
         return queue_lists_restore_former(r->fsm, &in);
+    case QUEUE_TAG_ACCOUNT:
+        return queue_account_restore(r->fsm, &in);
     case QUEUE_TAG_PACE:
         return queue_pace_restore(r->fsm, &in);
     case QUEUE_TAG_ADDED:

@@ -74,10 +74,11 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
     if (f->busy) {
         put_busy(to, f->busy);
     }
-    const bool has_chunks = queue_fsm_has_pace(f) || !ready_form(f)->is_plain ||
-                            extra->counters.dropped[QUEUE_DROP_GROUP_FULL] > 0 || extra->schedule.count > 0 ||
-                            extra->allowance.count > 0 || extra->added.bytes > 0 ||
-                            extra->doubtful.count > 0 || extra->counters.dropped[QUEUE_DROP_DAMAGED] > 0;
+    const bool has_chunks = queue_fsm_has_pace(f) || !ready_form(f)->is_plain || extra->moved > 0 ||
+                            extra->forwarded > 0 || extra->counters.dropped[QUEUE_DROP_GROUP_FULL] > 0 ||
+                            extra->schedule.count > 0 || extra->allowance.count > 0 ||
+                            extra->added.bytes > 0 || extra->doubtful.count > 0 ||
+                            extra->counters.dropped[QUEUE_DROP_DAMAGED] > 0;
     for (size_t at = start; at < to->len; at++) {
         if (to->ptr[at] != 0 || has_chunks) {
             return true;

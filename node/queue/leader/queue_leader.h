@@ -176,3 +176,6 @@ bool queue_sync_is_skipped(const struct queue_replica *r, const struct queue_com
 bool queue_sync_is_settled(const struct queue_replica *r);  // The log says what the settings ask for.
 uint64_t queue_sync_turn(struct queue_replica *r, uint64_t now);
 void queue_sync_restart(struct queue_replica *r, uint64_t index);  // The node started at this entry.
+
+// queue_deleted.c: for any replica, just before it ends because its queue has been deleted.
+void queue_deleted_report(const struct queue_replica *r);

@@ -5,11 +5,12 @@
 // that every new leader proposes if its record is newer (decision 2), so replicas made at different times agree.
 //
 // An empty queue without sessions whose arguments say nothing has a plain state: nothing but a stamp, the version
-// of its settings, and the highest session counter of each worker that has used it. Such a machine is not kept:
+// of its settings, its account, and the highest session counter of each worker that has used it. Such a machine is not kept:
 // it is made when a command comes, and given back when it is plain again.
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/slab.h"
+#include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_cuts.h"
 #include "node/queue/leader/queue_leader.h"
@@ -25,6 +26,7 @@ static const struct queue_fsm plain_states[] = {
 
 struct queue_used {
     int64_t stamp_ms;
+    uint64_t acknowledged;  // A plain machine has stored just as many.
     uint32_t nodes_count;
     struct queue_fsm_node nodes[];
 };
@@ -72,6 +74,7 @@ struct queue_fsm *queue_replica_machine(struct queue_replica *r)
         if (r->is_plain_used) {
             const size_t bytes = r->used->nodes_count * sizeof(r->used->nodes[0]);
             r->fsm->nodes = memcpy(mem_alloc(bytes), r->used->nodes, bytes);
+            r->fsm->stored = r->fsm->acknowledged = r->used->acknowledged;
             r->fsm->nodes_count = r->used->nodes_count;
         }
         drop_used(r);
@@ -84,6 +87,9 @@ static bool is_plain(const struct queue_fsm *f)
     const struct queue_settings *s = &f->settings, *first = &plain_states[s->is_classic].settings;
     if (f->busy || f->replication != QUEUE_AS_FOUNDED || f->has_had_consumer || f->is_abandoned || s->metadata_version > UINT32_MAX) {
         return false;  // The replica keeps the version as 32 bits.
+    }
+    if (f->stored != f->acknowledged || (f->stored > 0 && f->nodes_count == 0)) {
+        return false;  // The account is kept as one number, beside the session counters.
     }
     return !f->extra && !queue_settings_have_newer_feature(s) && f->ready_count == 0 && f->unacked_count == 0 && !f->big &&
            !f->is_rejecting && !f->has_more && s->max_length == first->max_length &&
@@ -102,6 +108,7 @@ static void settle(struct queue_replica *r)
     if (r->is_plain_used) {
         r->used = slab_zalloc(used_bytes(r->fsm->nodes_count));
         r->used->stamp_ms = r->fsm->stamp_ms;
+        r->used->acknowledged = r->fsm->acknowledged;
         r->used->nodes_count = r->fsm->nodes_count;
         memcpy(r->used->nodes, r->fsm->nodes, r->fsm->nodes_count * sizeof(r->fsm->nodes[0]));
     } else {
@@ -483,6 +490,9 @@ void queue_replica_remove(struct queue_service *q, uint64_t group, bool is_delet
     if (is_deleted) {
         remember_deleted(q, group);
     }
+    if (r && is_deleted) {
+        queue_deleted_report(r);
+    }
     if (r) {
         end(r, is_deleted, is_deleted);
     }
@@ -537,6 +547,19 @@ uint32_t queue_leading_each(struct queue_service *q, uint32_t max, void (*each)(
 
 // ---- listings ------------------------------------------------------------------------------------------------------
 
+static void add_account(const struct queue_replica *r, struct queue_info *info)
+{
+    const struct queue_fsm *f = r->fsm;
+    if (r->is_plain_used) {
+        info->stored = info->acknowledged = r->used->acknowledged;
+    } else if (f && feature_is_enabled(FEATURE_QUEUE_ACCOUNTS, queue_service_level(r->service))) {
+        info->stored = queue_account_stored(f);
+        info->acknowledged = f->acknowledged;
+        info->moved = queue_fsm_extra(f)->moved;
+        info->forwarded = queue_fsm_extra(f)->forwarded;
+    }
+}
+
 bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_info *info,
                         struct consensus_status *status)
 {
@@ -559,6 +582,7 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
         .unacked_bytes = f->unacked_bytes,
         .has_waiting_consumer = queue_fsm_has_waiting_consumer(f),
     };
+    add_account(r, info);
     queue_pace_info(r, info);
     if (ready_form(f)->describe) {
         ready_form(f)->describe(f, info);

@@ -44,6 +44,7 @@ static void changed(void *ctx, const struct queue_record *record)
 
 static void deleted(void *ctx, uint64_t group)
 {
+    stream_report_deleted(stream_driver_service(ctx), group);
     stream_service_deleted(((struct stream_driver *)ctx)->service, group);
 }
 
@@ -82,6 +83,8 @@ static void on_stats(void *ctx, enum rc rc, const struct stream_stats *stats)
 {
     struct info_request *request = ctx;
     const struct queue_info info = {.ready = stats->committed_end - stats->first_offset,
+                                    .stored = stats->committed_end,
+                                    .truncated = stats->first_offset,
                                     .ready_bytes = stats->bytes,
                                     .consumers = stats->readers,
                                     .active_consumers = stats->readers,

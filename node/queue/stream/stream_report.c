@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The state of a worker's stream replicas, as queue_report.h describes it.
+#include "node/base/escape.h"
+#include "node/base/log.h"
 #include "node/queue/stream/stream_driver.h"
 #include "node/queue/stream/stream_replica.h"
 
@@ -8,6 +10,7 @@ static void add_log(const struct stream_replica *r, struct queue_report *out)
     const struct chunklog_status *log = chunklog_status(r->log);
     const uint64_t first = log->base.end_offset, end = log->committed.end_offset;
     out->messages = end > first ? end - first : 0;
+    out->truncated = first;
     const int position = stream_member_position(&r->stream->grant, r->service->config.node_id);
     out->cannot_vote = !log->is_complete || position < 0 || !r->stream->grant.members[position].is_voter;
     out->waits_for_absent = election_waits_for_absent(r);
@@ -58,6 +61,35 @@ bool stream_driver_report(void *driver, struct map_cursor *at, queue_report_fn *
     return st != NULL;
 }
 
+static void log_deleted(void *ctx, const struct queue_report *report)
+{
+    struct stream_service *s = ctx;
+    if (report->messages > 0) {
+        s->counters.deleted_messages += report->messages;
+        log_notice("stream '%s' in vhost '%s' is deleted with %llu messages (%llu bytes)",
+                   escape_name(report->name).text, escape_name(report->vhost).text,
+                   (unsigned long long)report->messages, (unsigned long long)report->bytes);
+    }
+}
+
+// The leader reports, or if none can be reached, the first member whose node is running.
+void stream_report_deleted(struct stream_service *s, uint64_t group)
+{
+    const struct stream *st = map_get(&s->streams, group);
+    if (!st || !st->replica || st->is_deleted) {
+        return;
+    }
+    uint32_t node = stream_reachable_leader(st);
+    for (uint32_t i = 0; node == 0 && i < st->grant.members_count; i++) {
+        if (stream_node(s, st->grant.members[i].node_id).is_alive) {
+            node = st->grant.members[i].node_id;
+        }
+    }
+    if (node == s->config.node_id) {
+        report_replica(st->replica, log_deleted, s);
+    }
+}
+
 bool stream_driver_use(void *driver, uint64_t group, struct queue_use *out)
 {
     const struct stream *st = map_get(&stream_driver_service(driver)->streams, group);
@@ -75,5 +107,6 @@ void stream_driver_count(void *driver, struct queue_storage_counters *sum)
     sum->lost_chunks += own->lost_chunks;
     sum->lost_messages += own->lost_messages;
     sum->scrubbed_bytes += own->scrubbed_bytes;
+    sum->deleted_messages += own->deleted_messages;
     sum->dropped_references += own->dropped_references;
 }

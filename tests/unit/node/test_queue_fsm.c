@@ -690,7 +690,7 @@ END_TEST
 
 START_TEST(a_queue_without_sessions_holds_no_memory_beyond_its_struct)
 {
-    ck_assert_uint_le(sizeof(struct queue_fsm), 328);
+    ck_assert_uint_le(sizeof(struct queue_fsm), 344);
     kit_publish(&k, a, 9, "m");
     kit_consume(&k, b, 1, 1, 0);
     kit_settle(&k, b, 1, 1, 1, QUEUE_ACK);
