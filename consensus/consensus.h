@@ -299,11 +299,10 @@ struct consensus_ops {
     // For engines whose leader is chosen outside; else NULL.
     void (*epoch_granted)(struct replica *r, uint64_t epoch, uint64_t leader, const struct config *c, uint64_t now_ns,
                           struct consensus_out *out);
-    // For the same engines, whose driver promotes members and finds leaders; else NULL. On the leader: the last index
-    // that member `i` of the configuration has stored.
+    // On the leader: the last index that member `i` of the configuration has stored. NULL with a single replica.
     uint64_t (*stored_by)(const struct replica *r, uint32_t i);
-    // Likewise. True once this replica has stored everything that its leader had when the two first spoke. It then holds
-    // all that it can ever have acknowledged, whatever it had lost before it started.
+    // NULL unless epochs are granted. True once this replica has stored everything that its leader had when the two first
+    // spoke. It then holds all that it can ever have acknowledged, whatever it had lost before it started.
     bool (*has_caught_up)(const struct replica *r);
     // Leave the lead if we have it, and do not campaign until asked or timed out (stalled disk, drain).
     void (*step_down)(struct replica *r, uint64_t now_ns, struct consensus_out *out);

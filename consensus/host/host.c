@@ -504,7 +504,8 @@ uint64_t host_turn(struct host *h)
     garbage_free(h);
 
     const uint64_t tidy_due = store_worker_tidy(h->store, h->now);
-    const uint64_t due = next_due(h, is_more || host_snapshot_has_place(h), snapshots_due < tidy_due ? snapshots_due : tidy_due);
+    is_more = is_more || h->has_new_transfers || host_snapshot_has_place(h);
+    const uint64_t due = next_due(h, is_more, snapshots_due < tidy_due ? snapshots_due : tidy_due);
     h->is_now_known = false;
     return due;
 }

@@ -64,7 +64,7 @@ bool host_is_others_turn(struct host *h, const struct group *g, const struct pee
 
 bool host_blocked_large_due(struct host *h, struct peer *p)
 {
-    return p->large_count > 0 && is_large_turn(h, p) && p->feeds < HOST_FEEDS_MAX && host_frame_room(h, p);
+    return p->large_count > 0 && is_large_turn(h, p) && host_may_feed(p) && host_frame_room(h, p);
 }
 
 bool host_blocked_is_unheard(const struct peer *p)
@@ -92,6 +92,7 @@ void host_blocked_retry(struct host *h, struct peer *p)
             p->large_group = g->id;
         }
         host_unblock(b);
+        list_remove(&g->ready);  // They run in the order in which they waited.
         group_ready(g, GROUP_SEND);
     }
 }

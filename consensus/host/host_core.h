@@ -33,9 +33,12 @@ enum {
     HOST_FEED_SLOTS = 64,             // Bits of group.feeding; with more peers several share one.
     HOST_SNAPSHOT_PIECE = 512 << 10,
     HOST_SNAPSHOT_SENDS = 8,          // Transfers at a time; the others wait in order.
+    HOST_OFFERED_SENDS = 256,         // The same once all nodes know offers, and let a transfer wait for its turn.
     HOST_SNAPSHOT_MIN_BYTES = 16 << 20,
     HOST_HOLD_BYTES = 32 << 20,       // For a transfer the log may grow by this and twice what the group has in segments.
-    HOST_FEEDS_MAX = LIMIT_PEER_IN_FLIGHT_BYTES / LIMIT_FRAME_BYTES,  // Cold reads for one peer at a time.
+    // Entries from disk that are being read for one peer or are not durable there. The rest of its window and of its
+    // WAL's batch is left to groups that are not behind.
+    HOST_FEED_BYTES = LIMIT_WAL_BATCH_BYTES / 2,
     // Dead bytes in segments that are worth a snapshot: this much in a group, less in each if many groups have some.
     HOST_DEAD_BYTES = 2 << 20,
     HOST_DEAD_ALL_BYTES = 32 << 20,
@@ -192,6 +195,19 @@ struct inflow {
 
 enum walk_kind { WALK_NONE, WALK_DOWN, WALK_UP, WALK_RESET };
 
+// Measures a rate (host_catch_up.c).
+struct meter {
+    uint64_t bytes, since;
+    uint64_t counted_at;
+};
+
+// A pass of the transfers over the files that their groups share (host_snapshot_order.c).
+struct file_sweep {
+    uint64_t file;  // The one that is read now, or 0.
+    uint64_t began;
+    uint64_t prefetched;  // The last file that was read whole.
+};
+
 struct peer {
     uint32_t node;
     uint32_t number;   // Among the peers of this worker.
@@ -210,7 +226,11 @@ struct peer {
     // The window: bytes sent, and echoed by the peer.
     uint64_t sent, echoed;
     bool is_woken;         // There is room again.
-    uint32_t feeds;        // Cold reads for it that are under way: at most HOST_FEEDS_MAX.
+    uint32_t feeds;        // Cold reads for it that are under way.
+    uint64_t fed_bytes;    // No more than this was sent from disk and is not echoed,
+    uint64_t fed_until;    // and none of it after `sent` was this.
+    uint32_t pieces;       // Of snapshots, in memory for it. Counted anew in each turn.
+    struct meter catch_up;
     struct list blocked;   // struct blocked.
     uint32_t large_count;  // Those of them that wait for their turn to send an entry in pieces.
     uint64_t large_group;  // Whose turn it was last.
@@ -298,7 +318,10 @@ struct host {
     struct list snap_sends;     // struct snap_send.
     struct list snap_waiters;   // struct group_work: it has a snapshot to send when another transfer has ended.
     struct list snap_receives;  // struct snap_receive.
-    uint32_t snap_sends_count;
+    uint32_t snap_sends_count;  // Those that have not ended.
+    bool has_new_transfers;     // They have not had a turn yet.
+    uint64_t snap_queued_bytes;  // Of pieces that were received and are not written.
+    struct file_sweep sweep;
     struct list wakes_asked;    // Groups whose machine is to be woken because somebody waits for it (group_work.wake),
     struct list wakes;          // and the others.
     uint32_t restores;          // Under way: snapshots of machines that slept, first cold reads of those without one. What
@@ -415,6 +438,7 @@ void host_fragment_run(struct host *h, struct peer *p);  // Goes on with what is
 void host_fragment_end(struct peer *p);
 
 // host_send.c
+bool host_may_feed(const struct peer *p);  // Another cold read for it stays within HOST_FEED_BYTES.
 void host_send_later(struct group *g);  // Within HOST_NEWS_NS, unless something else sends it.
 void host_send_group(struct group *g, bool is_news_due);
 void host_send_fed(struct group *g, struct peer *p, uint64_t replica, struct glog_read *r);
@@ -438,15 +462,25 @@ bool host_snapshot_send(struct group *g, uint32_t node, uint64_t replica);  // F
 bool host_snapshot_is_sending(const struct group *g, uint64_t replica);
 // A snapshot now would take away from a member what it is being sent, or is reading behind it.
 bool host_snapshot_is_held(const struct group *g);
-void host_snapshot_on_piece(struct host *h, uint32_t node, const struct frame *f);
 void host_snapshot_on_ack(struct host *h, uint32_t node, const struct frame *f);
 uint64_t host_snapshot_turn(struct host *h);
 void host_snapshot_link(struct host *h, uint32_t node, bool is_dead);
-void host_snapshot_role(struct group *g, uint64_t leader);
 void host_snapshot_group_gone(struct group *g);
 void host_snapshot_destroy(struct host *h);
 
+// host_snapshot_receive.c
+void host_snapshot_on_piece(struct host *h, uint32_t node, const struct frame *f);
+void host_snapshot_role(struct group *g, uint64_t leader);
+uint64_t host_receives_turn(struct host *h);  // Returns when it wants to be called again.
+void host_receives_node_gone(struct host *h, uint32_t node);
+void host_receives_group_gone(struct group *g);
+void host_receives_destroy(struct host *h);
+
+// host_catch_up.c
+void host_count_catch_up(struct host *h, struct peer *p, uint64_t bytes);
+
 // host_snapshot_wait.c
+uint32_t host_snapshot_sends_max(const struct host *h);
 void host_snapshot_put_off(struct group *g, uint32_t node, uint64_t replica);  // It cannot be sent now.
 void host_snapshot_waiters_run(struct host *h);
 bool host_snapshot_has_place(const struct host *h);  // For a group that waits.

@@ -1,14 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 // Sending entries: the host pulls. A group on the ready list is asked, peer by peer, what it may send next (next_send);
 // the entries' bytes go out straight from the arena as ranges behind the frame's envelope (host_frame.c). Entries that
-// left memory are read back for the peer at its own pace (one read per group and peer at a time, and a window's worth
+// left memory are read back for the peer at its own pace (one read per group and peer at a time, and HOST_FEED_BYTES
 // for all groups of a peer), so a slow follower holds no memory. One too large for a frame: host_fragment.c; groups
 // that find no room: host_blocked.c.
 #include "consensus/host/host_core.h"
+#include "consensus/store/catch_up.h"
+#include "node/base/minmax.h"
 #include <assert.h>
 
 enum {
     SEND_STEPS_MAX = 1024,  // Frames' worth of one group to one peer in one go.
+    FEED_SMALL_BYTES = 64 << 10,
 };
 
 // Position of a replica in the configuration, or UINT32_MAX.
@@ -23,6 +26,31 @@ uint32_t host_position_of(const struct config *c, uint64_t replica)
 }
 
 // ---- entries -------------------------------------------------------------------------------------------------------
+
+static uint64_t fed_in_flight(const struct peer *p)
+{
+    return p->fed_until > p->echoed ? min_u64(p->fed_bytes, p->fed_until - p->echoed) : 0;
+}
+
+static uint64_t with_another_feed(const struct peer *p)
+{
+    return fed_in_flight(p) + (uint64_t)(p->feeds + 1) * LIMIT_FRAME_BYTES;
+}
+
+bool host_may_feed(const struct peer *p)
+{
+    return with_another_feed(p) <= HOST_FEED_BYTES;
+}
+
+// A group that lacks little does not wait behind those that lack much.
+static bool may_feed(const struct group *g, const struct peer *p, uint64_t first, uint64_t last)
+{
+    if (host_may_feed(p)) {
+        return true;
+    }
+    return with_another_feed(p) <= HOST_FEED_BYTES * 3 / 2 && last - first < HOST_COLD_ENTRIES &&
+           glog_bytes_between(g->log, first, last) < FEED_SMALL_BYTES;
+}
 
 // Sends entries from m->index + 1 on out of memory. True if something was sent.
 static bool send_entries(struct group *g, struct peer *p, uint32_t i, struct consensus_send *s)
@@ -43,8 +71,8 @@ static bool send_entries(struct group *g, struct peer *p, uint32_t i, struct con
         if (waits != NULL && waits->large == m->index + 1) {
             return false;  // It is not its turn yet.
         }
-        if (rc == RC_COLD && p->feeds >= HOST_FEEDS_MAX) {
-            host_block(g, p, m->index + 1, p->large_group == g->id);  // More could not be sent in one window anyway.
+        if (rc == RC_COLD && !may_feed(g, p, m->index + 1, s->last)) {
+            host_block(g, p, m->index + 1, p->large_group == g->id);
             return false;
         }
         if (rc == RC_COLD) {
@@ -267,6 +295,7 @@ void host_send_fed(struct group *g, struct peer *p, uint64_t replica, struct glo
             host_block(g, p, s.msg.index + 1, true);
             return;
         }
+        host_count_catch_up(h, p, bytes);
         struct block *b = block_adopt(&r->bytes);
         host_fragment_start(g, p, &s.msg, bytes, b, b->ptr);  // Its pieces wait for room.
         return;
@@ -285,6 +314,12 @@ void host_send_fed(struct group *g, struct peer *p, uint64_t replica, struct glo
     buf_init(&r->bytes);
     g->ops->sent(g->replica, i, s.msg.index + s.msg.count, host_now(h));
     host_frame_append(h, p, &s.msg, bytes);
+    p->fed_bytes = fed_in_flight(p) + bytes;
+    p->fed_until = p->sent;
+    if (!list_is_empty(&p->blocked)) {
+        host_block(g, p, s.msg.index + s.msg.count + 1, false);  // Its next read comes after theirs.
+    }
+    host_count_catch_up(h, p, bytes);
     group_timer_update(g);
 }
 

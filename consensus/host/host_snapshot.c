@@ -1,76 +1,45 @@
 // SPDX-License-Identifier: Apache-2.0
-// Snapshots on their way: sending the current one to a member that is behind, receiving.
+// Sending the current snapshot to a member that is behind (docs/internals/catching-up.md).
 //
 // A transfer goes piece by piece over the bulk lane. The sender reads a piece on the cold thread, sends it in
-// frames (proto/parts.h), and reads the next when the receiver has written this one. Every answer names the position the
+// frames (proto/parts.h), and sends the next when the receiver has taken this one. Every answer names the position the
 // receiver wants next, so both ends find each other again after a lost frame, a reset link or a restart of
-// either: the sender repeats a piece without answer, or goes where the receiver is.
-//
-// Receiving: pieces are written to a segment under construction. From the moment the last one is handed to
-// the store until the engine knows of the new state the group is INSTALLING: nothing else reaches it (no
-// appends, no votes, no timers, no proposals; engine-notes §1.8). Then the state machine is restored
-// (LOADING: nothing is applied meanwhile).
+// either: the sender repeats a piece without answer, or goes where the receiver is. The first piece may be an offer,
+// whose answer skips the entries that the receiver has.
 //
 // While a snapshot is being sent or received no local one is begun, so the one on its way stays current; nor for as
 // long again as it took, so that the member that got it finds the log behind it and need not be sent the next
 // one. That holds up the leader's log, so it ends at the latest when the log has grown by hold_bytes: a member
 // slower than that is sent a newer snapshot, and costs a leader no more disk however long it takes.
 // Every transfer ends: done, refused, link dead, or HOST_TRANSFER_NS without progress (law 4).
-#include "consensus/host/host_core.h"
+#include "consensus/host/host_transfer.h"
+#include "node/base/minmax.h"
+#include "node/base/moves.h"
 #include <assert.h>
 #include <stdlib.h>
 
 #define DAMAGE_RETRY_NS (5000 * 1000000ull)  // After the machine could not drop a damaged entry.
+#define ELECTION_WAIT_NS (2000 * 1000000ull)  // Of TRANSFER_PAUSED.
 
-struct snap_send {
-    struct list link;     // host.snap_sends.
-    struct group *group;  // Holds a reference.
-    uint32_t node;
-    uint64_t replica;
-    struct glog_snapshot_info info;
-    struct glog_snapshot_read read;
-    bool is_reading;
-    bool is_over;         // Freed when the read is back.
-    bool has_piece;
-    struct buf piece;
-    uint64_t position, next;  // Of the piece.
-    bool is_last;
-    uint64_t offset;      // Bytes of the piece handed to the net.
-    bool is_sent;
-    uint64_t repeat_due;  // The piece is sent again then.
-    uint64_t progress;    // Time of the last step forward.
-    uint64_t began;
-    uint64_t hold_bytes;  // No snapshot is taken meanwhile, until the log has grown by this.
-    uint64_t held_until;  // Not 0: all has arrived, the member catches up with the log (is_over).
-    uint64_t needs_index;  // Not 0: a live entry is damaged. Nothing is sent, and it ends with a snapshot of this index,
-    uint64_t needs_until;  // or at this time.
-};
+static bool has_ended(const struct snap_send *s)
+{
+    return s->state == TRANSFER_FOLLOWED || s->state == TRANSFER_OVER;
+}
 
-struct snap_receive {
-    struct list link;     // host.snap_receives.
-    struct group *group;  // Holds a reference.
-    uint32_t node;
-    uint64_t from, term;
-    struct glog_snapshot_info info;
-    uint64_t expected;    // Position wanted next.
-    struct assembly piece;
-    uint64_t total, next;
-    bool is_last;
-    bool is_writing;
-    bool is_over;         // Freed when the write is back.
-    struct glog_snapshot_write write;
-    uint64_t progress;
-};
+struct snap_send *transfer_find(const struct group *g, uint64_t replica)
+{
+    list_each(l, &g->host->snap_sends) {
+        struct snap_send *s = list_entry(l, struct snap_send, link);
+        if (s->group == g && !has_ended(s) && s->replica == replica) {
+            return s;
+        }
+    }
+    return NULL;
+}
 
 bool host_snapshot_is_sending(const struct group *g, uint64_t replica)
 {
-    list_each(l, &g->host->snap_sends) {
-        const struct snap_send *s = list_entry(l, struct snap_send, link);
-        if (s->group == g && !s->is_over && s->replica == replica) {
-            return true;
-        }
-    }
-    return false;
+    return transfer_find(g, replica) != NULL;
 }
 
 bool host_snapshot_is_held(const struct group *g)
@@ -78,111 +47,178 @@ bool host_snapshot_is_held(const struct group *g)
     const uint64_t grown = glog_bytes_since_snapshot(g->log);
     list_each(l, &g->host->snap_sends) {
         const struct snap_send *s = list_entry(l, struct snap_send, link);
-        if (s->group == g && s->needs_index == 0 && (!s->is_over || s->held_until != 0) && grown < s->hold_bytes) {
+        if (s->group == g && s->state != TRANSFER_DAMAGED && s->state != TRANSFER_OVER && grown < s->hold_bytes) {
             return true;
         }
     }
     return false;
 }
 
-// ---- sending ----------------------------------------------------------------------------------------------
+// ---- states -----------------------------------------------------------------------------------------------
+
+static void piece_drop(struct host *h, struct snap_piece *p)
+{
+    if (p->bytes.ptr) {
+        host_free_later(h, p->bytes.ptr);
+    }
+    *p = (struct snap_piece){0};
+}
+
+static void send_move(struct snap_send *s, enum transfer_state to)
+{
+    enum { ENDS = MOVE_TO(TRANSFER_FOLLOWED) | MOVE_TO(TRANSFER_OVER) };
+    static const uint32_t moves[] = {
+        [TRANSFER_RUNNING] = MOVE_TO(TRANSFER_PAUSED) | MOVE_TO(TRANSFER_DAMAGED) | ENDS,
+        [TRANSFER_PAUSED] = MOVE_TO(TRANSFER_RUNNING) | MOVE_TO(TRANSFER_DAMAGED) | ENDS,
+        [TRANSFER_DAMAGED] = ENDS,
+        [TRANSFER_FOLLOWED] = MOVE_TO(TRANSFER_OVER),
+        [TRANSFER_OVER] = 0,
+    };
+    struct host *h = s->group->host;
+    assert(move_is_allowed(moves, s->state, to));
+    const bool had_ended = has_ended(s);
+    s->state = to;
+    h->snap_sends_count -= has_ended(s) && !had_ended;
+    if (to != TRANSFER_RUNNING && to != TRANSFER_PAUSED) {
+        piece_drop(h, &s->piece);
+        piece_drop(h, &s->ahead);
+    }
+}
 
 static void send_free(struct snap_send *s)
 {
-    struct host *h = s->group->host;
-    if (s->piece.ptr) {
-        host_free_later(h, s->piece.ptr);
-    }
+    assert(has_ended(s));
     buf_deinit(&s->read.bytes);
     list_remove(&s->link);
-    h->snap_sends_count -= s->held_until == 0;
     group_unref(s->group);
     free(s);
 }
 
-// The member has it, and the log behind it stays for as long as the transfer took.
-static void send_follow(struct snap_send *s)
+// Nobody waits for the transfer any more.
+static void send_drop(struct snap_send *s)
 {
-    struct host *h = s->group->host;
-    assert(s->is_over && !s->is_reading);
-    if (s->piece.ptr) {
-        host_free_later(h, s->piece.ptr);
-        buf_init(&s->piece);
-    }
-    s->has_piece = false;
-    s->held_until = 2 * host_now(h) - s->began;
-    h->snap_sends_count--;
-}
-
-// The transfer is over; the engine goes on from there (or hears of it a little later, if it failed).
-static void send_end(struct snap_send *s, bool is_ok)
-{
-    struct group *g = s->group;
-    assert(!s->is_over);
-    s->is_over = true;
-    if (!group_is_gone(g)) {
-        if (is_ok) {
-            struct consensus_out out;
-            consensus_out_reset(&out);
-            g->ops->snapshot_ended(g->replica, s->replica, true, s->info.index, host_now(g->host), &out);
-            group_execute(g, &out, span_of(NULL, 0), 0);
-            group_ready(g, GROUP_SEND);
-        } else {
-            host_retry_add(g, s->node, s->replica, true);
-        }
-    }
-    if (is_ok && !s->is_reading && !group_is_gone(g)) {
-        send_follow(s);
-        return;
-    }
-    if (!group_is_gone(g)) {
-        host_snapshot_consider(g);  // None is begun while one is sent.
+    send_move(s, TRANSFER_OVER);
+    if (!group_is_gone(s->group)) {
+        host_snapshot_consider(s->group);  // None is begun while one is sent.
     }
     if (!s->is_reading) {
         send_free(s);
     }
 }
 
+// The transfer is over; the engine goes on from there (or hears of it a little later, if it failed).
+static void send_end(struct snap_send *s, bool is_ok)
+{
+    struct group *g = s->group;
+    assert(!has_ended(s));
+    if (group_is_gone(g)) {
+        send_drop(s);
+    } else if (!is_ok) {
+        host_retry_add(g, s->peer->node, s->replica, true);
+        send_drop(s);
+    } else {
+        send_move(s, TRANSFER_FOLLOWED);
+        s->until = 2 * host_now(g->host) - s->began;
+        struct consensus_out out;
+        consensus_out_reset(&out);
+        g->ops->snapshot_ended(g->replica, s->replica, true, s->info.index, host_now(g->host), &out);
+        group_execute(g, &out, span_of(NULL, 0), 0);
+        group_ready(g, GROUP_SEND);
+    }
+}
+
+// ---- pieces -----------------------------------------------------------------------------------------------
+
+// Without a piece, the frame says that the transfer waits for its turn.
+static enum rc send_frame(struct snap_send *s, const struct iovec *raw, int ranges)
+{
+    struct host *h = s->group->host;
+    struct consensus_status st;
+    group_status(s->group, &st);
+    struct buf config;
+    buf_init(&config);
+    config_encode(&s->info.config, &config);
+    Cluster__SnapshotPiece w = CLUSTER__SNAPSHOT_PIECE__INIT;
+    w.group = s->group->id;
+    w.from = s->group->replica_id;
+    w.to = s->replica;
+    w.term = st.term;
+    w.index = s->info.index;
+    w.index_term = s->info.term;
+    w.config_index = s->info.config.index;
+    w.config = (ProtobufCBinaryData){.data = config.ptr, .len = config.len};
+    w.position = s->piece.position;
+    w.next = s->piece.next;
+    w.offset = s->offset;
+    w.total = s->piece.bytes.len;
+    w.is_last = s->piece.is_last;
+    w.is_waiting = !transfer_has_piece(s);
+    struct buf *b = &h->scratch;
+    b->len = 0;
+    const size_t size = cluster__snapshot_piece__get_packed_size(&w);
+    cluster__snapshot_piece__pack(&w, buf_extend(b, size));
+    buf_deinit(&config);
+    return h->config.net->send(h->config.net, s->peer->node, LANE_BULK, FRAME_SNAPSHOT, buf_span(b), raw, ranges, ranges > 0);
+}
+
 // Hands frames of the current piece to the net, as many as it takes.
 static void send_frames(struct snap_send *s)
 {
-    struct host *h = s->group->host;
-    struct net *net = h->config.net;
-    while (s->has_piece && !s->is_sent) {
-        struct consensus_status st;
-        s->group->ops->status(s->group->replica, &st);
-        struct iovec raw = {.iov_base = s->piece.ptr, .iov_len = s->piece.len};
+    while (s->state == TRANSFER_RUNNING && s->offset < s->piece.bytes.len) {
+        struct iovec raw = {.iov_base = s->piece.bytes.ptr, .iov_len = s->piece.bytes.len};
         int ranges;
         const size_t len = parts_cut(&raw, 1, s->offset, LIMIT_FRAME_BYTES, &raw, &ranges);
-        struct buf config;
-        buf_init(&config);
-        config_encode(&s->info.config, &config);
-        Cluster__SnapshotPiece w = CLUSTER__SNAPSHOT_PIECE__INIT;
-        w.group = s->group->id;
-        w.from = s->group->replica_id;
-        w.to = s->replica;
-        w.term = st.term;
-        w.index = s->info.index;
-        w.index_term = s->info.term;
-        w.config_index = s->info.config.index;
-        w.config = (ProtobufCBinaryData){.data = config.ptr, .len = config.len};
-        w.position = s->position;
-        w.next = s->next;
-        w.offset = s->offset;
-        w.total = s->piece.len;
-        w.is_last = s->is_last;
-        struct buf *b = &h->scratch;
-        b->len = 0;
-        const size_t size = cluster__snapshot_piece__get_packed_size(&w);
-        cluster__snapshot_piece__pack(&w, buf_extend(b, size));
-        buf_deinit(&config);
-        const enum rc rc = net->send(net, s->node, LANE_BULK, FRAME_SNAPSHOT, buf_span(b), &raw, ranges, true);
-        if (rc != RC_OK) {
+        if (send_frame(s, &raw, ranges) != RC_OK) {
             return;  // Full: again next turn. Not connected: the reset starts the piece anew.
         }
         s->offset += len;
-        s->is_sent = s->offset == s->piece.len;
     }
+}
+
+static void send_piece(struct snap_send *s)
+{
+    s->offset = 0;
+    s->repeat_due = host_now(s->group->host) + HOST_PIECE_NS;
+    send_frames(s);
+}
+
+static void set_unread(struct snap_send *s, uint64_t position)
+{
+    s->unread = position;
+    s->extent = s->has_offer && !s->is_small ? glog_snapshot_extent(s->group->log, position) : (struct glog_extent){0};
+}
+
+// The member wants this position next.
+static void send_seek(struct snap_send *s, uint64_t position)
+{
+    struct host *h = s->group->host;
+    const bool goes_on = transfer_has_piece(s) && s->wanted != SNAPSHOT_POSITION_OFFER && position == s->piece.next;
+    s->wanted = position;
+    s->progress = host_now(h);
+    if (goes_on) {
+        s->sent_bytes += s->piece.bytes.len;
+        host_count_catch_up(h, s->peer, s->piece.bytes.len);
+    } else {
+        piece_drop(h, &s->ahead);
+        const uint64_t bytes = glog_snapshot_bytes_from(s->group->log, position);
+        s->is_small = bytes <= HOST_SNAPSHOT_PIECE || glog_is_thinly_spread(s->group->log, position);
+        set_unread(s, position);
+    }
+    piece_drop(h, &s->piece);
+    s->piece = s->ahead;
+    s->ahead = (struct snap_piece){0};
+    send_piece(s);
+}
+
+void transfer_offer(struct snap_send *s)
+{
+    if (glog_first(s->group->log) != s->info.index + 1) {
+        send_end(s, false);  // Superseded: the next attempt sends the newer one.
+        return;
+    }
+    s->piece = (struct snap_piece){.position = SNAPSHOT_POSITION_OFFER};
+    glog_offer_encode(s->group->log, &s->piece.bytes);
+    send_piece(s);
 }
 
 // A damaged entry is never sent. Each one in `records` is shown to fsm_ops.takes_damaged, which for an entry that is
@@ -204,18 +240,19 @@ static bool send_drop_damaged(struct snap_send *s, struct span records)
     if (!is_found) {
         return false;
     }
+    send_move(s, TRANSFER_DAMAGED);
     s->needs_index = UINT64_MAX;
-    s->needs_until = host_now(g->host) + DAMAGE_RETRY_NS;
+    s->until = host_now(g->host) + DAMAGE_RETRY_NS;
     if (is_dropped) {
         struct consensus_status st;
         group_status(g, &st);
         s->needs_index = st.last;
-        s->needs_until = host_now(g->host) + HOST_TRANSFER_NS;
+        s->until = host_now(g->host) + HOST_TRANSFER_NS;
     } else {
         host_wake(g, false);
         log_warning("group %llu: node %u cannot be sent a snapshot, because message %llu is damaged and cannot be dropped "
                     "now; if this repeats, consume the queue and run force_checkpoint",
-                    (unsigned long long)g->id, s->node, (unsigned long long)d.index);
+                    (unsigned long long)g->id, s->peer->node, (unsigned long long)d.index);
     }
     return true;
 }
@@ -225,7 +262,7 @@ static uint64_t damaged_turn(struct snap_send *s, const struct consensus_status 
 {
     struct group *g = s->group;
     const uint64_t now = g->host->now;
-    if (st->snapshot >= s->needs_index || now >= s->needs_until) {
+    if (st->snapshot >= s->needs_index || now >= s->until) {
         send_end(s, false);
     } else if (st->applied >= s->needs_index && !glog_snapshot_is_coming(g->log)) {
         glog_snapshot_request(g->log);  // If none can be taken now, a later turn asks again.
@@ -236,59 +273,62 @@ static uint64_t damaged_turn(struct snap_send *s, const struct consensus_status 
 static void send_read_done(struct glog_snapshot_read *r)
 {
     struct snap_send *s = container_of(r, struct snap_send, read);
-    struct group *g = s->group;
     s->is_reading = false;
-    if (s->is_over) {
+    if (s->state == TRANSFER_OVER) {
         send_free(s);
         return;
     }
+    if (s->state == TRANSFER_FOLLOWED || s->read_from != s->unread) {
+        buf_deinit(&r->bytes);  // The member has asked for something else meanwhile.
+        return;
+    }
+    if (r->rc == RC_NOT_FOUND) {
+        glog_snapshot_request(s->group->log);  // This one lists entries that were released, and a newer one does not.
+    }
     if (r->rc != RC_OK) {
-        send_end(s, false);  // Superseded: the next attempt sends the newer one.
+        send_end(s, false);  // If it was superseded, the next attempt sends the newer one.
         return;
     }
     if (send_drop_damaged(s, buf_span(&r->bytes))) {
         return;
     }
-    s->piece = r->bytes;
+    const struct snap_piece piece = {.bytes = r->bytes, .position = s->unread, .next = r->position, .is_last = r->is_last};
     buf_init(&r->bytes);
-    s->next = r->position;
-    s->is_last = r->is_last;
-    s->offset = 0;
-    s->is_sent = false;
-    s->has_piece = true;
-    s->repeat_due = host_now(g->host) + HOST_PIECE_NS;
-    send_frames(s);
+    set_unread(s, piece.next);
+    if (piece.bytes.len == 0) {
+        send_end(s, false);  // The member has asked for a position behind the last piece.
+    } else if (transfer_has_piece(s)) {
+        s->ahead = piece;
+    } else {
+        s->piece = piece;
+        s->progress = host_now(s->group->host);
+        send_piece(s);
+    }
 }
 
-static void send_read(struct snap_send *s, uint64_t position)
+void transfer_read(struct snap_send *s, bool prefetches)
 {
     assert(!s->is_reading);
-    if (s->piece.ptr) {
-        host_free_later(s->group->host, s->piece.ptr);
-        buf_init(&s->piece);
-    }
-    s->has_piece = false;
-    s->position = position;
+    assert(s->ahead.bytes.len == 0);
     s->read = (struct glog_snapshot_read){.index = s->info.index,
-                                          .position = position,
+                                          .position = s->unread,
+                                          .through = s->extent.through,
+                                          .prefetches = prefetches,
                                           .bytes_max = HOST_SNAPSHOT_PIECE,
                                           .done = send_read_done,
                                           .owner = s};
-    buf_init(&s->read.bytes);
+    s->read_from = s->unread;
     s->is_reading = true;
     glog_snapshot_read_start(s->group->log, &s->read);
 }
 
-// Another replica has come in the place of one that was being sent to: nobody waits for that transfer any more.
+// Another replica has come in the place of one that was being sent to.
 static void send_supersede(struct group *g, uint32_t node, uint64_t replica)
 {
     list_each(l, &g->host->snap_sends) {
         struct snap_send *s = list_entry(l, struct snap_send, link);
-        if (s->group == g && s->node == node && s->replica != replica && !s->is_over) {
-            s->is_over = true;
-            if (!s->is_reading) {
-                send_free(s);
-            }
+        if (s->group == g && s->peer->node == node && s->replica != replica && !has_ended(s)) {
+            send_drop(s);
         }
     }
 }
@@ -299,7 +339,7 @@ bool host_snapshot_send(struct group *g, uint32_t node, uint64_t replica)
     struct net *net = h->config.net;
     struct glog_snapshot_info info;
     send_supersede(g, node, replica);
-    if (h->snap_sends_count >= HOST_SNAPSHOT_SENDS || !net->is_connected(net, node, LANE_BULK) ||
+    if (h->snap_sends_count >= host_snapshot_sends_max(h) || !net->is_connected(net, node, LANE_BULK) ||
         glog_snapshot_info(g->log, &info) != RC_OK) {
         host_snapshot_put_off(g, node, replica);
         return false;
@@ -313,19 +353,20 @@ bool host_snapshot_send(struct group *g, uint32_t node, uint64_t replica)
     }
     struct snap_send *s = mem_zalloc(sizeof(*s));
     s->group = g;
-    s->node = node;
+    s->peer = host_peer(h, node);
     s->replica = replica;
     s->info = info;
     s->began = s->progress = host_now(h);
     uint64_t entries;
     s->hold_bytes = HOST_HOLD_BYTES + 2 * glog_bytes_in_segments(g->log, &entries);
-    buf_init(&s->piece);
+    s->has_offer = store_has_offers(h->config.store) && glog_snapshot_live(g->log) > 0;
     group_ref(g);
     list_add_tail(&h->snap_sends, &s->link);
     h->snap_sends_count++;
     log_info("group %llu: sending snapshot %llu to node %u", (unsigned long long)g->id, (unsigned long long)info.index,
              node);
-    send_read(s, 0);
+    send_seek(s, s->has_offer ? SNAPSHOT_POSITION_OFFER : 0);
+    h->has_new_transfers = true;
     return true;
 }
 
@@ -345,8 +386,8 @@ void host_snapshot_on_ack(struct host *h, uint32_t node, const struct frame *f)
     }
     list_each(l, &h->snap_sends) {
         struct snap_send *s = list_entry(l, struct snap_send, link);
-        if (s->group->id != a->group || s->node != node || s->replica != a->from || s->group->replica_id != a->to ||
-            s->info.index != a->index || s->is_over) {
+        if (s->group->id != a->group || s->peer->node != node || s->replica != a->from || s->group->replica_id != a->to ||
+            s->info.index != a->index || has_ended(s)) {
             continue;
         }
         if (a->is_done || a->is_failed) {
@@ -359,288 +400,12 @@ void host_snapshot_on_ack(struct host *h, uint32_t node, const struct frame *f)
             group_unref(g);
             return;
         }
-        if (s->is_reading || !s->has_piece) {
-            return;
-        }
-        if (a->position == s->position) {
-            s->offset = 0;  // It wants this piece again.
-            s->is_sent = false;
-            s->repeat_due = host_now(h) + HOST_PIECE_NS;
-            send_frames(s);
-        } else {
-            s->progress = host_now(h);
-            send_read(s, a->position);
+        // An answer that names the current piece was sent before that arrived. Repeating it would double all that follow.
+        const uint64_t position = a->position == 0 && s->has_offer ? SNAPSHOT_POSITION_OFFER : a->position;
+        if (transfer_has_piece(s) && position != s->wanted) {
+            send_seek(s, position);
         }
         return;
-    }
-}
-
-// ---- receiving --------------------------------------------------------------------------------------------
-
-static void answer(struct host *h, uint32_t node, const struct snap_receive *r, bool is_done, bool is_failed)
-{
-    Cluster__SnapshotAck a = CLUSTER__SNAPSHOT_ACK__INIT;
-    a.group = r->group->id;
-    a.from = r->group->replica_id;
-    a.to = r->from;
-    a.index = r->info.index;
-    a.position = r->expected;
-    a.is_done = is_done;
-    a.is_failed = is_failed;
-    struct buf *b = &h->scratch;
-    b->len = 0;
-    const size_t size = cluster__snapshot_ack__get_packed_size(&a);
-    cluster__snapshot_ack__pack(&a, buf_extend(b, size));
-    struct net *net = h->config.net;
-    // If it is lost the sender repeats its piece and gets another one.
-    (void)net->send(net, node, LANE_BULK, FRAME_SNAPSHOT_ACK, buf_span(b), NULL, 0, false);
-}
-
-static void receive_free(struct snap_receive *r)
-{
-    r->group->flags &= (uint16_t) ~(GROUP_RECEIVING | GROUP_INSTALLING);
-    host_wake(r->group, false);  // It was not taken: whoever is sent one has work to do all the same.
-    assembly_reset(&r->piece);
-    buf_deinit(&r->write.bytes);
-    list_remove(&r->link);
-    group_unref(r->group);
-    free(r);
-}
-
-// Breaks off what has come so far.
-static void receive_abort(struct snap_receive *r)
-{
-    if (r->is_writing) {
-        r->is_over = true;
-        return;
-    }
-    struct group *g = r->group;
-    group_ref(g);
-    receive_free(r);
-    if (!(g->flags & GROUP_REMOVED)) {
-        glog_snapshot_write_abort(g->log);  // Of one that failed too: its log is still there.
-    }
-    if (!group_is_gone(g)) {
-        struct consensus_out out;
-        consensus_out_reset(&out);
-        g->ops->snapshot_ended(g->replica, g->replica_id, false, 0, host_now(g->host), &out);
-        group_execute(g, &out, span_of(NULL, 0), 0);
-    }
-    group_unref(g);
-}
-
-// The snapshot is durable and current: the engine and the state machine follow.
-static void install(struct snap_receive *r)
-{
-    struct group *g = r->group;
-    struct host *h = g->host;
-    struct consensus_out out;
-    consensus_out_reset(&out);
-    g->flags &= (uint16_t)~GROUP_INSTALLING;
-    g->ops->snapshot_installed(g->replica, r->info.index, r->info.term, &r->info.config, host_now(h), &out);
-    g->handed = r->info.index;
-    host_config_forget(g);
-    if (g->work) {
-        g->work->uncommitted = 0;
-        g->work->proposed_first = UINT64_MAX;
-    }
-    host_snapshot_load(g);
-    group_execute(g, &out, span_of(NULL, 0), 0);
-    group_tell_members(g, &r->info.config);
-    log_info("group %llu: snapshot %llu installed", (unsigned long long)g->id, (unsigned long long)r->info.index);
-}
-
-static void receive_write_done(struct glog_snapshot_write *w)
-{
-    struct snap_receive *r = container_of(w, struct snap_receive, write);
-    struct group *g = r->group;
-    struct host *h = g->host;
-    r->is_writing = false;
-    if (h->is_failed) {
-        receive_free(r);
-        return;
-    }
-    if (group_is_gone(g)) {
-        receive_abort(r);
-        return;
-    }
-    if (w->rc == RC_STALE) {
-        answer(h, r->node, r, true, false);  // We have it already.
-        receive_abort(r);
-        return;
-    }
-    if (w->rc != RC_OK) {
-        log_error("group %llu: snapshot cannot be written: %s", (unsigned long long)g->id, rc_text(w->rc));
-        answer(h, r->node, r, false, true);
-        receive_abort(r);
-        return;
-    }
-    if (r->is_last) {
-        install(r);
-        answer(h, r->node, r, true, false);
-        receive_free(r);
-        return;
-    }
-    if (r->is_over) {
-        receive_abort(r);
-        return;
-    }
-    r->expected = r->next;
-    answer(h, r->node, r, false, false);
-}
-
-static void receive_write(struct snap_receive *r)
-{
-    struct group *g = r->group;
-    r->write = (struct glog_snapshot_write){.info = r->info,
-                                            .position = r->expected,
-                                            .bytes = r->piece.bytes,
-                                            .is_last = r->is_last,
-                                            .done = receive_write_done,
-                                            .owner = r};
-    r->piece = (struct assembly){0};
-    r->is_writing = true;
-    if (r->is_last) {
-        g->flags |= GROUP_INSTALLING;
-    }
-    glog_snapshot_write_start(g->log, &r->write);
-}
-
-static struct snap_receive *receive_find(struct host *h, const struct group *g)
-{
-    list_each(l, &h->snap_receives) {
-        struct snap_receive *r = list_entry(l, struct snap_receive, link);
-        if (r->group == g) {
-            return r;
-        }
-    }
-    return NULL;
-}
-
-static enum rc info_of(const Cluster__SnapshotPiece *w, struct glog_snapshot_info *out)
-{
-    out->index = w->index;
-    out->term = w->index_term;
-    TRY(config_decode(span_of(w->config.data, w->config.len), &out->config));
-    out->config.index = w->config_index;
-    return w->index > 0 && w->index_term > 0 && w->config_index <= w->index ? RC_OK : RC_MALFORMED;
-}
-
-static struct snap_receive *receive_start(struct group *g, uint32_t node, const Cluster__SnapshotPiece *w,
-                                          const struct glog_snapshot_info *info)
-{
-    struct snap_receive *r = mem_zalloc(sizeof(*r));
-    r->group = g;
-    r->node = node;
-    r->from = w->from;
-    r->term = w->term;
-    r->info = *info;
-    buf_init(&r->write.bytes);
-    group_ref(g);
-    g->flags |= GROUP_RECEIVING;
-    list_add_tail(&g->host->snap_receives, &r->link);
-    g->ops->snapshot_started(g->replica, host_now(g->host));
-    group_count_campaign(g);  // It campaigns no more, and no output says so.
-    group_timer_update(g);
-    return r;
-}
-
-// The last piece waits (and is repeated) until nothing can make a candidate or leader of us while it is installed, and
-// until an earlier snapshot is loaded.
-static bool may_install(const struct snap_receive *r, uint64_t term)
-{
-    struct consensus_status st;
-    r->group->ops->status(r->group->replica, &st);
-    return st.role == ROLE_FOLLOWER && st.term == term && !(r->group->flags & GROUP_LOADING);
-}
-
-// The bytes of one frame for a transfer that is under way.
-static void receive_bytes(struct host *h, struct snap_receive *r, const Cluster__SnapshotPiece *w, struct span raw)
-{
-    if (w->position != r->expected) {
-        if (w->offset == 0) {
-            answer(h, r->node, r, false, false);
-        }
-        return;
-    }
-    if (w->offset == 0) {
-        assembly_reset(&r->piece);
-        r->total = w->total;
-        r->next = w->next;
-        r->is_last = w->is_last != 0;
-    }
-    const enum rc rc = w->total == r->total ? assembly_add(&r->piece, w->offset, r->total, raw) : RC_MALFORMED;
-    if (rc == RC_MALFORMED) {
-        return;  // A frame of an earlier attempt.
-    }
-    r->progress = host_now(h);
-    if (rc == RC_OK && (!r->is_last || may_install(r, w->term))) {
-        receive_write(r);
-    }
-}
-
-static void receive_piece(struct host *h, struct group *g, uint32_t node, const Cluster__SnapshotPiece *w,
-                          struct span raw)
-{
-    struct glog_snapshot_info info;
-    struct consensus_status st;
-    if (info_of(w, &info) != RC_OK) {
-        h->metrics.malformed++;
-        return;
-    }
-    g->ops->status(g->replica, &st);
-    struct snap_receive *r = receive_find(h, g);
-    if (w->term < st.term || (r && r->is_writing)) {
-        return;
-    }
-    bool is_held = g->ops->term_at(g->replica, info.index) == info.term;
-    if (is_held && st.durable < info.index) {
-        return;  // In the log, on its way to the disk: nothing to replace, nothing to claim yet.
-    }
-    if (is_held || st.commit >= info.index) {
-        // It has all that already (the answer to an earlier attempt was lost).
-        struct snap_receive known = {.group = g, .from = w->from, .info = info};
-        answer(h, node, &known, true, false);
-        if (r) {
-            receive_abort(r);
-        }
-        return;
-    }
-    if (r && (r->from != w->from || r->info.index != info.index || r->node != node)) {
-        receive_abort(r);
-        r = NULL;
-    }
-    if (r == NULL) {
-        r = receive_start(g, node, w, &info);
-        r->progress = host_now(h);
-    }
-    receive_bytes(h, r, w, raw);
-}
-
-void host_snapshot_on_piece(struct host *h, uint32_t node, const struct frame *f)
-{
-    Cluster__SnapshotPiece *w = cluster__snapshot_piece__unpack(&h->arena.allocator, f->envelope.len, f->envelope.ptr);
-    if (w == NULL) {
-        h->metrics.malformed++;
-        return;
-    }
-    if (h->config.worker_of && h->config.worker_of(h->config.ctx, w->group) != h->config.worker) {
-        if (h->config.pass_on) {
-            h->config.pass_on(h->config.ctx, h->config.worker_of(h->config.ctx, w->group), node, LANE_BULK, f->type,
-                              f->envelope, f->raw);
-        }
-        return;
-    }
-    struct group *g = map_get(&h->map, w->group);
-    if (g == NULL || g->replica_id != w->to) {
-        host_frame_unknown(h, node, w->group, w->to);
-        if (h->config.unknown_group) {
-            h->config.unknown_group(h->config.ctx, w->group, node);
-        }
-        return;
-    }
-    if (!group_is_gone(g) && !(g->flags & GROUP_INSTALLING)) {
-        receive_piece(h, g, node, w, f->raw);
     }
 }
 
@@ -655,83 +420,76 @@ static void introduce(struct snap_send *s, uint64_t term)
                                     .from = s->group->replica_id,
                                     .to = s->replica,
                                     .term = term};
-    host_frame_message(s->group->host, s->group, s->node, &m);
+    host_frame_message(s->group->host, s->group, s->peer->node, &m);
 }
 
-// Returns when the hold ends; UINT64_MAX: it has.
-static uint64_t held_turn(struct snap_send *s)
+static uint64_t running_turn(struct snap_send *s, uint64_t term)
 {
-    struct group *g = s->group;
-    struct consensus_status st;
-    if (!group_is_gone(g)) {
-        g->ops->status(g->replica, &st);
-        if (st.role == ROLE_LEADER && g->host->now < s->held_until) {
-            return s->held_until;
+    struct host *h = s->group->host;
+    if (!transfer_has_piece(s) && !s->is_reading) {
+        s->progress = h->now;  // It waits for others, which have deadlines of their own.
+    }
+    if (h->now >= s->progress + HOST_TRANSFER_NS) {
+        send_end(s, false);
+        return UINT64_MAX;
+    }
+    if (h->now >= s->repeat_due) {
+        if (transfer_has_piece(s)) {
+            introduce(s, term);
+        } else if (store_has_offers(h->config.store)) {
+            (void)send_frame(s, NULL, 0);  // The receiver waits for several of these before it gives up.
         }
+        send_piece(s);
     }
-    group_ref(g);
-    send_free(s);
-    if (!group_is_gone(g)) {
-        host_snapshot_consider(g);
+    send_frames(s);
+    return s->repeat_due;
+}
+
+// Returns when it wants another turn.
+static uint64_t send_turn(struct snap_send *s)
+{
+    const uint64_t now = s->group->host->now;
+    if (s->state == TRANSFER_OVER) {
+        return UINT64_MAX;
     }
-    group_unref(g);
+    if (group_is_gone(s->group)) {
+        send_drop(s);
+        return UINT64_MAX;
+    }
+    struct consensus_status st;
+    group_status(s->group, &st);
+    const bool leads = st.role == ROLE_LEADER;
+    // A leader whose majority needs this very member steps down every few seconds, and is elected again.
+    if (s->state == TRANSFER_RUNNING && !leads) {
+        send_move(s, TRANSFER_PAUSED);
+        s->until = now + ELECTION_WAIT_NS;
+    } else if (s->state == TRANSFER_PAUSED && leads) {
+        send_move(s, TRANSFER_RUNNING);
+        s->repeat_due = now;
+    }
+    if (s->state == TRANSFER_RUNNING) {
+        return running_turn(s, st.term);
+    }
+    if (s->state == TRANSFER_DAMAGED && leads) {
+        return damaged_turn(s, &st);
+    }
+    const bool is_useful = s->state == TRANSFER_PAUSED ? st.leader == 0 : leads;
+    if (is_useful && now < s->until) {
+        return s->until;
+    }
+    send_drop(s);
     return UINT64_MAX;
 }
 
 // Repeats what got no answer, gives up what makes no progress. Returns when it wants to be called again.
 uint64_t host_snapshot_turn(struct host *h)
 {
-    uint64_t due = UINT64_MAX;
+    uint64_t due = host_receives_turn(h);
+    h->has_new_transfers = false;
     list_each(l, &h->snap_sends) {
-        struct snap_send *s = list_entry(l, struct snap_send, link);
-        if (s->held_until != 0) {
-            const uint64_t at = held_turn(s);
-            due = at < due ? at : due;
-            continue;
-        }
-        if (s->is_over) {
-            continue;
-        }
-        struct consensus_status st;
-        s->group->ops->status(s->group->replica, &st);
-        if (st.role != ROLE_LEADER || group_is_gone(s->group)) {
-            s->is_over = true;
-            if (!s->is_reading) {
-                send_free(s);
-            }
-            continue;
-        }
-        if (s->needs_index != 0) {
-            const uint64_t at = damaged_turn(s, &st);
-            due = at < due ? at : due;
-            continue;
-        }
-        if (h->now >= s->progress + HOST_TRANSFER_NS) {
-            send_end(s, false);
-            continue;
-        }
-        if (s->has_piece && h->now >= s->repeat_due) {
-            s->offset = 0;
-            s->is_sent = false;
-            s->repeat_due = h->now + HOST_PIECE_NS;
-            introduce(s, st.term);
-        }
-        if (s->has_piece) {
-            send_frames(s);
-            due = s->repeat_due < due ? s->repeat_due : due;
-        }
-        due = s->progress + HOST_TRANSFER_NS < due ? s->progress + HOST_TRANSFER_NS : due;
+        due = min_u64(due, send_turn(list_entry(l, struct snap_send, link)));
     }
-    list_each(l, &h->snap_receives) {
-        struct snap_receive *r = list_entry(l, struct snap_receive, link);
-        const uint64_t end = r->progress + HOST_RECEIVE_NS;
-        if (!r->is_over && !r->is_writing && h->now >= end) {
-            receive_abort(r);
-        } else if (!r->is_over && !r->is_writing) {
-            due = end < due ? end : due;
-        }
-    }
-    return due;
+    return min_u64(due, transfers_schedule(h));
 }
 
 // The bulk lane to `node` was connected again, or the node is gone.
@@ -739,24 +497,17 @@ void host_snapshot_link(struct host *h, uint32_t node, bool is_dead)
 {
     list_each(l, &h->snap_sends) {
         struct snap_send *s = list_entry(l, struct snap_send, link);
-        if (s->node != node || s->is_over) {
+        if (s->peer->node != node || has_ended(s)) {
             continue;
         }
         if (is_dead) {
             send_end(s, false);
-        } else if (s->has_piece) {
-            s->offset = 0;
-            s->is_sent = false;
-            s->repeat_due = host_now(h) + HOST_PIECE_NS;
-            send_frames(s);
+        } else if (transfer_has_piece(s)) {
+            send_piece(s);
         }
     }
-    list_each(l, &h->snap_receives) {
-        struct snap_receive *r = list_entry(l, struct snap_receive, link);
-        // What is being made current cannot be stopped any more; everything else the next leader begins anew.
-        if (is_dead && r->node == node && !(r->group->flags & GROUP_INSTALLING) && !r->is_over) {
-            receive_abort(r);
-        }
+    if (is_dead) {
+        host_receives_node_gone(h, node);
     }
 }
 
@@ -764,26 +515,11 @@ void host_snapshot_group_gone(struct group *g)
 {
     list_each(l, &g->host->snap_sends) {
         struct snap_send *s = list_entry(l, struct snap_send, link);
-        if (s->group == g && !s->is_over) {
-            s->is_over = true;
-            if (!s->is_reading) {
-                send_free(s);
-            }
+        if (s->group == g && !has_ended(s)) {
+            send_drop(s);
         }
     }
-    struct snap_receive *r = receive_find(g->host, g);
-    if (r) {
-        receive_abort(r);
-    }
-}
-
-// A new leader sends its own snapshot, or none: what the old one began is broken off.
-void host_snapshot_role(struct group *g, uint64_t leader)
-{
-    struct snap_receive *r = receive_find(g->host, g);
-    if (r && leader != 0 && leader != r->from && !(g->flags & GROUP_INSTALLING) && !r->is_over) {
-        receive_abort(r);
-    }
+    host_receives_group_gone(g);
 }
 
 // At the host's end: transfers whose jobs will not come back any more.
@@ -792,7 +528,5 @@ void host_snapshot_destroy(struct host *h)
     list_each(l, &h->snap_sends) {
         send_free(list_entry(l, struct snap_send, link));
     }
-    list_each(l, &h->snap_receives) {
-        receive_free(list_entry(l, struct snap_receive, link));
-    }
+    host_receives_destroy(h);
 }

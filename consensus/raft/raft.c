@@ -500,6 +500,12 @@ static void raft_status(const struct replica *r, struct consensus_status *out)
     }
 }
 
+static uint64_t raft_stored_by(const struct replica *r, uint32_t i)
+{
+    assert(r->role == ROLE_LEADER);
+    return i == r->lead->self ? r->durable : raft_peer(r, i)->match;
+}
+
 static void check_log(const struct replica *r)
 {
     assert(r->snapshot_index <= r->applied);
@@ -596,6 +602,7 @@ const struct consensus_ops raft_ops = {
     .snapshot_taken = raft_snapshot_taken,
     .snapshot_installed = raft_snapshot_installed,
     .epoch_granted = NULL,
+    .stored_by = raft_stored_by,
     .step_down = step_down,
     .status = raft_status,
     .term_at = raft_term_at,

@@ -290,6 +290,9 @@ static enum rc read_u32(struct cold *c, uint64_t seq, uint64_t position, uint32_
 enum rc cold_run_position(struct cold *c, const struct run *run, uint64_t index, uint64_t *position)
 {
     assert(index >= run->first && index <= run_last(run));
+    if (run_is_released(run)) {
+        return RC_CORRUPT;
+    }
     uint64_t seq = run->segment->seq;
     uint64_t arrays = (uint64_t)run->index_pos * 4;
     uint32_t delta = (uint32_t)(index - run->first);

@@ -44,6 +44,11 @@ uint64_t snapshot_live_between(const struct snapshot *s, uint64_t first, uint64_
 void snapshot_place(struct snapshot *s, struct segment *segment, uint64_t position, uint64_t bytes, uint32_t chunks);
 // First live range with last >= index; live_count if none.
 uint32_t snapshot_live_find(const struct snapshot *s, uint64_t index);
+uint64_t snapshot_last_live(const struct snapshot *s, uint64_t index);  // At or below `index`; 0 if there is none.
+static inline struct span snapshot_live_span(const struct snapshot *s)
+{
+    return span_of(s->live, s->live_count * sizeof(s->live[0]));
+}
 
 // The header of a snapshot's chunk stream (README.md): encode behind `to`; decode.
 struct snapshot_header {
@@ -62,7 +67,7 @@ void record_put(struct buf *to, uint64_t group, uint64_t index, uint64_t term, u
 
 // ---- a group's log ------------------------------------------------------------------------------
 
-struct receive;  // snapshot_transfer.c
+struct receive;  // snapshot_receive.c
 struct compaction;  // compact.h
 struct checkpoint_job;  // leave.c
 
@@ -218,6 +223,7 @@ struct removing {
     uint64_t idle_until;   // The next does not begin before,
     uint64_t rest_until;   // nor before this while the log is written to. 0: not known yet.
     uint64_t submitted;    // As of the beginning of the rest.
+    bool is_urgent;        // A transfer needs the space, so there are no rests until nothing is left to remove.
 };
 
 // Owner thread: the worker's, but for `cold` and `reader` (jobs).
@@ -258,6 +264,7 @@ struct store_worker {
     struct map lazy;             // u64 -> struct glog: those with lazy entries.
     uint64_t lazy_swept_bytes;   // Memory of the lazy lane after the last sweep, or less if it was less since.
     struct map receives;         // u64 -> struct receive: the snapshot that a group is receiving.
+    _Atomic uint64_t shared_sweep_file;  // Relaxed: store_worker_sweep_to.
     struct compacting compacting;
     struct removing removing;
     struct list leaving;  // struct leaving (leave.c): files whose content is elsewhere, on their way out.
@@ -305,6 +312,7 @@ struct store {
     struct store_worker *workers;
     _Atomic uint64_t shared_next_segment;  // Relaxed: only the number matters.
     _Atomic bool shared_keeps_in_place;    // Relaxed: store_keep_in_place.
+    _Atomic bool shared_has_offers;        // Relaxed: store_enable_offers.
     bool is_closing;
     bool is_lost;  // Damage was found that cannot be pinned to groups: every checkpoint says so from then on.
     // Around whole disk operations: of the cold threads and the WAL's, never a worker's.
@@ -347,7 +355,11 @@ bool harvest_needs_flush(const struct store_worker *w);
 // The group is in the harvest in progress, and from `from` on it is not as it was planned any more.
 void harvest_cut(struct store_worker *w, uint64_t group, uint64_t from);
 
+// release.c: `coming` is a committed snapshot, whose live entries above `agreed` the log is about to receive.
+void release_dead_runs(struct glog *g, const struct snapshot *coming, uint64_t agreed);
+
 // store.c
+uint64_t store_checkpoint_seq(struct store *s);
 uint64_t store_next_segment(struct store *s);
 // For a new log: the last turn in which something of this group went by the large lane and has not come back; 0: none.
 uint64_t store_large_until(const struct store_worker *w, uint64_t group);

@@ -764,8 +764,8 @@ void harvest_pump(struct store_worker *w)
     struct closed_file *f =
         list_is_empty(&w->closed) ? NULL : list_entry(w->closed.next, struct closed_file, link);
     // A large record that is about to be applied is not sent to a segment under its reader's hands.
-    const bool waits =
-        f != NULL && w->closed.prev == &f->link && arena_keeps_file(&w->arena, f->seq, store_worker_keeps, w);
+    const bool waits = f != NULL && w->closed.prev == &f->link && f->seq > wal_wanted_closed(w->store->wal) &&
+                       arena_keeps_file(&w->arena, f->seq, store_worker_keeps, w);
     // A snapshot is small, and may free the room that the file lacks.
     const bool yields = w->is_file_stuck && map_count(&w->snapshot_wanted) > 0;
     w->is_file_stuck = w->is_file_stuck && !yields;

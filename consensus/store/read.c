@@ -102,6 +102,9 @@ static enum rc item_record(struct read_plan *p, struct cold *cold, const struct 
                            record);
     case READ_RUN: {
         const struct run *run = (const struct run *)(const void *)p->runs.ptr + item->at;
+        if (run_is_released(run)) {
+            return p->takes_damaged ? RC_CORRUPT : RC_NOT_FOUND;
+        }
         const enum rc rc = cold_run_position(cold, run, item->index, &position);
         if (rc != RC_OK) {
             return rc == RC_NOT_FOUND ? RC_CORRUPT : rc;  // What is live in a run's span is in the run.

@@ -75,6 +75,7 @@ static struct store *store_create(const struct store_config *config)
     s->workers = mem_zalloc(config->workers * sizeof(*s->workers));
     s->shared_next_segment = 1;
     s->shared_keeps_in_place = config->keeps_in_place && !config->is_salvage;
+    s->shared_has_offers = config->has_offers;
     pthread_mutex_init(&s->mutex, NULL);
     pthread_mutex_init(&s->reserve_mutex, NULL);
     list_init(&s->rounds);

@@ -30,6 +30,9 @@ static int compare_runs(const void *a, const void *b)
     if (px == 0 && x->disk.origin != y->disk.origin) {
         return x->disk.origin > y->disk.origin ? -1 : 1;
     }
+    if ((x->segment->kind == SEGMENT_RELEASED) != (y->segment->kind == SEGMENT_RELEASED)) {
+        return x->segment->kind == SEGMENT_RELEASED ? 1 : -1;  // Those can be added in part.
+    }
     if (x->segment->seq != y->segment->seq) {
         return x->segment->seq > y->segment->seq ? -1 : 1;
     }
@@ -127,13 +130,12 @@ static void add_pieces(struct glog *g, const struct found_run *f, uint64_t first
     }
 }
 
-// The newest snapshot that came from another node, if one is there: all that was live at its index is in its
-// segment. A harvest that was planned before it came may have written some of that again; such a run, added
-// first, would keep out the received one, which cannot be added in part.
-static const struct found_run *received_of(const struct glog *g, const struct found_run *runs, uint32_t count)
+// The newest snapshot that came from another node in a segment of this kind, if one is there.
+static const struct found_run *received_of(const struct glog *g, const struct found_run *runs, uint32_t count,
+                                           enum segment_kind kind)
 {
     for (uint32_t i = 0; i < count && runs[i].disk.flags & RUN_SNAPSHOT; i++) {
-        if (runs[i].segment->kind == SEGMENT_INSTALLED && runs[i].segment->seq >= g->segment_floor) {
+        if (runs[i].segment->kind == kind && runs[i].segment->seq >= g->segment_floor) {
             return &runs[i];  // Sorted by index, highest first.
         }
     }
@@ -143,7 +145,9 @@ static const struct found_run *received_of(const struct glog *g, const struct fo
 static void take_runs(struct recovery *r, struct finding *f, const struct found_run *runs, uint32_t count)
 {
     struct glog *g = f->log;
-    const struct found_run *received = received_of(g, runs, count);
+    // All that was live at its index is in its segment. A harvest that was planned before it came may have written some
+    // of that again; such a run, added first, would keep out the received one, which cannot be added in part.
+    const struct found_run *received = received_of(g, runs, count, SEGMENT_INSTALLED);
     uint64_t snapshot = glog_snapshot_index(g);
     uint64_t window_first = g->window_count > 0 ? g->window_first : UINT64_MAX;
     uint64_t dense_last = f->dense_last > snapshot ? f->dense_last : snapshot;
@@ -159,6 +163,9 @@ static void take_runs(struct recovery *r, struct finding *f, const struct found_
         if (d->flags & RUN_COMMITTED) {
             if (g->snapshot == NULL || first > snapshot) {
                 continue;  // Its snapshot is lost; that is told elsewhere.
+            }
+            if (runs[i].segment->kind == SEGMENT_RELEASED && last > snapshot) {
+                continue;  // Likewise. It must not stand in for entries that are still to be applied.
             }
             if (snapshot_live_between(g->snapshot, first, last) == 0) {
                 continue;
@@ -230,7 +237,10 @@ static bool has_foreign_tail(const struct recovery *r, const struct finding *f, 
         return g->last >= s->index && window_term(f, s->index) != s->term;
     }
     // Not by where it lies: it may have been merged, but then the segment it came in stays until the mark is durable.
-    const struct found_run *received = received_of(g, runs, count);
+    const struct found_run *received = received_of(g, runs, count, SEGMENT_INSTALLED);
+    if (received == NULL || received->disk.first != s->index) {
+        received = received_of(g, runs, count, SEGMENT_MISSED);
+    }
     if (received == NULL || received->disk.first != s->index || s->index <= f->line_snapshot) {
         return false;
     }

@@ -224,6 +224,7 @@ void removal_pump(struct store_worker *w)
 {
     struct removing *k = &w->removing;
     take_handed(w);
+    k->is_urgent = k->is_urgent && (k->job != NULL || !list_is_empty(&w->doomed));
     if (k->job != NULL || list_is_empty(&w->doomed)) {
         return;
     }
@@ -276,7 +277,7 @@ uint64_t removal_turn(struct store_worker *w, uint64_t now_ns)
         return UINT64_MAX;
     }
     if (k->rest_until == 0) {
-        const uint64_t took = k->piece_at != 0 ? now_ns - k->piece_at : 0;
+        const uint64_t took = k->piece_at != 0 && !k->is_urgent ? now_ns - k->piece_at : 0;
         const uint64_t behind = backlog(w, r) / BACKLOG_BYTES;
         const bool is_pressing = behind > 0 || store_is_short(w->store);
         k->idle_until = now_ns + (behind > 1 ? 0 : took);

@@ -51,6 +51,8 @@ void segment_writer_deinit(struct segment_writer *w)
 {
     if (w->file != NULL) {
         w->disk->close(w->file);
+    }
+    if (w->file != NULL || w->is_suspended) {
         char path[SEGMENT_PATH_MAX];
         segment_path(w->seq, false, path);
         (void)w->disk->unlink(w->disk, path);  // If it stays, the next start removes it.
@@ -100,6 +102,28 @@ enum rc segment_sync(struct segment_writer *w)
     return w->disk->sync(w->file);
 }
 
+void segment_suspend(struct segment_writer *w)
+{
+    assert(w->file != NULL);
+    w->disk->close(w->file);
+    w->file = NULL;
+    w->is_suspended = true;
+    if (w->out.len == 0) {
+        buf_deinit(&w->out);
+    }
+}
+
+enum rc segment_resume(struct segment_writer *w)
+{
+    if (w->is_suspended) {
+        char path[SEGMENT_PATH_MAX];
+        segment_path(w->seq, false, path);
+        TRY(w->disk->open(w->disk, path, DISK_READ | DISK_WRITE, &w->file));
+        w->is_suspended = false;
+    }
+    return RC_OK;
+}
+
 static struct segment_header_disk header_of(const struct segment_writer *w)
 {
     struct segment_header_disk h = {
@@ -112,6 +136,8 @@ static struct segment_header_disk header_of(const struct segment_writer *w)
     };
     if (w->wal_bytes != 0) {
         h.version = SEGMENT_VERSION_LINKED;
+    } else if (w->kind == SEGMENT_MISSED || w->kind == SEGMENT_RELEASED) {
+        h.version = SEGMENT_VERSION_CATCH_UP;
     }
     h.crc = crc32c(0, &h, offsetof(struct segment_header_disk, crc));
     return h;
@@ -342,6 +368,14 @@ enum rc segment_seal(struct segment_writer *w, uint64_t *file_bytes)
     return segment_sync_name(w);
 }
 
+enum rc segment_seal_table(struct segment_writer *w, struct span runs, uint64_t *file_bytes)
+{
+    assert(w->file == NULL);
+    TRY(writer_begin(w));
+    buf_span_bytes(&w->runs, runs);
+    return segment_seal(w, file_bytes);
+}
+
 enum rc segment_sync_name(struct segment_writer *w)
 {
     assert(w->is_named);
@@ -410,10 +444,10 @@ static enum rc load_tables(struct disk *d, struct disk_file *f, uint64_t seq, st
         h.seq != seq) {
         return RC_CORRUPT;
     }
-    const bool is_far = h.version == SEGMENT_VERSION_FAR || h.version == SEGMENT_VERSION_LINKED;
+    const bool is_far = h.version >= SEGMENT_VERSION_FAR && h.version <= SEGMENT_VERSION_CATCH_UP;
     if (h.version != SEGMENT_VERSION && !is_far) {  // All behind the header may look otherwise then.
         log_error("store: segment %" PRIu64 " has format version %u, this program knows %d", seq, h.version,
-                  SEGMENT_VERSION_LINKED);
+                  SEGMENT_VERSION_CATCH_UP);
         return RC_UNSUPPORTED;
     }
     uint64_t wal_bytes = 0;

@@ -21,6 +21,7 @@ enum {
     SEGMENT_VERSION = 1,
     SEGMENT_VERSION_FAR = 2,  // With a run that counts from a base of its own: only when there is one.
     SEGMENT_VERSION_LINKED = 3,  // With a WAL file: only when it has one.
+    SEGMENT_VERSION_CATCH_UP = 4,  // Only the kinds SEGMENT_MISSED and SEGMENT_RELEASED.
     SEGMENT_PATH_MAX = 64,
 };
 #define SEGMENT_MAGIC 0x31474553574eu  // Little endian "NWSEG1".
@@ -32,6 +33,8 @@ enum segment_kind {
     SEGMENT_SNAPSHOTS = 2,  // Snapshots taken on request.
     SEGMENT_INSTALLED = 3,  // A snapshot received from a leader, with its live entries.
     SEGMENT_COMPACTED = 4,  // What was left of other segments. Its runs keep the origin they had there.
+    SEGMENT_MISSED = 5,     // A snapshot received from a leader, with the live entries that the log lacked.
+    SEGMENT_RELEASED = 6,   // Runs without records or offsets, for entries that were given up (release.c).
 };
 
 struct segment_header_disk {
@@ -149,6 +152,10 @@ static inline uint64_t run_last(const struct run *r)
 {
     return r->first + r->span;
 }
+static inline bool run_is_released(const struct run *r)
+{
+    return r->segment->kind == SEGMENT_RELEASED;
+}
 // What first..last of a run on disk are in its glog's table, all of them live; the whole of it if it is sparse. The
 // reference to `s` is the caller's to take.
 struct run run_of(const struct run_disk *d, struct segment *s, uint64_t first, uint64_t last);
@@ -168,6 +175,7 @@ struct segment_writer {
     uint32_t base_shift;
     bool is_far;          // Some run has a base.
     uint64_t wal_bytes;   // Size of the WAL file that it has linked; 0: none.
+    bool is_suspended;    // The file exists, but is closed.
     bool is_named;        // It has its final name, so the link is no longer the writer's to remove.
     // Called when a write finds no room for the file's first `bytes`; true: there is some now. NULL: nobody knows of any.
     bool (*more_room)(void *ctx, uint64_t bytes);
@@ -213,6 +221,12 @@ static inline uint32_t segment_runs_count(const struct segment_writer *w)
 }
 uint64_t segment_data_bytes(const struct run_disk *runs, uint32_t count);
 MUST_USE enum rc segment_sync(struct segment_writer *w);  // What was written so far, not yet sealed.
+// Closes the file until segment_resume. All that was written to it must be synced, because an error of the
+// write-back could otherwise be missed. What `out` holds stays there.
+void segment_suspend(struct segment_writer *w);
+MUST_USE enum rc segment_resume(struct segment_writer *w);  // Does nothing unless it is suspended.
+// Seals a segment that has nothing but this table of struct run_disk.
+MUST_USE enum rc segment_seal_table(struct segment_writer *w, struct span runs, uint64_t *file_bytes);
 // Writes tables and trailer, syncs, renames, syncs the directory. Afterwards the positions in `runs` are
 // absolute.
 MUST_USE enum rc segment_seal(struct segment_writer *w, uint64_t *file_bytes);

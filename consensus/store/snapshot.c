@@ -154,6 +154,15 @@ uint32_t snapshot_live_find(const struct snapshot *s, uint64_t index)
     return low;
 }
 
+uint64_t snapshot_last_live(const struct snapshot *s, uint64_t index)
+{
+    const uint32_t at = snapshot_live_find(s, index);
+    if (at < s->live_count && s->live[at].first <= index) {
+        return index;
+    }
+    return at == 0 ? 0 : s->live[at - 1].last;
+}
+
 bool snapshot_is_live(const struct snapshot *s, uint64_t index)
 {
     uint32_t at = snapshot_live_find(s, index);

@@ -1,21 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// Moving snapshots: reading one for a member that is behind, receiving one, loading one into the state
-// machine.
+// Reading a snapshot: for a member that is behind, and to load it into the state machine.
 //
 // What is sent is records: the live entries in order, then all RECORD_SNAPSHOT chunks (header chunks first).
-// The receiver writes them as they come into a segment under construction; the last piece checks that nothing
-// is missing, seals the segment, and only then the log is replaced (P11), through glog_cut like any other cut
-// (P12).
+// snapshot_receive.c is the other end.
+#include "consensus/store/catch_up.h"
 #include "consensus/store/read.h"
+#include "node/base/minmax.h"
 
 enum {
     LIVE_PER_PIECE = 1024,  // Live entries looked up for one piece.
     HOLD_RETIREMENTS =
         8,  // Retirements for which a snapshot that is being sent is kept, since its last piece.
     LOAD_BYTES = 1 << 20,
+    PREFETCH_BYTES = 2 << 20,  // Asked of the disk at once. A sync of the WAL may have to wait behind that.
 };
-#define POSITION_CHUNKS                                                                                      \
-    ((uint64_t)1 << 63)  // Position: a live index, or this flag and an offset in the chunks.
 
 // ---- a walk over a snapshot's chunks ------------------------------------------------------------
 
@@ -109,6 +107,7 @@ struct sending {
     struct read_plan entries;
     struct chunks chunks;
     enum rc early;  // Not RC_OK: nothing to do but to say so.
+    uint64_t prefetched;  // Bytes, with glog_snapshot_read.prefetches.
 };
 
 enum rc glog_snapshot_info(struct glog *g, struct glog_snapshot_info *out)
@@ -132,6 +131,20 @@ static void sending_free(struct store_worker *w, struct plan *p)
     free(s);
 }
 
+// Returns false if nothing is left to prefetch.
+static bool prefetch_slice(struct sending *s, struct cold *cold)
+{
+    const struct run *run = (const struct run *)(const void *)s->entries.runs.ptr;
+    if (run == NULL || run->base != RUN_BASE_IN_PLACE || s->prefetched >= run->segment->wal_bytes) {
+        return false;
+    }
+    const uint64_t bytes = min_u64(PREFETCH_BYTES, run->segment->wal_bytes - s->prefetched);
+    cold_prefetch(cold, cold_run_file(run), s->prefetched, bytes);
+    cold_end(cold);
+    s->prefetched += bytes;
+    return true;
+}
+
 static void sending_run(struct job *job)
 {
     struct glog_snapshot_read *r = container_of(job, struct glog_snapshot_read, job);
@@ -139,6 +152,10 @@ static void sending_run(struct job *job)
     struct cold *cold = &s->worker->cold;
     r->rc = s->early;
     if (r->rc != RC_OK) {
+        return;
+    }
+    if (r->prefetches && prefetch_slice(s, cold)) {
+        r->rc = RC_MORE;
         return;
     }
     if (s->has_entries) {
@@ -154,7 +171,7 @@ static void sending_run(struct job *job)
     if (r->rc == RC_CORRUPT && r->bytes.len == 0 && chunks_check(&s->chunks, cold) != RC_OK) {
         r->rc = RC_INVALID;  // Not this disk's fault.
     }
-    r->position = POSITION_CHUNKS | s->chunks.at;
+    r->position = SNAPSHOT_POSITION_CHUNKS | s->chunks.at;
     r->is_last = r->rc == RC_OK && s->chunks.at == s->chunks.bytes;
 }
 
@@ -163,6 +180,10 @@ static void sending_done(struct job *job)
     struct glog_snapshot_read *r = container_of(job, struct glog_snapshot_read, job);
     struct sending *s = r->plan;
     struct store_worker *w = s->worker;
+    if (r->rc == RC_MORE) {
+        exec_submit(w->exec, job);
+        return;
+    }
     struct glog *g = map_get(&w->groups, s->group);
     if (r->rc == RC_OK && (g == NULL || glog_snapshot_index(g) != r->index)) {
         r->rc = RC_STALE;
@@ -200,6 +221,9 @@ static bool plan_live(struct sending *s, struct glog *g, uint64_t from)
             indexes[n++] = k;
         }
     }
+    while (n > 1 && s->request->through != 0 && indexes[n - 1] > s->request->through) {
+        n--;
+    }
     if (n > 0) {
         s->has_entries = true;
         read_plan_begin(&s->entries, g, indexes, n);
@@ -210,6 +234,7 @@ static bool plan_live(struct sending *s, struct glog *g, uint64_t from)
 
 void glog_snapshot_read_start(struct glog *g, struct glog_snapshot_read *r)
 {
+    assert(!r->prefetches || r->through != 0);  // It takes several jobs, and only segments are sure to stay so long.
     struct sending *s = mem_zalloc(sizeof(*s));
     s->worker = g->worker;
     s->group = g->group;
@@ -225,321 +250,14 @@ void glog_snapshot_read_start(struct glog *g, struct glog_snapshot_read *r)
         s->early = RC_STALE;
     } else {
         g->hold = HOLD_RETIREMENTS;
-        if (r->position & POSITION_CHUNKS || !plan_live(s, g, r->position)) {
-            chunks_begin(&s->chunks, g, r->position & POSITION_CHUNKS ? r->position & ~POSITION_CHUNKS : 0);
+        if (r->position & SNAPSHOT_POSITION_CHUNKS || !plan_live(s, g, r->position)) {
+            const bool is_begun = (r->position & SNAPSHOT_POSITION_CHUNKS) != 0;
+            chunks_begin(&s->chunks, g, is_begun ? r->position & ~SNAPSHOT_POSITION_CHUNKS : 0);
         }
     }
     r->job.run = sending_run;
     r->job.done = sending_done;
     exec_submit(g->worker->exec, &r->job);
-}
-
-// ---- receiving ----------------------------------------------------------------------------------
-
-// One transfer into one group. Owner: the worker for `is_dropped`, the cold thread for the rest until the
-// last piece.
-struct receive {
-    struct plan plan;
-    struct job drop;
-    struct store_worker *worker;
-    uint64_t group;
-    uint64_t index;
-    uint64_t term;
-    bool is_dropped;
-    struct segment_writer writer;
-    uint64_t last_entry;  // Highest live entry so far.
-    uint64_t entries;
-    uint32_t next_chunk;
-    uint64_t state_bytes;
-    bool has_header;
-    struct buf header_bytes;
-    struct snapshot_header header;
-    uint64_t position;  // Of chunk 0.
-    uint64_t bytes;
-    uint64_t segment_seq;
-    uint64_t segment_bytes;
-};
-
-static void receive_free(struct store_worker *w, struct plan *p)
-{
-    (void)w;
-    struct receive *r = container_of(p, struct receive, plan);
-    segment_writer_deinit(&r->writer);
-    buf_deinit(&r->header_bytes);
-    buf_deinit(&r->header.live);
-    free(r);
-}
-
-static struct receive *receive_create(struct glog *g, const struct glog_snapshot_info *info)
-{
-    struct store_worker *w = g->worker;
-    struct receive *r = mem_zalloc(sizeof(*r));
-    r->worker = w;
-    r->group = g->group;
-    r->index = info->index;
-    r->term = info->term;
-    r->segment_seq = store_next_segment(w->store);
-    segment_writer_init(&r->writer, w->store->config.disk, r->segment_seq, 0, SEGMENT_INSTALLED,
-                        w->store->config.segment_reach);
-    r->writer.more_room = reserve_for_segment;
-    r->writer.more_room_ctx = w->store;
-    buf_init(&r->header_bytes);
-    buf_init(&r->header.live);
-    plan_begin(w, &r->plan, receive_free);
-    return r;
-}
-
-static void drop_run(struct job *job)
-{
-    struct receive *r = container_of(job, struct receive, drop);
-    segment_writer_deinit(&r->writer);
-    if (store_is_short(r->worker->store)) {
-        reserve_restore_last(r->worker->store);
-    }
-}
-
-static void drop_done(struct job *job)
-{
-    struct receive *r = container_of(job, struct receive, drop);
-    plan_end(r->worker, &r->plan);
-}
-
-static void receive_drop(struct store_worker *w, struct receive *r)
-{
-    assert(!r->is_dropped);
-    r->is_dropped = true;
-    if (w->store->is_closing) {
-        return;  // Its plan is freed with the others.
-    }
-    r->drop = (struct job){.run = drop_run, .done = drop_done};
-    exec_submit(w->exec, &r->drop);
-}
-
-static enum rc receive_header(struct receive *r, const struct record_disk *rec, struct span record)
-{
-    if (!(rec->flags & RECORD_FLAG_HEADER)) {
-        if (!r->has_header) {
-            if (snapshot_header_decode(buf_span(&r->header_bytes), &r->header) != RC_OK) {
-                return RC_MALFORMED;
-            }
-            r->has_header = true;
-        }
-        r->state_bytes += rec->len;
-        return RC_OK;
-    }
-    if (r->has_header) {
-        return RC_MALFORMED;
-    }
-    buf_bytes(&r->header_bytes, record.ptr + RECORD_HEADER_BYTES, rec->len);
-    return RC_OK;
-}
-
-static enum rc receive_record(struct receive *r, const struct record_disk *rec, struct span record)
-{
-    if (rec->group != r->group) {
-        return RC_MALFORMED;
-    }
-    if (record_has_index(rec->kind)) {
-        if (r->next_chunk > 0 || rec->index <= r->last_entry || rec->index > r->index) {
-            return RC_MALFORMED;
-        }
-        r->last_entry = rec->index;
-        r->entries++;
-        return segment_write_entry(&r->writer, rec, record, true);
-    }
-    if (rec->kind != RECORD_SNAPSHOT || rec->index != r->index || rec->term != r->term ||
-        rec->aux != r->next_chunk) {
-        return RC_MALFORMED;
-    }
-    TRY(receive_header(r, rec, record));
-    if (r->next_chunk++ == 0) {
-        segment_end_run(&r->writer);
-    }
-    uint64_t at = 0;
-    TRY(segment_write_raw(&r->writer, record, &at));
-    r->position = r->bytes == 0 ? at : r->position;
-    r->bytes += record.len;
-    assert(at + record.len == r->position + r->bytes);
-    return RC_OK;
-}
-
-// Is all there that the header promises?
-static enum rc receive_complete(struct receive *r)
-{
-    if (!r->has_header) {
-        TRY(snapshot_header_decode(buf_span(&r->header_bytes), &r->header));
-        r->has_header = true;
-    }
-    const struct live_range *live = (const struct live_range *)(const void *)r->header.live.ptr;
-    uint64_t entries = 0;
-    for (size_t i = 0; i < r->header.live.len / sizeof(*live); i++) {
-        entries += live[i].last - live[i].first + 1;
-        if (live[i].last > r->index) {
-            return RC_MALFORMED;
-        }
-    }
-    if (r->header.chunks != r->next_chunk || r->header.state_bytes != r->state_bytes ||
-        entries != r->entries) {
-        return RC_MALFORMED;
-    }
-    segment_add_snapshot(&r->writer, r->group, r->index, r->term, r->position, r->bytes, r->next_chunk);
-    return segment_seal(&r->writer, &r->segment_bytes);
-}
-
-static enum rc receive_piece(struct receive *r, struct span bytes, bool is_last)
-{
-    while (bytes.len > 0) {
-        struct record_disk rec;
-        uint64_t size = 0;
-        if (record_check(bytes, &rec, &size) != RC_OK) {
-            return RC_MALFORMED;
-        }
-        TRY(receive_record(r, &rec, span_of(bytes.ptr, size)));
-        bytes = span_of(bytes.ptr + size, bytes.len - size);
-    }
-    return is_last ? receive_complete(r) : RC_OK;
-}
-
-struct write_piece {
-    struct plan plan;
-    struct store_worker *worker;
-    uint64_t group;
-    struct receive *receive;  // NULL: `early` says why. Outlives the piece (its drop comes behind it).
-    enum rc early;
-    uint64_t segment_seq;     // Of `receive`, which may be dropped while the piece waits to be retried.
-    struct job *job;
-};
-
-static void piece_free(struct store_worker *w, struct plan *p)
-{
-    (void)w;
-    free(container_of(p, struct write_piece, plan));
-}
-
-static void write_run(struct job *job)
-{
-    struct glog_snapshot_write *w = container_of(job, struct glog_snapshot_write, job);
-    const struct write_piece *p = w->plan;
-    if (p->receive == NULL) {
-        w->rc = p->early;
-    } else if (p->receive->writer.is_named) {
-        w->rc = segment_sync_name(&p->receive->writer);
-    } else {
-        w->rc = receive_piece(p->receive, buf_span(&w->bytes), w->is_last);
-    }
-}
-
-static void write_resume(struct store_worker *w, struct plan *plan)
-{
-    struct write_piece *p = container_of(plan, struct write_piece, plan);
-    const struct receive *current = map_get(&w->receives, p->group);
-    if (current == NULL || current->segment_seq != p->segment_seq) {
-        p->receive = NULL;
-        p->early = RC_BUSY;
-    }
-    exec_submit(w->exec, p->job);
-}
-
-// The received snapshot replaces everything.
-static void install(struct glog *g, struct receive *r)
-{
-    struct store_worker *w = g->worker;
-    struct segment *s = segment_create(w, &r->writer, r->segment_bytes);
-    glog_cut(g, 1);
-    g->last = r->index;
-    const struct run_disk *runs = (const struct run_disk *)(const void *)r->writer.runs.ptr;
-    for (uint32_t i = 0; i < segment_runs_count(&r->writer); i++) {
-        const struct run_disk *d = &runs[i];
-        if (d->flags & RUN_SNAPSHOT) {
-            continue;
-        }
-        const struct run run = run_of(d, s, d->first, d->first + d->span);
-        segment_hold(s);
-        glog_add_run(g, &run);
-    }
-    struct snapshot *snap = snapshot_create(r->index, r->term, &r->header.config, buf_span(&r->header.live));
-    snapshot_place(snap, s, r->position, r->bytes, r->next_chunk);
-    glog_publish_snapshot(g, snap, g->bytes_since);
-    glog_put_control(g, RECORD_TRUNCATE, RECORD_FLAG_INSTALLED, r->index + 1, r->term, (struct span){0});
-    segment_release(w, s);
-}
-
-// A sealed segment that is not wanted after all. Not by its writer: where the transfer was dropped that is the cold
-// thread's, which may be giving it up.
-static void discard_sealed(struct store_worker *w, const struct receive *r)
-{
-    const struct segment_writer sealed = {.seq = r->segment_seq, .kind = SEGMENT_INSTALLED};
-    segment_release(w, segment_create(w, &sealed, r->segment_bytes));
-}
-
-static void write_done(struct job *job)
-{
-    struct glog_snapshot_write *req = container_of(job, struct glog_snapshot_write, job);
-    struct write_piece *p = req->plan;
-    struct store_worker *w = p->worker;
-    struct receive *r = p->receive;
-    struct glog *g = map_get(&w->groups, p->group);
-    if (r != NULL && (r->is_dropped || g == NULL || map_get(&w->receives, p->group) != r)) {
-        if (req->rc == RC_OK && req->is_last) {
-            discard_sealed(w, r);
-        }
-        req->rc = RC_BUSY;  // Broken off, or another transfer took its place.
-    } else if (r != NULL && req->is_last && segment_awaits_sync(&r->writer, req->rc)) {
-        p->segment_seq = r->segment_seq;
-        p->job = job;
-        plan_retry(w, &p->plan, write_resume);
-        return;
-    } else if (r != NULL && req->rc != RC_OK) {
-        glog_snapshot_write_abort(g);
-    } else if (r != NULL && req->is_last) {
-        map_remove(&w->receives, p->group);
-        if (r->index > glog_snapshot_index(g)) {
-            install(g, r);
-        } else {
-            discard_sealed(w, r);
-            req->rc = RC_STALE;
-        }
-        plan_end(w, &r->plan);
-    }
-    buf_deinit(&req->bytes);
-    req->plan = NULL;
-    plan_end(w, &p->plan);
-    req->done(req);
-}
-
-void glog_snapshot_write_start(struct glog *g, struct glog_snapshot_write *w)
-{
-    struct write_piece *p = mem_zalloc(sizeof(*p));
-    p->worker = g->worker;
-    p->group = g->group;
-    plan_begin(g->worker, &p->plan, piece_free);
-    struct receive *r = map_get(&g->worker->receives, g->group);
-    if (r != NULL && (r->index != w->info.index || r->term != w->info.term)) {
-        glog_snapshot_write_abort(g);  // Another transfer has begun.
-        r = NULL;
-    }
-    if (w->info.index <= glog_snapshot_index(g)) {
-        p->early = RC_STALE;
-    } else {
-        if (r == NULL) {
-            r = receive_create(g, &w->info);
-            map_put(&g->worker->receives, g->group, r);
-        }
-        p->receive = r;
-    }
-    w->plan = p;
-    w->rc = RC_PENDING;
-    w->job.run = write_run;
-    w->job.done = write_done;
-    exec_submit(g->worker->exec, &w->job);
-}
-
-void glog_snapshot_write_abort(struct glog *g)
-{
-    struct receive *r = map_remove(&g->worker->receives, g->group);
-    if (r != NULL) {
-        receive_drop(g->worker, r);
-    }
 }
 
 // ---- loading ------------------------------------------------------------------------------------

@@ -73,6 +73,14 @@ void plan_end(struct store_worker *w, struct plan *p)
 
 // ---- segments without users ---------------------------------------------------------------------
 
+uint64_t store_checkpoint_seq(struct store *s)
+{
+    pthread_mutex_lock(&s->mutex);
+    const uint64_t seq = s->checkpoint_seq;
+    pthread_mutex_unlock(&s->mutex);
+    return seq;
+}
+
 struct segment *segment_create(struct store_worker *w, const struct segment_writer *written, uint64_t bytes)
 {
     struct segment *s = mem_zalloc(sizeof(*s));

@@ -15,6 +15,7 @@
 struct store;
 struct store_worker;
 struct glog;
+struct glog_keep;
 
 // ---- opening ---------------------------------------------------------------------------------------------------
 
@@ -31,6 +32,7 @@ struct store_config {
     uint64_t last_bytes;         // Size of the file `wal/reserve-last`, for what is small and frees much; 0: none is kept.
     bool is_wal_apart;           // `wal/` is on another file system than `seg/`, which then has reserves of its own.
     bool keeps_in_place;         // As after store_keep_in_place.
+    bool has_offers;             // As after store_enable_offers.
     uint32_t wal_slice_bytes;  // Above this a record is written to the WAL in slices (wal.h, is_large); 0: the default.
     uint64_t random;
     uint8_t cluster_id[16];    // For the WAL (wal_config); zeros until known.
@@ -294,6 +296,8 @@ struct glog_snapshot_read {
     struct job job;
     uint64_t index;       // Must be the current snapshot's, else RC_STALE.
     uint64_t position;    // In: where to go on. Out: the next.
+    uint64_t through;     // If it is not 0, the piece has no entry above this index, other than its first.
+    bool prefetches;      // The former WAL file that holds its first entry is first read whole, for other transfers.
     size_t bytes_max;
     enum rc rc;           // RC_OK; RC_STALE, RC_NOT_FOUND, RC_CORRUPT, RC_IO.
     bool is_last;
@@ -305,11 +309,12 @@ struct glog_snapshot_read {
 void glog_snapshot_read_start(struct glog *g, struct glog_snapshot_read *r);
 
 // Receiving: pieces are written to a segment under construction on the cold thread; the last one seals it, then
-// `installed` is called on the worker: the log is empty behind `index` and the old content is dead.
+// `installed` is called on the worker: the log is empty behind `index` and the old content is dead, but for
+// what `keep` names.
 struct glog_snapshot_write {
     struct job job;
     struct glog_snapshot_info info;
-    uint64_t position;  // Of the sender, echoed for flow control.
+    const struct glog_keep *keep;  // What stays of the log (catch_up.h), or NULL. The same for every piece.
     struct buf bytes;   // Taken.
     bool is_last;
     enum rc rc;         // RC_OK; RC_STALE (we have this snapshot or a newer one), RC_BUSY (broken off), RC_MALFORMED,

@@ -112,6 +112,8 @@ struct wal {
     bool pool_is_dirty;       // The pool's renames are not known durable: sync the directory before reusing a file.
     // Batches.
     uint64_t batch_next;      // Number of the next batch.
+    uint64_t closed_seq;  // The last file that was closed since the start, or 0.
+    _Atomic uint64_t shared_wanted_closed;  // Only the number matters: wal_want_closed.
     uint64_t batch_synced;    // Highest number known durable.
     bool needs_mark;          // The last batch holds records and no later one vouches for it.
     bool has_failed;

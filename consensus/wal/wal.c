@@ -20,6 +20,7 @@
 #include "node/base/limits.h"
 #include "node/base/log.h"
 #include "node/base/map.h"
+#include <stdatomic.h>
 #include <stdlib.h>
 
 static const uint8_t zeros[WAL_ALIGN_MAX];
@@ -147,6 +148,23 @@ static void iov_add(struct wal_batch *b, const void *ptr, uint64_t len)
     wal_iov_add(&b->iov, &b->iov_count, &b->iov_cap, ptr, len);
 }
 
+void wal_want_closed(struct wal *w, uint64_t file_seq)
+{
+    uint64_t before = wal_wanted_closed(w);
+    while (before < file_seq && !atomic_compare_exchange_weak(&w->shared_wanted_closed, &before, file_seq)) {
+    }
+}
+
+uint64_t wal_wanted_closed(const struct wal *w)
+{
+    return atomic_load_explicit(&w->shared_wanted_closed, memory_order_relaxed);
+}
+
+static bool should_close(const struct wal *w)
+{
+    return wal_wanted_closed(w) > w->closed_seq && w->region.of == NULL;
+}
+
 // Starts an empty batch that will hold at least `need` bytes of records, in the current file if they fit
 // beside `region` bytes for a region.
 static void batch_begin(struct wal *w, uint64_t need, uint64_t region)
@@ -154,7 +172,7 @@ static void batch_begin(struct wal *w, uint64_t need, uint64_t region)
     struct wal_batch *b = &w->batch;
     assert(!b->is_composed);
     uint64_t bytes = WAL_BATCH_HEADER_BYTES + need + region;
-    b->is_roll = w->file == NULL || bytes > w->limit - w->offset;
+    b->is_roll = w->file == NULL || bytes > w->limit - w->offset || (should_close(w) && w->syncs_count == 0);
     b->offset = b->is_roll ? WAL_HEADER_BYTES : w->offset;
     b->file_bytes = w->file_bytes;
     b->limit = w->limit;
@@ -289,7 +307,7 @@ bool wal_compose(struct wal *w)
         wal_fail(w, RC_IO);
         return false;
     }
-    if (w->syncs_count > 0 && !wal_may_overlap(w)) {
+    if (w->syncs_count > 0 && (should_close(w) || !wal_may_overlap(w))) {
         return false;
     }
     if (w->cursor == 0) {
@@ -462,6 +480,7 @@ void wal_complete(struct wal *w, enum rc rc)
     uint64_t closed = 0;
     if (b->is_roll) {
         closed = list_is_empty(&w->files) || w->file_bytes == 0 ? 0 : w->seq;
+        w->closed_seq = closed;
         w->seq++;
         w->file_bytes = b->file_bytes;
         wal_file_add(w, w->seq, b->file_bytes);

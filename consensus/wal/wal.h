@@ -189,3 +189,7 @@ bool wal_thread_is_stuck(struct wal_thread *t);
 // Any thread, now and then while the disk is short of room: gives away what the pool has beyond the reserve,
 // and tries to fill the reserve.
 void wal_thread_make_room(struct wal_thread *t);
+
+// Any thread. Unless on_file_closed has named this file or a later one, the next batch begins a new file.
+void wal_want_closed(struct wal *w, uint64_t file_seq);
+uint64_t wal_wanted_closed(const struct wal *w);  // Any thread. The highest file that was asked for.

@@ -6,6 +6,7 @@
 // Until then all work by the old rules, and any node may go back to the old program. A node that has seen the
 // command keeps older programs out: of the cluster by its hello, which offers no protocol below the level, and of its data
 // directory by the identity file, whose version the level is.
+#include "consensus/store/catch_up.h"
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/broker/level_hold.h"
@@ -86,8 +87,14 @@ static void save_done(struct job *job)
     if (n->level.rc != RC_OK) {
         log_warning("the cluster's level was not written to the identity file: %s; the next start does it",
                     rc_text(n->level.rc));
-    } else if (feature_is_enabled(FEATURE_SEGMENTS_IN_PLACE, n->level.saved.level)) {
-        store_keep_in_place(n->store);  // Only now does the identity file keep older programs out.
+        return;
+    }
+    // Only now does the identity file keep older programs out.
+    if (feature_is_enabled(FEATURE_SEGMENTS_IN_PLACE, n->level.saved.level)) {
+        store_keep_in_place(n->store);
+    }
+    if (feature_is_enabled(FEATURE_SNAPSHOT_OFFERS, n->level.saved.level)) {
+        store_enable_offers(n->store);
     }
 }
 

@@ -53,6 +53,7 @@ struct sim_counters {
     uint64_t proposals, acks, reads, frames, snapshots_taken, snapshots_installed, wal_files, cold_reads;
     uint64_t member_changes, wipes, flips, amnesiacs, full_disks;
     uint64_t kept_in_place;  // Segments that took a WAL file as it was.
+    uint64_t partial_installs;  // Received snapshots for which the replica kept entries.
     uint64_t slept, woken_last;  // Machines that were not restored at a start; those that only the end has woken.
     // Longest: from the last fault until every group had a leader that committed, until everything had come to rest.
     uint64_t led_ns, settle_ns;
@@ -201,6 +202,8 @@ struct sim_group {
     uint64_t leader_term;   // Highest in which somebody led.
     struct map leaders;     // Term -> node * 2^32 + incarnation (as a pointer).
     struct map digests;     // Index -> digest of the state there (sim_observe.c).
+    uint64_t newest_snapshot;  // The highest that any replica has had,
+    struct buf newest_live;    // and its struct live_range.
 };
 
 struct sim {
@@ -240,6 +243,7 @@ struct sim {
     uint64_t segment_reach;
     uint32_t harvest_groups;
     uint64_t in_place_from;  // The start of a node from which it keeps WAL files as segments, as after an upgrade.
+    uint64_t offers_from;    // Likewise for offering snapshots.
     uint64_t removal_piece;
 };
 
@@ -302,6 +306,9 @@ struct group *sim_leader(struct sim *s, uint32_t slot, struct sim_node **on);  /
 // An event that crashes the leader of the group in `slot` or cuts it off, if the seed has such faults.
 void sim_fault_leader(struct sim *s, void *arg, uint64_t slot);
 
+// sim_fault_transfer.c: after each job of a node.
+void sim_fault_transfer(struct sim_node *n);
+
 // sim_member.c: what the metadata store would have done: groups get their members back, and others.
 void sim_members_start(struct sim *s);
 bool sim_members_are_whole(struct sim *s, uint32_t but_node);  // No member has lost its memory, except on one node.
@@ -319,6 +326,10 @@ void sim_net_heal(struct sim *s);
 
 // sim_peek.c
 bool sim_peek_changed(const struct replica *r, struct sim_seen *seen);
+
+// sim_check_live.c
+void sim_check_live(struct sim_node *n, uint32_t slot, const struct glog *log);
+bool sim_entry_is_released(const struct sim_node *n, uint64_t group, uint64_t index);  // And rightly so.
 
 // sim_check.c
 void sim_check_node(struct sim_node *n);                      // After each event that touched it.

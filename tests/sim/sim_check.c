@@ -338,6 +338,7 @@ void sim_check_recovered(struct sim_node *n, const struct store_group *g)
                           (unsigned long long)shadow_term(x, i));
         }
     }
+    sim_check_live(n, slot, g->log);
     // Recovery has made durable what it reports.
     x->hard = g->hard_state;
     x->snapshot = g->snapshot_index;
@@ -477,6 +478,9 @@ void sim_check_node(struct sim_node *n)
         if (st.snapshot > x->snapshot) {
             x->snapshot = st.snapshot;
             s->counters.snapshots_taken++;
+            const struct glog *log = n->groups[i]->log;
+            s->counters.partial_installs += log->snapshot != NULL && log->snapshot->segment->kind == SEGMENT_MISSED;
+            sim_check_live(n, i, log);
             sim_log(s, "node %u: group %llu has snapshot %llu", n->id, (unsigned long long)s->groups[i].id,
                     (unsigned long long)st.snapshot);
         }
@@ -572,6 +576,7 @@ void sim_check_deinit(struct sim *s)
     for (uint32_t i = 0; i < s->groups_count; i++) {
         buf_deinit(&s->groups[i].terms);
         buf_deinit(&s->groups[i].chain);
+        buf_deinit(&s->groups[i].newest_live);
         map_deinit(&s->groups[i].leaders);
         map_deinit(&s->groups[i].digests);
     }

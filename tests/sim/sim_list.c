@@ -415,7 +415,7 @@ static void look_done(struct glog_read *r)
         if (record_check(buf_span(&r->bytes), &d, &size) == RC_OK) {
             look_check(k->node, k->group, &k->live, d.term, span_of(r->bytes.ptr + RECORD_HEADER_BYTES, d.len));
         }
-    } else if (is_live && !k->node->is_flipped) {
+    } else if (is_live && !k->node->is_flipped && !sim_entry_is_released(k->node, k->group, k->index)) {
         sim_violation(s, "node %u group %llu: live entry %llu cannot be read: %s", k->node->id,
                       (unsigned long long)k->group, (unsigned long long)k->index, rc_text(r->rc));
     }

@@ -92,6 +92,7 @@ static void print_report(const struct report *r)
            (unsigned long long)(c->led_ns / SIM_MS),
            (unsigned long long)(c->settle_ns / SIM_MS));
     printf(",\"kept_in_place\":%llu", (unsigned long long)c->kept_in_place);
+    printf(",\"partial_installs\":%llu", (unsigned long long)c->partial_installs);
     for (uint32_t i = 0; i < r->figures.count; i++) {
         printf(",\"%s\":%llu", r->figures.all[i].name, (unsigned long long)r->figures.all[i].value);
     }

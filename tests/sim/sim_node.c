@@ -265,6 +265,7 @@ static void job_done(struct sim *s, void *arg, uint64_t number)
     x->is_busy = false;
     exec_next(x);
     job->done(job);
+    sim_fault_transfer(n);
     sim_node_wake(n, 0);
 }
 
@@ -355,6 +356,7 @@ static bool node_open(struct sim_node *n, struct found *found)
         .segment_reach = s->segment_reach,
         .harvest_groups = s->harvest_groups,
         .keeps_in_place = n->incarnation >= s->in_place_from,
+        .has_offers = n->incarnation >= s->offers_from,
         .removal_piece = s->removal_piece,
         .random = rng_next(&n->rng),
         .on_wal_file_closed = on_wal_file_closed,

@@ -20,7 +20,7 @@ def simulate(*args):
 def test_the_first_seeds_have_no_violation():
     seeds = 30 if IS_SANITIZED else 150
     report = simulate("--seeds", seeds)
-    assert report["seeds"] == seeds and report["kept_in_place"] > 0
+    assert report["seeds"] == seeds and report["kept_in_place"] > 0 and report["partial_installs"] > 0
 
 
 @pytest.mark.parametrize("seed", [3, 5, 11, 25])

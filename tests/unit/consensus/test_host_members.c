@@ -64,6 +64,7 @@ static void make_many_groups_behind(void)
 
 START_TEST(more_snapshots_than_are_sent_at_a_time_wait_without_polling)
 {
+    s->offers_from = UINT64_MAX;  // With offers, all of these would be sent at once.
     make_many_groups_behind();
     restart(3);
     for (int ms = 0; ms < 5000 && s->nodes[0].host->snap_sends_count == 0; ms++) {
@@ -195,10 +196,10 @@ START_TEST(a_slow_learner_holds_the_leaders_log_up_to_a_bound)
 }
 END_TEST
 
-// Many groups that are behind on one node: what is read for them from disk at a time is a window's worth.
-START_TEST(groups_that_are_behind_on_one_node_are_fed_from_disk_a_window_at_a_time)
+// Many groups that are behind on one node: what is read for them from disk at a time is 3 MiB at most, if each lacks little.
+START_TEST(groups_that_are_behind_on_one_node_are_fed_from_disk_a_few_at_a_time)
 {
-    enum { GROUPS = 60, FEEDS = LIMIT_PEER_IN_FLIGHT_BYTES / LIMIT_FRAME_BYTES };
+    enum { GROUPS = 60, FEEDS = (3 << 20) / LIMIT_FRAME_BYTES };
     for (uint32_t i = 3; i < GROUPS; i++) {
         s->groups[i].id = 100 + i;
         map_init_u64(&s->groups[i].leaders);
@@ -457,7 +458,7 @@ int main(void)
     tcase_add_test(t, damage_that_was_found_before_a_replica_is_added_costs_it_its_memory);
     tcase_add_test(t, a_replica_that_lost_its_snapshot_is_known_to_every_leader_after_every_start);
     tcase_add_test(t, a_slow_learner_holds_the_leaders_log_up_to_a_bound);
-    tcase_add_test(t, groups_that_are_behind_on_one_node_are_fed_from_disk_a_window_at_a_time);
+    tcase_add_test(t, groups_that_are_behind_on_one_node_are_fed_from_disk_a_few_at_a_time);
     tcase_add_test(t, a_replica_does_not_take_over_what_another_left_on_its_node);
     tcase_add_test(t, a_record_that_is_behind_gets_nothing_and_deletes_nothing);
     tcase_add_test(t, groups_that_were_deleted_leave_nothing_in_memory);

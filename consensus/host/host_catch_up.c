@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+// The progress of members that catch up, by snapshot or from the log.
+#include "consensus/host/host_catch_up.h"
+#include "consensus/host/host_transfer.h"
+#include "node/base/minmax.h"
+#include "node/base/units.h"
+
+enum {
+    METER_MS = 5000,       // A rate is about that of this time, and is 0 after a silence as long.
+    ELAPSED_MS_MIN = 100,  // The first piece alone gives no rate.
+};
+
+static uint64_t per_second(uint64_t bytes, uint64_t elapsed_ns)
+{
+    return bytes * MS_PER_S / max_u64(elapsed_ns / NS_PER_MS, ELAPSED_MS_MIN);
+}
+
+static uint64_t meter_rate(const struct meter *m, uint64_t now)
+{
+    return now >= m->counted_at + METER_MS * NS_PER_MS ? 0 : per_second(m->bytes, now - m->since);
+}
+
+void host_count_catch_up(struct host *h, struct peer *p, uint64_t bytes)
+{
+    struct meter *m = &p->catch_up;
+    const uint64_t now = host_now(h);
+    if (meter_rate(m, now) == 0) {
+        *m = (struct meter){.since = now};
+    } else if (now >= m->since + METER_MS * NS_PER_MS) {
+        m->bytes /= 2;
+        m->since += (now - m->since) / 2;
+    }
+    m->bytes += bytes;
+    m->counted_at = now;
+}
+
+uint64_t host_catch_up_rate(const struct host *h)
+{
+    uint64_t rate = 0;
+    list_each(l, &h->peers)
+    {
+        rate += meter_rate(&list_entry(l, struct peer, link)->catch_up, host_now(h));
+    }
+    return rate;
+}
+
+struct catch_up group_catch_up(const struct group *g, uint32_t position)
+{
+    struct host *h = g->host;
+    struct consensus_status st;
+    group_status(g, &st);
+    assert(position < st.config->count);
+    const struct member *member = &st.config->members[position];
+    if (st.role != ROLE_LEADER || st.lag == 0 || member->replica_id == g->replica_id ||
+        !host_node_is_alive(h, member->node_id)) {
+        return (struct catch_up){0};
+    }
+    const uint64_t stored = g->ops->stored_by(g->replica, position);
+    struct catch_up c = {.bytes_left =
+                             glog_bytes_between(g->log, max_u64(stored, st.snapshot) + 1, st.commit)};
+    if (stored >= st.snapshot) {
+        c.bytes_per_s = meter_rate(&host_peer(h, member->node_id)->catch_up, host_now(h));
+        return c.bytes_left > LIMIT_PEER_IN_FLIGHT_BYTES ? c : (struct catch_up){0};
+    }
+    const struct snap_send *s = transfer_find(g, member->replica_id);
+    if (s == NULL || s->wanted == SNAPSHOT_POSITION_OFFER) {
+        c.bytes_left += glog_snapshot_bytes_from(g->log, stored + 1);
+    } else {
+        c.bytes_left += glog_snapshot_bytes_from(g->log, s->wanted);
+        c.bytes_per_s = per_second(s->sent_bytes, host_now(h) - s->began);
+    }
+    return c;
+}

@@ -1,0 +1,21 @@
+// SPDX-License-Identifier: Apache-2.0
+// How far the members of a group are behind, as its leader sees it. Thread: the worker's.
+#pragma once
+#include "consensus/host/host.h"
+
+struct catch_up {
+    uint64_t bytes_left;   // An estimate. It is 0 unless the member is catching up.
+    uint64_t bytes_per_s;  // 0 until something has arrived.
+};
+
+// A member is catching up if its node is alive, and it needs a snapshot or lacks more of the committed log
+// than may be in flight. `position` is its place in the configuration. Only a leader knows of any.
+struct catch_up group_catch_up(const struct group *g, uint32_t position);
+// The bytes that this worker has lately sent each second from its disk, to all nodes.
+uint64_t host_catch_up_rate(const struct host *h);
+
+static inline uint64_t catch_up_seconds(struct catch_up c)
+{
+    assert(c.bytes_per_s > 0);
+    return (c.bytes_left + c.bytes_per_s - 1) / c.bytes_per_s;
+}
