@@ -9,6 +9,7 @@
 //
 // Thread: worker 0. Other workers may read a request that is passed to them with config.post.
 #pragma once
+#include "consensus/host/host_catch_up.h"
 #include "node/auth/auth.h"
 #include "node/base/timer_heap.h"
 #include "node/mgmt/json.h"
@@ -197,6 +198,7 @@ struct mgmt_replica {
     bool is_here;
     struct queue_info info;
     struct consensus_status status;
+    struct catch_up catch_ups[LIMIT_MEMBERS];  // By position in status.config.
     enum rc rc;  // Of the transfer: RC_EXISTS if it leads already.
 };
 typedef void mgmt_look_fn(void *ctx, const struct mgmt_replica *r);

@@ -4,8 +4,10 @@ import re
 import pytest
 
 from browser import Browser, card, row
+from catching_up import Backlog, slowly_catching_up
 from holders import HELD, Amqp09
 from http_api import Api, path
+from injection import needs_strace
 from netns import NetCluster
 from waiting import wait_until
 from warren import Cluster, build, release_build
@@ -116,6 +118,16 @@ def test_the_queue_list_is_filtered_by_type_and_state_and_remembers_its_columns(
     page.click("Columns")
     page.click("Reset")
     page.wait(lambda: "Leader" in page.texts("th") and "Size" not in page.texts("th"), "the default columns")
+
+
+@needs_strace
+def test_a_replica_that_catches_up_shows_its_progress(page, api, cluster):
+    declare(api, ["behind"], "quorum")
+    with slowly_catching_up(Backlog(cluster, "behind"), 100, sync_s=1):
+        page.open("queues", "/", "behind")
+        progress = r"[\d.]+ MiB left at [\d.]+ \w+/s, about \d+"
+        page.wait(lambda: re.search(progress, page.text("main")), progress)
+    page.wait(lambda: "Catching up" not in page.texts("th"), "the end of it")
 
 
 def test_stuck_consumers_are_not_green_and_come_before_the_replicas(page, api, cluster):

@@ -5,13 +5,16 @@
 // Each worker looks at its groups in turn: critical is one with a voter here of whose n voters no more than
 // n/2 + 1 are up. A cluster of one node and a node in maintenance mode pass. Asked of the node concerned: its
 // own view counts.
+//
+// A voter that is still catching up cannot take this node's place either. Only a group's leader knows of that, so the
+// verb that waits then asks every node.
 #include "node/mgmt/operation.h"
 #include "node/base/escape.h"
 #include "node/base/mem.h"
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { NAMED_MAX = 20, AGAIN_MS = 200 };
+enum { NAMED_MAX = 20, AGAIN_MS = 200, NODE_TIMEOUT_MS = 2000 };
 
 struct critical {
     struct mgmt_request *request;
@@ -21,7 +24,18 @@ struct critical {
     bool is_waiting;       // await_online_quorum_plus_one
     uint64_t deadline_ns;
     uv_timer_t timer;
+    uint32_t leaving;        // In local_catch_ups, the node that wants to stop.
+    struct catch_up behind;  // The sum over the voters that are waited for.
+    uint32_t silent;         // A node that is up and has not answered, or 0.
 };
+
+static void add_group(struct critical *c, uint64_t group)
+{
+    if (c->count < NAMED_MAX) {
+        c->groups[c->count] = group;
+    }
+    c->count++;
+}
 
 static void judge(struct critical *c, uint64_t group, const struct member *members, uint32_t count, const struct host *host)
 {
@@ -34,10 +48,7 @@ static void judge(struct critical *c, uint64_t group, const struct member *membe
         votes_here |= m->is_voter && m->node_id == self;
     }
     if (votes_here && up <= voters / 2 + 1) {
-        if (c->count < NAMED_MAX) {
-            c->groups[c->count] = group;
-        }
-        c->count++;
+        add_group(c, group);
     }
 }
 
@@ -106,6 +117,15 @@ static void name_vhost(void *ctx, struct broker_vhost *v, struct span name)
     broker_queue_each(v, name_queue, n);
 }
 
+static void describe_catch_up(struct catch_up behind, struct buf *to)
+{
+    buf_printf(to, "%.1f MB left", (double)behind.bytes_left / 1e6);
+    if (behind.bytes_per_s > 0) {
+        buf_printf(to, " at %.1f MB/s, about %llu s", (double)behind.bytes_per_s / 1e6,
+                   (unsigned long long)catch_up_seconds(behind));
+    }
+}
+
 static void fail(struct critical *c)
 {
     struct mgmt_request *r = c->request;
@@ -121,6 +141,13 @@ static void fail(struct critical *c)
     broker_vhost_each(r->mgmt->broker, name_vhost, &n);
     if (c->count > n.named) {
         buf_printf(&names, "\nand %u more", c->count - n.named);
+    }
+    if (c->behind.bytes_left > 0) {
+        buf_printf(&names, "\nTheir replicas are catching up: ");
+        describe_catch_up(c->behind, &names);
+    }
+    if (c->silent != 0) {
+        buf_printf(&names, "\nNode %s did not say whether the replicas of its queues have caught up", node_name_of(r->mgmt, c->silent));
     }
     struct buf text = {0};
     buf_printf(&text, "%sNode %s reported local queues with minimum online quorum:%.*s",
@@ -152,16 +179,31 @@ static void on_timer(uv_timer_t *t)
     begin(t->data);
 }
 
+static void report_progress(const struct critical *c)
+{
+    if (c->behind.bytes_left > 0) {
+        struct buf text = {0};
+        describe_catch_up(c->behind, &text);
+        request_progress(c->request, "Waiting for the replicas of %u queues to catch up: %.*s", c->count, (int)text.len,
+                         (const char *)text.ptr);
+        buf_deinit(&text);
+    } else if (c->count > 0) {
+        request_progress(c->request, "Waiting for %u queues that would lose their majority", c->count);
+    } else {
+        request_progress(c->request, "Waiting for an answer from %s", node_name_of(c->request->mgmt, c->silent));
+    }
+}
+
 static void finish(void *arg)
 {
     struct critical *c = arg;
     struct mgmt_request *r = c->request;
-    if (c->count == 0) {
+    if (c->count == 0 && c->silent == 0) {
         char text[400];
         snprintf(text, sizeof(text), "Node %s reported no queues with minimum quorum", r->mgmt->config.node_name);
         mgmt_ok(r, text);
     } else if (c->is_waiting && clock_mono_ns(env_system_clock()) < c->deadline_ns) {
-        request_progress(r, "Waiting for %u queues that would lose their majority", c->count);
+        report_progress(c);
         uv_timer_start(&c->timer, on_timer, AGAIN_MS, 0);
         return;
     } else {
@@ -170,13 +212,47 @@ static void finish(void *arg)
     end(c);
 }
 
+static uint64_t number_in(const json_t *object, const char *key)
+{
+    return (uint64_t)json_integer_value(json_object_get(object, key));
+}
+
+// A node of version 0.4 does not know the verb, and its queues pass.
+static void on_catch_ups(void *ctx, uint32_t node_id, json_t *answer)
+{
+    struct critical *c = ctx;
+    if (number_in(answer, "exit") == EXIT_UNAVAILABLE && node_is_up(c->request->mgmt, node_id)) {
+        c->silent = node_id;
+    }
+    const json_t *found = json_object_get(answer, "object"), *groups = json_object_get(found, "groups");
+    for (size_t i = 0; i < json_array_size(groups); i++) {
+        add_group(c, (uint64_t)json_integer_value(json_array_get(groups, i)));
+    }
+    c->count += (uint32_t)number_in(found, "more");
+    c->behind.bytes_left += number_in(found, "bytes_left");
+    c->behind.bytes_per_s += number_in(found, "bytes_per_s");
+}
+
+static void ask_leaders(void *arg)
+{
+    struct critical *c = arg;
+    struct mgmt *mgmt = c->request->mgmt;
+    if (!c->is_waiting || c->count > 0) {
+        finish(c);
+        return;
+    }
+    json_t *request = json_pack("{s:s, s:[o], s:{}}", "verb", "local_catch_ups", "args",
+                                json_sprintf("%u", mgmt->config.node_id), "options");
+    mgmt_ask_all(mgmt, request, NODE_TIMEOUT_MS, on_catch_ups, finish, c);
+}
+
 static void look(void *arg)
 {
     struct critical *c = arg;
     const struct mgmt_config *config = &c->request->mgmt->config;
     host_group_each(config->host_of(config->ctx, c->worker), look_at_group, c);
     const bool is_last = ++c->worker == config->workers;
-    config->post(config->ctx, is_last ? 0 : c->worker, is_last ? finish : look, c);
+    config->post(config->ctx, is_last ? 0 : c->worker, is_last ? ask_leaders : look, c);
 }
 
 static void count_node(void *ctx, const struct broker_node *n)
@@ -190,7 +266,8 @@ static void begin(struct critical *c)
     struct mgmt *mgmt = c->request->mgmt;
     uint32_t nodes = 0;
     broker_node_each(mgmt->broker, count_node, &nodes);
-    c->worker = c->count = 0;
+    c->worker = c->count = c->silent = 0;
+    c->behind = (struct catch_up){0};
     const bool passes = nodes < 2 || mgmt->config.is_draining(mgmt->config.ctx);
     if (!passes) {
         broker_vhost_each(mgmt->broker, look_at_vhost, c);
@@ -215,6 +292,64 @@ static void verb_await_quorum_plus_one(struct mgmt_request *r)
     begin(c);
 }
 
+// ---- On each node: the groups that it leads ----
+
+static void look_at_followers(void *ctx, struct group *g)
+{
+    struct critical *c = ctx;
+    struct consensus_status s;
+    group_status(g, &s);
+    const struct member *leaving = config_find_node(s.config, c->leaving);
+    if (s.lag == 0 || !leaving || !leaving->is_voter) {
+        return;
+    }
+    uint32_t ready = 0;
+    uint64_t bytes_left = 0;
+    for (uint32_t i = 0; i < s.config->count; i++) {
+        const struct member *m = &s.config->members[i];
+        if (m != leaving && m->is_voter && host_node_is_alive(group_host(g), m->node_id)) {
+            const uint64_t bytes = group_catch_up(g, i).bytes_left;
+            ready += bytes == 0;
+            bytes_left += bytes;
+        }
+    }
+    if (ready <= config_voters(s.config) / 2) {
+        add_group(c, group_id(g));
+        c->behind.bytes_left += bytes_left;
+    }
+}
+
+static void look_at_worker(void *ctx, uint32_t worker)
+{
+    struct critical *c = ctx;
+    const struct mgmt_config *config = &c->request->mgmt->config;
+    struct host *host = config->host_of(config->ctx, worker);
+    const uint32_t before = c->count;
+    host_group_each(host, look_at_followers, c);
+    c->behind.bytes_per_s += c->count > before ? host_catch_up_rate(host) : 0;
+}
+
+static void answer_catch_ups(void *ctx)
+{
+    struct critical *c = ctx;
+    json_t *groups = json_array();
+    for (uint32_t i = 0; i < c->count && i < NAMED_MAX; i++) {
+        json_array_append_new(groups, json_integer((json_int_t)c->groups[i]));
+    }
+    const json_int_t more = (json_int_t)(c->count - json_array_size(groups));
+    mgmt_object(c->request, json_pack("{s:o, s:I, s:I, s:I}", "groups", groups, "more", more, "bytes_left",
+                                      (json_int_t)c->behind.bytes_left, "bytes_per_s", (json_int_t)c->behind.bytes_per_s));
+    free(c);
+}
+
+static void verb_local_catch_ups(struct mgmt_request *r)
+{
+    struct critical *c = mem_zalloc(sizeof(*c));
+    c->request = r;
+    c->leaving = (uint32_t)strtoul(request_arg(r, 0), NULL, 10);
+    mgmt_visit_workers(r->mgmt, look_at_worker, answer_catch_ups, c);
+}
+
 static const struct mgmt_op ops[] = {
     {.name = "check_if_node_is_quorum_critical",
      .run = verb_check_critical,
@@ -222,8 +357,10 @@ static const struct mgmt_op ops[] = {
      .access = MGMT_MANAGEMENT},
     {.name = "await_online_quorum_plus_one",
      .run = verb_await_quorum_plus_one,
-     .help = "Waits until this node can stop without any queue or the metadata store losing its majority.",
+     .help = "Waits until this node can stop without any queue or the metadata store losing its majority. A replica that is "
+             "catching up does not count yet, and its progress is shown.",
      .access = MGMT_MONITORING,
      .timeout_s = 120},
+    {.name = "local_catch_ups", .run = verb_local_catch_ups, .usage = "NODE_ID", .flags = MGMT_INTERNAL},
 };
 MGMT_SUBJECT(mgmt_critical_ops, "Health checks", ops);

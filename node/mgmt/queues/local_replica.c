@@ -53,6 +53,10 @@ static void look(void *arg)
     if (r->is_here && r->status.config) {
         config_copy(&l->config, r->status.config);  // Borrowed from the replica while on its thread.
         r->status.config = &l->config;
+        const struct group *g = host_group_find(c->host_of(c->ctx, worker), r->group);
+        for (uint32_t i = 0; g && i < l->config.count; i++) {
+            r->catch_ups[i] = group_catch_up(g, i);
+        }
     }
     if (l->transfer_to != 0) {
         transfer(l, c->host_of(c->ctx, worker));

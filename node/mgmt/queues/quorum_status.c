@@ -13,10 +13,14 @@ static const char *const member_columns[] = {
     "Node Name",    "Raft State",   "Membership",     "Last Log Index", "Last Written",
     "Last Applied", "Commit Index", "Snapshot Index", "Term",           "Machine Version"};
 enum { MEMBER_COLUMNS = sizeof(member_columns) / sizeof(member_columns[0]) };
+// These follow. They come from the leader, and are empty unless the member is catching up.
+static const char *const catch_up_columns[] = {"Bytes Left", "Bytes Per Second", "Seconds Left"};
+enum { CATCH_UP_COLUMNS = sizeof(catch_up_columns) / sizeof(catch_up_columns[0]) };
 
 struct members {
     struct mgmt_request *request;
     json_t *rows[LIMIT_VOTERS];  // In the order of the members.
+    json_t *catch_ups;           // The values of those columns, by the name of a node.
     uint32_t count, waiting;
     bool is_asking;
 };
@@ -36,6 +40,15 @@ static void members_done(struct members *m)
     for (int i = 0; i < MEMBER_COLUMNS; i++) {
         json_array_append_new(columns, json_string(member_columns[i]));
     }
+    for (size_t k = 0; k < CATCH_UP_COLUMNS; k++) {
+        json_array_append_new(columns, json_string(catch_up_columns[k]));
+        for (uint32_t i = 0; i < m->count; i++) {
+            const char *node = json_string_value(json_array_get(m->rows[i], 0));
+            json_t *value = json_array_get(json_object_get(m->catch_ups, node), k);
+            json_array_append_new(m->rows[i], value ? json_incref(value) : json_string(""));
+        }
+    }
+    json_decref(m->catch_ups);
     json_t *rows = json_array();
     for (uint32_t i = 0; i < m->count; i++) {
         json_array_append_new(rows, m->rows[i]);
@@ -51,6 +64,7 @@ static void on_member(void *ctx, json_t *answer)
     json_t *row = json_object_get(json_object_get(answer, "object"), "row");
     if (row) {
         m->rows[a->at] = json_incref(row);
+        json_object_update(m->catch_ups, json_object_get(json_object_get(answer, "object"), "catch_ups"));
         if (json_string_length(json_array_get(row, 2)) == 0) {
             json_array_set_new(row, 2, json_string(a->membership));
         }
@@ -70,7 +84,7 @@ static void ask_members(struct mgmt_request *r, struct queue_target t, uint8_t n
 {
     struct mgmt *c = r->mgmt;
     struct members *m = mem_zalloc(sizeof(*m));
-    *m = (struct members){.request = r, .is_asking = true};
+    *m = (struct members){.request = r, .catch_ups = json_object(), .is_asking = true};
     char group[32];
     snprintf(group, sizeof(group), "%llu", (unsigned long long)t.group);
     for (uint32_t i = 0; i < t.members_count; i++) {
@@ -120,6 +134,23 @@ static void verb_metadata_store_status(struct mgmt_request *r)
     ask_members(r, t, 0);
 }
 
+static json_t *catch_ups_json(struct mgmt *c, const struct mgmt_replica *p)
+{
+    json_t *all = json_object();
+    for (uint32_t i = 0; i < p->status.config->count; i++) {
+        const struct catch_up behind = p->catch_ups[i];
+        if (behind.bytes_left == 0) {
+            continue;
+        }
+        json_t *values = json_pack("[I, I]", (json_int_t)behind.bytes_left, (json_int_t)behind.bytes_per_s);
+        if (behind.bytes_per_s > 0) {
+            json_array_append_new(values, json_integer((json_int_t)catch_up_seconds(behind)));
+        }
+        json_object_set_new(all, node_name_of(c, p->status.config->members[i].node_id), values);
+    }
+    return all;
+}
+
 static void on_local_member(void *ctx, const struct mgmt_replica *p)
 {
     struct mgmt_request *r = ctx;
@@ -131,10 +162,10 @@ static void on_local_member(void *ctx, const struct mgmt_replica *p)
     }
     const struct consensus_status *s = &p->status;
     const struct member *self = config_find_node(s->config, c->config.node_id);
-    mgmt_object(r, json_pack("{s:[s, s, s, I, I, I, I, I, I, i]}", "row", c->config.node_name, roles[s->role],
+    mgmt_object(r, json_pack("{s:[s, s, s, I, I, I, I, I, I, i], s:o}", "row", c->config.node_name, roles[s->role],
                             self && self->is_voter ? "voter" : "", (json_int_t)s->last,
                             (json_int_t)s->durable, (json_int_t)s->applied, (json_int_t)s->commit,
-                            (json_int_t)s->snapshot, (json_int_t)s->term, 1));
+                            (json_int_t)s->snapshot, (json_int_t)s->term, 1, "catch_ups", catch_ups_json(c, p)));
 }
 
 static void verb_local_member(struct mgmt_request *r)
@@ -146,7 +177,7 @@ static const struct mgmt_op ops[] = {
     {.name = "quorum_status",
      .run = verb_quorum_status,
      .usage = "QUEUE",
-     .help = "Shows the Raft state of each replica of a quorum queue.",
+     .help = "Shows the Raft state of each replica of a quorum queue, and the progress of one that is catching up.",
      .banner = "Status of quorum queue {0} on node {node} ...",
      .access = MGMT_MANAGEMENT,
      .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST},

@@ -1,15 +1,28 @@
 // The replicas of one queue or stream, and how far each is behind the leader.
 import { path } from "../api.js";
-import { count } from "../format.js";
+import { bytes, count, duration } from "../format.js";
 import { usePoll } from "../poll.js";
 import { useQueueType } from "../session.js";
 import { Card, Loaded, State } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
 
-/** @typedef {{node: string, role: string, written?: number, committed?: number, term?: number}} Replica */
+/**
+ * @typedef {{node: string, role: string, written?: number, committed?: number, term?: number,
+ *     catchUp?: string}} Replica
+ */
 
 /** A replica that is down reports empty strings. @param {unknown} value */
 const numberOf = (value) => (typeof value === "number" ? value : undefined);
+
+/** @param {Table} row */
+function catchUpOf(row) {
+    const left = numberOf(row["Bytes Left"]);
+    const seconds = numberOf(row["Seconds Left"]);
+    if (left === undefined) return undefined;
+    if (seconds === undefined) return `${bytes(left)} left`;
+    const rate = bytes(numberOf(row["Bytes Per Second"]));
+    return `${bytes(left)} left at ${rate}/s, about ${duration(seconds * 1000)}`;
+}
 
 /** @param {Table} row @returns {Replica} */
 const ofQuorumQueue = (row) => ({
@@ -18,6 +31,7 @@ const ofQuorumQueue = (row) => ({
     written: numberOf(row["Last Written"]),
     committed: numberOf(row["Commit Index"]),
     term: numberOf(row.Term),
+    catchUp: catchUpOf(row),
 });
 
 /** @param {Table} row @returns {Replica} */
@@ -36,6 +50,7 @@ function ReplicaTable({ replicas, isStream }) {
         end === undefined || r.written === undefined ? undefined : Math.max(0, end - r.written);
     const position = isStream ? "offset" : "index";
     const sorted = [...replicas].sort((a, b) => a.node.localeCompare(b.node));
+    const progress = { label: "Catching up", cell: (/** @type {Replica} */ r) => r.catchUp ?? "" };
     return (
         <Table
             rows={sorted}
@@ -52,6 +67,7 @@ function ReplicaTable({ replicas, isStream }) {
                 { label: `Written ${position}`, isNumber: true, cell: (r) => count(r.written) },
                 { label: `Committed ${position}`, isNumber: true, cell: (r) => count(r.committed) },
                 { label: isStream ? "Epoch" : "Term", isNumber: true, cell: (r) => count(r.term) },
+                ...(replicas.some((r) => r.catchUp) ? [progress] : []),
             ]}
         />
     );
