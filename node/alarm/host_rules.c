@@ -67,7 +67,7 @@ void host_judge_threads(const struct host_judge *j, uint32_t available, uint32_t
     } else if (available < needed + HOST_SPARE_THREADS) {
         report(j, f,
                "%s can start only %u threads beyond its own. Lookups of host names wait for each other, and "
-               "logins through outside services may fail.",
+               "so do requests to LDAP servers.",
                j->node, available - needed);
     }
 }

@@ -56,6 +56,7 @@ static uint64_t now_ms(void)
 static void fetch_free(struct fetch *r)
 {
     buf_deinit(&r->transfer.answer);
+    buf_deinit(&r->transfer.addresses);
     explicit_bzero(r->text, r->text_bytes);
     free(r);
 }
@@ -162,6 +163,9 @@ static bool collect(struct fetcher *f)
         struct fetch *r = container_of(t, struct fetch, transfer);
         if (t->was_dropped && r->request.retries > 0) {
             r->request.retries--;
+            transfer_end(&f->setup, f->multi, t);
+            begin(f, r);
+        } else if (now_ms() < r->deadline_ms && transfer_look_up(&f->setup, t, &r->request)) {
             transfer_end(&f->setup, f->multi, t);
             begin(f, r);
         } else {

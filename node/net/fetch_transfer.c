@@ -134,6 +134,10 @@ static CURLcode set_options(const struct transfer_setup *s, struct transfer *t,
     SET(CURLOPT_CONNECTTIMEOUT_MS, (long)request->connect_timeout_ms);
     SET(CURLOPT_WRITEFUNCTION, on_data);
     SET(CURLOPT_WRITEDATA, t);
+    if (t->addresses.len > 0) {
+        t->resolved.data = (char *)t->addresses.ptr;
+        SET(CURLOPT_RESOLVE, &t->resolved);
+    }
     if (request->is_post) {
         SET(CURLOPT_POSTFIELDSIZE, (long)request->form.len);
         SET(CURLOPT_POSTFIELDS, request->form.ptr);
@@ -147,6 +151,7 @@ static void set_failure(const struct transfer_setup *s, struct transfer *t, CURL
     t->rc = code == CURLE_OPERATION_TIMEDOUT ? RC_TIMEOUT : RC_NOT_CONNECTED;
     t->was_dropped =
         t->status == 0 && (code == CURLE_GOT_NOTHING || code == CURLE_RECV_ERROR || code == CURLE_SEND_ERROR);
+    t->is_unresolved = code == CURLE_COULDNT_RESOLVE_HOST || code == CURLE_COULDNT_RESOLVE_PROXY;
     t->status = 0;
     if (code == CURLE_WRITE_ERROR) {
         t->rc = RC_TOO_LARGE;
@@ -160,8 +165,10 @@ bool transfer_begin(const struct transfer_setup *s, CURLM *multi, struct transfe
                     const struct fetch_request *request, uint64_t timeout_ms)
 {
     assert(!t->easy);
-    *t = (struct transfer){
-        .easy = s->curl.curl_easy_init(), .answer_bytes_max = request->answer_bytes_max, .answer = t->answer};
+    *t = (struct transfer){.easy = s->curl.curl_easy_init(),
+                           .answer_bytes_max = request->answer_bytes_max,
+                           .answer = t->answer,
+                           .addresses = t->addresses};
     CURLcode code = t->easy ? set_options(s, t, request, timeout_ms) : CURLE_OUT_OF_MEMORY;
     if (code == CURLE_OK && s->curl.curl_multi_add_handle(multi, t->easy) != CURLM_OK) {
         code = CURLE_OUT_OF_MEMORY;

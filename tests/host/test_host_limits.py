@@ -5,15 +5,18 @@ import itertools
 import json
 import os
 import re
+import time
 from pathlib import Path
 
 import pytest
 
+from auth_service import AuthService
 from certificates import Identity
 from doctor import await_finding, await_no_problems, findings
 from every_type import TYPES, Queues, start
 from injection import needs_strace, slow_syncs, threads_of
-from lone_node import Node
+from ldap_server import LdapServer, person
+from lone_node import Node, with_mounts
 from probe import BLOCKED, read_until
 from stream_testing import amqp_write
 from volumes import SMALL_WAL, on_volumes, run
@@ -137,6 +140,33 @@ def test_shovels_with_tls_and_host_names_need_no_further_thread(box, tmp_path, n
             cluster.ctl("n1", "set_parameter", "shovel", kind, json.dumps(shovel))
             assert b"shovelled" in read_until(cluster, "n1", queues[kind], kind, [b"shovelled"])
         assert "only 0 threads" in await_finding(cluster, "threads")["problem"]
+
+
+def start_without_further_threads(node):
+    run(*OWN_USER, "prlimit", f"--pid={node.start().process.pid}", "--nproc=1:")
+
+
+@needs_root
+def test_ldap_logins_need_no_further_thread(box):
+    conf = "auth_backends.1 = ldap\nauth_ldap.idle_timeout = 50\n"
+    with (LdapServer([person("alice")]) as server,
+          Node(box, conf + server.conf(), wrap=OWN_USER_WITH_ACCESS) as node):
+        start_without_further_threads(node)
+        node.connect(user="alice", password="secret").close()
+        time.sleep(0.2)  # Longer than the idle timeout.
+        node.connect(user="alice", password="secret").close()
+
+
+@needs_root
+def test_the_lookup_of_a_login_service_needs_no_further_thread(box, tmp_path):
+    (tmp_path / "hosts").write_text("127.0.0.1 localhost logins.test\n::1 logins.test\n")
+    wrap = [*with_mounts({tmp_path / "hosts": "/etc/hosts"}), *OWN_USER_WITH_ACCESS]
+    with AuthService() as service:
+        service.add("alice")
+        conf = "auth_backends.1 = http\n" + service.conf().replace("127.0.0.1", "logins.test")
+        with Node(box, conf, wrap=wrap) as node:
+            start_without_further_threads(node)
+            node.connect(user="alice", password="secret").close()
 
 
 @pytest.mark.long

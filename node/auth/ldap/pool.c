@@ -33,21 +33,12 @@ struct runner {
     struct ldap_job *job;
     struct ldap_connection connection;
     uint64_t used_ns;
+    bool is_permanent;  // When it has been idle, it only closes its connection.
 };
 
 static uint64_t now_ns(const struct ldap_pool *p)
 {
     return clock_mono_ns(p->client->clock);
-}
-
-struct ldap_pool *ldap_pool_create(const struct ldap_client *client)
-{
-    struct ldap_pool *p = mem_zalloc(sizeof(*p));
-    p->client = client;
-    pthread_mutex_init(&p->lock, NULL);
-    list_init(&p->waiting);
-    list_init(&p->idle);
-    return p;
 }
 
 // ---- choosing a server ----
@@ -167,7 +158,7 @@ static void wait_for_job(struct runner *r)
     }
     if (!r->job) {
         list_remove(&r->link);
-        p->runners_count--;
+        p->runners_count -= !r->is_permanent;
     }
 }
 
@@ -177,9 +168,8 @@ static void runner_free(struct runner *r)
     free(r);
 }
 
-static void *runner_main(void *arg)
+static void serve_until_idle(struct runner *r)
 {
-    struct runner *r = arg;
     struct ldap_pool *p = r->pool;
     pthread_setname_np(pthread_self(), "auth-ldap");
     while (r->job) {
@@ -197,15 +187,42 @@ static void *runner_main(void *arg)
         pthread_mutex_unlock(&p->lock);
     }
     ldap_connection_close(&r->connection);
+}
+
+// It has no connection, so the other idle runners come first.
+static void wait_as_spare(struct runner *r)
+{
+    struct ldap_pool *p = r->pool;
+    pthread_setname_np(pthread_self(), "ldap-spare");
+    pthread_mutex_lock(&p->lock);
+    r->job = take_waiting(p);
+    if (!r->job) {
+        list_add_tail(&p->idle, &r->link);
+    }
+    while (!r->job) {
+        pthread_cond_wait(&r->wake, &p->lock);
+    }
+    pthread_mutex_unlock(&p->lock);
+}
+
+static void *runner_main(void *arg)
+{
+    struct runner *r = arg;
+    while (r->is_permanent) {
+        wait_as_spare(r);
+        serve_until_idle(r);
+    }
+    serve_until_idle(r);
     runner_free(r);
     return NULL;
 }
 
-// With the lock.
+// With the lock. The permanent runner starts without a job.
 static bool start_runner(struct ldap_pool *p, struct ldap_job *job)
 {
     struct runner *r = mem_alloc(sizeof(*r));
-    *r = (struct runner){.pool = p, .job = job, .connection = {.client = p->client, .transport.fd = -1}};
+    *r = (struct runner){
+        .pool = p, .job = job, .is_permanent = !job, .connection = {.client = p->client, .transport.fd = -1}};
     pthread_condattr_t monotonic;
     pthread_condattr_init(&monotonic);
     pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
@@ -223,6 +240,19 @@ static bool start_runner(struct ldap_pool *p, struct ldap_job *job)
         runner_free(r);
     }
     return is_started;
+}
+
+struct ldap_pool *ldap_pool_create(const struct ldap_client *client)
+{
+    struct ldap_pool *p = mem_zalloc(sizeof(*p));
+    p->client = client;
+    pthread_mutex_init(&p->lock, NULL);
+    list_init(&p->waiting);
+    list_init(&p->idle);
+    pthread_mutex_lock(&p->lock);
+    start_runner(p, NULL);  // If it fails, each request tries to start a thread.
+    pthread_mutex_unlock(&p->lock);
+    return p;
 }
 
 // With the lock.

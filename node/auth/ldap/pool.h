@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The threads that talk to LDAP servers. Each has one connection, starts when all others are busy, and ends
-// when it has been idle. The pool lasts as long as the process.
+// when it has been idle. The pool and its first thread last as long as the process.
 #pragma once
 #include "node/auth/ldap/connection.h"
 #include "node/base/list.h"
