@@ -60,6 +60,18 @@ static int64_t median(const struct walls *w)
     return w->ms[(w->count - 1) / 2];
 }
 
+// Leaves out the clocks that are earlier than a time that has already passed, unless all of them are.
+static int64_t median_since(const struct walls *w, int64_t passed_ms)
+{
+    struct walls later = {0};
+    for (uint32_t i = 0; i < w->count; i++) {
+        if (w->ms[i] + TIME_AGREE_MS >= passed_ms) {
+            add_wall(&later, w->ms[i]);
+        }
+    }
+    return median(later.count > 0 ? &later : w);
+}
+
 // Such a majority always includes the median.
 static bool has_majority(const struct walls *w, uint32_t clocks)
 {
@@ -117,7 +129,7 @@ static struct source find_source(struct time_choice *c, const struct time_input 
     }
     if (in->clocks > 0 && in->has_leader &&
         (walls.count == in->clocks || has_waited(c, TIME_START_WAIT_MS))) {
-        return (struct source){.state = TIME_ASSUMED, .time_ms = median(&walls)};
+        return (struct source){.state = TIME_ASSUMED, .time_ms = median_since(&walls, in->saved_ms)};
     }
     return (struct source){0};
 }

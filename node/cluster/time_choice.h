@@ -29,8 +29,9 @@ struct time_peer {
 
 struct time_input {
     int64_t wall_ms, mono_ms;
-    uint32_t clocks;  // Of the whole cluster, heard or not. It is 0 while the members are not known.
-    bool has_leader;  // The metadata store has one.
+    uint32_t clocks;   // Of the whole cluster, heard or not. It is 0 while the members are not known.
+    bool has_leader;   // The metadata store has one.
+    int64_t saved_ms;  // A time that a majority confirmed before this start, or 0.
     uint32_t peers_count;
     struct time_peer peers[TIME_PEERS_MAX];  // Those that are heard.
 };

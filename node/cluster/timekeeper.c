@@ -3,6 +3,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/units.h"
+#include "node/cluster/saved_time.h"
 #include "node/cluster/time_choice.h"
 #include <stdlib.h>
 
@@ -14,6 +15,7 @@ static_assert((int)TIME_PEERS_MAX >= (int)PEER_NET_PEERS_MAX, "every peer's cloc
 struct timekeeper {
     struct time_choice choice;
     struct time_input input;
+    struct saved_time saved;
     uint64_t step_at_ns;
     bool has_logged_skew;
 };
@@ -114,14 +116,19 @@ void timekeeper_turn(struct cluster *n, uint64_t now_ns)
         return;
     }
     log_changes(k, &setting, was_known);
+    if (k->choice.state == TIME_AGREED && k->input.clocks > 1) {
+        saved_time_update(&k->saved, setting.time_ms);
+    }
     for (uint32_t i = 0; !was_known && i < n->workers_count; i++) {
         n->hooks.post(n->hooks.ctx, i, wake, NULL);
     }
 }
 
-void timekeeper_start(struct cluster *n)
+void timekeeper_start(struct cluster *n, struct exec *thread)
 {
     struct timekeeper *k = n->timekeeper = mem_zalloc(sizeof(*k));
+    k->saved = (struct saved_time){.disk = n->disk, .thread = thread};
+    k->input.saved_ms = saved_time_read(n->disk);
     read_clocks(&k->input);
     time_choice_init(&k->choice, k->input.wall_ms, k->input.mono_ms);
     timekeeper_turn(n, 0);

@@ -238,7 +238,7 @@ void cluster_link_start(struct node *n)
                   .beat_seen = on_beat,
                   .ctx = n},
     };
-    timekeeper_start(&n->cluster);
+    timekeeper_start(&n->cluster, executor_port(n->removal, 0));
     member_hello(&n->cluster, &c.self);
     enum rc rc = peer_net_create(&c, &n->cluster.peers);
     if (rc != RC_OK) {

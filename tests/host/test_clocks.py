@@ -183,17 +183,24 @@ def test_a_member_that_starts_with_a_wrong_clock_takes_its_peers_time(own_site, 
 
 
 @pytest.mark.long
-def test_two_nodes_that_start_and_disagree_serve_by_the_earlier_clock(own_site):
+@pytest.mark.parametrize("ahead_ms", [YEAR_MS, -YEAR_MS], ids=["ahead", "behind"])
+def test_two_nodes_that_start_and_disagree_serve_by_the_right_clock(own_site, ahead_ms):
     cluster = own_site.cluster
     lasting = store_lasting(own_site)
     for node in NODES:
         cluster.do("kill", node)
-    own_site.clock.shift(YEAR_MS)
+    own_site.clock.shift(ahead_ms)
     cluster.do("start", "n1", env=own_site.clock.env)
     start(cluster, "n2")
     cluster.do("await", "n1")
     await_expiry(Items(own_site, "n1", 1))
     assert_kept(lasting)
+    meanwhile = Items(own_site, "n1", HOUR_S)
+    meanwhile.all.remove("stream on n3")
+    start(cluster, "n3")
+    own_site.restart(0)
+    await_expiry(Items(own_site, "n1", 1))
+    assert_kept([*lasting, meanwhile])
 
 
 @pytest.mark.long

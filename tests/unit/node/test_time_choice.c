@@ -135,6 +135,28 @@ START_TEST(two_starting_nodes_that_disagree_take_the_earlier_time_until_the_thir
 }
 END_TEST
 
+START_TEST(two_starting_nodes_pass_over_a_clock_that_is_behind_the_saved_time)
+{
+    const bool is_own_wrong = _i < 4;
+    start(3, is_own_wrong ? ERRORS_MS[_i] : 0);
+    hear(is_own_wrong ? 0 : ERRORS_MS[_i - 4], TIME_UNKNOWN);
+    fx.input.saved_ms = EPOCH_MS - 60000;
+    pass_ms(TIME_START_WAIT_MS + 100);
+    ck_assert(cluster_time_is_known(&CLOCK));
+    assert_ahead(0);
+}
+END_TEST
+
+START_TEST(a_saved_time_that_is_ahead_of_all_clocks_is_ignored)
+{
+    start(3, YEAR_MS);
+    hear(0, TIME_UNKNOWN);
+    fx.input.saved_ms = EPOCH_MS + 2 * YEAR_MS;
+    pass_ms(TIME_START_WAIT_MS + 100);
+    assert_ahead(0);
+}
+END_TEST
+
 START_TEST(a_majority_moves_the_time_only_with_recent_heartbeats_and_if_it_lasts)
 {
     start_among_three();
@@ -197,6 +219,8 @@ int main(void)
     tcase_add_loop_test(tc, a_starting_node_takes_the_time_of_one_running_peer, 0, 4);
     tcase_add_loop_test(tc, two_starting_nodes_that_disagree_take_the_earlier_time_until_the_third_comes, 0,
                         4);
+    tcase_add_loop_test(tc, two_starting_nodes_pass_over_a_clock_that_is_behind_the_saved_time, 0, 8);
+    tcase_add_test(tc, a_saved_time_that_is_ahead_of_all_clocks_is_ignored);
     tcase_add_loop_test(tc, a_majority_moves_the_time_only_with_recent_heartbeats_and_if_it_lasts, 0, 4);
     tcase_add_loop_test(tc, a_lone_node_follows_a_lasting_step_and_keeps_all_ages, 0, 4);
     tcase_add_test(tc, many_steps_do_not_age_what_a_lone_node_had_at_its_start);
