@@ -109,7 +109,7 @@ static void tell(struct broker *b, struct telling *t)
     }
     log_warning("queue '%.*s': this node's replica has lost its memory and takes part in nothing; %s", SPAN_ARGS(q->pub.name),
                 queue_is_replicated(q->pub.target) ? "it is to be made anew"
-                                                              : "there is no other, so the queue is unavailable until it is deleted");
+                                                              : "there is no other, so the queue is unavailable; run `warrenctl doctor`");
     t->is_written = true;
     list_remove(&t->link);
     list_add_tail(&b->membership->tellings, &t->link);

@@ -180,7 +180,9 @@ static bool is_needed(struct cluster *n, const struct join_request *q, struct vo
     if (r.count > 0) {
         char text[PEER_TEXT_MAX + 1];
         if (r.is_first_single) {
-            snprintf(text, sizeof(text), "queue '%.100s' has no other replica: delete it, or forget this node, to give up its messages", r.first);
+            snprintf(text, sizeof(text),
+                     "queue '%.100s' has no other replica, so keep a copy of this node's data directory and see the runbook",
+                     r.first);
         } else {
             snprintf(text, sizeof(text), "%u queues need a majority of their other members first, for example '%s'", r.count, r.first);
         }

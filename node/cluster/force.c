@@ -346,8 +346,8 @@ static bool is_settled(struct cluster *n, uint64_t now)
     broker_vhost_each(u.broker, count_vhost, &u);
     n->force.until_ns = n->force.until_ns == 0 ? now + SETTLE_MS * NS_PER_MS : n->force.until_ns;
     if (u.queues > 0 && now >= n->force.until_ns) {
-        log_error("force_boot: %u queues have not let go of the nodes that are gone, and have no leader after another start: delete "
-                  "them, or run it again",
+        log_error("force_boot: %u queues still count the nodes that are gone as members, and will have no leader after "
+                  "another start: run force_boot again before that start",
                   u.queues);
     }
     return u.queues == 0 || now >= n->force.until_ns;

@@ -199,6 +199,7 @@ def test_an_alarm_follows_its_limit_which_lasts_until_the_next_restart(cluster, 
 def await_replacement(cluster, node, queues, old_id):
     """The node waits for as long as it has a classic queue, whose only copy it would give up."""
     wait_until(lambda: "has no other replica" in cluster.waiting_for(node), "the node's reason")
+    assert "delete" not in cluster.waiting_for(node)
     assert list(Path(cluster.root, node, "wal").glob("wal-*")) and node_id(cluster, node) == old_id
     queues.publish("n2", REPLICATED)
     cluster.ctl("n2", "delete_queue", queues["classic"])

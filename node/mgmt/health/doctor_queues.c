@@ -53,7 +53,9 @@ static const struct rule {
                         .verb = "recover_queue"},
     [LOST] = {SEVERITY_CRITICAL, CHECK_QUEUE_LOST,
               "Unavailable, because every replica is damaged or gone for good",
-              "delete it, and then declare it again or restore it from a backup", .verb = "delete_queue"},
+              "if files were moved out of a data directory, put them back and restart that node; if nothing "
+              "helps, delete the queue, and then declare it again or restore it from a backup",
+              .verb = "delete_queue"},
     [BLOCKS_REPLACEMENT] = {SEVERITY_CRITICAL, CHECK_QUEUE_BLOCKS_REPLACEMENT,
                             "Unavailable, because the only replica is on a node that waits to be replaced",
                             "that node may still have the messages, so stop it and copy its data directory; "

@@ -57,7 +57,7 @@ static void note_broken_segment(struct stream_replica *r, uint64_t last_index)
         log_error(STREAM_FORMAT ": a segment is missing or damaged in %s; %s", STREAM_ARGS(r->stream),
                   chunk_bucket_path(r->stream->id).text,
                   r->stream->grant.members_count == 1 ? "there is no other replica"
-                                                      : "delete this replica and add it again");
+                                                      : "restart this node to repair it");
     }
 }
 
