@@ -6,14 +6,19 @@ import subprocess
 from waiting import wait_until
 
 
-def findings(cluster, node="n1", *options):
+def all_findings(cluster, node="n1", *options):
     done = cluster.ctl(node, "doctor", *options, "--formatter", "json", check=False)
     answer = json.loads(done.stdout) if done.stdout.startswith("{") else {}
     return answer.get("findings", [{"check": "no answer", "fix": "", "object": {}}])
 
 
+def findings(cluster, node="n1", *options):
+    """Leaves out slow syncs, which other tests on the same disk can cause."""
+    return [finding for finding in all_findings(cluster, node, *options) if finding["check"] != "slow_sync"]
+
+
 def await_finding(cluster, check, node="n1", limit_s=60):
-    return wait_until(lambda: next((f for f in findings(cluster, node) if f["check"] == check), None),
+    return wait_until(lambda: next((f for f in all_findings(cluster, node) if f["check"] == check), None),
                       f"the finding {check}", limit_s, 0.2)
 
 
