@@ -47,6 +47,19 @@ static bool boot_read(struct disk *disk, struct boot_disk *out)
     return rc == RC_OK && out->crc == boot_crc(out) && out->version == CHUNK_FILES_VERSION;
 }
 
+enum rc chunk_boot_create(struct disk *disk)
+{
+    bool exists;
+    TRY(disk_has_file(disk, BOOT_PATH, &exists));
+    if (!exists) {
+        struct disk_file *f;
+        TRY(disk->make_dir(disk, CHUNK_ROOT));
+        TRY(disk->open(disk, BOOT_PATH, DISK_WRITE | DISK_CREATE, &f));
+        disk->close(f);
+    }
+    return disk->sync_dir(disk, CHUNK_ROOT);
+}
+
 static enum rc boot_record(struct disk *disk, uint64_t generation, uint64_t witness)
 {
     TRY(disk->make_dir(disk, CHUNK_ROOT));

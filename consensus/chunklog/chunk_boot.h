@@ -7,6 +7,8 @@
 #pragma once
 #include "consensus/wal/disk.h"
 
+// Creates streams/ and an empty boot file, unless they exist.
+MUST_USE enum rc chunk_boot_create(struct disk *disk);
 // Returns the generation for this run. `boot_id` names the running kernel (empty if unknown), and `random`
 // becomes the generation if the old one has ended. It never fails: in doubt the generation is new.
 uint64_t chunk_boot_begin(struct disk *disk, struct span boot_id, uint64_t random);

@@ -6,8 +6,8 @@
 // change the disk is refused from then on. A shortage is not a failure: nothing was promised. host_error.h sorts
 // the errors, and the temporary ones are reported to host_trouble.h from here.
 //
-// A process whose clients have taken all descriptors must still find its own data: a file that cannot be opened is taken
-// for lost (law 2), and a segment that cannot be made ends the process. So a few descriptors are kept aside; one is given
+// A process whose clients have taken all descriptors must still find its own data.
+// So a few descriptors are kept aside; one is given
 // away for each file that finds none, and a file that is closed takes its place, at once, so that nobody else gets it.
 //
 // Threads: any that may block; a file belongs to one thread at a time. `failed` is read and written atomically.
@@ -169,6 +169,18 @@ static void spares_take(struct disk_posix *d)
     }
 }
 
+// A volume may return between a failed open and the check of its mark, so only a second failure shows that a
+// file is absent.
+static enum rc open_name(struct disk_posix *d, const char *path, int flags, int *fd)
+{
+    enum rc rc = RC_NO_FILE;
+    for (int tries = 0; tries < 2 && rc == RC_NO_FILE; tries++) {
+        *fd = fd_open(d, path, flags);
+        rc = *fd >= 0 ? RC_OK : refuse_name(d, "open", path);
+    }
+    return rc;
+}
+
 static enum rc posix_open(struct disk *d, const char *path, int flags, struct disk_file **out)
 {
     if ((flags & DISK_WRITE) && is_failed(posix(d))) {
@@ -180,10 +192,8 @@ static enum rc posix_open(struct disk *d, const char *path, int flags, struct di
     int mode = flags & DISK_WRITE ? O_RDWR : O_RDONLY;
     mode |= flags & DISK_CREATE ? O_CREAT : 0;
     // O_NONBLOCK: opening somebody's FIFO must not wait for its other end.
-    int fd = fd_open(posix(d), path, mode | O_NONBLOCK);
-    if (fd < 0) {
-        return refuse_name(posix(d), "open", path);
-    }
+    int fd;
+    TRY(open_name(posix(d), path, mode | O_NONBLOCK, &fd));
     struct stat st;
     enum rc rc = fstat(fd, &st) == 0 ? RC_OK : refuse("stat", path);
     if (rc == RC_OK && !S_ISREG(st.st_mode)) {
@@ -514,10 +524,8 @@ static enum rc posix_sync_dir(struct disk *d, const char *path)
     if (is_failed(posix(d))) {
         return RC_IO;
     }
-    int fd = fd_open(posix(d), path, O_RDONLY | O_DIRECTORY);
-    if (fd < 0) {
-        return refuse_name(posix(d), "open", path);
-    }
+    int fd;
+    TRY(open_name(posix(d), path, O_RDONLY | O_DIRECTORY, &fd));
     int rc;
     do {
         rc = fsync(fd);
@@ -539,10 +547,8 @@ static int name_compare(const void *a, const void *b)
 
 static enum rc posix_list(struct disk *d, const char *path, void (*each)(void *ctx, const char *name), void *ctx)
 {
-    int fd = fd_open(posix(d), path, O_RDONLY | O_DIRECTORY);
-    if (fd < 0) {
-        return refuse_name(posix(d), "open", path);
-    }
+    int fd;
+    TRY(open_name(posix(d), path, O_RDONLY | O_DIRECTORY, &fd));
     DIR *dir = fdopendir(fd);
     if (dir == NULL) {
         const enum rc rc = refuse("list", path);

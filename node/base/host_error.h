@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // The one table of the host's errors (decision 36). Any thread.
 //
-//   Kind          Result code       Cause                                  What the caller does
-//   absent        RC_NO_FILE        ENOENT, and nothing else               It may conclude that there is no
-//   file. shortage      RC_NO_SPACE       Bytes, inodes, a quota, the file size  It tries again later.
-//                 RC_EXHAUSTED      Descriptors, threads, memory           It tries again later.
-//   passing       RC_INACCESSIBLE   Any other failed open, stat, read,     It tries again later, and
-//   concludes
-//                                   listing or change of a name            nothing about the data.
-//   damage        RC_CORRUPT        A wrong checksum; never an errno       It gives up that copy of the data.
-//   failed write  RC_IO             Any other failed write or sync         Nothing more is written.
+//   Kind          Result code      Cause                              What the caller does
+//   absent        RC_NO_FILE       ENOENT, and nothing else           It may conclude that there is no file.
+//   shortage      RC_NO_SPACE      Bytes, inodes, quota, file size    It tries again later.
+//                 RC_EXHAUSTED     Descriptors, threads, memory       It tries again later.
+//   passing       RC_INACCESSIBLE  Any other failed open, stat,       It tries again later, and
+//                                  read, listing or change of         concludes nothing about
+//                                  a name                             the data.
+//   damage        RC_CORRUPT       A wrong checksum; never an errno   It gives up that copy of the data.
+//   failed write  RC_IO            Any other failed write or sync     Nothing more is written.
 #pragma once
 #include "node/base/rc.h"
 #include <stdbool.h>

@@ -2,13 +2,13 @@
 // A mark is one line: the store id in hexadecimal, the folder's name, and a checksum of both.
 //
 //   The folder has                 The start
-//   its own mark                   goes on.
+//   its own mark                   goes on, unless it is streams/ and has nothing else.
 //   a sound mark of something else refuses: it is another node's volume, or another folder's.
 //   an empty or damaged mark       goes on. An operator says with an empty one that the volume is lost.
 //   no mark, but files             goes on. They are from an older release, or were moved with `mv folder/*`.
-//   neither, or does not exist     refuses, unless the store is from an older release and may never have used
-//   it.
+//   neither, or does not exist     refuses, unless an older release may never have used it.
 #include "node/cluster/folder_marks.h"
+#include "consensus/chunklog/chunk_boot.h"
 #include "consensus/chunklog/chunk_files.h"
 #include "node/base/crc32c.h"
 #include "node/base/feature.h"
@@ -83,13 +83,28 @@ static enum rc check_folder(struct cluster *n, const char *folder, bool is_neede
             dir, folder);
         return RC_CONFLICT;
     }
-    if (state != MARK_ABSENT || !is_needed) {
+    // Recovery notices what the other folders lack, but a stream without files would start again at offset 0.
+    const bool needs_files = state == MARK_ABSENT || (state == MARK_OWN && strcmp(folder, CHUNK_ROOT) == 0);
+    if (!needs_files || !is_needed) {
         return RC_OK;
     }
     bool has_files = false;
     const enum rc rc = n->disk->list(n->disk, folder, note_if_ours, &has_files);
     if (has_files || (rc != RC_OK && rc != RC_NO_FILE)) {
         return rc;
+    }
+    // force_boot gives up what somebody has removed, but not what may only be waiting to be mounted.
+    const bool is_like_mount_point = rc == RC_OK && state == MARK_ABSENT && n->identity.has_marked_folders;
+    if (n->force.is_asked && !is_like_mount_point) {
+        return RC_OK;
+    }
+    if (state == MARK_OWN) {
+        buf_printf(error,
+                   "%s/%s is empty except for its file " DISK_FOLDER_MARK
+                   ". Nothing was changed. Put its content back and start the node again. Only if that is "
+                   "lost for good, empty that file to go on without it",
+                   dir, folder);
+        return RC_CONFLICT;
     }
     buf_printf(
         error,
@@ -113,8 +128,7 @@ enum rc folder_marks_check(struct cluster *n, struct buf *error)
 {
     const struct identity *id = &n->identity;
     for (size_t i = 0; !identity_is_blank(id) && i < sizeof(folders) / sizeof(folders[0]); i++) {
-        const bool is_needed =
-            !n->force.is_asked && (id->has_marked_folders || is_always_used(id, folders[i]));
+        const bool is_needed = id->has_marked_folders || is_always_used(id, folders[i]);
         TRY(check_folder(n, folders[i], is_needed, error));
     }
     return RC_OK;
@@ -122,11 +136,12 @@ enum rc folder_marks_check(struct cluster *n, struct buf *error)
 
 enum rc folder_marks_check_segments(struct cluster *n, struct buf *error)
 {
-    return check_folder(n, "seg", !n->force.is_asked, error);
+    return check_folder(n, "seg", true, error);
 }
 
 enum rc folder_marks_write(struct disk *d, const uint8_t *store_id)
 {
+    TRY(chunk_boot_create(d));  // So that streams/ never holds its mark alone.
     for (size_t i = 0; i < sizeof(folders) / sizeof(folders[0]); i++) {
         enum mark_state state;
         TRY(read_mark(d, store_id, folders[i], &state));

@@ -495,6 +495,9 @@ static enum rc judge_data(struct node *n, struct buf *error)
     TRY(force_find(c));
     TRY(with_room(n, open_identity, error));
     TRY(rejoin_check(c));
+    if (c->force.is_asked) {
+        TRY(folder_marks_check(c, error));  // Before the request is judged, which opens the metadata store.
+    }
     TRY(with_room(n, look_for_force, error));
     TRY(folder_marks_check(c, error));
     TRY(open_store(n, true, error));

@@ -14,7 +14,7 @@ from doctor import await_finding, findings
 from every_type import TYPES, Queues, start
 from file_errors import ALLOCATE, CREATE, OPEN, READ, FileErrors, fingerprint
 from injection import needs_preload
-from stream_testing import amqp_write
+from stream_testing import amqp_read, amqp_write
 from volumes import on_volumes
 from waiting import wait_until
 from warren import PREVIOUS_RELEASE, Cluster, build, compile_injector, release_build
@@ -95,6 +95,19 @@ def test_a_start_that_refuses_changes_nothing(nodes, errors):
     queues.check("n1")
 
 
+def test_a_start_refuses_a_streams_folder_that_has_only_its_mark(nodes):
+    queues = Queues(nodes)
+    nodes.declare("n1", "one replica", {"x-queue-type": "stream", "x-initial-cluster-size": 1})
+    amqp_write(nodes, "n1", "one replica", [b"kept"])
+    nodes.do("stop", "n1")
+    with unmounted(nodes, "streams") as folder:
+        shutil.copy(Path(nodes.root, "streams-away", ".store-id"), folder)
+        assert f"{folder} is empty" in refusal(nodes)
+    start(nodes, "n1")
+    assert [body for _, body in amqp_read(nodes, "n1", "one replica", 1)] == [b"kept"]
+    queues.check("n1")
+
+
 def test_a_lone_node_that_misses_its_segments_waits_without_a_change():
     with Cluster(1, CONF) as cluster:
         queues = backlog(cluster)
@@ -106,6 +119,34 @@ def test_a_lone_node_that_misses_its_segments_waits_without_a_change():
             wait_until(lambda: "lost its memory" in cluster.waiting_for("n1"), "the node to wait")
             cluster.do("stop", "n1")
             assert fingerprint(folder.parent) == before
+        start(cluster, "n1")
+        queues.check("n1")
+
+
+@pytest.mark.long
+def test_force_boot_does_not_give_up_a_volume_that_is_not_mounted():
+    with Cluster(1, CONF) as cluster:
+        queues = backlog(cluster)
+        cluster.do("stop", "n1")
+        cluster.ctl("n1", "force_boot")
+        for name in ("seg", "wal", "streams"):
+            with unmounted(cluster, name) as folder:
+                assert f"{folder} is empty" in refusal(cluster)
+        start(cluster, "n1")
+        queues.check("n1")
+
+
+@pytest.mark.long
+def test_the_advice_for_a_segment_that_was_moved_away_keeps_its_queue():
+    with Cluster(1, CONF) as cluster:
+        queues = backlog(cluster)
+        cluster.do("stop", "n1")
+        segment = max(Path(cluster.root).glob("n1/seg/seg-*"), key=lambda path: path.stat().st_size)
+        away = segment.rename(Path(cluster.root, "away"))
+        start(cluster, "n1")
+        assert "put them back and restart" in await_finding(cluster, "queue_lost")["fix"]
+        cluster.do("stop", "n1")
+        away.rename(segment)
         start(cluster, "n1")
         queues.check("n1")
 
@@ -152,6 +193,28 @@ def test_consumers_outlast_segments_that_cannot_be_read(nodes, errors, cause):
         for read in reads.values():
             read.result()
     queues.publish("n1")
+    queues.check("n1")
+    wait_until(lambda: nodes.ctl("n1", "check_host_errors", check=False).returncode == 0, step_s=0.5)
+
+
+def test_a_segment_whose_volume_is_back_a_moment_later_is_not_lost(nodes, errors):
+    queues = backlog(nodes)
+    for kind in ("classic", "quorum"):
+        with errors.failing(Path(nodes.root, "n1", "seg", "seg-"), OPEN, errno.ENOENT, lasts_ms=0) as control:
+            queues.check("n1", [kind])
+            assert control.failed_kinds
+    assert "lost its memory" not in nodes.do("logs", "n1").stdout
+
+
+def test_flushes_wait_while_no_segment_can_be_created(nodes, errors):
+    queues = Queues(nodes)
+    with ThreadPoolExecutor() as pool:
+        with errors.failing(Path(nodes.root, "n1", "seg"), CREATE, errno.EACCES):
+            writes = [pool.submit(write, queues, kind, 15) for kind in TYPES]
+            assert "Permission denied" in str(await_finding(nodes, "host_trouble"))
+        for writing in writes:
+            writing.result()
+    wait_until(lambda: len(list(Path(nodes.root).glob("n1/wal/wal-*"))) == 1, "the flushes")
     queues.check("n1")
     wait_until(lambda: nodes.ctl("n1", "check_host_errors", check=False).returncode == 0, step_s=0.5)
 
