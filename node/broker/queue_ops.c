@@ -274,8 +274,9 @@ static bool check_equivalent(struct op *op, const struct queue *q)
                         !is_same_flag(op, "auto_delete", op->is_auto_delete, q->pub.is_auto_delete))) {
         return false;
     }
-    for (const char *const *name = is_relaxed ? relaxed_arguments : queue_type_traits(q->pub.type)->arguments; *name;
-         name++) {
+    const char *compared[POLICY_KEYS_MAX];
+    policy_compared_arguments(q->pub.type, compared);
+    for (const char *const *name = is_relaxed ? relaxed_arguments : compared; *name; name++) {
         const bool is_equal = strcmp(*name, "x-queue-type") == 0
                                   ? is_same(op, *name, queue_type_name(type), queue_type_name(q->pub.type))
                                   : is_same_argument(op, q, *name);

@@ -42,8 +42,9 @@ enum queue_group_by {
 
 enum { QUEUE_RATE_MAX = 1000000, QUEUE_RATE_PERIOD_DEFAULT_MS = 1000, QUEUE_RATE_PERIOD_MAX_MS = 86400000 };
 
-// The settings that restrict which message may be delivered, and when. They need FEATURE_QUEUE_RULES. They
-// are kept apart from the others, so that a queue without them does not pay for their memory.
+// The settings that most queues lack: those that restrict which message may be delivered and when, which need
+// FEATURE_QUEUE_RULES, and the options. They are kept apart, so that other queues do not pay for their
+// memory.
 struct queue_rules {
     uint32_t rate;            // Deliveries in each period.
     uint32_t rate_period_ms;  // At least 1 if there is a rate.
@@ -53,11 +54,25 @@ struct queue_rules {
     uint32_t group_max_length;   // The most ready messages of one group.
     uint8_t group_by;            // enum queue_group_by.
     bool groups_are_fair;
+
+#define OPTION(id, field, feature) int64_t field;
+#include "node/queue/options.def"
+#undef OPTION
 };
+
+// Whether there is a rate or there are groups. Fast paths ask this, so that an option does not turn them off.
+static inline bool queue_rules_restrict(const struct queue_rules *rules)
+{
+    return rules->rate > 0 || rules->group_by != QUEUE_GROUP_BY_NONE;
+}
 
 static inline bool queue_rules_are_set(const struct queue_rules *rules)
 {
-    return rules->rate > 0 || rules->group_by != QUEUE_GROUP_BY_NONE;
+    bool is_set = queue_rules_restrict(rules);
+#define OPTION(id, field, feature) is_set |= rules->field != 0;
+#include "node/queue/options.def"
+#undef OPTION
+    return is_set;
 }
 
 struct queue_settings {

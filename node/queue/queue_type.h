@@ -35,8 +35,9 @@ struct queue_traits {
 
     // Settings (policy.h).
     const char *apply_to;  // The apply-to of a policy for this type alone.
-    // The arguments that it acts on, x-queue-type among them, in the order in which a second declaration is
-    // compared with the first. The list ends with NULL.
+    // Arguments that it acts on, x-queue-type among them, in the order in which a second declaration is
+    // compared with the first. The list ends with NULL. Others follow if their row in policy_keys.c names the
+    // type.
     const char *const *arguments;
     // Changes the defaults, before arguments and policies apply. May be NULL.
     void (*adjust_settings)(struct queue_settings *settings);

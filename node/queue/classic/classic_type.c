@@ -3,15 +3,12 @@
 #include "node/queue/queue_settings.h"
 #include "node/queue/queue_type.h"
 
+// The order in which RabbitMQ compares its arguments. A new one needs only its row in policy_keys.c.
 // clang-format off
 static const char *const arguments[] = {
     "x-expires", "x-message-ttl", "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-max-length",
     "x-max-length-bytes", "x-max-priority", "x-overflow", "x-queue-mode", "x-queue-version",
-    "x-single-active-consumer", "x-queue-type", "x-queue-master-locator", "x-queue-leader-locator",
-    "x-message-group-by", "x-message-group-mode", "x-message-group-concurrency", "x-message-group-max-length",
-    "x-delayed-delivery", "x-deduplication-window", "x-deduplication-max-ids", "x-consensus-engine",
-    "x-queue-sync",
-    "x-delivery-rate", "x-delivery-rate-period", NULL};
+    "x-single-active-consumer", "x-queue-type", "x-queue-master-locator", "x-queue-leader-locator", NULL};
 // clang-format on
 static const char *const consumer_arguments[] = {"x-priority", NULL};
 

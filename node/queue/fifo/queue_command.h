@@ -229,9 +229,12 @@ bool queue_settings_have_newer_feature(const struct queue_settings *s);  // The 
 void queue_settings_write(struct buf *to, const struct queue_settings *s);
 // If there are rules, they are put into `rules`, to which `out` then points.
 MUST_USE enum rc queue_settings_read(struct reader *r, struct queue_settings *out, struct queue_rules *rules);
-// Whether `next` replaces the current settings. Below CLUSTER_LEVEL_FIFTH settings are logged without their rules, so
-// the same version may come once more with them.
-bool queue_settings_replace(const struct queue_settings *next, uint64_t current_version, bool current_has_rules);
+// The settings without the rules and options that a cluster level does not allow. The rest are put into `rules`.
+struct queue_settings queue_settings_at_level(const struct queue_settings *s, uint32_t level, struct queue_rules *rules);
+// Whether `next` replaces the current settings. The same version comes once more when the cluster's level allows
+// rules or options that were left out.
+bool queue_settings_replace(const struct queue_settings *next, uint64_t current_version,
+                            const struct queue_rules *current_rules);
 // Copies the settings with their rules and the bytes of their spans; queue_settings_release frees those.
 void queue_settings_copy(struct queue_settings *to, const struct queue_settings *from);
 void queue_settings_release(struct queue_settings *s);

@@ -3,7 +3,9 @@
 //
 // Only the fields that the state machine or its leader uses are stored. Placement and stream settings are
 // not.
+#include "node/base/feature.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/queue/fifo/queue_command.h"
 #include <stdlib.h>
 
@@ -18,6 +20,69 @@ enum {
     HAS_DEDUPLICATION = 128,  // Its window and its limit follow the flags.
 };
 enum { HAS_RULES = 128 };  // In the byte of the overflow, with FEATURE_QUEUE_RULES. The rules come last.
+// In the same byte. Behind the rules, each option that is set has its u8 id and an i64. The id 0 ends them.
+enum { HAS_OPTIONS = 64 };
+
+static const struct option {
+    uint8_t id;
+    enum feature feature;
+    size_t offset;
+} options[] = {
+#define OPTION(id, field, feature) {id, FEATURE_##feature, offsetof(struct queue_rules, field)},
+#include "node/queue/options.def"
+#undef OPTION
+    {0},
+};
+
+// Two rows with the same id do not compile.
+enum {
+    OPTIONS_END,
+#define OPTION(id, field, feature) OPTION_WITH_ID_##id,
+#include "node/queue/options.def"
+#undef OPTION
+};
+
+static int64_t option_get(const struct queue_rules *rules, const struct option *o)
+{
+    int64_t value;
+    memcpy(&value, (const char *)rules + o->offset, sizeof(value));
+    return value;
+}
+
+static void option_set(struct queue_rules *rules, const struct option *o, int64_t value)
+{
+    memcpy((char *)rules + o->offset, &value, sizeof(value));
+}
+
+// The cluster level that these rules need, or 0 for NULL.
+static uint32_t level_of(const struct queue_rules *rules)
+{
+    if (!rules) {
+        return 0;
+    }
+    uint32_t level = feature_level(FEATURE_QUEUE_RULES);
+    for (const struct option *o = options; o->id != OPTIONS_END; o++) {
+        if (option_get(rules, o) != 0) {
+            level = max_u32(level, feature_level(o->feature));
+        }
+    }
+    return level;
+}
+
+struct queue_settings queue_settings_at_level(const struct queue_settings *s, uint32_t level,
+                                              struct queue_rules *rules)
+{
+    *rules = *queue_rules_of(s);
+    for (const struct option *o = options; o->id != OPTIONS_END; o++) {
+        if (!feature_is_enabled(o->feature, level)) {
+            option_set(rules, o, 0);
+        }
+    }
+    struct queue_settings allowed = *s;
+    allowed.rules =
+        feature_is_enabled(FEATURE_QUEUE_RULES, level) && queue_rules_are_set(rules) ? rules : NULL;
+    return allowed;
+}
 
 bool queue_settings_have_newer_feature(const struct queue_settings *s)
 {
@@ -70,8 +135,35 @@ static enum rc read_rules(struct reader *r, struct queue_rules *out)
     return is_known ? RC_OK : RC_MALFORMED;
 }
 
+static void write_options(struct buf *to, const struct queue_rules *rules)
+{
+    for (const struct option *o = options; o->id != OPTIONS_END; o++) {
+        if (option_get(rules, o) != 0) {
+            buf_u8(to, o->id);
+            buf_u64(to, (uint64_t)option_get(rules, o));
+        }
+    }
+    buf_u8(to, OPTIONS_END);
+}
+
+static enum rc read_options(struct reader *r, struct queue_rules *rules)
+{
+    for (uint8_t id; (id = reader_u8(r)) != OPTIONS_END;) {
+        const struct option *o = options;
+        while (o->id != id && o->id != OPTIONS_END) {
+            o++;
+        }
+        if (o->id != id) {
+            return RC_MALFORMED;
+        }
+        option_set(rules, o, (int64_t)reader_u64(r));
+    }
+    return RC_OK;
+}
+
 void queue_settings_write(struct buf *to, const struct queue_settings *s)
 {
+    const bool has_options = level_of(s->rules) > feature_level(FEATURE_QUEUE_RULES);
     buf_u64(to, s->metadata_version);
     buf_u64(to, (uint64_t)s->max_length);
     buf_u64(to, (uint64_t)s->max_length_bytes);
@@ -84,7 +176,7 @@ void queue_settings_write(struct buf *to, const struct queue_settings *s)
     buf_u64(to, duration_of(s->retry_max_ms));
     buf_str32(to, s->dead_letter_exchange);
     buf_str32(to, s->dead_letter_key);
-    buf_u8(to, (uint8_t)(s->overflow | (s->rules ? HAS_RULES : 0)));
+    buf_u8(to, (uint8_t)(s->overflow | (s->rules ? HAS_RULES : 0) | (has_options ? HAS_OPTIONS : 0)));
     buf_u8(to, s->dead_lettering);
     buf_u8(to, s->retry);
     buf_u8(to, s->max_priority);
@@ -101,6 +193,9 @@ void queue_settings_write(struct buf *to, const struct queue_settings *s)
     }
     if (s->rules) {
         write_rules(to, s->rules);
+    }
+    if (has_options) {
+        write_options(to, s->rules);
     }
 }
 
@@ -119,7 +214,7 @@ enum rc queue_settings_read(struct reader *r, struct queue_settings *out, struct
     out->dead_letter_exchange = reader_str32(r);
     out->dead_letter_key = reader_str32(r);
     const uint8_t overflow = reader_u8(r);
-    out->overflow = overflow & (HAS_RULES - 1);
+    out->overflow = overflow & (overflow & HAS_RULES ? HAS_OPTIONS - 1 : UINT8_MAX);
     out->dead_lettering = reader_u8(r);
     const uint8_t retry = reader_u8(r);
     out->retry = retry & QUEUE_RETRY_ALL;
@@ -140,6 +235,7 @@ enum rc queue_settings_read(struct reader *r, struct queue_settings *out, struct
     }
     if (overflow & HAS_RULES) {
         TRY(read_rules(r, rules));
+        TRY(overflow & HAS_OPTIONS ? read_options(r, rules) : RC_OK);
         out->rules = rules;
     }
     const bool is_known = max_ids <= QUEUE_DEDUPLICATION_IDS_MAX &&
@@ -149,10 +245,10 @@ enum rc queue_settings_read(struct reader *r, struct queue_settings *out, struct
 }
 
 bool queue_settings_replace(const struct queue_settings *next, uint64_t current_version,
-                            bool current_has_rules)
+                            const struct queue_rules *current_rules)
 {
     if (next->metadata_version == current_version) {
-        return next->rules && !current_has_rules;
+        return level_of(next->rules) > level_of(current_rules);
     }
     return next->metadata_version > current_version;
 }

@@ -276,7 +276,7 @@ static void apply_session_command(struct queue_fsm *f, uint64_t index, const str
 
 static void apply_configure(struct queue_fsm *f, uint64_t index, const struct queue_settings *s)
 {
-    if (!queue_settings_replace(s, f->settings.metadata_version, f->settings.rules != NULL)) {
+    if (!queue_settings_replace(s, f->settings.metadata_version, f->settings.rules)) {
         return;  // An older one never overrides.
     }
     const bool is_same_rule = s->is_single_active == f->settings.is_single_active;

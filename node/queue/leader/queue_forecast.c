@@ -61,7 +61,8 @@ bool queue_forecast_is_possible(struct queue_replica *r)
     const struct queue_settings *s = &f->settings;
     const struct queue_serving *serving = r->leading->serving;
     const bool takes_everything = s->max_length < 0 && s->max_length_bytes < 0 && !s->has_message_ttl &&
-                                  s->deduplication_window_ms == 0 && !s->rules && !f->may_expire &&
+                                  s->deduplication_window_ms == 0 &&
+                                  !queue_rules_restrict(queue_rules_of(s)) && !f->may_expire &&
                                   !queue_fsm_has_pace(f);
     const bool has_proposed_all =
         !r->wanted && !group_is_full(r->handle) &&

@@ -170,10 +170,9 @@ static void configure(struct queue_replica *r)
     if (!can_configure(r)) {
         return;  // If it waits for the cluster's level, queue_service_nodes_changed brings us back.
     }
-    struct queue_settings settings = *r->wanted;
-    if (!feature_is_enabled(FEATURE_QUEUE_RULES, queue_service_level(r->service))) {
-        settings.rules = NULL;  // They come from arguments that an older version has accepted and ignored.
-    }
+    // What is left out comes from arguments that an older version has accepted and ignored.
+    struct queue_rules rules;
+    const struct queue_settings settings = queue_settings_at_level(r->wanted, queue_service_level(r->service), &rules);
     const bool is_new_kind = queue_settings_need_full_form(&settings);
     struct buf body = {0};
     (is_new_kind ? queue_settings_write : queue_command_configure)(&body, &settings);

@@ -68,7 +68,7 @@ uint64_t queue_pace_turn(struct queue_replica *r, uint64_t now)
 void queue_pace_info(const struct queue_replica *r, struct queue_info *info)
 {
     const struct queue_fsm *f = queue_replica_state(r);
-    if (queue_fsm_has_pace(f) || f->settings.rules) {
+    if (queue_fsm_has_pace(f) || queue_rules_restrict(queue_rules_of(&f->settings))) {
         const int64_t wall_ms = host_time_ms(r->service->config.host);
         const int64_t now_ms =
             r->leading ? queue_clock_now(r) : wall_ms + queue_fsm_extra(f)->clock_offset_ms;

@@ -131,13 +131,17 @@ static void drop_wanted(struct queue_replica *r)
 
 static bool replaces_state(const struct queue_replica *r, const struct queue_settings *settings)
 {
-    return queue_settings_replace(settings, state_version(r), queue_replica_state(r)->settings.rules != NULL);
+    return queue_settings_replace(settings, state_version(r), queue_replica_state(r)->settings.rules);
 }
 
 bool queue_replica_wants_settings(struct queue_replica *r)
 {
-    return r->wanted &&
-           (r->wanted->metadata_version > state_version(r) || feature_is_enabled(FEATURE_QUEUE_RULES, queue_service_level(r->service)));
+    if (!r->wanted) {
+        return false;
+    }
+    struct queue_rules rules;
+    const struct queue_settings allowed = queue_settings_at_level(r->wanted, queue_service_level(r->service), &rules);
+    return replaces_state(r, &allowed);
 }
 
 // After anything that may have changed the state's settings.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // From arguments, a policy and an operator policy to a queue's settings. The two policies are merged first;
 // the result then meets the argument. policy_keys.c has the rule for each key.
+#include "node/base/minmax.h"
 #include "node/queue/policy/policy_keys.h"
 #include "node/queue/policy/policy_rate.h"
 #include "node/queue/queue_engine.h"
@@ -53,10 +54,9 @@ void policy_merge(struct span definition, struct span operator_definition, struc
     }
 }
 
-bool policy_value(const struct policy_sources *sources, const char *key, struct table_value *out)
+static bool value_of(const struct policy_sources *sources, const struct policy_key *k,
+                     struct table_value *out)
 {
-    const struct policy_key *k = policy_key_find(span_str(key));
-    assert(k);
     const unsigned type = 1u << sources->type;
     struct table_value argument, policy;
     const bool has_policy = merged_value(k, sources->definition, sources->operator_definition, &policy);
@@ -71,7 +71,60 @@ bool policy_value(const struct policy_sources *sources, const char *key, struct 
     return true;
 }
 
-// ---- settings ----
+bool policy_value(const struct policy_sources *sources, const char *key, struct table_value *out)
+{
+    const struct policy_key *k = policy_key_find(span_str(key));
+    assert(k);
+    return value_of(sources, k, out);
+}
+
+// ---- keys that name their field ----
+
+// An older release may have stored the argument unchecked, so a wrong value counts as not set.
+static bool number_of(const struct policy_key *k, const struct table_value *v, int64_t *out)
+{
+    switch (k->kind) {
+    case KEY_FLAG:
+        *out = v->type == TABLE_BOOL && v->b;
+        return v->type == TABLE_BOOL;
+    case KEY_CHOICE:
+        *out = policy_choice(k->choices, v);
+        return *out >= 0;
+    case KEY_AGE:
+        *out = policy_age_ms(v);
+        return *out > 0;
+    default:
+        assert(k->kind == KEY_INTEGER);
+        return table_value_integer(v, out) && *out >= k->min && *out <= k->max;
+    }
+}
+
+static void store(void *field, size_t bytes, int64_t n)
+{
+    if (bytes == sizeof(uint8_t)) {
+        *(uint8_t *)field = (uint8_t)min_u64((uint64_t)n, UINT8_MAX);
+    } else if (bytes == sizeof(uint32_t)) {
+        *(uint32_t *)field = (uint32_t)min_u64((uint64_t)n, UINT32_MAX);
+    } else {
+        assert(bytes == sizeof(int64_t));
+        *(int64_t *)field = n;
+    }
+}
+
+// `to` is a struct queue_rules for options, and otherwise a struct queue_settings.
+static void resolve_fields(const struct policy_sources *sources, bool are_options, void *to)
+{
+    for (const struct policy_key *k = policy_keys; k->argument; k++) {
+        struct table_value v;
+        int64_t n;
+        if (k->field.bytes > 0 && k->field.is_option == are_options && value_of(sources, k, &v) &&
+            number_of(k, &v, &n)) {
+            store((char *)to + k->field.offset, k->field.bytes, n);
+        }
+    }
+}
+
+// ---- the other keys ----
 
 // Leaves `out` as it is if the key is not set.
 static bool integer_of(const struct policy_sources *s, const char *key, int64_t *out)
@@ -106,9 +159,6 @@ static int choice_of(const struct policy_sources *s, const char *key)
 
 static void resolve_limits(const struct policy_sources *s, struct queue_settings *out)
 {
-    integer_of(s, "max-length", &out->max_length);
-    integer_of(s, "max-length-bytes", &out->max_length_bytes);
-    integer_of(s, "delivery-limit", &out->delivery_limit);
     const int overflow = choice_of(s, "overflow");
     if (overflow == QUEUE_OVERFLOW_REJECT_PUBLISH || (overflow > 0 && out->is_classic)) {
         out->overflow = (uint8_t)overflow;
@@ -124,9 +174,8 @@ static void resolve_limits(const struct policy_sources *s, struct queue_settings
 
 static void resolve_times(const struct policy_sources *s, struct queue_settings *out)
 {
-    integer_of(s, "expires", &out->expires_ms);
     int64_t max_ids = 0;
-    if (integer_of(s, "deduplication-window", &out->deduplication_window_ms)) {
+    if (out->deduplication_window_ms > 0) {
         integer_of(s, "deduplication-max-ids", &max_ids);
     }
     out->deduplication_max_ids = (uint32_t)max_ids & 0xfffffff;
@@ -161,7 +210,6 @@ static void resolve_placement(const struct policy_sources *s, struct queue_setti
     }
     const char *size_argument = queue_type_traits(s->type)->size_argument;
     out->initial_size = size_argument ? byte_of(s, size_argument + strlen("x-")) : 0;
-    out->target_size = byte_of(s, "target-group-size");
 }
 
 static void resolve_keys(const struct policy_sources *sources, struct queue_settings *out)
@@ -182,14 +230,9 @@ static void resolve_keys(const struct policy_sources *sources, struct queue_sett
     }
     out->is_single_active =
         policy_value(sources, "single-active-consumer", &v) && v.type == TABLE_BOOL && v.b;
-    out->max_age_ms = policy_value(sources, "max-age", &v) ? policy_age_ms(&v) : 0;
-    out->filter_bytes = byte_of(sources, "stream-filter-size-bytes");
     const int sync = choice_of(sources, "stream-sync");
     out->stream_sync = (sync > 0 ? (unsigned)sync : 0) & 3;
     out->syncs_at_interval = choice_of(sources, POLICY_SYNC) == 1;
-    int64_t segment_bytes = 0;
-    integer_of(sources, "stream-max-segment-size-bytes", &segment_bytes);
-    out->segment_bytes = (uint32_t)segment_bytes;
 }
 
 void policy_resolve(const struct policy_sources *sources, struct queue_settings *out)
@@ -202,6 +245,7 @@ void policy_resolve(const struct policy_sources *sources, struct queue_settings 
     if (traits->adjust_settings) {
         traits->adjust_settings(out);
     }
+    resolve_fields(sources, false, out);
     resolve_keys(sources, out);
 }
 
@@ -211,6 +255,7 @@ void policy_resolve_rules(const struct policy_sources *sources, struct queue_rul
     if (queue_type_traits(sources->type)->has_driver) {
         return;
     }
+    resolve_fields(sources, true, out);
     policy_rate_resolve(sources, out);
     policy_resolve_groups(sources, out);
 }

@@ -19,99 +19,118 @@ static const char *const group_modes[] = {"ordered", "fair", NULL};
 static const char *const modes[] = {"default", "lazy", NULL};
 
 // clang-format off
+#define SETTING(name) {offsetof(struct queue_settings, name), sizeof((struct queue_settings){0}.name), false}
+#define OPTION(name) {offsetof(struct queue_rules, name), sizeof(int64_t), true}
+
 const struct policy_key policy_keys[] = {
-    {"x-expires", "queue expiry", 1, TEN_YEARS_MS, .excludes_others = true,
+    {"x-expires", "queue expiry", 1, TEN_YEARS_MS, .types = CLASSIC | QUORUM, .field = SETTING(expires_ms),
+     .excludes_others = true, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER,
+     .feature = FEATURE_EXPIRY},
+    {"x-message-ttl", "message TTL", 0, TEN_YEARS_MS, .types = CLASSIC | QUORUM, .excludes_others = true,
      .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER, .feature = FEATURE_EXPIRY},
-    {"x-message-ttl", "message TTL", 0, TEN_YEARS_MS, .excludes_others = true,
-     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER, .feature = FEATURE_EXPIRY},
-    {"x-dead-letter-exchange", "dead letter exchange name", .kind = KEY_NAME,
+    {"x-dead-letter-exchange", "dead letter exchange name", .types = CLASSIC | QUORUM, .kind = KEY_NAME,
      .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_DEAD_LETTERING},
-    {"x-dead-letter-routing-key", "dead letter routing key", .kind = KEY_NAME,
+    {"x-dead-letter-routing-key", "dead letter routing key", .types = CLASSIC | QUORUM, .kind = KEY_NAME,
      .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_DEAD_LETTERING},
-    {"x-dead-letter-strategy", "dead letter strategy", .kind = KEY_CHOICE, .choices = strategies,
-     .wrong_choice = "invalid_dlx_strategy", .excludes_others = true,
+    {"x-dead-letter-strategy", "dead letter strategy", .types = QUORUM, .kind = KEY_CHOICE,
+     .choices = strategies, .wrong_choice = "invalid_dlx_strategy", .excludes_others = true,
      .with_policy = RULE_FIRST, .feature = FEATURE_DEAD_LETTERING},
-    {"x-max-length", "maximum length", 0, INT64_MAX, .excludes_others = true,
-     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
-    {"x-max-length-bytes", "maximum length in bytes", 0, INT64_MAX,
-     .with_policy = RULE_SMALLER, .policy_wins = STREAM, .with_operator_policy = RULE_SMALLER},
-    {"x-max-in-memory-length", "maximum number of messages in memory", 0, INT64_MAX,
+    {"x-max-length", "maximum length", 0, INT64_MAX, .types = CLASSIC | QUORUM, .field = SETTING(max_length),
      .excludes_others = true, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
-    {"x-max-in-memory-bytes", "maximum memory in bytes", 0, INT64_MAX,
+    {"x-max-length-bytes", "maximum length in bytes", 0, INT64_MAX, .types = CLASSIC | QUORUM | STREAM,
+     .field = SETTING(max_length_bytes), .with_policy = RULE_SMALLER, .policy_wins = STREAM,
+     .with_operator_policy = RULE_SMALLER},
+    {"x-max-in-memory-length", "maximum number of messages in memory", 0, INT64_MAX, .types = QUORUM,
      .excludes_others = true, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
-    {"x-max-priority", NULL, 0, UINT8_MAX, .kind = KEY_INTEGER},
-    {"x-overflow", "overflow value", .kind = KEY_CHOICE, .choices = overflows,
-     .wrong_choice = "invalid_overflow", .excludes_others = true,
-     .with_policy = RULE_FIRST, .policy_wins = QUORUM, .with_operator_policy = RULE_SECOND},
-    {"x-queue-mode", "queue-mode value", .kind = KEY_CHOICE, .choices = modes, .is_unchecked_argument = true, .excludes_others = true, .with_policy = RULE_FIRST},
-    {"x-queue-version", "queue-version value", 1, 2, .with_policy = RULE_FIRST,
+    {"x-max-in-memory-bytes", "maximum memory in bytes", 0, INT64_MAX, .types = QUORUM,
+     .excludes_others = true, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
+    {"x-max-priority", NULL, 0, UINT8_MAX, .types = CLASSIC, .kind = KEY_INTEGER},
+    {"x-overflow", "overflow value", .types = CLASSIC | QUORUM, .kind = KEY_CHOICE, .choices = overflows,
+     .wrong_choice = "invalid_overflow", .excludes_others = true, .with_policy = RULE_FIRST,
+     .policy_wins = QUORUM, .with_operator_policy = RULE_SECOND},
+    {"x-queue-mode", "queue-mode value", .types = CLASSIC, .kind = KEY_CHOICE, .choices = modes,
+     .is_unchecked_argument = true, .excludes_others = true, .with_policy = RULE_FIRST},
+    {"x-queue-version", "queue-version value", 1, 2, .types = CLASSIC, .with_policy = RULE_FIRST,
      .with_operator_policy = RULE_SECOND},
-    {"x-single-active-consumer", .kind = KEY_FLAG},
-    {"x-consumer-timeout", "consumer timeout", 0, INT64_MAX, .with_policy = RULE_SMALLER,
+    {"x-single-active-consumer", .types = CLASSIC | QUORUM, .kind = KEY_FLAG},
+    {"x-consumer-timeout", "consumer timeout", 0, INT64_MAX, .types = QUORUM, .with_policy = RULE_SMALLER,
      .policy_types = CLASSIC, .feature = FEATURE_CONSUMER_TIMEOUTS},
-    {"x-consumer-disconnected-timeout", "consumer disconnected timeout", 0, INT64_MAX,
+    {"x-consumer-disconnected-timeout", "consumer disconnected timeout", 0, INT64_MAX, .types = QUORUM,
      .with_policy = RULE_SMALLER, .feature = FEATURE_CONSUMER_TIMEOUTS},
-    {"x-quorum-initial-group-size", NULL, 1, INT64_MAX, .kind = KEY_INTEGER},
-    {"x-max-age", "max age", .kind = KEY_AGE, .excludes_others = true,
-     .with_policy = RULE_SECOND},
-    {"x-stream-max-segment-size-bytes", "segment size", 0, 3000000000,
+    {"x-quorum-initial-group-size", NULL, 1, INT64_MAX, .types = QUORUM, .kind = KEY_INTEGER},
+    {"x-max-age", "max age", .types = STREAM, .field = SETTING(max_age_ms), .kind = KEY_AGE,
+     .excludes_others = true, .with_policy = RULE_SECOND},
+    {"x-stream-max-segment-size-bytes", "segment size", 0, 3000000000, .types = STREAM,
+     .field = SETTING(segment_bytes),
      .out_of_range = "Exceeded max value for x-stream-max-segment-size-bytes", .excludes_others = true,
      .with_policy = RULE_SECOND},
-    {"x-stream-filter-size-bytes", "filter size. Valid range is 16-255", 16, UINT8_MAX,
-     .out_of_range = "Invalid value for x-stream-filter-size-bytes", .with_policy = RULE_SECOND},
+    {"x-stream-filter-size-bytes", "filter size. Valid range is 16-255", 16, UINT8_MAX, .types = STREAM,
+     .field = SETTING(filter_bytes), .out_of_range = "Invalid value for x-stream-filter-size-bytes",
+     .with_policy = RULE_SECOND},
     // Warren's own: when a stream's data is synced to disk.
-    {"x-stream-sync", "stream-sync value. Must be one of: none, interval, commit", .kind = KEY_CHOICE,
-     .choices = syncs, .wrong_choice = "expected none, interval or commit",
+    {"x-stream-sync", "stream-sync value. Must be one of: none, interval, commit", .types = STREAM,
+     .kind = KEY_CHOICE, .choices = syncs, .wrong_choice = "expected none, interval or commit",
      .excludes_others = true, .with_policy = RULE_SECOND},
-    {"x-initial-cluster-size", "cluster size", 1, INT64_MAX, .excludes_others = true,
+    {"x-initial-cluster-size", "cluster size", 1, INT64_MAX, .types = STREAM, .excludes_others = true,
      .with_policy = RULE_SECOND},
-    {"x-queue-leader-locator", "queue leader locator value", .kind = KEY_CHOICE, .choices = locators,
-     .wrong_choice = "invalid_queue_locator_arg",
+    {"x-queue-leader-locator", "queue leader locator value", .types = CLASSIC | QUORUM | STREAM,
+     .kind = KEY_CHOICE, .choices = locators, .wrong_choice = "invalid_queue_locator_arg",
      .with_policy = RULE_SECOND},
-    {"x-queue-master-locator", .kind = KEY_CHOICE, .choices = locators, .is_unchecked_argument = true},
-    {"x-delivery-limit", "delivery limit", INT64_MIN, INT64_MAX,
-     .excludes_others = true, .with_policy = RULE_STRICTER, .with_operator_policy = RULE_STRICTER},
+    {"x-queue-master-locator", .types = CLASSIC, .kind = KEY_CHOICE, .choices = locators,
+     .is_unchecked_argument = true},
+    {"x-delivery-limit", "delivery limit", INT64_MIN, INT64_MAX, .types = QUORUM,
+     .field = SETTING(delivery_limit), .excludes_others = true, .with_policy = RULE_STRICTER,
+     .with_operator_policy = RULE_STRICTER},
     {"x-delayed-retry-type", "delayed retry type. Must be one of: all, failed, returned, disabled",
-     .kind = KEY_CHOICE, .choices = retry_types, .is_unchecked_argument = true,
+     .types = QUORUM, .kind = KEY_CHOICE, .choices = retry_types, .is_unchecked_argument = true,
      .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND, .feature = FEATURE_DELAYS},
     {"x-delayed-retry-min", "delayed retry minimum delay. Must be a positive integer", 1, INT64_MAX,
-     .is_unchecked_argument = true, .with_policy = RULE_SMALLER,
+     .types = QUORUM, .is_unchecked_argument = true, .with_policy = RULE_SMALLER,
      .with_operator_policy = RULE_LARGER, .feature = FEATURE_DELAYS},
     {"x-delayed-retry-max", "delayed retry maximum delay. Must be a positive integer", 1, INT64_MAX,
-     .is_unchecked_argument = true, .with_policy = RULE_SMALLER,
+     .types = QUORUM, .is_unchecked_argument = true, .with_policy = RULE_SMALLER,
      .with_operator_policy = RULE_SMALLER, .feature = FEATURE_DELAYS},
     // Warren's own: delayed messages and deduplication.
-    {"x-delayed-delivery", .kind = KEY_FLAG, .feature = FEATURE_DELAYS},
-    {"x-deduplication-window", "deduplication window", 1, TEN_YEARS_MS,
-     .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_DEDUPLICATION},
-    {"x-deduplication-max-ids", "maximum number of message ids", 1, QUEUE_DEDUPLICATION_IDS_MAX, .excludes_others = true, .with_policy = RULE_SMALLER,
+    {"x-delayed-delivery", .types = CLASSIC | QUORUM, .kind = KEY_FLAG, .feature = FEATURE_DELAYS},
+    {"x-deduplication-window", "deduplication window", 1, TEN_YEARS_MS, .types = CLASSIC | QUORUM,
+     .field = SETTING(deduplication_window_ms), .excludes_others = true, .with_policy = RULE_FIRST,
+     .feature = FEATURE_DEDUPLICATION},
+    {"x-deduplication-max-ids", "maximum number of message ids", 1, QUEUE_DEDUPLICATION_IDS_MAX,
+     .types = CLASSIC | QUORUM, .excludes_others = true, .with_policy = RULE_SMALLER,
      .with_operator_policy = RULE_SMALLER, .feature = FEATURE_DEDUPLICATION},
     // Warren's own: message groups. policy_groups.c checks how they depend on one another.
     {"x-message-group-by", "message group key. Must be one of: header:NAME, routing-key, group-id",
-     .kind = KEY_GROUP_BY, .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_MESSAGE_GROUPS},
-    {"x-message-group-mode", "message group mode. Must be one of: ordered, fair", .kind = KEY_CHOICE,
-     .choices = group_modes, .wrong_choice = "expected ordered or fair", .excludes_others = true,
-     .with_policy = RULE_FIRST, .feature = FEATURE_MESSAGE_GROUPS},
+     .types = CLASSIC | QUORUM, .kind = KEY_GROUP_BY, .excludes_others = true, .with_policy = RULE_FIRST,
+     .feature = FEATURE_MESSAGE_GROUPS},
+    {"x-message-group-mode", "message group mode. Must be one of: ordered, fair", .types = CLASSIC | QUORUM,
+     .kind = KEY_CHOICE, .choices = group_modes, .wrong_choice = "expected ordered or fair",
+     .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_MESSAGE_GROUPS},
     {"x-message-group-concurrency", "message group concurrency. Must be a positive integer", 1, UINT32_MAX,
-     .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_MESSAGE_GROUPS},
+     .types = CLASSIC | QUORUM, .excludes_others = true, .with_policy = RULE_FIRST,
+     .feature = FEATURE_MESSAGE_GROUPS},
     {"x-message-group-max-length", "message group length. Must be a positive integer", 1, UINT32_MAX,
-     .excludes_others = true, .with_policy = RULE_FIRST, .feature = FEATURE_MESSAGE_GROUPS},
+     .types = CLASSIC | QUORUM, .excludes_others = true, .with_policy = RULE_FIRST,
+     .feature = FEATURE_MESSAGE_GROUPS},
     // Warren's own. policy_engine.c checks the argument, and whether the engine fits the type.
-    {"x-consensus-engine", "engine. Must be one of: solo, raft, follow", .kind = KEY_ENGINE, .with_policy = RULE_FIRST, .with_operator_policy = RULE_SECOND,
+    {"x-consensus-engine", "engine. Must be one of: solo, raft, follow", .types = CLASSIC | QUORUM | STREAM,
+     .kind = KEY_ENGINE, .with_policy = RULE_FIRST, .with_operator_policy = RULE_SECOND,
      .feature = FEATURE_ENGINE_CHOICE},
     // Warren's own: whether a classic queue on solo waits for its syncs. policy_sync.c checks where it is set.
-    {"x-queue-sync", "queue-sync value. Must be one of: commit, interval", .kind = KEY_CHOICE,
-     .choices = queue_syncs, .wrong_choice = "expected commit or interval", .excludes_others = true,
-     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND,
+    {"x-queue-sync", "queue-sync value. Must be one of: commit, interval", .types = CLASSIC,
+     .kind = KEY_CHOICE, .choices = queue_syncs, .wrong_choice = "expected commit or interval",
+     .excludes_others = true, .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND,
      .feature = FEATURE_QUEUE_SYNC},
     // Warren's own: the delivery rate. policy_rate.c resolves the two as a pair.
-    {"x-delivery-rate", "delivery rate. Must be an integer from 1 to 1000000", 1, QUEUE_RATE_MAX, .excludes_others = true,
-     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SLOWER, .feature = FEATURE_DELIVERY_RATE},
+    {"x-delivery-rate", "delivery rate. Must be an integer from 1 to 1000000", 1, QUEUE_RATE_MAX,
+     .types = CLASSIC | QUORUM, .excludes_others = true, .with_policy = RULE_SECOND,
+     .with_operator_policy = RULE_SLOWER, .feature = FEATURE_DELIVERY_RATE},
     {"x-delivery-rate-period", "delivery rate period. Must be from 1 to 86400000 milliseconds", 1, QUEUE_RATE_PERIOD_MAX_MS,
-     .excludes_others = true, .with_policy = RULE_SECOND, .with_operator_policy = RULE_SLOWER, .feature = FEATURE_DELIVERY_RATE},
+     .types = CLASSIC | QUORUM, .excludes_others = true, .with_policy = RULE_SECOND,
+     .with_operator_policy = RULE_SLOWER, .feature = FEATURE_DELIVERY_RATE},
     // The rest are no arguments of any queue type.
-    {"x-target-group-size", "qq target count value", 1, INT64_MAX, .policy_types = CLASSIC,
-     .excludes_others = true, .fits_with_raft = true, .is_policy_only = true, .with_operator_policy = RULE_LARGER},
+    {"x-target-group-size", "qq target count value", 1, INT64_MAX, .field = SETTING(target_size),
+     .policy_types = CLASSIC, .excludes_others = true, .fits_with_raft = true, .is_policy_only = true,
+     .with_operator_policy = RULE_LARGER},
     {"x-alternate-exchange", "alternate exchange name", .kind = KEY_NAME, .is_policy_only = true},
     {"x-" POLICY_UPSTREAM, "federation upstream name", .kind = KEY_NAME, .is_policy_only = true,
      .feature = FEATURE_FEDERATION_POLICIES},
@@ -123,15 +142,36 @@ const struct policy_key policy_keys[] = {
 };
 // clang-format on
 
-bool policy_key_belongs_to(const struct policy_key *k, enum queue_type type)
+static bool is_listed(const struct policy_key *k, const struct queue_traits *traits)
 {
-    const struct queue_traits *traits = queue_type_traits(type);
     for (const char *const *name = traits->arguments; *name; name++) {
         if (strcmp(*name, k->argument) == 0) {
             return true;
         }
     }
-    return k->fits_with_raft && traits->default_engine == QUEUE_ENGINE_RAFT;
+    return false;
+}
+
+bool policy_key_belongs_to(const struct policy_key *k, enum queue_type type)
+{
+    const struct queue_traits *traits = queue_type_traits(type);
+    return (k->types >> type & 1) || is_listed(k, traits) ||
+           (k->fits_with_raft && traits->default_engine == QUEUE_ENGINE_RAFT);
+}
+
+void policy_compared_arguments(enum queue_type type, const char *out[POLICY_KEYS_MAX])
+{
+    static_assert(sizeof(policy_keys) / sizeof(policy_keys[0]) < POLICY_KEYS_MAX, "with x-queue-type");
+    const struct queue_traits *traits = queue_type_traits(type);
+    for (const char *const *name = traits->arguments; *name; name++) {
+        *out++ = *name;
+    }
+    for (const struct policy_key *k = policy_keys; k->argument; k++) {
+        if ((k->types >> type & 1) && !k->is_policy_only && !is_listed(k, traits)) {
+            *out++ = k->argument;
+        }
+    }
+    *out = NULL;
 }
 
 const struct policy_key *policy_key_find(struct span key)

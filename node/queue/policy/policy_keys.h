@@ -28,6 +28,14 @@ enum key_rule {
 // Sets of queue types.
 enum { CLASSIC = 1 << QUEUE_CLASSIC, QUORUM = 1 << QUEUE_QUORUM, STREAM = 1 << QUEUE_STREAM };
 
+// The number that a key resolves into: an integer, an age in milliseconds, 1 for true, or the position of a
+// choice. A key that depends on others has none, and policy.c has code for it.
+struct key_field {
+    uint16_t offset;
+    uint8_t bytes;   // 0: there is no field. A value that does not fit becomes the largest that does.
+    bool is_option;  // It is in struct queue_rules (options.def), and not in struct queue_settings.
+};
+
 struct policy_key {
     const char *argument;  // With "x-"; the policy key is the rest.
     const char *noun;      // What the value is, in the error for a wrong policy. NULL: it is no policy key.
@@ -38,13 +46,15 @@ struct policy_key {
     enum key_kind kind;
     enum key_rule with_policy;           // How the argument and a policy combine.
     enum key_rule with_operator_policy;  // How a policy and an operator policy combine.
-    uint8_t policy_types;                // Types that act on it although it does not belong to them.
-    uint8_t policy_wins;                 // The types where the policy wins, whatever `with_policy` says.
-    bool excludes_others;                // A policy with this key applies only to the types it belongs to.
-    bool fits_with_raft;                 // It excludes no type if the same policy chooses the engine raft.
-    bool is_policy_only;                 // There is no such argument.
-    bool is_unchecked_argument;          // As in RabbitMQ, any value is accepted as an argument.
-    uint8_t feature;                     // The enum feature that it needs.
+    struct key_field field;
+    uint8_t types;               // The types that it belongs to.
+    uint8_t policy_types;        // Types that act on it although it does not belong to them.
+    uint8_t policy_wins;         // The types where the policy wins, whatever `with_policy` says.
+    bool excludes_others;        // A policy with this key applies only to the types it belongs to.
+    bool fits_with_raft;         // It excludes no type if the same policy chooses the engine raft.
+    bool is_policy_only;         // There is no such argument.
+    bool is_unchecked_argument;  // As in RabbitMQ, any value is accepted as an argument.
+    uint8_t feature;             // The enum feature that it needs.
 };
 
 // In the order in which RabbitMQ checks arguments. The last row has no `argument`.
@@ -54,9 +64,12 @@ static inline const char *policy_key_name(const struct policy_key *k)
 {
     return k->argument + strlen("x-");
 }
-// A key belongs to the types that list it among their arguments. One that `fits_with_raft` belongs to those
-// that run on raft by default.
+// A key belongs to its `types`, and to a type that lists it among its own arguments. One that
+// `fits_with_raft` belongs to those that run on raft by default.
 bool policy_key_belongs_to(const struct policy_key *k, enum queue_type type);
+// The arguments by which a second declaration is compared with the first, in order. NULL ends them.
+enum { POLICY_KEYS_MAX = 128 };
+void policy_compared_arguments(enum queue_type type, const char *out[POLICY_KEYS_MAX]);
 const struct policy_key *policy_key_find(struct span key);
 // The key among these arguments, or in this definition, whose feature has the highest level. NULL if none
 // needs a feature.

@@ -3,11 +3,11 @@
 #include "node/queue/queue_type.h"
 #include "node/queue/stream/stream_session_arguments.h"
 
+// The order in which RabbitMQ compares its arguments. A new one needs only its row in policy_keys.c.
 // clang-format off
 static const char *const arguments[] = {
     "x-max-length-bytes", "x-queue-type", "x-max-age", "x-stream-max-segment-size-bytes",
-    "x-stream-filter-size-bytes", "x-initial-cluster-size", "x-queue-leader-locator", "x-stream-sync",
-    "x-consensus-engine", NULL};
+    "x-stream-filter-size-bytes", "x-initial-cluster-size", "x-queue-leader-locator", NULL};
 // clang-format on
 static const char *const consumer_arguments[] = {"x-stream-offset", "x-stream-filter",
                                                  "x-stream-match-unfiltered", NULL};

@@ -174,7 +174,8 @@ START_TEST(every_argument_of_a_type_has_a_key)
 {
     for (const char *const *name = queue_type_traits(_i)->arguments; *name; name++) {
         const struct policy_key *k = policy_key_find(span_str(*name + 2));
-        ck_assert_msg(k ? !k->is_policy_only : strcmp(*name, "x-queue-type") == 0, "%s", *name);
+        ck_assert_msg(k ? !k->is_policy_only && (k->types >> _i & 1) : strcmp(*name, "x-queue-type") == 0,
+                      "%s", *name);
     }
 }
 END_TEST
