@@ -7,7 +7,7 @@ enum { BOOTSTRAP_TIMEOUT_MS = 10000 };
 
 static void put_defaults(struct broker *b, const struct broker_founding *f, struct meta_command *c)
 {
-    vhost_record_put(b, c, f->vhost, "Default virtual host");
+    vhost_record_put(b, c, f->vhost, "Default virtual host", f->raises_level ? CLUSTER_LEVEL_OWN : 0);
     user_record_put(c, &(struct broker_user_info){
                            .name = f->user,
                            .password = password_hash(b->config.password_algorithm, span_str(f->password)),

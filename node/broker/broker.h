@@ -30,8 +30,11 @@ struct broker_config {
     struct host *host;
     const char *default_queue_type;  // "quorum", "classic", "stream"
     uint32_t quorum_initial_size;    // 3
-    bool permits_transient_queues;   // deprecated_features.permit.transient_nonexcl_queues
-    bool permits_master_locator;     // deprecated_features.permit.queue_master_locator
+    // compatibility_configure sets these four.
+    bool is_old_by_default;          // warren.compatibility = 3
+    uint32_t configured_behaviours;  // Bits of enum behaviour: those that a key of the node decides,
+    uint32_t permitted_behaviours;   // and those of them that it turns on.
+    bool denies_master_locator;      // deprecated_features.permit.queue_master_locator = false
     bool is_redeclare_relaxed;       // quorum_queue.property_equivalence.relaxed_checks_on_redeclaration
     bool is_leader_balanced;         // queue_leader_locator = balanced; else client-local.
     uint32_t copies_max;             // warren.replica_copies_max; 0: no limit.

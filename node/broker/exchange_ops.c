@@ -2,6 +2,7 @@
 // exchange.declare, exchange.delete, bind and unbind (data-plane §1.10): checks in RabbitMQ's order, one command each.
 #include "node/base/feature.h"
 #include "node/base/reply_code.h"
+#include "node/broker/compatibility_parts.h"
 #include "node/broker/exchange_type.h"
 #include "node/broker/replicas.h"
 #include "node/broker/record.h"
@@ -384,6 +385,10 @@ static bool check_binding(struct op *op, const struct exchange *source)
                   "only the broker publishes to exchange '%.*s', so it cannot be a destination",
                   SPAN_ARGS(op->destination));
         return false;
+    }
+    if (source->pub.type == EXCHANGE_TOPIC &&
+        compatibility_accepts(source->vhost, op->connection, BEHAVIOUR_MANY_WILDCARDS)) {
+        return true;
     }
     const enum queue_type type = op->to_queue ? vhost_queue(source->vhost, op->destination)->pub.type : 0;
     struct buf why = {0};

@@ -96,6 +96,7 @@ struct policies {
     struct policy_pass *running, *waiting;  // Changes that are being applied, and those that follow. Or NULL.
     struct list in_broker;                  // Of broker.policy_changes while a pass runs.
     uint64_t version;                   // Of the policy_version record; 0 without one.
+    bool has_new_defaults;              // The vhost's compatibility has changed, so the next pass is for all queues.
 };
 
 struct broker_vhost {
@@ -111,6 +112,8 @@ struct broker_vhost {
     struct map waiting[2];
     struct list idle_exchanges;         // Auto-delete exchanges that have lost their last binding.
     struct exchange *default_exchange;  // Not stored; there in every vhost.
+    struct buf behaviour_uses;          // struct behaviour_use (behaviour_uses.c).
+    uint32_t logged_behaviours;         // Bits of enum behaviour.
 };
 
 struct node {
@@ -139,6 +142,7 @@ struct broker {
     struct map vhosts, users, nodes, parameters;
     struct map vhost_quotas, user_quotas;  // By name (quotas.c).
     uint64_t quotas_version;
+    struct compatibility *compatibility;
     uint64_t level_hold_version;  // Of the parameter in level_hold.h; 0 if it is absent.
     struct map records;  // record.h
     struct map arguments;  // shared_bytes.h
@@ -242,7 +246,10 @@ void node_record_put(struct broker *b, struct meta_command *c, struct span name,
 // vhosts.c, users.c, permissions.c, parameters.c. The *_record_put functions are for the first command.
 void vhost_told(struct broker *b, struct span name, const struct meta_change *c);
 void vhost_free(struct broker_vhost *v);
-void vhost_record_put(struct broker *b, struct meta_command *c, const char *name, const char *description);
+void vhost_record_put(struct broker *b, struct meta_command *c, const char *name, const char *description,
+                      uint32_t level);  // The cluster's, once the command is applied.
+// Whether this is worker 0 of the node that leads the metadata store, with a complete projection.
+bool broker_leads_metadata(struct broker *b);
 void user_told(struct broker *b, struct span name, const struct meta_change *c);
 void users_deinit(struct broker *b);
 void user_record_put(struct meta_command *c, const struct broker_user_info *u);

@@ -18,6 +18,7 @@
 // has let in.
 #include "node/broker/membership.h"
 #include "node/base/mem.h"
+#include "node/broker/compatibility_parts.h"
 #include "node/broker/engine_change.h"
 #include "node/broker/repair.h"
 #include <stdarg.h>
@@ -312,6 +313,8 @@ uint64_t broker_turn(struct broker *b)
     next = lost < next ? lost : next;
     const uint64_t reaped = reaper_turn(b, now);
     next = reaped < next ? reaped : next;
+    const uint64_t defaults = compatibility_turn(b, now);
+    next = defaults < next ? defaults : next;
     next = engines < next ? engines : next;
     const struct list *due[] = {soon, later};
     for (size_t i = 0; i < 2; i++) {

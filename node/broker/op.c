@@ -4,6 +4,7 @@
 #include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/base/reply_code.h"
+#include "node/broker/compatibility.h"
 #include "node/broker/level_hold.h"
 #include <stdarg.h>
 #include <stdio.h>
@@ -235,6 +236,9 @@ bool op_allowed(struct op *op, enum broker_access access, const char *kind, stru
 
 bool op_allowed_to_look(struct op *op, const char *kind, struct span name)
 {
+    if (broker_vhost_behaves(op_vhost(op), BEHAVIOUR_FREE_PASSIVE_DECLARES)) {
+        return true;
+    }
     struct broker_vhost *v = op_vhost(op);
     bool is_allowed = v && op->user.len > 0 &&
                       (broker_allowed(op->broker, op_caller(op), v, ACCESS_WRITE, access_subject_of(kind), name) ||

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Every choice of a node follows one order: first the zone that holds the fewest of the group, then the node
-// with the fewest replicas, then the lowest id.
+// Every choice of a node follows one order: first a node that the policy names, then the zone that holds the
+// fewest of the group, then the node with the fewest replicas, then the lowest id.
 //
 // Moves cannot go on for ever. A move for the zones lowers the sum of the squares of the group's counts by
-// zone. A move for balance never raises that sum, and lowers the same sum of the nodes' replicas.
+// zone. A move for balance never raises that sum, and lowers the same sum of the nodes' replicas. Neither
+// leaves a named node.
 #include "node/broker/planner.h"
 #include <assert.h>
 #include <stddef.h>
@@ -22,6 +23,16 @@ struct planner_node *planner_find(const struct planner_cluster *c, uint32_t node
         }
     }
     return NULL;
+}
+
+bool planner_wishes(const struct planner_wish *wish, uint32_t node_id)
+{
+    for (uint32_t i = 0; i < wish->count; i++) {
+        if (wish->nodes[i] == node_id) {
+            return true;
+        }
+    }
+    return false;
 }
 
 static bool group_has(const struct group_nodes *g, const struct planner_node *n)
@@ -96,6 +107,11 @@ static bool is_free(const struct view *v, const struct planner_node *n)
     return !n->is_leaving && !group_has(&v->members, n);
 }
 
+static bool is_named(const struct view *v, const struct planner_node *n)
+{
+    return planner_wishes(&v->queue->wish, n->id);
+}
+
 // The best node for a replica that replaces the one on `from`, which may be NULL. NULL if there is none.
 static const struct planner_node *best_target(const struct view *v, const struct planner_node *from,
                                               bool needs_zone)
@@ -105,6 +121,9 @@ static const struct planner_node *best_target(const struct view *v, const struct
     for (const struct planner_node *n = v->cluster->nodes; n < v->cluster->nodes + v->cluster->count; n++) {
         if (!is_free(v, n) || !n->is_up || n->is_draining || (needs_zone && n->zone == 0)) {
             continue;
+        }
+        if (is_named(v, n)) {
+            return n;
         }
         const uint32_t zone = in_zone_of(&v->voters, n, from);
         const bool is_better = best == NULL || (zone != best_zone               ? zone < best_zone
@@ -187,6 +206,20 @@ static enum planner_verdict grow(const struct view *v, struct replica_move *move
     return is_small ? start(v, 0, best_target(v, NULL, false), move) : PLANNER_SETTLED;
 }
 
+static enum planner_verdict reach_named(const struct view *v, struct replica_move *move)
+{
+    const struct planner_node *to = v->queue->wish.count > 0 ? best_target(v, NULL, false) : NULL;
+    if (to == NULL || !is_named(v, to) || !v->is_steady || !v->is_all_up) {
+        return PLANNER_SETTLED;
+    }
+    for (uint32_t i = 0; i < v->voters.count; i++) {
+        if (!is_named(v, v->voters.nodes[i])) {
+            return start(v, v->voters.nodes[i]->id, to, move);
+        }
+    }
+    return PLANNER_SETTLED;
+}
+
 // Nothing moves while a member has no zone, because the zones may be half way through being configured.
 static enum planner_verdict spread_zones(const struct view *v, struct replica_move *move)
 {
@@ -200,7 +233,8 @@ static enum planner_verdict spread_zones(const struct view *v, struct replica_mo
         if (n->zone == 0) {
             return PLANNER_SETTLED;
         }
-        if (in_zone_of(&v->voters, n, NULL) == largest && (from == NULL || n->replicas >= from->replicas)) {
+        if (in_zone_of(&v->voters, n, NULL) == largest && !is_named(v, n) &&
+            (from == NULL || n->replicas >= from->replicas)) {
             from = n;
         }
     }
@@ -212,7 +246,7 @@ static enum planner_verdict spread_zones(const struct view *v, struct replica_mo
 static enum planner_verdict repair(const struct view *v, struct replica_move *move)
 {
     static enum planner_verdict (*const steps[])(const struct view *, struct replica_move *) = {
-        fill_vacancy, leave, grow, spread_zones};
+        fill_vacancy, leave, grow, reach_named, spread_zones};
     enum planner_verdict verdict = v->has_majority ? PLANNER_SETTLED : PLANNER_WAIT;
     for (size_t i = 0; i < sizeof(steps) / sizeof(steps[0]) && verdict == PLANNER_SETTLED; i++) {
         verdict = steps[i](v, move);
@@ -238,6 +272,9 @@ enum planner_verdict planner_balance(const struct planner_cluster *c, const stru
     uint32_t widest = 1;
     for (uint32_t i = 0; i < v.voters.count; i++) {
         const struct planner_node *from = v.voters.nodes[i];
+        if (is_named(&v, from)) {
+            continue;
+        }
         const uint32_t companions = in_zone_of(&v.voters, from, from);
         for (const struct planner_node *to = c->nodes; to < c->nodes + c->count; to++) {
             if (is_free(&v, to) && to->is_up && !to->is_draining && from->replicas > to->replicas + widest &&
@@ -338,9 +375,9 @@ static uint64_t rank_for_queue(const struct group_nodes *g, const struct planner
         down += !g->nodes[i]->is_up;
     }
     const bool costs_majority = !n->is_up && down * 2 >= q->size;
-    return (uint64_t)(n->id != q->first) << 48 | (uint64_t)costs_majority << 47 |
-           (uint64_t)in_zone_of(g, n, NULL) << 40 | (uint64_t)!n->is_up << 33 |
-           (uint64_t)n->is_draining << 32 | n->replicas;
+    return (uint64_t)(!n->is_named || costs_majority) << 49 | (uint64_t)(n->id != q->first) << 48 |
+           (uint64_t)costs_majority << 47 | (uint64_t)in_zone_of(g, n, NULL) << 40 |
+           (uint64_t)!n->is_up << 33 | (uint64_t)n->is_draining << 32 | n->replicas;
 }
 
 uint32_t planner_place(const struct planner_cluster *c, uint32_t first, uint32_t size,

@@ -17,6 +17,7 @@ struct planner_node {
     bool is_up;
     bool is_draining;  // In maintenance mode.
     bool is_leaving;   // It is being decommissioned.
+    bool is_named;     // For planner_place: the policy of the new queue names it.
 };
 
 struct planner_cluster {
@@ -39,11 +40,19 @@ struct planner_place {
     enum planner_state state;
 };
 
+// The nodes that a policy names for a queue. They come before zones and balance.
+struct planner_wish {
+    uint32_t count;
+    uint32_t nodes[LIMIT_VOTERS];
+};
+bool planner_wishes(const struct planner_wish *wish, uint32_t node_id);
+
 struct planner_queue {
     uint32_t target;  // Places are added until there are this many. May be 0.
     uint32_t least;   // A leaving replica that no node could take is dropped if this many remain.
     uint32_t count;
     struct planner_place places[LIMIT_VOTERS];
+    struct planner_wish wish;
 };
 
 // A replica is added on `to`. Once it votes, the place of `from` is removed. Either may be 0.
@@ -62,7 +71,8 @@ enum planner_verdict {
 struct planner_node *planner_find(const struct planner_cluster *c, uint32_t node_id);  // NULL if unknown.
 
 // The next repair, in this order: fill a vacant place, leave a node that is being decommissioned, grow to the
-// target, and end a zone's majority. Sets `move` for PLANNER_MOVE and PLANNER_THROTTLED.
+// target, move to a named node, and end a zone's majority. Sets `move` for PLANNER_MOVE and
+// PLANNER_THROTTLED.
 enum planner_verdict planner_next(const struct planner_cluster *c, const struct planner_queue *q,
                                   struct replica_move *move);
 // As planner_next, but a queue that needs no repair also moves to a node that has fewer replicas.
@@ -74,8 +84,8 @@ void planner_apply(struct planner_cluster *c, struct planner_queue *q, struct re
 // The size of a group that is to be on all nodes. It is smaller than their number if that lets the group
 // survive the loss of any zone.
 uint32_t planner_spread_size(const struct planner_cluster *c);
-// Chooses up to `size` nodes for a new queue, beginning with `first` unless that is leaving. Returns how
-// many.
+// Chooses up to `size` nodes for a new queue, beginning with the named ones and then `first`, unless they are
+// leaving. Returns how many.
 uint32_t planner_place(const struct planner_cluster *c, uint32_t first, uint32_t size,
                        uint32_t out[LIMIT_VOTERS]);
 // Chooses the voters of the metadata store. Today's `voters` stay where the zones allow it. Returns how many.

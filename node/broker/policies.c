@@ -14,6 +14,8 @@
 #include "node/base/map_cursor.h"
 #include "node/base/slice.h"
 #include "node/base/turn.h"
+#include "node/broker/compatibility_parts.h"
+#include "node/broker/mirrors.h"
 #include "node/broker/observer.h"
 #include "node/broker/policy_parts.h"
 #include "node/broker/rules_internal.h"
@@ -28,6 +30,7 @@ enum { HOLD_TURNS_MAX = 1000 / TURN_SLICE_MS };
 struct policy_pass {
     struct policy_list added, retired;  // It owns the retired ones, into which exchanges may still point.
     bool is_for_queues;
+    bool has_new_defaults;  // It is also for the queues that no changed policy matches.
     struct map_cursor exchanges, queues;
 };
 
@@ -240,7 +243,8 @@ void vhost_queue_settings(struct broker_vhost *v, enum queue_type type, struct s
 {
     const struct broker_policy *policy = first_match(v, &v->policies.ranked[false], 1u << type, name);
     const struct broker_policy *operator_policy = first_match(v, &v->policies.ranked[true], 1u << type, name);
-    struct policy_sources sources = {.type = type, .arguments = arguments};
+    struct policy_sources sources = {
+        .type = type, .arguments = arguments, .defaults = compatibility_queue_defaults(v)};
     if (policy) {
         sources.definition = policy->definition;
     }
@@ -253,6 +257,18 @@ void vhost_queue_settings(struct broker_vhost *v, enum queue_type type, struct s
         out->rules = queue_rules_are_set(rules) ? rules : NULL;
     }
     out->metadata_version = 1 + v->policies.version;  // 1 is the version of a vhost that never had a policy.
+}
+
+struct mirrors vhost_queue_mirrors(struct broker_vhost *v, enum queue_type type, struct span name)
+{
+    struct span definitions[2] = {0};
+    for (int kind = 0; kind < 2 && !queue_type_is_replicated(type); kind++) {
+        const struct broker_policy *p = first_match(v, &v->policies.ranked[kind], 1u << type, name);
+        if (p) {
+            definitions[kind] = p->definition;
+        }
+    }
+    return policy_mirrors(definitions[false], definitions[true]);
 }
 
 void exchange_find_alternate(struct exchange *x)
@@ -344,6 +360,8 @@ static void queue_up_changes(struct policies *all)
     if (!all->waiting) {
         all->waiting = mem_zalloc(sizeof(*all->waiting));
     }
+    all->waiting->has_new_defaults |= all->has_new_defaults;
+    all->has_new_defaults = false;
     list_move(&all->waiting->added, &all->added);
     list_move(&all->waiting->retired, &all->retired);
 }
@@ -405,7 +423,8 @@ static bool apply_to_next(struct broker_vhost *v, struct policy_pass *pass)
         v->broker->version++;
     }
     struct queue *q = x ? NULL : map_cursor_next(&pass->queues);
-    if (q && queue_needs_settings_here(v->broker, q) && is_touched(v, 1u << q->pub.type, q->pub.name)) {
+    if (q && queue_needs_settings_here(v->broker, q) &&
+        (pass->has_new_defaults || is_touched(v, 1u << q->pub.type, q->pub.name))) {
         queue_settings_changed(v->broker, q);
     }
     if (q && broker_is_observed(v->broker) && is_touched(v, 1u << q->pub.type, q->pub.name)) {
@@ -541,12 +560,11 @@ void policy_version_raise(struct meta_command *c, struct span vhost)
     meta_put(c, &path, span_str(""), META_IF_ANY, 0);
 }
 
-static void raise_version(struct broker *b, struct meta_command *c, const struct meta_path *policy,
-                          bool is_new)
+void policies_extend_edit(struct broker *b, struct meta_command *c, const struct meta_path *path, bool is_new)
 {
     (void)b;
     (void)is_new;
-    policy_version_raise(c, policy->names[1]);
+    policy_version_raise(c, path->names[1]);
 }
 
 // The result points into `leaf`.
@@ -598,7 +616,7 @@ static void edit_policy(struct broker *b, const char *vhost, const char *name, b
                                      .how = fields ? PUT_ANY : PUT_EXISTING,
                                      .needs = {path_vhost(span_str(vhost))},
                                      .feature = feature,
-                                     .extend = raise_version};
+                                     .extend = policies_extend_edit};
     record_edit(b, &edit, done, ctx);
     buf_deinit(&leaf);
 }

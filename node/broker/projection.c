@@ -3,6 +3,7 @@
 //
 // A change names a path; its shape says what it is about. Structs are made on the first put and freed on the deletion.
 // This file passes each change on to the file of its subject.
+#include "node/broker/compatibility_parts.h"
 #include "node/broker/record.h"
 #include "node/base/mem.h"
 #include "node/broker/observer.h"
@@ -237,6 +238,7 @@ struct broker *broker_create(const struct broker_config *config)
     b->subscriber.is_busy = is_busy;
     rng_seed(&b->rng, (uint64_t)config->node_id << 32 | config->worker);
     membership_init(b);
+    compatibility_init(b);
     return b;
 }
 
@@ -254,6 +256,7 @@ void broker_destroy(struct broker *b)
     link_records_deinit(b);
     nodes_deinit(b);
     membership_deinit(b);
+    compatibility_deinit(b);
     binding_arguments_expire(b);
     map_deinit(&b->arguments);
     map_deinit(&b->vhosts);

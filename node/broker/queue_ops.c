@@ -8,7 +8,9 @@
 #include "node/base/feature.h"
 #include "node/base/metrics.h"
 #include "node/base/reply_code.h"
+#include "node/broker/compatibility_parts.h"
 #include "node/broker/level_hold.h"
+#include "node/broker/mirrors.h"
 #include "node/broker/record.h"
 #include "node/broker/engine_change.h"
 #include "node/queue/policy/policy_keys.h"
@@ -101,6 +103,13 @@ static bool check_dead_letter_access(struct op *op)
 
 static bool check_arguments(struct op *op, enum queue_type type)
 {
+    if (policy_has_old_timeout(type, op->arguments) &&
+        !compatibility_accepts(op_vhost(op), op->connection, BEHAVIOUR_TIMEOUT_ARGUMENTS)) {
+        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
+                  "invalid arg 'x-consumer-timeout' for queue '%.*s' in vhost '%s' of queue type %s",
+                  SPAN_ARGS(op->name), op->vhost, queue_type_traits(type)->module);
+        return false;
+    }
     struct buf why = {0};
     bool is_valid = policy_check_arguments(type, span_str(op->vhost), op->name, op->arguments, &why);
     if (!is_valid) {
@@ -150,9 +159,9 @@ static bool check_deprecated(struct op *op)
     const struct broker_config *c = &op->broker->config;
     struct table_value locator;
     const char *feature = NULL;
-    if (!op->is_durable && !op->is_exclusive && !c->permits_transient_queues) {
+    if (!op->is_durable && !op->is_exclusive && !broker_vhost_behaves(op_vhost(op), BEHAVIOUR_TRANSIENT_QUEUES)) {
         feature = "transient_nonexcl_queues";
-    } else if (table_find(op->arguments, "x-queue-master-locator", &locator) && !c->permits_master_locator) {
+    } else if (table_find(op->arguments, "x-queue-master-locator", &locator) && c->denies_master_locator) {
         feature = "queue_master_locator";
     }
     if (feature) {
@@ -210,6 +219,13 @@ static bool check_level(struct op *op, enum queue_type type)
         }
         return false;
     }
+    if (policy_has_first_version(op->arguments) &&
+        !feature_is_enabled(FEATURE_COMPATIBILITY, broker_level(op->broker))) {
+        op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED,
+                  "invalid arg 'x-queue-version' for queue '%.*s' in vhost '%s': \"unsupported queue version '1'\"",
+                  SPAN_ARGS(op->name), op->vhost);
+        return false;
+    }
     if (!queue_driver_is_ready(c->queues, type)) {
         op_fail(op, RC_UNSUPPORTED, REPLY_NOT_IMPLEMENTED, true,
                 "queue type '%s' is not supported by this version of Warren", traits->name);
@@ -239,7 +255,7 @@ static bool is_same_flag(struct op *op, const char *what, bool received, bool cu
 static bool is_same_argument(struct op *op, const struct queue *q, const char *name)
 {
     struct buf text = {0};
-    const bool differs = !policy_is_same_age(op->arguments, q->pub.arguments, name) &&
+    const bool differs = !policy_means_the_same(op->arguments, q->pub.arguments, name) &&
                          argument_differs(op->arguments, q->pub.arguments, name, &text);
     if (differs) {
         op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED,
@@ -379,7 +395,11 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     engine_record_fill(&state, &engine);
     r.engine = state.engine != queue_type_traits(type)->default_engine ? &engine : NULL;
     settings.engine = state.engine & 0xf;
-    r.n_member_nodes = queue_place(b, type, &settings, op->is_exclusive, op->is_spread, nodes);
+    struct planner_wish wish = {0};
+    if (settings.initial_size > 0) {
+        wish = broker_mirror_nodes(b, vhost_queue_mirrors(op_vhost(op), type, op->name));
+    }
+    r.n_member_nodes = queue_place(b, type, &settings, &wish, op->is_exclusive, op->is_spread, nodes);
     r.member_nodes = nodes;
     if (r.n_member_nodes == 0) {
         op_fail(op, RC_NO_QUORUM, REPLY_INTERNAL_ERROR, true,

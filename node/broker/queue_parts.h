@@ -2,6 +2,7 @@
 // What the queue files of node/broker share. Thread: the broker's worker.
 #pragma once
 #include "node/broker/op.h"
+#include "node/broker/planner.h"
 #include "node/broker/queue_plan.h"
 
 // How long a queue's leader gets to report its counts.
@@ -44,7 +45,8 @@ void queue_record_encode(const struct queue *q, const struct queue_target *found
 // queue_placement.c
 // Chooses the nodes of a new queue, its first leader first. Returns how many; 0 if no node is known yet.
 uint32_t queue_place(struct broker *b, enum queue_type type, const struct queue_settings *settings,
-                     bool is_exclusive, bool is_spread, uint32_t nodes[LIMIT_VOTERS]);
+                     const struct planner_wish *wish, bool is_exclusive, bool is_spread,
+                     uint32_t nodes[LIMIT_VOTERS]);
 
 // queue_access.c. The checks fill `why` if they return true.
 bool queue_is_locked(struct broker *b, const struct queue *q, uint64_t connection, struct broker_result *why);

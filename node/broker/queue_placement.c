@@ -22,6 +22,9 @@ static bool leads_rather(struct broker *broker, const struct planner_node *a, co
     if (usability(a) != usability(b)) {
         return usability(a) > usability(b);
     }
+    if (a->is_named != b->is_named) {
+        return a->is_named;
+    }
     const int64_t more = is_balanced ? node_lead_count(broker, a->id) - node_lead_count(broker, b->id) : 0;
     if (more != 0) {
         return more < 0;
@@ -82,13 +85,17 @@ static uint32_t initial_size(const struct broker *b, const struct planner_cluste
 }
 
 uint32_t queue_place(struct broker *b, enum queue_type type, const struct queue_settings *settings,
-                     bool is_exclusive, bool is_spread, uint32_t nodes[LIMIT_VOTERS])
+                     const struct planner_wish *wish, bool is_exclusive, bool is_spread,
+                     uint32_t nodes[LIMIT_VOTERS])
 {
     const bool is_balanced = settings->leader_locator == QUEUE_LOCATOR_DEFAULT
                                  ? b->config.is_leader_balanced
                                  : settings->leader_locator == QUEUE_LOCATOR_BALANCED;
     struct planner_cluster c;
     planner_cluster_of_records(b, &c);
+    for (struct planner_node *n = c.nodes; n < c.nodes + c.count; n++) {
+        n->is_named = planner_wishes(wish, n->id);
+    }
     uint32_t count = 1;
     if (c.count > 0 &&
         !queue_is_replicated(&(struct queue_target){.type = type, .engine = settings->engine})) {

@@ -300,16 +300,20 @@ struct replica_move repair_move_of(struct broker *b, const struct queue *q)
 
 // ---- the turn ----
 
-static bool may_plan(struct broker *b)
+bool broker_leads_metadata(struct broker *b)
 {
     struct group *g = b->config.worker == 0 ? metastore_group(b->config.metastore) : NULL;
-    if (g == NULL || !b->is_loaded || b->is_resetting ||
-        !feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(b))) {
+    if (g == NULL || !b->is_loaded || b->is_resetting) {
         return false;
     }
     struct consensus_status s;
     group_status(g, &s);
     return s.role == ROLE_LEADER && s.is_ready;
+}
+
+static bool may_plan(struct broker *b)
+{
+    return broker_leads_metadata(b) && feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(b));
 }
 
 static void drop_tasks(struct repair *r)

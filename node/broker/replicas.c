@@ -4,7 +4,9 @@
 // A queue's wanted size is the number of places in its record. A place outlives its node, so the loss of a
 // node does not lower the size, while an operator who adds or removes a member changes it.
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/broker/membership.h"
+#include "node/broker/mirrors.h"
 #include "node/broker/repair.h"
 
 enum { SAFE_SIZE = 3 };  // The fewest replicas that survive the loss of one.
@@ -36,6 +38,15 @@ static bool is_up(const struct broker *b, uint32_t node_id)
 
 // ---- sizes ----
 
+static uint32_t staying_nodes(const struct broker *b)
+{
+    uint32_t pos = 0, count = 0;
+    for (const struct node *n; (n = map_next(&b->nodes, &pos, NULL, NULL));) {
+        count += !n->pub.is_leaving;
+    }
+    return count;
+}
+
 static uint32_t declared_size(const struct broker *b, const struct queue *q)
 {
     if (!queue_is_replicated(q->pub.target)) {
@@ -46,6 +57,10 @@ static uint32_t declared_size(const struct broker *b, const struct queue *q)
     uint32_t size =
         queue_type_traits(q->pub.type)->starts_on_all_nodes ? SAFE_SIZE : b->config.quorum_initial_size;
     size = settings.initial_size > 0 ? settings.initial_size : size;
+    if (settings.initial_size > SAFE_SIZE && !queue_type_is_replicated(q->pub.type)) {
+        size =
+            min_u32(size, max_u32(staying_nodes(b), SAFE_SIZE));  // Mirrors follow the size of the cluster.
+    }
     return size < LIMIT_VOTERS ? size : LIMIT_VOTERS;
 }
 
@@ -118,7 +133,8 @@ static enum planner_state state_of(const struct broker_queue *q, uint32_t i, boo
 
 void broker_planner_queue(struct broker *b, const struct broker_queue *q, struct planner_queue *out)
 {
-    *out = (struct planner_queue){.count = q->target->members_count};
+    *out = (struct planner_queue){.count = q->target->members_count,
+                                  .wish = broker_mirror_nodes(b, broker_queue_mirrors(q))};
     for (uint32_t i = 0; i < out->count; i++) {
         const uint32_t id = q->target->members[i].node_id;
         const struct broker_node *node = broker_node_by_id(b, id);

@@ -2,6 +2,7 @@
 // Virtual hosts: their projection and changes to them.
 #include "node/base/feature.h"
 #include "node/base/history.h"
+#include "node/broker/compatibility_parts.h"
 #include "node/broker/rules_internal.h"
 #include <stdlib.h>
 
@@ -35,6 +36,7 @@ void vhost_free(struct broker_vhost *v)
     permissions_free(&v->permissions);
     permissions_free(&v->topic_permissions);
     warren__vhost_record__free_unpacked(v->record, NULL);
+    buf_deinit(&v->behaviour_uses);
     free(v->name);
     free(v);
 }
@@ -56,6 +58,7 @@ void vhost_told(struct broker *b, struct span name, const struct meta_change *c)
     if (!r) {
         r = warren__vhost_record__unpack(NULL, 0, NULL);  // Its queues stay usable, with the defaults.
     }
+    compatibility_told(v, r);
     warren__vhost_record__free_unpacked(v->record, NULL);
     v->record = r;
     v->default_queue_type = r->default_queue_type[0] ? r->default_queue_type : NULL;
@@ -64,6 +67,7 @@ void vhost_told(struct broker *b, struct span name, const struct meta_change *c)
                                          .default_queue_type = r->default_queue_type,
                                          .tags = (const char *const *)r->tags,
                                          .tags_count = (uint32_t)r->n_tags,
+                                         .compatibility = (uint8_t)r->compatibility,
                                          .is_protected = r->is_protected,
                                          .max_connections = record_limit_value(r->max_connections),
                                          .max_queues = record_limit_value(r->max_queues),
@@ -160,12 +164,20 @@ static void set_up_if_new(struct broker *b, struct meta_command *c, const struct
     }
 }
 
-void vhost_record_put(struct broker *b, struct meta_command *c, const char *name, const char *description)
+static void set_up_or_reconfigure(struct broker *b, struct meta_command *c, const struct meta_path *vhost,
+                                  bool is_new)
+{
+    (is_new ? set_up_if_new : policies_extend_edit)(b, c, vhost, is_new);
+}
+
+void vhost_record_put(struct broker *b, struct meta_command *c, const char *name, const char *description,
+                      uint32_t level)
 {
     Warren__VhostRecord r = WARREN__VHOST_RECORD__INIT;
     Warren__Limit limits[2];
     defaults_fill_limits(b, span_str(name), &r, limits);
     r.description = record_text(description);
+    r.default_compatibility = compatibility_recorded_default(b, level);
     struct buf payload = {0};
     record_pack(&payload, &r.base);
     const struct meta_path path = path_vhost(span_str(name));
@@ -211,7 +223,10 @@ void broker_vhost_put(struct broker *b, const struct broker_vhost_info *info, ui
     r.max_connections =
         parts & VHOST_MAX_CONNECTIONS ? record_limit(&limits[0], info->max_connections) : NULL;
     r.max_queues = parts & VHOST_MAX_QUEUES ? record_limit(&limits[1], info->max_queues) : NULL;
+    const bool sets_compatibility = (parts & VHOST_COMPATIBILITY) != 0;
+    r.compatibility = sets_compatibility ? info->compatibility : 0;
     Warren__VhostRecord initial = WARREN__VHOST_RECORD__INIT;
+    initial.default_compatibility = compatibility_recorded_default(b, broker_level(b));
     Warren__Limit default_limits[2];
     defaults_fill_limits(b, span_str(info->name), &initial, default_limits);
     // The bit of each part is that of its field. No field has the number 0.
@@ -219,10 +234,10 @@ void broker_vhost_put(struct broker *b, const struct broker_vhost_info *info, ui
                                      .fields = &r.base,
                                      .mask = parts | RECORD_FIELD(0),
                                      .how = how,
-                                     .feature = FEATURE_VHOSTS,
+                                     .feature = sets_compatibility ? FEATURE_COMPATIBILITY : FEATURE_VHOSTS,
                                      .initial = &initial.base,
                                      .fits = vhost_fits,
-                                     .extend = set_up_if_new};
+                                     .extend = sets_compatibility ? set_up_or_reconfigure : set_up_if_new};
     record_edit(b, &edit, done, ctx);
 }
 

@@ -13,7 +13,8 @@ struct broker_vhost_info {
     const char *default_queue_type;  // Empty: the node's default_queue_type applies.
     const char *const *tags;
     uint32_t tags_count;
-    bool is_protected;                    // From deletion.
+    uint8_t compatibility;  // 3 or 4 (compatibility.h). 0: the node's warren.compatibility applies.
+    bool is_protected;      // From deletion.
     int64_t max_connections, max_queues;  // Negative: no limit. BROKER_NO_LIMIT: none was set.
     uint64_t serial;  // On one worker, a vhost that is deleted and added again has another one.
 };
@@ -32,6 +33,7 @@ enum {
     VHOST_PROTECTION = 1 << 4,
     VHOST_MAX_CONNECTIONS = 1 << 5,
     VHOST_MAX_QUEUES = 1 << 6,
+    VHOST_COMPATIBILITY = 1 << 7,  // It needs FEATURE_COMPATIBILITY.
 };
 MUST_USE bool broker_vhost_check(const struct broker_vhost_info *info, struct buf *why);
 void broker_vhost_put(struct broker *b, const struct broker_vhost_info *info, uint32_t parts,

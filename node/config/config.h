@@ -175,6 +175,12 @@ struct node_config {
 
     // Queues
     char *default_queue_type;
+    bool is_compatible_with_3;
+    struct {                       // Keys that only RabbitMQ 3 has.
+        char *amqp10_user;         // NULL if it is not set. "none" rules out anonymous AMQP 1.0 clients.
+        char *amqp10_vhost;        // NULL if it is not set.
+        uint32_t session_expiry_s;  // From mqtt.subscription_ttl. May be CONFIG_UNLIMITED.
+    } old;
     struct config_list permitted_features;  // Deprecated features, such as "transient_nonexcl_queues".
     uint32_t consumer_timeout_ms;           // Or CONFIG_UNLIMITED.
     uint32_t consumer_disconnected_timeout_ms;
@@ -244,7 +250,8 @@ void node_config_deinit(struct node_config *c);
 
 // Where the value of `key` came from, or NULL if it has none.
 const char *node_config_origin(const struct node_config *c, const char *key);
-// The same for the first key that starts with `prefix`.
+bool node_config_is_set(const struct node_config *c, const char *key);  // Its default does not count.
+// The origin of the first key that starts with `prefix`.
 const char *node_config_origin_under(const struct node_config *c, const char *prefix);
 // The value of a setting as it may be shown: secrets are replaced.
 const char *config_setting_shown(const struct config_setting *s);

@@ -18,7 +18,7 @@ static const char *const applications[][2] = {
 static const char plugins[] =
     "rabbitmq_event_exchange|rabbitmq_management|rabbitmq_management_agent|rabbitmq_mqtt|rabbitmq_prometheus|"
     "rabbitmq_shovel|rabbitmq_stomp|rabbitmq_stream|rabbitmq_tracing|rabbitmq_trust_store|rabbitmq_web_amqp|"
-    "rabbitmq_web_mqtt|rabbitmq_web_stomp";
+    "rabbitmq_web_mqtt|rabbitmq_web_stomp|rabbitmq_amqp1_0";
 
 #define PROTOCOLS "rabbit|rabbitmq_mqtt|rabbitmq_stomp|rabbitmq_stream"
 #define WEB "rabbitmq_web_amqp|rabbitmq_web_mqtt|rabbitmq_web_stomp"

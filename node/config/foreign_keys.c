@@ -54,7 +54,7 @@ const struct foreign_key foreign_keys[] = {
                    "rabbit_auth_cache_ets_segmented_stateless",
                    "Warren's cache replaces RabbitMQ's own modules, and no other can be loaded"),
     REFUSED("default_policies.operator.*.classic_queues.ha_mode|ha_params|ha_sync_mode",
-            "classic queues are not mirrored; use quorum queues for replication"),
+            "a default policy cannot mirror queues; give ha-mode to set_operator_policy"),
     REFUSED_UNLESS("definitions.import_backend",
                    "local_filesystem|local|rabbit_definitions_import_local_filesystem|"
                    "rabbitmq_definitions_import_local_filesystem",
@@ -143,6 +143,9 @@ const struct foreign_key foreign_keys[] = {
     IGNORED("shovel.local.max_credit", "a local shovel is bounded by its prefetch count"),
     IGNORED_UNLESS("shovel.operating_mode", "standard", "Warren has one way of running shovels"),
     IGNORED("federation.**", "a federation link has a fixed time to stop"),
+    IGNORED_UNLESS("amqp1_0.convert_amqp091_headers_to_app_props|convert_app_props_to_amqp091_headers",
+                   "true", "headers and application properties are always converted into each other"),
+    IGNORED_UNLESS("amqp1_0.protocol_strict_mode", "false", "AMQP 1.0 has no strict mode"),
     IGNORED("aws.**", plugin),
     IGNORED("tracing.username|password", "a trace reads its messages inside the node, and needs no login"),
     IGNORED("amqp_client|amqp10_client|message_interceptors|channel_interceptor.**", plugin),

@@ -35,6 +35,7 @@ static const struct config_section after_backends[] = {
     {NULL, "default_quotas.", AT(rules.quotas), config_default_quota_keys,
      sizeof(struct config_default_quota)},
     {"Queues", "", 0, .keys = config_queue_keys},
+    {"RabbitMQ 3", "", 0, .keys = config_compatibility_keys},
     {"Shovels", "", AT(shovels), .keys = config_shovels_keys},
     {NULL, "warren.shovels.", AT(shovels.statics), config_shovel_keys, sizeof(struct config_shovel)},
     {"Memory and disk", "", 0, .keys = config_resource_keys},
@@ -128,9 +129,15 @@ void config_sections_init(struct config_sections *all, config_protocol_fn *proto
 const char *key_canonical(const char *name)
 {
     static const char *const aliases[][2] = {
-        {"max_channels_per_connection", "channel_max"},   {"connection_max", "max_connections"},
-        {"queue_master_locator", "queue_leader_locator"}, {"management.load_definitions", "load_definitions"},
+        {"max_channels_per_connection", "channel_max"},
+        {"connection_max", "max_connections"},
+        {"queue_master_locator", "queue_leader_locator"},
+        {"management.load_definitions", "load_definitions"},
         {"definitions.local.path", "load_definitions"},
+        {"management.enable_uaa", "management.oauth_enabled"},
+        {"management.uaa_client_id", "management.oauth_client_id"},
+        {"management.uaa_client_secret", "management.oauth_client_secret"},
+        {"management.uaa_location", "management.oauth_provider_url"},
     };
     for (size_t i = 0; i < sizeof(aliases) / sizeof(aliases[0]); i++) {
         if (strcmp(name, aliases[i][0]) == 0) {

@@ -118,6 +118,7 @@ extern const struct config_key config_access_keys[], config_queue_keys[], config
 extern const struct config_key config_log_keys[], config_operator_keys[], config_http_keys[];
 extern const struct config_key config_cluster_tls_keys[], config_websocket_keys[],
     config_websocket_text_keys[];
+extern const struct config_key config_compatibility_keys[];
 extern const struct config_key config_rule_keys[], config_default_user_keys[], config_default_policy_keys[];
 extern const struct config_key config_default_limits_keys[];
 extern const struct config_key config_default_quota_keys[];

@@ -114,6 +114,12 @@ struct config_setting *setting_put(struct node_config *c, const char *key, const
     return s;
 }
 
+bool node_config_is_set(const struct node_config *c, const char *key)
+{
+    const struct config_setting *s = setting_find(c, key);
+    return s && strcmp(s->origin, "default") != 0;
+}
+
 const char *node_config_origin(const struct node_config *c, const char *key)
 {
     const struct config_setting *s = setting_find(c, key);

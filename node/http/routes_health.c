@@ -115,6 +115,7 @@ const struct http_route http_health_routes[] = {
      .inputs = "protocol"},
     {"GET", CHECKS "virtual-hosts", check, .verb = "check_virtual_hosts"},
     {"GET", CHECKS "node-is-quorum-critical", check, .verb = "check_if_node_is_quorum_critical"},
+    {"GET", CHECKS "node-is-mirror-sync-critical", check, .verb = "check_if_node_is_mirror_sync_critical"},
     {"GET", LEADERLESS "all-vhosts", LEADERS},
     {"GET", LEADERLESS "all-vhosts/pattern/:pattern", LEADERS},
     {"GET", LEADERLESS "vhost/:vhost", LEADERS},

@@ -172,6 +172,8 @@ const struct http_route http_node_routes[] = {
     {"DELETE", "auth/attempts/:node/source", reset_auth_attempts, .verb = "reset_node_auth_attempt_metrics"},
     {"GET", "feature-flags", route_list, .verb = "list_feature_flags"},
     {"PUT", "feature-flags/:name/enable", route_change, "enable_feature_flag", .inputs = "name"},
+    {"GET", "compatibility-report", route_list, .verb = "compatibility_report"},
+    {"GET", "compatibility-report/:vhost", route_list, .verb = "compatibility_report"},
     {"GET", "deprecated-features", route_list, .verb = "list_deprecated_features"},
     {"GET", "deprecated-features/used", route_list, "list_deprecated_features", .where = "usage=used"},
     {0},

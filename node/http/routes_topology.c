@@ -108,14 +108,22 @@ static void put_queue(struct http_request *r)
     http_ask(r, operation, route_changed);
 }
 
-static void refuse_action(struct http_request *r)
+// The actions of RabbitMQ 3 have nothing to start or stop, because replicas catch up by themselves.
+static void answer_action(struct http_request *r)
 {
-    http_fail(r, 400, "queues have no actions");
+    const char *action = json_string_value(json_object_get(r->json, "action"));
+    if (!json_object_get(r->kept, "slave_nodes")) {
+        http_fail(r, 400, "queues have no actions unless a policy mirrors them");
+    } else if (action && (strcmp(action, "sync") == 0 || strcmp(action, "cancel_sync") == 0)) {
+        http_respond(r, 204, NULL, NULL);
+    } else {
+        http_fail(r, 400, "the action must be sync or cancel_sync");
+    }
 }
 
 static void queue_action(struct http_request *r)
 {
-    listing_find(r, refuse_action);
+    listing_find(r, answer_action);
 }
 
 static void on_status(struct http_request *r, json_t *answer)

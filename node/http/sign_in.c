@@ -85,6 +85,22 @@ static void describe(struct http_request *r)
                       json_pack("{s:b, s:o}", "password_form", !hides_form, "resource_servers", servers));
 }
 
+// The route of RabbitMQ 3, which some probes also ask because it needs no login.
+static void describe_briefly(struct http_request *r)
+{
+    uint32_t first = 0;
+    const struct server_settings *s = next_server(r, &first);
+    json_t *answer = json_pack("{s:b}", "oauth_enabled", s != NULL);
+    if (s) {
+        json_object_update_new(answer,
+                               json_pack("{s:o, s:o*, s:o*, s:o*}", "oauth_resource_id", json_text(s->id),
+                                         "oauth_client_id", optional_text(s->sign_in.client_id),
+                                         "oauth_provider_url", optional_text(s->sign_in.provider_url),
+                                         "oauth_scopes", optional_text(s->sign_in.scopes)));
+    }
+    http_respond_json(r, 200, answer);
+}
+
 static void allow_origin(struct buf *policy, const char *url)
 {
     const struct span origin = url_origin(url ? url : "");
@@ -257,6 +273,7 @@ static void exchange(struct http_request *r)
 }
 
 const struct http_route http_sign_in_routes[] = {
+    {"GET", "auth", describe_briefly, .is_public = true},
     {"GET", "auth/oauth2", describe, .is_public = true},
     {"POST", "auth/oauth2/token/:id", exchange, .is_public = true, .reads_login = true},
     {0},

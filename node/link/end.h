@@ -100,7 +100,8 @@ struct link_end_config {
     // after they change, unless its URI has credentials. Unless the user is an administrator, a remote end
     // may not read files, or log in on a loopback address as a user that is confined to it.
     struct broker_caller definer;
-    bool confirms;        // Report the outcome of every publish.
+    const char *vhost;  // The link's, which may allow larger messages. Read only while opening; may be NULL.
+    bool confirms;      // Report the outcome of every publish.
     bool trusts_user_id;  // A local end does not compare the user-id property with an administrator's name.
     const struct link_end_callbacks *callbacks;
     void *ctx;

@@ -5,6 +5,7 @@
 #include "node/message/convert.h"
 #include "node/message/convert_values.h"
 #include "node/message/message.h"
+#include "node/message/packed_sections.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp10/sections.h"
 
@@ -59,7 +60,8 @@ bool convert_put_header_annotation(struct buf *to, struct span key, const struct
 }
 
 static void put_annotations(struct buf *to, const struct convert_message *m,
-                            const struct content_properties *p, struct span original)
+                            const struct content_properties *p, struct span original,
+                            const struct packed_sections *packed)
 {
     amqp10_put_descriptor(to, AMQP10_MESSAGE_ANNOTATIONS);
     const size_t at = amqp10_begin(to);
@@ -76,8 +78,11 @@ static void put_annotations(struct buf *to, const struct convert_message *m,
     struct span key;
     struct table_value value;
     while (table_next(&headers, &key, &value)) {
-        pairs += convert_put_header_annotation(to, key, &value);
+        if (!packed_sections_have(packed, key)) {
+            pairs += convert_put_header_annotation(to, key, &value);
+        }
     }
+    pairs += packed_sections_put_annotations(to, packed, p->headers);
     amqp10_end(to, at, AMQP10_MAP, 2 * pairs);
 }
 
@@ -85,7 +90,7 @@ void convert_put_header_and_annotations(struct buf *to, const struct convert_mes
                                         const struct content_properties *p, struct span original)
 {
     put_header(to, p);
-    put_annotations(to, m, p, original);
+    put_annotations(to, m, p, original, &(struct packed_sections){0});
 }
 
 static void put_properties(struct buf *to, const struct content_properties *p)
@@ -164,11 +169,17 @@ bool convert_to_amqp10_with(const struct convert_message *m, struct span origina
 {
     struct content_properties p;
     message_properties_of(m->header, &p);
-    convert_put_header_and_annotations(head, m, &p, original);
-    if (p.flags & ~(PROPERTY_HEADERS | PROPERTY_DELIVERY_MODE)) {
+    const struct packed_sections packed = packed_sections_of(&p);
+    put_header(head, &p);
+    put_annotations(head, m, &p, original, &packed);
+    if (packed.properties.len > 0) {
+        buf_span_bytes(head, packed.properties);
+    } else if (p.flags & ~(PROPERTY_HEADERS | PROPERTY_DELIVERY_MODE)) {
         put_properties(head, &p);
     }
-    if (p.headers.len > 0) {
+    if (packed.application_properties.len > 0) {
+        buf_span_bytes(head, packed.application_properties);
+    } else if (p.headers.len > 0) {
         convert_put_application_properties(head, p.headers);
     }
     if (!has_encoded_body(m, &p)) {

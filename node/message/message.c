@@ -3,8 +3,8 @@
 //
 // The annotations of a dead-lettered message are the headers that describe its deaths and count its failed
 // deliveries. Each death rewrites them and copies them into the header table, so a delivery has nothing left
-// to do. One annotation is no header: after an operator has moved the message, SINCE_MOVE says how many of
-// the first entries of x-death have been written since.
+// to do. Two annotations are no headers. RESET says that earlier deliveries do not count. After an operator
+// has moved the message, SINCE_MOVE says how many of the first entries of x-death have been written since.
 #include "node/message/message.h"
 #include "node/base/minmax.h"
 #include "node/message/header.h"
@@ -21,6 +21,7 @@ static const char *const death_headers[] = {
     "x-last-death-reason",
 };
 static const char *const count_headers[] = {"x-acquired-count", "x-delivery-count"};
+static const char *const RESET = "deliveries-reset";
 static const char *const SINCE_MOVE = "moved";
 enum { DEATHS_AT = 0, FIRST_DEATH_AT = 1, LAST_DEATH_AT = 4, DEATH_HEADERS = 7 };
 
@@ -164,16 +165,78 @@ static void put_since_move(struct buf *to, const struct stored_message *m, const
     table_put_i64(to, SINCE_MOVE, is_counted ? since : since + 1);
 }
 
-void message_record_death(const struct stored_message *m, const struct message_death *death,
-                          struct buf *header, struct buf *annotations)
+// Leaves out an entry that lacks a field, as RabbitMQ does. Clients encode the count in any integer type.
+static void adopt_entry(struct buf *to, struct span entry)
+{
+    static const struct {
+        const char *key;
+        uint8_t type;
+    } needed[] = {{"queue", TABLE_STRING},
+                  {"reason", TABLE_STRING},
+                  {"exchange", TABLE_STRING},
+                  {"routing-keys", TABLE_ARRAY}};
+    struct table_value value;
+    for (size_t i = 0; i < sizeof(needed) / sizeof(needed[0]); i++) {
+        if (!table_find(entry, needed[i].key, &value) || value.type != needed[i].type) {
+            return;
+        }
+    }
+    int64_t count;
+    if (!table_find(entry, "count", &value) || !table_value_integer(&value, &count) || count < 0 ||
+        count > INT64_MAX / 2) {
+        return;
+    }
+    buf_u8(to, TABLE_TABLE);
+    const size_t at = table_begin(to);
+    struct span key;
+    for (struct table_reader fields = table_reader_of(entry); table_next(&fields, &key, &value);) {
+        if (span_equal(key, span_str("count"))) {
+            table_put_i64(to, "count", count);
+        } else {
+            table_put(to, key, &value);
+        }
+    }
+    table_end(to, at);
+}
+
+// Appends annotations with the deaths that the headers tell of. A client has published the message since
+// then, so they are no part of a cycle.
+static void adopt_deaths(struct buf *to, struct span headers)
+{
+    struct table_value value;
+    if (!table_find(headers, death_headers[DEATHS_AT], &value)) {
+        return;
+    }
+    const size_t array = table_begin_array(to, death_headers[DEATHS_AT]);
+    for (struct table_reader deaths = deaths_of(headers); table_next(&deaths, NULL, &value);) {
+        if (value.type == TABLE_TABLE) {
+            adopt_entry(to, value.bytes);
+        }
+    }
+    table_end(to, array);
+    for (int i = FIRST_DEATH_AT; i < LAST_DEATH_AT; i++) {
+        struct span first;
+        if (table_find_string(headers, death_headers[i], &first)) {
+            table_put_string(to, death_headers[i], first);
+        }
+    }
+    table_put_i64(to, SINCE_MOVE, 0);
+}
+
+static void record_death(const struct stored_message *m, const struct message_death *death,
+                         struct buf *header, struct buf *annotations)
 {
     const size_t annotations_at = annotations->len;
     // As in RabbitMQ, only failed deliveries are carried to the next queue, and they stand for both counts.
-    const uint32_t earlier = message_earlier_failures(m->annotations);
+    const uint32_t earlier = death->resets_deliveries ? 0 : message_earlier_failures(m->annotations);
+    const uint32_t failed = death->resets_deliveries ? 0 : death->delivery_count;
     put_annotations(annotations, m, death);
     const size_t shown_len = annotations->len - annotations_at;
-    put_counts(annotations, earlier + death->delivery_count, earlier + death->delivery_count);
+    put_counts(annotations, earlier + failed, earlier + failed);
     put_since_move(annotations, m, death);
+    if (death->resets_deliveries) {
+        table_put_i64(annotations, RESET, 1);
+    }
     struct content_properties properties;
     if (content_properties_read_checked(header_properties(m->header), &properties) != RC_OK) {
         buf_span_bytes(header, m->header);
@@ -183,7 +246,7 @@ void message_record_death(const struct stored_message *m, const struct message_d
         properties.flags & PROPERTY_HEADERS ? properties.headers : (struct span){0};
     struct buf joined = {0}, sorted = {0};
     // The headers go on from what they have shown, which leaves out the failures in classic queues.
-    const uint32_t shown = min_u32(earlier, message_earlier_failures(old_headers)) + death->delivery_count;
+    const uint32_t shown = min_u32(earlier, message_earlier_failures(old_headers)) + failed;
     put_counts(&joined, shown, shown);  // Of equal keys, the first is kept.
     const size_t own_at = joined.len;
     table_put_sorted(&joined, old_headers, death_headers, DEATH_HEADERS);
@@ -202,6 +265,21 @@ void message_record_death(const struct stored_message *m, const struct message_d
     }
     buf_deinit(&joined);
     buf_deinit(&sorted);
+}
+
+void message_record_death(const struct stored_message *m, const struct message_death *death,
+                          struct buf *header, struct buf *annotations)
+{
+    struct stored_message dying = *m;
+    struct buf adopted = {0};
+    struct table_value own;
+    if (death->continues_header && !table_find(m->annotations, death_headers[DEATHS_AT], &own)) {
+        adopt_deaths(&adopted, message_headers_of(m->header));
+        buf_span_bytes(&adopted, m->annotations);
+        dying.annotations = buf_span(&adopted);
+    }
+    record_death(&dying, death, header, annotations);
+    buf_deinit(&adopted);
 }
 
 void message_record_move(const struct stored_message *m, struct buf *header, struct buf *annotations)
@@ -233,6 +311,9 @@ bool message_is_cycle(struct span annotations, struct span queue)
 
 bool message_was_delivered(struct span annotations)
 {
+    if (number_of(annotations, RESET, 0) != 0) {
+        return false;
+    }
     struct table_reader deaths = deaths_of(annotations);
     struct table_value entry;
     while (table_next(&deaths, NULL, &entry)) {

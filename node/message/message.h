@@ -131,6 +131,10 @@ struct message_death {
     // The new properties must fit into this many bytes; 0: no limit. If they would not, the death is recorded
     // in the annotations only, so that the message can still be delivered.
     size_t header_bytes_max;
+    // Both are as in RabbitMQ 3. An x-death header that the publisher has sent counts as the message's
+    // history.
+    bool continues_header;
+    bool resets_deliveries;  // The dead letter has no delivery counts and is not redelivered.
 };
 
 // Records a death. Appends the message's new header to `header` and its new annotations to `annotations`.

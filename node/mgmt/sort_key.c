@@ -15,7 +15,7 @@ static const char *const closed_columns[][2] = {
     {"channel_details", "name number user node connection_name peer_host peer_port"},
     {"removed",
      "dead_lettered moved retention rejected expired maxlen delivery_limit purged transient damaged"},
-    {"metadata", "description tags default_queue_type protected_from_deletion"},
+    {"metadata", "description tags default_queue_type protected_from_deletion compatibility"},
 };
 
 static bool is_message_counter(const char *field)

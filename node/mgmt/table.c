@@ -76,6 +76,9 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_message_size_ops) \
     X(mgmt_login_attempt_ops) \
     X(mgmt_hash_weight_ops) \
+    X(mgmt_compatibility_ops) \
+    X(mgmt_mirroring_policy_ops) \
+    X(mgmt_sync_queue_ops) \
     X(mgmt_old_script_ops) \
     X(mgmt_eval_ops) \
     X(mgmt_cli_own_ops) \

@@ -3,7 +3,7 @@
 // count (docs/internals/queue-sessions.md, "A shared prefetch count").
 //
 // Only for consumers that acknowledge, with FEATURE_CONSUMER_CREDIT. The credit of AMQP 1.0 begins with
-// queue_session_revoke. Otherwise the queue's type must have `has_shared_prefetch`, and a
+// queue_session_revoke. Otherwise the queue must run on the shared state machine, and a
 // consumer runs by its prefetch count until the `admits` callback of queue.h refuses a delivery. From then on
 // it gets only what it is granted. Thread: the session's worker.
 #pragma once

@@ -27,6 +27,9 @@ enum queue_retry {
     QUEUE_RETRY_ALL = QUEUE_RETRY_FAILED | QUEUE_RETRY_RETURNED,
 };
 
+// Where a quorum queue puts a message that a client requeues. The values are stored in logs.
+enum queue_requeue_position { QUEUE_REQUEUE_FRONT, QUEUE_REQUEUE_BACK, QUEUE_REQUEUE_BACK_UNLESS_LIMITED };
+
 enum queue_locator { QUEUE_LOCATOR_DEFAULT, QUEUE_LOCATOR_CLIENT_LOCAL, QUEUE_LOCATOR_BALANCED };
 
 enum { QUEUE_DELIVERY_LIMIT_DEFAULT = 20 };

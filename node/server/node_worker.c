@@ -9,6 +9,7 @@
 #include "node/base/series.h"
 #include "node/base/slice.h"
 #include "node/base/turn.h"
+#include "node/broker/compatibility.h"
 #include "node/broker/held_replicas.h"
 #include "node/quota/quotas.h"
 #include "node/server/node.h"
@@ -312,8 +313,6 @@ void node_worker_attach(struct node_worker *w)
         .host = w->host,
         .default_queue_type = n->config.default_queue_type,
         .quorum_initial_size = n->config.quorum_initial_size,
-        .permits_transient_queues = config_list_has(&n->config.permitted_features, span_str("transient_nonexcl_queues")),
-        .permits_master_locator = config_list_has(&n->config.permitted_features, span_str("queue_master_locator")),
         .is_redeclare_relaxed = n->config.is_redeclare_relaxed,
         .is_leader_balanced = n->config.is_leader_balanced,
         .copies_max = n->config.replica_copies_max,
@@ -330,6 +329,7 @@ void node_worker_attach(struct node_worker *w)
     };
     b.cluster_name = n->config.cluster_name;
     b.rules = &n->config.rules;
+    compatibility_configure(&n->config, &b);
     password_algorithm_parse(n->config.password_hashing_module, &b.password_algorithm);
     w->broker = broker_create(&b);
     broker_hold_blank_replicas(w->broker);

@@ -3,6 +3,8 @@
 #include "node/session/consumer_arguments.h"
 #include "node/base/feature.h"
 #include "node/base/reply_code.h"
+#include "node/queue/policy/policy.h"
+#include "node/session/behaviours.h"
 #include "node/session/service.h"
 #include "node/session/subscription.h"
 #include <stdio.h>
@@ -19,6 +21,11 @@ static bool has_argument(void *ctx, const char *name)
 {
     struct table_value v;
     return table_find(*(const struct span *)ctx, name, &v);
+}
+
+static bool has_other_than_timeout(void *ctx, const char *name)
+{
+    return strcmp(name, "x-consumer-timeout") != 0 && has_argument(ctx, name);
 }
 
 static bool is_named(void *ctx, const char *name)
@@ -66,6 +73,10 @@ static bool read_arguments(const struct session *session, const struct broker_qu
 {
     char reason[64];
     const char *foreign = queue_type_foreign_consumer_argument(q->type, has_argument, &c->arguments);
+    if (foreign && policy_has_old_timeout(q->type, c->arguments) &&
+        session_uses(session, BEHAVIOUR_TIMEOUT_ARGUMENTS)) {
+        foreign = queue_type_foreign_consumer_argument(q->type, has_other_than_timeout, &c->arguments);
+    }
     if (foreign) {
         snprintf(reason, sizeof(reason), " of queue type %s", queue_type_traits(q->type)->module);
         return refuse_argument(session, q, foreign, reason, error);
@@ -81,6 +92,9 @@ static bool read_arguments(const struct session *session, const struct broker_qu
         return refuse_argument(session, q, "x-consumer-timeout", reason, error);
     }
     c->priority = (int32_t)(priority > INT32_MAX ? INT32_MAX : priority < INT32_MIN ? INT32_MIN : priority);
+    if (priority != 0 && q->is_single_active && queue_type_traits(q->type)->has_delivery_counts) {
+        session_note(session, BEHAVIOUR_STEADY_ACTIVE_CONSUMER);
+    }
     c->has_timeout = has_argument(&c->arguments, "x-consumer-timeout");
     c->timeout_ms = (uint64_t)timeout_ms;
     if (c->has_timeout &&

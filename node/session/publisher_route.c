@@ -8,6 +8,7 @@
 #include "node/base/reply_code.h"
 #include "node/broker/route.h"
 #include "node/broker/vhosts.h"
+#include "node/session/behaviours.h"
 #include "node/session/publisher_parts.h"
 #include "node/session/reply.h"
 #include <stdlib.h>
@@ -321,6 +322,9 @@ static enum publish_status route_of(struct publisher *p, const struct cached_rou
         route->relay = PASSES_NOT;
     }
     route->has_only_subscribers = route->relay != PASSES_NOT && !has_others;
+    if (p->config.session) {
+        session_note_publish(p->config.session, m, route);
+    }
     return PUBLISH_OK;
 }
 

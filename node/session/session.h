@@ -180,6 +180,8 @@ struct session {
     struct admission_gate *admission;  // NULL as long as no quota has applied to the session.
     uint32_t consumers;                // Subscriptions that have started.
     uint32_t channels;                 // Counted by session_channel_add.
+    uint64_t noted_period;             // `noted_behaviours` holds for this period (behaviours.c).
+    uint32_t noted_behaviours;         // Bits of enum behaviour.
     bool is_logged_in, is_open;
     bool may_own_queues;  // It has declared an exclusive queue since topology_release.
     bool is_closing;      // protocol->close was called.
@@ -215,6 +217,8 @@ MUST_USE enum login_result session_login_password(struct session *session, struc
                                                   struct span password);
 // The same by the client's certificate alone. `peer.tls` must have a login_name.
 MUST_USE enum login_result session_login_certificate(struct session *session);
+// The same as a user whom the configuration names for clients without credentials.
+MUST_USE enum login_result session_login_configured(struct session *session, struct span name);
 // The same with a new secret alone. It is ignored, with LOGIN_OK, if the user's back end renews nothing.
 MUST_USE enum login_result session_renew(struct session *session, struct span secret);
 // Logs the session in as a stored user without asking for credentials, for the local end of a link. An empty

@@ -124,6 +124,17 @@ enum login_result session_login_password(struct session *session, struct span na
     return conclude(session, result, &user);
 }
 
+enum login_result session_login_configured(struct session *session, struct span name)
+{
+    struct login_origin origin = origin_of(session);
+    origin.identity = name;
+    session->mechanism = login_mechanism_name(LOGIN_ANONYMOUS);
+    struct principal user;
+    const enum login_result result =
+        login_certificate(session->service->auth, &origin, &session->login, &user);
+    return conclude(session, result, &user);
+}
+
 enum login_result session_login_certificate(struct session *session)
 {
     assert(session->peer.tls && session->peer.tls->login_name);

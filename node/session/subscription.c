@@ -6,6 +6,7 @@
 #include "node/queue/consumer_progress.h"
 #include "node/queue/queue_credit.h"
 #include "node/queue/queue_modify.h"
+#include "node/session/behaviours.h"
 #include "node/session/service.h"
 #include <stdlib.h>
 
@@ -85,6 +86,7 @@ static void on_deliver(void *ctx, struct queue_session *queue, uint32_t consumer
         count(s, s->is_no_ack ? METRIC_DELIVER_NO_ACK : METRIC_DELIVER, 1);
         if (m->acquired_count > 0 || m->was_delivered) {
             count(s, METRIC_REDELIVER, 1);
+            session_note_redelivery(s->session, s->type, m);
         }
         session_observe_delivery(s->session, 0, s->queue_name, m);
         s->callbacks->deliver(s, m);
@@ -287,6 +289,8 @@ void subscription_settle(struct subscription *s, uint64_t first, uint64_t last, 
         queue_session_settle(s->queue, SUBSCRIPTION_CONSUMER, first, last, how);
         if (how == QUEUE_ACK) {
             count(s, METRIC_ACK, last - first + 1);
+        } else {
+            session_note_settle(s->session, s->type, how);
         }
     }
 }

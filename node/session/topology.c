@@ -6,7 +6,10 @@
 #include "node/base/reply_code.h"
 #include "node/base/units.h"
 #include "node/broker/super_stream.h"
+#include "node/broker/vhosts.h"
+#include "node/queue/policy/policy.h"
 #include "node/session/absent_node.h"
+#include "node/session/behaviours.h"
 #include "node/session/reply.h"
 #include "node/session/service.h"
 #include <stdio.h>
@@ -238,6 +241,39 @@ void topology_abandon(struct topology_call *call)
     }
 }
 
+// An external back end is not asked, so each of its users' passive declarations counts.
+static void note_passive(struct session *session, struct broker_vhost *v, const char *kind, struct span name)
+{
+    static const enum broker_access any[] = {ACCESS_CONFIGURE, ACCESS_WRITE, ACCESS_READ};
+    const struct broker_caller user = session_caller(session);
+    if (user.name.len == 0 || !broker_vhost_behaves(v, BEHAVIOUR_FREE_PASSIVE_DECLARES)) {
+        return;
+    }
+    for (size_t i = 0; !user.grants && i < sizeof(any) / sizeof(any[0]); i++) {
+        if (broker_allowed(broker_of(session), user, v, any[i], access_subject_of(kind), name)) {
+            return;
+        }
+    }
+    session_note(session, BEHAVIOUR_FREE_PASSIVE_DECLARES);
+}
+
+static void note_declaration(struct session *session, struct broker_vhost *v,
+                             const struct broker_queue_declare *d)
+{
+    if (!d->is_durable && !d->is_exclusive) {
+        session_note(session, BEHAVIOUR_TRANSIENT_QUEUES);
+    }
+    struct span name = span_str(broker_vhost_queue_type(v));
+    enum queue_type type = queue_type_fallback();
+    table_find_string(d->arguments, "x-queue-type", &name);
+    if (d->is_durable && !d->is_exclusive && !d->is_auto_delete) {
+        queue_type_parse(name, &type);
+    }
+    if (policy_has_old_timeout(type, d->arguments)) {
+        session_note(session, BEHAVIOUR_TIMEOUT_ARGUMENTS);
+    }
+}
+
 void topology_queue_declare(struct topology_call *call, struct session *session,
                             struct broker_queue_declare d, topology_done_fn *done)
 {
@@ -247,6 +283,11 @@ void topology_queue_declare(struct topology_call *call, struct session *session,
     }
     session->may_own_queues |= d.is_exclusive;
     d.connection = session->id;
+    if (d.is_passive) {
+        note_passive(session, v, "queue", d.name);
+    } else {
+        note_declaration(session, v, &d);
+    }
     struct topology_request *request = call->request;
     if (call->awaits_nodes) {
         buf_span_bytes(&request->name, d.name);
@@ -271,6 +312,17 @@ void topology_queue_delete(struct topology_call *call, struct session *session, 
     }
 }
 
+static void note_binding(struct session *session, struct broker_vhost *v, const struct broker_bind *d)
+{
+    const struct broker_exchange *x = broker_exchange_find(v, d->source);
+    struct buf why = {0};
+    if (x && x->type == EXCHANGE_TOPIC &&
+        !exchange_type_check_binding(x->type, d->key, d->arguments, NULL, &why)) {
+        session_note(session, BEHAVIOUR_MANY_WILDCARDS);
+    }
+    buf_deinit(&why);
+}
+
 void topology_bind(struct topology_call *call, struct session *session, struct broker_bind d,
                    topology_done_fn *done)
 {
@@ -279,6 +331,7 @@ void topology_bind(struct topology_call *call, struct session *session, struct b
         d.connection = session->id;
         struct broker_caller user = session_caller(session);
         user.client_id = session->client_id.len > 0 ? (const char *)session->client_id.ptr : NULL;
+        note_binding(session, v, &d);
         broker_bind(broker_of(session), v, user, &d, answered, call->request);
     }
 }
@@ -312,6 +365,9 @@ void topology_exchange_declare(struct topology_call *call, struct session *sessi
                                const struct broker_exchange_declare *d, topology_done_fn *done)
 {
     struct broker_vhost *v = begin_in_vhost(call, session, done);
+    if (v && d->is_passive) {
+        note_passive(session, v, "exchange", d->name);
+    }
     if (v) {
         broker_exchange_declare(broker_of(session), v, session_caller(session), d, answered, call->request);
     }

@@ -182,7 +182,6 @@ CHANNEL_ERRORS = {
     "406 for an exclusive quorum queue": ("n2", 406, "invalid property 'exclusive-owner'", lambda ch: ch.queue_declare("mine", exclusive=True, arguments=QUORUM)),
 }
 CONNECTION_ERRORS = {
-    "541 for the deprecated master locator": ("n1", 541, "queue_master_locator", lambda ch: ch.queue_declare("old", durable=True, arguments={"x-queue-type": "classic", "x-queue-master-locator": "client-local"})),
     "530 for a consumer tag used twice": ("n1", 530, "attempt to reuse consumer tag 'one'", lambda ch: (ch.queue_declare("tags", durable=True, arguments=QUORUM), ch._impl.basic_consume("tags", print, consumer_tag="one"), ch._impl.consumer_tags.clear() if hasattr(ch._impl, "consumer_tags") else None, ch._impl._consumers.clear(), ch._impl.basic_consume("tags", print, consumer_tag="one"), ch.queue_declare("tags", passive=True))),
 }
 

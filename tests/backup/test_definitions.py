@@ -142,12 +142,12 @@ def test_an_export_of_rabbitmq_3_imports(single):
         ],
     }
     code, output = run_import(single, old)
-    assert code == 0 and output.count("Warning") == 5, output
+    assert code == 0 and output.count("Warning") == 3 and "gets compatibility 3" in output, output
     single.ctl("n1", "authenticate_user", "old", "password")
     now = export(single, "-p", "old")
     assert [(p["name"], p["apply-to"], p["definition"]) for p in now["policies"]] == [
-        ("cap", "all", {"max-length": 9, "queue-mode": "default"}),
-        ("ha", "all", {"queue-mode": "default"}),
+        ("cap", "all", {**mirrored, "max-length": 9}),
+        ("ha", "all", mirrored),
     ]
     assert [(q["name"], q["type"]) for q in now["queues"]] == [("lazy", "classic")]
     single.ctl("n1", "set_permissions", "-p", "old", "old", ".*", ".*", ".*")
@@ -173,7 +173,6 @@ def test_a_policy_that_only_mirrors_still_hides_those_below_it(single, apply_to)
         "classic": ("ha", "ha"), "quorum": ("low", "low"), "stream": ("low", "low")}
     exchange = {"name": "amq.topic", "policy": "ha" if apply_to == "all" else "low"}
     assert exchange in tenant.json("list_exchanges", "name", "policy")
-    assert output.count("NOT replicated") == 2
 
 
 def test_what_belongs_to_a_connection_is_not_exported(single):
@@ -236,11 +235,11 @@ WRONG = [
                     "source": "amq.topic",
                     "destination": "q",
                     "destination_type": "queue",
-                    "routing_key": "#.#.#",
+                    "routing_key": "#" * 256,
                 }
             ],
         },
-        "wildcards",
+        "routing_key",
     ),
     (b"", "empty"),
     (b"[]", "object is expected"),

@@ -184,17 +184,21 @@ def queue_under_policies(single, rabbitmq, kind, *definitions):
     for priority, definition in enumerate(definitions):
         api.put(path("policies", VHOST, f"p{priority}"),
                 {"pattern": "", "priority": priority, "definition": definition})
-    api.put(path("queues", VHOST, "q"), {"durable": True, "arguments": {"x-queue-type": kind}})
+    arguments = {"x-queue-type": kind} if kind else {}
+    api.put(path("queues", VHOST, "q"), {"durable": True, "arguments": arguments})
     for number in range(30):
         api.publish("q", str(number), VHOST)
 
 
 @pytest.mark.alone
 def test_migrate_keeps_the_policy_that_hides_a_limit(single, rabbitmq):
-    hiding = {"ha-mode": "all"} if rabbitmq.version.startswith("3.") else {"queue-version": 2}
-    queue_under_policies(single, rabbitmq, "classic", {"max-length": 10}, hiding)
+    is_old = rabbitmq.version.startswith("3.")
+    hiding = {"ha-mode": "all"} if is_old else {"queue-version": 2}
+    queue_under_policies(single, rabbitmq, None if is_old else "classic", {"max-length": 10}, hiding)
     assert run(single, *migrate_from(rabbitmq))[0] == 0
     assert model.state_of(single, VHOST).messages == {"q": [str(number) for number in range(30)]}
+    if is_old:
+        Api(single).put(path("queues", VHOST, "q"), {"durable": True})
 
 
 @pytest.mark.alone

@@ -6,6 +6,7 @@
 #include "node/config/config.h"
 #include "node/link/link.h"
 #include "node/mgmt/definitions/definitions_diff.h"
+#include "node/mgmt/definitions/old_vhosts.h"
 #include "tests/fuzz/fuzz_main.h"
 
 // The Makefile has the linker put these two in place of the functions that tell the cluster's level.
@@ -140,6 +141,9 @@ static bool read_file(struct span text, const char *vhost)
                : json_string_length(document) > 0);
     bool is_accepted = false;
     if (json_is_object(document) && definitions_prepare(document, vhost, warnings, &why)) {
+        if (old_vhosts_list(document, vhost) || vhost) {
+            definitions_fit_lower_level(document, false, warnings);
+        }
         run_check((struct definitions_check){.broker = broker, .document = document, .why = &why});
         is_accepted = why.len == 0;
         json_t *copy = json_deep_copy(document);

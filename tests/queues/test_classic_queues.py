@@ -108,13 +108,6 @@ def test_the_balanced_locator_spreads_all_but_exclusive_queues(cluster):
     assert {found[f"own{i}"][1] for i in range(4)} == {"n1"}
 
 
-def test_the_deprecated_master_locator_is_refused(cluster):
-    with pytest.raises(pika.exceptions.ConnectionClosedByBroker) as refusal:
-        cluster.declare("n1", "old", {**CLASSIC, "x-queue-master-locator": "client-local"})
-    assert refusal.value.reply_code == 541
-    assert "deprecated_features.permit.queue_master_locator = true" in refusal.value.reply_text
-
-
 @pytest.fixture(scope="module")
 def node():
     conf = (

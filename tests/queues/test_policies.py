@@ -167,7 +167,7 @@ def test_policies_that_changed_while_a_node_was_down_apply_when_it_is_back():
     "words, text",
     [
         (("set_policy", "p", "", '{"max-length": -5}'), "max-length"),
-        (("set_policy", "p", "", '{"ha-mode": "all"}'), "ha-mode"),
+        (("set_policy", "p", "", '{"ha-mode": "any"}'), "ha-mode"),
         (("set_policy", "p", "", '{"federation-source": "u"}'), '"u">>}] are not recognised policy settings'),
         (("set_policy", "p", "", "{}"), "no policy provided"),
         (("set_policy", "p", "", "[1]"), "must be an object"),

@@ -348,6 +348,7 @@ interface Vhost extends Flow {
     description?: string;
     tags?: string[];
     default_queue_type?: string;
+    compatibility?: number;
     protected_from_deletion?: boolean;
 }
 interface Policy extends Named {

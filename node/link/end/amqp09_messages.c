@@ -201,7 +201,7 @@ bool amqp09_on_content_header(struct amqp09_end *a, struct span payload)
 {
     struct content_header header;
     struct content_properties properties;
-    const uint64_t bytes_max = a->is_return ? a->largest_publish : a->end->ends->config.message_bytes_max;
+    const uint64_t bytes_max = a->is_return ? a->largest_publish : a->end->message_bytes_max;
     if (content_header_read(payload, &header) != RC_OK || header.class_id != CONTENT_CLASS_BASIC ||
         content_properties_read(header.properties, &properties) != RC_OK) {
         end_fail(a->end, 0, "the other side sent properties that do not decode");

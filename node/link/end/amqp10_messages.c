@@ -136,8 +136,7 @@ static bool is_in_sequence(struct amqp10_end *a, const struct amqp10_composite *
 
 bool amqp10_end_on_transfer(struct amqp10_end *a, const struct amqp10_frame *f)
 {
-    const uint64_t bytes = a->message.len + f->payload.len,
-                   bytes_max = a->end->ends->config.message_bytes_max;
+    const uint64_t bytes = a->message.len + f->payload.len, bytes_max = a->end->message_bytes_max;
     const struct link_request *r = end_asked(a->end);
     if (!is_in_sequence(a, &f->body) || (r && r->action == LINK_CONSUME)) {
         end_fail(a->end, 0,

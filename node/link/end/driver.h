@@ -77,6 +77,7 @@ struct link_end {
     enum end_state state;
     enum end_owner owner;
     struct link_end_config config;  // Its spans are owned.
+    uint64_t message_bytes_max;
     uint32_t uris_tried;
     struct link_uri uri;           // Of the current attempt.
     struct lookup_answer untried;  // See end_try_addresses. Empty in the first attempt with a URI.

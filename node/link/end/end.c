@@ -5,6 +5,7 @@
 #include "node/base/moves.h"
 #include "node/base/reply_code.h"
 #include "node/base/utf8.h"
+#include "node/broker/compatibility.h"
 #include "node/broker/vhosts.h"
 #include "node/link/end/driver.h"
 #include "proto/amqp10/sections.h"
@@ -350,8 +351,12 @@ struct link_end *link_end_open(struct link_ends *ends, const struct link_end_con
 {
     assert(config->uris_count > 0);
     struct link_end *end = mem_zalloc(sizeof(*end));
+    struct broker *b = session_service_config(ends->config.sessions)->broker;
+    const struct broker_vhost *v = config->vhost ? broker_vhost_find(b, span_str(config->vhost)) : NULL;
+    end->message_bytes_max = broker_vhost_message_bytes_max(v, ends->config.message_bytes_max);
     end->ends = ends;
     end->config = *config;
+    end->config.vhost = NULL;
     end->config.name = copy_of(config->name);
     end->config.definer = (struct broker_caller){.name = copy_of(config->definer.name),
                                                  .grants = grants_hold(config->definer.grants)};

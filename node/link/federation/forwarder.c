@@ -315,6 +315,7 @@ void forwarder_start(struct forwarder *f, struct link *l, const struct forwarder
                                      .uris_count = f->upstream.uris_count,
                                      .name = buf_span(&name),
                                      .definer = l->user,
+                                     .vhost = l->id.vhost,
                                      .callbacks = &callbacks,
                                      .ctx = f};
     f->from = link_end_open(l->context->ends, &config);

@@ -240,6 +240,7 @@ static struct link_end *open_end(struct shovel *s, const struct shovel_side *sid
                                                                            .uris = side->uris,
                                                                            .uris_count = side->uris_count,
                                                                            .name = buf_span(&s->shown_name),
+                                                                           .vhost = s->link->id.vhost,
                                                                            .definer = s->link->user,
                                                                            .confirms = confirms,
                                                                            .trusts_user_id = true,

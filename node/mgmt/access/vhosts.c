@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about virtual hosts and their limits.
+#include "node/broker/compatibility.h"
 #include "node/broker/nodes.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/events/event_status.h"
@@ -9,10 +10,11 @@
 // An entry for the vhost that the first argument names, with the fields that the options set.
 static json_t *entry_of_request(struct mgmt_request *r)
 {
-    return json_pack("{s:s, s:s*, s:s*, s:s*, s:s*}", "name", request_arg(r, 0), "description",
+    return json_pack("{s:s, s:s*, s:s*, s:s*, s:s*, s:s*}", "name", request_arg(r, 0), "description",
                      request_option(r, "description", NULL), "tags", request_option(r, "tags", NULL),
                      "default_queue_type", request_option(r, "default-queue-type", NULL),
-                     "protected_from_deletion", request_option(r, "protected-from-deletion", NULL));
+                     "protected_from_deletion", request_option(r, "protected-from-deletion", NULL),
+                     "compatibility", request_option(r, "compatibility", NULL));
 }
 
 static void on_added(void *ctx, const struct broker_result *result)
@@ -42,9 +44,9 @@ static void update_vhost_metadata(struct mgmt_request *r)
         return;
     }
     json_decref(entry);
-    mgmt_fail(
-        r, RC_INVALID, EXIT_USAGE,
-        "give at least one of --description, --tags, --default-queue-type and --protected-from-deletion");
+    mgmt_fail(r, RC_INVALID, EXIT_USAGE,
+              "give at least one of --description, --tags, --default-queue-type, --compatibility and "
+              "--protected-from-deletion");
 }
 
 static void set_vhost_tags(struct mgmt_request *r)
@@ -134,6 +136,7 @@ static void vhost_rows(struct mgmt_rows *out, struct broker_vhost *v, struct spa
                   trace_find(mgmt_events(states.mgmt), name, "") != NULL, "cluster_state", states.object);
     json_object_update_new(row, entry_of_vhost(v));
     json_object_update(row, json_object_get(row, "metadata"));
+    json_object_set_new(row, "compatibility", json_integer(broker_vhost_compatibility(v)));
     json_t *totals = json_object_get(out->request->request, "context");
     // A copy, since the HTTP thread adds samples to the answer while this one releases the request.
     json_object_update_new(row, json_deep_copy(json_object_getn(totals, (const char *)name.ptr, name.len)));
@@ -203,16 +206,18 @@ static const struct mgmt_listing limits = {
 static const struct mgmt_op ops[] = {
     {.name = "add_vhost",
      .run = add_vhost,
-     .usage = "VHOST [--description TEXT] [--tags TAGS] [--default-queue-type TYPE]",
+     .usage =
+         "VHOST [--description TEXT] [--tags TAGS] [--default-queue-type TYPE] [--compatibility VERSION]",
      .help =
          "Creates a virtual host, in which nobody has permissions yet. TAGS are separated by commas. TYPE "
-         "is classic, quorum or stream. A vhost that exists is left as it is.",
+         "is classic, quorum or stream. VERSION is that of the RabbitMQ to behave like: 3, 4 or default. A "
+         "vhost that exists is left as it is.",
      .banner = "Adding vhost \"{0}\" ...",
      .flags = MGMT_WRITES_METADATA},
     {.name = "update_vhost_metadata",
      .run = update_vhost_metadata,
-     .usage =
-         "VHOST [--description TEXT] [--tags TAGS] [--default-queue-type TYPE] [--protected-from-deletion]",
+     .usage = "VHOST [--description TEXT] [--tags TAGS] [--default-queue-type TYPE] "
+              "[--protected-from-deletion] [--compatibility VERSION]",
      .help = "Changes what the options name, and leaves the rest of a vhost as it is.",
      .banner = "Updating metadata of vhost \"{0}\" ...",
      .flags = MGMT_WRITES_METADATA},

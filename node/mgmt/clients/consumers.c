@@ -49,7 +49,10 @@ static json_int_t timeout_ms_of(const struct mgmt_rows *out, const struct consum
         return 0;
     }
     struct queue_settings settings;
+    struct queue_rules rules;
     broker_queue_settings(q, &settings);
+    broker_queue_rules(q, &rules);
+    settings.rules = &rules;
     return (json_int_t)queue_consumer_timeout_ms(c->queues(c->ctx, out->worker), &settings);
 }
 

@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // RabbitMQ's deprecated features: whether this node permits each, and whether a queue uses it.
+#include "node/broker/compatibility.h"
+#include "node/broker/mirrors.h"
 #include "node/broker/queues.h"
 #include "node/config/config.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/listing.h"
+#include <stdio.h>
 
 static bool has_master_locator(const struct broker_queue *q)
 {
@@ -16,16 +19,21 @@ static bool is_transient(const struct broker_queue *q)
     return !q->is_durable && !q->is_exclusive;
 }
 
+static bool is_mirrored(const struct broker_queue *q)
+{
+    return broker_queue_mirrors(q).mode != MIRROR_NONE;
+}
+
 static const char denied[] = "denied_by_default", permitted[] = "permitted_by_default", removed[] = "removed";
 static const struct feature {
     const char *name, *phase, *description;
     bool (*is_used_by)(const struct broker_queue *q);  // NULL if no queue shows its use.
 } features[] = {
     {"amqp_address_v1", denied, "Version 1 addresses in AMQP 1.0, such as a bare queue name", NULL},
-    {"classic_queue_mirroring", removed, "Policies that mirror classic queues", NULL},
+    {"classic_queue_mirroring", permitted, "Policies that mirror classic queues", is_mirrored},
     {"global_qos", denied, "A prefetch limit that the consumers of a channel share", NULL},
     {"management_metrics_collection", permitted, "Statistics in the HTTP API and the console", NULL},
-    {"queue_master_locator", denied, "The queue argument x-queue-master-locator", has_master_locator},
+    {"queue_master_locator", permitted, "The queue argument x-queue-master-locator", has_master_locator},
     {"ram_node_type", removed, "Nodes that keep metadata only in memory", NULL},
     {"transient_nonexcl_queues", denied, "Queues that are neither durable nor exclusive", is_transient},
 };
@@ -52,20 +60,30 @@ static void find_uses(struct mgmt_request *r, void (*done)(void *ctx))
     mgmt_walk(r->mgmt, r->op->name, &(struct broker_visitor){.queue = note_uses}, done, r);
 }
 
+static bool is_permitted(struct mgmt *c, const struct feature *f)
+{
+    char key[80];
+    snprintf(key, sizeof(key), "deprecated_features.permit.%s", f->name);
+    const bool has_key = f->phase == denied || f->is_used_by == has_master_locator;
+    if (has_key && node_config_is_set(c->config.settings, key)) {
+        return config_list_has(&c->config.settings->permitted_features, span_str(f->name));
+    }
+    if (f->phase == denied) {
+        return broker_compatibility(c->broker, COMPATIBILITY_DEFAULT) == COMPATIBILITY_OLD;
+    }
+    return f->phase == permitted;
+}
+
 static void feature_rows(struct mgmt_rows *out)
 {
     struct mgmt_request *r = out->request;
     for (const struct feature *f = features; f < features + FEATURES; f++) {
         const bool is_used = json_object_get(uses_of(r), f->name);
-        const bool is_permitted =
-            f->phase == permitted ||
-            (f->phase == denied &&
-             config_list_has(&r->mgmt->config.settings->permitted_features, span_str(f->name)));
         if (is_used || !request_flag(r, "used")) {
             mgmt_rows_add(out, json_pack("{s:s, s:s, s:s, s:s, s:s, s:s, s:s}", "name", f->name, "usage",
                                          is_used ? "used" : "unused", "deprecation_phase", f->phase, "state",
-                                         is_permitted ? "permitted" : "denied", "provided_by", "rabbit",
-                                         "desc", f->description, "doc_url", ""));
+                                         is_permitted(r->mgmt, f) ? "permitted" : "denied", "provided_by",
+                                         "rabbit", "desc", f->description, "doc_url", ""));
         }
     }
 }

@@ -10,6 +10,9 @@
 // A plan sets this field of an entry that takes the place of an existing object. In the definitions of a
 // backup, such a queue or exchange is judged as if the existing one had been deleted.
 #define DEFINITIONS_REPLACES "is_replacement"
+// In a document from RabbitMQ 3, an object whose keys are the vhosts that get compatibility 3. A plan leaves
+// it in its document, which no longer names the vhosts that exist already.
+#define DEFINITIONS_OLD_VHOSTS "warren_vhosts_of_version_3"
 
 // In the order in which they are imported: an entry depends only on entries of earlier sections.
 enum definitions_section {
@@ -40,12 +43,16 @@ extern const struct section_kind definitions_sections[SECTIONS];
 MUST_USE bool definitions_merge(json_t *all, json_t *more, struct buf *why);
 // Sets a section to an array, which it takes. An empty SECTION_QUOTAS is left out.
 void definitions_set_section(json_t *document, enum definitions_section section, json_t *entries);
-// Rewrites what older versions of RabbitMQ export, and removes entries that cannot or need not be imported.
+// Removes entries that cannot or need not be imported.
 // With a `vhost`, all entries are moved there. Every change that matters adds a line to the array `warnings`.
 // An entry that is removed becomes null, so that the others keep their positions.
 MUST_USE bool definitions_prepare(json_t *document, const char *vhost, json_t *warnings, struct buf *why);
 // The same for the definitions of a backup, whose queues stay as they are.
 MUST_USE bool definitions_prepare_backup(json_t *document, json_t *warnings, struct buf *why);
+// definitions_lower_level.c: rewrites a prepared document for a cluster below FEATURE_MIRRORING_POLICIES.
+void definitions_fit_lower_level(json_t *document, bool is_backup, json_t *warnings);
+// Takes the ha-* keys from a policy, so that it applies to the same queues. Returns false if those are none.
+bool definitions_remove_mirroring(json_t *policy, bool is_operator);
 // Whether an entry of the section of parameters defines links. A link declares the queues that it misses and
 // moves messages at once, so these entries are written after everything else.
 bool definitions_is_link(json_t *parameter);

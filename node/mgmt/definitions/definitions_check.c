@@ -8,6 +8,7 @@
 #include "node/base/feature.h"
 #include "node/base/map.h"
 #include "node/base/slice.h"
+#include "node/broker/compatibility.h"
 #include "node/broker/quotas.h"
 #include "node/broker/rules.h"
 #include "node/mgmt/definitions/definitions.h"
@@ -18,6 +19,7 @@
 struct planned_vhost {
     struct broker_vhost *now;  // NULL if it is new. It is looked up again for each entry.
     char *queue_type;
+    uint8_t compatibility;  // Its own setting.
     int64_t max_queues;
     struct map exchanges, queues;  // The new ones: name -> 1 + type.
 };
@@ -45,6 +47,18 @@ static void set_queue_type(struct planned_vhost *v, const char *type)
     v->queue_type = mem_strndup(type, strlen(type));
 }
 
+// Only a plan meets this. An import has put those settings into the vhost's entry (old_vhosts.h).
+static bool becomes_old(const struct plan *p, const char *vhost)
+{
+    return json_object_get(json_object_get(p->check.document, DEFINITIONS_OLD_VHOSTS), vhost) != NULL;
+}
+
+static const char *implied_queue_type(const struct plan *p, const char *vhost)
+{
+    return becomes_old(p, vhost) ? queue_type_name(queue_type_fallback())
+                                 : broker_queue_type(p->check.broker);
+}
+
 static struct planned_vhost *plan_vhost(struct plan *p, const char *name, bool may_be_new)
 {
     struct planned_vhost *v = map_get_bytes(&p->vhosts, span_str(name));
@@ -55,7 +69,12 @@ static struct planned_vhost *plan_vhost(struct plan *p, const char *name, bool m
                                         p->check.is_backup ? BROKER_NO_LIMIT
                                         : now              ? broker_vhost_info(now)->max_queues
                                               : broker_default_max_queues(p->check.broker, span_str(name))};
-        set_queue_type(v, now ? broker_vhost_queue_type(now) : broker_queue_type(p->check.broker));
+        const char *own_type = now ? broker_vhost_info(now)->default_queue_type : "";
+        set_queue_type(v, own_type[0] ? own_type : implied_queue_type(p, name));
+        v->compatibility = now ? broker_vhost_info(now)->compatibility : COMPATIBILITY_DEFAULT;
+        if (becomes_old(p, name)) {
+            v->compatibility = COMPATIBILITY_OLD;
+        }
         map_init_bytes(&v->exchanges);
         map_init_bytes(&v->queues);
         map_put_bytes(&p->vhosts, span_str(name), v);
@@ -148,8 +167,12 @@ static bool check_vhost(struct plan *p, json_t *entry)
     type = type ? type : text_of(entry, "default_queue_type");
     enum queue_type parsed;
     if (type) {
-        set_queue_type(v,
-                       queue_type_parse(span_str(type), &parsed) ? type : broker_queue_type(p->check.broker));
+        set_queue_type(v, queue_type_parse(span_str(type), &parsed)
+                              ? type
+                              : implied_queue_type(p, text_of(entry, "name")));
+    }
+    if (entry_compatibility(entry) >= 0) {
+        v->compatibility = (uint8_t)entry_compatibility(entry);
     }
     if (json_object_get(entry_field(entry, "limits"), "max-queues")) {
         v->max_queues = BROKER_NO_LIMIT;
@@ -191,6 +214,24 @@ static bool check_exchange(struct plan *p, struct planned_vhost *v, json_t *entr
     return true;
 }
 
+static bool check_old_queue(struct plan *p, const struct planned_vhost *v,
+                            const struct broker_queue_declare *d, enum queue_type type)
+{
+    const struct broker *b = p->check.broker;
+    // An import passes over a transient queue by itself.
+    if (p->check.skipped && !p->check.is_backup && !d->is_durable &&
+        !broker_would_behave(b, v->compatibility, BEHAVIOUR_TRANSIENT_QUEUES)) {
+        buf_printf(
+            &p->why,
+            "transient queues need deprecated_features.permit.transient_nonexcl_queues, or compatibility 3");
+    } else if (policy_has_old_timeout(type, d->arguments) &&
+               !feature_is_enabled(FEATURE_COMPATIBILITY, broker_level(b))) {
+        buf_printf(&p->why,
+                   "the cluster's level does not allow x-consumer-timeout on this type of queue yet");
+    }
+    return p->why.len == 0;
+}
+
 static bool check_queue(struct plan *p, struct planned_vhost *v, json_t *entry)
 {
     struct broker_queue_declare d;
@@ -202,6 +243,9 @@ static bool check_queue(struct plan *p, struct planned_vhost *v, json_t *entry)
     if (added == 0 && !is_replacement(p, entry)) {
         p->skipped_because = is_exclusive(v, d.name) ? "an exclusive queue has that name" : NULL;
         return true;
+    }
+    if (!check_old_queue(p, v, &d, type)) {
+        return false;
     }
     if (p->check.skipped) {
         const struct policy_key *newest = policy_newest_key(d.arguments, true);
@@ -245,6 +289,10 @@ static bool check_binding(struct plan *p, struct planned_vhost *v, json_t *entry
         p->skipped_because = "its source or its destination does not exist";
     } else if (d.to_queue && is_exclusive(v, d.destination)) {
         p->skipped_because = "its destination is an exclusive queue";
+    }
+    if (has_both_ends && source == EXCHANGE_TOPIC &&
+        feature_is_enabled(FEATURE_COMPATIBILITY, broker_level(p->check.broker))) {
+        return true;  // The vhost may have kept any number of wildcards from RabbitMQ 3.
     }
     return !has_both_ends ||
            exchange_type_check_binding(source, d.key, d.arguments, d.to_queue ? &queue : NULL, &p->why);

@@ -15,7 +15,7 @@ static const struct {
     [SECTION_USERS] = {{"name"}, {"password_hash", "tags", "limits"}},
     [SECTION_VHOSTS] = {{"name"},
                         {"metadata.description", "metadata.tags", "metadata.default_queue_type",
-                         "metadata.protected_from_deletion", "limits"}},
+                         "metadata.protected_from_deletion", "metadata.compatibility", "limits"}},
     [SECTION_EXCHANGES] = {{"vhost", "name"}, {"type", "durable", "auto_delete", "internal", "arguments"}},
     [SECTION_TOPIC_PERMISSIONS] = {{"vhost", "user", "exchange"}, {"write", "read"}},
     [SECTION_PERMISSIONS] = {{"vhost", "user"}, {"configure", "write", "read"}},

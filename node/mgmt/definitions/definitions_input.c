@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Parses and prepares the definitions of a request on the management thread (definitions.h).
+#include "node/base/feature.h"
 #include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/definitions/old_vhosts.h"
 #include "node/mgmt/walk.h"
 #include <openssl/sha.h>
 #include <stdio.h>
@@ -12,6 +14,9 @@ struct reading {
     uint64_t watermark_bytes;
     void (*done)(void *ctx);
     void *ctx;
+    struct broker *broker;  // For worker 0.
+    uint32_t level;
+    bool has_listed_vhosts;
 };
 
 // The digest is of the parsed document, so line ends and the order of keys do not count.
@@ -43,7 +48,7 @@ static bool prepare(struct definitions_input *in)
 
 static void read_input(void *ctx)
 {
-    const struct reading *reading = ctx;
+    struct reading *reading = ctx;
     struct definitions_input *in = reading->in;
     if (!in->document) {
         in->document = document_read(reading->body, true, reading->watermark_bytes);
@@ -51,12 +56,19 @@ static void read_input(void *ctx)
     if (!prepare(in)) {
         json_decref(in->document);
         in->document = NULL;
+        return;
     }
+    if (!feature_is_enabled(FEATURE_MIRRORING_POLICIES, reading->level)) {
+        definitions_fit_lower_level(in->document, in->is_backup, in->warnings);
+    }
+    reading->has_listed_vhosts = old_vhosts_list(in->document, in->vhost);
 }
 
 static void end_reading(void *ctx)
 {
     struct reading *reading = ctx;
+    old_vhosts_choose(reading->broker, reading->in->document,
+                      reading->has_listed_vhosts ? reading->in->warnings : NULL);
     reading->done(reading->ctx);
     free(reading);
 }
@@ -68,7 +80,8 @@ void definitions_input_read(struct mgmt_request *r, struct definitions_input *in
     in->document = json_incref(json_object_get(r->request, "document"));
     json_object_del(r->request, "document");
     struct reading *reading = mem_alloc(sizeof(*reading));
-    *reading = (struct reading){in, request_body(r), mgmt_watermark_bytes(r->mgmt), done, ctx};
+    *reading = (struct reading){in,  request_body(r), mgmt_watermark_bytes(r->mgmt),         done,
+                                ctx, r->mgmt->broker, .level = broker_level(r->mgmt->broker)};
     mgmt_offload(r->mgmt, r->op->name, read_input, end_reading, reading);
 }
 

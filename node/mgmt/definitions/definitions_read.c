@@ -22,7 +22,7 @@ const struct section_kind definitions_sections[SECTIONS] = {
 // What an export says about itself and about the vhost that it came from.
 static const char informative_keys[] =
     "rabbit_version rabbitmq_version product_name product_version rabbitmq_definition_format explanation "
-    "original_cluster_name original_vhost_name description metadata limits";
+    "original_cluster_name original_vhost_name description metadata limits " DEFINITIONS_OLD_VHOSTS;
 
 static bool check_is_array(const char *key, json_t *section, struct buf *why)
 {
@@ -56,15 +56,9 @@ void definitions_set_section(json_t *document, enum definitions_section section,
     }
 }
 
-static const char *text_of(json_t *entry, const char *key)
-{
-    const char *text = json_string_value(json_object_get(entry, key));
-    return text ? text : "";
-}
-
 bool definitions_is_link(json_t *parameter)
 {
-    return link_component_find(text_of(parameter, "component")) != NULL;
+    return link_component_find(entry_text_at(parameter, "component")) != NULL;
 }
 
 json_t *definitions_take_links(json_t *document)
@@ -83,12 +77,13 @@ void definitions_describe(enum definitions_section section, size_t index, json_t
 {
     buf_printf(to, "%s[%zu]", definitions_sections[section].key, index);
     if (section == SECTION_BINDINGS) {
-        buf_printf(to, " from '%.255s' to '%.255s'", text_of(entry, "source"), text_of(entry, "destination"));
-    } else if (text_of(entry, "name")[0] || text_of(entry, "user")[0]) {
-        buf_printf(to, " '%.255s'", text_of(entry, text_of(entry, "name")[0] ? "name" : "user"));
+        buf_printf(to, " from '%.255s' to '%.255s'", entry_text_at(entry, "source"),
+                   entry_text_at(entry, "destination"));
+    } else if (entry_text_at(entry, "name")[0] || entry_text_at(entry, "user")[0]) {
+        buf_printf(to, " '%.255s'", entry_text_at(entry, entry_text_at(entry, "name")[0] ? "name" : "user"));
     }
-    if (text_of(entry, "vhost")[0]) {
-        buf_printf(to, " in vhost '%.255s'", text_of(entry, "vhost"));
+    if (entry_text_at(entry, "vhost")[0]) {
+        buf_printf(to, " in vhost '%.255s'", entry_text_at(entry, "vhost"));
     }
     buf_printf(to, ": ");
 }
@@ -103,112 +98,23 @@ void definitions_warn(json_t *warnings, enum definitions_section section, size_t
     buf_deinit(&line);
 }
 
-// ---- what RabbitMQ 3 had and RabbitMQ 4 has not ----
-// These return a warning or NULL, and set `is_skipped` if the entry is to be left out.
+// ---- what cannot or need not be imported ----
 
-static bool remove_mirroring(json_t *definition)
-{
-    bool was_mirrored = false;
-    const char *key;
-    json_t *value;
-    void *next;
-    json_object_foreach_safe(definition, next, key, value)
-    {
-        if (strncmp(key, "ha-", 3) == 0) {
-            json_object_del(definition, key);
-            was_mirrored = true;
-        }
-    }
-    return was_mirrored;
-}
-
-static bool rename_key(json_t *object, const char *from, const char *to)
-{
-    json_t *value = json_object_get(object, from);
-    if (value && !json_object_get(object, to)) {
-        json_object_set(object, to, value);
-    }
-    return json_object_del(object, from) == 0;
-}
-
-// In RabbitMQ 3, the keys for mirroring and the master locator keep a policy away from quorum queues and
-// streams. Everywhere else it hides the policies of lower priority, even if it has no other key. Both stay
-// true here, with the help of keys that have no effect. Returns false if the policy applied to nothing.
-static bool keep_place(json_t *policy, bool is_operator)
-{
-    json_t *definition = json_object_get(policy, "definition");
-    const char *apply_to = text_of(policy, "apply-to");
-    const bool is_for_all = apply_to[0] == '\0' || strcmp(apply_to, "all") == 0;
-    if (mgmt_has_word("quorum_queues streams", is_for_all ? "all" : apply_to)) {
-        return false;
-    }
-    if (is_for_all && !is_operator) {
-        // No value of apply-to means classic queues and exchanges, but this key excludes the other types.
-        json_object_update_missing_new(definition, json_pack("{s:s}", "queue-mode", "default"));
-    } else if (is_for_all || strcmp(apply_to, "queues") == 0) {
-        json_object_set_new(policy, "apply-to", json_string("classic_queues"));
-    }
-    if (json_object_size(definition) == 0) {
-        json_object_set_new(definition, "queue-version", json_integer(2));
-    }
-    return true;
-}
-
-// `policy` has the pattern, the definition and apply-to.
-static const char *upgrade_policy(json_t *policy, bool is_operator, bool *is_skipped)
-{
-    json_t *definition = json_object_get(policy, "definition");
-    const bool was_mirrored = remove_mirroring(definition);
-    if (!rename_key(definition, "queue-master-locator", "queue-leader-locator") && !was_mirrored) {
-        return NULL;
-    }
-    *is_skipped = !keep_place(policy, is_operator);
-    if (*is_skipped) {
-        return "skipped, because its keys for classic queues kept it from applying to anything";
-    }
-    return was_mirrored ? "its ha-* keys were removed, so its queues are NOT replicated; use quorum queues "
-                          "for that. The policy stays, and still hides those of lower priority"
-                        : "queue-master-locator was renamed to queue-leader-locator";
-}
-
-static const char *upgrade_queue(json_t *queue, bool *is_skipped)
-{
-    *is_skipped = strncmp(text_of(queue, "name"), "amq.", 4) == 0;
-    if (*is_skipped) {
-        return "skipped, because names that start with 'amq.' are chosen by the server";
-    }
-    json_t *arguments = json_object_get(queue, "arguments");
-    const bool has_old_version = json_integer_value(json_object_get(arguments, "x-queue-version")) == 1;
-    if (has_old_version) {
-        json_object_del(arguments, "x-queue-version");
-    }
-    const bool has_old_locator = rename_key(arguments, "x-queue-master-locator", "x-queue-leader-locator");
-    if (has_old_locator || has_old_version) {
-        json_object_del(queue, ENTRY_EXACT_ARGUMENTS);
-    }
-    return has_old_locator   ? "x-queue-master-locator was renamed to x-queue-leader-locator"
-           : has_old_version ? "x-queue-version 1 was removed"
-                             : NULL;
-}
-
+// Returns a warning or NULL, and sets `is_skipped` if the entry is to be left out.
 static const char *upgrade(enum definitions_section section, json_t *entry, bool *is_skipped)
 {
-    const char *name = text_of(entry, "name"), *component = text_of(entry, "component");
+    const char *name = entry_text_at(entry, "name"), *component = entry_text_at(entry, "component");
     switch (section) {
-    case SECTION_POLICIES:
-        return upgrade_policy(entry, false, is_skipped);
     case SECTION_PARAMETERS:
         if (strcmp(component, "federation-upstream") == 0 &&
             json_object_del(json_object_get(entry, "value"), "ha-policy") == 0) {
-            return "its ha-policy was removed, because classic queues are not mirrored; use queue-type "
-                   "instead";
+            return "its ha-policy was removed; use queue-type, or a policy with ha-mode, to replicate its "
+                   "queue";
         }
-        return strcmp(component, "policy") == 0 || strcmp(component, "operator_policy") == 0
-                   ? upgrade_policy(json_object_get(entry, "value"), strcmp(component, "policy") != 0,
-                                    is_skipped)
-                   : NULL;
+        return NULL;
     case SECTION_QUEUES:
-        return upgrade_queue(entry, is_skipped);
+        *is_skipped = strncmp(name, "amq.", 4) == 0;
+        return *is_skipped ? "skipped, because names that start with 'amq.' are chosen by the server" : NULL;
     case SECTION_GLOBAL_PARAMETERS:
         *is_skipped = strncmp(name, "internal_", 9) == 0 || strcmp(name, DEFINITIONS_DIGEST) == 0 ||
                       strcmp(name, LEVEL_HOLD_PARAMETER) == 0;
@@ -226,8 +132,8 @@ static const char *upgrade(enum definitions_section section, json_t *entry, bool
     case SECTION_BINDINGS:
         // Every queue is bound to the default exchange by itself.
         *is_skipped = json_is_string(json_object_get(entry, "source")) &&
-                      text_of(entry, "source")[0] == '\0' &&
-                      strcmp(text_of(entry, "routing_key"), text_of(entry, "destination")) == 0;
+                      entry_text_at(entry, "source")[0] == '\0' &&
+                      strcmp(entry_text_at(entry, "routing_key"), entry_text_at(entry, "destination")) == 0;
         return NULL;
     default:
         return NULL;
@@ -284,7 +190,7 @@ static bool prepare_section(enum definitions_section s, json_t *section, const c
 
 static bool prepare(json_t *document, const char *vhost, bool is_backup, json_t *warnings, struct buf *why)
 {
-    if (!vhost && strcmp(text_of(document, "rabbitmq_definition_format"), "single_virtual_host") == 0) {
+    if (!vhost && strcmp(entry_text_at(document, "rabbitmq_definition_format"), "single_virtual_host") == 0) {
         buf_printf(why, "these are the definitions of a single vhost; name the vhost to import them into");
         return false;
     }

@@ -23,6 +23,9 @@ enum { ENTRY_TABLE_BYTES_MAX = META_PAYLOAD_MAX / 2 };  // It must fit into a re
 
 json_t *entry_of_user(const struct broker_user_info *u);
 json_t *entry_of_vhost(const struct broker_vhost *v);
+// The compatibility that a vhost's entry sets, as in struct broker_vhost_info, or one of these.
+enum { ENTRY_NO_COMPATIBILITY = -1, ENTRY_BAD_COMPATIBILITY = -2 };
+int entry_compatibility(json_t *vhost);
 json_t *entry_of_permission(const struct broker_permission *p);
 json_t *entry_of_policy(const char *vhost, const struct broker_policy *p);
 // Appends the runtime parameters of a vhost to an array: its limits, operator policies, shovels and
@@ -140,3 +143,10 @@ void entry_tags_deinit(struct entry_tags *tags);
 // The field, or NULL if it is absent or null.
 json_t *entry_field(json_t *entry, const char *key);
 bool entry_is_empty_list(json_t *value);
+
+// Returns "" if the field is absent or no text.
+static inline const char *entry_text_at(json_t *entry, const char *key)
+{
+    const char *text = json_string_value(json_object_get(entry, key));
+    return text ? text : "";
+}

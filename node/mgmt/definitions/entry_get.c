@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The broker's objects as entries (entry.h).
 #include "node/base/base64.h"
+#include "node/broker/compatibility.h"
 #include "node/broker/parameters.h"
 #include "node/mgmt/definitions/entry.h"
 
@@ -41,6 +42,9 @@ json_t *entry_of_vhost(const struct broker_vhost *v)
     json_t *metadata = json_pack("{s:o, s:o, s:o}", "description", json_text(info->description), "tags",
                                  tags_json(info->tags, info->tags_count), "default_queue_type",
                                  json_text(broker_vhost_queue_type(v)));
+    if (info->compatibility != COMPATIBILITY_DEFAULT || broker_vhost_compatibility(v) == COMPATIBILITY_OLD) {
+        json_object_set_new(metadata, "compatibility", json_integer(broker_vhost_compatibility(v)));
+    }
     if (info->is_protected) {
         json_object_set_new(metadata, "protected_from_deletion", json_true());
     }

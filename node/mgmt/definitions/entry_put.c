@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Checking entries and writing them to the broker (entry.h).
 #include "node/base/base64.h"
+#include "node/base/feature.h"
 #include "node/base/mem.h"
+#include "node/broker/compatibility.h"
+#include "node/broker/level_hold.h"
 #include "node/broker/parameters.h"
 #include "node/broker/rules.h"
 #include "node/event/tracing.h"
@@ -156,6 +159,48 @@ static bool read_metadata(json_t *from, struct broker_vhost_info *info, struct e
            entry_flag(from, "protected_from_deletion", &info->is_protected, why);
 }
 
+int entry_compatibility(json_t *vhost)
+{
+    // A client that sends back what it has read changes the outer field.
+    json_t *value = entry_field(vhost, "compatibility");
+    if (!value) {
+        value = entry_field(entry_field(vhost, "metadata"), "compatibility");
+    }
+    if (!value) {
+        return ENTRY_NO_COMPATIBILITY;
+    }
+    if (json_integer_value(value) == COMPATIBILITY_OLD || span_equal(json_bytes(value), span_str("3"))) {
+        return COMPATIBILITY_OLD;
+    }
+    if (json_integer_value(value) == COMPATIBILITY_NEW || span_equal(json_bytes(value), span_str("4"))) {
+        return COMPATIBILITY_NEW;
+    }
+    return span_equal(json_bytes(value), span_str("default")) ? COMPATIBILITY_DEFAULT
+                                                              : ENTRY_BAD_COMPATIBILITY;
+}
+
+// Below the feature's level every vhost has 4, so asking for that changes nothing.
+static bool read_compatibility(struct entry_put *put, json_t *entry, struct broker_vhost_info *info,
+                               uint32_t *parts)
+{
+    const int value = entry_compatibility(entry);
+    if (value == ENTRY_NO_COMPATIBILITY) {
+        return true;
+    }
+    if (value == ENTRY_BAD_COMPATIBILITY) {
+        buf_printf(&put->why, "'compatibility' must be 3, 4 or default");
+        return false;
+    }
+    if (feature_is_enabled(FEATURE_COMPATIBILITY, broker_level(put->broker))) {
+        info->compatibility = (uint8_t)value;
+        *parts |= VHOST_COMPATIBILITY;
+    } else if (value == COMPATIBILITY_OLD) {
+        broker_feature_explain(put->broker, FEATURE_COMPATIBILITY, &put->why);
+        return false;
+    }
+    return true;
+}
+
 // The firehose of this node is switched once the vhost exists.
 struct tracing_switch {
     struct entry_put put;
@@ -205,6 +250,7 @@ bool entry_put_vhost(struct entry_put *put, json_t *entry)
               entry_flag(tracing_from, "tracing", &is_tracing, &put->why) &&
               read_metadata(entry, &info, &tags, &parts, &put->why) &&
               read_metadata(metadata, &info, &tags, &parts, &put->why) &&
+              read_compatibility(put, entry, &info, &parts) &&
               read_limits(entry_field(entry, "limits"), limits, &parts, &put->why);
     if (strcmp(info.default_queue_type, "undefined") == 0) {
         info.default_queue_type = "";  // RabbitMQ 3 exports this for a vhost without a type of its own.

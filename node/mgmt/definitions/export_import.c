@@ -15,6 +15,7 @@
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/definitions/import_effects.h"
+#include "node/mgmt/definitions/old_vhosts.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/mgmt/walk.h"
 #include <stdio.h>
@@ -350,6 +351,7 @@ static void on_read(void *ctx)
                 !request_skip_protected_users(r, json_object_get(in->document, "users"), &in->why))) {
         on_checked(im);
     } else {
+        old_vhosts_apply(im->mgmt->broker, in->document);
         definitions_check(&(struct definitions_check){.links = entry_link_context(im->mgmt),
                                                       .broker = im->mgmt->broker,
                                                       .document = in->document,

@@ -20,7 +20,7 @@ struct planning {
     json_t *queues;  // All of the document, also those that exist.
     struct import_effects effects;
     const struct node_config *config;
-    bool overwrites, permits_transient;
+    bool overwrites;
 };
 
 static void on_unsupported(void *ctx, enum definitions_section s, json_t *entry, struct span why)
@@ -51,17 +51,6 @@ static bool on_differs(void *ctx, enum definitions_section s, json_t *entry, con
                                     entry, "differs", field, "is_replaced", is_replaced));
     json_object_set_new(entry, DEFINITIONS_REPLACES, json_boolean(is_replaced));
     return is_replaced;
-}
-
-static void remove_transient_queues(json_t *queues, struct planning *p)
-{
-    static const char why[] = "transient queues need deprecated_features.permit.transient_nonexcl_queues";
-    for (size_t i = 0; i < json_array_size(queues); i++) {
-        if (json_is_false(json_object_get(json_array_get(queues, i), "durable"))) {
-            on_unsupported(p, SECTION_QUEUES, json_array_get(queues, i), span_str(why));
-            json_array_set_new(queues, i, json_null());
-        }
-    }
 }
 
 static void end_planning(void *ctx)
@@ -154,9 +143,6 @@ static void compare(void *ctx)
     }
     definitions_diff(p->input.document, p->existing, on_differs, p);
     json_decref(p->existing);
-    if (!p->permits_transient && !p->input.is_backup) {
-        remove_transient_queues(json_object_get(p->input.document, "queues"), p);
-    }
 }
 
 static void on_exported(void *ctx, json_t *document, size_t left_out)
@@ -186,9 +172,7 @@ static void plan_import(struct mgmt_request *r)
                            .input.vhost = request_option(r, "vhost", NULL),
                            .input.is_backup = request_flag(r, "backup"),
                            .config = r->mgmt->config.settings,
-                           .overwrites = request_flag(r, "overwrite"),
-                           .permits_transient = config_list_has(&r->mgmt->config.settings->permitted_features,
-                                                                span_str("transient_nonexcl_queues"))};
+                           .overwrites = request_flag(r, "overwrite")};
     definitions_input_read(r, &p->input, on_read, p);
 }
 

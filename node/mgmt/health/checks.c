@@ -153,11 +153,6 @@ static void check_cluster_size(struct mgmt_request *r)
                            node_of(r), view.nodes, target));
 }
 
-static void nothing_to_check(struct mgmt_request *r)
-{
-    conclude(r, true, NULL, json_string("There is nothing to check: classic queues are never mirrored"));
-}
-
 // ---- Listeners ----
 
 // Client listeners are closed while the node starts and in maintenance mode.
@@ -340,13 +335,5 @@ static const struct mgmt_op ops[] = {
      .help = "Is an old name for check_running.",
      .access = MGMT_MANAGEMENT,
      .flags = MGMT_BEFORE_READY},
-    {.name = "check_if_node_is_mirror_sync_critical",
-     .run = nothing_to_check,
-     .help = "Always succeeds; it exists for old scripts.",
-     .access = MGMT_MANAGEMENT},
-    {.name = "await_online_synchronized_mirror",
-     .run = nothing_to_check,
-     .help = "Always succeeds; it exists for old scripts.",
-     .access = MGMT_MANAGEMENT},
 };
 MGMT_SUBJECT(mgmt_check_ops, "Health checks", ops);

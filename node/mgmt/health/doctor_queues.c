@@ -3,6 +3,7 @@
 // of them.
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
+#include "node/broker/mirrors.h"
 #include "node/broker/nodes.h"
 #include "node/broker/replicas.h"
 #include "node/broker/vhosts.h"
@@ -34,6 +35,9 @@ enum problem {
     NOT_VOTING,
     SHORT,
     FEW_REPLICAS,
+    FEW_MIRRORS,
+    UNKNOWN_MIRRORS,
+    TRANSIENT_MIRRORS,
     DROPPING,
     PAUSED,
     PROBLEMS
@@ -96,6 +100,18 @@ static const struct rule {
     [FEW_REPLICAS] = {SEVERITY_WARNING, CHECK_FEW_REPLICAS,
                       "Fewer than three replicas, so one node failure can stop them",
                       .command = "warrenctl grow_to_count 3 all --type all"},
+    [FEW_MIRRORS] =
+        {SEVERITY_WARNING, CHECK_FEW_MIRRORS,
+         "Less safe than ha-mode asks, because one node failure stops it",
+         "surviving a failure takes three replicas, so run three nodes and remove any consensus-engine solo",
+         .inspect = "warrenctl list_queues --global vhost name policy engine members"},
+    [UNKNOWN_MIRRORS] = {SEVERITY_WARNING, CHECK_UNKNOWN_MIRRORS,
+                         "Placed on other nodes, because ha-params names nodes that this cluster lacks",
+                         "put this cluster's node names into the policy",
+                         .inspect = "warrenctl list_policies_with_classic_queue_mirroring"},
+    [TRANSIENT_MIRRORS] = {SEVERITY_NOTE, CHECK_TRANSIENT_MIRRORS,
+                           "Less safe than ha-mode asks, because only durable queues are replicated",
+                           "declare it as durable if it must outlive its node"},
     [DROPPING] = {SEVERITY_WARNING, CHECK_DROPPED_MESSAGES,
                   "Messages were dropped at the delivery limit or while being dead-lettered",
                   "set a dead-letter exchange that routes to a queue; for the counts",
@@ -252,6 +268,17 @@ static bool is_short(const struct broker_queue *q, const struct broker_replicas 
             !replicas->is_moving);
 }
 
+// Returns false if no policy mirrors the queue. A larger group that lacks a replica is SHORT.
+static bool check_mirrors(struct examination *e, const struct broker_queue *q, const struct members *m)
+{
+    const struct mirrors asked = broker_queue_mirrors(q);
+    const uint32_t known = broker_mirror_nodes(e->doctor->request->mgmt->broker, asked).count;
+    note_if(e, q->is_durable ? FEW_MIRRORS : TRANSIENT_MIRRORS, q,
+            asked.replicas > 1 && m->voters < SAFE_REPLICAS);
+    note_if(e, UNKNOWN_MIRRORS, q, known < asked.nodes_count);
+    return asked.replicas > 0;
+}
+
 static void check_queue(void *ctx, const struct broker_queue *q)
 {
     struct examination *e = ctx;
@@ -283,8 +310,10 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     note_if(e, DAMAGED_REPLICA, q, stream_has(e, q, "damaged_streams"));
     note_if(e, NOT_VOTING, q, m.has_learner || stream_has(e, q, "streams_not_voting"));
     note_if(e, SHORT, q, is_replicated && is_short(q, &replicas));
+    const bool is_mirrored = check_mirrors(e, q, &m);
     note_if(e, FEW_REPLICAS, q,
-            is_replicated && replicas.wanted < SAFE_REPLICAS && d->view.nodes >= SAFE_REPLICAS);
+            is_replicated && !is_mirrored && replicas.wanted < SAFE_REPLICAS &&
+                d->view.nodes >= SAFE_REPLICAS);
     note_if(e, PAUSED, q, s.values[STAT_PAUSED_UNTIL_MS] != 0);
     growth_add_queue(e->growth, e->vhost, q, &s);
     quota_check_add_queue(e->quotas, e->vhost, q, &s);

@@ -11,7 +11,10 @@
 #include "node/base/base64.h"
 #include "node/base/feature.h"
 #include "node/base/slice.h"
+#include "node/broker/compatibility.h"
+#include "node/broker/vhosts.h"
 #include "node/config/config.h"
+#include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/definitions/queue_limits.h"
 #include "node/mgmt/messages/appender.h"
 #include "node/mgmt/messages/load_record.h"
@@ -86,7 +89,9 @@ static void send_record(struct load *l, const struct load_record *m)
                                                message_properties_max(config->settings->frame_max)};
     struct publication p;
     struct session_error error;
-    if (m->body.len > config->settings->max_message_size) {
+    const struct broker_vhost *v =
+        broker_vhost_find(l->request->mgmt->broker, span_str(request_vhost_name(l->request)));
+    if (m->body.len > broker_vhost_message_bytes_max(v, config->settings->max_message_size)) {
         l->failure = json_sprintf("a message of %zu bytes is above Warren's max_message_size", m->body.len);
         return;
     }

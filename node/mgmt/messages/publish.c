@@ -3,6 +3,8 @@
 #include "node/base/base64.h"
 #include "node/base/mem.h"
 #include "node/base/reply_code.h"
+#include "node/broker/compatibility.h"
+#include "node/broker/vhosts.h"
 #include "node/config/config.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
@@ -109,11 +111,13 @@ static bool read_payload(json_t *body, struct buf *out, struct buf *why)
     return why->len == 0;
 }
 
-static bool check_sizes(const struct mgmt_config *config, const struct client_message *m, struct buf *why)
+static bool check_sizes(struct mgmt_request *r, const struct client_message *m, struct buf *why)
 {
-    if (m->body.len > config->settings->max_message_size) {
+    const struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(request_vhost_name(r)));
+    const uint64_t bytes_max = broker_vhost_message_bytes_max(v, r->mgmt->config.settings->max_message_size);
+    if (m->body.len > bytes_max) {
         buf_printf(why, "message size %zu is larger than configured max size %llu", m->body.len,
-                   (unsigned long long)config->settings->max_message_size);
+                   (unsigned long long)bytes_max);
     }
     return why->len == 0;
 }
@@ -201,7 +205,7 @@ static void publish_message(struct mgmt_request *r, struct admission_gate *admis
                                          .body = buf_span(&payload),
                                          .properties_max =
                                              message_properties_max(r->mgmt->config.settings->frame_max)};
-        if (check_sizes(&r->mgmt->config, &message, &why)) {
+        if (check_sizes(r, &message, &why)) {
             send_message(r, &message, &admission);
         }
     }

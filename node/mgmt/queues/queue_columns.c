@@ -4,6 +4,7 @@
 #include "node/mgmt/queues/queue_columns.h"
 #include "node/base/feature.h"
 #include "node/broker/level_hold.h"
+#include "node/broker/mirrors.h"
 #include "node/broker/nodes.h"
 #include "node/broker/policies.h"
 #include "node/mgmt/clients/connections.h"
@@ -128,7 +129,7 @@ static json_t *queue_sync(const struct queue_row *row, stat_set stats)
     }
     const struct broker_policy *p = broker_queue_policy(q, false), *o = broker_queue_policy(q, true);
     const struct policy_sources sources = {q->type, q->arguments, p ? p->definition : span_str(""),
-                                           o ? o->definition : span_str("")};
+                                           o ? o->definition : span_str(""), span_str("")};
     struct queue_settings settings;
     policy_resolve(&sources, &settings);
     return json_string(engine == QUEUE_ENGINE_SOLO && settings.syncs_at_interval ? "interval" : "commit");
@@ -217,6 +218,37 @@ static json_t *members(const struct queue_row *row, stat_set stats)
 {
     (void)stats;
     return nodes_of(row, false);
+}
+
+// The running followers of a queue that a policy mirrors.
+static json_t *mirrors_of(const struct queue_row *row, bool only_synchronised)
+{
+    struct mgmt *c = row->request->mgmt;
+    const struct broker_queue *q = row->queue;
+    if (!queue_is_replicated(q->target) || broker_queue_mirrors(q).mode == MIRROR_NONE) {
+        return NULL;
+    }
+    json_t *names = json_array();
+    for (uint32_t i = 0; row->stats.leader_node != 0 && i < q->target->members_count; i++) {
+        const uint32_t id = q->target->members[i].node_id;
+        if (id != row->stats.leader_node && node_is_up(c, id) &&
+            (!only_synchronised || broker_mirror_is_synchronised(q, i))) {
+            json_array_append_new(names, json_text(node_name_of(c, id)));
+        }
+    }
+    return names;
+}
+
+static json_t *mirrors(const struct queue_row *row, stat_set stats)
+{
+    (void)stats;
+    return mirrors_of(row, false);
+}
+
+static json_t *synchronised_mirrors(const struct queue_row *row, stat_set stats)
+{
+    (void)stats;
+    return mirrors_of(row, true);
 }
 
 static json_t *online(const struct queue_row *row, stat_set stats)
@@ -382,7 +414,13 @@ static json_t *measured_parts(const struct queue_row *row, stat_set measure)
     X(pid, leader, LEADER) \
     X(node, node, LEADER) \
     X(members, members, 0) \
-    X(online, online, 0)
+    X(online, online, 0) \
+    X(slave_nodes, mirrors, LEADER) \
+    X(slave_pids, mirrors, LEADER) \
+    X(mirror_pids, mirrors, LEADER) \
+    X(synchronised_slave_nodes, synchronised_mirrors, LEADER) \
+    X(synchronised_slave_pids, synchronised_mirrors, LEADER) \
+    X(synchronised_mirror_pids, synchronised_mirrors, LEADER)
 
 #define COLUMNS(X) \
     X(messages_dropped, count, STAT_BITS(STAT_DROPPED, QUEUE_DROPS)) \

@@ -20,11 +20,10 @@ struct amqp09_config {
     const char *version;                          // As told to clients: "4.3.x", they parse it.
     uint64_t max_message_size;                    // Bytes of body; 0: LIMIT_MESSAGE_BYTES_DEFAULT.
     uint16_t channel_max;                         // 0: no limit.
-    uint32_t frame_max;                           // 0: no limit, else >= 8192.
+    uint32_t frame_max;                           // 0: no limit, else >= 4096.
     uint32_t initial_frame_max;                   // Until tune-ok. 0: the usual 8192.
     uint16_t heartbeat_s;                         // Suggested to clients.
     uint32_t handshake_timeout_ms;                // 0: 10,000.
-    bool permits_global_qos;                      // deprecated_features.permit.global_qos
     bool has_consumers_max;                       // Whether the next field applies.
     uint32_t consumers_max;                       // Per channel.
     uint32_t transaction_messages_max;            // 0: no limit.

@@ -5,6 +5,7 @@
 #include "node/protocol/amqp09/service.h"
 #include "node/base/log.h"
 #include "node/session/absent_node.h"
+#include "node/session/behaviours.h"
 #include <stdlib.h>
 
 // ---- qos ----------------------------------------------------------------------------------------
@@ -17,7 +18,7 @@ void channel_qos(struct channel *ch, const struct amqp_basic_qos *m)
     }
     // Unless it is permitted and every node can do it, `global` is ignored. As in RabbitMQ, a count for each
     // consumer removes the shared one.
-    const bool is_shared = m->global && channel_service(ch)->config.permits_global_qos &&
+    const bool is_shared = m->global && session_uses(&ch->connection->session, BEHAVIOUR_GLOBAL_QOS) &&
                            feature_is_enabled(FEATURE_CONSUMER_CREDIT, session_service_level(ch->connection->session.service));
     shared_prefetch_set(ch, is_shared ? m->prefetch_count : 0);
     ch->prefetch = is_shared ? ch->prefetch : m->prefetch_count;
@@ -129,14 +130,14 @@ static void consume_found(struct operation *op, const struct broker_queue *q)
         channel_fail_error(ch, AMQP_BASIC_CONSUME_ID, &error);
         return;  // The operation went with the channel.
     }
-    if (ch->shared_prefetch && !queue_type_traits(q->type)->has_shared_prefetch) {
+    struct channel_queue *cq = channel_queue_open(ch, q);
+    if (ch->shared_prefetch && !cq->can_share_prefetch) {
         channel_fail(ch, REPLY_NOT_IMPLEMENTED, AMQP_BASIC_CONSUME_ID,
                      "queue '%.*s' in vhost '%.*s' does not support global qos", SPAN_TEXT(q->name),
                      SPAN_TEXT(ch->connection->session.vhost_name));
         return;
     }
     c.prefetch = op->is_no_ack ? c.prefetch : shared_prefetch_window(ch, c.prefetch);
-    struct channel_queue *cq = channel_queue_open(ch, q);
     consumer_create(ch, cq, q, &c, op->is_nowait);
     op->consumer = c.consumer;
     operation_ask(op, cq);
@@ -379,12 +380,13 @@ void channel_consumer_timed_out(struct channel_queue *cq, uint32_t consumer, uin
     struct consumer *k = channel_consumer(ch, consumer);
     log_warning("connection %s, channel %u: a consumer of queue '%.*s' did not acknowledge a delivery within %llu ms",
                 ch->connection->session.name, ch->number, SPAN_TEXT(cq->base.name), (unsigned long long)timeout_ms);
-    if (consumer == 0 || !ch->connection->has_cancel_notify) {
-        // RabbitMQ prints -1 whatever the timeout is. The log has the real one.
+    const struct session *session = &ch->connection->session;
+    if (consumer == 0 || !ch->connection->has_cancel_notify || session_uses(session, BEHAVIOUR_CLOSING_TIMEOUTS)) {
+        // RabbitMQ 4 prints -1 whatever the timeout is. The log has the real one.
         channel_fail(ch, REPLY_PRECONDITION_FAILED, 0,
-                     "delivery acknowledgement on channel %u timed out. Timeout value used: -1 ms. This timeout "
+                     "delivery acknowledgement on channel %u timed out. Timeout value used: %lld ms. This timeout "
                      "value can be configured, see consumers doc guide to learn more",
-                     ch->number);
+                     ch->number, session_behaves(session, BEHAVIOUR_CLOSING_TIMEOUTS) ? (long long)timeout_ms : -1);
     } else if (k) {
         consumer_lost(ch, k);
     }

@@ -6,6 +6,7 @@
 // always written before the first delivery.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
+#include "node/session/behaviours.h"
 #include "node/session/observer.h"
 
 // ---- deliveries ---------------------------------------------------------------------------------
@@ -28,8 +29,8 @@ static bool delivered_properties(struct channel_queue *cq, uint32_t consumer, co
     if ((m->acquired_count > 0 || m->delivery_count > 0) &&
         queue_type_traits(cq->base.type)->has_delivery_counts) {
         struct amqp09 *s = channel_service(ch);
-        *out = message_with_counts(m->header, m->acquired_count, m->delivery_count, &s->scratch_more,
-                                   &s->scratch);
+        *out = message_with_counts(m->header, session_acquired_count(&ch->connection->session, m),
+                                   m->delivery_count, &s->scratch_more, &s->scratch);
         if (content_header_fits(out->len, frame_max)) {
             return true;
         }
@@ -70,6 +71,7 @@ static void count_delivery(struct channel_queue *cq, const struct queue_message 
     session_observe_delivery(&ch->connection->session, ch->number, cq->base.name, m);
     if (is_redelivered(m)) {
         channel_count(ch, cq, METRIC_REDELIVER, 1);
+        session_note_redelivery(&ch->connection->session, cq->base.type, m);
     }
 }
 

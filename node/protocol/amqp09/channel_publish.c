@@ -12,6 +12,7 @@
 #include "node/protocol/amqp09/service.h"
 #include "node/base/block.h"
 #include "node/base/crc32c.h"
+#include "node/session/behaviours.h"
 #include "proto/parts.h"
 #include "proto/record.h"
 #include <stdlib.h>
@@ -158,7 +159,8 @@ static void complete(struct channel *ch, struct span body, bool is_last_try);
 static bool has_room_for_part(struct channel *ch, size_t bytes)
 {
     const struct amqp09_client *c = ch->connection;
-    const uint64_t least = channel_service(ch)->config.max_message_size + CONNECTION_WAITING_BYTES;
+    const uint64_t least =
+        session_message_bytes_max(&c->session, channel_service(ch)->config.max_message_size) + CONNECTION_WAITING_BYTES;
     const uint64_t share = c->budget->accounts[BUDGET_PARTIAL].limit;
     uint64_t bound = share < CONNECTION_PARTIAL_BYTES ? share : CONNECTION_PARTIAL_BYTES;
     bound = bound > least ? bound : least;
@@ -199,7 +201,8 @@ void channel_publish_header(struct channel *ch, struct span payload)
         return;
     }
     uint64_t max = channel_service(ch)->config.max_message_size;
-    if (h.body_size > max) {
+    if (!session_takes_body(&c->session, h.body_size, max)) {
+        max = session_message_bytes_max(&c->session, max);
         channel_fail(ch, REPLY_PRECONDITION_FAILED, PUBLISH,
                      "message size %llu is larger than %smax size %llu", (unsigned long long)h.body_size,
                      max == LIMIT_MESSAGE_BYTES_MAX ? "" : "configured ", (unsigned long long)max);

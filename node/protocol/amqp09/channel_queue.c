@@ -3,6 +3,7 @@
 // channel's publisher (node/session/publisher_queue.h), so publishing and consuming share them.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
+#include "node/session/behaviours.h"
 
 void channel_queue_pause(struct channel_queue *cq)
 {
@@ -241,7 +242,14 @@ struct channel_queue *channel_queue_open(struct channel *ch, const struct broker
 {
     struct channel_queue *cq = container_of(publisher_queue_open(ch->publisher, q), struct channel_queue, base);
     cq->is_auto_delete = q->is_auto_delete;
-    cq->can_share_prefetch = queue_type_traits(q->type)->has_shared_prefetch;
+    // It must not change while consumers have deliveries that it has counted, or has not.
+    const struct queue_traits *traits = queue_type_traits(q->type);
+    if (traits->has_shared_prefetch || cq->base.holds == 0 ||
+        (cq->consumers_count == 0 && ch->unacked.count == 0 && !ch->tx)) {
+        cq->can_share_prefetch =
+            traits->has_shared_prefetch ||
+            (!traits->has_driver && session_behaves(&ch->connection->session, BEHAVIOUR_QUORUM_GLOBAL_QOS));
+    }
     if (ch->tx && publisher_queue_is_open(&cq->base)) {
         queue_session_set_transactional(cq->base.session);
     }

@@ -5,6 +5,7 @@
 // calls of a turn into one command.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
+#include "node/session/behaviours.h"
 
 // A range being gathered.
 struct run {
@@ -25,6 +26,8 @@ static void run_end(struct run *r)
         queue_session_settle(cq->base.session, r->consumer, r->first, r->last, r->how);
         if (r->how == QUEUE_ACK) {
             channel_count(channel_of(cq), cq, METRIC_ACK, r->last - r->first + 1);
+        } else {
+            session_note_settle(&r->channel->connection->session, cq->base.type, r->how);
         }
     }
     r->queue = NULL;

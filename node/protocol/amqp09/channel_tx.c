@@ -7,6 +7,7 @@
 // settled deliveries unsettled again. An unroutable mandatory message is returned at commit.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
+#include "node/session/behaviours.h"
 #include <stdlib.h>
 
 struct transaction {
@@ -129,7 +130,8 @@ static bool charge(struct channel *ch, size_t more)
     struct budget *budget = ch->connection->budget;
     const struct budget_account *all = &budget->accounts[BUDGET_TRANSACTIONS];
     const size_t bytes = tx->messages.len + (tx->queues_count + tx->shared_count) * sizeof(void *) + more;
-    if (bytes > CHANNEL_TX_BYTES + channel_service(ch)->config.max_message_size) {
+    if (bytes > CHANNEL_TX_BYTES && !session_takes_body(&ch->connection->session, bytes - CHANNEL_TX_BYTES,
+                                                        channel_service(ch)->config.max_message_size)) {
         channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_BASIC_PUBLISH_ID,
                      "transaction of more than %u octets", CHANNEL_TX_BYTES);
         return false;

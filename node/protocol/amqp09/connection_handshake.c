@@ -14,7 +14,7 @@
 #include <stdlib.h>
 
 enum {
-    FRAME_MAX_LEAST = 8192,
+    FRAME_MAX_LEAST = 4096,  // The specification's. RabbitMQ has asked for twice that since 4.1.
     // For each second of the heartbeat timeout. RabbitMQ drops a client after two to three timeouts of silence.
     HEARTBEAT_SEND_MS = 500,
     HEARTBEAT_SILENCE_MS = 2500,

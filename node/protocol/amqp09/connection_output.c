@@ -3,6 +3,7 @@
 //
 // Marks remember which consumer's bytes end where, so that queues learn what the socket took (decision 9).
 #include "node/protocol/amqp09/service.h"
+#include "node/session/behaviours.h"
 #include <stdlib.h>
 
 static_assert((int)CONNECTION_LARGE_BYTES == (int)QUEUE_LARGE_DELIVERY_BYTES, "queues ask about these deliveries");
@@ -142,7 +143,7 @@ bool amqp09_admit(struct amqp09_client *c, const struct amqp_frame *header)
     struct content_header h;
     if (!ch || ch->state == CHANNEL_FAILING || ch->state == CHANNEL_CLOSING ||
         content_header_read(header->payload, &h) != RC_OK ||
-        h.body_size > c->service->config.max_message_size) {
+        !session_takes_body(&c->session, h.body_size, c->service->config.max_message_size)) {
         return true;  // It is not going to be published.
     }
     const struct admission_request request = {

@@ -17,7 +17,6 @@ static void *start(const struct protocol_setup *setup)
         .version = RABBITMQ_VERSION,
         .max_message_size = settings->max_message_size,
         .channel_max = (uint16_t)settings->channel_max,
-        .permits_global_qos = config_list_has(&settings->permitted_features, span_str("global_qos")),
         .has_consumers_max = settings->consumers_per_channel_max != CONFIG_UNLIMITED,
         .consumers_max = settings->consumers_per_channel_max,
         .transaction_messages_max = settings->transaction_messages_max,

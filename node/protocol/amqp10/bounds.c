@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the sessions and links of a connection may hold, and their charge (docs/reference/amqp10.md).
 #include "node/protocol/amqp10/client.h"
+#include "node/session/behaviours.h"
 
 enum {
     PUBLISHER_BYTES = 2048,
@@ -62,11 +63,13 @@ void amqp10_wake_waiting(struct amqp10_service *s)
     }
 }
 
-uint64_t amqp10_partial_max(const struct amqp10_service *s)
+uint64_t amqp10_partial_max(const struct amqp10_client *c)
 {
+    const struct amqp10_service *s = c->service;
     const uint64_t share = s->shared->budget->accounts[BUDGET_PARTIAL].limit;
     const uint64_t most = share < PARTIAL_BYTES_MAX ? share : PARTIAL_BYTES_MAX;
-    const uint64_t least = (uint64_t)s->node->max_message_size + PARTIAL_BYTES_SPARE;
+    const uint64_t least =
+        session_message_bytes_max(&c->session, s->node->max_message_size) + PARTIAL_BYTES_SPARE;
     return most > least ? most : least;
 }
 

@@ -104,11 +104,12 @@ struct amqp10_client {
     struct broker_result answer;  // The last one. Its code is 0 on success.
     struct buf dynamic_name;      // Of the queue that the frame has asked for.
     struct amqp10_range range;    // What is left of a disposition that takes several turns.
-    bool is_renewing;             // The frame waits for the check of a new token.
-    bool has_new_token;           // After the frame, the connection is closed unless the token was accepted
-    bool is_token_accepted;       // and lets its user stay in the vhost.
-    bool awaits_access;           // A back end is deciding on a permission. No frame is handled meanwhile.
-    bool has_lost_outcomes;       // A link has finished although its queue may lack some.
+    bool skips_sasl;         // It began with the header of AMQP, and is logged in as an anonymous client.
+    bool is_renewing;        // The frame waits for the check of a new token.
+    bool has_new_token;      // After the frame, the connection is closed unless the token was accepted
+    bool is_token_accepted;  // and lets its user stay in the vhost.
+    bool awaits_access;      // A back end is deciding on a permission. No frame is handled meanwhile.
+    bool has_lost_outcomes;  // A link has finished although its queue may lack some.
 
     // Frames that were put aside (parking.c), each with its length.
     struct list parked;  // amqp10_session.parked_link
@@ -297,7 +298,7 @@ void amqp10_traffic_add(struct amqp10_traffic *t, size_t bytes);
 // How many more messages or frames the client may send without waiting for an answer. At least `least`.
 uint32_t amqp10_allowance(const struct amqp10_client *c, const struct amqp10_traffic *t, uint32_t least);
 void amqp10_wake_waiting(struct amqp10_service *s);
-uint64_t amqp10_partial_max(const struct amqp10_service *s);  // For all unfinished messages of a connection.
+uint64_t amqp10_partial_max(const struct amqp10_client *c);  // For all unfinished messages of a connection.
 void amqp10_drop_partials(struct amqp10_client *c);  // Detaches the links that have an unfinished message.
 bool amqp10_has_room_for_link(const struct amqp10_client *c);
 bool amqp10_has_too_many_unsettled(const struct amqp10_client *c);

@@ -45,9 +45,11 @@ static void release(struct amqp10_client *c)
 void amqp10_move(struct amqp10_client *c, enum amqp10_state next)
 {
     static const uint32_t ALLOWED[] = {
-        [AMQP10_AWAITS_SASL_HEADER] = MOVE_TO(AMQP10_AWAITS_LOGIN) | MOVE_TO(AMQP10_CLOSED),
+        [AMQP10_AWAITS_SASL_HEADER] =
+            MOVE_TO(AMQP10_LOGGING_IN) | MOVE_TO(AMQP10_AWAITS_LOGIN) | MOVE_TO(AMQP10_CLOSED),
         [AMQP10_AWAITS_LOGIN] = MOVE_TO(AMQP10_LOGGING_IN) | MOVE_TO(AMQP10_CLOSED),
-        [AMQP10_LOGGING_IN] = MOVE_TO(AMQP10_AWAITS_HEADER) | MOVE_TO(AMQP10_CLOSED),
+        [AMQP10_LOGGING_IN] =
+            MOVE_TO(AMQP10_AWAITS_OPEN) | MOVE_TO(AMQP10_AWAITS_HEADER) | MOVE_TO(AMQP10_CLOSED),
         [AMQP10_AWAITS_HEADER] = MOVE_TO(AMQP10_AWAITS_OPEN) | MOVE_TO(AMQP10_CLOSED),
         [AMQP10_AWAITS_OPEN] = MOVE_TO(AMQP10_RUNNING) | MOVE_TO(AMQP10_CLOSING) | MOVE_TO(AMQP10_CLOSED),
         [AMQP10_RUNNING] = MOVE_TO(AMQP10_CLOSING) | MOVE_TO(AMQP10_CLOSED),
@@ -446,7 +448,8 @@ static void *create(void *service, struct client_socket *socket, const struct cl
 static bool recognizes(struct span first_bytes)
 {
     return first_bytes.len >= AMQP10_HEADER_BYTES &&
-           memcmp(first_bytes.ptr, AMQP10_SASL_HEADER, AMQP10_HEADER_BYTES) == 0;
+           (memcmp(first_bytes.ptr, AMQP10_SASL_HEADER, AMQP10_HEADER_BYTES) == 0 ||
+            memcmp(first_bytes.ptr, AMQP10_PROTOCOL_HEADER, AMQP10_HEADER_BYTES) == 0);
 }
 
 const struct protocol amqp10_protocol = {.name = "AMQP 1.0",

@@ -19,13 +19,45 @@ static struct amqp10_client *client_of(const struct session *session)
     return container_of(session, struct amqp10_client, session);
 }
 
+static void login_done(struct session *session, enum login_result result);
+
+static bool offers(const struct amqp10_client *c, enum login_mechanism m)
+{
+    const char *user = c->service->node->old.amqp10_user;
+    return session_offers(&c->session, m) && !(m == LOGIN_ANONYMOUS && user && strcmp(user, "none") == 0);
+}
+
+static void log_in(struct amqp10_client *c, struct span mechanism, struct span response)
+{
+    const char *user = c->service->node->old.amqp10_user;
+    enum login_mechanism m;
+    amqp10_move(c, AMQP10_LOGGING_IN);
+    if (!user || !login_mechanism_find(mechanism, &m) || m != LOGIN_ANONYMOUS) {
+        login_done(&c->session, session_login(&c->session, mechanism, response));
+    } else if (offers(c, m)) {
+        login_done(&c->session, session_login_configured(&c->session, span_str(user)));
+    } else {
+        log_warning(
+            "connection %s: ANONYMOUS login refused: the mechanism is not offered (see amqp1_0.default_user)",
+            c->session.name);
+        login_done(&c->session, LOGIN_UNKNOWN_MECHANISM);
+    }
+}
+
+// RabbitMQ 3 allowed it. The vhost is not known yet, so only the node's keys can decide.
+static bool may_skip_sasl(const struct amqp10_client *c)
+{
+    const struct node_config *node = c->service->node;
+    return (node->old.amqp10_user || node->is_compatible_with_3) && offers(c, LOGIN_ANONYMOUS);
+}
+
 static void send_mechanisms(struct amqp10_client *c)
 {
     static const enum login_mechanism preferred[] = {LOGIN_EXTERNAL, LOGIN_PLAIN, LOGIN_AMQPLAIN,
                                                      LOGIN_ANONYMOUS};
     const char *names[LOGIN_MECHANISMS + 1] = {0};
     for (size_t i = 0, count = 0; i < sizeof(preferred) / sizeof(preferred[0]); i++) {
-        if (session_offers(&c->session, preferred[i])) {
+        if (offers(c, preferred[i])) {
             names[count++] = login_mechanism_name(preferred[i]);
         }
     }
@@ -36,13 +68,20 @@ static void send_mechanisms(struct amqp10_client *c)
 
 void amqp10_on_header(struct amqp10_client *c, struct span header)
 {
-    const bool is_sasl = c->state == AMQP10_AWAITS_SASL_HEADER;
+    const bool is_first = c->state == AMQP10_AWAITS_SASL_HEADER;
+    c->skips_sasl = is_first && may_skip_sasl(c) &&
+                    span_equal(header, span_of(AMQP10_PROTOCOL_HEADER, AMQP10_HEADER_BYTES));
+    const bool is_sasl = is_first && !c->skips_sasl;
     const struct span own =
         span_of(is_sasl ? AMQP10_SASL_HEADER : AMQP10_PROTOCOL_HEADER, AMQP10_HEADER_BYTES);
     buf_span_bytes(&c->conn.out, own);
     connection_send(&c->conn);
     if (!span_equal(header, own)) {
-        amqp10_close(c, AMQP10_FRAMING_ERROR, "the protocol header is not that of AMQP 1.0");
+        amqp10_close(c, AMQP10_FRAMING_ERROR,
+                     is_sasl ? "the client has skipped SASL, which needs amqp1_0.default_user"
+                             : "the protocol header is not that of AMQP 1.0");
+    } else if (c->skips_sasl) {
+        log_in(c, span_str(login_mechanism_name(LOGIN_ANONYMOUS)), span_str(""));
     } else if (is_sasl) {
         amqp10_move(c, AMQP10_AWAITS_LOGIN);
         send_mechanisms(c);
@@ -93,6 +132,9 @@ static void access_answered(struct session *session)
 
 static void send_outcome(struct amqp10_client *c, uint8_t code)
 {
+    if (c->skips_sasl) {
+        return;
+    }
     struct amqp10_writer w = amqp10_frame_begin(&c->conn.out, 0, AMQP10_SASL_OUTCOME);
     amqp10_add_number(&w, AMQP10_UBYTE, code);
     amqp10_send(c, &w);
@@ -117,7 +159,7 @@ static void login_done(struct session *session, enum login_result result)
     metrics_client(c->service->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
     if (result == LOGIN_OK) {
         send_outcome(c, SASL_OK);
-        amqp10_move(c, AMQP10_AWAITS_HEADER);
+        amqp10_move(c, c->skips_sasl ? AMQP10_AWAITS_OPEN : AMQP10_AWAITS_HEADER);
         connection_wake(&c->conn);
     } else {
         connection_refuse(&c->conn);
@@ -187,9 +229,11 @@ static void on_open(struct amqp10_client *c, const struct amqp10_composite *open
 {
     const struct span host = open->fields[OPEN_HOSTNAME].bytes;
     const size_t skipped = strlen(VHOST_PREFIX);
+    const struct node_config *node = c->service->node;
+    const char *default_vhost = node->old.amqp10_vhost ? node->old.amqp10_vhost : node->default_vhost;
     const struct span vhost = span_starts_with(host, VHOST_PREFIX)
                                   ? span_of(host.ptr + skipped, host.len - skipped)
-                                  : span_str(c->service->node->default_vhost);
+                                  : span_str(default_vhost);
     const uint32_t frame_max =
         amqp10_has(open, OPEN_FRAME_MAX) ? amqp10_uint(open, OPEN_FRAME_MAX) : UINT32_MAX;
     const uint32_t idle_ms = amqp10_uint(open, OPEN_IDLE_MS);
@@ -225,9 +269,7 @@ static void on_open(struct amqp10_client *c, const struct amqp10_composite *open
 bool amqp10_on_handshake_frame(struct amqp10_client *c, const struct amqp10_frame *f)
 {
     if (c->state == AMQP10_AWAITS_LOGIN && f->body.code == AMQP10_SASL_INIT) {
-        amqp10_move(c, AMQP10_LOGGING_IN);
-        login_done(&c->session, session_login(&c->session, f->body.fields[SASL_INIT_MECHANISM].bytes,
-                                              f->body.fields[SASL_INIT_RESPONSE].bytes));
+        log_in(c, f->body.fields[SASL_INIT_MECHANISM].bytes, f->body.fields[SASL_INIT_RESPONSE].bytes);
     } else if (c->state == AMQP10_AWAITS_OPEN && f->body.code == AMQP10_OPEN) {
         on_open(c, &f->body);
     } else {

@@ -6,6 +6,7 @@
 #include "node/base/reply_code.h"
 #include "node/message/convert_values.h"
 #include "node/protocol/amqp10/terminus.h"
+#include "node/session/behaviours.h"
 
 enum { NAME_MAX_BYTES = 1024, ABANDONED_MAX = 256, DETACHED_MAX = 256 };
 
@@ -301,7 +302,10 @@ static void write_answer(struct amqp10_link *l, const struct amqp10_attach *r, b
     amqp10_add_nulls(&w, 2);
     amqp10_add_number(&w, l->is_consumer ? AMQP10_UINT : AMQP10_NULL, 0);
     amqp10_add_number(&w, AMQP10_ULONG,
-                      l->is_consumer ? 0 : l->session->client->service->node->max_message_size);
+                      l->is_consumer
+                          ? 0
+                          : session_message_bytes_max(&l->session->client->session,
+                                                      l->session->client->service->node->max_message_size));
     if (l->is_log && !is_refused) {
         amqp10_add_symbols(&w, (const char *const[]){"AMQP_FILTEX_PROP_V1_0", "AMQP_FILTEX_SQL_V1_0", NULL});
     }

@@ -6,6 +6,7 @@
 #include "node/connection/admit.h"
 #include "node/connection/routes.h"
 #include "node/protocol/amqp10/client.h"
+#include "node/session/behaviours.h"
 #include "node/session/publisher_queue.h"
 #include "proto/amqp10/sections.h"
 #include <stdio.h>
@@ -374,9 +375,9 @@ static bool begin_delivery(struct amqp10_link *l, const struct amqp10_composite 
 static bool has_room(struct amqp10_link *l, size_t bytes)
 {
     const struct amqp10_client *c = l->session->client;
-    if (l->message.len + bytes > c->service->node->max_message_size) {
+    if (!session_takes_body(&c->session, l->message.len + bytes, c->service->node->max_message_size)) {
         amqp10_session_fail(l->session, AMQP10_TOO_LARGE, "the message is larger than max_message_size");
-    } else if (c->partial_bytes + bytes > amqp10_partial_max(c->service)) {
+    } else if (c->partial_bytes > 0 && c->partial_bytes + bytes > amqp10_partial_max(c)) {
         amqp10_link_fail(l, AMQP10_OVER_LIMIT, "the connection's unfinished messages take too much memory");
     }
     return !amqp10_is_detached(l);

@@ -2,6 +2,7 @@
 // From a source or target to the node that it names, which may have to be declared first.
 #include "node/protocol/amqp10/terminus.h"
 #include "node/base/reply_code.h"
+#include "node/session/behaviours.h"
 #include "node/session/service.h"
 #include <ctype.h>
 #include <inttypes.h>
@@ -12,11 +13,6 @@ bool amqp10_attach_refuse(struct amqp10_attach *r, const char *condition, const 
 {
     r->condition = condition;
     return session_refuse(&r->error, 0, "%s", text);
-}
-
-static bool is_permitted(const struct amqp10_attach *r, const char *feature)
-{
-    return config_list_has(&r->session->client->service->node->permitted_features, span_str(feature));
 }
 
 // ---- reading the terminus ----
@@ -51,10 +47,14 @@ static bool read_dynamic(struct amqp10_attach *r)
 
 static bool read_address(struct amqp10_attach *r, struct span address)
 {
-    const bool has_v1 = is_permitted(r, "amqp_address_v1");
-    if (amqp10_address_read(address, &r->address)
-            ? !r->is_consumer || r->address.exchange_len == 0
-            : has_v1 && amqp10_address_read_v1(address, r->is_consumer, &r->address, &r->node)) {
+    const struct session *session = &r->session->client->session;
+    const bool has_v1 = session_behaves(session, BEHAVIOUR_OLD_ADDRESSES);
+    if (amqp10_address_read(address, &r->address)) {
+        if (!r->is_consumer || r->address.exchange_len == 0) {
+            return true;
+        }
+    } else if (has_v1 && amqp10_address_read_v1(address, r->is_consumer, &r->address, &r->node)) {
+        session_note(session, BEHAVIOUR_OLD_ADDRESSES);
         return true;
     }
     r->condition = AMQP10_INVALID_FIELD;
@@ -152,7 +152,7 @@ static bool declare_if_missing(struct amqp10_attach *r)
     table_put_text(&arguments, "x-queue-type", queue_type_name(queue_type_fallback()));
     const struct broker_queue_declare d = {.name = amqp10_key_of(&r->address),
                                            .is_durable = amqp10_uint(&r->terminus, TERMINUS_DURABLE) != 0 ||
-                                                         !is_permitted(r, "transient_nonexcl_queues"),
+                                                         !broker_vhost_behaves(v, BEHAVIOUR_TRANSIENT_QUEUES),
                                            .arguments = buf_span(&arguments)};
     topology_queue_declare(&c->call, &c->session, d, amqp10_answered);
     buf_deinit(&arguments);

@@ -132,10 +132,11 @@ struct mqtt_client {
     enum metrics_protocol metrics;  // That of its version.
     uint16_t keep_alive_s;
     uint32_t expiry_s, packet_bytes_max;
-    uint32_t window;             // The most unacknowledged deliveries.
-    uint32_t window_max;         // What window.c may raise it to.
-    uint32_t window_owed;        // The acknowledgements that are still to come of the last full window,
-    uint64_t window_full_at_ns;  // and when it was full.
+    uint32_t own_packet_bytes_max;  // The largest packet that the client may send.
+    uint32_t window;                // The most unacknowledged deliveries.
+    uint32_t window_max;            // What window.c may raise it to.
+    uint32_t window_owed;           // The acknowledgements that are still to come of the last full window,
+    uint64_t window_full_at_ns;     // and when it was full.
     struct buf will;
     bool was_accepted;  // It has reached MQTT_OPEN.
 

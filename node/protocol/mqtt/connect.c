@@ -5,6 +5,7 @@
 #include "node/base/log.h"
 #include "node/broker/parameters.h"
 #include "node/protocol/mqtt/client.h"
+#include "node/session/behaviours.h"
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -164,6 +165,7 @@ static void read_settings(struct mqtt_client *c)
     c->window = min_u32(c->window_max, settings->prefetch);
     c->packet_bytes_max = mqtt_properties_number(p->properties, MQTT_PACKET_SIZE_MAX, UINT32_MAX);
     c->packet_bytes_max = min_u32(c->packet_bytes_max, MQTT_VARINT_MAX);
+    c->own_packet_bytes_max = settings->packet_bytes_max;
     c->own_aliases_max =
         min_u32(mqtt_properties_number(p->properties, MQTT_TOPIC_ALIAS_MAX, 0), settings->topic_aliases_max);
     c->keep_alive_s = p->connect.keep_alive_s;
@@ -223,7 +225,11 @@ void mqtt_accept(struct mqtt_client *c)
     properties->len = 0;
     mqtt_properties_put_number(properties, MQTT_SESSION_EXPIRY, c->expiry_s);
     mqtt_properties_put_number(properties, MQTT_RECEIVE_MAX, MQTT_RECEIVE_MAX_OWN);
-    mqtt_properties_put_number(properties, MQTT_PACKET_SIZE_MAX, settings->packet_bytes_max);
+    if (!c->service->has_packet_bytes_max) {
+        c->own_packet_bytes_max =
+            (uint32_t)session_message_bytes_max(&c->session, settings->packet_bytes_max);
+    }
+    mqtt_properties_put_number(properties, MQTT_PACKET_SIZE_MAX, c->own_packet_bytes_max);
     mqtt_properties_put_number(properties, MQTT_TOPIC_ALIAS_MAX, settings->topic_aliases_max);
     if (c->keep_alive_s != r->packet.connect.keep_alive_s) {
         mqtt_properties_put_number(properties, MQTT_SERVER_KEEP_ALIVE, c->keep_alive_s);

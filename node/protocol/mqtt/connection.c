@@ -100,7 +100,7 @@ static size_t frame_size(struct connection *conn, struct span input)
         mqtt_close(c, MQTT_MALFORMED, "the fixed header is malformed, or the first packet is no CONNECT");
     } else if (rc != RC_OK) {
         return input.len + 1;
-    } else if (size > (is_first ? settings->unauthenticated_packet_bytes_max : settings->packet_bytes_max)) {
+    } else if (size > (is_first ? settings->unauthenticated_packet_bytes_max : c->own_packet_bytes_max)) {
         mqtt_close(c, MQTT_TOO_LARGE, "a packet is larger than the configured maximum");
     } else if (size > CONTROL_BYTES_MAX && input.ptr[0] >> 4 != MQTT_PUBLISH) {
         mqtt_close(c, MQTT_TOO_LARGE, "a packet other than PUBLISH is larger than 1 MiB");

@@ -12,6 +12,7 @@
 #include "node/connection/admit.h"
 #include "node/connection/routes.h"
 #include "node/protocol/mqtt/client.h"
+#include "node/session/behaviours.h"
 #include "node/session/publisher_cut.h"
 
 enum {
@@ -459,7 +460,8 @@ bool mqtt_publish_preview(struct mqtt_client *c, const struct mqtt_publish *p, u
                                                  : !c->is_lasting && !p->is_duplicate);
     struct span topic;
     if (!is_ready || ((receipt || p->is_duplicate) && is_unconfirmed(c, p->id)) ||
-        !preview_topic(c, p, &topic) || p->payload.len > c->service->message_bytes_max ||
+        !preview_topic(c, p, &topic) ||
+        !session_takes_body(&c->session, p->payload.len, c->service->message_bytes_max) ||
         !is_allowed(c, topic)) {
         return false;
     }
@@ -560,7 +562,7 @@ static bool handle_admitted(struct mqtt_client *c, const struct mqtt_publish *p,
     if (!resolve_topic(c, p, &topic)) {
         return true;
     }
-    if (p->payload.len > c->service->message_bytes_max) {
+    if (!session_takes_body(&c->session, p->payload.len, c->service->message_bytes_max)) {
         mqtt_close(c, MQTT_TOO_LARGE, "a message is larger than max_message_size");
     } else if (!is_allowed(c, topic)) {
         if (mqtt_must_wait(c, after_answer)) {

@@ -77,7 +77,8 @@ struct mqtt_service {
     struct metastore *metastore;
     struct mqtt_settings settings;
     uint64_t message_bytes_max;
-    size_t properties_bytes_max;                   // As in struct client_message.
+    bool has_packet_bytes_max;    // It is configured, so a vhost's compatibility does not raise it.
+    size_t properties_bytes_max;  // As in struct client_message.
     enum metrics_protocol metrics[MQTT_VERSIONS];  // From 3.1 on.
     uint64_t turns;
     struct map clients;        // The key of a session -> a chain of clients, by mqtt_client.same_key.

@@ -78,7 +78,6 @@ static const struct foreign_key foreign[] = {
     FOREIGN_IGNORED("num_acceptors.tcp|ssl", FOREIGN_ERLANG),
     FOREIGN_IGNORED("retained_message_store|retained_message_store_dets_sync_interval",
                     "retained messages are kept in the metadata store"),
-    FOREIGN_IGNORED("subscription_ttl", "mqtt.max_session_expiry_interval_seconds has replaced it"),
     FOREIGN_IGNORED("message_interceptors.**", "MQTT has no other interceptor than set_client_id_annotation"),
     {.name = NULL},
 };
@@ -103,6 +102,11 @@ static void *start(const struct protocol_setup *setup)
         node_config_origin(setup->settings, "mqtt.retained_message_store.max_size_bytes") != NULL;
     s->settings.has_sessions_bytes_max =
         node_config_origin(setup->settings, "mqtt.session_store.max_size_bytes") != NULL;
+    if (node_config_is_set(setup->settings, "mqtt.subscription_ttl") &&
+        !node_config_is_set(setup->settings, "mqtt.max_session_expiry_interval_seconds")) {
+        s->settings.session_expiry_max_s = setup->settings->old.session_expiry_s;
+    }
+    s->has_packet_bytes_max = node_config_is_set(setup->settings, "mqtt.max_packet_size_authenticated");
     s->message_bytes_max = setup->settings->max_message_size;
     s->properties_bytes_max = message_properties_max(setup->settings->frame_max);
     for (uint32_t i = 0; i < MQTT_VERSIONS; i++) {

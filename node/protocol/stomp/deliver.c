@@ -3,6 +3,7 @@
 #include "node/base/decimal.h"
 #include "node/base/escape.h"
 #include "node/protocol/stomp/client.h"
+#include "node/session/behaviours.h"
 #include <inttypes.h>
 
 enum { ALARM_UNACKED_MAX = 10000 };  // During a memory alarm, a connection with so many gets no more.
@@ -79,9 +80,10 @@ void stomp_deliver(struct subscription *base, const struct queue_message *m)
     const bool has_counts = queue_type_traits(base->type)->has_delivery_counts;
     stomp_put_command(&c->conn.out, "MESSAGE");
     put_delivery_headers(s, m);
-    stomp_properties_put(c, has_counts ? message_with_counts(m->header, m->acquired_count, m->delivery_count,
-                                                             &service->table, &service->properties)
-                                       : m->header);
+    stomp_properties_put(
+        c, has_counts ? message_with_counts(m->header, session_acquired_count(&c->session, m),
+                                            m->delivery_count, &service->table, &service->properties)
+                      : m->header);
     stomp_begin_body(&c->conn.out, m->body.len);
     connection_put_body(&c->conn, m->body);
     stomp_end_body(&c->conn.out);

@@ -3,6 +3,7 @@
 #include "node/config/config.h"
 #include "node/connection/routes.h"
 #include "node/protocol/stomp/client.h"
+#include "node/session/behaviours.h"
 #include "node/session/publisher_queue.h"
 
 // The bits of `send_requests`.
@@ -100,10 +101,11 @@ bool stomp_send(struct stomp_client *c, const struct stomp_frame *f)
     if (c->is_publisher_full || !connection_may_route(&c->conn)) {
         return false;
     }
-    if (f->body.len > node->max_message_size) {
+    if (!session_takes_body(&c->session, f->body.len, node->max_message_size)) {
         stomp_fail(c, "precondition_failed",
                    "PRECONDITION_FAILED - message size %zu is larger than configured max size %llu",
-                   f->body.len, (unsigned long long)node->max_message_size);
+                   f->body.len,
+                   (unsigned long long)session_message_bytes_max(&c->session, node->max_message_size));
         return true;
     }
     struct stomp_destination d;

@@ -130,7 +130,7 @@ static_assert(sizeof(struct queue_enqueue_wire) == 40, "fixed part of an enqueue
 enum { QUEUE_ENQUEUE_FIXED = 88, QUEUE_KEY_BCC = 0x8000, QUEUE_KEY_MAX = 0x7fff };
 
 struct queue_settle_wire {
-    uint64_t first, last;  // Delivery numbers of the consumer.
+    uint64_t first, last;  // Delivery numbers of the consumer. `first` is 0 only if the session is ending.
     uint32_t consumer;
     uint32_t how;          // enum queue_settle.
 };

@@ -5,6 +5,7 @@
 // allows with `ahead_max`. Those are always among the next `ahead_max` ready messages. A new term cannot
 // know which of them were sent, so it marks them all as redelivered, without counting a delivery.
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_word.h"
 
 uint32_t queue_fsm_ahead_max(const struct queue_fsm *f)
 {
@@ -28,11 +29,8 @@ static void mark_as_sent(struct queue_fsm *f, uint32_t count)
         requeued->items[i].message.terms.was_unseen |= requeued->items[i].message.acquired == 0;
     }
     for (; count > 0 && f->ready.top > 0; count--) {
-        const uint32_t level = f->ready.top;
-        uint64_t deadline;
-        struct queue_returned m = {.ref = queue_ready_pop(&f->ready, level - 1, &deadline)};
-        m.terms = (struct queue_terms){
-            .expires_at = deadline & QUEUE_TIME_MAX, .was_unseen = true, .level = level & 0x1ff};
+        struct queue_returned m = queue_ready_take(&f->ready, f->ready.top - 1);
+        m.terms.was_unseen = true;
         queue_fsm_uncount_ready(f, m.ref);
         queue_fsm_push_requeued(f, m);
     }

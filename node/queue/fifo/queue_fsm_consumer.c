@@ -129,8 +129,8 @@ void queue_consumer_choose_active(struct queue_fsm *f)
         struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, in_queue);
         if (c->id != 0 && !c->is_cancelled && (!best || c->priority > best->priority)) {
             best = c;
-            if (f->busy->classes.next == &c->class_->link) {
-                break;  // No priority is higher.
+            if (f->busy->classes.next == &c->class_->link || queue_rules_of(&f->settings)->keeps_active_consumer) {
+                break;  // No priority is higher, or none counts.
             }
         }
     }
@@ -171,7 +171,8 @@ static void single_active_review(struct queue_fsm *f, struct queue_fsm_consumer 
     }
     if (!b->active || b->active->is_cancelled || (b->is_quiescing && b->active->held == 0)) {
         queue_consumer_choose_active(f);
-    } else if (c && c->id != 0 && !c->is_cancelled && c->priority > b->active->priority && !f->settings.is_classic) {
+    } else if (c && c->id != 0 && !c->is_cancelled && c->priority > b->active->priority && !f->settings.is_classic &&
+               !queue_rules_of(&f->settings)->keeps_active_consumer) {
         // The active one finishes what it holds first (data-plane §1.12).
         b->is_quiescing = true;
         queue_consumer_refresh(f, b->active);
@@ -341,7 +342,8 @@ const struct queue_unsettled *queue_fsm_next(const struct queue_fsm_consumer *c,
     return NULL;
 }
 
-static void settle_one(struct queue_fsm *f, struct queue_unsettled *u, enum queue_settle how, struct queue_effects *fx)
+static void settle_one(struct queue_fsm *f, struct queue_unsettled *u, enum queue_settle how, bool is_requeue,
+                       struct queue_effects *fx)
 {
     assert(f->unacked_count > 0);
     f->unacked_count--;
@@ -351,7 +353,7 @@ static void settle_one(struct queue_fsm *f, struct queue_unsettled *u, enum queu
         queue_fsm_drop(f, u->ref);
     } else {
         const struct queue_returned m = {.ref = u->ref, .acquired = u->acquired, .failed = u->failed, .terms = u->terms};
-        queue_fsm_return(f, m, how, fx);
+        queue_fsm_return(f, m, how, is_requeue, fx);
     }
     u->ref = 0;
 }
@@ -359,10 +361,11 @@ static void settle_one(struct queue_fsm *f, struct queue_unsettled *u, enum queu
 void queue_consumer_settle(struct queue_fsm *f, struct queue_fsm_consumer *c,
                            const struct queue_settle_wire *w, struct queue_effects *fx)
 {
+    const bool is_requeue = (w->how == QUEUE_RELEASE || w->how == QUEUE_RETURN) && w->first > 0;
     const uint32_t returned_before = f->returns.count;
     for (uint32_t i = lower_bound(c, w->first); i < c->len && c->unsettled[i].number <= w->last; i++) {
         if (c->unsettled[i].ref != 0) {
-            settle_one(f, &c->unsettled[i], (enum queue_settle)w->how, fx);
+            settle_one(f, &c->unsettled[i], (enum queue_settle)w->how, is_requeue, fx);
             c->held--;
         }
     }
@@ -381,7 +384,7 @@ void queue_consumer_end(struct queue_fsm *f, struct queue_fsm_consumer *c, bool 
 {
     for (uint32_t i = c->start; i < c->len; i++) {
         if (c->unsettled[i].ref != 0) {
-            settle_one(f, &c->unsettled[i], is_failed ? QUEUE_RETURN : QUEUE_RELEASE, fx);
+            settle_one(f, &c->unsettled[i], is_failed ? QUEUE_RETURN : QUEUE_RELEASE, false, fx);
         }
     }
     c->held = 0;

@@ -12,6 +12,7 @@
 #include "node/base/minmax.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_groups.h"
+#include "node/queue/fifo/queue_word.h"
 #include "node/queue/group_key.h"
 
 // A command expires at most this many messages of groups. The leader goes on ticking while more are due.
@@ -276,7 +277,7 @@ static struct head head_of_member(const struct queue_member *m)
 
 static struct head head_of_bucket(const struct queue_bucket *b, uint32_t priority)
 {
-    return (struct head){FROM_BUCKET, priority, b->head->items[b->head_at], queue_bucket_word(b)};
+    return (struct head){FROM_BUCKET, priority, b->head->items[b->head_at], queue_bucket_deadline(b)};
 }
 
 // Of the heads of the ordinary lists whose index is below `end`, the one that is delivered first.
@@ -362,10 +363,7 @@ static struct queue_returned take(struct queue_fsm *f, struct head head, bool is
         m = queue_heap_pop(&f->extra->requeued);
     } else {
         assert(head.source == FROM_BUCKET);
-        uint64_t deadline;
-        queue_ready_pop(&f->ready, head.priority, &deadline);
-        m.terms.expires_at = deadline & QUEUE_TIME_MAX;
-        m.terms.level = (head.priority + 1) & 0x1ff;
+        m = queue_ready_take(&f->ready, head.priority);
     }
     if (is_delivery) {
         rank_keyless(g, m.ref);

@@ -2,14 +2,16 @@
 // Where the messages of a queue go: in, out in delivery order, back again, and away at a length limit.
 //
 // Ready messages lie in three places. `returns` holds what consumers of a quorum queue gave back, and is
-// served first. The buckets hold messages that were never delivered. The `requeued` heap holds messages that
-// are back at their original position, which is in front of the bucket of their priority. These are the
-// ordinary lists. The form of a queue may keep messages elsewhere (ready_form.h).
+// served first. The buckets hold messages that were never delivered or were requeued to the back. The
+// `requeued` heap holds messages that are back at their original position, which is in front of the bucket of
+// their priority. These are the ordinary lists. The form of a queue may keep messages elsewhere
+// (ready_form.h).
 #include "node/base/feature.h"
 #include "node/base/minmax.h"
 #include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_view.h"
+#include "node/queue/fifo/queue_word.h"
 #include <stdlib.h>
 
 const struct queue_extra *queue_fsm_extra(const struct queue_fsm *f)
@@ -165,7 +167,8 @@ static bool refuses(const struct queue_fsm *f, uint64_t size)
 
 static uint32_t priority_of(const struct queue_settings *s, const struct queue_command *c)
 {
-    const bool has_priority = (c->fixed.flags & QUEUE_FLAG_HAS_PRIORITY) != 0;
+    const bool has_priority =
+        (c->fixed.flags & QUEUE_FLAG_HAS_PRIORITY) && !queue_rules_of(s)->ignores_priorities;
     if (s->is_classic ? s->max_priority == 0 : !has_priority) {
         return QUEUE_PRIORITY_ABSENT;
     }
@@ -188,7 +191,7 @@ static uint64_t deadline_of(const struct queue_fsm *f, int64_t ttl)
 static uint32_t size_of(const struct queue_fsm *f, const struct queue_command *c)
 {
     const struct queue_enqueue_wire *e = &c->enqueue.fixed;
-    if (f->settings.is_classic) {
+    if (f->settings.is_classic || queue_rules_of(&f->settings)->counts_bodies_only) {
         return e->body_len;
     }
     const uint64_t added = sizeof(uint32_t) + e->annotations_len;  // With the length of the header table.
@@ -321,9 +324,8 @@ bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out)
         *out = queue_heap_pop(&f->extra->requeued);
     } else {
         const uint32_t priority = f->ready.top - 1;
-        uint64_t deadline;
-        *out = (struct queue_returned){.ref = queue_ready_pop(&f->ready, priority, &deadline)};
-        out->terms = terms_of(f, priority, deadline);
+        *out = queue_ready_take(&f->ready, priority);
+        out->terms = terms_of(f, priority, out->terms.expires_at);
     }
     if (f->busy) {
         f->busy->departed++;
@@ -415,13 +417,25 @@ void queue_fsm_push_requeued(struct queue_fsm *f, struct queue_returned m)
     queue_fsm_count_ready(f, m.ref);
 }
 
-void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_settle how,
+// Groups keep their order. A delivery limit must be one that the count in a bucket can reach.
+static bool requeues_to_back(const struct queue_fsm *f)
+{
+    const int64_t position = queue_rules_of(&f->settings)->requeue_position,
+                  limit = f->settings.delivery_limit;
+    if (position == QUEUE_REQUEUE_FRONT || !ready_form(f)->is_plain) {
+        return false;
+    }
+    return limit < 0 || (position == QUEUE_REQUEUE_BACK && limit <= QUEUE_WORD_FAILURES_MAX);
+}
+
+void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_settle how, bool is_requeue,
                       struct queue_effects *fx)
 {
     assert(how != QUEUE_ACK);
     const struct queue_settings *s = &f->settings;
     const bool is_seen = how != QUEUE_UNSEEN && how != QUEUE_WITHHELD;
-    const bool is_failed = how == QUEUE_RETURN || how == QUEUE_REJECT;
+    const bool is_failed =
+        how == QUEUE_RETURN || how == QUEUE_REJECT || (is_requeue && queue_rules_of(s)->counts_nacks);
     // A message without a known priority cannot go back to its place.
     m.terms.was_unseen |= how == QUEUE_UNSEEN || (how == QUEUE_WITHHELD && m.terms.level == 0);
     m.acquired += is_seen;
@@ -435,7 +449,12 @@ void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_s
         }
     } else if (m.terms.level > 0 && (s->is_classic || m.acquired == 0)) {
         queue_fsm_push_requeued(f, m);
-    } else if (!is_seen || !queue_fsm_delay(f, m, is_failed)) {
+    } else if (is_seen && queue_fsm_delay(f, m, is_failed)) {
+        return;
+    } else if (is_requeue && m.terms.level > 0 && requeues_to_back(f)) {
+        queue_ready_push(&f->ready, m.terms.level - 1u, m.ref, queue_word_of_requeued(m));
+        queue_fsm_count_ready(f, m.ref);
+    } else {
         queue_fsm_push_returned(f, m);
     }
 }

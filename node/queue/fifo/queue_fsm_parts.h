@@ -29,7 +29,8 @@ void queue_fsm_forget(struct queue_fsm *f, queue_ref ref);                 // Th
 // A message without a key enters or leaves the ready lists.
 void queue_fsm_count_ready(struct queue_fsm *f, queue_ref ref);
 void queue_fsm_uncount_ready(struct queue_fsm *f, queue_ref ref);
-void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_settle how, struct queue_effects *fx);
+// `is_requeue` is set if the message is to be delivered again, and its consumer's session goes on.
+void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_settle how, bool is_requeue, struct queue_effects *fx);
 void queue_fsm_push_returned(struct queue_fsm *f, struct queue_returned m);   // Behind the other returned ones.
 void queue_fsm_push_requeued(struct queue_fsm *f, struct queue_returned m);   // To its original position.
 void queue_fsm_enforce_limits(struct queue_fsm *f);

@@ -15,6 +15,7 @@
 #include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_word.h"
 #include <stdlib.h>
 
 enum { TAG_PART = 1, TAG_READY = 2, TAG_READY_WORDS = 3, PART_BYTES = LIMIT_SNAPSHOT_CHUNK_BYTES - 64 };
@@ -418,7 +419,9 @@ static enum rc restore_ready(struct queue_restore *r, struct reader *in, bool ha
     for (uint32_t i = 0; i < count; i++) {
         queue_ref ref = reader_u64(in);
         const uint64_t word = has_words ? reader_u64(in) : 0;
-        if (queue_ref_index(ref) == 0 || (priority == DEAD_LETTERS ? (uint8_t)word >= MESSAGE_DEATH_REASONS : word > QUEUE_TIME_MAX)) {
+        if (queue_ref_index(ref) == 0 ||
+            (priority == DEAD_LETTERS ? (uint8_t)word >= MESSAGE_DEATH_REASONS
+                                      : queue_word_deadline(word) > QUEUE_TIME_MAX)) {
             return RC_MALFORMED;
         }
         if (priority == DEAD_LETTERS) {
@@ -426,7 +429,7 @@ static enum rc restore_ready(struct queue_restore *r, struct reader *in, bool ha
             continue;
         }
         queue_ready_push(&r->fsm->ready, priority, ref, word);
-        r->fsm->may_expire |= word != 0;
+        r->fsm->may_expire |= queue_word_deadline(word) != 0;
         r->fsm->ready_count++;
     }
     return RC_OK;

@@ -6,6 +6,7 @@
 // delivered, so nothing is delivered after its deadline. A tick looks at the head of every list, and the
 // leader proposes one when queue_fsm_due has come.
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_word.h"
 
 static bool has_passed(const struct queue_fsm *f, uint64_t deadline)
 {
@@ -51,9 +52,10 @@ void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms)
     queue_ready_init(&f->ready);
     while (old.top > 0) {
         const uint32_t priority = old.top - 1;
-        uint64_t deadline;
-        const queue_ref ref = queue_ready_pop(&old, priority, &deadline);
-        queue_ready_push(&f->ready, priority, ref, shortened(deadline, latest));
+        uint64_t word;
+        const queue_ref ref = queue_ready_pop(&old, priority, &word);
+        const uint64_t deadline = shortened(queue_word_deadline(word), latest);
+        queue_ready_push(&f->ready, priority, ref, queue_word_with_deadline(word, deadline));
     }
     for (uint32_t i = 0; i < f->returns.count; i++) {
         shorten(&queue_returns_at(&f->returns, i)->terms, latest);
@@ -92,7 +94,7 @@ static bool is_head_expired(const struct queue_fsm *f, uint64_t spared_index)
         return has_passed(f, f->extra->requeued.items[0].message.terms.expires_at);
     }
     const struct queue_bucket *b = queue_ready_top(&f->ready);
-    return b && has_passed(f, queue_bucket_word(b)) &&
+    return b && has_passed(f, queue_bucket_deadline(b)) &&
            queue_ref_index(b->head->items[b->head_at]) != spared_index;
 }
 
@@ -112,9 +114,8 @@ bool queue_fsm_expire_next(struct queue_fsm *f, uint64_t spared_index)
 static void expire_bucket(struct queue_fsm *f, const struct queue_bucket *b, uint32_t priority)
 {
     // The bucket may be freed with its last message.
-    for (uint64_t left = b->count; left > 0 && has_passed(f, queue_bucket_word(b)); left--) {
-        uint64_t deadline;
-        expire_ready(f, (struct queue_returned){.ref = queue_ready_pop(&f->ready, priority, &deadline)});
+    for (uint64_t left = b->count; left > 0 && has_passed(f, queue_bucket_deadline(b)); left--) {
+        expire_ready(f, queue_ready_take(&f->ready, priority));
     }
 }
 
@@ -174,7 +175,7 @@ int64_t queue_fsm_due(const struct queue_fsm *f)
     }
     uint32_t priority = f->ready.top;
     for (const struct queue_bucket *b; (b = queue_ready_below(&f->ready, &priority)) != NULL;) {
-        due = sooner(due, queue_bucket_word(b));
+        due = sooner(due, queue_bucket_deadline(b));
     }
     return due;
 }

@@ -5,6 +5,7 @@
 // lane passes over them: they are the ones that are not above everything before them.
 #include "node/queue/fifo/queue_view.h"
 #include "node/base/minmax.h"
+#include "node/queue/fifo/queue_word.h"
 #include "node/queue/fifo/ready_form.h"
 #include <stdlib.h>
 
@@ -98,7 +99,12 @@ static struct queue_viewed viewed_at(const struct queue_chunk *c, uint32_t at, e
 {
     const uint64_t word = queue_chunk_word(c, at);
     if (state == QUEUE_IS_READY) {
-        return (struct queue_viewed){.ref = c->items[at], .expires_at = word, .state = QUEUE_IS_READY};
+        const struct queue_returned m = queue_word_message(c->items[at], word);
+        return (struct queue_viewed){.ref = m.ref,
+                                     .acquired = m.acquired,
+                                     .failed = m.failed,
+                                     .expires_at = m.terms.expires_at,
+                                     .state = QUEUE_IS_READY};
     }
     struct queue_dead_letter letter = {.ref = c->items[at]};
     memcpy(&letter.death, &word, sizeof(word));

@@ -105,8 +105,8 @@ static void on_forwarded(void *ctx, uint64_t token, enum queue_forwarded outcome
 // ---- starting ----
 
 // Turns the stored message into the one that is published. Its spans then lie in `w` too.
-static void record_death(struct queue_forwarding *w, struct queue_death death, bool is_classic,
-                         struct stored_message *m)
+static void record_death(struct queue_forwarding *w, struct queue_death death,
+                         const struct queue_settings *settings, struct stored_message *m)
 {
     struct message_death record = {
         .reason = (enum message_death_reason)death.reason,
@@ -114,10 +114,13 @@ static void record_death(struct queue_forwarding *w, struct queue_death death, b
         .time_s = (uint64_t)cluster_time_date_ms(host_clock(w->service->config.host)) / 1000,
         .delivery_count = death.failed,
         .header_bytes_max = w->service->hooks.header_bytes_max,
+        .continues_header = queue_rules_of(settings)->continues_deaths != 0,
+        .resets_deliveries = queue_rules_of(settings)->resets_dead_letters != 0,
     };
     w->header.len = w->annotations.len = 0;
     message_record_death(m, &record, &w->header, &w->annotations);
-    if (is_classic && death.failed > 0) {  // As in RabbitMQ, only the annotations count these failures.
+    if (settings->is_classic &&
+        death.failed > 0) {  // As in RabbitMQ, only the annotations count these failures.
         struct buf unused = {0};
         record.delivery_count = 0;
         w->header.len = 0;
@@ -231,7 +234,7 @@ static bool start(struct queue_forwarding *w, struct flight *flight, uint32_t po
     }
     struct buf annotated = {0};
     queue_added_apply(w->replica, flight->index, &m.header, &m.body, &annotated);
-    record_death(w, letter->death, f->settings.is_classic, &m);
+    record_death(w, letter->death, &f->settings, &m);
     const struct queue_settings *at_death = queue_fsm_dead_settings(f, position);
     struct addressed a = address(w, &m, at_death);
     if (a.routed.targets == 0 && a.strategy == QUEUE_DEAD_LETTER_AT_LEAST_ONCE && at_death != &f->settings) {

@@ -25,7 +25,10 @@ uint64_t queue_consumer_timeout_ms(const struct queue_service *q, const struct q
     if (settings->has_consumer_timeout) {
         return (uint64_t)settings->consumer_timeout_ms;
     }
-    return settings->is_classic ? q->config.classic_consumer_timeout_ms : q->config.consumer_timeout_ms;
+    if (settings->is_classic && !queue_rules_of(settings)->has_default_timeout) {
+        return q->config.classic_consumer_timeout_ms;
+    }
+    return q->config.consumer_timeout_ms;
 }
 
 // Returns UINT64_MAX if there is no timeout.

@@ -3,6 +3,7 @@
 // the result then meets the argument. policy_keys.c has the rule for each key.
 #include "node/base/minmax.h"
 #include "node/queue/policy/policy_keys.h"
+#include "node/queue/policy/policy_mirrors.h"
 #include "node/queue/policy/policy_rate.h"
 #include "node/queue/queue_engine.h"
 
@@ -36,6 +37,9 @@ static bool merged_value(const struct policy_key *k, struct span definition, str
     if (k->with_operator_policy == RULE_SLOWER) {
         return table_find(policy_rate_source(definition, operator_definition), name, out);
     }
+    if (k->with_operator_policy == RULE_SAFER) {
+        return table_find(policy_mirrors_source(definition, operator_definition), name, out);
+    }
     const struct table_value *v =
         choose(k->with_operator_policy, find(definition, name, &a), find(operator_definition, name, &b));
     if (v) {
@@ -64,6 +68,9 @@ static bool value_of(const struct policy_sources *sources, const struct policy_k
         choose(k->policy_wins & type ? RULE_SECOND : k->with_policy,
                k->is_policy_only ? NULL : find(sources->arguments, k->argument, &argument),
                has_policy ? &policy : NULL);
+    if (!v && k->field.bytes > 0) {
+        v = find(sources->defaults, policy_key_name(k), &policy);
+    }
     if (!v || !(k->policy_types & type || policy_key_belongs_to(k, sources->type))) {
         return false;
     }
@@ -210,6 +217,13 @@ static void resolve_placement(const struct policy_sources *s, struct queue_setti
     }
     const char *size_argument = queue_type_traits(s->type)->size_argument;
     out->initial_size = size_argument ? byte_of(s, size_argument + strlen("x-")) : 0;
+    const struct mirrors mirrors = policy_mirrors(s->definition, s->operator_definition);
+    if (mirrors.replicas > 0) {
+        out->initial_size = (uint8_t)mirrors.replicas;
+        if (out->engine == QUEUE_ENGINE_DEFAULT) {
+            out->engine = QUEUE_ENGINE_RAFT;
+        }
+    }
 }
 
 static void resolve_keys(const struct policy_sources *sources, struct queue_settings *out)

@@ -14,8 +14,14 @@
 // `why`; the reply code is always 406 and closes the channel. x-queue-type is the caller's to check.
 MUST_USE bool policy_check_arguments(enum queue_type type, struct span vhost, struct span queue,
                                      struct span arguments, struct buf *why);
-// True if the argument is an age and both tables give the same duration, such as 24h and 1D.
-bool policy_is_same_age(struct span arguments, struct span others, const char *name);
+// That check accepts these two arguments of RabbitMQ 3, which need FEATURE_COMPATIBILITY: x-queue-version 1,
+// and x-consumer-timeout for a type that RabbitMQ 4 lets have it only from a policy.
+bool policy_has_first_version(struct span arguments);
+bool policy_has_old_timeout(enum queue_type type, struct span arguments);
+// True if the tables write this argument differently, but mean the same. That holds for equal ages, such as
+// 24h and 1D. It also holds for the locator under its two names, and for version 1 and no version, since an
+// import below FEATURE_COMPATIBILITY rewrites those.
+bool policy_means_the_same(struct span arguments, struct span others, const char *name);
 
 // Checks the definition of a policy or an operator policy. If it is wrong, returns false and appends an
 // explanation that names the key to `why`.
@@ -51,6 +57,7 @@ uint32_t policy_federation_keys(struct span definition);  // How many of them it
 struct policy_sources {
     enum queue_type type;
     struct span arguments, definition, operator_definition;
+    struct span defaults;  // A definition for what none of those sets. Its keys name their field.
 };
 // The effective value of one key, such as "max-length". Returns false if nothing sets it. A string points
 // into one of the sources.

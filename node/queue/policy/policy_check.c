@@ -2,6 +2,7 @@
 // Checks of queue arguments and policy definitions. The texts are RabbitMQ's, including the Erlang terms in
 // them, because people search for those.
 #include "node/queue/policy/policy_keys.h"
+#include "node/queue/policy/policy_mirrors.h"
 #include "node/queue/policy/policy_rate.h"
 #include "node/queue/queue_engine.h"
 
@@ -20,7 +21,7 @@ static void explain_integer(const struct policy_key *k, const struct table_value
         buf_printf(reason, "\"expected integer, got %s\"", table_type_name(v->type));
     } else if (n < 0 && k->min >= 0) {
         buf_printf(reason, "{value_negative,%lld}", n);
-    } else if (strcmp(k->argument, "x-queue-version") == 0 && n != 2) {
+    } else if (strcmp(k->argument, "x-queue-version") == 0 && (n < k->min || n > k->max)) {
         buf_printf(reason, "\"unsupported queue version '%lld'\"", n);
     } else if (n == 0 && k->min == 1) {
         buf_printf(reason, "{value_zero,0}");
@@ -55,10 +56,24 @@ static void explain(const struct policy_key *k, const struct table_value *v, str
     }
 }
 
+static bool takes_argument(enum queue_type type, const struct policy_key *k)
+{
+    return (k->policy_types >> type & 1) || policy_key_belongs_to(k, type);
+}
+
+bool policy_has_old_timeout(enum queue_type type, struct span arguments)
+{
+    struct table_value v;
+    if (!table_find(arguments, "x-consumer-timeout", &v)) {
+        return false;
+    }
+    return policy_key_find(span_str("consumer-timeout"))->policy_types >> type & 1;
+}
+
 static bool find_argument(enum queue_type type, const struct policy_key *k, struct span arguments,
                           struct table_value *v)
 {
-    return !k->is_policy_only && table_find(arguments, k->argument, v) && policy_key_belongs_to(k, type);
+    return !k->is_policy_only && table_find(arguments, k->argument, v) && takes_argument(type, k);
 }
 
 static const char *argument_of_another_type(enum queue_type type, struct span arguments)
@@ -69,7 +84,7 @@ static const char *argument_of_another_type(enum queue_type type, struct span ar
     while (table_next(&reader, &name, &v)) {
         const struct policy_key *k =
             span_starts_with(name, "x-") ? policy_key_find(span_of(name.ptr + 2, name.len - 2)) : NULL;
-        if (k && !k->is_policy_only && !policy_key_belongs_to(k, type)) {
+        if (k && !k->is_policy_only && !takes_argument(type, k)) {
             return k->argument;
         }
     }
@@ -139,6 +154,8 @@ static bool is_valid_in_policy(const struct policy_key *k, const struct table_va
         return policy_age_ms(v) > 0;
     case KEY_GROUP_BY:
         return policy_parse_group_by(v, &(struct queue_rules){0});
+    case KEY_MIRRORS:
+        return true;  // policy_mirrors_check knows the mode.
     case KEY_FLAG:
         return v->type == TABLE_BOOL;
     }
@@ -160,10 +177,6 @@ static void explain_unknown_key(struct span key, const struct table_value *v, co
     buf_printf(why, "}] are not recognised policy settings");
     if (k && k->noun) {
         buf_printf(why, ": an operator policy cannot have this key");
-    } else if (span_starts_with(key, "ha-")) {
-        buf_printf(why, ": classic queues are not mirrored; use quorum queues");
-    } else if (span_equal(key, span_str("queue-master-locator"))) {
-        buf_printf(why, ": use queue-leader-locator");
     } else if (k && !k->noun) {
         buf_printf(why, ": it can only be set by the queue argument %s", k->argument);
     }
@@ -226,7 +239,7 @@ bool policy_check_definition(struct span definition, bool is_operator, struct bu
                         " or " POLICY_UPSTREAM_PATTERN " together");
         return false;
     }
-    return check_retry(definition, why);
+    return check_retry(definition, why) && policy_mirrors_check(definition, why);
 }
 
 bool policy_definition_fits(enum queue_type type, struct span definition)

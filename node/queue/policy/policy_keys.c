@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Every queue argument and policy key of RabbitMQ 4.3, and how to read their values.
+// Every queue argument and policy key of RabbitMQ 3.13 and 4.3, and how to read their values.
 #include "node/queue/policy/policy_keys.h"
 #include "node/base/decimal.h"
 #include "node/base/feature.h"
@@ -16,11 +16,18 @@ static const char *const locators[] = {"client-local",  "balanced",    "random",
 static const char *const syncs[] = {"none", "interval", "commit", NULL};
 static const char *const queue_syncs[] = {"commit", "interval", NULL};
 static const char *const group_modes[] = {"ordered", "fair", NULL};
+static const char *const positions[] = {"front", "back", "back-unless-limited", NULL};
+static const char *const ha_modes[] = {"nodes", "exactly", "all", NULL};  // As in enum mirror_mode.
+static const char *const ha_syncs[] = {"manual", "automatic", NULL};
+static const char *const ha_promotions[] = {"always", "when-synced", NULL};
 static const char *const modes[] = {"default", "lazy", NULL};
 
 // clang-format off
 #define SETTING(name) {offsetof(struct queue_settings, name), sizeof((struct queue_settings){0}.name), false}
 #define OPTION(name) {offsetof(struct queue_rules, name), sizeof(int64_t), true}
+#define MIRRORING .types = CLASSIC, .excludes_others = true, .is_policy_only = true, .feature = FEATURE_MIRRORING_POLICIES
+#define BEHAVIOUR .is_policy_only = true, .with_operator_policy = RULE_SECOND, .feature = FEATURE_COMPATIBILITY
+#define BEHAVIOUR_FLAG "value. Must be true or false", .kind = KEY_FLAG, BEHAVIOUR
 
 const struct policy_key policy_keys[] = {
     {"x-expires", "queue expiry", 1, TEN_YEARS_MS, .types = CLASSIC | QUORUM, .field = SETTING(expires_ms),
@@ -76,8 +83,9 @@ const struct policy_key policy_keys[] = {
     {"x-queue-leader-locator", "queue leader locator value", .types = CLASSIC | QUORUM | STREAM,
      .kind = KEY_CHOICE, .choices = locators, .wrong_choice = "invalid_queue_locator_arg",
      .with_policy = RULE_SECOND},
-    {"x-queue-master-locator", .types = CLASSIC, .kind = KEY_CHOICE, .choices = locators,
-     .is_unchecked_argument = true},
+    {"x-queue-master-locator", "queue master locator value", .types = CLASSIC, .kind = KEY_CHOICE,
+     .choices = locators, .is_unchecked_argument = true, .excludes_others = true, .with_policy = RULE_FIRST,
+     .feature = FEATURE_MIRRORING_POLICIES, .is_older_argument = true},
     {"x-delivery-limit", "delivery limit", INT64_MIN, INT64_MAX, .types = QUORUM,
      .field = SETTING(delivery_limit), .excludes_others = true, .with_policy = RULE_STRICTER,
      .with_operator_policy = RULE_STRICTER},
@@ -138,6 +146,27 @@ const struct policy_key policy_keys[] = {
      .feature = FEATURE_FEDERATION_POLICIES},
     {"x-" POLICY_UPSTREAM_PATTERN, "federation upstream pattern", .kind = KEY_NAME, .is_policy_only = true,
      .feature = FEATURE_FEDERATION_POLICIES},
+    // The mirrored queues of RabbitMQ 3. policy_mirrors.c checks how these depend on one another.
+    {"x-ha-mode", "ha-mode value", .kind = KEY_CHOICE, .choices = ha_modes, MIRRORING,
+     .with_operator_policy = RULE_SAFER},
+    {"x-ha-params", "ha-params value", .kind = KEY_MIRRORS, MIRRORING, .with_operator_policy = RULE_SAFER},
+    {"x-ha-sync-mode", "value. Must be manual or automatic", .kind = KEY_CHOICE, .choices = ha_syncs, MIRRORING,
+     .with_operator_policy = RULE_SECOND},
+    {"x-ha-sync-batch-size", "batch size. Must be a positive integer", 1, INT64_MAX, MIRRORING},
+    {"x-ha-promote-on-shutdown", "value. Must be always or when-synced", .kind = KEY_CHOICE,
+     .choices = ha_promotions, MIRRORING},
+    {"x-ha-promote-on-failure", "value. Must be always or when-synced", .kind = KEY_CHOICE,
+     .choices = ha_promotions, MIRRORING},
+    // Warren's own: what queues did in RabbitMQ 3. A vhost's compatibility sets their defaults.
+    {"x-requeue-position", "position. Must be one of: front, back, back-unless-limited", .kind = KEY_CHOICE,
+     .choices = positions, BEHAVIOUR, .types = QUORUM, .field = OPTION(requeue_position)},
+    {"x-count-nacks", BEHAVIOUR_FLAG, .types = QUORUM, .field = OPTION(counts_nacks)},
+    {"x-ignore-priorities", BEHAVIOUR_FLAG, .types = QUORUM, .field = OPTION(ignores_priorities)},
+    {"x-count-bodies-only", BEHAVIOUR_FLAG, .types = QUORUM, .field = OPTION(counts_bodies_only)},
+    {"x-keep-active-consumer", BEHAVIOUR_FLAG, .types = QUORUM, .field = OPTION(keeps_active_consumer)},
+    {"x-continue-x-death", BEHAVIOUR_FLAG, .types = CLASSIC | QUORUM, .field = OPTION(continues_deaths)},
+    {"x-reset-dead-letters", BEHAVIOUR_FLAG, .types = CLASSIC | QUORUM, .field = OPTION(resets_dead_letters)},
+    {"x-default-consumer-timeout", BEHAVIOUR_FLAG, .types = CLASSIC, .field = OPTION(has_default_timeout)},
     {0},
 };
 // clang-format on
@@ -189,7 +218,8 @@ const struct policy_key *policy_newest_key(struct span table, bool are_arguments
     const struct policy_key *newest = NULL;
     uint32_t level = feature_level(FEATURE_NONE);
     for (const struct policy_key *k = policy_keys; k->argument; k++) {
-        if (feature_level(k->feature) <= level || (are_arguments && k->is_policy_only)) {
+        if (feature_level(k->feature) <= level ||
+            (are_arguments && (k->is_policy_only || k->is_older_argument))) {
             continue;
         }
         struct table_value v;
@@ -211,11 +241,34 @@ int policy_choice(const char *const *choices, const struct table_value *value)
     return -1;
 }
 
-bool policy_is_same_age(struct span arguments, struct span others, const char *name)
+static bool find_locator(struct span arguments, struct table_value *out)
+{
+    return table_find(arguments, "x-queue-leader-locator", out) ||
+           table_find(arguments, "x-queue-master-locator", out);
+}
+
+bool policy_has_first_version(struct span arguments)
+{
+    struct table_value v;
+    int64_t version;
+    return table_find(arguments, "x-queue-version", &v) && table_value_integer(&v, &version) && version == 1;
+}
+
+bool policy_means_the_same(struct span arguments, struct span others, const char *name)
 {
     struct table_value a, b;
-    return strcmp(name, "x-max-age") == 0 && table_find(arguments, name, &a) &&
-           table_find(others, name, &b) && policy_age_ms(&a) > 0 && policy_age_ms(&a) == policy_age_ms(&b);
+    const bool has_a = table_find(arguments, name, &a), has_b = table_find(others, name, &b);
+    if (has_a == has_b) {
+        return has_a && strcmp(name, "x-max-age") == 0 && policy_age_ms(&a) > 0 &&
+               policy_age_ms(&a) == policy_age_ms(&b);
+    }
+    if (strcmp(name, "x-queue-version") == 0) {
+        return policy_has_first_version(has_a ? arguments : others);
+    }
+    const bool is_locator =
+        strcmp(name, "x-queue-master-locator") == 0 || strcmp(name, "x-queue-leader-locator") == 0;
+    return is_locator && find_locator(arguments, &a) && find_locator(others, &b) &&
+           table_value_equivalent(&a, &b);
 }
 
 int64_t policy_age_ms(const struct table_value *value)

@@ -11,6 +11,7 @@ enum key_kind {
     KEY_FLAG,
     KEY_ENGINE,  // The name of a consensus engine.
     KEY_GROUP_BY,
+    KEY_MIRRORS,  // A count or a list of nodes, depending on ha-mode.
 };
 
 // Which of two values counts. The first is the argument or the policy, the second the policy or the operator
@@ -22,6 +23,7 @@ enum key_rule {
     RULE_SMALLER,
     RULE_LARGER,
     RULE_SLOWER,    // The value from the source with the slower delivery rate (policy_rate.h).
+    RULE_SAFER,     // The value from the source that asks for more mirrors (policy_mirrors.h).
     RULE_STRICTER,  // The smaller one, where a negative number stands for no limit.
 };
 
@@ -55,6 +57,7 @@ struct policy_key {
     bool is_policy_only;         // There is no such argument.
     bool is_unchecked_argument;  // As in RabbitMQ, any value is accepted as an argument.
     uint8_t feature;             // The enum feature that it needs.
+    bool is_older_argument;      // Only the policy key needs that feature.
 };
 
 // In the order in which RabbitMQ checks arguments. The last row has no `argument`.

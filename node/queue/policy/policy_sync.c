@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The key queue-sync, which is refused where it can be seen to have no effect (policy.h).
 #include "node/queue/policy/policy_keys.h"
+#include "node/queue/policy/policy_mirrors.h"
 #include "node/queue/queue_engine.h"
 
 static bool is_interval(struct span table, const char *key)
@@ -40,7 +41,8 @@ bool policy_check_sync_reach(unsigned types, struct span definition, struct buf 
         reason =
             "it would reach no queue, because another key of the policy does not apply to classic queues";
     } else if (is_interval(definition, POLICY_SYNC) &&
-               policy_engine_in(definition, POLICY_ENGINE) == QUEUE_ENGINE_RAFT) {
+               (policy_engine_in(definition, POLICY_ENGINE) == QUEUE_ENGINE_RAFT ||
+                policy_mirrors(definition, span_str("")).replicas > 0)) {
         reason = on_raft;
     }
     if (reason) {

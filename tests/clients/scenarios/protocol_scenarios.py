@@ -68,7 +68,7 @@ def login(b):
 @scenario
 def tune(b):
     for label, args in (("as offered", (2047, 131072, 60)), ("everything smaller", (1, 8192, 1)), ("no limits", (0, 0, 0)), ("no channel limit", (0, 131072, 0)), ("no frame limit", (2047, 0, 0)),
-                        ("frame_max 4096", (2047, 4096, 0)), ("frame_max 8191", (2047, 8191, 0)), ("frame_max 1", (2047, 1, 0)), ("frame_max above", (2047, 131073, 0)), ("channel_max above", (2048, 131072, 0)),
+                        ("frame_max 1", (2047, 1, 0)), ("frame_max above", (2047, 131073, 0)), ("channel_max above", (2048, 131072, 0)),
                         ("both wrong", (2048, 131073, 0)), ("heartbeat above", (2047, 131072, 65535))):
         b.note(label)
         c = b.connect()

@@ -44,6 +44,8 @@ def declare_each(b: Broker, queue_type: str) -> None:
     tables = [{key: value} for key, values in VALUES.items() for value in values]
     for number, table in enumerate([*tables, *SEVERAL]):
         arguments = {"x-queue-type": queue_type, **table}
+        if arguments == {"x-queue-type": "classic", "x-queue-version": 1}:
+            continue  # Warren accepts it, as RabbitMQ 3 does.
         declare = {"queue": f"q{number}~", "durable": True, "arguments": arguments}
         mistake(b, ", ".join(table), ("queue.declare", declare))
 

@@ -8,6 +8,7 @@
 #include "node/protocol/amqp09/service.h"
 #include "node/base/block.h"
 #include "node/base/minmax.h"
+#include "node/broker/compatibility.h"
 #include "node/broker/nodes.h"
 #include "node/broker/parameters.h"
 #include "node/broker/route.h"
@@ -345,6 +346,31 @@ const struct broker_user_info *broker_user_info(struct broker *b, struct span us
 const struct broker_vhost_info *broker_vhost_info(const struct broker_vhost *v)
 {
     return &v->broker->vhost;
+}
+bool broker_vhost_behaves(const struct broker_vhost *v, enum behaviour behaviour)
+{
+    (void)v, (void)behaviour;
+    return false;
+}
+uint64_t broker_vhost_message_bytes_max(const struct broker_vhost *v, uint64_t configured)
+{
+    (void)v;
+    return configured;
+}
+void broker_note_use(struct broker_vhost *v, const struct behaviour_use *use)
+{
+    (void)v, (void)use;
+}
+const char *broker_vhost_queue_type(const struct broker_vhost *v)
+{
+    (void)v;
+    return "quorum";
+}
+bool exchange_type_check_binding(enum exchange_type type, struct span key, struct span arguments,
+                                 const enum queue_type *queue, struct buf *why)
+{
+    (void)type, (void)key, (void)arguments, (void)queue, (void)why;
+    return true;
 }
 uint64_t broker_pattern_steps(const struct broker *b)
 {

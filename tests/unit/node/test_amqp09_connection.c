@@ -238,8 +238,8 @@ START_TEST(tune_ok_must_stay_within_what_was_offered)
         uint32_t frame_max;
         const char *text;
     } rows[] = {
-        {2047, 4096,
-         "NOT_ALLOWED - negotiated frame_max = 4096 is lower than the minimum allowed value (8192)"},
+        {2047, 4095,
+         "NOT_ALLOWED - negotiated frame_max = 4095 is lower than the minimum allowed value (4096)"},
         {2047, 0,
          "NOT_ALLOWED - negotiated frame_max = 0 (no limit) is higher than the maximum allowed value "
          "(131072)"},

@@ -72,6 +72,22 @@ START_TEST(a_vacant_place_goes_to_the_missing_zone_however_full_that_is)
 }
 END_TEST
 
+START_TEST(named_nodes_are_reached_and_left_for_neither_zones_nor_balance)
+{
+    zones("abccd");
+    node(3)->replicas = node(4)->replicas = 100;
+    struct planner_queue q = queue_on("123");
+    q.wish = (struct planner_wish){.count = 2, .nodes = {3, 4}};
+    assert_move(&q, 1, 4);
+    planner_apply(&cluster, &q, move);
+    ck_assert_int_eq(planner_balance(&cluster, &q, &move), PLANNER_SETTLED);
+    node(4)->is_leaving = true;
+    assert_move(&q, 4, 1);
+    planner_apply(&cluster, &q, move);
+    assert_next(&q, PLANNER_SETTLED);
+}
+END_TEST
+
 START_TEST(a_vacant_place_waits_for_its_heir_unless_that_is_leaving)
 {
     zones("----");
@@ -394,5 +410,6 @@ int main(void)
     tcase_add_test(t, voters_stay_where_the_zones_allow_it_and_leave_a_leaving_node);
     tcase_add_test(t, moves_end_with_every_place_filled_and_no_avoidable_majority_in_a_zone);
     tcase_add_test(t, new_groups_survive_any_zone_whenever_a_group_of_their_size_can);
+    tcase_add_test(t, named_nodes_are_reached_and_left_for_neither_zones_nor_balance);
     return suite_run("planner", t);
 }

@@ -38,7 +38,7 @@ static struct queue_settings resolve(enum queue_type type, const char *arguments
                                      const char *operator_policy)
 {
     const struct policy_sources sources = {type, table(0, arguments), table(1, policy),
-                                           table(2, operator_policy)};
+                                           table(2, operator_policy), span_str("")};
     struct queue_settings settings;
     policy_resolve(&sources, &settings);
     return settings;
@@ -156,7 +156,15 @@ static const struct {
     {"dead-letter-exchange=5", false, "not a valid dead letter exchange name"},
     {"dead-letter-exchange=x", true,
      "[{<<\"dead-letter-exchange\">>,<<\"x\">>}] are not recognised policy settings"},
-    {"max-length=1 ha-mode=all", false, "[{<<\"ha-mode\">>,<<\"all\">>}] are not recognised policy settings"},
+    {"ha-mode=some", false, "is not a valid ha-mode value"},
+    {"ha-mode=exactly", false, "takes an integer"},
+    {"ha-mode=exactly ha-params=0", false, "takes an integer"},
+    {"ha-mode=all ha-params=2", false, "does not take parameters"},
+    {"ha-mode=nodes ha-params=a", false, "takes a list"},
+    {"ha-sync-mode=automatic", false, "ha-mode must be specified"},
+    {"ha-mode=all ha-sync-batch-size=5", true, "an operator policy cannot have this key"},
+    {"count-nacks=1", false, "count-nacks: "},
+    {"max-length=1 ha-node=all", false, "[{<<\"ha-node\">>,<<\"all\">>}] are not recognised policy settings"},
     {"max-priority=5", false, "only be set by the queue argument x-max-priority"},
     {"delayed-retry-type=all", false, "delayed-retry-min is required"},
     {"delayed-retry-min=2 delayed-retry-max=1", false, "must not be smaller"},
@@ -167,6 +175,28 @@ START_TEST(a_wrong_definition_is_refused_by_name)
     ck_assert(!policy_check_definition(table(0, wrong[_i].definition), wrong[_i].is_operator, &tables[1]));
     buf_u8(&tables[1], 0);
     ck_assert_msg(strstr((char *)tables[1].ptr, wrong[_i].why), "%s", (char *)tables[1].ptr);
+}
+END_TEST
+
+START_TEST(mirrors_become_as_many_replicas_as_survive_the_same_failures)
+{
+    static const struct {
+        const char *arguments, *policy, *operator_policy;
+        enum queue_engine engine;
+        uint8_t size;
+    } rows[] = {
+        {"", "ha-mode=exactly ha-params=1", "", QUEUE_ENGINE_DEFAULT, 0},
+        {"", "ha-mode=exactly ha-params=2", "", QUEUE_ENGINE_RAFT, 3},
+        {"", "ha-mode=exactly ha-params=3", "ha-mode=exactly ha-params=2", QUEUE_ENGINE_RAFT, 5},
+        {"", "ha-mode=exactly ha-params=9223372036854775807", "", QUEUE_ENGINE_RAFT, 7},
+        {"", "ha-mode=exactly ha-params=2", "ha-mode=all", QUEUE_ENGINE_RAFT, 7},
+        {"x-consensus-engine=solo", "ha-mode=exactly ha-params=2", "", QUEUE_ENGINE_SOLO, 3},
+    };
+    for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
+        const struct queue_settings s =
+            resolve(QUEUE_CLASSIC, rows[i].arguments, rows[i].policy, rows[i].operator_policy);
+        ck_assert_msg(s.engine == rows[i].engine && s.initial_size == rows[i].size, "row %zu", i);
+    }
 }
 END_TEST
 
@@ -197,6 +227,7 @@ int main(void)
     TCase *tc = tcase_create("policy");
     tcase_add_checked_fixture(tc, NULL, teardown);
     tcase_add_test(tc, nothing_set_gives_the_defaults);
+    tcase_add_test(tc, mirrors_become_as_many_replicas_as_survive_the_same_failures);
     tcase_add_test(tc, the_smallest_limit_wins_wherever_it_is_set);
     tcase_add_test(tc, an_unlimited_delivery_limit_loses);
     tcase_add_test(tc, overflow_depends_on_the_type);

@@ -69,6 +69,8 @@ static struct queue_settings draw_settings(void)
     s.dead_lettering = draw(2) ? QUEUE_DEAD_LETTER_NONE : QUEUE_DEAD_LETTER_AT_MOST_ONCE;
     s.has_message_ttl = draw(3) == 0;
     s.message_ttl_ms = s.has_message_ttl ? 200 : 0;
+    static const struct queue_rules to_back = {.requeue_position = QUEUE_REQUEUE_BACK, .counts_nacks = 1};
+    s.rules = !s.is_classic && draw(2) ? &to_back : NULL;
     return s;
 }
 

@@ -13,6 +13,7 @@ import { PagedTable, rateColumn } from "../ui/table.jsx";
 function EditVhost({ vhost }) {
     const types = useQueueTypes().map((t) => t.name);
     const type = types.find((t) => t === vhost?.default_queue_type);
+    const compatibility = String(vhost?.compatibility ?? "default");
     /** @param {import("../ui/form.jsx").Form} form */
     async function run(form) {
         const name = vhost?.name ?? form.text("name");
@@ -24,6 +25,7 @@ function EditVhost({ vhost }) {
             tags: form.words("tags"),
             protected_from_deletion: form.has("protected"),
             ...(types.includes(form.text("type")) && { default_queue_type: form.text("type") }),
+            ...(form.text("version") !== compatibility && { compatibility: form.text("version") }),
         });
         return `Saved ${name}.`;
     }
@@ -48,6 +50,12 @@ function EditVhost({ vhost }) {
                 name="type"
                 initial={type}
                 options={type ? types : ["as configured on the node", ...types]}
+            />
+            <Select
+                label="Compatible with RabbitMQ"
+                name="version"
+                initial={compatibility}
+                options={["default", "3", "4"]}
             />
             <Check
                 label="Protect it from deletion"
@@ -89,7 +97,8 @@ export function VhostsPage() {
             cell: (v) => (
                 <>
                     <a href={href("vhosts", v.name)}>{v.name}</a>{" "}
-                    {v.protected_from_deletion && <Badge>protected</Badge>}
+                    {v.protected_from_deletion && <Badge>protected</Badge>}{" "}
+                    {v.compatibility === 3 && <Badge>RabbitMQ 3</Badge>}
                 </>
             ),
         },

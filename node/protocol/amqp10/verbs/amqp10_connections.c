@@ -3,6 +3,7 @@
 #include "node/message/convert_values.h"
 #include "node/mgmt/clients/connections.h"
 #include "node/protocol/amqp10/client.h"
+#include "node/session/behaviours.h"
 
 static json_t *link_row(const struct amqp10_link *l)
 {
@@ -19,7 +20,9 @@ static json_t *incoming_row(const struct amqp10_link *l)
     json_object_update_new(
         row, json_pack("{s:s, s:o, s:I, s:I}", "snd_settle_mode", MODES[l->mode], "target_address",
                        l->node == AMQP10_NODE_ANONYMOUS ? json_null() : json_span(buf_span(&l->address_text)),
-                       "max_message_size", (json_int_t)l->session->client->service->node->max_message_size,
+                       "max_message_size",
+                       (json_int_t)session_message_bytes_max(
+                           &l->session->client->session, l->session->client->service->node->max_message_size),
                        "unconfirmed_messages", (json_int_t)map_count(&l->unconfirmed)));
     return row;
 }

@@ -1,0 +1,20 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the other files of node/broker need of compatibility.c and behaviour_uses.c.
+#pragma once
+#include "node/broker/compatibility.h"
+#include "node/broker/record.h"
+
+void compatibility_init(struct broker *b);
+void compatibility_deinit(struct broker *b);
+// Returns the monotonic ns by which the next turn must run, or UINT64_MAX.
+uint64_t compatibility_turn(struct broker *b, uint64_t now);
+// Before `next` replaces the vhost's record, which is NULL in a new vhost.
+void compatibility_told(struct broker_vhost *v, const Warren__VhostRecord *next);
+// The default_compatibility for a record that this node writes at this cluster level.
+uint32_t compatibility_recorded_default(const struct broker *b, uint32_t level);
+// The `defaults` of struct policy_sources. They depend on the records alone.
+struct span compatibility_queue_defaults(const struct broker_vhost *v);
+// Whether this is accepted from a client's connection, or with 0 from an operator. An import and a restore
+// must take what a vhost has kept from its time under 3.
+bool compatibility_accepts(const struct broker_vhost *v, uint64_t connection, enum behaviour behaviour);
+bool behaviour_is_silent(enum behaviour behaviour);

@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: Apache-2.0
+// The verbs with which RabbitMQ 3.13 finds and removes the policies that mirror queues.
+#include "node/broker/mirrors.h"
+#include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/listing.h"
+
+static bool has_mirroring(const struct broker_policy *p)
+{
+    return policy_mirrors(p->definition, span_str("")).mode != MIRROR_NONE;
+}
+
+// ---- listing ----
+
+static void add_row(void *ctx, const struct broker_policy *p)
+{
+    struct mgmt_rows *out = ctx;
+    if (has_mirroring(p)) {
+        mgmt_rows_add_with_json(out, entry_of_policy(broker_vhost_info(out->vhost)->name, p), "definition");
+    }
+}
+
+static void policy_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    broker_policy_each(v, false, add_row, out);
+}
+
+static void operator_policy_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    broker_policy_each(v, true, add_row, out);
+}
+
+// ---- checking and removing ----
+
+struct found {
+    const char *vhost;
+    const struct broker_policy *policy;  // NULL if there is none.
+};
+
+static void consider_policy(void *ctx, const struct broker_policy *p)
+{
+    struct found *found = ctx;
+    if (has_mirroring(p)) {
+        found->policy = p;
+    }
+}
+
+static void consider_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    struct found *found = ctx;
+    if (!found->policy) {
+        found->vhost = broker_vhost_info(v)->name;
+        broker_policy_each(v, false, consider_policy, found);
+        broker_policy_each(v, true, consider_policy, found);
+    }
+}
+
+// Answers the request if there is none.
+static struct found find_any(struct mgmt_request *r)
+{
+    struct found found = {0};
+    broker_vhost_each(r->mgmt->broker, consider_vhost, &found);
+    if (!found.policy) {
+        mgmt_ok(r, "Cluster reported no policies that enable classic queue mirroring");
+    }
+    return found;
+}
+
+static void check(struct mgmt_request *r)
+{
+    if (find_any(r).policy) {
+        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "Cluster reported policies with classic queue mirroring");
+    }
+}
+
+static void remove_mirroring(struct mgmt_request *r);
+
+static void on_rewritten(void *ctx, const struct broker_result *result)
+{
+    if (result->rc == RC_OK) {
+        remove_mirroring(ctx);
+    } else {
+        mgmt_broker_done(ctx, result);
+    }
+}
+
+static void remove_mirroring(struct mgmt_request *r)
+{
+    const struct found found = find_any(r);
+    if (!found.policy) {
+        return;
+    }
+    const struct broker_policy *p = found.policy;
+    json_t *value = entry_of_policy(found.vhost, p);
+    if (!definitions_remove_mirroring(value, p->is_operator)) {
+        json_decref(value);
+        request_act(r);
+        broker_policy_delete(r->mgmt->broker, found.vhost, p->name, p->is_operator, on_rewritten, r);
+        mgmt_act_no_more(r->mgmt);
+        return;
+    }
+    json_object_del(value, "vhost");
+    json_object_del(value, "name");
+    json_t *entry =
+        json_pack("{s:o, s:s, s:o, s:o}", "vhost", json_text(found.vhost), "component",
+                  p->is_operator ? "operator_policy" : "policy", "name", json_text(p->name), "value", value);
+    request_act(r);
+    struct mgmt *c = r->mgmt;
+    request_put_entry(r, entry_put_parameter, entry, PUT_ANY, EXIT_UNAVAILABLE, on_rewritten);
+    mgmt_act_no_more(c);
+}
+
+#define COLUMNS "vhost name pattern apply-to definition priority"
+static const struct mgmt_listing policies = {.columns = COLUMNS, .vhost_rows = policy_rows};
+static const struct mgmt_listing operator_policies = {.columns = COLUMNS, .vhost_rows = operator_policy_rows};
+
+static const struct mgmt_op ops[] = {
+    {.name = "check_if_cluster_has_classic_queue_mirroring_policy",
+     .run = check,
+     .help = "Fails if a policy or an operator policy has ha-mode.",
+     .banner = "Checking if cluster has any classic queue mirroring policy ...",
+     .access = MGMT_MANAGEMENT},
+    {.name = "list_policies_with_classic_queue_mirroring",
+     .listing = &policies,
+     .help = "Lists the policies that have ha-mode.",
+     .banner = "Listing policies with classic queue mirroring ...",
+     .access = MGMT_MANAGEMENT},
+    {.name = "list_operator_policies_with_classic_queue_mirroring",
+     .listing = &operator_policies,
+     .help = "Lists the operator policies that have ha-mode.",
+     .banner = "Listing operator policies with classic queue mirroring ...",
+     .access = MGMT_MANAGEMENT},
+    {.name = "remove_classic_queue_mirroring_from_policies",
+     .run = remove_mirroring,
+     .help = "Removes the ha-* keys from all policies, which leaves their queues with one replica. Each "
+             "policy still "
+             "applies to the same queues.",
+     .flags = MGMT_WRITES_METADATA},
+};
+MGMT_SUBJECT(mgmt_mirroring_policy_ops, "RabbitMQ 3", ops);
