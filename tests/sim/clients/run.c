@@ -28,6 +28,7 @@ void run_destroy(void *state)
     buf_deinit(&run->backlog);
     free(run->pace);
     free(run->quotas);
+    free(run->vhost_probe);
     free(run);
 }
 

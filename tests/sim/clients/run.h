@@ -66,6 +66,7 @@ struct run {
     void (*on_load)(struct run *run);  // Called when the load begins. May be NULL.
     struct pace *pace;                 // One block, for the checks of workload_pace.c. May be NULL.
     struct quotas *quotas;             // Likewise for workload_quotas.c.
+    struct vhost_probe *vhost_probe;   // Likewise for workload_compatibility.c.
 
     uint32_t commands_count;  // Requests that the phases wait for.
     uint32_t listings_left;   // In RUN_DRAINING, the vhosts that have not been seen empty.

@@ -92,17 +92,18 @@ WORKLOAD(outage);
 WORKLOAD(stuck_readers);
 WORKLOAD(pace);
 WORKLOAD(quotas);
+WORKLOAD(compatibility);
 
 const struct world_workload *world_workload_of(uint64_t seed)
 {
     static const struct world_workload *const TURNS[] = {
-        &queues,          &queues,         &links,   &devices, &queues,
-        &links,           &devices,        &outage,  &queues,  &queues,
-        &links,           &devices,        &queues,  &links,   &devices,
-        &stuck_readers,   &pace,           &pace,    &groups,  &groups,
-        &workload_reads,  &workload_reads, &quotas,  &quotas,  &workload_upstreams,
-        &backlog,         &backlog,        &backlog, &backlog, &backlog,
-        &workload_expiry, &workload_held,
+        &queues,          &queues,         &links,         &devices,       &queues,
+        &links,           &devices,        &outage,        &queues,        &queues,
+        &links,           &devices,        &queues,        &links,         &devices,
+        &stuck_readers,   &pace,           &pace,          &groups,        &groups,
+        &workload_reads,  &workload_reads, &quotas,        &quotas,        &workload_upstreams,
+        &backlog,         &backlog,        &backlog,       &backlog,       &backlog,
+        &workload_expiry, &workload_held,  &compatibility, &compatibility,
     };
     return TURNS[seed % (sizeof(TURNS) / sizeof(TURNS[0]))];
 }

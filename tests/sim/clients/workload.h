@@ -13,10 +13,13 @@ void workload_outage(struct run *run);
 void workload_stuck_readers(struct run *run);
 void workload_pace(struct run *run);
 void workload_quotas(struct run *run);
+void workload_compatibility(struct run *run);
 
 // These have clients of their own, and need no run.
 extern const struct world_workload workload_reads, workload_upstreams, workload_held, workload_expiry;
 
+// Gives the sink a dead-letter queue with a consumer.
+void workload_add_dead_letters(struct run *run, struct sink *sink);
 // Forbids the faults that the world and run_aim_fault would inject at random.
 void workload_forbid_faults(struct run *run);
 // With that chance, one node loses data, provided that all sinks and sessions so far are replicated.

@@ -22,9 +22,9 @@ static void add_delivery_limit(struct run *run, struct sink *sink)
     }
 }
 
-static void add_dead_letters(struct run *run, struct sink *sink)
+void workload_add_dead_letters(struct run *run, struct sink *sink)
 {
-    struct sink *letters = topology_sink(&run->topology, NEAR_VHOST, choose_queue_kind(run));
+    struct sink *letters = topology_sink(&run->topology, sink->vhost, choose_queue_kind(run));
     const bool is_at_least_once = sink->kind == SINK_QUORUM && run_chance(run, 2);
     sink->dead_letters = letters;
     letters->is_forwarded = letters->is_unordered = true;
@@ -78,7 +78,7 @@ static void add_queue_flow(struct run *run)
         add_delivery_limit(run, sink);
     } else {
         if (kind != SINK_STREAM && run_chance(run, 4)) {
-            add_dead_letters(run, sink);
+            workload_add_dead_letters(run, sink);
         } else if (kind != SINK_STREAM && run_chance(run, 6)) {
             add_length_limit(run, sink, route);
         }
