@@ -25,8 +25,8 @@ def run(fn, port, ctl, stream_port=None):
     return [l for line in b.lines for l in line.split("\n") if l]
 
 
-def run_all(port, ctl, only="", stream_port=None):
+def run_all(port, ctl, only="", stream_port=None, scenarios=SCENARIOS):
     """`ctl(verb, ...)` runs the broker's command-line tool. Name of each scenario to its transcript's lines."""
     with ThreadPoolExecutor(AT_ONCE) as pool:
-        runs = {fn.__name__: pool.submit(run, fn, port, ctl, stream_port) for fn in SCENARIOS if only in fn.__name__}
+        runs = {fn.__name__: pool.submit(run, fn, port, ctl, stream_port) for fn in scenarios if only in fn.__name__}
         return {name: r.result() for name, r in runs.items()}

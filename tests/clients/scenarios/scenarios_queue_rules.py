@@ -54,8 +54,8 @@ class Queues:
         self.b.note(f"{name} exists: {self.exists(name)}")
 
 
-def rules(*kinds, **login):
-    """Registers a scenario for each queue type, named TYPE_rules_NAME."""
+def rules(*kinds, infix="rules", add=scenario, **login):
+    """Registers a scenario for each queue type, named TYPE_INFIX_NAME."""
 
     def register(fn):
         for kind in kinds:
@@ -66,8 +66,8 @@ def rules(*kinds, **login):
                 finally:
                     broker.lines[:] = [re.sub(r"time=T:\d{10}", "time=T:*", line) for line in broker.lines]
 
-            run.__name__ = f"{kind}_rules_{fn.__name__}"
-            scenario(run)
+            run.__name__ = f"{kind}_{infix}_{fn.__name__}"
+            add(run)
 
     return register
 

@@ -1,0 +1,42 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Records what a real RabbitMQ 3.13 answers to the protocol scenarios, or to those that are named.
+
+    /usr/bin/python3 tests/compatibility/record_version_3.py [NAME...]
+
+A transcript goes to recorded/ only if it differs from RabbitMQ 4.3's in tests/clients/expected/.
+"""
+import sys
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+sys.path[:0] = [str(HERE.parent / "lib"), str(HERE.parent / "clients" / "scenarios")]
+
+from protocol import EXPECTED, run_all  # noqa: E402
+from real_rabbitmq import RabbitMQ  # noqa: E402
+from version3_scenarios import SCENARIOS_OF_3  # noqa: E402
+
+PLUGINS = ("rabbitmq_stream", "rabbitmq_amqp1_0", "rabbitmq_random_exchange", "rabbitmq_sharding")
+
+
+def store(name, lines):
+    text, of_4 = "\n".join(lines) + "\n", Path(EXPECTED, f"{name}.txt")
+    path = HERE / "recorded" / of_4.name
+    path.unlink(missing_ok=True)
+    if not of_4.exists() or of_4.read_text() != text:
+        path.write_text(text)
+
+
+def main(names):
+    broker = RabbitMQ("3.13.7", plugins=PLUGINS)
+    # It looks for consumer timeouts once a minute otherwise.
+    broker.env["RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS"] += " -rabbit channel_tick_interval 500"
+    chosen = [scenario for scenario in SCENARIOS_OF_3 if not names or scenario.__name__ in names]
+    with broker:
+        transcripts = run_all(broker.port("n1"), broker.rabbitmqctl, stream_port=broker.port("n1", "stream"),
+                              scenarios=chosen)
+    for name, lines in transcripts.items():
+        store(name, lines)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

@@ -1,0 +1,131 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Policies with ha-mode, and the verbs that scripts for mirrored queues call."""
+import json
+
+import pika
+import pytest
+
+from doctor import await_finding, findings
+from engines import await_raft, await_solo, placement
+from http_api import Api
+from waiting import wait_until
+from warren import LEVEL, PREVIOUS_RELEASE, Cluster, build, release_build
+
+CLASSIC = {"x-queue-type": "classic"}
+TWO = {"ha-mode": "exactly", "ha-params": 2}
+CRITICAL = "health/checks/node-is-mirror-sync-critical"
+
+
+def mirror(cluster, queue, definition):
+    cluster.ctl("n1", "set_policy", queue, f"^{queue}$", json.dumps(definition))
+
+
+def fill(cluster, queue):
+    with cluster.connect("n1") as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        channel.queue_declare(queue, durable=True, arguments=CLASSIC)
+        for number in range(5):
+            channel.basic_publish("", queue, str(number), pika.BasicProperties(delivery_mode=2))
+
+
+def assert_whole(cluster, node, queue):
+    assert [message["payload"] for message in Api(cluster, node).take(queue)] == list("01234")
+
+
+@pytest.mark.parametrize("definition", [
+    {"ha-mode": "all", "queue-master-locator": "min-masters"},
+    {**TWO, "ha-sync-mode": "manual", "ha-sync-batch-size": 50, "ha-promote-on-shutdown": "always",
+     "ha-promote-on-failure": "when-synced"},
+    {"ha-mode": "nodes", "ha-params": ["n2@localhost", "n3@localhost"]},
+], ids=lambda definition: definition["ha-mode"])
+def test_a_new_queue_has_three_replicas_and_the_policy_reads_back(cluster, definition):
+    queue = definition["ha-mode"]
+    mirror(cluster, queue, definition)
+    fill(cluster, queue)
+    row = Api(cluster).get(f"queues/%2F/{queue}")
+    assert Api(cluster).get(f"policies/%2F/{queue}")["definition"] == definition
+    assert row["effective_policy_definition"] == definition
+    assert (row["type"], row["engine"], len(row["members"])) == ("classic", "raft", 3)
+    assert sorted([row["leader"], *row["synchronised_slave_nodes"]]) == sorted(row["members"])
+    Api(cluster).expect(204, "POST", f"queues/%2F/{queue}/actions", {"action": "sync"})
+
+
+def test_a_queue_follows_the_one_node_that_is_named(cluster):
+    mirror(cluster, "pinned", {"ha-mode": "nodes", "ha-params": ["n2@localhost"]})
+    fill(cluster, "pinned")
+    assert placement(cluster, "pinned")[1] == ["n2"]
+    mirror(cluster, "pinned", {"ha-mode": "nodes", "ha-params": ["n3@localhost"]})
+    wait_until(lambda: placement(cluster, "pinned")[1] == ["n3"], "the move")
+    assert_whole(cluster, "n1", "pinned")
+
+
+def test_doctor_names_the_queues_that_get_less_than_their_policy_asks(cluster):
+    assert [f for f in findings(cluster) if f["check"].endswith(("_mirrors", "_replicas"))] == []
+    mirror(cluster, "(few|transient)", TWO)
+    mirror(cluster, "unknown", {"ha-mode": "nodes", "ha-params": ["rabbit@a", "rabbit@b"]})
+    Api(cluster).put(
+        "queues/%2F/few", {"durable": True, "arguments": {**CLASSIC, "x-consensus-engine": "solo"}})
+    Api(cluster).put("queues/%2F/transient", {"durable": False})
+    fill(cluster, "unknown")
+    await_raft(cluster, "unknown")
+    for queue in ("few", "transient", "unknown"):
+        assert await_finding(cluster, f"{queue}_mirrors")["queue"] == queue
+        cluster.ctl("n1", "delete_queue", queue)
+
+
+def test_an_existing_queue_survives_its_node_after_sync_queue(cluster):
+    fill(cluster, "late")
+    mirror(cluster, "late", TWO)
+    cluster.ctl("n1", "sync_queue", "late")
+    assert len(cluster.queue_row("n1", "late", "slave_pids")["slave_pids"]) == 2
+    assert Api(cluster).get(CRITICAL)["status"] == "ok"
+    cluster.do("kill", "n1")
+    assert_whole(cluster, "n2", "late")
+    assert "'late'" in Api(cluster, "n2").expect(503, "GET", CRITICAL)["reason"]
+    cluster.do("start", "n1")
+    cluster.ctl("n2", "await_online_synchronized_mirror")
+    cluster.do("await", "n1")
+
+
+def test_removing_the_keys_uncovers_no_other_policy(cluster):
+    cluster.ctl("n1", "set_policy", "low", "^all$", '{"max-length": 1}', "--priority", "-1")
+    cluster.ctl("n1", "set_operator_policy", "floor", "^all$", json.dumps(TWO))
+    assert "all" in [p["name"] for p in cluster.json("n1", "list_policies_with_classic_queue_mirroring")]
+    done = cluster.ctl("n1", "check_if_cluster_has_classic_queue_mirroring_policy", check=False)
+    assert done.returncode == 69
+    cluster.ctl("n1", "remove_classic_queue_mirroring_from_policies")
+    cluster.ctl("n1", "check_if_cluster_has_classic_queue_mirroring_policy")
+    await_solo(cluster, "all")
+    assert_whole(cluster, "n1", "all")
+
+
+@pytest.mark.long
+def test_nothing_of_rabbitmq_3_is_stored_while_the_level_is_held(tmp_path):
+    export = tmp_path / "export.json"
+    export.write_text(json.dumps({
+        "rabbit_version": "3.13.7",
+        "policies": [{"vhost": "/", "name": "ha", "pattern": "", "definition": TWO}],
+        "queues": [{"vhost": "/", "name": "q", "arguments": {**CLASSIC, "x-queue-version": 1}}]}))
+    with Cluster(1, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as node:
+        node.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
+        node.do("stop", "n1")
+        node.env["WARREN_BUILD"] = build
+        node.do("start", "n1")
+        node.do("await", "n1")
+        changes = [("update_vhost_metadata", "/", "--compatibility", "3"),
+                   ("set_policy", "ha", "", json.dumps(TWO)),
+                   ("set_policy", "nacks", "^x", '{"count-nacks": true}')]
+        for words in changes:
+            assert "not available" in node.ctl("n1", *words, check=False).stderr
+        warnings = node.ctl("n1", "import_definitions", str(export)).stderr
+        assert "NOT replicated" in warnings and "keeps compatibility 4" in warnings
+        node.declare("n1", "q", {**CLASSIC, "x-queue-version": 1})
+        stored = json.dumps(Api(node).get("definitions"))
+        assert [word for word in ("compatibility", "ha-mode", "x-queue-version") if word in stored] == []
+        node.ctl("n1", "clear_global_parameter", "warren_hold_level")
+        wait_until(lambda: node.json("n1", "cluster_status")["cluster_level"] == LEVEL, "the level")
+        for words in changes:
+            node.ctl("n1", *words)
+        await_raft(node, "q", replicas=1)
+        assert await_finding(node, "few_mirrors")["queue"] == "q"
