@@ -43,6 +43,9 @@ struct queue_scan_options {
     // message early if it goes before one with a lower id. Its position does not move for that message, so
     // the next scan gives it again unless it was removed.
     bool keeps_group_order;
+    // Unless 0, no more messages than about this many are put in that order. If there are more, the scan
+    // gives only those, all early.
+    uint32_t ordered_max;
     // Unless 0, the scan lists this many of the longest message groups, and gives the oldest message of each.
     uint32_t groups_limit;
     bool has_ids;      // For queue_scan_ids.

@@ -76,14 +76,17 @@ def test_a_move_keeps_the_order_of_a_group_that_a_delayed_message_has_joined(nod
     assert [word for word in arrived if word[0] != "a"] == (["b1", "n1"] if "--all" in choice else [])
 
 
-def test_a_move_of_several_batches_keeps_that_order(node, channel, name):
+def test_a_move_of_several_steps_keeps_that_order(node, channel, name):
     declare_filled(channel, name, "classic", delayed_delivery=True)
     declare(channel, f"{name}.to", "classic")
     send(channel, name, "last", headers={"k": "%08d" % 7, "x-delay": 3600000})
-    flood(node, "n1", name, [7] * 5000)
-    assert node.json("n1", "move_messages", name, f"{name}.to", "--all")["removed"] == 5001
+    flood(node, "n1", name, [7] * 17000)
+    send(channel, name, "chosen", headers={"k": "%08d" % 7, "is": "it"})
+    assert node.json("n1", "move_messages", name, f"{name}.to", "--header", "is=it")["removed"] == 1
+    assert bodies(channel, f"{name}.to") == ["chosen"]
+    assert node.json("n1", "move_messages", name, f"{name}.to", "--all")["removed"] == 17001
     deliveries = channel.consume(f"{name}.to", auto_ack=True)
-    assert [next(deliveries)[2] for _ in range(5001)] == [b"%08d" % n for n in range(5000)] + [b"last"]
+    assert [next(deliveries)[2] for _ in range(17001)] == [b"%08d" % n for n in range(17000)] + [b"last"]
 
 
 @pytest.mark.parametrize("header", ["correlation-id", "reply-to", "type", "app-id", "amqp-message-id"])

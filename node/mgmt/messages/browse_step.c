@@ -12,6 +12,7 @@
 #include <stdlib.h>
 
 enum { WATCHDOG_MS = 6000, SHOWN_BYTES_MAX = 8 << 20 };
+enum { ORDERED_MAX = 16384 };  // Putting this many messages in the order of their groups takes about 3 ms.
 #define STEP_NS NS_PER_S
 
 enum phase { OPENING, READING, CONFIRMING, REMOVING, FINISHED };
@@ -130,13 +131,42 @@ static bool on_message(void *ctx, const struct queue_scanned *m)
 
 // ---- phases ----
 
+static void on_scan_done(void *ctx, enum rc rc);
+
+static void open_scan(struct step *s, uint32_t ordered_max)
+{
+    struct queue_service *queues = s->config->queues(s->config->ctx, s->worker);
+    s->phase = OPENING;
+    s->scan = queue_scan_open(queues, s->group,
+                              &(struct queue_scan_options){.after = s->filter.after,
+                                                           .last = s->last,
+                                                           .states = s->filter.states,
+                                                           .has_group = s->filter.group != NULL,
+                                                           .group = s->filter.fingerprint,
+                                                           .second_group = s->filter.decoded_fingerprint,
+                                                           .keeps_group_order = s->is_moving,
+                                                           .ordered_max = ordered_max,
+                                                           .will_remove = !s->messages,
+                                                           .wants = wants,
+                                                           .each = on_message,
+                                                           .done = on_scan_done,
+                                                           .ctx = s});
+}
+
 static void read_on(struct step *s)
 {
     // Otherwise the next step would read the same messages again.
     const bool has_advanced =
         queue_scan_position(s->scan) > s->filter.after || queue_scan_removed(s->scan) > 0;
-    if (s->is_at_end || has_enough(s) || (has_advanced && now_ns(s) >= s->ends_at_ns) ||
-        (s->mover && *mover_failure(s->mover) != '\0')) {
+    if (s->is_at_end && !has_advanced && s->matched == s->skipped &&
+        s->filter.after < queue_scan_last(s->scan)) {
+        // The scan was cut short, and all that it gave stays in the queue. It must look further.
+        queue_scan_close(s->scan);
+        s->is_at_end = false;
+        s->matched = s->skipped = 0;
+        open_scan(s, 0);
+    } else if (s->is_at_end || has_enough(s) || (has_advanced && now_ns(s) >= s->ends_at_ns) ||
+               (s->mover && *mover_failure(s->mover) != '\0')) {
         finish(s, RC_OK);
     } else {
         s->phase = READING;
@@ -238,19 +268,7 @@ static void start(void *arg)
                                                 .idle = on_mover_idle,
                                                 .ctx = s});
     }
-    s->scan = queue_scan_open(queues, s->group,
-                              &(struct queue_scan_options){.after = s->filter.after,
-                                                           .last = s->last,
-                                                           .states = s->filter.states,
-                                                           .has_group = s->filter.group != NULL,
-                                                           .group = s->filter.fingerprint,
-                                                           .second_group = s->filter.decoded_fingerprint,
-                                                           .keeps_group_order = s->is_moving,
-                                                           .will_remove = !s->messages,
-                                                           .wants = wants,
-                                                           .each = on_message,
-                                                           .done = on_scan_done,
-                                                           .ctx = s});
+    open_scan(s, ORDERED_MAX);
 }
 
 static void local_browse_step(struct mgmt_request *r)

@@ -2,6 +2,7 @@
 // Message groups in a view (queue_group_lane.h).
 #include "node/queue/fifo/queue_group_lane.h"
 #include "node/base/minmax.h"
+#include "node/base/steps.h"
 #include "node/queue/fifo/queue_view.h"
 #include <stdlib.h>
 
@@ -81,6 +82,11 @@ static void set_list_aside(struct queue_group_lane *l, const struct queue_groups
     }
     l->is_aside[group] = true;
     for (uint64_t index = g->table.items[group].head; index != 0;) {
+        if (o->ordered_max > 0 && l->aside.len / sizeof(struct aside) >= o->ordered_max) {
+            l->is_cut_short = true;
+            return;
+        }
+        steps_add(1);
         const struct queue_member *m = queue_members_find(&g->members, index);
         const struct aside item = {.message = viewed_of(m)};
         if (m->state == MEMBER_QUEUED && index > o->after && index <= o->last) {
@@ -111,14 +117,14 @@ static void order_aside(struct queue_group_lane *l, const struct queue_groups *g
             set_list_aside(l, g, i, o);
         }
     }
-    for (; at < count; at++) {
+    for (; at < count && !l->is_cut_short; at++) {
         buf_bytes(&l->aside, &items[at], sizeof(*items));
     }
     buf_deinit(&found);
 }
 
 // After order_aside. The order of each item becomes the index at which it is given.
-static void merge_aside(struct queue_group_lane *l, const struct queue_groups *g)
+static void merge_aside(struct queue_group_lane *l, const struct queue_groups *g, uint64_t after)
 {
     struct aside *items = (struct aside *)(void *)l->aside.ptr;
     const size_t count = l->aside.len / sizeof(*items);
@@ -129,9 +135,9 @@ static void merge_aside(struct queue_group_lane *l, const struct queue_groups *g
         if (lowest[group] == 0 || index < lowest[group]) {
             lowest[group] = index;
         }
-        items[at].order = lowest[group];
+        items[at].order = l->is_cut_short ? after : lowest[group];
         items[at].tie = at;
-        items[at].message.is_early = lowest[group] < index;
+        items[at].message.is_early = items[at].order < index;
     }
     free(lowest);
     qsort(items, count, sizeof(*items), by_order);
@@ -173,7 +179,7 @@ uint64_t queue_group_lane_open(struct queue_group_lane *l, const struct queue_fs
         order_aside(l, g, o);
     }
     if (!o->is_whole && l->aside.len > 0) {
-        merge_aside(l, g);
+        merge_aside(l, g, o->after);
     }
     l->gives_all = !o->has_group;
     l->only_groups[0] = o->group != 0 ? queue_group_find(&g->table, o->group) : 0;

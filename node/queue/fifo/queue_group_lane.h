@@ -19,6 +19,7 @@ struct queue_group_lane {
     const struct queue_member *head;  // The next that it gives, or NULL.
     uint32_t only_groups[2];          // Unless it `gives_all`. 0 is no group.
     bool gives_all, merges_aside;
+    bool is_cut_short;  // It has reached `ordered_max`, and the view must give nothing but what is set aside.
     uint8_t *is_aside;  // By group; may be NULL.
     struct buf aside;
     size_t aside_at;

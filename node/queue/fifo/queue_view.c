@@ -195,6 +195,9 @@ void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const stru
         add_bucket(&b, bucket, QUEUE_IS_READY);
     }
     v->count += queue_group_lane_open(&v->grouped, f, &options, add_returned_to_group, &b);
+    if (v->grouped.is_cut_short) {
+        v->last = options.after;
+    }
     queue_view_sort(v);
     v->appended_from = v->others.len / sizeof(struct queue_viewed);
     v->count += v->appended_from;
