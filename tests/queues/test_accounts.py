@@ -102,3 +102,20 @@ def test_the_account_of_an_idle_queue_survives_a_restart(site):
         expect(site, f"idle-{kind}", 2, 0, 2, {})
         site.fill(f"idle-{kind}", [b"m"])
         expect(site, f"idle-{kind}", 3, 1, 2, {})
+
+
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+@pytest.mark.parametrize("key, cause", [("max_length", "at its length limit"),
+                                        ("message_ttl", "because of a TTL")])
+def test_drops_are_logged_at_powers_of_ten(site, kind, key, cause):
+    name = f"{kind}-{key}"
+    site.queue(name, kind=kind, **{key: 0})
+    start = f"queue '{name}' in vhost '{site.vhost}' has dropped"
+
+    def logs():
+        return "".join(site.broker.do("logs", node).stdout for node in NODES)
+
+    for count, total_text in (1, "1 message"), (9, "10 messages"):
+        site.fill(name, [b"m"] * count)
+        wait_until(lambda: f"{start} {total_text} so far {cause}" in logs(), total_text)
+    assert logs().count(start) == 2

@@ -179,3 +179,6 @@ void queue_sync_restart(struct queue_replica *r, uint64_t index);  // The node s
 
 // queue_deleted.c: for any replica, just before it ends because its queue has been deleted.
 void queue_deleted_report(const struct queue_replica *r);
+
+// queue_drop_log.c: after entries were applied. `before` has the counters from before them.
+void queue_drop_log(struct queue_replica *r, const struct queue_counters *before);

@@ -247,6 +247,7 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
     settle(r);
     if (r->leading) {
         count_since(r, &before);
+        queue_drop_log(r, &before);
         queue_replica_mark(r);  // Answers and deliveries leave together in the turn that follows.
     }
     return n;

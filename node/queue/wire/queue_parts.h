@@ -586,6 +586,7 @@ struct queue_service {
     struct queue_barriers barriers;
     enum queue_stop_step stop_step;
     uint32_t nodes_changes;           // Counts the calls of queue_service_nodes_changed.
+    uint64_t drops_logged_until;  // Each line of queue_drop_log.c moves this time on.
     uint64_t poisoned_log_at;  // No queue logs drops at its delivery limit before this,
     uint64_t added_log_at;     // or annotations that it has dropped before this.
     bool wants_turn;         // Something came up since the last turn.
