@@ -496,7 +496,9 @@ static enum rc current_read(const char *dir, uint64_t *generation)
     const ssize_t n = pread(fd, text, sizeof(text) - 1, 0);
     const enum rc rc = n < 0 ? rc_of_errno("read CURRENT of") : RC_OK;
     close(fd);
-    TRY(rc);
+    if (n < 0) {
+        return rc;
+    }
     text[n] = '\0';
     char *end;
     *generation = strtoull(text, &end, 10);
