@@ -238,7 +238,7 @@ END_TEST
 static bool write_and_expire(uint64_t first, uint64_t count)
 {
     fail_calls(first, count);
-    chunklog_retain(fx.log, UINT64_MAX, 4500);
+    chunklog_expire_before(fx.log, chunklog_retention_point(fx.log, UINT64_MAX, fx.wall_ms - 4500));
     commit_through(18, 1);
     pass_seconds(31);
     const bool has_failed = heal();
