@@ -11,6 +11,7 @@
 #include "node/session/behaviours.h"
 #include "node/session/publisher_parts.h"
 #include "node/session/reply.h"
+#include "node/session/route_barrier.h"
 #include <stdlib.h>
 
 enum {
@@ -328,8 +329,8 @@ static enum publish_status route_of(struct publisher *p, const struct cached_rou
     return PUBLISH_OK;
 }
 
-enum publish_status publisher_route(struct publisher *p, const struct publication *m,
-                                    struct publisher_route *route, struct session_error *error)
+static enum publish_status find_route(struct publisher *p, const struct publication *m,
+                                      struct publisher_route *route, struct session_error *error)
 {
     assert(m->message.routing_keys_count > 0);
     const struct span exchange = m->message.exchange, key = m->message.routing_keys[0];
@@ -383,4 +384,17 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
         remember(p, slot, hash, exchange, key);
     }
     return route_of(p, slot, m, replies, route, error);
+}
+
+enum publish_status publisher_route(struct publisher *p, const struct publication *m,
+                                    struct publisher_route *route, struct session_error *error)
+{
+    const enum publish_status status = find_route(p, m, route, error);
+    if (status == PUBLISH_OK && publisher_route_destinations(route) == 0 &&
+        route_barrier_is_behind(p->service)) {
+        session_refuse(error, REPLY_INTERNAL_ERROR,
+                       "this node has no route for the message, and lacks the latest bindings");
+        return PUBLISH_REFUSED;
+    }
+    return status;
 }

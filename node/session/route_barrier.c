@@ -8,7 +8,7 @@
 // read barrier, which also obtains the lease. A worker has at most one barrier under way.
 //
 // A node without a majority cannot get the proof. It goes on with what it knows, so that its classic queues
-// stay usable, and keeps asking in the background.
+// stay usable, and keeps asking in the background. So does one whose disk has stalled, after a longer wait.
 #include "node/session/route_barrier.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
@@ -58,10 +58,13 @@ static bool may_route_now(const struct session_service *s)
     if (!b->source.start || b->source.is_proven_current(b->source.ctx)) {
         return true;
     }
-    if (b->state == ROUTES_NEED_PROOF || was_frozen(s)) {
-        return false;
-    }
-    return b->state == ROUTES_NO_MAJORITY || !b->source.is_known_behind(b->source.ctx);
+    return b->state != ROUTES_NEED_PROOF && !was_frozen(s);
+}
+
+bool route_barrier_is_behind(const struct session_service *s)
+{
+    const struct route_barriers *b = &s->route_barriers;
+    return b->state == ROUTES_NO_ANSWER && b->source.is_known_behind(b->source.ctx);
 }
 
 uint64_t route_barrier_begin(struct session_service *s)
@@ -105,7 +108,7 @@ static void move(struct route_barriers *b, enum route_state next)
     } else if (next == ROUTES_NO_ANSWER) {
         log_warning(
             "the metadata store has not answered for %d s, so messages are routed by the bindings that "
-            "this node knows; they wait while another node reports later changes",
+            "this node knows; unroutable ones are refused while another node reports later changes",
             TIMEOUTS_MAX * TIMEOUT_MS / MS_PER_S);
     }
 }

@@ -18,6 +18,9 @@ struct session_service;
 // wait.
 uint64_t route_barrier_begin(struct session_service *s);
 bool route_barrier_has_passed(const struct session_service *s, uint64_t barrier);
+// Messages pass without a proof although another node is known to be ahead. None may count as unroutable
+// then.
+bool route_barrier_is_behind(const struct session_service *s);
 
 // The owner initialises `link`, and removes it from its list to stop waiting.
 struct route_wait {
@@ -46,7 +49,7 @@ void route_barrier_done(struct session_service *s, enum rc rc);
 enum route_state {
     ROUTES_NEED_PROOF,
     ROUTES_NO_MAJORITY,  // Messages are routed by what this node knows.
-    ROUTES_NO_ANSWER,    // Likewise, unless another node is known to be ahead of it.
+    ROUTES_NO_ANSWER,    // Likewise, but see route_barrier_is_behind.
 };
 
 struct route_barriers {

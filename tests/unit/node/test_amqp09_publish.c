@@ -435,7 +435,7 @@ START_TEST(without_a_majority_only_the_first_publish_waits)
 }
 END_TEST
 
-START_TEST(a_silent_majority_holds_publishes_for_8_s_or_while_the_node_is_behind)
+START_TEST(a_silent_majority_holds_publishes_for_8_s_and_a_node_that_is_behind_drops_none)
 {
     begin_without_lease(_i);
     publish(t, 1, "", "q", "");
@@ -446,12 +446,9 @@ START_TEST(a_silent_majority_holds_publishes_for_8_s_or_while_the_node_is_behind
     expect_log("publish q x= key=q body=\n");
     store.is_behind = true;
     publish(t, 1, "", "q", "");
-    for (int i = 0; i < 10; i++) {
-        end_barrier(RC_TIMEOUT, 1000);
-        expect_log("");
-    }
-    end_barrier(RC_OK, 1);
     expect_log("publish q x= key=q body=\n");
+    publish(t, 1, "", "unknown", "");
+    expect_connection_close(t, 541, "INTERNAL_ERROR - this node has no route for the message, and lacks the latest bindings");
     end();
 }
 END_TEST
@@ -716,7 +713,7 @@ int main(void)
     ADD(an_exchange_that_turns_up_during_the_proof_is_used);
     ADD(a_barrier_that_fails_across_a_freeze_does_not_release_a_publish);
     ADD(without_a_majority_only_the_first_publish_waits);
-    ADD(a_silent_majority_holds_publishes_for_8_s_or_while_the_node_is_behind);
+    ADD(a_silent_majority_holds_publishes_for_8_s_and_a_node_that_is_behind_drops_none);
     ADD(cc_and_bcc_are_routing_keys_and_bcc_is_not_stored);
     ADD(routes_are_remembered_until_the_projection_changes);
     ADD(routes_are_computed_when_headers_may_decide);
