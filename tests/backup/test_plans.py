@@ -198,7 +198,7 @@ def test_migrate_keeps_the_policy_that_hides_a_limit(single, rabbitmq):
     assert run(single, *migrate_from(rabbitmq))[0] == 0
     assert model.state_of(single, VHOST).messages == {"q": [str(number) for number in range(30)]}
     if is_old:
-        Api(single).put(path("queues", VHOST, "q"), {"durable": True})
+        Api(single).expect(204, "PUT", path("queues", VHOST, "q"), {"durable": True})
 
 
 @pytest.mark.alone
