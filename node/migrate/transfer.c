@@ -34,6 +34,9 @@ struct transfer {
 
 static struct source_counts reopen(struct transfer *t)
 {
+    // In RabbitMQ, a close can overtake acknowledgements on their way to a classic queue on another node,
+    // which then delivers those messages again. A question to the queue stays behind them.
+    source_count(&t->source);
     source_close(&t->source);
     if (!t->source.failure[0]) {
         source_open(&t->source, t->source.address, t->batch.vhost, t->batch.queue);

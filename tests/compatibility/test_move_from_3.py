@@ -152,3 +152,14 @@ def test_old_applications_go_on_after_one_migrate_and_survive_any_node(cluster, 
         after.await_ready("celery", len(HOURS))
         cluster.do("start", victim)
         cluster.do("await", victim)
+
+
+def test_messages_of_queues_on_another_node_of_the_source_arrive_once(single, tmp_path):
+    with two_mirrored_nodes() as rabbitmq:
+        with Applications(rabbitmq, "n1", tmp_path).channel() as channel:
+            for name in map(str, range(200)):
+                channel.queue_declare(name, durable=True, arguments={"x-queue-master-locator": "min-masters"})
+                channel.basic_publish("", name, bytes(10000), pika.BasicProperties(delivery_mode=2))
+        source = f"http://guest:guest@127.0.0.1:{rabbitmq.port('n1', 'http')}"
+        single.ctl("n1", "migrate", "--from", source, timeout=300)
+    assert [q["messages"] for q in single.json("n1", "list_queues", "messages")] == [1] * 200
