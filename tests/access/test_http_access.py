@@ -24,7 +24,7 @@ RULES = [
     (r"DELETE login", PUBLIC),
     (r"GET (auth/hash_password|users/:user/queues)", ANY),
     (r"GET (version|health/checks/(is-in-service|below-node|ready-to|reached-target))", PUBLIC),
-    (r"GET (shovels|health/silences|compatibility-report)", MONITORING),
+    (r"GET (shovels|health/silences|health/checks/host-errors|compatibility-report)", MONITORING),
     (r"DELETE shovels", POLICYMAKER),
     (r"GET (nodes|cluster-map|auth|health/checks/quorum-queues-without)", MONITORING),
     (r"GET (links|federation-links|event-status|mqtt/)", MONITORING),

@@ -1,4 +1,5 @@
 """A host has two addresses, and the first is silent. Whatever dials it must try the second."""
+import itertools
 import os
 import socket
 import subprocess
@@ -7,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from certificates import Identity
+from every_type import TYPES
 from injection import needs_preload
 from shovels import ShovelSite
 from warren import Cluster, build, compile_injector
@@ -40,20 +42,28 @@ def run(preload, program, *args):
                           capture_output=True, text=True, timeout=100, stdin=subprocess.DEVNULL)
 
 
+def test_links_of_three_nodes_try_the_next_address(preload):
+    with Cluster(3, env=preload) as cluster:
+        test_links_try_the_next_address(cluster, False)
+
+
 @pytest.mark.parametrize("accepts", [False, pytest.param(True, marks=pytest.mark.smoke)])
 def test_links_try_the_next_address(node, accepts):
     here, there = ShovelSite(node, f"here-{accepts}"), ShovelSite(node, f"there-{accepts}")
-    there.queue("out", kind="classic")
+    for kind in TYPES:
+        there.queue(kind, kind=kind)
     with silence(node.port("n1"), accepts):
-        for protocol in ("amqp091", "amqp10"):
-            here.queue(protocol, kind="classic")
-            here.fill(protocol, [b"m"])
-            target = there.side("dest", protocol, "out")
+        for protocol, kind in itertools.product(("amqp091", "amqp10"), TYPES):
+            name = f"{protocol}-{kind}"
+            here.queue(name, kind="classic")
+            here.fill(name, [b"m"])
+            target = there.side("dest", protocol, kind)
             target["dest_uri"] = target["dest_uri"].replace("127.0.0.1", HOST)
-            here.shovel(protocol, **here.side("src", "local", protocol), **target)
+            here.shovel(name, **here.side("src", "local", name), **target)
         here.upstream("u", there.uri().replace("127.0.0.1", HOST))
         here.policy(r"^amq\.fanout$")
-        there.await_ready("out", 2)
+        for kind in TYPES:
+            there.await_ready(kind, 2)
         here.await_links(1)
 
 

@@ -129,7 +129,7 @@ def data_of(cluster, node):
             except FileNotFoundError:
                 continue  # The node has just removed it.
             sizes[found.st_ino] = found.st_blocks * 512
-            wal += directory.endswith("/wal") and name != "reserve"  # The room kept for a full disk is no log.
+            wal += directory.endswith("/wal") and name not in ("reserve", ".store-id")  # Neither is part of the log.
     return wal, sum(sizes.values())
 
 
