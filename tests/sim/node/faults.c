@@ -137,6 +137,16 @@ static void end_fault(struct machine *m, uint32_t fault)
     }
 }
 
+// A `revive` that was sent before this answer may have overtaken the drain.
+static void on_drained(void *ctx, const json_t *answer)
+{
+    struct machine *m = ctx;
+    const uint64_t until = m->fault_until[kind_of(WORLD_MAINTENANCE)];
+    if (answer && (until == 0 || until == UINT64_MAX)) {
+        end_fault(m, WORLD_MAINTENANCE);
+    }
+}
+
 static bool is_due(const struct world *w, uint64_t until)
 {
     return until != 0 && until != UINT64_MAX && (until <= w->sim.now || w->phase == PHASE_CALM);
@@ -290,7 +300,7 @@ static void begin_fault(struct machine *m, uint32_t fault, uint32_t other, uint6
         commands_move_leaders(w, m->number);
         break;
     case WORLD_MAINTENANCE:
-        world_command(w, m->number, world_request("drain", NULL), NULL, NULL);
+        world_command(w, m->number, world_request("drain", NULL), on_drained, m);
         break;
     case WORLD_COMMANDS:
         commands_inspect(w, m->number);
