@@ -66,6 +66,7 @@ static void note_if_ours(void *has_files, const char *name)
     for (size_t i = 0; i < sizeof(prefixes) / sizeof(prefixes[0]); i++) {
         *(bool *)has_files |= span_starts_with(span_str(name), prefixes[i]);
     }
+    *(bool *)has_files |= strlen(name) == 2 && strspn(name, "0123456789abcdef") == 2;  // A folder of streams.
 }
 
 static enum rc check_folder(struct cluster *n, const char *folder, bool is_needed, struct buf *error)

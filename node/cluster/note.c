@@ -166,6 +166,9 @@ static enum rc wipe_all(struct wipe *w)
     }
     w->dir = CHUNK_ROOT;
     w->to[0] = '\0';
+    if (w->aside[0] != '\0') {  // A start refuses a folder of streams that has only its mark.
+        TRY(wipe_if_there(w, CHUNK_ROOT "/boot", "boot"));
+    }
     TRY(wipe_if_there(w, CHUNK_ROOT "/" DISK_FOLDER_MARK, DISK_FOLDER_MARK));
     // The identity last: without it what lies beside it counts as damage.
     static const char *const files[] = {"store.failed", STALE_FILE, PROGRESS_FILE, "metadata-members", "identity"};
