@@ -150,6 +150,8 @@ publish_message < {"exchange": "", "routing_key": "new", "properties": {}, "payl
 peek new 1
 browse new
 list_message_groups new
+sync_queue q2
+cancel_sync_queue q2
 redrive new
 move_messages new q3 --all
 get_messages < {"queue": "q3", "count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}

@@ -140,7 +140,7 @@ def test_metrics_have_a_label_for_each_version(node):
 def test_a_protocol_error_closes_a_websocket_with_1002(node, last, status):
     link = WebSocket(node.port("n1", "web_mqtt"), "/ws", {"Sec-WebSocket-Protocol": "mqttv3.1"})
     assert link.headers["Sec-WebSocket-Protocol"] == "mqttv3.1"
-    link.write(packet(CONNECT, text("MQTT") + b"\4\2\0\0" + text("web")) + last)
+    link.write(packet(CONNECT, text("MQTT") + b"\4\xc2\0\0" + text("web") + text("guest") * 2) + last)
     assert link.message() == (BINARY, b"\x20\2\0\0")
     assert link.message() == (CLOSE, struct.pack(">H", status))
 
