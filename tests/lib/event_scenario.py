@@ -1,5 +1,6 @@
 """Steps that cause internal events and traced messages. They run against RabbitMQ for the recording
-(tests/monitoring/record_events.py), and against Warren for the comparison (test_events.py, test_tracing.py)."""
+(tests/monitoring/record_events.py), and against Warren for the comparison (test_events.py, test_tracing.py).
+"""
 import contextlib
 import json
 import re

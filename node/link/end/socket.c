@@ -4,8 +4,8 @@
 // Input is read into memory that the worker's ends share. Output gathers during a loop turn and is written
 // once. The connection has the buffers, the heartbeats and the deadlines for a slow peer.
 #include "node/link/end/socket.h"
-#include "node/net/endpoint.h"
 #include "node/base/minmax.h"
+#include "node/net/endpoint.h"
 #include "node/net/tls.h"
 #include <stdlib.h>
 #include <uv.h>

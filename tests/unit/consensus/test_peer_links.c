@@ -477,7 +477,7 @@ START_TEST(a_known_name_with_another_store_id_is_refused_with_the_cure)
     ck_assert_uint_eq(nodes[0].deaths[2], 0);
     ck_assert_int_eq(nodes[0].verdict[2], NODE_SUSPECT);
     ck_assert_ptr_nonnull(strstr(refusal_of(0), "another store id"));
-    ck_assert_ptr_nonnull(strstr(refusal_of(1), "Delete it and start the node"));
+    ck_assert_ptr_nonnull(strstr(refusal_of(1), "Move it away and start the node"));
 }
 END_TEST
 
