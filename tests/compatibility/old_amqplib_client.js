@@ -5,7 +5,9 @@ const [library, url, count, ...bodies] = process.argv.slice(2);
 async function main() {
   const connection = await require(library).connect(url);
   const channel = await connection.createConfirmChannel();
-  await channel.assertQueue('orders', { arguments: { 'x-queue-master-locator': 'min-masters', 'x-queue-version': 1 } });
+  await channel.assertQueue('orders', {
+    arguments: { 'x-queue-master-locator': 'min-masters', 'x-queue-version': 1 },
+  });
   for (const body of bodies) {
     channel.sendToQueue('orders', Buffer.from(body.padEnd(10000)), { persistent: true });
   }
