@@ -388,6 +388,15 @@ static enum rc posix_writev(struct disk_file *f, const struct iovec *iov, int co
     return RC_OK;
 }
 
+static int fsync_uninterrupted(int fd)
+{
+    int rc;
+    do {
+        rc = fsync(fd);
+    } while (rc != 0 && errno == EINTR);
+    return rc;
+}
+
 static enum rc posix_sync(struct disk_file *f)
 {
     if (is_failed(f->disk)) {
@@ -483,7 +492,7 @@ static enum rc link_confirm(struct disk_posix *d, const char *path)
     if (fd < 0) {
         return refuse("open", path);
     }
-    enum rc rc = fsync(fd) == 0 ? RC_OK : fail(d, HOST_CALL_SYNC, "sync", path);
+    enum rc rc = fsync_uninterrupted(fd) == 0 ? RC_OK : fail(d, HOST_CALL_SYNC, "sync", path);
     fd_close(d, fd);
     uint32_t names = 0;
     if (rc == RC_OK) {
@@ -526,10 +535,7 @@ static enum rc posix_sync_dir(struct disk *d, const char *path)
     }
     int fd;
     TRY(open_name(posix(d), path, O_RDONLY | O_DIRECTORY, &fd));
-    int rc;
-    do {
-        rc = fsync(fd);
-    } while (rc != 0 && errno == EINTR);
+    const int rc = fsync_uninterrupted(fd);
     enum rc result = RC_OK;
     if (rc != 0) {
         (void)fail(posix(d), HOST_CALL_SYNC, "sync", path);
@@ -597,7 +603,7 @@ static void posix_mark_failed(struct disk *d, const char *reason)
     }
     ssize_t n = write(fd, reason, strlen(reason));
     (void)n;  // Best effort: an empty mark says enough.
-    (void)fsync(fd);
+    (void)fsync_uninterrupted(fd);
     fd_close(posix(d), fd);
 }
 
@@ -610,7 +616,7 @@ static enum rc sync_parent(const char *path)
         return refuse("open", path);
     }
     const int parent = openat(fd, "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    const enum rc rc = (parent >= 0 ? fsync(parent) : syncfs(fd)) == 0 ? RC_OK : refuse("sync the parent of", path);
+    const enum rc rc = (parent >= 0 ? fsync_uninterrupted(parent) : syncfs(fd)) == 0 ? RC_OK : refuse("sync the parent of", path);
     if (parent >= 0) {
         close(parent);
     }
