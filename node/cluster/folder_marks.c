@@ -12,6 +12,8 @@
 #include "consensus/chunklog/chunk_files.h"
 #include "node/base/crc32c.h"
 #include "node/base/feature.h"
+#include "node/base/host_error.h"
+#include "node/cluster/note.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -19,6 +21,7 @@ enum { MARK_BYTES_MAX = 128, SUM_BYTES = 9 };
 enum mark_state { MARK_ABSENT, MARK_OWN, MARK_FOREIGN, MARK_ILLEGIBLE };
 
 static const char *const folders[] = {"wal", "seg", "meta", CHUNK_ROOT};
+enum { FOLDERS = sizeof(folders) / sizeof(folders[0]) };
 
 static struct buf mark_of(const uint8_t *store_id, const char *folder)
 {
@@ -128,7 +131,7 @@ static bool is_always_used(const struct identity *id, const char *folder)
 enum rc folder_marks_check(struct cluster *n, struct buf *error)
 {
     const struct identity *id = &n->identity;
-    for (size_t i = 0; !identity_is_blank(id) && i < sizeof(folders) / sizeof(folders[0]); i++) {
+    for (size_t i = 0; !identity_is_blank(id) && i < FOLDERS; i++) {
         const bool is_needed = id->has_marked_folders || is_always_used(id, folders[i]);
         TRY(check_folder(n, folders[i], is_needed, error));
     }
@@ -140,10 +143,31 @@ enum rc folder_marks_check_segments(struct cluster *n, struct buf *error)
     return check_folder(n, "seg", true, error);
 }
 
+enum rc folder_marks_check_replacement(struct cluster *n, struct buf *error)
+{
+    struct note note;
+    const enum rc rc = note_read(n->disk, &note);
+    if (rc != RC_OK || !note.has_store_id || (note.kind != NOTE_WIPE && note.kind != NOTE_JOIN)) {
+        return host_error_is_temporary(rc) ? rc : RC_OK;
+    }
+    enum mark_state states[FOLDERS];
+    bool has_marks = false;
+    for (size_t i = 0; i < FOLDERS; i++) {
+        TRY(read_mark(n->disk, note.store_id, folders[i], &states[i]));
+        has_marks |= states[i] == MARK_OWN || states[i] == MARK_FOREIGN;
+    }
+    for (size_t i = 0; has_marks && i < FOLDERS; i++) {
+        if (states[i] == MARK_ABSENT) {
+            TRY(check_folder(n, folders[i], true, error));
+        }
+    }
+    return RC_OK;
+}
+
 enum rc folder_marks_write(struct disk *d, const uint8_t *store_id)
 {
     TRY(chunk_boot_create(d));  // So that streams/ never holds its mark alone.
-    for (size_t i = 0; i < sizeof(folders) / sizeof(folders[0]); i++) {
+    for (size_t i = 0; i < FOLDERS; i++) {
         enum mark_state state;
         TRY(read_mark(d, store_id, folders[i], &state));
         if (state == MARK_OWN) {

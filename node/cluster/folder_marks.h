@@ -11,5 +11,8 @@ MUST_USE enum rc folder_marks_check(struct cluster *n, struct buf *error);
 // The same after the store has been judged as lost. Without marks, only that shows that seg/ was not always
 // empty.
 MUST_USE enum rc folder_marks_check_segments(struct cluster *n, struct buf *error);
+// The same for a node that is replacing itself, and may have no identity. It comes before its data is
+// removed.
+MUST_USE enum rc folder_marks_check_replacement(struct cluster *n, struct buf *error);
 // Makes the folders and the marks that are missing.
 MUST_USE enum rc folder_marks_write(struct disk *d, const uint8_t *store_id);

@@ -82,6 +82,7 @@ struct wipe {
     const char *data_dir;  // NULL if files are deleted rather than set aside.
     char aside[32];
     const char *dir;
+    bool keeps_marks;
     char to[128];  // Where the files of `dir` go; empty until it is made.
     enum rc rc;
 };
@@ -120,6 +121,9 @@ static enum rc take_file(struct wipe *w, const char *name)
 static void wipe_file(void *ctx, const char *name)
 {
     struct wipe *w = ctx;
+    if (w->keeps_marks && strcmp(name, DISK_FOLDER_MARK) == 0) {
+        return;
+    }
     enum rc rc = take_file(w, name);
     if (rc != RC_OK && rc != RC_NO_FILE && w->rc == RC_OK) {
         w->rc = rc;
@@ -182,12 +186,12 @@ static enum rc wipe_all(struct wipe *w)
 
 enum rc note_wipe(struct disk *d)
 {
-    return wipe_all(&(struct wipe){.disk = d});
+    return wipe_all(&(struct wipe){.disk = d, .keeps_marks = true});  // For folder_marks_check_replacement.
 }
 
 enum rc note_finish_reset(struct disk *d)
 {
-    TRY(note_wipe(d));
+    TRY(wipe_all(&(struct wipe){.disk = d}));
     return note_remove(d);
 }
 

@@ -596,6 +596,7 @@ static enum rc open_data(struct node *n, struct buf *error)
         n->workers_count = 1;
         return switches_load(n, error);
     }
+    TRY(folder_marks_check_replacement(&n->cluster, error));
     TRY(with_room(n, prepare, error));
     TRY(open_progress(n, error));
     TRY(judge_data(n, error));

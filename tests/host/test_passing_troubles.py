@@ -267,3 +267,12 @@ def test_a_full_disk_can_be_emptied(errors, size, host):
         for volume in volumes.values():
             volume.unfill()
         Queues(cluster).check("n1")
+
+
+def test_a_node_that_is_replacing_itself_waits_for_its_volumes():
+    with Cluster(1, CONF) as cluster:
+        cluster.do("stop", "n1")
+        Path(cluster.root, "n1", "rejoin").write_text(f"wipe - - {'ab' * 16} 1\n")
+        for name in ("seg", "wal", "meta", "streams"):
+            with unmounted(cluster, name) as folder:
+                assert f"{folder} is empty" in refusal(cluster)
