@@ -73,8 +73,9 @@ sanitized: test-deps
 ASAN = B=build/asan SAN=address,undefined OPT="-O1 -g"
 asan:
 	@$(MAKE) --no-print-directory $(ASAN) sanitized
+# These never wait, so more jobs would only bring the longest nearer to its time limit.
 asan-unit:
-	@$(MAKE) --no-print-directory $(ASAN) unit
+	@$(MAKE) --no-print-directory $(ASAN) TEST_JOBS=$$(($$(nproc) + 1)) unit
 tsan:
 	@$(MAKE) --no-print-directory B=build/tsan SAN=thread OPT="-O1 -g" sanitized
 

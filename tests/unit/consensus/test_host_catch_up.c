@@ -332,6 +332,7 @@ START_TEST(damage_in_a_kept_entry_stops_the_replica_when_it_is_found)
         sim_disk_flip_bit(s->nodes[2].disk, path, segment->bytes - 1, 0);
     }
     ck_assert_uint_eq(entries_received(), 40);
+    run_ms(100);  // The snapshot is still being loaded.
     if (_i == 0) {
         struct glog_read r = read_entries(3, 0, 1, 300);
         ck_assert_int_eq(r.rc, RC_CORRUPT);
@@ -341,6 +342,7 @@ START_TEST(damage_in_a_kept_entry_stops_the_replica_when_it_is_found)
         restart(3);
     }
     ck_assert(status(3, 0).is_amnesiac);
+    run_ms(5000);  // What is under way must end, or it counts as a leak.
 }
 END_TEST
 
@@ -473,6 +475,7 @@ START_TEST(entries_from_disk_leave_most_of_the_window_to_other_groups)
     ck_assert_uint_gt(most, LIMIT_WAL_BATCH_BYTES / 4);
     ck_assert_uint_le(most, LIMIT_WAL_BATCH_BYTES / 2);
     ck_assert_uint_gt(most_left, LIMIT_PEER_IN_FLIGHT_BYTES);
+    run_ms(5000);  // What is under way must end, or it counts as a leak.
 }
 END_TEST
 
@@ -501,6 +504,7 @@ START_TEST(groups_take_turns_at_entries_from_disk_and_a_quiet_one_goes_first)
         ck_assert_uint_le(most - least, 2 * LIMIT_FRAME_BYTES / RECORD + 4);
         ck_assert(status(3, BUSY / 2).last < 10 || status(3, QUIET).last == status(1, QUIET).last);
     }
+    run_ms(5000);  // What is under way must end, or it counts as a leak.
 }
 END_TEST
 
