@@ -59,18 +59,27 @@ static long read_pid_file(const char *path)
     return text[0] == '\0' ? 0 : mgmt_parse_number(text, INT32_MAX, &pid) && pid > 0 ? (long)pid : -1;
 }
 
-// A process that has ended but was not collected by its parent does not count.
+// A process that has ended but was not collected by its parent does not count. It shows as a zombie as soon
+// as its main thread has ended, but keeps its ports and locks until the other threads have too.
 static bool is_running(long pid)
 {
-    char path[64], stat[512] = "";
-    snprintf(path, sizeof(path), "/proc/%ld/stat", pid);
+    char path[64], line[256];
+    snprintf(path, sizeof(path), "/proc/%ld/status", pid);
     FILE *f = fopen(path, "r");
-    if (f) {
-        stat[fread(stat, 1, sizeof(stat) - 1, f)] = '\0';
-        fclose(f);
+    if (!f) {
+        return false;
     }
-    const char *name_end = strrchr(stat, ')');
-    return name_end && name_end[1] == ' ' && name_end[2] != 'Z';
+    bool is_zombie = false;
+    long threads = 0;
+    while (fgets(line, sizeof(line), f)) {
+        if (strncmp(line, "State:\tZ", strlen("State:\tZ")) == 0) {
+            is_zombie = true;
+        } else if (strncmp(line, "Threads:", strlen("Threads:")) == 0) {
+            threads = strtol(line + strlen("Threads:"), NULL, 10);
+        }
+    }
+    fclose(f);
+    return threads > (is_zombie ? 1 : 0);
 }
 
 // Gives `answer` back once the process has ended.

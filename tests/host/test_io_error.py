@@ -3,17 +3,11 @@ acknowledges nothing more and its process ends; others lead; nothing confirmed i
 import pytest
 
 from injection import injected, needs_strace, thread_named
+from stream_files import has_ended
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, check_deliveries
 
 pytestmark = pytest.mark.long
-
-
-def is_gone(pid):
-    try:
-        with open(f"/proc/{pid}/stat") as f: return f.read().rsplit(")", 1)[1].split()[0] in "ZX"
-    except (FileNotFoundError, ProcessLookupError):
-        return True
 
 
 @pytest.fixture(scope="module")
@@ -37,7 +31,7 @@ def test_a_node_ends_on_eio_and_comes_back_without_a_loss(cluster, node, thread,
     pid = cluster.pid(node)
     with injected([thread_named(pid, thread)], calls, "error=EIO"):
         for i in range(3 if thread == "meta" else 0): cluster.declare(others[0], f"made{i}")
-        wait_until(lambda: is_gone(pid), f"{node} to end with a disk that failed")
+        wait_until(lambda: has_ended(pid), f"{node} to end with a disk that failed")
     before = len(p.confirmed)
     wait_until(lambda: len(p.confirmed) > before + 100 or p.error, details="the others do not go on")
     wait_until(lambda: cluster.leader(others[0], queue) in others, "another node to lead")

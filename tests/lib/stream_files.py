@@ -41,7 +41,8 @@ def open_stream_files(cluster, node):
 
 def has_ended(pid):
     try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
+        status = Path(f"/proc/{pid}/status").read_text()
+        return "State:\tZ" in status and "Threads:\t1\n" in status
     except (FileNotFoundError, ProcessLookupError):
         return True
 

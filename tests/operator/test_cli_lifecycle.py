@@ -4,8 +4,10 @@ import os
 import re
 import signal
 import subprocess
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
@@ -69,6 +71,18 @@ def test_join_cluster_sets_the_old_data_aside(box):
             old.data = aside
             with old.start().connect() as connection:
                 assert connection.channel().basic_get("old")[2] == b"precious"
+
+
+def test_stop_waits_for_the_last_thread_of_the_process(box, tmp_path):
+    """A process keeps its ports and locks until then, although it looks ended once its main thread has gone."""
+    script = "import ctypes, sys, threading; threading.Thread(target=sys.stdin.read).start(); " \
+             "ctypes.CDLL(None).pthread_exit(0)"
+    with subprocess.Popen([sys.executable, "-c", script], stdin=subprocess.PIPE) as process, \
+            Node(box).start() as node:
+        wait_until(lambda: ") Z " in Path(f"/proc/{process.pid}/stat").read_text(), "the main thread's end")
+        (tmp_path / "pid").write_text(str(process.pid))
+        done = node.ctl("stop", str(tmp_path / "pid"), "--timeout", "3", check=False)
+    assert done.returncode == 75 and "still running" in done.stderr
 
 
 def test_the_usual_script_moves_a_node_in_and_out_of_a_cluster(box):
