@@ -190,6 +190,7 @@ struct mqtt_client {
     uint16_t last_id;
     bool has_releases;            // A flight may be ready for its PUBREL.
     bool has_untaken;             // A source may have `untaken_bytes`.
+    bool has_unsubscribed;        // Its own queues may hold messages of a subscription that has ended.
     bool are_sources_paused;      // As they were last told.
     struct map delivered;         // The ids of messages that may come a second time in another way.
     struct list fanout_link;      // mqtt_direct.receivers

@@ -8,7 +8,8 @@
 //   - Live messages wait until the retained ones are sent: in their queues, or here if they have none.
 //   - A live message may be older than a retained one of its publisher that has been sent. It was then
 //     published before SUBACK, so a new subscription does not get it.
-//   - One that existed already gets it, and what its queue has by then goes first (backlog.c).
+//   - One that existed already gets it, and what its queue has by then goes first (backlog.c). So does what
+//     an UNSUBSCRIBE has left in the queue.
 //
 // A lasting session stores how far each scan has come, and the messages that are not acknowledged yet. The
 // next connection sends those again, with their fingerprints and so with their packet ids, each in its place
@@ -177,7 +178,8 @@ bool mqtt_retained_follows_backlog(const struct mqtt_client *c)
         if (scan->rounds > 1 || list_is_empty(&scan->granted_link)) {
             return false;
         }
-        if (!follows && !scan->is_new && !scan->sub->node) {
+        const bool may_have_backlog = !scan->is_new || c->has_unsubscribed;
+        if (!follows && may_have_backlog && !scan->sub->node) {
             follows = mqtt_retained_may_match(c->service, c->session.vhost_name, scan->sub->terms.filter);
         }
     }

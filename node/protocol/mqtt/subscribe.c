@@ -382,6 +382,7 @@ static void unsubscribe(struct mqtt_client *c)
     }
     struct mqtt_source *shared = c->request->left = sub->source;
     c->request->has_left_direct |= sub->node != NULL;
+    c->has_unsubscribed |= !sub->node && !shared;
     mqtt_subscription_free(sub);
     if (shared) {
         shared->shared = NULL;

@@ -264,6 +264,25 @@ START_TEST(queued_messages_come_before_the_retained_one_of_a_repeated_subscribe)
 }
 END_TEST
 
+// The queue still has messages of the first subscription. _i is 1 for quorum queues.
+START_TEST(the_retained_value_comes_last_after_unsubscribing_and_subscribing_again)
+{
+    fixture_begin(1, _i == 1 ? "mqtt.durable_queue_type = quorum" : NULL);
+    struct peer *hub = mqtt_open_subscriber((struct login){1, "hub", true, .receive_max = 1}, "n/0", 1);
+    retain_numbers(mqtt_open((struct login){.node = 1}), 5, 1);
+    mqtt_add_unsubscribe(hub, "n/0");
+    mqtt_expect(hub, MQTT_UNSUBACK);
+    mqtt_publish(mqtt_open((struct login){.node = 1}), "n/0", "1000", true);
+    mqtt_add_subscribe(hub, "n/0", 1);
+    mqtt_expect(hub, MQTT_SUBACK);
+    struct taken t = {0};
+    take(hub, &t, NUMBERS_MAX);
+    ck_assert_uint_eq(t.count, 6);
+    ck_assert_uint_eq(t.numbers[5], 1000);
+    fixture_end();
+}
+END_TEST
+
 START_TEST(a_repeated_subscribe_brings_its_retained_message_although_the_queued_ones_expire)
 {
     fixture_begin(1, NULL);
@@ -419,6 +438,7 @@ int main(void)
                         1, 3);
     tcase_add_test(tests, unacknowledged_retained_and_queued_messages_come_again_in_one_order);
     tcase_add_loop_test(tests, queued_messages_come_before_the_retained_one_of_a_repeated_subscribe, 0, 6);
+    tcase_add_loop_test(tests, the_retained_value_comes_last_after_unsubscribing_and_subscribing_again, 0, 2);
     tcase_add_test(tests, a_repeated_subscribe_brings_its_retained_message_although_the_queued_ones_expire);
     tcase_add_test(tests, an_unacknowledged_retained_message_comes_again_although_it_was_replaced);
     tcase_add_test(tests, a_session_with_many_filters_gets_each_message_once_at_the_highest_qos);
