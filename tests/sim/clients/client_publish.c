@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A client as a publisher: bursts of messages, their answers, transactions, and resending after a reconnect.
+#include "proto/mqtt/packet.h"
 #include "tests/sim/clients/body.h"
 #include "tests/sim/clients/client.h"
 
@@ -49,6 +50,17 @@ static uint32_t choose_size(struct client *c)
     return (uint32_t)run_between(run, BODY_BYTES_MIN, run_chance(run, 16) ? 9000 : run->body_bytes_max);
 }
 
+static bool has_classic_queue(const struct run *run, const struct route *route)
+{
+    const struct topology *t = &run->topology;
+    for (uint32_t i = 0; i < t->sinks_count; i++) {
+        if (t->sinks[i].kind == SINK_CLASSIC && route_has_sink(route, &t->sinks[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static struct message *new_message(struct client *c, uint32_t route, uint32_t size)
 {
     const struct client_style *style = &c->style;
@@ -65,6 +77,7 @@ static struct message *new_message(struct client *c, uint32_t route, uint32_t si
     if (style->protocol == &client_mqtt) {
         draft.is_persistent = style->mqtt.publish_qos > 0;
         draft.resending = style->mqtt.publish_qos == 2 ? RESEND_REPEATS_AFTER_FAILURE : RESEND_REPEATS;
+        draft.may_lose_refusal = style->mqtt.version == MQTT_5 && has_classic_queue(c->run, draft.route);
     } else if (style->has_reference) {
         draft.resending = RESEND_NEVER_REPEATS;
     }

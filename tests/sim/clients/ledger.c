@@ -114,7 +114,8 @@ static uint32_t copies_max(const struct ledger *l, const struct message *m, cons
         return UINT32_MAX;
     }
     if (m->resending == RESEND_REPEATS_AFTER_FAILURE) {
-        return has_failed && !sink->is_exactly_once ? m->sends : 1;
+        const bool is_exactly_once = sink->is_exactly_once && !m->may_lose_refusal;
+        return has_failed && !is_exactly_once ? m->sends : 1;
     }
     return m->resending == RESEND_REPEATS ? m->sends : 1;
 }

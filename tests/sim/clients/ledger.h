@@ -55,6 +55,9 @@ struct message {
     bool is_persistent, is_retained;
     bool is_fragile;  // A failure may lose it although it counts as confirmed.
     bool is_probe;    // It is sent when the faults have ended, and must reach every sink.
+    // An unreplicated queue may refuse it with a PUBREC that is lost. Its repetition is then a new message
+    // (MQTT 5.0, section 4.3.3).
+    bool may_lose_refusal;
     bool is_will;
     bool is_will_accepted;  // Its connection has got a CONNACK.
     uint64_t sent_ns, confirmed_ns;
