@@ -120,10 +120,12 @@ static enum rc check_folder(struct cluster *n, const char *folder, bool is_neede
 }
 
 // Whether every release has put a file into the folder by the time that the node has this identity.
-static bool is_always_used(const struct identity *id, const char *folder)
+static bool is_always_used(const struct cluster *n, const char *folder)
 {
     if (strcmp(folder, CHUNK_ROOT) == 0) {
-        return feature_is_enabled(FEATURE_STREAMS, id->level);
+        // Older releases made this folder in data that they set aside only if there was a stream.
+        const bool was_set_aside = strstr(n->config->data_dir, "set-aside-") != NULL;
+        return feature_is_enabled(FEATURE_STREAMS, n->identity.level) && !was_set_aside;
     }
     return strcmp(folder, "wal") == 0;
 }
@@ -132,7 +134,7 @@ enum rc folder_marks_check(struct cluster *n, struct buf *error)
 {
     const struct identity *id = &n->identity;
     for (size_t i = 0; !identity_is_blank(id) && i < FOLDERS; i++) {
-        const bool is_needed = id->has_marked_folders || is_always_used(id, folders[i]);
+        const bool is_needed = id->has_marked_folders || is_always_used(n, folders[i]);
         TRY(check_folder(n, folders[i], is_needed, error));
     }
     return RC_OK;

@@ -13,7 +13,7 @@ import pytest
 
 from lone_node import Node, round_trip
 from waiting import wait_until
-from warren import Cluster, build
+from warren import PREVIOUS_RELEASE, Cluster, build, release_build
 
 SECRET = "warren.cluster_secret = lifecycle\n"
 
@@ -60,8 +60,11 @@ def test_a_node_that_never_formed_a_cluster_is_not_running(box):
         assert '"result":true' in node.ctl("is_booting", "--formatter", "json").stdout
 
 
-def test_join_cluster_sets_the_old_data_aside(box):
-    with Node(box, SECRET, "a@localhost").start() as a, Node(box, SECRET, "b@localhost").start() as b:
+@pytest.mark.parametrize("release", [None, PREVIOUS_RELEASE])
+def test_join_cluster_sets_the_old_data_aside(box, release):
+    programs = release_build(release) if release else build
+    with Node(box, SECRET, "a@localhost", programs=programs).start() as a, \
+            Node(box, SECRET, "b@localhost", programs=programs).start() as b:
         publish(b, "old")
         said = b.ctl("join_cluster", target(a)).stderr
         assert "1 queues" in said and queues(b) == []
