@@ -91,7 +91,7 @@ void term_put_entry(struct buf *to, struct span key, const struct table_value *v
     put_tuple(to, &key, value);
 }
 
-void term_put_table(struct buf *to, struct span table)
+void term_put_entries(struct buf *to, struct span table)
 {
     put_list(to, table_reader_of(table));
 }

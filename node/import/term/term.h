@@ -63,6 +63,17 @@ const struct term *term_copy(struct term_arena *arena, const struct term *t);
 // Appends the external format. Equal terms give equal bytes if their maps are in the same order.
 void term_encode(const struct term *t, struct buf *out);
 
+// These two borrow what they are given.
+static inline struct term term_atom(const char *name)
+{
+    return (struct term){.type = TERM_ATOM, .count = (uint32_t)strlen(name), .bytes = (const uint8_t *)name};
+}
+
+static inline struct term term_of(enum term_type type, uint32_t count, const struct term *items)
+{
+    return (struct term){.type = type, .count = count, .items = items};
+}
+
 static inline bool term_is(const struct term *t, enum term_type type)
 {
     return t && t->type == type;

@@ -61,7 +61,7 @@ static void put_line(struct buf *to, const char *label, const struct trace_recor
     } else if (v.type == TABLE_ARRAY) {
         put_names(&text, v.bytes);
     } else if (v.type == TABLE_TABLE) {
-        term_put_table(&text, v.bytes);
+        term_put_entries(&text, v.bytes);
     } else {
         buf_printf(&text, "%lld", (long long)v.i);
     }

@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: Apache-2.0
+// Finds the quorum queues that may hold messages (schema.h).
+//
+// A queue is unused only if its whole log is here, and every command in it is known to bring no message.
+#include "node/base/map.h"
+#include "node/base/mem.h"
+#include "node/import/ra/ra_files.h"
+#include "node/import/schema/schema.h"
+#include <stdlib.h>
+
+struct queue_log {
+    bool is_found, is_used;
+    uint64_t last_index;
+};
+
+struct search {
+    struct import_dir *dir;
+    struct map by_name, by_uid;  // Each has struct queue_log.
+    struct map systems;          // The folders whose WAL is needed, each with its NUL.
+    struct queue_log *current;   // The one whose segments are being read.
+    struct ra_decoded decoded;
+};
+
+static bool may_bring_a_message(const struct term *entry)
+{
+    static const char *const harmless[] = {"checkout",
+                                           "credit",
+                                           "down",
+                                           "eval_consumer_timeouts",
+                                           "garbage_collection",
+                                           "machine_version",
+                                           "nodedown",
+                                           "nodeup",
+                                           "purge",
+                                           "purge_nodes",
+                                           "register_enqueuer",
+                                           "timeout",
+                                           "update_config",
+                                           "dlx"};
+    if (!term_is_atom(term_at(entry, 0), "$usr")) {
+        return false;
+    }
+    const struct term *tag = term_at(term_at(entry, 2), 0);
+    for (size_t i = 0; i < sizeof(harmless) / sizeof(harmless[0]); i++) {
+        if (term_is_atom(tag, harmless[i])) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static enum rc visit_entry(void *ctx, struct import_file *file, struct span uid, const struct ra_entry *entry)
+{
+    struct search *s = ctx;
+    struct queue_log *log = uid.len > 0 ? map_get_bytes(&s->by_uid, uid) : s->current;
+    if (log && !log->is_used) {
+        TRY(ra_entry_decode(file, entry, &s->decoded));
+        log->is_used = entry->index > log->last_index + 1 || may_bring_a_message(s->decoded.term);
+        log->last_index = entry->index;
+    }
+    return RC_OK;
+}
+
+static enum rc visit_server(void *ctx, const struct ra_server *server)
+{
+    struct search *s = ctx;
+    struct queue_log *log = map_get_bytes(&s->by_name, server->name);
+    if (!log) {
+        return RC_OK;
+    }
+    const struct import_path folder = import_path(server->system, "%s", server->uid);
+    struct import_names snapshots;
+    const enum rc rc = import_dir_list(s->dir, import_path(folder.text, "snapshots").text, "", &snapshots);
+    log->is_used = log->is_used || snapshots.count > 0;
+    log->is_found = true;
+    import_names_deinit(&snapshots);
+    if (rc != RC_OK && rc != RC_NO_FILE) {
+        return rc;
+    }
+    if (log->is_used) {
+        return RC_OK;
+    }
+    s->current = log;
+    map_put_bytes(&s->by_uid, span_str(server->uid), log);
+    map_put_bytes(&s->systems, span_of(server->system, strlen(server->system) + 1), s);
+    return ra_each_segment_entry(s->dir, folder.text, visit_entry, s);
+}
+
+static enum rc read_logs(struct search *s, const char *node)
+{
+    TRY(ra_each_server(s->dir, import_path(node, "quorum").text, visit_server, s));
+    struct span folder;
+    for (uint32_t pos = 0; map_next(&s->systems, &pos, NULL, &folder);) {
+        TRY(ra_each_wal_entry(s->dir, (const char *)folder.ptr, visit_entry, s));
+    }
+    return RC_OK;
+}
+
+enum rc schema_find_used_quorum_queues(struct import_dir *dir, const char *node, const struct schema *schema,
+                                       bool *is_used)
+{
+    struct search s = {.dir = dir};
+    struct queue_log *logs = mem_zalloc((schema->queues_count + 1) * sizeof(*logs));
+    map_init_bytes(&s.by_name);
+    map_init_bytes(&s.by_uid);
+    map_init_bytes(&s.systems);
+    for (size_t i = 0; i < schema->queues_count; i++) {
+        if (schema->queues[i].type == SCHEMA_QUORUM) {
+            map_put_bytes(&s.by_name, schema->queues[i].state_name, &logs[i]);
+        }
+    }
+    const enum rc rc = map_count(&s.by_name) > 0 ? read_logs(&s, node) : RC_OK;
+    for (size_t i = 0; i < schema->queues_count; i++) {
+        is_used[i] = schema->queues[i].type == SCHEMA_QUORUM && (logs[i].is_used || !logs[i].is_found);
+    }
+    map_deinit(&s.by_name);
+    map_deinit(&s.by_uid);
+    map_deinit(&s.systems);
+    ra_decoded_deinit(&s.decoded);
+    free(logs);
+    return rc;
+}
