@@ -145,6 +145,11 @@ bench-mqtt: test-deps
 bench-compare: test-deps
 	@$(SUBMAKE) programs
 	@WARREN_BUILD=$(abspath $(B)) tests/bench/compare.py --mosquitto $(BENCH_FLAGS)
+# A deep backlog, failing nodes and a cold drain. BENCH_FLAGS="--help" lists the sizes, disks and brokers.
+.PHONY: bench-outage
+bench-outage: test-deps
+	@$(SUBMAKE) programs
+	@WARREN_BUILD=$(abspath $(B)) tests/bench/outage.py $(BENCH_FLAGS)
 # Parts by themselves, then a local cluster under load. Figures drift on a shared machine.
 bench: all
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) bench-programs test-programs

@@ -1,0 +1,81 @@
+"""Three nodes of either broker for outage.py, numbered from 0. Each keeps its data in one of `folders`."""
+import contextlib
+import os
+import shutil
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from scratch import TOP, scratch
+
+sys.path.insert(0, str(TOP / "tests" / "lib"))
+from real_rabbitmq import RabbitMQ  # noqa: E402
+from warren import Cluster  # noqa: E402
+
+NODES = (0, 1, 2)
+
+
+class WarrenNodes:
+    def __init__(self) -> None:
+        self.cluster = Cluster(len(NODES), env={"WARREN_CONF": os.environ.get("WARREN_CONF", os.devnull)})
+        self.folders = [Path(self.cluster.root, f"n{node + 1}") for node in NODES]
+        self.port = self.cluster.port("n1")
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        try:
+            self.cluster.do("start-all", len(NODES))
+            yield
+        except Exception:
+            print(self.cluster.log_ends(), file=sys.stderr)
+            raise
+        finally:
+            self.kill(*NODES)
+
+    def start(self, *nodes: int) -> None:
+        for node in nodes:
+            self.cluster.do("start", f"n{node + 1}")
+
+    def kill(self, *nodes: int) -> None:
+        for node in nodes:
+            self.cluster.do("kill", f"n{node + 1}")
+
+
+class RabbitNodes:
+    def __init__(self, version: str) -> None:
+        self.nodes = [RabbitMQ(version, plugins=()) for _ in NODES]
+        self.folders = [scratch(f"rabbit{node}") for node in NODES]
+        self.port = self.nodes[0].port("n1")
+        shared = {key: self.nodes[0].env[key] for key in ("HOME", "ERL_EPMD_PORT")}  # HOME has the cookie.
+        for node, folder in zip(self.nodes, self.folders):
+            node.env.update(shared, RABBITMQ_NODENAME=f"{folder.name}@localhost",
+                            RABBITMQ_MNESIA_BASE=str(folder))
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        with self.nodes[0] as first, contextlib.ExitStack() as others:
+            for node in self.nodes[1:]:
+                others.push(node)
+            self.start(*NODES[1:])
+            for node in self.nodes[1:]:
+                node.rabbitmqctl("stop_app")
+                node.rabbitmqctl("join_cluster", first.env["RABBITMQ_NODENAME"])
+                node.rabbitmqctl("start_app")
+            yield
+
+    def start(self, *nodes: int) -> None:
+        with ThreadPoolExecutor(len(nodes)) as pool:
+            list(pool.map(lambda node: self.nodes[node].start(), nodes))
+
+    def kill(self, *nodes: int) -> None:
+        for node in nodes:
+            self.nodes[node].kill()
+
+
+Nodes = WarrenNodes | RabbitNodes
+
+
+def remove_data(nodes: Nodes) -> None:
+    for folder in nodes.folders:
+        shutil.rmtree(folder, ignore_errors=True)
