@@ -3,11 +3,13 @@
 //
 // The annotations of a dead-lettered message are the headers that describe its deaths and count its failed
 // deliveries. Each death rewrites them and copies them into the header table, so a delivery has nothing left
-// to do. Two annotations are no headers. RESET says that earlier deliveries do not count. After an operator
+// to do. Three annotations are no headers. RESET says that earlier deliveries do not count. After an operator
 // has moved the message, SINCE_MOVE says how many of the first entries of x-death have been written since.
+// DELIVERED marks an imported message that a consumer of the other broker may have had.
 #include "node/message/message.h"
 #include "node/base/minmax.h"
 #include "node/message/header.h"
+#include "node/message/message_past.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 
@@ -23,6 +25,7 @@ static const char *const death_headers[] = {
 static const char *const count_headers[] = {"x-acquired-count", "x-delivery-count"};
 static const char *const RESET = "deliveries-reset";
 static const char *const SINCE_MOVE = "moved";
+static const char *const DELIVERED = "delivered";
 enum { DEATHS_AT = 0, FIRST_DEATH_AT = 1, LAST_DEATH_AT = 4, DEATH_HEADERS = 7 };
 
 const char *message_death_reason_name(enum message_death_reason reason)
@@ -199,9 +202,9 @@ static void adopt_entry(struct buf *to, struct span entry)
     table_end(to, at);
 }
 
-// Appends annotations with the deaths that the headers tell of. A client has published the message since
-// then, so they are no part of a cycle.
-static void adopt_deaths(struct buf *to, struct span headers)
+// Appends annotations with the deaths that the headers tell of. If a client has published the message since
+// then, they are no part of a cycle.
+static void adopt_deaths(struct buf *to, struct span headers, bool is_republished)
 {
     struct table_value value;
     if (!table_find(headers, death_headers[DEATHS_AT], &value)) {
@@ -220,7 +223,20 @@ static void adopt_deaths(struct buf *to, struct span headers)
             table_put_string(to, death_headers[i], first);
         }
     }
-    table_put_i64(to, SINCE_MOVE, 0);
+    if (is_republished) {
+        table_put_i64(to, SINCE_MOVE, 0);
+    }
+}
+
+void message_record_past(const struct message_past *past, struct buf *annotations)
+{
+    const size_t start = annotations->len;
+    adopt_deaths(annotations, past->death_headers, past->may_be_republished);
+    if (past->was_delivered) {
+        table_put_i64(annotations, DELIVERED, 1);
+    } else if (annotations->len > start) {
+        table_put_i64(annotations, RESET, 1);
+    }
 }
 
 static void record_death(const struct stored_message *m, const struct message_death *death,
@@ -274,7 +290,7 @@ void message_record_death(const struct stored_message *m, const struct message_d
     struct buf adopted = {0};
     struct table_value own;
     if (death->continues_header && !table_find(m->annotations, death_headers[DEATHS_AT], &own)) {
-        adopt_deaths(&adopted, message_headers_of(m->header));
+        adopt_deaths(&adopted, message_headers_of(m->header), true);
         buf_span_bytes(&adopted, m->annotations);
         dying.annotations = buf_span(&adopted);
     }
@@ -322,7 +338,7 @@ bool message_was_delivered(struct span annotations)
             return true;
         }
     }
-    return message_earlier_failures(annotations) > 0;
+    return message_earlier_failures(annotations) > 0 || number_of(annotations, DELIVERED, 0) != 0;
 }
 
 struct span message_with_counts(struct span header, uint32_t acquired_count, uint32_t delivery_count,

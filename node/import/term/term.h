@@ -52,6 +52,9 @@ void term_arena_deinit(struct term_arena *arena);
 
 // Decodes the version byte 131 and one value, which must fill `bytes`. RC_MALFORMED, RC_TOO_LARGE.
 MUST_USE enum rc term_decode(struct term_arena *arena, struct span bytes, const struct term **out);
+// The same for a term that is not compressed, and that other bytes may follow. `used` is its length.
+MUST_USE enum rc term_decode_prefix(struct term_arena *arena, struct span bytes, const struct term **out,
+                                    size_t *used);
 // Reads one term in Erlang's syntax. A string becomes a binary, and a function an atom.
 // The result does not point into `text`. RC_MALFORMED sets `error_at`.
 MUST_USE enum rc term_parse(struct term_arena *arena, struct span text, const struct term **out,

@@ -281,6 +281,23 @@ enum rc term_decode(struct term_arena *arena, struct span bytes, const struct te
     return RC_OK;
 }
 
+enum rc term_decode_prefix(struct term_arena *arena, struct span bytes, const struct term **out, size_t *used)
+{
+    struct decoder d = {.r = reader_of(bytes), .arena = arena};
+    *out = NULL;
+    if (reader_u8(&d.r) != TAG_VERSION) {
+        return RC_MALFORMED;
+    }
+    struct term *t = term_arena_alloc(arena, sizeof(*t));
+    TRY(decode(&d, t));
+    if (d.r.is_bad) {
+        return RC_MALFORMED;
+    }
+    *out = t;
+    *used = d.r.pos;
+    return RC_OK;
+}
+
 const struct term *term_pid_node(struct term_arena *arena, const struct term *pid)
 {
     if (!term_is(pid, TERM_OPAQUE)) {
