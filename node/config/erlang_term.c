@@ -202,16 +202,29 @@ static bool read_strings(struct parser *p, struct buf *out)
     return true;
 }
 
+// Erlang's letters are those of Latin-1. Returns the next character if it is one beyond ASCII, or else 0.
+static int peek_latin1_letter(const struct parser *p)
+{
+    if (peek(p) != 0xC3 || p->at + 1 == p->source.len || (p->source.ptr[p->at + 1] & 0xC0) != 0x80) {
+        return 0;
+    }
+    const int c = p->source.ptr[p->at + 1] | 0xC0;
+    return c == u'×' || c == u'÷' ? 0 : c;
+}
+
 static bool read_atom(struct parser *p, struct buf *out)
 {
     if (skip_blanks(p) == '\'') {
         return read_quoted(p, out);
     }
-    if (!islower(peek(p))) {
+    if (!islower(peek(p)) && peek_latin1_letter(p) < u'ß') {
         return fail(p, p->at,
                     "expected '{', '[', a number, a string in double quotes or a word in lower case");
     }
-    while (isalnum(peek(p)) || peek(p) == '_' || peek(p) == '@') {
+    while (isalnum(peek(p)) || peek(p) == '_' || peek(p) == '@' || peek_latin1_letter(p)) {
+        if (peek_latin1_letter(p)) {
+            buf_u8(out, p->source.ptr[p->at++]);
+        }
         buf_u8(out, p->source.ptr[p->at++]);
     }
     return true;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Chooses a node's metadata store, and names the folders of its vhosts and queues (schema.h).
 #include "node/import/schema/schema.h"
+#include "node/import/khepri/khepri.h"
 #include "node/import/mnesia/mnesia.h"
 #include "node/import/schema/schema_records.h"
 #include <openssl/evp.h>
@@ -31,8 +32,7 @@ enum rc schema_read(struct import_dir *dir, const char *node, struct schema *out
     const struct import_record_sink sink = schema_records_init(&records, dir, out);
     enum rc rc = choose_store(dir, node, out);
     if (rc == RC_OK) {
-        rc = out->is_khepri ? import_error(dir, node, "this node uses Khepri, which the import cannot read")
-                            : mnesia_read(dir, node, &sink);
+        rc = out->is_khepri ? khepri_read(dir, node, &sink) : mnesia_read(dir, node, &sink);
     }
     schema_records_deinit(&records);
     return rc;

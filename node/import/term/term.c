@@ -12,16 +12,25 @@ struct term_block {
     _Alignas(struct term) uint8_t bytes[];
 };
 
-void *term_arena_alloc(struct term_arena *arena, size_t bytes)
+static size_t aligned(size_t bytes)
 {
     const size_t unit = _Alignof(struct term);
-    bytes = (bytes + unit - 1) / unit * unit;
+    return (bytes + unit - 1) / unit * unit;
+}
+
+static void add_block(struct term_arena *arena, size_t size)
+{
+    struct term_block *block = mem_alloc(sizeof(*block) + size);
+    block->next = arena->blocks;
+    block->size = size;
+    *arena = (struct term_arena){.blocks = block};
+}
+
+void *term_arena_alloc(struct term_arena *arena, size_t bytes)
+{
+    bytes = aligned(bytes);
     if (!arena->blocks || bytes > arena->blocks->size - arena->used) {
-        const size_t size = bytes > BLOCK_BYTES ? bytes : BLOCK_BYTES;
-        struct term_block *block = mem_alloc(sizeof(*block) + size);
-        block->next = arena->blocks;
-        block->size = size;
-        *arena = (struct term_arena){.blocks = block};
+        add_block(arena, bytes > BLOCK_BYTES ? bytes : BLOCK_BYTES);
     }
     void *memory = arena->blocks->bytes + arena->used;
     arena->used += bytes;
@@ -74,6 +83,25 @@ const struct term *term_copy(struct term_arena *arena, const struct term *t)
     return copy;
 }
 
+static size_t size_of_copy(const struct term *t)
+{
+    size_t size = sizeof(*t) + (t->type < TERM_TUPLE ? aligned(t->count) : 0);
+    for (uint32_t i = 0; i < term_count(t); i++) {
+        size += size_of_copy(&t->items[i]);
+    }
+    return size;
+}
+
+const struct term *term_store(struct term_arena *arena, const struct term *t)
+{
+    struct term_arena exact = {0};
+    add_block(&exact, size_of_copy(t));
+    const struct term *copy = term_copy(&exact, t);
+    term_arena_deinit(arena);
+    *arena = exact;
+    return copy;
+}
+
 bool term_binary(const struct term *t, struct span *out)
 {
     if (!term_is(t, TERM_BINARY)) {
@@ -114,6 +142,18 @@ bool term_bool(const struct term *t, bool *out)
     return true;
 }
 
+// Erlang's order of keys can change with each start. The search begins where an unchanged order has the key.
+static bool has_pair(const struct term *map, uint32_t start, const struct term pair[2])
+{
+    for (uint32_t i = 0; i < map->count; i += 2) {
+        const struct term *other = &map->items[(start + i) % map->count];
+        if (term_equal(&other[0], &pair[0])) {
+            return term_equal(&other[1], &pair[1]);
+        }
+    }
+    return false;
+}
+
 bool term_equal(const struct term *a, const struct term *b)
 {
     if (!a || !b || a->type != b->type || a->count != b->count) {
@@ -125,8 +165,9 @@ bool term_equal(const struct term *a, const struct term *b)
     if (a->type < TERM_TUPLE) {
         return span_equal(span_of(a->bytes, a->count), span_of(b->bytes, b->count));
     }
-    for (uint32_t i = 0; i < a->count; i++) {
-        if (!term_equal(&a->items[i], &b->items[i])) {
+    const bool is_map = a->type == TERM_MAP;
+    for (uint32_t i = 0; i < a->count; i += is_map ? 2 : 1) {
+        if (is_map ? !has_pair(b, i, &a->items[i]) : !term_equal(&a->items[i], &b->items[i])) {
             return false;
         }
     }

@@ -63,6 +63,9 @@ MUST_USE enum rc term_parse(struct term_arena *arena, struct span text, const st
 const struct term *term_pid_node(struct term_arena *arena, const struct term *pid);
 // A copy that points only into `arena`.
 const struct term *term_copy(struct term_arena *arena, const struct term *t);
+// Replaces all that the arena holds with a copy of `t`, in a block of just that size. `t` may point into the
+// arena.
+const struct term *term_store(struct term_arena *arena, const struct term *t);
 // Appends the external format. Equal terms give equal bytes if their maps are in the same order.
 void term_encode(const struct term *t, struct buf *out);
 
@@ -130,7 +133,7 @@ const struct term *term_get(const struct term *t, const char *key);
 const struct term *term_find(const struct term *t, const struct term *key);
 // Whether a list has this atom.
 bool term_has_atom(const struct term *list, const char *name);
-// Maps are compared in their stored order. NULL equals nothing.
+// The order of a map's keys does not count. NULL equals nothing.
 bool term_equal(const struct term *a, const struct term *b);
 
 // Appends a binary, or nested lists of bytes and binaries. Returns false for anything else.

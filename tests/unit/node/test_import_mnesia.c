@@ -176,9 +176,9 @@ static bool is_used(void)
 
 START_TEST(a_quorum_queue_is_unused_only_if_its_whole_log_says_so)
 {
-    write_log("rabbit_durable_queue.DCD", TERMS(QUEUE_OF("é", "true", "rabbit_quorum_queue", "#{}")));
+    write_log("rabbit_durable_queue.DCD", TERMS(QUEUE_OF("éÄ", "true", "rabbit_quorum_queue", "#{}")));
     ck_assert(is_used());
-    fixture_write("quorum/n@h/U/config", span_str("#{id => {'\351', n@h}}."));
+    fixture_write("quorum/n@h/U/config", span_str("#{id => {\351\304, n@h}}."));
     fixture_write("quorum/n@h/1.wal", wal_of(1, TERMS(COMMAND("{e, 1, message, 5}"))));
     ck_assert(is_used());
     fixture_write("quorum/n@h/1.wal", wal_of(2, TERMS(COMMAND("{checkout, a, b, c}"))));

@@ -54,6 +54,8 @@ START_TEST(accessors_check_type_and_range)
     ck_assert(!term_u64(fixture_term("-1"), &u));
     ck_assert(term_bool(term_get(fixture_term("[x, {\"k\", true}]"), "k"), &flag) && flag);
     ck_assert(term_is_record(term_find(fixture_term("#{1 => {r, 2}}"), fixture_term("1")), "r", 2));
+    ck_assert(term_equal(fixture_term("#{a => 1, b => 2}"), fixture_term("#{b => 2, a => 1}")));
+    ck_assert(!term_equal(fixture_term("#{a => 1, b => 2}"), fixture_term("#{b => 1, a => 2}")));
     ck_assert(!term_has_atom(term_at(term_at(largest, 0), 0), "x"));
 }
 END_TEST
