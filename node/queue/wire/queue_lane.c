@@ -2,6 +2,7 @@
 // Lanes (queue_lane.h), the way out: items become batches and runs for the carrier, or letters to other workers.
 #include "node/queue/wire/queue_lane.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/queue/wire/queue_parts.h"
 #include <stdlib.h>
 
@@ -114,6 +115,7 @@ void queue_lanes_init(struct queue_lanes *l)
 {
     map_init_u64(&l->by_key);
     carrier_init(&l->carrier, &SESSIONS, l->net, l->budget, l->worker);
+    list_init(&l->used);
     list_init(&l->free);
     l->free_count = 0;
 }
@@ -143,6 +145,7 @@ struct queue_lane *queue_lane_to(struct queue_lanes *l, uint32_t node, uint32_t 
     if (!lane) {
         lane = mem_zalloc(sizeof(*lane));
         lane->lanes = l;
+        list_init(&lane->used);
         lane->node = node;
         lane->worker = worker;
         lane->link = carrier_link(&l->carrier, node);
@@ -154,6 +157,9 @@ struct queue_lane *queue_lane_to(struct queue_lanes *l, uint32_t node, uint32_t 
 size_t queue_lane_begin(struct queue_lane *lane, enum queue_item_type type, uint64_t group,
                         struct queue_session_id session, uint32_t attach)
 {
+    if (list_is_empty(&lane->used)) {
+        list_add_tail(&lane->lanes->used, &lane->used);
+    }
     if (lane->out.cap == 0) {
         buf_reserve(&lane->out, lane->posted_bytes);  // Growing from nothing would copy the batch once more.
     }
@@ -296,7 +302,8 @@ static void post_to_worker(struct queue_lane *lane, size_t last_at, struct block
                                   .lent = block ? block_lend(block, with_room) : NULL,
                                   .tail = tail,
                                   .last_at = last_at};
-        lane->posted_bytes = lane->out.len;
+        // Large batches alternate with small ones, so their size is forgotten slowly.
+        lane->posted_bytes = max_u64(lane->out.len, min_u64(lane->posted_bytes, LIMIT_FRAME_BYTES) / 8 * 7);
         buf_init(&lane->out);
         l->post(l->post_ctx, lane->worker, letter_open, letter);
     }
@@ -339,20 +346,16 @@ static void hand_over(struct queue_lane *lane)
 
 void queue_lanes_flush(struct queue_lanes *l)
 {
-    uint32_t pos = 0;
-    struct queue_lane *lane;
-    while ((lane = map_next(&l->by_key, &pos, NULL, NULL)) != NULL) {
-        hand_over(lane);
+    while (!list_is_empty(&l->used)) {
+        hand_over(list_entry(list_pop(&l->used), struct queue_lane, used));
     }
     carrier_flush(&l->carrier, 0);
 }
 
 bool queue_lanes_have_work(const struct queue_lanes *l)
 {
-    uint32_t pos = 0;
-    const struct queue_lane *lane;
-    while ((lane = map_next(&l->by_key, &pos, NULL, NULL)) != NULL) {
-        if (lane->out.len > 0) {
+    list_each (item, &l->used) {
+        if (list_entry(item, struct queue_lane, used)->out.len > 0) {
             return true;
         }
     }

@@ -24,6 +24,7 @@ struct queue_lanes {
     // The other node's connection to us is a new one: what it said before may be lost. On each worker; may be NULL.
     void (*renewed)(struct queue_service *q, uint32_t node);
     struct map by_key;      // node << 16 | worker (0 for other nodes) -> struct queue_lane.
+    struct list used;       // The lanes in which an item was begun since the last flush.
     struct carrier carrier;
     struct list free;       // Batches for reuse.
     uint32_t free_count;
@@ -34,9 +35,10 @@ struct queue_lanes {
 
 struct queue_lane {
     struct queue_lanes *lanes;
+    struct list used;
     uint32_t node, worker;
     struct buf out;             // Items of the batch being filled.
-    size_t posted_bytes;        // The size of the last batch that went to another worker.
+    size_t posted_bytes;        // The size of the larger recent batches that went to another worker.
     struct carrier_link *link;  // Always empty if the node is our own.
 };
 
