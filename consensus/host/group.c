@@ -257,6 +257,9 @@ static void execute_role(struct group *g)
         g->work->unhurried_from = 0;
         list_remove(&g->work->news);
     }
+    if (st.role != ROLE_LEADER) {
+        host_share_forget(g);
+    }
     g->latency = st.role == ROLE_LEADER ? g->latency : 0;
     if (g->flags & GROUP_RECEIVING) {
         host_snapshot_role(g, st.leader);
@@ -599,6 +602,7 @@ void host_group_remove(struct group *g, bool is_deleted)
     host_sleep_ends(g);
     count_campaign(g, false);
     host_timer_remove(g);
+    host_share_forget(g);
     host_send_group_gone(g);
     host_snapshot_group_gone(g);
     host_liveness_unlist(g);

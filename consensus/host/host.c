@@ -404,6 +404,7 @@ static void ready_run(struct host *h)
         list_splice(&h->ready, &now);
         peers_run(h);
     }
+    list_splice(&h->ready, &h->yielded);
 }
 
 static void garbage_free(struct host *h)
@@ -666,11 +667,12 @@ struct host *host_create(const struct host_config *config)
         .frame = on_frame, .reset = on_reset, .writable = on_writable, .node_state = on_node_state, .ctx = h};
     struct list *lists[] = {&h->groups,     &h->ready,      &h->dirty,         &h->news,  &h->no_leader, &h->retries,
                             &h->reads_done, &h->snap_sends, &h->snap_receives, &h->peers, &h->note_pool, &h->work_pool,
-                            &h->watchers,   &h->wakes,     &h->wakes_asked,   &h->snap_waiters};
+                            &h->watchers,   &h->wakes,     &h->wakes_asked,   &h->snap_waiters, &h->yielded};
     for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++) {
         list_init(lists[i]);
     }
     map_init_keyed(&h->map);
+    map_init_keyed(&h->floods);
     map_init_u64(&h->peer_map);
     map_init_u64(&h->retry_map);
     map_init_u64(&h->first_appends);
@@ -735,6 +737,7 @@ void host_destroy(struct host *h)
     pb_arena_deinit(&h->arena);
     buf_deinit(&h->scratch);
     map_deinit(&h->map);
+    map_deinit(&h->floods);
     map_deinit(&h->peer_map);
     host_first_appends_deinit(h);
     map_deinit(&h->retry_map);

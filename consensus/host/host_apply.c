@@ -116,6 +116,7 @@ static void give(struct group *g, const struct entry *entries, uint32_t n)
         g->latency = latency_encode((host_now(g->host) - g->work->timed_at) / 1000);
         g->work->timed_index = 0;
     }
+    host_share_applied(g);
     const uint32_t applied = g->fsm->apply(g->fsm_ctx, entries, n);
     assert(applied <= n);
     if (applied > 0 && !group_is_gone(g)) {
@@ -138,6 +139,10 @@ void host_apply_group(struct group *g)
         }
         if (given >= HOST_APPLY_TURN) {
             group_ready(g, GROUP_APPLY);
+            if (host_has_quiet_groups(h)) {
+                list_remove(&g->ready);
+                list_add_tail(&h->yielded, &g->ready);
+            }
             break;
         }
         uint32_t n = 0;

@@ -23,6 +23,7 @@ void host_block(struct group *g, struct peer *p, uint64_t index, bool is_large)
         b->peer = p;
         b->next = w->blocked;
         w->blocked = b;
+        p->blocked_count++;
         list_add_tail(&p->blocked, &b->link);
     }
     const uint64_t large = is_large || b->large == index ? index : 0;
@@ -37,6 +38,7 @@ void host_unblock(struct blocked *b)
         at = &(*at)->next;
     }
     *at = b->next;
+    b->peer->blocked_count--;
     b->peer->large_count -= b->large != 0;
     list_remove(&b->link);
     free(b);

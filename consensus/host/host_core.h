@@ -128,6 +128,7 @@ struct group_work {
     uint64_t unhurried_from;  // On the leader, all entries from this one on are unhurried. 0: the last one is not.
     uint64_t sent_at;         // When a proposed entry was last sent at once.
     bool is_send_held;        // The last one was not: it waits for another entry, or until `news_due`.
+    bool has_quiet_publish;   // One was proposed since the last apply, and the group is not flooded.
     uint64_t news_due;
     uint64_t feeding;         // Peers (by slot) for which a cold read is under way.
     struct config *config_applied;  // Only while the newest config entry is not applied: the one before it.
@@ -190,6 +191,7 @@ struct fragment_receive {
 struct inflow {
     uint64_t received, received_noted, receipt;  // AppendBatch.sent to echo.
     bool owes_receipt;                           // `receipt` is to be sent.
+    uint64_t told_quiet_at;                      // wal_quiet_at as of the last AckBatch for it.
     struct fragment_receive assembly;
 };
 
@@ -223,15 +225,17 @@ struct peer {
     int iov_count;
     size_t raw_bytes;
     bool asks_for_sync;    // AppendBatch.asks_for_sync.
+    bool follows_quiet_group;  // For the next AppendBatch.has_quiet_group.
     // The window: bytes sent, and echoed by the peer.
     uint64_t sent, echoed;
     bool is_woken;         // There is room again.
     uint32_t feeds;        // Cold reads for it that are under way.
-    uint64_t fed_bytes;    // No more than this was sent from disk and is not echoed,
+    uint64_t fed_bytes;    // No more than this was sent for catching up and is not echoed,
     uint64_t fed_until;    // and none of it after `sent` was this.
     uint32_t pieces;       // Of snapshots, in memory for it. Counted anew in each turn.
     struct meter catch_up;
     struct list blocked;   // struct blocked.
+    uint32_t blocked_count;
     uint32_t large_count;  // Those of them that wait for their turn to send an entry in pieces.
     uint64_t large_group;  // Whose turn it was last.
     struct fragment_send fragment;
@@ -307,6 +311,9 @@ struct host {
     struct map map;  // struct group by its id.
     struct list groups;
     struct list ready;
+    struct list yielded;        // Ready groups that have had their share of this turn.
+    struct map floods;          // Group -> struct flood (host_share.c).
+    uint64_t peers_quiet_at;    // When a follower last sent AckBatch.has_quiet_group; 0: never.
     struct list dirty;
     struct list news;
     struct list no_leader;
@@ -520,6 +527,15 @@ void host_hurry_submit(struct host *h, struct wal_submission *s);  // Sets s->is
 void host_hurry_done(struct host *h, const struct wal_submission *s);
 uint64_t host_hurry_due(const struct host *h);  // When a sync is to be asked for; UINT64_MAX: never.
 bool host_is_unhurried(const struct host *h, const struct consensus_msg *append);
+
+// host_share.c
+void host_share_published(struct group *g, uint64_t index, uint64_t bytes);  // They count as uncommitted already.
+void host_share_applied(struct group *g);
+bool host_share_is_flooded(const struct group *g);
+void host_share_forget(struct group *g);     // It leads no more.
+void host_share_note_quiet(struct host *h);  // This node's WAL has served a quiet group.
+bool host_share_take_news(struct host *h, struct inflow *in);  // Whether it has since the last call for `in`.
+bool host_has_quiet_groups(const struct host *h);              // Lately, here or on a follower's node.
 
 // host_lazy.c
 void host_lazy_start(struct group *g);   // Makes the log of a volatile group, which then leads.

@@ -40,6 +40,13 @@ static void pack_total(struct buf *to, uint64_t v)
     put_varint(to, v);
 }
 
+// Field 4 of both batches.
+static void pack_has_quiet_group(struct buf *to)
+{
+    buf_u8(to, 4 << 3 | 0);
+    put_varint(to, true);
+}
+
 // Fills a header from a message; `runs` is storage that must outlive it.
 Cluster__AppendHeader host_frame_header(const struct consensus_msg *m, uint64_t *runs, uint64_t bytes)
 {
@@ -84,6 +91,10 @@ void host_frame_append_flush(struct host *h, struct peer *p)
         put_varint(&p->append, true);
         p->asks_for_sync = false;
     }
+    if (p->follows_quiet_group) {
+        pack_has_quiet_group(&p->append);
+        p->follows_quiet_group = false;
+    }
     struct net *net = h->config.net;
     const enum rc rc =
         net->send(net, p->node, LANE_LOG, FRAME_APPEND, buf_span(&p->append), p->iov, p->iov_count, false);
@@ -121,6 +132,9 @@ static enum rc acks_send(struct host *h, struct peer *p, uint32_t worker)
     pack_total(b, p->inflow[worker].receipt);
     buf_u8(b, 3 << 3 | 0);  // Field 3: whose.
     put_varint(b, worker);
+    if (host_share_take_news(h, &p->inflow[worker])) {
+        pack_has_quiet_group(b);
+    }
     struct net *net = h->config.net;
     const enum rc rc = net->send(net, p->node, LANE_LOG, FRAME_ACK, buf_span(b), NULL, 0, false);
     if (rc != RC_FULL) {  // Else kept; goes with the next turn.

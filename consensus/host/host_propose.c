@@ -67,6 +67,9 @@ static enum rc propose(struct group *g, const struct glog_part *parts, uint32_t 
         w->timed_at = host_now(g->host);
     }
     g->host->metrics.proposals++;
+    if (urgency == PROPOSE_ORDINARY && !is_reserved) {
+        host_share_published(g, *index_out, record_size((uint32_t)len));
+    }
     if (urgency == PROPOSE_UNSYNCED) {
         glog_set_applied_early(g->log);
         g->host->hurry.has_unhurried = true;

@@ -208,6 +208,9 @@ static void on_append(struct host *h, uint32_t node, const struct frame *f)
     inflow_received(h, node, f, b->sent);
     h->hurry.is_asked = h->hurry.is_asked || b->asks_for_sync;
     h->syncs_asked += b->asks_for_sync != 0;
+    if (b->has_quiet_group) {
+        host_share_note_quiet(h);
+    }
 }
 
 static void assembly_drop(struct inflow *in)
@@ -262,7 +265,7 @@ static void on_fragment(struct host *h, uint32_t node, const struct frame *f)
 // ---- answers and votes ---------------------------------------------------------------------------------------------
 
 // What the peer echoes of our bytes, or of another worker's here.
-static void on_receipt(struct host *h, uint32_t node, uint32_t worker, uint64_t received)
+static void on_receipt(struct host *h, uint32_t node, uint32_t worker, uint64_t received, bool has_quiet_group)
 {
     struct peer *p = host_peer(h, node);
     if (h->config.worker_of != NULL && worker != h->config.worker) {
@@ -270,13 +273,19 @@ static void on_receipt(struct host *h, uint32_t node, uint32_t worker, uint64_t 
         uint8_t bytes[32];
         b.received = received;
         b.worker = worker;
+        b.has_quiet_group = has_quiet_group;
         const size_t size = cluster__ack_batch__get_packed_size(&b);
         assert(size <= sizeof(bytes));
         cluster__ack_batch__pack(&b, bytes);
         if (h->config.pass_on != NULL && received > 0) {
             h->config.pass_on(h->config.ctx, worker, node, LANE_LOG, FRAME_ACK, span_of(bytes, size), span_of(NULL, 0));
         }
-    } else if (received > p->echoed && received <= p->sent) {
+        return;
+    }
+    if (has_quiet_group) {
+        h->peers_quiet_at = host_now(h);
+    }
+    if (received > p->echoed && received <= p->sent) {
         p->echoed = received;
         p->is_woken = p->is_woken || !list_is_empty(&p->blocked);
     }
@@ -289,7 +298,7 @@ static void on_acks(struct host *h, uint32_t node, const struct frame *f)
         h->metrics.malformed++;
         return;
     }
-    on_receipt(h, node, b->worker, b->received);
+    on_receipt(h, node, b->worker, b->received, b->has_quiet_group != 0);
     for (size_t i = 0; i < b->n_items; i++) {
         const Cluster__Ack *a = b->items[i];
         uint32_t worker;

@@ -12,6 +12,7 @@
 enum {
     SEND_STEPS_MAX = 1024,  // Frames' worth of one group to one peer in one go.
     FEED_SMALL_BYTES = 64 << 10,
+    LIVE_BYTES = LIMIT_PEER_IN_FLIGHT_BYTES / 4 * 3,  // Of a peer's window, for groups that have much to send.
 };
 
 // Position of a replica in the configuration, or UINT32_MAX.
@@ -50,6 +51,31 @@ static bool may_feed(const struct group *g, const struct peer *p, uint64_t first
     }
     return with_another_feed(p) <= HOST_FEED_BYTES * 3 / 2 && last - first < HOST_COLD_ENTRIES &&
            glog_bytes_between(g->log, first, last) < FEED_SMALL_BYTES;
+}
+
+// Call it once the bytes count as sent.
+static void count_fed(struct host *h, struct peer *p, uint64_t bytes)
+{
+    p->fed_bytes = fed_in_flight(p) + bytes;
+    p->fed_until = p->sent;
+    host_count_catch_up(h, p, bytes);
+}
+
+// A majority has these entries already, so the peer is catching up.
+static bool is_behind(const struct consensus_msg *m)
+{
+    return m->index < m->commit;
+}
+
+// Whether `bytes` of entries from memory must wait, to leave the rest of the peer's window to quiet groups.
+static bool must_yield(const struct group *g, const struct peer *p, const struct consensus_send *s, size_t bytes)
+{
+    const bool is_little = s->msg.index + s->msg.count == s->last && bytes < FEED_SMALL_BYTES &&
+                           !host_share_is_flooded(g);
+    if (is_little || !host_has_quiet_groups(g->host)) {
+        return false;
+    }
+    return p->sent - p->echoed >= LIVE_BYTES || (is_behind(&s->msg) && !host_may_feed(p));
 }
 
 // Sends entries from m->index + 1 on out of memory. True if something was sent.
@@ -102,8 +128,15 @@ static bool send_entries(struct group *g, struct peer *p, uint32_t i, struct con
             host_fragment_run(h, p);
             return false;
         }
+        if (must_yield(g, p, s, bytes)) {
+            host_block(g, p, m->index + 1, false);
+            return false;
+        }
         p->iov_count += ranges;
         host_frame_append(h, p, m, bytes);
+        if (is_behind(m)) {
+            count_fed(h, p, bytes);
+        }
         g->ops->sent(g->replica, i, m->index + m->count, host_now(h));
         return true;
     }
@@ -165,6 +198,9 @@ static void send_peer(struct group *g, struct peer *p, uint32_t i, bool is_news_
         if (s.last > s.msg.index) {
             if (!send_entries(g, p, i, &s)) {
                 return;
+            }
+            if (is_behind(&s.msg) && host_has_quiet_groups(h)) {
+                break;  // Groups that catch up take turns: it goes on behind the others that are ready.
             }
         } else if (s.may_wait && !is_news_due && !(g->flags & GROUP_EAGER)) {
             host_send_later(g);
@@ -314,12 +350,10 @@ void host_send_fed(struct group *g, struct peer *p, uint64_t replica, struct glo
     buf_init(&r->bytes);
     g->ops->sent(g->replica, i, s.msg.index + s.msg.count, host_now(h));
     host_frame_append(h, p, &s.msg, bytes);
-    p->fed_bytes = fed_in_flight(p) + bytes;
-    p->fed_until = p->sent;
+    count_fed(h, p, bytes);
     if (!list_is_empty(&p->blocked)) {
         host_block(g, p, s.msg.index + s.msg.count + 1, false);  // Its next read comes after theirs.
     }
-    host_count_catch_up(h, p, bytes);
     group_timer_update(g);
 }
 

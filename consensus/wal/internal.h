@@ -114,6 +114,7 @@ struct wal {
     uint64_t batch_next;      // Number of the next batch.
     uint64_t closed_seq;  // The last file that was closed since the start, or 0.
     _Atomic uint64_t shared_wanted_closed;  // Only the number matters: wal_want_closed.
+    _Atomic uint64_t shared_quiet_at;       // Likewise: quiet.h.
     uint64_t batch_synced;    // Highest number known durable.
     bool needs_mark;          // The last batch holds records and no later one vouches for it.
     bool has_failed;

@@ -17,6 +17,7 @@
 //
 // Deliberately not here: threads, retries, and any knowledge of what a record means.
 #include "consensus/wal/internal.h"
+#include "consensus/wal/quiet.h"
 #include "node/base/limits.h"
 #include "node/base/log.h"
 #include "node/base/map.h"
@@ -100,6 +101,16 @@ void wal_submit(struct wal *w, struct wal_submission *s)
 void wal_hurry(struct wal *w)
 {
     w->hurried = w->submitted;
+}
+
+void wal_set_quiet_at(struct wal *w, uint64_t now_ns)
+{
+    atomic_store_explicit(&w->shared_quiet_at, now_ns, memory_order_relaxed);
+}
+
+uint64_t wal_quiet_at(const struct wal *w)
+{
+    return atomic_load_explicit(&w->shared_quiet_at, memory_order_relaxed);
 }
 
 bool wal_is_due(const struct wal *w)

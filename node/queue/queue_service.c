@@ -317,12 +317,23 @@ static void turn_replicas(struct queue_service *q, uint64_t now)
     }
 }
 
+// Of the sessions that wait for room, those that have just had some go last.
 static void turn_sessions(struct queue_service *q)
 {
+    struct list served;
+    list_init(&served);
     struct list *batch = batch_of(&q->overdue_sessions, &q->dirty_sessions);
     for (int i = 0; i < QUEUE_TURN_BATCH && !list_is_empty(batch); i++) {
-        queue_session_turn(list_entry(list_pop(batch), struct queue_session, dirty));
+        struct list *item = list_pop(batch);
+        struct queue_session *s = list_entry(item, struct queue_session, dirty);
+        const uint64_t sent = s->sent[QUEUE_STREAM_PUBLISH];
+        queue_session_turn(s);  // It may free the session, which is then on no list.
+        if (q->dirty_sessions.prev == item && s->sent[QUEUE_STREAM_PUBLISH] != sent) {
+            list_remove(item);
+            list_add_tail(&served, item);
+        }
     }
+    list_splice(&q->dirty_sessions, &served);
 }
 
 static void check_clocks(struct queue_service *q, uint64_t now)
@@ -374,7 +385,8 @@ uint64_t queue_service_turn(struct queue_service *q)
     queue_spares_turn(q, now);
     timer_heap_fire(&q->timers, now, on_leader_timer);
     timer_heap_fire(&q->retries, now, queue_link_due);
-    q->is_held_first = !q->is_held_first;
+    // Strict alternation would always favour one side, because room appears at every second call.
+    q->is_held_first = hash_u64(proposed) % 2 == 0;
     q->needs_host_turn = false;
     for (int i = 0; i < TURN_ROUNDS; i++) {
         q->wants_turn = false;

@@ -33,6 +33,7 @@ struct sim_faults {
     uint64_t lane_reset_one_in;                // One frame in so many breaks its lane; 0 never.
     uint64_t disk_delay_min, disk_delay_spread;
     uint64_t disk_slow_one_in;                 // One sync in so many takes up to 300 ms more; 0 never.
+    uint64_t wal_ns_per_byte;                  // What a batch takes on top of the delay.
     bool syncs_overlap;                        // The WAL starts batches while earlier ones are being synced.
     uint64_t cold_delay_min, cold_delay_spread;
     uint64_t crash_every, partition_every;     // Mean times between; 0 never.

@@ -171,10 +171,11 @@ static void wal_pump(struct sim_node *n)
     struct sim *s = n->sim;
     if (!n->is_wal_busy && wal_compose(store_wal(n->store))) {
         n->is_wal_busy = true;
+        const uint64_t transfer = store_wal(n->store)->batch.padded_bytes * s->faults.wal_ns_per_byte;
         if (s->faults.syncs_overlap && wal_can_start(store_wal(n->store))) {
-            sim_node_at(n, disk_delay(s) / 6, wal_started, n, 0, NULL);
+            sim_node_at(n, transfer + disk_delay(s) / 6, wal_started, n, 0, NULL);
         } else {
-            sim_node_at(n, disk_delay(s), wal_written, n, 0, NULL);
+            sim_node_at(n, transfer + disk_delay(s), wal_written, n, 0, NULL);
         }
     }
 }

@@ -4,6 +4,7 @@
 // Once ready, a leader sees to it that nothing stands still in its queue: newer settings are put into the log, nodes that
 // are gone are declared down (decision 8), a checkout that stopped at its bound goes on, publishes that were held go in
 // when there is room. Each of these is proposed once and looked at again when that index is applied.
+#include "consensus/host/host_share.h"
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/slab.h"
@@ -199,13 +200,13 @@ static void go_on(struct queue_replica *r)
     }
 }
 
-static void propose_held(struct queue_replica *r)
+void queue_lead_propose_held(struct queue_replica *r)
 {
     struct queue_serving *l = r->leading->serving;
     if (!l) {
         return;
     }
-    while (l->held.count > 0 && !group_is_full(r->handle)) {
+    while (l->held.count > 0 && !group_is_full(r->handle) && !group_has_used_share(r->handle)) {
         const struct queue_pending_item *item = queue_pending_at(&l->held, l->held.first);
         uint64_t index;
         if (queue_replica_propose(r, span_of(item->ptr, item->len), false, &index) != RC_OK) {
@@ -389,7 +390,7 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
     }
     configure(r);
     look_at_nodes(r, now);
-    propose_held(r);
+    queue_lead_propose_held(r);
     go_on(r);
     queue_replica_flush(r);
     give_back_serving(r);

@@ -42,6 +42,7 @@ struct queue_duties *queue_lead_duties(struct queue_replica *r);
 // Proposes a command that has no session. On failure the replica gets another turn.
 MUST_USE enum rc queue_lead_propose(struct queue_replica *r, enum queue_command_kind kind, struct span body,
                                     uint64_t *index);
+void queue_lead_propose_held(struct queue_replica *r);  // As many of the held publishes as there is room for.
 // A backup no longer keeps the messages that have left the queue. The log frees them only after it has
 // applied another entry, so the leader proposes one.
 void queue_lead_unpinned(struct queue_replica *r);

@@ -8,6 +8,7 @@
 // Order: a command is proposed only if it is the next of its sequence. Publishes that find the group full wait in one list
 // for all sessions of other nodes, up to a bound; control commands use the reserve and wait for nobody (decision 10).
 // A session on this worker keeps its own commands, so nothing of it is held here.
+#include "consensus/host/host_share.h"
 #include "node/base/feature.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
@@ -359,11 +360,17 @@ void queue_server_detach_local(struct queue_server *v)
 
 // ---- commands ------------------------------------------------------------------------------------------------------
 
+static bool can_hold(const struct queue_replica *r, size_t bytes)
+{
+    return r->leading->serving->held.bytes + bytes <= QUEUE_HELD_BYTES &&
+           bytes <= budget_left(r->service->config.budget, BUDGET_LEADER_WAITS);
+}
+
 static enum rc hold(struct queue_server *v, struct span payload)
 {
     struct queue_serving *l = v->replica->leading->serving;
     struct budget *budget = v->replica->service->config.budget;
-    if (v->local || l->held.bytes + payload.len > QUEUE_HELD_BYTES || payload.len > budget_left(budget, BUDGET_LEADER_WAITS)) {
+    if (v->local || !can_hold(v->replica, payload.len)) {
         return RC_FULL;
     }
     memcpy(queue_pending_push(&l->held, (uint32_t)payload.len, QUEUE_COMMAND_ENQUEUE, 0), payload.ptr, payload.len);
@@ -377,8 +384,13 @@ static enum rc hold(struct queue_server *v, struct span payload)
 static enum rc offer_publish(struct queue_server *v, struct span payload, uint64_t *index)
 {
     struct queue_replica *r = v->replica;
+    if (!v->local && !can_hold(r, payload.len)) {
+        // Dropping it and having it sent again would cost the other queues more than it saves them.
+        group_lift_share(r->handle);
+        queue_lead_propose_held(r);
+    }
     bool must_wait = r->leading->serving->held.count > 0 && (!v->local || r->service->is_held_first);
-    if (must_wait || group_is_full(r->handle)) {
+    if (must_wait || group_is_full(r->handle) || group_has_used_share(r->handle)) {
         return hold(v, payload);
     }
     enum rc rc = queue_replica_propose(r, payload, false, index);

@@ -591,7 +591,7 @@ struct queue_service {
     uint64_t added_log_at;     // or annotations that it has dropped before this.
     bool wants_turn;         // Something came up since the last turn.
     bool needs_host_turn;    // This turn has started a read barrier.
-    bool is_held_first;      // Fairness between local sessions and held publishes of others, turn about.
+    bool is_held_first;      // Fairness between local sessions and held publishes of others, at random.
     bool is_stopping;
     struct queue_metrics metrics;
     struct queue_hooks hooks;

@@ -167,7 +167,7 @@ static struct consensus_status status(uint32_t node, uint32_t slot)
 static uint32_t leader(uint32_t slot)
 {
     for (uint32_t i = 1; i <= 3; i++) {
-        if (s->nodes[i - 1].is_up && status(i, slot).role == ROLE_LEADER) {
+        if (s->nodes[i - 1].is_up && s->nodes[i - 1].groups[slot] && status(i, slot).role == ROLE_LEADER) {
             return i;
         }
     }

@@ -5,6 +5,7 @@
 // It defines the functions of host.h that node/queue calls, so tests link node/queue without consensus. Nodes 1..3 are
 // members, node 4 only has clients. Everything is driven by world_round and is the same for the same seed.
 #pragma once
+#include "consensus/host/host_share.h"
 #include "node/queue/wire/queue_parts.h"
 #include "proto/record.h"
 #include "wire.h"
@@ -77,6 +78,7 @@ struct world {
     uint64_t unreadable;       // Index of an entry that no replica can read any more.
     uint32_t cold_percent;     // Share of group_entry calls answered RC_COLD.
     uint32_t full_rounds, lane_full_rounds;
+    uint32_t share_entries;    // So many may be uncommitted before the group has used its share. 0: any number.
     // Faults.
     uint64_t events, fault_at;
     enum fault fault;
@@ -190,6 +192,14 @@ uint64_t group_grant_lease(struct group *g, uint32_t node_id)
     (void)g;
     (void)node_id;
     return 0;
+}
+bool group_has_used_share(const struct group *g)
+{
+    return g->w->share_entries > 0 && g->w->last - g->w->commit >= g->w->share_entries;
+}
+void group_lift_share(struct group *g)
+{
+    g->w->share_entries = 0;
 }
 bool group_is_full(const struct group *g)
 {
