@@ -59,8 +59,12 @@ struct catch_up group_catch_up(const struct group *g, uint32_t position)
     struct catch_up c = {.bytes_left =
                              glog_bytes_between(g->log, max_u64(stored, st.snapshot) + 1, st.commit)};
     if (stored >= st.snapshot) {
-        c.bytes_per_s = meter_rate(&host_peer(h, member->node_id)->catch_up, host_now(h));
-        return c.bytes_left > LIMIT_PEER_IN_FLIGHT_BYTES ? c : (struct catch_up){0};
+        // Groups take turns at entries from disk, so one that lacks little may still wait for gigabytes.
+        const struct peer *p = host_peer(h, member->node_id);
+        struct entry next;
+        const bool is_on_disk = c.bytes_left > 0 && glog_get(g->log, stored + 1, &next) == RC_COLD;
+        c.bytes_per_s = meter_rate(&p->catch_up, host_now(h)) / max_u32(1, p->blocked_count + p->feeds);
+        return is_on_disk || c.bytes_left > LIMIT_PEER_IN_FLIGHT_BYTES ? c : (struct catch_up){0};
     }
     const struct snap_send *s = transfer_find(g, member->replica_id);
     if (s == NULL || s->wanted == SNAPSHOT_POSITION_OFFER) {

@@ -8,10 +8,10 @@ struct catch_up {
     uint64_t bytes_per_s;  // 0 until something has arrived.
 };
 
-// A member is catching up if its node is alive, and it needs a snapshot or lacks more of the committed log
-// than may be in flight. `position` is its place in the configuration. Only a leader knows of any.
+// A member is catching up if its node is alive, and it needs a snapshot, entries from disk, or more of the
+// committed log than may be in flight. `position` is its place in the configuration. Only a leader knows.
 struct catch_up group_catch_up(const struct group *g, uint32_t position);
-// The bytes that this worker has lately sent each second from its disk, to all nodes.
+// The bytes that this worker has lately sent each second to members that are behind.
 uint64_t host_catch_up_rate(const struct host *h);
 
 static inline uint64_t catch_up_seconds(struct catch_up c)

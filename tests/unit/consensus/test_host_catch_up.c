@@ -508,6 +508,36 @@ START_TEST(groups_take_turns_at_entries_from_disk_and_a_quiet_one_goes_first)
 }
 END_TEST
 
+START_TEST(many_groups_that_each_lack_little_of_the_log_are_catching_up_and_share_the_rate)
+{
+    enum { GROUPS = 12, EACH = 500 };
+    queue_fsm.snapshot_begin = NULL;
+    lead_all_from_node_1(GROUPS);
+    start();
+    crash(3);
+    for (uint32_t i = 0; i < GROUPS * EACH; i++) {
+        ck_assert_int_eq(propose(1, i % GROUPS, BODY), RC_OK);
+        run_ms(i % GROUPS == 0 ? 3 : 0);
+    }
+    run_ms(15000);
+    s->faults.disk_delay_min = 20 * SIM_MS;
+    restart(3);
+    while (status(3, 0).durable < EACH / 3) {
+        run_ms(1);
+    }
+    const struct catch_up c = group_catch_up(s->nodes[0].groups[0], 2);
+    ck_assert_uint_gt(c.bytes_left, EACH / 2 * RECORD);
+    const uint64_t then = s->now;
+    while (status(3, 0).durable < status(1, 0).last) {
+        run_ms(1);
+    }
+    const double took = (double)(s->now - then) / 1e9;
+    ck_assert_double_eq_tol((double)c.bytes_left / (double)c.bytes_per_s, took, took / 2);
+    run_ms(5000);
+    ck_assert_uint_eq(group_catch_up(s->nodes[0].groups[0], 2).bytes_left, 0);
+}
+END_TEST
+
 START_TEST(an_offer_that_is_cut_short_or_has_a_wrong_bit_names_nothing_beyond_its_snapshot)
 {
     depth = 20;
@@ -556,6 +586,7 @@ int main(void)
     tcase_add_loop_test(t, many_groups_have_each_file_read_once, 0, 2);
     tcase_add_test(t, entries_from_disk_leave_most_of_the_window_to_other_groups);
     tcase_add_test(t, groups_take_turns_at_entries_from_disk_and_a_quiet_one_goes_first);
+    tcase_add_test(t, many_groups_that_each_lack_little_of_the_log_are_catching_up_and_share_the_rate);
     tcase_add_test(t, an_offer_that_is_cut_short_or_has_a_wrong_bit_names_nothing_beyond_its_snapshot);
     suite_add_tcase(suite, t);
     SRunner *r = srunner_create(suite);
