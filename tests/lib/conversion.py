@@ -140,13 +140,13 @@ def hide_clock(text, began):
 class Amqp09:
     """pika cannot write or show every type of field."""
 
-    def __init__(self, port, vhost):
+    def __init__(self, port, vhost, login=amqp_raw.GUEST):
         self.coder = amqp_raw.Coder("")
         self.socket = socket.create_connection(("127.0.0.1", port), 120)
         self.input = self.socket.makefile("rb")
         self.socket.sendall(amqp_raw.HEADER)
         self.read()
-        self.call(0, "connection.start-ok", mechanism="PLAIN", response=amqp_raw.GUEST, locale="en_US")
+        self.call(0, "connection.start-ok", mechanism="PLAIN", response=login, locale="en_US")
         self.send(0, "connection.tune-ok", channel_max=1, frame_max=131072)
         self.call(0, "connection.open", virtual_host=vhost)
         self.call(1, "channel.open")

@@ -1,7 +1,8 @@
 """A real RabbitMQ of a chosen version, from conda-forge, with the part of Cluster that clients need.
 
 The first use of a version installs it in build/rabbitmq/VERSION, or below WARREN_RABBITMQ_DIR. That needs
-`micromamba` on the PATH. The broker listens only on loopback, on the ports of a sandbox.
+`micromamba` on the PATH. The version DEBIAN comes from Debian instead, which needs root and debootstrap.
+The broker listens only on loopback, on the ports of a sandbox.
 """
 import fcntl
 import os
@@ -11,9 +12,13 @@ import subprocess
 from pathlib import Path
 
 import sandbox
+from commands import debian_mirror, run
+from lone_node import with_mounts
 from waiting import wait_until
 from warren import Cluster
 
+DEBIAN, DEBIAN_SUITE = "4.3", "forky"
+NEUTRAL_HOME = "/var/opt"
 START_LIMIT_S = 600
 ENDS_WITH_THE_TEST = ["setpriv", "--pdeathsig", "TERM"]
 LISTENERS = {
@@ -25,6 +30,12 @@ LISTENERS = {
 }
 
 
+def install_from_debian(root: Path) -> None:
+    run("unshare", "--mount", "--pid", "--fork", "--kill-child", "debootstrap", "--variant=minbase",
+        "--include=rabbitmq-server", DEBIAN_SUITE, root, debian_mirror(), "sid")
+    (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
+
+
 def install(version: str) -> Path:
     """Returns the directory of that version, such as "3.13.7"."""
     parent = Path(os.environ.get("WARREN_RABBITMQ_DIR", Path(sandbox.TOP, "build", "rabbitmq")))
@@ -33,21 +44,28 @@ def install(version: str) -> Path:
     with open(parent / "lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not (prefix / "installed").exists():
-            assert shutil.which("micromamba"), f"installing RabbitMQ {version} needs micromamba on the PATH"
             shutil.rmtree(prefix, ignore_errors=True)
-            subprocess.run(["micromamba", "create", "--yes", "--quiet", "--prefix", prefix,
-                            "--channel", "conda-forge", f"rabbitmq-server={version}"], check=True)
+            if version == DEBIAN:
+                install_from_debian(prefix / "root")
+            else:
+                assert shutil.which("micromamba"), f"installing RabbitMQ {version} needs micromamba"
+                subprocess.run(["micromamba", "create", "--yes", "--quiet", "--prefix", prefix,
+                                "--channel", "conda-forge", f"rabbitmq-server={version}"], check=True)
             (prefix / "installed").touch()
     return prefix
 
 
 class RabbitMQ:
-    """One node with the user guest. A context manager: up on entry, and gone with its data on exit."""
+    """One node with the user guest. A context manager: up on entry, and gone with its data on exit.
+
+    With `hides_paths` it sees its home at NEUTRAL_HOME, so that its files name no path of this machine.
+    """
     nodes = 1
     name = "rabbit@localhost"
 
-    def __init__(self, version: str, conf: str = "", plugins: tuple[str, ...] = ("rabbitmq_management",)):
-        self.version, prefix = version, install(version)
+    def __init__(self, version: str, conf: str = "", plugins: tuple[str, ...] = ("rabbitmq_management",),
+                 hides_paths: bool = False):
+        self.hides_paths = hides_paths or version == DEBIAN
         self.sandbox = sandbox.take()
         self.home = Path(self.sandbox.directory, "rabbitmq")
         self.data, self.output = self.home / "mnesia", self.home / "output.log"
@@ -59,28 +77,41 @@ class RabbitMQ:
         (self.home / "enabled_plugins").write_text(f"[{','.join(plugins)}].\n")
         # Schedulers that spin while they are idle would slow the rest of the test.
         erlang = "-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none"
+        home = Path(NEUTRAL_HOME) if self.hides_paths else self.home
         self.env = {
-            "PATH": f"{prefix}/lib/rabbitmq/sbin:{prefix}/bin:{os.environ['PATH']}",
-            "HOME": str(self.home),
+            "HOME": str(home),
             "LANG": "C.UTF-8",
             "ERL_EPMD_ADDRESS": "127.0.0.1",
             "ERL_EPMD_PORT": str(self.sandbox.spare_port()),
             "RABBITMQ_NODENAME": self.name,
             "RABBITMQ_DIST_PORT": str(self.port("n1", "cluster")),
-            "RABBITMQ_MNESIA_BASE": str(self.data),
-            "RABBITMQ_LOG_BASE": str(self.home / "log"),
-            "RABBITMQ_CONFIG_FILE": str(self.home / "rabbitmq.conf"),
-            "RABBITMQ_ENABLED_PLUGINS_FILE": str(self.home / "enabled_plugins"),
+            "RABBITMQ_MNESIA_BASE": str(home / "mnesia"),
+            "RABBITMQ_LOG_BASE": str(home / "log"),
+            "RABBITMQ_CONFIG_FILE": str(home / "rabbitmq.conf"),
+            "RABBITMQ_ENABLED_PLUGINS_FILE": str(home / "enabled_plugins"),
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": erlang,
             "RABBITMQ_CTL_ERL_ARGS": erlang,
         }
         self.epmd = self.server = None
+        self.use(version)
+
+    def use(self, version: str) -> None:
+        """Chooses the version of the next start."""
+        self.version, prefix = version, install(version)
+        if version == DEBIAN:
+            root = str(prefix / "root")
+            mounts = {self.home: root + NEUTRAL_HOME, "/dev": f"{root}/dev", "/proc": f"{root}/proc"}
+            self.wrap = [*with_mounts(mounts), "chroot", root]
+            self.env["PATH"] = f"/usr/lib/rabbitmq/bin:{os.environ['PATH']}"
+        else:
+            self.wrap = with_mounts({self.home: NEUTRAL_HOME}) if self.hides_paths else []
+            self.env["PATH"] = f"{prefix}/lib/rabbitmq/sbin:{prefix}/bin:{os.environ['PATH']}"
 
     def __enter__(self):
         try:
             # Erlang would otherwise start a port mapper that outlives the test.
-            self.epmd = subprocess.Popen([*ENDS_WITH_THE_TEST, "epmd"], env=self.env)
-            wait_until(lambda: not subprocess.run(["epmd", "-names"], env=self.env,
+            self.epmd = subprocess.Popen([*self.wrap, *ENDS_WITH_THE_TEST, "epmd"], env=self.env)
+            wait_until(lambda: not subprocess.run([*self.wrap, "epmd", "-names"], env=self.env,
                                                   capture_output=True).returncode, "epmd to listen")
             self.start()
         except BaseException:
@@ -102,7 +133,7 @@ class RabbitMQ:
             return "completed with" in self.output.read_text()
 
         with self.output.open("w") as output:
-            self.server = subprocess.Popen([*ENDS_WITH_THE_TEST, "rabbitmq-server"], env=self.env,
+            self.server = subprocess.Popen([*self.wrap, *ENDS_WITH_THE_TEST, "rabbitmq-server"], env=self.env,
                                            cwd=self.home, stdout=output, stderr=output,
                                            stdin=subprocess.DEVNULL, start_new_session=True)
         wait_until(is_up, f"RabbitMQ {self.version} to start", START_LIMIT_S, step_s=0.2)
@@ -116,9 +147,11 @@ class RabbitMQ:
         if self.server and self.server.poll() is None:
             os.killpg(self.server.pid, signal.SIGKILL)
             self.server.wait()
+            wait_until(lambda: sandbox.is_unused(self.port("n1", "cluster")), "Erlang to end")
 
     def rabbitmqctl(self, *words: str) -> str:
-        done = subprocess.run(["rabbitmqctl", *words], env=self.env, capture_output=True, text=True)
+        done = subprocess.run([*self.wrap, "rabbitmqctl", *words], env=self.env, capture_output=True,
+                              text=True)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
