@@ -370,7 +370,7 @@ static void write_founding(struct cluster *n)
         .node_id = n->identity.node_id,
         .replica_id = n->identity.replica_id,
         .raises_level = !level_has_older_peer(n),
-        .has_defaults = !n->config->load_definitions,
+        .has_defaults = !n->config->load_definitions && !n->config->import.source,
         .vhost = n->config->default_vhost,
         .user = n->config->default_user,
         .password = n->config->default_pass,

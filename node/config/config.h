@@ -169,6 +169,13 @@ struct node_config {
     char *default_read;
     char *load_definitions;  // A file or directory; NULL: none.
     bool is_unchanged_definitions_skipped;
+    struct {  // Of RabbitMQ's data directory (rabbitmq_data.h).
+        bool is_on;
+        char *from;  // NULL: the node's volume.
+        struct config_list accepted;
+        const char *source;  // If it is set, this process imports that folder and serves nobody.
+        const char *record;  // What later starts need to see whether RabbitMQ has run again.
+    } import;
 
     struct config_rules rules;
     struct config_shovels shovels;

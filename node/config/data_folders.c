@@ -3,6 +3,7 @@
 #include "consensus/consensus.h"
 #include "consensus/peer/identity.h"
 #include "node/config/loader.h"
+#include "node/config/rabbitmq_data.h"
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -13,6 +14,11 @@
 static const char *path_in(struct node_config *c, const char *folder, const char *name)
 {
     return config_text(c, "%s/%s", folder, name);
+}
+
+const char *data_folder_name(const char *path)
+{
+    return strrchr(path, '/') ? strrchr(path, '/') + 1 : path;
 }
 
 bool data_folder_has(struct node_config *c, const char *folder, const char *name)
@@ -90,22 +96,30 @@ bool data_folder_is_in_use(struct node_config *c, const char *folder)
     return is_locked;
 }
 
-const char *data_folder_of_rabbitmq(struct node_config *c, const char *folder, uint32_t depth)
+bool data_folder_is_of_rabbitmq(struct node_config *c, const char *folder)
 {
     // Every version of RabbitMQ makes one of these at its first start.
     static const char *const marks[] = {"msg_stores", "rabbit_serial", "schema.DAT", "cluster_nodes.config"};
     for (size_t i = 0; i < sizeof(marks) / sizeof(marks[0]); i++) {
         if (data_folder_has(c, folder, marks[i])) {
-            return folder;
+            return true;
         }
     }
+    return false;
+}
+
+void data_folders_of_rabbitmq(struct node_config *c, const char *folder, uint32_t depth,
+                              struct config_list *out)
+{
+    if (data_folder_is_of_rabbitmq(c, folder)) {
+        config_list_add(c, out, config_text(c, "%s", folder));
+        return;
+    }
     struct config_list children = {0};
-    if (depth > 0 && !data_folder_has(c, folder, "identity")) {
+    if (depth > 0 && (!data_folder_has(c, folder, "identity") || data_folder_has(c, folder, IMPORT_FOLDER))) {
         data_folder_children(c, folder, &children);
     }
-    const char *found = NULL;
-    for (uint32_t i = 0; !found && i < children.count; i++) {
-        found = data_folder_of_rabbitmq(c, children.items[i], depth - 1);
+    for (uint32_t i = 0; i < children.count; i++) {
+        data_folders_of_rabbitmq(c, children.items[i], depth - 1, out);
     }
-    return found;
 }

@@ -6,6 +6,7 @@
 // The file in a data directory that names the host on which a node goes on under the name of another host.
 #define DATA_FOLDER_RESUMED_FILE "resumed_on"
 
+const char *data_folder_name(const char *path);  // Its last part.
 bool data_folder_has(struct node_config *c, const char *folder, const char *name);
 // Adds the paths of the folders in `parent`, in lexical order. A parent that cannot be read has none.
 void data_folder_children(struct node_config *c, const char *parent, struct config_list *out);
@@ -18,5 +19,7 @@ bool data_folder_began_alone(struct node_config *c, const char *folder);
 bool data_folder_was_resumed_on(struct node_config *c, const char *folder, const char *host);
 bool data_folder_is_in_use(struct node_config *c, const char *folder);
 
-// The folder itself if it holds RabbitMQ's data, or else such a folder up to `depth` levels below, or NULL.
-const char *data_folder_of_rabbitmq(struct node_config *c, const char *folder, uint32_t depth);
+bool data_folder_is_of_rabbitmq(struct node_config *c, const char *folder);
+// Adds the folder itself if it holds RabbitMQ's data, or else such folders up to `depth` levels below.
+void data_folders_of_rabbitmq(struct node_config *c, const char *folder, uint32_t depth,
+                              struct config_list *out);

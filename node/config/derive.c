@@ -2,6 +2,7 @@
 // Defaults that depend on the host or on other keys, and checks that involve several keys.
 #include "node/base/log.h"
 #include "node/config/loader.h"
+#include "node/config/rabbitmq_data.h"
 
 char *derived(struct node_config *c, const char *key, const char *value)
 {
@@ -169,6 +170,7 @@ enum rc derive_all(struct loader *l)
     }
     derive_log(c);
     TRY(derive_cluster(l));
+    TRY(derive_import(l));
     TRY(derive_access(l));
     TRY(derive_backends(l));
     TRY(l->sources->queue_types ? derive_queue_type(l) : RC_OK);

@@ -105,6 +105,13 @@ const struct config_key config_access_keys[] = {
      "What that user may declare and delete."},
     {"default_permissions.write", KEY_PATTERN(default_write), ".*", "What that user may write to."},
     {"default_permissions.read", KEY_PATTERN(default_read), ".*", "What that user may read from."},
+    {"warren.import_rabbitmq_data", KEY_BOOL(import.is_on), "false",
+     "A single node without data imports that of RabbitMQ, if its volume has some. The drop-in image sets "
+     "it."},
+    {"warren.import_rabbitmq_from", KEY_TEXT(import.from), NULL,
+     "RabbitMQ's volume or its node's folder, if it is elsewhere or the volume has several."},
+    {"warren.import_rabbitmq_accept", KEY_WORDS(import.accepted), NULL,
+     "What the import may go without, as for `warren-import --accept`."},
     {"load_definitions", KEY_FILE(load_definitions), NULL,
      "A definitions file, or a directory of them, to import at start-up. Also named `definitions.local.path` "
      "and `management.load_definitions`."},

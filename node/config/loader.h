@@ -34,6 +34,7 @@ struct loader {
     struct buf *error;
     uint32_t include_depth;
     const char *directory;  // Of the main file, from files_locate on.
+    const char *volume;     // The data directory, or its parent if it is named after the node.
     // Where RabbitMQ's files may be, in rising precedence. The last is `directory`.
     struct config_list directories;
     struct config_sections sections;

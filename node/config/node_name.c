@@ -9,6 +9,7 @@
 #include "node/config/node_name.h"
 #include "node/config/data_folders.h"
 #include "node/config/loader.h"
+#include "node/config/rabbitmq_data.h"
 #include <arpa/inet.h>
 #include <ifaddrs.h>
 #include <libgen.h>
@@ -115,6 +116,15 @@ struct data_place {
     const char *parent;  // Set if it depends on the name.
 };
 
+// If RabbitMQ has the folder of that name, the node takes one beside it, and keeps that from then on.
+static const char *folder_in(struct node_config *c, const char *parent, const char *name)
+{
+    const char *usual = config_text(c, "%s/%s", parent, name);
+    const char *beside = config_text(c, "%s/warren.%s", parent, name);
+    const bool is_taken = data_folder_is_of_rabbitmq(c, usual) && !data_folder_owner(c, usual, "");
+    return is_taken || data_folder_has(c, beside, IMPORT_FOLDER) ? beside : usual;
+}
+
 // RabbitMQ's variables only replace the default, and never hide data that is already there.
 static struct data_place place_of(struct loader *l, const char *name)
 {
@@ -130,10 +140,10 @@ static struct data_place place_of(struct loader *l, const char *name)
         origin = "environment variable WARREN_OPTIONAL_VOLUME";
     }
     if ((!dir && !base) || data_folder_has(c, data_root, name)) {
-        return (struct data_place){config_text(c, "%s/%s", data_root, name), "default",
-                                   dir || base ? origin : NULL, true, data_root};
+        return (struct data_place){folder_in(c, data_root, name), "default", dir || base ? origin : NULL,
+                                   true, data_root};
     }
-    return (struct data_place){dir ? dir : config_text(c, "%s/%s", base, name), origin, NULL, !dir, base};
+    return (struct data_place){dir ? dir : folder_in(c, base, name), origin, NULL, !dir, base};
 }
 
 // The name of the node whose data is where a node called `name` would keep it, or NULL. A damaged directory
@@ -159,11 +169,6 @@ static struct config_list possible_folders(struct loader *l, const char *name)
     return folders;
 }
 
-static const char *last_part(const char *path)
-{
-    return strrchr(path, '/') ? strrchr(path, '/') + 1 : path;
-}
-
 // The only node on the volume, if it is from a host of another name and was alone there. Otherwise NULL.
 static const char *name_to_resume(struct loader *l, const char *usual, const char *prefix)
 {
@@ -175,8 +180,8 @@ static const char *name_to_resume(struct loader *l, const char *usual, const cha
         const char *folder = folders.items[i], *owner = data_folder_owner(c, folder, "");
         const bool is_resumed = data_folder_was_resumed_on(c, folder, strchr(usual, '@') + 1);
         if (is_resumed && !owner && l->sources->is_lenient && data_folder_has(c, folder, "control.sock") &&
-            strchr(last_part(folder), '@')) {
-            return last_part(folder);  // It has just been reset, and still runs under its old name.
+            strchr(data_folder_name(folder), '@')) {
+            return data_folder_name(folder);  // It has just been reset, and still runs under its old name.
         }
         count += owner != NULL;
         if (!owner || !strchr(owner, '@') || !span_starts_with(span_str(owner), prefix) ||
@@ -384,29 +389,6 @@ enum rc derive_name(struct loader *l)
     return RC_OK;
 }
 
-// A node that started empty on RabbitMQ's volume would look as if everything had been lost.
-static enum rc check_for_rabbitmq(struct loader *l, const struct data_place *place)
-{
-    struct node_config *c = l->config;
-    const char *theirs = place->depends_on_name ? data_folder_of_rabbitmq(c, place->parent, 2)
-                                                : data_folder_of_rabbitmq(c, place->path, 2);
-    if (!theirs) {
-        return RC_OK;
-    }
-    const char *origin = place->origin ? place->origin : node_config_origin(c, "warren.data_dir");
-    if (data_folder_owner(c, place->path, NULL)) {
-        loader_warn(l, origin,
-                    "%s holds data of RabbitMQ, which Warren does not read; see `warrenctl migrate`", theirs);
-        return RC_OK;
-    }
-    return loader_fail(
-        l, NULL,
-        "%s holds data of RabbitMQ, which Warren cannot read. Nothing was changed. Start RabbitMQ on "
-        "it again, give Warren an empty volume or another warren.data_dir, and copy the "
-        "definitions and messages with `warrenctl migrate`",
-        theirs);
-}
-
 static void find_unused_data(struct loader *l, const struct data_place *place)
 {
     struct node_config *c = l->config;
@@ -420,7 +402,7 @@ static void find_unused_data(struct loader *l, const struct data_place *place)
             loader_warn(
                 l, folder,
                 "this node, %s, does not use the data in this folder; to go on with it, set nodename to %s",
-                c->node_name, data_folder_owner(c, folder, last_part(folder)));
+                c->node_name, data_folder_owner(c, folder, data_folder_name(folder)));
         }
     }
 }
@@ -429,8 +411,8 @@ enum rc derive_paths(struct loader *l)
 {
     struct node_config *c = l->config;
     const struct data_place place = place_of(l, c->node_name);
+    l->volume = place.depends_on_name ? place.parent : place.path;
     if (!l->sources->is_lenient) {
-        TRY(check_for_rabbitmq(l, &place));
         find_unused_data(l, &place);
     }
     l->hides_variables = false;

@@ -79,6 +79,9 @@ static void open_metadata(void *ctx)
 
 static void on_waiting(void *ctx, const char *text)
 {
+    if (((struct node *)ctx)->config.import.source) {
+        return;
+    }
     supervisor_notify(*text ? "" : "READY=1", *text ? text : "running");
     if (*text == '\0') {
         listeners_note_start(ctx, START_NODE_IS_UP);

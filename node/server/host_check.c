@@ -225,6 +225,35 @@ static void add_data_dir(struct report *r, const struct node_config *c, uint64_t
     buf_deinit(&obstacle);
 }
 
+bool host_check_has_space(const struct node *n, uint64_t top_bytes, uint64_t stored_bytes, struct buf *error)
+{
+    const struct node_config *c = &n->config;
+    struct measured_total memory;
+    measure_memory_total(c->total_memory, &memory);
+    struct volumes volumes;
+    find_volumes(c->data_dir, &volumes);
+    const char *root = volumes.items[0].path;
+    // Other volumes below a parent of the data directory are not the node's.
+    const uint32_t count = strcmp(root, c->data_dir) == 0 ? volumes.count : 1;
+    bool has_space = true;
+    for (uint32_t i = 0; i < count && has_space; i++) {
+        const struct volume *v = &volumes.items[i];
+        uint64_t needed = alarm_limit_bytes(&c->alarm_limits.disk_free, memory.bytes), free_bytes;
+        needed += first_start_bytes(c, &volumes, i) + (i == 0 ? top_bytes : 0);
+        if (v->device == volumes_device_of(root, "seg") || v->device == volumes_device_of(root, "streams")) {
+            needed += stored_bytes;
+        }
+        if (measure_disk_free(v->path, &free_bytes) == RC_OK && free_bytes < needed) {
+            buf_printf(error,
+                       "%s needs %" PRIu64 " MB of free space, disk_free_limit included, and has %" PRIu64,
+                       v->path, needed / 1000000 + 1, free_bytes / 1000000);
+            has_space = false;
+        }
+    }
+    volumes_deinit(&volumes);
+    return has_space;
+}
+
 int host_check_print(const struct node *n)
 {
     const struct node_config *c = &n->config;

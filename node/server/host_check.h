@@ -16,3 +16,6 @@ MUST_USE enum rc host_check_start(const struct node *n);
 void host_check_explain_no_space(const struct node *n, struct buf *error);
 // Worker 0, for doctor, after a probe was begun (node/alarm/host_probe.h).
 void host_check_running(void *node, const struct host_judge *judge);
+// Whether a new node can keep a file of `top_bytes` and store messages of `stored_bytes` without a disk
+// alarm. If not, `error` says what is missing.
+bool host_check_has_space(const struct node *n, uint64_t top_bytes, uint64_t stored_bytes, struct buf *error);

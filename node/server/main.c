@@ -3,6 +3,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/steps.h"
+#include "node/server/boot_import.h"
 #include "node/server/daemon.h"
 #include "node/server/discovery.h"
 #include "node/server/host_check.h"
@@ -172,6 +173,33 @@ static void *allocate_for_json(size_t bytes)
     return malloc(bytes);
 }
 
+// Returns only if that fails, with the exit code.
+static int start_again(struct node *n)
+{
+    log_notice("starting again");
+    log_flush();
+    app_hand_on(&n->app);
+    execv("/proc/self/exe", n->argv);
+    log_critical("cannot start again; start the node by hand");
+    return 71;
+}
+
+static bool is_import_to_end(void)
+{
+    return is_told_to_end || is_hurried();
+}
+
+_Noreturn static void import_and_start_again(struct node *n)
+{
+    const enum rc rc = boot_import_run(n, is_import_to_end);
+    int code = rc == RC_INVALID ? 78 : 69;
+    if (rc == RC_OK) {
+        code = start_again(n);
+    }
+    log_flush();
+    _exit(rc == RC_SHUTDOWN ? 0 : code);  // The node's threads may still run. Their data will be deleted.
+}
+
 int main(int argc, char **argv)
 {
     block_hangups();
@@ -206,12 +234,15 @@ int main(int argc, char **argv)
         pthread_sigmask(SIG_UNBLOCK, &signals, NULL);
         exit(host_check_print(n));
     }
-    if (boot_definitions_read(n) != RC_OK) {
+    if (!n->config.import.source && boot_definitions_read(n) != RC_OK) {
         return 78;  // EX_CONFIG
     }
     log_notice("starting node %s on %s", n->config.node_name, n->config.data_dir);
     if (host_check_start(n) != RC_OK) {
         exit(69);
+    }
+    if (n->config.import.source) {
+        import_and_start_again(n);
     }
     struct buf error = {0};
     enum rc rc = node_create(n, &error);
@@ -240,12 +271,7 @@ int main(int argc, char **argv)
     node_stop(n);
     pthread_sigmask(SIG_BLOCK, &signals, NULL);  // The next process looks at what comes now.
     if (atomic_load_explicit(&n->cluster.shared_restart, memory_order_acquire) && !is_told_to_end) {
-        log_notice("starting again");
-        log_flush();
-        app_hand_on(&n->app);
-        execv("/proc/self/exe", argv);
-        log_critical("cannot start again; start the node by hand");
-        return 71;
+        return start_again(n);
     }
     daemon_remove_pid_file(&n->config);
     return atomic_load_explicit(&n->shared_has_failed, memory_order_acquire) && !is_told_to_end ? 69 : 0;

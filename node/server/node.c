@@ -702,7 +702,7 @@ enum rc node_start(struct node *n, struct buf *error)
     for (uint32_t i = 0; rc == RC_OK && i < n->workers_count; i++) {
         rc = worker_start(n->workers[i].worker);
     }
-    if (rc == RC_OK) {
+    if (rc == RC_OK && !n->config.import.source) {
         rc = http_thread_start(n, &n->http);
     }
     if (rc != RC_OK) {
@@ -721,7 +721,9 @@ void node_stop(struct node *n)
     for (uint32_t i = 0; i < n->workers_count; i++) {
         worker_join(n->workers[i].worker);
     }
-    http_thread_stop(n->http);
+    if (n->http) {
+        http_thread_stop(n->http);
+    }
     ctl_socket_stop(n->ctl);
     executor_stop(n->mgmt_thread);
     mgmt_destroy(n->mgmt);

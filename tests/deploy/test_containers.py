@@ -17,6 +17,7 @@ from certificates import Identity
 from commands import run
 from containers import STARTED, Container, Image, Mount
 from lone_node import round_trip
+from rabbitmq_volume import files_of_rabbitmq, unpack
 from warren import CONNECTION_LIMITS, build, top
 
 WARREN = os.path.join(build, "warren")
@@ -161,6 +162,19 @@ def test_the_target_drop_in_takes_over_a_folder_of_root_and_leaves_root_for_good
         assert container.stop() == 0
     assert (volume / "mnesia/warren@mq/wal").is_dir()
     assert owners(volume) == {999} and owners(other) == {0}
+
+
+def test_only_the_target_drop_in_imports_the_volume_of_rabbitmq_unasked(image, tmp_path):
+    volume = unpack("3.10.8", tmp_path / "volume")
+    run("chown", "-R", "999:999", volume)
+    before, mounts = files_of_rabbitmq(volume), [Mount(volume, "/var/lib/rabbitmq")]
+    with Container(image, tmp_path, mounts=mounts) as container:
+        assert container.wait() == 78 and "warren.import_rabbitmq_data" in container.output("stderr")
+    with Container(image, tmp_path, target="drop-in", mounts=mounts) as container:
+        container.await_line()
+        assert "from-mqtt\t4\n" in container.execute("rabbitmqctl", "list_queues").stdout
+        assert container.stop() == 0
+    assert files_of_rabbitmq(volume) == before
 
 
 def test_the_target_drop_in_does_not_run_a_node_as_root_if_it_cannot_change_the_user(image, tmp_path):

@@ -25,6 +25,7 @@ def test_the_installed_programs_print_the_version(prefix):
     version = re.match(r"warren (\d+\.\d+\.\d+) ", run(prefix / "bin/warren", "--version"))[1]
     assert version in run(prefix / "bin/warrenctl", "--version")
     assert version in run(prefix / "bin/warren-perf", "--version")
+    assert version in run(prefix / "bin/warren-import", "--version")
     assert "list_queues" in run(prefix / "lib/warren/bin/rabbitmqctl", "help")
     assert version in run(prefix / "lib/warren/bin/rabbitmq-server", "--version")
     assert "--offline" in run(prefix / "lib/warren/bin/rabbitmq-plugins", "help", "enable")

@@ -1,0 +1,21 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A node serves what RabbitMQ served from each of the directories that test_real_rabbitmq.py has made."""
+import json
+from pathlib import Path
+
+import pytest
+
+from rabbitmq_served import differences
+from rabbitmq_volume import SAMPLES, NodeOnVolume, files_of_rabbitmq, unpack
+
+
+@pytest.mark.parametrize("name", sorted(path.name.removesuffix(".tar.xz") for path in SAMPLES.iterdir()))
+def test_a_node_serves_what_rabbitmq_served(box, tmp_path, name):
+    before = files_of_rabbitmq(unpack(name, tmp_path))
+    with NodeOnVolume(box, tmp_path) as node:
+        node.start()
+        assert differences(box, tmp_path) == []
+        report = json.loads(Path(node.data, "rabbitmq-import/report.json").read_text())
+        assert report["result"] == "ok" and report["left"] == []
+        assert {row["compatibility"] for row in node.json("list_vhosts", "compatibility")} == {int(name[0])}
+    assert files_of_rabbitmq(tmp_path) == before
