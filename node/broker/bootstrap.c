@@ -16,7 +16,9 @@ static void put_defaults(struct broker *b, const struct broker_founding *f, stru
     permission_record_put(c, &(struct broker_permission){.user = f->user,
                                                          .vhost = f->vhost,
                                                          .patterns = {f->configure, f->write, f->read}});
-    if (!f->raises_level && defaults_find_quota(b, span_str(f->vhost))) {
+    if (!f->raises_level && defaults_have_mirroring(b, span_str(f->vhost))) {
+        meta_raise_level(c, feature_level(FEATURE_MIRRORING_POLICIES));
+    } else if (!f->raises_level && defaults_find_quota(b, span_str(f->vhost))) {
         meta_raise_level(c, feature_level(FEATURE_QUOTAS));
     }
     defaults_put(b, c, f->vhost, f->user);

@@ -6,6 +6,7 @@
 // operation starts again with a projection that has caught up.
 #include "node/base/feature.h"
 #include "node/base/reply_code.h"
+#include "node/broker/level_hold.h"
 #include "node/broker/rules_internal.h"
 
 static uint32_t limit_of(const struct broker *b, enum broker_counted kind)
@@ -144,8 +145,15 @@ void op_require_exchange_fits(struct op *op, struct meta_command *c)
 
 // ---- vhosts ----
 
-bool broker_default_quota_is_possible(struct broker *b, struct span vhost, struct buf *why)
+bool broker_vhost_defaults_are_possible(struct broker *b, struct span vhost, struct buf *why)
 {
+    if (defaults_have_mirroring(b, vhost) &&
+        !feature_is_enabled(FEATURE_MIRRORING_POLICIES, broker_level(b))) {
+        buf_printf(why,
+                   "cannot create vhost '%.*s' with its policy from default_policies: ", SPAN_ARGS(vhost));
+        broker_feature_explain(b, FEATURE_MIRRORING_POLICIES, why);
+        return false;
+    }
     struct buf reason = {0};
     const bool is_possible = !defaults_find_quota(b, vhost) || broker_quotas_are_available(b, &reason);
     if (!is_possible) {
@@ -158,7 +166,7 @@ bool broker_default_quota_is_possible(struct broker *b, struct span vhost, struc
 
 bool vhost_fits(struct broker *b, const struct meta_path *vhost, struct buf *why)
 {
-    if (!broker_default_quota_is_possible(b, vhost->names[1], why)) {
+    if (!broker_vhost_defaults_are_possible(b, vhost->names[1], why)) {
         return false;
     }
     const bool has_room = broker_room(b, COUNTED_VHOSTS) > 0;

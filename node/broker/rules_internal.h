@@ -22,6 +22,7 @@ void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, c
 struct broker_policy defaults_policy(const struct config_default_policy *d, struct buf *definition);
 // Tells of each operator policy with which a new vhost starts.
 void defaults_policy_each(struct broker *b, struct span vhost, broker_policy_fn *each, void *ctx);
+bool defaults_have_mirroring(struct broker *b, struct span vhost);  // Whether one of those has ha-mode.
 // The result points to `vhost`.
 struct broker_quota defaults_quota(const struct config_default_quota *d, const char *vhost);
 // The quota with which a new vhost starts, or NULL.

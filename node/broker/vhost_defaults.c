@@ -3,6 +3,7 @@
 //
 // They are written by the command that creates the vhost, so no client ever finds it without them. Afterwards
 // they are ordinary objects, which operators may change or delete.
+#include "node/base/decimal.h"
 #include "node/broker/rules_internal.h"
 
 static const char *or_all(const char *pattern)
@@ -85,6 +86,38 @@ struct broker_quota defaults_quota(const struct config_default_quota *d, const c
 
 // ---- policies ----
 
+static void put_mirroring(struct buf *definition, const struct config_default_policy *d)
+{
+    uint64_t count;
+    if (d->ha_mode) {
+        table_put_text(definition, "ha-mode", d->ha_mode);
+    }
+    if (d->ha_params.count == 1 && decimal_parse_capped(span_str(d->ha_params.items[0]), INT32_MAX, &count)) {
+        table_put_i64(definition, "ha-params", (int64_t)count);
+    } else if (d->ha_params.count > 0) {
+        const size_t at = table_begin_array(definition, "ha-params");
+        for (uint32_t i = 0; i < d->ha_params.count; i++) {
+            buf_u8(definition, TABLE_STRING);
+            buf_str32be(definition, span_str(d->ha_params.items[i]));
+        }
+        table_end(definition, at);
+    }
+    if (d->ha_sync_mode) {
+        table_put_text(definition, "ha-sync-mode", d->ha_sync_mode);
+    }
+}
+
+bool defaults_have_mirroring(struct broker *b, struct span vhost)
+{
+    for (uint32_t i = 0; b->config.rules && i < b->config.rules->policies.count; i++) {
+        const struct config_default_policy *d = b->config.rules->policies.items[i];
+        if (d->ha_mode && matches(b, d->vhost_pattern, vhost)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 struct broker_policy defaults_policy(const struct config_default_policy *d, struct buf *definition)
 {
     const struct {
@@ -105,6 +138,7 @@ struct broker_policy defaults_policy(const struct config_default_policy *d, stru
             table_put_i64(definition, keys[i].key, keys[i].setting.value);
         }
     }
+    put_mirroring(definition, d);
     return (struct broker_policy){.name = d->name,
                                   .pattern = or_all(d->queue_pattern),
                                   .apply_to = d->apply_to ? d->apply_to : "all",

@@ -60,6 +60,8 @@ static const struct erlang_rule rules[] = {
     SHAPED("rabbit.default_permissions", NULL, FORM_PERMISSIONS),
     SHAPED("rabbit.default_users.*.tags", NULL, FORM_WORDS),
     RENAMED("rabbit.default_policies.operator.*.ha_mode", "classic_queues.ha_mode"),
+    SHAPED("rabbit.default_policies.operator.*.ha_params", "classic_queues.ha_params", FORM_WORDS),
+    RENAMED("rabbit.default_policies.operator.*.ha_sync_mode", "classic_queues.ha_sync_mode"),
     RENAMED("rabbit.default_policies.operator.*.queue_version", "classic_queues.queue_version"),
     SHAPED("rabbit|rabbitmq_web_dispatch.auth_backends", NULL, FORM_CHAIN),
     SHAPED("rabbitmq_auth_backend_cache.cached_backend", NULL, FORM_STEP),

@@ -53,8 +53,6 @@ const struct foreign_key foreign_keys[] = {
                    "rabbit_auth_cache_ets|rabbit_auth_cache_dict|rabbit_auth_cache_ets_segmented|"
                    "rabbit_auth_cache_ets_segmented_stateless",
                    "Warren's cache replaces RabbitMQ's own modules, and no other can be loaded"),
-    REFUSED("default_policies.operator.*.classic_queues.ha_mode|ha_params|ha_sync_mode",
-            "a default policy cannot mirror queues; give ha-mode to set_operator_policy"),
     REFUSED_UNLESS("definitions.import_backend",
                    "local_filesystem|local|rabbit_definitions_import_local_filesystem|"
                    "rabbitmq_definitions_import_local_filesystem",

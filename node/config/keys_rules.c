@@ -54,6 +54,12 @@ const struct config_key config_default_policy_keys[] = {
     {"*.max_in_memory_bytes", KEY_BYTES(max_in_memory_bytes), NULL, "Its `max-in-memory-bytes`."},
     {"*.delivery_limit", KEY_INTEGER(delivery_limit), NULL, "Its `delivery-limit`."},
     {"*.classic_queues.queue_version", KEY_INTEGER(queue_version), NULL, "Its `queue-version`."},
+    {"*.classic_queues.ha_mode", KEY_CHOICE(ha_mode, "all|exactly|nodes"), NULL,
+     "Its [`ha-mode`](mirroring.md)."},
+    {"*.classic_queues.ha_params", KEY_WORDS(ha_params), NULL,
+     "Its `ha-params`: a number, or names of nodes."},
+    {"*.classic_queues.ha_sync_mode", KEY_CHOICE(ha_sync_mode, "manual|automatic"), NULL,
+     "Its `ha-sync-mode`."},
     KEY_END,
 };
 

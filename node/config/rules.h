@@ -31,6 +31,8 @@ struct config_default_policy {
     char *apply_to;  // NULL: "all".
     struct config_integer expires_ms, message_ttl_ms, max_length, max_length_bytes;
     struct config_integer max_in_memory_length, max_in_memory_bytes, delivery_limit, queue_version;
+    char *ha_mode, *ha_sync_mode;  // NULL if they are not set.
+    struct config_list ha_params;  // One number, or the names of nodes.
 };
 
 struct config_default_limits {

@@ -19,6 +19,13 @@ default_policies.operator.caps.apply_to = queues
 default_policies.operator.caps.max_length = 2
 default_policies.operator.caps.max_length_bytes = 1MB
 default_policies.operator.caps.message_ttl = 1h30m
+default_policies.operator.two.vhost_pattern = ^mirrored-two
+default_policies.operator.two.classic_queues.ha_mode = exactly
+default_policies.operator.two.classic_queues.ha_params = 2
+default_policies.operator.two.classic_queues.ha_sync_mode = automatic
+default_policies.operator.named.vhost_pattern = ^mirrored-named
+default_policies.operator.named.classic_queues.ha_mode = nodes
+default_policies.operator.named.classic_queues.ha_params = n1@localhost, n3@localhost
 default_limits.vhosts.10.pattern = ^team-
 default_limits.vhosts.10.max_queues = 2
 default_limits.vhosts.10.max_connections = 5
@@ -62,6 +69,17 @@ def test_the_first_vhost_gets_the_defaults_that_match(cluster, api):
     assert api.get("operator-policies/%2F") == []
     api.expect(404, "GET", "permissions/%2F/team.bot")
     assert "a-long-secret" not in cluster.ctl("n1", "environment").stdout + cluster.do("logs", "n1").stdout
+
+
+@pytest.mark.parametrize("vhost, definition", [
+    ("mirrored-two", {"ha-mode": "exactly", "ha-params": 2, "ha-sync-mode": "automatic"}),
+    ("mirrored-named", {"ha-mode": "nodes", "ha-params": ["n1@localhost", "n3@localhost"]})])
+def test_a_default_policy_mirrors_queues(api, vhost, definition):
+    api.put(path("vhosts", vhost))
+    api.put(path("queues", vhost, "q"), {"durable": True, "arguments": {"x-queue-type": "classic"}})
+    row = api.get(path("queues", vhost, "q"))
+    assert row["effective_policy_definition"] == definition and len(row["members"]) == 3
+    api.expect(204, "DELETE", path("vhosts", vhost))
 
 
 def test_the_defaults_are_in_force_from_the_start_and_only_set_once(cluster, api):
@@ -174,7 +192,7 @@ def test_a_password_must_match_the_pattern(box):
     ("default_policies.operator.p.queue_pattern = .*", "'default_policies.operator.p.*' is not valid"),
     ("default_policies.operator.p.max_length = -1", "is not a valid maximum length"),
     ("default_policies.operator.p.expires = 1 day", "such as 30s"),
-    ("default_policies.operator.p.classic_queues.ha_mode = all", "set_operator_policy"),
+    ("default_policies.operator.p.classic_queues.ha_mode = exactly", "takes an integer greater than 0"),
     ("default_policies.operator.p.max_lenght = 1", "did you mean 'default_policies.operator.p.max_length'"),
     ("credential_validator.validation_backend = rabbit_credential_validator_password_regexp",
      "needs a pattern"),

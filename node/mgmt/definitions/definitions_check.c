@@ -148,7 +148,7 @@ static void note_user(void *ctx, const char *name)
 static bool check_new_vhost(struct plan *p, const char *name)
 {
     if (!has_room(p, COUNTED_VHOSTS, 1) || !has_room(p, COUNTED_EXCHANGES, VHOST_FIRST_EXCHANGES) ||
-        !broker_default_quota_is_possible(p->check.broker, span_str(name), &p->why)) {
+        !broker_vhost_defaults_are_possible(p->check.broker, span_str(name), &p->why)) {
         return false;
     }
     p->room[COUNTED_VHOSTS]--;
