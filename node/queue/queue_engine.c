@@ -61,12 +61,14 @@ bool queue_type_is_replicated(enum queue_type type)
     return engines[queue_type_traits(type)->default_engine].is_replicated;
 }
 
+// A type that is not replicated by default gives the one engine that can replicate it.
 bool queue_selector_parse(const char *text, enum queue_engine *out)
 {
     *out = QUEUE_ENGINE_DEFAULT;
     for (enum queue_type type = 0; type < queue_type_count(); type++) {
-        if (queue_type_is_replicated(type) && strcmp(text, queue_type_name(type)) == 0) {
-            *out = queue_type_traits(type)->default_engine;
+        if (strcmp(text, queue_type_name(type)) == 0) {
+            *out =
+                queue_type_is_replicated(type) ? queue_type_traits(type)->default_engine : QUEUE_ENGINE_RAFT;
             return true;
         }
     }

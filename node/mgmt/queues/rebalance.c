@@ -74,6 +74,13 @@ static uint32_t leads_shown(const struct node_count *n, enum queue_type column)
     return leads;
 }
 
+static const char *column_subject(const struct rebalance *b, enum queue_type column)
+{
+    enum queue_type asked;
+    const bool is_for_mirrors = queue_type_parse(span_str(type_of(b->request)), &asked) && !queue_type_is_replicated(asked);
+    return queue_type_traits(is_for_mirrors ? asked : column)->plural;
+}
+
 static void release(struct rebalance *b)
 {
     map_deinit(&b->by_group);
@@ -87,7 +94,7 @@ static void end(struct rebalance *b)
     json_t *columns = json_pack("[s]", "Node name"), *rows = json_array(), *value = json_array();
     for (enum queue_type type = 0; type < queue_type_count(); type++) {
         if (has_column(b, type)) {
-            json_array_append_new(columns, json_sprintf("Number of %s", queue_type_traits(type)->plural));
+            json_array_append_new(columns, json_sprintf("Number of %s", column_subject(b, type)));
         }
     }
     for (uint32_t i = 0; i < b->nodes_count; i++) {
@@ -353,7 +360,7 @@ static void verb_plan_rebalance(struct mgmt_request *r)
 static const struct mgmt_op ops[] = {
     {.name = "rebalance",
      .run = verb_rebalance,
-     .usage = "[all|quorum|stream] [--replicas] [--dry-run] [--vhost-pattern REGEX] [--queue-pattern REGEX]",
+     .usage = "[all|quorum|stream|classic] [--replicas] [--dry-run] [--vhost-pattern REGEX] [--queue-pattern REGEX]",
      .help = "Spreads the leaders of matching queues evenly over the nodes. With --replicas it first moves "
              "replicas from full nodes to emptier ones, which fills a new node. --dry-run counts the leaders "
              "that would move, or prints the plan for the replicas.",
@@ -364,6 +371,6 @@ static const struct mgmt_op ops[] = {
      .help = "Spreads the leaders of all queues and streams evenly again, after the last node has been upgraded.",
      .flags = MGMT_CHANGES,
      .timeout_s = 86400},
-    {.name = "plan_rebalance", .run = verb_plan_rebalance, .usage = "[all|quorum|stream]", .flags = MGMT_INTERNAL, .timeout_s = 600},
+    {.name = "plan_rebalance", .run = verb_plan_rebalance, .usage = "[all|quorum|stream|classic]", .flags = MGMT_INTERNAL, .timeout_s = 600},
 };
 MGMT_SUBJECT(mgmt_rebalance_ops, "Replicas", ops);

@@ -11,6 +11,7 @@ struct pick {
     const char *only_vhost;              // NULL if there is no such restriction.
     struct span vhost_name;              // Of the one that is being walked.
     enum queue_engine selected;
+    unsigned excluded_types;  // Bits of enum queue_type.
     request_queue_fn *each;
     request_queues_done_fn *done;
     void *ctx;
@@ -19,7 +20,8 @@ struct pick {
 static void pick_queue(void *ctx, const struct broker_queue *q)
 {
     struct pick *p = ctx;
-    if (queue_is_selected(q->target, p->selected) && mgmt_pattern_matches(p->queue, q->name)) {
+    if (queue_is_selected(q->target, p->selected) && !(p->excluded_types >> q->type & 1) &&
+        mgmt_pattern_matches(p->queue, q->name)) {
         p->each(p->ctx, p->vhost_name, q);
     }
 }
@@ -61,6 +63,10 @@ void request_queues(struct mgmt_request *r, const char *type, request_queue_fn *
                     request_queues_done_fn *done, void *ctx)
 {
     struct pick p = {.request = r, .each = each, .done = done, .ctx = ctx};
+    enum queue_type only;
+    if (queue_type_parse(span_str(type), &only) && !queue_type_is_replicated(only)) {
+        p.excluded_types = ~(1u << only);  // In RabbitMQ 3, `classic` stands for the mirrored queues.
+    }
     if (!queue_selector_parse(type, &p.selected)) {
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "type %s is not supported. Try one of all, quorum, stream.",
                   type);
