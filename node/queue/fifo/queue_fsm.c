@@ -133,6 +133,11 @@ static void apply_settle(struct queue_fsm *f, const struct queue_command *c, str
     for (uint32_t i = 0; i < c->settle.count; i++) {
         struct queue_settle_wire w;
         memcpy(&w, c->settle.ranges.ptr + i * sizeof(w), sizeof(w));
+        if (c->fixed.kind == QUEUE_COMMAND_CANCEL && w.how == QUEUE_RELEASE && w.first == 1) {
+            // The consumer has timed out. Its messages keep their order, as when a session ends.
+            w.first = 0;
+            w.how = queue_rules_of(&f->settings)->counts_nacks ? QUEUE_RETURN : QUEUE_RELEASE;
+        }
         struct queue_fsm_consumer *consumer = queue_fsm_consumer_find(s, w.consumer);
         if (consumer && w.how <= (feature_is_enabled(FEATURE_CONSUMER_CREDIT, f->command_level) ? QUEUE_WITHHELD : QUEUE_REJECT)) {
             if (f->extra && f->extra->modification) {
