@@ -319,6 +319,24 @@ def test_charts_open_with_the_traffic_that_came_before(page, api, cluster, secon
     api.expect(204, "DELETE", path("vhosts", vhost))
 
 
+def test_the_form_of_a_vhost_sets_its_compatibility_only_when_that_is_changed(page, api):
+    def own_setting():
+        return api.get("vhosts/legacy")["metadata"].get("compatibility")
+
+    page.open("vhosts")
+    page.expected = ["404"]  # The form checks that the name is free.
+    page.act("Add virtual host", name="legacy", version="3")
+    page.see("RabbitMQ 3", "td")
+    assert own_setting() == 3
+    page.act("Edit", row("legacy RabbitMQ 3"), version="default")
+    page.miss("RabbitMQ 3", "td")
+    page.act("Edit", row("legacy"), description="edited")
+    page.see("edited", "td")
+    assert own_setting() is None
+    page.open("")
+    api.expect(204, "DELETE", "vhosts/legacy")
+
+
 # Makes the answers about one queue look as if its messages had all come since the last half hour began.
 AFTER_A_HALF_HOUR = """
 const [name, seconds] = arguments;

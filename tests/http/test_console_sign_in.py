@@ -18,6 +18,7 @@ from warren import Cluster
 pytestmark = pytest.mark.long
 SECRET = "a secret & more"
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
+SIGN_IN_KEYS = "management.oauth_enabled = true\nmanagement.oauth_client_id = console\n"
 SERVERS = f"""
 management.oauth_disable_basic_auth = false
 management.oauth_authorization_endpoint_params.audience = rabbitmq
@@ -47,12 +48,12 @@ def provider(authority):
 
 
 @contextlib.contextmanager
-def node_with(authority, provider, conf):
+def node_with(authority, provider, conf, sign_in_keys=SIGN_IN_KEYS):
     conf = (
         f"auth_backends.1 = oauth2\nauth_backends.2 = internal\nauth_oauth2.resource_server_id = rabbitmq\n"
         f"auth_oauth2.issuer = {provider.issuer}\nauth_oauth2.https.cacertfile = {authority.cert}\n"
         f"auth_oauth2.scope_prefix = mq.\n"
-        f"management.oauth_enabled = true\nmanagement.oauth_client_id = console\n{conf}"
+        f"{sign_in_keys}{conf}"
     )
     with Cluster(1, conf) as cluster:
         yield cluster
@@ -304,3 +305,19 @@ def test_passwords_can_be_turned_off_and_requests_for_tokens_are_bounded(authori
             wait_until(lambda: len(provider.received("/token")) == 9, "the request of another address")
             cluster.do("stop", "n1")  # The others still wait.
         cluster.await_log("n1", "stopped")
+
+
+def test_the_uaa_keys_of_rabbitmq_3_set_up_the_sign_in(page, authority, provider):
+    keys = (f"management.enable_uaa = true\nmanagement.uaa_client_id = console\n"
+            f"management.uaa_client_secret = '{SECRET}'\nmanagement.uaa_location = {provider.issuer}\n")
+    with node_with(authority, provider, "", keys) as cluster:
+        about = Api(cluster).get("auth")
+        assert (about["oauth_client_id"], about["oauth_provider_url"]) == ("console", provider.issuer)
+        assert SECRET not in json.dumps(about) + cluster.ctl("n1", "environment").stdout
+        token = provider.token(scope="mq.tag:management")
+        wait_until(lambda: Api(cluster, login=f":{token}").request("GET", "whoami").status == 200)
+        provider.client_secret = SECRET
+        page.driver.get(f"http://127.0.0.1:{cluster.port('n1', 'http')}/")
+        sign_in(page, "Sign in with your provider")
+        page.see("alice", "nav")
+        page.driver.get("about:blank")
