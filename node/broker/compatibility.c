@@ -12,7 +12,7 @@
 #include <stdlib.h>
 
 enum { OLD_MESSAGE_BYTES_MAX = 128 << 20, WRITES_AT_ONCE = 64, RETRY_MS = 1000, DEFAULT_FIELD = 8 };
-enum visibility { VISIBLE, SILENT, UNTRACKED };
+enum visibility { VISIBLE, SILENT, MINOR };
 
 #define CONFIGURED(key) .node_key = (key)
 #define PERMIT(feature) .node_key = "deprecated_features.permit." feature, .permit = (feature)
@@ -29,13 +29,6 @@ static const struct row {
 #undef BEHAVIOUR
 };
 static_assert(BEHAVIOURS <= 32, "sets of behaviours have 32 bits");
-
-struct compatibility {
-    struct buf queue_defaults;  // A policy's definition.
-    uint64_t check_at;          // When to look for records with another default than ours, or UINT64_MAX.
-    uint32_t writes;            // Of such records, in flight.
-    bool has_warned;            // That the default waits for the cluster's level.
-};
 
 const char *behaviour_name(enum behaviour behaviour)
 {
@@ -85,6 +78,7 @@ void compatibility_init(struct broker *b)
 {
     b->compatibility = mem_zalloc(sizeof(*b->compatibility));
     b->compatibility->check_at = UINT64_MAX;
+    b->compatibility->save_at = UINT64_MAX;
     for (const struct row *r = rows; r < rows + BEHAVIOURS; r++) {
         if (r->policy_key) {
             put_default(&b->compatibility->queue_defaults, r->policy_key, r->policy_value);

@@ -4,6 +4,17 @@
 #include "node/broker/compatibility.h"
 #include "node/broker/record.h"
 
+#define PATH_BEHAVIOUR_USES "uses:"  // Then the name of a behaviour, a colon and the name of a node.
+
+struct compatibility {
+    struct buf queue_defaults;  // A policy's definition.
+    uint64_t check_at;          // When to look for records with another default than ours, or UINT64_MAX.
+    uint32_t writes;            // Of such records, in flight.
+    bool has_warned;            // That the default waits for the cluster's level.
+    uint64_t save_at;           // When to look for uses that are not in their record yet, or UINT64_MAX.
+    bool is_saving;             // A write of such a record is in flight.
+};
+
 void compatibility_init(struct broker *b);
 void compatibility_deinit(struct broker *b);
 // Returns the monotonic ns by which the next turn must run, or UINT64_MAX.
@@ -18,3 +29,6 @@ struct span compatibility_queue_defaults(const struct broker_vhost *v);
 // must take what a vhost has kept from its time under 3.
 bool compatibility_accepts(const struct broker_vhost *v, uint64_t connection, enum behaviour behaviour);
 bool behaviour_is_silent(enum behaviour behaviour);
+
+void behaviour_uses_told(struct broker *b, const struct meta_change *c);
+uint64_t behaviour_uses_turn(struct broker *b, uint64_t now);  // Like compatibility_turn.

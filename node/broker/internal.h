@@ -113,6 +113,7 @@ struct broker_vhost {
     struct list idle_exchanges;         // Auto-delete exchanges that have lost their last binding.
     struct exchange *default_exchange;  // Not stored; there in every vhost.
     struct buf behaviour_uses;          // struct behaviour_use (behaviour_uses.c).
+    uint32_t unsaved_behaviours;        // Bits of enum behaviour: its uses have changed since they were written.
     uint32_t logged_behaviours;         // Bits of enum behaviour.
 };
 

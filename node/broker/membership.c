@@ -315,6 +315,8 @@ uint64_t broker_turn(struct broker *b)
     next = reaped < next ? reaped : next;
     const uint64_t defaults = compatibility_turn(b, now);
     next = defaults < next ? defaults : next;
+    const uint64_t uses = behaviour_uses_turn(b, now);
+    next = uses < next ? uses : next;
     next = engines < next ? engines : next;
     const struct list *due[] = {soon, later};
     for (size_t i = 0; i < 2; i++) {

@@ -101,6 +101,10 @@ static void on_change(void *ctx, const struct meta_change *c)
         watchers_tell(b, c);
         return;  // No route depends on these, and they change often.
     }
+    if (is_named(p, 3, 0, "vhosts") && span_starts_with(p->names[2], PATH_BEHAVIOUR_USES)) {
+        behaviour_uses_told(b, c);
+        return;
+    }
     if (c->is_local && broker_is_observed(b)) {
         b->observer->changing(b->observer->ctx, c);
     }

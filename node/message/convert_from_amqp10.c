@@ -3,7 +3,7 @@
 // a field that does not fit its AMQP 0-9-1 property is left out.
 #include "node/message/convert.h"
 #include "node/message/convert_values.h"
-#include "node/message/message.h"
+#include "node/message/message_amqp10.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp10/sections.h"
 #include <inttypes.h>
@@ -246,6 +246,19 @@ static void convert(const struct convert_message *in, struct convert_buffers *bu
 }
 
 const struct message_encoding amqp10_encoding = {.tag = MESSAGE_AMQP10, .convert = convert};
+
+void message_replace_reply_to(struct span header, struct span reply_to, struct buf *to)
+{
+    assert(message_encoding_of(header) == MESSAGE_AMQP10);
+    struct content_properties properties;
+    message_properties_of(header, &properties);
+    if (properties.flags & PROPERTY_REPLY_TO) {
+        assert(reply_to.len < properties.reply_to.len);
+        properties.reply_to = reply_to;
+    }
+    message_header_begin(to, MESSAGE_AMQP10, message_own_header(header));
+    content_properties_put(to, &properties);
+}
 
 void convert_buffers_deinit(struct convert_buffers *buffers)
 {

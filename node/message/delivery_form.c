@@ -54,6 +54,33 @@ static void put_annotations(struct buf *to, const struct amqp10_value *stored, s
     amqp10_end(to, at, AMQP10_MAP, 2 * pairs);
 }
 
+// Moves the properties from the front of `bare` to `to`, if they are to get the subject.
+static void put_subject(struct buf *to, struct span *bare, struct span subject, bool may_rewrite)
+{
+    struct reader r = reader_of(*bare);
+    struct amqp10_value descriptor, field;
+    if (!amqp10_read_descriptor(&r, &descriptor) || descriptor.type != AMQP10_ULONG ||
+        (descriptor.number == AMQP10_PROPERTIES && !may_rewrite)) {
+        return;
+    }
+    const struct amqp10_value properties = take_section(bare, AMQP10_PROPERTIES);
+    struct amqp10_items items = amqp10_items_of(&properties);
+    amqp10_put_descriptor(to, AMQP10_PROPERTIES);
+    const size_t at = amqp10_begin(to);
+    uint32_t count = 0;
+    for (struct span encoded;
+         (encoded = amqp10_next_encoded(&items, &field)).len > 0 || count <= AMQP10_SUBJECT; count++) {
+        if (encoded.len > 0 && field.type != AMQP10_NULL) {
+            buf_span_bytes(to, encoded);
+        } else if (count == AMQP10_SUBJECT) {
+            amqp10_put_text(to, subject);
+        } else {
+            amqp10_put(to, amqp10_number(AMQP10_NULL, 0));
+        }
+    }
+    amqp10_end(to, at, AMQP10_LIST, count);
+}
+
 struct span message_put_amqp10_head(const struct convert_message *m, const struct message_attempt *attempt,
                                     struct convert_buffers *buffers, struct buf *scratch, struct buf *to)
 {
@@ -80,6 +107,11 @@ struct span message_put_amqp10_head(const struct convert_message *m, const struc
     }
     convert_put_amqp10_header(to, &sections.header, true, attempt->is_first, attempt->failures);
     put_annotations(to, &sections.annotations, offset, m->routing_key);
+    if (attempt->adds_subject) {
+        const struct amqp10_value key = amqp10_find(&sections.annotations, "x-routing-key");
+        put_subject(to, front.len > 0 ? &front : &form.body,
+                    key.type == AMQP10_STRING ? key.bytes : m->routing_key, !is_amqp10 || offset.len > 0);
+    }
     buf_span_bytes(to, front);
     return form.body;
 }

@@ -6,6 +6,9 @@
 struct message_attempt {
     bool is_first;      // No consumer has had the message before.
     uint32_t failures;  // Its failed deliveries.
+    // As in RabbitMQ 3, a message without a subject gets its routing key, unless the publisher has written
+    // AMQP 1.0 properties. In a stream, where that cannot be told, it always does.
+    bool adds_subject;
 };
 
 // Appends the encoded message without its last part, which is returned and need not be copied. That lies in
@@ -13,3 +16,7 @@ struct message_attempt {
 // and `scratch` are overwritten.
 struct span message_put_amqp10_head(const struct convert_message *m, const struct message_attempt *attempt,
                                     struct convert_buffers *buffers, struct buf *scratch, struct buf *to);
+
+// Appends the stored header of an AMQP 1.0 message with another reply-to for other protocols, if it has one.
+// The new one must be shorter.
+void message_replace_reply_to(struct span header, struct span reply_to, struct buf *to);

@@ -102,7 +102,8 @@ uint32_t packed_sections_put_annotations(struct buf *to, const struct packed_sec
     uint32_t pairs = 0;
     for (struct reader pair = items.r; amqp10_next(&items, &key) && amqp10_next(&items, &value);
          pair = items.r) {
-        if (key.type == AMQP10_SYMBOL && !is_converted(key.bytes, headers)) {
+        const bool is_text = key.type == AMQP10_SYMBOL || key.type == AMQP10_STRING;
+        if (key.type == AMQP10_ULONG || (is_text && !is_converted(key.bytes, headers))) {
             buf_span_bytes(to, reader_span(&pair, reader_left(&pair) - reader_left(&items.r)));
             pairs++;
         }

@@ -269,7 +269,7 @@ static void on_node_rows(void *ctx, uint32_t node_id, json_t *answer)
     json_t *rows = json_object_get(answer, "rows");
     if (rows) {
         json_array_extend(l->out.rows, rows);
-    } else if (json_object_get(answer, "stopped")) {
+    } else if (json_object_get(answer, "stopped") && !l->listing->needs_stopped_nodes) {
         return;  // A node that does not run has no clients.
     } else if (json_integer_value(json_object_get(answer, "exit")) != EXIT_USAGE) {
         note_missing(l, node_id);

@@ -37,6 +37,8 @@ struct mgmt_listing {
     void (*worker_rows)(struct mgmt_rows *out);
     // The verb with which nodes of the first release ask for and serve these worker rows, or NULL.
     const char *released_verb;
+    bool
+        needs_stopped_nodes;  // The worker rows outlast a stop, so the result is incomplete without any node.
 };
 
 void mgmt_rows_add(struct mgmt_rows *out, json_t *object);  // Takes the object.

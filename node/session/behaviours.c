@@ -33,8 +33,8 @@ uint64_t session_message_bytes_max(const struct session *session, uint64_t confi
 
 uint32_t session_acquired_count(const struct session *session, const struct queue_message *m)
 {
-    return m->acquired_count > 0 && !session_behaves(session, BEHAVIOUR_NO_ACQUIRED_COUNT) ? m->acquired_count
-                                                                                           : 0;
+    return m->acquired_count > 0 && !session_uses(session, BEHAVIOUR_NO_ACQUIRED_COUNT) ? m->acquired_count
+                                                                                        : 0;
 }
 
 static void copy_text(char *to, size_t size, struct span text)
@@ -132,6 +132,9 @@ void session_note_publish(const struct session *session, const struct publicatio
 
 void session_note_settle(const struct session *session, enum queue_type type, enum queue_settle how)
 {
+    if ((how == QUEUE_DISCARD || how == QUEUE_REJECT) && !queue_type_traits(type)->is_log) {
+        session_note(session, BEHAVIOUR_RESET_DEAD_LETTERS);
+    }
     if ((how != QUEUE_RELEASE && how != QUEUE_RETURN) || !queue_type_traits(type)->has_delivery_counts) {
         return;
     }
@@ -146,5 +149,25 @@ void session_note_redelivery(const struct session *session, enum queue_type type
 {
     if (m->delivery_count > QUEUE_DELIVERY_LIMIT_DEFAULT && queue_type_traits(type)->has_delivery_counts) {
         session_note(session, BEHAVIOUR_NO_DELIVERY_LIMIT);
+    }
+}
+
+void session_note_queue(const struct session *session, const struct broker_queue *q)
+{
+    if (session && queue_type_traits(q->type)->has_delivery_counts &&
+        session_behaves(session, BEHAVIOUR_BODY_SIZES)) {
+        struct queue_settings settings;
+        broker_queue_settings(q, &settings);
+        if (settings.max_length_bytes >= 0) {
+            session_note(session, BEHAVIOUR_BODY_SIZES);
+        }
+    }
+}
+
+void session_note_timeout(const struct session *session, enum queue_type type)
+{
+    const struct queue_traits *traits = queue_type_traits(type);
+    if (!traits->has_delivery_counts && !traits->is_log) {
+        session_note(session, BEHAVIOUR_CLASSIC_TIMEOUTS);
     }
 }

@@ -14,6 +14,9 @@ bool session_uses(const struct session *session, enum behaviour behaviour);
 
 void session_note_publish(const struct session *session, const struct publication *m,
                           const struct publisher_route *route);
+// When a publisher begins to use the queue. `session` may be NULL.
+void session_note_queue(const struct session *session, const struct broker_queue *q);
+void session_note_timeout(const struct session *session, enum queue_type type);  // Of a consumer.
 void session_note_settle(const struct session *session, enum queue_type type, enum queue_settle how);
 void session_note_redelivery(const struct session *session, enum queue_type type,
                              const struct queue_message *m);

@@ -5,6 +5,7 @@
 // more is delivered to it. The memory around it is freed at the turn. A session that the queue ends is closed
 // at the turn, and its publisher_queue stays for as long as it is held: a client may still acknowledge what
 // it got from a deleted queue.
+#include "node/session/behaviours.h"
 #include "node/session/publisher_parts.h"
 #include <stdlib.h>
 
@@ -255,6 +256,7 @@ struct publisher_queue *publisher_queue_open(struct publisher *p, const struct b
     p->service->own_queues_count += !is_shared(pq);
     pq->session = queue_session_open(p->service->config.queues, q->target, p->extension->callbacks, pq);
     assert(pq->session);
+    session_note_queue(p->config.session, q);
     return pq;
 }
 

@@ -131,6 +131,7 @@ static void on_timed_out(void *ctx, struct queue_session *queue, uint32_t consum
                    "a delivery from queue '%.*s' in vhost '%.*s' was not acknowledged within %llu ms",
                    SPAN_TEXT(s->queue_name), SPAN_TEXT(s->session->vhost_name),
                    (unsigned long long)timeout_ms);
+    session_note_timeout(s->session, s->type);
     lose(s, &why);
 }
 

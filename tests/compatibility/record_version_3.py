@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Records what a real RabbitMQ 3.13 answers to the protocol scenarios, or to those that are named.
+"""Records what a real RabbitMQ 3.13 answers to the scenarios and sessions, or to those that are named.
 
     /usr/bin/python3 tests/compatibility/record_version_3.py [NAME...]
 
 A transcript goes to recorded/ only if it differs from RabbitMQ 4.3's in tests/clients/expected/.
+The answers to a session of AMQP 1.0, MQTT or STOMP go to recorded/sessions/.
 """
 import sys
 from pathlib import Path
@@ -14,8 +15,11 @@ sys.path[:0] = [str(HERE.parent / "lib"), str(HERE.parent / "clients" / "scenari
 from protocol import EXPECTED, run_all  # noqa: E402
 from real_rabbitmq import RabbitMQ  # noqa: E402
 from version3_scenarios import SCENARIOS_OF_3  # noqa: E402
+from version3_sessions import SESSIONS, play  # noqa: E402
 
-PLUGINS = ("rabbitmq_stream", "rabbitmq_amqp1_0", "rabbitmq_random_exchange", "rabbitmq_sharding")
+PLUGINS = ("rabbitmq_stream", "rabbitmq_amqp1_0", "rabbitmq_random_exchange", "rabbitmq_sharding",
+           "rabbitmq_management", "rabbitmq_mqtt", "rabbitmq_stomp", "rabbitmq_consistent_hash_exchange",
+           "rabbitmq_jms_topic_exchange")
 
 
 def store(name, lines):
@@ -26,6 +30,11 @@ def store(name, lines):
         path.write_text(text)
 
 
+def store_session(broker, session):
+    text = "".join(f"{case} -> {answer}\n" for case, answer in play(broker, session).items())
+    (HERE / "recorded" / "sessions" / f"{session.__name__}.txt").write_text(text)
+
+
 def main(names):
     broker = RabbitMQ("3.13.7", plugins=PLUGINS)
     # It looks for consumer timeouts once a minute otherwise.
@@ -34,6 +43,9 @@ def main(names):
     with broker:
         transcripts = run_all(broker.port("n1"), broker.rabbitmqctl, stream_port=broker.port("n1", "stream"),
                               scenarios=chosen)
+        for session in SESSIONS:
+            if not names or session.__name__ in names:
+                store_session(broker, session)
     for name, lines in transcripts.items():
         store(name, lines)
 

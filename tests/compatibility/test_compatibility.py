@@ -207,13 +207,54 @@ def test_the_report_names_clients_under_3_and_the_log_names_the_setting_once_und
             about = {"product": "shop", "version": str(number), "connection_name": f"till {number}"}
             with node.connect("n1", virtual_host=vhost, client_properties=about) as connection:
                 connection.channel().basic_qos(prefetch_count=1, global_qos=True)
-    rows = node.json("n1", "compatibility_report", "-p", "old-app")
+    rows = wait_until(
+        lambda: len(got := node.json("n1", "compatibility_report", "-p", "old-app")) >= 21 and got, "uses")
     assert len(rows) == 21 and {row["behaviour"] for row in rows} == {"global_qos"}
     assert {("guest", "shop 0"), ("", "(other clients)")} <= {(row["user"], row["client"]) for row in rows}
     assert "new-app" not in {row["vhost"] for row in node.json("n1", "compatibility_report")}
     node.await_log("n1", "vhost 'new-app' (global_qos)")
     (line,) = re.findall(r".*\(global_qos\).*", node.do("logs", "n1").stdout)
     assert "warren.compatibility" in line
+
+
+def test_the_report_has_what_a_consumer_of_either_queue_type_meets(node):
+    add_vhost(node, "minor", "3")
+    Api(node).put("policies/minor/p", {"pattern": "^q$", "definition": {"max-length-bytes": 100}})
+    channel = open_channel(node, "minor")
+    channel.queue_declare("q", durable=True, arguments=QUORUM)
+    channel.basic_publish("", "q", b"m")
+    channel.basic_qos(prefetch_count=1, global_qos=True)
+    for requeue, (method, _, _) in zip((True, False), channel.consume("q")):
+        channel.basic_reject(method.delivery_tag, requeue)
+    channel.cancel()
+    channel.queue_declare("slow", durable=True, arguments={**CLASSIC, "x-consumer-timeout": 1})
+    channel.basic_publish("", "slow", b"m")
+    with pytest.raises(ChannelClosedByBroker, match="timed out"):
+        list(channel.consume("slow"))
+    wanted = {"body_sizes", "quorum_global_qos", "no_acquired_count", "reset_dead_letters",
+              "classic_timeouts"}
+    wait_until(lambda: wanted <= {row["behaviour"] for row in Api(node).get("compatibility-report/minor")},
+               "uses")
+
+
+def test_the_report_outlasts_a_restart_but_not_its_vhost(node):
+    def clients(vhost):
+        rows = Api(node).get(f"compatibility-report/{vhost}")
+        return [(row["behaviour"], row["user"], row["client"], row["connection"], row["first_used"])
+                for row in rows]
+
+    for vhost in "deleted", "kept":
+        add_vhost(node, vhost, "3")
+        about = {"connection_name": f"the client of {vhost}"}
+        open_channel(node, vhost, client_properties=about).queue_declare("transient")
+        wait_until(lambda name=about["connection_name"]: any(
+            name.encode() in store.read_bytes() for store in Path(node.sandbox.directory).rglob("data.mdb")),
+            "the use to be stored")
+    before = clients("kept")
+    node.ctl("n1", "delete_vhost", "deleted")
+    add_vhost(node, "deleted", "3")
+    restart(node, "")
+    assert len(before) == 1 and clients("kept") == before and clients("deleted") == []
 
 
 def test_the_manual_has_every_behaviour():

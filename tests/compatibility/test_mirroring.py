@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Policies with ha-mode, and the verbs that scripts for mirrored queues call."""
 import json
+from pathlib import Path
 
 import pika
 import pytest
@@ -51,6 +52,16 @@ def test_a_new_queue_has_three_replicas_and_the_policy_reads_back(cluster, defin
     Api(cluster).expect(204, "POST", f"queues/%2F/{queue}/actions", {"action": "sync"})
 
 
+def test_rebalance_classic_spreads_only_the_mirrored_queues(cluster):
+    mirror(cluster, "spread.", TWO)
+    for number in range(3):
+        fill(cluster, f"spread{number}")
+        cluster.ctl("n1", "sync_queue", f"spread{number}")
+    cluster.declare("n1", "spread-quorum", {"x-queue-type": "quorum"})
+    lines = cluster.ctl("n1", "-q", "rebalance", "classic", "--queue-pattern", "^spread").stdout.splitlines()
+    assert "classic queues" in lines[0] and [line.split()[-1] for line in lines[1:]] == ["1"] * 3
+
+
 def test_a_queue_follows_the_one_node_that_is_named(cluster):
     mirror(cluster, "pinned", {"ha-mode": "nodes", "ha-params": ["n2@localhost"]})
     fill(cluster, "pinned")
@@ -83,6 +94,7 @@ def test_an_existing_queue_survives_its_node_after_sync_queue(cluster):
     cluster.do("kill", "n1")
     assert_whole(cluster, "n2", "late")
     assert "'late'" in Api(cluster, "n2").expect(503, "GET", CRITICAL)["reason"]
+    assert "incomplete: no answer from n1" in cluster.ctl("n2", "compatibility_report", check=False).stderr
     cluster.do("start", "n1")
     cluster.ctl("n2", "await_online_synchronized_mirror")
     cluster.do("await", "n1")
@@ -111,9 +123,12 @@ def test_nothing_of_rabbitmq_3_is_stored_while_the_level_is_held(tmp_path):
         node.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
         node.do("stop", "n1")
         node.env["WARREN_BUILD"] = build
+        (conf,) = Path(node.sandbox.directory).rglob("n1.conf")
+        conf.write_text(conf.read_text() + "default_policies.operator.ha.classic_queues.ha_mode = all\n")
         node.do("start", "n1")
         node.do("await", "n1")
         changes = [("update_vhost_metadata", "/", "--compatibility", "3"),
+                   ("add_vhost", "mirrored-by-default"),
                    ("set_policy", "ha", "", json.dumps(TWO)),
                    ("set_policy", "nacks", "^x", '{"count-nacks": true}')]
         for words in changes:

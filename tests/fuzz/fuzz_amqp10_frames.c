@@ -13,8 +13,8 @@ static void deliver(struct span message, struct span own_header)
     struct buf header = {0}, scratch = {0}, delivered = {0};
     message_header_begin(&header, MESSAGE_AMQP10, own_header);
     const struct convert_message m = {.header = buf_span(&header), .body = message};
-    buf_span_bytes(&delivered, message_put_amqp10_head(&m, &(struct message_attempt){.is_first = true},
-                                                       &buffers, &scratch, &delivered));
+    const struct message_attempt attempt = {.is_first = true, .adds_subject = message.len % 2 == 0};
+    buf_span_bytes(&delivered, message_put_amqp10_head(&m, &attempt, &buffers, &scratch, &delivered));
     struct amqp10_sections sections;
     if (amqp10_sections_read(buf_span(&delivered), &sections) != RC_OK) {
         abort();

@@ -439,6 +439,8 @@ class Connection:
 
 
 class Broker:
+    is_for_3 = False  # Scenarios then leave out the steps that RabbitMQ 3.13 does not get past.
+
     def __init__(self, port, mark, ctl=None):
         self.port, self.coder, self.lines, self.open, self.ctl = port, Coder(mark), [], [], ctl
 

@@ -292,7 +292,8 @@ def operating(site):
     site.api.expect(204, "DELETE", queue)
     client = subscriber(site, client_id="deleted", **PERSISTENT)
     site.api.expect(204, "DELETE", path("queues", site.vhost, "mqtt-subscription-deletedqos1"))
-    yield "the client's queue is deleted", answer(client)
+    if not getattr(site, "is_for_3", False):  # RabbitMQ 3.13 tells the client nothing.
+        yield "the client's queue is deleted", answer(client)
     site.connect("deleted")
     limit = path("vhost-limits", site.vhost, "max-connections")
     site.api.expect(204, "PUT", limit, {"value": 0})

@@ -61,17 +61,17 @@ static void report(struct mgmt_request *r)
 static const struct mgmt_listing uses = {
     .columns = "vhost behaviour user peer_host protocol client connection node first_used last_used under_4",
     .defaults = "vhost behaviour user peer_host client connection last_used under_4",
-    .worker_rows = worker_rows};
+    .worker_rows = worker_rows,
+    .needs_stopped_nodes = true};
 
 static const struct mgmt_op ops[] = {
     {.name = "compatibility_report",
      .run = report,
      .listing = &uses,
      .usage = "[COLUMN...]",
-     .help = "Lists the behaviours of RabbitMQ 3 that clients have used under compatibility 3 since each "
-             "node started, "
+     .help = "Lists the behaviours of RabbitMQ 3 that clients have used under compatibility 3, "
              "and what they would meet under 4. It covers all vhosts, or the one that -p names.",
-     .banner = "Listing the behaviours of RabbitMQ 3 that were used since each node started ...",
+     .banner = "Listing the behaviours of RabbitMQ 3 that clients have used ...",
      .access = MGMT_MONITORING},
 };
 MGMT_SUBJECT(mgmt_compatibility_ops, "RabbitMQ 3", ops);

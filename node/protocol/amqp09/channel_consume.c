@@ -137,6 +137,9 @@ static void consume_found(struct operation *op, const struct broker_queue *q)
                      SPAN_TEXT(ch->connection->session.vhost_name));
         return;
     }
+    if (ch->shared_prefetch && !queue_type_traits(q->type)->has_shared_prefetch) {
+        session_note(&ch->connection->session, BEHAVIOUR_QUORUM_GLOBAL_QOS);
+    }
     c.prefetch = op->is_no_ack ? c.prefetch : shared_prefetch_window(ch, c.prefetch);
     consumer_create(ch, cq, q, &c, op->is_nowait);
     op->consumer = c.consumer;
@@ -381,6 +384,7 @@ void channel_consumer_timed_out(struct channel_queue *cq, uint32_t consumer, uin
     log_warning("connection %s, channel %u: a consumer of queue '%.*s' did not acknowledge a delivery within %llu ms",
                 ch->connection->session.name, ch->number, SPAN_TEXT(cq->base.name), (unsigned long long)timeout_ms);
     const struct session *session = &ch->connection->session;
+    session_note_timeout(session, cq->base.type);
     if (consumer == 0 || !ch->connection->has_cancel_notify || session_uses(session, BEHAVIOUR_CLOSING_TIMEOUTS)) {
         // RabbitMQ 4 prints -1 whatever the timeout is. The log has the real one.
         channel_fail(ch, REPLY_PRECONDITION_FAILED, 0,

@@ -3,6 +3,7 @@
 #include "node/base/percent.h"
 #include "node/base/units.h"
 #include "node/protocol/amqp10/client.h"
+#include "node/session/behaviours.h"
 #include "node/session/consumer_arguments.h"
 #include "proto/amqp09/table.h"
 
@@ -151,7 +152,8 @@ static bool put_match_unfiltered(struct buf *arguments, const struct amqp10_valu
 }
 
 // Each kind of filter counts once. `seen` has a bit for each.
-static bool read_filter(struct span encoded, uint32_t *seen, struct buf *arguments)
+static bool read_filter(const struct session *session, struct span name, struct span encoded, uint32_t *seen,
+                        struct buf *arguments)
 {
     static const struct {
         const char *descriptor;
@@ -161,11 +163,19 @@ static bool read_filter(struct span encoded, uint32_t *seen, struct buf *argumen
                  {"rabbitmq:stream-match-unfiltered", put_match_unfiltered}};
     struct reader r = reader_of(encoded);
     struct amqp10_value descriptor, value;
-    if (!amqp10_read_descriptor(&r, &descriptor) || !amqp10_read(&r, &value)) {
+    if (amqp10_read_descriptor(&r, &descriptor)) {
+        name = descriptor.bytes;
+    } else if (span_equal(name, span_str(kinds[0].descriptor)) &&
+               session_uses(session, BEHAVIOUR_PLAIN_OFFSETS)) {
+        r = reader_of(encoded);
+    } else {
+        return false;
+    }
+    if (!amqp10_read(&r, &value)) {
         return false;
     }
     for (uint32_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++) {
-        if (span_equal(descriptor.bytes, span_str(kinds[i].descriptor)) && !(*seen & 1u << i)) {
+        if (span_equal(name, span_str(kinds[i].descriptor)) && !(*seen & 1u << i)) {
             *seen |= 1u << i;
             return kinds[i].put(arguments, &value);
         }
@@ -173,16 +183,17 @@ static bool read_filter(struct span encoded, uint32_t *seen, struct buf *argumen
     return false;
 }
 
-void amqp10_filters_read(const struct amqp10_value *filters, const struct amqp10_filter *expressions,
-                         struct buf *arguments, struct buf *echo)
+void amqp10_filters_read(const struct session *session, const struct amqp10_value *filters,
+                         const struct amqp10_filter *expressions, struct buf *arguments, struct buf *echo)
 {
     const size_t at = amqp10_begin(echo);
     uint32_t pairs = 0, seen = 0, index = 0;
     struct amqp10_items items = amqp10_items_of(filters);
-    struct amqp10_value ignored;
-    for (struct span key; (key = amqp10_next_encoded(&items, &ignored)).len > 0;) {
+    struct amqp10_value name, ignored;
+    for (struct span key; (key = amqp10_next_encoded(&items, &name)).len > 0;) {
         const struct span filter = amqp10_next_encoded(&items, &ignored);
-        if (amqp10_filter_has_entry(expressions, index++) || read_filter(filter, &seen, arguments)) {
+        if (amqp10_filter_has_entry(expressions, index++) ||
+            read_filter(session, name.bytes, filter, &seen, arguments)) {
             buf_span_bytes(echo, key);
             buf_span_bytes(echo, filter);
             pairs++;

@@ -372,8 +372,8 @@ MUST_USE bool amqp10_address_read_v1(struct span text, bool is_source, struct am
                                      enum amqp10_node *node);
 // Turns the filters of a source into consumer arguments. Those that are in force are added to `echo` as a
 // map, with those that `expressions` was made of.
-void amqp10_filters_read(const struct amqp10_value *filters, const struct amqp10_filter *expressions,
-                         struct buf *arguments, struct buf *echo);
+void amqp10_filters_read(const struct session *session, const struct amqp10_value *filters,
+                         const struct amqp10_filter *expressions, struct buf *arguments, struct buf *echo);
 
 // filtering.c. The first leaves `l->filter` NULL if the filter set has no valid expression.
 void amqp10_filtering_start(struct amqp10_link *l, const struct amqp10_value *filters);

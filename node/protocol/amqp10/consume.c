@@ -6,6 +6,7 @@
 #include "node/base/reply_code.h"
 #include "node/message/message_amqp10.h"
 #include "node/protocol/amqp10/client.h"
+#include "node/session/behaviours.h"
 
 enum {
     TRANSFER_HEAD_BYTES = 64,    // More than a transfer frame needs before its payload.
@@ -233,7 +234,13 @@ static struct amqp10_outgoing encode(struct amqp10_link *l, const struct queue_m
         parts.header = message_with_counts(m->header, m->acquired_count, m->delivery_count,
                                            &service->counted_header, &service->scratch);
     }
-    const struct message_attempt attempt = {.is_first = m->acquired_count == 0 && !m->was_delivered,
+    const struct session *session = &l->session->client->session;
+    const bool adds_subject = session_behaves(session, BEHAVIOUR_KEYS_AS_SUBJECTS);
+    if (message_encoding_of(m->header) != MESSAGE_AMQP10 || (adds_subject && l->is_log)) {
+        session_note(session, BEHAVIOUR_KEYS_AS_SUBJECTS);
+    }
+    const struct message_attempt attempt = {.adds_subject = adds_subject,
+                                            .is_first = m->acquired_count == 0 && !m->was_delivered,
                                             .failures = m->delivery_count};
     service->message.len = 0;
     const struct span body =

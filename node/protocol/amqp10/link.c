@@ -372,7 +372,8 @@ static bool start_consumer(struct amqp10_link *l, struct amqp10_attach *r)
     struct buf arguments = {0};
     if (l->is_log && r->terminus.fields[SOURCE_FILTER].count > 0) {
         amqp10_filtering_start(l, &r->terminus.fields[SOURCE_FILTER]);
-        amqp10_filters_read(&r->terminus.fields[SOURCE_FILTER], l->filter, &arguments, &l->filters);
+        amqp10_filters_read(&l->session->client->session, &r->terminus.fields[SOURCE_FILTER], l->filter,
+                            &arguments, &l->filters);
     }
     amqp10_link_properties_read(&r->attach->fields[ATTACH_PROPERTIES], r->queue->type, &arguments);
     const bool is_started = amqp10_consume_start(l, r->queue, r->attach->fields[ATTACH_NAME].bytes,

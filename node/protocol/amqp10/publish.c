@@ -6,6 +6,7 @@
 #include "node/connection/admit.h"
 #include "node/connection/routes.h"
 #include "node/protocol/amqp10/client.h"
+#include "node/protocol/amqp10/old_messages.h"
 #include "node/session/behaviours.h"
 #include "node/session/publisher_queue.h"
 #include "proto/amqp10/sections.h"
@@ -165,11 +166,16 @@ static void reject(struct amqp10_link *l, const char *condition, const char *tex
     }
 }
 
-static bool are_annotations_valid(const struct amqp10_value *annotations)
+static bool are_annotations_valid(const struct session *session, const struct amqp10_value *annotations)
 {
     struct amqp10_items items = amqp10_items_of(annotations);
     for (struct amqp10_value key, value; amqp10_next(&items, &key) && amqp10_next(&items, &value);) {
-        if (key.type != AMQP10_SYMBOL || !span_starts_with(key.bytes, "x-")) {
+        if (key.type == AMQP10_SYMBOL && span_starts_with(key.bytes, "x-")) {
+            continue;
+        }
+        const bool is_name =
+            key.type == AMQP10_SYMBOL || key.type == AMQP10_STRING || key.type == AMQP10_ULONG;
+        if (!is_name || !session_uses(session, BEHAVIOUR_LENIENT_TRANSFERS)) {
             return false;
         }
     }
@@ -192,12 +198,13 @@ static const struct amqp10_address *with_subject(struct amqp10_link *l, struct s
 }
 
 // Checks the message and finds its address. Returns NULL once it has refused the message.
-static const struct amqp10_address *check_message(struct amqp10_link *l, struct span message,
-                                                  struct amqp10_address *storage)
+static const struct amqp10_address *check_message(struct amqp10_link *l, struct span *message,
+                                                  struct old_message *old, struct amqp10_address *storage)
 {
     const struct session *session = &l->session->client->session;
     struct amqp10_sections sections;
-    if (amqp10_sections_read(message, &sections) != RC_OK || sections.body.len == 0) {
+    if (amqp10_sections_read(*message, &sections) != RC_OK ||
+        (sections.body.len == 0 && !session_uses(session, BEHAVIOUR_LENIENT_TRANSFERS))) {
         amqp10_link_fail(l, AMQP10_DECODE_ERROR, "the message does not decode or has no body");
         return NULL;
     }
@@ -212,13 +219,17 @@ static const struct amqp10_address *check_message(struct amqp10_link *l, struct 
         reject(l, AMQP10_PRECONDITION_FAILED, "the properties and annotations are larger than 256 KiB");
         return NULL;
     }
-    if (!are_annotations_valid(&sections.annotations)) {
+    if (!are_annotations_valid(session, &sections.annotations)) {
         amqp10_link_fail(l, AMQP10_DECODE_ERROR,
                          "the key of an annotation must be a symbol that begins with x-");
         return NULL;
     }
-    struct amqp10_value fields[AMQP10_SUBJECT + 1];
-    amqp10_fields_read(&sections.properties, fields, AMQP10_SUBJECT + 1);
+    if (sections.body.len == 0) {
+        *message = old_message_add_body(old, *message);
+    }
+    struct amqp10_value fields[AMQP10_REPLY_TO + 1];
+    amqp10_fields_read(&sections.properties, fields, AMQP10_REPLY_TO + 1);
+    old->reply_to = fields[AMQP10_REPLY_TO].bytes;
     if (fields[AMQP10_USER_ID].bytes.len > 0 && !session->user.is_impersonator &&
         !span_equal(fields[AMQP10_USER_ID].bytes, session->user_name)) {
         amqp10_link_fail(l, AMQP10_UNAUTHORIZED, "the user-id property is not the authenticated user");
@@ -283,14 +294,14 @@ static bool pay(struct amqp10_link *l, const struct publication *m, size_t bytes
 }
 
 // Returns false if it must be called again after a wait.
-static bool publish(struct amqp10_link *l, struct span message)
+static bool publish(struct amqp10_link *l, struct span message, struct old_message *old)
 {
     struct amqp10_client *c = l->session->client;
     if (!connection_may_route(&c->conn)) {
         return false;
     }
     struct amqp10_address storage;
-    const struct amqp10_address *address = check_message(l, message, &storage);
+    const struct amqp10_address *address = check_message(l, &message, old, &storage);
     if (!address) {
         return true;
     }
@@ -308,6 +319,9 @@ static bool publish(struct amqp10_link *l, struct span message)
     struct publish_result result;
     const bool is_prepared =
         publication_prepare_encoded(c->service->sessions, MESSAGE_AMQP10, &in, &publication, &error);
+    if (is_prepared) {
+        old_message_convert_reply_to(old, &c->session, &publication);
+    }
     if (is_prepared && connection_has_rates(&c->conn) && !pay(l, &publication, message.len)) {
         return false;
     }
@@ -424,7 +438,8 @@ bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f)
         amqp10_link_charge(l);
         return true;
     }
-    if (!is_aborted && l->mode != AMQP10_MIXED && l->is_incoming_settled != (l->mode == AMQP10_SETTLED)) {
+    if (!is_aborted && l->mode != AMQP10_MIXED && l->is_incoming_settled != (l->mode == AMQP10_SETTLED) &&
+        !session_uses(&l->session->client->session, BEHAVIOUR_LENIENT_TRANSFERS)) {
         amqp10_link_fail(l, AMQP10_INVALID_FIELD, "the transfer contradicts the link's snd-settle-mode");
         return true;
     }
@@ -432,7 +447,9 @@ bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f)
         buf_span_bytes(&l->message, f->payload);
     }
     const struct span message = before > 0 ? buf_span(&l->message) : f->payload;
-    const bool is_done = is_aborted || (l->publisher ? publish(l, message) : request(l, message));
+    struct old_message old = {0};
+    const bool is_done = is_aborted || (l->publisher ? publish(l, message, &old) : request(l, message));
+    old_message_deinit(&old);
     if (is_done) {
         amqp10_traffic_add(&l->received, before + f->payload.len);
     }

@@ -2,6 +2,7 @@
 // From a source or target to the node that it names, which may have to be declared first.
 #include "node/protocol/amqp10/terminus.h"
 #include "node/base/reply_code.h"
+#include "node/broker/vhosts.h"
 #include "node/session/behaviours.h"
 #include "node/session/service.h"
 #include <ctype.h>
@@ -149,9 +150,14 @@ static bool declare_if_missing(struct amqp10_attach *r)
         return take_answer(r);
     }
     struct buf arguments = {0};
-    table_put_text(&arguments, "x-queue-type", queue_type_name(queue_type_fallback()));
+    const char *fallback = queue_type_name(queue_type_fallback());
+    const bool is_durable = amqp10_uint(&r->terminus, TERMINUS_DURABLE) != 0;
+    const bool has_other_default = is_durable && v && strcmp(broker_vhost_queue_type(v), fallback) != 0;
+    if (!has_other_default || !session_uses(&c->session, BEHAVIOUR_ADDRESSES_USE_DEFAULT_TYPE)) {
+        table_put_text(&arguments, "x-queue-type", fallback);
+    }
     const struct broker_queue_declare d = {.name = amqp10_key_of(&r->address),
-                                           .is_durable = amqp10_uint(&r->terminus, TERMINUS_DURABLE) != 0 ||
+                                           .is_durable = is_durable ||
                                                          !broker_vhost_behaves(v, BEHAVIOUR_TRANSIENT_QUEUES),
                                            .arguments = buf_span(&arguments)};
     topology_queue_declare(&c->call, &c->session, d, amqp10_answered);

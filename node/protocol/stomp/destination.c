@@ -4,6 +4,7 @@
 #include "node/base/escape.h"
 #include "node/base/utf8.h"
 #include "node/protocol/stomp/client.h"
+#include "node/session/behaviours.h"
 #include <openssl/evp.h>
 
 static const char SUBSCRIPTION_PREFIX[] = "stomp-subscription-";
@@ -234,6 +235,16 @@ bool stomp_name_queue(struct stomp_client *c, const struct stomp_frame *f, const
     return stomp_is_open(c);
 }
 
+// In RabbitMQ 3 the queue of a topic subscription was not exclusive. That matters only if others know its
+// name.
+static bool shares_topic_queue(const struct stomp_client *c, const struct stomp_frame *f)
+{
+    return span_starts_with(stomp_header(f, "destination"), "/topic/") &&
+           stomp_header(f, "x-queue-name").len > 0 && !stomp_header(f, "exclusive").ptr &&
+           session_behaves(&c->session, BEHAVIOUR_TRANSIENT_QUEUES) &&
+           session_uses(&c->session, BEHAVIOUR_SHARED_TOPIC_QUEUES);
+}
+
 void stomp_declare(struct stomp_client *c, const struct stomp_frame *f, const struct stomp_destination *d)
 {
     const bool is_own = d->kind == STOMP_EXCHANGE;
@@ -244,7 +255,7 @@ void stomp_declare(struct stomp_client *c, const struct stomp_frame *f, const st
     if (!is_read) {
         return;
     }
-    q.is_exclusive = is_own && !q.is_durable;
+    q.is_exclusive = is_own && !q.is_durable && !shares_topic_queue(c, f);
     if (!stomp_flag(c, f, "auto-delete", &q.is_auto_delete) ||
         !stomp_flag(c, f, "exclusive", &q.is_exclusive) || !stomp_queue_arguments(c, f, &c->service->table)) {
         return;

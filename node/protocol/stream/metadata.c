@@ -4,6 +4,7 @@
 #include "node/broker/route.h"
 #include "node/broker/super_stream.h"
 #include "node/protocol/stream/client.h"
+#include "node/session/behaviours.h"
 
 // Client libraries give up, or pause for seconds, when a stream has no leader. An election is usually over
 // much sooner, so Metadata waits for it.
@@ -50,7 +51,8 @@ static void put_stream(struct answer *a, struct span name)
     struct stream_topology topology = {0};
     enum stream_code code = STREAM_CODE_NOT_AVAILABLE;
     if (!client_may(c, ACCESS_READ, SUBJECT_QUEUE, name) &&
-        !client_may(c, ACCESS_WRITE, SUBJECT_QUEUE, name)) {
+        !client_may(c, ACCESS_WRITE, SUBJECT_QUEUE, name) &&
+        !session_uses(&c->session, BEHAVIOUR_FREE_STREAM_LOOKUPS)) {
         code = STREAM_CODE_ACCESS_REFUSED;
         a->lacks_access = true;
     } else if (!stream_topology(c->server->config.streams, client_lookup(c, name), &topology)) {
@@ -143,6 +145,7 @@ static void respond_streams(struct stream_client *c, struct span super_stream, b
         buf_deinit(names);
         return;
     }
+    is_allowed = is_allowed || session_uses(&c->session, BEHAVIOUR_FREE_STREAM_LOOKUPS);
     count = is_allowed ? count : 0;
     const size_t at = client_begin_response(c, !is_allowed ? STREAM_CODE_ACCESS_REFUSED
                                                : exists    ? STREAM_CODE_OK

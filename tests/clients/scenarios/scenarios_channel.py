@@ -39,7 +39,7 @@ def direct_reply_to(b: Broker) -> None:
     for mandatory in (False, True):
         properties = {"correlation_id": "7", "headers": {"b": 1, "a": 2}, "expiration": "5000"}
         responder.publish("", address, b"reply", properties, mandatory=mandatory)
-        responder.recv()
+        responder.until("basic.ack")
         c.recv()
     b.note("as a CC key, and through another exchange")
     responder.publish("", "nowhere~", b"copy", {"headers": {"CC": [address]}}, mandatory=True)
@@ -50,7 +50,8 @@ def direct_reply_to(b: Broker) -> None:
     b.note("in a transaction")
     t = b.login()
     t.call(1, "tx.select")
-    t.publish("", address, b"rolled back")
+    if not b.is_for_3:  # It would be delivered.
+        t.publish("", address, b"rolled back")
     t.call(1, "tx.rollback")
     t.publish("", address, b"committed")
     t.call(1, "tx.commit")

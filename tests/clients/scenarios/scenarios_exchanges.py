@@ -53,7 +53,8 @@ def exchange_type_consistent_hash(b: Broker) -> None:
     mistake(b, "another type", exchange("weights~", "direct"))
     mistake(b, "other arguments", exchange("weights~", kind, {"hash-header": "h"}))
     for key in ("1", "+2", "007", "10000", "10001", "99999999999999999999", "0", "-1", "", "x", "1.5", " 1"):
-        mistake(b, f"weight '{key}'", bind("a~", "weights~", key))
+        if not (b.is_for_3 and key.startswith("999")):  # That would take all of its memory.
+            mistake(b, f"weight '{key}'", bind("a~", "weights~", key))
     sources = {"key~": {}, "header~": {"hash-header": "h"}}
     sources |= {f"{name}~": {"hash-property": name} for name in ("message_id", "correlation_id", "timestamp")}
     for name, arguments in sources.items():
@@ -133,6 +134,8 @@ def exchange_type_jms_topic(b: Broker) -> None:
             counts.append(c.call(1, "queue.purge", queue="q~").message_count)
         b.note(f"{selector[:90]}: {counts}")
         prepare(c, select("q~", selector, "queue.unbind"))
+    if b.is_for_3:
+        return  # A malformed selector ends the connection.
     for selector in ("{'>',", "{'frobnicate',1}", f"{{'like',{CITY},<<\"a\">>,<<\"ab\">>}}", "n > 1"):
         refused = b.login()
         refused.is_quiet = True

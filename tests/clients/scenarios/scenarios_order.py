@@ -19,6 +19,9 @@ def order_after_a_single_active_consumer_times_out(q):
         first.call(1, "basic.qos", prefetch_count=prefetch)
         first.call(1, "basic.consume", queue=name, arguments={"x-consumer-timeout": 1500})
         second.call(1, "basic.consume", queue=name, consumer_tag="next")
+        if q.b.is_for_3:
+            first.until("channel.close")
+            first.send(1, "channel.close-ok")
         for _ in NUMBERS:
             second.recv(30)
 

@@ -229,7 +229,8 @@ def stream_subscriptions(b):
     c.wait()
     c.subscribe(1, "s~", credit=0)
     c.subscribe(1, "s~")
-    c.subscribe(2, "s~", properties={"name": "n" * 256})
+    if not b.is_for_3:
+        c.subscribe(2, "s~", properties={"name": "n" * 256})
     c.poll(Chunk)
     c.credit(1, 2)
     c.wait(Chunk)
@@ -250,8 +251,9 @@ def stream_stored_offsets(b):
     c.write(0, 1, [b"before"])
     c.query_offset("app", "s~")
     c.query_offset("app", "none~")
-    c.store_offset("app", "none~", 1)
-    c.store_offset("r" * 256, "s~", 1)
+    if not b.is_for_3:
+        c.store_offset("app", "none~", 1)
+        c.store_offset("r" * 256, "s~", 1)
     for offset in (7, 0):
         c.store_offset("app", "s~", offset)
         wait_until(lambda: c.client.query_offset("app", c.named("s~")) == (Code.OK, offset), "the offset")
@@ -286,7 +288,8 @@ def stream_super_streams(b):
     c.create_super_stream("amq.x~", names, ["0", "1", "2"])
     c.create_super_stream("", names, ["0", "1", "2"])
     many = [f"p{n}" for n in range(1001)]
-    b.note(repr(c.client.create_super_stream(c.named("x~"), many, many)))
+    if not b.is_for_3:
+        b.note(repr(c.client.create_super_stream(c.named("x~"), many, many)))
     c.partitions("x~")
     c.create_super_stream("x~", names, ["k", "other", "k"], {"max-age": "1D"})
     c.create_super_stream("x~", ["new~"], ["0"])
@@ -345,7 +348,8 @@ def stream_single_active_partitions(b):
     second.poll()
     first.answer_update(update)
     second.answer_update(second.wait(ConsumerUpdate))
-    third.subscribe(0, "x~-1", properties=SINGLE_ACTIVE)
+    if not b.is_for_3:
+        third.subscribe(0, "x~-1", properties=SINGLE_ACTIVE)
     second.unsubscribe(1)
     first.answer_update(first.wait(ConsumerUpdate))
     b.note("chosen again while it steps down")

@@ -36,6 +36,8 @@ class Recorder:
 
     def __getattr__(self, name):
         def call(*arguments, **options):
+            if self.broker.is_for_3 and name == "resolve_offset":
+                return None
             try:
                 result = getattr(self.client, name)(*map(self.named, arguments), **self.named(options))
             except ConnectionError:

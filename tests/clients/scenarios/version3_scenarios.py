@@ -1,28 +1,30 @@
 # SPDX-License-Identifier: Apache-2.0
 """What applications of RabbitMQ 3 rely on. These are recorded only from 3.13, beside the other scenarios."""
 
+import functools
 import struct
 
 from protocol import SCENARIOS
 from scenarios_queue_rules import rules
 
-# These cannot run to their end on 3.13.
+# 3.13 has nothing of what these are about.
 LEFT_OUT = {
-    "default_delivery_limit": "the message comes back for ever",
-    "direct_reply_to": "a mandatory reply is delivered and also returned, so the scenario loses step",
-    "exchange_type_consistent_hash": "a huge weight takes all of the broker's memory",
-    "exchange_type_jms_topic": "a malformed selector ends the connection",
+    "default_delivery_limit": "there is no limit, which no_default_limit shows",
     "exchange_type_local_random": "the exchange type is new in 4.0",
-    "quorum_rules_consumer_timeout": "the consumer is not cancelled",
+    "quorum_rules_consumer_timeout": "the consumer is not cancelled, which timeout_closes_the_channel shows",
     "quorum_rules_delayed_retry": "delayed retries are new in 4.3",
-    "quorum_rules_order_after_a_single_active_consumer_times_out": "the consumer is not cancelled",
-    "stream_permissions": "it uses a command that 3.13 lacks",
-    "stream_single_active_partitions": "a subscription that does not fit its group is accepted",
-    "stream_stored_offsets": "the connection ends after offsets for a missing stream and an overlong name",
-    "stream_subscriptions": "it uses a command that 3.13 lacks",
-    "stream_super_streams": "it would create 1,001 streams",
 }
-SCENARIOS_OF_3 = [scenario for scenario in SCENARIOS if scenario.__name__ not in LEFT_OUT]
+
+
+def for_version_3(scenario):
+    @functools.wraps(scenario)
+    def run(b):
+        b.is_for_3 = True
+        scenario(b)
+    return run
+
+
+SCENARIOS_OF_3 = [for_version_3(scenario) for scenario in SCENARIOS if scenario.__name__ not in LEFT_OUT]
 
 
 def of_version_3(*kinds, **login):

@@ -357,6 +357,11 @@ uint64_t broker_vhost_message_bytes_max(const struct broker_vhost *v, uint64_t c
     (void)v;
     return configured;
 }
+void broker_queue_settings(const struct broker_queue *q, struct queue_settings *out)
+{
+    (void)q;
+    *out = (struct queue_settings){.max_length_bytes = -1};
+}
 void broker_note_use(struct broker_vhost *v, const struct behaviour_use *use)
 {
     (void)v, (void)use;
