@@ -359,6 +359,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
                                 .deliver_version = 1,
                                 .wait_until_ns = UINT64_MAX,
                                 .update_until_ns = UINT64_MAX,
+                                .start_at_ns = UINT64_MAX,
                                 .check_at_ns = UINT64_MAX};
     session_init(&c->session, server->config.sessions, &SESSION_PROTOCOL, peer);
     c->session.handshake_ms = CLIENT_HANDSHAKE_STEP_MS;

@@ -85,6 +85,7 @@ struct stream_client {
     // Monotonic times.
     uint64_t wait_until_ns;    // The wait ends; UINT64_MAX if it has no limit.
     uint64_t update_until_ns;  // The oldest unanswered ConsumerUpdate is overdue; UINT64_MAX without one.
+    uint64_t start_at_ns;      // A new subscription may get its first chunk; UINT64_MAX without one.
     uint64_t check_at_ns;      // For streams that are not available; UINT64_MAX while nothing waits for one.
 
     struct map publishers;      // By id.
@@ -200,6 +201,8 @@ bool subscriptions_cursor_step(struct channel_cursor *at, channel_info_fn *on_ch
                                consumer_info_fn *on_consumer, void *ctx);
 // Sends chunks, one of each subscription in turn, until credit, chunks or the window run out.
 void subscriptions_deliver(struct stream_client *c);
+// Begins to deliver to the new subscriptions whose pause is over.
+void subscriptions_start_due(struct stream_client *c, uint64_t now_ns);
 
 // queries.c
 client_command_fn handle_query, handle_store_offset;

@@ -145,7 +145,7 @@ void client_put_heartbeat(struct connection *conn)
 uint64_t client_deadline(const struct connection *conn)
 {
     const struct stream_client *c = client_of(conn);
-    return min_u64(c->wait_until_ns, min_u64(c->update_until_ns, c->check_at_ns));
+    return min_u64(min_u64(c->wait_until_ns, c->start_at_ns), min_u64(c->update_until_ns, c->check_at_ns));
 }
 
 void client_tick(struct connection *conn, uint64_t now_ns)
@@ -157,6 +157,9 @@ void client_tick(struct connection *conn, uint64_t now_ns)
     }
     if (now_ns >= c->wait_until_ns) {
         client_resume(c);
+    }
+    if (now_ns >= c->start_at_ns) {
+        subscriptions_start_due(c, now_ns);
     }
     if (now_ns >= c->check_at_ns) {
         client_check_streams(c, now_ns);

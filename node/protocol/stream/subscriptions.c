@@ -2,6 +2,7 @@
 // Subscribe, Credit, Deliver, Unsubscribe and ConsumerUpdate. A subscription has a reader while it is active.
 // That of a single active consumer is opened when the client has answered ConsumerUpdate.
 #include "node/base/log.h"
+#include "node/base/minmax.h"
 #include "node/broker/super_stream.h"
 #include "node/protocol/stream/client.h"
 #include "node/protocol/stream/joined_chunk.h"
@@ -12,6 +13,9 @@
 #include <stdlib.h>
 
 #define UPDATE_TIMEOUT_NS (60 * NS_PER_S)
+// A client that reads the answer to Subscribe together with a chunk may call the application's handler before
+// the application has its consumer. So the first chunk waits this long, or until the client gives credit.
+#define START_PAUSE_NS (10 * NS_PER_MS)
 enum { COPY_BYTES_MAX = 2 << 10 };  // Smaller chunks are copied, which is cheaper than holding them.
 enum {
     PROPERTY_COPIES = 3,             // As they were sent, as the consumer's arguments, and as filters.
@@ -29,6 +33,7 @@ struct stream_subscription {
     uint32_t credit;               // Chunks.
     uint32_t update_correlation;
     uint64_t update_until_ns;  // When the unanswered ConsumerUpdate is overdue; UINT64_MAX without one.
+    uint64_t paused_until_ns;  // The end of the pause before its first chunk; 0 outside it.
     uint64_t consumed;         // Messages.
     uint64_t next_offset;      // Behind the last chunk sent.
     uint64_t moved_ns;         // When it began, or was last sent a chunk.
@@ -109,7 +114,7 @@ static void answer(struct stream_subscription *s, enum stream_code code)
 
 static void mark_deliverable(struct stream_subscription *s)
 {
-    if (s->reader && s->is_answered && s->credit > 0 && list_is_empty(&s->link)) {
+    if (s->reader && s->is_answered && s->paused_until_ns == 0 && s->credit > 0 && list_is_empty(&s->link)) {
         list_add_tail(&s->client->deliverable, &s->link);
     }
 }
@@ -204,12 +209,28 @@ void subscriptions_deliver(struct stream_client *c)
     }
 }
 
+void subscriptions_start_due(struct stream_client *c, uint64_t now_ns)
+{
+    c->start_at_ns = UINT64_MAX;
+    uint32_t at = 0;
+    for (struct stream_subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
+        if (s->paused_until_ns > now_ns) {
+            c->start_at_ns = min_u64(c->start_at_ns, s->paused_until_ns);
+        } else if (s->paused_until_ns != 0) {
+            s->paused_until_ns = 0;
+            mark_deliverable(s);
+        }
+    }
+    subscriptions_deliver(c);
+}
+
 void handle_credit(struct stream_client *c, const struct stream_command *command)
 {
     struct stream_subscription *s = map_get(&c->subscriptions, command->id);
     if (s) {
         s->credit += s->credit < UINT32_MAX - UINT16_MAX ? command->credit : 0;
         s->credited_ns = client_now(c);
+        s->paused_until_ns = 0;
         mark_deliverable(s);
     }
     // Credit has a response only if it is of no use now, and that response has no correlation id.
@@ -233,6 +254,8 @@ static void on_opened(void *ctx, uint64_t offset)
     s->moved_ns = client_now(s->client);
     s->log = (struct log_progress){0};
     if (!s->is_answered) {
+        s->paused_until_ns = s->moved_ns + START_PAUSE_NS;
+        s->client->start_at_ns = min_u64(s->client->start_at_ns, s->paused_until_ns);
         answer(s, STREAM_CODE_OK);
     }
 }

@@ -89,7 +89,7 @@ static void consume(void)
     send_now(consumer);
 }
 
-static void subscribe(uint16_t credit)
+static void send_subscribe(uint16_t credit)
 {
     memset(&got, 0, sizeof(got));
     consumer = peer_open(DIALECT_STREAM, 0);
@@ -101,6 +101,11 @@ static void subscribe(uint16_t credit)
     buf_u32be(&consumer->out, 0);
     stream_frame_end(&consumer->out, at, 0);
     send_now(consumer);
+}
+
+static void subscribe(uint16_t credit)
+{
+    send_subscribe(credit);
     wait_ms(200);
 }
 
@@ -261,6 +266,29 @@ START_TEST(a_joined_chunk_fits_the_negotiated_frame)
 }
 END_TEST
 
+START_TEST(the_first_chunk_waits_behind_the_answer_unless_the_client_gives_credit)
+{
+    const bool gives_credit = _i == 1;
+    begin(NULL);
+    publish_chunks(1);
+    send_subscribe(1);
+    consumer->received.len = 0;
+    for (int ms = 0; ms < 200 && consumer->received.len == 0; ms++) {
+        wait_ms(1);
+    }
+    if (gives_credit) {
+        put_credit();
+        send_now(consumer);
+    }
+    wait_ms(6);
+    consume();
+    ck_assert_uint_eq(got.messages, gives_credit ? PER_CHUNK : 0);
+    wait_ms(10);
+    consume();
+    ck_assert_uint_eq(got.messages, PER_CHUNK);
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("credit");
@@ -272,5 +300,6 @@ int main(void)
     tcase_add_test(tests, joined_chunks_keep_close_timestamps_and_the_id_of_the_newest);
     tcase_add_test(tests, chunks_are_not_joined_across_a_stored_offset);
     tcase_add_test(tests, a_joined_chunk_fits_the_negotiated_frame);
+    tcase_add_loop_test(tests, the_first_chunk_waits_behind_the_answer_unless_the_client_gives_credit, 0, 2);
     return suite_run("stream_credit", tests);
 }
