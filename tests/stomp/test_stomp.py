@@ -409,6 +409,16 @@ def test_nack_requeues_unless_told_not_to_and_prefetch_holds(connect, amqp, name
     assert client.refused("ACK", id=again.headers["ack"]) == "precondition_failed"
 
 
+def test_with_ack_auto_an_ack_has_no_effect_and_a_nack_is_too_late(connect, name):
+    client = connect()
+    client.call("SUBSCRIBE", destination=f"/queue/{name}", id=1, ack="auto")
+    for _ in range(2):
+        client.call("SEND", b"x", destination=f"/queue/{name}")
+        delivery = client.expect("MESSAGE").headers["message-id"]
+        client.call("ACK", id=delivery)
+    assert client.refused("NACK", id=delivery) == "precondition_failed"
+
+
 def test_receipts_keep_their_order_up_to_an_error(connect, amqp, name):
     client = connect()
     frames = [

@@ -118,6 +118,9 @@ static struct stomp_subscription *find_delivery(struct stomp_client *c, struct s
 static bool settle(struct stomp_subscription *s, uint64_t number, enum queue_settle how)
 {
     uint64_t first = number;
+    if (s->ack == STOMP_ACK_AUTO) {
+        return how == QUEUE_ACK;  // The message is acknowledged already, so it is too late for a NACK.
+    }
     if (s->ack == STOMP_ACK_CUMULATIVE && number <= s->settled) {
         return true;  // A later frame has covered it. Clients with several threads send them in any order.
     }
