@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about users: passwords, tags and limits.
+#include "node/mgmt/access/password_check.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include <stdlib.h>
 
@@ -60,34 +61,18 @@ static void delete_user(struct mgmt_request *r)
     }
 }
 
-struct authentication {
-    struct login_wait wait;
-    struct mgmt_request *request;
-};
-
-static void on_authenticated(struct login_wait *w, enum login_result result, struct principal *user)
+static void on_authenticated(struct mgmt_request *r, const char *name, const struct principal *user)
 {
-    struct authentication *a = container_of(w, struct authentication, wait);
-    if (result == LOGIN_OK) {
-        principal_deinit(user);
-        mgmt_ok(a->request, "Success");
+    if (user) {
+        mgmt_ok(r, "Success");
     } else {
-        mgmt_error(a->request, EXIT_DATAERR, "Error: failed to authenticate user \"%s\"", request_arg(a->request, 0));
+        mgmt_error(r, EXIT_DATAERR, "Error: failed to authenticate user \"%s\"", name);
     }
-    free(a);
 }
 
 static void authenticate_user(struct mgmt_request *r)
 {
-    struct authentication *a = mem_alloc(sizeof(*a));
-    *a = (struct authentication){.wait.done = on_authenticated, .request = r};
-    const struct login_origin origin = {.connection = "of authenticate_user", .is_loopback = true};
-    struct principal user;
-    const enum login_result result = login_password(mgmt_auth(r->mgmt), &origin, span_str(request_arg(r, 0)),
-                                                    span_str(request_arg(r, 1)), &a->wait, &user);
-    if (result != LOGIN_PENDING) {
-        on_authenticated(&a->wait, result, &user);
-    }
+    request_check_password(r, request_arg(r, 0), request_arg(r, 1), on_authenticated);
 }
 
 // ---- listings ----
