@@ -202,7 +202,7 @@ def test_a_queue_that_exists_is_kept_with_a_warning(single):
 
 V = {"vhost": "new"}
 WRONG = [
-    ({"users": [{"name": "u", "password_hash": "AAAA"}]}, "users[1] 'u': a password hash"),
+    ({"users": [{"name": "u", "password_hash": "?"}]}, "users[1] 'u': the password hash"),
     ({"users": [{"name": "u", "password": "p", "hashing_algorithm": "rot13"}]}, "rot13"),
     ({"users": [{"password": "p"}]}, "'name' is missing"),
     ({"users": [5]}, "users[1]: it must be an object"),
