@@ -2,23 +2,10 @@
 #include "node/net/fetch_transfer.h"
 #include "node/base/mem.h"
 #include "node/base/version.h"
+#include "node/net/tls_ciphers.h"
 #include <openssl/ssl.h>
 #include <stdio.h>
 #include <stdlib.h>
-
-// OpenSSL takes the suites of TLS 1.3, whose names start with TLS_, in a list of their own.
-static char *join_ciphers(const struct config_list *all, bool is_tls13)
-{
-    struct buf text = {0};
-    for (uint32_t i = 0; i < all->count; i++) {
-        if (span_starts_with(span_str(all->items[i]), "TLS_") == is_tls13) {
-            buf_printf(&text, "%s%s", text.len > 0 ? ":" : "", all->items[i]);
-        }
-    }
-    char *joined = text.len > 0 ? mem_strndup(text.ptr, text.len) : NULL;
-    buf_deinit(&text);
-    return joined;
-}
 
 bool transfer_setup_init(struct transfer_setup *s, const struct fetcher_config *config, struct buf *error)
 {
@@ -38,8 +25,8 @@ bool transfer_setup_init(struct transfer_setup *s, const struct fetcher_config *
         return false;
     }
     if (config->tls) {
-        s->ciphers = join_ciphers(&config->tls->ciphers, false);
-        s->tls13_ciphers = join_ciphers(&config->tls->ciphers, true);
+        s->ciphers = tls_ciphers_join(&config->tls->ciphers, false);
+        s->tls13_ciphers = tls_ciphers_join(&config->tls->ciphers, true);
     }
     return true;
 }

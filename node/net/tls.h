@@ -33,6 +33,9 @@ MUST_USE enum rc tls_context_reload(struct tls_context *c, const char *host, str
 bool tls_context_is_stale(struct tls_context *c);
 // Whether the context's own certificate is valid for a host name or a numeric address.
 bool tls_context_names_host(struct tls_context *c, const char *host);
+// Why a peer would refuse the context's own certificate, as a server's or a client's, or NULL. The peer
+// trusts the same authorities, or those that the context had before its files last changed.
+const char *tls_context_distrust(struct tls_context *c, bool by_earlier_authorities);
 
 struct tls_certificate {
     const char *file;

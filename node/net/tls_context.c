@@ -4,6 +4,7 @@
 #include "node/base/env.h"
 #include "node/base/mem.h"
 #include "node/base/units.h"
+#include "node/net/tls_ciphers.h"
 #include "node/net/tls_internal.h"
 #include <openssl/err.h>
 #include <pthread.h>
@@ -14,6 +15,7 @@ struct tls_context {
     const struct config_tls *options;
     pthread_mutex_t lock;  // Guards the next two. It is taken once per connection, never during I/O.
     SSL_CTX *current;
+    SSL_CTX *earlier;  // Between nodes: what was current before the files last changed. Or NULL.
     uint64_t files_stamp;
 };
 
@@ -128,19 +130,11 @@ static enum rc load_dh_parameters(SSL_CTX *ctx, const struct config_tls *o, stru
 static enum rc set_ciphers(SSL_CTX *ctx, const struct config_list *ciphers, bool *has_12, bool *has_13,
                            struct tls_error *error)
 {
-    struct buf older = {0}, newer = {0};
-    for (uint32_t i = 0; i < ciphers->count; i++) {
-        const char *name = ciphers->items[i];
-        const bool is_newer = strncmp(name, "TLS_", 4) == 0 && !strstr(name, "_WITH_");
-        buf_printf(is_newer ? &newer : &older,
-                   "%s:", strstr(name, "_WITH_") ? OPENSSL_cipher_name(name) : name);
-    }
-    buf_u8(&older, 0);
-    buf_u8(&newer, 0);
-    *has_13 = *has_13 && newer.len > 1 && SSL_CTX_set_ciphersuites(ctx, (const char *)newer.ptr) == 1;
-    *has_12 = *has_12 && older.len > 1 && SSL_CTX_set_cipher_list(ctx, (const char *)older.ptr) == 1;
-    buf_deinit(&older);
-    buf_deinit(&newer);
+    char *older = tls_ciphers_join(ciphers, false), *newer = tls_ciphers_join(ciphers, true);
+    *has_13 = *has_13 && newer && SSL_CTX_set_ciphersuites(ctx, newer) == 1;
+    *has_12 = *has_12 && older && SSL_CTX_set_cipher_list(ctx, older) == 1;
+    free(older);
+    free(newer);
     ERR_clear_error();
     return *has_12 || *has_13
                ? RC_OK
@@ -206,6 +200,11 @@ enum rc tls_context_reload(struct tls_context *c, const char *host, struct tls_e
     pthread_mutex_lock(&c->lock);
     SSL_CTX *unused = rc == RC_OK ? c->current : fresh;
     c->current = rc == RC_OK ? fresh : c->current;
+    if (rc == RC_OK && host && stamp != c->files_stamp) {
+        SSL_CTX *replaced = unused;
+        unused = c->earlier;
+        c->earlier = replaced;
+    }
     c->files_stamp = stamp;
     pthread_mutex_unlock(&c->lock);
     SSL_CTX_free(unused);  // Connections hold references of their own.
@@ -282,6 +281,7 @@ enum rc tls_context_create_outbound(const struct config_tls *options, struct tls
 void tls_context_destroy(struct tls_context *c)
 {
     SSL_CTX_free(c->current);
+    SSL_CTX_free(c->earlier);
     pthread_mutex_destroy(&c->lock);
     free(c);
 }
@@ -310,6 +310,46 @@ bool tls_context_names_host(struct tls_context *c, const char *host)
     const bool is_named = tls_certificate_names_host(SSL_CTX_get0_certificate(ctx), host);
     SSL_CTX_free(ctx);
     return is_named;
+}
+
+static int verify_own(SSL_CTX *ctx, SSL_CTX *peer, const char *role)
+{
+    STACK_OF(X509) *chain = NULL;
+    SSL_CTX_get0_chain_certs(ctx, &chain);
+    X509_STORE_CTX *check = X509_STORE_CTX_new();
+    int result = X509_V_ERR_OUT_OF_MEM;
+    if (check &&
+        X509_STORE_CTX_init(check, SSL_CTX_get_cert_store(peer), SSL_CTX_get0_certificate(ctx), chain)) {
+        X509_STORE_CTX_set_default(check, role);
+        X509_STORE_CTX_set_depth(check, SSL_CTX_get_verify_depth(ctx));
+        result = X509_verify_cert(check) == 1 ? X509_V_OK : X509_STORE_CTX_get_error(check);
+    }
+    X509_STORE_CTX_free(check);
+    ERR_clear_error();
+    return result;
+}
+
+// Why a peer with the authorities of `peer` would refuse the certificate of `ctx`, or NULL.
+static const char *distrust_of(SSL_CTX *ctx, SSL_CTX *peer)
+{
+    int result = verify_own(ctx, peer, "ssl_server");
+    if (result == X509_V_OK) {
+        result = verify_own(ctx, peer, "ssl_client");
+    }
+    return result == X509_V_OK ? NULL : X509_verify_cert_error_string(result);
+}
+
+const char *tls_context_distrust(struct tls_context *c, bool by_earlier_authorities)
+{
+    pthread_mutex_lock(&c->lock);
+    SSL_CTX *own = c->current, *peer = by_earlier_authorities && c->earlier ? c->earlier : own;
+    SSL_CTX_up_ref(own);
+    SSL_CTX_up_ref(peer);
+    pthread_mutex_unlock(&c->lock);
+    const char *why = distrust_of(own, peer);
+    SSL_CTX_free(own);
+    SSL_CTX_free(peer);
+    return why;
 }
 
 static struct tls_certificate summary(X509 *certificate, const char *file)

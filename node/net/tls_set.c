@@ -78,6 +78,33 @@ static const char *own_host(const struct tls_set *set)
     return strchr(set->config->node_name, '@') + 1;
 }
 
+// The node cannot see the authorities of its peers, so it goes by its own and only warns.
+void tls_set_check_trust(struct tls_set *set, struct buf *warning)
+{
+    struct tls_context *context = set->contexts[TLS_FOR_CLUSTER];
+    if (!context) {
+        return;
+    }
+    const char *now = tls_context_distrust(context, false);
+    const char *why = now ? now : tls_context_distrust(context, true);
+    if (why) {
+        buf_printf(warning,
+                   "nodes that trust %s %s will refuse the certificate in %s when they next connect: %s",
+                   now ? "the authorities in" : "only the earlier authorities of",
+                   set->config->cluster_tls.cacertfile, set->config->cluster_tls.certfile, why);
+    }
+}
+
+static void log_distrust(struct tls_set *set)
+{
+    struct buf warning = {0};
+    tls_set_check_trust(set, &warning);
+    if (warning.len > 0) {
+        log_warning("%.*s", (int)warning.len, (const char *)warning.ptr);
+    }
+    buf_deinit(&warning);
+}
+
 enum rc tls_set_reload(struct tls_set *set, bool is_only_changed, struct buf *error)
 {
     enum rc rc = RC_OK;
@@ -90,6 +117,9 @@ enum rc tls_set_reload(struct tls_set *set, bool is_only_changed, struct buf *er
         // Open links would hide another host's certificate until some node restarts and refuses it.
         if (tls_context_reload(context, use == TLS_FOR_CLUSTER ? own_host(set) : NULL, &why) == RC_OK) {
             log_notice("reloaded the certificates of %s", tls_use_prefix(set, use));
+            if (use == TLS_FOR_CLUSTER) {
+                log_distrust(set);
+            }
             continue;
         }
         log_error("keeping the old certificates of %s: %s", tls_use_prefix(set, use), why.text);
@@ -125,6 +155,9 @@ void tls_set_warn(struct tls_set *set, int64_t now_s)
             tls_context_each_certificate(set->contexts[use], warn_if_expiring,
                                          &(struct expiry_check){.now_s = now_s});
         }
+    }
+    if (set->contexts[TLS_FOR_CLUSTER] && tls_context_distrust(set->contexts[TLS_FOR_CLUSTER], false)) {
+        log_distrust(set);
     }
     const char *host = own_host(set);
     if (set->contexts[TLS_FOR_CLUSTER] && !tls_context_names_host(set->contexts[TLS_FOR_CLUSTER], host)) {

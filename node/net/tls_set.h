@@ -29,3 +29,5 @@ const char *tls_use_prefix(const struct tls_set *set, enum tls_use use);
 MUST_USE enum rc tls_set_reload(struct tls_set *set, bool is_only_changed, struct buf *error);
 // Logs a warning for each certificate of the node that expires soon, or that its peers will refuse.
 void tls_set_warn(struct tls_set *set, int64_t now_s);
+// Appends a warning if the other nodes may not trust the certificate that this node shows them.
+void tls_set_check_trust(struct tls_set *set, struct buf *warning);

@@ -114,7 +114,7 @@ struct reload {
     uv_work_t work;
     struct mgmt_request *request;
     struct tls_set *tls;
-    struct buf error;
+    struct buf error, warning;
     enum rc rc;
 };
 
@@ -122,19 +122,24 @@ static void reload_files(uv_work_t *work)
 {
     struct reload *reload = container_of(work, struct reload, work);
     reload->rc = tls_set_reload(reload->tls, false, &reload->error);
+    tls_set_check_trust(reload->tls, &reload->warning);
 }
 
 static void reloaded(uv_work_t *work, int status)
 {
     struct reload *reload = container_of(work, struct reload, work);
     (void)status;  // The work is never cancelled.
-    if (reload->rc == RC_OK) {
+    if (reload->rc == RC_OK && reload->warning.len > 0) {
+        mgmt_answer(reload->request, json_pack("{s:i, s:s, s:o}", "exit", EXIT_OK, "result", "ok", "warning",
+                                               json_span(buf_span(&reload->warning))));
+    } else if (reload->rc == RC_OK) {
         mgmt_ok(reload->request, NULL);
     } else {
         mgmt_fail(reload->request, RC_INVALID, EXIT_DATAERR, "%.*s\nThe old certificates stay in use.",
                   (int)reload->error.len, (const char *)reload->error.ptr);
     }
     buf_deinit(&reload->error);
+    buf_deinit(&reload->warning);
     free(reload);
 }
 
