@@ -291,6 +291,9 @@ bool command_parse(struct command *c, int argc, char *const *argv, struct buf *e
         c->verb = argv[verb_at];
         c->op = mgmt_op_find(c->verb);
         json_object_set_new(c->request, "verb", json_string(c->op ? c->verb : ""));
+        if (c->is_rabbitmq_name && strcmp(c->verb, "list_parameters") == 0) {
+            json_object_set_new(c->request, "whole_uris", json_true());
+        }
     }
     bool has_only_args = false;
     for (int i = 1; i < argc; i++) {

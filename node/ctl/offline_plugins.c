@@ -52,7 +52,8 @@ json_t *plugins_run(struct target *t)
     }
     json_decref(answer);
     answer = work_on_files(t);
-    if (c->op->flags & MGMT_CHANGES && json_object_get(answer, "rows") &&
+    // The answer calls the change offline, and Salt takes anything on standard error for a failure.
+    if (!c->is_rabbitmq_name && c->op->flags & MGMT_CHANGES && json_object_get(answer, "rows") &&
         !json_object_get(answer, "warning")) {
         json_object_set_new(
             answer, "warning",

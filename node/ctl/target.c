@@ -273,11 +273,43 @@ static json_t *ask_cluster_port(struct target *t, json_t *request, uint64_t dead
     return NULL;
 }
 
+// Erlang finds the port of another node on this host through epmd. Here that node's command socket tells it.
+// Gives NAME=ADDRESS:PORT, or NULL.
+static json_t *find_on_this_host(struct target *t, const char *name)
+{
+    struct node_config other;
+    load_config(&other, t->command, name);
+    json_t *request = json_pack("{s:s, s:[]}", "verb", "listeners", "args"), *answer = NULL, *found = NULL;
+    struct buf tried = {0};
+    if (other.control_socket && t->socket && strcmp(other.control_socket, t->socket) != 0) {
+        answer = ask_socket(t, other.control_socket, request, client_now_ms() + CONNECT_MS, &tried);
+    }
+    const char *node, *interface;
+    int port;
+    // The cluster's listener is the first.
+    if (json_unpack(answer, "{s:{s:s, s:[{s:s, s:i}]}}", "object", "node", &node, "listeners", "interface",
+                    &interface, "port", &port) == 0 &&
+        strcmp(node, name) == 0) {
+        const bool is_any = strcmp(interface, "[::]") == 0 || strcmp(interface, "0.0.0.0") == 0;
+        found = json_sprintf("%s=%s:%d", name, is_any ? strchr(name, '@') + 1 : interface, port);
+    }
+    json_decref(answer);
+    json_decref(request);
+    buf_deinit(&tried);
+    node_config_deinit(&other);
+    return found;
+}
+
 json_t *target_real_name(struct target *t, const char *node)
 {
     struct node_name name, own;
     const char *equals = strchr(node, '=');
     snprintf(name.text, sizeof(name.text), "%.*s", (int)strcspn(node, "="), node);
+    const bool lacks_address = !equals && strchr(node, '@') && !peer_named(&t->config, node);
+    json_t *found = lacks_address && node_name_is_on_this_host(node) ? find_on_this_host(t, node) : NULL;
+    if (found) {
+        return found;
+    }
     if (!node_name_from_rabbitmq(name.text, &own) || peer_named(&t->config, name.text) || !has_secret(t)) {
         return json_string(node);
     }
@@ -366,7 +398,9 @@ json_t *target_ask_patiently(struct target *t, json_t *request, uint64_t timeout
             return answer;
         }
         if (json_is_string(json_object_get(answer, "warning"))) {
-            fprintf(stderr, "Warning: %s\n", json_string_value(json_object_get(answer, "warning")));
+            // Salt takes anything on standard error for a failure.
+            FILE *to = t->command->is_rabbitmq_name && command_is_chatty(t->command) ? stdout : stderr;
+            fprintf(to, "Warning: %s\n", json_string_value(json_object_get(answer, "warning")));
         }
         json_decref(answer);
         if (client_now_ms() >= deadline_ms) {

@@ -26,7 +26,7 @@ const char *target_label(const struct target *t);
 // Returns false if the node is not on this host.
 bool target_data_dir(const struct target *t, char *out, size_t size);
 // Gives `node`, which is NAME@HOST or NAME@HOST=ADDRESS:PORT, with warren in place of rabbit if that is the
-// name of the node that answers there.
+// name of the node that answers there. Another node of this host gets its address.
 json_t *target_real_name(struct target *t, const char *node);
 // Gives the answer to `request`, after `timeout_ms` and a little more at the latest. The answer has
 // "unreachable" if the request was never sent.

@@ -216,16 +216,58 @@ static plugin_set with_configured_listeners(const struct node_config *config)
     return set;
 }
 
+// Without plain AMQP, a default port opens only for a plugin that is named. These have no other port.
+static plugin_set without_a_port(const struct node_config *config)
+{
+    if (!config->amqp.is_tcp_off) {
+        return 0;
+    }
+    plugin_set set = config->management.is_port_default ? plugin_named(span_str("rabbitmq_management")) : 0;
+    set |= config->prometheus.is_port_default ? plugin_named(span_str("rabbitmq_prometheus")) : 0;
+    for (uint32_t i = 0; protocol_at(i); i++) {
+        const struct config_listeners *l = protocol_listeners(config, i);
+        set |= l && l->is_tcp_default ? plugin_of_protocol(i) : 0;
+    }
+    return set & ~plugins_with_needs(with_configured_listeners(config));
+}
+
+// Those that run although no list names them.
+static plugin_set implied(const struct node_config *config, struct plugin_choice choice)
+{
+    plugin_set set = with_configured_listeners(config);
+    for (uint32_t i = 0; plugin_at(i); i++) {
+        set |= plugin_at(i)->is_on_by_default ? bit(i) : 0;
+    }
+    const plugin_set off = choice.disabled | (without_a_port(config) & ~plugins_with_needs(choice.enabled));
+    return config->has_exact_plugins ? 0 : set & ~plugins_with_dependants(off);
+}
+
 plugin_set plugins_to_run(const struct node_config *config, struct plugin_choice choice)
 {
-    plugin_set implied = with_configured_listeners(config), needed = 0;
+    plugin_set needed = 0;
     const struct plugin *p;
     for (uint32_t i = 0; (p = plugin_at(i)); i++) {
-        implied |= p->is_on_by_default ? bit(i) : 0;
         needed |= p->needed_by && p->needed_by(config) ? bit(i) : 0;
     }
-    const plugin_set wanted = choice.enabled | (config->has_exact_plugins ? 0 : implied);
-    return plugins_with_needs((wanted & ~plugins_with_dependants(choice.disabled)) | needed);
+    const plugin_set named = choice.enabled & ~plugins_with_dependants(choice.disabled);
+    return plugins_with_needs(named | implied(config, choice) | needed);
+}
+
+// A tool disables each of these that it was not asked for, and takes the rest for running. So one that is
+// only implied is left out if disabling it would stop another of them.
+plugin_set plugins_explicit(const struct node_config *config, struct plugin_choice choice)
+{
+    const plugin_set all = implied(config, choice);
+    plugin_set own = 0, needed = plugins_with_needs(choice.enabled);
+    for (uint32_t i = 0; plugin_at(i); i++) {
+        const plugin_set needs = plugins_with_needs(bit(i)) & ~bit(i);
+        const bool extends_others = plugin_at(i)->is_on_by_default && (needs & all);
+        if ((all & bit(i)) && !extends_others) {
+            own |= bit(i);
+            needed |= needs;
+        }
+    }
+    return choice.enabled | (own & ~needed);
 }
 
 const char *plugin_missing_for_exchange(plugin_set running, struct span type)

@@ -37,6 +37,8 @@ void plugins_put_names(struct buf *out, plugin_set set);
 // Where the two disagree, `later` holds.
 struct plugin_choice plugin_choice_merge(struct plugin_choice earlier, struct plugin_choice later);
 plugin_set plugins_to_run(const struct node_config *config, struct plugin_choice choice);
+// Those that `list` marks with E: the named ones, and those that run for their own sake without being named.
+plugin_set plugins_explicit(const struct node_config *config, struct plugin_choice choice);
 
 // The name of a plugin that does not run and is needed for this, or NULL.
 const char *plugin_missing_for_exchange(plugin_set running, struct span type);

@@ -8,9 +8,13 @@ import yaml
 
 from lone_node import Node
 from rabbitmq_tools import Tools
+from waiting import wait_until
 
+PLUGINS = ["rabbitmq_management", "rabbitmq_prometheus", "rabbitmq_shovel_management"]
+SHOVEL = {"src-uri": "amqp://guest:guest@/%2f", "src-queue": "a", "dest-uri": ["amqp://guest:guest@/%2f"],
+          "dest-queue": "b"}
 TASKS = [
-    ("plugin", {"names": "rabbitmq_management,rabbitmq_prometheus"}),
+    ("plugin", {"names": ",".join(PLUGINS)}),
     ("feature_flag", {"name": "khepri_db"}),
     ("vhost", {"name": "shop"}),
     ("user", {"user": "ann", "password": "first secret", "vhost": "shop", "tags": "monitoring,ops",
@@ -22,6 +26,7 @@ TASKS = [
     ("vhost_limits", {"vhost": "shop", "max_queues": 100}),
     # With one limit left out, this module reports a change every time, whatever the broker.
     ("user_limits", {"user": "ann", "max_connections": 5, "max_channels": 50}),
+    ("parameter", {"component": "shovel", "name": "mover", "value": json.dumps(SHOVEL)}),
     ("global_parameter", {"name": "owner", "value": '{"team": "shop"}'}),
 ]
 CHANGES = [module != "feature_flag" for module, _ in TASKS]  # Every flag is enabled from the start.
@@ -51,15 +56,23 @@ def check_result(tools):
     assert ctl("list_vhost_limits", "-p", "shop")["max-queues"] == 100
     assert ctl("list_user_limits", "--user", "ann") == {"max-connections": 5, "max-channels": 50}
     tools.run("rabbitmqctl", "authenticate_user", "ann", "first secret")
-    assert tools.run("rabbitmq-plugins", "-q", "list", "-E", "-m").stdout.split() == [
-        "rabbitmq_management", "rabbitmq_prometheus"]
-    tools.run("rabbitmq-diagnostics", "check_protocol_listener", "stream")
+    assert tools.run("rabbitmq-plugins", "-q", "list", "-E", "-m").stdout.split() == PLUGINS
+    tools.run("rabbitmq-diagnostics", "check_protocol_listener", "stream", exit_code=69)
+    wait_until(lambda: "running" in tools.run("rabbitmqctl", "shovel_status").stdout, "the shovel")
 
 
 def test_a_second_run_of_the_modules_changes_nothing(tools):
     assert [run_module(tools, *task) for task in TASKS] == CHANGES
     assert [task for task in TASKS if run_module(tools, *task)] == []
     check_result(tools)
+
+
+def test_a_default_plugin_is_disabled_and_the_others_stay(tools):
+    task = {"names": "rabbitmq_stream,rabbitmq_shovel", "state": "disabled"}
+    assert [run_module(tools, "plugin", task) for _ in range(2)] == [True, False]
+    tools.run("rabbitmq-diagnostics", "check_protocol_listener", "stream", exit_code=69)
+    tools.run("rabbitmq-plugins", "is_enabled", "rabbitmq_shovel", exit_code=69)
+    tools.run("rabbitmq-plugins", "is_enabled", "rabbitmq_prometheus", "rabbitmq_federation_management")
 
 
 def test_the_upgrade_module_drains_revives_and_rebalances(tools):

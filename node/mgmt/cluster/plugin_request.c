@@ -15,7 +15,7 @@ struct work {
     char *changes_path;  // NULL without a data directory, and if the list of plugins is exact.
     struct plugin_file configured, changes;
     struct plugin_choice choice;  // Of both files together.
-    plugin_set to_run, running;
+    plugin_set to_run, running, explicit;
     plugin_set named;    // By the arguments, or by --all.
     struct buf unknown;  // The other arguments, separated by commas.
     struct buf why;
@@ -88,7 +88,7 @@ static json_t *describe(const struct work *w, const char *name, int width, json_
         add_line(rows, json_string(name));
         return json_pack("{s:s}", "name", name);
     }
-    const size_t state = w->choice.enabled & one ? 0 : w->to_run & one ? 1 : 2;
+    const size_t state = w->explicit & one ? 0 : w->to_run & one ? 1 : 2;
     const bool is_running = w->running & one;
     json_t *object =
         json_pack("{s:s, s:s, s:s, s:s, s:b}", "name", name, "version", RABBITMQ_VERSION, "running_version",
@@ -139,7 +139,7 @@ static json_t *list(struct work *w)
     if (!pattern) {
         return usage_error("the pattern is not a regular expression");
     }
-    plugin_set shown = has_flag(w, "enabled")              ? w->choice.enabled
+    plugin_set shown = has_flag(w, "enabled")              ? w->explicit
                        : has_flag(w, "implicitly-enabled") ? w->to_run
                                                            : plugins_all();
     int width = 0;
@@ -283,7 +283,10 @@ static bool sets_exact_list(const struct work *w)
 // Changes the choice in `f`, which is the file that takes precedence, and writes it.
 static json_t *change_file(struct work *w, const char *path, struct plugin_file *f)
 {
-    const plugin_set on = is_verb(w, "disable") ? 0 : w->named;
+    plugin_set on = is_verb(w, "disable") ? 0 : w->named;
+    if (is_verb(w, "enable")) {  // A default plugin keeps its E when another begins to need it.
+        on |= w->explicit & ~w->choice.enabled & plugins_with_needs(on);
+    }
     plugin_set off = is_verb(w, "disable") ? w->named : 0;
     if (is_verb(w, "set") && !sets_exact_list(w)) {
         off = (w->to_run | w->running) & ~plugins_with_needs(on);
@@ -358,6 +361,7 @@ static json_t *run(struct work *w)
     }
     w->choice = plugin_choice_merge(w->configured.choice, w->changes.choice);
     w->to_run = plugins_to_run(w->p->config, w->choice);
+    w->explicit = plugins_explicit(w->p->config, w->choice);
     w->running = w->p->switches ? w->p->switches->plugins(w->p->ctx) : 0;
     read_arguments(w);
     return is_verb(w, "list")          ? list(w)

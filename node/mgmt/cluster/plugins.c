@@ -62,9 +62,10 @@ static const struct mgmt_op ops[] = {
      .run = run,
      .usage = "[PATTERN] [-v|--verbose] [-m|--minimal] [-E|--enabled] [-e|--implicitly-enabled] [--online] "
               "[--offline]",
-     .help =
-         "Lists the plugins that Warren has. E marks those that were enabled by name, e those that are on "
-         "by default or needed, and * those that run. -E lists only the first kind and -e both.",
+     .help = "Lists the plugins that Warren has. E marks those that are enabled by name or by default, e "
+             "those that "
+             "come with another plugin or a setting, and * those that run. -E lists only the first kind and "
+             "-e both.",
      .access = MGMT_MONITORING,
      .flags = MGMT_BEFORE_READY},
     {.name = "enable",

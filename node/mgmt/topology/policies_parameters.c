@@ -165,13 +165,15 @@ static void hide_credentials(json_t *uris)
     }
 }
 
-// The HTTP API gives a value as it was set, because tools read it, change it and write it back.
+// The HTTP API and rabbitmqctl give a value as it was set, because tools compare it and write it back.
 static void parameter_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
 {
     (void)name;
     json_t *parameters = json_array();
     entry_add_parameters(parameters, v);
-    for (size_t i = 0; !request_is_http(out->request) && i < json_array_size(parameters); i++) {
+    const bool is_whole =
+        request_is_http(out->request) || json_is_true(json_object_get(out->request->request, "whole_uris"));
+    for (size_t i = 0; !is_whole && i < json_array_size(parameters); i++) {
         json_t *value = json_object_get(json_array_get(parameters, i), "value");
         hide_credentials(json_object_get(value, "uri"));
         hide_credentials(json_object_get(value, "src-uri"));
@@ -280,7 +282,7 @@ static const struct mgmt_op ops[] = {
     {.name = "list_parameters",
      .listing = &parameters,
      .help = "Lists the runtime parameters of a vhost, other than its policies. URIs are shown without their "
-             "credentials and query; export_definitions has them.",
+             "credentials and query, unless the program is called as rabbitmqctl.",
      .banner = "Listing runtime parameters for vhost \"{vhost}\" ...",
      .access = MGMT_POLICYMAKER,
      .flags = MGMT_IN_VHOST},
