@@ -146,6 +146,8 @@ struct node_config {
     uint32_t sessions_per_connection_max, links_per_session_max;  // Of AMQP 1.0.
     uint32_t channels_per_node_max;      // Or CONFIG_UNLIMITED.
     uint32_t consumers_per_channel_max;  // Or CONFIG_UNLIMITED.
+    uint32_t default_prefetch;           // 0: no limit.
+    bool is_default_prefetch_global;
     uint32_t transaction_messages_max;   // Or CONFIG_UNLIMITED.
     uint64_t max_message_size;
     bool overwrites_timestamp;  // This and the next apply only if node_config_origin knows their key.

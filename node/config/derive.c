@@ -74,16 +74,16 @@ static enum rc derive_listeners(struct loader *l, struct config_listeners *liste
                             node_config_origin_under(c, config_text(c, "%slisteners.ssl.", prefix)));
 }
 
-// As in RabbitMQ, configuring only the TLS port turns the plain one off.
+// As in RabbitMQ, configuring only the TLS port turns the plain one off, and an address asks for it.
 static enum rc derive_http(struct loader *l, struct config_http *http, const char *name,
                            uint32_t default_port)
 {
     struct node_config *c = l->config;
     const char *port_key = config_text(c, "%s.tcp.port", name);
     const bool is_set = setting_find(c, port_key) || setting_find(c, config_text(c, "%s.tcp.listener", name));
-    if (!is_set && http->tls_port == 0) {
+    if (!is_set && (http->tls_port == 0 || http->ip)) {
         http->port = default_port;
-        http->is_port_default = true;
+        http->is_port_default = http->tls_port == 0;
         derived(c, port_key, config_text(c, "%u", default_port));
     }
     if (http->tls_port == 0) {

@@ -150,6 +150,15 @@ static enum rc read_secret(struct loader *l, const char *key, const char *path, 
     return RC_OK;
 }
 
+// A tool may run with another home directory than its node, as under sudo or Puppet.
+static const char *cookie_path(struct loader *l)
+{
+    static const char of_service[] = "/var/lib/warren/.erlang.cookie";
+    const char *home = environment_text(l, "HOME");
+    const char *own = home ? config_text(l->config, "%s/.erlang.cookie", home) : of_service;
+    return l->sources->is_lenient && files_is_absent(own) ? of_service : own;
+}
+
 // Of the secret and the file that holds one, the one that was set later counts.
 static enum rc derive_secret(struct loader *l)
 {
@@ -160,19 +169,26 @@ static enum rc derive_secret(struct loader *l)
         return read_secret(l, "warren.cluster_secret", c->cluster_secret_file, file->origin,
                            &c->cluster_secret);
     }
-    if (c->cluster_secret || (c->peers_count <= 1 && strcmp(c->discovery.backend, "classic_config") == 0)) {
+    if (c->cluster_secret) {
         return RC_OK;
     }
-    const char *home = environment_text(l, "HOME");
-    const char *cookie = config_text(c, "%s/.erlang.cookie", home ? home : "/var/lib/warren");
+    const char *cookie = cookie_path(l);
+    const bool is_alone = c->peers_count <= 1 && strcmp(c->discovery.backend, "classic_config") == 0;
     struct stat st;
     if (stat(cookie, &st) != 0) {
-        return loader_fail(
-            l, NULL,
-            "a cluster needs a secret: set warren.cluster_secret or warren.cluster_secret_file "
-            "to the same value on every node");
+        return is_alone ? RC_OK
+                        : loader_fail(l, NULL,
+                                      "a cluster needs a secret: set warren.cluster_secret or "
+                                      "warren.cluster_secret_file to the same value on every node");
     }
-    if ((st.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
+    const bool is_private = (st.st_mode & (S_IRWXG | S_IRWXO)) == 0;
+    const char *secret = is_private ? files_read_secret(c, cookie) : NULL;
+    if (is_alone && (!secret || secret[0] == '\0')) {
+        loader_warn(l, cookie, "the cookie is not used as the cluster secret, because %s",
+                    is_private ? "it is empty or cannot be read" : "it must be accessible to its owner only");
+        return RC_OK;
+    }
+    if (!is_private) {
         return loader_fail(l, NULL, "the cookie file %s must be accessible to its owner only", cookie);
     }
     return read_secret(l, "warren.cluster_secret", cookie, NULL, &c->cluster_secret);

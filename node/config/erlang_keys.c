@@ -43,6 +43,8 @@ static const struct erlang_rule rules[] = {
     RENAMED("rabbitmq_management.tcp_config", "tcp"),
     RENAMED("*.ssl_config", "ssl"),
     RENAMED("*.ssl_config.ssl_opts", ""),
+    SHAPED("*.*.ciphers", NULL, FORM_CIPHERS),
+    SHAPED("*.*.*.ciphers", NULL, FORM_CIPHERS),
     RENAMED("*.tcp_config|ssl_config.cowboy_opts", ""),
     RENAMED("rabbitmq_management.listener.cowboy_opts", "server"),
     RENAMED(WEB ".cowboy_ws_opts", "ws_opts"),
@@ -147,8 +149,8 @@ static const struct erlang_rule rules[] = {
      "incoming.set_client_id_annotation", .if_empty = ".enabled=true"},
     RENAMED("rabbitmq_mqtt.retained_message_store_max_messages", "retained_message_store.max_messages"),
     RENAMED("rabbitmq_mqtt.retained_message_store_max_size_bytes", "retained_message_store.max_size_bytes"),
-    UNUSED("rabbit.default_consumer_prefetch", "a consumer has the prefetch count that its client sets"),
-    UNUSED("rabbitmq_shovel.shovels", "static shovels are defined with the keys warren.shovels.NAME.*"),
+    SHAPED("rabbit.default_consumer_prefetch", "/warren.default_prefetch", FORM_PREFETCH),
+    SHAPED("rabbitmq_shovel.shovels", NULL, FORM_SHOVELS),
 
     // Memory, disk, the log and the HTTP API
     {"rabbit.vm_memory_high_watermark", NULL, FORM_SIZE, .detail = "relative"},

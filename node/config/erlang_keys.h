@@ -25,6 +25,9 @@ enum erlang_form {
     FORM_ALIASES,        // #{Role => [Scope]}
     FORM_SIGNING_KEYS,   // #{Id => {Format, Key}}
     FORM_FORMATTER,      // {Module, Options}
+    FORM_PREFETCH,       // {Global, Count}
+    FORM_CIPHERS,        // [Name | Tuple | Map], or one text with colons between the names.
+    FORM_SHOVELS,        // [{Name, Definition}]
     FORM_AGREED,         // Warren behaves as with the value `detail`, and can apply no other.
     FORM_UNUSED,         // It has no effect, because `detail`.
 };

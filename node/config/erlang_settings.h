@@ -29,6 +29,16 @@ const char *erlang_origin(const struct erlang_place *p, const struct erlang_term
 void erlang_value_collect(const struct erlang_place *p, const struct erlang_term *t);
 // Notes that the setting cannot be applied. `reason` completes "... because ".
 void erlang_value_reject(const struct erlang_place *p, const struct erlang_term *t, const char *reason);
+// The value of `name` in a map or a list of pairs, or NULL. `t` may be NULL.
+const struct erlang_term *erlang_member(const struct erlang_term *t, const char *name);
+
+// erlang_ciphers.c
+// The name of a cipher suite that is given as a text, a tuple or a map. NULL if the term is none of them.
+const char *erlang_cipher_name(struct node_config *c, const struct erlang_term *t);
+
+// erlang_shovels.c
+// Collects a static shovel as the keys warren.shovels.NAME.*. `p` is the place of its name.
+void erlang_shovel_collect(const struct erlang_place *p, const char *name, const struct erlang_term *t);
 
 // erlang_settings.c
 struct erlang_place erlang_place_of(const struct erlang_source *s, const char *application, const char *name);

@@ -182,6 +182,21 @@ static bool has_pairs(const struct erlang_term *t)
     return t->type == ERLANG_MAP;
 }
 
+const struct erlang_term *erlang_member(const struct erlang_term *t, const char *name)
+{
+    for (uint32_t i = 0; t && t->type == ERLANG_MAP && i < t->count; i += 2) {
+        if (is_atom(&t->items[i], name)) {
+            return &t->items[i + 1];
+        }
+    }
+    for (uint32_t i = 0; t && t->type == ERLANG_LIST && i < t->count; i++) {
+        if (is_tuple(&t->items[i], 2) && is_atom(&t->items[i].items[0], name)) {
+            return &t->items[i].items[1];
+        }
+    }
+    return NULL;
+}
+
 typedef void pair_fn(const struct erlang_place *p, const char *name, const struct erlang_term *value,
                      uint32_t index);
 
@@ -430,6 +445,46 @@ static void collect_size(const struct erlang_place *p, const struct erlang_term 
     }
 }
 
+static void collect_prefetch(const struct erlang_place *p, const struct erlang_term *t)
+{
+    if (is_tuple(t, 2)) {
+        put_below(p, "global", t, text_of(p, &t->items[0]));
+        put_below(p, "count", t, text_of(p, &t->items[1]));
+    } else {
+        erlang_value_reject(p, t, wrong_form);
+    }
+}
+
+static void collect_cipher(const struct erlang_place *p, const struct erlang_term *t, uint32_t index)
+{
+    const struct erlang_place item = numbered(p, index);
+    put(&item, t, erlang_cipher_name(config_of(p), t));
+}
+
+static void collect_ciphers(const struct erlang_place *p, const struct erlang_term *t)
+{
+    if (t->type != ERLANG_STRING || t->text[0] == '\0') {
+        each_item(p, t, collect_cipher);
+        return;
+    }
+    uint32_t index = 0;
+    for (const char *at = t->text; *at != '\0'; at += strspn(at, ":")) {
+        const struct erlang_place item = numbered(p, index++);
+        const int len = (int)strcspn(at, ":");
+        put(&item, t, config_text(config_of(p), "%.*s", len, at));
+        at += len;
+    }
+}
+
+static void collect_shovel(const struct erlang_place *p, const char *name, const struct erlang_term *value,
+                           uint32_t index)
+{
+    (void)index;
+    const struct erlang_place all = {p->source, p->path, "warren.shovels"};
+    const struct erlang_place one = erlang_place_below(&all, name);
+    erlang_shovel_collect(&one, name, value);
+}
+
 static void collect_as_empty(const struct erlang_place *p, const struct erlang_term *t, const char *meaning)
 {
     const char *equals = strchr(meaning, '=');
@@ -497,6 +552,15 @@ static void collect_form(const struct erlang_place *p, const struct erlang_term 
         break;
     case FORM_FORMATTER:
         put(p, t, formatter_text(t));
+        break;
+    case FORM_PREFETCH:
+        collect_prefetch(p, t);
+        break;
+    case FORM_CIPHERS:
+        collect_ciphers(p, t);
+        break;
+    case FORM_SHOVELS:
+        each_pair(p, t, collect_shovel);
         break;
     case FORM_AGREED:
         if (!is_atom(t, rule->detail)) {

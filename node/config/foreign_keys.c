@@ -174,8 +174,10 @@ const struct foreign_key foreign_keys[] = {
             "mnesia_table_loading_retry_timeout|mnesia_table_loading_retry_limit|statistics_interval|"
             "lazy_queue_explicit_gc_run_operation_threshold|queue_index_max_journal_entries|"
             "msg_store_file_size_limit|msg_store_credit_disc_bound|msg_store_io_batch_size|"
-            "credit_flow_default_credit|default_consumer_prefetch|trace_vhosts|mirroring_flow_control",
+            "credit_flow_default_credit|trace_vhosts|mirroring_flow_control",
             removed),
-    IGNORED("feature_flags|default_consumer_prefetch|message_store.**", removed),
+    IGNORED("feature_flags|message_store.**", removed),
+    IGNORED("default_consumer_prefetch",
+            "it is a setting of advanced.config; set warren.default_prefetch.count"),
     {.name = NULL},
 };

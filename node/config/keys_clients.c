@@ -37,6 +37,11 @@ const struct config_key config_client_keys[] = {
      "The most channels on the node."},
     {"consumer_max_per_channel", KEY_LIMIT(consumers_per_channel_max, 1), "infinity",
      "The most consumers on a channel."},
+    {"warren.default_prefetch.count", KEY_U32(default_prefetch, 0, UINT16_MAX), "0",
+     "The prefetch count of AMQP 0-9-1 and STOMP consumers whose client sets none. 0 means no limit. With "
+     "the next key it is RabbitMQ's `default_consumer_prefetch`."},
+    {"warren.default_prefetch.global", KEY_BOOL(is_default_prefetch_global), "false",
+     "The consumers of a channel also share that count, where global QoS is permitted."},
     {"session_max_per_connection", KEY_U32(sessions_per_connection_max, 1, UINT16_MAX), "64",
      "The most sessions on an AMQP 1.0 connection."},
     {"link_max_per_session", KEY_U32(links_per_session_max, 1, UINT32_MAX), "256",

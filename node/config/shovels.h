@@ -3,11 +3,12 @@
 #pragma once
 #include "node/config/rules.h"
 
-enum { CONFIG_SHOVEL_KEYS = 29 };
+enum { CONFIG_SHOVEL_KEYS = 31 };
 
 struct config_shovel {
     char *name;
     char *texts[CONFIG_SHOVEL_KEYS];  // In the order of config_shovel_keys; NULL where one is not set.
+    const char *erlang_origin;        // Where it is defined, if that is in Erlang terms.
 };
 
 // For a link whose URI does not say.

@@ -178,6 +178,11 @@ static bool take_tls_parameter(const struct parameter *p, bool *is_known)
         uri->has_depth = true;
         return take_number(p, 0, UINT8_MAX, &uri->depth);
     }
+    // It allows wildcards in a certificate, which Warren always does.
+    if (is_named(p, "customize_hostname_check")) {
+        uri->has_hostname_check = true;
+        return has_value(p, "https") || expect(p, "https");
+    }
     // A server always presents a certificate, so both values mean the same for a client.
     if (is_named(p, "fail_if_no_peer_cert")) {
         return has_value(p, "true") || has_value(p, "false") || expect(p, "true or false");
@@ -370,6 +375,16 @@ bool link_uris_name_versions(const struct span *texts, uint32_t count)
     }
     buf_deinit(&why);
     return is_named_by_one;
+}
+
+bool link_uri_has_hostname_check(struct span text)
+{
+    struct link_uri uri;
+    struct buf why = {0};
+    const bool has_it = link_uri_parse(text, &uri, &why) && uri.has_hostname_check;
+    link_uri_deinit(&uri);
+    buf_deinit(&why);
+    return has_it;
 }
 
 void link_uri_put_shown(struct buf *to, struct span text)

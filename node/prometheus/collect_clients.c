@@ -49,6 +49,7 @@ static void add_channel(void *ctx, const struct channel_info *i)
         [CHANNEL_UNCOMMITTED] = i->messages_uncommitted,
         [CHANNEL_ACKS_UNCOMMITTED] = i->acks_uncommitted,
         [CHANNEL_PREFETCH] = i->prefetch_count,
+        [CHANNEL_SHARED_PREFETCH] = i->shared_prefetch_count,
     };
     memcpy(values, i->messages->totals, METRICS_FLOW * sizeof(*values));
     label_pid(s, &s->tables[TABLE_CHANNELS], i->connection_id, i->number);

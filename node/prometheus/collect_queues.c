@@ -5,6 +5,7 @@
 #include "node/broker/queues.h"
 #include "node/prometheus/tables.h"
 #include "node/queue/figures.h"
+#include "node/queue/queue_measure.h"
 #include "node/queue/queue_report.h"
 
 bool scrape_shows_queue(struct scrape *s, struct span vhost, struct span name)
@@ -57,7 +58,25 @@ static void add_reason(struct rows *t, const struct replica_name *n, const char 
     }
 }
 
-static void add_led(struct scrape *s, const struct replica_name *n, const struct queue_info *info)
+struct resources {
+    uint64_t memory_bytes, disk_reads, disk_writes;
+};
+
+// It asks for no measure that takes a look at the messages.
+static struct resources resources_of(struct queue_service *queues, enum queue_type type, uint64_t group)
+{
+    const uint64_t wanted = MEASURE_BIT(MEASURE_DISK_READS) | MEASURE_BIT(MEASURE_DISK_WRITES);
+    struct resources used = {.memory_bytes = queue_replica_bytes(queues, group)};
+    struct queue_measures m;
+    if (queue_measure(queues, type, group, wanted, &m) == RC_OK && (m.known & wanted) == wanted) {
+        used.disk_reads = m.values[MEASURE_DISK_READS];
+        used.disk_writes = m.values[MEASURE_DISK_WRITES];
+    }
+    return used;
+}
+
+static void add_led(struct scrape *s, const struct replica_name *n, const struct queue_info *info,
+                    struct resources used)
 {
     s->node[NODE_QUEUES]++;
     if (s->endpoint == SCRAPE_AGGREGATED && s->pattern && mgmt_pattern_matches(s->pattern, n->name)) {
@@ -69,6 +88,9 @@ static void add_led(struct scrape *s, const struct replica_name *n, const struct
 #define SHOWN(column, figures, ...) [COLUMN_##column] = figures_sum(all, figures),
 #include "node/queue/figures.def"
         [COLUMN_PAUSED] = info->paused_until_ms != 0,
+        [COLUMN_MEMORY] = used.memory_bytes,
+        [COLUMN_DISK_READS] = used.disk_reads,
+        [COLUMN_DISK_WRITES] = used.disk_writes,
     };
     add_row(s, TABLE_QUEUES, n, values);
     if (info->rate_limited_ms > 0) {
@@ -135,7 +157,7 @@ static void add_replica(struct scrape *s, struct queue_service *queues, uint64_t
     }
     add_info(s, &n, status.role == ROLE_LEADER);
     if (queue_replica_leads(queues, group)) {
-        add_led(s, &n, &info);
+        add_led(s, &n, &info, resources_of(queues, n.type, group));
     }
     if (queue_has_raft_members(q->target)) {
         add_member(s, &n, g, &status);
@@ -161,7 +183,8 @@ static void add_reported(void *ctx, const struct queue_report *r)
                                      .ready_bytes = r->bytes,
                                      .consumers = r->readers,
                                      .stored = r->truncated + r->messages,
-                                     .truncated = r->truncated});
+                                     .truncated = r->truncated},
+                (struct resources){.memory_bytes = r->memory_bytes});
         s->node[NODE_DEGRADED_QUEUES] += r->is_degraded;
     }
     if (r->is_leader && has_chunks) {

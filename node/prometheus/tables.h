@@ -123,6 +123,9 @@ enum queue_column {
 #define SHOWN(column, ...) COLUMN_##column,
 #include "node/queue/figures.def"
     COLUMN_PAUSED,
+    COLUMN_MEMORY,
+    COLUMN_DISK_READS,
+    COLUMN_DISK_WRITES,
     QUEUE_COLUMNS
 };
 
@@ -147,6 +150,7 @@ enum channel_column {
     CHANNEL_UNCOMMITTED,
     CHANNEL_ACKS_UNCOMMITTED,
     CHANNEL_PREFETCH,
+    CHANNEL_SHARED_PREFETCH,
     CHANNEL_COLUMNS
 };
 

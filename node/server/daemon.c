@@ -5,8 +5,11 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <openssl/rand.h>
+#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <sysexits.h>
 #include <unistd.h>
 
@@ -59,6 +62,7 @@ void daemon_write_pid_file(const struct node_config *config)
     if (!config->pid_file) {
         return;
     }
+    daemon_make_directories(config->pid_file);
     FILE *f = fopen(config->pid_file, "we");
     const bool is_written = f && fprintf(f, "%ld\n", (long)getpid()) > 0;
     if (!f || fclose(f) != 0 || !is_written) {
@@ -70,5 +74,64 @@ void daemon_remove_pid_file(const struct node_config *config)
 {
     if (config->pid_file && unlink(config->pid_file) != 0 && errno != ENOENT) {
         log_warning("cannot remove the pid file %s: %s", config->pid_file, strerror(errno));
+    }
+}
+
+void daemon_make_directories(const char *file)
+{
+    char path[PATH_MAX];
+    snprintf(path, sizeof(path), "%s", file);
+    for (char *slash = strchr(path, '/'); slash; slash = strchr(slash + 1, '/')) {
+        *slash = '\0';
+        mkdir(path, 0755);
+        *slash = '/';
+    }
+}
+
+static bool has_rabbitmq_name(void)
+{
+    return strcmp(program_invocation_short_name, "rabbitmq-server") == 0;
+}
+
+static bool is_below(const char *path, const char *directory)
+{
+    return directory && directory[0] != '\0' && span_starts_with(span_str(path), directory) &&
+           path[strlen(directory)] == '/';
+}
+
+// The file gets its name when it is whole, and of two nodes that start together the first wins.
+bool daemon_make_cookie(const struct node_config *config)
+{
+    const char *home = getenv("HOME");
+    uint8_t letters[32];
+    if (!has_rabbitmq_name() || config->cluster_secret || !is_below(config->data_dir, home) ||
+        RAND_bytes(letters, sizeof(letters)) != 1) {
+        return false;
+    }
+    for (size_t i = 0; i < sizeof(letters); i++) {
+        letters[i] = (uint8_t)('A' + letters[i] % 16);
+    }
+    char path[PATH_MAX], partial[PATH_MAX + 16];
+    snprintf(path, sizeof(path), "%s/.erlang.cookie", home);
+    snprintf(partial, sizeof(partial), "%s.partial-XXXXXX", path);
+    const int fd = mkostemp(partial, O_CLOEXEC);
+    if (fd < 0) {
+        return false;
+    }
+    const bool exists = write(fd, letters, sizeof(letters)) == sizeof(letters) && fsync(fd) == 0 &&
+                        (link(partial, path) == 0 || errno == EEXIST);
+    close(fd);
+    unlink(partial);
+    return exists;
+}
+
+// An output that nobody reads must not hold up the calling thread.
+void daemon_announce_start(const struct node_config *config, int plugins)
+{
+    struct pollfd output = {.fd = STDOUT_FILENO, .events = POLLOUT};
+    const bool is_json = config->log.is_console_on && strcmp(config->log.console_formatter, "json") == 0;
+    const bool is_expected = has_rabbitmq_name() || strcmp(config->log.console_stdio, "stdout") == 0;
+    if (is_expected && !is_json && poll(&output, 1, 0) == 1 && output.revents == POLLOUT) {
+        dprintf(STDOUT_FILENO, "  Starting broker... completed with %d plugins.\n", plugins);
     }
 }

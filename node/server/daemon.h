@@ -16,3 +16,14 @@ void daemon_note_resumed_host(const struct node_config *config);
 // These do nothing without warren.pid_file. A failure is logged, and the node goes on.
 void daemon_write_pid_file(const struct node_config *config);
 void daemon_remove_pid_file(const struct node_config *config);
+
+// Creates the missing directories above a file. A failure shows when the file is opened.
+void daemon_make_directories(const char *file);
+
+// As Erlang does, gives a node without a secret a new cookie, so that the nodes of one user can join each
+// other. It does so only as rabbitmq-server, and if the data is in the home directory. If it returns true,
+// load the configuration again.
+bool daemon_make_cookie(const struct node_config *config);
+// Prints the last line of RabbitMQ's banner, which test tools wait for. It does so as rabbitmq-server, or if
+// the log goes to standard output, as in the image. Any thread.
+void daemon_announce_start(const struct node_config *config, int plugins);

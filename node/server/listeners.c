@@ -6,6 +6,7 @@
 #include "node/base/units.h"
 #include "node/connection/websocket.h"
 #include "node/http/http.h"
+#include "node/server/daemon.h"
 #include "node/server/implied_listeners.h"
 #include "node/server/node.h"
 #include <stdio.h>
@@ -286,8 +287,9 @@ void listeners_note_start(struct node *n, enum start_step step)
 {
     const uint32_t before = atomic_fetch_or(&n->listeners.shared_started, step);
     if (before != START_ALL && (before | step) == START_ALL) {
-        log_notice("Server startup complete; %d plugins started.",
-                   __builtin_popcountll(atomic_load(&n->listeners.shared_plugins)));
+        const int plugins = __builtin_popcountll(atomic_load(&n->listeners.shared_plugins));
+        log_notice("Server startup complete; %d plugins started.", plugins);
+        daemon_announce_start(&n->config, plugins);
     }
 }
 

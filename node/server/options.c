@@ -184,6 +184,9 @@ static void open_log(const struct node_config *c)
         log_warning("cannot log to standard output: %s", strerror(errno));
     }
     log_set_node(c->node_name);
+    if (log->file) {
+        daemon_make_directories(log->file);
+    }
     const int failure = log_configure(&outputs);
     if (failure != 0) {
         // Nothing is lost by going on, and a file copied from RabbitMQ often names a directory of that
@@ -196,6 +199,18 @@ static void open_log(const struct node_config *c)
     }
 }
 
+static enum rc load_config(const struct options *o, struct node_config *c, struct buf *warnings,
+                           struct buf *error)
+{
+    TRY(node_config_load(c, &o->sources, warnings, error));
+    if (o->is_check || !daemon_make_cookie(c)) {
+        return RC_OK;
+    }
+    node_config_deinit(c);
+    warnings->len = 0;
+    return node_config_load(c, &o->sources, warnings, error);
+}
+
 enum program_task options_apply(int argc, char **argv, struct node_config *c, struct tls_set *tls)
 {
     struct options o = {.sources = {.environment = environ,
@@ -204,9 +219,8 @@ enum program_task options_apply(int argc, char **argv, struct node_config *c, st
                                     .queue_types = queue_type_setting}};
     parse(argc, argv, &o);
     static struct buf warnings, error;
-    if (node_config_load(c, &o.sources, &warnings, &error) != RC_OK ||
-        broker_rules_check(c, &warnings, &error) != RC_OK || !shovels_check_config(c, &error) ||
-        tls_set_init(tls, c, &error) != RC_OK) {
+    if (load_config(&o, c, &warnings, &error) != RC_OK || broker_rules_check(c, &warnings, &error) != RC_OK ||
+        !shovels_check_config(c, &warnings, &error) || tls_set_init(tls, c, &error) != RC_OK) {
         report(&o, LOG_CRITICAL, buf_span(&error));
         exit(EX_CONFIG);
     }

@@ -18,6 +18,7 @@ struct channel_info {
     uint16_t number;
     bool is_transactional, is_confirm;
     uint32_t consumer_count, prefetch_count;
+    uint32_t shared_prefetch_count;  // For all its consumers together. 0: none.
     uint64_t messages_unacknowledged, messages_unconfirmed, messages_uncommitted, acks_uncommitted;
     const char *state;  // running, flow, closing
 };

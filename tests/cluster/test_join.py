@@ -442,7 +442,7 @@ def test_a_node_without_a_secret_joins_nobody_and_lets_nobody_in(new_node):
     for n in nodes:
         with open(n.conf) as f: text = f.read()
         with open(n.conf, "w") as f: f.write(text.replace("warren.cluster_secret = test-join\n", ""))
-        n.start().up()
+        n.start(HOME=n.dir).up()
     p = b.ctl("join_cluster", b.at(a), check=False)
     assert p.returncode == 69 and "warren.cluster_secret" in p.stderr, "a node without a secret joins nobody, and says what it lacks"
     with open(b.conf, "a") as f: f.write("warren.cluster_secret = a node without peers\n")

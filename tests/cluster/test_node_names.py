@@ -144,7 +144,7 @@ def test_rabbitmq_server_detaches_and_writes_its_pid_file(box):
     with Node(box, "log.dir = " + box.directory + "\n") as node:
         pid_file, link = f"{node.directory}/pid", f"{node.directory}/rabbitmq-server"
         os.symlink(node.command()[0], link)
-        tools = Tools(node.directory, node.conf, {"RABBITMQ_PID_FILE": pid_file})
+        tools = Tools(node.directory, node.conf, {"RABBITMQ_PID_FILE": pid_file, "HOME": node.directory})
         try:
             subprocess.run([link, "-detached"], env=tools.env, check=True, capture_output=True, timeout=60)
             tools.run("rabbitmqctl", "wait", pid_file, "--timeout", 120)

@@ -80,8 +80,8 @@ def test_the_image_follows_the_conventions_of_rabbitmqs(image, tmp_path, command
         settings = container.execute("rabbitmqctl", "-s", "environment", "key", "value").stdout
         assert "warren.data_dir\t/var/lib/rabbitmq/mnesia/warren@mq\n" in settings
         assert "loopback_users.guest\tfalse\n" in settings
-        assert container.execute("rabbitmq-plugins", "-q", "list", "-E",
-                                 "-m").stdout == "rabbitmq_management\n"
+        assert "rabbitmq_management\n" in container.execute("rabbitmq-plugins", "list", "-E", "-m").stdout
+        container.await_line("Starting broker... completed with ")
         assert container.stop() == 0 and container.output("stderr") == ""
 
 

@@ -684,6 +684,15 @@ def test_tls_verifies_the_server_unless_it_is_told_not_to(near, far, authority):
     assert far.ready("out") == 4
 
 
+def test_a_uri_may_ask_for_the_hostname_check_of_https(near, far):
+    uri = f"amqps://127.0.0.1:{far.broker.tls_port}/{far.vhost}?verify=verify_none&customize_hostname_check="
+    push(near, far, dest_uri=uri + "https")
+    near.await_shovel("s")
+    for value, status in (("https", 201), ("ldap", 400)):
+        near.api.expect(status, "PUT", f"parameters/federation-upstream/{near.vhost}/{value}",
+                        {"value": {"uri": uri + value}})
+
+
 @pytest.mark.parametrize("versions, used", [("tlsv1.2", "tlsv1.2"), ("tlsv1.1%2Ctlsv1.3", "tlsv1.3"),
                                             ("tlsv1.2,tlsv1.3", "tlsv1.3")])
 def test_a_uri_chooses_the_versions_of_tls(near, far, versions, used):

@@ -102,9 +102,9 @@ def test_sighup_reopens_the_log(box):
 
 
 def test_a_log_file_that_cannot_be_opened_is_replaced_by_the_console(box):
-    with Node(box, "log.console = false\nlog.file = /no/such/dir/warren.log\n") as node:
+    with Node(box, "log.console = false\nlog.file = /dev/null/dir/warren.log\n") as node:
         node.start().await_log(f"node {node.name} is up")
-        node.await_log("cannot open the log file /no/such/dir/warren.log: No such file")
+        node.await_log("cannot open the log file /dev/null/dir/warren.log: Not a directory")
 
 
 @pytest.mark.parametrize("value, is_admitted", [("true", False), ("false", True)])

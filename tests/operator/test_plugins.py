@@ -10,9 +10,14 @@ from pathlib import Path
 import pika
 import pytest
 
+from certificates import Identity
 from lone_node import Node
 from rabbitmq_tools import Tools
 from waiting import LIMIT_S, wait_until
+
+DEFAULTS = [f"rabbitmq_{name}" for name in (
+    "consistent_hash_exchange", "delayed_message_exchange", "federation", "jms_topic_exchange", "management",
+    "prometheus", "random_exchange", "shovel", "stream")]
 
 
 class PluginNode(Node):
@@ -61,7 +66,7 @@ def node(box):
 
 
 def test_an_enabled_plugin_is_remembered(node):
-    assert node.start().listed("-E") == [] and "rabbitmq_management" in node.listed("-e")
+    assert node.start().listed("-E") == DEFAULTS and "rabbitmq_stream_management" in node.listed("-e")
     done = node.plugins("enable", "rabbitmq_management")
     assert "have been enabled:\n  rabbitmq_management\n" in done.stdout
     assert "Plugin configuration unchanged." in node.plugins("enable", "rabbitmq_management").stdout
@@ -69,7 +74,7 @@ def test_an_enabled_plugin_is_remembered(node):
     lines = node.start().plugins("list").stdout.splitlines()
     assert lines[2] == " | Status: * = running on solo@localhost"
     marks = {line[5:].split()[0]: line[:4] for line in lines[4:]}
-    assert [marks[f"rabbitmq_{name}"] for name in ("management", "stream", "peer_discovery_k8s")] == [
+    assert [marks[f"rabbitmq_{name}"] for name in ("management", "web_dispatch", "peer_discovery_k8s")] == [
         "[E*]", "[e*]", "[  ]"]
     assert json.loads(node.plugins("list", "management$", "-E", "--formatter", "json").stdout) == {
         "status": "running", "format": "normal",
@@ -89,7 +94,7 @@ def test_a_plugin_that_warren_lacks_fails_by_name_and_changes_nothing(node):
     assert node.ctl("set", check=False).returncode == 64
     node.tools.run("rabbitmqctl", "set", exit_code=64)
     node.plugins("--as", "nobody", "enable", "--offline", "rabbitmq_stream", exit_code=64)
-    assert node.listed("-E") == []
+    assert node.listed("-E") == DEFAULTS
     node.await_ports("stream", "management", "prometheus")
 
 
@@ -157,10 +162,10 @@ def test_a_plugin_that_a_setting_needs_is_not_disabled(node):
 
 
 def test_the_file_of_rabbitmq_adds_plugins_and_turns_none_off(box):
-    with PluginNode(box, env={"RABBITMQ_ENABLED_PLUGINS": "rabbitmq_random_exchange"}) as node:
+    with PluginNode(box, env={"RABBITMQ_ENABLED_PLUGINS": "rabbitmq_tracing"}) as node:
         node.file.write_text("%% Managed elsewhere\n[ rabbitmq_management,\n 'rabbitmq_top' % why not\n].\n")
         node.start().await_log("the plugin rabbitmq_top, which Warren does not have")
-        assert node.listed("-E") == ["rabbitmq_management", "rabbitmq_random_exchange"]
+        assert node.listed("-E") == [*DEFAULTS, "rabbitmq_tracing"]
         node.await_ports("stream", "management", "prometheus")
         node.plugins("disable", "rabbitmq_management")
         node.stop()
@@ -186,10 +191,11 @@ def test_offline_changes_before_the_first_start_and_after_it(node):
     node.start().await_ports("management", "prometheus")
     assert "rabbitmq_top" not in node.file.read_text()
     node.stop()
-    assert "next start" in node.plugins("enable", "rabbitmq_stream").stderr
+    done = node.plugins("enable", "rabbitmq_stream")
+    assert "Offline change" in done.stdout and done.stderr == ""
     node.plugins("is_enabled", "--offline", "rabbitmq_stream")
     node.start().await_ports("stream", "management", "prometheus")
-    assert node.listed("-E") == ["rabbitmq_management", "rabbitmq_stream"]
+    assert node.listed("-E") == DEFAULTS
 
 
 def test_a_damaged_record_of_changes_stops_the_start_rather_than_opening_a_port(node):
@@ -255,3 +261,23 @@ def test_without_plain_amqp_only_a_plugin_that_is_named_opens_its_default_port(b
         assert ports() == {15672}
         node.ctl("enable", "rabbitmq_stream")
         assert ports() == {15672, 5552}
+
+
+def test_without_plain_amqp_a_plugin_is_listed_only_while_its_port_is_open(box):
+    plugins = {"rabbitmq_prometheus": 15692, "rabbitmq_management": 15672, "rabbitmq_stream": 5552}
+    with node_with_default_ports(box, "listeners.tcp = none\n").start() as node:
+        for plugin in plugins:
+            for option in ("-e", "-E"):
+                listed = node.ctl("list", option, "-m").stdout.split()
+                assert {plugins[name] for name in listed if name in plugins} == set(default_ports(node))
+            node.ctl("enable", plugin)
+        assert set(default_ports(node)) == set(plugins.values())
+        node.ctl("is_enabled", "rabbitmq_shovel_prometheus", "rabbitmq_stream_management")
+
+
+def test_an_address_beside_a_tls_port_keeps_the_plain_port(box, tmp_path):
+    server = Identity(tmp_path, "authority").issue("server")
+    conf = "".join(f"{site}.ssl.port = {port}\n" + server.options(f"{site}.ssl")
+                   for site, port in (("management", 15671), ("prometheus", 15691)))
+    with node_with_default_ports(box, conf + "management.tcp.ip = 127.0.0.1\n").start() as node:
+        assert default_ports(node) == {5552: True, 15672: False}

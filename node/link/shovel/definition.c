@@ -5,12 +5,13 @@
 #include "node/broker/json_table.h"
 #include "node/config/key.h"
 #include "node/link/end/sections.h"
+#include "node/link/shovel/declaration.h"
 #include <stdarg.h>
 #include <stdio.h>
 
 enum { PREFETCH = 1000, ADDRESS_BYTES_MAX = 1024 };
 
-enum value_kind { URIS, NAME, ADDRESS, CHOICE, NUMBER, SECONDS, FLAG, OBJECT, COUNT_OR_CHOICE };
+enum value_kind { URIS, NAME, ADDRESS, CHOICE, NUMBER, SECONDS, FLAG, OBJECT, ARRAY, COUNT_OR_CHOICE };
 enum dialect { ANY_PROTOCOL, NOT_AMQP10, ONLY_AMQP10 };
 
 #define PROTOCOLS "amqp091|amqp10|local"  // In the order of enum link_protocol.
@@ -29,6 +30,7 @@ static const struct key {
     {"src-exchange", NAME, .dialect = NOT_AMQP10},
     {"src-exchange-key", NAME, .dialect = NOT_AMQP10},
     {"src-predeclared", FLAG, .dialect = NOT_AMQP10},
+    {"src-declarations", ARRAY, .dialect = NOT_AMQP10},
     {"src-address", ADDRESS, .dialect = ONLY_AMQP10},
     {"src-consumer-args", .kind = OBJECT},
     {"src-consumer-name", .kind = NAME},
@@ -42,6 +44,7 @@ static const struct key {
     {"dest-exchange", NAME, .dialect = NOT_AMQP10},
     {"dest-exchange-key", NAME, .dialect = NOT_AMQP10},
     {"dest-predeclared", FLAG, .dialect = NOT_AMQP10},
+    {"dest-declarations", ARRAY, .dialect = NOT_AMQP10},
     {"dest-publish-properties", OBJECT, NOT_AMQP10, .old_name = "publish-properties"},
     {"dest-address", ADDRESS, .dialect = ONLY_AMQP10},
     {"dest-properties", OBJECT, .dialect = ONLY_AMQP10},
@@ -142,6 +145,8 @@ static bool check_form(const struct key *k, const char *name, const json_t *v, s
                refuse(why, "'%s' must be a number of seconds from 0 to %d", name, INT32_MAX);
     case FLAG:
         return json_is_boolean(v) || refuse(why, "'%s' must be true or false", name);
+    case ARRAY:
+        return json_is_array(v) || refuse(why, "'%s' must be an array", name);
     case OBJECT:  // RabbitMQ exports an empty object as an empty list.
         return json_is_object(v) || (json_is_array(v) && json_array_size(v) == 0) ||
                refuse(why, "'%s' must be an object", name);
@@ -182,7 +187,8 @@ static uint64_t get_number(const json_t *value, const char *name, uint64_t other
 // Forms send such values for the fields that were left blank.
 static bool is_blank(const json_t *v)
 {
-    return !json_is_true(v) && json_string_length(v) == 0 && json_object_size(v) == 0;
+    return !json_is_true(v) && json_string_length(v) == 0 && json_object_size(v) == 0 &&
+           json_array_size(v) == 0;
 }
 
 static bool check_keys(const json_t *value, struct buf *why)
@@ -226,6 +232,26 @@ static bool read_table(const json_t *object, const char *name, struct buf *to, s
 
 // ---- the two sides ----
 
+static bool read_declarations(const json_t *value, struct shovel_side *side, struct buf *why)
+{
+    side->declarations = get_of(value, side, "declarations");
+    struct buf arguments = {0}, reason = {0};
+    bool is_valid = true;
+    for (size_t i = 0; is_valid && i < json_array_size(side->declarations); i++) {
+        struct link_request r;
+        if (shovel_declaration_read(json_array_get(side->declarations, i), span_str(""), &r, &arguments,
+                                    &reason)) {
+            side->declares_queue |= r.action == LINK_QUEUE_DECLARE;
+        } else {
+            is_valid = refuse(why, "'%s-declarations' number %zu: %.*s", side->prefix, i + 1, (int)reason.len,
+                              (const char *)reason.ptr);
+        }
+    }
+    buf_deinit(&arguments);
+    buf_deinit(&reason);
+    return is_valid;
+}
+
 static bool read_side(const json_t *value, const struct node_config *settings, struct shovel_side *side,
                       struct buf *why)
 {
@@ -263,7 +289,8 @@ static bool read_side(const json_t *value, const struct node_config *settings, s
         side->unused = "queue-args";
     }
     return read_table(arguments, prefix[0] == 's' ? "src-queue-args" : "dest-queue-args",
-                      &side->queue_arguments, why);
+                      &side->queue_arguments, why) &&
+           read_declarations(value, side, why);
 }
 
 static bool read_end_of_work(const json_t *value, const struct node_config *settings,
@@ -385,7 +412,8 @@ bool shovel_definition_read(const json_t *value, const struct node_config *setti
         !read_side(value, settings, &d->destination, why)) {
         return false;
     }
-    if (!d->source.queue && !d->source.address && !(d->source.exchange && d->source.exchange[0])) {
+    const bool has_queue = d->source.queue || d->source.address || d->source.declares_queue;
+    if (d->source.exchange ? !d->source.exchange[0] : !has_queue) {
         return refuse(why, "either 'src-queue' or 'src-exchange' is required");
     }
     const uint64_t prefetch = get_number(value, "src-prefetch-count", PREFETCH);

@@ -21,7 +21,9 @@ struct shovel_side {
     const char *queue, *exchange, *key, *address;
     struct buf queue_arguments;
     bool is_predeclared;
-    const char *unused;  // The end of a key that is given but has no effect on this side, or NULL.
+    const json_t *declarations;  // An array (declaration.h), or NULL.
+    bool declares_queue;         // One of them does.
+    const char *unused;          // The end of a key that is given but has no effect on this side, or NULL.
 };
 
 // Texts point into the JSON value. Buffers are field tables without their length.

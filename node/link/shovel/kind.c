@@ -3,6 +3,7 @@
 //
 // A dynamic shovel is a parameter of its vhost. A static one comes from the configuration file and has no
 // vhost.
+#include "node/base/escape.h"
 #include "node/base/feature.h"
 #include "node/broker/parameters.h"
 #include "node/broker/vhosts.h"
@@ -65,16 +66,36 @@ static const char *novelty_of(const struct node_config *settings, const json_t *
     return novelty;
 }
 
+// `uris` is a text or an array of texts.
+static bool has_hostname_check(const json_t *uris)
+{
+    for (size_t i = 0; i < json_array_size(uris); i++) {
+        if (has_hostname_check(json_array_get(uris, i))) {
+            return true;
+        }
+    }
+    return json_is_string(uris) && link_uri_has_hostname_check(span_str(json_string_value(uris)));
+}
+
 static bool check(const struct link_context *c, const char *vhost, const json_t *value,
                   struct broker_caller user, struct buf *why)
 {
     (void)vhost;
+    if (json_object_get(value, "src-declarations") || json_object_get(value, "dest-declarations")) {
+        buf_printf(why, "only a static shovel can have 'src-declarations' or 'dest-declarations'");
+        return false;
+    }
     if (!check_value(c->broker, c->settings, value, user, why)) {
         return false;
     }
     const char *novelty = feature_is_enabled(FEATURE_LINK_OPTIONS, session_service_level(c->sessions))
                               ? NULL
                               : novelty_of(c->settings, value);
+    if (!feature_is_enabled(FEATURE_LINK_HOSTNAME_CHECK, session_service_level(c->sessions)) &&
+        (has_hostname_check(json_object_get(value, "src-uri")) ||
+         has_hostname_check(json_object_get(value, "dest-uri")))) {
+        novelty = "the query parameter 'customize_hostname_check'";
+    }
     if (novelty) {
         buf_printf(why, "%s cannot be used until every node runs this version of Warren", novelty);
     }
@@ -101,21 +122,27 @@ static json_t *value_of(const struct config_shovel *configured)
     return value;
 }
 
-bool shovels_check_config(const struct node_config *settings, struct buf *why)
+bool shovels_check_config(const struct node_config *settings, struct buf *warnings, struct buf *why)
 {
-    const size_t start = why->len;
-    for (uint32_t i = 0; i < settings->shovels.statics.count; i++) {
+    bool may_start = true;
+    for (uint32_t i = 0; may_start && i < settings->shovels.statics.count; i++) {
         const struct config_shovel *configured = settings->shovels.statics.items[i];
         json_t *value = value_of(configured);
-        buf_printf(why, "the shovel warren.shovels.%s is not valid: ", configured->name);
-        const bool is_valid = check_value(NULL, settings, value, BROKER_ITSELF, why);
-        json_decref(value);
-        if (!is_valid) {
-            return false;
+        struct buf reason = {0};
+        const bool is_valid = check_value(NULL, settings, value, BROKER_ITSELF, &reason);
+        if (!is_valid && configured->erlang_origin) {
+            buf_printf(warnings, "%s: the shovel '%s' is not valid: %.*s\n", configured->erlang_origin,
+                       escape_name(span_str(configured->name)).text, (int)reason.len,
+                       (const char *)reason.ptr);
+        } else if (!is_valid) {
+            buf_printf(why, "the shovel warren.shovels.%s is not valid: %.*s", configured->name,
+                       (int)reason.len, (const char *)reason.ptr);
+            may_start = false;
         }
-        why->len = start;
+        buf_deinit(&reason);
+        json_decref(value);
     }
-    return true;
+    return may_start;
 }
 
 static void each_configured(const struct link_context *c, link_name_fn *each, void *ctx)

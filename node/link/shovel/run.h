@@ -56,11 +56,19 @@ enum shovel_timer {
     SHOVEL_TIMERS,
 };
 
+// How far an end has come with the declarations of its side.
+struct shovel_declaring {
+    size_t done;
+    bool is_made_durable;   // The one under way asks for a transient queue, and was sent as durable.
+    struct buf last_queue;  // The name of the queue that was declared last.
+};
+
 struct shovel {
     struct link *link;
     struct shovel_definition definition;
     struct link_end *source, *destination, *probe;
-    struct buf queue;  // The source queue or address.
+    struct buf queue;                      // The source queue or address.
+    struct shovel_declaring declaring[2];  // At the source and at the destination.
     enum shovel_state state;
     enum shovel_ending ending;
     uint32_t ends_ready;  // Of the source and the destination.

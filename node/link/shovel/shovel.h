@@ -7,4 +7,6 @@ extern const struct link_kind shovel_kind;
 extern const struct link_component shovel_component;
 
 // Checks the shovels of the configuration file. Returns false, with the reason in `why`, if one is not valid.
-MUST_USE bool shovels_check_config(const struct node_config *settings, struct buf *why);
+// One from Erlang terms may be valid in RabbitMQ, so it only adds a line to `warnings`, and fails when it
+// runs.
+MUST_USE bool shovels_check_config(const struct node_config *settings, struct buf *warnings, struct buf *why);

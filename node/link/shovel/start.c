@@ -6,6 +6,7 @@
 #include "node/base/escape.h"
 #include "node/base/reply_code.h"
 #include "node/link/end/sections.h"
+#include "node/link/shovel/declaration.h"
 #include "node/link/shovel/run.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -194,9 +195,8 @@ static void on_looked(void *ctx, struct link_end *end, const struct link_answer 
     }
 }
 
-static void on_opened(void *ctx, struct link_end *end)
+static void prepare_end(struct shovel *s, struct link_end *end)
 {
-    struct shovel *s = ctx;
     const struct shovel_side *side = side_of(s, end);
     if (side->queue) {
         link_end_request(end,
@@ -222,6 +222,60 @@ static void on_opened(void *ctx, struct link_end *end)
     } else {
         on_ready(s);
     }
+}
+
+// ---- the declarations of a static shovel ----
+
+static link_answer_fn on_declaration_answered;
+
+// As in RabbitMQ 4, a transient queue that is not exclusive is declared durable, since a broker may refuse
+// it. If the queue exists as a transient one, the declaration is repeated as it was written.
+static void send_declaration(struct shovel *s, struct link_end *end, bool is_repeated)
+{
+    struct shovel_declaring *d = &s->declaring[end == s->destination];
+    struct link_request r;
+    struct buf arguments = {0}, why = {0};
+    const bool is_valid = shovel_declaration_read(json_array_get(side_of(s, end)->declarations, d->done),
+                                                  buf_span(&d->last_queue), &r, &arguments, &why);
+    assert(is_valid);  // shovel_definition_read has checked it.
+    d->is_made_durable = !is_repeated && r.action == LINK_QUEUE_DECLARE && !r.is_durable && !r.is_exclusive;
+    r.is_durable |= d->is_made_durable;
+    link_end_request(end, &r, on_declaration_answered, s);
+    buf_deinit(&arguments);
+}
+
+static void declare_next(void *ctx, struct link_end *end)
+{
+    struct shovel *s = ctx;
+    const struct shovel_side *side = side_of(s, end);
+    const struct shovel_declaring *d = &s->declaring[end == s->destination];
+    if (d->done < json_array_size(side->declarations)) {
+        send_declaration(s, end, false);
+        return;
+    }
+    if (end == s->source && side->declares_queue && !side->queue && !side->exchange) {
+        buf_span_bytes(&s->queue, buf_span(&d->last_queue));
+    }
+    prepare_end(s, end);
+}
+
+static void on_declaration_answered(void *ctx, struct link_end *end, const struct link_answer *a)
+{
+    struct shovel *s = ctx;
+    struct shovel_declaring *d = &s->declaring[end == s->destination];
+    if (a->code == REPLY_PRECONDITION_FAILED && d->is_made_durable && strstr(a->text, "'durable'")) {
+        send_declaration(s, end, true);
+        return;
+    }
+    if (is_refused(s, end, a)) {
+        return;
+    }
+    if (a->action == LINK_QUEUE_DECLARE) {
+        d->last_queue.len = 0;
+        buf_span_bytes(&d->last_queue, a->queue);
+    }
+    d->done++;
+    declare_next(s, end);
 }
 
 // ---- the ends ----
@@ -251,7 +305,8 @@ static struct link_end *open_end(struct shovel *s, const struct shovel_side *sid
 static void on_probed(void *ctx, struct link_end *end, const struct link_answer *a)
 {
     struct shovel *s = ctx;
-    if (a->code != 0 && a->code != REPLY_PRECONDITION_FAILED && a->code != REPLY_ACCESS_REFUSED) {
+    if (a->code != 0 && a->code != REPLY_PRECONDITION_FAILED && a->code != REPLY_ACCESS_REFUSED &&
+        a->code != REPLY_RESOURCE_LOCKED) {
         is_refused(s, end, a);
         return;
     }
@@ -296,7 +351,7 @@ static void restore(struct shovel *s, const json_t *state)
 
 void shovel_start(struct link *l)
 {
-    static const struct link_end_callbacks CALLBACKS = {.opened = on_opened,
+    static const struct link_end_callbacks CALLBACKS = {.opened = declare_next,
                                                         .failed = on_failed,
                                                         .deliver = shovel_on_deliver,
                                                         .confirmed = shovel_on_confirmed,
@@ -332,6 +387,8 @@ void shovel_stop(struct link *l)
     shovel_message_deinit(s);
     shovel_definition_deinit(&s->definition);
     struct buf *const buffers[] = {&s->queue,
+                                   &s->declaring[0].last_queue,
+                                   &s->declaring[1].last_queue,
                                    &s->shown_name,
                                    &s->tags.values,
                                    &s->droppable.ranges,

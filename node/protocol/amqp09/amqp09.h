@@ -26,6 +26,8 @@ struct amqp09_config {
     uint32_t handshake_timeout_ms;                // 0: 10,000.
     bool has_consumers_max;                       // Whether the next field applies.
     uint32_t consumers_max;                       // Per channel.
+    uint32_t default_prefetch;                    // Of a new channel. 0: no limit.
+    bool is_default_prefetch_global;
     uint32_t transaction_messages_max;            // 0: no limit.
 };
 struct amqp09 *amqp09_create(const struct amqp09_config *config);

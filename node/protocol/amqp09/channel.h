@@ -297,6 +297,7 @@ void channel_confirm_select(struct channel *ch, const struct amqp_confirm_select
 
 // ---- channel_consume.c --------------------------------------------------------------------------
 
+void channel_default_qos(struct channel *ch);  // For a channel that has just been opened.
 void channel_qos(struct channel *ch, const struct amqp_basic_qos *m);
 void channel_consume(struct channel *ch, const struct amqp_basic_consume *m);
 void channel_cancel(struct channel *ch, const struct amqp_basic_cancel *m);
@@ -326,6 +327,7 @@ void channel_auto_delete_queues(struct channel *ch, struct buf *names);
 
 // Sets the prefetch count that all the channel's consumers share. 0 removes it.
 void shared_prefetch_set(struct channel *ch, uint32_t count);
+uint32_t shared_prefetch_count(const struct channel *ch);
 void shared_prefetch_free(struct channel *ch);  // The consumers are being freed.
 // The prefetch count with which a consumer runs, given its own.
 uint32_t shared_prefetch_window(const struct channel *ch, uint32_t own);

@@ -10,6 +10,23 @@
 
 // ---- qos ----------------------------------------------------------------------------------------
 
+static bool may_share_prefetch(const struct channel *ch)
+{
+    const struct session *session = &ch->connection->session;
+    return session_uses(session, BEHAVIOUR_GLOBAL_QOS) &&
+           feature_is_enabled(FEATURE_CONSUMER_CREDIT, session_service_level(session->service));
+}
+
+// As in RabbitMQ, a global default is the count of each consumer as well.
+void channel_default_qos(struct channel *ch)
+{
+    const struct amqp09_config *config = &ch->connection->service->config;
+    ch->prefetch = config->default_prefetch;
+    if (ch->prefetch > 0 && config->is_default_prefetch_global && may_share_prefetch(ch)) {
+        shared_prefetch_set(ch, ch->prefetch);
+    }
+}
+
 void channel_qos(struct channel *ch, const struct amqp_basic_qos *m)
 {
     if (m->prefetch_size != 0) {
@@ -18,8 +35,7 @@ void channel_qos(struct channel *ch, const struct amqp_basic_qos *m)
     }
     // Unless it is permitted and every node can do it, `global` is ignored. As in RabbitMQ, a count for each
     // consumer removes the shared one.
-    const bool is_shared = m->global && session_uses(&ch->connection->session, BEHAVIOUR_GLOBAL_QOS) &&
-                           feature_is_enabled(FEATURE_CONSUMER_CREDIT, session_service_level(ch->connection->session.service));
+    const bool is_shared = m->global && may_share_prefetch(ch);
     shared_prefetch_set(ch, is_shared ? m->prefetch_count : 0);
     ch->prefetch = is_shared ? ch->prefetch : m->prefetch_count;
     amqp_send_basic_qos_ok(channel_out(ch), ch->number, &(struct amqp_basic_qos_ok){});

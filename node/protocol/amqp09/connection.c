@@ -285,6 +285,7 @@ static void open_channel(struct amqp09_client *c, const struct amqp_frame *f)
         return;
     }
     struct channel *ch = channel_create(c, f->channel);
+    channel_default_qos(ch);
     amqp_send_channel_open_ok(channel_out(ch), ch->number, &(struct amqp_channel_open_ok){});
     channel_out_done(ch);
 }

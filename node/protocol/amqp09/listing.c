@@ -36,6 +36,7 @@ static void channel_describe(const struct channel *ch, struct channel_info *i)
         .is_confirm = ch->is_confirming,
         .consumer_count = map_count(&ch->consumers) + (ch->reply != NULL),
         .prefetch_count = ch->prefetch,
+        .shared_prefetch_count = shared_prefetch_count(ch),
         .messages_unacknowledged = ch->unacked.count,
         .messages_unconfirmed = ch->is_confirming && ch->publisher ? publisher_unconfirmed(ch->publisher) : 0,
         .state = !channel_is_open(ch)         ? "closing"

@@ -62,9 +62,14 @@ static void leave_turns(struct consumer *k)
     list_remove(&k->turn_link);
 }
 
+uint32_t shared_prefetch_count(const struct channel *ch)
+{
+    return ch->shared_prefetch ? ch->shared_prefetch->limit : 0;
+}
+
 uint32_t shared_prefetch_window(const struct channel *ch, uint32_t own)
 {
-    const uint32_t shared = ch->shared_prefetch ? ch->shared_prefetch->limit : 0;
+    const uint32_t shared = shared_prefetch_count(ch);
     return shared > 0 && (own == 0 || shared < own) ? shared : own;
 }
 
@@ -79,7 +84,7 @@ static void open_window(struct consumer *k)
 
 void shared_prefetch_set(struct channel *ch, uint32_t count)
 {
-    if (count == (ch->shared_prefetch ? ch->shared_prefetch->limit : 0)) {
+    if (count == shared_prefetch_count(ch)) {
         return;
     }
     if (!ch->shared_prefetch) {

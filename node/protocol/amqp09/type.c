@@ -19,6 +19,8 @@ static void *start(const struct protocol_setup *setup)
         .channel_max = (uint16_t)settings->channel_max,
         .has_consumers_max = settings->consumers_per_channel_max != CONFIG_UNLIMITED,
         .consumers_max = settings->consumers_per_channel_max,
+        .default_prefetch = settings->default_prefetch,
+        .is_default_prefetch_global = settings->is_default_prefetch_global,
         .transaction_messages_max = settings->transaction_messages_max,
         .frame_max = settings->frame_max,
         .initial_frame_max = settings->initial_frame_max,

@@ -241,7 +241,7 @@ static bool read_request(struct stomp_client *c, const struct stomp_frame *f, st
         return false;
     }
     read_id(f, &r->prefix, &r->id);
-    r->prefetch = 0;
+    r->prefetch = c->service->node->default_prefetch;
     r->ack = stomp_is_word(ack, "client")              ? STOMP_ACK_CUMULATIVE
              : stomp_is_word(ack, "client-individual") ? STOMP_ACK_INDIVIDUAL
                                                        : STOMP_ACK_AUTO;
