@@ -305,3 +305,14 @@ def test_quotas_wait_for_the_level(tmp_path):
         for command in commands:
             cluster.ctl("n1", *command)
         assert len(cluster.json("n1", "list_quotas")) == 2
+
+
+def test_a_uri_that_the_release_refuses_is_not_stored():
+    uri = "amqps://localhost?customize_hostname_check=https"
+    values = {"federation-upstream": {"uri": uri},
+              "shovel": {"src-uri": "amqp://", "src-queue": "q", "dest-uri": ["amqp://", uri]}}
+    with old_cluster(1, PREVIOUS_RELEASE) as cluster:
+        hold_and_upgrade(cluster, ["n1"], PREVIOUS_RELEASE)
+        for component, value in values.items():
+            refused = cluster.ctl("n1", "set_parameter", component, "far", json.dumps(value), check=False)
+            assert "'customize_hostname_check' cannot be used until" in refused.stderr
