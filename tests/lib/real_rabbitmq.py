@@ -1,7 +1,7 @@
 """A real RabbitMQ of a chosen version, from conda-forge, with the part of Cluster that clients need.
 
 The first use of a version installs it in build/rabbitmq/VERSION, or below WARREN_RABBITMQ_DIR. That needs
-`micromamba` on the PATH. The version DEBIAN comes from Debian instead, which needs root and debootstrap.
+`micromamba` on the PATH. Those in DEBIAN_SUITES come from Debian, which needs root and debootstrap.
 The broker listens only on loopback, on the ports of a sandbox.
 """
 import fcntl
@@ -17,7 +17,7 @@ from lone_node import with_mounts
 from waiting import wait_until
 from warren import Cluster
 
-DEBIAN, DEBIAN_SUITE = "4.3", "forky"
+DEBIAN, DEBIAN_SUITES = "4.3", {"4.0": "trixie", "4.3": "forky"}
 NEUTRAL_HOME = "/var/opt"
 START_LIMIT_S = 600
 ENDS_WITH_THE_TEST = ["setpriv", "--pdeathsig", "TERM"]
@@ -30,9 +30,9 @@ LISTENERS = {
 }
 
 
-def install_from_debian(root: Path) -> None:
+def install_from_debian(root: Path, suite: str) -> None:
     run("unshare", "--mount", "--pid", "--fork", "--kill-child", "debootstrap", "--variant=minbase",
-        "--include=rabbitmq-server", DEBIAN_SUITE, root, debian_mirror(), "sid")
+        "--include=rabbitmq-server", suite, root, debian_mirror(), "sid")
     (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
 
 
@@ -45,8 +45,8 @@ def install(version: str) -> Path:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not (prefix / "installed").exists():
             shutil.rmtree(prefix, ignore_errors=True)
-            if version == DEBIAN:
-                install_from_debian(prefix / "root")
+            if version in DEBIAN_SUITES:
+                install_from_debian(prefix / "root", DEBIAN_SUITES[version])
             else:
                 assert shutil.which("micromamba"), f"installing RabbitMQ {version} needs micromamba"
                 subprocess.run(["micromamba", "create", "--yes", "--quiet", "--prefix", prefix,
@@ -65,7 +65,7 @@ class RabbitMQ:
 
     def __init__(self, version: str, conf: str = "", plugins: tuple[str, ...] = ("rabbitmq_management",),
                  hides_paths: bool = False):
-        self.hides_paths = hides_paths or version == DEBIAN
+        self.hides_paths = hides_paths or version in DEBIAN_SUITES
         self.sandbox = sandbox.take()
         self.home = Path(self.sandbox.directory, "rabbitmq")
         self.data, self.output = self.home / "mnesia", self.home / "output.log"
@@ -98,7 +98,7 @@ class RabbitMQ:
     def use(self, version: str) -> None:
         """Chooses the version of the next start."""
         self.version, prefix = version, install(version)
-        if version == DEBIAN:
+        if version in DEBIAN_SUITES:
             root = str(prefix / "root")
             mounts = {self.home: root + NEUTRAL_HOME, "/dev": f"{root}/dev", "/proc": f"{root}/proc"}
             self.wrap = [*with_mounts(mounts), "chroot", root]

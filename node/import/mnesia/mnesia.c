@@ -259,14 +259,13 @@ static enum rc load_table(struct mnesia *m, const char *file)
                            apply_operation);
 }
 
-static enum rc recover(struct mnesia *m)
+static enum rc check_files(struct mnesia *m)
 {
     for (int kind = 0; kind < IMPORT_RECORD_KINDS; kind++) {
         const struct import_path path = import_path(m->node, "%s.DCD", table_names[kind]);
         if (import_dir_kind(m->dir, path.text) == IMPORT_ABSENT) {
             return import_error(m->dir, path.text, "this table of Mnesia is missing");
         }
-        table_named(m, span_str(table_names[kind]))->is_of_plugin = false;
     }
     const struct import_path fallback = import_path(m->node, "FALLBACK.BUP");
     if (import_dir_kind(m->dir, fallback.text) != IMPORT_ABSENT) {
@@ -274,6 +273,11 @@ static enum rc recover(struct mnesia *m)
             m->dir, fallback.text,
             "Mnesia would replace its tables with this backup; start and stop RabbitMQ first");
     }
+    return RC_OK;
+}
+
+static enum rc recover(struct mnesia *m)
+{
     struct import_names files;
     enum rc rc = import_dir_list(m->dir, m->node, ".DCD", &files);
     for (size_t i = 0; rc == RC_OK && i < files.count; i++) {
@@ -348,28 +352,56 @@ static enum rc give_members(struct mnesia *m, const struct import_record_sink *s
     return RC_OK;
 }
 
-enum rc mnesia_read(struct import_dir *dir, const char *node, const struct import_record_sink *sink)
+static enum rc give_all(struct mnesia *m, const struct import_record_sink *sink)
 {
-    struct mnesia m = {.dir = dir, .node = node};
-    map_init_bytes(&m.tables);
-    map_init_bytes(&m.committed);
-    enum rc rc = recover(&m);
-    for (int kind = 0; rc == RC_OK && kind < IMPORT_RECORD_KINDS; kind++) {
-        rc = give_records(&m, kind, sink);
+    TRY(check_files(m));
+    TRY(recover(m));
+    for (int kind = 0; kind < IMPORT_RECORD_KINDS; kind++) {
+        TRY(give_records(m, kind, sink));
     }
-    if (rc == RC_OK) {
-        give_other_tables(&m, sink);
-        rc = give_members(&m, sink);
+    give_other_tables(m, sink);
+    return give_members(m, sink);
+}
+
+static void init(struct mnesia *m, struct import_dir *dir, const char *node)
+{
+    *m = (struct mnesia){.dir = dir, .node = node};
+    map_init_bytes(&m->tables);
+    map_init_bytes(&m->committed);
+    for (int kind = 0; kind < IMPORT_RECORD_KINDS; kind++) {
+        table_named(m, span_str(table_names[kind]))->is_of_plugin = false;
     }
+}
+
+static void deinit(struct mnesia *m)
+{
     struct table *table;
-    for (uint32_t pos = 0; (table = map_next(&m.tables, &pos, NULL, NULL));) {
+    for (uint32_t pos = 0; (table = map_next(&m->tables, &pos, NULL, NULL));) {
         clear_table(table);
         free(table);
     }
-    map_deinit(&m.tables);
-    map_deinit(&m.committed);
-    term_arena_deinit(&m.paths);
-    buf_deinit(&m.key);
-    buf_deinit(&m.value);
+    map_deinit(&m->tables);
+    map_deinit(&m->committed);
+    term_arena_deinit(&m->paths);
+    buf_deinit(&m->key);
+    buf_deinit(&m->value);
+}
+
+enum rc mnesia_read(struct import_dir *dir, const char *node, const struct import_record_sink *sink)
+{
+    struct mnesia m;
+    init(&m, dir, node);
+    const enum rc rc = give_all(&m, sink);
+    deinit(&m);
+    return rc;
+}
+
+enum rc mnesia_read_plugins(struct import_dir *dir, const char *node, const struct import_record_sink *sink)
+{
+    struct mnesia m;
+    init(&m, dir, node);
+    const enum rc rc = recover(&m);
+    give_other_tables(&m, sink);
+    deinit(&m);
     return rc;
 }

@@ -34,6 +34,9 @@ enum rc schema_read(struct import_dir *dir, const char *node, struct schema *out
     if (rc == RC_OK) {
         rc = out->is_khepri ? khepri_read(dir, node, &sink) : mnesia_read(dir, node, &sink);
     }
+    if (rc == RC_OK && out->is_khepri) {
+        rc = mnesia_read_plugins(dir, node, &sink);
+    }
     schema_records_deinit(&records);
     return rc;
 }

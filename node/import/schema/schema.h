@@ -11,11 +11,10 @@ struct schema_queue {
     const char *vhost;
     struct span name;
     enum schema_queue_type type;
-    struct span arguments;      // A field table.
-    const char *node;           // The node of its process or leader, or "" if the record names none.
-    struct span state_name;     // A stream's folder, or the name of a quorum queue's Ra server.
-    json_t *entry;              // Its entry in the definitions.
-    const struct term *record;  // RabbitMQ's amqqueue record.
+    struct span arguments;   // A field table.
+    const char *node;        // The node of its process or leader, or "" if the record names none.
+    struct span state_name;  // A stream's folder, or the name of a quorum queue's Ra server.
+    json_t *entry;           // Its entry in the definitions.
 };
 
 struct schema {

@@ -358,7 +358,7 @@ static bool add_queue(struct schema_records *r, const struct term *record)
     if (!is_durable || is_exclusive || !has(&r->vhosts, term_at(name, RESOURCE_VHOST_AT))) {
         return true;
     }
-    struct schema_queue q = {.name = kept(r, name_of(name)), .record = term_copy(&r->schema->arena, record)};
+    struct schema_queue q = {.name = kept(r, name_of(name))};
     if (!read_queue_type(module, &q.type)) {
         add_other(r, term_bytes(module), 1);
         return true;

@@ -155,6 +155,22 @@ START_TEST(the_data_of_a_plugin_is_counted)
 }
 END_TEST
 
+START_TEST(a_plugin_may_still_use_mnesia)
+{
+    append(PUT_USER("a"));
+    fixture_write("delayed.DCD", disk_log_of(TERMS("{entry, 1}")));
+    fixture_write(
+        "LATEST.LOG",
+        disk_log_of(TERMS(COMMIT("{{delayed, 2}, {entry, 2}, write}," WRITE("user", USER("old"))))));
+    struct schema schema;
+    ck_assert_int_eq(schema_read(&fixture.dir, "", &schema), RC_OK);
+    ck_assert_int_eq(json_integer_value(json_object_get(schema.other_tables, "delayed")), 2);
+    ck_assert_uint_eq(json_object_size(schema.other_tables), 1);
+    schema_deinit(&schema);
+    ck_assert_str_eq(read_fields("users", "name"), "a ");
+}
+END_TEST
+
 // ---- Ra's files ----
 
 START_TEST(a_snapshot_has_versions_conditions_repeats_and_members)
@@ -234,6 +250,7 @@ int main(void)
     tcase_add_test(tests, a_transaction_deletes_a_chain_of_auto_delete_exchanges);
     tcase_add_test(tests, keep_while_conditions_delete_a_chain_of_auto_delete_exchanges);
     tcase_add_test(tests, the_data_of_a_plugin_is_counted);
+    tcase_add_test(tests, a_plugin_may_still_use_mnesia);
     tcase_add_test(tests, a_snapshot_has_versions_conditions_repeats_and_members);
     tcase_add_test(tests, a_torn_snapshot_is_damage_unless_the_log_or_a_checkpoint_replaces_it);
     tcase_add_test(tests, later_entries_replace_earlier_ones_and_none_may_be_missing);
