@@ -124,6 +124,15 @@ static void check_tables(struct importer *im)
 // `dropped` has an object for each vhost, whose keys are the exchanges that are left out.
 typedef bool keep_fn(struct importer *im, json_t *entry, json_t *dropped);
 
+static void note_exchange(json_t *by_vhost, json_t *entry)
+{
+    const char *vhost = entry_text_at(entry, "vhost");
+    if (!json_object_get(by_vhost, vhost)) {
+        json_object_set_new(by_vhost, vhost, json_object());
+    }
+    json_object_set_new(json_object_get(by_vhost, vhost), entry_text_at(entry, "name"), json_true());
+}
+
 static bool keeps_exchange(struct importer *im, json_t *entry, json_t *dropped)
 {
     const char *type = entry_text_at(entry, "type"), *vhost = entry_text_at(entry, "vhost");
@@ -137,10 +146,7 @@ static bool keeps_exchange(struct importer *im, json_t *entry, json_t *dropped)
     importer_refuse(im, OBSTACLE_PLUGIN_DATA,
                     "exchange '%s' in vhost '%s' and its bindings need the type '%s', which Warren lacks",
                     entry_text_at(entry, "name"), vhost, type);
-    if (!json_object_get(dropped, vhost)) {
-        json_object_set_new(dropped, vhost, json_object());
-    }
-    json_object_set_new(json_object_get(dropped, vhost), entry_text_at(entry, "name"), json_true());
+    note_exchange(dropped, entry);
     return false;
 }
 
@@ -188,6 +194,32 @@ static void filter(struct importer *im, enum definitions_section section, keep_f
     definitions_set_section(im->schema.definitions, section, kept);
 }
 
+// Warren has no topic permission without its exchange, and a user without one may use every routing key.
+static bool keeps_topic_permission(struct importer *im, json_t *entry, json_t *existing)
+{
+    const char *vhost = entry_text_at(entry, "vhost"), *exchange = entry_text_at(entry, "exchange");
+    enum exchange_type type;
+    if (!exchange[0] || broker_is_predeclared(span_str(exchange), &type) ||
+        json_object_get(json_object_get(existing, vhost), exchange)) {
+        return true;
+    }
+    importer_refuse(im, OBSTACLE_TOPIC_PERMISSIONS,
+                    "user '%s' has a topic permission on exchange '%s' in vhost '%s', which does not exist; "
+                    "once it is declared, set the permission again, or the user may use every routing key",
+                    entry_text_at(entry, "user"), exchange, vhost);
+    return false;
+}
+
+static void check_topic_permissions(struct importer *im)
+{
+    json_t *exchanges = json_object_get(im->schema.definitions, "exchanges"), *existing = json_object();
+    for (size_t i = 0; i < json_array_size(exchanges); i++) {
+        note_exchange(existing, json_array_get(exchanges, i));
+    }
+    filter(im, SECTION_TOPIC_PERMISSIONS, keeps_topic_permission, existing);
+    json_decref(existing);
+}
+
 void importer_find_obstacles(struct importer *im)
 {
     check_members(im);
@@ -201,4 +233,5 @@ void importer_find_obstacles(struct importer *im)
     filter(im, SECTION_BINDINGS, keeps_binding, dropped);
     filter(im, SECTION_PARAMETERS, keeps_parameter, dropped);
     json_decref(dropped);
+    check_topic_permissions(im);
 }

@@ -19,6 +19,8 @@ static const struct {
     [OBSTACLE_RETAINED_MESSAGES] = {"retained-messages", "Retained MQTT messages are left out."},
     [OBSTACLE_PLUGIN_DATA] = {"plugin-data",
                               "Tables, exchanges and parameters of other plugins are left out."},
+    [OBSTACLE_TOPIC_PERMISSIONS] = {"topic-permissions",
+                                    "Those on exchanges that do not exist are left out."},
     [OBSTACLE_DAMAGE] = {"damage", "Damaged messages are left out, and the exit code is 3."},
 };
 

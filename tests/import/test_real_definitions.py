@@ -37,7 +37,8 @@ def run_import(rabbitmq, folder):
     shutil.rmtree(folder / "mnesia", ignore_errors=True)
     shutil.copytree(rabbitmq.data, folder / "mnesia", copy_function=copy_if_present,
                     ignore=shutil.ignore_patterns("*-plugins-expand", "*.pid", "queues"))
-    return subprocess.run([Path(build, "warren-import"), folder, "-"], capture_output=True)
+    return subprocess.run([Path(build, "warren-import"), "--accept", "topic-permissions", folder, "-"],
+                          capture_output=True)
 
 
 def lines_of(definitions):
@@ -65,7 +66,10 @@ def imported(rabbitmq, folder):
 
 
 def exported(rabbitmq):
-    return lines_of(Api(rabbitmq).get("definitions"))
+    definitions = Api(rabbitmq).get("definitions")
+    exchanges = {(row["vhost"], row["name"]) for row in definitions["exchanges"]}
+    kept = [row for row in definitions["topic_permissions"] if (row["vhost"], row["exchange"]) in exchanges]
+    return lines_of(definitions | {"topic_permissions": kept})
 
 
 def enable_feature_flags(rabbitmq):

@@ -46,16 +46,25 @@ static const char *kept_path(struct replay *r, const char *path)
 }
 
 // Gives what the checksum covers. RC_NO_FILE and RC_MALFORMED are not reported.
-static enum rc read_state(struct replay *r, const char *path, struct span *content)
+static enum rc read_state(struct import_dir *dir, const char *path, struct buf *file, struct span *content)
 {
-    TRY(import_dir_read(r->dir, path, RA_BYTES_MAX, &r->decoded.bytes));
-    struct reader bytes = reader_of(buf_span(&r->decoded.bytes));
+    TRY(import_dir_read(dir, path, RA_BYTES_MAX, file));
+    struct reader bytes = reader_of(buf_span(file));
     const struct span magic = reader_span(&bytes, 5);
     const uint32_t crc = reader_u32be(&bytes);
     *content = reader_span(&bytes, reader_left(&bytes));
     const bool is_whole = span_equal(magic, span_str("RASN\1")) && content->len > 0 &&
                           crc == crc32_z(0, content->ptr, content->len);
     return is_whole ? RC_OK : RC_MALFORMED;
+}
+
+enum rc ra_snapshot_meta(struct import_dir *dir, const char *path, struct ra_decoded *out)
+{
+    struct span content = {0};
+    TRY(read_state(dir, path, &out->bytes, &content));
+    struct reader bytes = reader_of(content);
+    term_arena_reset(&out->arena);
+    return term_decode(&out->arena, reader_str32be(&bytes), &out->term) == RC_OK ? RC_OK : RC_MALFORMED;
 }
 
 static enum rc consider_state(struct replay *r, const char *folder, const char *name)
@@ -67,7 +76,7 @@ static enum rc consider_state(struct replay *r, const char *folder, const char *
     }
     const struct saved_state state = {kept_path(r, import_path(folder, "%s/snapshot.dat", name).text), index};
     struct span content;
-    const enum rc rc = read_state(r, state.path, &content);
+    const enum rc rc = read_state(r->dir, state.path, &r->decoded.bytes, &content);
     if (rc == RC_OK) {
         r->whole = state;
     } else if (rc != RC_NO_FILE && rc != RC_MALFORMED) {
@@ -95,7 +104,7 @@ static enum rc restore(struct replay *r)
     const struct term *meta = NULL, *state = NULL;
     struct span content = {0};
     uint64_t index = 0;
-    enum rc rc = read_state(r, r->whole.path, &content);
+    enum rc rc = read_state(r->dir, r->whole.path, &r->decoded.bytes, &content);
     struct reader bytes = reader_of(content);
     if (rc == RC_OK) {
         rc = term_decode(&r->decoded.arena, reader_str32be(&bytes), &meta);

@@ -42,7 +42,7 @@ struct import_path schema_vhost_folder(const char *node, const char *vhost);
 enum { SCHEMA_NO_PRIORITY = -1 };
 struct import_path schema_queue_folder(const char *node, const struct schema_queue *queue, int priority);
 
-// Sets is_used[i] if queues[i] is a quorum queue that may hold messages, because its log has a publication or
-// was replaced by a snapshot. `is_used` has queues_count elements. Every failure is reported.
+// Sets is_used[i] if queues[i] is a quorum queue whose files do not prove that it has no messages.
+// `is_used` has queues_count elements. Every failure is reported.
 MUST_USE enum rc schema_find_used_quorum_queues(struct import_dir *dir, const char *node,
                                                 const struct schema *schema, bool *is_used);

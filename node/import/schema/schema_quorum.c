@@ -1,16 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 // Finds the quorum queues that may hold messages (schema.h).
 //
-// A queue is unused only if its whole log is here, and every command in it is known to bring no message.
+// A queue is unused only if every command after its snapshot is here, and is known to bring no message.
+// A queue that was never used can have a snapshot too.
 #include "node/base/map.h"
 #include "node/base/mem.h"
-#include "node/import/ra/ra_files.h"
+#include "node/import/ra/ra_replay.h"
 #include "node/import/schema/schema.h"
 #include <stdlib.h>
 
+// Up to this machine version, that of RabbitMQ 4.2, a snapshot lies before the first message that is left.
+enum { LAST_VERSION_WITH_EMPTY_SNAPSHOTS = 7 };
+
 struct queue_log {
     bool is_found, is_used;
-    uint64_t last_index;
+    uint64_t snapshot_index, last_index;
 };
 
 struct search {
@@ -53,12 +57,32 @@ static enum rc visit_entry(void *ctx, struct import_file *file, struct span uid,
 {
     struct search *s = ctx;
     struct queue_log *log = uid.len > 0 ? map_get_bytes(&s->by_uid, uid) : s->current;
-    if (log && !log->is_used) {
+    if (log && !log->is_used && entry->index > log->snapshot_index) {
         TRY(ra_entry_decode(file, entry, &s->decoded));
         log->is_used = entry->index > log->last_index + 1 || may_bring_a_message(s->decoded.term);
         log->last_index = entry->index;
     }
     return RC_OK;
+}
+
+static enum rc read_snapshot(struct search *s, const char *folder, struct queue_log *log)
+{
+    struct import_names names;
+    enum rc rc = import_dir_list(s->dir, folder, "", &names);
+    if (names.count > 0) {
+        uint64_t version = 0;
+        rc = ra_snapshot_meta(
+            s->dir, import_path(folder, "%s/snapshot.dat", names.items[names.count - 1]).text, &s->decoded);
+        const struct term *meta = rc == RC_OK ? s->decoded.term : NULL;
+        if (!term_u64(term_get(meta, "index"), &log->snapshot_index) ||
+            !term_u64(term_get(meta, "machine_version"), &version) ||
+            version > LAST_VERSION_WITH_EMPTY_SNAPSHOTS) {
+            log->is_used = true;
+        }
+        log->last_index = log->snapshot_index;
+    }
+    import_names_deinit(&names);
+    return rc == RC_NO_FILE || rc == RC_MALFORMED ? RC_OK : rc;
 }
 
 static enum rc visit_server(void *ctx, const struct ra_server *server)
@@ -69,14 +93,10 @@ static enum rc visit_server(void *ctx, const struct ra_server *server)
         return RC_OK;
     }
     const struct import_path folder = import_path(server->system, "%s", server->uid);
-    struct import_names snapshots;
-    const enum rc rc = import_dir_list(s->dir, import_path(folder.text, "snapshots").text, "", &snapshots);
-    log->is_used = log->is_used || snapshots.count > 0;
+    // Of two servers with one name, either may be the one in use.
+    log->is_used = log->is_found;
     log->is_found = true;
-    import_names_deinit(&snapshots);
-    if (rc != RC_OK && rc != RC_NO_FILE) {
-        return rc;
-    }
+    TRY(read_snapshot(s, import_path(folder.text, "snapshots").text, log));
     if (log->is_used) {
         return RC_OK;
     }

@@ -56,14 +56,8 @@
 // At index 2, in a cluster of two.
 static inline struct span snapshot_of(struct span state)
 {
-    struct buf b = {0};
-    buf_printf(&b, "RASN\1....");
-    buf_str32be(
-        &b,
-        encoded_term("#{index => 2, machine_version => 2, cluster => #{{s, m@h} => #{}, {s, n@h} => #{}}}"));
-    buf_span_bytes(&b, state);
-    buf_patch_u32be(&b, 5, (uint32_t)crc32_z(0, b.ptr + 9, b.len - 9));
-    return fixture_keep(&b);
+    return snapshot_with(
+        "#{index => 2, machine_version => 2, cluster => #{{s, m@h} => #{}, {s, n@h} => #{}}}", state);
 }
 
 static inline void write_khepri_node(void)

@@ -124,6 +124,16 @@ static inline struct span segment_of(uint64_t first_index, const char *const *en
     return fixture_keep(&b);
 }
 
+static inline struct span snapshot_with(const char *meta, struct span state)
+{
+    struct buf b = {0};
+    buf_printf(&b, "RASN\1....");
+    buf_str32be(&b, encoded_term(meta));
+    buf_span_bytes(&b, state);
+    buf_patch_u32be(&b, 5, (uint32_t)crc32_z(0, b.ptr + 9, b.len - 9));
+    return fixture_keep(&b);
+}
+
 // One field of each entry in a section, with a space after each. It is "failed" if the node cannot be read.
 static inline const char *read_fields(const char *section, const char *field)
 {

@@ -187,7 +187,15 @@ START_TEST(a_quorum_queue_is_unused_only_if_its_whole_log_says_so)
     ck_assert(is_used());
     fixture_write("quorum/n@h/U/1.segment", segment_of(1, TERMS("{noop, #{}, 1}")));
     ck_assert(!is_used());
-    fixture_write("quorum/n@h/U/snapshots/1_1/snapshot.dat", span_str(""));
+    const char *snapshot = "quorum/n@h/U/snapshots/1_1/snapshot.dat";
+    fixture_write("quorum/n@h/U/1.segment", span_str(""));
+    fixture_write(snapshot, span_str(""));
+    ck_assert(is_used());
+    fixture_write(snapshot, snapshot_with("#{index => 1, machine_version => 8}", encoded_term("state")));
+    ck_assert(is_used());
+    fixture_write(snapshot, snapshot_with("#{index => 1, machine_version => 7}", encoded_term("state")));
+    ck_assert(!is_used());
+    fixture_write("quorum/n@h/1.wal", wal_of(2, TERMS(COMMAND("{e, 1, message, 5}"))));
     ck_assert(is_used());
 }
 END_TEST
