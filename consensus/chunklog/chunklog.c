@@ -149,6 +149,9 @@ void chunklog_append(struct chunklog *log, const struct chunk *c, struct chunk_s
     assert(log->phase == CHUNKLOG_OPEN);
     assert(c->index == s->last.index + 1);
     assert(c->size == slice.bytes.len);
+    if (c->index == 1) {
+        s->committed.end_offset = c->first_offset;  // A stream may begin at any offset.
+    }
     if (s->segments == 0 || (c->flags & CHUNK_STARTS_SEGMENT)) {
         start_segment(log, c);
     }

@@ -44,7 +44,7 @@ static json_t *await_retention(struct target *t, json_t *stream, int64_t max_byt
         json_t *extent = json_object_get(answer, "object");
         const bool is_over = max_bytes >= 0 && count_at(extent, "bytes") > (uint64_t)max_bytes &&
                              count_at(extent, "segments") > 1;
-        *has_cut = count_at(extent, "first_offset") > 0;
+        *has_cut = count_at(extent, "truncated") > 0;
         json_decref(answer);
         if (!is_over) {
             return NULL;

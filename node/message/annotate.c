@@ -64,6 +64,19 @@ static bool decode(struct span encoded, struct amqp10_value *out)
     return amqp10_read(&r, out) && reader_left(&r) == 0;
 }
 
+bool annotate_find_string(struct span entries, const char *key, struct span *out)
+{
+    struct reader r = reader_of(entries);
+    struct amqp10_value value;
+    for (struct span name, encoded; next_entry(&r, &name, &encoded);) {
+        if (span_equal(name, span_str(key)) && decode(encoded, &value) && value.type == AMQP10_STRING) {
+            *out = value.bytes;
+            return true;
+        }
+    }
+    return false;
+}
+
 static void put_header(struct buf *to, struct span header, struct span entries, size_t bytes_max)
 {
     struct buf joined = {0}, sorted = {0};

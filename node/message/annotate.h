@@ -11,6 +11,8 @@ enum { ANNOTATE_BYTES_MAX = 16 << 10, ANNOTATE_KEYS_MAX = 64 };  // For one mess
 
 // Whether the entries are well formed, within both limits, and have different keys. Values are not looked at.
 bool annotate_is_valid(struct span entries);
+// Returns false unless the key has a value of the type string.
+bool annotate_find_string(struct span entries, const char *key, struct span *out);
 // Appends the valid entries `newer`, and then those of `older` that have other keys and still fit.
 void annotate_merge(struct buf *to, struct span newer, struct span older);
 

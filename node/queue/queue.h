@@ -165,6 +165,7 @@ enum queue_restored {
     QUEUE_RESTORED_RETRY,        // Its delay is that of a delayed retry.
     QUEUE_RESTORED_IDS,          // It is no message. Its body has ids for deduplication, as queue_scan_ids gives them.
     QUEUE_RESTORED_DEAD_LETTER,  // Plus its enum message_death_reason.
+    QUEUE_RESTORED_DEFERRED = 32,  // As a retry, under the token in its headers. Needs FEATURE_DEFERRAL_TOKENS.
 };
 
 // Whether the sender of a message may publish it again because it cannot know that it has arrived. A queue takes such
@@ -193,6 +194,7 @@ struct queue_publish {
     uint8_t repeat;                   // enum queue_repeat. Needs FEATURE_REPEATED_PUBLISHES.
     bool has_priority;
     bool is_persistent;
+    bool is_timed;                    // `delay_ms` counts from 1970. Needs FEATURE_EXACT_DELIVERY_TIMES.
     bool skips_deduplication;         // Its message-id is neither checked nor remembered.
     bool is_retried;                  // The sender keeps it if it is refused, so reject-publish-dlx makes no dead letter.
     bool is_body_disposable;          // The bytes of `body` may be destroyed: they are not read after this call.

@@ -14,3 +14,9 @@ struct queue_modification {
 // As queue_session_settle. The commands are charged to BUDGET_PUBLISHES until they are applied.
 void queue_session_modify(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
                           enum queue_settle how, const struct queue_modification *m);
+
+enum { QUEUE_TOKEN_BYTES_MAX = 256, QUEUE_CLAIM_TOKENS_MAX = 256 };  // Both as in RabbitMQ.
+
+// The consumer gets the messages that are deferred under these tokens, before any other and as its credit
+// allows. Each token has a u16 length. Needs FEATURE_DEFERRAL_TOKENS, and is charged like a modification.
+void queue_session_claim(struct queue_session *s, uint32_t consumer, struct span tokens);

@@ -24,6 +24,7 @@ struct queue_scanned {
     int64_t due_ms;                 // When a delayed message becomes ready, by the wall clock; or 0.
     int64_t age_ms;                 // Since it arrived.
     bool is_transient;              // A restart of its node would drop it.
+    bool is_deferred;               // It is delayed under the token in its x-opt-deferral-token.
     struct stored_message message;  // Borrowed for the call.
 };
 

@@ -91,7 +91,10 @@ struct queue_settings {
     int64_t consumer_timeout_ms;      // Valid if has_consumer_timeout; otherwise the node's default applies.
     int64_t disconnected_timeout_ms;  // Valid if has_disconnected_timeout; otherwise the node's default.
     int64_t retry_min_ms;             // Delayed retry waits retry_min_ms times the delivery count,
-    int64_t retry_max_ms;             // but at most this long. 0: the same as retry_min_ms.
+    union {
+        int64_t retry_max_ms;    // but at most this long. 0: the same as retry_min_ms.
+        int64_t initial_offset;  // A stream has no retries. This is the offset of its first message.
+    };
     int64_t deduplication_window_ms;  // A message-id is remembered for this long.
 
     const struct queue_rules *rules;  // NULL if none is set. Borrowed like the spans.

@@ -53,8 +53,9 @@ struct queue_traits {
     const char *size_argument;  // The argument that sets the initial number of replicas; NULL: there is one.
     bool starts_on_all_nodes;   // Without that argument every node gets a replica, not quorum_cluster_size.
 
-    bool has_delays;  // A publisher can delay a message.
-    bool has_chunks;  // It also implements stream.h, so the stream protocol and its verbs can use it.
+    bool has_delays;          // A publisher can delay a message.
+    bool has_delivery_times;  // It acts on x-opt-delivery-time and on deferral tokens.
+    bool has_chunks;          // It also implements stream.h, so the stream protocol and its verbs can use it.
 
     // Consuming. A log keeps messages after delivery: it has no basic.get and no purge, and its consumers
     // must set a prefetch count and acknowledge.

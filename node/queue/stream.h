@@ -189,6 +189,7 @@ struct stream_stats {
     int64_t committed_chunk_id;
     uint64_t first_offset;  // The committed offsets are [first_offset, committed_end).
     uint64_t committed_end;
+    uint64_t truncated;    // How many offsets retention has removed.
     uint64_t written_end;  // The offset that the next message gets.
     uint64_t bytes;        // On this replica's disk.
     uint32_t segments;

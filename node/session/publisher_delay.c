@@ -1,48 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// The header x-delay (docs/reference/delayed-messages.md). It is looked at only if the route has a queue that
-// delays.
-#include "node/base/decimal.h"
+// The headers x-delay and x-opt-delivery-time (docs/reference/delayed-messages.md). Each counts only if the
+// route has a queue that acts on it.
 #include "node/base/reply_code.h"
+#include "node/message/delivery_time.h"
 #include "node/session/publisher_parts.h"
 #include "proto/amqp09/table.h"
 
 static const char *const DELAY_HEADER = "x-delay";
 static const int64_t DELAY_MAX_MS = 315360000000;  // Ten years, as for a TTL.
-
-// Rounds up, so that the message is not early. Returns false for a NaN and beyond the maximum.
-static bool read_real(double value, int64_t *out)
-{
-    if (!(value <= (double)DELAY_MAX_MS)) {
-        return false;
-    }
-    const int64_t whole = value > 0 ? (int64_t)value : 0;
-    *out = whole + ((double)whole < value);
-    return true;
-}
-
-static bool read_delay(const struct table_value *v, int64_t *out)
-{
-    switch (v->type) {
-    case TABLE_VOID:
-        *out = 0;
-        return true;
-    case TABLE_STRING:
-        return decimal_parse_signed_capped(v->bytes, DELAY_MAX_MS + 1, out);
-    case TABLE_F32:
-        return read_real(v->f32, out);
-    case TABLE_F64:
-        return read_real(v->f64, out);
-    case TABLE_DECIMAL: {
-        double divisor = 1;
-        for (int i = 0; i < v->decimal.scale; i++) {
-            divisor *= 10;
-        }
-        return read_real((int32_t)v->decimal.digits / divisor, out);
-    }
-    default:
-        return table_value_integer(v, out);
-    }
-}
 
 static bool refuse_value(const struct table_value *v, struct session_error *error)
 {
@@ -66,7 +31,7 @@ bool publisher_find_delay(const struct publication *m, struct publisher_route *r
     }
     // Nobody could be told that a dead letter was refused, so it goes on without a delay that it cannot have.
     const bool is_dead_letter = m->message.annotations.len > 0;
-    if (!read_delay(&v, &delay) || delay > DELAY_MAX_MS) {
+    if (!message_read_ms(&v, &delay) || delay > DELAY_MAX_MS) {
         return is_dead_letter || refuse_value(&v, error);
     }
     for (uint32_t i = route->count - route->delaying; delay > 0 && !is_dead_letter && i < route->count; i++) {
@@ -78,7 +43,25 @@ bool publisher_find_delay(const struct publication *m, struct publisher_route *r
                                   DELAY_HEADER);
         }
     }
-    route->delay_ms = delay > 0 ? delay : 0;
+    route->delay_ms = delay;
+    return true;
+}
+
+bool publisher_check_delivery_time(const struct publication *m, const struct publisher_route *route,
+                                   struct session_error *error)
+{
+    int64_t time_ms;
+    if (m->headers.len == 0 || message_read_delivery_time(m->message.header, m->message.body, &time_ms)) {
+        return true;
+    }
+    for (uint32_t i = 0; i < route->count; i++) {
+        if (queue_type_traits(route->queues[i]->type)->has_delivery_times) {
+            return session_refuse(error, REPLY_PRECONDITION_FAILED,
+                                  "invalid '%s' for queue '%.*s': expected a timestamp or a number of "
+                                  "milliseconds since 1970",
+                                  MESSAGE_DELIVERY_TIME, SPAN_TEXT(route->queues[i]->name));
+        }
+    }
     return true;
 }
 

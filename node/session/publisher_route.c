@@ -319,6 +319,9 @@ static enum publish_status route_of(struct publisher *p, const struct cached_rou
     if ((r->delaying > 0 || route->relay == PASSES_DELAYED) && !publisher_find_delay(m, route, error)) {
         return PUBLISH_REFUSED;
     }
+    if (!publisher_check_delivery_time(m, route, error)) {
+        return PUBLISH_REFUSED;
+    }
     if (route->relay == PASSES_DELAYED && route->delay_ms > 0 && !relay_can_delay(p->service, &m->message)) {
         route->relay = PASSES_NOT;
     }

@@ -361,6 +361,13 @@ void subscription_revoke(struct subscription *s)
     }
 }
 
+void subscription_claim(struct subscription *s, struct span tokens)
+{
+    if (is_usable(s) && queue_type_traits(s->type)->has_delivery_times) {
+        queue_session_claim(s->queue, SUBSCRIPTION_CONSUMER, tokens);
+    }
+}
+
 bool subscription_is_grant_pending(const struct subscription *s)
 {
     return counts_credit(s) && queue_session_credit(s->queue, SUBSCRIPTION_CONSUMER).is_pending;

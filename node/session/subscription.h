@@ -101,6 +101,7 @@ void subscription_set_prefetch(struct subscription *s, uint32_t prefetch);
 // gone.
 void subscription_grant(struct subscription *s, uint32_t count);
 void subscription_revoke(struct subscription *s);
+void subscription_claim(struct subscription *s, struct span tokens);  // As queue_session_claim.
 bool subscription_is_grant_pending(const struct subscription *s);
 // As queue_session_sync. Returns false once the queue is gone.
 bool subscription_sync(struct subscription *s, struct queue_wait *w);

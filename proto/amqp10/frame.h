@@ -60,6 +60,7 @@ enum {
     FLOW_CREDIT,
     FLOW_DRAIN = 8,
     FLOW_ECHO,
+    FLOW_PROPERTIES,
 };
 enum {
     TRANSFER_HANDLE,

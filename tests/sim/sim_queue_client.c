@@ -48,6 +48,7 @@ static void publish(struct channel *c)
     const uint32_t words[4] = {b->slot, id, c->number, number};
     memcpy(head, words, sizeof(words));
     const int64_t delay_ms = sim_delay_of_publish(s, b, id);
+    const bool is_timed = delay_ms % 2 == 1 && queue_state(s)->clock_ahead_until == 0;
     encode_header(message_of(b, id)->message_id, header);
     const struct span key = span_of((const uint8_t *)"key", 1 + id % 3);
     const struct queue_publish p = {
@@ -58,7 +59,8 @@ static void publish(struct channel *c)
         .body = span_of(head, sizeof(head)),
         .body_more = span_of(filler + id % 256, extra),
         .expiry_ms = sim_expiry_of_publish(s, b, message_of(b, id)),
-        .delay_ms = delay_ms,
+        .delay_ms = delay_ms + (is_timed ? clock_wall_ms(&s->clock) : 0),
+        .is_timed = is_timed,
         .is_persistent = true,
     };
     const uint64_t seq = queue_session_publish(c->session, &p);

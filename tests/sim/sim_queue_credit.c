@@ -4,24 +4,44 @@
 //
 // Checked: no consumer gets more than it was granted. A queue is drained by a consumer that grants more only
 // when all its credit is used, so lost credit stalls the run. A message carries the annotation of the last
-// modification that was committed for it, also as a dead letter, and does not come before the time asked for.
+// modification that was committed for it, also as a dead letter, and does not come before the time asked for,
+// unless its deferral token has been claimed since.
+#include "node/message/delivery_time.h"
+#include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/queue_credit.h"
 #include "proto/amqp09/table.h"
 #include "proto/amqp10/value.h"
 #include "tests/sim/sim_queue.h"
 
-enum { GRANT_MAX = 40, DRAIN_GRANT = 200, DELAY_MAX_MS = 300, CLOCK_MARGIN_MS = 3 };
+enum { GRANT_MAX = 40, DRAIN_GRANT = 200, DELAY_MAX_MS = 300, CLOCK_MARGIN_MS = 3, TOKENS = 4 };
 #define KEY "x-sim"
 
 struct modification {
     uint64_t made_at;
     uint64_t due_at;  // 0 unless it delays the message.
+    uint8_t token;    // A letter, or 0.
+    bool is_committed, is_claimed;
 };
+
+// Half of all numbers give none.
+static uint8_t token_of(uint64_t number)
+{
+    return number % 2 == 0 ? (uint8_t)('a' + number / 2 % TOKENS) : 0;
+}
+
+static struct modification *modification_of(const struct book *b, uint32_t value)
+{
+    return (struct modification *)b->modifications.ptr + value - 1;
+}
 
 // ---- credit ----
 
 static void grant(struct channel *c, struct sim_consumer *k, uint32_t count)
 {
+    if (token_of(count) != 0 && !c->is_rushing) {
+        const uint8_t tokens[] = {1, 0, token_of(count)};
+        queue_session_claim(c->session, k->id, span_of(tokens, sizeof(tokens)));
+    }
     k->credit += count;
     queue_session_grant(c->session, k->id, count);
 }
@@ -82,12 +102,19 @@ void sim_credit_settle(struct channel *c, const struct held *h, enum queue_settl
     }
     const int64_t delay_ms = sim_chance(s, 3) ? (int64_t)sim_range(s, 0, DELAY_MAX_MS) : -1;
     const struct modification made = {.made_at = s->now,
+                                      .token = token_of((uint64_t)delay_ms),
                                       .due_at = delay_ms > 0 ? s->now + (uint64_t)delay_ms * SIM_MS : 0};
     buf_bytes(&c->book->modifications, &made, sizeof(made));
     struct buf value = {0}, entries = {0};
     amqp10_put(&value, amqp10_number(AMQP10_UINT, c->book->modifications.len / sizeof(made)));
     buf_str8(&entries, span_str(KEY));
     buf_str16(&entries, buf_span(&value));
+    if (made.token != 0) {
+        value.len = 0;
+        amqp10_put(&value, amqp10_bytes(AMQP10_STRING, span_of(&made.token, 1)));
+        buf_str8(&entries, span_str(MESSAGE_DEFERRAL_TOKEN));
+        buf_str16(&entries, buf_span(&value));
+    }
     queue_session_modify(
         c->session, h->consumer, h->number, h->number, how,
         &(struct queue_modification){.annotations = buf_span(&entries), .delay_ms = delay_ms});
@@ -104,10 +131,22 @@ static uint32_t value_of(struct span entries)
     return amqp10_read(&encoded, &value) ? (uint32_t)value.number : 0;
 }
 
+static void note_claim(struct book *b, uint8_t token)
+{
+    for (uint32_t value = 1; value <= b->modifications.len / sizeof(struct modification); value++) {
+        struct modification *made = modification_of(b, value);
+        made->is_claimed |= made->is_committed && made->token == token;
+    }
+}
+
 // Each modification has its own value, and so a command and a range of its own.
 void sim_credit_committed(struct book *b, const struct queue_command *c)
 {
     struct queue_fsm_session *session = queue_fsm_session_find(&b->state, c->session);
+    if (c->fixed.kind == QUEUE_COMMAND_CLAIM) {
+        queue_deferrals_check(&b->state);
+        note_claim(b, c->claim.tokens.ptr[sizeof(uint16_t)]);
+    }
     if (c->fixed.kind != QUEUE_COMMAND_SETTLE || !(c->fixed.flags & QUEUE_FLAG_MODIFIES) || !session ||
         c->fixed.seq != session->seq[QUEUE_STREAM_CONTROL] + 1) {
         return;
@@ -119,6 +158,7 @@ void sim_credit_committed(struct book *b, const struct queue_command *c)
     for (struct message *m = b->messages; u && u->number == w.first && m < b->messages + b->count; m++) {
         if (m->index == queue_ref_index(u->ref)) {
             m->annotation = value_of(c->settle.modification.annotations);
+            modification_of(b, m->annotation)->is_committed = true;
         }
     }
 }
@@ -133,10 +173,9 @@ const char *sim_credit_what_is_wrong(struct sim *s, const struct book *b, const 
     if (m->annotation == 0 || is_dead) {
         return NULL;
     }
-    struct modification made;
-    memcpy(&made, b->modifications.ptr + (m->annotation - 1) * sizeof(made), sizeof(made));
+    const struct modification made = *modification_of(b, m->annotation);
     // A leader that starts while its wall clock is ahead cannot tell that from a long outage.
     const bool is_early =
         s->now + CLOCK_MARGIN_MS * SIM_MS < made.due_at && made.made_at > queue_state(s)->clock_ahead_until;
-    return is_early ? "comes before its delivery time" : NULL;
+    return is_early && !made.is_claimed ? "comes before its delivery time" : NULL;
 }

@@ -170,6 +170,10 @@ static void check_message(struct sim_reader *r, uint64_t offset, struct message 
         return;
     }
     struct books *b = r->books;
+    if (offset < b->stream->settings.initial_offset) {
+        world_fail(b->world, "stream %" PRIu64 ": offset %" PRIu64 " lies before its initial one",
+                   b->stream->id, offset);
+    }
     while (b->history.len <= offset * sizeof(m)) {
         memset(buf_extend(&b->history, sizeof(m)), 0, sizeof(m));
     }
@@ -354,7 +358,8 @@ static bool has_read_everything(struct books *b, const struct sim_reader *r)
                        r->last[author]);
         }
     }
-    if (log->last.end_offset < confirmed || log->last.end_offset < b->history.len / sizeof(struct message)) {
+    if (log->last.end_offset < b->stream->settings.initial_offset + confirmed ||
+        log->last.end_offset < b->history.len / sizeof(struct message)) {
         world_fail(b->world,
                    "stream %" PRIu64 ": it ends at offset %" PRIu64 ", before what was confirmed or read",
                    b->stream->id, log->last.end_offset);

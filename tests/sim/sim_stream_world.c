@@ -168,6 +168,7 @@ static void declare(struct world *w, struct world_stream *s)
                      .filter_bytes = STREAM_FILTER_BYTES_DEFAULT,
                      .sync = w->sync},
     };
+    s->settings.initial_offset = first % 2 == 1 ? 1000 : 0;
     for (uint32_t i = 0; i < s->grant.members_count; i++) {
         s->grant.members[i] = (struct member){w->next_id++, (first + i) % w->nodes_count + 1, true};
     }

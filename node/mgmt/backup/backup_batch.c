@@ -7,10 +7,15 @@ enum { KEY_HIDDEN = 0x8000, KEY_MAX = 0x7fff };
 
 // The first byte of a message. Version 1 has only the state.
 enum { STATE_MASK = 0x03, REASON_SHIFT = 2, REASON_MASK = 0x07, FLAG_ON_DISK = 0x80, UNUSED_BITS = 0x60 };
+// The reason of a delayed message that has a deferral token. Earlier releases restore it without the token.
+enum { REASON_DEFERRED = 1 };
 
 static uint8_t first_byte(const struct queue_scanned *m)
 {
-    const unsigned reason = m->state == QUEUE_IS_DEAD_LETTER ? m->reason + 1 : 0;
+    unsigned reason = m->state == QUEUE_IS_DEAD_LETTER ? m->reason + 1 : 0;
+    if (m->is_deferred) {
+        reason = REASON_DEFERRED;
+    }
     const bool is_on_disk_anyway = !m->is_transient && !queue_publish_of(&m->message).is_persistent;
     return (uint8_t)(m->state | reason << REASON_SHIFT | (is_on_disk_anyway ? FLAG_ON_DISK : 0));
 }
@@ -61,6 +66,7 @@ bool backup_message_read(struct reader *r, struct buf *keys, struct queue_scanne
         (struct queue_scanned){.state = state == QUEUE_IS_DEAD_LETTER && reason == 0 ? QUEUE_IS_READY : state,
                                .reason = reason > 0 ? reason - 1 : 0,
                                .is_transient = !(first & FLAG_ON_DISK),
+                               .is_deferred = state == QUEUE_IS_DELAYED && reason == REASON_DEFERRED,
                                .acquired_count = reader_u32(r)};
     out->delivery_count = reader_u32(r);
     out->ttl_ms = (int64_t)reader_u64(r);

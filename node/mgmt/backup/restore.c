@@ -128,8 +128,11 @@ static void on_messages_written(void *ctx, const struct append_result *result)
     answer_write(ctx, result->end, has_part(ctx, "ids") ? 0 : result->confirmed_count);
 }
 
-static uint8_t restored_as(const struct queue_scanned *m)
+static uint8_t restored_as(const struct queue_scanned *m, uint32_t level)
 {
+    if (m->is_deferred && feature_is_enabled(FEATURE_DEFERRAL_TOKENS, level)) {
+        return QUEUE_RESTORED_DEFERRED;
+    }
     if (m->state == QUEUE_IS_DEAD_LETTER) {
         return (uint8_t)(QUEUE_RESTORED_DEAD_LETTER + m->reason);
     }
@@ -169,7 +172,7 @@ static void write_messages(struct mgmt_request *r, struct appender *a, struct sp
         p.expiry_ms = restored_ttl_ms(&m);
         p.delay_ms = m.due_ms > now_ms ? m.due_ms - now_ms : 0;
         p.is_persistent |= !m.is_transient;
-        p.restored = is_exact ? restored_as(&m) : QUEUE_NOT_RESTORED;
+        p.restored = is_exact ? restored_as(&m, metastore_level(r->mgmt->metastore, 0)) : QUEUE_NOT_RESTORED;
         appender_message(a, &p);
     }
     convert_buffers_deinit(&buffers);

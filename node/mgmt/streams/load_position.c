@@ -26,7 +26,7 @@ static void load_position(struct mgmt_request *r)
 static void on_extent(void *ctx, enum rc rc, const struct stream_stats *s)
 {
     if (rc == RC_OK) {
-        mgmt_object(ctx, json_pack("{s:I, s:I, s:I}", "first_offset", (json_int_t)s->first_offset, "bytes",
+        mgmt_object(ctx, json_pack("{s:I, s:I, s:I}", "truncated", (json_int_t)s->truncated, "bytes",
                                    (json_int_t)s->bytes, "segments", (json_int_t)s->segments));
     } else {
         mgmt_stream_unavailable(ctx, rc);

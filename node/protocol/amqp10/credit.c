@@ -7,10 +7,12 @@
 // A drain goes in rounds. The queue takes back what it was granted and is asked for its ready messages. If
 // there are any, it is granted that many, and the next round starts when they have come. Other consumers may
 // take them first, so a round that brings nothing for a while is the last one.
+#include "node/base/feature.h"
 #include "node/base/limits.h"
 #include "node/base/mem.h"
 #include "node/base/moves.h"
 #include "node/protocol/amqp10/client.h"
+#include "node/queue/queue_modify.h"
 
 enum { GRANT_MAX = LIMIT_PREFETCH_UNLIMITED };
 enum { COUNT_TIMEOUT_MS = 5000, DRAIN_IDLE_MS = 1000, LOG_DRAIN_IDLE_MS = 250 };
@@ -28,7 +30,10 @@ static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
         l->count = NULL;
         l->has_count = true;
         // A drain does not wait for the end of a pause, or for a delivery rate.
-        const uint64_t ready = rc != RC_OK ? 0 : info->ready - (l->wants_drain ? info->held_back : 0);
+        uint64_t ready = rc != RC_OK ? 0 : info->ready - (l->wants_drain ? info->held_back : 0);
+        if (rc == RC_OK && l->has_claimed) {
+            ready += info->claimed;
+        }
         l->available = ready < UINT32_MAX ? (uint32_t)ready : UINT32_MAX;
         amqp10_link_due(l);
     }
@@ -196,6 +201,49 @@ static void run_drain(struct amqp10_link *l)
     }
 }
 
+// ---- claims ----
+
+bool amqp10_has_deferrals(const struct amqp10_client *c)
+{
+    return feature_is_enabled(FEATURE_DEFERRAL_TOKENS, session_service_level(c->session.service));
+}
+
+static bool read_tokens(const struct amqp10_value *array, struct buf *tokens)
+{
+    if (array->type != AMQP10_ARRAY || array->count > QUEUE_CLAIM_TOKENS_MAX) {
+        return false;
+    }
+    struct amqp10_items items = amqp10_items_of(array);
+    for (struct amqp10_value token; amqp10_next(&items, &token);) {
+        if (token.type != AMQP10_STRING || token.bytes.len > QUEUE_TOKEN_BYTES_MAX) {
+            return false;
+        }
+        buf_str16(tokens, token.bytes);
+    }
+    return !items.r.is_bad;
+}
+
+// The claim reaches the queue before the credit of the same frame, which the backlog would use up otherwise.
+static void claim(struct amqp10_link *l, const struct amqp10_value *array)
+{
+    struct buf tokens = {0};
+    if (!read_tokens(array, &tokens)) {
+        amqp10_session_fail(l->session, AMQP10_INVALID_FIELD,
+                            AMQP10_DEFERRAL_TOKENS
+                            " must be an array of at most 256 strings, each of at most 256 bytes");
+    } else if (!amqp10_has_deferrals(l->session->client)) {
+        amqp10_link_fail(l, AMQP10_NOT_IMPLEMENTED, feature_refusal(FEATURE_DEFERRAL_TOKENS));
+    } else if (tokens.len > 0) {
+        if (l->wants_drain) {  // It starts again, and must not take back what the claim has brought.
+            end_round(l, AMQP10_DRAIN_NONE);
+            take_back(l);
+        }
+        l->has_claimed = true;
+        subscription_claim(&l->subscription, buf_span(&tokens));
+    }
+    buf_deinit(&tokens);
+}
+
 // ---- the link's events ----
 
 void amqp10_credit_on_flow(struct amqp10_link *l, const struct amqp10_composite *flow)
@@ -217,6 +265,10 @@ void amqp10_credit_on_flow(struct amqp10_link *l, const struct amqp10_composite 
         take_back(l);
     }
     amqp10_link_due(l);
+    const struct amqp10_value tokens = amqp10_find(&flow->fields[FLOW_PROPERTIES], AMQP10_DEFERRAL_TOKENS);
+    if (tokens.type != AMQP10_NULL) {
+        claim(l, &tokens);
+    }
 }
 
 void amqp10_credit_on_delivery(struct amqp10_link *l)

@@ -268,6 +268,9 @@ static bool on_link_frame(struct amqp10_session *s, const struct amqp10_frame *f
     case AMQP10_TRANSFER:
         return on_transfer(s, f);
     case AMQP10_FLOW:
+        if (f->body.fields[FLOW_PROPERTIES].count > 0 && !amqp10_may_modify(s->client)) {
+            return false;
+        }
         on_flow(s, &f->body);
         return true;
     case AMQP10_DISPOSITION:

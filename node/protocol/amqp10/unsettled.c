@@ -7,6 +7,7 @@
 #include "node/base/cluster_time.h"
 #include "node/base/mem.h"
 #include "node/message/annotate.h"
+#include "node/message/delivery_time.h"
 #include "node/protocol/amqp10/client.h"
 #include "node/queue/queue_modify.h"
 
@@ -235,7 +236,12 @@ static const char *read_modification(const struct amqp10_client *c, const struct
         buf_str16(entries, encoded);
     }
     *out = (struct queue_modification){.annotations = buf_span(entries), .delay_ms = -1};
-    const struct amqp10_value time = amqp10_find(map, "x-opt-delivery-time");
+    const struct amqp10_value token = amqp10_find(map, MESSAGE_DEFERRAL_TOKEN);
+    if (token.type != AMQP10_NULL &&
+        (token.type != AMQP10_STRING || token.bytes.len > QUEUE_TOKEN_BYTES_MAX)) {
+        return MESSAGE_DEFERRAL_TOKEN " must be a string of at most 256 bytes";
+    }
+    const struct amqp10_value time = amqp10_find(map, MESSAGE_DELIVERY_TIME);
     if (time.type == AMQP10_TIMESTAMP || time.type == AMQP10_LONG || time.type == AMQP10_ULONG) {
         const int64_t now_ms = cluster_time_ms(c->service->shared->clock);
         out->delay_ms = (int64_t)time.number > now_ms ? (int64_t)time.number - now_ms : 0;

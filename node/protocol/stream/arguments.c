@@ -14,6 +14,7 @@ static const struct {
     {"x-initial-cluster-size", true},
     {"x-queue-leader-locator", false},
     {"x-stream-filter-size-bytes", true},
+    {"x-stream-initial-offset", true},
     {"x-stream-max-segment-size-bytes", true},
     {"x-stream-sync", false},
 };

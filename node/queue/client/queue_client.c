@@ -8,6 +8,7 @@
 //
 // Answers: queue_client_in.c. Where the leader is: queue_link.c.
 #include "node/base/feature.h"
+#include "node/message/delivery_time.h"
 #include "node/queue/wire/queue_parts.h"
 #include "proto/record.h"
 #include <stdlib.h>
@@ -163,6 +164,26 @@ static bool publish_in_place(struct queue_session *s, const struct queue_publish
     return true;
 }
 
+// Returns `p`, or a copy in `timed` that waits for its x-opt-delivery-time. A backup knows when its messages are due.
+static const struct queue_publish *with_delivery_time(const struct queue_session *s, const struct queue_publish *p,
+                                                      struct queue_publish *timed)
+{
+    int64_t time_ms;
+    if (!queue_type_traits(s->link->target.type)->has_delivery_times || p->restored != QUEUE_NOT_RESTORED ||
+        !message_read_delivery_time(p->header, p->body, &time_ms) || time_ms == 0) {
+        return p;
+    }
+    const uint32_t level = queue_service_level(s->service);
+    const int64_t delay_ms = time_ms - host_time_ms(s->service->config.host);
+    if (delay_ms <= p->delay_ms || !feature_is_enabled(FEATURE_DELAYS, level)) {
+        return p;
+    }
+    *timed = *p;
+    timed->is_timed = feature_is_enabled(FEATURE_EXACT_DELIVERY_TIMES, level);
+    timed->delay_ms = timed->is_timed ? time_ms : delay_ms;
+    return timed;
+}
+
 static uint64_t session_publish(struct queue_session *s, const struct queue_publish *p)
 {
     struct queue_pending *pending = &s->pending[QUEUE_STREAM_PUBLISH];
@@ -170,6 +191,8 @@ static uint64_t session_publish(struct queue_session *s, const struct queue_publ
     if (s->state == SESSION_ENDED) {
         return pending->first++ - s->publish_base;  // The channel has been told that this session is no more.
     }
+    struct queue_publish timed;
+    p = with_delivery_time(s, p, &timed);
     size_t size = queue_enqueue_size(p);
     assert(size <= UINT32_MAX);
     uint64_t seq = queue_pending_last(pending) + 1;

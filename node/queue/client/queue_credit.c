@@ -94,6 +94,23 @@ void queue_session_grant(struct queue_session *s, uint32_t consumer, uint32_t co
     }
 }
 
+// The settles that defer messages must come first, also those of this worker's other sessions.
+void queue_session_claim(struct queue_session *s, uint32_t consumer, struct span tokens)
+{
+    if (!find_running(s, consumer)) {
+        return;
+    }
+    queue_settles_push(s);
+    list_remove(&s->dirty);  // The push puts it behind the others.
+    struct buf body = {0};
+    buf_u32(&body, consumer);
+    buf_span_bytes(&body, tokens);
+    queue_client_push(s, QUEUE_COMMAND_CLAIM, 0, consumer, buf_span(&body));
+    buf_deinit(&body);
+    s->has_modified = true;
+    queue_session_charge(s, s->service->config.budget);
+}
+
 static uint64_t push_credit(struct queue_session *s, const struct queue_client_consumer *c, uint32_t count)
 {
     const uint32_t body[2] = {c->id, count};

@@ -91,6 +91,18 @@ static enum rc decode_credit(struct reader *r, struct queue_command *out)
     return decode_settle(r, out);
 }
 
+static enum rc decode_claim(struct reader *r, struct queue_command *out)
+{
+    out->claim.consumer = reader_u32(r);
+    out->claim.tokens = reader_span(r, reader_left(r));
+    struct reader tokens = reader_of(out->claim.tokens);
+    for (uint32_t n = 0; n < QUEUE_CLAIM_TOKENS_MAX && reader_left(&tokens) > 0; n++) {
+        reader_str16(&tokens);
+    }
+    TRY(reader_end(r));
+    return reader_end(&tokens);
+}
+
 static enum rc decode_forwarded(struct reader *r, struct queue_command *out)
 {
     out->forwarded.lost = reader_u32(r);
@@ -116,6 +128,8 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
         return decode_checkout(r, out);
     case QUEUE_COMMAND_CREDIT:
         return decode_credit(r, out);
+    case QUEUE_COMMAND_CLAIM:
+        return decode_claim(r, out);
     case QUEUE_COMMAND_SETTLE:
         TRY(out->fixed.flags & QUEUE_FLAG_MODIFIES ? decode_modification(r, &out->settle.modification) : RC_OK);
         return decode_settle(r, out);
@@ -313,6 +327,7 @@ void queue_enqueue_write(uint8_t *to, size_t size, struct queue_session_id id, u
     struct queue_enqueue_wire e = {
         .expiry_ms = p->expiry_ms,
         .delay_ms = p->delay_ms,
+        .is_timed = p->is_timed,
         .priority = p->priority,
         .restored = p->restored,
         .exchange_len = (uint16_t)p->exchange.len,

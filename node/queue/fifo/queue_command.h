@@ -45,6 +45,8 @@ enum queue_command_kind {
     // (struct queue_id).
     QUEUE_COMMAND_FORGET = 60,
     QUEUE_COMMAND_PAUSE = 61,  // CLUSTER_LEVEL_FIFTH. u64: for how many ms, or one of the values in queue_pause.h.
+    // CLUSTER_LEVEL_SIXTH. A session's control command: u32 consumer, and deferral tokens, each with a u16 length.
+    QUEUE_COMMAND_CLAIM = 62,
 };
 
 // Whether a queue is replicated from some entry of its log on (leader/queue_engine_switch.c). The values are stored.
@@ -120,7 +122,9 @@ struct queue_enqueue_wire {
     uint8_t restored;   // enum queue_restored; only with QUEUE_FLAG_FOURTH_LEVEL.
     uint16_t exchange_len;
     uint16_t keys_count;
-    uint16_t reserved2;
+    // 1 only on the way to the leader, from CLUSTER_LEVEL_SIXTH on: `delay_ms` is a time since 1970. The leader logs
+    // the delay that is left.
+    uint16_t is_timed;
     uint32_t keys_len;
     uint32_t header_len;
     uint32_t annotations_len;
@@ -162,6 +166,10 @@ struct queue_command {
             uint32_t consumer, add;
         } credit;
         struct {
+            uint32_t consumer;
+            struct span tokens;
+        } claim;
+        struct {
             struct span ranges;  // Whole queue_settle_wire, not aligned.
             uint32_t count;
             struct queue_modification modification;  // Only of a SETTLE with QUEUE_FLAG_MODIFIES.
@@ -202,7 +210,7 @@ struct queue_command {
 enum queue_stream queue_command_stream(uint8_t kind);
 static inline bool queue_command_has_session(uint8_t kind)
 {
-    return kind >= QUEUE_COMMAND_ENQUEUE && kind <= QUEUE_COMMAND_PURGE;
+    return (kind >= QUEUE_COMMAND_ENQUEUE && kind <= QUEUE_COMMAND_PURGE) || kind == QUEUE_COMMAND_CLAIM;
 }
 // RC_MALFORMED if the bytes are not exactly one command of a known kind and version. Of an enqueue only fixed parts and
 // lengths are looked at.

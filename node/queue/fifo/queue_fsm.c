@@ -8,6 +8,7 @@
 //
 // Not here: reading messages, sending, time. The stamp of the command is the only clock.
 #include "node/base/feature.h"
+#include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
@@ -96,6 +97,7 @@ void queue_fsm_deinit(struct queue_fsm *f)
     queue_returns_clear(&f->returns);
     if (f->extra) {
         queue_heap_clear(&f->extra->requeued);
+        queue_deferrals_clear(f);
         queue_heap_clear(&f->extra->delayed);
         queue_schedule_clear(&f->extra->schedule);
         queue_ids_clear(&f->extra->ids);
@@ -209,6 +211,12 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
             uint64_t credit = (uint64_t)consumer->credit + c->credit.add;
             consumer->credit = credit > UINT32_MAX ? UINT32_MAX : (uint32_t)credit;
             queue_consumer_refresh(f, consumer);
+        }
+        return;
+    case QUEUE_COMMAND_CLAIM:
+        consumer = queue_fsm_consumer_find(s, c->claim.consumer);
+        if (consumer) {
+            queue_deferrals_claim(f, consumer, c->claim.tokens);
         }
         return;
     case QUEUE_COMMAND_SETTLE:
@@ -474,5 +482,6 @@ void queue_fsm_check(const struct queue_fsm *f)
     }
     assert(held == f->unacked_count);
     assert(bytes == f->unacked_bytes);
-    assert(!f->has_more || f->ready_count > 0);
+    assert(!f->has_more || f->ready_count > 0 || queue_deferrals_count(f).claimed > 0);
+    queue_deferrals_check(f);
 }

@@ -150,6 +150,7 @@ struct queue_extra {
     struct queue_heap requeued;  // Ready messages that are back at their original position; the key is the priority.
     struct queue_heap delayed;   // Messages that wait for a delayed retry; the key is the time when they are due.
     uint64_t delayed_bytes;
+    struct queue_deferrals *deferrals;  // Those of them that have a token (queue_deferrals.h), or NULL.
     struct queue_schedule schedule;  // Messages that were published with a delay and are not due yet.
     struct queue_ids ids;            // For deduplication.
     struct queue_ids doubtful;  // Of messages that may be repeated (queue_fsm_repeat.c). `taken_at` is the

@@ -7,6 +7,7 @@
 // living, so that one message that is never settled pins nothing.
 //
 // Order matters and is state: classes, waiting lists and the lists of attachment are all in the snapshot.
+#include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
@@ -96,6 +97,9 @@ void queue_consumer_set_cancelled(struct queue_fsm *f, struct queue_fsm_consumer
     f->busy->attached_count -= c->id != 0 && !c->is_cancelled;
     f->busy->attached_count += c->id != 0 && !is_cancelled;
     c->is_cancelled = is_cancelled;
+    if (is_cancelled) {
+        queue_deferrals_release(f, c);
+    }
 }
 
 static void consumer_free(struct queue_fsm *f, struct queue_fsm_consumer *c, struct queue_effects *fx)
@@ -451,7 +455,8 @@ static struct queue_fsm_consumer *first_waiting(const struct queue_busy *b)
 
 bool queue_fsm_could_assign(const struct queue_fsm *f)
 {
-    return queue_fsm_has_deliverable(f) && f->busy && first_waiting(f->busy);
+    uint32_t position;
+    return (queue_fsm_has_deliverable(f) && f->busy && first_waiting(f->busy)) || queue_deferrals_next(f, &position);
 }
 
 bool queue_consumer_offer(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx)
@@ -464,10 +469,33 @@ bool queue_consumer_offer(struct queue_fsm *f, struct queue_returned m, struct q
     return c != NULL;
 }
 
+// Returns false if more claimed messages could be assigned than one command may.
+static bool checkout_claimed(struct queue_fsm *f, struct queue_effects *fx)
+{
+    struct queue_fsm_consumer *c;
+    for (uint32_t n = 0, position; queue_pace_allows(f) && (c = queue_deferrals_next(f, &position)) != NULL; n++) {
+        if (n == LIMIT_CHECKOUT_MESSAGES) {
+            return false;
+        }
+        const struct queue_returned m = queue_delayed_take(f, position);
+        if (m.terms.expires_at != 0 && (int64_t)m.terms.expires_at <= f->stamp_ms) {
+            queue_fsm_die_counted(f, m, MESSAGE_EXPIRED);
+        } else {
+            give(f, c, m, fx);
+            end_turn(c);
+        }
+    }
+    return true;
+}
+
 void queue_fsm_checkout(struct queue_fsm *f, uint64_t index, struct queue_effects *fx)
 {
     f->has_more = false;
     if (!f->busy) {
+        return;
+    }
+    if (queue_fsm_has_deferrals(f) && !checkout_claimed(f, fx)) {
+        f->has_more = true;
         return;
     }
     struct queue_fsm_consumer *c;

@@ -8,6 +8,7 @@
 // (ready_form.h).
 #include "node/base/feature.h"
 #include "node/base/minmax.h"
+#include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_view.h"
@@ -295,7 +296,7 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
         ready_form(f)->enter(f, group, ref, priority);
     }
     if (restored) {
-        queue_restored_place(f, ref, priority, &c->enqueue.fixed, fx);
+        queue_restored_place(f, ref, priority, c, fx);
     } else if (feature_is_enabled(FEATURE_DELAYS, f->command_level) && c->enqueue.fixed.delay_ms > 0) {
         queue_fsm_schedule(f, ref, priority, ttl_ms, c->enqueue.fixed.delay_ms);
     } else {
@@ -478,6 +479,7 @@ uint64_t queue_fsm_purge(struct queue_fsm *f, const struct queue_command *c)
 {
     uint64_t count = f->ready_count + queue_dead_purge(f, c) + queue_fsm_unschedule(f, NULL, NULL);
     if (f->extra) {
+        queue_deferrals_clear(f);
         count += f->extra->delayed.count;
         while (f->extra->delayed.count > 0) {
             queue_fsm_drop(f, queue_heap_pop(&f->extra->delayed).ref);

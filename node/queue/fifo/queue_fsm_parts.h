@@ -63,7 +63,7 @@ uint32_t queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, st
 void queue_fsm_drop_damaged(struct queue_fsm *f, uint64_t index, struct queue_effects *fx);
 
 // queue_fsm_restored.c
-void queue_restored_place(struct queue_fsm *f, queue_ref ref, uint32_t priority, const struct queue_enqueue_wire *e,
+void queue_restored_place(struct queue_fsm *f, queue_ref ref, uint32_t priority, const struct queue_command *c,
                           struct queue_effects *fx);
 struct queue_load queue_restored_load(const struct queue_fsm *f);  // What the allowance is measured against.
 void queue_restored_shrink(struct queue_fsm *f, struct queue_load before);  // After a command. `before` is the load then.

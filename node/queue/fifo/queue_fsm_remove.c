@@ -2,6 +2,7 @@
 // QUEUE_COMMAND_REMOVE: takes chosen messages out of the middle of the lists.
 //
 // Only ready and delayed messages go. One that a consumer holds, or that waits to be dead-lettered, stays.
+#include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
 
@@ -55,6 +56,7 @@ static bool take_delayed(void *ctx, queue_ref ref)
     if (!is_chosen(r, ref)) {
         return false;
     }
+    queue_deferrals_forget(r->fsm, ref);
     r->fsm->extra->delayed_bytes -= queue_fsm_size(r->fsm, ref);
     queue_fsm_drop(r->fsm, ref);
     r->removed++;
@@ -111,6 +113,7 @@ uint32_t queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, st
     if (f->extra) {
         filter_heap(&r, &f->extra->requeued, take_ready);
         filter_heap(&r, &f->extra->delayed, take_delayed);
+        queue_deferrals_find_positions(f);
         r.removed += (uint32_t)queue_fsm_unschedule(f, is_ref_chosen, &r);
     }
     if (ready_form(f)->remove) {

@@ -5,6 +5,8 @@
 // drop-head does not take them, the queue gets an allowance: what it holds at the end of the restore stands
 // in for its limits. A new message then pushes out only as much as it needs. The allowance shrinks with each
 // message that leaves in another way, and ends when a limit is lowered.
+#include "node/message/delivery_time.h"
+#include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 
 struct queue_load queue_restored_load(const struct queue_fsm *f)
@@ -14,24 +16,28 @@ struct queue_load queue_restored_load(const struct queue_fsm *f)
                                .bytes = f->ready_bytes + f->unacked_bytes + extra->delayed_bytes};
 }
 
-static void await_retry(struct queue_fsm *f, queue_ref ref, uint32_t priority,
-                        const struct queue_enqueue_wire *e)
+static void await_retry(struct queue_fsm *f, queue_ref ref, uint32_t priority, const struct queue_command *c)
 {
+    const struct queue_enqueue_wire *e = &c->enqueue.fixed;
     const uint64_t at = queue_fsm_deadline(f, e->delay_ms), due = at != 0 ? at : QUEUE_TIME_MAX;
     const bool expires = e->expiry_ms >= 0 && (uint64_t)e->expiry_ms < QUEUE_TIME_MAX - due;
     const struct queue_terms terms = {.expires_at =
                                           (expires ? due + (uint64_t)e->expiry_ms : 0) & QUEUE_TIME_MAX,
                                       .level = (priority + 1) & 0x1ff};
-    struct queue_extra *extra = queue_fsm_make_extra(f);
     f->may_expire |= expires;
     ready_form(f)->note(f, ref, READY_RETRYING);
-    queue_heap_push(&extra->delayed, due, (struct queue_returned){.ref = ref, .terms = terms});
-    extra->delayed_bytes += queue_fsm_size(f, ref);
+    struct span token;
+    if (e->restored == QUEUE_RESTORED_DEFERRED &&
+        table_find_string(message_headers_of(c->enqueue.header), MESSAGE_DEFERRAL_TOKEN, &token)) {
+        queue_deferrals_add(f, ref, token);
+    }
+    queue_delayed_push(f, due, (struct queue_returned){.ref = ref, .terms = terms});
 }
 
 void queue_restored_place(struct queue_fsm *f, queue_ref ref, uint32_t priority,
-                          const struct queue_enqueue_wire *e, struct queue_effects *fx)
+                          const struct queue_command *c, struct queue_effects *fx)
 {
+    const struct queue_enqueue_wire *e = &c->enqueue.fixed;
     const struct queue_settings *s = &f->settings;
     const int reason = e->restored - QUEUE_RESTORED_DEAD_LETTER;
     if (reason >= 0 && reason < MESSAGE_DEATH_REASONS && s->dead_lettering != QUEUE_DEAD_LETTER_NONE) {
@@ -40,8 +46,9 @@ void queue_restored_place(struct queue_fsm *f, queue_ref ref, uint32_t priority,
     }
     if (e->delay_ms <= 0) {
         queue_fsm_make_ready(f, ref, priority, e->expiry_ms, fx);
-    } else if (e->restored == QUEUE_RESTORED_RETRY && !s->is_classic) {
-        await_retry(f, ref, priority, e);
+    } else if ((e->restored == QUEUE_RESTORED_RETRY || e->restored == QUEUE_RESTORED_DEFERRED) &&
+               !s->is_classic) {
+        await_retry(f, ref, priority, c);
     } else {
         queue_fsm_schedule(f, ref, priority, e->expiry_ms, e->delay_ms);
     }

@@ -12,6 +12,7 @@
 // writes. It is used only when there is such state, so a queue stays readable by older nodes while the cluster has any.
 // The digest is the sum over what a snapshot would hold, with references in list order, so it knows nothing of memory.
 #include "node/base/crc32c.h"
+#include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
@@ -371,7 +372,7 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f)
          extra->delayed.count * 32ull + queue_fsm_dead_count(f) * 16 +
          extra->schedule.count * sizeof(struct queue_scheduled) +
          ((uint64_t)extra->ids.count + extra->doubtful.count) * sizeof(struct queue_id) + extra->added.bytes;
-    n += ready_form_summary(f).snapshot_bytes;
+    n += ready_form_summary(f).snapshot_bytes + queue_deferrals_count(f).bytes;
     if (f->busy) {
         n += f->busy->sessions_count * 80ull + f->busy->consumers_count * 80ull;
     }

@@ -4,7 +4,8 @@
 // It holds, in this order: the settings, two flags, the clock offset, the counters, the requeued and the
 // delayed messages, the window of dead letters, and then further fields for the returned messages, sessions,
 // consumers and unsettled deliveries of the version 1 part, in the order that they have there. A state that
-// version 1 can hold encodes as nothing but zeros.
+// version 1 can hold encodes as nothing but zeros. Version 5 may end with the deferred messages.
+#include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 
@@ -74,6 +75,7 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
     if (f->busy) {
         put_busy(to, f->busy);
     }
+    queue_deferrals_encode(f, to);
     const bool has_chunks = queue_fsm_has_pace(f) || !ready_form(f)->is_plain || extra->moved > 0 ||
                             extra->forwarded > 0 || extra->counters.dropped[QUEUE_DROP_GROUP_FULL] > 0 ||
                             extra->schedule.count > 0 || extra->allowance.count > 0 ||
@@ -186,6 +188,9 @@ enum rc queue_extra_restore(struct queue_fsm *f, struct reader *in)
     }
     if (f->busy) {
         restore_busy(f, in);
+    }
+    if (reader_left(in) > 0) {
+        TRY(queue_deferrals_restore(f, in));
     }
     return queue_dead_is_consistent(f) ? reader_end(in) : RC_MALFORMED;
 }

@@ -5,6 +5,9 @@
 // As in RabbitMQ, a message expires only at the head of its list. A checkout looks at the next message to be
 // delivered, so nothing is delivered after its deadline. A tick looks at the head of every list, and the
 // leader proposes one when queue_fsm_due has come.
+#include "node/message/annotate.h"
+#include "node/message/delivery_time.h"
+#include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_word.h"
 
@@ -128,9 +131,7 @@ void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms, struct queue_e
     if (extra) {
         extra->clock_offset_ms = clock_offset_ms;
         while (extra->delayed.count > 0 && has_passed(f, extra->delayed.items[0].key)) {
-            const struct queue_returned m = queue_heap_pop(&extra->delayed);
-            extra->delayed_bytes -= queue_fsm_size(f, m.ref);
-            queue_fsm_push_returned(f, m);
+            queue_fsm_push_returned(f, queue_delayed_take(f, 0));
         }
         queue_fsm_release_due(f, fx);
         queue_dedup_forget(f);
@@ -203,8 +204,13 @@ bool queue_fsm_delay(struct queue_fsm *f, struct queue_returned m, bool is_faile
         return false;
     }
     const int64_t due = delay < QUEUE_TIME_MAX - f->stamp_ms ? f->stamp_ms + delay + 1 : QUEUE_TIME_MAX;
-    struct queue_extra *extra = queue_fsm_make_extra(f);
-    queue_heap_push(&extra->delayed, (uint64_t)due, m);
-    extra->delayed_bytes += queue_fsm_size(f, m.ref);
+    // A token counts only beside a delivery time, and not with the queue's own delay.
+    const struct queue_modification *asked = queue_fsm_extra(f)->modification;
+    struct span token;
+    if (asked && asked->delay_ms > 0 &&
+        annotate_find_string(asked->annotations, MESSAGE_DEFERRAL_TOKEN, &token)) {
+        queue_deferrals_add(f, m.ref, token);
+    }
+    queue_delayed_push(f, (uint64_t)due, m);
     return true;
 }

@@ -20,3 +20,12 @@ void queue_heap_push(struct queue_heap *h, uint64_t key, struct queue_returned m
 struct queue_returned queue_heap_pop(struct queue_heap *h);                // It must not be empty.
 struct queue_returned queue_heap_take(struct queue_heap *h, uint32_t at);  // Removes items[at].
 void queue_heap_clear(struct queue_heap *h);
+
+// For an owner that must find items again. It is told each position at which an item is put.
+struct queue_heap_watch {
+    void (*placed)(struct queue_heap_watch *w, queue_ref ref, uint32_t at);
+};
+// `w` may be NULL.
+void queue_heap_push_watched(struct queue_heap *h, uint64_t key, struct queue_returned message,
+                             struct queue_heap_watch *w);
+struct queue_returned queue_heap_take_watched(struct queue_heap *h, uint32_t at, struct queue_heap_watch *w);

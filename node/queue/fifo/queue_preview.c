@@ -6,6 +6,7 @@
 // while it still has the last message that it was made with. It also means that a message which leaves
 // after n others was among the first n + 1 before, which queue_fsm_new_term relies on.
 #include "node/queue/fifo/queue_preview.h"
+#include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 
@@ -71,6 +72,11 @@ bool queue_preview_init(struct queue_preview *p, struct queue_fsm *f, uint32_t r
     if (!f->busy || queue_pace_restricts(f) || extra.allowance.count > 0 || extra.groups) {
         return false;
     }
+    // Tokens decide nothing until they are claimed, and a claim ends the preview.
+    if (queue_deferrals_count(f).claimed > 0) {
+        return false;
+    }
+    extra.deferrals = NULL;
     *p = (struct queue_preview){.first_departed = f->busy->departed,
                                 .omitted_due_ms = queue_fsm_schedule_due(f),
                                 .omits_ids = ids_count(&extra) > IDS_MAX};

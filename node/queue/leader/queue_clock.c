@@ -92,6 +92,16 @@ static int64_t offset_of(const struct queue_replica *r)
     return offset > -SKEW_MS && offset < SKEW_MS ? 0 : offset;
 }
 
+// The recorded offset is preferred because it does not jitter, so messages with the same time keep their
+// order.
+int64_t queue_clock_delay_until(const struct queue_replica *r, int64_t stamp_ms, int64_t time_ms)
+{
+    const int64_t recorded = queue_fsm_extra(queue_replica_state(r))->clock_offset_ms,
+                  measured = offset_of(r);
+    const int64_t now_ms = stamp_ms - (llabs(measured - recorded) < SKEW_MS ? recorded : measured);
+    return time_ms > now_ms ? time_ms - now_ms : 0;
+}
+
 enum rc queue_clock_tick(struct queue_replica *r, uint64_t now)
 {
     struct queue_duties *d = queue_lead_duties(r);

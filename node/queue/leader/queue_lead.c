@@ -109,6 +109,25 @@ static bool is_first_configuration(const struct queue_replica *r, uint8_t kind)
            group_can_replicate(r->handle);
 }
 
+// Returns true for an enqueue that names a delivery time. `head` then has its fixed parts with the delay that is left.
+static bool resolve_delivery_time(const struct queue_replica *r, const struct queue_command_wire *fixed,
+                                  struct span payload, uint8_t head[QUEUE_ENQUEUE_FIXED])
+{
+    struct queue_enqueue_wire e;
+    if (fixed->kind != QUEUE_COMMAND_ENQUEUE) {
+        return false;
+    }
+    memcpy(&e, payload.ptr + sizeof(*fixed), sizeof(e));
+    if (!e.is_timed) {
+        return false;
+    }
+    e.is_timed = 0;
+    e.delay_ms = queue_clock_delay_until(r, fixed->stamp_ms, e.delay_ms);
+    memcpy(head, fixed, sizeof(*fixed));
+    memcpy(head + sizeof(*fixed), &e, sizeof(e));
+    return true;
+}
+
 enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool is_reserved, uint64_t *index)
 {
     struct queue_command_wire fixed;
@@ -122,6 +141,11 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
     queue_command_set_level(&fixed, queue_service_level(r->service));
     struct glog_part parts[2] = {{.ptr = &fixed, .len = sizeof(fixed)},
                                  {.ptr = payload.ptr + sizeof(fixed), .len = payload.len - sizeof(fixed)}};
+    uint8_t head[QUEUE_ENQUEUE_FIXED];
+    if (resolve_delivery_time(r, &fixed, payload, head)) {
+        parts[0] = (struct glog_part){.ptr = head, .len = sizeof(head)};
+        parts[1] = (struct glog_part){.ptr = payload.ptr + sizeof(head), .len = payload.len - sizeof(head)};
+    }
     uint64_t term;
     const bool lazy = is_lazy(r, &fixed);
     const bool can_wait = !lazy && (is_first_configuration(r, fixed.kind) ||

@@ -56,6 +56,8 @@ struct queue_title queue_lead_title(const struct queue_replica *r);
 void queue_clock_start(struct queue_replica *r);  // When the replica begins to lead.
 void queue_clock_poll(
     struct queue_service *q);  // Notices that the cluster's time has become known, or has jumped.
+// How long it is from a stamp until a time of the cluster; 0 if that has passed.
+int64_t queue_clock_delay_until(const struct queue_replica *r, int64_t stamp_ms, int64_t time_ms);
 int64_t queue_clock_now(const struct queue_replica *r);
 uint64_t queue_clock_turn(struct queue_replica *r, uint64_t now);
 MUST_USE enum rc queue_clock_tick(struct queue_replica *r, uint64_t now);

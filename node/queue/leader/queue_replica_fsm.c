@@ -10,6 +10,7 @@
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/slab.h"
+#include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_cuts.h"
@@ -581,6 +582,8 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
         .consumers = consumers,
         .active_consumers = f->settings.is_single_active && !f->settings.is_classic && consumers > 0 ? 1 : consumers,
         .delayed = queue_fsm_extra(f)->delayed.count + queue_fsm_extra(f)->schedule.count,
+        .deferred = queue_deferrals_count(f).deferred,
+        .claimed = queue_deferrals_count(f).claimed,
         .dead_letters = queue_fsm_dead_count(f),
         .counters = queue_fsm_extra(f)->counters,
         .ready_bytes = f->ready_bytes + queue_fsm_extra(f)->delayed_bytes,  // As in RabbitMQ.

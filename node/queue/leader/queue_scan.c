@@ -2,6 +2,7 @@
 // Scans on the leader (queue_scan.h): a read barrier, a view of the state, and then the log entries of one
 // batch after another, from memory or on the read thread.
 #include "node/base/feature.h"
+#include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_group_list.h"
 #include "node/queue/leader/queue_cuts.h"
 #include "node/queue/leader/queue_leader.h"
@@ -184,6 +185,8 @@ static enum rc give(struct queue_scan *s, struct span payload)
                   : ttl_ms > 0       ? ttl_ms
                                      : 0,
         .due_ms = v->due_at != 0 ? (int64_t)v->due_at - s->contents.now_ms + s->contents.wall_ms : 0,
+        .is_deferred = v->state == QUEUE_IS_DELAYED &&
+                       queue_deferrals_has(queue_replica_state(s->replica), queue_ref_index(v->ref)),
         .is_transient = (v->ref & QUEUE_REF_TRANSIENT) != 0};
     if (queue_stored_message_decode(payload, &s->keys, &m.message) != RC_OK) {
         return RC_CORRUPT;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Every queue argument and policy key of RabbitMQ 3.13 and 4.3, and how to read their values.
+// Every queue argument and policy key of RabbitMQ 3.13 to 4.4, and how to read their values.
 #include "node/queue/policy/policy_keys.h"
 #include "node/base/decimal.h"
 #include "node/base/feature.h"
@@ -65,6 +65,10 @@ const struct policy_key policy_keys[] = {
     {"x-consumer-disconnected-timeout", "consumer disconnected timeout", 0, INT64_MAX, .types = QUORUM,
      .with_policy = RULE_SMALLER, .feature = FEATURE_CONSUMER_TIMEOUTS},
     {"x-quorum-initial-group-size", NULL, 1, INT64_MAX, .types = QUORUM, .kind = KEY_INTEGER},
+    // node/broker/placement_tag.c checks the value.
+    {"x-member-placement-tag", "member-placement-tag value. Must be a non-empty string", .types = QUORUM,
+     .kind = KEY_NAME, .is_unchecked_argument = true, .with_policy = RULE_SECOND,
+     .with_operator_policy = RULE_SECOND, .feature = FEATURE_PLACEMENT_TAGS, .is_older_argument = true},
     {"x-max-age", "max age", .types = STREAM, .field = SETTING(max_age_ms), .kind = KEY_AGE,
      .excludes_others = true, .with_policy = RULE_SECOND},
     {"x-stream-max-segment-size-bytes", "segment size", 0, 3000000000, .types = STREAM,
@@ -74,6 +78,8 @@ const struct policy_key policy_keys[] = {
     {"x-stream-filter-size-bytes", "filter size. Valid range is 16-255", 16, UINT8_MAX, .types = STREAM,
      .field = SETTING(filter_bytes), .out_of_range = "Invalid value for x-stream-filter-size-bytes",
      .with_policy = RULE_SECOND},
+    {"x-stream-initial-offset", NULL, 0, INT64_MAX / 2, .types = STREAM, .field = SETTING(initial_offset),
+     .feature = FEATURE_STREAM_INITIAL_OFFSETS},
     // Warren's own: when a stream's data is synced to disk.
     {"x-stream-sync", "stream-sync value. Must be one of: none, interval, commit", .types = STREAM,
      .kind = KEY_CHOICE, .choices = syncs, .wrong_choice = "expected none, interval or commit",

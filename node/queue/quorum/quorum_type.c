@@ -20,6 +20,7 @@ const struct queue_traits quorum_traits = {
     .arguments = arguments,
     .has_relaxed_redeclare = true,
     .has_delays = true,
+    .has_delivery_times = true,
     .default_engine = QUEUE_ENGINE_RAFT,
     .delete_flags = QUEUE_DELETE_FLAGS_REFUSED,
     .size_argument = "x-quorum-initial-group-size",

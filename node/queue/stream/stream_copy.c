@@ -3,9 +3,6 @@
 #include "node/queue/stream/stream_tracking.h"
 #include "proto/stream_entry.h"
 
-// Unused offsets take one chunk for every 2^31, all in one turn, so their number is bounded.
-#define FIRST_OFFSET_MAX (UINT64_C(1) << 46)
-
 void stream_copy_encode(const struct stream_copy *c, struct buf *to)
 {
     buf_u64(to, c->first_offset);
@@ -50,6 +47,6 @@ size_t stream_copy_decode(struct span bytes, struct stream_copy *out)
     out->tracking = reader_str32(&r);
     out->data = reader_str32(&r);
     const bool is_valid =
-        !r.is_bad && out->first_offset < FIRST_OFFSET_MAX && has_its_counts(out) && has_valid_tracking(out);
+        !r.is_bad && out->first_offset < INT64_MAX && has_its_counts(out) && has_valid_tracking(out);
     return is_valid ? r.pos : 0;
 }

@@ -11,6 +11,7 @@ static struct stream_settings settings_of(const struct queue_record *record)
     return (struct stream_settings){
         .restored_at_ms = record->restored_at_ms,
         .max_bytes = s->max_length_bytes < 0 ? UINT64_MAX : (uint64_t)s->max_length_bytes,
+        .initial_offset = (uint64_t)s->initial_offset,
         .max_age_ms = s->max_age_ms,
         .segment_bytes = s->segment_bytes != 0 ? s->segment_bytes : STREAM_SEGMENT_BYTES_DEFAULT,
         .filter_bytes = s->filter_bytes != 0 ? s->filter_bytes : STREAM_FILTER_BYTES_DEFAULT,
@@ -83,8 +84,8 @@ static void on_stats(void *ctx, enum rc rc, const struct stream_stats *stats)
 {
     struct info_request *request = ctx;
     const struct queue_info info = {.ready = stats->committed_end - stats->first_offset,
-                                    .stored = stats->committed_end,
-                                    .truncated = stats->first_offset,
+                                    .stored = stats->committed_end - stats->first_offset + stats->truncated,
+                                    .truncated = stats->truncated,
                                     .ready_bytes = stats->bytes,
                                     .consumers = stats->readers,
                                     .active_consumers = stats->readers,

@@ -199,7 +199,7 @@ struct probe {
 static void on_probed(void *ctx, enum rc rc, const struct stream_stats *stats)
 {
     struct probe *p = ctx;
-    p->done(p->ctx, rc, stats->written_end == 0);
+    p->done(p->ctx, rc, stats->truncated == 0 && stats->written_end == stats->first_offset);
     free(p);
 }
 

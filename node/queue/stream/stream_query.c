@@ -69,6 +69,9 @@ static void answer_stats(const struct stream_query *q, enum rc rc, const struct 
                                       .bytes = w.bytes,
                                       .segments = w.segments,
                                       .readers = w.readers};
+        if (q->client.stream != NULL) {
+            stats.truncated = stream_truncated(&q->client.stream->settings, w.first_offset);
+        }
     }
     q->done.stats(q->ctx, rc, &stats);
 }

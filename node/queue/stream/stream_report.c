@@ -10,7 +10,7 @@ static void add_log(const struct stream_replica *r, struct queue_report *out)
     const struct chunklog_status *log = chunklog_status(r->log);
     const uint64_t first = log->base.end_offset, end = log->committed.end_offset;
     out->messages = end > first ? end - first : 0;
-    out->truncated = first;
+    out->truncated = stream_truncated(&r->stream->settings, first);
     const int position = stream_member_position(&r->stream->grant, r->service->config.node_id);
     out->cannot_vote = !log->is_complete || position < 0 || !r->stream->grant.members[position].is_voter;
     out->waits_for_absent = election_waits_for_absent(r);

@@ -23,13 +23,21 @@ struct stream_grant {
 };
 
 struct stream_settings {
-    uint64_t max_bytes;      // UINT64_MAX: no limit.
-    int64_t max_age_ms;      // 0: no limit.
-    int64_t restored_at_ms;  // When it was restored from a backup, by the wall clock; or 0.
+    uint64_t max_bytes;       // UINT64_MAX: no limit.
+    int64_t max_age_ms;       // 0: no limit.
+    int64_t restored_at_ms;   // When it was restored from a backup, by the wall clock; or 0.
+    uint64_t initial_offset;  // Of the first message that it ever gets.
     uint32_t segment_bytes;
     uint8_t filter_bytes;
     enum chunklog_sync sync;
 };
+
+// How many messages retention has removed from a log that begins at `first_offset`. A stream that an earlier
+// release has made begins at 0, whatever its arguments say.
+static inline uint64_t stream_truncated(const struct stream_settings *s, uint64_t first_offset)
+{
+    return first_offset >= s->initial_offset ? first_offset - s->initial_offset : first_offset;
+}
 
 enum { STREAM_SEGMENT_BYTES_DEFAULT = 500000000, STREAM_FILTER_BYTES_DEFAULT = 16 };
 

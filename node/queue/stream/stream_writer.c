@@ -20,6 +20,9 @@ enum {
 };
 #define IDLE_NS (5000 * NS_PER_MS)
 #define LOAD_RETRY_NS (100 * NS_PER_MS)
+// The unused offsets before a copy take one chunk for every 2^31, all in one turn, so their number is
+// bounded.
+#define COPY_GAP_MAX (UINT64_C(1) << 46)
 
 // A confirm or an answer that waits for a chunk to be committed.
 struct waiter {
@@ -69,7 +72,7 @@ static void append_chunk(struct stream_replica *r, struct chunk_buf *data, struc
     const int64_t now = c->entries > 0 && c->timestamp_ms == 0 ? time_ms(r) : c->timestamp_ms;
     c->index = log->last.index + 1;
     c->epoch = r->epoch;
-    c->first_offset = log->last.end_offset;
+    c->first_offset = c->index == 1 ? r->stream->settings.initial_offset : log->last.end_offset;
     const bool may_fall = r->writer != NULL && r->writer->is_correcting_time;
     assert(!may_fall || (c->flags & CHUNK_STARTS_SEGMENT));
     c->timestamp_ms = may_fall || now > log->last_timestamp_ms ? now : log->last_timestamp_ms;
@@ -325,7 +328,8 @@ static void on_publish(struct stream_replica *r, const struct stream_packet *p)
     uint64_t known;
     tracking_get(&w->tracking, item.kind, item.key, &known);
     known = known > p->head.last ? known : p->head.last;
-    if (p->head.sequence > known + 1 || !batch_parse(p, &batch)) {
+    if (p->head.sequence > known + 1 || !batch_parse(p, &batch) ||
+        batch.copy.first_offset >= chunklog_status(r->log)->last.end_offset + COPY_GAP_MAX) {
         replica_refuse(r->service, p);
         return;
     }

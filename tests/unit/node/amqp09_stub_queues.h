@@ -54,6 +54,11 @@ void queue_session_modify(struct queue_session *s, uint32_t consumer, uint64_t f
     (void)s, (void)consumer, (void)first, (void)last, (void)how, (void)m;
     abort();
 }
+void queue_session_claim(struct queue_session *s, uint32_t consumer, struct span tokens)
+{
+    (void)s, (void)consumer, (void)tokens;
+    abort();
+}
 // Only other protocols ask a subscription for these.
 void queue_session_revoke(struct queue_session *s, uint32_t consumer)
 {

@@ -53,6 +53,7 @@ export const QUEUE_ARGUMENTS = {
     "x-max-priority": "number",
     "x-quorum-initial-group-size": "number",
     "x-single-active-consumer": "boolean",
+    "x-stream-initial-offset": "number",
 };
 
 export const MESSAGE_PROPERTIES = {

@@ -15,6 +15,7 @@ const ARGUMENTS = {
     "max-age": "string",
     "stream-max-segment-size-bytes": "number",
     "stream-filter-size-bytes": "number",
+    "stream-initial-offset": "number",
     "initial-cluster-size": "number",
     "queue-leader-locator": "string",
 };
