@@ -76,6 +76,8 @@ struct auth_setup {
 struct auth_backend {
     struct config_backend config;  // Its names and keys.
     bool renews;                   // A connection may present a new secret, which `check` is then given.
+    // It has no server that could hang, so no time of a handshake is kept for it, and `cache` passes it over.
+    bool is_local;
     // Its answers say nothing about its server, so only auth_health_note decides whether it is failing.
     bool notes_own_health;
     // Optional. Makes its state for the whole node, which lasts as long as the process, and starts its

@@ -213,13 +213,18 @@ bool auth_reload(struct auth *a, struct principal *user)
 
 // ---- the steps ----
 
+static bool may_hang(const struct auth_backend *backend)
+{
+    return backend->cancel && !backend->is_local;
+}
+
 // The back ends that may have to be waited for, from the one that is asked next. It is at least 1.
 static uint32_t count_waits(const struct login_attempt *l)
 {
     uint32_t count = 0;
     for (const struct config_chain_step *s = l->step; s < l->end; s++) {
-        count += backend_of(l->auth, s->authn)->cancel && !(s == l->step && l->is_verified);
-        count += backend_of(l->auth, s->authz)->cancel && s->authz.backend != s->authn.backend;
+        count += may_hang(backend_of(l->auth, s->authn)) && !(s == l->step && l->is_verified);
+        count += may_hang(backend_of(l->auth, s->authz)) && s->authz.backend != s->authn.backend;
     }
     return count > 0 ? count : 1;
 }

@@ -230,7 +230,7 @@ static void remember(struct call *c, const struct auth_reply *reply)
     struct auth_node *node = c->auth->config.node;
     const bool is_wanted =
         reply->verdict == AUTH_ACCEPTED || (reply->verdict != AUTH_FAILED && node->config->caches_refusals);
-    if (!c->part.is_cached || !is_wanted || reply->principal.grants) {
+    if (!c->part.is_cached || backend_of(c)->is_local || !is_wanted || reply->principal.grants) {
         return;
     }
     struct buf packed = {0};

@@ -8,6 +8,8 @@
 #include <stdio.h>
 #include <string.h>
 #include <sys/socket.h>
+#include <sys/stat.h>
+#include <sys/un.h>
 #include <unistd.h>
 
 // Returns 0 or the system's error number.
@@ -48,6 +50,48 @@ static int open_host(const char *host, const char *port, const struct listen_req
     return failure;
 }
 
+bool listen_socket_is_unix(const char *address)
+{
+    return strncmp(address, "unix:/", strlen("unix:/")) == 0;
+}
+
+static bool is_abandoned(const struct sockaddr_un *at)
+{
+    struct stat file;
+    if (lstat(at->sun_path, &file) != 0 || !S_ISSOCK(file.st_mode)) {
+        return false;
+    }
+    const int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    if (fd < 0) {
+        return false;
+    }
+    const bool is_refused =
+        connect(fd, (const struct sockaddr *)at, sizeof(*at)) != 0 && errno == ECONNREFUSED;
+    close(fd);
+    return is_refused;
+}
+
+// Like a port on loopback, it is open to every user who can reach its directory.
+static int open_path(const char *path, const struct listen_request *request, int *fd)
+{
+    struct sockaddr_un at = {.sun_family = AF_UNIX};
+    if (strlen(path) >= sizeof(at.sun_path)) {
+        return ENAMETOOLONG;
+    }
+    memcpy(at.sun_path, path, strlen(path));
+    if (is_abandoned(&at)) {
+        unlink(path);  // If this fails, so does the bind.
+    }
+    const struct addrinfo a = {
+        .ai_family = AF_UNIX, .ai_addr = (struct sockaddr *)&at, .ai_addrlen = sizeof(at)};
+    int failure = open_one(&a, request, fd);
+    if (failure == 0 && chmod(path, 0666) != 0) {
+        failure = errno;
+        close(*fd);
+    }
+    return failure;
+}
+
 enum rc listen_socket_open(const struct listen_request *request, int *fd, const char **why)
 {
     const char *address = request->address;
@@ -61,7 +105,8 @@ enum rc listen_socket_open(const struct listen_request *request, int *fd, const 
     const int brackets = len >= 2 && address[0] == '[' && address[len - 1] == ']';
     snprintf(host, sizeof(host), "%.*s", len - 2 * brackets, address + brackets);
     const bool is_any = host[0] == '\0' || strcmp(host, "::") == 0;
-    int failure = open_host(is_any ? "::" : host, colon + 1, request, fd);
+    int failure = listen_socket_is_unix(host) ? open_path(strchr(host, '/'), request, fd)
+                                              : open_host(is_any ? "::" : host, colon + 1, request, fd);
     if (is_any && !request->is_ipv6_only && (failure == EAFNOSUPPORT || failure == EADDRNOTAVAIL)) {
         failure = open_host("0.0.0.0", colon + 1, request, fd);
     }

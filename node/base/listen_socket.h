@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Opens listening TCP sockets, for clients and for other nodes alike.
+// Opens listening sockets, for clients and for other nodes alike.
 //
 // The address "[::]" means all IPv6 and IPv4 addresses, and only the latter on a host without IPv6. A port is
 // never shared with another process. A host name is looked up on the calling thread.
@@ -13,6 +13,9 @@ struct listen_request {
     uint32_t backlog;     // 0 only binds the socket, which shows whether the port is free.
     bool is_ipv6_only;    // For "[::]" beside an IPv4 listener on the same port.
 };
+
+// Whether an address has the form "unix:/PATH:0". A socket file on which nobody listens is replaced.
+bool listen_socket_is_unix(const char *address);
 
 // Gives a non-blocking socket. Returns RC_INVALID if the address is none, RC_BUSY if it is in use, and
 // RC_SYSTEM otherwise; `*why` then is a static text.

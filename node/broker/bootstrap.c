@@ -7,12 +7,13 @@ enum { BOOTSTRAP_TIMEOUT_MS = 10000 };
 
 static void put_defaults(struct broker *b, const struct broker_founding *f, struct meta_command *c)
 {
-    vhost_record_put(b, c, f->vhost, "Default virtual host", f->raises_level ? CLUSTER_LEVEL_OWN : 0);
-    user_record_put(c, &(struct broker_user_info){
-                           .name = f->user,
-                           .password = password_hash(b->config.password_algorithm, span_str(f->password)),
-                           .tags = f->tags,
-                           .tags_count = f->tags_count});
+    const uint32_t level = f->raises_level ? CLUSTER_LEVEL_OWN : 0;
+    vhost_record_put(b, c, f->vhost, "Default virtual host", level);
+    user_record_put(c,
+                    &(struct broker_user_info){.name = f->user,
+                                               .password = broker_configured_password(b, f->password, level),
+                                               .tags = f->tags,
+                                               .tags_count = f->tags_count});
     permission_record_put(c, &(struct broker_permission){.user = f->user,
                                                          .vhost = f->vhost,
                                                          .patterns = {f->configure, f->write, f->read}});
@@ -21,7 +22,7 @@ static void put_defaults(struct broker *b, const struct broker_founding *f, stru
     } else if (!f->raises_level && defaults_find_quota(b, span_str(f->vhost))) {
         meta_raise_level(c, feature_level(FEATURE_QUOTAS));
     }
-    defaults_put(b, c, f->vhost, f->user);
+    defaults_put(b, c, f->vhost, f->user, level);
 }
 
 void broker_found(struct broker *b, const struct broker_founding *f, meta_done_fn *done, void *ctx)

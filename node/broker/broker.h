@@ -24,6 +24,9 @@ struct broker_config {
     const char *node_name;
     const char *cluster_name;  // Unless the parameter cluster_name is set.
     enum password_algorithm password_algorithm;  // For new passwords.
+    struct password_pool *passwords;             // The node's. NULL: slow hashes cannot be computed.
+    const struct config_list *node_tags;         // Borrowed, like the zone. Either may be NULL.
+    const char *zone;
     const struct config_rules *rules;            // Borrowed. NULL: there are none (rules.h).
     struct metastore *metastore;
     struct queue_service *queues;

@@ -56,6 +56,10 @@ void compatibility_configure(const struct node_config *settings, struct broker_c
             out->permitted_behaviours |= 1u << i;
         }
     }
+    if (settings->consumer_timeout_response &&
+        strcmp(settings->consumer_timeout_response, "close_channel") == 0) {
+        out->permitted_behaviours |= 1u << BEHAVIOUR_CLOSING_TIMEOUTS;
+    }
     out->denies_master_locator =
         node_config_is_set(settings, "deprecated_features.permit.queue_master_locator") &&
         !config_list_has(&settings->permitted_features, span_str("queue_master_locator"));

@@ -11,6 +11,7 @@
 #include "node/broker/compatibility_parts.h"
 #include "node/broker/level_hold.h"
 #include "node/broker/mirrors.h"
+#include "node/broker/placement_tag.h"
 #include "node/broker/record.h"
 #include "node/broker/engine_change.h"
 #include "node/queue/policy/policy_keys.h"
@@ -111,7 +112,8 @@ static bool check_arguments(struct op *op, enum queue_type type)
         return false;
     }
     struct buf why = {0};
-    bool is_valid = policy_check_arguments(type, span_str(op->vhost), op->name, op->arguments, &why);
+    bool is_valid = policy_check_arguments(type, span_str(op->vhost), op->name, op->arguments, &why) &&
+ broker_placement_tag_check(op->broker, op->arguments, true, &why);
     if (!is_valid) {
         op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED, "%.*s", (int)why.len, (const char *)why.ptr);
     } else if (!policy_check_engine_argument(type, op->is_durable, op->arguments, &why)) {

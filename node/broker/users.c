@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Users: their projection, logging in, and changes to them.
 #include "node/base/feature.h"
+#include "node/base/log.h"
 #include "node/broker/record.h"
 #include <stdlib.h>
 
@@ -104,7 +105,27 @@ bool broker_authenticate(struct broker *b, struct span user, struct span passwor
     // An unknown user costs a digest too, so the time does not tell which users exist.
     const struct password_hash nobody = {.algorithm = b->config.password_algorithm};
     const struct broker_user_info *u = broker_user_info(b, user);
-    return password_matches(u ? &u->password : &nobody, password) && broker_user_find(b, user, out);
+    const struct password_hash *hash = u ? &u->password : &nobody;
+    return !password_is_slow(hash->algorithm) && password_matches(hash, password) && broker_user_find(b, user, out);
+}
+
+struct password_job *broker_password_start(struct broker *b, const struct password_request *request)
+{
+    return b->config.passwords ? password_pool_start(b->config.passwords, b->config.worker, request) : NULL;
+}
+
+struct password_hash broker_configured_password(struct broker *b, const char *password, uint32_t level)
+{
+    if (!password_is_slow(b->config.password_algorithm)) {
+        return password_hash(b->config.password_algorithm, span_str(password));
+    }
+    if (!feature_is_enabled(FEATURE_PBKDF2_HASHES, level)) {
+        log_warning("%s at the cluster's level, so a default user gets a SHA-256 hash", feature_refusal(FEATURE_PBKDF2_HASHES));
+        return password_hash(PASSWORD_SHA256, span_str(password));
+    }
+    const struct password_hash *prepared = password_pool_prepared(b->config.passwords, password);
+    assert(prepared);
+    return *prepared;
 }
 
 enum password_algorithm broker_password_algorithm(const struct broker *b)
@@ -206,7 +227,9 @@ void broker_user_put(struct broker *b, const struct broker_user_info *u, uint32_
     Warren__Limit limits[2];
     struct record_edit edit = {.path = path_user(span_str(u->name)), .fields = &r.base, .how = how, .fits = may_take_name, .extend = disown_when_created};
     edit.mask = fill_record(&r, limits, u, parts);
-    if (parts != USER_PASSWORD) {
+    if (u->password.algorithm == PASSWORD_PBKDF2 && u->password.len > 0) {
+        edit.feature = FEATURE_PBKDF2_HASHES;
+    } else if (parts != USER_PASSWORD) {
         edit.feature = FEATURE_USER_TAGS_AND_LIMITS;
     } else if (u->password.algorithm != PASSWORD_SHA256) {
         edit.feature = FEATURE_PASSWORD_HASHES;

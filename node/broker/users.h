@@ -3,7 +3,7 @@
 // broker.h says on which thread these functions run, how long lookups stay valid and how operations answer.
 #pragma once
 #include "node/broker/broker.h"
-#include "node/broker/password.h"
+#include "node/broker/password_pool.h"
 
 // Rises whenever a user, a vhost, a permission or a limit changes, and only then.
 uint64_t broker_access_version(const struct broker *b);
@@ -14,6 +14,7 @@ struct broker_user {
     uint64_t serial;  // On one worker, a user that is deleted and added again has another one.
     int64_t max_connections, max_channels;  // -1: no limit.
 };
+// It refuses a user with a slow hash. Such a password is compared with the result of broker_password_start.
 MUST_USE bool broker_authenticate(struct broker *b, struct span user, struct span password,
                                   struct broker_user *out);
 MUST_USE bool broker_user_find(struct broker *b, struct span user, struct broker_user *out);
@@ -31,6 +32,10 @@ struct broker_user_info {
 const struct broker_user_info *broker_user_info(struct broker *b, struct span user);
 // The algorithm for new passwords.
 enum password_algorithm broker_password_algorithm(const struct broker *b);
+// As password_pool_start, for this worker.
+struct password_job *broker_password_start(struct broker *b, const struct password_request *request);
+// The hash of a default user's password, for a cluster at this level.
+struct password_hash broker_configured_password(struct broker *b, const char *password, uint32_t level);
 
 // Sets these parts of a user and leaves the others as they are.
 enum { USER_PASSWORD = 1, USER_TAGS = 2, USER_MAX_CONNECTIONS = 4, USER_MAX_CHANNELS = 8 };

@@ -186,7 +186,7 @@ void broker_default_user_each(struct broker *b, struct span vhost, void (*each)(
 
 // A user that exists keeps its password and tags. The command fails if that has changed meanwhile.
 static void put_user(struct broker *b, struct meta_command *c, const char *vhost,
-                     const struct config_default_user *d)
+                     const struct config_default_user *d, uint32_t level)
 {
     if (!broker_user_exists(b, span_str(d->name))) {
         struct broker_user_info user = {.name = d->name,
@@ -194,7 +194,7 @@ static void put_user(struct broker *b, struct meta_command *c, const char *vhost
                                         .tags = (const char *const *)d->tags.items,
                                         .tags_count = d->tags.count};
         if (d->password) {
-            user.password = password_hash(b->config.password_algorithm, span_str(d->password));
+            user.password = broker_configured_password(b, d->password, level);
         }
         user_record_put(c, &user);
         vhost_parameters_disown(b, c, span_str(d->name));
@@ -206,7 +206,8 @@ static void put_user(struct broker *b, struct meta_command *c, const char *vhost
     permission_record_put(c, &permission);
 }
 
-void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except)
+void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except,
+                  uint32_t level)
 {
     const struct config_rules *rules = b->config.rules;
     const struct config_default_quota *default_quota = defaults_find_quota(b, span_str(vhost));
@@ -218,7 +219,7 @@ void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, c
     for (uint32_t i = 0; rules && i < rules->users.count; i++) {
         const struct config_default_user *d = rules->users.items[i];
         if (!(except && strcmp(d->name, except) == 0) && matches(b, d->vhost_pattern, span_str(vhost))) {
-            put_user(b, c, vhost, d);
+            put_user(b, c, vhost, d, level);
         }
     }
 }

@@ -158,7 +158,7 @@ static void set_up_if_new(struct broker *b, struct meta_command *c, const struct
     if (is_new) {
         char *name = mem_strndup(vhost->names[1].ptr, vhost->names[1].len);
         predeclare_exchanges(c, vhost);
-        defaults_put(b, c, name, NULL);
+        defaults_put(b, c, name, NULL, broker_level(b));
         vhost_require_fits(b, c);
         free(name);
     }

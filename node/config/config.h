@@ -191,11 +191,13 @@ struct node_config {
         uint32_t session_expiry_s;  // From mqtt.subscription_ttl. May be CONFIG_UNLIMITED.
     } old;
     struct config_list permitted_features;  // Deprecated features, such as "transient_nonexcl_queues".
+    char *consumer_timeout_response;        // Or NULL.
     uint32_t consumer_timeout_ms;           // Or CONFIG_UNLIMITED.
     uint32_t consumer_disconnected_timeout_ms;
     uint32_t quorum_initial_size;
     bool is_leader_balanced;
     bool is_redeclare_relaxed;
+    char *placement_tag;  // The node tag from which the zone comes, or NULL.
     char *zone;  // NULL or empty if the node has none.
     uint32_t replica_copies_max;
     bool is_reconciling;
@@ -269,3 +271,5 @@ const char *config_setting_shown(const struct config_setting *s);
 struct config_peer *node_config_add_peer(struct node_config *c, const char *name, const char *host);
 // Appends the reference of all keys, in Markdown.
 void node_config_reference(config_protocol_fn *protocols, config_backend_fn *backends, struct buf *out);
+// The value of a tag in `node_tags` or `cluster_tags`, or NULL.
+const char *config_tag_find(const struct config_list *tags, struct span name);

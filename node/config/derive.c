@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Defaults that depend on the host or on other keys, and checks that involve several keys.
+#include "node/base/listen_socket.h"
 #include "node/base/log.h"
 #include "node/config/loader.h"
 #include "node/config/rabbitmq_data.h"
@@ -56,6 +57,16 @@ enum rc derive_check_tls(struct loader *l, const struct config_tls *tls, const c
     return RC_OK;
 }
 
+static bool has_unix_socket(const struct config_list *addresses)
+{
+    for (uint32_t i = 0; i < addresses->count; i++) {
+        if (listen_socket_is_unix(addresses->items[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static enum rc derive_listeners(struct loader *l, struct config_listeners *listeners, const char *prefix,
                                 const char *default_port)
 {
@@ -66,6 +77,10 @@ static enum rc derive_listeners(struct loader *l, struct config_listeners *liste
         derived(c, config_text(c, "%slisteners.tcp.default", prefix), default_port);
         config_list_add(c, &listeners->tcp, value_address(c, default_port));
         listeners->is_tcp_default = true;
+    }
+    if (listeners != &c->amqp && (has_unix_socket(&listeners->tcp) || has_unix_socket(&listeners->tls))) {
+        return loader_fail(l, node_config_origin_under(c, config_text(c, "%slisteners.", prefix)),
+                           "%slisteners: only AMQP can listen on a Unix socket", prefix);
     }
     if (listeners->tls.count == 0) {
         return RC_OK;
@@ -159,6 +174,26 @@ static enum rc derive_queue_type(struct loader *l)
     return rc;
 }
 
+static enum rc derive_zone(struct loader *l)
+{
+    static const char KEY[] = "quorum_queue.member_placement_tag";
+    struct node_config *c = l->config;
+    if (!c->placement_tag) {
+        return RC_OK;
+    }
+    const char *zone = config_tag_find(&c->node_tags, span_str(c->placement_tag));
+    if (!zone) {
+        loader_warn(l, node_config_origin(c, KEY), "%s names the tag '%s', which this node lacks", KEY,
+                    c->placement_tag);
+    } else if (!c->zone || c->zone[0] == '\0') {
+        c->zone = derived(c, "warren.zone", zone);
+    } else if (strcmp(c->zone, zone) != 0) {
+        return loader_fail(l, node_config_origin(c, KEY), "%s gives the zone '%s', but warren.zone is '%s'",
+                           KEY, zone, c->zone);
+    }
+    return RC_OK;
+}
+
 enum rc derive_all(struct loader *l)
 {
     struct node_config *c = l->config;
@@ -171,6 +206,7 @@ enum rc derive_all(struct loader *l)
     derive_log(c);
     TRY(derive_cluster(l));
     TRY(derive_import(l));
+    TRY(derive_zone(l));
     TRY(derive_access(l));
     TRY(derive_backends(l));
     TRY(l->sources->queue_types ? derive_queue_type(l) : RC_OK);

@@ -133,6 +133,7 @@ static const struct erlang_rule rules[] = {
     RENAMED("rabbit.stream_queues_enabled", "queue_types.stream.enabled"),
     RENAMED("rabbit.local_random_exchange_enabled", "exchange_types.local_random.enabled"),
     RENAMED("rabbit.permit_deprecated_features", "deprecated_features.permit"),
+    RENAMED("rabbit.quorum_queue_member_placement_tag", "quorum_queue.member_placement_tag"),
     RENAMED("rabbit.quorum_cluster_size", "quorum_queue.initial_cluster_size"),
     RENAMED("rabbit.quorum_relaxed_checks_on_redeclaration",
             "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration"),

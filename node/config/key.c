@@ -130,6 +130,7 @@ const char *key_canonical(const char *name)
 {
     static const char *const aliases[][2] = {
         {"max_channels_per_connection", "channel_max"},
+        {"max_channels", "channel_max"},
         {"connection_max", "max_connections"},
         {"queue_master_locator", "queue_leader_locator"},
         {"management.load_definitions", "load_definitions"},

@@ -32,7 +32,8 @@ const struct config_key config_client_keys[] = {
     {"frame_max", KEY_CALL(set_frame_max, "a size from 0 to 1GiB"), "131072",
      "The largest frame to propose. 0 means no limit."},
     {"channel_max", KEY_U32(channel_max, 0, UINT16_MAX), "2047",
-     "The most channels on a connection. 0 means no limit. Also named `max_channels_per_connection`."},
+     "The most channels on a connection. 0 means no limit. Also named `max_channels` and "
+     "`max_channels_per_connection`."},
     {"channel_max_per_node", KEY_LIMIT(channels_per_node_max, 1), "infinity",
      "The most channels on the node."},
     {"consumer_max_per_channel", KEY_LIMIT(consumers_per_channel_max, 1), "infinity",
@@ -100,7 +101,8 @@ const struct config_key config_access_keys[] = {
      "Which name of that type to use, counted from 0."},
     {"password_hashing_module",
      KEY_CHOICE(password_hashing_module,
-                "rabbit_password_hashing_sha256|rabbit_password_hashing_sha512|rabbit_password_hashing_md5"),
+                "rabbit_password_hashing_sha256|rabbit_password_hashing_sha512|rabbit_password_hashing_md5|"
+                "rabbit_password_hashing_pbkdf2_sha256"),
      "rabbit_password_hashing_sha256", "How new passwords are hashed."},
     {"default_vhost", KEY_TEXT(default_vhost), "/", "The virtual host that a new cluster starts with."},
     {"default_user", KEY_TEXT(default_user), "guest", "The user that a new cluster starts with."},
@@ -152,6 +154,11 @@ const struct config_key config_queue_keys[] = {
     {"consumer_timeout", KEY_LIMIT(consumer_timeout_ms, 1), NULL,
      "The time in ms that a consumer has to acknowledge a delivery. If it is not set, quorum queues allow "
      "1800000 and classic queues have no limit."},
+    {"consumer_timeout_response", KEY_CHOICE(consumer_timeout_response, "notify_consumer|close_channel"),
+     NULL,
+     "Whether an AMQP 0-9-1 consumer that times out is cancelled, or loses its channel. If it is not set, "
+     "the "
+     "vhost's compatibility decides."},
     {"consumer_disconnected_timeout", KEY_U32(consumer_disconnected_timeout_ms, 0, 86400000), "60000",
      "The time in ms after which messages held by consumers on an unreachable node return."},
     {"queue_leader_locator", KEY_CALL(set_leader_locator, "client-local or balanced"), "client-local",

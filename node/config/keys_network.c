@@ -7,7 +7,7 @@
 const struct config_key config_listener_keys[] = {
     {"listeners.tcp.**", KEY_LISTENER(tcp), NULL,
      "A plain listener. A port alone means all IPv4 and IPv6 addresses. The default is the protocol's usual "
-     "port, such as 5672 for AMQP and 5552 for streams."},
+     "port, such as 5672 for AMQP and 5552 for streams. AMQP also takes `unix:/PATH:0`."},
     {"listeners.tcp", KEY_NONE(is_tcp_off), NULL, "Turns the plain listeners off."},
     {"listeners.ssl.**", KEY_LISTENER(tls), NULL, "A TLS listener, which uses `ssl_options`."},
     {"listeners.ssl", KEY_NONE(is_tls_off), NULL, "Turns the TLS listeners off."},

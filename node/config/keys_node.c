@@ -88,6 +88,17 @@ static bool add_cluster_tag(struct node_config *c, const char *rest, const char 
     return add_tag(c, &c->cluster_tags, rest, value);
 }
 
+const char *config_tag_find(const struct config_list *tags, struct span name)
+{
+    const char *value = NULL;
+    for (uint32_t i = 0; i + 1 < tags->count; i += 2) {
+        if (span_equal(span_str(tags->items[i]), name)) {
+            value = tags->items[i + 1];
+        }
+    }
+    return value;
+}
+
 static bool add_node_tag(struct node_config *c, const char *rest, const char *value)
 {
     return add_tag(c, &c->node_tags, rest, value);
@@ -100,6 +111,8 @@ const struct config_key config_cluster_keys[] = {
      "A label of the cluster, shown by `cluster_status` and the HTTP API. Set it alike on all nodes."},
     {"node_tags.*", KEY_CALL(add_node_tag, "text"), NULL,
      "A label of the node, shown by `status` and the HTTP API."},
+    {"quorum_queue.member_placement_tag", KEY_TEXT(placement_tag), NULL,
+     "The NAME of the node tag that gives `warren.zone` its value."},
     {"warren.zone", KEY_TEXT(zone), NULL,
      "The node's rack or availability zone. Replicas are spread over the zones."},
     {"warren.replica_copies_max", KEY_U32(replica_copies_max, 1, 1024), "16",

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Checking a value against the type of its key, and storing it in the key's field.
+#include "node/base/listen_socket.h"
 #include "node/config/loader.h"
 #include <ctype.h>
 #include <errno.h>
@@ -102,6 +103,11 @@ static char *owner_of(struct node_config *c, const struct key_match *m)
     return config_group_named(c, (void *)at, wildcard_name(c, m, false), m->section->group_bytes);
 }
 
+static bool is_socket_path(const char *value)
+{
+    return listen_socket_is_unix(value) && strcmp(strrchr(value, ':'), ":0") == 0;
+}
+
 // `value` belongs to the configuration. Returns false if it is not valid.
 static bool store(struct node_config *c, const struct key_match *m, char *value)
 {
@@ -149,7 +155,7 @@ static bool store(struct node_config *c, const struct key_match *m, char *value)
     }
     case CONFIG_LISTENER:
     case CONFIG_LIST:
-        value = type->kind == CONFIG_LISTENER ? value_address(c, value) : value;
+        value = type->kind == CONFIG_LISTENER && !is_socket_path(value) ? value_address(c, value) : value;
         if (value) {
             config_list_add(c, field, value);
         }

@@ -264,6 +264,9 @@ static json_t *check_port_connectivity(struct target *t)
     json_t *listeners = field_of(status, "listeners");
     struct buf ports = {0}, failures = {0};
     for (size_t i = 0; i < json_array_size(listeners); i++) {
+        if (json_integer_value(json_object_get(json_array_get(listeners, i), "port")) == 0) {
+            continue;  // A Unix socket.
+        }
         struct buf address = {0}, why = {0};
         struct client client;
         address_of_listener(t, json_array_get(listeners, i), node, &address);
@@ -317,8 +320,9 @@ static json_t *hash_password(struct target *t)
     const char *name = command_option(t->command, "hashing-algorithm");
     enum password_algorithm algorithm = PASSWORD_SHA256;
     if (name && !password_algorithm_parse(name, &algorithm)) {
-        return cli_error(EXIT_USAGE,
-                         "Error (argument validation): the algorithms are sha256, sha512 and md5");
+        return cli_error(
+            EXIT_USAGE,
+            "Error (argument validation): the algorithms are sha256, sha512, md5 and pbkdf2_sha256");
     }
     const struct password_hash hash = password_hash(algorithm, span_str(command_arg(t->command, 0)));
     char text[BASE64_TEXT_BYTES(PASSWORD_HASH_BYTES_MAX)];

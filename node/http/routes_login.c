@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes about passwords. A login keeps no session: its token is the user's Basic credentials, as in RabbitMQ
 // without a secret to encrypt them.
-#include "node/broker/password.h"
 #include "node/http/route.h"
 #include "node/mgmt/json.h"
 #include <microhttpd.h>
@@ -59,19 +58,10 @@ static void log_out(struct http_request *r)
     http_respond(r, 204, NULL, NULL);
 }
 
-static void hash_password(struct http_request *r)
-{
-    enum password_algorithm algorithm;
-    if (!password_algorithm_parse(r->server->config->node->password_hashing_module, &algorithm)) {
-        algorithm = PASSWORD_SHA256;
-    }
-    const struct password_hash hash = password_hash(algorithm, span_str(route_param(r, "password")));
-    http_respond_json(r, 200, json_pack("{s:o}", "ok", json_base64(span_of(hash.bytes, hash.len))));
-}
-
 const struct http_route http_login_routes[] = {
     {"POST", "login", log_in, "whoami", .is_public = true, .reads_login = true},
     {"DELETE", "login", log_out, .is_public = true},
-    {"GET", "auth/hash_password/:password", hash_password, .verb = NULL},
+    {"GET", "auth/hash_password/:password", route_object, "hash_new_password", .inputs = "password"},
+    {"POST", "auth/hash_password", route_object, "hash_new_password", .inputs = "password"},
     {0},
 };

@@ -1,13 +1,77 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes about the cluster as a whole and its nodes.
 #include "node/base/metrics.h"
-#include "node/base/version.h"
 #include "node/http/route.h"
+#include "node/mgmt/json.h"
+#include "node/mgmt/parse.h"
 #include "node/protocol/registry.h"
+
+static void on_version(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        http_respond_json(r, 200,
+                          json_deep_copy(json_object_get(json_object_get(answer, "object"), "value")));
+    }
+}
 
 static void version(struct http_request *r)
 {
-    http_respond_json(r, 200, json_string(RABBITMQ_VERSION));
+    route_ask(r, on_version);
+}
+
+// A user who may not list the nodes gets null.
+static void on_init_nodes(struct http_request *r, json_t *answer)
+{
+    const bool is_denied = span_equal(json_bytes(json_object_get(answer, "cause")), span_str("denied"));
+    if (is_denied || !http_fail_with(r, answer)) {
+        json_object_set_new(r->kept, "nodes", is_denied ? json_null() : listing_objects(r, answer, NULL));
+        http_respond_json(r, 200, json_incref(r->kept));
+    }
+}
+
+static void on_init_vhosts(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        json_object_set_new(r->kept, "vhosts", listing_objects(r, answer, NULL));
+        http_ask(r, listing_operation(r, "list_nodes"), on_init_nodes);
+    }
+}
+
+static json_t *pick(json_t *object, const char *keys)
+{
+    json_t *picked = json_object(), *value;
+    const char *key;
+    json_object_foreach(object, key, value)
+    {
+        if (mgmt_has_word(keys, key)) {
+            json_object_set_new(picked, key, json_deep_copy(value));
+        }
+    }
+    return picked;
+}
+
+static void on_init_overview(struct http_request *r, json_t *answer)
+{
+    if (http_fail_with(r, answer)) {
+        return;
+    }
+    json_t *overview = json_object_get(answer, "object");
+    json_t *settings =
+        pick(overview, "rates_mode sample_retention_policies exchange_types cluster_name cluster_tags "
+                       "node_tags disable_stats default_queue_type is_op_policy_updating_enabled "
+                       "enable_queue_totals");
+    json_object_set_new(settings, "product_info",
+                        pick(overview, "product_name product_version rabbitmq_version management_version "
+                                       "erlang_version erlang_full_version"));
+    json_object_set_new(settings, "definitions", pick(overview, "require_definition_json_extension"));
+    r->kept = json_pack("{s:o}", "settings", settings);
+    http_ask(r, listing_sorted_operation(r, "list_vhosts"), on_init_vhosts);
+}
+
+// What RabbitMQ's web interface loads first.
+static void init(struct http_request *r)
+{
+    route_ask(r, on_init_overview);
 }
 
 // These are scripts for RabbitMQ's own web interface.
@@ -152,7 +216,8 @@ static void effective_settings(struct http_request *r)
 const struct http_route http_node_routes[] = {
     {"GET", "overview", route_object, .verb = "overview"},
     {"GET", "whoami", route_object, .verb = "whoami"},
-    {"GET", "version", version, .is_public = true},
+    {"GET", "version", version, "server_version", .is_public = true},
+    {"GET", "init", init, .verb = "overview"},
     {"GET", "extensions", extensions, .verb = NULL},
     {"GET", "cluster-name", route_object, .verb = "cluster_name"},
     {"PUT", "cluster-name", route_change, "set_cluster_name", .inputs = "name"},

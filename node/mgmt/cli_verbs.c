@@ -81,7 +81,7 @@ static const struct mgmt_op own_ops[] = {
              "prints Warren's own.",
      .flags = MGMT_IN_CLI},
     {.name = "hash_password",
-     .usage = "PASSWORD [--hashing-algorithm sha256|sha512|md5]",
+     .usage = "PASSWORD [--hashing-algorithm sha256|sha512|md5|pbkdf2_sha256]",
      .help =
          "Prints the salted hash of a password, for a definitions file or add_user --pre-hashed-password.",
      .flags = MGMT_IN_CLI},

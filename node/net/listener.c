@@ -79,7 +79,7 @@ static void set_options(int fd, const struct endpoint *e)
 {
     const struct config_tcp *o = &e->options;
     const int options[][3] = {
-        {IPPROTO_TCP, TCP_NODELAY, o->is_nodelay},
+        {IPPROTO_TCP, TCP_NODELAY, o->is_nodelay && !listen_socket_is_unix(e->address)},
         {SOL_SOCKET, SO_KEEPALIVE, o->is_keepalive},
         {SOL_SOCKET, SO_SNDBUF, (int)o->send_buffer_bytes},
         {SOL_SOCKET, SO_RCVBUF, (int)o->receive_buffer_bytes},

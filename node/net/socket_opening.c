@@ -43,6 +43,13 @@ void socket_opening_begin(struct client_socket *s)
     describe(&ours, peer->host, &peer->port);
     describe(&theirs, peer->peer_host, &peer->peer_port);
     peer->is_loopback = is_loopback(peer->peer_host);
+    if (ours.ss_family ==
+        AF_UNIX) {  // The descriptor stands for the port, so that connections have different names.
+        strcpy(peer->host, "unix");
+        strcpy(peer->peer_host, "unix");
+        peer->peer_port = (uint16_t)s->transport.fd;
+        peer->is_loopback = true;
+    }
 }
 
 void socket_opening_free(struct client_socket *s)

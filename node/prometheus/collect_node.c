@@ -11,6 +11,7 @@
 #include "node/broker/exchanges.h"
 #include "node/broker/parameters.h"
 #include "node/cluster/cluster.h"
+#include "node/mgmt/cluster/node_facts.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/mgmt/health/doctor_metrics.h"
@@ -56,8 +57,8 @@ static void add_identity(struct scrape *s)
     buf_deinit(&id);
 
     t = &s->tables[TABLE_BUILD];
-    rows_label(t, "rabbitmq_version", span_str(RABBITMQ_VERSION));
-    rows_label(t, "prometheus_plugin_version", span_str(RABBITMQ_VERSION));
+    rows_label(t, "rabbitmq_version", span_str(node_facts_version(c)));
+    rows_label(t, "prometheus_plugin_version", span_str(node_facts_version(c)));
     rows_label(t, "product_name", span_str("Warren"));
     rows_label(t, "product_version", span_str(WARREN_VERSION));
     rows_add(t, &(uint64_t){1});

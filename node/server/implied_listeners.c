@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/server/implied_listeners.h"
+#include "node/base/listen_socket.h"
 #include "node/base/mem.h"
 #include <arpa/inet.h>
 #include <stdio.h>
@@ -27,7 +28,8 @@ static enum reach reach_of(const char *address)
         }
         return IN6_IS_ADDR_LOOPBACK(&v6) ? REACH_LOOPBACK : REACH_ONE_ADDRESS;
     }
-    return strcmp(host, "localhost") == 0 ? REACH_LOOPBACK : REACH_ONE_ADDRESS;
+    return strcmp(host, "localhost") == 0 || listen_socket_is_unix(address) ? REACH_LOOPBACK
+                                                                            : REACH_ONE_ADDRESS;
 }
 
 static bool is_configured(const struct node_listener *l)

@@ -5,6 +5,7 @@
 #include "node/base/cpu_clock.h"
 #include "node/base/feature.h"
 #include "node/base/turn.h"
+#include "node/broker/password_pool.h"
 #include "node/server/http_thread.h"
 #include "node/alarm/host_probe.h"
 #include "node/alarm/volumes.h"
@@ -575,6 +576,27 @@ static enum rc open_for_writing(struct node *n, struct buf *error)
     return with_retries(n, read_members, error);
 }
 
+// At most half of the workers' cores go to password hashes.
+static void open_passwords(struct node *n)
+{
+    n->passwords = password_pool_create(&(struct password_pool_config){.threads = (n->config.workers + 1) / 2,
+                                                                       .digest = password_digest,
+                                                                       .random = env_system_random,
+                                                                       .post = node_post,
+                                                                       .ctx = n});
+    enum password_algorithm algorithm;
+    if (!password_algorithm_parse(n->config.password_hashing_module, &algorithm) || !password_is_slow(algorithm)) {
+        return;
+    }
+    password_pool_prepare(n->passwords, algorithm, n->config.default_pass);
+    for (uint32_t i = 0; i < n->config.rules.users.count; i++) {
+        const struct config_default_user *user = n->config.rules.users.items[i];
+        if (user->password) {
+            password_pool_prepare(n->passwords, algorithm, user->password);
+        }
+    }
+}
+
 static enum rc open_data(struct node *n, struct buf *error)
 {
     map_init_u64(&n->cluster.recovered);
@@ -588,6 +610,7 @@ static enum rc open_data(struct node *n, struct buf *error)
     if (!n->auth) {
         return RC_INVALID;
     }
+    open_passwords(n);
     n->workers_count = n->config.workers;
     n->events = node_events_create(n);
     cluster_link_init(n);
@@ -715,6 +738,7 @@ enum rc node_start(struct node *n, struct buf *error)
 // orderly stop only has to end the threads: sockets first, then whoever could still write.
 void node_stop(struct node *n)
 {
+    password_pool_stop(n->passwords);
     for (uint32_t i = 0; i < n->workers_count; i++) {
         worker_stop(n->workers[i].worker);
     }
@@ -727,6 +751,7 @@ void node_stop(struct node *n)
     ctl_socket_stop(n->ctl);
     executor_stop(n->mgmt_thread);
     mgmt_destroy(n->mgmt);
+    password_pool_destroy(n->passwords);
     boot_definitions_deinit(&n->definitions);
     if (n->app.is_stopped) {
         return;

@@ -109,6 +109,7 @@ struct node {
     struct session_quotas *quotas;
     struct quota_service *quota_service;
     struct auth_node *auth;
+    struct password_pool *passwords;
     struct events *events;
     struct net_share *share;        // All workers' way to `peers`.
     struct http_thread *http;

@@ -329,6 +329,9 @@ void node_worker_attach(struct node_worker *w)
     };
     b.cluster_name = n->config.cluster_name;
     b.rules = &n->config.rules;
+    b.passwords = n->passwords;
+    b.node_tags = &n->config.node_tags;
+    b.zone = n->config.zone;
     compatibility_configure(&n->config, &b);
     password_algorithm_parse(n->config.password_hashing_module, &b.password_algorithm);
     w->broker = broker_create(&b);

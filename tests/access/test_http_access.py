@@ -22,7 +22,7 @@ ADMINISTRATOR = {"administrator"}
 RULES = [
     (r"POST login", set()),  # It reads a form, and not the header.
     (r"DELETE login", PUBLIC),
-    (r"GET (auth/hash_password|users/:user/queues)", ANY),
+    (r"\w+ auth/hash_password|GET (init|users/:user/queues)", ANY),
     (r"GET (version|health/checks/(is-in-service|below-node|ready-to|reached-target))", PUBLIC),
     (r"GET (shovels|health/silences|health/checks/host-errors|compatibility-report)", MONITORING),
     (r"DELETE shovels", POLICYMAKER),

@@ -8,6 +8,7 @@ import time
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from pika.exceptions import ChannelClosedByBroker
 
 from amqp_raw import Broker
 from certificates import Identity
@@ -502,3 +503,32 @@ def test_a_token_expires_and_renews_behind_the_cache(box, tmp_path):
         token, clients = short_lived(node, key)
         assert [client.recv().reply_code for client in clients] == [320, 320]
         assert not logs_in(node, token)
+
+
+def test_scopes_can_be_regular_expressions(box, tmp_path):
+    key = Key("one", "ES256")
+    names = ("q[0-9]+|other", "own-{team}", "x)|(.*", "(?i)upper", "{vhost}", "[")
+    scopes = [rf"rabbitmq.configure:\x2F/{name}" for name in names] + ["rabbitmq.write:.*/amq.topic"]
+    token = key.token(scope=" ".join(scopes), team="a.b", vhost="claimed")
+    with (running(box, BASE + key.setting(tmp_path) + "auth_oauth2.scope_pattern_syntax = regex\n") as node,
+          node.connect(password=token) as connection):
+        for name in ("q12", "other", "own-a.b"):
+            connection.channel().queue_declare(name, exclusive=True)
+        for name in ("q12a", "another", "own-a-b", "x", "UPPER", "claimed"):
+            with pytest.raises(ChannelClosedByBroker, match="403"):
+                connection.channel().queue_declare(name, exclusive=True)
+        channel = connection.channel()
+        channel.confirm_delivery()
+        with pytest.raises(ChannelClosedByBroker, match=r"403.*topic 'key'"):
+            channel.basic_publish("amq.topic", "key", b"")
+
+
+def test_discovery_can_insist_on_the_configured_issuer(box, authority, provider):
+    conf = BASE + trusting(authority, provider) + "auth_oauth2.discovery.verify_issuer = true\n"
+    token = provider.token()
+    with running(box, conf + "auth_oauth2.discovery.verify_https_endpoints = true\n") as node:
+        assert logs_in(node, token)
+    provider.issuer += "/other"
+    with running(box, conf) as node:
+        assert not logs_in(node, token)
+        node.await_log("names another issuer")

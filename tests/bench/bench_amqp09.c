@@ -137,8 +137,7 @@ int main(int argc, char **argv)
     stub_init();
     stub_queue_add("q");
     stub.service.is_quiet = true;
-    struct amqp09_config config = {.version = "4.3.6",
-                                   .channel_max = 10,
+    struct amqp09_config config = {.channel_max = 10,
                                    .frame_max = 131072};
     struct amqp09 *s = stub_amqp_create(&config);
     struct sink sink = {0};

@@ -268,8 +268,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     stub_queue_add("r")->pub.is_auto_delete = true;
     stub.service.is_slow = data[1] & 64;
     stub.has_exclusive_queues = data[1] & 128;
-    struct amqp09_config config = {.version = "4.3.6",
-                                   .channel_max = 5,
+    struct amqp09_config config = {.channel_max = 5,
                                    .frame_max = 8192,
                                    .max_message_size = 100000};
     struct amqp09 *s = stub_amqp_create(&config);

@@ -142,9 +142,9 @@ class Client:
         assert self.attached.fields[5], self.read()
         return handle
 
-    def flow(self, handle=None, count=None, credit=None, drain=False, echo=False):
+    def flow(self, handle=None, count=None, credit=None, drain=False, echo=False, properties=None):
         self.send("flow", uint(self.frames_in), uint(self.window), uint(self.frames_out), uint(WIDE_WINDOW),
-                  uint(handle), uint(count), uint(credit), None, drain, echo)
+                  uint(handle), uint(count), uint(credit), None, drain, echo, properties)
 
     def transfer(self, handle, message, part=100000):
         for at in range(0, len(message), part):
@@ -167,9 +167,9 @@ class Client:
     def settle(self, delivery, outcome, *fields):
         self.send("disposition", True, uint(delivery.id), None, True, described(outcome, *fields))
 
-    def drain(self, handle, count, credit):
+    def drain(self, handle, count, credit, properties=None):
         """Returns the deliveries that come before the answer, and that flow's delivery count."""
-        self.flow(handle, count, credit, drain=True)
+        self.flow(handle, count, credit, drain=True, properties=properties)
         deliveries = []
         while (frame := self.read()).name == "transfer" or frame.fields[4:5] != [handle]:
             if frame.name == "transfer":

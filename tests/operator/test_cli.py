@@ -108,7 +108,7 @@ def test_a_dead_socket_is_not_blamed_on_the_default_node(tmp_path, words):
 
 def test_the_version_names_warren():
     assert "Warren 0." in offline("--version").stdout
-    assert offline("version").stdout == "4.3.6\n"
+    assert offline("version").stdout == "4.4.0\n"
 
 
 # ---- Bad input ----

@@ -78,7 +78,7 @@ def test_an_enabled_plugin_is_remembered(node):
         "[E*]", "[e*]", "[  ]"]
     assert json.loads(node.plugins("list", "management$", "-E", "--formatter", "json").stdout) == {
         "status": "running", "format": "normal",
-        "plugins": [{"name": "rabbitmq_management", "version": "4.3.6", "running_version": "4.3.6",
+        "plugins": [{"name": "rabbitmq_management", "version": "4.4.0", "running_version": "4.4.0",
                      "enabled": "enabled", "running": True}]}
     node.plugins("is_enabled", "rabbitmq_management", "rabbitmq_prometheus")
 

@@ -9,6 +9,7 @@ from pika.exceptions import ConnectionClosedByBroker
 
 from amqp10_client import Client as Amqp10
 from every_type import Queues
+from http_api import Api
 from mqtt_raw import Mqtt
 from shovels import ShovelSite
 from stomp_raw import Client as Stomp
@@ -316,3 +317,26 @@ def test_a_uri_that_the_release_refuses_is_not_stored():
         for component, value in values.items():
             refused = cluster.ctl("n1", "set_parameter", component, "far", json.dumps(value), check=False)
             assert "'customize_hostname_check' cannot be used until" in refused.stderr
+
+
+def test_rabbitmq_4_4_is_announced_only_when_the_level_allows_its_features():
+    stream = {"durable": True, "arguments": {"x-queue-type": "stream", "x-stream-initial-offset": 5}}
+    user = {"password_hash": "A" * 64, "tags": ""}  # The length of a PBKDF2 hash.
+    with old_cluster(1, PREVIOUS_RELEASE) as cluster:
+        hold_and_upgrade(cluster, ["n1"], PREVIOUS_RELEASE)
+        api = Api(cluster)
+        cluster.declare("n1", "timed", {"x-queue-type": "quorum"})
+        with Amqp10(cluster.port("n1")).open().begin() as client:
+            client.receiver("/queues/timed")
+            assert client.opened.fields[9][b"version"] == b"4.3.6" and not client.attached.fields[11:]
+        assert api.get("version") == "4.3.6"
+        assert "initial-offset" in api.expect(400, "PUT", "queues/%2F/s", stream)["reason"]
+        assert "PBKDF2" in api.expect(400, "PUT", "users/u", user)["reason"]
+        api.publish("timed", "later", properties={"headers": {"x-opt-delivery-time": 2**42}})
+        run(cluster, "n1", release_build(PREVIOUS_RELEASE))
+        wait_until(lambda: api.get("queues/%2F/timed").get("messages_delayed") == 1, "the delayed message")
+        run(cluster, "n1", build)
+        cluster.ctl("n1", "clear_global_parameter", HOLD[1])
+        wait_until(lambda: api.get("version") == "4.4.0", "the new version")
+        api.put("queues/%2F/s", stream)
+        api.put("users/u", user)

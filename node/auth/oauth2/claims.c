@@ -81,7 +81,7 @@ const char *claims_to_principal(const struct server_settings *server, const json
     }
     user->expires_at_ms = end ? milliseconds_of(end) : 0;
     json_t *scopes = scopes_collect(server, claims);
-    const bool fits = scopes_grant(scopes, claims, user);
+    const bool fits = scopes_grant(server, scopes, claims, user);
     json_decref(scopes);
     return fits ? NULL : "the token has more than 2048 scopes, or they are larger than 256 KiB";
 }

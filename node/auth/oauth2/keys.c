@@ -15,6 +15,8 @@
     ROW("resource_server_type", KEY_TEXT(type), "The `type` of the entries in `authorization_details` that count.") \
     ROW("scope_prefix", KEY_ANY_TEXT(scope_prefix), \
         "Only scopes with this prefix count. It may be `''`. The default is the resource server's id and a dot.") \
+    ROW("scope_pattern_syntax", KEY_CHOICE(scope_syntax, "wildcard|regex"), \
+        "How the parts of a scope match names. The default is `wildcard`.") \
     ROW("additional_scopes_key", KEY_TEXT(additional_scopes_key), \
         "Further claims that hold scopes, as dotted paths with spaces between them.") \
     ROW("preferred_username_claims.*", KEY_LIST(name_claims, NULL), \
@@ -31,6 +33,8 @@
     ROW("discovery_endpoint_path", KEY_TEXT(discovery_path), \
         "Where discovery looks, below the issuer. The default is `.well-known/openid-configuration`.") \
     ROW("discovery_endpoint_params.*", KEY_MAP(discovery_params), "A query parameter for discovery.") \
+    ROW("discovery.verify_issuer", KEY_FLAG(verify_discovered_issuer), \
+        "With `true`, the discovery document must name the configured issuer.") \
     ROW("signing_keys.*", KEY_FILE_MAP(key_files), "The file of the key with the id NAME, in PEM or as a JSON Web Key.") \
     ROW("signing_key_texts.*", KEY_MAP(key_texts), "Such a key itself. Only RabbitMQ's `advanced.config` can say this.") \
     ROW("default_key", KEY_TEXT(default_key), "The id of the key for tokens without `kid`.") \
@@ -137,12 +141,16 @@ const struct config_section oauth2_sections[] = {
 
 static const char crl_files[] = "Warren reads revocation lists from https.crlfile";
 static const char host[] = "the provider's host name is always checked, and wildcards are allowed";
+static const char https_only[] = "the node uses a discovered address only if it has HTTPS";
 const struct foreign_key oauth2_foreign_keys[] = {
     FOREIGN_REFUSED_UNLESS("auth_oauth2.https.crl_check", "false", crl_files),
     FOREIGN_REFUSED_UNLESS("auth_oauth2.oauth_providers.*.https.crl_check", "false", crl_files),
     FOREIGN_IGNORED_UNLESS("auth_oauth2.https.hostname_verification", "wildcard|none", host),
     FOREIGN_IGNORED_UNLESS("auth_oauth2.oauth_providers.*.https.hostname_verification", "wildcard|none",
                            host),
+    FOREIGN_IGNORED_UNLESS("auth_oauth2.discovery.verify_https_endpoints", "true|false", https_only),
+    FOREIGN_IGNORED_UNLESS("auth_oauth2.oauth_providers.*.discovery.verify_https_endpoints", "true|false",
+                           https_only),
     FOREIGN_IGNORED_UNLESS("auth_oauth2.https.fail_if_no_peer_cert", "true|false",
                            "a server always presents a certificate"),
     {.name = NULL},

@@ -132,6 +132,20 @@ static const char *https_address(const json_t *document, const char *name)
     return url && strlen(url) <= URL_BYTES_MAX && url_is_https(url) ? url : NULL;
 }
 
+static struct span without_last_slash(const char *url)
+{
+    const size_t len = url ? strlen(url) : 0;
+    return span_of(url, len - (len > 0 && url[len - 1] == '/'));
+}
+
+// OpenID Connect Discovery 1.0, section 4.3.
+static bool names_other_issuer(const struct provider_settings *s, const json_t *document)
+{
+    const bool verifies = s->verify_discovered_issuer && setting_is_on(s->verify_discovered_issuer);
+    const char *named = json_string_value(json_object_get(document, "issuer"));
+    return verifies && document && !span_equal(without_last_slash(named), without_last_slash(s->issuer));
+}
+
 // If discovery fails, the keys are still downloaded from the address that is known.
 static void on_document(void *ctx, const struct fetch_result *result)
 {
@@ -143,7 +157,10 @@ static void on_document(void *ctx, const struct fetch_result *result)
                                    : NULL;
     pthread_mutex_lock(&p->lock);
     p->first_request = NULL;
-    if (https_address(document, "jwks_uri") || (p->config.settings->jwks_uri && json_is_object(document))) {
+    if (names_other_issuer(p->config.settings, document)) {
+        note_error(p, url, span_str("the answer names another issuer (see discovery.verify_issuer)"));
+    } else if (https_address(document, "jwks_uri") ||
+               (p->config.settings->jwks_uri && json_is_object(document))) {
         replace(&p->jwks_uri, https_address(document, "jwks_uri"));
         replace(&p->token_endpoint, https_address(document, "token_endpoint"));
         replace(&p->issuer, json_string_value(json_object_get(document, "issuer")));

@@ -95,7 +95,7 @@ static bool read_location(struct collector *c, struct span text, struct span out
 {
     unsigned given = 0;
     for (int i = 0; i < ATTRIBUTES; i++) {
-        out[i] = span_str("*");
+        out[i] = span_str(scopes_are_regexes(c->server) ? ".*" : "*");
     }
     while (text.len > 0) {
         struct span value = token_take(&text, '/');

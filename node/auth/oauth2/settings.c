@@ -215,6 +215,7 @@ static enum rc derive_server(struct loader *l, struct oauth2_settings *all, stru
     INHERIT(s, unnamed, provider_name);
     INHERIT(s, unnamed, verify_aud);
     INHERIT(s, unnamed, require_exp);
+    INHERIT(s, unnamed, scope_syntax);
     INHERIT_LIST(s, unnamed, name_claims);
     INHERIT_LIST(s, unnamed, aliases);
     s->scope_prefix = s->scope_prefix ? s->scope_prefix : config_text(l->config, "%s.", s->id);

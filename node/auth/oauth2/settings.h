@@ -18,7 +18,7 @@ struct provider_settings {
     struct config_groups key_texts;         // struct config_entry
     char *default_key;
     struct config_list algorithms;  // Empty: all.
-    char *verify_iss;
+    char *verify_iss, *verify_discovered_issuer;
     struct config_list token_issuers;
     char *verify, *old_verify, *proxy;
     struct config_integer depth;
@@ -43,7 +43,7 @@ struct sign_in_settings {
 struct server_settings {
     char *name;
     char *id, *type, *scope_prefix, *additional_scopes_key, *provider_name;
-    char *verify_aud, *require_exp;
+    char *verify_aud, *require_exp, *scope_syntax;
     struct config_list name_claims;
     struct config_groups aliases;                    // struct config_entry: a role and its scopes.
     struct config_groups alias_names, alias_scopes;  // The numbered form, which is added to `aliases`.

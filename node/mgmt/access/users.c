@@ -75,6 +75,27 @@ static void authenticate_user(struct mgmt_request *r)
     request_check_password(r, request_arg(r, 0), request_arg(r, 1), on_authenticated);
 }
 
+static void answer_hash(void *ctx, const struct password_hash *hash)
+{
+    mgmt_object(ctx, json_pack("{s:o}", "ok", json_base64(span_of(hash->bytes, hash->len))));
+}
+
+// Any user of the HTTP API may ask, so these take their turn apart from the changes of users.
+static void hash_new_password(struct mgmt_request *r)
+{
+    struct password_request request = {.salted = password_salt(broker_password_algorithm(r->mgmt->broker)),
+                                       .password = span_str(request_arg(r, 0)),
+                                       .source = span_str(r->op->name),
+                                       .done = answer_hash,
+                                       .ctx = r};
+    if (!password_is_slow(request.salted.algorithm)) {
+        password_digest(&request.salted, request.password);
+        answer_hash(r, &request.salted);
+    } else if (!broker_password_start(r->mgmt->broker, &request)) {
+        mgmt_fail(r, RC_BUSY, EXIT_TEMPFAIL, PASSWORD_POOL_BUSY);
+    }
+}
+
 // ---- listings ----
 
 static void add_user_row(void *ctx, const struct broker_user_info *u)
@@ -146,6 +167,7 @@ static const struct mgmt_op ops[] = {
      .run = authenticate_user,
      .usage = "USER PASSWORD",
      .help = "Checks a user's password with the back ends in auth_backends."},
+    {.name = "hash_new_password", .run = hash_new_password, .usage = "PASSWORD", .access = MGMT_MANAGEMENT, .flags = MGMT_INTERNAL},
     {.name = "delete_user",
      .run = delete_user,
      .usage = "USER",

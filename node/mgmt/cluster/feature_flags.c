@@ -49,6 +49,7 @@ static const struct flag {
     {"rabbitmq_4.1.0", ALWAYS, SOFT, upgrades, NULL},
     {"rabbitmq_4.2.0", ALWAYS, SOFT, upgrades, NULL},
     {"rabbitmq_4.3.0", ALWAYS, OPTIONAL, upgrades, NULL},
+    {"rabbitmq_4.4.0", FEATURE_RABBITMQ_4_4, OPTIONAL, upgrades, NULL},
     {"restart_streams", FEATURE_STREAMS, HARD, "Restarting a stream with a preferred leader", NULL},
     {"stream_filtering", FEATURE_STREAMS, HARD, "Filtering in streams", NULL},
     {"stream_queue", FEATURE_STREAMS, HARD, "Streams", NULL},

@@ -3,6 +3,8 @@
 #include "consensus/peer/traffic.h"
 #include "node/alarm/measure.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
+#include "node/base/version.h"
 #include "node/broker/exchanges.h"
 #include "node/broker/parameters.h"
 #include "node/cluster/cluster.h"
@@ -240,4 +242,10 @@ void node_facts_add_parameters(struct mgmt *c, json_t *parameters)
     if (!broker_parameter_find(c->broker, "internal_cluster_id")) {
         set_parameter(parameters, "internal_cluster_id", cluster_id(c->config.cluster_id));
     }
+}
+
+const char *node_facts_version(const struct mgmt *c)
+{
+    const uint32_t level = c->broker ? broker_level(c->broker) : 0;
+    return rabbitmq_version_at(max_u32(level, c->config.cluster->identity.level));
 }

@@ -260,8 +260,8 @@ static void overview(struct mgmt_request *r)
         "{s:s, s:s, s:s, s:s, s:s, s:s, s:s, s:o, s:o, s:s, s:s, s:o, s:{}, s:{}, s:b, s:b, s:b, s:i, s:[], "
         "s:[], s:{}, s:{},"
         " s:{s:i, s:i, s:i}, s:{s:i, s:i}, s:{}}",
-        "management_version", RABBITMQ_VERSION, "product_name", "RabbitMQ", "product_version",
-        RABBITMQ_VERSION, "rabbitmq_version", RABBITMQ_VERSION, "warren_version", WARREN_VERSION,
+        "management_version", node_facts_version(c), "product_name", "RabbitMQ", "product_version",
+        node_facts_version(c), "rabbitmq_version", node_facts_version(c), "warren_version", WARREN_VERSION,
         "erlang_version", "", "erlang_full_version", "", "node", json_text(c->config.node_name),
         "cluster_name", json_span(broker_cluster_name(c->broker)), "default_queue_type",
         c->config.settings->default_queue_type, "rates_mode", "basic", "exchange_types",

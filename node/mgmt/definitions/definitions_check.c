@@ -9,6 +9,7 @@
 #include "node/base/map.h"
 #include "node/base/slice.h"
 #include "node/broker/compatibility.h"
+#include "node/broker/placement_tag.h"
 #include "node/broker/quotas.h"
 #include "node/broker/rules.h"
 #include "node/mgmt/definitions/definitions.h"
@@ -244,7 +245,8 @@ static bool check_queue(struct plan *p, struct planned_vhost *v, json_t *entry)
         p->skipped_because = is_exclusive(v, d.name) ? "an exclusive queue has that name" : NULL;
         return true;
     }
-    if (!check_old_queue(p, v, &d, type)) {
+    if (!check_old_queue(p, v, &d, type) ||
+        !broker_placement_tag_check(p->check.broker, d.arguments, true, &p->why)) {
         return false;
     }
     if (p->check.skipped) {

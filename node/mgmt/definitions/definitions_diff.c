@@ -107,6 +107,28 @@ bool definitions_user_has_password(json_t *user, const char *password)
     return hash.len > 0 && password_matches(&hash, span_str(password));
 }
 
+static bool has_slow_hash(json_t *user)
+{
+    enum password_algorithm algorithm;
+    return password_algorithm_parse(entry_text_at(user, "hashing_algorithm"), &algorithm) &&
+           password_is_slow(algorithm);
+}
+
+bool definitions_slow_hashes_differ(json_t *user, json_t *other)
+{
+    return (has_slow_hash(user) || has_slow_hash(other)) &&
+           strcmp(entry_text_at(user, "password_hash"), entry_text_at(other, "password_hash")) != 0;
+}
+
+// Every new cluster has guest/guest, each with a salt of its own.
+static bool have_default_password(json_t *user, json_t *other)
+{
+    if (definitions_slow_hashes_differ(user, other) && strcmp(entry_text_at(user, "name"), "guest") != 0) {
+        return false;
+    }
+    return definitions_user_has_password(user, "guest") && definitions_user_has_password(other, "guest");
+}
+
 // A vhost may have got default limits when it was created. An import leaves those that it does not name.
 static bool has_same_limits(json_t *wanted, json_t *existing)
 {
@@ -146,10 +168,7 @@ static bool is_same(json_t *wanted, json_t *existing, const char *field)
     const bool is_equal = a == b || json_equal(a, b);
     json_decref(a);
     json_decref(b);
-    // Every new cluster has guest/guest, each with a salt of its own.
-    return is_equal ||
-           (strcmp(field, "password_hash") == 0 && definitions_user_has_password(wanted, "guest") &&
-            definitions_user_has_password(existing, "guest"));
+    return is_equal || (strcmp(field, "password_hash") == 0 && have_default_password(wanted, existing));
 }
 
 const char *definitions_difference(enum definitions_section section, json_t *wanted, json_t *existing)

@@ -7,6 +7,8 @@
 const char *definitions_difference(enum definitions_section section, json_t *wanted, json_t *existing);
 // Whether the hash in a user's entry, which may be NULL, is one of this password.
 bool definitions_user_has_password(json_t *user, const char *password);
+// A closer comparison of two such users would be too slow for a worker (password_is_slow).
+bool definitions_slow_hashes_differ(json_t *user, json_t *other);
 
 // `field` names the first field that differs. Returns true to keep the entry in the document.
 typedef bool definitions_differs_fn(void *ctx, enum definitions_section section, json_t *entry,

@@ -6,10 +6,12 @@
 #include "node/broker/compatibility.h"
 #include "node/broker/level_hold.h"
 #include "node/broker/parameters.h"
+#include "node/broker/placement_tag.h"
 #include "node/broker/rules.h"
 #include "node/event/tracing.h"
 #include "node/link/link.h"
 #include "node/mgmt/definitions/entry.h"
+#include "node/mgmt/json.h"
 #include <errno.h>
 #include <stdlib.h>
 
@@ -91,7 +93,8 @@ static bool read_password(struct entry_put *put, json_t *entry, struct password_
         return false;
     }
     if (password[0]) {
-        *out = password_hash(out->algorithm, span_str(password));
+        const bool is_slow = password_is_slow(out->algorithm);
+        *out = is_slow ? password_salt(out->algorithm) : password_hash(out->algorithm, span_str(password));
         return true;
     }
     if (!decode_hash(hash, out, &put->why)) {
@@ -116,6 +119,64 @@ static bool read_administrator(json_t *entry, struct buf *why)
     return ok;
 }
 
+// An entry that waits for the slow hash of its password.
+struct hashing {
+    struct entry_put put;
+    json_t *entry;
+};
+
+static void on_hashed(void *ctx, const struct password_hash *hash)
+{
+    struct hashing *h = ctx;
+    json_object_set_new(h->entry, "password_hash", json_base64(span_of(hash->bytes, hash->len)));
+    if (hash->len == 0 || !entry_put_user(&h->put, h->entry)) {
+        h->put.done(h->put.ctx,
+                    &(struct broker_result){.rc = RC_SYSTEM, .text = "the password could not be hashed"});
+    }
+    buf_deinit(&h->put.why);
+    json_decref(h->entry);
+    free(h);
+}
+
+static bool put_when_hashed(struct entry_put *put, json_t *entry, const struct password_hash *salted)
+{
+    struct hashing *h = mem_alloc(sizeof(*h));
+    const struct password_request request = {.salted = *salted,
+                                             .password = span_str(entry_text_at(entry, "password")),
+                                             .done = on_hashed,
+                                             .ctx = h};
+    if (!broker_password_start(put->broker, &request)) {
+        buf_printf(&put->why, PASSWORD_POOL_BUSY);
+        free(h);
+        return false;
+    }
+    *h = (struct hashing){.put = {.broker = put->broker, .how = put->how, .done = put->done, .ctx = put->ctx},
+                          .entry = json_object()};
+    static const char *const kept[] = {"name", "tags", "limits"};
+    for (size_t i = 0; i < sizeof(kept) / sizeof(kept[0]); i++) {
+        json_object_set_new(h->entry, kept[i], json_deep_copy(entry_field(entry, kept[i])));
+    }
+    return true;
+}
+
+static bool put_checked_user(struct entry_put *put, json_t *entry, const struct broker_user_info *u,
+                             uint32_t parts)
+{
+    const bool is_plain = entry_text_at(entry, "password")[0] != '\0';
+    const bool is_slow = password_is_slow(u->password.algorithm) && (is_plain || u->password.len > 0);
+    if (is_slow && !feature_is_enabled(FEATURE_PBKDF2_HASHES, broker_level(put->broker))) {
+        broker_feature_explain(put->broker, FEATURE_PBKDF2_HASHES, &put->why);
+        return false;
+    }
+    if (put->done && is_slow && is_plain) {
+        return put_when_hashed(put, entry, &u->password);
+    }
+    if (put->done) {
+        broker_user_put(put->broker, u, parts, put->how, put->done, put->ctx);
+    }
+    return true;
+}
+
 bool entry_put_user(struct entry_put *put, json_t *entry)
 {
     if (!read_administrator(entry, &put->why)) {
@@ -131,10 +192,7 @@ bool entry_put_user(struct entry_put *put, json_t *entry)
               read_limits(entry_field(entry, "limits"), limits, &parts, &put->why);
     u.tags = (const char *const *)tags.items;
     u.tags_count = tags.count;
-    ok = ok && broker_user_check(&u, &put->why);
-    if (ok && put->done) {
-        broker_user_put(put->broker, &u, parts, put->how, put->done, put->ctx);
-    }
+    ok = ok && broker_user_check(&u, &put->why) && put_checked_user(put, entry, &u, parts);
     entry_tags_deinit(&tags);
     return ok;
 }
@@ -339,7 +397,8 @@ static bool put_policy(struct entry_put *put, json_t *entry, json_t *value, bool
     struct buf definition = {0};
     const bool ok = entry_text(entry, "vhost", &vhost, &put->why) &&
                     read_policy(entry, value, &p, &definition, &put->why) &&
-                    broker_policy_check(&p, &put->why);
+                    broker_policy_check(&p, &put->why) &&
+                    broker_placement_tag_check(put->broker, p.definition, false, &put->why);
     if (ok && put->done) {
         broker_policy_put(put->broker, vhost, &p, put->done, put->ctx);
     }

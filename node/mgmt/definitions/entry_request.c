@@ -94,8 +94,9 @@ bool request_skip_protected_users(struct mgmt_request *r, json_t *users, struct 
             continue;
         }
         json_t *existing = entry_of_user(u);
-        const bool differs =
-            json_object_get(entry, "password") || definitions_difference(SECTION_USERS, entry, existing);
+        const bool differs = json_object_get(entry, "password") ||
+                             definitions_slow_hashes_differ(entry, existing) ||
+                             definitions_difference(SECTION_USERS, entry, existing);
         json_decref(existing);
         if (differs) {
             buf_printf(why, "the user '%s' is protected: use warrenctl to change it", u->name);

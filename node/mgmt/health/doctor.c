@@ -6,6 +6,7 @@
 // cannot reach all running nodes passes the request on to one that reaches more of them.
 #include "node/mgmt/health/doctor.h"
 #include "node/base/mem.h"
+#include "node/broker/users.h"
 #include "node/config/config.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/parse.h"
@@ -137,6 +138,35 @@ static void ask_all(struct doctor *d, const char *verb, uint32_t timeout_ms, mgm
                  timeout_ms, each, on_answers, d);
 }
 
+static void on_guest_hashed(void *ctx, const struct password_hash *hash)
+{
+    struct doctor *d = ctx;
+    const struct broker_user_info *guest = broker_user_info(d->request->mgmt->broker, span_str("guest"));
+    d->has_open_guest = guest && password_hashes_equal(&guest->password, hash);
+    on_answers(d);
+}
+
+static void try_guest(struct doctor *d)
+{
+    const struct mgmt *c = d->request->mgmt;
+    const struct span name = span_str("guest");
+    const struct broker_user_info *guest = broker_user_info(c->broker, name);
+    if (!guest || !request_has_access(d->request, MGMT_ADMINISTRATOR) ||
+        config_list_has(&c->config.settings->loopback_users, name)) {
+        return;
+    }
+    const struct password_request request = {.salted = guest->password,
+                                             .password = name,
+                                             .source = span_str("doctor"),
+                                             .done = on_guest_hashed,
+                                             .ctx = d};
+    if (!password_is_slow(guest->password.algorithm)) {
+        d->has_open_guest = password_matches(&guest->password, name);
+    } else if (broker_password_start(c->broker, &request)) {
+        d->waiting++;
+    }
+}
+
 // Returns false if it has answered.
 static bool read_thresholds(struct doctor *d)
 {
@@ -195,6 +225,7 @@ static void doctor(struct mgmt_request *r)
         return;
     }
     const uint32_t timeout_ms = request_node_timeout_ms(r), half_left_ms = request_left_ms(r) / 2;
+    try_guest(d);
     ask_all(d, "status", timeout_ms / 2, on_status);
     if (request_has_access(r, MGMT_MONITORING)) {
         d->waiting++;

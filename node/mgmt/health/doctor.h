@@ -23,7 +23,8 @@ struct doctor {
     struct silences silences;
     uint32_t silenced;  // How many findings, or queues of a finding, were left out.
     json_t *findings[SEVERITIES];
-    uint32_t waiting;  // Questions to other nodes that are under way.
+    uint32_t waiting;     // Questions to other nodes that are under way.
+    bool has_open_guest;  // guest/guest can log in from any address. It is set only for an administrator.
 };
 
 // The value of a field. It is empty, or 0, if there is none.

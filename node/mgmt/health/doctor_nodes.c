@@ -543,7 +543,6 @@ void doctor_check_majority(struct doctor *d)
 
 static void check_cluster(struct doctor *d)
 {
-    struct mgmt *c = d->request->mgmt;
     if (d->view.nodes == 2 && cluster_has_majority(&d->view)) {
         doctor_report(
             d,
@@ -553,10 +552,7 @@ static void check_cluster(struct doctor *d)
                              .inspect = json_sprintf("warrenctl join_cluster %s", doctor_member(d, 0))},
             "A cluster of two nodes loses its majority when either of them stops.");
     }
-    struct broker_user user;
-    if (request_has_access(d->request, MGMT_ADMINISTRATOR) &&
-        broker_authenticate(c->broker, span_str("guest"), span_str("guest"), &user) &&
-        !config_list_has(&c->config.settings->loopback_users, span_str("guest"))) {
+    if (d->has_open_guest) {
         doctor_report(d,
                       (struct finding){.severity = SEVERITY_NOTE,
                                        .check = CHECK_DEFAULT_PASSWORD,

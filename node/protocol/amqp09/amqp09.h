@@ -17,7 +17,6 @@ struct amqp09_config {
     enum metrics_protocol metrics;
     uint64_t rng_seed;  // For generated names.
     // Strings are borrowed for the life of the service.
-    const char *version;                          // As told to clients: "4.3.x", they parse it.
     uint64_t max_message_size;                    // Bytes of body; 0: LIMIT_MESSAGE_BYTES_DEFAULT.
     uint16_t channel_max;                         // 0: no limit.
     uint32_t frame_max;                           // 0: no limit, else >= 4096.

@@ -280,22 +280,58 @@ static bool is_forecast(struct channel *ch, const struct broker_queue *q)
            queue_session_forecast(pq->session);
 }
 
+// Keeps the arguments without x-name-prefix, which is no property of the queue. Returns that one's value, or a void.
+static struct table_value take_name_prefix(struct operation *op, struct span arguments)
+{
+    static const char KEY[] = "x-name-prefix";
+    struct table_value prefix, value;
+    if (!table_find(arguments, KEY, &prefix)) {
+        buf_span_bytes(&op->arguments, arguments);
+        return (struct table_value){.type = TABLE_VOID};
+    }
+    struct span key;
+    for (struct table_reader entries = table_reader_of(arguments); table_next(&entries, &key, &value);) {
+        if (!span_equal(key, span_str(KEY))) {
+            table_put(&op->arguments, key, &value);
+        }
+    }
+    return prefix;
+}
+
+// Returns false if the prefix is not valid.
+static bool choose_name(struct operation *op, const struct table_value *prefix)
+{
+    enum { PREFIX_BYTES_MAX = 64 };
+    if (prefix->type != TABLE_VOID && (prefix->type != TABLE_STRING || prefix->bytes.len > PREFIX_BYTES_MAX)) {
+        return false;
+    }
+    const bool has_prefix = prefix->type == TABLE_STRING && prefix->bytes.len > 0;
+    char stripped[256], name[256];
+    const struct span start = has_prefix ? channel_strip(prefix->bytes, stripped) : span_str("amq.gen");
+    memcpy(name, start.ptr, start.len);
+    amqp09_make_name(channel_service(op->channel), "-", name + start.len);
+    set_name(op, span_of(name, start.len + strlen(name + start.len)));
+    return true;
+}
+
 void channel_queue_declare(struct channel *ch, const struct amqp_queue_declare *m)
 {
     char name[256];
     struct operation *op = operation_start(ch, AMQP_QUEUE_DECLARE_ID);
     set_name(op, channel_strip(m->queue, name));
     op->is_server_named = op->name_len == 0 && !m->passive;
-    if (op->is_server_named) {
-        amqp09_make_name(channel_service(ch), "amq.gen-", name);
-        set_name(op, span_str(name));
+    const struct table_value prefix = take_name_prefix(op, m->arguments);
+    if (op->is_server_named && !choose_name(op, &prefix)) {
+        is_refused(op, &(struct broker_result){.rc = RC_INVALID,
+                                               .code = REPLY_PRECONDITION_FAILED,
+                                               .text = "invalid arg 'x-name-prefix': it must be a string within the 64-byte limit"});
+        return;
     }
     op->is_nowait = m->nowait;
     op->is_passive = m->passive;
     op->is_durable = m->durable;
     op->is_exclusive = m->exclusive;
     op->is_auto_delete = m->auto_delete;
-    buf_span_bytes(&op->arguments, m->arguments);
     op->done = queue_declared;
     op->synced = declare_synced;
     if (!channel_reply_declare(op)) {

@@ -5,6 +5,7 @@
 // tune, errors are not told: the socket is dropped after three seconds, so that guessing passwords is slow.
 // The exception is a wrong password from a client that asked to be told. After tune every error is a
 // connection.close.
+#include "node/base/version.h"
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/mem.h"
@@ -24,7 +25,6 @@ enum {
 
 static void put_server_properties(const struct amqp09_client *c, struct buf *b)
 {
-    const struct amqp09_config *config = &c->service->config;
     size_t capabilities = table_begin_table(b, "capabilities");
     table_put_bool(b, "publisher_confirms", true);
     table_put_bool(b, "exchange_exchange_bindings", true);
@@ -42,7 +42,7 @@ static void put_server_properties(const struct amqp09_client *c, struct buf *b)
     table_put_text(b, "information", "Warren, licensed under the Apache License 2.0");
     table_put_text(b, "platform", "C17");
     table_put_text(b, "product", "RabbitMQ");  // Clients switch features on by this name.
-    table_put_text(b, "version", config->version);
+    table_put_text(b, "version", rabbitmq_version_at(session_service_level(c->session.service)));
 }
 
 void handshake_begin(struct amqp09_client *c)

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // AMQP 0-9-1 in the registry of protocols. Its keys have no prefix and are the node's own.
-#include "node/base/version.h"
 #include "node/protocol/amqp09/amqp09.h"
 #include "node/protocol/amqp09/listener.h"
 #include "node/protocol/registry.h"
@@ -14,7 +13,6 @@ static void *start(const struct protocol_setup *setup)
         .connections = setup->connections,
         .pass_on = client_socket_pass_on,
         .metrics = setup->metrics,
-        .version = RABBITMQ_VERSION,
         .max_message_size = settings->max_message_size,
         .channel_max = (uint16_t)settings->channel_max,
         .has_consumers_max = settings->consumers_per_channel_max != CONFIG_UNLIMITED,

@@ -190,7 +190,7 @@ void amqp10_send_open(struct amqp10_client *c)
     put_property(w.to, "node", span_str(shared->cluster.node_name));
     put_property(w.to, "cluster_name", cluster);
     put_property(w.to, "product", span_str("RabbitMQ"));
-    put_property(w.to, "version", span_str(RABBITMQ_VERSION));
+    put_property(w.to, "version", span_str(rabbitmq_version_at(session_service_level(c->session.service))));
     put_property(w.to, "platform", span_str("Warren"));
     put_property(w.to, "copyright", span_str("Copyright (c) the Warren authors"));
     put_property(w.to, "information", span_str("Warren " WARREN_VERSION ", Apache License 2.0"));

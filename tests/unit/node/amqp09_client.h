@@ -34,7 +34,6 @@ static struct amqp09_config client_config(void)
 {
     return (struct amqp09_config){
         .rng_seed = 1,
-        .version = "4.3.6",
         .channel_max = 2047,
         .frame_max = 131072,
         .heartbeat_s = 60,

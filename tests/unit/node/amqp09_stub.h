@@ -309,6 +309,12 @@ bool broker_authenticate(struct broker *b, struct span user, struct span passwor
 {
     return broker_user_find(b, user, out) && span_equal(password, span_str("secret"));
 }
+// No user has a slow hash.
+struct password_job *broker_password_start(struct broker *b, const struct password_request *request)
+{
+    (void)b, (void)request;
+    abort();
+}
 const struct broker_node *broker_node_by_id(struct broker *b, uint32_t node_id)
 {
     return node_id >= 1 && node_id <= b->nodes_count ? &b->nodes[node_id - 1] : NULL;

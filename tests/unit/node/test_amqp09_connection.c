@@ -76,7 +76,7 @@ START_TEST(start_names_product_version_and_capabilities)
     struct table_value v;
     ck_assert(table_find_string(m.connection_start.server_properties, "product", &s) &&
               span_is(s, "RabbitMQ"));
-    ck_assert(table_find_string(m.connection_start.server_properties, "version", &s) && span_is(s, "4.3.6"));
+    ck_assert(table_find_string(m.connection_start.server_properties, "version", &s) && span_is(s, "4.4.0"));
     ck_assert(table_find(m.connection_start.server_properties, "capabilities", &v));
     static const char *const names[] = {"publisher_confirms",
                                         "exchange_exchange_bindings",

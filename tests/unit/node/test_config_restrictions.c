@@ -101,7 +101,8 @@ static const struct restriction {
      with_oauth},
     {"rabbitmq_auth_backend_oauth2", "resource_servers", "#{<<\"s\">>=>[{scope_prefix,<<\"p\">>}]}",
      "auth_oauth2.resource_servers.s.scope_prefix = p", with_oauth},
-    {"rabbitmq_auth_backend_oauth2", "scope_pattern_syntax", "regex", STOPS, with_oauth},
+    {"rabbitmq_auth_backend_oauth2", "scope_pattern_syntax", "regex",
+     "auth_oauth2.scope_pattern_syntax = regex", with_oauth},
     // Who can reach the node
     {"rabbit", "tcp_listeners", "[]", "listeners.tcp = none", ""},
     {"rabbit", "tcp_listeners", "[{\"127.0.0.1\",1},{{0,0,0,0,0,0,0,1},2}]",
