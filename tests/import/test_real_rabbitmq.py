@@ -21,7 +21,8 @@ from waiting import wait_until
 pytestmark = [pytest.mark.alone, pytest.mark.timeout(3600)]
 SEED = int(os.environ.get("IMPORT_SEED", "1"))
 # The second round of work runs on the last version. An upgrade leaves the old formats beside the new.
-HISTORIES = ["3.13.7", "3.10.8", "3.8.19", "4.1.3", "4.2.5", DEBIAN, "3.12.13+3.13.7", "3.13.7+4.2.5", "4.0"]
+HISTORIES = ["3.13.7", "3.10.8", "3.8.19", "4.1.3", "4.2.5", DEBIAN, "3.12.13+3.13.7", "3.13.7+4.2.5",
+             "4.0"]
 
 
 @pytest.mark.parametrize("history", HISTORIES)
