@@ -83,6 +83,20 @@ static void take_application_property(struct conversion *c, struct span key, con
     convert_put_table_entry(c->table, key, v);
 }
 
+// Before 3.13, RabbitMQ's streams kept two properties here. Imported streams still have them.
+static void take_stream_property(struct conversion *c, struct span key, const struct amqp10_value *v)
+{
+    struct content_properties *p = &c->properties;
+    if (span_equal(key, span_str("x-basic-type")) && is_short_text(v) && !(p->flags & PROPERTY_TYPE)) {
+        set_text(c, PROPERTY_TYPE, &p->type, v);
+    } else if (span_equal(key, span_str("x-basic-app-id")) && is_short_text(v) &&
+               !(p->flags & PROPERTY_APP_ID)) {
+        set_text(c, PROPERTY_APP_ID, &p->app_id, v);
+    } else {
+        take_application_property(c, key, v);
+    }
+}
+
 static void take_map(struct conversion *c, const struct amqp10_value *map,
                      void (*take)(struct conversion *c, struct span key, const struct amqp10_value *v))
 {
@@ -206,7 +220,8 @@ static void convert_message(struct span message, struct span stream, const uint6
         if (sections.properties.type != AMQP10_NULL) {
             take_properties(&c, &sections.properties);
         }
-        take_map(&c, &sections.application_properties, take_application_property);
+        take_map(&c, &sections.application_properties,
+                 offset ? take_stream_property : take_application_property);
         out->body = take_body(&c, &sections, &buffers->body);
     }
 
