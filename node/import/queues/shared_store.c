@@ -7,6 +7,7 @@
 #include "node/import/queues/shared_store.h"
 #include "node/base/map.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/import/queues/id_table.h"
 #include <stdlib.h>
 
@@ -24,6 +25,9 @@ struct shared_store {
     size_t file_index;
     struct import_path found_path;
     struct buf candidates, record;
+    // The record behind the last one that was found in `file`. A queue usually wants it next.
+    uint64_t next_at;  // 0 if there is none.
+    uint8_t next_head[HEAD_BYTES];
 };
 
 static uint64_t hash_of(struct span id)
@@ -67,7 +71,7 @@ static void scan_file(struct shared_store *s, struct buf *block)
     enum { OVERLAP = HEAD_BYTES + RABBIT_SIGNATURE_BYTES };
     uint64_t expected = 0;
     for (uint64_t start = 0; start + OVERLAP < s->file.size; start += SCAN_BYTES) {
-        const uint64_t left = s->file.size - start - OVERLAP, count = left < SCAN_BYTES ? left : SCAN_BYTES;
+        const uint64_t left = s->file.size - start - OVERLAP, count = min_u64(left, SCAN_BYTES);
         if (import_file_read(&s->file, start, count + OVERLAP, block) != RC_OK) {
             return;
         }
@@ -129,19 +133,17 @@ void shared_store_close(struct shared_store *s)
     free(s);
 }
 
-static enum index_fetch read_record(struct shared_store *s, uint64_t at, struct span id,
+static enum index_fetch read_record(struct shared_store *s, uint64_t at, struct span head, struct span id,
                                     struct term_arena *arena, const struct term **out)
 {
-    if (import_file_read(&s->file, at, HEAD_BYTES, &s->record) != RC_OK) {
-        return FETCH_DAMAGED;
-    }
-    struct reader r = reader_of(buf_span(&s->record));
+    struct reader r = reader_of(head);
     const uint64_t len = reader_u64be(&r) - RABBIT_ID_BYTES, left = s->file.size - at - HEAD_BYTES;
     if (!span_equal(reader_span(&r, RABBIT_ID_BYTES), id)) {
         return FETCH_ABSENT;
     }
     if (len > RABBIT_TERM_BYTES_MAX ||
-        import_file_read(&s->file, at + HEAD_BYTES, len < left ? len + 1 : left, &s->record) != RC_OK) {
+        import_file_read(&s->file, at + HEAD_BYTES, min_u64(len + 1 + HEAD_BYTES, left), &s->record) !=
+            RC_OK) {
         return FETCH_DAMAGED;
     }
     size_t used = 0;
@@ -154,8 +156,14 @@ static enum index_fetch read_record(struct shared_store *s, uint64_t at, struct 
     if (mark == 0) {
         return FETCH_ABSENT;
     }
-    return is_term && mark == END_MARK && span_equal(rabbit_message_id(*out), id) ? FETCH_FOUND
-                                                                                  : FETCH_DAMAGED;
+    if (!is_term || mark != END_MARK || !span_equal(rabbit_message_id(*out), id)) {
+        return FETCH_DAMAGED;
+    }
+    if (s->record.len == len + 1 + HEAD_BYTES) {
+        s->next_at = at + HEAD_BYTES + len + 1;
+        memcpy(s->next_head, s->record.ptr + len + 1, HEAD_BYTES);
+    }
+    return FETCH_FOUND;
 }
 
 enum index_fetch shared_store_fetch(struct shared_store *s, const uint8_t id[RABBIT_ID_BYTES],
@@ -163,6 +171,13 @@ enum index_fetch shared_store_fetch(struct shared_store *s, const uint8_t id[RAB
                                     struct index_position *at)
 {
     const struct span wanted = span_of(id, RABBIT_ID_BYTES);
+    const uint64_t next_at = s->next_at;
+    s->next_at = 0;
+    if (next_at != 0 &&
+        read_record(s, next_at, span_of(s->next_head, HEAD_BYTES), wanted, arena, out) == FETCH_FOUND) {
+        *at = (struct index_position){s->file.path, next_at};
+        return FETCH_FOUND;
+    }
     id_table_find(s->table, hash_of(wanted), &s->candidates);
     if (id_table_failure(s->table)) {
         buf_printf(&s->reading->failure, "cannot use a scratch file in %s: %s", s->reading->scratch_folder,
@@ -172,10 +187,11 @@ enum index_fetch shared_store_fetch(struct shared_store *s, const uint8_t id[RAB
     enum index_fetch worst = FETCH_ABSENT;
     for (struct reader r = reader_of(buf_span(&s->candidates)); reader_left(&r) > 0;) {
         const uint64_t value = reader_u64(&r), offset = value & ((UINT64_C(1) << OFFSET_BITS) - 1);
-        if (!select_file(s, value >> OFFSET_BITS)) {
+        if (!select_file(s, value >> OFFSET_BITS) ||
+            import_file_read(&s->file, offset, HEAD_BYTES, &s->record) != RC_OK) {
             return FETCH_DAMAGED;
         }
-        const enum index_fetch result = read_record(s, offset, wanted, arena, out);
+        const enum index_fetch result = read_record(s, offset, buf_span(&s->record), wanted, arena, out);
         if (result == FETCH_FOUND) {
             *at = (struct index_position){s->file.path, offset};
             return result;
