@@ -42,7 +42,7 @@ static int compare_jobs(const void *left, const void *right)
 // What cannot be opened is reported when it is read.
 static uint64_t folder_bytes(const struct importer *im, const char *folder)
 {
-    struct import_dir quiet = {.fd = im->dir.fd, .name = im->dir.name};
+    struct import_dir quiet = import_dir_quiet(&im->dir);
     struct import_names names;
     uint64_t bytes = 0;
     if (import_dir_list(&quiet, folder, "", &names) == RC_OK) {
@@ -55,7 +55,7 @@ static uint64_t folder_bytes(const struct importer *im, const char *folder)
         }
         import_names_deinit(&names);
     }
-    buf_deinit(&quiet.errors);
+    import_dir_close(&quiet);
     return bytes;
 }
 

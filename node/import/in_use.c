@@ -15,7 +15,7 @@
 enum lease { LEASE_UNAVAILABLE, LEASE_GRANTED, LEASE_REFUSED };
 
 struct survey {
-    struct import_dir dir;  // The same directory, with reports of its own that nobody reads.
+    struct import_dir dir;
     bool has_leases;
     struct import_path open_file;  // One that a process has open for writing, or "".
     uint64_t activity;
@@ -66,10 +66,9 @@ static void examine_folder(struct survey *s, const char *folder, int levels_belo
 static struct survey take_survey(const struct importer *im)
 {
     enum { LEVELS = 5 };  // As in msg_stores/vhosts/HASH/queues/HASH.
-    struct survey s = {.dir = {.fd = im->dir.fd, .name = im->dir.name}};
+    struct survey s = {.dir = import_dir_quiet(&im->dir)};
     examine_folder(&s, im->node.text, LEVELS);
-    buf_deinit(&s.dir.errors);
-    buf_deinit(&s.dir.notes);
+    import_dir_close(&s.dir);
     return s;
 }
 

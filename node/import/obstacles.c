@@ -39,7 +39,7 @@ static void check_quorum_queues(struct importer *im)
 {
     const struct schema *s = &im->schema;
     // Damage in their logs does not matter to someone who goes without their messages.
-    struct import_dir quiet = {.fd = im->dir.fd, .name = im->dir.name};
+    struct import_dir quiet = import_dir_quiet(&im->dir);
     struct import_dir *dir = im->options.accepts[OBSTACLE_QUORUM_MESSAGES] ? &quiet : &im->dir;
     bool *is_used = mem_zalloc(s->queues_count + 1);
     const bool is_known = schema_find_used_quorum_queues(dir, im->node.text, s, is_used) == RC_OK;
@@ -51,8 +51,7 @@ static void check_quorum_queues(struct importer *im)
         }
     }
     free(is_used);
-    buf_deinit(&quiet.errors);
-    buf_deinit(&quiet.notes);
+    import_dir_close(&quiet);
 }
 
 // ---- retained messages ----
@@ -86,7 +85,7 @@ static void check_retained(struct importer *im, const char *vhost)
     const uint64_t high = reader_u64be(&r);
     const struct import_path stem =
         import_path(im->node.text, "mqtt_retained_%020" PRIx64 "%016" PRIx64, high, reader_u64be(&r));
-    struct import_dir quiet = {.fd = im->dir.fd, .name = im->dir.name};
+    struct import_dir quiet = import_dir_quiet(&im->dir);
     struct import_dir *dir = im->options.accepts[OBSTACLE_RETAINED_MESSAGES] ? &quiet : &im->dir;
     const uint64_t errors_before = dir->errors_count;
     uint64_t count = 0;
@@ -98,8 +97,7 @@ static void check_retained(struct importer *im, const char *vhost)
                dir->errors_count > errors_before) {
         importer_refuse(im, OBSTACLE_RETAINED_MESSAGES, "vhost '%s' may have retained MQTT messages", vhost);
     }
-    buf_deinit(&quiet.errors);
-    buf_deinit(&quiet.notes);
+    import_dir_close(&quiet);
 }
 
 // ---- other plugins ----

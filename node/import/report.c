@@ -159,6 +159,17 @@ static json_int_t number(json_t *object, const char *key)
     return json_integer_value(json_object_get(object, key));
 }
 
+// The bytes beyond one for each character, which printf counts although they take no room.
+static int extra_bytes(json_t *row, const char *key)
+{
+    const struct escaped_name name = field(row, key);
+    int count = 0;
+    for (size_t i = 0; name.text[i] != '\0'; i++) {
+        count += (name.text[i] & 0xc0) == 0x80;
+    }
+    return count;
+}
+
 static int column_width(json_t *rows, const char *key)
 {
     enum { WIDTH_MAX = 60 };
@@ -181,9 +192,9 @@ static void print_queues(FILE *to, json_t *rows)
             "messages", "bytes");
     for (size_t i = 0; i < json_array_size(rows); i++) {
         json_t *row = json_array_get(rows, i);
-        fprintf(to, "%-*s  %-*s  %-7s %10lld %13lld", vhost_width, field(row, "vhost").text, name_width,
-                field(row, "name").text, field(row, "type").text, number(row, "messages"),
-                number(row, "bytes"));
+        fprintf(to, "%-*s  %-*s  %-7s %10lld %13lld", vhost_width + extra_bytes(row, "vhost"),
+                field(row, "vhost").text, name_width + extra_bytes(row, "name"), field(row, "name").text,
+                field(row, "type").text, number(row, "messages"), number(row, "bytes"));
         for (size_t k = 0; k < sizeof(remarks) / sizeof(remarks[0]); k++) {
             if (number(row, remarks[k][0]) > 0) {
                 fprintf(to, "  (%lld %s)", number(row, remarks[k][0]), remarks[k][1]);

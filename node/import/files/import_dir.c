@@ -44,9 +44,15 @@ enum rc import_dir_open(struct import_dir *dir, const char *name)
     return dir->fd < 0 ? report(dir, "", errno) : RC_OK;
 }
 
+struct import_dir import_dir_quiet(const struct import_dir *dir)
+{
+    return (struct import_dir){
+        .fd = dir->fd, .name = mem_strndup(dir->name, strlen(dir->name)), .borrows_fd = true};
+}
+
 void import_dir_close(struct import_dir *dir)
 {
-    if (dir->name && dir->fd >= 0) {
+    if (dir->name && dir->fd >= 0 && !dir->borrows_fd) {
         close(dir->fd);
     }
     free(dir->name);

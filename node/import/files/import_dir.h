@@ -20,11 +20,14 @@ struct import_dir {
     struct buf errors;  // Lines that name a file and say why the import cannot succeed.
     struct buf notes;   // Lines on what RabbitMQ drops too, such as a torn tail.
     uint64_t errors_count, notes_count;
+    bool borrows_fd;
 };
 
 // `name` itself may be a symbolic link. Every failure is reported. Call import_dir_close in either case.
 MUST_USE enum rc import_dir_open(struct import_dir *dir, const char *name);
 void import_dir_close(struct import_dir *dir);
+// The same directory with reports of its own, for a look whose failures do not count. Close it before `dir`.
+struct import_dir import_dir_quiet(const struct import_dir *dir);
 
 // ---- reports ----
 // Control characters in the path and the text are escaped.

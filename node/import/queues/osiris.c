@@ -279,7 +279,7 @@ static void read_segment(struct osiris *o, const char *folder, const char *name,
 
 // ---- the stream ----
 
-// Retention deletes an index before its segment, so an index is alone only if a crash came when it was new.
+// A crash can leave the oldest index alone while retention deletes it, or the newest while it is still empty.
 static void check_indexes(struct osiris *o, const char *folder)
 {
     struct import_dir *dir = o->reading->dir;
@@ -287,7 +287,7 @@ static void check_indexes(struct osiris *o, const char *folder)
     if (import_dir_list(dir, folder, ".index", &names) != RC_OK) {
         return;
     }
-    for (size_t i = 0; i < names.count; i++) {
+    for (size_t i = !o->is_clean && names.count > 1 ? 1 : 0; i < names.count; i++) {
         const struct import_path path = sibling(folder, names.items[i], "segment");
         if (import_dir_kind(dir, path.text) == IMPORT_ABSENT &&
             window_open(&o->index, dir, sibling(folder, names.items[i], "index").text) == RC_OK &&

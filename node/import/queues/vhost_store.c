@@ -138,7 +138,7 @@ static void indexes_close(struct indexes *x)
 
 uint64_t vhost_store_first_expiry(const struct vhost_store *v, const char *folder)
 {
-    struct import_dir quiet = {.fd = v->reading->dir->fd, .name = v->reading->dir->name};
+    struct import_dir quiet = import_dir_quiet(v->reading->dir);
     struct indexes x = indexes_open(v, &quiet, folder);
     const struct index_entry *e = indexes_next(&x);
     while (e && !e->is_persistent) {
@@ -146,8 +146,7 @@ uint64_t vhost_store_first_expiry(const struct vhost_store *v, const char *folde
     }
     const uint64_t at_us = e && e->expires_at_us != 0 ? e->expires_at_us : UINT64_MAX;
     indexes_close(&x);
-    buf_deinit(&quiet.errors);
-    buf_deinit(&quiet.notes);
+    import_dir_close(&quiet);
     return at_us;
 }
 
@@ -258,5 +257,8 @@ void vhost_store_read(struct vhost_store *v, const char *folder, vhost_store_mes
         import_error(r->dir, folder,
                      "its index has %" PRIu64 " messages, but RabbitMQ had %" PRIu64 " when it stopped",
                      indexed, summary->messages);
+    } else if (summary && indexed > summary->messages) {
+        import_note(r->dir, folder, 0, "its index lacks acknowledgements, so %" PRIu64 " messages come again",
+                    indexed - summary->messages);
     }
 }

@@ -141,6 +141,15 @@ START_TEST(what_may_have_been_delivered_is_marked)
 }
 END_TEST
 
+START_TEST(lost_acknowledgements_are_noted)
+{
+    publish_into(JOURNAL, 0);
+    stop_cleanly("{\"Q\",[{persistent_count,0}]}.");
+    assert_reads("a");
+    ck_assert_uint_eq(fixture.dir.notes_count, 1);
+}
+END_TEST
+
 START_TEST(the_shared_store_is_read_across_what_compaction_leaves)
 {
     for (const char *name = "ABCD"; *name; name++) {
@@ -243,6 +252,7 @@ int main(void)
     tcase_set_timeout(t, 120);
     tcase_add_checked_fixture(t, fixture_setup, files_teardown);
     tcase_add_test(t, the_journal_applies_on_top_of_the_segments);
+    tcase_add_test(t, lost_acknowledgements_are_noted);
     tcase_add_test(t, the_vhost_says_how_long_a_segment_is);
     tcase_add_test(t, an_interrupted_conversion_gives_each_message_once);
     tcase_add_test(t, a_message_keeps_what_is_left_of_its_time);

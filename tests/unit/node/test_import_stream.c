@@ -59,6 +59,7 @@ START_TEST(offsets_and_tracking_are_kept)
 {
     check_stream(true, whole, NULL);
     remove_file(SEGMENT_0);
+    check_stream(false, "b3* c5 end6 p=2 new@3", NULL);  // Retention was interrupted.
     remove_file(INDEX_0);
     check_stream(true, "b3* c5 end6 p=2 new@3", NULL);
 }
