@@ -633,6 +633,14 @@ static void hook_snapshot_taken(void *ctx, uint64_t group, uint64_t index, uint6
     }
 }
 
+static void hook_flushed(void *ctx, uint64_t group)
+{
+    struct group *g = host_group_find(ctx, group);
+    if (g && !group_is_gone(g)) {
+        host_snapshot_consider(g);
+    }
+}
+
 // A group that has not been added yet only has its entries copied, which hides no damage.
 static bool hook_outlives_damage(void *ctx, uint64_t group)
 {
@@ -682,6 +690,7 @@ struct host *host_create(const struct host_config *config)
         .submit = hook_submit,
         .snapshot_begin = hook_snapshot_begin,
         .snapshot_taken = hook_snapshot_taken,
+        .flushed = hook_flushed,
         .applied = hook_applied,
         .live_count = hook_live_count,
         .wal_retired = hook_wal_retired,

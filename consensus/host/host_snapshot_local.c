@@ -44,7 +44,7 @@ bool host_snapshot_begin(struct group *g, struct store_snapshot_source *out)
 
 // A backlog that was retired to segments and has been consumed since: a snapshot lets go of it. The log may
 // have hardly grown, and no log file may be retired for long, so this is looked at whenever something was
-// applied. With each snapshot a quarter of what is there dies, so a drain takes few of them; what is left at
+// applied or flushed. With each snapshot a quarter of what is there dies, so a drain takes few of them; what is left at
 // the end is small for every group and for all of them.
 static bool has_dead(struct group *g)
 {

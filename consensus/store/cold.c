@@ -8,7 +8,16 @@
 // another file.
 #include "consensus/store/cold.h"
 #include "node/base/crc32c.h"
+#include "node/base/minmax.h"
 #include <stdlib.h>
+
+enum {
+    // Runs between these sizes are read exactly. Smaller ones cost one request anyway, and for larger ones the
+    // kernel's read-ahead gains more than it wastes.
+    SHORT_RUN_MIN = 32 << 10,
+    SHORT_RUN_MAX = 8 << 20,
+    SHORT_RUN_STEP = 128 << 10,  // What is asked of the disk ends at a multiple of this, or with the run.
+};
 
 void cold_init(struct cold *c, struct disk *disk)
 {
@@ -27,6 +36,7 @@ void cold_deinit(struct cold *c)
 
 void cold_end(struct cold *c)
 {
+    c->run_seq = 0;
     if (c->file != NULL) {
         c->disk->close(c->file);
         c->file = NULL;
@@ -65,11 +75,28 @@ static enum rc file_open(struct cold *c, struct cold_file f)
     return RC_OK;
 }
 
+// Returns how much to read. Behind a short run lie other groups. The kernel would read megabytes of them
+// ahead, but does not if it finds the pages already asked for.
+static size_t prepare_read(struct cold *c, struct cold_file f, uint64_t position, size_t need)
+{
+    if (!f.is_segment || f.is_in_place || f.seq != c->run_seq) {
+        return max_u64(need, c->ahead);
+    }
+    c->run_end = max_u64(c->run_end, position + need);  // The size of its last entry was a guess.
+    const size_t want = max_u64(need, min_u64(c->ahead, c->run_end - position));
+    if (c->disk->will_read != NULL) {
+        const uint64_t step_end = ((position + want) / SHORT_RUN_STEP + 1) * SHORT_RUN_STEP;
+        c->disk->will_read(c->file, position, min_u64(step_end, c->run_end) - position);
+    }
+    return want;
+}
+
 // Reads at least `need` bytes at `position` into the buffer if the file has them, `ahead` if that is more.
 static enum rc fill(struct cold *c, struct cold_file f, uint64_t position, size_t need)
 {
     TRY(file_open(c, f));
-    size_t want = c->ahead > need ? c->ahead : need;
+    const size_t want = prepare_read(c, f, position, need);
+    c->reads++;
     if (c->buf_cap < want) {
         size_t cap = want > COLD_AHEAD_MAX ? want : want * 2 > COLD_AHEAD_MAX ? COLD_AHEAD_MAX : want * 2;
         free(c->buf);
@@ -316,10 +343,30 @@ enum rc cold_run_position(struct cold *c, const struct run *run, uint64_t index,
             return RC_NOT_FOUND;
         }
         at = low;
-        arrays += (uint64_t)run->count * 4;
     }
+    return cold_run_nth_position(c, run, at, position);
+}
+
+void cold_begin_run(struct cold *c, const struct run *run)
+{
+    const uint64_t bytes = (uint64_t)run->bytes * 8;
+    uint64_t last = 0;
+    c->run_seq = 0;
+    if (run->base == RUN_BASE_IN_PLACE || bytes < SHORT_RUN_MIN || bytes > SHORT_RUN_MAX) {
+        return;
+    }
+    if (cold_run_nth_position(c, run, run->count - 1, &last) == RC_OK) {  // An error shows with the entries.
+        c->run_seq = run->segment->seq;
+        c->run_end = last + max_u64(bytes / run->count, COLD_AHEAD_MIN);
+    }
+}
+
+enum rc cold_run_nth_position(struct cold *c, const struct run *run, uint32_t n, uint64_t *position)
+{
+    assert(n < run->count);
+    const uint64_t distances = run->count == run->span + 1 ? 0 : run->count;
     uint32_t offset = 0;
-    TRY(read_u32(c, seq, arrays + (uint64_t)at * 4, &offset));
+    TRY(read_u32(c, run->segment->seq, ((uint64_t)run->index_pos + distances + n) * 4, &offset));
     const uint64_t base = run->base == RUN_BASE_IN_PLACE ? 0 : run->base;
     *position = (base << run->segment->base_shift) + (uint64_t)offset * 8;
     return RC_OK;

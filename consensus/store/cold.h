@@ -45,6 +45,8 @@ struct cold {
     uint64_t buf_pos;  // File position of buf[0].
     struct cold_file buf_file;
     size_t ahead;  // Next read.
+    uint64_t reads;  // Of records, since the start.
+    uint64_t run_seq, run_end;  // The segment and about the end of cold_begin_run's run. 0: there is none.
     struct cold_page pages[COLD_PAGES];
 };
 
@@ -73,5 +75,9 @@ MUST_USE enum rc cold_verify(struct cold *c, struct cold_file f, uint64_t positi
 void cold_prefetch(struct cold *c, struct cold_file f, uint64_t position, uint64_t len);
 // Moves the record just read to the empty `to` without copying it, if it is a large one. False: it has to be copied.
 bool cold_take(struct cold *c, struct span record, struct buf *to);
+// Entries of this run are read next. If it is a short one, nothing beyond it is read ahead until cold_end.
+void cold_begin_run(struct cold *c, const struct run *run);
+// Position in cold_run_file of the entry that has `n` others before it in the run.
+MUST_USE enum rc cold_run_nth_position(struct cold *c, const struct run *run, uint32_t n, uint64_t *position);
 // Position of `index` in cold_run_file. RC_NOT_FOUND: the run has a hole there.
 MUST_USE enum rc cold_run_position(struct cold *c, const struct run *run, uint64_t index, uint64_t *position);

@@ -23,12 +23,17 @@
 // come back: a run is replaced only if it is still there, as far as it still reaches; what was dead when it
 // was planned still is.
 //
-// Segments that share a WAL file (in_place.c) are judged together, by what is live of all of them.
+// Segments that share a WAL file (in_place.c) are judged together, by what is live of all of them. They are also
+// copied when sort.c names their file.
+//
+// Little exists twice at any time. A compaction copies about a WAL file's worth, and none starts while more than
+// that has been copied from segments that wait for their removal. A worker does not run ahead of those that share its files.
 //
 // Small segments are merged when `fan_in` of about one size are there: every byte is copied once per size
-// class, and the number of files stays near fan_in x classes + live bytes / size of a WAL file. A segment with
+// class, and the number of files stays near fan_in x classes + workers x live bytes / size of a WAL file. A segment with
 // thousands of runs is not small, whatever its bytes: planning and publishing take time for each run.
 #include "consensus/store/compact.h"
+#include "node/base/minmax.h"
 #include <inttypes.h>
 
 enum {
@@ -36,9 +41,14 @@ enum {
     RUNS_MAX = 16384,  // About 10 ms to plan.
     CLASS_SHIFT = 3,  // Sizes of a class: up to 8 times as much.
     CLASSES = 8,
+    RECEIVED_SHARE = 64,  // A received segment is small below this part of a WAL file,
+    WORKER_SHARE = 3,     // and another one below this part of a worker's share of one.
+    OVERSIZE_FILES = 4,  // A segment with more live bytes than so many WAL files
+    OVERSIZE_SHARE = 8,  // is copied only when less than this part of it is live.
 };
 #define SETTLED_NS (1000 * 1000000ull)
 #define PUT_OFF_NS (5000 * 1000000ull)  // Until another try after a temporary error.
+#define SLICE_MAX_NS (1000 * 1000000ull)  // A slice that took longer was held up, and earns no longer rest.
 #define RATE_DEFAULT ((uint64_t)64 << 20)
 #define RATE_PARTS 64  // At worst this part of the budget is used.
 #define LATENCY_SLACK_NS (2 * 1000000ull)
@@ -69,8 +79,15 @@ struct pick {
     uint32_t class_count[CLASSES];
     uint64_t target;     // Live bytes of one output.
     struct map users;    // By the number of a WAL file that segments have linked: the first of them.
+    uint64_t others_live;  // What other workers have to copy from the shared WAL files that were met so far.
     bool has_unsettled;  // Look again in a while.
 };
+
+bool segment_may_be_merged(const struct store *store, const struct segment *s)
+{
+    // One without live bytes is about to go.
+    return !s->is_kept && s->origin <= store->checkpoint_seq && atomic_load_explicit(&s->shared_live_bytes, memory_order_relaxed) > 0;
+}
 
 // Another worker may let go of it at this moment. One without users is no longer ours to hold: whoever was the last
 // waits for the mutex to take it off the list.
@@ -84,8 +101,9 @@ static void take(struct compaction *c, struct segment *s)
     } while (!atomic_compare_exchange_weak_explicit(&s->shared_refs, &refs, refs + 1, memory_order_relaxed, memory_order_relaxed));
     s->is_taken = true;
     c->runs_count += s->runs_count;
-    c->live += atomic_load_explicit(&s->shared_live_bytes, memory_order_relaxed);
-    c->victims[c->victims_count++] = (struct victim){.segment = s};
+    const uint64_t live = atomic_load_explicit(&s->shared_live_bytes, memory_order_relaxed);
+    c->live += live;
+    c->victims[c->victims_count++] = (struct victim){.segment = s, .live = live};
 }
 
 static bool fits(const struct compaction *c, const struct pick *p, const struct segment *s)
@@ -115,19 +133,34 @@ static void sum_wal_files(struct store *store, struct pick *p)
     }
 }
 
+static bool is_file_half_dead(const struct pick *p, const struct segment *s)
+{
+    const struct segment *first = map_get(&p->users, s->origin);
+    return first->wal_live < (s->wal_bytes + s->bytes) / 2;  // Its own bytes may be dead snapshots.
+}
+
+// A worker's part of a sorted WAL file, or what one group has received. Merging these would write a backlog once more.
+static bool is_part_of_backlog(const struct store *store, const struct segment *s, uint64_t live)
+{
+    const uint64_t file_bytes = store->config.wal_file_bytes;
+    if (s->kind == SEGMENT_INSTALLED || s->kind == SEGMENT_MISSED || s->kind == SEGMENT_PART) {
+        return live >= file_bytes / RECEIVED_SHARE;
+    }
+    return live >= file_bytes / store->config.workers / WORKER_SHARE;
+}
+
 // Takes it if it is half dead, else sorts it into its class.
 static void look_at(struct compaction *c, struct pick *p, struct segment *s, uint64_t now_ns)
 {
     const uint64_t live = atomic_load_explicit(&s->shared_live_bytes, memory_order_relaxed);
-    if (live == 0) {
-        return;  // About to go.
+    if (live > OVERSIZE_FILES * p->target && live >= s->data_bytes / OVERSIZE_SHARE) {
+        return;
     }
     // By the bytes of records: tables do not shrink by copying, and nothing is copied for ever.
     const bool has_many_runs = s->runs_count > c->worker->compacting.runs_max / 2;
     bool is_half_dead = (s->data_bytes >= p->target / 64 || has_many_runs) && live < s->data_bytes / 2;
     if (s->wal_bytes != 0) {
-        const struct segment *first = map_get(&p->users, s->origin);
-        is_half_dead = first->wal_live < (s->wal_bytes + s->bytes) / 2;  // Its own may be dead snapshots.
+        is_half_dead = is_file_half_dead(p, s);
         if (!is_half_dead) {
             return;  // However small its own part is.
         }
@@ -136,14 +169,14 @@ static void look_at(struct compaction *c, struct pick *p, struct segment *s, uin
     while (class < CLASSES && live < p->target >> (CLASS_SHIFT * class + 1)) {
         class++;
     }
-    if (!is_half_dead && (class == 0 || has_many_runs)) {
+    if (!is_half_dead && (class == 0 || has_many_runs || is_part_of_backlog(c->worker->store, s, live))) {
         return;
     }
     if (live != s->seen_live) {
         s->seen_live = live;
         s->seen_at = now_ns;
     }
-    if (now_ns < s->seen_at + SETTLED_NS) {
+    if (now_ns < s->seen_at + SETTLED_NS || (s->wal_bytes != 0 && p->others_live > p->target)) {
         p->has_unsettled = true;
     } else if (is_half_dead) {
         if (fits(c, p, s)) {
@@ -154,7 +187,7 @@ static void look_at(struct compaction *c, struct pick *p, struct segment *s, uin
     }
 }
 
-// Chooses victims. False: none. O(segments), at most once a second.
+// Chooses victims. False: none. O(segments), once a second or for each full set of victims.
 static bool pick_victims(struct store_worker *w, struct compaction *c, uint64_t now_ns, bool *has_unsettled)
 {
     struct store *store = w->store;
@@ -165,7 +198,17 @@ static bool pick_victims(struct store_worker *w, struct compaction *c, uint64_t 
     list_each(item, &store->segments)
     {
         struct segment *s = list_entry(item, struct segment, all);
-        if (s->home == w->index && !s->is_taken && !s->is_kept && s->origin <= store->checkpoint_seq) {
+        if (!segment_may_be_merged(store, s)) {
+            continue;
+        }
+        if (s->home != w->index || s->is_taken) {
+            if (s->wal_bytes != 0 && is_file_half_dead(&p, s)) {
+                p.others_live += atomic_load_explicit(&s->shared_live_bytes, memory_order_relaxed);
+            }
+        } else if (s->wal_bytes != 0 && s->origin == store->sorting.file && c->victims_count == 0 && !store_is_short(store)) {
+            take(c, s);
+            c->sorted = s->is_taken ? s : NULL;
+        } else {
             look_at(c, &p, s, now_ns);
         }
     }
@@ -211,12 +254,14 @@ static void compaction_free(struct store_worker *w, struct plan *p)
 {
     struct compaction *c = container_of(p, struct compaction, plan);
     victims_release(c);
+    atomic_store_explicit(&w->compacting.shared_is_due, true, memory_order_relaxed);  // Some may not have fitted.
     if (c->has_writer) {
         segment_writer_deinit(&c->writer);
     }
     buf_deinit(&c->items);
     buf_deinit(&c->ranges);
     w->compacting.job = NULL;
+    atomic_fetch_sub_explicit(&w->store->shared_compactions, 1, memory_order_relaxed);
     free(c);
 }
 
@@ -304,6 +349,10 @@ static void compaction_start(struct store_worker *w, uint64_t now_ns)
     if (now_ns < k->look_at) {
         return;
     }
+    if (removal_merged_bytes(w) > w->store->config.wal_file_bytes) {
+        k->look_at = now_ns + SETTLED_NS;
+        return;
+    }
     struct compaction *c = mem_zalloc(sizeof(*c));
     c->worker = w;
     bool has_unsettled = false;
@@ -321,6 +370,7 @@ static void compaction_start(struct store_worker *w, uint64_t now_ns)
     buf_init(&c->ranges);
     plan_begin(w, &c->plan, compaction_free);
     k->job = c;
+    atomic_fetch_add_explicit(&w->store->shared_compactions, 1, memory_order_relaxed);
     k->rate = k->rate == 0 ? rate_max(w) : k->rate;
     c->job = (struct job){.run = tables_run, .done = tables_done};
     exec_submit(w->exec, &c->job);
@@ -476,6 +526,12 @@ static void copy_done(struct job *job)
     }
     if (c->rc == RC_OK) {
         publish(c);
+        for (uint32_t i = 0; i < c->victims_count; i++) {
+            c->victims[i].segment->merged_bytes += c->victims[i].live;
+        }
+        if (c->victims_count == COMPACT_VICTIMS_MAX) {
+            w->compacting.look_at = 0;
+        }
         w->compacting.finished++;
         w->compacting.copied_bytes += c->file_bytes;
     } else if (segment_awaits_sync(&c->writer, c->rc)) {
@@ -512,7 +568,8 @@ static void watch_wal(struct store_worker *w, uint64_t now_ns)
 }
 
 // When the next slice may be written: bytes by rate, and the rate by what the last slice did to the WAL.
-static uint64_t next_slice(struct store_worker *w, const struct compaction *c)
+// The compactions of a node divide the rate, and together take at most half of the time, however slow the disk is.
+static uint64_t next_slice(struct store_worker *w, const struct compaction *c, uint64_t now_ns)
 {
     struct compacting *k = &w->compacting;
     const uint64_t max = rate_max(w);
@@ -523,7 +580,10 @@ static uint64_t next_slice(struct store_worker *w, const struct compaction *c)
     }
     k->latency_busy = 0;
     k->rate = k->rate == 0 ? 1 : k->rate;
-    return c->slice_at + (uint64_t)((double)c->slice_bytes * 1e9 / (double)k->rate);
+    const uint64_t running = atomic_load_explicit(&w->store->shared_compactions, memory_order_relaxed);
+    const uint64_t took = c->slice_at == 0 ? 0 : min_u64(now_ns - c->slice_at, SLICE_MAX_NS);
+    const uint64_t by_rate = (uint64_t)((double)(c->slice_bytes * running) * 1e9 / (double)k->rate);
+    return max_u64(c->slice_at + by_rate, now_ns + took * (2 * running - 1));
 }
 
 uint64_t compact_turn(struct store_worker *w, uint64_t now_ns)
@@ -551,7 +611,7 @@ uint64_t compact_turn(struct store_worker *w, uint64_t now_ns)
         return UINT64_MAX;
     }
     if (c->resume_at == 0) {
-        c->resume_at = next_slice(w, c);
+        c->resume_at = next_slice(w, c, now_ns);
     }
     if (now_ns < c->resume_at) {
         return c->resume_at;

@@ -8,6 +8,7 @@ enum { COMPACT_VICTIMS_MAX = 64 };
 
 struct victim {
     struct segment *segment;  // Held.
+    uint64_t live;            // Bytes, when it was taken.
     struct run_disk *runs;    // Its table; freed once planned.
     uint32_t runs_count;
     enum rc rc;        // Of reading the table.
@@ -41,6 +42,8 @@ struct compaction {
     uint32_t runs_count;  // In the victims' tables.
     uint32_t victims_count;
     uint64_t live;  // Bytes, about.
+    const struct segment *sorted;  // A victim whose WAL file is read in order first (sort.c), or NULL.
+    uint64_t prefetched;           // Bytes of that file.
     uint64_t segment_seq;
     struct buf items;   // struct compact_item, by group and index.
     struct buf ranges;  // struct live_range.
@@ -53,6 +56,7 @@ struct compaction {
     uint64_t next_at;     // Index in the range, or offset in the snapshot's chunks.
     uint64_t file_bytes;  // Of the sealed output; 0: there is none.
     uint64_t slice_bytes;
+    uint64_t reads_stop;  // The slice ends when cold.reads reaches this.
     enum rc rc;  // RC_MORE: another slice.
     // Pace. The worker's.
     bool is_paused;        // Between slices.

@@ -3,7 +3,10 @@
 // segment. It goes on in slices, each synced, so that cold reads have their turn between them and the WAL's
 // syncs are not held up.
 #include "consensus/store/compact.h"
+#include "node/base/minmax.h"
 #include <inttypes.h>
+
+enum { SLICE_READS_MAX = 1024 };  // Small entries that lie apart take long to read and add little to a slice.
 
 static uint64_t written(const struct compaction *c)
 {
@@ -42,7 +45,7 @@ static enum rc copy_run(struct compaction *c, struct compact_item *item, uint64_
         const struct live_range *r = &ranges[c->next_range];
         c->next_at = c->next_at == 0 ? r->first : c->next_at;
         for (; c->next_at <= r->last; c->next_at++) {
-            if (written(c) >= stop) {
+            if (written(c) >= stop || (w->file != NULL && c->worker->cold.reads >= c->reads_stop)) {
                 return RC_MORE;
             }
             TRY(copy_one(c, item, c->next_at));
@@ -87,8 +90,25 @@ static enum rc copy_snapshot(struct compaction *c, struct compact_item *item, ui
     return RC_OK;
 }
 
+// Returns false if nothing is left to prefetch.
+static bool prefetch_slice(struct compaction *c)
+{
+    if (c->sorted == NULL || c->prefetched == c->sorted->wal_bytes) {
+        return false;
+    }
+    const struct cold_file file = {.seq = c->sorted->seq, .is_segment = true, .is_in_place = true};
+    const uint64_t bytes = min_u64(copy_slice_bytes(c->worker->store), c->sorted->wal_bytes - c->prefetched);
+    cold_prefetch(&c->worker->cold, file, c->prefetched, bytes);
+    c->prefetched += bytes;
+    return true;
+}
+
 static enum rc copy_items(struct compaction *c)
 {
+    if (prefetch_slice(c)) {
+        return RC_MORE;
+    }
+    c->reads_stop = c->worker->cold.reads + SLICE_READS_MAX;
     const uint64_t before = written(c), stop = before + copy_slice_bytes(c->worker->store);
     struct compact_item *items = (struct compact_item *)(void *)c->items.ptr;
     enum rc rc = RC_OK;

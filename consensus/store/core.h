@@ -222,6 +222,7 @@ struct removing {
     uint64_t piece_at;     // When the last piece began; 0: not known.
     uint64_t idle_until;   // The next does not begin before,
     uint64_t rest_until;   // nor before this while the log is written to. 0: not known yet.
+    uint64_t deadline;     // The rests are cut short so that the job ends by then. 0: not known yet.
     uint64_t submitted;    // As of the beginning of the rest.
     bool is_urgent;        // A transfer needs the space, so there are no rests until nothing is left to remove.
 };
@@ -265,6 +266,7 @@ struct store_worker {
     uint64_t lazy_swept_bytes;   // Memory of the lazy lane after the last sweep, or less if it was less since.
     struct map receives;         // u64 -> struct receive: the snapshot that a group is receiving.
     _Atomic uint64_t shared_sweep_file;  // Relaxed: store_worker_sweep_to.
+    _Atomic uint64_t shared_traffic_bytes;  // Relaxed: store_count_traffic.
     struct compacting compacting;
     struct removing removing;
     struct list leaving;  // struct leaving (leave.c): files whose content is elsewhere, on their way out.
@@ -272,6 +274,12 @@ struct store_worker {
     struct list handed;   // The same, from another worker that is through with it. Under the store's mutex.
     _Atomic bool shared_is_handed;  // Relaxed: there may be some.
 };
+
+// Bytes that were written or read for clients or other nodes. Sorting waits while there are many.
+static inline void store_count_traffic(struct store_worker *w, uint64_t bytes)
+{
+    atomic_fetch_add_explicit(&w->shared_traffic_bytes, bytes, memory_order_relaxed);
+}
 
 // By which lane a record of `size` bytes goes now: what is behind a large one must not pass it.
 static inline bool glog_goes_large(const struct glog *g, uint64_t size)
@@ -306,6 +314,21 @@ struct round {
 
 enum reserve_place { RESERVE_WAL, RESERVE_SEG, RESERVE_PLACES };
 
+// Sorting by group (sort.c). Owner thread: the first worker's. Only tests change the first three.
+struct sorting {
+    uint32_t gain_min;           // Reading a group must become so many times cheaper.
+    uint32_t waiting_files_max;  // A flush sorts only while fewer closed files wait.
+    uint64_t idle_ns;            // Other files are sorted once the node has been idle for so long.
+    _Atomic bool shared_is_due;  // Relaxed: there may be new files to look at.
+    bool has_files;              // The last look found one.
+    bool is_measuring;
+    uint64_t look_at;            // The next look is not before this.
+    uint64_t quiet_looks;        // In a row.
+    uint64_t traffic_bytes;      // Of all workers, at the last look.
+    uint64_t measured_through;   // The number of a WAL file.
+    uint64_t file;               // Under the store's mutex: the WAL file that compaction is to copy, or 0.
+};
+
 struct store {
     struct store_config config;
     struct wal *wal;
@@ -313,6 +336,9 @@ struct store {
     _Atomic uint64_t shared_next_segment;  // Relaxed: only the number matters.
     _Atomic bool shared_keeps_in_place;    // Relaxed: store_keep_in_place.
     _Atomic bool shared_has_offers;        // Relaxed: store_enable_offers.
+    _Atomic uint32_t shared_compactions;   // Relaxed: those in progress, which divide the node's budget.
+    struct sorting sorting;
+    uint64_t part_bytes;  // A received snapshot is split into segments of this size (parts.c).
     bool is_closing;
     bool is_lost;  // Damage was found that cannot be pinned to groups: every checkpoint says so from then on.
     // Around whole disk operations: of the cold threads and the WAL's, never a worker's.
@@ -326,6 +352,9 @@ struct store {
     struct list rounds;        // Under mutex.
     struct list segments;      // struct segment.all, under mutex.
     uint32_t segments_count;   // Under mutex.
+    uint64_t segments_bytes;   // Under mutex: their data_bytes,
+    uint64_t segments_peak;    // and the most since a backlog was last drained.
+    _Atomic bool shared_is_drained;  // Relaxed: store_take_drained.
     uint64_t checkpoint_seq;   // Under mutex: the newest.
     uint64_t retired_through;  // Under mutex: the highest WAL file whose retirement was told.
 };
@@ -346,6 +375,7 @@ void leave_begin(struct store_worker *w, uint64_t seq);  // What was in this WAL
 uint64_t compact_turn(struct store_worker *w, uint64_t now_ns);  // compact.c; both: when next, as store_worker_tidy.
 uint64_t removal_turn(struct store_worker *w, uint64_t now_ns);  // remove.c.
 void removal_pump(struct store_worker *w);               // Behind every flush.
+uint64_t removal_merged_bytes(const struct store_worker *w);  // Copied from segments that are not removed yet.
 void leave_pump(struct store_worker *w);                 // From harvest_pump.
 bool leave_is_listing(const struct store_worker *w);     // No harvest may start.
 void checkpoint_again(struct store_worker *w);           // Writes the one for which there was no room.
@@ -371,6 +401,7 @@ void harvest_pump(
 
 // compact.c
 void compaction_init(struct store_worker *w);
+bool segment_may_be_merged(const struct store *store, const struct segment *s);  // Under the store's mutex.
 void compaction_due(struct store *s);  // Every worker has a look when it next can.
 
 // copy.c: on the cold thread.

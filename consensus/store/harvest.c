@@ -68,6 +68,8 @@ struct harvest {
     uint64_t fetched;     // Up to here the file has been read ahead as a whole.
     uint32_t haste;       // So many slices at once.
     uint32_t share;       // The worker's live share of the file, in this part and those before it (in_place.h).
+    bool may_sort;        // The disk has the time and the space for a copy of a file that is mostly live.
+    struct scatter scatter;  // Of the entries, if it may.
     uint64_t checked;     // Bytes of the entries that were left in place so far.
     // Writing goes on in slices, so that cold reads get their turn between them.
     struct segment_writer writer;
@@ -247,8 +249,12 @@ static void note_extent(struct harvest *h, const struct harvest_group *hg)
         const uint64_t at = (uint64_t)items[i].offset * 8;
         begin = at < begin ? at : begin;
         end = at > end ? at : end;
+        if (h->may_sort && i > 0) {
+            scatter_add(&h->scatter, h->worker->store, (uint64_t)items[i - 1].offset * 8, at);
+        }
     }
     if (hg->items_count > 0) {
+        h->scatter.runs++;
         h->spread += end - begin;
         h->begin = begin < h->begin ? begin : h->begin;
         h->end = end > h->end ? end : h->end;
@@ -302,15 +308,21 @@ static void harvest_run(struct job *job);
 static void harvest_done(struct job *job);
 static void pop_closed(struct store_worker *w);
 
-// Many small syncs disturb the WAL's less than one of a whole file. But when closed files pile up the disk has more than
-// enough to do, each sync takes the longer, and what is not retired costs room, and time at the next start.
-static uint32_t haste(const struct store_worker *w)
+static uint32_t waiting_files(const struct store_worker *w)
 {
     uint32_t waiting = 0;
     list_each(item, &w->closed)
     {
         waiting++;
     }
+    return waiting;
+}
+
+// Many small syncs disturb the WAL's less than one of a whole file. But when closed files pile up the disk has more than
+// enough to do, each sync takes the longer, and what is not retired costs room, and time at the next start.
+static uint32_t haste(const struct store_worker *w)
+{
+    const uint32_t waiting = waiting_files(w);
     return waiting < 2 * FILES_A_STEP ? 1 : waiting / FILES_A_STEP < HASTE_MAX ? waiting / FILES_A_STEP : HASTE_MAX;
 }
 
@@ -323,6 +335,7 @@ static void harvest_start(struct store_worker *w, uint64_t file_seq)
     h->file_seq = file_seq;
     h->begin = UINT64_MAX;
     h->haste = haste(w);
+    h->may_sort = waiting_files(w) < w->store->sorting.waiting_files_max && !w->is_file_stuck && !store_is_short(w->store);
     h->share = w->parts_share;
     buf_init(&h->groups);
     buf_init(&h->items);
@@ -591,7 +604,7 @@ static enum rc writer_start(struct harvest *h)
     enum rc rc = RC_OK;
     if (h->file_seq != 0) {
         const struct harvest_item *items = (const struct harvest_item *)(const void *)h->items.ptr;
-        rc = in_place_decide(h->worker, &h->writer, items, h->items.len / sizeof(*items), h->is_part, &h->share);
+        rc = in_place_decide(h->worker, &h->writer, items, h->items.len / sizeof(*items), &h->scatter, h->is_part, &h->share);
     }
     if (h->spread <= s->config.last_bytes / 2 || h->writer.wal_bytes != 0) {
         h->writer.more_room = reserve_for_segment;
@@ -698,6 +711,9 @@ static void publish(struct store_worker *w, const struct harvest *h)
         struct harvest_group *hg = group_at(h, i);
         if (publish_group(w, h, hg, s) && w->hooks.snapshot_taken != NULL) {
             w->hooks.snapshot_taken(w->hooks.ctx, hg->group, hg->source.index, hg->source.term);
+        }
+        if (w->hooks.flushed != NULL) {
+            w->hooks.flushed(w->hooks.ctx, hg->group);
         }
     }
     segment_release(w, s);

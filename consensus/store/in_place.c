@@ -4,7 +4,8 @@
 // Problem: while a backlog builds, nearly all of a closed WAL file is live, and copying it would write every
 // body twice. Idea: the segment gets a hard link to the file and holds only the offsets. The WAL sees that
 // the file has another name and gives up its own instead of recycling it. Each worker makes its own segment
-// and link, so the file system frees the file with the last of them.
+// and link, so the file system frees the file with the last of them. Entries of many groups that are
+// finely interleaved are copied all the same (sort.c).
 //
 // clang-format off
 //   A crash after         leaves                              and the next start
@@ -104,7 +105,8 @@ static uint32_t share_of_all(struct store *s, const struct store_worker *own, ui
 }
 
 enum rc in_place_decide(struct store_worker *w, struct segment_writer *writer,
-                        const struct harvest_item *items, size_t count, bool is_part, uint32_t *share)
+                        const struct harvest_item *items, size_t count, const struct scatter *scatter,
+                        bool is_part, uint32_t *share)
 {
     struct store *s = w->store;
     assert(writer->wal_bytes == 0);  // A segment has at most one WAL file.
@@ -112,7 +114,10 @@ enum rc in_place_decide(struct store_worker *w, struct segment_writer *writer,
         return RC_OK;
     }
     uint64_t bytes = 0;
-    const uint32_t own = measure(s->config.disk, writer->origin, items, count, &bytes);
+    uint32_t own = measure(s->config.disk, writer->origin, items, count, &bytes);
+    if (scatter_is_worth_sorting(scatter, s, bytes * own / IN_PLACE_PROBES)) {
+        own = 0;  // What is copied is no reason for others to keep the file.
+    }
     *share += own;
     if (!is_part) {
         in_place_report(w, *share);

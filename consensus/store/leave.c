@@ -129,6 +129,7 @@ static void checkpoint_run(struct job *job)
     s->checkpoint_seq = c->round->seq > before ? c->round->seq : before;
     pthread_mutex_unlock(&s->mutex);
     compaction_due(s);
+    atomic_store_explicit(&s->sorting.shared_is_due, true, memory_order_relaxed);
     if (before != 0) {  // The older of the two: another worker may have written a newer one meanwhile.
         checkpoint_remove(s->config.disk, before < c->round->seq ? before : c->round->seq);
     }

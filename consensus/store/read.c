@@ -105,6 +105,9 @@ static enum rc item_record(struct read_plan *p, struct cold *cold, const struct 
         if (run_is_released(run)) {
             return p->takes_damaged ? RC_CORRUPT : RC_NOT_FOUND;
         }
+        if (item == p->items || item[-1].kind != READ_RUN || item[-1].at != item->at) {
+            cold_begin_run(cold, run);
+        }
         const enum rc rc = cold_run_position(cold, run, item->index, &position);
         if (rc != RC_OK) {
             return rc == RC_NOT_FOUND ? RC_CORRUPT : rc;  // What is live in a run's span is in the run.
@@ -168,6 +171,7 @@ enum rc read_plan_execute(struct read_plan *p, struct cold *cold, size_t bytes_m
         }
     }
     cold_end(cold);
+    store_count_traffic(p->worker, to->len);
     return host_error_is_temporary(rc) && p->read_count > 0 ? RC_OK : rc;
 }
 

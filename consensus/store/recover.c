@@ -3,6 +3,7 @@
 // (recover_assemble.c) and removes what nobody refers to any more, unless something is damaged: then it is
 // evidence.
 #include "consensus/store/recover.h"
+#include "consensus/store/sort.h"
 #include "node/base/limits.h"
 #include <stdio.h>
 
@@ -53,6 +54,7 @@ static void clean_up(struct recovery *r)
         }
         list_remove(&s->all);
         r->store->segments_count--;
+        r->store->segments_bytes -= s->data_bytes;
         free(s);
     }
     remove_links(d, &links);
@@ -76,6 +78,8 @@ static struct store *store_create(const struct store_config *config)
     s->shared_next_segment = 1;
     s->shared_keeps_in_place = config->keeps_in_place && !config->is_salvage;
     s->shared_has_offers = config->has_offers;
+    s->part_bytes = config->wal_file_bytes;
+    sort_init(s);
     pthread_mutex_init(&s->mutex, NULL);
     pthread_mutex_init(&s->reserve_mutex, NULL);
     list_init(&s->rounds);
@@ -171,6 +175,7 @@ static void recovery_deinit(struct recovery *r)
     buf_deinit(&r->seqs);
     buf_deinit(&r->checkpoints);
     buf_deinit(&r->junk);
+    buf_deinit(&r->open_heads);
     buf_deinit(&r->files);
     free(r->chunks);
     free(r->has_chunk);
@@ -230,6 +235,9 @@ enum rc store_open(const struct store_config *config, store_group_fn *each, void
     recovery_deinit(&r);
     if (rc == RC_OK && !config->is_read_only) {
         reserve_start(s);
+        if (!config->is_salvage) {
+            sort_recovered_files(s);
+        }
     }
     *out = s;
     return rc;

@@ -52,6 +52,7 @@ struct recovery {
     struct buf seqs;         // u64: segment numbers found.
     struct buf checkpoints;  // u64.
     struct buf junk;         // Names to remove, NUL-terminated.
+    struct buf open_heads;   // u64, ascending: received snapshots that were not finished (parts.c).
     // WAL replay.
     uint64_t file_seq;
     uint32_t *chunks;  // Per worker: chunk of file_seq.

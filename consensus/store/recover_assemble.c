@@ -8,6 +8,7 @@
 // otherwise the later origin is. What then is missing of dense log or live set makes the group amnesiac (law
 // 2), never shorter in silence.
 #include "consensus/store/recover.h"
+#include "node/base/minmax.h"
 #include <inttypes.h>
 
 // ---- putting a group together -------------------------------------------------------------------
@@ -142,12 +143,25 @@ static const struct found_run *received_of(const struct glog *g, const struct fo
     return NULL;
 }
 
+// The highest entry that the segment has of the group, or 0.
+static uint64_t last_entry_in(const struct segment *s, const struct found_run *runs, uint32_t count)
+{
+    uint64_t last = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        if (runs[i].segment == s && !(runs[i].disk.flags & RUN_SNAPSHOT)) {
+            last = max_u64(last, runs[i].disk.first + runs[i].disk.span);
+        }
+    }
+    return last;
+}
+
 static void take_runs(struct recovery *r, struct finding *f, const struct found_run *runs, uint32_t count)
 {
     struct glog *g = f->log;
-    // All that was live at its index is in its segment. A harvest that was planned before it came may have written some
+    // Its segment has all that was live, up to where its parts begin. A harvest that was planned before it came may have written some
     // of that again; such a run, added first, would keep out the received one, which cannot be added in part.
     const struct found_run *received = received_of(g, runs, count, SEGMENT_INSTALLED);
+    const uint64_t received_last = received == NULL ? 0 : last_entry_in(received->segment, runs, count);
     uint64_t snapshot = glog_snapshot_index(g);
     uint64_t window_first = g->window_count > 0 ? g->window_first : UINT64_MAX;
     uint64_t dense_last = f->dense_last > snapshot ? f->dense_last : snapshot;
@@ -170,7 +184,8 @@ static void take_runs(struct recovery *r, struct finding *f, const struct found_
             if (snapshot_live_between(g->snapshot, first, last) == 0) {
                 continue;
             }
-            if (received != NULL && last <= received->disk.first && runs[i].segment != received->segment) {
+            if (received != NULL && first <= received_last && last <= received->disk.first &&
+                runs[i].segment != received->segment) {
                 continue;
             }
             add_pieces(g, &runs[i], first, last);

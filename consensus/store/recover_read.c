@@ -104,19 +104,24 @@ static bool parse_name(const char *name, const char *prefix, uint64_t *seq, bool
     return *is_temporary || digits[16] == '\0';
 }
 
+static bool parse_segment_name(const char *name, const char *suffix, uint64_t *seq)
+{
+    enum { STEM = sizeof("seg-") - 1 + 16 };
+    char stem[STEM + 1] = {0};
+    bool is_temporary = false;
+    if (strlen(name) <= STEM || strcmp(name + STEM, suffix) != 0) {
+        return false;
+    }
+    memcpy(stem, name, STEM);
+    return parse_name(stem, "seg-", seq, &is_temporary);
+}
+
 // A link to a WAL file whose segment was never sealed, or has been removed. Names come in order, so a sealed
 // segment is the last one that was listed before its link.
 static bool is_stray_link(const struct recovery *r, const char *name)
 {
-    enum { STEM = sizeof("seg-") - 1 + 16 };
-    char stem[STEM + 1] = {0};
     uint64_t seq = 0;
-    bool is_temporary = false;
-    if (strlen(name) <= STEM || strcmp(name + STEM, ".wal") != 0) {
-        return false;
-    }
-    memcpy(stem, name, STEM);
-    if (!parse_name(stem, "seg-", &seq, &is_temporary)) {
+    if (!parse_segment_name(name, ".wal", &seq)) {
         return false;
     }
     return r->seqs.len == 0 || recover_u64_at(&r->seqs, r->seqs.len / 8 - 1) != seq;
@@ -130,6 +135,10 @@ static void on_name(void *ctx, const char *name)
     if (is_stray_link(r, name)) {
         buf_printf(&r->junk, "seg/%s", name);
         buf_u8(&r->junk, 0);
+        return;
+    }
+    if (parse_segment_name(name, ".open", &seq)) {
+        buf_u64(&r->open_heads, seq);
         return;
     }
     bool is_segment = parse_name(name, "seg-", &seq, &is_temporary);
@@ -233,9 +242,28 @@ enum rc recover_checkpoint(struct recovery *r)
     return rc;
 }
 
+static bool is_void_part(const struct recovery *r, const struct segment *s)
+{
+    return s->kind == SEGMENT_PART && r->open_heads.len > 0 &&
+           bsearch(&s->head_seq, r->open_heads.ptr, r->open_heads.len / 8, 8, recover_compare_u64) != NULL;
+}
+
+// Removes the file, unless this start changes nothing. All earlier changes of names
+// become durable first, also those of a process that was killed.
+static enum rc remove_in_order(struct recovery *r, const char *path)
+{
+    struct disk *d = r->store->config.disk;
+    if (r->store->config.is_read_only) {
+        return RC_OK;
+    }
+    TRY(d->sync_dir(d, "seg"));
+    return d->unlink(d, path);
+}
+
 enum rc recover_segments(struct recovery *r)
 {
     struct disk *d = r->store->config.disk;
+    char path[SEGMENT_PATH_MAX];
     size_t n = r->seqs.len / 8;
     if (n > 0) {
         qsort(r->seqs.ptr, n, 8, recover_compare_u64);
@@ -255,6 +283,13 @@ enum rc recover_segments(struct recovery *r)
             continue;
         }
         TRY(rc);
+        if (is_void_part(r, s)) {
+            free(s);
+            free(runs);
+            segment_path(seq, true, path);
+            TRY(remove_in_order(r, path));
+            continue;
+        }
         segment_list(r->store, s, count > 0 ? store_worker_of(r->store, runs[0].group)->index : 0);
         segment_hold(s);  // Until all groups have been put together (clean_up).
         buf_bytes(&r->segments, &s, sizeof(s));
@@ -264,6 +299,10 @@ enum rc recover_segments(struct recovery *r)
             buf_bytes(&r->runs, &f, sizeof(f));
         }
         free(runs);
+    }
+    for (size_t i = 0; i < r->open_heads.len / 8; i++) {
+        segment_open_path(recover_u64_at(&r->open_heads, i), path);
+        TRY(remove_in_order(r, path));
     }
     return RC_OK;
 }

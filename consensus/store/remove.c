@@ -6,7 +6,7 @@
 // a large file is cut shorter piece by piece, and while the log is written to, a rest follows each piece that is many
 // times as long as the piece took. Once nothing has been written to the log for as long as a piece takes, the next goes at
 // once. What waits is bounded: above BACKLOG_BYTES, or when the disk is short of room, the rests are short, and above twice
-// as much there are none.
+// as much there are none. They are also cut short so that what is removed together is gone within DEADLINE_NS.
 //
 // A file that is cut must not look like a damaged segment to the next start: it gets its temporary name back first, and
 // that is made durable. What is left of it then goes at the start, like any temporary file.
@@ -18,6 +18,7 @@
 // durable because all of that one's is. So a segment that several use goes round, and the last one removes it.
 #include "consensus/store/core.h"
 #include "node/base/log.h"
+#include "node/base/minmax.h"
 #include <stdlib.h>
 
 enum {
@@ -25,6 +26,7 @@ enum {
     REST = 16,  // Times the duration of a piece.
 };
 #define BACKLOG_BYTES (1ull << 30)
+#define DEADLINE_NS (5000 * 1000000ull)
 
 struct removal {
     struct plan plan;
@@ -35,6 +37,7 @@ struct removal {
     struct disk_file *file;  // Of the first one, once it is being cut.
     uint64_t left;           // Of its bytes.
     uint64_t bytes;          // Of all that are left.
+    uint64_t merged_bytes;   // The worker's: segment.merged_bytes of those that it has not freed.
     bool is_at_link;         // Of the first one only the link to its WAL file is left.
     bool is_begun;           // All have their temporary names.
     bool is_resting;
@@ -180,6 +183,10 @@ static void done(struct job *job)
 {
     struct removal *r = container_of(job, struct removal, job);
     struct store_worker *w = r->worker;
+    list_each(l, &r->gone)
+    {
+        r->merged_bytes -= list_entry(l, struct segment, link)->merged_bytes;
+    }
     list_free(&r->gone);
     if (list_is_empty(&r->segments)) {
         plan_end(w, &r->plan);
@@ -250,10 +257,11 @@ void removal_pump(struct store_worker *w)
         }
         list_add_tail(&r->segments, &s->link);
         r->bytes += bytes_of(s);
+        r->merged_bytes += s->merged_bytes;
     }
     if (r != NULL) {
         k->job = r;
-        k->piece_at = 0;
+        k->piece_at = k->deadline = 0;
         plan_begin(w, &r->plan, removal_free);
         exec_submit(w->hooks.removal, &r->job);
     }
@@ -269,6 +277,25 @@ static uint64_t backlog(const struct store_worker *w, const struct removal *r)
     return bytes;
 }
 
+uint64_t removal_merged_bytes(const struct store_worker *w)
+{
+    uint64_t bytes = w->removing.job == NULL ? 0 : w->removing.job->merged_bytes;
+    list_each(l, &w->doomed)
+    {
+        bytes += list_entry(l, struct segment, link)->merged_bytes;
+    }
+    return bytes;
+}
+
+// The longest rest with which the job meets its deadline, if each piece takes as long as the last one.
+static uint64_t rest_max(const struct store_worker *w, uint64_t took, uint64_t now_ns)
+{
+    const struct removing *k = &w->removing;
+    const uint64_t pieces = k->job->bytes / piece_of(w) + 1;
+    const uint64_t each = k->deadline > now_ns ? (k->deadline - now_ns) / pieces : 0;
+    return each > took ? each - took : 0;
+}
+
 uint64_t removal_turn(struct store_worker *w, uint64_t now_ns)
 {
     struct removing *k = &w->removing;
@@ -280,8 +307,10 @@ uint64_t removal_turn(struct store_worker *w, uint64_t now_ns)
         const uint64_t took = k->piece_at != 0 && !k->is_urgent ? now_ns - k->piece_at : 0;
         const uint64_t behind = backlog(w, r) / BACKLOG_BYTES;
         const bool is_pressing = behind > 0 || store_is_short(w->store);
-        k->idle_until = now_ns + (behind > 1 ? 0 : took);
-        k->rest_until = now_ns + (behind > 1 ? 0 : is_pressing ? took : took * REST);
+        k->deadline = k->deadline != 0 ? k->deadline : now_ns + DEADLINE_NS;
+        const uint64_t longest = behind > 1 ? 0 : rest_max(w, took, now_ns);
+        k->idle_until = now_ns + min_u64(longest, took);
+        k->rest_until = now_ns + min_u64(longest, is_pressing ? took : took * REST);
         k->submitted = w->submitted;
     }
     if (now_ns < k->idle_until) {

@@ -8,8 +8,8 @@
 // or the sealed file. The sums of single records cover offsets too: a wrong offset leads to a record of
 // another name.
 //
-// A snapshot that another node sends comes with all that is live, in one file so that it is there as a whole or
-// not at all, however large. So a run that begins beyond `reach` counts its offsets from a base of its own, and no
+// A snapshot that another node sends comes with all that is live. Without parts (parts.c) that is one file,
+// however large. So a run that begins beyond `reach` counts its offsets from a base of its own, and no
 // run goes on for longer than that.
 #include "consensus/store/segment.h"
 #include "consensus/wal/wal.h"
@@ -33,6 +33,21 @@ void segment_wal_path(uint64_t seq, char out[SEGMENT_PATH_MAX])
     assert(n > 0 && n < SEGMENT_PATH_MAX);
 }
 
+void segment_open_path(uint64_t seq, char out[SEGMENT_PATH_MAX])
+{
+    int n = snprintf(out, SEGMENT_PATH_MAX, "seg/seg-%016llx.open", (unsigned long long)seq);
+    assert(n > 0 && n < SEGMENT_PATH_MAX);
+}
+
+static void unsealed_path(const struct segment_writer *w, char out[SEGMENT_PATH_MAX])
+{
+    if (w->has_parts) {
+        segment_open_path(w->seq, out);
+    } else {
+        segment_path(w->seq, false, out);
+    }
+}
+
 void segment_writer_init(struct segment_writer *w, struct disk *disk, uint64_t seq, uint64_t origin,
                          uint32_t kind, uint64_t reach)
 {
@@ -52,7 +67,7 @@ void segment_writer_deinit(struct segment_writer *w)
     if (w->file != NULL) {
         w->disk->close(w->file);
     }
-    if (w->file != NULL || w->is_suspended) {
+    if ((w->file != NULL || w->is_suspended) && !w->has_parts) {
         char path[SEGMENT_PATH_MAX];
         segment_path(w->seq, false, path);
         (void)w->disk->unlink(w->disk, path);  // If it stays, the next start removes it.
@@ -117,7 +132,7 @@ enum rc segment_resume(struct segment_writer *w)
 {
     if (w->is_suspended) {
         char path[SEGMENT_PATH_MAX];
-        segment_path(w->seq, false, path);
+        unsealed_path(w, path);
         TRY(w->disk->open(w->disk, path, DISK_READ | DISK_WRITE, &w->file));
         w->is_suspended = false;
     }
@@ -138,6 +153,9 @@ static struct segment_header_disk header_of(const struct segment_writer *w)
         h.version = SEGMENT_VERSION_LINKED;
     } else if (w->kind == SEGMENT_MISSED || w->kind == SEGMENT_RELEASED) {
         h.version = SEGMENT_VERSION_CATCH_UP;
+    } else if (w->kind == SEGMENT_PART) {
+        h.version = SEGMENT_VERSION_CATCH_UP;
+        h.origin = w->head_seq;
     }
     h.crc = crc32c(0, &h, offsetof(struct segment_header_disk, crc));
     return h;
@@ -356,11 +374,13 @@ enum rc segment_seal(struct segment_writer *w, uint64_t *file_bytes)
     w->disk->close(w->file);
     w->file = NULL;
     char from[SEGMENT_PATH_MAX], to[SEGMENT_PATH_MAX];
-    segment_path(w->seq, false, from);
+    unsealed_path(w, from);
     segment_path(w->seq, true, to);
     enum rc rc = w->disk->rename(w->disk, from, to);
     if (rc != RC_OK) {
-        (void)w->disk->unlink(w->disk, from);  // If it stays, the next start removes it.
+        if (!w->has_parts) {
+            (void)w->disk->unlink(w->disk, from);  // If it stays, the next start removes it.
+        }
         return rc;
     }
     w->is_named = true;
@@ -473,7 +493,8 @@ static enum rc load_tables(struct disk *d, struct disk_file *f, uint64_t seq, st
     struct segment *s = mem_zalloc(sizeof(*s));
     list_init(&s->link);
     s->seq = seq;
-    s->origin = h.origin;
+    s->origin = h.kind == SEGMENT_PART ? 0 : h.origin;
+    s->head_seq = h.kind == SEGMENT_PART ? h.origin : 0;
     s->kind = h.kind;
     s->base_shift = is_far ? h.base_shift : 0;
     s->bytes = size;

@@ -21,7 +21,7 @@ enum {
     SEGMENT_VERSION = 1,
     SEGMENT_VERSION_FAR = 2,  // With a run that counts from a base of its own: only when there is one.
     SEGMENT_VERSION_LINKED = 3,  // With a WAL file: only when it has one.
-    SEGMENT_VERSION_CATCH_UP = 4,  // Only the kinds SEGMENT_MISSED and SEGMENT_RELEASED.
+    SEGMENT_VERSION_CATCH_UP = 4,  // Only the kinds SEGMENT_MISSED, SEGMENT_RELEASED and SEGMENT_PART.
     SEGMENT_PATH_MAX = 64,
 };
 #define SEGMENT_MAGIC 0x31474553574eu  // Little endian "NWSEG1".
@@ -35,6 +35,7 @@ enum segment_kind {
     SEGMENT_COMPACTED = 4,  // What was left of other segments. Its runs keep the origin they had there.
     SEGMENT_MISSED = 5,     // A snapshot received from a leader, with the live entries that the log lacked.
     SEGMENT_RELEASED = 6,   // Runs without records or offsets, for entries that were given up (release.c).
+    SEGMENT_PART = 7,       // Further live entries of a received snapshot (parts.c).
 };
 
 struct segment_header_disk {
@@ -42,7 +43,7 @@ struct segment_header_disk {
     uint32_t version;
     uint32_t kind;
     uint64_t seq;
-    uint64_t origin;  // WAL file the content came from; 0 for the other kinds.
+    uint64_t origin;  // WAL file the content came from, or the head of a SEGMENT_PART; 0 for the other kinds.
     uint32_t base_shift;  // Version 2: run_disk.base is in units of 1 << base_shift bytes. Version 1: 0.
     uint32_t crc;         // Over everything before it.
 };
@@ -105,6 +106,8 @@ struct segment {
     uint64_t wal_live;  // While a compaction looks, in the first segment with this WAL file: live bytes of all of them.
     uint64_t seq;
     uint64_t origin;
+    uint64_t head_seq;  // Of a SEGMENT_PART that was loaded.
+    uint64_t merged_bytes;  // What compactions have copied from it. Written by the one that has taken it.
     uint64_t bytes;  // File size.
     uint64_t wal_bytes;  // Size of its WAL file; 0: it has none.
     uint64_t data_bytes;  // Of all records that runs and snapshots name.
@@ -162,6 +165,7 @@ struct run run_of(const struct run_disk *d, struct segment *s, uint64_t first, u
 
 void segment_path(uint64_t seq, bool is_sealed, char out[SEGMENT_PATH_MAX]);
 void segment_wal_path(uint64_t seq, char out[SEGMENT_PATH_MAX]);  // Of its link to a WAL file.
+void segment_open_path(uint64_t seq, char out[SEGMENT_PATH_MAX]);  // Of an unfinished one that has parts.
 
 // ---- writing (cold thread) ----------------------------------------------------------------------
 
@@ -175,6 +179,8 @@ struct segment_writer {
     uint32_t base_shift;
     bool is_far;          // Some run has a base.
     uint64_t wal_bytes;   // Size of the WAL file that it has linked; 0: none.
+    uint64_t head_seq;    // Of a SEGMENT_PART.
+    bool has_parts;       // Until it is sealed it has segment_open_path, which only parts_remove may remove.
     bool is_suspended;    // The file exists, but is closed.
     bool is_named;        // It has its final name, so the link is no longer the writer's to remove.
     // Called when a write finds no room for the file's first `bytes`; true: there is some now. NULL: nobody knows of any.

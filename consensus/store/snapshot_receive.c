@@ -5,9 +5,10 @@
 // is missing and seals the segment. Only then is the log replaced (P11), through glog_cut like any other cut
 // (P12).
 //
-// The segment is synced in slices, so that a sync of the WAL never waits behind much of it.
+// The segment is synced in slices, so that a sync of the WAL never waits behind much of it. Entries
+// beyond the size of a WAL file go into further segments (parts.c).
 #include "consensus/store/catch_up.h"
-#include "consensus/store/core.h"
+#include "consensus/store/parts.h"
 #include "node/base/minmax.h"
 
 enum {
@@ -26,10 +27,14 @@ struct receive {
     uint64_t term;
     bool is_dropped;
     struct segment_writer writer;
-    uint64_t synced;      // Bytes of the file.
-    uint64_t kept;        // As glog_keep.through.
-    struct buf live;      // If `kept` is not 0, the live set that replaces the header's.
-    uint64_t last_entry;  // Highest live entry so far.
+    struct parts parts;
+    uint64_t parts_above;  // Entries up to this index may overlap committed runs, and stay out of parts.
+    uint64_t next_part;    // The next of the segment numbers that were set aside for this piece.
+    enum rc failure;       // Of an earlier piece.
+    uint64_t synced;       // Bytes of the file that is being written.
+    uint64_t kept;         // As glog_keep.through.
+    struct buf live;       // If `kept` is not 0, the live set that replaces the header's.
+    uint64_t last_entry;   // Highest live entry so far.
     uint64_t entries;
     uint32_t next_chunk;
     uint64_t state_bytes;
@@ -47,6 +52,7 @@ static void receive_free(struct store_worker *w, struct plan *p)
     (void)w;
     struct receive *r = container_of(p, struct receive, plan);
     segment_writer_deinit(&r->writer);
+    parts_deinit(&r->parts);
     buf_deinit(&r->live);
     buf_deinit(&r->header_bytes);
     buf_deinit(&r->header.live);
@@ -66,6 +72,7 @@ static struct receive *receive_create(struct glog *g, const struct glog_snapshot
         r->kept = r->last_entry = keep->through;
         buf_span_bytes(&r->live, snapshot_live_span(keep->coming));
     }
+    r->parts_above = keep != NULL && keep->coming != NULL ? glog_snapshot_index(g) : UINT64_MAX;
     r->segment_seq = store_next_segment(w->store);
     segment_writer_init(&r->writer, w->store->config.disk, r->segment_seq, 0,
                         r->kept != 0 ? SEGMENT_MISSED : SEGMENT_INSTALLED, w->store->config.segment_reach);
@@ -80,6 +87,7 @@ static struct receive *receive_create(struct glog *g, const struct glog_snapshot
 static void drop_run(struct job *job)
 {
     struct receive *r = container_of(job, struct receive, drop);
+    parts_remove(&r->parts, &r->writer);
     segment_writer_deinit(&r->writer);
     if (store_is_short(r->worker->store)) {
         reserve_restore_last(r->worker->store);
@@ -103,8 +111,28 @@ static void receive_drop(struct store_worker *w, struct receive *r)
     exec_submit(w->exec, &r->drop);
 }
 
+static struct segment_writer *current_writer(struct receive *r)
+{
+    return r->parts.is_open ? &r->parts.open : &r->writer;
+}
+
+static enum rc write_entry(struct receive *r, const struct record_disk *rec, struct span record)
+{
+    const struct segment_writer *w = current_writer(r);
+    const bool is_full = w->flushed + w->out.len >= SEGMENT_HEADER_BYTES + r->worker->store->part_bytes;
+    if (is_full && rec->index > r->parts_above) {
+        TRY(parts_open_next(&r->parts, &r->writer, r->next_part++));
+        r->synced = 0;
+    }
+    return segment_write_entry(current_writer(r), rec, record, true);
+}
+
 static enum rc write_chunks(struct receive *r, struct span records)
 {
+    if (r->parts.is_open) {
+        TRY(parts_finish(&r->parts, &r->writer));
+        r->synced = r->writer.flushed;
+    }
     uint64_t at = 0;
     TRY(segment_write_raw(&r->writer, records, &at));
     r->position = r->bytes == 0 ? at : r->position;
@@ -162,7 +190,7 @@ static enum rc receive_record(struct receive *r, const struct record_disk *rec, 
         }
         r->last_entry = rec->index;
         r->entries++;
-        return segment_write_entry(&r->writer, rec, record, true);
+        return write_entry(r, rec, record);
     }
     if (rec->kind != RECORD_SNAPSHOT || rec->index != r->index || rec->term != r->term ||
         rec->aux != r->next_chunk) {
@@ -199,7 +227,7 @@ static enum rc receive_complete(struct receive *r)
 
 static enum rc end_piece(struct receive *r, bool suspends)
 {
-    struct segment_writer *w = &r->writer;
+    struct segment_writer *w = current_writer(r);
     if (w->file == NULL) {
         return RC_OK;
     }
@@ -217,7 +245,8 @@ static enum rc end_piece(struct receive *r, bool suspends)
 
 static enum rc receive_piece(struct receive *r, struct span bytes, bool is_last, bool suspends)
 {
-    TRY(segment_resume(&r->writer));
+    TRY(r->failure);
+    TRY(segment_resume(current_writer(r)));
     while (bytes.len > 0) {
         struct record_disk rec;
         uint64_t size = 0;
@@ -238,6 +267,7 @@ struct write_piece {
     enum rc early;
     bool suspends;         // The file is closed afterwards.
     uint64_t segment_seq;  // Of `receive`, which may be dropped while the piece waits to be retried.
+    uint64_t first_part;   // The first of the segment numbers for the parts that it may begin.
     struct job *job;
 };
 
@@ -256,7 +286,9 @@ static void write_run(struct job *job)
     } else if (p->receive->writer.is_named) {
         w->rc = segment_sync_name(&p->receive->writer);
     } else {
+        p->receive->next_part = p->first_part;
         w->rc = receive_piece(p->receive, buf_span(&w->bytes), w->is_last, p->suspends);
+        p->receive->failure = w->rc;
     }
 }
 
@@ -271,6 +303,20 @@ static void write_resume(struct store_worker *w, struct plan *plan)
     exec_submit(w->exec, p->job);
 }
 
+static void add_runs(struct glog *g, const struct segment_writer *written, struct segment *s)
+{
+    const struct run_disk *runs = (const struct run_disk *)(const void *)written->runs.ptr;
+    for (uint32_t i = 0; i < segment_runs_count(written); i++) {
+        const struct run_disk *d = &runs[i];
+        if (d->flags & RUN_SNAPSHOT) {
+            continue;
+        }
+        const struct run run = run_of(d, s, d->first, d->first + d->span);
+        segment_hold(s);
+        glog_add_run(g, &run);
+    }
+}
+
 // The received snapshot replaces everything but the live entries that are kept, all of which lie in runs.
 static void install(struct glog *g, struct receive *r)
 {
@@ -281,15 +327,12 @@ static void install(struct glog *g, struct receive *r)
         harvest_cut(w, g->group, 1);
     }
     g->last = r->index;
-    const struct run_disk *runs = (const struct run_disk *)(const void *)r->writer.runs.ptr;
-    for (uint32_t i = 0; i < segment_runs_count(&r->writer); i++) {
-        const struct run_disk *d = &runs[i];
-        if (d->flags & RUN_SNAPSHOT) {
-            continue;
-        }
-        const struct run run = run_of(d, s, d->first, d->first + d->span);
-        segment_hold(s);
-        glog_add_run(g, &run);
+    add_runs(g, &r->writer, s);
+    for (size_t i = 0; i < parts_count(&r->parts); i++) {
+        const struct part *part = parts_at(&r->parts, i);
+        struct segment *further = segment_create(w, &part->written, part->bytes);
+        add_runs(g, &part->written, further);
+        segment_release(w, further);
     }
     struct snapshot *snap = snapshot_create(r->index, r->term, &r->header.config, buf_span(&r->header.live));
     snapshot_place(snap, s, r->position, r->bytes, r->next_chunk);
@@ -302,6 +345,9 @@ static void install(struct glog *g, struct receive *r)
 // the cold thread's, which may be giving it up.
 static void discard_sealed(struct store_worker *w, const struct receive *r)
 {
+    if (parts_count(&r->parts) > 0) {
+        return;  // Dropping the transfer removes it with its parts.
+    }
     const struct segment_writer sealed = {.seq = r->segment_seq, .kind = SEGMENT_INSTALLED};
     segment_release(w, segment_create(w, &sealed, r->segment_bytes));
 }
@@ -329,11 +375,12 @@ static void write_done(struct job *job)
         map_remove(&w->receives, p->group);
         if (r->index > glog_snapshot_index(g)) {
             install(g, r);
+            plan_end(w, &r->plan);
         } else {
             discard_sealed(w, r);
+            receive_drop(w, r);
             req->rc = RC_STALE;
         }
-        plan_end(w, &r->plan);
     }
     buf_deinit(&req->bytes);
     req->plan = NULL;
@@ -363,7 +410,13 @@ void glog_snapshot_write_start(struct glog *g, struct glog_snapshot_write *w)
         }
         p->receive = r;
         p->suspends = map_count(&g->worker->receives) > OPEN_RECEIVES_MAX;
+        if (r->parts_above != UINT64_MAX) {
+            // Taken now, the numbers lie below the floor of a replica that replaces this one.
+            struct store *s = g->worker->store;
+            p->first_part = atomic_fetch_add(&s->shared_next_segment, w->bytes.len / s->part_bytes + 1);
+        }
     }
+    store_count_traffic(g->worker, w->bytes.len);
     w->plan = p;
     w->rc = RC_PENDING;
     w->job.run = write_run;

@@ -6,9 +6,15 @@
 // because what they act on (truncations, deletions) may itself not be durable yet, and a crash would bring
 // back a log whose segments are gone.
 #include "consensus/store/lazy.h"
+#include "consensus/store/sort.h"
+#include "consensus/store/usage.h"
 #include "node/base/minmax.h"
 
-enum { RECOVERED_FILES_KEPT = 2 };
+enum {
+    RECOVERED_FILES_KEPT = 2,
+    BACKLOG_FILES = 4,  // Segments of so many WAL files are a large backlog,
+    DRAINED_SHARE = 4,  // which is drained when less than this part is left.
+};
 
 uint64_t store_next_segment(struct store *s)
 {
@@ -105,6 +111,7 @@ void segment_list(struct store *s, struct segment *segment, uint32_t home)
     segment->home = home;
     list_add_tail(&s->segments, &segment->all);
     s->segments_count++;
+    s->segments_bytes += segment->data_bytes;
     pthread_mutex_unlock(&s->mutex);
     atomic_store_explicit(&s->workers[home].compacting.shared_is_due, true, memory_order_relaxed);
 }
@@ -124,6 +131,22 @@ void segment_live_sub(struct store_worker *w, struct segment *s, uint64_t bytes)
     atomic_store_explicit(&w->compacting.shared_is_due, true, memory_order_relaxed);
 }
 
+static void count_released(struct store *s, const struct segment *segment)
+{
+    s->segments_peak = max_u64(s->segments_peak, s->segments_bytes);
+    s->segments_bytes -= segment->data_bytes;
+    if (s->segments_peak >= BACKLOG_FILES * s->config.wal_file_bytes && s->segments_bytes < s->segments_peak / DRAINED_SHARE) {
+        s->segments_peak = 0;
+        atomic_store_explicit(&s->shared_is_drained, true, memory_order_relaxed);
+    }
+}
+
+bool store_take_drained(struct store *s)
+{
+    return atomic_load_explicit(&s->shared_is_drained, memory_order_relaxed) &&
+           atomic_exchange_explicit(&s->shared_is_drained, false, memory_order_relaxed);
+}
+
 void segment_release(struct store_worker *w, struct segment *s)
 {
     uint32_t before = atomic_fetch_sub_explicit(&s->shared_refs, 1, memory_order_acq_rel);
@@ -135,6 +158,7 @@ void segment_release(struct store_worker *w, struct segment *s)
     pthread_mutex_lock(&store->mutex);
     list_remove(&s->all);
     store->segments_count--;
+    count_released(store, s);
     pthread_mutex_unlock(&store->mutex);
     if (store->is_closing) {
         free(s);
@@ -289,7 +313,8 @@ bool store_worker_keeps(void *ctx, const uint8_t *record)
 
 uint64_t store_worker_tidy(struct store_worker *w, uint64_t now_ns)
 {
-    const uint64_t compact = compact_turn(w, now_ns);
+    const uint64_t sort = sort_turn(w, now_ns);
+    const uint64_t compact = min_u64(sort, compact_turn(w, now_ns));
     const uint64_t removal = removal_turn(w, now_ns);
     const uint64_t retry = retry_turn(w, now_ns);
     return w->arena.is_sparing || harvest_needs_flush(w) ? now_ns : min_u64(retry, min_u64(compact, removal));
@@ -334,6 +359,7 @@ enum rc store_worker_wal_done(struct store_worker *w, struct wal_submission *bas
             w->completed = first - 1 < w->completed ? first - 1 : w->completed;
         }
     }
+    store_count_traffic(w, base->bytes);
     enum rc rc = base->result;
     if (rc == RC_OK) {
         for (uint32_t i = 0; i < base->ranges_count; i++) {

@@ -44,7 +44,7 @@ struct store_config {
     uint64_t removal_piece;    // For tests and the simulator: what is cut of a file at once; 0: the default.
     uint32_t harvest_groups;   // For tests and the simulator: groups of one harvest; 0: the default.
     uint64_t segment_reach;    // For tests and the simulator: SEGMENT_REACH, made small; 0: as it is.
-    uint64_t compact_bytes_per_s;  // What merging segments may write, per worker; 0: the default.
+    uint64_t compact_bytes_per_s;  // What merging segments may write on this node; 0: the default.
     // Handed on to the WAL (wal_config.on_file_closed, on_done), for drivers without wal_thread. May be NULL with it.
     void (*on_wal_file_closed)(void *ctx, uint64_t file_seq);
     void (*on_wal_done)(void *ctx, struct wal_submission *s);
@@ -119,6 +119,8 @@ struct store_hooks {
     bool (*snapshot_begin)(void *ctx, uint64_t group, struct store_snapshot_source *out);
     // The group's snapshot at index/term is durable and published; the dense log now starts behind it.
     void (*snapshot_taken)(void *ctx, uint64_t group, uint64_t index, uint64_t term);
+    // A flush or a snapshot of the group is published. Entries may have died since it was planned. May be NULL.
+    void (*flushed)(void *ctx, uint64_t group);
     // Up to where the group's machine has been given its entries: a large record behind it stays in memory
     // (bounded). NULL: not known, nothing is kept for it.
     uint64_t (*applied)(void *ctx, uint64_t group);

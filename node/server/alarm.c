@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Alarms of the node: what the monitor and the log see here, and what other nodes' beats say, told to every worker's
 // connections (node/alarm/README.md). Worker 0.
+#include "consensus/store/usage.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/server/node.h"
@@ -124,6 +125,9 @@ static uint64_t room_turn(struct node *n, uint64_t now)
 {
     if (disk_has_failed(n->cluster.disk)) {
         // Another thread met it: the log's notices and ends the process, also while nothing is written.
+        wal_thread_make_room(n->wal);
+    }
+    if (store_take_drained(n->cluster.store)) {
         wal_thread_make_room(n->wal);
     }
     const bool is_short = wal_thread_is_short(n->wal) || store_is_short(n->cluster.store) || metastore_is_short() ||

@@ -55,6 +55,8 @@ struct sim_counters {
     uint64_t member_changes, wipes, flips, amnesiacs, full_disks;
     uint64_t kept_in_place;  // Segments that took a WAL file as it was.
     uint64_t partial_installs;  // Received snapshots for which the replica kept entries.
+    uint64_t snapshots_in_parts;  // Snapshots whose last entries lay in a SEGMENT_PART.
+    uint64_t sorting_steps;       // Jobs that ended while an idle node was sorting a file.
     uint64_t slept, woken_last;  // Machines that were not restored at a start; those that only the end has woken.
     // Longest: from the last fault until every group had a leader that committed, until everything had come to rest.
     uint64_t led_ns, settle_ns;
@@ -246,6 +248,7 @@ struct sim {
     uint64_t in_place_from;  // The start of a node from which it keeps WAL files as segments, as after an upgrade.
     uint64_t offers_from;    // Likewise for offering snapshots.
     uint64_t removal_piece;
+    uint32_t layout;  // An enum sim_layout.
 };
 
 // One run. Returns true if nothing was violated; the counters are added to `total`.

@@ -480,6 +480,7 @@ void sim_check_node(struct sim_node *n)
             s->counters.snapshots_taken++;
             const struct glog *log = n->groups[i]->log;
             s->counters.partial_installs += log->snapshot != NULL && log->snapshot->segment->kind == SEGMENT_MISSED;
+            s->counters.snapshots_in_parts += log->runs_count > 0 && log->runs[log->runs_count - 1].segment->kind == SEGMENT_PART;
             sim_check_live(n, i, log);
             sim_log(s, "node %u: group %llu has snapshot %llu", n->id, (unsigned long long)s->groups[i].id,
                     (unsigned long long)st.snapshot);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Faults that are aimed at a replica which is receiving a snapshot. A transfer takes milliseconds, so faults
-// at random times would seldom meet its steps.
+// Faults that are aimed at a replica which is receiving a snapshot, and at a node which sorts a file. Both
+// take milliseconds, so faults at random times would seldom meet their steps.
 #include "consensus/host/host_core.h"
-#include "consensus/store/core.h"
+#include "consensus/store/compact.h"
 #include "tests/sim/sim.h"
 
 enum { CRASH_ONE_IN = 24, DAMAGE_ONE_IN = 16, DISK_OPERATIONS_MAX = 12 };
@@ -50,7 +50,12 @@ void sim_fault_transfer(struct sim_node *n)
     if (s->is_calm || sim_disk_is_faulty(n->disk)) {
         return;
     }
-    if (s->faults.crash_every > 0 && !list_is_empty(&n->host->snap_receives) && sim_chance(s, CRASH_ONE_IN)) {
+    const struct compaction *compaction = n->store->workers[0].compacting.job;
+    const bool is_sorting =
+        compaction != NULL && compaction->sorted != NULL && compaction->writer.file != NULL;
+    s->counters.sorting_steps += is_sorting;
+    const bool is_moving_data = is_sorting || !list_is_empty(&n->host->snap_receives);
+    if (s->faults.crash_every > 0 && is_moving_data && sim_chance(s, CRASH_ONE_IN)) {
         sim_disk_crash_after(n->disk, sim_range(s, 0, DISK_OPERATIONS_MAX));
         return;
     }

@@ -93,6 +93,8 @@ static void print_report(const struct report *r)
            (unsigned long long)(c->settle_ns / SIM_MS));
     printf(",\"kept_in_place\":%llu", (unsigned long long)c->kept_in_place);
     printf(",\"partial_installs\":%llu", (unsigned long long)c->partial_installs);
+    printf(",\"snapshots_in_parts\":%llu", (unsigned long long)c->snapshots_in_parts);
+    printf(",\"sorting_steps\":%llu", (unsigned long long)c->sorting_steps);
     for (uint32_t i = 0; i < r->figures.count; i++) {
         printf(",\"%s\":%llu", r->figures.all[i].name, (unsigned long long)r->figures.all[i].value);
     }

@@ -6,6 +6,7 @@
 // disk can also stop in the middle of a write or a cold job: the event in which that happens is the node's last.
 #include "consensus/wal/internal.h"
 #include "tests/sim/sim.h"
+#include "tests/sim/sim_layout.h"
 #include <assert.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -379,6 +380,7 @@ static bool node_open(struct sim_node *n, struct found *found)
         sim_violation(s, "node %u: the store does not open: %s", n->id, rc_text(rc));
         return false;
     }
+    sim_layout_apply(n->store, s->layout);
     if (report.is_corrupt && !n->is_flipped) {
         sim_violation(s, "node %u: recovery takes unsynced data for damage", n->id);
     }

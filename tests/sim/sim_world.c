@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The world: events, and a run from the drawing of its groups to the last check.
 #include "tests/sim/sim.h"
+#include "tests/sim/sim_layout.h"
 #include <assert.h>
 #include <stdarg.h>
 #include <stdlib.h>
@@ -254,6 +255,7 @@ void sim_init(struct sim *s, uint64_t seed, const struct sim_app *app)
     s->harvest_groups = (uint32_t)(seed % 4);
     s->in_place_from = seed % 5 == 0 ? 3 : 0;
     s->offers_from = seed % 10 == 0 ? 3 : 0;
+    s->layout = (uint32_t)(seed / 11 % SIM_LAYOUTS);
     s->removal_piece = seed % 3 == 0 ? 0 : 1000 << seed % 5;
     s->segment_reach = seed % 3 == 0 ? 0 : 4096u << (seed / 3 % 6);
     sim_faults_draw(s);

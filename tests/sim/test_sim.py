@@ -21,6 +21,7 @@ def test_the_first_seeds_have_no_violation():
     seeds = 30 if IS_SANITIZED else 150
     report = simulate("--seeds", seeds)
     assert report["seeds"] == seeds and report["kept_in_place"] > 0 and report["partial_installs"] > 0
+    assert IS_SANITIZED or (report["snapshots_in_parts"] > 0 and report["sorting_steps"] > 0)
 
 
 @pytest.mark.parametrize("seed", [3, 5, 11, 25])

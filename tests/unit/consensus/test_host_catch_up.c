@@ -92,7 +92,8 @@ static uint64_t entries_received(void)
     const struct glog *log = log_at(3, 0);
     uint64_t count = 0;
     for (uint32_t i = 0; i < log->runs_count; i++) {
-        count += log->runs[i].segment == log->snapshot->segment ? log->runs[i].count : 0;
+        const struct segment *segment = log->runs[i].segment;
+        count += segment == log->snapshot->segment || segment->kind == SEGMENT_PART ? log->runs[i].count : 0;
     }
     return count;
 }
@@ -287,6 +288,45 @@ START_TEST(a_backlog_that_was_replaced_meanwhile_needs_no_room_beside_the_new_on
 }
 END_TEST
 
+START_TEST(a_backlog_that_was_received_whole_is_released_in_part)
+{
+    depth = 1500;
+    miss(1, 1500);
+    restart(3);
+    run_ms(5000);
+    crash(3);
+    run_ms(60000);  // The leader stops holding its snapshot for it.
+    publish(1, 1200);
+    snapshot(1, 0);
+    restart(3);
+    s->nodes[2].is_full = true;
+    sim_disk_set_budget(s->nodes[2].disk, sim_disk_used(s->nodes[2].disk) * 10 / 7);
+    check_caught_up();
+}
+END_TEST
+
+static uint64_t count_live(void *ctx)
+{
+    return min_u64(depth, UINT32_MAX);
+}
+
+START_TEST(what_is_consumed_while_a_snapshot_is_written_leaves_the_disk)
+{
+    queue_fsm.live_count = count_live;
+    start();
+    publish(1, 800);
+    s->faults.cold_delay_min = 500 * SIM_MS;
+    glog_snapshot_request(log_at(1, 0));
+    publish(1, 1);
+    depth = 1;
+    publish(1, 1);
+    ck_assert(glog_snapshot_is_coming(log_at(1, 0)));
+    run_ms(5000);
+    uint64_t entries = 0;
+    ck_assert_uint_le(glog_bytes_in_segments(log_at(1, 0), &entries), RECORD);
+}
+END_TEST
+
 static void release_and_restart(void)
 {
     restart(3);
@@ -429,6 +469,8 @@ START_TEST(many_groups_have_each_file_read_once)
     lead_all_from_node_1(GROUPS);
     s->wal_file_bytes = 2 << 20;
     start();
+    s->nodes[0].store->sorting.waiting_files_max = 0;  // As on a disk that has no time to sort.
+    s->nodes[0].store->sorting.idle_ns = 3600 * SIM_S;
     crash(3);
     for (uint32_t i = 0; i < GROUPS * ROUNDS; i++) {
         if (_i == 0 || i % GROUPS != GROUPS - 1) {
@@ -578,6 +620,8 @@ int main(void)
     tcase_add_loop_test(t, an_uncommitted_tail_is_replaced, 0, 2);
     tcase_add_loop_test(t, power_may_fail_at_every_disk_operation, 0, 2);
     tcase_add_loop_test(t, a_backlog_that_was_replaced_meanwhile_needs_no_room_beside_the_new_one, 0, 2);
+    tcase_add_test(t, a_backlog_that_was_received_whole_is_released_in_part);
+    tcase_add_test(t, what_is_consumed_while_a_snapshot_is_written_leaves_the_disk);
     tcase_add_test(t, a_member_that_has_released_entries_still_votes_and_catches_up_from_another_leader);
     tcase_add_loop_test(t, damage_in_a_kept_entry_stops_the_replica_when_it_is_found, 0, 2);
     tcase_add_test(t, a_snapshot_does_not_make_a_damaged_replica_vote_again);

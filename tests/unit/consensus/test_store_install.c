@@ -270,8 +270,8 @@ END_TEST
 // On a full disk the WAL may stand still for long.
 START_TEST(a_received_snapshot_that_was_merged_before_its_mark_was_durable_lets_no_other_history_go_on_behind_it)
 {
-    append_many(&fx, 1, 3, 300, 40);
-    settle_messages(&fx, 1, 5, 30);
+    append_many(&fx, 1, 3, 30, 40);  // Only a small one is merged.
+    settle_messages(&fx, 1, 5, 37);
     request_snapshot(1, 40);
     struct fixture *to = mem_zalloc(sizeof(*to));
     fixture_init(to, 1, 256 << 10, FILE_BYTES);

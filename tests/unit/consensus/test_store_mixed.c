@@ -38,7 +38,9 @@ static enum rc seen_read(struct disk_file *f, uint64_t offset, void *to, size_t 
 }
 static void seen_will_read(struct disk_file *f, uint64_t offset, uint64_t len)
 {
-    ck_assert_ptr_eq(f, seen.wal);
+    if (f != seen.wal) {
+        return;  // A run in a segment is being read.
+    }
     ck_assert_uint_lt(seen.count, HINTS_MAX);
     seen.offset[seen.count] = offset;
     seen.len[seen.count++] = len;

@@ -115,6 +115,19 @@ START_TEST(a_large_file_goes_piece_by_piece_and_while_the_log_is_busy_with_rests
 }
 END_TEST
 
+START_TEST(the_rests_do_not_make_a_removal_last_longer_than_five_seconds)
+{
+    const uint64_t seq = dead_segment(), from = fx.now;
+    while (size_of(seq, false) > 0) {
+        write_some();
+        const uint64_t due = removal_turn(fx.workers[0], fx.now);
+        fx.now = due != UINT64_MAX ? due : fx.now + 300 * MS;
+        run_jobs();
+    }
+    ck_assert_uint_le(fx.now - from, 5000 * MS);
+}
+END_TEST
+
 START_TEST(once_the_log_rests_the_next_piece_goes_at_once)
 {
     const uint64_t seq = dead_segment();
@@ -266,6 +279,7 @@ int main(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_set_timeout(t, 120);
     tcase_add_test(t, a_large_file_goes_piece_by_piece_and_while_the_log_is_busy_with_rests_many_times_as_long);
+    tcase_add_test(t, the_rests_do_not_make_a_removal_last_longer_than_five_seconds);
     tcase_add_test(t, once_the_log_rests_the_next_piece_goes_at_once);
     tcase_add_test(t, on_a_disk_that_is_short_of_room_the_rests_are_short_though_the_log_is_busy);
     tcase_add_loop_test(t, the_more_waits_to_be_removed_the_shorter_are_the_rests, 0, 3);

@@ -9,6 +9,7 @@
 #include "node/queue/queue_admin.h"
 #include "node/server/node.h"
 #include "tests/sim/node/kernel.h"
+#include "tests/sim/sim_layout.h"
 #include <getopt.h>
 
 // The linker's --wrap option gives these names.
@@ -54,6 +55,16 @@ void __wrap_host_wal_file_closed(struct host *h, uint64_t seq)
 void __wrap_meta_raise_level(struct meta_command *c, enum cluster_level level)
 {
     __real_meta_raise_level(c, (enum cluster_level)kernel_level_to_propose(level));
+}
+
+__typeof__(store_open) __real_store_open, __wrap_store_open;
+
+enum rc __wrap_store_open(const struct store_config *config, store_group_fn *each, void *each_ctx,
+                          struct wal_report *report, struct store **out)
+{
+    TRY(__real_store_open(config, each, each_ctx, report, out));
+    sim_layout_apply(*out, (enum sim_layout)(config->random % SIM_LAYOUTS));
+    return RC_OK;
 }
 
 static void observe_replica(void *ctx, struct group *g)

@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+// Whether the entries of a WAL file are so interleaved that a copy, which is sorted by group, is worth
+// writing.
+#pragma once
+#include "consensus/store/core.h"
+
+// What it costs to read the groups of a file one by one, in bytes. A request counts as the bytes that a disk
+// transfers in its time.
+struct scatter {
+    uint64_t cost;  // Of getting from each entry to the next one of its run.
+    uint64_t runs;
+};
+
+// Counts the step between two consecutive entries of a run, which begin at these positions.
+void scatter_add(struct scatter *scatter, const struct store *s, uint64_t from, uint64_t to);
+// `bytes` is the size of the entries that were counted.
+bool scatter_is_worth_sorting(const struct scatter *scatter, const struct store *s, uint64_t bytes);
+
+void sort_init(struct store *s);
+// On each worker's turn. Returns when it is due, as store_worker_tidy.
+uint64_t sort_turn(struct store_worker *w, uint64_t now_ns);
+// At the end of a start. Has the WAL flushed soon if it holds much of many groups.
+void sort_recovered_files(struct store *s);
