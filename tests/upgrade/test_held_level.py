@@ -183,6 +183,31 @@ def test_a_backlog_is_written_once_only_after_the_level_has_risen():
             assert [body for _, _, body in itertools.islice(deliveries, len(bodies))] == bodies
 
 
+def test_the_previous_release_reads_its_backlog_after_that_was_sorted():
+    queues, bodies = [f"q{n}" for n in range(20)], [bytes([n]) * 1000 for n in range(150)]
+    old = release_build(PREVIOUS_RELEASE)
+    with Cluster(1, "warren.wal_file_bytes = 1MiB\nwarren.workers = 1\n", env={"WARREN_BUILD": old}) as node:
+        data = Path(node.root, "n1")
+        wait_until(lambda: (data / "identity").read_bytes()[4] == 5, "the level in the identity file")
+        with node.connect("n1") as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            for queue in queues:
+                channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "quorum"})
+                channel.queue_bind(queue, "amq.fanout")
+            for body in bodies:
+                channel.basic_publish("amq.fanout", "", body)
+        wait_until(lambda: len(list(data.glob("wal/wal-*"))) == 1, "the full WAL files to be flushed")
+        assert list(data.glob("seg/*.wal"))
+        hold_and_upgrade(node, ["n1"], PREVIOUS_RELEASE)
+        wait_until(lambda: not list(data.glob("seg/*.wal")), "the idle node to sort the files")
+        run(node, "n1", old, "kill")
+        with node.connect("n1") as connection:
+            for queue in queues:
+                deliveries = connection.channel().consume(queue, auto_ack=True, inactivity_timeout=60)
+                assert [body for _, _, body in itertools.islice(deliveries, len(bodies))] == bodies
+
+
 def test_shovels_drop_no_unroutable_message_while_that_cannot_be_turned_off():
     protocols = ["local", "amqp091", "amqp10"]
     with old_cluster(1) as node:
