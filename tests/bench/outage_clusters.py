@@ -47,6 +47,7 @@ class RabbitNodes:
         self.nodes = [RabbitMQ(version, plugins=()) for _ in NODES]
         self.folders = [scratch(f"rabbit{node}") for node in NODES]
         self.port = self.nodes[0].port("n1")
+        self.starters = ThreadPoolExecutor(len(NODES))  # A node ends with the thread that started it.
         shared = {key: self.nodes[0].env[key] for key in ("HOME", "ERL_EPMD_PORT")}  # HOME has the cookie.
         for node, folder in zip(self.nodes, self.folders):
             node.env.update(shared, RABBITMQ_NODENAME=f"{folder.name}@localhost",
@@ -65,8 +66,7 @@ class RabbitNodes:
             yield
 
     def start(self, *nodes: int) -> None:
-        with ThreadPoolExecutor(len(nodes)) as pool:
-            list(pool.map(lambda node: self.nodes[node].start(), nodes))
+        list(self.starters.map(lambda node: self.nodes[node].start(), nodes))
 
     def kill(self, *nodes: int) -> None:
         for node in nodes:
