@@ -36,6 +36,7 @@ struct harvest_group {
     uint32_t items_count;
     bool has_snapshot;
     bool keeps_damaged;  // As store_hooks.outlives_damage.
+    bool is_in_place;    // An entry was left in place, and so are all that follow it.
     bool is_asked;  // It was: if nothing comes of this harvest it is taken by the next.
     struct store_snapshot_source source;
     struct buf live;    // struct live_range; of the snapshot.
@@ -70,6 +71,7 @@ struct harvest {
     uint32_t share;       // The worker's live share of the file, in this part and those before it (in_place.h).
     bool may_sort;        // The disk has the time and the space for a copy of a file that is mostly live.
     struct scatter scatter;  // Of the entries, if it may.
+    uint64_t copied;      // Bytes of entries that were copied although the file is kept.
     uint64_t checked;     // Bytes of the entries that were left in place so far.
     // Writing goes on in slices, so that cold reads get their turn between them.
     struct segment_writer writer;
@@ -400,8 +402,7 @@ void glog_snapshot_request(struct glog *g)
 static uint32_t header_records(const struct harvest_group *hg, const struct snapshot_header *h,
                                struct buf *out)
 {
-    struct buf bytes;
-    buf_init(&bytes);
+    struct buf bytes = {0};
     snapshot_header_encode(h, &bytes);
     uint32_t chunks = 0;
     for (size_t at = 0; at < bytes.len; at += LIMIT_SNAPSHOT_CHUNK_BYTES) {
@@ -453,8 +454,8 @@ static enum rc write_snapshot(struct segment_writer *w, struct harvest_group *hg
     return RC_OK;
 }
 
-// Verifies one entry and names it where it lies. Returns what is wrong with it.
-static enum rc keep_entry(struct harvest *h, const struct harvest_group *hg, const struct harvest_item *item)
+// Verifies one entry and names it where it lies, unless it is to be copied. Returns what is wrong with it.
+static enum rc keep_entry(struct harvest *h, struct harvest_group *hg, const struct harvest_item *item)
 {
     const struct cold_file f = {.seq = h->file_seq};
     const uint64_t index = hg->base + item->delta, position = (uint64_t)item->offset * 8;
@@ -465,6 +466,11 @@ static enum rc keep_entry(struct harvest *h, const struct harvest_group *hg, con
         rc = cold_damaged_entry(&h->worker->cold, f, position, hg->group, index, &r, &record);
     }
     TRY(rc);
+    if (h->may_sort && !hg->is_in_place && sort_takes_entry(h->writer.wal_bytes, h->copied, record_size(r.len), hg->items_count)) {
+        h->copied += record_size(r.len);
+        return RC_OK;
+    }
+    hg->is_in_place = true;
     segment_note_in_place(&h->writer, &r, position, index <= hg->committed);
     h->checked += record_size(r.len);
     return RC_OK;
@@ -475,6 +481,8 @@ static enum rc write_entry(struct harvest *h, struct harvest_group *hg, const st
 {
     if (h->writer.wal_bytes != 0) {
         hg->damage = keep_entry(h, hg, item);
+    }
+    if (hg->damage != RC_OK || hg->is_in_place) {
         return hg->damage;
     }
     const struct cold_file f = {.seq = h->file_seq};
@@ -546,9 +554,7 @@ static enum rc write_slice(struct harvest *h)
     struct segment_writer *w = &h->writer;
     const uint64_t written = w->flushed + w->out.len;
     uint64_t stop = progress(h) + copy_slice_bytes(h->worker->store) * h->haste;
-    struct buf chunk, records;
-    buf_init(&chunk);
-    buf_init(&records);
+    struct buf chunk = {0}, records = {0};
     enum rc rc = RC_OK;
     for (; h->next_group < groups_count(h) && rc == RC_OK; h->next_group += rc == RC_OK) {
         struct harvest_group *hg = group_at(h, h->next_group);

@@ -20,6 +20,8 @@ enum {
     IDLE_MS = 10000,
     LOOKS_UNTIL_IDLE = 10,
     IDLE_SHARE = 64,       // Between two looks, an idle node moves less than this part of a WAL file.
+    QUIET_SHARE = 256,     // A group with less than this part of a file that is kept is copied,
+    COPIES_SHARE = 64,     // until a worker has copied this part.
     RECOVERED_SHARE = 32,  // Less than this part of a WAL file is not worth a flush after a start.
 };
 
@@ -46,6 +48,11 @@ bool scatter_is_worth_sorting(const struct scatter *scatter, const struct store 
     // A sorted run still costs one request, so sorting must save at least another one for each.
     const uint64_t requests = scatter->runs * request_bytes(s) / GAIN_MIN;
     return scatter->cost > s->sorting.gain_min * max_u64(bytes, requests);
+}
+
+bool sort_takes_entry(uint64_t file_bytes, uint64_t copied, uint64_t size, uint32_t count)
+{
+    return size * count < file_bytes / QUIET_SHARE && copied < file_bytes / COPIES_SHARE;
 }
 
 void sort_recovered_files(struct store *s)

@@ -16,6 +16,10 @@ void scatter_add(struct scatter *scatter, const struct store *s, uint64_t from, 
 // `bytes` is the size of the entries that were counted.
 bool scatter_is_worth_sorting(const struct scatter *scatter, const struct store *s, uint64_t bytes);
 
+// Whether an entry of `size` bytes, one of `count` of its group, is copied although its WAL file is kept.
+// The few entries of a quiet queue beside a flood would cost a request each.
+bool sort_takes_entry(uint64_t file_bytes, uint64_t copied, uint64_t size, uint32_t count);
+
 void sort_init(struct store *s);
 // On each worker's turn. Returns when it is due, as store_worker_tidy.
 uint64_t sort_turn(struct store_worker *w, uint64_t now_ns);

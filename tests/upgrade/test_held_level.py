@@ -185,6 +185,7 @@ def test_a_backlog_is_written_once_only_after_the_level_has_risen():
 
 def test_the_previous_release_reads_its_backlog_after_that_was_sorted():
     queues, bodies = [f"q{n}" for n in range(20)], [bytes([n]) * 1000 for n in range(150)]
+    small = [bytes([n]) for n in range(30)]
     old = release_build(PREVIOUS_RELEASE)
     with Cluster(1, "warren.wal_file_bytes = 1MiB\nwarren.workers = 1\n", env={"WARREN_BUILD": old}) as node:
         data = Path(node.root, "n1")
@@ -201,8 +202,20 @@ def test_the_previous_release_reads_its_backlog_after_that_was_sorted():
         assert list(data.glob("seg/*.wal"))
         hold_and_upgrade(node, ["n1"], PREVIOUS_RELEASE)
         wait_until(lambda: not list(data.glob("seg/*.wal")), "the idle node to sort the files")
+        with node.connect("n1") as connection:  # A quiet queue is copied out of a file that is kept.
+            channel = connection.channel()
+            channel.confirm_delivery()
+            for queue in ("flood", "quiet"):
+                channel.queue_declare(queue, durable=True, arguments={"x-queue-type": "quorum"})
+            for body in small:
+                channel.basic_publish("", "flood", bytes(100_000))
+                channel.basic_publish("", "quiet", body)
+        wait_until(lambda: len(list(data.glob("wal/wal-*"))) == 1, "the full WAL files to be flushed")
+        assert list(data.glob("seg/*.wal"))
         run(node, "n1", old, "kill")
         with node.connect("n1") as connection:
+            channel = connection.channel()
+            assert [channel.basic_get("quiet", auto_ack=True)[2] for _ in small] == small
             for queue in queues:
                 deliveries = connection.channel().consume(queue, auto_ack=True, inactivity_timeout=60)
                 assert [body for _, _, body in itertools.islice(deliveries, len(bodies))] == bodies

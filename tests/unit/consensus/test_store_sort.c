@@ -132,6 +132,23 @@ START_TEST(a_backlog_that_several_workers_sorted_stays_until_it_is_drained)
 }
 END_TEST
 
+START_TEST(a_quiet_group_is_copied_out_of_a_file_that_a_flood_keeps)
+{
+    start(1, LARGE_FILE_BYTES);
+    for (uint32_t i = 0; fx.retired_count == 0; i++) {
+        append_many(&fx, 1, 1, 40000, 1);
+        append_many(&fx, 2, 1, 10, 1);
+        append_many(&fx, 3, 1, i == 5 ? 40000 : 10, 1);
+    }
+    crash_and_check(&fx, NULL);
+    ck_assert(cold_run_file(&log_of(&fx, 1)->runs[0]).is_in_place);
+    ck_assert_uint_eq(log_of(&fx, 2)->runs_count, 1);
+    ck_assert(!cold_run_file(&log_of(&fx, 2)->runs[0]).is_in_place);
+    ck_assert_uint_eq(log_of(&fx, 3)->runs_count, 2);
+    ck_assert(cold_run_file(&log_of(&fx, 3)->runs[1]).is_in_place);
+}
+END_TEST
+
 START_TEST(long_bursts_and_large_entries_are_written_once)
 {
     start(1, FILE_BYTES);
@@ -300,6 +317,7 @@ int main(void)
     tcase_set_timeout(t, 240);
     tcase_add_test(t, one_of_many_interleaved_groups_is_read_with_few_requests_and_little_else);
     tcase_add_test(t, a_backlog_that_several_workers_sorted_stays_until_it_is_drained);
+    tcase_add_test(t, a_quiet_group_is_copied_out_of_a_file_that_a_flood_keeps);
     tcase_add_loop_test(t, long_bursts_and_large_entries_are_written_once, 0, 2);
     tcase_add_loop_test(t, files_that_pile_up_are_sorted_only_when_the_node_is_idle, 0, 2);
     tcase_add_test(t, nothing_is_sorted_while_the_disk_is_short_of_space);
