@@ -4,6 +4,7 @@
 // It starts from the form that a stream would store, and rewrites only the header and the annotations.
 #include "node/message/convert_values.h"
 #include "node/message/message_amqp10.h"
+#include "node/message/packed_sections.h"
 #include "proto/amqp10/frame.h"
 #include "proto/amqp10/sections.h"
 
@@ -52,6 +53,13 @@ static void put_annotations(struct buf *to, const struct amqp10_value *stored, s
         }
     }
     amqp10_end(to, at, AMQP10_MAP, 2 * pairs);
+}
+
+static bool has_packed_properties(struct span header)
+{
+    struct content_properties p;
+    message_properties_of(header, &p);
+    return packed_sections_of(&p).properties.len > 0;
 }
 
 // Moves the properties from the front of `bare` to `to`, if they are to get the subject.
@@ -107,7 +115,7 @@ struct span message_put_amqp10_head(const struct convert_message *m, const struc
     }
     convert_put_amqp10_header(to, &sections.header, true, attempt->is_first, attempt->failures);
     put_annotations(to, &sections.annotations, offset, m->routing_key);
-    if (attempt->adds_subject) {
+    if (attempt->adds_subject && (is_amqp10 || !has_packed_properties(m->header))) {
         const struct amqp10_value key = amqp10_find(&sections.annotations, "x-routing-key");
         put_subject(to, front.len > 0 ? &front : &form.body,
                     key.type == AMQP10_STRING ? key.bytes : m->routing_key, !is_amqp10 || offset.len > 0);
