@@ -71,7 +71,7 @@ def main():
     for count in options.counts:
         with RabbitMQ(options.rabbitmq) as rabbitmq:
             run(f"{sandbox.BUILD}/warren-perf", "--uri", f"amqp://127.0.0.1:{rabbitmq.port('n1')}",
-                "-u", "backlog", "-ad", "false", "-f", "persistent", "-y", 0, "-c", 2000,
+                "-u", "backlog", "-f", "persistent", "-y", 0, "-c", 2000,
                 "-s", options.size, "-C", count)
             rabbitmq.stop()
             imported = time_import(box, rabbitmq, count)

@@ -47,6 +47,8 @@ def test_warren_serves_what_rabbitmq_serves_from_a_copy(box, tmp_path, history):
                 rabbitmq.start()
                 assert "RabbitMQ has run" in node.start().log()
             shutil.rmtree(node.data)
+            if len(versions) > 1 and not is_large:
+                rabbitmq.rabbitmqctl("enable_feature_flag", "all")  # In 4.2, that moves Mnesia to Khepri.
 
 
 def test_the_objects_of_plugins_work_after_an_import(box):
@@ -92,9 +94,10 @@ def test_the_recipe_of_the_manual_moves_the_messages_of_quorum_queues(box, tmp_p
         node.stop()
         shutil.rmtree(node.data)
 
-        run("cp", "-a", rabbitmq.data, tmp_path / "copy")
-        rabbitmq.env["RABBITMQ_MNESIA_BASE"] = str(tmp_path / "copy")
+        original = rabbitmq.data.rename(rabbitmq.home / "original")
+        run("cp", "-a", original, rabbitmq.data)
         rabbitmq.start()
+        wait_until(lambda: rabbitmq.rabbitmqctl("list_queues").count("\t20\n") == 3, "the queues to recover")
         with NodeOnVolume(box, tmp_path / "empty") as empty:
             source = f"http://guest:guest@127.0.0.1:{rabbitmq.port('n1', 'http')}"
             empty.start().ctl("migrate", "--from", source)
@@ -102,5 +105,7 @@ def test_the_recipe_of_the_manual_moves_the_messages_of_quorum_queues(box, tmp_p
             with empty.connect() as connection:
                 channel = connection.channel()
                 assert [channel.basic_get("quorum")[2] for _ in bodies] == bodies
-        rabbitmq.stop()
+        rabbitmq.kill()
+        shutil.rmtree(rabbitmq.data)
+        original.rename(rabbitmq.data)
         assert files_of_rabbitmq(rabbitmq.home) == before

@@ -18,17 +18,19 @@ from waiting import wait_until
 # RabbitMQ can lose a message that expires while it starts, so it is no model for the first two.
 NOT_BY_AMQP09 = ("expiring", "expired", "to-amqp10", "mqtt-subscription-deviceqos1", "unused-stream",
                  *STREAMS)
+MADE_BY_THE_BROKER = ("internal_cluster_id", "cluster_name", "cluster_tags", "amq.rabbitmq.log")
 
 
 def short(body):
     return f"{body[:8]!r}, {len(body)} bytes, {hashlib.sha256(body).hexdigest()[:12]}"
 
 
-def read_queue(channel, queue):
+def read_queue(channel, queue, has_flags):
     messages = []
     while batch := channel.get(queue, min(len(messages) + 1, 100), no_ack=True):
-        messages += [describe_amqp09(fields, header, b"") | {"body": short(body)}
-                     for fields, header, body in batch]
+        for fields, header, body in batch:
+            flags = {"redelivered": fields["redelivered"]} if has_flags else {}
+            messages.append(describe_amqp09(fields, header, b"") | flags | {"body": short(body)})
     return messages
 
 
@@ -78,7 +80,8 @@ def observe(broker, facts):
         with contextlib.closing(Channel(broker, vhost["name"])) as channel:
             for queue in seen["queues"]:
                 if queue["vhost"] == vhost["name"] and queue["name"] not in NOT_BY_AMQP09:
-                    seen[f"queue {queue['name']} in {vhost['name']}"] = read_queue(channel, queue["name"])
+                    messages = read_queue(channel, queue["name"], facts.get("has_flags", False))
+                    seen[f"queue {queue['name']} in {vhost['name']}"] = messages
     seen["by AMQP 1.0"] = read_by_amqp10(broker, getattr(broker, "version", "4.3"))
     seen["by MQTT"] = read_by_mqtt(broker, facts["version"])
     for stream in STREAMS if release(facts["version"]) >= (3, 9) else ():
@@ -91,6 +94,7 @@ def make_sample(rabbitmq, facts, sample):
 
     RabbitMQ is left stopped, with its files as they were.
     """
+    facts = facts | {"has_flags": True}  # Not every kept sample has recorded `redelivered`.
     shutil.copytree(rabbitmq.data, sample / "mnesia", ignore=shutil.ignore_patterns("*-plugins-expand"))
     rabbitmq.start()
     (sample / "served.json").write_text(json.dumps(facts | {"served": observe(rabbitmq, facts)}, indent=1))
@@ -116,6 +120,8 @@ def plain_definition(kind, row):
     elif kind == "queues":
         row["arguments"] = {"x-queue-type": "classic"} | row["arguments"]
         row.pop("type", None)
+    elif kind == "exchanges":
+        row.setdefault("internal", False)
     elif kind == "bindings":
         row.pop("arguments_base64", None)
         row["arguments"] = {key: value for key, value in row["arguments"].items()
@@ -128,7 +134,7 @@ def lines_of(subject, rows):
         rows = [{name: sorted_tables(str(value)) for name, value in row.items()} for row in rows]
         return [json.dumps(row, sort_keys=True) for row in rows]
     return sorted(json.dumps(plain_definition(subject, row), sort_keys=True) for row in rows
-                  if row.get("name") not in ("internal_cluster_id", "cluster_name", "cluster_tags"))
+                  if row.get("name") not in MADE_BY_THE_BROKER)
 
 
 def check_expiry(broker, facts):

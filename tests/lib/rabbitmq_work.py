@@ -110,7 +110,7 @@ class Work:
     def __init__(self, rabbitmq, seed):
         self.rabbitmq, self.random = rabbitmq, random.Random(seed)
         self.api = Api(rabbitmq, login=f"{USER}:{PASSWORD}")
-        self.count, self.is_large = 0, False
+        self.count, self.is_large, self.first_version = 0, False, rabbitmq.version
         self.channels, self.users, self.bindings = {}, set(), []
 
     def run(self, is_large, ending):
@@ -149,7 +149,8 @@ class Work:
         getattr(self.rabbitmq, ending)()
         for channel in self.channels.values():
             channel.close()
-        return {"version": self.rabbitmq.version, "marker": marker, "expires_at": expires_at}
+        # Observers keep to the first version. 3.13 fails to deliver a message of 3.12 by MQTT 5.
+        return {"version": self.first_version, "marker": marker, "expires_at": expires_at}
 
     def has(self, *first_release):
         return release(self.rabbitmq.version) >= first_release
@@ -210,6 +211,9 @@ class Work:
             channel.declare("dying", {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
             for queue in QUEUES:
                 self.declare(channel, queue)
+        if not self.has(4, 0):  # The first policy hides the second, which would drop messages.
+            self.put("policies", "/", "mirrors", pattern="^from-", definition={"ha-mode": "all"}, priority=1)
+            self.put("policies", "/", "hidden", pattern="^from-", definition={"max-length": 1})
         channel = self.channels["/"]
         for queue in ("unused", "expired", "from-mqtt", "from-stomp", "from-amqp10", "to-amqp10"):
             channel.declare(queue)
@@ -281,8 +285,6 @@ class Work:
         definition = {"max-length": self.random.randrange(10**6, 10**10)}
         if kind == "policies" and self.index_version(1):
             definition["queue-version"] = self.random.choice([1, 2])
-        if kind == "policies" and not self.has(4, 0):
-            definition |= self.some({"ha-mode": "all"})
         self.put_or_delete(kind, vhost, f"policy-{number}", pattern=self.random.choice(["^[abc]", "^dead$"]),
                            definition=definition, priority=number, **{"apply-to": "queues"})
         self.put_or_delete("global-parameters", f"note-{number}",
