@@ -35,7 +35,7 @@ def volume(folder: Path) -> Iterator[None]:
     image = folder.with_suffix(".image")
     with contextlib.ExitStack() as stack:
         with image.open("wb") as file:
-            stack.callback(image.unlink)
+            stack.callback(image.unlink, missing_ok=True)
             file.truncate(shutil.disk_usage(folder).free // 4096 * 4096)
         subprocess.run(["mkfs.ext4", "-q", "-E", "lazy_itable_init,lazy_journal_init", image], check=True)
         loop = subprocess.check_output(["losetup", "--find", "--show", "--direct-io=on", image], text=True)

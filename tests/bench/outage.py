@@ -246,7 +246,7 @@ def parse_arguments() -> argparse.Namespace:
                         metavar="QUEUES:PERCENT", help="queues, and what a node misses (1:3 1:50 100:50)")
     parser.add_argument("--disk", choices=["plain", "loop", "cloud"], default="plain",
                         help="the machine's (default), a loop device for each node, or that with limits")
-    parser.add_argument("--rabbitmq", metavar="VERSION", help="also run this RabbitMQ from conda-forge")
+    parser.add_argument("--rabbitmq", metavar="VERSION", help="also run this RabbitMQ, such as 4.3")
     parser.add_argument("--no-warren", action="store_true", help="run only RabbitMQ")
     parser.add_argument("--until", choices=["catch-up", "drain", "rest"], default="rest", help="last step")
     args = parser.parse_args()

@@ -1,13 +1,14 @@
 """Three nodes of either broker for outage.py, numbered from 0. Each keeps its data in one of `folders`."""
 import contextlib
 import os
+import secrets
 import shutil
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from scratch import TOP, scratch
+from scratch import TOP
 
 sys.path.insert(0, str(TOP / "tests" / "lib"))
 from real_rabbitmq import RabbitMQ  # noqa: E402
@@ -45,13 +46,16 @@ class WarrenNodes:
 class RabbitNodes:
     def __init__(self, version: str) -> None:
         self.nodes = [RabbitMQ(version, plugins=()) for _ in NODES]
-        self.folders = [scratch(f"rabbit{node}") for node in NODES]
+        self.folders = [node.data for node in self.nodes]
         self.port = self.nodes[0].port("n1")
         self.starters = ThreadPoolExecutor(len(NODES))  # A node ends with the thread that started it.
-        shared = {key: self.nodes[0].env[key] for key in ("HOME", "ERL_EPMD_PORT")}  # HOME has the cookie.
-        for node, folder in zip(self.nodes, self.folders):
-            node.env.update(shared, RABBITMQ_NODENAME=f"{folder.name}@localhost",
-                            RABBITMQ_MNESIA_BASE=str(folder))
+        secret = secrets.token_hex()
+        for number, node in enumerate(self.nodes):
+            node.env["RABBITMQ_NODENAME"] = f"rabbit{number}@localhost"
+            node.env["ERL_EPMD_PORT"] = self.nodes[0].env["ERL_EPMD_PORT"]
+            cookie = node.home / ".erlang.cookie"
+            cookie.touch(0o600)
+            cookie.write_text(secret)
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
@@ -78,4 +82,4 @@ Nodes = WarrenNodes | RabbitNodes
 
 def remove_data(nodes: Nodes) -> None:
     for folder in nodes.folders:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(folder.parent, ignore_errors=True)
