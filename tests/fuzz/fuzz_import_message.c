@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A message in RabbitMQ's files. What is accepted must pass the checks of a restore, and be deliverable.
-// links: node/import/message node/import/term node/import/files node/config node/message proto/mqtt
-// proto/amqp10 proto/amqp09 node/base
+// links: all
 #include "node/import/message/rabbit_message.h"
 #include "node/message/message_amqp10.h"
 #include "proto/amqp09/table.h"

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
+// links: all
 // The files of RabbitMQ's classic queues and streams: the journal, both indexes, both stores, dets, and a
-// stream's segments and indexes. The first byte chooses the file that is edited. links: node/import/queues
-// node/import/message node/import/term node/import/files node/config node/queue/stream node/message
-// proto/mqtt proto/amqp10 proto/amqp09 node/base
+// stream's segments and indexes. The first byte chooses the file that is edited.
 #include "node/import/queues/osiris.h"
 #include "node/import/queues/vhost_store.h"
 #include "node/queue/stream/stream_copy.h"

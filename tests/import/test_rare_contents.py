@@ -51,7 +51,7 @@ def publish(rabbitmq):
 
 def observe(broker, version):
     with contextlib.closing(Channel(broker, "/")) as channel:
-        seen = {"large": read_queue(channel, "large")}
+        seen = {"large": read_queue(channel, "large", has_flags=False)}
         channel.call(1, "basic.qos", prefetch_count=1)
         channel.call(1, "basic.consume", queue="stream", arguments={"x-stream-offset": "first"})
         fields = channel.coder.read_method(channel.read())[1]

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/import/queues node/import/message node/import/term node/import/files node/config node/message
-// proto/mqtt proto/amqp10 proto/amqp09 node/base
+// links: all
 #include "node/base/map.h"
 #include "node/import/queues/id_table.h"
 #include "node/import/queues/vhost_store.h"

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/import/message node/import/term node/import/files node/config node/message proto/mqtt
-// proto/amqp10 proto/amqp09 node/base
+// links: all
 #include "node/import/message/rabbit_message.h"
 #include "node/message/mqtt_message.h"
 #include "proto/amqp09/table.h"

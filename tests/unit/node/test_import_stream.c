@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/import/queues node/import/term node/import/files node/config node/queue/stream node/message
-// proto/amqp10 proto/amqp09 node/base
+// links: all
 #include "node/import/queues/osiris.h"
 #include "node/queue/stream/stream_copy.h"
 #include "node/queue/stream/stream_tracking.h"
