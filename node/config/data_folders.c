@@ -123,3 +123,34 @@ void data_folders_of_rabbitmq(struct node_config *c, const char *folder, uint32_
         data_folders_of_rabbitmq(c, children.items[i], depth - 1, out);
     }
 }
+
+static int has_name_of_rabbitmq(const struct dirent *entry)
+{
+    return strcmp(entry->d_name, "mnesia") == 0 || span_starts_with(span_str(entry->d_name), "rabbit@");
+}
+
+static const char *unreadable_child(struct node_config *c, const char *parent)
+{
+    struct dirent **entries;
+    const char *found = NULL;
+    const int count = scandir(parent, &entries, has_name_of_rabbitmq, alphasort);
+    for (int i = 0; i < count; i++) {
+        const char *path = path_in(c, parent, entries[i]->d_name);
+        // The start itself explains what is wrong with the node's own directory.
+        if (!found && strcmp(path, c->data_dir) != 0 && access(path_in(c, path, "."), R_OK) != 0 &&
+            errno == EACCES) {
+            found = path;
+        }
+        free(entries[i]);
+    }
+    if (count >= 0) {
+        free(entries);
+    }
+    return found;
+}
+
+const char *data_folder_unreadable(struct node_config *c, const char *volume)
+{
+    const char *found = unreadable_child(c, volume);
+    return found ? found : unreadable_child(c, path_in(c, volume, "mnesia"));
+}

@@ -135,10 +135,21 @@ static enum rc check_without_source(struct loader *l)
             "back, or start with an empty data directory",
             c->data_dir);
     }
-    if (c->import.from && !data_folder_owner(c, c->data_dir, "") &&
-        !data_folder_has(c, c->data_dir, IMPORT_FOLDER "/" IMPORT_FINISHED)) {
+    if (data_folder_owner(c, c->data_dir, "") ||
+        data_folder_has(c, c->data_dir, IMPORT_FOLDER "/" IMPORT_FINISHED)) {
+        return RC_OK;
+    }
+    if (c->import.from) {
         return loader_fail(l, node_config_origin(c, "warren.import_rabbitmq_from"),
                            "%s holds no data of RabbitMQ that this user can read", c->import.from);
+    }
+    const char *unreadable = c->import.is_on ? data_folder_unreadable(c, l->volume) : NULL;
+    if (unreadable) {
+        return loader_fail(
+            l, NULL,
+            "%s may hold data of RabbitMQ, but this user may not read it. Change its owner or its "
+            "permissions, or run the node as its owner. Nothing was changed",
+            unreadable);
     }
     return RC_OK;
 }

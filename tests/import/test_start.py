@@ -61,6 +61,16 @@ def test_a_refusal_says_why_and_changes_nothing(box, volume, conf, text):
     assert text in refusal(NodeOnVolume(box, volume, conf.format(volume) + "\n"), volume)
 
 
+@pytest.mark.parametrize("folder", ["mnesia", "mnesia/rabbit@localhost"])
+def test_a_node_does_not_start_empty_beside_a_folder_that_it_may_not_read(box, volume, folder):
+    wrap = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"] if os.geteuid() == 0 else []
+    node = NodeOnVolume(box, volume, wrap=wrap)
+    node.env["RABBITMQ_MNESIA_BASE"] = str(volume)
+    (volume / folder).chmod(0)
+    assert f"{volume / folder} may hold data of RabbitMQ" in refusal(node, volume)
+    (volume / folder).chmod(0o700)
+
+
 def test_the_free_space_is_checked_first(box, volume):
     whole_disk = shutil.disk_usage(volume).total
     node = NodeOnVolume(box, volume, IMPORTS + f"disk_free_limit.absolute = {whole_disk}\n")
