@@ -25,6 +25,7 @@ enum obstacle {
     OBSTACLE_RETAINED_MESSAGES,
     OBSTACLE_PLUGIN_DATA,
     OBSTACLE_TOPIC_PERMISSIONS,
+    OBSTACLE_QUEUE_ARGUMENTS,
     OBSTACLE_DAMAGE,
     OBSTACLES,
 };
@@ -47,6 +48,7 @@ struct importer {
     const char *node_name;    // The end of `folder`.
     int compatibility;        // 3 or 4, or 0 while the version is not known.
     uint64_t activity;        // A hash of the sizes and times of the files that a running node changes.
+    enum schema_store store;  // As the feature flags say.
     struct schema schema;
     bool has_schema;
     bool has_contents;  // The definitions were intact, and the queues have been read.
@@ -87,6 +89,10 @@ void importer_set_compatibility(struct importer *im);  // In the definitions.
 
 // Also takes from the definitions what only a plugin of RabbitMQ could use.
 void importer_find_obstacles(struct importer *im);
+
+// ---- old_definitions.c ----
+
+void importer_adapt_definitions(struct importer *im);
 
 // ---- contents.c ----
 

@@ -15,13 +15,14 @@ static void run(struct importer *im)
     if (importer_outcome(im) != IMPORTER_DONE) {
         return;  // What is read from such a directory would only look damaged.
     }
-    im->has_schema = schema_read(&im->dir, im->node.text, &im->schema) == RC_OK;
+    im->has_schema = schema_read(&im->dir, im->node.text, im->store, &im->schema) == RC_OK;
     if (!im->has_schema) {
         assert(im->dir.errors_count > 0);
         return;
     }
     importer_set_compatibility(im);
     importer_find_obstacles(im);
+    importer_adapt_definitions(im);
     const enum importer_exit outcome = importer_outcome(im);
     if (outcome == IMPORTER_DONE || (outcome == IMPORTER_REFUSED && im->options.mode != IMPORTER_WRITES)) {
         importer_copy_contents(im);

@@ -21,6 +21,7 @@ static const struct {
                               "Tables, exchanges and parameters of other plugins are left out."},
     [OBSTACLE_TOPIC_PERMISSIONS] = {"topic-permissions",
                                     "Those on exchanges that do not exist are left out."},
+    [OBSTACLE_QUEUE_ARGUMENTS] = {"queue-arguments", "Queues arrive without their invalid arguments."},
     [OBSTACLE_DAMAGE] = {"damage", "Damaged messages are left out, and the exit code is 3."},
 };
 

@@ -21,6 +21,7 @@ static const char known_flags[] =
 static void check_flags(struct importer *im, const struct term *flags)
 {
     im->compatibility = 3;
+    im->store = term_has_atom(flags, "khepri_db") ? SCHEMA_IN_KHEPRI : SCHEMA_IN_MNESIA;
     for (uint32_t i = 0; i < term_count(flags); i++) {
         const struct span name = term_bytes(term_at(flags, i));
         if (span_starts_with(name, "rabbitmq_4.")) {

@@ -208,7 +208,11 @@ static enum rc load_backup(struct boot_import *b)
     const enum rc restored = run_verb(b, "restore", b->backup);
     struct disk *d = b->node->cluster.disk;
     remove_if_backup(d, BACKUP_NAME);
-    TRY(restored);
+    if (restored != RC_OK) {
+        buf_printf(&b->error,
+                   ". To go without what they name, run warren-import and `warrenctl restore` by hand");
+        return restored;
+    }
     node_drain(b->node, b->is_told_to_end);
     node_stop(b->node);
     if (is_interrupted(b)) {

@@ -173,6 +173,23 @@ def test_damaged_definitions_cannot_be_accepted(node, backup):
     assert os.listdir(backup.parent) == []
 
 
+def test_a_missing_transaction_log_is_not_taken_for_an_empty_one(node):
+    (node / "LATEST.LOG").unlink()
+    assert "LATEST.LOG" in run_import(node, "--dry-run", "--accept", "damage", code=65)["damage"][0]["text"]
+    (node / "LATEST.LOG").touch()
+    assert run_import(node, "--dry-run")["result"] == "ok"
+
+
+def test_tables_that_the_move_to_khepri_left_behind_are_not_imported(node, tmp_path):
+    moved = unpack("4.2.5", tmp_path / "moved") / "mnesia/rabbit@localhost"
+    expected = run_import(moved, "--estimate")["definitions"]
+    for file in [*node.glob("*.DC?"), *node.glob("*.LOG"), node / "cluster_nodes.config"]:
+        shutil.copy(file, moved)
+    for directory in (moved, moved.parent):
+        report = run_import(directory, "--estimate")
+        assert (report["metadata_store"], report["definitions"]) == ("khepri", expected)
+
+
 def test_a_write_that_a_crash_has_torn_costs_only_its_message(node, backup):
     before = run_import(node, "--dry-run")["messages"]
     write_backlog(node, "unused", 10, 5000)

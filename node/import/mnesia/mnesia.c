@@ -267,6 +267,13 @@ static enum rc check_files(struct mnesia *m)
             return import_error(m->dir, path.text, "this table of Mnesia is missing");
         }
     }
+    const struct import_path log = import_path(m->node, "LATEST.LOG");
+    if (import_dir_kind(m->dir, log.text) == IMPORT_ABSENT &&
+        import_dir_kind(m->dir, import_path(m->node, "PREVIOUS.LOG").text) == IMPORT_ABSENT) {
+        return import_error(m->dir, log.text,
+                            "it is missing, so new queues could be lost and deleted users could come back; "
+                            "to go on without it, put an empty file there");
+    }
     const struct import_path fallback = import_path(m->node, "FALLBACK.BUP");
     if (import_dir_kind(m->dir, fallback.text) != IMPORT_ABSENT) {
         return import_error(

@@ -9,31 +9,19 @@
 
 enum { MD5_BYTES = 16, MD5_BASE36_DIGITS = 25 };
 
-// The feature flags are beside the node's folder, and so may be out of reach. RabbitMQ deletes Mnesia's files
-// when it has moved to Khepri.
-static enum rc choose_store(struct import_dir *dir, const char *node, struct schema *schema)
+// RabbitMQ deletes Mnesia's files some time after it has moved to Khepri, so this is only a guess.
+static bool looks_like_khepri(struct import_dir *dir, const char *node)
 {
-    const struct term *flags = NULL;
-    const enum rc rc =
-        import_dir_read_term(dir, import_path("", "%s-feature_flags", node).text, &schema->arena, &flags);
-    if (rc == RC_NO_FILE) {
-        schema->is_khepri =
-            import_dir_kind(dir, import_path(node, "rabbit_vhost.DCD").text) == IMPORT_ABSENT &&
-            import_dir_kind(dir, import_path(node, "coordination").text) != IMPORT_ABSENT;
-        return RC_OK;
-    }
-    schema->is_khepri = term_has_atom(flags, "khepri_db");
-    return rc;
+    return import_dir_kind(dir, import_path(node, "rabbit_vhost.DCD").text) == IMPORT_ABSENT &&
+           import_dir_kind(dir, import_path(node, "coordination").text) != IMPORT_ABSENT;
 }
 
-enum rc schema_read(struct import_dir *dir, const char *node, struct schema *out)
+enum rc schema_read(struct import_dir *dir, const char *node, enum schema_store store, struct schema *out)
 {
     struct schema_records records;
     const struct import_record_sink sink = schema_records_init(&records, dir, out);
-    enum rc rc = choose_store(dir, node, out);
-    if (rc == RC_OK) {
-        rc = out->is_khepri ? khepri_read(dir, node, &sink) : mnesia_read(dir, node, &sink);
-    }
+    out->is_khepri = store == SCHEMA_STORE_UNKNOWN ? looks_like_khepri(dir, node) : store == SCHEMA_IN_KHEPRI;
+    enum rc rc = out->is_khepri ? khepri_read(dir, node, &sink) : mnesia_read(dir, node, &sink);
     if (rc == RC_OK && out->is_khepri) {
         rc = mnesia_read_plugins(dir, node, &sink);
     }

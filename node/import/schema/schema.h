@@ -31,8 +31,11 @@ struct schema {
     struct term_arena arena;
 };
 
+enum schema_store { SCHEMA_STORE_UNKNOWN, SCHEMA_IN_MNESIA, SCHEMA_IN_KHEPRI };
+
 // `node` is the path of the node's folder. Every failure is reported. Call schema_deinit in either case.
-MUST_USE enum rc schema_read(struct import_dir *dir, const char *node, struct schema *out);
+MUST_USE enum rc schema_read(struct import_dir *dir, const char *node, enum schema_store store,
+                             struct schema *out);
 void schema_deinit(struct schema *schema);
 
 // The folder that holds a vhost's message stores and queues.

@@ -79,6 +79,7 @@ static inline void write_mnesia_node(void)
         fixture_write(import_path("", "rabbit_%s.DCD", *table).text, disk_log_of(TERMS(NULL)));
     }
     fixture_write("rabbit_vhost.DCD", disk_log_of(TERMS("{log_header, dcd_log}", VHOST)));
+    fixture_write("LATEST.LOG", disk_log_of(TERMS(NULL)));
     fixture_write("cluster_nodes.config", span_str("{[n@h],[n@h]}.\n"));
 }
 
@@ -139,7 +140,7 @@ static inline const char *read_fields(const char *section, const char *field)
 {
     struct schema schema;
     struct buf b = {0};
-    const enum rc rc = schema_read(&fixture.dir, "", &schema);
+    const enum rc rc = schema_read(&fixture.dir, "", SCHEMA_STORE_UNKNOWN, &schema);
     assert(rc == RC_OK || fixture.dir.errors_count > 0);
     json_t *entries = json_object_get(schema.definitions, section);
     for (size_t i = 0; i < json_array_size(entries); i++) {

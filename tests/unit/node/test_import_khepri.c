@@ -28,7 +28,7 @@ static void append(const char *entry)
 static size_t count_members(void)
 {
     struct schema schema;
-    ck_assert_int_eq(schema_read(&fixture.dir, "", &schema), RC_OK);
+    ck_assert_int_eq(schema_read(&fixture.dir, "", SCHEMA_STORE_UNKNOWN, &schema), RC_OK);
     const size_t count = json_array_size(schema.members);
     schema_deinit(&schema);
     return count;
@@ -148,7 +148,7 @@ START_TEST(the_data_of_a_plugin_is_counted)
     append(PUT(IN_VHOST("exchanges, \"x\", recent_history"), "[one, two]"));
     append(PUT(IN_VHOST("exchanges, \"x\", serial"), "5"));
     struct schema schema;
-    ck_assert_int_eq(schema_read(&fixture.dir, "", &schema), RC_OK);
+    ck_assert_int_eq(schema_read(&fixture.dir, "", SCHEMA_STORE_UNKNOWN, &schema), RC_OK);
     ck_assert_uint_eq(json_object_size(schema.other_tables), 1);
     ck_assert_int_eq(json_integer_value(json_object_get(schema.other_tables, "recent_history")), 2);
     schema_deinit(&schema);
@@ -163,7 +163,7 @@ START_TEST(a_plugin_may_still_use_mnesia)
         "LATEST.LOG",
         disk_log_of(TERMS(COMMIT("{{delayed, 2}, {entry, 2}, write}," WRITE("user", USER("old"))))));
     struct schema schema;
-    ck_assert_int_eq(schema_read(&fixture.dir, "", &schema), RC_OK);
+    ck_assert_int_eq(schema_read(&fixture.dir, "", SCHEMA_STORE_UNKNOWN, &schema), RC_OK);
     ck_assert_int_eq(json_integer_value(json_object_get(schema.other_tables, "delayed")), 2);
     ck_assert_uint_eq(json_object_size(schema.other_tables), 1);
     schema_deinit(&schema);

@@ -145,7 +145,7 @@ START_TEST(the_records_of_plugins_and_the_members_are_listed)
               TERMS("{{delayed, 1}, {entry, 1, c}, delete_object}", "{{delayed, 2}, x, delete}"));
     fixture_write("cluster_nodes.config", span_str("{[n@h,'m@h-2'],[n@h]}."));
     struct schema schema;
-    ck_assert_int_eq(schema_read(&fixture.dir, "", &schema), RC_OK);
+    ck_assert_int_eq(schema_read(&fixture.dir, "", SCHEMA_STORE_UNKNOWN, &schema), RC_OK);
     ck_assert_int_eq(json_integer_value(json_object_get(schema.other_tables, "delayed")), 2);
     ck_assert_str_eq(json_string_value(json_array_get(schema.members, 1)), "m@h-2");
     schema_deinit(&schema);
@@ -168,7 +168,7 @@ static bool is_used(void)
 {
     struct schema schema;
     bool answer = false;
-    ck_assert_int_eq(schema_read(&fixture.dir, "", &schema), RC_OK);
+    ck_assert_int_eq(schema_read(&fixture.dir, "", SCHEMA_STORE_UNKNOWN, &schema), RC_OK);
     ck_assert_int_eq(schema_find_used_quorum_queues(&fixture.dir, "", &schema, &answer), RC_OK);
     schema_deinit(&schema);
     return answer;
