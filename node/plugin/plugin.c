@@ -242,6 +242,19 @@ static plugin_set implied(const struct node_config *config, struct plugin_choice
     return config->has_exact_plugins ? 0 : set & ~plugins_with_dependants(off);
 }
 
+// The default routes of the HTTP API stay if their protocol only lacks a port, since AMQP can use streams
+// too.
+static plugin_set default_routes(const struct node_config *config, struct plugin_choice choice)
+{
+    plugin_set set = 0;
+    for (uint32_t i = 0; !config->has_exact_plugins && plugin_at(i); i++) {
+        if (plugin_at(i)->is_on_by_default && plugin_at(i)->api_path) {
+            set |= bit(i);
+        }
+    }
+    return set & ~plugins_with_dependants(choice.disabled);
+}
+
 plugin_set plugins_to_run(const struct node_config *config, struct plugin_choice choice)
 {
     plugin_set needed = 0;
@@ -250,7 +263,11 @@ plugin_set plugins_to_run(const struct node_config *config, struct plugin_choice
         needed |= p->needed_by && p->needed_by(config) ? bit(i) : 0;
     }
     const plugin_set named = choice.enabled & ~plugins_with_dependants(choice.disabled);
-    return plugins_with_needs(named | implied(config, choice) | needed);
+    plugin_set set = plugins_with_needs(named | implied(config, choice) | needed);
+    if (set & plugin_named(span_str("rabbitmq_management"))) {
+        set |= default_routes(config, choice);
+    }
+    return set;
 }
 
 // A tool disables each of these that it was not asked for, and takes the rest for running. So one that is

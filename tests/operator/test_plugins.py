@@ -275,6 +275,15 @@ def test_without_plain_amqp_a_plugin_is_listed_only_while_its_port_is_open(box):
         node.ctl("is_enabled", "rabbitmq_shovel_prometheus", "rabbitmq_stream_management")
 
 
+def test_without_plain_amqp_the_routes_of_streams_need_no_stream_port(node):
+    node.basics = re.sub(r"(?m)^stream\..*\n", "", node.basics)
+    node.configure("listeners.tcp = none\n")
+    node.start().await_log("Server startup complete")
+    assert node.get("stream/super-streams") == []
+    node.plugins("disable", "rabbitmq_stream")
+    assert "rabbitmq_stream_management" not in node.listed("-e")
+
+
 def test_an_address_beside_a_tls_port_keeps_the_plain_port(box, tmp_path):
     server = Identity(tmp_path, "authority").issue("server")
     conf = "".join(f"{site}.ssl.port = {port}\n" + server.options(f"{site}.ssl")
