@@ -17,7 +17,8 @@ manual_page = awk -v name=$(2) -v section=$(3) -v summary='$(4)' -v version=$(VE
 
 # /etc/warren is created for a system-wide installation only, and a file that is there is never replaced.
 install: all
-	install -Dt "$(TO)/bin" $(B)/warren $(B)/warrenctl $(B)/warren-perf $(B)/warren-migrate $(B)/warren-import
+	install -Dt "$(TO)/bin" $(B)/warren $(B)/warrenctl $(B)/warren-perf $(B)/warren-migrate $(B)/warren-import \
+	  $(B)/warren-admin
 	install -d "$(TO)/lib/warren/bin" "$(TO)/share/man/man5" "$(TO)/share/man/man8" "$(DESTDIR)$(UNIT_DIR)" \
 	  "$(TO)/share/bash-completion/completions" "$(TO)/share/zsh/site-functions" \
 	  "$(TO)/share/fish/vendor_completions.d"
@@ -45,7 +46,7 @@ endif
 # Leaves the configuration and the data.
 uninstall:
 	rm -f "$(TO)/bin/warren" "$(TO)/bin/warrenctl" "$(TO)/bin/warren-perf" "$(TO)/bin/warren-migrate" \
-	  "$(TO)/bin/warren-import" "$(TO)/lib/sysusers.d/warren.conf" \
+	  "$(TO)/bin/warren-import" "$(TO)/bin/warren-admin" "$(TO)/lib/sysusers.d/warren.conf" \
 	  "$(DESTDIR)$(UNIT_DIR)/warren.service" "$(TO)/share/man/man8/warren.8" "$(TO)/share/man/man8/warrenctl.8" \
 	  "$(TO)/share/man/man5/warren.conf.5" "$(TO)/share/bash-completion/completions/warrenctl" \
 	  "$(TO)/share/zsh/site-functions/_warrenctl" "$(TO)/share/fish/vendor_completions.d/warrenctl.fish"

@@ -26,6 +26,7 @@ def test_the_installed_programs_print_the_version(prefix):
     assert version in run(prefix / "bin/warrenctl", "--version")
     assert version in run(prefix / "bin/warren-perf", "--version")
     assert version in run(prefix / "bin/warren-import", "--version")
+    assert "declare queue" in run(prefix / "bin/warren-admin", "help")
     assert "list_queues" in run(prefix / "lib/warren/bin/rabbitmqctl", "help")
     assert version in run(prefix / "lib/warren/bin/rabbitmq-server", "--version")
     assert "--offline" in run(prefix / "lib/warren/bin/rabbitmq-plugins", "help", "enable")
