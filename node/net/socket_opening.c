@@ -43,8 +43,8 @@ void socket_opening_begin(struct client_socket *s)
     describe(&ours, peer->host, &peer->port);
     describe(&theirs, peer->peer_host, &peer->peer_port);
     peer->is_loopback = is_loopback(peer->peer_host);
-    if (ours.ss_family ==
-        AF_UNIX) {  // The descriptor stands for the port, so that connections have different names.
+    // The descriptor stands for the port, so that connections have different names.
+    if (ours.ss_family == AF_UNIX) {
         strcpy(peer->host, "unix");
         strcpy(peer->peer_host, "unix");
         peer->peer_port = (uint16_t)s->transport.fd;
