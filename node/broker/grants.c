@@ -120,6 +120,30 @@ bool grants_at(const struct grants *g, size_t i, struct grant *out)
     return r != NULL;
 }
 
+// In a grant's regular expression, {vhost} stands for the name of the vhost that is asked about.
+static bool regex_matches(struct matcher *m, struct pattern *p, struct span vhost, struct span name)
+{
+    static const char VARIABLE[] = "{vhost}";
+    if (!strstr(p->text, VARIABLE)) {
+        return pattern_matches(m, p, name);
+    }
+    struct buf text = {0};
+    const char *rest = p->text;
+    for (const char *at; (at = strstr(rest, VARIABLE)); rest = at + strlen(VARIABLE)) {
+        buf_printf(&text, "%.*s", (int)(at - rest), rest);
+        for (size_t i = 0; i < vhost.len; i++) {
+            buf_printf(&text, "\\x%02x", vhost.ptr[i]);
+        }
+    }
+    buf_bytes(&text, rest, strlen(rest) + 1);
+    struct pattern expanded;
+    pattern_init(&expanded, (const char *)text.ptr);
+    const bool matches = pattern_matches(m, &expanded, name);
+    pattern_deinit(&expanded);
+    buf_deinit(&text);
+    return matches;
+}
+
 static bool rule_allows(struct rule *r, struct matcher *m, const struct access_question *q)
 {
     if (q->subject != SUBJECT_VHOST && r->access != q->access) {
@@ -132,7 +156,7 @@ static bool rule_allows(struct rule *r, struct matcher *m, const struct access_q
     for (size_t i = 0; is_allowed && i < count; i++) {
         const char *text = patterns[i]->text;
         is_allowed = r->has_wildcards ? text && wildcard_matches(text, q->vhost, texts[i])
-                                      : !text || pattern_matches(m, patterns[i], texts[i]);
+                                      : !text || regex_matches(m, patterns[i], q->vhost, texts[i]);
     }
     return is_allowed;
 }

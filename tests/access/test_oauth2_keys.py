@@ -5,6 +5,7 @@ import re
 import socket
 import time
 
+import pika
 import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
@@ -521,6 +522,19 @@ def test_scopes_can_be_regular_expressions(box, tmp_path):
         channel.confirm_delivery()
         with pytest.raises(ChannelClosedByBroker, match=r"403.*topic 'key'"):
             channel.basic_publish("amq.topic", "key", b"")
+
+
+def test_a_regular_expression_can_name_the_vhost(box, tmp_path):
+    key = Key("one", "ES256")
+    token = key.token(scope="rabbitmq.configure:.*/{vhost}-[0-9]-{vhost}", vhost="claimed")
+    with running(box, BASE + key.setting(tmp_path) + "auth_oauth2.scope_pattern_syntax = regex\n") as node:
+        node.ctl("add_vhost", "a.b")
+        login = pika.ConnectionParameters("127.0.0.1", node.port, "a.b", pika.PlainCredentials("", token))
+        with pika.BlockingConnection(login) as connection:
+            connection.channel().queue_declare("a.b-1-a.b", exclusive=True)
+            for name in ("axb-1-a.b", "/-1-/", "claimed-1-claimed", "{vhost}-1-{vhost}"):
+                with pytest.raises(ChannelClosedByBroker, match="403"):
+                    connection.channel().queue_declare(name, exclusive=True)
 
 
 def test_discovery_can_insist_on_the_configured_issuer(box, authority, provider):

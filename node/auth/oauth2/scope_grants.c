@@ -65,19 +65,23 @@ static bool is_plain_regex(struct span part)
     return part.len <= BYTES_MAX;
 }
 
-// A grant's expression cannot depend on the vhost, and a claim of that name must not stand in for it.
+// {vhost} is left for each check to replace, and a claim of that name must not stand in for it.
 static bool add_quoted_claim(struct span *rest, const json_t *claims, struct buf *out)
 {
     if (!memchr(rest->ptr, '}', rest->len)) {
         return false;
     }
     const struct span opened = token_take(rest, '}');
+    if (span_equal(opened, span_str("{vhost"))) {
+        buf_printf(out, "{vhost}");
+        return true;
+    }
     const json_t *claim = json_object_getn(claims, (const char *)opened.ptr + 1, opened.len - 1);
     const struct span text = token_text(claim);
     for (size_t i = 0; i < text.len; i++) {
         buf_printf(out, "\\x%02x", text.ptr[i]);
     }
-    return json_is_string(claim) && !span_equal(opened, span_str("{vhost"));
+    return json_is_string(claim);
 }
 
 // As scope_part_pattern. The expression must be valid by itself, or it could close the group that anchors it.
