@@ -1,6 +1,8 @@
 """PBKDF2 password hashes in the format of RabbitMQ 4.4, compared with Python's implementation."""
 import base64
 import hashlib
+import json
+from pathlib import Path
 
 import pika
 import pytest
@@ -83,3 +85,20 @@ def test_the_route_and_the_verb_make_hashes(node):
         assert "password" in api.expect(400, "POST", "auth/hash_password", body)["reason"]
     printed = node.ctl("n1", "-q", "hash_password", "b", "--hashing-algorithm", "pbkdf2-sha256").stdout
     assert is_hash_of(printed.strip(), "b")
+
+
+def test_a_dry_run_compares_passwords_without_holding_the_management_thread(node, tmp_path):
+    def cpu_ticks():
+        """Of the management thread, and of the whole node."""
+        stats = [(folder / "stat").read_text().rpartition(")")[2].split() for folder in (thread, process)]
+        return [int(fields[11]) for fields in stats]
+
+    process = Path(f"/proc/{node.pid('n1')}")
+    thread = next(task for task in (process / "task").iterdir() if (task / "comm").read_text() == "mgmt\n")
+    path = tmp_path / "users.json"
+    before = cpu_ticks()
+    for password, differs in (("guest", False), ("other", True)):
+        path.write_text(json.dumps({"users": [{"name": "guest", "password": password}]}))
+        assert ("guest" in node.ctl("n1", "import_definitions", path, "--dry-run").stdout) == differs
+    own, total = (after - start for after, start in zip(cpu_ticks(), before, strict=True))
+    assert own < total / 2

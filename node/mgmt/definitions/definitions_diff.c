@@ -107,7 +107,7 @@ bool definitions_user_has_password(json_t *user, const char *password)
     return hash.len > 0 && password_matches(&hash, span_str(password));
 }
 
-static bool has_slow_hash(json_t *user)
+bool definitions_user_has_slow_hash(json_t *user)
 {
     enum password_algorithm algorithm;
     return password_algorithm_parse(entry_text_at(user, "hashing_algorithm"), &algorithm) &&
@@ -116,7 +116,7 @@ static bool has_slow_hash(json_t *user)
 
 bool definitions_slow_hashes_differ(json_t *user, json_t *other)
 {
-    return (has_slow_hash(user) || has_slow_hash(other)) &&
+    return (definitions_user_has_slow_hash(user) || definitions_user_has_slow_hash(other)) &&
            strcmp(entry_text_at(user, "password_hash"), entry_text_at(other, "password_hash")) != 0;
 }
 

@@ -7,6 +7,7 @@
 const char *definitions_difference(enum definitions_section section, json_t *wanted, json_t *existing);
 // Whether the hash in a user's entry, which may be NULL, is one of this password.
 bool definitions_user_has_password(json_t *user, const char *password);
+bool definitions_user_has_slow_hash(json_t *user);
 // A closer comparison of two such users would be too slow for a worker (password_is_slow).
 bool definitions_slow_hashes_differ(json_t *user, json_t *other);
 

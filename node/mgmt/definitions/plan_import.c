@@ -6,12 +6,14 @@
 // "entry" and one of "unsupported" (the reason), "skipped" (likewise) and "differs" (a field) with
 // "is_replaced". Only with --overwrite does the document keep entries that differ. With --backup, the rules
 // of a restore apply. If the request has "is_compared", its sender has already removed what exists.
+#include "node/base/slice.h"
 #include "node/config/config.h"
 #include "node/mgmt/definitions/definitions_diff.h"
 #include "node/mgmt/definitions/import_effects.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
+#include <uv.h>
 
 struct planning {
     struct mgmt_request *request;
@@ -21,6 +23,8 @@ struct planning {
     struct import_effects effects;
     const struct node_config *config;
     bool overwrites;
+    bool is_slow;    // Comparing passwords may take a slow hash for each user.
+    uv_work_t work;  // For such a comparison.
 };
 
 static void on_unsupported(void *ctx, enum definitions_section s, json_t *entry, struct span why)
@@ -129,10 +133,8 @@ static void ignore_salt(struct planning *p, const char *name, const char *passwo
     }
 }
 
-// Runs on the management thread.
-static void compare(void *ctx)
+static void compare(struct planning *p)
 {
-    struct planning *p = ctx;
     p->findings = json_array();
     p->queues = json_array();
     json_array_extend(p->queues, json_object_get(p->input.document, "queues"));
@@ -145,12 +147,56 @@ static void compare(void *ctx)
     json_decref(p->existing);
 }
 
+static void compare_in_pool(uv_work_t *work)
+{
+    compare(container_of(work, struct planning, work));
+}
+
+static void on_compared_in_pool(uv_work_t *work, int status)
+{
+    (void)status;  // The work is never cancelled.
+    slice_defer("plan_import", on_compared, container_of(work, struct planning, work));
+}
+
+static bool has_slow_hashes(json_t *document)
+{
+    json_t *users = json_object_get(document, "users");
+    for (size_t i = 0; i < json_array_size(users); i++) {
+        if (definitions_user_has_slow_hash(json_array_get(users, i))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+// Runs on the management thread. Other requests wait for that, so slow hashes are left to libuv's pool.
+static void compare_unless_slow(void *ctx)
+{
+    struct planning *p = ctx;
+    p->is_slow = has_slow_hashes(p->existing) || has_slow_hashes(p->input.document);
+    if (!p->is_slow) {
+        compare(p);
+    }
+}
+
+static void finish_comparing(void *ctx)
+{
+    struct planning *p = ctx;
+    if (p->is_slow) {
+        const int rc =
+            uv_queue_work(p->request->mgmt->config.loop, &p->work, compare_in_pool, on_compared_in_pool);
+        assert(rc == 0);
+    } else {
+        on_compared(p);
+    }
+}
+
 static void on_exported(void *ctx, json_t *document, size_t left_out)
 {
     (void)left_out;
     struct planning *p = ctx;
     p->existing = document;
-    mgmt_offload(p->request->mgmt, "plan_import", compare, on_compared, p);
+    mgmt_offload(p->request->mgmt, "plan_import", compare_unless_slow, finish_comparing, p);
 }
 
 static void on_read(void *ctx)
