@@ -251,6 +251,11 @@ static bool applies(const struct machine *m, uint32_t fault, uint32_t other)
     if (fault & OF_MACHINE) {
         return true;
     }
+    // A blank node cannot know that a volume is missing. The mount would hide what it has written meanwhile,
+    // and it would then rightly refuse every start.
+    if (fault == WORLD_MISSING_FOLDER && w->loss.kind == LOSS_WIPE && machine_has_fault(m, WORLD_DATA_LOSS)) {
+        return false;
+    }
     if (fault & (WORLD_KILL | WORLD_POWER_CUT | WORLD_MISSING_FOLDER)) {
         return machine_is_up(m);
     }
