@@ -88,17 +88,6 @@ static bool add_cluster_tag(struct node_config *c, const char *rest, const char 
     return add_tag(c, &c->cluster_tags, rest, value);
 }
 
-const char *config_tag_find(const struct config_list *tags, struct span name)
-{
-    const char *value = NULL;
-    for (uint32_t i = 0; i + 1 < tags->count; i += 2) {
-        if (span_equal(span_str(tags->items[i]), name)) {
-            value = tags->items[i + 1];
-        }
-    }
-    return value;
-}
-
 static bool add_node_tag(struct node_config *c, const char *rest, const char *value)
 {
     return add_tag(c, &c->node_tags, rest, value);
