@@ -458,9 +458,11 @@ START_TEST(a_disposable_source_is_given_back_while_it_is_laid_down)
     struct entry e;
     ck_assert_int_eq(glog_get(log_of(&fx, 1), 1, &e), RC_OK);
     ck_assert_uint_eq(e.payload.len, len);
+    size_t wrong = 0;  // Each assertion costs a system call.
     for (size_t i = 0; i < len; i++) {
-        ck_assert_uint_eq(e.payload.ptr[i], (uint8_t)(i >> 12));
+        wrong += e.payload.ptr[i] != (uint8_t)(i >> 12);
     }
+    ck_assert_uint_eq(wrong, 0);
     struct record_disk r;
     uint64_t size;
     ck_assert_int_eq(
