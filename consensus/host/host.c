@@ -13,6 +13,7 @@
 // it laid down something (or holds gated messages) since the last submission. No upcall to a state machine or
 // client happens inside a call of theirs.
 #include "consensus/host/host_core.h"
+#include "consensus/host/host_share.h"
 #include <assert.h>
 #include <stdlib.h>
 
@@ -681,6 +682,7 @@ struct host *host_create(const struct host_config *config)
     }
     map_init_keyed(&h->map);
     map_init_keyed(&h->floods);
+    host_set_flood_delay(h, HOST_FLOOD_DELAY_PERCENT);
     map_init_u64(&h->peer_map);
     map_init_u64(&h->retry_map);
     map_init_u64(&h->first_appends);

@@ -313,6 +313,7 @@ struct host {
     struct list ready;
     struct list yielded;        // Ready groups that have had their share of this turn.
     struct map floods;          // Group -> struct flood (host_share.c).
+    uint32_t flood_delay_percent;  // host_set_flood_delay.
     uint64_t peers_quiet_at;    // When a follower last sent AckBatch.has_quiet_group; 0: never.
     struct list dirty;
     struct list news;

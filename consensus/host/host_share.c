@@ -5,7 +5,7 @@
 // flight. One window on the flood's uncommitted bytes therefore bounds its share of all three.
 //
 // No fixed window suits both a local disk and a distant one. The leader measures how long a commit takes with
-// the smallest window, and then steers the window so that commits take DELAY_PERCENT of that. All floods
+// the smallest window, and then steers the window so that commits take a set multiple of that. All floods
 // measure at the same moments of the cluster's time, or each would take the others' delay for the disk's.
 #include "consensus/host/host_share.h"
 #include "consensus/host/host_core.h"
@@ -26,7 +26,6 @@ enum {
     WINDOW_MIN = 32 << 10,
     WINDOW_MAX = LIMIT_WAL_BATCH_BYTES,
     WINDOW_STEP = 8 << 10,  // A fixed part in the growth makes the windows of several floods converge.
-    DELAY_PERCENT = 165,    // A quiet group waits for about one and a half of the flood's commits.
     PROBE_EVERY_MS = 2000,
     PROBE_COMMITS = 5,
     STEER_COMMITS_MIN = 20,  // Between two probes, so that they are a small part of very slow commits too.
@@ -100,6 +99,12 @@ static void announce_quiet(struct group *g)
 
 // ---- The window ----
 
+void host_set_flood_delay(struct host *h, uint32_t percent)
+{
+    assert(percent == 0 || percent > 100);
+    h->flood_delay_percent = percent;
+}
+
 static void flood_move(struct flood *f, enum flood_state to)
 {
     static const uint32_t moves[] = {
@@ -135,9 +140,9 @@ static void add_probe(struct flood *f, uint64_t took_ns)
 }
 
 // The size of a step does not depend on how late a commit was, so one stall of the disk costs little.
-static void steer(struct flood *f, uint64_t took_ns)
+static void steer(struct flood *f, uint64_t took_ns, uint32_t delay_percent)
 {
-    if (took_ns * 100 > DELAY_PERCENT * f->probes_ns[PROBE_COMMITS / 2]) {
+    if (took_ns * 100 > delay_percent * f->probes_ns[PROBE_COMMITS / 2]) {
         f->window = max_u64(f->window - f->window / 4, WINDOW_MIN);
     } else if (f->has_filled_window) {
         f->window = min_u64(f->window + f->window / 8 + WINDOW_STEP, WINDOW_MAX);
@@ -152,7 +157,8 @@ static void update_state(const struct host *h, struct flood *f)
     const int64_t period = host_time_ms(h) / PROBE_EVERY_MS;
     const bool is_probe_due = period != f->probe_period && f->commits >= STEER_COMMITS_MIN;
     f->probe_period = period;
-    if (f->bytes < BURST_BYTES || quiet_at <= f->free_until || !is_recent(h, quiet_at)) {
+    const bool delays_others = quiet_at > f->free_until && is_recent(h, quiet_at);
+    if (h->flood_delay_percent == 0 || f->bytes < BURST_BYTES || !delays_others) {
         flood_move(f, FLOOD_FREE);
     } else if (f->state == FLOOD_FREE || is_probe_due) {
         flood_move(f, FLOOD_PROBING);
@@ -225,7 +231,7 @@ void host_share_applied(struct group *g)
         if (f->state == FLOOD_PROBING) {
             add_probe(f, took_ns);
         } else {
-            steer(f, took_ns);
+            steer(f, took_ns, g->host->flood_delay_percent);
         }
     }
     update_state(g->host, f);

@@ -214,6 +214,7 @@ struct node_config {
     uint64_t stream_scrub_rate;
     uint64_t wal_file_bytes;
     uint32_t wal_align;
+    uint32_t flood_delay_percent;  // 0: floods have no window.
 
     // Operators
     struct config_http management;

@@ -152,6 +152,17 @@ const struct config_key config_cluster_tls_keys[] = {
 };
 
 // Where both an absolute and a relative limit are given, the absolute one counts, as in RabbitMQ.
+static bool set_flood_delay(struct node_config *c, const char *rest, const char *value)
+{
+    (void)rest;
+    uint64_t percent = 0;
+    if (strcmp(value, "off") != 0 && (!size_parse(value, &percent) || percent < 120 || percent > 1000)) {
+        return false;
+    }
+    c->flood_delay_percent = (uint32_t)percent;
+    return true;
+}
+
 static bool set_absolute(struct alarm_limit *limit, bool *has_absolute, const char *value)
 {
     *has_absolute = true;
@@ -210,6 +221,9 @@ const struct config_key config_resource_keys[] = {
      "The same as a multiple of the available memory. The absolute limit overrides it."},
     {"warren.memtable_bytes", KEY_U64(memtable_bytes, 4 << 20, 1ULL << 36), "32MiB",
      "The memory for message bodies. Beyond it they are read from disk."},
+    {"warren.flood_delay_percent", KEY_CALL(set_flood_delay, "a number from 120 to 1000, or off"), "165",
+     "Beside an active quiet queue, a flooded queue that this node leads slows down until its commits take "
+     "this percentage of their unloaded time. A higher value favours the flood, and `off` never slows it."},
     {"warren.stream_scrub_rate", KEY_U64(stream_scrub_rate, 0, 1ULL << 32), "4MiB",
      "The bytes of streams that a node verifies each second in the background. 0 turns that off."},
     {"warren.wal_file_bytes", KEY_U64(wal_file_bytes, 1 << 20, 1ULL << 31), "64MiB",

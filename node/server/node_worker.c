@@ -4,6 +4,7 @@
 // Order in a turn: input that waited -> completions of the WAL -> sessions -> groups -> sessions again (what
 // was applied makes replies and deliveries) -> confirms -> sockets. Nothing waits for the next turn that this
 // one made ready.
+#include "consensus/host/host_share.h"
 #include "node/base/cluster_time.h"
 #include "node/base/log.h"
 #include "node/base/series.h"
@@ -280,6 +281,7 @@ void node_worker_attach(struct node_worker *w)
         .uses_leases = true,
     };
     w->host = host_create(&h);
+    host_set_flood_delay(w->host, n->config.flood_delay_percent);
     struct queue_service_config q = {
         .host = w->host,
         .net = host_net(w->host),

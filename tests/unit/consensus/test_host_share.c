@@ -199,6 +199,26 @@ START_TEST(floods_are_held_back_only_while_a_quiet_group_has_publishes)
 }
 END_TEST
 
+START_TEST(a_longer_delay_or_no_window_favours_the_flood)
+{
+    start();
+    load = (struct load){.floods = 1, .has_quiet = true};
+    measure(1500);
+    const struct figures usual = measure(2000);
+    host_set_flood_delay(s->nodes[0].host, 400);
+    measure(2000);
+    const struct figures longer = measure(2000);
+    ck_assert_uint_gt(load.refusals, 0);
+    ck_assert_uint_gt(longer.percent[0], usual.percent[0] * 5 / 4);
+    ck_assert_uint_gt(longer.median_ns, usual.median_ns);
+    host_set_flood_delay(s->nodes[0].host, 0);
+    measure(500);
+    const struct figures off = measure(1000);
+    ck_assert_uint_eq(load.refusals, 0);
+    ck_assert_uint_gt(off.percent[0], usual.percent[0] * 5 / 4);
+}
+END_TEST
+
 START_TEST(other_commands_that_fill_the_window_do_not_stop_the_publishes)
 {
     static const uint8_t SETTLES[16 << 10];
@@ -273,6 +293,7 @@ int main(void)
     tcase_set_timeout(t, 120);
     tcase_add_loop_test(t, a_quiet_group_commits_soon_beside_a_flood_that_still_moves, 0, SETTINGS);
     tcase_add_loop_test(t, floods_are_held_back_only_while_a_quiet_group_has_publishes, 1, 3);
+    tcase_add_test(t, a_longer_delay_or_no_window_favours_the_flood);
     tcase_add_test(t, other_commands_that_fill_the_window_do_not_stop_the_publishes);
     tcase_add_test(t, a_member_that_catches_up_from_memory_gets_half_a_batch_at_a_time);
     tcase_add_test(t, a_burst_leaves_room_in_the_window_of_a_peer);

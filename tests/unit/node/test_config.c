@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // rabbitmq.conf: what is taken, what is refused with file and line, what is accepted with a warning.
 // links: all
+#include "consensus/host/host_share.h"
 #include "tests/unit/node/config_fixture.h"
 
 START_TEST(an_unknown_key_is_an_error_that_names_the_line)
@@ -35,6 +36,28 @@ START_TEST(values_are_checked_and_the_error_says_what_fits)
     ck_assert_int_eq(load("heartbeat\n"), RC_INVALID);
     ck_assert_ptr_nonnull(strstr((char *)error.ptr, "expected 'key = value'"));
     done();
+}
+END_TEST
+
+START_TEST(the_flood_delay_is_a_bounded_percentage_or_off)
+{
+    ck_assert_int_eq(load(""), RC_OK);
+    ck_assert_uint_eq(config.flood_delay_percent, HOST_FLOOD_DELAY_PERCENT);
+    done();
+    ck_assert_int_eq(load("warren.flood_delay_percent = 1000\n"), RC_OK);
+    ck_assert_uint_eq(config.flood_delay_percent, 1000);
+    done();
+    ck_assert_int_eq(load("warren.flood_delay_percent = off\n"), RC_OK);
+    ck_assert_uint_eq(config.flood_delay_percent, 0);
+    done();
+    static const char *const refused[] = {"0", "119", "1001", "-200", "1.65", "200%", "on", "4294967496"};
+    for (size_t i = 0; i < sizeof(refused) / sizeof(refused[0]); i++) {
+        char line[64];
+        snprintf(line, sizeof(line), "warren.flood_delay_percent = %s\n", refused[i]);
+        ck_assert_int_eq(load(line), RC_INVALID);
+        ck_assert_ptr_nonnull(strstr((char *)error.ptr, "from 120 to 1000, or off"));
+        done();
+    }
 }
 END_TEST
 
@@ -148,6 +171,7 @@ int main(void)
     tcase_add_test(t, peers_are_listed_with_addresses_and_our_own_is_found);
     tcase_add_test(t, a_cluster_without_a_secret_is_refused);
     tcase_add_test(t, rabbitmqs_defaults_hold);
+    tcase_add_test(t, the_flood_delay_is_a_bounded_percentage_or_off);
     tcase_add_test(t, placement_of_quorum_queues_has_rabbitmqs_keys_and_defaults);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
