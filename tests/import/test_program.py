@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """warren-import by itself: its command line, its refusals, and damaged copies of real directories."""
 import contextlib
+import json
 import os
 import pty
 import shutil
@@ -203,3 +204,39 @@ def test_a_write_that_a_crash_has_torn_costs_only_its_message(node, backup):
 def test_queues_with_expired_messages_are_restored_after_their_targets(volume):
     rows = [row for row in run_import(volume, "--dry-run")["queues"] if row["vhost"] == "/"]
     assert (rows[-1]["name"], rows[-1]["expired"]) == ("expiring", 1)
+
+
+def test_without_leases_the_pid_file_says_whether_rabbitmq_runs(node, tmp_path):
+    pid_file, erlang = node.with_name(f"{node.name}.pid"), tmp_path / "beam.smp"
+    erlang.symlink_to("/bin/sh")
+    with contextlib.ExitStack() as stack:
+        process = stack.enter_context(subprocess.Popen([erlang, "-c", "echo; read line"],
+                                                       stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        process.stdout.readline()
+        pid_file.write_text(str(process.pid))
+        assert run_import(node, "--estimate")["refusals"] == []
+        for file in node.rglob("*"):  # Every lease is then refused, as on some network file systems.
+            if file.is_file():
+                stack.enter_context(open(file, "a"))
+        refusals = run_import(node, "--estimate", code=69)["refusals"]
+        assert kinds(refusals) == {"in-use"} and f"process {process.pid}" in refusals[0]["text"]
+        process.communicate()
+        for stale in (process.pid, os.getpid(), "text"):
+            pid_file.write_text(str(stale))
+            assert run_import(node, "--estimate")["refusals"] == []
+
+
+def test_an_index_in_reverse_order_is_not_read_again_for_each_message(node):
+    def estimate():
+        """The shell's counters include those of its finished children."""
+        script = '"$0" --formatter json --estimate "$1" && grep rchar /proc/$$/io; exit'
+        report, read = subprocess.check_output(["sh", "-c", script, PROGRAM, node]).rsplit(b"rchar:", 1)
+        return json.loads(report)["messages"], int(read)
+
+    messages_before, read_before = estimate()
+    segment = b"".join(struct.pack(">H16sQII1000x", 0xc000 | slot, b"%016d" % slot, 0, 900, 1000)
+                       for slot in reversed(range(2000)))
+    queue_folder(node, "unused").mkdir(exist_ok=True)
+    (queue_folder(node, "unused") / "0.idx").write_bytes(segment)
+    messages, read = estimate()
+    assert messages == messages_before + 2000 and read - read_before < 5 * len(segment)

@@ -19,6 +19,14 @@ void window_close(struct window *w)
     *w = (struct window){0};
 }
 
+// How much to read before `offset`. RabbitMQ writes runs of a version 1 index in reverse, so reading its
+// messages in order walks backwards through the file. The rest of the window is for the record at `offset`.
+static size_t bytes_before(const struct window *w, uint64_t offset)
+{
+    const bool walks_backwards = offset < w->start && w->start - offset < WINDOW_BYTES / 8;
+    return walks_backwards ? min_u64(offset, WINDOW_BYTES - WINDOW_BYTES / 8) : 0;
+}
+
 struct span window_at(struct window *w, uint64_t offset, size_t len)
 {
     if (offset >= w->file.size || len == 0) {
@@ -27,9 +35,10 @@ struct span window_at(struct window *w, uint64_t offset, size_t len)
     const uint64_t left = w->file.size - offset;
     len = min_u64(len, left);
     if (offset < w->start || offset + len > w->start + w->bytes.len) {
-        w->start = offset;
-        if (import_file_read(&w->file, offset, min_u64(max_size(len, WINDOW_BYTES), left), &w->bytes) !=
-            RC_OK) {
+        const size_t before = bytes_before(w, offset);
+        const size_t size = min_u64(max_size(before + len, WINDOW_BYTES), before + left);
+        w->start = offset - before;
+        if (import_file_read(&w->file, w->start, size, &w->bytes) != RC_OK) {
             w->bytes.len = 0;
             w->file.size = offset;
             return span_str("");
