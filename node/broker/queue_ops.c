@@ -113,7 +113,7 @@ static bool check_arguments(struct op *op, enum queue_type type)
     }
     struct buf why = {0};
     bool is_valid = policy_check_arguments(type, span_str(op->vhost), op->name, op->arguments, &why) &&
-                    broker_placement_tag_check(op->broker, op->arguments, true, &why);
+                    (op->restored_at_ms != 0 || broker_placement_tag_check(op->broker, op->arguments, true, &why));
     if (!is_valid) {
         op_refuse(op, RC_INVALID, REPLY_PRECONDITION_FAILED, "%.*s", (int)why.len, (const char *)why.ptr);
     } else if (!policy_check_engine_argument(type, op->is_durable, op->arguments, &why)) {

@@ -4,6 +4,7 @@
 #include "node/ctl/backup.h"
 #include "node/ctl/plan_rows.h"
 #include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/definitions/old_entries.h"
 #include "node/mgmt/definitions/planned_policies.h"
 
 void import_plan_init(struct import_plan *p, json_t *definitions, bool is_backup)
@@ -14,6 +15,7 @@ void import_plan_init(struct import_plan *p, json_t *definitions, bool is_backup
                   "parameters", json_deep_copy(json_object_get(definitions, "parameters")), "queues",
                   json_deep_copy(json_object_get(definitions, "queues")));
     json_t *warnings = json_array();
+    old_entries_adapt(copy, old_entries_expected(definitions), warnings);
     struct buf why = {0};
     // The node reports what is wrong with the definitions.
     json_t *queues =

@@ -8,7 +8,8 @@
 #include "node/ctl/arrival.h"
 #include "node/ctl/restore_plan.h"
 #include "node/message/mqtt_record.h"
-#include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/definitions/old_entries.h"
+#include "node/queue/queue_export_offset.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -29,6 +30,8 @@ struct content {
     struct backup_counts counts;
     uint64_t confirmed;
     struct queue_count before;  // Only of a queue that existed and has limits.
+    uint64_t first_offset;      // Of a stream's first message, or else of its end.
+    bool has_first_offset;
     bool is_stream;
     bool is_counted;  // Among the totals' queues.
 };
@@ -106,6 +109,9 @@ static bool note_batch(struct restore *r, enum backup_record kind)
     struct content *c = &all[count - 1];
     c->end = r->file.at.position;
     c->is_stream = kind == BACKUP_CHUNKS;
+    if (c->is_stream && !c->has_first_offset) {
+        c->has_first_offset = queue_export_first_offset(buf_span(&r->file.payload), &c->first_offset);
+    }
     const enum backup_content content = c->is_stream         ? BACKUP_OF_CHUNKS
                                         : kind == BACKUP_IDS ? BACKUP_OF_IDS
                                                              : BACKUP_OF_MESSAGES;
@@ -285,8 +291,36 @@ static json_t *delete_replaced(struct restore *r, const char *kind, json_t *repl
     return error;
 }
 
+// A stream of an earlier release began at 0 whatever its arguments said. Declaring it with them now would
+// renumber its messages.
+static void remove_ignored_offsets(struct restore *r)
+{
+    size_t count;
+    const struct content *all = contents_of(r, &count);
+    json_t *queues = json_object_get(r->definitions, "queues"), *firsts = json_object(),
+           *warnings = json_array();
+    for (size_t i = 0; i < count; i++) {
+        if (all[i].has_first_offset) {
+            restore_put(firsts, all[i].queue, json_integer((json_int_t)all[i].first_offset));
+        }
+    }
+    for (size_t i = 0; i < json_array_size(queues); i++) {
+        json_t *queue = json_array_get(queues, i), *first = restore_get(firsts, queue);
+        if (first && json_integer_value(first) < old_entries_initial_offset(queue)) {
+            old_entries_remove_argument(queue, i, ARGUMENT_INITIAL_OFFSET, "the stream begins below it",
+                                        warnings);
+        }
+    }
+    for (size_t i = 0; i < json_array_size(warnings); i++) {
+        buf_printf(&r->warning, "%s\n", json_string_value(json_array_get(warnings, i)));
+    }
+    json_decref(warnings);
+    json_decref(firsts);
+}
+
 static json_t *make_plan(struct restore *r)
 {
+    remove_ignored_offsets(r);
     size_t count;
     const struct content *all = contents_of(r, &count);
     for (size_t i = 0; i < count; i++) {

@@ -2,99 +2,11 @@
 // Adapts definitions that RabbitMQ once accepted and Warren refuses. They outlast every upgrade of RabbitMQ,
 // and a single one would make the restore fail.
 #include "node/base/escape.h"
-#include "node/broker/pattern.h"
 #include "node/import/importer.h"
-#include "node/mgmt/definitions/entry.h"
+#include "node/mgmt/definitions/old_entries.h"
 #include "node/mgmt/json.h"
 #include "node/queue/policy/policy.h"
 #include "node/queue/policy/policy_keys.h"
-#include <inttypes.h>
-
-// ---- regular expressions ----
-
-// The length of the character, escape or quoted run with which `text` starts.
-static size_t token_length(const char *text)
-{
-    if (text[0] != '\\' || text[1] == '\0') {
-        return strncmp(text, ":]", 2) == 0 ? 2 : 1;
-    }
-    if (text[1] == 'Q') {
-        const char *end = strstr(text, "\\E");
-        return end ? (size_t)(end - text) : strlen(text);
-    }
-    if (strchr("pP", text[1]) && text[2] == '{' && strchr(text, '}')) {
-        return strcspn(text, "}") + 1;
-    }
-    return strchr("cpP", text[1]) && text[2] != '\0' ? 3 : 2;
-}
-
-// Before version 28, Erlang has PCRE 8. That takes the hyphen in [\w-.] and the letter of an unknown escape
-// literally, and PCRE2 refuses both. An escaped hyphen also means itself outside of brackets.
-static void put_for_pcre2(const char *text, struct buf *to)
-{
-    while (*text) {
-        const size_t len = token_length(text);
-        const bool is_escape = len > 1 && text[0] == '\\';
-        const bool is_set = is_escape ? strchr("dDhHpPsSvVwW", text[1]) != NULL : len > 1;
-        if (is_escape && strchr("ijmqyFIJMOTY", text[1])) {
-            buf_u8(to, (uint8_t)text[1]);
-        } else {
-            buf_bytes(to, text, len);
-        }
-        text += len;
-        if (is_set && *text == '-') {
-            buf_u8(to, '\\');
-        }
-    }
-    buf_u8(to, '\0');
-}
-
-static void adapt_pattern(struct importer *im, const char *vhost, json_t *object, const char *key)
-{
-    const char *old = entry_text_at(object, key);
-    struct buf why = {0}, text = {0};
-    put_for_pcre2(old, &text);
-    const char *adapted = (const char *)text.ptr;
-    if (!pattern_check(old, &why) && pattern_check(adapted, &why)) {
-        importer_warn(im, "the pattern '%s' in vhost '%s' becomes '%s', which matches the same names", old,
-                      vhost, adapted);
-        json_object_set_new(object, key, json_string(adapted));
-    }
-    buf_deinit(&why);
-    buf_deinit(&text);
-}
-
-static void adapt_permissions(struct importer *im, json_t *entries)
-{
-    static const char *const keys[] = {"configure", "write", "read"};
-    for (size_t i = 0; i < json_array_size(entries); i++) {
-        json_t *entry = json_array_get(entries, i);
-        for (size_t k = 0; k < sizeof(keys) / sizeof(keys[0]); k++) {
-            adapt_pattern(im, entry_text_at(entry, "vhost"), entry, keys[k]);
-        }
-    }
-}
-
-// ---- policies ----
-
-// `entry` has the vhost and the name, and `value` the rest.
-static void adapt_policy(struct importer *im, json_t *entry, json_t *value)
-{
-    static const char *const times[] = {"message-ttl", "expires"};
-    const char *vhost = entry_text_at(entry, "vhost");
-    json_t *definition = json_object_get(value, "definition");
-    adapt_pattern(im, vhost, value, "pattern");
-    for (size_t i = 0; i < sizeof(times) / sizeof(times[0]); i++) {
-        const int64_t max_ms = policy_key_find(span_str(times[i]))->max;
-        if (json_number_value(json_object_get(definition, times[i])) > (double)max_ms) {
-            importer_warn(im, "policy '%s' in vhost '%s' gets the longest possible %s, %" PRId64 " ms",
-                          entry_text_at(entry, "name"), vhost, times[i], max_ms);
-            json_object_set_new(definition, times[i], json_integer(max_ms));
-        }
-    }
-}
-
-// ---- queues ----
 
 struct argument_names {
     const char *items[POLICY_KEYS_MAX];
@@ -163,20 +75,20 @@ static void adapt_queue(struct importer *im, const struct schema_queue *q)
 
 void importer_adapt_definitions(struct importer *im)
 {
-    json_t *all = im->schema.definitions;
-    json_t *policies = json_object_get(all, "policies"), *parameters = json_object_get(all, "parameters");
-    adapt_permissions(im, json_object_get(all, "permissions"));
-    adapt_permissions(im, json_object_get(all, "topic_permissions"));
-    for (size_t i = 0; i < json_array_size(policies); i++) {
-        adapt_policy(im, json_array_get(policies, i), json_array_get(policies, i));
+    json_t *warnings = json_array();
+    old_entries_adapt(im->schema.definitions, true, warnings);
+    for (size_t i = 0; i < json_array_size(warnings); i++) {
+        importer_warn(im, "%s", json_string_value(json_array_get(warnings, i)));
     }
-    for (size_t i = 0; i < json_array_size(parameters); i++) {
-        json_t *entry = json_array_get(parameters, i);
-        if (strcmp(entry_text_at(entry, "component"), "operator_policy") == 0) {
-            adapt_policy(im, entry, json_object_get(entry, "value"));
-        }
-    }
+    json_decref(warnings);
     for (size_t i = 0; i < im->schema.queues_count; i++) {
-        adapt_queue(im, &im->schema.queues[i]);
+        struct schema_queue q = im->schema.queues[i];
+        struct buf remaining = {0}, why = {0};
+        if (entry_arguments(q.entry, &remaining, &why)) {
+            q.arguments = buf_span(&remaining);
+            adapt_queue(im, &q);
+        }
+        buf_deinit(&remaining);
+        buf_deinit(&why);
     }
 }

@@ -217,3 +217,23 @@ def test_migrate_leaves_what_does_not_fit_in_spite_of_a_delivery_limit(single, r
         assert run(single, *migrate_from(rabbitmq))[0] == 75
     arrived = model.state_of(single, VHOST).messages["q"]
     assert arrived and arrived + drain(rabbitmq, "q") == [str(number) for number in range(30)]
+
+
+@pytest.mark.alone
+def test_migrate_adapts_old_patterns_and_ignored_arguments(single, rabbitmq):
+    queue_under_policies(single, rabbitmq, "classic")
+    api = Api(rabbitmq)
+    if rabbitmq.version.startswith("3."):
+        api.put(path("policies", VHOST, "old"), {"pattern": r"^[\w-.]$", "definition": {"max-length": 30}})
+    queues = {kind: {"durable": True, "arguments": {"x-queue-type": kind, "x-stream-initial-offset": 1000}}
+              for kind in ("quorum", "stream")}
+    for name, queue in queues.items():
+        api.put(path("queues", VHOST, name), queue)
+    for _ in range(2):
+        code, rows = run(single, *migrate_from(rabbitmq))
+        assert code == 0, rows
+    if rabbitmq.version.startswith("3."):
+        assert Api(single).get(path("policies", VHOST, "old"))["pattern"] == r"^[\w\-.]$"
+    for name, queue in queues.items():
+        assert Api(single).get(path("queues", VHOST, name))["arguments"] == {"x-queue-type": name}
+        Api(single).expect(204, "PUT", path("queues", VHOST, name), queue)

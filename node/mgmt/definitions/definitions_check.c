@@ -246,7 +246,7 @@ static bool check_queue(struct plan *p, struct planned_vhost *v, json_t *entry)
         return true;
     }
     if (!check_old_queue(p, v, &d, type) ||
-        !broker_placement_tag_check(p->check.broker, d.arguments, true, &p->why)) {
+        (!p->check.is_backup && !broker_placement_tag_check(p->check.broker, d.arguments, true, &p->why))) {
         return false;
     }
     if (p->check.skipped) {

@@ -4,6 +4,7 @@
 // that exports only write when it is set, a password, or a field of a policy that has a default.
 #include "node/mgmt/definitions/definitions_diff.h"
 #include "node/base/base64.h"
+#include "node/mgmt/definitions/old_entries.h"
 #include <stdlib.h>
 
 enum { FIELDS_MAX = 7 };
@@ -74,6 +75,11 @@ static json_t *normalized(json_t *entry, const char *field)
         remove_negative(value);
     } else if (strcmp(field, "arguments") == 0) {
         json_object_del(value, "x-queue-type");
+        // These have no effect on a queue that exists, and an import may have removed them.
+        json_object_del(value, ARGUMENT_PLACEMENT_TAG);
+        if (old_entries_initial_offset(entry) <= 0) {
+            json_object_del(value, ARGUMENT_INITIAL_OFFSET);
+        }
     } else if (strcmp(field, "tags") == 0 && entry_tags(entry, field, &tags, &why)) {
         json_decref(value);
         value = json_object();

@@ -3,6 +3,7 @@
 // FEATURE_MIRRORING_POLICIES, whose older nodes know none of them. The upgrade functions return a warning or
 // NULL.
 #include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/definitions/old_entries.h"
 #include "node/mgmt/parse.h"
 
 static bool remove_mirroring(json_t *definition)
@@ -109,6 +110,11 @@ static const char *upgrade(enum definitions_section section, json_t *entry, bool
 
 void definitions_fit_lower_level(json_t *document, bool is_backup, json_t *warnings)
 {
+    json_t *queues = json_object_get(document, "queues");
+    for (size_t i = 0; i < json_array_size(queues); i++) {
+        old_entries_remove_argument(json_array_get(queues, i), i, ARGUMENT_INITIAL_OFFSET,
+                                    "the cluster's level does not allow it yet", warnings);
+    }
     const enum definitions_section last = is_backup ? SECTION_PARAMETERS : SECTION_QUEUES;
     for (enum definitions_section s = SECTION_POLICIES; s <= last; s++) {
         json_t *entries = json_object_get(document, definitions_sections[s].key);

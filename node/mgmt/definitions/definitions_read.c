@@ -4,6 +4,7 @@
 #include "node/broker/level_hold.h"
 #include "node/link/link.h"
 #include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/definitions/old_entries.h"
 #include "node/mgmt/parse.h"
 
 const struct section_kind definitions_sections[SECTIONS] = {
@@ -228,6 +229,7 @@ static bool prepare(json_t *document, const char *vhost, bool is_backup, json_t 
             return false;
         }
     }
+    old_entries_adapt(document, old_entries_expected(document), warnings);
     return true;
 }
 

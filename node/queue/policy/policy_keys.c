@@ -264,6 +264,13 @@ bool policy_means_the_same(struct span arguments, struct span others, const char
 {
     struct table_value a, b;
     const bool has_a = table_find(arguments, name, &a), has_b = table_find(others, name, &b);
+    // Earlier releases neither read nor compared these two, and an import may have removed them.
+    if (strcmp(name, "x-member-placement-tag") == 0) {
+        return true;
+    }
+    if (strcmp(name, "x-stream-initial-offset") == 0) {
+        return has_a != has_b;
+    }
     if (has_a == has_b) {
         return has_a && strcmp(name, "x-max-age") == 0 && policy_age_ms(&a) > 0 &&
                policy_age_ms(&a) == policy_age_ms(&b);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/queue/stream/stream_copy.h"
+#include "node/queue/queue_export_offset.h"
 #include "node/queue/stream/stream_tracking.h"
 #include "proto/stream_entry.h"
 
@@ -49,4 +50,17 @@ size_t stream_copy_decode(struct span bytes, struct stream_copy *out)
     const bool is_valid =
         !r.is_bad && out->first_offset < INT64_MAX && has_its_counts(out) && has_valid_tracking(out);
     return is_valid ? r.pos : 0;
+}
+
+bool queue_export_first_offset(struct span parts, uint64_t *out)
+{
+    struct stream_copy copy;
+    for (size_t size; (size = stream_copy_decode(parts, &copy)) > 0;) {
+        if (copy.records > 0 || copy.first_offset > 0) {  // Others hold only tracking.
+            *out = copy.first_offset;
+            return true;
+        }
+        parts = span_of(parts.ptr + size, parts.len - size);
+    }
+    return false;
 }
