@@ -26,6 +26,7 @@ enum obstacle {
     OBSTACLE_PLUGIN_DATA,
     OBSTACLE_TOPIC_PERMISSIONS,
     OBSTACLE_QUEUE_ARGUMENTS,
+    OBSTACLE_INVALID_DEFINITIONS,
     OBSTACLE_DAMAGE,
     OBSTACLES,
 };
@@ -85,14 +86,18 @@ void importer_check_unchanged(struct importer *im);  // Since importer_check_unu
 void importer_check_version(struct importer *im);
 void importer_set_compatibility(struct importer *im);  // In the definitions.
 
+// ---- old_definitions.c ----
+
+void importer_adapt_definitions(struct importer *im);
+
 // ---- obstacles.c ----
 
 // Also takes from the definitions what only a plugin of RabbitMQ could use.
 void importer_find_obstacles(struct importer *im);
 
-// ---- old_definitions.c ----
+// ---- invalid_definitions.c ----
 
-void importer_adapt_definitions(struct importer *im);
+void importer_check_definitions(struct importer *im);  // A part of importer_find_obstacles.
 
 // ---- contents.c ----
 

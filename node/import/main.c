@@ -21,8 +21,8 @@ static void run(struct importer *im)
         return;
     }
     importer_set_compatibility(im);
-    importer_find_obstacles(im);
     importer_adapt_definitions(im);
+    importer_find_obstacles(im);
     const enum importer_exit outcome = importer_outcome(im);
     if (outcome == IMPORTER_DONE || (outcome == IMPORTER_REFUSED && im->options.mode != IMPORTER_WRITES)) {
         importer_copy_contents(im);

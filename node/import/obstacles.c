@@ -231,5 +231,6 @@ void importer_find_obstacles(struct importer *im)
     filter(im, SECTION_BINDINGS, keeps_binding, dropped);
     filter(im, SECTION_PARAMETERS, keeps_parameter, dropped);
     json_decref(dropped);
+    importer_check_definitions(im);
     check_topic_permissions(im);
 }

@@ -22,6 +22,8 @@ static const struct {
     [OBSTACLE_TOPIC_PERMISSIONS] = {"topic-permissions",
                                     "Those on exchanges that do not exist are left out."},
     [OBSTACLE_QUEUE_ARGUMENTS] = {"queue-arguments", "Queues arrive without their invalid arguments."},
+    [OBSTACLE_INVALID_DEFINITIONS] = {"invalid-definitions",
+                                      "They are left out, with all that depends on them."},
     [OBSTACLE_DAMAGE] = {"damage", "Damaged messages are left out, and the exit code is 3."},
 };
 
