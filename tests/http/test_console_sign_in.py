@@ -280,6 +280,7 @@ def test_passwords_can_be_turned_off_and_requests_for_tokens_are_bounded(authori
         assert page.texts("input") == []
         sign_in(page, "Sign in with your provider")
         page.see("alice", "nav")
+        page.driver.execute_script("sessionStorage.clear()")  # A later node may get the same port.
         page.driver.get("about:blank")
 
         provider.requests.clear()
@@ -320,4 +321,5 @@ def test_the_uaa_keys_of_rabbitmq_3_set_up_the_sign_in(page, authority, provider
         page.driver.get(f"http://127.0.0.1:{cluster.port('n1', 'http')}/")
         sign_in(page, "Sign in with your provider")
         page.see("alice", "nav")
+        page.driver.execute_script("sessionStorage.clear()")  # A later node may get the same port.
         page.driver.get("about:blank")

@@ -108,6 +108,11 @@ def test_an_expired_message_gives_its_room_back():
             assert client.publish("third", b"x", retain=True) == 0x97
 
 
+def indexes(cluster, column):
+    rows = cluster.json("n1", "metadata_store_status")
+    return [int(row[column]) for row in rows if row["Node Name"] != "n3@localhost"]
+
+
 @pytest.mark.long
 def test_a_node_that_catches_up_by_a_snapshot_forgets_what_was_cleared():
     conf = "warren.workers = 2\nmqtt.retained_message_store.max_messages = 4\n"
@@ -117,8 +122,14 @@ def test_a_node_that_catches_up_by_a_snapshot_forgets_what_was_cleared():
         cluster.do("stop", "n3")
         with connect(cluster) as client:
             retain(client, {"s/changed": b"4", "s/cleared": b""})
-            for i in range(250):  # The log is only cut when WAL files are full.
-                retain(client, {"s/busy": bytes([i]) * 600_000})
+            cleared_at = max(indexes(cluster, "Last Log Index"))
+
+            def is_log_cut():
+                """A full WAL file brings a snapshot, unless the store is applying a write just then."""
+                for i in range(225, 250):
+                    retain(client, {"s/busy": bytes([i]) * 600_000})
+                return min(indexes(cluster, "Snapshot Index")) > cleared_at
+            wait_until(is_log_cut, "snapshots on the running nodes", limit_s=180)
         cluster.do("start", "n3")
         cluster.do("await", "n3")
         cluster.await_log("n3", "group 1: snapshot")
