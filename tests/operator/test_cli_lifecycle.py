@@ -77,7 +77,7 @@ def test_join_cluster_sets_the_old_data_aside(box, release):
 
 
 def test_stop_waits_for_the_last_thread_of_the_process(box, tmp_path):
-    """A process keeps its ports and locks until then, although it looks ended once its main thread has gone."""
+    """It keeps its ports and locks until then, but looks ended once its main thread has gone."""
     script = "import ctypes, sys, threading; threading.Thread(target=sys.stdin.read).start(); " \
              "ctypes.CDLL(None).pthread_exit(0)"
     with subprocess.Popen([sys.executable, "-c", script], stdin=subprocess.PIPE) as process, \
