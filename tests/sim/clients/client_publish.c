@@ -170,7 +170,7 @@ static void check_refusal(struct client *c, const struct publication *p)
     const struct message *m = p->message;
     const bool is_protected = m->route->is_replicated && c->style.protocol != &client_stream;
     const bool has_reason = is_protected
-                                ? run_node_has_failed_since(c->run, c->current->node, c->connected_ns)
+                                ? run_node_may_be_cut_off_since(c->run, c->current->node, c->connected_ns)
                                 : run_has_failed_since(c->run, p->sent_ns);
     if (!has_reason && !m->route->may_be_full && !c->style.is_intruder) {
         client_violation(c, "has message %u to '%s' refused without a reason", m->id, m->route->key);

@@ -100,6 +100,8 @@ uint64_t run_last_fault_ns(const struct run *run);  // Of failures and alarms. 0
 bool run_has_failed_since(const struct run *run, uint64_t since_ns);
 // The same for one node, or for an operator's command.
 bool run_node_has_failed_since(const struct run *run, uint32_t node, uint64_t since_ns);
+// Also if a peer's sockets have failed, which cuts its link to this node.
+bool run_node_may_be_cut_off_since(const struct run *run, uint32_t node, uint64_t since_ns);
 // Whether there has been neither a failure nor an alarm, so that deadlines hold.
 bool run_is_steady_since(const struct run *run, uint64_t since_ns);
 // Something is about to happen on that node which a fault could interrupt. One may follow within `within_ns`.

@@ -29,6 +29,12 @@ bool run_node_has_failed_since(const struct run *run, uint32_t node, uint64_t si
     return reaches(last_fault_ns(run, RUN_FAILURES, node), since_ns);
 }
 
+bool run_node_may_be_cut_off_since(const struct run *run, uint32_t node, uint64_t since_ns)
+{
+    return run_node_has_failed_since(run, node, since_ns) ||
+           reaches(last_fault_ns(run, WORLD_SOCKET_ERRORS, 0), since_ns);
+}
+
 bool run_is_steady_since(const struct run *run, uint64_t since_ns)
 {
     return !reaches(run_last_fault_ns(run), since_ns);
