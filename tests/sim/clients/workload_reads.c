@@ -98,14 +98,29 @@ static void hang_up(struct caller *c)
     c->in.len = 0;
 }
 
-static bool is_publishing(const struct pair *p)
+// Returns the node through which the pair is publishing, or 0.
+static uint32_t publishing_node(const struct pair *p)
 {
-    return p->step && *p->step == READER_PUBLISHES;
+    if (p->step && *p->step == READER_PUBLISHES) {
+        return p->reader.node;
+    }
+    return p->step && *p->step == WRITER_PUBLISHES ? p->writer.node : 0;
+}
+
+static void note_waits(struct reads *reads)
+{
+    for (const struct pair *each = reads->pairs; each < reads->pairs + PAIRS; each++) {
+        if (publishing_node(each) != 0 && reads->sim->now - each->asked_ns >= BARRIER_NS) {
+            reads->has_waited[publishing_node(each)] = true;
+        }
+    }
 }
 
 static void end_round(struct pair *p)
 {
-    p->reads->has_waited[p->reader.node] |= is_publishing(p);
+    if (publishing_node(p) != 0) {
+        p->reads->has_waited[publishing_node(p)] = true;
+    }
     hang_up(&p->reader);
     hang_up(&p->writer);
     p->step = NULL;
@@ -260,11 +275,6 @@ static bool may_lack_majority(struct world *w, uint64_t at_ns)
 static bool may_route_without_majority(const struct pair *p)
 {
     struct reads *reads = p->reads;
-    for (const struct pair *each = reads->pairs; each < reads->pairs + PAIRS; each++) {
-        if (is_publishing(each) && reads->sim->now - each->asked_ns >= BARRIER_NS) {
-            reads->has_waited[each->reader.node] = true;
-        }
-    }
     for (uint32_t node = 1; node <= world_nodes_count(reads->world); node++) {
         const uint32_t faults = node == p->reader.node ? RUN_FAILURES & ~WORLD_PAUSE : RUN_FAILURES;
         const uint64_t fault_ns = world_last_fault_ns(reads->world, faults, node);
@@ -280,6 +290,7 @@ static void on_answer(struct pair *p, const struct amqp_method *m)
     struct world *w = p->reads->world;
     struct sim *s = p->reads->sim;
     const enum step step = *p->step;
+    note_waits(p->reads);
     if (step == WRITER_DECLARES_ANOTHER && m->id == AMQP_CHANNEL_CLOSE_ID) {
         world_count(w, "declares_after_a_delete", 1);
     }
