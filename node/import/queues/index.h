@@ -40,6 +40,7 @@ enum index_fetch {
 // `folder` is borrowed until the index is closed, and need not exist.
 struct index_v1 *index_v1_open(struct import_dir *dir, const char *folder, uint32_t segment_entries);
 bool index_v1_next(struct index_v1 *x, struct index_entry *out);
+bool index_v1_has_segments(const struct index_v1 *x);
 void index_v1_close(struct index_v1 *x);
 
 struct index_v2 *index_v2_open(struct import_dir *dir, const char *folder);
@@ -47,4 +48,5 @@ bool index_v2_next(struct index_v2 *x, struct index_entry *out);
 // Reads the latest entry's message from the queue's store, and sets `at` to where it should be.
 enum index_fetch index_v2_fetch(struct index_v2 *x, const struct index_entry *entry, struct term_arena *arena,
                                 const struct term **out, struct index_position *at);
+bool index_v2_has_segments(const struct index_v2 *x);
 void index_v2_close(struct index_v2 *x);

@@ -267,6 +267,11 @@ bool index_v1_next(struct index_v1 *x, struct index_entry *out)
     return false;
 }
 
+bool index_v1_has_segments(const struct index_v1 *x)
+{
+    return x->names.count > 0;
+}
+
 void index_v1_close(struct index_v1 *x)
 {
     import_names_deinit(&x->names);

@@ -152,6 +152,11 @@ enum index_fetch index_v2_fetch(struct index_v2 *x, const struct index_entry *en
     return FETCH_FOUND;
 }
 
+bool index_v2_has_segments(const struct index_v2 *x)
+{
+    return x->names.count > 0;
+}
+
 void index_v2_close(struct index_v2 *x)
 {
     import_names_deinit(&x->names);

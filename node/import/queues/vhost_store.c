@@ -14,6 +14,8 @@ struct summary {
     uint64_t messages;
     uint64_t first_undelivered;  // A sequence number.
     bool has_first_undelivered;  // From 3.10 on.
+    bool is_of_v2;
+    struct map returned;  // From 4.3 on: the sequence numbers, plus 1, of messages that came back.
 };
 
 struct vhost_store {
@@ -41,6 +43,15 @@ static void add_summary(void *ctx, const struct term *record)
         s.has_first_undelivered =
             term_u64(term_get(terms, "next_deliver_seq_id"), &s.first_undelivered) ||
             term_u64(term_get(terms, "redeliver_seq_id"), &s.first_undelivered);  // From 4.3 on.
+        s.is_of_v2 = term_get(terms, "v2_index_state") != NULL;
+        map_init_u64(&s.returned);
+        const struct term *counts = term_get(terms, "delivery_count");
+        for (uint32_t i = 0; i < term_count(counts); i += 2) {
+            uint64_t sequence;
+            if (term_u64(term_at(counts, i), &sequence) && sequence < INT64_MAX) {
+                map_put(&s.returned, sequence + 1, v);
+            }
+        }
         map_put_bytes(&v->summaries, buf_span(&name), memcpy(mem_alloc(sizeof(s)), &s, sizeof(s)));
     }
     buf_deinit(&name);
@@ -81,6 +92,7 @@ void vhost_store_close(struct vhost_store *v)
 {
     uint32_t pos = 0;
     for (struct summary *s; (s = map_next(&v->summaries, &pos, NULL, NULL));) {
+        map_deinit(&s->returned);
         free(s);
     }
     map_deinit(&v->summaries);
@@ -105,18 +117,40 @@ struct indexes {
     struct index_v2 *v2;
     struct index_entry of_v1, of_v2;
     bool has_v1, has_v2;  // That entry has been read, and not given yet.
+    bool is_v1_abandoned;
 };
 
+static const struct summary *summary_of(const struct vhost_store *v, const char *folder)
+{
+    const char *slash = strrchr(folder, '/');
+    return map_get_bytes(&v->summaries, span_str(slash ? slash + 1 : folder));
+}
+
+// If RabbitMQ goes to version 2 after a crash, it overlooks an index of version 1 that is only a journal. The
+// file stays, and other messages get its sequence numbers.
 static struct indexes indexes_open(const struct vhost_store *v, struct import_dir *dir, const char *folder)
 {
-    return (struct indexes){.v1 = index_v1_open(dir, folder, v->segment_entries),
-                            .v2 = index_v2_open(dir, folder)};
+    struct indexes x = {.v1 = index_v1_open(dir, folder, v->segment_entries),
+                        .v2 = index_v2_open(dir, folder)};
+    const struct summary *summary = summary_of(v, folder);
+    if (summary) {
+        x.is_v1_abandoned = summary->is_of_v2;
+    } else {
+        x.is_v1_abandoned = index_v2_has_segments(x.v2) && !index_v1_has_segments(x.v1);
+    }
+    if (x.is_v1_abandoned && index_v1_next(x.v1, &x.of_v1)) {
+        import_note(dir, folder, 0,
+                    "the messages of an old index are left out, as RabbitMQ no longer reads it");
+    }
+    return x;
 }
 
 // Of two copies it gives that of version 1, which does not depend on the queue's store.
 static const struct index_entry *indexes_next(struct indexes *x)
 {
-    x->has_v1 = x->has_v1 || index_v1_next(x->v1, &x->of_v1);
+    if (!x->has_v1 && !x->is_v1_abandoned) {
+        x->has_v1 = index_v1_next(x->v1, &x->of_v1);
+    }
     x->has_v2 = x->has_v2 || index_v2_next(x->v2, &x->of_v2);
     if (x->has_v2 && (!x->has_v1 || x->of_v2.sequence < x->of_v1.sequence)) {
         x->has_v2 = false;
@@ -181,7 +215,7 @@ static enum index_fetch fetch(struct vhost_store *v, struct indexes *x, const st
 // After a crash there is no summary, and any message may have been delivered.
 static bool was_delivered(const struct summary *summary, const struct index_entry *e)
 {
-    if (!summary) {
+    if (!summary || map_get(&summary->returned, e->sequence + 1)) {
         return true;
     }
     return summary->has_first_undelivered ? e->sequence < summary->first_undelivered : e->is_marked_delivered;
@@ -228,8 +262,7 @@ void vhost_store_read(struct vhost_store *v, const char *folder, vhost_store_mes
                       struct reading_counts *counts)
 {
     struct reading *r = v->reading;
-    const char *slash = strrchr(folder, '/');
-    const struct summary *summary = map_get_bytes(&v->summaries, span_str(slash ? slash + 1 : folder));
+    const struct summary *summary = summary_of(v, folder);
     struct indexes x = indexes_open(v, r->dir, folder);
     uint64_t indexed = 0;
     for (const struct index_entry *e; r->failure.len == 0 && (e = indexes_next(&x));) {

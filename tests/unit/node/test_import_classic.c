@@ -109,6 +109,24 @@ START_TEST(an_interrupted_conversion_gives_each_message_once)
 }
 END_TEST
 
+// _i is 0 after a crash, 1 after a clean stop, and 2 if the queue was empty at that stop.
+START_TEST(a_journal_that_rabbitmq_has_abandoned_hides_no_message)
+{
+    journal_add(PERSISTENT, 0, 'x');
+    journal_add(PERSISTENT, 5, 'y');
+    if (_i < 2) {
+        qi_publish('a', 0);
+    }
+    if (_i == 1) {
+        stop_cleanly("{\"Q\",[{persistent_count,1},{v2_index_state,{2,#{}}}]}.");
+    } else if (_i == 2) {
+        stop_cleanly("{\"Q\",[{persistent_count,0},{v2_index_state,{2,#{}}}]}.");
+    }
+    assert_reads(_i < 2 ? "a" : "");
+    ck_assert_uint_eq(fixture.dir.notes_count, 1);
+}
+END_TEST
+
 START_TEST(a_message_keeps_what_is_left_of_its_time)
 {
     qi_publish('x', 0);
@@ -128,10 +146,12 @@ START_TEST(what_may_have_been_delivered_is_marked)
         publish_into(IDX, i);
     }
     idx_mark(1);
-    static const char *const cases[][2] = {{NULL, "abc"},
-                                           {"{\"Q\",[{persistent_count,3}]}.", "b"},
-                                           {"{\"Q\",[{persistent_count,3},{next_deliver_seq_id,1}]}.", "a"},
-                                           {"{\"Q\",[{persistent_count,3},{redeliver_seq_id,2}]}.", "ab"}};
+    static const char *const cases[][2] = {
+        {NULL, "abc"},
+        {"{\"Q\",[{persistent_count,3}]}.", "b"},
+        {"{\"Q\",[{persistent_count,3},{next_deliver_seq_id,1}]}.", "a"},
+        {"{\"Q\",[{persistent_count,3},{redeliver_seq_id,2}]}.", "ab"},
+        {"{\"Q\",[{persistent_count,3},{redeliver_seq_id,1},{delivery_count,#{2 => 1}}]}.", "ac"}};
     if (cases[_i][0]) {
         stop_cleanly(cases[_i][0]);
     }
@@ -254,8 +274,9 @@ int main(void)
     tcase_add_test(t, lost_acknowledgements_are_noted);
     tcase_add_test(t, the_vhost_says_how_long_a_segment_is);
     tcase_add_test(t, an_interrupted_conversion_gives_each_message_once);
+    tcase_add_loop_test(t, a_journal_that_rabbitmq_has_abandoned_hides_no_message, 0, 3);
     tcase_add_test(t, a_message_keeps_what_is_left_of_its_time);
-    tcase_add_loop_test(t, what_may_have_been_delivered_is_marked, 0, 4);
+    tcase_add_loop_test(t, what_may_have_been_delivered_is_marked, 0, 5);
     tcase_add_loop_test(t, the_shared_store_is_read_across_what_compaction_leaves, 0, 28);
     tcase_add_loop_test(t, a_torn_tail_is_dropped_after_a_crash_and_is_damage_after_a_stop, JOURNAL, RDQ + 1);
     tcase_add_loop_test(t, damage_is_not_taken_for_a_torn_tail, 0, sizeof(damages) / sizeof(damages[0]));
