@@ -292,6 +292,10 @@ static bool check_equivalent(struct op *op, const struct queue *q)
                         !is_same_flag(op, "auto_delete", op->is_auto_delete, q->pub.is_auto_delete))) {
         return false;
     }
+    // Some frameworks repeat the same declaration before every publish.
+    if (type == q->pub.type && span_equal(op->arguments, q->pub.arguments)) {
+        return true;
+    }
     const char *compared[POLICY_KEYS_MAX];
     policy_compared_arguments(q->pub.type, compared);
     for (const char *const *name = is_relaxed ? relaxed_arguments : compared; *name; name++) {
