@@ -15,6 +15,7 @@
 #define UPDATE_TIMEOUT_NS (60 * NS_PER_S)
 // A client that reads the answer to Subscribe together with a chunk may call the application's handler before
 // the application has its consumer. So the first chunk waits this long, or until the client gives credit.
+// A subscription from `next` has no chunk ready, and a pause would only delay new messages.
 #define START_PAUSE_NS (10 * NS_PER_MS)
 enum { COPY_BYTES_MAX = 2 << 10 };  // Smaller chunks are copied, which is cheaper than holding them.
 enum {
@@ -253,11 +254,14 @@ static void on_opened(void *ctx, uint64_t offset)
     s->next_offset = offset;
     s->moved_ns = client_now(s->client);
     s->log = (struct log_progress){0};
-    if (!s->is_answered) {
+    if (s->is_answered) {
+        return;
+    }
+    if (s->start.kind != STREAM_START_NEXT) {
         s->paused_until_ns = s->moved_ns + START_PAUSE_NS;
         s->client->start_at_ns = min_u64(s->client->start_at_ns, s->paused_until_ns);
-        answer(s, STREAM_CODE_OK);
     }
+    answer(s, STREAM_CODE_OK);
 }
 
 static void on_readable(void *ctx)

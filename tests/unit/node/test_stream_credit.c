@@ -89,23 +89,31 @@ static void consume(void)
     send_now(consumer);
 }
 
-static void send_subscribe(uint16_t credit)
+static void send_subscribe(uint16_t offset_type, uint16_t credit)
 {
     memset(&got, 0, sizeof(got));
     consumer = peer_open(DIALECT_STREAM, 0);
     const size_t at = stream_frame_begin_request(&consumer->out, STREAM_KEY_SUBSCRIBE, 0);
     buf_u8(&consumer->out, 0);
     stream_frame_put_string(&consumer->out, span_str("events"));
-    buf_u16be(&consumer->out, STREAM_OFFSET_FIRST);
+    buf_u16be(&consumer->out, offset_type);
     buf_u16be(&consumer->out, credit);
     buf_u32be(&consumer->out, 0);
     stream_frame_end(&consumer->out, at, 0);
     send_now(consumer);
 }
 
+static void await_answer(void)
+{
+    consumer->received.len = 0;
+    for (int ms = 0; ms < 200 && consumer->received.len == 0; ms++) {
+        wait_ms(1);
+    }
+}
+
 static void subscribe(uint16_t credit)
 {
-    send_subscribe(credit);
+    send_subscribe(STREAM_OFFSET_FIRST, credit);
     wait_ms(200);
 }
 
@@ -271,11 +279,8 @@ START_TEST(the_first_chunk_waits_behind_the_answer_unless_the_client_gives_credi
     const bool gives_credit = _i == 1;
     begin(NULL);
     publish_chunks(1);
-    send_subscribe(1);
-    consumer->received.len = 0;
-    for (int ms = 0; ms < 200 && consumer->received.len == 0; ms++) {
-        wait_ms(1);
-    }
+    send_subscribe(STREAM_OFFSET_FIRST, 1);
+    await_answer();
     if (gives_credit) {
         put_credit();
         send_now(consumer);
@@ -286,6 +291,20 @@ START_TEST(the_first_chunk_waits_behind_the_answer_unless_the_client_gives_credi
     wait_ms(10);
     consume();
     ck_assert_uint_eq(got.messages, PER_CHUNK);
+}
+END_TEST
+
+START_TEST(a_subscription_to_new_messages_does_not_wait)
+{
+    begin(NULL);
+    publish_chunks(1);
+    send_subscribe(STREAM_OFFSET_NEXT, 1);
+    got.messages = PER_CHUNK;
+    await_answer();
+    publish_chunk();
+    wait_ms(7);
+    consume();
+    ck_assert_uint_eq(got.messages, PER_CHUNK + PER_CHUNK);
 }
 END_TEST
 
@@ -301,5 +320,6 @@ int main(void)
     tcase_add_test(tests, chunks_are_not_joined_across_a_stored_offset);
     tcase_add_test(tests, a_joined_chunk_fits_the_negotiated_frame);
     tcase_add_loop_test(tests, the_first_chunk_waits_behind_the_answer_unless_the_client_gives_credit, 0, 2);
+    tcase_add_test(tests, a_subscription_to_new_messages_does_not_wait);
     return suite_run("stream_credit", tests);
 }
