@@ -41,7 +41,8 @@ void chunk_writer_forget(struct chunk_writer *w, struct chunklog_id id)
     }
 }
 
-static enum rc writer_open(struct chunk_job *job, uint64_t first_index, struct open_segment **out)
+static enum rc writer_open(struct chunk_job *job, uint64_t first_index, bool is_new,
+                           struct open_segment **out)
 {
     struct chunk_writer *w = &job->store->writer;
     struct writer_slot *slot = find_slot(w, job->id);
@@ -59,6 +60,13 @@ static enum rc writer_open(struct chunk_job *job, uint64_t first_index, struct o
         return RC_OK;
     }
     segment_close_files(&slot->files);
+    // Thousands of streams reopen their files for each write, and DISK_CREATE first checks the volume.
+    if (!is_new) {
+        const enum rc rc = segment_open_files(job->disk, job->id, first_index, DISK_WRITE, &slot->files);
+        if (rc != RC_NO_FILE) {
+            return rc;
+        }
+    }
     return segment_open_files(job->disk, job->id, first_index, DISK_WRITE | DISK_CREATE, &slot->files);
 }
 
@@ -89,8 +97,8 @@ static enum rc write_chunks(struct chunk_job *job)
 {
     struct write_job *j = (struct write_job *)job;
     struct open_segment *files;
-    TRY(writer_open(job, j->segment.first_index, &files));
     const bool is_first = j->first_index == j->segment.first_index;
+    TRY(writer_open(job, j->segment.first_index, is_first, &files));
     uint8_t header_bytes[SEGMENT_HEADER_BYTES];
     uint8_t record_bytes[SEGMENT_HEADER_BYTES + WRITE_CHUNKS_MAX * INDEX_RECORD_BYTES];
     struct buf header = {.ptr = header_bytes, .cap = sizeof(header_bytes)};
