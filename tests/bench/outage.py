@@ -21,7 +21,7 @@ from pathlib import Path
 
 import pika
 from cloud_disk import cloud_limits, device_of, volume
-from outage_clusters import NODES, Nodes, RabbitNodes, WarrenNodes, remove_data
+from clusters import NODES, Nodes, RabbitNodes, WarrenNodes, remove_data
 from pika.adapters.blocking_connection import BlockingChannel
 from scratch import BUILD, SECTOR_BYTES, SECTORS_WRITTEN_FIELD
 

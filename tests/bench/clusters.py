@@ -1,4 +1,4 @@
-"""Three nodes of either broker for outage.py, numbered from 0. Each keeps its data in one of `folders`."""
+"""Three nodes of either broker, numbered from 0. Each keeps its data in one of `folders`."""
 import contextlib
 import os
 import secrets
@@ -17,11 +17,17 @@ from warren import Cluster  # noqa: E402
 NODES = (0, 1, 2)
 
 
+def uris_of(first: Cluster | RabbitMQ) -> list[str]:
+    kinds = {"amqp": "amqp", "rabbitmq-stream": "stream"}
+    return [f"{scheme}://127.0.0.1:{first.port('n1', kind)}" for scheme, kind in kinds.items()]
+
+
 class WarrenNodes:
     def __init__(self) -> None:
         self.cluster = Cluster(len(NODES), env={"WARREN_CONF": os.environ.get("WARREN_CONF", os.devnull)})
         self.folders = [Path(self.cluster.root, f"n{node + 1}") for node in NODES]
         self.port = self.cluster.port("n1")
+        self.uris = uris_of(self.cluster)
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
@@ -44,10 +50,11 @@ class WarrenNodes:
 
 
 class RabbitNodes:
-    def __init__(self, version: str) -> None:
-        self.nodes = [RabbitMQ(version, plugins=()) for _ in NODES]
+    def __init__(self, version: str, plugins: tuple[str, ...] = (), conf: str = "") -> None:
+        self.nodes = [RabbitMQ(version, conf, plugins) for _ in NODES]
         self.folders = [node.data for node in self.nodes]
         self.port = self.nodes[0].port("n1")
+        self.uris = uris_of(self.nodes[0])
         self.starters = ThreadPoolExecutor(len(NODES))  # A node ends with the thread that started it.
         secret = secrets.token_hex()
         for number, node in enumerate(self.nodes):
