@@ -118,8 +118,8 @@ fuzz: deps
 	@if command -v clang >/dev/null && echo 'int LLVMFuzzerTestOneInput(const char *d, long n) { return 0; }' | clang -x c -fsanitize=fuzzer -o /dev/null - 2>/dev/null; then \
 	  $(MAKE) --no-print-directory -j$$(nproc) B=build/fuzz CC=clang SAN=address,undefined OPT="-O1 -g" CFLAGS="-fsanitize=fuzzer-no-link -Wno-error" \
 	    FUZZ_FLAGS="-fsanitize=fuzzer -DFUZZ_ENGINE" fuzz-programs && \
-	  for f in $(FUZZERS); do echo "$$f"; build/fuzz/tests/fuzz/$$f -max_total_time=$(FUZZ_S) -timeout=10 -max_len=4096 -rss_limit_mb=1024 -malloc_limit_mb=64 -artifact_prefix=build/fuzz/ -print_final_stats=1 >build/fuzz/$$f.log 2>&1; rc=$$?; \
-	    grep -E 'ERROR|SUMMARY|number_of_executed|Assert|runtime error' build/fuzz/$$f.log; [ $$rc = 0 ] || exit 1; done; \
+	  $(SUBMAKE) fuzz-programs && \
+	  printf '%s\n' $(FUZZERS) | xargs -n 1 -P $(or $(JOBS),$$(nproc)) tests/fuzz/run-guided $(B) $(FUZZ_S); \
 	else \
 	  $(MAKE) --no-print-directory -j$$(nproc) B=build/fuzz SAN=address,undefined OPT="-O1 -g" fuzz-programs && \
 	  for f in $(FUZZERS); do echo "$$f"; build/fuzz/tests/fuzz/$$f $$(($(FUZZ_S) * 2000)) || exit 1; done; \
@@ -150,6 +150,12 @@ bench-compare: test-deps
 bench-outage: test-deps
 	@$(SUBMAKE) programs
 	@WARREN_BUILD=$(abspath $(B)) tests/bench/outage.py $(BENCH_FLAGS)
+# RabbitMQ's own load tools on both brokers.
+.PHONY: bench-perf-test
+bench-perf-test: deps
+	@tests/install-deps maven
+	@$(SUBMAKE) programs
+	@WARREN_BUILD=$(abspath $(B)) tests/bench/perf_test.py $(BENCH_FLAGS)
 # Parts by themselves, then a local cluster under load. Figures drift on a shared machine.
 bench: all
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) bench-programs test-programs
