@@ -59,13 +59,14 @@ deb: all
 	@STRIP=$(STRIP) deploy/debian/build-package $(B) $(VERSION)
 
 # The files of a release (docs/reference/releases.md).
-ENGINE ?= docker
+# ENGINE itself gets no default, because it is also an option of `make sim`.
+CONTAINER_ENGINE = $(or $(ENGINE),docker)
 IMAGE ?= warren
 IMAGE_FLAGS ?=
 dist:
-	@deploy/make-dist check $(ENGINE)
+	@deploy/make-dist check $(CONTAINER_ENGINE)
 	@$(MAKE) --no-print-directory deb
-	@deploy/make-dist write $(ENGINE) $(B) $(VERSION) $(IMAGE) $(IMAGE_FLAGS)
+	@deploy/make-dist write $(CONTAINER_ENGINE) $(B) $(VERSION) $(IMAGE) $(IMAGE_FLAGS)
 
 # Rewrites the generated end of docs/reference/configuration.md.
 config-reference: $(B)/warren

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from commands import run
+from commands import make_variable
 from warren import build, top
 
 IS_SANITIZED = "WARREN_SANITIZED" in os.environ
@@ -87,3 +88,7 @@ def test_a_fault_patch_is_found(fault):
 def test_mqtt_scripts_have_no_violation(first, seeds):
     report = simulate("--scripts", "--first", first, "--seeds", seeds)
     assert report["node_seeds"] == seeds and report["crashes"] > 0
+
+
+def test_make_runs_every_kind_of_seed_unless_one_is_chosen():
+    assert make_variable("SIM_KIND").split() == []
