@@ -116,7 +116,7 @@ fuzz-programs: $(FUZZERS:%=$(B)/tests/fuzz/%)
 # With clang: coverage-guided. Without: random and damaged bytes.
 fuzz: deps
 	@if command -v clang >/dev/null && echo 'int LLVMFuzzerTestOneInput(const char *d, long n) { return 0; }' | clang -x c -fsanitize=fuzzer -o /dev/null - 2>/dev/null; then \
-	  $(MAKE) --no-print-directory -j$$(nproc) B=build/fuzz CC=clang SAN=address,undefined OPT="-O1 -g" CFLAGS="-fsanitize=fuzzer-no-link -Wno-error" \
+	  $(MAKE) --no-print-directory -j$$(nproc) B=build/fuzz CC=clang SAN=address,undefined OPT="-O1 -g" CFLAGS=-fsanitize=fuzzer-no-link WARN=-w \
 	    FUZZ_FLAGS="-fsanitize=fuzzer -DFUZZ_ENGINE" fuzz-programs && \
 	  $(SUBMAKE) fuzz-programs && \
 	  printf '%s\n' $(FUZZERS) | xargs -n 1 -P $(or $(JOBS),$$(nproc)) tests/fuzz/run-guided $(B) $(FUZZ_S); \

@@ -7,9 +7,8 @@
 // LLVMFuzzerTestOneInput for libFuzzer (-DFUZZ_ENGINE); otherwise main runs it over random bytes:
 //   fuzz_amqp09 [rounds] [seed]
 #include "node/base/log.h"
+#include "tests/fuzz/fuzz_main.h"
 #include "tests/unit/node/amqp09_stub_queues.h"
-
-int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 enum { START_HEADER, START_HANDSHAKE, START_CHANNEL, START_FRAMES, STARTS };
 
@@ -287,21 +286,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 }
 
 #ifndef FUZZ_ENGINE
-int main(int argc, char **argv)
+// Frames are built from any bytes, so random ones are valid input.
+static void fuzz_valid(struct buf *to, struct rng *rng)
 {
-    uint64_t rounds = argc > 1 ? strtoull(argv[1], NULL, 10) : 20000;
-    uint64_t seed = argc > 2 ? strtoull(argv[2], NULL, 10) : 1;
-    for (uint64_t i = 0; i < rounds; i++) {
-        struct rng rng;
-        rng_seed(&rng, seed + i);
-        uint8_t data[2048];
-        size_t size = 2 + rng_below(&rng, sizeof(data) - 2);
-        for (size_t k = 0; k < size; k++) {
-            data[k] = (uint8_t)rng_next(&rng);
-        }
-        LLVMFuzzerTestOneInput(data, size);
+    for (uint64_t left = 2 + rng_below(rng, 2046); left > 0; left--) {
+        buf_u8(to, (uint8_t)rng_next(rng));
     }
-    printf("%llu rounds\n", (unsigned long long)rounds);
-    return 0;
 }
 #endif

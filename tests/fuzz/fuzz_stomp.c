@@ -15,7 +15,7 @@ static void check_round_trip(const struct stomp_frame *f)
     for (uint32_t i = 0; i < f->headers_count && count < STOMP_HEADERS_MAX; i++) {
         if (!span_equal(f->headers[i].name, span_str("content-length"))) {
             stomp_put_header(&out, STOMP_1_2, f->headers[i].name, f->headers[i].value);
-            count++;
+            count += f->headers[i].name.len > 0;  // STOMP allows no empty name, so none is written.
         }
     }
     stomp_put_body(&out, f->body);
@@ -29,7 +29,7 @@ static void check_round_trip(const struct stomp_frame *f)
         if (span_equal(f->headers[i].name, again.headers[k].name)) {
             assert(span_equal(f->headers[i].value, again.headers[k++].value));
         } else {
-            assert(span_equal(f->headers[i].name, span_str("content-length")));
+            assert(f->headers[i].name.len == 0 || span_equal(f->headers[i].name, span_str("content-length")));
         }
     }
     buf_deinit(&out);
@@ -70,7 +70,7 @@ static void fuzz_valid(struct buf *to, struct rng *rng)
     static const char frames[] =
         "CONNECT\r\nlogin:a\\b\r\n\r\n\0\n"
         "SEND\ndestination:/queue/a\nk\\c\\n:v\\r\\\\\nk:1\nk:2\ncontent-length:3\n\na\0b\0"
-        "SEND\ndestination:b\n\ntext";
+        "SEND\ndestination:b\n:unnamed\n\ntext";
     for (uint64_t n = 1 + rng_below(rng, 3); n > 0; n--) {
         buf_bytes(to, frames, sizeof(frames));
     }
