@@ -44,7 +44,8 @@ def class_path(artifact: str) -> str:
     """Downloads the tool and its libraries from Maven Central."""
     pom, listing = scratch("pom.xml"), scratch("class-path")
     pom.write_text(POM.format(artifact, TOOLS[artifact].version))
-    command = ["mvn", "-B", "-q", "-f", str(pom), "dependency:build-classpath", f"-Dmdep.outputFile={listing}"]
+    command = ["mvn", "-B", "-q", "-f", str(pom), "dependency:build-classpath",
+               f"-Dmdep.outputFile={listing}"]
     if subprocess.call(command, stdout=sys.stderr) != 0:
         raise SystemExit(f"Maven has no {artifact}; give a copy of it with --class-path")
     return listing.read_text()

@@ -24,7 +24,8 @@ ENDS_WITH_THE_TEST = ["setpriv", "--pdeathsig", "TERM"]
 LISTENERS = {
     "rabbitmq_management": ("http", "management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {}"),
     "rabbitmq_prometheus": ("prometheus", "prometheus.tcp.ip = 127.0.0.1\nprometheus.tcp.port = {}"),
-    "rabbitmq_stream": ("stream", "stream.listeners.tcp.1 = 127.0.0.1:{}\nstream.advertised_host = localhost"),
+    "rabbitmq_stream": ("stream",
+                        "stream.listeners.tcp.1 = 127.0.0.1:{}\nstream.advertised_host = localhost"),
     "rabbitmq_mqtt": ("mqtt", "mqtt.listeners.tcp.1 = 127.0.0.1:{}"),
     "rabbitmq_stomp": ("stomp", "stomp.listeners.tcp.1 = 127.0.0.1:{}"),
 }
