@@ -316,6 +316,20 @@ static void dial_directly(struct lane *l)
     }
 }
 
+// The other lanes go where the control link is open. The recorded address, or what its name stands for, may have
+// changed since, and only a failure of the control link makes us look for the right one.
+static void dial_beside_control(struct lane *l)
+{
+    struct peer *p = l->peer;
+    int fd = -1;
+    p->net->metrics.dials++;
+    if (dial_socket(&p->reached_at, &fd) == 0) {
+        watch_dial(l, fd, net_now(p->net));
+    } else {
+        lane_retry(l);
+    }
+}
+
 // ---- Through a bridge ----
 
 static void dial_bridge(struct lane *l)
@@ -367,6 +381,8 @@ void lane_dial(struct lane *l)
     assert(l->out == NULL);
     if (l->peer->path.bridge != 0 && l != &l->peer->probe) {
         dial_bridge(l);
+    } else if (l->id != LANE_CONTROL && link_is_open(l->peer->lanes[LANE_CONTROL].out)) {
+        dial_beside_control(l);
     } else {
         dial_directly(l);
     }

@@ -125,9 +125,11 @@ static void on_declared(void *ctx, const struct broker_result *r)
 static void declare(struct events *e)
 {
     struct broker *b = event_worker_config(e->workers)->broker;
+    if (!e->config.is_up(e->config.ctx)) {
+        return;  // The metadata here may be that of an earlier time.
+    }
     e->has_seen_vhost = is_enabled(e) && (e->has_seen_vhost || broker_vhost_find(b, vhost_of(e)));
-    if (e->is_declaring || !lacks_exchange(e) || !e->config.is_up(e->config.ctx) ||
-        clock_mono_ns(e->config.clock) < e->declare_at_ns) {
+    if (e->is_declaring || !lacks_exchange(e) || clock_mono_ns(e->config.clock) < e->declare_at_ns) {
         return;
     }
     e->is_declaring = events_declare_exchange(e, on_declared, e);

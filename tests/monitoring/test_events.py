@@ -278,6 +278,16 @@ def test_the_event_stream_needs_no_plugin_and_the_exchange_comes_with_it(box):
         wait_until(lambda: EVENTS in node.ctl("list_exchanges").stdout, "the exchange")
 
 
+def test_a_starting_node_makes_the_vhost_although_it_first_sees_a_state_that_still_has_it():
+    with Cluster(3, PLUGIN + "event_exchange.vhost = audit\n") as c:
+        await_state(c, "idle")
+        c.do("stop", "n3")
+        c.ctl("n1", "delete_vhost", "audit")
+        c.do("start", "n3")
+        wait_until(lambda: EVENTS in c.ctl("n1", "list_exchanges", "-p", "audit", check=False).stdout,
+                   "the vhost")
+
+
 def test_definitions_at_boot_may_bind_to_the_exchange_and_amqp_1_0_gets_annotations(box, tmp_path):
     path = tmp_path / "definitions.json"
     path.write_text(json.dumps({

@@ -144,6 +144,25 @@ START_TEST(a_member_that_comes_back_at_another_address_is_reached_there)
 }
 END_TEST
 
+static bool has_0_reopened_the_log_lane(void)
+{
+    return nodes[0].resets[2][LANE_LOG] == 2;
+}
+
+// A node that starts may reach a peer that has moved before it has replayed the record with the former address.
+START_TEST(lanes_are_dialled_where_the_control_link_is_open)
+{
+    pair_start();
+    node_start(2);
+    char former[64];
+    snprintf(former, sizeof(former), "127.0.0.1:%u", nodes[2].port);
+    ck_assert_int_eq(peer_net_add(nodes[0].net, nodes[1].self.name, former, 2, NULL), RC_OK);
+    link_lost(peer_find(nodes[0].net, nodes[1].self.name)->lanes[LANE_LOG].out);
+    ck_assert(run_until(has_0_reopened_the_log_lane, PATIENCE_MS));
+    ck_assert_uint_eq(nodes[0].resets[2][LANE_CONTROL], 1);
+}
+END_TEST
+
 // As addresses are given out again: what answers at the old one is a node, but another.
 START_TEST(a_member_whose_former_address_has_gone_to_another_node_is_looked_for_again)
 {
@@ -739,6 +758,7 @@ int main(void)
     tcase_add_test(c, a_new_control_link_replaces_the_idle_links_that_may_be_half_open);
     tcase_add_test(c, a_restarted_node_is_alive_again_under_its_new_incarnation_and_lanes_are_reset);
     tcase_add_test(c, a_member_that_comes_back_at_another_address_is_reached_there);
+    tcase_add_test(c, lanes_are_dialled_where_the_control_link_is_open);
     tcase_add_test(c, a_member_whose_former_address_has_gone_to_another_node_is_looked_for_again);
     tcase_add_test(c, a_process_killed_under_load_is_dead_within_50_ms);
     tcase_add_test(c, the_only_peer_is_dialled_until_it_is_back_however_long_it_refused);
