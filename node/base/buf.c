@@ -38,6 +38,14 @@ void buf_shrink(struct buf *b, size_t keep)
     }
 }
 
+void buf_fit(struct buf *b)
+{
+    if (b->len > 0 && b->len < b->cap) {
+        b->ptr = mem_realloc(b->ptr, b->len);
+        b->cap = b->len;
+    }
+}
+
 void buf_consume(struct buf *b, size_t n)
 {
     assert(n <= b->len);

@@ -22,6 +22,7 @@ void buf_deinit(struct buf *b);
 void buf_grow(struct buf *b, size_t n);
 // Gives memory back if more than `keep` bytes are allocated and the buffer is empty.
 void buf_shrink(struct buf *b, size_t keep);
+void buf_fit(struct buf *b);  // Gives back the capacity beyond its length.
 // Drops the first `n` bytes (n <= len) by moving the rest to the front.
 void buf_consume(struct buf *b, size_t n);
 // printf into the buffer, without the NUL.

@@ -278,7 +278,7 @@ void queue_consumer_push(struct queue_fsm_consumer *c, struct queue_unsettled u)
 {
     assert(u.ref != 0);
     if (c->len == c->cap) {
-        // Close up holes first; grow if that leaves less than half free.
+        // Close up holes first; grow if that leaves less than an eighth free.
         uint32_t to = 0;
         for (uint32_t i = c->start; i < c->len; i++) {
             if (c->unsettled[i].ref != 0) {
@@ -287,7 +287,7 @@ void queue_consumer_push(struct queue_fsm_consumer *c, struct queue_unsettled u)
         }
         c->start = 0;
         c->len = to;
-        if (c->len > c->cap / 2 || c->cap == 0) {
+        if (c->cap - c->len <= c->cap / 8) {
             c->cap = c->cap ? c->cap * 2 : 4;
             c->unsettled = mem_realloc(c->unsettled, c->cap * sizeof(*c->unsettled));
         }

@@ -82,6 +82,9 @@ static void cold_done(struct glog_read *read)
         return;
     }
     budget_set(cold->service->config.budget, BUDGET_QUEUE_READS, &cold->charged, sizeof(*cold) + read->bytes.len);
+    if (read->bytes.len < BLOCK_BYTES_MIN) {
+        buf_fit(&read->bytes);  // It has grown by doubling.
+    }
     cold->bytes = buf_span(&read->bytes);
     if (cold->bytes.len >= BLOCK_BYTES_MIN) {
         cold->block = block_adopt(&read->bytes);
@@ -102,7 +105,11 @@ static uint64_t cold_share(const struct queue_service *q)
 {
     const uint64_t part = QUEUE_COLD_ALL_BYTES / (q->config.workers > 1 ? q->config.workers : 1);
     const uint64_t all = part > QUEUE_COLD_WORKER_BYTES_MIN ? part : QUEUE_COLD_WORKER_BYTES_MIN;
-    const uint64_t share = all / ((uint64_t)q->cold_count + 1);
+    // Those that came first have more than an equal part, so equal parts alone would add up to several times `all`.
+    uint64_t share = all / ((uint64_t)q->cold_count + 1);
+    if (q->config.budget->accounts[BUDGET_QUEUE_READS].used > all) {
+        share /= 4;
+    }
     return share > QUEUE_COLD_BYTES ? QUEUE_COLD_BYTES : share < QUEUE_COLD_BYTES_MIN ? QUEUE_COLD_BYTES_MIN : share;
 }
 

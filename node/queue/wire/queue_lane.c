@@ -10,6 +10,7 @@ enum {
     BATCH_BYTES = LIMIT_FRAME_BYTES - 1024,  // Room for frame head and envelope.
     WAITING_BYTES_MAX = 2 << 20,  // A lane that has this much waiting takes no more.
     FREE_BATCHES = 32,
+    FREE_BYTES_MAX = 2 << 20,  // Of all batches that are kept for reuse.
 };
 
 struct batch {
@@ -41,6 +42,7 @@ static struct batch *batch_take(struct queue_lanes *l)
     struct list *item = list_pop(&l->free);
     struct batch *b = item ? list_entry(item, struct batch, packet.link) : mem_zalloc(sizeof(*b));
     l->free_count -= item != NULL;
+    l->free_bytes -= b->bytes.cap;
     *b = (struct batch){.type = FRAME_SESSION_FIRST, .bytes = {.ptr = b->bytes.ptr, .cap = b->bytes.cap}};
     return b;
 }
@@ -61,12 +63,14 @@ static void batch_release(struct carrier *c, struct carrier_packet *p)
     struct queue_lanes *l = lanes_of(c);
     struct batch *b = container_of(p, struct batch, packet);
     block_release(b->shared);
-    if (l->free_count >= FREE_BATCHES || b->bytes.cap > 2 * LIMIT_FRAME_BYTES) {
+    if (l->free_count >= FREE_BATCHES || b->bytes.cap > 2 * LIMIT_FRAME_BYTES ||
+        l->free_bytes + b->bytes.cap > FREE_BYTES_MAX) {
         batch_free(b);
         return;
     }
     list_add_tail(&l->free, &p->link);
     l->free_count++;
+    l->free_bytes += b->bytes.cap;
 }
 
 static int batch_describe(const struct carrier_packet *p, struct carrier_envelope *e, struct iovec *ranges)
@@ -118,6 +122,7 @@ void queue_lanes_init(struct queue_lanes *l)
     list_init(&l->used);
     list_init(&l->free);
     l->free_count = 0;
+    l->free_bytes = 0;
 }
 
 void queue_lanes_deinit(struct queue_lanes *l)

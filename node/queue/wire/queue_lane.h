@@ -28,6 +28,7 @@ struct queue_lanes {
     struct carrier carrier;
     struct list free;       // Batches for reuse.
     uint32_t free_count;
+    size_t free_bytes;
     struct queue_service *receiver;  // Set during queue_lanes_frame.
     uint32_t sender;  // The node from which that frame came; otherwise 0.
     struct span lent;       // The end of the item that is being received, if another worker lent it.
