@@ -4,6 +4,7 @@ record_filters.py records RabbitMQ's results in filters.json.
 """
 import json
 import subprocess
+import threading
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -101,6 +102,22 @@ def test_a_long_search_holds_no_turn_and_a_drain_waits_for_it(nodes):
     with no_stall(nodes, nodes=["n2"]), connect(nodes, "n2") as c:
         deliveries, _ = c.drain(c.receiver("/queues/long", FIRST | costly), 0, 5)
         assert [offset_of(delivery) for delivery in deliveries] == [count + 1]
+
+
+def test_a_drain_waits_for_a_slow_read_of_messages_that_are_known_to_follow(nodes):
+    count = 30000  # They are more than a reader fetches ahead.
+    nodes.declare("n1", "slow", {"x-queue-type": "stream", "x-initial-cluster-size": 1})
+    publish(nodes, "slow", text="a")
+    uri = f"rabbitmq-stream://127.0.0.1:{nodes.port('n1', 'stream')}"
+    subprocess.run([PERF, "-h", uri, "-u", "slow", "-p", "-y", "0", "-s", "1000", "-C", str(count)], check=True)
+    publish(nodes, "slow", text="a")
+    with connect(nodes, "n2") as c:
+        receiver = c.receiver("/queues/slow", FIRST | sql("text = 'a'"))
+        c.flow(receiver, 0, 1)
+        assert offset_of(c.receive()) == 0
+        nodes.do("pause", "n1")
+        threading.Timer(0.7, nodes.do, ("resume", "n1")).start()
+        assert [offset_of(delivery) for delivery in c.drain(receiver, 1, 5)[0]] == [count + 1]
 
 
 def test_many_costly_searches_do_not_share_one_turn(nodes):

@@ -12,10 +12,11 @@
 #include "node/base/mem.h"
 #include "node/base/moves.h"
 #include "node/protocol/amqp10/client.h"
+#include "node/queue/consumer_progress.h"
 #include "node/queue/queue_modify.h"
 
 enum { GRANT_MAX = LIMIT_PREFETCH_UNLIMITED };
-enum { COUNT_TIMEOUT_MS = 5000, DRAIN_IDLE_MS = 1000, LOG_DRAIN_IDLE_MS = 250 };
+enum { COUNT_TIMEOUT_MS = 5000, DRAIN_IDLE_MS = 1000, LOG_DRAIN_IDLE_MS = 250, LOG_READ_MS = 10000 };
 
 // Freed by the queue's answer, which may come after the link has ended.
 struct amqp10_count {
@@ -115,6 +116,18 @@ static void end_round(struct amqp10_link *l, enum amqp10_drain next)
     move(l, next);
 }
 
+// Whether a log is known to have more, so that its silence is that of a slow disk or link.
+static bool awaits_read(struct amqp10_link *l)
+{
+    const struct subscription *s = &l->subscription;
+    if (!l->is_log || l->has_reached_end || s->is_queue_gone ||
+        l->idle_waits >= LOG_READ_MS / LOG_DRAIN_IDLE_MS) {
+        return false;
+    }
+    struct consumer_status status = {0};
+    return queue_session_consumer_status(s->queue, s->consumer, &status) && status.lag > 0;
+}
+
 void amqp10_credit_tick(struct amqp10_client *c)
 {
     struct list all;
@@ -128,6 +141,9 @@ void amqp10_credit_tick(struct amqp10_client *c)
             list_add_tail(&c->draining, item);
             c->drain_at = l->drain_at < c->drain_at ? l->drain_at : c->drain_at;
         } else if (l->is_paused || subscription_is_grant_pending(&l->subscription)) {
+            await_deliveries(l);
+        } else if (awaits_read(l)) {
+            l->idle_waits++;
             await_deliveries(l);
         } else {
             end_round(l, AMQP10_DRAIN_DONE);
@@ -146,6 +162,7 @@ static void run_rounds(struct amqp10_link *l)
     if (l->is_log) {
         if (l->drain == AMQP10_DRAIN_NONE) {
             l->has_reached_end = false;
+            l->idle_waits = 0;
             await_deliveries(l);
         }
         return;
@@ -274,6 +291,7 @@ void amqp10_credit_on_flow(struct amqp10_link *l, const struct amqp10_composite 
 void amqp10_credit_on_delivery(struct amqp10_link *l)
 {
     l->granted -= l->granted > 0;
+    l->idle_waits = 0;
     if (l->drain == AMQP10_DRAIN_TAKING) {
         await_deliveries(l);
     }
