@@ -56,8 +56,8 @@ def test_nodes_start_in_any_order_and_two_are_enough(cluster):
             for n in NODES: cluster.do(how, n)
             cluster.do("start", order[0])
             time.sleep(GAP_S)
-            s = wait_until(lambda: cluster.ctl(order[0], "status", "--formatter", "json", check=False).stdout)
-            assert '"waiting_for":""' not in s, f"{order[0]} alone says it is up"
+            wait_until(lambda: cluster.ctl(order[0], "status", check=False).returncode == 0)
+            assert cluster.json(order[0], "status")["waiting_for"], f"{order[0]} alone says it is up"
             wait_until(lambda: all(f"{n}@localhost" in cluster.json(order[0], "status")["waiting_for"] for n in order[1:]), details=lambda: f"{order[0]} alone does not say for whom it waits: {cluster.json(order[0], 'status')['waiting_for']}")
             cluster.do("start", order[1])
             cluster.do("await", order[0]); cluster.do("await", order[1])
