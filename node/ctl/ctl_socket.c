@@ -10,6 +10,7 @@
 #include "node/base/mem.h"
 #include "node/base/thread.h"
 #include "node/ctl/socket_path.h"
+#include "node/mgmt/hand_over.h"
 #include "node/mgmt/json.h"
 #include <errno.h>
 #include <pthread.h>
@@ -108,7 +109,7 @@ static void on_progress(void *ctx, const char *text)
 
 static void on_answer(void *ctx, json_t *answer)
 {
-    post_to_admin(ctx, on_line, answer, true);
+    post_to_admin(ctx, on_line, mgmt_hand_over(answer), true);
 }
 
 static void run_on_worker(void *arg)

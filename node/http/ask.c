@@ -3,6 +3,7 @@
 #include "node/base/base64.h"
 #include "node/base/mem.h"
 #include "node/http/request.h"
+#include "node/mgmt/hand_over.h"
 #include "node/mgmt/json.h"
 #include <openssl/crypto.h>
 #include <stdlib.h>
@@ -157,7 +158,7 @@ static void on_answer_here(void *arg)
 static void on_answer(void *ctx, json_t *answer)
 {
     struct call *c = ctx;
-    c->answer = answer;
+    c->answer = mgmt_hand_over(answer);
     c->config->post_to_http(c->config->ctx, on_answer_here, c);
 }
 

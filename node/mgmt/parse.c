@@ -181,8 +181,8 @@ static void add_columns(json_t *columns, const char *text)
 json_t *mgmt_parse_columns(const struct mgmt_op *op, json_t *request)
 {
     json_t *named = json_object_get(request, "columns"), *args = json_object_get(request, "args");
-    json_t *columns = json_array();
-    json_array_extend(columns, named);
+    json_t *columns =
+        json_is_array(named) ? json_deep_copy(named) : json_array();  // They go into the answer.
     for (size_t i = 0; i < json_array_size(args); i++) {
         if (span_equal(mgmt_usage_arg(op->usage, i), span_str("COLUMN"))) {
             add_columns(columns, json_string_value(json_array_get(args, i)));

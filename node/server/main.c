@@ -274,5 +274,7 @@ int main(int argc, char **argv)
         return start_again(n);
     }
     daemon_remove_pid_file(&n->config);
-    return atomic_load_explicit(&n->shared_has_failed, memory_order_acquire) && !is_told_to_end ? 69 : 0;
+    log_flush();
+    // The destructors of libraries must not run, because threads of authentication back ends may still be inside them.
+    _exit(atomic_load_explicit(&n->shared_has_failed, memory_order_acquire) && !is_told_to_end ? 69 : 0);
 }

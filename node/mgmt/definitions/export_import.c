@@ -98,10 +98,12 @@ static void answer_ok(void *ctx)
     if (count > WARNINGS_SHOWN_MAX) {
         buf_printf(&text, "\nThe node's log has %zu more warnings.", count - WARNINGS_SHOWN_MAX);
     }
-    mgmt_answer(im->request, json_pack("{s:i, s:s, s:s, s:o*, s:O, s:O*}", "exit", EXIT_OK, "result", "ok",
+    // The lists leave with the answer, because another thread frees it.
+    mgmt_answer(im->request, json_pack("{s:i, s:s, s:s, s:o*, s:o, s:o*}", "exit", EXIT_OK, "result", "ok",
                                        "message", "The definitions were imported.", "warning",
                                        count > 0 ? json_span(buf_span(&text)) : NULL, "warnings",
                                        im->input.warnings, "failures", im->failures));
+    im->input.warnings = im->failures = NULL;
     buf_deinit(&text);
     import_free(im);
 }

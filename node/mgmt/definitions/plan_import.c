@@ -64,9 +64,11 @@ static void end_planning(void *ctx)
     struct mgmt *c = p->request->mgmt;
     if (in->document) {
         mgmt_object(p->request,
-                    json_pack("{s:O, s:O, s:o, s:O, s:O, s:O}", "document", in->document, "warnings",
+                    json_pack("{s:o, s:o, s:o, s:o, s:o, s:o}", "document", in->document, "warnings",
                               in->warnings, "findings", p->findings, "changes", p->effects.changes, "cuts",
                               p->effects.cuts, "queues", p->effects.queues));
+        in->document = in->warnings = NULL;  // They have left with the answer.
+        p->effects.changes = p->effects.cuts = p->effects.queues = json_null();
     } else {
         mgmt_fail(p->request, RC_INVALID, EXIT_DATAERR, "the definitions cannot be read: %.*s",
                   SPAN_TEXT(buf_span(&in->why)));
