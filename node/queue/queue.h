@@ -394,6 +394,7 @@ struct queue_hooks {
 void queue_service_hooks(struct queue_service *q, const struct queue_hooks *hooks);
 void queue_service_barrier_done(struct queue_service *q, bool has_passed);
 void queue_service_metadata_is_current(struct queue_service *q);  // A barrier that somebody else started has passed.
+bool queue_service_has_passed_barrier(const struct queue_service *q);  // Until then, the metadata may be from before the start.
 // The steps of an orderly stop. Every worker is to be done with one before any begins the next.
 enum queue_stop_step {
     QUEUE_RUNNING,

@@ -105,8 +105,8 @@ def test_more_links_do_not_get_a_receiver_past_the_share(node):
 
 
 def test_more_links_do_not_get_a_publisher_past_the_share():
-    size, share = 120000, 20 * 5000000 // 2  # With one worker's, a sanitizer would reach the watermark.
-    with Cluster(2, conf=CONF.replace("workers = 1", "workers = 2")) as pair:
+    size, share = 120000, 20 * 5000000
+    with Cluster(2, conf=CONF) as pair:
         wait_until(lambda: pair.json("n1", "cluster_status")["cluster_level"] >= 4, "level 4")
         pair.declare("n1", "q", {"x-queue-type": "quorum"})
         with connect(pair) as c:

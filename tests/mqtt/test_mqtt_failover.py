@@ -204,3 +204,15 @@ def test_ids_wills_and_subscribers_work_beside_a_node_of_0_3_0():
                 assert [watcher.receive().payload for watcher in watchers] == [b"here"] * 2
                 older = newer
             older.disconnect()
+
+
+def test_a_restarted_node_knows_the_subscribers_without_a_queue_before_its_first_publish():
+    """With two nodes, the subscriber's is certain to be in the majority that lets the other one start."""
+    with Cluster(2, env={"WARREN_PROTOCOLS": "mqtt"}) as pair, Mqtt(pair.port("n1", "mqtt"), "near") as near:
+        near.subscribe("news")
+        for _ in range(3):
+            pair.do("stop", "n2")
+            restart(pair, "n2")
+            with connect(pair, lambda: "n2", "far") as far:
+                far.publish("news", b"first")
+                assert near.receive().payload == b"first"

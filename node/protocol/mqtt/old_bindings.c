@@ -120,7 +120,8 @@ static void review(struct mqtt_service *s, struct broker_vhost *v, const char *c
 
 bool mqtt_old_bindings_are_due(const struct mqtt_service *s)
 {
-    return map_count(&s->unchecked) > 0 && s->store.is_loaded && !s->is_narrowing;
+    return map_count(&s->unchecked) > 0 && s->store.is_loaded && !s->is_narrowing &&
+           queue_service_has_passed_barrier(s->shared->queues);
 }
 
 // Looks at one session. It stays the first until it needs no more changes.

@@ -25,6 +25,7 @@ void mqtt_peers_init(struct mqtt_service *s)
     struct mqtt_peers *p = &s->peers;
     map_init_u64(&p->interested);
     map_init_u64(&p->rounds);
+    map_init_u64(&p->greeted);
     list_init(&p->by_age);
     list_init(&p->held);
     p->announce_at_ns = UINT64_MAX;
@@ -126,7 +127,9 @@ static void announce(struct mqtt_service *s, struct mqtt_round *round, void (*do
     s->peers.has_announced_filters = b.head.value != 0;
     if (round) {
         b.head.token = ++s->peers.tokens;
-        b.head.index = metastore_seen(s->metastore, s->shared->cluster.worker);
+        if (round != &s->peers.welcome) {
+            b.head.index = metastore_seen(s->metastore, s->shared->cluster.worker);
+        }
         round_start(&b, round, done);
     } else {
         broadcast(&b);
@@ -142,6 +145,28 @@ void mqtt_peers_announce(struct mqtt_service *s, struct mqtt_round *round,
         mqtt_peer_flush(s, peer);
     }
     announce(s, round, done);
+}
+
+static void greet_node(void *ctx, const struct broker_node *n)
+{
+    struct mqtt_service *s = ctx;
+    if (queue_node_is_down(s->shared->queues, n->node_id)) {
+        map_remove(&s->peers.greeted, n->node_id);
+    } else if (n->node_id != s->shared->cluster.node_id && !map_get(&s->peers.greeted, n->node_id)) {
+        const struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_HELLO);
+        if (send_to(s, n->node_id, 0, &b.head, span_str(""))) {
+            map_put(&s->peers.greeted, n->node_id, s);
+        }
+    }
+}
+
+// Asks each node that has come into reach for its interests. Every worker does, so that the greeting is ahead
+// of its own claims.
+static void greet(struct mqtt_service *s)
+{
+    if (queue_service_has_passed_barrier(s->shared->queues)) {
+        broker_node_each(s->shared->broker, greet_node, s);
+    }
 }
 
 // Each round has a token of its own, so that a late answer does not count for the next.
@@ -165,6 +190,7 @@ void mqtt_peers_claim(struct mqtt_client *c)
         p->claimed_at = max_u64(p->claimed_at + 1, (uint64_t)mqtt_time_ms(c->service));
         c->request->claimed_at = p->claimed_at;
     }
+    greet(c->service);
     start_claim(c, false);
 }
 
@@ -277,10 +303,31 @@ static void note_interests(struct mqtt_service *s, const Cluster__CourierHead *h
     note_filters(s, peer, head, changes);
 }
 
+static void on_welcomed(struct mqtt_round *round)
+{
+    (void)round;  // The end of the turn passes on the claims that have waited.
+}
+
+// The greeting node's new clients get their CONNACK only when it knows of the subscribers here.
+static void welcome(struct mqtt_service *s, uint32_t node)
+{
+    struct mqtt_peers *p = &s->peers;
+    if (mqtt_round_is_running(&p->welcome)) {
+        mqtt_round_cancel(s, &p->welcome);
+        node = node == p->welcomed_node ? node : 0;
+    }
+    p->welcomed_node = node;
+    announce(s, &p->welcome, on_welcomed);
+}
+
 static bool must_wait(struct mqtt_service *s, const struct visit *v)
 {
     if (v->head.kind != CLUSTER__COURIER_KIND__MQTT_CLAIM) {
         return metastore_seen(s->metastore, s->shared->cluster.worker) < v->head.index;
+    }
+    const uint32_t welcomed = s->peers.welcomed_node;
+    if (mqtt_round_is_running(&s->peers.welcome) && (welcomed == 0 || welcomed == v->head.asking_node)) {
+        return true;
     }
     for (struct mqtt_client *c = map_get_bytes(&s->clients, mqtt_key_span(&v->key)); c; c = c->same_key) {
         if (mqtt_is_closed(c) && !v->head.closes_nothing) {
@@ -350,7 +397,7 @@ static void be_visited(struct mqtt_service *s, const Cluster__CourierHead *head,
     if (head->kind == CLUSTER__COURIER_KIND__MQTT_INTEREST) {
         note_interests(s, head, payload);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_HELLO && s->peers.announce_at_ns != UINT64_MAX) {
-        s->peers.announce_at_ns = 0;
+        welcome(s, head->asking_node);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_CLAIM && payload.len == sizeof(v->key)) {
         memcpy(&v->key, payload.ptr, payload.len);
         if (!head->closes_nothing) {
@@ -404,11 +451,7 @@ static bool has_ended(const struct mqtt_service *s, const struct mqtt_peer *peer
 void mqtt_peers_turn(struct mqtt_service *s)
 {
     struct mqtt_peers *p = &s->peers;
-    if (!p->has_greeted && s->store.is_loaded && s->shared->cluster.worker == 0) {
-        p->has_greeted = true;
-        struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_HELLO);
-        broadcast(&b);
-    }
+    greet(s);
     if (map_count(&p->interested) == 0 && mqtt_peers_next(s) == UINT64_MAX) {
         return;
     }
@@ -424,11 +467,11 @@ void mqtt_peers_turn(struct mqtt_service *s)
             mqtt_peer_flush(s, peer);
         }
     }
-    pass_on_ready(s);
     while (!list_is_empty(&p->by_age) &&
            list_entry(p->by_age.next, struct mqtt_round, link)->deadline_ns <= now) {
         round_end(s, list_entry(p->by_age.next, struct mqtt_round, link));
     }
+    pass_on_ready(s);
     if (now >= p->announce_at_ns) {
         announce(s, NULL, NULL);
     }

@@ -43,9 +43,11 @@ struct mqtt_peers {
     struct list by_age;     // The same rounds, oldest first.
     struct list held;       // Packets that cannot go on to the next worker yet.
     uint64_t tokens;
-    uint64_t claimed_at;      // The greatest mqtt_request.claimed_at that this worker has seen.
-    uint64_t announce_at_ns;  // UINT64_MAX while this worker has no interests.
-    bool has_greeted;
+    uint64_t claimed_at;         // The greatest mqtt_request.claimed_at that this worker has seen.
+    uint64_t announce_at_ns;     // UINT64_MAX while this worker has no interests.
+    struct map greeted;          // The ids of the live nodes that have been asked for their interests.
+    struct mqtt_round welcome;   // The announcement that answers such a greeting.
+    uint32_t welcomed_node;      // The node whose claims wait for it, or 0 if there are several.
     bool has_announced_filters;  // Its last announcement had some.
 };
 

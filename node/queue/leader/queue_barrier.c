@@ -32,6 +32,11 @@ static void await(struct queue_replica *r)
     r->leading->awaits_barrier = r->service->barriers.has_waiters = true;
 }
 
+bool queue_service_has_passed_barrier(const struct queue_service *q)
+{
+    return q->barriers.has_passed;
+}
+
 void queue_service_metadata_is_current(struct queue_service *q)
 {
     struct queue_barriers *b = &q->barriers;
