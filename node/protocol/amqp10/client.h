@@ -17,6 +17,7 @@
 #include <stdlib.h>
 
 enum {
+    AMQP10_LOG_UNSETTLED_MAX = 65535,
     AMQP10_FRAME_MAX = 128 << 10,
     AMQP10_STEPS_MAX = 1 << 16,   // Of looking for deliveries. Other connections run after this many.
     AMQP10_UNSETTLED_BYTES = 96,  // The record of a delivery, with its entry in the session's map.

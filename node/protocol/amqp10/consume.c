@@ -11,7 +11,6 @@
 enum {
     TRANSFER_HEAD_BYTES = 64,    // More than a transfer frame needs before its payload.
     SHARED_BYTES_MIN = 8 << 10,  // A smaller part of a body is copied into its frame.
-    LOG_UNSETTLED_MAX = 65535,
     FINISH_WAIT_MS = 3000,
     OUTCOMES_WAIT_MS = 9000,  // Instead, if the client's outcomes have not been applied.
 };
@@ -364,7 +363,9 @@ bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, s
     const struct subscription_config config = {
         .callbacks = &callbacks,
         .protocol = c->service->metrics,
-        .consume = {.prefetch = l->is_log ? LOG_UNSETTLED_MAX : 1, .tag = name, .arguments = arguments},
+        .consume = {.prefetch = l->is_log ? AMQP10_LOG_UNSETTLED_MAX : 1,
+                    .tag = name,
+                    .arguments = arguments},
         .is_credited = true,
         .is_transactional = l->mode == AMQP10_SETTLED};  // An early delivery may come twice.
     if (!subscription_start(&l->subscription, &c->session, q, &config, error)) {

@@ -125,7 +125,8 @@ static bool awaits_read(struct amqp10_link *l)
         return false;
     }
     struct consumer_status status = {0};
-    return queue_session_consumer_status(s->queue, s->consumer, &status) && status.lag > 0;
+    return queue_session_consumer_status(s->queue, s->consumer, &status) && status.lag > 0 &&
+           status.unacknowledged < AMQP10_LOG_UNSETTLED_MAX;
 }
 
 void amqp10_credit_tick(struct amqp10_client *c)

@@ -278,7 +278,7 @@ void queue_consumer_push(struct queue_fsm_consumer *c, struct queue_unsettled u)
 {
     assert(u.ref != 0);
     if (c->len == c->cap) {
-        // Close up holes first; grow if that leaves less than an eighth free.
+        // Close up holes first; grow if that leaves at most an eighth free.
         uint32_t to = 0;
         for (uint32_t i = c->start; i < c->len; i++) {
             if (c->unsettled[i].ref != 0) {
