@@ -199,12 +199,22 @@ void measure_memory_total(uint64_t override_bytes, struct measured_total *out)
     measure_group_limit("/sys/fs/cgroup", text, out);
 }
 
+#ifdef __SANITIZE_THREAD__
+size_t __sanitizer_get_current_allocated_bytes(void);
+
+// The sanitizer's shadow is resident too, at several times the program's own memory, and would raise the alarm.
+uint64_t measure_memory_used(void)
+{
+    return __sanitizer_get_current_allocated_bytes();
+}
+#else
 uint64_t measure_memory_used(void)
 {
     char text[TEXT_BYTES];
     read_text("/proc/self/status", text, sizeof(text));
     return kilobytes_of(text, "RssAnon:") + kilobytes_of(text, "RssShmem:");
 }
+#endif
 
 uint64_t measure_files_open(void)
 {

@@ -80,16 +80,16 @@ def browser(node, tmp_path_factory):
 
 @pytest.fixture
 def page(browser, provider):
+    browser.driver.get(f"{browser.origin}/mq/licenses.txt")  # The last page may still be renewing its token.
     provider.claims, provider.expires_in, provider.client_secret = (
         {"scope": "mq.tag:administrator"},
         3600,
         None,
     )
-    provider.requests.clear()
     provider.overrides.clear()
-    browser.driver.get(f"{browser.origin}/mq/licenses.txt")
     browser.driver.execute_script("sessionStorage.clear(); localStorage['warren.interval'] = 2")
     browser.driver.get(f"{browser.origin}/mq/")
+    provider.requests.clear()
     yield browser
     assert [e for e in browser.errors() if "Content Security Policy" in e] == []
 

@@ -72,7 +72,7 @@ def test_a_pattern_with_many_groups_takes_little_memory(single, api):
     api.put("policies/%2F/groups", {"pattern": f"^(?:{'(x?)' * 500}a)*[!#]", "definition": {"max-length": 1}})
     grown = single.memory("n1") - before
     api.expect(204, "DELETE", "policies/%2F/groups")
-    assert grown < 32 << 20
+    assert IS_SANITIZED or grown < 32 << 20  # Resident memory includes a sanitizer's shadow.
 
 
 def test_bindings_are_filtered_first_and_listed_in_slices(single, api):

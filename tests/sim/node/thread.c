@@ -155,7 +155,9 @@ static void after_switch(void)
 #endif
 }
 
-static _Noreturn void to_scheduler(void)
+// ThreadSanitizer does not follow _longjmp. It would keep a frame for every call of to_scheduler and
+// to_thread.
+__attribute__((no_sanitize_thread)) static _Noreturn void to_scheduler(void)
 {
     before_switch(NULL);
     _longjmp(cpu.scheduler, 1);
@@ -168,7 +170,7 @@ static void enter(void)
     thread_leave();
 }
 
-static _Noreturn void to_thread(struct thread *t)
+__attribute__((no_sanitize_thread)) static _Noreturn void to_thread(struct thread *t)
 {
     before_switch(t);
     if (t->is_started) {
