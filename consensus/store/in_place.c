@@ -115,7 +115,7 @@ enum rc in_place_decide(struct store_worker *w, struct segment_writer *writer,
     }
     uint64_t bytes = 0;
     uint32_t own = measure(s->config.disk, writer->origin, items, count, &bytes);
-    if (scatter_is_worth_sorting(scatter, s, bytes * own / IN_PLACE_PROBES)) {
+    if (scatter_is_urgent(scatter, s, bytes * own / IN_PLACE_PROBES)) {
         own = 0;  // What is copied is no reason for others to keep the file.
     }
     *share += own;

@@ -2,8 +2,9 @@
 // Sorting a backlog by group.
 //
 // Where many queues took turns, reading one of them from a WAL file costs a request for every few entries. So
-// a flush copies such a file, unless the disk cannot keep up or is short of space (in_place.c). Files that
-// stayed as they were are found here once the node is idle, from the oldest to the newest.
+// a flush copies such a file, unless it gains little, or the disk cannot keep up or is short of space
+// (in_place.c). Files that stayed as they were are found here once the node is idle, from the oldest to the
+// newest.
 //
 // The first worker measures one file by the offsets in its segments. If it is worth sorting, every worker's
 // compaction copies its part. The next file is looked at only after that, so one file at a time exists twice.
@@ -16,6 +17,8 @@ enum {
     REQUEST_BYTES = 40 << 10,  // A cloud volume allows 3,000 requests and 125 MB a second.
     REQUESTS_A_FILE_MIN = 16,  // With tiny files, a request counts as less.
     GAIN_MIN = 4,
+    URGENT_REQUESTS = 25,  // A flush sorts only if a run costs more than this on average,
+    URGENT_SHARE = 64,     // or, with small files, more than this part of one.
     WAITING_FILES_MAX = 8,
     IDLE_MS = 10000,
     LOOKS_UNTIL_IDLE = 10,
@@ -43,11 +46,18 @@ void scatter_add(struct scatter *scatter, const struct store *s, uint64_t from, 
     scatter->cost += to > from ? min_u64(to - from, request_bytes(s)) : request_bytes(s);
 }
 
-bool scatter_is_worth_sorting(const struct scatter *scatter, const struct store *s, uint64_t bytes)
+static bool scatter_is_worth_sorting(const struct scatter *scatter, const struct store *s, uint64_t bytes)
 {
     // A sorted run still costs one request, so sorting must save at least another one for each.
     const uint64_t requests = scatter->runs * request_bytes(s) / GAIN_MIN;
     return scatter->cost > s->sorting.gain_min * max_u64(bytes, requests);
+}
+
+bool scatter_is_urgent(const struct scatter *scatter, const struct store *s, uint64_t bytes)
+{
+    const uint64_t each =
+        min_u64(URGENT_REQUESTS * request_bytes(s), s->config.wal_file_bytes / URGENT_SHARE);
+    return scatter->cost > scatter->runs * each && scatter_is_worth_sorting(scatter, s, bytes);
 }
 
 bool sort_takes_entry(uint64_t file_bytes, uint64_t copied, uint64_t size, uint32_t count)

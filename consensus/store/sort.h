@@ -13,8 +13,8 @@ struct scatter {
 
 // Counts the step between two consecutive entries of a run, which begin at these positions.
 void scatter_add(struct scatter *scatter, const struct store *s, uint64_t from, uint64_t to);
-// `bytes` is the size of the entries that were counted.
-bool scatter_is_worth_sorting(const struct scatter *scatter, const struct store *s, uint64_t bytes);
+// Whether a flush should sort them, at the publishers' expense. `bytes` is the size of the entries counted.
+bool scatter_is_urgent(const struct scatter *scatter, const struct store *s, uint64_t bytes);
 
 // Whether an entry of `size` bytes, one of `count` of its group, is copied although its WAL file is kept.
 // The few entries of a quiet queue beside a flood would cost a request each.

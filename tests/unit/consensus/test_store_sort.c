@@ -2,6 +2,7 @@
 // Interleaved backlogs are sorted by group, with a bounded share of the disk's time and space.
 // links: node/base proto consensus consensus/raft consensus/solo consensus/store consensus/wal gen tests/sim
 #include "consensus/store/in_place.h"
+#include "consensus/store/sort.h"
 #include "consensus/store/usage.h"
 #include "node/base/minmax.h"
 #include "node/base/units.h"
@@ -155,6 +156,19 @@ START_TEST(long_bursts_and_large_entries_are_written_once)
     fill(3, _i == 0 ? 10 : 1, _i == 0 ? BODY : 10 * BODY);
     compact(&fx);
     ck_assert_uint_eq(files_in_place(), 3);
+}
+END_TEST
+
+START_TEST(a_flush_leaves_a_file_in_which_each_of_very_many_groups_had_few_turns)
+{
+    const uint64_t file_bytes = 64 << 20;
+    start(1, file_bytes);
+    const uint64_t groups = 1000, turns = _i == 0 ? 15 : 60;
+    struct scatter scatter = {.runs = groups};
+    for (uint64_t i = 0; i < groups * turns; i++) {
+        scatter_add(&scatter, fx.store, 0, file_bytes / turns);
+    }
+    ck_assert_int_eq(scatter_is_urgent(&scatter, fx.store, file_bytes), _i == 1);
 }
 END_TEST
 
@@ -319,6 +333,7 @@ int main(void)
     tcase_add_test(t, a_backlog_that_several_workers_sorted_stays_until_it_is_drained);
     tcase_add_test(t, a_quiet_group_is_copied_out_of_a_file_that_a_flood_keeps);
     tcase_add_loop_test(t, long_bursts_and_large_entries_are_written_once, 0, 2);
+    tcase_add_loop_test(t, a_flush_leaves_a_file_in_which_each_of_very_many_groups_had_few_turns, 0, 2);
     tcase_add_loop_test(t, files_that_pile_up_are_sorted_only_when_the_node_is_idle, 0, 2);
     tcase_add_test(t, nothing_is_sorted_while_the_disk_is_short_of_space);
     tcase_add_test(t, a_file_stays_in_place_if_its_copy_finds_no_room);
