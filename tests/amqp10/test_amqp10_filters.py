@@ -109,7 +109,8 @@ def test_a_drain_waits_for_a_slow_read_of_messages_that_are_known_to_follow(node
     nodes.declare("n1", "slow", {"x-queue-type": "stream", "x-initial-cluster-size": 1})
     publish(nodes, "slow", text="a")
     uri = f"rabbitmq-stream://127.0.0.1:{nodes.port('n1', 'stream')}"
-    subprocess.run([PERF, "-h", uri, "-u", "slow", "-p", "-y", "0", "-s", "1000", "-C", str(count)], check=True)
+    subprocess.run([PERF, "-h", uri, "-u", "slow", "-p", "-y", "0", "-s", "1000", "-C", str(count)],
+                   check=True)
     publish(nodes, "slow", text="a")
     with connect(nodes, "n2") as c:
         receiver = c.receiver("/queues/slow", FIRST | sql("text = 'a'"))
