@@ -27,6 +27,15 @@ static const char *why_without_owner(const struct links *s, const struct link_en
     return e->error;
 }
 
+// A failure has its reason at once, but its attempt is ended only when the entry next runs.
+static enum link_condition condition_of(const struct link_entry *e)
+{
+    if (e->phase == ATTEMPT_RUNNING && e->result == RESULT_FAILED) {
+        return LINK_IS_DOWN;
+    }
+    return e->condition;
+}
+
 void links_each(struct links *s, link_status_fn *each, void *ctx)
 {
     struct first_node first = {.links = s};
@@ -41,7 +50,7 @@ void links_each(struct links *s, link_status_fn *each, void *ctx)
                                             .id = &e->pub.id,
                                             .key = e->key,
                                             .has_owner = is_ours,
-                                            .condition = e->condition,
+                                            .condition = condition_of(e),
                                             .is_stalled = e->is_stalled,
                                             .epoch = is_ours  ? e->pub.epoch
                                                      : record ? record->epoch
