@@ -148,8 +148,10 @@ def test_a_resumed_mqtt_session_gets_its_unacknowledged_messages_first_and_in_th
             Api(node).put(f"policies/%2F/{mode}", {"pattern": mode, "definition": definition})
             with connect(mode) as device:
                 device.subscribe(mode, 1)
-                publish(mode, "a1 a2 n1 n2 b1")
-                device.acknowledge(PUBACK, device.expect(PUBLISH).id)
+                publish(mode, "a1")
+                first = device.expect(PUBLISH)  # The queue now delivers, so the others form no backlog.
+                publish(mode, "a2 n1 n2 b1")
+                device.acknowledge(PUBACK, first.id)
                 orders[mode] = take(device, 4) + " c1"
                 device.disconnect()
             publish(mode, "c1")
