@@ -692,6 +692,7 @@ void queue_session_turn(struct queue_session *s)
         queue_end_push(s);
     }
     if (!send_pending(s) && s->state == SESSION_ATTACHED) {
+        list_remove(&s->dirty);  // A command that was pushed above has put it on the list.
         list_add_tail(&s->service->dirty_sessions, &s->dirty);  // Polled.
         queue_forecast_spoil(s);
     }
