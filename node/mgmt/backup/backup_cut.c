@@ -67,13 +67,18 @@ static struct held_cut *held_find(struct mgmt *c, uint64_t token)
     return NULL;
 }
 
-static void held_release(void *arg)
+// Answers the request, if there is one, once every worker has released the cut.
+static void held_release_for(struct held_cut *h, struct mgmt_request *r)
 {
-    struct held_cut *h = arg;
     mgmt_timer_cancel(&h->idle);
     list_remove(&h->link);
-    visit((struct visit){.mgmt = h->mgmt, .token = h->token, .step = queue_cut_release});
+    visit((struct visit){h->mgmt, r, h->token, queue_cut_release});
     free(h);
+}
+
+static void held_release(void *arg)
+{
+    held_release_for(arg, NULL);
 }
 
 static void held_renew(struct held_cut *h)
@@ -130,8 +135,7 @@ static void local_backup_cut(struct mgmt_request *r)
         held_renew(h);
         mgmt_ok(r, NULL);
     } else if (h && strcmp(step, "release") == 0) {
-        held_release(h);
-        mgmt_ok(r, NULL);
+        held_release_for(h, r);
     } else {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "this node has no such backup");
     }
