@@ -80,6 +80,7 @@ struct channel {
     bool is_broken;         // Its node died, or was declared down: what it held has gone back, what it said
                             // may be lost.
     bool is_open;           // Its session's open was committed.
+    uint64_t opened_counter;  // Of the session whose open was committed last.
     bool is_closed, is_ended;
     bool is_paused;
     uint32_t rush_left;     // It acknowledges at once, and after this many more deliveries its leader fails.

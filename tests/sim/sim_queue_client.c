@@ -380,6 +380,10 @@ static void session_opened(struct sim *s, uint32_t slot, struct queue_session_id
     for (uint32_t i = 0; i < x->channels_count; i++) {
         struct channel *c = x->channels[i];
         if (c->book->slot == slot && c->session && queue_session_id_equal(c->session->id, id)) {
+            if (c->is_open && c->opened_counter == id.counter) {
+                continue;  // A repeated open revives no session.
+            }
+            c->opened_counter = id.counter;
             c->is_open = true;
             c->is_broken = c->is_broken && c->session->was_open;
         }
