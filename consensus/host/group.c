@@ -7,6 +7,7 @@
 // Invariants: an engine is never stepped while its output is being executed, except that config_appended is told in
 // between; a gated message waits in the group until the next submission takes it along.
 #include "consensus/host/host_core.h"
+#include "consensus/store/catch_up.h"
 #include "node/base/slab.h"
 #include <assert.h>
 #include <stdlib.h>
@@ -153,7 +154,7 @@ static void execute_messages(struct group *g, struct consensus_out *out)
         // Nothing on its way to the disk: what is gated may leave at once.
         const bool is_clean = !(g->flags & (GROUP_WROTE | GROUP_WROTE_HARD_STATE)) &&
                               (!g->work || (g->work->notes == 0 && !g->work->gated_first));
-        if (out->msgs[i].gate == GATE_AFTER_WAL && !is_clean) {
+        if ((out->msgs[i].gate == GATE_AFTER_WAL && !is_clean) || glog_awaits_record(g->log)) {
             hold_back(g, node, m);
             group_mark_dirty(g);
         } else {

@@ -13,6 +13,7 @@
 // it laid down something (or holds gated messages) since the last submission. No upcall to a state machine or
 // client happens inside a call of theirs.
 #include "consensus/host/host_core.h"
+#include "consensus/store/catch_up.h"
 #include "consensus/host/host_share.h"
 #include <assert.h>
 #include <stdlib.h>
@@ -154,6 +155,7 @@ static void notes_collect(struct host *h, struct list *notes, struct list *large
         n->last = st.last;
         n->has_hard_state = (g->flags & GROUP_WROTE_HARD_STATE) != 0;
         n->hard_state = w->hard_state;
+        n->installed = !group_is_gone(g) && glog_awaits_record(g->log) ? st.snapshot : 0;
         n->gated = w->gated_first;
         w->gated_first = w->gated_last = NULL;
         g->flags &= (uint16_t)~(GROUP_WROTE_HARD_STATE | GROUP_WROTE);
@@ -204,6 +206,9 @@ static void note_group_done(struct host *h, struct note *n)
     assert(g->work && g->work->notes > 0);
     g->work->notes--;
     if (!group_is_gone(g)) {
+        if (n->installed != 0) {
+            glog_record_is_durable(g->log, n->installed);
+        }
         // Answers first: what the engine says after them is newer.
         for (struct gated *m = n->gated; m; m = m->next) {
             host_frame_message(h, g, m->node, &m->msg);

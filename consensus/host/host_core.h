@@ -78,6 +78,7 @@ struct note {
     uint64_t last;
     bool has_hard_state;
     struct hard_state hard_state;
+    uint64_t installed;   // The received snapshot whose truncate record comes before this note, or 0.
     struct gated *gated;  // In order.
     struct peer *peer;    // NOTE_RECEIPT: bytes received from this worker of it up to here are dealt with.
     uint64_t received;

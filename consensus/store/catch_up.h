@@ -50,6 +50,13 @@ void glog_keep_begin(struct glog *g, const struct glog_snapshot_info *info, stru
 MUST_USE enum rc glog_keep_prepare(struct glog *g, struct glog_keep *keep);
 void glog_keep_deinit(struct glog_keep *keep);  // Also takes a zeroed one.
 
+// ---- After the transfer (snapshot_receive.c) ----
+
+// Whether the truncate record of a received snapshot may not be durable yet. Only that record tells a start
+// that the snapshot is missing, so the replica must acknowledge nothing before glog_record_is_durable.
+bool glog_awaits_record(const struct glog *g);
+void glog_record_is_durable(struct glog *g, uint64_t snapshot);
+
 // ---- Sizes and places (extent.c) ----
 
 // An estimate for the entries that the log still has in this range. It takes time for each run.

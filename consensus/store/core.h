@@ -105,6 +105,7 @@ struct glog {
     bool is_spilling : 1;        // Its backlog did not fit in memory, so new lazy entries are written at once.
     bool is_unwritten : 1;       // Nothing of it has gone to disk, not even a hard state.
     bool is_applied_early : 1;   // Its machine may have applied entries that are not durable.
+    bool awaits_record : 1;      // See glog_awaits_record.
     struct run *runs;            // Ascending and disjoint; NULL while there is none. Behind a struct runs_head.
     uint64_t bytes_since;        // Appended since the current snapshot's state was frozen, or since the start.
     uint64_t segment_floor;      // Segments of a lower number are of an earlier life of the group: void.
@@ -126,6 +127,9 @@ static inline uint64_t glog_window_ref(const struct glog *g, uint64_t index)
 }
 // An arena_keep_fn over a store_worker: the group's machine has not been given this record yet.
 bool store_worker_keeps(void *ctx, const uint8_t *record);
+
+// Lays down the truncate record for the current snapshot, which was received.
+void glog_record_install(struct glog *g);
 
 enum glog_where { WHERE_NOWHERE, WHERE_CHUNK, WHERE_RUN };
 // Where `index` is: *ref or *run is set.

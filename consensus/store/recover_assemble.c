@@ -238,6 +238,17 @@ static uint64_t window_term(const struct finding *f, uint64_t index)
     return term;
 }
 
+// Whether the log's snapshot came from a leader.
+static bool is_received(const struct glog *g, const struct found_run *runs, uint32_t count)
+{
+    // Not by where it lies: it may have been merged, but then the segment it came in stays until the mark is durable.
+    const struct found_run *received = received_of(g, runs, count, SEGMENT_INSTALLED);
+    if (received == NULL || received->disk.first != g->snapshot->index) {
+        received = received_of(g, runs, count, SEGMENT_MISSED);
+    }
+    return received != NULL && received->disk.first == g->snapshot->index;
+}
+
 // The log goes on behind its snapshot in another history: a snapshot was received, and the mark that makes the log before
 // void did not reach the disk.
 static bool has_foreign_tail(const struct recovery *r, const struct finding *f, const struct found_run *runs,
@@ -251,12 +262,7 @@ static bool has_foreign_tail(const struct recovery *r, const struct finding *f, 
     if (g->window_count > 0 && g->window_first <= s->index) {
         return g->last >= s->index && window_term(f, s->index) != s->term;
     }
-    // Not by where it lies: it may have been merged, but then the segment it came in stays until the mark is durable.
-    const struct found_run *received = received_of(g, runs, count, SEGMENT_INSTALLED);
-    if (received == NULL || received->disk.first != s->index) {
-        received = received_of(g, runs, count, SEGMENT_MISSED);
-    }
-    if (received == NULL || received->disk.first != s->index || s->index <= f->line_snapshot) {
+    if (!is_received(g, runs, count) || s->index <= f->line_snapshot) {
         return false;
     }
     // The checkpoint does not know of it, and without the mark nothing was dropped for it: of the runs that reach it the
@@ -302,7 +308,7 @@ static void assemble(struct recovery *r, struct finding *f, const struct found_r
         keep_files(runs, count);
         finding_cut(f, snapshot + 1);
         // Before anything is written behind the snapshot: the next start would find that behind the other history.
-        glog_put_control(g, RECORD_TRUNCATE, RECORD_FLAG_INSTALLED, snapshot + 1, g->snapshot->term, (struct span){0});
+        glog_record_install(g);
     }
     take_runs(r, f, runs, count);
     uint64_t wanted = g->window_count > 0 ? g->window_first + g->window_count - 1 : 0;
@@ -329,6 +335,11 @@ static void assemble(struct recovery *r, struct finding *f, const struct found_r
         finding_damaged(f);
         finding_cut(f, end + 1);
         g->last = end;
+    }
+    // If nothing else names a received snapshot or follows it, a later start could not tell that it is missing.
+    const bool is_unnamed = snapshot > known && wanted == snapshot && !g->awaits_record;
+    if (is_unnamed && !f->is_amnesiac && is_received(g, runs, count)) {
+        glog_record_install(g);
     }
 }
 

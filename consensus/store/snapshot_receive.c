@@ -317,6 +317,25 @@ static void add_runs(struct glog *g, const struct segment_writer *written, struc
     }
 }
 
+void glog_record_install(struct glog *g)
+{
+    const struct snapshot *s = g->snapshot;
+    glog_put_control(g, RECORD_TRUNCATE, RECORD_FLAG_INSTALLED, s->index + 1, s->term, (struct span){0});
+    g->awaits_record = true;
+}
+
+bool glog_awaits_record(const struct glog *g)
+{
+    return g->awaits_record;
+}
+
+void glog_record_is_durable(struct glog *g, uint64_t snapshot)
+{
+    if (snapshot == glog_snapshot_index(g)) {
+        g->awaits_record = false;
+    }
+}
+
 // The received snapshot replaces everything but the live entries that are kept, all of which lie in runs.
 static void install(struct glog *g, struct receive *r)
 {
@@ -337,7 +356,7 @@ static void install(struct glog *g, struct receive *r)
     struct snapshot *snap = snapshot_create(r->index, r->term, &r->header.config, buf_span(&r->header.live));
     snapshot_place(snap, s, r->position, r->bytes, r->next_chunk);
     glog_publish_snapshot(g, snap, g->bytes_since);
-    glog_put_control(g, RECORD_TRUNCATE, RECORD_FLAG_INSTALLED, r->index + 1, r->term, (struct span){0});
+    glog_record_install(g);
     segment_release(w, s);
 }
 

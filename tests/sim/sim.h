@@ -125,6 +125,12 @@ struct sim_shadow {
     struct buf terms;    // u64 each.
     uint64_t configs_from;  // Above this index `configs` holds those of all configuration entries (u64, ascending).
     struct buf configs;
+    // The snapshot was received, and its truncate record is not durable. Nothing may rest on it yet, so damage
+    // may take the replica back to what it had before (`earlier`).
+    bool is_unrecorded;
+    struct {
+        uint64_t snapshot, last;
+    } earlier;
 };
 
 struct sim_seen {
@@ -330,6 +336,8 @@ void sim_net_heal(struct sim *s);
 
 // sim_peek.c
 bool sim_peek_changed(const struct replica *r, struct sim_seen *seen);
+// What a Raft leader of `term` or later holds that member to have on disk. 0 if `r` is no such leader.
+uint64_t sim_peek_match(const struct replica *r, uint64_t term, uint64_t member);
 
 // sim_check_live.c
 void sim_check_live(struct sim_node *n, uint32_t slot, const struct glog *log);

@@ -9,6 +9,7 @@
 // and nothing else is applied or told to a client; a restart finds everything that was durable, or says that
 // it does not: then that replica never leads, votes or counts again (law 2).
 #include "consensus/host/host_core.h"
+#include "consensus/store/catch_up.h"
 #include "consensus/store/core.h"
 #include "tests/sim/sim.h"
 #include <assert.h>
@@ -64,6 +65,25 @@ static void check_cut(struct sim_node *n, uint32_t slot, uint64_t from)
         shadow_term(&n->shadows[slot], from) == buf_u64_at(&g->terms, from - 1)) {
         sim_violation(n->sim, "node %u group %llu: cuts its log at %llu, which is committed", n->id,
                       (unsigned long long)g->id, (unsigned long long)from);
+    }
+}
+
+// The truncate record of a received snapshot has become durable. Until now no leader may have counted on it.
+static void check_recorded(struct sim_node *n, uint32_t slot, uint64_t index)
+{
+    struct sim *s = n->sim;
+    struct sim_shadow *x = &n->shadows[slot];
+    if (!x->is_unrecorded || index < x->snapshot) {
+        x->earlier.snapshot = x->earlier.last = index;
+        return;
+    }
+    x->is_unrecorded = false;
+    for (uint32_t i = 0; i < s->nodes_count; i++) {
+        const struct group *g = s->nodes[i].is_up ? s->nodes[i].groups[slot] : NULL;
+        if (g != NULL && sim_peek_match(g->replica, x->hard.term, x->replica) >= index) {
+            sim_violation(s, "node %u group %llu: snapshot %llu was acknowledged before its record was durable", n->id,
+                          (unsigned long long)g->id, (unsigned long long)index);
+        }
     }
 }
 
@@ -132,6 +152,7 @@ static void shadow_record(struct sim_node *n, const struct record_disk *d, struc
     } else if (d->kind == RECORD_TRUNCATE) {
         if (d->flags & RECORD_FLAG_INSTALLED) {
             n->sim->counters.snapshots_installed++;
+            check_recorded(n, slot, d->index - 1);
             shadow_reset(x, d->index - 1);
         } else {
             check_cut(n, slot, d->index);
@@ -314,6 +335,13 @@ void sim_check_recovered(struct sim_node *n, const struct store_group *g)
                       (unsigned long long)g->hard_state.term, (unsigned long long)g->hard_state.vote,
                       (unsigned long long)x->hard.term, (unsigned long long)x->hard.vote);
     }
+    if (x->is_unrecorded && n->is_flipped && g->snapshot_index < x->snapshot) {
+        if (x->terms_base == x->snapshot) {
+            shadow_reset(x, x->earlier.last);  // An earlier start has found the received snapshot.
+        }
+        x->snapshot = x->earlier.snapshot;
+    }
+    x->is_unrecorded &= glog_awaits_record(g->log);
     // Where the newest snapshot is damaged an older one and all of the log after it will do; what comes of them is compared.
     const bool is_all = n->is_flipped && g->first == g->snapshot_index + 1 && g->last >= x->snapshot;
     if (g->snapshot_index < x->snapshot && !is_all) {
@@ -476,6 +504,12 @@ void sim_check_node(struct sim_node *n)
             continue;  // Or one that is to begin when its predecessor is deleted: nothing of it is on disk yet.
         }
         if (st.snapshot > x->snapshot) {
+            if (!x->is_unrecorded && st.snapshot > n->commit_seen[i] && st.durable == st.snapshot &&
+                (n->groups[i]->flags & GROUP_LOADING)) {
+                x->is_unrecorded = true;
+                x->earlier.snapshot = x->snapshot;
+                x->earlier.last = x->last;
+            }
             x->snapshot = st.snapshot;
             s->counters.snapshots_taken++;
             const struct glog *log = n->groups[i]->log;

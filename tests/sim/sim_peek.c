@@ -21,3 +21,12 @@ bool sim_peek_changed(const struct replica *r, struct sim_seen *seen)
                               .role = r->role};
     return true;
 }
+
+uint64_t sim_peek_match(const struct replica *r, uint64_t term, uint64_t member)
+{
+    const int at = raft_member_at(r, member);
+    if (r->role != ROLE_LEADER || r->hard.term < term || at < 0 || member == r->id) {
+        return 0;
+    }
+    return raft_peer(r, (uint32_t)at)->match;
+}

@@ -403,6 +403,45 @@ START_TEST(a_snapshot_does_not_make_a_damaged_replica_vote_again)
 }
 END_TEST
 
+// In the second run a crash comes between the seal and the truncate record, and the damage after that start.
+START_TEST(a_member_never_loses_an_acknowledged_snapshot_without_knowing_it)
+{
+    uint32_t unaware = 0, aware = 0;
+    for (uint64_t ms = 0; ms < 300; ms += 10) {
+        teardown();
+        setup_queue();
+        miss(10, 10);
+        s->faults.disk_delay_min = 100 * SIM_MS;
+        BEGIN_DOOMED_RUN();
+        restart(3);
+        step_until(GROUP_INSTALLING);
+        step_until(GROUP_LOADING);
+        rng_seed(&s->rng, ms);  // It decides which unsynced writes outlive a crash.
+        if (_i == 1) {
+            crash(3);
+            restart(3);
+        }
+        run_ms(ms);
+        char path[SEGMENT_PATH_MAX];
+        segment_path(log_at(3, 0)->snapshot->segment->seq, true, path);
+        crash(3);
+        END_DOOMED_RUN();
+        s->nodes[2].is_flipped = true;
+        sim_disk_flip_bit(s->nodes[2].disk, path, 0, 0);
+        restart(3);
+        run_ms(5000);
+        if (status(3, 0).is_amnesiac) {
+            aware++;
+        } else {
+            unaware++;
+            ck_assert_uint_eq(status(1, 0).regressed, 0);
+            check_equal(0);
+        }
+    }
+    ck_assert(aware > 0 && unaware > 0);
+}
+END_TEST
+
 START_TEST(a_transfer_outlasts_the_elections_of_a_leader_that_needs_it_for_its_majority)
 {
     miss(100, 1500);
@@ -625,6 +664,7 @@ int main(void)
     tcase_add_test(t, a_member_that_has_released_entries_still_votes_and_catches_up_from_another_leader);
     tcase_add_loop_test(t, damage_in_a_kept_entry_stops_the_replica_when_it_is_found, 0, 2);
     tcase_add_test(t, a_snapshot_does_not_make_a_damaged_replica_vote_again);
+    tcase_add_loop_test(t, a_member_never_loses_an_acknowledged_snapshot_without_knowing_it, 0, 2);
     tcase_add_test(t, a_transfer_outlasts_the_elections_of_a_leader_that_needs_it_for_its_majority);
     tcase_add_test(t, the_leader_tells_the_bytes_left_and_the_remaining_time);
     tcase_add_loop_test(t, many_groups_have_each_file_read_once, 0, 2);
