@@ -31,16 +31,6 @@ def test_a_seed_repeats_its_run(seed):
     assert first["trace"] == second["trace"] and first["events"] > 1000
 
 
-@pytest.mark.parametrize("seed", [9669, 18427])
-def test_sessions_that_wait_for_a_full_lane_are_all_served(seed):
-    assert simulate("--engine", "--seed", seed)["violations"] == 0
-
-
-@pytest.mark.parametrize("seed", [7205, 14085, 16689, 16701])
-def test_a_replica_whose_flush_is_far_behind_catches_up(seed):
-    assert simulate("--engine", "--seed", seed)["violations"] == 0
-
-
 def test_no_node_ends_because_the_packets_of_streams_are_garbled():
     assert simulate("--garbled", "--seeds", 100)["seeds"] == 100
 

@@ -206,6 +206,41 @@ START_TEST(a_member_that_was_cut_off_keeps_the_entries_in_its_open_wal_file)
 }
 END_TEST
 
+static void do_nothing(struct job *job)
+{
+}
+
+// The member's cold thread stalls while another group fills WAL files. In the second run the backlog is
+// larger than all of those files.
+START_TEST(a_member_whose_flush_is_far_behind_keeps_only_a_large_backlog)
+{
+    enum { FILES = 12, PER_FILE = FILE_BYTES / RECORD, MISSED = 10 };
+    const bool is_large = _i == 1;
+    struct sim_exec *cold = &s->nodes[2].cold;
+    start();
+    publish(1, is_large ? 2 * FILES * PER_FILE : 10);
+    cold->is_busy = true;
+    for (uint32_t i = 0; i < FILES * PER_FILE; i++) {
+        ck_assert_int_eq(propose(2, 1, BODY), RC_OK);
+        run_ms(1);
+    }
+    publish(1, 1);
+    cut_off();
+    run_ms(3000);
+    publish(1, MISSED);
+    snapshot(1, 0);
+    sim_net_heal(s);
+    step_until(GROUP_RECEIVING);
+    run_ms(100);
+    ck_assert_uint_ge(log_at(3, 0)->worker->closed_seq, store_checkpoint_seq(s->nodes[2].store) + FILES);
+    struct job wake = {.run = do_nothing, .done = do_nothing};
+    cold->is_busy = false;
+    exec_submit(&cold->base, &wake);
+    ck_assert_uint_eq(entries_received(), is_large ? MISSED : status(1, 0).snapshot);
+    check_caught_up();
+}
+END_TEST
+
 START_TEST(everything_is_sent_unless_both_ends_have_reached_the_level)
 {
     miss(100, 10);
@@ -654,6 +689,7 @@ int main(void)
     tcase_set_timeout(t, 120);
     tcase_add_loop_test(t, a_restarted_member_is_sent_exactly_what_it_missed, 0, 2);
     tcase_add_test(t, a_member_that_was_cut_off_keeps_the_entries_in_its_open_wal_file);
+    tcase_add_loop_test(t, a_member_whose_flush_is_far_behind_keeps_only_a_large_backlog, 0, 2);
     tcase_add_loop_test(t, everything_is_sent_unless_both_ends_have_reached_the_level, 0, 2);
     tcase_add_test(t, an_entry_that_only_the_leader_still_reads_is_not_missed);
     tcase_add_loop_test(t, an_uncommitted_tail_is_replaced, 0, 2);

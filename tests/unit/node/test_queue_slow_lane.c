@@ -28,6 +28,10 @@ static void on_consume_done(void *ctx, struct queue_session *s, uint32_t consume
 {
     ((struct party *)ctx)->is_ok = rc == RC_OK;
 }
+static void on_purge_done(void *ctx, struct queue_session *s, uint64_t token, uint64_t count)
+{
+    ((struct party *)ctx)->is_ok = true;
+}
 static void on_settled(void *ctx, struct queue_session *s, uint64_t through, const uint64_t *rejected, uint32_t count)
 {
     ((struct party *)ctx)->settled = (uint32_t)through;
@@ -48,8 +52,10 @@ static void teardown(void)
 
 static void join(struct party *p, uint32_t node)
 {
-    static const struct queue_callbacks cb = {
-        .deliver = on_deliver, .consume_done = on_consume_done, .settled = on_settled};
+    static const struct queue_callbacks cb = {.deliver = on_deliver,
+                                              .consume_done = on_consume_done,
+                                              .purge_done = on_purge_done,
+                                              .settled = on_settled};
     const struct queue_target t = world_target();
     p->s = queue_session_open(w->hosts[node].q, &t, &cb, p);
 }
@@ -216,6 +222,24 @@ START_TEST(large_publishes_of_many_sessions_lie_in_a_slow_lane_one_at_a_time_and
 }
 END_TEST
 
+// A purge becomes a command during its session's turn, which marks the session for another turn. The lane has
+// room for only one of that session's publishes, so it is also moved behind the others that wait.
+START_TEST(a_session_that_adds_a_command_and_fills_its_lane_in_one_turn_stalls_no_session)
+{
+    for (int i = 0; i < SESSIONS; i++) {
+        join(&far[i], FAR);
+    }
+    rounds(w, 50);
+    queue_session_purge(far[0].s, 1);
+    for (int i = 0; i < SESSIONS; i++) {
+        publish(&far[i], LANE_BYTES_MAX);
+    }
+    publish(&far[0], 10);
+    (void)until(settled, SESSIONS + 1, lane(FAR, LEADER), 1000);
+    ck_assert(far[0].is_ok);
+}
+END_TEST
+
 // Law 4: what waits for an answer that never comes does so for a bounded time.
 START_TEST(what_is_under_way_to_a_live_node_that_takes_no_parts_begins_anew_after_half_a_minute)
 {
@@ -339,6 +363,7 @@ int main(void)
     tcase_add_test(t, large_deliveries_of_many_sessions_lie_in_a_slow_lane_one_at_a_time_and_not_all_at_once);
     tcase_add_test(t, deliveries_wait_for_a_lane_that_is_full);
     tcase_add_test(t, large_publishes_of_many_sessions_lie_in_a_slow_lane_one_at_a_time_and_not_all_at_once);
+    tcase_add_test(t, a_session_that_adds_a_command_and_fills_its_lane_in_one_turn_stalls_no_session);
     tcase_add_test(t, what_is_under_way_to_a_live_node_that_takes_no_parts_begins_anew_after_half_a_minute);
     tcase_add_test(t, a_large_publish_to_a_live_node_that_takes_no_parts_begins_anew_after_half_a_minute);
     tcase_add_test(t, what_a_leader_has_taken_and_cannot_commit_for_long_is_not_sent_again);
