@@ -338,7 +338,9 @@ static void assemble(struct recovery *r, struct finding *f, const struct found_r
     }
     // If nothing else names a received snapshot or follows it, a later start could not tell that it is missing.
     const bool is_unnamed = snapshot > known && wanted == snapshot && !g->awaits_record;
-    if (is_unnamed && !f->is_amnesiac && is_received(g, runs, count)) {
+    // After damage that may only seem so, and the record would void entries that salvage can still find.
+    const bool is_sound = !f->is_amnesiac && !r->is_corrupt && !r->store->config.is_salvage;
+    if (is_unnamed && is_sound && is_received(g, runs, count)) {
         glog_record_install(g);
     }
 }

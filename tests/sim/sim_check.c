@@ -68,22 +68,28 @@ static void check_cut(struct sim_node *n, uint32_t slot, uint64_t from)
     }
 }
 
-// The truncate record of a received snapshot has become durable. Until now no leader may have counted on it.
-static void check_recorded(struct sim_node *n, uint32_t slot, uint64_t index)
+// No leader may count on a received snapshot before its truncate record is durable.
+static void check_unacknowledged(struct sim_node *n, uint32_t slot)
 {
     struct sim *s = n->sim;
-    struct sim_shadow *x = &n->shadows[slot];
-    if (!x->is_unrecorded || index < x->snapshot) {
-        x->earlier.snapshot = x->earlier.last = index;
-        return;
-    }
-    x->is_unrecorded = false;
+    const struct sim_shadow *x = &n->shadows[slot];
     for (uint32_t i = 0; i < s->nodes_count; i++) {
-        const struct group *g = s->nodes[i].is_up ? s->nodes[i].groups[slot] : NULL;
-        if (g != NULL && sim_peek_match(g->replica, x->hard.term, x->replica) >= index) {
+        const struct group *g = s->nodes[i].is_up && &s->nodes[i] != n ? s->nodes[i].groups[slot] : NULL;
+        if (g != NULL && sim_peek_match(g->replica, x->hard.term, x->replica) >= x->snapshot) {
             sim_violation(s, "node %u group %llu: snapshot %llu was acknowledged before its record was durable", n->id,
-                          (unsigned long long)g->id, (unsigned long long)index);
+                          (unsigned long long)g->id, (unsigned long long)x->snapshot);
         }
+    }
+}
+
+// The truncate record of the received snapshot `index` has become durable.
+static void check_recorded(struct sim_node *n, uint32_t slot, uint64_t index)
+{
+    struct sim_shadow *x = &n->shadows[slot];
+    x->earlier.snapshot = x->earlier.last = index;
+    if (x->is_unrecorded && index >= x->snapshot) {
+        check_unacknowledged(n, slot);
+        x->is_unrecorded = false;
     }
 }
 
@@ -336,6 +342,7 @@ void sim_check_recovered(struct sim_node *n, const struct store_group *g)
                       (unsigned long long)x->hard.term, (unsigned long long)x->hard.vote);
     }
     if (x->is_unrecorded && n->is_flipped && g->snapshot_index < x->snapshot) {
+        check_unacknowledged(n, slot);
         if (x->terms_base == x->snapshot) {
             shadow_reset(x, x->earlier.last);  // An earlier start has found the received snapshot.
         }
