@@ -258,6 +258,8 @@ struct store_worker {
     // Retirement.
     struct list closed;          // struct closed_file, ascending.
     uint64_t closed_seq;         // Highest told.
+    uint64_t resend_left;        // Bytes that may be received again instead of waiting for a flush (keep.c),
+    uint64_t resend_until;       // until the checkpoint covers this file.
     struct harvest *harvest;     // In progress, or NULL.
     uint32_t parts_share;        // Live share of the file being retired, in the parts that are done (in_place.h).
     _Atomic uint32_t shared_live_share;  // Relaxed: the same of all parts, for the last file that it has judged.

@@ -12,6 +12,7 @@
 
 enum { RESEND_SHARE = 256 };    // Less than this part of a WAL file is sent again sooner than it is flushed.
 enum { FAR_BEHIND_FILES = 8 };  // With so many WAL files before it, an entry's flush is far away.
+enum { FAR_BEHIND_RESEND_BYTES = 4 << 20 };
 
 static void add_range(struct buf *to, uint64_t first, uint64_t last)
 {
@@ -107,16 +108,28 @@ static bool has_all_in_segments(const struct glog *g, const struct glog_keep *ke
     return found == snapshot_live_between(keep->coming, 1, keep->through);
 }
 
-static bool is_cheap_to_resend(const struct glog *g, const struct glog_keep *keep, uint64_t file_seq)
+// Whether the entries are sent again instead of waiting for their flush. All groups of a worker wait for the
+// same flush, so if that is far away they share one allowance until it is done.
+static bool chooses_resend(const struct glog *g, const struct glog_keep *keep, uint64_t file_seq)
 {
-    struct store *s = g->worker->store;
+    struct store_worker *w = g->worker;
     const uint64_t bytes = glog_bytes_between(g, keep->coming->live[0].first, keep->highest);
-    const uint64_t checkpoint = store_checkpoint_seq(s);
-    const uint64_t last_file = min_u64(file_seq, g->worker->closed_seq);
-    if (last_file > checkpoint + FAR_BEHIND_FILES && !store_is_short(s)) {
-        return bytes < (last_file - checkpoint - FAR_BEHIND_FILES) * s->config.wal_file_bytes;
+    if (bytes < w->store->config.wal_file_bytes / RESEND_SHARE) {
+        return true;
     }
-    return bytes < s->config.wal_file_bytes / RESEND_SHARE;
+    const uint64_t checkpoint = store_checkpoint_seq(w->store);
+    if (min_u64(file_seq, w->closed_seq) <= checkpoint + FAR_BEHIND_FILES || store_is_short(w->store)) {
+        return false;
+    }
+    if (checkpoint >= w->resend_until) {
+        w->resend_until = w->closed_seq;
+        w->resend_left = FAR_BEHIND_RESEND_BYTES;
+    }
+    if (bytes > w->resend_left) {
+        return false;
+    }
+    w->resend_left -= bytes;
+    return true;
 }
 
 enum rc glog_keep_prepare(struct glog *g, struct glog_keep *keep)
@@ -133,7 +146,7 @@ enum rc glog_keep_prepare(struct glog *g, struct glog_keep *keep)
         return RC_OK;
     }
     const bool is_short = store_is_short(g->worker->store);
-    const bool is_cheap = !keep->is_waiting && is_cheap_to_resend(g, keep, file_seq);
+    const bool is_cheap = !keep->is_waiting && chooses_resend(g, keep, file_seq);
     // A small backlog does not wait, but starts the flush for the thousands like it that may follow.
     if (file_seq != UINT64_MAX && !is_short && (!is_cheap || g->runs_count > 0)) {
         request_flush(g, file_seq);

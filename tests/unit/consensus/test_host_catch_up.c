@@ -206,37 +206,73 @@ START_TEST(a_member_that_was_cut_off_keeps_the_entries_in_its_open_wal_file)
 }
 END_TEST
 
+static void publish_to_each(uint32_t first_slot, uint32_t slots, uint32_t count)
+{
+    for (uint32_t i = 0; i < slots * count; i++) {
+        ck_assert_int_eq(propose(1, first_slot + i / count, BODY), RC_OK);
+        run_ms(1);
+    }
+    run_ms(50);
+}
+
 static void do_nothing(struct job *job)
 {
 }
 
-// The member's cold thread stalls while another group fills WAL files. In the second run the backlog is
-// larger than all of those files.
-START_TEST(a_member_whose_flush_is_far_behind_keeps_only_a_large_backlog)
+// The member's cold thread stalls while the last group fills WAL files. Then each of the others gets one
+// more entry, and misses some. The thread goes on once the transfers have begun.
+static void miss_with_a_flush_far_behind(uint32_t groups, uint32_t had, uint32_t missed)
 {
-    enum { FILES = 12, PER_FILE = FILE_BYTES / RECORD, MISSED = 10 };
-    const bool is_large = _i == 1;
+    enum { FILES = 12 };
     struct sim_exec *cold = &s->nodes[2].cold;
+    lead_all_from_node_1(max_u32(groups + 1, s->groups_count));
     start();
-    publish(1, is_large ? 2 * FILES * PER_FILE : 10);
+    publish_to_each(0, groups, had);
     cold->is_busy = true;
-    for (uint32_t i = 0; i < FILES * PER_FILE; i++) {
-        ck_assert_int_eq(propose(2, 1, BODY), RC_OK);
-        run_ms(1);
-    }
-    publish(1, 1);
+    publish_to_each(groups, 1, FILES * FILE_BYTES / RECORD);
+    publish_to_each(0, groups, 1);
     cut_off();
     run_ms(3000);
-    publish(1, MISSED);
-    snapshot(1, 0);
+    publish_to_each(0, groups, missed);
+    for (uint32_t slot = 0; slot < groups; slot++) {
+        snapshot(1, slot);
+    }
     sim_net_heal(s);
     step_until(GROUP_RECEIVING);
     run_ms(100);
     ck_assert_uint_ge(log_at(3, 0)->worker->closed_seq, store_checkpoint_seq(s->nodes[2].store) + FILES);
-    struct job wake = {.run = do_nothing, .done = do_nothing};
+    static struct job wake;
+    wake = (struct job){.run = do_nothing, .done = do_nothing};
     cold->is_busy = false;
     exec_submit(&cold->base, &wake);
-    ck_assert_uint_eq(entries_received(), is_large ? MISSED : status(1, 0).snapshot);
+}
+
+START_TEST(a_member_whose_flush_is_far_behind_keeps_only_a_large_backlog)
+{
+    const bool is_large = _i == 1;
+    miss_with_a_flush_far_behind(1, is_large ? 1500 : 10, 10);
+    ck_assert_uint_eq(entries_received(), is_large ? 10 : status(1, 0).snapshot);
+    check_caught_up();
+}
+END_TEST
+
+START_TEST(many_small_backlogs_are_not_all_sent_again_when_the_flush_is_far_behind)
+{
+    enum { GROUPS = 20, EACH = 200 };
+    miss_with_a_flush_far_behind(GROUPS, EACH, 5);
+    uint64_t resent = 0;
+    bool is_installed[GROUPS] = {0};
+    for (uint32_t left = GROUPS; left > 0;) {
+        ck_assert(sim_step(s));
+        for (uint32_t slot = 0; slot < GROUPS; slot++) {
+            if (!is_installed[slot] && status(3, slot).snapshot == status(1, slot).snapshot) {
+                is_installed[slot] = true;
+                resent += log_at(3, slot)->snapshot->segment->kind == SEGMENT_INSTALLED ? EACH * RECORD : 0;
+                left--;
+            }
+        }
+    }
+    ck_assert_uint_le(resent, 4 << 20);
     check_caught_up();
 }
 END_TEST
@@ -690,6 +726,7 @@ int main(void)
     tcase_add_loop_test(t, a_restarted_member_is_sent_exactly_what_it_missed, 0, 2);
     tcase_add_test(t, a_member_that_was_cut_off_keeps_the_entries_in_its_open_wal_file);
     tcase_add_loop_test(t, a_member_whose_flush_is_far_behind_keeps_only_a_large_backlog, 0, 2);
+    tcase_add_test(t, many_small_backlogs_are_not_all_sent_again_when_the_flush_is_far_behind);
     tcase_add_loop_test(t, everything_is_sent_unless_both_ends_have_reached_the_level, 0, 2);
     tcase_add_test(t, an_entry_that_only_the_leader_still_reads_is_not_missed);
     tcase_add_loop_test(t, an_uncommitted_tail_is_replaced, 0, 2);
