@@ -173,7 +173,9 @@ static void add_subscribe(struct generator *g, uint32_t client)
     step->options = pick(g, 3);
     if (is_5(g, client)) {
         step->options |= g->clients[client].fixed_options[step->filter];
-        step->options |= chance(g, 3) ? MQTT_OPTION_RETAINED_IF_NEW << pick(g, 2) : 0;
+        if (chance(g, 3)) {
+            step->options |= (uint8_t)(MQTT_OPTION_RETAINED_IF_NEW << pick(g, 2));
+        }
         step->subscription_id = chance(g, 2) ? 1 + pick(g, 100) : 0;
     }
     step->stops_acknowledging = g->clients[client].is_persistent && chance(g, 4);
