@@ -9,6 +9,6 @@ def test_a_feature_of_the_newest_level_works_directly_after_the_first_start_on_a
     library = tmp_path / "slow_sync.so"
     subprocess.run(["cc", "-shared", "-fPIC", "-D_GNU_SOURCE", "-DDELAY_US=200000", "-o", library,
                     f"{top}/tests/bench/slow_sync.c"], check=True)
-    env = {"LD_PRELOAD": str(library), "ASAN_OPTIONS": "verify_asan_link_order=0"}
+    env = {"LD_PRELOAD": str(library)}
     with Node(box, env=env).start() as node:
         node.ctl("set_quota", '{"max-bytes": 1000000}')

@@ -85,8 +85,7 @@ def test_a_transient_message_in_a_classic_queue_needs_no_disk_and_ends_with_a_re
 @pytest.mark.smoke
 def test_confirmed_messages_and_declarations_survive_a_power_cut_on_all_nodes(tmp_path):
     shim = compile_injector("powercut", tmp_path)
-    cluster = Cluster(3, SMALL_WAL, env={"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "")
-                                         + ":verify_asan_link_order=0"})
+    cluster = Cluster(3, SMALL_WAL)
     cluster.env["WARREN_WRAP"] = f"{top}/tests/fault/with-powercut {shim} {cluster.root}"
     with cluster:
         queues = Queues(cluster, stream={"x-stream-sync": "commit"})

@@ -17,8 +17,7 @@ def test_status_and_metrics_count_the_open_files(tmp_path, is_old_kernel):
         library = tmp_path / "old_kernel.so"
         subprocess.run(["cc", "-shared", "-fPIC", "-o", library, f"{top}/tests/fault/old_kernel.c"],
                        check=True)
-        sanitizer = os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
-        env = {"WARREN_WRAP": f"env LD_PRELOAD={library}", "ASAN_OPTIONS": sanitizer}
+        env = {"WARREN_WRAP": f"env LD_PRELOAD={library}"}
     with Cluster(1, env=env) as cluster:
         connections = [cluster.connect("n1") for _ in range(20)]
 

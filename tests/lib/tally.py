@@ -1,6 +1,6 @@
 """Adds up a run, prints the closing line, and fails the run for what pytest alone would let pass.
 
-That is a report of the thread sanitizer, and in CI a skipped test.
+That is a report of the address or thread sanitizer, and in CI a skipped test.
 """
 import os
 import subprocess
@@ -10,7 +10,7 @@ import pytest
 
 import sandbox
 
-TSAN_REPORTS = Path(sandbox.BUILD, "tsan-report")
+REPORTS = Path(sandbox.BUILD, "sanitizer-report")
 
 
 def configure_sanitizers():
@@ -19,14 +19,15 @@ def configure_sanitizers():
     factor = 10 if "libtsan" in libraries else 4 if "libasan" in libraries else 0
     if factor:
         os.environ["WARREN_SANITIZED"] = str(factor)
-        os.environ["ASAN_OPTIONS"] = "detect_leaks=0"  # A server that exits frees nothing, on purpose.
-        os.environ["TSAN_OPTIONS"] = f"log_path={TSAN_REPORTS} exitcode=0"
+        # A server that exits frees nothing, on purpose. Many tests preload a library that injects faults.
+        os.environ["ASAN_OPTIONS"] = f"detect_leaks=0:verify_asan_link_order=0:log_path={REPORTS}"
+        os.environ["TSAN_OPTIONS"] = f"log_path={REPORTS} exitcode=0"
     # Check's own limits are for an idle machine, and other tests run at the same time.
     os.environ["CK_TIMEOUT_MULTIPLIER"] = str(5 * max(factor, 1))
 
 
-def tsan_reports():
-    return sorted(TSAN_REPORTS.parent.glob(TSAN_REPORTS.name + ".*"))
+def sanitizer_reports():
+    return sorted(REPORTS.parent.glob(REPORTS.name + ".*"))
 
 
 class Tally:
@@ -49,7 +50,7 @@ class Tally:
             self.skips.append(f"{report.nodeid}: {getattr(report, 'wasxfail', None) or report.longrepr[2]}")
 
     def pytest_sessionfinish(self, session):
-        self.complaints = [path.read_text(errors="replace") for path in tsan_reports()]
+        self.complaints = [path.read_text(errors="replace") for path in sanitizer_reports()]
         # The only expected skips are those of preloaded libraries, which do not work with a sanitizer.
         if self.skips and os.environ.get("CI") and "WARREN_SANITIZED" not in os.environ:
             self.complaints.append("CI allows no skipped test")
@@ -67,6 +68,6 @@ def pytest_configure(config):
     if hasattr(config, "workerinput"):
         return  # A worker inherits the environment, and reports to the main process.
     configure_sanitizers()
-    for path in tsan_reports():
+    for path in sanitizer_reports():
         path.unlink()
     config.pluginmanager.register(Tally())

@@ -1,7 +1,6 @@
 """The key queue-sync: where it is accepted, when a confirm waits, and what a crash or a stop leaves."""
 import contextlib
 import json
-import os
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import pika
@@ -21,8 +20,7 @@ QUIET_S = 0.3
 def cluster(tmp_path_factory):
     directory = tmp_path_factory.mktemp("queue-sync")
     stall_file = directory / "stall"
-    env = {"WARREN_WRAP": f"env LD_PRELOAD={compile_injector('stall', directory)} STALL_FILE={stall_file}",
-           "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"}
+    env = {"WARREN_WRAP": f"env LD_PRELOAD={compile_injector('stall', directory)} STALL_FILE={stall_file}"}
     with Cluster(1, env=env) as one:
         one.stall_file = stall_file
         yield one

@@ -149,7 +149,7 @@ def test_nothing_confirmed_is_missing_or_doubled(shim, sync, seconds):
     seed = int(os.environ.get("STREAM_CHAOS_SEED", random.randrange(1 << 30)))
     print(f"# STREAM_CHAOS_SEED={seed}")
     chance = random.Random(seed)
-    cluster = Cluster(3, env={"ASAN_OPTIONS": "verify_asan_link_order=0"})
+    cluster = Cluster(3)
     cluster.env["WARREN_WRAP"] = f"{top}/tests/fault/with-powercut {shim} {cluster.root}"
     with cluster, contextlib.ExitStack() as cleanup:
         with connect(cluster) as client:
