@@ -202,6 +202,7 @@ def test_dead_letters_that_wait_are_shown_on_their_queues_page(page, api):
     page.open("queues")
     page.click("holding")
     page.see("Dead letters\n2", ".tiles")
+    page.open("")  # The queue's page would ask for it again.
     api.expect(204, "DELETE", "queues/%2F/holding")
 
 
@@ -239,6 +240,7 @@ def test_dead_letters_show_their_history_and_are_all_redriven(page, api):
     page.act("Redrive all")
     page.see("Redrove 13 messages. Left 3 messages", ".toasts")
     assert sorted(int(m["payload"]) for m in api.take(work, count=30)) == list(range(25))
+    page.open("")
     for name in (work, "dead"):
         api.expect(204, "DELETE", path("queues", "/", name))
 
@@ -705,6 +707,7 @@ def test_traces_are_started_watched_and_stopped(cluster, api, page):
     page.see("No messages are traced.")
     page.act("Delete")
     page.see("There are none.")
+    page.open("")
     cluster.ctl("n1", "disable", "rabbitmq_tracing", "rabbitmq_event_exchange")
 
 
