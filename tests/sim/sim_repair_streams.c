@@ -108,6 +108,12 @@ static void on_barrier(void *ctx, const struct meta_result *result)
     }
 }
 
+static void end_node(struct sim *world, void *node, uint64_t number)
+{
+    (void)world, (void)number;
+    sim_node_crash(node, true);
+}
+
 uint64_t sim_streams_turn(struct sim_streams *s)
 {
     if (!s->is_started && !s->is_awaiting_barrier && broker_is_loaded(s->broker)) {
@@ -115,7 +121,11 @@ uint64_t sim_streams_turn(struct sim_streams *s)
         metastore_fence(s->metastore, 0, 1000, on_barrier, s);
         sim_node_wake(s->node, 0);
     }
-    // Not stream_driver_turn, which ends the process when the disk fails, as it does here at a power loss.
+    // Not stream_driver_turn, which would end the whole simulator when the disk fails.
+    if (stream_service_has_failed(s->driver->service)) {
+        sim_node_at(s->node, 0, end_node, s->node, 0, NULL);
+        return UINT64_MAX;
+    }
     stream_service_turn(s->driver->service);
     stream_sessions_turn(s->driver->sessions);
     return stream_driver_next(s->driver);
