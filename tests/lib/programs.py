@@ -37,15 +37,17 @@ def count_check(output):
 
 
 class Program(pytest.Item):
-    def __init__(self, *, program, **more):
+    def __init__(self, *, program, case=None, **more):
         super().__init__(**more)
-        self.program = program
+        self.program, self.case = program, case
         self.add_marker(pytest.mark.timeout(0))  # Our own limit also ends the program's children.
         self.add_marker("unit")
 
     def run_program(self):
         limit_s = time_limit_s(self)
         env = {**os.environ, "WARREN_BUILD": sandbox.BUILD, "ASAN_OPTIONS": "detect_leaks=1"}
+        if self.case:
+            env["CK_RUN_CASE"] = self.case
         with tempfile.TemporaryFile("w+", errors="replace") as log:
             process = subprocess.Popen([self.program], cwd=sandbox.TOP, env=env, stdout=log, stderr=log,
                                        stdin=subprocess.DEVNULL, start_new_session=True)
@@ -79,7 +81,10 @@ class Program(pytest.Item):
 class UnitFile(pytest.File):
     def collect(self):
         program = Path(sandbox.BUILD, self.path.relative_to(sandbox.TOP)).with_suffix("")
-        yield Program.from_parent(self, name="unit", program=program)
+        source = self.path.read_text()
+        # A long program has all its tests in parts, which run one by one.
+        for case in re.findall(r'add_part\(suite, "(\w+)"\)', source) or [None]:
+            yield Program.from_parent(self, name=case or "unit", program=program, case=case)
 
 
 def pytest_collect_file(file_path, parent):
