@@ -193,3 +193,8 @@ bool turn_has_time(void)
     }
     return !turn_slice_is_over(&own.slice, own.clock);
 }
+
+uint64_t turn_now_ms(void)
+{
+    return own.clock ? clock_mono_ns(own.clock) / NS_PER_MS : 0;
+}

@@ -51,3 +51,5 @@ bool turn_slice_is_over(const struct turn_slice *slice, const struct clock *cloc
 // For a loop that can continue in a later turn. It is true for a slice of TURN_SLICE_MS from the first
 // call in this turn. All callers share that slice, so each must take one step before it asks.
 bool turn_has_time(void);
+// The monotonic clock of turn_watch, for a limit that spans turns. It is 0 on a thread that is not watched.
+uint64_t turn_now_ms(void);

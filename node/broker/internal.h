@@ -178,6 +178,7 @@ struct broker {
     struct matcher matcher;
     struct list policy_changes;  // struct policies.in_broker
     uint32_t policy_holds;       // Turns for which later metadata may still wait for them.
+    uint64_t policy_hold_end_ms;  // It waits no longer than this time of turn_now_ms.
     bool has_policy_task;
     struct rng rng;  // For the random exchange types.
     const struct broker_observer *observer;  // May be NULL.

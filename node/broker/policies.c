@@ -24,7 +24,10 @@
 #include "node/queue/policy/policy_rate.h"
 #include <stdlib.h>
 
-enum { HOLD_TURNS_MAX = 1000 / TURN_SLICE_MS };
+enum {
+    HOLD_TURNS_MAX = 1000 / TURN_SLICE_MS,
+    HOLD_MS_MAX = 3000,  // On a busy host those turns take so long that the waiting commands would time out.
+};
 
 // Changed policies, and how far they have been applied to the exchanges and then the queues of their vhost.
 struct policy_pass {
@@ -458,7 +461,7 @@ static void on_applied(void *broker)
 bool policies_hold_back(void *broker)
 {
     struct broker *b = broker;
-    if (list_is_empty(&b->policy_changes) || b->policy_holds == 0) {
+    if (list_is_empty(&b->policy_changes) || b->policy_holds == 0 || turn_now_ms() >= b->policy_hold_end_ms) {
         return false;
     }
     b->policy_holds--;
@@ -479,6 +482,7 @@ void policy_version_told(struct broker_vhost *v, const struct meta_change *c)
         start_waiting_pass(v);
     }
     b->policy_holds = HOLD_TURNS_MAX;
+    b->policy_hold_end_ms = turn_now_ms() + HOLD_MS_MAX;
     bool has_more = apply_step(b);
     while (has_more && turn_has_time()) {
         has_more = apply_step(b);

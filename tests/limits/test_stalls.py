@@ -8,6 +8,7 @@ from flood import IS_SANITIZED
 from http_api import Api
 from metrics import Scrape, fetch
 from turns import TURN_MAX_MS, TURN_MAX_STEPS, no_stall, now_ms
+from waiting import wait_until
 from warren import WORKERS
 
 # A sanitizer makes costly patterns so slow that a policy for more names would time out.
@@ -54,17 +55,22 @@ def test_a_long_costly_pattern_is_given_up(single, api, pattern):
     api.expect(204, "DELETE", "vhosts/long")
 
 
+def publish_two_and_take(api, queue):
+    for text in ("old", "new"):
+        api.publish(queue, text)
+    return [message["payload"] for message in api.take(queue)]
+
+
 def test_a_costly_policy_is_applied_in_slices(single, api):
     api.put("queues/%2F/orders.dlq", {"durable": True, "arguments": {"x-queue-type": "classic"}})
     policy = {"pattern": "([a-z0-9]+[.-]?)+(dlq|dead)$", "definition": {"max-length": 1}}
     with no_stall(single):
         api.put("policies/%2F/costly", policy)
         matched = [q["name"] for q in api.get("queues?columns=name,policy") if q["policy"]]
-        for text in ("old", "new"):
-            api.publish("orders.dlq", text)
-        kept = [message["payload"] for message in api.take("orders.dlq")]
+        # The command may return before a costly policy has reached every queue.
+        wait_until(lambda: publish_two_and_take(api, "orders.dlq") == ["new"], "the limit of the policy")
         api.expect(204, "DELETE", "policies/%2F/costly")
-    assert (matched, kept) == (["orders.dlq"], ["new"])
+    assert matched == ["orders.dlq"]
 
 
 def test_a_pattern_with_many_groups_takes_little_memory(single, api):

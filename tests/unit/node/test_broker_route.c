@@ -2,6 +2,7 @@
 // Routing over the projection (data-plane §1.10, §2), fed by changes as the metadata store tells them.
 // links: node/broker proto/amqp09 gen node/base
 #include "tests/unit/node/broker_world.h"
+#include "node/base/slice.h"
 #include "node/base/turn.h"
 #include <stdio.h>
 
@@ -390,6 +391,32 @@ START_TEST(a_reset_drops_one_object_at_a_time_when_the_turn_is_over)
 }
 END_TEST
 
+// Every reading is half a second later, as if the thread hardly got a processor.
+static uint64_t read_starved_clock(void *ctx)
+{
+    static uint64_t now_ns;
+    return now_ns += UINT64_C(500000000);
+}
+
+START_TEST(a_policy_holds_back_metadata_for_three_seconds_at_most)
+{
+    static const struct clock clock = {.mono_ns = read_starved_clock};
+    for (char name[] = "a"; name[0] <= 'z'; name[0]++) {
+        queue(name);
+    }
+    turn_watch("worker", &clock, read_no_cpu);
+    tell(path_in_vhost(span_str("/"), span_str(PATH_POLICY_VERSION)), span_str(""), false);
+    ck_assert(sub->is_busy(sub->ctx));
+    const uint64_t begun_ns = clock_mono_ns(&clock);
+    while (sub->is_busy(sub->ctx)) {
+        ck_assert_uint_le(clock_mono_ns(&clock) - begun_ns, UINT64_C(3000000000));
+    }
+    while (slice_has_tasks()) {
+        slice_run(&clock);
+    }
+}
+END_TEST
+
 START_TEST(a_queue_made_anew_under_its_name_is_another_queue)
 {
     queue("a");
@@ -572,6 +599,7 @@ int main(void)
     tcase_add_loop_test(t, an_exchange_made_anew_with_other_flags_has_those, 0, 3);
     tcase_add_test(t, a_reset_drops_one_object_at_a_time_when_the_turn_is_over);
     tcase_add_test(t, a_queue_made_anew_under_its_name_is_another_queue);
+    tcase_add_test(t, a_policy_holds_back_metadata_for_three_seconds_at_most);
     tcase_add_test(t, a_retired_node_id_leads_to_the_node_that_took_its_place);
     tcase_add_test(t, maintenance_mode_is_known_whichever_record_is_told_first);
     tcase_add_test(t, a_queue_record_of_a_later_version_is_remembered_as_unread);
