@@ -306,6 +306,8 @@ static void assemble(struct recovery *r, struct finding *f, const struct found_r
     }
     if (has_foreign_tail(r, f, runs, count)) {
         keep_files(runs, count);
+        // Without a checkpoint, what was appended after the snapshot cannot be told from the other history.
+        f->is_cut |= f->is_guessed;
         finding_cut(f, snapshot + 1);
         // Before anything is written behind the snapshot: the next start would find that behind the other history.
         glog_record_install(g);

@@ -593,17 +593,8 @@ START_TEST(what_a_group_is_receiving_ends_with_it_and_the_next_of_its_id_receive
 }
 END_TEST
 
-START_TEST(a_start_with_a_damaged_checkpoint_leaves_the_log_behind_a_received_snapshot_to_salvage)
+static struct store_salvaged salvage_without_checkpoint(struct fixture *to)
 {
-    append_many(&fx, 1, 1, 300, 40);
-    request_snapshot(1, 40);
-    struct fixture *to = mem_zalloc(sizeof(*to));
-    fixture_init(to, 1, 256 << 10, FILE_BYTES);
-    ck_assert_int_eq(transfer(to, 1 << 20), RC_OK);
-    model_install(to, 1);
-    to->models[1].snapshots_refused = true;
-    append_many(to, 1, 1, 100, 30);
-    roll_file(to);
     write_hard_state(to, 1, 7, 11);
     settle(to);
     fixture_close(to);
@@ -620,6 +611,43 @@ START_TEST(a_start_with_a_damaged_checkpoint_leaves_the_log_behind_a_received_sn
     to->config.random = ++to->random;
     ck_assert_int_eq(store_salvage(&to->config, 0, &salvaged), RC_OK);
     fixture_open(to);
+    return salvaged;
+}
+
+START_TEST(salvage_reports_a_log_that_it_cannot_tell_from_the_one_that_a_snapshot_replaced)
+{
+    append_many(&fx, 1, 3, 300, 40);
+    request_snapshot(1, 40);
+    struct fixture *to = mem_zalloc(sizeof(*to));
+    fixture_init(to, 1, 256 << 10, FILE_BYTES);
+    to->models[1].snapshots_refused = to->models[2].snapshots_refused = true;
+    append_many(to, 1, 2, 10, 60);
+    append_many(to, 2, 1, 500, 60);  // These keep the segment with the replaced log.
+    roll_file(to);
+    ck_assert_int_eq(transfer(to, 1 << 20), RC_OK);
+    model_install(to, 1);
+    append_many(to, 1, 4, 100, 30);
+    roll_file(to);
+    const struct store_salvaged salvaged = salvage_without_checkpoint(to);
+    ck_assert_uint_eq(to->found[1].last, 40);
+    ck_assert_uint_eq(salvaged.cut, 1);
+    fixture_deinit(to);
+    free(to);
+}
+END_TEST
+
+START_TEST(a_start_with_a_damaged_checkpoint_leaves_the_log_behind_a_received_snapshot_to_salvage)
+{
+    append_many(&fx, 1, 1, 300, 40);
+    request_snapshot(1, 40);
+    struct fixture *to = mem_zalloc(sizeof(*to));
+    fixture_init(to, 1, 256 << 10, FILE_BYTES);
+    ck_assert_int_eq(transfer(to, 1 << 20), RC_OK);
+    model_install(to, 1);
+    to->models[1].snapshots_refused = true;
+    append_many(to, 1, 1, 100, 30);
+    roll_file(to);
+    salvage_without_checkpoint(to);
     ck_assert_uint_eq(to->found[1].last, 70);
     fixture_deinit(to);
     free(to);
@@ -670,6 +698,7 @@ int main(void)
     tcase_add_test(t, a_received_snapshot_that_was_merged_before_its_mark_was_durable_lets_no_other_history_go_on_behind_it);
     tcase_add_test(t, the_log_is_cut_only_when_the_snapshot_is_durable);
     tcase_add_test(t, nothing_of_the_memtable_is_left_after_an_install);
+    tcase_add_test(t, salvage_reports_a_log_that_it_cannot_tell_from_the_one_that_a_snapshot_replaced);
     tcase_add_test(t, a_start_with_a_damaged_checkpoint_leaves_the_log_behind_a_received_snapshot_to_salvage);
     tcase_add_test(t, a_mark_that_is_laid_down_again_may_be_lost_again);
     tcase_add_test(t, a_segment_that_cannot_be_read_at_one_start_is_whole_at_the_next);
