@@ -23,6 +23,7 @@ def configure_sanitizers():
         os.environ["ASAN_OPTIONS"] = f"detect_leaks=0:verify_asan_link_order=0:log_path={REPORTS}"
         os.environ["TSAN_OPTIONS"] = f"log_path={REPORTS} exitcode=0"
     # Check's own limits are for an idle machine, and other tests run at the same time.
+    os.environ["CK_DEFAULT_TIMEOUT"] = "30"
     os.environ["CK_TIMEOUT_MULTIPLIER"] = str(5 * max(factor, 1))
 
 

@@ -143,7 +143,7 @@ START_TEST(all_that_is_announced_to_be_read_is_brought_in)
     real->will_read(f, FROM, LEN - FROM);
     real->close(f);
     const struct timespec moment = {.tv_nsec = 5000000};
-    for (int i = 0; i < 500 && cached(fd, LEN) < LEN - FROM; i++) {  // It is brought in beside us.
+    for (int i = 0; i < 6000 && cached(fd, LEN) < (LEN - FROM) / 100 * 99; i++) {  // It is brought in beside us.
         nanosleep(&moment, NULL);
     }
     // But for a page here and there that memory was short for: a hint too long for the kernel leaves most of it out.

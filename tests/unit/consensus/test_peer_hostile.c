@@ -524,6 +524,10 @@ static void count_lines(void *ctx, enum log_level level, const char *line)
 }
 
 static unsigned accepts;
+static bool has_accepted_again(void)
+{
+    return accepts >= 2;
+}
 
 int accept4(int fd, struct sockaddr *address, socklen_t *len, int flags)
 {
@@ -554,9 +558,9 @@ START_TEST(a_port_without_descriptors_rests_between_tries_and_goes_on_when_there
     lines = accepts = 0;
     log_set_sink(count_lines, NULL);
     run_until(never, 500);
+    ck_assert(run_until(has_accepted_again, PATIENCE_MS));
     log_set_sink(quiet, NULL);
     ck_assert_uint_eq(lines, 1);
-    ck_assert_uint_ge(accepts, 2);
     ck_assert_uint_le(accepts, 10);
     while (count > 0) {
         close(taken[--count]);

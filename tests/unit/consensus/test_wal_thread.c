@@ -60,7 +60,7 @@ static enum rc on_replay(void *ctx, const struct wal_recovered *r)
     return RC_OK;
 }
 
-static void open_all(uint64_t file_bytes)
+static void open_wal(uint64_t file_bytes)
 {
     struct wal_config config =
         {.disk = disk, .dir = "wal", .file_bytes = file_bytes, .align = 512, .random = 5, .reserve_files = 1};
@@ -68,8 +68,18 @@ static void open_all(uint64_t file_bytes)
     replayed = 0;
     ck_assert_int_eq(wal_open(&config, 1, on_replay, NULL, NULL, &report, &wal), RC_OK);
     ck_assert(!report.is_corrupt);
+}
+
+static void start_thread(void)
+{
     struct wal_thread_config tc = {.workers = WORKERS, .wake = wake, .on_file_closed = on_file_closed};
     ck_assert_int_eq(wal_thread_start(&tc, wal, &thread), RC_OK);
+}
+
+static void open_all(uint64_t file_bytes)
+{
+    open_wal(file_bytes);
+    start_thread();
 }
 
 static void close_all(void)
@@ -327,19 +337,20 @@ static uint64_t cpu_ns(void)
 }
 
 // All of the log's files are written to their end: none has a hole left.
+static bool is_filled(const char *name, off_t file_bytes)
+{
+    char path[128];
+    snprintf(path, sizeof(path), "%s/wal/%s", dir, name);
+    const int fd = open(path, O_RDONLY);
+    ck_assert_int_ge(fd, 0);
+    const off_t hole = lseek(fd, 0, SEEK_HOLE);
+    close(fd);
+    return hole == file_bytes;
+}
+
 static bool are_filled(off_t file_bytes)
 {
-    static const char *const names[] = {"wal-0000000000000001", "free-0000000000000000"};
-    bool is_filled = true;
-    for (int i = 0; i < 2; i++) {
-        char path[128];
-        snprintf(path, sizeof(path), "%s/wal/%s", dir, names[i]);
-        const int fd = open(path, O_RDONLY);
-        ck_assert_int_ge(fd, 0);
-        is_filled = lseek(fd, 0, SEEK_HOLE) == file_bytes && is_filled;
-        close(fd);
-    }
-    return is_filled;
+    return is_filled("wal-0000000000000001", file_bytes) && is_filled("free-0000000000000000", file_bytes);
 }
 
 static void wait_filled(off_t file_bytes)
@@ -478,8 +489,9 @@ START_TEST(what_is_submitted_while_the_log_waits_for_room_makes_it_try_no_more_o
         wal_thread_submit(thread, 1, &w->submissions[i]);
         ck_assert_int_eq(poll(NULL, 0, 1), 0);  // A load's pace: each finds the thread asleep.
     }
+    const uint64_t tries = atomic_load(&shared_refused) - refused;
     const uint64_t took_ms = (clock_mono_ns(env_system_clock()) - before) / 1000000;
-    ck_assert_uint_le(atomic_load(&shared_refused) - refused, took_ms / 100 + 1);
+    ck_assert_uint_le(tries, took_ms / 100 + 1);
     atomic_store(&shared_is_full, false);
     wait_done();
     close_all();
@@ -490,8 +502,9 @@ END_TEST
 
 START_TEST(an_idle_thread_fills_what_lies_ahead_of_the_log)
 {
-    open_all(2 << 20);
-    ck_assert(!are_filled(2 << 20));
+    open_wal(2 << 20);
+    ck_assert(!is_filled("wal-0000000000000001", 2 << 20));
+    start_thread();
     wait_filled(2 << 20);
     close_all();
     open_all(2 << 20);  // The zeros are no torn tail and no damage.

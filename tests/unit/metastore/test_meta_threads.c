@@ -180,6 +180,10 @@ START_TEST(snapshots_are_walked_while_entries_are_applied)
         const uint32_t n = meta_fsm_ops.apply(&f, &e, 1);
         ck_assert_uint_eq(n, 0);
         drain(&f, 20);
+        while (!w.is_done && i % 200 == 0) {  // The cold thread may get no processor for a while.
+            struct job *j = queue_pop(&back, NULL);
+            j->done(j);
+        }
         if (w.is_done && i % 10 == 0) {
             struct fsm_snapshot *s = meta_fsm_ops.snapshot_begin(&f);
             if (s) {

@@ -246,7 +246,10 @@ START_TEST(free_room_is_what_the_user_may_still_write)
     ck_assert_ptr_nonnull(fgets(line, sizeof(line), f));
     pclose(f);
     const uint64_t df = strtoull(line, NULL, 10);
-    ck_assert_msg(bytes > df - (256 << 20) && bytes < df + (256 << 20), "%llu, df says %s",
+    uint64_t after = 0;  // Other tests write and delete gigabytes meanwhile.
+    ck_assert_int_eq(measure_disk_free(dir, &after), RC_OK);
+    const uint64_t least = bytes < after ? bytes : after, most = bytes < after ? after : bytes;
+    ck_assert_msg(most + (256 << 20) > df && least < df + (256 << 20), "%llu, df says %s",
                   (unsigned long long)bytes, line);
     rmdir(dir);
     ck_assert_int_eq(measure_disk_free("/no/such/place", &bytes), RC_SYSTEM);
