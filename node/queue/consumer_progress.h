@@ -34,6 +34,7 @@ struct consumer_status {
     bool lacks_credit;  // It gets only what it asks for, and has asked for nothing more.
     uint64_t offset;    // Of a log: the next one to be delivered,
     uint64_t lag;       // and how many follow from there.
+    bool is_lag_unknown;
     struct log_progress log;
 };
 

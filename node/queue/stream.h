@@ -150,6 +150,10 @@ struct stream_reader *stream_reader_open(struct stream_service *s, uint64_t stre
                                          const struct stream_reader_callbacks *callbacks, void *ctx);
 // The committed offsets from the next chunk on. With `measures_lag` the figure is at most a few seconds old.
 uint64_t stream_reader_lag(struct stream_reader *r);
+// The lag is 0 until the first read has returned. This asks the leader, which answers without its disk.
+void stream_reader_ask_for_end(struct stream_reader *r);
+// Whether neither that answer nor a read has come yet.
+bool stream_reader_awaits_end(const struct stream_reader *r);
 void stream_reader_close(struct stream_reader *r);
 // Returns the next chunk, or NULL if there is none yet. It stays valid until advance or close. A reader that
 // is not advanced reads at most about 2 MiB ahead, so not calling advance is the flow control.

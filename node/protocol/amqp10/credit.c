@@ -116,7 +116,7 @@ static void end_round(struct amqp10_link *l, enum amqp10_drain next)
     move(l, next);
 }
 
-// Whether a log is known to have more, so that its silence is that of a slow disk or link.
+// Whether a log has more or may have, so that its silence is that of a slow disk or link.
 static bool awaits_read(struct amqp10_link *l)
 {
     const struct subscription *s = &l->subscription;
@@ -125,8 +125,8 @@ static bool awaits_read(struct amqp10_link *l)
         return false;
     }
     struct consumer_status status = {0};
-    return queue_session_consumer_status(s->queue, s->consumer, &status) && status.lag > 0 &&
-           status.unacknowledged < AMQP10_LOG_UNSETTLED_MAX;
+    return queue_session_consumer_status(s->queue, s->consumer, &status) &&
+           (status.lag > 0 || status.is_lag_unknown) && status.unacknowledged < AMQP10_LOG_UNSETTLED_MAX;
 }
 
 void amqp10_credit_tick(struct amqp10_client *c)

@@ -167,6 +167,11 @@ uint64_t stream_reader_lag(struct stream_reader *r)
     return end - (find_chunk(r) ? r->chunk.first_offset : r->next_offset);
 }
 
+bool stream_reader_awaits_end(const struct stream_reader *r)
+{
+    return r->known_end == 0 && r->end_query != NULL;
+}
+
 // ---- asking ----
 
 static void note_end(struct stream_reader *r, uint64_t end)
@@ -193,6 +198,14 @@ static void ask_for_end(struct stream_reader *r)
     r->end_query_at_ns = c->service->now_ns + END_QUERY_MS * NS_PER_MS;
     r->end_query = stream_query_stats(c->service, c->stream->id, stream_reachable_member(c->stream, 0),
                                       END_QUERY_MS, on_end, r);
+}
+
+void stream_reader_ask_for_end(struct stream_reader *r)
+{
+    struct stream_client *c = &r->client;
+    if (r->end_query == NULL && c->stream != NULL) {
+        r->end_query = stream_query_stats(c->service, c->stream->id, 0, END_QUERY_MS, on_end, r);
+    }
 }
 
 static void leave_replica(struct stream_reader *r)

@@ -81,6 +81,7 @@ static void on_opened(void *ctx, uint64_t offset)
     (void)offset;
     struct stream_consumer *c = ctx;
     c->is_opened = true;
+    stream_reader_ask_for_end(c->reader);
     stream_session_mark_due(c->session);
 }
 
@@ -172,6 +173,7 @@ bool stream_session_consumer_status(struct queue_session *session, uint32_t cons
         out->is_unread = c->session->is_paused || c->unsent_bytes > 0;
         out->offset = c->offset;
         out->lag = lag_of(c);
+        out->is_lag_unknown = c->end == RC_OK && stream_reader_awaits_end(c->reader);
     }
     return c != NULL;
 }
