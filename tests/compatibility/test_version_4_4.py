@@ -62,6 +62,8 @@ def pass_through_backup(nodes, file, queue):
     nodes.ctl("n1", "backup", file)
     nodes.ctl("n1", "delete_queue", queue)
     nodes.ctl("n1", "restore", file, "--keep-existing")
+    with nodes.connect("n2") as connection:  # This makes n2 catch up if it still has the deleted queue.
+        connection.channel().queue_declare(queue, passive=True)
 
 
 def test_every_protocol_announces_the_version(nodes, channel):

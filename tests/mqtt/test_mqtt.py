@@ -528,6 +528,7 @@ def test_topic_permissions_know_the_client_id(cluster, connect):
         connect("n1", "d1", will={"topic": "d2/will", "payload": "forged"}, **login).disconnect(4)
         connect("n1", "d1", will={"topic": "d1/will", "payload": "own"}, **login).disconnect(4)
         assert s.receive().payload == b"own"
+    wait_until(lambda: connect("n2", **login).connack.reason == 0, "n2 to know the user")
     with connect("n2", "d1", **login) as c:
         c.subscribe("d1/#")
         Api(cluster).expect(

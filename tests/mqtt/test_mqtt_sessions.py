@@ -187,6 +187,8 @@ def test_a_backup_has_retained_messages_wills_and_packet_ids(cluster, connect, t
         assert c.end() == p.end() == 0x98
     assert "7 retained messages and sessions" in cluster.ctl("n2", "restore", "--check", file).stdout
     assert cluster.json("n2", "restore", file)["mqtt_records"] == 7
+    for node in ("n1", "n3"):
+        wait_until(lambda node=node: connect(node, **login).connack.reason == 0, f"{node} to know the vhost")
     with connect("n3", **login) as s:
         s.subscribe("large/+", 1)
         assert {m.topic: m.payload for m in (s.receive() for _ in large)} == large

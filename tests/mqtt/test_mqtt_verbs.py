@@ -28,6 +28,8 @@ class Site:
         self.cluster, self.vhost, self.api = cluster, f"v{next(NUMBERS)}", Api(cluster)
         cluster.ctl("n2", "add_vhost", self.vhost)
         cluster.ctl("n2", "set_permissions", "-p", self.vhost, "guest", ".*", ".*", ".*")
+        wait_until(lambda: self.api.request("GET", f"permissions/{self.vhost}/guest").status == 200,
+                   "n1 to know the vhost")
 
     def connect(self, client_id="", **more):
         return Mqtt(self.cluster.port("n2", "mqtt"), client_id, user=f"{self.vhost}:guest", **more)
@@ -107,6 +109,7 @@ def test_sessions_are_listed_with_their_state(site):
     will = {"topic": "w", "payload": b"w"}
     with site.session("here", "x/#", will=will), site.connect("passing", will=will):
         wait_until(lambda: not site.rows("list_mqtt_sessions", count=2)[0]["connected"])
+        wait_until(lambda: site.rows("list_mqtt_sessions", count=2)[1]["subscriptions"])
         away, here = site.http("GET", "sessions")["items"]
         assert (away["client_id"], away["subscriptions"], len(away["filters"])) == ("away", 12, 10)
         assert away["expires_at"] > away["offline_since"] and not away["has_will"]

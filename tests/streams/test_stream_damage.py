@@ -10,7 +10,7 @@ import pytest
 from metrics import Scrape
 from probe import CONFIRMED, publish_to_each
 from stream_client import Code
-from stream_files import damage, file_with, open_stream_files, read_from, start
+from stream_files import content_of, damage, file_with, files, open_stream_files, read_from, start
 from stream_testing import NODES, connect, new_stream
 from waiting import wait_until
 from warren import Cluster
@@ -32,6 +32,9 @@ def fill(cluster):
         client.write(1, 7, [body(stream, 0)])
         for number in range(1, 10):
             client.write(0, number, [body(stream, number)])
+    for node in NODES[:cluster.nodes]:  # A replica serves a committed chunk even before it has written it.
+        wait_until(lambda node=node: any(body(stream, 9) in content_of(f) for f in files(cluster, node)),
+                   f"{node} to write the last chunk")
     return stream
 
 

@@ -69,6 +69,7 @@ def test_a_damaged_chunk_is_read_from_another_replica_and_repaired(cluster):
         for number, data in enumerate(expected):
             client.write(0, number, [data])
     wait_until(lambda: has_caught_up(cluster, stream, 9))
+    wait_until(lambda: all(holds(cluster, node, expected[-1]) for node in NODES), "every replica to write")
     for node in NODES:
         cluster.do("kill", node)
     damaged = dict(zip(NODES, (expected[2], expected[2], expected[6]), strict=True))
@@ -120,6 +121,7 @@ def test_after_a_power_loss_the_election_waits_for_the_absent_replica_unless_it_
         stream = new_stream(client)
         client.write(0, 0, [b"before"])
     wait_until(lambda: has_caught_up(cluster, stream, 0))
+    wait_until(lambda: holds(cluster, "n2", b"before"), "n2 to have something to lose")
     for node in ("n2", "n1"):
         cluster.do("kill", node)
     reboot(cluster, "n2")
@@ -208,6 +210,8 @@ def test_drain_rebalance_the_quorum_check_and_forget_cover_streams():
         cluster.ctl("n1", "drain")
         wait_until(lambda: "n1" not in leaders())
         cluster.ctl("n1", "revive")
+        wait_until(lambda: all(cluster.json(node, "cluster_status")["maintenance_status"]["n1@localhost"]
+                               == "not under maintenance" for node in others("n1")), "the others to know")
         cluster.ctl("n2", "rebalance", "stream")
         wait_until(lambda: leaders() == ["n1", "n1", "n2", "n2", "n3", "n3"])
 
@@ -220,7 +224,7 @@ def test_drain_rebalance_the_quorum_check_and_forget_cover_streams():
         assert forget(cluster, "n1", "n3").returncode == 0
         for stream in streams:
             amqp_write(cluster, "n2", stream, [b"after"])
-            assert len(cluster.json("n1", "stream_status", stream)) == 2
+            wait_until(lambda stream=stream: len(cluster.json("n1", "stream_status", stream)) == 2)
             assert bodies_on(cluster, "n1", stream, 2) == [b"kept", b"after"]
 
 
