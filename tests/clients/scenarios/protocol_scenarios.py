@@ -14,6 +14,12 @@ def scenario(fn):
     return fn
 
 
+def expect(c, count, seconds=0.3):
+    """Waits for so many methods, and then logs whatever else comes in this time."""
+    for _ in range(count): c.recv()
+    c.silence(seconds)
+
+
 # ---- handshake (data-plane §1.1-§1.3) --------------------------------------------------------------
 
 @scenario
@@ -845,7 +851,7 @@ def consuming(b):
     c.call(1, "basic.consume", queue="q~", consumer_tag="two")
     c.recv(), c.recv()
     c.send(1, "basic.reject", delivery_tag=8, requeue=True)
-    c.silence(0.5)
+    expect(c, 1, 0.5)
 
 
 @scenario
@@ -869,13 +875,13 @@ def qos(b):
     b.note("each consumer has the prefetch of its time; global counts per consumer")
     c.call(1, "basic.qos", prefetch_count=1)
     c.call(1, "basic.consume", queue="q~", consumer_tag="a")
-    c.silence(0.3)
+    expect(c, 1, 0.3)
     c.call(1, "basic.qos", prefetch_count=2, **{"global": True})
-    c.call(1, "basic.consume", queue="q~", consumer_tag="b")
-    c.silence(0.3)
+    is_refused = c.call(1, "basic.consume", queue="q~", consumer_tag="b").name == "connection.close"  # By RabbitMQ 3.
+    expect(c, 0 if is_refused else 1 if b.is_for_3 else 2, 0.3)
     c.call(1, "basic.qos", prefetch_count=3)
     c.call(1, "basic.consume", queue="q~", consumer_tag="c")
-    c.silence(0.3)
+    expect(c, 0 if is_refused else 3, 0.3)
 
 
 @scenario
@@ -888,7 +894,7 @@ def priorities(b):
     d = b.login()
     for i in range(4):
         d.hush(lambda: d.publish("", "q~", b"%d" % i))
-        c.silence(0.25)
+        expect(c, 1 if i < 3 else 0, 0.25)
     b.note("message priorities are strict")
     c.declare("p~")
     for p in (1, 9, 3, 5, 2, 10, 0, 7, 4, None, 255, 31, 32, 5): c.fill("p~", b"%d" % (p if p is not None else 99), props={"priority": p} if p is not None else {})
@@ -913,19 +919,19 @@ def single_active_consumer(b):
     b.note("the active one is cancelled with one message out")
     c.call(1, "basic.cancel", consumer_tag="c1")
     c.fill("q~", b"c")
-    c.silence(0.4)
+    expect(c, 1, 0.4)
     b.note("and settles it")
     c.send(1, "basic.reject", delivery_tag=2, requeue=True)
-    c.silence(0.4)
+    expect(c, 1, 0.4)
     b.note("a consumer of higher priority takes over when the active one has settled")
     c.call(3, "basic.consume", queue="q~", consumer_tag="c3", arguments={"x-priority": 5})
     c.fill("q~", b"d")
-    c.silence(0.4)
+    expect(c, 1 if b.is_for_3 else 0, 0.4)
     c.send(2, "basic.ack", delivery_tag=0, multiple=True)
-    c.silence(0.4)
+    expect(c, 0 if b.is_for_3 else 1, 0.4)
     b.note("the active one's channel closes")
     c.call(3, "channel.close", reply_code=200)
-    c.silence(0.4)
+    expect(c, 0 if b.is_for_3 else 1, 0.4)
     b.lines[-2:] = sorted(b.lines[-2:], reverse=True)  # Frames of different channels have no order.
 
 
@@ -959,7 +965,7 @@ def cancel_notify(b):
         c.call(1, "basic.consume", queue="other~", consumer_tag="d")
         d = b.login()
         d.call(1, "queue.delete", queue="q~")
-        c.silence(0.4)
+        expect(c, 1 if capabilities else 0, 0.4)
         b.note("what is out can be acknowledged")
         c.send(1, "basic.ack", delivery_tag=1)
         c.call(1, "basic.cancel", consumer_tag="c")
@@ -1215,7 +1221,7 @@ def default_delivery_limit(b):
     def run():
         nonlocal count
         while True:
-            m = c.recv(timeout=3, is_silence_fine=True)
+            m = c.recv(timeout=3 if count > 20 else None, is_silence_fine=True)
             if m is None: return
             count += 1
             c.send(1, "basic.reject", delivery_tag=m.delivery_tag, requeue=True)

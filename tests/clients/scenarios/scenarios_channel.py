@@ -2,7 +2,7 @@
 from typing import Any
 
 from amqp_raw import Broker, Connection
-from protocol_scenarios import scenario
+from protocol_scenarios import expect, scenario
 
 REPLY_TO = "amq.rabbitmq.reply-to"
 
@@ -44,7 +44,7 @@ def direct_reply_to(b: Broker) -> None:
     b.note("as a CC key, and through another exchange")
     responder.publish("", "nowhere~", b"copy", {"headers": {"CC": [address]}}, mandatory=True)
     responder.until("basic.ack")
-    c.silence()
+    expect(c, 1)
     responder.publish("amq.direct", address, b"astray", mandatory=True)
     responder.until("basic.ack")
     b.note("in a transaction")
