@@ -74,10 +74,10 @@ def test_the_limits_of_a_node_on_channels_and_consumers(box):
 
 def consumers_on_every_node(cluster, user, **options):
     cluster.ctl("n1", "add_user", user, "secret")
-    cluster.ctl("n1", "set_permissions", user, ".*", ".*", ".*")
     clients = []
     for node in ("n1", "n2", "n3"):
-        cluster.ctl(node, "list_users")  # Its read barrier makes sure that the node knows the user.
+        # The read barrier of a change makes sure that the node knows the user. A login has none.
+        cluster.ctl(node, "set_permissions", user, ".*", ".*", ".*")
         clients.append(login(cluster, node, response=f"\0{user}\0secret".encode(), **options))
         clients[-1].declare(user)
         assert clients[-1].call(1, "basic.consume", queue=user).name == "basic.consume-ok"

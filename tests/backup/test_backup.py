@@ -124,6 +124,7 @@ def test_the_first_format_restores_into_three_nodes():
     with Cluster(3) as target:
         assert target.json("n2", "restore", VERSION_1)["messages"] == 9
         target.do("kill", "n3")
+        target.queue_row("n1", "orders")  # Users and policies are restored before the queues.
         check_queues(target)
         check_stream(target)
 

@@ -316,7 +316,7 @@ def test_a_new_cluster_loads_a_directory_before_it_lets_clients_in(tmp_path):
             (tmp_path / "3-more.json").write_text(text)
             c.do("start", "n2", check=False)
             wait_until(lambda reason=reason: reason in c.do("logs", "n2").stdout)
-            wait_until(lambda: c.ctl("n2", "ping", check=False).returncode != 0)
+            wait_until(lambda: c.do("pid", "n2", check=False).returncode != 0, "n2 to end")
 
 
 @pytest.mark.alone

@@ -48,6 +48,7 @@ def stall(cluster, client, queue, prefetch=3):
     seen = [0]
 
     def has_stalled():
+        client.push(client.frame(8, 0, b""))  # A heartbeat, so that no timeout comes before the stall.
         rows = cluster.json("n1", "list_connections", "send_oct", "send_pend")
         seen.append(next((row["send_oct"] for row in rows if row["send_pend"] > MEGABYTE), 0))
         return seen[-1] > 0 and seen[-1] == seen[-2]

@@ -39,7 +39,8 @@ def open_on_a_node_that_is_behind(cluster, vhost):
 
 
 def test_a_node_that_has_not_heard_of_a_vhost_asks_before_it_refuses():
-    with Cluster(3) as cluster:
+    # Each handshake stays open during 21 changes, and perhaps an election.
+    with Cluster(3, "handshake_timeout = 600000\n") as cluster:
         answers = []
 
         def is_opened_four_times():
