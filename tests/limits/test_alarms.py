@@ -124,6 +124,7 @@ def test_an_alarm_on_one_node_blocks_publishers_on_all_until_the_node_is_gone(cl
     wait_until(lambda: len(p.confirmed) == 999, details="not all was confirmed")
     set_disk(cluster, "n3", HUGE)
     wait_until(lambda: cluster.ctl("n1", "check_alarms", check=False).returncode == 69, details="n1 knows of no alarm")
+    cluster.ctl("n1", "list_connections")  # A barrier, so that the workers have followed.
     w.publish(b"p:1000:")
     w.wait(lambda: w.told == ["low on disk"], "the alarm to block n1's client")
     got = []

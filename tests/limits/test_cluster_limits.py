@@ -132,6 +132,7 @@ def test_a_restore_brings_back_what_fits_and_names_the_rest(cluster, api, tmp_pa
     assert len(names(api, "queues")) == QUEUES
     api.expect(204, "DELETE", "vhosts/w")
     cluster.ctl("n2", "restore", tmp_path / "backup", "--keep-existing")
+    assert names(api, "queues") == list("abc")
     assert [m["payload"] for name in "abc" for m in api.take(name, "v")] == list("abc")
 
 

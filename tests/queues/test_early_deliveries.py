@@ -56,8 +56,8 @@ def take(channel, messages, count):
     return taken
 
 
-def syncs(cluster):
-    return Scrape(cluster.port("n1", "prometheus")).total("warren_wal_sync_seconds_count")
+def syncs(cluster, node="n1"):
+    return Scrape(cluster.port(node, "prometheus")).total("warren_wal_sync_seconds_count")
 
 
 @BOTH_TYPES
@@ -95,9 +95,10 @@ def test_a_transactional_channel_waits_for_the_log(cluster, kind):
     with slow_syncs(cluster, NODES, SYNC_S / 5), cluster.connect("n1") as connection:
         channel = connection.channel()
         channel.tx_select()
-        before = syncs(cluster)
+        before = {node: syncs(cluster, node) for node in (NODES if kind == "quorum" else ["n1"])}
         assert [next(get(channel, queue))[0] for _ in range(20)] == list(range(20))
-        assert syncs(cluster) - before >= 10  # Our own node's disk need not be part of each majority.
+        # No single disk need be part of each majority.
+        assert max(syncs(cluster, node) - count for node, count in before.items()) >= 10
 
 
 @BOTH_TYPES

@@ -106,6 +106,7 @@ def test_at_least_once_waits_for_a_full_target_without_duplicates_in_the_others(
     taken = []
     wait_until(lambda: taken.extend(take_all(channel, "fan-full")) or len(taken) >= 5, "the retries")
     assert sorted(taken) == bodies
+    wait_for_ready(channel, "fan-free", 5)
     assert take_all(channel, "fan-free") == bodies
 
 
@@ -136,7 +137,9 @@ def test_the_configured_consumer_timeout_applies_to_both_types(channel, kind):
 
 def test_a_delay_queue_forwards_its_messages_before_it_expires(channel):
     declare_with_target(channel, "delay", message_ttl=100, expires=2000)
-    publish(channel, "delay", *[b"m"] * 20)
+    for _ in range(20):
+        ready(channel, "delay")  # Publishing is no use of the queue, and 20 confirms can outlast x-expires.
+        publish(channel, "delay", b"m")
     wait_for_ready(channel, "delay-dead", 20)
 
 

@@ -55,7 +55,8 @@ def row(cluster, name, *columns):
 
 
 def known(api, name):
-    wait_until(lambda: api.request("GET", path("queues", "/", name)).status == 200, f"the queue {name}")
+    """The node may still list an earlier test's queue of this name, so a listing proves nothing."""
+    api.request("DELETE", "global-parameters/none")  # A change waits until the node knows all earlier ones.
     return path("queues", "/", name)
 
 

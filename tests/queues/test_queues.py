@@ -29,6 +29,11 @@ class Verbs:
         return json.loads(p.stdout)
 
 
+def await_replicas(cluster, queue):
+    """A confirm needs only two of the three."""
+    wait_until(lambda: len({r["Last Applied"] for r in cluster.json("n1", "quorum_status", queue)}) == 1, f"all replicas of {queue}")
+
+
 def test_peek_shows_a_position_and_leaves_the_message(cluster):
     v = Verbs(cluster)
     k = cluster.connect("n2")
@@ -41,6 +46,7 @@ def test_peek_shows_a_position_and_leaves_the_message(cluster):
     ch.basic_publish("letters", "rk", b"y" * 100, pika.BasicProperties(headers={"CC": ["other"], "t": {"x": 1}}))
     ch.basic_publish("", "peek", bytes([255, 0, 1]))
     for n in ("n1", "n2", "n3"):  # Whoever leads it.
+        cluster.queue_row(n, "peek")
         first = v.json(0, "peek", "peek", "1", node=n)
         assert first == {"result": "ok", "message": {"content_type": "text/plain", "delivery_mode": 2, "message_id": "m1", "exchange": "", "routing_keys": ["peek"],
                      "payload (max 64 bytes)": "first", "header.a": 1, "header.b": "x", "header.x-delivery-count": 0}}, f"{n}: {first}"
@@ -73,6 +79,7 @@ def test_force_checkpoint_takes_a_snapshot_of_every_replica(cluster):
     for q in ("check-1", "check-2"):
         ch.queue_declare(q, durable=True, arguments=QUORUM)
         for i in range(20): ch.basic_publish("", q, b"x")
+        await_replicas(cluster, q)
     k.close()
 
     def snapshots(queue):
@@ -100,6 +107,7 @@ def test_reclaim_quorum_memory_gives_memory_back_at_once(cluster):
     ch.confirm_delivery()
     ch.queue_declare("large", durable=True, arguments=QUORUM)
     for i in range(300): ch.basic_publish("", "large", b"x" * 100000)
+    await_replicas(cluster, "large")
     before = {n: cluster.memory(n) for n in ("n1", "n2", "n3")}
     v.expect(0, "quorum queue large ...\n", "reclaim_quorum_memory", "large", node="n3")
     after = {n: cluster.memory(n) for n in ("n1", "n2", "n3")}

@@ -1,4 +1,5 @@
 """An MQTT subscriber at QoS 0 has no queue, and is a route for everything that publishes (mqtt.md)."""
+import itertools
 import time
 
 import pika
@@ -14,6 +15,7 @@ from waiting import wait_until
 from warren import Cluster
 
 AT_LEAST_ONCE = {"dead_letter_strategy": "at-least-once", "overflow": "reject-publish"}
+numbers = itertools.count()
 
 
 @pytest.fixture(scope="module")
@@ -26,7 +28,8 @@ def cluster():
 
 @pytest.fixture
 def site(cluster, request):
-    made = ShovelSite(cluster, request.node.name[5:25])
+    # With the same name, a subscriber on n2 could log in to the deleted vhost of the test before.
+    made = ShovelSite(cluster, f"{request.node.name[5:25]}-{next(numbers)}")
     yield made
     made.delete("vhosts", made.vhost)
 
