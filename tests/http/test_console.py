@@ -401,6 +401,8 @@ def test_the_server_pages_filters_and_sorts_the_queues(page, api):
     api.publish("many-54", "one")
     page.open("queues")
     page.find('//input[@type="search"]').send_keys("many-")
+    # A part of the name matches the same queues, and the rest of it would turn back to the first page.
+    page.wait(lambda: "name=many-" in page.driver.current_url, "the whole filter")
     page.see("55 ", ".toolbar")
     page.click("Next")
     page.wait(lambda: page.texts("tbody a") == [f"many-{i}" for i in range(50, 55)], "the second page")
@@ -454,9 +456,11 @@ def test_access_is_administered_exported_and_imported(page, api):
     assert api.get("users/anna")["password_hash"] == password_hash != ""
     page.open("permissions")
     page.act("Set permission", user="anna", vhost="shop", read="^a")
+    page.find(row("anna"))  # The new row moves the next button.
     page.act("Set topic permission", user="anna", vhost="shop", exchange="amq.topic", write="^k")
     page.open("limits")
     page.act("Set vhost limit", vhost="shop", limit="max-queues", value="7")
+    page.find(row("max-queues"))
     page.act("Set user limit", user="anna", limit="max-channels", value="4")
     assert api.get("user-limits/anna")[0]["value"] == {"max-channels": 4}
     page.act("Delete", row("anna"))
@@ -599,7 +603,8 @@ def test_a_user_sees_only_what_its_tag_allows_and_is_logged_out_when_deleted(pag
 
 def test_a_session_ends_when_its_time_is_over(page):
     assert page.driver.execute_script('return sessionStorage.getItem("warren.login-end")') == "Infinity"
-    page.driver.execute_script('sessionStorage.setItem("warren.login-end", Date.now())')
+    # Any earlier, a poll could end the session, and the reload would lose the notice.
+    page.driver.execute_script('onpagehide = () => sessionStorage.setItem("warren.login-end", Date.now())')
     page.driver.refresh()
     page.see("Your session has timed out")
     page.see("Log in")

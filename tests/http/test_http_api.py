@@ -149,6 +149,7 @@ def test_connections_of_other_nodes_are_listed_and_closed(cluster, api, vhost):
     channel = connection.channel()
     channel.queue_declare("q", durable=True)
     channel.basic_consume("q", print, consumer_tag="tag", arguments={"x-consumer-timeout": 77000})
+    wait_until(lambda: api.get(f"queues/{vhost}"), "n1 to learn of the queue")
     [listed] = api.get(f"vhosts/{vhost}/connections")
     assert (listed["node"], listed["user"]) == ("n3@localhost", "guest")
     [its_channel] = api.get(path("connections", listed["name"], "channels"))

@@ -19,7 +19,7 @@ from large_topology import open_consumers
 from probe import CONFIRMED, publish_to_each
 from reshaping import replace
 from turns import no_stall
-from waiting import wait_until
+from waiting import LIMIT_S, wait_until
 from warren import Cluster, build, release_build
 
 GIVES_UP_DATA = re.compile("delete_queue|purge_queue|forget_cluster_node|force_boot|force_reset|"
@@ -34,7 +34,8 @@ def test_a_node_that_runs_with_another_secret_is_not_given_up():
     with Cluster(3) as cluster:
         Queues(cluster, "n3")
         cluster.do("stop", "n3")
-        assert "forget_cluster_node" in await_finding(cluster, "node_down")["last_resort"]
+        assert "forget_cluster_node" in wait_until(
+            lambda: await_finding(cluster, "node_down").get("last_resort"), "n2 to miss n3 as well")
         conf = Path(cluster.root, "n3.conf")
         conf.write_text(conf.read_text().replace("= local-cluster", "= another"))
         cluster.do("start", "n3")
@@ -167,8 +168,9 @@ def test_a_moved_classic_queue_starts_again_if_its_new_node_loses_its_disk():
             for name in names:
                 channel.queue_declare(name, durable=True, arguments=CLASSIC)
         pid = cluster.pid("n3")
-        moves = [pool.submit(cluster.ctl, "n1", "move_queue", name, "n3@localhost", "-t", 5, check=False)
-                 for name in names]
+        # One move must finish. The limit of the others only ends their wait for the dead node.
+        moves = [pool.submit(cluster.ctl, "n1", "move_queue", name, "n3@localhost",
+                             "-t", LIMIT_S if name == names[8] else 5, check=False) for name in names]
         assert moves[8].result().returncode == 0
         os.kill(pid, signal.SIGKILL)
         for move in moves:

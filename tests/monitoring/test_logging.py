@@ -58,7 +58,10 @@ def test_the_file_is_reopened_on_sighup_and_follows_the_level(box):
         node.process.send_signal(signal.SIGHUP)
         wait_until(lambda: os.path.exists(path), "the new file")
         node.ctl("add_user", "seen", "x")
-        assert '"seen"' in node.ctl("log_tail", "-N", "1").stdout and "seen" not in read(path + ".old")
+        before = read(path)
+        assert '"seen"' in before and "seen" not in read(path + ".old")
+        [last] = node.ctl("log_tail", "-N", "1").stdout.splitlines()  # Another thread may have added a line.
+        assert last in read(path).splitlines()[before.count("\n") - 1:]
         node.ctl("set_log_level", "error")
         node.ctl("add_user", "unseen", "x")
         assert "unseen" not in read(path)
@@ -96,6 +99,6 @@ def test_a_pipe_that_nobody_reads_does_not_stop_the_broker(box):
 
         def is_reported():
             flood_log(node, 1)
-            return any(re.search(rb"dropped \d+ log lines", line) for line in lines[-5:])
+            return any(re.search(rb"dropped \d+ log lines", line) for line in lines)
         wait_until(is_reported, "the count of dropped lines")
         assert node.stop() == 0

@@ -116,7 +116,7 @@ def test_the_series_of_rabbitmqs_dashboards_have_data(prometheus):
         await_value(prometheus, f'count(rabbitmq_{name}{{job="objects",vhost="/",queue="orders"}})', 3)
     for name in STREAM_ERRORS:
         await_value(prometheus, f'count(rabbitmq_{name}{{job="warren",protocol="stream"}})', 3)
-    assert prometheus.query('0 < rabbitmq_raft_commit_latency_seconds{queue="orders"} < 60')
+    wait_until(lambda: prometheus.query('0 < rabbitmq_raft_commit_latency_seconds{queue="orders"} < 60'))
 
 
 def test_the_nodes_add_up_to_what_the_clients_did(prometheus):
@@ -138,9 +138,11 @@ def test_the_nodes_add_up_to_what_the_clients_did(prometheus):
         'warren_queues_leaderless{job="warren"}': 0,
     }.items():
         await_value(prometheus, f"sum({selector})", expected)
-    names = {labels["queue"] for labels, _ in prometheus.query('rabbitmq_queue_messages{job="objects"}')}
-    assert names == {"orders", "events", ODD_NAME}
-    assert len(prometheus.query('warren_wal_sync_seconds_sum{job="warren"} > 0')) == 3
+
+    def names():  # After a scrape of over a second, a node has no series until the next.
+        return {labels["queue"] for labels, _ in prometheus.query('rabbitmq_queue_messages{job="objects"}')}
+    wait_until(lambda: names() == {"orders", "events", ODD_NAME}, "the names of the queues", details=names)
+    await_value(prometheus, 'count(warren_wal_sync_seconds_sum{job="warren"} > 0)', 3)
 
 
 def test_our_dashboard_and_rules_name_series_that_exist(cluster, prometheus):

@@ -370,8 +370,10 @@ def test_a_finding_is_counted_until_it_is_silenced(cluster):
                                                     "prefix": True, "until": "", "expired": False,
                                                     "reason": "on purpose"}]
     api = Api(cluster, "n1")
-    api.expect(204, "PUT", "health/silences/unconsumed", {"for": "2"})
-    assert names("n1") == {}
+    for seconds in (3600, 2):
+        began = time.monotonic()
+        api.expect(204, "PUT", "health/silences/unconsumed", {"for": str(seconds)})
+        assert names("n1") == {} or time.monotonic() - began >= seconds
     wait_until(lambda: names("n1") == {"it's": False}, "the silence to expire")
     api.expect(204, "DELETE", "health/silences/unconsumed")
     api.expect(204, "DELETE", "health/silences/unconsumed/%2F/parked-")
