@@ -324,6 +324,8 @@ class Conservation:
                     self.step(*parts)
             self.empty_queues()
         except TooSlow:
+            for name, queue in self.model.queues.items():  # The next run has the same names.
+                self.put_policy(name, queue.policy, {})
             self.remove_queues()
             return False
         except AssertionError as error:
