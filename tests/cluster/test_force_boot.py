@@ -1,9 +1,11 @@
 """force_boot: a damaged node that is alone in its cluster waits for an operator's word, and then goes on with what can be read. So does
 one whose others are gone for good, in a cluster of its own; while one of them is there it is refused."""
 import glob, os, time
+from pathlib import Path
 
 import pytest
 
+from stream_files import content_of
 from waiting import wait_until
 from warren import QUORUM, Cluster, Consumer, Publisher
 
@@ -37,12 +39,20 @@ def damage(c, node, choose, offset=None):
         f.seek(at); b = f.read(1); f.seek(at); f.write(bytes([b[0] ^ 4]))
 
 
+def await_metadata_commit(c):
+    """force_boot reads n1's metadata store, which is a sync behind its log."""
+    mark = os.urandom(8).hex()
+    c.ctl("n1", "set_global_parameter", mark, "1")
+    wait_until(lambda: any(mark.encode() in content_of(path) for path in Path(c.root).glob("n1/meta/*/data.mdb")), "a commit to begin")
+    c.ctl("n1", "clear_global_parameter", mark)  # The thread that commits applies this afterwards.
+
+
 def fill(c, queue, count=200):
     c.declare("n1", queue)
     p = Publisher(c, "n1", queue, limit=count, size=300); p.start()
     wait_until(lambda: len(p.confirmed) == count)
     p.stop()
-    time.sleep(0.3)  # The metadata store commits.
+    await_metadata_commit(c)
 
 
 def await_level(c, queue):
@@ -202,7 +212,7 @@ def test_a_survivor_forms_its_own_cluster_which_others_join_only_as_new_nodes(cl
     await_level(cluster, "survivor")
     cluster.declare("n2", "elsewhere", {**QUORUM, "x-quorum-initial-group-size": 1})
     wait_until(lambda: cluster.leader("n1", "elsewhere"))
-    time.sleep(0.3)  # The metadata store of n1 commits.
+    await_metadata_commit(cluster)
     for n in ("n1", "n2", "n3"): cluster.do("kill", n)
     forced(cluster, "n1")
     assert nodes(cluster, "n1") == ["n1"], f"its cluster has {nodes(cluster, 'n1')}"

@@ -156,6 +156,11 @@ def has_three_voters(node):
     return sum("voter" in row.values() for row in node.json("coordinator_status")) == 3
 
 
+def await_queue(node, queue):
+    """quorum_status fails on a node that has not heard of the queue yet."""
+    wait_until(lambda: {"name": queue} in node.json("list_queues", "name"), f"{node.name} to list {queue}")
+
+
 def lead(asked, queue, leader):
     def leads():
         asked.ctl("-q", "transfer_leadership", queue, leader.name, check=False)
@@ -232,6 +237,7 @@ def test_lone_nodes_join_and_give_up_their_data(trio):
     p = c.ctl("join_cluster", f"other@localhost=127.0.0.1:{free_port()}", check=False)
     assert p.returncode == 69 and "forget_cluster_node" in p.stderr, "a member of a cluster of several is refused and told what to do"
     declare(c, "three", 10)
+    await_queue(a, "three")
     wait_until(lambda: [r["Membership"] for r in a.json("quorum_status", "three")] == ["voter"] * 3 and has_three_voters(a))
     b.kill()
     assert drain(a, "three") == list(range(10)), "a queue of the three survives the loss of one of them"
@@ -364,6 +370,7 @@ def test_forgotten_nodes_stay_out_unless_they_come_back_empty(trio):
     conn = b.connect()
     conn.channel().queue_declare("alone", durable=True, arguments=dict(QUORUM, **{"x-quorum-initial-group-size": 1}))
     conn.close()
+    await_queue(a, "after")
     # What was filled anew votes again: else the others would be no majority without b.
     wait_until(lambda: all([r["Membership"] for r in a.json("quorum_status", q)] == ["voter"] * 3 for q in ("three", "after")), details="expected: the queues have three voters again")
     wait_until(lambda: has_three_voters(a))
@@ -388,6 +395,7 @@ def test_a_node_gives_up_its_data_only_for_a_node_that_is_there(new_node):
     c.list(a, c)
     asked = subprocess.Popen([os.path.join(build, "warrenctl"), "--socket", os.path.join(a.dir, "control.sock"), "join_cluster", a.at(b)],
                              stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    wait_until(lambda: awaits_answer(asked.pid), "warrenctl to send its request")
     time.sleep(0.3)
     c.start()
     time.sleep(2)  # It asks, and is refused for as long as a looks for b.

@@ -150,7 +150,7 @@ def test_refusals_have_rabbitmqs_words_and_exit_codes(cluster):
     assert "few" not in cluster.ctl("n2", "grow", *at("n5"), "even", "--queue-pattern", "few").stdout, "three is not even"
     assert "few" not in cluster.ctl("n2", "grow", *at("n5"), "all", "--vhost-pattern", "other").stdout, "the vhost pattern was not looked at"
     cluster.ctl("n2", "-q", "add_member", "few", *at("n5"), "--membership", "non_voter")
-    assert [r["Membership"] for r in cluster.json("n2", "quorum_status", "few")].count("non_voter") == 1, "no non-voter"
+    wait_until(lambda: [r["Membership"] for r in cluster.json("n2", "quorum_status", "few")].count("non_voter") == 1, "a non-voter")
     for n in ("n5", "n4", "n3"):
         cluster.ctl("n2", "-q", "delete_member", "few", *at(n))
     p = cluster.ctl("n2", "shrink", *at("n1"), check=False)
@@ -212,6 +212,7 @@ def test_nodes_that_die_meanwhile_leave_no_queue_half_way(cluster):
     print(f"# {len(done)} of {QUEUES} were told ok before or after the kill", flush=True)
     # What was told ok stays; what was told an error is taken back, or finished, once the node is there again.
     cluster.do("start", "n2"); cluster.do("await", "n2")
+    cluster.ctl("n1", "-q", "await_online_nodes", "5")
     second = cluster.ctl("n1", "-q", "grow", *at("n2"), "all", "--queue-pattern", "^many-", "--formatter", "json")
     assert not any(r["result"] != "ok" for r in json.loads(second.stdout)), f"the second grow: {second.stdout}"
     wait_until(lambda: all(sorted(q["members"]) == at("n2", "n3", "n4", "n5") for q in rows(cluster, "n1", "many-").values()), step_s=0.1, details=lambda: f"{[q for q in rows(cluster, 'n1', 'many-').values() if len(q['members']) != 4][:3]}")
@@ -239,6 +240,7 @@ def test_a_node_that_is_down_is_taken_out_and_comes_back_empty(cluster):
     assert not p.returncode, f"one of two that are up may leave: {p.stderr}"
     cluster.do("start", "n5"); cluster.do("await", "n5")
     wait_until(lambda: len([l for l in cluster.do("logs", "n5").stdout.splitlines() if "left this node" in l]) >= QUEUES, step_s=0.2, details="the node that was away kept the data of what it left")
+    cluster.ctl("n1", "-q", "await_online_nodes", "5")
     p = cluster.ctl("n1", "add_member", "many-3", *at("n5"), check=False)
     assert not p.returncode, f"it may come back: {p.stderr}"
     wait_until(lambda: settled(cluster, "n1", "many-3", "n4", "n5"), step_s=0.1, details=lambda: f"{rows(cluster, 'n1')['many-3']}")
@@ -254,6 +256,7 @@ def test_queues_are_placed_where_the_fewest_are(cluster):
         ch.queue_declare(f"local-{k}", durable=True, arguments=QUORUM)
     conn.close()
     names = at("n1", "n2", "n3", "n4", "n5")
+    cluster.queue_row("n1", "local-29")
     balanced, local = rows(cluster, "n1", "balanced-").values(), rows(cluster, "n1", "local-").values()
     leads = {n: [q["leader"] for q in balanced].count(n) for n in names}
     held = {n: sum(n in q["members"] for q in local) for n in names}

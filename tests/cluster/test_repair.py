@@ -50,6 +50,7 @@ def test_removing_two_of_five_nodes_moves_their_replicas():
         c.ctl("n1", "decommission", at("n5"))
         c.ctl("n4", "decommission", at("n4"))
         wait_until(lambda: c.do("pid", "n4", check=False).returncode, "n4 to stop")
+        wait_until(lambda: at("n4") not in c.json("n1", "cluster_status")["disk_nodes"], "n1 to know of it")
         assert members(c) == {name: {"n1", "n2", "n3"} for name in before}
         nodes = c.json("n1", "cluster_map")["nodes"]
         assert {node["name"] for node in nodes} == {at("n1"), at("n2"), at("n3")}

@@ -102,6 +102,7 @@ def test_backups_purges_deletions_and_policies_in_the_middle_of_a_decommission(t
                 c.declare("n3", f"{name}-{fate}", arguments)
                 publish(c, "n3", f"{name}-{fate}", range(20))
         c.do("add", "n4")
+        c.ctl("n2", "await_online_nodes", 4)
         with ThreadPoolExecutor() as pool:
             before = members(c)
             leaving = pool.submit(c.ctl, "n2", "decommission", at("n3"), timeout=180)

@@ -125,6 +125,7 @@ def test_only_enabling_its_flag_by_name_raises_a_held_level(tmp_path):
         cluster.ctl("n1", "await_online_nodes", "3")
 
         assert "is held" in cluster.ctl("n1", "enable_feature_flag", "all").stdout
+        cluster.ctl("n2", "await_online_nodes", "3")
         status = cluster.json("n2", "cluster_status")
         assert [status[f"cluster_level{key}"] for key in ("", "_possible", "_is_held")] == [4, LEVEL, True]
         assert {"name": "warren_level_5", "state": "disabled"} in cluster.json("n2", "list_feature_flags")
