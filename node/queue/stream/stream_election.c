@@ -14,6 +14,7 @@
 #define REPEAT_NS (500 * NS_PER_MS)
 #define COMPLAINT_VALID_NS (3 * REPEAT_NS)
 #define GRACE_NS (100 * NS_PER_MS)            // For the report of a voter whose node is running.
+#define PREFERRED_NS (800 * NS_PER_MS)        // The same, if that voter was asked for as the leader.
 #define FIRST_CHOICE_NS (1000 * NS_PER_MS)    // After this, a voter acts although another one should have.
 #define STALLED_CHOICE_NS (3000 * NS_PER_MS)  // A voter with a stalled disk leaves the others this long.
 #define WARN_NS (5000 * NS_PER_MS)
@@ -232,7 +233,7 @@ static void choose(struct stream_replica *r, struct stream_election *e)
     assert(e->epoch == g->epoch);
     struct voter_report reports[LIMIT_VOTERS];
     uint32_t voters = 0, gone = 0, own = 0;
-    bool expects_more = false;
+    uint64_t grace_ns = 0;
     for (uint32_t i = 0; i < g->members_count; i++) {
         if (!g->members[i].is_voter) {
             continue;
@@ -247,7 +248,11 @@ static void choose(struct stream_replica *r, struct stream_election *e)
             *report = voice->report;
         } else {
             *report = (struct voter_report){.standing = node.is_retired ? VOTER_GONE : VOTER_SILENT};
-            expects_more |= node.is_alive;
+            if (node.is_alive && g->members[i].node_id == g->preferred_node) {
+                grace_ns = PREFERRED_NS;
+            } else if (node.is_alive && grace_ns == 0) {
+                grace_ns = GRACE_NS;
+            }
         }
         report->rank = rank_of(r, i, &node);
         gone += node.is_retired;
@@ -265,7 +270,7 @@ static void choose(struct stream_replica *r, struct stream_election *e)
     const enum voter_verdict verdict = leader_choice_judge(reports, voters, own, risk);
     const uint64_t due_ns = e->began_ns + (is_stalled_here(r)          ? STALLED_CHOICE_NS
                                            : verdict == VOTER_MAY_LEAD ? FIRST_CHOICE_NS
-                                                                       : expects_more * GRACE_NS);
+                                                                       : grace_ns);
     if (verdict == VOTER_WAIT) {
         if (!e->has_warned && r->service->now_ns >= e->began_ns + WARN_NS) {
             warn_of_wait(r, reports, voters);
