@@ -186,3 +186,18 @@ bool broker_queue_survives_zone(struct broker *b, const struct broker_queue *q, 
     }
     return outside > voters / 2;
 }
+
+uint32_t broker_wanted_voters(struct broker *b, const struct config *config, uint32_t out[LIMIT_VOTERS])
+{
+    uint32_t today[LIMIT_MEMBERS], voters = 0;
+    for (const struct member *m = config->members; m < config->members + config->count; m++) {
+        if (m->is_voter) {
+            today[voters++] = m->node_id;
+        }
+    }
+    struct planner_cluster c;
+    broker_planner_cluster(b, &c);
+    const uint32_t count = planner_voters(&c, today, voters, out);
+    free(c.nodes);
+    return count;
+}

@@ -32,6 +32,8 @@ bool broker_queue_is_on(const struct broker_queue *q, uint32_t node_id);
 
 // Describes the cluster to the planner. The caller frees `out->nodes`.
 void broker_planner_cluster(struct broker *b, struct planner_cluster *out);
+// The nodes that should vote in the metadata store, whose members are `config`. Returns their number.
+uint32_t broker_wanted_voters(struct broker *b, const struct config *config, uint32_t out[LIMIT_VOTERS]);
 // Describes a queue to the planner, without a target.
 void broker_planner_queue(struct broker *b, const struct broker_queue *q, struct planner_queue *out);
 // The move that is under way; zeros if there is none.

@@ -95,16 +95,9 @@ static void demote(struct step *s, const struct member *m, const uint32_t *wante
 // Voters are added before others are removed, unless the group is full.
 static void choose_voters(struct step *s)
 {
-    uint32_t today[LIMIT_MEMBERS], wanted[LIMIT_VOTERS], voters = 0;
-    for (const struct member *m = s->config->members; m < s->config->members + s->config->count; m++) {
-        if (m->is_voter) {
-            today[voters++] = m->node_id;
-        }
-    }
-    struct planner_cluster c;
-    broker_planner_cluster(s->node->broker, &c);
-    const uint32_t count = planner_voters(&c, today, voters, wanted);
-    free(c.nodes);
+    uint32_t wanted[LIMIT_VOTERS];
+    const uint32_t count = broker_wanted_voters(s->node->broker, s->config, wanted);
+    const uint32_t voters = config_voters(s->config);
     bool is_promoting = false;
     for (uint32_t i = 0; i < count && voters < LIMIT_VOTERS; i++) {
         const struct member *m = config_find_node(s->config, wanted[i]);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/cluster_view.h"
 #include "node/broker/nodes.h"
+#include "node/broker/replicas.h"
 #include "node/config/config.h"
 
 struct counting {
@@ -35,6 +36,27 @@ void cluster_view_get(struct mgmt *c, struct cluster_view *out)
         out->voters += m->is_voter;
         out->voters_up += m->is_voter && node_is_up(c, m->node_id);
     }
+}
+
+bool cluster_awaits_own_vote(struct mgmt *c)
+{
+    if (!c->broker || !metastore_group(c->metastore)) {
+        return false;
+    }
+    struct consensus_status s;
+    group_status(metastore_group(c->metastore), &s);
+    const struct member *own = config_find_node(s.config, c->config.node_id);
+    if (own && own->is_voter) {
+        return false;
+    }
+    uint32_t wanted[LIMIT_VOTERS];
+    const uint32_t count = broker_wanted_voters(c->broker, s.config, wanted);
+    for (uint32_t i = 0; i < count; i++) {
+        if (wanted[i] == c->config.node_id) {
+            return true;
+        }
+    }
+    return false;
 }
 
 struct naming {

@@ -11,6 +11,8 @@ struct cluster_view {
 };
 // All zeros before the node is a member.
 void cluster_view_get(struct mgmt *c, struct cluster_view *out);
+// Whether this node is to vote in the metadata store, and does not yet.
+bool cluster_awaits_own_vote(struct mgmt *c);
 
 static inline bool cluster_has_majority(const struct cluster_view *v)
 {

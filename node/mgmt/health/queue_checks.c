@@ -6,6 +6,7 @@
 // is looked at again a little later: a lead that just changes hands is told by nobody.
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
+#include "node/mgmt/cluster_view.h"
 #include "node/mgmt/walk.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -203,6 +204,10 @@ static void answer_voters(void *arg, bool ok)
     } else if (json_array_size(v->failed.rows) > 0) {
         snprintf(message, sizeof(message), "Node %s reported local queues with promotable replicas", node);
         answer_failed(r, banner, &v->failed, message);
+    } else if (cluster_awaits_own_vote(r->mgmt)) {
+        snprintf(message, sizeof(message), "Node %s does not vote in the metadata store yet", node);
+        json_array_append_new(v->failed.rows, json_pack("[s]", message));
+        answer_failed(r, banner, &v->failed, message);
     } else {
         snprintf(message, sizeof(message), "Node %s reported no queues with promotable replicas", node);
         answer_passed(r, banner, &v->failed, message, json_pack("{s:s}", "result", "ok"));
@@ -237,7 +242,7 @@ static const struct mgmt_op ops[] = {
      .access = MGMT_MONITORING},
     {.name = "check_if_new_quorum_queue_replicas_have_finished_initial_sync",
      .run = verb_check_replicas,
-     .help = "Fails while a new replica of a quorum queue or stream on this node does not vote yet.",
+     .help = "Fails while a new replica of a quorum queue, a stream or the metadata store on this node does not vote yet.",
      .access = MGMT_MONITORING},
 };
 MGMT_SUBJECT(mgmt_health_ops, "Health checks", ops);
