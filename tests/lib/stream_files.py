@@ -1,4 +1,5 @@
 """A node's stream files, and the faults that tests of streams inflict on them."""
+import contextlib
 import os
 import re
 import signal
@@ -35,7 +36,10 @@ def damage(path, text):
 
 
 def open_stream_files(cluster, node):
-    targets = (os.path.realpath(fd) for fd in Path(f"/proc/{cluster.pid(node)}/fd").iterdir())
+    targets = []
+    for fd in Path(f"/proc/{cluster.pid(node)}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):  # It was closed after the listing.
+            targets.append(os.readlink(fd))
     return [target for target in targets if re.search(r"/streams/../", target)]
 
 
