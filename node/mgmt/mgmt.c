@@ -17,6 +17,7 @@ enum {
     // An operation that watches the deadline itself has this long to give its own, better answer.
     GRACE_MS = 400,
     BARRIER_MAX_MS = 9000,  // A change without a majority is refused within ten seconds.
+    CATCH_UP_MAX_MS = 4000,
 };
 #define NS_PER_MS UINT64_C(1000000)
 
@@ -183,7 +184,7 @@ static void start_after_barrier(void *ctx)
 static void on_barrier(void *ctx, const struct meta_result *result)
 {
     struct mgmt_request *r = ctx;
-    if (result->rc == RC_OK && r->done) {
+    if ((result->rc == RC_OK || (r->op->flags & MGMT_CATCHES_UP)) && r->done) {
         slice_defer(r->op->name, start_after_barrier, r);  // One barrier may end for many requests.
         return;
     }
@@ -220,6 +221,10 @@ static void run_here(struct mgmt_request *r)
     // A user without the tag is refused at once. The vhost is checked after the barrier, when it is current.
     if ((r->op->flags & MGMT_NEEDS_MAJORITY) && request_has_access(r, r->op->access)) {
         metastore_fence(c->metastore, 0, timeout_ms < BARRIER_MAX_MS ? (uint32_t)timeout_ms : BARRIER_MAX_MS,
+                        on_barrier, r);
+    } else if ((r->op->flags & MGMT_CATCHES_UP) && request_has_access(r, r->op->access)) {
+        const uint64_t half_ms = (timeout_ms + 1) / 2;
+        metastore_fence(c->metastore, 0, half_ms < CATCH_UP_MAX_MS ? (uint32_t)half_ms : CATCH_UP_MAX_MS,
                         on_barrier, r);
     } else {
         start(r);

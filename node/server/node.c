@@ -245,7 +245,12 @@ void node_fail(struct node *n)
 
 static const char *waiting_for(void *ctx)
 {
-    return ((struct node *)ctx)->cluster.waiting;
+    const struct node *n = ctx;
+    const bool has_http = atomic_load(&n->listeners.shared_started) & START_HTTP_LISTENS;
+    if (!n->cluster.waiting[0] && !has_http && !n->config.import.source) {
+        return "opening the HTTP ports";
+    }
+    return n->cluster.waiting;
 }
 
 static void join(void *ctx, const char *target, void (*done)(void *arg, enum rc rc, const char *text), void *arg)

@@ -13,6 +13,7 @@
 #include <stdlib.h>
 
 enum { NODE_TIMEOUT_MS = 5000, MOVES_AT_ONCE = 64, ROUNDS = 4, SETTLE_MS = 300, PASSES = 64 };
+enum { ELECTION_WAITS = 5000 / SETTLE_MS };  // In all rounds together.
 
 // ---- the run -----------------------------------------------------------------------------------------------------
 
@@ -34,7 +35,7 @@ struct rebalance {
     struct map by_group;
     struct node_count *nodes;
     uint32_t nodes_count;
-    uint32_t next, in_flight, moved, round;
+    uint32_t next, in_flight, moved, round, election_waits;
     bool is_exclusive;  // It moves leaders, so no other run may.
     bool is_pumping, has_type[QUEUE_TYPES_MAX];
     struct mgmt_timer timer;
@@ -208,9 +209,23 @@ static void pump(struct rebalance *b)
     }
 }
 
+static bool is_electing(const struct rebalance *b)
+{
+    for (uint32_t i = 0; i < b->items_count; i++) {
+        if (b->items[i].to != 0 && b->items[i].leader == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void all_told(void *ctx)
 {
     struct rebalance *b = ctx;
+    if (is_electing(b) && b->election_waits++ < ELECTION_WAITS) {
+        mgmt_after(b->mgmt, SETTLE_MS, settled, b, &b->timer);
+        return;
+    }
     for (uint32_t i = 0; i < b->items_count; i++) {
         struct node_count *n = node_of(b, b->items[i].leader);
         if (n) {
