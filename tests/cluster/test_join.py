@@ -39,7 +39,7 @@ class Node:
     def start(self, **env):
         self.log = open(os.path.join(self.root, self.name + ".log"), "a")
         self.process = subprocess.Popen([os.path.join(build, "warren"), "--config", self.conf], stdout=self.log, stderr=self.log,
-                                        stdin=subprocess.DEVNULL, env=dict(os.environ, **env))
+                                        stdin=subprocess.DEVNULL, env=dict(os.environ, **env), start_new_session=True)
         return self
 
     def up(self):

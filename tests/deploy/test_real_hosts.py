@@ -118,7 +118,7 @@ class Hosts:
 
     def start(self, host):
         script = "exec setpriv --reuid=warren --regid=warren --init-groups warren"
-        self.servers[host] = subprocess.Popen(self.command(host, script), env=PATH)
+        self.servers[host] = subprocess.Popen(self.command(host, script), env=PATH, start_new_session=True)
 
     def parameters(self, host):
         context = ssl.create_default_context(cafile=self.scratch / host / "etc/warren/tls/ca.pem")

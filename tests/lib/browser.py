@@ -34,7 +34,8 @@ class Browser:
         options.add_experimental_option("prefs", {"download.default_directory": str(downloads)})
         options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
         self.origin, self.downloads = f"http://{host}:{port}", downloads
-        self.driver = webdriver.Chrome(service=Service(shutil.which("chromedriver")), options=options)
+        service = Service(shutil.which("chromedriver"), popen_kw={"start_new_session": True})
+        self.driver = webdriver.Chrome(service=service, options=options)
         self.driver.get(self.origin + prefix)
 
     def resize(self, width, height):

@@ -87,7 +87,7 @@ class ChaosCluster(NetCluster):
         log = open(f"{self.root}/{node}.log", "ab")
         wrap = [os.path.join(top, "tests/fault/with-powercut"), self.shim, self.root] if self.power else []
         self.processes[node] = subprocess.Popen(["ip", "netns", "exec", f"{PREFIX}{node}", *wrap, f"{build}/warren", "--config", f"{self.root}/{node}.conf"],
-                                                stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+                                                stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True)
         log.close()
 
     def is_up(self, node): return node in self.processes

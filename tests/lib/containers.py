@@ -153,7 +153,7 @@ class Container:
             shutil.chown(out.name, int(self.user.split(":")[0]))  # Hooks write to /proc/1/fd/1.
             self.process = subprocess.Popen([*network, "--mount", "--uts", "--pid", "--fork", "--kill-child",
                                              "sh", "-ec", script], stdin=subprocess.DEVNULL, stdout=out,
-                                            stderr=errors)
+                                            stderr=errors, start_new_session=True)
         wait_until(lambda: self.has_entered() or self.process.poll() is not None, "the container",
                    step_s=0.005)
         return self

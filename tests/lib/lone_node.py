@@ -47,7 +47,8 @@ class Node:
 
     def launch(self):
         with open(self.log_path, "a") as log:
-            self.process = subprocess.Popen(self.command(), env=self.env, stdout=log, stderr=log)
+            self.process = subprocess.Popen(self.command(), env=self.env, stdout=log, stderr=log,
+                                            start_new_session=True)
         return self
 
     def wait(self):

@@ -98,7 +98,7 @@ class NetCluster(Cluster):
     def start(self, node, programs=build):
         log = open(f"{self.root}/{node}.log", "ab")
         self.processes[node] = subprocess.Popen(["ip", "netns", "exec", f"{PREFIX}{node}", f"{programs}/warren", "--config", f"{self.root}/{node}.conf"],
-                                                stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+                                                stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True)
 
     def do(self, what, *args, check=True, timeout=180, env=None):
         node = args[0] if args else None
