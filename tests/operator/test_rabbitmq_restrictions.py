@@ -34,7 +34,6 @@ def test_browsers_get_the_configured_headers_and_session_timeout(box):
     node, port = http_node(box, conf + "management.login_session_timeout = 30\n"
                            "management.csp.policy = form-action https:\n")
     with node.start():
-        node.await_log("Server startup complete")
         for path in ("/", "/api/whoami"):
             answer = get(port, path)
             assert {name: answer.headers[name] for name in HEADERS} == {
@@ -46,14 +45,12 @@ def test_browsers_get_the_configured_headers_and_session_timeout(box):
 
 def test_an_idle_http_connection_gives_way_at_the_configured_limit(box):
     node, port = http_node(box, "management.tcp.max_connections = 1\n")
-    with node.start():
-        node.await_log("Server startup complete")
-        with socket.create_connection(("127.0.0.1", port), timeout=20) as idle:
-            assert get(port, "/api/whoami").status == 200
-            try:
-                assert idle.recv(1) == b""
-            except ConnectionResetError:
-                pass
+    with node.start(), socket.create_connection(("127.0.0.1", port), timeout=20) as idle:
+        assert get(port, "/api/whoami").status == 200
+        try:
+            assert idle.recv(1) == b""
+        except ConnectionResetError:
+            pass
 
 
 def test_a_transaction_has_at_most_the_configured_publishes(box):
