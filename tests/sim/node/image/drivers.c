@@ -6,6 +6,7 @@
 #include "node/base/cpu_clock.h"
 #include "node/base/minmax.h"
 #include "node/server/http_thread.h"
+#include "node/server/node.h"
 #include "tests/sim/node/kernel.h"
 #include <stdio.h>
 
@@ -103,7 +104,7 @@ struct measured_threads measure_threads(void)
 
 enum rc http_thread_start(struct node *n, struct http_thread **out)
 {
-    (void)n;
+    atomic_store(&n->listeners.shared_started, START_ALL);  // No port to wait for, and nothing to announce.
     *out = NULL;
     return RC_OK;
 }
