@@ -150,7 +150,7 @@ struct stream_reader *stream_reader_open(struct stream_service *s, uint64_t stre
                                          const struct stream_reader_callbacks *callbacks, void *ctx);
 // The committed offsets from the next chunk on. With `measures_lag` the figure is at most a few seconds old.
 uint64_t stream_reader_lag(struct stream_reader *r);
-// The lag is 0 until the first read has returned. This asks the leader, which answers without its disk.
+// The lag is 0 until the first read has returned. This asks a replica, which answers without its disk.
 void stream_reader_ask_for_end(struct stream_reader *r);
 // Whether neither that answer nor a read has come yet.
 bool stream_reader_awaits_end(const struct stream_reader *r);

@@ -204,7 +204,9 @@ void stream_reader_ask_for_end(struct stream_reader *r)
 {
     struct stream_client *c = &r->client;
     if (r->end_query == NULL && c->stream != NULL) {
-        r->end_query = stream_query_stats(c->service, c->stream->id, 0, END_QUERY_MS, on_end, r);
+        const bool is_led = stream_reachable_leader(c->stream) != 0;
+        const uint32_t node = is_led ? 0 : stream_reachable_member(c->stream, 0);
+        r->end_query = stream_query_stats(c->service, c->stream->id, node, END_QUERY_MS, on_end, r);
     }
 }
 
