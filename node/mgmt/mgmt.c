@@ -6,6 +6,7 @@
 #include "node/broker/nodes.h"
 #include "node/broker/observer.h"
 #include "node/mgmt/backup/backup.h"
+#include "node/mgmt/cluster_view.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/cluster/node_totals.h"
@@ -17,7 +18,6 @@ enum {
     // An operation that watches the deadline itself has this long to give its own, better answer.
     GRACE_MS = 400,
     BARRIER_MAX_MS = 9000,  // A change without a majority is refused within ten seconds.
-    CATCH_UP_MAX_MS = 4000,
 };
 #define NS_PER_MS UINT64_C(1000000)
 
@@ -181,10 +181,18 @@ static void start_after_barrier(void *ctx)
     }
 }
 
+static bool sees_majority(struct mgmt *c)
+{
+    struct cluster_view view;
+    cluster_view_get(c, &view);
+    return cluster_has_majority(&view);
+}
+
 static void on_barrier(void *ctx, const struct meta_result *result)
 {
     struct mgmt_request *r = ctx;
-    if ((result->rc == RC_OK || (r->op->flags & MGMT_CATCHES_UP)) && r->done) {
+    const bool is_excused = (r->op->flags & MGMT_CATCHES_UP) && r->done && !sees_majority(r->mgmt);
+    if ((result->rc == RC_OK || is_excused) && r->done) {
         slice_defer(r->op->name, start_after_barrier, r);  // One barrier may end for many requests.
         return;
     }
@@ -219,12 +227,9 @@ static void run_here(struct mgmt_request *r)
     uv_update_time(c->config.loop);
     uv_timer_start(&r->timer, on_deadline, timeout_ms + GRACE_MS, 0);
     // A user without the tag is refused at once. The vhost is checked after the barrier, when it is current.
-    if ((r->op->flags & MGMT_NEEDS_MAJORITY) && request_has_access(r, r->op->access)) {
+    const bool catches_up = (r->op->flags & MGMT_CATCHES_UP) && sees_majority(c);
+    if (((r->op->flags & MGMT_NEEDS_MAJORITY) || catches_up) && request_has_access(r, r->op->access)) {
         metastore_fence(c->metastore, 0, timeout_ms < BARRIER_MAX_MS ? (uint32_t)timeout_ms : BARRIER_MAX_MS,
-                        on_barrier, r);
-    } else if ((r->op->flags & MGMT_CATCHES_UP) && request_has_access(r, r->op->access)) {
-        const uint64_t half_ms = (timeout_ms + 1) / 2;
-        metastore_fence(c->metastore, 0, half_ms < CATCH_UP_MAX_MS ? (uint32_t)half_ms : CATCH_UP_MAX_MS,
                         on_barrier, r);
     } else {
         start(r);

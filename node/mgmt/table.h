@@ -34,7 +34,7 @@ enum mgmt_flag {
     MGMT_WRITES_FILE = 1 << 6,
     // Runs inside warrenctl and needs no node. It has no function here.
     MGMT_IN_CLI = 1 << 7,
-    // Starts with a read barrier too, but goes on with what the node knows if that fails.
+    // As MGMT_NEEDS_MAJORITY, except that a node in a minority goes on with what it knows.
     MGMT_CATCHES_UP = 1 << 8,
     // Its body is a definitions file, which has higher limits than other JSON (document.h).
     MGMT_READS_DEFINITIONS = 1 << 15,

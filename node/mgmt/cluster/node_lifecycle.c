@@ -209,7 +209,7 @@ static void verb_stop(struct mgmt_request *r)
 static const struct mgmt_op ops[] = {
     {.name = "await_startup",
      .run = verb_await_startup,
-     .help = "Waits until the node is a cluster member and can make changes.",
+     .help = "Waits until the node is a cluster member, has opened its ports and can make changes.",
      .access = MGMT_MONITORING,
      .flags = MGMT_BEFORE_READY,
      .timeout_s = 300},

@@ -45,7 +45,9 @@ static const struct broker_node *request_node(struct mgmt_request *r, size_t i, 
 static uint32_t request_timeout_ms(struct mgmt_request *r)
 {
     const double ms = atof(request_option(r, "timeout", "0")) * 1000;
-    return ms < 1 ? CHANGE_TIMEOUT_MS : ms < TIMEOUT_MAX_MS ? (uint32_t)ms : TIMEOUT_MAX_MS;
+    const uint32_t most_ms = ms < 1 ? CHANGE_TIMEOUT_MS : ms < TIMEOUT_MAX_MS ? (uint32_t)ms : TIMEOUT_MAX_MS;
+    const uint32_t left_ms = request_left_ms(r) + 1;  // The read barrier has taken some. 0 would mean the default.
+    return left_ms < most_ms ? left_ms : most_ms;
 }
 
 static void change_one(struct mgmt_request *r, bool is_removal)
@@ -415,8 +417,8 @@ static const struct mgmt_op ops[] = {
              "queues that it leaves short; decommission moves replicas instead.",
      .flags = MGMT_CHANGES | MGMT_CATCHES_UP,
      .timeout_s = 3600},
-    {.name = "plan_grow", .run = verb_grow, .usage = "NODE all|even", .flags = MGMT_INTERNAL},
-    {.name = "plan_grow_to_count", .run = verb_grow_to_count, .usage = "COUNT all|even", .flags = MGMT_INTERNAL},
-    {.name = "plan_shrink", .run = verb_shrink, .usage = "NODE", .flags = MGMT_INTERNAL},
+    {.name = "plan_grow", .run = verb_grow, .usage = "NODE all|even", .flags = MGMT_INTERNAL | MGMT_CATCHES_UP},
+    {.name = "plan_grow_to_count", .run = verb_grow_to_count, .usage = "COUNT all|even", .flags = MGMT_INTERNAL | MGMT_CATCHES_UP},
+    {.name = "plan_shrink", .run = verb_shrink, .usage = "NODE", .flags = MGMT_INTERNAL | MGMT_CATCHES_UP},
 };
 MGMT_SUBJECT(mgmt_member_ops, "Replicas", ops);

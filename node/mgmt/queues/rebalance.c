@@ -20,6 +20,7 @@ enum { ELECTION_WAITS = 5000 / SETTLE_MS };  // In all rounds together.
 struct item {
     struct queue_target target;
     uint32_t leader, to;  // Nodes; `to` 0: stays.
+    bool was_led;         // At some time during this run.
 };
 
 struct node_count {
@@ -148,6 +149,7 @@ static uint32_t plan(struct rebalance *b)
     uint32_t *start = mem_alloc((b->items_count + 1) * sizeof(*start));
     for (uint32_t i = 0; i < b->items_count; i++) {
         start[i] = b->items[i].leader;
+        b->items[i].was_led |= start[i] != 0;
         b->items[i].to = 0;
     }
     bool is_changed = true;
@@ -212,7 +214,7 @@ static void pump(struct rebalance *b)
 static bool is_electing(const struct rebalance *b)
 {
     for (uint32_t i = 0; i < b->items_count; i++) {
-        if (b->items[i].to != 0 && b->items[i].leader == 0) {
+        if (b->items[i].was_led && b->items[i].leader == 0) {
             return true;
         }
     }
