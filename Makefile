@@ -49,7 +49,8 @@ CHECK_LIBS := $(shell $(PKG_CONFIG) --silence-errors --libs check)
 # Flow-based warnings are unreliable in instrumented code (GCC manual, -fsanitize); the ordinary build has them as errors.
 SANFLAGS := $(if $(SAN),-fsanitize=$(SAN) -fno-omit-frame-pointer -fno-sanitize-recover=all -Wno-format-truncation -Wno-maybe-uninitialized)
 CFLAGS_ALL = -std=gnu17 $(OPT) $(WARN) -fno-strict-aliasing $(SANFLAGS) -I. -I$(B)/gen $(PKG_CFLAGS) -pthread -D_GNU_SOURCE $(CPPFLAGS) $(CFLAGS)
-LDFLAGS_ALL = $(SANFLAGS) -pthread $(CFLAGS) $(LDFLAGS)
+# Relocating the tables of UndefinedBehaviorSanitizer would take most of the time of each warrenctl command.
+LDFLAGS_ALL = $(SANFLAGS) $(if $(findstring undefined,$(SAN)),-no-pie) -pthread $(CFLAGS) $(LDFLAGS)
 LIBS_ALL = $(PKG_LIBS) -lm
 
 ARCHIVES := $(foreach d,$(DIRS),$(if $(wildcard $(d)/*.c),$(B)/lib/$(subst /,-,$(d)).a))

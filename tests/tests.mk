@@ -15,7 +15,9 @@ OBJCOPY ?= objcopy
 SIM_IMAGE_O := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/sim/node/image/*.c) node/server/main.c)
 # The sanitizers put 13 MB of tables among the variables that start as pointers. Copying those at each change of
 # node would take most of the time, so a sanitized image shares that section. No node writes to it.
-SHARE_SANITIZER_TABLES := /^ *\.data\.shared/s/}/*(.data.rel.local) }/
+# Another megabyte lies in .data, which is shared for every object file that has no variable of its own there.
+WITH_OWN_DATA = $(shell nm -A -f sysv $(filter %.o %.a,$^) | sed -n 's,^.*[:/]\([^:/]*\.o\):.*|\.data$$,*\1,p' | sort -u)
+SHARE_SANITIZER_TABLES = /^ *\.data\.shared/s/}/*(.data.rel.local) *(EXCLUDE_FILE($(WITH_OWN_DATA)) .data) }/
 $(B)/lib/tests-sim-node-image.a: tests/sim/node/image/image.ld $(SIM_IMAGE_O) $(SIM_NODE_LIBS)
 	@sed '$(if $(SAN),$(SHARE_SANITIZER_TABLES))' $< >$(@:.a=.ld)
 	$(LD) -r -T $(@:.a=.ld) --wrap=node_create --wrap=store_open --wrap=host_turn --wrap=host_wal_done \

@@ -60,7 +60,8 @@ static size_t size_of(struct image_range r)
 }
 
 // AddressSanitizer guards the gaps between variables, and its memcpy would report them.
-__attribute__((no_sanitize_address)) static void copy(uint8_t *to, const uint8_t *from, size_t bytes)
+__attribute__((no_sanitize("address", "undefined"))) static void copy(uint8_t *to, const uint8_t *from,
+                                                                      size_t bytes)
 {
 #ifdef __SANITIZE_ADDRESS__
     typedef uint64_t piece __attribute__((vector_size(32), aligned(1), may_alias));
