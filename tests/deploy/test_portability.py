@@ -46,8 +46,9 @@ def cross_make():
         stamp.write_text(str(packages))
     env = {"PKG_CONFIG_SYSROOT_DIR": str(SYSROOT),
            "PKG_CONFIG_LIBDIR": f"{SYSROOT}/usr/lib/aarch64-linux-gnu/pkgconfig"}
+    tools = [f"{tool.upper()}=aarch64-linux-gnu-{tool}" for tool in ("ar", "ld", "objcopy")]
     return lambda target: run("make", "-s", JOBS, f"B={ARM64}", "CC=aarch64-linux-gnu-gcc", "OPT=-O2",
-                              "AR=aarch64-linux-gnu-ar", f"CFLAGS=--sysroot={SYSROOT}", target, env=env)
+                              *tools, f"CFLAGS=--sysroot={SYSROOT}", target, env=env)
 
 
 def test_data_moves_between_this_machine_and_arm64(cross_make, box):
