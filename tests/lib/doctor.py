@@ -23,7 +23,8 @@ def await_finding(cluster, check, node="n1", limit_s=60):
 
 
 def await_no_problems(cluster, node="n1"):
-    wait_until(lambda: not problems(cluster, node), "a cluster without problems", step_s=0.2)
+    wait_until(lambda: not problems(cluster, node), "a cluster without problems", step_s=0.2,
+               details=lambda: problems(cluster, node))
 
 
 def problems(cluster, node="n1"):

@@ -7,7 +7,7 @@ import time
 import pika
 
 from waiting import wait_until
-from warren import build
+from warren import await_release_level, build
 
 made = []  # Every Node so far. conftest.py removes their data.
 
@@ -56,6 +56,7 @@ class Node:
             assert self.process.poll() is None, self.log()
             return self.ctl("await_startup", "--timeout", "1", check=False).returncode == 0
         wait_until(is_up, f"{self.name} to start")
+        await_release_level(self.programs, self.ctl)
         return self
 
     def start(self):

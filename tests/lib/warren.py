@@ -53,6 +53,13 @@ def release_build(commit="1a3e3d4"):
     return directory
 
 
+def await_release_level(programs, ctl):
+    """An earlier release says that a new cluster is up before its level has risen. `ctl` runs warrenctl."""
+    level = RELEASE_LEVELS.get(os.path.basename(os.path.dirname(programs)))
+    if level:
+        wait_until(lambda: json.loads(ctl("cluster_status", "--formatter", "json").stdout)["cluster_level"] >= level, f"level {level}")
+
+
 def with_workers(conf):
     """Nodes run several workers on any machine, unless the test sets a number of its own."""
     return conf if "warren.workers" in conf else f"warren.workers = {WORKERS}\n{conf}"
@@ -84,6 +91,8 @@ class Cluster:
     def __enter__(self):
         try:
             self.do("up", self.nodes)
+            for i in range(1, self.nodes + 1):
+                await_release_level(self.env["WARREN_BUILD"], lambda *args: self.ctl(f"n{i}", *args))
         except BaseException:
             self.__exit__(*sys.exc_info())
             raise

@@ -13,7 +13,7 @@ from raw_client import login
 from stream_client import Code
 from stream_testing import connect
 from waiting import wait_until
-from warren import RELEASE_LEVELS, Cluster, build, release_build
+from warren import Cluster, build, release_build
 
 pytestmark = pytest.mark.long
 NODES = ("n1", "n2", "n3")
@@ -256,9 +256,6 @@ def flush(cluster, channel):
 def test_the_data_of_a_release_opens_whole(release, end):
     conf = "warren.wal_file_bytes = 1MiB\n"
     with Cluster(3, conf, env={"WARREN_BUILD": release_build(release)}) as cluster:
-        wait_until(lambda: release not in RELEASE_LEVELS
-                   or cluster.json("n1", "cluster_status")["cluster_level"] == RELEASE_LEVELS[release],
-                   "its level")
         channel = confirming(cluster.connect("n1"))
         make_topology(cluster, channel, release)
         for place in PLACES:
