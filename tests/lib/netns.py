@@ -136,7 +136,8 @@ class NetCluster(Cluster):
             stack.callback(shutil.rmtree, self.root, ignore_errors=True)
             self.prepare(stack)
             stack.callback(self.kill_all)
-            for n in self.names(): self.configure(n); self.start(n)
+            for n in self.names(): self.configure(n)  # This rewrites a file that all nodes read at their start.
+            for n in self.names(): self.start(n)
             for n in self.names():
                 self.wait_up(n)
                 self.ctl(n, "-q", "await_online_nodes", str(self.nodes), "--timeout", "60")
