@@ -52,12 +52,16 @@ def test_clients_that_stop_reading_deliveries_leave_memory_bounded(cluster, idle
         loads = [Load(queue=f"deaf{i}", publish_port=cluster.port("n1"), consume_port=port, deaf_consumers_after=5000, prefetch=0, seconds=SECONDS, drain=0)
                  for i, port in enumerate((cluster.port("n1"), cluster.port("n3")))]
         results = [l.result() for l in loads]
+    for queue in ("deaf0", "deaf1"): cluster.ctl("n1", "delete_queue", queue)  # Their index would count in later tests.
     w.check(AT_WORST)
     assert not [f"only {r['consumed']} consumed" for r in results if r["consumed"] < 5000]
 
 
 def test_publishers_that_never_read_confirms_leave_memory_bounded(cluster, idle):
-    """Small messages, so that the confirms are most of what is sent."""
+    """Small messages, so that the confirms are most of what is sent.
+
+    Each waiting message takes a few bytes, so without the length limit the result would depend on the machine's speed."""
+    cluster.ctl("n1", "set_policy", "quiet", "^quiet$", '{"max-length": 2000000}')
     with Watch(cluster, idle) as w:
         r = Load(publish_port=cluster.port("n1"), queue="quiet", consumers=0, producers=4, size=24, deaf_producers=True, seconds=SECONDS, drain=0).result()
     print(f"# {r['published']} published without reading a confirm", flush=True)
