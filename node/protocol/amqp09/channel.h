@@ -102,6 +102,7 @@ struct operation {
     struct topology_call call;  // If the broker is to answer.
     uint32_t method;   // Offending method for errors.
     bool is_nowait;
+    bool is_repeated;  // Its first queue session has ended.
     uint64_t token;                                                     // get, purge
     uint32_t consumer;                                                  // consume, cancel
     void (*done)(struct operation *op, const struct broker_result *r);  // Answer of the broker.
@@ -386,6 +387,8 @@ void channel_with_queue(struct channel *ch, struct operation *op,
                         void (*then)(struct operation *op, const struct broker_queue *q));
 // Returns true if the queue's node is out of reach, and `then` is called after a wait for it.
 bool channel_awaits_node(struct operation *op);
+// Looks the queue up again after a read barrier, and calls `then` or fails the channel.
+void channel_find_queue_later(struct operation *op);
 
 // ---- channel_tx.c -------------------------------------------------------------------------------
 

@@ -155,6 +155,12 @@ static void end_operation(struct channel_queue *cq, bool is_deleted)
     } else if (is_deleted) {
         channel_fail(ch, REPLY_NOT_FOUND, op->method, "no queue '%.*s' in vhost '%.*s'", (int)cq->base.name.len,
                      (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr);
+    } else if (op->then && !op->is_repeated) {
+        // The session may have been ended long ago, during a partition. What it has taken returns to the queue.
+        op->is_repeated = true;
+        channel_consume_withdraw(op);
+        operation_unask(op);
+        channel_find_queue_later(op);
     } else {
         channel_fail(ch, REPLY_PRECONDITION_FAILED, op->method,
                      "session with queue '%.*s' in vhost '%.*s' ended", (int)cq->base.name.len,

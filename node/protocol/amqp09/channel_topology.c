@@ -91,6 +91,12 @@ static void queue_fenced(struct operation *op, const struct broker_result *r)
     find_queue(op);
 }
 
+void channel_find_queue_later(struct operation *op)
+{
+    op->done = queue_fenced;
+    topology_read_barrier(&op->call, session_of(op), operation_answered);
+}
+
 void channel_with_queue(struct channel *ch, struct operation *op,
                         void (*then)(struct operation *op, const struct broker_queue *q))
 {
@@ -98,8 +104,7 @@ void channel_with_queue(struct channel *ch, struct operation *op,
     const struct broker_queue *q = channel_find_queue(ch, name_of(op));
     op->then = then;
     if (!q) {
-        op->done = queue_fenced;
-        topology_read_barrier(&op->call, session_of(op), operation_answered);
+        channel_find_queue_later(op);
     } else if (!operation_sync_shared(op, q, find_queue)) {
         find_queue(op);
     }
