@@ -121,7 +121,9 @@ class Observer:
         for number in map(int, TOKEN.findall(data)):
             kind, name = self.origins[number]
             if kind == "queue":
-                self.require(user.may("read", name), f"has received a message of {name}")
+                # A stream keeps what a permitted link has moved into it during an earlier action.
+                places = {name} | (self.reach[number] & set(STREAMS))
+                self.require(any(user.may("read", p) for p in places), f"has received a message of {name}")
             elif kind == "topic":
                 self.require(user.may_use_key("read", "amq.topic", name), f"has received the topic {name}")
 
