@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from chaos import ChaosCluster, Ledger
+from load import data_of
 from warren import QUORUM
 
 SOAK_S = float(os.environ.get("SOAK_S", "1200"))
@@ -46,7 +47,7 @@ def coming_and_going(c, number):
 def look(c):
     row = {}
     for n in c.names():
-        data = sum(os.stat(os.path.join(d, f)).st_blocks * 512 for d, _, fs in os.walk(f"{c.root}/{n}") for f in fs if os.path.exists(os.path.join(d, f)))
+        _, data = data_of(c, n)
         row[n] = {"memory": c.memory(n) / MIB, "descriptors": c.descriptors(n), "threads": len(os.listdir(f"/proc/{c.pid(n)}/task")), "data": data / MIB}
     return row
 
