@@ -117,7 +117,7 @@ class ConservationOverProtocols(Conservation):
                 assert int(amqp10.body(bare)) == message.number, message
                 assert deaths_of(annotations) == message.deaths(), message
                 failures = annotations.get(b"x-delivery-count", 0)
-                assert failures == message.earlier_failures + message.failures, message
+                assert failures == message.delivery_count(self.model.queues[name].kind), message
                 client.settle(delivery, *OUTCOMES[how])
             client.send("close")
             client.expect("close")
@@ -132,7 +132,7 @@ class ConservationOverProtocols(Conservation):
                 deaths = [event for event in message.history if event != MOVED]
                 assert death == (deaths[-1] if deaths else (None, None)), message
                 failures = int(frame.headers.get("x-delivery-count", 0))
-                assert failures == message.earlier_failures + message.failures, message
+                assert failures == message.delivery_count(self.model.queues[name].kind), message
                 client.send("ACK" if how == "ack" else "NACK", id=frame.headers["ack"], requeue="false")
             client.call("DISCONNECT")
 

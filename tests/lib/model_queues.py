@@ -21,8 +21,14 @@ class Message:
     is_returned: bool = False
     arrival: int = 0
     failures: int = 0  # In this queue.
-    earlier_failures: int = 0
+    earlier_failures: Counter[str] = field(default_factory=Counter)  # By the kind of queue.
     history: list[tuple[str, str]] = field(default_factory=list)  # (queue, reason) or MOVED.
+
+    def delivery_count(self, kind: str) -> int:
+        """A quorum queue shows all failures. A classic one shows those that came in the headers."""
+        if kind == "quorum":
+            return self.earlier_failures.total() + self.failures
+        return self.earlier_failures["quorum"]
 
     def deaths(self) -> Counter[tuple[str, str]]:
         return Counter(event for event in self.history if event != MOVED)
@@ -101,7 +107,7 @@ class Broker:
             return
         queue.dead_lettered[reason] += 1
         message.history.append((queue.name, reason))
-        message.earlier_failures += message.failures
+        message.earlier_failures[queue.kind] += message.failures
         message.is_expired = False
         self.send(queue, message)
 
@@ -184,10 +190,10 @@ class Broker:
         """`how` is "ack", "discard" (basic.nack), or "reject" or "requeue" (basic.reject)."""
         queue = self.queues[name]
         self.touch(queue)
-        message.failures += how in ("reject", "requeue") and queue.kind == "quorum"
+        message.failures += how in ("reject", "requeue")
         if how == "ack":
             self.ends[message.number] = "acknowledged"
-        elif how != "requeue" or message.failures > DELIVERY_LIMIT:
+        elif how != "requeue" or (queue.kind == "quorum" and message.failures > DELIVERY_LIMIT):
             self.die(queue, message, "delivery_limit" if how == "requeue" else "rejected")
         else:
             is_quorum = queue.kind == "quorum"

@@ -101,7 +101,7 @@ class Conservation:
             headers = properties.headers or {}
             deaths = {(each["queue"], each["reason"]): each["count"] for each in headers.get("x-death", [])}
             assert deaths == message.deaths(), message
-            assert headers.get("x-delivery-count", 0) == message.earlier_failures + message.failures, message
+            assert headers.get("x-delivery-count", 0) == message.delivery_count(queue.kind), message
         self.held = [method.delivery_tag for method, _, _ in got]
 
     def answer(self, answers: list[str]) -> None:
