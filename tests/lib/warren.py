@@ -141,7 +141,12 @@ class Cluster:
             return sum(int(l.split()[1]) * 1024 for l in f if l.startswith(("RssAnon:", "RssShmem:")))
 
     def connect(self, node, **more):
-        return pika.BlockingConnection(self.parameters(node, **more))
+        try:
+            return pika.BlockingConnection(self.parameters(node, **more))
+        except ValueError as error:  # That is how pika reports a reset just after the TCP handshake.
+            if isinstance(error.__context__, OSError):
+                raise pika.exceptions.AMQPConnectionError(error.__context__) from error
+            raise
 
     def parameters(self, node, **more):
         return pika.ConnectionParameters("127.0.0.1", self.port(node), credentials=pika.PlainCredentials("guest", "guest"),
