@@ -120,8 +120,11 @@ class RabbitMQ:
             raise
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, failure=None, *_):
         self.kill()
+        if failure:
+            for log in self.home.glob("log/*.log"):
+                print(f"the end of {log.name}:\n{log.read_text(errors='replace')[-20_000:]}")
         if self.epmd:
             self.epmd.kill()
             self.epmd.wait()
