@@ -155,8 +155,9 @@ static void end_operation(struct channel_queue *cq, bool is_deleted)
     } else if (is_deleted) {
         channel_fail(ch, REPLY_NOT_FOUND, op->method, "no queue '%.*s' in vhost '%.*s'", (int)cq->base.name.len,
                      (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr);
-    } else if (op->then && !op->is_repeated) {
+    } else if (op->then && !op->is_repeated && op->method != AMQP_QUEUE_PURGE_ID) {
         // The session may have been ended long ago, during a partition. What it has taken returns to the queue.
+        // A purge may have been applied, and a second one would remove what was published since.
         op->is_repeated = true;
         channel_consume_withdraw(op);
         operation_unask(op);

@@ -249,7 +249,7 @@ static void end_session(void)
 }
 
 // After a long partition, a request can be made before the node learns that the others have ended its sessions.
-START_TEST(a_get_or_purge_whose_session_ends_is_repeated_once)
+START_TEST(a_get_whose_session_ends_is_repeated_once)
 {
     begin(_i);
     SEND(t, 1, basic_get, .queue = span_str("q"));
@@ -258,15 +258,20 @@ START_TEST(a_get_or_purge_whose_session_ends_is_repeated_once)
     s->cb->get_done(s->ctx, s, 2, RC_OK, NULL, 0);
     EXPECT(t, 1, BASIC_GET_EMPTY);
 
-    SEND(t, 1, queue_purge, .queue = span_str("q"));
-    end_session();
-    s = stub_session("q");
-    s->cb->purge_done(s->ctx, s, 4, 7);
-    ck_assert_uint_eq(EXPECT(t, 1, QUEUE_PURGE_OK).queue_purge_ok.message_count, 7);
-
     SEND(t, 1, basic_get, .queue = span_str("q"));
     end_session();
     s = stub_session("q");
+    s->cb->ended(s->ctx, s, false);
+    expect_channel_close(t, 1, 406, "PRECONDITION_FAILED - session with queue 'q' in vhost '/' ended");
+    end();
+}
+END_TEST
+
+START_TEST(a_purge_whose_session_ends_is_not_repeated)
+{
+    begin(_i);
+    SEND(t, 1, queue_purge, .queue = span_str("q"));
+    struct queue_session *s = stub_session("q");
     s->cb->ended(s->ctx, s, false);
     expect_channel_close(t, 1, 406, "PRECONDITION_FAILED - session with queue 'q' in vhost '/' ended");
     end();
@@ -667,7 +672,8 @@ int main(void)
     tcase_add_test(c, a_channel_that_goes_takes_what_waited_with_it);
     ADD(cancel_is_answered_by_the_queue_and_unknown_tags_at_once);
     tcase_add_loop_test(c, what_a_closed_channel_could_not_send_is_not_done, 0, 2);
-    ADD(a_get_or_purge_whose_session_ends_is_repeated_once);
+    ADD(a_get_whose_session_ends_is_repeated_once);
+    ADD(a_purge_whose_session_ends_is_not_repeated);
     ADD(a_consumer_whose_session_ended_closes_the_channel_of_those_who_do_not_ask);
     ADD(a_lost_consumer_is_told_to_those_who_ask);
     ADD(what_came_back_carries_its_counts_sorted_into_the_headers);
