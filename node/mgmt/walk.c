@@ -209,10 +209,25 @@ static void release(void *value)
     json_decref(value);
 }
 
+struct garbage {
+    struct mgmt *mgmt;
+    json_t *value;
+};
+
+static void hand_over(void *ctx)
+{
+    struct garbage *g = ctx;
+    mgmt_offload(g->mgmt, "freeing", release, NULL, g->value);
+    free(g);
+}
+
 void mgmt_release(struct mgmt *c, json_t *value)
 {
     if (json_is_large(value)) {
-        mgmt_offload(c, "freeing", release, NULL, value);
+        // The callers further up may still hold parts of the value, and drop them as they return.
+        struct garbage *g = mem_alloc(sizeof(*g));
+        *g = (struct garbage){c, value};
+        slice_defer("freeing", hand_over, g);
     } else {
         json_decref(value);
     }
