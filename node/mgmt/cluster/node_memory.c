@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Divides a node's resident memory by what its owners have counted.
 #include "node/mgmt/cluster/node_memory.h"
-#include "node/alarm/monitor.h"
+#include "node/alarm/measure.h"
 #include "node/base/budget.h"
 #include "node/base/mem.h"
 #include "node/base/series.h"
@@ -108,7 +108,7 @@ static void finish(void *ctx)
     struct measurement *m = ctx;
     size_t resident = 0;
     uv_resident_set_memory(&resident);
-    const uint64_t used = monitor_view(m->mgmt->config.monitor)->memory_used;
+    const uint64_t used = measure_memory_used();
     const uint64_t heap = used < resident ? used : resident;
     uint64_t mapped = resident - heap;
     struct metastore_status store = {0};
