@@ -1,19 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/base/file_space.h"
-#include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include <errno.h>
-#include <stdlib.h>
 #include <unistd.h>
 
 enum { CHUNK_BYTES = 1 << 20 };
 
 int file_space_write_zeros(int fd, uint64_t from, uint64_t to)
 {
-    if (from >= to) {
-        return 0;
-    }
-    uint8_t *zeros = mem_zalloc(min_u64(to - from, CHUNK_BYTES));
+    static uint8_t zeros[CHUNK_BYTES];  // Without const, it takes no room in the program's file.
     int error = 0;
     while (error == 0 && from < to) {
         const ssize_t done = pwrite(fd, zeros, min_u64(to - from, CHUNK_BYTES), (off_t)from);
@@ -25,7 +20,6 @@ int file_space_write_zeros(int fd, uint64_t from, uint64_t to)
             error = errno;
         }
     }
-    free(zeros);
     return error;
 }
 
