@@ -18,6 +18,7 @@
 #include <signal.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/time.h>
 #include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
@@ -40,7 +41,7 @@ static bool is_engine_only;      // or with this, none.
 static bool is_telling = true;  // The events that led to a violation.
 
 enum {
-    SEED_S_MAX = 60,     // Real seconds: a seed takes some ten milliseconds of a core, of which there may be little.
+    SEED_S_MAX = 60,     // Seconds of CPU time, so that a busy machine fails no seed.
     STORIES_MAX = 2,     // Seeds whose events are told, per process: each is run again for it.
     BATCH = 32,
 };
@@ -59,7 +60,7 @@ static void on_abort(int number)
 {
     char text[96];
     const int n = snprintf(text, sizeof(text), "seed %llu: %s\n", (unsigned long long)seed_now,
-                           number == SIGALRM ? "does not come to an end" : "assertion failed");
+                           number == SIGPROF ? "does not come to an end" : "assertion failed");
     const ssize_t written = write(STDOUT_FILENO, text, (size_t)n);
     _exit(written == n ? 128 + number : 1);
 }
@@ -128,7 +129,7 @@ static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct re
     char violation[512];
     uint64_t *trace = &r->trace;
     seed_now = seed;
-    alarm(SEED_S_MAX);
+    setitimer(ITIMER_PROF, &(struct itimerval){.it_value.tv_sec = SEED_S_MAX}, NULL);
     r->seeds++;
     const uint64_t start = cpu_ns();
     const struct sim_app *app = seed % 7 == 6 ? &sim_classic_app : &sim_full_app;
@@ -344,7 +345,7 @@ int main(int argc, char **argv)
     }
     signal(SIGABRT, on_abort);
     signal(SIGSEGV, on_abort);
-    signal(SIGALRM, on_abort);
+    signal(SIGPROF, on_abort);
     // Keeps what it got: a seed allocates and frees some megabytes over and over.
     (void)mallopt(M_MMAP_THRESHOLD, 64 << 20);
     (void)mallopt(M_TRIM_THRESHOLD, 256 << 20);
