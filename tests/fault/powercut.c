@@ -293,6 +293,16 @@ static void cut_names(void)
     }
 }
 
+// The cut may shorten a file that another thread reads through a memory map. That thread must not end the process
+// before the cut is complete.
+static void wait_for_the_end(int sig)
+{
+    (void)sig;
+    for (;;) {
+        pause();
+    }
+}
+
 static void *cutter(void *arg)
 {
     char byte;
@@ -300,6 +310,7 @@ static void *cutter(void *arg)
     while (read(pipe_fds[0], &byte, 1) != 1) {
     }
     pthread_mutex_lock(&lock);  // Never given back: nobody writes or syncs any more.
+    signal(SIGBUS, wait_for_the_end);
     for (struct file *f = files; f; f = f->next) {
         cut_file(f);
     }
