@@ -244,11 +244,14 @@ def test_a_queue_is_saved_as_of_one_point(cluster, tmp_path, event):
         if sum(reads) == 2 and event == "purge":
             before = snapshot_index()
             cluster.ctl("n2", "purge_queue", "big")
-            cluster.ctl("n2", "force_checkpoint")
-            disturbed.append(wait_until(lambda: snapshot_index() > max(before, total), step_s=0.1))
+            disturbed.append(wait_until(lambda: index_after_checkpoint() > max(before, total), step_s=0.1))
         elif sum(reads) == 2:
             cluster.lead("big", "n3")
             disturbed.append(True)
+
+    def index_after_checkpoint():
+        cluster.ctl("n2", "force_checkpoint")  # It gives up on a replica that stays busy.
+        return snapshot_index()
 
     def snapshot_index():
         rows = cluster.json("n2", "quorum_status", "big")
