@@ -48,6 +48,8 @@ CHECK_LIBS := $(shell $(PKG_CONFIG) --silence-errors --libs check)
 
 # Flow-based warnings are unreliable in instrumented code (GCC manual, -fsanitize); the ordinary build has them as errors.
 SANFLAGS := $(if $(SAN),-fsanitize=$(SAN) -fno-omit-frame-pointer -fno-sanitize-recover=all -Wno-format-truncation -Wno-maybe-uninitialized)
+# GCC defines this by itself, and Clang does not.
+SANFLAGS += $(if $(filter thread,$(SAN)),-D__SANITIZE_THREAD__)
 CFLAGS_ALL = -std=gnu17 $(OPT) $(WARN) -fno-strict-aliasing $(SANFLAGS) -I. -I$(B)/gen $(PKG_CFLAGS) -pthread -D_GNU_SOURCE $(CPPFLAGS) $(CFLAGS)
 # Relocating the tables of UndefinedBehaviorSanitizer would take most of the time of each warrenctl command.
 LDFLAGS_ALL = $(SANFLAGS) $(if $(findstring undefined,$(SAN)),-no-pie) -pthread $(CFLAGS) $(LDFLAGS)
@@ -74,7 +76,8 @@ ifneq ($(HAVE_PKGS),yes)
 	  DEBIAN_FRONTEND=noninteractive $$SUDO apt-get install -y -qq --no-install-recommends $(PACKAGES) >/dev/null
 endif
 
-TSAN_O := $(if $(filter thread,$(SAN)),$(B)/obj/tests/tsan_syscall.o)
+TSAN_O := $(if $(filter thread,$(SAN)),$(B)/obj/tests/tsan_syscall.o $(B)/obj/tests/tsan_openssl.o)
+$(B)/obj/node/base/crc32c.o: CFLAGS_ALL += $(if $(filter thread,$(SAN)),-fno-sanitize=thread)
 $(B)/warren: $(B)/obj/node/server/main.o $(TSAN_O) $(ARCHIVES) $(B)/lib/gen.a
 	$(call say,linking $@)
 	$(Q)$(CC) $(LDFLAGS_ALL) -o $@ $(filter %.o,$^) -Wl,--start-group $(ARCHIVES) $(B)/lib/gen.a -Wl,--end-group $(LIBS_ALL)

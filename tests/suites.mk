@@ -76,8 +76,11 @@ asan:
 # These never wait, so more jobs would only bring the longest nearer to its time limit.
 asan-unit:
 	@$(MAKE) --no-print-directory $(ASAN) TEST_JOBS=$$(($$(nproc) + 1)) unit
-tsan:
-	@$(MAKE) --no-print-directory B=build/tsan SAN=thread OPT="-O1 -g" sanitized
+# Clang's ThreadSanitizer is more than twice as fast as GCC's. Even so, a cluster under it keeps a core busy.
+TSAN = B=build/tsan SAN=thread OPT="-O1 -g" CC=clang WARN=-w
+tsan: releases
+	@tests/install-deps clang libclang-rt-dev
+	@$(MAKE) --no-print-directory $(TSAN) TEST_JOBS=$$(($$(nproc) + 1)) sanitized
 
 # The upgrade tests start from the programs of each release, compiled from the repository's history.
 PREVIOUS_RELEASE := 2c9fa478

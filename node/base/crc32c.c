@@ -293,8 +293,18 @@ static uint32_t hard_copy(uint32_t crc, uint8_t *to, const uint8_t *p, size_t n)
 #define wide_copy hard_copy
 #endif
 
+#ifdef __SANITIZE_THREAD__
+// The Makefile leaves this file uninstrumented, because one check of a range is far cheaper than one of each word.
+void __tsan_read_range(void *ptr, size_t n);
+void __tsan_write_range(void *ptr, size_t n);
+#define CHECK_RANGE(access, ptr, n) __tsan_##access##_range((void *)(uintptr_t)(ptr), n)
+#else
+#define CHECK_RANGE(access, ptr, n) ((void)0)
+#endif
+
 uint32_t crc32c(uint32_t crc, const void *ptr, size_t n)
 {
+    CHECK_RANGE(read, ptr, n);
     pthread_once(&once, init);
     if (has_wide && n >= WIDE_STEP) {
         return ~wide_sum(~crc, ptr, n);
@@ -307,6 +317,8 @@ uint32_t crc32c(uint32_t crc, const void *ptr, size_t n)
 
 uint32_t crc32c_copy(uint32_t crc, void *to, const void *from, size_t n)
 {
+    CHECK_RANGE(read, from, n);
+    CHECK_RANGE(write, to, n);
     pthread_once(&once, init);
     if (has_wide && n >= WIDE_STEP) {
         return ~wide_copy(~crc, to, from, n);

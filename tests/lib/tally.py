@@ -15,8 +15,8 @@ REPORTS = Path(sandbox.BUILD, "sanitizer-report")
 
 def configure_sanitizers():
     """WARREN_SANITIZED tells the tests by which factor a build with sanitizers is slower."""
-    libraries = subprocess.run(["ldd", Path(sandbox.BUILD, "warren")], capture_output=True, text=True).stdout
-    factor = 10 if "libtsan" in libraries else 4 if "libasan" in libraries else 0
+    names = subprocess.run(["nm", "-D", Path(sandbox.BUILD, "warren")], capture_output=True, text=True).stdout
+    factor = 10 if "__tsan_init" in names else 4 if "__asan_init" in names else 0
     if factor:
         os.environ["WARREN_SANITIZED"] = str(factor)
         # A server that exits frees nothing, on purpose. Many tests preload a library that injects faults.

@@ -157,8 +157,14 @@ static void after_switch(void)
 }
 
 // ThreadSanitizer does not follow _longjmp. It would keep a frame for every call of to_scheduler and
-// to_thread.
-__attribute__((no_sanitize_thread)) static _Noreturn void to_scheduler(void)
+// to_thread. Clang records the frames even of a function whose accesses it does not check.
+#if defined(__clang__) && defined(__SANITIZE_THREAD__)
+#define UNTRACKED __attribute__((disable_sanitizer_instrumentation, noinline))
+#else
+#define UNTRACKED __attribute__((no_sanitize_thread))
+#endif
+
+UNTRACKED static _Noreturn void to_scheduler(void)
 {
     before_switch(NULL);
     _longjmp(cpu.scheduler, 1);
@@ -171,7 +177,7 @@ static void enter(void)
     thread_leave();
 }
 
-__attribute__((no_sanitize_thread)) static _Noreturn void to_thread(struct thread *t)
+UNTRACKED static _Noreturn void to_thread(struct thread *t)
 {
     before_switch(t);
     if (t->is_started) {
