@@ -107,9 +107,14 @@ static void on_progress(void *ctx, const char *text)
     post_to_admin(ctx, on_line, json_pack("{s:o}", "progress", json_text(text)), false);
 }
 
+static void post_answer(void *ctx, json_t *answer)
+{
+    post_to_admin(ctx, on_line, answer, true);
+}
+
 static void on_answer(void *ctx, json_t *answer)
 {
-    post_to_admin(ctx, on_line, mgmt_hand_over(answer), true);
+    mgmt_hand_over(answer, post_answer, ctx);
 }
 
 static void run_on_worker(void *arg)

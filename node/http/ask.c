@@ -155,11 +155,16 @@ static void on_answer_here(void *arg)
     free(c);
 }
 
-static void on_answer(void *ctx, json_t *answer)
+static void post_answer(void *ctx, json_t *answer)
 {
     struct call *c = ctx;
-    c->answer = mgmt_hand_over(answer);
+    c->answer = answer;
     c->config->post_to_http(c->config->ctx, on_answer_here, c);
+}
+
+static void on_answer(void *ctx, json_t *answer)
+{
+    mgmt_hand_over(answer, post_answer, ctx);
 }
 
 static void run(void *arg)

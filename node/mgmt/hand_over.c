@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/hand_over.h"
+#include "node/base/mem.h"
 #include "node/mgmt/walk.h"
+#include <stdlib.h>
 
 // json_deep_copy of jansson 2.14 cuts a key at a zero byte, and keys may be users' names for things.
 static json_t *copy_of(json_t *value)
@@ -23,12 +25,28 @@ static json_t *copy_of(json_t *value)
     return json_copy(value);
 }
 
-json_t *mgmt_hand_over(json_t *answer)
+struct deferred {
+    json_t *answer;
+    hand_over_fn *send;
+    void *ctx;
+};
+
+static void send_deferred(void *arg)
+{
+    struct deferred *d = arg;
+    d->send(d->ctx, d->answer);
+    free(d);
+}
+
+void mgmt_hand_over(json_t *answer, hand_over_fn *send, void *ctx)
 {
     if (json_is_large(answer)) {
-        return answer;
+        struct deferred *d = mem_alloc(sizeof(*d));
+        *d = (struct deferred){answer, send, ctx};
+        slice_defer("a large answer", send_deferred, d);
+        return;
     }
     json_t *copy = copy_of(answer);
     json_decref(answer);
-    return copy;
+    send(ctx, copy);
 }

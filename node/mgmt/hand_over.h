@@ -3,7 +3,9 @@
 #pragma once
 #include <jansson.h>
 
-// Takes an answer, and returns an equal one that shares no value with its request or its operation, which
-// worker 0 may go on using. A large answer (json_is_large) is not copied, so an operation that can make one
-// must give up its own references before it answers.
-json_t *mgmt_hand_over(json_t *answer);
+typedef void hand_over_fn(void *ctx, json_t *answer);
+
+// Takes an answer, and gives `send` an equal one that shares no value with its request or its operation. A
+// small one is copied and sent at once. A large one (json_is_large) is sent after the present callback has
+// returned, and the operation must have given up its own references by then.
+void mgmt_hand_over(json_t *answer, hand_over_fn *send, void *ctx);

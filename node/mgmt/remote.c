@@ -7,6 +7,7 @@
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/base/units.h"
+#include "node/mgmt/hand_over.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/remote_out.h"
 #include "node/mgmt/walk.h"
@@ -201,13 +202,20 @@ static void send_answer(void *ctx)
     free(to);
 }
 
-static void answer_asker(void *ctx, json_t *answer)
+static void encode_elsewhere(void *ctx, json_t *answer)
 {
     struct asker *to = ctx;
     to->answer = answer;
+    mgmt_offload(to->mgmt, "an answer to another node", encode_answer, send_answer, to);
+}
+
+static void answer_asker(void *ctx, json_t *answer)
+{
+    struct asker *to = ctx;
     if (json_is_large(answer)) {
-        mgmt_offload(to->mgmt, "an answer to another node", encode_answer, send_answer, to);
+        mgmt_hand_over(answer, encode_elsewhere, to);
     } else {
+        to->answer = answer;
         encode_answer(to);
         send_answer(to);
     }

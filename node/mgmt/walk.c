@@ -4,6 +4,7 @@
 #include "node/base/exec.h"
 #include "node/base/trim.h"
 #include "node/base/turn.h"
+#include "node/mgmt/hand_over.h"
 #include <stdlib.h>
 
 enum { SMALL_VALUES_MAX = 2000, BYTES_PER_VALUE = 128, LONG_JOB_NS = 100000000 };
@@ -209,25 +210,15 @@ static void release(void *value)
     json_decref(value);
 }
 
-struct garbage {
-    struct mgmt *mgmt;
-    json_t *value;
-};
-
-static void hand_over(void *ctx)
+static void release_elsewhere(void *mgmt, json_t *value)
 {
-    struct garbage *g = ctx;
-    mgmt_offload(g->mgmt, "freeing", release, NULL, g->value);
-    free(g);
+    mgmt_offload(mgmt, "freeing", release, NULL, value);
 }
 
 void mgmt_release(struct mgmt *c, json_t *value)
 {
     if (json_is_large(value)) {
-        // The callers further up may still hold parts of the value, and drop them as they return.
-        struct garbage *g = mem_alloc(sizeof(*g));
-        *g = (struct garbage){c, value};
-        slice_defer("freeing", hand_over, g);
+        mgmt_hand_over(value, release_elsewhere, c);
     } else {
         json_decref(value);
     }

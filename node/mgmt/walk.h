@@ -27,5 +27,6 @@ void mgmt_offload(struct mgmt *c, const char *what, void (*run)(void *ctx), void
 // Whether encoding, copying or freeing the value could take more than about a millisecond. This call does
 // not.
 bool json_is_large(json_t *value);
-// Drops a reference, which may be NULL. A large value is freed on the management thread.
+// Drops a reference, which may be NULL. A large value is freed on the management thread, after the present
+// callback has returned.
 void mgmt_release(struct mgmt *c, json_t *value);

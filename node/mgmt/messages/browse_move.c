@@ -91,7 +91,7 @@ static json_t *removal_answer(const struct task *t)
     return answer;
 }
 
-static json_t *answer_of(const struct task *t)
+static void answer_task(const struct task *t)
 {
     json_t *answer = t->messages ? page_answer(t) : removal_answer(t);
     const bool may_be_cut = strlen(request_option(t->request, "group", "")) >= GROUP_KEY_LISTED_MAX - 3;
@@ -100,7 +100,7 @@ static json_t *answer_of(const struct task *t)
             answer, "warning",
             json_string("no message matches. A listing cuts long keys off, so give the whole key."));
     }
-    return answer;
+    mgmt_answer(t->request, answer);
 }
 
 static void task_free(struct task *t)
@@ -159,13 +159,8 @@ static void on_step(void *ctx, json_t *answer)
     } else if (json_string_length(failure) > 0) {
         fail(t, RC_NOT_CONNECTED, EXIT_TEMPFAIL, json_string_value(failure));
     } else if (is_done) {
-        // The page may go to another thread, so every other reference to its messages is dropped first.
-        struct mgmt_request *r = t->request;
-        json_t *page = answer_of(t);
+        answer_task(t);
         task_free(t);
-        json_decref(answer);
-        mgmt_answer(r, page);
-        return;
     } else if (!has_time) {
         fail(t, RC_NOT_CONNECTED, EXIT_TEMPFAIL, "the time is up");
     } else {
