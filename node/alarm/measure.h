@@ -17,6 +17,7 @@ void measure_memory_total(uint64_t override_bytes, struct measured_total *out);
 // The cores that control groups allow this process, rounded up; UINT64_MAX without a quota.
 uint64_t measure_cpu_quota(void);
 // Anonymous and shared resident memory: without pages of files, which the kernel takes back when it needs them.
+// It is 0 if it cannot be read. This call touches no disk, so a worker may make it too.
 uint64_t measure_memory_used(void);
 // Bytes that this process's user may still write below `path`. RC_SYSTEM.
 MUST_USE enum rc measure_disk_free(const char *path, uint64_t *out);

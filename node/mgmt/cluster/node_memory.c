@@ -2,6 +2,7 @@
 // Divides a node's resident memory by what its owners have counted.
 #include "node/mgmt/cluster/node_memory.h"
 #include "node/alarm/measure.h"
+#include "node/alarm/monitor.h"
 #include "node/base/budget.h"
 #include "node/base/mem.h"
 #include "node/base/series.h"
@@ -108,7 +109,10 @@ static void finish(void *ctx)
     struct measurement *m = ctx;
     size_t resident = 0;
     uv_resident_set_memory(&resident);
-    const uint64_t used = measure_memory_used();
+    uint64_t used = measure_memory_used();
+    if (used == 0) {
+        used = monitor_view(m->mgmt->config.monitor)->memory_used;
+    }
     const uint64_t heap = used < resident ? used : resident;
     uint64_t mapped = resident - heap;
     struct metastore_status store = {0};
