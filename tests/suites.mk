@@ -76,8 +76,9 @@ asan:
 # These never wait, so more jobs would only bring the longest nearer to its time limit.
 asan-unit:
 	@$(MAKE) --no-print-directory $(ASAN) TEST_JOBS=$$(($$(nproc) + 1)) unit
-# Clang's ThreadSanitizer is more than twice as fast as GCC's. Even so, a cluster under it keeps a core busy.
-TSAN = B=build/tsan SAN=thread OPT="-O1 -g" CC=clang WARN=-w
+# A node runs faster under Clang's ThreadSanitizer than under GCC's. Even so, a cluster keeps a core busy.
+# Warnings are left to the ordinary build.
+TSAN = B=build/tsan-clang SAN=thread OPT="-O1 -g" CC=clang WARN=-w
 tsan: releases
 	@tests/install-deps clang libclang-rt-dev
 	@$(MAKE) --no-print-directory $(TSAN) TEST_JOBS=$$(($$(nproc) + 1)) sanitized

@@ -3,8 +3,8 @@
 // link this file.
 //
 // After a reload, the thread that drops the last reference frees the old context. OpenSSL counts references
-// with atomic instructions, which the sanitizer does not see in a library. So the two calls that drop a
-// reference take a lock here.
+// with atomic instructions, which the sanitizer does not see in an uninstrumented library. So the two calls
+// that drop a reference take a lock here. Like any lock, it can hide a race between the threads that take it.
 #include <dlfcn.h>
 #include <openssl/ssl.h>
 #include <pthread.h>

@@ -250,7 +250,7 @@ def test_a_queue_is_saved_as_of_one_point(cluster, tmp_path, event):
             disturbed.append(True)
 
     def index_after_checkpoint():
-        cluster.ctl("n2", "force_checkpoint")  # It gives up on a replica that stays busy.
+        cluster.ctl("n2", "force_checkpoint")  # A leader takes none while it sends one to a follower.
         return snapshot_index()
 
     def snapshot_index():

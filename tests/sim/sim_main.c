@@ -60,7 +60,7 @@ static void on_abort(int number)
 {
     char text[96];
     const int n = snprintf(text, sizeof(text), "seed %llu: %s\n", (unsigned long long)seed_now,
-                           number == SIGPROF ? "does not come to an end" : "assertion failed");
+                           number == SIGPROF || number == SIGALRM ? "does not come to an end" : "assertion failed");
     const ssize_t written = write(STDOUT_FILENO, text, (size_t)n);
     _exit(written == n ? 128 + number : 1);
 }
@@ -130,6 +130,7 @@ static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct re
     uint64_t *trace = &r->trace;
     seed_now = seed;
     setitimer(ITIMER_PROF, &(struct itimerval){.it_value.tv_sec = SEED_S_MAX}, NULL);
+    alarm(60 * SEED_S_MAX);  // For a seed that blocks.
     r->seeds++;
     const uint64_t start = cpu_ns();
     const struct sim_app *app = seed % 7 == 6 ? &sim_classic_app : &sim_full_app;
@@ -345,6 +346,7 @@ int main(int argc, char **argv)
     }
     signal(SIGABRT, on_abort);
     signal(SIGSEGV, on_abort);
+    signal(SIGALRM, on_abort);
     signal(SIGPROF, on_abort);
     // Keeps what it got: a seed allocates and frees some megabytes over and over.
     (void)mallopt(M_MMAP_THRESHOLD, 64 << 20);
