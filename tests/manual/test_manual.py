@@ -40,6 +40,9 @@ def test_the_commands_run_as_written(name, box):
     script = re.sub(r"^make test\b.*", "", script, flags=re.M)  # That command is running now.
     script = f"ip link set lo up\ntrap 'deploy/local-cluster down' EXIT\n{script}"
     env = {key: value for key, value in os.environ.items() if not key.startswith(("MAKE", "WARREN_"))}
+    # make exports the variables of its command line, such as a sanitizer's build folder. A reader has none.
+    for variable in re.findall(r"(?:^| )(\w+)=", os.environ.get("MAKEFLAGS", "")):
+        env.pop(variable, None)
     # In a network namespace of its own, the default ports are free even while `make cluster` is up.
     done = subprocess.run(["unshare", "--net", "bash", "-euc", script], cwd=TOP, text=True,
                           env={**env, "WARREN_CLUSTER_DIR": box.root}, stdin=subprocess.DEVNULL,
