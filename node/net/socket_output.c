@@ -38,11 +38,19 @@ bool socket_write_output(struct client_socket *s)
     return rc == RC_OK || rc == RC_PENDING;
 }
 
+static bool has_unsent_output(const struct client_socket *s)
+{
+    int unsent = 0;
+    if (ioctl(s->transport.fd, SIOCOUTQNSD, &unsent) != 0) {
+        return s->has_output_left;  // An emulator such as qemu-user does not know this request.
+    }
+    return unsent > 0;
+}
+
 // The kernel would otherwise keep the socket for minutes, and its close would wait behind the output.
 void socket_reset_if_unread(struct client_socket *s)
 {
-    int unsent = 0;
-    if (ioctl(s->transport.fd, SIOCOUTQNSD, &unsent) == 0 && unsent > 0) {
+    if (has_unsent_output(s)) {
         const struct linger at_once = {.l_onoff = 1, .l_linger = 0};
         // If it fails, the close is an orderly one.
         (void)setsockopt(s->transport.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof(at_once));
