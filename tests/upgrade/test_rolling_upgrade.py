@@ -2,10 +2,12 @@
 
 test_versions.py has the same for the first release, which had only quorum queues.
 """
+import contextlib
 import itertools
 import random
 import threading
 
+import pika
 import pytest
 
 from probe import CONFIRMED, publish_to_stream, read_until
@@ -134,11 +136,11 @@ def check_large_messages(cluster, name, kind, home):
         connection.channel().queue_delete(name)  # With two replicas it would hold up the next restart.
 
 
-def upgrade(cluster, node):
+def restart_with(cluster, node, programs):
     cluster.ctl(node, "await_online_quorum_plus_one")
     cluster.ctl(node, "drain")
     cluster.do("stop", node)
-    cluster.do("start", node, env={"WARREN_BUILD": build})
+    cluster.do("start", node, env={"WARREN_BUILD": programs})
     cluster.do("await", node)
 
 
@@ -146,32 +148,67 @@ def level(cluster, node):
     return cluster.json(node, "cluster_status")["cluster_level"]
 
 
-def roll(release, old_level):
+@contextlib.contextmanager
+def under_load(cluster, node, tag):
+    """The other nodes have clients during the block. Afterwards `node` must lead and serve again."""
+    others = [other for other in NODES if other != node]
+    loads = {(kind, home): Load(cluster, f"{kind}-{home}-{tag}", kind, home, others)
+             for kind in ("quorum", "classic", "stream") for home in (node, others[0])}
+    for load in loads.values():
+        load.await_confirms()
+    requests = Requests(cluster, *others)
+    requests.start()
+    yield
+    requests.finish()
+    check_direct_replies(cluster, NODES)
+    for kind in ("quorum", "stream"):
+        cluster.lead(loads[kind, others[0]].name, node, 60)
+    for (kind, home), load in loads.items():
+        load.await_confirms()
+        load.finish(may_refuse=(kind, home) == ("classic", node))
+    check_streams(cluster, loads["stream", node].name)
+    for kind in ("quorum", "classic", "stream"):
+        check_large_messages(cluster, f"large-{kind}-{tag}", kind, "n2")
+
+
+@contextlib.contextmanager
+def released_cluster(release, old_level):
     old = {"WARREN_BUILD": release_build(release)}
     with Cluster(3, "warren.wal_file_bytes = 1MiB\n", env=old) as cluster:
         wait_until(lambda: all(level(cluster, node) == old_level for node in NODES), "the old level")
+        yield cluster
+
+
+def roll(release, old_level):
+    with released_cluster(release, old_level) as cluster:
         for node in NODES:
             assert level(cluster, node) == old_level
-            others = [other for other in NODES if other != node]
-            loads = {(kind, home): Load(cluster, f"{kind}-{home}-{node}", kind, home, others)
-                     for kind in ("quorum", "classic", "stream") for home in (node, others[0])}
-            for load in loads.values():
-                load.await_confirms()
-            requests = Requests(cluster, *others)
-            requests.start()
-            upgrade(cluster, node)
-            if node == NODES[-1]:
-                wait_until(lambda: all(level(cluster, node) > old_level for node in NODES), "the new level")
-            requests.finish()
-            check_direct_replies(cluster, NODES)
-            for kind in ("quorum", "stream"):
-                cluster.lead(loads[kind, others[0]].name, node, 60)
-            for (kind, home), load in loads.items():
-                load.await_confirms()
-                load.finish(may_refuse=(kind, home) == ("classic", node))
-            check_streams(cluster, loads["stream", node].name)
-            for kind in ("quorum", "classic", "stream"):
-                check_large_messages(cluster, f"large-{kind}-{node}", kind, "n2")
+            with under_load(cluster, node, node):
+                restart_with(cluster, node, build)
+                if node == NODES[-1]:
+                    wait_until(lambda: all(level(cluster, n) > old_level for n in NODES), "the new level")
+
+
+@pytest.mark.long
+def test_a_cluster_of_0_4_0_with_its_level_held_rolls_there_and_back_under_load():
+    kinds, kept = ("quorum", "classic", "stream"), []
+    with released_cluster("2c9fa478", 5) as cluster:
+        cluster.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
+        for kind in kinds:
+            cluster.declare("n1", f"kept-{kind}", {"x-queue-type": kind})
+        for step, (programs, node) in enumerate(itertools.product((build, release_build("2c9fa478")), NODES)):
+            kept.append(body_of(step, 200_000))
+            with cluster.connect("n1") as connection:
+                channel = connection.channel()
+                channel.confirm_delivery()
+                for kind in kinds:
+                    channel.basic_publish("", f"kept-{kind}", kept[-1], pika.BasicProperties(delivery_mode=2))
+            with under_load(cluster, node, step):
+                restart_with(cluster, node, programs)
+            assert [level(cluster, n) for n in NODES] == [5, 5, 5]
+        for kind in kinds:
+            is_same = read_until(cluster, "n3", f"kept-{kind}", kind, kept, 60) == kept
+            assert is_same, f"the backlog of kept-{kind}"
 
 
 def test_a_cluster_rolls_from_0_4_0_under_load_on_every_queue_type():
