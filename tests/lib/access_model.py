@@ -117,13 +117,17 @@ class Observer:
         if not is_allowed:
             self.violations.append(re.sub("x{20,}", lambda m: f"x*{len(m.group())}", what))
 
+    def is_in_readable_stream(self, user, number):
+        """A stream keeps what a permitted link has moved into it during an earlier action."""
+        streams = self.reach[number] & set(STREAMS)
+        return any(user.may("read", stream) and number in self.read_stream(stream) for stream in streams)
+
     def received(self, user, data):
         for number in map(int, TOKEN.findall(data)):
             kind, name = self.origins[number]
             if kind == "queue":
-                # A stream keeps what a permitted link has moved into it during an earlier action.
-                places = {name} | (self.reach[number] & set(STREAMS))
-                self.require(any(user.may("read", p) for p in places), f"has received a message of {name}")
+                is_allowed = user.may("read", name) or self.is_in_readable_stream(user, number)
+                self.require(is_allowed, f"has received a message of {name}")
             elif kind == "topic":
                 self.require(user.may_use_key("read", "amq.topic", name), f"has received the topic {name}")
 
@@ -173,19 +177,24 @@ class Observer:
             for number in set(numbers) - {held}:
                 self.check_arrival(queue, number)
 
+    def read_stream(self, stream):
+        end = self.body("queue", stream)
+        self.channel.basic_publish("", stream, end)
+        channel = self.connection.channel()
+        channel.basic_qos(prefetch_count=1000)
+        numbers = []
+        for _, _, body in channel.consume(stream, arguments={"x-stream-offset": "first"}):
+            if body == end:
+                break
+            numbers += map(int, TOKEN.findall(body))
+        channel.close()
+        return numbers
+
     def check_streams(self):
         for stream in STREAMS:
-            end = self.body("queue", stream)
-            self.channel.basic_publish("", stream, end)
-            channel = self.connection.channel()
-            channel.basic_qos(prefetch_count=1000)
-            for _, _, body in channel.consume(stream, arguments={"x-stream-offset": "first"}):
-                if body == end:
-                    break
-                for number in map(int, TOKEN.findall(body)):
-                    if self.origins[number] != ("queue", stream):
-                        self.check_arrival(stream, number)
-            channel.close()
+            for number in self.read_stream(stream):
+                if self.origins[number] != ("queue", stream):
+                    self.check_arrival(stream, number)
 
     def repair(self):
         """Declares what users have deleted, and gives each queue its message."""
