@@ -73,12 +73,20 @@ def test_a_costly_policy_is_applied_in_slices(single, api):
     assert matched == ["orders.dlq"]
 
 
+def heap_bytes(single, api):
+    """Resident memory includes ThreadSanitizer's shadow, which the node's own figure leaves out."""
+    if not IS_SANITIZED:
+        return single.memory("n1")
+    memory = api.get("nodes/n1@localhost/memory")["memory"]
+    return memory["total"]["rss"] - memory["code"]
+
+
 def test_a_pattern_with_many_groups_takes_little_memory(single, api):
-    before = single.memory("n1")
+    before = heap_bytes(single, api)
     api.put("policies/%2F/groups", {"pattern": f"^(?:{'(x?)' * 500}a)*[!#]", "definition": {"max-length": 1}})
-    grown = single.memory("n1") - before
+    grown = heap_bytes(single, api) - before
     api.expect(204, "DELETE", "policies/%2F/groups")
-    assert IS_SANITIZED or grown < 32 << 20  # Resident memory includes a sanitizer's shadow.
+    assert grown < 32 << 20
 
 
 def test_bindings_are_filtered_first_and_listed_in_slices(single, api):
