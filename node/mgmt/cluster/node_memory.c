@@ -113,6 +113,9 @@ static void finish(void *ctx)
     if (used == 0) {
         used = monitor_view(m->mgmt->config.monitor)->memory_used;
     }
+    if (resident == 0) {  // Both figures need a free descriptor.
+        resident = used;
+    }
     const uint64_t heap = used < resident ? used : resident;
     uint64_t mapped = resident - heap;
     struct metastore_status store = {0};
