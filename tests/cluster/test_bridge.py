@@ -197,7 +197,8 @@ def test_no_bridge_gets_round_a_refused_certificate():
                 cluster.heal()
             wait_until(lambda: not is_ready(cluster, "n3"), "n3 to fail its readiness check")
             assert is_ready(cluster, "n1")
-            links = await_links(cluster, "broken", ("n2", "n3"), nodes=["n1"])
+            links = impaired(cluster, "n1")
+            assert {k["state"] for k in links.values()} == {"broken"}
             assert links["n3", "n2"]["cause"] == "certificate" and "unknown CA" in links["n3", "n2"]["detail"]
             for node in cluster.names():
                 finding, = problems(cluster, node)
@@ -244,8 +245,7 @@ def test_no_bridge_is_asked_for_below_level_five():
         cluster.ctl("n3", "await_online_nodes", "3")
         publish_across_the_cut("held")
         await_links(cluster, "broken", ("n2", "n3"), nodes=["n1"])
-        wait_until(lambda: not any(is_ready(cluster, n) for n in ("n2", "n3")), "both ends not to be ready")
-        assert is_ready(cluster, "n1")
+        assert [is_ready(cluster, n) for n in cluster.names()] == [True, False, False]
         assert not any("bridges it" in cluster.do("logs", n).stdout for n in cluster.names())
 
         cluster.heal()
