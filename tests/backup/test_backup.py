@@ -237,6 +237,8 @@ def test_a_queue_is_saved_as_of_one_point(cluster, tmp_path, event):
     publisher.start()
     wait_until(lambda: len(publisher.confirmed) == total, limit_s=120)
     publisher.stop()
+    # A leader takes no snapshot while it sends one to a follower.
+    wait_until(lambda: len({row["Last Applied"] for row in cluster.json("n2", "quorum_status", "big")}) == 1)
     reads, disturbed = [], []
 
     def disturb(request):
@@ -244,14 +246,11 @@ def test_a_queue_is_saved_as_of_one_point(cluster, tmp_path, event):
         if sum(reads) == 2 and event == "purge":
             before = snapshot_index()
             cluster.ctl("n2", "purge_queue", "big")
-            disturbed.append(wait_until(lambda: index_after_checkpoint() > max(before, total), step_s=0.1))
+            cluster.ctl("n2", "force_checkpoint")
+            disturbed.append(wait_until(lambda: snapshot_index() > max(before, total), step_s=0.1))
         elif sum(reads) == 2:
             cluster.lead("big", "n3")
             disturbed.append(True)
-
-    def index_after_checkpoint():
-        cluster.ctl("n2", "force_checkpoint")  # A leader takes none while it sends one to a follower.
-        return snapshot_index()
 
     def snapshot_index():
         rows = cluster.json("n2", "quorum_status", "big")
