@@ -2,6 +2,7 @@
 // The life of a request: parse, forward or check permissions, pass a read barrier, run, and meet the deadline.
 #include "node/alarm/monitor.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/base/turn.h"
 #include "node/broker/nodes.h"
 #include "node/broker/observer.h"
@@ -18,6 +19,7 @@ enum {
     // An operation that watches the deadline itself has this long to give its own, better answer.
     GRACE_MS = 400,
     BARRIER_MAX_MS = 9000,  // A change without a majority is refused within ten seconds.
+    TRIED_BARRIER_MAX_MS = 1000,
 };
 #define NS_PER_MS UINT64_C(1000000)
 
@@ -188,11 +190,31 @@ static bool sees_majority(struct mgmt *c)
     return cluster_has_majority(&view);
 }
 
+static bool may_go_on_without_barrier(const struct mgmt_request *r)
+{
+    if (r->op->flags & MGMT_TRIES_BARRIER) {
+        return true;
+    }
+    return (r->op->flags & MGMT_CATCHES_UP) && !sees_majority(r->mgmt);
+}
+
+// Returns how long a request waits for its read barrier, or 0 if it starts without one.
+static uint32_t barrier_ms_of(const struct mgmt_request *r, uint64_t timeout_ms)
+{
+    const unsigned flags = r->op->flags;
+    if ((flags & MGMT_NEEDS_MAJORITY) || ((flags & MGMT_CATCHES_UP) && sees_majority(r->mgmt))) {
+        return (uint32_t)min_u64(max_u64(timeout_ms, 1), BARRIER_MAX_MS);
+    }
+    if ((flags & MGMT_TRIES_BARRIER) && sees_majority(r->mgmt)) {
+        return (uint32_t)min_u64(timeout_ms / 2, TRIED_BARRIER_MAX_MS);
+    }
+    return 0;
+}
+
 static void on_barrier(void *ctx, const struct meta_result *result)
 {
     struct mgmt_request *r = ctx;
-    const bool is_excused = (r->op->flags & MGMT_CATCHES_UP) && r->done && !sees_majority(r->mgmt);
-    if ((result->rc == RC_OK || is_excused) && r->done) {
+    if (r->done && (result->rc == RC_OK || may_go_on_without_barrier(r))) {
         slice_defer(r->op->name, start_after_barrier, r);  // One barrier may end for many requests.
         return;
     }
@@ -227,10 +249,9 @@ static void run_here(struct mgmt_request *r)
     uv_update_time(c->config.loop);
     uv_timer_start(&r->timer, on_deadline, timeout_ms + GRACE_MS, 0);
     // A user without the tag is refused at once. The vhost is checked after the barrier, when it is current.
-    const bool catches_up = (r->op->flags & MGMT_CATCHES_UP) && sees_majority(c);
-    if (((r->op->flags & MGMT_NEEDS_MAJORITY) || catches_up) && request_has_access(r, r->op->access)) {
-        metastore_fence(c->metastore, 0, timeout_ms < BARRIER_MAX_MS ? (uint32_t)timeout_ms : BARRIER_MAX_MS,
-                        on_barrier, r);
+    const uint32_t barrier_ms = barrier_ms_of(r, timeout_ms);
+    if (barrier_ms > 0 && request_has_access(r, r->op->access)) {
+        metastore_fence(c->metastore, 0, barrier_ms, on_barrier, r);
     } else {
         start(r);
     }

@@ -36,6 +36,9 @@ enum mgmt_flag {
     MGMT_IN_CLI = 1 << 7,
     // As MGMT_NEEDS_MAJORITY, except that a node in a minority goes on with what it knows.
     MGMT_CATCHES_UP = 1 << 8,
+    // Waits up to a second for a read barrier, so that it finds a queue that another node has just declared.
+    // Then it goes on in any case, because it must also work while the metadata store does not.
+    MGMT_TRIES_BARRIER = 1 << 9,
     // Its body is a definitions file, which has higher limits than other JSON (document.h).
     MGMT_READS_DEFINITIONS = 1 << 15,
     // It reads the arguments QUEUE, EXCHANGE, SOURCE and DESTINATION with request_name, so they may contain a

@@ -173,7 +173,6 @@ def test_each_drop_is_counted_under_its_reason(cluster, kind):
             channel.basic_publish("", name, b"m")
         channel.basic_reject(channel.basic_get(name)[0].delivery_tag, requeue=False)
         channel.basic_reject(channel.basic_get(name)[0].delivery_tag, requeue=True)
-    cluster.queue_row("n3", name)
     cluster.ctl("n3", "purge_queue", name)
     expected = {"expired": 1, "maxlen": 1, "rejected": 1}
     expected |= {"delivery_limit": 1, "purged": 1} if limit else {"purged": 2}

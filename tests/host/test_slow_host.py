@@ -91,3 +91,25 @@ def test_a_node_that_is_behind_names_a_new_queue_of_the_node_that_it_forgets(own
     wait_until(lambda: "n3@localhost" not in own_cluster.json("n2", "cluster_status")["running_nodes"])
     forgotten = own_cluster.ctl("n2", "forget_cluster_node", "n3@localhost")
     assert "only-there" in forgotten.stdout + forgotten.stderr
+
+
+def test_a_node_that_is_behind_finds_the_new_queue_that_a_verb_names(own_cluster, behind):
+    commands = {
+        "quorum": ["purge_queue {}", "browse {}", "delete_messages {} --all", "move_messages first {} --all",
+                   "redrive {}", "pause_queue {}", "resume_queue {}", "quorum_status {}", "peek {} 1",
+                   "list_message_groups {}", "reclaim_quorum_memory {}", "list_policies_that_match {}",
+                   "transfer_leadership {} n1@localhost"],
+        "classic": ["cancel_sync_queue {}"],
+        "stream": ["stream_status {}", "list_stream_tracking {}", "reset_offset --stream {} --reference r"]}
+    refusals = {"peek": "does not have a message at that position", "reset_offset": "no stored offset"}
+
+    def run(line):
+        words = line.split()
+        done = own_cluster.ctl("n2", *words, check=words[0] not in refusals)
+        assert refusals.get(words[0], "") in done.stderr
+
+    for kind, lines in commands.items():
+        with behind():
+            own_cluster.declare("n1", kind, {"x-queue-type": kind})
+        with ThreadPoolExecutor(len(lines)) as pool:
+            list(pool.map(run, [line.format(kind) for line in lines]))

@@ -50,7 +50,6 @@ def count(cluster, node, queue):
 def test_paging_from_another_node_changes_nothing(cluster, channel, arguments):
     queue = "paged-" + arguments["x-queue-type"]
     fill(channel, queue, 25, arguments)
-    cluster.queue_row("n2", queue)
     seen, after = [], 0
     while after is not None:
         page = browse(cluster, queue, "--limit", "10", "--after", str(after))
@@ -69,8 +68,6 @@ def test_filters_and_states(cluster, channel):
     channel.basic_get("filtered")
     channel.basic_reject(channel.basic_get("filtered")[0].delivery_tag)
     channel.queue_declare("filtered", passive=True)  # Its answer waits for the reject.
-    for node in ("n2", "n3"):
-        cluster.queue_row(node, "filtered")
     assert payloads(browse(cluster, "filtered", "--header", "kind=odd")) == [1, 3, 5]
     assert payloads(browse(cluster, "filtered", "--header", "n=4")) == [4]
     assert payloads(browse(cluster, "filtered", "--header", "n")) == list(range(6))
@@ -103,7 +100,6 @@ def test_bad_input_is_named(cluster, channel, words, complaint):
 def test_http_deletes_and_moves_chosen_messages(cluster, channel):
     fill(channel, "chosen", 8, delivery_mode=2)
     fill(channel, "chosen-target", 0, CLASSIC)
-    cluster.queue_row("n3", "chosen-target")
     api, route = Api(cluster, "n3"), "queues/%2F/chosen/messages"
     ids = [m["id"] for m in api.get(route)["messages"]]
     api.expect(400, "POST", route + "/delete", {"state": "ready", "routingkey": "k"})
@@ -129,7 +125,6 @@ def test_a_user_needs_read_on_the_queue_and_write_to_move(cluster, channel):
 def test_a_message_that_its_target_refuses_stays(cluster, channel):
     fill(channel, "overflow", 10)
     fill(channel, "small", 0, CLASSIC | {"x-max-length": 4, "x-overflow": "reject-publish"})
-    cluster.queue_row("n2", "small")
     result = cluster.ctl("n2", "move_messages", "overflow", "small", "--all", check=False)
     assert result.returncode == 75 and "stopped after 4 messages" in result.stderr
     assert numbers(take_all(channel, "small") + take_all(channel, "overflow")) == list(range(10))
@@ -143,7 +138,6 @@ def test_redrive_returns_each_letter_to_its_queue(cluster, channel):
         for _ in range(2):
             channel.basic_reject(channel.basic_get(queue)[0].delivery_tag, requeue=False)
     wait_until(lambda: count(cluster, "n1", "letters") == 6)
-    cluster.queue_row("n3", "letters")
     channel.queue_delete("gone")
     forged = pika.BasicProperties(headers={"x-death": [{"queue": "first"}]})
     channel.basic_publish("", "letters", b"9", forged)

@@ -163,7 +163,6 @@ def test_an_operators_move_breaks_a_cycle(cluster, channel, kind, verb):
     declare(channel, wait, kind, message_ttl=1, dead_letter_exchange="", dead_letter_routing_key=parked)
     declare(channel, work, kind, message_ttl=1, dead_letter_exchange="", dead_letter_routing_key=wait)
     publish(channel, work, b"m")
-    cluster.queue_row("n1", work)
     for _ in range(2):
         wait_for_ready(channel, parked, 1)
         cluster.ctl("n1", verb, parked, *([work, "--all"] if verb == "move_messages" else []))
@@ -179,7 +178,6 @@ def test_a_cycle_after_a_move_still_ends(cluster, channel):
         declare(channel, name, message_ttl=0, dead_letter_exchange="", dead_letter_routing_key=other)
     publish(channel, "ring-start", b"m")
     wait_for_ready(channel, "ring-held", 1)
-    cluster.queue_row("n1", "ring-a")
     cluster.ctl("n1", "move_messages", "ring-held", "ring-a", "--all")
     wait_until(lambda: counters(cluster, "n1", "ring-b") == {"dead_letter_cycle": 1}, "the cycle to end")
 
@@ -191,7 +189,6 @@ def test_a_refused_redrive_makes_no_copy(cluster, channel):
         with pytest.raises(pika.exceptions.NackError):
             publish(channel, "busy", b"refused")
     wait_for_ready(channel, "busy-dead", 2)
-    cluster.queue_row("n1", "busy")
     for _ in range(3):
         assert cluster.ctl("n1", "redrive", "busy-dead", check=False).returncode == 75
     assert counters(cluster, "n1", "busy", "dead_lettered") == {"maxlen": 2}
@@ -285,7 +282,6 @@ def test_a_message_that_fills_the_window_of_a_stream_reaches_it(cluster, channel
     channel.queue_declare(source, durable=True, arguments=route)
     channel.basic_publish("", source, b"x" * 5_000_000)
     if how == "move":
-        cluster.queue_row("n1", source)
         cluster.ctl("n1", "move_messages", source, stream, "--all")
     else:
         reject(channel, source)

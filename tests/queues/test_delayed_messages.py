@@ -86,8 +86,6 @@ def test_only_a_queue_that_asks_for_it_delays_and_a_purge_cancels(cluster, chann
 
 def test_pending_messages_are_listed_with_their_due_time_and_cancelled(cluster, channel):
     declare(channel, "listed", delayed_delivery=True)
-    for node in ("n1", "n3"):
-        cluster.queue_row(node, "listed")
     before = time.time() * 1000
     for hours in (2, 0, 1):
         send(channel, "", "listed", b"m", hours * HOUR_MS)

@@ -46,7 +46,6 @@ def test_peek_shows_a_position_and_leaves_the_message(cluster):
     ch.basic_publish("letters", "rk", b"y" * 100, pika.BasicProperties(headers={"CC": ["other"], "t": {"x": 1}}))
     ch.basic_publish("", "peek", bytes([255, 0, 1]))
     for n in ("n1", "n2", "n3"):  # Whoever leads it.
-        cluster.queue_row(n, "peek")
         first = v.json(0, "peek", "peek", "1", node=n)
         assert first == {"result": "ok", "message": {"content_type": "text/plain", "delivery_mode": 2, "message_id": "m1", "exchange": "", "routing_keys": ["peek"],
                      "payload (max 64 bytes)": "first", "header.a": 1, "header.b": "x", "header.x-delivery-count": 0}}, f"{n}: {first}"

@@ -17,14 +17,6 @@ def client(cluster):
         yield connected
 
 
-def known_stream(cluster, client, arguments=None):
-    """The stream is created on n2, and most verbs look it up without a read barrier."""
-    stream = new_stream(client, arguments)
-    for node in ("n1", "n3"):
-        cluster.queue_row(node, stream)
-    return stream
-
-
 def roles(cluster, stream):
     return {row["node"][:2]: row["role"] for row in cluster.json("n1", "stream_status", stream)}
 
@@ -35,7 +27,7 @@ def refusal(cluster, *words):
 
 
 def test_stream_status_shows_every_replica(cluster, client):
-    stream = known_stream(cluster, client)
+    stream = new_stream(client)
     client.write(0, 0, [b"a"])
     client.write(0, 1, [b"b"])
     figures = {"offset": 1, "committed_offset": 1, "committed_chunk_id": 1, "first_offset": 0, "segments": 1}
@@ -74,7 +66,7 @@ def test_replicas_can_be_added_and_deleted_but_not_the_last(cluster, client):
 
 
 def test_grow_and_shrink_cover_streams(cluster, client):
-    stream = known_stream(cluster, client, {"initial-cluster-size": 1})
+    stream = new_stream(client, {"initial-cluster-size": 1})
     only = ("--queue-pattern", f"^{stream}$")
     assert cluster.json("n1", "grow", "n1@localhost", "all", *only, "--type", "quorum") == []
     row = {"vhost": "/", "name": stream, "result": "ok"}
@@ -102,7 +94,7 @@ def test_rabbitmq_streams_grows_and_shrinks_only_streams(cluster, client, tmp_pa
 
 
 def test_the_leader_moves_without_disturbing_clients(cluster, client):
-    stream = known_stream(cluster, client)
+    stream = new_stream(client)
     client.subscribe(0, stream)
     moves = (("n3", ("transfer_leadership", stream, "n3@localhost")),
              ("n1", ("restart_stream", stream, "--preferred-leader-node", "n1@localhost")))
@@ -115,7 +107,7 @@ def test_the_leader_moves_without_disturbing_clients(cluster, client):
 
 
 def test_tracking_is_listed_and_an_offset_can_be_reset(cluster, client):
-    stream = known_stream(cluster, client)
+    stream = new_stream(client)
     client.declare_publisher(1, stream, "writer")
     client.write(1, 41, [b"a", b"b"])
     client.store_offset("reader", stream, 1)

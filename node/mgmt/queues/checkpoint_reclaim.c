@@ -203,7 +203,7 @@ static void ask_node(void *ctx, const struct broker_node *n)
         mgmt_run(mgmt, request, on_node_done, a);
         json_decref(request);
     } else {
-        mgmt_ask(mgmt, n->node_id, request, SNAPSHOTS_MS + NODE_GRACE_MS, on_node_done, a);
+        mgmt_ask(mgmt, n->node_id, request, SNAPSHOTS_MS + 2 * NODE_GRACE_MS, on_node_done, a);
     }
 }
 
@@ -346,12 +346,16 @@ static const struct mgmt_op ops[] = {
     {.name = "force_checkpoint",
      .run = verb_force_checkpoint,
      .usage = "[--vhost-pattern REGEX] [--queue-pattern REGEX] [--errors-only]",
-     .help = "Takes a snapshot of each matching quorum queue, so that old log entries can be removed."},
+     .help = "Takes a snapshot of each matching quorum queue, so that old log entries can be removed. A "
+             "replica that sends or receives a snapshot meanwhile may be left out. The result is ok if one "
+             "replica accepts the request; quorum_status shows the snapshot of each.",
+     .flags = MGMT_TRIES_BARRIER},
     {.name = "reclaim_quorum_memory",
      .run = verb_reclaim_memory,
      .usage = "QUEUE",
-     .help = "Makes the nodes of a quorum queue release the memory that they keep as a cache."},
-    {.name = "local_checkpoint", .run = verb_local_checkpoint, .flags = MGMT_INTERNAL},
+     .help = "Makes the nodes of a quorum queue release the memory that they keep as a cache.",
+     .flags = MGMT_TRIES_BARRIER},
+    {.name = "local_checkpoint", .run = verb_local_checkpoint, .flags = MGMT_INTERNAL | MGMT_TRIES_BARRIER},
     {.name = "local_reclaim", .run = verb_local_reclaim, .usage = "GROUP", .flags = MGMT_INTERNAL},
 };
 MGMT_SUBJECT(mgmt_upkeep_ops, "Queues", ops);
