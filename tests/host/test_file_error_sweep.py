@@ -178,7 +178,6 @@ def test_a_sample_of_operations(library):
 
 
 @pytest.mark.alone
-@pytest.mark.timeout(7200)  # There are thousands of cases, and each has a limit of its own.
 @pytest.mark.parametrize("error", KINDS)
 def test_every_operation(library, error):
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(NODES_AT_ONCE) as pool:
