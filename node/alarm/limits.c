@@ -91,3 +91,10 @@ uint32_t alarm_memory_interval_ms(uint64_t used_bytes, uint64_t limit_bytes)
     const uint64_t ms = (limit_bytes - used_bytes) / BYTES_PER_MS;
     return ms < LEAST_MS ? LEAST_MS : ms > MOST_MS ? MOST_MS : (uint32_t)ms;
 }
+
+uint64_t alarm_trim_interval_ms(uint64_t cpu_ns)
+{
+    enum { LEAST_MS = 5000, CPU_NS_PER_MS = 2000 };
+    const uint64_t ms = cpu_ns / CPU_NS_PER_MS;
+    return ms < LEAST_MS ? LEAST_MS : ms;
+}

@@ -38,3 +38,6 @@ bool share_parse(const char *text, double *out);
 uint32_t alarm_disk_interval_ms(uint64_t free_bytes, uint64_t limit_bytes);
 // When to look at the memory again, in ms: before it could pass the watermark at 500 MB/s, from 50 ms to a second.
 uint32_t alarm_memory_interval_ms(uint64_t used_bytes, uint64_t limit_bytes);
+// When to return free pages again, in ms, if that has just taken `cpu_ns`: after 5 s, or later if it would otherwise
+// hold the allocator's locks for more than 0.2 % of the time.
+uint64_t alarm_trim_interval_ms(uint64_t cpu_ns);

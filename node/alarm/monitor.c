@@ -11,6 +11,7 @@
 #include "node/alarm/host_probe.h"
 #include "node/alarm/measure.h"
 #include "node/alarm/volumes.h"
+#include "node/base/cpu_clock.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/inbox.h"
@@ -51,8 +52,8 @@ struct monitor {
     struct monitor_view now;
     uint32_t bits;
     uint64_t disk_at_ms;  // Loop time.
-    uint64_t trim_at_ms;  // Free pages are not returned before then.
-    uint64_t files_at_ms, total_at_ms;
+    uint64_t trim_at_ms;  // Free pages are not returned for the alarm's sake before then.
+    uint64_t files_at_ms, total_at_ms, regular_trim_at_ms;
     bool lacks_bytes, lacks_inodes;  // The reasons for the disk alarm.
     bool is_disk_silent;  // Told that it cannot be asked.
     // Worker 0:
@@ -169,6 +170,18 @@ static uint64_t measure_after_trim(struct monitor *m)
     return measured;
 }
 
+// The allocator only returns the end of its heap by itself. Without this, a node that is never idle would keep the
+// memory of its highest peak.
+static void trim_regularly(struct monitor *m, uint64_t now)
+{
+    if (now < m->regular_trim_at_ms) {
+        return;
+    }
+    const uint64_t begun_ns = env_system_cpu_ns();
+    mem_trim();
+    m->regular_trim_at_ms = now + alarm_trim_interval_ms(env_system_cpu_ns() - begun_ns);
+}
+
 static void look_at_memory(struct monitor *m)
 {
     struct monitor_view *v = &m->now;
@@ -233,6 +246,7 @@ static void look(struct monitor *m, bool is_whole)
 {
     const uint64_t now = uv_now(m->timer.loop);
     trim_if_asked();
+    trim_regularly(m, now);
     if (now >= m->total_at_ms) {
         m->total_at_ms = now + TOTAL_INTERVAL_MS;
         look_at_total(m);

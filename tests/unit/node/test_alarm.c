@@ -153,6 +153,14 @@ START_TEST(the_disk_is_looked_at_the_sooner_the_nearer_its_limit)
 }
 END_TEST
 
+START_TEST(a_slow_trim_is_repeated_less_often)
+{
+    ck_assert_uint_eq(alarm_trim_interval_ms(0), 5000);
+    ck_assert_uint_eq(alarm_trim_interval_ms(10000000), 5000);
+    ck_assert_uint_eq(alarm_trim_interval_ms(100000000), 50000);
+}
+END_TEST
+
 // ---- measuring ---------------------------------------------------------------------------------------------------
 
 START_TEST(the_least_limit_along_the_path_of_control_groups_counts)
@@ -324,6 +332,7 @@ int main(void)
     tcase_add_test(t, what_is_no_size_is_refused);
     tcase_add_test(t, a_share_is_of_the_memory_in_all);
     tcase_add_test(t, the_disk_is_looked_at_the_sooner_the_nearer_its_limit);
+    tcase_add_test(t, a_slow_trim_is_repeated_less_often);
     tcase_add_test(t, the_least_limit_along_the_path_of_control_groups_counts);
     tcase_add_test(t, memory_in_all_and_in_use_are_plausible);
     tcase_add_test(t, free_room_is_counted_in_fragments_and_only_what_is_available);
