@@ -10,13 +10,16 @@ MESSAGES = 3_000_000  # Their index takes about 21 MB.
 
 
 def fill(cluster, queue, count):
-    result = Load(publish_port=cluster.port("n1"), queue=queue, consumers=0, size=24, count=count, seconds=300, drain=60).result()
+    result = Load(publish_port=cluster.port("n1"), queue=queue, consumers=0, size=24, count=count,
+                  seconds=600, drain=60).result()
     assert not wrong_with(result)
     assert result["confirmed"] == count
 
 
 def memory_used(cluster):
-    return cluster.json("n1", "status")["memory"]["total"]["rss"]
+    """The resident heap. Under a sanitizer, which has its own allocator, it is what the node has allocated."""
+    memory = cluster.json("n1", "status")["memory"]
+    return memory["total"]["rss"] - memory["code"]
 
 
 @pytest.mark.timeout(600)
@@ -25,7 +28,7 @@ def test_a_busy_node_gives_back_the_memory_of_a_deleted_backlog():
         steady = Load(publish_port=cluster.port("n1"), queue="steady", rate=20, seconds=600)
         try:
             fill(cluster, "deleted", MESSAGES)
-            fill(cluster, "kept", MESSAGES // 3)  # Its index lies behind the first one, so the heap cannot simply shrink.
+            fill(cluster, "kept", MESSAGES // 3)  # Its index keeps the end of the heap in use.
             before = memory_used(cluster)
             cluster.ctl("n1", "delete_queue", "deleted")
             wait_until(lambda: memory_used(cluster) < before - 15 * MB, "less memory", step_s=0.5,
