@@ -54,3 +54,43 @@ def test_an_unknown_step_and_uncommitted_changes_are_refused(tree):
     assert check(tree, "god")[:2] == (2, [])
     (tree / "new").touch()
     assert check(tree)[:2] == (1, [])
+
+
+def test_a_pass_does_not_hide_earlier_failures_at_its_commit(tree):
+    check(tree)
+    check(tree)
+    (tree / "../mended").touch()
+    assert "earlier failures at this commit: 2" in check(tree)[2]
+    assert len(list((tree / "../results").glob("bad.*.failed-*.log"))) == 2
+    commit(tree)
+    assert "earlier failures" not in check(tree)[2]
+
+
+def test_a_step_that_does_not_finish_loses_its_earlier_pass(tree):
+    (tree / "../steps").write_text("only true\n")
+    assert check(tree)[0] == 0
+    (tree / "../steps").write_text("only touch litter; false\n")
+    assert "litter" in check(tree, "only")[2].splitlines()[-1]
+    (tree / "litter").unlink()
+    status, _, table = check(tree, "--table")
+    assert status == 1 and "only | did not finish" in table
+
+
+def test_a_step_with_a_damaged_result_runs_again(tree):
+    check(tree)
+    (tree / "../results/good.json").write_text("")
+    assert "good.json is damaged" in check(tree, "--table")[2]
+    assert check(tree)[1] == ["good", "bad"]
+
+
+@pytest.mark.parametrize(("other", "outcome"), [("pass", "failed"), ("pytest.skip('no')", "could not run"),
+                                                ("assert False", "failed")])
+def test_a_skip_is_no_pass(tree, other, outcome):
+    (tree / "../test_two.py").write_text(f"import pytest\ndef test_a(): pytest.skip('no')\n"
+                                         f"def test_b(): {other}\n")
+    (tree / "../pytest.ini").touch()
+    environment = f"env -i CI=$CI PYTHONPATH={Path(__file__).parents[1] / 'lib'} WARREN_BUILD={tree.parent}"
+    (tree / "../steps").write_text(f"only cd .. && {environment} /usr/bin/python3 -B -m pytest -p tally\n")
+    table = check(tree)[2]
+    assert f"only | {outcome}" in table
+    assert outcome != "failed" or "1 skipped" in table
