@@ -17,7 +17,7 @@ def fill(cluster, queue, count):
 
 
 def memory_used(cluster):
-    """The resident heap. Under a sanitizer, which has its own allocator, it is what the node has allocated."""
+    """The resident heap. Under a sanitizer it is what the node has allocated."""
     memory = cluster.json("n1", "status")["memory"]
     return memory["total"]["rss"] - memory["code"]
 
