@@ -1,4 +1,6 @@
 """A node gives memory that it has freed back to the system, also if it never becomes idle."""
+import os
+
 import pytest
 
 from load import MB, Load, wrong_with
@@ -7,6 +9,8 @@ from warren import Cluster
 
 pytestmark = pytest.mark.long
 MESSAGES = 3_000_000  # Their index takes about 21 MB.
+# AddressSanitizer replaces the allocator, and by default holds 256 MB of freed memory back.
+ASAN_RETURNS_MEMORY = "quarantine_size_mb=0:allocator_release_to_os_interval_ms=0"
 
 
 def fill(cluster, queue, count):
@@ -17,14 +21,15 @@ def fill(cluster, queue, count):
 
 
 def memory_used(cluster):
-    """The resident heap. Under a sanitizer it is what the node has allocated."""
+    """The resident heap. Under ThreadSanitizer it is what the node has allocated."""
     memory = cluster.json("n1", "status")["memory"]
     return memory["total"]["rss"] - memory["code"]
 
 
 @pytest.mark.timeout(600)
 def test_a_busy_node_gives_back_the_memory_of_a_deleted_backlog():
-    with Cluster(1, conf="warren.workers = 1\n") as cluster:
+    env = {"ASAN_OPTIONS": f"{os.environ.get('ASAN_OPTIONS', '')}:{ASAN_RETURNS_MEMORY}"}
+    with Cluster(1, conf="warren.workers = 1\n", env=env) as cluster:
         steady = Load(publish_port=cluster.port("n1"), queue="steady", rate=20, seconds=600)
         try:
             fill(cluster, "deleted", MESSAGES)
@@ -33,6 +38,7 @@ def test_a_busy_node_gives_back_the_memory_of_a_deleted_backlog():
             cluster.ctl("n1", "delete_queue", "deleted")
             wait_until(lambda: memory_used(cluster) < before - 15 * MB, "less memory", step_s=0.5,
                        details=lambda: f"{before} bytes before, and {memory_used(cluster)} now")
+            print(f"# {before} bytes before, and {memory_used(cluster)} afterwards")
             assert steady.process.poll() is None
         finally:
             steady.stop()
