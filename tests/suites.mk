@@ -55,6 +55,20 @@ test-alone: test-deps
 	@$(SUBMAKE) releases programs unit-programs test-programs
 	@$(PYTEST) -m alone
 
+# The same tests in parts, so that the checklist can resume between them. The last part takes all other folders.
+ALONE_PARTS := scale faults cluster deploy import
+ALONE_scale := tests/limits tests/storage
+ALONE_faults := tests/fault
+ALONE_cluster := tests/cluster tests/host
+ALONE_deploy := tests/deploy tests/operator
+ALONE_import := tests/import tests/backup tests/compatibility
+ALONE_other := $(addprefix --ignore=,$(foreach part,$(ALONE_PARTS),$(ALONE_$(part))))
+ALONE_TARGETS := $(addprefix test-alone-,$(ALONE_PARTS) other)
+.PHONY: $(ALONE_TARGETS)
+$(ALONE_TARGETS): test-alone-%: test-deps
+	@$(SUBMAKE) releases programs unit-programs test-programs
+	@$(PYTEST) -m alone $(ALONE_$*)
+
 # The checklist of a release, and the two steps that only it runs. STEPS chooses some of tests/release/steps.txt.
 .PHONY: test-alone test-compose soak-protocols release-check
 release-check:
