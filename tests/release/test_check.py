@@ -1,4 +1,6 @@
 """The runner of the release's checklist, with steps of its own in a scratch repository."""
+import os
+import re
 import subprocess
 from pathlib import Path
 
@@ -94,3 +96,50 @@ def test_a_skip_is_no_pass(tree, other, outcome):
     table = check(tree)[2]
     assert f"only | {outcome}" in table
     assert outcome != "failed" or "1 skipped" in table
+
+
+@pytest.mark.parametrize("before", ["0 passed, 1 failed, 0 skipped", "!!!!!! KeyboardInterrupt !!!!!!",
+                                    "INTERNALERROR> Traceback"])
+def test_skips_do_not_excuse_a_failure_of_their_step(tree, before):
+    output = f"{before}\nskipped: a.py::test: Skipped: no engine\n0 passed, 0 failed, 1 skipped\n"
+    (tree / "../output").write_text(output)
+    (tree / "../steps").write_text("only cat ../output; false\n")
+    status, _, table = check(tree)
+    assert status == 1 and "only | failed" in table
+
+
+@pytest.mark.parametrize("signal", ["INT", "TERM", "KILL"])
+def test_a_pass_does_not_hide_an_interrupted_run(tree, signal):
+    (tree / "../steps").write_text(f"only echo ..F..; exec >&- 2>&-; kill -{signal} $PPID\n")
+    status, _, output = check(tree)
+    assert status != 0 and "Traceback" not in output
+    (tree / "../steps").write_text("only true\n")
+    assert "earlier interruptions at this commit: 1" in check(tree)[2]
+    assert [log.read_text() for log in (tree / "../results").glob("*.interrupted-*.log")] == ["..F..\n"]
+
+
+def test_a_step_does_not_start_while_it_still_runs(tree):
+    os.mkfifo(tree / "../finish")
+    (tree / "../steps").write_text("only echo first; kill $PPID; read line <../finish\n")
+    check(tree)
+    try:
+        (tree / "../steps").write_text("only echo only >>../ran\n")
+        status, ran, output = check(tree)
+    finally:
+        (tree / "../finish").write_text("\n")
+    assert (status, ran) == (1, []) and "still running" in output
+    assert (tree / "../results/only.log").read_text() == "first\n"
+
+
+@pytest.mark.parametrize("line", ["good true", "nothing"])
+def test_each_step_needs_a_command_and_a_name_of_its_own(tree, line):
+    (tree / "../steps").write_text(f"{STEPS}  \n{line}\n")
+    status, ran, output = check(tree)
+    assert (status, ran) == (1, []) and output.startswith("../steps:5: ")
+
+
+def test_the_checklist_has_every_part_of_the_tests_that_run_alone():
+    here = Path(__file__).parent
+    parts = re.findall(r"^ALONE_([a-z]+) :=", (here / "../suites.mk").read_text(), re.M)
+    assert "other" in parts
+    assert re.findall(r"make test-alone-(\w+)", (here / "steps.txt").read_text()) == parts
