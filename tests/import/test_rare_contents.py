@@ -13,6 +13,7 @@ from rabbitmq_served import read_queue
 from rabbitmq_volume import IMPORTS, NodeOnVolume
 from rabbitmq_work import HEADERS, PASSWORD, USER, Channel, amqp10_connection, mqtt_client, release
 from real_rabbitmq import RabbitMQ
+from waiting import wait_until
 
 pytestmark = [pytest.mark.alone, pytest.mark.timeout(3600)]
 CONF = f"default_user = {USER}\ndefault_pass = {PASSWORD}\n"
@@ -49,6 +50,14 @@ def publish(rabbitmq):
                 annotations={proton.symbol(key): value for key, value in ANNOTATIONS.items()}))
 
 
+def serves_the_stream(rabbitmq):
+    """RabbitMQ reports its start before its streams have a leader."""
+    with contextlib.closing(Channel(rabbitmq, "/")) as channel:
+        channel.call(1, "basic.qos", prefetch_count=1)
+        channel.send(1, "basic.consume", queue="stream")
+        return channel.coder.read_method(channel.read())[0] == "basic.consume-ok"
+
+
 def observe(broker, version):
     with contextlib.closing(Channel(broker, "/")) as channel:
         seen = {"large": read_queue(channel, "large", has_flags=False)}
@@ -78,6 +87,7 @@ def test_rare_contents_arrive_or_are_refused(box, tmp_path, version, store):
         report = run_import(tmp_path, "--dry-run", code=69)
         assert kinds(report["refusals"]) == {"retained-messages", "plugin-data"}
         rabbitmq.start()
+        wait_until(lambda: serves_the_stream(rabbitmq), "the stream")
         expected = observe(rabbitmq, version)
     if release(version) >= (3, 13):  # RabbitMQ stores the dot, but delivers a slash. Warren keeps dots.
         expected["mqtt"][1]["topic"] = "sensor/v1.2"
