@@ -404,6 +404,7 @@ uint64_t queue_service_turn(struct queue_service *q)
         }
     }
     queue_lanes_flush(&q->lanes);
+    queue_lanes_trim(&q->lanes, now);
     q->wants_turn = false;  // What is left waits for room.
     queue_cuts_turn(q);
     // Proposals want a host_turn, which may have been before this one.

@@ -123,6 +123,14 @@ void queue_lanes_init(struct queue_lanes *l)
     list_init(&l->free);
     l->free_count = 0;
     l->free_bytes = 0;
+    l->trim_at = 0;
+}
+
+static void free_spare_batches(struct queue_lanes *l)
+{
+    while (!list_is_empty(&l->free)) {
+        batch_free(batch_take(l));
+    }
 }
 
 void queue_lanes_deinit(struct queue_lanes *l)
@@ -135,8 +143,20 @@ void queue_lanes_deinit(struct queue_lanes *l)
     }
     map_deinit(&l->by_key);
     carrier_deinit(&l->carrier);
-    while (!list_is_empty(&l->free)) {
-        batch_free(list_entry(list_pop(&l->free), struct batch, packet.link));
+    free_spare_batches(l);
+}
+
+void queue_lanes_trim(struct queue_lanes *l, uint64_t now)
+{
+    if (now < l->trim_at) {
+        return;
+    }
+    l->trim_at = now + QUEUE_LANES_TRIM_NS;
+    free_spare_batches(l);
+    uint32_t pos = 0;
+    struct queue_lane *lane;
+    while ((lane = map_next(&l->by_key, &pos, NULL, NULL)) != NULL) {
+        buf_shrink(&lane->out, 0);
     }
 }
 

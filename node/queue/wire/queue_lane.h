@@ -13,6 +13,8 @@
 #include "node/carrier/carrier.h"
 #include "node/queue/wire/queue_wire.h"
 
+#define QUEUE_LANES_TRIM_NS 1000000000ull
+
 struct queue_lanes {
     struct net *net;
     struct budget *budget;
@@ -29,6 +31,7 @@ struct queue_lanes {
     struct list free;       // Batches for reuse.
     uint32_t free_count;
     size_t free_bytes;
+    uint64_t trim_at;
     struct queue_service *receiver;  // Set during queue_lanes_frame.
     uint32_t sender;  // The node from which that frame came; otherwise 0.
     struct span lent;       // The end of the item that is being received, if another worker lent it.
@@ -65,6 +68,9 @@ static inline bool queue_lane_has_runs(const struct queue_lane *lane)
 // Something large of the session's client side is still on its way into the net.
 bool queue_lane_is_sending(struct queue_lane *lane, uint64_t group, struct queue_session_id session);
 void queue_lanes_flush(struct queue_lanes *l);
+// Frees the empty buffers, at most once in QUEUE_LANES_TRIM_NS. They would otherwise keep the size of the
+// largest burst.
+void queue_lanes_trim(struct queue_lanes *l, uint64_t now);
 bool queue_lanes_have_work(const struct queue_lanes *l);  // Something waits that no upcall will announce.
 // A session frame from another node: calls receive() with whole items.
 void queue_lanes_frame(struct queue_lanes *l, struct queue_service *q, uint32_t from_node, const struct frame *f);

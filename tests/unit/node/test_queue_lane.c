@@ -428,6 +428,44 @@ START_TEST(a_new_connection_says_so_once_also_when_it_is_full_at_first_or_breaks
 }
 END_TEST
 
+static size_t spare_bytes(void)
+{
+    return sides[0].lanes.free_bytes + lane()->out.cap;
+}
+
+START_TEST(the_buffers_of_a_burst_are_reused_and_then_freed_while_small_items_go_on)
+{
+    struct queue_lanes *l = &sides[0].lanes;
+    queue_lanes_trim(l, 0);
+    while (takes(100, bulky)) {
+        add_small(bulky, "one of a burst");
+    }
+    turn(0);
+    arrive(0);
+    wire_clear(&sides[1].items);
+    for (uint64_t step = 1; step <= 8; step++) {
+        add_small(brisk, "later");
+        // Either an item is waiting in the lane at the time of the trim, or a batch is waiting for the net.
+        sides[0].is_full = true;
+        if (step > 4) {
+            turn(0);
+        }
+        queue_lanes_trim(l, step * QUEUE_LANES_TRIM_NS / 4);
+        sides[0].is_full = false;
+        turn(0);
+        arrive(0);
+        check_small("later");
+        if (step > 1 && step < 4) {
+            ck_assert_uint_gt(spare_bytes(), 1 << 20);
+        }
+    }
+    turn(0);
+    turn(0);
+    queue_lanes_trim(l, 3 * QUEUE_LANES_TRIM_NS);
+    ck_assert_uint_eq(spare_bytes(), 0);
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("queue_lane");
@@ -445,6 +483,7 @@ int main(void)
     tcase_add_test(t, a_node_that_takes_no_part_for_half_a_minute_is_named_and_one_that_takes_some_is_not);
     tcase_add_test(t, over_a_line_too_slow_for_its_time_a_lane_begins_anew_less_often_each_time_until_something_is_taken);
     tcase_add_test(t, a_large_delivery_that_still_comes_is_known_to_move_and_one_that_stands_still_is_not);
+    tcase_add_test(t, the_buffers_of_a_burst_are_reused_and_then_freed_while_small_items_go_on);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_ENV);
