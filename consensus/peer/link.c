@@ -681,7 +681,9 @@ static void link_read(struct link *l)
         if (l->peer) {
             traffic_count(l->peer->node_id, got, 0);
         }
-        l->read_at = l->net->is_closing ? 0 : net_now(l->net);
+        if (l->in_len - l->in_pos > l->in_cap / 4) {
+            l->in_needed_at = l->net->is_closing ? 0 : net_now(l->net);
+        }
         link_parse(l);
         if (l->state == LINK_CLOSED || l->is_securing) {
             return;
@@ -699,7 +701,7 @@ static void link_read(struct link *l)
 void link_shrink(struct link *l, uint64_t now)
 {
     if (l->state == LINK_OPEN && l->in_cap > LINK_READ_MIN && l->in_pos == l->in_len &&
-        now - l->read_at > LIVENESS_SILENT_NS) {
+        now - l->in_needed_at > LIVENESS_SILENT_NS) {
         l->in_pos = l->in_len = 0;
         in_resize(l, LINK_READ_MIN);
     }

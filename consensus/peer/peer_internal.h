@@ -66,7 +66,7 @@ struct link {
     uint64_t begun_at;           // When dialled or accepted.
     uint64_t deadline;           // Until it is OPEN.
     uint64_t opened_at;
-    uint64_t read_at;            // Last bytes.
+    uint64_t in_needed_at;       // When more than a quarter of `in` was last in use.
     uint64_t incarnation;        // Of the peer at the greeting.
     struct bridge_key bridge_key;  // Of an OPEN control link.
 };

@@ -454,6 +454,24 @@ START_TEST(buffers_shrink_when_the_lane_is_quiet)
 }
 END_TEST
 
+START_TEST(buffers_shrink_after_a_burst_while_small_frames_go_on)
+{
+    enum { PAUSE_MS = 20 };
+    pair_start();
+    send_stream(200, false);
+    ck_assert_uint_gt(metrics_of(1).buffer_bytes, 1 << 20);
+    nodes[1].is_expecting = false;
+    struct net *net = peer_net_net(nodes[0].net);
+    for (uint64_t i = 0; !run_until(are_buffers_small, PAUSE_MS); i++) {
+        ck_assert_uint_lt(i, PATIENCE_MS / PAUSE_MS);
+        ck_assert_int_eq(send_raw(0, 1, LANE_LOG, i, 100, false), RC_OK);
+        net->flush(net);
+        goal++;
+    }
+    ck_assert(run_until(is_goal_reached, PATIENCE_MS));
+}
+END_TEST
+
 // ---- tests: who is let in ----------------------------------------------------------------------------------------
 
 static bool both_refuse(void)
@@ -773,6 +791,7 @@ int main(void)
     tcase_add_test(c, borrowed_bytes_may_change_after_the_flush);
     tcase_add_test(c, a_full_lane_refuses_and_says_when_there_is_room);
     tcase_add_test(c, buffers_shrink_when_the_lane_is_quiet);
+    tcase_add_test(c, buffers_shrink_after_a_burst_while_small_frames_go_on);
     tcase_add_test(c, a_wrong_secret_is_refused_and_named_on_both_sides);
     tcase_add_test(c, a_known_name_with_another_store_id_is_refused_with_the_cure);
     tcase_add_test(c, a_member_that_was_replaced_meanwhile_is_accepted_under_its_higher_id);
