@@ -3,6 +3,9 @@
 //
 // A queue is unused only if every command after its snapshot is here, and is known to bring no message.
 // A queue that was never used can have a snapshot too.
+//
+// A queue can have several Ra servers: if RabbitMQ is killed soon after a declaration, it forgets the server
+// and starts another. Either may be the current one, so all of them must be unused.
 #include "node/base/map.h"
 #include "node/base/mem.h"
 #include "node/import/ra/ra_replay.h"
@@ -12,16 +15,21 @@
 // Up to this machine version, that of RabbitMQ 4.2, a snapshot lies before the first message that is left.
 enum { LAST_VERSION_WITH_EMPTY_SNAPSHOTS = 7 };
 
-struct queue_log {
+struct queue_use {
     bool is_found, is_used;
+};
+
+struct server_log {
+    struct queue_use *queue;
     uint64_t snapshot_index, last_index;
 };
 
 struct search {
     struct import_dir *dir;
-    struct map by_name, by_uid;  // Each has struct queue_log.
+    struct map by_name;          // Has struct queue_use.
+    struct map by_uid;           // Owns each struct server_log.
     struct map systems;          // The folders whose WAL is needed, each with its NUL.
-    struct queue_log *current;   // The one whose segments are being read.
+    struct server_log *current;  // The one whose segments are being read.
     struct ra_decoded decoded;
 };
 
@@ -56,16 +64,16 @@ static bool may_bring_a_message(const struct term *entry)
 static enum rc visit_entry(void *ctx, struct import_file *file, struct span uid, const struct ra_entry *entry)
 {
     struct search *s = ctx;
-    struct queue_log *log = uid.len > 0 ? map_get_bytes(&s->by_uid, uid) : s->current;
-    if (log && !log->is_used && entry->index > log->snapshot_index) {
+    struct server_log *log = uid.len > 0 ? map_get_bytes(&s->by_uid, uid) : s->current;
+    if (log && !log->queue->is_used && entry->index > log->snapshot_index) {
         TRY(ra_entry_decode(file, entry, &s->decoded));
-        log->is_used = entry->index > log->last_index + 1 || may_bring_a_message(s->decoded.term);
+        log->queue->is_used = entry->index > log->last_index + 1 || may_bring_a_message(s->decoded.term);
         log->last_index = entry->index;
     }
     return RC_OK;
 }
 
-static enum rc read_snapshot(struct search *s, const char *folder, struct queue_log *log)
+static enum rc read_snapshot(struct search *s, const char *folder, struct server_log *log)
 {
     struct import_names names;
     enum rc rc = import_dir_list(s->dir, folder, "", &names);
@@ -77,7 +85,7 @@ static enum rc read_snapshot(struct search *s, const char *folder, struct queue_
         if (!term_u64(term_get(meta, "index"), &log->snapshot_index) ||
             !term_u64(term_get(meta, "machine_version"), &version) ||
             version > LAST_VERSION_WITH_EMPTY_SNAPSHOTS) {
-            log->is_used = true;
+            log->queue->is_used = true;
         }
         log->last_index = log->snapshot_index;
     }
@@ -88,20 +96,27 @@ static enum rc read_snapshot(struct search *s, const char *folder, struct queue_
 static enum rc visit_server(void *ctx, const struct ra_server *server)
 {
     struct search *s = ctx;
-    struct queue_log *log = map_get_bytes(&s->by_name, server->name);
-    if (!log) {
+    struct queue_use *queue = map_get_bytes(&s->by_name, server->name);
+    if (!queue) {
         return RC_OK;
     }
+    queue->is_found = true;
+    // A copied folder repeats a uid, and the WAL's entries could then belong to either server.
+    struct server_log *log = map_get_bytes(&s->by_uid, span_str(server->uid));
+    if (log) {
+        log->queue->is_used = true;
+        queue->is_used = true;
+        return RC_OK;
+    }
+    log = mem_zalloc(sizeof(*log));
+    log->queue = queue;
+    map_put_bytes(&s->by_uid, span_str(server->uid), log);
     const struct import_path folder = import_path(server->system, "%s", server->uid);
-    // Of two servers with one name, either may be the one in use.
-    log->is_used = log->is_found;
-    log->is_found = true;
     TRY(read_snapshot(s, import_path(folder.text, "snapshots").text, log));
-    if (log->is_used) {
+    if (queue->is_used) {
         return RC_OK;
     }
     s->current = log;
-    map_put_bytes(&s->by_uid, span_str(server->uid), log);
     map_put_bytes(&s->systems, span_of(server->system, strlen(server->system) + 1), s);
     return ra_each_segment_entry(s->dir, folder.text, visit_entry, s);
 }
@@ -120,23 +135,27 @@ enum rc schema_find_used_quorum_queues(struct import_dir *dir, const char *node,
                                        bool *is_used)
 {
     struct search s = {.dir = dir};
-    struct queue_log *logs = mem_zalloc((schema->queues_count + 1) * sizeof(*logs));
+    struct queue_use *uses = mem_zalloc((schema->queues_count + 1) * sizeof(*uses));
     map_init_bytes(&s.by_name);
     map_init_bytes(&s.by_uid);
     map_init_bytes(&s.systems);
     for (size_t i = 0; i < schema->queues_count; i++) {
         if (schema->queues[i].type == SCHEMA_QUORUM) {
-            map_put_bytes(&s.by_name, schema->queues[i].state_name, &logs[i]);
+            map_put_bytes(&s.by_name, schema->queues[i].state_name, &uses[i]);
         }
     }
     const enum rc rc = map_count(&s.by_name) > 0 ? read_logs(&s, node) : RC_OK;
     for (size_t i = 0; i < schema->queues_count; i++) {
-        is_used[i] = schema->queues[i].type == SCHEMA_QUORUM && (logs[i].is_used || !logs[i].is_found);
+        is_used[i] = schema->queues[i].type == SCHEMA_QUORUM && (uses[i].is_used || !uses[i].is_found);
+    }
+    struct server_log *log;
+    for (uint32_t pos = 0; (log = map_next(&s.by_uid, &pos, NULL, NULL));) {
+        free(log);
     }
     map_deinit(&s.by_name);
     map_deinit(&s.by_uid);
     map_deinit(&s.systems);
     ra_decoded_deinit(&s.decoded);
-    free(logs);
+    free(uses);
     return rc;
 }

@@ -200,6 +200,37 @@ START_TEST(a_quorum_queue_is_unused_only_if_its_whole_log_says_so)
 }
 END_TEST
 
+// The WAL belongs to U. The other server's folder comes before it in one run, and after it in the other.
+START_TEST(a_quorum_queue_with_two_servers_is_used_if_either_is)
+{
+    const char *other = _i == 0 ? "quorum/n@h/A" : "quorum/n@h/Z";
+    const struct span config = span_str("#{id => {q, n@h}}.");
+    const struct import_path segment = import_path(other, "1.segment");
+    const char *const *harmless = TERMS("{noop, #{}, 1}");
+    const char *const *message = TERMS(COMMAND("{e, 1, message, 5}"));
+    write_log("rabbit_durable_queue.DCD", TERMS(QUEUE_OF("q", "true", "rabbit_quorum_queue", "#{}")));
+    fixture_write("quorum/n@h/U/config", config);
+    fixture_write(import_path(other, "config").text, config);
+    fixture_write("quorum/n@h/1.wal", wal_of(1, harmless));
+    ck_assert(!is_used());
+    fixture_write(segment.text, segment_of(1, message));
+    ck_assert(is_used());
+    fixture_write(segment.text, segment_of(1, harmless));
+    ck_assert(!is_used());
+    // Neither the entries nor the snapshot of one server stand in for those of the other.
+    fixture_write("quorum/n@h/1.wal", wal_of(2, harmless));
+    ck_assert(is_used());
+    fixture_write(import_path(other, "snapshots/1_1/snapshot.dat").text,
+                  snapshot_with("#{index => 1, machine_version => 7}", encoded_term("state")));
+    fixture_write("quorum/n@h/1.wal", wal_of(1, message));
+    ck_assert(is_used());
+    fixture_write("quorum/n@h/1.wal", wal_of(1, harmless));
+    ck_assert(!is_used());
+    fixture_write("quorum/other@h/U/config", config);
+    ck_assert(is_used());
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("import_mnesia");
@@ -217,5 +248,6 @@ int main(void)
     tcase_add_test(tests, the_records_of_plugins_and_the_members_are_listed);
     tcase_add_test(tests, folders_are_named_as_rabbitmq_names_them);
     tcase_add_test(tests, a_quorum_queue_is_unused_only_if_its_whole_log_says_so);
+    tcase_add_loop_test(tests, a_quorum_queue_with_two_servers_is_used_if_either_is, 0, 2);
     return suite_run("import_mnesia", tests);
 }
