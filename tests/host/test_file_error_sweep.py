@@ -132,9 +132,9 @@ class Subject:
         self.publish(TYPES, b"last", 1, size=100)
         return control.count
 
-    def failures(self, error, numbers):
+    def failures(self, error, numbers, durations_ms=DURATIONS_MS):
         found = []
-        for first, lasts_ms in ((number, duration) for number in numbers for duration in DURATIONS_MS):
+        for first, lasts_ms in ((number, duration) for number in numbers for duration in durations_ms):
             # A blocking client waits for a confirm without a limit.
             watchdog = threading.Timer(2 * LIMIT_S, self.node.stop, [signal.SIGKILL])
             watchdog.start()
@@ -178,13 +178,14 @@ def test_a_sample_of_operations(library):
 
 
 @pytest.mark.alone
+@pytest.mark.parametrize("lasts_ms", DURATIONS_MS)
 @pytest.mark.parametrize("error", KINDS)
-def test_every_operation(library, error):
+def test_every_operation(library, error, lasts_ms):
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(NODES_AT_ONCE) as pool:
         subjects = [stack.enter_context(subject(library)) for _ in range(NODES_AT_ONCE)]
         count = max(one.run_case(error, 0, 0) for one in subjects)  # It varies a little with timing.
         print(f"# {count} operations can fail with {error}")
         numbers = range(1, count + 1, int(os.environ.get("SWEEP_STEP", 1)))
-        runs = [pool.submit(one.failures, error, numbers[at::NODES_AT_ONCE])
+        runs = [pool.submit(one.failures, error, numbers[at::NODES_AT_ONCE], [lasts_ms])
                 for at, one in enumerate(subjects)]
         assert not [failure for run in runs for failure in run.result()]
