@@ -343,7 +343,13 @@ class Work:
 
     def purge(self):
         channel, queue = self.any_queue()
-        channel.call(1, "queue.purge", queue=queue)
+        if self.rabbitmq.version != "3.8.19":
+            channel.call(1, "queue.purge", queue=queue)
+            return
+        # While a message is unacknowledged, this version's purge records acknowledgements without deliveries.
+        # It then fails to read its own journal at the next start, and so is no model.
+        while channel.get(queue, 100, no_ack=True):
+            pass
 
     def thin_out_backlogs(self):
         """Fills several files of each index and of the shared store, and acknowledges most of the messages.
