@@ -110,3 +110,26 @@ def test_a_directory_on_which_a_much_newer_rabbitmq_failed_to_boot_is_imported(b
         assert run_import(rabbitmq.data, "--dry-run")["compatibility"] == 3
         with NodeOnVolume(box, rabbitmq.home) as node:
             assert node.start().counts() == {"orders": 1}
+
+
+def test_a_quorum_queue_that_rabbitmq_started_anew_is_refused_only_if_it_was_used():
+    with RabbitMQ("4.1.3", CONF, ()) as rabbitmq:
+        with contextlib.closing(Channel(rabbitmq, "/")) as channel:
+            for queue in ("idle", "busy"):
+                channel.declare(queue, {"x-queue-type": "quorum"})
+        rabbitmq.stop()
+        # A kill soon after the declarations loses their records in this file.
+        next(rabbitmq.data.glob("*/quorum/*/names.dets")).unlink()
+        rabbitmq.start()
+        # RabbitMQ starts the new servers without an election.
+        rabbitmq.rabbitmqctl("eval", """
+            [begin Server = amqqueue:get_pid(Q), ra:trigger_election(Server),
+                   {ok, _, _} = ra:members(Server, 60000) end || Q <- rabbit_amqqueue:list()].""")
+        with contextlib.closing(Channel(rabbitmq, "/")) as channel:
+            channel.put("", "busy", b"message")
+            channel.await_confirms()
+        rabbitmq.stop()
+        assert len(list(rabbitmq.data.glob("*/quorum/*/*/config"))) == 4
+        refusals = run_import(rabbitmq.data, "--dry-run", code=69)["refusals"]
+        assert kinds(refusals) == {"quorum-messages"}
+        assert "'busy'" in str(refusals) and "'idle'" not in str(refusals)
