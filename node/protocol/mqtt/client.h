@@ -406,8 +406,10 @@ bool mqtt_retained_follows_backlog(const struct mqtt_client *c);
 // every worker knows of the subscriptions. Returns true if the session must be stored first.
 bool mqtt_retained_begin(struct mqtt_client *c, bool is_routed_to);
 void mqtt_retained_send(struct mqtt_client *c);
-// Before a message from a queue is sent. If no earlier connection has had it, retained ones go first.
-void mqtt_retained_precede(struct mqtt_client *c, uint64_t fingerprint);
+struct mqtt_origin;
+// Sends the retained messages that belong before this message from a queue: those that an earlier connection
+// sent before it, or all if it is new.
+void mqtt_retained_precede(struct mqtt_client *c, const struct mqtt_origin *origin);
 void mqtt_retained_settle(struct mqtt_client *c, uint64_t fingerprint);
 bool mqtt_retained_is_holding(const struct mqtt_client *c);  // Messages from queues must wait.
 // Keeps a direct message for later if it must wait. `is_for_scan` says that a matching subscription has a
@@ -466,7 +468,6 @@ void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p);
 // Returns the steps of matching.
 uint64_t mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m);
 void mqtt_deliver_held(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m);
-struct mqtt_origin;
 void mqtt_deliver_retained(const struct mqtt_subscription *sub, const struct mqtt_message *m,
                            const struct mqtt_origin *origin);
 void mqtt_forget_delivered(struct mqtt_client *c);
@@ -498,6 +499,8 @@ bool mqtt_flights_hold_back(struct mqtt_client *c, const struct mqtt_publish *p,
                             const struct mqtt_source *source);
 // The fingerprint of the oldest message that an earlier connection has sent and that is still due, or 0.
 uint64_t mqtt_flights_oldest_inherited(const struct mqtt_client *c);
+// Whether an earlier connection has sent the message with the first fingerprint before that with the second.
+bool mqtt_flights_was_sent_before(const struct mqtt_client *c, uint64_t first, uint64_t second);
 // For a closed client: forgets the packet ids of retained messages that it has never been sent.
 void mqtt_flights_forget_retained(struct mqtt_client *c);
 void mqtt_flights_turn(struct mqtt_client *c);

@@ -371,7 +371,7 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
         return;
     }
     origin.fingerprint = c->is_lasting ? fingerprint_of(source, &m) : 0;
-    mqtt_retained_precede(c, origin.fingerprint);
+    mqtt_retained_precede(c, &origin);
     const struct wish w = wish_for(source, stored, &m);
     if (!w.is_queued || (!source->shared && is_second_copy(source, &m, &w))) {
         mqtt_settle(&origin, QUEUE_ACK);

@@ -159,6 +159,21 @@ uint64_t mqtt_flights_oldest_inherited(const struct mqtt_client *c)
     return 0;
 }
 
+bool mqtt_flights_was_sent_before(const struct mqtt_client *c, uint64_t first, uint64_t second)
+{
+    list_each(item, &c->flights)
+    {
+        const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        if (!f->is_inherited || f->origin.fingerprint == second) {
+            break;
+        }
+        if (f->origin.fingerprint == first) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static bool may_send(const struct mqtt_client *c, const struct mqtt_flight *f)
 {
     return c->sent_count < c->window && f->change <= c->saved;

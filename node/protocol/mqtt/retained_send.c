@@ -573,13 +573,32 @@ static void send_some(struct mqtt_client *c)
     mqtt_deliveries_pause_if_full(c);
 }
 
-void mqtt_retained_precede(struct mqtt_client *c, uint64_t fingerprint)
+// The session's queue delivers in order, so an older message that these are waiting for is no longer there.
+static void send_inherited_before(struct mqtt_client *c, uint64_t fingerprint)
 {
-    if (c->retained && c->retained->follows_queues && !map_get(&c->inherited, fingerprint)) {
+    while (!list_is_empty(&c->retained->inherited)) {
+        const struct owed *o = list_entry(c->retained->inherited.next, struct owed, link);
+        if (!mqtt_flights_was_sent_before(c, o->fingerprint, fingerprint) || !can_take_page(c)) {
+            return;
+        }
+        if (!send_inherited(c)) {
+            return;
+        }
+    }
+}
+
+void mqtt_retained_precede(struct mqtt_client *c, const struct mqtt_origin *origin)
+{
+    if (!c->retained || !c->retained->follows_queues) {
+        return;
+    }
+    if (!map_get(&c->inherited, origin->fingerprint)) {
         c->retained->follows_queues = false;
         if (!c->request && !c->backlog) {
             send_some(c);
         }
+    } else if (!origin->source->shared) {
+        send_inherited_before(c, origin->fingerprint);
     }
 }
 

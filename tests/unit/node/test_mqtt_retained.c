@@ -239,6 +239,37 @@ START_TEST(unacknowledged_retained_and_queued_messages_come_again_in_one_order)
 }
 END_TEST
 
+// _i is 1 for quorum queues.
+START_TEST(unacknowledged_messages_keep_their_order_although_an_earlier_one_has_expired)
+{
+    fixture_begin(3, _i == 1 ? "mqtt.durable_queue_type = quorum" : NULL);
+    struct peer *publisher = mqtt_open((struct login){.node = 1});
+    mqtt_publish(publisher, "b", "2", true);
+    mqtt_publish(publisher, "c", "4", true);
+    struct peer *first = mqtt_open_subscriber((struct login){1, "hub", .is_lasting = true}, "a", 1);
+    struct mqtt_publish brief = message("a", "1", 1);
+    brief.properties = span_of("\2\0\0\0\1", 5);
+    mqtt_add_publish(publisher, brief);
+    mqtt_expect(publisher, MQTT_PUBACK);
+    wait_ms(50);
+    mqtt_add_subscribe(first, "b", 1);
+    mqtt_expect(first, MQTT_SUBACK);
+    mqtt_publish(publisher, "a", "3", false);
+    wait_ms(50);
+    mqtt_add_subscribe(first, "c", 1);
+    mqtt_expect(first, MQTT_SUBACK);
+    mqtt_publish(publisher, "a", "5", false);
+    wait_ms(50);
+    ck_assert_str_eq(mqtt_payloads(first), "1 2 3 4 5 ");
+    hang_up(first);
+    wait_ms(3000);
+    struct peer *second = mqtt_open((struct login){2, "hub", .is_lasting = true});
+    wait_ms(3000);
+    ck_assert_str_eq(mqtt_payloads(second), "2 3 4 5 ");
+    fixture_end();
+}
+END_TEST
+
 // Clients subscribe again after every reconnect. _i is the QoS of the subscription, plus 3 for quorum queues.
 START_TEST(queued_messages_come_before_the_retained_one_of_a_repeated_subscribe)
 {
@@ -437,6 +468,8 @@ int main(void)
     tcase_add_loop_test(tests, a_persistent_session_gets_the_rest_of_its_retained_messages_after_a_reconnect,
                         1, 3);
     tcase_add_test(tests, unacknowledged_retained_and_queued_messages_come_again_in_one_order);
+    tcase_add_loop_test(tests, unacknowledged_messages_keep_their_order_although_an_earlier_one_has_expired,
+                        0, 2);
     tcase_add_loop_test(tests, queued_messages_come_before_the_retained_one_of_a_repeated_subscribe, 0, 6);
     tcase_add_loop_test(tests, the_retained_value_comes_last_after_unsubscribing_and_subscribing_again, 0, 2);
     tcase_add_test(tests, a_repeated_subscribe_brings_its_retained_message_although_the_queued_ones_expire);
