@@ -80,6 +80,7 @@ class Broker:
     def begin_step(self) -> None:
         self.letters: list[tuple[Queue, Message, str, bool]] = []  # Source, letter, target, at least once.
         self.senders: dict[str, set[object]] = {name: set() for name in self.queues}
+        self.deleted: set[str] = set()
         self.is_concurrent = self.is_ambiguous = False
 
     def touch(self, queue: Queue) -> None:
@@ -99,6 +100,7 @@ class Broker:
         elif queue.is_at_least_once:
             queue.unrouted.append(message)
         else:
+            self.is_ambiguous |= target in self.deleted  # Until it is declared again, there is no cycle.
             self.drop(queue, message, "dead_letter_cycle" if target in self.queues else "dead_letter_lost")
 
     def die(self, queue: Queue, message: Message, reason: str) -> None:
@@ -218,6 +220,7 @@ class Broker:
         self.touch(queue)
         for message in queue.ready + queue.delayed + queue.unrouted:
             self.ends[message.number] = "deleted"
+        self.deleted.add(name)
         self.queues[name] = Queue(name, queue.kind, queue.feature, queue.policy)
 
     def set_policy(self, name: str, policy: dict[str, Any]) -> None:
