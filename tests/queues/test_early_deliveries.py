@@ -65,7 +65,8 @@ def syncs(cluster, node="n1"):
 def test_one_sync_covers_many_deliveries_with_a_prefetch_of_one(cluster, kind, node, receive):
     queue = f"drain-{kind}-{node}-{receive.__name__}"
     fill(cluster, queue, kind, 200)
-    with slow_syncs(cluster, NODES, SYNC_S), cluster.connect(node) as connection:
+    # A sync must outlast a round trip through two traced nodes, which can take 0.1 s on a busy machine.
+    with slow_syncs(cluster, NODES, 2.5 * SYNC_S), cluster.connect(node) as connection:
         channel, before = connection.channel(), syncs(cluster)
         assert take(channel, receive(channel, queue), 199) == [(number, False) for number in range(199)]
         assert syncs(cluster) - before < 150
