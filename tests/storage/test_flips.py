@@ -60,6 +60,22 @@ def is_whole(c, node):
     return True
 
 
+def stop_with_files(c, kind):
+    """Stops n3 and returns its files of one kind.
+
+    Damage of an earlier round is found only when it is read. If n3 has begun to heal from it since, it may
+    have no data yet, so it first gets the time to finish.
+    """
+    while True:
+        publish(c, "n1", 250)
+        c.do(rng.choice(["stop", "kill"]), "n3")
+        if not os.path.exists(f"{c.root}/n3/healed"):
+            return sorted(glob.glob(f"{c.root}/n3/{KINDS[kind]}", recursive=True))
+        c.do("start", "n3")
+        wait_until(lambda: is_whole(c, "n3"), "n3 to heal", step_s=0.1)
+        os.remove(f"{c.root}/n3/healed")
+
+
 @pytest.fixture(scope="module")
 def cluster():
     with Cluster(3, conf="warren.wal_file_bytes = 1MiB\nwarren.memtable_bytes = 4MiB\n") as c:
@@ -75,9 +91,7 @@ def test_there_are_segments_checkpoints_and_a_log_to_damage(cluster):
 @pytest.mark.parametrize("run", range(ROUNDS))
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_node_with_flipped_bits_heals_or_says_what_to_do(cluster, kind, run):
-    publish(cluster, "n1", 250)
-    cluster.do(rng.choice(["stop", "kill"]), "n3")
-    files = sorted(glob.glob(f"{cluster.root}/n3/{KINDS[kind]}", recursive=True))
+    files = stop_with_files(cluster, kind)
     assert files, f"n3 has no such file: {os.listdir(f'{cluster.root}/n3')}"
     print(f"# FLIPS_SEED={SEED}, flipped: {flip(files)[:6]}")
     started = len(cluster.do("logs", "n3").stdout)
