@@ -121,10 +121,7 @@ def test_a_quorum_queue_that_rabbitmq_started_anew_is_refused_only_if_it_was_use
         # A kill soon after the declarations loses their records in this file.
         next(rabbitmq.data.glob("*/quorum/*/names.dets")).unlink()
         rabbitmq.start()
-        # RabbitMQ starts the new servers without an election.
-        rabbitmq.rabbitmqctl("eval", """
-            [begin Server = amqqueue:get_pid(Q), ra:trigger_election(Server),
-                   {ok, _, _} = ra:members(Server, 60000) end || Q <- rabbit_amqqueue:list()].""")
+        rabbitmq.elect_quorum_leaders()
         with contextlib.closing(Channel(rabbitmq, "/")) as channel:
             channel.put("", "busy", b"message")
             channel.await_confirms()

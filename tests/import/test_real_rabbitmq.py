@@ -45,6 +45,7 @@ def test_warren_serves_what_rabbitmq_serves_from_a_copy(box, tmp_path, history):
                 assert files_of_rabbitmq(rabbitmq.home) == before
                 rabbitmq.use(versions[-1])
                 rabbitmq.start()
+                rabbitmq.elect_quorum_leaders()
                 assert "RabbitMQ has run" in node.start().log()
             shutil.rmtree(node.data)
             if len(versions) > 1 and not is_large:

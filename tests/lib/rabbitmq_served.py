@@ -97,6 +97,7 @@ def make_sample(rabbitmq, facts, sample):
     facts = facts | {"has_flags": True}  # Not every kept sample has recorded `redelivered`.
     shutil.copytree(rabbitmq.data, sample / "mnesia", ignore=shutil.ignore_patterns("*-plugins-expand"))
     rabbitmq.start()
+    rabbitmq.elect_quorum_leaders()
     (sample / "served.json").write_text(json.dumps(facts | {"served": observe(rabbitmq, facts)}, indent=1))
     rabbitmq.kill()
     shutil.rmtree(rabbitmq.data)

@@ -153,6 +153,13 @@ class RabbitMQ:
             self.server.wait()
             wait_until(lambda: sandbox.is_unused(self.port("n1", "cluster")), "Erlang to end")
 
+    def elect_quorum_leaders(self):
+        """After a kill that closely follows a declaration, RabbitMQ starts that queue without an election."""
+        self.rabbitmqctl("eval", """
+            [begin Server = amqqueue:get_pid(Q), ra:trigger_election(Server),
+                   {ok, _, _} = ra:members(Server, 60000) end
+             || Q <- rabbit_amqqueue:list(), amqqueue:get_type(Q) =:= rabbit_quorum_queue].""")
+
     def rabbitmqctl(self, *words: str) -> str:
         done = subprocess.run([*self.wrap, "rabbitmqctl", *words], env=self.env, capture_output=True,
                               text=True)
