@@ -17,8 +17,6 @@ enum { ALIAS_BYTES_MAX = 5 };  // The property, and one more byte for each of tw
 struct wish {
     bool is_matched, is_queued, keeps_retain;
     bool has_scan;  // One of them may still be owed retained messages.
-    // A subscription has routed the message to the queue for QoS 0, but declines it because of No Local.
-    bool is_declined_at_qos0;
     uint8_t qos;
     uint32_t steps;  // Of finding them.
     // By the QoS of a session's queue: one of them is bound to it, or once was.
@@ -28,7 +26,6 @@ struct wish {
 static void add_wish(struct wish *w, const struct mqtt_subscription *sub, const struct mqtt_message *m)
 {
     if ((sub->terms.options & MQTT_OPTION_NO_LOCAL) && m->publisher == sub->client->publisher_number) {
-        w->is_declined_at_qos0 |= !sub->node && mqtt_queue_qos(&sub->terms) == 0;
         return;
     }
     const uint8_t qos = sub->terms.options & MQTT_OPTION_QOS;
@@ -335,7 +332,7 @@ static struct wish wish_for(const struct mqtt_source *source, const struct queue
     if (!w.is_matched && !span_equal(stored->exchange, span_str(c->service->settings.exchange))) {
         return (struct wish){.is_queued = true, .qos = qos};  // It was sent to the queue itself.
     }
-    if (qos == 0 && w.was_bound[0] && (w.is_declined_at_qos0 || has_strayed_into_qos0_queue(c, m))) {
+    if (qos == 0 && w.was_bound[0] && has_strayed_into_qos0_queue(c, m)) {
         w.was_bound[0] = false;
     }
     w.is_queued = w.was_bound[qos] || (w.is_bound[qos] && (qos == 1 || !w.is_bound[1]));
