@@ -11,6 +11,7 @@ enum { RA_BYTES_MAX = 1 << 30 };  // Of an entry or a snapshot.
 struct ra_server {
     const char *system;  // The system's folder.
     const char *uid;     // The name of its own folder in that, and its name in the WAL.
+    // If its `config` file is empty, this is NULL and the name is empty.
     const struct term *config;
     struct span name;
 };

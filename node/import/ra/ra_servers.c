@@ -40,7 +40,8 @@ static enum rc visit_server(struct import_dir *dir, struct ra_server server, ra_
         server.name = term_bytes(term_at(term_get(config.term, "id"), 0));
         rc = visit(ctx, &server);
     } else if (rc == RC_NO_FILE) {
-        rc = RC_OK;
+        server.name = span_str("");
+        rc = visit(ctx, &server);
     }
     ra_decoded_deinit(&config);
     return rc;

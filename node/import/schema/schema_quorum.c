@@ -30,6 +30,7 @@ struct search {
     struct map by_uid;           // Owns each struct server_log.
     struct map systems;          // The folders whose WAL is needed, each with its NUL.
     struct server_log *current;  // The one whose segments are being read.
+    struct queue_use unknown;    // For servers that do not name their queue, which may be any.
     struct ra_decoded decoded;
 };
 
@@ -96,7 +97,7 @@ static enum rc read_snapshot(struct search *s, const char *folder, struct server
 static enum rc visit_server(void *ctx, const struct ra_server *server)
 {
     struct search *s = ctx;
-    struct queue_use *queue = map_get_bytes(&s->by_name, server->name);
+    struct queue_use *queue = server->config ? map_get_bytes(&s->by_name, server->name) : &s->unknown;
     if (!queue) {
         return RC_OK;
     }
@@ -146,7 +147,8 @@ enum rc schema_find_used_quorum_queues(struct import_dir *dir, const char *node,
     }
     const enum rc rc = map_count(&s.by_name) > 0 ? read_logs(&s, node) : RC_OK;
     for (size_t i = 0; i < schema->queues_count; i++) {
-        is_used[i] = schema->queues[i].type == SCHEMA_QUORUM && (uses[i].is_used || !uses[i].is_found);
+        const bool may_be_used = uses[i].is_used || !uses[i].is_found || s.unknown.is_used;
+        is_used[i] = schema->queues[i].type == SCHEMA_QUORUM && may_be_used;
     }
     struct server_log *log;
     for (uint32_t pos = 0; (log = map_next(&s.by_uid, &pos, NULL, NULL));) {

@@ -231,6 +231,18 @@ START_TEST(a_quorum_queue_with_two_servers_is_used_if_either_is)
 }
 END_TEST
 
+START_TEST(messages_of_a_server_with_an_empty_configuration_may_belong_to_any_quorum_queue)
+{
+    write_log("rabbit_durable_queue.DCD", TERMS(QUEUE_OF("q", "true", "rabbit_quorum_queue", "#{}")));
+    fixture_write("quorum/n@h/A/config", span_str("#{id => {q, n@h}}."));
+    fixture_write("quorum/n@h/U/config", span_str(""));
+    fixture_write("quorum/n@h/1.wal", wal_of(1, TERMS("{noop, #{}, 1}")));
+    ck_assert(!is_used());
+    fixture_write("quorum/n@h/1.wal", wal_of(1, TERMS(COMMAND("{e, 1, message, 5}"))));
+    ck_assert(is_used());
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("import_mnesia");
@@ -249,5 +261,6 @@ int main(void)
     tcase_add_test(tests, folders_are_named_as_rabbitmq_names_them);
     tcase_add_test(tests, a_quorum_queue_is_unused_only_if_its_whole_log_says_so);
     tcase_add_loop_test(tests, a_quorum_queue_with_two_servers_is_used_if_either_is, 0, 2);
+    tcase_add_test(tests, messages_of_a_server_with_an_empty_configuration_may_belong_to_any_quorum_queue);
     return suite_run("import_mnesia", tests);
 }
