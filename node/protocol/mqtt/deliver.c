@@ -273,6 +273,16 @@ static bool is_full(const struct mqtt_client *c)
            (mqtt_retained_is_holding(c) && !mqtt_backlog_is_open(c));
 }
 
+// The queue for QoS 0 has only new messages, and those follow the retained ones.
+static bool is_stopped(const struct mqtt_source *source)
+{
+    const struct mqtt_client *c = source->client;
+    if (mqtt_backlog_is_open(c)) {
+        return mqtt_backlog_stops(source);
+    }
+    return source == c->own[0] && mqtt_retained_is_resending(c);
+}
+
 static void set_paused(struct mqtt_client *c, bool is_paused)
 {
     if (c->are_sources_paused == is_paused) {
@@ -281,7 +291,7 @@ static void set_paused(struct mqtt_client *c, bool is_paused)
     c->are_sources_paused = is_paused;
     uint32_t pos = 0;
     for (struct mqtt_source *source; (source = map_next(&c->sources, &pos, NULL, NULL));) {
-        subscription_pause(&source->consumer, is_paused || mqtt_backlog_stops(source));
+        subscription_pause(&source->consumer, is_paused || is_stopped(source));
     }
 }
 
@@ -388,8 +398,7 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
 static bool on_takes(struct subscription *consumer, uint64_t bytes)
 {
     struct mqtt_client *c = source_of(consumer)->client;
-    return connection_takes(&c->conn, bytes) && !c->are_sources_paused &&
-           !mqtt_backlog_stops(source_of(consumer));
+    return connection_takes(&c->conn, bytes) && !c->are_sources_paused && !is_stopped(source_of(consumer));
 }
 
 static bool is_joining(const struct mqtt_source *source)
@@ -453,7 +462,7 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
     }
     list_init(&source->wait.link);
     map_put(&c->sources, (uintptr_t)source, source);
-    subscription_pause(&source->consumer, c->are_sources_paused || mqtt_backlog_stops(source));
+    subscription_pause(&source->consumer, c->are_sources_paused || is_stopped(source));
     return source;
 }
 
@@ -511,6 +520,9 @@ void mqtt_deliveries_turn(struct mqtt_client *c)
     mqtt_retained_send(c);
     if (!is_full(c)) {
         set_paused(c, false);
+        if (c->own[0]) {
+            subscription_pause(&c->own[0]->consumer, is_stopped(c->own[0]));
+        }
         uint32_t pos = 0;
         for (struct mqtt_source *source;
              c->has_untaken && (source = map_next(&c->sources, &pos, NULL, NULL));) {

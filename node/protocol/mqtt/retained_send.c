@@ -322,6 +322,11 @@ bool mqtt_retained_is_holding(const struct mqtt_client *c)
     return c->retained && c->retained->is_holding && awaited_from_queue(c) == 0;
 }
 
+bool mqtt_retained_is_resending(const struct mqtt_client *c)
+{
+    return c->retained && c->retained->follows_queues;
+}
+
 // A message that is dropped may have replaced a retained one, which the scans must then send after all.
 static void drop_live(struct mqtt_client *c)
 {
@@ -589,7 +594,7 @@ static void send_inherited_before(struct mqtt_client *c, uint64_t fingerprint)
 
 void mqtt_retained_precede(struct mqtt_client *c, const struct mqtt_origin *origin)
 {
-    if (!c->retained || !c->retained->follows_queues) {
+    if (!mqtt_retained_is_resending(c) || origin->source->shared) {
         return;
     }
     if (!map_get(&c->inherited, origin->fingerprint)) {
@@ -597,7 +602,7 @@ void mqtt_retained_precede(struct mqtt_client *c, const struct mqtt_origin *orig
         if (!c->request && !c->backlog) {
             send_some(c);
         }
-    } else if (!origin->source->shared) {
+    } else {
         send_inherited_before(c, origin->fingerprint);
     }
 }

@@ -270,6 +270,45 @@ START_TEST(unacknowledged_messages_keep_their_order_although_an_earlier_one_has_
 }
 END_TEST
 
+// The new message is in the queue for QoS 0, or with _i in that of a shared subscription.
+START_TEST(a_new_message_in_another_queue_does_not_change_the_order_of_unacknowledged_ones)
+{
+    fixture_begin(1, NULL);
+    struct peer *publisher = mqtt_open((struct login){.node = 1});
+    mqtt_publish(publisher, "b", "2", true);
+    mqtt_publish(publisher, "c", "4", true);
+    struct peer *first = mqtt_open_subscriber((struct login){1, "hub", .is_lasting = true}, "a", 1);
+    mqtt_add_subscribe(first, _i == 1 ? "$share/g/z" : "z", 0);
+    mqtt_expect(first, MQTT_SUBACK);
+    mqtt_publish(publisher, "a", "1", false);
+    wait_ms(50);
+    mqtt_add_subscribe(first, "b", 1);
+    mqtt_expect(first, MQTT_SUBACK);
+    mqtt_publish(publisher, "a", "3", false);
+    wait_ms(50);
+    mqtt_add_subscribe(first, "c", 1);
+    mqtt_expect(first, MQTT_SUBACK);
+    wait_ms(50);
+    ck_assert_str_eq(mqtt_payloads(first), "1 2 3 4 ");
+    hang_up(first);
+    wait_ms(200);
+    mqtt_publish(publisher, "z", "0", false);
+    struct peer *second = mqtt_open((struct login){1, "hub", .is_lasting = true});
+    struct taken t = {0};
+    take(second, &t, NUMBERS_MAX);
+    ck_assert_uint_eq(t.count, 5);
+    unsigned last = 0;
+    for (unsigned i = 0; i < t.count; i++) {
+        if (t.numbers[i] != 0) {
+            ck_assert_uint_eq(t.numbers[i], last + 1);
+            last++;
+        }
+    }
+    ck_assert_uint_eq(last, 4);
+    fixture_end();
+}
+END_TEST
+
 // Clients subscribe again after every reconnect. _i is the QoS of the subscription, plus 3 for quorum queues.
 START_TEST(queued_messages_come_before_the_retained_one_of_a_repeated_subscribe)
 {
@@ -470,6 +509,8 @@ int main(void)
     tcase_add_test(tests, unacknowledged_retained_and_queued_messages_come_again_in_one_order);
     tcase_add_loop_test(tests, unacknowledged_messages_keep_their_order_although_an_earlier_one_has_expired,
                         0, 2);
+    tcase_add_loop_test(
+        tests, a_new_message_in_another_queue_does_not_change_the_order_of_unacknowledged_ones, 0, 2);
     tcase_add_loop_test(tests, queued_messages_come_before_the_retained_one_of_a_repeated_subscribe, 0, 6);
     tcase_add_loop_test(tests, the_retained_value_comes_last_after_unsubscribing_and_subscribing_again, 0, 2);
     tcase_add_test(tests, a_repeated_subscribe_brings_its_retained_message_although_the_queued_ones_expire);
