@@ -66,14 +66,15 @@ def stop_with_files(c, kind):
     Damage of an earlier round is found only when it is read. If n3 has begun to heal from it since, it may
     have no data yet, so it first gets the time to finish.
     """
-    while True:
-        publish(c, "n1", 250)
-        c.do(rng.choice(["stop", "kill"]), "n3")
-        if not os.path.exists(f"{c.root}/n3/healed"):
-            return sorted(glob.glob(f"{c.root}/n3/{KINDS[kind]}", recursive=True))
+    publish(c, "n1", 250)
+    c.do(rng.choice(["stop", "kill"]), "n3")
+    if os.path.exists(f"{c.root}/n3/healed"):
         c.do("start", "n3")
         wait_until(lambda: is_whole(c, "n3"), "n3 to heal", step_s=0.1)
         os.remove(f"{c.root}/n3/healed")
+        publish(c, "n1", 250)
+        c.do(rng.choice(["stop", "kill"]), "n3")
+    return sorted(glob.glob(f"{c.root}/n3/{KINDS[kind]}", recursive=True))
 
 
 @pytest.fixture(scope="module")
