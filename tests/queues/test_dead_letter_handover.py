@@ -143,12 +143,27 @@ def kill_backlog(cluster, name, strategy, source_kind="quorum", target=("n2", "q
         wait_until(lambda: ready(channel, f"{name}-dead") > 0, "the first letters", step_s=0)
 
 
+def await_letters_gone(cluster, name):
+    """The time limit starts again whenever fewer are left, since a backlog takes its time."""
+    fewest = float("inf")
+
+    def has_fewer():
+        nonlocal fewest
+        before, left = fewest, listed(cluster, "n2", name).get("messages_dlx")
+        if left is not None:
+            fewest = min(fewest, left)
+        return fewest < before
+
+    while fewest > 0:
+        wait_until(has_fewer, "the letters to leave", details=lambda: f"{fewest} are left")
+
+
 def expect_backlog(cluster, name, count=BACKLOG, handovers=1):
     """A hand-over that misses its deadline on a busy machine repeats at-least-once letters in flight.
 
     tests/unit/node/test_leader_changes.c shows that one in time repeats none.
     """
-    wait_until(lambda: listed(cluster, "n2", name).get("messages_dlx") == 0, "the letters to leave")
+    await_letters_gone(cluster, name)
     wait_until(lambda: listed(cluster, "n2", f"{name}-dead").get("messages", 0) >= count, "the letters")
     assert counters(cluster, "n2", name) == {}
     with cluster.connect("n2") as connection:

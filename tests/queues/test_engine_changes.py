@@ -93,6 +93,7 @@ def test_100000_messages_go_to_raft_survive_their_first_host_and_return_to_solo(
 
         (slow,) = consumer.channel.consumer_tags
         consumer.call(lambda: consumer.channel.basic_cancel(slow, lambda _: consume_quickly()))
+        assert consumer.wait_for(range(backlog), name="b")
         assert consumer.wait_for(publisher.confirmed) and not consumer.cancelled
     assert not check_deliveries(consumer.got, publisher.confirmed, publisher.next)
     assert not check_deliveries(consumer.got, range(backlog), backlog, name="b")
