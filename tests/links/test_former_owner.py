@@ -36,8 +36,13 @@ class Proxy:
 
     def accept(self):
         with self.listener:
-            while self.port:
-                link, _ = self.listener.accept()
+            while True:
+                try:
+                    link, _ = self.listener.accept()
+                except OSError:
+                    if self.port:
+                        raise
+                    return
                 threading.Thread(target=self.serve, args=(link,), daemon=True).start()
 
     def answer(self, broker, link):
@@ -51,9 +56,10 @@ class Proxy:
             pass  # The link has closed its side.
 
     def serve(self, link):
-        if not self.port:
+        port = self.port
+        if not port:
             return link.close()
-        with link, socket.create_connection(("127.0.0.1", self.port)) as broker:
+        with link, socket.create_connection(("127.0.0.1", port)) as broker:
             threading.Thread(target=self.answer, args=(broker, link), daemon=True).start()
             try:
                 while data := link.recv(65536):
@@ -83,7 +89,7 @@ class Proxy:
     def close(self):
         self.port = None
         self.is_released.set()
-        socket.create_connection(self.listener.getsockname()).close()
+        self.listener.shutdown(socket.SHUT_RDWR)  # This ends the wait in accept.
 
 
 @pytest.fixture(scope="module")
