@@ -74,6 +74,7 @@ def stop_with_files(c, kind):
         os.remove(f"{c.root}/n3/healed")
         publish(c, "n1", 250)
         c.do(rng.choice(["stop", "kill"]), "n3")
+        assert not os.path.exists(f"{c.root}/n3/healed"), "n3 has begun to heal again without new damage"
     return sorted(glob.glob(f"{c.root}/n3/{KINDS[kind]}", recursive=True))
 
 
