@@ -51,16 +51,6 @@ struct queue_node *queue_service_node(struct queue_service *q, uint32_t node)
 
 // ---- arriving ------------------------------------------------------------------------------------------------------
 
-static void forward(struct queue_service *q, uint32_t worker, const struct queue_item *item)
-{
-    struct queue_lane *lane = queue_lane_to(&q->lanes, q->config.node_id, worker);
-    size_t at = queue_lane_begin(lane, item->type, item->group, item->session, item->attach);
-    buf_span_bytes(&lane->out, item->body);
-    buf_span_bytes(&lane->out, q->lanes.lent);
-    queue_lane_end(lane, at);
-    q->wants_turn = true;
-}
-
 static void receive(struct queue_service *q, struct span items)
 {
     host_forget_time(q->config.host);  // As in queue_service_turn.
@@ -77,7 +67,7 @@ static void receive(struct queue_service *q, struct span items)
                                 : queue_session_id_worker(item.session);
         if (worker != q->config.worker) {
             if (worker < q->config.workers) {
-                forward(q, worker, &item);
+                queue_lane_forward(queue_lane_to(&q->lanes, q->config.node_id, worker), &item);
             } else {
                 q->metrics.bad_items++;
             }

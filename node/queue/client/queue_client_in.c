@@ -452,36 +452,37 @@ static void got(struct queue_session *s, struct queue_client_consumer *c, const 
     }
 }
 
-void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t consumer, uint64_t before,
-                          const struct queue_message *m)
+// Returns the consumer if it waits for the delivery `number`, which was sent after `before`.
+static struct queue_client_consumer *consumer_awaiting(struct queue_session *s, uint32_t attach, uint32_t consumer,
+                                                       uint64_t before, uint64_t number)
 {
     if (!is_current(s, attach) || s->state != SESSION_ATTACHED || s->is_closing) {
-        return;
+        return NULL;
     }
     struct queue_client_consumer *c =
         s->recent && s->recent->id == consumer ? s->recent : map_get(&s->consumers, consumer);
     if (!c || !c->is_ready || c->is_withdrawn || c->is_muted) {
-        return;
+        return NULL;
     }
     s->recent = c;
-    if (m->number <= c->last) {
+    if (number <= c->last) {
         s->service->metrics.deliveries_repeated++;
-        return;
+        return NULL;
     }
     if (c->withheld_seq != 0) {
-        return;
+        return NULL;
     }
     if (consumer != 0 && !c->is_no_ack && s->cb.admits && !s->cb.admits(s->head.ctx, s, consumer)) {
         queue_credit_withhold(s, c);
-        return;
+        return NULL;
     }
     if (c->is_counted && c->allowed == 0) {
         queue_credit_withhold(s, c);  // Early deliveries of a former leader have used credit that the queue still has.
-        return;
+        return NULL;
     }
     if (c->prefetch > 0 && c->held >= c->prefetch) {
         c->awaits_room = true;  // The client holds early deliveries of a former leader, which the queue does not know.
-        return;
+        return NULL;
     }
     uint64_t now = queue_service_now(s->service);
     if (before > c->last) {
@@ -490,9 +491,20 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
             c->wants_resume = true;
             queue_session_mark_consumer(s, c);
         }
-        return;
+        return NULL;
     }
     s->asked_at = now;
+    return c;
+}
+
+void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t consumer, uint64_t before,
+                          const struct queue_message *m)
+{
+    struct queue_client_consumer *c = consumer_awaiting(s, attach, consumer, before, m->number);
+    if (!c) {
+        return;
+    }
+    const uint64_t now = queue_service_now(s->service);
     if (!queue_session_takes(s, m->header.len + m->body.len)) {
         c->wants_resume = true;  // The leader learns of the pause in the same turn.
         queue_session_mark_consumer(s, c);
@@ -600,6 +612,22 @@ static bool item_deliver(struct queue_session *s, const struct queue_item *item,
     return rc == RC_MORE;
 }
 
+static bool item_dropped(struct queue_session *s, const struct queue_item *item, struct reader *r)
+{
+    struct queue_dropped_wire w;
+    const uint8_t *p = reader_take(r, sizeof(w));
+    if (!p) {
+        return false;
+    }
+    memcpy(&w, p, sizeof(w));
+    struct queue_client_consumer *c = consumer_awaiting(s, item->attach, w.consumer, w.before, w.number);
+    if (c) {
+        c->wants_resume = true;
+        queue_session_mark_consumer(s, c);
+    }
+    return true;
+}
+
 static bool item_refusals(struct queue_session *s, const struct queue_item *item, struct reader *r)
 {
     const uint8_t type = reader_u8(r);
@@ -663,6 +691,9 @@ void queue_client_item(struct queue_service *q, const struct queue_item *item)
     }
     case QUEUE_ITEM_DELIVER:
         is_good = item_deliver(s, item, &r);
+        break;
+    case QUEUE_ITEM_DROPPED:
+        is_good = item_dropped(s, item, &r);
         break;
     case QUEUE_ITEM_EXPECT: {
         uint32_t stream = reader_u32(&r);

@@ -4,11 +4,13 @@
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/queue/wire/queue_parts.h"
+#include <stdatomic.h>
 #include <stdlib.h>
 
 enum {
     BATCH_BYTES = LIMIT_FRAME_BYTES - 1024,  // Room for frame head and envelope.
     WAITING_BYTES_MAX = 2 << 20,  // A lane that has this much waiting takes no more.
+    FORWARDED_BYTES_MAX = 4 << 20,
     FREE_BATCHES = 32,
     FREE_BYTES_MAX = 2 << 20,  // Of all batches that are kept for reuse.
 };
@@ -29,6 +31,8 @@ struct run {
 };
 
 struct letter {  // To another worker.
+    struct queue_lane *lane;
+    size_t delivery_bytes[QUEUE_ORIGINS];
     struct queue_service *to;
     void (*receive)(struct queue_service *q, struct span items);
     struct buf bytes;
@@ -219,9 +223,17 @@ static struct run *run_of(struct queue_lane *lane, const struct queue_item_wire 
     return NULL;
 }
 
+static size_t unread_bytes(struct queue_lane *lane, enum queue_origin origin)
+{
+    return lane->unposted_bytes[origin] + atomic_load_explicit(&lane->shared_unread_bytes[origin], memory_order_relaxed);
+}
+
 bool queue_lane_takes(struct queue_lane *lane, size_t bytes, enum queue_item_type type, uint64_t group,
                       struct queue_session_id session)
 {
+    if (type == QUEUE_ITEM_DELIVER && unread_bytes(lane, QUEUE_ORIGIN_WORKER) >= WAITING_BYTES_MAX) {
+        return false;
+    }
     if (lane->link->is_blocked || lane->link->packet_bytes + lane->out.len >= WAITING_BYTES_MAX) {
         return false;
     }
@@ -274,12 +286,37 @@ static void run_append(struct queue_lane *lane, struct run *r, size_t at)
     lane->out.len = at;
 }
 
-void queue_lane_end(struct queue_lane *lane, size_t at)
+static void end_for_worker(struct queue_lane *lane, size_t at, size_t lent_bytes, enum queue_origin origin)
 {
     queue_item_end(&lane->out, at);
+    if (lane->out.ptr[at + offsetof(struct queue_item_wire, type)] == QUEUE_ITEM_DELIVER) {
+        lane->unposted_bytes[origin] += lane->out.len - at + lent_bytes;
+    }
+}
+
+void queue_lane_forward(struct queue_lane *lane, const struct queue_item *item)
+{
+    assert(lane->node == lane->lanes->node);
+    struct queue_dropped_wire dropped;
+    const bool drops = item->type == QUEUE_ITEM_DELIVER && unread_bytes(lane, QUEUE_ORIGIN_PEER) >= FORWARDED_BYTES_MAX &&
+                       queue_deliveries_summarize(item->body, &dropped);
+    const size_t at = queue_lane_begin(lane, drops ? QUEUE_ITEM_DROPPED : item->type, item->group, item->session, item->attach);
+    if (drops) {
+        buf_bytes(&lane->out, &dropped, sizeof(dropped));
+    } else {
+        buf_span_bytes(&lane->out, item->body);
+        buf_span_bytes(&lane->out, lane->lanes->lent);
+    }
+    end_for_worker(lane, at, 0, QUEUE_ORIGIN_PEER);
+}
+
+void queue_lane_end(struct queue_lane *lane, size_t at)
+{
     if (lane->node == lane->lanes->node) {
+        end_for_worker(lane, at, 0, QUEUE_ORIGIN_WORKER);
         return;
     }
+    queue_item_end(&lane->out, at);
     struct queue_item_wire w;
     memcpy(&w, lane->out.ptr + at, sizeof(w));
     struct run *r = run_of(lane, &w);
@@ -299,6 +336,10 @@ void queue_lane_end(struct queue_lane *lane, size_t at)
 static void letter_open(void *arg)
 {
     struct letter *letter = arg;
+    // This comes first, so that the sender can fill the next letter meanwhile.
+    for (int i = 0; i < QUEUE_ORIGINS; i++) {
+        atomic_fetch_sub_explicit(&letter->lane->shared_unread_bytes[i], letter->delivery_bytes[i], memory_order_relaxed);
+    }
     const struct span all = buf_span(&letter->bytes);
     letter->receive(letter->to, span_of(all.ptr, letter->last_at));
     if (letter->lent) {
@@ -321,17 +362,23 @@ static void post_to_worker(struct queue_lane *lane, size_t last_at, struct block
     struct queue_service *to = lane->out.len > 0 && l->peer ? l->peer(l->post_ctx, lane->worker) : NULL;
     if (to) {
         struct letter *letter = mem_alloc(sizeof(*letter));
-        *letter = (struct letter){.to = to,
+        *letter = (struct letter){.lane = lane,
+                                  .to = to,
                                   .receive = l->receive,
                                   .bytes = lane->out,
                                   .lent = block ? block_lend(block, with_room) : NULL,
                                   .tail = tail,
                                   .last_at = last_at};
+        for (int i = 0; i < QUEUE_ORIGINS; i++) {
+            letter->delivery_bytes[i] = lane->unposted_bytes[i];
+            atomic_fetch_add_explicit(&lane->shared_unread_bytes[i], lane->unposted_bytes[i], memory_order_relaxed);
+        }
         // Large batches alternate with small ones, so their size is forgotten slowly.
         lane->posted_bytes = max_u64(lane->out.len, min_u64(lane->posted_bytes, LIMIT_FRAME_BYTES) / 8 * 7);
         buf_init(&lane->out);
         l->post(l->post_ctx, lane->worker, letter_open, letter);
     }
+    memset(lane->unposted_bytes, 0, sizeof(lane->unposted_bytes));
     lane->out.len = 0;
 }
 
@@ -342,7 +389,7 @@ void queue_lane_end_shared(struct queue_lane *lane, size_t at, struct block *blo
     if (lane->node == lane->lanes->node) {
         // A command may become the log's record where it lies. The leader then stamps it, which does not change
         // what the session would send again: the next leader stamps it anew.
-        queue_item_end(&lane->out, at);
+        end_for_worker(lane, at, tail.len, QUEUE_ORIGIN_WORKER);
         post_to_worker(lane, at, block, tail, w.type == QUEUE_ITEM_COMMANDS);
         return;
     }

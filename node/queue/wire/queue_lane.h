@@ -37,6 +37,9 @@ struct queue_lanes {
     struct span lent;       // The end of the item that is being received, if another worker lent it.
 };
 
+// The deliveries for another worker are counted by where their leader is, so that neither kind starves the other.
+enum queue_origin { QUEUE_ORIGIN_WORKER, QUEUE_ORIGIN_PEER, QUEUE_ORIGINS };
+
 struct queue_lane {
     struct queue_lanes *lanes;
     struct list used;
@@ -44,6 +47,9 @@ struct queue_lane {
     struct buf out;             // Items of the batch being filled.
     size_t posted_bytes;        // The size of the larger recent batches that went to another worker.
     struct carrier_link *link;  // Always empty if the node is our own.
+    // Bytes of deliveries for another worker: those in `out`, and those that it has not read yet.
+    size_t unposted_bytes[QUEUE_ORIGINS];
+    _Atomic size_t shared_unread_bytes[QUEUE_ORIGINS];  // Relaxed, because they guard no other memory.
 };
 
 void queue_lanes_init(struct queue_lanes *l);  // After the caller filled the first fields.
@@ -60,6 +66,9 @@ size_t queue_lane_begin(struct queue_lane *lane, enum queue_item_type type, uint
 void queue_lane_end(struct queue_lane *lane, size_t at);
 // The same for an item that goes on with `tail`, which lies in `block`: shared until it was sent.
 void queue_lane_end_shared(struct queue_lane *lane, size_t at, struct block *block, struct span tail);
+// Passes an item of another node on to another worker. The link cannot wait for one worker, so deliveries become
+// QUEUE_ITEM_DROPPED while that worker is far behind.
+void queue_lane_forward(struct queue_lane *lane, const struct queue_item *item);
 // Whether anything large is on its way into the net.
 static inline bool queue_lane_has_runs(const struct queue_lane *lane)
 {

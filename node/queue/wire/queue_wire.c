@@ -78,3 +78,20 @@ enum rc queue_delivery_next(struct reader *r, struct queue_delivery_wire *out, s
     };
     return r->is_bad || !queue_message_has_short_names(m) ? RC_MALFORMED : RC_OK;
 }
+
+bool queue_deliveries_summarize(struct span body, struct queue_dropped_wire *out)
+{
+    struct reader r = reader_of(body);
+    struct queue_delivery_wire w;
+    struct queue_message m;
+    enum rc rc = queue_delivery_next(&r, &w, &m, span_of(NULL, 0));
+    if (rc != RC_OK || w.consumer == 0) {
+        return false;
+    }
+    *out = (struct queue_dropped_wire){.before = w.before, .consumer = w.consumer};
+    while (rc == RC_OK && w.consumer == out->consumer) {
+        out->number = w.number;
+        rc = queue_delivery_next(&r, &w, &m, span_of(NULL, 0));
+    }
+    return rc == RC_MORE;
+}

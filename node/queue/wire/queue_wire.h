@@ -36,6 +36,8 @@ enum queue_item_type {
     QUEUE_ITEM_ACTIVE = 27,      // u32: the consumer of this session that is the single active one; 0: none.
     // From CLUSTER_LEVEL_FIFTH on.
     QUEUE_ITEM_PROBED = 28,      // u64 number of the probe, u8 1 if the queue is certainly empty.
+    // Only between the workers of one node.
+    QUEUE_ITEM_DROPPED = 255,    // queue_dropped_wire, in place of a DELIVER.
 };
 
 struct queue_item_wire {
@@ -87,6 +89,12 @@ struct queue_delivery_wire {
     uint16_t exchange_len, key_len;
     uint32_t header_len, body_len;
 };
+struct queue_dropped_wire {
+    uint64_t before;  // Of the first delivery.
+    uint64_t number;  // Of the last.
+    uint32_t consumer;
+    uint32_t reserved;
+};
 static_assert(sizeof(struct queue_cursor_wire) == 24 && sizeof(struct queue_applied_wire) == 24, "packed");
 static_assert(sizeof(struct queue_query_wire) == 32 && sizeof(struct queue_delivery_wire) == 40, "packed");
 
@@ -109,3 +117,5 @@ MUST_USE enum rc queue_item_next(struct reader *r, struct queue_item *out);
 // One delivery out of a DELIVER body. RC_MORE at the end.
 MUST_USE enum rc queue_delivery_next(struct reader *r, struct queue_delivery_wire *out, struct queue_message *m,
                                      struct span lent);
+// Describes a DELIVER body. Returns false unless it is whole and all for one consumer; a get is no consumer.
+MUST_USE bool queue_deliveries_summarize(struct span body, struct queue_dropped_wire *out);

@@ -6,6 +6,7 @@
 // and the same nonsense in every run. Under AddressSanitizer, blocks come from malloc and are only listed.
 #include "node/base/minmax.h"
 #include "tests/sim/node/parts.h"
+#include <malloc.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 
@@ -34,6 +35,16 @@ void heap_clear(struct heap *h)
     }
     map_deinit(&h->blocks);
     map_init_u64(&h->blocks);
+}
+
+size_t world_heap_bytes(struct world *w, uint32_t node)
+{
+    size_t bytes = 0;
+    uint32_t pos = 0;
+    for (void *block; (block = map_next(&machine_of(w, node)->heap->blocks, &pos, NULL, NULL)) != NULL;) {
+        bytes += malloc_usable_size(block);
+    }
+    return bytes;
 }
 
 static void *listed(void *block)
@@ -91,6 +102,7 @@ struct header {
 struct heap {
     uint8_t *base;
     size_t used;
+    size_t live_bytes;
     void *free_blocks[CLASSES];  // Each starts with a pointer to the next.
 };
 
@@ -110,6 +122,11 @@ struct heap *heap_of_node(uint32_t node)
 void heap_clear(struct heap *h)
 {
     *h = (struct heap){.base = h->base};
+}
+
+size_t world_heap_bytes(struct world *w, uint32_t node)
+{
+    return machine_of(w, node)->heap->live_bytes;
 }
 
 static struct heap *heap_holding(const void *ptr)
@@ -156,6 +173,7 @@ void *kernel_alloc(size_t bytes, size_t alignment)
         sizeof(struct header) + (-((uintptr_t)block + sizeof(struct header)) & (alignment - 1));
     struct header *header = (struct header *)(void *)(block + offset) - 1;
     *header = (struct header){IN_USE, class, (uint32_t)(size - offset), (uint32_t)offset};
+    h->live_bytes += header->bytes;
     return memset(block + offset, 0xaa, min_size(header->bytes, OVERWRITTEN_BYTES));
 }
 
@@ -179,6 +197,7 @@ void kernel_free(void *ptr)
     const uint32_t class = header->class;
     uint8_t *block = (uint8_t *)ptr - header->offset;
     memset(ptr, 0xdd, min_size(header->bytes, OVERWRITTEN_BYTES));
+    h->live_bytes -= header->bytes;
     header->mark = 0;
     memcpy(block, &h->free_blocks[class], sizeof(void *));
     h->free_blocks[class] = block;

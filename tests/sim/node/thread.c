@@ -37,6 +37,7 @@ struct thread {
     uint64_t timer_at;     // The earliest timer event that is under way, or UINT64_MAX.
     bool is_woken;         // An event will run it, or the end of a pause will.
     bool is_held;          // It waits for the end of a pause.
+    uint64_t stalled_until;
 };
 
 // There is one real thread, and one place for the image's variables.
@@ -192,9 +193,17 @@ UNTRACKED static _Noreturn void to_thread(struct thread *t)
     __builtin_unreachable();
 }
 
+static void on_woken(struct sim *s, void *arg, uint64_t life);
+
 static void run(struct thread *t)
 {
     struct machine *const m = t->machine;
+    struct sim *const s = &m->world->sim;
+    if (s->now < t->stalled_until) {
+        t->is_woken = true;
+        sim_at(s, t->stalled_until - s->now, on_woken, t, t->life);
+        return;
+    }
     t->is_woken = t->is_held = m->is_paused;
     if (m->is_paused) {
         return;
@@ -329,6 +338,18 @@ void threads_resume(struct machine *m)
             wake(m->threads[i]);
         }
     }
+}
+
+bool world_stall_thread(struct world *w, uint32_t node, const char *name, uint64_t duration_ns)
+{
+    const struct machine *m = machine_of(w, node);
+    for (uint32_t i = 0; i < m->threads_count; i++) {
+        if (strcmp(m->threads[i]->name, name) == 0) {
+            m->threads[i]->stalled_until = w->sim.now + duration_ns;
+            return true;
+        }
+    }
+    return false;
 }
 
 // ---- starting and ending ----

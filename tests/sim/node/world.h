@@ -119,6 +119,9 @@ bool world_inject(struct world *w, enum world_fault fault, uint32_t node, uint32
 // Injects WORLD_FILE_ERRORS such that the node can create no file, and all other calls work.
 bool world_refuse_new_files(struct world *w, uint32_t node, uint64_t duration_ns);
 
+// Keeps one thread, such as "worker-1", from running. Returns false if the node has none of that name.
+bool world_stall_thread(struct world *w, uint32_t node, const char *name, uint64_t duration_ns);
+
 // From now on, what cannot cross a cut is answered with a reset, as by a firewall that rejects packets.
 void world_reject_at_cuts(struct world *w);
 // Breaks the link between two nodes for the rest of the run. It counts as a fault only at this moment, since
@@ -142,6 +145,7 @@ uint64_t world_last_fault_ns(const struct world *w, uint32_t faults, uint32_t no
 uint32_t world_queue_leader(struct world *w, const char *vhost, const char *queue);
 // The shares of memory of a worker, counted from 0, until the next event. NULL if there is no such worker.
 const struct budget *world_budget(struct world *w, uint32_t node, uint32_t worker);
+size_t world_heap_bytes(struct world *w, uint32_t node);  // What the node has allocated and not freed.
 
 // ---- sockets ----------------------------------------------------------------------------------------------
 

@@ -1,0 +1,123 @@
+// SPDX-License-Identifier: Apache-2.0
+// A host that does not run one worker for a while must not make the others pile up deliveries for it.
+// links: world
+#include "tests/unit/node/publisher_fixture.h"
+
+// The messages of each queue fit into one consumer's window. Their sizes number them.
+enum { QUEUES = 48, MESSAGES = 16, FIRST_BYTES = 60000 };
+// Twice the documented 4 MiB because buffers double, 8 MiB that are read ahead, and 4 MiB for the links.
+enum { GROWTH_MAX = 20 << 20 };
+
+static struct span queue_name(int number)
+{
+    static char name[16];
+    snprintf(name, sizeof(name), "%02d", number);
+    return span_str(name);
+}
+
+static void stall_ms(uint64_t ms)
+{
+    ck_assert(world_stall_thread(fixture.world, 1, "worker-1", ms * SIM_MS));
+}
+
+static struct peer *open_on_second_worker(void)
+{
+    for (;;) {
+        struct peer *p = peer_open(DIALECT_AMQP09, 0);
+        stall_ms(100);
+        amqp_send_basic_qos(&p->out, 1, &(struct amqp_basic_qos){.prefetch_count = MESSAGES});
+        peer_flush(p);
+        const bool was_stalled = p->received.len == 0;
+        wait_ms(100);
+        if (was_stalled) {
+            return p;
+        }
+    }
+}
+
+static void fill_queues(uint32_t node, const char *type)
+{
+    struct peer *p = peer_open_at(node, DIALECT_AMQP09, 0);
+    for (int i = 0; i < QUEUES; i++) {
+        amqp09_declare(p, (const char *)queue_name(i).ptr, type, 0);
+        amqp_send_queue_bind(&p->out, 1,
+                             &(struct amqp_queue_bind){.queue = queue_name(i),
+                                                       .exchange = span_str("amq.topic"),
+                                                       .routing_key = span_str("all")});
+    }
+    for (int i = 0; i < MESSAGES; i++) {
+        amqp09_publish(p, "all", FIRST_BYTES + i);
+    }
+}
+
+static void consume_all(struct peer *p, bool no_ack)
+{
+    for (int i = 0; i < QUEUES; i++) {
+        const struct span name = queue_name(i);
+        amqp_send_basic_consume(
+            &p->out, 1, &(struct amqp_basic_consume){.queue = name, .consumer_tag = name, .no_ack = no_ack});
+    }
+    peer_flush(p);
+    wait_ms(3000);
+}
+
+static void check_each_came_once_and_in_order(const struct peer *p)
+{
+    enum { METHOD_FRAME = 1, BODY_FRAME = 3, BASIC_DELIVER = 60 << 16 | 60 };
+    int counts[QUEUES] = {0}, queue = 0;
+    struct reader frames = reader_of(buf_span(&p->received));
+    while (reader_left(&frames) > 0) {
+        const uint8_t type = reader_u8(&frames);
+        ck_assert_uint_eq(reader_u16be(&frames), 1);
+        struct reader payload = reader_of(reader_span(&frames, reader_u32be(&frames)));
+        ck_assert_uint_eq(reader_u8(&frames), 0xCE);
+        if (type == METHOD_FRAME && reader_u32be(&payload) == BASIC_DELIVER) {
+            const struct span tag = reader_str8(&payload);
+            queue = (tag.ptr[0] - '0') * 10 + tag.ptr[1] - '0';
+        } else if (type == BODY_FRAME) {
+            ck_assert_uint_eq(reader_left(&payload), FIRST_BYTES + counts[queue]);
+            counts[queue]++;
+        }
+    }
+    for (int i = 0; i < QUEUES; i++) {
+        ck_assert_int_eq(counts[i], MESSAGES);
+    }
+}
+
+static const struct {
+    uint32_t leaders_node;
+    const char *type;
+    bool no_ack;
+} CASES[] = {{1, "classic", false}, {1, "quorum", true}, {2, "classic", true}, {2, "quorum", false}};
+
+START_TEST(deliveries_for_a_stalled_worker_take_little_memory_and_all_arrive)
+{
+    fixture_begin(3, "warren.workers = 2\nqueue_leader_locator = client-local");
+    world_set_large_buffers(fixture.world);
+    fill_queues(CASES[_i].leaders_node, CASES[_i].type);
+    struct peer *holder = peer_open_at(3, DIALECT_AMQP09, 0);
+    consume_all(holder, false);
+    check_each_came_once_and_in_order(holder);
+    struct peer *consumer = open_on_second_worker();
+    consume_all(consumer, CASES[_i].no_ack);
+
+    const size_t before = world_heap_bytes(fixture.world, 1);
+    stall_ms(900);
+    peer_close(holder);
+    wait_ms(850);
+    ck_assert_uint_lt(world_heap_bytes(fixture.world, 1), before + GROWTH_MAX);
+
+    wait_ms(3000);
+    check_each_came_once_and_in_order(consumer);
+    fixture_end();
+}
+END_TEST
+
+int main(void)
+{
+    TCase *t = tcase_create("stalled_worker");
+    tcase_set_timeout(t, 120);
+    tcase_add_loop_test(t, deliveries_for_a_stalled_worker_take_little_memory_and_all_arrive, 0,
+                        sizeof(CASES) / sizeof(CASES[0]));
+    return suite_run("stalled_worker", t);
+}
