@@ -121,6 +121,32 @@ static void expect_payload(uint32_t node, const char *filter, struct span payloa
     hang_up(p);
 }
 
+// Leaves the session "hub" with four unacknowledged messages: 1 and 3 from its queue, and the retained 2
+// and 4. It also subscribes to `filter`. Returns the publisher.
+static struct peer *leave_unacknowledged(const char *filter, uint8_t qos, bool do_queued_expire)
+{
+    struct peer *publisher = mqtt_open((struct login){.node = 1});
+    mqtt_publish(publisher, "b", "2", true);
+    mqtt_publish(publisher, "c", "4", true);
+    struct peer *hub = mqtt_open_subscriber((struct login){1, "hub", .is_lasting = true}, "a", 1);
+    mqtt_add_subscribe(hub, filter, qos);
+    mqtt_expect(hub, MQTT_SUBACK);
+    for (int i = 0; i < 2; i++) {
+        struct mqtt_publish queued = message("a", i == 0 ? "1" : "3", 1);
+        queued.properties = do_queued_expire ? span_of("\2\0\0\0\1", 5) : span_str("");
+        mqtt_add_publish(publisher, queued);
+        mqtt_expect(publisher, MQTT_PUBACK);
+        wait_ms(50);
+        mqtt_add_subscribe(hub, i == 0 ? "b" : "c", 1);
+        mqtt_expect(hub, MQTT_SUBACK);
+    }
+    wait_ms(50);
+    ck_assert_str_eq(mqtt_payloads(hub), "1 2 3 4 ");
+    hang_up(hub);
+    wait_ms(do_queued_expire ? 3000 : 200);
+    return publisher;
+}
+
 // ---- tests ----
 
 // _i is the QoS of the subscription.
@@ -270,30 +296,14 @@ START_TEST(unacknowledged_messages_keep_their_order_although_an_earlier_one_has_
 }
 END_TEST
 
-// The new message is in the queue for QoS 0, or with _i in that of a shared subscription.
+// The new message is in the queue for QoS 0, or with an odd _i in that of a shared subscription. From 2 on, a
+// Receive Maximum of 1 keeps message 3 in its queue until the new one has come.
 START_TEST(a_new_message_in_another_queue_does_not_change_the_order_of_unacknowledged_ones)
 {
     fixture_begin(1, NULL);
-    struct peer *publisher = mqtt_open((struct login){.node = 1});
-    mqtt_publish(publisher, "b", "2", true);
-    mqtt_publish(publisher, "c", "4", true);
-    struct peer *first = mqtt_open_subscriber((struct login){1, "hub", .is_lasting = true}, "a", 1);
-    mqtt_add_subscribe(first, _i == 1 ? "$share/g/z" : "z", 0);
-    mqtt_expect(first, MQTT_SUBACK);
-    mqtt_publish(publisher, "a", "1", false);
-    wait_ms(50);
-    mqtt_add_subscribe(first, "b", 1);
-    mqtt_expect(first, MQTT_SUBACK);
-    mqtt_publish(publisher, "a", "3", false);
-    wait_ms(50);
-    mqtt_add_subscribe(first, "c", 1);
-    mqtt_expect(first, MQTT_SUBACK);
-    wait_ms(50);
-    ck_assert_str_eq(mqtt_payloads(first), "1 2 3 4 ");
-    hang_up(first);
-    wait_ms(200);
+    struct peer *publisher = leave_unacknowledged(_i % 2 == 1 ? "$share/g/z" : "z", 0, false);
     mqtt_publish(publisher, "z", "0", false);
-    struct peer *second = mqtt_open((struct login){1, "hub", .is_lasting = true});
+    struct peer *second = mqtt_open((struct login){1, "hub", true, .receive_max = _i >= 2 ? 1 : 0});
     struct taken t = {0};
     take(second, &t, NUMBERS_MAX);
     ck_assert_uint_eq(t.count, 5);
@@ -510,7 +520,7 @@ int main(void)
     tcase_add_loop_test(tests, unacknowledged_messages_keep_their_order_although_an_earlier_one_has_expired,
                         0, 2);
     tcase_add_loop_test(
-        tests, a_new_message_in_another_queue_does_not_change_the_order_of_unacknowledged_ones, 0, 2);
+        tests, a_new_message_in_another_queue_does_not_change_the_order_of_unacknowledged_ones, 0, 4);
     tcase_add_loop_test(tests, queued_messages_come_before_the_retained_one_of_a_repeated_subscribe, 0, 6);
     tcase_add_loop_test(tests, the_retained_value_comes_last_after_unsubscribing_and_subscribing_again, 0, 2);
     tcase_add_test(tests, a_repeated_subscribe_brings_its_retained_message_although_the_queued_ones_expire);
