@@ -181,7 +181,8 @@ struct mqtt_client {
     struct list unsent, flights;  // struct mqtt_flight
     struct map flights_by_id;
     uint64_t unsent_bytes;
-    uint32_t sent_count;  // Flights that count against `window`.
+    uint32_t sent_count;         // Flights that count against `window`.
+    struct list flights_by_age;  // All flights, oldest first. One that is sent again keeps its place.
     uint32_t inherited_count;
     struct map inherited;  // The fingerprints that the inherited flights had at first.
     struct map

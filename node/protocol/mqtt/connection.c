@@ -254,6 +254,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     list_init(&c->subscriptions);
     list_init(&c->unsent);
     list_init(&c->flights);
+    list_init(&c->flights_by_age);
     map_init_u64(&c->receipts);
     map_init_u64(&c->sources);
     map_init_bytes(&c->own_aliases);

@@ -45,6 +45,7 @@ static const uint32_t MOVES[] = {
 
 struct mqtt_flight {
     struct list link;
+    struct list age_link;  // mqtt_client.flights_by_age
     struct mqtt_origin origin;
     uint64_t change;      // The next step waits until mqtt_client.saved has reached this.
     struct buf packet;    // While it is unsent.
@@ -112,6 +113,7 @@ static void flight_free(struct mqtt_client *c, struct mqtt_flight *f)
     drop_packet(c, f);
     c->inherited_count -= f->is_inherited;
     list_remove(&f->link);
+    list_remove(&f->age_link);
     free(f);
 }
 
@@ -195,6 +197,7 @@ static struct mqtt_flight *flight_create(struct mqtt_client *c, uint8_t qos)
         f->id = ++c->last_id;
     } while (f->id == 0 || map_get(&c->flights_by_id, f->id));
     map_put(&c->flights_by_id, f->id, f);
+    list_add_tail(&c->flights_by_age, &f->age_link);
     f->qos = qos;
     f->change = qos == 2 ? mqtt_session_changed(c) : 0;
     return f;
@@ -420,22 +423,16 @@ void mqtt_flights_forget_retained(struct mqtt_client *c)
 
 // ---- the stored form ----
 
-static void put_list(const struct list *flights, struct buf *to)
+void mqtt_flights_put(const struct mqtt_client *c, struct buf *to)
 {
-    list_each(item, flights)
+    list_each(item, &c->flights_by_age)
     {
-        const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, age_link);
         buf_u16(to, f->id);
         buf_u8(to, f->qos);
         buf_u8(to, f->state == SENT || f->state == COMPLETE ? f->state : RECEIVED);
         buf_u64(to, f->origin.fingerprint);
     }
-}
-
-void mqtt_flights_put(const struct mqtt_client *c, struct buf *to)
-{
-    put_list(&c->flights, to);
-    put_list(&c->unsent, to);
 }
 
 static void drop_oldest(struct mqtt_client *c, enum state state)
@@ -461,6 +458,7 @@ void mqtt_flights_load(struct mqtt_client *c, struct span stored)
         c->inherited_count++;
         map_put(&c->inherited, f->origin.fingerprint, c);
         list_add_tail(&c->flights, &f->link);
+        list_add_tail(&c->flights_by_age, &f->age_link);
         if (f->id != 0) {
             map_put(&c->flights_by_id, f->id, f);
             c->last_id = f->id;

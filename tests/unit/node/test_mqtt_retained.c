@@ -319,6 +319,21 @@ START_TEST(a_new_message_in_another_queue_does_not_change_the_order_of_unacknowl
 }
 END_TEST
 
+// _i gives the Receive Maximum of the interrupted connection, and from 3 on quorum queues.
+START_TEST(an_interrupted_resend_keeps_the_order)
+{
+    fixture_begin(1, _i >= 3 ? "mqtt.durable_queue_type = quorum" : NULL);
+    leave_unacknowledged("z", 0, false);
+    struct peer *second = mqtt_open((struct login){1, "hub", true, .receive_max = (uint16_t)(_i % 3 + 1)});
+    wait_ms(200);
+    hang_up(second);
+    struct peer *third = mqtt_open((struct login){1, "hub", .is_lasting = true});
+    wait_ms(200);
+    ck_assert_str_eq(mqtt_payloads(third), "1 2 3 4 ");
+    fixture_end();
+}
+END_TEST
+
 // Clients subscribe again after every reconnect. _i is the QoS of the subscription, plus 3 for quorum queues.
 START_TEST(queued_messages_come_before_the_retained_one_of_a_repeated_subscribe)
 {
@@ -521,6 +536,7 @@ int main(void)
                         0, 2);
     tcase_add_loop_test(
         tests, a_new_message_in_another_queue_does_not_change_the_order_of_unacknowledged_ones, 0, 4);
+    tcase_add_loop_test(tests, an_interrupted_resend_keeps_the_order, 0, 6);
     tcase_add_loop_test(tests, queued_messages_come_before_the_retained_one_of_a_repeated_subscribe, 0, 6);
     tcase_add_loop_test(tests, the_retained_value_comes_last_after_unsubscribing_and_subscribing_again, 0, 2);
     tcase_add_test(tests, a_repeated_subscribe_brings_its_retained_message_although_the_queued_ones_expire);
