@@ -481,7 +481,8 @@ static bool continue_scan(struct mqtt_client *c)
     return true;
 }
 
-// The queue may no longer have the message. The time only runs while the client could take it.
+// The queue may no longer have the message. The time only runs while the client could take it. A window that
+// is full of shared messages does not stop the time, because those may never end.
 static bool waits_for_queue(struct mqtt_client *c)
 {
     struct mqtt_retained_work *w = c->retained;
@@ -489,7 +490,8 @@ static bool waits_for_queue(struct mqtt_client *c)
     if (awaited == 0) {
         return false;
     }
-    if (c->sent_count >= c->window) {
+    const bool has_own_in_flight = !list_is_empty(&w->sent) || (c->own[1] && c->own[1]->unsettled > 0);
+    if (c->sent_count >= c->window && has_own_in_flight) {
         w->awaited = 0;
         return true;
     }

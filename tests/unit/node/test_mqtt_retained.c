@@ -334,6 +334,41 @@ START_TEST(an_interrupted_resend_keeps_the_order)
 }
 END_TEST
 
+START_TEST(shared_messages_do_not_prolong_the_wait_for_a_message_that_is_gone)
+{
+    fixture_begin(1, NULL);
+    struct peer *publisher = leave_unacknowledged("$share/g/s", 1, true);
+    for (unsigned i = 0; i < 20; i++) {
+        mqtt_publish(publisher, "s", "0", false);
+    }
+    struct peer *hub = mqtt_open((struct login){1, "hub", true, .receive_max = 1});
+    struct taken t = {0};
+    while (t.count == 0 || t.numbers[t.count - 1] == 0) {
+        const unsigned count = t.count + 1;
+        ck_assert_uint_le(count, 10);  // Each takes at least 300 ms.
+        take(hub, &t, count);
+        ck_assert_uint_eq(t.count, count);
+    }
+    ck_assert_uint_eq(t.numbers[t.count - 1], 2);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_client_that_acknowledges_slowly_gets_the_resent_messages_in_order)
+{
+    fixture_begin(1, NULL);
+    leave_unacknowledged("z", 0, false);
+    struct peer *hub = mqtt_open((struct login){1, "hub", true, .receive_max = 1});
+    struct taken t = {0};
+    for (unsigned i = 0; i < 4; i++) {
+        wait_ms(3000);
+        take(hub, &t, i + 1);
+        ck_assert_uint_eq(t.numbers[i], i + 1);
+    }
+    fixture_end();
+}
+END_TEST
+
 // Clients subscribe again after every reconnect. _i is the QoS of the subscription, plus 3 for quorum queues.
 START_TEST(queued_messages_come_before_the_retained_one_of_a_repeated_subscribe)
 {
@@ -537,6 +572,8 @@ int main(void)
     tcase_add_loop_test(
         tests, a_new_message_in_another_queue_does_not_change_the_order_of_unacknowledged_ones, 0, 4);
     tcase_add_loop_test(tests, an_interrupted_resend_keeps_the_order, 0, 6);
+    tcase_add_test(tests, shared_messages_do_not_prolong_the_wait_for_a_message_that_is_gone);
+    tcase_add_test(tests, a_client_that_acknowledges_slowly_gets_the_resent_messages_in_order);
     tcase_add_loop_test(tests, queued_messages_come_before_the_retained_one_of_a_repeated_subscribe, 0, 6);
     tcase_add_loop_test(tests, the_retained_value_comes_last_after_unsubscribing_and_subscribing_again, 0, 2);
     tcase_add_test(tests, a_repeated_subscribe_brings_its_retained_message_although_the_queued_ones_expire);
