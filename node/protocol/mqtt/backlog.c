@@ -153,7 +153,8 @@ static void count_next(struct mqtt_backlog *b)
     const uint64_t now_ns = mqtt_now_ns(c->service);
     for (; b->qos < MQTT_SESSION_QUEUES && now_ns < b->until_ns; b->qos++) {
         struct mqtt_source *source = c->own[b->qos];
-        if (!source) {
+        // New messages of the queue for QoS 1 must not overtake unacknowledged retained ones.
+        if (!source || (b->qos == 1 && mqtt_retained_is_resending(c))) {
             continue;
         }
         if (subscription_is_settling(&source->consumer)) {
@@ -182,6 +183,7 @@ void mqtt_backlog_count_then(struct mqtt_client *c, mqtt_step_fn *step)
     c->backlog = mem_alloc(sizeof(*c->backlog));
     *c->backlog =
         (struct mqtt_backlog){.client = c, .until_ns = mqtt_now_ns(c->service) + COUNTING_MS * NS_PER_MS};
+    mqtt_deliveries_pause_if_full(c);
     mqtt_block(c, step);
     count_next(c->backlog);
 }

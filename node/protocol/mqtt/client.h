@@ -407,11 +407,13 @@ bool mqtt_retained_follows_backlog(const struct mqtt_client *c);
 // every worker knows of the subscriptions. Returns true if the session must be stored first.
 bool mqtt_retained_begin(struct mqtt_client *c, bool is_routed_to);
 void mqtt_retained_send(struct mqtt_client *c);
-// Whether retained messages are being sent in their places among the unacknowledged ones of a queue.
+// Whether the queue for QoS 0 must wait while the other one delivers unacknowledged messages again.
+bool mqtt_retained_stops_qos0(const struct mqtt_client *c);
+// Whether unacknowledged retained messages of an earlier connection have yet to be sent again.
 bool mqtt_retained_is_resending(const struct mqtt_client *c);
 struct mqtt_origin;
 // Sends the retained messages that belong before this message from a queue: those that an earlier connection
-// sent before it, or all if it is new. A shared subscription has no order with them.
+// sent before it, or all if it is new. Shared queues and the one for QoS 0 have no order with them.
 void mqtt_retained_precede(struct mqtt_client *c, const struct mqtt_origin *origin);
 void mqtt_retained_settle(struct mqtt_client *c, uint64_t fingerprint);
 bool mqtt_retained_is_holding(const struct mqtt_client *c);  // Messages from queues must wait.

@@ -273,14 +273,14 @@ static bool is_full(const struct mqtt_client *c)
            (mqtt_retained_is_holding(c) && !mqtt_backlog_is_open(c));
 }
 
-// The queue for QoS 0 has only new messages, and those follow the retained ones.
+// A paused consumer still takes its prefetch, which at QoS 0 is lost if the connection ends.
 static bool is_stopped(const struct mqtt_source *source)
 {
     const struct mqtt_client *c = source->client;
     if (mqtt_backlog_is_open(c)) {
         return mqtt_backlog_stops(source);
     }
-    return source == c->own[0] && mqtt_retained_is_resending(c);
+    return source == c->own[0] && mqtt_retained_stops_qos0(c);
 }
 
 static void set_paused(struct mqtt_client *c, bool is_paused)

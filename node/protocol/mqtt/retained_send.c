@@ -64,6 +64,8 @@ struct mqtt_retained_work {
     struct mqtt_page *page;  // For the first inherited message, or else for the first scan that is due.
     bool is_holding;         // Live messages wait.
     bool follows_queues;     // Unless they have been sent before, and are older than the next retained one.
+    bool stops_qos0;  // While `follows_queues`: the queue for QoS 0 may get newer values than are yet to be
+                      // sent.
     uint64_t awaited, awaited_until_ns;  // The fingerprint of that older message, or 0.
     bool has_changed;                    // What the session stores is no longer empty, or must become so.
     struct buf held;  // Direct messages, from `held_pos` on: the exchange, own header and payload.
@@ -102,6 +104,11 @@ static void drop_page(struct mqtt_retained_work *w)
 static bool is_stored(const struct mqtt_subscription *sub)
 {
     return sub->client->is_lasting && (sub->terms.options & MQTT_OPTION_QOS) > 0;
+}
+
+static bool may_use_qos0_queue(const struct mqtt_subscription *sub)
+{
+    return mqtt_queue_qos(&sub->terms) == 0 || (sub->terms.flags & MQTT_HAS_MOVED) != 0;
 }
 
 // ---- scans ----
@@ -168,7 +175,7 @@ void mqtt_retained_grant(struct mqtt_subscription *sub, bool is_new)
 
 bool mqtt_retained_follows_backlog(const struct mqtt_client *c)
 {
-    if (!c->retained || c->backlog || !list_is_empty(&c->retained->inherited)) {
+    if (!c->retained || c->backlog) {
         return false;
     }
     bool follows = false;
@@ -197,6 +204,10 @@ bool mqtt_retained_begin(struct mqtt_client *c, bool is_routed_to)
         const bool has_begun = scan->until != 0;
         scan->until = until;
         scan->is_new &= is_routed_to;
+        if (c->retained->follows_queues && may_use_qos0_queue(scan->sub)) {
+            c->retained->stops_qos0 |=
+                mqtt_retained_may_match(s, c->session.vhost_name, scan->sub->terms.filter);
+        }
         if (!is_stored(scan->sub)) {
             continue;
         }
@@ -319,12 +330,17 @@ static uint64_t awaited_from_queue(const struct mqtt_client *c)
 
 bool mqtt_retained_is_holding(const struct mqtt_client *c)
 {
-    return c->retained && c->retained->is_holding && awaited_from_queue(c) == 0;
+    return c->retained && c->retained->is_holding && (c->backlog || awaited_from_queue(c) == 0);
 }
 
 bool mqtt_retained_is_resending(const struct mqtt_client *c)
 {
-    return c->retained && c->retained->follows_queues;
+    return c->retained && !list_is_empty(&c->retained->inherited);
+}
+
+bool mqtt_retained_stops_qos0(const struct mqtt_client *c)
+{
+    return c->retained && c->retained->follows_queues && c->retained->stops_qos0;
 }
 
 // A message that is dropped may have replaced a retained one, which the scans must then send after all.
@@ -596,7 +612,7 @@ static void send_inherited_before(struct mqtt_client *c, uint64_t fingerprint)
 
 void mqtt_retained_precede(struct mqtt_client *c, const struct mqtt_origin *origin)
 {
-    if (!mqtt_retained_is_resending(c) || origin->source->shared) {
+    if (!c->retained || !c->retained->follows_queues || origin->source != c->own[1]) {
         return;
     }
     if (!map_get(&c->inherited, origin->fingerprint)) {
@@ -612,6 +628,9 @@ void mqtt_retained_precede(struct mqtt_client *c, const struct mqtt_origin *orig
 void mqtt_retained_send(struct mqtt_client *c)
 {
     struct mqtt_retained_work *w = c->retained;
+    if (w && c->backlog) {
+        w->awaited = 0;  // Its queue may be paused, so the time starts again afterwards.
+    }
     if (!w || c->request || c->backlog) {  // They follow SUBACK.
         return;
     }
@@ -693,6 +712,7 @@ static void load_one(struct mqtt_subscription *sub, const struct mqtt_owed *stor
 {
     struct mqtt_retained_work *w = work_of(sub->client);
     w->is_holding = w->follows_queues = w->has_changed = true;
+    w->stops_qos0 |= may_use_qos0_queue(sub);
     if (stored->rounds > 0) {
         struct mqtt_scan *scan = scan_of(sub);
         add_rounds(scan, stored->rounds);

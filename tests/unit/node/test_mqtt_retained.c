@@ -369,6 +369,78 @@ START_TEST(a_client_that_acknowledges_slowly_gets_the_resent_messages_in_order)
 }
 END_TEST
 
+// With _i, the client repeats its SUBSCRIBE.
+START_TEST(qos0_messages_are_not_lost_if_the_connection_ends_while_a_resend_waits)
+{
+    fixture_begin(1, NULL);
+    struct peer *publisher = leave_unacknowledged("z", 0, true);
+    for (unsigned i = 0; i < 300; i++) {
+        mqtt_publish(publisher, "z", "0", false);
+    }
+    struct peer *second = mqtt_dial((struct login){1, "hub", .is_lasting = true});
+    if (_i == 1) {
+        mqtt_add_subscribe(second, "z", 0);
+    }
+    mqtt_expect(second, MQTT_CONNACK);
+    struct taken t = {0};
+    take(second, &t, NUMBERS_MAX);
+    hang_up(second);
+    struct peer *third = mqtt_open((struct login){1, "hub", .is_lasting = true});
+    wait_ms(3000);
+    take(third, &t, NUMBERS_MAX);
+    ck_assert_uint_eq(t.count, 302);
+    fixture_end();
+}
+END_TEST
+
+// The bits of _i choose the setting.
+START_TEST(a_subscribe_during_a_resend_brings_queued_then_retained_then_live_qos0_messages)
+{
+    enum { QUEUED = 600, FIRST = 100 };
+    const bool do_queued_expire = _i & 1, is_late = _i & 2, is_slow = _i & 4, is_quorum = _i & 8;
+    fixture_begin(3, is_quorum ? "mqtt.durable_queue_type = quorum" : NULL);
+    struct peer *publisher = leave_unacknowledged("z", 0, do_queued_expire);
+    for (unsigned i = 0; i < QUEUED; i++) {
+        add_number(publisher, "z", FIRST + i);
+    }
+    for (unsigned i = 0; i < QUEUED; i++) {
+        mqtt_expect(publisher, MQTT_PUBACK);
+    }
+    struct peer *hub = mqtt_dial((struct login){2, "hub", true, .receive_max = is_slow ? 1 : 0});
+    if (is_late) {
+        mqtt_expect(hub, MQTT_CONNACK);
+        wait_ms(300);
+    }
+    mqtt_add_subscribe(hub, "z", 0);
+    mqtt_expect(hub, MQTT_SUBACK);
+    mqtt_publish(publisher, "z", "1000", false);
+    wait_ms(3000);
+    struct taken t = {0};
+    take(hub, &t, NUMBERS_MAX);
+    ck_assert_uint_eq(t.count, QUEUED + 2 + (do_queued_expire ? 2 : 4));
+    unsigned last_resent = 0, last_qos0 = 0;
+    for (unsigned i = 0; i < t.count; i++) {
+        unsigned *last = t.numbers[i] < FIRST ? &last_resent : &last_qos0;
+        ck_assert_uint_ge(t.numbers[i], *last);
+        *last = t.numbers[i];
+    }
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_resent_retained_message_precedes_a_newer_value_after_a_change_to_qos0)
+{
+    fixture_begin(1, NULL);
+    struct peer *publisher = leave_unacknowledged("z", 0, true);
+    hang_up(mqtt_open_subscriber((struct login){1, "hub", .is_lasting = true}, "b", 0));
+    mqtt_publish(publisher, "b", "5", true);
+    struct peer *hub = mqtt_open((struct login){1, "hub", .is_lasting = true});
+    wait_ms(3000);
+    ck_assert_str_eq(mqtt_payloads(hub), "2 4 5 ");
+    fixture_end();
+}
+END_TEST
+
 // Clients subscribe again after every reconnect. _i is the QoS of the subscription, plus 3 for quorum queues.
 START_TEST(queued_messages_come_before_the_retained_one_of_a_repeated_subscribe)
 {
@@ -574,6 +646,10 @@ int main(void)
     tcase_add_loop_test(tests, an_interrupted_resend_keeps_the_order, 0, 6);
     tcase_add_test(tests, shared_messages_do_not_prolong_the_wait_for_a_message_that_is_gone);
     tcase_add_test(tests, a_client_that_acknowledges_slowly_gets_the_resent_messages_in_order);
+    tcase_add_loop_test(tests, qos0_messages_are_not_lost_if_the_connection_ends_while_a_resend_waits, 0, 2);
+    tcase_add_loop_test(
+        tests, a_subscribe_during_a_resend_brings_queued_then_retained_then_live_qos0_messages, 0, 16);
+    tcase_add_test(tests, a_resent_retained_message_precedes_a_newer_value_after_a_change_to_qos0);
     tcase_add_loop_test(tests, queued_messages_come_before_the_retained_one_of_a_repeated_subscribe, 0, 6);
     tcase_add_loop_test(tests, the_retained_value_comes_last_after_unsubscribing_and_subscribing_again, 0, 2);
     tcase_add_test(tests, a_repeated_subscribe_brings_its_retained_message_although_the_queued_ones_expire);
