@@ -150,7 +150,8 @@ struct mqtt_client {
     uint64_t changes, saved;  // Count the changes of the state, and those that are stored.
     uint64_t saving;          // The change that is being written, or 0.
     uint64_t saving_since_ns;
-    uint64_t retry_at_ns;  // A write has failed, and is not repeated before then.
+    uint64_t record_index;  // Of the command that last changed or removed its record.
+    uint64_t retry_at_ns;   // A write has failed, and is not repeated before then.
     uint8_t final_writes;
 
     // publish.c

@@ -15,7 +15,7 @@
 #include "node/base/log.h"
 #include "node/protocol/mqtt/client.h"
 
-enum { FINAL_WRITES_MAX = 60, RETRY_MS = 1000 };
+enum { FINAL_WRITES_MAX = 60, RETRY_MS = 1000, REMOVAL_POLL_MS = 10 };
 enum { QOS2_WRITE_MS = 7000 };  // With the wait for the lease, a publisher has its answer within 10 s.
 
 void mqtt_session_sign(const struct mqtt_client *c, struct mqtt_session_record *record)
@@ -167,11 +167,20 @@ static void limit_publisher_wait(struct mqtt_client *c)
     }
 }
 
+// A worker hears of a command's changes over several turns. Only the last may show that the vhost is deleted.
+static bool is_removal_unfinished(const struct mqtt_client *c)
+{
+    const struct mqtt_service *s = c->service;
+    return !any_record(c) && metastore_seen(s->metastore, s->shared->cluster.worker) < c->record_index;
+}
+
 static void keep_lasting_record(struct mqtt_client *c)
 {
     struct mqtt_session_record record;
     const struct mqtt_record *old = mqtt_session_own_record(c, &record);
-    if (!old) {
+    if (!old && is_removal_unfinished(c)) {
+        mqtt_schedule_at(c, mqtt_now_ns(c->service) + REMOVAL_POLL_MS * NS_PER_MS);
+    } else if (!old) {
         mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
     } else if (record.offline_since_ms != 0) {
         mqtt_close(c, MQTT_FAILED, "the cluster has taken this node for dead");

@@ -68,7 +68,8 @@ static struct mqtt_vhost_records *vhost_records(struct mqtt_store *store, struct
 }
 
 // `record` is NULL if it is gone.
-static void tell_of_session(struct mqtt_service *s, struct span key, const struct mqtt_record *record)
+static void tell_of_session(struct mqtt_service *s, struct span key, const struct mqtt_record *record,
+                            uint64_t index)
 {
     struct mqtt_session_record session;
     const bool is_read = record && mqtt_session_record_read(record->payload, &session);
@@ -76,6 +77,7 @@ static void tell_of_session(struct mqtt_service *s, struct span key, const struc
         mqtt_wills_note_owner(s, &record->key, session.connection);
     }
     for (struct mqtt_client *c = map_get_bytes(&s->clients, key); c; c = c->same_key) {
+        c->record_index = index;
         mqtt_session_record_changed(c, is_read ? &session : NULL);
     }
 }
@@ -128,7 +130,8 @@ static void on_change(void *ctx, const struct meta_change *change)
     if (span_equal(p->names[1], span_str(kind_names[MQTT_SESSIONS]))) {
         const struct mqtt_vhost_records *v =
             map_get_bytes(&s->store.vhosts, mqtt_record_vhost(change->payload));
-        tell_of_session(s, p->names[2], v ? map_get_bytes(&v->records[MQTT_SESSIONS], p->names[2]) : NULL);
+        tell_of_session(s, p->names[2], v ? map_get_bytes(&v->records[MQTT_SESSIONS], p->names[2]) : NULL,
+                        change->index);
     }
 }
 
@@ -146,7 +149,7 @@ static void drop_unreported(struct mqtt_service *s, struct mqtt_vhost_records *v
         if (record->generation != s->store.generation) {
             map_remove_bytes(records, mqtt_key_span(&record->key));
             if (record->kind == MQTT_SESSIONS) {
-                tell_of_session(s, mqtt_key_span(&record->key), NULL);
+                tell_of_session(s, mqtt_key_span(&record->key), NULL, 0);
             }
             record_free(s, v, record);
         }

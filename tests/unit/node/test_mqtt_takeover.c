@@ -399,6 +399,34 @@ START_TEST(one_of_several_connections_that_come_at_once_is_left)
 }
 END_TEST
 
+// A worker hears of a large deletion over several turns, and of the newest objects first.
+START_TEST(the_deletion_of_a_large_vhost_is_not_reported_as_a_take_over)
+{
+    struct peer *admin = peer_open(DIALECT_AMQP09, 0);
+    for (int i = 0; i < 2500; i++) {
+        char name[16];
+        snprintf(name, sizeof(name), "x%d", i);
+        amqp_send_exchange_declare(&admin->out, 1,
+                                   &(struct amqp_exchange_declare){.exchange = span_str(name),
+                                                                   .type = span_str("direct"),
+                                                                   .durable = true});
+    }
+    amqp_send_queue_declare(&admin->out, 1,
+                            &(struct amqp_queue_declare){.queue = span_str("last"), .durable = true});
+    while (!peer_has_received(admin, span_str("last"))) {
+        ck_assert(!admin->has_ended);
+        peer_flush(admin);
+    }
+    struct peer *client = mqtt_open(device(1 + _i / 2 % 2, _i));
+    if (_i >= 4) {
+        mqtt_add_subscribe(client, "commands", 1);
+        mqtt_expect(client, MQTT_SUBACK);
+    }
+    world_command(fixture.world, 1, world_request("delete_vhost", "/", NULL), NULL, NULL);
+    ck_assert_uint_eq(mqtt_expect(client, MQTT_DISCONNECT), MQTT_ADMINISTRATIVE);
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("mqtt_takeover");
@@ -424,5 +452,6 @@ int main(void)
     tcase_add_loop_test(tests, only_the_later_connection_is_left_after_a_partition, 0, 4);
     tcase_add_test(tests, a_node_without_a_majority_goes_on_serving_its_clients);
     tcase_add_loop_test(tests, one_of_several_connections_that_come_at_once_is_left, 0, 12);
+    tcase_add_loop_test(tests, the_deletion_of_a_large_vhost_is_not_reported_as_a_take_over, 0, 8);
     return suite_run("mqtt_takeover", tests);
 }
