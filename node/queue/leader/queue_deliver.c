@@ -376,6 +376,16 @@ static bool lane_takes(const struct queue_server_consumer *c, const struct queue
     return queue_lane_takes(v->lane, size, QUEUE_ITEM_DELIVER, v->replica->group, v->id);
 }
 
+// A full lane is polled once for all its consumers. One that only refuses large messages is polled by each of them.
+static void wait_for_lane(struct queue_server_consumer *c)
+{
+    if (list_is_empty(&c->dirty) && queue_lane_is_full(c->server->lane, QUEUE_ITEM_DELIVER)) {
+        queue_lane_wait(c->server->lane, &c->dirty);
+    } else {
+        queue_deliver_mark(c);
+    }
+}
+
 static bool may_send_early(struct queue_server_consumer *c, const struct queue_unsettled *u)
 {
     struct queue_replica *r = c->server->replica;
@@ -406,7 +416,7 @@ void queue_deliver_pump(struct queue_server_consumer *c)
             break;  // Goes on when the pause ends.
         }
         if (!lane_takes(c, u)) {
-            queue_deliver_mark(c);  // Polled, and when the lane is writable.
+            wait_for_lane(c);
             break;
         }
         struct span payload;

@@ -124,6 +124,7 @@ void queue_lanes_init(struct queue_lanes *l)
     map_init_u64(&l->by_key);
     carrier_init(&l->carrier, &SESSIONS, l->net, l->budget, l->worker);
     list_init(&l->used);
+    list_init(&l->awaited);
     list_init(&l->free);
     l->free_count = 0;
     l->free_bytes = 0;
@@ -175,6 +176,8 @@ struct queue_lane *queue_lane_to(struct queue_lanes *l, uint32_t node, uint32_t 
         lane = mem_zalloc(sizeof(*lane));
         lane->lanes = l;
         list_init(&lane->used);
+        list_init(&lane->awaited);
+        list_init(&lane->waiters);
         lane->node = node;
         lane->worker = worker;
         lane->link = carrier_link(&l->carrier, node);
@@ -228,13 +231,43 @@ static size_t unread_bytes(struct queue_lane *lane, enum queue_origin origin)
     return lane->unposted_bytes[origin] + atomic_load_explicit(&lane->shared_unread_bytes[origin], memory_order_relaxed);
 }
 
+bool queue_lane_is_full(struct queue_lane *lane, enum queue_item_type type)
+{
+    if (type == QUEUE_ITEM_DELIVER && unread_bytes(lane, QUEUE_ORIGIN_WORKER) >= WAITING_BYTES_MAX) {
+        return true;
+    }
+    return lane->link->is_blocked || lane->link->packet_bytes + lane->out.len >= WAITING_BYTES_MAX;
+}
+
+void queue_lane_wait(struct queue_lane *lane, struct list *waiter)
+{
+    list_add_tail(&lane->waiters, waiter);
+    if (list_is_empty(&lane->awaited)) {
+        list_add_tail(&lane->lanes->awaited, &lane->awaited);
+    }
+}
+
+struct list *queue_lanes_next_waiter(struct queue_lanes *l)
+{
+    struct list *next = l->awaited.next;
+    while (next != &l->awaited) {
+        struct queue_lane *lane = list_entry(next, struct queue_lane, awaited);
+        next = next->next;
+        if (list_is_empty(&lane->waiters)) {
+            list_remove(&lane->awaited);
+        } else if (!queue_lane_is_full(lane, QUEUE_ITEM_DELIVER)) {
+            list_remove(&lane->awaited);
+            list_add_tail(&l->awaited, &lane->awaited);
+            return list_pop(&lane->waiters);
+        }
+    }
+    return NULL;
+}
+
 bool queue_lane_takes(struct queue_lane *lane, size_t bytes, enum queue_item_type type, uint64_t group,
                       struct queue_session_id session)
 {
-    if (type == QUEUE_ITEM_DELIVER && unread_bytes(lane, QUEUE_ORIGIN_WORKER) >= WAITING_BYTES_MAX) {
-        return false;
-    }
-    if (lane->link->is_blocked || lane->link->packet_bytes + lane->out.len >= WAITING_BYTES_MAX) {
+    if (queue_lane_is_full(lane, type)) {
         return false;
     }
     if (lane->link->run_bytes < WAITING_BYTES_MAX) {
@@ -431,7 +464,7 @@ bool queue_lanes_have_work(const struct queue_lanes *l)
             return true;
         }
     }
-    return carrier_has_unsent(&l->carrier);
+    return !list_is_empty(&l->awaited) || carrier_has_unsent(&l->carrier);
 }
 
 void queue_lanes_reset(struct queue_lanes *l, uint32_t node)

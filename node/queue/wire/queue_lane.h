@@ -27,6 +27,7 @@ struct queue_lanes {
     void (*renewed)(struct queue_service *q, uint32_t node);
     struct map by_key;      // node << 16 | worker (0 for other nodes) -> struct queue_lane.
     struct list used;       // The lanes in which an item was begun since the last flush.
+    struct list awaited;    // The lanes that have or just had `waiters`.
     struct carrier carrier;
     struct list free;       // Batches for reuse.
     uint32_t free_count;
@@ -42,7 +43,8 @@ enum queue_origin { QUEUE_ORIGIN_WORKER, QUEUE_ORIGIN_PEER, QUEUE_ORIGINS };
 
 struct queue_lane {
     struct queue_lanes *lanes;
-    struct list used;
+    struct list used, awaited;
+    struct list waiters;        // Consumers that found it full, in the order in which they came.
     uint32_t node, worker;
     struct buf out;             // Items of the batch being filled.
     size_t posted_bytes;        // The size of the larger recent batches that went to another worker.
@@ -55,6 +57,12 @@ struct queue_lane {
 void queue_lanes_init(struct queue_lanes *l);  // After the caller filled the first fields.
 void queue_lanes_deinit(struct queue_lanes *l);
 struct queue_lane *queue_lane_to(struct queue_lanes *l, uint32_t node, uint32_t worker);
+// Whether the lane takes no item of this type, however small.
+bool queue_lane_is_full(struct queue_lane *lane, enum queue_item_type type);
+// Puts a consumer in line for a lane that is full for deliveries. It may leave the line with list_remove.
+void queue_lane_wait(struct queue_lane *lane, struct list *waiter);
+// Takes out the next waiter whose lane has room, or returns NULL. The lanes take turns.
+struct list *queue_lanes_next_waiter(struct queue_lanes *l);
 // May an item of about that many bytes be added? What waits in batches and in runs is bounded apart, so that what is
 // small is not held up by the large items of others; only what would begin a run, or go behind its session's own, waits
 // for the runs. A lane that takes nothing is asked again when it is writable, and from time to time.

@@ -330,7 +330,7 @@ struct queue_server_consumer {
     struct queue_server *server;
     struct queue_fsm_consumer *fsm;
     struct list link;        // server->consumers.
-    struct list dirty;       // leading->dirty_consumers.
+    struct list dirty;       // leading->dirty_consumers, or the waiters of its lane.
     struct list cold_wait;   // service->cold_waiters.
     uint64_t cursor;         // Last number sent or skipped; UINT64_MAX: the client does not want this one.
     uint64_t before;         // Last number sent.

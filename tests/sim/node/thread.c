@@ -38,6 +38,7 @@ struct thread {
     bool is_woken;         // An event will run it, or the end of a pause will.
     bool is_held;          // It waits for the end of a pause.
     uint64_t stalled_until;
+    uint64_t runs;
 };
 
 // There is one real thread, and one place for the image's variables.
@@ -211,6 +212,7 @@ static void run(struct thread *t)
     thread_visit(m);
     place_locals(t);
     t->waits_on = NULL;
+    t->runs++;
     cpu.running = t;
     if (_setjmp(cpu.scheduler) == 0) {
         to_thread(t);
@@ -340,16 +342,30 @@ void threads_resume(struct machine *m)
     }
 }
 
-bool world_stall_thread(struct world *w, uint32_t node, const char *name, uint64_t duration_ns)
+static struct thread *thread_named(const struct machine *m, const char *name)
 {
-    const struct machine *m = machine_of(w, node);
     for (uint32_t i = 0; i < m->threads_count; i++) {
         if (strcmp(m->threads[i]->name, name) == 0) {
-            m->threads[i]->stalled_until = w->sim.now + duration_ns;
-            return true;
+            return m->threads[i];
         }
     }
-    return false;
+    return NULL;
+}
+
+bool world_stall_thread(struct world *w, uint32_t node, const char *name, uint64_t duration_ns)
+{
+    struct thread *t = thread_named(machine_of(w, node), name);
+    if (t) {
+        t->stalled_until = w->sim.now + duration_ns;
+    }
+    return t != NULL;
+}
+
+uint64_t world_thread_runs(struct world *w, uint32_t node, const char *name)
+{
+    const struct thread *t = thread_named(machine_of(w, node), name);
+    assert(t);
+    return t->runs;
 }
 
 // ---- starting and ending ----

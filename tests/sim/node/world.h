@@ -121,6 +121,8 @@ bool world_refuse_new_files(struct world *w, uint32_t node, uint64_t duration_ns
 
 // Keeps one thread, such as "worker-1", from running. Returns false if the node has none of that name.
 bool world_stall_thread(struct world *w, uint32_t node, const char *name, uint64_t duration_ns);
+// How often a thread has been run. That happens at least once for each iteration of its event loop.
+uint64_t world_thread_runs(struct world *w, uint32_t node, const char *name);
 
 // From now on, what cannot cross a cut is answered with a reset, as by a firewall that rejects packets.
 void world_reject_at_cuts(struct world *w);

@@ -7,6 +7,7 @@
 enum { QUEUES = 48, MESSAGES = 16, FIRST_BYTES = 60000 };
 // Twice the documented 4 MiB because buffers double, 8 MiB that are read ahead, and 4 MiB for the links.
 enum { GROWTH_MAX = 20 << 20 };
+enum { METHOD_FRAME = 1, BODY_FRAME = 3, BASIC_DELIVER = 60 << 16 | 60 };
 
 static struct span queue_name(int number)
 {
@@ -15,16 +16,16 @@ static struct span queue_name(int number)
     return span_str(name);
 }
 
-static void stall_ms(uint64_t ms)
+static void stall_ms(const char *worker, uint64_t ms)
 {
-    ck_assert(world_stall_thread(fixture.world, 1, "worker-1", ms * SIM_MS));
+    ck_assert(world_stall_thread(fixture.world, 1, worker, ms * SIM_MS));
 }
 
-static struct peer *open_on_second_worker(void)
+static struct peer *open_on_worker(const char *worker)
 {
     for (;;) {
         struct peer *p = peer_open(DIALECT_AMQP09, 0);
-        stall_ms(100);
+        stall_ms(worker, 100);
         amqp_send_basic_qos(&p->out, 1, &(struct amqp_basic_qos){.prefetch_count = MESSAGES});
         peer_flush(p);
         const bool was_stalled = p->received.len == 0;
@@ -63,7 +64,6 @@ static void consume_all(struct peer *p, bool no_ack)
 
 static void check_each_came_once_and_in_order(const struct peer *p)
 {
-    enum { METHOD_FRAME = 1, BODY_FRAME = 3, BASIC_DELIVER = 60 << 16 | 60 };
     int counts[QUEUES] = {0}, queue = 0;
     struct reader frames = reader_of(buf_span(&p->received));
     while (reader_left(&frames) > 0) {
@@ -98,11 +98,11 @@ START_TEST(deliveries_for_a_stalled_worker_take_little_memory_and_all_arrive)
     struct peer *holder = peer_open_at(3, DIALECT_AMQP09, 0);
     consume_all(holder, false);
     check_each_came_once_and_in_order(holder);
-    struct peer *consumer = open_on_second_worker();
+    struct peer *consumer = open_on_worker("worker-1");
     consume_all(consumer, CASES[_i].no_ack);
 
     const size_t before = world_heap_bytes(fixture.world, 1);
-    stall_ms(900);
+    stall_ms("worker-1", 900);
     peer_close(holder);
     wait_ms(850);
     ck_assert_uint_lt(world_heap_bytes(fixture.world, 1), before + GROWTH_MAX);
@@ -113,11 +113,79 @@ START_TEST(deliveries_for_a_stalled_worker_take_little_memory_and_all_arrive)
 }
 END_TEST
 
+// Each of two workers leads more of these queues than one turn serves, also after the first 2 MiB are sent.
+enum { MANY_QUEUES = 3200, MANY_BYTES = 8000 };
+
+static void wait_for_bytes(const struct peer *p, size_t bytes)
+{
+    for (int i = 0; i < 300 && p->received.len < bytes; i++) {
+        wait_ms(100);
+    }
+    ck_assert_uint_ge(p->received.len, bytes);
+}
+
+static void consume_many(struct peer *p)
+{
+    for (int i = 0; i < MANY_QUEUES; i++) {
+        const struct span name = queue_name(i);
+        amqp_send_queue_declare(&p->out, 1, &(struct amqp_queue_declare){.queue = name, .durable = true});
+        amqp_send_queue_bind(&p->out, 1,
+                             &(struct amqp_queue_bind){.queue = name, .exchange = span_str("amq.topic")});
+        amqp_send_basic_consume(&p->out, 1,
+                                &(struct amqp_basic_consume){.queue = name, .consumer_tag = name});
+    }
+    amqp_send_queue_declare(&p->out, 1,
+                            &(struct amqp_queue_declare){.queue = span_str("last"), .durable = true});
+    while (!peer_has_received(p, span_str("last"))) {
+        ck_assert(!p->has_ended);
+        peer_flush(p);
+    }
+    p->received.len = 0;
+}
+
+static int count_deliveries(const struct peer *p)
+{
+    int count = 0;
+    struct reader frames = reader_of(buf_span(&p->received));
+    while (reader_left(&frames) > 0) {
+        count += reader_u8(&frames) == BODY_FRAME;
+        ck_assert_uint_eq(reader_u16be(&frames), 1);
+        ck_assert_ptr_nonnull(reader_take(&frames, reader_u32be(&frames) + 1));
+    }
+    return count;
+}
+
+START_TEST(a_worker_sleeps_while_many_of_its_queues_wait_for_a_stalled_one)
+{
+    fixture_begin(1, "warren.workers = 2");
+    world_set_large_buffers(fixture.world);
+    struct peer *holder = open_on_worker("worker-0");
+    consume_many(holder);
+    amqp09_publish(holder, "", MANY_BYTES);
+    wait_for_bytes(holder, (size_t)MANY_QUEUES * MANY_BYTES);
+    struct peer *consumer = open_on_worker("worker-1");
+    consume_many(consumer);
+
+    stall_ms("worker-1", 900);
+    peer_close(holder);
+    wait_ms(700);
+    const uint64_t before = world_thread_runs(fixture.world, 1, "worker-0");
+    wait_ms(100);
+    // It looks for room once in a millisecond. A loop that never sleeps runs about 60 times as often.
+    ck_assert_uint_lt(world_thread_runs(fixture.world, 1, "worker-0") - before, 500);
+
+    wait_ms(3000);
+    ck_assert_int_eq(count_deliveries(consumer), MANY_QUEUES);
+    fixture_end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("stalled_worker");
     tcase_set_timeout(t, 120);
     tcase_add_loop_test(t, deliveries_for_a_stalled_worker_take_little_memory_and_all_arrive, 0,
                         sizeof(CASES) / sizeof(CASES[0]));
+    tcase_add_test(t, a_worker_sleeps_while_many_of_its_queues_wait_for_a_stalled_one);
     return suite_run("stalled_worker", t);
 }
