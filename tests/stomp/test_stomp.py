@@ -367,7 +367,9 @@ def test_deleting_a_subscribed_queue_ends_the_connection(connect, amqp, name):
     client = connect()
     client.call("SUBSCRIBE", destination=name, id=1)
     amqp.queue_delete(name)
-    assert client.error().headers["message"] == "Server cancelled subscription"
+    headers = client.error().headers
+    assert headers["message"] == "Server cancelled subscription"
+    assert headers["subscription"] == "1"
 
 
 # ---- acknowledgements, receipts and transactions ----

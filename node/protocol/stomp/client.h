@@ -191,6 +191,7 @@ void stomp_fail(struct stomp_client *c, const char *message, const char *format,
     __attribute__((format(printf, 3, 4)));
 void stomp_refuse(struct stomp_client *c, uint16_t code, const char *text);  // With AMQP 0-9-1's reply code.
 void stomp_abort(struct stomp_client *c, const char *message, const char *text);
+void stomp_abort_subscription(struct stomp_subscription *s, const char *text);
 void stomp_refuse_login(struct stomp_client *c);
 // Closes once the receipts that wait have been sent, or after that time.
 void stomp_finish(struct stomp_client *c, uint32_t timeout_ms);
@@ -263,6 +264,7 @@ void stomp_subscriptions_time_out(struct stomp_client *c);       // At `queue_wa
 stomp_handler stomp_acknowledge;
 void stomp_deliver(struct subscription *base, const struct queue_message *m);
 bool stomp_takes(struct subscription *base, uint64_t bytes);
+struct span stomp_subscription_id(const struct stomp_subscription *s);  // Without a pointer if it has none.
 void stomp_deliveries_taken(struct stomp_client *c);
 void stomp_update_pause(struct stomp_client *c);  // Pauses or resumes the subscriptions.
 

@@ -37,13 +37,20 @@ void stomp_deliveries_taken(struct stomp_client *c)
     }
 }
 
+struct span stomp_subscription_id(const struct stomp_subscription *s)
+{
+    const struct span tag = s->base.tag;
+    return span_starts_with(tag, "Q_") ? (struct span){0} : span_of(tag.ptr + 2, tag.len - 2);
+}
+
 static void put_delivery_headers(struct stomp_subscription *s, const struct queue_message *m)
 {
     struct stomp_client *c = s->client;
     const struct span tag = s->base.tag;
     struct buf *text = &c->service->text;
-    if (!span_starts_with(tag, "Q_")) {
-        stomp_put(c, &c->conn.out, "subscription", span_of(tag.ptr + 2, tag.len - 2));
+    const struct span id = stomp_subscription_id(s);
+    if (id.ptr) {
+        stomp_put(c, &c->conn.out, "subscription", id);
     }
     text->len = 0;
     stomp_destination_put(c->service, m->exchange, m->routing_key, text);

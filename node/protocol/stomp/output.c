@@ -22,24 +22,32 @@ void stomp_put(const struct stomp_client *c, struct buf *to, const char *name, s
 
 // ---- errors ----
 
+// What an ERROR refers to. A span without a pointer gives no header.
+struct error_cause {
+    struct span receipt_id, subscription;
+};
+
 static void put_error_frame(struct stomp_client *c, const char *message, const char *text,
-                            struct span receipt_id)
+                            struct error_cause cause)
 {
     struct buf *to = &c->error_frame;
     to->len = 0;
     stomp_put_command(to, "ERROR");
     stomp_put(c, to, "message", span_str(message));
-    if (receipt_id.ptr) {
-        stomp_put(c, to, "receipt-id", receipt_id);
+    if (cause.receipt_id.ptr) {
+        stomp_put(c, to, "receipt-id", cause.receipt_id);
+    }
+    if (cause.subscription.ptr) {
+        stomp_put(c, to, "subscription", cause.subscription);
     }
     stomp_put(c, to, "content-type", span_str("text/plain"));
     stomp_put(c, to, "version", span_str("1.0,1.1,1.2"));
     stomp_put_body(to, span_str(text));
 }
 
-static void put_error(struct stomp_client *c, const char *message, const char *text, struct span receipt_id)
+static void put_error(struct stomp_client *c, const char *message, const char *text, struct error_cause cause)
 {
-    put_error_frame(c, message, text, receipt_id);
+    put_error_frame(c, message, text, cause);
     log_info("connection %s: closing: %s: %s", c->session.name, message, escape_name(span_str(text)).text);
 }
 
@@ -65,12 +73,18 @@ void stomp_finish(struct stomp_client *c, uint32_t timeout_ms)
 }
 
 // The receipts of earlier frames still go out, so that the client knows which of its messages were taken.
-static void fail(struct stomp_client *c, const char *message, const char *text, struct span receipt_id)
+static void fail(struct stomp_client *c, const char *message, const char *text, struct error_cause cause)
 {
     if (stomp_is_open(c)) {
-        put_error(c, message, text, receipt_id);
+        put_error(c, message, text, cause);
         stomp_finish(c, ERROR_WAIT_MS);
     }
+}
+
+static struct error_cause current_frame(const struct stomp_client *c)
+{
+    const struct span id = c->receipt_id.len > 0 ? buf_span(&c->receipt_id) : span_str("");
+    return (struct error_cause){.receipt_id = c->has_receipt ? id : (struct span){0}};
 }
 
 // The name may be a token, so the text is not logged. The login has logged the reason.
@@ -79,8 +93,7 @@ void stomp_refuse_login(struct stomp_client *c)
     if (stomp_is_open(c)) {
         char text[1200];
         snprintf(text, sizeof(text), "Access refused for user '%s'", escape_name(buf_span(&c->user)).text);
-        const struct span id = c->receipt_id.len > 0 ? buf_span(&c->receipt_id) : span_str("");
-        put_error_frame(c, "Bad CONNECT", text, c->has_receipt ? id : (struct span){0});
+        put_error_frame(c, "Bad CONNECT", text, current_frame(c));
         stomp_finish(c, ERROR_WAIT_MS);
     }
 }
@@ -92,8 +105,7 @@ void stomp_fail(struct stomp_client *c, const char *message, const char *format,
     va_start(args, format);
     vsnprintf(text, sizeof(text), format, args);
     va_end(args);
-    const struct span id = c->receipt_id.len > 0 ? buf_span(&c->receipt_id) : span_str("");
-    fail(c, message, text, c->has_receipt ? id : (struct span){0});
+    fail(c, message, text, current_frame(c));
 }
 
 void stomp_refuse(struct stomp_client *c, uint16_t code, const char *text)
@@ -123,7 +135,13 @@ void stomp_refuse(struct stomp_client *c, uint16_t code, const char *text)
 
 void stomp_abort(struct stomp_client *c, const char *message, const char *text)
 {
-    fail(c, message, text, (struct span){0});
+    fail(c, message, text, (struct error_cause){0});
+}
+
+void stomp_abort_subscription(struct stomp_subscription *s, const char *text)
+{
+    fail(s->client, "Server cancelled subscription", text,
+         (struct error_cause){.subscription = stomp_subscription_id(s)});
 }
 
 // ---- receipts ----
@@ -211,7 +229,7 @@ void stomp_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejec
                   admission_refuses(admission)
                       ? admission_status_of(admission).reason
                       : "a queue is full or unavailable, and has not taken the message",
-                  next_id);
+                  (struct error_cause){.receipt_id = next_id});
         stomp_close(c);
     } else if (c->state == STOMP_FINISHING && r->waiting.len == 0) {
         stomp_close(c);

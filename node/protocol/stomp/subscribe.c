@@ -171,11 +171,11 @@ static void on_started(struct subscription *base)
 
 static void on_lost(struct subscription *base, const struct session_error *why)
 {
-    struct stomp_client *c = container_of(base, struct stomp_subscription, base)->client;
+    struct stomp_subscription *s = container_of(base, struct stomp_subscription, base);
     if (base->is_started) {
-        stomp_abort(c, "Server cancelled subscription", why->text);
+        stomp_abort_subscription(s, why->text);
     } else {
-        stomp_refuse(c, why->code, why->text);
+        stomp_refuse(s->client, why->code, why->text);
     }
 }
 
