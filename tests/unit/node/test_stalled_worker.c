@@ -4,7 +4,7 @@
 #include "tests/unit/node/publisher_fixture.h"
 
 // The messages of each queue fit into one consumer's window. Their sizes number them.
-enum { QUEUES = 48, MESSAGES = 16, FIRST_BYTES = 60000 };
+enum { QUEUES = 48, QUIET_QUEUES = 8, MESSAGES = 16, FIRST_BYTES = 60000 };
 // Twice the documented 4 MiB because buffers double, 8 MiB that are read ahead, and 4 MiB for the links.
 enum { GROWTH_MAX = 20 << 20 };
 enum { METHOD_FRAME = 1, BODY_FRAME = 3, BASIC_DELIVER = 60 << 16 | 60 };
@@ -84,6 +84,37 @@ static void check_each_came_once_and_in_order(const struct peer *p)
     }
 }
 
+static int count_deliveries(const struct peer *p)
+{
+    int count = 0;
+    struct reader frames = reader_of(buf_span(&p->received));
+    while (reader_left(&frames) > 0) {
+        count += reader_u8(&frames) == BODY_FRAME;
+        ck_assert_uint_eq(reader_u16be(&frames), 1);
+        ck_assert_ptr_nonnull(reader_take(&frames, reader_u32be(&frames) + 1));
+    }
+    return count;
+}
+
+// A connection whose output fills up asks for its deliveries again afterwards. This one gets too little for
+// that.
+static struct peer *open_quiet_consumer(struct peer *declarer, const char *type)
+{
+    struct peer *p = open_on_worker("worker-1");
+    for (int i = QUEUES; i < QUEUES + QUIET_QUEUES; i++) {
+        const struct span name = queue_name(i);
+        amqp09_declare(declarer, (const char *)name.ptr, type, 0);
+        amqp_send_queue_bind(&p->out, 1,
+                             &(struct amqp_queue_bind){.queue = name,
+                                                       .exchange = span_str("amq.topic"),
+                                                       .routing_key = span_str("quiet")});
+        amqp_send_basic_consume(&p->out, 1, &(struct amqp_basic_consume){.queue = name});
+    }
+    peer_flush(p);
+    wait_ms(1000);
+    return p;
+}
+
 static const struct {
     uint32_t leaders_node;
     const char *type;
@@ -100,15 +131,21 @@ START_TEST(deliveries_for_a_stalled_worker_take_little_memory_and_all_arrive)
     check_each_came_once_and_in_order(holder);
     struct peer *consumer = open_on_worker("worker-1");
     consume_all(consumer, CASES[_i].no_ack);
+    struct peer *publisher = CASES[_i].leaders_node == 1
+                                 ? open_on_worker("worker-0")
+                                 : peer_open_at(CASES[_i].leaders_node, DIALECT_AMQP09, 0);
+    const struct peer *quiet = open_quiet_consumer(publisher, CASES[_i].type);
 
     const size_t before = world_heap_bytes(fixture.world, 1);
     stall_ms("worker-1", 900);
     peer_close(holder);
-    wait_ms(850);
+    wait_ms(600);
+    amqp09_publish(publisher, "quiet", 10);  // This takes 250 ms.
     ck_assert_uint_lt(world_heap_bytes(fixture.world, 1), before + GROWTH_MAX);
 
     wait_ms(3000);
     check_each_came_once_and_in_order(consumer);
+    ck_assert_int_eq(count_deliveries(quiet), QUIET_QUEUES);
     fixture_end();
 }
 END_TEST
@@ -141,18 +178,6 @@ static void consume_many(struct peer *p)
         peer_flush(p);
     }
     p->received.len = 0;
-}
-
-static int count_deliveries(const struct peer *p)
-{
-    int count = 0;
-    struct reader frames = reader_of(buf_span(&p->received));
-    while (reader_left(&frames) > 0) {
-        count += reader_u8(&frames) == BODY_FRAME;
-        ck_assert_uint_eq(reader_u16be(&frames), 1);
-        ck_assert_ptr_nonnull(reader_take(&frames, reader_u32be(&frames) + 1));
-    }
-    return count;
 }
 
 START_TEST(a_worker_sleeps_while_many_of_its_queues_wait_for_a_stalled_one)
