@@ -299,19 +299,9 @@ static void turn_links(struct queue_service *q, uint64_t now)
     }
 }
 
-static void turn_lane_waiters(struct queue_service *q, uint64_t now)
-{
-    struct list *waiter;
-    for (int i = 0; i < QUEUE_TURN_BATCH && (waiter = queue_lanes_next_waiter(&q->lanes)) != NULL; i++) {
-        struct queue_server_consumer *c = list_entry(waiter, struct queue_server_consumer, dirty);
-        queue_deliver_mark(c);
-        queue_replica_turn(c->server->replica, now);
-    }
-}
-
 static void turn_replicas(struct queue_service *q, uint64_t now)
 {
-    turn_lane_waiters(q, now);  // They come first, or busy queues could take all the room.
+    queue_deliver_wake_lanes(q);  // This comes first, or busy consumers could take all the room.
     struct list *batch = batch_of(&q->overdue_leads, &q->dirty_leads);
     for (int i = 0; i < QUEUE_TURN_BATCH && !list_is_empty(batch); i++) {
         queue_replica_turn(list_entry(list_pop(batch), struct queue_leading, dirty)->replica, now);

@@ -379,10 +379,23 @@ static bool lane_takes(const struct queue_server_consumer *c, const struct queue
 // A full lane is polled once for all its consumers. One that only refuses large messages is polled by each of them.
 static void wait_for_lane(struct queue_server_consumer *c)
 {
-    if (list_is_empty(&c->dirty) && queue_lane_is_full(c->server->lane, QUEUE_ITEM_DELIVER)) {
-        queue_lane_wait(c->server->lane, &c->dirty);
-    } else {
+    if (!queue_lane_is_full(c->server->lane, QUEUE_ITEM_DELIVER)) {
         queue_deliver_mark(c);
+    } else if (list_is_empty(&c->lane_wait)) {
+        queue_lane_wait(c->server->lane, &c->lane_wait);
+    }
+}
+
+void queue_deliver_wake_lanes(struct queue_service *q)
+{
+    struct list *waiter;
+    for (int i = 0; i < QUEUE_TURN_BATCH && (waiter = queue_lanes_next_waiter(&q->lanes)) != NULL; i++) {
+        struct queue_server_consumer *c = list_entry(waiter, struct queue_server_consumer, lane_wait);
+        if (!list_is_empty(&c->server->dirty)) {
+            queue_server_flush(c->server);  // The answer to a get must come before its message.
+        }
+        queue_deliver_pump(c);
+        queue_replica_mark(c->server->replica);
     }
 }
 
@@ -406,6 +419,7 @@ void queue_deliver_pump(struct queue_server_consumer *c)
     struct queue_replica *r = v->replica;
     struct open_item item = {0};
     struct buf annotated = {0};
+    bool waits_for_lane = false;
     const struct queue_unsettled *u;
     while (may_send(c) && (u = delivery_after(c, c->cursor)) != NULL) {
         const bool is_early = u->number >= c->fsm->next_number;
@@ -417,6 +431,7 @@ void queue_deliver_pump(struct queue_server_consumer *c)
         }
         if (!lane_takes(c, u)) {
             wait_for_lane(c);
+            waits_for_lane = true;
             break;
         }
         struct span payload;
@@ -470,7 +485,8 @@ void queue_deliver_pump(struct queue_server_consumer *c)
     if (c->cold && c->cold->is_done && c->cold->at > 0 && c->cold->at == c->cold->bytes.len) {
         cold_drop(c);  // A consumer whose queue is empty keeps nothing of it.
     }
-    if (c->cold && c->cold->is_done && list_is_empty(&c->dirty) && budget_is_tight(r->service->config.budget, BUDGET_QUEUE_READS)) {
+    const bool goes_on_soon = waits_for_lane || !list_is_empty(&c->dirty);
+    if (c->cold && c->cold->is_done && !goes_on_soon && budget_is_tight(r->service->config.budget, BUDGET_QUEUE_READS)) {
         queue_deliver_forget(c);
     }
     cold_start_next(c);

@@ -180,6 +180,7 @@ static void consumer_free(struct queue_server_consumer *c)
     buf_deinit(&c->steps);
     list_remove(&c->link);
     list_remove(&c->dirty);
+    list_remove(&c->lane_wait);
     if (c->fsm) {
         c->fsm->user = NULL;
     }
@@ -256,6 +257,7 @@ static struct queue_server_consumer *consumer_add(struct queue_server *v, struct
     n->cursor = n->before = cursor;
     list_init(&n->dirty);
     list_init(&n->cold_wait);
+    list_init(&n->lane_wait);
     list_init(&n->commit_wait);
     list_add_tail(&v->consumers, &n->link);
     c->user = n;
@@ -758,6 +760,18 @@ void queue_replica_effects(struct queue_replica *r, struct queue_effects *fx)
     }
 }
 
+void queue_server_flush(struct queue_server *v)
+{
+    list_remove(&v->dirty);
+    if (v->fsm && v->send_query) {
+        answer_query(v, 0);
+    }
+    if (v->fsm && v->send_applied) {
+        answer_applied(v);
+    }
+    queue_activity_tell(v);
+}
+
 void queue_replica_flush(struct queue_replica *r)
 {
     struct queue_serving *l = r->leading ? r->leading->serving : NULL;
@@ -769,14 +783,7 @@ void queue_replica_flush(struct queue_replica *r)
     list_splice(&round, &l->dirty_servers);
     struct list *item;
     while ((item = list_pop(&round)) != NULL) {
-        struct queue_server *v = list_entry(item, struct queue_server, dirty);
-        if (v->fsm && v->send_query) {
-            answer_query(v, 0);
-        }
-        if (v->fsm && v->send_applied) {
-            answer_applied(v);
-        }
-        queue_activity_tell(v);
+        queue_server_flush(list_entry(item, struct queue_server, dirty));
     }
     queue_activity_note(r);
     queue_probes_answer(r);
@@ -787,6 +794,6 @@ void queue_replica_flush(struct queue_replica *r)
         queue_deliver_pump(list_entry(item, struct queue_server_consumer, dirty));
     }
     if (!list_is_empty(&l->dirty_consumers)) {
-        queue_replica_mark(r);  // Waits for its lane.
+        queue_replica_mark(r);  // A large message waits for room, or a read is to be tried again.
     }
 }

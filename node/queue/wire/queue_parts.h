@@ -330,7 +330,8 @@ struct queue_server_consumer {
     struct queue_server *server;
     struct queue_fsm_consumer *fsm;
     struct list link;        // server->consumers.
-    struct list dirty;       // leading->dirty_consumers, or the waiters of its lane.
+    struct list dirty;       // leading->dirty_consumers.
+    struct list lane_wait;   // The waiters of its server's lane.
     struct list cold_wait;   // service->cold_waiters.
     uint64_t cursor;         // Last number sent or skipped; UINT64_MAX: the client does not want this one.
     uint64_t before;         // Last number sent.
@@ -499,6 +500,7 @@ struct queue_server_consumer *queue_server_consumer_get(struct queue_server *v, 
 void queue_server_answer(struct queue_server *v, const struct queue_query_wire *w);
 
 struct queue_serving *queue_replica_serving(struct queue_replica *r);  // Made if there is none. While leading.
+void queue_server_flush(struct queue_server *v);  // Sends the answers that it owes.
 void queue_server_free(struct queue_server *v);
 void queue_server_expect(struct queue_server *v, enum queue_stream stream);  // Tells a far session where to go on.
 void queue_send_not_leader(struct queue_lane *lane, uint64_t group, struct queue_session_id id, uint32_t attach, uint32_t hint,
@@ -518,6 +520,7 @@ uint64_t queue_scans_pin(const struct queue_replica *r, struct queue_snapshot *s
 void queue_deliver_pump(struct queue_server_consumer *c);
 void queue_deliver_mark(struct queue_server_consumer *c);
 void queue_deliver_wake(struct queue_service *q);  // Starts the reads that waited for the budget, as far as it allows.
+void queue_deliver_wake_lanes(struct queue_service *q);  // Serves those that waited for a lane, as far as it has room.
 void queue_deliver_forget(struct queue_server_consumer *c);  // Before it is freed: a cold read under way is orphaned.
 
 // ---- service -----------------------------------------------------------------------------------------------------
