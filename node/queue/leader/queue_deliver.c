@@ -18,7 +18,7 @@
 #include "proto/record.h"
 #include <stdlib.h>
 
-enum { COLD_RETRY_NS = 1000000000, DELIVER_ITEM_BYTES = 128 << 10 };
+enum { COLD_RETRY_NS = 1000000000, COLD_KEEP_NS = 1000000000, DELIVER_ITEM_BYTES = 128 << 10 };
 
 struct queue_cold {
     struct glog_read read;
@@ -30,6 +30,7 @@ struct queue_cold {
     struct block *block;                  // Holds the bytes if they are a large record.
     struct span bytes;                    // What was read.
     size_t at;                            // Next record in it.
+    uint64_t done_at;
     bool is_done;
 };
 
@@ -81,6 +82,7 @@ static void cold_done(struct glog_read *read)
         cold_free(cold);
         return;
     }
+    cold->done_at = queue_service_now(cold->service);
     budget_set(cold->service->config.budget, BUDGET_QUEUE_READS, &cold->charged, sizeof(*cold) + read->bytes.len);
     if (read->bytes.len < BLOCK_BYTES_MIN) {
         buf_fit(&read->bytes);  // It has grown by doubling.
@@ -216,8 +218,36 @@ static void cold_start_next(struct queue_server_consumer *c)
     }
 }
 
+static bool reads_are_awaited(const struct queue_service *q)
+{
+    return !list_is_empty(&q->cold_waiters) && budget_is_spent(q->config.budget, BUDGET_QUEUE_READS);
+}
+
+// A consumer whose lane is stuck must not keep others waiting for the budget. It gives up its read only once between two
+// deliveries, or on a slow lane it might never have both a read and room.
+static void give_up_old_read(struct queue_server_consumer *c)
+{
+    struct queue_service *q = c->server->replica->service;
+    if (!c->cold || !c->cold->is_done || c->has_given_up_read) {
+        return;
+    }
+    if (queue_service_now(q) >= c->cold->done_at + COLD_KEEP_NS) {
+        c->has_given_up_read = true;
+        queue_deliver_forget(c);
+    }
+}
+
+static void visit_lane_waiter(struct list *waiter)
+{
+    give_up_old_read(list_entry(waiter, struct queue_server_consumer, lane_wait));
+}
+
 void queue_deliver_wake(struct queue_service *q)
 {
+    if (reads_are_awaited(q) && queue_service_now(q) >= q->reclaim_reads_at) {
+        q->reclaim_reads_at = queue_service_now(q) + COLD_KEEP_NS / 4;
+        queue_lanes_each_waiter(&q->lanes, visit_lane_waiter);
+    }
     while (!list_is_empty(&q->cold_waiters) && !budget_is_spent(q->config.budget, BUDGET_QUEUE_READS)) {
         struct queue_server_consumer *c = list_entry(list_pop(&q->cold_waiters), struct queue_server_consumer, cold_wait);
         struct list others;  // With them out of the way, it is the first in line.
@@ -335,6 +365,7 @@ static void send(struct queue_server_consumer *c, const struct queue_message *m,
         queue_client_deliver(v->local, v->attach, c->fsm->id, before, m);
         return;
     }
+    c->has_given_up_read = false;
     size_t size = sizeof(struct queue_delivery_wire) + m->header.len + m->body.len;
     if (o->is_open && v->lane->out.len - o->at + size > DELIVER_ITEM_BYTES) {
         close_item(v->lane, o);
@@ -380,6 +411,9 @@ static bool lane_takes(const struct queue_server_consumer *c, const struct queue
 static void wait_for_lane(struct queue_server_consumer *c)
 {
     if (!queue_lane_is_full(c->server->lane, QUEUE_ITEM_DELIVER)) {
+        if (reads_are_awaited(c->server->replica->service)) {
+            give_up_old_read(c);
+        }
         queue_deliver_mark(c);
     } else if (list_is_empty(&c->lane_wait)) {
         queue_lane_wait(c->server->lane, &c->lane_wait);
@@ -391,9 +425,7 @@ void queue_deliver_wake_lanes(struct queue_service *q)
     struct list *waiter;
     for (int i = 0; i < QUEUE_TURN_BATCH && (waiter = queue_lanes_next_waiter(&q->lanes)) != NULL; i++) {
         struct queue_server_consumer *c = list_entry(waiter, struct queue_server_consumer, lane_wait);
-        if (!list_is_empty(&c->server->dirty)) {
-            queue_server_flush(c->server);  // The answer to a get must come before its message.
-        }
+        queue_server_flush(c->server);  // The answer to a get and the notice of activity come before the message.
         queue_deliver_pump(c);
         queue_replica_mark(c->server->replica);
     }

@@ -264,6 +264,16 @@ struct list *queue_lanes_next_waiter(struct queue_lanes *l)
     return NULL;
 }
 
+void queue_lanes_each_waiter(struct queue_lanes *l, void (*visit)(struct list *waiter))
+{
+    list_each (item, &l->awaited) {
+        struct queue_lane *lane = list_entry(item, struct queue_lane, awaited);
+        list_each (waiter, &lane->waiters) {
+            visit(waiter);
+        }
+    }
+}
+
 bool queue_lane_takes(struct queue_lane *lane, size_t bytes, enum queue_item_type type, uint64_t group,
                       struct queue_session_id session)
 {

@@ -63,6 +63,8 @@ bool queue_lane_is_full(struct queue_lane *lane, enum queue_item_type type);
 void queue_lane_wait(struct queue_lane *lane, struct list *waiter);
 // Takes out the next waiter whose lane has room, or returns NULL. The lanes take turns.
 struct list *queue_lanes_next_waiter(struct queue_lanes *l);
+// Calls `visit` for the waiters of all lanes. It must not remove them from their line.
+void queue_lanes_each_waiter(struct queue_lanes *l, void (*visit)(struct list *waiter));
 // May an item of about that many bytes be added? What waits in batches and in runs is bounded apart, so that what is
 // small is not held up by the large items of others; only what would begin a run, or go behind its session's own, waits
 // for the runs. A lane that takes nothing is asked again when it is writable, and from time to time.

@@ -341,6 +341,7 @@ struct queue_server_consumer {
     struct buf steps;        // When its unsettled deliveries were sent (queue_timeout.c).
     struct buf early;        // struct queue_unsettled (queue_early.c),
     uint32_t early_start;    // of which this many at the front are committed.
+    bool has_given_up_read;  // While it waited for its lane, since its last delivery.
     struct list commit_wait; // serving->commit_waiters.
 };
 
@@ -578,6 +579,7 @@ struct queue_service {
     struct buf ranges;
     uint64_t next_counter, next_token;
     struct list cold_waiters;  // Consumers that wait for BUDGET_QUEUE_READS (queue_deliver.c).
+    uint64_t reclaim_reads_at;
     uint32_t cold_count;     // Read-aheads of consumers, under way or held (queue_deliver.c).
     uint64_t check_at;       // Waiting sessions and questions are looked at; UINT64_MAX: none wait.
     bool knows_time;         // The cluster's time is known. Until then no leader proposes anything.

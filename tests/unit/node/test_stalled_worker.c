@@ -205,6 +205,76 @@ START_TEST(a_worker_sleeps_while_many_of_its_queues_wait_for_a_stalled_one)
 }
 END_TEST
 
+// The share for reads is 2 MiB for each worker here, which a few of these messages fill.
+#define SMALL_READS "warren.workers = 2\nvm_memory_high_watermark.absolute = 64MiB"
+enum { LARGE_BYTES = 500000 };
+
+// The sizes differ, so that smaller messages fill the lane while a larger one has been read.
+static void give_each_queue_one_message(struct peer *p, int count, const char *type)
+{
+    for (int i = count - 1; i >= 0; i--) {
+        const struct span name = queue_name(i);
+        amqp09_declare(p, (const char *)name.ptr, type, 0);
+        amqp_send_queue_bind(
+            &p->out, 1,
+            &(struct amqp_queue_bind){.queue = name, .exchange = span_str("amq.topic"), .routing_key = name});
+        amqp09_publish(p, (const char *)name.ptr, i % 7 == 5 ? 5 * LARGE_BYTES : LARGE_BYTES);
+    }
+}
+
+static void consume_range(struct peer *p, int first, int count)
+{
+    for (int i = first; i < first + count; i++) {
+        amqp_send_basic_consume(&p->out, 1, &(struct amqp_basic_consume){.queue = queue_name(i)});
+    }
+    peer_flush(p);
+    wait_ms(3000);
+}
+
+START_TEST(consumers_of_a_stalled_worker_leave_the_share_for_reads_to_others)
+{
+    const bool is_remote = _i >= 2;
+    fixture_begin(is_remote ? 3 : 1, SMALL_READS "\nqueue_leader_locator = client-local");
+    world_set_large_buffers(fixture.world);
+    struct peer *holder = open_on_worker("worker-0");
+    give_each_queue_one_message(holder, QUEUES + QUIET_QUEUES, _i % 2 == 0 ? "classic" : "quorum");
+    consume_range(holder, 0, QUEUES);
+    struct peer *stalled = is_remote ? peer_open_at(2, DIALECT_AMQP09, 0) : open_on_worker("worker-1");
+    consume_range(stalled, 0, QUEUES);
+    // Each has a connection of its own, because some of the queues are led by the stalled worker.
+    struct peer *others[QUIET_QUEUES];
+    for (int i = 0; i < QUIET_QUEUES; i++) {
+        others[i] = open_on_worker("worker-0");
+    }
+
+    const size_t held_bytes = holder->received.len;
+    if (is_remote) {
+        ck_assert(world_stall_thread(fixture.world, 2, "worker-0", 4000 * SIM_MS));
+        ck_assert(world_stall_thread(fixture.world, 2, "worker-1", 4000 * SIM_MS));
+    } else {
+        stall_ms("worker-1", 4000);
+    }
+    peer_close(holder);
+    wait_ms(500);
+    ck_assert(budget_is_spent(fixture_budget(), BUDGET_QUEUE_READS));
+    for (int i = 0; i < QUIET_QUEUES; i++) {
+        amqp_send_basic_consume(&others[i]->out, 1,
+                                &(struct amqp_basic_consume){.queue = queue_name(QUEUES + i)});
+        peer_flush(others[i]);
+    }
+    wait_ms(2500);
+    int served = 0;
+    for (int i = 0; i < QUIET_QUEUES; i++) {
+        served += others[i]->received.len >= LARGE_BYTES;
+    }
+    ck_assert_int_ge(served, is_remote ? QUIET_QUEUES : 1);
+
+    wait_ms(5000);
+    ck_assert_uint_eq(stalled->received.len / LARGE_BYTES, held_bytes / LARGE_BYTES);
+    fixture_end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("stalled_worker");
@@ -212,5 +282,6 @@ int main(void)
     tcase_add_loop_test(t, deliveries_for_a_stalled_worker_take_little_memory_and_all_arrive, 0,
                         sizeof(CASES) / sizeof(CASES[0]));
     tcase_add_test(t, a_worker_sleeps_while_many_of_its_queues_wait_for_a_stalled_one);
+    tcase_add_loop_test(t, consumers_of_a_stalled_worker_leave_the_share_for_reads_to_others, 0, 4);
     return suite_run("stalled_worker", t);
 }
