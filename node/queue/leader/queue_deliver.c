@@ -12,6 +12,7 @@
 //
 // All reads are charged to BUDGET_QUEUE_READS. When it is spent, consumers wait in line for their next read. When it is
 // tight, a consumer that cannot be sent anything gives up what was read for it, so that stuck ones cannot use it up.
+// One that only waits for its lane keeps it longer (give_up_old_read).
 #include "node/base/log.h"
 #include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_leader.h"
