@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from load import Load, MB, Watch, idle_of, restart_s, wrong_with
+from load import Load, MB, Watch, idle_of, memory_of, restart_s, wrong_with
 from sizes import size
 from waiting import wait_until
 from warren import report_time
@@ -16,6 +16,7 @@ PAUSE_SECONDS = size("PAUSE_SECONDS", SECONDS, long=60)
 NODES = ("n1", "n2", "n3")
 KEEPING_UP = 96 * MB   # Above idle.
 AT_WORST = 128 * MB
+AFTER_DELETION = 48 * MB  # The memtable may stay full.
 
 
 def restart_each(c):
@@ -53,6 +54,8 @@ def test_clients_that_stop_reading_deliveries_leave_memory_bounded(cluster, idle
                  for i, port in enumerate((cluster.port("n1"), cluster.port("n3")))]
         results = [l.result() for l in loads]
     for queue in ("deaf0", "deaf1"): cluster.ctl("n1", "delete_queue", queue)  # Their index would count in later tests.
+    # So would the pages that it leaves, which a node keeps for up to 5 s.
+    wait_until(lambda: all(memory_of(cluster.pid(n)) - idle[n] < AFTER_DELETION for n in NODES), "the memory of the deleted queues to come back")
     w.check(AT_WORST)
     assert not [f"only {r['consumed']} consumed" for r in results if r["consumed"] < 5000]
 
