@@ -1,6 +1,7 @@
 """Memory, WAL files and data directories under full rate: with a consumer that keeps up, without one, with clients that do not
 read, with a follower that stands still; restarts afterwards. MEMORY_SECONDS=n is the length of each load (6 s; 300 for the
 acceptance run, PAUSE_SECONDS=60 with it)."""
+import os
 import time
 
 import pytest
@@ -55,7 +56,8 @@ def test_clients_that_stop_reading_deliveries_leave_memory_bounded(cluster, idle
         results = [l.result() for l in loads]
     for queue in ("deaf0", "deaf1"): cluster.ctl("n1", "delete_queue", queue)  # Their index would count in later tests.
     # So would the pages that it leaves, which a node keeps for up to 5 s.
-    wait_until(lambda: all(memory_of(cluster.pid(n)) - idle[n] < AFTER_DELETION for n in NODES), "the memory of the deleted queues to come back")
+    if "WARREN_SANITIZED" not in os.environ:  # A sanitizer keeps freed memory.
+        wait_until(lambda: all(memory_of(cluster.pid(n)) - idle[n] < AFTER_DELETION for n in NODES), "the memory of the deleted queues to come back")
     w.check(AT_WORST)
     assert not [f"only {r['consumed']} consumed" for r in results if r["consumed"] < 5000]
 
