@@ -74,7 +74,7 @@ $(ALONE_TARGETS): test-alone-%: test-deps
 release-check:
 	@tests/release/check --results $(B)/release-check $(STEPS)
 test-compose: test-deps
-	@$(SUBMAKE) previous-release programs
+	@$(SUBMAKE) programs
 	@$(PYTEST) -m "" tests/deploy/compose.py
 soak-protocols: test-deps
 	@$(SUBMAKE) programs

@@ -17,7 +17,7 @@ import pytest
 from base_image import NoBase, base_tar
 from commands import make_built
 from waiting import wait_until
-from warren import PREVIOUS_RELEASE, Cluster, Consumer, Publisher, build, check_deliveries, release_build, report_time, top
+from warren import PREVIOUS_RELEASE, Cluster, Consumer, Publisher, build, check_deliveries, report_time, top
 
 IMAGE, BASE, NODES = "warren-compose-test", "warren-compose-test-base", ("n1", "n2", "n3")
 DROP_IN, DERIVED, PREVIOUS = (f"{IMAGE}-{kind}" for kind in ("drop-in", "derived", "previous"))
@@ -321,6 +321,8 @@ def test_stops_in_good_order(cluster):
         lines = (log.stdout + log.stderr).splitlines()
         assert code == "0", f"{n} ended with {code}"
         assert f"node warren@{n} has stopped" in lines[-1], f"{n}'s last word: {lines[-1]}"
+        for plugins in re.findall(r"Server startup complete; (\d+) plugins", log.stdout):
+            lines.remove(f"  Starting broker... completed with {plugins} plugins.")  # Each start must print RabbitMQ's banner.
         assert not [f"{n}'s log holds: {l}" for l in lines if not re.match(rf"\d{{4}}-\d\d-\d\d [\d:.]+\+00:00 \[[a-z]+\] <warren@{n}> \S", l)][:3]
         assert not [f"{n}'s log holds: {l}" for l in lines if re.search(r"\[(error|critical)\]", l)][:3]
 
@@ -455,25 +457,15 @@ def test_a_new_container_without_a_host_name_goes_on_with_its_volume(cluster, fo
         run("docker", "volume", "rm", "-f", volume)
 
 
-def build_previous_image(folder):
-    """Unpacks the previous release's files, and makes its image from the programs that `make releases` has built."""
-    run("git", "archive", "-o", folder / "files.tar", PREVIOUS_RELEASE, "deploy", "Dockerfile", "docker-compose.yaml", "LICENSE")
+def build_previous_image(folder, options):
+    """Unpacks the previous release, and builds its image with its own Dockerfile."""
+    run("git", "archive", "-o", folder / "files.tar", PREVIOUS_RELEASE)
     run("tar", "-C", folder, "-xf", folder / "files.tar")
-    programs = folder / "programs"
-    programs.mkdir()
-    for name, source in (("warren", "warren"), ("warrenctl", "warrenctl"), ("warren-migrate", "warrenctl")):  # The last is not run.
-        (programs / name).symlink_to(Path(release_build(PREVIOUS_RELEASE), source))
-    (programs / "console").symlink_to(Path(build, "console"))
-    context = folder / "context"
-    subprocess.run(["deploy/image/assemble", programs, context / "image"], cwd=folder, check=True)
-    (context / "empty").mkdir(0o750)
-    last_stages = "FROM scratch" + (folder / "Dockerfile").read_text().split("FROM scratch", 1)[1]
-    (context / "Dockerfile").write_text(f"FROM scratch AS build\nCOPY . /\n{last_stages}")
-    run("docker", "build", "-t", PREVIOUS, context, timeout=600)
+    run("docker", "build", *options, "-t", PREVIOUS, folder, timeout=1800)
 
 
 def test_the_confined_services_of_the_previous_release_start_with_their_data(cluster, tmp_path):
-    build_previous_image(tmp_path)
+    build_previous_image(tmp_path, cluster.build_options)
     old = Compose()
     old.command += ["-f", tmp_path / "docker-compose.yaml"]
     old.env.update(COMPOSE_PROJECT_NAME=f"warrenold{os.getpid()}", WARREN_IMAGE=PREVIOUS)
