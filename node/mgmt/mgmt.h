@@ -112,6 +112,8 @@ void mgmt_attach(struct mgmt *c, struct host *host, struct broker *broker, struc
 
 // Worker 0, each turn: time-outs of what other nodes were asked. Returns when it wants to run again.
 uint64_t mgmt_turn(struct mgmt *c);
+// The node has begun to stop. It reports no lost majority from now on, because the whole cluster may be stopping.
+void mgmt_note_stop(struct mgmt *c);
 
 // Exit codes of answers: those of sysexits.h, as RabbitMQ's tools use them.
 enum {

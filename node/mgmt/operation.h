@@ -39,6 +39,7 @@ struct mgmt {
         uint64_t next_ns, minority_since_ns;
         uint64_t down_hash;  // Of the set of nodes that are down.
         uint32_t leader_node, queues_down;
+        bool is_stopping;
     } logged;
 };
 

@@ -208,6 +208,9 @@ static void begin(void *arg)
     if (w->number == 0) {
         absent_node_announce_stop(w->sessions);
         progress_hurry(&w->node->cluster.progress);
+        if (w->node->mgmt) {
+            mgmt_note_stop(w->node->mgmt);
+        }
     }
     drain_begin(w, false);
 }

@@ -1,6 +1,7 @@
 """What warrenctl and the log say when nodes are paused, stopped, remote or of the first release."""
 import json
 import os
+import signal
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -125,6 +126,21 @@ def test_the_log_and_the_checks_tell_of_a_lost_majority(healthy):
     healthy.do("start", "n2")
     await_log("majority regained")
     wait_until(lambda: healthy.ctl("n1", "check_ready", check=False).returncode == 0)
+
+
+def test_a_stopping_node_does_not_report_that_the_others_are_gone():
+    with Cluster() as c:
+        c.declare("n1", "q")
+        silent = c.connect("n1")  # The stop waits a second for its answer.
+        first, *others = (c.pid(node) for node in NODES)
+        os.kill(first, signal.SIGTERM)
+        c.await_log("n1", "closing 1 connections")
+        for pid in others:
+            os.kill(pid, signal.SIGKILL)
+        c.await_log("n1", "has stopped")
+        del silent
+        log = log_of(c, "n1").split("> stopping")[-1]
+        assert "majority lost" not in log and "queues are unavailable" not in log
 
 
 @pytest.mark.smoke

@@ -76,10 +76,15 @@ static void hash_if_down(void *ctx, const struct broker_node *n)
     c->logged.down_hash ^= node_is_up(c, n->node_id) ? 0 : hash_u64(n->node_id);
 }
 
+void mgmt_note_stop(struct mgmt *c)
+{
+    c->logged.is_stopping = true;
+}
+
 void cluster_log_turn(struct mgmt *c, uint64_t now_ns)
 {
     // While the node starts, it logs for itself what it waits for.
-    if (now_ns < c->logged.next_ns || *c->config.waiting_for(c->config.ctx)) {
+    if (now_ns < c->logged.next_ns || c->logged.is_stopping || *c->config.waiting_for(c->config.ctx)) {
         return;
     }
     c->logged.next_ns = now_ns + PERIOD_NS;
