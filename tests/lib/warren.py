@@ -9,9 +9,9 @@ from waiting import LIMIT_S, wait_until
 top = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 build = sandbox.BUILD
 QUORUM = {"x-queue-type": "quorum"}
-PREVIOUS_RELEASE = "2c9fa478"  # As in tests/suites.mk.
-LEVEL = 6  # As in node/base/level.h.
-RELEASE_LEVELS = {"98634b1": 3, "d8922e82": 4, "2c9fa478": 5}
+PREVIOUS_RELEASE = "bacab0d3"  # As in tests/suites.mk.
+LEVEL = 7  # As in node/base/level.h.
+RELEASE_LEVELS = {"98634b1": 3, "d8922e82": 4, "2c9fa478": 5, "bacab0d3": 6}
 IS_BENCH = "WARREN_BENCH" in os.environ
 CONNECTION_LIMITS = dict(heartbeat=60, blocked_connection_timeout=LIMIT_S, socket_timeout=LIMIT_S, stack_timeout=LIMIT_S)
 WORKERS = int(os.environ.get("WARREN_TEST_WORKERS", "3"))
