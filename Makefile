@@ -81,10 +81,10 @@ $(B)/obj/node/base/crc32c.o: CFLAGS_ALL += $(if $(filter thread,$(SAN)),-fno-san
 $(B)/warren: $(B)/obj/node/server/main.o $(TSAN_O) $(ARCHIVES) $(B)/lib/gen.a
 	$(call say,linking $@)
 	$(Q)$(CC) $(LDFLAGS_ALL) -o $@ $(filter %.o,$^) -Wl,--start-group $(ARCHIVES) $(B)/lib/gen.a -Wl,--end-group $(LIBS_ALL)
-$(B)/warrenctl: $(B)/obj/node/ctl/warrenctl.o $(ARCHIVES) $(B)/lib/gen.a
+$(B)/warrenctl: $(B)/obj/node/tools/ctl/warrenctl.o $(ARCHIVES) $(B)/lib/gen.a
 	$(call say,linking $@)
 	$(Q)$(CC) $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(ARCHIVES) $(B)/lib/gen.a -Wl,--end-group $(LIBS_ALL)
-$(B)/warren-migrate: $(B)/obj/node/migrate/main.o $(ARCHIVES) $(B)/lib/gen.a
+$(B)/warren-migrate: $(B)/obj/node/tools/migrate/main.o $(ARCHIVES) $(B)/lib/gen.a
 	$(call say,linking $@)
 	$(Q)$(CC) $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(ARCHIVES) $(B)/lib/gen.a -Wl,--end-group $(MIGRATE_LIBS) $(LIBS_ALL)
 
@@ -122,7 +122,7 @@ cluster-stop:
 cluster-reset:
 	@deploy/local-cluster down
 
--include tests/suites.mk tests/tests.mk $(wildcard node/*/build.mk deploy/*.mk)
+-include tests/suites.mk tests/tests.mk $(wildcard node/*/build.mk node/tools/*/build.mk deploy/*.mk)
 
 # The broker's CPU time for n and 10 n objects. DIMENSIONS chooses some, such as "bindings fanout".
 .PHONY: bench-scaling

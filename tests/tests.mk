@@ -6,7 +6,7 @@ $(eval $(call archive_rule,tests/sim))
 $(eval $(call archive_rule,tests/sim/node))
 $(eval $(call archive_rule,tests/sim/clients))
 $(eval $(call archive_rule,tests/mqtt_script))
-SIM_NODE_LIBS := $(filter-out %/node-console.a %/node-migrate.a %/node-perf.a,$(ARCHIVES)) $(B)/lib/gen.a
+SIM_NODE_LIBS := $(filter-out %/node-console.a %/node-tools-migrate.a %/node-tools-perf.a,$(ARCHIVES)) $(B)/lib/gen.a
 SIM_LIBS := $(foreach d,sim sim-node sim-node-image sim-clients mqtt_script,$(B)/lib/tests-$(d).a) $(SIM_NODE_LIBS)
 
 # The whole node as one object, with its own C library calls, libuv and drivers (tests/sim/node/README.md). Those
@@ -47,7 +47,7 @@ test-programs: $(B)/sim
 
 # ---- load ----------------------------------------------------------------------------------------------------
 $(eval $(call archive_rule,tests/tools))
-LOAD_LIBS := $(B)/lib/tests-tools.a $(foreach d,node/perf node/net proto/amqp09 node/base,$(B)/lib/$(subst /,-,$(d)).a)
+LOAD_LIBS := $(B)/lib/tests-tools.a $(foreach d,node/tools/perf node/net proto/amqp09 node/base,$(B)/lib/$(subst /,-,$(d)).a)
 $(B)/warren-load: $(LOAD_LIBS)
 	$(CC) $(LDFLAGS_ALL) -o $@ -Wl,--whole-archive $(B)/lib/tests-tools.a -Wl,--no-whole-archive $(LOAD_LIBS) $(LIBS_ALL)
 test-programs: $(B)/warren-load
@@ -61,7 +61,7 @@ test-programs: $(B)/warren-fleet $(B)/warren-mqtt-script
 
 # ---- clients that keep books: chaos and soak -------------------------------------------------------------------
 $(eval $(call archive_rule,tests/ledger))
-LEDGER_LIBS := $(foreach d,node/perf node/net proto/amqp09 node/base,$(B)/lib/$(subst /,-,$(d)).a)
+LEDGER_LIBS := $(foreach d,node/tools/perf node/net proto/amqp09 node/base,$(B)/lib/$(subst /,-,$(d)).a)
 $(B)/warren-ledger: $(B)/lib/tests-ledger.a $(LEDGER_LIBS)
 	$(CC) $(LDFLAGS_ALL) -o $@ -Wl,--whole-archive $(B)/lib/tests-ledger.a -Wl,--no-whole-archive $(LEDGER_LIBS) $(LIBS_ALL)
 test-programs: $(B)/warren-ledger
@@ -75,7 +75,7 @@ $(B)/obj/samples/%.o: %.c | $(PB_H)
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS_ALL) -include tests/samples/samples.h -MMD -MP -c -o $@ $<
 $(B)/samples/warren: $(B)/obj/node/server/main.o $(TSAN_O)
-$(B)/samples/warrenctl: $(B)/obj/node/ctl/warrenctl.o
+$(B)/samples/warrenctl: $(B)/obj/node/tools/ctl/warrenctl.o
 $(B)/samples/warren $(B)/samples/warrenctl: $(SAMPLE_O) $(ARCHIVES) $(B)/lib/gen.a
 	@mkdir -p $(@D)
 	$(CC) $(LDFLAGS_ALL) -o $@ $(filter %.o,$^) -Wl,--start-group $(ARCHIVES) $(B)/lib/gen.a -Wl,--end-group $(LIBS_ALL)

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs that run inside warrenctl (node/ctl). They are listed here so that one table has every verb.
+// The verbs that run inside warrenctl (node/tools/ctl). They are listed here so that one table has every
+// verb.
 #include "node/mgmt/table.h"
 
 static const struct mgmt_op node_ops[] = {

@@ -3,8 +3,8 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/cluster/note.h"
-#include "node/ctl/client.h"
 #include "node/server/node.h"
+#include "node/tools/ctl/client.h"
 #include <stdio.h>
 #include <stdlib.h>
 

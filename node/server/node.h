@@ -18,7 +18,7 @@
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
 #include "node/cluster/cluster.h"
-#include "node/ctl/ctl_socket.h"
+#include "node/tools/ctl/ctl_socket.h"
 #include "node/config/config.h"
 #include "node/connection/connection.h"
 #include "node/net/socket_pool.h"

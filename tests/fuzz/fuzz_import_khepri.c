@@ -3,8 +3,8 @@
 // Khepri's state machine behind the checksums. The input chooses valid entries and calls of every known
 // function, and replaces parts of them. Each is applied, or its failure is reported.
 #include "node/base/reader.h"
-#include "node/import/khepri/khepri_function.h"
-#include "node/import/khepri/khepri_machine.h"
+#include "node/tools/import/khepri/khepri_function.h"
+#include "node/tools/import/khepri/khepri_machine.h"
 #include "tests/fuzz/fuzz_main.h"
 #include "tests/unit/node/import_khepri.h"
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // A message in RabbitMQ's files. What is accepted must pass the checks of a restore, and be deliverable.
 // links: all
-#include "node/import/message/rabbit_message.h"
 #include "node/message/message_amqp10.h"
+#include "node/tools/import/message/rabbit_message.h"
 #include "proto/amqp09/table.h"
 #include "tests/fuzz/fuzz_edits.h"
 #include "tests/unit/node/import_fixture.h"

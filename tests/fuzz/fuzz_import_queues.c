@@ -2,9 +2,9 @@
 // links: all
 // The files of RabbitMQ's classic queues and streams: the journal, both indexes, both stores, dets, and a
 // stream's segments and indexes. The first byte chooses the file that is edited.
-#include "node/import/queues/osiris.h"
-#include "node/import/queues/vhost_store.h"
 #include "node/queue/stream/stream_copy.h"
+#include "node/tools/import/queues/osiris.h"
+#include "node/tools/import/queues/vhost_store.h"
 #include "tests/fuzz/fuzz_edits.h"
 #include "tests/unit/node/import_queue_files.h"
 

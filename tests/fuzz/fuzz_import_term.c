@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/import/files node/import/term node/config proto/amqp09 node/base
+// links: node/tools/import/files node/tools/import/term node/config proto/amqp09 node/base
 // Any bytes as an Erlang term: what decodes survives encoding, and a table that is made of it is valid.
-#include "node/import/term/term_table.h"
+#include "node/tools/import/term/term_table.h"
 #include "proto/amqp09/table.h"
 #include "tests/fuzz/fuzz_main.h"
 #include "tests/unit/node/import_fixture.h"

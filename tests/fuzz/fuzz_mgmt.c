@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Management requests: warrenctl's command line, and the JSON that a node takes from its socket or a peer.
 // links: all
-#include "node/ctl/arguments.h"
-#include "node/ctl/help.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
+#include "node/tools/ctl/arguments.h"
+#include "node/tools/ctl/help.h"
 #include "tests/fuzz/fuzz_main.h"
 
 enum { WORDS_MAX = 64 };

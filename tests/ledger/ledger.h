@@ -5,7 +5,7 @@
 // every confirmed number to every queue it went to, nothing else, in order, and a number twice only with the
 // redelivered flag. The ledger holds what was said and done for all streams of a run; clients come and go.
 #pragma once
-#include "node/perf/amqp_client.h"
+#include "node/tools/perf/amqp_client.h"
 #include "node/base/mem.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/frame.h"

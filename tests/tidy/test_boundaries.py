@@ -74,7 +74,7 @@ ALLOWED = [
     ("node/message/leak.h", '#include "proto/amqp10/value.h"'),
     ("node/protocol/amqp09/own_codec.c", '#include "proto/amqp09/content.h"'),
     ("node/protocol/stream/verbs/own.c", '#include "node/protocol/stream/server.h"'),
-    ("node/migrate/client.c", '#include "proto/amqp09/content.h"'),
+    ("node/tools/migrate/client.c", '#include "proto/amqp09/content.h"'),
     ("node/broker/arguments.c", '#include "proto/amqp09/table.h"'),
     ("node/mgmt/prose.c", '// QUEUE_STREAM, "quorum" and raft_campaign\nchar *a = "not a quorum queue";'),
     ("node/protocol/stream/own_type.c", "int f(void) { stream_publish(); return QUEUE_STREAM; }"),

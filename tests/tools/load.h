@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Inside of warren-load: what its files share. One thread, one poll loop, any number of connections.
 #pragma once
-#include "node/perf/amqp_client.h"
-#include "node/perf/histogram.h"
+#include "node/tools/perf/amqp_client.h"
+#include "node/tools/perf/histogram.h"
 #include "node/base/mem.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/frame.h"

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A temporary directory for the tests and fuzz targets of the import, and terms from their text.
 #pragma once
-#include "node/import/files/import_dir.h"
+#include "node/tools/import/files/import_dir.h"
 #include <ftw.h>
 #include <stdio.h>
 #include <stdlib.h>

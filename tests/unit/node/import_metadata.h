@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Writes the files of Mnesia and Ra from terms in Erlang's syntax, for tests and fuzz targets.
 #pragma once
-#include "node/import/schema/schema.h"
+#include "node/tools/import/schema/schema.h"
 #include "tests/unit/node/import_fixture.h"
 #include <openssl/evp.h>
 #include <zlib.h>

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: all
 #include "node/base/map.h"
-#include "node/import/queues/id_table.h"
-#include "node/import/queues/vhost_store.h"
+#include "node/tools/import/queues/id_table.h"
+#include "node/tools/import/queues/vhost_store.h"
 #include "tests/unit/node/import_queue_files.h"
 #include "tests/unit/suite.h"
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/import/files node/import/term node/config node/base
+// links: node/tools/import/files node/tools/import/term node/config node/base
 #include "tests/unit/node/import_fixture.h"
 #include "tests/unit/suite.h"
 

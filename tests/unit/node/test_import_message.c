@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: all
-#include "node/import/message/rabbit_message.h"
 #include "node/message/mqtt_message.h"
+#include "node/tools/import/message/rabbit_message.h"
 #include "proto/amqp09/table.h"
 #include "proto/amqp10/sections.h"
 #include "tests/unit/node/import_fixture.h"

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: all
-#include "node/import/queues/osiris.h"
 #include "node/queue/stream/stream_copy.h"
 #include "node/queue/stream/stream_tracking.h"
+#include "node/tools/import/queues/osiris.h"
 #include "tests/unit/node/import_queue_files.h"
 #include "tests/unit/suite.h"
 

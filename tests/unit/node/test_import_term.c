@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/import/files node/import/term node/config proto/amqp09 node/base
-#include "node/import/term/term_table.h"
+// links: node/tools/import/files node/tools/import/term node/config proto/amqp09 node/base
+#include "node/tools/import/term/term_table.h"
 #include "proto/amqp09/table.h"
 #include "tests/unit/node/import_fixture.h"
 #include "tests/unit/suite.h"

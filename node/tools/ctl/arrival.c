@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/tools/ctl/arrival.h"
+#include "node/base/minmax.h"
+#include "node/tools/ctl/backup.h"
+#include "node/tools/ctl/plan_rows.h"
+
+enum { RETENTION_POLL_MS = 20 };
+
+static uint64_t count_at(json_t *object, const char *key)
+{
+    return (uint64_t)json_integer_value(json_object_get(object, key));
+}
+
+static uint64_t excess(uint64_t amount, uint64_t over)
+{
+    return amount > over ? amount - over : 0;
+}
+
+json_t *arrival_count(struct target *t, json_t *queue, struct queue_count *out)
+{
+    json_t *answer = backup_ask(t, backup_request(t, "restore_probe", queue));
+    *out = (struct queue_count){
+        .exists = backup_is_ok(answer),
+        .has_content = json_is_false(json_object_get(answer, "is_empty")),
+        .backlog = {count_at(answer, "messages"), count_at(answer, "ready"), count_at(answer, "ready_bytes")},
+        .pushed_out = count_at(answer, "pushed_out"),
+        .expired = count_at(answer, "expired")};
+    if (!backup_is_ok(answer) && !backup_is_not_found(answer)) {
+        return answer;
+    }
+    json_decref(answer);
+    return NULL;
+}
+
+// Retention works in the background, and never takes the last segment.
+static json_t *await_retention(struct target *t, json_t *stream, int64_t max_bytes, bool *has_cut)
+{
+    const uint64_t deadline_ms = client_now_ms() + command_timeout_ms(t->command);
+    for (;;) {
+        json_t *answer = backup_ask(t, backup_request(t, "load_extent", stream));
+        if (!backup_is_ok(answer)) {
+            return answer;
+        }
+        json_t *extent = json_object_get(answer, "object");
+        const bool is_over = max_bytes >= 0 && count_at(extent, "bytes") > (uint64_t)max_bytes &&
+                             count_at(extent, "segments") > 1;
+        *has_cut = count_at(extent, "truncated") > 0;
+        json_decref(answer);
+        if (!is_over) {
+            return NULL;
+        }
+        if (client_now_ms() >= deadline_ms) {
+            return cli_error(EXIT_TEMPFAIL, "the stream is still above its max-length-bytes");
+        }
+        client_pause_ms(RETENTION_POLL_MS);
+    }
+}
+
+// Not every offset is a message, so the stream is read. Retention takes the oldest, so the new messages are
+// complete as soon as that many have been seen.
+static json_t *missing_in_stream(struct target *t, json_t *stream, int64_t max_bytes, uint64_t confirmed,
+                                 uint64_t *missing)
+{
+    bool has_cut = false;
+    json_t *error = await_retention(t, stream, max_bytes, &has_cut);
+    if (error || !has_cut) {
+        return error;
+    }
+    uint64_t held = 0;
+    json_t *name = backup_name(stream, NULL), *cursor = NULL;
+    do {
+        json_t *answer = backup_read_batch(t, name, cursor, 0);
+        error = backup_is_ok(answer) ? NULL : json_incref(answer);
+        held += count_at(answer, "messages");
+        cursor = held < confirmed ? json_incref(json_object_get(answer, "cursor")) : NULL;
+        json_decref(answer);
+    } while (cursor);
+    json_decref(name);
+    *missing = error ? 0 : excess(confirmed, held);
+    return error;
+}
+
+static json_t *missing_in_queue(struct target *t, json_t *queue, const struct queue_count *before,
+                                bool counts_expiry, uint64_t confirmed, uint64_t *missing)
+{
+    struct queue_count now;
+    json_t *error = arrival_count(t, queue, &now);
+    if (error) {
+        return error;
+    }
+    uint64_t removed = excess(now.pushed_out, before->pushed_out);
+    removed += counts_expiry ? excess(now.expired, before->expired) : 0;
+    removed = min_u64(removed, excess(before->backlog.messages + confirmed, now.backlog.messages));
+    *missing = now.exists ? min_u64(removed, confirmed) : confirmed;
+    return NULL;
+}
+
+uint64_t arrival_missing(struct target *t, const struct import_plan *plan, json_t *queue,
+                         const struct queue_count *before, uint64_t confirmed, struct buf *why)
+{
+    const struct queue_limits limits = import_plan_limits(plan, queue);
+    if (confirmed == 0 || !queue_limits_are_set(&limits)) {
+        return 0;
+    }
+    uint64_t missing = 0;
+    json_t *error;
+    if (limits.is_log) {
+        error = missing_in_stream(t, queue, limits.max_bytes, confirmed, &missing);
+    } else {
+        error = missing_in_queue(t, queue, before, import_plan_shortened_ms(plan, queue) >= 0, confirmed,
+                                 &missing);
+    }
+    if (error) {
+        buf_printf(why, "its messages were confirmed, but could not be counted: %s%c",
+                   text_at(error, "error"), '\0');
+    } else if (missing > 0) {
+        buf_printf(why, "%llu of %llu messages were removed on arrival under ", (unsigned long long)missing,
+                   (unsigned long long)confirmed);
+        queue_limits_describe(&limits, why);
+        buf_u8(why, '\0');
+    }
+    json_decref(error);
+    return missing;
+}

@@ -1,0 +1,305 @@
+// SPDX-License-Identifier: Apache-2.0
+// `warrenctl backup`: the definitions, one queue after another, and what MQTT has stored in each vhost.
+//
+// The queues are read as parts of one cut (backup_cut.c). If one of them has dropped out of it, the whole
+// backup starts again. The last attempt saves such a queue as it is then, and says so. What has gone to
+// standard output cannot be taken back, so such a backup fails where one to a file would start again.
+#include "node/tools/ctl/backup.h"
+#include "node/mgmt/json.h"
+#include <unistd.h>
+
+enum { ATTEMPTS_MAX = 5, CUTS_MAX = 3, RETRY_MS = 200 };
+
+static const char failed[] = "no backup was written";
+
+struct backup {
+    struct target *target;
+    struct backup_file file;
+    struct backup_totals totals;
+    struct backup_cut cut;
+    bool is_last_cut;
+    json_t *outside_cut;         // The queues that were saved as of a later moment.
+    bool has_mqtt;               // The node knows the requests for it.
+    bool *is_newest;             // The file needs the newest version. This outlasts the attempt.
+    json_int_t paused_until_ms;  // Of the queue that was read last, as in struct queue_info.
+    uint64_t damaged;            // Messages that their queues could not read.
+};
+
+static bool write_json(struct backup *b, enum backup_record kind, json_t *value)
+{
+    struct buf text = {0};
+    json_append(&text, value);
+    const bool is_written = backup_file_write(&b->file, kind, buf_span(&text));
+    buf_deinit(&text);
+    return is_written;
+}
+
+static bool write_batch(struct backup *b, json_t *queue, json_t *answer, bool is_first)
+{
+    const bool is_ids = json_is_true(json_object_get(answer, "is_ids"));
+    const enum backup_record kind = backup_has_driver(queue) ? BACKUP_CHUNKS
+                                    : is_ids                 ? BACKUP_IDS
+                                                             : BACKUP_MESSAGES;
+    json_t *name = backup_name(queue, NULL);
+    const bool is_written = (!is_first || write_json(b, BACKUP_QUEUE, name)) &&
+                            backup_file_write(&b->file, kind, json_attachment(answer));
+    json_decref(name);
+    b->totals.queues += is_first && !is_ids;
+    b->totals.messages += (uint64_t)json_integer_value(json_object_get(answer, "messages"));
+    backup_progress(b->target, &b->totals, b->file.at.position);
+    return is_written;
+}
+
+// What needs the newer version of the file has come after the version was written.
+static json_t *start_again_for(struct backup *b, const char *what)
+{
+    *b->is_newest = true;
+    json_t *error = cli_error(
+        EXIT_TEMPFAIL, "the output is not a complete backup; run the command again: %s meanwhile", what);
+    json_object_set_new(error, "is_cut_lost", json_boolean(!b->file.is_piped));
+    return error;
+}
+
+// Returns an error answer, or NULL.
+static json_t *save_pause(struct backup *b, json_t *queue)
+{
+    if (b->paused_until_ms == 0) {
+        return NULL;
+    }
+    if (!*b->is_newest) {
+        return start_again_for(b, "a queue was paused");
+    }
+    json_t *pause = backup_name(queue, NULL);
+    json_object_set_new(pause, "paused_until", json_integer(b->paused_until_ms));
+    const bool is_written = write_json(b, BACKUP_PAUSE, pause);
+    json_decref(pause);
+    return is_written ? NULL : backup_file_error(&b->file, failed);
+}
+
+// Returns the node's error, or NULL. An error of the file is left in b->file.
+static json_t *copy_queue(struct backup *b, json_t *queue, bool is_in_cut)
+{
+    const uint64_t start = b->file.at.position;
+    json_t *cursor = NULL;
+    do {
+        json_t *answer = is_in_cut && !cursor ? backup_cut_first_batch(&b->cut, queue) : NULL;
+        if (!answer) {
+            answer = backup_read_batch(b->target, queue, cursor, is_in_cut ? b->cut.token : 0);
+        }
+        if (!backup_is_ok(answer)) {
+            return answer;
+        }
+        const bool is_written =
+            json_attachment(answer).len == 0 || write_batch(b, queue, answer, b->file.at.position == start);
+        cursor = is_written ? json_incref(json_object_get(answer, "cursor")) : NULL;
+        b->damaged += cursor ? 0 : (uint64_t)json_integer_value(json_object_get(answer, "damaged"));
+        b->paused_until_ms = cursor ? 0 : json_integer_value(json_object_get(answer, "paused_until"));
+        json_decref(answer);
+    } while (cursor);
+    return NULL;
+}
+
+// Takes `error`. Returns an error answer, or NULL if the backup goes on without the queue's content.
+static json_t *give_up_queue(struct backup *b, json_t *queue, json_t *error)
+{
+    if (!command_has_flag(b->target->command, "skip-unavailable") || !backup_is_about_queue(error)) {
+        return backup_queue_error(failed, queue, error);
+    }
+    json_t *missing = backup_name(queue, json_string_value(json_object_get(error, "error")));
+    json_decref(error);
+    json_array_append_new(b->totals.missing, missing);
+    return write_json(b, BACKUP_MISSING, missing) ? NULL : backup_file_error(&b->file, failed);
+}
+
+// Takes `error`.
+static json_t *give_up_pipe(json_t *queue, json_t *error)
+{
+    json_object_set_new(error, "exit", json_integer(EXIT_TEMPFAIL));
+    return backup_queue_error("the output is not a complete backup; run the command again", queue, error);
+}
+
+// A queue whose leader changes is started again, because its parts would be of different moments. One that
+// has been deleted is saved as empty.
+static json_t *save_queue(struct backup *b, json_t *queue)
+{
+    const struct backup_mark mark = b->file.at;
+    const struct backup_totals totals = b->totals;
+    bool is_in_cut = b->cut.token != 0;
+    for (int attempt = 1;; attempt++) {
+        json_t *error = copy_queue(b, queue, is_in_cut);
+        const bool had_begun = b->file.at.position > mark.position;
+        if (error && b->file.is_piped && (had_begun || backup_is_cut_lost(error))) {
+            return give_up_pipe(queue, error);
+        }
+        b->totals = error ? totals : b->totals;
+        const bool is_intact = error ? backup_file_cut(&b->file, mark) : b->file.error.len == 0;
+        if (!is_intact || !error || backup_is_not_found(error)) {
+            json_decref(error);
+            return is_intact ? NULL : backup_file_error(&b->file, failed);
+        }
+        if (backup_is_cut_lost(error) && !b->is_last_cut) {
+            return error;
+        }
+        if (backup_is_cut_lost(error)) {
+            is_in_cut = false;
+            json_array_append_new(b->outside_cut,
+                                  backup_name(queue, json_string_value(json_object_get(error, "error"))));
+        } else if (!had_begun || attempt >= ATTEMPTS_MAX) {
+            return give_up_queue(b, queue, error);
+        }
+        json_decref(error);
+        client_pause_ms(RETRY_MS);
+    }
+}
+
+// The file's version is written first, so this is asked in advance. An older node knows no such request.
+static bool probe(struct target *t, const char *verb, const char *field)
+{
+    json_t *answer = backup_ask(t, backup_request(t, verb, NULL));
+    const bool has = json_is_true(json_object_get(answer, field));
+    json_decref(answer);
+    return has;
+}
+
+// Returns an error answer, or NULL. A vhost that has been deleted meanwhile has nothing.
+static json_t *save_mqtt(struct backup *b, json_t *vhost)
+{
+    json_t *subject = json_pack("{s:O}", "vhost", json_object_get(vhost, "name")), *cursor = NULL,
+           *error = NULL;
+    do {
+        json_t *request = backup_request(b->target, "backup_mqtt", subject);
+        json_array_append_new(json_object_get(request, "args"), cursor);
+        json_t *answer = backup_ask(b->target, request);
+        const struct span batch = json_attachment(answer);
+        if (!backup_is_ok(answer) && !backup_is_not_found(answer)) {
+            error = backup_queue_error(failed, vhost, json_incref(answer));
+        } else if (json_is_true(json_object_get(answer, "has_large")) && !*b->is_newest) {
+            error = start_again_for(b, "a retained message above 1 MiB was stored");
+        } else if (batch.len > 0 && !backup_file_write(&b->file, BACKUP_MQTT, batch)) {
+            error = backup_file_error(&b->file, failed);
+        }
+        b->totals.mqtt_records += (uint64_t)json_integer_value(json_object_get(answer, "messages"));
+        cursor = error ? NULL : json_incref(json_object_get(answer, "cursor"));
+        json_decref(answer);
+    } while (cursor);
+    json_decref(subject);
+    return error;
+}
+
+static void warn_of_later_moments(const struct backup *b, struct buf *warning)
+{
+    static const char consequence[] = "a message that moved between queues meanwhile may be missing";
+    if (b->cut.is_on_all_nodes && json_array_size(b->outside_cut) == 0) {
+        return;
+    }
+    if (warning->len > 0 && warning->ptr[warning->len - 1] != '\n') {
+        buf_u8(warning, '\n');
+    }
+    if (!b->cut.is_on_all_nodes) {
+        buf_printf(warning, "a node runs a version before 0.4.0, so %s", consequence);
+    } else {
+        buf_printf(warning, "these queues were saved as of a later moment, so %s:", consequence);
+        backup_list(warning, b->outside_cut);
+    }
+}
+
+// `left_out` comes from a node of version 0.2.
+static json_t *answer_saved(const struct backup *b, json_int_t left_out)
+{
+    struct buf warning = {0};
+    if (left_out > 0) {
+        buf_printf(&warning,
+                   "%lld queues were left out: the server named them, or their names are not UTF-8\n",
+                   left_out);
+    }
+    if (b->damaged > 0) {
+        buf_printf(&warning, "messages that are damaged on disk were left out: %llu\n",
+                   (unsigned long long)b->damaged);
+    }
+    if (json_array_size(b->totals.missing) > 0) {
+        buf_printf(&warning, "the messages of these queues are missing from the backup:");
+        backup_list(&warning, b->totals.missing);
+    }
+    warn_of_later_moments(b, &warning);
+    json_t *answer = backup_answer("Saved", &b->totals, b->file.at.position, buf_span(&warning));
+    const bool is_consistent = b->cut.is_on_all_nodes && json_array_size(b->outside_cut) == 0;
+    json_object_set_new(json_object_get(answer, "object"), "is_consistent", json_boolean(is_consistent));
+    buf_deinit(&warning);
+    return answer;
+}
+
+static json_t *save(struct backup *b, json_t *definitions, json_int_t left_out)
+{
+    if (!write_json(b, BACKUP_DEFINITIONS, definitions)) {
+        return backup_file_error(&b->file, failed);
+    }
+    json_t *queues = json_object_get(definitions, "queues");
+    for (size_t i = 0; i < json_array_size(queues); i++) {
+        b->paused_until_ms = 0;
+        json_t *error = save_queue(b, json_array_get(queues, i));
+        error = error ? error : save_pause(b, json_array_get(queues, i));
+        if (error) {
+            return error;
+        }
+    }
+    json_t *vhosts = json_object_get(definitions, "vhosts");
+    for (size_t i = 0; b->has_mqtt && i < json_array_size(vhosts); i++) {
+        json_t *error = save_mqtt(b, json_array_get(vhosts, i));
+        if (error) {
+            return error;
+        }
+    }
+    if (!backup_file_write(&b->file, BACKUP_END, span_str("")) || !backup_file_commit(&b->file)) {
+        return backup_file_error(&b->file, failed);
+    }
+    return answer_saved(b, left_out);
+}
+
+// Returns the command's answer, or one for which backup_is_cut_lost holds.
+static json_t *attempt(struct target *t, bool is_last, bool *is_newest)
+{
+    struct backup b = {.target = t, .is_last_cut = is_last, .is_newest = is_newest};
+    json_t *answer = backup_cut_begin(&b.cut, t);
+    if (!backup_is_ok(answer)) {
+        backup_cut_end(&b.cut, t);
+        return answer;
+    }
+    b.totals.missing = json_array();
+    b.outside_cut = json_array();
+    b.has_mqtt = json_object_get(answer, "format") != NULL;
+    *is_newest = *is_newest || probe(t, "backup_mqtt_probe", "has_large") ||
+                 probe(t, "backup_pause_probe", "has_paused");
+    const uint32_t version = *is_newest ? (uint32_t)BACKUP_NEWEST_VERSION : BACKUP_VERSION;
+    json_t *result = backup_file_create(&b.file, command_arg(t->command, 0), version)
+                         ? save(&b, json_object_get(answer, "object"),
+                                json_integer_value(json_object_get(answer, "left_out")))
+                         : backup_file_error(&b.file, failed);
+    target_progress_end(t);
+    backup_file_close(&b.file);
+    backup_cut_end(&b.cut, t);
+    json_decref(b.totals.missing);
+    json_decref(b.outside_cut);
+    json_decref(answer);
+    return result;
+}
+
+json_t *backup_run(struct target *t)
+{
+    const bool is_piped = strcmp(command_arg(t->command, 0), "-") == 0;
+    if (is_piped && t->command->output_file) {
+        return cli_error(EXIT_USAGE,
+                         "Error (argument validation): give the file's name in place of - and --file");
+    }
+    if (is_piped && isatty(STDOUT_FILENO)) {
+        return cli_error(EXIT_USAGE, "a backup is not written to a terminal; redirect standard output");
+    }
+    bool is_newest = false;
+    for (int cuts = 1;; cuts++) {
+        json_t *result = attempt(t, cuts >= CUTS_MAX, &is_newest);
+        if (!backup_is_cut_lost(result)) {
+            return result;
+        }
+        json_decref(result);
+        client_pause_ms(RETRY_MS);
+    }
+}

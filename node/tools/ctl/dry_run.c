@@ -1,0 +1,485 @@
+// SPDX-License-Identifier: Apache-2.0
+// --dry-run. For a verb that removes, moves or closes things, it counts them.
+//
+// The command itself is never sent, since a node of an older version would ignore the option and carry it
+// out. The counts come from listings, and from verbs that only plan. If they cannot be had, the dry run still
+// succeeds, with a warning.
+#include "node/mgmt/json.h"
+#include "node/mgmt/parse.h"
+#include "node/queue/queue_type.h"
+#include "node/tools/ctl/local_verbs.h"
+#include "node/tools/ctl/plan_rows.h"
+
+struct run {
+    struct target *target;
+    const struct command *command;
+    json_t *counts;   // By what is counted, such as "ready_messages".
+    json_t *warning;  // Why there are none, or why the real run would fail. May be NULL.
+    json_t *plan;     // Rows as in plan_rows.h, or NULL.
+};
+
+// Takes `why`. Returns false, so that a count can end with it.
+static bool give_up(struct run *r, json_t *why)
+{
+    json_decref(r->warning);
+    r->warning = why;
+    json_object_clear(r->counts);
+    return false;
+}
+
+static void add(struct run *r, const char *what, json_int_t n)
+{
+    json_object_set_new(r->counts, what,
+                        json_integer(json_integer_value(json_object_get(r->counts, what)) + n));
+}
+
+// Sends the command's options under another verb, with the fields of `changes`, which it takes. Returns NULL
+// after giving up.
+static json_t *ask_as(struct run *r, const char *verb, json_t *changes)
+{
+    json_t *request = json_deep_copy(r->command->request);
+    json_object_set_new(request, "verb", json_string(verb));
+    json_object_update_recursive(request, changes);
+    json_decref(changes);
+    struct command reading = {.op = mgmt_op_find(verb), .request = request};
+    assert(!(reading.op->flags & MGMT_CHANGES));
+    json_t *answer = target_ask(r->target, request, command_timeout_ms(&reading));
+    json_decref(request);
+    if (json_integer_value(json_object_get(answer, "exit")) == EXIT_OK) {
+        return answer;
+    }
+    const char *why =
+        json_string_value(json_object_get(answer, json_object_get(answer, "error") ? "error" : "warning"));
+    why = json_object_get(answer, "unreachable") || !why ? "the node cannot be reached" : why;
+    give_up(r, json_sprintf("nothing was counted: %s", why));
+    json_decref(answer);
+    return NULL;
+}
+
+// ---- Counts from listings ----
+
+// Counts the rows of a listing in which `column` has the value `wanted`, or all rows if that is NULL. With
+// `summed` it adds up that column instead. `options` are taken, and may be NULL.
+struct tally {
+    const char *what, *listing, *column, *wanted, *summed;
+    json_t *options;
+};
+
+static bool tally(struct run *r, struct tally t)
+{
+    json_t *answer = ask_as(
+        r, t.listing,
+        json_pack("{s:[], s:[s, s*], s:o*}", "args", "columns", t.column, t.summed, "options", t.options));
+    json_t *rows = json_object_get(answer, "rows");
+    json_int_t sum = 0;
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        json_t *row = json_array_get(rows, i);
+        const char *value = json_string_value(json_array_get(row, 0));
+        if (t.wanted && !(value && strcmp(value, t.wanted) == 0)) {
+            continue;
+        }
+        sum += t.summed ? json_integer_value(json_array_get(row, 1)) : 1;
+        if (t.summed && !json_is_integer(json_array_get(row, 1)) && !r->warning) {
+            r->warning = json_string("the messages of queues that are down were not counted");
+        }
+    }
+    if (answer) {
+        add(r, t.what, sum);
+    }
+    json_decref(answer);
+    return answer != NULL;
+}
+
+static const char *first_arg(const struct run *r)
+{
+    return command_arg(r->command, 0);
+}
+
+// Whether the first argument is in a listing.
+static bool exists(struct run *r, const char *noun, const char *listing, const char *column)
+{
+    if (!tally(r, (struct tally){noun, listing, column, .wanted = first_arg(r)})) {
+        return false;
+    }
+    const bool is_found = json_integer_value(json_object_get(r->counts, noun)) > 0;
+    json_object_del(r->counts, noun);
+    return is_found || give_up(r, json_sprintf("a real run would fail: there is no such %s", noun));
+}
+
+static void count_queue(struct run *r)
+{
+    json_t *answer =
+        ask_as(r, "list_queues",
+               json_pack("{s:[], s:[s, s, s, s], s:{s:s, s:b}}", "args", "columns", "type", "messages_ready",
+                         "messages", "consumers", "query", "name", first_arg(r), "exact", true));
+    const char *type_name = "";
+    json_int_t ready, messages, consumers;
+    enum queue_type type;
+    json_t *row = json_array_get(json_object_get(answer, "rows"), 0);
+    if (!answer) {
+        return;
+    }
+    if (json_unpack(row, "[s, I, I, I]", &type_name, &ready, &messages, &consumers) != 0) {
+        give_up(r, json_string(row ? "nothing was counted: the queue is down"
+                                   : "a real run would fail: there is no such queue"));
+    } else if (strcmp(r->command->verb, "purge_queue") != 0) {
+        add(r, "messages", messages);
+        add(r, "consumers", consumers);
+        if ((command_has_flag(r->command, "if-empty") && ready > 0) ||
+            (command_has_flag(r->command, "if-unused") && consumers > 0)) {
+            r->warning = json_string("a real run would fail: the queue is not empty, or is in use");
+        }
+    } else if (queue_type_parse(span_str(type_name), &type) && queue_type_traits(type)->is_log) {
+        give_up(r, json_sprintf("a real run would fail: a %s cannot be purged", type_name));
+    } else {
+        add(r, "ready_messages", ready);
+    }
+    json_decref(answer);
+}
+
+static json_t *in_named_vhost(const struct run *r)
+{
+    return json_pack("{s:s}", "vhost", first_arg(r));
+}
+
+static void count_vhost(struct run *r)
+{
+    (void)(exists(r, "vhost", "list_vhosts", "name") &&
+           tally(r, (struct tally){"queues", "list_queues", "name", .options = in_named_vhost(r)}) &&
+           tally(r, (struct tally){"messages", "list_queues", "name", NULL, "messages", in_named_vhost(r)}) &&
+           tally(r, (struct tally){"exchanges", "list_exchanges", "name", .options = in_named_vhost(r)}) &&
+           tally(r, (struct tally){"policies", "list_policies", "name", .options = in_named_vhost(r)}) &&
+           tally(r, (struct tally){"connections", "list_connections", "vhost", .wanted = first_arg(r)}));
+}
+
+static void count_exchange(struct run *r)
+{
+    if (first_arg(r)[0] == '\0' || span_starts_with(span_str(first_arg(r)), "amq.")) {
+        give_up(r, json_string("a real run would fail: this exchange cannot be deleted"));
+        return;
+    }
+    (void)(exists(r, "exchange", "list_exchanges", "name") &&
+           tally(r, (struct tally){"outgoing_bindings", "list_bindings", "source_name",
+                                   .wanted = first_arg(r)}));
+}
+
+static void count_user_connections(struct run *r)
+{
+    (void)((strcmp(r->command->verb, "delete_user") != 0 || exists(r, "user", "list_users", "user")) &&
+           tally(r, (struct tally){"connections", "list_connections", "user", .wanted = first_arg(r)}));
+}
+
+static bool count_node_connections(struct run *r)
+{
+    json_t *answer = ask_as(r, "ping", json_pack("{s:[]}", "args"));
+    const char *node = json_string_value(json_object_get(answer, "node"));
+    const bool is_counted =
+        answer && tally(r, (struct tally){"connections", "list_connections", "node", .wanted = node});
+    json_decref(answer);
+    return is_counted;
+}
+
+static void count_connections(struct run *r)
+{
+    const char *vhost = command_option(r->command, "vhost"), *limit = command_option(r->command, "limit");
+    const bool is_counted = command_has_flag(r->command, "global")
+                                ? count_node_connections(r)
+                                : tally(r, (struct tally){"connections", "list_connections", "vhost",
+                                                          .wanted = vhost ? vhost : "/"});
+    json_t *count = json_object_get(r->counts, "connections");
+    uint64_t most;
+    if (is_counted && limit && mgmt_parse_number(limit, INT32_MAX, &most) && most > 0 &&
+        json_integer_value(count) > (json_int_t)most) {
+        json_integer_set(count, (json_int_t)most);
+    }
+}
+
+// ---- Chosen messages ----
+
+static bool check_choice(struct run *r)
+{
+    const struct command *c = r->command;
+    const bool is_selective = command_option(c, "ids") || command_option(c, "header") ||
+                              command_option(c, "routing-key") || command_option(c, "group") ||
+                              command_option(c, "state");
+    return strcmp(c->verb, "redrive") == 0 || is_selective != command_has_flag(c, "all") ||
+           give_up(r, json_string("a real run would fail: choose messages, or else say --all"));
+}
+
+static bool check_target(struct run *r)
+{
+    const char *target = command_arg(r->command, 1);
+    if (!target) {
+        return true;
+    }
+    json_t *answer = ask_as(r, "list_queues",
+                            json_pack("{s:[], s:[s], s:{s:s, s:b}}", "args", "columns", "name", "query",
+                                      "name", target, "exact", true));
+    if (!answer) {
+        return false;
+    }
+    const bool is_found = json_array_size(json_object_get(answer, "rows")) > 0;
+    json_decref(answer);
+    return (is_found && strcmp(target, first_arg(r)) != 0) ||
+           give_up(r, json_string("a real run would fail: the target must be another queue that exists"));
+}
+
+// browse has the same filters, but also shows messages in states that cannot be removed.
+static void count_messages(struct run *r)
+{
+    const char *limit = command_option(r->command, "limit");
+    uint64_t most = INT64_MAX;
+    if (limit && (!mgmt_parse_number(limit, INT64_MAX, &most) || most == 0)) {
+        give_up(r, json_string("a real run would fail: limit must be a positive whole number"));
+        return;
+    }
+    if (!check_choice(r) || !check_target(r)) {
+        return;
+    }
+    json_int_t count = 0;
+    for (json_t *after = NULL;;) {
+        json_t *answer = ask_as(r, "browse",
+                                json_pack("{s:[s], s:{s:s, s:s, s:o*}}", "args", first_arg(r), "options",
+                                          "limit", "10000", "truncate", "0", "after", after));
+        if (!answer) {
+            return;
+        }
+        json_t *page = json_object_get(answer, "object"), *messages = json_object_get(page, "messages");
+        for (size_t i = 0; i < json_array_size(messages) && count < (json_int_t)most; i++) {
+            const char *state = json_string_value(json_object_get(json_array_get(messages, i), "state"));
+            count += state && mgmt_has_word("ready delayed", state);
+        }
+        json_t *next = json_object_get(page, "next");
+        after = json_is_integer(next) && count < (json_int_t)most
+                    ? json_sprintf("%lld", (long long)json_integer_value(next))
+                    : NULL;
+        json_decref(answer);
+        if (!after) {
+            add(r, "messages", count);
+            return;
+        }
+    }
+}
+
+// ---- MQTT ----
+
+// Counts the rows of all pages of a listing. Takes `args`.
+static void count_pages(struct run *r, const char *what, const char *listing, json_t *args)
+{
+    json_t *after = NULL;
+    do {
+        json_t *answer = ask_as(
+            r, listing,
+            json_pack("{s:O, s:{s:s, s:o*}}", "args", args, "options", "limit", "1000", "after", after));
+        if (answer) {
+            add(r, what, (json_int_t)json_array_size(json_object_get(answer, "rows")));
+        }
+        after = json_incref(json_object_get(answer, "next"));
+        json_decref(answer);
+    } while (after);
+    json_decref(args);
+}
+
+static void count_retained(struct run *r)
+{
+    if (first_arg(r)[0] == '\0') {
+        give_up(r, json_string("a real run would fail: the filter is empty"));
+    } else {
+        count_pages(r, "retained_messages", "list_retained_messages", json_pack("[s]", first_arg(r)));
+    }
+}
+
+// An id comes first among those that start with it.
+static void count_named_session(struct run *r)
+{
+    json_t *answer =
+        ask_as(r, "list_mqtt_sessions",
+               json_pack("{s:[], s:{s:s, s:s}}", "args", "options", "prefix", first_arg(r), "limit", "1"));
+    const char *id = json_string_value(json_array_get(json_array_get(json_object_get(answer, "rows"), 0), 0));
+    if (id && strcmp(id, first_arg(r)) == 0) {
+        add(r, "sessions", 1);
+    } else if (answer) {
+        give_up(r, json_string("a real run would fail: this client id has no persistent session"));
+    }
+    json_decref(answer);
+}
+
+static void count_sessions(struct run *r)
+{
+    const char *prefix = command_option(r->command, "prefix");
+    const bool has_conditions = prefix || command_option(r->command, "offline-for");
+    const int choices = (first_arg(r) != NULL) + has_conditions + command_has_flag(r->command, "all");
+    if (choices != 1 || (prefix && prefix[0] == '\0')) {
+        give_up(r,
+                json_string("a real run would fail: name a client id, choose sessions, or else say --all"));
+    } else if (first_arg(r)) {
+        count_named_session(r);
+    } else {
+        count_pages(r, "sessions", "list_mqtt_sessions", json_array());
+    }
+}
+
+// ---- Plans that the node makes ----
+
+static void count_planned(struct run *r)
+{
+    json_t *verb = json_sprintf("plan_%s", strcmp(r->command->verb, "post_upgrade") == 0 ? "rebalance"
+                                                                                         : r->command->verb);
+    json_t *answer = ask_as(r, json_string_value(verb), json_object());
+    json_object_update(r->counts, json_object_get(answer, "counts"));
+    json_decref(answer);
+    json_decref(verb);
+}
+
+static void add_finding(struct run *r, json_t *finding)
+{
+    json_t *entry = json_object_get(finding, "entry");
+    if (json_object_get(finding, "unsupported")) {
+        plan_rows_add_object(r->plan, text_at(finding, "section"), entry, "fail",
+                             text_at(finding, "unsupported"));
+    } else if (json_object_get(finding, "differs")) {
+        json_t *why = json_sprintf("it exists with another value of %s", text_at(finding, "differs"));
+        const bool is_replaced = json_is_true(json_object_get(finding, "is_replaced"));
+        plan_rows_add_object(r->plan, text_at(finding, "section"), entry, is_replaced ? "replace" : "keep",
+                             json_string_value(why));
+        json_decref(why);
+    }
+}
+
+static void list_plan(struct run *r, json_t *plan)
+{
+    json_t *findings = json_object_get(plan, "findings"), *warnings = json_object_get(plan, "warnings");
+    r->plan = json_array();
+    plan_rows_of_effects(r->plan, plan);
+    for (size_t i = 0; i < json_array_size(warnings); i++) {
+        plan_rows_add(r->plan, "definitions", NULL, "warning", PLAN_NO_COUNT,
+                      json_string_value(json_array_get(warnings, i)));
+    }
+    for (size_t i = 0; i < json_array_size(findings); i++) {
+        add_finding(r, json_array_get(findings, i));
+    }
+    plan_rows_of_new_objects(r->plan, json_object_get(plan, "document"), NULL);
+    const size_t cuts = json_array_size(json_object_get(plan, "cuts"));
+    if (cuts > 0 && !r->warning) {
+        r->warning =
+            json_sprintf("the policies would remove messages from %zu queues; see the rows 'cut'", cuts);
+    }
+}
+
+static void count_definitions(struct run *r)
+{
+    json_t *answer = ask_as(
+        r, "plan_import",
+        json_pack("{s:[], s:{s:s}, s:b}", "args", "options", "overwrite", "true", "lists_skipped", true));
+    json_t *plan = json_object_get(answer, "object"), *document = json_object_get(plan, "document");
+    const bool has_effects = json_object_get(plan, "cuts") != NULL;  // A node before 0.5.0 also ignores -p.
+    if (answer && !has_effects && command_option(r->command, "vhost")) {
+        give_up(r, json_string("nothing was counted: that needs the definitions of a whole cluster"));
+        json_decref(answer);
+        return;
+    }
+    for (void *it = json_object_iter(document); it; it = json_object_iter_next(document, it)) {
+        if (json_is_array(json_object_iter_value(it))) {
+            add(r, json_object_iter_key(it), (json_int_t)json_array_size(json_object_iter_value(it)));
+        }
+    }
+    json_t *findings = json_object_get(plan, "findings");
+    for (size_t i = 0; !r->warning && i < json_array_size(findings); i++) {
+        const char *why = json_string_value(json_object_get(json_array_get(findings, i), "unsupported"));
+        r->warning = why ? json_sprintf("a real run may fail: %s", why) : NULL;
+    }
+    if (has_effects) {
+        list_plan(r, plan);
+    }
+    json_decref(answer);
+}
+
+// ---- The answer ----
+
+static const struct counter {
+    const char *verbs, *action;  // The action completes "This would ...".
+    void (*count)(struct run *r);
+} counters[] = {
+    {"purge_queue", "delete", count_queue},
+    {"delete_queue", "delete the queue with", count_queue},
+    {"delete_vhost", "delete the vhost with", count_vhost},
+    {"delete_exchange", "delete the exchange with", count_exchange},
+    {"delete_user", "delete the user and close", count_user_connections},
+    {"close_all_user_connections", "close", count_user_connections},
+    {"close_all_connections", "close", count_connections},
+    {"delete_messages", "delete", count_messages},
+    {"move_messages", "move", count_messages},
+    {"redrive", "try to move back", count_messages},
+    {"clear_retained_messages", "clear", count_retained},
+    {"clear_mqtt_sessions", "clear", count_sessions},
+    {"grow grow_to_count", "add", count_planned},
+    {"shrink", "remove", count_planned},
+    {"post_upgrade", "move", count_planned},
+    {"import_definitions", "create or change", count_definitions},
+};
+
+// Gives a sentence such as "This would delete the queue with 3 messages, 1 consumers."
+static json_t *sentence_of(const struct run *r, const char *action)
+{
+    struct buf text = {0};
+    buf_printf(&text, "Dry run: nothing was changed. This would %s", action);
+    for (void *it = json_object_iter(r->counts); it; it = json_object_iter_next(r->counts, it)) {
+        buf_printf(&text, " %lld ", (long long)json_integer_value(json_object_iter_value(it)));
+        for (const char *p = json_object_iter_key(it); *p != '\0'; p++) {
+            buf_u8(&text, *p == '_' ? ' ' : (uint8_t)*p);
+        }
+        buf_u8(&text, json_object_iter_next(r->counts, it) ? ',' : '.');
+    }
+    json_t *sentence = json_span(buf_span(&text));
+    buf_deinit(&text);
+    return sentence;
+}
+
+// The rows follow the sentence. In JSON they are the field "plan".
+static void show_plan(json_t *answer, json_t *rows)
+{
+    json_t *columns = plan_rows_columns(), *objects = json_array();
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        json_t *object = json_object();
+        for (size_t k = 0; k < json_array_size(columns); k++) {
+            json_object_set(object, json_string_value(json_array_get(columns, k)),
+                            json_array_get(json_array_get(rows, i), k));
+        }
+        json_array_append_new(objects, object);
+    }
+    json_array_extend(json_object_get(answer, "rows"), rows);
+    json_object_set_new(json_object_get(answer, "object"), "plan", objects);
+    json_decref(columns);
+}
+
+json_t *dry_run(struct target *t)
+{
+    const struct command *c = t->command;
+    struct run r = {.target = t, .command = c, .counts = json_object()};
+    const char *action = NULL;
+    for (size_t i = 0; i < sizeof(counters) / sizeof(counters[0]); i++) {
+        if (mgmt_has_word(counters[i].verbs, c->verb)) {
+            counters[i].count(&r);
+            action = counters[i].action;
+        }
+    }
+    struct buf banner = {0};
+    mgmt_banner_render(c->op, c->request, target_name(t), &banner);
+    json_t *answer = json_pack("{s:i, s:s, s:o*, s:s, s:o*}", "exit", EXIT_OK, "result", "ok", "banner",
+                               banner.len > 0 ? json_span(buf_span(&banner)) : NULL, "message",
+                               action ? "Dry run: nothing was changed." : "Dry run: nothing was sent.",
+                               "warning", r.warning);
+    buf_deinit(&banner);
+    if (json_object_size(r.counts) > 0) {
+        json_t *sentence = sentence_of(&r, action);
+        json_object_update_new(answer, json_pack("{s:[], s:[[O]], s:b, s:{s:s, s:o, s:O}}", "columns", "rows",
+                                                 sentence, "is_result", true, "object", "result", "ok",
+                                                 "message", sentence, "counts", r.counts));
+    }
+    if (r.plan) {
+        show_plan(answer, r.plan);
+    }
+    json_decref(r.plan);
+    json_decref(r.counts);
+    return answer;
+}

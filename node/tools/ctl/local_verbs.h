@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+// Verbs of which warrenctl does a part itself, because they concern this host or a node that does not run.
+#pragma once
+#include "node/tools/ctl/target.h"
+
+// Runs the command and gives its answer. Any other verb is simply sent to the node.
+json_t *local_verbs_run(struct target *t);
+
+// The verbs that have files of their own. Each gives the answer that is left to print.
+json_t *plugins_run(struct target *t);          // offline_plugins.c
+json_t *log_tail_run(struct target *t);         // log_tail.c
+json_t *log_tail_stream_run(struct target *t);  // log_tail.c
+json_t *report_run(struct target *t);           // report.c
+json_t *event_stream_run(struct target *t);     // event_stream.c
+
+// dry_run.c. Gives the answer to a command with --dry-run. It sends the node nothing that changes anything.
+json_t *dry_run(struct target *t);

@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/tools/ctl/password_prompt.h"
+#include <stdlib.h>
+#include <string.h>
+#include <termios.h>
+
+json_t *password_prompt(FILE *from, bool *is_empty)
+{
+    struct termios before;
+    const bool is_terminal = tcgetattr(fileno(from), &before) == 0;
+    if (is_terminal) {
+        struct termios quiet = before;
+        quiet.c_lflag = (quiet.c_lflag & ~(tcflag_t)ECHO) | ECHONL;
+        tcsetattr(fileno(from), TCSANOW, &quiet);
+        fputs("Password: ", stderr);
+    }
+    char *line = NULL;
+    size_t capacity = 0;
+    const ssize_t n = getline(&line, &capacity, from);
+    if (is_terminal) {
+        tcsetattr(fileno(from), TCSANOW, &before);
+    }
+    *is_empty = n <= 0;
+    json_t *password = n > 0 && strlen(line) == (size_t)n ? json_stringn(line, strcspn(line, "\r\n")) : NULL;
+    free(line);
+    return password;
+}

@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+// report: the answers of many verbs, printed one after another. A section that fails does not stop the
+// others.
+#include "node/tools/ctl/local_verbs.h"
+#include "node/tools/ctl/print.h"
+#include <stdio.h>
+
+static const char *const node_verbs[] = {
+    "status",           "cluster_status",         "environment",
+    "list_connections", "list_channels",          "command_line_arguments",
+    "os_env",           "list_global_parameters", NULL};
+static const char *const vhost_verbs[] = {"list_queues",
+                                          "list_exchanges",
+                                          "list_bindings",
+                                          "list_consumers",
+                                          "list_permissions",
+                                          "list_policies",
+                                          "list_operator_policies",
+                                          "list_parameters",
+                                          NULL};
+
+// A listing whose columns can be chosen is printed with all of them. `vhost` may be NULL.
+static int print_section(struct target *t, const char *verb, json_t *vhost)
+{
+    struct command c = *t->command;
+    c.verb = verb;
+    c.op = mgmt_op_find(verb);
+    c.is_quiet = false;  // The banners are the headings.
+    c.is_rabbitmq_name = true;
+    c.request = json_deep_copy(t->command->request);
+    json_object_set_new(c.request, "verb", json_string(verb));
+    if (vhost) {
+        json_object_set(json_object_get(c.request, "options"), "vhost", vhost);
+    }
+    if (c.op->usage && strstr(c.op->usage, "COLUMN")) {
+        json_object_set_new(c.request, "columns", json_string("*"));
+    }
+    json_t *answer = target_ask(t, c.request, command_timeout_ms(&c));
+    const int exit_code = print_answer(&c, answer);
+    putchar('\n');
+    json_decref(answer);
+    json_decref(c.request);
+    return exit_code;
+}
+
+static void print_sections(struct target *t, const char *const *verbs, json_t *vhost, int *exit_code)
+{
+    for (; *verbs; verbs++) {
+        const int code = print_section(t, *verbs, vhost);
+        *exit_code = *exit_code == EXIT_OK ? code : *exit_code;
+    }
+}
+
+json_t *report_run(struct target *t)
+{
+    if (t->command->formatter != FORMAT_TABLE && t->command->formatter != FORMAT_PRETTY_TABLE) {
+        return cli_error(EXIT_USAGE,
+                         "Error (argument validation): a report is text; its verbs have the other "
+                         "formatters one by one");
+    }
+    json_t *vhosts = target_ask_verb(t, "list_vhosts", command_timeout_ms(t->command));
+    if (json_object_get(vhosts, "unreachable")) {
+        return vhosts;
+    }
+    int exit_code = (int)json_integer_value(json_object_get(vhosts, "exit"));
+    print_sections(t, node_verbs, NULL, &exit_code);
+    json_t *rows = json_object_get(vhosts, "rows");
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        print_sections(t, vhost_verbs, json_array_get(json_array_get(rows, i), 0), &exit_code);
+    }
+    json_t *answer = json_pack("{s:i, s:O*}", "exit", exit_code, "error", json_object_get(vhosts, "error"));
+    json_decref(vhosts);
+    return answer;
+}

@@ -1,0 +1,629 @@
+// SPDX-License-Identifier: Apache-2.0
+// `warrenctl restore`: verifies the whole file, makes a plan (restore_plan.h), imports the definitions, and
+// then reads the file again to load the messages. An object that fails is noted, and the others go on.
+//
+// Streams are loaded first, because a message that expires into one would take an offset that the backup
+// needs. Dead letters come last, so that they arrive behind what their targets held. Only MQTT's
+// sessions follow them, because those may publish their wills.
+#include "node/message/mqtt_record.h"
+#include "node/mgmt/definitions/old_entries.h"
+#include "node/queue/queue_export_offset.h"
+#include "node/tools/ctl/arrival.h"
+#include "node/tools/ctl/restore_plan.h"
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+enum { ALARM_POLL_MS = 500 };
+enum {
+    PIECE_BYTES = 512 << 10
+};  // Of the definitions in one request, so that no limit on a request applies.
+
+static const char refused[] = "nothing was restored";
+static const char stopped[] = "the restore stopped part of the way, and --overwrite starts it again";
+
+// The batches of one queue or stream.
+struct content {
+    json_t *queue;
+    struct backup_mark start;
+    uint64_t end;
+    struct backup_counts counts;
+    uint64_t confirmed;
+    struct queue_count before;  // Only of a queue that existed and has limits.
+    uint64_t first_offset;      // Of a stream's first message, or else of its end.
+    bool has_first_offset;
+    bool is_stream;
+    bool is_counted;  // Among the totals' queues.
+};
+
+enum pass { PASS_STREAMS, PASS_QUEUES, PASS_DEAD_LETTERS, PASSES };
+
+struct restore {
+    struct target *target;
+    struct backup_file file;
+    json_t *definitions;
+    struct buf contents;  // struct content.
+    struct buf mqtt;      // struct backup_mark: where the selected batches of MQTT's records begin.
+    json_t *pauses;       // The chosen queues that are paused, each with "paused_until".
+    json_t *failures;     // For backup_list.
+    struct restore_plan plan;
+    struct backup_totals totals;
+    struct buf warning;
+    json_t *links;  // A document with the shovels and upstreams.
+};
+
+static struct content *contents_of(const struct restore *r, size_t *count)
+{
+    *count = r->contents.len / sizeof(struct content);
+    return (struct content *)(void *)r->contents.ptr;
+}
+
+// ---- verifying ----
+
+static json_t *parse_record(const struct backup_file *f)
+{
+    return json_loadb((const char *)f->payload.ptr, f->payload.len, JSON_ALLOW_NUL, NULL);
+}
+
+static bool note_queue(struct restore *r, enum backup_record kind)
+{
+    json_t *queue = parse_record(&r->file);
+    const bool is_valid =
+        json_is_string(json_object_get(queue, "vhost")) && json_is_string(json_object_get(queue, "name"));
+    if (is_valid && kind == BACKUP_QUEUE) {
+        const struct content c = {.queue = json_incref(queue), .start = r->file.at};
+        buf_bytes(&r->contents, &c, sizeof(c));
+    } else if (is_valid && restore_is_chosen(r->target, queue)) {
+        json_array_append(r->totals.missing, queue);
+    }
+    json_decref(queue);
+    return is_valid;
+}
+
+static bool note_pause(struct restore *r)
+{
+    json_t *queue = parse_record(&r->file);
+    const json_int_t until_ms = json_integer_value(json_object_get(queue, "paused_until"));
+    const bool is_valid = json_is_string(json_object_get(queue, "vhost")) &&
+                          json_is_string(json_object_get(queue, "name")) && until_ms > 0;
+    if (is_valid && restore_is_chosen(r->target, queue)) {
+        json_t *time = json_time(until_ms);
+        json_object_set_new(queue, "error",
+                            json_sprintf("until %s", until_ms == QUEUE_PAUSED_UNTIL_RESUMED
+                                                         ? "it is resumed"
+                                                         : json_string_value(time)));
+        json_decref(time);
+        json_array_append(r->pauses, queue);
+    }
+    json_decref(queue);
+    return is_valid;
+}
+
+static bool note_batch(struct restore *r, enum backup_record kind)
+{
+    size_t count;
+    struct content *all = contents_of(r, &count);
+    if (count == 0 || r->file.payload.len == 0) {
+        return false;
+    }
+    struct content *c = &all[count - 1];
+    c->end = r->file.at.position;
+    c->is_stream = kind == BACKUP_CHUNKS;
+    if (c->is_stream && !c->has_first_offset) {
+        c->has_first_offset = queue_export_first_offset(buf_span(&r->file.payload), &c->first_offset);
+    }
+    const enum backup_content content = c->is_stream         ? BACKUP_OF_CHUNKS
+                                        : kind == BACKUP_IDS ? BACKUP_OF_IDS
+                                                             : BACKUP_OF_MESSAGES;
+    return backup_batch_check(buf_span(&r->file.payload), content, &c->counts);
+}
+
+// Gives an entry that names the vhost of the batch that was read last, or NULL if that is malformed.
+static json_t *read_mqtt_batch(const struct restore *r, struct mqtt_batch *batch)
+{
+    if (!mqtt_batch_read(buf_span(&r->file.payload), batch)) {
+        return NULL;
+    }
+    return json_pack("{s:s, s:o}", "section",
+                     batch->kind == MQTT_SESSIONS ? "sessions of MQTT" : "retained messages", "vhost",
+                     json_span(batch->vhost));
+}
+
+static bool note_mqtt(struct restore *r, struct backup_mark start)
+{
+    struct mqtt_batch batch;
+    json_t *entry = read_mqtt_batch(r, &batch);
+    const bool is_valid = entry != NULL;
+    if (is_valid && restore_is_chosen(r->target, entry)) {
+        buf_bytes(&r->mqtt, &start, sizeof(start));
+        r->totals.mqtt_records += batch.count;
+    }
+    json_decref(entry);
+    return is_valid;
+}
+
+static bool verify_record(struct restore *r, enum backup_record kind, struct backup_mark start)
+{
+    if ((kind == BACKUP_DEFINITIONS) != (r->definitions == NULL)) {
+        return false;
+    }
+    switch (kind) {
+    case BACKUP_DEFINITIONS:
+        r->definitions = parse_record(&r->file);
+        return json_is_object(r->definitions);
+    case BACKUP_QUEUE:
+    case BACKUP_MISSING:
+        return note_queue(r, kind);
+    case BACKUP_MQTT:
+        return note_mqtt(r, start);
+    case BACKUP_PAUSE:
+        return note_pause(r);
+    case BACKUP_END:
+        return true;
+    default:
+        return note_batch(r, kind);
+    }
+}
+
+static bool verify(struct restore *r)
+{
+    for (enum backup_record kind = BACKUP_DEFINITIONS; kind != BACKUP_END;) {
+        const struct backup_mark start = r->file.at;
+        if (!backup_file_read(&r->file, &kind)) {
+            return false;
+        }
+        if (!verify_record(r, kind, start)) {
+            buf_printf(&r->file.error, "%s has a malformed record at byte %llu", r->file.path,
+                       (unsigned long long)start.position);
+            return false;
+        }
+        if (r->file.is_piped && !r->target->command->is_quiet && r->file.payload.len >= PIECE_BYTES) {
+            char text[64];
+            snprintf(text, sizeof(text), "%.0f MB read", (double)r->file.at.position / 1e6);
+            target_progress(r->target, text);
+        }
+    }
+    return true;
+}
+
+// Remembered ids alone do not make a queue one with content: they can be added to those that it has.
+static bool has_content(const struct restore *r, const struct content *c)
+{
+    return (c->is_stream || c->counts.messages > 0) && restore_is_chosen(r->target, c->queue);
+}
+
+static json_t *answer_check(struct restore *r)
+{
+    size_t count;
+    const struct content *all = contents_of(r, &count);
+    for (size_t i = 0; i < count; i++) {
+        if (has_content(r, &all[i])) {
+            r->totals.queues++;
+            r->totals.messages += all[i].counts.messages;
+        }
+    }
+    return backup_answer("The backup is intact. It holds", &r->totals, r->file.size, buf_span(&r->warning));
+}
+
+// ---- definitions; each function returns an error answer, or NULL ----
+
+static json_t *refuse_differences(const struct restore *r)
+{
+    struct buf text = {0};
+    buf_printf(&text, "%s, because these exist already:", refused);
+    backup_list(&text, r->plan.differences);
+    buf_printf(&text, "\nUse --overwrite to replace them, or --keep-existing to restore only the rest.");
+    json_t *answer = json_pack("{s:i, s:o}", "exit", EXIT_DATAERR, "error", json_span(buf_span(&text)));
+    buf_deinit(&text);
+    return answer;
+}
+
+// Ends the document in `text`, imports it and clears it.
+static json_t *import_piece(struct restore *r, struct buf *text)
+{
+    buf_u8(text, '}');
+    json_t *request = backup_request(r->target, "restore_definitions", NULL);
+    json_object_set_new(request, "body", json_span(buf_span(text)));
+    text->len = 0;
+    json_t *answer = backup_ask(r->target, request);
+    if (!backup_is_ok(answer)) {
+        return answer;
+    }
+    const char *warning = json_string_value(json_object_get(answer, "warning"));
+    if (warning) {
+        buf_printf(&r->warning, "%s\n", warning);
+    }
+    json_array_extend(r->failures, json_object_get(answer, "failures"));
+    json_decref(answer);
+    return NULL;
+}
+
+// A piece can have several sections, so that policies and operator policies change together.
+static json_t *import(struct restore *r, json_t *definitions)
+{
+    json_t *error = NULL;
+    struct buf text = {0};
+    for (int s = 0; s < SECTIONS; s++) {
+        json_t *entries = json_object_get(definitions, definitions_sections[s].key);
+        for (size_t i = 0; i < json_array_size(entries) && !error;) {
+            buf_printf(&text, "%c\"%s\":[", text.len == 0 ? '{' : ',', definitions_sections[s].key);
+            do {
+                json_append(&text, json_array_get(entries, i++));
+                buf_u8(&text, ',');
+            } while (i < json_array_size(entries) && text.len < PIECE_BYTES);
+            text.ptr[text.len - 1] = ']';
+            error = text.len >= PIECE_BYTES ? import_piece(r, &text) : NULL;
+        }
+        if (!error && text.len > 0 && s != SECTION_POLICIES) {
+            error = import_piece(r, &text);
+        }
+    }
+    buf_deinit(&text);
+    return error;
+}
+
+// Takes `answer`. Returns an error answer if the other objects would fail too.
+static json_t *note_failure(struct restore *r, json_t *entry, json_t *answer)
+{
+    if (!backup_is_about_queue(answer)) {
+        return backup_queue_error(stopped, entry, answer);
+    }
+    json_array_append_new(r->failures,
+                          backup_name(entry, json_string_value(json_object_get(answer, "error"))));
+    restore_put(r->plan.blocked, entry, json_true());
+    json_decref(answer);
+    return NULL;
+}
+
+static json_t *delete_replaced(struct restore *r, const char *kind, json_t *replaced)
+{
+    json_t *error = NULL;
+    for (void *it = json_object_iter(replaced); it && !error; it = json_object_iter_next(replaced, it)) {
+        json_t *request = backup_request(r->target, "restore_delete", json_object_iter_value(it));
+        json_array_append_new(json_object_get(request, "args"), json_string(kind));
+        json_t *answer = backup_ask(r->target, request);
+        if (backup_is_ok(answer)) {
+            json_decref(answer);
+        } else {
+            error = note_failure(r, json_object_iter_value(it), answer);
+        }
+    }
+    return error;
+}
+
+// A stream of an earlier release began at 0 whatever its arguments said. Declaring it with them now would
+// renumber its messages.
+static void remove_ignored_offsets(struct restore *r)
+{
+    size_t count;
+    const struct content *all = contents_of(r, &count);
+    json_t *queues = json_object_get(r->definitions, "queues"), *firsts = json_object(),
+           *warnings = json_array();
+    for (size_t i = 0; i < count; i++) {
+        if (all[i].has_first_offset) {
+            restore_put(firsts, all[i].queue, json_integer((json_int_t)all[i].first_offset));
+        }
+    }
+    for (size_t i = 0; i < json_array_size(queues); i++) {
+        json_t *queue = json_array_get(queues, i), *first = restore_get(firsts, queue);
+        if (first && json_integer_value(first) < old_entries_initial_offset(queue)) {
+            old_entries_remove_argument(queue, i, ARGUMENT_INITIAL_OFFSET, "the stream begins below it",
+                                        warnings);
+        }
+    }
+    for (size_t i = 0; i < json_array_size(warnings); i++) {
+        buf_printf(&r->warning, "%s\n", json_string_value(json_array_get(warnings, i)));
+    }
+    json_decref(warnings);
+    json_decref(firsts);
+}
+
+static json_t *make_plan(struct restore *r)
+{
+    remove_ignored_offsets(r);
+    size_t count;
+    const struct content *all = contents_of(r, &count);
+    for (size_t i = 0; i < count; i++) {
+        if (has_content(r, &all[i])) {
+            restore_put(r->plan.filled, all[i].queue, json_integer((json_int_t)all[i].counts.messages));
+        }
+    }
+    json_t *error = restore_plan_make(&r->plan, r->definitions);
+    if (!error && r->plan.unjudged) {
+        buf_printf(&r->warning, "the node has not checked the definitions against its limits: %s\n",
+                   json_string_value(r->plan.unjudged));
+    }
+    return error;
+}
+
+static json_t *hold_exchanges(struct restore *r)
+{
+    json_t *error = import(r, r->plan.holds), *failure = json_array_get(r->failures, 0);
+    if (!error && failure) {
+        error = backup_queue_error(
+            "nothing was restored, because an auto-delete exchange cannot be kept by a binding", failure,
+            cli_error(EXIT_TEMPFAIL, "%s", json_string_value(json_object_get(failure, "error"))));
+    }
+    return error;
+}
+
+static json_t *restore_definitions(struct restore *r)
+{
+    struct restore_plan *p = &r->plan;
+    if (!p->overwrites && json_array_size(p->differences) > 0) {
+        if (!p->keeps_existing) {
+            return refuse_differences(r);
+        }
+        buf_printf(&r->warning, "these were left as they are:");
+        backup_list(&r->warning, p->differences);
+        buf_u8(&r->warning, '\n');
+    }
+    r->links = definitions_take_links(p->document);
+    json_t *error = hold_exchanges(r);
+    json_array_extend(r->failures, p->failures);
+    error = error ? error : delete_replaced(r, "exchange", p->replaced_exchanges);
+    error = error ? error : delete_replaced(r, "queue", p->replaced_queues);
+    error = error ? error : import(r, p->document);
+    return error || !p->has_holds ? error : restore_release_holds(p, &r->warning);
+}
+
+// ---- pauses ----
+
+static void name_paused(struct restore *r, const char *headline, json_t *queues)
+{
+    if (json_array_size(queues) > 0) {
+        buf_printf(&r->warning, "%s", headline);
+        backup_list(&r->warning, queues);
+        buf_u8(&r->warning, '\n');
+    }
+}
+
+// They come before the messages, so that consumers get none. A queue that cannot be paused is left empty.
+static json_t *restore_pauses(struct restore *r)
+{
+    json_t *error = NULL, *paused = json_array();
+    for (size_t i = 0; i < json_array_size(r->pauses) && !error; i++) {
+        json_t *queue = json_array_get(r->pauses, i);
+        if (!restore_plan_pauses(&r->plan, queue)) {
+            continue;
+        }
+        json_t *request = backup_request(r->target, "restore_pause", queue);
+        json_array_append_new(
+            json_object_get(request, "args"),
+            json_sprintf("%lld", json_integer_value(json_object_get(queue, "paused_until"))));
+        json_t *answer = backup_ask(r->target, request);
+        if (!backup_is_ok(answer)) {
+            error = note_failure(r, queue, answer);
+            continue;
+        }
+        if (!json_object_get(answer, "is_over")) {
+            json_array_append(paused, queue);
+        }
+        json_decref(answer);
+    }
+    name_paused(r, "these queues are paused, as they were in the backup:", paused);
+    json_decref(paused);
+    return error;
+}
+
+// ---- messages ----
+
+// A batch that an alarm has refused was not written, so it can be sent again.
+static json_t *load_batch(struct restore *r, struct content *c, const char *part)
+{
+    const uint64_t deadline_ms = client_now_ms() + command_timeout_ms(r->target->command);
+    for (;;) {
+        json_t *request = backup_request(r->target, "restore_write", c->queue);
+        json_object_set_new(json_object_get(request, "options"), "part", json_string(part));
+        json_attach(request, buf_span(&r->file.payload));
+        json_t *answer = backup_ask(r->target, request);
+        const uint64_t confirmed = (uint64_t)json_integer_value(json_object_get(answer, "messages"));
+        r->totals.messages += confirmed;
+        c->confirmed += confirmed;
+        if (!c->is_counted && (confirmed > 0 || (c->is_stream && backup_is_ok(answer)))) {
+            c->is_counted = true;
+            r->totals.queues++;
+        }
+        if (backup_is_ok(answer)) {
+            json_decref(answer);
+            backup_progress(r->target, &r->totals, r->file.at.position);
+            return NULL;
+        }
+        if (!json_object_get(answer, "again") || client_now_ms() >= deadline_ms) {
+            return note_failure(r, c->queue, answer);
+        }
+        target_progress(r->target, json_string_value(json_object_get(answer, "error")));
+        json_decref(answer);
+        client_pause_ms(ALARM_POLL_MS);
+    }
+}
+
+static json_t *load_content(struct restore *r, struct content *c, enum pass pass)
+{
+    json_t *error = NULL;
+    const struct queue_limits limits = import_plan_limits(&r->plan.import, c->queue);
+    if (pass == PASS_QUEUES && queue_limits_are_set(&limits) && !restore_plan_declares(&r->plan, c->queue)) {
+        error = arrival_count(r->target, c->queue, &c->before);
+        error = error ? note_failure(r, c->queue, error) : NULL;
+    }
+    r->file.at = c->start;
+    while (!error && r->file.at.position < c->end && restore_plan_loads(&r->plan, c->queue)) {
+        enum backup_record kind;
+        if (!backup_file_read(&r->file, &kind)) {
+            error = backup_file_error(&r->file, stopped);
+        } else if (pass != PASS_DEAD_LETTERS) {
+            error = load_batch(r, c, kind == BACKUP_IDS ? "ids" : "living");
+        } else if (kind == BACKUP_MESSAGES) {
+            error = load_batch(r, c, "dead_letters");
+        }
+    }
+    return error;
+}
+
+static void check_arrival(struct restore *r, const struct content *c)
+{
+    if (c->is_stream && restore_plan_declares(&r->plan, c->queue)) {
+        return;  // Its retention waits.
+    }
+    struct buf why = {0};
+    r->totals.messages -=
+        arrival_missing(r->target, &r->plan.import, c->queue, &c->before, c->confirmed, &why);
+    if (why.len > 0) {
+        json_array_append_new(r->failures, backup_name(c->queue, (const char *)why.ptr));
+    }
+    buf_deinit(&why);
+}
+
+static json_t *load_contents(struct restore *r)
+{
+    size_t count;
+    struct content *all = contents_of(r, &count);
+    json_t *error = NULL;
+    for (enum pass pass = 0; pass < PASSES; pass++) {
+        for (size_t i = 0; i < count && !error; i++) {
+            struct content *c = &all[i];
+            const bool is_due = pass == PASS_DEAD_LETTERS ? c->counts.dead_letters > 0
+                                                          : c->is_stream == (pass == PASS_STREAMS);
+            if (is_due && restore_plan_loads(&r->plan, c->queue)) {
+                error = load_content(r, c, pass);
+            }
+        }
+        for (size_t i = 0; i < count && !error && pass == PASS_QUEUES; i++) {
+            check_arrival(r, &all[i]);
+        }
+    }
+    return error;
+}
+
+// Takes `entry`, which names the batch that was read last. Adds the records that exist already to `*kept`.
+static json_t *load_mqtt_batch(struct restore *r, json_t *entry, uint64_t *kept)
+{
+    json_t *request = backup_request(r->target, "restore_mqtt", entry), *error = NULL;
+    if (command_has_flag(r->target->command, "overwrite")) {
+        json_object_set_new(json_object_get(request, "options"), "overwrite", json_string("true"));
+    }
+    json_attach(request, buf_span(&r->file.payload));
+    json_t *answer = backup_ask(r->target, request);
+    r->totals.mqtt_records += (uint64_t)json_integer_value(json_object_get(answer, "written"));
+    *kept += (uint64_t)json_integer_value(json_object_get(answer, "kept"));
+    if (backup_is_about_queue(answer)) {
+        json_object_set(entry, "error", json_object_get(answer, "error"));
+        json_array_append(r->failures, entry);
+    } else if (!backup_is_ok(answer)) {
+        error = backup_queue_error(stopped, entry, json_incref(answer));
+    }
+    json_decref(answer);
+    json_decref(entry);
+    return error;
+}
+
+static json_t *load_mqtt(struct restore *r)
+{
+    json_t *error = NULL;
+    uint64_t kept = 0;
+    r->totals.mqtt_records = 0;
+    for (size_t at = 0; at < r->mqtt.len && !error; at += sizeof(r->file.at)) {
+        memcpy(&r->file.at, r->mqtt.ptr + at, sizeof(r->file.at));
+        enum backup_record kind;
+        struct mqtt_batch batch;
+        json_t *entry = backup_file_read(&r->file, &kind) ? read_mqtt_batch(r, &batch) : NULL;
+        error = entry ? load_mqtt_batch(r, entry, &kept) : backup_file_error(&r->file, stopped);
+    }
+    if (kept > 0) {
+        buf_printf(&r->warning,
+                   "%llu retained messages and sessions of MQTT exist already, and were left as they are\n",
+                   (unsigned long long)kept);
+    }
+    return error;
+}
+
+static json_t *answer_restored(const struct restore *r)
+{
+    json_t *answer = backup_answer("Restored", &r->totals, r->file.size, buf_span(&r->warning));
+    if (json_array_size(r->failures) == 0) {
+        return answer;
+    }
+    struct buf text = {0};
+    buf_printf(&text, "these could not be restored, or only in part:");
+    backup_list(&text, r->failures);
+    buf_printf(&text, "\n%s", json_string_value(json_object_get(answer, "message")));
+    json_decref(answer);
+    answer = json_pack("{s:i, s:o}", "exit", EXIT_TEMPFAIL, "error", json_span(buf_span(&text)));
+    buf_deinit(&text);
+    return answer;
+}
+
+static json_t *load_all(struct restore *r)
+{
+    json_t *answer = restore_definitions(r);
+    answer = answer ? answer : restore_pauses(r);
+    answer = answer ? answer : load_contents(r);
+    answer = answer ? answer : load_mqtt(r);
+    answer = answer ? answer : import(r, r->links);
+    return answer ? answer : answer_restored(r);
+}
+
+static json_t *run(struct restore *r)
+{
+    const struct command *c = r->target->command;
+    const bool is_check = command_has_flag(c, "check");
+    if (!backup_file_open(&r->file, command_arg(c, 0), !is_check && !c->is_dry_run) || !verify(r)) {
+        return backup_file_error(&r->file, refused);
+    }
+    restore_plan_init(&r->plan, r->target, r->definitions);
+    json_t *answer = restore_choose(r->target, r->definitions);
+    if (answer) {
+        return answer;
+    }
+    if (json_array_size(r->totals.missing) > 0) {
+        buf_printf(&r->warning, "the backup was taken without the messages of these queues:");
+        backup_list(&r->warning, r->totals.missing);
+        buf_u8(&r->warning, '\n');
+    }
+    if (is_check || c->is_dry_run) {
+        name_paused(r, "these queues are paused in the backup:", r->pauses);
+    }
+    if (is_check) {
+        return answer_check(r);
+    }
+    answer = make_plan(r);
+    if (!answer) {
+        answer = c->is_dry_run ? restore_preview(&r->plan, r->pauses, r->totals.mqtt_records, &r->warning)
+                               : load_all(r);
+    }
+    if (r->warning.len > 0) {  // Beside an error, it may say why a queue is missing.
+        json_object_set_new(answer, "warning", json_span(buf_span(&r->warning)));
+    }
+    return answer;
+}
+
+json_t *restore_run(struct target *t)
+{
+    if (command_has_flag(t->command, "overwrite") && command_has_flag(t->command, "keep-existing")) {
+        return cli_error(EXIT_USAGE,
+                         "Error (argument validation): --overwrite and --keep-existing exclude each other");
+    }
+    if (strcmp(command_arg(t->command, 0), "-") == 0 && isatty(STDIN_FILENO)) {
+        return cli_error(EXIT_USAGE, "a backup is not read from a terminal; redirect standard input");
+    }
+    struct restore r = {
+        .target = t, .pauses = json_array(), .failures = json_array(), .totals.missing = json_array()};
+    json_t *answer = run(&r);
+    target_progress_end(t);
+    backup_file_close(&r.file);
+    restore_plan_deinit(&r.plan);
+    size_t count;
+    const struct content *all = contents_of(&r, &count);
+    for (size_t i = 0; i < count; i++) {
+        json_decref(all[i].queue);
+    }
+    buf_deinit(&r.contents);
+    buf_deinit(&r.mqtt);
+    json_decref(r.definitions);
+    json_decref(r.links);
+    json_decref(r.pauses);
+    json_decref(r.failures);
+    json_decref(r.totals.missing);
+    buf_deinit(&r.warning);
+    return answer;
+}

@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: Apache-2.0
+// The part of a backup that is restored: all of it, one vhost, or named queues. A named queue brings its
+// bindings, their exchanges and its vhost.
+#include "node/base/escape.h"
+#include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/json.h"
+#include "node/tools/ctl/backup.h"
+
+enum { FIRST_QUEUE_ARG = 1 };
+
+bool restore_names_queues(const struct target *t)
+{
+    return command_args_count(t->command) > FIRST_QUEUE_ARG;
+}
+
+// Returns NULL if all vhosts are chosen.
+static const char *chosen_vhost(const struct target *t)
+{
+    const char *vhost = command_option(t->command, "vhost");
+    return !vhost && restore_names_queues(t) ? "/" : vhost;
+}
+
+static bool has_text(json_t *entry, const char *field, const char *text)
+{
+    json_t *value = json_object_get(entry, field);
+    return json_is_string(value) && span_equal(json_bytes(value), span_str(text));
+}
+
+static bool is_named(const struct target *t, json_t *entry, const char *field, const char *base64_field)
+{
+    for (size_t i = FIRST_QUEUE_ARG; i < command_args_count(t->command); i++) {
+        if (has_text(entry, field, command_arg(t->command, i))) {
+            return !json_is_true(json_object_get(entry, base64_field));
+        }
+    }
+    return false;
+}
+
+bool restore_is_chosen(const struct target *t, json_t *entry)
+{
+    const char *vhost = chosen_vhost(t);
+    if (vhost && !has_text(entry, "vhost", vhost)) {
+        return false;
+    }
+    return !restore_names_queues(t) || is_named(t, entry, "name", "name_is_base64");
+}
+
+static bool is_source_of_any(json_t *exchange, json_t *bindings)
+{
+    for (size_t i = 0; i < json_array_size(bindings); i++) {
+        if (json_equal(json_object_get(json_array_get(bindings, i), "source"),
+                       json_object_get(exchange, "name"))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool is_needed(const struct target *t, enum definitions_section section, json_t *entry,
+                      json_t *bindings)
+{
+    if (!has_text(entry, section == SECTION_VHOSTS ? "name" : "vhost", chosen_vhost(t))) {
+        return false;
+    }
+    switch (section) {
+    case SECTION_VHOSTS:
+        return true;
+    case SECTION_QUEUES:
+        return restore_is_chosen(t, entry);
+    case SECTION_BINDINGS:
+        return has_text(entry, "destination_type", "queue") &&
+               is_named(t, entry, "destination", "destination_is_base64");
+    case SECTION_EXCHANGES:
+        return is_source_of_any(entry, bindings);
+    default:
+        return false;
+    }
+}
+
+static void keep_needed(const struct target *t, json_t *definitions, enum definitions_section section)
+{
+    const char *key = definitions_sections[section].key;
+    json_t *all = json_object_get(definitions, key), *kept = json_array();
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        if (is_needed(t, section, json_array_get(all, i), json_object_get(definitions, "bindings"))) {
+            json_array_append(kept, json_array_get(all, i));
+        }
+    }
+    json_object_set_new(definitions, key, kept);
+}
+
+static bool has_queue(json_t *queues, const char *name)
+{
+    for (size_t i = 0; i < json_array_size(queues); i++) {
+        if (has_text(json_array_get(queues, i), "name", name)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+json_t *restore_choose(const struct target *t, json_t *definitions)
+{
+    if (!restore_names_queues(t)) {
+        return backup_select_vhost(t, definitions);
+    }
+    keep_needed(t, definitions, SECTION_BINDINGS);  // They decide which exchanges are needed.
+    for (enum definitions_section s = 0; s < SECTIONS; s++) {
+        keep_needed(t, definitions, s);
+    }
+    for (size_t i = FIRST_QUEUE_ARG; i < command_args_count(t->command); i++) {
+        const char *name = command_arg(t->command, i);
+        if (!has_queue(json_object_get(definitions, "queues"), name)) {
+            return cli_error(EXIT_DATAERR, "nothing was restored: the backup has no queue '%s' in vhost '%s'",
+                             escape_name(span_str(name)).text, escape_name(span_str(chosen_vhost(t))).text);
+        }
+    }
+    return NULL;
+}

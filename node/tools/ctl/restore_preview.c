@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: Apache-2.0
+// `warrenctl restore --dry-run`: the plan as a table. What is lost comes first.
+#include "node/tools/ctl/plan_rows.h"
+#include "node/tools/ctl/restore_plan.h"
+
+static int64_t messages_of(const struct restore_plan *p, json_t *queue)
+{
+    json_t *count = restore_get(p->filled, queue);
+    return count ? json_integer_value(count) : PLAN_NO_COUNT;
+}
+
+static void add_warnings(const struct restore_plan *p, json_t *queue, json_t *rows)
+{
+    import_plan_compare(&p->import, queue, "in the backup", rows);
+    const struct queue_limits limits = import_plan_limits(&p->import, queue);
+    const int64_t messages = messages_of(p, queue);
+    const char *warning = NULL;
+    if (limits.is_log && queue_limits_are_set(&limits) && !restore_plan_declares(p, queue)) {
+        warning =
+            "the retention of a stream that exists applies at once; delete it first to get every message";
+    } else if (messages > 0 && import_plan_shortened_ms(&p->import, queue) >= 0) {
+        warning = "its messages can expire sooner than they would have";
+    } else if (limits.max_length >= 0 && messages > limits.max_length) {
+        warning = limits.drops_head
+                      ? "it comes back above its max-length, so each new message pushes out a restored one"
+                      : "it comes back above its max-length, so it refuses new messages";
+    }
+    if (warning) {
+        plan_rows_add(rows, "limit", queue, "warning", PLAN_NO_COUNT, warning);
+    }
+}
+
+static void add_difference(const struct restore_plan *p, json_t *d, json_t *rows)
+{
+    const char *section = text_at(d, "section_key"), *how = text_at(d, "error");
+    if (!p->overwrites) {
+        plan_rows_add(rows, section, d, p->keeps_existing ? "keep" : "differs", PLAN_NO_COUNT, how);
+        return;
+    }
+    // A queue or an exchange that cannot be replaced is among the failures.
+    const bool is_queue = strcmp(section, "queues") == 0, is_exchange = strcmp(section, "exchanges") == 0;
+    if (is_queue && restore_get(p->replaced_queues, d)) {
+        plan_rows_add(rows, section, d, "replace", messages_of(p, d), how);
+    } else if (!is_queue && (!is_exchange || restore_get(p->replaced_exchanges, d))) {
+        plan_rows_add(rows, section, d, "replace", PLAN_NO_COUNT, how);
+    }
+}
+
+static void add_consequences(const struct restore_plan *p, json_t *pauses, json_t *rows)
+{
+    json_array_extend(rows, p->losses);
+    plan_rows_of_effects(rows, p->import.judged);
+    json_t *queues = p->unjudged ? NULL : json_object_get(p->document, "queues");
+    for (size_t i = 0; i < json_array_size(queues); i++) {
+        add_warnings(p, json_array_get(queues, i), rows);
+    }
+    for (size_t i = 0; i < json_array_size(pauses); i++) {
+        json_t *queue = json_array_get(pauses, i);
+        if (restore_plan_pauses(p, queue)) {
+            plan_rows_add(rows, "deliveries", queue, "pause", PLAN_NO_COUNT, text_at(queue, "error"));
+        }
+    }
+}
+
+static void add_objects(const struct restore_plan *p, json_t *rows)
+{
+    for (size_t i = 0; i < json_array_size(p->failures); i++) {
+        json_t *f = json_array_get(p->failures, i);
+        plan_rows_add(rows, text_at(f, "section_key"), f, "fail", PLAN_NO_COUNT, text_at(f, "error"));
+    }
+    json_t *written = p->unjudged ? p->document : json_object_get(p->import.judged, "document");
+    plan_rows_of_new_objects(rows, written, "queues");
+    for (size_t i = 0; i < json_array_size(p->differences); i++) {
+        add_difference(p, json_array_get(p->differences, i), rows);
+    }
+    json_t *queues = json_object_get(p->document, "queues");
+    for (size_t i = 0; i < json_array_size(queues); i++) {
+        json_t *q = json_array_get(queues, i);
+        if (!restore_get(p->existing, q)) {
+            plan_rows_add(rows, "queues", q, "create", messages_of(p, q), "");
+        } else if (!restore_get(p->replaced_queues, q)) {
+            plan_rows_add(rows, "queues", q, "fill", messages_of(p, q), "it exists and is empty");
+        }
+    }
+    plan_rows_of_counts(rows, written, "queues");
+}
+
+json_t *restore_preview(const struct restore_plan *p, json_t *pauses, uint64_t mqtt_records,
+                        struct buf *warning)
+{
+    json_t *rows = json_array();
+    add_consequences(p, pauses, rows);
+    add_objects(p, rows);
+    if (mqtt_records > 0) {
+        plan_rows_add(rows, "mqtt", NULL, "import", (int64_t)mqtt_records,
+                      p->overwrites ? "retained messages and sessions; any that exist are replaced"
+                                    : "retained messages and sessions; any that exist are kept");
+    }
+    int exit_code = EXIT_OK;
+    if (!p->overwrites && !p->keeps_existing && json_array_size(p->differences) > 0) {
+        buf_printf(warning,
+                   "a real run would be refused, because some objects exist already. Use --overwrite to "
+                   "replace them, or --keep-existing to restore only the rest.");
+        exit_code = EXIT_DATAERR;
+    } else if (json_array_size(p->failures) > 0) {
+        buf_printf(warning, "a real run could not restore %zu of the objects.", json_array_size(p->failures));
+        exit_code = EXIT_TEMPFAIL;
+    }
+    return json_pack("{s:i, s:s, s:o, s:o}", "exit", exit_code, "banner",
+                     "Dry run: nothing was changed. A restore would do this:", "columns", plan_rows_columns(),
+                     "rows", rows);
+}

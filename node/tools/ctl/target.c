@@ -1,0 +1,419 @@
+// SPDX-License-Identifier: Apache-2.0
+// A node is reached through the command socket that the configuration gives it on this host. Failing that, a
+// named node is dialled on its cluster port, or asked through the local node.
+#include "node/tools/ctl/target.h"
+#include "node/base/escape.h"
+#include "node/base/mem.h"
+#include "node/config/node_name.h"
+#include "node/mgmt/json.h"
+#include "node/protocol/registry.h"
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+enum {
+    GRACE_MS = 1500,  // The node keeps the deadline itself, and its answer says more than ours could.
+    CONNECT_MS = 5000,
+    RETRY_MS = 50,
+    LOGGED_PROGRESS_MS = 5000,  // Between lines of progress that do not go to a terminal.
+};
+
+json_t *cli_error(int exit_code, const char *format, ...)
+{
+    char text[8192];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(text, sizeof(text), format, args);
+    va_end(args);
+    return json_pack("{s:i, s:o}", "exit", exit_code, "error", json_text(text));
+}
+
+// ---- Where the node is ----
+
+static void load_config(struct node_config *config, const struct command *c, const char *name)
+{
+    const struct config_sources sources = {.path = c->config,
+                                           .node_name = name,
+                                           .environment = environ,
+                                           .is_lenient = true,
+                                           .protocols = protocol_config_at};
+    struct buf warnings = {0}, error = {0};
+    if (node_config_load(config, &sources, &warnings, &error) != RC_OK && !c->socket) {
+        fprintf(stderr, "Warning: %.*s\n", (int)error.len, (const char *)error.ptr);
+    }
+    buf_deinit(&warnings);
+    buf_deinit(&error);
+}
+
+static const struct config_peer *peer_named(const struct node_config *config, const char *name)
+{
+    for (uint32_t i = 0; i < config->peers_count; i++) {
+        if (strcmp(config->peers[i].name, name) == 0) {
+            return &config->peers[i];
+        }
+    }
+    return NULL;
+}
+
+static char *address_of(const struct node_config *config)
+{
+    const struct config_peer *peer = peer_named(config, config->node_name);
+    struct buf address = {0};
+    if (peer) {
+        buf_printf(&address, "%s", peer->address);
+    } else {
+        buf_printf(&address, "%s:%u", strchr(config->node_name, '@') + 1, config->cluster_port);
+    }
+    buf_u8(&address, '\0');
+    return (char *)address.ptr;
+}
+
+// Scripts for RabbitMQ call the node of this host rabbit, whatever its name is here. That does not hold if
+// the host has another node that really is called so.
+static void prefer_local_node(struct target *t)
+{
+    const bool is_bare = strcmp(t->name, "rabbit") == 0;
+    if (!is_bare && !(span_starts_with(span_str(t->name), "rabbit@") && node_name_is_on_this_host(t->name))) {
+        return;
+    }
+    struct node_config local;
+    load_config(&local, t->command, NULL);
+    const struct node_config *named = &t->config;
+    if (!local.data_dir || !named->data_dir ||
+        (peer_named(named, named->node_name) && peer_named(&local, local.node_name)) ||
+        (strcmp(local.data_dir, named->data_dir) != 0 && access(named->data_dir, F_OK) == 0)) {
+        node_config_deinit(&local);
+        return;
+    }
+    node_config_deinit(&t->config);
+    t->config = local;
+    t->is_alias = true;
+    if (is_bare) {
+        free(t->name);
+        t->name = NULL;
+    }
+}
+
+void target_init(struct target *t, const struct command *c)
+{
+    *t = (struct target){.command = c, .progress_at_ms = client_now_ms()};
+    if (c->has_long_names) {
+        setenv("RABBITMQ_USE_LONGNAME", "true", 1);
+    }
+    const char *equals = c->node ? strchr(c->node, '=') : NULL;
+    t->name = c->node ? mem_strndup(c->node, strcspn(c->node, "=")) : NULL;
+    load_config(&t->config, c, t->name);
+    if (t->name && !equals) {
+        prefer_local_node(t);
+    }
+    if (c->secret) {
+        t->config.cluster_secret = (char *)c->secret;
+        t->config.cluster_secret_accepted = NULL;
+    }
+    t->socket = c->socket ? c->socket : getenv("WARREN_CONTROL_SOCKET");
+    t->socket = t->socket ? t->socket : t->config.control_socket;
+    if (equals) {
+        t->address = mem_strndup(equals + 1, strlen(equals + 1));
+        t->socket = c->socket;
+    } else if (t->config.node_name && strchr(t->config.node_name, '@')) {
+        t->address = address_of(&t->config);
+    }
+}
+
+void target_deinit(struct target *t)
+{
+    node_config_deinit(&t->config);
+    free(t->name);
+    free(t->address);
+}
+
+const char *target_name(const struct target *t)
+{
+    return t->config.node_name ? t->config.node_name : t->name ? t->name : "?";
+}
+
+const char *target_label(const struct target *t)
+{
+    return t->socket && t->socket != t->config.control_socket && !t->name ? t->socket : target_name(t);
+}
+
+bool target_data_dir(const struct target *t, char *out, size_t size)
+{
+    const char *slash = t->socket ? strrchr(t->socket, '/') : NULL;
+    if (t->socket && t->socket == t->config.control_socket) {
+        snprintf(out, size, "%s", t->config.data_dir);
+    } else if (t->socket) {
+        snprintf(out, size, "%.*s", slash ? (int)(slash - t->socket) : 1, slash ? t->socket : ".");
+    }
+    return t->socket != NULL;
+}
+
+// ---- One attempt ----
+
+void target_progress(struct target *t, const char *text)
+{
+    if (isatty(STDERR_FILENO)) {
+        fprintf(stderr, "\r\033[K%s", escape_name(span_str(text)).text);
+        t->shows_progress = true;
+    } else if (client_now_ms() >= t->progress_at_ms + LOGGED_PROGRESS_MS) {
+        fprintf(stderr, "%s\n", escape_name(span_str(text)).text);
+        t->progress_at_ms = client_now_ms();
+    }
+}
+
+void target_progress_end(struct target *t)
+{
+    if (t->shows_progress) {
+        fputs("\r\033[K", stderr);
+        t->shows_progress = false;
+    }
+}
+
+static void on_progress(void *ctx, const char *text)
+{
+    target_progress(ctx, text);
+}
+
+static json_t *no_answer(struct target *t, json_t *request, enum rc rc)
+{
+    const struct mgmt_op *op = mgmt_op_find(json_string_value(json_object_get(request, "verb")));
+    const bool is_change = op && (op->flags & MGMT_CHANGES);
+    json_t *answer =
+        cli_error(rc == RC_TIMEOUT     ? EXIT_TEMPFAIL
+                  : rc == RC_MALFORMED ? EXIT_SOFTWARE
+                                       : EXIT_UNAVAILABLE,
+                  "%s%s%s", is_change ? "outcome unknown: " : "",
+                  rc == RC_TIMEOUT     ? "timed out waiting for the node to answer"
+                  : rc == RC_MALFORMED ? "the node's answer does not parse"
+                                       : "the node closed the connection before it answered",
+                  is_change ? ". The change may still take effect; check before repeating it." : "");
+    if (is_change) {
+        json_object_set_new(answer, "outcome", json_string("unknown"));
+    }
+    json_object_set_new(answer, "disconnected", json_boolean(rc == RC_NOT_CONNECTED && t->is_local));
+    return answer;
+}
+
+// Asks through an open connection, and closes it.
+static json_t *exchange(struct target *t, struct client *client, json_t *request, uint64_t deadline_ms)
+{
+    json_t *answer = NULL;
+    const enum rc rc = client_ask(client, request, deadline_ms + GRACE_MS, on_progress, t, &answer);
+    client_close(client);
+    target_progress_end(t);
+    return rc == RC_OK ? answer : no_answer(t, request, rc);
+}
+
+static uint64_t connect_deadline(uint64_t deadline_ms)
+{
+    const uint64_t soon = client_now_ms() + CONNECT_MS;
+    return soon < deadline_ms + GRACE_MS ? soon : deadline_ms + GRACE_MS;
+}
+
+// Each of the next two returns NULL after noting in `tried` why the node could not be reached.
+static json_t *ask_socket(struct target *t, const char *path, json_t *request, uint64_t deadline_ms,
+                          struct buf *tried)
+{
+    struct client client;
+    buf_printf(tried, " * command socket: %s\n * reason: ", path);
+    json_t *answer = NULL;
+    if (client_open_socket(&client, path, connect_deadline(deadline_ms), tried)) {
+        t->is_local = true;
+        answer = exchange(t, &client, request, deadline_ms);
+    }
+    if (json_object_get(answer, "unknown_node")) {
+        buf_printf(tried, "%s", json_string_value(json_object_get(answer, "error")));
+        json_decref(answer);
+        answer = NULL;
+    }
+    buf_u8(tried, '\n');
+    return answer;
+}
+
+// If a node of another name answers for rabbit@HOST, it may be warren@HOST. `name` is left as the one that
+// was reached.
+static bool open_cluster(struct target *t, struct client *client, struct node_name *name, const char *address,
+                         uint64_t deadline_ms, struct buf *tried)
+{
+    if (client_open_cluster(client, &t->config, name->text, address, connect_deadline(deadline_ms), tried)) {
+        return true;
+    }
+    struct node_name own;
+    if (!client->is_other_node || !node_name_from_rabbitmq(name->text, &own)) {
+        return false;
+    }
+    *name = own;
+    buf_printf(tried, "; as %s: ", own.text);
+    return client_open_cluster(client, &t->config, name->text, address, connect_deadline(deadline_ms), tried);
+}
+
+static bool has_secret(const struct target *t)
+{
+    return t->config.cluster_secret && t->config.cluster_secret[0] != '\0';
+}
+
+static json_t *ask_cluster_port(struct target *t, json_t *request, uint64_t deadline_ms, struct buf *tried)
+{
+    struct client client;
+    struct node_name name;
+    snprintf(name.text, sizeof(name.text), "%s", target_name(t));
+    buf_printf(tried, " * cluster port: %s\n * reason: ", t->address);
+    if (!has_secret(t)) {
+        buf_printf(tried, "not tried, because no cluster secret was found; give --config, --erlang-cookie or "
+                          "WARREN_CLUSTER_SECRET");
+    } else if (open_cluster(t, &client, &name, t->address, deadline_ms, tried)) {
+        t->is_local = false;
+        if (t->name) {
+            json_object_set_new(request, "node", json_text(name.text));
+        }
+        return exchange(t, &client, request, deadline_ms);
+    }
+    buf_u8(tried, '\n');
+    return NULL;
+}
+
+// Erlang finds the port of another node on this host through epmd. Here that node's command socket tells it.
+// Gives NAME=ADDRESS:PORT, or NULL.
+static json_t *find_on_this_host(struct target *t, const char *name)
+{
+    struct node_config other;
+    load_config(&other, t->command, name);
+    json_t *request = json_pack("{s:s, s:[]}", "verb", "listeners", "args"), *answer = NULL, *found = NULL;
+    struct buf tried = {0};
+    if (other.control_socket && t->socket && strcmp(other.control_socket, t->socket) != 0) {
+        answer = ask_socket(t, other.control_socket, request, client_now_ms() + CONNECT_MS, &tried);
+    }
+    const char *node, *interface;
+    int port;
+    // The cluster's listener is the first.
+    if (json_unpack(answer, "{s:{s:s, s:[{s:s, s:i}]}}", "object", "node", &node, "listeners", "interface",
+                    &interface, "port", &port) == 0 &&
+        strcmp(node, name) == 0) {
+        const bool is_any = strcmp(interface, "[::]") == 0 || strcmp(interface, "0.0.0.0") == 0;
+        found = json_sprintf("%s=%s:%d", name, is_any ? strchr(name, '@') + 1 : interface, port);
+    }
+    json_decref(answer);
+    json_decref(request);
+    buf_deinit(&tried);
+    node_config_deinit(&other);
+    return found;
+}
+
+json_t *target_real_name(struct target *t, const char *node)
+{
+    struct node_name name, own;
+    const char *equals = strchr(node, '=');
+    snprintf(name.text, sizeof(name.text), "%.*s", (int)strcspn(node, "="), node);
+    const bool lacks_address = !equals && strchr(node, '@') && !peer_named(&t->config, node);
+    json_t *found = lacks_address && node_name_is_on_this_host(node) ? find_on_this_host(t, node) : NULL;
+    if (found) {
+        return found;
+    }
+    if (!node_name_from_rabbitmq(name.text, &own) || peer_named(&t->config, name.text) || !has_secret(t)) {
+        return json_string(node);
+    }
+    const struct config_peer *peer = peer_named(&t->config, own.text);
+    char address[2 * sizeof(name)];
+    snprintf(address, sizeof(address), "%s%s",
+             equals ? equals + 1
+             : peer ? peer->address
+                    : strchr(name.text, '@') + 1,
+             equals || peer ? "" : ":25672");
+    struct client client;
+    struct buf tried = {0};
+    const bool is_open = open_cluster(t, &client, &name, address, client_now_ms() + CONNECT_MS, &tried);
+    buf_deinit(&tried);
+    if (is_open) {
+        client_close(&client);
+    }
+    return is_open ? json_sprintf("%s%s", name.text, equals ? equals : "") : json_string(node);
+}
+
+static json_t *ask_local_node(struct target *t, json_t *request, uint64_t deadline_ms, struct buf *tried)
+{
+    struct node_config local;
+    load_config(&local, t->command, NULL);
+    const bool is_another = local.control_socket && strcmp(local.control_socket, t->socket) != 0;
+    json_t *answer = is_another ? ask_socket(t, local.control_socket, request, deadline_ms, tried) : NULL;
+    node_config_deinit(&local);
+    return answer;
+}
+
+json_t *target_ask(struct target *t, json_t *request, uint64_t timeout_ms)
+{
+    const uint64_t deadline_ms = client_now_ms() + timeout_ms;
+    if (t->name) {
+        json_object_set_new(request, "node", json_string(t->name));
+    }
+    json_object_set_new(request, "progress", json_boolean(!t->command->is_quiet));
+    struct buf tried = {0};
+    json_t *answer = t->socket ? ask_socket(t, t->socket, request, deadline_ms, &tried) : NULL;
+    if (!answer && t->is_alias && t->name && t->is_local) {  // No member really has that name.
+        json_object_del(request, "node");
+        tried.len = 0;
+        answer = ask_socket(t, t->socket, request, deadline_ms, &tried);
+    }
+    const bool is_named = t->name || getenv("WARREN_NODENAME") || getenv("RABBITMQ_NODENAME");
+    const bool is_socket_derived = t->socket && t->socket == t->config.control_socket;
+    if (!answer && is_named && t->address && (is_socket_derived || !t->socket || t->is_local)) {
+        answer = ask_cluster_port(t, request, deadline_ms, &tried);
+    }
+    if (!answer && t->name && is_socket_derived && !t->is_alias) {
+        answer = ask_local_node(t, request, deadline_ms, &tried);
+    }
+    if (!answer) {
+        answer = cli_error(
+            EXIT_UNAVAILABLE,
+            "unable to perform an operation on node '%s'. Please see diagnostics information below.\n\n"
+            "DIAGNOSTICS\n===========\n\n%.*s\n"
+            "Is the node running, and may you open its socket? If its configuration is not in the "
+            "usual place, name it with --config, or name the socket with --socket.",
+            target_label(t), (int)tried.len, tried.len > 0 ? (const char *)tried.ptr : "");
+        json_object_set_new(answer, "unreachable", json_true());
+    }
+    buf_deinit(&tried);
+    return answer;
+}
+
+json_t *target_ask_verb(struct target *t, const char *verb, uint64_t timeout_ms)
+{
+    json_t *request = json_pack("{s:s, s:[], s:{s:o}, s:O*}", "verb", verb, "args", "options", "timeout",
+                                json_sprintf("%.3f", (double)timeout_ms / 1000), "caller",
+                                json_object_get(t->command->request, "caller"));
+    json_t *answer = target_ask(t, request, timeout_ms);
+    json_decref(request);
+    return answer;
+}
+
+json_t *target_ask_patiently(struct target *t, json_t *request, uint64_t timeout_ms)
+{
+    bool may_be_down = false;
+    const uint64_t deadline_ms = client_now_ms() + timeout_ms;
+    for (uint64_t now = client_now_ms();; now = client_now_ms()) {
+        json_t *answer = target_ask(t, request, deadline_ms > now ? deadline_ms - now : 1);
+        const bool is_down =
+            json_object_get(answer, "unreachable") || json_is_true(json_object_get(answer, "disconnected"));
+        if (!json_object_get(answer, "restarting") && !(is_down && may_be_down)) {
+            return answer;
+        }
+        if (json_is_string(json_object_get(answer, "warning"))) {
+            // Salt takes anything on standard error for a failure.
+            FILE *to = t->command->is_rabbitmq_name && command_is_chatty(t->command) ? stdout : stderr;
+            fprintf(to, "Warning: %s\n", json_string_value(json_object_get(answer, "warning")));
+        }
+        json_decref(answer);
+        if (client_now_ms() >= deadline_ms) {
+            return cli_error(EXIT_TEMPFAIL, "the node did not come up in time; see its log");
+        }
+        json_object_set_new(request, "repeated", json_true());
+        may_be_down = true;
+        if (!t->name && t->socket == t->config.control_socket && access(t->socket, F_OK) != 0) {
+            // A node that was reset may come back under its listed name, with another socket.
+            const struct command *c = t->command;
+            target_deinit(t);
+            target_init(t, c);
+        }
+        client_pause_ms(RETRY_MS);
+    }
+}

@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: Apache-2.0
+// Finds the node that a command is for, and asks it. Failures are answers like any other.
+#pragma once
+#include "node/tools/ctl/arguments.h"
+#include "node/tools/ctl/client.h"
+
+struct target {
+    const struct command *command;
+    struct node_config config;  // As a node of that name would read it on this host.
+    char *name;                 // As given with -n or in the environment; NULL means the local node.
+    const char *socket;
+    char *address;        // Of its cluster port.
+    bool is_alias;        // -n gave RabbitMQ's name for the local node, which `config` is for.
+    bool is_local;        // The last answer came through a command socket.
+    bool shows_progress;  // A line of progress stands on the terminal.
+    uint64_t progress_at_ms;
+};
+
+void target_init(struct target *t, const struct command *c);
+void target_deinit(struct target *t);
+// The node's name, as far as it is known without asking.
+const char *target_name(const struct target *t);
+// What a message calls a node that has not answered: its name, or its socket if only that was given.
+const char *target_label(const struct target *t);
+// The data directory of a node that does not answer: the configured one, or that of a socket that was named.
+// Returns false if the node is not on this host.
+bool target_data_dir(const struct target *t, char *out, size_t size);
+// Gives `node`, which is NAME@HOST or NAME@HOST=ADDRESS:PORT, with warren in place of rabbit if that is the
+// name of the node that answers there. Another node of this host gets its address.
+json_t *target_real_name(struct target *t, const char *node);
+// Gives the answer to `request`, after `timeout_ms` and a little more at the latest. The answer has
+// "unreachable" if the request was never sent.
+json_t *target_ask(struct target *t, json_t *request, uint64_t timeout_ms);
+// The same for a verb without arguments.
+json_t *target_ask_verb(struct target *t, const char *verb, uint64_t timeout_ms);
+// If the node says that it restarts, asks again, with "repeated" set, until the new process answers.
+json_t *target_ask_patiently(struct target *t, json_t *request, uint64_t timeout_ms);
+
+// Shows a line of progress on standard error. On a terminal it stays until the next answer, or until its end.
+void target_progress(struct target *t, const char *text);
+void target_progress_end(struct target *t);
+
+json_t *cli_error(int exit_code, const char *format, ...) __attribute__((format(printf, 2, 3)));

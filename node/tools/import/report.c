@@ -1,0 +1,302 @@
+// SPDX-License-Identifier: Apache-2.0
+// What an import has done, left out or refused. The reasons for a failure always go to standard error as
+// text.
+#include "node/base/decimal.h"
+#include "node/base/escape.h"
+#include "node/base/reader.h"
+#include "node/mgmt/json.h"
+#include "node/tools/import/importer.h"
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+
+static json_t *escaped(struct span text)
+{
+    struct buf safe = {0};
+    escape_text(&safe, text);
+    json_t *string = json_span(buf_span(&safe));
+    buf_deinit(&safe);
+    return string;
+}
+
+__attribute__((format(printf, 1, 0))) static json_t *sentence(const char *format, va_list arguments)
+{
+    char text[4096];
+    vsnprintf(text, sizeof(text), format, arguments);
+    return escaped(span_str(text));
+}
+
+void importer_refuse(struct importer *im, enum obstacle obstacle, const char *format, ...)
+{
+    va_list arguments;
+    va_start(arguments, format);
+    json_array_append_new(
+        im->options.accepts[obstacle] ? im->left : im->refusals,
+        json_pack("{s:s, s:o}", "kind", obstacle_name(obstacle), "text", sentence(format, arguments)));
+    va_end(arguments);
+}
+
+void importer_warn(struct importer *im, const char *format, ...)
+{
+    va_list arguments;
+    va_start(arguments, format);
+    json_array_append_new(im->warnings, sentence(format, arguments));
+    va_end(arguments);
+}
+
+enum importer_exit importer_outcome(const struct importer *im)
+{
+    if (im->reading.failure.len > 0) {
+        return im->failure_exit;
+    }
+    const bool is_damaged = im->dir.errors_count > 0;
+    if (is_damaged && !(im->has_contents && im->options.accepts[OBSTACLE_DAMAGE])) {
+        return IMPORTER_DAMAGED;
+    }
+    if (json_array_size(im->refusals) > 0) {
+        return IMPORTER_REFUSED;
+    }
+    return is_damaged ? IMPORTER_INCOMPLETE : IMPORTER_DONE;
+}
+
+// ---- as JSON ----
+
+static json_t *damage_entry(struct span line)
+{
+    static const char middle[] = " is damaged at offset ";
+    json_t *entry = json_pack("{s:o}", "text", json_span(line));
+    const uint8_t *found = memmem(line.ptr, line.len, middle, strlen(middle));
+    if (!found) {
+        return entry;
+    }
+    struct reader r = reader_of(line);
+    json_object_set_new(entry, "file", json_span(reader_span(&r, (size_t)(found - line.ptr))));
+    reader_take(&r, strlen(middle));
+    const struct span rest = reader_span(&r, reader_left(&r));
+    uint64_t offset;
+    if (decimal_parse(span_of(rest.ptr, decimal_digits(rest)), UINT64_MAX, &offset)) {
+        json_object_set_new(entry, "offset", json_unsigned(offset));
+    }
+    return entry;
+}
+
+// `count` includes the lines that the directory has not kept.
+static json_t *add_lines(json_t *to, const struct buf *lines, uint64_t count,
+                         json_t *(*entry_of)(struct span))
+{
+    for (size_t at = 0; at < lines->len; count--) {
+        const uint8_t *start = lines->ptr + at, *end = memchr(start, '\n', lines->len - at);
+        assert(end != NULL);
+        json_array_append_new(to, entry_of(span_of(start, (size_t)(end - start))));
+        at += (size_t)(end - start) + 1;
+    }
+    if (count > 0) {
+        char text[48];
+        snprintf(text, sizeof(text), "and %" PRIu64 " more", count);
+        json_array_append_new(to, entry_of(span_str(text)));
+    }
+    return to;
+}
+
+static const char *result_name(enum importer_exit outcome)
+{
+    switch (outcome) {
+    case IMPORTER_DONE:
+        return "ok";
+    case IMPORTER_INCOMPLETE:
+        return "incomplete";
+    case IMPORTER_REFUSED:
+        return "refused";
+    case IMPORTER_DAMAGED:
+        return "damaged";
+    default:
+        return "failed";
+    }
+}
+
+static json_t *report_of(const struct importer *im)
+{
+    json_t *report = json_pack("{s:s}", "result", result_name(importer_outcome(im)));
+    if (im->folder) {
+        json_object_set_new(report, "node", json_text(im->node_name));
+        json_object_set_new(report, "folder", json_text(im->folder));
+    }
+    if (im->has_schema) {
+        json_t *counts = json_object(), *section;
+        const char *key;
+        json_object_foreach(im->schema.definitions, key, section)
+        {
+            json_object_set_new(counts, key, json_unsigned(json_array_size(section)));
+        }
+        json_object_update_new(report, json_pack("{s:s, s:i, s:o}", "metadata_store",
+                                                 im->schema.is_khepri ? "khepri" : "mnesia", "compatibility",
+                                                 im->compatibility, "definitions", counts));
+    }
+    json_object_set_new(report, "messages", json_unsigned(im->messages));
+    json_object_set_new(report, "bytes", json_unsigned(im->bytes));
+    json_object_set(report, "queues", im->queues);
+    json_object_set(report, "refusals", im->refusals);
+    json_object_set(report, "left", im->left);
+    json_object_set_new(report, "damage",
+                        add_lines(json_array(), &im->dir.errors, im->dir.errors_count, damage_entry));
+    json_object_set_new(report, "warnings",
+                        add_lines(json_copy(im->warnings), &im->dir.notes, im->dir.notes_count, json_span));
+    if (im->reading.failure.len > 0) {
+        json_object_set_new(report, "error", escaped(buf_span(&im->reading.failure)));
+    }
+    return report;
+}
+
+// ---- as text ----
+
+static struct escaped_name field(json_t *object, const char *key)
+{
+    return escape_name(json_bytes(json_object_get(object, key)));
+}
+
+static json_int_t number(json_t *object, const char *key)
+{
+    return json_integer_value(json_object_get(object, key));
+}
+
+// The bytes beyond one for each character, which printf counts although they take no room.
+static int extra_bytes(json_t *row, const char *key)
+{
+    const struct escaped_name name = field(row, key);
+    int count = 0;
+    for (size_t i = 0; name.text[i] != '\0'; i++) {
+        count += (name.text[i] & 0xc0) == 0x80;
+    }
+    return count;
+}
+
+static int column_width(json_t *rows, const char *key)
+{
+    enum { WIDTH_MAX = 60 };
+    size_t width = strlen("queue");
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        const size_t len = strlen(field(json_array_get(rows, i), key).text);
+        if (len > width && len <= WIDTH_MAX) {
+            width = len;
+        }
+    }
+    return (int)width;
+}
+
+static void print_queues(FILE *to, json_t *rows)
+{
+    static const char *const remarks[][2] = {
+        {"expired", "of them expired"}, {"transient", "transient left out"}, {"dropped", "dropped"}};
+    const int vhost_width = column_width(rows, "vhost"), name_width = column_width(rows, "name");
+    fprintf(to, "\n%-*s  %-*s  %-7s %10s %13s\n", vhost_width, "vhost", name_width, "queue", "type",
+            "messages", "bytes");
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        json_t *row = json_array_get(rows, i);
+        fprintf(to, "%-*s  %-*s  %-7s %10lld %13lld", vhost_width + extra_bytes(row, "vhost"),
+                field(row, "vhost").text, name_width + extra_bytes(row, "name"), field(row, "name").text,
+                field(row, "type").text, number(row, "messages"), number(row, "bytes"));
+        for (size_t k = 0; k < sizeof(remarks) / sizeof(remarks[0]); k++) {
+            if (number(row, remarks[k][0]) > 0) {
+                fprintf(to, "  (%lld %s)", number(row, remarks[k][0]), remarks[k][1]);
+            }
+        }
+        fputs(json_is_true(json_object_get(row, "is_damaged")) ? "  (damaged)\n" : "\n", to);
+    }
+    fputc('\n', to);
+}
+
+static void print_lines(FILE *to, const char *prefix, json_t *entries)
+{
+    for (size_t i = 0; i < json_array_size(entries); i++) {
+        json_t *entry = json_array_get(entries, i);
+        fprintf(to, "%s: %s\n", prefix,
+                json_string_value(json_is_object(entry) ? json_object_get(entry, "text") : entry));
+    }
+}
+
+static void print_text(FILE *to, const struct importer *im, json_t *report)
+{
+    json_t *counts = json_object_get(report, "definitions");
+    fprintf(to, "Node %s, of RabbitMQ %d with %s%s\n", field(report, "node").text, im->compatibility,
+            im->schema.is_khepri ? "Khepri" : "Mnesia",
+            im->compatibility == 3 ? ". Its vhosts get compatibility 3." : ".");
+    fprintf(to, "Users: %lld, vhosts: %lld, policies: %lld, exchanges: %lld, queues: %lld, bindings: %lld\n",
+            number(counts, "users"), number(counts, "vhosts"), number(counts, "policies"),
+            number(counts, "exchanges"), number(counts, "queues"), number(counts, "bindings"));
+    if (json_array_size(im->queues) > 0) {
+        print_queues(to, im->queues);
+    }
+    print_lines(to, "Warning", json_object_get(report, "warnings"));
+    print_lines(to, "Left behind", im->left);
+    const enum importer_exit outcome = importer_outcome(im);
+    if (outcome != IMPORTER_DONE && outcome != IMPORTER_INCOMPLETE) {
+        return;
+    }
+    const double megabytes = (double)im->bytes / 1e6;
+    if (im->options.mode == IMPORTER_ESTIMATES) {
+        fprintf(to, "The backup would have about %.1f MB. The messages of streams were not counted.\n",
+                megabytes);
+    } else if (im->options.mode == IMPORTER_DRY_RUN) {
+        fprintf(to, "The backup would have %" PRIu64 " messages (%.1f MB). Nothing was written.\n",
+                im->messages, megabytes);
+    } else {
+        fprintf(to,
+                "Saved the definitions and %" PRIu64
+                " messages (%.1f MB). Load them with `warrenctl restore`.\n",
+                im->messages, megabytes);
+    }
+}
+
+static bool needs_accepting(const struct importer *im, enum obstacle obstacle)
+{
+    for (size_t i = 0; i < json_array_size(im->refusals); i++) {
+        if (strcmp(field(json_array_get(im->refusals, i), "kind").text, obstacle_name(obstacle)) == 0) {
+            return true;
+        }
+    }
+    return obstacle == OBSTACLE_DAMAGE && im->has_contents && importer_outcome(im) == IMPORTER_DAMAGED;
+}
+
+static void print_problems(const struct importer *im, json_t *report)
+{
+    print_lines(stderr, "Error", json_object_get(report, "damage"));
+    print_lines(stderr, "Refused", im->refusals);
+    if (json_object_get(report, "error")) {
+        fprintf(stderr, "Error: %s\n", json_string_value(json_object_get(report, "error")));
+    }
+    struct buf kinds = {0};
+    for (enum obstacle obstacle = 0; obstacle < OBSTACLES; obstacle++) {
+        if (needs_accepting(im, obstacle)) {
+            buf_printf(&kinds, "%s%s", kinds.len > 0 ? "," : "", obstacle_name(obstacle));
+        }
+    }
+    if (kinds.len > 0) {
+        fprintf(stderr, "No backup was written. To go on despite this, add --accept %.*s\n", (int)kinds.len,
+                (const char *)kinds.ptr);
+    }
+    if (needs_accepting(im, OBSTACLE_QUORUM_MESSAGES) || needs_accepting(im, OBSTACLE_CLUSTER_MEMBER)) {
+        fputs("To keep those messages, start RabbitMQ on a copy of its data and run `warrenctl migrate`.\n",
+              stderr);
+    }
+    buf_deinit(&kinds);
+}
+
+void importer_print_report(const struct importer *im)
+{
+    const bool is_piped = im->options.mode == IMPORTER_WRITES && strcmp(im->options.file, "-") == 0;
+    FILE *to = is_piped ? stderr : stdout;
+    json_t *report = report_of(im);
+    if (im->options.is_json) {
+        json_dumpf(report, to, JSON_COMPACT);
+        fputc('\n', to);
+    } else if (im->has_schema) {
+        print_text(to, im, report);
+    }
+    fflush(to);
+    if (im->options.is_json) {
+        print_lines(stderr, "Warning", json_object_get(report, "warnings"));
+        print_lines(stderr, "Left behind", im->left);
+    }
+    print_problems(im, report);
+    json_decref(report);
+}

@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/tools/migrate/batch.h"
+#include "node/base/base64.h"
+#include "node/mgmt/json.h"
+#include "proto/amqp09/content.h"
+#include "proto/amqp09/table.h"
+#include <stdio.h>
+
+enum { BATCH_BYTES = 512 << 10 };  // As base64 it still fits a request that one node passes to another.
+
+// The round trip makes sure that the source has read the acknowledgements before the connection is dropped.
+static void stop(struct batch *b, const char *why)
+{
+    if (b->leaves_messages) {
+        snprintf(b->failure, sizeof(b->failure), "%.*s", (int)strcspn(why, "\n"), why);
+        return;
+    }
+    if (!b->reference && b->count > 0) {
+        source_requeue(b->source, 0);
+    }
+    source_count(b->source);
+    source_fail(b->source, "%.*s", (int)strcspn(why, "\n"), why);
+}
+
+json_t *batch_ask(struct batch *b, const char *verb, json_t *body)
+{
+    json_t *options = json_pack("{s:s, s:o*}", "vhost", b->vhost, "reference",
+                                b->reference ? json_text(b->reference) : NULL);
+    json_t *answer = migration_ask(b->migration, verb, json_pack("[s]", b->queue), options, body);
+    json_t *object = answer_is_ok(answer) ? json_incref(json_object_get(answer, "object")) : NULL;
+    if (!object) {
+        json_t *why = json_sprintf("Warren: %s", text_at(answer, "error"));
+        stop(b, json_string_value(why));
+        json_decref(why);
+    }
+    json_decref(answer);
+    return object;
+}
+
+static void acknowledge(struct batch *b, json_t *result)
+{
+    json_t *confirmed = json_object_get(result, "confirmed");
+    size_t count = 0;
+    for (size_t i = 0; i < b->count; i++) {
+        count += json_is_true(json_array_get(confirmed, i));
+    }
+    b->confirmed += count;
+    if (count == b->count) {
+        if (!b->leaves_messages) {
+            source_ack(b->source, b->tags[count - 1], true);
+        }
+        return;
+    }
+    for (size_t i = 0; i < b->count && !b->leaves_messages; i++) {
+        if (json_is_true(json_array_get(confirmed, i))) {
+            source_ack(b->source, b->tags[i], false);
+        }
+    }
+    stop(b, text_at(result, "failure")[0] ? text_at(result, "failure") : "Warren did not confirm");
+}
+
+void batch_flush(struct batch *b)
+{
+    // After a failure the source delivers these messages again, so storing them would only duplicate them.
+    if (b->count > 0 && !b->source->failure[0] && !b->failure[0]) {
+        struct buf text = {0};
+        base64_encode(buf_span(&b->records), &text);
+        json_t *body = json_stringn_nocheck((const char *)text.ptr, text.len);
+        buf_deinit(&text);
+        json_t *result = batch_ask(b, "load_messages", body);
+        if (result) {
+            acknowledge(b, result);
+        }
+        json_decref(result);
+        migration_progress(b->migration, b->queue, b->confirmed, b->expected);
+    }
+    b->count = b->records.len = 0;
+}
+
+void batch_add(struct batch *b, const struct source_message *message, const char *const *without,
+               uint32_t without_count)
+{
+    struct load_record record = message->record;
+    struct content_properties p;
+    if (without_count > 0 && content_properties_read(record.properties, &p) == RC_OK && p.headers.len > 0) {
+        b->headers.len = b->properties.len = 0;
+        table_put_sorted(&b->headers, p.headers, without, without_count);
+        p.headers = buf_span(&b->headers);
+        p.flags = p.headers.len > 0 ? p.flags : p.flags & (uint16_t)~PROPERTY_HEADERS;
+        content_properties_put(&b->properties, &p);
+        record.properties = buf_span(&b->properties);
+    }
+    load_record_put(&b->records, &record);
+    b->tags[b->count++] = message->tag;
+    if (b->count == BATCH_MESSAGES_MAX || b->records.len >= BATCH_BYTES) {
+        batch_flush(b);
+    }
+}
+
+void batch_add_from_queue(struct batch *b, const struct source_message *message)
+{
+    // A quorum queue adds these to a message that it delivers again, as it does after an interruption.
+    static const char *const counts[] = {"x-acquired-count", "x-delivery-count"};
+    batch_add(b, message, counts, b->is_quorum && message->is_redelivered ? 2 : 0);
+}
+
+void batch_deinit(struct batch *b)
+{
+    buf_deinit(&b->records);
+    buf_deinit(&b->headers);
+    buf_deinit(&b->properties);
+}

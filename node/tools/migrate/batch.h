@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+// Messages on their way from one queue of the source to Warren. This is the only place that acknowledges.
+#pragma once
+#include "node/tools/migrate/migration.h"
+#include "node/tools/migrate/source.h"
+
+enum { BATCH_MESSAGES_MAX = SOURCE_PREFETCH / 2 };  // The source sends the next batch while one is stored.
+
+struct batch {
+    struct migration *migration;
+    struct source *source;
+    const char *vhost, *queue;
+    const char *reference;  // NULL unless a stream is copied.
+    uint64_t confirmed;     // By Warren, over all batches.
+    uint64_t expected;      // For the progress line.
+    bool is_quorum;
+    // Nothing is acknowledged. If Warren fails, the source stays usable, and `failure` has the reason.
+    bool leaves_messages;
+    char failure[400];
+    size_t count;
+    uint64_t tags[BATCH_MESSAGES_MAX];
+    struct buf records, headers, properties;
+};
+
+// Copies the message without the headers in `without`, and flushes if the batch is full.
+void batch_add(struct batch *b, const struct source_message *message, const char *const *without,
+               uint32_t without_count);
+// The same for a queue's message, without the headers that the queue has added.
+void batch_add_from_queue(struct batch *b, const struct source_message *message);
+// Sends the batch to Warren and acknowledges what Warren confirms. Anything less than all fails the source.
+void batch_flush(struct batch *b);
+// Runs a verb about this queue on Warren, with a `body` that it takes and that may be NULL. Gives the
+// answer's object, or fails the source and returns NULL.
+json_t *batch_ask(struct batch *b, const char *verb, json_t *body);
+void batch_deinit(struct batch *b);

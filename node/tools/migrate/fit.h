@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+// Whether the backlog of a source's queue fits the limits that the queue has in Warren. This is decided
+// before a message is taken, in a dry run as in a real one.
+#pragma once
+#include "node/tools/migrate/migration.h"
+
+enum fit_verdict {
+    FIT_WHOLE,
+    FIT_PART,     // Warren's queue refuses publishes when it is full, so the rest stays at the source.
+    FIT_REFUSED,  // A limit would drop messages, so the queue is not read.
+};
+
+struct fit {
+    enum fit_verdict verdict;
+    uint64_t messages;  // How many will arrive at most.
+    bool is_exact;      // With FIT_PART: that many fit, as far as their sizes are known.
+    char why[400];      // Empty with FIT_WHOLE.
+};
+
+// `ready` messages wait at the source, and Warren's queue has `here`. If the outcome depends on sizes that
+// the source does not tell, a warning is added to the report.
+struct fit fit_judge(struct migration *m, json_t *queue, bool is_stream, uint64_t ready,
+                     const struct queue_backlog *here);

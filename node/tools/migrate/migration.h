@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+// One run of `warrenctl migrate`, and its steps. Everything blocks, on the program's only thread.
+#pragma once
+#include "node/tools/ctl/import_plan.h"
+#include "node/tools/ctl/plan_rows.h"
+#include "node/tools/migrate/address.h"
+
+#define GUEST_WARNING                                                                                        \
+    "the source has no user guest, but Warren has. To remove it, run: warrenctl delete_user guest"
+
+struct migration {
+    const struct command *command;
+    struct target target;
+    struct address address;
+    json_t *rows;        // The report: kind, vhost, name, action, messages and detail.
+    json_t *queues;      // The definitions of the source's queues whose messages are to be moved.
+    json_t *statistics;  // By restore_key: what the source last counted in each queue.
+    struct import_plan plan;
+    // Under this name a stream in Warren remembers how far it has been copied from this source.
+    char reference[256];
+    json_t *links;  // A document with the shovels and upstreams that are yet to be imported, or NULL.
+    bool imports_links_first;
+    size_t incomplete;  // Queues and streams that need another run.
+    size_t cut;         // Those that did not keep all that arrived.
+    bool leaves_guest;  // Warren has the user guest, and the source has not.
+    size_t appended;    // Those whose messages come behind others that Warren had.
+    bool is_cut_off;    // One of the brokers cannot be reached, so the other queues are not tried.
+    uint64_t progress_at_ms;
+    bool shows_progress;  // A line of progress stands on the terminal.
+};
+
+// ---- migration.c ----
+
+// Runs a verb on the Warren node. Takes `args`, `options` and `body`, of which the last may be NULL.
+json_t *migration_ask(struct migration *m, const char *verb, json_t *args, json_t *options, json_t *body);
+bool answer_is_ok(json_t *answer);
+// Adds a row about a definitions entry, which may be NULL. `messages` is -1 where it does not apply.
+void migration_report(struct migration *m, const char *kind, json_t *entry, const char *action,
+                      int64_t messages, const char *detail);
+// Call it as often as is convenient.
+void migration_progress(struct migration *m, const char *queue, uint64_t done, uint64_t total);
+void migration_clear_progress(struct migration *m);
+
+// ---- plan.c ----
+
+// Reads the source's definitions, reports on them, imports them unless this is a dry run, and fills in
+// `queues`. Returns an error answer or NULL. If objects need a decision, nothing is imported and `refusal`
+// is given the reason.
+json_t *migration_definitions(struct migration *m, json_t **refusal);
+// Imports a document and reports its warnings. Returns an error answer or NULL.
+json_t *migration_import(struct migration *m, json_t *document);
+
+// ---- links.c; those with a result return an error answer or NULL ----
+
+json_t *migration_check_links_option(const struct migration *m);
+// Removes what the federation links of other brokers keep at the source.
+void migration_drop_federation_buffers(struct migration *m, json_t *document);
+// Takes the shovels and upstreams out of the document and reports them. Those to be imported go to `links`.
+void migration_hold_links(struct migration *m, json_t *document, bool is_definitions_only);
+json_t *migration_import_links(struct migration *m);
+
+// ---- transfer.c ----
+
+// Moves the messages of one queue, or copies those of a stream, and reports the result. A dry run counts
+// them.
+void migration_transfer(struct migration *m, json_t *queue);

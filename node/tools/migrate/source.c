@@ -1,0 +1,285 @@
+// SPDX-License-Identifier: Apache-2.0
+// Frames are read one by one, so that a message's properties are passed on as the bytes that the broker sent.
+#include "node/tools/migrate/source.h"
+#include "node/base/units.h"
+#include "node/tools/migrate/source_dial.h"
+#include <amqp_ssl_socket.h>
+#include <amqp_tcp_socket.h>
+#include <openssl/ssl.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <sys/time.h>
+
+enum { CHANNEL = 1, HEARTBEAT_S = 120, FRAME_MAX_BYTES = 1 << 20 };
+
+struct consumer_tag {
+    char text[32];
+};
+
+// A quorum queue would take a tag that it knows for the cancelled consumer, whose messages use up the
+// prefetch.
+static struct consumer_tag consumer_tag_of(const struct source *s)
+{
+    struct consumer_tag tag;
+    snprintf(tag.text, sizeof(tag.text), "warren-migrate-%u", s->consumers_started);
+    return tag;
+}
+
+void source_fail(struct source *s, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    if (!s->failure[0]) {
+        vsnprintf(s->failure, sizeof(s->failure), format, args);
+    }
+    va_end(args);
+}
+
+static bool check_status(struct source *s, int status)
+{
+    if (status != AMQP_STATUS_OK) {
+        source_fail(s, "the AMQP connection to %s port %d failed: %s", s->address->amqp_host,
+                    s->address->amqp_port, amqp_error_string2(status));
+    }
+    return status == AMQP_STATUS_OK;
+}
+
+static void fail_by_method(struct source *s, const amqp_method_t *method)
+{
+    amqp_bytes_t text = amqp_cstring_bytes("an unexpected method");
+    if (method->id == AMQP_CHANNEL_CLOSE_METHOD) {
+        text = ((const amqp_channel_close_t *)method->decoded)->reply_text;
+    } else if (method->id == AMQP_CONNECTION_CLOSE_METHOD) {
+        text = ((const amqp_connection_close_t *)method->decoded)->reply_text;
+    } else if (method->id == AMQP_BASIC_CANCEL_METHOD) {
+        text = amqp_cstring_bytes("the consumer was cancelled");
+    }
+    source_fail(s, "the source answered: %.*s", (int)text.len, (const char *)text.bytes);
+}
+
+static bool check_reply(struct source *s, amqp_rpc_reply_t reply)
+{
+    if (reply.reply_type == AMQP_RESPONSE_SERVER_EXCEPTION) {
+        fail_by_method(s, &reply.reply);
+    } else if (reply.reply_type != AMQP_RESPONSE_NORMAL) {
+        check_status(s, reply.library_error ? reply.library_error : AMQP_STATUS_UNEXPECTED_STATE);
+    }
+    return reply.reply_type == AMQP_RESPONSE_NORMAL;
+}
+
+static bool check_rpc(struct source *s)
+{
+    return check_reply(s, amqp_get_rpc_reply(s->connection));
+}
+
+static amqp_socket_t *new_tls_socket(struct source *s)
+{
+    amqp_socket_t *tls = amqp_ssl_socket_new(s->connection);
+    // librabbitmq compares only host names, so OpenSSL is left to compare an IP address.
+    if (tls && X509_VERIFY_PARAM_set1_ip_asc(SSL_CTX_get0_param(amqp_ssl_socket_get_context(tls)),
+                                             s->address->amqp_host) == 1) {
+        amqp_ssl_socket_set_verify_hostname(tls, false);
+    }
+    if (tls && s->address->ca_file) {
+        return amqp_ssl_socket_set_cacert(tls, s->address->ca_file) == AMQP_STATUS_OK ? tls : NULL;
+    }
+    return tls && SSL_CTX_set_default_verify_paths(amqp_ssl_socket_get_context(tls)) == 1 ? tls : NULL;
+}
+
+void source_open(struct source *s, const struct address *a, const char *vhost, const char *queue)
+{
+    *s = (struct source){.address = a, .queue = queue, .connection = amqp_new_connection()};
+    const struct timeval timeout = timeval_of(a->timeout_ms);
+    amqp_set_handshake_timeout(s->connection, &timeout);
+    amqp_set_rpc_timeout(s->connection, &timeout);
+    amqp_socket_t *link = a->is_amqps ? new_tls_socket(s) : amqp_tcp_socket_new(s->connection);
+    s->is_unreachable = !check_status(s, link ? source_dial(link, a) : AMQP_STATUS_SSL_ERROR);
+    if (!s->is_unreachable && check_reply(s, amqp_login(s->connection, vhost, 0, FRAME_MAX_BYTES, HEARTBEAT_S,
+                                                        AMQP_SASL_METHOD_PLAIN, a->user, a->password))) {
+        amqp_channel_open(s->connection, CHANNEL);
+        check_rpc(s);
+    }
+}
+
+void source_close(struct source *s)
+{
+    if (!s->failure[0] && check_reply(s, amqp_channel_close(s->connection, CHANNEL, AMQP_REPLY_SUCCESS))) {
+        amqp_connection_close(s->connection, AMQP_REPLY_SUCCESS);
+    }
+    amqp_destroy_connection(s->connection);
+    s->connection = NULL;
+    buf_deinit(&s->route);
+    buf_deinit(&s->properties);
+    buf_deinit(&s->body);
+    s->route = s->properties = s->body = (struct buf){0};
+}
+
+struct source_counts source_count(struct source *s)
+{
+    const amqp_queue_declare_ok_t *ok =
+        s->failure[0] ? NULL
+                      : amqp_queue_declare(s->connection, CHANNEL, amqp_cstring_bytes(s->queue),
+                                           /*passive=*/1, 0, 0, 0, amqp_empty_table);
+    if (s->failure[0] || !check_rpc(s) || !ok) {
+        return (struct source_counts){0};
+    }
+    return (struct source_counts){ok->message_count, ok->consumer_count};
+}
+
+static void consume(struct source *s, uint16_t prefetch, amqp_table_t arguments)
+{
+    if (s->failure[0]) {
+        return;
+    }
+    amqp_basic_qos(s->connection, CHANNEL, 0, prefetch, 0);
+    if (check_rpc(s)) {
+        s->consumers_started++;
+        const struct consumer_tag tag = consumer_tag_of(s);
+        amqp_basic_consume(s->connection, CHANNEL, amqp_cstring_bytes(s->queue), amqp_cstring_bytes(tag.text),
+                           0, /*no_ack=*/0, 0, arguments);
+        s->is_consuming = check_rpc(s);
+    }
+}
+
+void source_consume(struct source *s, uint16_t prefetch)
+{
+    consume(s, prefetch, amqp_empty_table);
+}
+
+void source_consume_stream(struct source *s, int64_t offset)
+{
+    amqp_table_entry_t start = {amqp_cstring_bytes("x-stream-offset"),
+                                {.kind = AMQP_FIELD_KIND_I64, .value.i64 = offset}};
+    if (offset == SOURCE_LAST_CHUNK) {
+        start.value =
+            (amqp_field_value_t){.kind = AMQP_FIELD_KIND_UTF8, .value.bytes = amqp_cstring_bytes("last")};
+    }
+    consume(s, offset == SOURCE_LAST_CHUNK ? 1 : SOURCE_PREFETCH, (amqp_table_t){1, &start});
+}
+
+static void send_method(struct source *s, amqp_method_number_t id, void *fields)
+{
+    if (!s->failure[0]) {
+        check_status(s, amqp_send_method(s->connection, CHANNEL, id, fields));
+    }
+}
+
+void source_cancel(struct source *s)
+{
+    const struct consumer_tag tag = consumer_tag_of(s);
+    s->is_cancelling = true;
+    send_method(s, AMQP_BASIC_CANCEL_METHOD,
+                &(amqp_basic_cancel_t){.consumer_tag = amqp_cstring_bytes(tag.text)});
+}
+
+void source_get(struct source *s)
+{
+    send_method(s, AMQP_BASIC_GET_METHOD, &(amqp_basic_get_t){.queue = amqp_cstring_bytes(s->queue)});
+}
+
+void source_ack(struct source *s, uint64_t tag, bool is_multiple)
+{
+    send_method(s, AMQP_BASIC_ACK_METHOD, &(amqp_basic_ack_t){.delivery_tag = tag, .multiple = is_multiple});
+}
+
+void source_stop_consuming(struct source *s)
+{
+    if (s->is_consuming && !s->is_cancelling) {
+        source_cancel(s);
+    }
+    for (struct source_message message; s->is_consuming && !s->failure[0];) {
+        if (source_next(s, s->address->timeout_ms, &message) == SOURCE_IDLE) {
+            source_fail(s, "the source did not answer in time");
+        }
+    }
+}
+
+void source_requeue(struct source *s, uint64_t tag)
+{
+    source_stop_consuming(s);
+    send_method(s, AMQP_BASIC_NACK_METHOD,
+                &(amqp_basic_nack_t){.delivery_tag = tag, .multiple = 1, .requeue = 1});
+}
+
+// ---- receiving ----
+
+static bool read_frame(struct source *s, uint8_t type, amqp_frame_t *frame)
+{
+    const struct timeval timeout = timeval_of(s->address->timeout_ms);
+    if (!check_status(s, amqp_simple_wait_frame_noblock(s->connection, frame, &timeout))) {
+        return false;
+    }
+    if (frame->frame_type == AMQP_FRAME_METHOD) {
+        fail_by_method(s, &frame->payload.method);
+    } else if (frame->frame_type != type) {
+        source_fail(s, "the source sent the frames of a message out of order");
+    }
+    return !s->failure[0];
+}
+
+static enum source_event read_content(struct source *s, amqp_bytes_t exchange, amqp_bytes_t key,
+                                      struct load_record *out)
+{
+    s->route.len = s->properties.len = s->body.len = 0;
+    buf_reserve(&s->route, 2 * UINT8_MAX);
+    buf_bytes(&s->route, exchange.bytes, exchange.len);
+    buf_bytes(&s->route, key.bytes, key.len);
+    amqp_frame_t frame;
+    if (!read_frame(s, AMQP_FRAME_HEADER, &frame)) {
+        return SOURCE_FAILED;
+    }
+    buf_bytes(&s->properties, frame.payload.properties.raw.bytes, frame.payload.properties.raw.len);
+    const uint64_t size = frame.payload.properties.body_size;
+    while (s->body.len < size) {
+        if (!read_frame(s, AMQP_FRAME_BODY, &frame)) {
+            return SOURCE_FAILED;
+        }
+        buf_bytes(&s->body, frame.payload.body_fragment.bytes, frame.payload.body_fragment.len);
+    }
+    *out = (struct load_record){.exchange = span_of(s->route.ptr, exchange.len),
+                                .routing_key = span_of(s->route.ptr + exchange.len, key.len),
+                                .properties = buf_span(&s->properties),
+                                .body = buf_span(&s->body)};
+    return SOURCE_MESSAGE;
+}
+
+static enum source_event on_method(struct source *s, const amqp_method_t *method, struct source_message *out)
+{
+    const amqp_basic_deliver_t *delivered = method->decoded;
+    const amqp_basic_get_ok_t *got = method->decoded;
+    switch (method->id) {
+    case AMQP_BASIC_DELIVER_METHOD:
+        *out =
+            (struct source_message){.tag = delivered->delivery_tag, .is_redelivered = delivered->redelivered};
+        return read_content(s, delivered->exchange, delivered->routing_key, &out->record);
+    case AMQP_BASIC_GET_OK_METHOD:
+        *out = (struct source_message){.tag = got->delivery_tag, .is_redelivered = got->redelivered};
+        return read_content(s, got->exchange, got->routing_key, &out->record);
+    case AMQP_BASIC_CANCEL_OK_METHOD:
+        s->is_consuming = s->is_cancelling = false;
+        return SOURCE_END;
+    case AMQP_BASIC_GET_EMPTY_METHOD:
+        return SOURCE_END;
+    default:
+        fail_by_method(s, method);
+        return SOURCE_FAILED;
+    }
+}
+
+enum source_event source_next(struct source *s, uint32_t wait_ms, struct source_message *out)
+{
+    if (s->failure[0]) {
+        return SOURCE_FAILED;
+    }
+    amqp_maybe_release_buffers(s->connection);
+    const struct timeval timeout = timeval_of(wait_ms);
+    amqp_frame_t frame;
+    const int status = amqp_simple_wait_frame_noblock(s->connection, &frame, &timeout);
+    if (status == AMQP_STATUS_TIMEOUT) {
+        return SOURCE_IDLE;
+    }
+    if (check_status(s, status) && frame.frame_type != AMQP_FRAME_METHOD) {
+        source_fail(s, "the source sent content without a method");
+    }
+    return s->failure[0] ? SOURCE_FAILED : on_method(s, &frame.payload.method, out);
+}

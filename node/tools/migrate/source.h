@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+// A blocking AMQP 0-9-1 connection to one queue of the source broker, with librabbitmq.
+//
+// The first failure is kept in `failure`, and every later call then does nothing. The broker requeues what
+// was not acknowledged when the connection ends.
+#pragma once
+#include "node/mgmt/messages/load_record.h"
+#include "node/tools/migrate/address.h"
+#include <amqp.h>
+
+enum {
+    SOURCE_PREFETCH = 1000,  // Also the most messages that an interruption can duplicate.
+    SOURCE_LAST_CHUNK = -1,
+};
+
+struct source {
+    const struct address *address;
+    const char *queue;
+    amqp_connection_state_t connection;
+    char failure[600];
+    bool is_unreachable;         // The failure concerns the broker, and not only this queue or vhost.
+    uint32_t consumers_started;  // The number in the latest consumer's tag.
+    bool is_consuming;           // That consumer has been started, and source_next has not given its end.
+    bool is_cancelling;
+    struct buf route, properties, body;
+};
+
+// The spans are valid until the next call.
+struct source_message {
+    struct load_record record;
+    uint64_t tag;
+    bool is_redelivered;
+};
+
+enum source_event {
+    SOURCE_MESSAGE,
+    SOURCE_IDLE,
+    SOURCE_END,  // The consumer is cancelled, or basic.get found the queue empty.
+    SOURCE_FAILED,
+};
+
+void source_open(struct source *s, const struct address *a, const char *vhost, const char *queue);
+// Waits until the broker has seen every acknowledgement. `failure` stays readable.
+void source_close(struct source *s);
+void source_fail(struct source *s, const char *format, ...) __attribute__((format(printf, 2, 3)));
+
+struct source_counts {
+    uint32_t ready, consumers;
+};
+struct source_counts source_count(struct source *s);
+
+void source_consume(struct source *s, uint16_t prefetch);
+// `offset` may be SOURCE_LAST_CHUNK, which delivers a single message.
+void source_consume_stream(struct source *s, int64_t offset);
+// The answers to these two come from source_next.
+void source_cancel(struct source *s);
+void source_get(struct source *s);
+enum source_event source_next(struct source *s, uint32_t wait_ms, struct source_message *out);
+
+void source_ack(struct source *s, uint64_t tag, bool is_multiple);
+// Cancels the consumer, if there is one, and passes over the deliveries that are on their way.
+void source_stop_consuming(struct source *s);
+// Requeues what is not acknowledged up to `tag`, or all of it if that is 0. RabbitMQ 4.3 does not count that
+// as a failed delivery. It stops the consumer first, which would get the messages again.
+void source_requeue(struct source *s, uint64_t tag);

@@ -1,0 +1,356 @@
+// SPDX-License-Identifier: Apache-2.0
+// Moves the messages of a queue, and copies those of a stream.
+//
+// Publishers may still be at work, so a queue is moved in a few rounds, each of about as many messages as
+// were ready at its start. AMQP 0-9-1 does not tell where a stream ends. The copy therefore looks up the
+// start of the last chunk, reads past it, and goes on until the source has no more to send.
+#include "node/tools/ctl/arrival.h"
+#include "node/tools/migrate/copy.h"
+#include "node/tools/migrate/fit.h"
+#include "proto/amqp09/content.h"
+#include "proto/amqp09/table.h"
+#include <inttypes.h>
+#include <stdio.h>
+
+enum {
+    ROUNDS_MAX = 3,
+    FLUSH_MS = 50,          // A batch that is not full waits this long for another message.
+    QUIET_MS = 500,         // After this long without a message, the source is asked whether it has any.
+    STARVED_MS = 5000,      // A queue with ready messages that sends none for this long has another consumer.
+    STREAM_TAIL_MS = 10000  // How long a stream is followed beyond the chunk that was its last.
+};
+
+struct transfer {
+    struct source source;
+    struct batch batch;
+    struct copy copy;
+    struct queue_count before;  // Warren's queue.
+    struct fit fit;
+    const char *refusal;  // Why the queue is not read, or NULL.
+    bool is_auto_delete;
+    bool is_resumed;  // An earlier run has copied a part of the stream.
+    char note[200];   // For the report of a transfer that succeeded.
+};
+
+static struct source_counts reopen(struct transfer *t)
+{
+    // In RabbitMQ, a close can overtake acknowledgements on their way to a classic queue on another node,
+    // which then delivers those messages again. A question to the queue stays behind them.
+    source_count(&t->source);
+    source_close(&t->source);
+    if (!t->source.failure[0]) {
+        source_open(&t->source, t->source.address, t->batch.vhost, t->batch.queue);
+    }
+    return source_count(&t->source);
+}
+
+// ---- queues ----
+
+// An auto-delete queue would be deleted with its messages when a consumer leaves.
+static void move_by_get(struct transfer *t, uint32_t ready)
+{
+    enum source_event event = SOURCE_MESSAGE;
+    for (uint32_t i = 0; i < ready && event == SOURCE_MESSAGE; i++) {
+        struct source_message message;
+        source_get(&t->source);
+        event = source_next(&t->source, t->source.address->timeout_ms, &message);
+        if (event == SOURCE_MESSAGE) {
+            batch_add_from_queue(&t->batch, &message);
+        } else if (event == SOURCE_IDLE) {
+            source_fail(&t->source, "the source did not answer in time");
+        }
+    }
+}
+
+static void move_by_consumer(struct transfer *t, uint32_t ready)
+{
+    struct source *s = &t->source;
+    source_consume(s, SOURCE_PREFETCH);
+    bool is_cancelled = false;
+    uint32_t taken = 0, quiet_ms = 0;
+    struct source_message message;
+    for (enum source_event event = SOURCE_IDLE; event == SOURCE_MESSAGE || event == SOURCE_IDLE;) {
+        event = source_next(s, t->batch.count > 0 ? FLUSH_MS : QUIET_MS, &message);
+        bool is_over = false;
+        if (event == SOURCE_MESSAGE) {
+            batch_add_from_queue(&t->batch, &message);
+            quiet_ms = 0;
+            is_over = ++taken >= ready;
+        } else if (t->batch.count > 0) {
+            batch_flush(&t->batch);
+        } else if (event == SOURCE_IDLE) {
+            quiet_ms += QUIET_MS;
+            is_over = quiet_ms >= STARVED_MS || (!is_cancelled && source_count(s).ready == 0);
+        }
+        if (is_over && !is_cancelled) {
+            source_cancel(s);
+            is_cancelled = true;
+        } else if (quiet_ms > STARVED_MS + s->address->timeout_ms) {
+            source_fail(s, "the source did not answer in time");
+        }
+    }
+}
+
+static void move_queue(struct transfer *t, struct source_counts counts)
+{
+    for (int round = 0; round < ROUNDS_MAX && counts.ready > 0; round++) {
+        const uint64_t before = t->batch.confirmed;
+        t->batch.expected = before + counts.ready;
+        (t->is_auto_delete ? move_by_get : move_by_consumer)(t, counts.ready);
+        batch_flush(&t->batch);
+        counts = reopen(t);  // Whatever was still on its way to the old connection is counted again.
+        if (t->batch.confirmed == before) {
+            break;
+        }
+    }
+    if (counts.consumers > 0) {
+        source_fail(&t->source, "the source has %u ready messages and %u consumers, which may hold more",
+                    counts.ready, counts.consumers);
+    } else if (counts.ready > 0) {
+        source_fail(&t->source, "%u messages are still at the source; stop its publishers", counts.ready);
+    }
+}
+
+// Before RabbitMQ 4.3, a quorum queue counts a requeue towards its delivery limit, and may drop the message.
+// So it is asked for no message that Warren is known to refuse.
+static bool must_leave_the_rest(const struct transfer *t)
+{
+    return t->fit.verdict == FIT_PART && t->batch.is_quorum && !t->batch.leaves_messages;
+}
+
+// A consumer would be sent more than fits.
+static void move_what_fits(struct transfer *t)
+{
+    t->batch.expected = t->fit.messages;
+    move_by_get(t, (uint32_t)t->fit.messages);
+    batch_flush(&t->batch);
+    reopen(t);  // The orderly close makes sure that the source has read the acknowledgements.
+    source_fail(&t->source, "%s", t->fit.why);
+}
+
+// ---- streams ----
+
+static int64_t offset_of(struct source *s, const struct source_message *message)
+{
+    struct span headers;
+    struct table_value value;
+    int64_t offset = -1;
+    if (!content_find_headers(message->record.properties, &headers) ||
+        !table_find(headers, "x-stream-offset", &value) || !table_value_integer(&value, &offset) ||
+        offset < 0 || offset == INT64_MAX) {
+        source_fail(s, "the source sent a message without an offset");
+        return -1;
+    }
+    return offset;
+}
+
+// Returns -1 if the stream is empty, or its last chunk has nothing that AMQP 0-9-1 can deliver.
+static int64_t find_last_chunk(struct transfer *t, bool has_messages)
+{
+    struct source_message message;
+    source_consume_stream(&t->source, SOURCE_LAST_CHUNK);
+    const enum source_event event = source_next(&t->source, has_messages ? STARVED_MS : QUIET_MS, &message);
+    const int64_t offset = event == SOURCE_MESSAGE ? offset_of(&t->source, &message) : -1;
+    reopen(t);
+    return offset;
+}
+
+// A message's sequence in Warren is its offset at the source plus one, so the last is the next offset to
+// read.
+static int64_t find_resume_offset(struct transfer *t)
+{
+    json_t *position = batch_ask(&t->batch, "load_position", NULL);
+    const int64_t offset = json_integer_value(json_object_get(position, "sequence"));
+    json_decref(position);
+    return offset;
+}
+
+// Reads from offset `next` on, and returns the number of offsets that the source left out in between.
+static int64_t copy_from(struct transfer *t, int64_t next, int64_t last_chunk)
+{
+    static const char *const added[] = {"x-stream-offset"};
+    struct source *s = &t->source;
+    source_consume_stream(s, next);
+    int64_t gaps = 0;
+    uint32_t quiet_ms = 0;
+    uint64_t behind_at_ms = client_now_ms();
+    // The source is asked after the first quiet period, so the second begins when it has seen every ack.
+    while (!s->failure[0] && (next <= last_chunk || quiet_ms < 2 * QUIET_MS)) {
+        struct source_message message;
+        if (source_next(s, t->batch.count > 0 ? FLUSH_MS : QUIET_MS, &message) == SOURCE_MESSAGE) {
+            const int64_t offset = offset_of(s, &message);
+            behind_at_ms = next <= last_chunk || last_chunk < 0 ? client_now_ms() : behind_at_ms;
+            gaps += next > 0 && offset > next ? offset - next : 0;
+            next = offset + 1;
+            quiet_ms = 0;
+            message.record.sequence = (uint64_t)next;
+            batch_add(&t->batch, &message, added, 1);
+            if (client_now_ms() > behind_at_ms + STREAM_TAIL_MS) {
+                batch_flush(&t->batch);
+                source_fail(s, "the stream is still growing at the source; stop its publishers");
+            }
+        } else if (t->batch.count > 0) {
+            batch_flush(&t->batch);
+        } else if ((quiet_ms += QUIET_MS) > 2 * QUIET_MS + s->address->timeout_ms) {
+            source_fail(s, "the source stopped sending at offset %" PRId64, next);
+        } else {
+            source_count(s);
+        }
+    }
+    return gaps;
+}
+
+static void copy_stream(struct transfer *t, struct source_counts counts)
+{
+    const int64_t first = find_resume_offset(t);
+    const int64_t last_chunk = find_last_chunk(t, counts.ready > 0);
+    t->batch.expected = last_chunk >= first && first > 0 ? (uint64_t)(last_chunk - first) : counts.ready;
+    const int64_t gaps = copy_from(t, first, last_chunk);
+    const int len = first > 0 ? snprintf(t->note, sizeof(t->note), "resumed at offset %" PRId64, first) : 0;
+    if (gaps > 0) {
+        snprintf(t->note + len, sizeof(t->note) - (size_t)len,
+                 "%s%" PRId64
+                 " offsets were not delivered: stored offsets, retention or compressed sub-batches",
+                 len > 0 ? "; " : "", gaps);
+    }
+}
+
+// ---- either ----
+
+static bool has_type(json_t *queue, const char *type)
+{
+    return strcmp(text_at(queue, "type"), type) == 0 ||
+           strcmp(text_at(json_object_get(queue, "arguments"), "x-queue-type"), type) == 0;
+}
+
+static void count_in_warren(struct transfer *t, json_t *queue)
+{
+    struct migration *m = t->batch.migration;
+    json_t *error = arrival_count(&m->target, queue, &t->before);
+    if (error) {
+        m->is_cut_off |= json_object_get(error, "unreachable") != NULL;
+        source_fail(&t->source, "Warren: %s", text_at(error, "error"));
+    }
+    json_decref(error);
+}
+
+// Decides what is to happen, and takes no message.
+static void plan_transfer(struct transfer *t, json_t *queue, struct source_counts counts, bool is_stream)
+{
+    struct migration *m = t->batch.migration;
+    if (!t->source.failure[0] && (is_stream || counts.ready > 0)) {
+        count_in_warren(t, queue);
+        t->fit = fit_judge(m, queue, is_stream, counts.ready, &t->before.backlog);
+    }
+    t->is_resumed = is_stream && t->before.exists && find_resume_offset(t) > 0;
+    if (t->batch.leaves_messages && !t->source.failure[0]) {
+        copy_plan(&t->batch, &t->copy, queue, counts, t->before.has_content);
+    }
+    t->refusal = !t->copy.refusal && t->fit.verdict == FIT_REFUSED ? t->fit.why : t->copy.refusal;
+    if (must_leave_the_rest(t) && !t->fit.is_exact) {
+        t->refusal = "its messages exceed max-length-bytes in Warren, and the source may count those that "
+                     "are refused as failed deliveries; raise the limit";
+    }
+    if (counts.consumers > 0 && (m->command->is_dry_run || t->batch.leaves_messages)) {
+        snprintf(t->note, sizeof(t->note), "the source has %u consumers", counts.consumers);
+    } else if (t->batch.leaves_messages && counts.ready > 0) {
+        snprintf(t->note, sizeof(t->note), "at the source they are then marked as redelivered%s",
+                 t->batch.is_quorum ? ", and their x-acquired-count is one higher" : "");
+    } else if (t->is_resumed && m->command->is_dry_run) {
+        snprintf(t->note, sizeof(t->note), "those that an earlier run has copied are passed over");
+    }
+}
+
+static void warn_of_earlier_messages(struct transfer *t, json_t *queue, bool is_stream)
+{
+    const char *text =
+        "Warren's queue had messages before, and the source's come behind them; any that --copy "
+        "left there are then in it twice";
+    if (t->is_resumed) {
+        text = "if anything was published to Warren's stream since the last run, the source's messages come "
+               "behind it";
+    } else if (is_stream) {
+        text = "Warren's stream has messages of its own, and the source's history comes behind them";
+    }
+    t->batch.migration->appended++;
+    migration_report(t->batch.migration, "order", queue, "warning", -1, text);
+}
+
+static void transfer_messages(struct transfer *t, struct source_counts counts, bool is_stream)
+{
+    if (is_stream) {
+        copy_stream(t, counts);
+    } else if (t->batch.leaves_messages) {
+        copy_queue(&t->batch, &t->copy, counts.ready);
+    } else if (must_leave_the_rest(t)) {
+        move_what_fits(t);
+    } else {
+        move_queue(t, counts);
+    }
+}
+
+// Returns the number of messages in the report.
+static uint64_t report_transfer(struct transfer *t, json_t *queue, bool is_stream)
+{
+    struct migration *m = t->batch.migration;
+    struct buf loss = {0};
+    uint64_t messages = t->refusal ? 0 : t->fit.messages;
+    if (!m->command->is_dry_run) {
+        messages = t->batch.confirmed;
+        messages -=
+            m->is_cut_off ? 0 : arrival_missing(&m->target, &m->plan, queue, &t->before, messages, &loss);
+    }
+    const char *action = "incomplete", *problem = NULL;
+    if (t->source.failure[0]) {
+        problem = t->source.failure;
+    } else if (t->refusal) {
+        action = "refused";
+        problem = t->refusal;
+    } else if (m->command->is_dry_run && t->fit.verdict == FIT_PART) {
+        problem = t->fit.why;
+    } else if (loss.len == 0) {
+        action = is_stream || t->batch.leaves_messages ? "copy" : "move";
+    }
+    m->incomplete += problem != NULL;
+    m->cut += loss.len > 0;
+    const char *rest = problem ? problem : t->note;
+    if (loss.len > 0) {
+        loss.len--;
+        buf_printf(&loss, "%s%s%c", rest[0] ? "; " : "", rest, '\0');
+    }
+    migration_report(m, "messages", queue, action, (int64_t)messages,
+                     loss.len > 0 ? (const char *)loss.ptr : rest);
+    buf_deinit(&loss);
+    return messages;
+}
+
+void migration_transfer(struct migration *m, json_t *queue)
+{
+    const bool is_stream = has_type(queue, "stream"), is_dry_run = m->command->is_dry_run;
+    struct transfer t = {.batch = {.migration = m,
+                                   .source = &t.source,
+                                   .vhost = text_at(queue, "vhost"),
+                                   .queue = text_at(queue, "name"),
+                                   .reference = is_stream ? m->reference : NULL,
+                                   .is_quorum = has_type(queue, "quorum"),
+                                   .leaves_messages = !is_stream && command_has_flag(m->command, "copy")},
+                         .is_auto_delete = json_is_true(json_object_get(queue, "auto_delete"))};
+    if (m->is_cut_off) {
+        m->incomplete++;
+        migration_report(m, "messages", queue, "incomplete", 0, "not tried");
+        return;
+    }
+    source_open(&t.source, &m->address, t.batch.vhost, t.batch.queue);
+    const struct source_counts counts = source_count(&t.source);
+    plan_transfer(&t, queue, counts, is_stream);
+    if (!is_dry_run && !t.source.failure[0] && !t.refusal) {
+        transfer_messages(&t, counts, is_stream);
+    }
+    source_close(&t.source);
+    const uint64_t messages = report_transfer(&t, queue, is_stream);
+    m->is_cut_off |= t.source.is_unreachable;
+    if (t.before.has_content && messages > 0) {
+        warn_of_earlier_messages(&t, queue, is_stream);
+    }
+    batch_deinit(&t.batch);
+}

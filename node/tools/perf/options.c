@@ -1,0 +1,331 @@
+// SPDX-License-Identifier: Apache-2.0
+// The command line. Flags that RabbitMQ's PerfTest also has keep its names.
+#include "node/base/percent.h"
+#include "node/base/version.h"
+#include "node/tools/perf/perf.h"
+#include <ctype.h>
+#include <errno.h>
+#include <getopt.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sysexits.h>
+
+static const char help[] =
+    "Usage: warren-perf [OPTIONS]\n"
+    "Measures throughput and latency of a broker over AMQP 0-9-1, AMQP 1.0, MQTT, STOMP or the\n"
+    "RabbitMQ stream protocol.\n\n"
+    "  -h, --uri URI, -H, --uris URI,URI   amqp://USER:PASSWORD@HOST:PORT/VHOST\n"
+    "                              Other schemes: amqp10, mqtt, stomp and rabbitmq-stream\n"
+    "                              Connections take the URIs in turn. Default: amqp://localhost\n"
+    "      --cacertfile FILE       The CA for URIs with TLS, such as amqps://. Default: the system's\n"
+    "  -x, --producers N           Default: 1\n"
+    "  -y, --consumers N           Default: 1\n"
+    "  -u, --queue NAME            A durable queue that is kept. Default: a new one, deleted afterwards\n"
+    "      --queues N              Use NAME-1 to NAME-N; producers and consumers take them in turn\n"
+    "  -qq, --quorum-queue         Declare quorum queues. Default: classic\n"
+    "  -sq, --stream-queue         Declare streams\n"
+    "  -qa, --queue-args K=V,K=V   Further queue arguments\n"
+    "  -p, --predeclared           Do not declare the queue\n"
+    "  -e, --exchange NAME         Publish to this exchange, which must exist. Only for AMQP 0-9-1\n"
+    "      --routing-keys N        With --exchange, take the keys 0 to N-1 in turn. Default: the queue's "
+    "name\n"
+    "  -s, --size BYTES            At least 12, which is the default\n"
+    "  -f, --flag persistent       Publish with delivery mode 2; -qq and -sq imply it\n"
+    "  -r, --rate N                Messages a second for each producer. Default: no limit\n"
+    "  -c, --confirm N             Unconfirmed messages for each producer. Default: no confirms for AMQP,\n"
+    "                              10000 for the stream protocol\n"
+    "  -q, --qos N                 Prefetch. Default: none, 200 for -sq, 10 chunks for the stream protocol\n"
+    "  -A, --multi-ack-every N     Acknowledge N messages at once\n"
+    "  -a, --autoack               Do not acknowledge\n"
+    "      --offset first|last|next   Where consumers of a stream start. Default: next\n"
+    "      --batch-size N          Messages in a frame of the stream protocol. Default: 100\n"
+    "  -z, --time SECONDS          Default: until the counts are reached, or Ctrl-C\n"
+    "  -C, --pmessages N           Messages for each producer\n"
+    "  -D, --cmessages N           Messages for each consumer\n"
+    "      --json                  Print the result as JSON, and progress on standard error\n"
+    "      --help, --version\n\n"
+    "With amqp10:// or amqp10s:// it speaks AMQP 1.0. --confirm means unsettled transfers, and --qos\n"
+    "the link credit, which is 65535 by default.\n"
+    "With mqtt:// or mqtts:// it speaks MQTT 5.0. The queue's name is the topic, and every consumer gets\n"
+    "every message. --confirm means QoS 1, --qos the Receive Maximum, and -f persistent keeps sessions.\n";
+
+enum { QUEUES = 256, QUORUM, STREAM, ARGUMENTS, OFFSET, CA_FILE, BATCH, KEYS, JSON, HELP, VERSION };
+
+// clang-format off
+static const struct option flags[] = {
+    {"uri", 1, NULL, 'h'}, {"uris", 1, NULL, 'H'}, {"producers", 1, NULL, 'x'}, {"consumers", 1, NULL, 'y'},
+    {"queue", 1, NULL, 'u'}, {"queues", 1, NULL, QUEUES}, {"quorum-queue", 0, NULL, QUORUM},
+    {"qq", 0, NULL, QUORUM}, {"stream-queue", 0, NULL, STREAM}, {"sq", 0, NULL, STREAM},
+    {"queue-args", 1, NULL, ARGUMENTS}, {"qa", 1, NULL, ARGUMENTS}, {"predeclared", 0, NULL, 'p'},
+    {"size", 1, NULL, 's'}, {"flag", 1, NULL, 'f'}, {"rate", 1, NULL, 'r'}, {"confirm", 1, NULL, 'c'},
+    {"qos", 1, NULL, 'q'}, {"multi-ack-every", 1, NULL, 'A'}, {"autoack", 0, NULL, 'a'},
+    {"offset", 1, NULL, OFFSET}, {"batch-size", 1, NULL, BATCH}, {"time", 1, NULL, 'z'},
+    {"pmessages", 1, NULL, 'C'}, {"cmessages", 1, NULL, 'D'}, {"json", 0, NULL, JSON},
+    {"exchange", 1, NULL, 'e'}, {"routing-keys", 1, NULL, KEYS},
+    {"cacertfile", 1, NULL, CA_FILE}, {"help", 0, NULL, HELP}, {"version", 0, NULL, VERSION}, {0},
+};
+// clang-format on
+
+static _Noreturn __attribute__((format(printf, 1, 2))) void refuse(const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    fputs("warren-perf: ", stderr);
+    vfprintf(stderr, format, args);
+    va_end(args);
+    fputs("\nTry 'warren-perf --help'.\n", stderr);
+    exit(EX_USAGE);
+}
+
+static uint64_t number(int flag, unsigned long long min, unsigned long long max)
+{
+    char *end = NULL;
+    errno = 0;
+    const unsigned long long value = strtoull(optarg, &end, 10);
+    if (!isdigit((unsigned char)optarg[0]) || *end || errno || value < min || value > max) {
+        const struct option *f = flags;
+        while (f->val != flag) {
+            f++;
+        }
+        refuse("--%s needs a whole number from %llu to %llu, not '%s'", f->name, min, max, optarg);
+    }
+    return value;
+}
+
+// Decodes in place.
+static const char *percent_decoded(char *text)
+{
+    char *to = text;
+    for (struct span rest = span_str(text); rest.len > 0;) {
+        uint8_t byte = 0;
+        if (!percent_take(&rest, &byte) || byte == 0) {
+            refuse("a '%%' in a URI must be followed by two hexadecimal digits other than 00");
+        }
+        *to++ = (char)byte;
+    }
+    *to = 0;
+    if (to - text >= PERF_NAME_BYTES) {
+        refuse("a part of a URI is longer than %d bytes", PERF_NAME_BYTES - 1);
+    }
+    return text;
+}
+
+// Ends the text at `at`, which may be NULL, and returns what follows.
+static char *cut(char *at)
+{
+    if (at) {
+        *at++ = 0;
+    }
+    return at;
+}
+
+static void add_uri(struct perf_options *o, char *text)
+{
+    char *rest = cut(strstr(text, "://"));
+    static const struct perf_protocol *const protocols[] = {&perf_amqp, &perf_amqp10, &perf_stream,
+                                                            &perf_stomp, &perf_mqtt};
+    const struct perf_protocol *protocol = protocols[0];
+    for (size_t i = 0; i < sizeof(protocols) / sizeof(protocols[0]); i++) {
+        if (strcmp(text, protocols[i]->scheme) == 0 || strcmp(text, protocols[i]->tls_scheme) == 0) {
+            protocol = protocols[i];
+        }
+    }
+    const bool is_tls = strcmp(text, protocol->tls_scheme) == 0;
+    if (!rest || (!is_tls && strcmp(text, protocol->scheme) != 0) || strchr(rest, '?')) {
+        refuse("a URI has the scheme amqp, amqps, amqp10, amqp10s, mqtt, mqtts, rabbitmq-stream, "
+               "rabbitmq-stream+tls, stomp or stomps, and no query");
+    }
+    if (o->uris_count == PERF_URIS_MAX || (o->protocol && o->protocol != protocol)) {
+        refuse("give at most %d URIs, all with the same protocol", PERF_URIS_MAX);
+    }
+    o->protocol = protocol;
+    rest += 2;
+    char *vhost = cut(strchr(rest, '/'));
+    char *host = cut(strrchr(rest, '@'));
+    char *user = host ? rest : NULL;
+    char *password = user ? cut(strchr(user, ':')) : NULL;
+    host = host ? host : rest;
+    char *after_ipv6 = *host == '[' ? cut(strchr(++host, ']')) : NULL;
+    const char *port = cut(strchr(after_ipv6 ? after_ipv6 : host, ':'));
+    o->uris[o->uris_count++] = (struct perf_uri){
+        .host = *host ? host : "localhost",
+        .port = port     ? port
+                : is_tls ? protocol->default_tls_port
+                         : protocol->default_port,
+        .is_tls = is_tls,
+        .user = user ? percent_decoded(user) : "guest",
+        .password = password ? percent_decoded(password) : "guest",
+        .vhost = vhost && *vhost ? percent_decoded(vhost) : "/",
+    };
+}
+
+static void add_arguments(struct perf_options *o)
+{
+    for (char *pair; (pair = strsep(&optarg, ",")) != NULL;) {
+        const char *value = cut(strchr(pair, '='));
+        if (!value || !*pair || strlen(pair) >= PERF_NAME_BYTES || strlen(value) >= PERF_NAME_BYTES ||
+            o->arguments_count == PERF_ARGUMENTS_MAX) {
+            refuse("--queue-args needs at most %d short pairs KEY=VALUE, not '%s'", PERF_ARGUMENTS_MAX, pair);
+        }
+        if (strcmp(pair, "x-queue-type") == 0) {
+            o->queue_type = value;
+        } else {
+            o->arguments[o->arguments_count++] = (struct perf_argument){pair, value};
+        }
+    }
+}
+
+static bool take_number(struct perf_options *o, int flag)
+{
+    const struct {
+        int flag;
+        uint64_t *to, min, max;
+    } numbers[] = {
+        {'x', &o->producers, 0, 100000},        {'y', &o->consumers, 0, 100000},
+        {QUEUES, &o->queues, 1, 100000},        {'s', &o->size, PERF_STAMP_BYTES, 512 << 20},
+        {'r', &o->rate, 1, 1000000000},         {'c', &o->confirm, 1, 10000000},
+        {'q', &o->prefetch, 0, UINT16_MAX},     {'A', &o->ack_every, 1, UINT16_MAX},
+        {BATCH, &o->batch, 1, UINT16_MAX},      {'z', &o->seconds, 1, UINT32_MAX},
+        {'C', &o->publish_limit, 1, INT64_MAX}, {'D', &o->consume_limit, 1, INT64_MAX},
+        {KEYS, &o->routing_keys, 1, INT64_MAX},
+    };
+    for (size_t i = 0; i < sizeof(numbers) / sizeof(numbers[0]); i++) {
+        if (numbers[i].flag == flag) {
+            *numbers[i].to = number(flag, numbers[i].min, numbers[i].max);
+            return true;
+        }
+    }
+    return false;
+}
+
+static void take(struct perf_options *o, int flag)
+{
+    switch (flag) {
+    case 'h':
+    case 'H':
+        for (char *uri; (uri = strsep(&optarg, ",")) != NULL;) {
+            add_uri(o, uri);
+        }
+        return;
+    case 'u':
+        if (!*optarg || strlen(optarg) > PERF_NAME_BYTES - 16) {
+            refuse("--queue needs a name of 1 to %d bytes", PERF_NAME_BYTES - 16);
+        }
+        o->queue = optarg;
+        return;
+    case QUORUM:
+    case STREAM:
+        o->queue_type = flag == QUORUM ? "quorum" : "stream";
+        return;
+    case ARGUMENTS:
+        add_arguments(o);
+        return;
+    case 'f':
+        if (strcmp(optarg, "persistent") != 0) {
+            refuse("--flag knows only 'persistent', not '%s'", optarg);
+        }
+        o->is_persistent = true;
+        return;
+    case OFFSET:
+        if (strcmp(optarg, "first") != 0 && strcmp(optarg, "last") != 0 && strcmp(optarg, "next") != 0) {
+            refuse("--offset needs first, last or next, not '%s'", optarg);
+        }
+        o->offset = optarg;
+        return;
+    case 'e':
+        if (strlen(optarg) >= PERF_NAME_BYTES) {
+            refuse("--exchange needs a name of at most %d bytes", PERF_NAME_BYTES - 1);
+        }
+        o->exchange = optarg;
+        return;
+    case CA_FILE:
+        o->ca_file = optarg;
+        return;
+    case 'p':
+    case 'a':
+    case JSON:
+        *(flag == 'p' ? &o->is_predeclared : flag == 'a' ? &o->is_autoack : &o->is_json) = true;
+        return;
+    case HELP:
+    case VERSION:
+        fputs(flag == HELP ? help : "warren-perf " WARREN_VERSION "\n", stdout);
+        exit(0);
+    default:
+        if (!take_number(o, flag)) {
+            refuse("the command line is not valid");  // getopt has said why.
+        }
+    }
+}
+
+static void complete_for_stream_protocol(struct perf_options *o)
+{
+    if (o->is_autoack || o->ack_every || (o->queue_type && strcmp(o->queue_type, "stream") != 0)) {
+        refuse("the stream protocol has no acknowledgements and no other queue types");
+    }
+    o->queue_type = "stream";
+    o->confirm = o->confirm ? o->confirm : 10000;
+    o->prefetch = o->prefetch ? o->prefetch : 10;
+    o->batch = o->batch ? o->batch : 100;
+}
+
+static void check_for_mqtt(const struct perf_options *o)
+{
+    if (o->is_autoack || o->ack_every || o->queue_type || o->arguments_count || o->is_predeclared) {
+        refuse("over MQTT the broker declares the queues, and the QoS decides on acknowledgements");
+    }
+    if (o->confirm > 1024) {
+        refuse("--confirm is at most 1024 for MQTT");
+    }
+}
+
+static void complete(struct perf_options *o)
+{
+    if (o->uris_count == 0) {
+        static char localhost[] = "amqp://localhost";
+        add_uri(o, localhost);
+    }
+    if (o->protocol == &perf_mqtt) {
+        check_for_mqtt(o);
+    }
+    if (o->protocol == &perf_stream) {
+        complete_for_stream_protocol(o);
+    } else if (o->batch) {
+        refuse("--batch-size is for the stream protocol");
+    }
+    o->queue_type = o->queue_type ? o->queue_type : "classic";
+    const bool is_stream = strcmp(o->queue_type, "stream") == 0;
+    o->is_persistent = o->is_persistent || strcmp(o->queue_type, "classic") != 0;
+    o->prefetch = is_stream && !o->prefetch ? 200 : o->prefetch;
+    if (o->ca_file && !o->uris[0].is_tls) {
+        refuse("--cacertfile needs a URI with TLS");
+    }
+    if (o->exchange ? o->protocol != &perf_amqp : o->routing_keys > 0) {
+        refuse("--exchange is for AMQP 0-9-1, and --routing-keys needs it");
+    }
+    if (o->offset && !is_stream) {
+        refuse("--offset is for streams");
+    }
+    if (o->ack_every && (o->is_autoack || (o->prefetch && o->ack_every > o->prefetch))) {
+        refuse("--multi-ack-every cannot exceed --qos or go with --autoack");
+    }
+    if (o->is_predeclared && (!o->queue || o->arguments_count)) {
+        refuse("--predeclared needs --queue, and takes no --queue-args");
+    }
+    if (o->producers + o->consumers == 0) {
+        refuse("there must be a producer or a consumer");
+    }
+}
+
+void perf_options_parse(int argc, char **argv, struct perf_options *out)
+{
+    *out = (struct perf_options){.producers = 1, .consumers = 1, .queues = 1, .size = PERF_STAMP_BYTES};
+    for (int flag;
+         (flag = getopt_long_only(argc, argv, "h:H:x:y:u:e:ps:f:r:c:q:A:az:C:D:", flags, NULL)) != -1;) {
+        take(out, flag);
+    }
+    if (optind < argc) {
+        refuse("'%s' is not an option", argv[optind]);
+    }
+    complete(out);
+}
