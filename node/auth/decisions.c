@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The permissions of one principal whose back end is asked about each use (node/broker/grants.h).
+// The permissions of one principal whose back end is asked about each use (node/broker/access/grants.h).
 //
 // A check looks for a decision. If there is none, the question is put and the check fails; the work is
 // repeated when the answer has come. A permission is kept for at most its time to live. If it is used after

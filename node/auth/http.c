@@ -8,7 +8,7 @@
 #include "node/auth/http_settings.h"
 #include "node/auth/secret.h"
 #include "node/base/mem.h"
-#include "node/broker/users.h"
+#include "node/broker/access/users.h"
 #include "node/net/fetch.h"
 #include "node/net/url.h"
 #include <ctype.h>

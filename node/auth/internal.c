@@ -2,7 +2,7 @@
 // The back end for the users in the metadata store. It answers at once, from the worker's projection,
 // unless the user has a slow hash.
 #include "node/auth/backend.h"
-#include "node/broker/users.h"
+#include "node/broker/access/users.h"
 
 extern const struct auth_backend internal_backend;
 

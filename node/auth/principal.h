@@ -4,7 +4,7 @@
 // The struct is a value that owns its tags and a hold on its grants. It may be moved by assignment.
 // Thread: the worker that made it.
 #pragma once
-#include "node/broker/grants.h"
+#include "node/broker/access/grants.h"
 
 struct auth_backend;
 

@@ -10,8 +10,8 @@
 // Records and paths: paths.c (the layout is RabbitMQ's). Thread: the worker's.
 #pragma once
 #include "metastore/metastore.h"
-#include "node/broker/grants.h"
-#include "node/broker/password.h"
+#include "node/broker/access/grants.h"
+#include "node/broker/access/password.h"
 #include "node/queue/queue.h"
 #include "proto/amqp09/table.h"
 

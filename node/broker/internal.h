@@ -8,8 +8,8 @@
 #include "node/base/map.h"
 #include "node/broker/nodes.h"
 #include "node/broker/pattern.h"
-#include "node/broker/route.h"
-#include "node/broker/users.h"
+#include "node/broker/routing/route.h"
+#include "node/broker/access/users.h"
 #include "node/broker/vhosts.h"
 
 enum { BINDING_ID_BYTES = 16 };

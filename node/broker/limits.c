@@ -6,7 +6,7 @@
 // operation starts again with a projection that has caught up.
 #include "node/base/feature.h"
 #include "node/base/reply_code.h"
-#include "node/broker/level_hold.h"
+#include "node/broker/policies/level_hold.h"
 #include "node/broker/rules_internal.h"
 
 static uint32_t limit_of(const struct broker *b, enum broker_counted kind)

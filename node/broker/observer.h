@@ -3,7 +3,7 @@
 // the log do not show them, so each change is observed at most once in the cluster.
 // broker.h says on which thread these functions run.
 #pragma once
-#include "node/broker/policies.h"
+#include "node/broker/policies/policies.h"
 
 struct broker_observer {
     bool (*is_listening)(void *ctx);  // The other functions are called only while this is true.

@@ -4,8 +4,8 @@
 #include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/base/reply_code.h"
-#include "node/broker/compatibility.h"
-#include "node/broker/level_hold.h"
+#include "node/broker/policies/compatibility.h"
+#include "node/broker/policies/level_hold.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>

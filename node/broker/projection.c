@@ -3,7 +3,7 @@
 //
 // A change names a path; its shape says what it is about. Structs are made on the first put and freed on the deletion.
 // This file passes each change on to the file of its subject.
-#include "node/broker/compatibility_parts.h"
+#include "node/broker/policies/compatibility_parts.h"
 #include "node/broker/record.h"
 #include "node/base/mem.h"
 #include "node/broker/observer.h"

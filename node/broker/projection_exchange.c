@@ -6,7 +6,7 @@
 // Every change takes constant time, however many bindings and exchanges there are.
 #include "node/base/metrics.h"
 #include "node/base/slab.h"
-#include "node/broker/exchange_type.h"
+#include "node/broker/routing/exchange_type.h"
 #include "node/broker/shared_bytes.h"
 #include "proto/broker.pb-c.h"
 #include <openssl/sha.h>

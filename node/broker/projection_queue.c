@@ -2,13 +2,13 @@
 // Queues of the projection. On the worker that owns a queue's group, the queue's record also starts and ends the local
 // replica: that is the only way replicas come and go (law 3).
 #include "node/base/history.h"
-#include "node/broker/membership.h"
+#include "node/broker/placement/membership.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/slab.h"
-#include "node/broker/engine_change.h"
+#include "node/broker/placement/engine_change.h"
 #include "node/broker/held_replicas.h"
-#include "node/broker/repair.h"
+#include "node/broker/placement/repair.h"
 #include "node/broker/shared_bytes.h"
 #include "node/queue/policy/policy.h"
 #include "node/queue/queue_driver.h"

@@ -2,7 +2,7 @@
 // A copy of the members and the plan in a queue's record, to be changed and written back. Only files of
 // node/broker include this. Thread: the broker's worker.
 #pragma once
-#include "node/broker/queue_plan.h"
+#include "node/broker/placement/queue_plan.h"
 
 struct draft {
     uint32_t count;

@@ -2,8 +2,8 @@
 // What the queue files of node/broker share. Thread: the broker's worker.
 #pragma once
 #include "node/broker/op.h"
-#include "node/broker/planner.h"
-#include "node/broker/queue_plan.h"
+#include "node/broker/placement/planner.h"
+#include "node/broker/placement/queue_plan.h"
 
 // How long a queue's leader gets to report its counts.
 enum { QUEUE_COUNT_TIMEOUT_MS = 1000 };

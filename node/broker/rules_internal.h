@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the files behind rules.h share with the other files of node/broker.
 #pragma once
-#include "node/broker/policies.h"
-#include "node/broker/quotas.h"
+#include "node/broker/policies/policies.h"
+#include "node/broker/policies/quotas.h"
 #include "node/broker/record.h"
 #include "node/broker/rules.h"
 #include "node/config/rules.h"

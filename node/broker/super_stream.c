@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Looking up super streams. super_stream_change.c creates and deletes them.
 #include "node/broker/super_stream.h"
-#include "node/broker/exchanges.h"
 #include "node/broker/queues.h"
+#include "node/broker/routing/exchanges.h"
 #include <stdlib.h>
 
 struct ordered_partition {

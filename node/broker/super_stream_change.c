@@ -5,10 +5,10 @@
 // client can see only some of them. Deleting begins with the exchange for the same reason.
 #include "node/base/escape.h"
 #include "node/base/map.h"
-#include "node/broker/exchanges.h"
+#include "node/broker/access/users.h"
 #include "node/broker/queues.h"
+#include "node/broker/routing/exchanges.h"
 #include "node/broker/super_stream.h"
-#include "node/broker/users.h"
 #include "node/broker/vhosts.h"
 #include <stdarg.h>
 #include <stdio.h>

@@ -2,7 +2,7 @@
 // Virtual hosts: their projection and changes to them.
 #include "node/base/feature.h"
 #include "node/base/history.h"
-#include "node/broker/compatibility_parts.h"
+#include "node/broker/policies/compatibility_parts.h"
 #include "node/broker/rules_internal.h"
 #include <stdlib.h>
 

@@ -4,8 +4,8 @@
 // An object that exists during the whole walk is visited once, in the order of the broker_*_each functions.
 // One that is created or deleted meanwhile may or may not be visited. Thread: the broker's worker.
 #pragma once
-#include "node/broker/policies.h"
-#include "node/broker/users.h"
+#include "node/broker/access/users.h"
+#include "node/broker/policies/policies.h"
 
 // The functions are called in this order, and any may be NULL. What they are given is valid only during the
 // call, except that a vhost and its name stay valid for every call about its contents.

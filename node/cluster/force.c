@@ -18,7 +18,7 @@
 // them. Then the file goes. Until then nobody is let in, and each start does all of this again, finding done what was done.
 #include "node/base/feature.h"
 #include "node/base/log.h"
-#include "node/broker/replicas.h"
+#include "node/broker/placement/replicas.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/note.h"
 #include "proto/broker.pb-c.h"

@@ -9,7 +9,7 @@
 #include "consensus/store/catch_up.h"
 #include "node/base/feature.h"
 #include "node/base/log.h"
-#include "node/broker/level_hold.h"
+#include "node/broker/policies/level_hold.h"
 #include "node/cluster/cluster.h"
 
 #define AGAIN_NS (100 * 1000000ull)

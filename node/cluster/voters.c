@@ -6,7 +6,7 @@
 // It keeps its log meanwhile.
 #include "node/base/feature.h"
 #include "node/base/log.h"
-#include "node/broker/replicas.h"
+#include "node/broker/placement/replicas.h"
 #include "node/cluster/cluster.h"
 #include <stdlib.h>
 

@@ -2,8 +2,8 @@
 // The events about committed changes of the metadata. A change has a path and a record (node/broker/paths.c).
 // One record may stand for several things that RabbitMQ tells apart, such as a user's password and tags, so
 // it is compared with what the projection still has.
+#include "node/broker/access/users.h"
 #include "node/broker/nodes.h"
-#include "node/broker/users.h"
 #include "node/broker/vhosts.h"
 #include "node/event/parameter_value.h"
 #include "node/event/parts.h"

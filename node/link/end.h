@@ -8,7 +8,7 @@
 //
 // Thread: the worker's. No callback runs inside a call. Any callback may use or close any end.
 #pragma once
-#include "node/broker/grants.h"
+#include "node/broker/access/grants.h"
 #include "node/link/uri.h"
 #include "node/message/message.h"
 

@@ -11,7 +11,7 @@
 #include "node/base/minmax.h"
 #include "node/base/units.h"
 #include "node/broker/nodes.h"
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/broker/vhosts.h"
 #include "node/link/supervisor_parts.h"
 #include <stdio.h>

@@ -9,7 +9,7 @@
 #include "node/base/turn.h"
 #include "node/base/units.h"
 #include "node/broker/nodes.h"
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/broker/vhosts.h"
 #include "node/link/supervisor_parts.h"
 #include <openssl/sha.h>

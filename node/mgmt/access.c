@@ -2,7 +2,7 @@
 // Who may run an operation, and the audit line that says who did.
 #include "node/base/escape.h"
 #include "node/base/log.h"
-#include "node/broker/users.h"
+#include "node/broker/access/users.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/listing.h"

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Requests of a user whose back end is asked about each permission (node/broker/grants.h).
+// Requests of a user whose back end is asked about each permission (node/broker/access/grants.h).
 //
 // A listing looks at vhosts in many places and cannot wait in any of them. So the back end is asked about the
 // vhosts before the operation starts. Its answers are put into the request's principal, and go with the
 // request to other nodes. A vhost without an answer is hidden.
 #include "node/base/slice.h"
-#include "node/broker/users.h"
+#include "node/broker/access/users.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/internal.h"
 

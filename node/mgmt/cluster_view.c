@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/cluster_view.h"
 #include "node/broker/nodes.h"
-#include "node/broker/replicas.h"
+#include "node/broker/placement/replicas.h"
 #include "node/config/config.h"
 
 struct counting {

@@ -5,7 +5,7 @@
 #include "node/base/cpu_clock.h"
 #include "node/base/feature.h"
 #include "node/base/turn.h"
-#include "node/broker/password_pool.h"
+#include "node/broker/access/password_pool.h"
 #include "node/server/http_thread.h"
 #include "node/alarm/host_probe.h"
 #include "node/alarm/volumes.h"

@@ -10,7 +10,7 @@
 #include "node/base/series.h"
 #include "node/base/slice.h"
 #include "node/base/turn.h"
-#include "node/broker/compatibility.h"
+#include "node/broker/policies/compatibility.h"
 #include "node/broker/held_replicas.h"
 #include "node/quota/quotas.h"
 #include "node/server/node.h"

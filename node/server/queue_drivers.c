@@ -2,8 +2,8 @@
 #include "node/server/queue_drivers.h"
 #include "node/base/feature.h"
 #include "node/broker/nodes.h"
-#include "node/broker/queue_grant.h"
-#include "node/broker/replicas.h"
+#include "node/broker/placement/queue_grant.h"
+#include "node/broker/placement/replicas.h"
 #include "node/server/node.h"
 #include <stdlib.h>
 

@@ -9,7 +9,7 @@
 //
 // Thread: the worker's. No callback runs inside a call.
 #pragma once
-#include "node/broker/quotas.h"
+#include "node/broker/policies/quotas.h"
 #include "node/session/rate_queue.h"
 #include "node/session/session.h"
 

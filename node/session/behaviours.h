@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The behaviours of RabbitMQ 3 (node/broker/compatibility.h), as an open session meets them.
+// The behaviours of RabbitMQ 3 (node/broker/policies/compatibility.h), as an open session meets them.
 // Thread: the session's worker.
 #pragma once
-#include "node/broker/compatibility.h"
+#include "node/broker/policies/compatibility.h"
 #include "node/session/publisher_queue.h"
 
 bool session_behaves(const struct session *session, enum behaviour behaviour);

@@ -6,7 +6,7 @@
 // anew for each attempt, with the same random numbers, so that an exchange that picks at random picks the
 // same.
 #include "node/session/dead_letter.h"
-#include "node/broker/route.h"
+#include "node/broker/routing/route.h"
 #include "node/broker/vhosts.h"
 #include "node/session/publisher_parts.h"
 #include "node/session/reply.h"

@@ -10,7 +10,7 @@
 // Thread: the worker's.
 #pragma once
 #include "node/base/deque.h"
-#include "node/broker/route.h"
+#include "node/broker/routing/route.h"
 #include "node/session/publisher.h"
 
 struct block;

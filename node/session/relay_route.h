@@ -5,7 +5,7 @@
 // memory instead. Thread: the worker's.
 #pragma once
 #include "node/base/timer_heap.h"
-#include "node/broker/route.h"
+#include "node/broker/routing/route.h"
 #include "node/session/publisher.h"
 
 struct relay_delays {

@@ -14,7 +14,7 @@
 #include "node/base/level.h"
 #include "node/base/list.h"
 #include "node/base/timer_heap.h"
-#include "node/broker/users.h"
+#include "node/broker/access/users.h"
 #include "node/net/protocol.h"
 #include "node/session/listing.h"
 

@@ -6,8 +6,8 @@
 //
 // Thread: the worker's. `done` runs once, and never inside the call. Names and arguments are copied.
 #pragma once
-#include "node/broker/exchanges.h"
 #include "node/broker/queues.h"
+#include "node/broker/routing/exchanges.h"
 #include "node/session/session.h"
 
 enum { TOPOLOGY_NODE_WAIT_MS = 60000 };  // For the node of a classic queue. RabbitMQ waits as long.

@@ -6,7 +6,7 @@
 #include "node/auth/oauth2/key_set.h"
 #include "node/auth/oauth2/scopes.h"
 #include "node/auth/oauth2/token.h"
-#include "node/broker/wildcard.h"
+#include "node/broker/access/wildcard.h"
 #include "tests/fuzz/fuzz_main.h"
 
 // The public keys of RFC 7515 §A.3 and RFC 8037 §A.2.

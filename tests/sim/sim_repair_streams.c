@@ -3,8 +3,8 @@
 #include "tests/sim/sim_repair_streams.h"
 #include "metastore/metastore.h"
 #include "node/broker/nodes.h"
-#include "node/broker/queue_grant.h"
-#include "node/broker/replicas.h"
+#include "node/broker/placement/queue_grant.h"
+#include "node/broker/placement/replicas.h"
 #include "node/queue/stream/stream_driver.h"
 #include "node/queue/stream/stream_replica.h"
 #include <stdlib.h>

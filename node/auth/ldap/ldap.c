@@ -10,7 +10,7 @@
 #include "node/base/mem.h"
 #include "node/base/reader.h"
 #include "node/base/utf8.h"
-#include "node/broker/users.h"
+#include "node/broker/access/users.h"
 #include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>

@@ -4,8 +4,8 @@
 #include "node/base/escape.h"
 #include "node/base/mem.h"
 #include "node/base/utf8.h"
+#include "node/broker/access/users.h"
 #include "node/broker/pattern.h"
-#include "node/broker/users.h"
 #include "node/config/erlang_term.h"
 #include <stdarg.h>
 #include <stdio.h>

@@ -4,8 +4,8 @@
 #include "node/auth/oauth2/scopes.h"
 #include "node/auth/oauth2/token.h"
 #include "node/base/percent.h"
+#include "node/broker/access/wildcard.h"
 #include "node/broker/pattern.h"
-#include "node/broker/wildcard.h"
 
 // `rest` starts with "{".
 static bool add_variable(struct span *rest, const json_t *claims, struct buf *out)

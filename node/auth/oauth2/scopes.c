@@ -3,7 +3,7 @@
 // aliases, and in the details of a rich authorization request (RFC 9396).
 #include "node/auth/oauth2/scopes.h"
 #include "node/auth/oauth2/token.h"
-#include "node/broker/wildcard.h"
+#include "node/broker/access/wildcard.h"
 
 struct collector {
     const struct server_settings *server;

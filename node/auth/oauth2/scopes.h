@@ -18,8 +18,8 @@ json_t *scopes_collect(const struct server_settings *server, const json_t *claim
 // false if there are too many, or if they are too large.
 MUST_USE bool scopes_grant(const struct server_settings *server, json_t *scopes, const json_t *claims,
                            struct principal *user);
-// Appends one part of a scope as a pattern of node/broker/wildcard.h, with a NUL. Returns false if the part
-// is malformed, names a claim that is not text, or makes `out` longer than SCOPES_BYTES_MAX.
+// Appends one part of a scope as a pattern of node/broker/access/wildcard.h, with a NUL. Returns false if the
+// part is malformed, names a claim that is not text, or makes `out` longer than SCOPES_BYTES_MAX.
 MUST_USE bool scope_part_pattern(struct span part, const json_t *claims, struct buf *out);
 
 static inline bool scopes_are_regexes(const struct server_settings *server)

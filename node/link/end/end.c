@@ -5,7 +5,7 @@
 #include "node/base/moves.h"
 #include "node/base/reply_code.h"
 #include "node/base/utf8.h"
-#include "node/broker/compatibility.h"
+#include "node/broker/policies/compatibility.h"
 #include "node/broker/vhosts.h"
 #include "node/link/end/driver.h"
 #include "proto/amqp10/sections.h"

@@ -2,7 +2,7 @@
 // An end in this cluster: its session and its requests (local.h).
 #include "node/link/end/local.h"
 #include "node/base/reply_code.h"
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/broker/vhosts.h"
 #include <stdio.h>
 #include <stdlib.h>

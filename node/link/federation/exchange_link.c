@@ -6,7 +6,7 @@
 #include "node/base/moves.h"
 #include "node/base/units.h"
 #include "node/broker/nodes.h"
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
 #include <stdlib.h>

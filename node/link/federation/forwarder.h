@@ -5,7 +5,7 @@
 // A forwarder is the first member of a link's `run`. Thread: the link's worker.
 #pragma once
 #include "node/base/map.h"
-#include "node/broker/exchange_federation.h"
+#include "node/broker/routing/exchange_federation.h"
 #include "node/link/blockage.h"
 #include "node/link/federation/upstream.h"
 #include "node/link/headers.h"

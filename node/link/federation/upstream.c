@@ -2,7 +2,7 @@
 // From policies and parameters to links (upstream.h).
 #include "node/link/federation/upstream.h"
 #include "node/base/mem.h"
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/broker/vhosts.h"
 #include "node/link/end.h"
 #include "node/queue/policy/policy.h"

@@ -5,7 +5,7 @@
 // with the name of the policy under "policy". If another user's set widens what the upstream gives access to,
 // "widened-by" has that user's name, or null for a user of an external back end. Thread: the worker's.
 #pragma once
-#include "node/broker/policies.h"
+#include "node/broker/policies/policies.h"
 #include "node/link/federation/federation.h"
 
 enum { UPSTREAM_URIS_MAX = 32 };

@@ -5,7 +5,7 @@
 // vhost.
 #include "node/base/escape.h"
 #include "node/base/feature.h"
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/broker/vhosts.h"
 #include "node/config/key.h"
 #include "node/link/end/sections.h"

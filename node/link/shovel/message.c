@@ -2,7 +2,7 @@
 // What a shovel changes in a message: its route, its properties, the forward headers and its id (run.h).
 #include "node/base/cluster_time.h"
 #include "node/base/feature.h"
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/link/end/sections.h"
 #include "node/link/shovel/run.h"
 #include "node/session/session.h"

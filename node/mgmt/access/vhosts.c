@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about virtual hosts and their limits.
-#include "node/broker/compatibility.h"
 #include "node/broker/nodes.h"
+#include "node/broker/policies/compatibility.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/mgmt/history/vhost_totals.h"

@@ -4,7 +4,7 @@
 #include "node/base/decimal.h"
 #include "node/base/feature.h"
 #include "node/base/minmax.h"
-#include "node/broker/level_hold.h"
+#include "node/broker/policies/level_hold.h"
 #include "node/mgmt/backup/backup.h"
 #include "node/mgmt/queues/pause_queue.h"
 #include "node/mgmt/queues/queue_stats.h"

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // RabbitMQ's deprecated features: whether this node permits each, and whether a queue uses it.
-#include "node/broker/compatibility.h"
-#include "node/broker/mirrors.h"
+#include "node/broker/policies/compatibility.h"
+#include "node/broker/policies/mirrors.h"
 #include "node/broker/queues.h"
 #include "node/config/config.h"
 #include "node/mgmt/cluster_view.h"

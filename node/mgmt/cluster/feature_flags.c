@@ -4,8 +4,8 @@
 // the level it needs is reached, and enabling it by name raises a held level.
 #include "node/base/feature.h"
 #include "node/base/minmax.h"
-#include "node/broker/level_hold.h"
 #include "node/broker/nodes.h"
+#include "node/broker/policies/level_hold.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/listing.h"
 

@@ -5,8 +5,8 @@
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/base/version.h"
-#include "node/broker/exchanges.h"
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
+#include "node/broker/routing/exchanges.h"
 #include "node/cluster/cluster.h"
 #include "node/mgmt/history/fields.h"
 #include <stdlib.h>

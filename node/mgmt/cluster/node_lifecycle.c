@@ -2,7 +2,7 @@
 // Verbs about nodes: waiting, joining, stopping.
 #include "node/mgmt/cluster_view.h"
 #include "node/base/mem.h"
-#include "node/broker/replicas.h"
+#include "node/broker/placement/replicas.h"
 #include <stdio.h>
 #include <stdlib.h>
 

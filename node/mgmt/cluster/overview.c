@@ -3,10 +3,10 @@
 // connections.
 #include "node/base/mem.h"
 #include "node/base/version.h"
-#include "node/broker/exchanges.h"
-#include "node/broker/parameters.h"
+#include "node/broker/access/users.h"
+#include "node/broker/policies/parameters.h"
 #include "node/broker/queues.h"
-#include "node/broker/users.h"
+#include "node/broker/routing/exchanges.h"
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
 #include "node/mgmt/cluster/node_facts.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/cluster/zones.h"
-#include "node/broker/replicas.h"
+#include "node/broker/placement/replicas.h"
 #include "node/mgmt/queues/queue_stats.h"
 
 enum { NAMED_MAX = 20 };

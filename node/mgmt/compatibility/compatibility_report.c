@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // compatibility_report: the behaviours of RabbitMQ 3 that clients have used, from all nodes.
-#include "node/broker/compatibility.h"
+#include "node/broker/policies/compatibility.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/listing.h"
 #include <time.h>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The verbs with which RabbitMQ 3.13 finds and removes the policies that mirror queues.
-#include "node/broker/mirrors.h"
+#include "node/broker/policies/mirrors.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/listing.h"

@@ -3,8 +3,8 @@
 // only look at the records until the answer is yes. A queue is critical if it would lose its majority with
 // this node.
 #include "node/base/escape.h"
-#include "node/broker/mirrors.h"
-#include "node/broker/replicas.h"
+#include "node/broker/placement/replicas.h"
+#include "node/broker/policies/mirrors.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>

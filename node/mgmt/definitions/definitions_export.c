@@ -6,9 +6,9 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/version.h"
-#include "node/broker/level_hold.h"
-#include "node/broker/parameters.h"
-#include "node/broker/quotas.h"
+#include "node/broker/policies/level_hold.h"
+#include "node/broker/policies/parameters.h"
+#include "node/broker/policies/quotas.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // From the text of a definitions file to a document that is ready to be checked (definitions.h).
 #include "node/base/base64.h"
-#include "node/broker/level_hold.h"
+#include "node/broker/policies/level_hold.h"
 #include "node/link/link.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/old_entries.h"

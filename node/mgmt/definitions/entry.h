@@ -7,8 +7,8 @@
 //
 // Thread: worker 0.
 #pragma once
-#include "node/broker/policies.h"
-#include "node/broker/users.h"
+#include "node/broker/access/users.h"
+#include "node/broker/policies/policies.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/json.h"
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // The broker's objects as entries (entry.h).
 #include "node/base/base64.h"
-#include "node/broker/compatibility.h"
-#include "node/broker/parameters.h"
+#include "node/broker/policies/compatibility.h"
+#include "node/broker/policies/parameters.h"
 #include "node/mgmt/definitions/entry.h"
 
 static json_t *tags_json(const char *const *tags, uint32_t count)

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The runtime parameters that define shovels and federation upstreams, as entries (entry.h).
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/link/supervisor.h"
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/operation.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The quota of a vhost or a user as an entry (entry.h).
-#include "node/broker/quotas.h"
+#include "node/broker/policies/quotas.h"
 #include "node/mgmt/definitions/entry.h"
 
 json_t *entry_of_quota(const struct broker_quota *q)

@@ -11,7 +11,7 @@
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/reply_code.h"
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/definitions/import_effects.h"

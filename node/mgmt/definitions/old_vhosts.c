@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/definitions/old_vhosts.h"
 #include "node/base/escape.h"
-#include "node/broker/compatibility.h"
+#include "node/broker/policies/compatibility.h"
 
 static bool is_of_version_3(json_t *document)
 {

@@ -4,7 +4,7 @@
 // Thread: worker 0 if there is a broker, and otherwise any one.
 #pragma once
 #include "node/base/map.h"
-#include "node/broker/policy_draft.h"
+#include "node/broker/policies/policy_draft.h"
 #include "node/mgmt/definitions/queue_limits.h"
 
 struct planned_policies {

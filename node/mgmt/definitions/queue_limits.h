@@ -2,7 +2,7 @@
 // The settings by which a queue or a stream removes messages, and what they do to a backlog. Plans carry them
 // as JSON from a node to warrenctl. Pure; any thread.
 #pragma once
-#include "node/broker/policies.h"
+#include "node/broker/policies/policies.h"
 #include <jansson.h>
 
 struct queue_limits {

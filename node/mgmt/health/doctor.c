@@ -6,7 +6,7 @@
 // cannot reach all running nodes passes the request on to one that reaches more of them.
 #include "node/mgmt/health/doctor.h"
 #include "node/base/mem.h"
-#include "node/broker/users.h"
+#include "node/broker/access/users.h"
 #include "node/config/config.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/parse.h"

@@ -7,7 +7,7 @@
 // lose messages.
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
-#include "node/broker/exchanges.h"
+#include "node/broker/routing/exchanges.h"
 #include "node/mgmt/health/doctor.h"
 #include "node/mgmt/health/local_clients.h"
 #include "node/mgmt/health/ranking.h"

@@ -2,8 +2,8 @@
 // doctor's rules for nodes: their membership, memory, disks and certificates.
 #include "node/alarm/alarms.h"
 #include "node/base/host_trouble.h"
-#include "node/broker/level_hold.h"
-#include "node/broker/users.h"
+#include "node/broker/access/users.h"
+#include "node/broker/policies/level_hold.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/timekeeper.h"
 #include "node/mgmt/health/doctor.h"

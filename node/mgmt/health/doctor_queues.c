@@ -3,9 +3,9 @@
 // of them.
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
-#include "node/broker/mirrors.h"
 #include "node/broker/nodes.h"
-#include "node/broker/replicas.h"
+#include "node/broker/placement/replicas.h"
+#include "node/broker/policies/mirrors.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/cluster/zones.h"
 #include "node/mgmt/health/doctor.h"

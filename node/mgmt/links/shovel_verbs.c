@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // shovel_status, restart_shovel and delete_shovel.
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/broker/vhosts.h"
 #include "node/link/shovel/shovel.h"
 #include "node/mgmt/links/link_rows.h"

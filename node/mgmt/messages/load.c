@@ -11,7 +11,7 @@
 #include "node/base/base64.h"
 #include "node/base/feature.h"
 #include "node/base/slice.h"
-#include "node/broker/compatibility.h"
+#include "node/broker/policies/compatibility.h"
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
 #include "node/mgmt/definitions/entry_request.h"

@@ -3,7 +3,7 @@
 #include "node/base/base64.h"
 #include "node/base/feature.h"
 #include "node/base/reply_code.h"
-#include "node/broker/level_hold.h"
+#include "node/broker/policies/level_hold.h"
 #include "node/mgmt/listed_name.h"
 #include "node/mgmt/parse.h"
 #include "node/queue/group_key.h"

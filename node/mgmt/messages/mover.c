@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/mover.h"
 #include "node/base/escape.h"
-#include "node/broker/exchanges.h"
-#include "node/broker/users.h"
+#include "node/broker/access/users.h"
+#include "node/broker/routing/exchanges.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/messages/appender.h"
 #include "proto/amqp09/table.h"

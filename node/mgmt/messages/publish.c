@@ -3,7 +3,7 @@
 #include "node/base/base64.h"
 #include "node/base/mem.h"
 #include "node/base/reply_code.h"
-#include "node/broker/compatibility.h"
+#include "node/broker/policies/compatibility.h"
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
 #include "node/mgmt/definitions/definitions.h"

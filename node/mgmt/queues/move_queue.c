@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// move_queue. The queue's leader owns the move (node/broker/engine_change.c). This operation asks it for the
-// outcome "the queue is on that node" until that holds, so it can be interrupted and repeated at any time.
+// move_queue. The queue's leader owns the move (node/broker/placement/engine_change.c). This operation asks
+// it for the outcome "the queue is on that node" until that holds, so it can be interrupted and repeated at
+// any time.
 #include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"

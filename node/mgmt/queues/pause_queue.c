@@ -7,7 +7,7 @@
 #include "node/base/decimal.h"
 #include "node/base/escape.h"
 #include "node/base/feature.h"
-#include "node/broker/level_hold.h"
+#include "node/broker/policies/level_hold.h"
 #include "node/broker/queues.h"
 #include "node/event/events.h"
 #include "node/mgmt/queues/ask_leader.h"

@@ -5,8 +5,8 @@
 // leader has answered and a majority of its members is reachable. Until then a timeout is a plain refusal.
 #include "node/base/escape.h"
 #include "node/base/mem.h"
+#include "node/broker/access/users.h"
 #include "node/broker/queues.h"
-#include "node/broker/users.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/queues/queue_request.h"
 #include "node/mgmt/queues/queue_stats.h"

@@ -3,10 +3,10 @@
 // also what all counts are while no leader answers.
 #include "node/mgmt/queues/queue_columns.h"
 #include "node/base/feature.h"
-#include "node/broker/level_hold.h"
-#include "node/broker/mirrors.h"
 #include "node/broker/nodes.h"
-#include "node/broker/policies.h"
+#include "node/broker/policies/level_hold.h"
+#include "node/broker/policies/mirrors.h"
+#include "node/broker/policies/policies.h"
 #include "node/mgmt/clients/connections.h"
 #include "node/mgmt/history/fields.h"
 #include "node/queue/policy/policy.h"

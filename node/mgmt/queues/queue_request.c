@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/queues/queue_request.h"
 #include "node/base/escape.h"
-#include "node/broker/replicas.h"
+#include "node/broker/placement/replicas.h"
 #include "node/mgmt/listed_name.h"
 #include "node/mgmt/listing.h"
 

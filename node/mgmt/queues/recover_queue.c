@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // recover_queue asks every surviving replica how complete it is, has the broker make the best one the only
-// voter (node/broker/recovery.c), and waits until the queue has a leader again.
+// voter (node/broker/placement/recovery.c), and waits until the queue has a leader again.
 #include "node/base/mem.h"
 #include "node/mgmt/queues/queue_stats.h"
 #include "node/mgmt/queues/replica_plan.h"

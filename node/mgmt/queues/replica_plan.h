@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the verbs that move replicas share: how they show a plan, and how they name queues. Thread: worker 0.
 #pragma once
-#include "node/broker/replicas.h"
+#include "node/broker/placement/replicas.h"
 #include "node/mgmt/operation.h"
 
 // Returns false after answering if some node runs a version that cannot move replicas.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Deleting exchanges and bindings. Unlike their AMQP methods, these fail for an object that does not exist.
-#include "node/broker/exchanges.h"
+#include "node/broker/routing/exchanges.h"
 #include "node/mgmt/listed_name.h"
 #include "node/mgmt/topology/binding_key.h"
 #include "node/mgmt/walk.h"

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // consistent_hash_exchange_ring_state. Warren's consistent hash has no ring (docs/reference/exchanges.md), so
 // this shows what the ring would tell: the weight of each destination.
-#include "node/broker/exchanges.h"
+#include "node/broker/routing/exchanges.h"
 #include "node/mgmt/listing.h"
 
 static bool is_named(void *ctx, const struct broker_exchange *x)

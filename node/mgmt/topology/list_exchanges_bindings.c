@@ -3,7 +3,7 @@
 // published, and the request's "context" gets each answer: {vhost: {exchange: [in, out, in rate, out rate]}}.
 #include "node/base/map_cursor.h"
 #include "node/base/mem.h"
-#include "node/broker/policies.h"
+#include "node/broker/policies/policies.h"
 #include "node/mgmt/topology/binding_key.h"
 #include "node/mgmt/history/fields.h"
 #include "node/mgmt/listing.h"

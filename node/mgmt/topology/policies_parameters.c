@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about policies, operator policies, runtime parameters and global parameters.
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/link/uri.h"
 #include "node/mgmt/cluster/node_facts.h"
 #include "node/mgmt/definitions/entry_request.h"

@@ -3,7 +3,7 @@
 //
 // The request's body is the entry. An object in a vhost goes to the request's vhost, whatever the entry says,
 // because that is where the caller's access was checked. The answer has "created": true or false.
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/link/link.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"

@@ -9,7 +9,7 @@
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/mem.h"
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "proto/amqp09/table.h"
 #include <stdio.h>
 #include <stdlib.h>

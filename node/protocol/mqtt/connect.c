@@ -3,7 +3,7 @@
 // then accepted.
 #include "node/base/feature.h"
 #include "node/base/log.h"
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/session/behaviours.h"
 #include <inttypes.h>

@@ -6,7 +6,7 @@
 // absent client, and be delivered if that client subscribed to `a.b` before its turn came.
 #include "node/protocol/mqtt/strays.h"
 #include "node/base/steps.h"
-#include "node/broker/route.h"
+#include "node/broker/routing/route.h"
 #include "node/protocol/mqtt/client.h"
 
 void mqtt_strays_init(struct mqtt_strays *strays, struct mqtt_service *s, struct span vhost,

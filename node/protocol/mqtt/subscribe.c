@@ -2,7 +2,7 @@
 // SUBSCRIBE and UNSUBSCRIBE. Their filters are handled one after the other, because each may need a queue and
 // a binding. SUBACK is sent once the session is stored and every node routes to the new subscriptions.
 #include "node/base/reply_code.h"
-#include "node/broker/policies.h"
+#include "node/broker/policies/policies.h"
 #include "node/protocol/mqtt/client.h"
 
 enum { LEVEL_BYTES = 96, JOIN_ATTEMPTS_MAX = 8 };

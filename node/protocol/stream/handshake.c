@@ -7,7 +7,7 @@
 #include "node/base/minmax.h"
 #include "node/base/units.h"
 #include "node/base/version.h"
-#include "node/broker/parameters.h"
+#include "node/broker/policies/parameters.h"
 #include "node/protocol/stream/client.h"
 #include <stdio.h>
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Metadata, Route and Partitions, which are answered from this worker's projection of the metadata store.
 #include "node/broker/nodes.h"
-#include "node/broker/route.h"
+#include "node/broker/routing/route.h"
 #include "node/broker/super_stream.h"
 #include "node/protocol/stream/client.h"
 #include "node/session/behaviours.h"

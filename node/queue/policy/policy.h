@@ -4,7 +4,7 @@
 //
 // Arguments and policy definitions are both AMQP field tables without their length, already checked with
 // table_check. A policy key is the argument's name without "x-". Every function is pure and may run on any
-// thread. Choosing the policy that matches a queue is the broker's job (node/broker/policies.h).
+// thread. Choosing the policy that matches a queue is the broker's job (node/broker/policies/policies.h).
 #pragma once
 #include "node/queue/queue_settings.h"
 #include "node/queue/queue_type.h"

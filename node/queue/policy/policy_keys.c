@@ -65,7 +65,7 @@ const struct policy_key policy_keys[] = {
     {"x-consumer-disconnected-timeout", "consumer disconnected timeout", 0, INT64_MAX, .types = QUORUM,
      .with_policy = RULE_SMALLER, .feature = FEATURE_CONSUMER_TIMEOUTS},
     {"x-quorum-initial-group-size", NULL, 1, INT64_MAX, .types = QUORUM, .kind = KEY_INTEGER},
-    // node/broker/placement_tag.c checks the value.
+    // node/broker/placement/placement_tag.c checks the value.
     {"x-member-placement-tag", "member-placement-tag value. Must be a non-empty string", .types = QUORUM,
      .kind = KEY_NAME, .is_unchecked_argument = true, .with_policy = RULE_SECOND,
      .with_operator_policy = RULE_SECOND, .feature = FEATURE_PLACEMENT_TAGS, .is_older_argument = true},

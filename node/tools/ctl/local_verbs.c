@@ -2,7 +2,7 @@
 #include "node/tools/ctl/local_verbs.h"
 #include "node/base/base64.h"
 #include "node/base/escape.h"
-#include "node/broker/password.h"
+#include "node/broker/access/password.h"
 #include "node/mgmt/cluster/host_network.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"

@@ -5,7 +5,7 @@
 // An auto-delete exchange is held by a binding to itself until its destinations are back. If the backup has
 // no binding for it, it keeps those that it has now. Topic permissions are written again.
 #include "node/base/escape.h"
-#include "node/broker/exchange_hold.h"
+#include "node/broker/routing/exchange_hold.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/tools/ctl/plan_rows.h"
 #include "node/tools/ctl/restore_plan.h"

@@ -3,7 +3,7 @@
 //
 // A new cluster would begin at the newest level. So until the operator's parameter is set, a node's request
 // for a level is lowered to the held one. From then on only that parameter holds it.
-#include "node/broker/level_hold.h"
+#include "node/broker/policies/level_hold.h"
 #include "tests/sim/node/parts.h"
 
 #define AGAIN_NS (500 * SIM_MS)

@@ -2,7 +2,7 @@
 // A broker that leads one queue's group in a world that the test sets (broker_world.h): nodes and records are told to
 // it, requests are made, time passes, and its members are compared.
 #pragma once
-#include "node/broker/membership.h"
+#include "node/broker/placement/membership.h"
 #include "tests/unit/node/broker_world.h"
 
 // ---- fixture -----------------------------------------------------------------------------------------------------

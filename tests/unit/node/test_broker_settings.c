@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Edits of records, policies in the projection and the hash exchanges, with the test as the metadata store.
 // links: node/broker proto/amqp09 gen node/base
-#include "node/broker/parameters.h"
-#include "node/broker/policies.h"
+#include "node/broker/policies/parameters.h"
+#include "node/broker/policies/policies.h"
 #include "node/broker/record.h"
 #include "node/broker/walk.h"
 #include "tests/unit/node/broker_world.h"

@@ -2,7 +2,7 @@
 // The threads for slow password hashes, with a digest that the test lets finish.
 // links: all
 #include "node/base/env.h"
-#include "node/broker/password_pool.h"
+#include "node/broker/access/password_pool.h"
 #include "tests/unit/suite.h"
 #include <assert.h>
 #include <check.h>

@@ -2,7 +2,7 @@
 // The planner's choices, by example and over seeded random clusters.
 // links: node/broker node/base
 #include "node/base/env.h"
-#include "node/broker/planner.h"
+#include "node/broker/placement/planner.h"
 #include "tests/unit/suite.h"
 #include <check.h>
 #include <string.h>

@@ -2,7 +2,7 @@
 // add_super_stream, delete_super_stream and list_super_streams.
 #include "node/alarm/limits.h"
 #include "node/base/mem.h"
-#include "node/broker/exchanges.h"
+#include "node/broker/routing/exchanges.h"
 #include "node/broker/super_stream.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"

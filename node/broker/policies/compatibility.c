@@ -1,0 +1,229 @@
+// SPDX-License-Identifier: Apache-2.0
+// The settings of a queue must be the same on every node, and have a version that rises with each change. A
+// node's configuration gives neither. So the leader of the metadata store copies its warren.compatibility
+// into the record of each vhost that has no setting of its own, and queues follow the record.
+#include "node/base/feature.h"
+#include "node/base/log.h"
+#include "node/broker/placement/membership.h"
+#include "node/broker/policies/compatibility_parts.h"
+#include "node/broker/rules_internal.h"
+#include "node/config/config.h"
+#include "node/queue/policy/policy_keys.h"
+#include <stdlib.h>
+
+enum { OLD_MESSAGE_BYTES_MAX = 128 << 20, WRITES_AT_ONCE = 64, RETRY_MS = 1000, DEFAULT_FIELD = 8 };
+enum visibility { VISIBLE, SILENT, MINOR };
+
+#define CONFIGURED(key) .node_key = (key)
+#define PERMIT(feature) .node_key = "deprecated_features.permit." feature, .permit = (feature)
+#define POLICY(key, value) .policy_key = (key), .policy_value = (value)
+#define ALONE .node_key = NULL
+
+static const struct row {
+    const char *name, *under_4;
+    enum visibility visibility;
+    const char *node_key, *permit, *policy_key, *policy_value;
+} rows[BEHAVIOURS] = {
+#define BEHAVIOUR(constant, name, setting, visibility, otherwise) {name, otherwise, visibility, setting},
+#include "node/broker/policies/behaviours.def"
+#undef BEHAVIOUR
+};
+static_assert(BEHAVIOURS <= 32, "sets of behaviours have 32 bits");
+
+const char *behaviour_name(enum behaviour behaviour)
+{
+    return rows[behaviour].name;
+}
+
+const char *behaviour_under_4(enum behaviour behaviour)
+{
+    return rows[behaviour].under_4;
+}
+
+bool behaviour_is_silent(enum behaviour behaviour)
+{
+    return rows[behaviour].visibility == SILENT;
+}
+
+void compatibility_configure(const struct node_config *settings, struct broker_config *out)
+{
+    out->is_old_by_default = settings->is_compatible_with_3;
+    for (unsigned i = 0; i < BEHAVIOURS; i++) {
+        if (rows[i].node_key && node_config_is_set(settings, rows[i].node_key)) {
+            out->configured_behaviours |= 1u << i;
+        }
+        if (rows[i].permit && config_list_has(&settings->permitted_features, span_str(rows[i].permit))) {
+            out->permitted_behaviours |= 1u << i;
+        }
+    }
+    if (settings->consumer_timeout_response &&
+        strcmp(settings->consumer_timeout_response, "close_channel") == 0) {
+        out->permitted_behaviours |= 1u << BEHAVIOUR_CLOSING_TIMEOUTS;
+    }
+    out->denies_master_locator =
+        node_config_is_set(settings, "deprecated_features.permit.queue_master_locator") &&
+        !config_list_has(&settings->permitted_features, span_str("queue_master_locator"));
+}
+
+static void put_default(struct buf *to, const char *key, const char *text)
+{
+    const struct policy_key *k = policy_key_find(span_str(key));
+    assert(k && k->field.bytes > 0);
+    if (k->kind == KEY_FLAG) {
+        table_put_bool(to, key, strcmp(text, "true") == 0);
+    } else if (k->kind == KEY_INTEGER) {
+        table_put_i64(to, key, strtoll(text, NULL, 10));
+    } else {
+        table_put_text(to, key, text);
+    }
+}
+
+void compatibility_init(struct broker *b)
+{
+    b->compatibility = mem_zalloc(sizeof(*b->compatibility));
+    b->compatibility->check_at = UINT64_MAX;
+    b->compatibility->save_at = UINT64_MAX;
+    for (const struct row *r = rows; r < rows + BEHAVIOURS; r++) {
+        if (r->policy_key) {
+            put_default(&b->compatibility->queue_defaults, r->policy_key, r->policy_value);
+        }
+    }
+}
+
+void compatibility_deinit(struct broker *b)
+{
+    buf_deinit(&b->compatibility->queue_defaults);
+    free(b->compatibility);
+}
+
+// ---- what clients see ----
+
+uint8_t broker_compatibility(const struct broker *b, uint8_t own)
+{
+    const bool is_old = own == COMPATIBILITY_DEFAULT ? b->config.is_old_by_default : own == COMPATIBILITY_OLD;
+    return is_old && feature_is_enabled(FEATURE_COMPATIBILITY, broker_level(b)) ? COMPATIBILITY_OLD
+                                                                                : COMPATIBILITY_NEW;
+}
+
+uint8_t broker_vhost_compatibility(const struct broker_vhost *v)
+{
+    return broker_compatibility(v->broker, v->info.compatibility);
+}
+
+bool broker_would_behave(const struct broker *b, uint8_t own, enum behaviour behaviour)
+{
+    if (b->config.configured_behaviours >> behaviour & 1) {
+        return b->config.permitted_behaviours >> behaviour & 1;
+    }
+    return broker_compatibility(b, own) == COMPATIBILITY_OLD;
+}
+
+bool broker_vhost_behaves(const struct broker_vhost *v, enum behaviour behaviour)
+{
+    return v && broker_would_behave(v->broker, v->info.compatibility, behaviour);
+}
+
+bool compatibility_accepts(const struct broker_vhost *v, uint64_t connection, enum behaviour behaviour)
+{
+    return broker_would_behave(v->broker, connection == 0 ? COMPATIBILITY_OLD : v->info.compatibility,
+                               behaviour);
+}
+
+uint64_t broker_vhost_message_bytes_max(const struct broker_vhost *v, uint64_t configured)
+{
+    return broker_vhost_behaves(v, BEHAVIOUR_LARGE_MESSAGES) ? OLD_MESSAGE_BYTES_MAX : configured;
+}
+
+// ---- what queues follow ----
+
+static bool has_old_queues(const Warren__VhostRecord *r)
+{
+    const bool has_own = r->compatibility != COMPATIBILITY_DEFAULT;
+    return (has_own ? r->compatibility : r->default_compatibility) == COMPATIBILITY_OLD;
+}
+
+struct span compatibility_queue_defaults(const struct broker_vhost *v)
+{
+    return has_old_queues(v->record) ? buf_span(&v->broker->compatibility->queue_defaults) : (struct span){0};
+}
+
+uint32_t compatibility_recorded_default(const struct broker *b, uint32_t level)
+{
+    return b->config.is_old_by_default && feature_is_enabled(FEATURE_COMPATIBILITY, level) ? COMPATIBILITY_OLD
+                                                                                           : 0;
+}
+
+static bool has_other_default(const struct broker *b, const Warren__VhostRecord *r)
+{
+    return r->compatibility == COMPATIBILITY_DEFAULT && has_old_queues(r) != b->config.is_old_by_default;
+}
+
+void compatibility_told(struct broker_vhost *v, const Warren__VhostRecord *next)
+{
+    struct broker *b = v->broker;
+    // After a reset, the record may have been changed and changed back, and the queues' logs may be in
+    // between.
+    if (v->record && (b->is_resetting || has_old_queues(v->record) != has_old_queues(next))) {
+        v->policies.has_new_defaults = true;
+    }
+    if (b->config.worker == 0 && has_other_default(b, next)) {
+        b->compatibility->check_at = 0;
+    }
+}
+
+static void on_written(void *ctx, const struct broker_result *r)
+{
+    struct broker *b = ctx;
+    assert(b->compatibility->writes > 0);
+    b->compatibility->writes--;
+    b->compatibility->check_at = r->rc == RC_OK ? 0 : membership_now(b) + RETRY_MS * NS_PER_MS;
+}
+
+static void write_default(struct broker *b, const struct broker_vhost *v)
+{
+    Warren__VhostRecord r = WARREN__VHOST_RECORD__INIT;
+    r.default_compatibility = compatibility_recorded_default(b, broker_level(b));
+    const struct record_edit edit = {.path = path_vhost(span_str(v->name)),
+                                     .fields = &r.base,
+                                     .mask = RECORD_FIELD(DEFAULT_FIELD),
+                                     .how = PUT_EXISTING,
+                                     .feature = FEATURE_COMPATIBILITY,
+                                     .extend = policies_extend_edit};
+    b->compatibility->writes++;
+    record_edit(b, &edit, on_written, b);
+}
+
+static bool may_write(struct broker *b)
+{
+    if (feature_is_enabled(FEATURE_COMPATIBILITY, broker_level(b))) {
+        return broker_leads_metadata(b);
+    }
+    if (b->is_loaded && !b->compatibility->has_warned) {
+        b->compatibility->has_warned = true;
+        log_warning("warren.compatibility = 3 takes effect once the cluster's level has risen");
+    }
+    return false;
+}
+
+uint64_t compatibility_turn(struct broker *b, uint64_t now)
+{
+    struct compatibility *c = b->compatibility;
+    if (c->writes > 0 || c->check_at == UINT64_MAX) {
+        return UINT64_MAX;
+    }
+    if (!may_write(b)) {
+        return UINT64_MAX;  // An election or a new level brings another turn.
+    }
+    if (now < c->check_at) {
+        return c->check_at;
+    }
+    c->check_at = UINT64_MAX;
+    uint32_t pos = 0;
+    for (const struct broker_vhost *v;
+         c->writes < WRITES_AT_ONCE && (v = map_next(&b->vhosts, &pos, NULL, NULL));) {
+        if (has_other_default(b, v->record)) {
+            write_default(b, v);
+        }
+    }
+    return c->writes > 0 ? now : UINT64_MAX;
+}

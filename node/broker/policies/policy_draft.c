@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/broker/policies/policy_draft.h"
+#include "node/base/reply_code.h"
+#include "node/broker/policies/policy_parts.h"
+#include "node/broker/rules_internal.h"
+#include <stdlib.h>
+
+enum { PATH_AND_FRAMING_BYTES = 1024 };  // More than a policy adds to a command beside its pattern and keys.
+
+struct drafted {
+    struct broker_policy pub;  // Points into the next four fields.
+    char *name, *apply_to;
+    struct pattern pattern;
+    struct buf definition;
+    uint32_t targets;
+    bool is_changed;
+};
+
+struct policy_draft {
+    struct map by_name[2];  // Policies, and operator policies.
+    struct drafted **all;   // Of both kinds.
+    uint32_t count, changes;
+    bool is_ranked;  // `all` is in the order in which policies are tried.
+};
+
+struct policy_draft *policy_draft_create(void)
+{
+    struct policy_draft *d = mem_zalloc(sizeof(*d));
+    map_init_bytes(&d->by_name[false]);
+    map_init_bytes(&d->by_name[true]);
+    d->is_ranked = true;
+    return d;
+}
+
+static void drafted_deinit(struct drafted *p)
+{
+    free(p->name);
+    free(p->apply_to);
+    pattern_deinit(&p->pattern);
+    buf_deinit(&p->definition);
+}
+
+void policy_draft_destroy(struct policy_draft *d)
+{
+    for (uint32_t i = 0; i < d->count; i++) {
+        drafted_deinit(d->all[i]);
+        free(d->all[i]);
+    }
+    map_deinit(&d->by_name[false]);
+    map_deinit(&d->by_name[true]);
+    free(d->all);
+    free(d);
+}
+
+static struct drafted *store(struct policy_draft *d, const struct broker_policy *p)
+{
+    struct drafted *to = map_get_bytes(&d->by_name[p->is_operator], span_str(p->name));
+    if (to) {
+        drafted_deinit(to);
+    } else {
+        d->all = mem_realloc(d->all, (d->count + 1) * sizeof(struct drafted *));
+        to = d->all[d->count++] = mem_alloc(sizeof(*to));
+        map_put_bytes(&d->by_name[p->is_operator], span_str(p->name), to);
+    }
+    *to = (struct drafted){.pub = *p, .targets = policy_targets(p)};
+    pattern_init(&to->pattern, p->pattern);
+    buf_span_bytes(&to->definition, p->definition);
+    to->pub.name = to->name = mem_strndup(p->name, strlen(p->name));
+    to->pub.apply_to = to->apply_to = mem_strndup(p->apply_to, strlen(p->apply_to));
+    to->pub.pattern = to->pattern.text;
+    to->pub.definition = buf_span(&to->definition);
+    d->is_ranked = false;
+    return to;
+}
+
+static void store_current(void *draft, const struct broker_policy *p)
+{
+    store(draft, p);
+}
+
+struct policy_draft *policy_draft_of_vhost(struct broker *b, struct span vhost)
+{
+    struct policy_draft *d = policy_draft_create();
+    struct broker_vhost *v = broker_vhost_find(b, vhost);
+    if (v) {
+        broker_policy_each(v, false, store_current, d);
+        broker_policy_each(v, true, store_current, d);
+    } else {
+        defaults_policy_each(b, vhost, store_current, d);
+    }
+    return d;
+}
+
+static bool is_same(const struct broker_policy *a, const struct broker_policy *b)
+{
+    return a->priority == b->priority && strcmp(a->pattern, b->pattern) == 0 &&
+           strcmp(a->apply_to, b->apply_to) == 0 && span_equal(a->definition, b->definition);
+}
+
+void policy_draft_put(struct policy_draft *d, const struct broker_policy *p)
+{
+    const struct drafted *old = map_get_bytes(&d->by_name[p->is_operator], span_str(p->name));
+    if (!old || !is_same(&old->pub, p)) {
+        store(d, p)->is_changed = true;
+        d->changes++;
+    }
+}
+
+uint32_t policy_draft_changes(const struct policy_draft *d)
+{
+    return d->changes;
+}
+
+static int compare_ranks(const void *left, const void *right)
+{
+    const struct drafted *a = *(struct drafted *const *)left, *b = *(struct drafted *const *)right;
+    return (int)policy_precedes(&b->pub, &a->pub) - (int)policy_precedes(&a->pub, &b->pub);
+}
+
+static void rank(struct policy_draft *d)
+{
+    if (!d->is_ranked) {
+        qsort(d->all, d->count, sizeof(struct drafted *), compare_ranks);
+        d->is_ranked = true;
+    }
+}
+
+const struct broker_policy *policy_draft_match(struct policy_draft *d, struct matcher *m,
+                                               const enum queue_type *type, struct span name,
+                                               bool is_operator)
+{
+    const uint32_t target = type ? 1u << *type : EXCHANGES;
+    uint64_t reserve = LOOKUP_RESERVE_STEPS;
+    rank(d);
+    for (uint32_t i = 0; i < d->count; i++) {
+        struct drafted *p = d->all[i];
+        if (p->pub.is_operator == is_operator && (p->targets & target) &&
+            pattern_match(m, &p->pattern, name, &reserve) == PATTERN_MATCH) {
+            return &p->pub;
+        }
+    }
+    return NULL;
+}
+
+static void on_committed(struct op *op, const struct meta_result *r)
+{
+    if (r->rc == RC_OK) {
+        op_ok(op);
+    } else {
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "the policies were not changed: %s", rc_text(r->rc));
+    }
+}
+
+void policy_draft_commit(struct policy_draft *d, struct broker *b, const char *vhost, broker_done_fn *done,
+                         void *ctx)
+{
+    const struct meta_path path = path_vhost(span_str(vhost));
+    struct meta_command c;
+    meta_command_init(&c);
+    meta_require(&c, &path, META_IF_PRESENT, 0);
+    rank(d);
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < d->count; i++) {
+        const struct broker_policy *p = &d->all[i]->pub;
+        if (!d->all[i]->is_changed || !feature_is_enabled(policy_feature(p->definition), broker_level(b))) {
+            continue;
+        }
+        bytes += strlen(p->pattern) + p->definition.len + PATH_AND_FRAMING_BYTES;
+        if (bytes > META_PAYLOAD_MAX) {
+            break;
+        }
+        policy_record_put(&c, vhost, p);
+    }
+    policy_version_raise(&c, span_str(vhost));
+    struct op *op = op_create(b, NULL, span_str(""), done, ctx);
+    op->committed = on_committed;
+    op_submit(op, &c);
+}

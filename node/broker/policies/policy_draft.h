@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+// The policies of one vhost as they would be after a set of changes. A draft says which policy would apply to
+// a name, and can write all its changes at once.
+//
+// Thread: any one. The functions that take a broker run on its worker.
+#pragma once
+#include "node/broker/pattern.h"
+#include "node/broker/policies/policies.h"
+
+struct policy_draft;
+struct policy_draft *policy_draft_create(void);  // It has no policies.
+// Starts with the policies that the vhost has, or with those that it would get when it is created.
+struct policy_draft *policy_draft_of_vhost(struct broker *b, struct span vhost);
+void policy_draft_destroy(struct policy_draft *d);
+
+// Copies the policy, which replaces any of the same name and kind.
+void policy_draft_put(struct policy_draft *d, const struct broker_policy *p);
+uint32_t policy_draft_changes(const struct policy_draft *d);  // How many puts have made a difference.
+// The policy that applies to a queue of that type, or to an exchange if `type` is NULL. It may be NULL, and
+// is valid until the next put.
+const struct broker_policy *policy_draft_match(struct policy_draft *d, struct matcher *m,
+                                               const enum queue_type *type, struct span name,
+                                               bool is_operator);
+
+// Writes the changed policies with one command, so that no queue sees some of them without the others. They
+// must have passed broker_policy_check. It leaves out those that the cluster's level does not allow, and
+// those of the lowest priority if there are too many for a command.
+void policy_draft_commit(struct policy_draft *d, struct broker *b, const char *vhost, broker_done_fn *done,
+                         void *ctx);
