@@ -50,9 +50,12 @@ CHECK_LIBS := $(shell $(PKG_CONFIG) --silence-errors --libs check)
 SANFLAGS := $(if $(SAN),-fsanitize=$(SAN) -fno-omit-frame-pointer -fno-sanitize-recover=all -Wno-format-truncation -Wno-maybe-uninitialized)
 # GCC defines this by itself, and Clang does not.
 SANFLAGS += $(if $(filter thread,$(SAN)),-D__SANITIZE_THREAD__)
-CFLAGS_ALL = -std=gnu17 $(OPT) $(WARN) -fno-strict-aliasing $(SANFLAGS) -I. -I$(B)/gen $(PKG_CFLAGS) -pthread -D_GNU_SOURCE $(CPPFLAGS) $(CFLAGS)
+# Fortified functions need the optimiser, and would hide their accesses from a sanitizer.
+FORTIFY := $(if $(or $(SAN),$(filter -O0,$(lastword -O0 $(filter -O%,$(OPT) $(CFLAGS))))),,-U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
+HARDEN := -fstack-protector-strong -fstack-clash-protection -fPIE $(FORTIFY)
+CFLAGS_ALL = -std=gnu17 $(OPT) $(HARDEN) $(WARN) -fno-strict-aliasing $(SANFLAGS) -I. -I$(B)/gen $(PKG_CFLAGS) -pthread -D_GNU_SOURCE $(CPPFLAGS) $(CFLAGS)
 # Relocating the tables of UndefinedBehaviorSanitizer would take most of the time of each warrenctl command.
-LDFLAGS_ALL = $(SANFLAGS) $(if $(findstring undefined,$(SAN)),-no-pie) -pthread $(CFLAGS) $(LDFLAGS)
+LDFLAGS_ALL = $(SANFLAGS) $(if $(findstring undefined,$(SAN)),-no-pie,-pie) -Wl,-z,relro,-z,now -pthread $(CFLAGS) $(LDFLAGS)
 LIBS_ALL = $(PKG_LIBS) -lm
 
 ARCHIVES := $(foreach d,$(DIRS),$(if $(wildcard $(d)/*.c),$(B)/lib/$(subst /,-,$(d)).a))
@@ -103,7 +106,7 @@ $(B)/gen/proto/%.pb-c.c $(B)/gen/proto/%.pb-c.h: proto/%.proto
 	@mkdir -p $(B)/gen/proto
 	$(Q)protoc-c --c_out=$(B)/gen $<
 $(B)/gen/proto/%.pb-c.o: $(B)/gen/proto/%.pb-c.c
-	$(Q)$(CC) -std=gnu17 $(OPT) -w $(SANFLAGS) -I$(B)/gen $(PKG_CFLAGS) $(CPPFLAGS) $(CFLAGS) -c -o $@ $<
+	$(Q)$(CC) -std=gnu17 $(OPT) $(HARDEN) -w $(SANFLAGS) -I$(B)/gen $(PKG_CFLAGS) $(CPPFLAGS) $(CFLAGS) -c -o $@ $<
 PB_H := $(PB_C:.c=.h)
 .SECONDARY: $(PB_C) $(PB_H) $(PB_O)
 
