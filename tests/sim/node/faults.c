@@ -16,10 +16,10 @@ enum {
 };
 
 const char *const fault_names[FAULT_KINDS] = {
-    "kills",        "power_cuts",    "restarts",        "pauses",      "cut_offs",
-    "broken_links", "memory_alarms", "disk_alarms",     "peer_resets", "transfers",
-    "drains",       "commands",      "disk_stalls",     "disk_fills",  "replica_changes",
-    "file_errors",  "socket_errors", "missing_folders", "data_losses",
+    "kills",         "power_cuts",  "restarts",        "pauses",          "cut_offs",      "broken_links",
+    "memory_alarms", "disk_alarms", "peer_resets",     "transfers",       "drains",        "commands",
+    "disk_stalls",   "disk_fills",  "replica_changes", "file_errors",     "socket_errors", "missing_folders",
+    "data_losses",   "slow_disks",  "stutters",        "stopped_workers",
 };
 
 static int kind_of(uint32_t fault)
@@ -127,6 +127,8 @@ static void end_fault(struct machine *m, uint32_t fault)
         machine_start(m);
     } else if (fault & CALL_ERRORS) {
         call_errors_end(m, fault);
+    } else if (fault & WORLD_SLOWNESS) {
+        slowness_end(m, fault);
     } else if (fault == WORLD_PAUSE) {
         m->is_paused = false;
         threads_resume(m);
@@ -248,7 +250,7 @@ static bool applies(const struct machine *m, uint32_t fault, uint32_t other)
     if (fault & CUT) {
         return w->nodes_count > 1 && other != m->number;
     }
-    if (fault & OF_MACHINE) {
+    if (fault & (OF_MACHINE | WORLD_SLOWNESS)) {
         return true;
     }
     // A blank node cannot know that a volume is missing. The mount would hide what it has written meanwhile,
@@ -282,6 +284,11 @@ static void begin_fault(struct machine *m, uint32_t fault, uint32_t other, uint6
     case WORLD_FILE_ERRORS:
     case WORLD_SOCKET_ERRORS:
         call_errors_begin(m, fault);
+        break;
+    case WORLD_SLOW_DISK:
+    case WORLD_STUTTER:
+    case WORLD_STOPPED_WORKER:
+        slowness_begin(m, fault);
         break;
     case WORLD_RESTART:
         machine_terminate(m);
@@ -389,6 +396,7 @@ void faults_draw(struct world *w)
         w->fault_every[kind] = !is_quiet && sim_chance(s, 4) ? sim_range(s, SIM_S, 6 * SIM_S) : 0;
     }
     w->fault_every[kind_of(WORLD_DATA_LOSS)] = 0;
+    w->forbidden |= WORLD_SLOWNESS;
     w->fault_every[kind_of(WORLD_PEER_RESET)] /= 4;
     w->fault_every[kind_of(WORLD_COMMANDS)] /= 4;
     w->fault_every[kind_of(WORLD_TRANSFER)] /= 3;

@@ -116,7 +116,7 @@ static void on_stop_overdue(struct sim *s, void *arg, uint64_t starts)
     if (m->state != MACHINE_STOPPING || m->starts != starts) {
         return;
     }
-    if (world_last_fault_ns(m->world, WORLD_DISK_STALL, m->number) + STOP_NS_MAX > s->now) {
+    if (world_last_fault_ns(m->world, WORLD_DISK_STALL | WORLD_SLOWNESS, m->number) + STOP_NS_MAX > s->now) {
         sim_at(s, STOP_NS_MAX, on_stop_overdue, m, starts);
     } else {
         sim_violation(s, "node %u has not ended %llu s after SIGTERM", m->number, STOP_NS_MAX / SIM_S);

@@ -31,7 +31,8 @@ static struct disk *after_sync(void)
     struct world *w = thread_machine()->world;
     struct sim *s = &w->sim;
     const uint64_t stall = sim_chance(s, w->physics.sync_slow_one_in) ? sim_range(s, 0, 300 * SIM_MS) : 0;
-    const uint64_t takes_ns = sim_range(s, w->physics.sync_delay_min, w->physics.sync_delay_spread) + stall;
+    const uint64_t usual_ns = sim_range(s, w->physics.sync_delay_min, w->physics.sync_delay_spread);
+    const uint64_t takes_ns = usual_ns + stall + thread_machine()->slowness.sync_extra_ns;
     faults_sync_begins(thread_machine(), takes_ns);
     kernel_sleep(takes_ns);
     return after_stall();

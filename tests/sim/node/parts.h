@@ -4,7 +4,7 @@
 #include "tests/sim/node/kernel.h"
 #include "tests/sim/node/world.h"
 
-enum { FAULT_KINDS = 19, THREADS_MAX = 96 };
+enum { FAULT_KINDS = 22, THREADS_MAX = 96 };
 static_assert(WORLD_ALL_FAULTS == (1 << FAULT_KINDS) - 1, "a bit for each kind");
 
 struct heap;
@@ -23,6 +23,14 @@ struct call_error {
     int error;  // 0: the call works.
     uint32_t one_in;
     const char *folder;  // Only paths that begin with it fail.
+};
+
+struct slowness {
+    uint64_t sync_extra_ns;
+    uint64_t frozen_ns, running_ns;  // The two halves of a stutter.
+    uint64_t stutter_round;          // Its timer carries this.
+    bool is_frozen;
+    char stopped_thread[16];  // Empty if there is none.
 };
 
 enum machine_state {
@@ -70,6 +78,7 @@ struct machine {
     uint64_t fault_seen[FAULT_KINDS];   // When it last did.
 
     struct call_error call_errors[CALL_KINDS];
+    struct slowness slowness;
     const char *missing_folder;  // folders.c: the process runs without it. May be NULL.
 };
 
@@ -225,6 +234,11 @@ bool faults_are_over(struct world *w);
 // call_errors.c. `fault` is WORLD_FILE_ERRORS or WORLD_SOCKET_ERRORS.
 void call_errors_begin(struct machine *m, uint32_t fault);
 void call_errors_end(struct machine *m, uint32_t fault);
+
+// slowness.c. `fault` is one of WORLD_SLOWNESS.
+void slowness_begin(struct machine *m, uint32_t fault);
+void slowness_end(struct machine *m, uint32_t fault);
+bool slowness_holds_thread(const struct machine *m, const char *name);
 
 // folders.c
 const char *folders_any(struct sim *s);

@@ -205,8 +205,8 @@ static void run(struct thread *t)
         sim_at(s, t->stalled_until - s->now, on_woken, t, t->life);
         return;
     }
-    t->is_woken = t->is_held = m->is_paused;
-    if (m->is_paused) {
+    t->is_woken = t->is_held = m->is_paused || slowness_holds_thread(m, t->name);
+    if (t->is_held) {
         return;
     }
     thread_visit(m);

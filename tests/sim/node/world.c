@@ -74,6 +74,23 @@ uint32_t world_queue_leader(struct world *w, const char *vhost, const char *queu
     return leader;
 }
 
+uint32_t world_metadata_leader(struct world *w)
+{
+    uint32_t leader = 0;
+    uint64_t highest = 0;
+    for (uint32_t node = 1; node <= w->nodes_count; node++) {
+        if (!world_node_is_up(w, node)) {
+            continue;
+        }
+        thread_visit(machine_of(w, node));
+        if (image_metadata_term_led() > highest) {
+            highest = image_metadata_term_led();
+            leader = node;
+        }
+    }
+    return leader;
+}
+
 void world_count(struct world *w, const char *name, uint64_t amount)
 {
     if (w->figures) {

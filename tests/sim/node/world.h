@@ -92,7 +92,11 @@ enum world_fault {
     WORLD_SOCKET_ERRORS = 1 << 16,   // Some calls on sockets, host names and threads fail.
     WORLD_MISSING_FOLDER = 1 << 17,  // The process is killed, and starts once without one of its volumes.
     WORLD_DATA_LOSS = 1 << 18,       // See world_allow_data_loss. It cannot be injected.
-    WORLD_ALL_FAULTS = (1 << 19) - 1,
+    WORLD_SLOW_DISK = 1 << 19,       // Each sync takes longer.
+    WORLD_STUTTER = 1 << 20,         // The process freezes again and again, too briefly to be taken for dead.
+    WORLD_STOPPED_WORKER = 1 << 21,  // One worker does not run: the second, if the node has one.
+    WORLD_SLOWNESS = WORLD_SLOW_DISK | WORLD_STUTTER | WORLD_STOPPED_WORKER,
+    WORLD_ALL_FAULTS = (1 << 22) - 1,
 };
 // These kinds are not injected at random in this seed. The workload can still ask for them.
 void world_forbid(struct world *w, uint32_t faults);
@@ -118,6 +122,12 @@ bool world_inject(struct world *w, enum world_fault fault, uint32_t node, uint32
 
 // Injects WORLD_FILE_ERRORS such that the node can create no file, and all other calls work.
 bool world_refuse_new_files(struct world *w, uint32_t node, uint64_t duration_ns);
+
+// These inject the three kinds of WORLD_SLOWNESS with chosen figures. Workers are counted from 0.
+bool world_slow_disk(struct world *w, uint32_t node, uint64_t extra_ns, uint64_t duration_ns);
+bool world_stutter(struct world *w, uint32_t node, uint64_t frozen_ns, uint64_t running_ns,
+                   uint64_t duration_ns);
+bool world_stop_worker(struct world *w, uint32_t node, uint32_t worker, uint64_t duration_ns);
 
 // Keeps one thread, such as "worker-1", from running. Returns false if the node has none of that name.
 bool world_stall_thread(struct world *w, uint32_t node, const char *name, uint64_t duration_ns);
@@ -145,6 +155,7 @@ bool world_has_lost_data(const struct world *w);
 uint64_t world_last_fault_ns(const struct world *w, uint32_t faults, uint32_t node);
 // The node on which that queue or stream has its leader, or 0 if none is known.
 uint32_t world_queue_leader(struct world *w, const char *vhost, const char *queue);
+uint32_t world_metadata_leader(struct world *w);  // The one with the highest term, or 0.
 // The shares of memory of a worker, counted from 0, until the next event. NULL if there is no such worker.
 const struct budget *world_budget(struct world *w, uint32_t node, uint32_t worker);
 size_t world_heap_bytes(struct world *w, uint32_t node);  // What the node has allocated and not freed.

@@ -171,6 +171,16 @@ bool image_leads(const char *vhost, const char *queue)
                       queue_known_leader(queues, q->target) == node->cluster.identity.node_id);
 }
 
+uint64_t image_metadata_term_led(void)
+{
+    if (!node || !node->workers[0].shared_is_fenced) {
+        return 0;
+    }
+    struct consensus_status status;
+    group_status(metastore_group(node->cluster.metastore), &status);
+    return status.role == ROLE_LEADER ? status.term : 0;
+}
+
 const struct budget *image_budget(uint32_t worker)
 {
     return node && worker < node->workers_count ? &node->workers[worker].budget : NULL;
