@@ -52,17 +52,17 @@ void host_retry_add(struct group *g, uint32_t node, uint64_t replica, bool is_sn
 {
     struct host *h = g->host;
     const uint64_t key = retry_key(h, g->id, node, is_snapshot);
-    struct retry *there = map_get(&h->retry_map, key);
+    struct host_retry *there = map_get(&h->retry_map, key);
     if (there) {
         // Of one that was on that node before, maybe: nobody waits for that any more.
         there->replica = there->node == node ? replica : there->replica;
         return;
     }
-    struct retry *r = mem_zalloc(sizeof(*r));
-    *r = (struct retry){.group = g->id, .node = node, .replica = replica, .is_snapshot = is_snapshot};
+    struct host_retry *r = mem_zalloc(sizeof(*r));
+    *r = (struct host_retry){.group = g->id, .node = node, .replica = replica, .is_snapshot = is_snapshot};
     r->due = host_now(h) + HOST_RETRY_NS;
     if (!list_is_empty(&h->retries)) {
-        const uint64_t last = list_entry(h->retries.prev, struct retry, link)->due + HOST_RETRY_STEP_NS;
+        const uint64_t last = list_entry(h->retries.prev, struct host_retry, link)->due + HOST_RETRY_STEP_NS;
         r->due = last > r->due ? last : r->due;
     }
     map_put(&h->retry_map, key, r);
@@ -336,7 +336,7 @@ static void delayed_run(struct host *h)
         group_ready(w->group, GROUP_SEND | GROUP_NEWS);
     }
     for (int n = 0; n < HOST_TIMER_BATCH && !list_is_empty(&h->retries); n++) {
-        struct retry *r = list_entry(h->retries.next, struct retry, link);
+        struct host_retry *r = list_entry(h->retries.next, struct host_retry, link);
         if (r->due > h->now) {
             break;
         }
@@ -442,7 +442,7 @@ static uint64_t next_due(struct host *h, bool is_more, uint64_t snapshots_due)
         due = t < due ? t : due;
     }
     if (!list_is_empty(&h->retries)) {
-        const uint64_t t = list_entry(h->retries.next, struct retry, link)->due;
+        const uint64_t t = list_entry(h->retries.next, struct host_retry, link)->due;
         due = t < due ? t : due;
     }
     list_each(i, &h->peers) {
@@ -742,7 +742,7 @@ void host_destroy(struct host *h)
     }
     host_snapshot_destroy(h);
     while (!list_is_empty(&h->retries)) {
-        free(list_entry(list_pop(&h->retries), struct retry, link));
+        free(list_entry(list_pop(&h->retries), struct host_retry, link));
     }
     host_read_answer(h);
     while (!list_is_empty(&h->peers)) {

@@ -268,7 +268,7 @@ struct read {
     void *ctx;
 };
 
-struct retry {
+struct host_retry {
     struct list link;  // host.retries, by due; and in host.retry_map.
     uint64_t due;
     uint64_t group;
@@ -320,7 +320,7 @@ struct host {
     struct list news;
     struct list no_leader;
     struct list retries;
-    struct map retry_map;  // Group, peer and kind (host.c) -> struct retry.
+    struct map retry_map;  // Group, peer and kind (host.c) -> struct host_retry.
     struct list reads_done;
     struct map first_appends;   // Group -> struct first_append (host_first_append.c), oldest first.
     uint64_t syncs_asked;       // How often another node has asked for a sync.

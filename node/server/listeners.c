@@ -294,7 +294,7 @@ void listeners_note_start(struct node *n, enum start_step step)
 }
 
 // The node has replicas and may have clients, so it does not end for a port.
-static void retry_later(struct listeners *l, struct buf *why)
+static void open_later(struct listeners *l, struct buf *why)
 {
     if (l->retry_at_ns == 0) {
         log_error("%.*s; trying again every second", (int)why->len, (const char *)why->ptr);
@@ -327,7 +327,7 @@ static void update_all(struct node *n, bool is_http, uv_loop_t *loop, listener_a
             buf_printf(error, "%s%.*s", error->len > 0 ? "; " : "", (int)why.len, (const char *)why.ptr);
             why.len = 0;
         } else if (!is_http && n->listeners.has_opened) {
-            retry_later(&n->listeners, &why);
+            open_later(&n->listeners, &why);
         } else if (!skip_if_optional(l, &why)) {
             log_critical("%.*s", (int)why.len, (const char *)why.ptr);
             node_fail(n);

@@ -54,8 +54,8 @@ struct letter_holdup queue_letter_holdup(struct queue_service *q, uint64_t group
 
 // ---- outcomes ----
 
-static void retry_later(struct queue_forwarding *w, struct flight *flight, enum flight_state state,
-                        const char *why)
+static void put_off(struct queue_forwarding *w, struct flight *flight, enum flight_state state,
+                    const char *why)
 {
     assert(state == FLIGHT_FAILED || state == FLIGHT_OWED);
     const uint64_t now = queue_service_now(w->service);
@@ -86,7 +86,7 @@ static void on_forwarded(void *ctx, uint64_t token, enum queue_forwarded outcome
     const bool is_awaited = outcome == QUEUE_FORWARD_AWAITED,
                has_failed = is_awaited || outcome == QUEUE_FORWARD_FAILED;
     if (!flight->is_at_least_once && is_awaited && w->service->stop_step < QUEUE_STOP_FINISH) {
-        retry_later(w, flight, FLIGHT_OWED, TARGET_IS_DOWN);
+        put_off(w, flight, FLIGHT_OWED, TARGET_IS_DOWN);
         return;
     }
     set_bytes(w, flight, 0);
@@ -95,8 +95,7 @@ static void on_forwarded(void *ctx, uint64_t token, enum queue_forwarded outcome
         w->lost += has_failed;
         flight->state = FLIGHT_DONE;
     } else if (has_failed) {
-        retry_later(w, flight, FLIGHT_FAILED,
-                    is_awaited ? TARGET_IS_DOWN : "a target refuses them or is down");
+        put_off(w, flight, FLIGHT_FAILED, is_awaited ? TARGET_IS_DOWN : "a target refuses them or is down");
     } else {
         flight->state = FLIGHT_MAY_LEAVE;
     }
@@ -175,7 +174,7 @@ static void start_without_route(struct queue_forwarding *w, struct flight *fligh
 {
     if (flight->is_at_least_once && w->role == FORWARDING_LEADS) {
         flight->has_no_route = true;
-        retry_later(w, flight, FLIGHT_FAILED, "they have no route from the dead-letter exchange");
+        put_off(w, flight, FLIGHT_FAILED, "they have no route from the dead-letter exchange");
     } else {
         w->cycles += has_cycle;
         w->lost += !has_cycle;
@@ -192,7 +191,7 @@ static void start_addressed(struct queue_forwarding *w, struct flight *flight, c
         return;
     }
     if (a->routed.awaited == a->routed.targets) {
-        retry_later(w, flight, FLIGHT_FAILED, TARGET_IS_DOWN);
+        put_off(w, flight, FLIGHT_FAILED, TARGET_IS_DOWN);
         return;
     }
     const struct queue_publish p = queue_publish_of(&a->message);
@@ -222,7 +221,7 @@ static bool start(struct queue_forwarding *w, struct flight *flight, uint32_t po
         return false;
     }
     if (rc != RC_OK && rc != RC_NOT_FOUND && w->role == FORWARDING_LEADS) {
-        retry_later(w, flight, FLIGHT_FAILED, rc_text(rc));
+        put_off(w, flight, FLIGHT_FAILED, rc_text(rc));
         return true;
     }
     if (rc != RC_OK || queue_stored_message_decode(payload, &w->keys, &m) != RC_OK) {
