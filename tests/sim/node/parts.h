@@ -127,6 +127,16 @@ struct world_physics {
     uint64_t preempt_one_in;    // Of the readings of the clock.
 };
 
+// One direction between two machines (tcp.c).
+struct tcp_link {
+    struct world_link shape;
+    struct list waiting;  // Of tcp_socket.turn. They take turns at the queue, one segment each.
+    uint64_t empty_at;    // When the last byte leaves the queue.
+    uint64_t arrival_at;  // Of the last segment.
+    bool is_full;         // An event will serve those that wait.
+    uint64_t bytes;
+};
+
 enum world_phase { PHASE_SET_UP, PHASE_FORMING, PHASE_DECLARING, PHASE_FAULTS, PHASE_CALM };
 
 struct world {
@@ -140,6 +150,7 @@ struct world {
     uint32_t nodes_count;
     struct machine machines[WORLD_NODES_MAX];
     struct tcp_socket *newest_socket;
+    struct tcp_link links[WORLD_NODES_MAX][WORLD_NODES_MAX];  // By sender and receiver.
     uint16_t next_client_port;
     struct list client_sockets, commands;
     struct map groups;          // checks.c

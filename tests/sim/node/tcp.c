@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Simulated TCP (tcp.h). A socket has at most one event under way, which transmits what waits by then.
+// On a narrow link, that event only puts the socket in line, and each segment arrives by an event of its own.
 #include "node/base/crc32c.h"
 #include "node/base/minmax.h"
 #include "tests/sim/node/parts.h"
@@ -14,6 +15,7 @@ enum {
     FIRST_PORT = 32768,
     CLUSTER_PORT = 25672,
     WHOLE_BYTES = 64 << 10,
+    SEGMENT_BYTES = 16 << 10,
 };
 
 // ---- buffers and readiness ----
@@ -38,6 +40,32 @@ static void discard(struct tcp_bytes *b)
     *b = (struct tcp_bytes){.capacity = b->capacity};
 }
 
+size_t tcp_unsent(const struct tcp_socket *s)
+{
+    return tcp_bytes_len(&s->out) - s->in_flight;
+}
+
+static size_t room_to_send(const struct tcp_socket *s)
+{
+    if (s->unsent_max == 0) {
+        return room_in(&s->out);
+    }
+    return min_size(room_in(&s->out), s->unsent_max - min_size(s->unsent_max, tcp_unsent(s)));
+}
+
+static bool is_writable(const struct tcp_socket *s)
+{
+    return room_in(&s->out) > s->out.capacity / 3 &&
+           (s->unsent_max == 0 || tcp_unsent(s) < s->unsent_max / 2);
+}
+
+static void lose_segments(struct tcp_socket *s)
+{
+    s->in_flight = 0;
+    s->losses++;
+    list_remove(&s->turn);
+}
+
 static unsigned state_events(const struct tcp_socket *s)
 {
     switch (s->state) {
@@ -48,8 +76,7 @@ static unsigned state_events(const struct tcp_socket *s)
     case TCP_OPEN:
         return (tcp_bytes_len(&s->in) > 0 ? TCP_READABLE : 0) |
                (s->is_fin_received ? TCP_READABLE | TCP_PEER_CLOSED : 0) |
-               (s->is_fin_received && s->is_shut ? TCP_HANGUP : 0) |
-               (room_in(&s->out) > s->out.capacity / 3 ? TCP_WRITABLE : 0);
+               (s->is_fin_received && s->is_shut ? TCP_HANGUP : 0) | (is_writable(s) ? TCP_WRITABLE : 0);
     default:
         return 0;
     }
@@ -84,7 +111,30 @@ void tcp_watch(struct tcp_socket *s, struct tcp_watcher *watcher, unsigned inter
     notify(s);
 }
 
+void tcp_limit_unsent(struct tcp_socket *s, size_t bytes)
+{
+    s->unsent_max = bytes;
+    notify(s);
+}
+
 // ---- the network ----
+
+// NULL unless the socket connects two machines.
+static struct tcp_link *link_of(const struct tcp_socket *from)
+{
+    const struct machine *a = from->machine, *b = from->remote;
+    return a && b && a != b ? &from->world->links[a->number - 1][b->number - 1] : NULL;
+}
+
+static bool is_narrow(const struct tcp_link *l)
+{
+    return l && l->shape.bits_per_s != 0;
+}
+
+static bool is_too_large(const struct tcp_link *l, size_t len)
+{
+    return l && l->shape.packet_bytes != 0 && len > l->shape.packet_bytes;
+}
 
 static bool is_cut(const struct tcp_socket *from)
 {
@@ -116,6 +166,7 @@ static void fail(struct tcp_socket *s, int error)
     if (s->state != TCP_BROKEN) {
         s->state = TCP_BROKEN;
         s->error = error;
+        lose_segments(s);
         discard(&s->out);
         notify(s);
     }
@@ -126,7 +177,7 @@ static bool has_work(const struct tcp_socket *s)
     if (s->owner == TCP_VANISHED || s->state != TCP_OPEN) {
         return s->owner == TCP_OWNED && s->state == TCP_CONNECTING;
     }
-    return tcp_bytes_len(&s->out) > 0 || (s->is_shut && !s->is_fin_sent);
+    return tcp_unsent(s) > 0 || (s->is_shut && !s->is_fin_sent && s->in_flight == 0);
 }
 
 static void on_transmit(struct sim *sim, void *arg, uint64_t unused);
@@ -139,7 +190,7 @@ static void transmit_after(struct tcp_socket *s, uint64_t delay)
 
 static void transmit_soon(struct tcp_socket *s)
 {
-    if (!s->is_sending && has_work(s)) {
+    if (!s->is_sending && list_is_empty(&s->turn) && has_work(s)) {
         transmit_after(s, draw_delay(s));
     }
 }
@@ -150,7 +201,7 @@ static void retry(struct tcp_socket *s)
     s->stalled_at = s->stalled_at ? s->stalled_at : now;
     if (s->user_timeout_ns > 0 && now - s->stalled_at >= s->user_timeout_ns) {
         fail(s, ETIMEDOUT);
-    } else {
+    } else if (!s->is_sending) {
         transmit_after(s, min_u64(RETRY_MIN_NS + now - s->stalled_at, RETRY_MAX_NS));
     }
 }
@@ -205,6 +256,17 @@ static void move_bytes(struct tcp_socket *s, size_t len)
     sim_trace(&s->world->sim, len, crc32c(0, from, len));
     buf_bytes(&s->peer->in.buf, from, len);
     take(&s->out, len);
+    struct tcp_link *l = link_of(s);
+    if (l) {
+        l->bytes += len;
+    }
+}
+
+static bool is_answered_with_reset(const struct tcp_socket *s)
+{
+    const struct tcp_socket *to = s->peer;
+    return to->owner == TCP_VANISHED || to->state == TCP_BROKEN ||
+           (to->owner == TCP_CLOSED && tcp_bytes_len(&s->out) > 0);
 }
 
 static void deliver(struct tcp_socket *s)
@@ -212,7 +274,7 @@ static void deliver(struct tcp_socket *s)
     struct sim *sim = &s->world->sim;
     struct tcp_socket *to = s->peer;
     const size_t waiting = tcp_bytes_len(&s->out);
-    if (to->owner == TCP_VANISHED || to->state == TCP_BROKEN || (to->owner == TCP_CLOSED && waiting > 0)) {
+    if (is_answered_with_reset(s)) {
         fail(to, ECONNRESET);
         fail(s, ECONNRESET);
         return;
@@ -234,6 +296,100 @@ static void deliver(struct tcp_socket *s)
     }
 }
 
+// ---- narrow links ----
+
+// `segment` has the socket's count of losses in its upper half, and the length in the lower.
+static void on_segment(struct sim *sim, void *arg, uint64_t segment)
+{
+    (void)sim;
+    struct tcp_socket *s = arg;
+    const size_t len = (uint32_t)segment;
+    if (segment >> 32 != s->losses) {
+        return;
+    }
+    if (!is_reachable(s) || is_too_large(link_of(s), len)) {
+        lose_segments(s);
+        retry(s);
+    } else if (is_answered_with_reset(s)) {
+        tcp_break(s);
+    } else {
+        s->stalled_at = 0;
+        s->in_flight -= len;
+        move_bytes(s, len);
+        notify(s->peer);
+        notify(s);
+        transmit_soon(s);
+    }
+}
+
+static size_t next_segment_bytes(const struct tcp_socket *s)
+{
+    return min_size(min_size(tcp_unsent(s), SEGMENT_BYTES), room_in(&s->peer->in) - s->in_flight);
+}
+
+static void send_segment(struct tcp_link *l, struct tcp_socket *s)
+{
+    struct sim *sim = &s->world->sim;
+    const size_t len = next_segment_bytes(s);
+    l->empty_at = max_u64(l->empty_at, sim->now) + (is_narrow(l) ? len * 8 * SIM_S / l->shape.bits_per_s : 0);
+    l->arrival_at = max_u64(l->arrival_at + 1, l->empty_at + l->shape.delay_ns);
+    s->in_flight += len;
+    sim_at(sim, l->arrival_at - sim->now, on_segment, s, (uint64_t)s->losses << 32 | len);
+    if (next_segment_bytes(s) > 0) {
+        list_add_tail(&l->waiting, &s->turn);
+    }
+    notify(s);
+}
+
+static void fill_queue(struct sim *sim, void *arg, uint64_t unused)
+{
+    (void)unused;
+    struct tcp_link *l = arg;
+    while (!list_is_empty(&l->waiting) && l->empty_at <= sim->now + l->shape.queue_ns) {
+        send_segment(l, list_entry(list_pop(&l->waiting), struct tcp_socket, turn));
+    }
+    l->is_full = !list_is_empty(&l->waiting);
+    if (l->is_full) {
+        sim_at(sim, l->empty_at - l->shape.queue_ns - sim->now, fill_queue, l, 0);
+    }
+}
+
+static void wait_for_turn(struct tcp_link *l, struct tcp_socket *s)
+{
+    if (list_is_empty(&s->turn) && next_segment_bytes(s) > 0) {
+        list_add_tail(&l->waiting, &s->turn);
+    }
+    if (!l->is_full) {
+        fill_queue(&s->world->sim, l, 0);
+    }
+}
+
+// The time that a packet without data takes on top of draw_delay.
+static uint64_t crossing_ns(const struct tcp_socket *s)
+{
+    const struct tcp_link *l = link_of(s);
+    const uint64_t now = s->world->sim.now;
+    return is_narrow(l) ? max_u64(l->empty_at, now) - now + l->shape.delay_ns : 0;
+}
+
+void world_set_link(struct world *w, uint32_t node, uint32_t other, struct world_link link)
+{
+    for (uint32_t a = 1; a <= WORLD_NODES_MAX; a++) {
+        for (uint32_t b = 1; b <= WORLD_NODES_MAX; b++) {
+            if ((node == 0 || node == a) && (other == 0 || other == b)) {
+                w->links[a - 1][b - 1].shape = w->links[b - 1][a - 1].shape = link;
+            }
+        }
+    }
+}
+
+uint64_t world_link_bytes(const struct world *w, uint32_t from, uint32_t to)
+{
+    return w->links[from - 1][to - 1].bytes;
+}
+
+// ---- transmitting ----
+
 static void on_transmit(struct sim *sim, void *arg, uint64_t unused)
 {
     (void)sim;
@@ -248,6 +404,15 @@ static void on_transmit(struct sim *sim, void *arg, uint64_t unused)
         return;
     }
     if (!is_reachable(s)) {
+        retry(s);
+        return;
+    }
+    struct tcp_link *l = link_of(s);
+    if (tcp_unsent(s) > 0 && (is_narrow(l) || s->in_flight > 0 || !list_is_empty(&s->turn))) {
+        wait_for_turn(l, s);
+        return;
+    }
+    if (is_too_large(l, tcp_unsent(s))) {
         retry(s);
         return;
     }
@@ -279,6 +444,7 @@ struct tcp_socket *tcp_create(struct world *w, struct machine *m)
     w->newest_socket = s;
     list_init(&s->link);
     list_init(&s->backlog);
+    list_init(&s->turn);
     list_init(&s->ready_link);
     if (m) {
         list_add_tail(&m->sockets, &s->link);
@@ -330,7 +496,7 @@ int tcp_connect(struct tcp_socket *s, uint32_t address, uint16_t port)
     s->is_dialled = true;
     s->state = TCP_CONNECTING;
     draw_buffers(s, port);
-    transmit_after(s, 2 * draw_delay(s));
+    transmit_after(s, 2 * (draw_delay(s) + crossing_ns(s)));
     return -EINPROGRESS;
 }
 
@@ -351,7 +517,7 @@ ssize_t tcp_send(struct tcp_socket *s, struct span bytes)
     if (s->state == TCP_BROKEN || s->is_shut) {
         return s->error ? -tcp_take_error(s) : -EPIPE;
     }
-    const size_t len = s->state == TCP_OPEN ? min_size(bytes.len, room_in(&s->out)) : 0;
+    const size_t len = s->state == TCP_OPEN ? min_size(bytes.len, room_to_send(s)) : 0;
     if (len == 0 && bytes.len > 0) {
         return -EAGAIN;
     }
@@ -401,12 +567,15 @@ void tcp_abort(struct tcp_socket *s)
     disown(s, TCP_CLOSED);
     if (s->state == TCP_OPEN) {
         const size_t arriving = min_size(tcp_bytes_len(&s->out), room_in(&s->peer->in));
-        if (arriving > 0 && is_reachable(s) && s->peer->owner == TCP_OWNED && s->peer->state == TCP_OPEN &&
+        const bool can_cross =
+            is_reachable(s) && !is_narrow(link_of(s)) && !is_too_large(link_of(s), arriving);
+        if (arriving > 0 && can_cross && s->peer->owner == TCP_OWNED && s->peer->state == TCP_OPEN &&
             sim_chance(&s->world->sim, 2)) {
+            lose_segments(s);
             move_bytes(s, arriving);
             notify(s->peer);
         }
-        sim_at(&s->world->sim, draw_delay(s), on_reset, s, 0);
+        sim_at(&s->world->sim, draw_delay(s) + crossing_ns(s), on_reset, s, 0);
     }
     fail(s, ECONNRESET);
 }
@@ -428,6 +597,7 @@ void tcp_vanish(struct tcp_socket *s)
 {
     disown(s, TCP_VANISHED);
     s->vanished_at = s->world->sim.now;
+    lose_segments(s);
     discard(&s->out);
 }
 

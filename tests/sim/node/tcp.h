@@ -52,6 +52,10 @@ struct tcp_socket {
     bool is_sending;           // An event will transmit.
     uint64_t stalled_at;       // Since when the peer is unreachable, or 0.
     uint64_t user_timeout_ns;  // TCP_USER_TIMEOUT, or 0.
+    size_t unsent_max;         // TCP_NOTSENT_LOWAT, or 0.
+    size_t in_flight;          // The bytes at the front of `out` that are crossing a narrow link.
+    uint32_t losses;           // Segments that were sent before the last loss are void.
+    struct list turn;          // In tcp_link.waiting.
     uint64_t vanished_at;
     int keepalive_s;           // TCP_KEEPIDLE, which also stands for the interval, or 0 for the default.
     struct list link;          // In its machine's `sockets`, while it is owned.
@@ -84,6 +88,9 @@ uint64_t tcp_silent_ns(const struct tcp_socket *s);  // Since the other end has 
 // Watches for these events, and always for TCP_HANGUP and TCP_ERROR. A NULL watcher ends that.
 void tcp_watch(struct tcp_socket *s, struct tcp_watcher *watcher, unsigned interest, void *data);
 unsigned tcp_events(const struct tcp_socket *s);  // Those that it is watched for and that hold now.
+
+size_t tcp_unsent(const struct tcp_socket *s);
+void tcp_limit_unsent(struct tcp_socket *s, size_t bytes);
 
 void tcp_free_all(struct world *w);
 

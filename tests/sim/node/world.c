@@ -262,6 +262,9 @@ static struct world *world_create(uint64_t seed)
     w->inspected_vhost[0] = '/';
     for (uint32_t i = 0; i < WORLD_NODES_MAX; i++) {
         machine_init(&w->machines[i], w, i + 1);
+        for (uint32_t k = 0; k < WORLD_NODES_MAX; k++) {
+            list_init(&w->links[i][k].waiting);
+        }
     }
     w->nodes_count = sim_chance(&w->sim, 6) ? 1 : 3;
     draw_physics(w);

@@ -140,6 +140,17 @@ void world_reject_at_cuts(struct world *w);
 // the third node is expected to bridge it.
 void world_break_link_for_good(struct world *w, uint32_t node, uint32_t other);
 
+// What lies between two nodes. Each direction has its own bandwidth and queue, which all connections share.
+struct world_link {
+    uint64_t bits_per_s;    // 0: it has no limit, and the next two fields do not apply.
+    uint64_t delay_ns;      // One way.
+    uint64_t queue_ns;      // How long a packet waits in the queue of a full link.
+    uint32_t packet_bytes;  // Unless it is 0, larger packets are lost in silence, as with a wrong MTU.
+};
+// Takes effect at once, in any phase, and counts as no fault. 0 stands for every node.
+void world_set_link(struct world *w, uint32_t node, uint32_t other, struct world_link link);
+uint64_t world_link_bytes(const struct world *w, uint32_t from, uint32_t to);  // That have arrived so far.
+
 // Pauses the next node that is about to send these bytes to that port, on a connection that it has opened. It
 // sends them when the pause ends. `bytes` must outlive the run.
 void world_pause_before_sending(struct world *w, enum world_port port, struct span bytes,

@@ -280,6 +280,9 @@ int setsockopt(int fd, int level, int option, const void *value, socklen_t len)
     if (level == IPPROTO_TCP && option == TCP_USER_TIMEOUT) {
         s->user_timeout_ns = *(const unsigned *)value * NS_PER_MS;
     }
+    if (level == IPPROTO_TCP && option == TCP_NOTSENT_LOWAT) {
+        tcp_limit_unsent(s, *(const unsigned *)value);
+    }
     if (level == IPPROTO_TCP && option == TCP_KEEPIDLE) {
         s->keepalive_s = *(const int *)value;
     }
@@ -298,7 +301,7 @@ int ioctl(int fd, unsigned long request, ...)
     va_list args;
     va_start(args, request);
     const struct tcp_socket *s = descriptor_socket(fd);
-    *va_arg(args, int *) = (int)tcp_bytes_len(request == FIONREAD ? &s->in : &s->out);
+    *va_arg(args, int *) = (int)(request == FIONREAD ? tcp_bytes_len(&s->in) : tcp_unsent(s));
     va_end(args);
     return 0;
 }
