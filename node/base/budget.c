@@ -33,6 +33,9 @@ static const struct {
 void budget_init(struct budget *b)
 {
     *b = (struct budget){0};
+    for (int kind = 0; kind < BUDGET_KINDS; kind++) {
+        budget_line_init(&b->accounts[kind].line);
+    }
     budget_resize(b, PLENTY_BYTES, 1);
 }
 
@@ -65,4 +68,102 @@ void budget_trim(const struct budget *b, enum budget_kind kind, struct buf *buff
     buf_span_bytes(&smaller, buf_span(buffer));
     buf_deinit(buffer);
     *buffer = smaller;
+}
+
+// ---- waiting ----
+
+void budget_line_init(struct budget_line *line)
+{
+    list_init(&line->waiters);
+    line->tickets = 0;
+}
+
+// A waiter that was woken in vain gets its place back. Only others of that kind can be ahead of it.
+static void rejoin(struct budget_line *line, struct budget_waiter *w)
+{
+    struct list *behind = line->waiters.next;
+    while (behind != &line->waiters && list_entry(behind, struct budget_waiter, link)->ticket < w->ticket) {
+        behind = behind->next;
+    }
+    list_add_tail(behind, &w->link);
+}
+
+bool budget_line_admits(struct budget_line *line, bool has_room, struct budget_waiter *w,
+                        budget_wake_fn *wake)
+{
+    assert(wake);
+    if (budget_is_waiting(w)) {
+        return false;
+    }
+    const bool has_turn = w->ticket != 0;
+    if (has_room && (has_turn || budget_line_is_empty(line))) {
+        w->ticket = 0;
+        return true;
+    }
+    w->wake = wake;
+    if (has_turn) {
+        rejoin(line, w);
+    } else {
+        w->ticket = ++line->tickets;
+        list_add_tail(&line->waiters, &w->link);
+    }
+    return false;
+}
+
+bool budget_line_wake(struct budget_line *line)
+{
+    struct list *first = list_pop(&line->waiters);
+    if (!first) {
+        return false;
+    }
+    struct budget_waiter *w = list_entry(first, struct budget_waiter, link);
+    budget_wake_fn *wake = w->wake;
+    w->wake = NULL;
+    wake(w);
+    return true;
+}
+
+void budget_leave(struct budget_waiter *w)
+{
+    if (budget_is_waiting(w)) {
+        list_remove(&w->link);
+    }
+    w->wake = NULL;
+    w->ticket = 0;
+}
+
+bool budget_admits(struct budget *b, enum budget_kind kind, struct budget_waiter *w, budget_wake_fn *wake)
+{
+    return budget_line_admits(&b->accounts[kind].line, !budget_is_spent(b, kind), w, wake);
+}
+
+static bool is_due(const struct budget *b, enum budget_kind kind)
+{
+    return !budget_line_is_empty(&b->accounts[kind].line) && !budget_is_spent(b, kind);
+}
+
+void budget_serve(struct budget *b, enum budget_kind kind)
+{
+    for (int i = 0; i < BUDGET_WAKES_MAX && is_due(b, kind); i++) {
+        budget_line_wake(&b->accounts[kind].line);
+    }
+}
+
+void budget_turn(struct budget *b)
+{
+    for (enum budget_kind kind = 0; kind < BUDGET_KINDS; kind++) {
+        if (is_due(b, kind)) {
+            budget_serve(b, kind);
+        }
+    }
+}
+
+bool budget_is_due(const struct budget *b)
+{
+    for (enum budget_kind kind = 0; kind < BUDGET_KINDS; kind++) {
+        if (is_due(b, kind)) {
+            return true;
+        }
+    }
+    return false;
 }

@@ -438,6 +438,7 @@ uint64_t node_worker_turn(void *ctx)
     if (w->host) {
         follow_watermark(w);
         next = earlier(next, series_turn(host_now(w->host)));
+        budget_turn(&w->budget);
         protocols_turn_begin(w);
         turn_doing("finished log writes");
         for (struct wal_submission *s; (s = wal_thread_poll(n->wal, w->number)) != NULL;) {
@@ -498,6 +499,7 @@ uint64_t node_worker_turn(void *ctx)
         next = earlier(next, events_next(n->events, w->number));
         next = earlier(next, quota_service_next(n->quota_service, w->number));
         next = earlier(next, worker_links_next(w));
+        next = budget_is_due(&w->budget) ? 0 : next;
         host_forget_time(w->host);
     }
     return next;
