@@ -5,6 +5,7 @@
 // with its length in little-endian order, and is always shorter than such a record would make it seem.
 // Where TLS is required, the only plain frame that is served is a request for a bridge (bridge_wire.h).
 #include "consensus/peer/peer_internal.h"
+#include "node/base/ip_text.h"
 #include "node/base/log.h"
 #include <errno.h>
 #include <stdio.h>
@@ -34,7 +35,7 @@ static void log_stranger(struct link *l, const char *why)
     socklen_t len = sizeof(from);
     char host[INET6_ADDRSTRLEN] = "an unknown address";
     if (getpeername(l->transport.fd, (struct sockaddr *)&from, &len) == 0) {
-        uv_ip_name((const struct sockaddr *)&from, host, sizeof(host));
+        ip_text((const struct sockaddr *)&from, host);
     }
     log_warning("cluster port: refused a connection from %s: %s", host, why);
 }

@@ -6,12 +6,14 @@
 #include "node/alarm/measure.h"
 #include <dirent.h>
 #include <errno.h>
+#include <sched.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
+#include <unistd.h>
 
 enum { PATH_BYTES = 4096, TEXT_BYTES = 8192 };
 
@@ -177,6 +179,17 @@ uint64_t measure_group_cpus(const char *root, const char *groups_text)
     struct search s = {.visit = cpu_limit, .least = UINT64_MAX};
     search_groups(&s, root, groups_text, "cpu");
     return s.least;
+}
+
+uint32_t measure_processors(void)
+{
+    cpu_set_t set;
+    CPU_ZERO(&set);
+    if (sched_getaffinity(0, sizeof(set), &set) == 0) {
+        return (uint32_t)CPU_COUNT(&set);
+    }
+    const long online = sysconf(_SC_NPROCESSORS_ONLN);
+    return online > 0 ? (uint32_t)online : 1;
 }
 
 uint64_t measure_cpu_quota(void)

@@ -14,6 +14,8 @@ struct measured_total {
 // Memory this process may use: the least of the machine's and what control groups (v2 along the own path, v1) allow; or
 // `override_bytes`, if that is not 0.
 void measure_memory_total(uint64_t override_bytes, struct measured_total *out);
+// The processors that this thread may run on. It never waits.
+uint32_t measure_processors(void);
 // The cores that control groups allow this process, rounded up; UINT64_MAX without a quota.
 uint64_t measure_cpu_quota(void);
 // Anonymous and shared resident memory: without pages of files, which the kernel takes back when it needs them.

@@ -2,6 +2,7 @@
 // As in RabbitMQ, the A and AAAA records of one name list the hosts, and a reverse lookup names each. A
 // peer's node name is this node's with the host replaced.
 #include "node/server/discovery.h"
+#include "node/base/ip_text.h"
 #include "node/server/node.h"
 #include <netdb.h>
 #include <stdio.h>
@@ -39,7 +40,7 @@ static void add_host(const char *own_name, const struct addrinfo *address, struc
     if (getnameinfo(address->ai_addr, address->ai_addrlen, p.host, sizeof(p.host), NULL, 0, NI_NAMEREQD) !=
         0) {
         char numeric[INET6_ADDRSTRLEN] = "";
-        uv_ip_name(address->ai_addr, numeric, sizeof(numeric));
+        ip_text(address->ai_addr, numeric);
         snprintf(a->problem, sizeof(a->problem), "the address %s has no name", numeric);
         return;
     }

@@ -10,7 +10,6 @@
 #include "node/server/node.h"
 #include "node/server/options.h"
 #include "node/server/supervisor.h"
-#include <sched.h>
 #include <malloc.h>
 #include <openssl/crypto.h>
 #include <pthread.h>
@@ -113,9 +112,7 @@ static bool was_told_to_end(void)
 // Decision 5: one core is left to the log, the kernel's network and the other threads.
 static uint32_t default_workers(void)
 {
-    cpu_set_t set;
-    CPU_ZERO(&set);
-    int cores = sched_getaffinity(0, sizeof(set), &set) == 0 ? CPU_COUNT(&set) : (int)sysconf(_SC_NPROCESSORS_ONLN);
+    int cores = (int)measure_processors();
     const uint64_t quota = measure_cpu_quota();
     cores = quota < (uint64_t)cores ? (int)quota : cores;
     return cores <= 2 ? 1 : cores - 1 > WORKERS_MAX ? WORKERS_MAX : (uint32_t)(cores - 1);

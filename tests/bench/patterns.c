@@ -5,9 +5,8 @@
 //     patterns URI PATTERN QUEUE_TYPE SECONDS
 //
 // The type "classic-interval" is a classic queue with x-queue-sync = interval.
+#include "node/tools/migrate/rabbitmq_c.h"
 #include "tests/bench/loopback.h"
-#include <amqp.h>
-#include <amqp_tcp_socket.h>
 #include <string.h>
 #include <unistd.h>
 

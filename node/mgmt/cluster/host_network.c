@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // resolve_hostname, list_network_interfaces and discover_peers: the network as the node sees it.
 #include "node/mgmt/cluster/host_network.h"
+#include "node/base/ip_text.h"
 #include "node/base/mem.h"
 #include "node/config/config.h"
 #include "node/mgmt/operation.h"
@@ -11,7 +12,7 @@
 static json_t *address_json(const struct sockaddr *address)
 {
     char text[INET6_ADDRSTRLEN] = "";
-    uv_ip_name(address, text, sizeof(text));
+    ip_text(address, text);
     return json_string(text);
 }
 

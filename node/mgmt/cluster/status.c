@@ -175,7 +175,7 @@ static void answer_status(struct status *s)
         "Warren", "warren_version", WARREN_VERSION, "erlang_version", "", "crypto_lib_version",
         OpenSSL_version(OPENSSL_VERSION), "uptime", (json_int_t)uptime_s, "is_under_maintenance",
         c->config.is_draining(c->config.ctx), "data_directory", json_text(c->config.data_dir), "waiting_for",
-        json_text(waiting ? waiting : ""), "processors", (int)uv_available_parallelism());
+        json_text(waiting ? waiting : ""), "processors", (int)measure_processors());
     json_t *files = json_array();
     for (uint32_t i = 0; i < c->config.settings->files.count; i++) {
         json_array_append_new(files, json_text(c->config.settings->files.items[i]));

@@ -5,6 +5,7 @@
 // JSON is parsed, printed and freed here, so that large answers cost the worker little.
 #include "node/tools/ctl/ctl_socket.h"
 #include "node/base/inbox.h"
+#include "node/base/ip_text.h"
 #include "node/base/listen_socket.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
@@ -274,7 +275,7 @@ void ctl_socket_adopt(struct ctl_socket *s, const struct transport *transport)
     *c = (struct client){.socket = s, .transport = *transport, .address = "cluster port"};
     struct sockaddr_storage peer;
     if (getpeername(transport->fd, (struct sockaddr *)&peer, &(socklen_t){sizeof(peer)}) == 0) {
-        uv_ip_name((struct sockaddr *)&peer, c->address, sizeof(c->address));
+        ip_text((struct sockaddr *)&peer, c->address);
     }
     post_to_admin(c, on_adopted, NULL, false);
 }

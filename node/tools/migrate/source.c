@@ -3,8 +3,6 @@
 #include "node/tools/migrate/source.h"
 #include "node/base/units.h"
 #include "node/tools/migrate/source_dial.h"
-#include <amqp_ssl_socket.h>
-#include <amqp_tcp_socket.h>
 #include <openssl/ssl.h>
 #include <stdarg.h>
 #include <stdio.h>

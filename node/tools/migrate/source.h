@@ -6,7 +6,7 @@
 #pragma once
 #include "node/mgmt/messages/load_record.h"
 #include "node/tools/migrate/address.h"
-#include <amqp.h>
+#include "node/tools/migrate/rabbitmq_c.h"
 
 enum {
     SOURCE_PREFETCH = 1000,  // Also the most messages that an interruption can duplicate.

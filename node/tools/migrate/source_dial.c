@@ -3,7 +3,6 @@
 // addresses is dialled here by number, one address at a time.
 #include "node/tools/migrate/source_dial.h"
 #include "node/base/dial.h"
-#include <amqp_ssl_socket.h>
 #include <netdb.h>
 #include <openssl/ssl.h>
 

@@ -3,7 +3,7 @@
 #pragma once
 #include "node/base/units.h"
 #include "node/tools/migrate/address.h"
-#include <amqp.h>
+#include "node/tools/migrate/rabbitmq_c.h"
 #include <sys/time.h>
 
 // Returns an amqp_status_enum. `a` must outlive the socket.

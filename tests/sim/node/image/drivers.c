@@ -63,6 +63,11 @@ void measure_memory_total(uint64_t override_bytes, struct measured_total *out)
                                    .source = "simulated"};
 }
 
+uint32_t measure_processors(void)
+{
+    return 2;
+}
+
 uint64_t measure_cpu_quota(void)
 {
     return 1;

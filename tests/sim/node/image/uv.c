@@ -431,11 +431,6 @@ void uv_stop(uv_loop_t *loop)
 
 // ---- the system ----
 
-unsigned uv_available_parallelism(void)
-{
-    return 2;
-}
-
 int uv_resident_set_memory(size_t *out)
 {
     *out = 1 << 20;
