@@ -9,9 +9,15 @@
 #   make V=1                                             shows the commands in place of one line for each folder
 
 B       ?= build
+ifneq ($(words $(B)),1)
+$(error B must name one folder, without a space. It may be relative to the checkout, whose own path can have spaces)
+endif
+# The whole path of B, quoted for the shell. Rules use relative paths, since the checkout's may have any character.
+BUILD_PATH = '$(subst ','\'',$(abspath $(B)))'
 CC      ?= cc
 PKG_CONFIG ?= pkg-config
-WERROR  ?= -Werror
+# CI and `make check` set this to -Werror. A newer compiler's warnings must not stop a user's build.
+WERROR  ?=
 OPT     ?= -O2 -g
 SAN     ?=
 # A build uses all cores, unless -j says otherwise.
@@ -130,11 +136,11 @@ cluster-reset:
 # The broker's CPU time for n and 10 n objects. DIMENSIONS chooses some, such as "bindings fanout".
 .PHONY: bench-scaling
 bench-scaling: all
-	@WARREN_BUILD=$(abspath $(B)) tests/bench/scaling.py $(DIMENSIONS)
+	@WARREN_BUILD=$(BUILD_PATH) tests/bench/scaling.py $(DIMENSIONS)
 
 # The data of `make cluster` stays.
 clean:
-	rm -rf $(filter-out $(B)/local-cluster,$(wildcard $(B)/*))
+	[ ! -d $(B) ] || find $(B)/ -mindepth 1 -maxdepth 1 ! -name local-cluster ! -name '.*' -exec rm -rf {} +
 	@rmdir $(B) 2>/dev/null || true
 
 -include $(shell find $(B)/obj $(B)/tests -name '*.d' 2>/dev/null)

@@ -55,7 +55,7 @@ uninstall:
 deb: all
 	@rm -rf $(B)/deb
 	@$(MAKE) --no-print-directory -s install PREFIX=/usr UNIT_DIR=/lib/systemd/system \
-	  DESTDIR=$(abspath $(B))/deb/debian/warren
+	  DESTDIR=$(B)/deb/debian/warren
 	@STRIP=$(STRIP) deploy/debian/build-package $(B) $(VERSION)
 
 # The files of a release (docs/reference/releases.md).

@@ -25,7 +25,7 @@ unit-programs: $(UNIT_BIN)
 # Most process tests wait for deadlines, so more of them run at once than there are cores.
 TEST_JOBS ?= $(shell echo $$(($$(nproc) + 3)))
 SUBMAKE = $(MAKE) --no-print-directory -s -j$$(nproc) B=$(B) SAN=$(SAN) OPT="$(OPT)"
-PYTEST = WARREN_BUILD=$(abspath $(B)) /usr/bin/python3 -m pytest -q --dist loadgroup $(PYTEST_FLAGS)
+PYTEST = WARREN_BUILD=$(BUILD_PATH) /usr/bin/python3 -m pytest -q --dist loadgroup $(PYTEST_FLAGS)
 .PHONY: check test-slow test-long asan-unit previous-release releases
 
 unit: test-deps
@@ -33,6 +33,7 @@ unit: test-deps
 	@$(PYTEST) -n $(TEST_JOBS) tests/unit
 
 # The inner loop: build, lint and unit tests.
+check: export WERROR = -Werror
 check: lint
 	@$(SUBMAKE) programs unit-programs
 	@$(PYTEST) -n $(TEST_JOBS) tests/tidy tests/unit

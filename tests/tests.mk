@@ -141,27 +141,27 @@ bench-faults: test-deps
 .PHONY: bench-mqtt
 bench-mqtt: test-deps
 	@$(SUBMAKE) programs $(B)/warren-fleet
-	@WARREN_BUILD=$(abspath $(B)) tests/bench/mqtt.py $(BENCH_FLAGS)
+	@WARREN_BUILD=$(BUILD_PATH) tests/bench/mqtt.py $(BENCH_FLAGS)
 # The tables of docs/internals/performance.md. BENCH_FLAGS="--rabbitmq URI... --rabbitmq-slow-file FILE" adds a running RabbitMQ.
 .PHONY: bench-compare
 bench-compare: test-deps
 	@$(SUBMAKE) programs
-	@WARREN_BUILD=$(abspath $(B)) tests/bench/compare.py --mosquitto $(BENCH_FLAGS)
+	@WARREN_BUILD=$(BUILD_PATH) tests/bench/compare.py --mosquitto $(BENCH_FLAGS)
 # A deep backlog, failing nodes and a cold drain. BENCH_FLAGS="--help" lists the sizes, disks and brokers.
 .PHONY: bench-outage
 bench-outage: test-deps
 	@$(SUBMAKE) programs
-	@WARREN_BUILD=$(abspath $(B)) tests/bench/outage.py $(BENCH_FLAGS)
+	@WARREN_BUILD=$(BUILD_PATH) tests/bench/outage.py $(BENCH_FLAGS)
 # RabbitMQ's own load tools on both brokers.
 .PHONY: bench-perf-test
 bench-perf-test: deps
 	@tests/install-deps maven
 	@$(SUBMAKE) programs
-	@WARREN_BUILD=$(abspath $(B)) tests/bench/perf_test.py $(BENCH_FLAGS)
+	@WARREN_BUILD=$(BUILD_PATH) tests/bench/perf_test.py $(BENCH_FLAGS)
 # Parts by themselves, then a local cluster under load. Figures drift on a shared machine.
 bench: all
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) bench-programs test-programs
 	@mkdir -p $(B)/bench-data && $(B)/tests/bench/bench_wal $(B)/bench-data && rm -rf $(B)/bench-data
 	@$(B)/tests/bench/bench_peer && $(B)/tests/bench/bench_amqp09
-	@export WARREN_BUILD=$(abspath $(B)) WARREN_CLUSTER_DIR=$(abspath $(B))/bench-cluster; \
+	@export WARREN_BUILD=$(BUILD_PATH) WARREN_CLUSTER_DIR=$(BUILD_PATH)/bench-cluster; \
 	  deploy/local-cluster up 3 && $(B)/warren-perf -qq -s 1000 -c 1000 -q 1000 -z 10; deploy/local-cluster down

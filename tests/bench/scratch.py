@@ -16,7 +16,10 @@ QUIET_BYTES = 256 << 10
 @functools.cache
 def directory() -> tempfile.TemporaryDirectory:
     """It lies beside the nodes' data, so that the bare broker uses the same disk."""
-    return tempfile.TemporaryDirectory(prefix="compare-", dir=os.environ.get("WARREN_TEST_DIR", BUILD))
+    parent = os.environ.get("WARREN_TEST_DIR", BUILD)
+    if " " in str(parent):  # LD_PRELOAD cannot name such a path, so the nodes' data has moved there too.
+        parent = "/var/tmp"
+    return tempfile.TemporaryDirectory(prefix="compare-", dir=parent)
 
 
 def scratch(name: str) -> Path:

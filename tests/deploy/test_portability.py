@@ -9,11 +9,12 @@ import pytest
 
 from commands import make_variable, run
 from lone_node import Node
+from sandbox import plain_folder
 from warren import QUORUM, build, top
 
 pytestmark = [pytest.mark.alone, pytest.mark.timeout(7200)]
 JOBS = f"-j{os.cpu_count()}"
-ARM64 = Path(build, "arm64")
+ARM64 = Path(plain_folder("arm64"))
 SYSROOT = ARM64 / "sysroot"
 QEMU = ["qemu-aarch64", "-L", str(SYSROOT)]
 
@@ -87,7 +88,8 @@ def test_the_sources_compile_with_musl_and_use_nothing_that_it_lacks(tmp_path):
     """Debian has the other libraries for glibc only, so the programs are not linked."""
     triplet = run("cc", "-print-multiarch").strip()
     archives = make_variable("ARCHIVES", f"B={tmp_path}").split() + [f"{tmp_path}/lib/gen.a"]
-    objects = [f"{tmp_path}/obj/node/{name}.o" for name in ("server/main", "ctl/warrenctl", "migrate/main")]
+    objects = [f"{tmp_path}/obj/node/{name}.o" for name in ("server/main", "tools/ctl/warrenctl",
+                                                            "tools/migrate/main")]
     run("make", "-s", JOBS, f"B={tmp_path}", "CC=musl-gcc", "OPT=-O1",
         f"CPPFLAGS=-idirafter /usr/include -idirafter /usr/include/{triplet}", *archives, *objects)
     flags = make_variable("PKG_LIBS").split() + make_variable("MIGRATE_LIBS").split()

@@ -9,7 +9,7 @@ import pytest
 from injection import needs_preload
 from sizes import size
 from waiting import wait_until
-from warren import Cluster, Consumer, Publisher, check_deliveries, compile_injector, top
+from warren import Cluster, Consumer, Publisher, check_deliveries, compile_injector
 
 pytestmark = [pytest.mark.long, pytest.mark.has_long_form]
 RUNS = size("RUNS", 3, long=20)
@@ -47,7 +47,7 @@ def on_power(tmp_path_factory):
     """Nodes that lose or tear their unsynced writes on SIGUSR2. Each node's data directory is its own disk."""
     c = Cluster(3)
     shim = compile_injector("powercut", tmp_path_factory.mktemp("powercut"))
-    c.env["WARREN_WRAP"] = f"{top}/tests/fault/with-powercut {shim} {c.root}"
+    c.allow_power_cuts(shim)
     with c:
         yield c
 

@@ -15,7 +15,7 @@ from probe import CONFIRMED, REFUSED, publish_to_each
 from raw_client import PERSISTENT, login
 from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
-from warren import Cluster, Consumer, Publisher, check_deliveries, compile_injector, top
+from warren import Cluster, Consumer, Publisher, check_deliveries, compile_injector
 
 pytestmark = pytest.mark.long
 QUIET_S = 0.5  # How long a test listens for an answer that must not come.
@@ -86,7 +86,7 @@ def test_a_transient_message_in_a_classic_queue_needs_no_disk_and_ends_with_a_re
 def test_confirmed_messages_and_declarations_survive_a_power_cut_on_all_nodes(tmp_path):
     shim = compile_injector("powercut", tmp_path)
     cluster = Cluster(3, SMALL_WAL)
-    cluster.env["WARREN_WRAP"] = f"{top}/tests/fault/with-powercut {shim} {cluster.root}"
+    cluster.allow_power_cuts(shim)
     with cluster:
         queues = Queues(cluster, stream={"x-stream-sync": "commit"})
         pids = [cluster.pid(node) for node in NODES]

@@ -42,9 +42,10 @@ def programs_with(folder, after_restore):
     """Returns a folder with the programs, whose warrenctl runs these shell commands after a restore."""
     shutil.copy(f"{build}/warren", folder)
     (folder / "warren-import").symlink_to(f"{build}/warren-import")
+    (folder / "real").symlink_to(build)
     (folder / "warrenctl").write_text(f"""#!/bin/sh -e
-        ctl="{build}/warrenctl --socket $2"
-        {build}/warrenctl "$@"
+        ctl="{folder}/real/warrenctl --socket $2"
+        {folder}/real/warrenctl "$@"
         case "$*" in *" restore "*) cd {folder}; {after_restore};; esac""")
     (folder / "warrenctl").chmod(0o755)
     return folder

@@ -16,7 +16,7 @@ def run(*command, env=None, cwd=top, **more):
 
 def make_built(*args, **more):
     """Runs make on the programs under test, without rebuilding them."""
-    return run("make", "-s", "-o", "all", f"B={build}", *args, **more)
+    return run("make", "-s", "-o", "all", f"B={os.path.relpath(build, top)}", *args, **more)
 
 
 def debian_mirror():

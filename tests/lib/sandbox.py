@@ -1,6 +1,8 @@
 """Gives each test cluster a block of ports and a directory that no other process uses."""
 import atexit
+import hashlib
 import os
+import re
 import shutil
 import socket
 
@@ -12,6 +14,16 @@ BASES = [*range(16000, 25400, BLOCK), *range(26000, 32600, BLOCK), *range(10000,
 # The order matches `port` in deploy/local-cluster, which takes the first 90 ports of a block.
 KINDS = ("amqp", "stream", "http", "prometheus", "cluster", "stomp", "mqtt", "web_stomp", "web_mqtt",
          "web_amqp")
+
+
+def plain_folder(name):
+    """A folder in the build folder, or in /var/tmp if its path has a character that breaks LD_PRELOAD."""
+    if re.fullmatch(r"[\w/.+-]+", BUILD, re.ASCII):
+        return os.path.join(BUILD, name)
+    parent = f"/var/tmp/warren-{os.getuid()}-{hashlib.sha256(os.fsencode(BUILD)).hexdigest()[:8]}"
+    os.makedirs(parent, mode=0o755, exist_ok=True)
+    assert os.lstat(parent).st_uid == os.getuid(), f"{parent} belongs to another user"
+    return os.path.join(parent, name)
 
 
 def is_unused(port):
@@ -41,7 +53,7 @@ def reserve():
 class Sandbox:
     def __init__(self):
         self.base, self.lock = reserve()
-        parent = os.environ.get("WARREN_TEST_DIR", os.path.join(BUILD, "tmp"))
+        parent = os.environ.get("WARREN_TEST_DIR") or plain_folder("tmp")
         self.directory = os.path.join(parent, f"{os.getpid()}-{self.base}")
         self.root = os.path.join(self.directory, "cluster")
         self.env = {"WARREN_PORT_BASE": str(self.base), "WARREN_CLUSTER_DIR": self.root}

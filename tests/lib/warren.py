@@ -1,5 +1,5 @@
 """What Warren's client and fault tests share: a local cluster, a checking publisher and consumer on pika."""
-import json, os, subprocess, sys, threading, time, traceback
+import json, os, shutil, subprocess, sys, threading, time, traceback
 
 import pika
 
@@ -102,7 +102,13 @@ class Cluster:
         if kind:
             print(self.log_ends())
         self.do("down", check=False)
+        shutil.rmtree(self.root, ignore_errors=True)  # Tests leave files of their own there.
         self.sandbox.release()
+
+    def allow_power_cuts(self, shim):
+        """Nodes that start from now on run under powercut.c. WARREN_WRAP cannot name a path with a space, as the checkout's may be."""
+        script = shutil.copy(os.path.join(top, "tests/fault/with-powercut"), self.sandbox.directory)
+        self.env["WARREN_WRAP"] = f"{script} {shim} {self.root}"
 
     def log_ends(self):
         """The last lines of each node's log, for the report of a failure."""

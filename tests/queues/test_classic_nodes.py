@@ -11,7 +11,7 @@ from chaos import Ledger
 from pika.exceptions import ChannelClosedByBroker, ConnectionClosedByBroker, NackError
 from reshaping import forget
 from waiting import wait_until
-from warren import Cluster, build, compile_injector, release_build, top
+from warren import Cluster, build, compile_injector, release_build
 
 pytestmark = pytest.mark.long
 CLASSIC = {"x-queue-type": "classic"}
@@ -231,7 +231,7 @@ def test_a_wiped_node_gets_its_queues_back_empty_and_a_forgotten_one_takes_them_
 def test_no_confirmed_message_is_lost_in_a_power_cut(tmp_path):
     shim = compile_injector("powercut", tmp_path)
     node = Cluster(1, conf="warren.wal_file_bytes = 4194304\nwarren.memtable_bytes = 8388608\n")
-    node.env["WARREN_WRAP"] = f"{top}/tests/fault/with-powercut {shim} {node.root}"
+    node.allow_power_cuts(shim)
     with node:
         for queue in ("quick", "held"):
             node.declare("n1", queue, CLASSIC)

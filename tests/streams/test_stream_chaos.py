@@ -150,7 +150,7 @@ def test_nothing_confirmed_is_missing_or_doubled(shim, sync, seconds):
     print(f"# STREAM_CHAOS_SEED={seed}")
     chance = random.Random(seed)
     cluster = Cluster(3)
-    cluster.env["WARREN_WRAP"] = f"{top}/tests/fault/with-powercut {shim} {cluster.root}"
+    cluster.allow_power_cuts(shim)
     with cluster, contextlib.ExitStack() as cleanup:
         with connect(cluster) as client:
             arguments = {"stream-sync": sync, "stream-max-segment-size-bytes": 2000000}
