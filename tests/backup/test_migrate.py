@@ -9,6 +9,7 @@ import select
 import socket
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pika
 import pytest
@@ -188,6 +189,61 @@ def test_a_run_that_is_killed_loses_nothing(migration, kind):
     taken = migration.read(migration.target, "q", kind, arrived)
     assert list(collections.Counter(int(body.split(b":")[1]) for _, _, body in taken)) == list(range(count))
     assert not any(properties.headers for _, properties, _ in taken)
+
+
+def run_watched(migration, on_request):
+    """Calls `on_request` with whatever the command sends by AMQP, before the source gets it."""
+    others = {}
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
+        running = pool.submit(migration.call, "--formatter", "json", "--amqp",
+                              f"amqp://127.0.0.1:{listener.getsockname()[1]}")
+        while not running.done() or others:
+            for sender in select.select([listener, *others], [], [], 0.1)[0][:1]:
+                if sender is listener:
+                    client = listener.accept()[0]
+                    server = socket.create_connection(("127.0.0.1", migration.source.port("n1")))
+                    others |= {client: server, server: client}
+                elif data := sender.recv(65536):
+                    if sender.getsockname() == listener.getsockname():
+                        on_request(data)
+                    others[sender].sendall(data)
+                else:
+                    with sender, others.pop(sender) as other:
+                        del others[other]
+    done = running.result()
+    return done.returncode, [row for row in json.loads(done.stdout) if row["kind"] in ("messages", "order")]
+
+
+@pytest.mark.parametrize("kind", TYPES)
+def test_messages_that_die_into_a_queue_that_was_moved_are_moved_too(migration, kind):
+    migration.fill("a-work", kind, 2)
+    migration.fill("b-retry", "classic", 5, start=2,
+                   arguments={"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "a-work"})
+
+    def let_them_die(request):
+        if b"b-retry" in request and migration.ready(migration.source, "b-retry"):
+            before = migration.ready(migration.source, "a-work")
+            migration.api.put(path("policies", migration.vhost, "die"),
+                              {"pattern": "b-retry", "definition": {"max-length": 0}})
+            wait_until(lambda: migration.ready(migration.source, "a-work") == before + 5)
+
+    code, rows = run_watched(migration, let_them_die)
+    assert code == 0
+    assert sorted((row["name"], row["messages"]) for row in rows) == [("a-work", 7), ("b-retry", 0)]
+    assert migration.numbers(migration.target, "a-work", kind, 7) == list(range(7))
+
+
+def test_a_queue_that_keeps_filling_after_its_turn_is_incomplete(migration):
+    for queue in ("a-work", "b-idle"):
+        migration.fill(queue, "classic", 1)
+
+    def publish_another(request):
+        if b"b-idle" in request:
+            migration.api.publish("a-work", "late", migration.vhost)
+
+    code, rows = run_watched(migration, publish_another)
+    assert code == 75
+    assert {row["name"]: row["action"] for row in rows} == {"a-work": "incomplete", "b-idle": "move"}
 
 
 def test_what_warren_refuses_stays_at_the_source(migration):

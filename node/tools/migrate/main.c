@@ -65,8 +65,8 @@ static json_t *migrate(const struct command *c)
     target_init(&m.target, c);
     json_t *refusal = NULL, *answer = address_init(&m.address, c);
     answer = answer ? answer : migration_definitions(&m, &refusal);
-    for (size_t i = 0; !answer && (!refusal || c->is_dry_run) && i < json_array_size(m.queues); i++) {
-        migration_transfer(&m, json_array_get(m.queues, i));
+    if (!answer && (!refusal || c->is_dry_run)) {
+        migration_transfer_all(&m);
     }
     migration_clear_progress(&m);
     answer = answer ? answer : migration_import_links(&m);

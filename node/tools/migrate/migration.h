@@ -61,6 +61,22 @@ json_t *migration_import_links(struct migration *m);
 
 // ---- transfer.c ----
 
+// What has become of one queue of the source.
+struct queue_outcome {
+    json_t *queue;
+    bool
+        is_emptied;  // Its messages are moved, and the source had no more. Only then is it transferred again.
+    bool keeps_filling;  // It is reported as incomplete, even if the next transfer empties it.
+    size_t row;          // In the report.
+    uint64_t messages;   // Of all transfers.
+};
+
+bool migration_is_stream(json_t *queue);
 // Moves the messages of one queue, or copies those of a stream, and reports the result. A dry run counts
 // them.
-void migration_transfer(struct migration *m, json_t *queue);
+void migration_transfer(struct migration *m, struct queue_outcome *outcome);
+
+// ---- passes.c ----
+
+// Transfers all queues until a recount finds them empty, and then the streams.
+void migration_transfer_all(struct migration *m);

@@ -223,6 +223,11 @@ static bool has_type(json_t *queue, const char *type)
            strcmp(text_at(json_object_get(queue, "arguments"), "x-queue-type"), type) == 0;
 }
 
+bool migration_is_stream(json_t *queue)
+{
+    return has_type(queue, "stream");
+}
+
 static void count_in_warren(struct transfer *t, json_t *queue)
 {
     struct migration *m = t->batch.migration;
@@ -289,9 +294,24 @@ static void transfer_messages(struct transfer *t, struct source_counts counts, b
     }
 }
 
-// Returns the number of messages in the report.
-static uint64_t report_transfer(struct transfer *t, json_t *queue, bool is_stream)
+// A queue has one row, however often it is transferred.
+static void put_row(struct migration *m, struct queue_outcome *outcome, const char *action,
+                    const char *detail)
 {
+    const size_t last = json_array_size(m->rows);
+    migration_report(m, "messages", outcome->queue, action, (int64_t)outcome->messages, detail);
+    if (outcome->is_emptied) {
+        json_array_set(m->rows, outcome->row, json_array_get(m->rows, last));
+        json_array_remove(m->rows, last);
+    } else {
+        outcome->row = last;
+    }
+    outcome->is_emptied = !m->command->is_dry_run && strcmp(action, "move") == 0;
+}
+
+static void report_transfer(struct transfer *t, struct queue_outcome *outcome, bool is_stream)
+{
+    json_t *queue = outcome->queue;
     struct migration *m = t->batch.migration;
     struct buf loss = {0};
     uint64_t messages = t->refusal ? 0 : t->fit.messages;
@@ -318,15 +338,15 @@ static uint64_t report_transfer(struct transfer *t, json_t *queue, bool is_strea
         loss.len--;
         buf_printf(&loss, "%s%s%c", rest[0] ? "; " : "", rest, '\0');
     }
-    migration_report(m, "messages", queue, action, (int64_t)messages,
-                     loss.len > 0 ? (const char *)loss.ptr : rest);
+    outcome->messages += messages;
+    put_row(m, outcome, action, loss.len > 0 ? (const char *)loss.ptr : rest);
     buf_deinit(&loss);
-    return messages;
 }
 
-void migration_transfer(struct migration *m, json_t *queue)
+void migration_transfer(struct migration *m, struct queue_outcome *outcome)
 {
-    const bool is_stream = has_type(queue, "stream"), is_dry_run = m->command->is_dry_run;
+    json_t *queue = outcome->queue;
+    const bool is_stream = migration_is_stream(queue), is_dry_run = m->command->is_dry_run;
     struct transfer t = {.batch = {.migration = m,
                                    .source = &t.source,
                                    .vhost = text_at(queue, "vhost"),
@@ -337,7 +357,7 @@ void migration_transfer(struct migration *m, json_t *queue)
                          .is_auto_delete = json_is_true(json_object_get(queue, "auto_delete"))};
     if (m->is_cut_off) {
         m->incomplete++;
-        migration_report(m, "messages", queue, "incomplete", 0, "not tried");
+        put_row(m, outcome, "incomplete", outcome->is_emptied ? "not counted again" : "not tried");
         return;
     }
     source_open(&t.source, &m->address, t.batch.vhost, t.batch.queue);
@@ -347,9 +367,13 @@ void migration_transfer(struct migration *m, json_t *queue)
         transfer_messages(&t, counts, is_stream);
     }
     source_close(&t.source);
-    const uint64_t messages = report_transfer(&t, queue, is_stream);
+    if (outcome->keeps_filling) {
+        source_fail(&t.source, "messages keep arriving at the source; stop its publishers");
+    }
+    const bool is_first = outcome->messages == 0;
+    report_transfer(&t, outcome, is_stream);
     m->is_cut_off |= t.source.is_unreachable;
-    if (t.before.has_content && messages > 0) {
+    if (t.before.has_content && is_first && outcome->messages > 0) {
         warn_of_earlier_messages(&t, queue, is_stream);
     }
     batch_deinit(&t.batch);
