@@ -130,15 +130,18 @@ class Broker:
         else:
             queue.is_rejecting = queue.length() > (limit * 4 // 5 if queue.is_rejecting else limit)
 
-    def offer(self, queue: Queue, message: Message, is_retried: bool = False) -> bool:
+    def offer(self, queue: Queue, message: Message, is_retried: bool = False,
+              is_letter: bool = False) -> bool:
         """Returns whether the queue confirms the message. One that it takes or dead-letters is its own."""
-        if queue.refuses() and (is_retried or not self.dead_letters_refused(queue)):
+        passes_limit = is_letter and not is_retried and queue.kind == "quorum"
+        refuses = queue.refuses() and not passes_limit
+        if refuses and (is_retried or not self.dead_letters_refused(queue)):
             queue.dropped["publish_refused"] += 1
             return False
         queue.stored += 1
         self.arrivals += 1
         message.arrival, message.failures, message.is_returned = self.arrivals, 0, False
-        if queue.refuses():
+        if refuses:
             self.die(queue, message, "maxlen")
             return False
         (queue.delayed if message.is_delayed else queue.ready).append(message)
@@ -156,7 +159,7 @@ class Broker:
             target = self.queues[name]
             self.senders[name].add((source.name, is_retried))
             message.is_delayed = False
-            if not self.offer(target, message, is_retried):
+            if not self.offer(target, message, is_retried, is_letter=True):
                 self.is_ambiguous |= is_retried  # It would be retried at a time that the model does not know.
                 source.dropped["dead_letter_lost"] += 1
                 if not self.dead_letters_refused(target):

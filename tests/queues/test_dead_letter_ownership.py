@@ -287,3 +287,26 @@ def test_a_message_that_fills_the_window_of_a_stream_reaches_it(cluster, channel
         reject(channel, source)
     wait_until(lambda: listed(cluster, "n3", stream).get("messages") == 1, "the message in the stream")
     cluster.ctl("n1", "await_online_nodes", "3")
+
+
+@pytest.mark.parametrize("limit", ["max_length", "max_length_bytes"])
+@pytest.mark.parametrize("source", ["classic", "quorum"])
+def test_a_full_quorum_queue_takes_dead_letters_that_are_sent_at_most_once(channel, source, limit):
+    name = f"over-{source}-{limit}"
+    declare(channel, f"{name}-dead", overflow="reject-publish", **{limit: 2})
+    declare(channel, name, source, message_ttl=0, dead_letter_exchange="",
+            dead_letter_routing_key=f"{name}-dead")
+    publish(channel, name, *[b"m"] * 10)
+    wait_for_ready(channel, f"{name}-dead", 10)
+    with pytest.raises(pika.exceptions.NackError):
+        publish(channel, f"{name}-dead", b"m")
+
+
+@pytest.mark.parametrize("target, why", [("full", "a target has refused it"), ("absent", "it has no route")])
+def test_a_lost_dead_letter_gives_a_warning(cluster, channel, target, why):
+    name = f"lost-to-{target}"
+    declare(channel, "lost-full", "classic", overflow="reject-publish", max_length=0)
+    declare(channel, name, "classic", message_ttl=0, dead_letter_exchange="",
+            dead_letter_routing_key=f"lost-{target}")
+    publish(channel, name, b"m")
+    cluster.await_log("n2", f"'{name}' in vhost '/' has lost a dead letter: {why}")

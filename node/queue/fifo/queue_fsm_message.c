@@ -164,6 +164,15 @@ static bool refuses(const struct queue_fsm *f, uint64_t size)
             exceeds(s->max_length_bytes, f->ready_bytes + omitted.bytes + later->bytes + size));
 }
 
+// Nobody would send an at-most-once dead letter again, so a quorum queue takes it beyond its limit, as in
+// RabbitMQ. Every other message with annotations comes from a sender that keeps it.
+static bool passes_limit(const struct queue_fsm *f, const struct queue_command *c)
+{
+    return !f->settings.is_classic && c->enqueue.fixed.annotations_len > 0 &&
+           !(c->fixed.flags & QUEUE_FLAG_IS_RETRIED) &&
+           feature_is_enabled(FEATURE_DEAD_LETTERS_OVER_LIMIT, f->command_level);
+}
+
 // ---- in ----
 
 static uint32_t priority_of(const struct queue_settings *s, const struct queue_command *c)
@@ -264,7 +273,7 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
         return false;
     }
     const uint32_t size = size_of(f, c);
-    if (!restored && refuses(f, size)) {
+    if (!restored && refuses(f, size) && !passes_limit(f, c)) {
         const bool is_retried = feature_is_enabled(FEATURE_RETRIED_DEAD_LETTERS, f->command_level) &&
                                 (c->fixed.flags & QUEUE_FLAG_IS_RETRIED);
         if (f->settings.overflow == QUEUE_OVERFLOW_REJECT_PUBLISH_DLX && !is_retried &&

@@ -6,7 +6,7 @@
 #include "node/base/log.h"
 #include "node/base/minmax.h"
 #include "node/base/units.h"
-#include "node/queue/leader/queue_leader.h"
+#include "node/queue/leader/queue_forward_parts.h"
 
 // A worker writes ten such lines a second, and a hundred at once.
 #define LINE_NS (100 * NS_PER_MS)
@@ -20,17 +20,21 @@ static bool has_more_digits(uint64_t count, uint64_t before)
     return count > 0;
 }
 
+bool queue_drop_log_take_line(struct queue_service *q)
+{
+    const uint64_t now = queue_service_now(q);
+    if (q->drops_logged_until >= now + BURST_NS) {
+        return false;
+    }
+    q->drops_logged_until = max_u64(q->drops_logged_until, now) + LINE_NS;
+    return true;
+}
+
 static void log_drops(struct queue_replica *r, const struct queue_counters *before, enum queue_drop reason,
                       const char *cause)
 {
     const uint64_t count = queue_fsm_extra(queue_replica_state(r))->counters.dropped[reason];
-    if (!has_more_digits(count, before->dropped[reason])) {
-        return;
-    }
-    struct queue_service *q = r->service;
-    const uint64_t now = queue_service_now(q);
-    if (q->drops_logged_until < now + BURST_NS) {
-        q->drops_logged_until = max_u64(q->drops_logged_until, now) + LINE_NS;
+    if (has_more_digits(count, before->dropped[reason]) && queue_drop_log_take_line(r->service)) {
         log_info("%s has dropped %llu message%s so far %s", queue_lead_title(r).text,
                  (unsigned long long)count, count == 1 ? "" : "s", cause);
     }

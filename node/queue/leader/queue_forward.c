@@ -74,6 +74,18 @@ static void put_off(struct queue_forwarding *w, struct flight *flight, enum flig
     }
 }
 
+// A forwarding that no longer leads reports its losses when it ends.
+static void count_lost(struct queue_forwarding *w, const char *why)
+{
+    const uint64_t now = queue_service_now(w->service);
+    w->lost++;
+    if (w->role == FORWARDING_LEADS && now >= w->warn_of_loss_at && queue_drop_log_take_line(w->service)) {
+        w->warn_of_loss_at = now + WARN_INTERVAL_NS;
+        log_warning("%s has lost a dead letter: %s. 'list_queues name dropped' counts all of them",
+                    w->title.text, why);
+    }
+}
+
 static void on_forwarded(void *ctx, uint64_t token, enum queue_forwarded outcome)
 {
     struct queue_forwarding *w = ctx;
@@ -92,7 +104,9 @@ static void on_forwarded(void *ctx, uint64_t token, enum queue_forwarded outcome
     set_bytes(w, flight, 0);
     w->cycles += outcome == QUEUE_FORWARD_CYCLE;
     if (!flight->is_at_least_once) {
-        w->lost += has_failed;
+        if (has_failed) {
+            count_lost(w, "a target has refused it, is down or is gone");
+        }
         flight->state = FLIGHT_DONE;
     } else if (has_failed) {
         put_off(w, flight, FLIGHT_FAILED, is_awaited ? TARGET_IS_DOWN : "a target refuses them or is down");
@@ -175,9 +189,11 @@ static void start_without_route(struct queue_forwarding *w, struct flight *fligh
     if (flight->is_at_least_once && w->role == FORWARDING_LEADS) {
         flight->has_no_route = true;
         put_off(w, flight, FLIGHT_FAILED, "they have no route from the dead-letter exchange");
+    } else if (has_cycle) {
+        w->cycles++;
+        flight->state = FLIGHT_MAY_LEAVE;
     } else {
-        w->cycles += has_cycle;
-        w->lost += !has_cycle;
+        count_lost(w, "it has no route from the dead-letter exchange");
         flight->state = FLIGHT_MAY_LEAVE;
     }
 }

@@ -55,7 +55,7 @@ struct queue_forwarding {
     uint32_t nodes_changes;          // The service's count at the last turn.
     uint64_t settings_version;       // Likewise, of the queue's settings.
     struct queue_counters *counted;  // The node's counters for queues of its kind.
-    uint64_t retry_ns, warn_at, busy_at;
+    uint64_t retry_ns, warn_at, warn_of_loss_at, busy_at;
     struct buf keys, header, annotations, command;  // Scratch.
 };
 
@@ -67,6 +67,9 @@ void queue_forwarding_wake(struct queue_forwarding *w);
 // Takes every letter as far as it can go now. Returns when it wants to run again, or UINT64_MAX.
 uint64_t queue_forwarding_run(struct queue_forwarding *w, bool may_start, uint64_t now);
 void queue_flight_free(struct queue_forwarding *w, struct flight *flight);
+
+// queue_drop_log.c: returns false if the worker has written too many lines about drops.
+bool queue_drop_log_take_line(struct queue_service *q);
 
 // queue_forward_end.c, for a replica that leads.
 bool queue_forward_is_paused(struct queue_replica *r, uint64_t now);
