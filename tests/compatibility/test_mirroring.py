@@ -10,7 +10,7 @@ from doctor import await_finding, findings
 from engines import await_raft, await_solo, placement
 from http_api import Api
 from waiting import wait_until
-from warren import LEVEL, PREVIOUS_RELEASE, Cluster, build, release_build
+from warren import LEVEL, RELEASE_0_4, Cluster, build, release_build
 
 CLASSIC = {"x-queue-type": "classic"}
 TWO = {"ha-mode": "exactly", "ha-params": 2}
@@ -119,7 +119,7 @@ def test_nothing_of_rabbitmq_3_is_stored_while_the_level_is_held(tmp_path):
         "rabbit_version": "3.13.7",
         "policies": [{"vhost": "/", "name": "ha", "pattern": "", "definition": TWO}],
         "queues": [{"vhost": "/", "name": "q", "arguments": {**CLASSIC, "x-queue-version": 1}}]}))
-    with Cluster(1, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as node:
+    with Cluster(1, env={"WARREN_BUILD": release_build(RELEASE_0_4)}) as node:
         node.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
         node.do("stop", "n1")
         node.env["WARREN_BUILD"] = build

@@ -13,7 +13,7 @@ from stream_files import content_of, files, read_from, start
 from stream_testing import NODES, connect, leader_of, new_stream
 from waiting import wait_until
 from wall_clock import YEAR_MS, WallClock
-from warren import LEVEL, PREVIOUS_RELEASE, Cluster, build, release_build
+from warren import LEVEL, RELEASE_0_4, Cluster, build, release_build
 
 pytestmark = needs_preload
 HOUR_S = 3600
@@ -214,7 +214,7 @@ def test_an_upgrade_brings_back_what_a_wrong_clock_took_from_the_leader(tmp_path
         cluster.ctl("n1", "restart_stream", stream, "--preferred-leader-node", "n1@localhost", check=False)
         return leader_of(cluster, stream) == "n1"
 
-    with Cluster(3, env={"WARREN_BUILD": release_build(PREVIOUS_RELEASE), **WITH_MQTT}) as cluster:
+    with Cluster(3, env={"WARREN_BUILD": release_build(RELEASE_0_4), **WITH_MQTT}) as cluster:
         site = Site(cluster, tmp_path)
         stream = write_history(cluster, "n2")
         wait_until(lambda: holds(cluster, "n1", stream, 19), "the replica on n1")

@@ -17,7 +17,7 @@ from injection import needs_preload
 from stream_testing import amqp_read, amqp_write
 from volumes import on_volumes
 from waiting import wait_until
-from warren import PREVIOUS_RELEASE, Cluster, build, compile_injector, release_build
+from warren import RELEASE_0_4, Cluster, build, compile_injector, release_build
 
 pytestmark = needs_preload
 CONF = "warren.wal_file_bytes = 2MiB\nwarren.memtable_bytes = 4MiB\ndisk_free_limit.absolute = 1MB\n"
@@ -151,8 +151,9 @@ def test_the_advice_for_a_segment_that_was_moved_away_keeps_its_queue():
         queues.check("n1")
 
 
-def test_volumes_of_the_previous_release_are_missed_too():
-    with Cluster(1, CONF, {"WARREN_BUILD": release_build(PREVIOUS_RELEASE)}) as cluster:
+@pytest.mark.long
+def test_volumes_of_0_4_0_are_missed_too():
+    with Cluster(1, CONF, {"WARREN_BUILD": release_build(RELEASE_0_4)}) as cluster:
         queues = backlog(cluster)
         cluster.do("stop", "n1")
         cluster.env["WARREN_BUILD"] = build

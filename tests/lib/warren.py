@@ -10,6 +10,7 @@ top = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))
 build = sandbox.BUILD
 QUORUM = {"x-queue-type": "quorum"}
 PREVIOUS_RELEASE = "bacab0d3"  # As in tests/suites.mk.
+RELEASE_0_4 = "2c9fa478"
 LEVEL = 7  # As in node/base/level.h.
 RELEASE_LEVELS = {"98634b1": 3, "d8922e82": 4, "2c9fa478": 5, "bacab0d3": 6}
 IS_BENCH = "WARREN_BENCH" in os.environ

@@ -14,7 +14,7 @@ from mqtt_raw import Mqtt
 from shovels import ShovelSite
 from stomp_raw import Client as Stomp
 from waiting import wait_until
-from warren import LEVEL, PREVIOUS_RELEASE, RELEASE_LEVELS, Cluster, build, release_build
+from warren import LEVEL, PREVIOUS_RELEASE, RELEASE_0_4, RELEASE_LEVELS, Cluster, build, release_build
 
 pytestmark = pytest.mark.long
 OLD = "d8922e82"  # The first release whose level can be held.
@@ -79,7 +79,8 @@ def check_other_protocols(cluster):
 @pytest.mark.parametrize("release, founders, joined", [
     pytest.param(PREVIOUS_RELEASE, 1, 0, marks=pytest.mark.smoke),
     pytest.param(PREVIOUS_RELEASE, 2, 1, marks=pytest.mark.smoke),
-    (PREVIOUS_RELEASE, 3, 0), (OLD, 1, 0), (OLD, 2, 1), (OLD, 3, 0)])
+    (PREVIOUS_RELEASE, 3, 0), (RELEASE_0_4, 1, 0), (RELEASE_0_4, 2, 1), (RELEASE_0_4, 3, 0),
+    (OLD, 1, 0), (OLD, 2, 1), (OLD, 3, 0)])
 def test_all_nodes_return_to_the_previous_release(tmp_path, release, founders, joined):
     nodes = [f"n{i + 1}" for i in range(founders + joined)]
     with old_cluster(founders, release) as cluster:
@@ -184,10 +185,10 @@ def test_a_backlog_is_written_once_only_after_the_level_has_risen():
             assert [body for _, _, body in itertools.islice(deliveries, len(bodies))] == bodies
 
 
-def test_the_previous_release_reads_its_backlog_after_that_was_sorted():
+def test_0_4_0_reads_its_backlog_after_that_was_sorted():
     queues, bodies = [f"q{n}" for n in range(20)], [bytes([n]) * 1000 for n in range(150)]
     small = [bytes([n]) for n in range(30)]
-    old = release_build(PREVIOUS_RELEASE)
+    old = release_build(RELEASE_0_4)
     with Cluster(1, "warren.wal_file_bytes = 1MiB\nwarren.workers = 1\n", env={"WARREN_BUILD": old}) as node:
         data = Path(node.root, "n1")
         wait_until(lambda: (data / "identity").read_bytes()[4] == 5, "the level in the identity file")
@@ -201,7 +202,7 @@ def test_the_previous_release_reads_its_backlog_after_that_was_sorted():
                 channel.basic_publish("amq.fanout", "", body)
         wait_until(lambda: len(list(data.glob("wal/wal-*"))) == 1, "the full WAL files to be flushed")
         assert list(data.glob("seg/*.wal"))
-        hold_and_upgrade(node, ["n1"], PREVIOUS_RELEASE)
+        hold_and_upgrade(node, ["n1"], RELEASE_0_4)
         wait_until(lambda: not list(data.glob("seg/*.wal")), "the idle node to sort the files")
         with node.connect("n1") as connection:  # A quiet queue is copied out of a file that is kept.
             channel = connection.channel()
@@ -351,8 +352,8 @@ def test_a_uri_that_the_release_refuses_is_not_stored():
     uri = "amqps://localhost?customize_hostname_check=https"
     values = {"federation-upstream": {"uri": uri},
               "shovel": {"src-uri": "amqp://", "src-queue": "q", "dest-uri": ["amqp://", uri]}}
-    with old_cluster(1, PREVIOUS_RELEASE) as cluster:
-        hold_and_upgrade(cluster, ["n1"], PREVIOUS_RELEASE)
+    with old_cluster(1, RELEASE_0_4) as cluster:
+        hold_and_upgrade(cluster, ["n1"], RELEASE_0_4)
         for component, value in values.items():
             refused = cluster.ctl("n1", "set_parameter", component, "far", json.dumps(value), check=False)
             assert "'customize_hostname_check' cannot be used until" in refused.stderr
@@ -361,8 +362,8 @@ def test_a_uri_that_the_release_refuses_is_not_stored():
 def test_rabbitmq_4_4_is_announced_only_when_the_level_allows_its_features():
     stream = {"durable": True, "arguments": {"x-queue-type": "stream", "x-stream-initial-offset": 5}}
     user = {"password_hash": "A" * 64, "tags": ""}  # The length of a PBKDF2 hash.
-    with old_cluster(1, PREVIOUS_RELEASE) as cluster:
-        hold_and_upgrade(cluster, ["n1"], PREVIOUS_RELEASE)
+    with old_cluster(1, RELEASE_0_4) as cluster:
+        hold_and_upgrade(cluster, ["n1"], RELEASE_0_4)
         api = Api(cluster)
         cluster.declare("n1", "timed", {"x-queue-type": "quorum"})
         with Amqp10(cluster.port("n1")).open().begin() as client:
@@ -372,7 +373,7 @@ def test_rabbitmq_4_4_is_announced_only_when_the_level_allows_its_features():
         assert "initial-offset" in api.expect(400, "PUT", "queues/%2F/s", stream)["reason"]
         assert "PBKDF2" in api.expect(400, "PUT", "users/u", user)["reason"]
         api.publish("timed", "later", properties={"headers": {"x-opt-delivery-time": 2**42}})
-        run(cluster, "n1", release_build(PREVIOUS_RELEASE))
+        run(cluster, "n1", release_build(RELEASE_0_4))
         wait_until(lambda: api.get("queues/%2F/timed").get("messages_delayed") == 1, "the delayed message")
         run(cluster, "n1", build)
         cluster.ctl("n1", "clear_global_parameter", HOLD[1])

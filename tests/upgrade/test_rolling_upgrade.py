@@ -190,13 +190,14 @@ def roll(release, old_level):
 
 
 @pytest.mark.long
-def test_a_cluster_of_0_4_0_with_its_level_held_rolls_there_and_back_under_load():
+@pytest.mark.parametrize("release, held", [("2c9fa478", 5), ("bacab0d3", 6)])
+def test_a_cluster_with_its_level_held_rolls_there_and_back_under_load(release, held):
     kinds, kept = ("quorum", "classic", "stream"), []
-    with released_cluster("2c9fa478", 5) as cluster:
+    with released_cluster(release, held) as cluster:
         cluster.ctl("n1", "set_global_parameter", "warren_hold_level", "true")
         for kind in kinds:
             cluster.declare("n1", f"kept-{kind}", {"x-queue-type": kind})
-        for step, (programs, node) in enumerate(itertools.product((build, release_build("2c9fa478")), NODES)):
+        for step, (programs, node) in enumerate(itertools.product((build, release_build(release)), NODES)):
             kept.append(body_of(step, 200_000))
             with cluster.connect("n1") as connection:
                 channel = connection.channel()
@@ -205,12 +206,17 @@ def test_a_cluster_of_0_4_0_with_its_level_held_rolls_there_and_back_under_load(
                     channel.basic_publish("", f"kept-{kind}", kept[-1], pika.BasicProperties(delivery_mode=2))
             with under_load(cluster, node, step):
                 restart_with(cluster, node, programs)
-            assert [level(cluster, n) for n in NODES] == [5, 5, 5]
+            assert [level(cluster, n) for n in NODES] == [held] * 3
         for kind in kinds:
             is_same = read_until(cluster, "n3", f"kept-{kind}", kind, kept, 60) == kept
             assert is_same, f"the backlog of kept-{kind}"
 
 
+def test_a_cluster_rolls_from_0_5_0_under_load_on_every_queue_type():
+    roll("bacab0d3", 6)
+
+
+@pytest.mark.long
 def test_a_cluster_rolls_from_0_4_0_under_load_on_every_queue_type():
     roll("2c9fa478", 5)
 
