@@ -106,3 +106,8 @@ def findings(tmp_path_factory):
 def test_a_rule_reports_exactly_its_violations(findings, rule):
     expected = {f"{path}: {finding}" for path, _, broken, finding in VIOLATIONS if broken == rule}
     assert findings.get(rule) == expected
+
+
+def test_the_repository_keeps_every_rule():
+    done = subprocess.run([TOP / "tests/tidy/test_tidy"], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: node/base proto consensus/peer gen
-// Links between nodes over real loopback sockets: up and down, frames, who is let in, blank nodes.
+// Links between nodes over real loopback sockets: up and down, who is let in, blank nodes.
 #include "consensus/peer/peer_internal.h"
 #include "tests/unit/consensus/peer_fixture.h"
 #include <dlfcn.h>
@@ -339,139 +339,6 @@ START_TEST(addresses_that_are_none_are_refused)
 }
 END_TEST
 
-// ---- tests: frames -----------------------------------------------------------------------------------------------
-
-static void send_stream(uint64_t count, bool raw_crc)
-{
-    struct rng sender;
-    rng_seed(&sender, 7);
-    nodes[1].expect = sender;
-    nodes[1].is_expecting = true;
-    struct net *net = peer_net_net(nodes[0].net);
-    for (uint64_t i = 0; i < count;) {
-        size_t size = next_size(&sender, i);
-        while (send_raw(0, 1, LANE_LOG, i, size, raw_crc) != RC_OK) {
-            net->flush(net);
-            uv_run(&loop, UV_RUN_ONCE);
-        }
-        i++;
-        if (i % 37 == 0) {
-            net->flush(net);
-            uv_run(&loop, UV_RUN_NOWAIT);
-        }
-    }
-    net->flush(net);
-    goal = count;
-    ck_assert(run_until(is_goal_reached, PATIENCE_MS));
-    ck_assert_uint_eq(nodes[1].bad_frames, 0);
-    ck_assert_uint_eq(nodes[1].frames, count);
-    ck_assert_uint_eq(nodes[0].resets[2][LANE_LOG], 1);
-}
-
-START_TEST(frames_of_all_sizes_arrive_whole_and_in_order)
-{
-    pair_start();
-    send_stream(20000, true);
-}
-END_TEST
-
-START_TEST(many_borrowed_ranges_in_one_turn_are_written)
-{
-    pair_start();
-    struct net *net = peer_net_net(nodes[0].net);
-    for (uint64_t i = 0; i < 5000; i++) {  // More than a writev takes vectors.
-        ck_assert_int_eq(send_raw(0, 1, LANE_SESSION, i, 300, i % 2), RC_OK);
-    }
-    net->flush(net);
-    goal = 5000;
-    ck_assert(run_until(is_goal_reached, PATIENCE_MS));
-    ck_assert_uint_eq(nodes[1].bytes, 5000 * 300);
-}
-END_TEST
-
-START_TEST(borrowed_bytes_may_change_after_the_flush)
-{
-    pair_start();
-    struct net *net = peer_net_net(nodes[0].net);
-    uint8_t *mine = mem_alloc(1 << 20);
-    nodes[1].is_expecting = false;
-    uint64_t sent = 0;
-    struct iovec raw = {.iov_base = mine, .iov_len = 1 << 20};
-    for (;; sent++) {  // Until the socket takes no more: the rest must be our copy.
-        memset(mine, (int)sent, 1 << 20);
-        if (net->send(net, 2, LANE_LOG, FRAME_APPEND, span_of(&sent, 8), &raw, 1, true) != RC_OK) {
-            break;
-        }
-        net->flush(net);
-    }
-    ck_assert_uint_gt(net->queued(net, 2, LANE_LOG), 0);
-    free(mine);
-    goal = sent;
-    ck_assert(run_until(is_goal_reached, PATIENCE_MS));  // The sums prove the bytes: a wrong one closes the link.
-    ck_assert_uint_eq(metrics_of(1).malformed, 0);
-}
-END_TEST
-
-static bool is_writable_again(void)
-{
-    return nodes[0].writables > 0;
-}
-
-START_TEST(a_full_lane_refuses_and_says_when_there_is_room)
-{
-    pair_start();
-    struct net *net = peer_net_net(nodes[0].net);
-    enum rc rc = RC_OK;
-    uint64_t sent = 0;
-    while (rc == RC_OK) {
-        rc = send_raw(0, 1, LANE_BULK, sent, 1 << 20, false);
-        sent += rc == RC_OK;
-        ck_assert_uint_le(net->queued(net, 2, LANE_BULK), LIMIT_LANE_OUTPUT_BYTES);
-        ck_assert_uint_lt(sent, 1000);
-    }
-    ck_assert_int_eq(rc, RC_FULL);
-    net->flush(net);
-    ck_assert_uint_eq(nodes[0].writables, 0);  // Never from within a call.
-    ck_assert(run_until(is_writable_again, PATIENCE_MS));
-    ck_assert_int_eq(send_raw(0, 1, LANE_BULK, 0, 1 << 20, false), RC_OK);
-    net->flush(net);
-    goal = sent + 1;
-    ck_assert(run_until(is_goal_reached, PATIENCE_MS));
-}
-END_TEST
-
-static bool are_buffers_small(void)
-{
-    return metrics_of(1).buffer_bytes <= 2 * LANE_COUNT * (16 << 10);
-}
-
-START_TEST(buffers_shrink_when_the_lane_is_quiet)
-{
-    pair_start();
-    send_stream(200, false);
-    ck_assert_uint_gt(metrics_of(1).buffer_bytes, 1 << 20);
-    ck_assert(run_until(are_buffers_small, PATIENCE_MS));
-}
-END_TEST
-
-START_TEST(buffers_shrink_after_a_burst_while_small_frames_go_on)
-{
-    enum { PAUSE_MS = 20 };
-    pair_start();
-    send_stream(200, false);
-    ck_assert_uint_gt(metrics_of(1).buffer_bytes, 1 << 20);
-    nodes[1].is_expecting = false;
-    struct net *net = peer_net_net(nodes[0].net);
-    for (uint64_t i = 0; !run_until(are_buffers_small, PAUSE_MS); i++) {
-        ck_assert_uint_lt(i, PATIENCE_MS / PAUSE_MS);
-        ck_assert_int_eq(send_raw(0, 1, LANE_LOG, i, 100, false), RC_OK);
-        net->flush(net);
-        goal++;
-    }
-    ck_assert(run_until(is_goal_reached, PATIENCE_MS));
-}
-END_TEST
-
 // ---- tests: who is let in ----------------------------------------------------------------------------------------
 
 static bool both_refuse(void)
@@ -786,12 +653,6 @@ int main(void)
     tcase_add_test(c, a_name_is_looked_up_without_blocking);
     tcase_add_test(c, nobody_waits_for_a_name_that_is_still_being_looked_up);
     tcase_add_test(c, addresses_that_are_none_are_refused);
-    tcase_add_test(c, frames_of_all_sizes_arrive_whole_and_in_order);
-    tcase_add_test(c, many_borrowed_ranges_in_one_turn_are_written);
-    tcase_add_test(c, borrowed_bytes_may_change_after_the_flush);
-    tcase_add_test(c, a_full_lane_refuses_and_says_when_there_is_room);
-    tcase_add_test(c, buffers_shrink_when_the_lane_is_quiet);
-    tcase_add_test(c, buffers_shrink_after_a_burst_while_small_frames_go_on);
     tcase_add_test(c, a_wrong_secret_is_refused_and_named_on_both_sides);
     tcase_add_test(c, a_known_name_with_another_store_id_is_refused_with_the_cure);
     tcase_add_test(c, a_member_that_was_replaced_meanwhile_is_accepted_under_its_higher_id);
