@@ -1,4 +1,5 @@
 """Fixtures that all process tests share."""
+import os
 import shutil
 
 import pytest
@@ -7,7 +8,9 @@ import lone_node
 import sandbox
 from warren import Cluster
 
-pytest_plugins = ["schedule", "programs", "sizes", "tally"]
+pytest_plugins = ["schedule", "programs", "short_run", "sizes", "tally"]
+# An ordinary user has no such folder in the PATH, but the tests run tools from there in their own namespaces.
+os.environ["PATH"] += ":/usr/sbin:/sbin"
 
 
 @pytest.fixture(scope="module")

@@ -28,7 +28,7 @@ SUBMAKE = $(MAKE) --no-print-directory -s -j$$(nproc) B=$(B) SAN=$(SAN) OPT="$(O
 PYTEST = WARREN_BUILD=$(BUILD_PATH) /usr/bin/python3 -m pytest -q --dist loadgroup $(PYTEST_FLAGS)
 .PHONY: check test-slow test-long asan-unit previous-release releases
 
-unit: test-deps
+unit: short-test-deps
 	@$(SUBMAKE) programs unit-programs
 	@$(PYTEST) -n $(TEST_JOBS) tests/unit
 
@@ -40,9 +40,9 @@ check: lint
 
 # Every feature. Ends with `N passed, N failed, N skipped`. pytest.ini explains the marks.
 ALL_PROGRAMS := programs unit-programs test-programs fuzz-programs
-test: test-deps
+test: short-test-deps
 	@$(SUBMAKE) previous-release $(ALL_PROGRAMS)
-	@$(PYTEST) -n $(TEST_JOBS) -m "(not long or smoke) and not alone"
+	@$(PYTEST) -n $(TEST_JOBS) --short
 
 # The rest: first the tests that can share the machine, then scale, soak and long chaos, one at a time.
 RUN_SLOW = $(PYTEST) -n $(TEST_JOBS) -m "long and not alone"
@@ -113,12 +113,15 @@ tidy:
 	@tests/tidy/test_tidy
 
 # ---- what the tests need ---------------------------------------------------------------------------------------
-.PHONY: test-deps lint lint-flags
-test-deps: deps
+.PHONY: short-test-deps test-deps lint lint-flags
+short-test-deps: deps
 	@tests/install-deps
+test-deps: deps
+	@tests/install-deps --all
 
 # ---- lint ------------------------------------------------------------------------------------------------------
-lint: test-deps
+lint: deps
+	@tests/install-deps --lint
 	@tests/tidy/lint --build $(B)
 format:
 	@tests/tidy/lint --fix

@@ -402,7 +402,8 @@ def ldap():
         yield Login(conf + server.conf())
 
 
-BACKENDS = [internal, oauth2, ldap, http, cache, stored_password, stored_permissions]
+BACKENDS = [internal, oauth2, pytest.param(ldap, marks=pytest.mark.long), http, cache, stored_password,
+            stored_permissions]
 
 
 @pytest.fixture(scope="module", params=BACKENDS, ids=lambda backend: backend.__name__)

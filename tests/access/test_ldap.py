@@ -21,6 +21,7 @@ from tenants import connect, refusal
 from waiting import wait_until
 from warren import Cluster
 
+pytestmark = pytest.mark.long
 CHAIN = "auth_backends.1 = internal\nauth_backends.2 = rabbit_auth_backend_ldap\n"
 ALICE = dn_of("alice")
 ODD_NAMES = ["a,b+c", "a*", "(x)", "dom\\user", "Zoë 名", '#1=<2>;"', "${vhost}", ".*", "\\E.*"]
@@ -278,7 +279,6 @@ def test_a_restart_of_the_server_fails_no_login_and_its_changes_apply():
         assert logs_in(node, "alice", "new") and state(node)["state"] == "running"
 
 
-@pytest.mark.long
 def test_the_next_server_is_asked_if_one_is_down_or_hangs():
     with LdapServer(ENTRIES, host="127.0.0.2") as first, LdapServer(ENTRIES, port=first.port) as second:
         conf = "auth_ldap.servers.1 = 127.0.0.2\nauth_ldap.servers.2 = 127.0.0.1\n"
@@ -312,7 +312,6 @@ def test_a_user_may_be_in_more_groups_than_the_server_gives_in_one_answer():
         assert "err=4 " in server.log()  # The size limit was exceeded.
 
 
-@pytest.mark.long
 def test_the_slow_requests_of_one_user_leave_connections_for_others(box):
     held, release = [], threading.Event()
 
@@ -348,7 +347,6 @@ def test_the_slow_requests_of_one_user_leave_connections_for_others(box):
                 attempt.result().close()
 
 
-@pytest.mark.long
 def test_a_server_that_hangs_holds_few_threads_and_only_its_own_users(box):
     conf = "auth_ldap.timeout = 2000\nauth_ldap.connection_pool_size = 3\nauth_ldap.idle_timeout = 200\n"
     with LdapServer(ENTRIES) as server, Node(box, CHAIN + server.conf() + conf).start() as node:

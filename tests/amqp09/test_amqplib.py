@@ -5,6 +5,7 @@ import pytest
 
 from commands import run
 
+pytestmark = pytest.mark.long
 NUMBERS = list(range(2000))
 
 

@@ -13,6 +13,8 @@ import celery_app
 from waiting import wait_until
 from warren import Cluster, report_time
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(autouse=True)
 def fresh_connection_pools():
@@ -134,7 +136,6 @@ def test_a_policy_lets_a_tenants_task_pass_the_backlog_of_another(tmp_path, back
         assert passed_by <= 2 * prefetch < backlog - before - passed_by
 
 
-@pytest.mark.long
 def test_the_worker_carries_on_when_its_node_is_killed(tmp_path):
     with (
         Cluster(3) as cluster,

@@ -2,8 +2,12 @@
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from lone_node import Node
 from waiting import LIMIT_S
+
+pytestmark = pytest.mark.long
 
 
 def test_the_wait_for_the_confirms_of_unroutable_messages_ends(box):

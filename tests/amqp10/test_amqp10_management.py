@@ -4,7 +4,6 @@ import pytest
 
 import amqp10
 from amqp10_client import Client, Management, condition, described, split, stream_filter, uint
-from browser import Browser
 from http_api import Api, path
 from waiting import wait_until
 from warren import Cluster
@@ -257,7 +256,9 @@ def test_the_filters_in_force_are_listed_as_rabbitmq_lists_them(nodes):
         [{"name": "sql-filter", "descriptor": 288, "value": "a = 1"}]]
 
 
+@pytest.mark.long
 def test_sessions_and_links_are_listed(nodes, tmp_path):
+    from browser import Browser  # Only the long tests have Selenium.
     api = Api(nodes, "n2")
     properties = {("symbol", "connection_name"): "orders", ("symbol", "product"): "test"}
     with Client(nodes.port("n1")).open(properties=properties).begin() as c, nodes.connect("n1"):

@@ -7,7 +7,6 @@ import pytest
 
 import amqp10
 from amqp10_client import Client, Management, condition, split
-from browser import Browser
 from certificates import Identity
 from lone_node import Node
 from stomp_raw import WebSocket
@@ -41,6 +40,7 @@ class Carried(io.RawIOBase):
 
 @pytest.mark.long
 def test_rhea_works_in_a_browser(tmp_path):
+    from browser import Browser  # Only the long tests have Selenium.
     script = """
         const [url, done] = arguments, rhea = require("rhea");
         const details = rhea.websocket_connect(WebSocket)(url, ["amqp"]);

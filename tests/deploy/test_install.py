@@ -36,6 +36,7 @@ def test_the_installed_programs_print_the_version(prefix):
 @pytest.mark.parametrize("page, word", [("man8/warren.8", "--trial-certificates"),
                                         ("man8/warrenctl.8", "list_queues"),
                                         ("man5/warren.conf.5", "ssl_options.certfile")])
+@pytest.mark.long
 def test_man_pages_render(prefix, page, word):
     text = run("mandoc", "-Werror,stop", "-Tutf8", prefix / "share/man" / page)
     assert word in re.sub(".\b", "", text)
@@ -57,6 +58,7 @@ def test_make_dist_refuses_files_that_differ_from_the_commit(tmp_path):
     assert done.returncode == 1 and b"git status" in done.stderr
 
 
+@pytest.mark.long
 def test_systemd_accepts_the_unit_and_rates_it_as_confined(prefix):
     unit = prefix / "lib/systemd/system/warren.service"
     assert run("sh", "-c", f"systemd-analyze verify --man=no {unit} 2>&1") == ""

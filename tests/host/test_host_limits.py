@@ -147,6 +147,7 @@ def start_without_further_threads(node):
 
 
 @needs_root
+@pytest.mark.long
 def test_ldap_logins_need_no_further_thread(box):
     conf = "auth_backends.1 = ldap\nauth_ldap.idle_timeout = 50\n"
     with (LdapServer([person("alice")]) as server,

@@ -66,7 +66,6 @@ def declare(api, name, kind="quorum", vhost="/"):
     api.put(path("queues", vhost, name), {"durable": True, "arguments": {"x-queue-type": kind}})
 
 
-@pytest.mark.smoke
 def test_a_queue_is_declared_used_and_deleted_and_its_name_stays_text(page, api):
     page.expected = [400, 404]
     target = path("queues", "/", MARKUP)

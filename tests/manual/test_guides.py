@@ -53,7 +53,8 @@ def run_example(cluster, kind, text, variables, directory):
     return output_of(*interpreter, text, env=env, cwd=directory)
 
 
-@pytest.mark.parametrize("guide", [g for g in GUIDES if blocks(g, *PROGRAMS) and g != STARTS_ITS_OWN_CLUSTER])
+@pytest.mark.parametrize("guide", [pytest.param(g, marks=[pytest.mark.long] if blocks(g, "js") else [])
+                                   for g in GUIDES if blocks(g, *PROGRAMS) and g != STARTS_ITS_OWN_CLUSTER])
 def test_the_examples_print_what_the_guide_shows(guide, cluster, tmp_path):
     variables, printed = {}, None
     for kind, text in blocks(guide, *PROGRAMS, "text"):

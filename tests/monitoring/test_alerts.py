@@ -7,6 +7,7 @@ import pytest
 
 import sandbox
 
+pytestmark = pytest.mark.long
 RULES = Path(sandbox.TOP, "deploy/monitoring/alerts.yml")
 GROWTH = ("unconsumed", "groups_blocked", "consumer_stuck", "consumer_slow", "requeue_loop",
           "dead_letters_waiting")

@@ -12,6 +12,7 @@ from metrics import Prometheus, Scrape
 from stream_client import StreamClient
 from waiting import wait_until
 
+pytestmark = pytest.mark.long
 NODES = ("n1", "n2", "n3")
 MONITORING = Path(sandbox.TOP, "deploy/monitoring")
 RULES = yaml.safe_load((MONITORING / "alerts.yml").read_text())["groups"][0]["rules"]

@@ -10,6 +10,7 @@ from mqtt_raw import Mqtt
 from waiting import wait_until
 from warren import Cluster, top
 
+pytestmark = pytest.mark.long
 COUNT = 600
 NAMES = ("mqttjs-tcp", "mqttjs-websocket", "paho", "mosquitto")
 

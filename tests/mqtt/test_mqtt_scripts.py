@@ -10,9 +10,9 @@ import pytest
 from fleet import mosquitto
 from warren import Cluster, build
 
+pytestmark = pytest.mark.long
 FIRST = int(os.environ.get("MQTT_SCRIPT_SEED", "1"))
-SEEDS = [*range(FIRST, FIRST + 4),
-         *(pytest.param(seed, marks=pytest.mark.long) for seed in range(FIRST + 4, FIRST + 24))]
+SEEDS = range(FIRST, FIRST + 24)
 
 
 @pytest.fixture(scope="module")

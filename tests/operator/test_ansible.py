@@ -10,6 +10,7 @@ from lone_node import Node
 from rabbitmq_tools import Tools
 from waiting import wait_until
 
+pytestmark = pytest.mark.long
 PLUGINS = ["rabbitmq_management", "rabbitmq_prometheus", "rabbitmq_shovel_management"]
 SHOVEL = {"src-uri": "amqp://guest:guest@/%2f", "src-queue": "a", "dest-uri": ["amqp://guest:guest@/%2f"],
           "dest-queue": "b"}

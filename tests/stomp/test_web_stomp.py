@@ -4,7 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from browser import Browser
 from certificates import Identity
 from http_api import Api
 from lone_node import Node
@@ -27,6 +26,7 @@ def port(node):
 
 @pytest.mark.long
 def test_stompjs_works_in_a_browser(node, port, tmp_path):
+    from browser import Browser  # Only the long tests have Selenium.
     script = """
         const [url, done] = arguments, got = [];
         const client = new StompJs.Client({brokerURL: url, reconnectDelay: 0});

@@ -15,6 +15,8 @@ from stream_testing import NODES, PATIENCE_S, amqp_read, connect, leader_of, nod
 from waiting import wait_until
 from warren import top
 
+pytestmark = pytest.mark.long
+
 
 class Application:
     """tests/lib/stream_js.js in one of its roles."""
@@ -152,7 +154,6 @@ def test_each_library_reads_what_the_other_wrote_while_the_leader_is_killed(clus
         assert properties.message_id == f"id-{number}"
 
 
-@pytest.mark.long
 def test_another_consumer_takes_over_when_the_active_one_and_its_node_die(cluster, application):
     create(cluster, "single")
     first = application("consumeSingleActive", "single")
@@ -173,7 +174,6 @@ def test_another_consumer_takes_over_when_the_active_one_and_its_node_die(cluste
     assert second.having("body")[0]["offset"] > 0, "the stored offset was not used"
 
 
-@pytest.mark.long
 def test_a_super_stream_is_shared_by_its_consumers_and_survives_a_node(cluster, application):
     keys = ["0", "1", "2"]
     cluster.ctl("n1", "add_super_stream", "orders")
@@ -201,7 +201,6 @@ def test_a_super_stream_is_shared_by_its_consumers_and_survives_a_node(cluster, 
     assert sorted(stored) == expected
 
 
-@pytest.mark.long
 def test_the_js_client_survives_a_rolling_restart(cluster, application):
     create(cluster, "rolling")
     reader, js = application("consume", "rolling"), application("publish", "rolling")

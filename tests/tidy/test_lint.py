@@ -7,6 +7,7 @@ import pytest
 
 import sandbox
 
+pytestmark = pytest.mark.long
 TOP = Path(sandbox.TOP)
 
 
