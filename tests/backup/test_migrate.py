@@ -16,6 +16,7 @@ import pytest
 
 from certificates import Identity
 from http_api import Api, path
+from lone_node import with_mounts
 from waiting import wait_until
 from warren import Cluster, Publisher, build
 
@@ -348,7 +349,7 @@ def test_only_the_named_authority_is_trusted_and_an_address_is_checked(target, b
     shutil.copy(ca.cert, system)
     subprocess.run(["openssl", "rehash", system], check=True)
     # In a mount namespace of its own, the command finds `ca` among the system's authorities.
-    as_system = ["unshare", "--mount", "sh", "-c", f'mount --bind {system} /etc/ssl/certs && exec "$@"', "sh"]
+    as_system = with_mounts({system: "/etc/ssl/certs"})
     conf = (f"listeners.ssl.default = 127.0.0.1:{amqps}\n{by_address.options('ssl_options')}"
             f"management.ssl.ip = 127.0.0.1\nmanagement.ssl.port = {https}\n"
             f"{ca.issue('https', hosts=['127.0.0.1']).options('management.ssl')}")

@@ -6,6 +6,7 @@ import time
 
 import pika
 
+from namespaces import unshare
 from waiting import wait_until
 from warren import await_release_level, build
 
@@ -109,5 +110,4 @@ def round_trip(connection, queue="round-trip", body=b"hello"):
 def with_mounts(mounts):
     """A command prefix that bind-mounts each source on its target, for that command alone."""
     script = "".join(f"mount --rbind '{source}' '{target}' && " for source, target in mounts.items())
-    unshare = ["unshare", "--mount"] + ([] if os.geteuid() == 0 else ["--map-root-user"])
-    return [*unshare, "sh", "-c", script + 'exec "$@"', "sh"]
+    return [*unshare("--mount"), "sh", "-c", script + 'exec "$@"', "sh"]

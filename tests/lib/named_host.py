@@ -1,16 +1,15 @@
 """A node on a host with a name of the test's choice."""
 import json
-import os
 import re
 
 from lone_node import Node
+from namespaces import unshare
 from rabbitmq_tools import Tools
 
 
 def on_host(host):
     """A command prefix that gives the command another host name."""
-    unshare = ["unshare", "--uts"] + ([] if os.geteuid() == 0 else ["--map-root-user"])
-    return [*unshare, "sh", "-c", f'hostname {host} && exec "$@"', "sh"]
+    return [*unshare("--uts"), "sh", "-c", f'hostname {host} && exec "$@"', "sh"]
 
 
 class Host(Node):

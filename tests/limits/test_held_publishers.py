@@ -7,13 +7,13 @@ import json
 import socket
 import time
 
-import paho.mqtt.client as paho
 import proton
 import proton.reactor
 import proton.utils
 import pytest
 
 from netns import PREFIX, NetCluster, sh
+from paho_client import paho_client
 from waiting import wait_until
 from warren import Cluster
 
@@ -56,7 +56,7 @@ def declare(node, queue, count=0, size=1):
 @pytest.mark.parametrize(("transport", "port"), [("tcp", "mqtt"), ("websockets", "web_mqtt")])
 def test_paho_gets_its_ping_answered_behind_its_publishes(node, transport, port):
     declare(node, transport)
-    client, log = paho.Client(transport=transport), []
+    client, log = paho_client(transport=transport), []
     client.ws_set_options("/ws")
     client.on_log = lambda *args: log.append(args[-1])
     with quota(node, {"publish-rate-per-node": 1}):

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import sandbox
+from namespaces import unshare
 
 TOP = Path(sandbox.TOP)
 TRACKED = subprocess.check_output(["git", "ls-files"], cwd=TOP, text=True).split()
@@ -44,7 +45,7 @@ def test_the_commands_run_as_written(name, box):
     for variable in re.findall(r"(?:^| )(\w+)=", os.environ.get("MAKEFLAGS", "")):
         env.pop(variable, None)
     # In a network namespace of its own, the default ports are free even while `make cluster` is up.
-    done = subprocess.run(["unshare", "--net", "bash", "-euc", script], cwd=TOP, text=True,
+    done = subprocess.run([*unshare("--net"), "bash", "-euc", script], cwd=TOP, text=True,
                           env={**env, "WARREN_CLUSTER_DIR": box.root}, stdin=subprocess.DEVNULL,
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     assert done.returncode == 0, done.stdout

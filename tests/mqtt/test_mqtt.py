@@ -16,6 +16,7 @@ import mqtt_raw
 from http_api import Api
 from metrics import Scrape
 from mqtt_raw import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Mqtt, packet, text
+from paho_client import paho_client
 from waiting import LIMIT_S, wait_until
 from warren import Cluster, build
 
@@ -78,7 +79,7 @@ def test_mosquitto_clients_exchange_messages(cluster, connect, version):
 )
 def test_paho_gets_every_qos_in_order(cluster, connect, protocol, kind):
     events = queue.Queue()
-    client = paho.Client(
+    client = paho_client(
         f"paho{protocol}", protocol=protocol, transport="tcp" if kind == "mqtt" else "websockets"
     )
     client.ws_set_options(path="/ws")

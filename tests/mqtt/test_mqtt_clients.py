@@ -3,10 +3,10 @@ import subprocess
 import threading
 from contextlib import ExitStack
 
-import paho.mqtt.client as paho
 import pytest
 
 from mqtt_raw import Mqtt
+from paho_client import paho_client
 from waiting import wait_until
 from warren import Cluster, top
 
@@ -41,7 +41,7 @@ class Programs:
 class Paho:
     def __init__(self, stack, ports):
         self.got, self.sent = [], []
-        self.publisher, subscriber = paho.Client(), paho.Client("paho", clean_session=False)
+        self.publisher, subscriber = paho_client(), paho_client("paho", clean_session=False)
         subscriber.on_message = lambda _client, _data, m: self.got.append(m.payload.decode())
         for client, port in zip((self.publisher, subscriber), ports):
             client.connect("127.0.0.1", port)

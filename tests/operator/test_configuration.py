@@ -10,6 +10,7 @@ import pika
 import pytest
 
 from lone_node import Node, round_trip
+from namespaces import unshare
 from waiting import wait_until
 from warren import build, top
 
@@ -49,7 +50,7 @@ def test_a_default_file_that_cannot_be_read_stops_the_start():
               "touch /etc/warren/warren.conf && chmod 0 /etc/warren/warren.conf && "
               'exec setpriv --bounding-set=-all timeout 20 "$0"')
     env = {key: value for key, value in os.environ.items() if not key.startswith(("WARREN_", "RABBITMQ_"))}
-    done = subprocess.run(["unshare", "--map-root-user", "--mount", "--net", "sh", "-c", script,
+    done = subprocess.run([*unshare("--map-root-user", "--mount", "--net"), "sh", "-c", script,
                            WARREN], env=env, capture_output=True, text=True)
     assert done.returncode == 78, done.stderr
     assert "/etc/warren/warren.conf" in done.stderr and "Permission denied" in done.stderr
@@ -111,7 +112,7 @@ def test_a_log_file_that_cannot_be_opened_is_replaced_by_the_console(box):
 def test_loopback_users_decides_whether_guest_may_come_from_elsewhere(box, value, is_admitted):
     """Node and client run in a network namespace that has an address outside the loopback range."""
     user = [] if os.geteuid() == 0 else ["--user"]
-    wrap = ["unshare", "--net", *(user and ["--map-root-user"]), "sh", "-c",
+    wrap = [*unshare("--net"), "sh", "-c",
             'ip link set lo up && ip address add 10.79.0.1/32 dev lo && exec "$@"', "sh"]
     with Node(box, f"listeners.tcp.default = 5672\nloopback_users.guest = {value}\n", wrap=wrap) as node:
         login = "import pika; pika.BlockingConnection(pika.ConnectionParameters('10.79.0.1'))"

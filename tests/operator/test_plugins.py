@@ -12,6 +12,7 @@ import pytest
 
 from certificates import Identity
 from lone_node import Node
+from namespaces import unshare
 from rabbitmq_tools import Tools
 from waiting import LIMIT_S, wait_until
 
@@ -209,8 +210,7 @@ def test_a_damaged_record_of_changes_stops_the_start_rather_than_opening_a_port(
 
 def node_with_default_ports(box, conf=""):
     """The node has a network of its own, since the default ports are fixed."""
-    own_network = ["unshare", "--net"] + ([] if os.geteuid() == 0 else ["--map-root-user"])
-    node = Node(box, wrap=[*own_network, "sh", "-c", 'ip link set lo up && exec "$@"', "sh"])
+    node = Node(box, wrap=[*unshare("--net"), "sh", "-c", 'ip link set lo up && exec "$@"', "sh"])
     node.basics = re.sub(r"(?m)^(stream|management|prometheus)\..*\n", "", node.basics)
     node.configure(conf)
     return node

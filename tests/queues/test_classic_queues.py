@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pika
 import pytest
 from load import Backlog, Load, wrong_with
+from namespaces import unshare
 from waiting import wait_until
 from warren import Cluster, build
 
@@ -45,7 +46,7 @@ finally:
 
 def test_a_node_without_a_configuration_file_serves_durable_and_exclusive_queues(tmp_path):
     run = subprocess.run(
-        ["unshare", "--net", "--map-root-user", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+        [*unshare("--net", "--map-root-user"), "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
         + [sys.executable, "-c", BARE_CLIENT, os.path.join(build, "warren")],
         env={"PATH": os.environ["PATH"], "HOME": str(tmp_path), "WARREN_DATA_DIR": str(tmp_path / "data")},
         capture_output=True,
