@@ -4,15 +4,14 @@ import functools
 import io
 import re
 import subprocess
-import textwrap
 from pathlib import Path
 
 import pytest
 
 import sandbox
+from guides import DOCS, blocks, on_this_machine, tls_cluster
 from warren import Cluster, build
 
-DOCS = Path(sandbox.TOP, "docs")
 GUIDES = [f"{folder}/{page.name}" for folder in ("start", "applications", "operating")
           for page in sorted((DOCS / folder).glob("*.md"))]
 STARTS_ITS_OWN_CLUSTER = "start/getting-started.md"  # test_manual.py runs it.
@@ -20,11 +19,6 @@ STARTS_ITS_OWN_CLUSTER = "start/getting-started.md"  # test_manual.py runs it.
 PORTS = {"5672": ("n1", "amqp"), "5552": ("n1", "stream"), "1883": ("n1", "mqtt"), "1884": ("n2", "mqtt"),
          "15672": ("n1", "http"), "15681": ("n1", "web_stomp"), "15692": ("n1", "prometheus")}
 PROGRAMS = ("python", "sh", "js")
-
-
-def blocks(guide, *kinds):
-    found = re.findall(r"^ *```(\w*)\n(.*?)^ *```$", (DOCS / guide).read_text(), re.M | re.S)
-    return [(kind, textwrap.dedent(text)) for kind, text in found if kind in kinds]
 
 
 def output_of(*command, **options):
@@ -41,7 +35,6 @@ def cluster():
 
 def run_example(cluster, kind, text, variables, directory):
     """Returns what the example prints. `variables` passes from one Python example to the next."""
-    text = re.sub(rf"\b({'|'.join(PORTS)})\b", lambda port: str(cluster.port(*PORTS[port[0]])), text)
     if kind == "python":
         with contextlib.redirect_stdout(io.StringIO()) as printed:
             exec(text, variables)
@@ -53,17 +46,41 @@ def run_example(cluster, kind, text, variables, directory):
     return output_of(*interpreter, text, env=env, cwd=directory)
 
 
-@pytest.mark.parametrize("guide", [pytest.param(g, marks=[pytest.mark.long] if blocks(g, "js") else [])
-                                   for g in GUIDES if blocks(g, *PROGRAMS) and g != STARTS_ITS_OWN_CLUSTER])
-def test_the_examples_print_what_the_guide_shows(guide, cluster, tmp_path):
+def follow(guide, cluster, adapt, directory):
     variables, printed = {}, None
     for kind, text in blocks(guide, *PROGRAMS, "text"):
         if kind == "text":
             assert printed == text
         else:
-            printed = run_example(cluster, kind, text, variables, tmp_path)
+            printed = run_example(cluster, kind, adapt(text), variables, directory)
     if "connection" in variables:
         variables["connection"].close()
+
+
+@pytest.mark.parametrize("guide", [
+    pytest.param(g, marks=[pytest.mark.long] if blocks(g, "js") else []) for g in GUIDES
+    if blocks(g, *PROGRAMS) and g != STARTS_ITS_OWN_CLUSTER and not g.startswith("operating/")])
+def test_the_examples_print_what_the_guide_shows(guide, cluster, tmp_path):
+    def with_ports(text):
+        return re.sub(rf"\b({'|'.join(PORTS)})\b", lambda port: str(cluster.port(*PORTS[port[0]])), text)
+
+    follow(guide, cluster, with_ports, tmp_path)
+
+
+def test_each_guide_for_operators_works_after_the_one_before(tmp_path):
+    table = Path(sandbox.TOP, "README.md").read_text().partition("## Manual")[2]
+    in_order = list(dict.fromkeys(re.findall(r"operating/[\w-]+\.md", table)))
+    assert sorted(in_order) == [guide for guide in GUIDES if guide.startswith("operating/")]
+    with tls_cluster(tmp_path) as cluster:
+        for guide in in_order:
+            follow(guide, cluster, functools.partial(on_this_machine, cluster, tmp_path), tmp_path)
+
+
+def test_a_guide_says_how_to_install_its_client():
+    for guide in GUIDES:
+        text = (DOCS / guide).read_text()
+        assert "pip install" in text or not blocks(guide, "python"), guide
+        assert "npm install" in text or not blocks(guide, "js"), guide
 
 
 @pytest.mark.parametrize("guide", [g for g in GUIDES if blocks(g, "ini")])
