@@ -1,6 +1,5 @@
 """rabbitmq-plugins: what Warren has can be switched on and off for good, and the rest fails by name."""
 import json
-import os
 import re
 import socket
 import urllib.error

@@ -4,7 +4,7 @@ import globals from "globals";
 
 export default [
     js.configs.recommended,
-    { files: ["tests/**"], languageOptions: { globals: globals.node } },
+    { files: ["tests/**", "docs/**"], languageOptions: { globals: globals.node } },
     { files: ["node/**"], languageOptions: { globals: globals.browser } },
     {
         // ESLint does not see that JSX uses a component. tsc reports those that are unused.
