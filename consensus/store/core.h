@@ -391,8 +391,8 @@ bool harvest_needs_flush(const struct store_worker *w);
 // The group is in the harvest in progress, and from `from` on it is not as it was planned any more.
 void harvest_cut(struct store_worker *w, uint64_t group, uint64_t from);
 
-// release.c: `coming` is a committed snapshot, whose live entries above `agreed` the log is about to receive.
-void release_dead_runs(struct glog *g, const struct snapshot *coming, uint64_t agreed);
+// release.c: `coming` is a committed snapshot that the log is about to receive.
+void release_dead_runs(struct glog *g, const struct snapshot *coming);
 
 // store.c
 uint64_t store_checkpoint_seq(struct store *s);

@@ -66,7 +66,7 @@ void glog_keep_begin(struct glog *g, const struct glog_snapshot_info *info, stru
     buf_deinit(&ranges);
     out->highest = snapshot_last_live(out->coming, agreed);
     out->through = out->highest == 0 ? 0 : agreed;
-    release_dead_runs(g, out->coming, agreed);
+    release_dead_runs(g, out->coming);
 }
 
 // The WAL file from which the next start would take the entry, or 0 if it would use a segment. UINT64_MAX:
@@ -117,8 +117,12 @@ static bool chooses_resend(const struct glog *g, const struct glog_keep *keep, u
     if (bytes < w->store->config.wal_file_bytes / RESEND_SHARE) {
         return true;
     }
+    if (store_is_short(w->store)) {
+        // A flush waits for the reserve, for which there may be no room until the old log has gone.
+        return bytes < w->store->config.reserve_bytes;
+    }
     const uint64_t checkpoint = store_checkpoint_seq(w->store);
-    if (min_u64(file_seq, w->closed_seq) <= checkpoint + FAR_BEHIND_FILES || store_is_short(w->store)) {
+    if (min_u64(file_seq, w->closed_seq) <= checkpoint + FAR_BEHIND_FILES) {
         return false;
     }
     if (checkpoint >= w->resend_until) {

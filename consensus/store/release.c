@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Frees the space of messages that were consumed while a replica was away, before the new ones arrive.
+// Frees the space of messages that were consumed while a replica was away, before the transfer needs it.
 //
 // The replica's own snapshot still lists them, and recovery takes a missing live entry for damage. So a small
 // segment is sealed first, whose runs stand in for the released ones and have no records. They go like any
@@ -101,13 +101,12 @@ static uint64_t list_dead_runs(const struct glog *g, const struct snapshot *comi
     return bytes;
 }
 
-void release_dead_runs(struct glog *g, const struct snapshot *coming, uint64_t agreed)
+void release_dead_runs(struct glog *g, const struct snapshot *coming)
 {
     struct store_worker *w = g->worker;
     const struct store_config *config = &w->store->config;
-    const bool brings_entries = snapshot_last_live(coming, coming->index) > agreed;
     struct buf runs = {0};
-    if (!brings_entries || list_dead_runs(g, coming, &runs) < config->wal_file_bytes / RELEASE_SHARE) {
+    if (list_dead_runs(g, coming, &runs) < config->wal_file_bytes / RELEASE_SHARE) {
         buf_deinit(&runs);
         return;
     }

@@ -13,11 +13,12 @@ enum { BODY = 4000, RECORD = BODY + RECORD_HEADER_BYTES, FILE_BYTES = 256 << 10 
 // ---- Fixture ----
 
 static uint64_t depth;   // So many of the last entries are live, as in a queue that is being consumed.
+static uint64_t newest;  // No later entry is live, as if those were acknowledgements.
 static uint64_t pinned;  // Node 1 also lists this index, as for a backup.
 
 static void live_of(struct fsm_snapshot *f, struct buf *out)
 {
-    const uint64_t last = f->state.index;
+    const uint64_t last = min_u64(f->state.index, newest);
     const struct live_range pin = {pinned, pinned}, range = {last > depth ? last - depth + 1 : 1, last};
     if (pinned != 0 && pinned < range.first && f->state.node->id == 1) {
         buf_bytes(out, &pin, sizeof(pin));
@@ -38,7 +39,7 @@ static void setup_queue(void)
     s->app = &app;
     s->wal_file_bytes = FILE_BYTES;
     s->removal_piece = s->segment_reach = s->harvest_groups = 0;
-    depth = UINT64_MAX;
+    depth = newest = UINT64_MAX;
     pinned = 0;
 }
 
@@ -373,6 +374,36 @@ START_TEST(a_backlog_that_was_received_whole_is_released_in_part)
     s->nodes[2].is_full = true;
     sim_disk_set_budget(s->nodes[2].disk, sim_disk_used(s->nodes[2].disk) * 10 / 7);
     check_caught_up();
+}
+END_TEST
+
+// The member's disk is so full that it has given up its reserve. No entry that it has missed is live. Of a
+// short backlog, too little lies in segments to make room for the reserve again.
+START_TEST(a_member_with_a_full_disk_frees_what_was_consumed_although_nothing_is_new)
+{
+    const uint32_t had = _i < 4 ? 400 : 100;
+    start();
+    publish(1, had);
+    snapshot(3, 0);
+    crash(3);
+    run_ms(2000);
+    newest = status(1, 0).commit;
+    depth = had / 10;
+    publish(1, 1);
+    snapshot(1, 0);
+    struct sim_node *n = &s->nodes[2];
+    n->is_full = true;
+    sim_disk_set_budget(n->disk, sim_disk_used(n->disk) - (uint64_t)(_i % 4) * FILE_BYTES / 2);
+    restart(3);
+    for (int second = 0; second < 30; second++) {
+        run_ms(1000);
+        store_worker_room(log_at(3, 0)->worker);  // As the node's monitor does.
+    }
+    ck_assert_uint_eq(status(3, 0).snapshot, status(1, 0).snapshot);
+    struct glog_read live = read_entries(3, 0, newest - depth + 1, newest);
+    ck_assert_uint_eq(live.read_count, depth);
+    buf_deinit(&live.bytes);
+    ck_assert(had < 400 || !store_is_short(n->store));
 }
 END_TEST
 
@@ -732,6 +763,7 @@ int main(void)
     tcase_add_loop_test(t, an_uncommitted_tail_is_replaced, 0, 2);
     tcase_add_loop_test(t, power_may_fail_at_every_disk_operation, 0, 2);
     tcase_add_loop_test(t, a_backlog_that_was_replaced_meanwhile_needs_no_room_beside_the_new_one, 0, 2);
+    tcase_add_loop_test(t, a_member_with_a_full_disk_frees_what_was_consumed_although_nothing_is_new, 0, 8);
     tcase_add_test(t, a_backlog_that_was_received_whole_is_released_in_part);
     tcase_add_test(t, what_is_consumed_while_a_snapshot_is_written_leaves_the_disk);
     tcase_add_test(t, a_member_that_has_released_entries_still_votes_and_catches_up_from_another_leader);
