@@ -142,7 +142,7 @@ void connection_end_if_drained(struct connection *c)
 {
     const bool has_work =
         c->state == CONNECTION_OPEN && (c->has_backlog || (c->pauses & (PAUSE_HELD | PAUSE_RATE)));
-    if (c->peer >= PEER_ENDED && !has_work && !c->is_hangup_told) {
+    if (c->is_input_ended && !has_work && !c->is_hangup_told) {
         c->is_hangup_told = true;
         connection_end_for(c, CAUSE_HANGUP);
     }
@@ -163,8 +163,14 @@ bool connection_hangup(struct connection *c, enum hangup how)
     const enum connection_peer peer = how == HANGUP_UNREAD         ? PEER_HUNG_UP
                                       : how == HANGUP_END_OF_INPUT ? PEER_ENDED
                                                                    : PEER_GONE;
-    if (c->state >= CONNECTION_CLOSED || peer <= c->peer) {
-        return c->state < CONNECTION_CLOSED;
+    if (c->state >= CONNECTION_CLOSED) {
+        return false;
+    }
+    c->is_input_ended |= how == HANGUP_END_OF_INPUT || how == HANGUP_BROKEN;
+    if (peer <= c->peer) {
+        connection_input_changed(c);
+        connection_end_if_drained(c);
+        return true;
     }
     if (c->peer == PEER_PRESENT) {
         c->check_at = UINT64_MAX;  // The wait counts from now.

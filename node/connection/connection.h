@@ -37,7 +37,7 @@ enum connection_peer {
     PEER_PRESENT,
     PEER_HUNG_UP,  // It has closed its side, and some of its input may still be in the kernel.
     PEER_ENDED,    // It has closed its side, and all its input has been read. It may still read.
-    PEER_GONE,     // One side has reset the connection. Output is discarded.
+    PEER_GONE,     // One side has reset the connection. Output is discarded, but input may be left.
 };
 
 // Why the protocol is asked to close.
@@ -207,6 +207,7 @@ struct connection {
     bool is_handling : 1;  // The protocol may be looking at the input, which must stay where it is.
     bool has_backlog : 1;  // A pause has left input, and nothing is read before that has been offered again.
     bool is_busy : 1;      // It has had much traffic lately, so its empty buffers are kept.
+    bool is_input_ended : 1;  // The peer has hung up, and the socket has no more of its input.
     bool is_hangup_told : 1;  // The protocol has had CAUSE_HANGUP.
     bool is_admitted : 1;     // The quotas have let the frame at `in_pos` pass (admit.h).
     bool is_limited : 1;      // A limit has paused it, and it has not caught up since.

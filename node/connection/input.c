@@ -34,7 +34,7 @@ static void schedule(struct connection *c)
 
 static bool wants_input(const struct connection *c)
 {
-    if (c->peer >= PEER_ENDED) {
+    if (c->is_input_ended) {
         return false;
     }
     if (c->state != CONNECTION_OPEN || (c->pauses == 0 && !c->has_backlog)) {

@@ -42,7 +42,7 @@ static bool is_awaited(const struct connection *c)
 
 // ---- reading ahead ----
 
-// After a hangup the rest is in our kernel, where a reset would put it out of reach.
+// After a hangup the rest is in our kernel, and shows whether the client has said goodbye.
 bool connection_reads_past_limit(const struct connection *c)
 {
     const struct budget *budget = c->set->budget;
@@ -57,7 +57,7 @@ bool connection_reads_past_limit(const struct connection *c)
     if (c->partial_charged > 0 && budget_is_tight(budget, BUDGET_PARTIAL)) {
         return false;
     }
-    if (c->peer == PEER_HUNG_UP) {
+    if (c->peer != PEER_PRESENT) {
         return true;
     }
     if (c->ops->look_ahead) {

@@ -146,14 +146,16 @@ static bool is_paused(const struct connection *c)
     return c->state == CONNECTION_OPEN && (c->pauses != 0 || !c->is_reading);
 }
 
-// Under a rate nobody waits for the end, because limited.c releases what the client holds.
+// Under a rate nobody waits for the end, because limited.c releases what the client holds. The wait for
+// the routes has a bound of its own, and must not cost a consumer its last publishes.
 static void check_hangup(struct connection *c)
 {
     if (c->peer == PEER_PRESENT || c->state != CONNECTION_OPEN || c->is_hangup_told) {
         return;
     }
     const bool is_throttled = (c->pauses & PAUSE_RATE) || (c->is_limited && c->pauses == 0);
-    const uint32_t wait_ms = is_throttled ? CONNECTION_STALL_MS : connection_hangup_wait_ms(c);
+    const uint32_t wait_ms =
+        is_throttled || c->route_wait ? CONNECTION_STALL_MS : connection_hangup_wait_ms(c);
     if ((uint32_t)++c->hangup_checks * CONNECTION_CHECK_MS >= wait_ms) {
         c->is_hangup_told = true;
         connection_end_for(c, CAUSE_HANGUP);

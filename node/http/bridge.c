@@ -278,7 +278,7 @@ static bool bridge_hangup(void *connection, enum hangup how)
         write_to_server(b);
         update(b);
     }
-    return how != HANGUP_BROKEN;
+    return how != HANGUP_BROKEN && how != HANGUP_BROKEN_UNREAD;
 }
 
 static int bridge_output(void *connection, struct output_part *parts, int max)

@@ -65,8 +65,8 @@ struct client_socket {
     bool is_abrupt;
     bool is_counted;      // It holds a unit of the endpoint's `connections`.
     bool is_hangup_told;  // HANGUP_UNREAD was reported.
-    bool is_input_ended;  // HANGUP_END_OF_INPUT was reported.
-    bool is_broken;       // HANGUP_BROKEN was reported.
+    bool is_input_ended;  // HANGUP_END_OF_INPUT or HANGUP_BROKEN was reported.
+    bool is_broken;       // It was reset. It is not polled, and each flush reads some of what is left.
     bool is_tick_due;     // The protocol's tick waits until the socket has been read.
 };
 

@@ -51,6 +51,9 @@ enum hangup {
     HANGUP_UNREAD,
     HANGUP_END_OF_INPUT,  // The client closed its side, and all its input was delivered.
     HANGUP_BROKEN,        // The connection was reset. Nothing more is read or written.
+    // It was reset while the socket was not being read. Nothing more is written. The input that came before
+    // the reset is delivered, followed by HANGUP_BROKEN, if the protocol resumes reading.
+    HANGUP_BROKEN_UNREAD,
 };
 
 struct protocol {

@@ -207,7 +207,7 @@ static void give_input(struct client_socket *s, struct span bytes)
 
 static bool is_reading(const struct client_socket *s)
 {
-    return s->phase == SOCKET_OPEN && s->wants_input && !s->is_input_ended && !s->is_broken;
+    return s->phase == SOCKET_OPEN && s->wants_input && !s->is_input_ended;
 }
 
 static uint32_t wanted_events(const struct client_socket *s)
@@ -288,8 +288,8 @@ static void hang_up(struct client_socket *s, enum hangup how)
 {
     const struct protocol *protocol = s->protocol;
     s->is_hangup_told = true;
-    s->is_input_ended |= how == HANGUP_END_OF_INPUT;
-    s->is_broken |= how == HANGUP_BROKEN;
+    s->is_input_ended |= how == HANGUP_END_OF_INPUT || how == HANGUP_BROKEN;
+    s->is_broken |= how == HANGUP_BROKEN_UNREAD || how == HANGUP_BROKEN;
     if (s->phase == SOCKET_OPEN &&
         (protocol->hangup ? protocol->hangup(s->connection, how) : how == HANGUP_UNREAD)) {
         watch(s);
@@ -316,6 +316,8 @@ static void read_input(struct client_socket *s)
         if (transport_has_buffered(&s->transport)) {
             client_socket_want_flush(s);  // The descriptor will not announce these bytes.
         }
+    } else if (s->is_broken) {
+        hang_up(s, HANGUP_BROKEN);
     } else if (rc != RC_PENDING) {
         hang_up(s, s->transport.sys_error == 0 ? HANGUP_END_OF_INPUT : HANGUP_BROKEN);
     }
@@ -360,7 +362,7 @@ static void on_error(struct client_socket *s)
            transport_read(&s->transport, s->pool->input, LIMIT_CONNECTION_READ_BYTES, &got) == RC_OK) {
         give_input(s, span_of(s->pool->input, got));
     }
-    hang_up(s, HANGUP_BROKEN);
+    hang_up(s, s->wants_input || s->is_input_ended ? HANGUP_BROKEN : HANGUP_BROKEN_UNREAD);
 }
 
 static void on_events(struct client_socket *s, uint32_t reported)
@@ -431,7 +433,7 @@ static void linger(struct client_socket *s)
 
 static void flush(struct client_socket *s)
 {
-    if (is_reading(s) && transport_has_buffered(&s->transport)) {
+    if (is_reading(s) && (s->is_broken || transport_has_buffered(&s->transport))) {
         read_input(s);
         if (s->phase == SOCKET_GONE) {
             return;

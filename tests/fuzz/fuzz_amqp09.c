@@ -241,7 +241,7 @@ static void run(struct amqp09 *s, struct amqp09_client *c, const bool *is_closed
             happen(reader_u8(&r), reader_u8(&r));
         }
         if (!*is_closed && start == START_FRAMES && reader_u8(&r) == UINT8_MAX) {
-            (void)connection_hangup(&c->conn, cut % 3);  // It is destroyed at the end in any case.
+            (void)connection_hangup(&c->conn, cut % 4);  // It is destroyed at the end in any case.
         }
         stub_turn_end(s);
         connection_output_taken(&c->conn, stub_output(c).len);

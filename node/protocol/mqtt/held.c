@@ -63,7 +63,7 @@ void mqtt_release_early(struct connection *conn)
     if (!c->is_lasting) {
         topology_release(NULL, &c->session, NULL);
     }
-    const bool is_input_known = conn->peer >= PEER_ENDED || conn->departed_checks >= UNREAD_CHECKS;
+    const bool is_input_known = conn->is_input_ended || conn->departed_checks >= UNREAD_CHECKS;
     if (is_input_known && !c->has_goodbye_ahead && (c->will.len > 0 || map_count(&c->sources) > 0)) {
         log_warning("connection %s: closing: the client has gone without a DISCONNECT, so %zu bytes that "
                     "were held back are dropped",

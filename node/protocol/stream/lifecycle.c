@@ -111,8 +111,7 @@ uint32_t client_hangup_wait_ms(const struct connection *conn)
     if (conn->pauses & PAUSE_RATE) {
         return CONNECTION_STALL_MS;
     }
-    const bool can_finish =
-        c->state == CLIENT_OPEN && !(conn->pauses & (PAUSE_ALARM | PAUSE_QUOTA)) && conn->peer != PEER_GONE;
+    const bool can_finish = c->state == CLIENT_OPEN && !(conn->pauses & (PAUSE_ALARM | PAUSE_QUOTA));
     return can_finish ? HANGUP_WAIT_MS : 0;
 }
 
