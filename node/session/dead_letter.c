@@ -32,6 +32,7 @@ struct target {
     struct forwarder *forwarder;
     struct queue_session *session;
     uint64_t settled;    // The last publish that has an outcome.
+    bool is_unproven;    // A letter was routed here without a proof that the topology was current.
     struct buf letters;  // struct letter *, of the publishes behind it.
 };
 
@@ -121,13 +122,18 @@ static void target_free(struct target *t)
     free(t);
 }
 
-// A queue that was deleted counts as reached, as it does for a client's message.
+// A queue that was deleted counts as reached, as it does for a client's message. If it may have been replaced
+// before they were routed, the letters are routed again.
 static void on_ended(void *ctx, struct queue_session *session, bool is_deleted)
 {
     struct target *t = ctx;
     for (size_t at = 0; at < t->letters.len / sizeof(struct letter *); at++) {
         const bool is_unsent = queue_session_was_unsent(session, t->settled + 1 + at);
-        note_answer(t, at, is_deleted ? CONFIRMED : is_unsent ? UNSENT : REFUSED);
+        if (is_deleted) {
+            note_answer(t, at, t->is_unproven ? UNSENT : CONFIRMED);
+        } else {
+            note_answer(t, at, is_unsent ? UNSENT : REFUSED);
+        }
     }
     target_free(t);
 }
@@ -307,6 +313,7 @@ static void send_to(struct forwarder *f, struct attempt *a, const struct broker_
         note_failure(l, group);
     } else {
         struct target *t = target_of(f, q);
+        t->is_unproven = (t->is_unproven && t->letters.len > 0) || !route_barrier_is_proven(f->service);
         queue_session_publish(t->session, is_delaying ? delayed_of(a) : &a->plain.message);
         buf_bytes(&t->letters, &l, sizeof(struct letter *));
         l->open++;

@@ -136,6 +136,9 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
             block->is_disposable = m->is_body_disposable;
         }
         publisher_queue_published(p, pq, queue_session_publish(pq->session, m), number);
+        if (route->is_unproven) {
+            pq->unproven = pq->published;
+        }
     }
     if (immediate < route->count) {
         buf_deinit(&properties);

@@ -23,8 +23,9 @@ struct publisher_config {
     const struct session *session;
     uint16_t channel;
     // The message `number` has reached all its queues, or one of them refused it or lost touch with this node
-    // (is_rejected). A queue that is deleted meanwhile counts as reached, and a message without a queue is
-    // confirmed too. The callback may publish and may destroy the publisher. NULL: nothing is confirmed.
+    // (is_rejected). A queue that is deleted meanwhile counts as reached if the route was proven current, and
+    // a message without a queue is confirmed too. The callback may publish and may destroy the publisher.
+    // NULL: nothing is confirmed.
     void (*confirmed)(void *ctx, uint64_t number, bool is_multiple, bool is_rejected);
     // A queue has not taken the message `number`, because it is at a limit or else unavailable. This comes
     // before `confirmed`, once for each such queue. It must not use the publisher. May be NULL.

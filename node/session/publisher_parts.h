@@ -51,7 +51,7 @@ void publisher_mark_delayed(struct queue_publish *m, int64_t delay_ms, struct bu
 // shared session it goes to shared_copy_settled.
 void publisher_queue_published(const struct publisher *from, struct publisher_queue *pq, uint64_t session_seq,
                                uint64_t token);
-void publisher_tell_refused(const struct publisher *p, uint64_t number, const struct publisher_queue *by);
+void publisher_tell_refused(struct publisher *p, uint64_t number, const struct publisher_queue *by);
 // Passes on the outcome of one publish. `token` is as above, but not 0.
 void publisher_queue_answer(struct publisher_queue *pq, uint64_t token, bool is_rejected);
 void publisher_queue_set_full(struct publisher_queue *pq, bool is_full);

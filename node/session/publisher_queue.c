@@ -126,8 +126,9 @@ void publisher_trim(struct publisher *p)
 
 // ---- callbacks of the sessions ------------------------------------------------------------------
 
-void publisher_tell_refused(const struct publisher *p, uint64_t number, const struct publisher_queue *by)
+void publisher_tell_refused(struct publisher *p, uint64_t number, const struct publisher_queue *by)
 {
+    p->is_cut_off |= by->is_deleted;  // A deleted queue refuses only what was routed without a proof.
     if (p->config.refused && !p->is_destroyed && number != 0) {
         p->config.refused(p->config.ctx, number, by->name,
                           publisher_queue_is_open(by) && !by->is_stuck &&
@@ -206,7 +207,7 @@ bool publisher_queue_ended(struct publisher_queue *pq, bool is_deleted)
     finish_later(pq);
     const bool is_known = is_deleted || pq->settled == pq->published;
     while (pq->settled < pq->published) {
-        settle_next(pq, !is_deleted);
+        settle_next(pq, !is_deleted || pq->settled < pq->unproven);
     }
     publisher_note_outcomes(p);
     publisher_queue_set_full(pq, false);
@@ -229,6 +230,15 @@ const struct publisher_extension publisher_plain = {.queue_bytes = sizeof(struct
 void *publisher_queue_owner(const struct publisher_queue *pq)
 {
     return pq->publisher ? pq->publisher->config.ctx : NULL;
+}
+
+bool publisher_queue_is_lost(const struct publisher_queue *pq, struct broker_vhost *v, bool is_unproven)
+{
+    if (!publisher_queue_is_open(pq) && (!pq->is_deleted || is_unproven)) {
+        return true;
+    }
+    const struct broker_queue *named = v ? broker_queue_find(v, pq->name) : NULL;
+    return named && named->target->group != pq->group;
 }
 
 struct publisher_queue *publisher_queue_find(struct publisher *p, uint64_t group)

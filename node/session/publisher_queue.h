@@ -34,6 +34,7 @@ struct publisher_queue {
     struct deque paid_copies;  // Those of them that a rate has been charged for (publisher_refund.c).
     uint32_t holds;            // The owner's references, such as consumers and unacknowledged deliveries.
     uint64_t settled, published;  // Sequence numbers of the session: with an outcome, and handed in.
+    uint64_t unproven;            // That of the last publish whose route was not proven current.
     bool is_ended;                // The session was ended by the queue's side.
     bool is_deleted;              // It ended because the queue was deleted.
     bool is_full;
@@ -65,11 +66,9 @@ static inline bool publisher_queue_is_open(const struct publisher_queue *pq)
 {
     return pq->session && !pq->is_ended;
 }
-// Whether its session has ended although the queue was not deleted.
-static inline bool publisher_queue_is_lost(const struct publisher_queue *pq)
-{
-    return !publisher_queue_is_open(pq) && !pq->is_deleted;
-}
+// Whether a message that was routed to it earlier can neither be sent to it nor count as having reached it.
+// That is so if its session has ended without a deletion, or if another queue has or may have its name.
+bool publisher_queue_is_lost(const struct publisher_queue *pq, struct broker_vhost *v, bool is_unproven);
 // Opens a session if there is none. The result stays valid until the next publisher_route or publisher_trim,
 // or for as long as `holds` is above zero.
 struct publisher_queue *publisher_queue_open(struct publisher *p, const struct broker_queue *q);
@@ -126,6 +125,9 @@ struct publisher_route {
     // Whether it goes to the subscribers of the relay (relay.h), and whether they get it after `delay_ms`.
     enum broker_passage relay;
     bool has_only_subscribers;  // One of them wants it, and it has no other destination.
+    // The node could not prove its topology current, so these queues may have been replaced before the
+    // message was sent. If one turns out to be deleted, the message is rejected.
+    bool is_unproven;
 };
 // 0 means that the message is unroutable. Subscribers without a queue count only if there is nothing else.
 static inline uint32_t publisher_route_destinations(const struct publisher_route *route)
@@ -140,7 +142,8 @@ static inline bool publisher_route_is_routed(const struct publisher_route *route
 struct shared_route *shared_route_hold(struct shared_route *r);
 void shared_route_release(struct shared_route *r);
 struct publisher_queue *const *shared_route_queues(const struct shared_route *r);
-bool shared_route_has_lost_queue(const struct shared_route *r);  // See publisher_queue_is_lost.
+// See publisher_queue_is_lost.
+bool shared_route_has_lost_queue(const struct shared_route *r, struct broker_vhost *v, bool is_unproven);
 // Checks only that the user may publish to the exchange.
 MUST_USE enum publish_status publisher_check(struct publisher *p, struct span exchange,
                                              struct session_error *error);

@@ -310,7 +310,8 @@ static enum publish_status route_of(struct publisher *p, const struct cached_rou
                                       .count = r->queues_count,
                                       .replies = replies,
                                       .delaying = r->delaying,
-                                      .relay = r->relay};
+                                      .relay = r->relay,
+                                      .is_unproven = !route_barrier_is_proven(p->service)};
     const bool has_others = route->count + replies > 0;
     const bool must_ask = r->relay == PASSES_DELAYED || (r->relay == PASSES_AT_ONCE && !has_others);
     if (must_ask && !relay_has_subscriber(p->service, p->config.vhost, &m->message)) {

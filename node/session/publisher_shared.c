@@ -46,6 +46,7 @@ struct outcome {
     uint64_t paid_bytes;  // To be refunded to the rates; 0 once a queue has stored it.
     uint32_t open;        // Copies without an answer, and one more until all are made.
     bool is_rejected;
+    bool is_unproven;  // As in struct publisher_route.
 };
 
 // How far a message has come on its route.
@@ -197,6 +198,18 @@ static void copy(struct outcome *o, struct publisher_queue *pq, const struct que
     p->sender.copies++;
     o->open++;
     publisher_queue_published(p, pq, queue_session_publish(pq->session, m), (uintptr_t)o);
+    if (o->is_unproven) {
+        pq->unproven = pq->published;
+    }
+}
+
+// The queue has ended or is cut off, and gets no copy.
+static void leave_out(struct outcome *o, const struct publisher_queue *pq)
+{
+    if (!pq->is_deleted || o->is_unproven) {
+        o->is_rejected = true;
+        o->publisher->is_cut_off |= pq->is_deleted;
+    }
 }
 
 // Returns whether the message has reached the end of its route. Only then may its body have been destroyed.
@@ -214,9 +227,9 @@ static bool advance(struct progress *g, struct queue_publish m, struct block *bl
     for (; g->next < count; g->next++) {
         struct publisher_queue *pq = g->route->queues[g->next];
         if (!publisher_queue_is_open(pq) || is_cut_off(p, pq)) {
-            g->outcome->is_rejected |= !pq->is_deleted;
+            leave_out(g->outcome, pq);
             for (uint32_t i = 0; i < behind->count; i++) {
-                behind->messages[i]->progress.outcome->is_rejected |= !pq->is_deleted;
+                leave_out(behind->messages[i]->progress.outcome, pq);
             }
             continue;
         }
@@ -396,8 +409,11 @@ void shared_send(struct publisher *p, const struct publisher_route *route, struc
         publisher_queue_each(p, fence_add, &p->sender);
     }
     struct outcome *o = mem_alloc(sizeof(*o));
-    *o = (struct outcome){
-        .publisher = p, .number = number, .copy_bytes = content_bytes(m) + COPY_OVERHEAD_BYTES, .open = 1};
+    *o = (struct outcome){.publisher = p,
+                          .number = number,
+                          .copy_bytes = content_bytes(m) + COPY_OVERHEAD_BYTES,
+                          .open = 1,
+                          .is_unproven = route->is_unproven};
     if (p->paid_bytes > 0) {
         o->paid_bytes = publisher_take_payment(p, route);
     }

@@ -69,10 +69,10 @@ struct publisher_queue *const *shared_route_queues(const struct shared_route *r)
     return r->queues;
 }
 
-bool shared_route_has_lost_queue(const struct shared_route *r)
+bool shared_route_has_lost_queue(const struct shared_route *r, struct broker_vhost *v, bool is_unproven)
 {
     for (uint32_t i = 0; i < r->count; i++) {
-        if (publisher_queue_is_lost(r->queues[i])) {
+        if (publisher_queue_is_lost(r->queues[i], v, is_unproven)) {
             return true;
         }
     }

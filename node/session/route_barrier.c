@@ -52,13 +52,23 @@ static bool was_frozen(const struct session_service *s)
     return clock_mono_ns(s->config.clock) - s->route_barriers.started_at_ns > FROZEN_MS * NS_PER_MS;
 }
 
-static bool may_route_now(const struct session_service *s)
+static bool may_route_now(struct session_service *s)
 {
-    const struct route_barriers *b = &s->route_barriers;
+    struct route_barriers *b = &s->route_barriers;
     if (!b->source.start || b->source.is_proven_current(b->source.ctx)) {
+        b->owed = 0;
         return true;
     }
-    return b->state != ROUTES_NEED_PROOF && !was_frozen(s);
+    if (b->state == ROUTES_NEED_PROOF || was_frozen(s)) {
+        return false;
+    }
+    b->owed = b->started + 1;
+    return true;
+}
+
+bool route_barrier_is_proven(const struct session_service *s)
+{
+    return s->route_barriers.owed == 0;
 }
 
 bool route_barrier_is_behind(const struct session_service *s)
@@ -148,6 +158,7 @@ void route_barrier_done(struct session_service *s, enum rc rc)
     note_result(s, rc);
     if (rc == RC_OK) {
         b->passed = b->started;
+        b->owed = b->owed > b->passed ? b->owed : 0;
     }
     if (b->wanted > b->passed && may_route_now(s)) {
         b->started = max_u64(b->started, b->wanted);

@@ -21,6 +21,8 @@ bool route_barrier_has_passed(const struct session_service *s, uint64_t barrier)
 // Messages pass without a proof although another node is known to be ahead. None may count as unroutable
 // then.
 bool route_barrier_is_behind(const struct session_service *s);
+// False if something has passed without a proof, and no later proof covers it.
+bool route_barrier_is_proven(const struct session_service *s);
 
 // The owner initialises `link`, and removes it from its list to stop waiting.
 struct route_wait {
@@ -58,6 +60,7 @@ struct route_barriers {
     bool is_under_way;                 // The barrier with the number `started` has not ended.
     uint32_t timeouts;                 // Barriers in a row that have failed although a majority was in sight.
     uint64_t wanted, started, passed;  // The highest numbers of their kind.
+    uint64_t owed;  // Unless 0, the first barrier whose success covers what has passed without a proof.
     uint64_t started_at_ns;
     struct list waiting;  // route_wait.link
 };

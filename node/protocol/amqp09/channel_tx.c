@@ -8,6 +8,7 @@
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/session/behaviours.h"
+#include "node/session/route_barrier.h"
 #include <stdlib.h>
 
 struct transaction {
@@ -25,6 +26,7 @@ struct transaction {
     uint64_t paid_count, paid_bytes;  // Of the messages that the publish rates have been charged for.
     uint32_t awaited_count;  // The commit has settled, and the queues of so many `settles` are held and to be awaited.
     bool is_rejected;  // A queue has refused a message of the commit under way.
+    bool is_unproven;  // As in struct publisher_route, for any of its messages or for the commit.
 };
 
 static void release_shared(struct channel *ch)
@@ -196,6 +198,7 @@ void channel_tx_publish(struct channel *ch, const struct client_message *m, cons
         keep_own_route(ch, route, m->properties.len + m->body.len);
     }
     tx->messages_count++;
+    tx->is_unproven |= route->is_unproven;
     buf_u32(b, route->shared ? keep_shared_route(tx, route->shared) : 0);
     buf_u32(b, route->count);
     buf_u32(b, route->replies);
@@ -245,6 +248,7 @@ static void publish_next(struct channel *ch, struct reader *r, uint32_t *own_at)
 {
     const uint32_t shared = reader_u32(r);
     struct publisher_route route = {.shared = shared > 0 ? ch->tx->shared[shared - 1] : NULL};
+    route.is_unproven = ch->tx->is_unproven;
     route.count = reader_u32(r);
     route.replies = reader_u32(r);
     route.relay = reader_u8(r);
@@ -277,16 +281,18 @@ static void publish_next(struct channel *ch, struct reader *r, uint32_t *own_at)
     }
 }
 
-// Returns false, and closes the channel, if a queue that still exists is out of reach.
+// Returns false, and closes the channel, if a queue that still exists is out of reach, or if one has been replaced.
 static bool publish_kept(struct channel *ch)
 {
     struct transaction *tx = ch->tx;
+    struct broker_vhost *v = session_vhost(&ch->connection->session);
+    tx->is_unproven |= !route_barrier_is_proven(ch->connection->session.service);
     bool is_lost = false;
     for (uint32_t i = 0; !is_lost && i < tx->queues_count; i++) {
-        is_lost = publisher_queue_is_lost(tx->queues[i]);
+        is_lost = publisher_queue_is_lost(tx->queues[i], v, tx->is_unproven);
     }
     for (uint32_t i = 0; !is_lost && i < tx->shared_count; i++) {
-        is_lost = shared_route_has_lost_queue(tx->shared[i]);
+        is_lost = shared_route_has_lost_queue(tx->shared[i], v, tx->is_unproven);
     }
     if (is_lost) {
         channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_TX_COMMIT_ID, "a queue of the transaction is unavailable");
@@ -306,6 +312,7 @@ static void forget_publishes(struct channel *ch)
     release_shared(ch);
     refund_unpublished(ch);
     tx->copied_bytes = 0;
+    tx->is_unproven = false;
     for (uint32_t i = 0; i < tx->queues_count; i++) {
         publisher_queue_release(tx->queues[i], 1);
     }

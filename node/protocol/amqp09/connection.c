@@ -404,6 +404,13 @@ static size_t frame_size(struct connection *conn, struct span input)
     return (size_t)size + AMQP_FRAME_EMPTY_BYTES;
 }
 
+// A commit must know whether the queues of its messages have been replaced since they were routed.
+static bool is_commit(const struct amqp_frame *f)
+{
+    struct reader r = reader_of(f->payload);
+    return f->payload.len == sizeof(uint32_t) && f->type == AMQP_FRAME_METHOD && reader_u32be(&r) == AMQP_TX_COMMIT_ID;
+}
+
 static bool take_frame(struct connection *conn, struct span bytes)
 {
     struct amqp09_client *c = amqp09_client_of(conn);
@@ -416,6 +423,9 @@ static bool take_frame(struct connection *conn, struct span bytes)
         }
         if (f.type == AMQP_FRAME_HEADER && c->state == AMQP09_RUNNING && !connection_may_route(conn)) {
             amqp09_note_publish(c);  // An alarm is announced without that wait.
+            return false;
+        }
+        if (is_commit(&f) && c->state == AMQP09_RUNNING && !connection_may_route(conn)) {
             return false;
         }
         frame(c, &f);

@@ -162,6 +162,10 @@ static void hit_reader(struct sim *s, void *arg, uint64_t round)
     if (p->round != round) {
         return;
     }
+    if (*p->step == WRITER_CHANGES_ROUTE && p->route.former == FORMERLY_REPLACED_QUEUE && !sim_chance(s, 3)) {
+        inject(p, WORLD_CUT_OFF, sim_range(s, 4 * SIM_S, 6 * SIM_S));  // It then routes without a proof.
+        return;
+    }
     if (sim_chance(s, 3)) {
         replace_unnoticed(p);
         return;
@@ -271,10 +275,14 @@ static bool may_lack_majority(struct world *w, uint64_t at_ns)
     return fault_ns != 0 && fault_ns + RECONNECT_NS >= at_ns;
 }
 
-// Neither a short cut nor the node's own pause excuses a stale route.
+// Neither a short cut nor the node's own pause excuses a stale route. Nothing excuses the confirm of a
+// message that went to a deleted quorum queue, which cannot have stored it.
 static bool may_route_without_majority(const struct pair *p)
 {
     struct reads *reads = p->reads;
+    if (p->route.former == FORMERLY_REPLACED_QUEUE && strcmp(p->queue_type, "quorum") == 0) {
+        return false;
+    }
     for (uint32_t node = 1; node <= world_nodes_count(reads->world); node++) {
         const uint32_t faults = node == p->reader.node ? RUN_FAILURES & ~WORLD_PAUSE : RUN_FAILURES;
         const uint64_t fault_ns = world_last_fault_ns(reads->world, faults, node);
@@ -401,7 +409,7 @@ static void take_step(struct pair *p)
         break;
     case READER_PUBLISHES:
         by = &p->reader;
-        put_publish(p, route_change_exchange(&p->route), false, &out);
+        put_publish(p, route_change_exchange(&p->route), p->route.former == FORMERLY_REPLACED_QUEUE, &out);
         break;
     case WRITER_CHANGES_ROUTE:
         may_hit_reader(p);
@@ -443,6 +451,11 @@ static void begin_round(struct sim *s, void *arg, uint64_t unused)
         p->step = ROUTING;
         p->route = (struct route_change){(enum former_route)sim_range(s, 0, FORMER_ROUTES), p->name,
                                          p->queue_type, CHANNEL};
+    }
+    if (p->round == 1 && sim_chance(s, 2)) {  // Only an early round leaves time for the long cut.
+        p->step = ROUTING;
+        p->queue_type = "quorum";
+        p->route = (struct route_change){FORMERLY_REPLACED_QUEUE, p->name, p->queue_type, CHANNEL};
     }
     p->reader.node = world_any_node(reads->world);
     p->writer.node = world_any_node(reads->world);

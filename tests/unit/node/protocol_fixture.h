@@ -26,6 +26,8 @@ struct peer {
     uint64_t received_at, ended_at;
     bool has_ended;
     enum world_socket_end how;
+    bool wants_confirms;  // For publisher_fixture.h, as is the next.
+    uint16_t packet_id;
 };
 
 static struct {

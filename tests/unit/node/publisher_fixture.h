@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Publishers of all five protocols for protocol_fixture.h, and the operator who watches them. A publisher
-// sends to amq.topic with a key, or to the stream of that name, and asks for no confirm where it can choose.
+// sends to amq.topic with a key, or to the stream of that name, and asks for confirms if `wants_confirms` is
+// set.
 #pragma once
 #include "node/base/minmax.h"
 #include "tests/unit/node/protocol_fixture.h"
@@ -83,7 +84,7 @@ static inline void amqp10_put_attach(struct peer *p, uint32_t handle, bool is_re
     amqp10_add_text(&w, address);
     amqp10_add_number(&w, AMQP10_UINT, handle);
     amqp10_add_flag(&w, is_receiver);
-    amqp10_add_number(&w, AMQP10_UBYTE, AMQP10_SETTLED);
+    amqp10_add_number(&w, AMQP10_UBYTE, p->wants_confirms ? AMQP10_MIXED : AMQP10_SETTLED);
     amqp10_add_nulls(&w, 1);
     for (int i = 0; i < 2; i++) {
         struct amqp10_writer end =
@@ -109,7 +110,7 @@ static inline void amqp10_put_transfers(struct peer *p, uint32_t handle, struct 
         amqp10_add_number(&w, AMQP10_UINT, handle);
         amqp10_add_number(&w, AMQP10_UINT, deliveries);
         amqp10_add_nulls(&w, 2);
-        amqp10_add_flag(&w, true);
+        amqp10_add_flag(&w, !p->wants_confirms);
         amqp10_add_flag(&w, reader_left(&r) > 0);
         amqp10_frame_end(&w, part);
     }
@@ -120,7 +121,9 @@ static inline void amqp10_put_transfers(struct peer *p, uint32_t handle, struct 
 // Opens the link or declares the publisher, in the protocols that have one.
 static inline void peer_begin_publishing(struct peer *p, int dialect, const char *key)
 {
-    if (dialect == DIALECT_AMQP10) {
+    if (dialect == DIALECT_AMQP09 && p->wants_confirms) {
+        amqp_send_confirm_select(&p->out, 1, &(struct amqp_confirm_select){0});
+    } else if (dialect == DIALECT_AMQP10) {
         char address[64];
         snprintf(address, sizeof(address), "/exchanges/amq.topic/%s", key);
         amqp10_put_attach(p, SENDER_HANDLE, false, address);
@@ -156,14 +159,17 @@ static inline void peer_put_message(struct peer *p, int dialect, const char *key
     } else if (dialect == DIALECT_AMQP10) {
         amqp10_put_transfers(p, SENDER_HANDLE, buf_span(&section));
     } else if (dialect == DIALECT_MQTT) {
-        buf_u8(out, 0x30);
-        for (size_t left = 2 + strlen(key) + bytes; left > 0; left /= 128) {
+        buf_u8(out, p->wants_confirms ? 0x32 : 0x30);
+        for (size_t left = (p->wants_confirms ? 4 : 2) + strlen(key) + bytes; left > 0; left /= 128) {
             buf_u8(out, (uint8_t)(left % 128 + (left >= 128 ? 128 : 0)));
         }
         mqtt_put_text(out, key);
+        if (p->wants_confirms) {
+            buf_u16be(out, ++p->packet_id);
+        }
         buf_span_bytes(out, body);
     } else if (dialect == DIALECT_STOMP) {
-        buf_printf(out, "SEND\ndestination:/topic/%s\n\n", key);
+        buf_printf(out, "SEND\ndestination:/topic/%s\n%s\n", key, p->wants_confirms ? "receipt:r\n" : "");
         buf_span_bytes(out, body);
         buf_u8(out, 0);
     } else {
@@ -186,4 +192,15 @@ static inline void peer_publish(struct peer *p, int dialect, const char *key, in
     }
     world_socket_send(p->socket, buf_span(&p->out));
     p->out.len = 0;
+}
+
+// Whether what it has received includes a positive answer to a publish.
+static inline bool peer_has_confirm(const struct peer *p, int dialect)
+{
+    const struct span marks[DIALECTS_COUNT] = {[DIALECT_AMQP09] = span_of("\x00\x3c\x00\x50", 4),
+                                               [DIALECT_AMQP10] = span_of("\x00\x53\x24", 3),
+                                               [DIALECT_MQTT] = span_of("\x40\x02", 2),
+                                               [DIALECT_STOMP] = span_str("RECEIPT"),
+                                               [DIALECT_STREAM] = span_of("\x00\x03\x00\x01", 4)};
+    return peer_has_received(p, marks[dialect]);
 }
