@@ -5,6 +5,7 @@
 #include "node/base/log.h"
 #include "node/base/version.h"
 #include "node/broker/rules.h"
+#include "node/config/data_owner.h"
 #include "node/link/shovel/shovel.h"
 #include "node/net/trial_ca.h"
 #include "node/protocol/registry.h"
@@ -203,12 +204,20 @@ static enum rc load_config(const struct options *o, struct node_config *c, struc
                            struct buf *error)
 {
     TRY(node_config_load(c, &o->sources, warnings, error));
-    if (o->is_check || !daemon_make_cookie(c)) {
+    if (o->is_check) {
         return RC_OK;
     }
-    node_config_deinit(c);
-    warnings->len = 0;
-    return node_config_load(c, &o->sources, warnings, error);
+    const int failure = data_owner_adopt(c->data_dir);
+    if (daemon_make_cookie(c)) {
+        node_config_deinit(c);
+        warnings->len = 0;
+        TRY(node_config_load(c, &o->sources, warnings, error));
+    }
+    if (failure != 0) {
+        buf_printf(warnings, "new files will belong to root, and not to the owner of %s: %s\n", c->data_dir,
+                   strerror(failure));
+    }
+    return RC_OK;
 }
 
 enum program_task options_apply(int argc, char **argv, struct node_config *c, struct tls_set *tls)

@@ -3,6 +3,7 @@
 #include "node/base/base64.h"
 #include "node/base/escape.h"
 #include "node/broker/access/password.h"
+#include "node/config/data_owner.h"
 #include "node/mgmt/cluster/host_network.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
@@ -12,6 +13,7 @@
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum { POLL_MS = 20 };
@@ -208,6 +210,10 @@ static json_t *force_boot(struct target *t)
     json_t *answer = find_data_dir(t, dir, sizeof(dir));
     if (answer) {
         return answer;
+    }
+    const bool is_for_owner = data_owner_adopt(dir) == 0;
+    if (!is_for_owner) {
+        umask(022);  // The node can then at least read and remove it.
     }
     const int dir_fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     int fd = -1;
