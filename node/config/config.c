@@ -185,15 +185,14 @@ enum rc loader_finish(struct loader *l)
     return l->sources->is_lenient ? RC_OK : rc;
 }
 
-enum rc node_config_load(struct node_config *c, const struct config_sources *sources, struct buf *warnings,
-                         struct buf *error)
+static enum rc load(struct loader *l)
 {
-    *c = (struct node_config){0};
-    struct loader l = {.config = c, .sources = sources, .warnings = warnings, .error = error};
-    TRY(other_sources_read_variables(&l));
-    TRY(files_read_all(&l));
-    TRY(other_sources_read_terms(&l));
-    TRY(environment_read(&l));
+    struct node_config *c = l->config;
+    const struct config_sources *sources = l->sources;
+    TRY(other_sources_read_variables(l));
+    TRY(files_read_all(l));
+    TRY(other_sources_read_terms(l));
+    TRY(environment_read(l));
     if (sources->node_name) {
         setting_put(c, "nodename", sources->node_name, "command line");
     }
@@ -203,5 +202,19 @@ enum rc node_config_load(struct node_config *c, const struct config_sources *sou
     if (sources->has_no_console) {
         setting_put(c, "log.console", "false", "command line");
     }
-    return loader_finish(&l);
+    return loader_finish(l);
+}
+
+enum rc node_config_load(struct node_config *c, const struct config_sources *sources, struct buf *warnings,
+                         struct buf *error)
+{
+    *c = (struct node_config){0};
+    struct loader l = {.config = c, .sources = sources, .warnings = warnings, .error = error};
+    char **environment = service_file_read(&l);
+    struct config_sources as_service = *sources;
+    as_service.environment = environment;
+    l.sources = &as_service;
+    const enum rc rc = load(&l);
+    free(environment);
+    return rc;
 }

@@ -71,15 +71,20 @@ const char *environment_of_process(const struct loader *l, const char *name)
     return NULL;
 }
 
-const struct file_variable *environment_from_file(const struct loader *l, const char *name)
+static const struct file_variable *find_variable(const struct config_groups *variables, const char *name)
 {
-    for (uint32_t i = 0; i < l->variables.count && !l->hides_variables; i++) {
-        const struct file_variable *v = l->variables.items[i];
+    for (uint32_t i = 0; i < variables->count; i++) {
+        const struct file_variable *v = variables->items[i];
         if (strcmp(v->name, name) == 0) {
             return v;
         }
     }
     return NULL;
+}
+
+const struct file_variable *environment_from_file(const struct loader *l, const char *name)
+{
+    return l->hides_variables ? NULL : find_variable(&l->variables, name);
 }
 
 const char *environment_get(const struct loader *l, const char *name)
@@ -97,6 +102,7 @@ const char *environment_text(const struct loader *l, const char *name)
 const char *environment_origin(const struct loader *l, const char *name)
 {
     const struct file_variable *v = environment_from_file(l, name);
+    v = v ? v : find_variable(&l->service_variables, name);
     return v ? v->origin : config_text(l->config, "environment variable %s", name);
 }
 

@@ -41,9 +41,10 @@ struct loader {
     // The highest `order` of a setting from the defaults file, and from any file in the syntax of
     // rabbitmq.conf.
     uint32_t defaults_order, files_order;
-    struct config_groups variables;  // struct file_variable
-    bool hides_variables;            // While it is set, they do not count.
-    struct config_groups obstacles;  // struct obstacle
+    struct config_groups variables;          // struct file_variable
+    bool hides_variables;                    // While it is set, they do not count.
+    struct config_groups obstacles;          // struct obstacle
+    struct config_groups service_variables;  // struct file_variable, from warren.env
 };
 
 // settings.c
@@ -92,6 +93,10 @@ char *files_identity(struct loader *l, const char *path);  // The same text for 
 MUST_USE enum rc other_sources_read_variables(struct loader *l);  // Before files_read_all.
 MUST_USE enum rc other_sources_read_terms(struct loader *l);      // After it.
 
+// service_file.c
+// Gives the process's environment with the variables of warren.env. The caller frees only the array.
+char **service_file_read(struct loader *l);
+
 // environment_file.c
 MUST_USE enum rc environment_file_read(struct loader *l, const char *path, const char *origin);
 
@@ -103,7 +108,7 @@ const char *environment_text(const struct loader *l, const char *name);
 const char *environment_origin(const struct loader *l, const char *name);
 // NULL unless rabbitmq-env.conf sets the variable.
 const struct file_variable *environment_from_file(const struct loader *l, const char *name);
-// What the process itself was given, or NULL.
+// What the process itself was given or warren.env has, or NULL.
 const char *environment_of_process(const struct loader *l, const char *name);
 MUST_USE enum rc environment_read(struct loader *l);
 

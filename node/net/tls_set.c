@@ -132,6 +132,7 @@ enum rc tls_set_reload(struct tls_set *set, bool is_only_changed, struct buf *er
 
 struct expiry_check {
     int64_t now_s;
+    struct buf *warnings;
     const char *own_file;  // That of the first certificate.
 };
 
@@ -143,26 +144,41 @@ static void warn_if_expiring(void *ctx, const struct tls_certificate *certificat
     if (certificate->file == check->own_file && certificate->not_after_s < check->now_s + EXPIRY_WARNING_S) {
         char when[32];
         tls_format_time(certificate->not_after_s, when);
-        log_warning("the certificate %s in %s %s on %s", certificate->subject, certificate->file,
-                    certificate->not_after_s < check->now_s ? "expired" : "expires", when);
+        buf_printf(check->warnings, "the certificate %s in %s %s on %s\n", certificate->subject,
+                   certificate->file, certificate->not_after_s < check->now_s ? "expired" : "expires", when);
     }
 }
 
-void tls_set_warn(struct tls_set *set, int64_t now_s)
+bool tls_set_check(struct tls_set *set, int64_t now_s, struct buf *warnings)
 {
     for (enum tls_use use = 0; use < TLS_USES; use++) {
         if (set->contexts[use]) {
             tls_context_each_certificate(set->contexts[use], warn_if_expiring,
-                                         &(struct expiry_check){.now_s = now_s});
+                                         &(struct expiry_check){.now_s = now_s, .warnings = warnings});
         }
     }
     if (set->contexts[TLS_FOR_CLUSTER] && tls_context_distrust(set->contexts[TLS_FOR_CLUSTER], false)) {
-        log_distrust(set);
+        tls_set_check_trust(set, warnings);
+        buf_u8(warnings, '\n');
     }
     const char *host = own_host(set);
     if (set->contexts[TLS_FOR_CLUSTER] && !tls_context_names_host(set->contexts[TLS_FOR_CLUSTER], host)) {
-        log_warning(
-            "the certificate in %s is not valid for this node's host name %s, so other nodes will refuse it",
-            set->config->cluster_tls.certfile, host);
+        buf_printf(warnings,
+                   "the certificate in %s is not valid for this node's host name %s, so other nodes will "
+                   "refuse it\n",
+                   set->config->cluster_tls.certfile, host);
+        return false;
     }
+    return true;
+}
+
+void tls_set_warn(struct tls_set *set, int64_t now_s)
+{
+    struct buf warnings = {0};
+    tls_set_check(set, now_s, &warnings);
+    buf_u8(&warnings, '\0');
+    for (char *rest = (char *)warnings.ptr; *rest != '\0';) {
+        log_warning("%s", strsep(&rest, "\n"));
+    }
+    buf_deinit(&warnings);
 }

@@ -27,7 +27,9 @@ const char *tls_use_prefix(const struct tls_set *set, enum tls_use use);
 // Reads the files again, and logs the result. A context whose files are bad keeps its old certificates and
 // adds a line to `error`. Blocks on the disk.
 MUST_USE enum rc tls_set_reload(struct tls_set *set, bool is_only_changed, struct buf *error);
-// Logs a warning for each certificate of the node that expires soon, or that its peers will refuse.
-void tls_set_warn(struct tls_set *set, int64_t now_s);
+// Appends a line for each certificate of the node that expires soon, or that its peers will refuse. Returns
+// false if the one for its peers is another host's.
+bool tls_set_check(struct tls_set *set, int64_t now_s, struct buf *warnings);
+void tls_set_warn(struct tls_set *set, int64_t now_s);  // Logs those lines.
 // Appends a warning if the other nodes may not trust the certificate that this node shows them.
 void tls_set_check_trust(struct tls_set *set, struct buf *warning);

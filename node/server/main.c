@@ -226,13 +226,17 @@ int main(int argc, char **argv)
     if (n->config.workers == 0) {
         n->config.workers = default_workers();
     }
+    if (!n->config.import.source && boot_definitions_read(n) != RC_OK) {
+        exit(78);  // EX_CONFIG
+    }
+    if (task == TASK_CHECK_CONFIG) {
+        pthread_sigmask(SIG_UNBLOCK, &signals, NULL);
+        options_print_settings(&n->config);
+    }
     descriptors_init(&n->descriptors, &n->config);
     if (task == TASK_CHECK_HOST) {
         pthread_sigmask(SIG_UNBLOCK, &signals, NULL);
         exit(host_check_print(n));
-    }
-    if (!n->config.import.source && boot_definitions_read(n) != RC_OK) {
-        return 78;  // EX_CONFIG
     }
     log_notice("starting node %s on %s", n->config.node_name, n->config.data_dir);
     if (host_check_start(n) != RC_OK) {

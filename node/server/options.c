@@ -2,6 +2,7 @@
 // The server's command line, and the options that do not start a node.
 #include "node/server/options.h"
 #include "node/auth/backend.h"
+#include "node/base/env.h"
 #include "node/base/log.h"
 #include "node/base/version.h"
 #include "node/broker/rules.h"
@@ -122,6 +123,7 @@ static void parse(int argc, char **argv, struct options *o)
             o->sources.has_no_console = true;
         } else if (id == CHECK_CONFIG) {
             o->is_check = true;
+            o->task = o->task == TASK_SERVE ? TASK_CHECK_CONFIG : o->task;
         } else if (id == CHECK_HOST) {
             o->is_check = true;
             o->task = TASK_CHECK_HOST;
@@ -153,7 +155,7 @@ static void report(const struct options *o, enum log_level level, struct span li
     }
 }
 
-_Noreturn static void print_settings(const struct node_config *c)
+_Noreturn void options_print_settings(const struct node_config *c)
 {
     static struct buf text;
     for (uint32_t i = 0; i < c->settings_count; i++) {
@@ -220,6 +222,21 @@ static enum rc load_config(const struct options *o, struct node_config *c, struc
     return RC_OK;
 }
 
+// A start only warns of another host's certificate, since it takes up a new file by itself. But it does not
+// serve before then, so the check fails.
+static void check_certificates(const struct options *o, const struct node_config *c, struct tls_set *tls)
+{
+    struct buf warnings = {0};
+    const bool is_own = tls_set_check(tls, clock_wall_ms(env_system_clock()) / 1000, &warnings);
+    report(o, LOG_WARNING, buf_span(&warnings));
+    buf_deinit(&warnings);
+    const bool has_peers = c->peers_count > 1 || strcmp(c->discovery.backend, "classic_config") != 0;
+    if (!is_own && has_peers && c->cluster_tls_mode >= CLUSTER_TLS_PREFER) {
+        report(o, LOG_CRITICAL, span_str("the node cannot join its cluster with another host's certificate"));
+        exit(EX_CONFIG);
+    }
+}
+
 enum program_task options_apply(int argc, char **argv, struct node_config *c, struct tls_set *tls)
 {
     struct options o = {.sources = {.environment = environ,
@@ -230,6 +247,7 @@ enum program_task options_apply(int argc, char **argv, struct node_config *c, st
     static struct buf warnings, error;
     if (load_config(&o, c, &warnings, &error) != RC_OK || broker_rules_check(c, &warnings, &error) != RC_OK ||
         !shovels_check_config(c, &warnings, &error) || tls_set_init(tls, c, &error) != RC_OK) {
+        report(&o, LOG_WARNING, buf_span(&warnings));  // One of them may explain the error.
         report(&o, LOG_CRITICAL, buf_span(&error));
         exit(EX_CONFIG);
     }
@@ -249,8 +267,8 @@ enum program_task options_apply(int argc, char **argv, struct node_config *c, st
     if (is_detached) {
         daemon_close_console();
     }
-    if (o.is_check && o.task != TASK_CHECK_HOST) {
-        print_settings(c);
+    if (o.is_check) {
+        check_certificates(&o, c, tls);
     }
     return o.task;
 }

@@ -3,8 +3,9 @@
 #pragma once
 #include "node/net/tls_set.h"
 
-enum program_task { TASK_SERVE, TASK_CHECK_HOST };
+enum program_task { TASK_SERVE, TASK_CHECK_CONFIG, TASK_CHECK_HOST };
 
 // Parses the command line, loads the configuration and the certificates, and sets up the log. Ends the
-// process after an error, and after an option that only prints or checks something.
+// process after an error, and after an option that needs no configuration.
 enum program_task options_apply(int argc, char **argv, struct node_config *c, struct tls_set *tls);
+_Noreturn void options_print_settings(const struct node_config *c);  // The result of --check-config.

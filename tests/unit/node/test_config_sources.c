@@ -49,6 +49,40 @@ START_TEST(a_hash_sign_inside_a_secret_is_kept_with_a_warning)
 }
 END_TEST
 
+// The values follow EnvironmentFile= in systemd.exec(5).
+START_TEST(the_variables_of_the_service_have_the_syntax_of_systemd)
+{
+    static const char *const cases[][2] = {
+        {" X = a  b \r\n", "a  b"},    {"X=a# $HOME 'b'", "a# $HOME 'b'"},
+        {"X=1\nX=2\n#X=3\n;X=4", "2"}, {"X=a\\\nb\\\\\\ ", "ab\\ "},
+        {"X=' a\\\nb' ", " a\\\nb"},   {"X=\"\\\"\\$\\n\\\nb\"", "\"$\\nb"},
+    };
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        write_file("warren.env", cases[i][0]);
+        accepted("default_pass = $(X)");
+        ck_assert_str_eq(config.default_pass, cases[i][1]);
+        ck_assert_str_eq((char *)warnings.ptr, "");
+    }
+    write_file("warren.env", "\r\nexport X=1\nY=1 # one");
+    refused("default_pass = $(X)", "X");
+    ck_assert_ptr_nonnull(strstr((char *)warnings.ptr, "warren.env, line 2: the line has no effect"));
+    ck_assert_ptr_nonnull(strstr((char *)warnings.ptr, "line 3: the '#' is part of the value"));
+}
+END_TEST
+
+START_TEST(the_variables_of_the_service_yield_to_the_process_and_are_not_for_another_node)
+{
+    write_file("warren.env", "RABBITMQ_DEFAULT_USER=file\nRABBITMQ_DEFAULT_PASS=file\n");
+    sources.environment = (char *[]){"RABBITMQ_DEFAULT_USER=process", NULL};
+    accepted("default_pass = conf");
+    ck_assert_str_eq(config.default_user, "process");
+    ck_assert_str_eq(config.default_pass, "file");
+    sources.path = "/dev/null";
+    accepted("");
+    ck_assert_str_eq(config.default_pass, "guest");
+}
+END_TEST
+
 START_TEST(a_long_line_is_read_whole)
 {
     struct buf text = {0};
@@ -216,6 +250,8 @@ int main(void)
     tcase_add_test(t, files_may_be_saved_with_a_bom_and_any_line_end);
     tcase_add_test(t, quotes_protect_spaces_and_hash_signs);
     tcase_add_test(t, a_hash_sign_inside_a_secret_is_kept_with_a_warning);
+    tcase_add_test(t, the_variables_of_the_service_have_the_syntax_of_systemd);
+    tcase_add_test(t, the_variables_of_the_service_yield_to_the_process_and_are_not_for_another_node);
     tcase_add_test(t, a_long_line_is_read_whole);
     tcase_add_test(t, the_last_of_a_repeated_key_wins);
     tcase_add_test(t, variables_are_expanded_and_an_unset_one_is_an_error);
