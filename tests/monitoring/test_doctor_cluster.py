@@ -216,3 +216,11 @@ def test_100000_sick_queues_do_not_stall_a_node(tmp_path):
             assert counts() == expected
         for connection in connections:
             connection.drop()
+
+
+def test_a_dead_host_is_rather_replaced_than_forgotten():
+    with Cluster(3) as cluster:
+        cluster.do("kill", "n3")
+        wait_until(lambda: await_finding(cluster, "node_down").get("last_resort"), "n2 to miss n3 as well")
+        assert re.search("under the same name.*deletes its classic queues.*forget_cluster_node",
+                         await_finding(cluster, "node_down")["fix"])

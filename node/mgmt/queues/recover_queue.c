@@ -247,11 +247,11 @@ static void check(void *ctx)
         refuse(v, "it still has a majority of its replicas, and needs no recovery");
     } else {
         char why[900];
-        snprintf(
-            why, sizeof(why),
-            "its replica on %s could still return. Start that node, or if it is gone for good: warrenctl "
-            "forget_cluster_node --force %s",
-            absent, absent);
+        snprintf(why, sizeof(why),
+                 "its replica on %s could still return. Start that node. If it is gone for good, start an "
+                 "empty one under the same name, or else: warrenctl "
+                 "forget_cluster_node --force %s",
+                 absent, absent);
         refuse(v, why);
     }
 }
