@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The cluster's side of a configuration: the list of peers, their addresses, the secret and TLS.
 #include "node/config/loader.h"
+#include "node/config/sample_secret.h"
 #include <ctype.h>
 #include <errno.h>
 #include <stdlib.h>
@@ -248,5 +249,13 @@ enum rc derive_cluster(struct loader *l)
     TRY(derive_addresses(l));
     TRY(derive_tls(l));
     TRY(derive_secret(l));
-    return derive_accepted_secret(l);
+    TRY(derive_accepted_secret(l));
+    const char *key = sample_secret_key(l->config);
+    if (key) {
+        loader_warn(l, node_config_origin(l->config, key),
+                    "%s is a published sample, so whoever reaches the cluster port controls the cluster; "
+                    "make a secret with `openssl rand -hex 32`",
+                    key);
+    }
+    return RC_OK;
 }

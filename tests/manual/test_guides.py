@@ -87,6 +87,7 @@ def test_a_guide_says_how_to_install_its_client():
 def test_the_settings_are_valid(guide, tmp_path):
     output_of(f"{build}/warren", "--trial-certificates", tmp_path / "tls", "host1")
     text = "".join(text for _, text in blocks(guide, "ini")).replace("tls/node.", "tls/host1.")
+    text = re.sub(r"(cluster_secret(?:_accepted)? = )", r"\1not-", text)  # The samples get a warning.
     path = tmp_path / "warren.conf"
     path.write_text(re.sub("/etc/warren|/var/log/warren", str(tmp_path), text))
     done = subprocess.run([f"{build}/warren", "--node", "warren@host1", "--data-dir", tmp_path / "data",

@@ -476,6 +476,21 @@ static void check_raised_by_hand(struct doctor *d, const char *node, uint32_t ra
     }
 }
 
+static void check_secret(struct doctor *d, const char *node, json_t *facts)
+{
+    if (json_is_true(json_object_get(facts, "has_sample_secret"))) {
+        const struct finding f = {.severity = SEVERITY_WARNING,
+                                  .check = CHECK_SAMPLE_SECRET,
+                                  .node = node,
+                                  .advice = "see \"Change the secret\" in the manual, and make one with",
+                                  .inspect = json_string("openssl rand -hex 32")};
+        doctor_report(d, f,
+                      "%s accepts a cluster secret that is a published sample, so whoever reaches its "
+                      "cluster port controls the cluster.",
+                      node);
+    }
+}
+
 static void check_node(struct doctor *d, const char *node)
 {
     const struct broker_node *n = broker_node_find(d->request->mgmt->broker, span_str(node));
@@ -511,6 +526,7 @@ static void check_node(struct doctor *d, const char *node)
                       "The disk of %s has failed again, so its replicas neither vote nor acknowledge.", node);
     }
     check_certificates(d, node, json_object_get(facts, "certificates"));
+    check_secret(d, node, facts);
     check_clock(d, node, number_at(facts, "clock_skew_ms"));
     check_open_ports(d, node, json_object_get(status, "listeners"));
     check_unused_data(d, node, json_object_get(facts, "unused_data"));

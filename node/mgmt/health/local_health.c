@@ -10,6 +10,7 @@
 #include "node/base/units.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/timekeeper.h"
+#include "node/config/sample_secret.h"
 #include "node/mgmt/access/backends.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/mgmt/health/doctor.h"
@@ -170,6 +171,7 @@ static void answer(void *ctx)
         json_array_append_new(unused, json_text(c->settings->unused_data.items[i]));
     }
     json_object_set_new(facts, "unused_data", unused);
+    json_object_set_new(facts, "has_sample_secret", json_boolean(sample_secret_key(c->settings)));
     json_object_set_new(facts, "host_findings", h->host_findings);
     json_object_set_new(facts, "host_trouble", local_host_trouble());
     json_object_set_new(facts, "peers", peers_json(c));
