@@ -47,6 +47,12 @@ static bool set_random_serial(X509 *certificate)
     return is_set;
 }
 
+static bool set_validity(X509 *c, int days)
+{
+    return set_random_serial(c) && X509_gmtime_adj(X509_getm_notBefore(c), -CLOCK_SKEW_S) &&
+           X509_time_adj_ex(X509_getm_notAfter(c), days, 0, NULL);
+}
+
 // Without an `authority` the certificate is that of a new authority.
 static bool create(struct identity *out, const char *name, const char *alternatives,
                    const struct identity *authority)
@@ -55,9 +61,8 @@ static bool create(struct identity *out, const char *name, const char *alternati
     X509 *c = out->certificate = X509_new();
     const struct identity *signer = authority ? authority : out;
     const int name_len = (int)strnlen(name, COMMON_NAME_MAX);
-    return c && out->key && X509_set_version(c, X509_VERSION_3) && set_random_serial(c) &&
-           X509_gmtime_adj(X509_getm_notBefore(c), -CLOCK_SKEW_S) &&
-           X509_time_adj_ex(X509_getm_notAfter(c), authority ? HOST_DAYS : AUTHORITY_DAYS, 0, NULL) &&
+    return c && out->key && X509_set_version(c, X509_VERSION_3) &&
+           set_validity(c, authority ? HOST_DAYS : AUTHORITY_DAYS) &&
            X509_NAME_add_entry_by_txt(X509_get_subject_name(c), "CN", MBSTRING_UTF8, (const uint8_t *)name,
                                       name_len, -1, 0) &&
            X509_set_issuer_name(c, X509_get_subject_name(signer->certificate)) &&
@@ -85,7 +90,8 @@ static bool write_pem(const char *dir, const char *name, const struct identity *
     if (is_written) {
         buf_printf(report, "wrote %s\n", path);
     } else {
-        buf_printf(report, "cannot write %s: %s\n", path, strerror(errno));
+        buf_printf(report, "cannot write %s: %s%s\n", path, strerror(errno),
+                   errno == EEXIST ? "; to renew a host's certificate, put --renew before its name" : "");
     }
     BIO_free(file);
     return is_written;
@@ -101,18 +107,24 @@ static bool issue(const char *dir, const char *file_name, const char *name, cons
     return write_pem(dir, file_name, out, true, report) && write_pem(dir, file_name, out, false, report);
 }
 
-static bool open_authority(const char *dir, struct identity *out, struct buf *report)
+static X509 *read_certificate(const char *path)
+{
+    BIO *file = BIO_new_file(path, "r");
+    X509 *certificate = file ? PEM_read_bio_X509(file, NULL, NULL, NULL) : NULL;
+    BIO_free(file);
+    return certificate;
+}
+
+static bool open_authority(const char *dir, bool may_create, struct identity *out, struct buf *report)
 {
     char path[PATH_MAX];
     snprintf(path, sizeof(path), "%s/ca.pem", dir);
-    if (access(path, F_OK) != 0) {
+    if (may_create && access(path, F_OK) != 0) {
         return issue(dir, "ca", "Warren trial CA", NULL, NULL, out, report);
     }
-    BIO *file = BIO_new_file(path, "r");
-    out->certificate = file ? PEM_read_bio_X509(file, NULL, NULL, NULL) : NULL;
-    BIO_free(file);
+    out->certificate = read_certificate(path);
     snprintf(path, sizeof(path), "%s/ca.key", dir);
-    file = BIO_new_file(path, "r");
+    BIO *file = BIO_new_file(path, "r");
     out->key = file ? PEM_read_bio_PrivateKey(file, NULL, NULL, NULL) : NULL;
     BIO_free(file);
     if (!out->certificate || !out->key || X509_check_private_key(out->certificate, out->key) != 1) {
@@ -143,7 +155,45 @@ static bool issue_for_host(const char *dir, const char *names, const struct iden
     return is_issued;
 }
 
-enum rc trial_ca_issue(const char *dir, char *const *hosts, int count, struct buf *report)
+// A node may be watching the file, so it is replaced whole, and stays readable for everybody.
+static bool replace_certificate(const char *path, X509 *certificate, struct buf *report)
+{
+    char partial[PATH_MAX + 16];
+    snprintf(partial, sizeof(partial), "%s.partial-XXXXXX", path);
+    const int fd = mkostemp(partial, O_CLOEXEC);
+    BIO *file = fd < 0 ? NULL : BIO_new_fd(fd, BIO_CLOSE);
+    const bool is_written = file && PEM_write_bio_X509(file, certificate) && fchmod(fd, 0644) == 0 &&
+                            fsync(fd) == 0 && rename(partial, path) == 0;
+    if (is_written) {
+        buf_printf(report, "wrote %s\n", path);
+    } else {
+        buf_printf(report, "cannot write %s: %s\n", path, strerror(errno));
+        unlink(partial);
+    }
+    BIO_free(file);
+    return is_written;
+}
+
+static bool renew(const char *dir, const char *host, const struct identity *authority, struct buf *report)
+{
+    char path[PATH_MAX];
+    snprintf(path, sizeof(path), "%s/%s.pem", dir, host);
+    X509 *c = read_certificate(path);
+    bool is_renewed = false;
+    if (strchr(host, ',')) {
+        buf_printf(report, "a renewal keeps the certificate's names, so give only the first of '%s'\n", host);
+    } else if (c && (X509_check_ca(c) || X509_verify(c, authority->key) != 1)) {
+        buf_printf(report, "%s is not a host's certificate from this authority\n", path);
+    } else if (!c || !set_validity(c, HOST_DAYS) || X509_sign(c, authority->key, EVP_sha256()) <= 0) {
+        buf_printf(report, "cannot renew %s: %s\n", path, tls_take_error());
+    } else {
+        is_renewed = replace_certificate(path, c, report);
+    }
+    X509_free(c);
+    return is_renewed;
+}
+
+enum rc trial_ca_issue(const char *dir, char *const *hosts, int count, bool is_renewal, struct buf *report)
 {
     static const char allowed[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_:*,";
     for (int i = 0; i < count; i++) {
@@ -153,14 +203,15 @@ enum rc trial_ca_issue(const char *dir, char *const *hosts, int count, struct bu
             return RC_INVALID;
         }
     }
-    if (mkdir(dir, 0755) != 0 && errno != EEXIST) {
+    if (!is_renewal && mkdir(dir, 0755) != 0 && errno != EEXIST) {
         buf_printf(report, "cannot create %s: %s\n", dir, strerror(errno));
         return RC_IO;
     }
     struct identity authority = {0};
-    bool is_good = open_authority(dir, &authority, report);
+    bool is_good = open_authority(dir, !is_renewal, &authority, report);
     for (int i = 0; is_good && i < count; i++) {
-        is_good = issue_for_host(dir, hosts[i], &authority, report);
+        is_good = is_renewal ? renew(dir, hosts[i], &authority, report)
+                             : issue_for_host(dir, hosts[i], &authority, report);
     }
     identity_free(&authority);
     return is_good ? RC_OK : RC_IO;

@@ -32,9 +32,10 @@ static const char usage_text[] =
     "  --check-config      Check the configuration, print the effective values and exit.\n"
     "  --check-host        Check the limits and the data directory's file system, time a sync, and exit.\n"
     "  --config-reference  Print the reference of all configuration keys and exit.\n"
-    "  --trial-certificates DIR HOST...\n"
+    "  --trial-certificates DIR [--renew] HOST...\n"
     "                      Write a certificate authority and a certificate for each host into DIR, and "
     "exit.\n"
+    "                      --renew gives existing ones another year, with the same names and key.\n"
     "  --version           Print the version and exit.\n"
     "  --help              Print this text and exit.\n";
 
@@ -79,7 +80,8 @@ _Noreturn static void fail_usage(const char *word)
 _Noreturn static void issue_certificates(const char *dir, char *const *hosts, int count)
 {
     static struct buf report;
-    const enum rc rc = trial_ca_issue(dir, hosts, count, &report);
+    const bool is_renewal = count > 1 && strcmp(hosts[0], "--renew") == 0;
+    const enum rc rc = trial_ca_issue(dir, hosts + is_renewal, count - is_renewal, is_renewal, &report);
     if (rc != RC_OK) {
         fprintf(stderr, "%.*s", (int)report.len, (const char *)report.ptr);
         exit(rc == RC_INVALID ? EX_USAGE : EX_CANTCREAT);

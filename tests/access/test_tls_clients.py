@@ -212,6 +212,26 @@ def test_trial_certificates_verify_and_are_never_overwritten(tmp_path):
     assert issue("../c").returncode == 64
 
 
+def test_a_renewal_replaces_one_expired_trial_certificate_and_keeps_its_names_and_key(tmp_path):
+    def run(*command):
+        return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+
+    def openssl(words):
+        return run("openssl", *words.split())
+
+    trial = [os.path.join(build, "warren"), "--trial-certificates", "."]
+    verify = "verify -x509_strict -CAfile ca.pem -verify_ip 10.0.0.1 a.pem"
+    run(*trial, "a,10.0.0.1", "b")
+    openssl("x509 -in a.pem -x509toreq -key a.key -copy_extensions copy -out a.csr")
+    openssl("x509 -req -in a.csr -CA ca.pem -CAkey ca.key -copy_extensions copy -days 0 -out a.pem")
+    wait_until(lambda: "expired" in openssl(verify).stderr, "the expiry")
+    before = {file: file.read_bytes() for file in tmp_path.iterdir()}
+    assert [run(*trial, "--renew", host).returncode for host in ("a", "ca", "c", "b,d")] == [0, 73, 73, 73]
+    assert [file.name for file in tmp_path.iterdir() if file.read_bytes() != before.get(file)] == ["a.pem"]
+    assert openssl(verify).returncode == 0
+    assert openssl("x509 -in a.pem -pubkey -noout").stdout == openssl("pkey -in a.key -pubout").stdout
+
+
 @pytest.mark.parametrize("is_revoked", [False, True])
 def test_a_revoked_intermediate_authority_takes_its_clients_with_it(box, tmp_path, is_revoked):
     root = Identity(str(tmp_path), "root")
