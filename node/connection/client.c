@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Joins a connection and a client socket (client.h).
 #include "node/connection/client.h"
+#include "node/net/socket_unsent.h"
 
 static void want_flush(void *socket)
 {
@@ -22,8 +23,16 @@ static uint32_t probe(void *socket, bool is_on)
     return client_socket_probe(socket, is_on);
 }
 
-const struct connection_io connection_client_io = {
-    .want_flush = want_flush, .set_reading = set_reading, .close = close_socket, .probe = probe};
+static uint32_t unsent(void *socket)
+{
+    return client_socket_unsent_bytes(socket);
+}
+
+const struct connection_io connection_client_io = {.want_flush = want_flush,
+                                                   .set_reading = set_reading,
+                                                   .close = close_socket,
+                                                   .probe = probe,
+                                                   .unsent = unsent};
 
 void connection_accept(struct connection *c, struct connection_set *set, const struct connection_ops *ops,
                        struct client_socket *socket, struct session *session)

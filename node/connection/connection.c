@@ -30,10 +30,10 @@ void connection_check_invariants(const struct connection *c)
     assert((c->first_piece == NULL) == (c->piece_bytes == 0));
     assert((c->socket == NULL) == (c->state == CONNECTION_DETACHED));
     assert(list_is_empty(&c->partial_link) == (c->partial_charged == 0));
-    assert(list_is_empty(&c->starved_link) || c->is_full);
+    assert(!connection_is_starved(c) || c->is_full);
     assert(c->is_handling || c->state == CONNECTION_OPEN || connection_input_waiting(c) == 0);
     assert(c->state != CONNECTION_REFUSING || c->timeout_at != UINT64_MAX);
-    assert(c->state < CONNECTION_CLOSED || list_is_empty(&c->starved_link));
+    assert(c->state < CONNECTION_CLOSED || !c->claim);
     assert(c->state != CONNECTION_DETACHED || c->in_charged + c->partial_charged + c->out_charged == 0);
 }
 
@@ -42,7 +42,7 @@ static void move(struct connection *c, enum connection_state next)
     assert(next > c->state);
     c->state = next;
     if (next >= CONNECTION_CLOSED) {
-        list_remove(&c->starved_link);
+        connection_end_claim(c);
         list_remove(&c->holding_link);
         connection_leave_admission(c);
     }
@@ -67,7 +67,6 @@ void connection_init(struct connection *c, struct connection_set *set, const str
                              .suspect_until = UINT64_MAX,
                              .is_reading = true};
     list_init(&c->due_link);
-    list_init(&c->starved_link);
     list_init(&c->holding_link);
     list_init(&c->partial_link);
     c->heard_at = c->sent_at = connection_now(c);
@@ -151,7 +150,7 @@ void connection_end_if_drained(struct connection *c)
 void connection_stop_output(struct connection *c)
 {
     c->peer = PEER_GONE;
-    list_remove(&c->starved_link);
+    connection_end_claim(c);
     connection_send(c);  // It discards the output, and pauses deliveries.
     connection_set_pause(c, PAUSE_OUTPUT, false);
     connection_input_changed(c);

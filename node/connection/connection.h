@@ -20,7 +20,7 @@ struct session;
 enum {
     CONNECTION_STALL_MS = 30000,   // How long a peer may make no progress while that holds something up.
     CONNECTION_REFUSAL_MS = 3000,  // The delay of a refused login, which slows the guessing of passwords.
-    CONNECTION_LARGE_BYTES = 128 << 10,  // A delivery of this size waits while BUDGET_OUTPUT is spent.
+    CONNECTION_LARGE_BYTES = BUDGET_LARGE_BYTES,  // A delivery of this size may have to wait for memory.
 };
 
 // A state only moves down this list, and may skip any.
@@ -131,6 +131,7 @@ struct connection_io {
     void (*set_reading)(void *socket, bool is_on);
     void (*close)(void *socket, bool is_abrupt);
     uint32_t (*probe)(void *socket, bool is_on);  // As client_socket_probe. May be NULL.
+    uint32_t (*unsent)(void *socket);             // As socket_unsent_bytes. May be NULL.
 };
 
 // ---- the connections of one worker, of all protocols and links ----
@@ -139,12 +140,13 @@ struct connection_set {
     struct budget *budget;
     const struct clock *clock;
     struct list due;          // connection.due_link: they run in the next turn.
-    struct list starved;      // connection.starved_link: a large delivery waits for memory, oldest first.
     struct list holding;      // connection.holding_link: much output waits, so they may be stuck.
     struct list partials;     // connection.partial_link: they have unfinished messages, oldest first.
     uint64_t stuck_check_at;  // When `holding` is looked at next, while memory is needed.
     bool is_memory_wanted;    // See connection_want_memory.
     bool has_paused_partials;
+    bool may_have_starved;
+    struct budget_line starved[BUDGET_SIZE_CLASSES];  // Their large deliveries wait for memory (reserve.c).
 };
 
 void connection_set_init(struct connection_set *set, struct budget *budget, const struct clock *clock);
@@ -162,7 +164,8 @@ struct connection {
     void *socket;  // NULL once it is detached.
     struct connection_set *set;
     struct session *session;  // Its bytes are counted there. May be NULL.
-    struct list due_link, starved_link, holding_link, partial_link;
+    struct list due_link, holding_link, partial_link;
+    struct connection_claim *claim;  // NULL unless it has lacked memory (reserve.c). Owned.
     enum connection_state state;
     enum connection_peer peer;
 
@@ -197,7 +200,8 @@ struct connection {
     uint64_t received_bytes, sent_bytes, reads, writes, frames;  // For listings.
 
     uint32_t window;        // Deliveries pause when more than this waits.
-    uint32_t stuck_mark;    // The low bits of `sent_bytes` when `stuck_checks` was last 0.
+    uint32_t stuck_mark;    // The low bits of what the kernel had sent when `stuck_checks` was last 0.
+    uint32_t unsent_mark;   // What the kernel had not sent at the last check.
     uint32_t limited_mark;  // The low bits of `received_bytes` when `limited_checks` was last 0.
     uint8_t limited_checks, departed_checks;  // See limited.c.
     // Checks in a row, one a second, that have found no progress of that kind. Progress sets them to -1.
@@ -296,6 +300,8 @@ static inline bool connection_has_room(const struct connection *c)
 // delivery that is refused for lack of memory leaves the connection starved, and for its sake stuck ones of
 // any protocol are closed.
 bool connection_takes(struct connection *c, uint64_t bytes);
+// For a message that is dropped if it cannot go out now. If this returns false, it wants memory as below.
+bool connection_has_memory_for(struct connection *c, uint64_t bytes);
 // Says that something was dropped or put off because BUDGET_OUTPUT is spent. Stuck connections are then
 // closed as for a starved one, until the share has room again.
 void connection_want_memory(struct connection *c);

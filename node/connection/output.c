@@ -6,8 +6,8 @@
 // taken, so a peer that does not read holds up only itself. Its input is still read, because it may be stuck
 // in a write, until two windows of replies wait behind the deliveries.
 //
-// Deliveries that were on their way are still taken while the budget has room. When it is spent, no
-// connection takes a large one. Those that would have to are starved, and set.c finds memory for them.
+// Deliveries that were on their way are still taken while the budget has room. When it is spent, large ones
+// depend on reserve.c.
 #include "node/connection/parts.h"
 #include "node/session/session.h"
 #include <stdlib.h>
@@ -98,6 +98,9 @@ void connection_charge_output(struct connection *c)
 {
     budget_set(c->set->budget, BUDGET_OUTPUT, &c->out_charged,
                c->out.cap + c->piece_bytes - c->charged_piece_bytes + c->withheld_bytes);
+    if (c->claim) {
+        connection_charge_reserve(c);
+    }
     const bool holds_much = connection_output_waiting(c) + c->withheld_bytes > BUDGET_WINDOW_MIN;
     if (holds_much == list_is_empty(&c->holding_link)) {
         list_remove(&c->holding_link);
@@ -156,22 +159,27 @@ void connection_resume_if_room(struct connection *c)
     }
     c->delivery_bytes = 0;
     connection_set_pause(c, PAUSE_OUTPUT, false);
-    if (list_is_empty(&c->starved_link)) {
+    if (!connection_is_starved(c)) {
         set_full(c, false);
     }
 }
 
 bool connection_takes(struct connection *c, uint64_t bytes)
 {
-    const uint64_t left = budget_left(c->set->budget, BUDGET_OUTPUT);
-    if (bytes < CONNECTION_LARGE_BYTES || left > 0) {
-        return !c->is_full || connection_output_waiting(c) < left;
+    const uint64_t free_bytes = budget_window(c->set->budget, BUDGET_OUTPUT, UINT64_MAX);
+    if (c->is_full && connection_output_waiting(c) >= free_bytes) {
+        return false;
+    }
+    if (bytes < CONNECTION_LARGE_BYTES || connection_claim_memory(c, bytes)) {
+        return true;
     }
     set_full(c, true);
-    if (list_is_empty(&c->starved_link) && c->state < CONNECTION_CLOSED && c->peer != PEER_GONE) {
-        list_add_tail(&c->set->starved, &c->starved_link);
-    }
     return false;
+}
+
+uint32_t connection_unsent(const struct connection *c)
+{
+    return c->socket && c->io->unsent ? c->io->unsent(c->socket) : 0;
 }
 
 // ---- sending ----
@@ -264,10 +272,7 @@ void connection_output_taken(struct connection *c, size_t bytes)
     connection_note_traffic(c, ++c->writes, c->sent_at, now);
     c->sent_at = now;
     c->sent_bytes += bytes;
-    c->unread_checks = CONNECTION_MOVED;
-    if (!c->is_reading || (c->is_limited && c->is_full)) {
-        connection_note_heard(c, now);  // It may be the only sign of life that can reach us.
-    }
+    connection_note_read(c, now);
     if (c->session) {
         session_count_bytes(c->session, HISTORY_SENT, bytes);
     }
@@ -278,6 +283,9 @@ void connection_output_taken(struct connection *c, size_t bytes)
     connection_size_window(c);
     if (c->ops->taken) {
         c->ops->taken(c, bytes);
+    }
+    if (connection_claim_deadline(c) != UINT64_MAX) {
+        connection_check_drained(c);
     }
     if (c->is_full) {
         connection_resume_if_room(c);

@@ -43,10 +43,24 @@ void connection_size_window(struct connection *c);
 void connection_charge_output(struct connection *c);
 void connection_drop_output(struct connection *c);
 void connection_resume_if_room(struct connection *c);
+// What the socket has taken and the kernel has not sent. It may be megabytes, so a slow reader can go for
+// minutes without making room for another write.
+uint32_t connection_unsent(const struct connection *c);
+
+// reserve.c
+bool connection_claim_memory(struct connection *c, uint64_t bytes);  // If it returns false, it is starved.
+bool connection_is_starved(const struct connection *c);
+void connection_charge_reserve(struct connection *c);  // Only with a claim.
+void connection_end_claim(struct connection *c);
+uint64_t connection_claim_deadline(const struct connection *c);
+void connection_check_drained(struct connection *c);  // Only while that deadline is set.
+bool connection_set_can_feed(const struct connection_set *set);
+void connection_set_feed(struct connection_set *set);
 
 // timers.c
 void connection_watch(struct connection *c);  // Starts the check of every second, unless it is running.
 void connection_note_heard(struct connection *c, uint64_t now_ns);
+void connection_note_read(struct connection *c, uint64_t now_ns);  // The peer has read some output.
 // There was a read or a write, the `count`th of its kind, and the one before it was at `before_ns`.
 void connection_note_traffic(struct connection *c, uint64_t count, uint64_t before_ns, uint64_t now_ns);
 void connection_send_heartbeat(struct connection *c, uint64_t now_ns);  // If it can have one now.

@@ -10,7 +10,9 @@ void connection_set_init(struct connection_set *set, struct budget *budget, cons
 {
     *set = (struct connection_set){.budget = budget, .clock = clock};
     list_init(&set->due);
-    list_init(&set->starved);
+    for (int i = 0; i < BUDGET_SIZE_CLASSES; i++) {
+        budget_line_init(&set->starved[i]);
+    }
     list_init(&set->holding);
     list_init(&set->partials);
 }
@@ -97,23 +99,26 @@ void connection_want_memory(struct connection *c)
 
 static bool needs_memory(const struct connection_set *set)
 {
-    return set->is_memory_wanted || !list_is_empty(&set->starved);
+    return set->is_memory_wanted || set->may_have_starved;
 }
 
 // A few bytes are no progress, because a kernel may take them without a reader.
 static void close_if_stuck(struct connection *c)
 {
-    const uint32_t taken = (uint32_t)c->sent_bytes - c->stuck_mark;
-    if (connection_output_waiting(c) == 0 || c->stuck_checks == CONNECTION_MOVED ||
-        taken >= BUDGET_WINDOW_MIN) {
-        c->stuck_mark = (uint32_t)c->sent_bytes;
+    const uint32_t unsent = connection_unsent(c), sent = (uint32_t)c->sent_bytes - unsent;
+    const size_t waiting = connection_output_waiting(c) + unsent;
+    // With TLS or compression the kernel counts other bytes than we do, so `sent` may also fall.
+    const int64_t taken = (int32_t)(sent - c->stuck_mark);
+    if (waiting == 0 || c->stuck_checks == CONNECTION_MOVED || taken >= BUDGET_WINDOW_MIN ||
+        taken <= -BUDGET_WINDOW_MIN) {
+        c->stuck_mark = sent;
         c->stuck_checks = 0;
     } else if (++c->stuck_checks >= CONNECTION_STALL_CHECKS) {
         connection_end_for(c, CAUSE_STUCK);
         return;
     }
     // Deliveries that wait behind output are the output's fault.
-    if (c->withheld_bytes < CONNECTION_LARGE_BYTES || connection_output_waiting(c) > BUDGET_WINDOW_MIN) {
+    if (c->withheld_bytes < CONNECTION_LARGE_BYTES || waiting > BUDGET_WINDOW_MIN) {
         c->withheld_checks = 0;
     } else if (++c->withheld_checks >= CONNECTION_STALL_CHECKS) {
         c->withheld_checks = 0;
@@ -137,24 +142,17 @@ static void close_stuck(struct connection_set *set)
     }
 }
 
-// One in a turn, because each may spend the budget again.
-static void feed_starved(struct connection_set *set)
-{
-    set->is_memory_wanted = false;
-    struct list *oldest = list_pop(&set->starved);
-    if (oldest) {
-        connection_resume_if_room(list_entry(oldest, struct connection, starved_link));
-    }
-}
-
 // ---- the turn ----
 
 void connection_set_turn(struct connection_set *set)
 {
-    if (needs_memory(set) && budget_is_spent(set->budget, BUDGET_OUTPUT)) {
-        close_stuck(set);
+    if (set->may_have_starved) {
+        connection_set_feed(set);
+    }
+    if (!budget_is_spent(set->budget, BUDGET_OUTPUT)) {
+        set->is_memory_wanted = false;
     } else if (needs_memory(set)) {
-        feed_starved(set);
+        close_stuck(set);
     }
     if (may_resume_partials(set)) {
         resume_partials(set);
@@ -178,7 +176,7 @@ void connection_set_turn(struct connection_set *set)
 
 uint64_t connection_set_next(const struct connection_set *set)
 {
-    if (!list_is_empty(&set->due) || may_resume_partials(set)) {
+    if (!list_is_empty(&set->due) || may_resume_partials(set) || connection_set_can_feed(set)) {
         return 0;
     }
     if (!needs_memory(set)) {

@@ -35,6 +35,14 @@ void connection_note_heard(struct connection *c, uint64_t now_ns)
     c->suspect_until = UINT64_MAX;
 }
 
+void connection_note_read(struct connection *c, uint64_t now_ns)
+{
+    c->unread_checks = CONNECTION_MOVED;
+    if (!c->is_reading || (c->is_limited && c->is_full)) {
+        connection_note_heard(c, now_ns);  // It may be the only sign of life that can reach us.
+    }
+}
+
 void connection_note_traffic(struct connection *c, uint64_t count, uint64_t before_ns, uint64_t now_ns)
 {
     if (!c->is_busy && count > HANDSHAKE_TRANSFERS && now_ns - before_ns < BUSY_GAP_MS * NS_PER_MS) {
@@ -162,6 +170,17 @@ static void check_hangup(struct connection *c)
     }
 }
 
+// The peer has read something if the kernel has less to send than before.
+static void check_unsent(struct connection *c, uint64_t now_ns)
+{
+    const bool matters = (is_paused(c) || c->is_limited) && connection_output_waiting(c) > 0;
+    const uint32_t unsent = matters ? connection_unsent(c) : 0;
+    if (matters && unsent < c->unsent_mark) {
+        connection_note_read(c, now_ns);
+    }
+    c->unsent_mark = unsent;
+}
+
 static void check_paused(struct connection *c, uint64_t now_ns)
 {
     if (!is_paused(c)) {
@@ -227,6 +246,7 @@ static void check(struct connection *c, uint64_t now_ns)
     connection_check_invariants(c);
     c->check_at = now_ns + CONNECTION_CHECK_MS * NS_PER_MS;
     free_unused_buffers(c, now_ns);
+    check_unsent(c, now_ns);
     check_hangup(c);
     connection_check_limited(c, now_ns);
     check_paused(c, now_ns);
@@ -244,8 +264,8 @@ uint64_t connection_deadline(const struct connection *c)
     if (c->state >= CONNECTION_CLOSED) {
         return UINT64_MAX;
     }
-    const uint64_t own_at =
-        min_u64(min_u64(c->timeout_at, c->check_at), min_u64(heartbeat_at(c), silent_at(c)));
+    const uint64_t check_at = min_u64(c->check_at, connection_claim_deadline(c));
+    const uint64_t own_at = min_u64(min_u64(c->timeout_at, check_at), min_u64(heartbeat_at(c), silent_at(c)));
     return c->ops->deadline ? min_u64(own_at, c->ops->deadline(c)) : own_at;
 }
 
@@ -261,6 +281,9 @@ void connection_tick(struct connection *c)
     }
     if (now >= silent_at(c)) {
         on_silence(c, now);
+    }
+    if (now >= connection_claim_deadline(c)) {
+        connection_check_drained(c);
     }
     if (now >= heartbeat_at(c)) {
         send_heartbeat(c, now);

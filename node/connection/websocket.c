@@ -10,6 +10,7 @@
 #include "node/config/config.h"
 #include "node/connection/parts.h"
 #include "node/net/client_socket.h"
+#include "node/net/socket_unsent.h"
 #include "node/net/websocket_deflate.h"
 #include "node/net/websocket_frames.h"
 #include "node/net/websocket_upgrade.h"
@@ -96,8 +97,13 @@ static uint32_t probe(void *socket, bool is_on)
     return client_socket_probe(socket, is_on);
 }
 
-static const struct connection_io OUTER_IO = {want_flush, set_outer_reading, close_socket, NULL};
-static const struct connection_io INNER_IO = {want_flush, set_inner_reading, close_socket, probe};
+static uint32_t unsent(void *socket)
+{
+    return client_socket_unsent_bytes(socket);
+}
+
+static const struct connection_io OUTER_IO = {want_flush, set_outer_reading, close_socket, NULL, unsent};
+static const struct connection_io INNER_IO = {want_flush, set_inner_reading, close_socket, probe, unsent};
 
 // ---- the upgrade ----
 

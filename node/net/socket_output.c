@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Writing a connection's output.
 #include "node/net/client_socket.h"
+#include "node/net/socket_unsent.h"
 #include <linux/sockios.h>
 #include <netinet/tcp.h>
 #include <sys/ioctl.h>
@@ -36,6 +37,17 @@ bool socket_write_output(struct client_socket *s)
     }
     s->has_output_left = protocol->has_output(s->connection);
     return rc == RC_OK || rc == RC_PENDING;
+}
+
+uint32_t socket_unsent_bytes(int fd)
+{
+    int unsent = 0;
+    return fd >= 0 && ioctl(fd, SIOCOUTQNSD, &unsent) == 0 ? (uint32_t)unsent : 0;
+}
+
+uint32_t client_socket_unsent_bytes(const struct client_socket *socket)
+{
+    return socket_unsent_bytes(socket->transport.fd);
 }
 
 static bool has_unsent_output(const struct client_socket *s)

@@ -12,6 +12,7 @@
 #include "node/base/minmax.h"
 #include "node/queue/leader/queue_cuts.h"
 #include "node/queue/leader/queue_leader.h"
+#include "node/queue/wire/queue_legacy.h"
 #include <stdlib.h>
 
 enum { TURN_ROUNDS = 3 };
@@ -51,6 +52,14 @@ struct queue_node *queue_service_node(struct queue_service *q, uint32_t node)
 
 // ---- arriving ------------------------------------------------------------------------------------------------------
 
+static void forward(struct queue_lane *lane, const struct queue_item *item)
+{
+    const bool is_legacy = item->type == QUEUE_ITEM_DELIVER && item->credit == 0;
+    if (!is_legacy || !queue_legacy_drop(lane, item)) {
+        queue_lane_forward(lane, item);
+    }
+}
+
 static void receive(struct queue_service *q, struct span items)
 {
     host_forget_time(q->config.host);  // As in queue_service_turn.
@@ -67,7 +76,7 @@ static void receive(struct queue_service *q, struct span items)
                                 : queue_session_id_worker(item.session);
         if (worker != q->config.worker) {
             if (worker < q->config.workers) {
-                queue_lane_forward(queue_lane_to(&q->lanes, q->config.node_id, worker), &item);
+                forward(queue_lane_to(&q->lanes, q->config.node_id, worker), &item);
             } else {
                 q->metrics.bad_items++;
             }
@@ -169,7 +178,7 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     q->config = *config;
     budget_init(&q->own_budget);
     q->config.budget = config->budget ? config->budget : &q->own_budget;
-    list_init(&q->cold_waiters);
+    queue_grants_init(&q->grants);
     static const struct queue_driver driver = {.open = queue_client_open, .info = queue_question_ask, .renew = queue_question_renew};
     for (unsigned type = 0; type < queue_type_count(); type++) {
         if (!queue_type_traits((enum queue_type)type)->has_driver) {
@@ -265,6 +274,7 @@ void queue_service_destroy(struct queue_service *q)
     buf_deinit(&q->ranges);
     timer_heap_deinit(&q->timers);
     timer_heap_deinit(&q->retries);
+    queue_grants_deinit(&q->grants);
     queue_lanes_deinit(&q->lanes);
     free(q);
 }
@@ -301,7 +311,6 @@ static void turn_links(struct queue_service *q, uint64_t now)
 
 static void turn_replicas(struct queue_service *q, uint64_t now)
 {
-    queue_deliver_wake_lanes(q);  // This comes first, or busy consumers could take all the room.
     struct list *batch = batch_of(&q->overdue_leads, &q->dirty_leads);
     for (int i = 0; i < QUEUE_TURN_BATCH && !list_is_empty(batch); i++) {
         queue_replica_turn(list_entry(list_pop(batch), struct queue_leading, dirty)->replica, now);
@@ -385,9 +394,11 @@ uint64_t queue_service_turn(struct queue_service *q)
         if (q->is_held_first) {
             turn_replicas(q, now);
         }
+        queue_inbox_turn(q);
         turn_sessions(q);
+        queue_turns_serve(q);
         turn_replicas(q, now);
-        queue_deliver_wake(q);
+        budget_serve(q->config.budget, BUDGET_QUEUE_READS);
         queue_forward_retired_turn(q, now);
         queue_questions_turn(q, now);
         if (!q->wants_turn || is_overdue(q)) {
@@ -412,6 +423,9 @@ static void sooner(uint64_t *at, uint64_t other)
 uint64_t queue_service_next(const struct queue_service *q)
 {
     if (q->wants_turn || is_overdue(q) || q->checked.map) {
+        return 0;
+    }
+    if (!list_is_empty(&q->grants.resumed) || !list_is_empty(&q->grants.due) || queue_turns_are_due(q)) {
         return 0;
     }
     uint64_t at = UINT64_MAX, now = queue_service_now(q);

@@ -278,13 +278,6 @@ void publisher_queue_each(struct publisher *p, void (*each)(void *ctx, struct pu
     }
 }
 
-void publisher_queues_rotate(struct publisher *p)
-{
-    if (!list_is_empty(&p->queues)) {
-        list_add_tail(&p->queues, list_pop(&p->queues));
-    }
-}
-
 void publisher_queue_published(const struct publisher *from, struct publisher_queue *pq, uint64_t session_seq,
                                uint64_t token)
 {

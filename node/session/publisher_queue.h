@@ -78,8 +78,6 @@ struct publisher_queue *publisher_queue_find(struct publisher *p, uint64_t group
 void publisher_queue_release(struct publisher_queue *pq, uint32_t count);
 void publisher_queue_each(struct publisher *p, void (*each)(void *ctx, struct publisher_queue *pq),
                           void *ctx);
-// Makes the first queue of publisher_queue_each the last.
-void publisher_queues_rotate(struct publisher *p);
 // Closes the sessions that have nothing outstanding, if there are many.
 void publisher_trim(struct publisher *p);
 

@@ -1,4 +1,7 @@
 """Consumers that do not read or acknowledge cannot make a node pass its watermark, and lose nothing."""
+import select
+import time
+
 import pytest
 from flood import Flooder, PeakMemory, capped_cluster, declare_fanout, expect, flood, login, take
 from raw_client import counts, one_write
@@ -113,3 +116,23 @@ def test_during_a_memory_alarm_unlimited_prefetch_stops_until_the_client_acknowl
     assert count <= 12_500
     client.send(1, "basic.ack", multiple=True)
     expect(client, "basic.deliver", 15_000 - count)
+
+
+def test_slow_readers_stay_and_hold_up_no_smaller_messages(node):
+    name, = fill(node, queues=1, count=40, size=4_000_000)
+    clients = [login(node.port("n1")) for _ in range(20)]
+    for client in clients:
+        client.call(1, "basic.qos", prefetch_count=2)
+        client.send(1, "basic.consume", queue=name, nowait=True)
+    with PeakMemory(node) as memory:
+        # At this rate, the node's socket has no room for another write within the 30 s of a stuck client.
+        for _ in range(40):
+            for sock in select.select([client.s for client in clients], [], [], 0)[0]:
+                assert sock.recv(20_000)
+            time.sleep(1)
+        other = login(node.port("n1"))
+        other.declare("other")
+        other.fill("other", *[bytes(200_000)] * 20)
+        assert len(take(node.port("n1"), "other", 20)) == 20
+    memory.assert_below(WATERMARK_MB)
+    assert counts(other, name) == (0, 20)

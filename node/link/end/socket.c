@@ -6,6 +6,7 @@
 #include "node/link/end/socket.h"
 #include "node/base/minmax.h"
 #include "node/net/endpoint.h"
+#include "node/net/socket_unsent.h"
 #include "node/net/tls.h"
 #include <stdlib.h>
 #include <uv.h>
@@ -93,6 +94,11 @@ static void close_socket(void *socket, bool is_abrupt)
 {
     (void)is_abrupt;
     end_fail(((struct end_socket *)socket)->end, 0, "the connection was closed");
+}
+
+static uint32_t unsent(void *socket)
+{
+    return socket_unsent_bytes(((struct end_socket *)socket)->transport.fd);
 }
 
 // ---- input ----
@@ -255,7 +261,7 @@ void end_socket_start(struct end_socket *s, struct link_end *end, const struct s
                                               .handled = on_handled,
                                               .window_bytes = WINDOW_BYTES};
     static const struct connection_io IO = {
-        .want_flush = want_flush, .set_reading = set_reading, .close = close_socket};
+        .want_flush = want_flush, .set_reading = set_reading, .close = close_socket, .unsent = unsent};
     *s = (struct end_socket){.end = end, .wire = wire, .lookup_fd = -1, .transport.fd = -1};
     connection_init(&s->conn, end->ends->config.connections, &OPS, &IO, s, NULL);
     struct quota *sockets = end->ends->config.sockets;

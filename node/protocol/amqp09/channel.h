@@ -282,7 +282,6 @@ struct channel_queue *channel_queue_open(struct channel *ch, const struct broker
 // Pause or resume deliveries, as the connection's output and the channel's unacknowledged deliveries require.
 void channel_queue_pause(struct channel_queue *cq);
 void channel_queues_pause(struct channel *ch);
-void channel_queues_rotate(struct channel *ch);  // Another queue is resumed first the next time.
 // The number of unacknowledged deliveries or the alarms have changed.
 void channel_check_unacked(struct channel *ch);
 

@@ -35,13 +35,6 @@ void channel_queues_pause(struct channel *ch)
     }
 }
 
-void channel_queues_rotate(struct channel *ch)
-{
-    if (ch->publisher) {
-        publisher_queues_rotate(ch->publisher);
-    }
-}
-
 void channel_check_unacked(struct channel *ch)
 {
     const bool is_too_many = ch->unacked.count >= CHANNEL_ALARM_UNACKED_MAX &&

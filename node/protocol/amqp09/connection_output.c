@@ -43,12 +43,6 @@ void amqp09_heartbeat(struct connection *conn)
 void amqp09_room_changed(struct connection *conn)
 {
     struct amqp09_client *c = amqp09_client_of(conn);
-    // The queues that are resumed first may fill the window, so they take turns at being first.
-    if (connection_has_room(conn) && budget_is_tight(c->budget, BUDGET_OUTPUT) && !list_is_empty(&c->channel_list)) {
-        struct list *first = list_pop(&c->channel_list);
-        list_add_tail(&c->channel_list, first);
-        channel_queues_rotate(list_entry(first, struct channel, link));
-    }
     list_each(item, &c->channel_list)
     {
         channel_queues_pause(list_entry(item, struct channel, link));

@@ -9,7 +9,7 @@
 // Answers: queue_client_in.c. Where the leader is: queue_link.c.
 #include "node/base/feature.h"
 #include "node/message/delivery_time.h"
-#include "node/queue/wire/queue_parts.h"
+#include "node/queue/wire/queue_legacy.h"
 #include "proto/record.h"
 #include <stdlib.h>
 
@@ -48,6 +48,7 @@ struct queue_session *queue_client_open(void *service, const struct queue_target
     list_init(&s->queries);
     list_init(&s->waits);
     list_init(&s->due_consumers);
+    queue_inbox_init(s);
     list_init(&s->dirty);
     list_init(&s->spare_of_link);
     list_init(&s->spare_of_service);
@@ -118,6 +119,7 @@ void queue_session_destroy(struct queue_session *s)
         // The service is ending. A turn tells those who wait before it frees a session.
     }
     map_remove(&s->service->sessions, s->id.counter);
+    queue_inbox_reset(s);
     queue_spare_forget(s);
     queue_forecast_end(s);
     list_remove(&s->dirty);
@@ -236,6 +238,7 @@ static struct queue_client_consumer *consumer_add(struct queue_session *s, uint3
     c->progress.moved_ns = queue_service_now(s->service);
     queue_numbers_init(&c->numbers);
     list_init(&c->due);
+    queue_inbox_init_consumer(s, c);
     s->has_consumed = true;
     map_put(&s->consumers, (uint64_t)id, c);
     return c;
@@ -341,7 +344,7 @@ static void session_taken(struct queue_session *s, uint32_t consumer, uint64_t b
     if (c->sizes_count == 0) {
         c->carry = 0;  // Frames counted with the bodies.
     }
-    if (c->taken - c->told >= QUEUE_TAKEN_STEP_BYTES || (c->has_credit && c->uncredited >= QUEUE_CREDIT_STEP)) {
+    if (queue_legacy_owes_taken(s, c) || (c->has_credit && c->uncredited >= QUEUE_CREDIT_STEP)) {
         queue_session_mark_consumer(s, c);
     }
 }
@@ -350,8 +353,12 @@ static void session_pause(struct queue_session *s, bool is_paused)
 {
     if (s->is_paused != is_paused) {
         s->is_paused = is_paused;
-        s->is_pause_dirty = true;
-        queue_session_mark(s);
+        s->is_pause_dirty = is_paused;
+        if (is_paused) {
+            queue_session_mark(s);
+        } else {
+            queue_inbox_resume(s);
+        }
     }
 }
 
@@ -391,6 +398,7 @@ static void session_close(struct queue_session *s, enum queue_end cause)
     s->end_cause = cause;
     s->needs_query = false;
     give_up_questions(s);
+    queue_inbox_close_all(s);
     if (s->state == SESSION_ATTACHED && (s->settles_count > 0 || s->pending[QUEUE_STREAM_CONTROL].count > 0)) {
         // The end waits for the acknowledgements, and the leader does not hurry those by itself.
         const uint32_t ranges = 0;
@@ -506,20 +514,6 @@ static const struct queue_session_ops session_ops = {
 
 // ---- a turn --------------------------------------------------------------------------------------------------------
 
-static void send_taken(struct queue_session *s, struct queue_client_consumer *c)
-{
-    c->told = c->taken;
-    if (s->server) {
-        queue_server_taken(s->server, c->id, c->taken);
-        return;
-    }
-    struct queue_lane *lane = s->place.lane;
-    size_t at = queue_lane_begin(lane, QUEUE_ITEM_TAKEN, s->link->group, s->id, s->attach);
-    buf_u32(&lane->out, c->id);
-    buf_u64(&lane->out, c->taken);
-    queue_lane_end(lane, at);
-}
-
 static void send_resume(struct queue_session *s, struct queue_client_consumer *c)
 {
     c->wants_resume = false;
@@ -536,7 +530,7 @@ static void send_resume(struct queue_session *s, struct queue_client_consumer *c
     queue_lane_end(lane, at);
 }
 
-static void send_pause(struct queue_session *s)
+void queue_session_send_pause(struct queue_session *s)
 {
     s->is_pause_dirty = false;
     if (s->server) {
@@ -557,13 +551,11 @@ static void flow_control(struct queue_session *s)
         if (c->wants_resume) {
             send_resume(s, c);
         }
-        if (c->taken - c->told >= QUEUE_TAKEN_STEP_BYTES) {
-            send_taken(s, c);
-        }
+        queue_legacy_send_taken(s, c);
         queue_credit_send(s, c);
     }
     if (s->is_pause_dirty) {
-        send_pause(s);
+        queue_session_send_pause(s);
     }
 }
 
@@ -703,12 +695,19 @@ void queue_session_turn(struct queue_session *s)
 
 // ---- attaching -----------------------------------------------------------------------------------------------------
 
+// A get that has its answer waits for its turn like any delivery, however long that takes.
+static bool awaits_answer(const struct queue_session *s)
+{
+    const struct queue_query *y = list_is_empty(&s->queries) ? NULL : list_entry(s->queries.next, struct queue_query, link);
+    return y && (!y->is_answered || y->may_lack_message);
+}
+
 bool queue_session_waits(const struct queue_session *s)
 {
     return s->state == SESSION_ATTACHING ||
            (s->state == SESSION_ATTACHED &&
             (s->pending[QUEUE_STREAM_PUBLISH].count > 0 || s->pending[QUEUE_STREAM_CONTROL].count > 0 ||
-             !list_is_empty(&s->queries)));
+             awaits_answer(s)));
 }
 
 void queue_session_seek(struct queue_session *s)
@@ -725,6 +724,7 @@ void queue_session_seek(struct queue_session *s)
         s->in_doubt = s->sent[QUEUE_STREAM_PUBLISH] > s->in_doubt ? s->sent[QUEUE_STREAM_PUBLISH] : s->in_doubt;
     }
     queue_forecast_spoil(s);
+    queue_inbox_reset(s);
     queue_session_move(s, SESSION_SEEKING);
     s->place = (struct queue_place){0};
 }

@@ -4,10 +4,9 @@
 // Every answer names the attach it belongs to; those of an earlier one are dropped, since the new attach tells the same
 // and more. Call backs may use the session in any way, closing included: a session is freed in a turn only.
 #include "node/base/feature.h"
-#include "node/queue/wire/queue_parts.h"
+#include "node/base/retry.h"
+#include "node/queue/wire/queue_legacy.h"
 #include <stdlib.h>
-
-enum { RESUME_AGAIN_NS = 100000000 };
 
 static bool is_current(const struct queue_session *s, uint32_t attach)
 {
@@ -76,6 +75,7 @@ static void cancel_done(struct queue_session *s, uint32_t id)
     }
     const bool is_withdrawn = c->is_withdrawn;
     list_remove(&c->due);
+    queue_inbox_close(c);
     if (queue_numbers_has_unsettled(&c->numbers)) {
         map_put(&s->cancelled, id, c);
     } else {
@@ -449,69 +449,73 @@ static void got(struct queue_session *s, struct queue_client_consumer *c, const 
         if (is_no_ack) {
             acknowledge_sent(s, c, shown.number);
         }
+    } else if (y) {
+        y->may_lack_message = true;
     }
 }
 
-// Returns the consumer if it waits for the delivery `number`, which was sent after `before`.
-static struct queue_client_consumer *consumer_awaiting(struct queue_session *s, uint32_t attach, uint32_t consumer,
-                                                       uint64_t before, uint64_t number)
+struct queue_client_consumer *queue_client_consumer_for(struct queue_session *s, uint32_t attach, uint32_t consumer)
 {
     if (!is_current(s, attach) || s->state != SESSION_ATTACHED || s->is_closing) {
         return NULL;
     }
-    struct queue_client_consumer *c =
-        s->recent && s->recent->id == consumer ? s->recent : map_get(&s->consumers, consumer);
-    if (!c || !c->is_ready || c->is_withdrawn || c->is_muted) {
-        return NULL;
+    return s->recent && s->recent->id == consumer ? s->recent : map_get(&s->consumers, consumer);
+}
+
+bool queue_client_awaits(struct queue_session *s, struct queue_client_consumer *c, uint64_t before, uint64_t number)
+{
+    const uint32_t consumer = c->id;
+    if (!c->is_ready || c->is_withdrawn || c->is_muted) {
+        return false;
     }
     s->recent = c;
     if (number <= c->last) {
         s->service->metrics.deliveries_repeated++;
-        return NULL;
+        return false;
     }
     if (c->withheld_seq != 0) {
-        return NULL;
+        return false;
     }
     if (consumer != 0 && !c->is_no_ack && s->cb.admits && !s->cb.admits(s->head.ctx, s, consumer)) {
         queue_credit_withhold(s, c);
-        return NULL;
+        return false;
     }
     if (c->is_counted && c->allowed == 0) {
         queue_credit_withhold(s, c);  // Early deliveries of a former leader have used credit that the queue still has.
-        return NULL;
+        return false;
     }
     if (c->prefetch > 0 && c->held >= c->prefetch) {
         c->awaits_room = true;  // The client holds early deliveries of a former leader, which the queue does not know.
-        return NULL;
+        return false;
     }
     uint64_t now = queue_service_now(s->service);
     if (before > c->last) {
         s->service->metrics.gaps++;
-        if (!c->wants_resume && (c->resumed_at == 0 || now - c->resumed_at >= RESUME_AGAIN_NS)) {
+        if (!c->wants_resume && (c->resumed_at == 0 || now - c->resumed_at >= retry_longest_ns(RETRY_SOON))) {
             c->wants_resume = true;
             queue_session_mark_consumer(s, c);
         }
-        return NULL;
+        return false;
     }
     s->asked_at = now;
-    return c;
+    return true;
 }
 
 void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t consumer, uint64_t before,
                           const struct queue_message *m)
 {
-    struct queue_client_consumer *c = consumer_awaiting(s, attach, consumer, before, m->number);
-    if (!c) {
-        return;
+    struct queue_client_consumer *c = queue_client_consumer_for(s, attach, consumer);
+    if (c) {
+        queue_inbox_add(c, before, m);
     }
+}
+
+void queue_client_pass_on(struct queue_session *s, struct queue_client_consumer *c, const struct queue_message *m)
+{
+    const uint32_t consumer = c->id;
     const uint64_t now = queue_service_now(s->service);
-    if (!queue_session_takes(s, m->header.len + m->body.len)) {
-        c->wants_resume = true;  // The leader learns of the pause in the same turn.
-        queue_session_mark_consumer(s, c);
-        return;
-    }
     c->resumed_at = 0;
-    s->service->metrics.delivered++;
+    s->inbox.served = ++s->service->metrics.delivered;
     s->service->metrics.redelivered += m->acquired_count > 0;
     if (consumer == 0) {
         got(s, c, m);
@@ -606,24 +610,31 @@ static bool item_deliver(struct queue_session *s, const struct queue_item *item,
     struct queue_delivery_wire w;
     struct queue_message m;
     enum rc rc;
+    if (item->credit > QUEUE_CREDITS) {
+        return false;
+    }
+    if (item->credit > 0 && is_current(s, item->attach) && s->place.lane) {
+        queue_inbox_read(s, item->credit - 1, item->body.len + s->service->lanes.lent.len);
+    }
     while ((rc = queue_delivery_next(r, &w, &m, s->service->lanes.lent)) == RC_OK) {
-        queue_client_deliver(s, item->attach, w.consumer, w.before, &m);
+        struct queue_client_consumer *c = queue_client_consumer_for(s, item->attach, w.consumer);
+        if (c && item->credit > 0) {
+            queue_inbox_add(c, w.before, &m);
+        } else if (c) {
+            queue_legacy_deliver(s, c, w.before, &m);
+        }
     }
     return rc == RC_MORE;
 }
 
-static bool item_dropped(struct queue_session *s, const struct queue_item *item, struct reader *r)
+static bool item_offer(struct queue_session *s, const struct queue_item *item)
 {
-    struct queue_dropped_wire w;
-    const uint8_t *p = reader_take(r, sizeof(w));
-    if (!p) {
+    struct queue_offer_wire w;
+    if (!queue_item_copy(item, &w, sizeof(w))) {
         return false;
     }
-    memcpy(&w, p, sizeof(w));
-    struct queue_client_consumer *c = consumer_awaiting(s, item->attach, w.consumer, w.before, w.number);
-    if (c) {
-        c->wants_resume = true;
-        queue_session_mark_consumer(s, c);
+    if (is_current(s, item->attach)) {
+        queue_inbox_offer(s, &w);
     }
     return true;
 }
@@ -693,7 +704,10 @@ void queue_client_item(struct queue_service *q, const struct queue_item *item)
         is_good = item_deliver(s, item, &r);
         break;
     case QUEUE_ITEM_DROPPED:
-        is_good = item_dropped(s, item, &r);
+        is_good = queue_legacy_item_dropped(s, item);
+        break;
+    case QUEUE_ITEM_OFFER:
+        is_good = item_offer(s, item);
         break;
     case QUEUE_ITEM_EXPECT: {
         uint32_t stream = reader_u32(&r);

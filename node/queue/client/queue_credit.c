@@ -54,6 +54,7 @@ void queue_credit_withhold(struct queue_session *s, struct queue_client_consumer
     const struct queue_settle_wire behind_last = {
         .first = c->last + 1, .last = UINT64_MAX, .consumer = c->id, .how = QUEUE_WITHHELD};
     c->withheld_seq = push_window(s, c, 0, 0, &behind_last);
+    queue_inbox_clear(c);
 }
 
 void queue_credit_stop(struct queue_session *s, struct queue_client_consumer *c)

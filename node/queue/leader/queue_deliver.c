@@ -2,7 +2,7 @@
 // Deliveries: from the state's unsettled lists to sessions, near and far, warm and cold.
 //
 // Each attached consumer has a cursor: the number of the last delivery sent. The pump sends what is unsettled above it,
-// as long as the window (bytes sent and not taken) and the lane allow; the same loop serves new deliveries, repeats after
+// as long as it is the consumer's turn at the credit (queue_turns.c); the same loop serves new deliveries, repeats after
 // an attach and those that waited. Bodies come from the log: in memory, or read ahead on the read thread, in reads of at
 // most QUEUE_COLD_BYTES and less the more consumers have some. While few have, a consumer has two: the second is under way
 // while the first is sent, else the disk, the read thread and this one would take turns; and one that is alone is read what
@@ -10,16 +10,16 @@
 // a read a message. Where many have some it is not: they would hold it as long as they work on their messages. Deliveries
 // of a consumer never overtake one another.
 //
-// All reads are charged to BUDGET_QUEUE_READS. When it is spent, consumers wait in line for their next read. When it is
-// tight, a consumer that cannot be sent anything gives up what was read for it, so that stuck ones cannot use it up.
-// One that only waits for its lane keeps it longer (give_up_old_read).
+// All reads are charged to BUDGET_QUEUE_READS, in whose line consumers wait when it is spent. While it is tight, only what
+// a turn has credit for is read, and nothing is kept beyond the turn. So consumers that are stuck cannot use it up.
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_leader.h"
 #include "proto/record.h"
 #include <stdlib.h>
 
-enum { COLD_RETRY_NS = 1000000000, COLD_KEEP_NS = 1000000000, DELIVER_ITEM_BYTES = 128 << 10 };
+enum { DELIVER_ITEM_BYTES = 128 << 10 };
 
 struct queue_cold {
     struct glog_read read;
@@ -31,7 +31,6 @@ struct queue_cold {
     struct block *block;                  // Holds the bytes if they are a large record.
     struct span bytes;                    // What was read.
     size_t at;                            // Next record in it.
-    uint64_t done_at;
     bool is_done;
 };
 
@@ -40,6 +39,14 @@ void queue_deliver_mark(struct queue_server_consumer *c)
     if (list_is_empty(&c->dirty)) {
         list_add_tail(&c->server->replica->leading->serving->dirty_consumers, &c->dirty);
     }
+}
+
+void queue_deliver_mark_all(struct queue_server *v)
+{
+    list_each (l, &v->consumers) {
+        queue_deliver_mark(list_entry(l, struct queue_server_consumer, link));
+    }
+    queue_replica_mark(v->replica);
 }
 
 static void cold_free(struct queue_cold *cold)
@@ -57,7 +64,6 @@ static void cold_drop(struct queue_server_consumer *c)
     c->cold_next = NULL;
     c->server->replica->service->cold_count--;
     budget_release(cold->service->config.budget, BUDGET_QUEUE_READS, cold->charged);
-    cold->service->wants_turn |= !list_is_empty(&cold->service->cold_waiters);
     if (cold->is_done) {
         cold_free(cold);
     } else {
@@ -67,7 +73,7 @@ static void cold_drop(struct queue_server_consumer *c)
 
 void queue_deliver_forget(struct queue_server_consumer *c)
 {
-    list_remove(&c->cold_wait);
+    budget_leave(&c->read_wait);
     while (c->cold) {
         cold_drop(c);
     }
@@ -83,7 +89,6 @@ static void cold_done(struct glog_read *read)
         cold_free(cold);
         return;
     }
-    cold->done_at = queue_service_now(cold->service);
     budget_set(cold->service->config.budget, BUDGET_QUEUE_READS, &cold->charged, sizeof(*cold) + read->bytes.len);
     if (read->bytes.len < BLOCK_BYTES_MIN) {
         buf_fit(&read->bytes);  // It has grown by doubling.
@@ -96,7 +101,7 @@ static void cold_done(struct glog_read *read)
     r->leading->disk_reads += read->read_count;
     if (read->rc != RC_OK && read->rc != RC_NOT_FOUND) {
         log_error("queue group %llu: reading messages for a consumer failed: %s", (unsigned long long)r->group, rc_text(read->rc));
-        c->retry_at = queue_service_now(r->service) + COLD_RETRY_NS;
+        c->retry_at = queue_service_now(r->service) + retry_longest_ns(RETRY_FAILED);
         queue_deliver_forget(c);
     }
     queue_deliver_mark(c);
@@ -136,8 +141,8 @@ static bool plan_add(struct plan *p, queue_ref ref)
     const uint64_t index = queue_ref_index(ref);
     const uint64_t size = queue_fsm_size(p->fsm, ref);
     const uint32_t n = cold->read.indexes_count;
-    if (n == QUEUE_COLD_INDEXES || (n > 0 && (index <= cold->indexes[n - 1] || p->bytes >= p->share)) ||
-        (p->is_ahead && p->bytes + size > p->share)) {
+    if (n == QUEUE_COLD_INDEXES || (n > 0 && index <= cold->indexes[n - 1]) ||
+        ((n > 0 || p->is_ahead) && p->bytes + size > p->share)) {
         return false;
     }
     cold->charged += size;
@@ -196,7 +201,9 @@ static void cold_start(struct queue_server_consumer *c, struct queue_cold *cold,
 // The first read, from the delivery after `after` on, which is not in memory.
 static void cold_start_first(struct queue_server_consumer *c, uint64_t after)
 {
-    const uint64_t share = cold_share(c->server->replica->service);
+    const struct queue_service *q = c->server->replica->service;
+    const bool is_tight = budget_is_tight(q->config.budget, BUDGET_QUEUE_READS);
+    const uint64_t share = is_tight ? min_u64(cold_share(q) / 2, c->turn.left) : cold_share(q);
     c->cold = plan(c, after, share, false);
     cold_start(c, c->cold, share);
 }
@@ -219,46 +226,16 @@ static void cold_start_next(struct queue_server_consumer *c)
     }
 }
 
-static bool reads_are_awaited(const struct queue_service *q)
+void queue_deliver_wake(struct queue_server_consumer *c)
 {
-    return !list_is_empty(&q->cold_waiters) && budget_is_spent(q->config.budget, BUDGET_QUEUE_READS);
+    queue_server_flush(c->server);  // The answer to a get and the notice of activity come before the message.
+    queue_deliver_pump(c);
+    queue_replica_mark(c->server->replica);
 }
 
-// A consumer whose lane is stuck must not keep others waiting for the budget. It gives up its read only once between two
-// deliveries, or on a slow lane it might never have both a read and room.
-static void give_up_old_read(struct queue_server_consumer *c)
+static void on_room_to_read(struct budget_waiter *w)
 {
-    struct queue_service *q = c->server->replica->service;
-    if (!c->cold || !c->cold->is_done || c->has_given_up_read) {
-        return;
-    }
-    if (queue_service_now(q) >= c->cold->done_at + COLD_KEEP_NS) {
-        c->has_given_up_read = true;
-        queue_deliver_forget(c);
-    }
-}
-
-static void visit_lane_waiter(struct list *waiter)
-{
-    give_up_old_read(list_entry(waiter, struct queue_server_consumer, lane_wait));
-}
-
-void queue_deliver_wake(struct queue_service *q)
-{
-    if (reads_are_awaited(q) && queue_service_now(q) >= q->reclaim_reads_at) {
-        q->reclaim_reads_at = queue_service_now(q) + COLD_KEEP_NS / 4;
-        queue_lanes_each_waiter(&q->lanes, visit_lane_waiter);
-    }
-    while (!list_is_empty(&q->cold_waiters) && !budget_is_spent(q->config.budget, BUDGET_QUEUE_READS)) {
-        struct queue_server_consumer *c = list_entry(list_pop(&q->cold_waiters), struct queue_server_consumer, cold_wait);
-        struct list others;  // With them out of the way, it is the first in line.
-        list_init(&others);
-        list_splice(&others, &q->cold_waiters);
-        queue_deliver_pump(c);
-        list_splice(&others, &q->cold_waiters);
-        list_splice(&q->cold_waiters, &others);
-        queue_replica_mark(c->server->replica);
-    }
+    queue_deliver_wake(container_of(w, struct queue_server_consumer, read_wait));
 }
 
 // The payload of `index` out of what was read ahead. RC_MORE: it is not there, RC_PENDING: not read yet.
@@ -285,23 +262,14 @@ static enum rc cold_get(struct queue_server_consumer *c, uint64_t index, struct 
     return RC_MORE;
 }
 
-// RC_OK and the entry's payload, RC_PENDING, RC_NOT_FOUND, or RC_CORRUPT if it is damaged.
+// For an entry that is not in memory: RC_OK and its payload, RC_PENDING, RC_NOT_FOUND, or RC_CORRUPT if it is damaged.
 static enum rc fetch(struct queue_server_consumer *c, const struct queue_unsettled *u, struct span *payload)
 {
     struct queue_replica *r = c->server->replica;
     uint64_t index = queue_ref_index(u->ref);
-    struct entry e;
-    enum rc rc = group_entry(r->handle, index, &e);
-    if (rc == RC_OK) {
-        *payload = e.payload;
-        return e.flags & RECORD_FLAG_DAMAGED ? RC_CORRUPT : RC_OK;
-    }
-    if (rc != RC_COLD) {
-        return RC_NOT_FOUND;
-    }
     while (c->cold) {
         bool was_asked = c->cold->at == 0 && c->cold->indexes[0] == index;
-        rc = cold_get(c, index, payload);
+        const enum rc rc = cold_get(c, index, payload);
         if (rc != RC_MORE) {
             return rc;
         }
@@ -313,11 +281,8 @@ static enum rc fetch(struct queue_server_consumer *c, const struct queue_unsettl
     if (queue_service_now(r->service) < c->retry_at) {
         return RC_PENDING;
     }
-    struct queue_service *q = r->service;
-    if (list_is_empty(&q->cold_waiters) && !budget_is_spent(q->config.budget, BUDGET_QUEUE_READS)) {
+    if (budget_admits(r->service->config.budget, BUDGET_QUEUE_READS, &c->read_wait, on_room_to_read)) {
         cold_start_first(c, u->number - 1);
-    } else if (list_is_empty(&c->cold_wait)) {
-        list_add_tail(&q->cold_waiters, &c->cold_wait);
     }
     return RC_PENDING;
 }
@@ -362,11 +327,9 @@ static void send(struct queue_server_consumer *c, const struct queue_message *m,
     uint64_t before = c->before;
     if (v->local) {
         c->cursor = c->before = m->number;
-        c->sent += m->body.len;
         queue_client_deliver(v->local, v->attach, c->fsm->id, before, m);
         return;
     }
-    c->has_given_up_read = false;
     size_t size = sizeof(struct queue_delivery_wire) + m->header.len + m->body.len;
     if (o->is_open && v->lane->out.len - o->at + size > DELIVER_ITEM_BYTES) {
         close_item(v->lane, o);
@@ -375,7 +338,12 @@ static void send(struct queue_server_consumer *c, const struct queue_message *m,
         o->at = queue_lane_begin(v->lane, QUEUE_ITEM_DELIVER, v->replica->group, v->id, v->attach);
         o->is_open = true;
     }
+    const size_t head_at = v->lane->out.len;
     encode(&v->lane->out, c, m);
+    if (!v->is_legacy) {
+        v->lane->out.ptr[o->at + offsetof(struct queue_item_wire, credit)] = (uint8_t)(1 + c->turn.credit);
+        queue_turns_spend(v, c->turn.credit, v->lane->out.len - head_at + m->body.len);
+    }
     struct block *block = block_of(m->body);
     if (block) {
         queue_lane_end_shared(v->lane, o->at, block, m->body);
@@ -385,51 +353,6 @@ static void send(struct queue_server_consumer *c, const struct queue_message *m,
     }
     c->cursor = c->before = m->number;
     c->sent += m->body.len;
-}
-
-static bool may_send(const struct queue_server_consumer *c)
-{
-    const struct queue_server *v = c->server;
-    if (v->is_paused || (c->fsm->id != 0 && c->sent - c->taken >= LIMIT_REMOTE_CONSUMER_WINDOW)) {
-        return false;  // Goes on when it is taken.
-    }
-    return true;
-}
-
-// Has the way to the consumer's node room for `u`?
-static bool lane_takes(const struct queue_server_consumer *c, const struct queue_unsettled *u)
-{
-    const struct queue_server *v = c->server;
-    if (v->local) {
-        return true;
-    }
-    // How large it is matters only beside large ones.
-    const size_t size = queue_lane_has_runs(v->lane) ? queue_fsm_size(v->replica->fsm, u->ref) : 0;
-    return queue_lane_takes(v->lane, size, QUEUE_ITEM_DELIVER, v->replica->group, v->id);
-}
-
-// A full lane is polled once for all its consumers. One that only refuses large messages is polled by each of them.
-static void wait_for_lane(struct queue_server_consumer *c)
-{
-    if (!queue_lane_is_full(c->server->lane, QUEUE_ITEM_DELIVER)) {
-        if (reads_are_awaited(c->server->replica->service)) {
-            give_up_old_read(c);
-        }
-        queue_deliver_mark(c);
-    } else if (list_is_empty(&c->lane_wait)) {
-        queue_lane_wait(c->server->lane, &c->lane_wait);
-    }
-}
-
-void queue_deliver_wake_lanes(struct queue_service *q)
-{
-    struct list *waiter;
-    for (int i = 0; i < QUEUE_TURN_BATCH && (waiter = queue_lanes_next_waiter(&q->lanes)) != NULL; i++) {
-        struct queue_server_consumer *c = list_entry(waiter, struct queue_server_consumer, lane_wait);
-        queue_server_flush(c->server);  // The answer to a get and the notice of activity come before the message.
-        queue_deliver_pump(c);
-        queue_replica_mark(c->server->replica);
-    }
 }
 
 static bool may_send_early(struct queue_server_consumer *c, const struct queue_unsettled *u)
@@ -452,25 +375,34 @@ void queue_deliver_pump(struct queue_server_consumer *c)
     struct queue_replica *r = v->replica;
     struct open_item item = {0};
     struct buf annotated = {0};
-    bool waits_for_lane = false;
+    bool is_reading = false;
+    uint64_t bytes = 0;
     const struct queue_unsettled *u;
-    while (may_send(c) && (u = delivery_after(c, c->cursor)) != NULL) {
+    while ((u = delivery_after(c, c->cursor)) != NULL) {
+        bytes = queue_fsm_size(r->fsm, u->ref);
         const bool is_early = u->number >= c->fsm->next_number;
         if (is_early && !may_send_early(c, u)) {
+            u = NULL;
             break;
         }
-        if (v->local && !queue_session_takes(v->local, queue_ref_size(u->ref))) {
-            break;  // Goes on when the pause ends.
+        struct entry e;
+        enum rc rc = group_entry(r->handle, queue_ref_index(u->ref), &e);
+        if (rc == RC_OK && is_early && bytes == QUEUE_REF_SIZE_MAX) {
+            bytes = e.payload.len;  // The state may not know the message yet.
         }
-        if (!lane_takes(c, u)) {
-            wait_for_lane(c);
-            waits_for_lane = true;
+        if (!queue_turn_allows(c, u->number, bytes, rc == RC_COLD)) {
             break;
         }
-        struct span payload;
-        enum rc rc = fetch(c, u, &payload);
+        struct span payload = {0};
+        if (rc == RC_OK) {
+            payload = e.payload;
+            rc = e.flags & RECORD_FLAG_DAMAGED ? RC_CORRUPT : RC_OK;
+        } else {
+            rc = rc == RC_COLD ? fetch(c, u, &payload) : RC_NOT_FOUND;
+        }
         if (rc == RC_PENDING) {
-            if (!c->cold && list_is_empty(&c->cold_wait)) {
+            is_reading = c->cold || budget_is_waiting(&c->read_wait);
+            if (!is_reading) {
                 queue_deliver_mark(c);  // A failed read is tried again later.
             }
             break;
@@ -510,16 +442,23 @@ void queue_deliver_pump(struct queue_server_consumer *c)
             queue_added_apply(r, queue_ref_index(u->ref), &m.header, &m.body, &annotated);
         }
         send(c, &m, &item);
+        queue_turn_sent(c, max_u64(bytes, payload.len));
     }
     buf_deinit(&annotated);
     if (!v->local) {
         close_item(v->lane, &item);
     }
+    if (is_reading) {
+        queue_turn_await_read(c, c->cold ? max_u64(c->cold->charged, bytes) : UINT64_MAX);
+    } else {
+        budget_leave(&c->read_wait);
+        queue_turn_end(c);
+    }
+    queue_turn_offer(c, u ? u->number : 0, u ? bytes : 0);
     if (c->cold && c->cold->is_done && c->cold->at > 0 && c->cold->at == c->cold->bytes.len) {
         cold_drop(c);  // A consumer whose queue is empty keeps nothing of it.
     }
-    const bool goes_on_soon = waits_for_lane || !list_is_empty(&c->dirty);
-    if (c->cold && c->cold->is_done && !goes_on_soon && budget_is_tight(r->service->config.budget, BUDGET_QUEUE_READS)) {
+    if (c->cold && c->cold->is_done && budget_is_tight(r->service->config.budget, BUDGET_QUEUE_READS)) {
         queue_deliver_forget(c);
     }
     cold_start_next(c);

@@ -11,6 +11,7 @@
 #include "consensus/host/host_share.h"
 #include "node/base/feature.h"
 #include "node/queue/leader/queue_leader.h"
+#include "node/queue/wire/queue_legacy.h"
 #include <stdlib.h>
 
 static enum rc propose_open(struct queue_replica *r, struct queue_session_id id)
@@ -180,7 +181,7 @@ static void consumer_free(struct queue_server_consumer *c)
     buf_deinit(&c->steps);
     list_remove(&c->link);
     list_remove(&c->dirty);
-    list_remove(&c->lane_wait);
+    queue_turn_forget(c);
     if (c->fsm) {
         c->fsm->user = NULL;
     }
@@ -192,6 +193,7 @@ void queue_server_free(struct queue_server *v)
     list_each (l, &v->consumers) {
         consumer_free(list_entry(l, struct queue_server_consumer, link));
     }
+    queue_turns_detach(v);
     if (v->fsm) {
         v->fsm->user = NULL;
     }
@@ -256,8 +258,6 @@ static struct queue_server_consumer *consumer_add(struct queue_server *v, struct
     n->fsm = c;
     n->cursor = n->before = cursor;
     list_init(&n->dirty);
-    list_init(&n->cold_wait);
-    list_init(&n->lane_wait);
     list_init(&n->commit_wait);
     list_add_tail(&v->consumers, &n->link);
     c->user = n;
@@ -333,7 +333,7 @@ void queue_replica_attach(struct queue_replica *r, struct queue_session *local, 
     v->attach = attach;
     v->local = local;
     v->lane = lane;
-    v->is_paused = false;
+    queue_turns_attach(v);
     list_remove(&v->stopped);
     list_remove(&v->probing);
     memset(v->is_stopped, 0, sizeof(v->is_stopped));
@@ -487,16 +487,6 @@ static void server_commands(struct queue_server *v, struct span body)
     }
 }
 
-void queue_server_taken(struct queue_server *v, uint32_t consumer, uint64_t taken)
-{
-    struct queue_server_consumer *c = queue_server_consumer_find(v, consumer);
-    if (c && taken > c->taken) {
-        c->taken = taken < c->sent ? taken : c->sent;
-        queue_deliver_mark(c);
-        queue_replica_mark(v->replica);
-    }
-}
-
 void queue_server_resume(struct queue_server *v, const struct queue_cursor_wire *w)
 {
     struct queue_server_consumer *c = queue_server_consumer_find(v, w->consumer);
@@ -504,18 +494,6 @@ void queue_server_resume(struct queue_server *v, const struct queue_cursor_wire 
         set_cursor(c, w);
         queue_replica_mark(v->replica);
     }
-}
-
-void queue_server_pause(struct queue_server *v, bool is_paused)
-{
-    v->is_paused = is_paused;
-    if (is_paused) {
-        return;
-    }
-    list_each (l, &v->consumers) {
-        queue_deliver_mark(list_entry(l, struct queue_server_consumer, link));
-    }
-    queue_replica_mark(v->replica);
 }
 
 // ---- from the wire -------------------------------------------------------------------------------------------------
@@ -544,14 +522,13 @@ static void item_to_server(struct queue_server *v, const struct queue_item *item
     case QUEUE_ITEM_COMMANDS:
         server_commands(v, item->body);
         return;
-    case QUEUE_ITEM_TAKEN: {
-        uint32_t consumer = reader_u32(&in);
-        uint64_t taken = reader_u64(&in);
-        if (!in.is_bad) {
-            queue_server_taken(v, consumer, taken);
-        }
+    case QUEUE_ITEM_TAKEN:
+        v->replica->service->metrics.bad_items += !queue_legacy_item_taken(v, item);
         return;
-    }
+    case QUEUE_ITEM_GRANT:
+    case QUEUE_ITEM_ACCEPT:
+        v->replica->service->metrics.bad_items += !queue_turns_item(v, item);
+        return;
     case QUEUE_ITEM_RESUME: {
         struct queue_cursor_wire w;
         const uint8_t *p = reader_take(&in, sizeof(w));
@@ -794,6 +771,6 @@ void queue_replica_flush(struct queue_replica *r)
         queue_deliver_pump(list_entry(item, struct queue_server_consumer, dirty));
     }
     if (!list_is_empty(&l->dirty_consumers)) {
-        queue_replica_mark(r);  // A large message waits for room, or a read is to be tried again.
+        queue_replica_mark(r);  // A read is to be tried again.
     }
 }

@@ -10,7 +10,6 @@
 enum {
     BATCH_BYTES = LIMIT_FRAME_BYTES - 1024,  // Room for frame head and envelope.
     WAITING_BYTES_MAX = 2 << 20,  // A lane that has this much waiting takes no more.
-    FORWARDED_BYTES_MAX = 4 << 20,
     FREE_BATCHES = 32,
     FREE_BYTES_MAX = 2 << 20,  // Of all batches that are kept for reuse.
 };
@@ -32,7 +31,7 @@ struct run {
 
 struct letter {  // To another worker.
     struct queue_lane *lane;
-    size_t delivery_bytes[QUEUE_ORIGINS];
+    size_t delivery_bytes;
     struct queue_service *to;
     void (*receive)(struct queue_service *q, struct span items);
     struct buf bytes;
@@ -124,7 +123,6 @@ void queue_lanes_init(struct queue_lanes *l)
     map_init_u64(&l->by_key);
     carrier_init(&l->carrier, &SESSIONS, l->net, l->budget, l->worker);
     list_init(&l->used);
-    list_init(&l->awaited);
     list_init(&l->free);
     l->free_count = 0;
     l->free_bytes = 0;
@@ -176,8 +174,6 @@ struct queue_lane *queue_lane_to(struct queue_lanes *l, uint32_t node, uint32_t 
         lane = mem_zalloc(sizeof(*lane));
         lane->lanes = l;
         list_init(&lane->used);
-        list_init(&lane->awaited);
-        list_init(&lane->waiters);
         lane->node = node;
         lane->worker = worker;
         lane->link = carrier_link(&l->carrier, node);
@@ -226,58 +222,10 @@ static struct run *run_of(struct queue_lane *lane, const struct queue_item_wire 
     return NULL;
 }
 
-static size_t unread_bytes(struct queue_lane *lane, enum queue_origin origin)
-{
-    return lane->unposted_bytes[origin] + atomic_load_explicit(&lane->shared_unread_bytes[origin], memory_order_relaxed);
-}
-
-bool queue_lane_is_full(struct queue_lane *lane, enum queue_item_type type)
-{
-    if (type == QUEUE_ITEM_DELIVER && unread_bytes(lane, QUEUE_ORIGIN_WORKER) >= WAITING_BYTES_MAX) {
-        return true;
-    }
-    return lane->link->is_blocked || lane->link->packet_bytes + lane->out.len >= WAITING_BYTES_MAX;
-}
-
-void queue_lane_wait(struct queue_lane *lane, struct list *waiter)
-{
-    list_add_tail(&lane->waiters, waiter);
-    if (list_is_empty(&lane->awaited)) {
-        list_add_tail(&lane->lanes->awaited, &lane->awaited);
-    }
-}
-
-struct list *queue_lanes_next_waiter(struct queue_lanes *l)
-{
-    struct list *next = l->awaited.next;
-    while (next != &l->awaited) {
-        struct queue_lane *lane = list_entry(next, struct queue_lane, awaited);
-        next = next->next;
-        if (list_is_empty(&lane->waiters)) {
-            list_remove(&lane->awaited);
-        } else if (!queue_lane_is_full(lane, QUEUE_ITEM_DELIVER)) {
-            list_remove(&lane->awaited);
-            list_add_tail(&l->awaited, &lane->awaited);
-            return list_pop(&lane->waiters);
-        }
-    }
-    return NULL;
-}
-
-void queue_lanes_each_waiter(struct queue_lanes *l, void (*visit)(struct list *waiter))
-{
-    list_each (item, &l->awaited) {
-        struct queue_lane *lane = list_entry(item, struct queue_lane, awaited);
-        list_each (waiter, &lane->waiters) {
-            visit(waiter);
-        }
-    }
-}
-
 bool queue_lane_takes(struct queue_lane *lane, size_t bytes, enum queue_item_type type, uint64_t group,
                       struct queue_session_id session)
 {
-    if (queue_lane_is_full(lane, type)) {
+    if (lane->link->is_blocked || lane->link->packet_bytes + lane->out.len >= WAITING_BYTES_MAX) {
         return false;
     }
     if (lane->link->run_bytes < WAITING_BYTES_MAX) {
@@ -329,37 +277,22 @@ static void run_append(struct queue_lane *lane, struct run *r, size_t at)
     lane->out.len = at;
 }
 
-static void end_for_worker(struct queue_lane *lane, size_t at, size_t lent_bytes, enum queue_origin origin)
-{
-    queue_item_end(&lane->out, at);
-    if (lane->out.ptr[at + offsetof(struct queue_item_wire, type)] == QUEUE_ITEM_DELIVER) {
-        lane->unposted_bytes[origin] += lane->out.len - at + lent_bytes;
-    }
-}
-
 void queue_lane_forward(struct queue_lane *lane, const struct queue_item *item)
 {
     assert(lane->node == lane->lanes->node);
-    struct queue_dropped_wire dropped;
-    const bool drops = item->type == QUEUE_ITEM_DELIVER && unread_bytes(lane, QUEUE_ORIGIN_PEER) >= FORWARDED_BYTES_MAX &&
-                       queue_deliveries_summarize(item->body, &dropped);
-    const size_t at = queue_lane_begin(lane, drops ? QUEUE_ITEM_DROPPED : item->type, item->group, item->session, item->attach);
-    if (drops) {
-        buf_bytes(&lane->out, &dropped, sizeof(dropped));
-    } else {
-        buf_span_bytes(&lane->out, item->body);
-        buf_span_bytes(&lane->out, lane->lanes->lent);
-    }
-    end_for_worker(lane, at, 0, QUEUE_ORIGIN_PEER);
+    const size_t at = queue_lane_begin(lane, item->type, item->group, item->session, item->attach);
+    lane->out.ptr[at + offsetof(struct queue_item_wire, credit)] = item->credit;
+    buf_span_bytes(&lane->out, item->body);
+    buf_span_bytes(&lane->out, lane->lanes->lent);
+    queue_item_end(&lane->out, at);
 }
 
 void queue_lane_end(struct queue_lane *lane, size_t at)
 {
+    queue_item_end(&lane->out, at);
     if (lane->node == lane->lanes->node) {
-        end_for_worker(lane, at, 0, QUEUE_ORIGIN_WORKER);
         return;
     }
-    queue_item_end(&lane->out, at);
     struct queue_item_wire w;
     memcpy(&w, lane->out.ptr + at, sizeof(w));
     struct run *r = run_of(lane, &w);
@@ -380,9 +313,7 @@ static void letter_open(void *arg)
 {
     struct letter *letter = arg;
     // This comes first, so that the sender can fill the next letter meanwhile.
-    for (int i = 0; i < QUEUE_ORIGINS; i++) {
-        atomic_fetch_sub_explicit(&letter->lane->shared_unread_bytes[i], letter->delivery_bytes[i], memory_order_relaxed);
-    }
+    atomic_fetch_sub_explicit(&letter->lane->shared_unread_bytes, letter->delivery_bytes, memory_order_relaxed);
     const struct span all = buf_span(&letter->bytes);
     letter->receive(letter->to, span_of(all.ptr, letter->last_at));
     if (letter->lent) {
@@ -412,16 +343,14 @@ static void post_to_worker(struct queue_lane *lane, size_t last_at, struct block
                                   .lent = block ? block_lend(block, with_room) : NULL,
                                   .tail = tail,
                                   .last_at = last_at};
-        for (int i = 0; i < QUEUE_ORIGINS; i++) {
-            letter->delivery_bytes[i] = lane->unposted_bytes[i];
-            atomic_fetch_add_explicit(&lane->shared_unread_bytes[i], lane->unposted_bytes[i], memory_order_relaxed);
-        }
+        letter->delivery_bytes = lane->unposted_bytes;
+        atomic_fetch_add_explicit(&lane->shared_unread_bytes, lane->unposted_bytes, memory_order_relaxed);
         // Large batches alternate with small ones, so their size is forgotten slowly.
         lane->posted_bytes = max_u64(lane->out.len, min_u64(lane->posted_bytes, LIMIT_FRAME_BYTES) / 8 * 7);
         buf_init(&lane->out);
         l->post(l->post_ctx, lane->worker, letter_open, letter);
     }
-    memset(lane->unposted_bytes, 0, sizeof(lane->unposted_bytes));
+    lane->unposted_bytes = 0;
     lane->out.len = 0;
 }
 
@@ -432,7 +361,7 @@ void queue_lane_end_shared(struct queue_lane *lane, size_t at, struct block *blo
     if (lane->node == lane->lanes->node) {
         // A command may become the log's record where it lies. The leader then stamps it, which does not change
         // what the session would send again: the next leader stamps it anew.
-        end_for_worker(lane, at, tail.len, QUEUE_ORIGIN_WORKER);
+        queue_item_end(&lane->out, at);
         post_to_worker(lane, at, block, tail, w.type == QUEUE_ITEM_COMMANDS);
         return;
     }
@@ -474,7 +403,7 @@ bool queue_lanes_have_work(const struct queue_lanes *l)
             return true;
         }
     }
-    return !list_is_empty(&l->awaited) || carrier_has_unsent(&l->carrier);
+    return carrier_has_unsent(&l->carrier);
 }
 
 void queue_lanes_reset(struct queue_lanes *l, uint32_t node)

@@ -27,7 +27,6 @@ struct queue_lanes {
     void (*renewed)(struct queue_service *q, uint32_t node);
     struct map by_key;      // node << 16 | worker (0 for other nodes) -> struct queue_lane.
     struct list used;       // The lanes in which an item was begun since the last flush.
-    struct list awaited;    // The lanes that have or just had `waiters`.
     struct carrier carrier;
     struct list free;       // Batches for reuse.
     uint32_t free_count;
@@ -38,33 +37,21 @@ struct queue_lanes {
     struct span lent;       // The end of the item that is being received, if another worker lent it.
 };
 
-// The deliveries for another worker are counted by where their leader is, so that neither kind starves the other.
-enum queue_origin { QUEUE_ORIGIN_WORKER, QUEUE_ORIGIN_PEER, QUEUE_ORIGINS };
-
 struct queue_lane {
     struct queue_lanes *lanes;
-    struct list used, awaited;
-    struct list waiters;        // Consumers that found it full, in the order in which they came.
+    struct list used;
     uint32_t node, worker;
     struct buf out;             // Items of the batch being filled.
     size_t posted_bytes;        // The size of the larger recent batches that went to another worker.
     struct carrier_link *link;  // Always empty if the node is our own.
-    // Bytes of deliveries for another worker: those in `out`, and those that it has not read yet.
-    size_t unposted_bytes[QUEUE_ORIGINS];
-    _Atomic size_t shared_unread_bytes[QUEUE_ORIGINS];  // Relaxed, because they guard no other memory.
+    // Bytes of deliveries without credit (queue_legacy.h) for another worker: those in `out`, and those that it has not read yet.
+    size_t unposted_bytes;
+    _Atomic size_t shared_unread_bytes;  // Relaxed, because they guard no other memory.
 };
 
 void queue_lanes_init(struct queue_lanes *l);  // After the caller filled the first fields.
 void queue_lanes_deinit(struct queue_lanes *l);
 struct queue_lane *queue_lane_to(struct queue_lanes *l, uint32_t node, uint32_t worker);
-// Whether the lane takes no item of this type, however small.
-bool queue_lane_is_full(struct queue_lane *lane, enum queue_item_type type);
-// Puts a consumer in line for a lane that is full for deliveries. It may leave the line with list_remove.
-void queue_lane_wait(struct queue_lane *lane, struct list *waiter);
-// Takes out the next waiter whose lane has room, or returns NULL. The lanes take turns.
-struct list *queue_lanes_next_waiter(struct queue_lanes *l);
-// Calls `visit` for the waiters of all lanes. It must not remove them from their line.
-void queue_lanes_each_waiter(struct queue_lanes *l, void (*visit)(struct list *waiter));
 // May an item of about that many bytes be added? What waits in batches and in runs is bounded apart, so that what is
 // small is not held up by the large items of others; only what would begin a run, or go behind its session's own, waits
 // for the runs. A lane that takes nothing is asked again when it is writable, and from time to time.
@@ -76,14 +63,8 @@ size_t queue_lane_begin(struct queue_lane *lane, enum queue_item_type type, uint
 void queue_lane_end(struct queue_lane *lane, size_t at);
 // The same for an item that goes on with `tail`, which lies in `block`: shared until it was sent.
 void queue_lane_end_shared(struct queue_lane *lane, size_t at, struct block *block, struct span tail);
-// Passes an item of another node on to another worker. The link cannot wait for one worker, so deliveries become
-// QUEUE_ITEM_DROPPED while that worker is far behind.
+// Passes an item of another node on to another worker.
 void queue_lane_forward(struct queue_lane *lane, const struct queue_item *item);
-// Whether anything large is on its way into the net.
-static inline bool queue_lane_has_runs(const struct queue_lane *lane)
-{
-    return lane->link->run_bytes > 0;
-}
 // Something large of the session's client side is still on its way into the net.
 bool queue_lane_is_sending(struct queue_lane *lane, uint64_t group, struct queue_session_id session);
 void queue_lanes_flush(struct queue_lanes *l);

@@ -8,6 +8,7 @@
 #include "node/base/timer_heap.h"
 #include "node/queue/fifo/queue_fsm.h"
 #include "node/queue/queue_driver.h"
+#include "node/queue/wire/queue_grants.h"
 #include "node/queue/wire/queue_lane.h"
 #include "node/queue/wire/queue_numbers.h"
 #include "node/queue/wire/queue_pending.h"
@@ -26,7 +27,6 @@ enum {
     QUEUE_COLD_ALL_BYTES = 8 << 20,        // those of all consumers of a node are about this,
     QUEUE_COLD_WORKER_BYTES_MIN = 2 << 20, // of which each worker has an equal part, but at least this.
     QUEUE_COLD_INDEXES = 256,
-    QUEUE_TAKEN_STEP_BYTES = LIMIT_REMOTE_CONSUMER_WINDOW / 4,  // The leader is told of taken bytes in such steps.
     QUEUE_CREDIT_STEP = LIMIT_PREFETCH_UNLIMITED / 4,           // Messages per credit command.
     QUEUE_SETTLE_RANGES = 4096,            // In one command.
     QUEUE_RETURN_SLICE = 16384,            // Deliveries that a closing session gives back with one command.
@@ -96,8 +96,9 @@ struct queue_client_consumer {
     struct queue_numbers numbers;
     uint64_t given_back;   // How many of its unsettled deliveries queue_end.c has returned.
     struct consumer_progress progress;
+    struct queue_consumer_inbox inbox;
     uint64_t taken;        // Bytes since attach or resume,
-    uint64_t told;         // and what of it the leader was told.
+    uint64_t told;         // and what of it the leader was told (queue_legacy.h).
     uint64_t waiting;      // Bytes delivered and not taken.
     uint64_t carry;        // Bytes taken that do not make up the front message yet.
     uint32_t uncredited;   // Messages taken since the last credit command.
@@ -114,6 +115,7 @@ struct queue_query {
     uint8_t kind;          // QUEUE_COMMAND_GET or PURGE.
     bool is_no_ack;
     bool is_answered;      // number and ready are known.
+    bool may_lack_message; // A message has come before the answer, and was dropped.
     bool needs_log;        // A probe has not found the queue empty (queue_probe.c).
     uint64_t probe;        // The number of its probe, while that waits for an answer. Otherwise 0.
     uint64_t token;
@@ -161,6 +163,7 @@ struct queue_session {
     struct map cancelled;         // Likewise, for those that are cancelled and still have unsettled deliveries.
     struct queue_client_consumer *recent;
     struct list due_consumers;
+    struct queue_session_inbox inbox;
     struct queue_settle_wire *settles;
     uint32_t settles_count, settles_cap;
     bool has_final_settles;       // Among `settles`, and from the client.
@@ -241,6 +244,12 @@ void queue_client_applied(struct queue_session *s, uint32_t attach, const uint64
                           const struct queue_seq_range *rejected, uint32_t rejected_count);
 void queue_client_query(struct queue_session *s, uint32_t attach, const struct queue_query_wire *w);
 void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t consumer, uint64_t before, const struct queue_message *m);
+// The consumer to which a delivery or an offer of that attach goes, or NULL.
+struct queue_client_consumer *queue_client_consumer_for(struct queue_session *s, uint32_t attach, uint32_t consumer);
+// Whether it waits for the delivery `number`, which was sent after `before`. If so, that may be passed on to the owner.
+bool queue_client_awaits(struct queue_session *s, struct queue_client_consumer *c, uint64_t before, uint64_t number);
+void queue_client_pass_on(struct queue_session *s, struct queue_client_consumer *c, const struct queue_message *m);
+void queue_session_send_pause(struct queue_session *s);  // Its end may bring deliveries at once.
 void queue_client_expect(struct queue_session *s, uint32_t attach, uint32_t stream, uint64_t seq);
 // Before the answer that covers their checkouts. `refusals` is an array of struct queue_refusal; it need not be aligned.
 void queue_client_refusals(struct queue_session *s, uint32_t attach, struct span refusals);
@@ -331,17 +340,16 @@ struct queue_server_consumer {
     struct queue_fsm_consumer *fsm;
     struct list link;        // server->consumers.
     struct list dirty;       // leading->dirty_consumers.
-    struct list lane_wait;   // The waiters of its server's lane.
-    struct list cold_wait;   // service->cold_waiters.
+    struct queue_turn turn;
+    struct budget_waiter read_wait;  // For BUDGET_QUEUE_READS.
     uint64_t cursor;         // Last number sent or skipped; UINT64_MAX: the client does not want this one.
     uint64_t before;         // Last number sent.
-    uint64_t sent, taken;    // Bytes, since attach or resume.
+    uint64_t sent, taken;    // Bytes, since attach or resume (queue_legacy.h).
     uint64_t retry_at;       // Cold read failed: not before.
     struct queue_cold *cold, *cold_next;  // The second only beside the first; it holds what comes after.
     struct buf steps;        // When its unsettled deliveries were sent (queue_timeout.c).
     struct buf early;        // struct queue_unsettled (queue_early.c),
     uint32_t early_start;    // of which this many at the front are committed.
-    bool has_given_up_read;  // While it waited for its lane, since its last delivery.
     struct list commit_wait; // serving->commit_waiters.
 };
 
@@ -363,6 +371,10 @@ struct queue_server {
     bool is_stopped[QUEUE_STREAMS];
     bool is_expecting[QUEUE_STREAMS];  // EXPECT was sent and nothing came yet.
     bool is_paused;
+    bool is_legacy;               // Its deliveries use no credit (queue_legacy.h).
+    bool awaits_grant;            // It has used its part of the receiver's credit.
+    struct queue_receiver *receiver;
+    uint64_t unread[QUEUE_CREDITS];  // Bytes of deliveries in this attach that no grant has covered.
     bool takes_early;             // Its last control command here says that it is not transactional.
     bool send_applied, send_query;
     uint32_t told_active, told_newest;  // queue_activity.c: the consumers that it was last told about; 0: none.
@@ -459,7 +471,6 @@ void queue_replica_attach(struct queue_replica *r, struct queue_session *local, 
                           uint32_t attach, bool was_open, const struct queue_cursor_wire *cursors, uint32_t count);
 // RC_FULL: not taken, offer it again later. RC_GAP, RC_STALE, RC_MALFORMED, RC_NOT_LEADER.
 MUST_USE enum rc queue_server_command(struct queue_server *v, struct span payload);
-void queue_server_taken(struct queue_server *v, uint32_t consumer, uint64_t taken);
 // The message with this number, which a get took, can never be read.
 void queue_server_unreadable(struct queue_server *v, uint64_t number, enum queue_get_fault fault);
 void queue_server_resume(struct queue_server *v, const struct queue_cursor_wire *w);
@@ -520,8 +531,8 @@ uint64_t queue_scans_pin(const struct queue_replica *r, struct queue_snapshot *s
 // queue_deliver.c
 void queue_deliver_pump(struct queue_server_consumer *c);
 void queue_deliver_mark(struct queue_server_consumer *c);
-void queue_deliver_wake(struct queue_service *q);  // Starts the reads that waited for the budget, as far as it allows.
-void queue_deliver_wake_lanes(struct queue_service *q);  // Serves those that waited for a lane, as far as it has room.
+void queue_deliver_mark_all(struct queue_server *v);
+void queue_deliver_wake(struct queue_server_consumer *c);  // Pumps it outside its replica's turn.
 void queue_deliver_forget(struct queue_server_consumer *c);  // Before it is freed: a cold read under way is orphaned.
 
 // ---- service -----------------------------------------------------------------------------------------------------
@@ -578,8 +589,7 @@ struct queue_service {
     struct buf scratch;
     struct buf ranges;
     uint64_t next_counter, next_token;
-    struct list cold_waiters;  // Consumers that wait for BUDGET_QUEUE_READS (queue_deliver.c).
-    uint64_t reclaim_reads_at;
+    struct queue_grants grants;
     uint32_t cold_count;     // Read-aheads of consumers, under way or held (queue_deliver.c).
     uint64_t check_at;       // Waiting sessions and questions are looked at; UINT64_MAX: none wait.
     bool knows_time;         // The cluster's time is known. Until then no leader proposes anything.

@@ -42,6 +42,7 @@ enum rc queue_item_next(struct reader *r, struct queue_item *out)
     }
     *out = (struct queue_item){
         .type = w.type,
+        .credit = w.credit,
         .attach = w.attach,
         .group = w.group,
         .session = {.incarnation = w.incarnation, .counter = w.counter, .node = w.node},
@@ -79,19 +80,11 @@ enum rc queue_delivery_next(struct reader *r, struct queue_delivery_wire *out, s
     return r->is_bad || !queue_message_has_short_names(m) ? RC_MALFORMED : RC_OK;
 }
 
-bool queue_deliveries_summarize(struct span body, struct queue_dropped_wire *out)
+bool queue_item_copy(const struct queue_item *item, void *to, size_t len)
 {
-    struct reader r = reader_of(body);
-    struct queue_delivery_wire w;
-    struct queue_message m;
-    enum rc rc = queue_delivery_next(&r, &w, &m, span_of(NULL, 0));
-    if (rc != RC_OK || w.consumer == 0) {
+    if (item->body.len < len) {
         return false;
     }
-    *out = (struct queue_dropped_wire){.before = w.before, .consumer = w.consumer};
-    while (rc == RC_OK && w.consumer == out->consumer) {
-        out->number = w.number;
-        rc = queue_delivery_next(&r, &w, &m, span_of(NULL, 0));
-    }
-    return rc == RC_MORE;
+    memcpy(to, item->body.ptr, len);
+    return true;
 }

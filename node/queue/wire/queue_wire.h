@@ -12,12 +12,14 @@ enum queue_item_type {
     // Up.
     QUEUE_ITEM_ATTACH = 1,    // u8 was_open, u32 count, count x queue_cursor_wire.
     QUEUE_ITEM_COMMANDS = 2,  // {u32 length, payload}...
-    QUEUE_ITEM_TAKEN = 3,     // u32 consumer, u64 bytes since attach or resume.
+    QUEUE_ITEM_TAKEN = 3,     // u32 consumer, u64 bytes since attach or resume (queue_legacy.h).
     QUEUE_ITEM_RESUME = 4,    // queue_cursor_wire: a gap; send again what is above it.
     QUEUE_ITEM_PAUSE = 5,     // u8 is_paused.
     QUEUE_ITEM_INFO = 6,      // The session's counter is the asker's token. u8 is_renewal (none from an older program),
                               // and u8 1 if it asks for a forecast, which needs CLUSTER_LEVEL_FIFTH.
     QUEUE_ITEM_PROBE = 7,     // u64 number: is the queue empty? From CLUSTER_LEVEL_FIFTH on.
+    QUEUE_ITEM_GRANT = 8,     // queue_grant_wire, only to a leader that has delivered on credit.
+    QUEUE_ITEM_ACCEPT = 9,    // queue_offer_wire: the answer to an OFFER.
     QUEUE_ITEM_UP_LAST = 15,
     // Down.
     QUEUE_ITEM_ATTACHED = 16,    // State of the session: queue_applied_wire, ranges; then a query as QUEUE_ITEM_QUERY.
@@ -36,14 +38,20 @@ enum queue_item_type {
     QUEUE_ITEM_ACTIVE = 27,      // u32: the consumer of this session that is the single active one; 0: none.
     // From CLUSTER_LEVEL_FIFTH on.
     QUEUE_ITEM_PROBED = 28,      // u64 number of the probe, u8 1 if the queue is certainly empty.
+    // With FEATURE_DELIVERY_GRANTS.
+    QUEUE_ITEM_OFFER = 29,       // queue_offer_wire. It replaces the consumer's earlier one.
     // Only between the workers of one node.
-    QUEUE_ITEM_DROPPED = 255,    // queue_dropped_wire, in place of a DELIVER.
+    QUEUE_ITEM_DROPPED = 255,    // In place of a DELIVER (queue_legacy.h).
 };
+
+// Each kind of delivery has its own credit, so that none waits for a slow disk or behind large messages.
+enum queue_credit { QUEUE_CREDIT_MEMORY, QUEUE_CREDIT_DISK, QUEUE_CREDIT_LARGE, QUEUE_CREDITS };
 
 struct queue_item_wire {
     uint32_t len;  // Whole item.
     uint8_t type;
-    uint8_t reserved[3];
+    uint8_t reserved[2];
+    uint8_t credit;  // DELIVER: 1 + the enum queue_credit that its body has used. 0: none, as from an older program.
     uint64_t group;
     uint64_t incarnation;  // Session.
     uint64_t counter;
@@ -89,17 +97,21 @@ struct queue_delivery_wire {
     uint16_t exchange_len, key_len;
     uint32_t header_len, body_len;
 };
-struct queue_dropped_wire {
-    uint64_t before;  // Of the first delivery.
-    uint64_t number;  // Of the last.
+struct queue_grant_wire {
+    uint64_t read_bytes[QUEUE_CREDITS];  // Of the session's DELIVER bodies, since its last grant.
+    uint64_t free_bytes;                 // The memory that its worker has for output.
+};
+struct queue_offer_wire {
+    uint64_t number;  // Of the delivery. 0 withdraws the offer.
+    uint32_t bytes;
     uint32_t consumer;
-    uint32_t reserved;
 };
 static_assert(sizeof(struct queue_cursor_wire) == 24 && sizeof(struct queue_applied_wire) == 24, "packed");
 static_assert(sizeof(struct queue_query_wire) == 32 && sizeof(struct queue_delivery_wire) == 40, "packed");
 
 struct queue_item {
     enum queue_item_type type;
+    uint8_t credit;  // As in struct queue_item_wire.
     uint32_t attach;
     uint64_t group;
     struct queue_session_id session;
@@ -117,5 +129,5 @@ MUST_USE enum rc queue_item_next(struct reader *r, struct queue_item *out);
 // One delivery out of a DELIVER body. RC_MORE at the end.
 MUST_USE enum rc queue_delivery_next(struct reader *r, struct queue_delivery_wire *out, struct queue_message *m,
                                      struct span lent);
-// Describes a DELIVER body. Returns false unless it is whole and all for one consumer; a get is no consumer.
-MUST_USE bool queue_deliveries_summarize(struct span body, struct queue_dropped_wire *out);
+// Copies the first `len` bytes of an item's body. Returns false if it is shorter.
+MUST_USE bool queue_item_copy(const struct queue_item *item, void *to, size_t len);

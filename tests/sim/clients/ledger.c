@@ -296,6 +296,7 @@ struct message *ledger_deliver(struct ledger *l, const struct sink *sink, struct
     sim_trace(l->run->sim, m->id, sink->index);
     world_count(l->run->world, "deliveries", 1);
     m->copies[sink->index].deliveries++;
+    l->sinks[sink->index].delivered_ns = run_now(l->run);
     if (d->is_retained) {
         check_retained(l, m, sink, reading);
         reading->retained[m->publisher] = m;

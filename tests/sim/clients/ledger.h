@@ -87,6 +87,7 @@ struct delivery {
 struct ledger_sink {
     uint64_t excused_until_ns;  // Messages that were sent until then may be lost.
     uint64_t linger_ns;         // After a fault, the excuse lasts so much longer.
+    uint64_t delivered_ns;      // When its latest message arrived.
     uint32_t open_excuses;      // While there are any, every message may be lost.
     uint32_t failures;          // Ends of consumers that may have counted as a failed delivery.
     uint64_t groups_ended_ns;   // When an operator first asked to turn its message groups off, or 0.

@@ -114,16 +114,15 @@ bool ledger_is_complete(const struct ledger *l, struct buf *why)
     return true;
 }
 
-static void check_deadline(const struct ledger *l, const struct sink *sink)
+static void check_deadline(const struct ledger *l, const struct sink *sink, uint64_t deadline_ns)
 {
     for (uint32_t i = 0; i < l->messages_count; i++) {
         const struct message *m = l->messages[i];
         if (m->state == MESSAGE_CONFIRMED && route_has_sink(m->route, sink) &&
             m->copies[sink->index].deliveries == 0 && !ledger_may_be_lost(l, m, sink) &&
-            run_now(l->run) > m->confirmed_ns + sink->deadline_ns &&
-            run_is_steady_since(l->run, m->sent_ns)) {
+            run_now(l->run) > m->confirmed_ns + deadline_ns && run_is_steady_since(l->run, m->sent_ns)) {
             sim_violation(l->run->sim, "%s has not delivered message %u of %u bytes within %u s", sink->name,
-                          m->id, m->size, (unsigned)(sink->deadline_ns / SIM_S));
+                          m->id, m->size, (unsigned)(deadline_ns / SIM_S));
             return;
         }
     }
@@ -141,7 +140,10 @@ void ledger_tick(struct ledger *l)
             extend(state, now + RUN_TICK_NS);
         }
         if (t->sinks[i].deadline_ns > 0) {
-            check_deadline(l, &t->sinks[i]);
+            check_deadline(l, &t->sinks[i], t->sinks[i].deadline_ns);
+        }
+        if (t->sinks[i].gap_ns > 0 && now > state->delivered_ns + t->sinks[i].gap_ns) {
+            check_deadline(l, &t->sinks[i], t->sinks[i].gap_ns);
         }
     }
 }

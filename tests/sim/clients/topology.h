@@ -50,6 +50,7 @@ struct sink {
     bool
         is_shared;  // Several MQTT sessions share the subscription, and the sink's name is that of the group.
     bool is_exactly_once;  // MQTT's QoS 2 holds here even if nodes fail.
+    uint64_t gap_ns;       // While confirmed messages wait, one must arrive this often. 0: no such check.
     uint64_t deadline_ns;  // A confirmed message must arrive within this time. 0: by the end of the run.
 };
 

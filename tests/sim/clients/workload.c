@@ -90,6 +90,7 @@ WORKLOAD(links);
 WORKLOAD(devices);
 WORKLOAD(outage);
 WORKLOAD(stuck_readers);
+WORKLOAD(turns);
 WORKLOAD(pace);
 WORKLOAD(quotas);
 WORKLOAD(compatibility);
@@ -103,7 +104,8 @@ const struct world_workload *world_workload_of(uint64_t seed)
         &stuck_readers,   &pace,           &pace,          &groups,        &groups,
         &workload_reads,  &workload_reads, &quotas,        &quotas,        &workload_upstreams,
         &backlog,         &backlog,        &backlog,       &backlog,       &backlog,
-        &workload_expiry, &workload_held,  &compatibility, &compatibility,
+        &workload_expiry, &workload_held,  &compatibility, &compatibility, &turns,
+        &turns,
     };
     return TURNS[seed % (sizeof(TURNS) / sizeof(TURNS[0]))];
 }

@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Readers of any protocols take large messages and stop reading, until the share of memory for output is used
-// up. Small messages must go on at once, and a large one as soon as the stuck readers are closed.
+// up. Messages of other sizes must go on at once, and one of theirs as soon as the stuck readers are closed.
 #include "tests/sim/clients/workload.h"
 
-// The share is 14 % of the least watermark, or 4.5 MiB, so the stuck readers' messages exceed it. Some
-// readers also hold a copied window, so that only two fit at first. The third then leaves room for the large
-// one.
-enum { STUCK_COUNT = 3, HUGE_BYTES = 1800000, LARGE_BYTES = 200000 };
+// The share is 14 % of the least watermark, or 4.5 MiB. Three stuck readers exceed it, and the fourth takes
+// the reserve for that size.
+enum { STUCK_COUNT = 4, HUGE_BYTES = 1800000, LARGE_BYTES = 200000 };
 enum { HUGE_ROUTE, LARGE_ROUTE };
 
 #define LOAD_NS (40 * SIM_S)
@@ -16,7 +15,8 @@ enum { HUGE_ROUTE, LARGE_ROUTE };
 static void on_publish_due(struct sim *s, void *arg, uint64_t route)
 {
     struct client *c = arg;
-    if (!client_publish(c, (uint32_t)route, route == HUGE_ROUTE ? HUGE_BYTES : LARGE_BYTES)) {
+    const bool waits = c->run->topology.sinks[STUCK_COUNT].deadline_ns == LARGE_DEADLINE_NS;
+    if (!client_publish(c, (uint32_t)route, route == HUGE_ROUTE || waits ? HUGE_BYTES : LARGE_BYTES)) {
         sim_at(s, 100 * SIM_MS, on_publish_due, c, route);
     } else if (route == HUGE_ROUTE) {
         sim_at(s, 2 * SIM_S, on_publish_due, c, LARGE_ROUTE);
@@ -90,7 +90,7 @@ void workload_stuck_readers(struct run *run)
     for (uint32_t i = 0; i < STUCK_COUNT; i++) {
         add_reader(run, huge, common ? common : choose_protocol(run), 0);
     }
-    add_reader(run, large, choose_protocol(run), LARGE_DEADLINE_NS);
+    add_reader(run, large, choose_protocol(run), run_chance(run, 3) ? SMALL_DEADLINE_NS : LARGE_DEADLINE_NS);
     add_reader(run, small, choose_protocol(run), SMALL_DEADLINE_NS);
     add_client(run, choose_confirmed_publisher(run, small));
     struct client_style style = choose_confirmed_publisher(run, huge);

@@ -164,6 +164,12 @@ static bool is_returned(const struct budget *b, uint32_t node, uint32_t worker, 
             return false;
         }
     }
+    for (int i = 0; i < BUDGET_SIZE_CLASSES; i++) {
+        if (b->reserve_used[i] > 0) {
+            buf_printf(why, "worker %u of node %u still uses its reserve for output", worker, node);
+            return false;
+        }
+    }
     return true;
 }
 

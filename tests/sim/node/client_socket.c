@@ -24,6 +24,7 @@ struct world_socket {
     void *ctx;
     enum client_state state;
     struct buf unsent;
+    uint64_t bytes_per_s, read_at;  // It reads nothing before that time. A rate of 0 is no limit.
     bool is_reading, wants_shutdown, is_due, was_full;
 };
 
@@ -42,9 +43,19 @@ static void on_ready(struct tcp_watcher *watcher)
     serve_soon(container_of(watcher, struct world_socket, watcher));
 }
 
+static bool may_read(const struct world_socket *s)
+{
+    return s->state == CLIENT_OPEN && s->is_reading && s->world->sim.now >= s->read_at;
+}
+
+void world_socket_set_read_rate(struct world_socket *s, uint64_t bytes_per_s)
+{
+    s->bytes_per_s = bytes_per_s;
+}
+
 static void watch(struct world_socket *s)
 {
-    const bool wants_input = s->state == CLIENT_OPEN && s->is_reading;
+    const bool wants_input = may_read(s);
     const bool wants_room = s->state == CLIENT_CONNECTING || s->unsent.len > 0;
     const unsigned interest = (wants_input ? TCP_READABLE : 0) | (wants_room ? TCP_WRITABLE : 0);
     tcp_watch(s->tcp, interest ? &s->watcher : NULL, interest, NULL);
@@ -85,6 +96,11 @@ static void read_input(struct world_socket *s)
 {
     uint8_t bytes[READ_BYTES];
     const ssize_t got = tcp_receive(s->tcp, bytes, sizeof(bytes), false);
+    if (got > 0 && s->bytes_per_s > 0) {
+        const uint64_t pause_ns = (uint64_t)got * SIM_S / s->bytes_per_s;
+        s->read_at = s->world->sim.now + pause_ns;
+        sim_at(&s->world->sim, pause_ns, serve, s, 0);
+    }
     if (got > 0) {
         s->handler->received(s->ctx, span_of(bytes, (size_t)got));
     } else if (got != -EAGAIN) {
@@ -114,7 +130,7 @@ static void serve(struct sim *sim, void *arg, uint64_t unused)
     if (s->state == CLIENT_CONNECTING) {
         finish_connecting(s);
     }
-    if (s->state == CLIENT_OPEN && s->is_reading) {
+    if (may_read(s)) {
         read_input(s);
     }
     if (s->state != CLIENT_GONE) {

@@ -197,6 +197,7 @@ struct world_socket *world_connect(struct world *w, uint32_t node, enum world_po
 void world_socket_send(struct world_socket *s, struct span bytes);
 size_t world_socket_unsent(const struct world_socket *s);  // How many wait in the client.
 void world_socket_set_reading(struct world_socket *s, bool is_on);
+void world_socket_set_read_rate(struct world_socket *s, uint64_t bytes_per_s);  // 0: no limit.
 // Half-closes after what was sent. The client still receives.
 void world_socket_shutdown(struct world_socket *s);
 

@@ -15,7 +15,7 @@ enum { CLIENTS = 3, NO_CAUSE = -1, LARGE_FRAME = 32 << 10, SHARE = 1 << 20 };
 struct client {
     struct connection conn;
     struct buf frames;  // All that were handled.
-    uint32_t hangup_wait_ms, room_changes, runs;
+    uint32_t hangup_wait_ms, room_changes, runs, unsent;
     int cause;
     bool refuses_frames, is_reading, is_closed, is_abrupt;
 };
@@ -93,10 +93,15 @@ static uint64_t mono_ns(void *ctx)
     return now_ns;
 }
 
+static uint32_t unsent(void *socket)
+{
+    return ((const struct client *)socket)->unsent;
+}
+
 static void set_up(void)
 {
     static const struct clock CLOCK = {.mono_ns = mono_ns};
-    static const struct connection_io IO = {want_flush, set_reading, close_socket, NULL};
+    static const struct connection_io IO = {want_flush, set_reading, close_socket, NULL, unsent};
     ops = (struct connection_ops){.frame_size = frame_size,
                                   .frame = frame,
                                   .heartbeat = heartbeat,
@@ -419,6 +424,7 @@ START_TEST(those_that_are_stuck_are_closed_for_one_that_is_starved)
     connection_keep_withheld(&b->conn, SHARE);
     pass_ms(100000);
     ck_assert(!a->is_closed && !b->is_closed);
+    ck_assert(connection_takes(&b->conn, CONNECTION_LARGE_BYTES));  // From the reserve.
     ck_assert(connection_takes(&c->conn, CONNECTION_LARGE_BYTES - 1));
     ck_assert(!connection_takes(&c->conn, CONNECTION_LARGE_BYTES));
     pass_ms(29900);
@@ -429,6 +435,42 @@ START_TEST(those_that_are_stuck_are_closed_for_one_that_is_starved)
     connection_detach(&b->conn);
     pass_ms(0);
     ck_assert(connection_has_room(&c->conn) && !c->is_closed);
+}
+END_TEST
+
+START_TEST(the_reserve_is_only_for_a_peer_that_has_had_its_earlier_output)
+{
+    limit_share(BUDGET_OUTPUT);
+    put(a, SHARE, true);
+    b->unsent = SHARE;
+    ck_assert(!connection_takes(&b->conn, CONNECTION_LARGE_BYTES));
+    pass_ms(100000);
+    ck_assert(!connection_has_room(&b->conn) && !a->is_closed);
+    b->unsent = 0;
+    pass_ms(1000);
+    ck_assert(connection_has_room(&b->conn) && connection_takes(&b->conn, CONNECTION_LARGE_BYTES));
+    put(b, CONNECTION_LARGE_BYTES, true);
+    ck_assert(!connection_has_memory_for(&c->conn, CONNECTION_LARGE_BYTES));
+    ck_assert(connection_has_memory_for(&c->conn, SHARE));
+    ck_assert(!connection_takes(&c->conn, CONNECTION_LARGE_BYTES));
+    connection_output_taken(&b->conn, CONNECTION_LARGE_BYTES);
+    ck_assert(!connection_takes(&b->conn, CONNECTION_LARGE_BYTES));  // It is the other's turn.
+    connection_set_turn(&set);
+    ck_assert(connection_has_room(&c->conn) && !connection_has_room(&b->conn));
+}
+END_TEST
+
+START_TEST(a_paused_peer_that_only_empties_the_kernel_is_neither_stuck_nor_silent)
+{
+    connection_set_heartbeats(&a->conn, 0, 10000);
+    connection_pause(&a->conn, PAUSE_FLOW, true);
+    put(a, sizeof(filler), true);
+    for (a->unsent = 2000000; a->unsent > 100000; a->unsent -= 100000) {
+        pass_ms(5000);
+    }
+    ck_assert(!a->is_closed);
+    pass_ms(12000);
+    ck_assert_int_eq(a->cause, CAUSE_SILENT);
 }
 END_TEST
 
@@ -618,6 +660,8 @@ int main(void)
     tcase_add_test(t, a_peer_that_an_alarm_blocks_need_not_read);
     tcase_add_test(t, those_that_are_stuck_are_closed_for_one_that_is_starved);
     tcase_add_test(t, a_reader_that_makes_progress_is_not_stuck);
+    tcase_add_test(t, the_reserve_is_only_for_a_peer_that_has_had_its_earlier_output);
+    tcase_add_test(t, a_paused_peer_that_only_empties_the_kernel_is_neither_stuck_nor_silent);
     tcase_add_test(t, a_small_transaction_goes_on_when_others_have_used_up_the_share);
     tcase_add_loop_test(t, silence_closes_in_order_unless_output_waits, 0, 2);
     tcase_add_test(t, a_peer_that_is_not_read_is_silent_only_if_its_full_output_stands_still);

@@ -152,11 +152,13 @@ START_TEST(stuck_readers_of_any_protocol_are_closed_for_a_consumer_of_any_other)
     open_stuck_readers(_i / DIALECTS_COUNT, admin, stuck);
     amqp09_publish(admin, "w", 100);
     ck_assert_uint_gt(waiting->received.len, 100);  // A small message needs no share.
-    amqp09_publish(admin, "w", LARGE_BYTES);
+    world_socket_set_reading(peer_open_consumer(_i / DIALECTS_COUNT, 0, admin, "r")->socket, false);
+    amqp09_publish(admin, "r", HUGE_BYTES);  // This takes the reserve for its size.
+    amqp09_publish(admin, "w", HUGE_BYTES);
     wait_ms(28000);
     ck_assert_uint_lt(waiting->received.len, LARGE_BYTES);
     wait_ms(4000);
-    ck_assert_uint_gt(waiting->received.len, LARGE_BYTES);
+    ck_assert_uint_gt(waiting->received.len, HUGE_BYTES);
     ck_assert(!waiting->has_ended);
     for (int i = 0; i < STUCK_COUNT; i++) {
         world_socket_set_reading(stuck[i]->socket, true);

@@ -139,7 +139,7 @@ START_TEST(a_session_whose_answer_comes_behind_a_delivery_of_three_seconds_does_
     ck_assert_uint_eq(attaches(FAR), 1);
     w->frame_rounds[LEADER][FAR] = 100;  // 128 KiB in 100 ms.
     publish(&near, 4 << 20);
-    rounds(w, 50);
+    rounds(w, 150);  // Its offer is the first frame.
     ck_assert_uint_gt(lane(LEADER, FAR)->link->run_bytes, 0);
     publish(&far[0], 10);
     const uint64_t before = w->now;

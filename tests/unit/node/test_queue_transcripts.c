@@ -565,39 +565,6 @@ START_TEST(a_channel_that_closes_right_after_publishing_loses_nothing)
 }
 END_TEST
 
-START_TEST(a_remote_consumer_that_takes_nothing_gets_a_window_and_one_message)
-{
-    struct world *w = world_create(1, settings_plain());
-    struct answers a = {0}, b = {0};
-    struct queue_session *p = open_on(w, 2, &a), *s = open_on(w, (uint32_t)_i, &b);
-    char *body = mem_zalloc((100 << 10) + 1);
-    memset(body, 'x', 100 << 10);
-    consume(s, 0);
-    for (int i = 0; i < 40; i++) {
-        publish(p, body);
-        rounds(w, 3);
-    }
-    rounds(w, 50);
-    ck_assert_uint_eq(a.settled, 40);
-    ck_assert_uint_eq(b.delivered, (1 << 20) / (100 << 10) + 1);
-    queue_session_taken(s, 1, 300 << 10);
-    rounds(w, 20);
-    ck_assert_uint_eq(b.delivered, (1 << 20) / (100 << 10) + 1 + 3);
-    queue_session_pause(s, true);
-    rounds(w, 20);
-    queue_session_taken(s, 1, 10 << 20);
-    rounds(w, 20);
-    ck_assert_uint_eq(b.delivered, (1 << 20) / (100 << 10) + 1 + 3);
-    queue_session_pause(s, false);
-    rounds(w, 20);
-    ck_assert_uint_gt(b.delivered, (1 << 20) / (100 << 10) + 1 + 3);
-    free(body);
-    queue_session_close(p, QUEUE_END_DISCONNECTED);
-    queue_session_close(s, QUEUE_END_DISCONNECTED);
-    world_destroy(w);
-}
-END_TEST
-
 START_TEST(the_next_of_a_cold_backlog_is_read_while_the_last_read_is_sent)
 {
     struct world *w = world_create(1, settings_plain());
@@ -777,7 +744,6 @@ int main(void)
     tcase_add_test(t, a_node_declared_down_that_lives_on_loses_its_consumers_and_opens_new_sessions);
     tcase_add_test(t, deleting_the_queue_ends_sessions_everywhere);
     tcase_add_loop_test(t, a_channel_that_closes_right_after_publishing_loses_nothing, 1, NODES + 1);
-    tcase_add_loop_test(t, a_remote_consumer_that_takes_nothing_gets_a_window_and_one_message, 1, NODES + 1);
     tcase_add_test(t, the_next_of_a_cold_backlog_is_read_while_the_last_read_is_sent);
     tcase_add_test(t, large_messages_of_a_cold_backlog_are_read_one_at_a_time_when_it_is_their_turn);
     tcase_add_test(t, where_many_hold_reads_a_lone_consumer_that_works_on_its_message_holds_none);

@@ -96,8 +96,7 @@ static int count_deliveries(const struct peer *p)
     return count;
 }
 
-// A connection whose output fills up asks for its deliveries again afterwards. This one gets too little for
-// that.
+// This connection gets too little to fill its output, so no end of a pause brings its deliveries again.
 static struct peer *open_quiet_consumer(struct peer *declarer, const char *type)
 {
     struct peer *p = open_on_worker("worker-1");
@@ -196,7 +195,7 @@ START_TEST(a_worker_sleeps_while_many_of_its_queues_wait_for_a_stalled_one)
     wait_ms(700);
     const uint64_t before = world_thread_runs(fixture.world, 1, "worker-0");
     wait_ms(100);
-    // It looks for room once in a millisecond. A loop that never sleeps runs about 60 times as often.
+    // A loop that never sleeps runs about 6,000 times.
     ck_assert_uint_lt(world_thread_runs(fixture.world, 1, "worker-0") - before, 500);
 
     wait_ms(3000);
@@ -256,20 +255,20 @@ START_TEST(consumers_of_a_stalled_worker_leave_the_share_for_reads_to_others)
     }
     peer_close(holder);
     wait_ms(500);
-    ck_assert(budget_is_spent(fixture_budget(), BUDGET_QUEUE_READS));
+    ck_assert(!budget_is_tight(fixture_budget(), BUDGET_QUEUE_READS));
     for (int i = 0; i < QUIET_QUEUES; i++) {
         amqp_send_basic_consume(&others[i]->out, 1,
                                 &(struct amqp_basic_consume){.queue = queue_name(QUEUES + i)});
         peer_flush(others[i]);
     }
-    wait_ms(2500);
+    wait_ms(100);
     int served = 0;
     for (int i = 0; i < QUIET_QUEUES; i++) {
         served += others[i]->received.len >= LARGE_BYTES;
     }
     ck_assert_int_ge(served, is_remote ? QUIET_QUEUES : 1);
 
-    wait_ms(5000);
+    wait_ms(7400);
     ck_assert_uint_eq(stalled->received.len / LARGE_BYTES, held_bytes / LARGE_BYTES);
     fixture_end();
 }

@@ -166,10 +166,10 @@ START_TEST(a_stuck_reader_is_closed_for_a_consumer_that_needs_the_memory)
     amqp09_publish(admin, "q", 2 * fixture_budget()->accounts[BUDGET_OUTPUT].limit);
     wait_ms(3000);
     amqp09_publish(admin, "other", 200000);
-    wait_ms(25000);
-    ck_assert_uint_eq(healthy->received.len, 0);
-    wait_ms(10000);
     ck_assert_uint_gt(healthy->received.len, 200000);
+    wait_ms(25000);
+    ck_assert(budget_is_spent(fixture_budget(), BUDGET_OUTPUT));
+    wait_ms(10000);
     world_socket_set_reading(stuck->socket, true);
     wait_ms(1000);
     ck_assert(stuck->has_ended);

@@ -1,0 +1,149 @@
+// SPDX-License-Identifier: Apache-2.0
+// Clients that read slowly or not at all, while the share of memory for output is used up.
+// links: world
+#include "tests/unit/node/consumer_fixture.h"
+
+// The share for output is 4.7 MB.
+#define SMALL_NODE                                                                                           \
+    "vm_memory_high_watermark.absolute = 32MiB\nheartbeat = 0\nqueue_leader_locator = client-local"
+
+static struct peer *admin;
+
+// Clients connect to the first node, and the last one leads the queues.
+static void begin(uint32_t nodes, uint64_t socket_bytes)
+{
+    fixture_begin(nodes, SMALL_NODE);
+    world_set_steady(fixture.world, socket_bytes);
+    admin = peer_open_at(nodes, DIALECT_AMQP09, 0);
+}
+
+static void give(const struct way *way, struct peer *p, int count, size_t bytes)
+{
+    const struct name name = name_of("q", (int)(p - fixture.peers));
+    way_prepare(way, admin, p, name.text);
+    for (int i = 0; i < count; i++) {
+        amqp09_publish(admin, name.text, bytes);
+    }
+    way_consume(way, p, name.text);
+}
+
+static struct peer *open_stuck(const struct way *way, int count, size_t bytes)
+{
+    struct peer *p = peer_open(way->dialect, 0);
+    world_socket_set_reading(p->socket, false);
+    give(way, p, count, bytes);
+    return p;
+}
+
+static void check_is_served_at_once(const struct way *way, size_t bytes)
+{
+    struct peer *p = peer_open(way->dialect, 0);
+    give(way, p, 3, bytes);
+    wait_ms(500);
+    ck_assert_uint_gt(p->received.len, 3 * bytes);
+}
+
+// The node can write again only when a third of the socket's buffer is free, which takes over 30 s here.
+START_TEST(a_client_that_reads_slowly_from_a_large_socket_stays)
+{
+    enum { READERS = 4, BYTES = 6 * MB };
+    begin(1, 2 * MB);
+    struct peer *readers[READERS];
+    for (int i = 0; i < READERS; i++) {
+        readers[i] = peer_open(WAYS[_i].dialect, 0);
+        world_socket_set_read_rate(readers[i]->socket, 3 * KB);
+        give(&WAYS[_i], readers[i], 1, BYTES);
+    }
+    ck_assert(budget_is_spent(fixture_budget(), BUDGET_OUTPUT));
+    open_stuck(&WAYS[0], 1, BYTES);
+    open_stuck(&WAYS[0], 1, BYTES);
+    wait_ms(100000);
+    for (int i = 0; i < READERS; i++) {
+        world_socket_set_read_rate(readers[i]->socket, 0);
+    }
+    wait_ms(8000);
+    for (int i = 0; i < READERS; i++) {
+        ck_assert(!readers[i]->has_ended);
+        ck_assert_uint_gt(readers[i]->received.len, BYTES);
+    }
+    fixture_end();
+}
+END_TEST
+
+START_TEST(clients_that_read_nothing_delay_neither_smaller_nor_larger_messages)
+{
+    const bool is_remote = _i >= WAYS_COUNT;
+    const struct way *way = &WAYS[_i % WAYS_COUNT];
+    begin(is_remote ? 3 : 1, 256 * KB);
+    for (int i = 0; i < 6; i++) {
+        open_stuck(way, 1, 2 * MB);
+    }
+    ck_assert(budget_is_spent(fixture_budget(), BUDGET_OUTPUT));
+    check_is_served_at_once(way, 200 * KB);
+    check_is_served_at_once(&WAYS[0], 2200 * KB);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(clients_that_read_nothing_get_no_more_than_their_sockets_hold)
+{
+    begin(_i == 0 ? 1 : 3, MB);
+    open_stuck(&WAYS[0], 1, 7 * MB);
+    const uint64_t before = fixture_budget()->accounts[BUDGET_OUTPUT].used;
+    for (int i = 0; i < 4; i++) {
+        open_stuck(&WAYS[0], 10, 200 * KB);
+    }
+    check_is_served_at_once(&WAYS[0], 200 * KB);
+    ck_assert(budget_is_spent(fixture_budget(), BUDGET_OUTPUT));
+    ck_assert_uint_lt(fixture_budget()->accounts[BUDGET_OUTPUT].used, before + 200 * KB);
+    fixture_end();
+}
+END_TEST
+
+// Half of the queues are led by another node, and every third has large messages.
+START_TEST(all_queues_of_one_slow_connection_take_turns)
+{
+    enum { QUEUES = 6, ROUND_MS = 5000 };
+    begin(3, 64 * KB);
+    struct peer *near = peer_open(DIALECT_AMQP09, 0);
+    struct peer *p = peer_open(_i == 0 ? DIALECT_AMQP09 : DIALECT_STOMP, 0);
+    for (int i = 0; i < QUEUES; i++) {
+        const struct name name = name_of("queue", i);
+        const size_t bytes = i % 3 == 2 ? 300 * KB : 30 * KB;
+        amqp09_declare(i % 2 == 0 ? near : admin, name.text, "classic", 0);
+        flood_finish(flood_add(i % 2 == 0 ? 1 : 3, name.text, bytes, 10, 9 * MB / bytes), 10000);
+        if (_i == 0) {
+            amqp09_put_consume(p, name.text);
+        } else {
+            buf_printf(&p->out, "SUBSCRIBE\nid:%d\ndestination:/amq/queue/%s\n\n%c", i, name.text, 0);
+        }
+    }
+    world_socket_set_read_rate(p->socket, MB);
+    const uint64_t link_bytes = world_link_bytes(fixture.world, 3, 1);
+    peer_flush(p);
+    for (int round = 0; round < 4; round++) {
+        p->received.len = 0;
+        wait_ms(ROUND_MS);
+        for (int i = 0; i < QUEUES; i++) {
+            ck_assert_msg(peer_has_received(p, span_str(name_of("queue", i).text)),
+                          "queue %d delivers nothing in round %d", i, round);
+        }
+    }
+    wait_ms(40000);
+    // No message has crossed the link twice.
+    ck_assert_uint_lt(world_link_bytes(fixture.world, 3, 1) - link_bytes, QUEUES / 2 * 9 * MB + 2 * MB);
+    fixture_end();
+}
+END_TEST
+
+int main(void)
+{
+    TCase *t = tcase_create("slow_readers");
+    tcase_set_timeout(t, 120);
+    tcase_add_loop_test(t, a_client_that_reads_slowly_from_a_large_socket_stays, 0, WAYS_COUNT);
+    tcase_add_loop_test(t, clients_that_read_nothing_delay_neither_smaller_nor_larger_messages, 0,
+                        WAYS_COUNT + REMOTE_WAYS_COUNT);
+    tcase_add_loop_test(t, clients_that_read_nothing_get_no_more_than_their_sockets_hold, 0, 2);
+    tcase_add_loop_test(t, all_queues_of_one_slow_connection_take_turns, 0, 2);
+    return suite_run("slow_readers", t);
+}
