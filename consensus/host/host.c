@@ -686,7 +686,8 @@ struct host *host_create(const struct host_config *config)
         list_init(lists[i]);
     }
     map_init_keyed(&h->map);
-    map_init_keyed(&h->floods);
+    list_init(&h->floods);
+    map_init_keyed(&h->flooded);
     host_set_flood_delay(h, HOST_FLOOD_DELAY_PERCENT);
     map_init_u64(&h->peer_map);
     map_init_u64(&h->retry_map);
@@ -753,7 +754,7 @@ void host_destroy(struct host *h)
     pb_arena_deinit(&h->arena);
     buf_deinit(&h->scratch);
     map_deinit(&h->map);
-    map_deinit(&h->floods);
+    map_deinit(&h->flooded);
     map_deinit(&h->peer_map);
     host_first_appends_deinit(h);
     map_deinit(&h->retry_map);

@@ -313,7 +313,9 @@ struct host {
     struct list groups;
     struct list ready;
     struct list yielded;        // Ready groups that have had their share of this turn.
-    struct map floods;          // Group -> struct flood (host_share.c).
+    struct list floods;         // struct flood (host_share.c).
+    struct map flooded;         // Group -> struct flooded (likewise),
+    struct flooded *last_flooded;  // and the one that was last looked up, or NULL.
     uint32_t flood_delay_percent;  // host_set_flood_delay.
     uint64_t peers_quiet_at;    // When a follower last sent AckBatch.has_quiet_group; 0: never.
     struct list dirty;

@@ -14,8 +14,17 @@ enum { HOST_FLOOD_DELAY_PERCENT = 165 };
 // floods that this host leads have no window.
 void host_set_flood_delay(struct host *h, uint32_t percent);
 
-// Whether publishes should wait for the group's next commit, so that those of quiet groups do not queue up
-// behind them. This is advice: no proposal is refused for it.
+// The publish that comes next is part of a flood, however little of that goes to this group.
+void group_note_flood(struct group *g);
+// Whether publishes should wait, so that those of quiet groups do not queue up behind them. This is advice:
+// no proposal is refused for it.
 bool group_has_used_share(const struct group *g);
-// The caller has no room for more waiting publishes. The group is not limited for a while.
+// Puts the group in the line of its flood. Returns false if that is not what it has to wait for.
+bool group_await_share(struct group *g);
+// Gives the groups in those lines their turns while there is room. `serve` gets the context of the group's
+// state machine, and proposes until group_has_used_share.
+typedef void host_share_fn(void *fsm_ctx);
+void host_share_serve(struct host *h, host_share_fn *serve);
+bool host_share_is_awaited(const struct host *h);
+// The caller has no room for more waiting publishes. The group's flood is not limited for a while.
 void group_lift_share(struct group *g);

@@ -197,6 +197,7 @@ struct queue_publish {
     bool is_timed;                    // `delay_ms` counts from 1970. Needs FEATURE_EXACT_DELIVERY_TIMES.
     bool skips_deduplication;         // Its message-id is neither checked nor remembered.
     bool is_retried;                  // The sender keeps it if it is refused, so reject-publish-dlx makes no dead letter.
+    bool is_flood;                    // Its publisher has many unanswered ones, so others may go first.
     bool is_body_disposable;          // The bytes of `body` may be destroyed: they are not read after this call.
 };
 // A stored message as a publish, with the priority and delivery mode of its properties, and without a TTL.

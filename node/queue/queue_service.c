@@ -2,9 +2,8 @@
 // One worker's queue sessions and replicas, held together: turns, frames, nodes, clocks (queue.h).
 //
 // A turn: links look for leaders, replicas and sessions that asked for it do their proposals and sends, clocks are
-// looked at, lanes are flushed. Replicas and sessions take turns at going first, so that neither the publishes held for
-// other nodes nor those of this worker starve the others of a full group. What is still in the lists after
-// that waits for room and is polled. Applies happen in host_turn; what they caused leaves in the next turn,
+// looked at, lanes are flushed. Those that have waited for room are served first, from the lines of
+// the lanes and the queues. Applies happen in host_turn; what they caused leaves in the next turn,
 // all at once, which queue_service_next asks for.
 //
 // A start or a fail-over puts every queue on these lists at once, so each list is served QUEUE_TURN_BATCH at a time.
@@ -82,7 +81,7 @@ static void receive(struct queue_service *q, struct span items)
             }
         } else if (is_up) {
             queue_replica_item(q, &item);
-        } else if (item.type == QUEUE_ITEM_INFO_REPLY) {
+        } else if (item.type == QUEUE_ITEM_INFO_REPLY && item.attach == 0) {
             queue_question_item(q, &item);
         } else {
             queue_client_item(q, &item);
@@ -214,6 +213,7 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     list_init(&q->leading);
     list_init(&q->doubts);
     list_init(&q->spares);
+    list_init(&q->full_queues);
     list_init(&q->scans);
     list_init(&q->cuts);
     list_init(&q->retired_forwardings);
@@ -317,23 +317,12 @@ static void turn_replicas(struct queue_service *q, uint64_t now)
     }
 }
 
-// Of the sessions that wait for room, those that have just had some go last.
 static void turn_sessions(struct queue_service *q)
 {
-    struct list served;
-    list_init(&served);
     struct list *batch = batch_of(&q->overdue_sessions, &q->dirty_sessions);
     for (int i = 0; i < QUEUE_TURN_BATCH && !list_is_empty(batch); i++) {
-        struct list *item = list_pop(batch);
-        struct queue_session *s = list_entry(item, struct queue_session, dirty);
-        const uint64_t sent = s->sent[QUEUE_STREAM_PUBLISH];
-        queue_session_turn(s);  // It may free the session, which is then on no list.
-        if (q->dirty_sessions.prev == item && s->sent[QUEUE_STREAM_PUBLISH] != sent) {
-            list_remove(item);
-            list_add_tail(&served, item);
-        }
+        queue_session_turn(list_entry(list_pop(batch), struct queue_session, dirty));
     }
-    list_splice(&q->dirty_sessions, &served);
 }
 
 static void check_clocks(struct queue_service *q, uint64_t now)
@@ -385,15 +374,12 @@ uint64_t queue_service_turn(struct queue_service *q)
     queue_spares_turn(q, now);
     timer_heap_fire(&q->timers, now, on_leader_timer);
     timer_heap_fire(&q->retries, now, queue_link_due);
-    // Strict alternation would always favour one side, because room appears at every second call.
-    q->is_held_first = hash_u64(proposed) % 2 == 0;
     q->needs_host_turn = false;
+    queue_lanes_serve(&q->lanes);
+    queue_rooms_serve(q);
     for (int i = 0; i < TURN_ROUNDS; i++) {
         q->wants_turn = false;
         turn_links(q, now);
-        if (q->is_held_first) {
-            turn_replicas(q, now);
-        }
         queue_inbox_turn(q);
         turn_sessions(q);
         queue_turns_serve(q);
@@ -422,7 +408,7 @@ static void sooner(uint64_t *at, uint64_t other)
 
 uint64_t queue_service_next(const struct queue_service *q)
 {
-    if (q->wants_turn || is_overdue(q) || q->checked.map) {
+    if (q->wants_turn || is_overdue(q) || q->checked.map || queue_lanes_can_serve(&q->lanes)) {
         return 0;
     }
     if (!list_is_empty(&q->grants.resumed) || !list_is_empty(&q->grants.due) || queue_turns_are_due(q)) {
@@ -430,7 +416,7 @@ uint64_t queue_service_next(const struct queue_service *q)
     }
     uint64_t at = UINT64_MAX, now = queue_service_now(q);
     if (!list_is_empty(&q->dirty_sessions) || !list_is_empty(&q->dirty_leads) || !list_is_empty(&q->seeking) ||
-        queue_lanes_have_work(&q->lanes)) {
+        queue_lanes_have_work(&q->lanes) || !list_is_empty(&q->lanes.crowded) || queue_rooms_are_awaited(q)) {
         at = now + QUEUE_POLL_NS;
     }
     sooner(&at, timer_heap_next(&q->retries));

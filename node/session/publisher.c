@@ -4,9 +4,16 @@
 // Outcomes are gathered during a loop turn and reported at its end, so that one frame can confirm all of a
 // turn's messages. A destroyed publisher is freed at the turn too, which lets any callback destroy it.
 #include "node/base/block.h"
+#include "node/base/units.h"
 #include "node/session/publisher_parts.h"
 #include "node/session/unroutable.h"
 #include <stdlib.h>
+
+enum {
+    FLOOD_BYTES = 32 << 10,  // A publisher with so much unanswered is a flood (docs/internals/sharing.md),
+    FLOOD_MS = 1000,         // and stays one for so long.
+    COPY_COST_BYTES = 256,   // What a copy counts for beside its body.
+};
 
 static struct span copy_into(uint8_t *to, struct span s)
 {
@@ -94,6 +101,27 @@ static void count_message(struct publisher *p, const struct queue_publish *m, ui
     }
 }
 
+// No queue can tell this of a load that is spread over many. The unanswered copies are taken to be like `m`.
+static bool is_flood(struct publisher *p, const struct publisher_route *route, const struct queue_publish *m)
+{
+    const uint64_t bytes = m->body.len + m->body_more.len + COPY_COST_BYTES;
+    const uint64_t copies =
+        p->own_copies + p->sender.copies + (uint64_t)p->sender.waiting_count * route->count;
+    const struct clock *clock = p->service->config.clock;
+    if (copies * bytes < FLOOD_BYTES) {
+        p->flood_bytes_left = 0;
+        if (p->flood_until != 0 && clock_mono_ns(clock) >= p->flood_until) {
+            p->flood_until = 0;
+        }
+    } else if (p->flood_bytes_left >= bytes * route->count) {
+        p->flood_bytes_left -= bytes * route->count;
+    } else {
+        p->flood_bytes_left = FLOOD_BYTES;
+        p->flood_until = clock_mono_ns(clock) + FLOOD_MS * NS_PER_MS;
+    }
+    return p->flood_until != 0;
+}
+
 uint64_t publisher_send(struct publisher *p, const struct publisher_route *route, struct queue_publish *m,
                         struct block *block)
 {
@@ -111,6 +139,7 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
     if (route->relay != PASSES_NOT) {
         relay_publish(p->service, p->config.vhost, m, route->relay == PASSES_DELAYED ? route->delay_ms : 0);
     }
+    m->is_flood = is_flood(p, route, m);
     if (route->shared) {
         shared_send(p, route, m, block, number);
         return number;

@@ -20,6 +20,9 @@ struct publisher {
     bool is_sharing;  // Its routes lead over the worker's sessions (publisher_shared.h). It never ends.
     struct shared_sender sender;
     uint64_t paid_bytes;  // See publisher_note_payment.
+    uint32_t own_copies;  // Publishes without an outcome in its own sessions.
+    // It counts as a flood until then, or 0. The time is renewed after so many further bytes.
+    uint64_t flood_until, flood_bytes_left;
 
     struct confirms confirms;
     struct buf outcomes;  // struct confirm: taken from `confirms` and being reported.

@@ -153,6 +153,7 @@ static void settle_next(struct publisher_queue *pq, bool is_rejected)
     const uint64_t number = *(uint64_t *)deque_at(&pq->numbers, 0, sizeof(number));
     deque_pop(&pq->numbers, 1);
     pq->settled++;
+    pq->publisher->own_copies--;
     pq->is_stuck = false;
     pq->progress_at = 0;
     if (pq->paid_copies.count > 0) {
@@ -284,6 +285,7 @@ void publisher_queue_published(const struct publisher *from, struct publisher_qu
     assert(session_seq == pq->published + 1);
     pq->published = session_seq;
     pq->was_used = true;
+    pq->publisher->own_copies++;
     if (from->has_published) {
         metrics_flow(from->config.protocol, pq->type, pq->group, METRIC_PUBLISH, 1);
     }

@@ -14,7 +14,6 @@
 #include <stdlib.h>
 
 enum { PUBLISH_BLOCK = 32 << 10, CONTROL_BLOCK = 2 << 10, COMMANDS_ITEM_BYTES = 128 << 10 };
-enum { ATTACH_DOUBLINGS_MAX = 3 };
 
 static uint64_t new_counter(struct queue_service *q)
 {
@@ -62,18 +61,13 @@ struct queue_session *queue_client_open(void *service, const struct queue_target
     return s;
 }
 
-static bool session_is_led(const struct queue_session *s)
-{
-    return s->state == SESSION_ATTACHED || queue_service_now(s->service) - s->led_at < QUEUE_LEADERLESS_NS;
-}
-
 void queue_session_move(struct queue_session *s, enum queue_session_state next)
 {
     s->link->seekers -= s->state == SESSION_SEEKING;
     s->link->seekers += next == SESSION_SEEKING;
     s->state = next;
     if (next == SESSION_ATTACHED) {
-        s->attach_doublings = 0;
+        retry_reset(&s->question);
     }
 }
 
@@ -120,6 +114,7 @@ void queue_session_destroy(struct queue_session *s)
     }
     map_remove(&s->service->sessions, s->id.counter);
     queue_inbox_reset(s);
+    budget_leave(&s->waiter);
     queue_spare_forget(s);
     queue_forecast_end(s);
     list_remove(&s->dirty);
@@ -204,6 +199,7 @@ static uint64_t session_publish(struct queue_session *s, const struct queue_publ
     }
     const uint64_t window = queue_session_charge(s, s->service->config.budget);
     s->is_full |= s->charged >= window;
+    s->is_flood = p->is_flood;
     queue_forecast_published(s, p, seq);
     queue_session_mark(s);
     return seq - s->publish_base;
@@ -500,7 +496,7 @@ static const struct queue_session_ops session_ops = {
     .sync = session_sync,
     .close_then = session_close_then,
     .close = session_close,
-    .is_led = session_is_led,
+    .is_led = queue_client_is_led,
     .publish = session_publish,
     .is_full = session_is_full,
     .consume = session_consume,
@@ -575,16 +571,28 @@ static void push_query(struct queue_session *s)
     }
 }
 
-// Sends what is pending above sent[stream] as COMMANDS items. False: the lane is full, go on later.
+static bool may_use_lane(struct queue_session *s, enum queue_stream stream, size_t bytes)
+{
+    struct queue_lane *lane = s->place.lane;
+    const bool is_flood = stream == QUEUE_STREAM_PUBLISH && s->is_flood;
+    if (!is_flood && queue_lane_lets_pass(lane, s->pending[stream].bytes)) {
+        return true;
+    }
+    const bool has_room = queue_lane_takes(lane, bytes, QUEUE_ITEM_COMMANDS, s->link->group, s->id);
+    return queue_lane_admits(lane, has_room, &s->waiter, queue_session_has_turn);
+}
+
+// Sends what is pending above sent[stream] as COMMANDS items. False: it waits in the lane's line.
 static bool send_lane(struct queue_session *s, enum queue_stream stream)
 {
     struct queue_lane *lane = s->place.lane;
     const struct queue_pending_item *item;
     while ((item = queue_pending_at(&s->pending[stream], s->sent[stream] + 1)) != NULL) {
-        if (!queue_lane_takes(lane, item->len, QUEUE_ITEM_COMMANDS, s->link->group, s->id)) {
+        if (!may_use_lane(s, stream, item->len)) {
             return false;
         }
         size_t at = queue_lane_begin(lane, QUEUE_ITEM_COMMANDS, s->link->group, s->id, s->attach);
+        queue_item_set_flags(&lane->out, at, s->is_flood ? QUEUE_ITEM_IS_FLOOD : 0);
         if (item->block) {
             buf_u32(&lane->out, item->len);
             queue_lane_end_shared(lane, at, item->block, span_of(item->ptr, item->len));
@@ -644,13 +652,29 @@ static bool send_local(struct queue_session *s, enum queue_stream stream)
     return true;
 }
 
-static bool send_pending(struct queue_session *s)
+static void send_pending(struct queue_session *s)
 {
+    bool is_done;
     if (s->server) {
-        bool is_done = send_local(s, QUEUE_STREAM_CONTROL);
-        return s->state != SESSION_ATTACHED || (send_local(s, QUEUE_STREAM_PUBLISH) && is_done);
+        s->server->is_flood = s->is_flood;
+        is_done = send_local(s, QUEUE_STREAM_CONTROL);
+        if (!is_done && list_is_empty(&s->dirty)) {
+            list_add_tail(&s->service->dirty_sessions, &s->dirty);  // Control commands wait in no line. They are polled.
+        }
+        is_done = s->state != SESSION_ATTACHED || (!budget_is_waiting(&s->waiter) && send_local(s, QUEUE_STREAM_PUBLISH) && is_done);
+    } else {
+        is_done = send_lane(s, QUEUE_STREAM_CONTROL) && send_lane(s, QUEUE_STREAM_PUBLISH);
     }
-    return send_lane(s, QUEUE_STREAM_CONTROL) && send_lane(s, QUEUE_STREAM_PUBLISH);
+    if (!is_done && s->state == SESSION_ATTACHED) {
+        queue_forecast_spoil(s);
+    }
+}
+
+void queue_session_has_turn(struct budget_waiter *w)
+{
+    struct queue_session *s = container_of(w, struct queue_session, waiter);
+    assert(s->state == SESSION_ATTACHED);
+    send_pending(s);
 }
 
 bool queue_session_is_untouched(const struct queue_session *s)
@@ -683,11 +707,7 @@ void queue_session_turn(struct queue_session *s)
     if (!queue_spare_keep(s)) {
         queue_end_push(s);
     }
-    if (!send_pending(s) && s->state == SESSION_ATTACHED) {
-        list_remove(&s->dirty);  // A command that was pushed above has put it on the list.
-        list_add_tail(&s->service->dirty_sessions, &s->dirty);  // Polled.
-        queue_forecast_spoil(s);
-    }
+    send_pending(s);
     if (queue_session_waits(s)) {
         queue_service_arm_check(s->service);
     }
@@ -719,8 +739,9 @@ void queue_session_seek(struct queue_session *s)
         queue_server_detach_local(s->server);
         s->server = NULL;
     }
+    budget_leave(&s->waiter);
     if (s->state == SESSION_ATTACHED) {
-        s->led_at = queue_service_now(s->service);
+        s->led_at = queue_client_led_at(s);
         s->in_doubt = s->sent[QUEUE_STREAM_PUBLISH] > s->in_doubt ? s->sent[QUEUE_STREAM_PUBLISH] : s->in_doubt;
     }
     queue_forecast_spoil(s);
@@ -769,31 +790,4 @@ void queue_session_attach(struct queue_session *s, const struct queue_place *pla
     buf_u32(&place->lane->out, count);
     buf_span_bytes(&place->lane->out, buf_span(scratch));
     queue_lane_end(place->lane, at);
-}
-
-void queue_session_check(struct queue_session *s, uint64_t now)
-{
-    if (!queue_session_waits(s)) {
-        return;
-    }
-    if (s->place.lane && queue_lane_is_sending(s->place.lane, s->link->group, s->id)) {
-        s->asked_at = now;  // Nobody can have answered it yet; a net that stands still is another's business.
-    }
-    if (s->server) {
-        s->asked_at = now;  // On this worker nothing gets lost. To attach anew would lay down once more what is in the log.
-    }
-    if (queue_lanes_receives(&s->service->lanes, s->link->group, s->id)) {
-        s->asked_at = now;  // The answer comes behind a large delivery. To attach anew would send that once more, for ever.
-    }
-    if (s->state == SESSION_ATTACHING && now - s->asked_at >= (uint64_t)QUEUE_ATTACH_TIMEOUT_NS << s->attach_doublings) {
-        // A new attach voids the answer to this one, so a leader that is merely busy must get more time.
-        if (s->attach_doublings < ATTACH_DOUBLINGS_MAX) {
-            s->attach_doublings++;
-        }
-        queue_link_failed(s->link, s->place.node, 0);
-    } else if (s->state == SESSION_ATTACHED && (s->needs_query || now - s->asked_at >= QUEUE_ANSWER_TIMEOUT_NS)) {
-        // Answers were lost, or the leader is stuck: ask it again; if it is gone the attach will find out.
-        queue_session_seek(s);
-        queue_link_seek(s->link, 0);
-    }
 }

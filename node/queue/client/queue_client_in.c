@@ -215,8 +215,7 @@ void queue_client_attached(struct queue_session *s, uint32_t attach, const uint6
     queue_session_move(s, SESSION_ATTACHED);
     s->was_open = s->is_traced = true;
     s->is_pause_dirty = s->is_paused;
-    s->link->leader_node = s->place.node;
-    s->link->retry_ns = 0;
+    queue_link_found(s->link, s->place.node);
     const uint64_t sent = s->sent[QUEUE_STREAM_PUBLISH];
     for (int i = 0; i < QUEUE_STREAMS; i++) {
         s->sent[i] = s->applied[i];
@@ -665,7 +664,15 @@ void queue_client_item(struct queue_service *q, const struct queue_item *item)
     }
     struct reader r = reader_of(item->body);
     bool is_good = true;
+    if (s->place.lane && item->type != QUEUE_ITEM_INFO_REPLY) {
+        s->place.lane->heard_at = queue_service_now(q);
+    }
     switch (item->type) {
+    case QUEUE_ITEM_INFO_REPLY: {
+        const bool leads = reader_u32(&r) == RC_OK;
+        queue_client_leader_named(s, item->attach, leads, reader_u32(&r));
+        break;
+    }
     case QUEUE_ITEM_ATTACHED:
         is_good = item_attached(s, item, &r);
         break;

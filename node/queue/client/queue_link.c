@@ -6,6 +6,7 @@
 // link to them first. Each failed try doubles the wait up to a tenth of a second, so an unreachable queue
 // costs little; hearing of a leader from the local replica ends the wait at once. Several tries run for all
 // sessions of the group together.
+#include "node/base/units.h"
 #include "node/queue/wire/queue_parts.h"
 #include <stdlib.h>
 
@@ -71,16 +72,12 @@ void queue_links_hurry(struct queue_service *q)
     }
 }
 
-static void back_off(struct queue_link *l)
+static uint64_t next_pause_ns(struct queue_link *l)
 {
-    l->retry_ns = l->retry_ns == 0 ? QUEUE_RETRY_MIN_NS : l->retry_ns * 2;
-    if (l->retry_ns > QUEUE_RETRY_MAX_NS) {
-        l->retry_ns = QUEUE_RETRY_MAX_NS;
-    }
+    return retry_pause_ms(&l->pause, RETRY_SOON) * NS_PER_MS;
 }
 
-// Fills `out` for a node; false if there is no sense in trying it.
-static bool place_of(struct queue_link *l, uint32_t node, struct queue_place *out)
+bool queue_link_place_at(struct queue_link *l, uint32_t node, struct queue_place *out)
 {
     struct queue_service *q = l->service;
     uint32_t worker = 0;
@@ -117,16 +114,16 @@ bool queue_link_place(struct queue_link *l, struct queue_place *out)
             return false;  // Ready soon.
         }
         // One that lags behind, or left and was not told, may be wrong for long: once denied, the others are asked too.
-        if (status.leader_node != 0 && l->retry_ns <= 1 && place_of(l, status.leader_node, out)) {
+        if (status.leader_node != 0 && l->pause.pause_ms == 0 && queue_link_place_at(l, status.leader_node, out)) {
             return true;
         }
     }
-    if (l->leader_node != 0 && place_of(l, l->leader_node, out)) {
+    if (l->leader_node != 0 && queue_link_place_at(l, l->leader_node, out)) {
         return true;
     }
     for (uint32_t i = 0; i < l->target.members_count; i++) {
         uint32_t node = l->target.members[l->next_member++ % l->target.members_count].node_id;
-        if (place_of(l, node, out)) {
+        if (queue_link_place_at(l, node, out)) {
             return true;
         }
     }
@@ -156,9 +153,8 @@ void queue_link_turn(struct queue_link *l, uint64_t now)
         queue_home_give_up(l);
     }
     if (is_down || !queue_link_place(l, &place)) {
-        back_off(l);
         list_remove(&l->seeking);
-        timer_set(&l->service->retries, &l->retry, now + l->retry_ns);
+        timer_set(&l->service->retries, &l->retry, now + next_pause_ns(l));
         return;
     }
     for (struct list *item = oldest_seeker(l), *next; item != &l->sessions; item = next) {
@@ -184,7 +180,7 @@ static void all_seek(struct queue_link *l, uint32_t node, bool only_there)
 // meanwhile, the attaches would grow with the square of it.
 static uint64_t paced(struct queue_service *q, uint64_t now, uint64_t wait_ns)
 {
-    q->paced_retry_at = (q->paced_retry_at > now ? q->paced_retry_at : now) + QUEUE_RETRY_STEP_NS;
+    q->paced_retry_at = (q->paced_retry_at > now ? q->paced_retry_at : now) + QUEUE_ATTACH_STEP_NS;
     return q->paced_retry_at > now + wait_ns ? q->paced_retry_at : now + wait_ns;
 }
 
@@ -198,13 +194,27 @@ void queue_link_failed(struct queue_link *l, uint32_t node, uint32_t hint)
     if (hint != node) {  // One that names itself leads, and is not ready for one of them: the others stay.
         all_seek(l, node, true);
     }
-    if (!is_news || l->retry_ns > 0) {
-        back_off(l);
-        at = paced(l->service, at, l->retry_ns);
+    if (!is_news || l->has_followed_hint || l->pause.pause_ms > 0) {
+        at = paced(l->service, at, next_pause_ns(l));
     } else {
-        l->retry_ns = 1;  // A hint is followed at once, but only one in a row.
+        l->has_followed_hint = true;  // A hint is followed at once, but only one in a row.
     }
     queue_link_seek(l, at);
+}
+
+void queue_link_found(struct queue_link *l, uint32_t leader_node)
+{
+    l->leader_node = leader_node;
+    l->has_followed_hint = false;
+    retry_reset(&l->pause);
+}
+
+// The pause also keeps a local replica that is out of date from sending the sessions back.
+void queue_link_redirect(struct queue_link *l, uint32_t leader_node)
+{
+    l->leader_node = leader_node;
+    all_seek(l, leader_node, false);
+    queue_link_seek(l, queue_service_now(l->service) + next_pause_ns(l));
 }
 
 void queue_link_leader(struct queue_service *q, uint64_t group, uint32_t leader_node)
@@ -213,14 +223,14 @@ void queue_link_leader(struct queue_service *q, uint64_t group, uint32_t leader_
     if (!l || leader_node == 0) {
         return;
     }
-    l->leader_node = leader_node;
-    l->retry_ns = 0;
+    queue_link_found(l, leader_node);
     all_seek(l, leader_node, false);
     queue_link_seek(l, 0);
 }
 
 void queue_link_node_lost(struct queue_service *q, uint32_t node, bool is_down)
 {
+    queue_questions_node_lost(q, node);
     uint32_t pos = 0;
     struct queue_link *l;
     while ((l = map_next(&q->links, &pos, NULL, NULL)) != NULL) {

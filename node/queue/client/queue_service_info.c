@@ -6,9 +6,8 @@
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
 
-enum { ASK_AGAIN_NS = 50000000 };
 // How queue_info_forwarded waits for dead letters.
-enum { LETTERS_ASK_AGAIN_NS = 5 * QUEUE_NS_PER_MS, LETTERS_STALL_NS = 1000 * QUEUE_NS_PER_MS };
+enum { LETTERS_STALL_NS = 1000 * QUEUE_NS_PER_MS };
 #define LETTERS_WAIT_NS 5000000000ull
 
 void queue_question_ask(void *service, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
@@ -156,7 +155,7 @@ static void counted(struct queue_question *y, const struct queue_info *info, boo
     if (is_spoiled) {
         y->ask_at = now + QUEUE_POLL_NS;
     } else if (y->letters.is_awaited && awaits_letters(y, info, now)) {
-        y->ask_at = now + LETTERS_ASK_AGAIN_NS;
+        y->ask_at = now + retry_longest_ns(RETRY_POLL);
     } else {
         answer(y, RC_OK, info);
     }
@@ -184,7 +183,6 @@ static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
         return;
     }
     struct queue_place place;
-    y->ask_at = now + ASK_AGAIN_NS;
     y->is_forecast = y->is_renewal && y->target->forecasts > 0;
     if (y->is_forecast && (may_hold_publishes(&q->overdue_sessions, y->target) ||
                            may_hold_publishes(&q->dirty_sessions, y->target))) {
@@ -195,10 +193,10 @@ static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
     } else if (queue_home_is_down(y->target)) {
         answer(y, RC_NOT_CONNECTED, &info);
     } else if ((y->is_forecast && !y->target->can_forecast) || !queue_link_place(y->target, &place)) {
-        y->ask_at = now + QUEUE_RETRY_MIN_NS;
+        y->ask_at = now + retry_shortest_ns(RETRY_SOON);
     } else if (place.local) {
         if (leader_info(place.local, y->is_renewal, y->is_forecast, &info) != RC_OK) {
-            y->ask_at = now + QUEUE_RETRY_MIN_NS;
+            y->ask_at = now + retry_shortest_ns(RETRY_SOON);
             return;
         }
         info.leader_node = q->config.node_id;
@@ -207,7 +205,11 @@ static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
         struct queue_session_id id = {.incarnation = q->config.incarnation,
                                       .counter = y->token,
                                       .node = q->config.node_id};
+        if (place.node != y->asked_node) {
+            retry_reset(&y->unanswered);
+        }
         y->asked_node = place.node;
+        y->ask_at = retry_later(&y->unanswered, RETRY_FAILED, now);
         const size_t at = queue_lane_begin(place.lane, QUEUE_ITEM_INFO, y->target->group, id, 0);
         buf_u8(&place.lane->out, y->is_renewal);
         if (y->is_forecast) {
@@ -249,6 +251,7 @@ void queue_question_item(struct queue_service *q, const struct queue_item *item)
         if (y->token != item->session.counter || item->session.incarnation != q->config.incarnation) {
             continue;
         }
+        retry_reset(&y->unanswered);
         struct reader r = reader_of(item->body);
         enum rc rc = (enum rc)reader_u32(&r);
         uint32_t hint = reader_u32(&r);
@@ -267,9 +270,19 @@ void queue_question_item(struct queue_service *q, const struct queue_item *item)
             counted(y, &info, can_forecast, queue_service_now(q));
         } else {
             y->target->leader_node = hint;
-            y->ask_at = queue_service_now(q) + QUEUE_RETRY_MIN_NS;
+            y->ask_at = queue_service_now(q) + retry_shortest_ns(RETRY_SOON);
         }
         return;
+    }
+}
+
+void queue_questions_node_lost(struct queue_service *q, uint32_t node)
+{
+    list_each (l, &q->questions) {
+        struct queue_question *y = list_entry(l, struct queue_question, link);
+        if (y->asked_node == node) {
+            y->ask_at = 0;
+        }
     }
 }
 

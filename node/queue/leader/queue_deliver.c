@@ -458,7 +458,9 @@ void queue_deliver_pump(struct queue_server_consumer *c)
     if (c->cold && c->cold->is_done && c->cold->at > 0 && c->cold->at == c->cold->bytes.len) {
         cold_drop(c);  // A consumer whose queue is empty keeps nothing of it.
     }
-    if (c->cold && c->cold->is_done && budget_is_tight(r->service->config.budget, BUDGET_QUEUE_READS)) {
+    // The last messages of a read may have been sent from memory instead.
+    const bool is_drained = c->cold && !u && queue_replica_state(r)->ready_count == 0 && !delivery_after(c, c->cursor);
+    if (c->cold && c->cold->is_done && (is_drained || budget_is_tight(r->service->config.budget, BUDGET_QUEUE_READS))) {
         queue_deliver_forget(c);
     }
     cold_start_next(c);

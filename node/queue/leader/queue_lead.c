@@ -4,7 +4,6 @@
 // Once ready, a leader sees to it that nothing stands still in its queue: newer settings are put into the log, nodes that
 // are gone are declared down (decision 8), a checkout that stopped at its bound goes on, publishes that were held go in
 // when there is room. Each of these is proposed once and looked at again when that index is applied.
-#include "consensus/host/host_share.h"
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/slab.h"
@@ -77,6 +76,11 @@ static bool is_lazy(const struct queue_replica *r, const struct queue_command_wi
         return false;
     }
     return r->leading->synced_index <= r->applied && queue_fsm_persistent_count(queue_replica_state(r)) == 0;
+}
+
+bool queue_lead_needs_sync(struct queue_replica *r, const struct queue_command_wire *command)
+{
+    return !is_lazy(r, command) && !queue_sync_is_skipped(r, command);
 }
 
 static bool can_configure(struct queue_replica *r)
@@ -224,43 +228,6 @@ static void go_on(struct queue_replica *r)
     }
 }
 
-void queue_lead_propose_held(struct queue_replica *r)
-{
-    struct queue_serving *l = r->leading->serving;
-    if (!l) {
-        return;
-    }
-    while (l->held.count > 0 && !group_is_full(r->handle) && !group_has_used_share(r->handle)) {
-        const struct queue_pending_item *item = queue_pending_at(&l->held, l->held.first);
-        uint64_t index;
-        if (queue_replica_propose(r, span_of(item->ptr, item->len), false, &index) != RC_OK) {
-            break;
-        }
-        r->service->metrics.held_bytes -= item->len;
-        budget_release(r->service->config.budget, BUDGET_LEADER_WAITS, item->len);
-        queue_pending_pop(&l->held);
-    }
-    if (l->held.count > 0) {
-        queue_replica_mark(r);
-        return;
-    }
-    // Room again: those whose commands were dropped go on.
-    if (!list_is_empty(&l->stopped) && group_is_full(r->handle)) {
-        queue_replica_mark(r);
-        return;
-    }
-    struct list *item;
-    while ((item = list_pop(&l->stopped)) != NULL) {
-        struct queue_server *v = list_entry(item, struct queue_server, stopped);
-        for (int i = 0; i < QUEUE_STREAMS; i++) {
-            if (v->is_stopped[i]) {
-                v->is_stopped[i] = false;
-                queue_server_expect(v, (enum queue_stream)i);
-            }
-        }
-    }
-}
-
 // When is this (node, incarnation) down: 0 now, a time, or UINT64_MAX: not at all as things are (decisions 7, 8).
 static uint64_t node_ends_at(struct queue_service *q, uint32_t node, uint64_t incarnation, uint64_t timeout_ms)
 {
@@ -362,6 +329,9 @@ struct queue_serving *queue_replica_serving(struct queue_replica *r)
         list_init(&l->serving->dirty_servers);
         list_init(&l->serving->dirty_consumers);
         list_init(&l->serving->stopped);
+        list_init(&l->serving->full);
+        budget_line_init(&l->serving->line);
+        l->serving->replica = r;
         list_init(&l->serving->commit_waiters);
         list_init(&l->serving->probing);
         queue_pending_init(&l->serving->held, HELD_BLOCK, 1);
@@ -375,6 +345,7 @@ static void give_back_serving(struct queue_replica *r)
     struct queue_serving *s = r->leading->serving;
     if (s && list_is_empty(&s->servers) && s->held.count == 0) {
         r->leading->serving = NULL;
+        list_remove(&s->full);
         queue_probes_abandon(s);
         queue_pending_deinit(&s->held);
         free(s);
@@ -414,7 +385,6 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
     }
     configure(r);
     look_at_nodes(r, now);
-    queue_lead_propose_held(r);
     go_on(r);
     queue_replica_flush(r);
     give_back_serving(r);
@@ -493,6 +463,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     if (serving) {
         r->service->metrics.held_bytes -= serving->held.bytes;
         budget_release(r->service->config.budget, BUDGET_LEADER_WAITS, serving->held.bytes);
+        list_remove(&serving->full);
         queue_probes_abandon(serving);
         queue_pending_deinit(&serving->held);
         free(serving);

@@ -42,7 +42,17 @@ struct queue_duties *queue_lead_duties(struct queue_replica *r);
 // Proposes a command that has no session. On failure the replica gets another turn.
 MUST_USE enum rc queue_lead_propose(struct queue_replica *r, enum queue_command_kind kind, struct span body,
                                     uint64_t *index);
-void queue_lead_propose_held(struct queue_replica *r);  // As many of the held publishes as there is room for.
+bool queue_lead_needs_sync(struct queue_replica *r,
+                           const struct queue_command_wire *command);  // Before it is applied.
+
+// queue_room.c
+// Proposes a publish, or has it wait. RC_OK leaves `*index` alone if it is held. After RC_FULL, a session of
+// this worker is in line.
+MUST_USE enum rc queue_room_offer(struct queue_server *v, const struct queue_command_wire *command,
+                                  struct span payload, uint64_t *index);
+void queue_room_await(struct queue_replica *r);  // Something of it has begun to wait.
+void queue_rooms_serve(struct queue_service *q);
+bool queue_rooms_are_awaited(const struct queue_service *q);
 // A backup no longer keeps the messages that have left the queue. The log frees them only after it has
 // applied another entry, so the leader proposes one.
 void queue_lead_unpinned(struct queue_replica *r);

@@ -8,7 +8,6 @@
 // Order: a command is proposed only if it is the next of its sequence. Publishes that find the group full wait in one list
 // for all sessions of other nodes, up to a bound; control commands use the reserve and wait for nobody (decision 10).
 // A session on this worker keeps its own commands, so nothing of it is held here.
-#include "consensus/host/host_share.h"
 #include "node/base/feature.h"
 #include "node/queue/leader/queue_leader.h"
 #include "node/queue/wire/queue_legacy.h"
@@ -199,6 +198,7 @@ void queue_server_free(struct queue_server *v)
     }
     if (v->local) {
         v->local->server = NULL;
+        budget_leave(&v->local->waiter);
     }
     list_remove(&v->link);
     if (v->opening) {
@@ -362,43 +362,6 @@ void queue_server_detach_local(struct queue_server *v)
 
 // ---- commands ------------------------------------------------------------------------------------------------------
 
-static bool can_hold(const struct queue_replica *r, size_t bytes)
-{
-    return r->leading->serving->held.bytes + bytes <= QUEUE_HELD_BYTES &&
-           bytes <= budget_left(r->service->config.budget, BUDGET_LEADER_WAITS);
-}
-
-static enum rc hold(struct queue_server *v, struct span payload)
-{
-    struct queue_serving *l = v->replica->leading->serving;
-    struct budget *budget = v->replica->service->config.budget;
-    if (v->local || !can_hold(v->replica, payload.len)) {
-        return RC_FULL;
-    }
-    memcpy(queue_pending_push(&l->held, (uint32_t)payload.len, QUEUE_COMMAND_ENQUEUE, 0), payload.ptr, payload.len);
-    v->replica->service->metrics.held_bytes += payload.len;
-    budget_charge(budget, BUDGET_LEADER_WAITS, payload.len);
-    queue_replica_mark(v->replica);
-    return RC_OK;
-}
-
-// *index is left alone if it is held.
-static enum rc offer_publish(struct queue_server *v, struct span payload, uint64_t *index)
-{
-    struct queue_replica *r = v->replica;
-    if (!v->local && !can_hold(r, payload.len)) {
-        // Dropping it and having it sent again would cost the other queues more than it saves them.
-        group_lift_share(r->handle);
-        queue_lead_propose_held(r);
-    }
-    bool must_wait = r->leading->serving->held.count > 0 && (!v->local || r->service->is_held_first);
-    if (must_wait || group_is_full(r->handle) || group_has_used_share(r->handle)) {
-        return hold(v, payload);
-    }
-    enum rc rc = queue_replica_propose(r, payload, false, index);
-    return rc == RC_FULL || rc == RC_BUSY ? hold(v, payload) : rc;
-}
-
 enum rc queue_server_command(struct queue_server *v, struct span payload)
 {
     struct queue_replica *r = v->replica;
@@ -427,7 +390,8 @@ enum rc queue_server_command(struct queue_server *v, struct span payload)
         payload = buf_span(&purge);
     }
     uint64_t index = 0;
-    enum rc rc = stream == QUEUE_STREAM_PUBLISH ? offer_publish(v, payload, &index) : queue_replica_propose(r, payload, true, &index);
+    enum rc rc = stream == QUEUE_STREAM_PUBLISH ? queue_room_offer(v, &c.fixed, payload, &index)
+                                                : queue_replica_propose(r, payload, true, &index);
     if (purge.len > 0) {
         buf_deinit(&purge);
     }
@@ -453,7 +417,7 @@ static void server_stop(struct queue_server *v, enum queue_stream stream)
     if (list_is_empty(&v->stopped)) {
         list_add_tail(&v->replica->leading->serving->stopped, &v->stopped);
     }
-    queue_replica_mark(v->replica);
+    queue_room_await(v->replica);
 }
 
 static void server_commands(struct queue_server *v, struct span body)
@@ -520,6 +484,7 @@ static void item_to_server(struct queue_server *v, const struct queue_item *item
     struct reader in = reader_of(item->body);
     switch (item->type) {
     case QUEUE_ITEM_COMMANDS:
+        v->is_flood = (item->flags & QUEUE_ITEM_IS_FLOOD) != 0;
         server_commands(v, item->body);
         return;
     case QUEUE_ITEM_TAKEN:

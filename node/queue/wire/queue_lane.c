@@ -124,6 +124,7 @@ void queue_lanes_init(struct queue_lanes *l)
     carrier_init(&l->carrier, &SESSIONS, l->net, l->budget, l->worker);
     list_init(&l->used);
     list_init(&l->free);
+    list_init(&l->crowded);
     l->free_count = 0;
     l->free_bytes = 0;
     l->trim_at = 0;
@@ -176,6 +177,9 @@ struct queue_lane *queue_lane_to(struct queue_lanes *l, uint32_t node, uint32_t 
         list_init(&lane->used);
         lane->node = node;
         lane->worker = worker;
+        list_init(&lane->crowded);
+        budget_line_init(&lane->line);
+        budget_line_init(&lane->large_line);
         lane->link = carrier_link(&l->carrier, node);
         map_put(&l->by_key, key, lane);
     }
@@ -282,6 +286,7 @@ void queue_lane_forward(struct queue_lane *lane, const struct queue_item *item)
     assert(lane->node == lane->lanes->node);
     const size_t at = queue_lane_begin(lane, item->type, item->group, item->session, item->attach);
     lane->out.ptr[at + offsetof(struct queue_item_wire, credit)] = item->credit;
+    queue_item_set_flags(&lane->out, at, item->flags);
     buf_span_bytes(&lane->out, item->body);
     buf_span_bytes(&lane->out, lane->lanes->lent);
     queue_item_end(&lane->out, at);

@@ -28,6 +28,7 @@ struct queue_lanes {
     struct map by_key;      // node << 16 | worker (0 for other nodes) -> struct queue_lane.
     struct list used;       // The lanes in which an item was begun since the last flush.
     struct carrier carrier;
+    struct list crowded;    // The lanes at which somebody waits, or has just waited.
     struct list free;       // Batches for reuse.
     uint32_t free_count;
     size_t free_bytes;
@@ -47,6 +48,13 @@ struct queue_lane {
     // Bytes of deliveries without credit (queue_legacy.h) for another worker: those in `out`, and those that it has not read yet.
     size_t unposted_bytes;
     _Atomic size_t shared_unread_bytes;  // Relaxed, because they guard no other memory.
+    uint64_t heard_at;          // When a session that uses it last got an item.
+    // queue_lane_line.c
+    struct list crowded;
+    struct budget_line line, large_line;
+    const struct budget_waiter *served;  // The one that is being woken,
+    struct budget_line *served_line;     // and where it has waited.
+    size_t passed_bytes;
 };
 
 void queue_lanes_init(struct queue_lanes *l);  // After the caller filled the first fields.
@@ -79,6 +87,15 @@ void queue_lanes_frame(struct queue_lanes *l, struct queue_service *q, uint32_t 
 bool queue_lanes_receives(struct queue_lanes *l, uint64_t group, struct queue_session_id session);
 // Our connection to the node is a new one: what waited for the old one is dropped (its sessions attach again).
 void queue_lanes_reset(struct queue_lanes *l, uint32_t node);
+
+// queue_lane_line.c
+// Whether the caller may add an item now. `has_room` is what queue_lane_takes says of it. If not, `w` waits in line.
+// `wake` then adds items at once, for as long as this admits them.
+bool queue_lane_admits(struct queue_lane *lane, bool has_room, struct budget_waiter *w, budget_wake_fn *wake);
+// Whether a sender has so little outstanding that it may send all of it without waiting.
+bool queue_lane_lets_pass(struct queue_lane *lane, uint64_t outstanding_bytes);
+void queue_lanes_serve(struct queue_lanes *l);            // Wakes those that wait, while there is room.
+bool queue_lanes_can_serve(const struct queue_lanes *l);  // Whether that would certainly wake somebody.
 
 // queue_lane_in.c, for the carrier.
 bool queue_lanes_on_packet(struct carrier *c, const struct carrier_arrival *a);

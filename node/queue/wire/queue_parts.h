@@ -5,6 +5,7 @@
 #pragma once
 #include "node/base/history.h"
 #include "node/base/map_cursor.h"
+#include "node/base/retry.h"
 #include "node/base/timer_heap.h"
 #include "node/queue/fifo/queue_fsm.h"
 #include "node/queue/queue_driver.h"
@@ -15,10 +16,8 @@
 
 enum {
     QUEUE_CHECK_NS = 50000000,             // How often waiting sessions look at their clocks.
-    QUEUE_ATTACH_TIMEOUT_NS = 200000000,   // No answer to an attach: try elsewhere.
-    QUEUE_RETRY_MIN_NS = 2000000,          // Between tries to find a leader; doubles,
-    QUEUE_RETRY_MAX_NS = 100000000,        // up to this.
-    QUEUE_RETRY_STEP_NS = 50000,           // Between two attaches of a worker that follow failed ones.
+    QUEUE_ATTACH_TIMEOUT_NS = 200000000,   // No answer to an attach: ask who leads.
+    QUEUE_ATTACH_STEP_NS = 50000,          // Between two attaches of a worker that follow failed ones.
     QUEUE_TURN_BATCH = 1024,               // Links, sessions or leaders that are served in one go.
     QUEUE_POLL_NS = 1000000,               // Something full is looked at again.
     QUEUE_HELD_BYTES = 8 << 20,            // Publishes of other nodes a group holds while it is full.
@@ -36,7 +35,7 @@ enum {
 // Without a leader for so long: no election. A leader that loses its majority steps down once a proposal is 5 s old
 // (decision 7), and a refusal must come within 10 s (decision 18).
 #define QUEUE_LEADERLESS_NS 3000000000ull
-#define QUEUE_ANSWER_TIMEOUT_NS 2000000000ull  // Commands unanswered: attach again, but for a leader on this worker.
+#define QUEUE_ANSWER_TIMEOUT_NS 2000000000ull  // Commands unanswered: ask who leads, but for a leader on this worker.
 // A live node takes no part of what is large: its lane begins anew. What its connection holds in front of the parts, our
 // output and two sockets' buffers, is less than 20 MiB: a line of 6 Mbit/s gets there in time, and one that takes nothing
 // at all is closed by the net long before.
@@ -63,7 +62,9 @@ struct queue_link {
     uint32_t leader_node;       // Believed; 0 unknown.
     uint32_t next_member;       // Round robin when nothing is known.
     struct timer retry;         // In service->retries while it waits for its next try.
-    uint64_t retry_ns;
+    struct retry pause;         // Between those tries.
+    bool has_followed_hint;     // Since the last success.
+    uint64_t ask_members_at;    // queue_silence.c: they are not asked who leads before this.
     struct list seeking;        // In service->seeking while a try is due. It is never in both.
 };
 
@@ -138,7 +139,7 @@ struct queue_session {
     bool is_returning;            // It is closing, its consumers get nothing more, and it returns what they hold.
     bool is_end_sent;             // END is among the pending commands.
     bool was_open;
-    uint8_t attach_doublings;     // Of its attach timeout, since it was last attached.
+    bool is_flood;                // As in its latest publish.
     bool has_given_up;            // `ended` was called because the queue's only node is down (queue_home.c).
     bool has_consumed;            // It has had a consumer or a get, so it may hold messages.
     bool is_traced;               // A log may hold its open, for all we shall ever hear.
@@ -153,6 +154,10 @@ struct queue_session {
     struct queue_server *server;  // At a leader on this worker, while attached there.
     uint64_t led_at;              // While not ATTACHED: when it last was, or was opened.
     uint64_t asked_at;            // When the attach was sent, the last answer came, or sending began.
+    uint64_t silent_since;        // queue_silence.c: when it began to ask who leads. Over once `asked_at` has reached it.
+    uint32_t silences;
+    struct retry question;
+    struct budget_waiter waiter;  // In the line of its lane, or of its leader on this worker.
     uint64_t stalled_seq, stalled_at;  // The oldest publish that was seen waiting for a stalled disk, and since when.
     struct queue_pending pending[QUEUE_STREAMS];
     uint64_t sent[QUEUE_STREAMS];     // Last seq sent in this attach.
@@ -211,6 +216,7 @@ void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, cons
 void queue_question_item(struct queue_service *q, const struct queue_item *item);
 void queue_questions_turn(struct queue_service *q, uint64_t now);
 uint64_t queue_questions_next(const struct queue_service *q);  // When the next one wants a turn.
+void queue_questions_node_lost(struct queue_service *q, uint32_t node);  // Those that went there are asked again.
 void queue_questions_abort(struct queue_service *q);
 
 struct queue_question {  // queue_info_get.
@@ -219,6 +225,7 @@ struct queue_question {  // queue_info_get.
     uint64_t token;
     uint64_t deadline;
     uint64_t ask_at;
+    struct retry unanswered;
     uint32_t asked_node;
     bool is_renewal;  // queue_info_renew.
     bool is_forecast;  // It was last asked with the publishes that are not applied yet.
@@ -302,6 +309,12 @@ void queue_credit_withhold(struct queue_session *s, struct queue_client_consumer
 void queue_credit_applied(struct queue_session *s, uint32_t consumer, uint64_t seq);   // Of a QUEUE_COMMAND_CREDIT.
 void queue_credit_send(struct queue_session *s, struct queue_client_consumer *c);      // The credit that is due, if any.
 
+// queue_silence.c
+bool queue_client_is_led(const struct queue_session *s);
+uint64_t queue_client_led_at(const struct queue_session *s);  // When an attached session last had no doubt of its leader.
+// The reply to its question `number`, from a node that `leads` or does not.
+void queue_client_leader_named(struct queue_session *s, uint32_t number, bool leads, uint32_t leader_node);
+
 // queue_home.c
 bool queue_home_is_down(const struct queue_link *l);        // Always false for a replicated queue.
 void queue_home_reject_publishes(struct queue_session *s);  // Does nothing for a replicated queue.
@@ -311,6 +324,7 @@ void queue_home_check_stall(struct queue_session *s, uint64_t now);  // Gives up
 void queue_session_mark_consumer(struct queue_session *s, struct queue_client_consumer *c);  // Its flow control wants a turn.
 void queue_session_mark(struct queue_session *s);      // Wants a turn.
 void queue_session_turn(struct queue_session *s);      // Hands in what waits; may free a closed one.
+void queue_session_has_turn(struct budget_waiter *w);  // Sends what has waited for room.
 void queue_session_check(struct queue_session *s, uint64_t now);  // Time-outs.
 void queue_session_move(struct queue_session *s, enum queue_session_state next);  // Every change of state.
 void queue_session_seek(struct queue_session *s);      // Detach; look for the leader.
@@ -326,6 +340,9 @@ void queue_link_turn(struct queue_link *l, uint64_t now);  // Tries to find the 
 void queue_link_due(struct timer *retry);
 void queue_links_hurry(struct queue_service *q);  // Those that wait for their next try make it now.
 bool queue_link_place(struct queue_link *l, struct queue_place *out);
+bool queue_link_place_at(struct queue_link *l, uint32_t node, struct queue_place *out);  // False: no sense in trying it.
+void queue_link_found(struct queue_link *l, uint32_t leader_node);
+void queue_link_redirect(struct queue_link *l, uint32_t leader_node);  // That node says that it leads.
 void queue_link_failed(struct queue_link *l, uint32_t node, uint32_t hint);
 void queue_link_leader(struct queue_service *q, uint64_t group, uint32_t leader_node);  // The local replica knows.
 void queue_link_node_lost(struct queue_service *q, uint32_t node, bool is_down);
@@ -375,6 +392,7 @@ struct queue_server {
     bool awaits_grant;            // It has used its part of the receiver's credit.
     struct queue_receiver *receiver;
     uint64_t unread[QUEUE_CREDITS];  // Bytes of deliveries in this attach that no grant has covered.
+    bool is_flood;                // The publishes that it is handing in are part of one.
     bool takes_early;             // Its last control command here says that it is not transactional.
     bool send_applied, send_query;
     uint32_t told_active, told_newest;  // queue_activity.c: the consumers that it was last told about; 0: none.
@@ -401,6 +419,12 @@ struct queue_serving {  // What a leader needs for sessions.
     struct list probing;            // Servers whose probe is not answered yet (queue_probe.c),
     struct queue_proof *proof;      // and the read barrier that is under way for them, or NULL.
     struct queue_pending held;      // Publishes that found the group full.
+    // queue_room.c
+    struct queue_replica *replica;
+    struct budget_line line;        // Sessions of this worker whose publishes wait.
+    struct list full;               // In service->full_queues.
+    int64_t held_lead_bytes;        // How much more of `held` was proposed than from the line, while both have waited.
+    bool is_served;                 // A session from the line is sending.
     uint64_t timeouts_at;           // When to look for consumers that have timed out.
     uint64_t timeouts_version;      // Of the settings, at the last look.
     struct queue_capacity capacity;
@@ -578,6 +602,7 @@ struct queue_service {
     struct map_cursor checked;   // Over the sessions, while their clocks are looked at.
     bool has_waiting_session;    // Among those that `checked` has passed.
     struct list dirty_leads, leading;
+    struct list full_queues; // queue_room.c
     struct list scans;       // queue_scan.c
     struct list cuts;        // queue_cut.c
     struct list doubts;      // queue_doubt.c
@@ -606,7 +631,6 @@ struct queue_service {
     uint64_t added_log_at;     // or annotations that it has dropped before this.
     bool wants_turn;         // Something came up since the last turn.
     bool needs_host_turn;    // This turn has started a read barrier.
-    bool is_held_first;      // Fairness between local sessions and held publishes of others, at random.
     bool is_stopping;
     struct queue_metrics metrics;
     struct queue_hooks hooks;

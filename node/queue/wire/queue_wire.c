@@ -18,6 +18,11 @@ size_t queue_item_begin(struct buf *to, enum queue_item_type type, uint64_t grou
     return at;
 }
 
+void queue_item_set_flags(struct buf *to, size_t at, uint8_t flags)
+{
+    to->ptr[at + offsetof(struct queue_item_wire, flags)] = flags;
+}
+
 void queue_item_end(struct buf *to, size_t at)
 {
     assert(to->len - at <= UINT32_MAX);
@@ -43,6 +48,7 @@ enum rc queue_item_next(struct reader *r, struct queue_item *out)
     *out = (struct queue_item){
         .type = w.type,
         .credit = w.credit,
+        .flags = w.flags,
         .attach = w.attach,
         .group = w.group,
         .session = {.incarnation = w.incarnation, .counter = w.counter, .node = w.node},

@@ -46,11 +46,13 @@ enum queue_item_type {
 
 // Each kind of delivery has its own credit, so that none waits for a slow disk or behind large messages.
 enum queue_credit { QUEUE_CREDIT_MEMORY, QUEUE_CREDIT_DISK, QUEUE_CREDIT_LARGE, QUEUE_CREDITS };
+enum { QUEUE_ITEM_IS_FLOOD = 1 };  // A flag of COMMANDS: see queue_publish.is_flood.
 
 struct queue_item_wire {
     uint32_t len;  // Whole item.
     uint8_t type;
-    uint8_t reserved[2];
+    uint8_t flags;  // Hints. Releases before 0.6.0 send none and ignore them.
+    uint8_t reserved;
     uint8_t credit;  // DELIVER: 1 + the enum queue_credit that its body has used. 0: none, as from an older program.
     uint64_t group;
     uint64_t incarnation;  // Session.
@@ -112,6 +114,7 @@ static_assert(sizeof(struct queue_query_wire) == 32 && sizeof(struct queue_deliv
 struct queue_item {
     enum queue_item_type type;
     uint8_t credit;  // As in struct queue_item_wire.
+    uint8_t flags;
     uint32_t attach;
     uint64_t group;
     struct queue_session_id session;
@@ -123,6 +126,7 @@ struct span queue_item_span(struct reader *r, size_t len, struct span lent);
 // Starts an item behind `to`; the caller appends the body, then ends it with the returned place.
 size_t queue_item_begin(struct buf *to, enum queue_item_type type, uint64_t group,
                         struct queue_session_id session, uint32_t attach);
+void queue_item_set_flags(struct buf *to, size_t at, uint8_t flags);
 void queue_item_end(struct buf *to, size_t at);
 // The next item of `r`. RC_MORE at a clean end or if the bytes end inside the item (`r` is where it was), RC_MALFORMED.
 MUST_USE enum rc queue_item_next(struct reader *r, struct queue_item *out);

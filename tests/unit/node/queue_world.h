@@ -197,6 +197,25 @@ bool group_has_used_share(const struct group *g)
 {
     return g->w->share_entries > 0 && g->w->last - g->w->commit >= g->w->share_entries;
 }
+void group_note_flood(struct group *g)
+{
+    (void)g;
+}
+bool group_await_share(struct group *g)
+{
+    (void)g;
+    return false;
+}
+void host_share_serve(struct host *h, host_share_fn *serve)
+{
+    (void)h;
+    (void)serve;
+}
+bool host_share_is_awaited(const struct host *h)
+{
+    (void)h;
+    return false;
+}
 void group_lift_share(struct group *g)
 {
     g->w->share_entries = 0;

@@ -150,14 +150,21 @@ START_TEST(a_session_whose_answer_comes_behind_a_delivery_of_three_seconds_does_
 }
 END_TEST
 
-START_TEST(a_session_whose_answer_does_not_come_and_to_which_nothing_comes_either_attaches_anew)
+START_TEST(a_session_to_which_nothing_comes_stays_and_takes_the_late_answer)
 {
     join(&far[0], FAR);
     consume(&far[0], 1);
     w->frame_rounds[LEADER][FAR] = UINT32_MAX;
     publish(&far[0], 10);
     rounds(w, 2100);
-    ck_assert_uint_gt(attaches(FAR), 1);
+    ck_assert(queue_session_is_led(far[0].s));
+    rounds(w, 3100);
+    ck_assert(!queue_session_is_led(far[0].s));
+    w->frame_rounds[LEADER][FAR] = 0;
+    rounds(w, 100);
+    ck_assert_uint_eq(settled(), 1);
+    ck_assert(queue_session_is_led(far[0].s));
+    ck_assert_uint_eq(attaches(FAR), 1);
 }
 END_TEST
 
@@ -359,7 +366,7 @@ int main(void)
     tcase_set_timeout(t, 120);
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, a_session_whose_answer_comes_behind_a_delivery_of_three_seconds_does_not_attach_anew);
-    tcase_add_test(t, a_session_whose_answer_does_not_come_and_to_which_nothing_comes_either_attaches_anew);
+    tcase_add_test(t, a_session_to_which_nothing_comes_stays_and_takes_the_late_answer);
     tcase_add_test(t, large_deliveries_of_many_sessions_lie_in_a_slow_lane_one_at_a_time_and_not_all_at_once);
     tcase_add_test(t, deliveries_wait_for_a_lane_that_is_full);
     tcase_add_test(t, large_publishes_of_many_sessions_lie_in_a_slow_lane_one_at_a_time_and_not_all_at_once);

@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+// Taking turns at a full lane (queue_lane.h).
+//
+// A sender whose turn has come fills the lane and goes to the end of the line. Those that lack only room for
+// a large item have a line of their own, so that they do not hold up small items.
+#include "node/queue/wire/queue_lane.h"
+
+enum {
+    LIGHT_BYTES = 16 << 10,   // A sender with no more than this outstanding may pass the line,
+    PASSED_BYTES = 64 << 10,  // until so much has passed since anybody had a turn.
+};
+
+// Whether it takes no item, however small.
+static bool is_full(struct queue_lane *lane)
+{
+    return !queue_lane_takes(lane, 0, QUEUE_ITEM_COMMANDS, 0, (struct queue_session_id){0});
+}
+
+bool queue_lane_admits(struct queue_lane *lane, bool has_room, struct budget_waiter *w, budget_wake_fn *wake)
+{
+    if (budget_is_waiting(w)) {
+        return false;
+    }
+    const bool has_turn = lane->served == w || budget_line_is_empty(&lane->line);
+    if (has_turn && has_room) {
+        budget_leave(w);
+        lane->passed_bytes = 0;
+        return true;
+    }
+    struct budget_line *line = has_turn && !is_full(lane) ? &lane->large_line : &lane->line;
+    if (lane->served != w || line != lane->served_line) {
+        budget_leave(w);  // It keeps its place only in the line that has woken it in vain.
+    }
+    if (list_is_empty(&lane->crowded)) {
+        list_add_tail(&lane->lanes->crowded, &lane->crowded);
+    }
+    return budget_line_admits(line, false, w, wake);
+}
+
+bool queue_lane_lets_pass(struct queue_lane *lane, uint64_t outstanding_bytes)
+{
+    if (outstanding_bytes > LIGHT_BYTES || lane->passed_bytes >= PASSED_BYTES) {
+        return false;
+    }
+    if (!budget_line_is_empty(&lane->line) || is_full(lane)) {
+        lane->passed_bytes += outstanding_bytes;
+    }
+    return true;
+}
+
+static void serve(struct queue_lane *lane, struct budget_line *line)
+{
+    lane->served_line = line;
+    while (!budget_line_is_empty(line) && !is_full(lane)) {
+        const struct budget_waiter *first = list_entry(line->waiters.next, struct budget_waiter, link);
+        if (first == lane->served) {
+            break;  // There is no room for what it has.
+        }
+        lane->served = first;
+        budget_line_wake(line);
+    }
+    lane->served = NULL;
+}
+
+void queue_lanes_serve(struct queue_lanes *l)
+{
+    list_each(item, &l->crowded)
+    {
+        struct queue_lane *lane = list_entry(item, struct queue_lane, crowded);
+        serve(lane, &lane->large_line);
+        serve(lane, &lane->line);
+        if (budget_line_is_empty(&lane->line) && budget_line_is_empty(&lane->large_line)) {
+            list_remove(item);
+        }
+    }
+}
+
+bool queue_lanes_can_serve(const struct queue_lanes *l)
+{
+    list_each(item, &l->crowded)
+    {
+        struct queue_lane *lane = list_entry(item, struct queue_lane, crowded);
+        if (!budget_line_is_empty(&lane->line) && !is_full(lane)) {
+            return true;
+        }
+    }
+    return false;
+}
