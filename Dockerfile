@@ -5,8 +5,9 @@ ARG BASE=debian:12-slim
 FROM ${BASE} AS build
 RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends make >/dev/null
 WORKDIR /src
+COPY deploy/dependencies deploy/dependencies.txt deploy/
+RUN deploy/dependencies install server bundler modules
 COPY Makefile .
-RUN make -s deps
 COPY proto proto
 COPY consensus consensus
 COPY metastore metastore

@@ -1,4 +1,4 @@
-# Warren's build file. docs/operating/installation.md has the targets and variables for building, and
+# Warren's build file. docs/reference/releases.md has the targets and variables for building, and
 # docs/internals/testing.md those for tests.
 #
 # Every folder with C files becomes one archive; programs and tests link the archives they need. A unit test
@@ -6,37 +6,42 @@
 # or first does not matter: they are linked as one group).
 #
 #   make [B=build/NAME] [SAN=address,undefined|thread]   B is the output folder, so that builds can live side by side
-#   make V=1                                             shows the commands in place of one line for each folder
+#   make V=1                                             shows the commands in place of the progress
 
 B       ?= build
 ifneq ($(words $(B)),1)
 $(error B must name one folder, without a space. It may be relative to the checkout, whose own path can have spaces)
 endif
+quote = '$(subst ','\'',$(1))'
 # The whole path of B, quoted for the shell. Rules use relative paths, since the checkout's may have any character.
-BUILD_PATH = '$(subst ','\'',$(abspath $(B)))'
+BUILD_PATH = $(call quote,$(abspath $(B)))
 CC      ?= cc
 PKG_CONFIG ?= pkg-config
 # CI and `make check` set this to -Werror. A newer compiler's warnings must not stop a user's build.
 WERROR  ?=
 OPT     ?= -O2 -g
 SAN     ?=
+# A recipe that fails must not leave a file that looks finished.
+.DELETE_ON_ERROR:
 # A build uses all cores, unless -j says otherwise.
 PARALLEL = $(if $(filter -j%,$(MAKEFLAGS)),,-j$$(nproc))
 Q := $(if $(V),,@)
 say = $(if $(or $(V),$(findstring s,$(firstword -$(MAKEFLAGS)))),@:,@echo "  $(1)")
 WARN    := -Wall -Wextra -Wshadow -Wconversion -Wvla -Wno-sign-conversion $(WERROR)
-PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson libmicrohttpd libdeflate zlib cjose
+# With those, Clang also objects to enums as constants, to assert(!"text"), and to rows that leave out their zeros.
+CLANG_IDIOMS := enum-float-conversion enum-enum-conversion string-conversion missing-field-initializers
+WARN    += $(if $(findstring clang,$(shell $(CC) --version 2>/dev/null || true)),$(CLANG_IDIOMS:%=-Wno-%))
+# A first build reads this file before pkg-config is installed.
+pkg_config = $(shell { $(PKG_CONFIG) $(1); } 2>/dev/null || true)
+# deploy/dependencies.txt has the minimum versions. Older packages of libdeflate have no file for pkg-config.
+DEFLATE_PKG := $(call pkg_config,--exists libdeflate && echo libdeflate)
+PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson libmicrohttpd $(DEFLATE_PKG) zlib cjose
 # The node loads these only if a back end for logins needs them (node/base/library.h).
 LOADED_PKGS := libcurl ldap
 # Only warren-migrate links these.
 MIGRATE_PKGS := libcurl librabbitmq
-PACKAGES := gcc libc6-dev make pkg-config libuv1-dev libprotobuf-c-dev protobuf-c-compiler protobuf-compiler liblmdb-dev libssl-dev \
-	libpcre2-dev libjansson-dev libdeflate-dev zlib1g-dev libmicrohttpd-dev libcurl4-openssl-dev librabbitmq-dev \
-	libcjose-dev libldap-dev ca-certificates esbuild node-react node-react-dom node-chart.js
-# The web console's libraries, the folder that holds them, and its bundler (node/console/build.mk).
-CONSOLE_LIBRARIES := react react-dom scheduler chart.js
-NODE_MODULES ?= /usr/share/nodejs
-ESBUILD ?= esbuild
+DEPENDENCIES = $(foreach name,CC CPPFLAGS CFLAGS PKG_CONFIG,$(name)=$(call quote,$($(name)))) deploy/dependencies
+PACKAGES = $(shell deploy/dependencies packages server bundler modules)
 
 # Every source folder that has C files.
 DIRS    := $(sort $(patsubst %/,%,$(dir $(shell find node proto consensus metastore -name "*.c" 2>/dev/null))))
@@ -45,12 +50,11 @@ PROTOS  := $(wildcard proto/*.proto)
 PB_C    := $(PROTOS:proto/%.proto=$(B)/gen/proto/%.pb-c.c)
 PB_O    := $(PB_C:.c=.o)
 
-HAVE_PKGS := $(shell $(PKG_CONFIG) --exists $(PKGS) $(LOADED_PKGS) $(MIGRATE_PKGS) 2>/dev/null && command -v protoc-c >/dev/null && \
-	command -v $(ESBUILD) >/dev/null && ls $(CONSOLE_LIBRARIES:%=$(NODE_MODULES)/%/package.json) >/dev/null 2>&1 && echo yes)
-PKG_CFLAGS := $(shell $(PKG_CONFIG) --silence-errors --cflags $(PKGS) $(LOADED_PKGS) $(MIGRATE_PKGS))
-PKG_LIBS   := $(shell $(PKG_CONFIG) --silence-errors --libs $(PKGS))
-MIGRATE_LIBS := $(shell $(PKG_CONFIG) --silence-errors --libs $(MIGRATE_PKGS))
-CHECK_LIBS := $(shell $(PKG_CONFIG) --silence-errors --libs check)
+PKG_CFLAGS := $(call pkg_config,--cflags $(PKGS) $(LOADED_PKGS) $(MIGRATE_PKGS))
+PKG_CFLAGS += $(call pkg_config,--exists 'jansson < 2.14' && echo -include node/base/old_jansson.h)
+PKG_LIBS   := $(call pkg_config,--libs $(PKGS)) $(if $(DEFLATE_PKG),,-ldeflate)
+MIGRATE_LIBS := $(call pkg_config,--libs $(MIGRATE_PKGS))
+CHECK_LIBS := $(call pkg_config,--libs check)
 
 # Flow-based warnings are unreliable in instrumented code (GCC manual, -fsanitize); the ordinary build has them as errors.
 SANFLAGS := $(if $(SAN),-fsanitize=$(SAN) -fno-omit-frame-pointer -fno-sanitize-recover=all -Wno-format-truncation -Wno-maybe-uninitialized)
@@ -58,6 +62,8 @@ SANFLAGS := $(if $(SAN),-fsanitize=$(SAN) -fno-omit-frame-pointer -fno-sanitize-
 SANFLAGS += $(if $(filter thread,$(SAN)),-D__SANITIZE_THREAD__)
 # Fortified functions need the optimiser, and would hide their accesses from a sanitizer.
 FORTIFY := $(if $(or $(SAN),$(filter -O0,$(lastword -O0 $(filter -O%,$(OPT) $(CFLAGS))))),,-U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=2)
+# A packager's own level stands. Ours is 2, since at 3 reads would bypass the simulator and the tests' fault injectors.
+FORTIFY := $(if $(findstring _FORTIFY_SOURCE,$(CPPFLAGS) $(CFLAGS)),,$(FORTIFY))
 HARDEN := -fstack-protector-strong -fstack-clash-protection -fPIE $(FORTIFY)
 CFLAGS_ALL = -std=gnu17 $(OPT) $(HARDEN) $(WARN) -fno-strict-aliasing $(SANFLAGS) -I. -I$(B)/gen $(PKG_CFLAGS) -pthread -D_GNU_SOURCE $(CPPFLAGS) $(CFLAGS)
 # Relocating the tables of UndefinedBehaviorSanitizer would take most of the time of each warrenctl command.
@@ -78,12 +84,7 @@ programs: $(B)/warren $(B)/warrenctl $(B)/warren-migrate
 	@:
 
 deps:
-ifneq ($(HAVE_PKGS),yes)
-	@command -v apt-get >/dev/null || { echo "install pkg-config, protoc-c, esbuild and these libraries first: $(PKGS) $(LOADED_PKGS) $(MIGRATE_PKGS) $(CONSOLE_LIBRARIES)"; exit 1; }
-	@echo "installing Debian packages: $(PACKAGES)"
-	@SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); $$SUDO apt-get update -qq && \
-	  DEBIAN_FRONTEND=noninteractive $$SUDO apt-get install -y -qq --no-install-recommends $(PACKAGES) >/dev/null
-endif
+	@$(DEPENDENCIES) install server $(CONSOLE_NEEDS)
 
 TSAN_O := $(if $(filter thread,$(SAN)),$(B)/obj/tests/tsan_syscall.o $(B)/obj/tests/tsan_openssl.o)
 $(B)/obj/node/base/crc32c.o: CFLAGS_ALL += $(if $(filter thread,$(SAN)),-fno-sanitize=thread)
@@ -101,7 +102,6 @@ $(B)/warren-migrate: $(B)/obj/node/tools/migrate/main.o $(ARCHIVES) $(B)/lib/gen
 define archive_rule
 $(B)/lib/$(subst /,-,$(1)).a: $(patsubst %.c,$(B)/obj/%.o,$(filter-out %/main.c %/warrenctl.c,$(wildcard $(1)/*.c)))
 	@mkdir -p $$(@D); rm -f $$@; $(AR) rcs $$@ $$^
-	$$(call say,compiled $(1))
 endef
 $(foreach d,$(DIRS),$(eval $(call archive_rule,$(d))))
 $(B)/lib/gen.a: $(PB_O)
@@ -110,13 +110,19 @@ $(B)/lib/gen.a: $(PB_O)
 # Generated protobuf code: never committed, compiled without our warnings.
 $(B)/gen/proto/%.pb-c.c $(B)/gen/proto/%.pb-c.h: proto/%.proto
 	@mkdir -p $(B)/gen/proto
-	$(Q)protoc-c --c_out=$(B)/gen $<
+	$(Q)protoc --c_out=$(B)/gen $<
 $(B)/gen/proto/%.pb-c.o: $(B)/gen/proto/%.pb-c.c
 	$(Q)$(CC) -std=gnu17 $(OPT) $(HARDEN) -w $(SANFLAGS) -I$(B)/gen $(PKG_CFLAGS) $(CPPFLAGS) $(CFLAGS) -c -o $@ $<
 PB_H := $(PB_C:.c=.h)
 .SECONDARY: $(PB_C) $(PB_H) $(PB_O)
 
+# A build shows its first file and every twentieth. Only a first build knows how many there will be.
+OF_ALL := $(if $(wildcard $(B)/obj),, of $(words $(SRCS)))
+STARTED :=
+progress = $(eval STARTED += x)$(if $(filter 1 %20 %40 %60 %80 %00,$(words $(STARTED))), \
+	$(call say,compiling file $(words $(STARTED))$(OF_ALL): $<))
 $(B)/obj/%.o: %.c | $(PB_H)
+	$(if $(filter $<,$(SRCS)),$(progress))
 	@mkdir -p $(@D)
 	$(Q)$(CC) $(CFLAGS_ALL) -MMD -MP -c -o $@ $<
 

@@ -619,7 +619,7 @@ static void edit_policy(struct broker *b, const char *vhost, const char *name, b
                                      .fields = fields,
                                      .how = fields ? PUT_ANY : PUT_EXISTING,
                                      .needs = {path_vhost(span_str(vhost))},
-                                     .feature = feature,
+                                     .feature = (uint8_t)feature,
                                      .extend = policies_extend_edit};
     record_edit(b, &edit, done, ctx);
     buf_deinit(&leaf);

@@ -227,7 +227,7 @@ static void put_map(struct buf *to, enum amqp10_section section, const struct am
     if (own->count == 0 && added.len == 0) {
         return;
     }
-    amqp10_put_descriptor(to, section);
+    amqp10_put_descriptor(to, (uint8_t)section);
     const size_t at = amqp10_begin(to);
     uint32_t count = 0;
     struct table_reader entries = table_reader_of(added);
