@@ -14,6 +14,8 @@
 #define LIBRARY_FIELD(name) __typeof__(name) *name;
 #define LIBRARY_NAME(name) #name,
 
-// Fills `table` with one pointer for each of `names`, up to a NULL. The functions may also be those of a
-// library that `file` needs. On failure it appends the reason to `error`.
-MUST_USE bool library_load(const char *file, const char *const *names, void *table, struct buf *error);
+// Fills `table` with one pointer for each of `names`, from the first of `files` that loads. Both lists end
+// with NULL. The functions may also be those of a library that it needs. On failure it appends the reason to
+// `error`.
+MUST_USE bool library_load(const char *const *files, const char *const *names, void *table,
+                           struct buf *error);

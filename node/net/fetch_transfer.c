@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/net/fetch_transfer.h"
+#include "node/base/ca_file.h"
 #include "node/base/mem.h"
 #include "node/base/version.h"
 #include "node/net/tls_ciphers.h"
@@ -11,7 +12,7 @@ bool transfer_setup_init(struct transfer_setup *s, const struct fetcher_config *
 {
     static const char *const names[] = {CURL_FUNCTIONS(LIBRARY_NAME) NULL};
     *s = (struct transfer_setup){.config = *config};
-    if (!library_load("libcurl.so.4", names, &s->curl, error)) {
+    if (!library_load((const char *const[]){"libcurl.so.4", NULL}, names, &s->curl, error)) {
         return false;
     }
     const CURLcode code = s->curl.curl_global_init(CURL_GLOBAL_DEFAULT);
@@ -19,6 +20,7 @@ bool transfer_setup_init(struct transfer_setup *s, const struct fetcher_config *
         buf_printf(error, "cannot initialise libcurl: %s", s->curl.curl_easy_strerror(code));
         return false;
     }
+    s->system_ca_file = ca_file_instead_of(s->curl.curl_version_info(CURLVERSION_NOW)->cainfo);
     const char *tls_library = s->curl.curl_version_info(CURLVERSION_NOW)->ssl_version;
     if (!tls_library || !span_starts_with(span_str(tls_library), "OpenSSL/")) {
         buf_printf(error, "libcurl.so.4 must be built with OpenSSL");
@@ -76,6 +78,9 @@ static CURLcode set_tls_options(const struct transfer_setup *s, CURL *easy)
     SET(CURLOPT_SSL_VERIFYHOST, is_verified ? 2L : 0L);
     SET(CURLOPT_SSLVERSION, tls_versions(tls));
     SET(CURLOPT_SSL_SESSIONID_CACHE, 0L);  // A resumed session would skip the check of the certificate.
+    if (s->system_ca_file) {
+        SET(CURLOPT_CAINFO, s->system_ca_file);
+    }
     if (!tls) {
         return code;
     }

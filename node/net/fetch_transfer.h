@@ -26,6 +26,7 @@ struct curl_functions {
 struct transfer_setup {
     struct curl_functions curl;
     struct fetcher_config config;
+    const char *system_ca_file;     // NULL if libcurl finds it by itself.
     char *ciphers, *tls13_ciphers;  // Joined by colons; NULL for the library's defaults.
 };
 MUST_USE bool transfer_setup_init(struct transfer_setup *s, const struct fetcher_config *config,

@@ -6,6 +6,7 @@
 #include "node/base/units.h"
 #include "node/net/tls_ciphers.h"
 #include "node/net/tls_internal.h"
+#include "node/net/tls_system_trust.h"
 #include <openssl/err.h>
 #include <pthread.h>
 #include <stdarg.h>
@@ -241,7 +242,7 @@ static X509_STORE *system_authorities;
 static void load_system_authorities(void)
 {
     system_authorities = X509_STORE_new();
-    if (system_authorities && X509_STORE_set_default_paths(system_authorities) != 1) {
+    if (system_authorities && !tls_system_trust_load(system_authorities)) {
         ERR_clear_error();  // No certificate will verify, and the handshake says so.
     }
 }

@@ -35,8 +35,12 @@ bool ldap_client_init(struct ldap_client *client, const struct auth_setup *setup
     static const char *const names[] = {FUNCTIONS(LIBRARY_NAME) NULL};
     const struct ldap_settings *s = setup->settings;
     *client = (struct ldap_client){.settings = s, .clock = setup->clock};
-    if (!library_load(LDAP_VENDOR_VERSION_MINOR == 5 ? "libldap-2.5.so.0" : "libldap.so.2", names, &lib,
-                      error)) {
+    // OpenLDAP 2.5 and 2.6 agree in all that is used here. The build's own version comes first, because
+    // that is the one in the portable archive.
+    static const char *const files[] = {LDAP_VENDOR_VERSION_MINOR == 5 ? "libldap-2.5.so.0" : "libldap.so.2",
+                                        LDAP_VENDOR_VERSION_MINOR == 5 ? "libldap.so.2" : "libldap-2.5.so.0",
+                                        NULL};
+    if (!library_load(files, names, &lib, error)) {
         return false;
     }
     // Connections inherit these. The first call also sets the library up, which is not safe among threads.

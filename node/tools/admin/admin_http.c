@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/tools/admin/admin_http.h"
+#include "node/base/ca_file.h"
 #include <curl/curl.h>
 #include <stdlib.h>
 
@@ -28,9 +29,12 @@ static void set_server(CURL *curl, const struct admin_options *o, const char *pa
     curl_easy_setopt(curl, CURLOPT_SSLCERT, admin_option(o, "ssl_cert_file", NULL));
     curl_easy_setopt(curl, CURLOPT_SSLKEY, admin_option(o, "ssl_key_file", NULL));
     const char *authorities = admin_option(o, "ssl_ca_cert_file", NULL);
+    const char *system_file = ca_file_instead_of(curl_version_info(CURLVERSION_NOW)->cainfo);
     if (authorities) {
         curl_easy_setopt(curl, CURLOPT_CAINFO, authorities);
         curl_easy_setopt(curl, CURLOPT_CAPATH, NULL);  // Otherwise the system's authorities are trusted too.
+    } else if (system_file) {
+        curl_easy_setopt(curl, CURLOPT_CAINFO, system_file);
     }
 }
 

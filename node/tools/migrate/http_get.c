@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/tools/migrate/http_get.h"
+#include "node/base/ca_file.h"
 #include "node/tools/ctl/target.h"
 #include <curl/curl.h>
 
@@ -23,9 +24,12 @@ static CURLcode perform(const struct address *a, const char *url, struct buf *bo
     curl_easy_setopt(curl, CURLOPT_WRITEDATA, body);
     curl_easy_setopt(curl, CURLOPT_ERRORBUFFER, why);
     curl_easy_setopt(curl, CURLOPT_PROXY, "");  // The AMQP connection to the same host uses none either.
+    const char *system_file = ca_file_instead_of(curl_version_info(CURLVERSION_NOW)->cainfo);
     if (a->ca_file) {
         curl_easy_setopt(curl, CURLOPT_CAINFO, a->ca_file);
         curl_easy_setopt(curl, CURLOPT_CAPATH, NULL);  // Otherwise the system's authorities are trusted too.
+    } else if (system_file) {
+        curl_easy_setopt(curl, CURLOPT_CAINFO, system_file);
     }
     const CURLcode code = curl_easy_perform(curl);
     curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, status);

@@ -2,6 +2,7 @@
 // Frames are read one by one, so that a message's properties are passed on as the bytes that the broker sent.
 #include "node/tools/migrate/source.h"
 #include "node/base/units.h"
+#include "node/net/tls_system_trust.h"
 #include "node/tools/migrate/source_dial.h"
 #include <openssl/ssl.h>
 #include <stdarg.h>
@@ -81,7 +82,8 @@ static amqp_socket_t *new_tls_socket(struct source *s)
     if (tls && s->address->ca_file) {
         return amqp_ssl_socket_set_cacert(tls, s->address->ca_file) == AMQP_STATUS_OK ? tls : NULL;
     }
-    return tls && SSL_CTX_set_default_verify_paths(amqp_ssl_socket_get_context(tls)) == 1 ? tls : NULL;
+    return tls && tls_system_trust_load(SSL_CTX_get_cert_store(amqp_ssl_socket_get_context(tls))) ? tls
+                                                                                                  : NULL;
 }
 
 void source_open(struct source *s, const struct address *a, const char *vhost, const char *queue)

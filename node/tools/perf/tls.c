@@ -2,6 +2,7 @@
 // TLS on a connection. The broker's certificate must be valid for the host in the URI.
 #include "node/base/mem.h"
 #include "node/net/tls_socket.h"
+#include "node/net/tls_system_trust.h"
 #include "node/tools/perf/load_socket.h"
 #include <errno.h>
 #include <openssl/err.h>
@@ -13,8 +14,8 @@ static SSL_CTX *context_for(const char *ca_file)
     static SSL_CTX *context;
     if (!context) {
         context = SSL_CTX_new(TLS_client_method());
-        if (!context || (ca_file ? SSL_CTX_load_verify_file(context, ca_file)
-                                 : SSL_CTX_set_default_verify_paths(context)) != 1) {
+        if (!context || !(ca_file ? SSL_CTX_load_verify_file(context, ca_file) == 1
+                                  : tls_system_trust_load(SSL_CTX_get_cert_store(context)))) {
             SSL_CTX_free(context);
             return context = NULL;
         }
