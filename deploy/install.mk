@@ -1,4 +1,4 @@
-# Installation and the Debian package (docs/operating/installation.md). Included by the Makefile.
+# Installation and the packages (docs/operating/installation.md). Included by the Makefile.
 PREFIX  ?= /usr/local
 DESTDIR ?=
 # Runs a program that was just built, such as "qemu-aarch64 -L SYSROOT" in a cross build.
@@ -9,7 +9,7 @@ TO       = $(DESTDIR)$(PREFIX)
 UNIT_DIR ?= $(PREFIX)/lib/systemd/system
 RABBITMQ_TOOLS := rabbitmqctl rabbitmq-diagnostics rabbitmq-queues rabbitmq-streams rabbitmq-upgrade rabbitmq-plugins
 
-.PHONY: install uninstall deb dist config-reference
+.PHONY: install uninstall deb portable rpm dist config-reference
 
 # manual_page SOURCE, NAME, SECTION, SUMMARY
 manual_page = awk -v name=$(2) -v section=$(3) -v summary='$(4)' -v version=$(VERSION) \
@@ -52,11 +52,20 @@ uninstall:
 	  "$(TO)/share/zsh/site-functions/_warrenctl" "$(TO)/share/fish/vendor_completions.d/warrenctl.fish"
 	rm -rf "$(TO)/lib/warren" "$(TO)/share/warren" "$(TO)/share/doc/warren"
 
+# stage FOLDER, TOOLS: gets a package's tools, and begins the command that installs its files.
+stage = command -v dpkg-query >/dev/null || { echo "make $@ needs Debian or Ubuntu" >&2; exit 1; }; \
+	$(DEPENDENCIES) install $(2) && rm -rf $(B)/$@ && \
+	MAKEFLAGS= $(MAKE) -s --no-print-directory -o all install B=$(B) RUN=$(call quote,$(RUN)) DESTDIR=$(B)/$(1)
+
 deb: all
-	@rm -rf $(B)/deb
-	@$(MAKE) --no-print-directory -s install PREFIX=/usr UNIT_DIR=/lib/systemd/system \
-	  DESTDIR=$(B)/deb/debian/warren
+	@$(call stage,deb/debian/warren,deb) PREFIX=/usr UNIT_DIR=/lib/systemd/system
 	@STRIP=$(STRIP) deploy/debian/build-package $(B) $(VERSION)
+portable: all
+	@$(call stage,portable,portable) PREFIX=/usr/local UNIT_DIR=/usr/local/lib/systemd/system
+	@STRIP=$(STRIP) deploy/portable/build-archive $(B) $(VERSION)
+rpm: all
+	@$(call stage,rpm,portable rpm) PREFIX=/usr UNIT_DIR=/usr/lib/systemd/system
+	@STRIP=$(STRIP) deploy/rpm/build-package $(B) $(VERSION)
 
 # The files of a release (docs/reference/releases.md).
 # ENGINE itself gets no default, because it is also an option of `make sim`.
@@ -64,8 +73,9 @@ CONTAINER_ENGINE = $(or $(ENGINE),docker)
 IMAGE ?= warren
 IMAGE_FLAGS ?=
 dist:
-	@deploy/make-dist check $(CONTAINER_ENGINE)
-	@$(MAKE) --no-print-directory deb
+	@deploy/make-dist check $(ENGINE)
+	@$(DEPENDENCIES) install deb portable rpm
+	@$(MAKE) --no-print-directory deb portable rpm
 	@deploy/make-dist write $(CONTAINER_ENGINE) $(B) $(VERSION) $(IMAGE) $(IMAGE_FLAGS)
 
 # Rewrites the generated end of docs/reference/configuration.md.

@@ -503,8 +503,9 @@ def test_make_dist_writes_the_files_of_a_release(cluster):
     source, package, image = f"warren-{version}.tar.gz", f"warren_{version}_{arch}.deb", f"warren-{version}-image-{arch}.tar.gz"
     try:
         make_built("dist", f"IMAGE={IMAGE}", f"IMAGE_FLAGS={' '.join(cluster.build_options)}")
-        checked = run("sh", "-c", f"cd {dist} && sha256sum -c SHA256SUMS").stdout
-        assert sorted(checked.splitlines()) == sorted(f"{name}: OK" for name in (source, package, image))
+        checked = run("env", "-C", dist, "sha256sum", "-c", "SHA256SUMS").stdout
+        portable = f"warren-{version}-linux-{os.uname().machine}.tar.gz", f"warren-{version}-1.{os.uname().machine}.rpm"
+        assert sorted(checked.splitlines()) == sorted(f"{name}: OK" for name in (source, package, image, *portable))
         assert f"warren-{version}/Makefile" in run("tar", "-tf", dist / source).stdout.split()
         run("docker", "image", "rm", *tags)
         run("docker", "load", "-i", dist / image, timeout=600)

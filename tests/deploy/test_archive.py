@@ -1,0 +1,60 @@
+"""The archive of `make portable` on this machine. tests/release tries it on others."""
+import os
+import re
+from pathlib import Path
+
+import pytest
+
+from commands import make_built, make_variable, run
+from hardening import missing_protections
+from mqtt_raw import Mqtt
+from warren import build
+
+pytestmark = [pytest.mark.long,
+              pytest.mark.skipif("WARREN_SANITIZED" in os.environ, reason="sanitized builds are not shipped")]
+
+
+@pytest.fixture(scope="module")
+def unpacked(tmp_path_factory):
+    make_built("portable")
+    name = f"warren-{make_variable('VERSION')}-linux-{os.uname().machine}"
+    folder = tmp_path_factory.mktemp("my downloads")
+    run("tar", "-C", folder, "-xf", Path(build, f"{name}.tar.gz"))
+    assert os.listdir(folder) == [name]
+    return folder / name
+
+
+def test_each_library_is_listed_with_its_version_and_has_its_licence(unpacked):
+    doc = unpacked / "share/doc/warren"
+    rows = [line.split() for line in (doc / "libraries.txt").read_text().splitlines() if ".so." in line]
+    assert sorted(row[0] for row in rows) == sorted(path.name for path in unpacked.glob("lib/warren/*.so*"))
+    assert {"openssl", "curl", "openldap"} <= {row[2] for row in rows}
+    for _, package, _, version in rows:
+        assert version[0].isdigit() and (doc / f"licenses/{package}.txt").stat().st_size > 0
+
+
+@pytest.mark.parametrize("name", ["warren", "warrenctl", "warren-admin", "warren-import", "warren-migrate",
+                                  "warren-perf"])
+def test_a_program_takes_only_glibc_from_the_system_and_stays_hardened(unpacked, name):
+    found = re.findall(r"(\w+)\S* => (.*)", run("ldd", unpacked / "bin" / name))
+    outside = {library for library, path in found if not path.startswith(str(unpacked))}
+    assert {"libc"} <= outside <= {"libc", "libm", "libpthread", "libresolv"}
+    assert missing_protections(unpacked / "bin" / name) == missing_protections(Path(build, name))
+
+
+def test_warren_cluster_starts_three_nodes_also_through_a_link(unpacked, box, tmp_path):
+    (tmp_path / "link").symlink_to(unpacked / "bin/warren-cluster")
+
+    def command(*words):
+        env = {"WARREN_PORT_BASE": str(box.base), "WARREN_BUILD": ""}
+        return run("./link", *words, cwd=tmp_path, env=env)
+
+    try:
+        assert command("up").count(" running ") == 3
+        assert os.readlink(f"/proc/{int(command('pid', 'n1'))}/exe") == str(unpacked / "bin/warren")
+        assert (unpacked / "local-cluster/n3/identity").exists()
+        with Mqtt(box.port("n3", "mqtt")) as client:
+            client.ping()
+    finally:
+        command("down")
+    assert not (unpacked / "local-cluster").exists()
