@@ -70,13 +70,18 @@ $(ALONE_TARGETS): test-alone-%: test-deps
 	@$(SUBMAKE) releases programs unit-programs test-programs
 	@$(PYTEST) -m alone $(ALONE_$*)
 
-# The checklist of a release, and the two steps that only it runs. STEPS chooses some of tests/release/steps.txt.
-.PHONY: test-alone test-compose soak-protocols release-check
+# The checklist of a release, and the steps that only it runs. STEPS chooses some of tests/release/steps.txt.
+.PHONY: test-alone test-compose test-systems test-packages soak-protocols release-check
 release-check:
 	@tests/release/check --results $(B)/release-check $(STEPS)
 test-compose: test-deps
 	@$(SUBMAKE) programs
 	@$(PYTEST) -m "" tests/deploy/compose.py
+test-systems: test-deps
+	@$(PYTEST) -s tests/release/source_on_systems.py -k "$(SYSTEMS)"
+test-packages: test-deps
+	@$(SUBMAKE) programs
+	@$(PYTEST) -s tests/release/packages_on_systems.py
 soak-protocols: test-deps
 	@$(SUBMAKE) programs
 	@$(PYTEST) -s tests/release/soak_protocols.py
