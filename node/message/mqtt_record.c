@@ -48,8 +48,11 @@ void mqtt_session_record_put(struct buf *to, const struct mqtt_session_record *r
     buf_str32(to, r->subscriptions);
     buf_str32(to, r->receipts);
     buf_str32(to, r->flights);
-    if (r->retained.len > 0) {
-        buf_str32(to, r->retained);
+    if (r->outbox.len > 0 || r->flags != 0) {
+        buf_str32(to, r->outbox);
+    }
+    if (r->flags != 0) {
+        buf_u8(to, r->flags);
     }
 }
 
@@ -68,7 +71,8 @@ bool mqtt_session_record_read(struct span payload, struct mqtt_session_record *o
     out->subscriptions = reader_str32(&r);
     out->receipts = reader_str32(&r);
     out->flights = reader_str32(&r);
-    out->retained = !r.is_bad && reader_left(&r) > 0 ? reader_str32(&r) : span_str("");
+    out->outbox = !r.is_bad && reader_left(&r) > 0 ? reader_str32(&r) : span_str("");
+    out->flags = !r.is_bad && reader_left(&r) > 0 ? reader_u8(&r) : 0;
     return !r.is_bad && version == RECORD_VERSION;
 }
 
@@ -287,8 +291,7 @@ static bool session_is_valid(struct span payload)
     struct mqtt_message will;
     return mqtt_session_record_read(payload, &r) && r.client_id.len > 0 && mqtt_text_is_valid(r.client_id) &&
            r.offline_since_ms >= 0 && subscriptions_are_valid(r.subscriptions) &&
-           r.receipts.len % RECEIPT_BYTES == 0 && flights_are_valid(r.flights) &&
-           owed_are_valid(r.retained) &&
+           r.receipts.len % RECEIPT_BYTES == 0 && flights_are_valid(r.flights) && owed_are_valid(r.outbox) &&
            (r.will.len == 0 || (mqtt_will_read(r.will, &user, &will) && mqtt_topic_fits(will.topic)));
 }
 
@@ -337,14 +340,14 @@ struct span mqtt_batch_restore(const struct mqtt_batch *b, struct span payload, 
         restored_time(b, r.offline_since_ms != 0 ? r.offline_since_ms : b->saved_at_ms, now_ms);
     r.node_id = 0;
     r.incarnation = r.connection = 0;
-    struct buf retained = {0};
-    struct reader stored = reader_of(r.retained);
+    struct buf outbox = {0};
+    struct reader stored = reader_of(r.outbox);
     for (struct mqtt_owed owed; mqtt_owed_next(&stored, &owed);) {
         owed.until = UINT64_MAX;  // The restored messages have other indexes.
-        mqtt_owed_put(&retained, &owed);
+        mqtt_owed_put(&outbox, &owed);
     }
-    r.retained = buf_span(&retained);
+    r.outbox = buf_span(&outbox);
     mqtt_session_record_put(to, &r);
-    buf_deinit(&retained);
+    buf_deinit(&outbox);
     return r.client_id;
 }

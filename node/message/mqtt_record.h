@@ -25,7 +25,12 @@ struct mqtt_session_record {
     uint32_t expiry_s;         // UINT32_MAX: it never expires.
     struct span will;          // Empty if there is none.
     struct span subscriptions, receipts, flights;
-    struct span retained;  // A sequence of struct mqtt_owed. 0.3.0 ignores it.
+    struct span outbox;  // A sequence of struct mqtt_owed. 0.3.0 ignores it.
+    uint8_t flags;       // Releases up to 0.5.0 ignore and drop them.
+};
+enum {
+    MQTT_LEFTOVER_WAYS = 3,  // Bit n: its queue for QoS n may hold messages of a subscription that has ended.
+    MQTT_HAS_ONE_WAY = 4,    // No message is in both of its queues.
 };
 MUST_USE bool mqtt_session_record_read(struct span payload, struct mqtt_session_record *out);
 void mqtt_session_record_put(struct buf *to, const struct mqtt_session_record *r);
@@ -55,7 +60,7 @@ static inline uint8_t mqtt_queue_qos(const struct mqtt_terms *t)
 void mqtt_terms_put(struct buf *to, const struct mqtt_terms *t);
 bool mqtt_terms_next(struct reader *r, struct mqtt_terms *out);
 
-// Retained messages that a subscription is still owed: the rest of a scan, or one that is not acknowledged.
+// An entry of a session's outbox: the rest of a scan, an unacknowledged retained message, or a backlog.
 struct mqtt_owed {
     uint64_t filter_hash;
     uint64_t until;        // The index of the metadata store after which messages are left out.
@@ -64,6 +69,12 @@ struct mqtt_owed {
     struct span topic;     // Its topic, or the one after which the scan goes on.
     struct span record;    // Of that message, if it is small. Otherwise it is looked up again.
 };
+// A backlog has the QoS of its queue as `filter_hash`, and the number of its messages as `fingerprint`.
+// Releases up to 0.5.0 find no such filter, and drop it.
+static inline bool mqtt_owed_is_backlog(const struct mqtt_owed *owed)
+{
+    return owed->filter_hash <= 1 && owed->rounds == 0 && owed->topic.len == 0;
+}
 void mqtt_owed_put(struct buf *to, const struct mqtt_owed *owed);
 bool mqtt_owed_next(struct reader *r, struct mqtt_owed *out);
 

@@ -362,8 +362,8 @@ void dead_letter_forward(void *forwarder, const struct stored_message *m, uint64
     const struct broker_route found = route_with_seed(f, &a.plain, l->seed);
     if (!l->has_relayed && found.passage != PASSES_NOT) {
         l->has_relayed = true;
-        relay_publish(f->service, buf_span(&f->vhost), &a.plain.message,
-                      found.passage == PASSES_DELAYED ? delay_of(&a.plain) : 0);
+        relay_publish_found(f->service, buf_span(&f->vhost), &a.plain.message, &found,
+                            found.passage == PASSES_DELAYED ? delay_of(&a.plain) : 0);
     }
     bool has_route = l->has_replied || l->has_relayed;
     for (uint32_t i = 0; i < found.count; i++) {

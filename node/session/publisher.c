@@ -137,7 +137,7 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
         replies_send(p->service, p->config.vhost, m);
     }
     if (route->relay != PASSES_NOT) {
-        relay_publish(p->service, p->config.vhost, m, route->relay == PASSES_DELAYED ? route->delay_ms : 0);
+        relay_publish(p->service, p->config.vhost, m, route);
     }
     m->is_flood = is_flood(p, route, m);
     if (route->shared) {

@@ -258,6 +258,7 @@ struct publisher_queue *publisher_queue_open(struct publisher *p, const struct b
     pq->publisher = p;
     pq->group = q->target->group;
     pq->type = q->type;
+    pq->is_exclusive = q->is_exclusive;
     pq->is_replicated = queue_is_replicated(q->target);
     pq->name = span_of(mem_strndup(q->name.ptr, q->name.len), q->name.len);
     list_init(&pq->dying_link);

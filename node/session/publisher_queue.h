@@ -38,7 +38,7 @@ struct publisher_queue {
     bool is_ended;                // The session was ended by the queue's side.
     bool is_deleted;              // It ended because the queue was deleted.
     bool is_full;
-    bool is_replicated;
+    bool is_replicated, is_exclusive;
     // publisher_cut.c: it has made no progress for long, when it last did (0: just now), and its next check.
     bool is_stuck;
     uint64_t progress_at, check_at;

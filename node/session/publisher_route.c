@@ -228,9 +228,9 @@ static uint32_t count_replies(const struct queue_publish *m)
     return count;
 }
 
-// Adds the queues that honour a delay, or those that do not. Returns how many, counting the skipped ones too.
-static uint32_t add_queues(struct publisher *p, const struct publication *m, const struct broker_route *found,
-                           bool is_delaying, struct buf *to)
+// Adds the queues that honour a delay, or those that do not. Returns how many.
+static uint32_t add_queues(struct publisher *p, const struct broker_route *found, bool is_delaying,
+                           struct buf *to)
 {
     struct publisher *owner = p->is_sharing ? p->service->shared.owner : p;
     uint32_t count = 0;
@@ -240,10 +240,8 @@ static uint32_t add_queues(struct publisher *p, const struct publication *m, con
             continue;
         }
         count++;
-        if (!m->skip || !m->skip(m->skip_ctx, q)) {
-            struct publisher_queue *pq = publisher_queue_open(owner, q);
-            buf_bytes(to, (const void *)&pq, sizeof(struct publisher_queue *));
-        }
+        struct publisher_queue *pq = publisher_queue_open(owner, q);
+        buf_bytes(to, (const void *)&pq, sizeof(struct publisher_queue *));
     }
     return count;
 }
@@ -281,10 +279,10 @@ static void open_sessions(struct publisher *p, const struct broker_route *found,
     }
     struct buf *queues = &p->service->route_queues;
     queues->len = 0;
-    const bool has_delaying = add_queues(p, m, found, false, queues) < found->count;
+    const bool has_delaying = add_queues(p, found, false, queues) < found->count;
     const size_t immediate_bytes = queues->len;
     if (has_delaying) {
-        add_queues(p, m, found, true, queues);
+        add_queues(p, found, true, queues);
     }
     forget(to);
     to->queues_count = (uint32_t)(queues->len / sizeof(struct publisher_queue *));

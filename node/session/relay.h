@@ -8,10 +8,15 @@
 #include "node/session/session.h"
 #include "proto/cluster_carrier.pb-c.h"
 
+struct broker_route;
+
 struct session_relay {
     struct span exchange;  // Borrowed. The name applies to every vhost.
-    // Runs inside a publish, so it must not publish.
-    void (*published)(void *ctx, struct span vhost, const struct queue_publish *m);
+    // Runs inside a publish, so it must not publish. `queues` has the groups (u64) of the exclusive queues
+    // that get the message too.
+    void (*published)(void *ctx, struct span vhost, const struct queue_publish *m, struct span queues);
+    // May take queues out of a route that passes the exchange and has several.
+    void (*narrow)(void *ctx, struct broker_route *route);
     // Whether such a subscriber anywhere in the cluster wants the message, which then counts as routed.
     bool (*has_subscriber)(void *ctx, struct span vhost, const struct queue_publish *m);
     void (*received)(void *ctx, uint32_t node, const Cluster__CourierHead *head, struct span payload);

@@ -19,7 +19,7 @@ struct delayed {
     struct timer timer;
     struct session_service *service;
     size_t bytes;
-    struct span vhost, exchange, key, header, body;
+    struct span vhost, exchange, key, header, body, queues;
 };
 
 bool relay_has_subscriber(struct session_service *s, struct span vhost, const struct queue_publish *m)
@@ -33,6 +33,20 @@ static bool answer(const void *ctx)
     return relay_has_subscriber(q->service, q->vhost, q->message);
 }
 
+void relay_route_skip(struct broker_route *route, bool (*skip)(void *ctx, const struct broker_queue *q),
+                      void *ctx)
+{
+    const uint32_t count = route->count, immediate = count - route->delaying;
+    route->count = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        if (!skip(ctx, route->queues[i])) {
+            route->queues[route->count++] = route->queues[i];
+        } else if (i >= immediate) {
+            route->delaying--;
+        }
+    }
+}
+
 void relay_route(struct session_service *s, struct broker_vhost *v, struct span vhost,
                  const struct broker_exchange *x, const struct publication *m, struct broker_route *out)
 {
@@ -41,6 +55,12 @@ void relay_route(struct session_service *s, struct broker_vhost *v, struct span 
         .exchange = s->relay.exchange, .match = answer, .ctx = &question};
     broker_route(s->config.broker, v, x, m->message.routing_keys, m->message.routing_keys_count, m->headers,
                  m->message.header, s->relay.published ? &subscribers : NULL, out);
+    if (m->skip) {
+        relay_route_skip(out, m->skip, m->skip_ctx);
+    }
+    if (out->passage != PASSES_NOT && out->count > 1) {
+        s->relay.narrow(s->relay.ctx, out);
+    }
 }
 
 // ---- delays ----
@@ -71,13 +91,15 @@ static struct span keep(uint8_t **at, struct span from)
     return kept;
 }
 
-static void delay(struct session_service *s, struct span vhost, const struct queue_publish *m)
+static void delay(struct session_service *s, struct span vhost, const struct queue_publish *m,
+                  struct span queues)
 {
     const size_t bytes = sizeof(struct delayed) + vhost.len + m->exchange.len + m->routing_keys[0].len +
-                         m->header.len + m->body.len + m->body_more.len;
+                         m->header.len + m->body.len + m->body_more.len + queues.len;
     struct delayed *d = mem_alloc(bytes);
     *d = (struct delayed){.service = s, .bytes = bytes};
     uint8_t *at = (uint8_t *)(d + 1);
+    d->queues = keep(&at, queues);
     d->vhost = keep(&at, vhost);
     d->exchange = keep(&at, m->exchange);
     d->key = keep(&at, m->routing_keys[0]);
@@ -89,18 +111,44 @@ static void delay(struct session_service *s, struct span vhost, const struct que
               clock_mono_ns(s->config.clock) + (uint64_t)m->delay_ms * NS_PER_MS);
 }
 
-void relay_publish(struct session_service *s, struct span vhost, const struct queue_publish *m,
-                   int64_t delay_ms)
+static void publish(struct session_service *s, struct span vhost, const struct queue_publish *m,
+                    struct span queues, int64_t delay_ms)
 {
     if (delay_ms == 0) {
-        s->relay.published(s->relay.ctx, vhost, m);
+        s->relay.published(s->relay.ctx, vhost, m, queues);
         return;
     }
     struct queue_publish marked = *m;
     struct buf properties = {0};
     publisher_mark_delayed(&marked, delay_ms, &properties);
-    delay(s, vhost, &marked);
+    delay(s, vhost, &marked, queues);
     buf_deinit(&properties);
+}
+
+void relay_publish(struct session_service *s, struct span vhost, const struct queue_publish *m,
+                   const struct publisher_route *route)
+{
+    struct buf *queues = &s->relay_delays.queues;
+    queues->len = 0;
+    for (uint32_t i = 0; i < route->count; i++) {
+        if (route->queues[i]->is_exclusive) {
+            buf_u64(queues, route->queues[i]->group);
+        }
+    }
+    publish(s, vhost, m, buf_span(queues), route->relay == PASSES_DELAYED ? route->delay_ms : 0);
+}
+
+void relay_publish_found(struct session_service *s, struct span vhost, const struct queue_publish *m,
+                         const struct broker_route *route, int64_t delay_ms)
+{
+    struct buf *queues = &s->relay_delays.queues;
+    queues->len = 0;
+    for (uint32_t i = 0; i < route->count; i++) {
+        if (route->queues[i]->is_exclusive) {
+            buf_u64(queues, route->queues[i]->target->group);
+        }
+    }
+    publish(s, vhost, m, buf_span(queues), delay_ms);
 }
 
 static void forget(struct timer *t)
@@ -120,7 +168,7 @@ static void publish_due(struct timer *t)
                                     .header = d->header,
                                     .body = d->body,
                                     .expiry_ms = -1};
-    relay_publish(d->service, d->vhost, &m, 0);
+    publish(d->service, d->vhost, &m, d->queues, 0);
     forget(t);
 }
 
@@ -132,5 +180,6 @@ void relay_delays_turn(struct session_service *s, uint64_t now_ns)
 void relay_delays_deinit(struct session_service *s)
 {
     timer_heap_fire(&s->relay_delays.timers, UINT64_MAX - 1, forget);
+    buf_deinit(&s->relay_delays.queues);
     timer_heap_deinit(&s->relay_delays.timers);
 }

@@ -86,6 +86,24 @@ static struct span translate(struct span text, const char *from, const char *by,
     return span_of(to, text.len);
 }
 
+bool mqtt_filters_overlap(struct span a, struct span b)
+{
+    const struct span any = span_str("+"), rest = span_str("#");
+    struct mqtt_levels a_levels = {.rest = a}, b_levels = {.rest = b};
+    for (struct span x, y;;) {
+        const bool has_x = mqtt_levels_next(&a_levels, &x), has_y = mqtt_levels_next(&b_levels, &y);
+        if ((has_x && span_equal(x, rest)) || (has_y && span_equal(y, rest))) {
+            return true;
+        }
+        if (!has_x || !has_y) {
+            return has_x == has_y;
+        }
+        if (!span_equal(x, y) && !span_equal(x, any) && !span_equal(y, any)) {
+            return false;
+        }
+    }
+}
+
 struct span mqtt_key_of(struct span topic_or_filter, enum mqtt_key_form form, uint8_t *to)
 {
     return translate(topic_or_filter, "/+.", form == MQTT_KEY_ESCAPED ? ".*/" : ".*.", to);

@@ -16,6 +16,8 @@ bool mqtt_filter_is_valid(struct span filter);  // Also checks the form of a sha
 struct span mqtt_filter_unshared(struct span filter);
 // The filter must be valid and not shared.
 bool mqtt_filter_matches(struct span filter, struct span topic);
+// Whether two such filters may match the same topic. It leaves aside that no wildcard matches a first `$`.
+bool mqtt_filters_overlap(struct span a, struct span b);
 
 enum mqtt_key_form {
     MQTT_KEY_PLAIN,    // RabbitMQ's: '/' becomes '.', and '+' becomes '*'. A dot in a level splits it.

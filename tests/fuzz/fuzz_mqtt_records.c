@@ -26,9 +26,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     static struct buf payload, batch;
     restore(span_of(data, size));
-    for (size_t i = 0; i < 4; i++) {
+    for (size_t i = 0; i < 5; i++) {
         struct mqtt_session_record r = {.vhost = span_str("/"), .client_id = span_str("c")};
-        struct span *const parts[] = {&r.will, &r.subscriptions, &r.receipts, &r.flights};
+        struct span *const parts[] = {&r.will, &r.subscriptions, &r.receipts, &r.flights, &r.outbox};
         *parts[i] = span_of(data, size);
         payload.len = batch.len = 0;
         mqtt_session_record_put(&payload, &r);

@@ -54,7 +54,7 @@ static void take_step(struct mqtt_service *s, const struct mqtt_record *old, str
     }
     const struct span will = r.will;
     r.expiry_s = 0;
-    r.will.len = r.subscriptions.len = r.receipts.len = r.flights.len = r.retained.len = 0;
+    r.will.len = r.subscriptions.len = r.receipts.len = r.flights.len = r.outbox.len = 0;
     mqtt_session_write(s,
                        &(struct mqtt_session_change){.key = &old->key,
                                                      .vhost = r.vhost,

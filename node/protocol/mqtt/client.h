@@ -59,14 +59,27 @@ enum mqtt_successor {
     MQTT_SUCCESSOR_HAS_BEGUN,  // This one must not change the session or publish its will any more.
 };
 
+// How live messages reach a session. The first two are the QoS in the names of its queues.
+enum mqtt_way {
+    MQTT_BY_QUEUE_0,
+    MQTT_BY_QUEUE_1,
+    MQTT_DIRECTLY,
+    MQTT_WAYS,
+    MQTT_BY_SHARED_QUEUE = MQTT_WAYS,  // These are not the session's own, and never have a backlog.
+};
+#define MQTT_WAY(way) (1u << (way))
+#define MQTT_ALL_WAYS (MQTT_WAY(MQTT_BY_SHARED_QUEUE + 1) - 1)
+
 // A queue that the client consumes from: one of its session's own, or that of a shared subscription.
 struct mqtt_source {
     struct subscription consumer;
     struct mqtt_client *client;
     struct mqtt_subscription *shared;  // NULL for a queue of the session, and after UNSUBSCRIBE.
     uint64_t untaken_bytes;            // Of deliveries that the socket has not taken.
-    uint32_t unsettled;                // Deliveries that it has had and not settled.
-    struct queue_wait wait;            // For what `state` says.
+    uint32_t unsettled;                // Deliveries that have had their turn and are not settled.
+    enum mqtt_way way : 8;
+    bool has_had_new;        // A message that was not redelivered.
+    struct queue_wait wait;  // For what `state` says.
     struct buf shared_filter;
     enum mqtt_source_state {
         MQTT_SOURCE_RUNNING,
@@ -88,7 +101,7 @@ struct mqtt_subscription {
         MQTT_BINDING_IS_LOST,       // The same, and its queue was gone.
     } binding;
     struct mqtt_subscription *same_filter;  // See matching.c.
-    struct mqtt_scan *scan;                 // See retained_send.c.
+    struct mqtt_scans *scans;               // See retained_send.c.
     struct topic_node *node;                // Set if the subscription is direct.
     struct list direct_link;                // In that node.
     struct mqtt_source *source;             // Set if it is shared.
@@ -170,10 +183,9 @@ struct mqtt_client {
 
     // subscribe.c
     struct list subscriptions;
-    uint32_t subscriptions_count;
+    uint32_t subscriptions_count, direct_count;
     struct topic_tree filters;                     // See matching.c.
-    struct mqtt_retained_work *retained;           // See retained_send.c. It is mostly NULL.
-    struct mqtt_backlog *backlog;                  // See backlog.c. Likewise.
+    struct mqtt_outbox *outbox;                    // See outbox.h. It is mostly NULL.
     struct mqtt_source *own[MQTT_SESSION_QUEUES];  // By QoS. NULL while the session has no such queue.
     struct map sources;                            // All of them, by address.
     uint32_t ending_sources;
@@ -192,9 +204,10 @@ struct mqtt_client {
     uint16_t last_id;
     bool has_releases;            // A flight may be ready for its PUBREL.
     bool has_untaken;             // A source may have `untaken_bytes`.
-    bool has_unsubscribed;        // Its own queues may hold messages of a subscription that has ended.
-    bool are_sources_paused;      // As they were last told.
-    struct map delivered;         // The ids of messages that may come a second time in another way.
+    bool has_one_way;             // No message comes by two ways (old_copies.c).
+    uint8_t leftover_ways;        // These may hold messages of a subscription that has ended.
+    uint8_t paused_ways;          // As the sources were last told.
+    struct map delivered;         // See old_copies.c.
     struct list fanout_link;      // mqtt_direct.receivers
     uint64_t last_direct;         // The number of the last message that reached a direct subscription.
     uint64_t waiting_direct;      // About how many such messages are in the output,
@@ -229,7 +242,14 @@ struct mqtt_request {
     bool is_getting_queue;              // A direct subscription is being bound.
     struct buf reasons;
     bool is_unauthorized;
-    bool has_left_direct;  // The other workers must learn of that before UNSUBACK.
+    bool has_left_direct;   // The other workers must learn of that before UNSUBACK.
+    unsigned waiting_ways;  // The result of mqtt_ways_subscribe for the present filter.
+
+    // backlog.c
+    unsigned open_ways;
+    uint64_t direct_mark;    // For mqtt_direct_has_reached.
+    uint64_t counted_by_ns;  // Unless it is 0, the next step waits for the counts.
+    mqtt_step_fn *after_counting;
 };
 
 static inline struct broker_caller mqtt_caller(const struct mqtt_client *c)
@@ -242,6 +262,28 @@ static inline struct broker_caller mqtt_caller(const struct mqtt_client *c)
 static inline bool mqtt_is_closed(const struct mqtt_client *c)
 {
     return c->state >= MQTT_CLOSED;
+}
+
+// Whether No Local keeps the message from the subscription.
+static inline bool mqtt_is_local(const struct mqtt_subscription *sub, const struct mqtt_message *m)
+{
+    return (sub->terms.options & MQTT_OPTION_NO_LOCAL) && m->publisher == sub->client->publisher_number;
+}
+
+static inline uint64_t mqtt_message_number(const struct mqtt_message *m)
+{
+    return hash_u64(m->id.connection) + m->id.serial;
+}
+
+// Copies `from` to `*at`, and moves that on.
+static inline struct span mqtt_copy_span(uint8_t **at, struct span from)
+{
+    const struct span kept = span_of(*at, from.len);
+    if (from.len > 0) {
+        memcpy(*at, from.ptr, from.len);
+    }
+    *at += from.len;
+    return kept;
 }
 
 // ---- state.c ----
@@ -397,46 +439,22 @@ uint64_t mqtt_subscriptions_match(const struct mqtt_client *c, struct span topic
 // Begins to store the message, or has the client run again when it may. Returns false if a limit refuses it.
 MUST_USE bool mqtt_retain(struct mqtt_client *c, const struct mqtt_message *m, struct span later_input);
 
-// ---- retained_send.c ----
+// ---- ways.c ----
 
-// The subscription is to get the retained messages. Live ones wait from now on.
-void mqtt_retained_grant(struct mqtt_subscription *sub, bool is_new);
-// Whether a subscription that was just granted again may have older messages in its queue than the retained
-// ones, and no earlier retained message is due.
-bool mqtt_retained_follows_backlog(const struct mqtt_client *c);
-// Just before SUBACK, and after a read barrier. `is_routed_to` says that the barrier has passed and that
-// every worker knows of the subscriptions. Returns true if the session must be stored first.
-bool mqtt_retained_begin(struct mqtt_client *c, bool is_routed_to);
-void mqtt_retained_send(struct mqtt_client *c);
-// Whether the queue for QoS 0 must wait while the other one delivers unacknowledged messages again.
-bool mqtt_retained_stops_qos0(const struct mqtt_client *c);
-// Whether unacknowledged retained messages of an earlier connection have yet to be sent again.
-bool mqtt_retained_is_resending(const struct mqtt_client *c);
-struct mqtt_origin;
-// Sends the retained messages that belong before this message from a queue: those that an earlier connection
-// sent before it, or all if it is new. Shared queues and the one for QoS 0 have no order with them.
-void mqtt_retained_precede(struct mqtt_client *c, const struct mqtt_origin *origin);
-void mqtt_retained_settle(struct mqtt_client *c, uint64_t fingerprint);
-bool mqtt_retained_is_holding(const struct mqtt_client *c);  // Messages from queues must wait.
-// Keeps a direct message for later if it must wait. `is_for_scan` says that a matching subscription has a
-// scan.
-bool mqtt_retained_hold_back(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m,
-                             bool is_for_scan);
-// Whether a live message was published before a retained one that this new subscription has got.
-bool mqtt_retained_has_overtaken(const struct mqtt_subscription *sub, const struct mqtt_message *m);
-void mqtt_retained_put_owed(const struct mqtt_client *c, struct buf *to);
-void mqtt_retained_load_owed(struct mqtt_client *c, struct span stored);
-void mqtt_retained_forget(struct mqtt_subscription *sub);
-void mqtt_retained_end(struct mqtt_client *c);
+// These open the backlogs that a change needs, before it is made. The subscription is not shared. The first
+// returns the ways on which messages for the filter may wait.
+unsigned mqtt_ways_subscribe(struct mqtt_client *c, struct span filter, enum mqtt_way way);
+void mqtt_ways_unsubscribe(const struct mqtt_subscription *sub);
+void mqtt_ways_narrow(void *service, struct broker_route *route);  // For struct session_relay.
 
-// ---- backlog.c: retained messages wait while the client has a backlog ----
+// ---- old_copies.c ----
 
-void mqtt_backlog_count_then(struct mqtt_client *c, mqtt_step_fn *step);
-bool mqtt_backlog_is_open(const struct mqtt_client *c);     // The counted messages may be delivered,
-bool mqtt_backlog_stops(const struct mqtt_source *source);  // but this source has none left.
-void mqtt_backlog_note_delivery(struct mqtt_source *source);
-void mqtt_backlog_turn(struct mqtt_client *c);
-void mqtt_backlog_end(struct mqtt_client *c);
+bool mqtt_routes_one_way(const struct mqtt_service *s);
+void mqtt_old_copies_end(struct mqtt_client *c);  // Sets `has_one_way` as soon as that is true.
+bool mqtt_old_direct_copy_counts(struct mqtt_client *c, const struct mqtt_message *m);
+// `qos` is that at which it would be sent.
+bool mqtt_old_queued_copy_counts(struct mqtt_source *source, const struct mqtt_message *m, uint8_t qos);
+void mqtt_forget_delivered(struct mqtt_client *c);
 
 // ---- bindings.c ----
 
@@ -468,16 +486,22 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
                                       struct mqtt_subscription *shared, uint8_t qos);
 // With `is_abandoned`, the queue of a shared subscription is deleted if this was its last member.
 void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_abandoned);
+// While it ends: the client has never been sent this delivery.
+void mqtt_source_give_back(struct mqtt_source *source, uint64_t number);
 // Appends a PUBLISH to the output, with a topic alias if the client takes them. A large payload is not
 // copied.
 void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p);
 // Returns the steps of matching.
 uint64_t mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m);
-void mqtt_deliver_held(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m);
-void mqtt_deliver_retained(const struct mqtt_subscription *sub, const struct mqtt_message *m,
-                           const struct mqtt_origin *origin);
-void mqtt_forget_delivered(struct mqtt_client *c);
-void mqtt_deliveries_pause_if_full(struct mqtt_client *c);
+// For a direct message that the outbox has kept, with its own header.
+void mqtt_deliver_held(struct mqtt_client *c, const struct queue_message *held);
+void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message *stored);
+struct mqtt_origin;
+// `sub` is NULL if it has ended.
+void mqtt_deliver_retained(struct mqtt_client *c, const struct mqtt_subscription *sub,
+                           const struct mqtt_message *m, const struct mqtt_origin *origin);
+// Pauses the sources that lack room, or whose turn it is not. Only the next function resumes them.
+void mqtt_deliveries_pause(struct mqtt_client *c);
 void mqtt_deliveries_turn(struct mqtt_client *c);
 
 // ---- window.c ----
@@ -503,10 +527,11 @@ void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p);  // PU
 // Keeps a message at QoS 0 in its queue's order. Returns false if no earlier one of that queue is unsent.
 bool mqtt_flights_hold_back(struct mqtt_client *c, const struct mqtt_publish *p,
                             const struct mqtt_source *source);
-// The fingerprint of the oldest message that an earlier connection has sent and that is still due, or 0.
-uint64_t mqtt_flights_oldest_inherited(const struct mqtt_client *c);
-// Whether an earlier connection has sent the message with the first fingerprint before that with the second.
-bool mqtt_flights_was_sent_before(const struct mqtt_client *c, uint64_t first, uint64_t second);
+// The QoS at which an earlier connection has sent the message, or 0. `is_received` says that PUBREC has come.
+uint8_t mqtt_flight_inherited_qos(struct mqtt_client *c, const struct mqtt_origin *origin, bool *is_received);
+typedef void mqtt_flight_fn(void *ctx, uint64_t fingerprint, bool is_received);
+void mqtt_flights_each(const struct mqtt_client *c, mqtt_flight_fn *each, void *ctx);  // Oldest first.
+void mqtt_charge_withheld(struct mqtt_client *c);  // For the unsent packets and the outbox's messages.
 // For a closed client: forgets the packet ids of retained messages that it has never been sent.
 void mqtt_flights_forget_retained(struct mqtt_client *c);
 void mqtt_flights_turn(struct mqtt_client *c);

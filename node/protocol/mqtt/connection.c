@@ -44,7 +44,7 @@ static void on_room_changed(struct connection *conn)
     if (connection_has_room(conn)) {
         connection_wake(conn);
     } else {
-        mqtt_deliveries_pause_if_full(client_of(conn));
+        mqtt_deliveries_pause(client_of(conn));
     }
 }
 

@@ -2,38 +2,31 @@
 // Messages for the client: from its queues, from direct subscriptions and from the retained ones.
 //
 // Which subscriptions a message matches is decided when it is delivered. Overlapping subscriptions give one
-// delivery at the highest of their QoS, so a copy in the queue for QoS 0 is dropped if the other queue has
-// one.
+// delivery at the highest of their QoS.
 #include "node/base/log.h"
 #include "node/base/reply_code.h"
-#include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/outbox.h"
 #include "node/protocol/mqtt/trace.h"
 
 enum { QOS0_PREFETCH = 256 };  // Such a message is acknowledged as soon as it is in the output.
-enum { DELIVERED_MAX = 4096, DELIVERED_BYTES = 32 };  // Of mqtt_client.delivered, and for each id in it.
 enum { ALIAS_BYTES_MAX = 5 };  // The property, and one more byte for each of two lengths.
 
 // What the matching subscriptions ask for. Their ids are in mqtt_service.subscription_ids.
 struct wish {
-    bool is_matched, is_queued, keeps_retain;
+    bool is_matched, keeps_retain;
     bool has_scan;  // One of them may still be owed retained messages.
     uint8_t qos;
     uint32_t steps;  // Of finding them.
-    // By the QoS of a session's queue: one of them is bound to it, or once was.
-    bool is_bound[MQTT_SESSION_QUEUES], was_bound[MQTT_SESSION_QUEUES];
 };
 
 static void add_wish(struct wish *w, const struct mqtt_subscription *sub, const struct mqtt_message *m)
 {
-    if ((sub->terms.options & MQTT_OPTION_NO_LOCAL) && m->publisher == sub->client->publisher_number) {
+    if (mqtt_is_local(sub, m)) {
         return;
     }
     const uint8_t qos = sub->terms.options & MQTT_OPTION_QOS;
     w->is_matched = true;
-    w->has_scan |= sub->scan != NULL;
-    w->is_queued |= !sub->node;
-    w->is_bound[mqtt_queue_qos(&sub->terms)] |= !sub->node;
-    w->was_bound[!mqtt_queue_qos(&sub->terms)] |= (sub->terms.flags & MQTT_HAS_MOVED) != 0;
+    w->has_scan |= sub->scans != NULL;
     w->keeps_retain |= (sub->terms.options & MQTT_OPTION_RETAIN_AS_PUBLISHED) != 0;
     w->qos = qos > w->qos ? qos : w->qos;
     if (sub->terms.id != 0) {
@@ -66,6 +59,24 @@ static struct wish own_wish(struct mqtt_client *c, const struct mqtt_message *m)
     struct wishing w = {no_wish(c), m};
     w.wish.steps = (uint32_t)mqtt_subscriptions_match(c, m->topic, add_live_wish, &w);
     return w.wish;
+}
+
+static uint8_t qos_of(const struct mqtt_message *m, const struct wish *w)
+{
+    return m->qos < w->qos ? m->qos : w->qos;
+}
+
+// What an earlier connection has begun to send is completed at its QoS, whatever has become of the
+// subscription (MQTT 5.0 §3.10.4 and §4.4). Returns false if the client has confirmed it already.
+static bool follow_earlier_flight(struct mqtt_client *c, const struct mqtt_origin *origin, struct wish *w)
+{
+    bool is_received = false;
+    const uint8_t qos = mqtt_flight_inherited_qos(c, origin, &is_received);
+    if (qos > 0) {
+        w->is_matched = !is_received;
+        w->qos = qos;
+    }
+    return !is_received;
 }
 
 static struct span properties_for(struct mqtt_service *s, const struct mqtt_message *m)
@@ -124,7 +135,11 @@ void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p)
 static void send_message(struct mqtt_client *c, const struct mqtt_message *m, const struct wish *w,
                          const struct mqtt_origin *origin)
 {
-    struct mqtt_publish p = {.qos = m->qos < w->qos ? m->qos : w->qos,
+    if (!w->is_matched) {
+        mqtt_settle(origin, QUEUE_ACK);
+        return;
+    }
+    struct mqtt_publish p = {.qos = qos_of(m, w),
                              .is_retained = m->is_retained && w->keeps_retain,
                              .topic = m->topic,
                              .properties =
@@ -171,56 +186,7 @@ static bool is_too_slow(struct mqtt_client *c)
            waiting >= budget_window(s->shared->budget, BUDGET_OUTPUT, UINT64_MAX);
 }
 
-// ---- messages that can come in two ways ----
-
-static uint64_t number_of(const struct mqtt_message *m)
-{
-    return hash_u64(m->id.connection) + m->id.serial;
-}
-
-void mqtt_forget_delivered(struct mqtt_client *c)
-{
-    budget_release(c->service->shared->budget, BUDGET_MQTT,
-                   (uint64_t)map_count(&c->delivered) * DELIVERED_BYTES);
-    map_deinit(&c->delivered);
-    map_init_u64(&c->delivered);
-}
-
-// `way` is a source, or the client for a direct subscription. Only messages of MQTT publishers have an id.
-static void note_delivered(struct mqtt_client *c, const struct mqtt_message *m, void *way)
-{
-    if (m->id.connection == 0) {
-        return;
-    }
-    if (map_count(&c->delivered) == DELIVERED_MAX) {
-        mqtt_forget_delivered(c);
-    }
-    if (!map_get(&c->delivered, number_of(m))) {
-        map_put(&c->delivered, number_of(m), way);
-        budget_charge(c->service->shared->budget, BUDGET_MQTT, DELIVERED_BYTES);
-    }
-}
-
-// A subscription that has moved takes messages from both queues, and another binding may put a message into
-// the queue that it has left. A copy from the other queue is only dropped if it would go at QoS 0.
-static bool is_second_copy(struct mqtt_source *source, const struct mqtt_message *m, const struct wish *w)
-{
-    struct mqtt_client *c = source->client;
-    const bool may_be_known = map_count(&c->delivered) > 0 && m->id.connection != 0;
-    const void *way = may_be_known ? map_get(&c->delivered, number_of(m)) : NULL;
-    if (!way && (w->was_bound[0] || w->was_bound[1])) {
-        note_delivered(c, m, source);
-    }
-    return way == c || (way && way != source && (w->qos == 0 || m->qos == 0));
-}
-
 // ---- direct subscriptions ----
-
-// A message that also matches a subscription with a queue comes that way.
-static bool comes_directly(const struct mqtt_client *c, const struct wish *w)
-{
-    return !mqtt_is_closed(c) && w->is_matched && !w->is_queued;
-}
 
 static void send_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m,
                         const struct wish *w)
@@ -234,29 +200,49 @@ static void send_direct(struct mqtt_client *c, struct span exchange, const struc
         if (session_is_tracing(&c->session)) {
             mqtt_trace_direct(c, exchange, m);
         }
-        if (c->request && c->request->is_getting_queue) {  // Meanwhile, a message can come both ways.
-            note_delivered(c, m, c);
-        }
         send_message(c, m, w, &(struct mqtt_origin){0});
         c->waiting_direct +=
             c->service->settings.waiting_direct_max > 0 && connection_output_waiting(&c->conn) > 0;
     }
 }
 
+static bool comes_directly(struct mqtt_client *c, const struct mqtt_message *m)
+{
+    if (!c->own[0] && !c->own[1]) {
+        return true;
+    }
+    if (!c->has_one_way || !c->service->direct.knows_queues) {
+        return mqtt_old_direct_copy_counts(c, m);
+    }
+    return !mqtt_direct_is_queued_for(c);
+}
+
+// The subscription may have got a higher QoS since the message was routed.
+static struct wish direct_wish(struct mqtt_client *c, const struct mqtt_message *m)
+{
+    struct wish w = own_wish(c, m);
+    w.qos = 0;
+    return w;
+}
+
 uint64_t mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m)
 {
-    const struct wish w = own_wish(c, m);
-    if (comes_directly(c, &w) && !(c->retained && mqtt_retained_hold_back(c, exchange, m, w.has_scan))) {
+    const struct wish w = direct_wish(c, m);
+    if (!mqtt_is_closed(c) && w.is_matched && comes_directly(c, m) &&
+        !(c->outbox && mqtt_outbox_holds_direct(c, exchange, m, w.has_scan))) {
         send_direct(c, exchange, m, &w);
     }
     return w.steps;
 }
 
-void mqtt_deliver_held(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m)
+void mqtt_deliver_held(struct mqtt_client *c, const struct queue_message *held)
 {
-    const struct wish w = own_wish(c, m);
-    if (comes_directly(c, &w)) {
-        send_direct(c, exchange, m, &w);
+    struct mqtt_message m;
+    if (mqtt_message_read(held->header, held->body, &m)) {
+        const struct wish w = direct_wish(c, &m);
+        if (w.is_matched) {
+            send_direct(c, held->exchange, &m, &w);
+        }
     }
 }
 
@@ -267,66 +253,45 @@ static struct mqtt_source *source_of(struct subscription *consumer)
     return container_of(consumer, struct mqtt_source, consumer);
 }
 
-static bool is_full(const struct mqtt_client *c)
+static bool is_paused(const struct mqtt_source *source)
 {
-    return c->state != MQTT_OPEN || !connection_has_room(&c->conn) || c->unsent_bytes >= c->conn.window ||
-           (mqtt_retained_is_holding(c) && !mqtt_backlog_is_open(c));
+    return (source->client->paused_ways & MQTT_WAY(source->way)) != 0;
 }
 
-// A paused consumer still takes its prefetch, which at QoS 0 is lost if the connection ends.
-static bool is_stopped(const struct mqtt_source *source)
+static unsigned ways_to_pause(const struct mqtt_client *c)
 {
-    const struct mqtt_client *c = source->client;
-    if (mqtt_backlog_is_open(c)) {
-        return mqtt_backlog_stops(source);
+    if (c->state != MQTT_OPEN || !connection_has_room(&c->conn) || c->unsent_bytes >= c->conn.window) {
+        return MQTT_ALL_WAYS;
     }
-    return source == c->own[0] && mqtt_retained_stops_qos0(c);
+    return MQTT_ALL_WAYS & ~mqtt_outbox_open_ways(c);
 }
 
-static void set_paused(struct mqtt_client *c, bool is_paused)
+static void set_paused(struct mqtt_client *c, unsigned ways)
 {
-    if (c->are_sources_paused == is_paused) {
+    if (c->paused_ways == ways) {
         return;
     }
-    c->are_sources_paused = is_paused;
+    c->paused_ways = (uint8_t)ways;
     uint32_t pos = 0;
     for (struct mqtt_source *source; (source = map_next(&c->sources, &pos, NULL, NULL));) {
-        subscription_pause(&source->consumer, is_paused || is_stopped(source));
+        subscription_pause(&source->consumer, is_paused(source));
     }
 }
 
-void mqtt_deliveries_pause_if_full(struct mqtt_client *c)
+void mqtt_deliveries_pause(struct mqtt_client *c)
 {
-    if (is_full(c)) {
-        set_paused(c, true);
-    }
+    set_paused(c, c->paused_ways | ways_to_pause(c));
 }
 
 // Messages of other protocols have no id and at most QoS 1, so equal ones may share a fingerprint.
 static uint64_t fingerprint_of(const struct mqtt_source *source, const struct mqtt_message *m)
 {
-    const uint64_t content =
-        m->id.connection != 0 ? number_of(m) : hash_u64(hash_bytes(m->topic)) + hash_bytes(m->payload);
+    const uint64_t content = m->id.connection != 0 ? mqtt_message_number(m)
+                                                   : hash_u64(hash_bytes(m->topic)) + hash_bytes(m->payload);
     return hash_u64(hash_bytes(source->consumer.queue_name) ^ content) | 1;
 }
 
-static void note_bound_for_qos0(void *ctx, const struct mqtt_subscription *sub)
-{
-    *(bool *)ctx |= !sub->node && mqtt_queue_qos(&sub->terms) == 0;
-}
-
-// A topic with a dot is also routed as if that were a slash, and so reaches bindings that it does not match.
-static bool has_strayed_into_qos0_queue(struct mqtt_client *c, const struct mqtt_message *m)
-{
-    uint8_t undotted[MQTT_TOPIC_BYTES_MAX];
-    bool is_bound = false;
-    if (memchr(m->topic.ptr, '.', m->topic.len)) {
-        mqtt_subscriptions_match(c, mqtt_topic_of(m->topic, undotted), note_bound_for_qos0, &is_bound);
-    }
-    return is_bound;
-}
-
-static struct wish wish_for(const struct mqtt_source *source, const struct queue_message *stored,
+static struct wish wish_for(struct mqtt_source *source, const struct queue_message *stored,
                             const struct mqtt_message *m)
 {
     struct mqtt_client *c = source->client;
@@ -338,15 +303,14 @@ static struct wish wish_for(const struct mqtt_source *source, const struct queue
         return w;
     }
     struct wish w = own_wish(c, m);
-    const uint8_t qos = source == c->own[1];
     if (!w.is_matched && !span_equal(stored->exchange, span_str(c->service->settings.exchange))) {
-        return (struct wish){.is_queued = true, .qos = qos};  // It was sent to the queue itself.
+        return (struct wish){.is_matched = true,
+                             .qos = (uint8_t)source->way};  // It was sent to the queue itself.
     }
-    if (qos == 0 && w.was_bound[0] && has_strayed_into_qos0_queue(c, m)) {
-        w.was_bound[0] = false;
+    w.qos = source->way == MQTT_BY_QUEUE_0 ? 0 : w.qos;
+    if (w.is_matched && !c->has_one_way) {
+        w.is_matched = mqtt_old_queued_copy_counts(source, m, qos_of(m, &w));
     }
-    w.is_queued = w.was_bound[qos] || (w.is_bound[qos] && (qos == 1 || !w.is_bound[1]));
-    w.qos = qos == 0 ? 0 : w.qos;
     return w;
 }
 
@@ -357,48 +321,79 @@ static bool is_redelivered(const struct queue_message *m)
            (m->was_delivered && !message_was_delivered(message_headers_of(m->header)));
 }
 
+// Returns false if the outbox keeps the message for later. A repetition that the client does not get has no
+// place in the order.
+static bool takes_turn(const struct mqtt_origin *origin, const struct queue_message *stored, bool is_dropped)
+{
+    struct mqtt_source *source = origin->source;
+    struct mqtt_outbox *o = source->client->outbox;
+    if (!o || source->way == MQTT_BY_SHARED_QUEUE) {
+        return true;
+    }
+    retry_reset(&o->recount);
+    if (!is_dropped) {
+        const bool is_awaited =
+            source->way == MQTT_BY_QUEUE_1 && mqtt_resend_note_delivery(o, origin->fingerprint);
+        if (!is_awaited && mqtt_outbox_holds_queued(source, stored)) {
+            return false;
+        }
+    }
+    // What an election repeats has been counted before.
+    o->passed[source->way] += !(origin->is_redelivered && source->has_had_new);
+    return true;
+}
+
+void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message *stored)
+{
+    struct mqtt_client *c = source->client;
+    struct mqtt_origin origin = {
+        .source = source, .number = stored->number, .is_redelivered = is_redelivered(stored)};
+    const struct convert_message parts = {stored->exchange, stored->routing_key, stored->header,
+                                          .body = stored->body};
+    struct mqtt_message m;
+    struct wish w = {0};
+    const bool is_readable = mqtt_read_delivered(c->service, &parts, &m);
+    bool is_dropped = origin.is_redelivered;
+    if (is_readable) {
+        origin.fingerprint = c->is_lasting ? fingerprint_of(source, &m) : 0;
+        origin.is_unique = m.id.connection != 0;
+        w = wish_for(source, stored, &m);
+        is_dropped = !follow_earlier_flight(c, &origin, &w) || (origin.is_redelivered && qos_of(&m, &w) == 0);
+    }
+    if (!takes_turn(&origin, stored, is_dropped)) {
+        return;
+    }
+    source->unsettled++;
+    source->has_had_new |= !origin.is_redelivered;
+    if (!is_readable) {
+        c->service->counters[MQTT_COUNT_DROPPED]++;
+        mqtt_settle(&origin, QUEUE_DISCARD);
+        return;
+    }
+    send_message(c, &m, &w, &origin);
+    if (w.is_matched && c->sent_count >= c->window) {
+        mqtt_pacing_note(c->service, m.id.connection, c->window);
+    }
+}
+
 static void on_deliver(struct subscription *consumer, const struct queue_message *stored)
 {
     struct mqtt_source *source = source_of(consumer);
     struct mqtt_client *c = source->client;
-    struct mqtt_origin origin = {
-        .source = source, .number = stored->number, .is_redelivered = is_redelivered(stored)};
     source->untaken_bytes += stored->body.len;
-    source->unsettled++;
-    mqtt_backlog_note_delivery(source);
     c->has_untaken = true;
     mqtt_schedule(c);
     if (mqtt_is_closed(c) || (source->shared_filter.len > 0 && !source->shared)) {
         return;  // It goes back when the source ends.
     }
-    struct mqtt_message m;
-    if (!mqtt_read_delivered(c->service,
-                             &(struct convert_message){stored->exchange, stored->routing_key, stored->header,
-                                                       .body = stored->body},
-                             &m)) {
-        c->service->counters[MQTT_COUNT_DROPPED]++;
-        mqtt_settle(&origin, QUEUE_DISCARD);
-        return;
-    }
-    origin.fingerprint = c->is_lasting ? fingerprint_of(source, &m) : 0;
-    mqtt_retained_precede(c, &origin);
-    const struct wish w = wish_for(source, stored, &m);
-    if (!w.is_queued || (!source->shared && is_second_copy(source, &m, &w))) {
-        mqtt_settle(&origin, QUEUE_ACK);
-        return;
-    }
-    origin.is_unique = m.id.connection != 0;
-    send_message(c, &m, &w, &origin);
-    if (c->sent_count >= c->window) {
-        mqtt_pacing_note(c->service, m.id.connection, c->window);
-    }
-    mqtt_deliveries_pause_if_full(c);
+    mqtt_deliver_queued(source, stored);
+    mqtt_deliveries_pause(c);
 }
 
 static bool on_takes(struct subscription *consumer, uint64_t bytes)
 {
     struct mqtt_client *c = source_of(consumer)->client;
-    return connection_takes(&c->conn, bytes) && !c->are_sources_paused && !is_stopped(source_of(consumer));
+    return connection_takes(&c->conn, bytes) && !is_paused(source_of(consumer));
 }
 
 static bool is_joining(const struct mqtt_source *source)
@@ -457,12 +452,13 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
     }
     source->client = c;
     source->shared = shared;
+    source->way = shared ? MQTT_BY_SHARED_QUEUE : (enum mqtt_way)qos;
     if (shared) {
         buf_span_bytes(&source->shared_filter, shared->terms.filter);
     }
     list_init(&source->wait.link);
     map_put(&c->sources, (uintptr_t)source, source);
-    subscription_pause(&source->consumer, c->are_sources_paused || is_stopped(source));
+    subscription_pause(&source->consumer, is_paused(source));
     return source;
 }
 
@@ -479,10 +475,27 @@ static void on_ended(struct queue_wait *w)
     free(source);
 }
 
+// The next connection's consumer puts what has come back in its order again.
+static bool gives_back(const struct mqtt_source *source)
+{
+    return source->way != MQTT_BY_SHARED_QUEUE && source->client->succession != 0;
+}
+
+void mqtt_source_give_back(struct mqtt_source *source, uint64_t number)
+{
+    if (gives_back(source)) {
+        subscription_settle(&source->consumer, number, number, QUEUE_WITHHELD);
+    }
+}
+
 void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_abandoned)
 {
     struct mqtt_client *c = source->client;
     map_remove(&c->sources, (uintptr_t)source);
+    if (gives_back(source) && (is_paused(source) || !list_is_empty(&c->unsent))) {
+        subscription_revoke(&source->consumer);  // What is marked as redelivered is not sent at QoS 0.
+    }
+    mqtt_outbox_forget_source(source);
     mqtt_flights_forget_source(c, source);
     if (source->shared) {
         source->shared->source = NULL;
@@ -501,28 +514,23 @@ void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_a
 
 // ---- retained messages ----
 
-void mqtt_deliver_retained(const struct mqtt_subscription *sub, const struct mqtt_message *m,
-                           const struct mqtt_origin *origin)
+void mqtt_deliver_retained(struct mqtt_client *c, const struct mqtt_subscription *sub,
+                           const struct mqtt_message *m, const struct mqtt_origin *origin)
 {
-    struct wish w = no_wish(sub->client);
-    add_wish(&w, sub, m);
-    w.keeps_retain = true;
-    if (w.is_matched) {
-        send_message(sub->client, m, &w, origin);
-    } else {
-        mqtt_settle(origin, QUEUE_ACK);
+    struct wish w = no_wish(c);
+    if (sub) {
+        add_wish(&w, sub, m);
     }
+    w.keeps_retain = true;
+    follow_earlier_flight(c, origin, &w);
+    send_message(c, m, &w, origin);
 }
 
 void mqtt_deliveries_turn(struct mqtt_client *c)
 {
-    mqtt_backlog_turn(c);
-    mqtt_retained_send(c);
-    if (!is_full(c)) {
-        set_paused(c, false);
-        if (c->own[0]) {
-            subscription_pause(&c->own[0]->consumer, is_stopped(c->own[0]));
-        }
+    mqtt_outbox_turn(c);
+    set_paused(c, ways_to_pause(c));
+    if (c->paused_ways != MQTT_ALL_WAYS) {
         uint32_t pos = 0;
         for (struct mqtt_source *source;
              c->has_untaken && (source = map_next(&c->sources, &pos, NULL, NULL));) {

@@ -38,6 +38,7 @@ void mqtt_direct_add(struct mqtt_subscription *sub)
         sub->node->value = mem_alloc(sizeof(struct list));
         list_init(sub->node->value);
     }
+    sub->client->direct_count++;
     list_add_tail(sub->node->value, &sub->direct_link);
     d->counts[interest_of(vhost, sub->terms.filter)]++;
     mqtt_filters_count(&d->filters, vhost, sub->terms.filter, true, &d->changes);
@@ -52,6 +53,7 @@ void mqtt_direct_remove(struct mqtt_subscription *sub)
     d->counts[interest_of(sub->client->session.vhost_name, sub->terms.filter)]--;
     mqtt_filters_count(&d->filters, sub->client->session.vhost_name, sub->terms.filter, false, &d->changes);
     sub->client->service->peers.announce_at_ns = 0;
+    sub->client->direct_count--;
     list_remove(&sub->direct_link);
     struct topic_tree *tree = map_get_bytes(&d->vhosts, sub->client->session.vhost_name);
     struct list *others = sub->node->value;
@@ -147,6 +149,42 @@ bool mqtt_direct_has_subscriber(void *service, struct span vhost, const struct q
 
 // ---- delivering ----
 
+// Where a message was routed.
+struct address {
+    struct span vhost;
+    struct span queues;  // As in struct mqtt_direct.
+    bool knows_queues;
+};
+
+static int compare_groups(const void *a, const void *b)
+{
+    return memcmp(a, b, sizeof(uint64_t));
+}
+
+bool mqtt_direct_is_queued_for(const struct mqtt_client *c)
+{
+    struct mqtt_direct *d = &c->service->direct;
+    const size_t count = d->queues.len / sizeof(uint64_t);
+    if (count > 1 && !d->are_queues_sorted) {
+        qsort(d->queues.ptr, count, sizeof(uint64_t), compare_groups);
+        d->are_queues_sorted = true;
+        d->steps += count;
+    }
+    for (size_t qos = 0; count > 0 && qos < MQTT_SESSION_QUEUES; qos++) {
+        const struct mqtt_source *own = c->own[qos];
+        if (own && bsearch(&own->consumer.group, d->queues.ptr, count, sizeof(uint64_t), compare_groups)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool mqtt_direct_has_reached(const struct mqtt_client *c, uint64_t mark)
+{
+    const uint64_t taken = c->service->direct.backlog_taken;
+    return taken > mark || (taken == mark && list_is_empty(&c->fanout_link));
+}
+
 struct match {
     struct mqtt_service *service;
     struct span exchange;  // To which the message was published.
@@ -175,15 +213,20 @@ static void deliver_to(void *ctx, void *value)
     }
 }
 
-static void deliver_here(struct mqtt_service *s, struct span vhost, const struct convert_message *stored)
+static void deliver_here(struct mqtt_service *s, const struct address *address,
+                         const struct convert_message *stored)
 {
-    const struct topic_tree *tree = map_get_bytes(&s->direct.vhosts, vhost);
+    const struct topic_tree *tree = map_get_bytes(&s->direct.vhosts, address->vhost);
     struct match m = {.service = s, .exchange = stored->exchange};
     s->direct.steps++;
     if (tree && mqtt_read_delivered(s, stored, &m.message)) {
         m.copy_steps = (stored->header.len + stored->body.len) / MQTT_STEP_BYTES;
         m.is_large = m.message.properties.len + m.message.payload.len >= BUDGET_WINDOW_MIN;
         s->direct.messages++;
+        s->direct.knows_queues = address->knows_queues;
+        s->direct.are_queues_sorted = false;
+        s->direct.queues.len = 0;
+        buf_span_bytes(&s->direct.queues, address->queues);
         struct mqtt_key_storage storage;
         const uint64_t steps =
             topic_tree_match(tree, levels_of(&m.message, stored->routing_key, &storage), deliver_to, &m);
@@ -192,9 +235,13 @@ static void deliver_here(struct mqtt_service *s, struct span vhost, const struct
     }
 }
 
-static void put_message(struct buf *to, struct span vhost, const struct queue_publish *m)
+static void put_message(struct buf *to, const struct address *address, const struct queue_publish *m)
 {
-    buf_str8(to, vhost);
+    if (address->knows_queues) {
+        buf_u8(to, 0);  // No vhost has an empty name.
+        buf_str32(to, address->queues);
+    }
+    buf_str8(to, address->vhost);
     buf_str8(to, m->exchange);
     buf_str8(to, m->routing_keys[0]);
     buf_str32(to, m->header);
@@ -203,9 +250,14 @@ static void put_message(struct buf *to, struct span vhost, const struct queue_pu
     buf_span_bytes(to, m->body_more);
 }
 
-static struct convert_message read_message(struct reader *r, struct span *vhost)
+static struct convert_message read_message(struct reader *r, struct address *address)
 {
-    *vhost = reader_str8(r);
+    *address = (struct address){.vhost = reader_str8(r)};
+    if (address->vhost.len == 0) {
+        address->knows_queues = true;
+        address->queues = reader_str32(r);
+        address->vhost = reader_str8(r);
+    }
     struct convert_message m = {.exchange = reader_str8(r)};
     m.routing_key = reader_str8(r);
     m.header = reader_str32(r);
@@ -214,11 +266,12 @@ static struct convert_message read_message(struct reader *r, struct span *vhost)
 }
 
 // Once the turn has had its share of matching, messages wait in their order.
-static void deliver_or_defer(struct mqtt_service *s, struct span vhost, const struct convert_message *m)
+static void deliver_or_defer(struct mqtt_service *s, const struct address *address,
+                             const struct convert_message *m)
 {
     struct mqtt_direct *d = &s->direct;
     if (!mqtt_direct_is_behind(d) && d->steps < MQTT_STEPS_PER_TURN) {
-        deliver_here(s, vhost, m);
+        deliver_here(s, address, m);
         return;
     }
     d->deferred++;
@@ -227,7 +280,8 @@ static void deliver_or_defer(struct mqtt_service *s, struct span vhost, const st
         return;
     }
     struct span key = m->routing_key;
-    put_message(&d->backlog, vhost,
+    d->backlog_added++;
+    put_message(&d->backlog, address,
                 &(struct queue_publish){
                     .exchange = m->exchange, .routing_keys = &key, .header = m->header, .body = m->body});
     budget_set(s->shared->budget, BUDGET_OUTPUT, &d->backlog_charged, d->backlog.cap);
@@ -245,9 +299,10 @@ void mqtt_direct_turn(struct mqtt_service *s)
     }
     struct reader r = reader_of(span_of(d->backlog.ptr + d->backlog_pos, d->backlog.len - d->backlog_pos));
     while (reader_left(&r) > 0 && !d->fanout && d->steps < MQTT_STEPS_PER_TURN) {
-        struct span vhost;
-        const struct convert_message m = read_message(&r, &vhost);
-        deliver_here(s, vhost, &m);
+        struct address address;
+        const struct convert_message m = read_message(&r, &address);
+        d->backlog_taken++;
+        deliver_here(s, &address, &m);
     }
     d->backlog_pos += r.pos;
     if (d->backlog_pos >= d->backlog.len / 2) {
@@ -263,26 +318,27 @@ void mqtt_direct_turn(struct mqtt_service *s)
 void mqtt_direct_receive(struct mqtt_service *s, struct span messages)
 {
     for (struct reader r = reader_of(messages); reader_left(&r) > 0;) {
-        struct span vhost;
-        const struct convert_message m = read_message(&r, &vhost);
+        struct address address;
+        const struct convert_message m = read_message(&r, &address);
         if (!r.is_bad) {
-            deliver_or_defer(s, vhost, &m);
+            deliver_or_defer(s, &address, &m);
         }
     }
 }
 
-void mqtt_direct_publish(void *service, struct span vhost, const struct queue_publish *m)
+void mqtt_direct_publish(void *service, struct span vhost, const struct queue_publish *m, struct span queues)
 {
     struct mqtt_service *s = service;
     if (m->routing_keys[0].len > MQTT_KEY_BYTES_MAX) {
         return;  // It cannot be a topic.
     }
+    const struct address address = {vhost, queues, mqtt_routes_one_way(s)};
     if (map_count(&s->direct.vhosts) > 0 && m->body_more.len == 0) {
         const struct convert_message whole = {m->exchange, m->routing_keys[0], m->header, .body = m->body};
-        deliver_or_defer(s, vhost, &whole);
+        deliver_or_defer(s, &address, &whole);
     } else if (map_count(&s->direct.vhosts) > 0) {
         struct buf joined = {0};
-        put_message(&joined, vhost, m);
+        put_message(&joined, &address, m);
         mqtt_direct_receive(s, buf_span(&joined));
         buf_deinit(&joined);
     }
@@ -291,7 +347,7 @@ void mqtt_direct_publish(void *service, struct span vhost, const struct queue_pu
     uint32_t pos = 0;
     for (struct mqtt_peer *peer; (peer = map_next(&s->peers.interested, &pos, NULL, NULL));) {
         if (peer->interests & interests) {
-            put_message(&peer->messages, vhost, m);
+            put_message(&peer->messages, &address, m);
             peer->messages_count++;
         }
         if (peer->messages.len >= BATCH_BYTES) {

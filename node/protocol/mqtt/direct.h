@@ -33,7 +33,11 @@ struct mqtt_direct {
     struct buf backlog;          // Messages that wait for a later turn, from backlog_pos on.
     size_t backlog_pos;
     uint64_t backlog_charged;
-    uint64_t deferred;  // Counts the messages that had to wait.
+    uint64_t deferred;                      // Counts the messages that had to wait.
+    uint64_t backlog_added, backlog_taken;  // Count those that were not dropped.
+    // The groups (u64) of the exclusive queues that have the message which is being delivered.
+    struct buf queues;
+    bool knows_queues, are_queues_sorted;
 };
 
 void mqtt_direct_add(struct mqtt_subscription *sub);
@@ -41,7 +45,11 @@ void mqtt_direct_remove(struct mqtt_subscription *sub);  // Harmless if it is no
 uint64_t mqtt_direct_interests(const struct mqtt_direct *d);
 // Whether a direct subscriber in the cluster has a filter for this message.
 bool mqtt_direct_has_subscriber(void *service, struct span vhost, const struct queue_publish *m);
-void mqtt_direct_publish(void *service, struct span vhost, const struct queue_publish *m);
+void mqtt_direct_publish(void *service, struct span vhost, const struct queue_publish *m, struct span queues);
+// Whether the message that is being delivered was also routed to a queue of that session.
+bool mqtt_direct_is_queued_for(const struct mqtt_client *c);
+// Whether it has had the messages that the worker had when `backlog_added` was `mark`.
+bool mqtt_direct_has_reached(const struct mqtt_client *c, uint64_t mark);
 void mqtt_direct_receive(struct mqtt_service *s, struct span messages);
 void mqtt_direct_turn(struct mqtt_service *s);
 

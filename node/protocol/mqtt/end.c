@@ -5,7 +5,7 @@
 // The client's last messages reach their queues first. So they come before its will and before the messages
 // of the next connection, and the record says truly which QoS 2 messages have been routed.
 #include "node/base/log.h"
-#include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/outbox.h"
 
 enum {
     DRAIN_MS = 2000,  // A queue that is in trouble holds up a will and a reconnect for so long.
@@ -81,7 +81,6 @@ void mqtt_release(struct mqtt_client *c)
     {
         mqtt_direct_remove(list_entry(item, struct mqtt_subscription, link));
     }
-    mqtt_backlog_end(c);
     mqtt_flights_forget_retained(c);
     list_remove(&c->fanout_link);
     mqtt_move(c, MQTT_DRAINING);
@@ -110,7 +109,7 @@ static bool is_drained(struct mqtt_client *c)
 
 static void client_free(struct mqtt_client *c)
 {
-    mqtt_retained_end(c);
+    mqtt_outbox_free(c);
     list_each(item, &c->subscriptions)
     {
         mqtt_subscription_free(list_entry(item, struct mqtt_subscription, link));

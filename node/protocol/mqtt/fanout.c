@@ -11,16 +11,6 @@ struct mqtt_fanout {
     struct mqtt_message message;
 };
 
-static struct span keep(uint8_t **at, struct span from)
-{
-    const struct span kept = span_of(*at, from.len);
-    if (from.len > 0) {
-        memcpy(*at, from.ptr, from.len);
-    }
-    *at += from.len;
-    return kept;
-}
-
 static void release(void *owner)
 {
     struct mqtt_fanout *f = owner;
@@ -48,10 +38,10 @@ void mqtt_fanout_begin(struct mqtt_service *s, struct span exchange, const struc
     struct mqtt_fanout *f = d->fanout = mem_alloc(sizeof(*f) + bytes);
     *f = (struct mqtt_fanout){.budget = s->shared->budget, .holds = 1, .bytes = bytes, .message = *m};
     uint8_t *at = (uint8_t *)(f + 1);
-    f->exchange = keep(&at, exchange);
-    f->message.topic = keep(&at, m->topic);
-    f->message.properties = keep(&at, m->properties);
-    f->message.payload = keep(&at, m->payload);
+    f->exchange = mqtt_copy_span(&at, exchange);
+    f->message.topic = mqtt_copy_span(&at, m->topic);
+    f->message.properties = mqtt_copy_span(&at, m->properties);
+    f->message.payload = mqtt_copy_span(&at, m->payload);
     budget_charge(f->budget, BUDGET_OUTPUT, bytes);
     mqtt_fanout_continue(s);
 }

@@ -14,7 +14,7 @@
 // it. Its fingerprint is therefore kept after PUBCOMP. At QoS 1 the ids are stored only when the connection
 // ends.
 #include "node/base/moves.h"
-#include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/outbox.h"
 
 enum {
     INHERITED_SPARE = 256
@@ -77,6 +77,11 @@ static void give_up_id(struct mqtt_client *c, struct mqtt_flight *f)
     f->id = 0;
 }
 
+void mqtt_charge_withheld(struct mqtt_client *c)
+{
+    connection_keep_withheld(&c->conn, c->unsent_bytes + (c->outbox ? c->outbox->early_bytes : 0));
+}
+
 static void keep_packet(struct mqtt_client *c, struct mqtt_flight *f, const struct mqtt_publish *p)
 {
     struct block *block = block_of(p->payload);
@@ -88,7 +93,7 @@ static void keep_packet(struct mqtt_client *c, struct mqtt_flight *f, const stru
         mqtt_put_publish(&f->packet, c->version, p);
     }
     c->unsent_bytes += f->packet.len + f->payload.len;
-    connection_keep_withheld(&c->conn, c->unsent_bytes);
+    mqtt_charge_withheld(c);
 }
 
 static void drop_packet(struct mqtt_client *c, struct mqtt_flight *f)
@@ -99,7 +104,7 @@ static void drop_packet(struct mqtt_client *c, struct mqtt_flight *f)
     c->unsent_bytes -= f->packet.len + f->payload.len + f->later.len;
     buf_deinit(&f->later);
     f->later = (struct buf){0};
-    connection_keep_withheld(&c->conn, c->unsent_bytes);
+    mqtt_charge_withheld(c);
     buf_deinit(&f->packet);
     block_release(f->block);
     f->packet = (struct buf){0};
@@ -123,7 +128,7 @@ void mqtt_settle(const struct mqtt_origin *origin, enum queue_settle how)
         origin->source->unsettled--;
         subscription_settle(&origin->source->consumer, origin->number, origin->number, how);
     } else if (origin->owed_to) {
-        mqtt_retained_settle(origin->owed_to, origin->fingerprint);
+        mqtt_resend_settle(origin->owed_to, origin->fingerprint);
     }
 }
 
@@ -146,34 +151,11 @@ static struct mqtt_flight *find_inherited(struct mqtt_client *c, const struct mq
     return NULL;
 }
 
-uint64_t mqtt_flights_oldest_inherited(const struct mqtt_client *c)
+uint8_t mqtt_flight_inherited_qos(struct mqtt_client *c, const struct mqtt_origin *origin, bool *is_received)
 {
-    list_each(item, &c->flights)
-    {
-        const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
-        if (!f->is_inherited) {
-            break;
-        }
-        if (f->state == SENT) {
-            return f->origin.fingerprint;
-        }
-    }
-    return 0;
-}
-
-bool mqtt_flights_was_sent_before(const struct mqtt_client *c, uint64_t first, uint64_t second)
-{
-    list_each(item, &c->flights)
-    {
-        const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
-        if (!f->is_inherited || f->origin.fingerprint == second) {
-            break;
-        }
-        if (f->origin.fingerprint == first) {
-            return true;
-        }
-    }
-    return false;
+    const struct mqtt_flight *f = find_inherited(c, origin);
+    *is_received = f && f->state != SENT;
+    return f ? f->qos : 0;
 }
 
 static bool may_send(const struct mqtt_client *c, const struct mqtt_flight *f)
@@ -206,10 +188,7 @@ static struct mqtt_flight *flight_create(struct mqtt_client *c, uint8_t qos)
 void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const struct mqtt_origin *origin)
 {
     struct mqtt_flight *f = find_inherited(c, origin);
-    if (f && f->state != SENT) {
-        mqtt_settle(origin, QUEUE_ACK);
-        return;
-    }
+    assert(!f || f->state == SENT);
     if (!f && map_count(&c->flights_by_id) == UINT16_MAX) {
         mqtt_close(c, MQTT_QUOTA_EXCEEDED, "all packet ids are in use");
         return;
@@ -356,7 +335,7 @@ bool mqtt_flights_hold_back(struct mqtt_client *c, const struct mqtt_publish *p,
             const size_t before = f->later.len;
             mqtt_put_publish(&f->later, c->version, p);
             c->unsent_bytes += f->later.len - before;
-            connection_keep_withheld(&c->conn, c->unsent_bytes);
+            mqtt_charge_withheld(c);
             return true;
         }
     }
@@ -394,6 +373,7 @@ void mqtt_flights_forget_source(struct mqtt_client *c, const struct mqtt_source 
         if (f->origin.source == source && f->origin.is_redelivered && mqtt_is_closed(c)) {
             f->origin.source = NULL;  // The client may know its packet id from an earlier connection.
         } else if (f->origin.source == source) {
+            mqtt_source_give_back(f->origin.source, f->origin.number);
             flight_free(c, f);
         }
     }
@@ -467,6 +447,15 @@ void mqtt_flights_load(struct mqtt_client *c, struct span stored)
     drop_oldest(c, COMPLETE);
     drop_oldest(c, SENT);
     c->has_releases = true;
+}
+
+void mqtt_flights_each(const struct mqtt_client *c, mqtt_flight_fn *each, void *ctx)
+{
+    list_each(item, &c->flights_by_age)
+    {
+        const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, age_link);
+        each(ctx, f->origin.fingerprint, f->state != SENT);
+    }
 }
 
 void mqtt_flights_deinit(struct mqtt_client *c)

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/base/feature.h"
+#include "node/base/retry.h"
 #include "node/broker/nodes.h"
 #include "node/protocol/mqtt/client.h"
+#include "node/queue/queue_flush.h"
 
 enum { ANNOUNCE_INTERVAL_MS = 2000, ASK_INTERVAL_MS = 1000, INTEREST_LIFETIME_MS = 60000 };
 
@@ -13,6 +15,8 @@ struct visit {
     struct buf payload;
     struct mqtt_key key;  // Of a claim.
     uint64_t deadline_ns;
+    bool is_flushing;
+    struct queue_flush flushes[MQTT_SESSION_QUEUES];
 };
 
 static uint64_t after_ms(const struct mqtt_service *s, uint64_t ms)
@@ -199,6 +203,21 @@ void mqtt_peers_await_wills(struct mqtt_client *c)
     start_claim(c, true);
 }
 
+void mqtt_peers_flush(struct mqtt_client *c, uint64_t group, uint64_t other_group)
+{
+    struct mqtt_service *s = c->service;
+    if (!mqtt_routes_one_way(s)) {
+        mqtt_peers_announce(s, &c->request->round, mqtt_round_done);
+        return;
+    }
+    struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_FLUSH);
+    b.head.token = ++s->peers.tokens;
+    b.head.index = metastore_seen(s->metastore, s->shared->cluster.worker);
+    b.head.value = group;
+    b.head.report = other_group;
+    round_start(&b, &c->request->round, mqtt_round_done);
+}
+
 // ---- being visited ----
 
 // A connection that has not claimed its id yet will do so later. 0.3.0 names the claimer by the token.
@@ -320,10 +339,24 @@ static void welcome(struct mqtt_service *s, uint32_t node)
     announce(s, &p->welcome, on_welcomed);
 }
 
-static bool must_wait(struct mqtt_service *s, const struct visit *v)
+// The direct messages have been sent earlier in the turn.
+static bool has_flushed(struct mqtt_service *s, struct visit *v)
+{
+    struct queue_service *queues = s->shared->queues;
+    if (!v->is_flushing) {
+        v->is_flushing = true;
+        s->peers.flushing++;
+        queue_flush_init(&v->flushes[0], queues, v->head.value);
+        queue_flush_init(&v->flushes[1], queues, v->head.report);
+    }
+    return queue_flush_is_done(&v->flushes[0], queues) && queue_flush_is_done(&v->flushes[1], queues);
+}
+
+static bool must_wait(struct mqtt_service *s, struct visit *v)
 {
     if (v->head.kind != CLUSTER__COURIER_KIND__MQTT_CLAIM) {
-        return metastore_seen(s->metastore, s->shared->cluster.worker) < v->head.index;
+        return metastore_seen(s->metastore, s->shared->cluster.worker) < v->head.index ||
+               (v->head.kind == CLUSTER__COURIER_KIND__MQTT_FLUSH && !has_flushed(s, v));
     }
     const uint32_t welcomed = s->peers.welcomed_node;
     if (mqtt_round_is_running(&s->peers.welcome) && (welcomed == 0 || welcomed == v->head.asking_node)) {
@@ -345,6 +378,11 @@ static void pass_on(struct mqtt_service *s, struct visit *v)
     } else if (v->head.token != 0) {
         v->head.kind = CLUSTER__COURIER_KIND__MQTT_ANSWER;
         send_to(s, v->head.asking_node, v->head.asking_worker, &v->head, span_str(""));
+    }
+    if (v->is_flushing) {
+        s->peers.flushing--;
+        queue_flush_deinit(&v->flushes[0]);
+        queue_flush_deinit(&v->flushes[1]);
     }
     list_remove(&v->link);
     buf_deinit(&v->payload);
@@ -421,7 +459,8 @@ void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead
         send_filters(s, head);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_FILTERS) {
         take_filters(s, head, payload);
-    } else if (head->kind <= CLUSTER__COURIER_KIND__MQTT_HELLO) {
+    } else if (head->kind <= CLUSTER__COURIER_KIND__MQTT_HELLO ||
+               head->kind == CLUSTER__COURIER_KIND__MQTT_FLUSH) {
         be_visited(s, head, payload);
     }
 }
@@ -488,6 +527,9 @@ uint64_t mqtt_peers_next(const struct mqtt_service *s)
     if (!list_is_empty(&p->held)) {
         const uint64_t at = list_entry(p->held.next, struct visit, link)->deadline_ns;
         next = at < next ? at : next;
+    }
+    if (p->flushing > 0) {
+        next = min_u64(next, mqtt_now_ns(s) + retry_longest_ns(RETRY_POLL));
     }
     return next;
 }

@@ -42,6 +42,7 @@ struct mqtt_peers {
     struct map rounds;      // Token -> struct mqtt_round
     struct list by_age;     // The same rounds, oldest first.
     struct list held;       // Packets that cannot go on to the next worker yet.
+    uint32_t flushing;      // Those of them that wait for a queue.
     uint64_t tokens;
     uint64_t claimed_at;         // The greatest mqtt_request.claimed_at that this worker has seen.
     uint64_t announce_at_ns;     // UINT64_MAX while this worker has no interests.
@@ -58,11 +59,13 @@ uint64_t mqtt_peers_next(const struct mqtt_service *s);
 void mqtt_peer_flush(struct mqtt_service *s, struct mqtt_peer *peer);
 bool mqtt_is_first_live_node(struct mqtt_service *s);
 
-// These two run the round of the client's request, and call mqtt_resume when it is over.
+// These three run the round of the client's request, and call mqtt_resume when it is over.
 // Ends every other connection with the client's id, and waits for their state and their wills.
 void mqtt_peers_claim(struct mqtt_client *c);
 // Only waits for the wills of that id.
 void mqtt_peers_await_wills(struct mqtt_client *c);
+// Waits for the messages that any worker has routed to this one, or to these two queues. A group may be 0.
+void mqtt_peers_flush(struct mqtt_client *c, uint64_t group, uint64_t other_group);
 // Makes sure that every worker knows this worker's interests, all the bindings that it knows, and the
 // messages that it has sent them.
 void mqtt_peers_announce(struct mqtt_service *s, struct mqtt_round *round,

@@ -80,7 +80,7 @@ void mqtt_subscriptions_resume(struct mqtt_client *c)
     if (restore_next(c)) {
         return;
     }
-    mqtt_deliveries_pause_if_full(c);  // No message may come before CONNACK.
+    mqtt_deliveries_pause(c);  // No message may come before CONNACK.
     // A queue may still hold messages after the last UNSUBSCRIBE, and must not expire while the client is
     // here.
     for (uint8_t qos = 0; qos <= 1; qos++) {
@@ -105,5 +105,6 @@ void mqtt_subscriptions_resume(struct mqtt_client *c)
             return;
         }
     }
+    mqtt_old_copies_end(c);
     mqtt_accept(c);
 }

@@ -13,7 +13,7 @@
 // At most one write is under way, and it stores all changes so far.
 #include "node/base/escape.h"
 #include "node/base/log.h"
-#include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/outbox.h"
 
 enum { FINAL_WRITES_MAX = 60, RETRY_MS = 1000, REMOVAL_POLL_MS = 10 };
 enum { QOS2_WRITE_MS = 7000 };  // With the wait for the lease, a publisher has its answer within 10 s.
@@ -127,7 +127,7 @@ static void on_saved(void *ctx, const struct meta_result *result)
 // A client that was never accepted has not loaded all of the state, and leaves it as it is.
 static void save(struct mqtt_client *c, struct mqtt_session_change change, struct mqtt_session_record record)
 {
-    struct buf subscriptions = {0}, receipts = {0}, flights = {0}, retained = {0};
+    struct buf subscriptions = {0}, receipts = {0}, flights = {0}, outbox = {0};
     if (c->was_accepted) {
         list_each(item, &c->subscriptions)
         {
@@ -143,8 +143,9 @@ static void save(struct mqtt_client *c, struct mqtt_session_change change, struc
         mqtt_flights_put(c, &flights);
         record.receipts = buf_span(&receipts);
         record.flights = buf_span(&flights);
-        mqtt_retained_put_owed(c, &retained);
-        record.retained = buf_span(&retained);
+        mqtt_outbox_put(c, &outbox);
+        record.outbox = buf_span(&outbox);
+        record.flags = c->leftover_ways | (c->has_one_way ? MQTT_HAS_ONE_WAY : 0);
     }
     record.will = c->is_lasting && change.will.len == 0 ? buf_span(&c->will) : span_str("");
     record.expiry_s = c->expiry_s;
@@ -153,7 +154,7 @@ static void save(struct mqtt_client *c, struct mqtt_session_change change, struc
     buf_deinit(&subscriptions);
     buf_deinit(&receipts);
     buf_deinit(&flights);
-    buf_deinit(&retained);
+    buf_deinit(&outbox);
 }
 
 // A QoS 2 message waits for the write. The write goes on when the connection is closed.

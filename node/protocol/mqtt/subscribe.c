@@ -3,7 +3,7 @@
 // a binding. SUBACK is sent once the session is stored and every node routes to the new subscriptions.
 #include "node/base/reply_code.h"
 #include "node/broker/policies/policies.h"
-#include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/outbox.h"
 
 enum { LEVEL_BYTES = 96, JOIN_ATTEMPTS_MAX = 8 };
 // Of all filters in a session's record. The rest of it is for its will and its packet ids.
@@ -62,6 +62,7 @@ void mqtt_subscription_free(struct mqtt_subscription *sub)
 {
     mqtt_direct_remove(sub);
     mqtt_retained_forget(sub);
+    mqtt_resend_forget(sub);
     mqtt_matching_remove(sub);
     list_remove(&sub->link);
     sub->client->subscriptions_count--;
@@ -76,9 +77,9 @@ bool mqtt_subscription_is_allowed(struct mqtt_client *c, const struct mqtt_terms
            (is_direct || mqtt_may_bind(c->service, v, mqtt_caller(c), t));
 }
 
-static bool consume(struct mqtt_subscription *sub, const struct mqtt_terms *t)
+// `sub` is only needed if it is shared.
+static bool consume(struct mqtt_client *c, struct mqtt_subscription *sub, const struct mqtt_terms *t)
 {
-    struct mqtt_client *c = sub->client;
     const bool is_shared = mqtt_filter_is_shared(t->filter);
     struct mqtt_source **source = is_shared ? &sub->source : &c->own[mqtt_queue_qos(t)];
     const struct broker_queue *q = *source ? NULL : mqtt_queue_of(c, t);
@@ -95,7 +96,7 @@ static bool consume(struct mqtt_subscription *sub, const struct mqtt_terms *t)
 
 bool mqtt_subscription_consume(struct mqtt_subscription *sub)
 {
-    return consume(sub, &sub->terms);
+    return consume(sub->client, sub, &sub->terms);
 }
 
 // ---- the answer for one filter ----
@@ -109,7 +110,7 @@ static void answer_filter(struct mqtt_client *c, uint8_t reason)
     buf_u8(&c->request->reasons, reason);
     c->request->is_getting_queue = false;
     c->request->is_unauthorized |= reason == MQTT_NOT_AUTHORIZED;
-    mqtt_then(c, next_filter);
+    mqtt_backlogs_close_then(c, next_filter);
 }
 
 // Refuses the filter, or waits for a back end and then runs the step again.
@@ -166,7 +167,7 @@ static void grant(struct mqtt_client *c, struct mqtt_subscription *sub, bool is_
     sub->terms = (struct mqtt_terms){sub->terms.filter, t->id, t->options, t->flags};
     if (!mqtt_filter_is_shared(t->filter) && !(t->options & MQTT_OPTION_RETAINED_NEVER) &&
         (is_new || !(t->options & MQTT_OPTION_RETAINED_IF_NEW))) {
-        mqtt_retained_grant(sub, is_new);
+        mqtt_retained_grant(sub, is_new, c->request->waiting_ways);
     }
     unbind_and_answer(c);
 }
@@ -256,7 +257,7 @@ static void after_binding(struct mqtt_client *c)
     const struct mqtt_terms *t = &c->request->terms;
     struct mqtt_subscription *known = mqtt_subscription_find(c, t->filter);
     struct mqtt_subscription *sub = known ? known : mqtt_subscription_add(c, t);
-    if (consume(sub, t)) {
+    if (consume(c, sub, t)) {
         mqtt_direct_remove(sub);
         grant(c, sub, !known);
         return;
@@ -283,35 +284,70 @@ static void move_binding(struct mqtt_client *c)
     mqtt_move_binding(c, after_moving);
 }
 
-// The session first takes the subscription's messages from both queues. Then one command moves the binding,
-// so every message is routed to exactly one of them.
-static void move_to_other_queue(struct mqtt_client *c, struct mqtt_subscription *sub)
+static void leave_direct(struct mqtt_client *c)
+{
+    c->rc = RC_OK;
+    after_binding(c);
+}
+
+// The subscription stays direct until the messages have come that were routed without its binding.
+static void after_binding_direct(struct mqtt_client *c)
+{
+    if (c->rc == RC_OK) {
+        mqtt_backlogs_close_then(c, leave_direct);
+    } else {
+        answer_failure(c);
+    }
+}
+
+// The session consumes from the queue before anything is routed to it. One command moves a binding from the
+// other queue.
+static void use_own_queue(struct mqtt_client *c, struct mqtt_subscription *known)
 {
     struct mqtt_request *r = c->request;
+    const struct mqtt_terms *t = &r->terms;
     if (!is_allowed(c, use_queue)) {
         return;
     }
-    if (!consume(sub, &r->terms)) {
+    if (!consume(c, NULL, t)) {
         answer_filter(c, MQTT_FAILED);
         return;
     }
-    r->former = sub->terms;
-    sub->terms = (struct mqtt_terms){sub->terms.filter, r->terms.id, r->terms.options, r->terms.flags};
-    mqtt_session_save_then(c, move_binding);
+    r->waiting_ways = mqtt_ways_subscribe(c, t->filter, mqtt_queue_qos(t));
+    if (known && known->node) {
+        r->is_getting_queue = true;
+        mqtt_bind(c, after_binding_direct);
+    } else if (known && mqtt_queue_qos(&known->terms) != mqtt_queue_qos(t)) {
+        r->former = known->terms;
+        known->terms = (struct mqtt_terms){known->terms.filter, t->id, t->options, t->flags};
+        mqtt_session_save_then(c, move_binding);
+    } else {
+        mqtt_bind(c, after_binding);
+    }
 }
 
 static void use_queue(struct mqtt_client *c)
 {
-    const struct mqtt_terms *t = &c->request->terms;
-    struct mqtt_subscription *known = mqtt_subscription_find(c, t->filter);
-    if (!known && mqtt_filter_is_shared(t->filter)) {
-        join(c);
-    } else if (known && !known->node && mqtt_queue_qos(&known->terms) != mqtt_queue_qos(t)) {
-        move_to_other_queue(c, known);
-    } else {
-        c->request->is_getting_queue = known && known->node;
+    const struct span filter = c->request->terms.filter;
+    struct mqtt_subscription *known = mqtt_subscription_find(c, filter);
+    if (!mqtt_filter_is_shared(filter)) {
+        use_own_queue(c, known);
+    } else if (known) {
         mqtt_bind(c, after_binding);
+    } else {
+        join(c);
     }
+}
+
+static void use_no_queue(struct mqtt_client *c, struct mqtt_subscription *known)
+{
+    struct mqtt_request *r = c->request;
+    r->waiting_ways = mqtt_ways_subscribe(c, r->terms.filter, MQTT_DIRECTLY);
+    struct mqtt_subscription *sub = known ? known : mqtt_subscription_add(c, &r->terms);
+    if (!known) {
+        mqtt_direct_add(sub);
+    }
+    grant(c, sub, !known);
 }
 
 // A declaration also fails if another member has just made the shared queue with other arguments.
@@ -353,12 +389,8 @@ static void subscribe(struct mqtt_client *c)
         answer_filter(c, MQTT_QUOTA_EXCEEDED);
     } else if (!x || x->type != EXCHANGE_TOPIC) {
         answer_filter(c, MQTT_NOT_ACCEPTED);
-    } else if (is_direct && sub) {
-        grant(c, sub, false);
     } else if (is_direct) {
-        sub = mqtt_subscription_add(c, t);
-        mqtt_direct_add(sub);
-        grant(c, sub, true);
+        use_no_queue(c, sub);
     } else if (mqtt_queue_of(c, t)) {
         use_queue(c);
     } else {
@@ -382,7 +414,9 @@ static void unsubscribe(struct mqtt_client *c)
     }
     struct mqtt_source *shared = c->request->left = sub->source;
     c->request->has_left_direct |= sub->node != NULL;
-    c->has_unsubscribed |= !sub->node && !shared;
+    if (!mqtt_filter_is_shared(sub->terms.filter)) {
+        mqtt_ways_unsubscribe(sub);
+    }
     mqtt_subscription_free(sub);
     if (shared) {
         shared->shared = NULL;
@@ -405,31 +439,24 @@ static void answer(struct mqtt_client *c)
         mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user lacks a permission for a subscription");
     }
     mqtt_request_free(c);
-    mqtt_retained_send(c);
+    mqtt_outbox_turn(c);
+}
+
+static void save_and_answer(struct mqtt_client *c)
+{
+    mqtt_session_save_then(c, answer);
 }
 
 static void after_barrier(struct mqtt_client *c)
 {
-    if (mqtt_retained_begin(c, c->rc == RC_OK && !c->request->round.is_incomplete)) {
-        mqtt_session_save_then(c, answer);
-    } else {
-        answer(c);
-    }
+    const bool must_be_stored = mqtt_retained_begin(c, c->rc == RC_OK && !c->request->round.is_incomplete);
+    mqtt_backlogs_close_then(c, must_be_stored ? save_and_answer : answer);
 }
 
 // The barrier brings the retained messages up to date.
-static void after_counting(struct mqtt_client *c)
-{
-    mqtt_barrier_then(c, after_barrier);
-}
-
 static void after_announcing(struct mqtt_client *c)
 {
-    if (mqtt_retained_follows_backlog(c)) {
-        mqtt_backlog_count_then(c, after_counting);
-    } else {
-        after_counting(c);
-    }
+    mqtt_barrier_then(c, after_barrier);
 }
 
 static void after_saving(struct mqtt_client *c)
@@ -461,5 +488,6 @@ void mqtt_handle_filters(struct mqtt_client *c)
     struct mqtt_request *r = c->request;
     r->filters = reader_of(r->packet.filters);
     r->terms.id = mqtt_properties_number(r->packet.properties, MQTT_SUBSCRIPTION_ID, 0);
+    mqtt_old_copies_end(c);
     next_filter(c);
 }

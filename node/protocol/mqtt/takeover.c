@@ -13,7 +13,7 @@
 //
 // session_state.c says which connections can do without a record.
 #include "node/base/feature.h"
-#include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/outbox.h"
 
 enum { BEGIN_ATTEMPTS_MAX = 10 };
 
@@ -161,7 +161,9 @@ static void load(struct mqtt_client *c)
     }
     mqtt_receipts_load(c, record.receipts);
     mqtt_flights_load(c, record.flights);
-    mqtt_retained_load_owed(c, record.retained);
+    mqtt_outbox_load(c, record.outbox);
+    c->leftover_ways = record.flags & MQTT_LEFTOVER_WAYS;
+    c->has_one_way = (record.flags & MQTT_HAS_ONE_WAY) && mqtt_routes_one_way(c->service);
     mqtt_subscriptions_resume(c);
 }
 

@@ -133,6 +133,7 @@ static void *start(const struct protocol_setup *setup)
     s->delivered.exchange = span_str(s->settings.exchange);
     session_relay_set(s->sessions, &(struct session_relay){.exchange = span_str(s->settings.exchange),
                                                            .published = mqtt_direct_publish,
+                                                           .narrow = mqtt_ways_narrow,
                                                            .has_subscriber = mqtt_direct_has_subscriber,
                                                            .received = mqtt_peers_receive,
                                                            .is_in_doubt = mqtt_is_in_doubt,

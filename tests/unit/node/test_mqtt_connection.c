@@ -216,12 +216,23 @@ START_TEST(changing_the_qos_of_a_subscription_doubles_no_message)
         memcpy(&number, packet.publish.payload.ptr, sizeof(number));
         counts[number]++;
     }
-    const bool had_queue = is_lasting || qos > 0;
     for (int i = 0; i < MESSAGES; i++) {
-        ck_assert_msg(counts[i] == 1 || (counts[i] == 0 && !had_queue), "message %d came %u times", i,
-                      counts[i]);
+        ck_assert_msg(counts[i] == 1, "message %d came %u times", i, counts[i]);
     }
-    ck_assert_uint_eq(counts[MESSAGES - 1], 1);
+}
+END_TEST
+
+START_TEST(a_no_local_subscription_adds_no_copy_for_one_whose_qos_has_changed)
+{
+    struct peer *p = mqtt_open_subscriber((struct login){1, "hub", true, .receive_max = 1}, "a/#", 0);
+    mqtt_add_subscribe(p, "a/+", MQTT_OPTION_NO_LOCAL);
+    mqtt_expect(p, MQTT_SUBACK);
+    mqtt_add_subscribe(p, "a/#", 1);
+    mqtt_expect(p, MQTT_SUBACK);
+    mqtt_publish(p, "a/b", "1", false);
+    mqtt_publish(p, "a/b", "2", false);  // The first is not acknowledged, so only a copy at QoS 0 could come.
+    wait_ms(100);
+    ck_assert_str_eq(mqtt_payloads(p), "1 ");
 }
 END_TEST
 
@@ -321,6 +332,7 @@ int main(void)
     tcase_add_test(tests, a_member_at_qos_0_gets_what_another_has_left_unacknowledged);
     tcase_add_test(tests, unacknowledged_messages_keep_their_order_through_a_small_receive_maximum);
     tcase_add_loop_test(tests, changing_the_qos_of_a_subscription_doubles_no_message, 0, 8);
+    tcase_add_test(tests, a_no_local_subscription_adds_no_copy_for_one_whose_qos_has_changed);
     tcase_add_loop_test(tests, a_slash_in_a_routing_key_separates_no_levels_at_any_qos, 0, 2);
     tcase_add_loop_test(tests, a_large_message_for_many_subscribers_is_in_memory_once, 0, 2);
     tcase_add_loop_test(tests, a_message_has_a_subscriber_exactly_if_a_filter_matches, 0, 2);

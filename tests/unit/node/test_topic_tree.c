@@ -92,6 +92,21 @@ static void scan_in_pieces(const struct topic_tree *t, const char *filter, unsig
 
 // ---- tests ----
 
+START_TEST(filters_overlap_if_a_topic_matches_both)
+{
+    static const struct {
+        const char *a, *b;
+        bool do_overlap;
+    } CASES[] = {{"a/b", "a/b", true},  {"a/+", "+/b", true},  {"a/#", "a", true},
+                 {"#", "/", true},      {"a/+", "a/", true},   {"a/+", "a", false},
+                 {"a/#", "b/#", false}, {"+/b", "+/c", false}, {"a/+/#", "a", false}};
+    for (size_t i = 0; i < sizeof(CASES) / sizeof(CASES[0]); i++) {
+        ck_assert(mqtt_filters_overlap(span_str(CASES[i].a), span_str(CASES[i].b)) == CASES[i].do_overlap);
+        ck_assert(mqtt_filters_overlap(span_str(CASES[i].b), span_str(CASES[i].a)) == CASES[i].do_overlap);
+    }
+}
+END_TEST
+
 START_TEST(a_topic_finds_each_matching_filter_once)
 {
     static struct path filters[PATHS];
@@ -157,6 +172,7 @@ int main(void)
 {
     TCase *tests = tcase_create("topic_tree");
     tcase_set_timeout(tests, 60);
+    tcase_add_test(tests, filters_overlap_if_a_topic_matches_both);
     tcase_add_test(tests, a_topic_finds_each_matching_filter_once);
     tcase_add_test(tests, a_filter_finds_each_matching_topic_once_wherever_the_scan_stops);
     tcase_add_test(tests, the_work_does_not_follow_what_does_not_match);

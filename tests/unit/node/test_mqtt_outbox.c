@@ -1,0 +1,394 @@
+// SPDX-License-Identifier: Apache-2.0
+// What an MQTT session gets, and in which order, while its subscriptions change and after a reconnect.
+// links: world
+#include "node/base/feature.h"
+#include "tests/unit/node/mqtt_numbers.h"
+
+#define QUEUE_0 "mqtt-subscription-hubqos0"
+#define QUEUE_1 "mqtt-subscription-hubqos1"
+
+// ---- helpers ----
+
+static void begin(bool is_quorum)
+{
+    fixture_begin(3,
+                  is_quorum ? "warren.workers = 2\nmqtt.durable_queue_type = quorum" : "warren.workers = 2");
+}
+
+static void *configure_held(struct world *w)
+{
+    world_hold_level(w, feature_level(FEATURE_MQTT_OUTBOX) - 1);
+    return fixture_configure(w);
+}
+
+static void begin_at_the_previous_level(void)
+{
+    static const struct world_workload WORKLOAD = {.name = "test", .create = configure_held};
+    memset(&fixture, 0, sizeof(fixture));
+    fixture.nodes = 3;
+    fixture.world = world_begin(1, &WORKLOAD);
+}
+
+static void on_answer(void *ctx, const json_t *answer)
+{
+    *(bool *)ctx = answer && json_integer_value(json_object_get(answer, "exit")) == 0;
+}
+
+static void run_verb(const char *verb, const char *first, const char *second)
+{
+    bool has_succeeded = false;
+    world_command(fixture.world, 1, world_request(verb, first, second, NULL), on_answer, &has_succeeded);
+    wait_ms(2000);
+    ck_assert_msg(has_succeeded, "%s has failed", verb);
+}
+
+static struct peer *open_hub(uint32_t node, uint16_t receive_max)
+{
+    return mqtt_open((struct login){node, "hub", true, .receive_max = receive_max});
+}
+
+static void subscribe(struct peer *p, const char *filter, uint8_t options)
+{
+    mqtt_add_subscribe(p, filter, options);
+    ck_assert_uint_eq(mqtt_expect(p, MQTT_SUBACK), options & MQTT_OPTION_QOS);
+}
+
+static void unsubscribe(struct peer *p, const char *filter)
+{
+    mqtt_add_unsubscribe(p, filter);
+    ck_assert_uint_eq(mqtt_expect(p, MQTT_UNSUBACK), MQTT_SUCCESS);
+}
+
+static void publish_numbers(struct peer *p, const char *topic, unsigned first, unsigned end, uint8_t qos)
+{
+    for (unsigned i = first; i < end; i++) {
+        char payload[16];
+        snprintf(payload, sizeof(payload), "%u", i);
+        mqtt_add_publish(p, message(topic, payload, qos));
+        mqtt_send(p);
+        if (qos > 0) {
+            ck_assert_uint_eq(mqtt_expect(p, MQTT_PUBACK), MQTT_SUCCESS);
+        }
+    }
+}
+
+static void expect_numbers(struct peer *p, unsigned first, unsigned end)
+{
+    struct taken t = {0};
+    take(p, &t, NUMBERS_MAX);
+    for (unsigned i = 0; i < t.count; i++) {
+        ck_assert_uint_eq(t.numbers[i], first + i);
+    }
+    ck_assert_uint_eq(t.count, end - first);
+}
+
+// ---- changes of subscriptions ----
+
+// The bits of _i choose the setting. Without a persistent session, the first filter has no queue.
+START_TEST(a_flow_keeps_its_order_and_every_message_while_subscriptions_change)
+{
+    enum { MESSAGES = 1000, LEAVE = 3 };
+    static const struct {
+        const char *filter;
+        uint8_t qos;
+    } CHANGES[] = {{"a/+", 1}, {"a/+", LEAVE}, {"a/#", 1},    {"+/b", 0},
+                   {"a/#", 0}, {"+/b", 2},     {"+/b", LEAVE}};
+    const bool is_lasting = _i & 1, is_near = _i & 2, is_far = _i & 8;
+    begin(_i & 4);
+    struct peer *hub = mqtt_open_subscriber((struct login){2, "hub", .is_lasting = is_lasting}, "a/#", 0);
+    struct peer *publisher = mqtt_open((struct login){.node = is_near ? 2 : 1});
+    if (is_far) {
+        world_set_link(fixture.world, 1, 2,
+                       (struct world_link){.bits_per_s = 1000000000, .delay_ns = 3 * SIM_MS});
+    }
+    for (unsigned i = 0; i < MESSAGES; i++) {
+        const size_t change = i / 100;
+        if (i % 100 == 20 && change < sizeof(CHANGES) / sizeof(CHANGES[0])) {
+            if (CHANGES[change].qos == LEAVE) {
+                mqtt_add_unsubscribe(hub, CHANGES[change].filter);
+            } else {
+                mqtt_add_subscribe(hub, CHANGES[change].filter, CHANGES[change].qos);
+            }
+            mqtt_send(hub);
+        }
+        publish_numbers(publisher, "a/b", i, i + 1, 0);
+        wait_us(is_far ? 700 : 150);
+    }
+    expect_numbers(hub, 0, MESSAGES);
+    fixture_end();
+}
+END_TEST
+
+// The bits of _i choose the first QoS, quorum queues and a reconnect.
+START_TEST(waiting_messages_keep_their_order_through_several_changes_of_the_qos)
+{
+    const uint8_t qos = _i & 1;
+    const char *first_queue = qos == 0 ? QUEUE_0 : QUEUE_1;
+    begin(_i & 2);
+    struct peer *hub = open_hub(1, 0), *publisher = mqtt_open((struct login){.node = 3});
+    subscribe(hub, "a", qos);
+    run_verb("pause_queue", first_queue, NULL);
+    for (unsigned round = 0; round < 4; round++) {
+        subscribe(hub, "a", (qos + round) % 2);
+        publish_numbers(publisher, "a", 30 * round, 30 * round + 30, 1);
+    }
+    if (_i & 4) {
+        hang_up(hub);
+        hub = open_hub(2, 0);
+    }
+    run_verb("resume_queue", first_queue, NULL);
+    expect_numbers(hub, 0, 120);
+    fixture_end();
+}
+END_TEST
+
+// With _i, the second subscription has QoS 1 and ends. Otherwise it begins.
+START_TEST(an_overlapping_subscription_takes_no_waiting_message_away)
+{
+    begin(false);
+    struct peer *hub = open_hub(1, 0);
+    subscribe(hub, "a/#", 0);
+    if (_i == 1) {
+        subscribe(hub, "a/b", 1);
+    }
+    run_verb("pause_queue", _i == 1 ? QUEUE_1 : QUEUE_0, NULL);
+    publish_numbers(hub, "a/b", 0, 5, 1);
+    if (_i == 1) {
+        unsubscribe(hub, "a/b");
+    } else {
+        subscribe(hub, "a/b", 1);
+    }
+    publish_numbers(hub, "a/b", 5, 10, 1);
+    run_verb("resume_queue", _i == 1 ? QUEUE_1 : QUEUE_0, NULL);
+    expect_numbers(hub, 0, 10);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_no_local_subscription_takes_no_own_message_from_one_whose_qos_has_changed)
+{
+    begin(false);
+    struct peer *hub = open_hub(1, 1);
+    subscribe(hub, "a/#", 0);
+    subscribe(hub, "a/+", MQTT_OPTION_NO_LOCAL);
+    run_verb("pause_queue", QUEUE_0, NULL);
+    publish_numbers(hub, "a/b", 0, 3, 1);
+    subscribe(hub, "a/#", 1);
+    publish_numbers(hub, "a/b", 3, 6, 1);
+    run_verb("resume_queue", QUEUE_0, NULL);
+    expect_numbers(hub, 0, 6);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_message_of_another_protocol_comes_once_after_a_change_of_the_qos)
+{
+    begin(false);
+    struct peer *hub = open_hub(1, 0);
+    subscribe(hub, "a/#", 0);
+    subscribe(hub, "a/+", 0);
+    subscribe(hub, "a/#", 1);
+    amqp09_publish(peer_open(DIALECT_AMQP09, 0), "a.b", 1);
+    wait_ms(500);
+    ck_assert_str_eq(mqtt_payloads(hub), "m ");
+    fixture_end();
+}
+END_TEST
+
+// A client may wait for a response before it acknowledges. _i is 1 for a persistent session.
+START_TEST(a_full_window_does_not_hold_up_an_unrelated_subscription_at_qos_0)
+{
+    begin(false);
+    struct peer *hub = mqtt_open_subscriber((struct login){1, "hub", _i, .receive_max = 1}, "work/#", 1);
+    publish_numbers(hub, "work/a", 0, 3, 1);
+    mqtt_publish(hub, "response", "kept", true);
+    for (int round = 0; round < 2; round++) {
+        subscribe(hub, "response", 0);
+        mqtt_publish(hub, "response", "live", false);
+        wait_ms(100);
+        unsubscribe(hub, "response");
+    }
+    ck_assert_str_eq(mqtt_payloads(hub), "0 kept live kept live ");
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_purge_of_the_former_queue_lets_the_later_messages_come)
+{
+    begin(true);
+    struct peer *hub = open_hub(1, 0);
+    subscribe(hub, "a", 0);
+    run_verb("pause_queue", QUEUE_0, NULL);
+    publish_numbers(hub, "a", 0, 5, 1);
+    subscribe(hub, "a", 1);
+    publish_numbers(hub, "a", 5, 10, 1);
+    run_verb("purge_queue", QUEUE_0, NULL);
+    expect_numbers(hub, 5, 10);
+    fixture_end();
+}
+END_TEST
+
+// ---- retained messages ----
+
+// The bits of _i choose a new filter that overlaps the old one, a reconnect, and quorum queues.
+START_TEST(a_retained_message_has_its_place_among_the_queued_ones)
+{
+    begin(_i & 4);
+    struct peer *hub = open_hub(1, 1), *publisher = mqtt_open((struct login){.node = 3});
+    subscribe(hub, "a/b", 1);
+    publish_numbers(publisher, "a/b", 0, 5, 1);
+    unsubscribe(hub, "a/b");
+    mqtt_publish(publisher, "a/b", "5", true);
+    subscribe(hub, "a/b", 1 | MQTT_OPTION_RETAINED_NEVER);
+    hub = open_hub(1, 1);
+    subscribe(hub, _i & 1 ? "a/+" : "a/b", 1);
+    publish_numbers(publisher, "a/b", 6, 9, 1);
+    expect_numbers(_i & 2 ? open_hub(2, 0) : hub, 0, 9);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(what_an_unsubscribe_has_left_precedes_a_retained_message_of_the_next_connection)
+{
+    begin(false);
+    struct peer *hub = open_hub(1, 1);
+    subscribe(hub, "a", 1);
+    publish_numbers(hub, "a", 0, 5, 1);
+    unsubscribe(hub, "a");
+    mqtt_publish(hub, "a", "5", true);
+    hub = open_hub(2, 1);
+    subscribe(hub, "a", 1);
+    expect_numbers(hub, 0, 6);
+    fixture_end();
+}
+END_TEST
+
+// ---- resuming ----
+
+// MQTT 5.0 §3.10.4 and §4.4. With _i the subscriptions end, and otherwise they get QoS 0.
+START_TEST(unacknowledged_messages_come_again_whatever_has_become_of_their_subscriptions)
+{
+    static const char *const FILTERS[] = {"a", "b", "c"};
+    begin(false);
+    leave_unacknowledged("z", 0, false);
+    struct peer *hub = open_hub(1, 0);
+    wait_ms(200);
+    for (size_t i = 0; i < 3; i++) {
+        if (_i == 1) {
+            unsubscribe(hub, FILTERS[i]);
+        } else {
+            subscribe(hub, FILTERS[i], MQTT_OPTION_RETAINED_NEVER);
+        }
+    }
+    hub = open_hub(2, 0);
+    wait_ms(3000);
+    ck_assert_str_eq(mqtt_payloads(hub), "1 2 3 4 ");
+    size_t pos = 0;
+    for (uint16_t id = 1; id <= 4; id++) {
+        const struct mqtt_publish m = mqtt_next(hub, &pos).publish;
+        ck_assert(m.is_duplicate && m.qos == 1 && m.id == id && m.is_retained == (id % 2 == 0));
+    }
+    fixture_end();
+}
+END_TEST
+
+// The bits of _i choose quorum queues, and a shared subscription for the new message.
+START_TEST(nothing_overtakes_the_unacknowledged_messages_of_a_paused_queue)
+{
+    begin(_i & 1);
+    mqtt_publish(leave_unacknowledged(_i & 2 ? "$share/g/z" : "z", 0, false), "z", "5", false);
+    run_verb("pause_queue", QUEUE_1, NULL);
+    struct peer *hub = open_hub(2, 0);
+    wait_ms(10000);
+    run_verb("resume_queue", QUEUE_1, NULL);
+    expect_numbers(hub, 1, 6);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_large_retained_message_keeps_its_place_behind_one_that_is_gone)
+{
+    begin(false);
+    struct peer *hub = open_hub(1, 0), *publisher = mqtt_open((struct login){.node = 3});
+    struct buf large = pattern(200000, 0);
+    memcpy(large.ptr, "1 ", 2);
+    add_retained(publisher, "large", buf_span(&large), 1, 1);
+    subscribe(hub, "a", 1);
+    mqtt_expect(publisher, MQTT_PUBACK);
+    publish_numbers(publisher, "a", 0, 1, 1);
+    wait_ms(100);
+    subscribe(hub, "large", 1);
+    wait_ms(500);
+    hang_up(hub);
+    run_verb("purge_queue", QUEUE_1, NULL);
+    publish_numbers(publisher, "a", 2, 5, 1);
+    expect_numbers(open_hub(2, 0), 1, 5);
+    buf_deinit(&large);
+    fixture_end();
+}
+END_TEST
+
+// _i is 1 for quorum queues.
+START_TEST(qos0_messages_that_wait_behind_retained_ones_outlast_the_connection)
+{
+    begin(_i);
+    struct peer *hub = open_hub(1, 1), *publisher = mqtt_open((struct login){.node = 3});
+    retain_numbers(publisher, 3, 3);
+    subscribe(hub, "z", 0);
+    subscribe(hub, "n/#", 1);
+    publish_numbers(publisher, "z", 3, 300, 1);
+    hang_up(hub);
+    expect_numbers(open_hub(2, 0), 0, 300);
+    fixture_end();
+}
+END_TEST
+
+// ---- upgrades ----
+
+// Below that level, a message for both queues is in both. With _i, the client is connected when it rises.
+START_TEST(messages_from_before_and_after_the_rise_of_the_level_come_once)
+{
+    begin_at_the_previous_level();
+    struct peer *hub = open_hub(1, 0), *publisher = mqtt_open((struct login){.node = 3});
+    subscribe(hub, "a/#", 0);
+    subscribe(hub, "a/b", 1);
+    if (_i == 0) {
+        hang_up(hub);
+    }
+    publish_numbers(publisher, "a/b", 0, 300, 1);
+    run_verb("set_global_parameter", "warren_hold_level", "false");
+    publish_numbers(publisher, "a/b", 300, 310, 1);
+    hub = _i == 0 ? open_hub(2, 0) : hub;
+    expect_numbers(hub, 0, 310);
+
+    subscribe(hub, "a/+", 0);
+    subscribe(hub, "a/#", 1);
+    run_verb("pause_queue", QUEUE_1, NULL);  // A copy at QoS 0 would now come first.
+    publish_numbers(publisher, "a/b", 310, 320, 1);
+    run_verb("resume_queue", QUEUE_1, NULL);
+    expect_numbers(hub, 310, 320);
+    fixture_end();
+}
+END_TEST
+
+int main(void)
+{
+    TCase *tests = tcase_create("mqtt_outbox");
+    tcase_set_timeout(tests, 120);
+    tcase_add_loop_test(tests, a_flow_keeps_its_order_and_every_message_while_subscriptions_change, 0, 16);
+    tcase_add_loop_test(tests, waiting_messages_keep_their_order_through_several_changes_of_the_qos, 0, 8);
+    tcase_add_loop_test(tests, an_overlapping_subscription_takes_no_waiting_message_away, 0, 2);
+    tcase_add_test(tests, a_no_local_subscription_takes_no_own_message_from_one_whose_qos_has_changed);
+    tcase_add_test(tests, a_message_of_another_protocol_comes_once_after_a_change_of_the_qos);
+    tcase_add_loop_test(tests, a_full_window_does_not_hold_up_an_unrelated_subscription_at_qos_0, 0, 2);
+    tcase_add_test(tests, a_purge_of_the_former_queue_lets_the_later_messages_come);
+    tcase_add_loop_test(tests, a_retained_message_has_its_place_among_the_queued_ones, 0, 8);
+    tcase_add_test(tests, what_an_unsubscribe_has_left_precedes_a_retained_message_of_the_next_connection);
+    tcase_add_loop_test(tests, unacknowledged_messages_come_again_whatever_has_become_of_their_subscriptions,
+                        0, 2);
+    tcase_add_loop_test(tests, nothing_overtakes_the_unacknowledged_messages_of_a_paused_queue, 0, 4);
+    tcase_add_test(tests, a_large_retained_message_keeps_its_place_behind_one_that_is_gone);
+    tcase_add_loop_test(tests, qos0_messages_that_wait_behind_retained_ones_outlast_the_connection, 0, 2);
+    tcase_add_loop_test(tests, messages_from_before_and_after_the_rise_of_the_level_come_once, 0, 2);
+    return suite_run("mqtt_outbox", tests);
+}
