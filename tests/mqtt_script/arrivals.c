@@ -40,6 +40,9 @@ static uint32_t held_now(const struct model_client *c)
 
 static bool fits(const struct model *m, const struct due *d, const struct arrival *a)
 {
+    if (d->is_changed) {
+        return a->packet->qos > 0;
+    }
     if (d->is_overlapping) {
         return a->packet->qos == d->qos || m->is_mosquitto || m->has_been_disturbed;
     }
@@ -53,7 +56,8 @@ static struct due *find_due(struct model *m, const struct arrival *a)
     struct model_client *c = &m->clients[owner_of_dues(a->client)];
     struct due *required = NULL, *optional = NULL;
     for (struct due *d = c->dues; d < c->dues + c->dues_count; d++) {
-        if (d->is_done || is_held_now(c, d) || !is_message(m, a, d->message)) {
+        if (d->is_done || is_held_now(c, d) || !is_message(m, a, d->message) ||
+            (d->is_stored && !a->packet->is_retained)) {
             continue;
         }
         if (d->held_as > 0 && d->held_id == a->packet->id) {
@@ -85,6 +89,45 @@ static bool is_excused_by_a_fault(const struct model *m, const struct arrival *a
     return is_excused;
 }
 
+// Whether Warren's own promises hold, which go beyond the specification.
+static bool is_strict(const struct model *m)
+{
+    return !m->is_mosquitto && !m->has_been_disturbed;
+}
+
+// A message can be owed both live and as a retained one, and the two may look the same.
+static bool has_twin(const struct model_client *c, const struct due *due, bool counts_arrived)
+{
+    for (const struct due *d = c->dues; d < c->dues + c->dues_count; d++) {
+        if (d != due && d->message == due->message && (counts_arrived || (!d->is_done && d->held_as == 0))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+// A publisher's messages on a topic have one order at every QoS, in which a retained one stands at its
+// SUBSCRIBE. An optional one that is overtaken must not come any more.
+static void check_topic_order(struct model *m, const struct arrival *a, const struct due *due)
+{
+    struct model_client *c = &m->clients[a->client];
+    const struct script_message *sent = &m->script->messages[due->message];
+    if (due->held_as > 0 || sent->is_will || (a->packet->is_retained && has_twin(c, due, false))) {
+        return;
+    }
+    for (struct due *d = c->dues; d < due; d++) {
+        const struct script_message *other = &m->script->messages[d->message];
+        if (d->is_done || d->held_as > 0 || other->is_empty || other->client != sent->client ||
+            other->topic != sent->topic) {
+            continue;
+        }
+        if (!d->is_optional) {
+            model_fail(m, "c%u gets message %u before %u of its topic", a->client, due->message, d->message);
+        }
+        d->is_done = !has_twin(c, d, true);
+    }
+}
+
 // MQTT 5.0 §4.4 and §4.6.
 static void check_order(struct model *m, const struct arrival *a, const struct due *due)
 {
@@ -95,7 +138,8 @@ static void check_order(struct model *m, const struct arrival *a, const struct d
         if (d == due || d->is_done || d->is_optional || is_held_now(c, d)) {
             continue;
         }
-        if (d->held_as > 0 && a->packet->qos > 0 && (due->held_as == 0 || d->held_as < due->held_as)) {
+        if (d->held_as > 0 && (a->packet->qos > 0 || is_strict(m)) &&
+            (due->held_as == 0 || d->held_as < due->held_as)) {
             model_fail(m, "c%u gets message %u before the unacknowledged %u", a->client, due->message,
                        d->message);
         }
@@ -183,6 +227,9 @@ void model_on_message(struct model *m, uint32_t client, const struct mqtt_publis
     }
     if (client < SCRIPT_FIRST_MEMBER && a.message != 0) {
         check_order(m, &a, due);
+        if (is_strict(m)) {
+            check_topic_order(m, &a, due);
+        }
     }
     if (c->is_holding && p->qos > 0) {
         due->held_as = ++c->arrivals;

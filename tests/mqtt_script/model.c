@@ -32,29 +32,50 @@ static struct due due_of(const struct model *m, uint32_t message, const struct m
     };
 }
 
-// MQTT 5.0 §3.3.4: one copy has the highest QoS, and there may be one for each further subscription.
-static void route_to(struct model *m, uint32_t client, uint32_t message, bool is_optional)
+// Returns the one with the highest QoS, or NULL.
+static const struct model_subscription *match(const struct model *m, uint32_t client, uint32_t message,
+                                              uint32_t *matches)
 {
     const struct script_message *sent = &m->script->messages[message];
-    struct model_client *c = &m->clients[client];
     const struct model_subscription *best = NULL;
-    uint32_t matches = 0;
+    *matches = 0;
     for (uint32_t filter = 0; filter < SCRIPT_FILTERS; filter++) {
-        const struct model_subscription *s = &c->subscriptions[filter];
+        const struct model_subscription *s = &m->clients[client].subscriptions[filter];
         if (!s->exists || !script_filter_matches(filter, sent->topic) ||
             (sent->client == client && (s->options & MQTT_OPTION_NO_LOCAL))) {
             continue;
         }
-        matches++;
+        ++*matches;
         best = !best || (s->options & MQTT_OPTION_QOS) > (best->options & MQTT_OPTION_QOS) ? s : best;
     }
-    for (uint32_t copy = 0; copy < matches; copy++) {
+    return best;
+}
+
+// MQTT 5.0 §3.3.4: one copy has the highest QoS. There may be one for each further subscription, but Warren
+// promises that there is none.
+static void route_to(struct model *m, uint32_t client, uint32_t message, bool is_optional)
+{
+    const struct script_message *sent = &m->script->messages[message];
+    struct model_client *c = &m->clients[client];
+    uint32_t matches;
+    const struct model_subscription *best = match(m, client, message, &matches);
+    for (uint32_t copy = 0; best && copy < (m->is_mosquitto ? matches : 1); copy++) {
         struct due due = due_of(m, message, best);
         due.is_overlapping = matches > 1;
         due.is_unrecorded = due.is_overlapping && c->is_holding;
         due.is_optional = is_optional || copy > 0 || (due.qos == 0 && (!c->is_connected || c->is_holding));
         due.is_safe = due.qos > 0 && c->is_persistent && best->has_spread && !sent->is_will;
         add_due(m, client < SCRIPT_FIRST_MEMBER ? c : &m->clients[SCRIPT_FIRST_MEMBER], due);
+    }
+}
+
+// A retained message that waits behind others may be replaced before its turn.
+static void note_replaced(struct model *m, uint32_t message)
+{
+    for (struct model_client *c = m->clients; c < m->clients + SCRIPT_CLIENTS; c++) {
+        for (struct due *d = c->dues; d < c->dues + c->dues_count; d++) {
+            d->is_optional |= d->message == message && d->is_stored && d->is_unrecorded && d->held_as == 0;
+        }
     }
 }
 
@@ -68,6 +89,7 @@ static void publish(struct model *m, uint32_t message, bool is_optional, bool is
         }
     }
     if (sent->is_retained) {
+        note_replaced(m, m->retained[sent->topic].message);
         m->retained[sent->topic].message = sent->is_empty ? 0 : message;
         m->retained[sent->topic].is_uncertain &= is_disturbed;
     }
@@ -114,12 +136,31 @@ static bool connect_client(struct model *m, const struct step *step, bool is_dis
     return is_present;
 }
 
+// After the step has changed a subscription. What has been sent is owed as it was (MQTT 5.0 §3.10.4). What
+// waits is owed as long as any subscription wants it above QoS 0.
+static void note_change(struct model *m, const struct step *step)
+{
+    struct model_client *c = &m->clients[step->client];
+    for (struct due *d = c->dues; c->is_holding && d < c->dues + c->dues_count; d++) {
+        if (d->is_done || !script_filter_matches(step->filter, m->script->messages[d->message].topic)) {
+            continue;
+        }
+        uint32_t matches;
+        const struct model_subscription *best = match(m, step->client, d->message, &matches);
+        const bool is_wanted = !d->is_stored && best && (best->options & MQTT_OPTION_QOS) > 0;
+        d->is_changed = d->is_unrecorded = true;
+        d->is_optional |= !is_wanted && d->held_as == 0;
+    }
+}
+
 static bool subscribe(struct model *m, const struct step *step)
 {
     struct model_client *c = &m->clients[step->client];
     struct model_subscription *s = &c->subscriptions[step->filter];
     const bool has_existed = s->exists;
     *s = (struct model_subscription){.exists = true, .options = step->options, .id = step->subscription_id};
+    const bool was_holding = c->is_holding;
+    note_change(m, step);
     c->is_holding = step->stops_acknowledging;
     if (step->filter == SCRIPT_FILTER_SHARED || (s->options & MQTT_OPTION_RETAINED_NEVER) ||
         (has_existed && (s->options & MQTT_OPTION_RETAINED_IF_NEW))) {
@@ -130,6 +171,7 @@ static bool subscribe(struct model *m, const struct step *step)
         if (message && script_filter_matches(step->filter, topic)) {
             struct due due = due_of(m, message, s);
             due.has_retain_flag = due.is_stored = true;
+            due.is_unrecorded = was_holding;
             // Whether No Local keeps back a client's own retained message is open.
             due.is_optional =
                 m->retained[topic].is_uncertain || (due.qos == 0 && c->is_holding) ||
@@ -165,6 +207,7 @@ bool model_begin_step(struct model *m, bool is_disturbed)
     if (step->kind == STEP_UNSUBSCRIBE) {
         const bool has_existed = c->subscriptions[step->filter].exists;
         c->subscriptions[step->filter].exists = false;
+        note_change(m, step);
         return has_existed;
     }
     if (step->kind == STEP_PUBLISH) {

@@ -12,6 +12,7 @@ struct due {
     bool has_retain_flag;
     bool is_stored;       // It is a retained message for a new subscription.
     bool is_overlapping;  // Several subscriptions match, so the broker chooses how many copies it sends.
+    bool is_changed;      // A matching subscription has changed while it waited, so either terms may apply.
     bool is_optional;
     bool is_unrecorded;  // Whether the client ever acknowledges it depends on which copies the broker sends.
     bool is_safe;        // No fault excuses its loss.

@@ -178,7 +178,8 @@ static void add_subscribe(struct generator *g, uint32_t client)
         }
         step->subscription_id = chance(g, 2) ? 1 + pick(g, 100) : 0;
     }
-    step->stops_acknowledging = g->clients[client].is_persistent && chance(g, 4);
+    step->stops_acknowledging =
+        g->clients[client].is_holding || (g->clients[client].is_persistent && chance(g, 4));
     g->clients[client].is_holding = step->stops_acknowledging;
 }
 
@@ -207,13 +208,11 @@ static void add_device_step(struct generator *g, uint32_t client)
     } else if (choice < 5) {
         const bool keeps_will = is_5(g, client) && chance(g, 2);
         add_step(g, STEP_DISCONNECT, client)->keeps_will = keeps_will;
-    } else if (g->clients[client].is_holding) {
-        return;  // What becomes of waiting messages when their subscription changes is open.
     } else if (choice < 10) {
         add_subscribe(g, client);
-    } else if (choice < 11) {
+    } else if (choice < (g->clients[client].is_holding ? 13 : 11)) {
         add_step(g, STEP_UNSUBSCRIBE, client)->filter = g->clients[client].last_filter;
-    } else {
+    } else if (!g->clients[client].is_holding) {
         add_publish(g, client);
     }
 }
