@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Commands about nodes: made known, replaced, forgotten, in maintenance mode (nodes.c projects what comes of them).
+#include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/broker/record.h"
 #include "node/base/mem.h"
@@ -54,6 +55,11 @@ void broker_node_put(struct broker *b, struct span name, struct span store_id, s
     meta_command_init(&c);
     node_record_put(b, &c, op->name, store_id, address, 0, 0, NULL);
     meta_allocate_ids(&c, 0, 2);
+    if (feature_is_enabled(FEATURE_COUNTED_CONDITIONS, broker_level(b))) {  // Several nodes may ask for the last place.
+        struct meta_path nodes = path_node(name);
+        nodes.depth--;
+        meta_require(&c, &nodes, META_IF_CHILDREN_MAX, LIMIT_MEMBERS);
+    }
     op_submit(op, &c);
 }
 

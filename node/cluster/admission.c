@@ -208,6 +208,40 @@ static void make_record(struct cluster *n, const struct join_request *q, const s
     }
 }
 
+static void count_node(void *count, const struct broker_node *b)
+{
+    (void)b;
+    ++*(uint32_t *)count;
+}
+
+uint32_t admission_count_nodes(struct cluster *n)
+{
+    uint32_t count = 0;
+    broker_node_each(n->broker, count_node, &count);
+    return count;
+}
+
+// Every node needs a replica of the metadata group. One that replaces a member takes over its place.
+bool admission_has_place(struct cluster *n, const char *name, char *refusal)
+{
+    if (broker_node_find(n->broker, span_str(name)) || admission_count_nodes(n) < LIMIT_MEMBERS) {
+        return true;
+    }
+    snprintf(refusal, PEER_TEXT_MAX + 1, ADMISSION_FULL ": it can have at most %d nodes, so there is no place for %.255s",
+             LIMIT_MEMBERS, name);
+    return false;
+}
+
+static void admit_new(struct cluster *n, const struct join_request *q)
+{
+    char refusal[PEER_TEXT_MAX + 1];
+    if (admission_has_place(n, q->name, refusal)) {
+        make_record(n, q, NULL);
+    } else {
+        refuse(n, q, JOIN_REFUSED, refusal, NULL);
+    }
+}
+
 static void answer(struct cluster *n, const struct join_request *q)
 {
     struct broker *b = n->broker;
@@ -235,7 +269,7 @@ static void answer(struct cluster *n, const struct join_request *q)
         accept_node(n, q, known);
         break;
     case ADMISSION_NEW:
-        make_record(n, q, NULL);
+        admit_new(n, q);
         break;
     case ADMISSION_REPLACE:
         if (!is_needed(n, q, &voters)) {

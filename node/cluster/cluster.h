@@ -181,6 +181,10 @@ bool level_has_older_peer(struct cluster *n);  // One that is connected, and may
 
 // admission.c (worker 0): a JOIN frame arrived.
 void admission_asked(struct cluster *n, const struct frame *f);
+uint32_t admission_count_nodes(struct cluster *n);  // These two are for a member.
+// If there is no place, `refusal` (PEER_TEXT_MAX + 1 bytes) says so, beginning with ADMISSION_FULL.
+bool admission_has_place(struct cluster *n, const char *name, char *refusal);
+#define ADMISSION_FULL "the cluster is full"
 
 // rejoin.c (worker 0, but for the first two)
 MUST_USE enum rc

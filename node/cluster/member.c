@@ -384,12 +384,6 @@ static void write_founding(struct cluster *n)
     broker_found(n->broker, &f, on_founded, n);
 }
 
-static void count_node(void *ctx, const struct broker_node *b)
-{
-    (void)b;
-    ++*(uint32_t *)ctx;
-}
-
 static uint64_t reconcile(struct cluster *n, uint64_t now)
 {
     struct group *g = metastore_group(n->metastore);
@@ -400,8 +394,7 @@ static uint64_t reconcile(struct cluster *n, uint64_t now)
     group_status(g, &s);
     bool is_waiting = false;
     if (s.role == ROLE_LEADER && s.is_ready && broker_is_loaded(n->broker)) {
-        uint32_t nodes = 0;
-        broker_node_each(n->broker, count_node, &nodes);
+        const uint32_t nodes = admission_count_nodes(n);
         if (nodes == 0 && !n->is_founding) {
             write_founding(n);
         }

@@ -311,6 +311,9 @@ enum peer_refusal rejoin_admit(struct cluster *n, const struct peer_hello *h, ch
         snprintf(text, PEER_TEXT_MAX + 1, "node %.255s is about to join another cluster itself", n->config->node_name);
         return REFUSED_DENIED;
     }
+    if (n->membership == MEMBERSHIP_MEMBER && n->broker && !admission_has_place(n, h->name, text)) {
+        return REFUSED_DENIED;  // Before it sets its data aside.
+    }
     return REFUSED_NONE;
 }
 

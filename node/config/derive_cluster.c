@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The cluster's side of a configuration: the list of peers, their addresses, the secret and TLS.
+#include "node/base/limits.h"
 #include "node/config/loader.h"
 #include "node/config/sample_secret.h"
 #include <ctype.h>
@@ -74,7 +75,7 @@ static enum rc list_by_ordinal(struct loader *l)
     }
     if (!is_listed || !config_peer_named(c, c->node_name)) {
         return loader_fail(l, origin, "peers must be named NAME@HOST, and there may be %d at most",
-                           CONFIG_PEERS_MAX);
+                           LIMIT_MEMBERS);
     }
     if (d->seed_node || d->size_hint == 0) {
         loader_warn(l, origin,
@@ -245,6 +246,10 @@ enum rc derive_cluster(struct loader *l)
         loader_warn(l, node_config_origin(c, "cluster_formation.dns.hostname"),
                     "it has no effect without '%s = dns'", backend_key);
         c->discovery.dns_hostname = NULL;
+    }
+    if (l->config->peers_count > LIMIT_MEMBERS || l->config->discovery.size_hint > LIMIT_MEMBERS) {
+        loader_warn(l, node_config_origin_under(l->config, "cluster_formation."),
+                    "a cluster can have at most %d nodes, and refuses those that ask later", LIMIT_MEMBERS);
     }
     TRY(derive_addresses(l));
     TRY(derive_tls(l));

@@ -126,7 +126,7 @@ const struct config_key config_cluster_keys[] = {
      "The cluster port of this node and, unless their addresses are given, of its peers."},
     {"cluster_formation.peer_discovery_backend", KEY_CALL(set_backend, "classic_config, dns or k8s"),
      "classic_config", "How a node without data finds its peers."},
-    {"cluster_formation.classic_config.nodes.**", KEY_CALL(set_peer, "NAME@HOST, of 64 nodes at most"), NULL,
+    {"cluster_formation.classic_config.nodes.**", KEY_CALL(set_peer, "NAME@HOST, of 16 nodes at most"), NULL,
      "One node of the cluster. Every node needs the same list."},
     {"cluster_formation.dns.hostname", KEY_TEXT(discovery.dns_hostname), NULL,
      "The name whose A and AAAA records list the nodes."},

@@ -298,6 +298,9 @@ static struct finding waiting_finding(struct doctor *d, const char *why, const s
         f.check = CHECK_NODE_FORGOTTEN;
         f.advice = "stop this node; to let it join as a new one, move its data directory away and start it. "
                    "Keep that directory, which may have the only copy of its classic queues";
+    } else if (strstr(why, ADMISSION_FULL)) {
+        f.check = CHECK_CANNOT_JOIN;
+        f.advice = "stop this node, or decommission a member, whose place it then takes";
     } else if (refuser->refusal) {
         f.check = CHECK_CANNOT_JOIN;
         f.advice = refusal_advice(refuser->refusal_kind);
@@ -569,6 +572,12 @@ static void check_cluster(struct doctor *d)
                              .advice = "on a third node",
                              .inspect = json_sprintf("warrenctl join_cluster %s", doctor_member(d, 0))},
             "A cluster of two nodes loses its majority when either of them stops.");
+    }
+    if (d->view.nodes > LIMIT_MEMBERS) {  // Releases before 0.6 let them in.
+        const struct finding f = {.severity = SEVERITY_CRITICAL,
+                                  .check = CHECK_CANNOT_JOIN,
+                                  .advice = "stop the nodes that joined last, and forget them"};
+        doctor_report(d, f, "The cluster has %u nodes, but only %d can serve.", d->view.nodes, LIMIT_MEMBERS);
     }
     if (d->has_open_guest) {
         doctor_report(d,
