@@ -214,7 +214,8 @@ void route_changes_note_binding(const struct binding *binding);          // It o
 // projection_queue.c
 uint32_t node_replica_count(struct broker *b, uint32_t node_id);
 int64_t node_lead_count(const struct broker *b, uint32_t node_id);  // About as many as it leads now.
-void node_lead_coming(struct broker *b, uint32_t node_id, int by);  // One is being declared, or no more.
+// A queue with these members, of which the first leads, is being declared, or no more.
+void node_count_coming(struct broker *b, const uint32_t *members, uint32_t members_count, int by);
 void queue_told(struct broker_vhost *v, struct span name, const struct meta_change *c);
 void queue_remove(struct broker_vhost *v, struct queue *q);  // Its replica here and its data go, too.
 // The group's members when it was made: where every replica begins, whenever it is made.

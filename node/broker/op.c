@@ -164,9 +164,9 @@ void broker_read_barrier(struct broker *b, broker_done_fn *done, void *ctx)
 static void on_submitted(void *ctx, const struct meta_result *r)
 {
     struct op *op = ctx;
-    if (op->leader != 0) {
-        node_lead_coming(op->broker, op->leader, -1);  // Its record counts now, or there is none.
-        op->leader = 0;
+    if (op->members_count > 0) {
+        node_count_coming(op->broker, op->members, op->members_count, -1);  // Its record counts now, or there is none.
+        op->members_count = 0;
     }
     switch (r->rc) {
     case RC_NO_QUORUM:

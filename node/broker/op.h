@@ -12,7 +12,8 @@ struct op {
     bool has_fenced;      // What is here, or not, has been proven (decision 16).
     void (*again)(struct op *op);             // After the fence.
     void (*committed)(struct op *op, const struct meta_result *r);
-    uint32_t leader;      // Node that is to lead the queue being made, counted until the outcome is known; 0: none.
+    // The nodes of the queue being made, its leader first. They are counted until the outcome is known.
+    uint32_t members[LIMIT_VOTERS], members_count;
     // Strings asked with, copied behind the struct's life: freed by op_end.
     struct span user, name, type, source, destination, key, arguments;
     struct span replaced_queue, replaced_leaf;  // Of broker_bind.replaced, or empty.
@@ -21,7 +22,7 @@ struct op {
     struct grants_wait access;
     void (*check_again)(struct op *op);  // After a back end has answered about a permission. NULL: `again`.
     bool is_passive, is_durable, is_exclusive, is_auto_delete, is_internal, to_queue, is_unbind;
-    bool is_above_limit, is_spread, ignores_owner, is_shown_durable;
+    bool is_above_limit, is_spread, is_imported, ignores_owner, is_shown_durable;
     int64_t restored_at_ms;
     bool is_server_named, wants_counts, if_unused, if_empty, is_operator;  // As in queues.h.
     uint64_t connection;

@@ -63,9 +63,12 @@ static void count(struct map *m, uint32_t node_id, int by)
     }
 }
 
-void node_lead_coming(struct broker *b, uint32_t node_id, int by)
+void node_count_coming(struct broker *b, const uint32_t *members, uint32_t members_count, int by)
 {
-    count(&b->coming_by_node, node_id, by);
+    count(&b->coming_by_node, members[0], by);
+    for (uint32_t i = 0; i < members_count; i++) {
+        count(&b->replicas_by_node, members[i], by);
+    }
 }
 
 static void count_replicas(struct broker *b, const struct queue_target *t, int by)

@@ -384,8 +384,9 @@ static void submit_record(struct op *op, Warren__QueueRecord *r, const struct qu
     }
     buf_deinit(&payload);
     op->committed = created;
-    op->leader = r->member_nodes[0];
-    node_lead_coming(op->broker, op->leader, 1);
+    op->members_count = (uint32_t)r->n_member_nodes;
+    memcpy(op->members, r->member_nodes, r->n_member_nodes * sizeof(op->members[0]));
+    node_count_coming(op->broker, op->members, op->members_count, 1);
     op_submit(op, &c);
 }
 
@@ -405,7 +406,7 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     if (settings.initial_size > 0) {
         wish = broker_mirror_nodes(b, vhost_queue_mirrors(op_vhost(op), type, op->name));
     }
-    r.n_member_nodes = queue_place(b, type, &settings, &wish, op->is_exclusive, op->is_spread, nodes);
+    r.n_member_nodes = queue_place(b, type, &settings, &wish, op, nodes);
     r.member_nodes = nodes;
     if (r.n_member_nodes == 0) {
         op_fail(op, RC_NO_QUORUM, REPLY_INTERNAL_ERROR, true,
@@ -483,6 +484,7 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct broke
     op->is_server_named = d->is_server_named;
     op->is_above_limit = d->is_above_limit;
     op->is_spread = d->is_spread;
+    op->is_imported = d->is_imported;
     op->ignores_owner = d->ignores_owner;
     op->restored_at_ms = d->restored_at_ms;
     op->wants_counts = d->wants_counts;

@@ -45,8 +45,7 @@ void queue_record_encode(const struct queue *q, const struct queue_target *found
 // queue_placement.c
 // Chooses the nodes of a new queue, its first leader first. Returns how many; 0 if no node is known yet.
 uint32_t queue_place(struct broker *b, enum queue_type type, const struct queue_settings *settings,
-                     const struct planner_wish *wish, bool is_exclusive, bool is_spread,
-                     uint32_t nodes[LIMIT_VOTERS]);
+                     const struct planner_wish *wish, const struct op *op, uint32_t nodes[LIMIT_VOTERS]);
 
 // queue_access.c. The checks fill `why` if they return true.
 bool queue_is_locked(struct broker *b, const struct queue *q, uint64_t connection, struct broker_result *why);

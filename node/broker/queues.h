@@ -41,6 +41,7 @@ struct broker_queue_declare {
     bool ignores_owner;    // A passive declaration also finds another connection's exclusive queue.
     bool shows_durable;    // An exclusive queue is described with `is_durable` as it is given here.
     bool is_above_limit;   // The vhost's max-queues does not apply.
+    bool is_imported;      // It comes from definitions, so its replicas need not include this node.
     bool is_spread;        // Such queues take turns among the nodes, unless they are replicated.
     // Unless 0, it comes from a backup at this time of the wall clock, and may use deprecated features.
     int64_t restored_at_ms;

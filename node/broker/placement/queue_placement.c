@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Chooses the nodes of a new queue (docs/reference/clustering.md, "Placement").
 //
-// The planner chooses the members of a replicated queue. Its first leader is the local node or, with the
-// "balanced" locator, the member that leads the fewest queues. A queue that is not replicated goes where such
-// a leader would go if every node were a member, or to the next node in turn if it is restored or migrated.
+// The planner chooses the members of a replicated queue around its first leader. That is the local node or,
+// with the "balanced" locator, the node that leads the fewest queues. A queue that is not replicated goes
+// where such a leader would go, or to the next node in turn if it is restored or migrated.
 #include "node/base/mem.h"
 #include "node/broker/placement/repair.h"
 #include "node/broker/queue_parts.h"
@@ -62,7 +62,8 @@ static uint32_t place_members(struct broker *b, const struct planner_cluster *c,
                               bool is_balanced, uint32_t nodes[LIMIT_VOTERS])
 {
     uint32_t chosen[LIMIT_VOTERS], first = 0;
-    const uint32_t count = planner_place(c, b->config.node_id, size, chosen);
+    const uint32_t preferred = is_balanced && c->count > 0 ? place_single(b, c, true) : b->config.node_id;
+    const uint32_t count = planner_place(c, preferred, size, chosen);
     for (uint32_t i = 1; i < count; i++) {
         first = leads_rather(b, planner_find(c, chosen[i]), planner_find(c, chosen[first]), is_balanced)
                     ? i
@@ -85,8 +86,7 @@ static uint32_t initial_size(const struct broker *b, const struct planner_cluste
 }
 
 uint32_t queue_place(struct broker *b, enum queue_type type, const struct queue_settings *settings,
-                     const struct planner_wish *wish, bool is_exclusive, bool is_spread,
-                     uint32_t nodes[LIMIT_VOTERS])
+                     const struct planner_wish *wish, const struct op *op, uint32_t nodes[LIMIT_VOTERS])
 {
     const bool is_balanced = settings->leader_locator == QUEUE_LOCATOR_DEFAULT
                                  ? b->config.is_leader_balanced
@@ -99,11 +99,16 @@ uint32_t queue_place(struct broker *b, enum queue_type type, const struct queue_
     uint32_t count = 1;
     if (c.count > 0 &&
         !queue_is_replicated(&(struct queue_target){.type = type, .engine = settings->engine})) {
-        nodes[0] = is_exclusive ? b->config.node_id
-                   : is_spread  ? place_in_turn(b, &c)
-                                : place_single(b, &c, is_balanced);
+        nodes[0] = op->is_exclusive ? b->config.node_id
+                   : op->is_spread  ? place_in_turn(b, &c)
+                                    : place_single(b, &c, is_balanced);
     } else {
-        count = place_members(b, &c, initial_size(b, &c, type, settings), is_balanced, nodes);
+        // The node that imports a queue says nothing about where its clients are, and must not get a replica
+        // of each.
+        const uint32_t size = initial_size(b, &c, type, settings);
+        const bool has_no_home =
+            op->is_spread || (op->is_imported && settings->leader_locator == QUEUE_LOCATOR_DEFAULT);
+        count = place_members(b, &c, size, is_balanced || (has_no_home && size < c.count), nodes);
     }
     free(c.nodes);
     return count;

@@ -47,9 +47,9 @@ struct entry_put {
     enum broker_put how;        // For users and vhosts.
     struct broker_caller user;  // Whose permissions apply to exchanges, queues and bindings.
     bool is_import;             // The entry is part of a document, and does not count as a use of its queue.
-    bool is_spread;             // As in struct broker_queue_declare.
-    int64_t restored_at_ms;     // The wall clock if the document is that of a backup; otherwise 0.
-    broker_done_fn *done;       // NULL: only check the entry.
+    bool is_spread, is_imported;  // As in struct broker_queue_declare.
+    int64_t restored_at_ms;       // The wall clock if the document is that of a backup; otherwise 0.
+    broker_done_fn *done;         // NULL: only check the entry.
     void *ctx;
     struct buf why;  // The caller frees it.
 };

@@ -210,6 +210,7 @@ bool entry_put_queue(struct entry_put *put, json_t *entry)
         d.wants_counts = !put->is_import;   // Asking the queue renews its x-expires.
         d.is_above_limit = put->is_import;  // The check of the whole document has seen to it.
         d.is_spread = put->is_spread;
+        d.is_imported = put->is_imported;
         d.restored_at_ms = put->restored_at_ms;
         d.is_server_named = put->restored_at_ms != 0 && span_starts_with(d.name, "amq.");
         broker_queue_declare(put->broker, v, put->user, &d, put->done, put->ctx);

@@ -199,6 +199,7 @@ static void write_next(struct import *im)
                             .is_import = true,
                             .done = on_written,
                             .ctx = w};
+    put.is_imported = true;
     put.is_spread = im->failures || request_flag(im->request, "spread");
     put.restored_at_ms = im->failures ? host_time_ms(im->mgmt->config.host) : 0;
     put.events = mgmt_events(im->mgmt);
