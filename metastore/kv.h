@@ -6,7 +6,7 @@
 // Threads: the write transaction belongs to one thread from begin to commit. A read transaction may be begun
 // on any thread and then be used by one thread at a time; it sees the last commit before its begin for as
 // long as it lives. Spans handed out are borrowed until the next write of the same transaction, or its end.
-// Errors other than RC_NOT_FOUND come from the disk: after RC_IO or RC_NO_SPACE in a write nothing may be
+// Errors other than RC_NOT_FOUND come from the disk: after RC_IO, RC_FULL (the map) or RC_NO_SPACE in a write nothing may be
 // written any more (P6).
 #pragma once
 #include "node/base/buf.h"

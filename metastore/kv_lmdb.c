@@ -83,7 +83,8 @@ static enum rc rc_of(int e)
     case MDB_NOTFOUND:
         return RC_NOT_FOUND;
     case MDB_MAP_FULL:
-        return RC_NO_SPACE;
+        log_error("metadata store: its memory map is full; raise this node's limit of address space (ulimit -v, LimitAS=)");
+        return RC_FULL;
     case MDB_PANIC:
     case MDB_TXN_FULL:
     case MDB_READERS_FULL:
@@ -156,6 +157,14 @@ static void redo_add(struct lmdb_txn *t, enum kv_table table, bool is_put, struc
     buf_str32(&t->redo, value);
 }
 
+// LMDB returns EIO for a short write too, which means a lack of space. Only a call that has failed sets errno.
+static int commit_txn(MDB_txn *txn)
+{
+    errno = 0;
+    const int e = mdb_txn_commit(txn);
+    return e == EIO && errno == 0 ? ENOSPC : e;
+}
+
 // Makes the changes of a failed commit in a new transaction, and commits that. Returns LMDB's code.
 static int redo_commit(struct kv_lmdb *k, struct span redo)
 {
@@ -172,7 +181,7 @@ static int redo_commit(struct kv_lmdb *k, struct span redo)
             mdb_txn_abort(txn);
         }
     }
-    return e == MDB_SUCCESS ? mdb_txn_commit(txn) : e;
+    return e == MDB_SUCCESS ? commit_txn(txn) : e;
 }
 
 static enum rc lmdb_put(struct kv_txn *txn, enum kv_table table, struct span key, struct span value)
@@ -379,7 +388,7 @@ static uint64_t room_needed(struct kv_lmdb *k, const struct lmdb_txn *t)
 
 static enum rc commit_or_redo(struct kv_lmdb *k, struct lmdb_txn *t)
 {
-    int e = mdb_txn_commit(t->mdb);
+    int e = commit_txn(t->mdb);
     for (bool is_first = true; e > 0 && host_error_is_temporary(rc_of(e)); is_first = false) {
         const bool has_more_room = means_full(e) && ask_for_room(room_needed(k, t));
         if (!has_more_room && !kv_lmdb_pause(is_first)) {
@@ -518,6 +527,7 @@ static enum rc current_write(const char *dir, uint64_t generation)
         return rc_of_errno("open CURRENT.tmp of");
     }
     enum rc rc = allocate_small(fd, (uint64_t)n, false);
+    errno = ENOSPC;  // For a short write.
     if (rc == RC_OK && (pwrite(fd, text, (size_t)n, 0) != n || fsync(fd) != 0)) {
         rc = rc_of_host(HOST_CALL_WRITE, errno, "write CURRENT.tmp of");
     }
@@ -622,7 +632,7 @@ static enum rc env_open(struct kv_lmdb *k, uint64_t map_bytes)
             return rc;
         }
     }
-    return rc_of(mdb_txn_commit(txn));
+    return rc_of(commit_txn(txn));
 }
 
 static enum rc lmdb_publish(struct kv *kv)

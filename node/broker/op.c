@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Life of an operation (op.h): created with copies of what was asked, answered at the worker's next turn, freed.
+#include "metastore/result_text.h"
 #include "node/broker/op.h"
 #include "node/base/feature.h"
 #include "node/base/mem.h"
@@ -176,6 +177,9 @@ static void on_submitted(void *ctx, const struct meta_result *r)
         op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true,
                 "the metadata store has no majority of its nodes; nothing was changed as far as this node "
                 "knows: start the missing nodes and try again");
+        break;
+    case RC_NO_SPACE:
+        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "%s", meta_result_text(r->rc));
         break;
     case RC_TOO_LARGE:
     case RC_INVALID:

@@ -4,6 +4,7 @@ import json
 import os
 import re
 
+import pika
 import pytest
 
 from lone_node import Node, round_trip, with_mounts
@@ -14,6 +15,17 @@ def test_a_node_runs_under_an_address_space_limit(box):
         pytest.skip("sanitizers reserve terabytes of address space")
     with Node(box, wrap=["prlimit", f"--as={2 << 30}"]) as node:
         round_trip(node.start().connect())
+
+
+def test_a_full_metadata_store_does_not_blame_the_disk(box):
+    if "WARREN_SANITIZED" in os.environ:
+        pytest.skip("sanitizers reserve terabytes of address space")
+    with Node(box, wrap=["prlimit", f"--as={2 << 30}"]).start() as node:  # The store may have 64 MiB.
+        channel = node.connect().channel()
+        with pytest.raises(pika.exceptions.ConnectionClosedByBroker, match="has reached its size limit"):
+            for i in range(2000):
+                channel.exchange_declare(f"e{i}", durable=True, arguments={"padding": "x" * 60000})
+        node.connect().channel().exchange_delete("e0")
 
 
 def test_the_parents_of_new_directories_are_synced(box):

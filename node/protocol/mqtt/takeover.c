@@ -12,6 +12,7 @@
 //   4. If the record has had a will, it waits until no worker is still publishing that.
 //
 // session_state.c says which connections can do without a record.
+#include "metastore/result_text.h"
 #include "node/base/feature.h"
 #include "node/protocol/mqtt/outbox.h"
 
@@ -197,7 +198,7 @@ static void after_writing(struct mqtt_client *c)
         c->ownership = MQTT_WANTS_RECORD;
         await_wills(c);
     } else {
-        mqtt_close(c, MQTT_UNAVAILABLE, rc_text(c->rc));
+        mqtt_close(c, MQTT_UNAVAILABLE, meta_result_text(c->rc));
     }
 }
 

@@ -8,6 +8,9 @@
 #include <pthread.h>
 #include <stdatomic.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/uio.h>
+#include <unistd.h>
 
 static char *dir;
 static struct kv *kv;
@@ -617,6 +620,67 @@ START_TEST(on_a_full_disk_commits_wait_for_room)
 }
 END_TEST
 
+// These two take the place of the C library's, also for LMDB.
+static int bad_writes;  // So many of the next writes are short,
+static int write_error;  // or fail with this if it is not 0.
+
+static bool is_write_bad(void)
+{
+    return bad_writes > 0 && bad_writes-- > 0;
+}
+
+static ssize_t bad_result(void)
+{
+    if (write_error == 0) {
+        return 1;
+    }
+    errno = write_error;
+    return -1;
+}
+
+ssize_t pwrite(int fd, const void *bytes, size_t len, off_t at)
+{
+    return is_write_bad() ? bad_result() : syscall(SYS_pwrite64, fd, bytes, len, at);
+}
+
+ssize_t writev(int fd, const struct iovec *parts, int count)
+{
+    return fd > STDERR_FILENO && is_write_bad() ? bad_result() : syscall(SYS_writev, fd, parts, count);
+}
+
+START_TEST(a_short_write_is_a_shortage_and_a_failed_one_is_not)
+{
+    open_back(BACK_LMDB);
+    struct kv_txn *t = begin(true);
+    put(t, "k", "kept");
+    bad_writes = 2;
+    ck_assert_int_eq(kv_commit(t), RC_OK);
+    ck_assert_int_eq(bad_writes, 0);
+    bad_writes = 1;
+    ck_assert_int_eq(kv_publish(kv), RC_NO_SPACE);
+    ck_assert_int_eq(kv_publish(kv), RC_OK);
+    t = begin(true);
+    ck_assert_str_eq(get(t, "k"), "kept");
+    put(t, "k", "lost");
+    bad_writes = 1;
+    write_error = EIO;
+    ck_assert_int_eq(kv_commit(t), RC_IO);
+    close_back();
+}
+END_TEST
+
+START_TEST(a_full_map_is_not_taken_for_a_full_disk)
+{
+    static uint8_t value[5 << 20];
+    dir = temp_dir();
+    ck_assert_int_eq(kv_lmdb_create(dir, 1 << 20, &kv), RC_OK);
+    struct kv_txn *t = begin(true);
+    ck_assert_int_eq(kv_put(t, KV_NODE, span_str("k"), span_of(value, sizeof(value))), RC_FULL);
+    kv_abort(t);
+    close_back();
+}
+END_TEST
+
 START_TEST(who_stops_does_not_wait_for_room)
 {
     kv_lmdb_set_allocate(allocate_if_room);
@@ -658,6 +722,8 @@ int main(void)
     tcase_add_test(t, what_a_commit_writes_is_allocated_first_and_little_more);
     tcase_add_test(t, on_a_full_disk_commits_wait_for_room);
     tcase_add_test(t, what_a_commit_writes_is_allocated_first_if_it_changes_little_everywhere);
+    tcase_add_test(t, a_short_write_is_a_shortage_and_a_failed_one_is_not);
+    tcase_add_test(t, a_full_map_is_not_taken_for_a_full_disk);
     tcase_add_test(t, who_stops_does_not_wait_for_room);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);

@@ -4,6 +4,7 @@
 // The node keeps nothing between two requests of a backup. Retained messages come first, so that a restored
 // will can replace one. Their cursor is "t" and the last topic. Sessions are divided into parts by a hash of
 // their keys, and their cursor names the kind, the next part and the number of parts.
+#include "metastore/result_text.h"
 #include "node/base/feature.h"
 #include "node/base/slice.h"
 #include "node/mgmt/backup/backup.h"
@@ -163,7 +164,7 @@ static void on_restored(void *ctx, const struct meta_result *result)
         restore_some(s);
     } else {
         mgmt_fail(s->request, result->rc, EXIT_TEMPFAIL, "the metadata store has not taken them: %s",
-                  rc_text(result->rc));
+                  meta_result_text(result->rc));
         free(s);
     }
 }
