@@ -167,6 +167,7 @@ void stale_refuse_regressed(struct cluster *n,
 
 // force.c: force_boot.
 MUST_USE enum rc force_find(struct cluster *n);    // Start-up: sets `is_asked`.
+MUST_USE enum rc force_ask_alone(struct disk *d);  // The next start is forced, and looks for nobody.
 MUST_USE enum rc force_forget(struct cluster *n);  // Removes the request from the disk.
 // Start-up, between identity and store: looks whether it was asked for and may be done. Errors of the disk.
 MUST_USE enum rc force_prepare(struct cluster *n);

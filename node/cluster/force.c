@@ -40,6 +40,11 @@ enum rc force_find(struct cluster *n)
     return disk_has_file(n->disk, FORCE_FILE, &n->force.is_asked);
 }
 
+enum rc force_ask_alone(struct disk *d)
+{
+    return disk_replace(d, ".", FORCE_FILE, span_str("alone\n"));
+}
+
 enum rc force_forget(struct cluster *n)
 {
     TRY(remove_file(n->disk, FORCE_FILE));
@@ -169,7 +174,7 @@ static uint64_t look_for_others(struct cluster *n, uint64_t now)
         return now + AGAIN_MS * NS_PER_MS;
     }
     n->force.is_looking = false;
-    if (disk_replace(n->disk, ".", FORCE_FILE, span_str("alone\n")) != RC_OK) {
+    if (force_ask_alone(n->disk) != RC_OK) {
         log_critical("force_boot: %s cannot be written", n->config->data_dir);
         return UINT64_MAX;
     }
@@ -319,6 +324,11 @@ static void count_queue(void *ctx, const struct broker_queue *q)
         has_gone = has_gone || (!(q->vacant >> i & 1) && !broker_node_by_id(u->broker, node_id));
     }
     u->queues += is_here && has_gone;
+    if (!is_here && u->node->config->rescue_file) {
+        // This is a copy, whose backup would wait for the leader of each such queue in turn.
+        broker_queue_delete_unused(u->broker, (void *)q);
+        u->queues++;
+    }
     if (is_here && has_gone && !queue_has_raft_members(q->target)) {
         recover_stream(u, q);
     }

@@ -325,7 +325,8 @@ static void look_at_own_record(struct cluster *n, uint32_t node_id, bool is_know
     if (is_known && node_id > n->identity.node_id) {
         log_critical("the cluster knows %s by another disk than %s: that one was started under this name and "
                      "took this node's place. Move the data directory away, which may have the only copy of its "
-                     "classic queues, and start the node: it joins anew and is filled from the others",
+                     "classic queues, and start the node: it joins anew and is filled from the others. "
+                     "`warren --rescue` saves those queues",
                      n->config->node_name, n->config->data_dir);
         n->hooks.fail(n->hooks.ctx);
     }
@@ -343,7 +344,7 @@ void member_node_changed(struct cluster *n, struct span name, uint32_t node_id, 
     }
     if (!is_known) {
         peer_net_remove(n->peers, node);
-    } else if (peer_net_add(n->peers, node, where, node_id,
+    } else if (!n->config->is_isolated && peer_net_add(n->peers, node, where, node_id,
                             store_id.len == STORE_ID_BYTES ? store_id.ptr : NULL) != RC_OK) {
         log_error("cannot reach node %s: its address '%s' is not usable", node, where);
     }
@@ -424,7 +425,8 @@ enum peer_refusal member_admit(struct cluster *n, const struct peer_hello *h, ch
     }
     snprintf(text, PEER_TEXT_MAX + 1,
              "node %.255s thinks it is a member of the cluster of node %.255s, but that disagrees: it was "
-             "forgotten. Move its data directory away and start it again to take it in as a new node",
+             "forgotten. Move its data directory away and start it again to take it in as a new node. "
+             "`warren --rescue` saves the classic queues in that directory",
              h->name, n->config->node_name);
     return REFUSED_DENIED;
 }

@@ -178,6 +178,8 @@ struct node_config {
         const char *source;  // If it is set, this process imports that folder and serves nobody.
         const char *record;  // What later starts need to see whether RabbitMQ has run again.
     } import;
+    const char *rescue_file;  // If it is set, this process only writes that backup.
+    bool is_isolated;         // For either task (node/server/isolation.h).
 
     struct config_rules rules;
     struct config_shovels shovels;

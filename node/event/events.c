@@ -164,7 +164,7 @@ static void arrive(void *arg)
     struct event *event = arg;
     struct events *e = event->events;
     atomic_fetch_sub_explicit(&e->shared_event_bytes, event_bytes(event), memory_order_relaxed);
-    if (e->workers[0].sessions && is_bound(e, e->workers[0].sessions) && !e->config.settings->import.source) {
+    if (e->workers[0].sessions && is_bound(e, e->workers[0].sessions) && !e->config.settings->is_isolated) {
         event_publish(e, event);
     }
     event_watch_add(e, event);

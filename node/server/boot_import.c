@@ -12,11 +12,11 @@
 #include "node/config/rabbitmq_data.h"
 #include "node/server/data_dir.h"
 #include "node/server/host_check.h"
+#include "node/server/isolation.h"
 #include "node/server/node.h"
 #include "node/server/subprocess.h"
 #include "node/server/supervisor.h"
 #include <fcntl.h>
-#include <inttypes.h>
 #include <stdio.h>
 #include <sysexits.h>
 #include <unistd.h>
@@ -24,7 +24,6 @@
 #define BACKUP_NAME "backup"
 #define REPORT_NAME "report.json"
 #define UNFINISHED_PATH IMPORT_FOLDER "/" IMPORT_UNFINISHED
-#define STEP_TIMEOUT_S "600"  // For one request of the restore.
 
 enum {
     EXIT_WITHOUT_DAMAGED = 3,    // Of warren-import, and only if `damage` is accepted.
@@ -158,16 +157,10 @@ static enum rc write_backup(struct boot_import *b, struct disk **disk)
 
 // ---- Loading it ----
 
-// The HTTP server, links, events, x-expires and the default user also look at `import.source`.
 static void isolate(struct node *n)
 {
     struct node_config *c = &n->config;
-    uint64_t secret[2];
-    env_system_random(secret, sizeof(secret));
-    c->cluster_secret = config_text(c, "%016" PRIx64 "%016" PRIx64, secret[0], secret[1]);
-    c->cluster_secret_accepted = NULL;
-    c->control_socket = config_text(c, "%s/" IMPORT_FOLDER "/control.sock", c->data_dir);
-    atomic_store(&n->listeners.shared_is_suspended, true);
+    isolation_begin(n, config_text(c, "%s/" IMPORT_FOLDER "/control.sock", c->data_dir));
     // These are for new vhosts. An imported one has what is left of them.
     c->rules.users.count = 0;
     c->rules.policies.count = 0;
@@ -191,14 +184,7 @@ static enum rc start_node(struct boot_import *b)
 
 static enum rc run_verb(struct boot_import *b, const char *verb, const char *argument)
 {
-    const char *const argv[] = {
-        "warrenctl", "--socket", b->config->control_socket, "--timeout", STEP_TIMEOUT_S, verb,
-        argument,    NULL};
-    if (subprocess_run(argv, &b->output, is_interrupted, b) != EX_OK) {
-        buf_printf(&b->error, "`warrenctl %s` has failed, as the lines above say", verb);
-        return RC_SYSTEM;
-    }
-    return RC_OK;
+    return isolation_run_verb(b->node, (const char *[3]){verb, argument}, is_interrupted, b, &b->error);
 }
 
 static enum rc load_backup(struct boot_import *b)

@@ -79,7 +79,7 @@ static void open_metadata(void *ctx)
 
 static void on_waiting(void *ctx, const char *text)
 {
-    if (((struct node *)ctx)->config.import.source) {
+    if (((struct node *)ctx)->config.is_isolated) {
         return;
     }
     supervisor_notify(*text ? "" : "READY=1", *text ? text : "running");

@@ -6,7 +6,7 @@ static bool is_up(void *node)
 {
     const struct node *n = node;
     return atomic_load_explicit(&n->workers[0].shared_is_fenced, memory_order_relaxed) &&
-           !n->config.import.source;
+           !n->config.is_isolated;
 }
 
 static uv_loop_t *first_loop(void *node)

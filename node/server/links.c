@@ -39,7 +39,7 @@ void worker_links_attach(struct node_worker *w)
 void worker_links_turn(struct node_worker *w)
 {
     const bool is_up = atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed);
-    links_turn(w->links, is_up && w->drain.phase == DRAIN_NONE && !w->node->config.import.source);
+    links_turn(w->links, is_up && w->drain.phase == DRAIN_NONE && !w->node->config.is_isolated);
     link_ends_turn(w->link_ends);
 }
 

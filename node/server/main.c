@@ -9,6 +9,7 @@
 #include "node/server/host_check.h"
 #include "node/server/node.h"
 #include "node/server/options.h"
+#include "node/server/rescue.h"
 #include "node/server/supervisor.h"
 #include <malloc.h>
 #include <openssl/crypto.h>
@@ -181,14 +182,14 @@ static int start_again(struct node *n)
     return 71;
 }
 
-static bool is_import_to_end(void)
+static bool is_task_to_end(void)
 {
     return is_told_to_end || is_hurried();
 }
 
 _Noreturn static void import_and_start_again(struct node *n)
 {
-    const enum rc rc = boot_import_run(n, is_import_to_end);
+    const enum rc rc = boot_import_run(n, is_task_to_end);
     int code = rc == RC_INVALID ? 78 : 69;
     if (rc == RC_OK) {
         code = start_again(n);
@@ -226,7 +227,7 @@ int main(int argc, char **argv)
     if (n->config.workers == 0) {
         n->config.workers = default_workers();
     }
-    if (!n->config.import.source && boot_definitions_read(n) != RC_OK) {
+    if (!n->config.import.source && task != TASK_RESCUE && boot_definitions_read(n) != RC_OK) {
         exit(78);  // EX_CONFIG
     }
     if (task == TASK_CHECK_CONFIG) {
@@ -241,6 +242,11 @@ int main(int argc, char **argv)
     log_notice("starting node %s on %s", n->config.node_name, n->config.data_dir);
     if (host_check_start(n) != RC_OK) {
         exit(69);
+    }
+    if (task == TASK_RESCUE) {
+        const int code = rescue_run(n, is_task_to_end) == RC_OK ? 0 : 69;
+        log_flush();
+        _exit(code);
     }
     if (n->config.import.source) {
         import_and_start_again(n);

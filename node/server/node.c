@@ -247,7 +247,7 @@ static const char *waiting_for(void *ctx)
 {
     const struct node *n = ctx;
     const bool has_http = atomic_load(&n->listeners.shared_started) & START_HTTP_LISTENS;
-    if (!n->cluster.waiting[0] && !has_http && !n->config.import.source) {
+    if (!n->cluster.waiting[0] && !has_http && !n->config.is_isolated) {
         return "opening the HTTP ports";
     }
     return n->cluster.waiting;
@@ -629,7 +629,9 @@ static enum rc open_data(struct node *n, struct buf *error)
     TRY(open_progress(n, error));
     TRY(judge_data(n, error));
     TRY(switches_load(n, error));
-    TRY(listeners_prepare(n, error));
+    if (!n->config.rescue_file) {  // The node's successor may have the ports.
+        TRY(listeners_prepare(n, error));
+    }
     TRY(probe_cluster_port(n, error));
     return n->cluster.is_lost ? RC_OK : open_for_writing(n, error);
 }
@@ -730,7 +732,7 @@ enum rc node_start(struct node *n, struct buf *error)
     for (uint32_t i = 0; rc == RC_OK && i < n->workers_count; i++) {
         rc = worker_start(n->workers[i].worker);
     }
-    if (rc == RC_OK && !n->config.import.source) {
+    if (rc == RC_OK && !n->config.is_isolated) {
         rc = http_thread_start(n, &n->http);
     }
     if (rc != RC_OK) {

@@ -31,6 +31,7 @@ static const char usage_text[] =
     "  -detached           Run in the background and log to a file, as rabbitmq-server does.\n"
     "  --check-config      Check the configuration, print the effective values and exit.\n"
     "  --check-host        Check the limits and the data directory's file system, time a sync, and exit.\n"
+    "  --rescue FILE       Write a backup from a data directory on which no node runs, and exit.\n"
     "  --config-reference  Print the reference of all configuration keys and exit.\n"
     "  --trial-certificates DIR [--renew] HOST...\n"
     "                      Write a certificate authority and a certificate for each host into DIR, and "
@@ -46,6 +47,7 @@ enum option_id {
     DETACHED,
     CHECK_CONFIG,
     CHECK_HOST,
+    RESCUE,
     CONFIG_REFERENCE,
     TRIAL_CERTIFICATES,
     VERSION,
@@ -56,6 +58,7 @@ struct options {
     struct config_sources sources;
     bool is_check;  // Of the configuration or of the host.
     enum program_task task;
+    const char *rescue_file;
 };
 
 _Noreturn static void print_and_exit(struct span text)
@@ -99,6 +102,7 @@ static void parse(int argc, char **argv, struct options *o)
         {"check-config", no_argument, NULL, CHECK_CONFIG},
         {"check-host", no_argument, NULL, CHECK_HOST},
         {"check", no_argument, NULL, CHECK_CONFIG},  // This abbreviation would be ambiguous.
+        {"rescue", required_argument, NULL, RESCUE},
         {"config-reference", no_argument, NULL, CONFIG_REFERENCE},
         {"trial-certificates", required_argument, NULL, TRIAL_CERTIFICATES},
         {"version", no_argument, NULL, VERSION},
@@ -129,9 +133,12 @@ static void parse(int argc, char **argv, struct options *o)
         } else if (id == CHECK_HOST) {
             o->is_check = true;
             o->task = TASK_CHECK_HOST;
+        } else if (id == RESCUE && optarg[0] != '-' && optarg[0] != '\0') {
+            o->task = TASK_RESCUE;
+            o->rescue_file = optarg;
         } else if (id == CONFIG_REFERENCE) {
             print_reference();
-        } else if (id == TRIAL_CERTIFICATES && optind == argc) {
+        } else if (id == RESCUE || (id == TRIAL_CERTIFICATES && optind == argc)) {
             fail_usage(argv[at]);
         } else if (id == TRIAL_CERTIFICATES) {
             issue_certificates(optarg, argv + optind, argc - optind);
@@ -208,7 +215,8 @@ static enum rc load_config(const struct options *o, struct node_config *c, struc
                            struct buf *error)
 {
     TRY(node_config_load(c, &o->sources, warnings, error));
-    if (o->is_check) {
+    c->rescue_file = o->rescue_file;
+    if (o->task != TASK_SERVE) {
         return RC_OK;
     }
     const int failure = data_owner_adopt(c->data_dir);
@@ -254,11 +262,11 @@ enum program_task options_apply(int argc, char **argv, struct node_config *c, st
         exit(EX_CONFIG);
     }
     switches_check_config(c, &warnings);
-    const bool is_detached = o.sources.has_no_console && !o.is_check;
+    const bool is_detached = o.sources.has_no_console && o.task == TASK_SERVE;
     if (is_detached) {
         daemon_detach();
     }
-    if (!o.is_check) {
+    if (o.task == TASK_SERVE) {
         open_log(c);
     }
     for (uint32_t i = 0; i < c->files.count && !o.is_check; i++) {

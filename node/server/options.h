@@ -3,7 +3,7 @@
 #pragma once
 #include "node/net/tls_set.h"
 
-enum program_task { TASK_SERVE, TASK_CHECK_CONFIG, TASK_CHECK_HOST };
+enum program_task { TASK_SERVE, TASK_CHECK_CONFIG, TASK_CHECK_HOST, TASK_RESCUE };
 
 // Parses the command line, loads the configuration and the certificates, and sets up the log. Ends the
 // process after an error, and after an option that needs no configuration.

@@ -70,7 +70,7 @@ void queue_hooks_attach(struct node_worker *w)
     const size_t most = message_properties_max(w->node->config.frame_max);
     const struct queue_hooks hooks = {
         .describe = describe,
-        .unused = w->node->config.import.source ? NULL : delete_unused,
+        .unused = w->node->config.is_isolated ? NULL : delete_unused,
         .resumed = tell_resumed,
         .forwarder_open = open_forwarder,
         .forward = dead_letter_forward,

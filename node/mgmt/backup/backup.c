@@ -276,12 +276,13 @@ static const struct mgmt_op ops[] = {
      .flags = MGMT_IN_CLI,
      .timeout_s = 120},
     {.name = "restore",
-     .usage = "FILE [QUEUE...] [--check] [--overwrite] [--keep-existing]",
+     .usage = "FILE [QUEUE...] [--check] [--overwrite] [--keep-existing] [--append]",
      .help =
          "Loads a backup into the cluster. It changes nothing if the file is damaged, or if an object "
          "differs or a queue has messages already; --overwrite replaces those, and --keep-existing leaves "
          "them. With -p it loads one vhost. With QUEUE it loads only those queues and streams of that vhost, "
-         "or of /, with their bindings. With --check it only verifies the file, and --dry-run lists what it "
+         "or of /, with their bindings, and --append adds to the messages that those queues have. With "
+         "--check it only verifies the file, and --dry-run lists what it "
          "would do and refuse. The file \"-\" is standard input.",
      .flags = MGMT_IN_CLI,
      .timeout_s = 600},

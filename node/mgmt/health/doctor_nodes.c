@@ -296,8 +296,10 @@ static struct finding waiting_finding(struct doctor *d, const char *why, const s
         f.command = json_string("warrenctl start_app");
     } else if (refuser->refusal && strstr(refuser->refusal, "was forgotten")) {
         f.check = CHECK_NODE_FORGOTTEN;
-        f.advice = "stop this node; to let it join as a new one, move its data directory away and start it. "
-                   "Keep that directory, which may have the only copy of its classic queues";
+        f.advice =
+            "stop this node; to let it join as a new one, move its data directory away and start it. "
+            "Keep that directory, which may have the only copy of its classic queues. To get them back with "
+            "`warren --rescue`, see \"Rescue the queues of a data directory\" in the runbook";
     } else if (strstr(why, ADMISSION_FULL)) {
         f.check = CHECK_CANNOT_JOIN;
         f.advice = "stop this node, or decommission a member, whose place it then takes";

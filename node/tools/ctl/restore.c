@@ -20,7 +20,14 @@ enum {
 };  // Of the definitions in one request, so that no limit on a request applies.
 
 static const char refused[] = "nothing was restored";
-static const char stopped[] = "the restore stopped part of the way, and --overwrite starts it again";
+
+static const char *stopped(const struct target *t)
+{
+    if (command_has_flag(t->command, "append")) {
+        return "the restore stopped part of the way, and another one repeats the messages that it has added";
+    }
+    return "the restore stopped part of the way, and --overwrite starts it again";
+}
 
 // The batches of one queue or stream.
 struct content {
@@ -266,7 +273,7 @@ static json_t *import(struct restore *r, json_t *definitions)
 static json_t *note_failure(struct restore *r, json_t *entry, json_t *answer)
 {
     if (!backup_is_about_queue(answer)) {
-        return backup_queue_error(stopped, entry, answer);
+        return backup_queue_error(stopped(r->target), entry, answer);
     }
     json_array_append_new(r->failures,
                           backup_name(entry, json_string_value(json_object_get(answer, "error"))));
@@ -450,7 +457,7 @@ static json_t *load_content(struct restore *r, struct content *c, enum pass pass
     while (!error && r->file.at.position < c->end && restore_plan_loads(&r->plan, c->queue)) {
         enum backup_record kind;
         if (!backup_file_read(&r->file, &kind)) {
-            error = backup_file_error(&r->file, stopped);
+            error = backup_file_error(&r->file, stopped(r->target));
         } else if (pass != PASS_DEAD_LETTERS) {
             error = load_batch(r, c, kind == BACKUP_IDS ? "ids" : "living");
         } else if (kind == BACKUP_MESSAGES) {
@@ -510,7 +517,7 @@ static json_t *load_mqtt_batch(struct restore *r, json_t *entry, uint64_t *kept)
         json_object_set(entry, "error", json_object_get(answer, "error"));
         json_array_append(r->failures, entry);
     } else if (!backup_is_ok(answer)) {
-        error = backup_queue_error(stopped, entry, json_incref(answer));
+        error = backup_queue_error(stopped(r->target), entry, json_incref(answer));
     }
     json_decref(answer);
     json_decref(entry);
@@ -527,7 +534,7 @@ static json_t *load_mqtt(struct restore *r)
         enum backup_record kind;
         struct mqtt_batch batch;
         json_t *entry = backup_file_read(&r->file, &kind) ? read_mqtt_batch(r, &batch) : NULL;
-        error = entry ? load_mqtt_batch(r, entry, &kept) : backup_file_error(&r->file, stopped);
+        error = entry ? load_mqtt_batch(r, entry, &kept) : backup_file_error(&r->file, stopped(r->target));
     }
     if (kept > 0) {
         buf_printf(&r->warning,
@@ -602,6 +609,12 @@ json_t *restore_run(struct target *t)
     if (command_has_flag(t->command, "overwrite") && command_has_flag(t->command, "keep-existing")) {
         return cli_error(EXIT_USAGE,
                          "Error (argument validation): --overwrite and --keep-existing exclude each other");
+    }
+    if (command_has_flag(t->command, "append") &&
+        (command_has_flag(t->command, "overwrite") || command_has_flag(t->command, "keep-existing") ||
+         !restore_names_queues(t))) {
+        return cli_error(EXIT_USAGE, "Error (argument validation): --append needs the names of queues, and "
+                                     "excludes --overwrite and --keep-existing");
     }
     if (strcmp(command_arg(t->command, 0), "-") == 0 && isatty(STDIN_FILENO)) {
         return cli_error(EXIT_USAGE, "a backup is not read from a terminal; redirect standard input");

@@ -3,6 +3,7 @@
 // have content. The node then judges what is to be written.
 #include "node/tools/ctl/restore_plan.h"
 #include "node/mgmt/definitions/definitions_diff.h"
+#include "node/queue/queue_type.h"
 #include "node/tools/ctl/arrival.h"
 #include "node/tools/ctl/plan_rows.h"
 #include <stdlib.h>
@@ -33,6 +34,7 @@ void restore_plan_init(struct restore_plan *p, struct target *t, json_t *definit
     *p = (struct restore_plan){.target = t,
                                .overwrites = command_has_flag(t->command, "overwrite"),
                                .keeps_existing = command_has_flag(t->command, "keep-existing"),
+                               .appends = command_has_flag(t->command, "append"),
                                .filled = json_object(),
                                .blocked = json_object(),
                                .replaced_queues = json_object(),
@@ -67,7 +69,8 @@ bool restore_plan_declares(const struct restore_plan *p, json_t *queue)
 
 bool restore_plan_pauses(const struct restore_plan *p, json_t *queue)
 {
-    return !restore_get(p->blocked, queue) && (!p->keeps_existing || restore_plan_declares(p, queue));
+    const bool spares_existing = p->keeps_existing || p->appends;
+    return !restore_get(p->blocked, queue) && (!spares_existing || restore_plan_declares(p, queue));
 }
 
 bool restore_plan_loads(const struct restore_plan *p, json_t *queue)
@@ -113,6 +116,14 @@ static void add_difference(struct restore_plan *p, const struct section *s, json
     }
 }
 
+// A log is restored with its offsets, which cannot follow others.
+static bool may_append(const struct restore_plan *p, json_t *queue)
+{
+    enum queue_type type;
+    return p->appends && queue_type_parse(span_str(text_at(queue, "type")), &type) &&
+           !queue_type_traits(type)->has_driver;
+}
+
 static json_t *check_empty(struct restore_plan *p, const struct section *s, json_t *queue)
 {
     struct queue_count count;
@@ -122,7 +133,7 @@ static json_t *check_empty(struct restore_plan *p, const struct section *s, json
     }
     if (error) {
         add_difference(p, s, queue, "it is down, and may not be empty");
-    } else if (count.has_content) {
+    } else if (count.has_content && !may_append(p, queue)) {
         add_difference(p, s, queue, "not empty");
     } else {
         // Declaring it changes nothing, but the node then says which limits it has.

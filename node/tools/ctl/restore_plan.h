@@ -6,7 +6,7 @@
 
 struct restore_plan {
     struct target *target;
-    bool overwrites, keeps_existing;
+    bool overwrites, keeps_existing, appends;
     struct import_plan import;
 
     // Objects by restore_key.

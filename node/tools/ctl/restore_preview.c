@@ -79,7 +79,8 @@ static void add_objects(const struct restore_plan *p, json_t *rows)
         if (!restore_get(p->existing, q)) {
             plan_rows_add(rows, "queues", q, "create", messages_of(p, q), "");
         } else if (!restore_get(p->replaced_queues, q)) {
-            plan_rows_add(rows, "queues", q, "fill", messages_of(p, q), "it exists and is empty");
+            plan_rows_add(rows, "queues", q, "fill", messages_of(p, q),
+                          p->appends ? "it keeps the messages that it has" : "it exists and is empty");
         }
     }
     plan_rows_of_counts(rows, written, "queues");

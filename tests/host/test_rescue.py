@@ -1,0 +1,89 @@
+"""The runbook's way back to the classic queues of a data directory that its cluster has given up."""
+import hashlib
+import subprocess
+from pathlib import Path
+
+import pika
+
+from doctor import await_finding
+from volumes import SMALL_WAL
+from waiting import wait_until
+from warren import Cluster, build
+
+CLASSIC = {"x-queue-type": "classic"}
+
+
+def rescue(cluster, folder, file):
+    return subprocess.run([f"{build}/warren", "--config", f"{cluster.root}/n3.conf", "--data-dir", folder,
+                           "--rescue", file], capture_output=True, text=True, timeout=170)
+
+
+def publish(cluster, queue, bodies):
+    with cluster.connect("n3") as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for body in bodies:
+            channel.basic_publish("", queue, body, pika.BasicProperties(delivery_mode=2))
+
+
+def take_all(cluster, queue):
+    with cluster.connect("n1") as connection:
+        channel = connection.channel()
+        return list(iter(lambda: channel.basic_get(queue, auto_ack=True)[2], None))
+
+
+def contents(folder):
+    return {file: hashlib.md5(file.read_bytes()).digest() for file in folder.rglob("*") if file.is_file()}
+
+
+def start_as_a_new_node(cluster):
+    cluster.do("start", "n3")
+    cluster.do("await", "n3")
+    wait_until(lambda: cluster.queue_row("n3", "own", "messages")["messages"] == 0, "the queue to start anew")
+
+
+def test_a_node_that_once_started_without_its_volume_gets_its_classic_queues_back(tmp_path):
+    with Cluster(3, SMALL_WAL) as cluster:
+        data, volume, hidden = (Path(cluster.root, name) for name in ("n3", "volume", "hidden"))
+        cluster.declare("n3", "own", CLASSIC)
+        cluster.declare("n1", "elsewhere", CLASSIC)
+        cluster.declare("n1", "only-elsewhere", {"x-quorum-initial-group-size": 1})
+        cluster.declare("n1", "quorum")
+        cluster.declare("n1", "stream", {"x-queue-type": "stream"})
+        cluster.declare("n1", "stream-elsewhere", {"x-queue-type": "stream", "x-initial-cluster-size": 1})
+        old = [bytes([i]) * 200_000 for i in range(50)]  # They fill more than two WAL files.
+        for queue in ("elsewhere", "quorum", "stream"):
+            publish(cluster, queue, [b"once"])
+        publish(cluster, "own", old)
+        cluster.do("kill", "n3")
+
+        data.rename(volume)
+        start_as_a_new_node(cluster)
+        publish(cluster, "own", [b"meanwhile"])
+        cluster.do("stop", "n3")
+        data.rename(hidden)
+        volume.rename(data)
+        cluster.do("start", "n3")
+        assert "warren --rescue" in await_finding(cluster, "node_forgotten", "n3")["fix"]
+        assert "a node is running on it" in rescue(cluster, data, tmp_path / "none").stderr
+        assert rescue(cluster, tmp_path / "absent", tmp_path / "none").returncode == 69
+
+        cluster.do("stop", "n3")
+        data.rename(volume)
+        start_as_a_new_node(cluster)
+        publish(cluster, "own", [b"new"])
+        (volume / "wal").rename(volume.with_name("wal"))
+        (volume / "wal").symlink_to(volume.with_name("wal"))
+        for folder in (volume, hidden):
+            before = contents(folder), contents(folder / "wal")
+            done = rescue(cluster, folder, tmp_path / folder.name)
+            assert done.returncode == 0 and "missing from the backup" not in done.stderr, done.stderr
+            assert (contents(folder), contents(folder / "wal")) == before
+            cluster.ctl("n1", "restore", tmp_path / folder.name, "--append", "own")
+        assert {file.name for file in tmp_path.iterdir()} == {"volume", "hidden"}
+
+        for words, code in [(["own"], 65), (["--append"], 64), (["--append", "--overwrite", "own"], 64),
+                            (["--append", "stream"], 65), (["--append", "--dry-run", "own"], 0)]:
+            assert cluster.ctl("n1", "restore", tmp_path / "volume", *words, check=False).returncode == code
+        assert take_all(cluster, "own") == [b"new", *old, b"meanwhile"]
+        assert take_all(cluster, "quorum") == take_all(cluster, "elsewhere") == [b"once"]
