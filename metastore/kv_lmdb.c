@@ -19,6 +19,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/reader.h"
+#include "node/base/retry.h"
 #include "node/base/steps.h"
 #include <dirent.h>
 #include <errno.h>
@@ -252,7 +253,6 @@ enum {
     SPARE_BYTES = 2 << 20,  // Allocated beyond that if the disk has it, so that deletions go on when it is full.
     DEPTH = 4,  // Of branches above a leaf.
     LOCK_BYTES = 64 << 10,  // More than LMDB's table of readers.
-    ROOM_RETRY_NS = 100000000,
 };
 
 static _Atomic bool shared_is_hurried;  // No waiting any more (release, acquire).
@@ -343,7 +343,7 @@ static bool has_room(struct kv_lmdb *k, uint64_t need)
 
 bool kv_lmdb_pause(bool is_first)
 {
-    const struct timespec pause = {.tv_nsec = ROOM_RETRY_NS};
+    const struct timespec pause = {.tv_nsec = (long)retry_shortest_ns(RETRY_FAILED)};
     if (is_first && kv_lmdb_is_short()) {
         log_error("metadata store: the disk is full: changes wait until there is room");
     }

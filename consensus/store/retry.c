@@ -3,11 +3,10 @@
 //
 // Whoever asked for a read never sees such an error, only a slow disk. The work waits on the worker, so that
 // the executors stay free for files that can be read.
+#include "node/base/retry.h"
 #include "consensus/store/core.h"
-#include "node/base/units.h"
 
 enum {
-    RETRY_MS = 500,
     RETRIES_AT_ONCE = 2048,  // Bounds the work of one turn. The others wait for the next round.
     REPORT_AFTER_READS = 3,
     REPORT_EVERY_READS = 10,
@@ -43,7 +42,8 @@ uint64_t retry_turn(struct store_worker *w, uint64_t now_ns)
         return UINT64_MAX;
     }
     if (w->retry_at == 0) {
-        w->retry_at = now_ns + RETRY_MS * NS_PER_MS;
+        w->retry_at =
+            now_ns + retry_longest_ns(RETRY_DIAL);  // A steady pace, since reports count the attempts.
     }
     if (now_ns < w->retry_at) {
         return w->retry_at;

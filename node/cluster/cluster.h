@@ -8,6 +8,7 @@
 #include "consensus/peer/identity.h"
 #include "consensus/peer/join.h"
 #include "consensus/peer/peer_net.h"
+#include "node/base/retry.h"
 #include "node/broker/nodes.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
@@ -83,10 +84,11 @@ struct cluster {
     enum membership membership;
     struct timekeeper *timekeeper;  // Worker 0.
     bool is_founder;
-    struct config meta_config;        // Initial one, to start the metadata group with.
-    char via[PEER_NAME_MAX + 1];      // Whom we asked to let us in.
-    uint64_t join_token, join_at_ns;  // Next time to ask.
-    uint64_t open_at_ns;              // Opening: next try.
+    struct config meta_config;    // Initial one, to start the metadata group with.
+    char via[PEER_NAME_MAX + 1];  // Whom we asked to let us in.
+    uint64_t join_token;
+    struct retry join_retry;      // When to ask again.
+    struct retry open_retry;      // Opening: next try.
     uint64_t name_absent_at_ns;   // Waiting for a majority: from then on those are named that are not there.
     char ask[PEER_NAME_MAX + 1];  // Who decides on us, as another member said; empty: nobody in particular.
     char joined_to[PEER_NAME_MAX + 1];  // Target of join_cluster; empty: none.

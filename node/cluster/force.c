@@ -18,6 +18,7 @@
 // them. Then the file goes. Until then nobody is let in, and each start does all of this again, finding done what was done.
 #include "node/base/feature.h"
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/broker/placement/replicas.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/note.h"
@@ -27,7 +28,7 @@
 
 #define FORCE_FILE "force_boot"
 #define NS_PER_MS 1000000ull
-enum { FORCE_BYTES_MAX = 64, AGAIN_MS = 100, LOOK_MS = 10000, SETTLE_MS = 60000 };
+enum { FORCE_BYTES_MAX = 64, LOOK_MS = 10000, SETTLE_MS = 60000 };
 
 static enum rc remove_file(struct disk *d, const char *name)
 {
@@ -171,7 +172,7 @@ static uint64_t look_for_others(struct cluster *n, uint64_t now)
         return stop_looking(n, why);
     }
     if (now < n->force.at_ns) {
-        return now + AGAIN_MS * NS_PER_MS;
+        return now + retry_longest_ns(RETRY_SOON);
     }
     n->force.is_looking = false;
     if (force_ask_alone(n->disk) != RC_OK) {
@@ -375,7 +376,7 @@ uint64_t force_turn(struct cluster *n, uint64_t now, bool is_up)
         return n->force.at_ns;
     }
     if (!is_settled(n, now)) {
-        n->force.at_ns = now + AGAIN_MS * NS_PER_MS;
+        n->force.at_ns = now + retry_longest_ns(RETRY_SOON);
         return n->force.at_ns;
     }
     n->force.is_on = false;

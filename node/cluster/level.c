@@ -9,10 +9,10 @@
 #include "consensus/store/catch_up.h"
 #include "node/base/feature.h"
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/cluster/cluster.h"
 
-#define AGAIN_NS (100 * 1000000ull)
 enum { RAISE_MS = 5000 };
 
 struct census {
@@ -116,8 +116,8 @@ uint64_t level_turn(struct cluster *n, uint64_t now)
     if (level > n->identity.level) {
         follow(n, level);
     } else if (level < CLUSTER_LEVEL_OWN && !broker_level_is_held(n->broker) && now >= n->level.at_ns && may_raise(n)) {
-        n->level.at_ns = now + AGAIN_NS;
+        n->level.at_ns = now + retry_longest_ns(RETRY_SOON);
         raise_level(n);
     }
-    return level < CLUSTER_LEVEL_OWN && !broker_level_is_held(n->broker) ? now + AGAIN_NS : UINT64_MAX;
+    return level < CLUSTER_LEVEL_OWN && !broker_level_is_held(n->broker) ? now + retry_longest_ns(RETRY_SOON) : UINT64_MAX;
 }

@@ -6,6 +6,7 @@
 // whoever leads the metadata group then takes the node in (voters.c).
 #include "node/base/crc32c.h"
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/cluster/cluster.h"
 #include <stdarg.h>
 #include <stdio.h>
@@ -15,9 +16,6 @@
 #define WAITING_FOR_MAJORITY "waiting for a majority of the cluster's nodes to prove that the metadata here is up to date"
 enum {
     META_MEMBERS_MAX = 4096,
-    JOIN_RETRY_MS = 100,
-    JOIN_LOST_MS = 500,       // Of a node with data: answering costs a look at all queues.
-    JOIN_REFUSED_MS = 2000,  // After a refusal that only an operator can cure.
     RECONCILE_MS = 20,
     RECONCILE_IDLE_MS = 1000,
     ABSENT_MS = 300,          // Who is not there then is named; most starts are over before.
@@ -215,14 +213,15 @@ static void found(struct cluster *n)
 
 void member_ask(struct cluster *n, const char *via)
 {
-    if (n->membership == MEMBERSHIP_JOINING && now_ns() < n->join_at_ns) {
+    if (n->membership == MEMBERSHIP_JOINING && !retry_is_due(&n->join_retry, now_ns())) {
         return;
     }
     if (n->membership == MEMBERSHIP_NONE) {  // Later on the last answer says more.
         node_wait_for(n, "asking %s to let this node into its cluster", via);
     }
     n->membership = MEMBERSHIP_JOINING;
-    n->join_at_ns = now_ns() + (n->is_lost ? JOIN_LOST_MS : JOIN_RETRY_MS) * 1000000ull;
+    // The answer to a node with data costs a look at all queues.
+    retry_later(&n->join_retry, n->is_lost ? RETRY_UNANSWERED : RETRY_FAILED, now_ns());
     struct join_request r = {.token = ++n->join_token, .has_data = n->is_lost};
     memcpy(r.store_id, n->identity.store_id, sizeof(r.store_id));
     snprintf(r.name, sizeof(r.name), "%s", n->config->node_name);
@@ -235,6 +234,7 @@ void member_ask(struct cluster *n, const char *via)
             node_wait_for(n, "waiting for %s at %s, to join its cluster", n->via, n->joined_address);
         }
         n->ask[0] = '\0';  // Next time whoever can be reached.
+        n->join_retry.pause_ms = 0;
     }
     buf_deinit(&envelope);
 }
@@ -289,6 +289,7 @@ static void on_join_reply(struct cluster *n, const struct frame *f)
         return;
     }
     if (n->membership == MEMBERSHIP_JOINING && r.token == n->join_token) {
+        n->join_retry.pause_ms = 0;  // The pauses grow only while no answer comes in time.
         if (r.result == JOIN_OK && n->is_lost) {
             lost_granted(n, &r);
         } else if (r.result == JOIN_OK) {
@@ -297,7 +298,7 @@ static void on_join_reply(struct cluster *n, const struct frame *f)
             node_wait_for(n, "%s did not let this node in: %s", n->via, r.text);
             ask_there(n, &r);
             if (r.result != JOIN_RETRY) {
-                n->join_at_ns = now_ns() + JOIN_REFUSED_MS * 1000000ull;
+                n->join_retry.at_ns = now_ns() + retry_longest_ns(RETRY_FAILED);  // Only an operator can cure it.
                 if (!n->is_rejoining) {
                     n->joined_to[0] = '\0';
                 }
@@ -455,13 +456,13 @@ static uint64_t form(struct cluster *n, uint64_t now)
     list_names(n, names);
     if (n->is_lost || n->is_healing) {
         lost_ask(n);
-        return now + JOIN_RETRY_MS * 1000000ull;
+        return now + retry_shortest_ns(RETRY_FAILED);
     }
     if (n->joined_to[0] != '\0') {
         if (!rejoin_is_refused(n)) {
             member_ask(n, n->ask[0] ? n->ask : n->joined_to);
         }
-        return now + JOIN_RETRY_MS * 1000000ull;
+        return now + retry_shortest_ns(RETRY_FAILED);
     }
     struct formation_decision d;
     peer_net_form(n->peers, names, count, &d);
@@ -478,7 +479,7 @@ static uint64_t form(struct cluster *n, uint64_t now)
     case FORMATION_MEMBER:
         break;
     }
-    return now + JOIN_RETRY_MS * 1000000ull;
+    return now + retry_shortest_ns(RETRY_FAILED);
 }
 
 static uint64_t earlier(uint64_t a, uint64_t b)
@@ -520,10 +521,10 @@ uint64_t member_turn(struct cluster *n, uint64_t now, bool is_up)
         member_join_end(n, RC_TIMEOUT, n->waiting);
     }
     if (n->membership == MEMBERSHIP_OPENING) {
-        if (now >= n->open_at_ns) {
+        if (retry_is_due(&n->open_retry, now)) {
             n->hooks.became_member(n->hooks.ctx);
         }
-        return n->membership == MEMBERSHIP_OPENING ? n->open_at_ns : now;
+        return n->membership == MEMBERSHIP_OPENING ? n->open_retry.at_ns : now;
     }
     if (n->membership != MEMBERSHIP_MEMBER) {
         return earlier(form(n, now), force_turn(n, now, false));

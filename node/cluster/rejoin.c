@@ -24,6 +24,7 @@
 // one is a reason to refuse. Who asked is answered when all have taken it out, or after 10 s.
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/note.h"
 #include <stdio.h>
@@ -34,7 +35,6 @@ enum {
     JOIN_MS = 60000,         // An asker is answered at the latest.
     FORGET_MS = 10000,
     SOON_MS = 5000,          // Replicas that are being filled may vote by then, and those of forgotten nodes be out.
-    CHECK_AGAIN_MS = 50,
 };
 #define NS_PER_MS 1000000ull
 
@@ -506,7 +506,7 @@ static void look_again(struct forgetting *f, uint64_t now)
 {
     char text[900];
     if (now < f->give_up_at) {
-        f->look_at = now + CHECK_AGAIN_MS * NS_PER_MS;
+        f->look_at = now + retry_longest_ns(RETRY_SOON);
         return;
     }
     if (f->check.soon > 0) {
@@ -637,7 +637,7 @@ static uint64_t wait_for_queues(struct forgetting *f, uint64_t now)
         broker_vhost_each(f->check.broker, count_vhost, &f->check);
     }
     if (f->check.count > 0 && now < f->until) {
-        return now + CHECK_AGAIN_MS * NS_PER_MS;
+        return now + retry_longest_ns(RETRY_SOON);
     }
     snprintf(text, sizeof(text), "%u queues have not let go of the node yet: they need a majority of their members for that",
              f->check.count);

@@ -2,10 +2,12 @@
 // The file is written in place and never synced, because an older time is still a lower bound.
 #include "node/cluster/saved_time.h"
 #include "node/base/crc32c.h"
+#include "node/base/retry.h"
+#include "node/base/units.h"
 #include <stdlib.h>
 
 #define TIME_FILE "time"
-enum { TIME_FILE_VERSION = 1, SAVE_EVERY_MS = 60000, RETRY_MS = 10000 };
+enum { TIME_FILE_VERSION = 1, SAVE_EVERY_MS = 60000 };
 
 struct time_disk {
     int64_t time_ms;
@@ -50,7 +52,8 @@ static void end_write(struct job *job)
 
 void saved_time_update(struct saved_time *s, int64_t time_ms)
 {
-    if (s->is_writing || llabs(time_ms - s->time_ms) < (s->rc == RC_OK ? SAVE_EVERY_MS : RETRY_MS)) {
+    const int64_t pause_ms = (int64_t)(retry_longest_ns(RETRY_RARELY) / NS_PER_MS);
+    if (s->is_writing || llabs(time_ms - s->time_ms) < (s->rc == RC_OK ? SAVE_EVERY_MS : pause_ms)) {
         return;
     }
     s->is_writing = true;

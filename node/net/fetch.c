@@ -15,7 +15,7 @@
 #include <time.h>
 
 enum {
-    IDLE_POLL_MS = 3600 * 1000,
+    IDLE_WAIT_MS = 3600 * 1000,
     OWNER_SLOTS = 4096  // Owners whose hashes meet in one slot share their limit. Slot 0 has no limit.
 };
 
@@ -126,7 +126,7 @@ static bool may_run(const struct fetcher *f, const struct fetch *r)
 static int take_waiting(struct fetcher *f, struct list *taken)
 {
     const uint64_t now = now_ms();
-    uint64_t next = now + IDLE_POLL_MS;
+    uint64_t next = now + IDLE_WAIT_MS;
     pthread_mutex_lock(&f->lock);
     list_each(item, &f->waiting)
     {

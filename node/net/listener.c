@@ -3,6 +3,8 @@
 #include "node/net/listener.h"
 #include "node/base/listen_socket.h"
 #include "node/base/mem.h"
+#include "node/base/retry.h"
+#include "node/base/units.h"
 #include "node/net/log_limit.h"
 #include <errno.h>
 #include <netinet/tcp.h>
@@ -11,7 +13,6 @@
 
 enum {
     ACCEPTS_PER_EVENT = 64,  // Then other handles get their turn.
-    ACCEPT_RETRY_MS = 100,   // After the system ran out of descriptors or memory.
 };
 
 struct net_listener {
@@ -68,7 +69,7 @@ static void on_readable(uv_poll_t *poll, int status, int events)
             return;
         } else {
             uv_poll_stop(&l->poll);
-            uv_timer_start(&l->retry, on_retry, ACCEPT_RETRY_MS, 0);
+            uv_timer_start(&l->retry, on_retry, retry_shortest_ns(RETRY_FAILED) / NS_PER_MS, 0);
             return;
         }
     }

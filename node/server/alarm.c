@@ -4,12 +4,12 @@
 #include "consensus/store/usage.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/server/node.h"
 #include <stdlib.h>
 
 enum {
     GONE_MS = 5000,        // Silent for so long a node's alarms count no more.
-    ROOM_RETRY_MS = 1000,  // While the disk is short of room, what waits for it is tried again.
     STREAM_SHORT_MS = 3000,  // Longer than a stream waits before it repeats a write that found no space.
 };
 
@@ -134,14 +134,14 @@ static uint64_t room_turn(struct node *n, uint64_t now)
                           streams_lack_space(n, now);
     if (is_short != n->is_short) {
         n->is_short = is_short;
-        n->room_at_ns = now + ROOM_RETRY_MS * 1000000ull;
+        n->room_at_ns = now + retry_longest_ns(RETRY_FAILED);
         update_own(n);
     }
     if (!is_short) {
         return UINT64_MAX;
     }
     if (now >= n->room_at_ns) {
-        n->room_at_ns = now + ROOM_RETRY_MS * 1000000ull;
+        n->room_at_ns = now + retry_longest_ns(RETRY_FAILED);
         wal_thread_make_room(n->wal);
         for (uint32_t i = 0; i < n->workers_count; i++) {
             node_post(n, i, look_for_room, &n->workers[i]);

@@ -6,6 +6,7 @@
 // members when it is declared. During a rolling upgrade it waits for the last node, and clients do not.
 #include "node/base/feature.h"
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/walk.h"
@@ -15,7 +16,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define RETRY_NS NS_PER_S
 enum { FILE_BYTES_MAX = 64 << 20 };
 
 // ---- reading ----
@@ -139,7 +139,7 @@ static void on_imported(void *ctx, json_t *answer)
         node_fail(n);
     } else {
         log_warning("the definitions in %s are not loaded yet: %s", n->config.load_definitions, error);
-        d->retry_at_ns = clock_mono_ns(env_system_clock()) + RETRY_NS;
+        d->retry_at_ns = clock_mono_ns(env_system_clock()) + retry_longest_ns(RETRY_FAILED);
         worker_wake(n->workers[0].worker);
     }
     mgmt_release(n->mgmt, answer);
@@ -177,7 +177,8 @@ uint64_t boot_definitions_turn(struct node *n, uint64_t now_ns)
         (!is_in_use && members < n->config.peers_count)) {
         if (is_in_use) {
             let_clients_in(n);
-            d->retry_at_ns = now_ns + RETRY_NS;  // An upgrade may take long, and this is not free.
+            d->retry_at_ns =
+                now_ns + retry_longest_ns(RETRY_FAILED);  // An upgrade may take long, and this is not free.
         }
         return is_in_use ? d->retry_at_ns : UINT64_MAX;
     }

@@ -3,6 +3,7 @@
 // parts, which are made once the node is a member. Worker 0.
 #include "node/base/log.h"
 #include "node/base/minmax.h"
+#include "node/base/retry.h"
 #include "node/cluster/timekeeper.h"
 #include "node/server/data_dir.h"
 #include "node/server/node.h"
@@ -10,7 +11,6 @@
 #include "node/session/publisher_cut.h"
 
 enum {
-    OPEN_RETRY_MS = 500,     // Of the metadata store, after a temporary error.
     STALL_MS = 1000,         // Age of the oldest unsynced write from which the own disk counts as stalled.
     STALL_HEALTHY_MS = 500,  // A peer with less has a good disk (decision 7).
     STALL_HEARD_MS = 1000,   // What it said must be this young.
@@ -56,7 +56,7 @@ static void open_metadata(void *ctx)
     enum rc rc = n->cluster.metastore ? RC_OK : node_open_metastore(n);
     if (data_dir_may_recover(n->config.data_dir, rc)) {
         n->cluster.membership = MEMBERSHIP_OPENING;
-        n->cluster.open_at_ns = clock_mono_ns(env_system_clock()) + OPEN_RETRY_MS * 1000000ull;
+        retry_later(&n->cluster.open_retry, RETRY_FAILED, clock_mono_ns(env_system_clock()));
         node_wait_for(&n->cluster, rc == RC_NO_SPACE ? "waiting for room on the disk, for the metadata store"
                                                      : "waiting until the metadata store can be opened");
         return;

@@ -13,10 +13,9 @@
 // Not as RabbitMQ: followers go on running. A queue whose other members are gone is better led from here than
 // by nobody.
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/server/node.h"
 #include <stdio.h>
-
-enum { RECORD_AGAIN_MS = 1000 };
 
 bool maintenance_is_on(void *ctx)
 {
@@ -47,7 +46,7 @@ static void on_recorded(void *ctx, const struct broker_result *r)
 {
     struct node *n = ctx;
     n->maintenance.is_recording = false;
-    n->maintenance.record_at_ns = clock_mono_ns(env_system_clock()) + RECORD_AGAIN_MS * 1000000ull;
+    n->maintenance.record_at_ns = clock_mono_ns(env_system_clock()) + retry_longest_ns(RETRY_FAILED);
     if (r->rc != RC_OK) {
         log_warning("%s", r->text);
     }

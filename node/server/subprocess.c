@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/server/subprocess.h"
 #include "node/base/log.h"
+#include "node/base/retry.h"
+#include "node/base/units.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <libgen.h>
@@ -13,7 +15,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
-enum { POLL_MS = 100, READ_BYTES = 65536 };
+enum { READ_BYTES = 65536 };
 
 // Returns -1 with errno. Other threads may hold locks, so the child makes only system calls.
 static pid_t spawn(const char *const *argv, int out, int err)
@@ -107,7 +109,7 @@ int subprocess_run(const char *const *argv, struct buf *output, bool (*is_interr
     bool is_to_be_killed = false;
     output->len = 0;
     while ((pipes[0].fd >= 0 || pipes[1].fd >= 0) && !is_to_be_killed) {
-        if (poll(pipes, 2, POLL_MS) > 0) {
+        if (poll(pipes, 2, (int)(retry_longest_ns(RETRY_SOON) / NS_PER_MS)) > 0) {
             read_ready(&pipes[0], output);
             read_ready(&pipes[1], &errors);
             log_whole_lines(argv[0], &errors);

@@ -9,6 +9,7 @@
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/broker/placement/membership.h"
 #include "node/broker/placement/replicas.h"
 #include <stdlib.h>
@@ -16,8 +17,6 @@
 enum {
     STEPS_AT_ONCE = 64,  // Steps that wait for an answer.
     STEPS_PER_TURN = 256,
-    POLL_MS = 10,      // A replica is catching up, or leadership is being handed over.
-    RETRY_MS = 200,    // A step has failed.
     MEMBER_MS = 2000,  // For one change of members. It is asked for again if that is not enough.
     // A move is taken back if its destination has been down for this long,
     DESTINATION_DOWN_MS = 10000,
@@ -49,10 +48,11 @@ struct task {
 
 static void schedule(struct task *t, enum pace pace)
 {
-    static const uint64_t delays_ms[PACES] = {[PACE_POLL] = POLL_MS, [PACE_RETRY] = RETRY_MS};
+    const uint64_t delays_ns[PACES] = {
+        [PACE_POLL] = retry_longest_ns(RETRY_POLL), [PACE_RETRY] = retry_shortest_ns(RETRY_FAILED)};
     assert(!t->is_asking);
     assert(t->queue != NULL);
-    t->due = membership_now(t->broker) + delays_ms[pace] * NS_PER_MS;
+    t->due = membership_now(t->broker) + delays_ns[pace];
     list_remove(&t->link);
     list_add_tail(&t->broker->engine_changes->due[pace], &t->link);
 }

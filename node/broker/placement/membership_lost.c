@@ -5,13 +5,12 @@
 // record, under the record's version; the leader does the rest (membership_step.c): takes the replica out of
 // the configuration if the others stay a majority without it, then has it made anew under another id. What
 // this node has of it stays until then: if a majority lost its memory, an operator may need it.
+#include "node/base/retry.h"
 #include "node/broker/placement/membership.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/broker/op.h"
 #include <stdlib.h>
-
-enum { AGAIN_MS = 1000 };  // Without a majority of the store.
 
 struct telling {
     struct broker *broker;
@@ -96,7 +95,7 @@ static void on_told(void *ctx, const struct meta_result *r)
     t->is_written = false;
     list_remove(&t->link);
     list_add_tail(&m->lost, &t->link);
-    m->lost_at = r->rc == RC_CONFLICT ? 0 : membership_now(t->broker) + AGAIN_MS * NS_PER_MS;
+    m->lost_at = r->rc == RC_CONFLICT ? 0 : membership_now(t->broker) + retry_longest_ns(RETRY_FAILED);
 }
 
 static void tell(struct broker *b, struct telling *t)

@@ -9,6 +9,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
+#include "node/base/retry.h"
 #include "node/broker/op.h"
 #include "node/broker/placement/membership.h"
 #include "node/broker/walk.h"
@@ -18,7 +19,6 @@ enum {
     TASKS_PER_TURN = 256,
     WRITES_AT_ONCE = 64,
     THROTTLED_PER_RETRY = 64,
-    RETRY_MS = 20,        // Throttled queues are tried again this soon after a move has ended.
     REVIEW_MS = 1000,     // Moves that are under way are looked at this often.
     ABANDON_MS = 10000,   // A move whose target has been down this long is given up.
     UNCLAIMED_MS = 10000  // A move that its queue has not begun by then no longer counts as a copy.
@@ -241,7 +241,7 @@ static void note_move(struct broker *b, struct queue *q, struct replica_move mov
     if (m != NULL && (m->move.from != move.from || m->move.to != move.to)) {
         free(map_remove(&r->moves, group));
         m = NULL;
-        set_soon(b, &r->retry_at, RETRY_MS);
+        set_soon(b, &r->retry_at, retry_shortest_ns(RETRY_DIAL) / NS_PER_MS);
     }
     if (m == NULL && is_move(move)) {
         m = mem_alloc(sizeof(*m));
