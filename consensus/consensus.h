@@ -264,7 +264,8 @@ struct consensus_ops {
     void (*node_alive)(struct replica *r, uint32_t node_id, bool is_alive, uint64_t now_ns, struct consensus_out *out);
     // The link to a node was reset: what was in flight may be lost.
     void (*link_reset)(struct replica *r, uint32_t node_id, uint64_t now_ns, struct consensus_out *out);
-    // The node of `replica_id` said that it has no such replica (any more, or not yet). May be NULL.
+    // The node of `replica_id` said that it has no such replica (any more, or not yet), or is too slow to lead. A follower
+    // no longer relies on it until it speaks again. May be NULL.
     void (*replica_unknown)(struct replica *r, uint64_t replica_id, uint64_t now_ns, struct consensus_out *out);
     // Leader: the snapshot transfer to `replica_id` ended (ok: it said that all up to `index` is
     // installed). Follower, with its own id and !is_ok: the installation told by snapshot_started was given up.
@@ -341,6 +342,8 @@ struct fsm_snapshot;  // A frozen state; the state machine's own struct.
 // Total and deterministic (law 5): apply cannot fail, reads no clock, no log, no projection. `ctx` is the machine.
 struct fsm_ops {
     uint32_t version;
+    // It stores its state apart from the log, so even on a leader it gets only entries that are on this node's disk.
+    bool has_own_store;
     // Committed entries in order, each exactly once per start (again after a restart, from the snapshot on). Returns
     // how many were applied now. Fewer than n: the rest is applied later and told by host_group_applied
     // (a machine on another thread copies what it keeps).

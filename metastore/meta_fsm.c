@@ -563,6 +563,7 @@ static uint64_t size_estimate(void *ctx)
 
 const struct fsm_ops meta_fsm_ops = {
     .version = 1,
+    .has_own_store = true,
     .apply = apply,
     .role = role,
     .log_ends = log_ends,

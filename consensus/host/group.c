@@ -699,6 +699,9 @@ enum rc group_transfer(struct group *g, uint32_t node_id)
     if (!host_node_is_alive(g->host, node_id)) {
         return RC_NOT_CONNECTED;
     }
+    if (host_slow_is_avoided(g->host, &st, node_id)) {
+        return RC_BUSY;
+    }
     if (m->is_voter && node_id != st.leader_node && g->fsm->defers_transfer && g->fsm->defers_transfer(g->fsm_ctx, node_id)) {
         return RC_OK;
     }
@@ -749,20 +752,4 @@ void group_applied(struct group *g, uint64_t index)
     assert(index <= g->handed);
     host_apply_done(g, index);
     group_ready(g, GROUP_APPLY);
-}
-
-void host_step_down_all(struct host *h)
-{
-    uint32_t pos = 0;
-    struct group *g;
-    while ((g = map_next(&h->map, &pos, NULL, NULL)) != NULL) {
-        struct consensus_status st;
-        g->ops->status(g->replica, &st);
-        if (st.role == ROLE_LEADER && st.config->count > 1 && !group_is_gone(g)) {
-            struct consensus_out out;
-            consensus_out_reset(&out);
-            g->ops->step_down(g->replica, host_now(h), &out);
-            group_execute(g, &out, span_of(NULL, 0), 0);
-        }
-    }
 }

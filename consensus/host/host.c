@@ -37,6 +37,7 @@ struct peer *host_peer(struct host *h, uint32_t node)
         list_init(&p->by_leader);
         list_init(&p->walk_led);
         list_init(&p->marker);
+        list_init(&p->slow_pass);
         map_put(&h->peer_map, node, p);
     }
     return p;
@@ -224,6 +225,7 @@ static void note_group_done(struct host *h, struct note *n)
             g->ops->durable(g->replica, n->epoch, n->last, host_now(h), &out);
             group_execute(g, &out, span_of(NULL, 0), 0);
             group_ready(g, GROUP_APPLY);
+            host_snapshot_synced(g);
         }
         if (!group_is_gone(g) && g->ops->traits.is_single) {
             host_lazy_commit(g);
@@ -306,7 +308,7 @@ static void timers_run(struct host *h)
     struct group *g;
     for (int n = 0; n < HOST_TIMER_BATCH && (g = host_timer_due(h, h->now)) != NULL; n++) {
         host_read_expire(g);
-        if (is_put_off(h, g)) {
+        if (host_slow_delays_campaign(g) || is_put_off(h, g)) {
             continue;
         }
         if (g->ops->deadline(g->replica) <= h->now && !(g->flags & (GROUP_INSTALLING | GROUP_LOADING))) {
@@ -483,6 +485,7 @@ uint64_t host_turn(struct host *h)
     }
     timers_run(h);
     bool is_more = host_liveness_turn(h);
+    const uint64_t slow_due = host_slow_turn(h);
     delayed_run(h);
     const uint64_t snapshots_due = host_snapshot_turn(h);
     host_snapshot_waiters_run(h);
@@ -514,7 +517,7 @@ uint64_t host_turn(struct host *h)
     is_more = is_more || h->has_new_transfers || host_snapshot_has_place(h);
     const uint64_t due = next_due(h, is_more, snapshots_due < tidy_due ? snapshots_due : tidy_due);
     h->is_now_known = false;
-    return due;
+    return slow_due < due ? slow_due : due;
 }
 
 // ---- upcalls of the net --------------------------------------------------------------------------------------------

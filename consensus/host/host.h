@@ -167,9 +167,6 @@ const struct clock *host_clock(const struct host *h);
 // The write-ahead log failed: nothing leaves this host any more, the process is to end (P6).
 bool host_is_failed(const struct host *h);
 
-// The own disk or worker stalls: stop leading (decision 7 decides when).
-void host_step_down_all(struct host *h);
-
 // For HOST_REST_NS the host holds no more memory than one that has written nothing for long, whatever it writes: what is
 // durable is on disk only, what was kept for use again goes. The next turn begins with it.
 #define HOST_REST_NS (100 * 1000000ull)

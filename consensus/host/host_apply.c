@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Applying: committed entries that are durable here go to the state machine, in order, each once.
+// Applying: committed entries go to the state machine, in order, each once. A follower waits until they are durable
+// here. A leader need not, because any majority of disks makes a commit (decision 44).
 //
 // Entries in memory are passed in batches straight from the arena. If the next one is not in memory the group is
 // catching up: a cold read brings the next stretch, is applied when it comes, and so on. `handed` is what the
@@ -124,6 +125,19 @@ static void give(struct group *g, const struct entry *entries, uint32_t n)
     }
 }
 
+// A snapshot must not be ahead of the disk. And only its own disk keeps a flood from filling this node's WAL.
+static uint64_t last_to_apply(const struct group *g, const struct consensus_status *st)
+{
+    if (st->commit <= st->durable) {
+        return st->commit;
+    }
+    const bool wants_snapshot = (g->work && g->work->is_snapshot_put_off) || glog_snapshot_is_coming(g->log);
+    if (st->role != ROLE_LEADER || g->fsm->has_own_store || wants_snapshot || host_share_is_sustained(g)) {
+        return st->durable;
+    }
+    return st->commit;
+}
+
 void host_apply_group(struct group *g)
 {
     struct host *h = g->host;
@@ -133,7 +147,7 @@ void host_apply_group(struct group *g)
                          GROUP_LOST))) {
         struct consensus_status st;
         g->ops->status(g->replica, &st);
-        const uint64_t to = st.commit < st.durable ? st.commit : st.durable;
+        const uint64_t to = last_to_apply(g, &st);
         if (g->handed >= to || g->handed - st.applied >= HOST_APPLY_AHEAD) {
             break;
         }

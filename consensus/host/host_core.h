@@ -130,6 +130,8 @@ struct group_work {
     uint64_t sent_at;         // When a proposed entry was last sent at once.
     bool is_send_held;        // The last one was not: it waits for another entry, or until `news_due`.
     bool has_quiet_publish;   // One was proposed since the last apply, and the group is not flooded.
+    bool is_snapshot_put_off;  // The leader had applied more than was on its disk, and now waits for that.
+    bool is_snapshot_asked;    // That snapshot is taken even if it frees little.
     uint64_t news_due;
     uint64_t feeding;         // Peers (by slot) for which a cold read is under way.
     struct config *config_applied;  // Only while the newest config entry is not applied: the one before it.
@@ -255,6 +257,11 @@ struct peer {
     bool walk_all;            // Second part: all groups, from `marker` on.
     struct list walk_led;     // First part: groups led from there.
     struct list marker;       // In host.groups.
+
+    // host_slow.c
+    bool is_slow;
+    struct list slow_pass;  // Groups taken from by_leader that this pass has not reached.
+    uint64_t slow_pass_at;  // When the next pass begins.
 };
 
 struct read {
@@ -341,6 +348,8 @@ struct host {
     struct list peers;
     struct map peer_map;
     bool is_walking;  // Some peer has a walk to do.
+    uint32_t slow_count;  // Peers with is_slow.
+    bool (*may_lead)(void *ctx, uint32_t node_id);  // May be NULL.
 
     struct timer_heap timers;  // host_timer.c
     uint32_t campaigns;       // Groups with GROUP_CAMPAIGNS.
@@ -499,6 +508,7 @@ bool host_snapshot_has_place(const struct host *h);  // For a group that waits.
 // host_snapshot_local.c
 bool host_snapshot_begin(struct group *g, struct store_snapshot_source *out);
 void host_snapshot_consider(struct group *g);
+void host_snapshot_synced(struct group *g);  // More of its log is durable. It must have its group_work.
 void host_snapshot_too_large(struct group *g);
 void host_snapshot_load(struct group *g);
 
@@ -526,6 +536,12 @@ bool host_liveness_turn(struct host *h);  // True while there is more to do.
 void host_liveness_list(struct group *g, uint32_t leader_node);
 void host_liveness_unlist(struct group *g);
 
+// host_slow.c
+uint64_t host_slow_turn(struct host *h);          // Returns when it wants to be called again.
+bool host_slow_delays_campaign(struct group *g);  // Its timer is due. True: it has been set to a later time.
+// That node is slow, and the group has a majority of quick voters.
+bool host_slow_is_avoided(const struct host *h, const struct consensus_status *st, uint32_t node_id);
+
 // host_hurry.c
 void host_hurry_submit(struct host *h, struct wal_submission *s);  // Sets s->is_unhurried.
 void host_hurry_done(struct host *h, const struct wal_submission *s);
@@ -536,6 +552,7 @@ bool host_is_unhurried(const struct host *h, const struct consensus_msg *append)
 void host_share_published(struct group *g, uint64_t index, uint64_t bytes);  // They count as uncommitted already.
 void host_share_applied(struct group *g);
 bool host_share_is_flooded(const struct group *g);
+bool host_share_is_sustained(const struct group *g);  // Its flood is more than a burst.
 void host_share_forget(struct group *g);     // It leads no more.
 void host_share_note_quiet(struct host *h);  // This node's WAL has served a quiet group.
 bool host_share_take_news(struct host *h, struct inflow *in);  // Whether it has since the last call for `in`.

@@ -297,6 +297,12 @@ void group_note_flood(struct group *g)
     d->busy_at = host_now(g->host);
 }
 
+bool host_share_is_sustained(const struct group *g)
+{
+    const struct flooded *d = flooded_of(g);
+    return d != NULL && d->flood->bytes >= BURST_BYTES;
+}
+
 void host_share_forget(struct group *g)
 {
     struct flooded *d = map_remove(&g->host->flooded, g->id);

@@ -25,6 +25,10 @@ bool host_snapshot_begin(struct group *g, struct store_snapshot_source *out)
     if (st.applied != g->handed || st.applied <= st.snapshot) {
         return false;
     }
+    if (st.applied > st.durable) {
+        group_work(g)->is_snapshot_put_off = true;
+        return false;
+    }
     struct fsm_snapshot *handle = g->fsm->snapshot_begin(g->fsm_ctx);
     if (handle == NULL) {
         return false;
@@ -76,6 +80,22 @@ void host_snapshot_consider(struct group *g)
     }
 }
 
+void host_snapshot_synced(struct group *g)
+{
+    if (!g->work->is_snapshot_put_off || group_is_gone(g)) {
+        return;
+    }
+    struct consensus_status st;
+    group_status(g, &st);
+    if (st.applied <= st.durable) {
+        if (g->work->is_snapshot_asked) {
+            glog_snapshot_request(g->log);
+        }
+        g->work->is_snapshot_put_off = g->work->is_snapshot_asked = false;
+        host_snapshot_consider(g);
+    }
+}
+
 // A member could not take the current one: there is less room on its disk than that needs. As the queue is drained
 // less and less is live, and with nothing live it fits nearly always, so what is no longer live is let go of however
 // little it is: has_dead's bounds are about our own disk.
@@ -104,6 +124,11 @@ enum rc group_snapshot(struct group *g)
     }
     if (g->flags & (GROUP_LOADING | GROUP_INSTALLING | GROUP_RECEIVING) || host_snapshot_is_held(g) || st.applied <= st.snapshot) {
         return RC_BUSY;
+    }
+    if (st.applied > st.durable) {
+        group_work(g)->is_snapshot_put_off = true;
+        g->work->is_snapshot_asked = true;
+        return RC_OK;
     }
     glog_snapshot_request(g->log);
     return RC_OK;

@@ -160,6 +160,34 @@ enum rc peer_proof_decode(struct span envelope, struct peer_proof *out)
     return is_good ? RC_OK : RC_MALFORMED;
 }
 
+static void put_slowness(Warren__Peer__Beat *m, const struct slow_report *r)
+{
+    m->slow_state = r->state;
+    m->slow_cause = r->cause;
+    m->n_delay_us = m->n_usual_delay_us = SLOW_CAUSES;
+    m->delay_us = (uint64_t *)r->delay_us;
+    m->usual_delay_us = (uint64_t *)r->usual_us;
+    m->peers_delay_us = r->peers_us;
+    m->stopped_worker = r->stopped_worker;
+    m->has_busy_links = r->has_busy_links;
+}
+
+// A state or a cause that only a later release knows is ignored.
+static struct slow_report slowness_of(const Warren__Peer__Beat *m)
+{
+    struct slow_report r = {
+        .peers_us = m->peers_delay_us, .stopped_worker = m->stopped_worker, .has_busy_links = m->has_busy_links};
+    if (m->slow_state < SLOWNESS_STATES && m->slow_cause < SLOW_CAUSES) {
+        r.state = (enum slow_state)m->slow_state;
+        r.cause = (enum slow_cause)m->slow_cause;
+    }
+    for (size_t i = 0; i < SLOW_CAUSES; i++) {
+        r.delay_us[i] = i < m->n_delay_us ? m->delay_us[i] : 0;
+        r.usual_us[i] = i < m->n_usual_delay_us ? m->usual_delay_us[i] : 0;
+    }
+    return r;
+}
+
 void peer_beat_encode(struct buf *to, const struct peer_beat *b)
 {
     Warren__Peer__Beat m;
@@ -167,7 +195,8 @@ void peer_beat_encode(struct buf *to, const struct peer_beat *b)
     m.incarnation = b->incarnation;
     m.number = b->number;
     m.echo = b->echo;
-    m.worker_progress = b->worker_progress;
+    m.echo_held_us = b->echo_held_us;
+    put_slowness(&m, &b->slowness);
     m.progress_count = b->progress_count;
     m.wal_age_ms = b->wal_age_ms;
     m.stream_age_ms = b->stream_age_ms;
@@ -192,7 +221,8 @@ enum rc peer_beat_decode(struct span envelope, struct peer_beat *out)
         .incarnation = m->incarnation,
         .number = m->number,
         .echo = m->echo,
-        .worker_progress = m->worker_progress,
+        .echo_held_us = m->echo_held_us,
+        .slowness = slowness_of(m),
         .progress_count = m->progress_count,
         .wal_age_ms = m->wal_age_ms,
         .stream_age_ms = m->stream_age_ms,

@@ -6,6 +6,7 @@
 #pragma once
 #include "consensus/peer/formation.h"
 #include "consensus/peer/liveness.h"
+#include "consensus/peer/slowness.h"
 #include "node/base/buf.h"
 #include "node/base/level.h"
 
@@ -83,7 +84,9 @@ struct peer_proof {
 
 struct peer_beat {
     uint64_t incarnation, number, echo;
-    uint64_t worker_progress;  // Sum of the workers' loop turns.
+    uint64_t echo_held_us;     // How long ago the sender got the heartbeat that it echoes.
+    uint64_t round_trip_ns;    // Set by the receiver; 0 if it is not known.
+    struct slow_report slowness;  // Zeros from 0.5.0 and earlier.
     uint64_t progress_count;   // Rises after the sender has written data; 0 if it has none yet.
     uint64_t wal_age_ms;       // Age of the oldest write not yet synced.
     uint64_t stream_age_ms;    // How long the disk has held up the sender's streams.

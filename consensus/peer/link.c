@@ -481,6 +481,7 @@ static void on_beat(struct link *l, const struct frame *f)
     struct liveness_out out;
     liveness_beat(&p->liveness, net_now(n), b.incarnation, b.number, b.echo, &out);
     p->beat.arrived_ns = net_now(n);
+    p->beat.round_trip_ns = peer_beat_round_trip_ns(p, &b);
     p->beat.is_recent = peer_beat_is_recent(p, &b);
     if (out.is_beat_due) {
         peer_beat_send(p);

@@ -295,6 +295,18 @@ bool peer_beat_is_recent(const struct peer *p, const struct peer_beat *b)
     return net_now(p->net) - p->beats_sent_at[b->echo % BEATS_REMEMBERED] < LIVENESS_SILENT_NS;
 }
 
+uint64_t peer_beat_round_trip_ns(const struct peer *p, const struct peer_beat *b)
+{
+    const uint64_t sent = p->liveness.beat_sent;
+    if (b->echo == 0 || b->echo > sent || b->echo_held_us == 0) {
+        return 0;
+    }
+    // One that is not remembered was sent before the oldest that is.
+    const uint64_t number = sent - b->echo < BEATS_REMEMBERED ? b->echo : sent + 1;
+    const uint64_t since_us = (net_now(p->net) - p->beats_sent_at[number % BEATS_REMEMBERED]) / 1000;
+    return since_us > b->echo_held_us ? (since_us - b->echo_held_us) * 1000 : 0;
+}
+
 void peer_beat_send(struct peer *p)
 {
     struct peer_net *n = p->net;
@@ -307,6 +319,7 @@ void peer_beat_send(struct peer *p)
     if (n->hooks.beat_fill) {
         n->hooks.beat_fill(n->hooks.ctx, &b);
     }
+    b.echo_held_us = (net_now(n) - p->liveness.heard_at) / 1000 + 1;
     path_fill_beat(p, &b);
     b.number = liveness_next_beat(&p->liveness);
     p->beats_sent_at[b.number % BEATS_REMEMBERED] = net_now(n);

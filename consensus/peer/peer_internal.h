@@ -217,6 +217,7 @@ void peer_announce(struct peer *p);
 void peer_learn(struct peer *p);
 void peer_verdicts(struct peer *p, const struct liveness_out *out);
 void peer_beat_send(struct peer *p);
+uint64_t peer_beat_round_trip_ns(const struct peer *p, const struct peer_beat *b);
 bool peer_beat_is_recent(const struct peer *p, const struct peer_beat *b);
 // Takes a believed hello. REFUSED_NONE, or why not and *text.
 enum peer_refusal peer_greet(struct peer *p, const struct peer_hello *h, char *text);

@@ -10,6 +10,7 @@ struct slot {
     uint64_t sampled_ns, sampled_received, sampled_sent;
 };
 static _Thread_local struct slot slots[SLOTS];
+static _Thread_local uint64_t total;
 
 void traffic_count(uint32_t node_id, uint64_t received, uint64_t sent)
 {
@@ -19,6 +20,12 @@ void traffic_count(uint32_t node_id, uint64_t received, uint64_t sent)
     }
     s->now.received += received;
     s->now.sent += sent;
+    total += received + sent;
+}
+
+uint64_t traffic_total(void)
+{
+    return total;
 }
 
 void traffic_add_to(struct traffic *sum, uint32_t node_id, uint64_t now_ns)

@@ -10,5 +10,6 @@ struct traffic {
 };
 
 void traffic_count(uint32_t node_id, uint64_t received, uint64_t sent);
+uint64_t traffic_total(void);  // In both directions, with all nodes.
 // Adds to `sum`. The rates cover the time between the last two calls that were at least five seconds apart.
 void traffic_add_to(struct traffic *sum, uint32_t node_id, uint64_t now_ns);

@@ -24,6 +24,7 @@
 //
 // A failed disk ends the process here (P6): nothing that was not acknowledged may be taken for done, and no vote given.
 #include "consensus/wal/internal.h"
+#include "consensus/wal/probe.h"
 #include "consensus/wal/sync_times.h"
 #include "node/base/cpu_clock.h"
 #include "node/base/log.h"
@@ -97,6 +98,8 @@ struct wal_thread {
     _Atomic bool shared_is_short;                // Relaxed: workers are woken when it changes.
     _Atomic bool shared_is_stuck;                // The same: the composed batch waits for room.
     _Atomic bool shared_wants_room;              // wal_thread_make_room was called (release, acquire).
+    _Atomic bool shared_wants_probe;             // The same for wal_thread_probe.
+    _Atomic uint64_t shared_last_sync_ns, shared_synced_at_ns;  // Relaxed: gauges.
     // The fields of struct wal_metrics. Relaxed: counters that only the WAL thread writes.
     _Alignas(64) _Atomic uint64_t shared_syncs[WAL_SYNC_BUCKETS];
     _Atomic uint64_t shared_sync_us, shared_bytes;
@@ -174,6 +177,18 @@ uint64_t wal_thread_age_ns(struct wal_thread *t)
     uint64_t start = atomic_load_explicit(&t->shared_batch_start_ns, memory_order_relaxed);
     uint64_t now = clock_mono_ns(env_system_clock());
     return start == 0 || now < start ? 0 : now - start;
+}
+
+uint64_t wal_thread_last_sync_ns(struct wal_thread *t, uint64_t *ended_ns)
+{
+    *ended_ns = atomic_load_explicit(&t->shared_synced_at_ns, memory_order_relaxed);
+    return atomic_load_explicit(&t->shared_last_sync_ns, memory_order_relaxed);
+}
+
+void wal_thread_probe(struct wal_thread *t)
+{
+    atomic_store_explicit(&t->shared_wants_probe, true, memory_order_release);
+    wake(t);
 }
 
 bool wal_thread_is_short(struct wal_thread *t)
@@ -264,6 +279,10 @@ static void take(struct wal_thread *t, bool must_stop)
     }
     if (must_stop) {
         wal_hurry(t->wal);
+    }
+    if (atomic_load_explicit(&t->shared_wants_probe, memory_order_relaxed) &&
+        atomic_exchange_explicit(&t->shared_wants_probe, false, memory_order_acquire) && !wal_thread_is_short(t)) {
+        t->wal->needs_mark = true;
     }
     struct retirement *r = atomic_exchange_explicit(&t->shared_retired, NULL, memory_order_acquire);
     const bool has_room = r != NULL;
@@ -362,6 +381,7 @@ static bool is_stopping(struct wal_thread *t)
 static bool has_input(struct wal_thread *t)
 {
     bool has = is_stopping(t) || atomic_load_explicit(&t->shared_wants_room, memory_order_relaxed) ||
+               atomic_load_explicit(&t->shared_wants_probe, memory_order_relaxed) ||
                atomic_load_explicit(&t->shared_retired, memory_order_relaxed) != NULL;
     for (uint32_t i = 0; i < t->config.workers && !has; i++) {
         has = ring_count(&t->workers[i].in) > 0 ||
@@ -466,7 +486,9 @@ static void write_batch(struct runner *r)
         die(t, rc != RC_OK ? rc : RC_IO);
     }
     t->busy_ns = now_ns();
-    const uint64_t took_ns = t->busy_ns - start;
+    const uint64_t took_ns = t->busy_ns - start, allowed_ns = bytes * SLOW_DISK_NS_PER_BYTE;
+    atomic_store_explicit(&t->shared_last_sync_ns, took_ns > allowed_ns ? took_ns - allowed_ns : 0, memory_order_relaxed);
+    atomic_store_explicit(&t->shared_synced_at_ns, t->busy_ns, memory_order_relaxed);
     if (has_records) {
         sync_times_add(&t->times, took_ns, bytes);
     }

@@ -58,6 +58,13 @@ groups:
         annotations:
           summary: "Leaders keep moving to {{ $labels.instance }}."
           description: A node is probably stalling or losing its network. The log gives the reason for each change.
+      - alert: WarrenNodeSlow
+        expr: (warren_threads_delay_seconds + warren_disk_delay_seconds + warren_network_delay_seconds) and warren_slow == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} delays work by {{ $value | humanizeDuration }}, and has given up its leaderships."
+          description: "`warrenctl doctor` says whether its disk, its threads or its network are slow."
       - alert: WarrenSlowSyncs
         expr: histogram_quantile(0.99, rate(warren_wal_sync_seconds_bucket[5m])) > 0.1
         for: 10m

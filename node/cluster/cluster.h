@@ -110,6 +110,7 @@ struct cluster {
     struct force force;
     struct level level;
     struct progress progress;
+    struct slowness slowness;
     bool is_recording_zone;       // The command that records this node's zone is under way.
     bool is_founding;             // The founding command is under way.
     uint32_t admitting;           // Records of nodes that are let in, under way.

@@ -216,6 +216,7 @@ struct node_config {
     uint64_t stream_scrub_rate;
     uint64_t wal_file_bytes;
     uint32_t wal_align;
+    bool steps_back_when_slow;
     uint32_t flood_delay_percent;  // 0: floods have no window.
 
     // Operators

@@ -224,6 +224,9 @@ const struct config_key config_resource_keys[] = {
     {"warren.flood_delay_percent", KEY_CALL(set_flood_delay, "a number from 120 to 1000, or off"), "165",
      "Beside an active quiet queue, a flooded queue that this node leads slows down until its commits take "
      "this percentage of their unloaded time. A higher value favours the flood, and `off` never slows it."},
+    {"warren.step_back_when_slow", KEY_BOOL(steps_back_when_slow), "true",
+     "Whether this node gives up its leaderships while it is far slower than its peers. With `false` it does "
+     "so only for a disk that has stalled."},
     {"warren.stream_scrub_rate", KEY_U64(stream_scrub_rate, 0, 1ULL << 32), "4MiB",
      "The bytes of streams that a node verifies each second in the background. 0 turns that off."},
     {"warren.wal_file_bytes", KEY_U64(wal_file_bytes, 1 << 20, 1ULL << 31), "64MiB",

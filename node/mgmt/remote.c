@@ -7,6 +7,7 @@
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/base/units.h"
+#include "node/cluster/cluster.h"
 #include "node/mgmt/hand_over.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/remote_out.h"
@@ -69,6 +70,12 @@ void mgmt_ask(struct mgmt *c, uint32_t node_id, json_t *request, uint32_t timeou
               void *ctx)
 {
     if (node_id == c->config.node_id) {
+        // With a stopped worker this node may be as silent as another.
+        if (timeout_ms > 0 && c->config.cluster->slowness.report.stopped_worker != 0) {
+            json_object_update_missing_new(request, json_pack("{s:{}}", "options"));
+            json_object_set_new(json_object_get(request, "options"), "timeout",
+                                json_sprintf("%u.%03u", timeout_ms / 1000, timeout_ms % 1000));
+        }
         mgmt_run(c, request, done, ctx);
         json_decref(request);
         return;

@@ -88,6 +88,11 @@ static void add_resources(struct scrape *s)
         s->node[NODE_LEVEL_POSSIBLE] = cluster_level_possible(c);
     }
     s->node[NODE_IS_DRAINING] = c->config.is_draining(c->config.ctx);
+    const struct slow_report *slowness = &c->config.cluster->slowness.report;
+    s->node[NODE_IS_SLOW] = slowness->state == SLOWNESS_SLOW;
+    s->node[NODE_THREADS_DELAY_US] = slowness->delay_us[SLOW_THREADS];
+    s->node[NODE_DISK_DELAY_US] = slowness->delay_us[SLOW_DISK];
+    s->node[NODE_NETWORK_DELAY_US] = slowness->delay_us[SLOW_NETWORK];
     s->node[NODE_LOG_LINES_DROPPED] = log_dropped();
 }
 

@@ -11,10 +11,6 @@
 #include "node/session/publisher_cut.h"
 
 enum {
-    STALL_MS = 1000,         // Age of the oldest unsynced write from which the own disk counts as stalled.
-    STALL_HEALTHY_MS = 500,  // A peer with less has a good disk (decision 7).
-    STALL_HEARD_MS = 1000,   // What it said must be this young.
-    STALL_AGAIN_MS = 30000,
     CUT_CHECK_MS = 250,
 };
 
@@ -174,16 +170,14 @@ static void on_beat(void *ctx, uint32_t node_id, const struct peer_beat *b)
 {
     struct node *n = ctx;
     alarm_beat(n, node_id, b);
+    slow_nodes_heard(&n->slow, node_id, &b->slowness);
     leads_heard(n, node_id, (int32_t)b->leads_moved);
 }
 
 static void fill_beat(void *ctx, struct peer_beat *b)
 {
     struct node *n = ctx;
-    b->worker_progress = 0;
-    for (uint32_t i = 0; i < n->workers_count; i++) {
-        b->worker_progress += atomic_load_explicit(&n->workers[i].shared_turns, memory_order_relaxed);
-    }
+    b->slowness = n->cluster.slowness.report;
     b->progress_count = n->cluster.progress.synced_count;
     b->wal_age_ms = wal_thread_age_ns(n->wal) / 1000000u;
     b->stream_age_ms = drivers_unusable_ns(n) / 1000000u;
@@ -291,56 +285,6 @@ static void cut_turn(struct node *n, uint64_t now)
     n->is_cut = is_cut;
 }
 
-// ---- A stalled disk ----
-
-struct disks {
-    uint64_t now;
-    uint32_t peers, healthy;
-};
-
-static void count_disk(void *ctx, const struct peer_info *p)
-{
-    struct disks *d = ctx;
-    if (p->node_id == 0) {
-        return;
-    }
-    d->peers++;
-    d->healthy += p->verdict == NODE_ALIVE && d->now - p->heard_ns < STALL_HEARD_MS * 1000000ull &&
-                  p->beat.wal_age_ms < STALL_HEALTHY_MS;
-}
-
-static void step_down(void *arg)
-{
-    struct node_worker *w = arg;
-    if (w->host) {
-        host_step_down_all(w->host);
-    }
-}
-
-// Decision 7: a node gives up leading for its own stall only if a majority of its peers are better off, and
-// rarely: if all disks stall, or this one does again and again, moving the lead about helps nobody.
-static uint64_t stall_turn(struct node *n, uint64_t now)
-{
-    const uint64_t age = wal_thread_age_ns(n->wal);
-    if (age < STALL_MS * 1000000ull ||
-        (n->stepped_down_at_ns != 0 && now - n->stepped_down_at_ns < STALL_AGAIN_MS * 1000000ull)) {
-        return UINT64_MAX;  // Beats arrive all the time: that is often enough to look.
-    }
-    struct disks d = {.now = now};
-    peer_net_each(n->cluster.peers, count_disk, &d);
-    if (d.healthy * 2 <= d.peers || d.peers == 0) {
-        return UINT64_MAX;
-    }
-    n->stepped_down_at_ns = now;
-    log_warning("this node's disk has not finished a write for %llu ms, %u of %u other nodes' disks do: "
-                "giving up the lead of all groups",
-                (unsigned long long)(age / 1000000u), d.healthy, d.peers);
-    for (uint32_t i = 0; i < n->workers_count; i++) {
-        node_post(n, i, step_down, &n->workers[i]);
-    }
-    return UINT64_MAX;
-}
-
 uint64_t cluster_link_turn(struct node *n, uint64_t now)
 {
     bool is_up = true;
@@ -353,12 +297,11 @@ uint64_t cluster_link_turn(struct node *n, uint64_t now)
         return next;
     }
     if (is_up) {
+        next = min_u64(next, slow_nodes_turn(n, now));
         stream_stalls_turn(n, now);
         cut_turn(n, now);
         next = min_u64(next, progress_turn(&n->cluster, executor_port(n->removal, 0), now));
     }
     stalled_nodes_turn(n, now);
-    const uint64_t maintenance = maintenance_turn(n, now), stall = stall_turn(n, now);
-    const uint64_t own = maintenance < stall ? maintenance : stall;
-    return own < next ? own : next;
+    return min_u64(next, maintenance_turn(n, now));
 }

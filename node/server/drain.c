@@ -9,6 +9,7 @@
 // targets (enum queue_stop_step). What is left ends like in a crash, which loses nothing that was confirmed.
 // Law 4: each step has an end.
 #include "node/server/node.h"
+#include "consensus/host/host_slow.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/link/supervisor.h"
@@ -56,9 +57,9 @@ static uint32_t choose_leader(const struct handover *h, uint64_t group, const st
         }
         if (!(s->level_at >> at & 1)) {
             *is_later = true;
-        } else if (!is_draining) {
+        } else if (!is_draining && !host_node_is_slow(h->host, m->node_id)) {
             return m->node_id;
-        } else {
+        } else if (second == 0 || host_node_is_slow(h->host, second)) {
             second = m->node_id;
         }
     }

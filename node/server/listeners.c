@@ -262,7 +262,7 @@ static void on_accepted(void *ctx, const struct endpoint *endpoint, int fd)
     struct node_worker *w;
     do {  // This ends, because worker 0 accepts for as long as it listens.
         w = &n->workers[n->listeners.next_worker++ % n->workers_count];
-    } while (!is_accepting(w));
+    } while (!is_accepting(w) || w->pulse.is_stopped);
     struct handover *h = mem_alloc(sizeof(*h));
     *h = (struct handover){w, endpoint, fd};
     worker_post(w->worker, adopt, h);

@@ -768,6 +768,7 @@ void node_stop(struct node *n)
     executor_stop(n->reads);
     executor_stop(n->removal);
     drivers_stop(n);
+    slow_nodes_deinit(&n->slow);
     metastore_stop_waiting();
     executor_stop(n->meta);
     log_notice("node %s has stopped", n->config.node_name);

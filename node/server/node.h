@@ -18,6 +18,7 @@
 #include "node/broker/access/users.h"
 #include "node/broker/vhosts.h"
 #include "node/cluster/cluster.h"
+#include "node/server/slow_nodes.h"
 #include "node/tools/ctl/ctl_socket.h"
 #include "node/config/config.h"
 #include "node/connection/connection.h"
@@ -87,7 +88,7 @@ struct node_worker {
     bool is_fencing;        // It waits for its read barrier, or drops deleted replicas after that.
     uint32_t recovered_at;  // Its position in cluster.recovered meanwhile.
     uint32_t level;                 // The cluster's, as the queues were last told.
-    _Atomic uint64_t shared_turns;  // Loop turns, for the beat (relaxed).
+    struct worker_pulse pulse;
     _Atomic uint32_t shared_leading;  // Queues led here, as of the last turn, for the beat (relaxed).
     struct leader_log leader_log;
     struct drain drain;             // Of an orderly stop.
@@ -131,7 +132,7 @@ struct node {
     bool is_short;                  // The log or the store lacks the room it keeps in reserve.
     uint64_t room_at_ns;            // What waits for room is tried again.
     uint64_t alarms_at_ns;          // Other nodes' are looked at again; 0: at once.
-    uint64_t stepped_down_at_ns;    // Last time this node gave up leading for a stall of its own; 0: never.
+    struct slow_nodes slow;
     struct stalled_nodes stalled;
     bool is_cut;  // From some other member, as the workers were last told.
     uint64_t cut_check_at_ns;

@@ -429,7 +429,7 @@ uint64_t node_worker_turn(void *ctx)
 {
     struct node_worker *w = ctx;
     struct node *n = w->node;
-    atomic_fetch_add_explicit(&w->shared_turns, 1, memory_order_relaxed);
+    worker_pulse_answer(&w->pulse);
     uint64_t next = UINT64_MAX;
     turn_doing("input that had waited");
     if (w->number == 0 && n->share) {

@@ -2,9 +2,11 @@
 // A stream changes its leader through the metadata store, which a node with a stalled disk cannot follow. So
 // the stalled node does not hand its streams over. It only reports the age of its oldest write, and the other
 // replicas depose it as if it were unreachable. A node that cannot open or read its files reports a stall
-// too.
+// too, and one that has stepped back (slow_nodes.h) is treated alike.
 #include "node/server/stream_stalls.h"
+#include "node/base/feature.h"
 #include "node/base/log.h"
+#include "node/base/minmax.h"
 #include "node/base/units.h"
 #include "node/server/node.h"
 #include <stdlib.h>
@@ -20,7 +22,7 @@ enum {
 
 struct node_stall {
     uint32_t node_id;
-    bool is_stalled;
+    bool is_stalled, is_slow;
     uint64_t began_ns;
 };
 
@@ -37,17 +39,13 @@ struct check {
 static void tell_worker(void *arg)
 {
     struct notice *notice = arg;
-    queue_drivers_node_stalled(notice->worker->queues, notice->stall.node_id, notice->stall.is_stalled);
+    queue_drivers_node_stalled(notice->worker->queues, notice->stall.node_id,
+                               notice->stall.is_stalled || notice->stall.is_slow);
     free(notice);
 }
 
-static void announce(struct node *n, struct node_stall stall, const char *name)
+static void announce(struct node *n, struct node_stall stall)
 {
-    if (stall.is_stalled) {
-        log_warning("the disk of node %s has stalled or keeps failing, so streams avoid that node", name);
-    } else {
-        log_notice("the disk of node %s no longer counts as stalled", name);
-    }
     for (uint32_t i = 0; i < n->workers_count; i++) {
         struct notice *notice = mem_alloc(sizeof(*notice));
         *notice = (struct notice){.worker = &n->workers[i], .stall = stall};
@@ -55,7 +53,7 @@ static void announce(struct node *n, struct node_stall stall, const char *name)
     }
 }
 
-static struct node_stall *find(struct stream_stalls *stalls, uint32_t node_id)
+static struct node_stall *obtain(struct stream_stalls *stalls, uint32_t node_id)
 {
     struct node_stall *all = (struct node_stall *)stalls->nodes.ptr;
     for (size_t i = 0; i < stalls->nodes.len / sizeof(*all); i++) {
@@ -63,32 +61,38 @@ static struct node_stall *find(struct stream_stalls *stalls, uint32_t node_id)
             return &all[i];
         }
     }
-    return NULL;
+    struct node_stall *added = (struct node_stall *)buf_extend(&stalls->nodes, sizeof(*added));
+    *added = (struct node_stall){.node_id = node_id};
+    return added;
 }
 
 static void judge(const struct check *c, uint32_t node_id, const char *name, uint64_t wal_age_ms,
-                  uint64_t stream_age_ms)
+                  uint64_t stream_age_ms, const struct slow_report *slowness)
 {
-    struct stream_stalls *stalls = &c->node->drivers.stalls;
-    struct node_stall *known = find(stalls, node_id);
-    const uint64_t age_ms = wal_age_ms > stream_age_ms ? wal_age_ms : stream_age_ms;
-    const bool is_recent = known != NULL && c->now_ns < known->began_ns + RECENT_MS * NS_PER_MS;
-    if (known != NULL && known->is_stalled) {
-        if (age_ms < RECOVERED_MS) {
-            known->is_stalled = false;
-            announce(c->node, *known, name);
-        }
-    } else if (age_ms >= (is_recent ? STALLED_AGAIN_MS : STALLED_MS)) {
-        known = known != NULL ? known : (struct node_stall *)buf_extend(&stalls->nodes, sizeof(*known));
-        *known = (struct node_stall){.node_id = node_id, .is_stalled = true, .began_ns = c->now_ns};
-        announce(c->node, *known, name);
+    // An earlier release does not say whether its WAL is slower than the others.
+    const bool has_verdicts = feature_is_enabled(FEATURE_SLOW_NODES, c->node->workers[0].level);
+    const uint64_t age_ms = has_verdicts ? stream_age_ms : max_u64(wal_age_ms, stream_age_ms);
+    struct node_stall *known = obtain(&c->node->drivers.stalls, node_id);
+    const bool was_avoided = known->is_stalled || known->is_slow;
+    const bool is_recent = known->began_ns != 0 && c->now_ns < known->began_ns + RECENT_MS * NS_PER_MS;
+    if (known->is_stalled && age_ms < RECOVERED_MS) {
+        known->is_stalled = false;
+        log_notice("the disk of node %s no longer counts as stalled", name);
+    } else if (!known->is_stalled && age_ms >= (is_recent ? STALLED_AGAIN_MS : STALLED_MS)) {
+        known->is_stalled = true;
+        known->began_ns = c->now_ns;
+        log_warning("the disk of node %s has stalled or keeps failing, so streams avoid that node", name);
+    }
+    known->is_slow = slowness_steps_back(slowness);
+    if (was_avoided != (known->is_stalled || known->is_slow)) {
+        announce(c->node, *known);
     }
 }
 
 static void judge_peer(void *ctx, const struct peer_info *p)
 {
     if (p->node_id != 0 && p->verdict == NODE_ALIVE) {
-        judge(ctx, p->node_id, p->name, p->beat.wal_age_ms, p->beat.stream_age_ms);
+        judge(ctx, p->node_id, p->name, p->beat.wal_age_ms, p->beat.stream_age_ms, &p->beat.slowness);
     }
 }
 
@@ -101,5 +105,5 @@ void stream_stalls_turn(struct node *n, uint64_t now_ns)
     struct check c = {.node = n, .now_ns = now_ns};
     peer_net_each(n->cluster.peers, judge_peer, &c);
     judge(&c, n->cluster.identity.node_id, n->config.node_name, wal_thread_age_ns(n->wal) / NS_PER_MS,
-          drivers_unusable_ns(n) / NS_PER_MS);
+          drivers_unusable_ns(n) / NS_PER_MS, &n->cluster.slowness.report);
 }

@@ -7,7 +7,7 @@
 struct node;
 
 struct stream_stalls {
-    struct buf nodes;  // struct node_stall: those that have stalled at some time.
+    struct buf nodes;  // struct node_stall
     uint64_t check_at_ns;
 };
 

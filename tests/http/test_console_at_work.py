@@ -7,7 +7,7 @@ from browser import Browser, card, row
 from catching_up import Backlog, slowly_catching_up
 from holders import HELD, Amqp09
 from http_api import Api, path
-from injection import needs_strace
+from injection import needs_strace, slow_syncs
 from netns import NetCluster
 from waiting import wait_until
 from warren import Cluster, build, release_build
@@ -302,3 +302,19 @@ def test_a_quota_is_set_shown_and_deleted(page, api):
     assert api.get(path("quotas", "vhosts", "/"))["value"] == {"max-messages": 0, "overflow": "block"}
     page.act("Delete")
     page.see("No vhost has a quota")
+
+
+@needs_strace
+def test_a_slow_node_is_shown_on_the_nodes_page_and_the_map(tmp_path, own_cluster):
+    page = Browser(own_cluster.port("n1", "http"), tmp_path)
+    try:
+        page.log_in()
+        page.see("guest", "nav")
+        with slow_syncs(own_cluster, ["n3"], 0.9):
+            own_cluster.declare("n1", "q")
+            for name, place in (("nodes", row("n3@localhost")), ("map", card("n3@"))):
+                page.open(name)
+                page.find(f'{place}//span[.="slow"]')
+                page.see("n3@localhost is slow: its syncs take ", ".notice")
+    finally:
+        page.driver.quit()

@@ -20,6 +20,13 @@ CASES = [("warren_doctor_findings", 'severity="critical"', "WarrenDoctorCritical
          *(("warren_doctor_check_findings", f'check="{check}"', "WarrenQueueGrows", 5) for check in GROWTH)]
 
 
+def run_promtool(tmp_path, test):
+    path = tmp_path / "test.json"
+    path.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
+    done = subprocess.run(["promtool", "test", "rules", path], capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def firing_at(minute, alert):
     samples = [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else []
     return {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": f"{minute}m",
@@ -33,7 +40,16 @@ def test_a_finding_on_all_nodes_raises_one_alert_until_it_ends(tmp_path, name, l
               for node in ("n1", "n2", "n3")]
     checks = [firing_at(minutes - 1, None), firing_at(minutes + 1, alert), firing_at(minutes + 3, None)]
     test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
-    path = tmp_path / "test.json"
-    path.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [test]}))
-    done = subprocess.run(["promtool", "test", "rules", path], capture_output=True, text=True)
-    assert done.returncode == 0, done.stdout + done.stderr
+    run_promtool(tmp_path, test)
+
+
+def test_a_slow_node_is_named_with_its_delay(tmp_path):
+    figures = {"slow": (1, 0), "threads_delay_seconds": (0, 0), "disk_delay_seconds": (0.3, 0.002),
+               "network_delay_seconds": (0, 0)}
+    series = [{"series": f'warren_{name}{{instance="{node}"}}', "values": f"{value}x3"}
+              for name, values in figures.items() for node, value in zip(("n1", "n2"), values)]
+    texts = {"summary": "n1 delays work by 300ms, and has given up its leaderships.",
+             "description": "`warrenctl doctor` says whether its disk, its threads or its network are slow."}
+    alert = {"exp_labels": {"instance": "n1", "severity": "warning"}, "exp_annotations": texts}
+    check = {"eval_time": "2m", "alertname": "WarrenNodeSlow", "exp_alerts": [alert]}
+    run_promtool(tmp_path, {"interval": "1m", "input_series": series, "alert_rule_test": [check]})

@@ -4,7 +4,7 @@
 // What is durable is known from the bytes that went through each node's WAL (a shadow log per node and group), not from
 // what engines claim; what is committed is the first history any machine applied. Checked: one leader a term;
 // a new leader has all that is committed; terms and commit indexes never fall; nothing is applied beyond
-// min(commit, durable); no engine claims more durable than is on its disk; every machine applies the same
+// commit (and durable, for the metadata); no engine claims more durable than is on its disk; every machine applies the same
 // history; what a leader commits is durable on a majority of the voters of its configuration at that moment,
 // and nothing else is applied or told to a client; a restart finds everything that was durable, or says that
 // it does not: then that replica never leads, votes or counts again (law 2).
@@ -527,7 +527,8 @@ void sim_check_node(struct sim_node *n)
                     (unsigned long long)st.snapshot);
         }
         const uint64_t on_disk = x->last > x->snapshot ? x->last : x->snapshot;
-        const uint64_t safe = st.commit < st.durable ? st.commit : st.durable;
+        const bool waits_for_disk = n->groups[i]->fsm->has_own_store && st.durable < st.commit;
+        const uint64_t safe = waits_for_disk ? st.durable : st.commit;
         // A leader's commit index moves to entries of its own term only (Raft figure 8, P2).
         const bool is_counted = st.role == ROLE_LEADER && n->is_leader_seen[i] && st.term == n->term_seen[i] &&
                                 st.commit > n->commit_seen[i] && st.commit <= x->last;

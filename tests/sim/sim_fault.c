@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The faults of a seed: which there are, and what they do.
 #include "tests/sim/sim.h"
+#include "tests/sim/sim_step_down.h"
 #include <assert.h>
 #include <stdlib.h>
 
@@ -202,7 +203,7 @@ static void fault_step_down(struct sim *s, void *arg, uint64_t number)
     }
     struct sim_node *n = sim_any_node(s);
     if (n->is_up && !n->is_paused) {
-        host_step_down_all(n->host);
+        sim_step_down_all(n->host);
         sim_node_wake(n, 0);
         sim_check_node(n);
     }

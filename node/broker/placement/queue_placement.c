@@ -4,6 +4,7 @@
 // The planner chooses the members of a replicated queue around its first leader. That is the local node or,
 // with the "balanced" locator, the node that leads the fewest queues. A queue that is not replicated goes
 // where such a leader would go, or to the next node in turn if it is restored or migrated.
+#include "consensus/host/host_slow.h"
 #include "node/base/mem.h"
 #include "node/broker/placement/repair.h"
 #include "node/broker/queue_parts.h"
@@ -58,16 +59,37 @@ static uint32_t place_in_turn(struct broker *b, const struct planner_cluster *c)
     }
 }
 
+// A slow node would only hand the lead on. It still gets queues that are not replicated, since those stay.
+static bool is_better_first_leader(struct broker *broker, const struct planner_node *a,
+                                   const struct planner_node *b, bool is_balanced)
+{
+    const bool is_slow = host_node_is_slow(broker->config.host, a->id);
+    if (usability(a) == usability(b) && is_slow != host_node_is_slow(broker->config.host, b->id)) {
+        return !is_slow;
+    }
+    return leads_rather(broker, a, b, is_balanced);
+}
+
+static uint32_t least_leading(struct broker *b, const struct planner_cluster *c)
+{
+    const struct planner_node *best = &c->nodes[0];
+    for (const struct planner_node *n = best + 1; n < c->nodes + c->count; n++) {
+        best = is_better_first_leader(b, n, best, true) ? n : best;
+    }
+    return best->id;
+}
+
 static uint32_t place_members(struct broker *b, const struct planner_cluster *c, uint32_t size,
                               bool is_balanced, uint32_t nodes[LIMIT_VOTERS])
 {
     uint32_t chosen[LIMIT_VOTERS], first = 0;
-    const uint32_t preferred = is_balanced && c->count > 0 ? place_single(b, c, true) : b->config.node_id;
+    const uint32_t preferred = is_balanced && c->count > 0 ? least_leading(b, c) : b->config.node_id;
     const uint32_t count = planner_place(c, preferred, size, chosen);
     for (uint32_t i = 1; i < count; i++) {
-        first = leads_rather(b, planner_find(c, chosen[i]), planner_find(c, chosen[first]), is_balanced)
-                    ? i
-                    : first;
+        first =
+            is_better_first_leader(b, planner_find(c, chosen[i]), planner_find(c, chosen[first]), is_balanced)
+                ? i
+                : first;
     }
     for (uint32_t i = 0; i < count; i++) {
         nodes[i] = chosen[(i + first) % count];

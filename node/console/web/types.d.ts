@@ -132,6 +132,7 @@ interface ClusterNode {
     zone?: string | null;
     memory?: Table;
     peer_links?: PeerLink[];
+    slowness?: { state: "slow" | "recovering" | "stuck"; detail: string } | null;
 }
 
 interface QueueSet {

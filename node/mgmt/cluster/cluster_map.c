@@ -5,6 +5,7 @@
 #include "node/broker/nodes.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
+#include "node/mgmt/cluster/slow_status.h"
 #include "node/mgmt/cluster/zones.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/queues/queue_stats.h"
@@ -58,6 +59,7 @@ static void add_node(void *ctx, const struct broker_node *n)
                              node->stops_metadata && cluster_has_majority(&m->view), "loss_moves", 0,
                              "loss_stops", queue_set_create());
     json_object_set_new(node->object, "zone", n->zone.len > 0 ? json_span(n->zone) : json_null());
+    json_object_set_new(node->object, "slowness", slow_status_of(m->mgmt, n->node_id));
     json_object_set_new(node->object, "leaving", json_boolean(n->is_leaving));
     json_array_append_new(m->objects, node->object);
 }

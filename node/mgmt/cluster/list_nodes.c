@@ -2,6 +2,7 @@
 // list_nodes: one row for each member, made from its status. A node that does not answer is not running.
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
+#include "node/mgmt/cluster/slow_status.h"
 #include "node/mgmt/listing.h"
 #include <stdlib.h>
 
@@ -113,6 +114,7 @@ static void add_node(void *ctx, const struct broker_node *n)
                                           "disc", "running", status != NULL, "being_drained", n->is_draining,
                                           "partitions"));
     json_object_set_new(row, "zone", n->zone.len > 0 ? json_span(n->zone) : json_null());
+    json_object_set_new(row, "slowness", slow_status_of(out->request->mgmt, n->node_id));
     mgmt_rows_add(out, row);
 }
 
@@ -134,7 +136,7 @@ static const struct mgmt_listing nodes = {
         "rates_mode run_queue proc_used proc_total enabled_plugins applications cluster_links contexts "
         "auth_mechanisms exchange_types erlang_full_version sockets_total io_read_count io_write_count "
         "io_write_bytes io_sync_count io_sync_avg_time io_write_count_details "
-        "io_write_bytes_details io_sync_count_details zone peer_links",
+        "io_write_bytes_details io_sync_count_details zone peer_links slowness",
     .defaults = "name running warren_version mem_used disk_free",
     .rows = node_rows};
 

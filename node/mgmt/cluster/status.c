@@ -16,6 +16,7 @@
 #include "node/mgmt/cluster/node_memory.h"
 #include "node/mgmt/cluster/peer_links.h"
 #include "node/mgmt/cluster/plugin_request.h"
+#include "node/mgmt/cluster/slow_status.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
@@ -284,6 +285,7 @@ static void answer_cluster_status(void *ctx)
         "cluster_level", (json_int_t)metastore_level(c->metastore, 0));
     json_object_set_new(o, "cluster_level_possible", json_integer(cluster_level_possible(c)));
     json_object_set_new(o, "cluster_level_is_held", json_boolean(broker_level_is_held(c->broker)));
+    json_object_set_new(o, "slow_nodes", slow_status_of_all(c));
     json_object_set_new(o, "impaired_links", json_array());
     for (size_t i = 0; i < json_array_size(running); i++) {
         const char *name = json_string_value(json_array_get(running, i));

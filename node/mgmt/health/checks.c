@@ -2,6 +2,7 @@
 // Health checks that a node answers from what it knows already. Their wording is RabbitMQ's, which probes
 // search for. In JSON a check gives "result", "message" and the details that the HTTP API needs.
 #include "node/base/host_trouble.h"
+#include "node/cluster/cluster.h"
 #include "node/config/config.h"
 #include "node/mgmt/cluster/peer_links.h"
 #include "node/mgmt/cluster_view.h"
@@ -108,6 +109,12 @@ static void check_ready(struct mgmt_request *r)
         why = "its listeners are suspended";
     } else if (!why && !cluster_has_majority(&view)) {
         why = "it cannot reach a majority of the cluster";
+    }
+    const struct slow_report *slowness = &r->mgmt->config.cluster->slowness.report;
+    char stopped[SLOWNESS_TEXT_BYTES];
+    if (!why && slowness->stopped_worker != 0) {
+        slowness_describe(slowness, stopped);
+        why = stopped;
     }
     const char *peer = why ? NULL : peer_links_cut_off_from(r->mgmt, view.nodes);
     if (peer) {

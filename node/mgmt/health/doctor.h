@@ -66,6 +66,9 @@ void doctor_check_waiting(struct doctor *d, const char *why);  // This node does
 void doctor_check_majority(struct doctor *d);
 void doctor_check_nodes(struct doctor *d);
 
+// doctor_slow.c. Returns true if the finding explains why the node does not answer.
+bool doctor_check_slowness(struct doctor *d, const char *node, uint32_t node_id);
+
 // doctor_events.c. `facts` is the node's answer to local_health, or NULL.
 void doctor_check_events(struct doctor *d, const char *node, json_t *facts);
 

@@ -186,14 +186,14 @@ static bool check_space(struct doctor *d, const char *node, json_t *status, json
     return has_alarm || is_below;
 }
 
-static void check_stall(struct doctor *d, const char *node, json_t *status, json_t *facts)
+static bool check_stall(struct doctor *d, const char *node, json_t *status, json_t *facts)
 {
     const double wal_ms = number_at(facts, "wal_stall_ms"), stream_ms = number_at(facts, "stream_stall_ms");
     const double probe_ms = number_at(facts, "probe_stall_ms");
     // The stall of streams includes that of the thread which they share with other directories.
     const bool is_wal = wal_ms >= DOCTOR_STALL_MS, is_probe = !is_wal && probe_ms > 0;
     if (!is_wal && !is_probe && stream_ms < DOCTOR_STALL_MS) {
-        return;
+        return false;
     }
     doctor_report(d,
                   (struct finding){.severity = SEVERITY_CRITICAL,
@@ -212,6 +212,7 @@ static void check_stall(struct doctor *d, const char *node, json_t *status, json
                    : is_wal ? wal_ms
                             : stream_ms) /
                       1000);
+    return true;
 }
 
 // Reports what the node has found by node/alarm/host_rules.h. Returns true if it is out of inodes.
@@ -504,7 +505,9 @@ static void check_node(struct doctor *d, const char *node)
     }
     json_t *status = json_object_get(d->statuses, node), *facts = json_object_get(d->facts, node);
     if (!status) {
-        report_absent(d, node);
+        if (!doctor_check_slowness(d, node, n->node_id)) {
+            report_absent(d, node);
+        }
         return;
     }
     const uint32_t by_hand = (uint32_t)number_at(facts, "alarms_raised_by_hand");
@@ -518,8 +521,8 @@ static void check_node(struct doctor *d, const char *node)
     const bool is_full =
         check_space(d, node, status, trouble, (alarms & ALARM_DISK) && !lacks_inodes) || lacks_inodes;
     check_host_trouble(d, node, trouble, is_full);
-    if (!is_full) {
-        check_stall(d, node, status, facts);
+    if (!is_full && !check_stall(d, node, status, facts)) {
+        doctor_check_slowness(d, node, n->node_id);
     }
     if (json_is_true(json_object_get(facts, "has_failed_disk"))) {
         doctor_report(d,

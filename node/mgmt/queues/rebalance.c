@@ -7,6 +7,7 @@
 // nodes are asked again; what did not move is planned anew, a few rounds at most (law 4). The metadata
 // group's leader runs it, so there is one run at a time. Each queue type is spread and counted by itself.
 #include "node/base/mem.h"
+#include "consensus/host/host_slow.h"
 #include "node/mgmt/queues/queue_request.h"
 #include "node/mgmt/queues/rebalance_replicas.h"
 #include <stdio.h>
@@ -25,7 +26,7 @@ struct item {
 
 struct node_count {
     uint32_t node_id, leads[QUEUE_TYPES_MAX];
-    bool is_usable;  // Up and not in maintenance.
+    bool is_usable;  // Up, and neither in maintenance nor slow.
 };
 
 struct rebalance {
@@ -294,7 +295,8 @@ static void add_node(void *ctx, const struct broker_node *n)
     const bool is_up = host_node_is_alive(b->mgmt->config.host, n->node_id);
     if (is_up) {
         b->nodes = mem_realloc(b->nodes, (b->nodes_count + 1) * sizeof(*b->nodes));
-        b->nodes[b->nodes_count++] = (struct node_count){.node_id = n->node_id, .is_usable = !n->is_draining};
+        const bool is_usable = !n->is_draining && !host_node_is_slow(b->mgmt->config.host, n->node_id);
+        b->nodes[b->nodes_count++] = (struct node_count){.node_id = n->node_id, .is_usable = is_usable};
     }
 }
 

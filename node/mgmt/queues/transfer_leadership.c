@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // transfer_leadership. A driver moves its own leaders. For any other queue, the leader's node is asked to
 // hand over.
+#include "consensus/host/host_slow.h"
 #include "node/base/mem.h"
 #include "node/mgmt/queues/ask_leader.h"
 #include "node/mgmt/queues/queue_request.h"
@@ -69,6 +70,13 @@ static void verb_transfer_leadership(struct mgmt_request *r)
     }
     if (!is_member) {
         mgmt_error(r, EXIT_DATAERR, "Error: node '%s' has no replica of queue '%s'", to, request_arg(r, 0));
+        return;
+    }
+    if (host_node_is_slow(r->mgmt->config.host, n->node_id)) {
+        mgmt_error(r, EXIT_UNAVAILABLE,
+                   "Error: leadership was not transferred: %.*s is slow, or was a short while ago. See "
+                   "cluster_status",
+                   (int)n->name.len, (const char *)n->name.ptr);
         return;
     }
     mgmt_transfer(r->mgmt, q->target, 0, n->node_id, on_transferred, r);

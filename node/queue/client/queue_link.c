@@ -8,6 +8,8 @@
 // sessions of the group together.
 #include "node/base/units.h"
 #include "node/queue/wire/queue_parts.h"
+#include "consensus/host/host_slow.h"
+#include "node/queue/queue_slow.h"
 #include <stdlib.h>
 
 struct queue_link *queue_link_get(struct queue_service *q, const struct queue_target *t)
@@ -121,9 +123,10 @@ bool queue_link_place(struct queue_link *l, struct queue_place *out)
     if (l->leader_node != 0 && queue_link_place_at(l, l->leader_node, out)) {
         return true;
     }
-    for (uint32_t i = 0; i < l->target.members_count; i++) {
+    // A slow node may never answer, so it is tried only in the second round.
+    for (uint32_t i = 0; i < 2 * l->target.members_count; i++) {
         uint32_t node = l->target.members[l->next_member++ % l->target.members_count].node_id;
-        if (queue_link_place_at(l, node, out)) {
+        if ((i >= l->target.members_count || !host_node_is_slow(q->config.host, node)) && queue_link_place_at(l, node, out)) {
             return true;
         }
     }
@@ -244,6 +247,21 @@ void queue_link_node_lost(struct queue_service *q, uint32_t node, bool is_down)
             }
             all_seek(l, node, true);
             queue_link_seek(l, 0);
+        }
+    }
+}
+
+void queue_sessions_leave_node(struct queue_service *q, uint32_t node)
+{
+    uint32_t pos = 0;
+    for (struct queue_link *l; (l = map_next(&q->links, &pos, NULL, NULL)) != NULL;) {
+        // A replica on this worker tells its sessions of a new leader by itself.
+        if (l->target.members_count > 2 && !map_get(&q->replicas, l->group)) {
+            l->leader_node = l->leader_node == node ? 0 : l->leader_node;
+            all_seek(l, node, true);
+            if (l->seekers > 0) {
+                queue_link_seek(l, 0);
+            }
         }
     }
 }

@@ -227,12 +227,24 @@ static void warn_of_lost_majority(struct stream_replica *r)
     }
 }
 
+// The voters with a working disk need not wait for a stalled one's longer log if they are a majority.
+static bool is_best_without_stalled(const struct voter_report *reports, uint32_t voters, uint32_t own,
+                                    uint32_t stalled_mask)
+{
+    struct voter_report others[LIMIT_VOTERS];
+    for (uint32_t i = 0; i < voters; i++) {
+        others[i] = stalled_mask >> i & 1 ? (struct voter_report){.standing = VOTER_SILENT} : reports[i];
+    }
+    return !(stalled_mask >> own & 1) &&
+           leader_choice_judge(others, voters, own, CHOICE_RISK_NONE) == VOTER_SHOULD_LEAD;
+}
+
 static void choose(struct stream_replica *r, struct stream_election *e)
 {
     const struct stream_grant *g = &r->stream->grant;
     assert(e->epoch == g->epoch);
     struct voter_report reports[LIMIT_VOTERS];
-    uint32_t voters = 0, gone = 0, own = 0;
+    uint32_t voters = 0, gone = 0, own = 0, stalled_mask = 0;
     uint64_t grace_ns = 0;
     for (uint32_t i = 0; i < g->members_count; i++) {
         if (!g->members[i].is_voter) {
@@ -240,7 +252,9 @@ static void choose(struct stream_replica *r, struct stream_election *e)
         }
         const struct stream_node node = stream_node(r->service, g->members[i].node_id);
         const struct voice *voice = voice_of(e, g->members[i].node_id);
+        const bool is_stalled = stream_node_is_stalled(r->service, g->members[i].node_id);
         struct voter_report *report = &reports[voters];
+        stalled_mask |= (uint32_t)is_stalled << voters;
         if (g->members[i].replica_id == r->id) {
             own = voters;
             *report = own_report(r);
@@ -250,7 +264,7 @@ static void choose(struct stream_replica *r, struct stream_election *e)
             *report = (struct voter_report){.standing = node.is_retired ? VOTER_GONE : VOTER_SILENT};
             if (node.is_alive && g->members[i].node_id == g->preferred_node) {
                 grace_ns = PREFERRED_NS;
-            } else if (node.is_alive && grace_ns == 0) {
+            } else if (node.is_alive && !is_stalled && grace_ns == 0) {
                 grace_ns = GRACE_NS;
             }
         }
@@ -268,9 +282,12 @@ static void choose(struct stream_replica *r, struct stream_election *e)
                                   : is_synced  ? CHOICE_RISK_NONE
                                                : CHOICE_RISK_POWER_LOSS;
     const enum voter_verdict verdict = leader_choice_judge(reports, voters, own, risk);
-    const uint64_t due_ns = e->began_ns + (is_stalled_here(r)          ? STALLED_CHOICE_NS
-                                           : verdict == VOTER_MAY_LEAD ? FIRST_CHOICE_NS
-                                                                       : grace_ns);
+    uint64_t due_ns = e->began_ns + grace_ns;
+    if (is_stalled_here(r) && voters > 1) {
+        due_ns = e->began_ns + STALLED_CHOICE_NS;
+    } else if (verdict == VOTER_MAY_LEAD && !is_best_without_stalled(reports, voters, own, stalled_mask)) {
+        due_ns = e->began_ns + FIRST_CHOICE_NS;
+    }
     if (verdict == VOTER_WAIT) {
         if (!e->has_warned && r->service->now_ns >= e->began_ns + WARN_NS) {
             warn_of_wait(r, reports, voters);

@@ -243,6 +243,10 @@ static void put_cluster_status(struct buf *out, json_t *o)
     put_heading(out, "Alarms");
     put_alarms(out, json_object_get(o, "alarms"));
     put_names(out, "Network Partitions", "", NULL);
+    if (json_array_size(json_object_get(o, "slow_nodes")) > 0) {
+        put_heading(out, "Slow Nodes");
+        put_each(out, json_object_get(o, "slow_nodes"), "Node: %, status: % (%)", "node state detail");
+    }
     put_impaired_links(out, json_object_get(o, "impaired_links"));
     put_by_node(out, "Listeners", json_object_get(o, "listeners"),
                 "Node: %, interface: %, port: %, protocol: %, purpose: %",

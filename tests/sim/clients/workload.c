@@ -89,6 +89,7 @@ WORKLOAD(groups);
 WORKLOAD(links);
 WORKLOAD(devices);
 WORKLOAD(outage);
+WORKLOAD(slow);
 WORKLOAD(stuck_readers);
 WORKLOAD(turns);
 WORKLOAD(pace);
@@ -105,7 +106,7 @@ const struct world_workload *world_workload_of(uint64_t seed)
         &workload_reads,  &workload_reads, &quotas,        &quotas,        &workload_upstreams,
         &backlog,         &backlog,        &backlog,       &backlog,       &backlog,
         &workload_expiry, &workload_held,  &compatibility, &compatibility, &turns,
-        &turns,
+        &turns,           &slow,           &slow,
     };
     return TURNS[seed % (sizeof(TURNS) / sizeof(TURNS[0]))];
 }

@@ -396,7 +396,6 @@ void faults_draw(struct world *w)
         w->fault_every[kind] = !is_quiet && sim_chance(s, 4) ? sim_range(s, SIM_S, 6 * SIM_S) : 0;
     }
     w->fault_every[kind_of(WORLD_DATA_LOSS)] = 0;
-    w->forbidden |= WORLD_SLOWNESS;
     w->fault_every[kind_of(WORLD_PEER_RESET)] /= 4;
     w->fault_every[kind_of(WORLD_COMMANDS)] /= 4;
     w->fault_every[kind_of(WORLD_TRANSFER)] /= 3;

@@ -25,7 +25,7 @@ struct call_error {
     const char *folder;  // Only paths that begin with it fail.
 };
 
-struct slowness {
+struct machine_slowness {
     uint64_t sync_extra_ns;
     uint64_t frozen_ns, running_ns;  // The two halves of a stutter.
     uint64_t stutter_round;          // Its timer carries this.
@@ -78,7 +78,7 @@ struct machine {
     uint64_t fault_seen[FAULT_KINDS];   // When it last did.
 
     struct call_error call_errors[CALL_KINDS];
-    struct slowness slowness;
+    struct machine_slowness slowness;
     const char *missing_folder;  // folders.c: the process runs without it. May be NULL.
 };
 

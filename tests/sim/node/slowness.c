@@ -5,7 +5,7 @@
 static void on_stutter(struct sim *s, void *arg, uint64_t round)
 {
     struct machine *m = arg;
-    struct slowness *slow = &m->slowness;
+    struct machine_slowness *slow = &m->slowness;
     if (slow->stutter_round != round) {
         return;
     }
@@ -17,7 +17,7 @@ static void on_stutter(struct sim *s, void *arg, uint64_t round)
 void slowness_begin(struct machine *m, uint32_t fault)
 {
     struct sim *s = &m->world->sim;
-    struct slowness *slow = &m->slowness;
+    struct machine_slowness *slow = &m->slowness;
     if (fault == WORLD_SLOW_DISK) {
         slow->sync_extra_ns = sim_range(s, 20 * SIM_MS, 400 * SIM_MS);
     } else if (fault == WORLD_STUTTER) {
@@ -32,7 +32,7 @@ void slowness_begin(struct machine *m, uint32_t fault)
 
 void slowness_end(struct machine *m, uint32_t fault)
 {
-    struct slowness *slow = &m->slowness;
+    struct machine_slowness *slow = &m->slowness;
     if (fault == WORLD_SLOW_DISK) {
         slow->sync_extra_ns = 0;
     } else if (fault == WORLD_STUTTER) {
@@ -46,7 +46,7 @@ void slowness_end(struct machine *m, uint32_t fault)
 
 bool slowness_holds_thread(const struct machine *m, const char *name)
 {
-    const struct slowness *slow = &m->slowness;
+    const struct machine_slowness *slow = &m->slowness;
     return slow->is_frozen || (slow->stopped_thread[0] != '\0' && strcmp(slow->stopped_thread, name) == 0);
 }
 
@@ -75,7 +75,7 @@ bool world_stop_worker(struct world *w, uint32_t node, uint32_t worker, uint64_t
     if (!world_inject(w, WORLD_STOPPED_WORKER, node, 0, duration_ns)) {
         return false;
     }
-    struct slowness *slow = &machine_of(w, node)->slowness;
+    struct machine_slowness *slow = &machine_of(w, node)->slowness;
     snprintf(slow->stopped_thread, sizeof(slow->stopped_thread), "worker-%u", worker % 100);
     return true;
 }

@@ -2,6 +2,7 @@
 // Three hosts in one process: proposing, batching, liveness, large entries, catching up, barriers.
 // links: node/base proto gen consensus consensus/raft consensus/solo consensus/wal consensus/store consensus/host tests/sim
 #include "consensus/host/host_core.h"
+#include "tests/sim/sim_step_down.h"
 #include "tests/unit/consensus/host_fixture.h"
 
 START_TEST(each_group_has_one_leader_that_all_members_know)
@@ -503,7 +504,7 @@ START_TEST(a_leader_that_stepped_down_unheard_and_then_stops_hands_over)
     start();
     sim_net_cut(s, 1, 2, true);
     sim_net_cut(s, 1, 3, true);
-    host_step_down_all(s->nodes[0].host);
+    sim_step_down_all(s->nodes[0].host);
     sim_node_wake(&s->nodes[0], 0);
     run_ms(5);
     sim_net_heal(s);

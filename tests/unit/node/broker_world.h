@@ -4,6 +4,7 @@
 // moved by hand.
 #pragma once
 #include "node/broker/internal.h"
+#include "consensus/host/host_slow.h"
 #include "node/queue/queue_recovery.h"
 #include "proto/broker.pb-c.h"
 #include <check.h>
@@ -179,6 +180,13 @@ uint64_t host_now(const struct host *h)
     (void)h;
     return world.now_ns;
 }
+bool host_node_is_slow(const struct host *h, uint32_t node_id)
+{
+    (void)h;
+    (void)node_id;
+    return false;
+}
+
 bool host_node_is_alive(const struct host *h, uint32_t node_id)
 {
     (void)h;

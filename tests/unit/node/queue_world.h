@@ -6,6 +6,7 @@
 // members, node 4 only has clients. Everything is driven by world_round and is the same for the same seed.
 #pragma once
 #include "consensus/host/host_share.h"
+#include "consensus/host/host_slow.h"
 #include "node/queue/wire/queue_parts.h"
 #include "proto/record.h"
 #include "wire.h"
@@ -98,6 +99,13 @@ void host_watch(struct host *h, struct host_watcher *watcher)
 {
     list_add_tail(&h->watchers, &watcher->link);
 }
+bool host_node_is_slow(const struct host *h, uint32_t node_id)
+{
+    (void)h;
+    (void)node_id;
+    return false;
+}
+
 bool host_node_is_alive(const struct host *h, uint32_t node)
 {
     return node <= NODES && !h->w->is_down[node];

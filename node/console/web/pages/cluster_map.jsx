@@ -9,6 +9,7 @@ import { Action } from "../ui/action.jsx";
 import { Card, Heading, Loaded, Notice, ShortName } from "../ui/layout.jsx";
 import { NodeState } from "./nodes.jsx";
 import { LinkNotices, linksOf, LinkStates } from "./peer_links.jsx";
+import { SlowNotices } from "./slow_nodes.jsx";
 
 const SQUARES_MAX = 40;
 const NAMES_AT_FIRST = 3;
@@ -182,6 +183,7 @@ function MapView({ map: { nodes, zones, unavailable, metadata }, views }) {
                 </Notice>
             )}
             <LinkNotices nodes={views} />
+            <SlowNotices nodes={views} />
             <div className="node-cards map">
                 {sorted.map((node) => (
                     <NodeCard key={node.name} node={node} scale={scale} links={linksOf(node.name, views)} />
@@ -207,7 +209,7 @@ export function ClusterMapPage() {
     /** @type {import("../poll.js").Polled<ClusterMap>} */
     const map = usePoll("cluster-map");
     /** @type {import("../poll.js").Polled<ClusterNode[]>} */
-    const views = usePoll("nodes?columns=name,peer_links");
+    const views = usePoll("nodes?columns=name,peer_links,slowness");
     const rebalance = () => change("POST", "rebalance/queues").then(() => "Rebalanced the leaders.");
     return (
         <>

@@ -9,17 +9,19 @@ import { Card, Facts, Heading, Loaded, Notice, State } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
 import { MemoryBreakdown } from "./node_memory.jsx";
 import { LinkNotices, linksOf, LinkStates } from "./peer_links.jsx";
+import { SlowNotices } from "./slow_nodes.jsx";
 
 /**
  * A node with a broken link runs, even if the one that serves the console gets no answer from it.
  * @param {{node: ClusterNode, isCutOff?: boolean}} props
  */
 export function NodeState({ node, isCutOff }) {
-    if (!node.running) {
+    if (!node.running && !node.slowness) {
         return <State state={isCutOff ? "cut off" : "down"} />;
     }
     const alarm = (node.mem_alarm && "memory alarm") || (node.disk_free_alarm && "disk alarm");
-    return <State state={alarm || (node.being_drained ? "maintenance" : "running")} />;
+    const state = alarm || node.slowness?.state || (node.being_drained ? "maintenance" : "running");
+    return <State state={state} title={node.slowness?.detail} />;
 }
 
 /** @param {{nodes: ClusterNode[]}} props */
@@ -158,6 +160,7 @@ export function NodesPage({ names = [] } = {}) {
             <Heading title="Nodes" />
             <NodeAlarms nodes={nodes.data ?? []} />
             <LinkNotices nodes={nodes.data ?? []} />
+            <SlowNotices nodes={nodes.data ?? []} />
             <Card>
                 <Loaded from={nodes}>{(all) => <NodeTable nodes={all} chosen={chosen} />}</Loaded>
             </Card>
