@@ -152,6 +152,11 @@ bench-compare: test-deps
 bench-outage: test-deps
 	@$(SUBMAKE) programs
 	@WARREN_BUILD=$(BUILD_PATH) tests/bench/outage.py $(BENCH_FLAGS)
+# What clients wait while another node is slow. BENCH_FLAGS="--rabbitmq 4.3 --other DIR" adds RabbitMQ and another build.
+.PHONY: bench-sick-node
+bench-sick-node: test-deps
+	@$(SUBMAKE) programs
+	@WARREN_BUILD=$(BUILD_PATH) tests/bench/sick_node.py $(BENCH_FLAGS)
 # RabbitMQ's own load tools on both brokers.
 .PHONY: bench-perf-test
 bench-perf-test: deps

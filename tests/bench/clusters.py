@@ -8,10 +8,11 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from scratch import TOP
+from scratch import BUILD, TOP
 
 sys.path.insert(0, str(TOP / "tests" / "lib"))
 from real_rabbitmq import RabbitMQ  # noqa: E402
+from waiting import wait_until  # noqa: E402
 from warren import Cluster  # noqa: E402
 
 NODES = (0, 1, 2)
@@ -23,8 +24,9 @@ def uris_of(first: Cluster | RabbitMQ) -> list[str]:
 
 
 class WarrenNodes:
-    def __init__(self) -> None:
-        self.cluster = Cluster(len(NODES), env={"WARREN_CONF": os.environ.get("WARREN_CONF", os.devnull)})
+    def __init__(self, build: Path = BUILD) -> None:
+        settings = {"WARREN_CONF": os.environ.get("WARREN_CONF", os.devnull), "WARREN_BUILD": str(build)}
+        self.cluster = Cluster(len(NODES), env=settings)
         self.folders = [Path(self.cluster.root, f"n{node + 1}") for node in NODES]
         self.port = self.cluster.port("n1")
         self.uris = uris_of(self.cluster)
@@ -47,6 +49,20 @@ class WarrenNodes:
     def kill(self, *nodes: int) -> None:
         for node in nodes:
             self.cluster.do("kill", f"n{node + 1}")
+
+    def pid(self, node: int) -> int:
+        return self.cluster.pid(f"n{node + 1}")
+
+    def amqp_port(self, node: int) -> int:
+        return self.cluster.port(f"n{node + 1}")
+
+    def await_fit_to_lead(self, node: int) -> None:
+        def has_stepped_back() -> bool:
+            status = self.cluster.json(name, "cluster_status")
+            return any(row["node"] == f"{name}@localhost" for row in status.get("slow_nodes", []))
+
+        name = f"n{node + 1}"
+        wait_until(lambda: not has_stepped_back(), f"{name} to count as well")
 
 
 class RabbitNodes:
@@ -82,6 +98,15 @@ class RabbitNodes:
     def kill(self, *nodes: int) -> None:
         for node in nodes:
             self.nodes[node].kill()
+
+    def pid(self, node: int) -> int:
+        return int(self.nodes[node].rabbitmqctl("eval", "list_to_integer(os:getpid())."))
+
+    def amqp_port(self, node: int) -> int:
+        return self.nodes[node].port("n1")
+
+    def await_fit_to_lead(self, node: int) -> None:
+        self.nodes[node].rabbitmqctl("await_online_nodes", str(len(NODES)))
 
 
 Nodes = WarrenNodes | RabbitNodes
