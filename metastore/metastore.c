@@ -112,6 +112,7 @@ static void delivery_done(struct worker *w, struct delivery *d)
     w->numbers = f->numbers > w->numbers ? f->numbers : w->numbers;
     w->level = f->level > w->level ? f->level : w->level;
     delivery_free(d);
+    current_feed_ends(w);
     list_each(l, &w->waiting)
     {
         struct request *r = list_entry(l, struct request, link);
@@ -133,6 +134,9 @@ static void deliver_more(void *arg)
     uint32_t budget = m->config.post ? DELIVER_CHANGES : UINT32_MAX;
     while (!list_is_empty(&w->deliveries)) {
         struct delivery *d = list_entry(w->deliveries.next, struct delivery, link);
+        if (d->at == 0) {
+            current_feed_begins(w, d->feed);
+        }
         for (const struct meta_subscriber *s = w->subscribers; s < w->subscribers + w->subscribers_count; s++) {
             if (d->at == 0 && d->feed->is_reset && w->is_loaded && s->reset) {
                 s->reset(s->ctx);
@@ -226,6 +230,9 @@ static void on_role(void *ctx, const struct consensus_status *st)
     }
     if (is_leader != m->is_leader || st->term != m->term || st->leader_node != m->leader_node) {
         m->is_kicked = true;  // In the next turn: this is called from within the host.
+        if (m->workers[0].knows_leases) {
+            metastore_wake(m);
+        }
     }
     m->is_leader = is_leader;
     m->term = st->term;
@@ -238,6 +245,7 @@ static void on_lane_reset(void *ctx, uint32_t node, enum net_lane lane)
     (void)node;
     if (lane == LANE_CONTROL) {
         m->is_kicked = true;
+        m->holder.is_report_due = true;
     }
 }
 
@@ -288,11 +296,13 @@ uint64_t metastore_turn(struct metastore *m)
     const uint64_t at = metastore_now(m);
     m->turn++;
     inline_turn(m);
+    uint64_t lease_due = UINT64_MAX;
     if (m->group) {
         struct consensus_status st;
         group_status(m->group, &st);
         metastore_commit_heard(m, st.commit);
-        lease_note_status(m, &st);
+        current_note_status(m, &st);
+        lease_due = lease_turn(m, &st, at);
     }
     list_each(i, &m->sent)
     {
@@ -311,7 +321,7 @@ uint64_t metastore_turn(struct metastore *m)
     }
     requests_answer(m);
     inline_turn(m);
-    uint64_t due = m->due;
+    uint64_t due = m->due < lease_due ? m->due : lease_due;
     if (m->uncommitted_since != 0 && m->uncommitted_since + COMMIT_NS < due) {
         due = m->uncommitted_since + COMMIT_NS;
     }
@@ -335,6 +345,7 @@ enum rc metastore_open(const struct metastore_config *config, struct metastore *
     list_init(&m->inline_exec.done);
     list_init(&m->ended);
     list_init(&m->sent);
+    list_init(&m->holder.answers);
     map_init_u64(&m->requests);
     m->due = m->proof_at = UINT64_MAX;
     // Another one than any earlier process's on this node.
@@ -348,7 +359,7 @@ enum rc metastore_open(const struct metastore_config *config, struct metastore *
         .session = m->session,
         .done = on_job,
         .role = on_role,
-        .log_ends = lease_log_ends,
+        .log_ends = current_log_ends,
         .ctx = m,
     };
     bool is_damaged;
@@ -375,6 +386,7 @@ enum rc metastore_open(const struct metastore_config *config, struct metastore *
     for (uint32_t i = 0; i < config->workers; i++) {
         list_init(&m->workers[i].waiting);
         list_init(&m->workers[i].deliveries);
+        current_init(m, i);
     }
     *out = m;
     return RC_OK;
@@ -395,6 +407,7 @@ void metastore_close(struct metastore *m)
         request_free(r);  // The process ends: nobody is left to be told.
     }
     struct list *l;
+    list_splice(&m->ended, &m->holder.answers);
     while ((l = list_pop(&m->ended)) != NULL) {
         request_free(list_entry(l, struct request, link));
     }

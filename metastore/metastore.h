@@ -93,17 +93,28 @@ struct metastore;
 // with a deduplication reference, for at most timeout_ms (10,000 at most).
 void metastore_submit(struct metastore *m, uint32_t worker, struct meta_command *c, uint32_t timeout_ms,
                       meta_done_fn *done, void *ctx);
-// Consistent read: done when the local projections contain everything committed before the call (decision
-// 16).
+// A read barrier: done when the local projections contain everything committed before the call. It is for work that must
+// not go on without that proof. All other work uses the gate.
 void metastore_fence(struct metastore *m, uint32_t worker, uint32_t timeout_ms, meta_done_fn *done,
                      void *ctx);
-// A fence that also asks for a read lease, for a caller that is likely to ask again soon. While this node has one, each
-// command of the cluster waits for this node too.
-void metastore_fence_for_lease(struct metastore *m, uint32_t worker, uint32_t timeout_ms, meta_done_fn *done,
-                               void *ctx);
-// On that worker. True if its projections are proven to contain every change that any worker of any node had seen before the
-// call, so that no fence is needed. It renews a lease that is about to end.
+
+// ---- being current (decision 43); each of these is called on that worker ----------------------------------
+
+struct gate *metastore_gate(struct metastore *m, uint32_t worker);  // See node/base/gate.h.
+// A read barrier through the gate, for a caller that must also know the changes which nobody has answered yet. `done` is
+// called later, with the code of gate_trouble.
+void metastore_catch_up(struct metastore *m, uint32_t worker, meta_done_fn *done, void *ctx);
+// Whoever tells a client that something is made, changed or gone calls this first. False: all that this worker knows is
+// behind every gate of the cluster. True: `done` is called later when it is, which takes 2.5 s at most and cannot fail.
+MUST_USE bool metastore_await_visible(struct metastore *m, uint32_t worker, meta_done_fn *done, void *ctx);
+// The worker has every change that was answered, and every one that was committed more than METASTORE_LEASE_MS ago.
+enum { METASTORE_LEASE_MS = 2000 };
+bool metastore_holds_lease(struct metastore *m, uint32_t worker);
+// The gate needs no barrier, and this node knows of no further change that is under way.
 bool metastore_is_proven_current(struct metastore *m, uint32_t worker);
+
+// ---- what is known ----------------------------------------------------------------------------------------
+
 // Any thread: another node knows that this much is committed (its beat says so).
 void metastore_commit_heard(struct metastore *m, uint64_t commit);
 // Has this worker's projection seen everything that is known to be committed (from beats and appends)?
@@ -154,6 +165,8 @@ struct metastore_config {
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg),
                  void *arg);  // Runs fn on a worker; called on workers only.
                               // May be NULL with one worker.
+    // On worker 0, with post_ctx: that node's process has closed its connections, and its port refuses. May be NULL.
+    bool (*has_ended)(void *ctx, uint32_t node_id);
     void *post_ctx;
     const struct clock *clock;
 };

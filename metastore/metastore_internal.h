@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Shared by metastore.c (life, jobs, changes) and requests.c (submissions, fences, frames) only.
+// What the files behind metastore.h share.
 #pragma once
 #include "metastore/change.h"
+#include "metastore/lease.h"
 #include "metastore/meta_fsm.h"
 #include "metastore/metastore.h"
+#include "node/base/gate.h"
 #include "node/base/log.h"
 #include "node/base/map.h"
 #include "node/base/mem.h"
@@ -11,7 +13,7 @@
 
 enum { TIMEOUT_MAX_MS = 10000, MS = 1000000 };  // Decision 18.
 
-enum request_kind { REQUEST_COMMAND, REQUEST_FENCE, REQUEST_PROOF };
+enum request_kind { REQUEST_COMMAND, REQUEST_FENCE, REQUEST_PROOF, REQUEST_VISIBLE };
 
 struct request {
     struct list link;  // metastore.ended, then worker.waiting.
@@ -23,6 +25,7 @@ struct request {
     void *ctx;
     bool wants_lease;  // Of a fence.
     struct meta_result result;
+    struct gate_wait at_gate;  // Of metastore_catch_up.
     // Worker 0.
     struct buf bytes;  // COMMAND: the encoded request.
     struct buf author;
@@ -42,6 +45,15 @@ struct worker {
     uint32_t level;
     struct list waiting;     // Answered requests whose index is not seen yet.
     struct list deliveries;  // What is told to the subscriber, oldest first.
+    // current.c
+    struct metastore *m;
+    uint32_t number;
+    _Atomic uint64_t shared_seen;  // `seen`, for the other workers. It is sequentially consistent.
+    bool is_whole;                 // It is loaded, and not in the middle of a reset.
+    bool knows_leases;             // The cluster has standing leases.
+    uint64_t changed, changed_at;  // The last index that has changed anything here, and when that began.
+    struct gate gate;
+    uint64_t late_barrier, late_index;  // A barrier of the gate that has timed out, and passes at this index unless that is 0.
 };
 
 // A frame's raw bytes, kept until the net has surely taken them.
@@ -65,13 +77,17 @@ struct metastore {
     _Atomic bool shared_is_damaged;
     _Atomic uint64_t shared_commit;  // Highest commit index known; relaxed, it only delays.
     uint64_t session;
-    // lease.c. Worker 0 writes the first two, and all three are sequentially consistent.
-    _Atomic uint64_t shared_lease_until;  // Monotonic time.
+    // lease_legacy.c. Worker 0 writes the first two, and all three are sequentially consistent.
+    _Atomic uint64_t shared_legacy_until;  // Monotonic time.
     _Atomic uint64_t shared_log_end;      // The last index in this node's log.
     _Atomic bool shared_is_renewing;
     // Worker 0 writes these too, and they are sequentially consistent.
     _Atomic bool shared_is_alone;     // This node is the only member, and has applied what it had before its start.
     _Atomic uint64_t shared_applied;  // It is raised before any worker is told of the change.
+    _Atomic bool shared_sees_majority;
+    _Atomic uint64_t shared_lease_until;  // The monotonic time at which the standing lease ends.
+    _Atomic uint64_t shared_visible;      // See lease.h.
+    _Atomic uint64_t shared_answered;     // Any worker raises it before it answers from that index.
 
     // Worker 0.
     struct host *host;
@@ -94,6 +110,8 @@ struct metastore {
     uint64_t term;
     uint32_t leader_node;
     uint64_t stamp_base_ms, stamp_base_ns;
+    struct lease_holder holder;
+    struct lease_leader leader;
 };
 
 static inline uint64_t metastore_now(const struct metastore *m)
@@ -113,12 +131,21 @@ void requests_answer(struct metastore *m);         // Tells what has ended.
 void requests_note_origins(struct metastore *m, const struct buf *results, struct buf *origins);
 void requests_on_frame(void *ctx, uint32_t node, enum net_lane lane, const struct frame *f);
 void requests_stamps_begin(struct metastore *m);     // It leads now.
+bool requests_have_majority(const struct metastore *m, const struct config *members);
+// Sends a small frame that may be lost.
+void requests_send(struct metastore *m, uint32_t node, enum frame_type type, const ProtobufCMessage *envelope);
+// requests.c, on the request's worker.
+void request_hand_over(struct metastore *m, struct request *r);
+void request_answer(void *arg);
+void metastore_wake(struct metastore *m);  // Any worker. Gives worker 0 another turn.
 
-// lease.c, worker 0.
-void lease_log_ends(void *ctx, uint64_t last);
-void lease_note_status(struct metastore *m, const struct consensus_status *status);
-bool lease_is_possible(const struct metastore *m);
-void lease_granted(struct metastore *m, uint64_t asked_at, uint64_t duration_ns);
+// current.c. The first two run on worker 0, and those for feeds on the worker that is told.
+void current_log_ends(void *ctx, uint64_t last);
+void current_note_status(struct metastore *m, const struct consensus_status *status);
+void current_init(struct metastore *m, uint32_t worker);
+void current_feed_begins(struct worker *w, const struct feed *f);
+void current_feed_ends(struct worker *w);
+uint64_t current_seen_by_all(const struct metastore *m);
 
 // metastore.c, worker 0.
 void metastore_proof_done(struct metastore *m, enum rc rc);

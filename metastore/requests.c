@@ -46,7 +46,7 @@ static void answer_or_wait(struct request *r)
     request_free(r);
 }
 
-static void answer_posted(void *arg)
+void request_answer(void *arg)
 {
     answer_or_wait(arg);
 }
@@ -61,6 +61,7 @@ static void request_end(struct request *r, enum rc rc, uint32_t failed_op, uint6
     list_add_tail(&m->ended, &r->link);
     for (struct list *l; (l = list_pop(&r->joined)) != NULL;) {
         list_entry(l, struct request, link)->result = r->result;
+        list_entry(l, struct request, link)->wait_index = r->wait_index;
         list_add_tail(&m->ended, l);
     }
 }
@@ -68,6 +69,11 @@ static void request_end(struct request *r, enum rc rc, uint32_t failed_op, uint6
 static void wake(void *arg)
 {
     (void)arg;
+}
+
+void metastore_wake(struct metastore *m)
+{
+    m->config.post(m->config.post_ctx, 0, wake, m);
 }
 
 void requests_answer(struct metastore *m)
@@ -85,7 +91,7 @@ void requests_answer(struct metastore *m)
             request_free(r);
             metastore_proof_done(m, rc);
         } else {
-            metastore_post(m, r->worker, answer_posted, r);
+            metastore_post(m, r->worker, request_answer, r);
         }
         if (++count % ANSWERS_BETWEEN_LOOKS == 0 && !turn_has_time()) {
             break;
@@ -94,7 +100,7 @@ void requests_answer(struct metastore *m)
     list_splice(&ended, &m->ended);  // The rest keeps its order, and is answered in the next turn.
     list_splice(&m->ended, &ended);
     if (count >= ANSWERS_BETWEEN_LOOKS && !list_is_empty(&m->ended) && m->config.post) {
-        m->config.post(m->config.post_ctx, 0, wake, m);  // The turn of the store may be over.
+        metastore_wake(m);  // The turn of the store may be over.
     }
 }
 
@@ -179,6 +185,16 @@ struct barrier {
     bool wants_lease;
 };
 
+void requests_send(struct metastore *m, uint32_t node, enum frame_type type, const ProtobufCMessage *envelope)
+{
+    uint8_t bytes[96 + 6 * LIMIT_MEMBERS];
+    assert(protobuf_c_message_get_packed_size(envelope) <= sizeof(bytes));
+    const size_t size = protobuf_c_message_pack(envelope, bytes);
+    struct net *net = host_net(m->host);
+    // If it is lost, the asker asks again.
+    (void)net->send(net, node, LANE_CONTROL, type, span_of(bytes, size), NULL, 0, false);
+}
+
 static void reply(struct metastore *m, uint32_t node, uint64_t session, uint64_t request, enum rc rc,
                   uint64_t index, bool is_fence, uint64_t lease_ns)
 {
@@ -189,13 +205,7 @@ static void reply(struct metastore *m, uint32_t node, uint64_t session, uint64_t
     msg.index = index;
     msg.is_fence = is_fence;
     msg.lease_ns = (uint32_t)lease_ns;
-    uint8_t bytes[64];
-    const size_t size = cluster__meta_reply__get_packed_size(&msg);
-    assert(size <= sizeof(bytes));
-    cluster__meta_reply__pack(&msg, bytes);
-    struct net *net = host_net(m->host);
-    // If it is lost, the asker asks again.
-    (void)net->send(net, node, LANE_CONTROL, FRAME_META_REPLY, span_of(bytes, size), NULL, 0, false);
+    requests_send(m, node, FRAME_META_REPLY, &msg.base);
 }
 
 // A fence passed (index), or did not (rc).
@@ -211,7 +221,7 @@ static void fence_answered(struct metastore *m, uint64_t counter, enum rc rc, ui
         m->due = r->resend_at < m->due ? r->resend_at : m->due;
         return;
     }
-    lease_granted(m, r->deadline - (uint64_t)r->timeout_ms * MS, lease_ns);
+    legacy_lease_granted(m, r->deadline - (uint64_t)r->timeout_ms * MS, lease_ns);
     if (index <= m->applied) {
         request_end(r, RC_OK, 0, index);
     } else {
@@ -233,9 +243,9 @@ static void barrier_done(void *ctx, enum rc rc)
     }
     if (rc != RC_SHUTDOWN) {
         if (b->node == 0) {
-            fence_answered(m, b->counter, rc, st.applied, lease_ns);
+            fence_answered(m, b->counter, rc, st.commit, lease_ns);
         } else {
-            reply(m, b->node, b->session, b->counter, rc, st.applied, true, lease_ns);
+            reply(m, b->node, b->session, b->counter, rc, st.commit, true, lease_ns);
         }
     }
     free(b);
@@ -247,8 +257,8 @@ static void barrier_start(struct metastore *m, uint64_t counter, uint32_t node, 
 {
     struct barrier *b = mem_alloc(sizeof(*b));
     *b = (struct barrier){.m = m, .counter = counter, .node = node, .session = session};
-    b->wants_lease = wants_lease && lease_is_possible(m);
-    (b->wants_lease ? group_lease_barrier : group_read_barrier)(m->group, timeout_ns, barrier_done, b);
+    b->wants_lease = wants_lease && legacy_lease_is_possible(m);
+    (b->wants_lease ? group_lease_barrier : group_commit_barrier)(m->group, timeout_ns, barrier_done, b);
 }
 
 static enum rc send_to(struct metastore *m, struct request *r, uint32_t node, uint64_t at)
@@ -259,7 +269,7 @@ static enum rc send_to(struct metastore *m, struct request *r, uint32_t node, ui
     msg.session = m->session;
     msg.request = r->counter;
     msg.timeout_ms = (uint32_t)((r->deadline - at) / MS) + 1;
-    msg.wants_lease = r->wants_lease && lease_is_possible(m);
+    msg.wants_lease = r->wants_lease && legacy_lease_is_possible(m);
     uint8_t bytes[64];
     const size_t size = cluster__meta_request__get_packed_size(&msg);
     assert(size <= sizeof(bytes));
@@ -309,20 +319,25 @@ static void request_try(struct metastore *m, struct request *r, uint64_t at)
     m->due = next < m->due ? next : m->due;
 }
 
-static bool has_majority(const struct metastore *m)
+bool requests_have_majority(const struct metastore *m, const struct config *members)
 {
-    struct consensus_status st;
-    group_status(m->group, &st);
     uint32_t voters = 0;
     uint32_t alive = 0;
-    for (uint32_t i = 0; i < st.config->count; i++) {
-        const struct member *member = &st.config->members[i];
+    for (uint32_t i = 0; i < members->count; i++) {
+        const struct member *member = &members->members[i];
         if (member->is_voter) {
             voters++;
             alive += member->node_id == m->config.node_id || host_node_is_alive(m->host, member->node_id);
         }
     }
     return alive > voters / 2;
+}
+
+static bool has_majority(const struct metastore *m)
+{
+    struct consensus_status st;
+    group_status(m->group, &st);
+    return requests_have_majority(m, st.config);
 }
 
 static enum rc timeout_rc(const struct metastore *m, const struct request *r)
@@ -377,7 +392,9 @@ static void on_request(struct metastore *m, uint32_t node, const struct frame *f
         return;  // The sender asks again until its deadline; a peer of another version is refused at the
                  // handshake.
     }
-    if (msg->kind == CLUSTER__META_REQUEST__KIND__FENCE) {
+    if (msg->report) {
+        lease_take_report(m, node, msg->report);
+    } else if (msg->kind == CLUSTER__META_REQUEST__KIND__FENCE) {
         const uint32_t timeout = msg->timeout_ms < TIMEOUT_MAX_MS ? msg->timeout_ms : TIMEOUT_MAX_MS;
         barrier_start(m, msg->request, node, msg->session, (uint64_t)timeout * MS, msg->wants_lease);
     } else {
@@ -400,7 +417,9 @@ static void on_reply(struct metastore *m, const struct frame *f)
     struct request *r =
         msg->session == m->session && msg->rc < RC_COUNT ? map_get(&m->requests, msg->request) : NULL;
     const enum rc rc = (enum rc)msg->rc;
-    if (r && msg->is_fence) {
+    if (msg->notice) {
+        lease_take_notice(m, msg->notice);
+    } else if (r && msg->is_fence) {
         fence_answered(m, msg->request, rc, msg->index, msg->lease_ns);
     } else if (r && r->kind == REQUEST_COMMAND && rc != RC_OK) {
         if (is_final(rc)) {
@@ -480,7 +499,7 @@ struct request *request_create(struct metastore *m, uint32_t worker, enum reques
     return r;
 }
 
-static void request_hand_over(struct metastore *m, struct request *r)
+void request_hand_over(struct metastore *m, struct request *r)
 {
     if (r->worker == 0) {
         request_start(r);
@@ -506,13 +525,4 @@ void metastore_fence(struct metastore *m, uint32_t worker, uint32_t timeout_ms, 
 {
     assert(worker < m->config.workers);
     request_hand_over(m, request_create(m, worker, REQUEST_FENCE, timeout_ms, done, ctx));
-}
-
-void metastore_fence_for_lease(struct metastore *m, uint32_t worker, uint32_t timeout_ms, meta_done_fn *done,
-                               void *ctx)
-{
-    assert(worker < m->config.workers);
-    struct request *r = request_create(m, worker, REQUEST_FENCE, timeout_ms, done, ctx);
-    r->wants_lease = true;
-    request_hand_over(m, r);
 }

@@ -113,6 +113,8 @@ bool group_is_full(const struct group *g);
 // With RC_OK that is so while `done` runs, whatever came between.
 typedef void group_read_fn(void *ctx, enum rc rc);
 void group_read_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx);
+// Likewise, but it does not wait for the state machine: only the commit index covers all that was committed before the call.
+void group_commit_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx);
 // A read barrier that also renews the leader's lease. Every member must know leases, and the host must use them.
 void group_lease_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx);
 // On the leader. Returns for how many nanoseconds from now the group commits nothing that is not in the log of the

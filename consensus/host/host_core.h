@@ -270,6 +270,7 @@ struct read {
     uint64_t id;
     uint64_t deadline;
     uint64_t index;  // 0: not proven yet. Else answered when this is applied.
+    bool skips_apply;  // It is answered as soon as it is proven.
     enum rc rc;
     group_read_fn *done;
     void *ctx;

@@ -18,12 +18,13 @@ static void finish(struct group *g, struct read *r, enum rc rc)
     list_add_tail(&h->reads_done, &r->link);
 }
 
-void group_read_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx)
+static void begin(struct group *g, bool skips_apply, uint64_t timeout_ns, group_read_fn *done, void *ctx)
 {
     struct host *h = g->host;
     struct read *r = mem_zalloc(sizeof(*r));
     r->group = g;
     r->id = ++h->read_id;
+    r->skips_apply = skips_apply;
     r->done = done;
     r->ctx = ctx;
     r->deadline = host_now(h) + timeout_ns;
@@ -43,6 +44,16 @@ void group_read_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *don
     }
     group_execute(g, &out, span_of(NULL, 0), 0);
     group_ready(g, GROUP_SEND);
+}
+
+void group_read_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx)
+{
+    begin(g, false, timeout_ns, done, ctx);
+}
+
+void group_commit_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx)
+{
+    begin(g, true, timeout_ns, done, ctx);
 }
 
 bool host_uses_leases(const struct host *h)
@@ -83,7 +94,7 @@ void host_read_proven(struct group *g, uint64_t id, uint64_t index)
         struct read *r = list_entry(l, struct read, link);
         if (r->id == id) {
             r->index = index > 0 ? index : 1;
-            if (st.applied >= index) {
+            if (st.applied >= index || r->skips_apply) {
                 finish(g, r, RC_OK);
             }
             return;

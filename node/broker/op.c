@@ -11,13 +11,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { FENCE_TIMEOUT_MS = 1000, SUBMIT_TIMEOUT_MS = 10000, FENCE_TRIES_MAX = 8, OP_STRINGS = 8 };
+enum { SUBMIT_TIMEOUT_MS = 10000, OP_STRINGS = 8 };
 
 struct op_full {
     struct op op;  // First.
     void *strings[OP_STRINGS];
     uint32_t strings_count;
-    uint32_t fence_tries;
     struct buf author;
 };
 
@@ -37,6 +36,7 @@ struct op *op_create_for(struct broker *b, struct broker_vhost *v, struct broker
                          void *ctx)
 {
     struct op *op = op_create(b, v, user.name, done, ctx);
+    op->awaits_visible = true;
     op->grants = grants_hold(user.grants);
     op->client_id = user.client_id ? (const char *)op_copy(op, span_str(user.client_id)).ptr : NULL;
     return op;
@@ -89,9 +89,20 @@ static void finish(void *arg)
     free(f);
 }
 
+static void on_visible(void *ctx, const struct meta_result *r)
+{
+    assert(r->rc == RC_OK);
+    finish(ctx);
+}
+
+// An operation that has found its work done waits too, since another client's change may have done it a moment ago.
 static void end(struct op *op)
 {
     const struct broker_config *c = &op->broker->config;
+    if (op->awaits_visible && op->result.rc == RC_OK &&
+        metastore_await_visible(c->metastore, c->worker, on_visible, container_of(op, struct op_full, op))) {
+        return;
+    }
     c->post(c->ctx, c->worker, finish, container_of(op, struct op_full, op));
 }
 
@@ -114,44 +125,49 @@ void op_ok(struct op *op)
 
 static void on_fenced(void *ctx, const struct meta_result *r)
 {
-    // Without a majority the node answers from what it knows and changes nothing (decision 16).
+    // Without a majority the node answers from what it knows and changes nothing (decision 43).
     (void)r;
     struct op *op = ctx;
     op->again(op);
 }
 
+void op_fence(struct op *op)
+{
+    op->has_fenced = true;
+    metastore_catch_up(op->broker->config.metastore, op->broker->config.worker, on_fenced, op);
+}
+
+static bool is_proven(const struct op *op)
+{
+    return op->has_fenced || metastore_is_proven_current(op->broker->config.metastore, op->broker->config.worker);
+}
+
 bool op_fence_first(struct op *op)
 {
-    if (op->has_fenced) {
+    if (is_proven(op)) {
         return false;
     }
-    op->has_fenced = true;
-    metastore_fence(op->broker->config.metastore, op->broker->config.worker, FENCE_TIMEOUT_MS, on_fenced, op);
+    op_fence(op);
     return true;
 }
 
-// A node that sees a majority was merely paused, or has met an election, and may have missed a deletion.
-static void on_fenced_for_lease(void *ctx, const struct meta_result *r)
+// A node that sees a majority and gets no answer from it may have missed a deletion.
+static void on_fenced_for_presence(void *ctx, const struct meta_result *r)
 {
-    struct op *op = ctx;
-    const struct broker_config *c = &op->broker->config;
-    if (r->rc != RC_TIMEOUT) {
-        on_fenced(op, r);
-    } else if (++container_of(op, struct op_full, op)->fence_tries < FENCE_TRIES_MAX) {
-        metastore_fence_for_lease(c->metastore, c->worker, FENCE_TIMEOUT_MS, on_fenced_for_lease, op);
+    if (r->rc == RC_TIMEOUT) {
+        op_fail(ctx, r->rc, REPLY_INTERNAL_ERROR, true, "the metadata store has not answered in time; try again");
     } else {
-        op_fail(op, r->rc, REPLY_INTERNAL_ERROR, true, "the metadata store has not answered in time; try again");
+        on_fenced(ctx, r);
     }
 }
 
 bool op_fence_unless_current(struct op *op)
 {
-    const struct broker_config *c = &op->broker->config;
-    if (op->has_fenced || metastore_is_proven_current(c->metastore, c->worker)) {
+    if (is_proven(op)) {
         return false;
     }
     op->has_fenced = true;
-    metastore_fence_for_lease(c->metastore, c->worker, FENCE_TIMEOUT_MS, on_fenced_for_lease, op);
+    metastore_catch_up(op->broker->config.metastore, op->broker->config.worker, on_fenced_for_presence, op);
     return true;
 }
 
@@ -159,7 +175,7 @@ void broker_read_barrier(struct broker *b, broker_done_fn *done, void *ctx)
 {
     struct op *op = op_create(b, NULL, span_str(""), done, ctx);
     op->again = op_ok;
-    (void)!op_fence_first(op);
+    op_fence(op);
 }
 
 static void on_submitted(void *ctx, const struct meta_result *r)

@@ -9,7 +9,8 @@ struct op {
     broker_done_fn *done;
     void *ctx;
     struct broker_result result;
-    bool has_fenced;      // What is here, or not, has been proven (decision 16).
+    bool has_fenced;      // What is here, or not, has been proven (decision 43).
+    bool awaits_visible;  // A client is told of its success, so that waits for metastore_await_visible.
     void (*again)(struct op *op);             // After the fence.
     void (*committed)(struct op *op, const struct meta_result *r);
     // The nodes of the queue being made, its leader first. They are counted until the outcome is known.
@@ -37,7 +38,7 @@ struct op {
 enum { OP_DECLARE_MAX = 20 };
 
 struct op *op_create(struct broker *b, struct broker_vhost *v, struct span user, broker_done_fn *done, void *ctx);
-// The same for a caller who may have grants.
+// The same for a caller who may have grants. It sets `awaits_visible`.
 struct op *op_create_for(struct broker *b, struct broker_vhost *v, struct broker_caller user, broker_done_fn *done,
                          void *ctx);
 static inline struct broker_caller op_caller(const struct op *op)
@@ -56,9 +57,11 @@ void op_fail(struct op *op, enum rc rc, uint16_t code, bool is_connection_error,
 void op_ok(struct op *op);
 // Channel error.
 #define op_refuse(op, rc, code, ...) op_fail(op, rc, code, false, __VA_ARGS__)
-// Runs op->again once after a metastore fence; false if that has been done: absence is proven.
+// Runs op->again after a read barrier.
+void op_fence(struct op *op);
+// Likewise before answering that something is absent. False if an earlier barrier or the lease proves that.
 bool op_fence_first(struct op *op);
-// The same before answering that something exists already. It is also false if a read lease proves that.
+// The same before answering that something exists already. It fails if a majority is in sight and does not answer.
 bool op_fence_unless_current(struct op *op);
 // Takes the command; op->committed is called with the outcome unless there was no majority (answered here,
 // decision 18).

@@ -207,8 +207,10 @@ static void consumers_counted(void *ctx, enum rc rc, const struct queue_info *in
     // A queue that is about to be deleted answers only when it is gone. If that answer came from another
     // node or worker, a read barrier brings this projection up to date.
     const struct queue *q = rc == RC_SHUTDOWN ? NULL : queue_of(op);
-    if (rc != RC_NOT_FOUND || !q || q->pub.target->group != op->group || !op_fence_first(op)) {
+    if (rc != RC_NOT_FOUND || !q || q->pub.target->group != op->group) {
         op_ok(op);
+    } else {
+        op_fence(op);
     }
 }
 
@@ -219,5 +221,6 @@ void broker_queue_consumer_cancelled(struct broker *b, const struct broker_queue
     op->name = op_copy(op, q->name);
     op->group = q->target->group;
     op->again = op_ok;
+    op->awaits_visible = true;
     queue_info_renew(b->config.queues, q->target, QUEUE_COUNT_TIMEOUT_MS, consumers_counted, op);
 }

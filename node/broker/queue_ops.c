@@ -313,8 +313,7 @@ static void counted(void *ctx, enum rc rc, const struct queue_info *info)
 {
     struct op *op = ctx;
     if (rc == RC_NOT_FOUND && ++op->declared < OP_DECLARE_MAX) {
-        op->has_fenced = false;  // It has been deleted, and this projection may not know that yet.
-        (void)op_fence_first(op);
+        op_fence(op);  // It has been deleted, and this projection may not know that yet.
         return;
     }
     // A replicated queue without a majority exists all the same, and reports zeros as in RabbitMQ.

@@ -315,6 +315,9 @@ bool broker_connection_closed(struct broker *b, uint64_t connection, broker_done
     }
     o->is_closed = true;
     o->waiting = done ? op_create(b, NULL, span_str(""), done, ctx) : NULL;
+    if (o->waiting) {
+        o->waiting->awaits_visible = true;
+    }
     uint32_t pos = 0;
     for (struct queue *q; (q = map_next(&o->queues, &pos, NULL, NULL));) {
         doom(b, q);

@@ -218,20 +218,11 @@ void connection_detach(struct connection *c)
     }
 }
 
-void connection_end_route_wait(struct connection *c)
-{
-    if (c->route_wait) {
-        list_remove(&c->route_wait->wait.link);
-        free(c->route_wait);
-        c->route_wait = NULL;
-    }
-}
-
 void connection_deinit(struct connection *c)
 {
     release(c);
     list_remove(&c->due_link);
-    connection_end_route_wait(c);
+    connection_leave_gate(c);
 }
 
 // A transaction cannot be held back, because only its commit frees its memory.

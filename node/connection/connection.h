@@ -115,6 +115,10 @@ struct connection_ops {
     // Is shown all input that waits because of a limit, again and again, and may answer pings in it. The
     // input begins with a frame and ends at `received_bytes`. Every frame still goes to `frame` later.
     void (*look_ahead)(struct connection *c, struct span input);
+    // Every frame of a client waits until the metadata is current (gate.c), unless this says that it uses
+    // none.
+    bool (*skips_gate)(struct connection *c, struct span frame);
+    void (*held_at_gate)(struct connection *c, struct span frame);  // That frame has begun to wait.
     // Further timers of the protocol, as in struct protocol. They stop at CONNECTION_CLOSED.
     uint64_t (*deadline)(const struct connection *c);
     void (*tick)(struct connection *c, uint64_t now_ns);
@@ -139,6 +143,7 @@ struct connection_io {
 struct connection_set {
     struct budget *budget;
     const struct clock *clock;
+    struct gate *gate;        // The owner sets it. May be NULL.
     struct list due;          // connection.due_link: they run in the next turn.
     struct list holding;      // connection.holding_link: much output waits, so they may be stuck.
     struct list partials;     // connection.partial_link: they have unfinished messages, oldest first.
@@ -177,8 +182,9 @@ struct connection {
     uint64_t unfinished_bytes;  // See connection_keep_unfinished.
     uint64_t partial_mark;      // The length of the unfinished messages when they last made progress.
 
-    uint64_t route_bytes;                // Publishes within so many bytes of the input may be routed,
-    struct connection_wait *route_wait;  // after this wait, unless it is NULL (routes.c). Owned.
+    uint64_t handled_bytes;             // Of all frames so far.
+    uint64_t passed_bytes;              // So much of the input has passed the gate.
+    struct connection_wait *gate_wait;  // Owned. NULL unless a frame waits there.
 
     struct buf out;     // The protocol appends to this, and then calls connection_send.
     size_t out_pos;     // The bytes before this were taken.

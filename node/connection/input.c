@@ -195,13 +195,16 @@ static struct span handle_frames(struct connection *c, struct span input, uint64
             c->front_size = size > 0 ? size : input.len + 1;
             break;
         }
-        if (!ops->frame(c, span_of(input.ptr, size))) {
+        const struct span frame = span_of(input.ptr, size);
+        const bool has_passed = c->handled_bytes + size <= c->passed_bytes || connection_pass_gate(c, frame);
+        if (!has_passed || !ops->frame(c, frame)) {
             c->front_size = size;
             c->pauses |= PAUSE_HELD;
             break;
         }
         c->front_size = 0;
         c->is_admitted = false;
+        c->handled_bytes += size;
         c->frames++;
         input = span_of(input.ptr + size, input.len - size);
     }

@@ -5,7 +5,6 @@
 #include "node/base/minmax.h"
 #include "node/base/units.h"
 #include "node/connection/connection.h"
-#include "node/session/route_barrier.h"
 
 enum {
     CONNECTION_CHECK_MS = 1000,
@@ -72,10 +71,7 @@ void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_gr
 // If this connection has the oldest unfinished message and cannot go on with it, the next one that can does.
 void connection_yield_partial(struct connection *c);
 
-// The wait of routes.c. It is allocated apart, so that an idle connection stays small.
-struct connection_wait {
-    struct route_wait wait;
-    struct connection *connection;
-    uint64_t barrier;
-};
-void connection_end_route_wait(struct connection *c);
+// gate.c
+// For a frame that ends beyond `passed_bytes`. False: it must wait, and the connection will be woken.
+bool connection_pass_gate(struct connection *c, struct span frame);
+void connection_leave_gate(struct connection *c);

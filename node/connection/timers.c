@@ -163,7 +163,7 @@ static void check_hangup(struct connection *c)
     }
     const bool is_throttled = (c->pauses & PAUSE_RATE) || (c->is_limited && c->pauses == 0);
     const uint32_t wait_ms =
-        is_throttled || c->route_wait ? CONNECTION_STALL_MS : connection_hangup_wait_ms(c);
+        is_throttled || c->gate_wait ? CONNECTION_STALL_MS : connection_hangup_wait_ms(c);
     if ((uint32_t)++c->hangup_checks * CONNECTION_CHECK_MS >= wait_ms) {
         c->is_hangup_told = true;
         connection_end_for(c, CAUSE_HANGUP);

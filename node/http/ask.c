@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // The two things that a request needs worker 0 for: logging in, and running an operation.
 #include "node/base/base64.h"
+#include "node/base/gate.h"
 #include "node/base/mem.h"
-#include "node/http/request.h"
+#include "node/http/route.h"
 #include "node/mgmt/hand_over.h"
 #include "node/mgmt/json.h"
+#include "node/mgmt/table.h"
 #include <openssl/crypto.h>
 #include <stdlib.h>
 #include <strings.h>
@@ -15,6 +17,7 @@ struct login {
     struct http_request *request;  // Worker 0 reads only its peer and its server's configuration.
     http_step_fn *next;
     struct buf credentials;  // "user:password"
+    struct gate_wait at_gate;
     enum mgmt_login result;
     struct mgmt_user user;
 };
@@ -76,11 +79,40 @@ static void check_login(void *arg)
                span_of(all.ptr + name_len + 1, all.len - name_len - 1), on_login_answer, l);
 }
 
+static void on_current(struct gate_wait *wait)
+{
+    check_login(container_of(wait, struct login, at_gate));
+}
+
+static void check_login_when_current(void *arg)
+{
+    struct login *l = arg;
+    struct gate *gate = mgmt_gate(l->request->server->config->mgmt);
+    const uint64_t ticket = gate_enter(gate);
+    if (gate_has_passed(gate, ticket)) {
+        check_login(l);
+        return;
+    }
+    list_init(&l->at_gate.link);
+    gate_wait(gate, &l->at_gate, ticket, on_current);
+}
+
+// Metrics and the node's own health checks are needed most when the metadata store is in trouble.
+static bool must_never_wait(const struct http_request *r)
+{
+    if (r->server->site != &http_api_site) {
+        return true;
+    }
+    const struct mgmt_op *op = r->route && r->route->verb ? mgmt_op_find(r->route->verb) : NULL;
+    return op && mgmt_op_is_local(op) && span_starts_with(span_str(op->name), "check_");
+}
+
 static void start_login(struct http_request *r, struct buf *credentials, http_step_fn *next)
 {
     struct login *l = mem_alloc(sizeof(*l));
     *l = (struct login){.request = r, .next = next, .credentials = *credentials};
-    r->server->config->post_to_mgmt(r->server->config->ctx, check_login, l);
+    r->server->config->post_to_mgmt(r->server->config->ctx,
+                                    must_never_wait(r) ? check_login : check_login_when_current, l);
 }
 
 // A bearer token is the password of a user without a name.

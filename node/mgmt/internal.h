@@ -27,6 +27,11 @@ bool access_may_enter(struct mgmt_request *r, struct broker_vhost *v);
 // access.c. Writes the audit line of a change.
 void access_audit(struct mgmt_request *r, json_t *answer);
 
+// current.c. Calls `start` now or later, unless it refuses the request.
+void request_when_current(struct mgmt_request *r, uint64_t timeout_ms, void (*start)(struct mgmt_request *r));
+// True: it has taken the answer, and calls mgmt_answer again when every node shows the change.
+MUST_USE bool request_holds_answer(struct mgmt_request *r, json_t *answer);
+
 // cluster_log.c
 void cluster_log_turn(struct mgmt *c, uint64_t now_ns);
 

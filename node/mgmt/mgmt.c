@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The life of a request: parse, forward or check permissions, pass a read barrier, run, and meet the deadline.
+// The life of a request: parse, forward or check permissions, pass the gate, run, and meet the deadline.
 #include "node/alarm/monitor.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
@@ -7,7 +7,6 @@
 #include "node/broker/nodes.h"
 #include "node/broker/observer.h"
 #include "node/mgmt/backup/backup.h"
-#include "node/mgmt/cluster_view.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/cluster/node_totals.h"
@@ -18,8 +17,6 @@
 enum {
     // An operation that watches the deadline itself has this long to give its own, better answer.
     GRACE_MS = 400,
-    BARRIER_MAX_MS = 9000,  // A change without a majority is refused within ten seconds.
-    TRIED_BARRIER_MAX_MS = 1000,
 };
 #define NS_PER_MS UINT64_C(1000000)
 
@@ -173,57 +170,6 @@ static void start(struct mgmt_request *r)
     turn_doing(before);
 }
 
-static void start_after_barrier(void *ctx)
-{
-    struct mgmt_request *r = ctx;
-    if (r->done) {
-        start(r);
-    } else {
-        mgmt_refuse(r, "the time is up");
-    }
-}
-
-static bool sees_majority(struct mgmt *c)
-{
-    struct cluster_view view;
-    cluster_view_get(c, &view);
-    return cluster_has_majority(&view);
-}
-
-static bool may_go_on_without_barrier(const struct mgmt_request *r)
-{
-    if (r->op->flags & MGMT_TRIES_BARRIER) {
-        return true;
-    }
-    return (r->op->flags & MGMT_CATCHES_UP) && !sees_majority(r->mgmt);
-}
-
-// Returns how long a request waits for its read barrier, or 0 if it starts without one.
-static uint32_t barrier_ms_of(const struct mgmt_request *r, uint64_t timeout_ms)
-{
-    const unsigned flags = r->op->flags;
-    if ((flags & MGMT_NEEDS_MAJORITY) || ((flags & MGMT_CATCHES_UP) && sees_majority(r->mgmt))) {
-        return (uint32_t)min_u64(max_u64(timeout_ms, 1), BARRIER_MAX_MS);
-    }
-    if ((flags & MGMT_TRIES_BARRIER) && sees_majority(r->mgmt)) {
-        return (uint32_t)min_u64(timeout_ms / 2, TRIED_BARRIER_MAX_MS);
-    }
-    return 0;
-}
-
-static void on_barrier(void *ctx, const struct meta_result *result)
-{
-    struct mgmt_request *r = ctx;
-    if (r->done && (result->rc == RC_OK || may_go_on_without_barrier(r))) {
-        slice_defer(r->op->name, start_after_barrier, r);  // One barrier may end for many requests.
-        return;
-    }
-    char why[400];
-    snprintf(why, sizeof(why), "the metadata store timed out on node %s, which may be in a minority (%s)",
-             r->mgmt->config.node_name, rc_text(result->rc == RC_OK ? RC_TIMEOUT : result->rc));
-    mgmt_refuse(r, why);
-}
-
 static void run_here(struct mgmt_request *r)
 {
     struct mgmt *c = r->mgmt;
@@ -248,13 +194,7 @@ static void run_here(struct mgmt_request *r)
     r->deadline_ns = r->progress_at_ns + timeout_ms * NS_PER_MS;
     uv_update_time(c->config.loop);
     uv_timer_start(&r->timer, on_deadline, timeout_ms + GRACE_MS, 0);
-    // A user without the tag is refused at once. The vhost is checked after the barrier, when it is current.
-    const uint32_t barrier_ms = barrier_ms_of(r, timeout_ms);
-    if (barrier_ms > 0 && request_has_access(r, r->op->access)) {
-        metastore_fence(c->metastore, 0, barrier_ms, on_barrier, r);
-    } else {
-        start(r);
-    }
+    request_when_current(r, timeout_ms, start);
 }
 
 void mgmt_run_watched(struct mgmt *c, json_t *request, mgmt_progress_fn *progress, mgmt_done_fn *done, void *ctx)

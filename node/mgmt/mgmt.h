@@ -147,6 +147,8 @@ uint64_t mgmt_watermark_bytes(const struct mgmt *c);
 // Any thread. The plugins that run.
 plugin_set mgmt_plugins(const struct mgmt *c);
 
+struct gate *mgmt_gate(struct mgmt *c);  // Worker 0's (node/base/gate.h), or NULL until the metadata is loaded.
+
 // The user of a front end. Any thread may own it.
 struct mgmt_user {
     char name[256];

@@ -11,6 +11,7 @@
 #pragma once
 #include "consensus/host/host_catch_up.h"
 #include "node/auth/auth.h"
+#include "node/base/gate.h"
 #include "node/base/timer_heap.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/mgmt.h"
@@ -68,6 +69,8 @@ struct mgmt_request {
     uv_timer_t timer;      // Fires shortly after the deadline.
     struct grants_wait access;  // With the next, for request_must_wait.
     void (*resume)(struct mgmt_request *r);
+    struct gate_wait at_gate;  // With the next, for current.c.
+    json_t *held_answer;
     bool has_started;      // The operation's function was called, so a change may take effect.
 };
 

@@ -208,6 +208,9 @@ void mgmt_answer(struct mgmt_request *r, json_t *answer)
     if (!answer) {  // jansson makes nothing of what is not UTF-8.
         answer = error_answer(RC_OK, EXIT_SOFTWARE, "the answer holds text that is not UTF-8");
     }
+    if (request_holds_answer(r, answer)) {
+        return;
+    }
     request_reply(r, answer);
     mgmt_release(r->mgmt, r->request);
     json_decref(r->banner);

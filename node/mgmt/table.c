@@ -28,6 +28,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_check_ops) \
     X(mgmt_critical_ops) \
     X(mgmt_health_ops) \
+    X(mgmt_settled_ops) \
     X(mgmt_config_ops) \
     X(mgmt_plugin_ops) \
     X(mgmt_cli_check_ops) \

@@ -19,7 +19,8 @@ enum mgmt_flag {
     // Works in the vhost that -p names. It must exist, and a user other than an administrator must have
     // permissions in it.
     MGMT_IN_VHOST = 1 << 0,
-    // Changes something: it is written to the audit log, and a timeout is reported as "outcome unknown".
+    // Changes something: it is written to the audit log, and a timeout is reported as "outcome unknown". Its
+    // success is answered once every node shows it.
     MGMT_CHANGES = 1 << 1,
     // Starts with a read barrier on the metadata store, and is refused with nothing changed if that fails.
     MGMT_NEEDS_MAJORITY = 1 << 2,
@@ -34,11 +35,9 @@ enum mgmt_flag {
     MGMT_WRITES_FILE = 1 << 6,
     // Runs inside warrenctl and needs no node. It has no function here.
     MGMT_IN_CLI = 1 << 7,
-    // As MGMT_NEEDS_MAJORITY, except that a node in a minority goes on with what it knows.
-    MGMT_CATCHES_UP = 1 << 8,
-    // Waits up to a second for a read barrier, so that it finds a queue that another node has just declared.
-    // Then it goes on in any case, because it must also work while the metadata store does not.
-    MGMT_TRIES_BARRIER = 1 << 9,
+    // Does not wait until the node's metadata is current, as health checks and metrics must not. That is
+    // implied by MGMT_BEFORE_READY.
+    MGMT_LOCAL = 1 << 8,
     // Its body is a definitions file, which has higher limits than other JSON (document.h).
     MGMT_READS_DEFINITIONS = 1 << 15,
     // It reads the arguments QUEUE, EXCHANGE, SOURCE and DESTINATION with request_name, so they may contain a
@@ -63,6 +62,11 @@ struct mgmt_op {
     unsigned flags;      // enum mgmt_flag
     uint32_t timeout_s;  // Unless -t gives one. 0 means 10 s for a change and 60 s otherwise.
 };
+
+static inline bool mgmt_op_is_local(const struct mgmt_op *op)
+{
+    return (op->flags & (MGMT_LOCAL | MGMT_BEFORE_READY)) != 0;
+}
 
 // A group of operations: one file, and one heading in the help. Subjects may share a title.
 struct mgmt_subject {

@@ -385,6 +385,7 @@ struct queue_hooks {
     // Starts a read barrier of the metadata store, which ends with a later call of queue_service_barrier_done. NULL: this
     // node's policies are always current.
     void (*read_barrier)(void *ctx);
+    bool (*holds_lease)(void *ctx);  // As metastore_holds_lease. May be NULL.
     // Whether the sender of a message with `repeat` may still publish it again, by the metadata that this worker has. The
     // sender commits that to the metadata store before it publishes. NULL: it may not.
     bool (*is_in_doubt)(void *ctx, const uint64_t fingerprint[2]);
@@ -467,6 +468,8 @@ void queue_members_changed(struct queue_service *q, const struct queue_target *t
 struct group *queue_replica_group(struct queue_service *q, uint64_t group);
 void *queue_replica_owner(struct queue_service *q, uint64_t group);
 bool queue_replica_leads(struct queue_service *q, uint64_t group);  // Leader, and ready for sessions and changes.
+// It leads here, and its log has yet to get the settings that this worker knows.
+bool queue_replica_awaits_settings(struct queue_service *q, uint64_t group);
 // Tells of at most `max` led replicas; the next call goes on where this one stopped, round and round. Returns how many.
 uint32_t queue_leading_each(struct queue_service *q, uint32_t max, void (*each)(void *ctx, void *owner), void *ctx);
 uint32_t queue_leading_count(const struct queue_service *q);

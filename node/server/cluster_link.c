@@ -255,6 +255,27 @@ void cluster_link_start(struct node *n)
 
 // ---- Cuts ----
 
+struct end_search {
+    uint32_t node_id;
+    bool has_ended;
+};
+
+static void find_end(void *ctx, const struct peer_info *p)
+{
+    struct end_search *search = ctx;
+    search->has_ended |= p->node_id == search->node_id && p->verdict == NODE_DEAD && p->has_stopped;
+}
+
+bool cluster_link_has_ended(void *ctx, uint32_t node_id)
+{
+    struct node *n = ctx;
+    struct end_search search = {.node_id = node_id};
+    if (n->cluster.peers) {
+        peer_net_each(n->cluster.peers, find_end, &search);
+    }
+    return search.has_ended;
+}
+
 static void find_cut(void *ctx, const struct peer_info *p)
 {
     *(bool *)ctx |= p->node_id != 0 && p->verdict != NODE_ALIVE && !p->has_stopped;

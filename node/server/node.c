@@ -357,6 +357,7 @@ enum rc node_open_metastore(struct node *n)
         .workers = n->workers_count,
         .meta = executor_port(n->meta, 0),
         .post = node_post,
+        .has_ended = cluster_link_has_ended,
         .post_ctx = n,
         .clock = env_system_clock(),
     };

@@ -198,4 +198,5 @@ void leads_heard(struct node *n, uint32_t node_id, int32_t moved);
 // cluster_link.c (worker 0, but for the first)
 void cluster_link_init(struct node *n);  // Before the data directory is opened.
 void cluster_link_start(struct node *n);
+bool cluster_link_has_ended(void *ctx, uint32_t node_id);  // For struct metastore_config.
 uint64_t cluster_link_turn(struct node *n, uint64_t now_ns);  // Returns when it wants to run again.

@@ -15,7 +15,6 @@
 #include "node/quota/quotas.h"
 #include "node/server/node.h"
 #include "node/server/queue_hooks.h"
-#include "node/session/route_barrier.h"
 #include <stdlib.h>
 
 uint32_t node_worker_of(void *ctx, uint64_t group)
@@ -104,29 +103,6 @@ static void retire_wal_file(void *ctx, uint64_t file_seq)
 {
     struct node_worker *w = ctx;
     wal_thread_retire(w->node->wal, file_seq);
-}
-
-static bool is_proven_current(void *ctx)
-{
-    struct node_worker *w = ctx;
-    return metastore_is_proven_current(w->node->cluster.metastore, w->number);
-}
-
-static bool is_known_behind(void *ctx)
-{
-    struct node_worker *w = ctx;
-    return !metastore_is_current(w->node->cluster.metastore, w->number);
-}
-
-static void on_route_barrier(void *ctx, const struct meta_result *r)
-{
-    route_barrier_done(((struct node_worker *)ctx)->sessions, r->rc);
-}
-
-static void start_route_barrier(void *ctx, uint32_t timeout_ms)
-{
-    struct node_worker *w = ctx;
-    metastore_fence_for_lease(w->node->cluster.metastore, w->number, timeout_ms, on_route_barrier, w);
 }
 
 static void on_led(void *ctx, void *owner)
@@ -224,6 +200,7 @@ static void make_sessions(struct node_worker *w)
                     .post = node_post,
                     .peer = peer_sessions,
                     .ctx = w->node},
+        .gate = metastore_gate(w->node->cluster.metastore, w->number),
         .quotas = w->node->quotas,
         .channels_max = config->channels_per_node_max == CONFIG_UNLIMITED ? -1 : (int64_t)config->channels_per_node_max,
         .login = login_config_of(config),
@@ -236,10 +213,6 @@ static void make_sessions(struct node_worker *w)
         .ctx = w,
     };
     w->sessions = session_service_create(&c);
-    route_barrier_attach(w->sessions, &(struct route_source){.is_proven_current = is_proven_current,
-                                                             .is_known_behind = is_known_behind,
-                                                             .start = start_route_barrier,
-                                                             .ctx = w});
     atomic_store_explicit(&w->shared_sessions, w->sessions, memory_order_release);
     host_on_frames(w->host, FRAME_COURIER_LEGACY, FRAME_COURIER, on_courier_frame, w->sessions);
     w->courier_watcher = (struct host_watcher){

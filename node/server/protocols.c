@@ -21,6 +21,7 @@ void protocols_attach(struct node_worker *w)
     struct node *n = w->node;
     const struct protocol_type *t;
     connection_set_init(&w->connections, &w->budget, session_service_config(w->sessions)->clock);
+    w->connections.gate = session_service_config(w->sessions)->gate;
     socket_pool_serve(w->sockets, &websocket_protocol, &w->connections);
     for (uint32_t i = 0; (t = protocol_at(i)); i++) {
         w->protocols[i] =

@@ -53,6 +53,12 @@ static void on_barrier(void *ctx, const struct meta_result *r)
     }
 }
 
+static bool holds_lease(void *ctx)
+{
+    struct node_worker *w = ctx;
+    return metastore_holds_lease(w->node->cluster.metastore, w->number);
+}
+
 static void read_barrier(void *ctx)
 {
     struct node_worker *w = ctx;
@@ -79,6 +85,7 @@ void queue_hooks_attach(struct node_worker *w)
         .route_barrier = dead_letter_barrier,
         .may_route = dead_letter_may_route,
         .read_barrier = read_barrier,
+        .holds_lease = holds_lease,
         .is_in_doubt = is_in_doubt,
         .header_bytes_max = most > MESSAGE_COUNTS_BYTES_MAX ? most - MESSAGE_COUNTS_BYTES_MAX : 0,
         .ctx = w,

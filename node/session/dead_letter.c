@@ -44,7 +44,7 @@ struct forwarder {
     struct map letters;  // By token.
     struct map targets;  // By group.
     uint32_t trim_at;
-    struct route_wait route_wait;
+    struct gate_wait route_wait;
     void (*wake)(void *ctx);  // Ends that wait.
 };
 
@@ -203,10 +203,10 @@ static enum queue_reach reach_of(const struct forwarder *f, const struct broker_
 uint64_t dead_letter_barrier(void *forwarder)
 {
     const struct forwarder *f = forwarder;
-    return route_barrier_begin(f->service);
+    return gate_enter(f->service->config.gate);
 }
 
-static void on_barrier(struct route_wait *w)
+static void on_barrier(struct gate_wait *w)
 {
     const struct forwarder *f = container_of(w, struct forwarder, route_wait);
     f->wake(f->ctx);
@@ -215,11 +215,11 @@ static void on_barrier(struct route_wait *w)
 bool dead_letter_may_route(void *forwarder, uint64_t barrier, void (*wake)(void *ctx))
 {
     struct forwarder *f = forwarder;
-    if (route_barrier_has_passed(f->service, barrier)) {
+    if (gate_has_passed(f->service->config.gate, barrier)) {
         return true;
     }
     f->wake = wake;
-    route_barrier_wait(f->service, &f->route_wait, on_barrier);
+    gate_wait(f->service->config.gate, &f->route_wait, barrier, on_barrier);
     return false;
 }
 
@@ -313,7 +313,7 @@ static void send_to(struct forwarder *f, struct attempt *a, const struct broker_
         note_failure(l, group);
     } else {
         struct target *t = target_of(f, q);
-        t->is_unproven = (t->is_unproven && t->letters.len > 0) || !route_barrier_is_proven(f->service);
+        t->is_unproven = (t->is_unproven && t->letters.len > 0) || !gate_is_proven(f->service->config.gate);
         queue_session_publish(t->session, is_delaying ? delayed_of(a) : &a->plain.message);
         buf_bytes(&t->letters, &l, sizeof(struct letter *));
         l->open++;

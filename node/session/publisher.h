@@ -53,7 +53,7 @@ struct publication {
 
 enum publish_status {
     PUBLISH_OK,
-    PUBLISH_NO_EXCHANGE,  // This worker does not know the exchange. No read barrier has proven its absence.
+    PUBLISH_NO_EXCHANGE,
     PUBLISH_REFUSED,      // A permission is missing, the exchange is internal or the vhost is gone.
                           // Or the message cannot have the delay that it asks for, or has too many keys.
 };

@@ -11,7 +11,6 @@
 #include "node/session/behaviours.h"
 #include "node/session/publisher_parts.h"
 #include "node/session/reply.h"
-#include "node/session/route_barrier.h"
 #include <stdlib.h>
 
 enum {
@@ -309,7 +308,7 @@ static enum publish_status route_of(struct publisher *p, const struct cached_rou
                                       .replies = replies,
                                       .delaying = r->delaying,
                                       .relay = r->relay,
-                                      .is_unproven = !route_barrier_is_proven(p->service)};
+                                      .is_unproven = !gate_is_proven(p->service->config.gate)};
     const bool has_others = route->count + replies > 0;
     const bool must_ask = r->relay == PASSES_DELAYED || (r->relay == PASSES_AT_ONCE && !has_others);
     if (must_ask && !relay_has_subscriber(p->service, p->config.vhost, &m->message)) {
@@ -393,7 +392,7 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
 {
     const enum publish_status status = find_route(p, m, route, error);
     if (status == PUBLISH_OK && publisher_route_destinations(route) == 0 &&
-        route_barrier_is_behind(p->service)) {
+        gate_is_behind(p->service->config.gate)) {
         session_refuse(error, REPLY_INTERNAL_ERROR,
                        "this node has no route for the message, and lacks the latest bindings");
         return PUBLISH_REFUSED;

@@ -36,7 +36,6 @@ struct session_service *session_service_create(const struct session_service_conf
     list_init(&s->destroyed);
     list_init(&s->dying);
     list_init(&s->awaiting);
-    list_init(&s->route_barriers.waiting);
     shared_sessions_init(s);
     return s;
 }

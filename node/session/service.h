@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // The session service as the files of node/session see it. Owner thread: the worker's.
 #pragma once
+#include "node/base/gate.h"
 #include "node/session/admission.h"
 #include "node/session/courier.h"
 #include "node/session/observer.h"
 #include "node/session/publisher_shared.h"
 #include "node/session/relay.h"
 #include "node/session/relay_route.h"
-#include "node/session/route_barrier.h"
 
 struct queue_publish;
 
@@ -48,7 +48,6 @@ struct session_service {
     uint64_t cut_at;            // Since when the node has been cut off from another, or 0.
     struct list awaiting;       // publisher_queue.awaiting_link: they may have publishes without an outcome.
 
-    struct route_barriers route_barriers;
     struct courier courier;
     struct admissions admissions;
     struct session_relay relay;        // Zeroed unless it was set.

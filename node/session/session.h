@@ -57,6 +57,7 @@ struct session_cluster {
 enum session_stamp { STAMP_OFF, STAMP_IF_ABSENT, STAMP_ALWAYS };
 
 struct session_service_config {
+    struct gate *gate;  // Of the metadata (node/base/gate.h). May be NULL.
     struct broker *broker;
     struct queue_service *queues;
     struct budget *budget;  // The worker's. NULL: the service has one of its own.

@@ -289,6 +289,11 @@ void engine_change_note(struct broker *b, struct queue *q)
     }
 }
 
+bool engine_change_is_pending(struct broker *b, uint64_t group)
+{
+    return map_get(&b->engine_changes->tasks, group) != NULL;
+}
+
 void engine_change_queue_gone(struct broker *b, const struct queue *q)
 {
     struct task *t = map_get(&b->engine_changes->tasks, q->pub.target->group);

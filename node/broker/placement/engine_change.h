@@ -9,6 +9,7 @@ void engine_changes_init(struct broker *b);
 void engine_changes_deinit(struct broker *b);
 // The queue's record, settings or leader have changed. If it is led here, its engine is looked at soon.
 void engine_change_note(struct broker *b, struct queue *q);
+bool engine_change_is_pending(struct broker *b, uint64_t group);
 void engine_change_queue_gone(struct broker *b, const struct queue *q);
 uint64_t engine_changes_turn(struct broker *b, uint64_t now);  // Returns when it wants to run again.
 

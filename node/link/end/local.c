@@ -222,6 +222,7 @@ static void *start(struct link_end *end)
     l->end = end;
     map_init_u64(&l->consumers);
     list_init(&l->waiting);
+    l->gate = session_service_config(end->ends->config.sessions)->gate;
     list_init(&l->route_wait.link);
     table_put_string(&l->client_properties, "connection_name", end->config.name);
     session_init(&l->session, end->ends->config.sessions, &PROTOCOL,

@@ -3,10 +3,10 @@
 //
 // It is a session like a client's, so it is listed, limited, checked and closed like one.
 #pragma once
+#include "node/base/gate.h"
 #include "node/link/end/driver.h"
 #include "node/session/admission.h"
 #include "node/session/publisher.h"
-#include "node/session/route_barrier.h"
 #include "node/session/subscription.h"
 #include "node/session/topology.h"
 
@@ -39,7 +39,8 @@ struct local_end {
 
     struct list waiting;  // The publishes that wait for a barrier, oldest first.
     uint64_t waiting_bytes;
-    struct route_wait route_wait;
+    struct gate *gate;
+    struct gate_wait route_wait;
 };
 
 // The arguments of local_publish.

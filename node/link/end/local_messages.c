@@ -307,7 +307,7 @@ void local_publish(void *driver, const struct link_message *m, uint64_t number, 
         start_publisher(l);
     }
     const struct local_publish p = {.message = *m, .number = number, .is_mandatory = is_mandatory};
-    const uint64_t barrier = route_barrier_begin(l->session.service);
+    const uint64_t barrier = gate_enter(l->gate);
     const bool must_wait = barrier != 0 || !list_is_empty(&l->waiting);
     if ((must_wait || has_rates(l)) && !may_publish(l, m)) {
         return;

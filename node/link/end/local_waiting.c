@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The publishes of a local end that wait until the worker's topology is proven current (route_barrier.h).
+// The publishes of a local end that wait until the worker's topology is proven current (node/base/gate.h).
 //
 // A link publishes a message inside the callback that delivers it, so one that must wait is copied. The end
 // takes more of them meanwhile, or a node without a lease would move only one message for each barrier.
@@ -47,7 +47,7 @@ static void remove_publish(struct local_end *l, struct waiting_publish *w)
     free(w);
 }
 
-static void on_barrier(struct route_wait *w)
+static void on_barrier(struct gate_wait *w)
 {
     end_wake(container_of(w, struct local_end, route_wait)->end);
 }
@@ -60,8 +60,8 @@ void local_waiting_run(struct local_end *l)
         if (end_has_failed(l->end)) {
             return;
         }
-        if (!route_barrier_has_passed(l->session.service, w->barrier)) {
-            route_barrier_wait(l->session.service, &l->route_wait, on_barrier);
+        if (!gate_has_passed(l->gate, w->barrier)) {
+            gate_wait(l->gate, &l->route_wait, w->barrier, on_barrier);
             return;
         }
         local_send(l, &w->publish);

@@ -241,6 +241,6 @@ static const struct mgmt_op ops[] = {
      .banner = "Listing consumers for vhost {vhost} ...",
      .access = MGMT_MANAGEMENT,
      .flags = MGMT_IN_VHOST},
-    {.name = "local_active_consumers", .run = local_active_consumers, .flags = MGMT_INTERNAL},
+    {.name = "local_active_consumers", .run = local_active_consumers, .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_consumer_ops, "Connections", ops);

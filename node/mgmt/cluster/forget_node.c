@@ -112,7 +112,7 @@ static const struct mgmt_op ops[] = {
          "Removes a node that is down from the cluster and from all its queues. Queues that lived only on it "
          "are deleted, and the command names them. It refuses if a replicated queue would lose its majority, "
          "unless --force is given; such a queue then needs recover_queue.",
-     .flags = MGMT_CHANGES | MGMT_CATCHES_UP,
+     .flags = MGMT_CHANGES,
      .timeout_s = 600},
 };
 MGMT_SUBJECT(mgmt_forget_ops, "Nodes", ops);

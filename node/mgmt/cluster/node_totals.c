@@ -179,5 +179,6 @@ static void local_totals(struct mgmt_request *r)
     node_totals_sample(r->mgmt, answer_totals, r);
 }
 
-static const struct mgmt_op ops[] = {{.name = "local_totals", .run = local_totals, .flags = MGMT_INTERNAL}};
+static const struct mgmt_op ops[] = {
+    {.name = "local_totals", .run = local_totals, .flags = MGMT_INTERNAL | MGMT_LOCAL}};
 MGMT_SUBJECT(mgmt_totals_ops, NULL, ops);

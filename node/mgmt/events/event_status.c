@@ -106,6 +106,9 @@ static const struct mgmt_op ops[] = {
      .help = "Prints the node's internal events as lines of JSON, for that long or until it is interrupted. "
              "The pattern chooses events by their names. It needs no plugin.",
      .flags = MGMT_IN_CLI},
-    {.name = "local_events", .run = local_events, .usage = "NEXT [--pattern REGEX]", .flags = MGMT_INTERNAL},
+    {.name = "local_events",
+     .run = local_events,
+     .usage = "NEXT [--pattern REGEX]",
+     .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_event_ops, "Events and tracing", ops);

@@ -250,6 +250,6 @@ static const struct mgmt_op ops[] = {
     {.name = "local_client_health",
      .run = local_client_health,
      .usage = "WINDOW_MS BACKLOG GROUP",
-     .flags = MGMT_INTERNAL},
+     .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_local_clients_ops, NULL, ops);

@@ -228,6 +228,9 @@ static void local_health(struct mgmt_request *r)
 }
 
 static const struct mgmt_op ops[] = {
-    {.name = "local_health", .run = local_health, .access = MGMT_MONITORING, .flags = MGMT_INTERNAL},
+    {.name = "local_health",
+     .run = local_health,
+     .access = MGMT_MONITORING,
+     .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_local_health_ops, NULL, ops);

@@ -361,6 +361,6 @@ static const struct mgmt_op ops[] = {
              "catching up does not count yet, and its progress is shown.",
      .access = MGMT_MONITORING,
      .timeout_s = 120},
-    {.name = "local_catch_ups", .run = verb_local_catch_ups, .usage = "NODE_ID", .flags = MGMT_INTERNAL},
+    {.name = "local_catch_ups", .run = verb_local_catch_ups, .usage = "NODE_ID", .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_critical_ops, "Health checks", ops);

@@ -360,6 +360,6 @@ static const struct mgmt_op ops[] = {
              "counters keep their values.",
      .banner = "Resetting the statistics database ...",
      .flags = MGMT_CHANGES},
-    {.name = "local_history", .run = local_history, .usage = "SUBJECT", .flags = MGMT_INTERNAL},
+    {.name = "local_history", .run = local_history, .usage = "SUBJECT", .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_local_history_ops, "Nodes", ops);

@@ -289,13 +289,13 @@ static const struct mgmt_op ops[] = {
      .help = "Lists messages of a quorum or classic queue, oldest first, without taking them. A page has 100 "
              "unless --limit says otherwise, and --after gives the next. JSON output has the properties too.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_TRIES_BARRIER},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST},
     {.name = "delete_messages",
      .run = delete_messages,
      .usage = "QUEUE " MESSAGE_FILTER_USAGE " [--all]",
      .help = "Deletes the chosen ready or delayed messages of a queue. They are not dead-lettered.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_TRIES_BARRIER,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES,
      .timeout_s = 3600},
     {.name = "move_messages",
      .run = move_messages,
@@ -303,7 +303,7 @@ static const struct mgmt_op ops[] = {
      .help = "Moves the chosen ready or delayed messages to another queue. Each is removed only after the "
              "target has confirmed it.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_TRIES_BARRIER,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES,
      .timeout_s = 3600},
     {.name = "redrive",
      .run = move_messages,
@@ -311,7 +311,7 @@ static const struct mgmt_op ops[] = {
      .help = "Moves dead letters back to the queues in which they died. With --trust-headers, an x-death "
              "header that came from a client or another broker counts too.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_TRIES_BARRIER,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES,
      .timeout_s = 3600},
 };
 MGMT_SUBJECT(mgmt_browse_ops, "Queues", ops);

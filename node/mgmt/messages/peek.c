@@ -222,8 +222,7 @@ static const struct mgmt_op ops[] = {
      .run = verb_peek,
      .usage = "QUEUE POSITION",
      .help = "Shows a ready message of a quorum queue without taking it. Position 1 is the next to be "
-             "delivered.",
-     .flags = MGMT_TRIES_BARRIER},
+             "delivered."},
     {.name = "local_peek", .run = verb_local_peek, .usage = "GROUP POSITION", .flags = MGMT_INTERNAL},
 };
 MGMT_SUBJECT(mgmt_peek_ops, "Queues", ops);

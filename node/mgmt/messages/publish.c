@@ -11,7 +11,6 @@
 #include "node/mgmt/messages/properties.h"
 #include "node/session/admission.h"
 #include "node/session/publisher_queue.h"
-#include "node/session/route_barrier.h"
 #include <stdlib.h>
 
 struct publish {
@@ -219,49 +218,15 @@ static void publish_message(struct mgmt_request *r, struct admission_gate *admis
     json_decref(body);
 }
 
-// A request that waits until this node knows the bindings that were made through others.
-struct unrouted {
-    struct mgmt_request *request;
-    struct session_service *sessions;
-    uint64_t barrier;
-    struct route_wait wait;
-    struct mgmt_timer timer;
-};
-
-static void on_barrier_timeout(void *ctx)
-{
-    struct unrouted *u = ctx;
-    mgmt_fail(u->request, RC_BUSY, EXIT_TEMPFAIL, "the message could not be published in time");
-    list_remove(&u->wait.link);
-    free(u);
-}
-
-static void on_barrier(struct route_wait *w)
-{
-    struct unrouted *u = container_of(w, struct unrouted, wait);
-    struct mgmt_request *r = u->request;
-    if (!route_barrier_has_passed(u->sessions, u->barrier)) {
-        route_barrier_wait(u->sessions, w, on_barrier);
-    } else if (request_left_ms(r) > 0) {  // Otherwise the timer is about to answer.
-        mgmt_timer_cancel(&u->timer);
-        publish_message(r, admission_create(u->sessions, span_str(request_vhost_name(r)), request_user(r)));
-        free(u);
-    }
-}
-
-static void publish_when_current(struct mgmt_request *r)
+static void verb_publish_message(struct mgmt_request *r)
 {
     struct session_service *sessions = r->mgmt->config.sessions(r->mgmt->config.ctx, 0);
-    struct unrouted *u = mem_alloc(sizeof(*u));
-    *u = (struct unrouted){.request = r, .sessions = sessions, .barrier = route_barrier_begin(sessions)};
-    list_init(&u->wait.link);
-    mgmt_after(r->mgmt, request_left_ms(r), on_barrier_timeout, u, &u->timer);
-    on_barrier(&u->wait);
+    publish_message(r, admission_create(sessions, span_str(request_vhost_name(r)), request_user(r)));
 }
 
 static const struct mgmt_op ops[] = {
     {.name = "publish_message",
-     .run = publish_when_current,
+     .run = verb_publish_message,
      .usage = "[FILE]",
      .help = "Publishes one message and waits for its confirm. The file holds a JSON object with exchange, "
              "routing_key, properties, payload and payload_encoding (string or base64).",

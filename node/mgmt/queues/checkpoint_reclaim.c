@@ -348,14 +348,12 @@ static const struct mgmt_op ops[] = {
      .usage = "[--vhost-pattern REGEX] [--queue-pattern REGEX] [--errors-only]",
      .help = "Takes a snapshot of each matching quorum queue, so that old log entries can be removed. A "
              "replica that sends or receives a snapshot meanwhile may be left out. The result is ok if one "
-             "replica accepts the request; quorum_status shows the snapshot of each.",
-     .flags = MGMT_TRIES_BARRIER},
+             "replica accepts the request; quorum_status shows the snapshot of each."},
     {.name = "reclaim_quorum_memory",
      .run = verb_reclaim_memory,
      .usage = "QUEUE",
-     .help = "Makes the nodes of a quorum queue release the memory that they keep as a cache.",
-     .flags = MGMT_TRIES_BARRIER},
-    {.name = "local_checkpoint", .run = verb_local_checkpoint, .flags = MGMT_INTERNAL | MGMT_TRIES_BARRIER},
+     .help = "Makes the nodes of a quorum queue release the memory that they keep as a cache."},
+    {.name = "local_checkpoint", .run = verb_local_checkpoint, .flags = MGMT_INTERNAL},
     {.name = "local_reclaim", .run = verb_local_reclaim, .usage = "GROUP", .flags = MGMT_INTERNAL},
 };
 MGMT_SUBJECT(mgmt_upkeep_ops, "Queues", ops);

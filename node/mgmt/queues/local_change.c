@@ -161,6 +161,7 @@ static void verb_local_change(struct mgmt_request *r)
 }
 
 static const struct mgmt_op ops[] = {
-    {.name = "local_change", .run = verb_local_change, .usage = "GROUP add|remove NODE HOW MS", .flags = MGMT_INTERNAL, .timeout_s = 120},
+    {.name = "local_change", .run = verb_local_change, .usage = "GROUP add|remove NODE HOW MS", .flags = MGMT_INTERNAL | MGMT_CHANGES,
+     .timeout_s = 120},
 };
 MGMT_SUBJECT(mgmt_member_change_ops, NULL, ops);

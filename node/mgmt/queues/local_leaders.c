@@ -146,6 +146,6 @@ void mgmt_leaders(struct mgmt *c, uint32_t timeout_ms, mgmt_leader_fn *each, voi
 }
 
 static const struct mgmt_op ops[] = {
-    {.name = "local_leaders", .run = verb_local_leaders, .usage = "AFTER", .flags = MGMT_INTERNAL},
+    {.name = "local_leaders", .run = verb_local_leaders, .usage = "AFTER", .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_leaders_ops, NULL, ops);

@@ -164,7 +164,7 @@ static void local_queue_measures(struct mgmt_request *r)
 static const struct mgmt_op ops[] = {{.name = "local_queue_measures",
                                       .run = local_queue_measures,
                                       .usage = "MASK WAIT_MS",
-                                      .flags = MGMT_INTERNAL}};
+                                      .flags = MGMT_INTERNAL | MGMT_LOCAL}};
 MGMT_SUBJECT(mgmt_measure_ops, NULL, ops);
 
 // ---- The table ----

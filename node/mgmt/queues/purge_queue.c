@@ -117,6 +117,6 @@ static const struct mgmt_op ops[] = {
      .help = "Deletes the ready messages of a queue.",
      .banner = "Purging queue '{0}' in vhost '{vhost}' ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_TRIES_BARRIER},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES},
 };
 MGMT_SUBJECT(mgmt_purge_ops, "Queues", ops);

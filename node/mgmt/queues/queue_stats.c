@@ -216,7 +216,10 @@ static void local_queue_stats(struct mgmt_request *r)
 }
 
 static const struct mgmt_op ops[] = {
-    {.name = "local_queue_stats", .run = local_queue_stats, .usage = "MASK GROUP", .flags = MGMT_INTERNAL},
+    {.name = "local_queue_stats",
+     .run = local_queue_stats,
+     .usage = "MASK GROUP",
+     .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_queue_stats_ops, NULL, ops);
 

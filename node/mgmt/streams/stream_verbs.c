@@ -237,7 +237,7 @@ static const struct mgmt_op ops[] = {
              "offsets and publisher sequences instead.",
      .banner = "Status of stream {0} on node {node} ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_TRIES_BARRIER},
+     .flags = MGMT_IN_VHOST},
     {.name = "add_replica",
      .run = verb_add_replica,
      .usage = "STREAM NODE",
@@ -263,12 +263,12 @@ static const struct mgmt_op ops[] = {
              "named publisher.",
      .banner = "Listing tracking information for stream {0} ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_TRIES_BARRIER},
+     .flags = MGMT_IN_VHOST},
     {.name = "reset_offset",
      .run = verb_reset_offset,
      .usage = "--stream STREAM --reference NAME",
      .help = "Sets the offset that a consumer has stored in a stream to 0.",
      .banner = "Resetting stored offset ...",
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_TRIES_BARRIER},
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
 };
 MGMT_SUBJECT(mgmt_stream_ops, "Streams", ops);

@@ -192,6 +192,6 @@ static const struct mgmt_op ops[] = {
      .banner = "Listing bindings for vhost {vhost} ...",
      .access = MGMT_MANAGEMENT,
      .flags = MGMT_IN_VHOST},
-    {.name = "local_exchange_stats", .run = local_exchange_stats, .flags = MGMT_INTERNAL},
+    {.name = "local_exchange_stats", .run = local_exchange_stats, .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_exchange_ops, "Exchanges", ops);

@@ -243,7 +243,7 @@ static const struct mgmt_op ops[] = {
          "default) or exchange.",
      .banner = "Listing policies that match \"{0}\" in vhost \"{vhost}\" ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_TRIES_BARRIER},
+     .flags = MGMT_IN_VHOST},
     {.name = "set_operator_policy",
      .run = set_operator_policy,
      .usage = POLICY_USAGE,

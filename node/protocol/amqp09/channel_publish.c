@@ -152,7 +152,7 @@ void channel_publish_method(struct channel *ch, const struct amqp_basic_publish 
     hold_later(ch);
 }
 
-static void complete(struct channel *ch, struct span body, bool is_last_try);
+static void complete(struct channel *ch, struct span body);
 
 // The connection with the oldest unfinished message is never paused, so it needs a limit of its own. That always has
 // room for a message of the largest size. False: the connection has failed.
@@ -212,7 +212,7 @@ void channel_publish_header(struct channel *ch, struct span payload)
     ch->body_size = h.body_size;
     content_move(ch, CONTENT_BODY);
     if (h.body_size == 0) {
-        complete(ch, span_of(NULL, 0), false);
+        complete(ch, span_of(NULL, 0));
     } else if (h.properties.len <= KEEP_BYTES || has_room_for_part(ch, h.properties.len)) {
         hold_later(ch);
     }
@@ -230,7 +230,7 @@ void channel_publish_body(struct channel *ch, struct span payload)
         return;
     }
     if (payload.len == ch->body_size) {
-        complete(ch, payload, false);
+        complete(ch, payload);
         return;
     }
     if (!has_room_for_part(ch, payload.len)) {
@@ -239,7 +239,7 @@ void channel_publish_body(struct channel *ch, struct span payload)
     body_gather(ch, payload);
     unfinished_changed(ch, (int64_t)payload.len);
     if (got + payload.len == ch->body_size) {
-        complete(ch, body_span(ch), false);
+        complete(ch, body_span(ch));
     }
 }
 
@@ -256,25 +256,9 @@ static void keep(struct channel *ch, struct span body)
     channel_hold(ch);
 }
 
-static void exchange_fenced(struct operation *op, const struct broker_result *r)
-{
-    struct channel *ch = op->channel;
-    (void)r;  // Whatever it says, the projection is now as fresh as it gets.
-    operation_end(op);
-    complete(ch, body_span(ch), true);
-}
-
-static void fence_exchange(struct channel *ch, struct span body)
-{
-    keep(ch, body);
-    struct operation *op = operation_start(ch, PUBLISH);
-    op->done = exchange_fenced;
-    topology_read_barrier(&op->call, &ch->connection->session, operation_answered);
-}
-
 void channel_publish_again(struct channel *ch)
 {
-    complete(ch, body_span(ch), false);
+    complete(ch, body_span(ch));
 }
 
 // ---- publishing ---------------------------------------------------------------------------------
@@ -358,7 +342,7 @@ static void send_message(struct channel *ch, struct queue_publish *m, const stru
 
 // The content is complete: checks, routes, publishes. The message is done with afterwards, unless it has to
 // wait.
-static void complete(struct channel *ch, struct span body, bool is_last_try)
+static void complete(struct channel *ch, struct span body)
 {
     const struct client_message in = {.exchange = ch->publish.exchange,
                                       .routing_key = ch->publish.routing_key,
@@ -372,10 +356,6 @@ static void complete(struct channel *ch, struct span body, bool is_last_try)
     struct publisher_route route;
     struct session_error error;
     const enum publish_status status = route_message(ch, &in, &m, &route, &error);
-    if (status == PUBLISH_NO_EXCHANGE && !is_last_try) {
-        fence_exchange(ch, body);
-        return;
-    }
     if (status == PUBLISH_REFUSED && channel_waits_for_access(ch, PUBLISH)) {
         keep(ch, body);
         return;

@@ -103,9 +103,7 @@ void channel_with_queue(struct channel *ch, struct operation *op,
     publisher_trim(ch->publisher);
     const struct broker_queue *q = channel_find_queue(ch, name_of(op));
     op->then = then;
-    if (!q) {
-        channel_find_queue_later(op);
-    } else if (!operation_sync_shared(op, q, find_queue)) {
+    if (!q || !operation_sync_shared(op, q, find_queue)) {
         find_queue(op);
     }
 }

@@ -8,7 +8,7 @@
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/session/behaviours.h"
-#include "node/session/route_barrier.h"
+#include "node/base/gate.h"
 #include <stdlib.h>
 
 struct transaction {
@@ -286,7 +286,7 @@ static bool publish_kept(struct channel *ch)
 {
     struct transaction *tx = ch->tx;
     struct broker_vhost *v = session_vhost(&ch->connection->session);
-    tx->is_unproven |= !route_barrier_is_proven(ch->connection->session.service);
+    tx->is_unproven |= !gate_is_proven(channel_service(ch)->shared->gate);
     bool is_lost = false;
     for (uint32_t i = 0; !is_lost && i < tx->queues_count; i++) {
         is_lost = publisher_queue_is_lost(tx->queues[i], v, tx->is_unproven);

@@ -8,7 +8,6 @@
 // after a framing error nothing is looked at any more. In both cases the socket goes after a bounded time
 // (data-plane §1.5).
 #include "node/base/moves.h"
-#include "node/connection/routes.h"
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/log.h"
@@ -404,13 +403,6 @@ static size_t frame_size(struct connection *conn, struct span input)
     return (size_t)size + AMQP_FRAME_EMPTY_BYTES;
 }
 
-// A commit must know whether the queues of its messages have been replaced since they were routed.
-static bool is_commit(const struct amqp_frame *f)
-{
-    struct reader r = reader_of(f->payload);
-    return f->payload.len == sizeof(uint32_t) && f->type == AMQP_FRAME_METHOD && reader_u32be(&r) == AMQP_TX_COMMIT_ID;
-}
-
 static bool take_frame(struct connection *conn, struct span bytes)
 {
     struct amqp09_client *c = amqp09_client_of(conn);
@@ -421,19 +413,38 @@ static bool take_frame(struct connection *conn, struct span bytes)
         if (connection_needs_admission(conn) && f.type == AMQP_FRAME_HEADER && !amqp09_admit(c, &f)) {
             return false;
         }
-        if (f.type == AMQP_FRAME_HEADER && c->state == AMQP09_RUNNING && !connection_may_route(conn)) {
-            amqp09_note_publish(c);  // An alarm is announced without that wait.
-            return false;
-        }
-        if (is_commit(&f) && c->state == AMQP09_RUNNING && !connection_may_route(conn)) {
-            return false;
-        }
         frame(c, &f);
     } else {
         fail_frame(c, RC_MALFORMED,
                    &(struct amqp_frame_fault){.type = f.type, .end = bytes.ptr[bytes.len - 1], .payload = f.payload});
     }
     return true;
+}
+
+static bool skips_gate(struct connection *conn, struct span bytes)
+{
+    struct amqp09_client *c = amqp09_client_of(conn);
+    struct amqp_frame f;
+    if (c->state == AMQP09_HEADER || !amqp_frame_open(bytes, &f) || f.type == AMQP_FRAME_HEARTBEAT) {
+        return true;
+    }
+    if (f.type != AMQP_FRAME_METHOD) {
+        return f.type == AMQP_FRAME_BODY;
+    }
+    struct reader r = reader_of(f.payload);
+    const uint32_t id = reader_u32be(&r);
+    return id == AMQP_BASIC_ACK_ID || id == AMQP_BASIC_NACK_ID || id == AMQP_BASIC_REJECT_ID || id == AMQP_CHANNEL_CLOSE_ID ||
+           id == AMQP_CONNECTION_CLOSE_ID;
+}
+
+// An alarm is announced without that wait.
+static void held_at_gate(struct connection *conn, struct span bytes)
+{
+    struct reader r = reader_of(bytes);
+    const bool is_method = reader_span(&r, AMQP_FRAME_HEAD_BYTES).ptr[0] == AMQP_FRAME_METHOD;
+    if (!is_method || reader_u32be(&r) == AMQP_BASIC_PUBLISH_ID) {
+        amqp09_note_publish(amqp09_client_of(conn));
+    }
 }
 
 // The bytes may move or go now, so whoever points into them makes a copy.
@@ -462,6 +473,8 @@ struct amqp09_client *amqp09_client_create(struct amqp09 *s, const struct connec
 {
     static const struct connection_ops OPS = {.frame_size = frame_size,
                                               .frame = take_frame,
+                                              .skips_gate = skips_gate,
+                                              .held_at_gate = held_at_gate,
                                               .heartbeat = amqp09_heartbeat,
                                               .close = amqp09_close_for,
                                               .detached = destroy,

@@ -66,9 +66,9 @@ struct amqp09_client {
     struct buf client_properties;
     struct span client_name;  // connection_name of the client properties; points into them.
 
-    // The read barrier of connection.open, or the deletion of the exclusive queues of a client that leaves.
+    // The deletion of the exclusive queues of a client that leaves.
     struct topology_call call;
-    struct buf awaited_vhost;  // While connection.open waits for the barrier or for a back end.
+    struct buf awaited_vhost;  // While connection.open waits for a back end.
     bool has_released_queues;  // The broker has been told that the connection has ended.
 
     // Channels

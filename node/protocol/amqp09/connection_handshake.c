@@ -245,33 +245,14 @@ void handshake_access_answered(struct session *session)
     }
 }
 
-static void open_after_barrier(struct topology_call *call, const struct broker_result *result)
-{
-    (void)result;
-    answer_open_again(container_of(call, struct amqp09_client, call));
-}
-
-// The vhost or the permission may just have been made through another node, so a refusal needs a read barrier.
-static void open(struct amqp09_client *c, const struct amqp_connection_open *m)
-{
-    struct broker *b = c->service->shared->broker;
-    struct broker_vhost *v = broker_vhost_find(b, m->virtual_host);
-    if (v && (grants_are_asked(c->session.user.grants) || broker_may_enter(b, session_caller(&c->session), v))) {
-        answer_open(c, m->virtual_host);
-        return;
-    }
-    buf_span_bytes(&c->awaited_vhost, m->virtual_host);
-    topology_read_barrier(&c->call, &c->session, open_after_barrier);
-}
-
 void handshake_method(struct amqp09_client *c, const struct amqp_method *m)
 {
     if (c->state == AMQP09_STARTING && m->id == AMQP_CONNECTION_START_OK_ID) {
         start_ok(c, &m->connection_start_ok);
     } else if (c->state == AMQP09_TUNING && m->id == AMQP_CONNECTION_TUNE_OK_ID) {
         tune_ok(c, &m->connection_tune_ok);
-    } else if (c->state == AMQP09_OPENING && m->id == AMQP_CONNECTION_OPEN_ID && !topology_is_waiting(&c->call)) {
-        open(c, &m->connection_open);
+    } else if (c->state == AMQP09_OPENING && m->id == AMQP_CONNECTION_OPEN_ID) {
+        answer_open(c, m->connection_open.virtual_host);
     } else {
         amqp09_fail(c, REPLY_CHANNEL_ERROR, m->id, "unexpected method in connection state %s",
                         amqp09_state_name(c));

@@ -200,10 +200,6 @@ void amqp10_bindings_get(struct amqp10_request *r)
     if (!read_selection(r, true, &s)) {
         return;
     }
-    if (r->client->answers == 0) {
-        topology_read_barrier(&r->client->call, &r->client->session, amqp10_answered);
-        return;
-    }
     const size_t at = amqp10_begin(&r->response);
     if (!visit(&s, put_binding)) {
         return;
@@ -232,12 +228,8 @@ void amqp10_binding_delete(struct amqp10_request *r)
     if (!read_selection(r, false, &s)) {
         return;
     }
-    const uint32_t lookups = s.hash.len > 0;  // The arguments are looked up after a read barrier.
-    if (r->client->answers < lookups) {
-        topology_read_barrier(&r->client->call, &r->client->session, amqp10_answered);
-        return;
-    }
-    if (r->client->answers > lookups) {
+    const uint32_t lookups = s.hash.len > 0;  // The arguments are looked up by their hash.
+    if (r->client->answers > 0) {
         answer_nothing(r);
         return;
     }

@@ -163,9 +163,7 @@ void amqp10_queue_purge(struct amqp10_request *r)
     struct amqp10_client *c = r->client;
     struct session_error error;
     const struct broker_queue *q;
-    if (c->answers == 0) {
-        topology_read_barrier(&c->call, &c->session, amqp10_answered);
-    } else if (c->answers > 1) {
+    if (c->answers > 0) {
         answer_count(r);
     } else if (!session_require(&c->session, ACCESS_READ, "queue", r->name, &error)) {
         amqp10_request_deny(r, &error);

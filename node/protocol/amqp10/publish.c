@@ -4,7 +4,6 @@
 // Each link has a publisher of its own, so a slow queue holds back only the links that lead to it.
 #include "node/base/reply_code.h"
 #include "node/connection/admit.h"
-#include "node/connection/routes.h"
 #include "node/protocol/amqp10/client.h"
 #include "node/protocol/amqp10/old_messages.h"
 #include "node/session/behaviours.h"
@@ -297,9 +296,6 @@ static bool pay(struct amqp10_link *l, const struct publication *m, size_t bytes
 static bool publish(struct amqp10_link *l, struct span message, struct old_message *old)
 {
     struct amqp10_client *c = l->session->client;
-    if (!connection_may_route(&c->conn)) {
-        return false;
-    }
     struct amqp10_address storage;
     const struct amqp10_address *address = check_message(l, &message, old, &storage);
     if (!address) {
@@ -328,10 +324,6 @@ static bool publish(struct amqp10_link *l, struct span message, struct old_messa
     const enum publish_status status =
         is_prepared ? publisher_publish(l->publisher, &publication, &result, &error) : PUBLISH_REFUSED;
     if (status == PUBLISH_REFUSED && error.code == REPLY_ACCESS_REFUSED && amqp10_awaits_access(c)) {
-        return false;
-    }
-    if (status == PUBLISH_NO_EXCHANGE && c->answers == 0) {
-        topology_read_barrier(&c->call, &c->session, amqp10_answered);
         return false;
     }
     if (status == PUBLISH_OK && budget_is_spent(c->service->shared->budget, BUDGET_PUBLISHES)) {

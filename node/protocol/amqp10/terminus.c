@@ -199,19 +199,12 @@ static bool find_node(struct amqp10_attach *r)
 
 bool amqp10_terminus_find(struct amqp10_attach *r)
 {
-    struct amqp10_client *c = r->session->client;
     if (!read_terminus(r)) {
         return false;
     }
     switch (r->node) {
     case AMQP10_NODE_NAMED:
-        if (find_node(r)) {
-            return true;
-        }
-        if (r->error.code == REPLY_NOT_FOUND && c->answers == 0) {
-            topology_read_barrier(&c->call, &c->session, amqp10_answered);
-        }
-        return false;
+        return find_node(r);
     case AMQP10_NODE_DECLARED:
         return declare_if_missing(r) && find_node(r);
     case AMQP10_NODE_DYNAMIC:

@@ -3,7 +3,8 @@
 //
 // A new connection waits MQTT_ROUND_TIMEOUT_MS for a silent node, and then writes the record of its client
 // id. So a worker may publish for its clients for a somewhat shorter time after the start of a read barrier.
-// The barrier is renewed in the background while they publish, and not at all while they are idle.
+// The barrier is renewed in the background while they publish, and not at all while they are idle. They need
+// not wait for it while the node has a standing lease.
 //
 // A worker that finds no majority goes on serving its clients, and keeps asking.
 #include "node/protocol/mqtt/client.h"
@@ -16,6 +17,7 @@ enum {
 };
 
 static_assert(RENEW_MS < LEASE_MS, "a lease is renewed before it ends");
+static_assert((int)METASTORE_LEASE_MS <= LEASE_MS, "a standing lease ends in time");
 
 static void on_barrier(void *ctx, const struct meta_result *result)
 {
@@ -57,11 +59,16 @@ bool mqtt_lease_holds(struct mqtt_client *c)
     struct mqtt_service *s = c->service;
     const uint64_t now = mqtt_now_ns(s);
     renew(s, now);
-    if (now < s->lease.until_ns) {
+    if (now < s->lease.until_ns || metastore_holds_lease(s->metastore, s->shared->cluster.worker)) {
         return true;
     }
     mqtt_wait_in(c, &s->lease.waiting);
     return false;
+}
+
+void mqtt_lease_renew(struct mqtt_service *s)
+{
+    renew(s, mqtt_now_ns(s));
 }
 
 bool mqtt_lease_has_majority(struct mqtt_client *c)
@@ -76,7 +83,7 @@ bool mqtt_lease_has_majority(struct mqtt_client *c)
 void mqtt_lease_turn(struct mqtt_service *s)
 {
     if (is_due(s)) {
-        renew(s, mqtt_now_ns(s));
+        mqtt_lease_renew(s);
     }
 }
 

@@ -10,7 +10,6 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/connection/admit.h"
-#include "node/connection/routes.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/session/behaviours.h"
 #include "node/session/publisher_cut.h"
@@ -589,8 +588,7 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
     if (c->is_publisher_full || !has_room_for_ack(c)) {
         return false;
     }
-    const bool may_route = connection_may_route(&c->conn);  // Both barriers run at the same time.
-    if (mqtt_lease_holds(c) && may_route && handle_admitted(c, p, later_input)) {
+    if (mqtt_lease_holds(c) && handle_admitted(c, p, later_input)) {
         return true;
     }
     // An auth back end needs no majority and has its own deadline, and a rate may take any time.

@@ -204,6 +204,7 @@ uint32_t mqtt_pacing_limit(const struct mqtt_service *s, uint64_t connection);
 
 // ---- lease.c ----
 
+void mqtt_lease_renew(struct mqtt_service *s);  // If that is due.
 void mqtt_lease_turn(struct mqtt_service *s);
 uint64_t mqtt_lease_next(const struct mqtt_service *s);
 

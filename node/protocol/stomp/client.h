@@ -49,8 +49,7 @@ enum stomp_state {
 enum stomp_step {
     STOMP_STEP_FIRST,
     STOMP_CONNECT_LOGGING_IN,
-    STOMP_SUBSCRIBE_LOOK,  // Its queue has a name. This and the next three say what is done next.
-    STOMP_SUBSCRIBE_DECLARE,
+    STOMP_SUBSCRIBE_DECLARE,  // Its queue has a name. This and the next two say what is done next.
     STOMP_SUBSCRIBE_BIND,
     STOMP_SUBSCRIBE_CONSUME,
     STOMP_SUBSCRIBE_STARTED,

@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // SEND. Every message is confirmed, whether or not it asks for a receipt.
 #include "node/config/config.h"
-#include "node/connection/routes.h"
 #include "node/protocol/stomp/client.h"
 #include "node/session/behaviours.h"
 #include "node/session/publisher_queue.h"
 
 // The bits of `send_requests`.
-enum { HAS_DECLARED = 1, HAS_REPLY_QUEUE = 2, HAS_BARRIER = 4 };
+enum { HAS_DECLARED = 1, HAS_REPLY_QUEUE = 2 };
 
 static bool is_first(struct stomp_client *c, uint8_t request)
 {
@@ -64,10 +63,6 @@ static bool publish(struct stomp_client *c, const struct client_message *in)
         return true;
     }
     const enum publish_status status = publisher_route(c->publisher, &m, &route, &error);
-    if (status == PUBLISH_NO_EXCHANGE && is_first(c, HAS_BARRIER)) {
-        topology_read_barrier(&c->call, &c->session, stomp_answered);
-        return false;
-    }
     if (status != PUBLISH_OK) {
         stomp_refuse_or_wait(c, &error);
         return false;
@@ -98,7 +93,7 @@ bool stomp_send(struct stomp_client *c, const struct stomp_frame *f)
         connection_pause(&c->conn, PAUSE_ALARM, true);
         return false;
     }
-    if (c->is_publisher_full || !connection_may_route(&c->conn)) {
+    if (c->is_publisher_full) {
         return false;
     }
     if (!session_takes_body(&c->session, f->body.len, node->max_message_size)) {

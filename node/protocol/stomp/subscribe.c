@@ -295,8 +295,6 @@ static void take_step(struct stomp_client *c, const struct stomp_frame *f, const
     const enum stomp_step step = c->step;
     if (step == STOMP_STEP_FIRST) {
         stomp_name_queue(c, f, d);
-    } else if (step == STOMP_SUBSCRIBE_LOOK && !exists(c, d)) {
-        topology_read_barrier(&c->call, &c->session, stomp_answered);
     } else if (step == STOMP_SUBSCRIBE_DECLARE && may_subscribe(c, d) && d->kind != STOMP_EXISTING_QUEUE) {
         if (d->kind == STOMP_QUEUE) {
             stomp_declare_once(c, f, d);
@@ -331,7 +329,7 @@ bool stomp_subscribe(struct stomp_client *c, const struct stomp_frame *f)
            !c->awaits_access && read_request(c, f, &r)) {
         take_step(c, f, &r);
         if (!c->awaits_access) {
-            stomp_step_move(c, c->step == STOMP_STEP_FIRST ? STOMP_SUBSCRIBE_LOOK : c->step + 1);
+            stomp_step_move(c, c->step == STOMP_STEP_FIRST ? STOMP_SUBSCRIBE_DECLARE : c->step + 1);
         }
     }
     return false;

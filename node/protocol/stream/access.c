@@ -15,7 +15,9 @@ static void on_barrier(struct topology_call *call, const struct broker_result *r
     client_resume(container_of(call, struct stream_client, call));
 }
 
-bool client_barrier_first(struct stream_client *c)
+// Another node may have sent the client here for a stream whose declaration has not been answered yet. The
+// command is handled again after the barrier. Returns false if there has been one.
+static bool barrier_first(struct stream_client *c)
 {
     if (c->request.has_barrier) {
         return false;
@@ -75,7 +77,7 @@ bool client_find_stream(struct stream_client *c, enum broker_access access, stru
     *code = !client_require(c, access, "queue", name) ? STREAM_CODE_ACCESS_REFUSED
             : *stream == 0                            ? STREAM_CODE_NO_STREAM
                                                       : STREAM_CODE_OK;
-    return c->wait != CLIENT_WAITS_FOR_ACCESS && (*code != STREAM_CODE_NO_STREAM || !client_barrier_first(c));
+    return c->wait != CLIENT_WAITS_FOR_ACCESS && (*code != STREAM_CODE_NO_STREAM || !barrier_first(c));
 }
 
 void client_drop_stream(struct stream_client *c, uint64_t stream, struct span name)

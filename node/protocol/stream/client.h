@@ -151,8 +151,6 @@ void client_check_streams(struct stream_client *c, uint64_t now_ns);
 
 // ---- access.c ----
 
-// Starts a read barrier, after which the command is handled again. Returns false if there has been one.
-bool client_barrier_first(struct stream_client *c);
 // Call it after a permission check has failed. True: the command is handled again when a back end has
 // decided.
 MUST_USE bool client_waits_for_access(struct stream_client *c);

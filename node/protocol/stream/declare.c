@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Create, Delete, CreateSuperStream and DeleteSuperStream. Their response codes depend on what exists, so
-// each passes a read barrier first. The protocol has no room for a reason, which therefore goes to the log.
+// Create, Delete, CreateSuperStream and DeleteSuperStream. The protocol has no room for a reason, which
+// therefore goes to the log.
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/broker/queues.h"
@@ -110,9 +110,6 @@ static struct span strip_name(struct span name, struct buf *to)
 
 void handle_create(struct stream_client *c, const struct stream_command *command)
 {
-    if (client_barrier_first(c)) {
-        return;
-    }
     struct buf stripped = {0}, arguments = {0};
     buf_reserve(&stripped, command->name.len + 1);
     const struct span name = strip_name(command->name, &stripped);
@@ -137,7 +134,7 @@ void handle_delete(struct stream_client *c, const struct stream_command *command
 {
     uint64_t stream;
     enum stream_code code;
-    if (client_barrier_first(c) || !client_find_stream(c, ACCESS_CONFIGURE, command->name, &stream, &code)) {
+    if (!client_find_stream(c, ACCESS_CONFIGURE, command->name, &stream, &code)) {
         return;
     }
     if (code != STREAM_CODE_OK) {
@@ -163,9 +160,6 @@ static void respond_or_wait(struct stream_client *c, struct span name, bool is_s
 
 void handle_create_super_stream(struct stream_client *c, const struct stream_command *command)
 {
-    if (client_barrier_first(c)) {
-        return;
-    }
     if (command->names.count != command->binding_keys.count) {
         log_warning("connection %s: a super stream needs one binding key for each partition",
                     c->session.name);
@@ -199,9 +193,6 @@ void handle_create_super_stream(struct stream_client *c, const struct stream_com
 
 void handle_delete_super_stream(struct stream_client *c, const struct stream_command *command)
 {
-    if (client_barrier_first(c)) {
-        return;
-    }
     struct broker_result refusal;
     const bool is_started =
         topology_super_stream_delete(&c->call, &c->session, command->name, &refusal, on_stream_done);

@@ -18,7 +18,7 @@ struct answer {
     struct stream_client *client;
     struct buf node_ids;  // uint32_t; the position of an id is the node's reference in the response.
     struct buf nodes, streams;
-    bool lacks_access, lacks_stream, lacks_leader;
+    bool lacks_access, lacks_leader;
 };
 
 // Returns NO_NODE for a node to which clients should not be sent.
@@ -57,7 +57,6 @@ static void put_stream(struct answer *a, struct span name)
         a->lacks_access = true;
     } else if (!stream_topology(c->server->config.streams, client_lookup(c, name), &topology)) {
         code = STREAM_CODE_NO_STREAM;
-        a->lacks_stream = true;
     }
     uint16_t leader = NO_NODE, replicas[LIMIT_VOTERS];
     uint32_t replicas_count = 0;
@@ -105,8 +104,7 @@ void handle_metadata(struct stream_client *c, const struct stream_command *comma
     for (uint32_t i = 0; i < command->names.count; i++) {
         put_stream(&a, stream_frame_read_string(&r));
     }
-    if (!(a.lacks_access && client_waits_for_access(c)) && !(a.lacks_stream && client_barrier_first(c)) &&
-        !(a.lacks_leader && waits_for_leader(c))) {
+    if (!(a.lacks_access && client_waits_for_access(c)) && !(a.lacks_leader && waits_for_leader(c))) {
         // This response has no code of its own.
         struct buf *out = &c->conn.out;
         const size_t at =
@@ -158,13 +156,8 @@ static void respond_streams(struct stream_client *c, struct span super_stream, b
     buf_deinit(names);
 }
 
-// Clients cache both answers, and a partial list of partitions would misroute their messages for good. So
-// both commands pass a read barrier first.
 void handle_route(struct stream_client *c, const struct stream_command *command)
 {
-    if (client_barrier_first(c)) {
-        return;
-    }
     struct broker_vhost *vhost = session_vhost(&c->session);
     const struct broker_exchange *exchange = vhost ? broker_exchange_find(vhost, command->name) : NULL;
     struct broker_route route = {0};
@@ -183,9 +176,6 @@ void handle_route(struct stream_client *c, const struct stream_command *command)
 
 void handle_partitions(struct stream_client *c, const struct stream_command *command)
 {
-    if (client_barrier_first(c)) {
-        return;
-    }
     struct broker_vhost *vhost = session_vhost(&c->session);
     struct buf names = {0};
     const bool exists = vhost && super_stream_partitions(vhost, command->name, &names);

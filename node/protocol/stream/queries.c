@@ -130,9 +130,6 @@ void handle_query(struct stream_client *c, const struct stream_command *command)
 void handle_store_offset(struct stream_client *c, const struct stream_command *command)
 {
     const uint64_t stream = client_lookup(c, command->name);
-    if (stream == 0 && client_barrier_first(c)) {
-        return;
-    }
     const bool may_read = client_may(c, ACCESS_READ, SUBJECT_QUEUE, command->name);
     if (!may_read && client_waits_for_access(c)) {
         return;

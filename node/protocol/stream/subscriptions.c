@@ -403,11 +403,9 @@ void handle_subscribe(struct stream_client *c, const struct stream_command *comm
     struct span group_name = {0};
     const bool has_name = stream_items_find(&command->properties, "name", &group_name);
     const bool is_single_active = is_true(&command->properties, "single-active-consumer");
-    // Every member of a group must find the same partition index, so the bindings have to be current.
     uint64_t stream;
     enum stream_code code;
-    if ((is_single_active && client_barrier_first(c)) ||
-        !client_find_stream(c, ACCESS_READ, command->name, &stream, &code)) {
+    if (!client_find_stream(c, ACCESS_READ, command->name, &stream, &code)) {
         return;
     }
     if (map_count(&c->subscriptions) > UINT8_MAX) {

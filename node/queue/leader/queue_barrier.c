@@ -3,8 +3,9 @@
 //
 // A node that was stopped, paused or cut off may have missed a policy. So no leader proposes anything until a
 // read barrier of the metadata store has passed in this run of the node. Later, a command that would expire a
-// message needs a barrier that passed within the last second. It is renewed early, so that a steady flow of
-// expiring messages does not wait. The leaders of a worker share the barriers, and an idle worker has none.
+// message needs the node's standing lease, or a barrier that passed within the last second. That is renewed
+// early, so that a steady flow of expiring messages does not wait. The leaders of a worker share the
+// barriers, and an idle worker has none.
 //
 // While the metadata store has no majority, a queue that has clients goes on with the settings that it knows.
 // One without clients keeps its messages, unless it has a dead-letter exchange to pass them to.
@@ -84,6 +85,10 @@ bool queue_barrier_allows(struct queue_replica *r, bool is_for_session)
         return false;
     }
     if (!q->hooks.read_barrier || (b->has_passed && !would_expire(r))) {
+        return true;
+    }
+    if (b->has_passed && q->hooks.holds_lease && q->hooks.holds_lease(q->hooks.ctx)) {
+        b->wanted_since = 0;
         return true;
     }
     const uint64_t now = queue_service_now(q);

@@ -534,6 +534,12 @@ bool queue_replica_leads(struct queue_service *q, uint64_t group)
     return r && (r->leading || queue_replica_poll_ready(r));
 }
 
+bool queue_replica_awaits_settings(struct queue_service *q, uint64_t group)
+{
+    struct queue_replica *r = map_get(&q->replicas, group);
+    return r && r->leading && queue_replica_wants_settings(r);
+}
+
 uint32_t queue_leading_count(const struct queue_service *q)
 {
     return (uint32_t)q->metrics.leading;

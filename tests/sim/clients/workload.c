@@ -99,14 +99,14 @@ WORKLOAD(compatibility);
 const struct world_workload *world_workload_of(uint64_t seed)
 {
     static const struct world_workload *const TURNS[] = {
-        &queues,          &queues,         &links,         &devices,       &queues,
-        &links,           &devices,        &outage,        &queues,        &queues,
-        &links,           &devices,        &queues,        &links,         &devices,
-        &stuck_readers,   &pace,           &pace,          &groups,        &groups,
-        &workload_reads,  &workload_reads, &quotas,        &quotas,        &workload_upstreams,
-        &backlog,         &backlog,        &backlog,       &backlog,       &backlog,
-        &workload_expiry, &workload_held,  &compatibility, &compatibility, &turns,
-        &turns,           &slow,           &slow,
+        &queues,          &queues,         &links,         &devices,        &queues,
+        &links,           &devices,        &outage,        &queues,         &queues,
+        &links,           &devices,        &queues,        &links,          &devices,
+        &stuck_readers,   &pace,           &pace,          &groups,         &groups,
+        &workload_reads,  &workload_reads, &quotas,        &quotas,         &workload_upstreams,
+        &backlog,         &backlog,        &backlog,       &backlog,        &backlog,
+        &workload_expiry, &workload_held,  &compatibility, &compatibility,  &turns,
+        &turns,           &slow,           &slow,          &workload_users, &workload_users,
     };
     return TURNS[seed % (sizeof(TURNS) / sizeof(TURNS[0]))];
 }

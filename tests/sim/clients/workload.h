@@ -18,6 +18,7 @@ void workload_quotas(struct run *run);
 void workload_compatibility(struct run *run);
 
 // These have clients of their own, and need no run.
+extern const struct world_workload workload_users;
 extern const struct world_workload workload_reads, workload_upstreams, workload_held, workload_expiry;
 
 // Gives the sink a dead-letter queue with a consumer.

@@ -8,6 +8,7 @@
 //
 // A route is such an answer too. There the reader publishes, and the writer must find the confirmed message
 // in the queue that it has just bound.
+#include "node/base/feature.h"
 #include "node/base/mem.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/frame.h"
@@ -20,8 +21,6 @@
 
 enum { PAIRS = 2, CHANNEL = 1, PUBLISHING_CHANNEL = 2, FRAME_MAX = 131072, NAME_BYTES = 24 };
 #define PATIENCE_NS (15 * SIM_S)
-// A node that finds no majority for this long answers a declaration from what it knows.
-#define BARRIER_NS SIM_S
 // After a cut has ended, a node can need this long to hear from the others again.
 #define RECONNECT_NS (5 * SIM_S)
 
@@ -71,6 +70,7 @@ struct pair {
     const enum step *step;  // NULL between rounds.
     uint64_t round;
     uint64_t asked_ns;
+    uint64_t unproven_passes;  // Of the reader's node, at that time.
     char name[NAME_BYTES];
     const char *queue_type;  // NULL: the round is about an exchange.
     struct route_change route;
@@ -82,8 +82,6 @@ struct reads {
     struct pair pairs[PAIRS];
     uint64_t rounds;
     uint32_t aimed_faults_left;
-    // A publish through that node has waited for so long that it may have failed to find a majority.
-    bool has_waited[WORLD_NODES_MAX + 1];
 };
 
 static void begin_round(struct sim *s, void *arg, uint64_t unused);
@@ -98,29 +96,8 @@ static void hang_up(struct caller *c)
     c->in.len = 0;
 }
 
-// Returns the node through which the pair is publishing, or 0.
-static uint32_t publishing_node(const struct pair *p)
-{
-    if (p->step && *p->step == READER_PUBLISHES) {
-        return p->reader.node;
-    }
-    return p->step && *p->step == WRITER_PUBLISHES ? p->writer.node : 0;
-}
-
-static void note_waits(struct reads *reads)
-{
-    for (const struct pair *each = reads->pairs; each < reads->pairs + PAIRS; each++) {
-        if (publishing_node(each) != 0 && reads->sim->now - each->asked_ns >= BARRIER_NS) {
-            reads->has_waited[publishing_node(each)] = true;
-        }
-    }
-}
-
 static void end_round(struct pair *p)
 {
-    if (publishing_node(p) != 0) {
-        p->reads->has_waited[publishing_node(p)] = true;
-    }
     hang_up(&p->reader);
     hang_up(&p->writer);
     p->step = NULL;
@@ -269,6 +246,11 @@ static bool is_refusal(uint32_t method)
            method == AMQP_BASIC_NACK_ID || method == AMQP_BASIC_RETURN_ID;
 }
 
+static bool has_gone_on_unproven(const struct pair *p)
+{
+    return world_unproven_passes(p->reads->world, p->reader.node) != p->unproven_passes;
+}
+
 static bool may_lack_majority(struct world *w, uint64_t at_ns)
 {
     const uint64_t fault_ns = world_last_fault_ns(w, RUN_FAILURES, 0);
@@ -287,7 +269,7 @@ static bool may_route_without_majority(const struct pair *p)
         const uint32_t faults = node == p->reader.node ? RUN_FAILURES & ~WORLD_PAUSE : RUN_FAILURES;
         const uint64_t fault_ns = world_last_fault_ns(reads->world, faults, node);
         if (fault_ns != 0 && fault_ns + RECONNECT_NS >= p->asked_ns) {
-            return reads->has_waited[p->reader.node];
+            return has_gone_on_unproven(p);
         }
     }
     return false;
@@ -298,12 +280,11 @@ static void on_answer(struct pair *p, const struct amqp_method *m)
     struct world *w = p->reads->world;
     struct sim *s = p->reads->sim;
     const enum step step = *p->step;
-    note_waits(p->reads);
     if (step == WRITER_DECLARES_ANOTHER && m->id == AMQP_CHANNEL_CLOSE_ID) {
         world_count(w, "declares_after_a_delete", 1);
     }
-    if (is_refusal(m->id) || (step == READER_DECLARES_DELETED && s->now - p->asked_ns >= BARRIER_NS &&
-                              may_lack_majority(w, p->asked_ns))) {
+    if (is_refusal(m->id) ||
+        (step == READER_DECLARES_DELETED && has_gone_on_unproven(p) && may_lack_majority(w, p->asked_ns))) {
         end_round(p);
         return;
     }
@@ -367,6 +348,7 @@ static void take_step(struct pair *p)
     struct buf out = {0};
     struct caller *by = &p->writer;
     p->asked_ns = p->reads->sim->now;
+    p->unproven_passes = world_unproven_passes(p->reads->world, p->reader.node);
     switch (*p->step) {
     case READER_CONNECTS:
     case WRITER_CONNECTS:
@@ -480,6 +462,9 @@ static void *create(struct world *w)
     if (sim_chance(reads->sim, 2)) {
         world_vary_clock_speeds(w);
         world_step_a_wall_clock(w);
+    }
+    if (sim_chance(reads->sim, 3)) {
+        world_hold_level(w, feature_level(FEATURE_STANDING_LEASES) - 1);
     }
     return reads;
 }

@@ -146,6 +146,15 @@ void checks_free(struct world *w)
     free_values(&w->groups);
 }
 
+uint64_t world_unproven_passes(struct world *w, uint32_t node)
+{
+    if (!world_node_is_up(w, node)) {
+        return 0;
+    }
+    thread_visit(machine_of(w, node));
+    return image_unproven_passes();
+}
+
 const struct budget *world_budget(struct world *w, uint32_t node, uint32_t worker)
 {
     if (!world_node_is_up(w, node)) {

@@ -16,7 +16,7 @@ static const char *const FIGURES[] = {
     "clock_steps",         "uneven_clock_seeds",
     "kept_until_expiry",   "gone_after_expiry",
     "vhosts_of_version_3", "vhosts_of_version_4",
-    "prompt_majorities",
+    "prompt_majorities",   "current_answers",
 };
 
 static uint32_t require(const char *name, uint64_t count)

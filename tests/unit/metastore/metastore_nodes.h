@@ -206,7 +206,7 @@ enum rc group_propose(struct group *g, const struct glog_part *parts, uint32_t c
     return RC_OK;
 }
 
-void group_read_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx)
+void group_commit_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx)
 {
     struct host *h = g->host;
     ck_assert_uint_lt(h->barriers_count, 64);
@@ -223,7 +223,7 @@ bool host_uses_leases(const struct host *h)
 
 void group_lease_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx)
 {
-    group_read_barrier(g, timeout_ns, done, ctx);
+    group_commit_barrier(g, timeout_ns, done, ctx);
 }
 
 uint64_t group_grant_lease(struct group *g, uint32_t node_id)

@@ -348,14 +348,14 @@ void meta_keep_while(struct meta_command *c, const struct meta_path *watched, bo
     snprintf(world.kept, sizeof(world.kept), "%.*s%s", (int)name.len, (const char *)name.ptr,
              on_children ? " has children" : "");
 }
-void metastore_fence(struct metastore *m, uint32_t worker, uint32_t timeout_ms, meta_done_fn *done, void *ctx)
+void metastore_catch_up(struct metastore *m, uint32_t worker, meta_done_fn *done, void *ctx)
 {
-    metastore_submit(m, worker, NULL, timeout_ms, done, ctx);
+    metastore_submit(m, worker, NULL, 0, done, ctx);
 }
-void metastore_fence_for_lease(struct metastore *m, uint32_t worker, uint32_t timeout_ms, meta_done_fn *done,
-                               void *ctx)
+bool metastore_await_visible(struct metastore *m, uint32_t worker, meta_done_fn *done, void *ctx)
 {
-    metastore_fence(m, worker, timeout_ms, done, ctx);
+    (void)m, (void)worker, (void)done, (void)ctx;
+    return false;
 }
 bool metastore_is_proven_current(struct metastore *m, uint32_t worker)
 {

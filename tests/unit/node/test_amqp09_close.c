@@ -207,7 +207,6 @@ START_TEST(a_long_reply_text_is_cut_between_characters)
         memcpy(name + 2 * (size_t)i, "\xc3\xa4", 2);
     }
     SEND(t, 1, basic_get, .queue = span_str(name));
-    stub_ok();
     ck_assert_uint_eq(EXPECT(t, 1, CHANNEL_CLOSE).channel_close.reply_text.len, 254);  // It decodes as UTF-8.
     end();
 }

@@ -282,7 +282,6 @@ START_TEST(open_checks_vhost_and_permission)
         EXPECT(t, 0, CONNECTION_TUNE);
         SEND(t, 0, connection_tune_ok, .channel_max = 10, .frame_max = 8192, .heartbeat = 60);
         SEND(t, 0, connection_open, .virtual_host = span_str(rows[i].vhost));
-        stub_ok();  // The read barrier.
         expect_connection_close(t, 530, rows[i].text);
         client_stop(t);
     }

@@ -66,12 +66,10 @@ START_TEST(reusing_a_tag_on_a_channel_is_530)
 }
 END_TEST
 
-START_TEST(a_missing_queue_is_proven_before_404)
+START_TEST(a_missing_queue_gives_404)
 {
     begin(_i);
     SEND(t, 1, basic_consume, .queue = span_str("none"), .consumer_tag = span_str("ct"));
-    expect_log("read barrier\n");
-    stub_answer(RC_NOT_FOUND, 404, false, "");
     struct amqp_method m = EXPECT(t, 1, CHANNEL_CLOSE);
     ck_assert_uint_eq(m.channel_close.reply_code, 404);
     EXPECT_TEXT(m.channel_close.reply_text, "NOT_FOUND - no queue 'none' in vhost '/'");
@@ -663,7 +661,7 @@ int main(void)
     ADD(consume_ok_comes_before_the_first_delivery);
     ADD(a_tag_is_made_up_for_an_empty_one);
     ADD(reusing_a_tag_on_a_channel_is_530);
-    ADD(a_missing_queue_is_proven_before_404);
+    ADD(a_missing_queue_gives_404);
     ADD(consumer_arguments_are_checked);
     ADD(an_exclusive_consumer_shuts_others_out);
     ADD(frames_behind_a_pending_consume_wait_and_other_channels_go_on);

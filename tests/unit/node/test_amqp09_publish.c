@@ -5,7 +5,7 @@
 #include "node/base/crc32c.h"
 #include "node/base/units.h"
 #include "node/session/publisher_parts.h"
-#include "node/session/route_barrier.h"
+#include "node/session/service.h"
 #include "node/session/service.h"
 #include "tests/unit/node/amqp09_channel_fixture.h"
 #include "tests/unit/suite.h"
@@ -331,34 +331,14 @@ START_TEST(publishing_needs_permission_and_a_public_exchange)
 }
 END_TEST
 
-START_TEST(a_missing_exchange_is_proven_before_404_and_later_frames_wait)
+START_TEST(a_missing_exchange_gives_404_and_later_frames_are_dropped)
 {
     begin(_i);
     publish(t, 1, "gone", "k", "a");
     publish(t, 1, "", "q", "b");
-    expect_log("read barrier\n");
-    expect_nothing(t);
-    stub_answer(RC_NOT_FOUND, 404, false, "no exchange 'gone' in vhost '/'");
     expect_channel_close(t, 1, 404, "NOT_FOUND - no exchange 'gone' in vhost '/'");
     turn(t);
     expect_log("");  // What came behind it is not published.
-    end();
-}
-END_TEST
-
-START_TEST(an_exchange_that_turns_up_during_the_proof_is_used)
-{
-    begin(_i);
-    publish(t, 1, "late", "k", "a");
-    publish(t, 1, "", "q", "b");
-    stub.log.len = 0;
-    stub.exchanges[1].name = span_str("late");
-    stub.exchanges[1].type = EXCHANGE_DIRECT;
-    stub.version++;
-    stub_ok();
-    turn(t);
-    expect_log("publish q x= key=q body=b\n");  // "late" routes nowhere, but it is there.
-    expect_nothing(t);
     end();
 }
 END_TEST
@@ -367,9 +347,10 @@ END_TEST
 static struct {
     uint32_t barriers;
     bool is_behind;
+    struct gate gate;
 } store;
 
-static bool has_no_lease(void *ctx)
+static bool never(void *ctx)
 {
     (void)ctx;
     return false;
@@ -392,15 +373,41 @@ static void begin_without_lease(int mode)
 {
     begin(mode);
     memset(&store, 0, sizeof(store));
-    route_barrier_attach(stub.sessions, &(struct route_source){has_no_lease, is_behind, count_barrier, NULL});
+    gate_init(&store.gate, &(struct gate_source){never, is_behind, never, count_barrier, NULL, &stub_clock});
+    stub.sessions->config.gate = stub_connections.gate = &store.gate;
 }
 
 static void end_barrier(enum rc rc, uint64_t after_ms)
 {
     stub.now_ns += after_ms * 1000000;
-    route_barrier_done(stub.sessions, rc);
+    gate_barrier_done(&store.gate, rc);
     turn(t);
 }
+
+// What has been read during a barrier needs the next one.
+static void end_later_barriers(void)
+{
+    while (store.gate.is_under_way) {
+        end_barrier(RC_OK, 1);
+    }
+}
+
+START_TEST(an_exchange_that_turns_up_during_the_proof_is_used)
+{
+    begin_without_lease(_i);
+    publish(t, 1, "late", "k", "a");
+    publish(t, 1, "", "q", "b");
+    stub.log.len = 0;
+    stub.exchanges[1].name = span_str("late");
+    stub.exchanges[1].type = EXCHANGE_DIRECT;
+    stub.version++;
+    end_barrier(RC_OK, 1);
+    end_later_barriers();
+    expect_log("publish q x= key=q body=b\n");  // "late" routes nowhere, but it is there.
+    expect_nothing(t);
+    end();
+}
+END_TEST
 
 START_TEST(a_barrier_that_fails_across_a_freeze_does_not_release_a_publish)
 {
@@ -410,8 +417,9 @@ START_TEST(a_barrier_that_fails_across_a_freeze_does_not_release_a_publish)
     expect_nothing(t);
     stub_queue_add("new");
     end_barrier(RC_OK, 1);
+    end_later_barriers();
     expect_log("publish new x= key=new body=\n");
-    ck_assert_uint_eq(store.barriers, 2);
+    ck_assert_uint_eq(store.barriers, _i == 1 ? 3 : 2);
     end();
 }
 END_TEST
@@ -429,7 +437,7 @@ START_TEST(without_a_majority_only_the_first_publish_waits)
     expect_log("");
     end_barrier(RC_OK, 1);  // This one began before the publish.
     expect_log("");
-    end_barrier(RC_OK, 1);
+    end_later_barriers();
     expect_log("publish q x= key=q body=\n");
     end();
 }
@@ -612,7 +620,6 @@ START_TEST(an_empty_body_frame_before_a_large_one_does_not_end_the_node)
     put_body(1, "");
     put_body(1, body);
     client_flush(t);
-    stub_ok();  // The message has waited for a read barrier.
     ck_assert_uint_eq(EXPECT(t, 1, CHANNEL_CLOSE).channel_close.reply_code, 404);
     end();
 }
@@ -709,7 +716,7 @@ int main(void)
     ADD(own_user_id_and_impersonators_and_the_largest_expiration_pass);
     ADD(immediate_is_540_and_too_large_406);
     ADD(publishing_needs_permission_and_a_public_exchange);
-    ADD(a_missing_exchange_is_proven_before_404_and_later_frames_wait);
+    ADD(a_missing_exchange_gives_404_and_later_frames_are_dropped);
     ADD(an_exchange_that_turns_up_during_the_proof_is_used);
     ADD(a_barrier_that_fails_across_a_freeze_does_not_release_a_publish);
     ADD(without_a_majority_only_the_first_publish_waits);

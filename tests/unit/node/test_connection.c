@@ -247,7 +247,7 @@ START_TEST(an_idle_connection_has_no_buffer_and_no_timer)
     pass_ms(2000);
     ck_assert_uint_eq(a->conn.in.cap + a->conn.out.cap, 0);
     ck_assert_uint_eq(connection_deadline(&a->conn), UINT64_MAX);
-    ck_assert_uint_le(sizeof(struct connection), 432);
+    ck_assert_uint_le(sizeof(struct connection), 440);
 }
 END_TEST
 

@@ -9,6 +9,7 @@
 static void set_up(void)
 {
     fixture_begin(3, "warren.workers = 2");
+    wait_ms(1000);  // At first, only node 1 votes in the metadata store.
 }
 
 // ---- helpers ----

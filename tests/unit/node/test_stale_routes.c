@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// A binding is acknowledged through node 1 while another node is cut off for a moment. Each way of sending a
-// message through that node must reach the new queue, although an older binding matches too.
+// A binding is acknowledged through node 1 while another node is cut off until its lease has ended. Each way
+// of sending a message through that node must reach the new queue, although an older binding matches too.
 // links: world
 #include "tests/unit/node/publisher_fixture.h"
 
-enum { BEHIND = 2, CUT_MS = 400, SHOVELS = 8 };
+enum { BEHIND = 2, CUT_MS = 2900, SHOVELS = 8 };
 
 static struct peer *admin, *local;  // At node 1, and at the node that falls behind.
 
@@ -27,8 +27,10 @@ static void bind_unnoticed(void)
                                                    .exchange = span_str("amq.topic"),
                                                    .routing_key = span_str("old")});
     peer_flush(admin);
-    wait_ms(50);
-    ck_assert(peer_has_received(admin, span_of(BIND_OK, sizeof(BIND_OK))));
+    for (int ms = 0; !peer_has_received(admin, span_of(BIND_OK, sizeof(BIND_OK))); ms++) {
+        ck_assert_int_lt(ms, CUT_MS - 100);
+        wait_ms(1);
+    }
 }
 
 static void expect_messages(int in_old, int in_new)

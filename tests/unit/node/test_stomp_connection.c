@@ -159,7 +159,6 @@ START_TEST(an_error_waits_five_seconds_for_earlier_receipts)
     put(p, 1, "SEND\ndestination:/amq/queue/q\nreceipt:1\n");
     put(p, 0, "JUMP\n");
     peer_flush(p);
-    wait_ms(1000);  // The SEND is routed when its read barrier has failed.
     wait_ms(4800);
     ck_assert_uint_eq(p->received.len, 0);
     wait_ms(300);

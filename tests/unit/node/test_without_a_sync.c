@@ -19,10 +19,10 @@ static void stall_disks(void)
     }
 }
 
-static void pause_others(uint32_t own)
+static void pause_others(uint32_t own, uint64_t ms)
 {
     for (uint32_t node = 1; node <= NODES; node++) {
-        ck_assert(node == own || world_inject(fixture.world, WORLD_PAUSE, node, 0, 200 * SIM_MS));
+        ck_assert(node == own || world_inject(fixture.world, WORLD_PAUSE, node, 0, ms * SIM_MS));
     }
 }
 
@@ -110,12 +110,12 @@ START_TEST(a_repeated_declare_asks_no_other_node)
     struct peer *p = declare_at((uint32_t)_i, "quorum", NULL, 0);
     put_declare(p, "quorum", NULL, 0);
     send_and_wait(p, SOON_MS);
-    pause_others((uint32_t)_i);
+    pause_others((uint32_t)_i, 2000);
     put_declare(p, "quorum", NULL, 0);
     send_and_wait(p, SOON_MS);
     ck_assert_uint_eq(declared_count(p), 0);
 
-    wait_ms(60);  // The lease has run out.
+    wait_ms(1200);  // It has lost its majority, and with that its lease.
     put_declare(p, "quorum", NULL, 0);
     send_and_wait(p, 50);
     ck_assert_uint_eq(p->received.len, 0);
@@ -212,7 +212,7 @@ START_TEST(an_empty_get_writes_nothing_and_asks_no_follower)
     struct peer *p = declare_at(1, "quorum", NULL, 0);
     put_get(p);
     send_and_wait(p, 20);
-    pause_others(1);
+    pause_others(1, 200);
     put_get(p);
     send_and_wait(p, SOON_MS);
     ck_assert_int_eq(count_received(p, AMQP_BASIC_GET_EMPTY_ID, NULL), 1);

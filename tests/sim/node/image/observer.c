@@ -2,6 +2,7 @@
 // Starts the node's own main function, and looks into the node for the world's checks. It changes nothing
 // but the level at which some clusters are founded.
 #include "consensus/host/host_core.h"
+#include "node/base/gate.h"
 #include "node/base/level.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
@@ -179,6 +180,15 @@ uint64_t image_metadata_term_led(void)
     struct consensus_status status;
     group_status(metastore_group(node->cluster.metastore), &status);
     return status.role == ROLE_LEADER ? status.term : 0;
+}
+
+uint64_t image_unproven_passes(void)
+{
+    uint64_t passes = 0;
+    for (uint32_t i = 0; node && node->cluster.metastore && i < node->workers_count; i++) {
+        passes += metastore_gate(node->cluster.metastore, i)->unproven_passes;
+    }
+    return passes;
 }
 
 const struct budget *image_budget(uint32_t worker)

@@ -1,0 +1,269 @@
+// SPDX-License-Identifier: Apache-2.0
+// Every node's answers are current, and a sick node delays the others' clients briefly or not at all. All
+// times are simulated.
+// links: world
+#include "tests/unit/node/publisher_fixture.h"
+
+enum { PROMPT_MS = 20, LEASE_WAIT_MS = 2500 };
+#define LONG_NS (60 * SIM_S)
+
+static uint32_t leader, healthy, other;
+static struct peer *client;  // At the healthy node.
+
+static void set_up(void)
+{
+    fixture_begin(3, NULL);
+    wait_ms(3000);
+    leader = world_metadata_leader(fixture.world);
+    healthy = leader % 3 + 1;
+    other = healthy % 3 + 1;
+    client = peer_open_at(healthy, DIALECT_AMQP09, 0);
+    amqp09_declare(client, "q", "classic", 0);
+}
+
+static void send_now(struct peer *p)
+{
+    p->received.len = 0;
+    world_socket_send(p->socket, buf_span(&p->out));
+    p->out.len = 0;
+}
+
+static uint64_t ms_until(struct peer *p, struct span answer)
+{
+    const uint64_t began = now_ms();
+    while (!peer_has_received(p, answer)) {
+        ck_assert_uint_lt(now_ms() - began, 10000);
+        wait_ms(1);
+    }
+    return now_ms() - began;
+}
+
+static void send_bind(struct peer *p, const char *key)
+{
+    amqp_send_queue_bind(&p->out, 1,
+                         &(struct amqp_queue_bind){.queue = span_str("q"),
+                                                   .exchange = span_str("amq.topic"),
+                                                   .routing_key = span_str(key)});
+    send_now(p);
+}
+
+static uint64_t ms_until_bound(struct peer *p)
+{
+    return ms_until(p, span_of("\x00\x32\x00\x15", 4));
+}
+
+static uint64_t bind_ms(void)
+{
+    char key[24];
+    snprintf(key, sizeof(key), "%llu", (unsigned long long)now_ms());
+    send_bind(client, key);
+    return ms_until_bound(client);
+}
+
+static void change(json_t *request)
+{
+    json_decref(ask(healthy, request));
+}
+
+// ---- answers are current ----
+
+enum { LAG_CUT, LAG_DISK, LAG_APPLYING, LAG_STUTTER, LAGS };
+
+static void make_other_lag(int how)
+{
+    struct world *w = fixture.world;
+    if (how == LAG_CUT) {
+        ck_assert(world_inject(w, WORLD_CUT_OFF, other, 0, 400 * SIM_MS));
+    } else if (how == LAG_DISK) {
+        ck_assert(world_slow_disk(w, other, 100 * SIM_MS, 2 * SIM_S));
+    } else if (how == LAG_APPLYING) {
+        ck_assert(world_stall_thread(w, other, "meta", 2500 * SIM_MS));
+    } else {
+        ck_assert(world_stutter(w, other, 600 * SIM_MS, 50 * SIM_MS, 2 * SIM_S));
+    }
+}
+
+START_TEST(a_login_through_a_lagging_node_needs_the_new_password)
+{
+    const struct dialect *dialect = &DIALECTS[_i % DIALECTS_COUNT];
+    make_other_lag(_i / DIALECTS_COUNT);
+    change(world_request("change_password", "guest", "new", NULL));
+    struct peer *outdated = peer_connect_to(other, dialect->port),
+                *right = peer_connect_to(other, dialect->port);
+    dialect->log_in(outdated, "guest", 0);
+    dialect->log_in(right, "new", 0);
+    send_now(outdated);
+    send_now(right);
+    wait_ms(15000);
+    ck_assert(outdated->has_ended);
+    ck_assert(!right->has_ended);
+}
+END_TEST
+
+START_TEST(a_listing_on_a_lagging_node_shows_the_change)
+{
+    make_other_lag(_i);
+    change(world_request("add_vhost", "new", NULL));
+    json_t *answer = ask(other, world_request("list_vhosts", NULL));
+    ck_assert_uint_eq(json_array_size(json_object_get(answer, "rows")), 2);
+    json_decref(answer);
+}
+END_TEST
+
+START_TEST(an_open_connection_on_a_lagging_node_has_lost_its_permission)
+{
+    struct peer *p = peer_open_at(other, DIALECT_AMQP09, 0);
+    make_other_lag(_i);
+    change(world_request("set_permissions", "guest", "", "", "", NULL));
+    amqp09_put_consume(p, "q");
+    send_now(p);
+    ms_until(p, span_str("ACCESS_REFUSED"));
+}
+END_TEST
+
+START_TEST(a_bind_that_finds_the_binding_made_keeps_the_same_promise)
+{
+    struct peer *second = peer_open_at(healthy, DIALECT_AMQP09, 0);
+    struct peer *publisher = peer_open_at(other, DIALECT_AMQP09, 0);
+    make_other_lag(LAG_CUT);
+    send_bind(client, "key");
+    wait_ms(PROMPT_MS);
+    send_bind(second, "key");
+    ms_until_bound(second);
+    peer_publish(publisher, DIALECT_AMQP09, "key", 1, 10);
+    wait_ms(3000);
+    ck_assert_int_eq(messages_in("q"), 1);
+}
+END_TEST
+
+START_TEST(health_checks_do_not_wait_on_a_lagging_node)
+{
+    static const char *const VERBS[] = {"ping", "check_running", "check_local_alarms", "check_virtual_hosts",
+                                        "status"};
+    make_other_lag(LAG_APPLYING);
+    bind_ms();
+    for (size_t i = 0; i < sizeof(VERBS) / sizeof(VERBS[0]); i++) {
+        const uint64_t began = now_ms();
+        json_decref(ask(other, world_request(VERBS[i], NULL)));
+        ck_assert_uint_le(now_ms() - began, PROMPT_MS);
+    }
+}
+END_TEST
+
+// ---- the others go on ----
+
+enum { LEADER_DIES, LEADER_PAUSES, LEADER_HAS_SLOW_DISK, LEADER_STUTTERS, TROUBLES };
+
+START_TEST(publishes_do_not_notice_the_metadata_leader)
+{
+    const int dialect = _i % DIALECT_STREAM, trouble = _i / DIALECT_STREAM;
+    struct peer *p = peer_open_at(healthy, dialect, 0), *binder = peer_open_at(healthy, DIALECT_AMQP09, 0);
+    peer_begin_publishing(p, dialect, "q");
+    amqp09_put_consume(client, "q");
+    peer_flush(client);
+    wait_ms(3000 + 61 * (uint64_t)_i);  // The lease has a different age each time.
+    if (trouble == LEADER_HAS_SLOW_DISK) {
+        ck_assert(world_slow_disk(fixture.world, leader, 300 * SIM_MS, LONG_NS));
+    } else if (trouble == LEADER_STUTTERS) {
+        ck_assert(world_stutter(fixture.world, leader, 600 * SIM_MS, 50 * SIM_MS, LONG_NS));
+    } else {
+        ck_assert(world_inject(fixture.world, trouble == LEADER_DIES ? WORLD_KILL : WORLD_PAUSE, leader, 0,
+                               LONG_NS));
+    }
+    for (int i = 0; i < 100; i++) {
+        if (i % 4 == 0) {
+            send_bind(binder, (char[]){(char)('A' + i / 4), 0});
+        }
+        client->received.len = 0;
+        peer_publish(p, dialect, "q", 1, 10);
+        ck_assert_uint_le(ms_until(client, span_str("mmmmmmmmmm")), PROMPT_MS);
+        wait_ms(50);
+    }
+}
+END_TEST
+
+START_TEST(the_end_of_a_process_ends_its_lease)
+{
+    ck_assert(world_inject(fixture.world, WORLD_KILL, _i ? leader : other, 0, LONG_NS));
+    ck_assert_uint_le(bind_ms(), 60);
+}
+END_TEST
+
+// A firewall that rejects packets must not pass for the end of a process.
+START_TEST(a_node_that_is_cut_off_delays_changes_once)
+{
+    if (_i) {
+        world_reject_at_cuts(fixture.world);
+    }
+    ck_assert(world_inject(fixture.world, WORLD_CUT_OFF, other, 0, LONG_NS));
+    const uint64_t first_ms = bind_ms();
+    ck_assert_uint_ge(first_ms, 2000);
+    ck_assert_uint_le(first_ms, LEASE_WAIT_MS + PROMPT_MS);
+    ck_assert_uint_le(bind_ms(), PROMPT_MS);
+}
+END_TEST
+
+START_TEST(a_slow_holder_stops_delaying_changes_and_gets_its_lease_back_when_it_is_well)
+{
+    struct world *w = fixture.world;
+    ck_assert(_i ? world_stutter(w, other, 600 * SIM_MS, 50 * SIM_MS, 12 * SIM_S)
+                 : world_stall_thread(w, other, "meta", 12 * SIM_S));
+    wait_ms(100);
+    ck_assert_uint_le(bind_ms(), _i ? 650 : 60);
+    for (int i = 0; i < 50; i++) {
+        wait_ms(200);
+        ck_assert_uint_le(bind_ms(), PROMPT_MS);
+    }
+    wait_ms(8000);
+    ck_assert(world_inject(w, WORLD_CUT_OFF, other, 0, SIM_S));
+    const uint64_t began = now_ms();
+    json_decref(ask(other, world_request("list_users", NULL)));
+    ck_assert_uint_le(now_ms() - began, PROMPT_MS);
+}
+END_TEST
+
+// ---- what goes on after an answer ----
+
+START_TEST(await_settled_waits_for_an_election)
+{
+    amqp09_declare(peer_open_at(other, DIALECT_AMQP09, 0), "there", _i ? "stream" : "quorum", 0);
+    ck_assert_uint_eq(world_queue_leader(fixture.world, "/", "there"), other);
+    ck_assert(world_inject(fixture.world, WORLD_POWER_CUT, other, 0, LONG_NS));
+    change(world_request("await_settled", NULL));
+    const uint32_t elected = world_queue_leader(fixture.world, "/", "there");
+    ck_assert(elected == leader || elected == healthy);
+}
+END_TEST
+
+START_TEST(await_settled_names_what_does_not_settle)
+{
+    ck_assert(world_stall_thread(fixture.world, other, "meta", LONG_NS));
+    bind_ms();
+    json_t *answer = answer_of(healthy, world_request("await_settled", "--timeout=3", NULL));
+    ck_assert_int_eq(json_integer_value(json_object_get(answer, "exit")), 75);
+    ck_assert(
+        strstr(json_string_value(json_object_get(answer, "error")), world_node_name(fixture.world, other)));
+    json_decref(answer);
+}
+END_TEST
+
+int main(void)
+{
+    TCase *tests = tcase_create("standing leases");
+    tcase_add_checked_fixture(tests, set_up, fixture_end);
+    tcase_set_timeout(tests, 60);
+    tcase_add_loop_test(tests, a_login_through_a_lagging_node_needs_the_new_password, 0,
+                        LAGS * DIALECTS_COUNT);
+    tcase_add_loop_test(tests, a_listing_on_a_lagging_node_shows_the_change, 0, LAGS);
+    tcase_add_loop_test(tests, an_open_connection_on_a_lagging_node_has_lost_its_permission, 0, LAGS);
+    tcase_add_test(tests, a_bind_that_finds_the_binding_made_keeps_the_same_promise);
+    tcase_add_test(tests, health_checks_do_not_wait_on_a_lagging_node);
+    tcase_add_loop_test(tests, publishes_do_not_notice_the_metadata_leader, 0, TROUBLES * DIALECT_STREAM);
+    tcase_add_loop_test(tests, the_end_of_a_process_ends_its_lease, 0, 2);
+    tcase_add_loop_test(tests, a_node_that_is_cut_off_delays_changes_once, 0, 2);
+    tcase_add_loop_test(tests, a_slow_holder_stops_delaying_changes_and_gets_its_lease_back_when_it_is_well,
+                        0, 2);
+    tcase_add_loop_test(tests, await_settled_waits_for_an_election, 0, 2);
+    tcase_add_test(tests, await_settled_names_what_does_not_settle);
+    return suite_run("standing_leases", tests);
+}
