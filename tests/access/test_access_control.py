@@ -79,7 +79,7 @@ def test_vhost_metadata_is_changed_one_field_at_a_time(cluster):
     with ThreadPoolExecutor(3) as pool:
         list(pool.map(lambda node, words: cluster.ctl(node, *words), NODES, changes))
     wanted = dict(zip(columns, ("a/b é", "second", ["z"], "classic", True)))
-    wait_until(lambda: row(cluster, "list_vhosts", "name", "a/b é", *columns) == wanted)
+    assert row(cluster, "list_vhosts", "name", "a/b é", *columns) == wanted
     refused = cluster.ctl("n1", "delete_vhost", "a/b é", check=False)
     assert refused.returncode == 65 and "protected from deletion" in refused.stderr
     cluster.ctl("n2", "disable_vhost_deletion_protection", "a/b é")

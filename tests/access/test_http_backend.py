@@ -178,7 +178,6 @@ def test_users_of_one_name_in_two_back_ends_neither_see_nor_close_each_others_co
     stored, external = (Api(nodes, asked, login=f"{name}:{password}") for password in ("stored", "external"))
     with connect(nodes, "n1", "/", name, "stored") as connection:
         channel = connection.channel()
-        wait_until(lambda: stored.request("GET", "whoami").status == 200, f"{asked} to know the user")
         own = wait_until(lambda: stored.get("connections"))[0]
         assert len(stored.get("channels")) == 1
         assert external.get("connections") == external.get("channels") == []

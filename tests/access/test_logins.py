@@ -42,7 +42,7 @@ def test_anonymous_is_guest_and_not_the_default_user(box):
         assert try_login(node, **ANONYMOUS) == "connection.close"
         wait_until(lambda: "user 'guest' - invalid credentials" in node.log(), "the reason")
         node.ctl("change_password", "guest", "guest")
-        wait_until(lambda: try_login(node, **ANONYMOUS) == "connection.tune")
+        assert try_login(node, **ANONYMOUS) == "connection.tune"
 
 
 def test_anonymous_can_stand_for_another_user(box):
@@ -74,10 +74,9 @@ def test_the_limits_of_a_node_on_channels_and_consumers(box):
 
 def consumers_on_every_node(cluster, user, **options):
     cluster.ctl("n1", "add_user", user, "secret")
+    cluster.ctl("n1", "set_permissions", user, ".*", ".*", ".*")
     clients = []
     for node in ("n1", "n2", "n3"):
-        # The read barrier of a change makes sure that the node knows the user. A login has none.
-        cluster.ctl(node, "set_permissions", user, ".*", ".*", ".*")
         clients.append(login(cluster, node, response=f"\0{user}\0secret".encode(), **options))
         clients[-1].declare(user)
         assert clients[-1].call(1, "basic.consume", queue=user).name == "basic.consume-ok"

@@ -62,7 +62,7 @@ def test_a_queue_is_described_purged_and_deleted_through_another_node(nodes, kin
         assert there("DELETE", queue).body == {b"message_count": 3}
     with connect(nodes, "n2") as third:  # The first one is about to get a detach for its sender.
         here = Management(third)
-        wait_until(lambda: here("GET", queue).status == 404, "the other node to know")
+        assert here("GET", queue).status == 404
 
 
 def test_a_binding_with_arguments_is_deleted_by_its_location(nodes):

@@ -1,14 +1,10 @@
 """A vhost can be used through any node as soon as its creation has been answered."""
 import socket
-import time
 
 from pika import frame, spec
 
 from http_api import Api
-from waiting import wait_until
 from warren import Cluster
-
-BARRIER_S = 1  # How long a node waits for its read barrier.
 
 
 def send(client, method):
@@ -33,21 +29,12 @@ def open_on_a_node_that_is_behind(cluster, vhost):
             Api(cluster).put(f"global-parameters/{vhost}-{n}", {"value": vhost * 8000})
         Api(cluster).put(f"vhosts/{vhost}")
         send(client, spec.Connection.Open(vhost))
-        resumed = time.monotonic()
         cluster.do("resume", "n3")
-        return receive(client).NAME, time.monotonic() - resumed
+        return receive(client).NAME
 
 
 def test_a_node_that_has_not_heard_of_a_vhost_asks_before_it_refuses():
     # Each handshake stays open during 21 changes, and perhaps an election.
     with Cluster(3, "handshake_timeout = 600000\n") as cluster:
-        answers = []
-
-        def is_opened_four_times():
-            answer, seconds = open_on_a_node_that_is_behind(cluster, f"new-{len(answers)}")
-            answers.append(answer)
-            # A busy machine can use up the barrier's time. An earlier refusal has no excuse.
-            assert answer == "Connection.OpenOk" or seconds >= BARRIER_S, f"refused after {seconds:.3f} s"
-            return answers.count("Connection.OpenOk") == 4
-
-        wait_until(is_opened_four_times, limit_s=120, details=lambda: answers)
+        for n in range(3):
+            assert open_on_a_node_that_is_behind(cluster, f"new-{n}") == "Connection.OpenOk"

@@ -156,11 +156,6 @@ def has_three_voters(node):
     return sum("voter" in row.values() for row in node.json("coordinator_status")) == 3
 
 
-def await_queue(node, queue):
-    """quorum_status fails on a node that has not heard of the queue yet."""
-    wait_until(lambda: {"name": queue} in node.json("list_queues", "name"), f"{node.name} to list {queue}")
-
-
 def lead(asked, queue, leader):
     def leads():
         asked.ctl("-q", "transfer_leadership", queue, leader.name, check=False)
@@ -237,7 +232,6 @@ def test_lone_nodes_join_and_give_up_their_data(trio):
     p = c.ctl("join_cluster", f"other@localhost=127.0.0.1:{free_port()}", check=False)
     assert p.returncode == 69 and "forget_cluster_node" in p.stderr, "a member of a cluster of several is refused and told what to do"
     declare(c, "three", 10)
-    await_queue(a, "three")
     wait_until(lambda: [r["Membership"] for r in a.json("quorum_status", "three")] == ["voter"] * 3 and has_three_voters(a))
     b.kill()
     assert drain(a, "three") == list(range(10)), "a queue of the three survives the loss of one of them"
@@ -370,7 +364,6 @@ def test_forgotten_nodes_stay_out_unless_they_come_back_empty(trio):
     conn = b.connect()
     conn.channel().queue_declare("alone", durable=True, arguments=dict(QUORUM, **{"x-quorum-initial-group-size": 1}))
     conn.close()
-    await_queue(a, "after")
     # What was filled anew votes again: else the others would be no majority without b.
     wait_until(lambda: all([r["Membership"] for r in a.json("quorum_status", q)] == ["voter"] * 3 for q in ("three", "after")), details="expected: the queues have three voters again")
     wait_until(lambda: has_three_voters(a))

@@ -182,7 +182,7 @@ def test_many_queues_change_all_their_members_asked_twice_at_once(cluster):
         del at_once[:]
     took = time.monotonic() - began
     def misplaced(): return {n: q["members"] for n, q in rows(cluster, "n1", "many-").items() if sorted(q["members"]) != at("n3", "n4", "n5")}
-    wait_until(lambda: not misplaced(), "n1 to list the new members", details=misplaced)
+    assert not misplaced()
     wait_until(lambda: votes(cluster, "n2", "many-7") == at("n3", "n4", "n5"), step_s=0.1, details=lambda: f"{votes(cluster, 'n2', 'many-7')} vote")
     print(f"# {QUEUES} queues from one member to three others, every command twice: {took:.1f} s", flush=True)
     load.end()

@@ -5,7 +5,6 @@ from contextlib import ExitStack
 import pika
 
 from federation import Site
-from waiting import wait_until
 
 PUBLISHERS = 12
 
@@ -13,8 +12,6 @@ PUBLISHERS = 12
 def test_a_node_that_wakes_drops_no_publish_for_a_new_binding(cluster):
     site = Site(cluster, "waking")
     site.queue("old", "amq.direct", "shared", kind="classic")
-    wait_until(lambda: "waking" in cluster.ctl("n2", "list_user_permissions", "guest").stdout,
-               "n2 to know the vhost")
     with ExitStack() as stack:
         channels = [stack.enter_context(site.connect("n2")).channel() for _ in range(PUBLISHERS)]
         for channel in channels:

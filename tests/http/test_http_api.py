@@ -73,7 +73,6 @@ def test_a_binding_is_found_and_deleted_at_its_location(api, vhost):
 @pytest.mark.parametrize("kind", ["classic", "quorum"])
 def test_messages_are_published_and_taken(cluster, api, vhost, kind):
     api.put(f"queues/{vhost}/q", {**DURABLE, "arguments": {"x-queue-type": kind}, "node": "n2@localhost"})
-    wait_until(lambda: api.request("GET", f"queues/{vhost}/q").status == 200)
     assert api.get(f"queues/{vhost}/q")["node"] == "n2@localhost"
     properties = {"delivery_mode": 2, "headers": {"a": [1, "x"]}, "timestamp": 5, "content_type": "t"}
     every_byte = base64.b64encode(bytes(range(256))).decode()
@@ -149,7 +148,6 @@ def test_connections_of_other_nodes_are_listed_and_closed(cluster, api, vhost):
     channel = connection.channel()
     channel.queue_declare("q", durable=True)
     channel.basic_consume("q", print, consumer_tag="tag", arguments={"x-consumer-timeout": 77000})
-    wait_until(lambda: api.get(f"queues/{vhost}"), "n1 to learn of the queue")
     [listed] = api.get(f"vhosts/{vhost}/connections")
     assert (listed["node"], listed["user"]) == ("n3@localhost", "guest")
     [its_channel] = api.get(path("connections", listed["name"], "channels"))

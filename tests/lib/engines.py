@@ -16,11 +16,7 @@ def set_engine(cluster, queue, engine, node="n1", **more):
 
 def placement(cluster, queue, node="n1"):
     """The engine, and the sorted short names of the members."""
-    def ask():
-        answer = Api(cluster, node).request("GET", path("queues", "/", queue) + "?columns=engine,members")
-        return answer.status == 200 and answer.body
-
-    found = wait_until(ask, f"{node} to know {queue}")
+    found = Api(cluster, node).get(path("queues", "/", queue) + "?columns=engine,members")
     return found["engine"], sorted(member.split("@")[0] for member in found["members"])
 
 

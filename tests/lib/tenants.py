@@ -6,7 +6,6 @@ import pika
 import pytest
 from pika.adapters.blocking_connection import BlockingChannel
 
-from waiting import wait_until
 from warren import Cluster
 
 numbers = itertools.count()
@@ -50,14 +49,13 @@ class Tenant:
 
     def try_connect(self, node: str = "n1") -> pika.BlockingConnection | None:
         try:
-            self.connections.append(connect(self.cluster, node, self.vhost, self.user, "secret"))
+            return self.connect(node)
         except pika.exceptions.AMQPConnectionError:
             return None
-        return self.connections[-1]
 
     def connect(self, node: str = "n1") -> pika.BlockingConnection:
-        """Waits until the node has heard of the user's permissions."""
-        return wait_until(lambda: self.try_connect(node), f"a login on {node}")
+        self.connections.append(connect(self.cluster, node, self.vhost, self.user, "secret"))
+        return self.connections[-1]
 
     def channel(self, node: str = "n1") -> BlockingChannel:
         channel = self.connect(node).channel()

@@ -165,7 +165,7 @@ class Cluster:
         c.close()
 
     def queue_row(self, node, queue, *columns):
-        """The queue's row of list_queues. A listing has no read barrier, so this waits until the node knows the queue."""
+        """The queue's row of list_queues. It waits for the queue, because the listings of older releases may lag."""
         return wait_until(lambda: next((q for q in self.json(node, "list_queues", "name", *columns) if q["name"] == queue), None),
                           f"{node} to list {queue}")
 

@@ -128,7 +128,6 @@ def test_a_client_id_does_not_let_a_reader_delete_an_exclusive_queue(node):
     api.put("users/reader", {"password": "secret", "tags": ""})
     api.put("permissions/%2F/reader", {"configure": "", "write": "", "read": ".*"})
     login = {"user": "reader", "password": "secret"}
-    wait_until(lambda: Mqtt(node.port("n1", "mqtt"), **login).connack.reason == 0)
     with node.connect("n1") as amqp:
         amqp.channel().queue_declare("mqtt-subscription-ownedqos1", exclusive=True)
         assert Mqtt(node.port("n1", "mqtt"), "owned", clean=False, **login).connack.reason == 0x87

@@ -54,9 +54,6 @@ class Tenant:
         self.admin.confirm_delivery()
         self.declare("q")
         self.admin.queue_bind("q", "amq.topic", "q")
-        permission = path("permissions", self.name, "guest")
-        wait_until(lambda: all(Api(cluster, node).request("GET", permission).status == 200 for node in NODES),
-                   "every node to allow a login")
 
     def declare(self, queue, kind="quorum", **arguments):
         self.admin.queue_declare(queue, durable=True, arguments={"x-queue-type": kind, **arguments})

@@ -183,7 +183,6 @@ def test_rates_follow_the_traffic_and_can_be_sorted_by(cluster, story):
     channel = confirming(cluster, "n1", virtual_host="rates")
     for name in ("idle", "rising"):
         declare(channel, name, "quorum")
-    wait_until(lambda: len(api.get("queues/rates")) == 2, "n3 to learn of the queues")
     by_rate = {"queues/rates": ("messages_details", "rising"),
                "exchanges/rates": ("message_stats.publish_in_details", ""),
                "vhosts": ("message_stats.confirm_details", "rates"),

@@ -49,7 +49,6 @@ def add_user(cluster, connect, name, read=".*", write=".*"):
     api.put(f"users/{name}", {"password": "secret", "tags": ""})
     api.put(f"permissions/%2F/{name}", {"configure": ".*", "write": ".*", "read": ".*"})
     api.put(f"topic-permissions/%2F/{name}", {"exchange": "amq.topic", "write": write, "read": read})
-    wait_until(lambda: connect("n1", user=name, password="secret").connack.reason == 0)
     return {"user": name, "password": "secret"}
 
 
@@ -529,7 +528,6 @@ def test_topic_permissions_know_the_client_id(cluster, connect):
         connect("n1", "d1", will={"topic": "d2/will", "payload": "forged"}, **login).disconnect(4)
         connect("n1", "d1", will={"topic": "d1/will", "payload": "own"}, **login).disconnect(4)
         assert s.receive().payload == b"own"
-    wait_until(lambda: connect("n2", **login).connack.reason == 0, "n2 to know the user")
     with connect("n2", "d1", **login) as c:
         c.subscribe("d1/#")
         Api(cluster).expect(
@@ -541,7 +539,6 @@ def test_topic_permissions_know_the_client_id(cluster, connect):
 def test_vhosts_are_separate_and_take_their_records_with_them(cluster, connect):
     api = Api(cluster)
     api.put("vhosts/other")
-    wait_until(lambda: connect("n1", user="other:guest").connack.reason == 0)
     with connect("n1", "twin") as here, connect("n1", "twin", user="other:guest", **LASTING) as there:
         there.publish("apart", b"there", retain=True)
         there.ping()
@@ -551,7 +548,6 @@ def test_vhosts_are_separate_and_take_their_records_with_them(cluster, connect):
         api.expect(204, "DELETE", "vhosts/other")
         assert there.end() == 0x98
     api.put("vhosts/other")
-    wait_until(lambda: connect("n1", user="other:guest").connack.reason == 0)
     with connect("n1", "twin", user="other:guest", **LASTING) as there:
         assert not there.connack.present
         there.subscribe("apart")

@@ -171,7 +171,6 @@ def test_a_member_that_joins_as_the_last_one_leaves_loses_nothing(cluster, conne
 def test_a_backup_has_retained_messages_wills_and_packet_ids(cluster, connect, tmp_path):
     api, file, login = Api(cluster), str(tmp_path / "backup"), {"user": "saved:guest"}
     api.put("vhosts/saved")
-    wait_until(lambda: connect("n1", **login).connack.reason == 0)
     large = {f"large/{i}": bytes([i]) * 300000 for i in range(5)}
     will = {"topic": "gone", "payload": "will", "qos": 1, "retain": True}
     with connect("n1", "device", will=will, **login, **LASTING) as c, connect("n1", **login) as p:
@@ -187,8 +186,6 @@ def test_a_backup_has_retained_messages_wills_and_packet_ids(cluster, connect, t
         assert c.end() == p.end() == 0x98
     assert "7 retained messages and sessions" in cluster.ctl("n2", "restore", "--check", file).stdout
     assert cluster.json("n2", "restore", file)["mqtt_records"] == 7
-    for node in ("n1", "n3"):
-        wait_until(lambda node=node: connect(node, **login).connack.reason == 0, f"{node} to know the vhost")
     with connect("n3", **login) as s:
         s.subscribe("large/+", 1)
         assert {m.topic: m.payload for m in (s.receive() for _ in large)} == large

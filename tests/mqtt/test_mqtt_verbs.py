@@ -28,8 +28,6 @@ class Site:
         self.cluster, self.vhost, self.api = cluster, f"v{next(NUMBERS)}", Api(cluster)
         cluster.ctl("n2", "add_vhost", self.vhost)
         cluster.ctl("n2", "set_permissions", "-p", self.vhost, "guest", ".*", ".*", ".*")
-        wait_until(lambda: self.api.request("GET", f"permissions/{self.vhost}/guest").status == 200,
-                   "n1 to know the vhost")
 
     def connect(self, client_id="", **more):
         return Mqtt(self.cluster.port("n2", "mqtt"), client_id, user=f"{self.vhost}:guest", **more)
@@ -53,7 +51,7 @@ class Site:
         return self.cluster.ctl("n1", verb, "-p", self.vhost, *args, check=check)
 
     def rows(self, verb, *args, count):
-        """A listing has no read barrier, so this waits for the number of rows."""
+        """MQTT's state may be stored after the client's answer, so this waits for the number of rows."""
         def read():
             rows = self.cluster.json("n1", verb, "-p", self.vhost, *args)
             return [rows] if len(rows) == count else None

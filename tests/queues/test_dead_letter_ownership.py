@@ -146,7 +146,6 @@ def test_a_policy_gives_letters_without_a_route_another_or_drops_them(cluster, c
     declare(channel, "typo-dead", "stream")
     for repair in (route_to("typo-dead"), {}):
         put_policy(cluster, "n2", "typo", route_to("tpyo-dead"))
-        wait_until(lambda: listed(cluster, "n3", "typo").get("policy"), "the policy")
         publish(channel, "typo", b"1", b"2")
         wait_for_letters(cluster, "typo", 2)
         put_policy(cluster, "n2", "typo", repair)

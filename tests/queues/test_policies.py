@@ -118,7 +118,6 @@ def test_an_alternate_exchange_by_policy_yields_to_the_argument(tenant):
         channel.basic_publish(exchange, "key", b"m", mandatory=True)
     assert (depth(channel, "by-policy"), depth(channel, "by-argument")) == (2, 1)
     tenant.ctl("clear_policy", "p")
-    channel.queue_declare("by-policy", durable=True, arguments={"x-queue-type": "classic"})  # A read barrier.
     with pytest.raises(pika.exceptions.UnroutableError):
         channel.basic_publish("x-before", "key", b"m", mandatory=True)
 
@@ -227,7 +226,7 @@ def test_global_parameters_and_the_cluster_name_reach_every_node(cluster):
     cluster.ctl("n1", "set_global_parameter", "g", '{"a": [1, 2]}')
     cluster.ctl("n2", "set_cluster_name", "héllo")
     wanted = [{"name": "g", "value": '{"a":[1,2]}'}, {"name": "cluster_name", "value": '"héllo"'}]
-    wait_until(lambda: cluster.json("n3", "list_global_parameters") == wanted)
+    assert cluster.json("n3", "list_global_parameters") == wanted
     assert cluster.json("n3", "cluster_status")["cluster_name"] == "héllo"
     with cluster.connect("n3") as connection:
         assert connection._impl.server_properties["cluster_name"] == "héllo"

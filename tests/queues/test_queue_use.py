@@ -38,7 +38,6 @@ def test_http_leaves_an_exclusive_queue_to_its_connection(cluster, node):
         name = channel.queue_declare("", exclusive=True).method.queue
         channel.basic_publish("", name, b"mine")
         queue = path("queues", "/", name)
-        wait_until(lambda: api.request("GET", queue).status == 200, "the node to know the queue")
         for method, target, body in [("DELETE", queue, None), ("DELETE", f"{queue}/contents", None),
                                      ("POST", f"{queue}/get", GET),
                                      ("POST", path("bindings", "/", "e", "amq.direct", "q", name), {})]:

@@ -115,7 +115,7 @@ def test_arguments_and_policies_follow_the_traits(node):
         declare(channel, "p.refused", "echo", **{"x-message-ttl": 1000})
     channel.connection.close()
     node.ctl("n1", "set_policy", "ttl", r"^p\.", '{"message-ttl": 5000}', "--apply-to", "queues")
-    wait_until(lambda: listed(node)["p.latest"]["policy"] == "ttl", "the policy to apply")
+    assert listed(node)["p.latest"]["policy"] == "ttl"
     assert not listed(node)["p.echo"]["policy"]
 
 

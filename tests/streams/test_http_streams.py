@@ -26,9 +26,6 @@ def api(cluster):
 def vhost(cluster, api):
     name = f"streams-{next(numbers)}"
     api.put(f"vhosts/{name}")
-    for node in ("n2", "n3"):
-        other = Api(cluster, node)
-        wait_until(lambda other=other: other.request("GET", f"permissions/{name}/guest").status == 200)
     yield name
     api.expect(204, "DELETE", f"vhosts/{name}")
 
@@ -45,7 +42,6 @@ def name_of(client):
 
 def known_stream(api, vhost, client, arguments=None):
     stream = new_stream(client, arguments)
-    wait_until(lambda: api.request("GET", f"queues/{vhost}/{stream}").status == 200)
     return stream
 
 
@@ -59,7 +55,6 @@ def test_publishers_and_consumers_are_found_by_vhost_stream_and_connection(clust
         assert other.create(second) == other.declare_publisher(7, second, "named") == Code.OK
         other.write(7, 1, [b"a", b"b"])
         assert other.subscribe(8, second, credit=0) == client.subscribe(9, first) == Code.OK
-        wait_until(lambda: api.request("GET", path("queues", vhost, second)).status == 200)
         for kind, field, mine, theirs in (("publishers", "publisher_id", 0, 7),
                                           ("consumers", "subscription_id", 9, 8)):
             assert sorted(values(api, f"{kind}/{vhost}", field)) == sorted([mine, theirs])
@@ -76,7 +71,6 @@ def test_publishers_and_consumers_are_found_by_vhost_stream_and_connection(clust
 def test_what_a_path_names_must_exist(cluster, api, vhost, client):
     with cluster.connect("n2", virtual_host=vhost) as amqp:
         amqp.channel().queue_declare("queue", durable=True)
-        wait_until(lambda: api.request("GET", f"queues/{vhost}/queue").status == 200)
         [not_stream] = {c["name"] for c in api.get(f"vhosts/{vhost}/connections")} - {name_of(client)}
         for wrong in (path("connections", "/", name_of(client)), path("connections", vhost, not_stream)):
             for method, rest in (("GET", ""), ("GET", "/publishers"), ("GET", "/consumers"), ("DELETE", "")):
