@@ -5,9 +5,10 @@
 // A new leader assumes that every member holds a lease. Those of later leaders need no care, because they
 // include all that this one has committed.
 //
-// A member that is much later with an entry than a majority, or that misses a round, is barred: it is asked
-// to give its lease back, and gets none until it has kept up for a while. That only decides who waits, and
-// safety does not depend on it.
+// A member is barred if it is much later with an entry than a majority, misses a round, or counts as a slow
+// node. It is asked to give its lease back, and gets none until it has kept up for a while. That only decides
+// who waits, and safety does not depend on it.
+#include "consensus/host/host_slow.h"
 #include "metastore/metastore_internal.h"
 #include "node/base/minmax.h"
 
@@ -213,6 +214,9 @@ static void begin_round(struct metastore *m, uint64_t now)
 static void renew(struct metastore *m, struct lease_member *member, const struct consensus_status *status,
                   uint64_t now)
 {
+    if (host_node_is_slow(m->host, member->node_id)) {
+        bar(m, member, now);
+    }
     if (member->report_due_at == 0) {
         member->report_due_at = now + LEASE_ROUND_NS * 3 / 4;
     } else if (now >= member->report_due_at) {

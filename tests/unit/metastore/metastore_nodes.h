@@ -3,6 +3,7 @@
 // who is whoever the test says, frames that arrive when the test says. Real raft under it: tests/sim.
 // Included by one C file per program, for it defines the functions of host.h.
 #pragma once
+#include "consensus/host/host_slow.h"
 #include "meta_fixture.h"
 #include "metastore/metastore.h"
 #include "node/base/log.h"
@@ -144,6 +145,12 @@ struct net *host_net(const struct host *h)
 bool host_node_is_alive(const struct host *h, uint32_t node_id)
 {
     return node_id == h->node || (w.node[node_id].is_up && w.has_quorum);
+}
+
+bool host_node_is_slow(const struct host *h, uint32_t node_id)
+{
+    (void)h, (void)node_id;
+    return false;
 }
 
 void host_on_frames(struct host *h, uint16_t first, uint16_t last, host_frame_fn *fn, void *ctx)

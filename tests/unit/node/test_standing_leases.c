@@ -214,7 +214,7 @@ START_TEST(a_slow_holder_stops_delaying_changes_and_gets_its_lease_back_when_it_
         wait_ms(200);
         ck_assert_uint_le(bind_ms(), PROMPT_MS);
     }
-    wait_ms(8000);
+    wait_ms(90000);  // It has also counted as a slow node.
     ck_assert(world_inject(w, WORLD_CUT_OFF, other, 0, SIM_S));
     const uint64_t began = now_ms();
     json_decref(ask(other, world_request("list_users", NULL)));
