@@ -37,6 +37,33 @@ bool connection_readmit(struct connection *c, bool can_be_refused)
     return true;
 }
 
+static void pause_for(struct connection *c, enum offer_reason reason)
+{
+    if (reason == OFFER_ALARM || reason == OFFER_RATE) {
+        connection_set_pause(c, reason == OFFER_ALARM ? PAUSE_ALARM : PAUSE_RATE, true);
+    }
+}
+
+enum offer_answer connection_publish(struct connection *c, struct publisher *p, struct offer *o,
+                                     struct offer_result *out)
+{
+    o->resume = resume;
+    o->resume_ctx = c;
+    const enum offer_answer answer = publisher_offer(p, o, out);
+    pause_for(c, out->reason);
+    if (out->paid_bytes > 0) {
+        c->hangup_checks = CONNECTION_MOVED;
+    }
+    return answer;
+}
+
+bool connection_may_publish(struct connection *c, const struct publisher *p)
+{
+    const enum offer_reason reason = publisher_obstacle(p);
+    pause_for(c, reason);
+    return reason == OFFER_NO_REASON;
+}
+
 bool connection_pay(struct connection *c, uint64_t messages, uint64_t bytes)
 {
     if (!admission_pay(c->session->admission, messages, bytes, resume, c)) {

@@ -3,13 +3,14 @@
 //
 // A protocol asks as soon as it can tell that the next frame begins a message. Where one frame holds the
 // whole message it asks in `frame_size`, so that a blocked vhost keeps no unfinished messages in memory that
-// other vhosts need. A message that has been admitted is read to its end. The protocol then checks the
-// permissions, and pays the rates just before it publishes.
+// other vhosts need. A message that has been admitted is read to its end. The protocol then hands it to
+// connection_publish.
 //
 // Thread: the worker's.
 #pragma once
 #include "node/connection/connection.h"
 #include "node/session/admission.h"
+#include "node/session/offer.h"
 
 // Whether the protocol has to look at the frame at the front of the input.
 static inline bool connection_needs_admission(const struct connection *c)
@@ -24,14 +25,21 @@ enum admission_verdict connection_admit(struct connection *c, const struct admis
 // blocked until it is woken.
 MUST_USE bool connection_readmit(struct connection *c, bool can_be_refused);
 
-// Whether the protocol has to call connection_pay.
+// As publisher_offer, whose `resume` it sets. If the message waits, the connection is paused, or is woken by
+// the publisher's `full`. The protocol ends PAUSE_ALARM.
+MUST_USE enum offer_answer connection_publish(struct connection *c, struct publisher *p, struct offer *o,
+                                              struct offer_result *out);
+// The same for publisher_obstacle. Returns false if the next message must wait.
+MUST_USE bool connection_may_publish(struct connection *c, const struct publisher *p);
+
+// Whether a protocol that publishes without a struct publisher has to call connection_pay.
 static inline bool connection_has_rates(const struct connection *c)
 {
     return c->session->admission && admission_has_rates(c->session->admission);
 }
 
 // If it returns false, the connection is paused, and is woken when the same call will succeed. After a
-// success the protocol calls publisher_note_payment, or connection_refund if it does not publish.
+// success the protocol calls connection_refund for what it does not publish.
 MUST_USE bool connection_pay(struct connection *c, uint64_t messages, uint64_t bytes);
 void connection_refund(const struct connection *c, uint64_t messages, uint64_t bytes);
 // Ends such a pause of a connection that takes no more publishes, so that the peer's goodbye can be read.

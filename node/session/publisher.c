@@ -191,9 +191,6 @@ enum publish_status publisher_publish(struct publisher *p, const struct publicat
         struct queue_publish message = m->message;
         result->routed = publisher_route_destinations(&route);
         result->number = publisher_send(p, &route, &message, NULL);
-    } else if (p->paid_bytes > 0) {
-        publisher_refund(p, p->paid_bytes);
-        p->paid_bytes = 0;
     }
     return status;
 }
@@ -201,8 +198,6 @@ enum publish_status publisher_publish(struct publisher *p, const struct publicat
 uint64_t publisher_refuse(struct publisher *p)
 {
     assert(p->config.confirmed);
-    assert(p->config.session);
-    admission_count_refused(p->config.session->admission, 1);
     const uint64_t number = confirms_add(&p->confirms, 1);
     confirms_settle(&p->confirms, number, true);
     publisher_note_outcomes(p);

@@ -40,7 +40,7 @@ struct client {
     struct map consumers;    // The subscription, for listings.
     uint64_t delivered;      // The number of the last delivery.
     uint64_t untaken_bytes;  // Of the deliveries in the output.
-    bool is_greeted, is_full;
+    bool is_greeted;
 };
 
 static struct client *client_of(const struct session *session)
@@ -80,24 +80,30 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
 static void on_full(void *ctx, bool is_full)
 {
     struct client *c = ctx;
-    c->is_full = is_full;
+    (void)is_full;
     connection_wake(&c->conn);
 }
 
-static void put(struct client *c, struct span rest)
+// Returns false if the line must be offered again.
+static bool put(struct client *c, struct span rest)
 {
+    const size_t bytes = rest.len;
     struct client_message in = {.exchange = span_str(""), .user = &c->session.user};
     in.routing_key = sample_take(&rest, ' ');
     in.properties = sample_take(&rest, ' ');
     in.body = rest;
-    struct session_error error = {.text = "the message is malformed"};
+    struct offer_result result = {.error.text = "the message is malformed"};
     struct publication publication;
-    struct publish_result result;
-    if (in.routing_key.len > UINT8_MAX || !sample_hex_read(in.body, NULL) ||
-        !publication_prepare_encoded(c->service->sessions, SAMPLE_TAG, &in, &publication, &error) ||
-        publisher_publish(c->publisher, &publication, &result, &error) != PUBLISH_OK) {
-        fail(c, error.text);
+    enum offer_answer answer = OFFER_REFUSED;
+    if (in.routing_key.len <= UINT8_MAX && sample_hex_read(in.body, NULL) &&
+        publication_prepare_encoded(c->service->sessions, SAMPLE_TAG, &in, &publication, &result.error)) {
+        struct offer offer = {.message = &publication, .bytes = bytes};
+        answer = connection_publish(&c->conn, c->publisher, &offer, &result);
     }
+    if (answer == OFFER_REFUSED) {
+        fail(c, result.error.text);
+    }
+    return answer != OFFER_WAITS;
 }
 
 // ---- 6. consuming ----
@@ -269,7 +275,7 @@ static const struct session_protocol session_protocol = {.name = "Sample",
 
 // ---- 3. the bytes ----
 
-static void handle(struct client *c, struct span line)
+static bool handle(struct client *c, struct span line)
 {
     const struct span command = sample_take(&line, ' ');
     if (!c->is_greeted && span_equal(command, span_str(SAMPLE_GREETING))) {
@@ -277,7 +283,7 @@ static void handle(struct client *c, struct span line)
     } else if (c->is_greeted && !c->publisher && span_equal(command, span_str("LOGIN"))) {
         login(c, line);
     } else if (c->publisher && span_equal(command, span_str("PUT"))) {
-        put(c, line);
+        return put(c, line);
     } else if (c->publisher && !c->subscription.queue && span_equal(command, span_str("SUBSCRIBE"))) {
         subscribe(c, line);
     } else if (c->subscription.queue && span_equal(command, span_str("ACK"))) {
@@ -285,6 +291,7 @@ static void handle(struct client *c, struct span line)
     } else {
         fail(c, "unexpected command");
     }
+    return true;
 }
 
 static struct client *client_on(const struct connection *conn)
@@ -304,24 +311,12 @@ static size_t frame_size(struct connection *conn, struct span input)
 static bool take_frame(struct connection *conn, struct span line)
 {
     struct client *c = client_on(conn);
-    const bool is_alarm = session_service_alarms(c->service->sessions) != 0;
-    if (c->publisher && span_starts_with(line, "PUT") && (c->is_full || is_alarm)) {
-        connection_pause(conn, PAUSE_ALARM, is_alarm);
-        return false;
-    }
     const struct admission_request request = {0};
     if (connection_needs_admission(conn) && span_starts_with(line, "PUT") &&
         connection_admit(conn, &request) != ADMISSION_GRANTED) {
         return false;
     }
-    if (c->publisher && connection_has_rates(conn) && span_starts_with(line, "PUT")) {
-        if (!connection_pay(conn, 1, line.len)) {
-            return false;
-        }
-        publisher_note_payment(c->publisher, line.len);  // The publisher refunds a line that it refuses.
-    }
-    handle(c, sample_take(&line, '\n'));
-    return true;
+    return handle(c, sample_take(&line, '\n'));
 }
 
 static void close_for(struct connection *conn, enum connection_cause cause)

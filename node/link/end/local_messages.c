@@ -2,6 +2,7 @@
 // The messages of an end in this cluster: its consumers and its publisher (local.h).
 #include "node/base/reply_code.h"
 #include "node/link/end/local.h"
+#include "node/session/offer.h"
 #include "node/session/publisher_queue.h"
 #include "proto/amqp10/sections.h"
 #include <stdio.h>
@@ -252,31 +253,39 @@ static void on_rate_allows(void *ctx)
     end_wake(l->end);
 }
 
-static bool has_rates(const struct local_end *l)
+// A link publishes inside the callback that delivers the message, and local_pressure holds back the next.
+// Returns false if the end has failed.
+static bool offer_message(struct local_end *l, const struct link_message *m, struct offer offer,
+                          struct offer_result *result)
 {
-    return l->session.admission && admission_has_rates(l->session.admission);
+    struct publication publication;
+    offer.message = &publication;
+    offer.bytes = m->header.len + m->body.len;
+    offer.is_taken_in = offer.cannot_wait = true;
+    offer.resume = on_rate_allows;
+    offer.resume_ctx = l;
+    if (prepare(l, m, &publication, &result->error)) {
+        publication.message.skips_deduplication = m->may_be_returning;
+        if (publisher_offer(l->publisher, &offer, result) == OFFER_SENT) {
+            return true;
+        }
+    }
+    end_fail(l->end, result->error.code, "%s", result->error.text);
+    return false;
 }
 
 void local_send(struct local_end *l, const struct local_publish *p)
 {
-    const struct link_message *m = &p->message;
-    struct publication publication;
-    struct publish_result result;
-    struct session_error error;
-    if (!prepare(l, m, &publication, &error)) {
-        end_fail(l->end, error.code, "%s", error.text);
-        return;
-    }
-    publication.message.skips_deduplication = m->may_be_returning;
-    if (has_rates(l)) {
-        publisher_note_payment(l->publisher, m->header.len + m->body.len);
-    }
-    if (publisher_publish(l->publisher, &publication, &result, &error) != PUBLISH_OK) {
-        end_fail(l->end, error.code, "%s", error.text);
+    struct offer_result result;
+    if (!offer_message(l, &p->message, (struct offer){.is_paid = p->paid_bytes > 0}, &result)) {
+        if (p->paid_bytes > 0) {
+            admission_refund(l->session.service, l->session.vhost_name, l->session.user_name, 1,
+                             p->paid_bytes);
+        }
         return;
     }
     assert(result.number == (l->end->config.confirms ? p->number : 0));
-    if (result.routed == 0) {
+    if (!publisher_route_is_routed(&result.route)) {
         metrics_client(LOCAL_METRICS,
                        p->is_mandatory ? METRIC_UNROUTABLE_RETURNED : METRIC_UNROUTABLE_DROPPED, 1);
         if (p->is_mandatory) {
@@ -285,40 +294,24 @@ void local_send(struct local_end *l, const struct local_publish *p)
     }
 }
 
-// A message that is going to be refused must fail the end before it waits. Otherwise it would be charged to
-// the rates, and without confirms it would be acknowledged at its source.
-static bool may_publish(struct local_end *l, const struct link_message *m)
-{
-    struct publication publication;
-    struct publisher_route route;
-    struct session_error error;
-    if (!prepare(l, m, &publication, &error) ||
-        publisher_route(l->publisher, &publication, &route, &error) != PUBLISH_OK) {
-        end_fail(l->end, error.code, "%s", error.text);
-        return false;
-    }
-    return true;
-}
-
 void local_publish(void *driver, const struct link_message *m, uint64_t number, bool is_mandatory)
 {
     struct local_end *l = driver;
     if (!l->publisher) {
         start_publisher(l);
     }
-    const struct local_publish p = {.message = *m, .number = number, .is_mandatory = is_mandatory};
+    struct local_publish p = {.message = *m, .number = number, .is_mandatory = is_mandatory};
     const uint64_t barrier = gate_enter(l->gate);
-    const bool must_wait = barrier != 0 || !list_is_empty(&l->waiting);
-    if ((must_wait || has_rates(l)) && !may_publish(l, m)) {
+    if (barrier == 0 && list_is_empty(&l->waiting)) {
+        local_send(l, &p);
         return;
     }
-    if (has_rates(l)) {
-        admission_charge_and_wait(l->session.admission, 1, m->header.len + m->body.len, on_rate_allows, l);
-    }
-    if (must_wait) {
+    // A message that is going to be refused must fail the end before it waits. Without confirms it would
+    // otherwise be acknowledged at its source.
+    struct offer_result result;
+    if (offer_message(l, m, (struct offer){.is_kept = true}, &result)) {
+        p.paid_bytes = result.paid_bytes;
         local_waiting_add(l, &p, barrier);
-    } else {
-        local_send(l, &p);
     }
 }
 

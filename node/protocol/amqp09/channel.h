@@ -413,8 +413,6 @@ void channel_end_access_wait(struct operation *op);  // Accepts any operation th
 void channel_method(struct channel *ch, struct span payload);
 void channel_publish_again(struct channel *ch);
 
-// channel_rate.c
-// Charges the rates for the complete message. If it returns false, the channel must keep the message, and
-// channel_publish_again follows.
-MUST_USE bool channel_pay(struct channel *ch, uint64_t bytes);
+// channel_rate.c. False: the channel must wait in `throttled`, behind the others or for the vhost.
+MUST_USE bool channel_may_use_rate(struct channel *ch);
 void channel_leave_rate(struct channel *ch);

@@ -316,28 +316,49 @@ void channel_confirm_select(struct channel *ch, const struct amqp_confirm_select
     }
 }
 
-// Prepares and routes the message. As in RabbitMQ, a fault of the exchange is reported before one of the
-// properties.
-static enum publish_status route_message(struct channel *ch, const struct client_message *in,
-                                         struct publication *m, struct publisher_route *route,
-                                         struct session_error *error)
+// The last queue may have the memory of a body that was gathered here.
+static struct block *give_body(void *ctx, struct queue_publish *m)
 {
-    if (publication_prepare(ch->connection->session.service, in, m, error)) {
-        return publisher_route(ch->publisher, m, route, error);
-    }
-    const enum publish_status status =
-        error->code == REPLY_FRAME_ERROR ? PUBLISH_OK : publisher_check(ch->publisher, in->exchange, error);
-    return status == PUBLISH_OK ? PUBLISH_REFUSED : status;
+    struct channel *ch = ctx;
+    const bool is_gathered = m->body.len > 0 && m->body.ptr == ch->body.ptr;
+    struct block *block = body_give(ch, &m->body);
+    m->is_body_disposable = is_gathered || block != NULL;
+    return block;
 }
 
-static void send_message(struct channel *ch, struct queue_publish *m, const struct publisher_route *route)
+static void refuse(struct channel *ch, struct span body, const struct session_error *error)
 {
-    // The last queue may have the memory of a body that was gathered here.
-    const bool is_gathered = m->body.len > 0 && m->body.ptr == ch->body.ptr;
-    struct block *block = route->count > 0 ? body_give(ch, &m->body) : NULL;
-    m->is_body_disposable = is_gathered || block != NULL;
-    ch->numbered = publisher_send(ch->publisher, route, m, block);
-    block_release(block);
+    if (error->code != REPLY_NOT_FOUND && channel_waits_for_access(ch, PUBLISH)) {
+        keep(ch, body);
+    } else {
+        channel_fail_error(ch, PUBLISH, error);
+    }
+}
+
+static void accepted(struct channel *ch, const struct client_message *in, struct span header, const struct offer_result *result)
+{
+    const bool is_unroutable = !publisher_route_is_routed(&result->route);
+    const bool is_returned = is_unroutable && ch->publish.mandatory;
+    channel_count_own(ch, METRIC_PUBLISH, 1);
+    if (is_unroutable && !is_returned) {
+        channel_count_own(ch, HISTORY_DROP, 1);
+        metrics_client(ch->connection->metrics, METRIC_UNROUTABLE_DROPPED, 1);
+    }
+    if (ch->tx) {
+        if (result->paid_bytes > 0) {
+            channel_tx_note_payment(ch, result->paid_bytes);
+        }
+        channel_tx_publish(ch, in, &result->route, is_returned);
+        return;
+    }
+    ch->numbered = result->number;
+    if (is_returned) {
+        channel_return(ch, in->exchange, in->routing_key, header, in->body);
+    }
+    // PHP's extension waits for ever if a later return overtakes this confirm.
+    if (is_unroutable && ch->is_confirming) {
+        publisher_flush(ch->publisher);
+    }
 }
 
 // The content is complete: checks, routes, publishes. The message is done with afterwards, unless it has to
@@ -352,45 +373,35 @@ static void complete(struct channel *ch, struct span body)
                                       .reply_address = ch->reply ? span_of(ch->reply->base.address, REPLY_ADDRESS_BYTES)
                                                                  : span_of(NULL, 0),
                                       .properties_max = content_properties_max(ch->connection->frame_max)};
+    struct connection *conn = &ch->connection->conn;
     struct publication m;
-    struct publisher_route route;
-    struct session_error error;
-    const enum publish_status status = route_message(ch, &in, &m, &route, &error);
-    if (status == PUBLISH_REFUSED && channel_waits_for_access(ch, PUBLISH)) {
+    struct offer_result result;
+    if (!publication_prepare(ch->connection->session.service, &in, &m, &result.error)) {
+        if (result.error.code != REPLY_FRAME_ERROR) {
+            // As in RabbitMQ, a fault of the exchange takes the place of one of the properties.
+            (void)!publisher_check(ch->publisher, in.exchange, &result.error);
+        }
+        refuse(ch, body, &result.error);
+        return;
+    }
+    struct offer offer = {.message = &m,
+                          .bytes = in.properties.len + body.len,
+                          .can_be_refused = ch->is_confirming,
+                          .is_taken_in = true,
+                          .is_kept = ch->tx != NULL,
+                          .give_body = give_body};
+    const bool has_turn = !connection_has_rates(conn) || channel_may_use_rate(ch);
+    const enum offer_answer answer = has_turn ? connection_publish(conn, ch->publisher, &offer, &result) : OFFER_WAITS;
+    if (answer == OFFER_WAITS) {
+        list_add_tail(&ch->connection->throttled, &ch->throttled_link);
         keep(ch, body);
-        return;
-    }
-    if (status != PUBLISH_OK) {
-        channel_fail_error(ch, PUBLISH, &error);
-        return;
-    }
-    if (ch->is_confirming && admission_refuses(ch->connection->session.admission)) {
+    } else if (answer == OFFER_SENT) {
+        accepted(ch, &in, m.message.header, &result);
+        channel_content_drop(ch);
+    } else if (result.reason == OFFER_OVER_QUOTA) {
         ch->numbered = publisher_refuse(ch->publisher);
         channel_content_drop(ch);
-        return;
-    }
-    const bool is_unroutable = !publisher_route_is_routed(&route);
-    if (connection_has_rates(&ch->connection->conn) && !channel_pay(ch, in.properties.len + body.len)) {
-        keep(ch, body);
-        return;
-    }
-    const bool is_returned = is_unroutable && ch->publish.mandatory;
-    channel_count_own(ch, METRIC_PUBLISH, 1);
-    if (is_unroutable && !is_returned) {
-        channel_count_own(ch, HISTORY_DROP, 1);
-        metrics_client(ch->connection->metrics, METRIC_UNROUTABLE_DROPPED, 1);
-    }
-    if (ch->tx) {
-        channel_tx_publish(ch, &in, &route, is_returned);
     } else {
-        if (is_returned) {
-            channel_return(ch, in.exchange, in.routing_key, m.message.header, body);
-        }
-        send_message(ch, &m.message, &route);
-        // PHP's extension waits for ever if a later return overtakes this confirm.
-        if (is_unroutable && ch->is_confirming) {
-            publisher_flush(ch->publisher);
-        }
+        refuse(ch, body, &result.error);
     }
-    channel_content_drop(ch);
 }

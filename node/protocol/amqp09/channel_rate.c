@@ -5,20 +5,10 @@
 // frames that have waited behind an operation, and they use that place in turn.
 #include "node/protocol/amqp09/service.h"
 
-bool channel_pay(struct channel *ch, uint64_t bytes)
+bool channel_may_use_rate(struct channel *ch)
 {
-    struct amqp09_client *c = ch->connection;
     assert(list_is_empty(&ch->throttled_link));
-    if (!list_is_empty(&c->throttled) || !amqp09_readmit(c, ch) || !connection_pay(&c->conn, 1, bytes)) {
-        list_add_tail(&c->throttled, &ch->throttled_link);
-        return false;
-    }
-    if (ch->tx) {
-        channel_tx_note_payment(ch, bytes);
-    } else {
-        publisher_note_payment(ch->publisher, bytes);
-    }
-    return true;
+    return list_is_empty(&ch->connection->throttled) && amqp09_readmit(ch->connection, ch);
 }
 
 void channel_leave_rate(struct channel *ch)

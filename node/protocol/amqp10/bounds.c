@@ -14,11 +14,6 @@ enum {
     SIZE_DECAY = 256,  // The largest size is forgotten by this fraction with each smaller one.
 };
 
-static bool is_spent(const struct amqp10_service *s, enum budget_kind kind)
-{
-    return budget_is_spent(s->shared->budget, kind);
-}
-
 // ---- from the client ----
 
 void amqp10_traffic_add(struct amqp10_traffic *t, size_t bytes)
@@ -38,29 +33,25 @@ uint32_t amqp10_allowance(const struct amqp10_client *c, const struct amqp10_tra
     return most > least ? most : least;
 }
 
-static bool await_publishes(struct amqp10_client *c)
+static void on_room(struct budget_waiter *w)
 {
-    list_remove(&c->waiting_link);
-    list_add_tail(&c->service->awaiting_publishes, &c->waiting_link);
-    return false;
+    connection_wake(&container_of(w, struct amqp10_client, waiter)->conn);
+}
+
+static bool has_room(struct amqp10_client *c)
+{
+    return budget_admits(c->service->shared->budget, BUDGET_PUBLISHES, &c->waiter, on_room);
 }
 
 bool amqp10_may_receive(struct amqp10_client *c)
 {
-    c->is_overdrawn = c->is_overdrawn && is_spent(c->service, BUDGET_PUBLISHES);
-    return !c->is_overdrawn || await_publishes(c);
+    c->is_overdrawn = c->is_overdrawn && !has_room(c);
+    return !c->is_overdrawn;
 }
 
 bool amqp10_may_modify(struct amqp10_client *c)
 {
-    return !is_spent(c->service, BUDGET_PUBLISHES) || await_publishes(c);
-}
-
-void amqp10_wake_waiting(struct amqp10_service *s)
-{
-    for (struct list *item; !is_spent(s, BUDGET_PUBLISHES) && (item = list_pop(&s->awaiting_publishes));) {
-        connection_wake(&list_entry(item, struct amqp10_client, waiting_link)->conn);
-    }
+    return has_room(c);
 }
 
 uint64_t amqp10_partial_max(const struct amqp10_client *c)

@@ -42,8 +42,7 @@ struct amqp10_service {
     enum metrics_protocol metrics;
     struct connection_set *connections;
     struct list due_links;
-    struct list awaiting_publishes;  // amqp10_client.waiting_link: they wait for room in that share.
-    struct list ended_links;         // amqp10_link.ended_link: they still have records of deliveries.
+    struct list ended_links;  // amqp10_link.ended_link: they still have records of deliveries.
     struct convert_buffers converted;
     struct buf scratch, counted_header, message;
     struct list
@@ -86,8 +85,8 @@ struct amqp10_client {
     struct list draining;  // Links that have a `drain_at`.
 
     // Its bounds (bounds.c).
-    struct list waiting_link;
-    struct list partials;  // Links with an unfinished message.
+    struct budget_waiter waiter;  // For BUDGET_PUBLISHES.
+    struct list partials;         // Links with an unfinished message.
     uint64_t partial_bytes, unsettled_count;
     uint64_t held_bytes;       // Of the deliveries that its links could not send yet.
     uint64_t link_bytes;       // What its links are charged for themselves.
@@ -300,7 +299,6 @@ bool amqp10_may_modify(struct amqp10_client *c);  // The same for a disposition 
 void amqp10_traffic_add(struct amqp10_traffic *t, size_t bytes);
 // How many more messages or frames the client may send without waiting for an answer. At least `least`.
 uint32_t amqp10_allowance(const struct amqp10_client *c, const struct amqp10_traffic *t, uint32_t least);
-void amqp10_wake_waiting(struct amqp10_service *s);
 uint64_t amqp10_partial_max(const struct amqp10_client *c);  // For all unfinished messages of a connection.
 void amqp10_drop_partials(struct amqp10_client *c);  // Detaches the links that have an unfinished message.
 bool amqp10_has_room_for_link(const struct amqp10_client *c);

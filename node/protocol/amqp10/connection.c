@@ -401,7 +401,7 @@ static void destroy(struct connection *conn)
     free_sessions(c);
     session_deinit(&c->session);
     connection_deinit(conn);
-    list_remove(&c->waiting_link);
+    budget_leave(&c->waiter);
     map_deinit(&c->consumers);
     buf_deinit(&c->container);
     buf_deinit(&c->properties);
@@ -431,7 +431,6 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     c->service = service;
     c->frame_max = AMQP10_FRAME_MAX;
     c->drain_at = c->retry_at = UINT64_MAX;
-    list_init(&c->waiting_link);
     list_init(&c->partials);
     list_init(&c->parked);
     list_init(&c->stalled);

@@ -277,19 +277,43 @@ static void on_unroutable(struct amqp10_link *l)
     }
 }
 
-// Returns false if the message waits for a rate. One that is going to be refused pays nothing.
-static bool pay(struct amqp10_link *l, const struct publication *m, size_t bytes)
+// Returns false if the message waits for a back end.
+static bool on_not_published(struct amqp10_link *l, const struct offer_result *result)
 {
-    struct publisher_route route;
-    struct session_error error;
-    if (publisher_route(l->publisher, m, &route, &error) != PUBLISH_OK) {
-        return true;
+    struct amqp10_client *c = l->session->client;
+    const struct session_error *error = &result->error;
+    if (result->reason == OFFER_OVER_QUOTA) {
+        reject(l, AMQP10_OVER_LIMIT, admission_status_of(c->session.admission).reason);
+    } else if (error->code == REPLY_ACCESS_REFUSED) {
+        if (amqp10_awaits_access(c)) {
+            return false;
+        }
+        amqp10_link_refuse(l, error);
+    } else if (result->reason == OFFER_NO_EXCHANGE && l->node != AMQP10_NODE_ANONYMOUS) {
+        on_exchange_deleted(l, error);
+    } else {
+        reject(l, amqp10_condition_of(error), error->text);
     }
-    if (!connection_pay(&l->session->client->conn, 1, bytes)) {
-        return false;
-    }
-    publisher_note_payment(l->publisher, bytes);
     return true;
+}
+
+static void on_published(struct amqp10_link *l, const struct offer_result *result)
+{
+    struct amqp10_client *c = l->session->client;
+    const bool is_routed = publisher_route_is_routed(&result->route);
+    if (budget_is_spent(c->service->shared->budget, BUDGET_PUBLISHES)) {
+        c->is_overdrawn = is_routed;
+        c->overdrawn_link = l;
+        c->overdrawn_number = result->number;
+    }
+    if (list_is_empty(&l->watched_link) && has_fixed_queue(l)) {
+        amqp10_publish_watch(l);
+    }
+    if (!is_routed) {
+        on_unroutable(l);
+    } else if (!l->is_incoming_settled) {
+        map_put(&l->unconfirmed, result->number, (void *)((uintptr_t)l->incoming_id + 1));
+    }
 }
 
 // Returns false if it must be called again after a wait.
@@ -301,51 +325,28 @@ static bool publish(struct amqp10_link *l, struct span message, struct old_messa
     if (!address) {
         return true;
     }
-    if (!l->is_incoming_settled && admission_refuses(c->session.admission)) {
-        admission_count_refused(c->session.admission, 1);
-        reject(l, AMQP10_OVER_LIMIT, admission_status_of(c->session.admission).reason);
-        return true;
-    }
     const struct client_message in = {.exchange = amqp10_exchange_of(address),
                                       .routing_key = amqp10_key_of(address),
                                       .body = message,
                                       .properties_max = message_properties_max(c->service->node->frame_max)};
-    struct session_error error;
     struct publication publication;
-    struct publish_result result;
-    const bool is_prepared =
-        publication_prepare_encoded(c->service->sessions, MESSAGE_AMQP10, &in, &publication, &error);
-    if (is_prepared) {
-        old_message_convert_reply_to(old, &c->session, &publication);
+    struct offer_result result;
+    if (!publication_prepare_encoded(c->service->sessions, MESSAGE_AMQP10, &in, &publication,
+                                     &result.error)) {
+        reject(l, amqp10_condition_of(&result.error), result.error.text);
+        return true;
     }
-    if (is_prepared && connection_has_rates(&c->conn) && !pay(l, &publication, message.len)) {
-        return false;
+    old_message_convert_reply_to(old, &c->session, &publication);
+    struct offer offer = {.message = &publication,
+                          .bytes = message.len,
+                          .can_be_refused = !l->is_incoming_settled,
+                          .is_taken_in = true};
+    const enum offer_answer answer = connection_publish(&c->conn, l->publisher, &offer, &result);
+    if (answer == OFFER_SENT) {
+        on_published(l, &result);
+        return true;
     }
-    const enum publish_status status =
-        is_prepared ? publisher_publish(l->publisher, &publication, &result, &error) : PUBLISH_REFUSED;
-    if (status == PUBLISH_REFUSED && error.code == REPLY_ACCESS_REFUSED && amqp10_awaits_access(c)) {
-        return false;
-    }
-    if (status == PUBLISH_OK && budget_is_spent(c->service->shared->budget, BUDGET_PUBLISHES)) {
-        c->is_overdrawn = result.routed > 0;
-        c->overdrawn_link = l;
-        c->overdrawn_number = result.number;
-    }
-    if (status == PUBLISH_OK && list_is_empty(&l->watched_link) && has_fixed_queue(l)) {
-        amqp10_publish_watch(l);
-    }
-    if (status != PUBLISH_OK && error.code == REPLY_ACCESS_REFUSED) {
-        amqp10_link_refuse(l, &error);
-    } else if (status == PUBLISH_NO_EXCHANGE && l->node != AMQP10_NODE_ANONYMOUS) {
-        on_exchange_deleted(l, &error);
-    } else if (status != PUBLISH_OK) {
-        reject(l, amqp10_condition_of(&error), error.text);
-    } else if (result.routed == 0) {
-        on_unroutable(l);
-    } else if (!l->is_incoming_settled) {
-        map_put(&l->unconfirmed, result.number, (void *)((uintptr_t)l->incoming_id + 1));
-    }
-    return true;
+    return answer == OFFER_REFUSED && on_not_published(l, &result);
 }
 
 static bool request(struct amqp10_link *l, struct span message)

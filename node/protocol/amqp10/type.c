@@ -19,7 +19,6 @@ static void *start(const struct protocol_setup *setup)
     s->connections = setup->connections;
     list_init(&s->due_links);
     list_init(&s->watched);
-    list_init(&s->awaiting_publishes);
     list_init(&s->ended_links);
     return s;
 }
@@ -54,7 +53,6 @@ static uint64_t turn_end(void *service)
     amqp10_targets_check(s);
     const bool has_work = !list_is_empty(&s->due_links);
     run_links(s);
-    amqp10_wake_waiting(s);
     s->message.len = s->converted.body.len = 0;
     buf_shrink(&s->converted.body, SCRATCH_KEPT_BYTES);
     buf_shrink(&s->message, SCRATCH_KEPT_BYTES);

@@ -281,9 +281,25 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
 
 static void on_full(void *ctx, bool is_full)
 {
-    struct mqtt_client *c = ctx;
-    c->is_publisher_full = is_full;
-    mqtt_schedule(c);
+    (void)is_full;
+    mqtt_schedule(ctx);
+}
+
+static struct publisher *publisher_of(struct mqtt_client *c)
+{
+    if (!c->publisher) {
+        c->publisher = publisher_create(c->service->sessions,
+                                        &(struct publisher_config){.vhost = c->session.vhost_name,
+                                                                   .user = session_caller(&c->session),
+                                                                   .session = &c->session,
+                                                                   .protocol = c->metrics,
+                                                                   .confirmed = on_confirmed,
+                                                                   .refused = on_refused,
+                                                                   .has_checked_keys = true,
+                                                                   .full = on_full,
+                                                                   .ctx = c});
+    }
+    return c->publisher;
 }
 
 static void acknowledge(struct mqtt_client *c, const struct mqtt_publish *p, uint64_t number,
@@ -308,18 +324,6 @@ static void after_answer(struct mqtt_client *c)
 static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const struct mqtt_message *m)
 {
     struct mqtt_service *s = c->service;
-    if (!c->publisher) {
-        c->publisher =
-            publisher_create(s->sessions, &(struct publisher_config){.vhost = c->session.vhost_name,
-                                                                     .user = session_caller(&c->session),
-                                                                     .session = &c->session,
-                                                                     .protocol = c->metrics,
-                                                                     .confirmed = on_confirmed,
-                                                                     .refused = on_refused,
-                                                                     .has_checked_keys = true,
-                                                                     .full = on_full,
-                                                                     .ctx = c});
-    }
     if (m->is_deduplicated) {
         publisher_set_patient(c->publisher, on_stuck);
     }
@@ -491,14 +495,18 @@ static bool publish(struct mqtt_client *c, const struct mqtt_publish *p, const s
     return true;
 }
 
-// The packet may be handled several times after it has paid. Returns false if it waits for a rate.
-static bool pay(struct mqtt_client *c, const struct mqtt_publish *p, struct span topic)
+// The packet may be handled several times after it has paid, since its packet id or its retained copy is
+// stored before it is routed. A retained message that is stored already must be routed too.
+static enum offer_answer offer_packet(struct mqtt_client *c, const struct mqtt_publish *p, struct span topic)
 {
-    const size_t bytes = topic.len + p->properties.len + p->payload.len;
-    if (c->paid_bytes == 0 && connection_pay(&c->conn, 1, bytes)) {
-        c->paid_bytes = (uint32_t)bytes;
-    }
-    return c->paid_bytes > 0;
+    struct offer offer = {.bytes = topic.len + p->properties.len + p->payload.len,
+                          .can_be_refused = c->version == MQTT_5 && p->qos > 0 && c->stored_packets == 0,
+                          .is_paid = c->paid_bytes > 0,
+                          .is_kept = true};
+    struct offer_result result;
+    const enum offer_answer answer = connection_publish(&c->conn, c->publisher, &offer, &result);
+    c->paid_bytes += (uint32_t)result.paid_bytes;
+    return answer;
 }
 
 void mqtt_publish_refund(struct mqtt_client *c)
@@ -520,14 +528,12 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
     if ((receipt || p->is_duplicate) && is_unconfirmed(c, p->id)) {
         return true;
     }
-    // A retained message that is stored already must be routed too.
-    if (c->version == MQTT_5 && p->qos > 0 && c->stored_packets == 0 &&
-        admission_refuses(c->session.admission)) {
-        admission_count_refused(c->session.admission, 1);
+    const enum offer_answer answer = offer_packet(c, p, topic);
+    if (answer == OFFER_REFUSED) {
         acknowledge(c, p, 0, MQTT_QUOTA_EXCEEDED);
         return true;
     }
-    if (connection_has_rates(&c->conn) && !pay(c, p, topic)) {
+    if (answer == OFFER_WAITS) {
         return false;
     }
     if (p->qos == 2 && !receipt) {
@@ -581,11 +587,7 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
 {
     const uint64_t held_since_ns = c->held_since_ns;
     c->held_since_ns = 0;
-    if (session_service_alarms(c->service->sessions) != 0) {
-        connection_pause(&c->conn, PAUSE_ALARM, true);
-        return false;
-    }
-    if (c->is_publisher_full || !has_room_for_ack(c)) {
+    if (!connection_may_publish(&c->conn, publisher_of(c)) || !has_room_for_ack(c)) {
         return false;
     }
     if (mqtt_lease_holds(c) && handle_admitted(c, p, later_input)) {

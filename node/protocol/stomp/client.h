@@ -129,7 +129,6 @@ struct stomp_client {
     bool is_paused;       // Its subscriptions are.
 
     struct publisher *publisher;  // NULL unless it is running or finishing.
-    bool is_publisher_full;
     struct stomp_receipts receipts;
     struct map declared;       // The names of the queues that it has declared for /queue/.
     uint64_t declared_bytes;   // What those take.

@@ -68,7 +68,6 @@ static bool read_heartbeats(struct stomp_client *c, struct span text, uint32_t *
 static void on_full(void *ctx, bool is_full)
 {
     struct stomp_client *c = ctx;
-    c->is_publisher_full = is_full;
     if (!is_full) {
         connection_wake(&c->conn);
     }
@@ -269,11 +268,11 @@ bool stomp_disconnect(struct stomp_client *c, const struct stomp_frame *f)
 static void describe(const struct session *session, struct session_details *out)
 {
     const struct stomp_client *c = client_of(session);
-    out->state = c->state < STOMP_RUNNING ? "starting"
-                 : !stomp_is_open(c)      ? "closing"
-                 : stomp_is_blocked(c)    ? "blocked"
-                 : c->is_publisher_full   ? "flow"
-                                          : "running";
+    out->state = c->state < STOMP_RUNNING          ? "starting"
+                 : !stomp_is_open(c)               ? "closing"
+                 : stomp_is_blocked(c)             ? "blocked"
+                 : publisher_is_full(c->publisher) ? "flow"
+                                                   : "running";
     out->frame_max = c->service->settings->frame_bytes_max;
     out->heartbeat_s = c->conn.silence_ms / BEATS_MISSED_MAX / 1000;
     out->recv_oct = session->bytes.totals[HISTORY_RECEIVED];

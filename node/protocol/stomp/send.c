@@ -56,44 +56,37 @@ static bool has_reply_queue(struct stomp_client *c, struct span reply_to, struct
 static bool publish(struct stomp_client *c, const struct client_message *in)
 {
     struct publication m;
-    struct publisher_route route;
-    struct session_error error;
-    if (!publication_prepare(c->service->sessions, in, &m, &error)) {
-        stomp_refuse(c, error.code, error.text);
+    struct offer_result result;
+    if (!publication_prepare(c->service->sessions, in, &m, &result.error)) {
+        stomp_refuse(c, result.error.code, result.error.text);
         return true;
     }
-    const enum publish_status status = publisher_route(c->publisher, &m, &route, &error);
-    if (status != PUBLISH_OK) {
-        stomp_refuse_or_wait(c, &error);
-        return false;
-    }
-    if (!c->committing && c->has_receipt && admission_refuses(c->session.admission)) {
+    struct offer offer = {.message = &m,
+                          .bytes = in->properties.len + in->body.len,
+                          .can_be_refused = !c->committing && c->has_receipt};
+    const enum offer_answer answer = connection_publish(&c->conn, c->publisher, &offer, &result);
+    if (result.reason == OFFER_OVER_QUOTA) {
         c->receipts.published = publisher_refuse(c->publisher);
         return true;
     }
-    if (connection_has_rates(&c->conn)) {
-        const uint64_t bytes = in->properties.len + in->body.len;
-        if (!connection_pay(&c->conn, 1, bytes)) {
-            return false;
-        }
-        publisher_note_payment(c->publisher, bytes);
+    if (answer == OFFER_REFUSED) {
+        stomp_refuse_or_wait(c, &result.error);
     }
-    if (!publisher_route_is_routed(&route)) {
+    if (answer != OFFER_SENT) {
+        return false;
+    }
+    if (!publisher_route_is_routed(&result.route)) {
         metrics_client(c->service->metrics, METRIC_UNROUTABLE_DROPPED, 1);
         history_vhost_count(c->session.history, HISTORY_DROP, 1);
     }
-    c->receipts.published = publisher_send(c->publisher, &route, &m.message, NULL);
+    c->receipts.published = result.number;
     return true;
 }
 
 bool stomp_send(struct stomp_client *c, const struct stomp_frame *f)
 {
     const struct node_config *node = c->service->node;
-    if (session_service_alarms(c->service->sessions) != 0) {
-        connection_pause(&c->conn, PAUSE_ALARM, true);
-        return false;
-    }
-    if (c->is_publisher_full) {
+    if (!connection_may_publish(&c->conn, c->publisher)) {  // It declares no queue during an alarm.
         return false;
     }
     if (!session_takes_body(&c->session, f->body.len, node->max_message_size)) {

@@ -126,7 +126,8 @@ static bool is_reference_taken(struct stream_client *c, uint64_t stream, struct 
     return false;
 }
 
-static void publisher_create(struct stream_client *c, uint64_t stream, const struct stream_command *command)
+static void client_publisher_create(struct stream_client *c, uint64_t stream,
+                                    const struct stream_command *command)
 {
     static const struct stream_publisher_callbacks CALLBACKS = {on_confirmed, on_writable, on_ended};
     const struct span name = command->name, reference = command->reference;
@@ -182,7 +183,7 @@ void handle_declare_publisher(struct stream_client *c, const struct stream_comma
         code = STREAM_CODE_NOT_AVAILABLE;
     }
     if (code == STREAM_CODE_OK) {
-        publisher_create(c, stream, command);
+        client_publisher_create(c, stream, command);
     }
     client_respond(c, code);
 }

@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+// The one call with which a protocol or a link publishes a message. It answers sent, wait or refused.
+//
+// The checks run in this order, so that nothing is routed by bindings from before a wait, and a message that
+// is refused uses up no rate:
+//   1. No resource alarm is on.
+//   2. The publisher has room in its queue sessions, which follow the worker's budget.
+//   3. The exchange exists, the user may publish to it, and the message has a valid route.
+//   4. The vhost's quota does not refuse it.
+//   5. The publish rates let it pass.
+// The caller has passed the gate (node/base/gate.h). A protocol uses connection_publish, which also pauses
+// its connection.
+//
+// Thread: the worker's.
+#pragma once
+#include "node/session/publisher_queue.h"
+
+enum offer_answer {
+    OFFER_SENT,     // Or it may be sent, if the caller keeps it.
+    OFFER_WAITS,    // Nothing has happened. The caller offers it again when it is woken.
+    OFFER_REFUSED,  // Nothing was published or charged.
+};
+
+enum offer_reason {
+    OFFER_NO_REASON,
+    // Why it waits, and what ends the wait.
+    OFFER_ALARM,  // The session's `alarms_changed`.
+    OFFER_FULL,   // The publisher's `full`.
+    OFFER_RATE,   // The offer's `resume`.
+    // Why it is refused. `error` has the details of the first two.
+    OFFER_NO_EXCHANGE,
+    OFFER_NOT_ALLOWED,  // As PUBLISH_REFUSED. A back end may still have to decide (session_must_wait).
+    OFFER_OVER_QUOTA,
+};
+
+struct offer {
+    // It may be NULL with `is_kept`, if the caller has checked the permissions and routes it later.
+    struct publication *message;
+    uint64_t bytes;       // Its size, for the rates.
+    bool can_be_refused;  // The sender would learn of a refusal by the quota.
+    // The caller stops its sender before a message begins, so checks 1 and 2 are behind this one.
+    bool is_taken_in;
+    bool is_paid;      // An earlier offer of this message has been charged to the rates.
+    bool cannot_wait;  // The rates are charged at once, and the caller pauses while admission_is_throttled.
+    // The caller has to store it first, as in a transaction. It then passes `paid_bytes` on to
+    // publisher_note_payment and calls publisher_send, or it refunds them.
+    bool is_kept;
+    void (*resume)(void *ctx);
+    void *resume_ctx;
+    // May be NULL. It is called with the publisher's ctx when the message is certain to go to a queue, and
+    // may give the body away as for publisher_send. It gives the block, or NULL.
+    struct block *(*give_body)(void *ctx, struct queue_publish *m);
+};
+
+struct offer_result {
+    enum offer_reason reason;
+    struct publisher_route route;  // This and the next two are set with OFFER_SENT.
+    uint64_t number;               // As `confirmed` will report it, or 0.
+    uint64_t paid_bytes;           // What this call has charged to the rates.
+    struct session_error error;
+};
+
+// The publisher must have a session.
+MUST_USE enum offer_answer publisher_offer(struct publisher *p, const struct offer *o,
+                                           struct offer_result *out);
+// Only checks 1 and 2, for a caller that has work to do before it can offer the message.
+enum offer_reason publisher_obstacle(const struct publisher *p);
+bool publisher_is_full(const struct publisher *p);  // Accepts NULL.
