@@ -12,6 +12,7 @@
 #include "consensus/host/host_slow.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/link/supervisor.h"
 #include "node/session/absent_node.h"
 #include <stdlib.h>
@@ -20,11 +21,9 @@
 enum {
     LEADERS_MS = 2000,
     MAINTENANCE_LEADERS_MS = 10000,
-    KEPT_AGAIN_MS = 1000,  // Leads that came back in maintenance mode.
     CONNECTIONS_MS = 1000,
     QUEUES_STEP_MS = 2000,
-    AGAIN_MS = 5,
-    TRANSFERS_PER_ROUND = 256,  // So that followers elect while we go on; a transfer takes a few round trips.
+    TRANSFERS_PER_ROUND = 400,  // So that followers elect while we go on; a transfer takes a few round trips.
 };
 #define NS_PER_MS 1000000ull
 
@@ -164,7 +163,7 @@ uint64_t drain_turn(struct node_worker *w, uint64_t now)
     if (now < d->next_at) {
         return d->next_at;
     }
-    d->next_at = now + AGAIN_MS * NS_PER_MS;
+    d->next_at = now + retry_longest_ns(RETRY_POLL);
     if (d->phase == DRAIN_LEADERS) {
         turn_leaders(w, now);
     } else if (d->phase == DRAIN_CONNECTIONS && (are_connections_done(w) || now >= d->until)) {
@@ -172,7 +171,8 @@ uint64_t drain_turn(struct node_worker *w, uint64_t now)
     } else if (d->phase == DRAIN_QUEUES && (queue_service_stop_step(w->queues, d->queues_step) || now >= d->until)) {
         finish(w);
     } else if (d->phase == DRAIN_KEPT) {
-        d->next_at = now + (hand_over_all(w) > TRANSFERS_PER_ROUND ? AGAIN_MS : KEPT_AGAIN_MS) * NS_PER_MS;
+        // Leads can come back in maintenance mode.
+        d->next_at = now + retry_longest_ns(hand_over_all(w) > TRANSFERS_PER_ROUND ? RETRY_POLL : RETRY_FAILED);
     }
     return d->phase == DRAIN_DONE ? UINT64_MAX : d->next_at;
 }

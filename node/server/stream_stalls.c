@@ -17,7 +17,7 @@ enum {
     RECOVERED_MS = 500,
     // If disks stall again and again, moving the leaders each time helps nobody (decision 7).
     RECENT_MS = 30000,
-    STALLED_AGAIN_MS = 5000,
+    RELAPSE_MS = 5000,
 };
 
 struct node_stall {
@@ -78,7 +78,7 @@ static void judge(const struct check *c, uint32_t node_id, const char *name, uin
     if (known->is_stalled && age_ms < RECOVERED_MS) {
         known->is_stalled = false;
         log_notice("the disk of node %s no longer counts as stalled", name);
-    } else if (!known->is_stalled && age_ms >= (is_recent ? STALLED_AGAIN_MS : STALLED_MS)) {
+    } else if (!known->is_stalled && age_ms >= (is_recent ? RELAPSE_MS : STALLED_MS)) {
         known->is_stalled = true;
         known->began_ns = c->now_ns;
         log_warning("the disk of node %s has stalled or keeps failing, so streams avoid that node", name);
