@@ -225,6 +225,7 @@ enum rc __wrap_host_group_add(struct host *h, const struct group_spec *spec, str
                                .committed = next.committed};
     o->ops = (struct fsm_ops){
         .version = spec->fsm->version,
+        .has_own_store = spec->fsm->has_own_store,
         .apply = apply,
         .role = role,
         .snapshot_begin = snapshot_begin,
