@@ -440,7 +440,7 @@ static void release_late(const struct host *h, struct flood *f)
     }
 }
 
-void host_share_serve(struct host *h, host_share_fn *serve)
+void host_share_serve(struct host *h, host_share_fn *serve, void *ctx)
 {
     list_each(item, &h->floods)
     {
@@ -450,7 +450,7 @@ void host_share_serve(struct host *h, host_share_fn *serve)
         }
         release_late(h, f);
         while (!is_full(f) && budget_line_wake(&f->line)) {
-            serve(f->served->group->fsm_ctx);
+            serve(ctx, f->served->id);
         }
         f->served = NULL;
         free_if_unused(f);

@@ -21,10 +21,10 @@ void group_note_flood(struct group *g);
 bool group_has_used_share(const struct group *g);
 // Puts the group in the line of its flood. Returns false if that is not what it has to wait for.
 bool group_await_share(struct group *g);
-// Gives the groups in those lines their turns while there is room. `serve` gets the context of the group's
-// state machine, and proposes until group_has_used_share.
-typedef void host_share_fn(void *fsm_ctx);
-void host_share_serve(struct host *h, host_share_fn *serve);
+// Gives the groups in those lines their turns while there is room. `serve` proposes until
+// group_has_used_share.
+typedef void host_share_fn(void *ctx, uint64_t group);
+void host_share_serve(struct host *h, host_share_fn *serve, void *ctx);
 bool host_share_is_awaited(const struct host *h);
 // The caller has no room for more waiting publishes. The group's flood is not limited for a while.
 void group_lift_share(struct group *g);

@@ -162,10 +162,11 @@ static bool serve(struct queue_replica *r)
     return has_waiting(s) || !list_is_empty(&s->stopped);
 }
 
-static void on_share(void *fsm_ctx)
+static void on_share(void *ctx, uint64_t group)
 {
-    struct queue_replica *r = fsm_ctx;
-    if (r->leading && r->leading->serving && serve(r)) {
+    struct queue_service *q = ctx;
+    struct queue_replica *r = map_get(&q->replicas, group);
+    if (r && r->leading && r->leading->serving && serve(r)) {
         queue_room_await(r);
     }
 }
@@ -173,7 +174,7 @@ static void on_share(void *fsm_ctx)
 // A queue that has got some room goes behind those that have got none.
 void queue_rooms_serve(struct queue_service *q)
 {
-    host_share_serve(q->config.host, on_share);
+    host_share_serve(q->config.host, on_share, q);
     struct list served;
     list_init(&served);
     list_each(item, &q->full_queues)

@@ -214,8 +214,9 @@ bool group_await_share(struct group *g)
     (void)g;
     return false;
 }
-void host_share_serve(struct host *h, host_share_fn *serve)
+void host_share_serve(struct host *h, host_share_fn *serve, void *ctx)
 {
+    (void)ctx;
     (void)h;
     (void)serve;
 }
