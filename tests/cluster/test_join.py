@@ -8,7 +8,6 @@ import pika
 import pytest
 
 import sandbox
-from injection import needs_preload
 from waiting import LIMIT_S, wait_until
 from warren import CONNECTION_LIMITS, QUORUM, build, compile_injector, own_listeners, report_time
 
@@ -301,7 +300,6 @@ def test_an_orderly_stop_tells_its_clients_and_loses_nothing(trio):
     c.start().up()
 
 
-@needs_preload
 def test_a_stop_waits_for_no_look_up_and_a_second_signal_for_no_disk(new_node, tmp_path):
     """A stop does not wait for a host name that is being looked up, and whoever asks twice waits for nothing (stall.c)."""
     a, shim, stalls = new_node("n"), compile_injector("stall", tmp_path), str(tmp_path / "stalls")

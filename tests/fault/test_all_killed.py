@@ -6,7 +6,6 @@ import os, signal, time
 
 import pytest
 
-from injection import needs_preload
 from sizes import size
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, check_deliveries, compile_injector
@@ -96,7 +95,6 @@ def test_a_paused_node_loses_nothing_and_the_others_memory_stays_bounded(cluster
     print(f"# {during} confirms in {PAUSE_S:.0f} s with one node paused; memory above idle at most " + ", ".join(f"{n} {m >> 20} MiB" for n, m in most.items()))
 
 
-@needs_preload
 @pytest.mark.parametrize("run", range(RUNS))
 def test_a_power_cut_of_all_nodes_loses_nothing_confirmed(on_power, run):
     queue, name = "cut", f"r{run}"

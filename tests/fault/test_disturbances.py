@@ -7,7 +7,6 @@ import mmap, os, struct, subprocess, time
 
 import pytest
 
-from injection import needs_preload
 from load import Load
 from sizes import size
 from waiting import wait_until
@@ -76,7 +75,6 @@ def test_consumers_that_vanish_at_once_cause_no_election(cluster):
     p.stop()
 
 
-@needs_preload
 def test_a_wall_clock_that_jumps_disturbs_nobody(cluster, tmp_path):
     shim, path = compile_injector("clockjump", tmp_path), str(tmp_path / "clockjump")
     with open(path, "wb") as f:

@@ -6,7 +6,6 @@ import pytest
 
 from dead_letters import declare, publish, ready
 from doctor import await_finding, findings
-from injection import needs_preload
 from mqtt_raw import Mqtt
 from stream_client import Code
 from stream_files import content_of, files, read_from, start
@@ -15,7 +14,6 @@ from waiting import wait_until
 from wall_clock import YEAR_MS, WallClock
 from warren import LEVEL, RELEASE_0_4, Cluster, build, release_build
 
-pytestmark = needs_preload
 HOUR_S = 3600
 SMALL_SEGMENTS = {"stream-max-segment-size-bytes": "5000"}
 WITH_MQTT = {"WARREN_PROTOCOLS": "mqtt"}

@@ -24,12 +24,10 @@ import pytest
 import sandbox
 from every_type import TYPES
 from file_errors import ALLOCATE, CREATE, NAME, OPEN, READ, STAT, SYNC, WRITE, FileErrors, fingerprint
-from injection import needs_preload
 from lone_node import Node
 from waiting import LIMIT_S, wait_until
 from warren import compile_injector
 
-pytestmark = needs_preload
 # The operations that can fail with each error.
 KINDS = {"EIO": OPEN | CREATE | READ | STAT | NAME | ALLOCATE | WRITE | SYNC, "EMFILE": OPEN | CREATE,
          "ENOSPC": CREATE | NAME | ALLOCATE | WRITE | SYNC, "EACCES": OPEN | CREATE | NAME}

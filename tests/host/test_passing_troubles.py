@@ -13,13 +13,11 @@ import pytest
 from doctor import await_finding, findings
 from every_type import TYPES, Queues, start
 from file_errors import ALLOCATE, CREATE, OPEN, READ, FileErrors, fingerprint
-from injection import needs_preload
 from stream_testing import amqp_read, amqp_write
 from volumes import on_volumes
 from waiting import wait_until
 from warren import RELEASE_0_4, Cluster, build, compile_injector, release_build
 
-pytestmark = needs_preload
 CONF = "warren.wal_file_bytes = 2MiB\nwarren.memtable_bytes = 4MiB\ndisk_free_limit.absolute = 1MB\n"
 SIZES = [pytest.param(1, id="one node"), pytest.param(3, id="three nodes", marks=pytest.mark.long)]
 

@@ -9,11 +9,10 @@ import pytest
 
 from certificates import Identity
 from every_type import TYPES
-from injection import needs_preload
 from shovels import ShovelSite
 from warren import Cluster, build, compile_injector
 
-pytestmark = [needs_preload, pytest.mark.long]
+pytestmark = pytest.mark.long
 HOST = "twin.test"
 
 

@@ -9,13 +9,11 @@ import pytest
 from doctor import await_finding, await_no_problems, findings
 from every_type import Queues, start
 from file_errors import CREATE, READ, FileErrors
-from injection import needs_preload
 from stream_files import open_stream_files
 from stream_testing import amqp_read, amqp_write
 from waiting import wait_until
 from warren import Cluster, compile_injector
 
-pytestmark = needs_preload
 OTHERS = ["quorum", "classic"]
 
 

@@ -10,8 +10,6 @@ import pytest
 from waiting import wait_until
 
 needs_strace = pytest.mark.skipif(not shutil.which("strace"), reason="strace is not installed")
-needs_preload = pytest.mark.skipif("WARREN_SANITIZED" in os.environ,
-                                   reason="a preloaded library and a sanitizer's do not mix")
 
 
 def threads_of(pid):

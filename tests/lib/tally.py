@@ -52,7 +52,7 @@ class Tally:
 
     def pytest_sessionfinish(self, session):
         self.complaints = [path.read_text(errors="replace") for path in sanitizer_reports()]
-        # The only expected skips are those of preloaded libraries, which do not work with a sanitizer.
+        # A build with sanitizers fits neither the container image nor a limit on address space.
         if self.skips and os.environ.get("CI") and "WARREN_SANITIZED" not in os.environ:
             self.complaints.append("CI allows no skipped test")
         self.failed += len(self.complaints)

@@ -227,7 +227,6 @@ def test_a_wiped_node_gets_its_queues_back_empty_and_a_forgotten_one_takes_them_
 
 
 @pytest.mark.smoke
-@pytest.mark.skipif("WARREN_SANITIZED" in os.environ, reason="a preloaded library and a sanitizer do not mix")
 def test_no_confirmed_message_is_lost_in_a_power_cut(tmp_path):
     shim = compile_injector("powercut", tmp_path)
     node = Cluster(1, conf="warren.wal_file_bytes = 4194304\nwarren.memtable_bytes = 8388608\n")

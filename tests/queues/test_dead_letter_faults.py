@@ -1,6 +1,5 @@
 """Expiry and at-least-once dead-lettering while leaders die, wall clocks jump and nodes are upgraded."""
 
-import os
 import time
 
 import pytest
@@ -72,7 +71,6 @@ def assert_ttl_is_kept(channel, name):
     return channel.basic_get(f"{name}-dead", auto_ack=True)[1].headers["x-death"][0]["time"]
 
 
-@pytest.mark.skipif("WARREN_SANITIZED" in os.environ, reason="a preloaded library and a sanitizer do not mix")
 @pytest.mark.parametrize("kind", ["quorum", "classic"])
 def test_a_wall_clock_that_jumps_neither_expires_nor_holds_messages(tmp_path, kind):
     clock = WallClock(tmp_path)
