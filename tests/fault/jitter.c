@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // A library for LD_PRELOAD that pauses a node's threads at random, as a busy host does. It makes the races
 // between threads, nodes and tests frequent, which otherwise show in one of hundreds of runs.
+// A node that has the text JITTER_SLOW_NODE in an argument also has a slow disk, and so lags.
 #define _GNU_SOURCE 1
 #include <errno.h>
+#include <stdbool.h>
 #include <stdint.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
@@ -17,7 +20,20 @@ enum {
     LENGTHS = 6,       // Each is twice the one before.
     SHARE = 4,         // A busy thread is paused for one part in so many of its time.
     BURST_US = 90000,  // An idle thread saves up this much.
+    SLOW_SYNC_US = 10000,
 };
+
+static bool has_slow_disk;
+
+__attribute__((constructor)) static void begin(int argc, char **argv)
+{
+    const char *slow = getenv("JITTER_SLOW_NODE");
+    for (int i = 1; slow && i < argc; i++) {
+        if (strstr(argv[i], slow)) {
+            has_slow_disk = true;
+        }
+    }
+}
 
 static void pause_perhaps(void)
 {
@@ -53,6 +69,9 @@ int epoll_wait(int fd, struct epoll_event *events, int most, int timeout_ms)
 int fdatasync(int fd)
 {
     pause_perhaps();
+    if (has_slow_disk) {
+        usleep(SLOW_SYNC_US);
+    }
     return (int)syscall(SYS_fdatasync, fd);
 }
 

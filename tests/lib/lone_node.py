@@ -8,7 +8,7 @@ import pika
 
 from namespaces import unshare
 from waiting import wait_until
-from warren import await_release_level, build
+from warren import NODE_ENV, await_release_level, build
 
 made = []  # Every Node so far. conftest.py removes their data.
 
@@ -25,7 +25,7 @@ class Node:
         self.data = os.path.join(self.directory, "data")
         self.conf = os.path.join(self.directory, "warren.conf")
         self.log_path = os.path.join(self.directory, "output.log")
-        self.env = {**os.environ, **(env or {})}
+        self.env = {**os.environ, **NODE_ENV, **(env or {})}
         self.process = None
         self.basics = (f"nodename = {name}\nwarren.data_dir = {self.data}\nwarren.workers = 2\n"
                        f"listeners.tcp.default = 127.0.0.1:{self.port}\n"

@@ -15,6 +15,7 @@ LEVEL = 7  # As in node/base/level.h.
 RELEASE_LEVELS = {"98634b1": 3, "d8922e82": 4, "2c9fa478": 5, "bacab0d3": 6}
 IS_BENCH = "WARREN_BENCH" in os.environ
 CONNECTION_LIMITS = dict(heartbeat=60, blocked_connection_timeout=LIMIT_S, socket_timeout=LIMIT_S, stack_timeout=LIMIT_S)
+NODE_ENV = {}  # What sample.py adds to the environment of every node.
 WORKERS = int(os.environ.get("WARREN_TEST_WORKERS", "3"))
 
 
@@ -73,7 +74,7 @@ class Cluster:
         self.nodes = nodes
         self.sandbox = sandbox.take()
         self.root = self.sandbox.root
-        self.env = {**os.environ, "WARREN_BUILD": build, **self.sandbox.env, **(env or {})}
+        self.env = {**os.environ, **NODE_ENV, "WARREN_BUILD": build, **self.sandbox.env, **(env or {})}
         path = os.path.join(self.sandbox.directory, "test.conf")
         with open(path, "w") as f:
             f.write(with_workers(conf or ""))

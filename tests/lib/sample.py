@@ -1,0 +1,46 @@
+"""Runs a share of the test files, and disturbs their nodes (docs/internals/testing.md, "CI")."""
+import hashlib
+import os
+import shlex
+import tempfile
+
+import pytest
+
+import sandbox
+import warren
+
+
+def is_chosen(name, key, one_in):
+    return int(hashlib.sha256(f"{key} {name}".encode()).hexdigest(), 16) % one_in == 0
+
+
+def pytest_addoption(parser):
+    parser.addoption("--one-in", type=int, default=1, metavar="N", help="run about one test file in N")
+    parser.addoption("--sample-key", default="", help="the text that chooses those files")
+    parser.addoption("--jitter", action="store_true", help="pause nodes at random, and slow the disk of n3")
+
+
+def pytest_configure(config):
+    if config.option.one_in < 1:
+        raise pytest.UsageError("--one-in must be at least 1")
+    if config.option.jitter:
+        folder = tempfile.TemporaryDirectory()
+        config.add_cleanup(folder.cleanup)
+        os.chmod(folder.name, 0o755)  # Some nodes run as another user.
+        library = warren.compile_injector("jitter", folder.name)
+        warren.NODE_ENV.update(LD_PRELOAD=library, JITTER_SLOW_NODE="/n3.conf")
+
+
+def pytest_ignore_collect(collection_path, config):
+    """A file is chosen whole, because its tests may build on each other."""
+    if not collection_path.match("test_*.*"):
+        return None
+    name = os.path.relpath(collection_path, sandbox.TOP)
+    return None if is_chosen(name, config.option.sample_key, config.option.one_in) else True
+
+
+def pytest_terminal_summary(terminalreporter, config):
+    failures = terminalreporter.stats.get("failed", []) + terminalreporter.stats.get("error", [])
+    if config.option.jitter and failures:
+        files = " ".join(sorted({report.fspath for report in failures}))
+        terminalreporter.write_line(f"To repeat it: make test-jitter FILES={shlex.quote(files)}")

@@ -1,0 +1,42 @@
+"""The samples that CI runs for each commit."""
+import os
+import subprocess
+import sys
+
+import sandbox
+from commands import run
+from sample import is_chosen
+
+PYTEST = (sys.executable, "-m", "pytest", "-q", "-p", "sample")
+PLUGINS = {"PYTHONPATH": f"{sandbox.TOP}/tests/lib"}
+
+
+def test_commits_take_turns_over_all_files():
+    names = [f"tests/test_{number}.py" for number in range(200)]
+    samples = [frozenset(name for name in names if is_chosen(name, key, 16)) for key in range(200)]
+    assert len(set(samples)) == 200 and all(0 < len(sample) < 30 for sample in samples)
+    assert frozenset.union(*samples) == set(names)
+
+
+def test_only_the_chosen_files_are_collected():
+    def collected(*options):
+        lines = run(*PYTEST, "--noconftest", "-p", "programs", "--collect-only", "tests/unit/base", *options,
+                    env=PLUGINS).splitlines()
+        return {line.partition("::")[0] for line in lines if "::" in line}
+
+    every, chosen = collected(), collected("--one-in=2", "--sample-key=abc")
+    assert chosen < every and chosen == {name for name in every if is_chosen(name, "abc", 2)}
+
+
+def test_a_failure_on_a_disturbed_node_says_how_to_repeat_it(tmp_path):
+    (tmp_path / "test_one.py").write_text("""
+from warren import Cluster
+def test_it():
+    with Cluster(1) as node:
+        is_disturbed = "jitter.so" in open(f"/proc/{node.pid('n1')}/maps").read()
+    assert not is_disturbed
+""")
+    done = subprocess.run([*PYTEST, "--jitter"], cwd=tmp_path, capture_output=True, text=True,
+                          env={**os.environ, **PLUGINS})
+    assert "assert not True" in done.stdout
+    assert "To repeat it: make test-jitter FILES=test_one.py" in done.stdout
