@@ -63,8 +63,8 @@ def test_all_nodes_killed_at_once_under_load_lose_nothing_confirmed(cluster):
     drain_all(cluster, "all-killed", confirmed, published)
 
 
-def test_a_paused_node_loses_nothing_and_the_others_memory_stays_bounded(cluster):
-    queue = "paused"
+def test_a_paused_node_loses_nothing_and_the_others_memory_stays_bounded(own_cluster):
+    cluster, queue = own_cluster, "paused"
     cluster.declare("n1", queue)
     cluster.lead(queue, "n2")
     idle = {n: cluster.memory(n) for n in NODES}

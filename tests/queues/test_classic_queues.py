@@ -162,15 +162,21 @@ def test_transient_messages_that_are_consumed_at_once_stay_off_the_disk(node):
     assert bytes_written(node) - before < 200 * MIB
 
 
-def test_a_transient_backlog_moves_to_disk_and_comes_back_whole(node):
-    port = node.port("n1")
+@pytest.fixture
+def new_node():
+    with Cluster(1, conf="warren.workers = 1\ndefault_queue_type = classic\n") as running:
+        yield running
+
+
+def test_a_transient_backlog_moves_to_disk_and_comes_back_whole(new_node):
+    port = new_node.port("n1")
     backlog = Backlog(
         publish_port=port, consume_port=port, queue="backlog", transient=True, size=4000, count=60000
     )
     try:
         backlog.filled()
         if "WARREN_SANITIZED" not in os.environ:
-            wait_until(lambda: node.memory("n1") < 100 * MIB)
+            wait_until(lambda: new_node.memory("n1") < 100 * MIB)
         result = backlog.drain()
     finally:
         backlog.kill()

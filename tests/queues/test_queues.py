@@ -98,8 +98,9 @@ def test_force_checkpoint_takes_a_snapshot_of_every_replica(cluster):
     wait_until(lambda: {"name": "check-1", "messages": 20} in cluster.json("n1", "list_queues", "name", "messages"))
 
 
-def test_reclaim_quorum_memory_gives_memory_back_at_once(cluster):
+def test_reclaim_quorum_memory_gives_memory_back_at_once(own_cluster):
     """A node that was busy a moment ago gives its memory back at once, not when it has been idle for long."""
+    cluster = own_cluster
     v = Verbs(cluster)
     k = cluster.connect("n1")
     ch = k.channel()
