@@ -38,7 +38,7 @@ def test_the_commands_run_as_written(name, box):
     blocks = BLOCK.findall((TOP / name).read_text())
     script = "".join(text for kind, text in blocks if kind == "sh")
     assert "make cluster" in script
-    script = re.sub(r"^make test\b.*", "", script, flags=re.M)  # That command is running now.
+    script = re.sub(r"^(git clone|make test)\b.*", "", script, flags=re.M)  # Those have led to this test.
     script = f"ip link set lo up\ntrap 'deploy/local-cluster down' EXIT\n{script}"
     env = {key: value for key, value in os.environ.items() if not key.startswith(("MAKE", "WARREN_"))}
     # make exports the variables of its command line, such as a sanitizer's build folder. A reader has none.
