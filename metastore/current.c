@@ -23,13 +23,6 @@ static void raise_answered(struct metastore *m, uint64_t index)
     }
 }
 
-// The gate finds out now that there is no majority, so that clients who come later need not wait for that.
-static void try_barrier(void *arg)
-{
-    struct worker *w = arg;
-    gate_enter_by_barrier(&w->gate);
-}
-
 // This runs in every turn. A node that joins needs several turns of this one before it can answer a client.
 void current_note_status(struct metastore *m, const struct consensus_status *status)
 {
@@ -42,9 +35,6 @@ void current_note_status(struct metastore *m, const struct consensus_status *sta
     const bool sees_majority = requests_have_majority(m, status->config);
     if (sees_majority != atomic_load(&m->shared_sees_majority)) {
         atomic_store(&m->shared_sees_majority, sees_majority);
-        for (uint32_t i = 0; !sees_majority && host_uses_leases(m->host) && i < m->config.workers; i++) {
-            m->config.post(m->config.post_ctx, i, try_barrier, &m->workers[i]);
-        }
     }
 }
 

@@ -157,7 +157,9 @@ START_TEST(a_stream_without_a_majority_refuses_its_messages_within_ten_seconds)
     ck_assert_uint_eq(told.unavailable[HEALTHY], 0);  // The nodes may be restarting.
     run_ms(4900);
     ck_assert_uint_eq(told.unavailable[HEALTHY], 10);
-    ck_assert_uint_eq(declare_publisher(HEALTHY, "healthy"), STREAM_CODE_NOT_AVAILABLE);
+    declare_publisher(HEALTHY, "healthy");
+    run_ms(1000);  // The node first tries to prove that its metadata is current.
+    ck_assert_uint_eq(told.code, STREAM_CODE_NOT_AVAILABLE);
 }
 END_TEST
 
