@@ -107,10 +107,12 @@ $(foreach d,$(DIRS),$(eval $(call archive_rule,$(d))))
 $(B)/lib/gen.a: $(PB_O)
 	@mkdir -p $(@D); rm -f $@; $(AR) rcs $@ $^
 
-# Generated protobuf code: never committed, compiled without our warnings.
+# Generated protobuf code: never committed, compiled without our warnings. The structs of protobuf-c 1.3 get the
+# names that they have from 1.4, by which our headers declare them.
 $(B)/gen/proto/%.pb-c.c $(B)/gen/proto/%.pb-c.h: proto/%.proto
 	@mkdir -p $(B)/gen/proto
 	$(Q)protoc --c_out=$(B)/gen $<
+	@sed -i 's/struct  *_Warren/struct Warren/' $(B)/gen/proto/$*.pb-c.h
 $(B)/gen/proto/%.pb-c.o: $(B)/gen/proto/%.pb-c.c
 	$(Q)$(CC) -std=gnu17 $(OPT) $(HARDEN) -w $(SANFLAGS) -I$(B)/gen $(PKG_CFLAGS) $(CPPFLAGS) $(CFLAGS) -c -o $@ $<
 PB_H := $(PB_C:.c=.h)

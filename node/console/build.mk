@@ -9,8 +9,9 @@ NPM_FETCHED := $(B)/npm/fetched
 system_lacks = $(shell deploy/dependencies check $(1) 2>/dev/null || echo $(1))
 CONSOLE_LACKS := $(strip $(if $(ESBUILD),,$(call system_lacks,bundler)) $(if $(NODE_MODULES),,$(call system_lacks,modules)))
 CONSOLE_NEEDS := $(if $(wildcard $(NPM_FETCHED)),,$(CONSOLE_LACKS))
-# The native program runs whatever the version of Node.js.
-ESBUILD ?= $(if $(filter bundler,$(CONSOLE_LACKS)),$(B)/npm/node_modules/@esbuild/linux-*/bin/esbuild,esbuild)
+# The native program runs whatever the version of Node.js. An old npm fetches those of all processors.
+NPM_ESBUILD = $(B)/npm/node_modules/@esbuild/linux-$$(node -p process.arch)/bin/esbuild
+ESBUILD ?= $(if $(filter bundler,$(CONSOLE_LACKS)),$(NPM_ESBUILD),esbuild)
 NODE_MODULES ?= $(if $(filter modules,$(CONSOLE_LACKS)),$(B)/npm/node_modules,/usr/share/nodejs)
 CONSOLE_TOOLS := $(if $(CONSOLE_LACKS),$(NPM_FETCHED)) $(wildcard $(CONSOLE_LIBRARIES:%=$(NODE_MODULES)/%/package.json))
 
@@ -29,7 +30,7 @@ QUEUE_FIGURES := echo "[$$($(CC) -E -P -x c -D'SHOWN(column,figures,label,...)=[
 
 # esbuild.json keeps esbuild from following the paths in tsconfig.json, which lead to type declarations.
 $(B)/console/console.js: $(CONSOLE_SOURCES) node/queue/figures.def $(CONSOLE_TOOLS)
-	@ESBUILD="$$(echo $(ESBUILD))" NODE_MODULES=$(NODE_MODULES) deploy/dependencies check bundler modules
+	@ESBUILD="$(ESBUILD)" NODE_MODULES=$(NODE_MODULES) deploy/dependencies check bundler modules
 	$(Q)NODE_PATH=$(NODE_MODULES) $(ESBUILD) node/console/web/main.jsx --outfile=$@ --bundle --minify --target=es2020 \
 	  --jsx=automatic --tsconfig=node/console/esbuild.json --define:process.env.NODE_ENV='"production"' \
 	  --define:QUEUE_FIGURES="$$($(QUEUE_FIGURES))" --log-level=warning

@@ -41,7 +41,7 @@ def make_cluster_and_kill_a_node(system, box, env=None):
     script = re.search(r'src="([^"]*console\.js)', requests.get(site).text)[1]
     assert "useState" in requests.get(f"{site}/{script}").text
     system.in_checkout("make cluster-reset", env)
-    return output
+    return re.sub(r"  compiling file .*", "", output)  # A name may contain "error".
 
 
 @pytest.fixture(scope="module", params=["bookworm", "trixie"], ids=["debian_12", "debian_13"])
