@@ -264,6 +264,8 @@ struct consensus_ops {
     void (*node_alive)(struct replica *r, uint32_t node_id, bool is_alive, uint64_t now_ns, struct consensus_out *out);
     // The link to a node was reset: what was in flight may be lost.
     void (*link_reset)(struct replica *r, uint32_t node_id, uint64_t now_ns, struct consensus_out *out);
+    // What the replica has for that node is crossing a link, or waits at one that moves. May be NULL.
+    void (*link_moves)(struct replica *r, uint32_t node_id, uint64_t now_ns);
     // The node of `replica_id` said that it has no such replica (any more, or not yet), or is too slow to lead. A follower
     // no longer relies on it until it speaks again. May be NULL.
     void (*replica_unknown)(struct replica *r, uint64_t replica_id, uint64_t now_ns, struct consensus_out *out);

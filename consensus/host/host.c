@@ -15,6 +15,8 @@
 #include "consensus/host/host_core.h"
 #include "consensus/store/catch_up.h"
 #include "consensus/host/host_share.h"
+#include "node/base/minmax.h"
+#include "node/base/retry.h"
 #include <assert.h>
 #include <stdlib.h>
 
@@ -33,6 +35,7 @@ struct peer *host_peer(struct host *h, uint32_t node)
         p->slot = p->number % HOST_FEED_SLOTS;
         p->verdict = NODE_DEAD;
         list_add_tail(&h->peers, &p->link);
+        map_init_u64(&p->lane.waiting);
         list_init(&p->blocked);
         list_init(&p->by_leader);
         list_init(&p->walk_led);
@@ -383,6 +386,7 @@ static void peers_run(struct host *h)
 {
     list_each(i, &h->peers) {
         struct peer *p = list_entry(i, struct peer, link);
+        host_lane_serve(h, p);
         if (p->fragment.group) {
             host_fragment_run(h, p);
         }
@@ -448,8 +452,13 @@ static uint64_t next_due(struct host *h, bool is_more, uint64_t snapshots_due)
         due = t < due ? t : due;
     }
     list_each(i, &h->peers) {
-        const bool is_unheard = host_blocked_is_unheard(list_entry(i, struct peer, link));
-        due = is_unheard && h->now + HOST_ROOM_NS < due ? h->now + HOST_ROOM_NS : due;
+        const struct peer *p = list_entry(i, struct peer, link);
+        if (host_lane_is_due(h, p)) {
+            return h->now;
+        }
+        if (host_blocked_is_unheard(p)) {
+            due = min_u64(due, h->now + retry_shortest_ns(RETRY_POLL));
+        }
     }
     return due > h->now ? due : h->now;
 }
@@ -719,6 +728,9 @@ struct host *host_create(const struct host_config *config)
 static void peer_destroy(struct host *h, struct peer *p)
 {
     buf_deinit(&p->append);
+    deque_deinit(&p->fragment.unechoed);
+    deque_deinit(&p->lane.line);
+    map_deinit(&p->lane.waiting);
     buf_deinit(&p->votes);
     block_release(p->fragment.block);
     for (uint32_t k = 0; k < FRAME_WORKERS_MAX; k++) {

@@ -3,7 +3,9 @@
 // from outside. Thread: the worker's.
 #pragma once
 #include "consensus/host/host.h"
+#include "consensus/host/net_room.h"
 #include "node/base/block.h"
+#include "node/base/deque.h"
 #include "node/base/list.h"
 #include "node/base/log.h"
 #include "node/base/map.h"
@@ -21,7 +23,7 @@ enum {
     HOST_APPLY_AHEAD = 4096,          // Entries a machine on another thread may have that it has not applied.
     HOST_COLD_ENTRIES = 512,          // Entries of one cold read.
     HOST_COLD_BYTES = 1 << 20,
-    HOST_FRAGMENTS = 4,               // Fragments to one peer without echo: small frames pass in between.
+    HOST_FRAGMENTS_BYTES = 4 * LIMIT_FRAME_BYTES,  // To one peer without echo: small frames pass in between.
     HOST_WALK_BATCH = 256,            // Groups told of a node's liveness per turn (P15).
     HOST_TIMER_BATCH = 512,           // Deadlines that had come, per turn: a storm must not keep the loop
                                       // from its sockets.
@@ -52,11 +54,10 @@ enum {
 #define HOST_NEWS_NS (5 * 1000000ull)          // A commit that no append carried is announced after this.
 #define HOST_UNHURRIED_SEND_NS (4 * 1000000ull)  // An unhurried entry is not sent so soon after another entry.
 #define HOST_UNHURRIED_NS (5 * 1000000ull)     // Unhurried entries are synced once no other sync has run for this long.
-#define HOST_ROOM_NS (1000000ull)              // Between two looks at a lane that others have filled.
 #define HOST_RETRY_NS (250 * 1000000ull)       // After "unknown group", and for snapshots that could not start.
 #define HOST_RETRY_STEP_NS 20000ull            // Between two of them.
 #define HOST_IDLE_NS (10000 * 1000000ull)       // A worker that has written nothing for so long is idle.
-#define HOST_PIECE_NS (2000 * 1000000ull)      // A snapshot piece without answer is sent again.
+#define HOST_PIECE_NS (2000 * 1000000ull)      // A snapshot piece that left so long ago without answer is sent again.
 #define HOST_RECEIVE_NS (15000 * 1000000ull)   // A receiver that hears nothing more gives up.
 #define HOST_TRANSFER_NS (60000 * 1000000ull)  // A transfer without any progress is given up.
 
@@ -181,8 +182,7 @@ struct fragment_send {
     struct block *block;  // Holds the record (a large one, or one that came from disk); NULL: looked up in
                           // memory each time.
     const uint8_t *ptr;   // The record in it.
-    uint64_t marks[HOST_FRAGMENTS];  // peer.sent after the latest fragments (ring).
-    uint64_t count;       // Fragments of it sent.
+    struct deque unechoed;  // Of struct sent_fragment (host_fragment.c), oldest first.
     bool is_reading;
 };
 struct fragment_receive {
@@ -213,6 +213,16 @@ struct file_sweep {
     uint64_t prefetched;  // The last file that was read whole.
 };
 
+// The turns at a peer's log lane (host_lane.c).
+struct log_lane {
+    struct net_sender sender;
+    struct deque line;     // The ids of the groups that wait, in order,
+    struct map waiting;    // and as a set.
+    struct group *served;  // It has its turn and has not used it yet.
+    size_t passed_bytes;   // Sent past the line since the last turn.
+    uint64_t told_at;      // When those that wait were last told that the link moves.
+};
+
 struct peer {
     uint32_t node;
     uint32_t number;   // Among the peers of this worker.
@@ -231,6 +241,7 @@ struct peer {
     bool follows_quiet_group;  // For the next AppendBatch.has_quiet_group.
     // The window: bytes sent, and echoed by the peer.
     uint64_t sent, echoed;
+    struct log_lane lane;
     bool is_woken;         // There is room again.
     uint32_t feeds;        // Cold reads for it that are under way.
     uint64_t fed_bytes;    // No more than this was sent for catching up and is not echoed,
@@ -376,6 +387,17 @@ struct host {
     struct hurry hurry;
     struct host_metrics metrics;
 };
+
+// host_lane.c
+size_t host_lane_frame_bytes(const struct host *h, const struct peer *p);
+// Whether the group may send one frame now. If not, it is in line. `whole_bytes` is the size of that frame if
+// the group has nothing else to send, and otherwise SIZE_MAX.
+bool host_lane_admits(struct group *g, struct peer *p, size_t whole_bytes);
+bool host_lane_has_in_line(const struct group *g, const struct peer *p);
+bool host_lane_is_due(struct host *h, const struct peer *p);  // host_lane_serve has something to do.
+void host_lane_serve(struct host *h, struct peer *p);
+void host_lane_moved(struct host *h, struct peer *p);  // The peer has echoed more.
+void group_link_moves(struct group *g, uint32_t node);  // Tells its engine. `g` may be NULL.
 
 // host_first_append.c
 // Keeps a checked append for a group that is not here. Returns false if it is not one to keep.

@@ -4,6 +4,11 @@
 #include "consensus/host/host_core.h"
 #include <assert.h>
 
+struct sent_fragment {
+    uint64_t offset;
+    uint64_t sent;  // peer.sent after it.
+};
+
 // The record is kept until it was sent, whatever the log does with its memory: a peer that stands still is
 // given up after two seconds, and two peers must not read the same large record from disk. Takes `block`.
 void host_fragment_start(struct group *g, struct peer *p, const struct consensus_msg *m, uint64_t total,
@@ -16,7 +21,7 @@ void host_fragment_start(struct group *g, struct peer *p, const struct consensus
     f->msg = *m;
     f->offset = 0;
     f->total = total;
-    f->count = 0;
+    deque_pop(&f->unechoed, f->unechoed.count);
     f->is_reading = false;
     f->block = block;
     f->ptr = ptr;
@@ -59,7 +64,9 @@ static enum rc fragment_put(struct host *h, struct peer *p, const struct iovec *
     const size_t size = cluster__fragment__get_packed_size(&w);
     cluster__fragment__pack(&w, buf_extend(b, size));
     struct net *net = h->config.net;
-    return net->send(net, p->node, LANE_LOG, FRAME_FRAGMENT, buf_span(b), part, n, false);
+    TRY(net->send(net, p->node, LANE_LOG, FRAME_FRAGMENT, buf_span(b), part, n, false));
+    net_note_sent(net, p->node, LANE_LOG, &p->lane.sender);
+    return RC_OK;
 }
 
 // Where the bytes of the entry are. RC_COLD: they are being read, or will be when a read for another peer is back.
@@ -84,13 +91,25 @@ static enum rc fragment_ranges(struct peer *p, struct iovec *iov, int *ranges)
     return rc;
 }
 
+static uint64_t unechoed_bytes(struct peer *p)
+{
+    struct fragment_send *f = &p->fragment;
+    for (; f->unechoed.count > 0; deque_pop(&f->unechoed, 1)) {
+        const struct sent_fragment *oldest = deque_at(&f->unechoed, 0, sizeof(*oldest));
+        if (oldest->sent > p->echoed) {
+            return f->offset - oldest->offset;
+        }
+    }
+    return 0;
+}
+
 // Few fragments at a time are without echo, so that they never fill the lane. A short end does not wait for one, which
 // may take a sync: the headers make a body of 1 MiB just too long for four fragments.
 static bool fragment_room(struct host *h, struct peer *p)
 {
     const struct fragment_send *f = &p->fragment;
     const bool is_short_end = f->total - f->offset <= LIMIT_FRAME_BYTES / 16;
-    const bool is_echoed = f->count < HOST_FRAGMENTS || p->echoed >= f->marks[f->count % HOST_FRAGMENTS];
+    const bool is_echoed = unechoed_bytes(p) < HOST_FRAGMENTS_BYTES;
     return (is_short_end || is_echoed) && host_frame_room(h, p);
 }
 
@@ -110,16 +129,17 @@ void host_fragment_run(struct host *h, struct peer *p)
         struct iovec iov[HOST_FRAME_IOV];
         int ranges = 0;
         const enum rc found = fragment_ranges(p, iov, &ranges);
-        if (found == RC_COLD) {
+        if (found == RC_COLD || !host_lane_admits(g, p, SIZE_MAX)) {
             return;
         }
         const uint64_t left = f->total - f->offset;
-        const size_t len = left < LIMIT_FRAME_BYTES ? (size_t)left : LIMIT_FRAME_BYTES;
+        const size_t len = min_size(left, host_lane_frame_bytes(h, p));
         if (found != RC_OK || fragment_put(h, p, iov, ranges, len) != RC_OK) {
             host_frame_lost(h, p);
             return;
         }
-        f->marks[f->count++ % HOST_FRAGMENTS] = p->sent;
+        struct sent_fragment *sent = deque_push(&f->unechoed, sizeof(*sent));
+        *sent = (struct sent_fragment){.offset = f->offset, .sent = p->sent};
         f->offset += len;
         if (f->offset == f->total) {
             const uint32_t i = host_position_of(st.config, f->msg.to);

@@ -98,6 +98,7 @@ void host_frame_append_flush(struct host *h, struct peer *p)
     struct net *net = h->config.net;
     const enum rc rc =
         net->send(net, p->node, LANE_LOG, FRAME_APPEND, buf_span(&p->append), p->iov, p->iov_count, false);
+    net_note_sent(net, p->node, LANE_LOG, &p->lane.sender);
     p->append.len = 0;
     p->iov_count = 0;
     p->raw_bytes = 0;

@@ -287,6 +287,7 @@ static void on_receipt(struct host *h, uint32_t node, uint32_t worker, uint64_t 
     }
     if (received > p->echoed && received <= p->sent) {
         p->echoed = received;
+        host_lane_moved(h, p);
         p->is_woken = p->is_woken || !list_is_empty(&p->blocked);
     }
 }

@@ -86,11 +86,12 @@ static bool send_entries(struct group *g, struct peer *p, uint32_t i, struct con
     if (LIMIT_FRAME_BYTES - p->raw_bytes < 4096 || HOST_FRAME_IOV - p->iov_count < 8) {
         host_frame_append_flush(h, p);
     }
+    const size_t most = host_lane_frame_bytes(h, p);
     for (int attempt = 0; attempt < 2; attempt++) {
         int ranges = 0;
         m->count = 0;
         m->runs_count = 0;
-        const enum rc rc = glog_ranges(g->log, m->index + 1, s->last, LIMIT_FRAME_BYTES - p->raw_bytes,
+        const enum rc rc = glog_ranges(g->log, m->index + 1, s->last, min_size(most, LIMIT_FRAME_BYTES - p->raw_bytes),
                                        p->iov + p->iov_count, HOST_FRAME_IOV - p->iov_count, &ranges,
                                        &m->count, m->runs, CONSENSUS_TERM_RUNS, &m->runs_count);
         const struct blocked *waits = rc == RC_COLD ? host_blocked_find(g, p) : NULL;
@@ -102,7 +103,9 @@ static bool send_entries(struct group *g, struct peer *p, uint32_t i, struct con
             return false;
         }
         if (rc == RC_COLD) {
-            host_cold_start(g, p->node, m->to, m->index + 1, s->last, LIMIT_FRAME_BYTES);
+            if (p->large_group == g->id || host_lane_admits(g, p, SIZE_MAX)) {
+                host_cold_start(g, p->node, m->to, m->index + 1, s->last, most);
+            }
             return false;
         }
         if (rc != RC_OK || m->count == 0) {
@@ -130,6 +133,9 @@ static bool send_entries(struct group *g, struct peer *p, uint32_t i, struct con
         }
         if (must_yield(g, p, s, bytes)) {
             host_block(g, p, m->index + 1, false);
+            return false;
+        }
+        if (!host_lane_admits(g, p, m->index + m->count == s->last ? bytes : SIZE_MAX)) {
             return false;
         }
         p->iov_count += ranges;
@@ -165,7 +171,7 @@ static void send_peer(struct group *g, struct peer *p, uint32_t i, bool is_news_
 {
     struct host *h = g->host;
     struct net *net = h->config.net;
-    if (p->fragment.group == g || (g->work && (g->work->feeding & 1ull << p->slot))) {
+    if (p->fragment.group == g || host_lane_has_in_line(g, p) || (g->work && (g->work->feeding & 1ull << p->slot))) {
         return;
     }
     if (!net->is_connected(net, p->node, LANE_LOG)) {

@@ -161,18 +161,42 @@ static enum rc send_frame(struct snap_send *s, const struct iovec *raw, int rang
     return h->config.net->send(h->config.net, s->peer->node, LANE_BULK, FRAME_SNAPSHOT, buf_span(b), raw, ranges, ranges > 0);
 }
 
-// Hands frames of the current piece to the net, as many as it takes.
+// No answer is due while the piece is still leaving.
+static void note_movement(struct snap_send *s)
+{
+    const uint64_t now = host_now(s->group->host);
+    s->repeat_due = now + HOST_PIECE_NS;
+    if (!s->is_repeat) {
+        s->progress = now;
+        group_link_moves(s->group, s->peer->node);
+    }
+}
+
+// Hands frames of the current piece to the net, as long as the lane has room.
 static void send_frames(struct snap_send *s)
 {
-    while (s->state == TRANSFER_RUNNING && s->offset < s->piece.bytes.len) {
+    struct host *h = s->group->host;
+    struct net *net = h->config.net;
+    const uint32_t node = s->peer->node;
+    if (transfer_has_piece(s) && net_bytes_ahead(net, node, LANE_BULK, &s->sender) < s->ahead_bytes) {
+        note_movement(s);
+    }
+    while (s->state == TRANSFER_RUNNING && s->offset < s->piece.bytes.len &&
+           net_has_room(net, node, LANE_BULK, &s->sender, 0)) {
         struct iovec raw = {.iov_base = s->piece.bytes.ptr, .iov_len = s->piece.bytes.len};
         int ranges;
-        const size_t len = parts_cut(&raw, 1, s->offset, LIMIT_FRAME_BYTES, &raw, &ranges);
+        const size_t len = parts_cut(&raw, 1, s->offset, net_frame_bytes(net, node, LANE_BULK), &raw, &ranges);
         if (send_frame(s, &raw, ranges) != RC_OK) {
-            return;  // Full: again next turn. Not connected: the reset starts the piece anew.
+            break;  // Full: again next turn. Not connected: the reset starts the piece anew.
         }
+        net_note_sent(net, node, LANE_BULK, &s->sender);
         s->offset += len;
+        note_movement(s);
+        if (!s->is_repeat && s->wanted != SNAPSHOT_POSITION_OFFER) {
+            host_count_catch_up(h, s->peer, len);
+        }
     }
+    s->ahead_bytes = net_bytes_ahead(net, node, LANE_BULK, &s->sender);
 }
 
 static void send_piece(struct snap_send *s)
@@ -194,10 +218,10 @@ static void send_seek(struct snap_send *s, uint64_t position)
     struct host *h = s->group->host;
     const bool goes_on = transfer_has_piece(s) && s->wanted != SNAPSHOT_POSITION_OFFER && position == s->piece.next;
     s->wanted = position;
+    s->is_repeat = false;
     s->progress = host_now(h);
     if (goes_on) {
         s->sent_bytes += s->piece.bytes.len;
-        host_count_catch_up(h, s->peer, s->piece.bytes.len);
     } else {
         piece_drop(h, &s->ahead);
         const uint64_t bytes = glog_snapshot_bytes_from(s->group->log, position);
@@ -429,19 +453,24 @@ static uint64_t running_turn(struct snap_send *s, uint64_t term)
     if (!transfer_has_piece(s) && !s->is_reading) {
         s->progress = h->now;  // It waits for others, which have deadlines of their own.
     }
+    send_frames(s);
+    if (h->now < s->repeat_due) {
+        return s->repeat_due;
+    }
     if (h->now >= s->progress + HOST_TRANSFER_NS) {
         send_end(s, false);
         return UINT64_MAX;
     }
-    if (h->now >= s->repeat_due) {
-        if (transfer_has_piece(s)) {
-            introduce(s, term);
-        } else if (store_has_offers(h->config.store)) {
+    s->repeat_due = h->now + HOST_PIECE_NS;
+    if (!transfer_has_piece(s)) {
+        if (store_has_offers(h->config.store)) {
             (void)send_frame(s, NULL, 0);  // The receiver waits for several of these before it gives up.
         }
+    } else if (s->offset == s->piece.bytes.len && s->ahead_bytes == 0) {
+        s->is_repeat = true;
+        introduce(s, term);
         send_piece(s);
     }
-    send_frames(s);
     return s->repeat_due;
 }
 
@@ -459,13 +488,14 @@ static uint64_t send_turn(struct snap_send *s)
     struct consensus_status st;
     group_status(s->group, &st);
     const bool leads = st.role == ROLE_LEADER;
-    // A leader whose majority needs this very member steps down every few seconds, and is elected again.
+    // A leader whose majority needs this very member steps down if the transfer stands still, and is elected again.
     if (s->state == TRANSFER_RUNNING && !leads) {
         send_move(s, TRANSFER_PAUSED);
         s->until = now + ELECTION_WAIT_NS;
     } else if (s->state == TRANSFER_PAUSED && leads) {
         send_move(s, TRANSFER_RUNNING);
-        s->repeat_due = now;
+        introduce(s, st.term);
+        send_piece(s);
     }
     if (s->state == TRANSFER_RUNNING) {
         return running_turn(s, st.term);

@@ -351,7 +351,7 @@ static void receive_bytes(struct snap_receive *r, const Cluster__SnapshotPiece *
 {
     const bool is_offer = w->position == SNAPSHOT_POSITION_OFFER;
     if (is_offer ? r->expected != 0 : w->position != r->expected) {
-        r->owes_answer = w->offset == 0;
+        r->owes_answer |= w->offset == 0;
         return;
     }
     if (!is_offer && w->next <= w->position) {
@@ -418,7 +418,7 @@ static void receive_piece(struct host *h, struct group *g, uint32_t node, const 
     }
     r->term = w->term;
     r->progress = host_now(h);
-    if (r->state == RECEIVE_PIECES && !r->owes_answer && !w->is_waiting) {
+    if (r->state == RECEIVE_PIECES && !w->is_waiting) {
         receive_bytes(r, w, raw);
     }
 }

@@ -35,6 +35,9 @@ struct snap_send {
     struct snap_piece piece;    // The one at that position.
     struct snap_piece ahead;    // The one after it.
     uint64_t offset;            // Bytes of `piece` that the net has taken.
+    struct net_sender sender;
+    size_t ahead_bytes;  // What the lane had to send before the last of those, at the last look.
+    bool is_repeat;  // All of `piece` has left once, and no answer came.
     uint64_t unread;            // The position behind those two, which is being read or is read next.
     struct glog_extent extent;  // At `unread`.
     struct glog_snapshot_read read;

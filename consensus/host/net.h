@@ -30,6 +30,13 @@ enum net_level {
     NET_LEVEL_OWN = NET_LEVEL_CARRIER,
 };
 
+enum { NET_BURST_MIN = 16 << 10, NET_BURST_MAX = 4 << 20 };
+
+struct net_progress {
+    uint64_t taken;  // Bytes that the lane's socket has taken in all. A new connection may count anew.
+    size_t burst;    // What the lane carries in about 10 ms.
+};
+
 struct net {
     // Sends one frame. The envelope is copied; the raw ranges are borrowed until net_flush returns, then copied if they
     // could not be written. If `raw_crc` the sum is computed and appended (session frames).
@@ -40,6 +47,10 @@ struct net {
     void (*flush)(struct net *n);
     // Bytes sent but not yet taken by the socket.
     size_t (*queued)(struct net *n, uint32_t node, enum net_lane lane);
+    // These two serve net_room.h. Both are NULL in a net whose lanes have no rate.
+    struct net_progress (*progress)(struct net *n, uint32_t node, enum net_lane lane);
+    // Asks for one `writable`, once the socket has taken more or nothing is queued.
+    void (*await_progress)(struct net *n, uint32_t node, enum net_lane lane);
     bool (*is_connected)(struct net *n, uint32_t node, enum net_lane lane);
     // Sends whole encoded frames, borrowed until flush returns, beyond the bound too (whoever gathered them kept it).
     // May be NULL: with one worker nobody asks for it. RC_NOT_CONNECTED.

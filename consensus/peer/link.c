@@ -80,7 +80,6 @@ void link_close(struct link *l)
             lane->out = NULL;
             output_clear(&lane->output);
             list_remove(&lane->dirty);
-            lane->wants_room = false;
         }
         if (lane->in == l) {
             lane->in = NULL;
@@ -287,6 +286,7 @@ static void opened(struct link *l)
         dial_succeeded(l);
         lane->backoff_ns = 0;
         lane->progress_at = now;
+        pace_init(&lane->pace, lane->output.taken);
         if (l->lane == LANE_CONTROL) {
             path_control_opened(p);
         }

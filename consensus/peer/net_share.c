@@ -30,7 +30,8 @@ struct share_lane {
     _Atomic uint64_t shared_queued;    // Bytes in the real net's output. Worker 0 writes.
     _Atomic uint64_t shared_transit;   // Bytes in parcels that worker 0 has not opened. Senders add, worker 0
                                        // subtracts.
-    _Atomic bool shared_wants_room;    // Someone was told RC_FULL.
+    _Atomic uint64_t shared_taken, shared_burst;  // The real net's progress. Worker 0 writes.
+    _Atomic bool shared_wants_room;    // Someone was told RC_FULL, or awaits progress.
 };
 
 struct share_node {
@@ -200,6 +201,7 @@ static void parcel_open(void *arg)
             // Not connected any more: lost, as on a link; a reset follows.
             (void)!s->config.net->send_encoded(s->config.net, part->to->node, part->lane, buf_span(&part->bytes));
         }
+        atomic_fetch_add(&l->shared_queued, part->bytes.len);
         atomic_fetch_sub(&l->shared_transit, part->bytes.len);
     }
     list_add_tail(&s->parcels, &p->link);
@@ -242,6 +244,31 @@ static size_t port_queued(struct net *n, uint32_t node, enum net_lane lane)
     struct port_node *p;
     const struct worker_link *own = own_link(n, node, lane);
     return own ? worker_link_queued(own) : lane_open(n, node, lane, &p) ? lane_queued(p, lane) : 0;
+}
+
+static struct net_progress port_progress(struct net *n, uint32_t node, enum net_lane lane)
+{
+    struct port_node *p;
+    const struct worker_link *own = own_link(n, node, lane);
+    if (own) {
+        return worker_link_progress(own);
+    }
+    if (!lane_open(n, node, lane, &p)) {
+        return (struct net_progress){.burst = NET_BURST_MAX};
+    }
+    struct share_lane *s = &p->shared->lanes[lane];
+    return (struct net_progress){atomic_load(&s->shared_taken), atomic_load(&s->shared_burst)};
+}
+
+static void port_await_progress(struct net *n, uint32_t node, enum net_lane lane)
+{
+    struct port_node *p;
+    struct worker_link *own = own_link(n, node, lane);
+    if (own) {
+        worker_link_await_progress(own);
+    } else if (lane_open(n, node, lane, &p)) {
+        atomic_store(&p->shared->lanes[lane].shared_wants_room, true);
+    }
 }
 
 static bool port_is_connected(struct net *n, uint32_t node, enum net_lane lane)
@@ -387,6 +414,18 @@ static void on_frame(void *ctx, uint32_t node, enum net_lane lane, const struct 
     event_add(&s->ports[worker].events, &e, f->envelope, f->raw);
 }
 
+// Returns false if the lane is known not to have moved since the last call.
+static bool publish_progress(struct net *real, struct share_node *n, enum net_lane lane)
+{
+    struct share_lane *l = &n->lanes[lane];
+    if (!real->progress) {
+        return true;
+    }
+    const struct net_progress now = real->progress(real, n->node, lane);
+    atomic_store_explicit(&l->shared_burst, now.burst, memory_order_relaxed);
+    return atomic_exchange(&l->shared_taken, now.taken) != now.taken;
+}
+
 static void on_reset(void *ctx, uint32_t node, enum net_lane lane)
 {
     struct net_share *s = ctx;
@@ -395,6 +434,7 @@ static void on_reset(void *ctx, uint32_t node, enum net_lane lane)
     const struct net *real = s->config.net;
     const uint32_t level = real->level ? real->level(s->config.net, node) : NET_LEVEL_OWN;
     atomic_store_explicit(&n->shared_level, level, memory_order_relaxed);
+    publish_progress(s->config.net, n, lane);
     l->epoch++;
     atomic_store_explicit(&l->shared_open, l->epoch, memory_order_release);
     struct event e = {.kind = EVENT_RESET, .lane = (uint8_t)lane, .node = node, .number = l->epoch, .shared = n};
@@ -468,7 +508,8 @@ static void publish(struct net_share *s)
                                   memory_order_release);
             const uint64_t queued = real->queued(real, n->node, lane);
             atomic_store(&l->shared_queued, queued);
-            if (atomic_load(&l->shared_wants_room) &&
+            const bool has_moved = publish_progress(real, n, lane) || queued == 0;
+            if (has_moved && atomic_load(&l->shared_wants_room) &&
                 queued + atomic_load(&l->shared_transit) <= LIMIT_LANE_OUTPUT_BYTES / 2) {
                 atomic_store(&l->shared_wants_room, false);
                 struct event e = {.kind = EVENT_WRITABLE, .lane = (uint8_t)i, .node = n->node};
@@ -563,6 +604,8 @@ struct net_share *net_share_create(const struct net_share_config *config)
         p->net = (struct net){.send = port_send,
                               .flush = port_flush,
                               .queued = port_queued,
+                              .progress = config->net->progress ? port_progress : NULL,
+                              .await_progress = config->net->progress ? port_await_progress : NULL,
                               .is_connected = port_is_connected,
                               .level = port_level};
         p->share = s;

@@ -161,8 +161,23 @@ enum rc output_flush(struct output *o, struct transport *t)
     return rc;
 }
 
+void output_want_room(struct output *o)
+{
+    if (!o->wants_room) {
+        o->wants_room = true;
+        o->wanted_at = o->taken;
+    }
+}
+
+bool output_has_new_room(const struct output *o)
+{
+    const bool has_moved = o->taken != o->wanted_at || output_bytes(o) == 0;
+    return o->wants_room && has_moved && output_bytes(o) <= LIMIT_LANE_OUTPUT_BYTES / 2;
+}
+
 void output_clear(struct output *o)
 {
+    o->wants_room = false;
     o->heads.len = 0;
     o->pieces_len = 0;
     o->pieces_bytes = 0;

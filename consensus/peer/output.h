@@ -17,6 +17,8 @@ struct output {
     struct buf rest;       // Not taken by the socket in earlier flushes; goes out first.
     size_t rest_pos;       // Start of it.
     uint64_t taken;        // Bytes given to the socket in all.
+    bool wants_room;       // Somebody waits for the socket to take more than
+    uint64_t wanted_at;    // this many.
     uint8_t worker;        // The sender that output_frame names.
 };
 
@@ -32,6 +34,9 @@ void output_encoded(struct output *o, struct span frames);
 // Writes all it can. RC_OK: nothing is left; RC_PENDING: the rest is copied, the socket is full; RC_NOT_CONNECTED: the
 // connection failed (output_clear is due).
 MUST_USE enum rc output_flush(struct output *o, struct transport *t);
+void output_want_room(struct output *o);
+// Whether `writable` is due. The caller then clears `wants_room`.
+bool output_has_new_room(const struct output *o);
 // Drops everything: the lane is gone.
 void output_clear(struct output *o);
 

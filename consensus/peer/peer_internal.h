@@ -12,6 +12,7 @@
 #include "consensus/peer/handshake.h"
 #include "consensus/peer/lookup.h"
 #include "consensus/peer/output.h"
+#include "consensus/peer/pace.h"
 #include "consensus/peer/peer_net.h"
 #include "consensus/peer/strangers.h"
 #include "node/base/feature.h"
@@ -80,11 +81,11 @@ struct lane {
     struct link *in;        // The peer's, OPEN.
     struct output output;   // For `out`.
     struct list dirty;      // In net->dirty: has pieces to flush.
-    bool wants_room;        // A send was refused: `writable` is due when there is room.
+    struct pace pace;       // Of `out`.
     uint64_t retry_at;      // Next dial if `out` is NULL.
     uint64_t backoff_ns;
-    uint64_t progress_at;   // When output.taken last changed or output was empty.
-    uint64_t progress_taken;
+    uint64_t progress_at;   // When the kernel last sent something, or output was empty.
+    uint64_t progress_sent;
 };
 
 // How we dial a peer (path.c).

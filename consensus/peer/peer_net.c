@@ -49,7 +49,7 @@ static enum rc lane_send(struct lane *l, enum frame_type type, struct span envel
                          int raw_count, bool raw_crc)
 {
     if (!output_fits(&l->output, envelope, raw, raw_count, raw_crc)) {
-        l->wants_room = true;
+        output_want_room(&l->output);
         return RC_FULL;
     }
     output_frame(&l->output, type, envelope, raw, raw_count, raw_crc);
@@ -79,11 +79,6 @@ static enum rc net_send_encoded(struct net *net, uint32_t node, enum net_lane la
     return RC_OK;
 }
 
-static bool lane_has_room(const struct lane *l)
-{
-    return output_bytes(&l->output) <= LIMIT_LANE_OUTPUT_BYTES / 2;
-}
-
 void lane_flush(struct lane *l)
 {
     struct link *k = l->out;
@@ -91,6 +86,9 @@ void lane_flush(struct lane *l)
     assert(k->state == LINK_OPEN);
     list_remove(&l->dirty);
     uint64_t before = l->output.taken;
+    if (l->id != LANE_CONTROL) {
+        pace_measure(&l->pace, k->transport.fd, before, uv_now(k->net->loop));
+    }
     enum rc rc = output_flush(&l->output, &k->transport);
     l->peer->net->metrics.bytes_out += l->output.taken - before;
     traffic_count(l->peer->node_id, 0, l->output.taken - before);
@@ -99,7 +97,7 @@ void lane_flush(struct lane *l)
         return;
     }
     link_poll(k);
-    if (l->wants_room && lane_has_room(l)) {
+    if (output_has_new_room(&l->output)) {
         net_wake(l->peer->net);
     }
 }
@@ -116,6 +114,23 @@ static size_t net_queued(struct net *net, uint32_t node, enum net_lane lane)
 {
     struct lane *l = lane_open(net_of(net), node, lane);
     return l ? output_bytes(&l->output) : 0;
+}
+
+static struct net_progress net_progress(struct net *net, uint32_t node, enum net_lane lane)
+{
+    const struct lane *l = lane_open(net_of(net), node, lane);
+    return l ? (struct net_progress){l->output.taken, l->pace.burst} : (struct net_progress){.burst = NET_BURST_MAX};
+}
+
+static void net_await_progress(struct net *net, uint32_t node, enum net_lane lane)
+{
+    struct lane *l = lane_open(net_of(net), node, lane);
+    if (l) {
+        output_want_room(&l->output);
+        if (output_has_new_room(&l->output)) {
+            net_wake(net_of(net));
+        }
+    }
 }
 
 static bool net_is_connected(struct net *net, uint32_t node, enum net_lane lane)
@@ -170,8 +185,8 @@ static void run_lane(struct lane *l, uint64_t now, uint64_t *next)
     if (l->out->state != LINK_OPEN) {
         return;
     }
-    if (l->wants_room && lane_has_room(l)) {
-        l->wants_room = false;
+    if (output_has_new_room(&l->output)) {
+        l->output.wants_room = false;
         if (p->node_id && n->upcalls) {
             n->upcalls->writable(n->upcalls->ctx, p->node_id, l->id);
         }
@@ -179,9 +194,11 @@ static void run_lane(struct lane *l, uint64_t now, uint64_t *next)
     if (!l->out || l->out->state != LINK_OPEN) {
         return;
     }
-    if (output_bytes(&l->output) == 0 || l->output.taken != l->progress_taken) {
+    const bool is_empty = output_bytes(&l->output) == 0;
+    const uint64_t sent = l->output.taken - (is_empty ? 0 : pace_unsent(l->out->transport.fd));
+    if (is_empty || sent != l->progress_sent) {
         l->progress_at = now;
-        l->progress_taken = l->output.taken;
+        l->progress_sent = sent;
     } else if (now - l->progress_at >= LINK_STALL_NS) {
         log_warning("node %s takes nothing on lane %d for 2 s; the lane is reopened", p->name, (int)l->id);
         n->metrics.stalls++;
@@ -360,6 +377,8 @@ enum rc peer_net_create(const struct peer_net_config *c, struct peer_net **out)
     n->net = (struct net){.send = net_send,
                           .flush = net_flush,
                           .queued = net_queued,
+                          .progress = net_progress,
+                          .await_progress = net_await_progress,
                           .is_connected = net_is_connected,
                           .level = net_level,
                           .send_encoded = net_send_encoded};

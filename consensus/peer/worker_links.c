@@ -3,8 +3,8 @@
 // quiet link holds no memory.
 #include "consensus/peer/worker_links.h"
 #include "consensus/peer/output.h"
+#include "consensus/peer/pace.h"
 #include "consensus/peer/traffic.h"
-#include "node/base/limits.h"
 #include "node/base/list.h"
 #include "node/base/log.h"
 #include "node/base/map.h"
@@ -23,7 +23,7 @@ struct worker_link {
     int poll_events;
     struct output output;
     struct list dirty;
-    bool wants_room;     // A send was refused, so `writable` is due.
+    struct pace pace;
     struct buf partial;  // The start of a frame.
     size_t wanted;       // How long `partial` must be before it is decoded again.
 };
@@ -81,7 +81,7 @@ static void watch(struct worker_link *l)
     // The descriptor announces neither room in our own output nor input that TLS holds. Asking whether it is
     // writable brings the callback at once.
     const bool has_work =
-        output_bytes(&l->output) > 0 || l->wants_room || transport_has_buffered(&l->lent.transport);
+        output_bytes(&l->output) > 0 || l->output.wants_room || transport_has_buffered(&l->lent.transport);
     const int events = UV_READABLE | (has_work ? UV_WRITABLE : 0);
     if (events != l->poll_events) {
         l->poll_events = events;
@@ -101,7 +101,7 @@ enum rc worker_link_send(struct worker_link *l, enum frame_type type, struct spa
                          const struct iovec *raw, int raw_count, bool raw_crc)
 {
     if (!output_fits(&l->output, envelope, raw, raw_count, raw_crc)) {
-        l->wants_room = true;
+        output_want_room(&l->output);
         return RC_FULL;
     }
     output_frame(&l->output, type, envelope, raw, raw_count, raw_crc);
@@ -116,10 +116,22 @@ size_t worker_link_queued(const struct worker_link *l)
     return output_bytes(&l->output);
 }
 
+struct net_progress worker_link_progress(const struct worker_link *l)
+{
+    return (struct net_progress){l->output.taken, l->pace.burst};
+}
+
+void worker_link_await_progress(struct worker_link *l)
+{
+    output_want_room(&l->output);
+    watch(l);
+}
+
 static void flush_link(struct worker_link *l)
 {
     list_remove(&l->dirty);
     const uint64_t before = l->output.taken;
+    pace_measure(&l->pace, l->lent.transport.fd, before, uv_now(l->set->config.loop));
     const enum rc rc = output_flush(&l->output, &l->lent.transport);
     traffic_count(l->lent.node, 0, l->output.taken - before);
     if (rc == RC_NOT_CONNECTED) {
@@ -139,9 +151,9 @@ void worker_links_flush(struct worker_links *s)
 static void on_writable(struct worker_link *l)
 {
     flush_link(l);
-    if (l->set && l->wants_room && output_bytes(&l->output) <= LIMIT_LANE_OUTPUT_BYTES / 2) {
+    if (l->set && output_has_new_room(&l->output)) {
         const struct net_upcalls *u = l->set->config.upcalls;
-        l->wants_room = false;
+        l->output.wants_room = false;
         u->writable(u->ctx, l->lent.node, l->lent.lane);
     }
 }
@@ -243,6 +255,7 @@ void worker_links_adopt(struct worker_links *s, const struct lent_link *link)
     l->lent = *link;
     l->set = s;
     output_init(&l->output);
+    pace_init(&l->pace, 0);
     l->output.worker = (uint8_t)link->worker;
     list_init(&l->dirty);
     map_put(&s->links, key_of_lent(link), l);

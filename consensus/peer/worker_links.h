@@ -28,8 +28,10 @@ void worker_links_recall(struct worker_links *s, uint32_t node, bool is_dialled)
 
 // The link on which this worker sends, or NULL. It is valid until the next call of a function above or below.
 struct worker_link *worker_links_find(struct worker_links *s, uint32_t node, enum net_lane lane);
-// These three behave like the functions of `struct net`.
+// These behave like the functions of `struct net`.
 enum rc worker_link_send(struct worker_link *l, enum frame_type type, struct span envelope,
                          const struct iovec *raw, int raw_count, bool raw_crc);
 size_t worker_link_queued(const struct worker_link *l);
+struct net_progress worker_link_progress(const struct worker_link *l);
+void worker_link_await_progress(struct worker_link *l);
 void worker_links_flush(struct worker_links *s);

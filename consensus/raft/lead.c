@@ -4,7 +4,7 @@
 // Sending is pulled: the host asks next_send for a peer when it has room and tells what it took with sent(). A peer is
 // probed (one message, no entries, until it is known where the logs agree; a new leader's first message carries its
 // entries at once), replicated to (optimistic pipelining: next runs ahead of match), or waits for a snapshot.
-// Nothing relies on delivery: what a live peer does not answer is repeated after 200 ms, doubling; what a peer whose
+// Nothing relies on delivery: a live peer that does not answer is asked again after 200 ms, doubling; what a peer whose
 // node is not alive misses is made good when it is alive again. An idle group whose peers are level and know the commit
 // index has no deadline.
 //
@@ -42,6 +42,7 @@ void raft_become_leader(struct replica *r, uint64_t now_ns, struct consensus_out
     struct lead *lead = r->lead = raft_lead_alloc(r, r->config);
     lead->now = now_ns;
     lead->round = 1;
+    lead->moved.at = RAFT_NEVER;
     lead->term_first = r->last + 1;
     for (uint32_t i = 0; i < lead->peers_count; i++) {
         if (i != lead->self) {
@@ -65,7 +66,6 @@ void raft_lead_free(struct replica *r)
 {
     free(r->lead->reads);
     free(r->lead->lease);
-    free(r->lead->more_marks);
     slab_free(r->lead, raft_lead_size(r->lead));
     r->lead = NULL;
 }
@@ -113,46 +113,42 @@ void raft_advance(struct replica *r)
     }
 }
 
-static struct mark *mark_at(struct lead *lead, uint32_t i)
-{
-    assert(i < RAFT_MARKS);
-    return i == 0 ? &lead->mark : &lead->more_marks[i - 1];
-}
-
-static void marks_drop(struct lead *lead, uint32_t count)
-{
-    lead->marks_count -= count;
-    for (uint32_t i = 0; i < lead->marks_count; i++) {
-        *mark_at(lead, i) = *mark_at(lead, i + count);
-    }
-    if (lead->marks_count == 0) {
-        free(lead->more_marks);
-        lead->more_marks = NULL;
-    }
-}
-
-// Remembers that something proposed by now is not committed (at most one mark per RAFT_MARK_NS), and forgets what is.
+// Notes since when the leader has been waiting for its next commit.
 void raft_mark(struct replica *r, uint64_t now_ns)
 {
     struct lead *lead = r->lead;
     lead->now = max_u64(lead->now, now_ns);
-    uint32_t done = 0;
-    while (done < lead->marks_count && mark_at(lead, done)->index <= r->commit) {
-        done++;
+    if (r->last == r->commit) {
+        lead->moved.at = RAFT_NEVER;
+    } else if (lead->moved.at == RAFT_NEVER || lead->moved.index != r->commit) {
+        lead->moved = (struct mark){.index = r->commit, .at = now_ns};
     }
-    if (done > 0) {
-        marks_drop(lead, done);
+}
+
+// Only a voter that lacks the oldest proposal can bring its commit nearer.
+static void note_movement(struct replica *r, uint32_t i)
+{
+    struct lead *lead = r->lead;
+    if (lead->moved.at != RAFT_NEVER && r->config->members[i].is_voter && raft_peer(r, i)->match <= r->commit) {
+        lead->moved.at = lead->now;
     }
-    uint32_t n = lead->marks_count;
-    const struct mark *newest = n == 0 ? NULL : mark_at(lead, n - 1);
-    bool is_time = !newest || (newest->index < r->last && now_ns >= newest->at + RAFT_MARK_NS);
-    if (r->last > r->commit && is_time && n < RAFT_MARKS) {
-        if (n > 0 && !lead->more_marks) {
-            lead->more_marks = mem_alloc((RAFT_MARKS - 1) * sizeof(struct mark));
+}
+
+void raft_link_moves(struct replica *r, uint32_t node_id, uint64_t now_ns)
+{
+    for (uint32_t i = 0; r->role == ROLE_LEADER && i < r->config->count; i++) {
+        if (r->config->members[i].node_id == node_id && !is_self(r, i)) {
+            r->lead->now = max_u64(r->lead->now, now_ns);
+            note_movement(r, i);
         }
-        *mark_at(lead, n) = (struct mark){.index = r->last, .at = now_ns};
-        lead->marks_count = n + 1;
     }
+}
+
+static uint64_t stuck_at(const struct replica *r)
+{
+    const struct mark *moved = &r->lead->moved;
+    const bool waits = moved->at != RAFT_NEVER && moved->index == r->commit && config_voters(r->config) > 1;
+    return waits ? moved->at + RAFT_STUCK_NS : RAFT_NEVER;
 }
 
 // ---- peers -------------------------------------------------------------------------------------------------------
@@ -378,6 +374,9 @@ void raft_append_reply(struct replica *r, const struct consensus_msg *m, struct 
     if (m->is_rejected) {
         reply_rejected(r, p, m);
     } else {
+        if (m->acked > p->match) {
+            note_movement(r, (uint32_t)at);
+        }
         reply_accepted(r, p, m);
         raft_advance(r);
     }
@@ -421,9 +420,7 @@ uint64_t raft_lead_deadline(const struct replica *r)
     if (lead->lease && lead->lease->wake_at != 0) {
         at = min_u64(at, lead->lease->wake_at);
     }
-    if (lead->marks_count > 0 && lead->mark.index > r->commit && config_voters(r->config) > 1) {
-        at = min_u64(at, lead->mark.at + RAFT_STUCK_NS);
-    }
+    at = min_u64(at, stuck_at(r));
     for (uint32_t i = 0; i < lead->peers_count; i++) {
         if (is_unanswered(r, i)) {
             at = min_u64(at, raft_peer(r, i)->retry_at);
@@ -440,7 +437,7 @@ void raft_lead_timeout(struct replica *r, uint64_t now_ns, struct consensus_out 
         raft_advance(r);
         raft_mark(r, now_ns);
     }
-    if (lead->marks_count > 0 && now_ns >= lead->mark.at + RAFT_STUCK_NS && config_voters(r->config) > 1) {
+    if (now_ns >= stuck_at(r)) {
         raft_step_down(r, now_ns, out);
         return;
     }
@@ -451,7 +448,13 @@ void raft_lead_timeout(struct replica *r, uint64_t now_ns, struct consensus_out 
         if (is_unanswered(r, i) && now_ns >= raft_peer(r, i)->retry_at) {
             struct peer *p = raft_peer(r, i);
             uint8_t retries = p->retries;
-            raft_peer_probe(r, i);
+            if (p->state == PEER_REPLICATE && !needs_snapshot(r, p)) {
+                // The entries may only be slow. An empty append behind them is rejected if they were lost.
+                p->is_poked = true;
+                p->retry_at = RAFT_NEVER;
+            } else {
+                raft_peer_probe(r, i);
+            }
             p->retries = retries < UINT8_MAX ? (uint8_t)(retries + 1) : retries;
         }
     }

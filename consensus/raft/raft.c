@@ -589,6 +589,7 @@ const struct consensus_ops raft_ops = {
     .timeout = raft_timeout,
     .node_alive = raft_node_alive,
     .link_reset = raft_link_reset,
+    .link_moves = raft_link_moves,
     .replica_unknown = raft_replica_unknown,
     .snapshot_ended = raft_snapshot_ended,
     .next_send = raft_next_send,

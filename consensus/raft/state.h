@@ -6,7 +6,7 @@
 #include "consensus/raft/raft.h"
 #include <assert.h>
 
-enum { RAFT_MARKS = 6, RAFT_READS_MAX = 1024, RAFT_PROMOTE_LAG = 1024 };
+enum { RAFT_READS_MAX = 1024, RAFT_PROMOTE_LAG = 1024 };
 
 #define RAFT_MS UINT64_C(1000000)
 #define RAFT_RANK_NS (50 * RAFT_MS)           // Between the first campaigns of two ranks.
@@ -18,9 +18,8 @@ enum { RAFT_MARKS = 6, RAFT_READS_MAX = 1024, RAFT_PROMOTE_LAG = 1024 };
 #define RAFT_STAND_BACK_NS (1000 * RAFT_MS)   // After a voluntary step-down the others go first.
 #define RAFT_RESEND_NS (200 * RAFT_MS)        // An unanswered message to a live peer is repeated after this,
 #define RAFT_RESEND_DOUBLINGS 4               // doubling up to 16 times this.
-#define RAFT_STUCK_NS (5000 * RAFT_MS)        // Age of the oldest proposal at which a leader gives up (decision 7).
+#define RAFT_STUCK_NS (5000 * RAFT_MS)        // A leader gives up if its oldest proposal stands still for so long.
 #define RAFT_ROUND_NS (1000 * RAFT_MS)        // A learner that reaches in this time where the log ended is level.
-#define RAFT_MARK_NS (RAFT_STUCK_NS / RAFT_MARKS)
 
 // hint_index of a refusal by a replica that lost what it had promised: it must not be counted (law 2).
 #define RAFT_HINT_AMNESIAC UINT64_MAX
@@ -84,9 +83,7 @@ struct lead {
     uint64_t retire_last;  // Last target tried after our own removal.
     bool is_round_sent;    // Some message carried `round`: a new read needs a new one.
     bool is_transfer_sent;
-    uint32_t marks_count;  // Proposals with the time they were seen, oldest first: how old is the oldest uncommitted?
-    struct mark mark;         // The oldest,
-    struct mark *more_marks;  // and the others: only while something is not committed long after it was proposed.
+    struct mark moved;     // The commit index, and when the entry after it last came nearer to a majority; or RAFT_NEVER.
     struct pending_read *reads;  // Oldest first; grows to RAFT_READS_MAX.
     struct lease *lease;         // May be NULL.
     uint32_t reads_count;
@@ -240,6 +237,7 @@ void raft_next_send(struct replica *r, uint32_t i, struct consensus_send *out);
 void raft_sent(struct replica *r, uint32_t i, uint64_t last_index_sent, uint64_t now_ns);
 uint64_t raft_lead_deadline(const struct replica *r);
 void raft_lead_timeout(struct replica *r, uint64_t now_ns, struct consensus_out *out);
+void raft_link_moves(struct replica *r, uint32_t node_id, uint64_t now_ns);
 void raft_mark(struct replica *r, uint64_t now_ns);
 
 // ---- member.c ----------------------------------------------------------------------------------------------------

@@ -5,8 +5,7 @@
 //
 // There are two ways to send. Packets given to carrier_send arrive whole and in order, so a large one delays
 // those behind it. The packets of a run arrive as one sequence of bytes. Runs take turns with each other and
-// yield to ordinary packets, and at most CARRIER_RUN_WINDOW_BYTES of them are unacknowledged, because the
-// sockets between two nodes hold megabytes and small packets must not wait behind those.
+// with ordinary packets, and at most CARRIER_RUN_WINDOW_BYTES of them are unacknowledged.
 //
 // Management requests use only the sending half (carrier_service.put_envelope). They share their lane with
 // heartbeats, so the receiver asks for each further part of a run instead of acknowledging a window.
@@ -15,7 +14,7 @@
 //
 // Owner thread: the worker's.
 #pragma once
-#include "consensus/host/net.h"
+#include "consensus/host/net_room.h"
 #include "node/base/budget.h"
 #include "node/base/list.h"
 #include "node/base/map.h"
@@ -30,6 +29,8 @@ enum {
     // Runs that may be arriving from one worker. A sender starts a run only while little is left of its
     // others, so only a faulty one gets here.
     CARRIER_RUNS_MAX = 1024,
+    CARRIER_FLOWS = 251,  // Flows whose numbers are equal modulo this count as one.
+    CARRIER_PASSING_BYTES = 8 << 10,  // A larger packet passes no other.
 };
 
 struct carrier;
@@ -48,6 +49,9 @@ struct carrier_packet {
     struct list link;
     size_t bytes, sent;   // Of the payload.
     uint64_t expires_ns;  // Until then it waits for a connection. 0: it is dropped if there is none.
+    bool is_metered;  // The service may set it, to have the packet counted in carrier_link.metered_bytes.
+    bool has_passed;  // It was put ahead of earlier packets.
+    uint8_t flow;  // Unless it has, its index in carrier_link.flow_packets.
     bool is_legacy;       // It is being sent in the layout of 0.2.0.
 };
 
@@ -55,6 +59,7 @@ struct carrier_run {
     struct list link;     // carrier_link.runs or carrier_link.paused
     struct list packets;  // Never empty.
     uint64_t id, offset;
+    uint64_t packets_before;  // It begins when so many ordinary packets have left, and so passes none.
     size_t part_bytes;  // CARRIER_RUN_PART_BYTES, unless the service changes it before the first flush.
 };
 
@@ -75,9 +80,9 @@ struct carrier_service {
     enum frame_type type;
     enum frame_type legacy_type;  // Its frames in 0.2.0, if they had another layout; otherwise 0.
     uint32_t version;             // Of its payloads. Frames of another version are dropped.
-    size_t part_bytes;            // Packets above this are split.
+    size_t part_bytes;            // Packets above this or the lane's burst are split. SIZE_MAX: none is.
     size_t arriving_bytes_max;    // Of a packet, or of what a run holds unconsumed.
-    size_t lane_bytes_max;        // Nothing is sent while the lane holds more. 0: no such limit.
+    size_t lane_bytes_max;        // Only with `put_envelope`: runs wait while the lane holds more.
     bool keeps_payloads;
     uint32_t headroom;
     bool has_two_turns;  // carrier_recycle may be called twice before the net is flushed.
@@ -121,7 +126,12 @@ struct carrier_link {
     struct list packets, runs;
     struct list paused;              // Runs that wait for carrier_run_resume.
     size_t packet_bytes, run_bytes;  // Not sent yet.
-    bool is_blocked;                 // The lane was full at the last flush.
+    size_t metered_bytes;
+    uint64_t packets_queued, packets_left;  // Counts of the ordinary ones.
+    struct net_sender packet_sender, run_sender;  // So that neither kind keeps the other from the lane.
+    uint32_t flow_packets[CARRIER_FLOWS + 1];  // Those that wait in order. Index 0 is for those without a flow.
+    size_t passed_bytes;  // Put ahead since the last of those left.
+    bool is_blocked;                 // The lane had no room for a packet at the last flush.
     bool has_sent_parts;             // The node may hold the beginning of a packet or run.
     bool owes_notice;                // It has not been told yet that their rest will not come.
     uint64_t next_run;
@@ -157,6 +167,8 @@ struct carrier_link *carrier_next_link(const struct carrier *c, uint32_t *pos);
 
 // These take the packet until it is released. Nothing leaves before a flush.
 void carrier_send(struct carrier_link *link, struct carrier_packet *p);
+// The packet keeps its order only within its flow. If it is small and the lane is full, it passes the others.
+void carrier_send_in_flow(struct carrier_link *link, struct carrier_packet *p, uint64_t flow);
 void carrier_run_start(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *first);
 void carrier_run_add(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *p);
 // The service has appended `bytes` to a packet of a run, of which nothing has been sent.

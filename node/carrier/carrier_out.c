@@ -12,11 +12,36 @@ void carrier_send(struct carrier_link *link, struct carrier_packet *p)
     assert(p->sent == 0);
     list_add_tail(&link->packets, &p->link);
     link->packet_bytes += p->bytes;
+    link->metered_bytes += p->is_metered ? p->bytes : 0;
+    link->flow_packets[p->flow]++;
+    link->packets_queued++;
+}
+
+void carrier_send_in_flow(struct carrier_link *link, struct carrier_packet *p, uint64_t flow)
+{
+    enum { HEAD_BYTES = 128, PASSED_BYTES_MAX = 8 * CARRIER_PASSING_BYTES };
+    const uint8_t index = (uint8_t)(1 + flow % CARRIER_FLOWS);
+    p->has_passed = link->is_blocked && link->flow_packets[index] == 0 && p->bytes <= CARRIER_PASSING_BYTES && link->passed_bytes < PASSED_BYTES_MAX;
+    p->flow = p->has_passed ? 0 : index;
+    carrier_send(link, p);
+    if (!p->has_passed) {
+        return;
+    }
+    link->passed_bytes += p->bytes + HEAD_BYTES;
+    list_each(item, &link->packets)
+    {
+        const struct carrier_packet *other = list_entry(item, struct carrier_packet, link);
+        if (other->sent == 0 && !other->has_passed) {
+            list_remove(&p->link);
+            list_add_tail(item, &p->link);  // In front of it.
+            return;
+        }
+    }
 }
 
 void carrier_run_start(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *first)
 {
-    *r = (struct carrier_run){.id = link->next_run++, .part_bytes = CARRIER_RUN_PART_BYTES};
+    *r = (struct carrier_run){.id = link->next_run++, .packets_before = link->packets_queued, .part_bytes = CARRIER_RUN_PART_BYTES};
     list_init(&r->packets);
     list_add_tail(&link->runs, &r->link);
     carrier_run_add(link, r, first);
@@ -42,6 +67,18 @@ static void retire(struct carrier *c, struct carrier_packet *p)
     list_add_tail(&c->sent, &p->link);
 }
 
+// An ordinary packet was sent or is dropped.
+static void dequeue(struct carrier_link *link, struct carrier_packet *p)
+{
+    assert(link->flow_packets[p->flow] > 0);
+    link->flow_packets[p->flow]--;
+    link->packets_left++;
+    link->packet_bytes -= p->bytes - p->sent;
+    link->metered_bytes -= p->is_metered ? p->bytes : 0;
+    link->passed_bytes = p->has_passed ? link->passed_bytes : 0;
+    retire(link->carrier, p);
+}
+
 static void run_end(struct carrier *c, struct carrier_run *r)
 {
     list_splice(&c->sent, &r->packets);
@@ -59,8 +96,7 @@ void carrier_run_resume(struct carrier_link *link, struct carrier_run *r)
 void carrier_cancel(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *p)
 {
     if (r == NULL) {
-        link->packet_bytes -= p->bytes - p->sent;
-        retire(link->carrier, p);
+        dequeue(link, p);
         return;
     }
     assert(r->packets.next == &p->link && p->link.next == &r->packets);
@@ -84,8 +120,7 @@ void carrier_disconnected(struct carrier_link *link, uint64_t now_ns)
         if (now_ns < p->expires_ns) {
             return;
         }
-        link->packet_bytes -= p->bytes;
-        retire(link->carrier, p);
+        dequeue(link, p);
     }
     assert(link->packet_bytes == 0);
 }
@@ -164,27 +199,47 @@ static bool needs_legacy(const struct carrier_link *link, const struct carrier_e
     return is_level_known && !peer_has_level(link, NET_LEVEL_CARRIER);
 }
 
-static bool must_yield(const struct carrier_link *link)
+static struct net_sender *sender_of(struct carrier_link *link, const struct carrier_run *r)
+{
+    return r != NULL ? &link->run_sender : &link->packet_sender;
+}
+
+static bool has_room(struct carrier_link *link, const struct carrier_run *r)
 {
     const struct carrier_service *service = link->carrier->service;
     struct net *net = link->carrier->net;
-    return service->lane_bytes_max > 0 && net->is_connected(net, link->node, service->lane) &&
-           net->queued(net, link->node, service->lane) > service->lane_bytes_max;
+    if (service->put_envelope == NULL) {
+        return net_has_room(net, link->node, service->lane, sender_of(link, r), 0);
+    }
+    return r == NULL || !net->is_connected(net, link->node, service->lane) || net->queued(net, link->node, service->lane) <= service->lane_bytes_max;
 }
 
-// Sends the next part of a packet. `r` is its run, or NULL.
+static size_t part_bytes(const struct carrier_link *link, const struct carrier_run *r, const struct carrier_packet *p)
+{
+    const struct carrier *c = link->carrier;
+    const size_t most = r != NULL ? r->part_bytes : c->service->part_bytes;
+    if (most == SIZE_MAX || c->service->put_envelope != NULL || p->is_legacy) {
+        return most;
+    }
+    return min_size(most, net_burst_bytes(c->net, link->node, c->service->lane));
+}
+
+// Sends the next part of a packet. `r` is its run, or NULL. RC_BUSY: the lane is to send earlier parts first.
 static enum rc send_part(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *p)
 {
     struct carrier *c = link->carrier;
-    if ((r != NULL || c->service->put_envelope == NULL) && must_yield(link)) {
-        return RC_FULL;
+    if (!has_room(link, r)) {
+        return RC_BUSY;
     }
     struct carrier_envelope e;
     struct iovec raw[CARRIER_RANGES_MAX];
     envelope_init(c, &e);
     int count = c->service->describe(p, &e, raw);
     assert(count <= CARRIER_RANGES_MAX);
-    const size_t most = r != NULL ? r->part_bytes : c->service->part_bytes;
+    if (r == NULL && p->sent == 0) {
+        p->is_legacy = needs_legacy(link, &e);
+    }
+    const size_t most = part_bytes(link, r, p);
     const size_t len = parts_cut(raw, count, p->sent, most, raw, &count);
     assert(len == most || p->sent + len == p->bytes);
     if (r != NULL) {
@@ -195,9 +250,9 @@ static enum rc send_part(struct carrier_link *link, struct carrier_run *r, struc
     } else {
         e.frame.offset = p->sent;
         e.frame.total = len < p->bytes ? p->bytes : 0;
-        p->is_legacy = p->sent == 0 ? needs_legacy(link, &e) : p->is_legacy;
     }
     TRY(send_frame(link, &e, p, raw, count));
+    net_note_sent(c->net, link->node, c->service->lane, sender_of(link, r));
     if (c->service->put_envelope == NULL && (r != NULL || len < p->bytes)) {
         link->has_sent_parts = true;
     }
@@ -209,8 +264,10 @@ static enum rc send_part(struct carrier_link *link, struct carrier_run *r, struc
         link->packet_bytes -= len;
     }
     p->sent += len;
-    if (p->sent == p->bytes) {
+    if (p->sent == p->bytes && r != NULL) {
         retire(c, p);
+    } else if (p->sent == p->bytes) {
+        dequeue(link, p);
     }
     return RC_OK;
 }
@@ -237,7 +294,7 @@ static enum rc send_notice(struct carrier_link *link)
     return rc;
 }
 
-static enum rc send_all(struct carrier_link *link)
+static enum rc send_packets(struct carrier_link *link)
 {
     if (link->owes_notice) {
         TRY(send_notice(link));
@@ -245,8 +302,17 @@ static enum rc send_all(struct carrier_link *link)
     while (!list_is_empty(&link->packets)) {
         TRY(send_part(link, NULL, list_entry(link->packets.next, struct carrier_packet, link)));
     }
+    assert(link->packet_bytes == 0);
+    return RC_OK;
+}
+
+static enum rc send_runs(struct carrier_link *link)
+{
     while (!list_is_empty(&link->runs) && !is_window_full(link)) {
         struct carrier_run *r = list_entry(link->runs.next, struct carrier_run, link);
+        if (r->packets_before > link->packets_left) {
+            return RC_BUSY;
+        }
         TRY(send_part(link, r, list_entry(r->packets.next, struct carrier_packet, link)));
         if (list_is_empty(&r->packets)) {
             run_end(link->carrier, r);
@@ -256,16 +322,18 @@ static enum rc send_all(struct carrier_link *link)
                           &r->link);
         }
     }
-    assert(link->packet_bytes == 0);
     assert((list_is_empty(&link->runs) && list_is_empty(&link->paused)) == (link->run_bytes == 0));
     return RC_OK;
 }
 
 void carrier_flush_link(struct carrier_link *link, uint64_t now_ns)
 {
-    const enum rc rc = send_all(link);
-    link->is_blocked = rc == RC_FULL;
-    if (rc != RC_OK && rc != RC_FULL) {
+    enum rc rc = send_packets(link);
+    if (rc == RC_OK || rc == RC_BUSY) {
+        rc = send_runs(link);
+    }
+    link->is_blocked = rc == RC_FULL || !list_is_empty(&link->packets);
+    if (rc != RC_OK && rc != RC_FULL && rc != RC_BUSY) {
         carrier_disconnected(link, now_ns);
     }
 }

@@ -189,7 +189,6 @@ static const struct carrier_service COURIER = {
     .legacy_type = FRAME_COURIER_LEGACY,
     .part_bytes = 128 << 10,
     .arriving_bytes_max = LIMIT_MESSAGE_BYTES_MAX + (16 << 20),
-    .lane_bytes_max = 1 << 20,  // This leaves room in the lane for the queues.
     .keeps_payloads = true,
     .describe = describe,
     .release = release,

@@ -4,7 +4,9 @@
 #include "node/queue/stream/stream_parts.h"
 #include <stdlib.h>
 
-enum { LINK_FULL_BYTES = 4 << 20 };  // Above this, leaders send no more chunks to the node.
+// While more than this waits for a node's replicas, they are sent no further chunks. Publishers and readers
+// have windows of their own, and do not count.
+enum { LINK_FULL_BYTES = 4 << 20 };
 
 // ---- packets ----
 
@@ -106,8 +108,8 @@ void packet_send(struct stream_service *s, struct stream_address to, struct stre
         deliver(s, p);
         return;
     }
-    p->carried = (struct carrier_packet){.bytes = p->bytes};
-    carrier_send(carrier_link(&s->carrier, to.node), &p->carried);
+    p->carried = (struct carrier_packet){.bytes = p->bytes, .is_metered = p->head.kind == PACKET_APPEND || p->head.kind == PACKET_REFILLED};
+    carrier_send_in_flow(carrier_link(&s->carrier, to.node), &p->carried, p->head.stream);
     s->has_output = true;
 }
 
@@ -165,7 +167,7 @@ static uint32_t cluster_level(struct carrier *c)
 
 static bool is_full(const struct carrier_link *link)
 {
-    return link->packet_bytes > LINK_FULL_BYTES;
+    return link->metered_bytes > LINK_FULL_BYTES;
 }
 
 void stream_links_flush(struct stream_service *s)
@@ -184,6 +186,27 @@ void stream_links_flush(struct stream_service *s)
 bool stream_link_is_full(struct stream_service *s, uint32_t node)
 {
     return is_full(carrier_link(&s->carrier, node));
+}
+
+size_t stream_link_burst(struct stream_service *s, uint32_t node)
+{
+    return net_burst_bytes(s->config.net, node, LANE_BULK);
+}
+
+bool stream_link_holds(const struct stream *st, uint32_t node, uint8_t kind)
+{
+    struct carrier_link *link = carrier_find_link(&st->service->carrier, node);
+    if (link == NULL || !link->is_blocked) {
+        return false;
+    }
+    list_each(item, &link->packets)
+    {
+        const struct stream_packet *p = list_entry(item, struct stream_packet, carried.link);
+        if (p->head.stream == st->id && p->head.kind == kind) {
+            return true;
+        }
+    }
+    return false;
 }
 
 // A node to which nothing was ever sent is left alone. It may run a version without streams.

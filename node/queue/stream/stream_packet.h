@@ -121,5 +121,9 @@ struct stream_head_wire packet_reply_head(const struct stream_head_wire *request
 void stream_links_init(struct stream_service *s);
 void stream_links_flush(struct stream_service *s);
 bool stream_link_is_full(struct stream_service *s, uint32_t node);
+size_t stream_link_burst(struct stream_service *s, uint32_t node);
+// Whether such a packet of the stream waits for room on the link, so that a repeat would only queue behind it.
+struct stream;
+bool stream_link_holds(const struct stream *st, uint32_t node, uint8_t kind);
 // Tells `node` that packets may have been lost. With `is_new_connection`, those still queued are dropped.
 void stream_link_reset(struct stream_service *s, uint32_t node, bool is_new_connection);

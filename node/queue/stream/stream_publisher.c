@@ -18,8 +18,11 @@ enum {
     SIMPLE_HEAD_BYTES = 4,
     SUB_BATCH_HEAD_BYTES = 11,
 };
-#define STALL_NS (5000 * NS_PER_MS)    // Without any confirm for this long, a new attempt begins.
-#define LINGER_NS (60000 * NS_PER_MS)  // A closed publisher gives up after this long.
+// A new attempt begins if the oldest batch has left this node and is not confirmed in this time. A large one
+// gets longer, since it must still cross the leader's links.
+#define STALL_NS (5000 * NS_PER_MS)
+#define STALL_NS_PER_BYTE UINT64_C(4000)
+#define LINGER_NS (60000 * NS_PER_MS)  // A closed publisher gives up after this long without a confirm.
 
 struct batch {
     struct list link;
@@ -216,7 +219,7 @@ static void send_batches(struct stream_publisher *p, uint32_t leader)
         c->asked_node = leader;
     }
     if (p->stall_at_ns == 0) {
-        p->stall_at_ns = c->service->now_ns + STALL_NS;
+        p->stall_at_ns = c->service->now_ns + STALL_NS + oldest(p)->data_bytes * STALL_NS_PER_BYTE;
     }
     stream_timer_set(c->service, &c->timer, p->stall_at_ns);
 }
@@ -325,8 +328,11 @@ static void run(struct stream_client *c)
         return;
     }
     if (p->stall_at_ns != 0 && now >= p->stall_at_ns) {
-        new_attempt(c);
-        c->failures++;
+        p->stall_at_ns = 0;
+        if (!stream_link_holds(c->stream, c->asked_node, PACKET_PUBLISH)) {
+            new_attempt(c);
+            c->failures++;
+        }
     }
     const uint32_t leader = stream_reachable_leader(c->stream);
     if (now < p->send_at_ns) {
@@ -389,6 +395,7 @@ static void reply(struct stream_client *c, struct stream_packet *packet)
     while (oldest(p) != NULL && oldest(p)->sequence <= head.sequence) {
         c->failures = 0;
         p->stall_at_ns = 0;
+        p->give_up_at_ns = c->service->now_ns + LINGER_NS;
         confirm_oldest(p);
     }
     if (p->kind == STREAM_BATCH_OF_OFFSETS) {

@@ -288,6 +288,9 @@ static void on_fetch(struct stream_replica *r, const struct stream_packet *p)
                                     .index = p->head.index,
                                     .asked_ns = clock_mono_ns(r->service->config.store.clock),
                                     .node = p->node};
+    if (stream_link_holds(r->stream, p->node, PACKET_FETCHED)) {
+        return;  // It asks again, unless that is the answer.
+    }
     struct chunk_slice slice;
     if (read.index <= log->base.index || read.index > log->last.index) {
         answer(r, &read, NULL);

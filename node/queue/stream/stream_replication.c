@@ -74,6 +74,18 @@ static bool has_window(struct stream_replica *r, uint32_t position, uint64_t las
     return feed->old_bytes + feed->new_bytes < WINDOW_BYTES;
 }
 
+// A quiet stream does not wait for a full link: all that it has under way to the follower is small.
+static uint32_t gather_little(struct stream_replica *r, const struct stream_feed *feed, uint64_t first, struct chunk_slice *slices, uint64_t *last_out)
+{
+    const struct chunklog_read read = {.kind = CHUNKLOG_READ_INDEX, .from = first, .max_bytes = CARRIER_PASSING_BYTES};
+    const uint32_t count = chunklog_peek(r->log, &read, slices, PACKET_SLICES_MAX, last_out);
+    uint64_t bytes = feed->old_bytes + feed->new_bytes;
+    for (uint32_t i = 0; i < count; i++) {
+        bytes += slices[i].bytes.len;
+    }
+    return bytes <= CARRIER_PASSING_BYTES ? count : 0;
+}
+
 // Finds the chunks from `first` on. Returns 0 if the follower has to wait for them.
 static uint32_t gather(struct stream_replica *r, uint32_t position, uint64_t first,
                        struct chunk_slice *slices, uint64_t *last_out)
@@ -82,9 +94,13 @@ static uint32_t gather(struct stream_replica *r, uint32_t position, uint64_t fir
     if (feed->is_reading || !has_window(r, position, first - 1)) {
         return 0;
     }
-    if (stream_link_is_full(r->service, r->stream->grant.members[position].node_id)) {
-        replica_block(r);
-        return 0;
+    const uint32_t node = r->stream->grant.members[position].node_id;
+    if (stream_link_is_full(r->service, node)) {
+        const uint32_t count = gather_little(r, feed, first, slices, last_out);
+        if (count == 0) {
+            replica_block(r);
+        }
+        return count;
     }
     if (feed->chunks != NULL && feed->chunks_first == first) {
         slices[0] = chunk_slice_of(feed->chunks);
@@ -93,7 +109,7 @@ static uint32_t gather(struct stream_replica *r, uint32_t position, uint64_t fir
     }
     chunk_buf_release(feed->chunks);
     feed->chunks = NULL;
-    const struct chunklog_read read = {.kind = CHUNKLOG_READ_INDEX, .from = first, .max_bytes = APPEND_BYTES};
+    const struct chunklog_read read = {.kind = CHUNKLOG_READ_INDEX, .from = first, .max_bytes = (uint32_t)min_size(APPEND_BYTES, stream_link_burst(r->service, node))};
     const uint32_t count = chunklog_peek(r->log, &read, slices, PACKET_SLICES_MAX, last_out);
     if (count == 0) {
         read_for(r, position, &read);

@@ -265,6 +265,7 @@ static void run_start(struct queue_lane *lane, const struct queue_item_wire *w, 
     r->group = w->group;
     r->session = (struct queue_session_id){.incarnation = w->incarnation, .counter = w->counter, .node = w->node};
     r->is_up = w->type <= QUEUE_ITEM_UP_LAST;
+    seal(lane, lane->out.len);  // Earlier items of the session must arrive first.
     carrier_run_start(lane->link, &r->run, &first->packet);
 }
 

@@ -3,7 +3,7 @@
 // links: world
 #include "tests/unit/node/flood_fixture.h"
 
-enum { KB = 1000, MB = 1000 * KB };
+enum { KB = 1000, MB = 1000 * KB, LARGEST = 16 << 20, ANSWER_BYTES = 32 * KB };
 
 static void narrow_links(uint64_t mbit_per_s, uint64_t delay_ms)
 {
@@ -13,10 +13,111 @@ static void narrow_links(uint64_t mbit_per_s, uint64_t delay_ms)
                                        .queue_ns = 50 * SIM_MS});
 }
 
+static void begin(int workers)
+{
+    char config[128];
+    snprintf(config, sizeof(config), "warren.workers = %d\nwarren.wal_file_bytes = %d", workers, 4 << 20);
+    floods_count = 0;
+    fixture_begin(3, config);
+    world_sim(fixture.world)->is_verbose = getenv("V") != NULL;
+}
+
+static void declare(uint32_t leader, const char *name, const char *type)
+{
+    amqp09_declare(peer_open_at(leader, DIALECT_AMQP09, 0), name, type, 0);
+    ck_assert_uint_eq(world_queue_leader(fixture.world, "/", name), leader);
+}
+
+// The name is valid until the next call.
+static const char *busy(uint32_t number)
+{
+    static char name[16];
+    snprintf(name, sizeof(name), "busy%u", number);
+    return name;
+}
+
+static void keep_text(void *ctx, const json_t *answer)
+{
+    char *text = ctx;
+    ck_assert_ptr_nonnull(answer);
+    ck_assert_uint_lt(json_dumpb(answer, text, ANSWER_BYTES, JSON_COMPACT), ANSWER_BYTES);
+}
+
+static bool answer_has(uint32_t node, json_t *request, const char *part)
+{
+    char text[ANSWER_BYTES] = "";
+    world_command(fixture.world, node, request, keep_text, text);
+    while (text[0] == 0) {
+        floods_run(FLOOD_STEP_MS);
+    }
+    return strstr(text, part) != NULL;
+}
+
+static bool doctor_says(const char *part)
+{
+    return answer_has(1, world_request("doctor", NULL), part);
+}
+
+static uint64_t elections(void)
+{
+    return world_sim(fixture.world)->counters.elections;
+}
+
+static uint64_t bytes_to_third(void)
+{
+    return world_link_bytes(fixture.world, 1, 3) + world_link_bytes(fixture.world, 2, 3);
+}
+
+static void stop_third(void)
+{
+    ck_assert(world_inject(fixture.world, WORLD_KILL, 3, 0, 20 * SIM_S));
+    wait_ms(1000);
+}
+
+static void await_third(void)
+{
+    while (!world_node_is_up(fixture.world, 3)) {
+        wait_ms(10);
+    }
+}
+
+// Waits until the links to the third node have fallen quiet, and compares time and bytes with what it missed.
+static void check_catch_up(uint64_t missed, uint64_t mbit_per_s, bool is_reported)
+{
+    narrow_links(mbit_per_s, 20);
+    await_third();
+    const uint64_t limit_ms = now_ms() + 5000 + missed * 8 / mbit_per_s / KB * 13 / 10;
+    const uint64_t before = bytes_to_third();
+    wait_ms(3000);
+    const bool was_reported = is_reported && doctor_says("replica_catching_up");
+    for (uint64_t seen = before; bytes_to_third() > seen + 50 * KB;) {
+        ck_assert_msg(now_ms() < limit_ms, "it has not caught up after %d MB", (int)((seen - before) / MB));
+        seen = bytes_to_third();
+        wait_ms(1000);
+    }
+    printf("catch-up: %.3f bytes for each one missed\n", (double)(bytes_to_third() - before) / (double)missed);
+    ck_assert_uint_ge(bytes_to_third() - before, missed);
+    ck_assert_uint_le(bytes_to_third() - before, missed * 13 / 10);
+    ck_assert(was_reported == is_reported);
+    ck_assert(!doctor_says("replica_catching_up"));
+}
+
+static void finish_floods(void)
+{
+    for (uint32_t i = 0; i < floods_count; i++) {
+        floods[i].total = floods[i].sent;
+    }
+    for (uint32_t i = 0; i < floods_count; i++) {
+        flood_finish(&floods[i], 120000);
+    }
+}
+
+// ---- tests ----
+
 START_TEST(the_simulated_link_has_its_delay_and_its_bandwidth)
 {
-    fixture_begin(3, NULL);
-    amqp09_declare(peer_open(DIALECT_AMQP09, 0), "q", "quorum", 0);
+    begin(1);
+    declare(1, "q", "quorum");
     narrow_links(8, 20);
     const uint64_t small_ms = flood_finish(flood_add(1, "q", 10, 1, 10), 10000);
     ck_assert(small_ms >= 400 && small_ms < 1000);
@@ -29,10 +130,213 @@ START_TEST(the_simulated_link_has_its_delay_and_its_bandwidth)
 }
 END_TEST
 
+static const struct {
+    const char *type;
+    size_t bytes;
+    uint64_t count, mbit_per_s;
+    bool has_snapshot;
+} BACKLOGS[] = {
+    {"quorum", LARGEST, 2, 25, true}, {"quorum", LARGEST, 1, 2, true}, {"quorum", 10 * KB, 1400, 10, true},
+    {"quorum", 10 * KB, 1400, 10, false}, {"stream", LARGEST, 2, 25, false}, {"stream", 10 * KB, 2000, 10, false},
+};
+
+START_TEST(a_replica_catches_up_at_the_rate_of_the_link)
+{
+    begin(1 + _i % 2);
+    declare(1, "q", BACKLOGS[_i].type);
+    stop_third();
+    flood_finish(flood_add(1, "q", BACKLOGS[_i].bytes, 50, BACKLOGS[_i].count), 10000);
+    if (BACKLOGS[_i].has_snapshot) {
+        ck_assert(answer_has(1, world_request("force_checkpoint", NULL), "\"exit\":0"));
+    }
+    check_catch_up(BACKLOGS[_i].bytes * BACKLOGS[_i].count, BACKLOGS[_i].mbit_per_s, true);
+    ck_assert(world_inject(fixture.world, WORLD_KILL, 2, 0, 20 * SIM_S));
+    flood_finish(flood_add(1, "q", 10, 1, 1), 3000);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(the_metadata_catches_up_at_the_rate_of_the_link)
+{
+    enum { VALUES = 60, VALUE_BYTES = 50 * KB };
+    static char value[VALUE_BYTES + 1];
+    memset(value, 'v', VALUE_BYTES);
+    value[0] = value[VALUE_BYTES - 1] = '"';
+    begin(1);
+    stop_third();
+    for (uint32_t i = 0; i < VALUES; i++) {
+        ck_assert(answer_has(1, world_request("set_global_parameter", busy(i), value, NULL), "\"exit\":0"));
+    }
+    check_catch_up(VALUES * VALUE_BYTES, 2, false);
+    ck_assert(answer_has(3, world_request("check_ready", NULL), "\"exit\":0"));
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_leader_stays_while_the_replica_that_it_needs_catches_up)
+{
+    begin(1);
+    declare(1, "q", "quorum");
+    stop_third();
+    flood_finish(flood_add(1, "q", 100 * KB, 10, 120), 10000);
+    ck_assert(_i == 0 || answer_has(1, world_request("force_checkpoint", NULL), "\"exit\":0"));
+    narrow_links(5, 20);
+    await_third();
+    wait_ms(3000);
+    ck_assert(world_inject(fixture.world, WORLD_KILL, 2, 0, 100 * SIM_S));
+    wait_ms(2000);
+    const uint64_t before = elections();
+    ck_assert_uint_gt(flood_finish(flood_add(1, "q", 10, 1, 1), 30000), 10000);
+    ck_assert_uint_eq(elections(), before);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_message_that_takes_long_to_cross_is_sent_once)
+{
+    begin(1);
+    declare(1, "q", _i % 2 ? "stream" : "quorum");
+    narrow_links(10, 20);
+    const uint64_t before = elections();
+    flood_finish(flood_add(1 + (uint32_t)_i / 2, "q", LARGEST, 1, 1), 32000);
+    ck_assert_uint_eq(elections(), before);
+    ck_assert_uint_le(world_link_bytes(fixture.world, 2, 1), LARGEST + MB);
+    ck_assert_uint_le(world_link_bytes(fixture.world, 1, 2), LARGEST + MB);
+    fixture_end();
+}
+END_TEST
+
+// Node 1 leads all queues, and the publishers are on `node`.
+static const struct {
+    const char *type;
+    uint32_t node;
+    size_t bytes;
+    uint64_t window;
+} LOADS[] = {
+    {"quorum", 1, MB, 6}, {"quorum", 1, 10 * KB, 200}, {"stream", 1, 10 * KB, 200},
+    {"stream", 2, 10 * KB, 200}, {"classic", 2, MB, 3}, {"classic", 2, 10 * KB, 200},
+};
+
+START_TEST(floods_share_a_full_link_and_a_quiet_queue_passes_them)
+{
+    enum { QUEUES = 7, SECONDS = 8, LINK_BYTES = 50 * MB / 8 * SECONDS };
+    begin(1);
+    declare(1, "quiet", LOADS[_i].type);
+    for (uint32_t i = 0; i < QUEUES; i++) {
+        declare(1, busy(i), LOADS[_i].type);
+        flood_add(LOADS[_i].node, busy(i), LOADS[_i].bytes, LOADS[_i].window, UINT64_MAX);
+    }
+    narrow_links(50, 1);
+    const uint64_t before = elections();
+    floods_run(3000);
+    const struct flood *quiet = flood_add(LOADS[_i].node, "quiet", 100, 1, UINT64_MAX);
+    floods_run(SECONDS * 1000 - 3000);
+    uint64_t all = 0, least = UINT64_MAX;
+    for (uint32_t i = 0; i < QUEUES; i++) {
+        all += floods[i].confirmed * floods[i].bytes;
+        least = min_u64(least, floods[i].confirmed * floods[i].bytes);
+    }
+    printf("load %d: %d quiet confirms, the slowest in %d ms; floods %d MB, the least %d kB\n", _i, (int)quiet->confirmed, (int)quiet->longest_wait_ms, (int)(all / MB), (int)(least / KB));
+    ck_assert_uint_eq(elections(), before);
+    ck_assert_uint_ge(quiet->confirmed, 5000 / 200);
+    ck_assert_uint_ge(all, LINK_BYTES * 3 / 4);
+    ck_assert_uint_ge(least, all / QUEUES / 3);
+    world_set_link(fixture.world, 0, 0, (struct world_link){0});
+    finish_floods();
+    fixture_end();
+}
+END_TEST
+
+START_TEST(floods_the_largest_message_and_a_catch_up_run_together)
+{
+    static const char *const types[] = {"quorum", "quorum", "quorum", "quorum", "stream", "classic"};
+    begin(1 + _i);
+    declare(1, "missed", "quorum");
+    declare(1, "largest", "quorum");
+    for (uint32_t i = 0; i < 6; i++) {
+        declare(1 + i % 2, busy(i), types[i]);
+    }
+    stop_third();
+    flood_finish(flood_add(1, "missed", LARGEST, 1, 1), 10000);
+    ck_assert(answer_has(1, world_request("force_checkpoint", NULL), "\"exit\":0"));
+    narrow_links(25, 20);
+    await_third();
+    const uint64_t before = elections();
+    for (uint32_t i = 0; i < 6; i++) {
+        flood_add(i == 2 ? 2 : 1, busy(i), i < 2 ? MB : 20 * KB, i < 2 ? 8 : 200, UINT64_MAX);
+    }
+    const struct flood *largest = flood_add(2, "largest", LARGEST, 1, 1);
+    size_t heap_bytes = 0;
+    for (int second = 0; largest->confirmed == 0; second++) {
+        ck_assert_int_lt(second, 120);
+        floods_run(1000);
+        for (uint32_t node = 1; node <= 3; node++) {
+            heap_bytes = max_u64(heap_bytes, world_heap_bytes(fixture.world, node));
+        }
+    }
+    printf("together: %d MB of memory at most, until second %d\n", (int)(heap_bytes / MB), (int)(now_ms() / 1000));
+    ck_assert_uint_lt(heap_bytes, 200 * MB);
+    for (uint32_t i = 0; i < floods_count; i++) {
+        ck_assert_msg(floods[i].confirmed > 0, "%s starves", floods[i].key);
+    }
+    finish_floods();
+    for (int second = 0; doctor_says("replica_catching_up"); second++) {
+        ck_assert_int_lt(second, 30);
+        wait_ms(1000);
+    }
+    ck_assert_uint_eq(elections(), before);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_link_that_loses_large_packets_is_bridged_and_reported)
+{
+    static const char *const types[] = {"quorum", "classic", "stream"};
+    begin(2);
+    declare(1, "q", types[_i]);
+    wait_ms(2000 + 300 * (uint64_t)_i);
+    world_set_link(fixture.world, 1, 2, (struct world_link){.packet_bytes = 1400});
+    flood_finish(flood_add(2, "q", 4 * KB, 1, 1), 5000);
+    wait_ms(3000);
+    struct flood *later = flood_add(2, "q", 4 * KB, 1, 0);
+    for (later->total = 1; later->total < 40; later->total++) {
+        flood_finish(later, 100);
+        wait_ms(500);
+    }
+    ck_assert(doctor_says("\"cause\":\"large_packets\""));
+    world_set_link(fixture.world, 1, 2, (struct world_link){0});
+    wait_ms(10000);
+    ck_assert(!doctor_says("cluster_link"));
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_node_whose_links_all_lose_large_packets_is_cut_off)
+{
+    begin(1);
+    declare(3, "q", "quorum");
+    world_set_link(fixture.world, 3, 0, (struct world_link){.packet_bytes = 1400});
+    flood_finish(flood_add(1, "q", 4 * KB, 1, 1), 5000);
+    wait_ms(10000);
+    ck_assert(answer_has(1, world_request("status", NULL), "\"cause\":\"large_packets\""));
+    ck_assert(doctor_says("MTU"));
+    ck_assert(!answer_has(3, world_request("check_ready", NULL), "\"exit\":0"));
+    fixture_end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("narrow_link");
     tcase_set_timeout(tests, 170);
     tcase_add_test(tests, the_simulated_link_has_its_delay_and_its_bandwidth);
+    tcase_add_loop_test(tests, a_replica_catches_up_at_the_rate_of_the_link, 0, sizeof(BACKLOGS) / sizeof(BACKLOGS[0]));
+    tcase_add_test(tests, the_metadata_catches_up_at_the_rate_of_the_link);
+    tcase_add_loop_test(tests, a_leader_stays_while_the_replica_that_it_needs_catches_up, 0, 2);
+    tcase_add_loop_test(tests, a_message_that_takes_long_to_cross_is_sent_once, 0, 4);
+    tcase_add_loop_test(tests, floods_share_a_full_link_and_a_quiet_queue_passes_them, 0, sizeof(LOADS) / sizeof(LOADS[0]));
+    tcase_add_loop_test(tests, floods_the_largest_message_and_a_catch_up_run_together, 0, 2);
+    tcase_add_loop_test(tests, a_link_that_loses_large_packets_is_bridged_and_reported, 0, 3);
+    tcase_add_test(tests, a_node_whose_links_all_lose_large_packets_is_cut_off);
     return suite_run("narrow_link", tests);
 }

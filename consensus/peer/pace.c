@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+// If the kernel still has unsent bytes when the next write comes, the link sets the rate, and the burst follows
+// that. Otherwise the burst itself may be the limit, and it grows.
+#include "consensus/peer/pace.h"
+#include "consensus/host/net.h"
+#include "node/base/limits.h"
+#include "node/base/minmax.h"
+#include <linux/sockios.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <sys/ioctl.h>
+
+enum {
+    BURST_MS = 10,
+    PERIOD_MS = 50,
+    IDLE_MS = 250,  // Bytes that were spread over a longer time are no reason to grow.
+};
+
+void pace_init(struct pace *p, uint64_t taken)
+{
+    *p = (struct pace){.burst = LIMIT_FRAME_BYTES, .sent = taken};
+}
+
+size_t pace_unsent(int fd)
+{
+    int unsent = 0;
+    return ioctl(fd, SIOCOUTQNSD, &unsent) == 0 ? (size_t)unsent : 0;
+}
+
+static size_t next_burst(size_t burst, uint64_t bytes, uint64_t elapsed_ms, bool is_link_full)
+{
+    const uint64_t measured = bytes * BURST_MS / elapsed_ms;
+    if (is_link_full && bytes > 0) {
+        const uint64_t periods = elapsed_ms / PERIOD_MS;
+        return (burst + periods * measured) / (1 + periods);
+    }
+    if (bytes >= burst && elapsed_ms < IDLE_MS) {
+        return max_u64(2 * burst, measured);
+    }
+    return burst;
+}
+
+void pace_measure(struct pace *p, int fd, uint64_t taken, uint64_t now_ms)
+{
+    if (now_ms < p->measured_ms + PERIOD_MS) {
+        return;
+    }
+    const size_t unsent = pace_unsent(fd);
+    const uint64_t bytes = taken - min_u64(taken, p->sent + unsent);  // TLS adds to what is unsent.
+    const size_t burst = next_burst(p->burst, bytes, now_ms - p->measured_ms, unsent > 0);
+    p->burst = min_size(max_u64(burst, NET_BURST_MIN), NET_BURST_MAX);
+    p->sent += bytes;
+    p->measured_ms = now_ms;
+    if (p->unsent_max != p->burst) {
+        const unsigned most = (unsigned)p->burst;
+        p->unsent_max = p->burst;
+        // If this fails, small frames only wait longer.
+        (void)setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &most, sizeof(most));
+    }
+}
