@@ -27,7 +27,8 @@ enum net_level {
     NET_LEVEL_SESSION_NEW = 3,    // It knows FRAME_SESSION_NEW.
     NET_LEVEL_WORKER_LINKS = 4,   // It accepts a log and a session link from each worker.
     NET_LEVEL_CARRIER = 5,        // It knows FRAME_STREAM and FRAME_COURIER, and not only their legacy forms.
-    NET_LEVEL_OWN = NET_LEVEL_CARRIER,
+    NET_LEVEL_PADDED_PROOFS = 6,  // It takes a proof that fills a jumbo frame.
+    NET_LEVEL_OWN = NET_LEVEL_PADDED_PROOFS,
 };
 
 enum { NET_BURST_MIN = 16 << 10, NET_BURST_MAX = 4 << 20 };

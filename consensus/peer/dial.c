@@ -269,6 +269,17 @@ int dial_result(int fd)
     return getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &len) == 0 ? error : errno;
 }
 
+size_t dial_packet_bytes(int fd)
+{
+    enum { ETHERNET_BYTES = 1500 };
+    int bytes = 0;
+    socklen_t len = sizeof(bytes);
+    if (getsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, &bytes, &len) != 0) {
+        return ETHERNET_BYTES;
+    }
+    return bytes < PEER_PADDING_MAX ? (size_t)bytes : PEER_PADDING_MAX;
+}
+
 static void watch_dial(struct lane *l, int fd, uint64_t begun_at)
 {
     struct peer *p = l->peer;

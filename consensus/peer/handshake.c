@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Handshake (handshake.h). Anything out of order, of a wrong type or undecodable fails it for good; the caller closes.
 #include "consensus/peer/handshake.h"
+#include "consensus/host/net.h"
+#include "node/base/minmax.h"
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
@@ -81,7 +83,10 @@ static void proof_put(const struct handshake *h, const char *role, enum peer_ref
     struct buf envelope;
     buf_init(&envelope);
     peer_proof_encode(&envelope, &p);
-    frame_put(to, FRAME_PROOF, buf_span(&envelope));
+    const bool takes_more = h->peer.feature_level >= NET_LEVEL_PADDED_PROOFS;
+    const size_t padding = min_size(h->padding, takes_more ? PEER_PADDING_MAX : PEER_GREETING_MAX / 2);
+    frame_encode_head(to, FRAME_PROOF, 0, buf_span(&envelope), padding);
+    memset(buf_extend(to, padding), 0, padding);
     buf_deinit(&envelope);
 }
 

@@ -31,6 +31,7 @@ struct handshake {
     struct peer_hello own;      // With our nonce and the lane.
     struct peer_hello peer;     // Valid from CHALLENGED / PROVEN on; to be believed from JUDGE / DONE on, or if
     bool is_peer_proven;        // this is set (a refusal by an acceptor that knows the secret).
+    size_t padding;             // A dialler's owner may set it: so many zeros follow the proof in its frame.
     uint32_t protocol;          // Version agreed on.
     struct buf transcript;      // Hello and challenge envelopes with their lengths.
     enum peer_refusal refusal;  // Why it failed, by either side; REFUSED_NONE if by malformed bytes.

@@ -23,7 +23,9 @@ enum {
     PEER_FSM_NAME_MAX = 31,
     PEER_REACHES_MAX = 64,    // Nodes that a beat lists.
     PEER_TEXT_MAX = 767,      // Bytes of a refusal's text.
-    PEER_GREETING_MAX = 4096  // Bytes of one frame, and all that is buffered, before the proof.
+    PEER_PADDING_MAX = 9216,  // Fills a packet of any Ethernet.
+    PEER_GREETING_MAX = 4096  // Bytes of one frame, and all that is buffered, before the proof. The proof's
+                              // own frame may have PEER_PADDING_MAX more.
 };
 
 // The name with which a command line tool greets. No node has it, since a node's name contains '@'.

@@ -8,6 +8,7 @@
 #include "consensus/peer/traffic.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -101,6 +102,10 @@ void link_lost(struct link *l)
     bool is_dialled = l->is_dialled;
     enum net_lane lane_id = l->lane;
     struct lane *lane = p ? link_lane(l) : NULL;
+    const bool has_timed_out = l->fault == LINK_FAULT_TIMED_OUT || l->transport.sys_error == ETIMEDOUT;
+    if (has_timed_out && l->greeting && l->greeting->state == HANDSHAKE_PROVEN) {
+        l->fault = LINK_FAULT_LARGE_PACKETS;  // The hello was answered, and the padded proof was not.
+    }
     link_close(l);
     if (!p || p->is_removed) {
         return;
@@ -182,6 +187,7 @@ void link_greet_as_dialler(struct link *l)
     l->uses_second_secret = l->peer->uses_second_secret;
     const struct buf *secret = l->uses_second_secret ? &l->net->second_secret : &l->net->secret;
     handshake_dial(h, buf_span(secret), &own, l->peer->name, &to);
+    h->padding = l->lane == LANE_CONTROL ? dial_packet_bytes(l->transport.fd) : 0;
     l->state = LINK_GREETING;
     l->deadline = net_now(l->net) + LINK_GREETING_NS;
     bool is_written = link_write_whole(&l->transport, &to);
@@ -624,7 +630,8 @@ static void link_parse(struct link *l)
         struct frame f;
         size_t size = 0;
         enum rc rc = frame_decode(span_of(l->in + l->in_pos, l->in_len - l->in_pos), &f, &size);
-        bool is_too_early = l->state != LINK_OPEN && size > PEER_GREETING_MAX;
+        const size_t padding = l->greeting && l->greeting->state == HANDSHAKE_CHALLENGED ? PEER_PADDING_MAX : 0;
+        bool is_too_early = l->state != LINK_OPEN && size > PEER_GREETING_MAX + padding;
         if (is_too_early || (rc != RC_OK && rc != RC_MORE)) {
             malformed(l, is_too_early ? RC_TOO_LARGE : rc);
             return;

@@ -9,6 +9,9 @@
 // redials that tell a dead process from a lost link therefore always take the path that last worked, and no
 // verdict waits for a bridge. While a peer is bridged, a probe repeats the handshake on the direct path.
 //
+// The proof of a control link or a probe is padded to a full packet, and so is one heartbeat in each second. A
+// path that loses large packets thus fails like one that loses all.
+//
 // Each node chooses for the links that it dials, so the two directions may take different paths.
 #include "consensus/peer/peer_internal.h"
 #include "node/base/feature.h"
@@ -33,6 +36,7 @@ const char *link_fault_text(enum link_fault fault)
         [LINK_FAULT_UNREACHABLE] = "there is no route to the host",
         [LINK_FAULT_RESET] = "connections are reset",
         [LINK_FAULT_UNRESOLVED] = "the host name cannot be resolved",
+        [LINK_FAULT_LARGE_PACKETS] = "small packets arrive and large ones do not, as with a wrong MTU",
         [LINK_FAULT_CERTIFICATE] = "a TLS certificate is refused",
         [LINK_FAULT_SECRET] = "the cluster secrets differ",
         [LINK_FAULT_DENIED] = "the handshake is refused",
@@ -139,6 +143,9 @@ static void direct_works(struct peer *p)
 void path_direct_failed(struct peer *p, enum link_fault fault, uint64_t begun_at)
 {
     struct path *r = &p->path;
+    if (fault == LINK_FAULT_LARGE_PACKETS && r->fault != fault) {
+        log_warning("the link to node %s is broken (%s)", p->name, link_fault_text(fault));
+    }
     r->fault = fault;
     r->is_failing = true;
     r->failed_at = begun_at;

@@ -326,7 +326,13 @@ void peer_beat_send(struct peer *p)
     struct buf envelope;
     buf_init(&envelope);
     peer_beat_encode(&envelope, &b);
-    output_frame(&l->output, FRAME_BEAT, buf_span(&envelope), NULL, 0, false);
+    static const uint8_t zeros[PEER_PADDING_MAX];
+    struct iovec padding = {.iov_base = (void *)zeros};
+    if (net_now(n) >= p->pad_at) {
+        p->pad_at = net_now(n) + LIVENESS_SILENT_NS;
+        padding.iov_len = dial_packet_bytes(l->out->transport.fd);
+    }
+    output_frame(&l->output, FRAME_BEAT, buf_span(&envelope), &padding, 1, false);
     buf_deinit(&envelope);
     lane_flush(l);
 }

@@ -125,6 +125,7 @@ struct peer {
     struct peer_beat beat;
     struct liveness liveness;
     uint64_t beat_at;       // Our next beat.
+    uint64_t pad_at;        // The first beat from then on fills a packet (path.c).
     uint64_t beats_sent_at[16];  // When our last heartbeats were sent, by their number.
     enum peer_refusal refusal;         // REFUSED_NONE once it has accepted a dial of ours.
     char refusal_text[PEER_TEXT_MAX + 1];
@@ -280,6 +281,7 @@ void tunnels_close(struct peer_net *n);
 // Begins to connect. These two return 0 or an errno.
 int dial_socket(const struct sockaddr_in6 *address, int *fd_out);
 int dial_result(int fd);
+size_t dial_packet_bytes(int fd);  // What fills one packet of the connection, up to PEER_PADDING_MAX.
 void lane_dial(struct lane *l);
 void lane_retry(struct lane *l);
 // The connect of the lane's dial failed with that errno. Ends the link.

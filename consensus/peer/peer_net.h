@@ -121,6 +121,7 @@ enum link_fault {
     LINK_FAULT_UNREACHABLE,
     LINK_FAULT_RESET,
     LINK_FAULT_UNRESOLVED,
+    LINK_FAULT_LARGE_PACKETS,
     // From here on, the peer answers and the handshake fails. No bridge is tried.
     LINK_FAULT_CERTIFICATE,
     LINK_FAULT_SECRET,

@@ -129,11 +129,14 @@ struct peer_opinion doctor_opinion_of(struct doctor *d, const char *node)
     return all;
 }
 
+static json_t *faulty_link(struct doctor *d, const char *node, const char *peer);
+
 // A node that is refused never counts as alive, so it cannot be told from one that has stopped since.
 bool doctor_may_be_running(struct doctor *d, const char *node)
 {
     const struct peer_opinion peer = doctor_opinion_of(d, node);
-    return json_object_get(d->relays, node) || peer.is_heard || peer.refusal;
+    const char *own = d->request->mgmt->config.node_name;
+    return json_object_get(d->relays, node) || peer.is_heard || peer.refusal || (!json_object_get(d->statuses, node) && faulty_link(d, own, node));
 }
 
 // ---- Links between members ----
@@ -143,10 +146,11 @@ static json_t *faulty_link(struct doctor *d, const char *node, const char *peer)
 {
     json_t *links = json_object_get(json_object_get(d->statuses, node), "peer_links");
     const bool is_running = json_object_get(d->statuses, peer) || json_object_get(d->relays, peer);
-    for (size_t i = 0; is_running && i < json_array_size(links); i++) {
+    for (size_t i = 0; i < json_array_size(links); i++) {
         json_t *link = json_array_get(links, i);
         if (strcmp(text_at(link, "peer"), peer) == 0 && strcmp(text_at(link, "state"), "direct") != 0) {
-            return link;
+            // Only a peer that runs can have answered the small packets.
+            return is_running || strcmp(text_at(link, "cause"), "large_packets") == 0 ? link : NULL;
         }
     }
     return NULL;
@@ -160,6 +164,9 @@ static const char *link_advice(const char *cause)
     }
     if (strcmp(cause, "secret") == 0) {
         return "give both nodes the same warren.cluster_secret";
+    }
+    if (strcmp(cause, "large_packets") == 0) {
+        return "lower the MTU of both hosts to that of the network between them, or let ICMP pass";
     }
     if (strcmp(cause, "unresolved") == 0) {
         return "correct the name resolution on both hosts, or set warren.peer_address";
