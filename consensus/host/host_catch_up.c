@@ -8,6 +8,8 @@
 enum {
     METER_MS = 5000,       // A rate is about that of this time, and is 0 after a silence as long.
     ELAPSED_MS_MIN = 100,  // The first piece alone gives no rate.
+    FAR_BYTES = 1 << 20,
+    VISITED_MAX = 1000,
 };
 
 static uint64_t per_second(uint64_t bytes, uint64_t elapsed_ns)
@@ -75,4 +77,30 @@ struct catch_up group_catch_up(const struct group *g, uint32_t position)
         c.bytes_per_s = per_second(s->sent_bytes + s->offset, host_now(h) - s->began);
     }
     return c;
+}
+
+static bool is_far_behind(const struct group *g)
+{
+    struct consensus_status st;
+    group_status(g, &st);
+    for (uint32_t i = 0; st.lag > 0 && i < st.config->count; i++) {
+        if (group_catch_up(g, i).bytes_left >= FAR_BYTES) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void host_each_far_behind(struct host *h, void (*each)(void *ctx, struct group *g), void *ctx)
+{
+    if (h->snap_sends_count == 0 && host_catch_up_rate(h) == 0) {
+        return;
+    }
+    uint32_t pos = 0, count = 0;
+    for (struct group *g; count < VISITED_MAX && (g = map_next(&h->map, &pos, NULL, NULL)) != NULL;) {
+        if (g->leader_node == h->config.node_id && !group_is_gone(g) && is_far_behind(g)) {
+            each(ctx, g);
+            count++;
+        }
+    }
 }

@@ -141,6 +141,9 @@ void host_fragment_run(struct host *h, struct peer *p)
         struct sent_fragment *sent = deque_push(&f->unechoed, sizeof(*sent));
         *sent = (struct sent_fragment){.offset = f->offset, .sent = p->sent};
         f->offset += len;
+        if (f->msg.index < f->msg.commit) {
+            host_count_catch_up(h, p, len);
+        }
         if (f->offset == f->total) {
             const uint32_t i = host_position_of(st.config, f->msg.to);
             if (i != UINT32_MAX) {

@@ -337,7 +337,6 @@ void host_send_fed(struct group *g, struct peer *p, uint64_t replica, struct glo
             host_block(g, p, s.msg.index + 1, true);
             return;
         }
-        host_count_catch_up(h, p, bytes);
         struct block *b = block_adopt(&r->bytes);
         host_fragment_start(g, p, &s.msg, bytes, b, b->ptr);  // Its pieces wait for room.
         return;

@@ -13,6 +13,7 @@ struct queue_report {
     bool is_degraded;       // A member is on a node that this one cannot reach.
     bool cannot_vote;       // It is new or may have lost chunks, and has not caught up yet.
     bool waits_for_absent;  // The running replicas are too few, or not complete enough, to choose a leader.
+    bool has_replica_behind;  // On the leader: a running member is far behind.
     bool is_damaged;        // Damage has been found and is not repaired yet.
     uint64_t lost_chunks, lost_messages;  // Given up as damaged since the replica started.
     uint64_t epoch;

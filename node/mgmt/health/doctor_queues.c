@@ -33,6 +33,7 @@ enum problem {
     DAMAGED_REPLICA,
     NO_SPARE,
     NOT_VOTING,
+    BEHIND,
     SHORT,
     FEW_REPLICAS,
     FEW_MIRRORS,
@@ -94,6 +95,8 @@ static const struct rule {
                     "A new replica is being filled and cannot vote yet",
                     "stop no node until this succeeds on each",
                     .inspect = "warrenctl check_if_new_quorum_queue_replicas_have_finished_initial_sync"},
+    [BEHIND] = {SEVERITY_WARNING, CHECK_REPLICA_CATCHING_UP, "A replica is far behind its leader and is catching up",
+                "stop no other node meanwhile; quorum_status or stream_status shows how far it is, and if it gains nothing, its link or disk is too slow for the load"},
     [SHORT] = {SEVERITY_WARNING, CHECK_MISSING_REPLICAS, "Fewer replicas than wanted",
                "they are refilled on nodes that are up and have no replica, so add or start such a node",
                .inspect = "warrenctl list_queues --global vhost name members online"},
@@ -245,6 +248,14 @@ static bool stream_has(struct examination *e, const struct broker_queue *q, cons
     return false;
 }
 
+static bool has_replica_behind(struct examination *e, const struct broker_queue *q, uint32_t leader)
+{
+    char group[24];
+    snprintf(group, sizeof(group), "%llu", (unsigned long long)q->target->group);
+    json_t *facts = json_object_get(e->doctor->facts, node_name_of(e->doctor->request->mgmt, leader));
+    return json_object_get(json_object_get(facts, "groups_behind"), group) || stream_has(e, q, "streams_behind");
+}
+
 static bool is_near(int64_t limit, uint64_t used)
 {
     return limit >= 0 && (double)used * 100 >= (double)limit * FULL_PERCENT;
@@ -308,7 +319,9 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     note_if(e, FULL, q, is_full(q, &s));
     note_if(e, LOST_MESSAGES, q, dropped[QUEUE_DROP_DAMAGED] > 0 || stream_has(e, q, "streams_with_losses"));
     note_if(e, DAMAGED_REPLICA, q, stream_has(e, q, "damaged_streams"));
-    note_if(e, NOT_VOTING, q, m.has_learner || stream_has(e, q, "streams_not_voting"));
+    const bool is_being_filled = m.has_learner || stream_has(e, q, "streams_not_voting");
+    note_if(e, NOT_VOTING, q, is_being_filled);
+    note_if(e, BEHIND, q, is_replicated && !is_being_filled && has_replica_behind(e, q, s.leader_node));
     note_if(e, SHORT, q, is_replicated && is_short(q, &replicas));
     const bool is_mirrored = check_mirrors(e, q, &m);
     note_if(e, FEW_REPLICAS, q,

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // local_health: what doctor needs of a node beyond its status. It never blocks on the disk, so it also works
 // while that is stalled.
+#include "consensus/host/host_catch_up.h"
 #include "consensus/peer/strangers.h"
 #include "consensus/wal/wal.h"
 #include "node/alarm/host_probe.h"
@@ -109,7 +110,8 @@ struct named {
 
 struct health {
     struct mgmt_request *request;
-    struct named damaged, lost, not_voting;
+    struct named damaged, lost, not_voting, behind;
+    json_t *groups_behind;  // The keys are ids.
     json_t *stalled_path;  // Where the probe has been waiting for `stalled_ms`, or NULL.
     uint64_t stalled_ms;
     json_t *host_findings;
@@ -138,6 +140,15 @@ static void add_replica(void *ctx, const struct queue_report *s)
     name_if(&h->damaged, s, s->is_damaged);
     name_if(&h->lost, s, s->lost_chunks > 0);
     name_if(&h->not_voting, s, s->cannot_vote);
+    name_if(&h->behind, s, s->has_replica_behind);
+}
+
+static void add_group_behind(void *ctx, struct group *g)
+{
+    struct health *h = ctx;
+    char id[24];
+    snprintf(id, sizeof(id), "%llu", (unsigned long long)group_id(g));
+    json_object_set_new(h->groups_behind, id, json_true());
 }
 
 static void begin_worker(void *ctx, uint32_t worker)
@@ -145,6 +156,7 @@ static void begin_worker(void *ctx, uint32_t worker)
     struct health *h = ctx;
     const struct mgmt_config *c = &h->request->mgmt->config;
     h->queues = c->queues(c->ctx, worker);
+    host_each_far_behind(c->host_of(c->ctx, worker), add_group_behind, h);
     h->replicas = (struct queue_report_walk){0};
 }
 
@@ -170,6 +182,8 @@ static void answer(void *ctx)
     for (uint32_t i = 0; i < c->settings->unused_data.count; i++) {
         json_array_append_new(unused, json_text(c->settings->unused_data.items[i]));
     }
+    json_object_set_new(facts, "groups_behind", h->groups_behind);
+    json_object_set_new(facts, "streams_behind", h->behind.vhosts);
     json_object_set_new(facts, "unused_data", unused);
     json_object_set_new(facts, "has_sample_secret", json_boolean(sample_secret_key(c->settings)));
     json_object_set_new(facts, "host_findings", h->host_findings);
@@ -221,7 +235,7 @@ static void local_health(struct mgmt_request *r)
     struct health *h = mem_alloc(sizeof(*h));
     *h = (struct health){.request = r,
                          .damaged.vhosts = json_object(),
-                         .lost.vhosts = json_object(),
+                         .lost.vhosts = json_object(), .behind.vhosts = json_object(), .groups_behind = json_object(),
                          .not_voting.vhosts = json_object()};
     host_probe_begin(monitor_host_probe(r->mgmt->config.monitor));
     await_probe(h);

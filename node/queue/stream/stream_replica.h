@@ -110,6 +110,8 @@ struct stream_replica *replica_find(const struct replica_ref *ref);
 // stream_replication.c
 void replication_receive(struct stream_replica *r, const struct stream_packet *p);
 void replication_reply(struct stream_replica *r, const struct consensus_msg *m);
+// Whether a running member is being sent committed chunks from disk, or lacks some and has a full window.
+bool replication_is_far_behind(const struct stream_replica *r, uint32_t position);
 void replication_feed(struct stream_replica *r);  // On the leader.
 
 // stream_repair.c

@@ -153,6 +153,16 @@ static bool feed_once(struct stream_replica *r, uint32_t position)
     return true;
 }
 
+bool replication_is_far_behind(const struct stream_replica *r, uint32_t position)
+{
+    const struct stream_feed *feed = &r->feeds[position];
+    const uint64_t stored = r->ops->stored_by(r->engine, position);
+    if (stored >= chunklog_status(r->log)->committed.index || !stream_node(r->service, r->stream->grant.members[position].node_id).is_alive) {
+        return false;
+    }
+    return feed->is_reading || stored < feed->chunks_last || feed->old_bytes + feed->new_bytes >= WINDOW_BYTES;
+}
+
 void replication_feed(struct stream_replica *r)
 {
     assert(r->feeds != NULL);

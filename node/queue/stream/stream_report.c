@@ -25,6 +25,7 @@ static void add_log(const struct stream_replica *r, struct queue_report *out)
         if (stored + out->lag_chunks < log->committed.index) {
             out->lag_chunks = log->committed.index - stored;
         }
+        out->has_replica_behind |= replication_is_far_behind(r, i);
         out->readers += r->feeds[i].readers;
     }
 }
