@@ -28,7 +28,8 @@ enum net_level {
     NET_LEVEL_WORKER_LINKS = 4,   // It accepts a log and a session link from each worker.
     NET_LEVEL_CARRIER = 5,        // It knows FRAME_STREAM and FRAME_COURIER, and not only their legacy forms.
     NET_LEVEL_PADDED_PROOFS = 6,  // It takes a proof that fills a jumbo frame.
-    NET_LEVEL_OWN = NET_LEVEL_PADDED_PROOFS,
+    NET_LEVEL_PASSING = 7,        // It takes a whole packet between the parts of another.
+    NET_LEVEL_OWN = NET_LEVEL_PASSING,
 };
 
 enum { NET_BURST_MIN = 16 << 10, NET_BURST_MAX = 4 << 20 };

@@ -130,7 +130,7 @@ struct carrier_link {
     uint64_t packets_queued, packets_left;  // Counts of the ordinary ones.
     struct net_sender packet_sender, run_sender;  // So that neither kind keeps the other from the lane.
     uint32_t flow_packets[CARRIER_FLOWS + 1];  // Those that wait in order. Index 0 is for those without a flow.
-    size_t passed_bytes;  // Put ahead since the last of those left.
+    size_t passed_bytes;  // Put ahead since a part of those last left.
     bool is_blocked;                 // The lane had no room for a packet at the last flush.
     bool has_sent_parts;             // The node may hold the beginning of a packet or run.
     bool owes_notice;                // It has not been told yet that their rest will not come.

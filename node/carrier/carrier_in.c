@@ -169,14 +169,17 @@ static bool receive_packet_part(struct carrier *c, struct carrier_inflow *in, st
 {
     const Cluster__CarrierFrame *e = a.envelope;
     const uint64_t total = e->total != 0 ? e->total : a.payload.len;
+    // A packet in one frame may pass between the parts of another.
+    struct assembly whole = {.headroom = in->packet.headroom};
+    struct assembly *packet = legacy == NULL && e->offset == 0 && e->total == 0 ? &whole : &in->packet;
     if (e->offset == 0) {
-        assembly_reset(&in->packet);  // The rest of an earlier packet was lost with its connection.
+        assembly_reset(packet);  // The rest of an earlier packet was lost with its connection.
     }
     enum rc rc = total > c->service->arriving_bytes_max ? RC_TOO_LARGE : RC_OK;
     if (rc == RC_OK && (c->service->keeps_payloads || e->offset != 0 || total != a.payload.len)) {
-        rc = assembly_add(&in->packet, e->offset, total, a.payload);
-        a.payload = assembly_span(&in->packet);
-        a.memory = &in->packet.bytes;
+        rc = assembly_add(packet, e->offset, total, a.payload);
+        a.payload = assembly_span(packet);
+        a.memory = &packet->bytes;
     }
     if (rc == RC_MORE) {
         return true;
@@ -185,7 +188,7 @@ static bool receive_packet_part(struct carrier *c, struct carrier_inflow *in, st
         rc = carrier_legacy_decode_payload(legacy, &a.payload);
     }
     const bool is_good = rc == RC_OK && c->service->receive(c, &a);
-    assembly_reset(&in->packet);
+    assembly_reset(packet);
     return is_good;
 }
 

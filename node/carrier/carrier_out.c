@@ -5,6 +5,12 @@
 #include "node/carrier/carrier_internal.h"
 #include "node/carrier/carrier_legacy.h"
 
+static bool peer_has_level(const struct carrier_link *link, enum net_level level)
+{
+    struct net *net = link->carrier->net;
+    return net->level == NULL || net->level(net, link->node) >= level;
+}
+
 // ---- queueing ----
 
 void carrier_send(struct carrier_link *link, struct carrier_packet *p)
@@ -20,6 +26,8 @@ void carrier_send(struct carrier_link *link, struct carrier_packet *p)
 void carrier_send_in_flow(struct carrier_link *link, struct carrier_packet *p, uint64_t flow)
 {
     enum { HEAD_BYTES = 128, PASSED_BYTES_MAX = 8 * CARRIER_PASSING_BYTES };
+    static_assert((size_t)CARRIER_PASSING_BYTES <= NET_BURST_MIN, "a packet that passes is never split");
+    assert(p->expires_ns == 0);
     const uint8_t index = (uint8_t)(1 + flow % CARRIER_FLOWS);
     p->has_passed = link->is_blocked && link->flow_packets[index] == 0 && p->bytes <= CARRIER_PASSING_BYTES && link->passed_bytes < PASSED_BYTES_MAX;
     p->flow = p->has_passed ? 0 : index;
@@ -28,10 +36,11 @@ void carrier_send_in_flow(struct carrier_link *link, struct carrier_packet *p, u
         return;
     }
     link->passed_bytes += p->bytes + HEAD_BYTES;
+    const bool may_interrupt = peer_has_level(link, NET_LEVEL_PASSING);
     list_each(item, &link->packets)
     {
         const struct carrier_packet *other = list_entry(item, struct carrier_packet, link);
-        if (other->sent == 0 && !other->has_passed) {
+        if (!other->has_passed && (other->sent == 0 || (may_interrupt && !other->is_legacy))) {
             list_remove(&p->link);
             list_add_tail(item, &p->link);  // In front of it.
             return;
@@ -75,7 +84,6 @@ static void dequeue(struct carrier_link *link, struct carrier_packet *p)
     link->packets_left++;
     link->packet_bytes -= p->bytes - p->sent;
     link->metered_bytes -= p->is_metered ? p->bytes : 0;
-    link->passed_bytes = p->has_passed ? link->passed_bytes : 0;
     retire(link->carrier, p);
 }
 
@@ -179,12 +187,6 @@ static enum rc send_frame(struct carrier_link *link, struct carrier_envelope *e,
                         e->needs_crc);
 }
 
-static bool peer_has_level(const struct carrier_link *link, enum net_level level)
-{
-    struct net *net = link->carrier->net;
-    return net->level == NULL || net->level(net, link->node) >= level;
-}
-
 static bool needs_legacy(const struct carrier_link *link, const struct carrier_envelope *e)
 {
     struct carrier *c = link->carrier;
@@ -262,6 +264,7 @@ static enum rc send_part(struct carrier_link *link, struct carrier_run *r, struc
         link->run_bytes -= len;
     } else {
         link->packet_bytes -= len;
+        link->passed_bytes = p->has_passed ? link->passed_bytes : 0;
     }
     p->sent += len;
     if (p->sent == p->bytes && r != NULL) {

@@ -226,10 +226,20 @@ static struct run *run_of(struct queue_lane *lane, const struct queue_item_wire 
     return NULL;
 }
 
+// Only so much may wait, so that on a narrow link nothing waits for long.
+static size_t limited_to_burst(const struct queue_lane *lane, size_t bytes)
+{
+    const struct queue_lanes *l = lane->lanes;
+    if (lane->node == l->node || lane->link->packet_bytes + lane->out.len < NET_BURST_MIN) {
+        return bytes;
+    }
+    return min_size(bytes, net_burst_bytes(l->net, lane->node, LANE_SESSION));
+}
+
 bool queue_lane_takes(struct queue_lane *lane, size_t bytes, enum queue_item_type type, uint64_t group,
                       struct queue_session_id session)
 {
-    if (lane->link->is_blocked || lane->link->packet_bytes + lane->out.len >= WAITING_BYTES_MAX) {
+    if (lane->link->is_blocked || lane->link->packet_bytes + lane->out.len >= limited_to_burst(lane, WAITING_BYTES_MAX)) {
         return false;
     }
     if (lane->link->run_bytes < WAITING_BYTES_MAX) {
@@ -302,7 +312,7 @@ void queue_lane_end(struct queue_lane *lane, size_t at)
     struct queue_item_wire w;
     memcpy(&w, lane->out.ptr + at, sizeof(w));
     struct run *r = run_of(lane, &w);
-    const bool is_large = lane->out.len - at > BATCH_BYTES;
+    const bool is_large = lane->out.len - at > limited_to_burst(lane, BATCH_BYTES);
     if (r) {
         run_append(lane, r, at);
     } else if (is_large) {

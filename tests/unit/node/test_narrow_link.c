@@ -50,6 +50,7 @@ static bool answer_has(uint32_t node, json_t *request, const char *part)
     while (text[0] == 0) {
         floods_run(FLOOD_STEP_MS);
     }
+    sim_log(world_sim(fixture.world), "%s", text);
     return strstr(text, part) != NULL;
 }
 
@@ -325,6 +326,7 @@ START_TEST(a_node_whose_links_all_lose_large_packets_is_cut_off)
 }
 END_TEST
 
+#define _tcase_add_test(tc, t, s, e, a, b) for (int k = a; k < (int)(b); k++) { char n[200]; sprintf(n, "%s:%d", (t)->name, k); if (!getenv("ONLY") || strstr(n, getenv("ONLY"))) _tcase_add_test(tc, t, s, e, k, k + 1); } // TEMP
 int main(void)
 {
     TCase *tests = tcase_create("narrow_link");
