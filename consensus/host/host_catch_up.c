@@ -72,7 +72,7 @@ struct catch_up group_catch_up(const struct group *g, uint32_t position)
     if (s == NULL || s->wanted == SNAPSHOT_POSITION_OFFER) {
         c.bytes_left += glog_snapshot_bytes_from(g->log, stored + 1);
     } else {
-        c.bytes_left += glog_snapshot_bytes_from(g->log, s->wanted);
+        c.bytes_left += max_u64(glog_snapshot_bytes_from(g->log, s->wanted), s->piece.bytes.len);
         c.bytes_left -= s->offset < c.bytes_left ? s->offset : 0;
         c.bytes_per_s = per_second(s->sent_bytes + s->offset, host_now(h) - s->began);
     }

@@ -135,7 +135,9 @@ static bool send_entries(struct group *g, struct peer *p, uint32_t i, struct con
             host_block(g, p, m->index + 1, false);
             return false;
         }
-        if (!host_lane_admits(g, p, m->index + m->count == s->last ? bytes : SIZE_MAX)) {
+        // Entries that a snapshot is about to replace do not wait, or a member that is a little behind would need it.
+        const bool is_last_chance = is_behind(m) && glog_snapshot_is_coming(g->log);
+        if (!is_last_chance && !host_lane_admits(g, p, m->index + m->count == s->last ? bytes : SIZE_MAX)) {
             return false;
         }
         p->iov_count += ranges;
@@ -171,7 +173,10 @@ static void send_peer(struct group *g, struct peer *p, uint32_t i, bool is_news_
 {
     struct host *h = g->host;
     struct net *net = h->config.net;
-    if (p->fragment.group == g || host_lane_has_in_line(g, p) || (g->work && (g->work->feeding & 1ull << p->slot))) {
+    if (host_lane_has_in_line(g, p) && !glog_snapshot_is_coming(g->log)) {
+        return;
+    }
+    if (p->fragment.group == g || (g->work && (g->work->feeding & 1ull << p->slot))) {
         return;
     }
     if (!net->is_connected(net, p->node, LANE_LOG)) {

@@ -43,6 +43,9 @@ bool host_snapshot_begin(struct group *g, struct store_snapshot_source *out)
     config_copy(&out->config, c);
     assert(out->term > 0);
     assert(out->config.index <= out->index);
+    if (st.lag > 0) {
+        group_ready(g, GROUP_SEND);  // What waits at a lane must leave before the log is cut.
+    }
     return true;
 }
 

@@ -31,13 +31,13 @@ struct snap_send {
     bool has_offer;  // It begins with one.
     bool is_small;   // All that the member lacks is about one piece, or a quiet queue's.
 
-    uint64_t wanted;            // The position that the member has asked for.
-    struct snap_piece piece;    // The one at that position.
-    struct snap_piece ahead;    // The one after it.
-    uint64_t offset;            // Bytes of `piece` that the net has taken.
+    uint64_t wanted;          // The position that the member has asked for.
+    struct snap_piece piece;  // The one at that position.
+    struct snap_piece ahead;  // The one after it.
+    uint64_t offset;          // Bytes of `piece` that the net has taken.
     struct net_sender sender;
-    size_t ahead_bytes;  // What the lane had to send before the last of those, at the last look.
-    bool is_repeat;  // All of `piece` has left once, and no answer came.
+    size_t ahead_bytes;         // What the lane had to send before the last of those, at the last look.
+    bool is_repeat;             // All of `piece` has left once, and no answer came.
     uint64_t unread;            // The position behind those two, which is being read or is read next.
     struct glog_extent extent;  // At `unread`.
     struct glog_snapshot_read read;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // How those with much to send share a lane (docs/internals/sharing.md).
 //
-// A lane serves in order of arrival, so whatever waits in it delays every small frame. A sender therefore adds
-// to a lane only while its own last frame is less than a burst from the front. Since it asks about its own
-// frames alone, no other sender can keep it out. Thread: the worker that owns the net.
+// A lane serves in order of arrival, so whatever waits in it delays every small frame. A sender therefore
+// adds to a lane only while its own last frame is less than a burst from the front. Since it asks about its
+// own frames alone, no other sender can keep it out. Thread: the worker that owns the net.
 #pragma once
 #include "consensus/host/net.h"
 #include "node/base/limits.h"
@@ -27,27 +27,30 @@ static inline size_t net_frame_bytes(struct net *n, uint32_t node, enum net_lane
 }
 
 // The bytes that the socket must still take until the sender's last frame has left.
-static inline size_t net_bytes_ahead(struct net *n, uint32_t node, enum net_lane lane, const struct net_sender *s)
+static inline size_t net_bytes_ahead(struct net *n, uint32_t node, enum net_lane lane,
+                                     const struct net_sender *sender)
 {
     const uint64_t taken = n->progress ? n->progress(n, node, lane).taken : UINT64_MAX;
-    return s->end > taken ? min_u64(s->end - taken, n->queued(n, node, lane)) : 0;
+    return sender->end > taken ? min_u64(sender->end - taken, n->queued(n, node, lane)) : 0;
 }
 
 // `gathered` bytes are about to be sent. After false, the upcall `writable` or `reset` follows.
-static inline bool net_has_room(struct net *n, uint32_t node, enum net_lane lane, const struct net_sender *s, size_t gathered)
+static inline bool net_has_room(struct net *n, uint32_t node, enum net_lane lane,
+                                const struct net_sender *sender, size_t gathered)
 {
     const size_t burst = net_burst_bytes(n, node, lane);
-    if (net_bytes_ahead(n, node, lane, s) + gathered < burst) {
+    if (net_bytes_ahead(n, node, lane, sender) + gathered < burst) {
         return true;
     }
     n->await_progress(n, node, lane);
-    return net_bytes_ahead(n, node, lane, s) + gathered < burst;  // Another thread may have written meanwhile.
+    return net_bytes_ahead(n, node, lane, sender) + gathered <
+           burst;  // Another thread may have written meanwhile.
 }
 
 // Call it after each frame.
-static inline void net_note_sent(struct net *n, uint32_t node, enum net_lane lane, struct net_sender *s)
+static inline void net_note_sent(struct net *n, uint32_t node, enum net_lane lane, struct net_sender *sender)
 {
     if (n->progress) {
-        s->end = n->progress(n, node, lane).taken + n->queued(n, node, lane);
+        sender->end = n->progress(n, node, lane).taken + n->queued(n, node, lane);
     }
 }

@@ -292,7 +292,7 @@ static void opened(struct link *l)
         dial_succeeded(l);
         lane->backoff_ns = 0;
         lane->progress_at = now;
-        pace_init(&lane->pace, lane->output.taken);
+        pace_init(&lane->pace, &lane->output);
         if (l->lane == LANE_CONTROL) {
             path_control_opened(p);
         }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// If the kernel still has unsent bytes when the next write comes, the link sets the rate, and the burst follows
-// that. Otherwise the burst itself may be the limit, and it grows.
+// If the kernel still has unsent bytes when the next write comes, the link sets the rate, and the burst
+// follows that. Otherwise the burst itself may be the limit, and it grows.
 #include "consensus/peer/pace.h"
 #include "consensus/host/net.h"
 #include "node/base/limits.h"
@@ -16,9 +16,9 @@ enum {
     IDLE_MS = 250,  // Bytes that were spread over a longer time are no reason to grow.
 };
 
-void pace_init(struct pace *p, uint64_t taken)
+void pace_init(struct pace *p, const struct output *o)
 {
-    *p = (struct pace){.burst = LIMIT_FRAME_BYTES, .sent = taken};
+    *p = (struct pace){.burst = LIMIT_FRAME_BYTES, .sent = o->taken};
 }
 
 size_t pace_unsent(int fd)
@@ -27,27 +27,36 @@ size_t pace_unsent(int fd)
     return ioctl(fd, SIOCOUTQNSD, &unsent) == 0 ? (size_t)unsent : 0;
 }
 
-static size_t next_burst(size_t burst, uint64_t bytes, uint64_t elapsed_ms, bool is_link_full)
+static size_t next_burst(const struct pace *p, uint64_t bytes, uint64_t elapsed_ms, size_t unsent)
 {
-    const uint64_t measured = bytes * BURST_MS / elapsed_ms;
-    if (is_link_full && bytes > 0) {
-        const uint64_t periods = elapsed_ms / PERIOD_MS;
-        return (burst + periods * measured) / (1 + periods);
+    uint64_t measured = bytes * BURST_MS / elapsed_ms;
+    if (bytes == 0) {
+        return p->burst;
     }
-    if (bytes >= burst && elapsed_ms < IDLE_MS) {
-        return max_u64(2 * burst, measured);
+    if (unsent == 0 && p->has_emptied) {
+        return bytes >= p->burst && elapsed_ms < IDLE_MS ? max_u64(2 * p->burst, measured) : p->burst;
     }
-    return burst;
+    if (unsent == 0) {
+        // Either all of the socket's buffer is in flight, or this thread writes seldom and needs large
+        // writes.
+        measured = max_u64(measured, bytes / p->writes * 5 / 4);
+    }
+    const uint64_t periods = elapsed_ms / PERIOD_MS;
+    return (p->burst + periods * measured) / (1 + periods);
 }
 
-void pace_measure(struct pace *p, int fd, uint64_t taken, uint64_t now_ms)
+void pace_measure(struct pace *p, const struct output *o, int fd, uint64_t now_ms)
 {
+    p->writes++;
+    p->has_emptied |= output_bytes(o) == o->pieces_bytes;
     if (now_ms < p->measured_ms + PERIOD_MS) {
         return;
     }
     const size_t unsent = pace_unsent(fd);
-    const uint64_t bytes = taken - min_u64(taken, p->sent + unsent);  // TLS adds to what is unsent.
-    const size_t burst = next_burst(p->burst, bytes, now_ms - p->measured_ms, unsent > 0);
+    const uint64_t bytes = o->taken - min_u64(o->taken, p->sent + unsent);  // TLS adds to what is unsent.
+    const size_t burst = next_burst(p, bytes, now_ms - p->measured_ms, unsent);
+    p->writes = 0;
+    p->has_emptied = false;
     p->burst = min_size(max_u64(burst, NET_BURST_MIN), NET_BURST_MAX);
     p->sent += bytes;
     p->measured_ms = now_ms;

@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// Measures the burst of a connection, which is what it carries in about 10 ms, and lets the kernel hold no more
-// unsent bytes than that. Left alone, the kernel holds megabytes, which are seconds on a narrow link.
+// Measures the burst of a connection, which is what it carries in about 10 ms, and lets the kernel hold no
+// more unsent bytes than that. Left alone, the kernel holds megabytes, which are seconds on a narrow link.
 // Thread: the one that writes to the socket.
 #pragma once
-#include <stddef.h>
-#include <stdint.h>
+#include "consensus/peer/output.h"
 
 struct pace {
     size_t burst;
     size_t unsent_max;     // What the kernel was last told, or 0.
     uint64_t measured_ms;  // When `sent` was noted.
     uint64_t sent;
+    uint32_t writes;   // Since then,
+    bool has_emptied;  // and whether one of them has left nothing in the output.
 };
 
-// `taken` is the count of the bytes that were written to the socket. It need not begin at 0.
-void pace_init(struct pace *p, uint64_t taken);
-void pace_measure(struct pace *p, int fd, uint64_t taken, uint64_t now_ms);  // Before each write.
+void pace_init(struct pace *p, const struct output *o);
+void pace_measure(struct pace *p, const struct output *o, int fd, uint64_t now_ms);  // Before each write.
 size_t pace_unsent(int fd);  // The bytes that the kernel has taken and not sent.

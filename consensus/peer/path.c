@@ -9,8 +9,8 @@
 // redials that tell a dead process from a lost link therefore always take the path that last worked, and no
 // verdict waits for a bridge. While a peer is bridged, a probe repeats the handshake on the direct path.
 //
-// The proof of a control link or a probe is padded to a full packet, and so is one heartbeat in each second. A
-// path that loses large packets thus fails like one that loses all.
+// The proof of a control link or a probe is padded to a full packet, and so is one heartbeat in each second.
+// A path that loses large packets thus fails like one that loses all.
 //
 // Each node chooses for the links that it dials, so the two directions may take different paths.
 #include "consensus/peer/peer_internal.h"

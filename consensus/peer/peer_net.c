@@ -87,7 +87,7 @@ void lane_flush(struct lane *l)
     list_remove(&l->dirty);
     uint64_t before = l->output.taken;
     if (l->id != LANE_CONTROL) {
-        pace_measure(&l->pace, k->transport.fd, before, uv_now(k->net->loop));
+        pace_measure(&l->pace, &l->output, k->transport.fd, uv_now(k->net->loop));
     }
     enum rc rc = output_flush(&l->output, &k->transport);
     l->peer->net->metrics.bytes_out += l->output.taken - before;

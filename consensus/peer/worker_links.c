@@ -131,7 +131,7 @@ static void flush_link(struct worker_link *l)
 {
     list_remove(&l->dirty);
     const uint64_t before = l->output.taken;
-    pace_measure(&l->pace, l->lent.transport.fd, before, uv_now(l->set->config.loop));
+    pace_measure(&l->pace, &l->output, l->lent.transport.fd, uv_now(l->set->config.loop));
     const enum rc rc = output_flush(&l->output, &l->lent.transport);
     traffic_count(l->lent.node, 0, l->output.taken - before);
     if (rc == RC_NOT_CONNECTED) {
@@ -255,7 +255,7 @@ void worker_links_adopt(struct worker_links *s, const struct lent_link *link)
     l->lent = *link;
     l->set = s;
     output_init(&l->output);
-    pace_init(&l->pace, 0);
+    pace_init(&l->pace, &l->output);
     l->output.worker = (uint8_t)link->worker;
     list_init(&l->dirty);
     map_put(&s->links, key_of_lent(link), l);

@@ -29,7 +29,7 @@ enum {
     // Runs that may be arriving from one worker. A sender starts a run only while little is left of its
     // others, so only a faulty one gets here.
     CARRIER_RUNS_MAX = 1024,
-    CARRIER_FLOWS = 251,  // Flows whose numbers are equal modulo this count as one.
+    CARRIER_FLOWS = 251,              // Flows whose numbers are equal modulo this count as one.
     CARRIER_PASSING_BYTES = 8 << 10,  // A larger packet passes no other.
 };
 
@@ -49,9 +49,9 @@ struct carrier_packet {
     struct list link;
     size_t bytes, sent;   // Of the payload.
     uint64_t expires_ns;  // Until then it waits for a connection. 0: it is dropped if there is none.
-    bool is_metered;  // The service may set it, to have the packet counted in carrier_link.metered_bytes.
-    bool has_passed;  // It was put ahead of earlier packets.
-    uint8_t flow;  // Unless it has, its index in carrier_link.flow_packets.
+    bool is_metered;      // The service may set it, to have the packet counted in carrier_link.metered_bytes.
+    bool has_passed;      // It was put ahead of earlier packets.
+    uint8_t flow;         // Unless it has, its index in carrier_link.flow_packets.
     bool is_legacy;       // It is being sent in the layout of 0.2.0.
 };
 
@@ -60,7 +60,7 @@ struct carrier_run {
     struct list packets;  // Never empty.
     uint64_t id, offset;
     uint64_t packets_before;  // It begins when so many ordinary packets have left, and so passes none.
-    size_t part_bytes;  // CARRIER_RUN_PART_BYTES, unless the service changes it before the first flush.
+    size_t part_bytes;        // CARRIER_RUN_PART_BYTES, unless the service changes it before the first flush.
 };
 
 // A whole packet from another node. Everything is borrowed for the call.
@@ -127,13 +127,14 @@ struct carrier_link {
     struct list paused;              // Runs that wait for carrier_run_resume.
     size_t packet_bytes, run_bytes;  // Not sent yet.
     size_t metered_bytes;
-    uint64_t packets_queued, packets_left;  // Counts of the ordinary ones.
+    uint64_t packets_queued, packets_left;        // Counts of the ordinary ones.
     struct net_sender packet_sender, run_sender;  // So that neither kind keeps the other from the lane.
-    uint32_t flow_packets[CARRIER_FLOWS + 1];  // Those that wait in order. Index 0 is for those without a flow.
-    size_t passed_bytes;  // Put ahead since a part of those last left.
-    bool is_blocked;                 // The lane had no room for a packet at the last flush.
-    bool has_sent_parts;             // The node may hold the beginning of a packet or run.
-    bool owes_notice;                // It has not been told yet that their rest will not come.
+    uint32_t
+        flow_packets[CARRIER_FLOWS + 1];  // Those that wait in order. Index 0 is for those without a flow.
+    size_t passed_bytes;                  // Put ahead since a part of those last left.
+    bool is_blocked;                      // The lane had no room for a packet at the last flush.
+    bool has_sent_parts;                  // The node may hold the beginning of a packet or run.
+    bool owes_notice;                     // It has not been told yet that their rest will not come.
     uint64_t next_run;
     uint64_t run_sent, run_taken;  // Bytes of runs on this connection, and how many are acknowledged.
     uint64_t stuck_since_ns;       // Since then runs have waited for an acknowledgement; or 0.

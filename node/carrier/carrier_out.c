@@ -29,7 +29,8 @@ void carrier_send_in_flow(struct carrier_link *link, struct carrier_packet *p, u
     static_assert((size_t)CARRIER_PASSING_BYTES <= NET_BURST_MIN, "a packet that passes is never split");
     assert(p->expires_ns == 0);
     const uint8_t index = (uint8_t)(1 + flow % CARRIER_FLOWS);
-    p->has_passed = link->is_blocked && link->flow_packets[index] == 0 && p->bytes <= CARRIER_PASSING_BYTES && link->passed_bytes < PASSED_BYTES_MAX;
+    p->has_passed = link->is_blocked && link->flow_packets[index] == 0 && p->bytes <= CARRIER_PASSING_BYTES &&
+                    link->passed_bytes < PASSED_BYTES_MAX;
     p->flow = p->has_passed ? 0 : index;
     carrier_send(link, p);
     if (!p->has_passed) {
@@ -50,7 +51,8 @@ void carrier_send_in_flow(struct carrier_link *link, struct carrier_packet *p, u
 
 void carrier_run_start(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *first)
 {
-    *r = (struct carrier_run){.id = link->next_run++, .packets_before = link->packets_queued, .part_bytes = CARRIER_RUN_PART_BYTES};
+    *r = (struct carrier_run){
+        .id = link->next_run++, .packets_before = link->packets_queued, .part_bytes = CARRIER_RUN_PART_BYTES};
     list_init(&r->packets);
     list_add_tail(&link->runs, &r->link);
     carrier_run_add(link, r, first);
@@ -213,10 +215,12 @@ static bool has_room(struct carrier_link *link, const struct carrier_run *r)
     if (service->put_envelope == NULL) {
         return net_has_room(net, link->node, service->lane, sender_of(link, r), 0);
     }
-    return r == NULL || !net->is_connected(net, link->node, service->lane) || net->queued(net, link->node, service->lane) <= service->lane_bytes_max;
+    return r == NULL || !net->is_connected(net, link->node, service->lane) ||
+           net->queued(net, link->node, service->lane) <= service->lane_bytes_max;
 }
 
-static size_t part_bytes(const struct carrier_link *link, const struct carrier_run *r, const struct carrier_packet *p)
+static size_t part_bytes(const struct carrier_link *link, const struct carrier_run *r,
+                         const struct carrier_packet *p)
 {
     const struct carrier *c = link->carrier;
     const size_t most = r != NULL ? r->part_bytes : c->service->part_bytes;

@@ -9,12 +9,12 @@ struct queue_report {
     enum queue_type type;
     struct span vhost, name;  // Borrowed for the call.
     bool is_leader;
-    bool has_leader;        // One was chosen, and this node can reach it.
-    bool is_degraded;       // A member is on a node that this one cannot reach.
-    bool cannot_vote;       // It is new or may have lost chunks, and has not caught up yet.
-    bool waits_for_absent;  // The running replicas are too few, or not complete enough, to choose a leader.
+    bool has_leader;          // One was chosen, and this node can reach it.
+    bool is_degraded;         // A member is on a node that this one cannot reach.
+    bool cannot_vote;         // It is new or may have lost chunks, and has not caught up yet.
+    bool waits_for_absent;    // The running replicas are too few, or not complete enough, to choose a leader.
     bool has_replica_behind;  // On the leader: a running member is far behind.
-    bool is_damaged;        // Damage has been found and is not repaired yet.
+    bool is_damaged;          // Damage has been found and is not repaired yet.
     uint64_t lost_chunks, lost_messages;  // Given up as damaged since the replica started.
     uint64_t epoch;
     uint64_t messages, bytes;  // Committed messages, and the size of this replica's files.

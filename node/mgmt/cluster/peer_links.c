@@ -17,10 +17,14 @@ static const char *state_of(const struct peer_info *p)
 static const char *cause_of(enum link_fault fault)
 {
     static const char *const names[] = {
-        [LINK_FAULT_REFUSED] = "refused",         [LINK_FAULT_TIMED_OUT] = "timed_out",
-        [LINK_FAULT_UNREACHABLE] = "unreachable", [LINK_FAULT_RESET] = "reset",
-        [LINK_FAULT_UNRESOLVED] = "unresolved",   [LINK_FAULT_CERTIFICATE] = "certificate",
-        [LINK_FAULT_SECRET] = "secret",           [LINK_FAULT_DENIED] = "denied",
+        [LINK_FAULT_REFUSED] = "refused",
+        [LINK_FAULT_TIMED_OUT] = "timed_out",
+        [LINK_FAULT_UNREACHABLE] = "unreachable",
+        [LINK_FAULT_RESET] = "reset",
+        [LINK_FAULT_UNRESOLVED] = "unresolved",
+        [LINK_FAULT_CERTIFICATE] = "certificate",
+        [LINK_FAULT_SECRET] = "secret",
+        [LINK_FAULT_DENIED] = "denied",
         [LINK_FAULT_LARGE_PACKETS] = "large_packets",
     };
     return names[fault];

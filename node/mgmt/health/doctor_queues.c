@@ -95,8 +95,10 @@ static const struct rule {
                     "A new replica is being filled and cannot vote yet",
                     "stop no node until this succeeds on each",
                     .inspect = "warrenctl check_if_new_quorum_queue_replicas_have_finished_initial_sync"},
-    [BEHIND] = {SEVERITY_WARNING, CHECK_REPLICA_CATCHING_UP, "A replica is far behind its leader and is catching up",
-                "stop no other node meanwhile; quorum_status or stream_status shows how far it is, and if it gains nothing, its link or disk is too slow for the load"},
+    [BEHIND] = {SEVERITY_WARNING, CHECK_REPLICA_CATCHING_UP,
+                "A replica is far behind its leader and is catching up",
+                "stop no other node meanwhile; quorum_status or stream_status shows how far it is, and if it "
+                "gains nothing, its link or disk is too slow for the load"},
     [SHORT] = {SEVERITY_WARNING, CHECK_MISSING_REPLICAS, "Fewer replicas than wanted",
                "they are refilled on nodes that are up and have no replica, so add or start such a node",
                .inspect = "warrenctl list_queues --global vhost name members online"},
@@ -253,7 +255,8 @@ static bool has_replica_behind(struct examination *e, const struct broker_queue 
     char group[24];
     snprintf(group, sizeof(group), "%llu", (unsigned long long)q->target->group);
     json_t *facts = json_object_get(e->doctor->facts, node_name_of(e->doctor->request->mgmt, leader));
-    return json_object_get(json_object_get(facts, "groups_behind"), group) || stream_has(e, q, "streams_behind");
+    return json_object_get(json_object_get(facts, "groups_behind"), group) ||
+           stream_has(e, q, "streams_behind");
 }
 
 static bool is_near(int64_t limit, uint64_t used)

@@ -136,7 +136,8 @@ bool doctor_may_be_running(struct doctor *d, const char *node)
 {
     const struct peer_opinion peer = doctor_opinion_of(d, node);
     const char *own = d->request->mgmt->config.node_name;
-    return json_object_get(d->relays, node) || peer.is_heard || peer.refusal || (!json_object_get(d->statuses, node) && faulty_link(d, own, node));
+    return json_object_get(d->relays, node) || peer.is_heard || peer.refusal ||
+           (!json_object_get(d->statuses, node) && faulty_link(d, own, node));
 }
 
 // ---- Links between members ----

@@ -112,7 +112,7 @@ struct health {
     struct mgmt_request *request;
     struct named damaged, lost, not_voting, behind;
     json_t *groups_behind;  // The keys are ids.
-    json_t *stalled_path;  // Where the probe has been waiting for `stalled_ms`, or NULL.
+    json_t *stalled_path;   // Where the probe has been waiting for `stalled_ms`, or NULL.
     uint64_t stalled_ms;
     json_t *host_findings;
     struct mgmt_timer timer;
@@ -235,7 +235,9 @@ static void local_health(struct mgmt_request *r)
     struct health *h = mem_alloc(sizeof(*h));
     *h = (struct health){.request = r,
                          .damaged.vhosts = json_object(),
-                         .lost.vhosts = json_object(), .behind.vhosts = json_object(), .groups_behind = json_object(),
+                         .lost.vhosts = json_object(),
+                         .behind.vhosts = json_object(),
+                         .groups_behind = json_object(),
                          .not_voting.vhosts = json_object()};
     host_probe_begin(monitor_host_probe(r->mgmt->config.monitor));
     await_probe(h);

@@ -108,7 +108,8 @@ void packet_send(struct stream_service *s, struct stream_address to, struct stre
         deliver(s, p);
         return;
     }
-    p->carried = (struct carrier_packet){.bytes = p->bytes, .is_metered = p->head.kind == PACKET_APPEND || p->head.kind == PACKET_REFILLED};
+    p->carried = (struct carrier_packet){
+        .bytes = p->bytes, .is_metered = p->head.kind == PACKET_APPEND || p->head.kind == PACKET_REFILLED};
     carrier_send_in_flow(carrier_link(&s->carrier, to.node), &p->carried, p->head.stream);
     s->has_output = true;
 }

@@ -122,7 +122,8 @@ void stream_links_init(struct stream_service *s);
 void stream_links_flush(struct stream_service *s);
 bool stream_link_is_full(struct stream_service *s, uint32_t node);
 size_t stream_link_burst(struct stream_service *s, uint32_t node);
-// Whether such a packet of the stream waits for room on the link, so that a repeat would only queue behind it.
+// Whether such a packet of the stream waits for room on the link, so that a repeat would only queue behind
+// it.
 struct stream;
 bool stream_link_holds(const struct stream *st, uint32_t node, uint8_t kind);
 // Tells `node` that packets may have been lost. With `is_new_connection`, those still queued are dropped.

@@ -108,7 +108,8 @@ static void on_request(struct stream_replica *r, const struct stream_packet *p)
     const struct chunklog_read read = {.kind = CHUNKLOG_READ_INDEX,
                                        .from = p->head.value != 0 ? p->head.value : segment.first_index,
                                        .max_bytes = PIECE_BYTES};
-    const bool is_busy = r->service->feed_reads >= READS_MAX || stream_link_is_full(r->service, p->node) || stream_link_holds(r->stream, p->node, PACKET_REFILLED);
+    const bool is_busy = r->service->feed_reads >= READS_MAX || stream_link_is_full(r->service, p->node) ||
+                         stream_link_holds(r->stream, p->node, PACKET_REFILLED);
     if (is_busy || read.from < segment.first_index || read.from > last) {
         return;
     }

@@ -75,9 +75,11 @@ static bool has_window(struct stream_replica *r, uint32_t position, uint64_t las
 }
 
 // A quiet stream does not wait for a full link: all that it has under way to the follower is small.
-static uint32_t gather_little(struct stream_replica *r, const struct stream_feed *feed, uint64_t first, struct chunk_slice *slices, uint64_t *last_out)
+static uint32_t gather_little(struct stream_replica *r, const struct stream_feed *feed, uint64_t first,
+                              struct chunk_slice *slices, uint64_t *last_out)
 {
-    const struct chunklog_read read = {.kind = CHUNKLOG_READ_INDEX, .from = first, .max_bytes = CARRIER_PASSING_BYTES};
+    const struct chunklog_read read = {
+        .kind = CHUNKLOG_READ_INDEX, .from = first, .max_bytes = CARRIER_PASSING_BYTES};
     const uint32_t count = chunklog_peek(r->log, &read, slices, PACKET_SLICES_MAX, last_out);
     uint64_t bytes = feed->old_bytes + feed->new_bytes;
     for (uint32_t i = 0; i < count; i++) {
@@ -109,7 +111,10 @@ static uint32_t gather(struct stream_replica *r, uint32_t position, uint64_t fir
     }
     chunk_buf_release(feed->chunks);
     feed->chunks = NULL;
-    const struct chunklog_read read = {.kind = CHUNKLOG_READ_INDEX, .from = first, .max_bytes = (uint32_t)min_size(APPEND_BYTES, stream_link_burst(r->service, node))};
+    const struct chunklog_read read = {
+        .kind = CHUNKLOG_READ_INDEX,
+        .from = first,
+        .max_bytes = (uint32_t)min_size(APPEND_BYTES, stream_link_burst(r->service, node))};
     const uint32_t count = chunklog_peek(r->log, &read, slices, PACKET_SLICES_MAX, last_out);
     if (count == 0) {
         read_for(r, position, &read);
@@ -157,10 +162,12 @@ bool replication_is_far_behind(const struct stream_replica *r, uint32_t position
 {
     const struct stream_feed *feed = &r->feeds[position];
     const uint64_t stored = r->ops->stored_by(r->engine, position);
-    if (stored >= chunklog_status(r->log)->committed.index || !stream_node(r->service, r->stream->grant.members[position].node_id).is_alive) {
+    if (stored >= chunklog_status(r->log)->committed.index ||
+        !stream_node(r->service, r->stream->grant.members[position].node_id).is_alive) {
         return false;
     }
-    return feed->is_reading || stored < feed->chunks_last || feed->old_bytes + feed->new_bytes >= WINDOW_BYTES;
+    return feed->is_reading || stored < feed->chunks_last ||
+           feed->old_bytes + feed->new_bytes >= WINDOW_BYTES;
 }
 
 void replication_feed(struct stream_replica *r)

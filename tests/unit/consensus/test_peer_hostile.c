@@ -217,7 +217,7 @@ static void fake_pump(void)
         close(fd);
     }
     for (uint32_t i = 0; i < fake.len; i++) {
-        uint8_t bytes[4096];
+        uint8_t bytes[PEER_GREETING_MAX + PEER_PADDING_MAX];
         struct handshake *hs = &fake.hs[i];
         ssize_t n = hs->state == HANDSHAKE_DONE ? -1 : recv(fake.fds[i], bytes, sizeof(bytes), 0);
         struct frame f;

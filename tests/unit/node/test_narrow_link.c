@@ -10,7 +10,7 @@ static void narrow_links(uint64_t mbit_per_s, uint64_t delay_ms)
     world_set_link(fixture.world, 0, 0,
                    (struct world_link){.bits_per_s = mbit_per_s * MB,
                                        .delay_ns = delay_ms * SIM_MS,
-                                       .queue_ns = 50 * SIM_MS});
+                                       .queue_ns = 30 * SIM_MS});
 }
 
 static void begin(int workers)
@@ -50,7 +50,6 @@ static bool answer_has(uint32_t node, json_t *request, const char *part)
     while (text[0] == 0) {
         floods_run(FLOOD_STEP_MS);
     }
-    sim_log(world_sim(fixture.world), "%s", text);
     return strstr(text, part) != NULL;
 }
 
@@ -96,7 +95,8 @@ static void check_catch_up(uint64_t missed, uint64_t mbit_per_s, bool is_reporte
         seen = bytes_to_third();
         wait_ms(1000);
     }
-    printf("catch-up: %.3f bytes for each one missed\n", (double)(bytes_to_third() - before) / (double)missed);
+    printf("catch-up: %.3f bytes for each one missed\n",
+           (double)(bytes_to_third() - before) / (double)missed);
     ck_assert_uint_ge(bytes_to_third() - before, missed);
     ck_assert_uint_le(bytes_to_third() - before, missed * 13 / 10);
     ck_assert(was_reported == is_reported);
@@ -137,8 +137,9 @@ static const struct {
     uint64_t count, mbit_per_s;
     bool has_snapshot;
 } BACKLOGS[] = {
-    {"quorum", LARGEST, 2, 25, true}, {"quorum", LARGEST, 1, 2, true}, {"quorum", 10 * KB, 1400, 10, true},
-    {"quorum", 10 * KB, 1400, 10, false}, {"stream", LARGEST, 2, 25, false}, {"stream", 10 * KB, 2000, 10, false},
+    {"quorum", LARGEST, 2, 25, true},    {"quorum", LARGEST, 1, 2, true},
+    {"quorum", 10 * KB, 1400, 10, true}, {"quorum", 10 * KB, 1400, 10, false},
+    {"stream", LARGEST, 2, 25, false},   {"stream", 10 * KB, 2000, 10, false},
 };
 
 START_TEST(a_replica_catches_up_at_the_rate_of_the_link)
@@ -214,8 +215,8 @@ static const struct {
     size_t bytes;
     uint64_t window;
 } LOADS[] = {
-    {"quorum", 1, MB, 6}, {"quorum", 1, 10 * KB, 200}, {"stream", 1, 10 * KB, 200},
-    {"stream", 2, 10 * KB, 200}, {"classic", 2, MB, 3}, {"classic", 2, 10 * KB, 200},
+    {"quorum", 1, MB, 6},        {"quorum", 1, 10 * KB, 200}, {"stream", 1, 10 * KB, 200},
+    {"stream", 2, 10 * KB, 200}, {"classic", 2, MB, 3},       {"classic", 2, 10 * KB, 200},
 };
 
 START_TEST(floods_share_a_full_link_and_a_quiet_queue_passes_them)
@@ -237,7 +238,8 @@ START_TEST(floods_share_a_full_link_and_a_quiet_queue_passes_them)
         all += floods[i].confirmed * floods[i].bytes;
         least = min_u64(least, floods[i].confirmed * floods[i].bytes);
     }
-    printf("load %d: %d quiet confirms, the slowest in %d ms; floods %d MB, the least %d kB\n", _i, (int)quiet->confirmed, (int)quiet->longest_wait_ms, (int)(all / MB), (int)(least / KB));
+    printf("load %d: %d quiet confirms, the slowest in %d ms; floods %d MB, the least %d kB\n", _i,
+           (int)quiet->confirmed, (int)quiet->longest_wait_ms, (int)(all / MB), (int)(least / KB));
     ck_assert_uint_eq(elections(), before);
     ck_assert_uint_ge(quiet->confirmed, 5000 / 200);
     ck_assert_uint_ge(all, LINK_BYTES * 3 / 4);
@@ -275,7 +277,8 @@ START_TEST(floods_the_largest_message_and_a_catch_up_run_together)
             heap_bytes = max_u64(heap_bytes, world_heap_bytes(fixture.world, node));
         }
     }
-    printf("together: %d MB of memory at most, until second %d\n", (int)(heap_bytes / MB), (int)(now_ms() / 1000));
+    printf("together: %d MB of memory at most, until second %d\n", (int)(heap_bytes / MB),
+           (int)(now_ms() / 1000));
     ck_assert_uint_lt(heap_bytes, 200 * MB);
     for (uint32_t i = 0; i < floods_count; i++) {
         ck_assert_msg(floods[i].confirmed > 0, "%s starves", floods[i].key);
@@ -326,17 +329,18 @@ START_TEST(a_node_whose_links_all_lose_large_packets_is_cut_off)
 }
 END_TEST
 
-#define _tcase_add_test(tc, t, s, e, a, b) for (int k = a; k < (int)(b); k++) { char n[200]; sprintf(n, "%s:%d", (t)->name, k); if (!getenv("ONLY") || strstr(n, getenv("ONLY"))) _tcase_add_test(tc, t, s, e, k, k + 1); } // TEMP
 int main(void)
 {
     TCase *tests = tcase_create("narrow_link");
     tcase_set_timeout(tests, 170);
     tcase_add_test(tests, the_simulated_link_has_its_delay_and_its_bandwidth);
-    tcase_add_loop_test(tests, a_replica_catches_up_at_the_rate_of_the_link, 0, sizeof(BACKLOGS) / sizeof(BACKLOGS[0]));
+    tcase_add_loop_test(tests, a_replica_catches_up_at_the_rate_of_the_link, 0,
+                        sizeof(BACKLOGS) / sizeof(BACKLOGS[0]));
     tcase_add_test(tests, the_metadata_catches_up_at_the_rate_of_the_link);
     tcase_add_loop_test(tests, a_leader_stays_while_the_replica_that_it_needs_catches_up, 0, 2);
     tcase_add_loop_test(tests, a_message_that_takes_long_to_cross_is_sent_once, 0, 4);
-    tcase_add_loop_test(tests, floods_share_a_full_link_and_a_quiet_queue_passes_them, 0, sizeof(LOADS) / sizeof(LOADS[0]));
+    tcase_add_loop_test(tests, floods_share_a_full_link_and_a_quiet_queue_passes_them, 0,
+                        sizeof(LOADS) / sizeof(LOADS[0]));
     tcase_add_loop_test(tests, floods_the_largest_message_and_a_catch_up_run_together, 0, 2);
     tcase_add_loop_test(tests, a_link_that_loses_large_packets_is_bridged_and_reported, 0, 3);
     tcase_add_test(tests, a_node_whose_links_all_lose_large_packets_is_cut_off);
