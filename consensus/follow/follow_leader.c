@@ -3,9 +3,7 @@
 // index. It sends no heartbeats, because the failure detector watches nodes, so an idle stream has no timer.
 #include "consensus/follow/follow_state.h"
 #include "node/base/mem.h"
-#include "node/base/units.h"
-
-#define RETRY_NS NS_PER_S  // A follower that owes an answer for this long is probed again.
+#include "node/base/retry.h"
 
 static bool is_self(const struct replica *r, uint32_t position)
 {
@@ -196,7 +194,7 @@ void follow_sent(struct replica *r, uint32_t position, uint64_t last_index_sent,
     p->commit_sent = r->commit;
     p->round_sent = r->round;
     if (owes_answer(r, p)) {
-        p->retry_at_ns = now_ns + RETRY_NS;
+        p->retry_at_ns = now_ns + retry_shortest_ns(RETRY_UNANSWERED);
     }
 }
 

@@ -64,7 +64,7 @@ void host_retry_add(struct group *g, uint32_t node, uint64_t replica, bool is_sn
     }
     struct host_retry *r = mem_zalloc(sizeof(*r));
     *r = (struct host_retry){.group = g->id, .node = node, .replica = replica, .is_snapshot = is_snapshot};
-    r->due = host_now(h) + HOST_RETRY_NS;
+    r->due = host_now(h) + retry_shortest_ns(RETRY_FAILED);
     if (!list_is_empty(&h->retries)) {
         const uint64_t last = list_entry(h->retries.prev, struct host_retry, link)->due + HOST_RETRY_STEP_NS;
         r->due = last > r->due ? last : r->due;

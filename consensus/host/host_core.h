@@ -54,8 +54,7 @@ enum {
 #define HOST_NEWS_NS (5 * 1000000ull)          // A commit that no append carried is announced after this.
 #define HOST_UNHURRIED_SEND_NS (4 * 1000000ull)  // An unhurried entry is not sent so soon after another entry.
 #define HOST_UNHURRIED_NS (5 * 1000000ull)     // Unhurried entries are synced once no other sync has run for this long.
-#define HOST_RETRY_NS (250 * 1000000ull)       // After "unknown group", and for snapshots that could not start.
-#define HOST_RETRY_STEP_NS 20000ull            // Between two of them.
+#define HOST_RETRY_STEP_NS 20000ull            // Between two retries after "unknown group" or a failed snapshot.
 #define HOST_IDLE_NS (10000 * 1000000ull)       // A worker that has written nothing for so long is idle.
 #define HOST_PIECE_NS (2000 * 1000000ull)      // A snapshot piece that left so long ago without answer is sent again.
 #define HOST_RECEIVE_NS (15000 * 1000000ull)   // A receiver that hears nothing more gives up.

@@ -15,10 +15,10 @@
 #include "consensus/host/host_transfer.h"
 #include "node/base/minmax.h"
 #include "node/base/moves.h"
+#include "node/base/retry.h"
 #include <assert.h>
 #include <stdlib.h>
 
-#define DAMAGE_RETRY_NS (5000 * 1000000ull)  // After the machine could not drop a damaged entry.
 #define ELECTION_WAIT_NS (2000 * 1000000ull)  // Of TRANSFER_PAUSED.
 
 static bool has_ended(const struct snap_send *s)
@@ -266,7 +266,7 @@ static bool send_drop_damaged(struct snap_send *s, struct span records)
     }
     send_move(s, TRANSFER_DAMAGED);
     s->needs_index = UINT64_MAX;
-    s->until = host_now(g->host) + DAMAGE_RETRY_NS;
+    s->until = host_now(g->host) + retry_shortest_ns(RETRY_RARELY);
     if (is_dropped) {
         struct consensus_status st;
         group_status(g, &st);
@@ -291,7 +291,7 @@ static uint64_t damaged_turn(struct snap_send *s, const struct consensus_status 
     } else if (st->applied >= s->needs_index && !glog_snapshot_is_coming(g->log)) {
         glog_snapshot_request(g->log);  // If none can be taken now, a later turn asks again.
     }
-    return now + HOST_RETRY_NS;
+    return now + retry_shortest_ns(RETRY_FAILED);
 }
 
 static void send_read_done(struct glog_snapshot_read *r)

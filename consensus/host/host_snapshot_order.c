@@ -10,13 +10,13 @@
 // join waits for the next pass.
 #include "consensus/host/host_transfer.h"
 #include "node/base/minmax.h"
+#include "node/base/retry.h"
 #include "node/base/units.h"
 
 enum {
     PIECES_MAX = 8,
     OFFERS_A_TURN = 8,
     GATHER_MS = 2000,  // For so long after its beginning, a pass turns back for transfers that start.
-    POLL_MS = 2,       // While the sweep waits for another worker.
 };
 
 enum rank { RANK_SMALL, RANK_ORDINARY, RANK_AHEAD, RANK_NONE };
@@ -147,5 +147,5 @@ uint64_t transfers_schedule(struct host *h)
     if (!has_offered_all) {
         return h->now;
     }
-    return is_ahead ? h->now + POLL_MS * NS_PER_MS : UINT64_MAX;
+    return is_ahead ? h->now + retry_shortest_ns(RETRY_POLL) : UINT64_MAX;
 }

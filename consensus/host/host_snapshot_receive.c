@@ -10,13 +10,12 @@
 #include "consensus/host/host_transfer.h"
 #include "node/base/minmax.h"
 #include "node/base/moves.h"
-#include "node/base/units.h"
+#include "node/base/retry.h"
 #include <assert.h>
 #include <stdlib.h>
 
 enum {
     QUEUED_BYTES_MAX = 4 << 20,  // Of a worker's pieces that are not written. Above it, answers wait.
-    POLL_MS = 5,                 // While an offer waits for a checkpoint, which any worker may write.
 };
 
 enum receive_state {
@@ -49,7 +48,8 @@ struct snap_receive {
     bool is_writing;
     struct glog_snapshot_write write;
     size_t write_bytes;
-    uint64_t progress;  // When the sender was last heard, or a write came back.
+    uint64_t progress;   // When the sender was last heard, or a write came back.
+    struct retry retry;  // While an offer waits for a checkpoint, which any worker may write.
 };
 
 static void receive_move(struct snap_receive *r, enum receive_state to)
@@ -466,7 +466,7 @@ static uint64_t receive_turn(struct host *h, struct snap_receive *r)
     if (r->state == RECEIVE_OFFERED || r->state == RECEIVE_FLUSHING) {
         const enum rc rc = offer_turn(r);
         if (rc == RC_BUSY) {
-            return h->now + POLL_MS * NS_PER_MS;
+            return retry_later(&r->retry, RETRY_POLL, h->now);
         }
         if (rc != RC_OK) {
             receive_fail(r, rc);

@@ -8,6 +8,7 @@
 #include "consensus/peer/peer_internal.h"
 #include "node/base/host_trouble.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include <errno.h>
 #include <netinet/tcp.h>
 #include <stdio.h>
@@ -95,7 +96,7 @@ static void on_resolved(uv_poll_t *handle, int status, int events)
     for (int i = 0; i <= PEER_LANES; i++) {
         struct lane *l = i < PEER_LANES ? &p->lanes[i] : &p->probe;
         if (p->addrs_len > 0) {
-            l->retry_at = 0;
+            l->redial.at_ns = 0;
         } else if (!l->out) {
             lane_retry(l);
         }
@@ -149,6 +150,11 @@ void dial_forget(struct peer *p)
     }
 }
 
+void lane_be_patient(struct lane *l)
+{
+    l->redial.pause_ms = (uint32_t)(retry_longest_ns(RETRY_DIAL) / NS_PER_MS);
+}
+
 void lane_retry(struct lane *l)
 {
     uint64_t now = net_now(l->peer->net);
@@ -156,16 +162,14 @@ void lane_retry(struct lane *l)
     if (l->id == LANE_CONTROL && live->is_closed && live->verdict != NODE_DEAD &&
         now - live->closed_at < LIVENESS_REFUSED_NS) {
         // A dying process may still accept for a moment before its port refuses.
-        l->retry_at = now + DIAL_EAGER_NS;
+        l->redial.at_ns = now + DIAL_EAGER_NS;
         return;
     }
-    uint64_t next = l->backoff_ns * 2;
-    next = next < DIAL_BACKOFF_MIN_NS ? DIAL_BACKOFF_MIN_NS : next;
-    l->backoff_ns = next > DIAL_BACKOFF_MAX_NS ? DIAL_BACKOFF_MAX_NS : next;
-    l->retry_at = now + l->backoff_ns;
+    const uint64_t next = retry_pause_ms(&l->redial, RETRY_DIAL) * NS_PER_MS;
+    l->redial.at_ns = now + next;
     // One that holds a link to us is there: then it is the address that will not do, and is not tried often.
     const bool is_there = l->id == LANE_CONTROL && l->in;
-    if (next >= DIAL_BACKOFF_MAX_NS || is_there) {
+    if (next >= retry_longest_ns(RETRY_DIAL) || is_there) {
         // It may have moved: look the name up again. Also if somebody answers there, who may be another node by now.
         l->peer->addrs_len = 0;
         if (l->id == LANE_CONTROL) {
@@ -219,7 +223,7 @@ static void dial_failed(struct lane *l, int error, uint64_t begun_at)
         round_begin(p);
         lane_retry(l);
     } else {
-        l->retry_at = net_now(p->net);
+        l->redial.at_ns = net_now(p->net);
     }
 }
 
@@ -301,13 +305,13 @@ static void dial_directly(struct lane *l)
     struct peer *p = l->peer;
     struct peer_net *n = p->net;
     if (p->resolving) {
-        l->retry_at = UINT64_MAX;  // The answer sets it.
+        l->redial.at_ns = UINT64_MAX;  // The answer sets it.
         return;
     }
     if (p->addrs_len == 0) {
         resolve_start(p);
         if (p->resolving || p->addrs_len == 0) {
-            l->retry_at = p->resolving ? UINT64_MAX : net_now(n) + DIAL_BACKOFF_MAX_NS;
+            l->redial.at_ns = p->resolving ? UINT64_MAX : net_now(n) + retry_longest_ns(RETRY_DIAL);
             return;
         }
     }

@@ -60,7 +60,8 @@ void lend_recall(struct peer *p, bool is_dialled)
     }
     for (int i = LANE_COUNT; i < PEER_LANES && is_dialled; i++) {
         struct lane *l = &p->lanes[i];
-        l->loan = l->retry_at = l->backoff_ns = 0;
+        l->loan = 0;
+        retry_reset(&l->redial);
     }
     n->lending.recall(n->lending.ctx, p->node_id, is_dialled);
 }
@@ -80,7 +81,7 @@ void peer_net_loan_ended(struct peer_net *n, const struct lent_link *link)
     }
     l->loan = 0;
     if (net_now(n) - l->progress_at >= HEALTHY_LINK_NS) {
-        l->retry_at = l->backoff_ns = 0;
+        retry_reset(&l->redial);
     } else {
         lane_retry(l);
     }

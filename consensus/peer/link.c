@@ -125,8 +125,8 @@ void link_lost(struct link *l)
     }
     if (is_dialled) {
         if (was_open) {
-            lane->backoff_ns = 0;
-            lane->retry_at = now;
+            retry_reset(&lane->redial);
+            lane->redial.at_ns = now;
         } else {
             lane_retry(lane);
         }
@@ -290,7 +290,7 @@ static void opened(struct link *l)
     if (l->is_dialled) {
         assert(lane->out == l);
         dial_succeeded(l);
-        lane->backoff_ns = 0;
+        retry_reset(&lane->redial);
         lane->progress_at = now;
         pace_init(&lane->pace, &lane->output);
         if (l->lane == LANE_CONTROL) {
@@ -311,8 +311,8 @@ static void opened(struct link *l)
         }
         // It is there: whatever of ours waits to be dialled again need not wait.
         if (!other->out && (l->is_dialled || i == LANE_CONTROL) && !p->resolving) {
-            other->backoff_ns = 0;
-            other->retry_at = now;
+            retry_reset(&other->redial);
+            other->redial.at_ns = now;
         }
     }
     if (l->lane == LANE_CONTROL) {
@@ -407,7 +407,7 @@ static void greeting_failed(struct link *l, enum rc rc)
         return;
     }
     if (l->is_dialled && is_patient) {
-        link_lane(l)->backoff_ns = DIAL_BACKOFF_MAX_NS / 2;
+        lane_be_patient(link_lane(l));
     }
     link_lost(l);
 }

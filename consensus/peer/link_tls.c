@@ -44,7 +44,7 @@ static void report(struct link *l, const char *why)
 {
     l->net->metrics.refused++;
     if (l->is_dialled) {
-        link_lane(l)->backoff_ns = DIAL_BACKOFF_MAX_NS / 2;
+        lane_be_patient(link_lane(l));
         l->fault = LINK_FAULT_CERTIFICATE;
         peer_refused(l->peer, REFUSED_CERTIFICATE, why, false);
     } else {

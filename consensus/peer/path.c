@@ -187,8 +187,8 @@ void path_probe_succeeded(struct peer *p, uint64_t now)
         p->path.working_at = now;
     }
     direct_works(p);
-    p->probe.backoff_ns = 0;
-    p->probe.retry_at = now + PROBE_NS;
+    retry_reset(&p->probe.redial);
+    p->probe.redial.at_ns = now + PROBE_NS;
 }
 
 void path_control_opened(struct peer *p)
@@ -230,12 +230,12 @@ static void take_path(struct peer *p, uint32_t bridge, uint64_t now)
         if (l->out) {
             (link_is_open(l->out) ? link_lost : link_close)(l->out);
         }
-        l->retry_at = l->backoff_ns = 0;
+        retry_reset(&l->redial);
     }
     if (bridge == 0 && p->probe.out) {
         link_close(p->probe.out);
     }
-    p->probe.retry_at = now;
+    p->probe.redial.at_ns = now;
     p->path.bridge = bridge;
     p->path.has_bridge_failed = false;
     p->path.is_refusal_held = false;

@@ -18,13 +18,12 @@
 #include "node/base/feature.h"
 #include "node/base/list.h"
 #include "node/base/map.h"
+#include "node/base/retry.h"
 #include <netinet/in.h>
 
 #define LINK_DIAL_NS 1000000000ull      // A connect that takes longer has failed.
 #define LINK_GREETING_NS 3000000000ull  // A connection that has not proven itself by then is closed.
 #define LINK_STALL_NS 2000000000ull     // Output that makes no progress this long: the lane is reopened (decision 7).
-#define DIAL_BACKOFF_MIN_NS 20000000ull
-#define DIAL_BACKOFF_MAX_NS 500000000ull
 #define DIAL_EAGER_NS 2000000ull        // Between redials while the detector still waits for a refusal.
 #define NET_LATE_NS 200000000ull       // Running this much behind time, the loop reads before it judges silence.
 #define NET_LOG_NS 10000000000ull       // At most one line per kind and this time for what strangers can cause.
@@ -82,8 +81,7 @@ struct lane {
     struct output output;   // For `out`.
     struct list dirty;      // In net->dirty: has pieces to flush.
     struct pace pace;       // Of `out`.
-    uint64_t retry_at;      // Next dial if `out` is NULL.
-    uint64_t backoff_ns;
+    struct retry redial;    // If `out` is NULL.
     uint64_t progress_at;   // When the kernel last sent something, or output was empty.
     uint64_t progress_sent;
 };
@@ -284,6 +282,7 @@ int dial_result(int fd);
 size_t dial_packet_bytes(int fd);  // What fills one packet of the connection, up to PEER_PADDING_MAX.
 void lane_dial(struct lane *l);
 void lane_retry(struct lane *l);
+void lane_be_patient(struct lane *l);  // Its next retry has the longest pause.
 // The connect of the lane's dial failed with that errno. Ends the link.
 void lane_dial_failed(struct lane *l, int error);
 bool lane_ask_bridge(struct lane *l);     // Its link has connected to the bridge. False if that cannot be asked.

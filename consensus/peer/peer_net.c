@@ -172,13 +172,13 @@ static void run_lane(struct lane *l, uint64_t now, uint64_t *next)
     bool may_dial = l->id == LANE_CONTROL || (control && control->state == LINK_OPEN);
     may_dial = may_dial && (l->worker == 0 || lend_may_dial(l));
     if (!l->out) {
-        if (may_dial && l->retry_at <= now) {
+        if (may_dial && l->redial.at_ns <= now) {
             lane_dial(l);
         }
         if (l->out) {
             due(next, l->out->deadline);  // run_deadlines was before.
         } else if (may_dial && !p->is_removed) {
-            due(next, l->retry_at);
+            due(next, l->redial.at_ns);
         }
         return;
     }
@@ -529,9 +529,9 @@ enum rc peer_net_add(struct peer_net *n, const char *name, const char *address, 
         snprintf(p->address, sizeof(p->address), "%s", address);
         dial_forget(p);
         for (int i = 0; i < LANE_COUNT; i++) {
-            p->lanes[i].retry_at = 0;
+            p->lanes[i].redial.at_ns = 0;
         }
-        p->probe.retry_at = 0;
+        p->probe.redial.at_ns = 0;
     }
     if (store_id) {
         memcpy(p->store_id, store_id, STORE_ID_BYTES);

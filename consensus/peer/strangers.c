@@ -3,7 +3,7 @@
 #include "consensus/peer/peer_internal.h"
 #include <stdio.h>
 
-#define REMEMBERED_NS (10 * DIAL_BACKOFF_MAX_NS)
+#define REMEMBERED_NS (10 * retry_longest_ns(RETRY_DIAL))
 
 void strangers_note(struct strangers *s, const char *name, uint64_t now_ns)
 {

@@ -7,8 +7,9 @@
 static const struct {
     uint32_t shortest_ms, longest_ms;
 } POLICIES[] = {
-    [RETRY_POLL] = {1, 8},        [RETRY_SOON] = {2, 100},          [RETRY_DIAL] = {20, 500},
-    [RETRY_FAILED] = {100, 1000}, [RETRY_UNANSWERED] = {500, 4000}, [RETRY_RARELY] = {5000, 10000},
+    [RETRY_POLL] = {1, 8},          [RETRY_SOON] = {2, 100},       [RETRY_DIAL] = {20, 500},
+    [RETRY_FAILED] = {100, 1000},   [RETRY_REFUSED] = {100, 5000}, [RETRY_UNANSWERED] = {500, 4000},
+    [RETRY_RARELY] = {5000, 10000},
 };
 
 uint64_t retry_shortest_ns(enum retry_policy policy)

@@ -13,6 +13,7 @@ enum retry_policy {
     RETRY_SOON,        // 2 to 100 ms. Somebody waits for a state that is on its way, such as a new leader.
     RETRY_DIAL,        // 20 to 500 ms. A connection could not be opened or accepted.
     RETRY_FAILED,      // 0.1 to 1 s. A change was refused, or the host was short of something.
+    RETRY_REFUSED,     // 0.1 to 5 s. A destination refuses messages, which may last.
     RETRY_UNANSWERED,  // 0.5 to 4 s. A request or its answer may be lost. A late answer must still count.
     RETRY_RARELY,      // 5 to 10 s. An attempt is costly, or nobody waits for it.
 };

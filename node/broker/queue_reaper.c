@@ -16,6 +16,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/reply_code.h"
+#include "node/base/retry.h"
 #include "node/broker/placement/engine_change.h"
 #include "node/broker/placement/membership.h"
 #include "node/broker/queue_parts.h"
@@ -25,7 +26,6 @@
 
 enum {
     COMMANDS_AT_ONCE = 256,
-    RETRY_MS = 500,
     // A node that has just regained its majority has not heard from everybody yet. For this long it does not
     // conclude anything from another node's silence.
     SETTLE_MS = 10000,
@@ -52,9 +52,9 @@ struct reaper {
     struct list due;
     struct broker_walk *scan;  // Over all queues; NULL between scans.
     uint32_t running;
-    bool is_posted;     // run_due is about to run.
-    uint64_t retry_at;  // No command starts before this time.
-    uint64_t scan_at;   // UINT64_MAX: no scan is wanted.
+    bool is_posted;      // run_due is about to run.
+    struct retry retry;  // No command starts before it is due.
+    uint64_t scan_at;    // UINT64_MAX: no scan is wanted.
     uint64_t
         majority_since;  // Since when this node has seen a majority of the nodes; UINT64_MAX: it does not.
 };
@@ -172,7 +172,7 @@ static void task_done(void *ctx, const struct broker_result *r)
         return;
     }
     if (r->rc != RC_OK) {
-        b->reaper->retry_at = membership_now(b) + RETRY_MS * NS_PER_MS;
+        retry_later(&b->reaper->retry, RETRY_FAILED, membership_now(b));
         owner_answer(owner_of(b, t->queue));
     }
     list_add_tail(&b->reaper->due, &t->link);
@@ -252,7 +252,7 @@ static void run_due(void *broker)
     struct broker *b = broker;
     struct reaper *r = b->reaper;
     r->is_posted = false;
-    while (!list_is_empty(&r->due) && r->running < COMMANDS_AT_ONCE && membership_now(b) >= r->retry_at) {
+    while (!list_is_empty(&r->due) && r->running < COMMANDS_AT_ONCE && membership_now(b) >= r->retry.at_ns) {
         task_run(list_entry(list_pop(&r->due), struct task, link));
     }
 }
@@ -405,11 +405,11 @@ uint64_t reaper_turn(struct broker *b, uint64_t now)
     if (list_is_empty(&r->due) || r->running == COMMANDS_AT_ONCE) {
         return scan_at;
     }
-    if (now >= r->retry_at) {
+    if (now >= r->retry.at_ns) {
         run_soon(b);
         return scan_at;
     }
-    return r->retry_at < scan_at ? r->retry_at : scan_at;
+    return r->retry.at_ns < scan_at ? r->retry.at_ns : scan_at;
 }
 
 void reaper_init(struct broker *b)

@@ -5,12 +5,11 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
+#include "node/base/retry.h"
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
 #include "node/event/parts.h"
 #include <stdlib.h>
-
-static const uint64_t DECLARE_RETRY_NS = 5000000000;
 
 struct events *events_create(const struct events_config *config)
 {
@@ -115,7 +114,7 @@ static void on_declared(void *ctx, const struct broker_result *r)
             log_warning("cannot set up the exchange " EVENT_EXCHANGE " in vhost '%s' yet: %s",
                         escape_name(vhost_of(e)).text, r->text);
         }
-        e->declare_at_ns = clock_mono_ns(e->config.clock) + DECLARE_RETRY_NS;
+        e->declare_at_ns = clock_mono_ns(e->config.clock) + retry_shortest_ns(RETRY_RARELY);
     } else {
         e->declare_at_ns = 0;
     }

@@ -9,6 +9,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
+#include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/broker/nodes.h"
 #include "node/broker/policies/parameters.h"
@@ -20,7 +21,6 @@
 enum {
     CLAIM_TURN_MS = 400,       // Each node waits this long for every node that is ahead of it.
     SAVE_INTERVAL_MS = 200,    // Between two writes of a running link's state.
-    CREATE_AGAIN_MS = 2000,    // While a link cannot get a record.
     RETIRE_ATTEMPTS_MAX = 12,  // After that the other broker keeps what the link has left there.
 };
 
@@ -83,7 +83,7 @@ static void on_written(void *ctx, const struct broker_result *result)
     e->is_writing = false;
     e->links->writes--;
     if (result->rc != RC_OK) {
-        e->write_after_ns = links_after(e->links, LINK_WRITE_AGAIN_MS);
+        retry_later(&e->write_retry, RETRY_FAILED, links_after(e->links, 0));
     }
     link_entry_due(e);
 }
@@ -92,7 +92,7 @@ static void on_written(void *ctx, const struct broker_result *result)
 static bool begin_write(const struct review *r)
 {
     struct link_entry *e = r->entry;
-    if (e->is_writing || !has_come(r, e->write_after_ns)) {
+    if (e->is_writing || !has_come(r, e->write_retry.at_ns)) {
         return false;
     }
     if (r->links->writes >= LINK_WRITES_AT_ONCE) {
@@ -208,7 +208,7 @@ static bool may_create_record(const struct review *r)
         return true;
     }
     link_entry_set_error(r->entry, why);
-    link_entry_due_at(r->entry, links_after(s, CREATE_AGAIN_MS));
+    link_entry_due_at(r->entry, links_after(s, 0) + retry_longest_ns(RETRY_FAILED));
     return false;
 }
 

@@ -40,7 +40,7 @@ static void on_revoked(void *ctx, const struct broker_result *result)
     struct links *s = ctx;
     s->revoker.writes--;
     if (result->rc != RC_OK) {
-        want_pass(&s->revoker, links_after(s, LINK_WRITE_AGAIN_MS));
+        want_pass(&s->revoker, links_after(s, 0) + retry_shortest_ns(RETRY_FAILED));
     }
 }
 

@@ -381,7 +381,7 @@ static void on_renewed(void *ctx, const struct meta_result *r)
     if (r->rc == RC_OK) {
         s->lease_until_ns = s->renewing_since_ns + LINK_LEASE_MS * NS_PER_MS;
     } else {
-        s->renew_at_ns = links_after(s, LINK_WRITE_AGAIN_MS);
+        s->renew_at_ns = links_after(s, 0) + retry_shortest_ns(RETRY_FAILED);
     }
 }
 

@@ -2,6 +2,7 @@
 // What the files of the supervisor share. Owner thread: the worker's.
 #pragma once
 #include "node/base/map_cursor.h"
+#include "node/base/retry.h"
 #include "node/base/timer_heap.h"
 #include "node/base/units.h"
 #include "node/broker/link_records.h"
@@ -11,7 +12,6 @@
 
 enum {
     LINK_WRITES_AT_ONCE = 128,  // Changes of records that a worker has under way.
-    LINK_WRITE_AGAIN_MS = 250,  // After a change that failed.
     // An owner proves this often that a majority of the nodes still has it in their records, and stops its
     // links when the last proof is older than the lease. The lease outlasts an election in the metadata
     // store.
@@ -37,13 +37,13 @@ struct link_entry {
     struct links *links;
     const struct link_kind *kind;
     char key[LINK_KEY_BYTES + 1];
-    struct list in_due;       // Of links.due or links.writers, or alone.
-    struct list in_object;    // Among the entries with the same vhost and name.
-    struct timer timer;       // Makes it due.
-    bool is_wanted;           // As of the last review.
-    bool is_writing;          // A change of its record is under way, so it must not be freed.
-    uint64_t write_after_ns;  // The next change must wait until then.
-    uint64_t claim_at_ns;     // 0 unless it has no owner and this node waits for its turn.
+    struct list in_due;        // Of links.due or links.writers, or alone.
+    struct list in_object;     // Among the entries with the same vhost and name.
+    struct timer timer;        // Makes it due.
+    bool is_wanted;            // As of the last review.
+    bool is_writing;           // A change of its record is under way, so it must not be freed.
+    struct retry write_retry;  // The next change waits until it is due.
+    uint64_t claim_at_ns;      // 0 unless it has no owner and this node waits for its turn.
 
     // The rest is used only while this node is the owner.
     enum attempt_phase phase;

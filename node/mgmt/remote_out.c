@@ -3,12 +3,12 @@
 // one is a run of its own, so that short ones pass it.
 #include "node/mgmt/remote_out.h"
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/base/units.h"
 #include <stdlib.h>
 
 enum {
     LONG_FRAME_BYTES = 16 << 10,  // Such a frame waits while the lane has this much unsent.
-    RETRY_MS = 5,
 };
 
 struct outgoing {
@@ -151,7 +151,7 @@ uint64_t remote_out_turn(struct remote_out *out, uint64_t now_ns)
         }
     }
     flush(out, now_ns);
-    uint64_t next = carrier_has_unsent(&out->carrier) ? now_ns + RETRY_MS * NS_PER_MS : UINT64_MAX;
+    uint64_t next = carrier_has_unsent(&out->carrier) ? now_ns + retry_longest_ns(RETRY_POLL) : UINT64_MAX;
     list_each(item, &out->frames)
     {
         const struct outgoing *o = list_entry(item, struct outgoing, link);

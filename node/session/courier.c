@@ -3,6 +3,7 @@
 #include "node/base/block.h"
 #include "node/base/feature.h"
 #include "node/base/limits.h"
+#include "node/base/retry.h"
 #include "node/broker/nodes.h"
 #include "node/session/absent_node.h"
 #include "node/session/reply.h"
@@ -146,6 +147,15 @@ void courier_turn(struct session_service *s, uint64_t now_ns)
     c->has_new = false;
     carrier_recycle(&c->carrier);
     carrier_flush(&c->carrier, now_ns);
+}
+
+uint64_t courier_next(const struct session_service *s)
+{
+    const struct carrier *c = &s->courier.carrier;
+    if (!list_is_empty(&c->sent)) {
+        return clock_mono_ns(s->config.clock) + retry_longest_ns(RETRY_POLL);
+    }
+    return carrier_has_unsent(c) ? clock_mono_ns(s->config.clock) + retry_longest_ns(RETRY_SOON) : UINT64_MAX;
 }
 
 static int describe(const struct carrier_packet *carried, struct carrier_envelope *e, struct iovec *ranges)

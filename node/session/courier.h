@@ -21,7 +21,5 @@ bool courier_send(struct session_service *s, uint32_t node, uint32_t worker, con
                   struct buf *payload);
 // Sends what the links have room for. Call it at most once before each flush of the net.
 void courier_turn(struct session_service *s, uint64_t now_ns);
-static inline bool courier_is_idle(const struct courier *c)
-{
-    return list_is_empty(&c->carrier.sent) && !carrier_has_unsent(&c->carrier);
-}
+// When packets are to be freed or given up. Room in a lane and a new connection bring a turn by themselves.
+uint64_t courier_next(const struct session_service *s);

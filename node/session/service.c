@@ -7,8 +7,6 @@
 #include "node/base/map_cursor.h"
 #include <stdlib.h>
 
-static const uint64_t COURIER_RETRY_NS = 5000000;  // For packets that wait for a link, or to be freed.
-
 struct session_service *session_service_create(const struct session_service_config *config)
 {
     struct session_service *s = mem_zalloc(sizeof(*s));
@@ -140,8 +138,7 @@ uint64_t session_service_next(const struct session_service *s)
     next = shared_at < next ? shared_at : next;
     const uint64_t admitted_at = admissions_next(&s->admissions);
     next = admitted_at < next ? admitted_at : next;
-    const uint64_t retry_at =
-        courier_is_idle(&s->courier) ? UINT64_MAX : clock_mono_ns(s->config.clock) + COURIER_RETRY_NS;
+    const uint64_t retry_at = courier_next(s);
     return retry_at < next ? retry_at : next;
 }
 

@@ -6,6 +6,7 @@
 #include "node/base/escape.h"
 #include "node/base/feature.h"
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/broker/placement/membership.h"
 #include "node/broker/policies/compatibility_parts.h"
@@ -17,7 +18,6 @@ enum { CLIENTS_MAX = 20 };
 enum {
     STALE_MS = 24 * 3600 * 1000,  // After so long without a use, a client makes room for a new one.
     PRECISION_MS = 3600 * 1000,   // The stored time of a client's last use may be so far behind.
-    RETRY_MS = 5000,
 };
 
 const struct behaviour_use *broker_use_at(const struct broker_vhost *v, size_t position)
@@ -154,7 +154,7 @@ static void on_saved(void *ctx, const struct broker_result *r)
     struct broker_vhost *v = broker_vhost_find(s->broker, s->vhost);
     if (v && r->rc != RC_OK) {
         v->unsaved_behaviours |= 1u << s->behaviour;
-        c->save_at = membership_now(s->broker) + RETRY_MS * NS_PER_MS;
+        c->save_at = membership_now(s->broker) + retry_shortest_ns(RETRY_RARELY);
     }
     free_span(s->vhost);
     free(s);

@@ -4,6 +4,7 @@
 // into the record of each vhost that has no setting of its own, and queues follow the record.
 #include "node/base/feature.h"
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/broker/placement/membership.h"
 #include "node/broker/policies/compatibility_parts.h"
 #include "node/broker/rules_internal.h"
@@ -11,7 +12,7 @@
 #include "node/queue/policy/policy_keys.h"
 #include <stdlib.h>
 
-enum { OLD_MESSAGE_BYTES_MAX = 128 << 20, WRITES_AT_ONCE = 64, RETRY_MS = 1000, DEFAULT_FIELD = 8 };
+enum { OLD_MESSAGE_BYTES_MAX = 128 << 20, WRITES_AT_ONCE = 64, DEFAULT_FIELD = 8 };
 enum visibility { VISIBLE, SILENT, MINOR };
 
 #define CONFIGURED(key) .node_key = (key)
@@ -176,7 +177,7 @@ static void on_written(void *ctx, const struct broker_result *r)
     struct broker *b = ctx;
     assert(b->compatibility->writes > 0);
     b->compatibility->writes--;
-    b->compatibility->check_at = r->rc == RC_OK ? 0 : membership_now(b) + RETRY_MS * NS_PER_MS;
+    b->compatibility->check_at = r->rc == RC_OK ? 0 : membership_now(b) + retry_longest_ns(RETRY_FAILED);
 }
 
 static void write_default(struct broker *b, const struct broker_vhost *v)

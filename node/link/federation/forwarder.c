@@ -2,9 +2,10 @@
 // Carries messages from the upstream to the downstream (forwarder.h).
 #include "node/link/federation/forwarder.h"
 #include "node/base/minmax.h"
+#include "node/base/retry.h"
 #include "node/base/units.h"
 
-enum { REFUSED_PAUSE_MS = 1000, REFUSED_WATCH_MS = 2000, SHORT_STRING_MAX = 255 };
+enum { REFUSED_WATCH_MS = 2000, SHORT_STRING_MAX = 255 };
 
 static void check_invariants(const struct forwarder *f)
 {
@@ -126,7 +127,8 @@ static void move_refusal(struct forwarder *f, enum refusal_state next)
 {
     assert(next == REFUSAL_PAUSED || next == (f->refusal == REFUSAL_PAUSED ? REFUSAL_WATCHED : REFUSAL_NONE));
     assert(next != f->refusal);
-    const uint64_t lasts_ms = next == REFUSAL_PAUSED ? REFUSED_PAUSE_MS : REFUSED_WATCH_MS;
+    const uint64_t lasts_ms =
+        next == REFUSAL_PAUSED ? retry_longest_ns(RETRY_FAILED) / NS_PER_MS : REFUSED_WATCH_MS;
     f->refusal = next;
     f->refusal_ends_ns = next == REFUSAL_NONE ? UINT64_MAX : forwarder_now(f) + lasts_ms * NS_PER_MS;
     set_timer(f);

@@ -10,13 +10,14 @@
 // so. After that, the buffer is deleted only if it is empty and unused.
 #include "node/base/escape.h"
 #include "node/base/reply_code.h"
+#include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/broker/vhosts.h"
 #include "node/link/federation/exchange_link.h"
 #include "node/link/uri.h"
 #include <strings.h>
 
-enum { POLL_MS = 250, POLLS_MAX = 20 };
+enum { POLLS_MAX = 50 };
 
 // In the order of certainty.
 enum likeness { OTHER_VHOST, SAME_VHOST, SAME_ADDRESS };
@@ -91,7 +92,7 @@ static void decide(struct exchange_link *x)
     } else if (x->sharing.use == USE_ESTABLISHED) {
         intermediate_retire(x, BUFFER_STAYS);
     } else if (x->sharing.polls++ < POLLS_MAX) {
-        forwarder_wake_at(f, forwarder_now(f) + POLL_MS * NS_PER_MS);
+        forwarder_wake_at(f, forwarder_now(f) + retry_longest_ns(RETRY_SOON));
     } else if (x->sharing.use == USE_EXPECTED) {
         link_warn(f->link,
                   "the buffer queue '%s' goes on collecting for another upstream that has not connected yet",

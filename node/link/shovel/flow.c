@@ -4,13 +4,11 @@
 // A delivery is published inside its callback, and the source is paused whenever the next one could not be,
 // so the shovel keeps no message. One that the destination refuses stays unsettled at the source. After a
 // backoff the shovel lets its publishes drain, and then has all that are unsettled delivered again.
-#include "node/base/backoff.h"
 #include "node/base/minmax.h"
+#include "node/base/retry.h"
 #include "node/link/shovel/run.h"
 
 enum {
-    RETRY_FIRST_MS = 100,
-    RETRY_MAX_MS = 5000,
     SAVE_MS = 100,
     EMPTY_CHECKS = 3,  // A source that is empty so often in a row has given its messages to somebody else.
 };
@@ -64,7 +62,7 @@ static void count_arrived(struct shovel *s, uint64_t count)
 {
     s->forwarded += count;
     s->remaining -= s->remaining > 0 ? (int64_t)count : 0;
-    if (s->retry_ms == 0) {
+    if (s->backoff.pause_ms == 0) {
         link_moved(s->link, count);
     } else {
         s->unreported += count;
@@ -88,9 +86,8 @@ static void retry(struct shovel *s)
 {
     s->retry = RETRY_NONE;
     blockage_end(&s->blockage);
-    if (s->retry_ms > 0) {
-        s->retry_ms = (uint32_t)backoff_next(s->retry_ms, RETRY_FIRST_MS, RETRY_MAX_MS);
-        shovel_set_timer(s, TIMER_RETRY, s->retry_ms);
+    if (s->backoff.pause_ms > 0) {
+        shovel_set_timer(s, TIMER_RETRY, retry_pause_ms(&s->backoff, RETRY_REFUSED));
     }
     if (s->source_kind != SOURCE_LOG) {
         link_end_settle(s->source, 1, UINT64_MAX, LINK_REQUEUE);
@@ -201,12 +198,11 @@ static void report_stall(struct shovel *s, enum link_outcome outcome)
 
 static void note_failure(struct shovel *s, enum link_outcome outcome)
 {
-    if (s->retry == RETRY_NONE || s->retry_ms == 0) {
+    if (s->retry == RETRY_NONE || s->backoff.pause_ms == 0) {
         report_stall(s, outcome);
     }
-    if (s->retry_ms == 0) {
-        s->retry_ms = RETRY_FIRST_MS;
-        shovel_set_timer(s, TIMER_RETRY, s->retry_ms);
+    if (s->backoff.pause_ms == 0) {
+        shovel_set_timer(s, TIMER_RETRY, retry_pause_ms(&s->backoff, RETRY_REFUSED));
     }
     if (s->retry == RETRY_NONE) {
         s->retry = RETRY_BACKING_OFF;
@@ -381,7 +377,8 @@ static void on_length(void *ctx, struct link_end *end, const struct link_answer 
 {
     struct shovel *s = ctx;
     (void)end;
-    const bool is_idle = s->unconfirmed == 0 && s->retry_ms == 0 && s->forwarded == s->forwarded_at_check &&
+    const bool is_idle = s->unconfirmed == 0 && s->backoff.pause_ms == 0 &&
+                         s->forwarded == s->forwarded_at_check &&
                          link_end_pressure(s->destination) == LINK_WRITABLE && !ignores_deliveries(s);
     s->empty_checks = is_idle && a->code == 0 && a->messages == 0 ? s->empty_checks + 1 : 0;
     s->forwarded_at_check = s->forwarded;
@@ -395,9 +392,9 @@ static void on_retry_time(struct shovel *s)
     if (s->retry != RETRY_NONE) {
         s->retry = RETRY_DUE;
     } else if (s->position.is_retrying) {
-        shovel_set_timer(s, TIMER_RETRY, s->retry_ms);
+        shovel_set_timer(s, TIMER_RETRY, s->backoff.pause_ms);
     } else {
-        s->retry_ms = 0;
+        retry_reset(&s->backoff);
         link_moved(s->link, s->unreported);
         s->unreported = 0;
     }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The state of a running shovel. For the files of node/link/shovel only.
 #pragma once
+#include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/link/blockage.h"
 #include "node/link/headers.h"
@@ -87,7 +88,7 @@ struct shovel {
 
     enum shovel_retry retry;
     struct blockage blockage;
-    uint32_t retry_ms;  // The present backoff; 0 while all is well.
+    struct retry backoff;  // Its pause is 0 while all is well.
     uint32_t empty_checks;
     uint64_t forwarded_at_check;
     uint64_t due_ns[SHOVEL_TIMERS];  // UINT64_MAX: not set.

@@ -21,7 +21,7 @@ void shovel_check_invariants(const struct shovel *s)
     assert(s->droppable.count <= s->unconfirmed);
     assert(s->unconfirmed == 0 || s->definition.ack_mode == ACK_ON_CONFIRM);
     assert(s->state != SHOVEL_REWINDING || (s->unconfirmed == 0 && s->source_kind == SOURCE_LOG));
-    assert(s->retry != RETRY_BACKING_OFF || s->retry_ms > 0);
+    assert(s->retry != RETRY_BACKING_OFF || s->backoff.pause_ms > 0);
     assert(s->unrouted <= s->forwarded);
 }
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about nodes: waiting, joining, stopping.
+#include "node/base/retry.h"
+#include "node/base/units.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/base/mem.h"
 #include "node/broker/placement/replicas.h"
 #include <stdio.h>
 #include <stdlib.h>
-
-enum { POLL_MS = 50 };
 
 // ---- waiting -----------------------------------------------------------------------------------------------------
 
@@ -51,7 +51,7 @@ static void wait_for(struct mgmt_request *r, bool (*is_met)(struct mgmt_request 
     w->deadline_ns = request_wait_deadline_ns(r);
     uv_timer_init(r->mgmt->config.loop, &w->timer);
     w->timer.data = w;
-    uv_timer_start(&w->timer, wait_look, 0, POLL_MS);
+    uv_timer_start(&w->timer, wait_look, 0, retry_shortest_ns(RETRY_DIAL) / NS_PER_MS);
 }
 
 // Up: a member, metadata here, and the metadata group has a leader, so that changes work.

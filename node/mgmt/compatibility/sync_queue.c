@@ -3,18 +3,20 @@
 // only look at the records until the answer is yes. A queue is critical if it would lose its majority with
 // this node.
 #include "node/base/escape.h"
+#include "node/base/retry.h"
 #include "node/broker/placement/replicas.h"
 #include "node/broker/policies/mirrors.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
 
-enum { AGAIN_MS = 200, NAMED_MAX = 20 };
+enum { NAMED_MAX = 20 };
 
 struct watch {
     struct mgmt_request *request;
     uint64_t deadline_ns;  // 0: it looks once.
     struct mgmt_timer timer;
+    struct retry retry;
     struct span vhost;  // The one being walked.
     bool may_see_vhost;
     uint32_t critical;
@@ -40,7 +42,7 @@ static bool look_again(struct watch *w, void (*look)(void *ctx))
     if (clock_mono_ns(env_system_clock()) >= w->deadline_ns) {
         return false;
     }
-    mgmt_after(w->request->mgmt, AGAIN_MS, look, w, &w->timer);
+    mgmt_after(w->request->mgmt, retry_pause_ms(&w->retry, RETRY_FAILED), look, w, &w->timer);
     return true;
 }
 

@@ -8,6 +8,7 @@
 #include "node/alarm/monitor.h"
 #include "node/base/host_trouble.h"
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/timekeeper.h"
@@ -23,7 +24,6 @@
 enum {
     STREAMS_NAMED_MAX = 100,  // Of each kind of trouble.
     PROBE_MS = 3000,          // A file system that holds up the probe for this long has stalled.
-    PROBE_POLL_MS = 5,
 };
 
 struct certificates {
@@ -116,6 +116,7 @@ struct health {
     uint64_t stalled_ms;
     json_t *host_findings;
     struct mgmt_timer timer;
+    struct retry retry;
     struct queue_service *queues;  // Of the worker that is being visited.
     struct queue_report_walk replicas;
 };
@@ -221,7 +222,7 @@ static void await_probe(void *ctx)
         h->stalled_ms = age_ms;
     } else if (path != NULL && request_left_ms(h->request) > 0 && wal_thread_age_ns(c->wal) < stall_ns &&
                c->stream_stall_ns(c->ctx) < stall_ns) {
-        mgmt_after(m, PROBE_POLL_MS, await_probe, h, &h->timer);
+        mgmt_after(m, retry_pause_ms(&h->retry, RETRY_POLL), await_probe, h, &h->timer);
         return;
     }
     h->host_findings = json_array();

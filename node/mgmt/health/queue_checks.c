@@ -5,13 +5,14 @@
 // Both begin with what should be, from the records, and strike out what the nodes or workers say is so. Who has no leader
 // is looked at again a little later: a lead that just changes hands is told by nobody.
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/broker/nodes.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/walk.h"
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { LEADERS_TIMEOUT_MS = 2000, LOOKS = 2, AGAIN_MS = 500 };
+enum { LEADERS_TIMEOUT_MS = 2000, LOOKS = 2 };
 
 // ---- the answer --------------------------------------------------------------------------------------------------
 
@@ -59,6 +60,7 @@ struct leaderless {
     struct map groups;  // Nobody was heard to lead them yet.
     uint32_t looks;
     struct mgmt_timer timer;
+    struct retry retry;
     struct failed failed;
 };
 
@@ -121,7 +123,7 @@ static void on_leaders(void *ctx)
     struct leaderless *l = ctx;
     struct mgmt_request *r = l->request;
     if (map_count(&l->groups) > 0 && ++l->looks < LOOKS) {
-        mgmt_after(r->mgmt, AGAIN_MS, look_for_leaders, l, &l->timer);
+        mgmt_after(r->mgmt, retry_pause_ms(&l->retry, RETRY_UNANSWERED), look_for_leaders, l, &l->timer);
         return;
     }
     l->failed = (struct failed){.queues = json_array(),

@@ -8,13 +8,14 @@
 //
 // A voter that is still catching up cannot take this node's place either. Only a group's leader knows of that, so the
 // verb that waits then asks every node.
+#include "node/base/retry.h"
 #include "node/mgmt/operation.h"
 #include "node/base/escape.h"
 #include "node/base/mem.h"
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { NAMED_MAX = 20, AGAIN_MS = 200, NODE_TIMEOUT_MS = 2000 };
+enum { NAMED_MAX = 20, NODE_TIMEOUT_MS = 2000 };
 
 struct critical {
     struct mgmt_request *request;
@@ -27,6 +28,7 @@ struct critical {
     uint32_t leaving;        // In local_catch_ups, the node that wants to stop.
     struct catch_up behind;  // The sum over the voters that are waited for.
     uint32_t silent;         // A node that is up and has not answered, or 0.
+    struct retry retry;
 };
 
 static void add_group(struct critical *c, uint64_t group)
@@ -204,7 +206,7 @@ static void finish(void *arg)
         mgmt_ok(r, text);
     } else if (c->is_waiting && clock_mono_ns(env_system_clock()) < c->deadline_ns) {
         report_progress(c);
-        uv_timer_start(&c->timer, on_timer, AGAIN_MS, 0);
+        uv_timer_start(&c->timer, on_timer, retry_pause_ms(&c->retry, RETRY_FAILED), 0);
         return;
     } else {
         fail(c);

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/queues/ask_leader.h"
+#include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/mgmt/internal.h"
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { SEARCH_MS = 9000, AGAIN_MS = 20, PATIENCE_MS = 25000, GRACE_MS = 500 };
+enum { SEARCH_MS = 9000, PATIENCE_MS = 25000, GRACE_MS = 500 };
 
 struct question {
     struct mgmt *mgmt;
@@ -15,6 +16,7 @@ struct question {
     uint64_t give_up_ns;
     json_t *last;  // The answer that caused this attempt, or NULL.
     struct mgmt_timer timer;
+    struct retry retry;
 };
 
 static uint32_t left_ms(const struct question *q)
@@ -52,10 +54,10 @@ static void on_answer(void *ctx, json_t *answer)
                               "the node that leads the queue runs an older version of Warren");
     }
     json_object_set_new(answer, "leader", json_integer(q->asked.leader_node));
-    if (is_to_repeat(q, answer) && left_ms(q) > AGAIN_MS) {
+    if (is_to_repeat(q, answer) && left_ms(q) > retry_longest_ns(RETRY_SOON) / NS_PER_MS) {
         json_decref(q->last);
         q->last = answer;
-        mgmt_after(q->mgmt, AGAIN_MS, find_leader, q, &q->timer);
+        mgmt_after(q->mgmt, retry_pause_ms(&q->retry, RETRY_SOON), find_leader, q, &q->timer);
     } else {
         finish(q, answer);
     }

@@ -4,11 +4,12 @@
 //
 // Each node does it for its own replicas, on the workers that own them, and answers when it is done.
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/mgmt/walk.h"
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { SNAPSHOTS_MS = 8000, NODE_GRACE_MS = 1000, AGAIN_MS = 100, BUSY_MAX = 20000 };
+enum { SNAPSHOTS_MS = 8000, NODE_GRACE_MS = 1000, BUSY_MAX = 20000 };
 #define NS_PER_MS UINT64_C(1000000)
 
 // ---- force_checkpoint: this node's replicas ----------------------------------------------------------------------
@@ -21,6 +22,7 @@ struct snapshots {
     uint32_t worker, next;  // Whose groups are asked, and the position in `groups`.
     uint64_t deadline_ns;
     struct mgmt_timer timer;
+    struct retry retry;
 };
 
 static void add_own(void *ctx, struct span vhost, const struct broker_queue *q)
@@ -43,7 +45,7 @@ static void on_workers_asked(void *arg)
 {
     struct snapshots *s = arg;
     if (s->left > 0 && host_now(s->mgmt->config.host) < s->deadline_ns) {
-        mgmt_after(s->mgmt, AGAIN_MS, ask_workers, s, &s->timer);
+        mgmt_after(s->mgmt, retry_pause_ms(&s->retry, RETRY_SOON), ask_workers, s, &s->timer);
         return;
     }
     json_t *busy = json_array();

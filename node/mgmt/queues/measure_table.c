@@ -6,6 +6,7 @@
 #include "node/mgmt/queues/measure_table.h"
 #include "node/base/base64.h"
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/broker/queues.h"
 #include "node/mgmt/varint.h"
@@ -15,7 +16,6 @@
 enum {
     QUEUES_PER_REQUEST = 1000,
     DISK_WAIT_MS = 2000,  // A listing waits this long in all for values that are read from disk.
-    DISK_POLL_MS = 2,
 };
 
 struct measured_queue {
@@ -80,6 +80,7 @@ struct local_measures {
     uint32_t worker;
     bool is_last_round;
     struct mgmt_timer timer;
+    struct retry retry;
 };
 
 static void begin_worker(void *ctx, uint32_t worker)
@@ -117,7 +118,7 @@ static void end_round(void *ctx)
 {
     struct local_measures *l = ctx;
     if (l->done_count < l->queues.len / sizeof(struct measured_queue) && !l->is_last_round) {
-        mgmt_after(l->request->mgmt, DISK_POLL_MS, start_round, l, &l->timer);
+        mgmt_after(l->request->mgmt, retry_pause_ms(&l->retry, RETRY_POLL), start_round, l, &l->timer);
         return;
     }
     mgmt_object(l->request, json_pack("{s:o}", "records", json_base64(buf_span(&l->records))));

@@ -4,12 +4,11 @@
 // any time.
 #include "node/base/feature.h"
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/broker/nodes.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/queues/ask_leader.h"
 #include <stdlib.h>
-
-enum { POLL_MS = 50 };
 
 // ---- The asking side ----
 
@@ -18,6 +17,7 @@ struct move {
     uint64_t group;
     uint32_t node_id;
     struct mgmt_timer timer;
+    struct retry retry;
 };
 
 static void ask(void *arg);
@@ -29,7 +29,7 @@ static void on_answer(void *ctx, json_t *answer)
     json_t *is_there = json_object_get(json_object_get(answer, "object"), "is_there");
     if (json_is_false(is_there)) {
         request_progress(r, "Copying the queue to %s", request_arg(r, 1));
-        mgmt_after(r->mgmt, POLL_MS, ask, m, &m->timer);
+        mgmt_after(r->mgmt, retry_pause_ms(&m->retry, RETRY_SOON), ask, m, &m->timer);
         json_decref(answer);
         return;
     }

@@ -7,14 +7,13 @@
 #include "node/base/decimal.h"
 #include "node/base/escape.h"
 #include "node/base/feature.h"
+#include "node/base/retry.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/broker/queues.h"
 #include "node/event/events.h"
 #include "node/mgmt/queues/ask_leader.h"
 #include "node/mgmt/queues/queue_request.h"
 #include <stdlib.h>
-
-enum { POLL_MS = 5 };
 
 // ---- the leader's side ----
 
@@ -24,6 +23,7 @@ struct local_pause {
     uint32_t worker;
     enum rc rc;
     struct mgmt_timer timer;
+    struct retry retry;
 };
 
 static void post_step(void *arg);
@@ -33,7 +33,7 @@ static void on_stepped(void *arg)
     struct local_pause *l = arg;
     struct mgmt_request *r = l->request;
     if (l->rc == RC_PENDING && request_left_ms(r) > 0) {
-        mgmt_after(r->mgmt, POLL_MS, post_step, l, &l->timer);
+        mgmt_after(r->mgmt, retry_pause_ms(&l->retry, RETRY_POLL), post_step, l, &l->timer);
         return;
     }
     if (l->rc == RC_OK) {

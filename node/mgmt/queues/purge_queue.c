@@ -5,6 +5,7 @@
 // leader has answered and a majority of its members is reachable. Until then a timeout is a plain refusal.
 #include "node/base/escape.h"
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/broker/access/users.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
@@ -12,12 +13,13 @@
 #include "node/mgmt/queues/queue_stats.h"
 #include <stdlib.h>
 
-enum { RETRY_MS = 50, LEADER_TIMEOUT_MS = 1000 };
+enum { LEADER_TIMEOUT_MS = 1000 };
 
 struct purge {
     struct mgmt_request *request;
     struct queue_session *session;
     struct mgmt_timer timer;
+    struct retry retry;
 };
 
 static void end_purge(struct purge *p)
@@ -65,7 +67,7 @@ static void on_leader(void *ctx, enum rc rc, const struct queue_info *info)
     if (!q) {
         free(p);
     } else if (rc != RC_OK || !queue_has_majority_up(r->mgmt, q) || request_left_ms(r) == 0) {
-        mgmt_after(r->mgmt, RETRY_MS, await_leader, p, &p->timer);
+        mgmt_after(r->mgmt, retry_pause_ms(&p->retry, RETRY_SOON), await_leader, p, &p->timer);
     } else {
         p->session = queue_session_open(r->mgmt->queues, q->target, &callbacks, p);
         queue_session_purge(p->session, 1);

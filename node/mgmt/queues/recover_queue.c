@@ -2,12 +2,14 @@
 // recover_queue asks every surviving replica how complete it is, has the broker make the best one the only
 // voter (node/broker/placement/recovery.c), and waits until the queue has a leader again.
 #include "node/base/mem.h"
+#include "node/base/retry.h"
+#include "node/base/units.h"
 #include "node/mgmt/queues/queue_stats.h"
 #include "node/mgmt/queues/replica_plan.h"
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { SURVEY_MS = 10000, POLL_MS = 50, INFO_MS = 1000 };
+enum { SURVEY_MS = 10000, INFO_MS = 1000 };
 
 struct recovery;
 struct question {
@@ -24,6 +26,7 @@ struct recovery {
     bool is_incomplete;  // A replica did not answer.
     struct broker_recovery how;
     struct mgmt_timer timer;
+    struct retry retry;
 };
 
 static void check(void *ctx);
@@ -44,13 +47,13 @@ static const struct broker_queue *queue_of(struct recovery *v)
 
 static void retry(struct recovery *v, void (*step)(void *ctx), const char *waiting_for)
 {
-    if (request_left_ms(v->request) <= POLL_MS) {
+    if (request_left_ms(v->request) <= retry_longest_ns(RETRY_SOON) / NS_PER_MS) {
         mgmt_error(v->request, EXIT_TEMPFAIL, "timed out waiting for %s; run the command again", waiting_for);
         free(v);
         return;
     }
     request_progress(v->request, "Waiting for %s", waiting_for);
-    mgmt_after(v->request->mgmt, POLL_MS, step, v, &v->timer);
+    mgmt_after(v->request->mgmt, retry_pause_ms(&v->retry, RETRY_SOON), step, v, &v->timer);
 }
 
 // ---- the answer ----

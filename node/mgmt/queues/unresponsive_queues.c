@@ -2,17 +2,17 @@
 // list_unresponsive_queues. It lists the queues whose leader does not answer, again and again until there are
 // none or the queue timeout has passed, so a queue that is only in an election does not count.
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
 #include <stdlib.h>
 
-enum { AGAIN_MS = 1000 };
-
 struct search {
     struct mgmt_request *request;
     uint64_t ends_at_ns;
     struct mgmt_timer timer;
+    struct retry retry;
     json_t *answer;  // Of list_queues. Its last column is "members".
     json_t *rows;    // Those that are kept.
     size_t next;
@@ -50,10 +50,10 @@ static void conclude(void *ctx)
     struct mgmt_request *r = s->request;
     mgmt_release(r->mgmt, s->answer);
     if (json_array_size(s->rows) > 0 && clock_mono_ns(env_system_clock()) < s->ends_at_ns &&
-        request_left_ms(r) > 2 * AGAIN_MS + request_node_timeout_ms(r)) {
+        request_left_ms(r) > 2 * retry_longest_ns(RETRY_FAILED) / NS_PER_MS + request_node_timeout_ms(r)) {
         request_progress(r, "Waiting for %zu queues", json_array_size(s->rows));
         mgmt_release(r->mgmt, s->rows);
-        mgmt_after(r->mgmt, AGAIN_MS, look, s, &s->timer);
+        mgmt_after(r->mgmt, retry_pause_ms(&s->retry, RETRY_FAILED), look, s, &s->timer);
         return;
     }
     mgmt_answer(r, json_pack("{s:i, s:o, s:o}", "exit", EXIT_OK, "columns",

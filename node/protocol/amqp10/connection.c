@@ -4,6 +4,7 @@
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
 #include "node/base/moves.h"
+#include "node/base/retry.h"
 #include "node/connection/admit.h"
 #include "node/connection/client.h"
 #include "node/protocol/amqp10/client.h"
@@ -12,7 +13,6 @@ enum {
     HANDSHAKE_FRAME_MAX = 16 << 10,  // Before the login. It leaves room for a token.
     OUTPUT_BYTES_MAX = 1 << 20,      // Deliveries pause while a client has not taken this much.
     CLOSE_WAIT_MS = 1000,
-    RETRY_MS = 1000,
     // How long the frames of a client that has left may wait, while it holds deliveries that others could
     // have.
     RECEIVER_HANGUP_MS = 5000,
@@ -71,7 +71,7 @@ void amqp10_move(struct amqp10_client *c, enum amqp10_state next)
 void amqp10_retry_later(struct amqp10_client *c)
 {
     if (c->retry_at == UINT64_MAX) {
-        c->retry_at = connection_now(&c->conn) + RETRY_MS * NS_PER_MS;
+        c->retry_at = connection_now(&c->conn) + retry_longest_ns(RETRY_FAILED);
         connection_deadline_changed(&c->conn);
     }
 }

@@ -4,9 +4,8 @@
 // Nothing here reacts to single events. Each run compares the store's records with this worker's members and
 // takes the next step, so a command that fails, or takes effect after its timeout, is mended by a later run.
 #include "node/base/moves.h"
+#include "node/base/retry.h"
 #include "node/protocol/stream/consumer_groups_parts.h"
-
-#define RETRY_NS (UINT64_C(100) * 1000 * 1000)
 
 enum { OPERATIONS_MAX = 256 };  // Of one command; the rest waits for the next.
 
@@ -147,7 +146,7 @@ static void delete_records(struct consumer_group *g, struct meta_command *comman
             const struct meta_path path = consumer_group_path(g, id);
             meta_delete(command, &path, META_IF_ANY, 0);
         } else if (is_gone || (all->config.worker == 0 && !consumer_group_node_is_connected(all, id->node))) {
-            consumer_group_mark_due(g, RETRY_NS);
+            consumer_group_mark_due(g, retry_shortest_ns(RETRY_FAILED));
         }
     }
 }
@@ -194,7 +193,7 @@ static void on_submitted(void *ctx, const struct meta_result *result)
     assert(g->is_submitting);
     g->is_submitting = false;
     g->failure = result->rc;
-    consumer_group_mark_due(g, result->rc == RC_OK ? 0 : RETRY_NS);
+    consumer_group_mark_due(g, result->rc == RC_OK ? 0 : retry_shortest_ns(RETRY_FAILED));
 }
 
 void consumer_group_reconcile(struct consumer_group *g)

@@ -6,9 +6,10 @@
 #include "node/base/feature.h"
 #include "node/base/map.h"
 #include "node/base/reader.h"
+#include "node/base/retry.h"
 #include <stdlib.h>
 
-enum { RECORD_VERSION = 1, WRITE_TIMEOUT_MS = 10000, RETRY_NS = 500 * 1000 * 1000 };
+enum { RECORD_VERSION = 1, WRITE_TIMEOUT_MS = 10000 };
 
 static const char ROOT[] = "stream_endpoints";
 
@@ -23,7 +24,7 @@ struct stream_endpoints {
     bool is_loaded;
     bool is_stored;  // The store has `own_record`.
     bool is_writing;
-    uint64_t write_at_ns;
+    struct retry retry;
 };
 
 static void on_change(void *ctx, const struct meta_change *change)
@@ -90,7 +91,7 @@ uint64_t stream_endpoints_next(const struct stream_endpoints *e)
 {
     const bool is_due = e->worker == 0 && e->is_loaded && !e->is_stored && !e->is_writing &&
                         feature_is_enabled(FEATURE_STREAMS, metastore_level(e->metastore, e->worker));
-    return is_due ? e->write_at_ns : UINT64_MAX;
+    return is_due ? e->retry.at_ns : UINT64_MAX;
 }
 
 static void on_written(void *ctx, const struct meta_result *result)
@@ -98,7 +99,7 @@ static void on_written(void *ctx, const struct meta_result *result)
     (void)result;
     struct stream_endpoints *e = ctx;
     e->is_writing = false;
-    e->write_at_ns = clock_mono_ns(e->clock) + RETRY_NS;
+    retry_later(&e->retry, RETRY_FAILED, clock_mono_ns(e->clock));
 }
 
 void stream_endpoints_turn(struct stream_endpoints *e)

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Metadata, Route and Partitions, which are answered from this worker's projection of the metadata store.
+#include "node/base/retry.h"
 #include "node/broker/nodes.h"
 #include "node/broker/routing/route.h"
 #include "node/broker/super_stream.h"
@@ -9,7 +10,6 @@
 // Client libraries give up, or pause for seconds, when a stream has no leader. An election is usually over
 // much sooner, so Metadata waits for it.
 #define LEADER_WAIT_NS (2 * NS_PER_S)
-#define LEADER_POLL_NS (20 * NS_PER_MS)
 
 enum { NO_NODE = UINT16_MAX };
 
@@ -92,7 +92,7 @@ static bool waits_for_leader(struct stream_client *c)
         return false;
     }
     client_wait(c, CLIENT_WAITS_FOR_LEADER);
-    c->wait_until_ns = now + LEADER_POLL_NS;
+    c->wait_until_ns = now + retry_longest_ns(RETRY_POLL);
     connection_deadline_changed(&c->conn);
     return true;
 }

@@ -6,15 +6,14 @@
 // which node fails. A sender commits its doubt before it publishes. So the leader counts the ids, lets a read
 // barrier pass, and then asks about that many of the oldest.
 #include "node/base/minmax.h"
+#include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
 
-enum { PAUSE_MIN_MS = 250, PAUSE_MAX_MS = 8000 };  // The pause doubles while nothing can be forgotten.
-
 struct queue_forgetting {
     uint32_t unexamined;  // So many of the oldest ids were there before the barrier.
-    uint32_t pause_ms;
+    struct retry retry;   // The pause doubles while nothing can be forgotten.
     uint64_t barrier;
     uint64_t due_at;
     uint64_t index;  // Of the last command.
@@ -24,8 +23,7 @@ static void begin_round(struct queue_replica *r, struct queue_forgetting *g, uin
 {
     g->unexamined = queue_fsm_extra(queue_replica_state(r))->doubtful.count;
     g->barrier = queue_barrier_start(r);
-    g->due_at = now + g->pause_ms * NS_PER_MS;
-    g->pause_ms = min_u32(2 * g->pause_ms, PAUSE_MAX_MS);
+    g->due_at = now + retry_pause_ms(&g->retry, RETRY_REFUSED) * NS_PER_MS;
 }
 
 static void examine(struct queue_replica *r, struct queue_forgetting *g)
@@ -48,7 +46,9 @@ static void examine(struct queue_replica *r, struct queue_forgetting *g)
                              queue_lead_propose(r, QUEUE_COMMAND_FORGET, buf_span(&body), &g->index) == RC_OK;
     g->index = is_proposed ? g->index : 0;
     g->unexamined = is_proposed && has_more ? g->unexamined - count : 0;
-    g->pause_ms = forgets ? PAUSE_MIN_MS : g->pause_ms;
+    if (forgets) {
+        retry_reset(&g->retry);
+    }
     buf_deinit(&body);
 }
 
@@ -65,7 +65,7 @@ uint64_t queue_forget_turn(struct queue_replica *r, uint64_t now)
     struct queue_duties *d = queue_lead_duties(r);
     if (!d->forgetting) {
         d->forgetting = mem_alloc(sizeof(*d->forgetting));
-        *d->forgetting = (struct queue_forgetting){.pause_ms = PAUSE_MIN_MS};
+        *d->forgetting = (struct queue_forgetting){0};
     }
     struct queue_forgetting *g = d->forgetting;
     if (g->index <= r->applied && g->unexamined > 0 && now >= g->due_at) {

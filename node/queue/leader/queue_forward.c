@@ -6,10 +6,10 @@
 // most once: copy the message, commit that the letter leaves, then publish; a failure is counted.
 //
 // A letter is routed before either step. If all its targets are down it stays in the queue, where it is safe.
-#include "node/base/backoff.h"
 #include "node/base/cluster_time.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
+#include "node/base/retry.h"
 #include "node/queue/leader/queue_forward_parts.h"
 #include "node/queue/letter_holdup.h"
 #include <stdlib.h>
@@ -17,8 +17,6 @@
 enum {
     FLIGHTS_MAX = 2 * QUEUE_DEAD_WINDOW,
     FLIGHT_BYTES_MAX = LIMIT_SESSION_BYTES,  // Copied or unconfirmed; one more message may exceed it.
-    RETRY_MIN_NS = 100 * QUEUE_NS_PER_MS,
-    RETRY_MAX_NS = 2000 * QUEUE_NS_PER_MS,
     IDLE_NS =
         2000 * QUEUE_NS_PER_MS,  // The sessions with the targets stay open this long after the last letter.
 };
@@ -61,8 +59,7 @@ static void put_off(struct queue_forwarding *w, struct flight *flight, enum flig
     const uint64_t now = queue_service_now(w->service);
     flight->state = state;
     if (w->retry_at == 0) {
-        w->retry_ns = backoff_next(w->retry_ns, RETRY_MIN_NS, RETRY_MAX_NS);
-        w->retry_at = now + w->retry_ns;
+        w->retry_at = retry_later(&w->backoff, RETRY_FAILED, now);
     }
     if (now >= w->warn_at) {
         w->warn_at = now + WARN_INTERVAL_NS;
@@ -505,7 +502,8 @@ uint64_t queue_forward_turn(struct queue_replica *r, uint64_t now)
         w->busy_at = now;
         return wake_at;
     }
-    w->retry_at = w->retry_ns = 0;
+    w->retry_at = 0;
+    retry_reset(&w->backoff);
     if (now < w->busy_at + IDLE_NS) {
         return w->busy_at + IDLE_NS;
     }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What queue_forward.c and queue_forward_end.c share. Thread: the service's worker.
 #pragma once
+#include "node/base/retry.h"
 #include "node/queue/leader/queue_leader.h"
 #include "node/queue/leader/queue_reader.h"
 
@@ -55,7 +56,8 @@ struct queue_forwarding {
     uint32_t nodes_changes;          // The service's count at the last turn.
     uint64_t settings_version;       // Likewise, of the queue's settings.
     struct queue_counters *counted;  // The node's counters for queues of its kind.
-    uint64_t retry_ns, warn_at, warn_of_loss_at, busy_at;
+    struct retry backoff;
+    uint64_t warn_at, warn_of_loss_at, busy_at;
     struct buf keys, header, annotations, command;  // Scratch.
 };
 

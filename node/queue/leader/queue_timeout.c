@@ -6,12 +6,12 @@
 // starts the full time again. Deliveries that are sent within 1/64 of the timeout share one timestamp, that
 // of the last.
 #include "node/base/feature.h"
+#include "node/base/retry.h"
 #include "node/queue/leader/queue_leader.h"
 
 enum {
     STEPS = 64,
     CHECK_INTERVAL_NS = 50 * QUEUE_NS_PER_MS,  // A check walks all consumers of the queue.
-    TELL_AGAIN_NS = 1000 * QUEUE_NS_PER_MS,
 };
 #define TIMEOUT_MAX_MS (1ull << 40)
 
@@ -132,7 +132,7 @@ static void check_consumer(struct queue_server_consumer *c, uint64_t now)
         check_by(c, at > now + CHECK_INTERVAL_NS ? at : now + CHECK_INTERVAL_NS);
     }
     if (overdue > 0) {
-        check_by(c, now + TELL_AGAIN_NS);
+        check_by(c, now + retry_shortest_ns(RETRY_UNANSWERED));
         tell(c, steps[overdue - 1].through, timeout_ms);
     }
 }

@@ -6,10 +6,9 @@
 // has been replaced without knowing it sees no use either. It therefore commits a tick before it asks for the
 // deletion, which proves that it still leads. A pause counts as use. Dead letters are forwarded before a
 // queue goes.
+#include "node/base/retry.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/leader/queue_leader.h"
-
-enum { ASK_AGAIN_NS = 1000 * QUEUE_NS_PER_MS };
 
 void queue_unused_renew(struct queue_replica *r)
 {
@@ -71,7 +70,7 @@ uint64_t queue_unused_turn(struct queue_replica *r, uint64_t now)
     struct queue_duties *d = queue_lead_duties(r);
     const struct queue_hooks *hooks = &r->service->hooks;
     if (now >= d->ask_at) {
-        d->ask_at = now + ASK_AGAIN_NS;
+        d->ask_at = now + retry_longest_ns(RETRY_FAILED);
         if (hooks->unused) {
             hooks->unused(hooks->ctx, r->owner);
         }

@@ -1,10 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What publishers, readers and queries have in common, and the small calls that need no replica.
-#include "node/base/backoff.h"
+#include "node/base/retry.h"
 #include "node/queue/stream/stream_parts.h"
-
-#define BACK_OFF_FIRST_NS (5 * NS_PER_MS)
-enum { BACK_OFF_DOUBLINGS = 6 };
 
 static void on_timer(struct stream_timer *timer)
 {
@@ -55,7 +52,10 @@ void stream_reroute_clients(struct stream *st)
 
 uint64_t stream_client_back_off(struct stream_client *c)
 {
-    return c->service->now_ns + backoff_after(c->failures++, BACK_OFF_FIRST_NS, BACK_OFF_DOUBLINGS);
+    if (c->failures++ == 0) {
+        retry_reset(&c->retry);
+    }
+    return retry_later(&c->retry, RETRY_SOON, c->service->now_ns);
 }
 
 uint32_t stream_reachable_leader(const struct stream *st)

@@ -6,11 +6,11 @@
 // overlaps any majority before it (Raft dissertation, section 4.1). A new replica starts as a learner that
 // does not count.
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/queue/stream/stream_replica.h"
 
 #define PAUSE_NS (1000 * NS_PER_MS)  // Publishes wait at most this long for others to catch up.
-#define PROMOTE_RETRY_NS (1000 * NS_PER_MS)
-#define MOVE_RETRY_NS (200 * NS_PER_MS)
+#define PROMOTE_WITHIN_NS (1000 * NS_PER_MS)
 enum { PAUSE_LAG_CHUNKS = 1024 };  // They do not wait for a replica that is further behind.
 
 static bool can_change(const struct stream_replica *r)
@@ -209,7 +209,7 @@ static bool promote_learners(struct stream_replica *r)
         has_learner = true;
         if (r->service->now_ns >= feed->promote_until_ns) {
             feed->promote_index = chunklog_status(r->log)->committed.index;
-            feed->promote_until_ns = r->service->now_ns + PROMOTE_RETRY_NS;
+            feed->promote_until_ns = r->service->now_ns + PROMOTE_WITHIN_NS;
         }
         if (r->ops->stored_by(r->engine, i) >= feed->promote_index &&
             stream_node(r->service, g.members[i].node_id).is_alive) {
@@ -235,7 +235,7 @@ static void follow_move(struct stream_replica *r)
             members_request(r, QUESTION_DELETE_REPLICA, g->move_from);
         }
         // After a pause that was in vain, publishers get as much time again.
-        r->move_at_ns = now + (r->pause_node != 0 ? 2 * PAUSE_NS : MOVE_RETRY_NS);
+        r->move_at_ns = now + (r->pause_node != 0 ? 2 * PAUSE_NS : retry_shortest_ns(RETRY_FAILED));
     }
     replica_wake_at(r, r->move_at_ns);
 }

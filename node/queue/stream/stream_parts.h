@@ -2,6 +2,7 @@
 // The service and its view of a stream, shared by the files of this folder. Owner thread: the worker.
 #pragma once
 #include "node/base/map.h"
+#include "node/base/retry.h"
 #include "node/base/timer_heap.h"
 #include "node/base/units.h"
 #include "node/queue/queue_report.h"
@@ -53,6 +54,7 @@ struct stream_client {
     struct stream_timer timer;  // Wakes the client.
     uint32_t asked_node;        // Where its requests under way went; 0 if there are none.
     uint32_t failures;          // In a row, for the pause before the next attempt.
+    struct retry retry;
 };
 
 struct stream_client_ops {

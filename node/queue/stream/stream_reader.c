@@ -9,7 +9,7 @@
 
 enum {
     AHEAD_BYTES = 1 << 20,  // The next request is made while less than this waits to be consumed.
-    DAMAGED_ROUNDS = 8,     // A reader ends after every replica has reported the damage this many times.
+    DAMAGED_ROUNDS = 12,    // A reader ends after every replica has reported the damage this many times.
     END_QUERY_MS = 2000,    // Between two questions of a reader that is too far behind to ask for chunks.
 };
 

@@ -4,6 +4,7 @@
 //
 // One piece is under way at a time. A request that cannot be served gets no answer, and is repeated.
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/queue/stream/stream_replica.h"
 #include <inttypes.h>
 #include <stdlib.h>
@@ -12,12 +13,11 @@ enum {
     PIECE_BYTES = 1 << 20,
     READS_MAX = 2,  // Of a worker, with those for followers that catch up, which thus come first.
 };
-#define ASK_AGAIN_NS NS_PER_S
 #define MISMATCH_NS (60 * NS_PER_S)
 
 struct stream_refill {
     uint64_t base, next;  // What was last asked for.
-    uint64_t ask_at_ns;   // When the same is asked for again.
+    struct retry retry;   // When the same is asked for again.
     uint64_t rest_until_ns;
 };
 
@@ -46,12 +46,15 @@ void refill_run(struct stream_replica *r, int source)
     }
     struct stream_refill *f = r->refill;
     uint64_t next;
-    replica_wake_at(r, now + ASK_AGAIN_NS);
+    replica_wake_at(r, now + retry_shortest_ns(RETRY_UNANSWERED));
     if (now < f->rest_until_ns || !chunklog_refill_next(r->log, &next)) {
         return;
     }
-    if (f->base != base->index || f->next != next || now >= f->ask_at_ns) {
-        *f = (struct stream_refill){.base = base->index, .next = next, .ask_at_ns = now + ASK_AGAIN_NS};
+    if (f->base != base->index || f->next != next) {
+        *f = (struct stream_refill){.base = base->index, .next = next};
+    }
+    if (retry_is_due(&f->retry, now)) {
+        retry_later(&f->retry, RETRY_UNANSWERED, now);
         const struct stream_head_wire head = {.kind = PACKET_REFILL, .index = base->index, .value = next};
         replica_send(r, (uint32_t)source, head, NULL, 0);
     }

@@ -6,12 +6,12 @@
 #include "node/base/feature.h"
 #include "node/base/host_error.h"
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/queue/stream/stream_replica.h"
 #include <inttypes.h>
 #include <stdlib.h>
 
-enum { DAMAGES_MAX = 8 };  // A further one replaces the oldest, which is found again later.
-#define ASK_AGAIN_NS (500 * NS_PER_MS)
+enum { DAMAGES_MAX = 8 };                  // A further one replaces the oldest, which is found again later.
 #define UNREADABLE_NS (10000 * NS_PER_MS)  // A read error or a missing file gets this long to pass.
 
 struct damage {
@@ -171,7 +171,7 @@ static void ask(struct stream_replica *r, struct damage *d)
     assert(r->engine != NULL);
     assert(d->index > chunklog_status(r->log)->base.index);
     const struct stream_grant *g = &r->stream->grant;
-    d->ask_at_ns = r->service->now_ns + ASK_AGAIN_NS;
+    d->ask_at_ns = r->service->now_ns + retry_shortest_ns(RETRY_UNANSWERED);
     d->epoch = g->epoch;
     d->lacking = 0;
     struct chunk_slice slice;
@@ -258,7 +258,7 @@ static void answer(struct stream_replica *r, const struct fetch_read *read, cons
 // until it has its answer, so a longer pause between its questions ends the series.
 static bool stays_unreadable(struct stream_replica *r, const struct fetch_read *read)
 {
-    if (r->failed_ns == 0 || read->asked_ns > r->failed_ns + 4 * ASK_AGAIN_NS) {
+    if (r->failed_ns == 0 || read->asked_ns > r->failed_ns + 4 * retry_shortest_ns(RETRY_UNANSWERED)) {
         r->failing_ns = read->asked_ns;
     }
     r->failed_ns = clock_mono_ns(r->service->config.store.clock);

@@ -7,12 +7,10 @@
 #include "node/queue/stream/stream_replica.h"
 #include "node/base/history.h"
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/queue/queue_engine.h"
 #include <inttypes.h>
 #include <stdlib.h>
-
-#define GRANT_RETRY_NS (100 * NS_PER_MS)
-#define REOPEN_RETRY_NS (10000 * NS_PER_MS)
 
 void replica_wake(struct stream_replica *r)
 {
@@ -199,7 +197,7 @@ void replica_record_changed(struct stream_replica *r)
 void replica_grant_written(struct stream_replica *r, enum rc rc)
 {
     if (rc != RC_OK && rc != RC_CONFLICT) {
-        r->grant_at_ns = clock_mono_ns(r->service->config.store.clock) + GRANT_RETRY_NS;
+        r->grant_at_ns = clock_mono_ns(r->service->config.store.clock) + retry_shortest_ns(RETRY_FAILED);
     }
     r->must_check_members = true;
     replica_wake(r);
@@ -288,7 +286,7 @@ void replica_abandon_epoch(struct stream_replica *r)
     log_error(STREAM_FORMAT ": its newest segment cannot be read, so this replica gives up the lead and "
                             "goes on with what its files hold",
               STREAM_ARGS(r->stream));
-    r->reopen_at_ns = now + REOPEN_RETRY_NS;
+    r->reopen_at_ns = now + retry_longest_ns(RETRY_RARELY);
     r->abandoned_epoch = r->epoch + 1;
     r->broken_through = 0;
     replica_suspend(r);

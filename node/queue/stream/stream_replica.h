@@ -13,7 +13,7 @@ struct stream_feed {
     uint64_t chunks_first, chunks_last;
     // Unacknowledged bytes: `old_bytes` were sent through `mark_index`, and `new_bytes` after it.
     uint64_t mark_index, old_bytes, new_bytes;
-    uint64_t read_at_ns;  // No read for it starts before this.
+    struct retry read_retry;  // No read for it starts before this is due.
     // A learner votes if it has stored `promote_index` by `promote_until_ns`.
     uint64_t promote_index, promote_until_ns;
     uint32_t readers;

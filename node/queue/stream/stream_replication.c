@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Chunks between replicas: the leader feeds its followers, from memory or from disk and each at its own pace.
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/queue/stream/stream_replica.h"
 #include <inttypes.h>
 
@@ -9,7 +10,6 @@ enum {
     WINDOW_BYTES = 8 << 20,  // Sent to one follower and not acknowledged.
     FEED_READS_MAX = 4,      // Per worker, so that filling many replicas leaves the disk to readers too.
 };
-#define READ_RETRY_NS (100 * NS_PER_MS)
 
 // ---- the leader ----
 
@@ -39,7 +39,7 @@ static void on_feed_read(void *ctx, const struct chunklog_result *result)
         feed->chunks_last = result->last_index;
     } else {
         repair_note(r, result);
-        feed->read_at_ns = clock_mono_ns(r->service->config.store.clock) + READ_RETRY_NS;
+        retry_later(&feed->read_retry, RETRY_FAILED, clock_mono_ns(r->service->config.store.clock));
     }
     replica_wake(r);
 }
@@ -48,8 +48,8 @@ static void read_for(struct stream_replica *r, uint32_t position, const struct c
 {
     struct stream_feed *feed = &r->feeds[position];
     assert(!feed->is_reading);
-    if (r->service->now_ns < feed->read_at_ns) {
-        replica_wake_at(r, feed->read_at_ns);
+    if (r->service->now_ns < feed->read_retry.at_ns) {
+        replica_wake_at(r, feed->read_retry.at_ns);
     } else if (r->service->feed_reads >= FEED_READS_MAX) {
         replica_block(r);
     } else {

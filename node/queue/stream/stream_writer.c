@@ -6,6 +6,7 @@
 // requests wait in order until it has, or while the replicas are too far behind.
 #include "node/base/cluster_time.h"
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/queue/stream/stream_batch.h"
 #include "node/queue/stream/stream_copy.h"
 #include "node/queue/stream/stream_replica.h"
@@ -19,7 +20,6 @@ enum {
     SNAPSHOT_CHUNKS = 512,  // Bounds the trailers that a new leader reads.
 };
 #define IDLE_NS (5000 * NS_PER_MS)
-#define LOAD_RETRY_NS (100 * NS_PER_MS)
 // The unused offsets before a copy take one chunk for every 2^31, all in one turn, so their number is
 // bounded.
 #define COPY_GAP_MAX (UINT64_C(1) << 46)
@@ -42,7 +42,8 @@ struct stream_writer {
     struct list confirms, answers;    // Waiters, in the order of their indexes.
     size_t uncommitted_bytes;
     uint64_t barrier_wanted, barrier_started, barrier_passed;
-    uint64_t load_at_ns, idle_at_ns;
+    struct retry load_retry;
+    uint64_t idle_at_ns;
     uint64_t chunks_since_snapshot;
     struct stream_burst burst;
 
@@ -415,7 +416,7 @@ static void on_loaded(void *ctx, const struct chunklog_result *result)
         w->chunks_since_snapshot = result->chunks;
     } else {
         repair_note(r, result);
-        w->load_at_ns = clock_mono_ns(r->service->config.store.clock) + LOAD_RETRY_NS;
+        retry_later(&w->load_retry, RETRY_FAILED, clock_mono_ns(r->service->config.store.clock));
     }
     if (result->rc == RC_CORRUPT && result->damaged_index == 0) {
         replica_abandon_epoch(r);
@@ -427,8 +428,8 @@ static void load(struct stream_replica *r)
 {
     struct stream_writer *w = r->writer;
     const struct chunklog_status *log = chunklog_status(r->log);
-    if (r->service->now_ns < w->load_at_ns) {
-        replica_wake_at(r, w->load_at_ns);
+    if (r->service->now_ns < w->load_retry.at_ns) {
+        replica_wake_at(r, w->load_retry.at_ns);
     } else if (!w->is_loading && log->written == log->last.index) {
         const struct load ctx = {.ref = replica_ref(r), .epoch = r->epoch};
         w->is_loading = true;

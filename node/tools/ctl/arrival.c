@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/tools/ctl/arrival.h"
 #include "node/base/minmax.h"
+#include "node/base/retry.h"
 #include "node/tools/ctl/backup.h"
 #include "node/tools/ctl/plan_rows.h"
-
-enum { RETENTION_POLL_MS = 20 };
 
 static uint64_t count_at(json_t *object, const char *key)
 {
@@ -36,6 +35,7 @@ json_t *arrival_count(struct target *t, json_t *queue, struct queue_count *out)
 static json_t *await_retention(struct target *t, json_t *stream, int64_t max_bytes, bool *has_cut)
 {
     const uint64_t deadline_ms = client_now_ms() + command_timeout_ms(t->command);
+    struct retry retry = {0};
     for (;;) {
         json_t *answer = backup_ask(t, backup_request(t, "load_extent", stream));
         if (!backup_is_ok(answer)) {
@@ -52,7 +52,7 @@ static json_t *await_retention(struct target *t, json_t *stream, int64_t max_byt
         if (client_now_ms() >= deadline_ms) {
             return cli_error(EXIT_TEMPFAIL, "the stream is still above its max-length-bytes");
         }
-        client_pause_ms(RETENTION_POLL_MS);
+        client_pause_ms(retry_pause_ms(&retry, RETRY_SOON));
     }
 }
 

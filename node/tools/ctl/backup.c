@@ -5,10 +5,11 @@
 // backup starts again. The last attempt saves such a queue as it is then, and says so. What has gone to
 // standard output cannot be taken back, so such a backup fails where one to a file would start again.
 #include "node/tools/ctl/backup.h"
+#include "node/base/retry.h"
 #include "node/mgmt/json.h"
 #include <unistd.h>
 
-enum { ATTEMPTS_MAX = 5, CUTS_MAX = 3, RETRY_MS = 200 };
+enum { ATTEMPTS_MAX = 5, CUTS_MAX = 3 };
 
 static const char failed[] = "no backup was written";
 
@@ -125,6 +126,7 @@ static json_t *save_queue(struct backup *b, json_t *queue)
     const struct backup_mark mark = b->file.at;
     const struct backup_totals totals = b->totals;
     bool is_in_cut = b->cut.token != 0;
+    struct retry retry = {0};
     for (int attempt = 1;; attempt++) {
         json_t *error = copy_queue(b, queue, is_in_cut);
         const bool had_begun = b->file.at.position > mark.position;
@@ -148,7 +150,7 @@ static json_t *save_queue(struct backup *b, json_t *queue)
             return give_up_queue(b, queue, error);
         }
         json_decref(error);
-        client_pause_ms(RETRY_MS);
+        client_pause_ms(retry_pause_ms(&retry, RETRY_FAILED));
     }
 }
 
@@ -294,12 +296,13 @@ json_t *backup_run(struct target *t)
         return cli_error(EXIT_USAGE, "a backup is not written to a terminal; redirect standard output");
     }
     bool is_newest = false;
+    struct retry retry = {0};
     for (int cuts = 1;; cuts++) {
         json_t *result = attempt(t, cuts >= CUTS_MAX, &is_newest);
         if (!backup_is_cut_lost(result)) {
             return result;
         }
         json_decref(result);
-        client_pause_ms(RETRY_MS);
+        client_pause_ms(retry_pause_ms(&retry, RETRY_FAILED));
     }
 }

@@ -2,6 +2,7 @@
 #include "node/tools/ctl/client.h"
 #include "consensus/peer/handshake.h"
 #include "node/base/dial.h"
+#include "node/base/retry.h"
 #include "node/mgmt/json.h"
 #include "node/net/tls.h"
 #include "node/tools/ctl/socket_path.h"
@@ -13,7 +14,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { READ_BYTES = 64 << 10, BACKLOG_RETRY_MS = 10 };
+enum { READ_BYTES = 64 << 10 };
 
 uint64_t client_now_ms(void)
 {
@@ -83,8 +84,9 @@ static int connect_to(struct client *c, const struct sockaddr *address, socklen_
     }
     int error;
     // A Unix socket says EAGAIN while its backlog is full.
+    struct retry retry = {0};
     while ((error = connect(fd, address, len) == 0 ? 0 : errno) == EAGAIN && client_now_ms() < deadline_ms) {
-        client_pause_ms(BACKLOG_RETRY_MS);
+        client_pause_ms(retry_pause_ms(&retry, RETRY_SOON));
     }
     if (error == EINPROGRESS) {
         error = ETIMEDOUT;

@@ -9,6 +9,7 @@
 #include "node/base/listen_socket.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/base/thread.h"
 #include "node/tools/ctl/socket_path.h"
 #include "node/mgmt/hand_over.h"
@@ -25,8 +26,6 @@ enum {
     CLIENTS_MAX = 24,  // Each takes a descriptor. Further local ones wait in the backlog.
     BACKLOG = 256,
     IDLE_MS = 10000,  // A client that neither sends a request nor takes its answer is then closed.
-    ACCEPT_AGAIN_MS = 50,
-    LISTEN_AGAIN_MS = 1000,
 };
 
 struct ctl_socket {
@@ -40,6 +39,7 @@ struct ctl_socket {
     uint32_t clients;
     _Atomic bool shared_stop;
     pthread_t thread;
+    struct retry retry;  // For accept_timer.
 };
 
 // A client. Freed when its handles are closed and no request is under way.
@@ -296,7 +296,7 @@ static void on_connection(uv_poll_t *listener, int status, int events)
     int fd;
     if (s->clients >= CLIENTS_MAX || listen_socket_accept(s->fd, &fd) != RC_OK) {
         uv_poll_stop(listener);  // The connection stays in the backlog, so polling would spin.
-        uv_timer_start(&s->accept_timer, accept_again, ACCEPT_AGAIN_MS, 0);
+        uv_timer_start(&s->accept_timer, accept_again, retry_pause_ms(&s->retry, RETRY_SOON), 0);
         return;
     }
     struct client *c = mem_zalloc(sizeof(*c));
@@ -364,7 +364,7 @@ static void listen_again(uv_timer_t *t)
         log_notice("the command socket %s is open now", s->config.path);
         watch_listener(s);
     } else {
-        uv_timer_start(t, listen_again, LISTEN_AGAIN_MS, 0);
+        uv_timer_start(t, listen_again, retry_pause_ms(&s->retry, RETRY_FAILED), 0);
     }
 }
 
@@ -386,7 +386,7 @@ enum rc ctl_socket_start(const struct ctl_socket_config *config, struct ctl_sock
     } else if (error == ENOSPC || error == EDQUOT) {
         log_error("cannot create the command socket %s, because there is no free inode or block; trying again every second",
                   s->config.path);
-        uv_timer_start(&s->accept_timer, listen_again, LISTEN_AGAIN_MS, 0);
+        uv_timer_start(&s->accept_timer, listen_again, retry_pause_ms(&s->retry, RETRY_FAILED), 0);
     } else {
         log_error("cannot listen on the command socket %s: %s", s->config.path, strerror(error));
         return RC_SYSTEM;

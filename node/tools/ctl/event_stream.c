@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // consume_event_stream: asks the node for its next events again and again, and prints them.
+#include "node/base/retry.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
 #include "node/tools/ctl/local_verbs.h"
 #include <stdio.h>
 
-enum { POLL_MS = 100, ASK_TIMEOUT_MS = 30000 };
+enum { ASK_TIMEOUT_MS = 30000 };
 
 // Returns false if nobody reads them any more.
 static bool print_events(json_t *object)
@@ -36,6 +37,7 @@ json_t *event_stream_run(struct target *t)
         return cli_error(EXIT_USAGE, "Error (argument validation): --duration takes seconds");
     }
     const uint64_t end_ms = client_now_ms() + duration_ms;
+    struct retry retry = {0};
     for (json_int_t next = 0;;) {
         const bool is_last = client_now_ms() >= end_ms;
         json_t *request = json_pack("{s:s, s:[o], s:{s:s*}}", "verb", "local_events", "args",
@@ -54,7 +56,7 @@ json_t *event_stream_run(struct target *t)
             return json_pack("{s:i}", "exit", EXIT_OK);
         }
         if (next == before) {
-            client_pause_ms(POLL_MS);
+            client_pause_ms(retry_pause_ms(&retry, RETRY_SOON));
         }
     }
 }

@@ -2,6 +2,7 @@
 #include "node/tools/ctl/local_verbs.h"
 #include "node/base/base64.h"
 #include "node/base/escape.h"
+#include "node/base/retry.h"
 #include "node/broker/access/password.h"
 #include "node/config/data_owner.h"
 #include "node/mgmt/cluster/host_network.h"
@@ -15,8 +16,6 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
-
-enum { POLL_MS = 20 };
 
 static json_t *ok_answer(const struct target *t, json_t *message)
 {
@@ -88,13 +87,14 @@ static bool is_running(long pid)
 static json_t *await_exit(struct target *t, long pid, json_t *answer)
 {
     const uint64_t deadline_ms = client_now_ms() + command_timeout_ms(t->command);
+    struct retry retry = {0};
     while (is_ok(answer) && is_running(pid)) {
         if (client_now_ms() >= deadline_ms) {
             json_decref(answer);
             return cli_error(EXIT_TEMPFAIL, "the node was told to stop, but process %ld is still running",
                              pid);
         }
-        client_pause_ms(POLL_MS);
+        client_pause_ms(retry_pause_ms(&retry, RETRY_SOON));
     }
     return answer;
 }
@@ -143,7 +143,9 @@ static json_t *wait_for_process(struct target *t)
                          "Error (argument validation): give either a pid file or --pid with a number");
     }
     const uint64_t deadline_ms = client_now_ms() + command_timeout_ms(t->command);
-    for (uint64_t now; (now = client_now_ms()) < deadline_ms; client_pause_ms(POLL_MS)) {
+    struct retry retry = {0};
+    for (uint64_t now; (now = client_now_ms()) < deadline_ms;
+         client_pause_ms(retry_pause_ms(&retry, RETRY_SOON))) {
         const long pid = path ? read_pid_file(path) : (long)number;
         if (pid < 0 || (pid > 0 && !is_running(pid))) {
             return cli_error(EXIT_UNAVAILABLE, pid < 0 ? "garbage_in_pid_file" : "process_not_running");

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // log_tail and log_tail_stream. The node names its log file, and this program reads it.
 #include "node/base/escape.h"
+#include "node/base/retry.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
 #include "node/tools/ctl/local_verbs.h"
@@ -10,7 +11,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 
-enum { TAIL_LINES = 50, TAIL_BYTES_MAX = 16 << 20, POLL_MS = 100 };
+enum { TAIL_LINES = 50, TAIL_BYTES_MAX = 16 << 20 };
 
 // Returns an error, or NULL.
 static json_t *open_log(struct target *t, char path[PATH_MAX], FILE **out)
@@ -119,7 +120,9 @@ json_t *log_tail_stream_run(struct target *t)
     if (command_is_chatty(t->command)) {
         printf("Streaming logs from node %s ...\n", escape_name(span_str(target_label(t))).text);
     }
-    for (const uint64_t end_ms = client_now_ms() + duration_ms;; client_pause_ms(POLL_MS)) {
+    struct retry retry = {0};
+    for (const uint64_t end_ms = client_now_ms() + duration_ms;;
+         client_pause_ms(retry_pause_ms(&retry, RETRY_SOON))) {
         FILE *next = successor(f, path);
         const bool is_read = print_new_lines(f);
         if (next) {

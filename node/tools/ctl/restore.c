@@ -5,6 +5,7 @@
 // Streams are loaded first, because a message that expires into one would take an offset that the backup
 // needs. Dead letters come last, so that they arrive behind what their targets held. Only MQTT's
 // sessions follow them, because those may publish their wills.
+#include "node/base/retry.h"
 #include "node/message/mqtt_record.h"
 #include "node/mgmt/definitions/old_entries.h"
 #include "node/queue/queue_export_offset.h"
@@ -14,7 +15,6 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-enum { ALARM_POLL_MS = 500 };
 enum {
     PIECE_BYTES = 512 << 10
 };  // Of the definitions in one request, so that no limit on a request applies.
@@ -419,6 +419,7 @@ static json_t *restore_pauses(struct restore *r)
 static json_t *load_batch(struct restore *r, struct content *c, const char *part)
 {
     const uint64_t deadline_ms = client_now_ms() + command_timeout_ms(r->target->command);
+    struct retry retry = {0};
     for (;;) {
         json_t *request = backup_request(r->target, "restore_write", c->queue);
         json_object_set_new(json_object_get(request, "options"), "part", json_string(part));
@@ -441,7 +442,7 @@ static json_t *load_batch(struct restore *r, struct content *c, const char *part
         }
         target_progress(r->target, json_string_value(json_object_get(answer, "error")));
         json_decref(answer);
-        client_pause_ms(ALARM_POLL_MS);
+        client_pause_ms(retry_pause_ms(&retry, RETRY_FAILED));
     }
 }
 

@@ -4,6 +4,7 @@
 #include "node/tools/ctl/target.h"
 #include "node/base/escape.h"
 #include "node/base/mem.h"
+#include "node/base/retry.h"
 #include "node/config/node_name.h"
 #include "node/mgmt/json.h"
 #include "node/protocol/registry.h"
@@ -15,7 +16,6 @@
 enum {
     GRACE_MS = 1500,  // The node keeps the deadline itself, and its answer says more than ours could.
     CONNECT_MS = 5000,
-    RETRY_MS = 50,
     LOGGED_PROGRESS_MS = 5000,  // Between lines of progress that do not go to a terminal.
 };
 
@@ -390,6 +390,7 @@ json_t *target_ask_patiently(struct target *t, json_t *request, uint64_t timeout
 {
     bool may_be_down = false;
     const uint64_t deadline_ms = client_now_ms() + timeout_ms;
+    struct retry retry = {0};
     for (uint64_t now = client_now_ms();; now = client_now_ms()) {
         json_t *answer = target_ask(t, request, deadline_ms > now ? deadline_ms - now : 1);
         const bool is_down =
@@ -414,6 +415,6 @@ json_t *target_ask_patiently(struct target *t, json_t *request, uint64_t timeout
             target_deinit(t);
             target_init(t, c);
         }
-        client_pause_ms(RETRY_MS);
+        client_pause_ms(retry_pause_ms(&retry, RETRY_SOON));
     }
 }

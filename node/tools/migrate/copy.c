@@ -9,6 +9,7 @@
 #include "node/tools/migrate/copy.h"
 #include "node/base/minmax.h"
 #include "node/base/percent.h"
+#include "node/base/retry.h"
 #include "node/tools/ctl/backup.h"
 #include "node/tools/migrate/http_get.h"
 #include <stdlib.h>
@@ -16,7 +17,6 @@
 enum {
     DEFAULT_DELIVERY_LIMIT = 20,
     QUIET_MS = 500,  // After this long without a message, the source is asked whether it has any.
-    RETURN_POLL_MS = 5,
     RETURN_WAIT_MS =
         2000,  // Requeued messages that are not ready after this long have expired or are delayed.
 };
@@ -180,6 +180,7 @@ static struct part take_by_consumer(struct batch *b, uint16_t wanted)
 static bool await_ready(struct source *s, uint32_t ready)
 {
     uint32_t seen = 0;
+    struct retry retry = {0};
     for (uint64_t grown_at_ms = client_now_ms();
          !s->failure[0] && client_now_ms() < grown_at_ms + RETURN_WAIT_MS;) {
         const uint32_t now = source_count(s).ready;
@@ -188,7 +189,7 @@ static bool await_ready(struct source *s, uint32_t ready)
         }
         grown_at_ms = now > seen ? client_now_ms() : grown_at_ms;
         seen = now;
-        client_pause_ms(RETURN_POLL_MS);
+        client_pause_ms(retry_pause_ms(&retry, RETRY_POLL));
     }
     return false;
 }

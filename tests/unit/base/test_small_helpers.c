@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Percent-encoding, decimal numbers, base64, backoff and the deque.
+// Percent-encoding, decimal numbers, base64 and the deque.
 // links: node/base
-#include "node/base/backoff.h"
 #include "node/base/base64.h"
 #include "node/base/decimal.h"
 #include "node/base/deque.h"
@@ -97,18 +96,6 @@ START_TEST(base64_has_the_vectors_of_its_specification)
 }
 END_TEST
 
-START_TEST(backoff_doubles_up_to_its_limit)
-{
-    ck_assert_uint_eq(backoff_next(0, 5, 30), 5);
-    ck_assert_uint_eq(backoff_next(10, 5, 30), 20);
-    ck_assert_uint_eq(backoff_next(20, 5, 30), 30);
-    ck_assert_uint_eq(backoff_next(UINT64_MAX - 1, 5, UINT64_MAX), UINT64_MAX);
-    ck_assert_uint_eq(backoff_after(0, 5, 3), 5);
-    ck_assert_uint_eq(backoff_after(2, 5, 3), 20);
-    ck_assert_uint_eq(backoff_after(200, 5, 3), 40);
-}
-END_TEST
-
 START_TEST(a_deque_keeps_its_order_when_it_grows_while_wrapped)
 {
     struct deque d = {0};
@@ -137,7 +124,6 @@ int main(void)
     tcase_add_test(t, a_decimal_number_ends_at_its_limit);
     tcase_add_test(t, only_digits_make_a_decimal_number);
     tcase_add_test(t, base64_has_the_vectors_of_its_specification);
-    tcase_add_test(t, backoff_doubles_up_to_its_limit);
     tcase_add_test(t, a_deque_keeps_its_order_when_it_grows_while_wrapped);
     return suite_run("small helpers", t);
 }
