@@ -180,18 +180,18 @@ START_TEST(a_slow_learner_holds_the_leaders_log_up_to_a_bound)
     struct glog *log = store_glog_find(s->nodes[0].store->workers, 100);
     uint64_t grown = 0, entries;
     const uint64_t bound = (32 << 20) + 2 * glog_bytes_in_segments(log, &entries);
-    ck_assert_uint_lt(bound, 70 << 20);
-    for (int i = 0; i < 8000; i++) {
+    const uint64_t count = bound / 10000 + 1000;
+    for (uint64_t i = 0; i < count; i++) {
         ck_assert_int_eq(propose(1, 0, 10000), RC_OK);
         run_ms(i % 100 == 99 ? 20 : 0);
         grown = glog_bytes_since_snapshot(log) > grown ? glog_bytes_since_snapshot(log) : grown;
         ck_assert(i > 1000 || status(1, 0).snapshot == sent);  // It is held for a while,
     }
-    ck_assert_uint_gt(status(1, 0).snapshot, sent);  // but not for 80 MB.
+    ck_assert_uint_gt(status(1, 0).snapshot, sent);  // but not beyond the bound.
     ck_assert_uint_lt(grown, bound + (4 << 20));  // Until the next log file is retired.
     executor_goes_on(&n->cold);
     run_ms(70000);
-    ck_assert_uint_eq(machine(3, 0)->entries, 11000);
+    ck_assert_uint_eq(machine(3, 0)->entries, 3000 + count);
     ck_assert_uint_eq(machine(3, 0)->chain, machine(1, 0)->chain);
 }
 END_TEST

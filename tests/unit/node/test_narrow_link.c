@@ -329,20 +329,36 @@ START_TEST(a_node_whose_links_all_lose_large_packets_is_cut_off)
 }
 END_TEST
 
+static TCase *add_part(Suite *suite, const char *name)
+{
+    TCase *tests = tcase_create(name);
+    tcase_set_timeout(tests, 170);
+    suite_add_tcase(suite, tests);
+    return tests;
+}
+
 int main(void)
 {
-    TCase *tests = tcase_create("narrow_link");
-    tcase_set_timeout(tests, 170);
+    Suite *suite = suite_create("narrow_link");
+    TCase *tests = add_part(suite, "catching_up");
     tcase_add_test(tests, the_simulated_link_has_its_delay_and_its_bandwidth);
     tcase_add_loop_test(tests, a_replica_catches_up_at_the_rate_of_the_link, 0,
                         sizeof(BACKLOGS) / sizeof(BACKLOGS[0]));
     tcase_add_test(tests, the_metadata_catches_up_at_the_rate_of_the_link);
+    tests = add_part(suite, "leaders");
     tcase_add_loop_test(tests, a_leader_stays_while_the_replica_that_it_needs_catches_up, 0, 2);
     tcase_add_loop_test(tests, a_message_that_takes_long_to_cross_is_sent_once, 0, 4);
+    tests = add_part(suite, "sharing");
     tcase_add_loop_test(tests, floods_share_a_full_link_and_a_quiet_queue_passes_them, 0,
                         sizeof(LOADS) / sizeof(LOADS[0]));
+    tests = add_part(suite, "together");
     tcase_add_loop_test(tests, floods_the_largest_message_and_a_catch_up_run_together, 0, 2);
+    tests = add_part(suite, "large_packets");
     tcase_add_loop_test(tests, a_link_that_loses_large_packets_is_bridged_and_reported, 0, 3);
     tcase_add_test(tests, a_node_whose_links_all_lose_large_packets_is_cut_off);
-    return suite_run("narrow_link", tests);
+    SRunner *runner = srunner_create(suite);
+    srunner_run_all(runner, CK_NORMAL);
+    const int failed = srunner_ntests_failed(runner);
+    srunner_free(runner);
+    return failed ? EXIT_FAILURE : EXIT_SUCCESS;
 }
