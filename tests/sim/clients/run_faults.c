@@ -67,10 +67,15 @@ static void break_link(struct sim *s, void *arg, uint64_t unused)
     (void)unused;
     struct run *run = arg;
     const uint32_t node = world_any_node(run->world);
+    const uint32_t other = node % world_nodes_count(run->world) + 1;
+    if (run_chance(run, 4)) {
+        world_lose_large_packets_for_good(run->world, node, other);
+        return;
+    }
     if (run_chance(run, 2)) {
         world_reject_at_cuts(run->world);
     }
-    world_break_link_for_good(run->world, node, node % world_nodes_count(run->world) + 1);
+    world_break_link_for_good(run->world, node, other);
 }
 
 void run_break_link_soon(struct run *run)

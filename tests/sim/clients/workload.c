@@ -61,6 +61,13 @@ static struct run *prepare(struct world *w)
         run->operator_actions &= ~OPERATOR_REVOKE;  // It makes a run longer.
     }
     run->breaks_link = run_chance(run, 4);
+    if (run_chance(run, 6)) {
+        struct world_link link = {.bits_per_s = run_between(run, 25, 200) * 1000000};
+        link.delay_ns = run_between(run, 0, 20 * SIM_MS);
+        link.queue_ns = run_between(run, SIM_MS, 50 * SIM_MS);
+        world_set_link(w, 0, 0, link);
+        world_count(w, "narrow_networks", 1);
+    }
     if (run_chance(run, 4)) {
         workload_forbid_faults(run);
         run->operator_actions &= ~(OPERATOR_CLOSE | OPERATOR_RESTART_LINK);

@@ -367,6 +367,19 @@ void world_break_link_for_good(struct world *w, uint32_t node, uint32_t other)
     }
 }
 
+void world_lose_large_packets_for_good(struct world *w, uint32_t node, uint32_t other)
+{
+    // The nodes find out only with their next padded heartbeat, so the fault counts for that second.
+    if (world_inject(w, WORLD_BROKEN_LINK, node, other, SIM_MS)) {
+        sim_log(&w->sim, "fault: that link goes on losing large packets");
+        world_count(w, "links_that_lose_large_packets", 1);
+        w->links[node - 1][other - 1].shape.packet_bytes = w->links[other - 1][node - 1].shape.packet_bytes =
+            1400;
+        mark(machine_of(w, node), WORLD_BROKEN_LINK, w->sim.now + SIM_S);
+        sim_at(&w->sim, SIM_S, on_settle, w, 0);
+    }
+}
+
 void world_pause_before_sending(struct world *w, enum world_port port, struct span bytes,
                                 uint64_t duration_ns)
 {

@@ -122,6 +122,7 @@ void world_set_steady(struct world *w, uint64_t client_buffer_bytes)
                                         .client_buffer_bytes = client_buffer_bytes,
                                         .peer_buffer_bytes = 1 << 20,
                                         .sync_delay_min = 200 * SIM_US};
+    world_set_link(w, 0, 0, (struct world_link){0});
 }
 
 void world_set_large_buffers(struct world *w)

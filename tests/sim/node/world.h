@@ -139,6 +139,7 @@ void world_reject_at_cuts(struct world *w);
 // Breaks the link between two nodes for the rest of the run. It counts as a fault only at this moment, since
 // the third node is expected to bridge it.
 void world_break_link_for_good(struct world *w, uint32_t node, uint32_t other);
+void world_lose_large_packets_for_good(struct world *w, uint32_t node, uint32_t other);  // Likewise.
 
 // What lies between two nodes. Each direction has its own bandwidth and queue, which all connections share.
 struct world_link {
