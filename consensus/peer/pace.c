@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// If the kernel still has unsent bytes when the next write comes, the link sets the rate, and the burst
-// follows that. Otherwise the burst itself may be the limit, and it grows.
+// If the kernel refuses bytes or has unsent ones, the link sets the rate, and the burst follows that.
+// Otherwise the burst itself may be the limit, and it grows.
 #include "consensus/peer/pace.h"
 #include "consensus/host/net.h"
 #include "node/base/limits.h"
@@ -33,7 +33,7 @@ static size_t next_burst(const struct pace *p, uint64_t bytes, uint64_t elapsed_
     if (bytes == 0) {
         return p->burst;
     }
-    if (unsent == 0 && p->has_emptied) {
+    if (unsent == 0 && !p->was_refused) {
         return bytes >= p->burst && elapsed_ms < IDLE_MS ? max_u64(2 * p->burst, measured) : p->burst;
     }
     if (unsent == 0) {
@@ -47,8 +47,11 @@ static size_t next_burst(const struct pace *p, uint64_t bytes, uint64_t elapsed_
 
 void pace_measure(struct pace *p, const struct output *o, int fd, uint64_t now_ms)
 {
+    if (output_bytes(o) == 0) {
+        return;
+    }
     p->writes++;
-    p->has_emptied |= output_bytes(o) == o->pieces_bytes;
+    p->was_refused |= output_bytes(o) > o->pieces_bytes;
     if (now_ms < p->measured_ms + PERIOD_MS) {
         return;
     }
@@ -56,7 +59,7 @@ void pace_measure(struct pace *p, const struct output *o, int fd, uint64_t now_m
     const uint64_t bytes = o->taken - min_u64(o->taken, p->sent + unsent);  // TLS adds to what is unsent.
     const size_t burst = next_burst(p, bytes, now_ms - p->measured_ms, unsent);
     p->writes = 0;
-    p->has_emptied = false;
+    p->was_refused = false;
     p->burst = min_size(max_u64(burst, NET_BURST_MIN), NET_BURST_MAX);
     p->sent += bytes;
     p->measured_ms = now_ms;

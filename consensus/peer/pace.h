@@ -11,7 +11,7 @@ struct pace {
     uint64_t measured_ms;  // When `sent` was noted.
     uint64_t sent;
     uint32_t writes;   // Since then,
-    bool has_emptied;  // and whether one of them has left nothing in the output.
+    bool was_refused;  // and whether one of them has left something in the output.
 };
 
 void pace_init(struct pace *p, const struct output *o);
