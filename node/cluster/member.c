@@ -389,7 +389,10 @@ static void write_founding(struct cluster *n)
 static uint64_t reconcile(struct cluster *n, uint64_t now)
 {
     struct group *g = metastore_group(n->metastore);
-    if (now < n->reconcile_at_ns || !g) {
+    if (!g) {
+        return now + retry_shortest_ns(RETRY_POLL);
+    }
+    if (now < n->reconcile_at_ns) {
         return n->reconcile_at_ns;
     }
     struct consensus_status s;
