@@ -12,10 +12,10 @@
 // proven by a fence first (law 3, CR-05). A change is told to all workers before any request is answered
 // whose index covers it.
 #include "metastore/metastore_internal.h"
+#include "node/base/retry.h"
 #include "node/base/turn.h"
 
 #define COMMIT_NS (50ull * MS)  // Decision 12.
-#define PROOF_RETRY_NS (200ull * MS)
 #define PROOF_LOG_NS (10000ull * MS)
 
 void metastore_post(struct metastore *m, uint32_t worker, void (*fn)(void *), void *arg)
@@ -258,7 +258,7 @@ void metastore_proof_done(struct metastore *m, enum rc rc)
         return;
     }
     const uint64_t at = metastore_now(m);
-    m->proof_at = at + PROOF_RETRY_NS;
+    m->proof_at = at + retry_shortest_ns(RETRY_FAILED);
     if (at >= m->proof_log_at) {
         m->proof_log_at = at + PROOF_LOG_NS;
         log_notice("metadata store: waiting for a majority that knows what exists (%s)", rc_text(rc));

@@ -28,6 +28,7 @@
 #include "consensus/wal/sync_times.h"
 #include "node/base/cpu_clock.h"
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/base/ring.h"
 #include <pthread.h>
 #include <semaphore.h>
@@ -39,7 +40,6 @@ enum {
     RING_SLOTS = 1024,   // Submissions of one worker on their way; one is made per loop turn.
     SLOW_DISK_NS_PER_BYTE = 20,  // 50 MB/s.
     SMALL_AFTER = 10,     // Tries until a smaller file will do: until then retirement may have made room for a whole one.
-    ROOM_RETRY_MS = 100,  // A batch without room for its file is tried again so often, and when a file is retired.
     MARK_AFTER_MS = 10,  // Quiet time after which the last batch gets a mark (README.md).
     FILL_EVERY_MS = 8,    // Between two slices of zeros (wal_fill): 32 MB/s, which a slow disk can bear.
     FILL_BATCH_MAX = 32 << 10,  // Beside longer batches a sync is paid for by many, and the disk has enough to do;
@@ -441,7 +441,7 @@ static enum rc write_alone(struct wal_thread *t)
     const bool is_roll = t->wal->batch.is_roll;
     const enum rc rc = t->tries < SMALL_AFTER ? wal_write(t->wal) : wal_write_small(t->wal);
     t->tries = host_error_is_temporary(rc) ? t->tries + 1 : 0;
-    t->retry_ns = t->tries > 0 ? now_ns() + ROOM_RETRY_MS * 1000000ull : 0;
+    t->retry_ns = t->tries > 0 ? now_ns() + retry_shortest_ns(RETRY_FAILED) : 0;
     tell(t, &t->shared_is_stuck, rc == RC_NO_SPACE, "the log's next file");
     if (rc == RC_OK) {
         wal_complete(t->wal, rc);

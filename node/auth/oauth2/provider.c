@@ -4,6 +4,7 @@
 // its key only shortens that delay, so there is never more than one request.
 #include "node/auth/oauth2/provider.h"
 #include "node/auth/oauth2/key_set.h"
+#include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/net/url.h"
 #include <pthread.h>
@@ -13,7 +14,6 @@
 enum {
     REQUEST_TIMEOUT_MS = 5000,
     ANSWER_BYTES_MAX = 1 << 20,
-    RETRY_MS = 10000,  // After a failure, unless a login asks sooner.
 };
 
 struct provider {
@@ -93,7 +93,9 @@ static void end_download(struct provider *p, struct key_set keys, bool is_publis
     p->downloaded_keys = is_published ? keys : p->downloaded_keys;
     memcpy(p->error, p->new_error, sizeof(p->error));
     p->earliest_ms = now_ms(p) + PROVIDER_PAUSE_MS;
-    p->first_request = request(p, p->discovers, p->error[0] && RETRY_MS < refresh_ms ? RETRY_MS : refresh_ms);
+    const uint32_t retry_ms =
+        (uint32_t)(retry_longest_ns(RETRY_RARELY) / NS_PER_MS);  // A login may ask sooner.
+    p->first_request = request(p, p->discovers, p->error[0] && retry_ms < refresh_ms ? retry_ms : refresh_ms);
     for (struct list *item; (item = list_pop(&p->waits));) {
         struct key_wait *w = list_entry(item, struct key_wait, link);
         w->has_failed = has_failed;

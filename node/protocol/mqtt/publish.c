@@ -9,6 +9,7 @@
 // is gone from the record.
 #include "node/base/escape.h"
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/connection/admit.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/session/behaviours.h"
@@ -19,7 +20,6 @@ enum {
 };  // While so many wait, no further packet that needs one is read.
 enum {
     HELD_MS = 7000,  // With the wait for the lease, a publisher has its answer within 10 s.
-    HELD_RECHECK_MS = 500,
 };
 
 struct receipt {
@@ -612,7 +612,7 @@ void mqtt_publish_turn(struct mqtt_client *c)
     } else if (mqtt_lease_holds(c) && !c->service->lease.has_majority) {
         mqtt_close(c, MQTT_FAILED, "a message cannot be stored without a majority");
     } else {
-        mqtt_schedule_at(c, now + HELD_RECHECK_MS * NS_PER_MS);
+        mqtt_schedule_at(c, now + retry_shortest_ns(RETRY_UNANSWERED));
     }
 }
 

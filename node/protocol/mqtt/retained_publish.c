@@ -5,6 +5,7 @@
 // retained messages that have arrived behind it, so a burst costs one round trip, and keeps its order among
 // the client's other packets. The command fails if a later connection has taken the client id.
 #include "node/base/feature.h"
+#include "node/base/retry.h"
 #include "node/protocol/mqtt/client.h"
 
 enum {
@@ -12,7 +13,6 @@ enum {
     BATCH_BYTES = 256 << 10,
     WRITING_BYTES_MAX = 4 << 20,  // Of a worker. Further clients wait.
     WOKEN_PER_WRITE = 16,
-    ROOM_RETRY_MS = 5,  // For room that another worker has reserved.
 };
 
 struct batch {
@@ -148,7 +148,7 @@ static void wait_for_writes(struct mqtt_client *c)
     if (s->retained.writing_bytes > 0) {
         mqtt_wait_in(c, &s->retained.waiting);
     } else {
-        mqtt_schedule_at(c, mqtt_now_ns(s) + ROOM_RETRY_MS * NS_PER_MS);
+        mqtt_schedule_at(c, mqtt_now_ns(s) + retry_longest_ns(RETRY_POLL));
     }
 }
 

@@ -13,9 +13,10 @@
 // At most one write is under way, and it stores all changes so far.
 #include "node/base/escape.h"
 #include "node/base/log.h"
+#include "node/base/retry.h"
 #include "node/protocol/mqtt/outbox.h"
 
-enum { FINAL_WRITES_MAX = 60, RETRY_MS = 1000, REMOVAL_POLL_MS = 10 };
+enum { FINAL_WRITES_MAX = 60 };
 enum { QOS2_WRITE_MS = 7000 };  // With the wait for the lease, a publisher has its answer within 10 s.
 
 void mqtt_session_sign(const struct mqtt_client *c, struct mqtt_session_record *record)
@@ -118,7 +119,7 @@ static void on_saved(void *ctx, const struct meta_result *result)
     } else if (!c->is_lasting) {
         c->saved = change;  // Nothing waits any longer for a record that the session can do without.
         c->ownership = MQTT_WANTS_RECORD;
-        c->retry_at_ns = mqtt_now_ns(c->service) + RETRY_MS * NS_PER_MS;
+        c->retry_at_ns = mqtt_now_ns(c->service) + retry_longest_ns(RETRY_FAILED);
     } else {
         mqtt_close(c, MQTT_FAILED, "its session cannot be stored");
     }
@@ -180,7 +181,7 @@ static void keep_lasting_record(struct mqtt_client *c)
     struct mqtt_session_record record;
     const struct mqtt_record *old = mqtt_session_own_record(c, &record);
     if (!old && is_removal_unfinished(c)) {
-        mqtt_schedule_at(c, mqtt_now_ns(c->service) + REMOVAL_POLL_MS * NS_PER_MS);
+        mqtt_schedule_at(c, mqtt_now_ns(c->service) + retry_longest_ns(RETRY_POLL));
     } else if (!old) {
         mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
     } else if (record.offline_since_ms != 0) {
@@ -269,7 +270,7 @@ static void on_given_up(void *ctx, const struct meta_result *result)
         return;
     }
     if (result->rc == RC_NO_QUORUM || result->rc == RC_TIMEOUT) {
-        c->retry_at_ns = mqtt_now_ns(c->service) + RETRY_MS * NS_PER_MS;
+        c->retry_at_ns = mqtt_now_ns(c->service) + retry_longest_ns(RETRY_FAILED);
         return;
     }
     if (result->rc != RC_OK && c->will.len > 0 && c->successor != MQTT_SUCCESSOR_HAS_BEGUN) {

@@ -10,7 +10,7 @@ static void narrow_links(uint64_t mbit_per_s, uint64_t delay_ms)
     world_set_link(fixture.world, 0, 0,
                    (struct world_link){.bits_per_s = mbit_per_s * MB,
                                        .delay_ns = delay_ms * SIM_MS,
-                                       .queue_ns = 30 * SIM_MS});
+                                       .queue_ns = 50 * SIM_MS});
 }
 
 static void begin(int workers)
