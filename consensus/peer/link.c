@@ -8,7 +8,6 @@
 #include "consensus/peer/traffic.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -102,7 +101,7 @@ void link_lost(struct link *l)
     bool is_dialled = l->is_dialled;
     enum net_lane lane_id = l->lane;
     struct lane *lane = p ? link_lane(l) : NULL;
-    const bool has_timed_out = l->fault == LINK_FAULT_TIMED_OUT || l->transport.sys_error == ETIMEDOUT;
+    const bool has_timed_out = net_now(l->net) - l->begun_at >= LINK_STALL_NS;  // Either end may give up first.
     if (has_timed_out && l->greeting && l->greeting->state == HANDSHAKE_PROVEN) {
         l->fault = LINK_FAULT_LARGE_PACKETS;  // The hello was answered, and the padded proof was not.
     }
