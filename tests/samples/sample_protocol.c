@@ -204,6 +204,7 @@ static void login_done(struct session *session, enum login_result result)
     c->publisher =
         publisher_create(session->service, &(struct publisher_config){.vhost = session->vhost_name,
                                                                       .user = session_caller(session),
+                                                                      .session = session,
                                                                       .protocol = c->service->metrics,
                                                                       .confirmed = on_confirmed,
                                                                       .full = on_full,
