@@ -166,11 +166,7 @@ static void send_message(struct mqtt_client *c, const struct mqtt_message *m, co
 // a bound.
 static bool lacks_memory_for(struct mqtt_client *c, uint64_t bytes)
 {
-    if (bytes < BUDGET_WINDOW_MIN || !budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT)) {
-        return false;
-    }
-    connection_want_memory(&c->conn);
-    return true;
+    return bytes >= BUDGET_WINDOW_MIN && !connection_has_memory_for(&c->conn, bytes);
 }
 
 // mqtt.mailbox_soft_limit counts messages, but only once the socket has had its turn to take them.

@@ -24,17 +24,19 @@ void mqtt_fanout_begin(struct mqtt_service *s, struct span exchange, const struc
 {
     struct mqtt_direct *d = &s->direct;
     assert(!d->fanout);
+    const size_t bytes = exchange.len + m->topic.len + m->properties.len + m->payload.len;
+    if (budget_is_spent(s->shared->budget, BUDGET_OUTPUT)) {
+        list_each(item, &d->receivers)
+        {
+            if (!connection_has_memory_for(&list_entry(item, struct mqtt_client, fanout_link)->conn, bytes)) {
+                list_remove(item);
+                s->counters[MQTT_COUNT_DROPPED]++;
+            }
+        }
+    }
     if (list_is_empty(&d->receivers)) {
         return;
     }
-    if (budget_is_spent(s->shared->budget, BUDGET_OUTPUT)) {
-        for (struct list *item; (item = list_pop(&d->receivers));) {
-            connection_want_memory(&list_entry(item, struct mqtt_client, fanout_link)->conn);
-            s->counters[MQTT_COUNT_DROPPED]++;
-        }
-        return;
-    }
-    const size_t bytes = exchange.len + m->topic.len + m->properties.len + m->payload.len;
     struct mqtt_fanout *f = d->fanout = mem_alloc(sizeof(*f) + bytes);
     *f = (struct mqtt_fanout){.budget = s->shared->budget, .holds = 1, .bytes = bytes, .message = *m};
     uint8_t *at = (uint8_t *)(f + 1);

@@ -375,7 +375,7 @@ void queue_deliver_pump(struct queue_server_consumer *c)
     struct queue_replica *r = v->replica;
     struct open_item item = {0};
     struct buf annotated = {0};
-    bool is_reading = false;
+    bool is_reading = false, awaits_lane = false;
     uint64_t bytes = 0;
     const struct queue_unsettled *u;
     while ((u = delivery_after(c, c->cursor)) != NULL) {
@@ -391,6 +391,7 @@ void queue_deliver_pump(struct queue_server_consumer *c)
             bytes = e.payload.len;  // The state may not know the message yet.
         }
         if (!queue_turn_allows(c, u->number, bytes, rc == RC_COLD)) {
+            awaits_lane = budget_is_waiting(&c->turn.lane_wait);
             break;
         }
         struct span payload = {0};
@@ -449,7 +450,9 @@ void queue_deliver_pump(struct queue_server_consumer *c)
         close_item(v->lane, &item);
     }
     if (is_reading) {
-        queue_turn_await_read(c, c->cold ? max_u64(c->cold->charged, bytes) : UINT64_MAX);
+        queue_turn_wait(c, c->cold ? max_u64(c->cold->charged, bytes) : UINT64_MAX);
+    } else if (awaits_lane) {
+        queue_turn_wait(c, UINT64_MAX);
     } else {
         budget_leave(&c->read_wait);
         queue_turn_end(c);

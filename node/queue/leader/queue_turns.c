@@ -5,7 +5,7 @@
 // message. It lasts through a read from disk, so whatever is read for it is sent as soon as the read ends.
 // One session uses at most half of the window, which bounds what reaches a connection after it has paused.
 //
-// Invariant: a receiver's `used` is the sum of its servers' `unread` and of the turns that are reading.
+// Invariant: a receiver's `used` is the sum of its servers' `unread` and of the turns that are waiting.
 #include "node/queue/leader/queue_leader.h"
 #include "node/queue/wire/queue_legacy.h"
 
@@ -21,13 +21,7 @@ static uint64_t window_of(const struct queue_receiver *to)
 
 static bool has_room(const struct queue_receiver *to, enum queue_credit credit)
 {
-    if (!to->lane) {
-        return true;
-    }
-    const bool is_large = credit == QUEUE_CREDIT_LARGE;
-    return to->used[credit] < (is_large ? 2 : 1) * window_of(to) &&
-           queue_lane_takes(to->lane, is_large ? SIZE_MAX : 0, QUEUE_ITEM_DELIVER, 0,
-                            (struct queue_session_id){0});
+    return !to->lane || to->used[credit] < (credit == QUEUE_CREDIT_LARGE ? 2 : 1) * window_of(to);
 }
 
 static void give_back(struct queue_receiver *to, enum queue_credit credit, uint64_t bytes)
@@ -135,8 +129,26 @@ static bool begin_turn(struct queue_server_consumer *c, enum queue_credit credit
         return false;
     }
     c->turn.state = TURN_SENDING;
+    c->turn.has_lane = false;
     c->turn.left = window_of(to) / TURNS_PER_WINDOW;
     return true;
+}
+
+static void on_lane(struct budget_waiter *w)
+{
+    queue_deliver_wake(container_of(w, struct queue_server_consumer, turn.lane_wait));
+}
+
+// Deliveries share the lane to another node with the commands of this worker's sessions.
+static bool lane_admits(struct queue_server_consumer *c, uint64_t number, uint64_t bytes)
+{
+    struct queue_server *v = c->server;
+    const bool is_last = number + 1 >= c->fsm->next_number;
+    if (v->lane->node == v->lane->lanes->node || (is_last && queue_lane_lets_pass(v->lane, bytes))) {
+        return true;
+    }
+    const bool fits = queue_lane_takes(v->lane, bytes, QUEUE_ITEM_DELIVER, v->replica->group, v->id);
+    return queue_lane_admits(v->lane, fits, &c->turn.lane_wait, on_lane);
 }
 
 // On this worker, the owner is asked directly.
@@ -155,15 +167,15 @@ bool queue_turn_allows(struct queue_server_consumer *c, uint64_t number, uint64_
     struct queue_turn *t = &c->turn;
     const bool is_large = bytes >= QUEUE_LARGE_DELIVERY_BYTES;
     const bool is_accepted = t->offered == number && t->is_accepted;
-    const bool was_read = t->state == TURN_READING && bytes <= t->left;
-    if (t->state == TURN_READING) {
+    const bool was_granted = t->state == TURN_WAITING && bytes <= t->left;
+    if (t->state == TURN_WAITING) {
         give_back(v->receiver, t->credit, t->left);
         t->state = TURN_SENDING;
     }
     if (v->is_legacy && !queue_legacy_allows(c)) {
         return false;
     }
-    if (!v->local && !is_accepted && !was_read && (t->offered == number || needs_offer(v, bytes))) {
+    if (!v->local && !is_accepted && !was_granted && (t->offered == number || needs_offer(v, bytes))) {
         return false;
     }
     const bool goes_on =
@@ -172,7 +184,14 @@ bool queue_turn_allows(struct queue_server_consumer *c, uint64_t number, uint64_
         return false;
     }
     t->left = max_u64(t->left, bytes);
-    return !v->local || is_accepted || owner_takes(c, number, bytes);
+    if (v->local) {
+        return is_accepted || owner_takes(c, number, bytes);
+    }
+    if (!t->has_lane && lane_admits(c, number, bytes)) {
+        t->has_lane = true;
+        budget_leave(&t->lane_wait);
+    }
+    return t->has_lane;
 }
 
 void queue_turn_sent(struct queue_server_consumer *c, uint64_t bytes)
@@ -184,20 +203,21 @@ void queue_turn_sent(struct queue_server_consumer *c, uint64_t bytes)
     }
 }
 
-void queue_turn_await_read(struct queue_server_consumer *c, uint64_t bytes)
+void queue_turn_wait(struct queue_server_consumer *c, uint64_t bytes)
 {
     assert(c->turn.state == TURN_SENDING);
-    c->turn.state = TURN_READING;
+    c->turn.state = TURN_WAITING;
     c->turn.left = min_u64(c->turn.left, bytes);
     c->server->receiver->used[c->turn.credit] += c->turn.left;
 }
 
 void queue_turn_end(struct queue_server_consumer *c)
 {
-    if (c->turn.state == TURN_READING) {
+    if (c->turn.state == TURN_WAITING) {
         give_back(c->server->receiver, c->turn.credit, c->turn.left);
     }
     c->turn.state = TURN_NONE;
+    budget_leave(&c->turn.lane_wait);
 }
 
 void queue_turn_forget(struct queue_server_consumer *c)
@@ -323,7 +343,7 @@ static uint64_t first_ticket(const struct budget_line *line)
 }
 
 // Whoever joins meanwhile waits for the next call, so that its session can pause before its next turn.
-static bool serve(struct queue_receiver *to)
+static void serve(struct queue_receiver *to)
 {
     uint64_t last_tickets[QUEUE_CREDITS];
     for (int i = 0; i < QUEUE_CREDITS; i++) {
@@ -340,7 +360,6 @@ static bool serve(struct queue_receiver *to)
             woken++;
         }
     }
-    return woken > 0;
 }
 
 static bool has_waiters(const struct queue_receiver *to)
@@ -353,23 +372,16 @@ static bool has_waiters(const struct queue_receiver *to)
     return false;
 }
 
-// The workers of another node share one lane, so those that were served go last.
 void queue_turns_serve(struct queue_service *q)
 {
-    struct list served;
-    list_init(&served);
     list_each(item, &q->grants.awaited)
     {
         struct queue_receiver *to = list_entry(item, struct queue_receiver, awaited);
-        if (serve(to)) {
-            list_remove(item);
-            list_add_tail(&served, item);
-        }
+        serve(to);
         if (!has_waiters(to)) {
             list_remove(item);
         }
     }
-    list_splice(&q->grants.awaited, &served);
 }
 
 bool queue_turns_are_due(const struct queue_service *q)

@@ -39,7 +39,7 @@ struct queue_receiver {
     struct queue_lane *lane;       // NULL for this worker, where consumers take turns and need no credit.
     struct list awaited;           // In queue_grants.awaited while a line may have waiters.
     uint64_t free_bytes;           // As of its last grant.
-    uint64_t used[QUEUE_CREDITS];  // By reads that are under way, and by deliveries that it has not read.
+    uint64_t used[QUEUE_CREDITS];  // By turns that wait, and by deliveries that it has not read.
     struct budget_line lines[QUEUE_CREDITS];
     enum queue_credit next_line;  // The lines take turns too.
     // It was resumed and had to wait, so it gets its turn even if it is paused again by then. May be NULL.
@@ -48,19 +48,20 @@ struct queue_receiver {
 
 // What one consumer may send before the others have had theirs.
 struct queue_turn {
-    struct budget_waiter waiter;
-    enum { TURN_NONE, TURN_SENDING, TURN_READING } state;
+    struct budget_waiter waiter, lane_wait;  // It waits for the credit, and then with that for the lane.
+    enum { TURN_NONE, TURN_SENDING, TURN_WAITING } state;
     enum queue_credit credit;
-    uint64_t left;     // Bytes. While it is TURN_READING, they count as used.
+    uint64_t left;     // Bytes. While it is TURN_WAITING, they count as used.
     uint64_t offered;  // The number of the delivery that was offered, or 0.
     bool is_accepted;
+    bool has_lane;  // The lane has admitted this turn.
 };
 
 // Whether the consumer may now read and send this delivery. If not, it is pumped again when that changes.
 bool queue_turn_allows(struct queue_server_consumer *c, uint64_t number, uint64_t bytes, bool is_on_disk);
 void queue_turn_sent(struct queue_server_consumer *c, uint64_t bytes);
-// Keeps so much of the turn's credit, at most, until a read from disk has ended.
-void queue_turn_await_read(struct queue_server_consumer *c, uint64_t bytes);
+// Keeps so much of the turn's credit, at most, while it waits for the lane or the disk.
+void queue_turn_wait(struct queue_server_consumer *c, uint64_t bytes);
 void queue_turn_end(struct queue_server_consumer *c);
 // Offers the next delivery if it needs that, or withdraws an offer. `number` is 0 if there is none.
 void queue_turn_offer(struct queue_server_consumer *c, uint64_t number, uint64_t bytes);

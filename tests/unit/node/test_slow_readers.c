@@ -100,6 +100,23 @@ START_TEST(clients_that_read_nothing_get_no_more_than_their_sockets_hold)
 }
 END_TEST
 
+START_TEST(clients_that_read_nothing_cost_a_subscriber_without_a_queue_no_message)
+{
+    begin(1, 256 * KB);
+    open_stuck(&WAYS[0], 1, 7 * MB);
+    struct peer *p = peer_open(DIALECT_MQTT, 0);
+    mqtt_put_consume(p, "direct");
+    p->out.ptr[p->out.len - 1] = 0;  // The QoS.
+    peer_flush(p);
+    for (int i = 0; i < 3; i++) {
+        amqp09_publish(admin, "direct", 200 * KB);
+    }
+    ck_assert(budget_is_spent(fixture_budget(), BUDGET_OUTPUT));
+    ck_assert_uint_gt(p->received.len, 600 * KB);
+    fixture_end();
+}
+END_TEST
+
 // Half of the queues are led by another node, and every third has large messages.
 START_TEST(all_queues_of_one_slow_connection_take_turns)
 {
@@ -145,5 +162,6 @@ int main(void)
                         WAYS_COUNT + REMOTE_WAYS_COUNT);
     tcase_add_loop_test(t, clients_that_read_nothing_get_no_more_than_their_sockets_hold, 0, 2);
     tcase_add_loop_test(t, all_queues_of_one_slow_connection_take_turns, 0, 2);
+    tcase_add_test(t, clients_that_read_nothing_cost_a_subscriber_without_a_queue_no_message);
     return suite_run("slow_readers", t);
 }
