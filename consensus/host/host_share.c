@@ -62,7 +62,8 @@ struct flood {
     bool has_filled_window;  // Since the window last changed.
     struct flooded *timed;   // The group of the publish whose commit is being timed, or NULL.
     uint64_t timed_index, timed_at;
-    uint32_t commits;  // Those timed in this state.
+    bool is_timed_in_backlog;  // The other groups still had much in flight, so it is of no use to a probe.
+    uint32_t commits;          // Those timed in this state.
     int64_t probe_period;
     uint64_t probes_ns[PROBE_COMMITS];  // Sorted.
     uint64_t probed_ns;                 // The median of the last complete probe, or 0.
@@ -204,10 +205,10 @@ static void end_timing(const struct host *h, struct flood *f)
 {
     const uint64_t took_ns = host_now(h) - f->timed_at;
     f->timed = NULL;
-    if (f->state == FLOOD_PROBING) {
-        add_probe(f, took_ns);
-    } else {
+    if (f->state == FLOOD_STEERED) {
         steer(f, took_ns, h->flood_delay_percent);
+    } else if (!f->is_timed_in_backlog) {
+        add_probe(f, took_ns);
     }
 }
 
@@ -366,6 +367,7 @@ void host_share_published(struct group *g, uint64_t index, uint64_t bytes)
         f->timed = d;
         f->timed_index = index;
         f->timed_at = now;
+        f->is_timed_in_backlog = f->used - d->charged > FLOOD_BYTES;
     }
 }
 

@@ -100,6 +100,7 @@ WORKLOAD(slow);
 WORKLOAD(stuck_readers);
 WORKLOAD(turns);
 WORKLOAD(pace);
+WORKLOAD(floods);
 WORKLOAD(quotas);
 WORKLOAD(compatibility);
 
@@ -107,7 +108,7 @@ const struct world_workload *world_workload_of(uint64_t seed)
 {
     static const struct world_workload *const TURNS[] = {
         &queues,          &queues,         &links,         &devices,        &queues,
-        &links,           &devices,        &outage,        &queues,         &queues,
+        &links,           &devices,        &outage,        &floods,         &queues,
         &links,           &devices,        &queues,        &links,          &devices,
         &stuck_readers,   &pace,           &pace,          &groups,         &groups,
         &workload_reads,  &workload_reads, &quotas,        &quotas,         &workload_upstreams,

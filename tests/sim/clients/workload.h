@@ -12,6 +12,7 @@ void workload_devices(struct run *run);
 void workload_outage(struct run *run);
 void workload_slow(struct run *run);
 void workload_stuck_readers(struct run *run);
+void workload_floods(struct run *run);
 void workload_turns(struct run *run);
 void workload_pace(struct run *run);
 void workload_quotas(struct run *run);

@@ -236,6 +236,51 @@ START_TEST(other_commands_that_fill_the_window_do_not_stop_the_publishes)
 }
 END_TEST
 
+// Node 1 leads both flooded groups, which wait in line.
+static void flood_in_turn(void *ctx, uint64_t group)
+{
+    const uint32_t slot = group == s->groups[0].id ? 0 : 1;
+    struct group *g = s->nodes[0].groups[slot];
+    group_note_flood(g);
+    flood(&s->nodes[0], slot);
+    group_await_share(g);
+}
+
+static uint64_t publish_in_turn(struct sim *world, struct sim_node *n)
+{
+    if (n->id == 1 && load.has_quiet) {
+        host_share_serve(n->host, flood_in_turn, NULL);
+        flood_in_turn(NULL, s->groups[0].id);
+        flood_in_turn(NULL, s->groups[1].id);
+    }
+    return publish(world, n);
+}
+
+START_TEST(the_groups_of_a_flood_take_turns_and_one_that_cannot_commit_stops_no_other)
+{
+    static struct sim_app app;
+    app = *s->app;
+    app.after_turn = publish_in_turn;
+    s->app = &app;
+    s->groups[1].initial = s->groups[0].initial;
+    start();
+    load.has_quiet = true;
+    measure(3000);
+    const struct figures both = measure(2000);
+    ck_assert_uint_gt(load.refusals, 0);
+    ck_assert_uint_ge(both.percent[0], 10);
+    ck_assert_uint_ge(both.percent[1], 10);
+    for (uint32_t i = 1; i < 3; i++) {
+        host_group_remove(s->nodes[i].groups[1], false);
+        s->nodes[i].groups[1] = NULL;
+    }
+    run_ms(1000);
+    const uint64_t before = machine(1, 0)->bytes;
+    run_ms(1000);
+    ck_assert_uint_ge((machine(1, 0)->bytes - before) * NS_PER_BYTE * 100 / SIM_S, 10);
+}
+END_TEST
+
 START_TEST(a_member_that_catches_up_from_memory_gets_half_a_batch_at_a_time)
 {
     fsm.snapshot_begin = NULL;
@@ -295,6 +340,7 @@ int main(void)
     tcase_add_loop_test(t, floods_are_held_back_only_while_a_quiet_group_has_publishes, 1, 3);
     tcase_add_test(t, a_longer_delay_or_no_window_favours_the_flood);
     tcase_add_test(t, other_commands_that_fill_the_window_do_not_stop_the_publishes);
+    tcase_add_test(t, the_groups_of_a_flood_take_turns_and_one_that_cannot_commit_stops_no_other);
     tcase_add_test(t, a_member_that_catches_up_from_memory_gets_half_a_batch_at_a_time);
     tcase_add_test(t, a_burst_leaves_room_in_the_window_of_a_peer);
     tcase_add_test(t, a_turn_applies_a_bounded_part_of_a_burst);

@@ -39,6 +39,18 @@ static void fill_link(uint64_t mbit_per_s, const char *type, size_t bytes)
     floods_run(3000);
 }
 
+START_TEST(a_new_publisher_to_a_quiet_queue_is_served_soon)
+{
+    static const size_t SIZES[] = {10 * KB, 100 * KB, 1000 * KB};
+    enum { MESSAGES = 10, TARGET_MS = 200 };
+    fill_link(50, _i % 2 == 0 ? "classic" : "quorum", SIZES[_i / 2]);
+    struct flood *quiet = flood_add(FAR, "quiet", 100, 1, 1);
+    flood_finish(quiet, 1000);
+    quiet->total += MESSAGES;
+    flood_finish(quiet, (uint64_t)MESSAGES * TARGET_MS);
+}
+END_TEST
+
 START_TEST(a_new_consumer_is_not_told_that_there_is_no_majority)
 {
     static const uint8_t CONSUME_OK[] = {0, 60, 0, 21};
@@ -69,12 +81,44 @@ START_TEST(the_floods_share_the_link_and_send_nothing_twice)
 }
 END_TEST
 
+// No queue has much of it in flight, and it keeps at least half of the link.
+START_TEST(a_flood_over_a_hundred_queues_leaves_room_for_a_quiet_one)
+{
+    enum { QUEUES = 100, EACH = 80, MESSAGES = 20 };
+    amqp09_declare(admin, "quiet", "quorum", 0);
+    for (int i = 0; i < QUEUES; i++) {
+        char name[16];
+        snprintf(name, sizeof(name), "q%d", i);
+        amqp09_declare(admin, name, "quorum", 0);
+    }
+    struct flood *quiet = flood_add(HOME, "quiet", 100, 1, 1);
+    struct flood *spread = flood_add(HOME, "", 2 * KB, 0, 0);
+    narrow_links(16, 10);
+    flood_finish(quiet, 1000);
+    quiet->total += MESSAGES;
+    const uint64_t idle_ms = flood_finish(quiet, 2000);
+    quiet->total = UINT64_MAX;
+    for (int i = 0; i < QUEUES * EACH; i++) {
+        snprintf(spread->key, sizeof(spread->key), "q%d", i % QUEUES);
+        flood_send(spread);
+        floods_run(i % QUEUES == 0 ? 70 : 0);
+    }
+    const uint64_t bytes_before = world_link_bytes(fixture.world, HOME, 3);
+    quiet->total = quiet->sent + MESSAGES;
+    const uint64_t beside_ms = flood_finish(quiet, 60000);
+    ck_assert_uint_le(beside_ms, 3 * idle_ms);
+    ck_assert_uint_ge(world_link_bytes(fixture.world, HOME, 3) - bytes_before, beside_ms * KB);
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("narrow publishes");
     tcase_add_checked_fixture(tests, set_up, tear_down);
     tcase_set_timeout(tests, 170);
+    tcase_add_loop_test(tests, a_new_publisher_to_a_quiet_queue_is_served_soon, 0, 6);
     tcase_add_loop_test(tests, a_new_consumer_is_not_told_that_there_is_no_majority, 0, 2);
     tcase_add_test(tests, the_floods_share_the_link_and_send_nothing_twice);
+    tcase_add_test(tests, a_flood_over_a_hundred_queues_leaves_room_for_a_quiet_one);
     return suite_run("narrow_publishes", tests);
 }

@@ -212,6 +212,17 @@ START_TEST(deliveries_wait_for_a_lane_that_is_full)
 }
 END_TEST
 
+START_TEST(a_session_whose_leader_is_silent_finds_the_next_one)
+{
+    join(&far[0], FAR);
+    consume(&far[0], 1);
+    w->frame_rounds[LEADER][FAR] = UINT32_MAX;
+    world_elect(w, 2, 0, true);
+    publish(&far[0], 10);
+    (void)until(settled, 1, lane(FAR, LEADER), 2200);
+}
+END_TEST
+
 START_TEST(large_publishes_of_many_sessions_lie_in_a_slow_lane_one_at_a_time_and_not_all_at_once)
 {
     for (int i = 0; i < SESSIONS; i++) {
@@ -367,6 +378,7 @@ int main(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, a_session_whose_answer_comes_behind_a_delivery_of_three_seconds_does_not_attach_anew);
     tcase_add_test(t, a_session_to_which_nothing_comes_stays_and_takes_the_late_answer);
+    tcase_add_test(t, a_session_whose_leader_is_silent_finds_the_next_one);
     tcase_add_test(t, large_deliveries_of_many_sessions_lie_in_a_slow_lane_one_at_a_time_and_not_all_at_once);
     tcase_add_test(t, deliveries_wait_for_a_lane_that_is_full);
     tcase_add_test(t, large_publishes_of_many_sessions_lie_in_a_slow_lane_one_at_a_time_and_not_all_at_once);
