@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Measures a catch-up over narrow links, and a quiet queue's confirms while floods fill them. It needs root."""
+"""Measures a catch-up over narrow links, and a quiet queue's confirms beside floods. It needs root."""
 import argparse
 import statistics
 import sys

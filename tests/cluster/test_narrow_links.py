@@ -15,7 +15,8 @@ WATERMARK = 400 * MB
 
 
 def terms(cluster, queues):
-    return {q: next(row["Term"] for row in cluster.json("n1", "quorum_status", q) if row["Raft State"] == "leader")
+    return {q: next(row["Term"] for row in cluster.json("n1", "quorum_status", q)
+                    if row["Raft State"] == "leader")
             for q in queues}
 
 
@@ -60,6 +61,7 @@ def test_a_link_that_loses_large_packets_is_bridged_and_reported():
         publisher = cluster.publisher("n2", "q", size=4000, limit=10)
         wait_until(lambda: len(publisher.confirmed) == 10, "the confirms")
         publisher.stop()
-        wait_until(lambda: await_finding(cluster, "cluster_link").get("cause") == "large_packets", "the cause")
+        wait_until(lambda: await_finding(cluster, "cluster_link").get("cause") == "large_packets",
+                   "the cause")
         cluster.heal()
         wait_until(lambda: not cluster.json("n1", "cluster_status")["impaired_links"], "a direct link")

@@ -1,4 +1,4 @@
-"""Three nodes on hosts of their own, with one cable between each two that can be narrowed. Clients are not slowed."""
+"""Three nodes on hosts of their own, with a link between each two that can be narrowed."""
 import itertools
 import subprocess
 import time
