@@ -87,7 +87,7 @@ bool request_holds_answer(struct mgmt_request *r, json_t *answer)
         json_integer_value(json_object_get(answer, "exit")) != EXIT_OK) {
         return false;
     }
-    if (!(r->op->flags & MGMT_CHANGES) || (r->op->flags & MGMT_BEFORE_READY)) {
+    if (!(r->op->flags & MGMT_CHANGES) || (r->op->flags & MGMT_BEFORE_READY) || r->is_node_leaving) {
         return false;
     }
     r->held_answer = answer;

@@ -71,6 +71,7 @@ struct mgmt_request {
     void (*resume)(struct mgmt_request *r);
     struct gate_wait at_gate;  // With the next, for current.c.
     json_t *held_answer;
+    bool is_node_leaving;  // The node stops next, so the answer cannot wait for the other nodes.
     bool has_started;      // The operation's function was called, so a change may take effect.
 };
 

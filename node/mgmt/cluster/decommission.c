@@ -121,6 +121,7 @@ static void on_own_record_deleted(void *ctx, const struct broker_result *result)
         is_removed |= refusal != NULL && strstr(refusal, "it was forgotten") != NULL;
     }
     if (is_removed) {
+        d->request->is_node_leaving = true;
         succeed(d);
         config->stop(config->ctx);
     } else {
