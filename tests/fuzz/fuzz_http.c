@@ -52,6 +52,12 @@ void fuzz_login(struct mgmt *c, const struct client_peer *peer, struct span name
     done(ctx, span_equal(password, span_str("guest")) ? MGMT_LOGIN_OK : MGMT_LOGIN_REFUSED, &user);
 }
 
+struct gate *fuzz_gate(struct mgmt *c) __asm__("__wrap_mgmt_gate");
+struct gate *fuzz_gate(struct mgmt *c)
+{
+    return NULL;
+}
+
 void fuzz_collect(struct scrape *s, struct mgmt *c, void (*done)(void *ctx),
                   void *ctx) __asm__("__wrap_scrape_collect");
 void fuzz_collect(struct scrape *s, struct mgmt *c, void (*done)(void *ctx), void *ctx)
