@@ -1,6 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Only the ids for the file system change. The process keeps root's privileges, because it may have been
 // started as root for the sake of a low port or a private key.
+//
+// The change makes the kernel turn core dumps off, and they must stay off: the file would belong to the
+// directory's owner, who could read root's keys in it. With fs.suid_dumpable = 2 the kernel writes dumps that
+// only root can read.
 #include "node/config/data_owner.h"
 #include <errno.h>
 #include <libgen.h>
