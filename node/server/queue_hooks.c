@@ -78,7 +78,8 @@ void queue_hooks_attach(struct node_worker *w)
         .describe = describe,
         .unused = w->node->config.is_isolated ? NULL : delete_unused,
         .resumed = tell_resumed,
-        .forwarder_open = open_forwarder,
+        // A rescue leaves dead letters to the restore, because their targets are in the real cluster.
+        .forwarder_open = w->node->config.rescue_file ? NULL : open_forwarder,
         .forward = dead_letter_forward,
         .forwarder_close = dead_letter_close,
         .route = dead_letter_route,

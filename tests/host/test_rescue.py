@@ -1,11 +1,13 @@
 """The runbook's way back to the classic queues of a data directory that its cluster has given up."""
 import hashlib
 import subprocess
+import time
 from pathlib import Path
 
 import pika
 
 from doctor import await_finding
+from mqtt_raw import Mqtt
 from volumes import SMALL_WAL
 from waiting import wait_until
 from warren import Cluster, build
@@ -87,3 +89,36 @@ def test_a_node_that_once_started_without_its_volume_gets_its_classic_queues_bac
             assert cluster.ctl("n1", "restore", tmp_path / "volume", *words, check=False).returncode == code
         assert take_all(cluster, "own") == [b"new", *old, b"meanwhile"]
         assert take_all(cluster, "quorum") == take_all(cluster, "elsewhere") == [b"once"]
+
+
+def test_a_rescue_moves_no_message_and_deletes_no_queue_that_has_some(tmp_path):
+    with Cluster(3, SMALL_WAL, env={"WARREN_PROTOCOLS": "mqtt"}) as cluster:
+        bodies = [b"%d" % i for i in range(7)]
+        for name, arguments in (("work", CLASSIC), ("replicated", None)):
+            cluster.declare("n1", name, arguments)
+            route = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": name}
+            cluster.declare("n3", f"retry-{name}", {**CLASSIC, **route, "x-message-ttl": 3000})
+        cluster.declare("n3", "own", {**CLASSIC, "x-max-length": 1})
+        publish(cluster, "own", [b"kept"])
+        channel = cluster.connect("n3").channel()
+        channel.queue_bind("own", "amq.topic", "will")
+        channel.queue_declare("auto-delete", durable=True, auto_delete=True, arguments=CLASSIC)
+        channel.basic_consume("auto-delete", print)
+        publish(cluster, "auto-delete", bodies)
+        will = {"topic": "will", "payload": b"pushes out", "qos": 1}
+        with Mqtt(cluster.port("n3", "mqtt"), "device", clean=False, session_expiry=1, will=will):
+            for name in ("work", "replicated"):
+                publish(cluster, f"retry-{name}", bodies)
+            cluster.do("kill", "n3")
+        time.sleep(3)  # The TTL ends.
+
+        volume = Path(cluster.root, "n3").rename(Path(cluster.root, "volume"))
+        done = rescue(cluster, volume, tmp_path / "backup")
+        assert done.returncode == 0 and "lost a dead letter" not in done.stderr, done.stderr
+        start_as_a_new_node(cluster)
+        cluster.ctl("n1", "restore", tmp_path / "backup", "--append", "retry-work", "retry-replicated",
+                    "own", "auto-delete")
+        for name in ("work", "replicated", "auto-delete"):
+            wait_until(lambda name=name: cluster.queue_row("n1", name, "messages")["messages"] == 7, name)
+            assert take_all(cluster, name) == bodies
+        assert b"kept" in take_all(cluster, "own")

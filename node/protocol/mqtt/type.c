@@ -113,6 +113,7 @@ static void *start(const struct protocol_setup *setup)
         s->metrics[i] = protocol_version_metrics(setup->metrics, i);
     }
     s->connections = setup->connections;
+    s->is_stopping = setup->settings->rescue_file != NULL;  // A rescue ends no session and publishes no will.
     s->lease.has_majority = true;
     list_init(&s->lease.waiting);
     map_init_bytes(&s->wills.by_key);
@@ -177,7 +178,7 @@ static uint64_t next(const void *service)
 static void leave(void *service, bool is_stop, const char *why)
 {
     struct mqtt_service *s = service;
-    s->is_stopping = is_stop;
+    s->is_stopping |= is_stop;
     mqtt_close_all(s, why);
     mqtt_schedule_some(&s->wills.alarmed, UINT32_MAX);
     mqtt_schedule_some(&s->wills.over_quota, UINT32_MAX);

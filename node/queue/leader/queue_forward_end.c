@@ -328,7 +328,8 @@ static bool is_leader_done(struct queue_replica *r, enum queue_stop_step step, b
     }
     const struct queue_forwarding *w = queue_forwarding_of(r);
     if (!w) {
-        return step == QUEUE_STOP_FINISH || !would_restart_lose_letters(r);
+        return step == QUEUE_STOP_FINISH || !r->service->hooks.forwarder_open ||
+               !would_restart_lose_letters(r);
     }
     if (is_new_step) {
         queue_replica_mark(r);
