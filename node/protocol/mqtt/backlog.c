@@ -9,7 +9,8 @@
 #include "node/protocol/mqtt/outbox.h"
 
 enum {
-    QUESTION_MS = 1000,
+    // The question repeats itself meanwhile, and any answer counts. This ends that of a client that has left.
+    QUESTION_MS = 60000,
     COUNTING_MS = 5000,  // Then the request is answered, and the backlog also has what comes until its count.
 };
 
@@ -274,8 +275,9 @@ void mqtt_backlogs_close_then(struct mqtt_client *c, mqtt_step_fn *step)
 void mqtt_backlog_await(struct mqtt_outbox *o, enum mqtt_way way)
 {
     struct mqtt_client *c = o->client;
-    const bool lacks_room =
-        !connection_has_room(&c->conn) || (way == MQTT_BY_QUEUE_1 && c->sent_count >= c->window);
+    // Shared subscriptions alone can keep the window full for ever.
+    const bool uses_window = way == MQTT_BY_QUEUE_1 && c->own[way] && c->own[way]->unsettled > 0;
+    const bool lacks_room = !connection_has_room(&c->conn) || (uses_window && c->sent_count >= c->window);
     if (o->is_asking || o->uncounted > 0 || lacks_room) {
         return;
     }

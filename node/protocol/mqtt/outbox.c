@@ -67,12 +67,8 @@ bool mqtt_outbox_answered(struct mqtt_outbox *o)
     return false;
 }
 
-unsigned mqtt_outbox_open_ways(const struct mqtt_client *c)
+static unsigned ways_in_turn(const struct mqtt_outbox *o)
 {
-    const struct mqtt_outbox *o = c->outbox;
-    if (!o) {
-        return MQTT_ALL_WAYS;
-    }
     if (o->uncounted > 0 || !list_is_empty(&o->granted)) {
         return 0;
     }
@@ -80,13 +76,33 @@ unsigned mqtt_outbox_open_ways(const struct mqtt_client *c)
     if (first && first->kind == MQTT_RESEND_QUEUED) {
         return MQTT_WAY(MQTT_BY_QUEUE_1);
     }
-    if (o->awaits_unsent && !list_is_empty(&c->unsent)) {
+    if (o->awaits_unsent && !list_is_empty(&o->client->unsent)) {
         return 0;  // A packet at QoS 0 would overtake those.
     }
     if (!first) {
         return MQTT_ALL_WAYS;
     }
     return first->kind == MQTT_BACKLOG ? mqtt_backlog_open_ways(o, first) : 0;
+}
+
+// Shared subscriptions are outside the order, but they follow the resends. They also leave a full window to
+// the packets that wait for it, since an entry ends only when there are none.
+static bool lets_shared_pass(const struct mqtt_outbox *o)
+{
+    const struct mqtt_entry *first = mqtt_outbox_first(o);
+    if (first && (first->kind == MQTT_RESEND_QUEUED || first->kind == MQTT_RESEND_RETAINED)) {
+        return false;
+    }
+    return list_is_empty(&o->client->unsent);
+}
+
+unsigned mqtt_outbox_open_ways(const struct mqtt_client *c)
+{
+    const struct mqtt_outbox *o = c->outbox;
+    if (!o) {
+        return MQTT_ALL_WAYS;
+    }
+    return ways_in_turn(o) | (lets_shared_pass(o) ? MQTT_WAY(MQTT_BY_SHARED_QUEUE) : 0);
 }
 
 // ---- messages that come before their turn ----

@@ -7,7 +7,15 @@
 
 enum { ANNOUNCE_INTERVAL_MS = 2000, ASK_INTERVAL_MS = 1000, INTEREST_LIFETIME_MS = 60000 };
 
-enum { VISIT_TIMEOUT_MS = MQTT_ROUND_TIMEOUT_MS - 200 };
+enum {
+    VISIT_TIMEOUT_MS = MQTT_ROUND_TIMEOUT_MS - 200,
+    FLUSH_VISIT_TIMEOUT_MS = 60000,  // The asker may have left. If not, it sends another.
+};
+
+struct mqtt_flush {
+    Cluster__CourierHead head;
+    struct map answered;  // By node id.
+};
 
 struct visit {
     struct list link;
@@ -105,6 +113,11 @@ void mqtt_round_cancel(struct mqtt_service *s, struct mqtt_round *round)
     map_remove(&s->peers.rounds, round->token);
     list_remove(&round->link);
     round->done = NULL;
+    if (round->flush) {
+        map_deinit(&round->flush->answered);
+        free(round->flush);
+        round->flush = NULL;
+    }
 }
 
 static void round_end(struct mqtt_service *s, struct mqtt_round *round)
@@ -203,6 +216,8 @@ void mqtt_peers_await_wills(struct mqtt_client *c)
     start_claim(c, true);
 }
 
+// ---- flushing ----
+
 void mqtt_peers_flush(struct mqtt_client *c, uint64_t group, uint64_t other_group)
 {
     struct mqtt_service *s = c->service;
@@ -211,11 +226,68 @@ void mqtt_peers_flush(struct mqtt_client *c, uint64_t group, uint64_t other_grou
         return;
     }
     struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_FLUSH);
-    b.head.token = ++s->peers.tokens;
+    // A visit can outlast a restart of this node, after which the counter begins anew.
+    b.head.token = hash_u64(hash_u64(c->nonce) + ++s->peers.tokens) | UINT64_C(1) << 63;
     b.head.index = metastore_seen(s->metastore, s->shared->cluster.worker);
     b.head.value = group;
     b.head.report = other_group;
-    round_start(&b, &c->request->round, mqtt_round_done);
+    struct mqtt_round *round = &c->request->round;
+    round_start(&b, round, mqtt_round_done);
+    round->flush = mem_alloc(sizeof(*round->flush));
+    round->flush->head = b.head;
+    map_init_u64(&round->flush->answered);
+}
+
+struct flush_check {
+    struct mqtt_service *service;
+    struct mqtt_round *round;
+    bool asks_again;
+};
+
+static void check_node(void *ctx, const struct broker_node *n)
+{
+    const struct flush_check *check = ctx;
+    const struct mqtt_flush *f = check->round->flush;
+    if (map_get(&f->answered, n->node_id) || queue_node_is_down(check->service->shared->queues, n->node_id)) {
+        return;
+    }
+    check->round->unanswered++;
+    if (check->asks_again) {
+        send_to(check->service, n->node_id, 0, &f->head, span_str(""));
+    }
+}
+
+static void end_if_flushed(struct mqtt_service *s, struct mqtt_round *round, bool asks_again)
+{
+    round->unanswered = 0;
+    broker_node_each(s->shared->broker, check_node, &(struct flush_check){s, round, asks_again});
+    if (round->unanswered == 0) {
+        round_end(s, round);
+    }
+}
+
+// ---- answers and deadlines ----
+
+static void round_note_answer(struct mqtt_service *s, struct mqtt_round *round, uint32_t node)
+{
+    if (round->flush) {
+        map_put(&round->flush->answered, node, round);
+        end_if_flushed(s, round, false);
+    } else if (--round->unanswered == 0) {
+        round_end(s, round);
+    }
+}
+
+static void round_note_deadline(struct mqtt_service *s, struct mqtt_round *round)
+{
+    if (!round->flush) {
+        round_end(s, round);
+        return;
+    }
+    round->deadline_ns = after_ms(s, MQTT_ROUND_TIMEOUT_MS);
+    list_remove(&round->link);
+    list_add_tail(&s->peers.by_age, &round->link);
+    end_if_flushed(s, round, true);
 }
 
 // ---- being visited ----
@@ -345,7 +417,6 @@ static bool has_flushed(struct mqtt_service *s, struct visit *v)
     struct queue_service *queues = s->shared->queues;
     if (!v->is_flushing) {
         v->is_flushing = true;
-        s->peers.flushing++;
         queue_flush_init(&v->flushes[0], queues, v->head.value);
         queue_flush_init(&v->flushes[1], queues, v->head.report);
     }
@@ -373,6 +444,7 @@ static bool must_wait(struct mqtt_service *s, struct visit *v)
 static void pass_on(struct mqtt_service *s, struct visit *v)
 {
     const struct session_cluster *own = &s->shared->cluster;
+    s->peers.flushing -= v->head.kind == CLUSTER__COURIER_KIND__MQTT_FLUSH;
     if (own->worker + 1 < own->workers) {
         send_to(s, own->node_id, own->worker + 1, &v->head, buf_span(&v->payload));
     } else if (v->head.token != 0) {
@@ -380,7 +452,6 @@ static void pass_on(struct mqtt_service *s, struct visit *v)
         send_to(s, v->head.asking_node, v->head.asking_worker, &v->head, span_str(""));
     }
     if (v->is_flushing) {
-        s->peers.flushing--;
         queue_flush_deinit(&v->flushes[0]);
         queue_flush_deinit(&v->flushes[1]);
     }
@@ -389,7 +460,7 @@ static void pass_on(struct mqtt_service *s, struct visit *v)
     free(v);
 }
 
-// The asker gets no answer, and goes on a moment later. A will that is not routed by now would follow its
+// The asker gets no answer. A claimer soon goes on, so a will that is not routed by now would follow its
 // messages. That of a lasting session has a second chance, when the claimer only waits for wills.
 static void give_up(struct mqtt_service *s, struct visit *v)
 {
@@ -425,10 +496,28 @@ static void pass_on_ready(struct mqtt_service *s)
     }
 }
 
+static bool is_held(const struct mqtt_service *s, const Cluster__CourierHead *head)
+{
+    list_each(item, &s->peers.held)
+    {
+        const Cluster__CourierHead *held = &list_entry(item, struct visit, link)->head;
+        if (held->token == head->token && asker_of(held) == asker_of(head)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void be_visited(struct mqtt_service *s, const Cluster__CourierHead *head, struct span payload)
 {
+    const bool is_flush = head->kind == CLUSTER__COURIER_KIND__MQTT_FLUSH;
+    if (is_flush && (head->token == 0 || is_held(s, head))) {
+        return;
+    }
+    s->peers.flushing += is_flush;
     struct visit *v = mem_alloc(sizeof(*v));
-    *v = (struct visit){.head = *head, .deadline_ns = after_ms(s, VISIT_TIMEOUT_MS)};
+    *v = (struct visit){.head = *head,
+                        .deadline_ns = after_ms(s, is_flush ? FLUSH_VISIT_TIMEOUT_MS : VISIT_TIMEOUT_MS)};
     buf_span_bytes(&v->payload, payload);
     v->head.key = v->head.vhost = v->head.routing_key = (ProtobufCBinaryData){0};
     list_add_tail(&s->peers.held, &v->link);
@@ -446,14 +535,13 @@ static void be_visited(struct mqtt_service *s, const Cluster__CourierHead *head,
 
 void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead *head, struct span payload)
 {
-    (void)node;
     struct mqtt_service *s = service;
     if (head->kind == CLUSTER__COURIER_KIND__MQTT_MESSAGES) {
         mqtt_direct_receive(s, payload);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_ANSWER) {
         struct mqtt_round *round = map_get(&s->peers.rounds, head->token);
-        if (round && --round->unanswered == 0) {
-            round_end(s, round);
+        if (round) {
+            round_note_answer(s, round, node);
         }
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_FILTERS_WANTED) {
         send_filters(s, head);
@@ -508,7 +596,7 @@ void mqtt_peers_turn(struct mqtt_service *s)
     }
     while (!list_is_empty(&p->by_age) &&
            list_entry(p->by_age.next, struct mqtt_round, link)->deadline_ns <= now) {
-        round_end(s, list_entry(p->by_age.next, struct mqtt_round, link));
+        round_note_deadline(s, list_entry(p->by_age.next, struct mqtt_round, link));
     }
     pass_on_ready(s);
     if (now >= p->announce_at_ns) {

@@ -2,7 +2,7 @@
 // What the MQTT services of all workers and nodes tell each other, without a log. Owner thread: the worker's.
 //
 // A round is a packet that visits every worker of every live node. The last worker of each node answers. A
-// node that does not answer in time is passed over.
+// node that does not answer in time is passed over, except by a flush.
 #pragma once
 #include "node/protocol/mqtt/filters.h"
 #include "node/session/relay.h"
@@ -17,6 +17,7 @@ struct mqtt_round {
     void (*done)(struct mqtt_round *round);  // NULL unless it is running.
     struct list link;
     uint64_t token, deadline_ns;
+    struct mqtt_flush *flush;  // NULL unless it is a running flush.
     uint32_t unanswered;
     bool is_incomplete;   // A node that may be running has not answered.
     bool has_down_nodes;  // A node was not asked. Even one that counts as dead may only be cut off.
@@ -42,7 +43,7 @@ struct mqtt_peers {
     struct map rounds;      // Token -> struct mqtt_round
     struct list by_age;     // The same rounds, oldest first.
     struct list held;       // Packets that cannot go on to the next worker yet.
-    uint32_t flushing;      // Those of them that wait for a queue.
+    uint32_t flushing;      // Those of them that are flushes.
     uint64_t tokens;
     uint64_t claimed_at;         // The greatest mqtt_request.claimed_at that this worker has seen.
     uint64_t announce_at_ns;     // UINT64_MAX while this worker has no interests.
@@ -65,6 +66,7 @@ void mqtt_peers_claim(struct mqtt_client *c);
 // Only waits for the wills of that id.
 void mqtt_peers_await_wills(struct mqtt_client *c);
 // Waits for the messages that any worker has routed to this one, or to these two queues. A group may be 0.
+// It asks again until each node has answered or is down, and a late answer counts.
 void mqtt_peers_flush(struct mqtt_client *c, uint64_t group, uint64_t other_group);
 // Makes sure that every worker knows this worker's interests, all the bindings that it knows, and the
 // messages that it has sent them.

@@ -228,6 +228,131 @@ START_TEST(a_purge_of_the_former_queue_lets_the_later_messages_come)
 }
 END_TEST
 
+// ---- shared subscriptions ----
+
+START_TEST(a_backlog_does_not_hold_up_a_shared_subscription)
+{
+    begin(false);
+    struct peer *hub = open_hub(1, 0), *publisher = mqtt_open((struct login){.node = 3});
+    subscribe(hub, "$share/g/w", 1);
+    subscribe(hub, "x", 1);
+    run_verb("pause_queue", QUEUE_1, NULL);
+    publish_numbers(publisher, "x", 0, 1, 1);
+    subscribe(hub, "x", 0);
+    struct peer *other = mqtt_open_subscriber((struct login){.node = 2}, "$share/g/w", 1);
+    publish_numbers(publisher, "w", 1, 7, 1);
+    struct taken t = {0};
+    take(hub, &t, NUMBERS_MAX);
+    take(other, &t, NUMBERS_MAX);
+    ck_assert_uint_eq(t.count, 6);
+    run_verb("resume_queue", QUEUE_1, NULL);
+    expect_numbers(hub, 0, 1);
+    fixture_end();
+}
+END_TEST
+
+// With _i, the backlog is purged.
+START_TEST(busy_shared_subscriptions_do_not_hold_up_the_end_of_a_backlog)
+{
+    begin(false);
+    struct peer *hub = open_hub(1, 1), *publisher = mqtt_open((struct login){.node = 3});
+    subscribe(hub, "$share/g/w", 1);
+    subscribe(hub, "$share/h/w", 1);
+    subscribe(hub, "$share/i/w", 1);
+    subscribe(hub, "x", 1);
+    run_verb("pause_queue", QUEUE_1, NULL);
+    publish_numbers(publisher, "x", 0, 1, 1);
+    subscribe(hub, "x", 0);
+    publish_numbers(publisher, "x", 1, 2, 1);
+    publish_numbers(publisher, "w", 2, 100, 1);
+    run_verb(_i ? "purge_queue" : "resume_queue", QUEUE_1, NULL);
+    struct taken t = {0};
+    take(hub, &t, 100);
+    bool has_come = false;
+    for (unsigned i = 0; i < t.count; i++) {
+        has_come |= t.numbers[i] == 1;
+    }
+    ck_assert(has_come);
+    fixture_end();
+}
+END_TEST
+
+// ---- slow nodes ----
+
+// The hub is on node 2, and its subscription to "a" has its queue on node 1.
+static struct peer *open_hub_away_from_its_queue(void)
+{
+    subscribe(open_hub(1, 0), "a", 1);
+    struct peer *hub = open_hub(2, 0);
+    subscribe(hub, "z", 0);
+    ck_assert_uint_eq(world_queue_leader(fixture.world, "/", QUEUE_1), 1);
+    ck_assert_uint_eq(world_queue_leader(fixture.world, "/", QUEUE_0), 2);
+    return hub;
+}
+
+START_TEST(publishes_behind_a_narrow_link_are_not_overtaken_after_a_change_of_the_qos)
+{
+    begin(false);
+    struct peer *hub = open_hub_away_from_its_queue(), *publisher = mqtt_open((struct login){.node = 3});
+    world_set_link(fixture.world, 1, 3, (struct world_link){.bits_per_s = 400000, .queue_ns = 20 * SIM_MS});
+    struct buf large = pattern(30000, 0);
+    for (unsigned i = 0; i < 20; i++) {
+        snprintf((char *)large.ptr, large.len, "%u", i);
+        mqtt_add_publish(publisher,
+                         (struct mqtt_publish){.topic = span_str("a"), .payload = buf_span(&large)});
+    }
+    mqtt_send(publisher);
+    wait_ms(200);
+    mqtt_add_subscribe(hub, "a", MQTT_OPTION_RETAINED_NEVER);
+    mqtt_send(hub);
+    wait_ms(4000);
+    publish_numbers(publisher, "a", 20, 25, 0);
+    wait_ms(20000);
+    expect_numbers(hub, 0, 25);
+    buf_deinit(&large);
+    fixture_end();
+}
+END_TEST
+
+// With _i, the answer to the flush also comes only after it has been repeated.
+START_TEST(a_late_count_ends_a_backlog)
+{
+    begin(false);
+    struct peer *hub = open_hub_away_from_its_queue(), *publisher = mqtt_open((struct login){.node = 2});
+    for (uint64_t ms = 100; ms <= (_i ? 1600 : 700); ms += 100) {
+        world_set_link(fixture.world, 1, 2,
+                       (struct world_link){.bits_per_s = 1000000000, .delay_ns = ms * SIM_MS});
+        wait_ms(1000);
+    }
+    publish_numbers(publisher, "a", 0, 5, 0);
+    mqtt_add_subscribe(hub, "a", MQTT_OPTION_RETAINED_NEVER);
+    mqtt_send(hub);
+    wait_ms(20000);
+    publish_numbers(publisher, "a", 5, 10, 0);
+    wait_ms(20000);
+    expect_numbers(hub, 0, 10);
+    fixture_end();
+}
+END_TEST
+
+// With _i the node freezes, and otherwise it dies.
+START_TEST(a_change_of_the_qos_does_not_wait_for_a_node_that_fails)
+{
+    begin(false);
+    struct peer *hub = open_hub_away_from_its_queue();
+    ck_assert(world_stop_worker(fixture.world, 3, 1, 2000 * SIM_MS));
+    mqtt_add_subscribe(hub, "a", 0);
+    mqtt_send(hub);
+    wait_ms(1500);
+    ck_assert(world_inject(fixture.world, _i ? WORLD_PAUSE : WORLD_KILL, 3, 0, 120000 * SIM_MS));
+    wait_ms(15000);
+    ck_assert_uint_eq(mqtt_expect(hub, MQTT_SUBACK), 0);
+    publish_numbers(hub, "a", 0, 5, 1);
+    expect_numbers(hub, 0, 5);
+    fixture_end();
+}
+END_TEST
+
 // ---- retained messages ----
 
 // The bits of _i choose a new filter that overlaps the old one, a reconnect, and quorum queues.
@@ -382,6 +507,11 @@ int main(void)
     tcase_add_test(tests, a_message_of_another_protocol_comes_once_after_a_change_of_the_qos);
     tcase_add_loop_test(tests, a_full_window_does_not_hold_up_an_unrelated_subscription_at_qos_0, 0, 2);
     tcase_add_test(tests, a_purge_of_the_former_queue_lets_the_later_messages_come);
+    tcase_add_test(tests, a_backlog_does_not_hold_up_a_shared_subscription);
+    tcase_add_loop_test(tests, busy_shared_subscriptions_do_not_hold_up_the_end_of_a_backlog, 0, 2);
+    tcase_add_test(tests, publishes_behind_a_narrow_link_are_not_overtaken_after_a_change_of_the_qos);
+    tcase_add_loop_test(tests, a_late_count_ends_a_backlog, 0, 2);
+    tcase_add_loop_test(tests, a_change_of_the_qos_does_not_wait_for_a_node_that_fails, 0, 2);
     tcase_add_loop_test(tests, a_retained_message_has_its_place_among_the_queued_ones, 0, 8);
     tcase_add_test(tests, what_an_unsubscribe_has_left_precedes_a_retained_message_of_the_next_connection);
     tcase_add_loop_test(tests, unacknowledged_messages_come_again_whatever_has_become_of_their_subscriptions,
