@@ -5,6 +5,7 @@
 // (node/base/gate.h). The only member of a cluster needs no lease. There a worker notes what it has answered,
 // and the others compare.
 #include "metastore/metastore_internal.h"
+#include "metastore/visible.h"
 #include "node/base/feature.h"
 #include "node/base/minmax.h"
 
@@ -54,8 +55,7 @@ void current_feed_begins(struct worker *w, const struct feed *f)
     w->is_whole &= !f->is_load;
     w->knows_leases |= host_uses_leases(w->m->host) && feature_is_enabled(FEATURE_STANDING_LEASES, f->level);
     if (f->changes.len > 0 || f->level > w->level) {
-        w->changed = f->index;
-        w->changed_at = metastore_now(w->m);
+        w->changed = (struct change_mark){.index = f->index, .at = metastore_now(w->m)};
     }
 }
 
@@ -178,20 +178,53 @@ void metastore_catch_up(struct metastore *m, uint32_t worker, meta_done_fn *done
 
 // ---- answers ----
 
-bool metastore_await_visible(struct metastore *m, uint32_t worker, meta_done_fn *done, void *ctx)
+static bool await_mark(struct metastore *m, uint32_t worker, struct change_mark mark, meta_done_fn *done,
+                       void *ctx)
 {
     const struct worker *w = &m->workers[worker];
-    raise_answered(m, w->changed);
+    raise_answered(m, mark.index);
     if (!w->knows_leases || atomic_load(&m->shared_is_alone)) {
         return false;
     }
-    const uint64_t deadline = w->changed_at + LEASE_WAIT_NS;
-    if (w->changed <= atomic_load(&m->shared_visible) || metastore_now(m) >= deadline) {
+    const uint64_t deadline = mark.at + LEASE_WAIT_NS;
+    if (mark.index <= atomic_load(&m->shared_visible) || metastore_now(m) >= deadline) {
         return false;
     }
     struct request *r = request_create(m, worker, REQUEST_VISIBLE, 0, done, ctx);
-    r->wait_index = w->changed;
+    r->wait_index = mark.index;
     r->deadline = deadline;
     m->config.post(m->config.post_ctx, 0, lease_await_visible, r);
     return true;
+}
+
+bool metastore_await_visible(struct metastore *m, uint32_t worker, meta_done_fn *done, void *ctx)
+{
+    return await_mark(m, worker, m->workers[worker].changed, done, ctx);
+}
+
+// A path has two marks, which it shares with other paths. Neither is older than its last change, so a
+// collision can only make an answer wait longer, and only if it affects both.
+static void find_marks(struct worker *w, const struct meta_path *p, struct change_mark *marks[2])
+{
+    uint64_t hash = 0;
+    for (uint32_t i = 0; i < p->depth; i++) {
+        hash = hash_u64(hash ^ hash_bytes(p->names[i]));
+    }
+    marks[0] = &w->marks[hash % CHANGE_MARKS];
+    marks[1] = &w->marks[hash / CHANGE_MARKS % CHANGE_MARKS];
+}
+
+void current_note_change(struct worker *w, const struct meta_path *p)
+{
+    struct change_mark *marks[2];
+    find_marks(w, p, marks);
+    *marks[0] = *marks[1] = w->changed;
+}
+
+bool metastore_await_entry_visible(struct metastore *m, uint32_t worker, const struct meta_path *p,
+                                   meta_done_fn *done, void *ctx)
+{
+    struct change_mark *marks[2];
+    find_marks(&m->workers[worker], p, marks);
+    return await_mark(m, worker, marks[0]->index < marks[1]->index ? *marks[0] : *marks[1], done, ctx);
 }

@@ -67,7 +67,7 @@ static void find_origin(struct delivery *d, struct meta_change *c)
 }
 
 // Tells at most *budget changes. True: all have been told.
-static bool tell_changes(const struct worker *w, struct delivery *d, uint32_t *budget)
+static bool tell_changes(struct worker *w, struct delivery *d, uint32_t *budget)
 {
     const struct buf *changes = &d->feed->changes;
     struct reader r = reader_of(span_of(changes->ptr + d->at, changes->len - d->at));
@@ -75,6 +75,7 @@ static bool tell_changes(const struct worker *w, struct delivery *d, uint32_t *b
     struct meta_change change;
     while (*budget > 0 && change_next(&r, &change, &path) == RC_OK) {
         find_origin(d, &change);
+        current_note_change(w, &path);
         for (const struct meta_subscriber *s = w->subscribers; s < w->subscribers + w->subscribers_count; s++) {
             if (s->change) {
                 s->change(s->ctx, &change);

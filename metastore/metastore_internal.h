@@ -37,6 +37,13 @@ struct request {
     enum rc last_refusal;
 };
 
+// The index of a batch of changes, and when a worker began to hear of it.
+struct change_mark {
+    uint64_t index, at;
+};
+
+enum { CHANGE_MARKS = 4096 };
+
 struct worker {
     struct meta_subscriber subscribers[META_SUBSCRIBERS_MAX];
     uint32_t subscribers_count;
@@ -51,9 +58,10 @@ struct worker {
     _Atomic uint64_t shared_seen;  // `seen`, for the other workers. It is sequentially consistent.
     bool is_whole;                 // It is loaded, and not in the middle of a reset.
     bool knows_leases;             // The cluster has standing leases.
-    uint64_t changed, changed_at;  // The last index that has changed anything here, and when that began.
+    struct change_mark changed;    // The last batch that has changed anything here.
     struct gate gate;
     uint64_t late_barrier, late_index;  // A barrier of the gate that has timed out, and passes at this index unless that is 0.
+    struct change_mark marks[CHANGE_MARKS];  // By the hashes of the paths that have changed.
 };
 
 // A frame's raw bytes, kept until the net has surely taken them.
@@ -144,6 +152,7 @@ void current_log_ends(void *ctx, uint64_t last);
 void current_note_status(struct metastore *m, const struct consensus_status *status);
 void current_init(struct metastore *m, uint32_t worker);
 void current_feed_begins(struct worker *w, const struct feed *f);
+void current_note_change(struct worker *w, const struct meta_path *p);
 void current_feed_ends(struct worker *w);
 uint64_t current_seen_by_all(const struct metastore *m);
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Life of an operation (op.h): created with copies of what was asked, answered at the worker's next turn, freed.
 #include "metastore/result_text.h"
+#include "metastore/visible.h"
 #include "node/broker/op.h"
 #include "node/base/feature.h"
 #include "node/base/mem.h"
@@ -95,7 +96,6 @@ static void on_visible(void *ctx, const struct meta_result *r)
     finish(ctx);
 }
 
-// An operation that has found its work done waits too, since another client's change may have done it a moment ago.
 static void end(struct op *op)
 {
     const struct broker_config *c = &op->broker->config;
@@ -116,11 +116,26 @@ void op_fail(struct op *op, enum rc rc, uint16_t code, bool is_connection_error,
     end(op);
 }
 
-void op_ok(struct op *op)
+static void set_ok(struct op *op)
 {
     op->result = (struct broker_result){.rc = RC_OK, .messages = op->result.messages, .consumers = op->result.consumers,
                                         .is_created = op->result.is_created, .leader_node = op->result.leader_node};
+}
+
+void op_ok(struct op *op)
+{
+    set_ok(op);
     end(op);
+}
+
+void op_ok_found(struct op *op, struct meta_path found)
+{
+    const struct broker_config *c = &op->broker->config;
+    struct op_full *f = container_of(op, struct op_full, op);
+    set_ok(op);
+    if (!metastore_await_entry_visible(c->metastore, c->worker, &found, on_visible, f)) {
+        c->post(c->ctx, c->worker, finish, f);
+    }
 }
 
 static void on_fenced(void *ctx, const struct meta_result *r)

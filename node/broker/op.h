@@ -55,6 +55,8 @@ struct broker_vhost *op_vhost(struct op *op);            // NULL: gone meanwhile
 void op_fail(struct op *op, enum rc rc, uint16_t code, bool is_connection_error, const char *format, ...)
     __attribute__((format(printf, 5, 6)));
 void op_ok(struct op *op);
+// Success with nothing changed. It waits only for the entry that was found, which another client may just have made.
+void op_ok_found(struct op *op, struct meta_path found);
 // Channel error.
 #define op_refuse(op, rc, code, ...) op_fail(op, rc, code, false, __VA_ARGS__)
 // Runs op->again after a read barrier.

@@ -207,8 +207,10 @@ static void consumers_counted(void *ctx, enum rc rc, const struct queue_info *in
     // A queue that is about to be deleted answers only when it is gone. If that answer came from another
     // node or worker, a read barrier brings this projection up to date.
     const struct queue *q = rc == RC_SHUTDOWN ? NULL : queue_of(op);
-    if (rc != RC_NOT_FOUND || !q || q->pub.target->group != op->group) {
+    if (!q || q->pub.target->group != op->group) {
         op_ok(op);
+    } else if (rc != RC_NOT_FOUND) {
+        op_ok_found(op, path_queue(span_str(op->vhost), op->name));
     } else {
         op_fence(op);
     }

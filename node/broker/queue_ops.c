@@ -322,7 +322,7 @@ static void counted(void *ctx, enum rc rc, const struct queue_info *info)
         op->result.messages = info->ready;
         op->result.consumers = info->active_consumers;
         op->result.leader_node = info->leader_node;
-        op_ok(op);
+        op_ok_found(op, path_queue(span_str(op->vhost), op->name));
     }
 }
 
@@ -338,7 +338,7 @@ static void declare_existing(struct op *op, const struct queue *q)
     if (op->wants_counts) {
         queue_info_renew(op->broker->config.queues, q->pub.target, QUEUE_COUNT_TIMEOUT_MS, counted, op);
     } else {
-        op_ok(op);
+        op_ok_found(op, path_queue(span_str(op->vhost), op->name));
     }
 }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Keeps requests from reading stale metadata, and from reporting a change that another node does not show
 // yet.
+#include "node/mgmt/current.h"
 #include "node/base/minmax.h"
 #include "node/base/slice.h"
 #include "node/mgmt/internal.h"
@@ -11,6 +12,11 @@ enum { MAJORITY_WAIT_MS = 9000 };  // A change without a majority is refused wit
 struct gate *mgmt_gate(struct mgmt *c)
 {
     return c->broker && broker_is_loaded(c->broker) ? metastore_gate(c->metastore, 0) : NULL;
+}
+
+static bool may_change_metadata(const struct mgmt_op *op)
+{
+    return (op->flags & MGMT_CHANGES) && !(op->flags & (MGMT_KEEPS_METADATA | MGMT_BEFORE_READY));
 }
 
 // ---- before a request ----
@@ -51,7 +57,7 @@ static uint64_t take_ticket(struct mgmt_request *r)
     }
     // A change must also build on what the nodes have written by themselves, such as a queue's members.
     struct gate *gate = mgmt_gate(r->mgmt);
-    return r->op->flags & MGMT_CHANGES ? gate_enter_by_barrier(gate) : gate_enter(gate);
+    return may_change_metadata(r->op) ? gate_enter_by_barrier(gate) : gate_enter(gate);
 }
 
 void request_when_current(struct mgmt_request *r, uint64_t timeout_ms, void (*start)(struct mgmt_request *r))
@@ -87,7 +93,7 @@ bool request_holds_answer(struct mgmt_request *r, json_t *answer)
         json_integer_value(json_object_get(answer, "exit")) != EXIT_OK) {
         return false;
     }
-    if (!(r->op->flags & MGMT_CHANGES) || (r->op->flags & MGMT_BEFORE_READY) || r->is_node_leaving) {
+    if (!may_change_metadata(r->op) || (r->op->flags & MGMT_DECLARES) || r->is_node_leaving) {
         return false;
     }
     r->held_answer = answer;

@@ -432,10 +432,11 @@ static void local_released_rows(struct mgmt_request *r)
     json_decref(all);
 }
 
+// These rows describe what runs on this node, so they need no current metadata.
 static const struct mgmt_op ops[] = {
-    {.name = "local_rows", .run = local_rows, .usage = "VERB", .flags = MGMT_INTERNAL},
-    {.name = "local_connections", .run = local_released_rows, .flags = MGMT_INTERNAL},
-    {.name = "local_channels", .run = local_released_rows, .flags = MGMT_INTERNAL},
-    {.name = "local_consumers", .run = local_released_rows, .flags = MGMT_INTERNAL},
+    {.name = "local_rows", .run = local_rows, .usage = "VERB", .flags = MGMT_INTERNAL | MGMT_LOCAL},
+    {.name = "local_connections", .run = local_released_rows, .flags = MGMT_INTERNAL | MGMT_LOCAL},
+    {.name = "local_channels", .run = local_released_rows, .flags = MGMT_INTERNAL | MGMT_LOCAL},
+    {.name = "local_consumers", .run = local_released_rows, .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_listing_ops, NULL, ops);

@@ -169,7 +169,7 @@ static void exchange_declare_again(struct op *op)
             return;
         }
         if (x) {
-            op_ok(op);
+            op_ok_found(op, path_exchange(span_str(op->vhost), op->name));
         } else if (!op_fence_first(op)) {
             op_refuse(op, RC_NOT_FOUND, REPLY_NOT_FOUND, "no exchange '%.*s' in vhost '%s'",
                       SPAN_ARGS(op->name), op->vhost);
@@ -184,7 +184,7 @@ static void exchange_declare_again(struct op *op)
             return;  // It may have been deleted through another node a moment ago.
         }
         if (exchange_equivalent(op, &x->pub)) {
-            op_ok(op);
+            op_ok_found(op, path_exchange(span_str(op->vhost), op->name));
         }
         return;
     }
@@ -370,13 +370,6 @@ static void bind_submit(struct op *op)
     op_submit(op, &c);
 }
 
-static bool has_binding(const struct exchange *x, const struct op *op)
-{
-    char leaf[LEAF_BYTES + 1];
-    binding_leaf(op->key, op->arguments, leaf);
-    return exchange_has_binding(x, op->to_queue, op->destination, span_str(leaf));
-}
-
 // Answers and returns false if the destination, or the type of the source, does not accept the binding.
 static bool check_binding(struct op *op, const struct exchange *source)
 {
@@ -441,9 +434,12 @@ static void bind_again(struct op *op)
     if (!check_binding(op, source)) {
         return;
     }
-    if (has_binding(source, op)) {
+    char leaf[LEAF_BYTES + 1];
+    binding_leaf(op->key, op->arguments, leaf);
+    if (exchange_has_binding(source, op->to_queue, op->destination, span_str(leaf))) {
         if (!op_fence_unless_current(op)) {  // It may have been unbound through another node a moment ago.
-            op_ok(op);
+            op_ok_found(op, path_binding(span_str(op->vhost), op->source, op->to_queue, op->destination,
+                                         span_str(leaf)));
         }
         return;
     }

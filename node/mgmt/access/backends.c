@@ -4,6 +4,7 @@
 #include "node/auth/cache.h"
 #include "node/auth/health.h"
 #include "node/mgmt/cluster_view.h"
+#include "node/mgmt/current.h"
 #include "node/mgmt/listing.h"
 #include "node/session/session.h"
 #include <stdlib.h>
@@ -145,7 +146,7 @@ static const struct mgmt_op ops[] = {
      .help = "Makes every node forget what its back ends have answered, including the permissions that open "
              "connections have kept.",
      .banner = "Clearing the authentication cache on all nodes ...",
-     .flags = MGMT_CHANGES},
+     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA},
     {.name = "local_clear_auth_cache", .run = clear_here, .flags = MGMT_INTERNAL | MGMT_BEFORE_READY},
 };
 MGMT_SUBJECT(mgmt_auth_backend_ops, "Users and permissions", ops);

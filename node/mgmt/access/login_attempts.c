@@ -4,6 +4,7 @@
 #include "node/auth/sources.h"
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
+#include "node/mgmt/current.h"
 #include "node/mgmt/operation.h"
 #include "node/protocol/registry.h"
 #include <stdlib.h>
@@ -155,16 +156,16 @@ static const struct mgmt_op ops[] = {
      .run = reset_attempts,
      .help = "Sets the node's counts of logins and refusals to zero.",
      .banner = "Reset auth attempt metrics on node {node} ...",
-     .flags = MGMT_CHANGES},
+     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA},
     {.name = "enable_auth_attempt_source_tracking",
      .run = switch_tracking,
      .help = "Makes the node count logins by address and user, until its next restart.",
      .banner = "Enabling authentication attempt source tracking ...",
-     .flags = MGMT_CHANGES},
+     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA},
     {.name = "disable_auth_attempt_source_tracking",
      .run = switch_tracking,
      .help = "Stops counting logins by address and user. The counts so far are kept.",
      .banner = "Disabling authentication attempt source tracking ...",
-     .flags = MGMT_CHANGES},
+     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA},
 };
 MGMT_SUBJECT(mgmt_login_attempt_ops, "Diagnostics", ops);

@@ -2,6 +2,7 @@
 // Adding a key for OAuth 2 tokens to a running node. The key is not stored in the metadata: whoever can add
 // one can log in as anyone, and a shared secret would end up in exports and backups.
 #include "node/auth/oauth2/oauth2.h"
+#include "node/mgmt/current.h"
 #include "node/mgmt/operation.h"
 #include "node/session/session.h"
 
@@ -69,12 +70,12 @@ static const struct mgmt_op ops[] = {
      .help = "Adds a key for OAuth 2 tokens to one node, until its next restart. It replaces a configured or "
              "added key with the same ID.",
      .banner = BANNER,
-     .flags = MGMT_CHANGES},
+     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA},
     {.name = "add_uaa_key",
      .run = add_signing_key,
      .usage = USAGE,
      .help = "The older name of add_signing_key.",
      .banner = BANNER,
-     .flags = MGMT_CHANGES},
+     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA},
 };
 MGMT_SUBJECT(mgmt_signing_key_ops, "Users and permissions", ops);

@@ -6,6 +6,7 @@
 #include "node/base/minmax.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/mgmt/backup/backup.h"
+#include "node/mgmt/current.h"
 #include "node/mgmt/queues/pause_queue.h"
 #include "node/mgmt/queues/queue_stats.h"
 #include "node/mgmt/walk.h"
@@ -83,6 +84,6 @@ static const struct mgmt_op ops[] = {
     {.name = "restore_pause",
      .run = restore_pause,
      .usage = "UNTIL",
-     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_CHANGES},
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA},
 };
 MGMT_SUBJECT(mgmt_backup_pause_ops, NULL, ops);

@@ -3,6 +3,7 @@
 // appending one batch to a queue.
 #include "node/base/feature.h"
 #include "node/mgmt/backup/backup.h"
+#include "node/mgmt/current.h"
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/messages/appender.h"
 #include "node/queue/queue_export.h"
@@ -284,6 +285,6 @@ static const struct mgmt_op ops[] = {
     {.name = "restore_write",
      .run = restore_write,
      .usage = "[--part PART]",
-     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_CHANGES},
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA},
 };
 MGMT_SUBJECT(mgmt_restore_ops, NULL, ops);

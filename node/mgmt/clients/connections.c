@@ -3,6 +3,7 @@
 #include "node/mgmt/clients/connections.h"
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
+#include "node/mgmt/current.h"
 #include "node/mgmt/history/fields.h"
 #include "node/mgmt/parse.h"
 #include "node/session/session.h"
@@ -400,14 +401,14 @@ static const struct mgmt_op ops[] = {
              "reason.",
      .banner = "Closing connection {0}, reason: {1}...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_CHANGES | MGMT_LOCAL},
+     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_LOCAL},
     {.name = "close_all_connections",
      .run = close_all_connections,
      .usage = "REASON [--global] [--limit N] [--per-connection-delay MS]",
      .help = "Closes all connections to the vhost that -p names. With --global it closes all connections to "
              "this node instead, whatever their vhost.",
      .banner = "Closing all connections, reason: {0}...",
-     .flags = MGMT_CHANGES | MGMT_LOCAL,
+     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_LOCAL,
      .timeout_s = 3600},
     {.name = "close_all_user_connections",
      .run = close_all_user_connections,
@@ -415,7 +416,7 @@ static const struct mgmt_op ops[] = {
      .help = "Closes all connections of a user.",
      .banner = "Closing connections of user {0}, reason: {1}...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_CHANGES | MGMT_LOCAL,
+     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_LOCAL,
      .timeout_s = 60},
     {.name = "local_close", .run = local_close, .usage = "REASON", .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };

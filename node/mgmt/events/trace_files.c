@@ -4,6 +4,7 @@
 #include "node/mgmt/events/trace_files.h"
 #include "node/base/mem.h"
 #include "node/config/config.h"
+#include "node/mgmt/current.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/mgmt/events/trace_format.h"
 #include <dirent.h>
@@ -342,7 +343,7 @@ static const struct mgmt_op ops[] = {
      .usage = "NAME",
      .help = "Deletes one of this node's trace files. A trace that still runs begins it again.",
      .banner = "Deleting the trace file \"{0}\" ...",
-     .flags = MGMT_CHANGES},
+     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA},
     {.name = "read_trace_file", .run = read_trace_file, .usage = "NAME", .flags = MGMT_INTERNAL},
 };
 MGMT_SUBJECT(mgmt_trace_file_ops, "Events and tracing", ops);

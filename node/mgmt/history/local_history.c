@@ -7,6 +7,7 @@
 #include "node/base/mem.h"
 #include "node/mgmt/client_walk.h"
 #include "node/mgmt/cluster/node_totals.h"
+#include "node/mgmt/current.h"
 #include "node/mgmt/history/collect.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
@@ -359,7 +360,7 @@ static const struct mgmt_op ops[] = {
      .help = "Discards this node's samples of lengths and rates, or with --all those of all nodes. The "
              "counters keep their values.",
      .banner = "Resetting the statistics database ...",
-     .flags = MGMT_CHANGES},
+     .flags = MGMT_CHANGES | MGMT_KEEPS_METADATA},
     {.name = "local_history", .run = local_history, .usage = "SUBJECT", .flags = MGMT_INTERNAL | MGMT_LOCAL},
 };
 MGMT_SUBJECT(mgmt_local_history_ops, "Nodes", ops);

@@ -5,6 +5,7 @@
 // (browse_step.c). The first step fixes the highest id, so messages that arrive later are left alone.
 #include "node/base/escape.h"
 #include "node/base/feature.h"
+#include "node/mgmt/current.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/listed_name.h"
 #include "node/mgmt/messages/message_filter.h"
@@ -295,7 +296,7 @@ static const struct mgmt_op ops[] = {
      .usage = "QUEUE " MESSAGE_FILTER_USAGE " [--all]",
      .help = "Deletes the chosen ready or delayed messages of a queue. They are not dead-lettered.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA,
      .timeout_s = 3600},
     {.name = "move_messages",
      .run = move_messages,
@@ -303,7 +304,7 @@ static const struct mgmt_op ops[] = {
      .help = "Moves the chosen ready or delayed messages to another queue. Each is removed only after the "
              "target has confirmed it.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA,
      .timeout_s = 3600},
     {.name = "redrive",
      .run = move_messages,
@@ -311,7 +312,7 @@ static const struct mgmt_op ops[] = {
      .help = "Moves dead letters back to the queues in which they died. With --trust-headers, an x-death "
              "header that came from a client or another broker counts too.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA,
      .timeout_s = 3600},
 };
 MGMT_SUBJECT(mgmt_browse_ops, "Queues", ops);

@@ -7,6 +7,7 @@
 #include "node/base/metrics.h"
 #include "node/base/reply_code.h"
 #include "node/broker/queues.h"
+#include "node/mgmt/current.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/listed_name.h"
@@ -265,6 +266,6 @@ static const struct mgmt_op ops[] = {
      .help = "Takes messages from a queue. The file holds a JSON object with queue, count, ackmode, encoding "
              "and optionally truncate, as in the HTTP API.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_READS_FILE},
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA | MGMT_READS_FILE},
 };
 MGMT_SUBJECT(mgmt_get_ops, "Queues", ops);

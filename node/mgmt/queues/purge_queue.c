@@ -9,6 +9,7 @@
 #include "node/broker/access/users.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
+#include "node/mgmt/current.h"
 #include "node/mgmt/queues/queue_request.h"
 #include "node/mgmt/queues/queue_stats.h"
 #include <stdlib.h>
@@ -119,6 +120,6 @@ static const struct mgmt_op ops[] = {
      .help = "Deletes the ready messages of a queue.",
      .banner = "Purging queue '{0}' in vhost '{vhost}' ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA},
 };
 MGMT_SUBJECT(mgmt_purge_ops, "Queues", ops);

@@ -2,6 +2,7 @@
 // The verbs of rabbitmq-streams that concern one stream: its replicas and what it tracks for clients.
 #include "node/base/mem.h"
 #include "node/broker/placement/replicas.h"
+#include "node/mgmt/current.h"
 #include "node/mgmt/streams/stream_request.h"
 #include <stdlib.h>
 
@@ -269,6 +270,6 @@ static const struct mgmt_op ops[] = {
      .usage = "--stream STREAM --reference NAME",
      .help = "Sets the offset that a consumer has stored in a stream to 0.",
      .banner = "Resetting stored offset ...",
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES | MGMT_KEEPS_METADATA},
 };
 MGMT_SUBJECT(mgmt_stream_ops, "Streams", ops);

@@ -5,6 +5,7 @@
 // because that is where the caller's access was checked. The answer has "created": true or false.
 #include "node/broker/policies/parameters.h"
 #include "node/link/link.h"
+#include "node/mgmt/current.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include <stdlib.h>
@@ -159,9 +160,9 @@ static void put(struct mgmt_request *r, entry_put_fn *how, exists_fn *exists)
     X(operator_policy, operator_policy_exists, "an operator policy", MGMT_ADMINISTRATOR, IN_VHOST) \
     X(parameter, parameter_exists, "a runtime parameter", MGMT_POLICYMAKER, IN_VHOST) \
     X(global_parameter, global_parameter_exists, "a global parameter", MGMT_ADMINISTRATOR, 0) \
-    X(exchange, exchange_exists, "an exchange", MGMT_MANAGEMENT, IN_VHOST) \
-    X(queue, queue_exists, "a queue", MGMT_MANAGEMENT, IN_VHOST) \
-    X(binding, NULL, "a binding", MGMT_MANAGEMENT, IN_VHOST)
+    X(exchange, exchange_exists, "an exchange", MGMT_MANAGEMENT, IN_VHOST | MGMT_DECLARES) \
+    X(queue, queue_exists, "a queue", MGMT_MANAGEMENT, IN_VHOST | MGMT_DECLARES) \
+    X(binding, NULL, "a binding", MGMT_MANAGEMENT, IN_VHOST | MGMT_DECLARES)
 
 #define FUNCTION(kind, exists, noun, tag, scope) \
     static void put_##kind(struct mgmt_request *r) { put(r, entry_put_##kind, exists); }

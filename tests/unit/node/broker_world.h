@@ -5,6 +5,7 @@
 #pragma once
 #include "node/broker/internal.h"
 #include "consensus/host/host_slow.h"
+#include "metastore/visible.h"
 #include "node/queue/queue_recovery.h"
 #include "proto/broker.pb-c.h"
 #include <check.h>
@@ -356,6 +357,12 @@ bool metastore_await_visible(struct metastore *m, uint32_t worker, meta_done_fn 
 {
     (void)m, (void)worker, (void)done, (void)ctx;
     return false;
+}
+bool metastore_await_entry_visible(struct metastore *m, uint32_t worker, const struct meta_path *p,
+                                   meta_done_fn *done, void *ctx)
+{
+    (void)p;
+    return metastore_await_visible(m, worker, done, ctx);
 }
 bool metastore_is_proven_current(struct metastore *m, uint32_t worker)
 {

@@ -4,7 +4,7 @@
 // links: world
 #include "tests/unit/node/publisher_fixture.h"
 
-enum { PROMPT_MS = 20, LEASE_WAIT_MS = 2500 };
+enum { PROMPT_MS = 20, ELECTION_MS = 1500, LEASE_WAIT_MS = 2500 };
 #define LONG_NS (60 * SIM_S)
 
 static uint32_t leader, healthy, other;
@@ -222,6 +222,117 @@ START_TEST(a_slow_holder_stops_delaying_changes_and_gets_its_lease_back_when_it_
 }
 END_TEST
 
+START_TEST(a_silent_leader_delays_a_change_by_an_election_and_a_lease)
+{
+    wait_ms(61 * (uint64_t)_i);
+    ck_assert(world_inject(fixture.world, WORLD_PAUSE, leader, 0, LONG_NS));
+    ck_assert_uint_le(bind_ms(), ELECTION_MS + LEASE_WAIT_MS);
+    ck_assert_uint_le(bind_ms(), PROMPT_MS);
+}
+END_TEST
+
+// ---- requests that change no metadata ----
+
+enum { QUEUE, EXCHANGE, BINDING, OBJECTS, PASSIVE_QUEUE = OBJECTS, PASSIVE_EXCHANGE, DECLARATIONS };
+
+// Returns how the answer begins.
+static struct span send_declaration(struct peer *p, int kind, const char *name)
+{
+    if (kind == BINDING) {
+        send_bind(p, name);
+        return span_of("\x00\x32\x00\x15", 4);
+    }
+    if (kind == QUEUE || kind == PASSIVE_QUEUE) {
+        const struct amqp_queue_declare queue = {
+            .queue = span_str(name), .durable = true, .passive = kind == PASSIVE_QUEUE};
+        amqp_send_queue_declare(&p->out, 1, &queue);
+        send_now(p);
+        return span_of("\x00\x32\x00\x0b", 4);
+    }
+    const struct amqp_exchange_declare exchange = {
+        .exchange = span_str(name), .type = span_str("direct"), .passive = kind == PASSIVE_EXCHANGE};
+    amqp_send_exchange_declare(&p->out, 1, &exchange);
+    send_now(p);
+    return span_of("\x00\x28\x00\x0b", 4);
+}
+
+static void begin_change_that_waits(int kind)
+{
+    struct peer *p = peer_open_at(healthy, DIALECT_AMQP09, 0);
+    ck_assert(world_inject(fixture.world, WORLD_PAUSE, other, 0, LONG_NS));
+    send_declaration(p, kind, "new");
+    wait_ms(100);
+}
+
+START_TEST(a_declaration_waits_only_if_what_it_finds_is_new)
+{
+    ms_until(client, send_declaration(client, _i % OBJECTS, "old"));
+    begin_change_that_waits(_i % OBJECTS);
+    ck_assert_uint_le(ms_until(client, send_declaration(client, _i, "old")), PROMPT_MS);
+    ck_assert_uint_ge(ms_until(client, send_declaration(client, _i, "new")), 1800);
+}
+END_TEST
+
+static uint64_t put_ms(int kind, const char *name)
+{
+    static const char *const VERBS[] = {"put_queue", "put_exchange", "put_binding"};
+    static const char *const FIELDS[] = {
+        "\"durable\":true,\"name\"", "\"type\":\"direct\",\"durable\":false,\"name\"",
+        "\"source\":\"amq.topic\",\"destination\":\"q\",\"destination_type\":\"queue\",\"routing_key\""};
+    json_t *request = world_request(VERBS[kind], NULL);
+    json_object_set_new(request, "body", json_sprintf("{%s:\"%s\"}", FIELDS[kind], name));
+    const uint64_t began = now_ms();
+    change(request);
+    return now_ms() - began;
+}
+
+START_TEST(a_put_waits_only_if_its_object_is_new)
+{
+    const int kind = _i % OBJECTS;
+    put_ms(kind, "old");
+    begin_change_that_waits(kind);
+    ck_assert_uint_le(put_ms(kind, "old"), PROMPT_MS);
+    ck_assert_uint_ge(put_ms(kind, _i < OBJECTS ? "new" : "absent"), 1800);
+}
+END_TEST
+
+START_TEST(verbs_for_messages_wait_neither_for_the_leader_nor_for_a_change)
+{
+    amqp09_declare(client, "target", "classic", 0);
+    if (_i) {
+        begin_change_that_waits(BINDING);
+    } else {
+        ck_assert(world_inject(fixture.world, WORLD_PAUSE, leader, 0, LONG_NS));
+    }
+    json_t *requests[] = {world_request("get_messages", NULL),
+                          world_request("purge_queue", "q", NULL),
+                          world_request("delete_messages", "q", "--all", NULL),
+                          world_request("move_messages", "q", "target", "--all", NULL),
+                          world_request("redrive", "q", NULL),
+                          world_request("pause_queue", "q", NULL),
+                          world_request("resume_queue", "q", NULL),
+                          world_request("reset_node_auth_attempt_metrics", NULL)};
+    const char *get = "{\"queue\":\"q\",\"count\":1,\"ackmode\":\"ack_requeue_false\",\"encoding\":\"auto\"}";
+    json_object_set_new(requests[0], "body", json_string(get));
+    for (size_t i = 0; i < sizeof(requests) / sizeof(requests[0]); i++) {
+        const uint64_t began = now_ms();
+        change(requests[i]);
+        ck_assert_msg(now_ms() - began <= PROMPT_MS, "request %zu took %d ms", i, (int)(now_ms() - began));
+    }
+}
+END_TEST
+
+START_TEST(doctor_and_listings_of_clients_do_not_wait_for_a_lagging_node)
+{
+    static const char *const VERBS[] = {"doctor", "doctor", "list_connections", "list_consumers"};
+    make_other_lag(LAG_APPLYING);
+    bind_ms();
+    const uint64_t began = now_ms();
+    json_decref(ask(_i == 0 ? other : healthy, world_request(VERBS[_i], NULL)));
+    ck_assert_uint_le(now_ms() - began, 100);
+}
+END_TEST
+
 // ---- what goes on after an answer ----
 
 START_TEST(await_settled_waits_for_an_election)
@@ -263,6 +374,11 @@ int main(void)
     tcase_add_loop_test(tests, a_node_that_is_cut_off_delays_changes_once, 0, 2);
     tcase_add_loop_test(tests, a_slow_holder_stops_delaying_changes_and_gets_its_lease_back_when_it_is_well,
                         0, 2);
+    tcase_add_loop_test(tests, a_silent_leader_delays_a_change_by_an_election_and_a_lease, 0, 4);
+    tcase_add_loop_test(tests, a_declaration_waits_only_if_what_it_finds_is_new, 0, DECLARATIONS);
+    tcase_add_loop_test(tests, a_put_waits_only_if_its_object_is_new, 0, 2 * OBJECTS);
+    tcase_add_loop_test(tests, verbs_for_messages_wait_neither_for_the_leader_nor_for_a_change, 0, 2);
+    tcase_add_loop_test(tests, doctor_and_listings_of_clients_do_not_wait_for_a_lagging_node, 0, 4);
     tcase_add_loop_test(tests, await_settled_waits_for_an_election, 0, 2);
     tcase_add_test(tests, await_settled_names_what_does_not_settle);
     return suite_run("standing_leases", tests);
