@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Keeps requests from reading stale metadata, and from reporting a change that another node does not show
 // yet.
-#include "node/mgmt/current.h"
 #include "node/base/minmax.h"
 #include "node/base/slice.h"
 #include "node/mgmt/internal.h"

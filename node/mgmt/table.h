@@ -43,6 +43,11 @@ enum mgmt_flag {
     // It reads the arguments QUEUE, EXCHANGE, SOURCE and DESTINATION with request_name, so they may contain a
     // NUL.
     MGMT_WHOLE_NAMES = 1 << 20,
+    // It goes with MGMT_CHANGES if only messages or a node's own state change. The operation then passes the
+    // gate as a read does, and its answer waits for no other node.
+    MGMT_KEEPS_METADATA = 1 << 21,
+    // Every success comes from a declaration in the broker, which has already waited for the other nodes.
+    MGMT_DECLARES = 1 << 22,
 };
 
 struct mgmt_op {

@@ -4,7 +4,6 @@
 #include "node/auth/cache.h"
 #include "node/auth/health.h"
 #include "node/mgmt/cluster_view.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/listing.h"
 #include "node/session/session.h"
 #include <stdlib.h>

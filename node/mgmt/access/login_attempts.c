@@ -4,7 +4,6 @@
 #include "node/auth/sources.h"
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/operation.h"
 #include "node/protocol/registry.h"
 #include <stdlib.h>

@@ -2,7 +2,6 @@
 // Adding a key for OAuth 2 tokens to a running node. The key is not stored in the metadata: whoever can add
 // one can log in as anyone, and a shared secret would end up in exports and backups.
 #include "node/auth/oauth2/oauth2.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/operation.h"
 #include "node/session/session.h"
 

@@ -6,7 +6,6 @@
 #include "node/base/minmax.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/mgmt/backup/backup.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/queues/pause_queue.h"
 #include "node/mgmt/queues/queue_stats.h"
 #include "node/mgmt/walk.h"

@@ -3,7 +3,6 @@
 // appending one batch to a queue.
 #include "node/base/feature.h"
 #include "node/mgmt/backup/backup.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/messages/appender.h"
 #include "node/queue/queue_export.h"

@@ -3,7 +3,6 @@
 #include "node/mgmt/clients/connections.h"
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/history/fields.h"
 #include "node/mgmt/parse.h"
 #include "node/session/session.h"

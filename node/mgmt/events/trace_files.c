@@ -4,7 +4,6 @@
 #include "node/mgmt/events/trace_files.h"
 #include "node/base/mem.h"
 #include "node/config/config.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/mgmt/events/trace_format.h"
 #include <dirent.h>

@@ -7,7 +7,6 @@
 #include "node/base/mem.h"
 #include "node/mgmt/client_walk.h"
 #include "node/mgmt/cluster/node_totals.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/history/collect.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>

@@ -5,7 +5,6 @@
 // (browse_step.c). The first step fixes the highest id, so messages that arrive later are left alone.
 #include "node/base/escape.h"
 #include "node/base/feature.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/listed_name.h"
 #include "node/mgmt/messages/message_filter.h"

@@ -7,7 +7,6 @@
 #include "node/base/metrics.h"
 #include "node/base/reply_code.h"
 #include "node/broker/queues.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/listed_name.h"

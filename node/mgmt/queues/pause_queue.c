@@ -11,7 +11,6 @@
 #include "node/broker/policies/level_hold.h"
 #include "node/broker/queues.h"
 #include "node/event/events.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/queues/ask_leader.h"
 #include "node/mgmt/queues/queue_request.h"
 #include <stdlib.h>

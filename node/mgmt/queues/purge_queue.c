@@ -9,7 +9,6 @@
 #include "node/broker/access/users.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/queues/queue_request.h"
 #include "node/mgmt/queues/queue_stats.h"
 #include <stdlib.h>

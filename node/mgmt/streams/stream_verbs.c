@@ -2,7 +2,6 @@
 // The verbs of rabbitmq-streams that concern one stream: its replicas and what it tracks for clients.
 #include "node/base/mem.h"
 #include "node/broker/placement/replicas.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/streams/stream_request.h"
 #include <stdlib.h>
 

@@ -5,7 +5,6 @@
 // because that is where the caller's access was checked. The answer has "created": true or false.
 #include "node/broker/policies/parameters.h"
 #include "node/link/link.h"
-#include "node/mgmt/current.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include <stdlib.h>
