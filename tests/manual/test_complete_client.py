@@ -39,7 +39,7 @@ def program(request, folder):
     row, = re.findall(rf"^\| \[{request.param}\].*", guide, re.M)
     install, *_, command = map(shlex.split, re.findall(r"`(.*?)`", row))
     if request.param == "Java":
-        run(*install, cwd=folder)
+        run(*install, cwd=folder, start_new_session=True)
         run("javac", "-Xlint:all,-path", "-Werror", "-cp", "lib/*", "-d", "out", "Client.java", cwd=folder)
     elif request.param == "JavaScript":
         (folder / "node_modules").symlink_to(f"{sandbox.TOP}/tests/node_modules")
@@ -55,7 +55,8 @@ def start(program, cluster, folder, tmp_path):
         out, err = tmp_path / f"{role}.out", tmp_path / f"{role}.err"
         with out.open("w") as stdout, err.open("w") as stderr:
             process = subprocess.Popen([*program, role, ca_file, *urls], cwd=folder, text=True,
-                                       stdin=subprocess.PIPE, stdout=stdout, stderr=stderr)
+                                       stdin=subprocess.PIPE, stdout=stdout, stderr=stderr,
+                                       start_new_session=True)
         stack.enter_context(process)
         stack.callback(process.kill)
         process.lines, process.errors = lambda: out.read_text().splitlines(), err.read_text
