@@ -36,7 +36,7 @@ class Client:
             pass  # It was lost already.
         self.connection = None
 
-    def until_done(self, work: Callable[[], None]) -> None:
+    def until_done(self, work: Callable[[], object]) -> None:
         while True:
             try:
                 if not self.connection:

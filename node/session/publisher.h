@@ -54,8 +54,8 @@ struct publication {
 enum publish_status {
     PUBLISH_OK,
     PUBLISH_NO_EXCHANGE,
-    PUBLISH_REFUSED,      // A permission is missing, the exchange is internal or the vhost is gone.
-                          // Or the message cannot have the delay that it asks for, or has too many keys.
+    PUBLISH_REFUSED,  // A permission is missing, the exchange is internal or the vhost is gone.
+                      // Or the message cannot have the delay that it asks for, or has too many keys.
 };
 struct publish_result {
     uint32_t routed;  // Destinations that the message went to, as publisher_route_destinations counts them.
