@@ -91,7 +91,7 @@ def test_a_skip_is_no_pass(tree, other, outcome):
     (tree / "../test_two.py").write_text(f"import pytest\ndef test_a(): pytest.skip('no')\n"
                                          f"def test_b(): {other}\n")
     (tree / "../pytest.ini").touch()
-    environment = f"env -i CI=$CI PYTHONPATH={Path(__file__).parents[1] / 'lib'} WARREN_BUILD={tree.parent}"
+    environment = f"env -i CI=$CI PYTHONPATH='{Path(__file__).parents[1] / 'lib'}' WARREN_BUILD={tree.parent}"
     (tree / "../steps").write_text(f"only cd .. && {environment} /usr/bin/python3 -B -m pytest -p tally\n")
     table = check(tree)[2]
     assert f"only | {outcome}" in table
