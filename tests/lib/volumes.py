@@ -6,6 +6,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import pytest
+
 SMALL_WAL = "warren.wal_file_bytes = 4MiB\nwarren.memtable_bytes = 8MiB\n"
 
 
@@ -17,6 +19,8 @@ class Volume:
     """An ext4 file system that takes the place of a directory, with that directory's content."""
 
     def __init__(self, path, image, mib):
+        if os.geteuid() != 0 or not shutil.which("mkfs.ext4"):
+            pytest.skip("a volume needs root and mkfs.ext4")
         self.path, self.image = Path(path), Path(image)
         self.ballast = self.path / "ballast"
         self.is_frozen = False
