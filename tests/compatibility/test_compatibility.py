@@ -259,7 +259,8 @@ def test_the_report_outlasts_a_restart_but_not_its_vhost(node):
 
 def test_the_manual_has_every_behaviour():
     names = re.findall(
-        r'^BEHAVIOUR\(\w+, "(\w+)"', Path(sandbox.TOP, "node/broker/policies/behaviours.def").read_text(), re.M)
+        r'^BEHAVIOUR\(\w+, "(\w+)"',
+        Path(sandbox.TOP, "node/broker/policies/behaviours.def").read_text(), re.M)
     page = Path(sandbox.TOP, "docs/reference/compatibility.md").read_text()
     assert names and [name for name in names if f"| `{name}`" not in page] == []
 
