@@ -100,7 +100,8 @@ void checkpoint_remove(struct disk *d, uint64_t seq)
     char name[SEGMENT_PATH_MAX], path[SEGMENT_PATH_MAX + 8];
     checkpoint_name(seq, name, sizeof(name));
     snprintf(path, sizeof(path), "seg/%s", name);
-    if (d->unlink(d, path) != RC_OK) {
+    const enum rc rc = d->unlink(d, path);
+    if (rc != RC_OK && rc != RC_NO_FILE) {
         log_warning("store: cannot remove %s", path);
     }
 }
