@@ -43,7 +43,7 @@ struct force {
     bool is_meta_given_up;  // The metadata group begins a new log.
     bool was_damaged;
     bool is_forgetting;        // A node's record is being deleted.
-    uint32_t recovering;       // Records of streams that are being written.
+    uint32_t recovering;       // Records of queues that are being written.
     uint32_t nodes;            // In the metadata as found.
     struct buf others;         // Of those the others: name, 0, address, 0.
     uint64_t at_ns, until_ns;  // Next look; end of waiting for queues.

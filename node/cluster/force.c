@@ -303,14 +303,36 @@ static void on_recovered(void *ctx, const struct broker_result *r)
     ((struct cluster *)ctx)->force.recovering--;
 }
 
-// A Raft group starts with this node as its only voter. A stream needs that written into its record.
+static void recover(struct unsettled *u, const struct broker_queue *q, uint64_t config_index)
+{
+    if (feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(u->broker))) {
+        const struct broker_recovery how = {.survivor = u->own, .config_index = config_index};
+        u->node->force.recovering++;
+        broker_queue_recover(u->broker, q, &how, on_recovered, u->node);
+    }
+}
+
+// A stream needs it written into its record that this node is its only voter.
 static void recover_stream(struct unsettled *u, const struct broker_queue *q)
 {
     struct broker_replicas replicas;
     broker_queue_replicas(u->broker, q, &replicas);
-    if (replicas.needs_recovery && feature_is_enabled(FEATURE_REPLICA_MOVES, broker_level(u->broker))) {
-        u->node->force.recovering++;
-        broker_queue_recover(u->broker, q, &(struct broker_recovery){.survivor = u->own}, on_recovered, u->node);
+    if (replicas.needs_recovery) {
+        recover(u, q, 0);
+    }
+}
+
+// A Raft group starts with this replica as its only voter, unless the log ends before the replica was added.
+static void recover_raft_group(struct unsettled *u, const struct broker_queue *q, uint64_t replica_id)
+{
+    const struct store_group *r = node_recovered(u->node, q->target->group);
+    const bool is_own_log = r != NULL && (r->replica_id == 0 || r->replica_id == replica_id);
+    if (is_own_log && r->config.count > 0) {
+        if (config_find(&r->config, replica_id) == NULL) {
+            recover(u, q, r->config.index);
+        }
+    } else if (!broker_queue_has_founder(q, replica_id)) {
+        recover(u, q, 0);
     }
 }
 
@@ -318,19 +340,23 @@ static void recover_stream(struct unsettled *u, const struct broker_queue *q)
 static void count_queue(void *ctx, const struct broker_queue *q)
 {
     struct unsettled *u = ctx;
-    bool is_here = false, has_gone = false;
+    uint64_t replica_id = 0;
+    bool has_gone = false;
     for (uint32_t i = 0; i < q->target->members_count; i++) {
         const uint32_t node_id = q->target->members[i].node_id;
-        is_here = is_here || node_id == u->own;
+        replica_id = node_id == u->own ? q->target->members[i].replica_id : replica_id;
         has_gone = has_gone || (!(q->vacant >> i & 1) && !broker_node_by_id(u->broker, node_id));
     }
-    u->queues += is_here && has_gone;
+    const bool is_here = replica_id != 0;
+    u->queues += is_here && (has_gone || broker_queue_recovering_on(u->broker, q) != 0);
     if (!is_here && u->node->config->rescue_file) {
         // This is a copy, whose backup would wait for the leader of each such queue in turn.
         broker_queue_delete_unused(u->broker, (void *)q);
         u->queues++;
     }
-    if (is_here && has_gone && !queue_has_raft_members(q->target)) {
+    if (is_here && has_gone && queue_has_raft_members(q->target)) {
+        recover_raft_group(u, q, replica_id);
+    } else if (is_here && has_gone) {
         recover_stream(u, q);
     }
 }

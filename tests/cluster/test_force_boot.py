@@ -269,3 +269,23 @@ def test_a_replica_known_as_damaged_is_whole_afterwards(own_cluster):
     for n in ("n3", "n1"): own_cluster.do("kill", n)
     forced(own_cluster, "n1")
     works(own_cluster, "last", lambda old: old == list(range(len(old))) and 50 < len(old) < 150)
+
+
+@pytest.mark.parametrize("kept", ["a part", "nothing"])
+def test_a_replica_whose_log_ends_before_it_was_added_takes_over(own_cluster, kept):
+    """A replica that is still being filled has such a log too."""
+    own_cluster.declare("n2", "added", {**QUORUM, "x-quorum-initial-group-size": 1})
+    p = Publisher(own_cluster, "n2", "added", limit=200, size=300); p.start()
+    wait_until(lambda: len(p.confirmed) == 200)
+    p.stop()
+    own_cluster.ctl("n2", "add_member", "added", "n1@localhost")
+    await_level(own_cluster, "added")
+    await_metadata_commit(own_cluster)
+    for n in ("n1", "n2", "n3"): own_cluster.do("kill", n)
+    if kept == "nothing":
+        for f in glob.glob(f"{own_cluster.root}/n1/wal/*"): os.remove(f)
+    else:
+        damage(own_cluster, "n1", max, 40 + 24)
+    forced(own_cluster, "n1")
+    assert "still count the nodes" not in log_of(own_cluster, "n1")
+    works(own_cluster, "added", [] if kept == "nothing" else lambda old: old == list(range(len(old))) and 50 < len(old) < 150)

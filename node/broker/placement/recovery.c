@@ -15,6 +15,18 @@ static bool is_intact(struct broker *b, const struct queue *q, uint32_t i)
     return !node_is_gone(b, q->pub.target->members[i].node_id) && !queue_member_is_lost(q, i);
 }
 
+bool broker_queue_has_founder(const struct broker_queue *q, uint64_t replica_id)
+{
+    struct queue_target founding;
+    queue_founding(container_of(q, const struct queue, pub), &founding);
+    for (uint32_t i = 0; i < founding.members_count; i++) {
+        if (founding.members[i].replica_id == replica_id) {
+            return true;
+        }
+    }
+    return false;
+}
+
 uint32_t broker_queue_recovering_on(struct broker *b, const struct broker_queue *q)
 {
     const struct queue *queue = container_of(q, const struct queue, pub);
@@ -114,6 +126,7 @@ void broker_queue_recover(struct broker *b, const struct broker_queue *q, const 
     for (Warren__QueueMember *m = d.members; m < d.members + d.count; m++) {
         const bool is_survivor = m->node_id == how->survivor;
         m->is_non_voter = m->is_non_voter && !is_survivor;
+        m->is_lost = m->is_lost && !is_survivor;  // A forced boot has salvaged it.
         m->is_vacant = node_is_gone(b, m->node_id);
         m->is_joining = !is_survivor && !m->is_vacant && !m->is_lost;
         m->is_filling = m->is_joining && !m->is_non_voter;

@@ -59,6 +59,8 @@ MUST_USE enum rc broker_recovery_choose(struct broker *b, const struct broker_qu
 // have caught up. It needs FEATURE_REPLICA_MOVES. RC_CONFLICT: the record has changed meanwhile.
 void broker_queue_recover(struct broker *b, const struct broker_queue *q, const struct broker_recovery *how,
                           broker_done_fn *done, void *ctx);
+// Whether that replica is in the configuration with which the queue began.
+bool broker_queue_has_founder(const struct broker_queue *q, uint64_t replica_id);
 // The node on which a recovery is under way, or 0.
 uint32_t broker_queue_recovering_on(struct broker *b, const struct broker_queue *q);
 // Changes whenever the queue's record does.
