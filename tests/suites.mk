@@ -96,16 +96,20 @@ asan:
 # These never wait, so more jobs would only bring the longest nearer to its time limit.
 asan-unit:
 	@$(MAKE) --no-print-directory $(ASAN) TEST_JOBS=$$(($$(nproc) + 1)) unit
-# What changes with each commit: a share of the short process tests on disturbed nodes, and new seeds.
+# What changes with each commit: a share of the short process tests on disturbed nodes, new seeds, and a share
+# of the slow tests.
 SAMPLE ?= $(shell git rev-parse HEAD)
 ONE_IN ?= 16
-.PHONY: test-jitter jitter-run sim-sample
+SLOW_ONE_IN ?= 3
+.PHONY: test-jitter jitter-run sim-sample slow-sample
 test-jitter:
 	@$(MAKE) --no-print-directory $(ASAN) jitter-run
 jitter-run: short-test-deps
 	@$(SUBMAKE) previous-release programs test-programs
 	@$(PYTEST) -n $(TEST_JOBS) --short --jitter \
 	  $(or $(FILES),--one-in=$(ONE_IN) --sample-key=$(SAMPLE) $(addprefix --ignore=tests/,unit sim fuzz tidy release))
+slow-sample:
+	@$(MAKE) --no-print-directory test-slow PYTEST_FLAGS="$(PYTEST_FLAGS) --one-in=$(SLOW_ONE_IN) --sample-key=slow-$(SAMPLE)"
 sim-sample:
 	@$(MAKE) --no-print-directory sim SEEDS=300 FIRST=$$(echo $(SAMPLE) | cksum | cut -d' ' -f1)
 # A node runs faster under Clang's ThreadSanitizer than under GCC's. Even so, a cluster keeps a core busy.

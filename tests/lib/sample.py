@@ -41,6 +41,8 @@ def pytest_ignore_collect(collection_path, config):
 
 def pytest_terminal_summary(terminalreporter, config):
     failures = terminalreporter.stats.get("failed", []) + terminalreporter.stats.get("error", [])
-    if config.option.jitter and failures:
-        files = " ".join(sorted({report.fspath for report in failures}))
-        terminalreporter.write_line(f"To repeat it: make test-jitter FILES={shlex.quote(files)}")
+    files = shlex.quote(" ".join(sorted({report.fspath for report in failures})))
+    if failures and config.option.jitter:
+        terminalreporter.write_line(f"To repeat it: make test-jitter FILES={files}")
+    elif failures and config.option.sample_key.startswith("slow-"):
+        terminalreporter.write_line(f"To repeat it: make test-slow PYTEST_FLAGS={files}")
