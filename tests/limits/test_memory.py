@@ -26,7 +26,13 @@ def restart_each(c):
     for n, s in took.items(): report_time(f"restart of {n}", s, 2)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
+def cluster(own_cluster):
+    """Each test has new nodes, so that what an earlier one has left does not count."""
+    return own_cluster
+
+
+@pytest.fixture
 def idle(cluster):
     """Each node's memory before any load."""
     return idle_of(cluster)
@@ -43,9 +49,6 @@ def test_full_rate_with_a_consumer_that_keeps_up_bounds_memory_and_files(cluster
     assert not wrong_with(r)
     # Four WAL files, as much again in segments that are not compacted yet, and the metadata.
     w.check(KEEPING_UP, wal_files=4, data=640 * MB)
-
-
-def test_every_node_restarts_afterwards(cluster):
     restart_each(cluster)
 
 
@@ -54,8 +57,7 @@ def test_clients_that_stop_reading_deliveries_leave_memory_bounded(cluster, idle
         loads = [Load(queue=f"deaf{i}", publish_port=cluster.port("n1"), consume_port=port, deaf_consumers_after=5000, prefetch=0, seconds=SECONDS, drain=0)
                  for i, port in enumerate((cluster.port("n1"), cluster.port("n3")))]
         results = [l.result() for l in loads]
-    for queue in ("deaf0", "deaf1"): cluster.ctl("n1", "delete_queue", queue)  # Their index would count in later tests.
-    # So would the pages that it leaves, which a node keeps for up to 5 s.
+    for queue in ("deaf0", "deaf1"): cluster.ctl("n1", "delete_queue", queue)
     if "WARREN_SANITIZED" not in os.environ:  # A sanitizer keeps freed memory.
         wait_until(lambda: all(memory_of(cluster.pid(n)) - idle[n] < AFTER_DELETION for n in NODES), "the memory of the deleted queues to come back")
     w.check(AT_WORST)
@@ -101,10 +103,7 @@ def test_full_rate_without_a_consumer_leaves_memory_bounded(cluster, idle):
     print(f"# {r['confirmed']} messages wait", flush=True)
     restart_each(cluster)
     wait_until(lambda: {"name": "backlog", "messages": r["confirmed"]} in cluster.json("n1", "list_queues", "name", "messages"), "the whole backlog")
-
-
-def test_a_backlog_is_read_back_within_the_same_bound(cluster, idle):
-    """What lies on disk comes back through the cold path, within the same bounds."""
+    # What lies on disk comes back within the same bound.
     with Watch(cluster, idle) as w:
         r = Load(queue="backlog", consume_port=cluster.port("n2"), producers=0, seconds=SECONDS, drain=0).result()
     print(f"# {r['consume_per_s']:.0f} consumed per second from disk", flush=True)
