@@ -3,7 +3,7 @@
 
     tests/bench/instructions.py BUILD...
 
-Each BUILD is a folder with a server, which gets the profiles. The load comes from the first one's warren-perf.
+Each BUILD is a folder with a server, and gets its profiles. The first one's warren-perf makes the load.
 """
 import re
 import subprocess
