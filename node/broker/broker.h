@@ -34,7 +34,7 @@ struct broker_config {
     const char *default_queue_type;  // "quorum", "classic", "stream"
     uint32_t quorum_initial_size;    // 3
     // compatibility_configure sets these four.
-    bool is_old_by_default;          // warren.compatibility = 3
+    uint8_t compatibility;           // warren.compatibility, with 0 for 4.
     uint32_t configured_behaviours;  // Bits of enum behaviour: those that a key of the node decides,
     uint32_t permitted_behaviours;   // and those of them that it turns on.
     bool denies_master_locator;      // deprecated_features.permit.queue_master_locator = false

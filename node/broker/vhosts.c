@@ -230,14 +230,15 @@ void broker_vhost_put(struct broker *b, const struct broker_vhost_info *info, ui
     Warren__Limit default_limits[2];
     defaults_fill_limits(b, span_str(info->name), &initial, default_limits);
     // The bit of each part is that of its field. No field has the number 0.
-    const struct record_edit edit = {.path = path_vhost(span_str(info->name)),
-                                     .fields = &r.base,
-                                     .mask = parts | RECORD_FIELD(0),
-                                     .how = how,
-                                     .feature = sets_compatibility ? FEATURE_COMPATIBILITY : FEATURE_VHOSTS,
-                                     .initial = &initial.base,
-                                     .fits = vhost_fits,
-                                     .extend = sets_compatibility ? set_up_or_reconfigure : set_up_if_new};
+    const struct record_edit edit = {
+        .path = path_vhost(span_str(info->name)),
+        .fields = &r.base,
+        .mask = parts | RECORD_FIELD(0),
+        .how = how,
+        .feature = sets_compatibility ? (uint8_t)compatibility_feature(info->compatibility) : FEATURE_VHOSTS,
+        .initial = &initial.base,
+        .fits = vhost_fits,
+        .extend = sets_compatibility ? set_up_or_reconfigure : set_up_if_new};
     record_edit(b, &edit, done, ctx);
 }
 

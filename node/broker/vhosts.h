@@ -13,7 +13,7 @@ struct broker_vhost_info {
     const char *default_queue_type;  // Empty: the node's default_queue_type applies.
     const char *const *tags;
     uint32_t tags_count;
-    uint8_t compatibility;  // 3 or 4 (compatibility.h). 0: the node's warren.compatibility applies.
+    uint8_t compatibility;  // A profile (compatibility.h). 0: the node's warren.compatibility applies.
     bool is_protected;      // From deletion.
     int64_t max_connections, max_queues;  // Negative: no limit. BROKER_NO_LIMIT: none was set.
     uint64_t serial;  // On one worker, a vhost that is deleted and added again has another one.

@@ -100,6 +100,8 @@ struct config_setting {
     bool is_optional;  // A value that is not valid gets a warning, and does not stop the start.
 };
 
+enum config_compatibility { CONFIG_LIKE_4, CONFIG_LIKE_4_2, CONFIG_LIKE_3 };
+
 struct node_config {
     // Node and cluster
     char *node_name;
@@ -177,6 +179,7 @@ struct node_config {
         struct config_list accepted;
         const char *source;  // If it is set, this process imports that folder and serves nobody.
         const char *record;  // What later starts need to see whether RabbitMQ has run again.
+        bool is_ambiguous;  // `source` has several nodes, so the start only describes them.
     } import;
     const char *rescue_file;  // If it is set, this process only writes that backup.
     bool is_isolated;         // For either task (node/server/isolation.h).
@@ -186,7 +189,7 @@ struct node_config {
 
     // Queues
     char *default_queue_type;
-    bool is_compatible_with_3;
+    int compatibility;  // enum config_compatibility
     struct {                       // Keys that only RabbitMQ 3 has.
         char *amqp10_user;         // NULL if it is not set. "none" rules out anonymous AMQP 1.0 clients.
         char *amqp10_vhost;        // NULL if it is not set.

@@ -19,9 +19,8 @@ static bool set_subscription_ttl(struct node_config *c, const char *rest, const 
 }
 
 const struct config_key config_compatibility_keys[] = {
-    {"warren.compatibility", KEY_SWITCH(is_compatible_with_3, "4|3"), "4",
-     "The major version of RabbitMQ that a virtual host behaves like, unless it has its own setting. It "
-     "should be "
+    {"warren.compatibility", KEY_INDEX(compatibility, "4|4.2|3"), "4",
+     "The version of RabbitMQ that a virtual host behaves like, unless it has its own setting. It should be "
      "the same on all nodes."},
     {"amqp1_0.default_user", KEY_TEXT(old.amqp10_user), NULL,
      "The user of AMQP 1.0 clients that are anonymous or skip SASL. No password is checked. `none` refuses "

@@ -57,7 +57,7 @@ static const struct mgmt_op migrate_ops[] = {
     {.name = "migrate",
      .usage =
          "--from URL [--password-file PATH] [--amqp URL] [--cacert PATH] [--overwrite] [--keep-existing] "
-         "[--skip-unsupported] [--definitions-only] [--copy] [--links WHEN]",
+         "[--skip-unsupported] [--definitions-only] [--copy] [--links WHEN] [--exempt-from-ttl PATTERN]",
      .help =
          "Imports the definitions of a running RabbitMQ, moves its queued messages and copies its streams. "
          "URL is its HTTP API, such as http://admin@rabbit:15672. The password comes from the file, from "
@@ -67,7 +67,8 @@ static const struct mgmt_op migrate_ops[] = {
          "federation upstreams are imported: last (the default, after the messages), now or never. --copy is "
          "a rehearsal that leaves the messages at the source, where they become redelivered. It imports no "
          "shovel or upstream, and refuses a queue that has consumers, that has messages in Warren, or whose "
-         "delivery limit could cost it messages.",
+         "delivery limit could cost it messages. The TTL of a queue that matches PATTERN does not apply to "
+         "its moved messages.",
      .flags = MGMT_IN_CLI},
 };
 MGMT_SUBJECT(mgmt_cli_migrate_ops, "Definitions", migrate_ops);

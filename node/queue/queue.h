@@ -166,6 +166,7 @@ enum queue_restored {
     QUEUE_RESTORED_IDS,          // It is no message. Its body has ids for deduplication, as queue_scan_ids gives them.
     QUEUE_RESTORED_DEAD_LETTER,  // Plus its enum message_death_reason.
     QUEUE_RESTORED_DEFERRED = 32,  // As a retry, under the token in its headers. Needs FEATURE_DEFERRAL_TOKENS.
+    QUEUE_RESTORED_WITH_DEADLINE,  // It is ready, and the queue's TTL does not apply. Needs FEATURE_MOVED_DEADLINES.
 };
 
 // Whether the sender of a message may publish it again because it cannot know that it has arrived. A queue takes such

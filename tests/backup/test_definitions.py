@@ -141,8 +141,11 @@ def test_an_export_of_rabbitmq_3_imports(single):
             for queue in ("lazy", "amq.gen-abc")
         ],
     }
+    single.ctl("n1", "set_global_parameter", "announced_version", '"3.5.7"')
     code, output = run_import(single, old)
-    assert code == 0 and output.count("Warning") == 3 and "gets compatibility 3" in output, output
+    single.ctl("n1", "clear_global_parameter", "announced_version")
+    assert code == 0 and output.count("Warning") == 4 and "gets compatibility 3" in output, output
+    assert "'cap' and 'ha' in vhost 'old' have equal priority" in output
     single.ctl("n1", "authenticate_user", "old", "password")
     now = export(single, "-p", "old")
     assert [(p["name"], p["apply-to"], p["definition"]) for p in now["policies"]] == [

@@ -14,6 +14,7 @@
 
 enum { OLD_MESSAGE_BYTES_MAX = 128 << 20, WRITES_AT_ONCE = 64, DEFAULT_FIELD = 8 };
 enum visibility { VISIBLE, SILENT, MINOR };
+enum profiles { ONLY_3, UP_TO_4_2 };
 
 #define CONFIGURED(key) .node_key = (key)
 #define PERMIT(feature) .node_key = "deprecated_features.permit." feature, .permit = (feature)
@@ -23,9 +24,11 @@ enum visibility { VISIBLE, SILENT, MINOR };
 static const struct row {
     const char *name, *under_4;
     enum visibility visibility;
+    enum profiles profiles;
     const char *node_key, *permit, *policy_key, *policy_value;
 } rows[BEHAVIOURS] = {
-#define BEHAVIOUR(constant, name, setting, visibility, otherwise) {name, otherwise, visibility, setting},
+#define BEHAVIOUR(constant, name, setting, visibility, profiles, otherwise)                                  \
+    {name, otherwise, visibility, profiles, setting},
 #include "node/broker/policies/behaviours.def"
 #undef BEHAVIOUR
 };
@@ -46,9 +49,24 @@ bool behaviour_is_silent(enum behaviour behaviour)
     return rows[behaviour].visibility == SILENT;
 }
 
+const char *compatibility_name(uint8_t profile)
+{
+    if (profile == COMPATIBILITY_4_2) {
+        return "4.2";
+    }
+    return profile == COMPATIBILITY_OLD ? "3" : "4";
+}
+
+enum feature compatibility_feature(uint8_t profile)
+{
+    return profile == COMPATIBILITY_4_2 ? FEATURE_COMPATIBILITY_4_2 : FEATURE_COMPATIBILITY;
+}
+
 void compatibility_configure(const struct node_config *settings, struct broker_config *out)
 {
-    out->is_old_by_default = settings->is_compatible_with_3;
+    static const uint8_t profiles[] = {
+        [CONFIG_LIKE_4_2] = COMPATIBILITY_4_2, [CONFIG_LIKE_3] = COMPATIBILITY_OLD};
+    out->compatibility = profiles[settings->compatibility];
     for (unsigned i = 0; i < BEHAVIOURS; i++) {
         if (rows[i].node_key && node_config_is_set(settings, rows[i].node_key)) {
             out->configured_behaviours |= 1u << i;
@@ -86,14 +104,18 @@ void compatibility_init(struct broker *b)
     b->compatibility->save_at = UINT64_MAX;
     for (const struct row *r = rows; r < rows + BEHAVIOURS; r++) {
         if (r->policy_key) {
-            put_default(&b->compatibility->queue_defaults, r->policy_key, r->policy_value);
+            put_default(&b->compatibility->defaults_of_3, r->policy_key, r->policy_value);
+        }
+        if (r->policy_key && r->profiles == UP_TO_4_2) {
+            put_default(&b->compatibility->defaults_of_4_2, r->policy_key, r->policy_value);
         }
     }
 }
 
 void compatibility_deinit(struct broker *b)
 {
-    buf_deinit(&b->compatibility->queue_defaults);
+    buf_deinit(&b->compatibility->defaults_of_3);
+    buf_deinit(&b->compatibility->defaults_of_4_2);
     free(b->compatibility);
 }
 
@@ -101,9 +123,12 @@ void compatibility_deinit(struct broker *b)
 
 uint8_t broker_compatibility(const struct broker *b, uint8_t own)
 {
-    const bool is_old = own == COMPATIBILITY_DEFAULT ? b->config.is_old_by_default : own == COMPATIBILITY_OLD;
-    return is_old && feature_is_enabled(FEATURE_COMPATIBILITY, broker_level(b)) ? COMPATIBILITY_OLD
-                                                                                : COMPATIBILITY_NEW;
+    const uint8_t wanted = own == COMPATIBILITY_DEFAULT ? b->config.compatibility : own;
+    if (wanted == COMPATIBILITY_DEFAULT ||
+        !feature_is_enabled(compatibility_feature(wanted), broker_level(b))) {
+        return COMPATIBILITY_NEW;
+    }
+    return wanted;
 }
 
 uint8_t broker_vhost_compatibility(const struct broker_vhost *v)
@@ -116,7 +141,9 @@ bool broker_would_behave(const struct broker *b, uint8_t own, enum behaviour beh
     if (b->config.configured_behaviours >> behaviour & 1) {
         return b->config.permitted_behaviours >> behaviour & 1;
     }
-    return broker_compatibility(b, own) == COMPATIBILITY_OLD;
+    const uint8_t profile = broker_compatibility(b, own);
+    return profile == COMPATIBILITY_OLD ||
+           (profile == COMPATIBILITY_4_2 && rows[behaviour].profiles == UP_TO_4_2);
 }
 
 bool broker_vhost_behaves(const struct broker_vhost *v, enum behaviour behaviour)
@@ -137,26 +164,36 @@ uint64_t broker_vhost_message_bytes_max(const struct broker_vhost *v, uint64_t c
 
 // ---- what queues follow ----
 
-static bool has_old_queues(const Warren__VhostRecord *r)
+static uint32_t profile_of_queues(const Warren__VhostRecord *r)
 {
-    const bool has_own = r->compatibility != COMPATIBILITY_DEFAULT;
-    return (has_own ? r->compatibility : r->default_compatibility) == COMPATIBILITY_OLD;
+    if (r->compatibility != COMPATIBILITY_DEFAULT) {
+        return r->compatibility;
+    }
+    return r->default_compatibility != 0 ? r->default_compatibility : COMPATIBILITY_NEW;
 }
 
 struct span compatibility_queue_defaults(const struct broker_vhost *v)
 {
-    return has_old_queues(v->record) ? buf_span(&v->broker->compatibility->queue_defaults) : (struct span){0};
+    const struct compatibility *c = v->broker->compatibility;
+    switch (profile_of_queues(v->record)) {
+    case COMPATIBILITY_OLD:
+        return buf_span(&c->defaults_of_3);
+    case COMPATIBILITY_4_2:
+        return buf_span(&c->defaults_of_4_2);
+    default:
+        return (struct span){0};
+    }
 }
 
 uint32_t compatibility_recorded_default(const struct broker *b, uint32_t level)
 {
-    return b->config.is_old_by_default && feature_is_enabled(FEATURE_COMPATIBILITY, level) ? COMPATIBILITY_OLD
-                                                                                           : 0;
+    const uint8_t wanted = b->config.compatibility;
+    return feature_is_enabled(compatibility_feature(wanted), level) ? wanted : 0;
 }
 
 static bool has_other_default(const struct broker *b, const Warren__VhostRecord *r)
 {
-    return r->compatibility == COMPATIBILITY_DEFAULT && has_old_queues(r) != b->config.is_old_by_default;
+    return r->compatibility == COMPATIBILITY_DEFAULT && r->default_compatibility != b->config.compatibility;
 }
 
 void compatibility_told(struct broker_vhost *v, const Warren__VhostRecord *next)
@@ -164,7 +201,7 @@ void compatibility_told(struct broker_vhost *v, const Warren__VhostRecord *next)
     struct broker *b = v->broker;
     // After a reset, the record may have been changed and changed back, and the queues' logs may be in
     // between.
-    if (v->record && (b->is_resetting || has_old_queues(v->record) != has_old_queues(next))) {
+    if (v->record && (b->is_resetting || profile_of_queues(v->record) != profile_of_queues(next))) {
         v->policies.has_new_defaults = true;
     }
     if (b->config.worker == 0 && has_other_default(b, next)) {
@@ -188,7 +225,7 @@ static void write_default(struct broker *b, const struct broker_vhost *v)
                                      .fields = &r.base,
                                      .mask = RECORD_FIELD(DEFAULT_FIELD),
                                      .how = PUT_EXISTING,
-                                     .feature = FEATURE_COMPATIBILITY,
+                                     .feature = compatibility_feature(b->config.compatibility),
                                      .extend = policies_extend_edit};
     b->compatibility->writes++;
     record_edit(b, &edit, on_written, b);
@@ -196,12 +233,13 @@ static void write_default(struct broker *b, const struct broker_vhost *v)
 
 static bool may_write(struct broker *b)
 {
-    if (feature_is_enabled(FEATURE_COMPATIBILITY, broker_level(b))) {
+    if (feature_is_enabled(compatibility_feature(b->config.compatibility), broker_level(b))) {
         return broker_leads_metadata(b);
     }
     if (b->is_loaded && !b->compatibility->has_warned) {
         b->compatibility->has_warned = true;
-        log_warning("warren.compatibility = 3 takes effect once the cluster's level has risen");
+        log_warning("warren.compatibility = %s takes effect once the cluster's level has risen",
+                    compatibility_name(b->config.compatibility));
     }
     return false;
 }

@@ -1,16 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// A vhost behaves like RabbitMQ 3 or like RabbitMQ 4 (decision 39, docs/reference/compatibility.md). The
+// A vhost behaves like RabbitMQ 3, 4.2 or 4 (decisions 39 and 46, docs/reference/compatibility.md). The
 // table in behaviours.def turns that into ordinary settings, and other code asks for a behaviour and never
 // for the version. Thread: the broker's.
 #pragma once
+#include "node/base/feature.h"
 #include "node/broker/broker.h"
 
 struct node_config;
 
-enum { COMPATIBILITY_DEFAULT = 0, COMPATIBILITY_OLD = 3, COMPATIBILITY_NEW = 4 };
+// The profiles, as a vhost's record has them.
+enum { COMPATIBILITY_DEFAULT = 0, COMPATIBILITY_OLD = 3, COMPATIBILITY_NEW = 4, COMPATIBILITY_4_2 = 42 };
 
 enum behaviour {
-#define BEHAVIOUR(constant, name, setting, visibility, otherwise) BEHAVIOUR_##constant,
+#define BEHAVIOUR(constant, name, setting, visibility, profiles, otherwise) BEHAVIOUR_##constant,
 #include "node/broker/policies/behaviours.def"
 #undef BEHAVIOUR
     BEHAVIOURS
@@ -19,7 +21,10 @@ enum behaviour {
 // Sets what the node's keys say about compatibility.
 void compatibility_configure(const struct node_config *settings, struct broker_config *out);
 
-// 3 or 4, for a vhost with this setting of its own. Below FEATURE_COMPATIBILITY it is 4.
+const char *compatibility_name(uint8_t profile);  // "3", "4.2" or "4"
+enum feature compatibility_feature(uint8_t profile);
+
+// The profile of a vhost with this setting of its own. It is 4 while the cluster lacks the profile's feature.
 uint8_t broker_compatibility(const struct broker *b, uint8_t own);
 uint8_t broker_vhost_compatibility(const struct broker_vhost *v);
 bool broker_would_behave(const struct broker *b, uint8_t own, enum behaviour behaviour);
@@ -41,8 +46,8 @@ struct behaviour_use {
     int64_t first_ms, last_ms;  // Since 1970.
 };
 
-// A client has done what the behaviour is about. Under 3 that is recorded. Under 4 a silent difference is
-// logged once. Nothing happens if the node's configuration decides the behaviour.
+// A client has done what the behaviour is about. That is recorded if the vhost has it. Otherwise a silent
+// difference is logged once. Nothing happens if the node's configuration decides the behaviour.
 void broker_note_use(struct broker_vhost *v, const struct behaviour_use *use);
 // Returns NULL behind the last.
 const struct behaviour_use *broker_use_at(const struct broker_vhost *v, size_t position);

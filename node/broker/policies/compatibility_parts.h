@@ -7,12 +7,12 @@
 #define PATH_BEHAVIOUR_USES "uses:"  // Then the name of a behaviour, a colon and the name of a node.
 
 struct compatibility {
-    struct buf queue_defaults;  // A policy's definition.
-    uint64_t check_at;          // When to look for records with another default than ours, or UINT64_MAX.
-    uint32_t writes;            // Of such records, in flight.
-    bool has_warned;            // That the default waits for the cluster's level.
-    uint64_t save_at;           // When to look for uses that are not in their record yet, or UINT64_MAX.
-    bool is_saving;             // A write of such a record is in flight.
+    struct buf defaults_of_3, defaults_of_4_2;  // For queues, as a policy's definition.
+    uint64_t check_at;  // When to look for records with another default than ours, or UINT64_MAX.
+    uint32_t writes;    // Of such records, in flight.
+    bool has_warned;    // That the default waits for the cluster's level.
+    uint64_t save_at;   // When to look for uses that are not in their record yet, or UINT64_MAX.
+    bool is_saving;     // A write of such a record is in flight.
 };
 
 void compatibility_init(struct broker *b);

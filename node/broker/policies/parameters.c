@@ -2,6 +2,7 @@
 // Global parameters (parameters.h).
 #include "node/broker/policies/parameters.h"
 #include "node/base/feature.h"
+#include "node/broker/policies/announced_version.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/broker/record.h"
 #include <stdlib.h>
@@ -64,6 +65,12 @@ bool broker_parameter_check(const char *name, const json_t *value, struct buf *w
                            META_NAME_MAX, why)) {
         return false;
     }
+    if (strcmp(name, ANNOUNCED_VERSION_PARAMETER) == 0 &&
+        !announced_version_is_valid(span_of(json_string_value(value), json_string_length(value)))) {
+        buf_printf(why,
+                   "the announced version is a string with a release of RabbitMQ 3 or 4, such as \"3.13.7\"");
+        return false;
+    }
     return record_check_name("a parameter name", name, META_NAME_MAX, why);
 }
 
@@ -75,13 +82,15 @@ static void put(struct broker *b, const char *name, const json_t *value, enum br
         record_refuse(b, &why, done, ctx);
         return;
     }
+    const bool sets_version = value && strcmp(name, ANNOUNCED_VERSION_PARAMETER) == 0;
     char *json = value ? json_dumps(value, VALUE_FLAGS) : NULL;
     Warren__ParameterRecord r = WARREN__PARAMETER_RECORD__INIT;
     r.json = record_text(json);
     const struct record_edit edit = {.path = path_parameter(span_str(name)),
                                      .fields = value ? &r.base : NULL,
                                      .how = how,
-                                     .feature = FEATURE_GLOBAL_PARAMETERS};
+                                     .feature = sets_version ? FEATURE_COMPATIBILITY_4_2
+                                                             : FEATURE_GLOBAL_PARAMETERS};
     record_edit(b, &edit, done, ctx);
     free(json);
 }

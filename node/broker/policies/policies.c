@@ -202,6 +202,26 @@ void broker_policy_each(struct broker_vhost *v, bool is_operator, broker_policy_
     }
 }
 
+static bool has_tie(const struct broker_queue *q, bool is_operator)
+{
+    struct broker_vhost *v = container_of(q, struct queue, pub)->vhost;
+    const struct policy_list *ranking = &v->policies.ranked[is_operator];
+    struct lookup at = {0};
+    const struct broker_policy *first = next_match(v, ranking, &at, 1u << q->type, q->name);
+    for (const struct broker_policy *p = first; p && p->priority == first->priority;
+         p = next_match(v, ranking, &at, 1u << q->type, q->name)) {
+        if (!span_equal(p->definition, first->definition)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool broker_queue_has_policy_tie(const struct broker_queue *q)
+{
+    return has_tie(q, false) || has_tie(q, true);
+}
+
 void broker_policy_each_matching(struct broker_vhost *v, const struct broker_queue *q,
                                  const struct broker_exchange *x, broker_policy_fn *each, void *ctx)
 {

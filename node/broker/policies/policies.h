@@ -37,3 +37,6 @@ void broker_policy_put(struct broker *b, const char *vhost, const struct broker_
                        broker_done_fn *done, void *ctx);
 void broker_policy_delete(struct broker *b, const char *vhost, const char *name, bool is_operator,
                           broker_done_fn *done, void *ctx);
+// Whether another policy or operator policy matches the queue with the priority of the one that applies, and
+// has another definition.
+bool broker_queue_has_policy_tie(const struct broker_queue *q);

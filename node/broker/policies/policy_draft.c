@@ -13,6 +13,7 @@ struct drafted {
     struct pattern pattern;
     struct buf definition;
     uint32_t targets;
+    uint32_t rank;  // Its position in `all`, while that is ranked.
     bool is_changed;
 };
 
@@ -121,6 +122,9 @@ static void rank(struct policy_draft *d)
 {
     if (!d->is_ranked) {
         qsort(d->all, d->count, sizeof(struct drafted *), compare_ranks);
+        for (uint32_t i = 0; i < d->count; i++) {
+            d->all[i]->rank = i;
+        }
         d->is_ranked = true;
     }
 }
@@ -135,6 +139,24 @@ const struct broker_policy *policy_draft_match(struct policy_draft *d, struct ma
     for (uint32_t i = 0; i < d->count; i++) {
         struct drafted *p = d->all[i];
         if (p->pub.is_operator == is_operator && (p->targets & target) &&
+            pattern_match(m, &p->pattern, name, &reserve) == PATTERN_MATCH) {
+            return &p->pub;
+        }
+    }
+    return NULL;
+}
+
+const struct broker_policy *policy_draft_next_tied(struct policy_draft *d, struct matcher *m,
+                                                   const enum queue_type *type, struct span name,
+                                                   const struct broker_policy *after)
+{
+    assert(d->is_ranked);
+    const uint32_t target = type ? 1u << *type : EXCHANGES;
+    uint64_t reserve = LOOKUP_RESERVE_STEPS;
+    for (uint32_t i = container_of(after, struct drafted, pub)->rank + 1;
+         i < d->count && d->all[i]->pub.priority == after->priority; i++) {
+        struct drafted *p = d->all[i];
+        if (p->pub.is_operator == after->is_operator && (p->targets & target) &&
             pattern_match(m, &p->pattern, name, &reserve) == PATTERN_MATCH) {
             return &p->pub;
         }

@@ -21,6 +21,10 @@ uint32_t policy_draft_changes(const struct policy_draft *d);  // How many puts h
 const struct broker_policy *policy_draft_match(struct policy_draft *d, struct matcher *m,
                                                const enum queue_type *type, struct span name,
                                                bool is_operator);
+// The next policy after that result which matches too, and has its kind and priority. It may be NULL.
+const struct broker_policy *policy_draft_next_tied(struct policy_draft *d, struct matcher *m,
+                                                   const enum queue_type *type, struct span name,
+                                                   const struct broker_policy *after);
 
 // Writes the changed policies with one command, so that no queue sees some of them without the others. They
 // must have passed broker_policy_check. It leaves out those that the cluster's level does not allow, and

@@ -136,7 +136,7 @@ static void vhost_rows(struct mgmt_rows *out, struct broker_vhost *v, struct spa
                   trace_find(mgmt_events(states.mgmt), name, "") != NULL, "cluster_state", states.object);
     json_object_update_new(row, entry_of_vhost(v));
     json_object_update(row, json_object_get(row, "metadata"));
-    json_object_set_new(row, "compatibility", json_integer(broker_vhost_compatibility(v)));
+    json_object_set_new(row, "compatibility", entry_of_compatibility(broker_vhost_compatibility(v)));
     json_t *totals = json_object_get(out->request->request, "context");
     // A copy, since the HTTP thread adds samples to the answer while this one releases the request.
     json_object_update_new(row, json_deep_copy(json_object_getn(totals, (const char *)name.ptr, name.len)));
@@ -210,8 +210,9 @@ static const struct mgmt_op ops[] = {
          "VHOST [--description TEXT] [--tags TAGS] [--default-queue-type TYPE] [--compatibility VERSION]",
      .help =
          "Creates a virtual host, in which nobody has permissions yet. TAGS are separated by commas. TYPE "
-         "is classic, quorum or stream. VERSION is that of the RabbitMQ to behave like: 3, 4 or default. A "
-         "vhost that exists is left as it is.",
+         "is classic, quorum or stream. VERSION is that of the RabbitMQ to behave like: 3, 4.2, 4 or "
+         "default. "
+         "A vhost that exists is left as it is.",
      .banner = "Adding vhost \"{0}\" ...",
      .flags = MGMT_WRITES_METADATA},
     {.name = "update_vhost_metadata",

@@ -128,7 +128,13 @@ static void on_messages_written(void *ctx, const struct append_result *result)
     answer_write(ctx, result->end, has_part(ctx, "ids") ? 0 : result->confirmed_count);
 }
 
-static uint8_t restored_as(const struct queue_scanned *m, uint32_t level)
+static bool is_overdue(const struct queue_scanned *m)
+{
+    return m->state == QUEUE_IS_UNACKED && m->ttl_ms == 0;
+}
+
+// RabbitMQ does not apply a TTL to the messages that are older than it, so they can have more time left.
+static uint8_t restored_as(const struct queue_scanned *m, uint32_t level, bool keeps_deadlines)
 {
     if (m->is_deferred && feature_is_enabled(FEATURE_DEFERRAL_TOKENS, level)) {
         return QUEUE_RESTORED_DEFERRED;
@@ -136,13 +142,17 @@ static uint8_t restored_as(const struct queue_scanned *m, uint32_t level)
     if (m->state == QUEUE_IS_DEAD_LETTER) {
         return (uint8_t)(QUEUE_RESTORED_DEAD_LETTER + m->reason);
     }
+    if (keeps_deadlines && m->state != QUEUE_IS_DELAYED && !is_overdue(m) &&
+        feature_is_enabled(FEATURE_MOVED_DEADLINES, level)) {
+        return QUEUE_RESTORED_WITH_DEADLINE;
+    }
     return m->state == QUEUE_IS_DELAYED && m->acquired_count > 0 ? QUEUE_RESTORED_RETRY : QUEUE_RESTORED;
 }
 
 // A message does not expire while a consumer holds it. One that has been held beyond its time starts again.
 static int64_t restored_ttl_ms(const struct queue_scanned *m)
 {
-    if (m->state != QUEUE_IS_UNACKED || m->ttl_ms != 0) {
+    if (!is_overdue(m)) {
         return m->ttl_ms;
     }
     struct span expiration;
@@ -157,6 +167,7 @@ static int64_t restored_ttl_ms(const struct queue_scanned *m)
 static void write_messages(struct mgmt_request *r, struct appender *a, struct span batch, bool is_exact)
 {
     const bool skips_living = has_part(r, "dead_letters"), skips_dead = has_part(r, "living");
+    const bool keeps_deadlines = json_is_true(json_object_get(r->request, "keeps_deadlines"));
     const int64_t now_ms = host_time_ms(r->mgmt->config.host);
     struct reader reader = reader_of(batch);
     struct buf keys = {0};
@@ -172,7 +183,8 @@ static void write_messages(struct mgmt_request *r, struct appender *a, struct sp
         p.expiry_ms = restored_ttl_ms(&m);
         p.delay_ms = m.due_ms > now_ms ? m.due_ms - now_ms : 0;
         p.is_persistent |= !m.is_transient;
-        p.restored = is_exact ? restored_as(&m, metastore_level(r->mgmt->metastore, 0)) : QUEUE_NOT_RESTORED;
+        p.restored = is_exact ? restored_as(&m, metastore_level(r->mgmt->metastore, 0), keeps_deadlines)
+                              : QUEUE_NOT_RESTORED;
         appender_message(a, &p);
     }
     convert_buffers_deinit(&buffers);

@@ -25,7 +25,7 @@ static bool is_mirrored(const struct broker_queue *q)
 }
 
 static const char denied[] = "denied_by_default", permitted[] = "permitted_by_default", removed[] = "removed";
-static const struct feature {
+static const struct deprecation {
     const char *name, *phase, *description;
     bool (*is_used_by)(const struct broker_queue *q);  // NULL if no queue shows its use.
 } features[] = {
@@ -47,7 +47,7 @@ static json_t *uses_of(struct mgmt_request *r)
 
 static void note_uses(void *ctx, const struct broker_queue *q)
 {
-    for (const struct feature *f = features; f < features + FEATURES; f++) {
+    for (const struct deprecation *f = features; f < features + FEATURES; f++) {
         if (f->is_used_by && f->is_used_by(q)) {
             json_object_set_new(uses_of(ctx), f->name, json_true());
         }
@@ -60,7 +60,7 @@ static void find_uses(struct mgmt_request *r, void (*done)(void *ctx))
     mgmt_walk(r->mgmt, r->op->name, &(struct broker_visitor){.queue = note_uses}, done, r);
 }
 
-static bool is_permitted(struct mgmt *c, const struct feature *f)
+static bool is_permitted(struct mgmt *c, const struct deprecation *f)
 {
     char key[80];
     snprintf(key, sizeof(key), "deprecated_features.permit.%s", f->name);
@@ -69,7 +69,7 @@ static bool is_permitted(struct mgmt *c, const struct feature *f)
         return config_list_has(&c->config.settings->permitted_features, span_str(f->name));
     }
     if (f->phase == denied) {
-        return broker_compatibility(c->broker, COMPATIBILITY_DEFAULT) == COMPATIBILITY_OLD;
+        return broker_compatibility(c->broker, COMPATIBILITY_DEFAULT) != COMPATIBILITY_NEW;
     }
     return f->phase == permitted;
 }
@@ -77,7 +77,7 @@ static bool is_permitted(struct mgmt *c, const struct feature *f)
 static void feature_rows(struct mgmt_rows *out)
 {
     struct mgmt_request *r = out->request;
-    for (const struct feature *f = features; f < features + FEATURES; f++) {
+    for (const struct deprecation *f = features; f < features + FEATURES; f++) {
         const bool is_used = json_object_get(uses_of(r), f->name);
         if (is_used || !request_flag(r, "used")) {
             mgmt_rows_add(out, json_pack("{s:s, s:s, s:s, s:s, s:s, s:s, s:s}", "name", f->name, "usage",
@@ -106,7 +106,7 @@ static void answer_check(void *ctx)
         return;
     }
     json_t *names = json_array();
-    for (const struct feature *f = features; f < features + FEATURES; f++) {
+    for (const struct deprecation *f = features; f < features + FEATURES; f++) {
         if (json_object_get(uses_of(r), f->name)) {
             json_array_append_new(names, json_string(f->name));
         }

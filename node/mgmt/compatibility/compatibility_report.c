@@ -69,7 +69,7 @@ static const struct mgmt_op ops[] = {
      .run = report,
      .listing = &uses,
      .usage = "[COLUMN...]",
-     .help = "Lists the behaviours of RabbitMQ 3 that clients have used under compatibility 3, "
+     .help = "Lists the old behaviours that clients have used under compatibility 3 or 4.2, "
              "and what they would meet under 4. It covers all vhosts, or the one that -p names.",
      .banner = "Listing the behaviours of RabbitMQ 3 that clients have used ...",
      .access = MGMT_MONITORING},

@@ -10,8 +10,9 @@
 // A plan sets this field of an entry that takes the place of an existing object. In the definitions of a
 // backup, such a queue or exchange is judged as if the existing one had been deleted.
 #define DEFINITIONS_REPLACES "is_replacement"
-// In a document from RabbitMQ 3, an object whose keys are the vhosts that get compatibility 3. A plan leaves
-// it in its document, which no longer names the vhosts that exist already.
+// In a document from RabbitMQ 3 to 4.2, an object whose keys are the vhosts that get that compatibility. The
+// value is true for 3, and otherwise 4.2. A plan leaves it in its document, which no longer names the vhosts
+// that exist already.
 #define DEFINITIONS_OLD_VHOSTS "warren_vhosts_of_version_3"
 
 // In the order in which they are imported: an entry depends only on entries of earlier sections.

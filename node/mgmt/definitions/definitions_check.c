@@ -13,6 +13,7 @@
 #include "node/broker/policies/quotas.h"
 #include "node/broker/rules.h"
 #include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/definitions/old_vhosts.h"
 #include "node/queue/policy/policy_keys.h"
 #include <stdlib.h>
 
@@ -49,15 +50,15 @@ static void set_queue_type(struct planned_vhost *v, const char *type)
 }
 
 // Only a plan meets this. An import has put those settings into the vhost's entry (old_vhosts.h).
-static bool becomes_old(const struct plan *p, const char *vhost)
+static uint8_t implied_profile(const struct plan *p, const char *vhost)
 {
-    return json_object_get(json_object_get(p->check.document, DEFINITIONS_OLD_VHOSTS), vhost) != NULL;
+    return old_vhosts_profile(p->check.document, vhost);
 }
 
 static const char *implied_queue_type(const struct plan *p, const char *vhost)
 {
-    return becomes_old(p, vhost) ? queue_type_name(queue_type_fallback())
-                                 : broker_queue_type(p->check.broker);
+    return implied_profile(p, vhost) == COMPATIBILITY_OLD ? queue_type_name(queue_type_fallback())
+                                                          : broker_queue_type(p->check.broker);
 }
 
 static struct planned_vhost *plan_vhost(struct plan *p, const char *name, bool may_be_new)
@@ -73,8 +74,8 @@ static struct planned_vhost *plan_vhost(struct plan *p, const char *name, bool m
         const char *own_type = now ? broker_vhost_info(now)->default_queue_type : "";
         set_queue_type(v, own_type[0] ? own_type : implied_queue_type(p, name));
         v->compatibility = now ? broker_vhost_info(now)->compatibility : COMPATIBILITY_DEFAULT;
-        if (becomes_old(p, name)) {
-            v->compatibility = COMPATIBILITY_OLD;
+        if (implied_profile(p, name) != COMPATIBILITY_DEFAULT) {
+            v->compatibility = implied_profile(p, name);
         }
         map_init_bytes(&v->exchanges);
         map_init_bytes(&v->queues);
@@ -224,7 +225,8 @@ static bool check_old_queue(struct plan *p, const struct planned_vhost *v,
         !broker_would_behave(b, v->compatibility, BEHAVIOUR_TRANSIENT_QUEUES)) {
         buf_printf(
             &p->why,
-            "transient queues need deprecated_features.permit.transient_nonexcl_queues, or compatibility 3");
+            "transient queues need deprecated_features.permit.transient_nonexcl_queues, or compatibility 3 "
+            "or 4.2");
     } else if (policy_has_old_timeout(type, d->arguments) &&
                !feature_is_enabled(FEATURE_COMPATIBILITY, broker_level(b))) {
         buf_printf(&p->why,

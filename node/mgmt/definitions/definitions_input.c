@@ -2,7 +2,9 @@
 // Parses and prepares the definitions of a request on the management thread (definitions.h).
 #include "node/base/feature.h"
 #include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/definitions/implied_parameters.h"
 #include "node/mgmt/definitions/old_vhosts.h"
+#include "node/mgmt/definitions/policy_ties.h"
 #include "node/mgmt/walk.h"
 #include <openssl/sha.h>
 #include <stdio.h>
@@ -15,6 +17,7 @@ struct reading {
     void (*done)(void *ctx);
     void *ctx;
     struct broker *broker;  // For worker 0.
+    const struct node_config *settings;
     uint32_t level;
     bool has_listed_vhosts;
 };
@@ -61,6 +64,9 @@ static void read_input(void *ctx)
     if (!feature_is_enabled(FEATURE_MIRRORING_POLICIES, reading->level)) {
         definitions_fit_lower_level(in->document, in->is_backup, in->warnings);
     }
+    if (!in->is_backup && strcmp(entry_text_at(in->document, "product_name"), "Warren") != 0) {
+        policy_ties_warn(in->document, in->warnings);
+    }
     reading->has_listed_vhosts = old_vhosts_list(in->document, in->vhost);
 }
 
@@ -69,6 +75,8 @@ static void end_reading(void *ctx)
     struct reading *reading = ctx;
     old_vhosts_choose(reading->broker, reading->in->document,
                       reading->has_listed_vhosts ? reading->in->warnings : NULL);
+    implied_parameters_choose(reading->broker, reading->settings, reading->in->document,
+                              reading->in->warnings);
     reading->done(reading->ctx);
     free(reading);
 }
@@ -80,8 +88,9 @@ void definitions_input_read(struct mgmt_request *r, struct definitions_input *in
     in->document = json_incref(json_object_get(r->request, "document"));
     json_object_del(r->request, "document");
     struct reading *reading = mem_alloc(sizeof(*reading));
-    *reading = (struct reading){in,  request_body(r), mgmt_watermark_bytes(r->mgmt),         done,
-                                ctx, r->mgmt->broker, .level = broker_level(r->mgmt->broker)};
+    *reading = (struct reading){
+        in,  request_body(r), mgmt_watermark_bytes(r->mgmt),        done,
+        ctx, r->mgmt->broker, .settings = r->mgmt->config.settings, .level = broker_level(r->mgmt->broker)};
     mgmt_offload(r->mgmt, r->op->name, read_input, end_reading, reading);
 }
 

@@ -26,6 +26,7 @@ json_t *entry_of_vhost(const struct broker_vhost *v);
 // The compatibility that a vhost's entry sets, as in struct broker_vhost_info, or one of these.
 enum { ENTRY_NO_COMPATIBILITY = -1, ENTRY_BAD_COMPATIBILITY = -2 };
 int entry_compatibility(json_t *vhost);
+json_t *entry_of_compatibility(uint8_t profile);  // The number 3, 4.2 or 4.
 json_t *entry_of_permission(const struct broker_permission *p);
 json_t *entry_of_policy(const char *vhost, const struct broker_policy *p);
 // Appends the runtime parameters of a vhost to an array: its limits, operator policies, shovels and

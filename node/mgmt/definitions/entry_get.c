@@ -42,8 +42,8 @@ json_t *entry_of_vhost(const struct broker_vhost *v)
     json_t *metadata = json_pack("{s:o, s:o, s:o}", "description", json_text(info->description), "tags",
                                  tags_json(info->tags, info->tags_count), "default_queue_type",
                                  json_text(broker_vhost_queue_type(v)));
-    if (info->compatibility != COMPATIBILITY_DEFAULT || broker_vhost_compatibility(v) == COMPATIBILITY_OLD) {
-        json_object_set_new(metadata, "compatibility", json_integer(broker_vhost_compatibility(v)));
+    if (info->compatibility != COMPATIBILITY_DEFAULT || broker_vhost_compatibility(v) != COMPATIBILITY_NEW) {
+        json_object_set_new(metadata, "compatibility", entry_of_compatibility(broker_vhost_compatibility(v)));
     }
     if (info->is_protected) {
         json_object_set_new(metadata, "protected_from_deletion", json_true());
@@ -121,4 +121,9 @@ json_t *entry_global_parameters(struct broker *b)
     json_t *array = json_array();
     broker_parameter_each(b, add_global_parameter, array);
     return array;
+}
+
+json_t *entry_of_compatibility(uint8_t profile)
+{
+    return profile == COMPATIBILITY_4_2 ? json_real(4.2) : json_integer(profile);
 }

@@ -230,6 +230,9 @@ int entry_compatibility(json_t *vhost)
     if (json_integer_value(value) == COMPATIBILITY_OLD || span_equal(json_bytes(value), span_str("3"))) {
         return COMPATIBILITY_OLD;
     }
+    if (json_real_value(value) == 4.2 || span_equal(json_bytes(value), span_str("4.2"))) {
+        return COMPATIBILITY_4_2;
+    }
     if (json_integer_value(value) == COMPATIBILITY_NEW || span_equal(json_bytes(value), span_str("4"))) {
         return COMPATIBILITY_NEW;
     }
@@ -246,14 +249,15 @@ static bool read_compatibility(struct entry_put *put, json_t *entry, struct brok
         return true;
     }
     if (value == ENTRY_BAD_COMPATIBILITY) {
-        buf_printf(&put->why, "'compatibility' must be 3, 4 or default");
+        buf_printf(&put->why, "'compatibility' must be 3, 4.2, 4 or default");
         return false;
     }
-    if (feature_is_enabled(FEATURE_COMPATIBILITY, broker_level(put->broker))) {
+    const enum feature feature = compatibility_feature((uint8_t)value);
+    if (feature_is_enabled(feature, broker_level(put->broker))) {
         info->compatibility = (uint8_t)value;
         *parts |= VHOST_COMPATIBILITY;
-    } else if (value == COMPATIBILITY_OLD) {
-        broker_feature_explain(put->broker, FEATURE_COMPATIBILITY, &put->why);
+    } else if (value == COMPATIBILITY_OLD || value == COMPATIBILITY_4_2) {
+        broker_feature_explain(put->broker, feature, &put->why);
         return false;
     }
     return true;

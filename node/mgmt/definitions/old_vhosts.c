@@ -1,70 +1,86 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/definitions/old_vhosts.h"
 #include "node/base/escape.h"
-#include "node/broker/policies/compatibility.h"
+#include "node/broker/policies/announced_version.h"
+#include "node/mgmt/definitions/implied_parameters.h"
 
-static bool is_of_version_3(json_t *document)
+static uint8_t profile_of_export(json_t *document)
 {
     const char *key = json_object_get(document, "rabbit_version") ? "rabbit_version" : "rabbitmq_version";
-    return span_starts_with(span_str(entry_text_at(document, key)), "3.");
+    return compatibility_of_version(entry_text_at(document, key));
 }
 
-static void add_name(json_t *names, const char *name)
+static void add_name(json_t *names, const char *name, uint8_t profile)
 {
     if (name && name[0] != '\0') {
-        json_object_set(names, name, json_true());
+        json_object_set_new(names, name,
+                            profile == COMPATIBILITY_OLD ? json_true() : entry_of_compatibility(profile));
     }
+}
+
+uint8_t old_vhosts_profile(json_t *document, const char *vhost)
+{
+    json_t *value = json_object_get(json_object_get(document, DEFINITIONS_OLD_VHOSTS), vhost);
+    if (!value) {
+        return COMPATIBILITY_DEFAULT;
+    }
+    return json_is_real(value) ? COMPATIBILITY_4_2 : COMPATIBILITY_OLD;
 }
 
 bool old_vhosts_list(json_t *document, const char *only_vhost)
 {
-    if (!is_of_version_3(document) || json_object_get(document, DEFINITIONS_OLD_VHOSTS)) {
+    const uint8_t profile = profile_of_export(document);
+    if (profile == COMPATIBILITY_NEW || json_object_get(document, DEFINITIONS_OLD_VHOSTS)) {
         return false;
     }
     json_t *names = json_object(), *queues = json_object_get(document, "queues");
     json_t *vhosts = json_object_get(document, "vhosts");
-    add_name(names, only_vhost);
+    add_name(names, only_vhost, profile);
     for (size_t i = 0; i < json_array_size(queues); i++) {
-        add_name(names, entry_text_at(json_array_get(queues, i), "vhost"));
+        add_name(names, entry_text_at(json_array_get(queues, i), "vhost"), profile);
     }
     for (size_t i = 0; i < json_array_size(vhosts); i++) {
         json_t *entry = json_array_get(vhosts, i);
         if (entry_compatibility(entry) == ENTRY_NO_COMPATIBILITY) {
-            add_name(names, entry_text_at(entry, "name"));
+            add_name(names, entry_text_at(entry, "name"), profile);
         } else {
             json_object_del(names, entry_text_at(entry, "name"));
         }
     }
     json_object_set_new(document, DEFINITIONS_OLD_VHOSTS, names);
+    if (!only_vhost) {
+        implied_parameters_add(document, ANNOUNCED_VERSION_PARAMETER, announced_version_of(profile));
+    }
     return true;
 }
 
 // Returns NULL if it gets the setting. `v` is NULL for a new vhost.
-static const char *why_unchanged(struct broker *b, const struct broker_vhost *v)
+static const char *why_unchanged(struct broker *b, const struct broker_vhost *v, uint8_t profile)
 {
-    if (broker_compatibility(b, COMPATIBILITY_OLD) != COMPATIBILITY_OLD) {
-        return "the cluster's level does not allow 3 yet";
+    if (broker_compatibility(b, profile) != profile) {
+        return "the cluster's level does not allow that yet";
     }
     if (v && broker_vhost_info(v)->compatibility != COMPATIBILITY_DEFAULT) {
         return "it was given that setting";
     }
+    if (profile == COMPATIBILITY_4_2 && broker_compatibility(b, COMPATIBILITY_DEFAULT) == COMPATIBILITY_OLD) {
+        return "warren.compatibility says so";
+    }
     return v && broker_vhost_queue_count(v) > 0 ? "it has queues already" : NULL;
 }
 
-static void explain(json_t *warnings, const char *name, const char *why)
+static json_t *explanation(const char *name, uint8_t present, uint8_t wanted, const char *why)
 {
+    const bool is_of_3 = wanted == COMPATIBILITY_OLD;
+    const char *releases = is_of_3 ? "3" : "4.0 to 4.2";
     if (why) {
-        json_array_append_new(
-            warnings,
-            json_sprintf("vhost '%s' keeps compatibility 4 although the definitions are of RabbitMQ 3, "
-                         "because %s; see update_vhost_metadata --compatibility",
-                         name, why));
-    } else {
-        json_array_append_new(
-            warnings, json_sprintf("vhost '%s' gets compatibility 3, because the definitions are of RabbitMQ "
-                                   "3. Its default queue type becomes classic, unless it has one",
-                                   name));
+        return json_sprintf("vhost '%s' keeps compatibility %s although the definitions are of RabbitMQ %s, "
+                            "because %s; see update_vhost_metadata --compatibility",
+                            name, compatibility_name(present), releases, why);
     }
+    return json_sprintf("vhost '%s' gets compatibility %s, because the definitions are of RabbitMQ %s%s",
+                        name, compatibility_name(wanted), releases,
+                        is_of_3 ? ". Its default queue type becomes classic, unless it has one" : "");
 }
 
 void old_vhosts_choose(struct broker *b, json_t *document, json_t *warnings)
@@ -75,10 +91,13 @@ void old_vhosts_choose(struct broker *b, json_t *document, json_t *warnings)
     json_object_foreach_safe(names, next, name, unused)
     {
         const struct broker_vhost *v = broker_vhost_find(b, span_str(name));
-        const char *why = why_unchanged(b, v);
-        const bool stays_old = why && v && broker_vhost_compatibility(v) == COMPATIBILITY_OLD;
-        if (warnings && !stays_old) {
-            explain(warnings, escape_name(span_str(name)).text, why);
+        const uint8_t wanted = old_vhosts_profile(document, name);
+        const uint8_t present =
+            v ? broker_vhost_compatibility(v) : broker_compatibility(b, COMPATIBILITY_DEFAULT);
+        const char *why = why_unchanged(b, v, wanted);
+        if (warnings && (!why || present != wanted)) {
+            json_array_append_new(warnings,
+                                  explanation(escape_name(span_str(name)).text, present, wanted, why));
         }
         if (why) {
             json_object_del(names, name);
@@ -86,7 +105,7 @@ void old_vhosts_choose(struct broker *b, json_t *document, json_t *warnings)
     }
 }
 
-static void set_fields(struct broker *b, json_t *entry)
+static void set_fields(struct broker *b, json_t *entry, uint8_t profile)
 {
     static const char key[] = "default_queue_type";
     const struct broker_vhost *v = broker_vhost_find(b, span_str(entry_text_at(entry, "name")));
@@ -95,10 +114,10 @@ static void set_fields(struct broker *b, json_t *entry)
     const char *given = entry_text_at(owner, key);
     const bool keeps_own =
         !entry_field(owner, key) && v && broker_vhost_info(v)->default_queue_type[0] != '\0';
-    if (!keeps_own && (given[0] == '\0' || strcmp(given, "undefined") == 0)) {
+    if (profile == COMPATIBILITY_OLD && !keeps_own && (given[0] == '\0' || strcmp(given, "undefined") == 0)) {
         json_object_set_new(owner, key, json_string(queue_type_name(queue_type_fallback())));
     }
-    json_object_set_new(entry, "compatibility", json_integer(COMPATIBILITY_OLD));
+    json_object_set_new(entry, "compatibility", entry_of_compatibility(profile));
 }
 
 void old_vhosts_apply(struct broker *b, json_t *document)
@@ -113,8 +132,9 @@ void old_vhosts_apply(struct broker *b, json_t *document)
     json_t *vhosts = json_object_get(document, "vhosts");
     for (size_t i = 0; i < json_array_size(vhosts); i++) {
         json_t *entry = json_array_get(vhosts, i);
+        const uint8_t profile = old_vhosts_profile(document, entry_text_at(entry, "name"));
         if (json_object_del(names, entry_text_at(entry, "name")) == 0) {
-            set_fields(b, entry);
+            set_fields(b, entry, profile);
         }
     }
     const char *name;
@@ -122,7 +142,7 @@ void old_vhosts_apply(struct broker *b, json_t *document)
     {
         if (broker_vhost_find(b, span_str(name))) {
             json_t *entry = json_pack("{s:s}", "name", name);
-            set_fields(b, entry);
+            set_fields(b, entry, old_vhosts_profile(document, name));
             json_array_append_new(vhosts, entry);
         }
     }

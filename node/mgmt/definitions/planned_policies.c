@@ -48,12 +48,25 @@ bool planned_policies_add(struct planned_policies *p, json_t *document, size_t p
     return entry != NULL;
 }
 
+static const struct broker_policy *choose(struct planned_policies *p, struct policy_draft *d,
+                                          enum queue_type type, struct span name, bool is_operator,
+                                          json_t *reported)
+{
+    const char *wanted = entry_text_at(reported, is_operator ? "operator_policy" : "policy");
+    const struct broker_policy *first = policy_draft_match(d, &p->matcher, &type, name, is_operator),
+                               *tied = first;
+    while (wanted[0] && tied && strcmp(tied->name, wanted) != 0) {
+        tied = policy_draft_next_tied(d, &p->matcher, &type, name, tied);
+    }
+    return tied ? tied : first;
+}
+
 static json_t *describe(struct planned_policies *p, json_t *entry, enum queue_type type, struct span name,
-                        struct span arguments)
+                        struct span arguments, json_t *reported)
 {
     struct policy_draft *d = draft_of(p, entry);
-    const struct broker_policy *policy = policy_draft_match(d, &p->matcher, &type, name, false);
-    const struct broker_policy *of_operator = policy_draft_match(d, &p->matcher, &type, name, true);
+    const struct broker_policy *policy = choose(p, d, type, name, false, reported);
+    const struct broker_policy *of_operator = choose(p, d, type, name, true, reported);
     const struct queue_limits limits = queue_limits_resolve(type, arguments, policy, of_operator);
     if (!policy && !of_operator && !queue_limits_are_set(&limits)) {
         return NULL;
@@ -85,6 +98,11 @@ static const struct broker_queue *find_staying(struct planned_policies *p, json_
 
 json_t *planned_policies_of_queue(struct planned_policies *p, json_t *entry)
 {
+    return planned_policies_as_reported(p, entry, NULL);
+}
+
+json_t *planned_policies_as_reported(struct planned_policies *p, json_t *entry, json_t *reported)
+{
     struct broker_queue_declare d = {0};
     enum queue_type type;
     struct buf arguments = {0}, why = {0};
@@ -93,9 +111,9 @@ json_t *planned_policies_of_queue(struct planned_policies *p, json_t *entry)
         entry_read_queue(entry, queue_type_name(queue_type_fallback()), &d, &type, &arguments, &why);
     const struct broker_queue *q = d.name.len > 0 ? find_staying(p, entry, d.name) : NULL;
     if (q) {
-        queue = describe(p, entry, q->type, q->name, q->arguments);
+        queue = describe(p, entry, q->type, q->name, q->arguments, reported);
     } else if (is_valid) {
-        queue = describe(p, entry, type, d.name, d.arguments);
+        queue = describe(p, entry, type, d.name, d.arguments, reported);
     }
     buf_deinit(&arguments);
     buf_deinit(&why);

@@ -23,3 +23,5 @@ bool planned_policies_add(struct planned_policies *p, json_t *document, size_t p
 // It is NULL if that has neither policies nor limits. A queue that exists keeps its own type and arguments,
 // unless the entry replaces it. Without a broker it also gives the "effective_policy_definition".
 json_t *planned_policies_of_queue(struct planned_policies *p, json_t *entry);
+// The same, but among policies of equal priority the "policy" and "operator_policy" of `reported` win.
+json_t *planned_policies_as_reported(struct planned_policies *p, json_t *entry, json_t *reported);

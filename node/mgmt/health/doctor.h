@@ -91,6 +91,9 @@ void quota_check_add_queue(struct quota_check *c, struct span vhost, const struc
                            const struct queue_stats *s);
 void quota_check_finish(struct quota_check *c);
 
+// doctor_version.c
+void doctor_check_announced_version(struct doctor *d);
+
 // doctor_links.c
 json_t *doctor_links_request(void);  // For every node.
 void doctor_check_links(struct doctor *d);

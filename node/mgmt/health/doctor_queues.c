@@ -41,6 +41,7 @@ enum problem {
     TRANSIENT_MIRRORS,
     DROPPING,
     PAUSED,
+    POLICY_TIE,
     PROBLEMS
 };
 
@@ -123,6 +124,10 @@ static const struct rule {
                   .inspect = "warrenctl list_queues --global vhost name dropped"},
     [PAUSED] = {SEVERITY_NOTE, CHECK_QUEUE_PAUSED, "Paused by an operator, so consumers get no messages",
                 "resume it when the reason for the pause is gone", .verb = "resume_queue"},
+    [POLICY_TIE] = {SEVERITY_NOTE, CHECK_POLICY_TIE,
+                    "Matched by policies of equal priority, of which only the first by name applies",
+                    "give the policies, or the operator policies, different priorities",
+                    .inspect = "warrenctl list_queues --global vhost name policy operator_policy"},
 };
 
 struct examination {
@@ -330,6 +335,7 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     note_if(e, FEW_REPLICAS, q,
             is_replicated && !is_mirrored && replicas.wanted < SAFE_REPLICAS &&
                 d->view.nodes >= SAFE_REPLICAS);
+    note_if(e, POLICY_TIE, q, broker_queue_has_policy_tie(q));
     note_if(e, PAUSED, q, s.values[STAT_PAUSED_UNTIL_MS] != 0);
     growth_add_queue(e->growth, e->vhost, q, &s);
     quota_check_add_queue(e->quotas, e->vhost, q, &s);

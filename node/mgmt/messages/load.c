@@ -136,6 +136,9 @@ static void send_batch(struct load *l)
 // it came from a backup pushes out no other even then.
 static enum queue_restored way_in(const struct load *l, const struct broker_queue *q)
 {
+    if (!l->limits.is_log && request_flag(l->request, "exempt-from-ttl")) {
+        return QUEUE_RESTORED_WITH_DEADLINE;
+    }
     struct queue_rules rules;
     broker_queue_rules(q, &rules);
     if (l->limits.is_log || !l->limits.drops_head || rules.group_max_length > 0 ||
@@ -189,6 +192,12 @@ static void load_messages(struct mgmt_request *r)
         mgmt_fail(r, RC_BUSY, EXIT_TEMPFAIL, "Warren has a memory or disk alarm");
         return;
     }
+    if (request_flag(r, "exempt-from-ttl") &&
+        !feature_is_enabled(FEATURE_MOVED_DEADLINES, broker_level(r->mgmt->broker))) {
+        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%s" FEATURE_UNTIL_UPGRADED,
+                  feature_refusal(FEATURE_MOVED_DEADLINES));
+        return;
+    }
     const char *reference = request_option(r, "reference", NULL);
     const bool is_refused = reference && request_referenced_stream(r, span_str(reference)) == 0;
     const struct broker_queue *q = is_refused ? NULL : request_queue(r);
@@ -209,7 +218,7 @@ static void load_messages(struct mgmt_request *r)
 static const struct mgmt_op ops[] = {
     {.name = "load_messages",
      .run = load_messages,
-     .usage = "QUEUE [--reference NAME]",
+     .usage = "QUEUE [--reference NAME] [--exempt-from-ttl]",
      .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
 };
 MGMT_SUBJECT(mgmt_load_ops, NULL, ops);

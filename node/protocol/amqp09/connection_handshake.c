@@ -5,10 +5,10 @@
 // tune, errors are not told: the socket is dropped after three seconds, so that guessing passwords is slow.
 // The exception is a wrong password from a client that asked to be told. After tune every error is a
 // connection.close.
-#include "node/base/version.h"
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/mem.h"
+#include "node/broker/policies/announced_version.h"
 #include "node/broker/policies/parameters.h"
 #include "proto/amqp09/table.h"
 #include <stdio.h>
@@ -42,7 +42,8 @@ static void put_server_properties(const struct amqp09_client *c, struct buf *b)
     table_put_text(b, "information", "Warren, licensed under the Apache License 2.0");
     table_put_text(b, "platform", "C17");
     table_put_text(b, "product", "RabbitMQ");  // Clients switch features on by this name.
-    table_put_text(b, "version", rabbitmq_version_at(session_service_level(c->session.service)));
+    table_put_text(b, "version",
+                   broker_announced_version(c->service->shared->broker, session_service_level(c->session.service)));
 }
 
 void handshake_begin(struct amqp09_client *c)

@@ -165,8 +165,7 @@ static bool read_filter(const struct session *session, struct span name, struct 
     struct amqp10_value descriptor, value;
     if (amqp10_read_descriptor(&r, &descriptor)) {
         name = descriptor.bytes;
-    } else if (span_equal(name, span_str(kinds[0].descriptor)) &&
-               session_uses(session, BEHAVIOUR_PLAIN_OFFSETS)) {
+    } else if (span_starts_with(name, "rabbitmq:stream-") && session_uses(session, BEHAVIOUR_PLAIN_OFFSETS)) {
         r = reader_of(encoded);
     } else {
         return false;

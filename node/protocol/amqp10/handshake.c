@@ -48,7 +48,7 @@ static void log_in(struct amqp10_client *c, struct span mechanism, struct span r
 static bool may_skip_sasl(const struct amqp10_client *c)
 {
     const struct node_config *node = c->service->node;
-    return (node->old.amqp10_user || node->is_compatible_with_3) && offers(c, LOGIN_ANONYMOUS);
+    return (node->old.amqp10_user || node->compatibility == CONFIG_LIKE_3) && offers(c, LOGIN_ANONYMOUS);
 }
 
 static void send_mechanisms(struct amqp10_client *c)

@@ -236,7 +236,12 @@ static struct queue_terms terms_of(const struct queue_fsm *f, uint32_t priority,
 void queue_fsm_make_ready(struct queue_fsm *f, queue_ref ref, uint32_t priority, int64_t ttl_ms,
                           struct queue_effects *fx)
 {
-    const uint64_t deadline = deadline_of(f, ttl_ms);
+    queue_fsm_make_ready_until(f, ref, priority, deadline_of(f, ttl_ms), fx);
+}
+
+void queue_fsm_make_ready_until(struct queue_fsm *f, queue_ref ref, uint32_t priority, uint64_t deadline,
+                                struct queue_effects *fx)
+{
     f->may_expire = deadline != 0 || (f->may_expire && queue_fsm_live_count(f) > 0);
     const struct queue_returned m = {.ref = ref, .terms = terms_of(f, priority, deadline)};
     if (ready_form(f)->add(f, m, fx)) {

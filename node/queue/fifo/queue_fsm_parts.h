@@ -23,6 +23,9 @@ void queue_fsm_count_drops(struct queue_fsm *f, enum queue_drop reason, uint64_t
 bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c, struct queue_effects *fx);  // False: refused.
 // Puts a message at the end of its priority and starts its TTL. `ttl_ms` is its own, or -1.
 void queue_fsm_make_ready(struct queue_fsm *f, queue_ref ref, uint32_t priority, int64_t ttl_ms, struct queue_effects *fx);
+// The same without regard to the queue's TTL. The deadline is 0 for none.
+void queue_fsm_make_ready_until(struct queue_fsm *f, queue_ref ref, uint32_t priority, uint64_t deadline,
+                                struct queue_effects *fx);
 bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out);  // Off the lists without a key, in their order.
 void queue_fsm_drop(struct queue_fsm *f, queue_ref ref);                   // The message is gone for good.
 void queue_fsm_forget(struct queue_fsm *f, queue_ref ref);                 // The same for one that has left its group.

@@ -44,7 +44,10 @@ void queue_restored_place(struct queue_fsm *f, queue_ref ref, uint32_t priority,
         queue_fsm_die(f, ref, (struct queue_death){.reason = (uint8_t)reason});
         return;
     }
-    if (e->delay_ms <= 0) {
+    if (e->delay_ms <= 0 && e->restored == QUEUE_RESTORED_WITH_DEADLINE) {
+        const uint64_t deadline = e->expiry_ms < 0 ? 0 : queue_fsm_deadline(f, e->expiry_ms);
+        queue_fsm_make_ready_until(f, ref, priority, deadline, fx);
+    } else if (e->delay_ms <= 0) {
         queue_fsm_make_ready(f, ref, priority, e->expiry_ms, fx);
     } else if ((e->restored == QUEUE_RESTORED_RETRY || e->restored == QUEUE_RESTORED_DEFERRED) &&
                !s->is_classic) {

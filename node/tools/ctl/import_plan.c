@@ -7,9 +7,10 @@
 #include "node/tools/ctl/backup.h"
 #include "node/tools/ctl/plan_rows.h"
 
-void import_plan_init(struct import_plan *p, json_t *definitions, bool is_backup)
+void import_plan_init(struct import_plan *p, json_t *definitions, bool is_backup, json_t *reported)
 {
     *p = (struct import_plan){.withheld = json_array(), .here = json_object(), .origin = json_object()};
+    p->is_from_rabbitmq = strcmp(text_at(definitions, "product_name"), "Warren") != 0;
     json_t *copy =
         json_pack("{s:o*, s:o*, s:o*}", "policies", json_deep_copy(json_object_get(definitions, "policies")),
                   "parameters", json_deep_copy(json_object_get(definitions, "parameters")), "queues",
@@ -26,7 +27,9 @@ void import_plan_init(struct import_plan *p, json_t *definitions, bool is_backup
         i++;
     }
     for (size_t i = 0; i < json_array_size(queues); i++) {
-        json_t *queue = planned_policies_of_queue(&policies, json_array_get(queues, i));
+        json_t *entry = json_array_get(queues, i);
+        json_t *queue = planned_policies_as_reported(
+            &policies, entry, reported && json_is_object(entry) ? restore_get(reported, entry) : NULL);
         if (queue) {
             restore_put(p->origin, queue, queue);
         }
@@ -123,6 +126,12 @@ int64_t import_plan_shortened_ms(const struct import_plan *p, json_t *queue)
 {
     const struct queue_limits origin = limits_in(p->origin, queue), here = limits_in(p->here, queue);
     return queue_limits_shortened_ms(&origin, &here);
+}
+
+bool import_plan_keeps_deadlines(const struct import_plan *p, json_t *queue)
+{
+    const int64_t origin_ms = limits_in(p->origin, queue).ttl_ms, here_ms = limits_in(p->here, queue).ttl_ms;
+    return p->is_from_rabbitmq && origin_ms >= 0 && (here_ms < 0 || here_ms >= origin_ms);
 }
 
 static void describe(json_t *queues, json_t *queue, struct buf *to)

@@ -11,10 +11,12 @@ struct import_plan {
     // "section", "entry" and "why".
     json_t *withheld;
     json_t *here, *origin;  // By restore_key: the results of planned_policies_of_queue.
+    bool is_from_rabbitmq;
 };
 
-// `definitions` are all those of the backup or the source.
-void import_plan_init(struct import_plan *p, json_t *definitions, bool is_backup);
+// `definitions` are all those of the backup or the source. `reported` is NULL, or has by restore_key the
+// "policy" and "operator_policy" that the source reports for each queue.
+void import_plan_init(struct import_plan *p, json_t *definitions, bool is_backup, json_t *reported);
 void import_plan_deinit(struct import_plan *p);  // Accepts one that is zeroed.
 
 // Gives the answer to plan_import. The document of a backup must have only what is to be written.
@@ -26,6 +28,8 @@ json_t *import_plan_judge(struct import_plan *p, struct target *t, json_t *docum
 struct queue_limits import_plan_limits(const struct import_plan *p, json_t *queue);  // Those here.
 // The shortest time to live, expiry or age that is shorter here than at the origin, or -1.
 int64_t import_plan_shortened_ms(const struct import_plan *p, json_t *queue);
+// Whether the queue had a TTL in RabbitMQ, and has no shorter one here.
+bool import_plan_keeps_deadlines(const struct import_plan *p, json_t *queue);
 // Adds a warning to the rows if the queue has other policies or limits here. `origin` is a phrase such as
 // "at the source".
 void import_plan_compare(const struct import_plan *p, json_t *queue, const char *origin, json_t *rows);

@@ -423,6 +423,8 @@ static json_t *load_batch(struct restore *r, struct content *c, const char *part
     for (;;) {
         json_t *request = backup_request(r->target, "restore_write", c->queue);
         json_object_set_new(json_object_get(request, "options"), "part", json_string(part));
+        json_object_set_new(request, "keeps_deadlines",
+                            json_boolean(import_plan_keeps_deadlines(&r->plan.import, c->queue)));
         json_attach(request, buf_span(&r->file.payload));
         json_t *answer = backup_ask(r->target, request);
         const uint64_t confirmed = (uint64_t)json_integer_value(json_object_get(answer, "messages"));

@@ -3,6 +3,7 @@
 // have content. The node then judges what is to be written.
 #include "node/tools/ctl/restore_plan.h"
 #include "node/mgmt/definitions/definitions_diff.h"
+#include "node/mgmt/definitions/implied_parameters.h"
 #include "node/queue/queue_type.h"
 #include "node/tools/ctl/arrival.h"
 #include "node/tools/ctl/plan_rows.h"
@@ -47,7 +48,7 @@ void restore_plan_init(struct restore_plan *p, struct target *t, json_t *definit
     for (int s = 0; s < SECTIONS; s++) {
         json_object_set_new(p->document, definitions_sections[s].key, json_array());
     }
-    import_plan_init(&p->import, definitions, true);
+    import_plan_init(&p->import, definitions, true, NULL);
 }
 
 void restore_plan_deinit(struct restore_plan *p)
@@ -178,7 +179,7 @@ static json_t *compare_section(struct restore_plan *p, const struct section *s, 
         json_t *entry = json_array_get(saved, i), *existing = restore_get(index, entry);
         if (!existing) {
             json_array_append(json_object_get(p->document, key), entry);
-        } else if (is_only_needed(p->target, s)) {
+        } else if (is_only_needed(p->target, s) || implied_parameters_include(entry)) {
             // It stays as it is.
         } else if (definitions_difference(s->section, entry, existing)) {
             differing = may_ask ? ask_differing_users(p->target, saved) : differing;

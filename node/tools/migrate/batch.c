@@ -2,6 +2,7 @@
 #include "node/tools/migrate/batch.h"
 #include "node/base/base64.h"
 #include "node/mgmt/json.h"
+#include "node/tools/migrate/differences.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 #include <stdio.h>
@@ -26,6 +27,10 @@ json_t *batch_ask(struct batch *b, const char *verb, json_t *body)
 {
     json_t *options = json_pack("{s:s, s:o*}", "vhost", b->vhost, "reference",
                                 b->reference ? json_text(b->reference) : NULL);
+    if (!b->reference && strcmp(verb, "load_messages") == 0 &&
+        migration_exempts_from_ttl(b->migration, b->queue)) {
+        json_object_set_new(options, "exempt-from-ttl", json_string("true"));
+    }
     json_t *answer = migration_ask(b->migration, verb, json_pack("[s]", b->queue), options, body);
     json_t *object = answer_is_ok(answer) ? json_incref(json_object_get(answer, "object")) : NULL;
     if (!object) {

@@ -2,6 +2,7 @@
 #include "node/tools/migrate/fit.h"
 #include "node/base/minmax.h"
 #include "node/tools/ctl/backup.h"
+#include "node/tools/migrate/differences.h"
 #include <stdio.h>
 
 // What expires sooner than this is likely to be gone before its consumers have been pointed at Warren.
@@ -77,6 +78,7 @@ struct fit fit_judge(struct migration *m, json_t *queue, bool is_stream, uint64_
 {
     const struct queue_limits limits = import_plan_limits(&m->plan, queue);
     if (!is_stream) {
+        migration_report_ttl(m, queue, ready);
         return judge_queue(m, queue, &limits, ready, here);
     }
     if (limits.max_bytes >= 0) {

@@ -3,6 +3,7 @@
 #include "node/base/escape.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/tools/ctl/backup.h"
+#include "node/tools/migrate/differences.h"
 #include "node/tools/migrate/http_get.h"
 #include "node/tools/migrate/migration.h"
 #include <stdio.h>
@@ -41,7 +42,9 @@ static json_t *read_source(struct migration *m, struct survey *s)
     error = error ? error : http_get(a, "/api/definitions", &s->document);
     error = error ? error : http_get(a, "/api/exchanges?disable_stats=true", &s->exchanges);
     error = error ? error
-                  : http_get(a, "/api/queues?columns=name,vhost,exclusive,messages_ready,message_bytes_ready",
+                  : http_get(a,
+                             "/api/queues?columns=name,vhost,exclusive,messages_ready,message_bytes_ready,"
+                             "policy,operator_policy",
                              &s->queues);
     if (!error && !json_is_array(json_object_get(s->document, "vhosts"))) {
         error = cli_error(EXIT_DATAERR, "%s/api/definitions is not an export of a whole cluster", a->http);
@@ -220,6 +223,7 @@ json_t *migration_import(struct migration *m, json_t *document)
     json_t *answer = migration_ask(m, "import_definitions", json_array(),
                                    json_pack("{s:s}", "spread", "true"), json_string(text));
     free(text);
+    migration_drop_repeated_warnings(m, json_object_get(answer, "warnings"));
     report_warnings(m, json_object_get(answer, "warnings"));
     if (!answer_is_ok(answer)) {
         return answer;
@@ -244,7 +248,7 @@ static void choose_queues(struct migration *m, json_t *queues, json_t *left_out)
 
 static json_t *plan_and_import(struct migration *m, json_t *document, json_t **refusal)
 {
-    import_plan_init(&m->plan, document, false);
+    import_plan_init(&m->plan, document, false, m->statistics);
     json_t *error = import_plan_judge(&m->plan, &m->target, document, false);
     if (error) {
         return error;
@@ -280,6 +284,7 @@ json_t *migration_definitions(struct migration *m, json_t **refusal)
     const char *vhost = command_option(m->command, "vhost");
     struct survey s = {0};
     json_t *error = migration_check_links_option(m);
+    error = error ? error : migration_check_ttl_option(m);
     error = error ? error : read_source(m, &s);
     if (!error && !has_flag(m, "definitions-only")) {
         error = address_find_amqp(&m->address, s.overview);
@@ -298,6 +303,7 @@ json_t *migration_definitions(struct migration *m, json_t **refusal)
                  text_at(s.overview, "cluster_name"));
         report_exclusive_queues(m, s.queues, vhost);
         report_retained_messages(m, &s);
+        migration_report_cluster_name(m, s.document, text_at(s.overview, "cluster_name"));
         migration_drop_federation_buffers(m, s.document);
         error = plan_and_import(m, s.document, refusal);
     }

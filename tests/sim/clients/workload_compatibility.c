@@ -58,7 +58,7 @@ static void read_listing(struct vhost_probe *p, const json_t *rows)
     for (size_t i = 0; i < json_array_size(rows); i++) {
         const json_t *row = json_array_get(rows, i);
         if (strcmp(json_string_value(json_array_get(row, 0)), VHOSTS[p->vhost]) == 0) {
-            p->listed = json_integer_value(json_array_get(row, 1));
+            p->listed = (json_int_t)json_number_value(json_array_get(row, 1));
         }
     }
 }
@@ -108,7 +108,7 @@ static void on_probe_due(struct sim *s, void *arg, uint64_t unused)
 
 static json_t *choose_change(struct run *run)
 {
-    static const char *const SETTINGS[] = {"--compatibility=3", "--compatibility=4",
+    static const char *const SETTINGS[] = {"--compatibility=3", "--compatibility=4", "--compatibility=4.2",
                                            "--compatibility=default"};
     static const char *const MIRRORS[] = {
         "{\"ha-mode\": \"all\"}",
@@ -121,7 +121,7 @@ static json_t *choose_change(struct run *run)
                              NULL);
     }
     const char *vhost = VHOSTS[run_pick(run, 2)];
-    return world_request("update_vhost_metadata", vhost, SETTINGS[run_pick(run, 3)], NULL);
+    return world_request("update_vhost_metadata", vhost, SETTINGS[run_pick(run, 4)], NULL);
 }
 
 static void on_change_due(struct sim *s, void *arg, uint64_t unused)

@@ -55,7 +55,7 @@ function EditVhost({ vhost }) {
                 label="Compatible with RabbitMQ"
                 name="version"
                 initial={compatibility}
-                options={["default", "3", "4"]}
+                options={["default", "3", "4.2", "4"]}
             />
             <Check
                 label="Protect it from deletion"
@@ -98,7 +98,7 @@ export function VhostsPage() {
                 <>
                     <a href={href("vhosts", v.name)}>{v.name}</a>{" "}
                     {v.protected_from_deletion && <Badge>protected</Badge>}{" "}
-                    {v.compatibility === 3 && <Badge>RabbitMQ 3</Badge>}
+                    {(v.compatibility ?? 4) !== 4 && <Badge>RabbitMQ {v.compatibility}</Badge>}
                 </>
             ),
         },

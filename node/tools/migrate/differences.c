@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/tools/migrate/differences.h"
+#include "node/base/escape.h"
+#include "node/broker/pattern.h"
+#include "node/tools/ctl/backup.h"
+
+static const char ttl_option[] = "exempt-from-ttl";
+
+json_t *migration_check_ttl_option(const struct migration *m)
+{
+    const char *text = command_option(m->command, ttl_option);
+    struct buf why = {0};
+    json_t *error = NULL;
+    if (text && !pattern_check(text, &why)) {
+        error = cli_error(EXIT_USAGE, "--%s: %.*s", ttl_option, SPAN_TEXT(buf_span(&why)));
+    }
+    buf_deinit(&why);
+    return error;
+}
+
+bool migration_exempts_from_ttl(const struct migration *m, const char *queue)
+{
+    const char *text = command_option(m->command, ttl_option);
+    if (!text) {
+        return false;
+    }
+    struct matcher matcher;
+    struct pattern pattern;
+    matcher_init(&matcher);
+    pattern_init(&pattern, text);
+    const bool matches = pattern_matches(&matcher, &pattern, span_str(queue));
+    pattern_deinit(&pattern);
+    matcher_deinit(&matcher);
+    return matches;
+}
+
+// AMQP does not tell a message's deadline. An argument is as old as its queue, but a policy may be newer than
+// a message.
+void migration_report_ttl(struct migration *m, json_t *queue, uint64_t ready)
+{
+    const int64_t ttl_ms = import_plan_limits(&m->plan, queue).ttl_ms;
+    json_t *argument = json_object_get(json_object_get(queue, "arguments"), "x-message-ttl");
+    if (ready == 0 || ttl_ms < 0 || (argument && json_integer_value(argument) == ttl_ms) ||
+        !import_plan_keeps_deadlines(&m->plan, queue) ||
+        migration_exempts_from_ttl(m, text_at(queue, "name"))) {
+        return;
+    }
+    json_t *text =
+        json_sprintf("its messages expire %lld ms after the move, also any that RabbitMQ keeps because they "
+                     "are older than the policy; --%s keeps them",
+                     (long long)ttl_ms, ttl_option);
+    migration_report(m, "ttl", queue, "warning", PLAN_NO_COUNT, json_string_value(text));
+    json_decref(text);
+}
+
+static bool has_entry(json_t *document, const char *section, const char *field, const char *value)
+{
+    json_t *entries = json_object_get(document, section);
+    for (size_t i = 0; i < json_array_size(entries); i++) {
+        if (strcmp(text_at(json_array_get(entries, i), field), value) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+// Warren does not take the name by itself. The source still runs, and each would get a part of the messages.
+void migration_report_cluster_name(struct migration *m, json_t *document, const char *name)
+{
+    if (!has_entry(document, "parameters", "component", "federation-upstream") ||
+        has_entry(document, "global_parameters", "name", "cluster_name")) {
+        return;
+    }
+    json_t *answer = migration_ask(m, "cluster_name", json_array(), json_object(), NULL);
+    if (strcmp(text_at(json_object_get(answer, "object"), "name"), name) != 0) {
+        json_t *text =
+            json_sprintf("federated exchanges get new buffer queues upstream, and those named for '%s' stay "
+                         "there; to take them over, first give Warren that name with set_cluster_name",
+                         escape_name(span_str(name)).text);
+        migration_report(m, "definitions", NULL, "warning", PLAN_NO_COUNT, json_string_value(text));
+        json_decref(text);
+    }
+    json_decref(answer);
+}
+
+void migration_drop_repeated_warnings(const struct migration *m, json_t *warnings)
+{
+    json_t *planned = json_object_get(m->plan.judged, "warnings"), *given = json_object();
+    for (size_t i = 0; i < json_array_size(planned); i++) {
+        json_object_set(given, json_string_value(json_array_get(planned, i)), json_true());
+    }
+    for (size_t i = json_array_size(warnings); i-- > 0;) {
+        if (json_object_get(given, json_string_value(json_array_get(warnings, i)))) {
+            json_array_remove(warnings, i);
+        }
+    }
+    json_decref(given);
+}

@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What migrate says about the things that it cannot carry. A Warren behind a proxy stands for RabbitMQ."""
+import json
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+from http_api import Api
+from waiting import wait_until
+from warren import Cluster
+
+
+@pytest.fixture(scope="module")
+def source():
+    with Cluster(1, conf="cluster_name = old\n") as running:
+        yield running
+
+
+@pytest.fixture
+def migrate(source, single, request):
+    """The source has three messages in `orders`. Only its export has the policies."""
+    vhost, extra = request.node.name, {}
+    Api(source).put(f"vhosts/{vhost}", {})
+    with source.connect("n1", virtual_host=vhost) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        channel.queue_declare("orders", durable=True)
+        for _ in range(3):
+            channel.basic_publish("", "orders", b"old")
+
+    class Proxy(BaseHTTPRequestHandler):
+        def do_GET(self):
+            answer = Api(source).get(self.path.removeprefix("/api/"))
+            if self.path.startswith("/api/definitions"):
+                answer |= {"product_name": "RabbitMQ", "rabbit_version": "4.1.3", **extra}
+            elif self.path.startswith("/api/queues?") and "policy" in self.path:
+                answer = [row | {"policy": "orders"} for row in answer]
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(json.dumps(answer).encode())
+
+    def run(*options, **sections):
+        extra.update({key: [{"vhost": vhost, **row} for row in rows] for key, rows in sections.items()})
+        return single.ctl("n1", "migrate", "--from", f"http://guest:guest@127.0.0.1:{server.server_port}",
+                          "-p", vhost, "--keep-existing", *options, check=False)
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as server:
+        threading.Thread(target=server.serve_forever, args=(0.05,)).start()
+        run.vhost = vhost
+        yield run
+        server.shutdown()
+    single.ctl("n1", "delete_vhost", vhost, check=False)
+
+
+BRIEF = {"name": "all", "pattern": ".*", "definition": {"message-ttl": 1}}
+
+
+def test_a_move_sets_the_profile_and_the_announced_version(migrate, single):
+    assert migrate().returncode == 0
+    assert Api(single).get(f"vhosts/{migrate.vhost}")["compatibility"] == 4.2
+    assert Api(single).get("global-parameters/announced_version")["value"] == "4.2.5"
+
+
+def test_the_plan_compares_with_the_policy_that_the_source_reports(migrate, source):
+    done = migrate(policies=[BRIEF, {"name": "orders", "pattern": "^orders",
+                                     "definition": {"dead-letter-exchange": "dead"}}])
+    assert "here: policy 'all'" in done.stdout and "at the source: policy 'orders'" in done.stdout
+    assert done.stdout.count("have equal priority") == 1 and done.returncode == 75
+    assert Api(source).get(f"queues/{migrate.vhost}/orders")["messages"] == 3
+
+
+def test_messages_that_may_be_older_than_a_ttl_policy_are_named_and_can_be_kept(migrate, single):
+    assert "--exempt-from-ttl keeps them" in migrate("--dry-run", policies=[BRIEF]).stdout
+    assert migrate("--exempt-from-ttl", "(").returncode == 64
+    done = migrate("--exempt-from-ttl", "^ord")
+    assert done.returncode == 0 and "keeps them" not in done.stdout
+    with single.connect("n1", virtual_host=migrate.vhost) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        channel.basic_publish("", "orders", b"new")
+        assert [channel.basic_get("orders", auto_ack=True)[2] for _ in range(3)] == [b"old"] * 3
+        wait_until(lambda: not channel.queue_declare("orders", passive=True).method.message_count, "expiry")
+
+
+def test_the_plan_names_federation_buffers_that_stay_under_the_old_name(migrate, single):
+    upstream = {"component": "federation-upstream", "name": "up", "value": {"uri": "amqp://"}}
+    assert "those named for 'old' stay" in migrate("--dry-run", parameters=[upstream]).stdout
+    single.ctl("n1", "set_cluster_name", "old")
+    assert "those named for" not in migrate("--dry-run").stdout
