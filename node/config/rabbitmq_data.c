@@ -77,7 +77,7 @@ static char *choose_folder(const struct node_config *c, const struct config_list
 }
 
 // Returns the sentences that say why this node does not import and what to do, or NULL.
-static const char *find_obstacle(struct loader *l, const struct config_list *theirs)
+static const char *find_obstacle(struct loader *l)
 {
     struct node_config *c = l->config;
     if (!c->import.is_on) {
@@ -91,10 +91,6 @@ static const char *find_obstacle(struct loader *l, const struct config_list *the
     if (data_folder_is_of_rabbitmq(c, c->data_dir)) {
         return "Warren does not write into that folder. Set warren.data_dir to another one, and "
                "warren.import_rabbitmq_from to this one";
-    }
-    if (!choose_folder(c, theirs)) {
-        return config_text(c, "So does %s. Name the folder to import in warren.import_rabbitmq_from",
-                           theirs->items[1]);
     }
     // A second import would bring back messages that have been consumed since the first.
     for (uint32_t i = 0; i < c->unused_data.count && !c->import.from; i++) {
@@ -112,12 +108,21 @@ static const char *find_obstacle(struct loader *l, const struct config_list *the
 static enum rc import_or_refuse(struct loader *l, const struct config_list *theirs)
 {
     struct node_config *c = l->config;
-    const char *obstacle = find_obstacle(l, theirs);
+    const char *obstacle = find_obstacle(l);
     if (obstacle) {
         return loader_fail(l, NULL, "%s holds data of RabbitMQ. %s. Nothing was changed", theirs->items[0],
                            obstacle);
     }
     c->import.source = choose_folder(c, theirs);
+    if (!c->import.source) {
+        const char *first = theirs->items[0];
+        c->import.source = config_text(c, "%.*s", (int)(data_folder_name(first) - first), first);
+        c->import.is_ambiguous = true;
+        loader_warn(l, first,
+                    "it holds data of RabbitMQ, and so does %s; the node does not start until "
+                    "warren.import_rabbitmq_from names one",
+                    theirs->items[1]);
+    }
     c->import.record = "";
     for (uint32_t i = 0; i < theirs->count; i++) {
         c->import.record = config_text(c, "%s%s", c->import.record, record_line(l, theirs->items[i]));

@@ -115,6 +115,7 @@ struct link_component {
     // Returns false, with the reason in `why`, if `user` may not give this value to a parameter of the vhost.
     // The vhost may not exist yet. A user with grants is of an external back end, and gets no local access.
     // The reason must not contain a password.
+    // A context without a broker and sessions refuses only what every node would.
     bool (*check)(const struct link_context *c, const char *vhost, const json_t *value,
                   struct broker_caller user, struct buf *why);
     // The most parameters that the cluster may have; negative for no limit. May be NULL.

@@ -137,6 +137,17 @@ static enum rc check_space(struct boot_import *b)
     return RC_OK;
 }
 
+// Only warren-import can say what each folder holds.
+static enum rc refuse_to_choose(struct boot_import *b)
+{
+    (void)run_importer(b, "--estimate");  // It is expected to refuse.
+    b->error.len = 0;
+    buf_printf(&b->error,
+               "there are folders of several nodes, as the lines above say. Name the one to import in "
+               "warren.import_rabbitmq_from");
+    return RC_INVALID;
+}
+
 // Opens the data directory in `*disk`, which keeps a second node out. A refusal does not create it.
 static enum rc write_backup(struct boot_import *b, struct disk **disk)
 {
@@ -231,7 +242,7 @@ enum rc boot_import_run(struct node *n, bool (*is_told_to_end)(void))
     log_notice("importing the data of RabbitMQ in %s; clients are admitted afterwards", c->import.source);
     supervisor_notify("", "importing the data of RabbitMQ");
     struct disk *disk = NULL;
-    enum rc rc = write_backup(&b, &disk);
+    enum rc rc = c->import.is_ambiguous ? refuse_to_choose(&b) : write_backup(&b, &disk);
     if (disk) {
         disk_posix_close(disk);
     }

@@ -1,42 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """Definitions that RabbitMQ can have stored, and that Warren would refuse as they are."""
 import json
-import struct
 import subprocess
 from pathlib import Path
 
-from import_program import hashed, kinds, run_import, write_backlog
+from import_program import add_queue, add_record, hashed, kinds, run_import, write_backlog
 from lone_node import Node
 from rabbitmq_volume import IMPORTS, NodeOnVolume, unpack
 from warren import build
 
 
-def term(value):
-    if isinstance(value, tuple):
-        return bytes([104, len(value)]) + b"".join(map(term, value))
-    if isinstance(value, list):
-        return struct.pack(">BI", 108, len(value)) + b"".join(map(term, value)) + bytes([106])
-    if isinstance(value, int):
-        return struct.pack("<BBBQ", 110, 8, 0, value)
-    if isinstance(value, str):
-        return bytes([119, len(value)]) + value.encode()
-    return struct.pack(">BI", 109, len(value)) + value
-
-
-def add_record(volume, table, *record):
-    item = bytes([131]) + term(record)
-    with open(volume / f"mnesia/rabbit@localhost/rabbit_{table}.DCD", "ab") as file:
-        file.write(struct.pack(">I4s", len(item), b"bWLA") + item)
-
-
 def add_topic_permission(volume, exchange, pattern):
     key = ("topic_permission_key", ("user_vhost", b"admin", b"/"), exchange)
     add_record(volume, "topic_permission", "topic_permission", key, ("permission", "undefined", pattern, b""))
-
-
-def add_queue(volume, vhost, name, arguments):
-    add_record(volume, "durable_queue", "amqqueue", ("resource", vhost, "queue", name), "true", "false",
-               "none", arguments, *["none"] * 13, "rabbit_classic_queue", "none")
 
 
 def test_a_topic_permission_without_its_exchange_is_left_out_only_on_request(tmp_path):

@@ -46,6 +46,8 @@ def lines_of(definitions):
     lines = set()
     for section in SECTIONS:
         for row in definitions.get(section, []):
+            if row.get("is_implied"):
+                continue
             row = {key: value for key, value in row.items() if key not in ("arguments_base64", "internal")}
             if section == "queues":
                 row |= {"type": None, "arguments": {"x-queue-type": "classic"} | row["arguments"]}

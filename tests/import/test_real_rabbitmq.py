@@ -110,3 +110,23 @@ def test_the_recipe_of_the_manual_moves_the_messages_of_quorum_queues(box, tmp_p
         shutil.rmtree(rabbitmq.data)
         original.rename(rabbitmq.data)
         assert files_of_rabbitmq(rabbitmq.home) == before
+
+
+def test_a_federated_exchange_takes_over_its_buffer(box, single):
+    with RabbitMQ("3.13.7", plugins=("rabbitmq_management", "rabbitmq_federation")) as rabbitmq:
+        api, upstream = Api(rabbitmq), Api(single)
+        api.put("queues/%2F/news", {"durable": True})
+        api.expect(201, "POST", "bindings/%2F/e/amq.fanout/q/news", {})
+        uri = f"amqp://127.0.0.1:{single.port('n1')}"
+        api.put("parameters/federation-upstream/%2F/up", {"value": {"uri": uri}})
+        api.put("policies/%2F/f", {"pattern": "^amq.fanout$", "definition": {"federation-upstream": "up"}})
+        wait_until(lambda: upstream.get("exchanges/%2F/amq.fanout/bindings/source"), "the link to bind")
+        name = api.get("cluster-name")["name"]
+        rabbitmq.rabbitmqctl("eval", "mnesia:sync_log().")
+        rabbitmq.kill()
+        with single.connect("n1") as connection, NodeOnVolume(box, rabbitmq.home) as node:
+            for _ in range(5):
+                connection.channel().basic_publish("amq.fanout", "", b"body")
+            assert node.start().json("cluster_status")["cluster_name"] == name
+            wait_until(lambda: node.counts() == {"news": 5}, details=node.counts)
+            assert [row["name"] for row in upstream.get("queues")] == [f"federation: amq.fanout -> {name}"]

@@ -17,5 +17,8 @@ def test_a_node_serves_what_rabbitmq_served(box, tmp_path, name):
         assert differences(box, tmp_path) == []
         report = json.loads(Path(node.data, "rabbitmq-import/report.json").read_text())
         assert report["result"] == "ok" and report["left"] == []
-        assert {row["compatibility"] for row in node.json("list_vhosts", "compatibility")} == {int(name[0])}
+        profile = 3 if name < "4" else 4.2 if name < "4.3" else 4
+        assert {row["compatibility"] for row in node.json("list_vhosts", "compatibility")} == {profile}
+        with node.connect(user="admin", password="secret") as connection:
+            assert connection._impl.server_properties["version"].startswith(f"{profile}.")
     assert files_of_rabbitmq(tmp_path) == before

@@ -38,7 +38,7 @@ def binary(data):
     return b"m" + struct.pack(">I", len(data)) + data
 
 
-def write_backlog(node, queue, count, size):
+def write_backlog(node, queue, count, size, expires_at=0):
     """Fills an empty queue of "/" with messages in the shared store, as a crash would leave them."""
     folder = queue_folder(node, queue)
     folder.mkdir(exist_ok=True)
@@ -47,9 +47,32 @@ def write_backlog(node, queue, count, size):
     term = (b"\x83h\4w\2mcw\x08mc_amqplh\6w\7contenta<w\4none" + binary(b"\x10\0\2") +
             b"w\4nonel\0\0\0\1" + binary(bytes(size)) +
             b"jt\0\0\0\3w\1x" + binary(b"") + b"w\2rkl\0\0\0\1" + binary(b"key") + b"jw\2idm\0\0\0\x10")
-    length, slot_end = struct.pack(">Q", len(term) + 32), struct.pack(">IQ", size, 0)
+    length, slot_end = struct.pack(">Q", len(term) + 32), struct.pack(">IQ", size, int(expires_at * 1e6))
     for number, first in enumerate(range(0, count, SLOTS)):
         ids = [b"%016d" % sequence for sequence in range(first, min(count, first + SLOTS))]
         (store / f"{1000 + number}.rdq").write_bytes(b"".join(length + i + term + i + b"\xff" for i in ids))
         (folder / f"{number}.qi").write_bytes(struct.pack(">5sQQ43x", b"RCQI\2", first, first + SLOTS) +
                                               b"".join(b"\1\1\0\1" + i + slot_end for i in ids))
+
+
+def term(value):
+    if isinstance(value, tuple):
+        return bytes([104, len(value)]) + b"".join(map(term, value))
+    if isinstance(value, list):
+        return struct.pack(">BI", 108, len(value)) + b"".join(map(term, value)) + bytes([106])
+    if isinstance(value, int):
+        return struct.pack("<BBBQ", 110, 8, 0, value)
+    if isinstance(value, str):
+        return bytes([119, len(value)]) + value.encode()
+    return struct.pack(">BI", 109, len(value)) + value
+
+
+def add_record(volume, table, *record):
+    item = bytes([131]) + term(record)
+    with open(volume / f"mnesia/rabbit@localhost/rabbit_{table}.DCD", "ab") as file:
+        file.write(struct.pack(">I4s", len(item), b"bWLA") + item)
+
+
+def add_queue(volume, vhost, name, arguments, policy="undefined"):
+    add_record(volume, "durable_queue", "amqqueue", ("resource", vhost, "queue", name), "true", "false",
+               "none", arguments, *["none"] * 4, policy, *["none"] * 8, "rabbit_classic_queue", "none")

@@ -18,7 +18,8 @@ from waiting import wait_until
 # RabbitMQ can lose a message that expires while it starts, so it is no model for the first two.
 NOT_BY_AMQP09 = ("expiring", "expired", "to-amqp10", "mqtt-subscription-deviceqos1", "unused-stream",
                  *STREAMS)
-MADE_BY_THE_BROKER = ("internal_cluster_id", "cluster_name", "cluster_tags", "amq.rabbitmq.log")
+MADE_BY_THE_BROKER = ("internal_cluster_id", "cluster_name", "cluster_tags", "amq.rabbitmq.log",
+                      "announced_version")
 
 
 def short(body):

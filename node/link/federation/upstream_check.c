@@ -154,14 +154,15 @@ static bool check_uris(const struct link_context *c, const json_t *uris, struct 
         if (!link_end_check_uri(c->broker, LINK_AMQP09, text, user, why)) {
             return false;
         }
-        if (!feature_is_enabled(FEATURE_LINK_HOSTNAME_CHECK, session_service_level(c->sessions)) &&
+        if (c->sessions &&
+            !feature_is_enabled(FEATURE_LINK_HOSTNAME_CHECK, session_service_level(c->sessions)) &&
             link_uri_has_hostname_check(text)) {
             buf_printf(
                 why,
                 "'customize_hostname_check' cannot be used until every node runs this version of Warren");
             return false;
         }
-        if (!feature_is_enabled(FEATURE_LINK_OPTIONS, session_service_level(c->sessions)) &&
+        if (c->sessions && !feature_is_enabled(FEATURE_LINK_OPTIONS, session_service_level(c->sessions)) &&
             link_uris_name_versions(&text, 1)) {
             buf_printf(why, "'versions' cannot be used until every node runs this version of Warren");
             return false;

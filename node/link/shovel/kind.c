@@ -88,6 +88,9 @@ static bool check(const struct link_context *c, const char *vhost, const json_t 
     if (!check_value(c->broker, c->settings, value, user, why)) {
         return false;
     }
+    if (!c->sessions) {
+        return true;
+    }
     const char *novelty = feature_is_enabled(FEATURE_LINK_OPTIONS, session_service_level(c->sessions))
                               ? NULL
                               : novelty_of(c->settings, value);

@@ -74,7 +74,7 @@ static bool read_author(struct entry_put *put, json_t *entry, struct broker_para
 static bool check_value(struct entry_put *put, const struct link_component *component, const char *vhost,
                         const struct broker_parameter *p)
 {
-    if (!put->links->has_plugin(put->links->ctx, component->plugin)) {
+    if (put->broker && !put->links->has_plugin(put->links->ctx, component->plugin)) {
         buf_printf(&put->why, "component %s not found: the plugin %s is disabled on this node",
                    component->name, component->plugin);
         return false;
@@ -100,7 +100,7 @@ bool entry_put_link_parameter(struct entry_put *put, json_t *entry, const struct
     struct broker_parameter p = {
         .component = component->name, .name = name, .value = json_object_get(entry, "value")};
     if (!read_author(put, entry, &p) || !check_value(put, component, vhost, &p) ||
-        !check_limit(put, component, vhost, name)) {
+        (put->broker && !check_limit(put, component, vhost, name))) {
         return false;
     }
     if (put->done) {

@@ -146,6 +146,12 @@ static void copy_queue(struct importer *im, const struct queue_job *job, struct 
                                           "expired", (json_int_t)c.expired, "transient",
                                           (json_int_t)c.transient, "dropped", (json_int_t)c.dropped,
                                           "is_damaged", im->dir.errors_count > errors_before));
+    if (q->messages_max > 0) {
+        json_object_set_new(row, "left_at_most",
+                            q->messages_max == SCHEMA_UNKNOWN_COUNT
+                                ? json_null()
+                                : json_integer((json_int_t)q->messages_max));
+    }
     json_array_append_new(im->queues, row);
 }
 

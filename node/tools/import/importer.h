@@ -47,7 +47,7 @@ struct importer {
     struct import_path node;  // The node's folder in `dir`.
     char *folder;             // Its absolute path, or NULL until it has been found.
     const char *node_name;    // The end of `folder`.
-    int compatibility;        // 3 or 4, or 0 while the version is not known.
+    uint8_t compatibility;    // A profile, or 0 while the version is not known.
     uint64_t activity;        // A hash of the sizes and times of the files that a running node changes.
     enum schema_store store;  // As the feature flags say.
     struct schema schema;
@@ -59,6 +59,7 @@ struct importer {
 
     // For the report.
     json_t *queues, *refusals, *left, *warnings;
+    json_t *nodes;  // If the user must choose among several: an object with the "name" of each.
     uint64_t messages, bytes;
 };
 
@@ -76,6 +77,12 @@ bool importer_is_in_node_folder(const struct importer *im, const char *path);
 // Opens the folder that holds the node's folder. RabbitMQ keeps a few files there. Close it in either case.
 MUST_USE bool importer_open_parent(const struct importer *im, struct import_dir *parent);
 
+// ---- other_nodes.c ----
+
+// Adds to an entry of `nodes` what an estimate of that node has found.
+void importer_describe_node(struct importer *estimate, json_t *node);
+void importer_mark_last_used(json_t *nodes);
+
 // ---- in_use.c ----
 
 void importer_check_unused(struct importer *im);
@@ -85,6 +92,14 @@ void importer_check_unchanged(struct importer *im);  // Since importer_check_unu
 
 void importer_check_version(struct importer *im);
 void importer_set_compatibility(struct importer *im);  // In the definitions.
+
+// ---- cluster_name.c ----
+
+void importer_keep_cluster_name(struct importer *im);  // In the definitions.
+
+// ---- tied_policies.c ----
+
+void importer_check_policies(struct importer *im);
 
 // ---- old_definitions.c ----
 
@@ -109,5 +124,9 @@ void importer_copy_contents(struct importer *im);
 void importer_refuse(struct importer *im, enum obstacle obstacle, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 void importer_warn(struct importer *im, const char *format, ...) __attribute__((format(printf, 2, 3)));
+struct count_text {
+    char text[32];
+};
+struct count_text importer_bound_text(uint64_t messages_max);    // "at most N" or "unknown"
 enum importer_exit importer_outcome(const struct importer *im);  // So far.
 void importer_print_report(const struct importer *im);

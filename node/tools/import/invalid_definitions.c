@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Finds the definitions that every node would refuse, with the checks that a restore uses. They are left out,
-// together with what depends on them. Shovels and upstreams can only be checked by a node.
+// together with what depends on them.
+#include "node/config/config.h"
+#include "node/link/link.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/parse.h"
 #include "node/tools/import/importer.h"
@@ -146,7 +148,7 @@ static bool check_entry(struct review *r, enum definitions_section s, json_t *en
         if (mgmt_has_word("policy operator_policy", entry_text_at(entry, "component"))) {
             return check_policy(r, entry, true);
         }
-        return definitions_is_link(entry) || entry_put_parameter(&r->put, entry);
+        return entry_put_parameter(&r->put, entry);
     case SECTION_QUEUES:
         return check_queue(r, entry);
     case SECTION_BINDINGS:
@@ -194,7 +196,9 @@ static void keep_queues(struct schema *schema, json_t *entries)
 
 void importer_check_definitions(struct importer *im)
 {
-    struct review r = {.states = json_object()};
+    static const struct node_config no_settings;
+    const struct link_context links = {.settings = &no_settings};
+    struct review r = {.states = json_object(), .put.links = &links};
     for (enum definitions_section s = 0; s < SECTIONS; s++) {
         json_t *kept = review_section(im, &r, s);
         if (s == SECTION_QUEUES) {

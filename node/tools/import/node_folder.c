@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Finds the node's folder, which is DIR, DIR/NODE or DIR/mnesia/NODE.
 #include "node/base/mem.h"
+#include "node/mgmt/json.h"
 #include "node/tools/import/importer.h"
 #include <errno.h>
 #include <stdlib.h>
@@ -50,6 +51,7 @@ static size_t search(struct importer *im, const char *base, struct buf *seen)
         if (is_node && is_wanted(im, names.items[i])) {
             im->node = path;
             count++;
+            json_array_append_new(im->nodes, json_pack("{s:o}", "name", json_text(names.items[i])));
         } else if (is_wanted(im, names.items[i])) {
             check_access(&im->dir, path.text, names.items[i]);
         }
@@ -74,6 +76,9 @@ static bool choose_below(struct importer *im)
         buf_span_bytes(failure, buf_span(&seen));
     } else if (count == 0) {
         buf_printf(failure, "no data of a RabbitMQ node was found in %s", im->dir.name);
+    }
+    if (count == 1) {
+        json_array_clear(im->nodes);
     }
     buf_deinit(&seen);
     return count == 1;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Finds what the node has and the backup would lack.
 #include "node/base/escape.h"
-#include "node/base/mem.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/parse.h"
 #include "node/tools/import/importer.h"
@@ -41,16 +40,16 @@ static void check_quorum_queues(struct importer *im)
     // Damage in their logs does not matter to someone who goes without their messages.
     struct import_dir quiet = import_dir_quiet(&im->dir);
     struct import_dir *dir = im->options.accepts[OBSTACLE_QUORUM_MESSAGES] ? &quiet : &im->dir;
-    bool *is_used = mem_zalloc(s->queues_count + 1);
-    const bool is_known = schema_find_used_quorum_queues(dir, im->node.text, s, is_used) == RC_OK;
+    schema_bound_quorum_queues(dir, im->node.text, &im->schema);
     for (size_t i = 0; i < s->queues_count; i++) {
-        if (s->queues[i].type == SCHEMA_QUORUM && (is_used[i] || !is_known)) {
-            importer_refuse(im, OBSTACLE_QUORUM_MESSAGES,
-                            "quorum queue '%s' in vhost '%s' may hold messages, which cannot be read",
-                            escape_name(s->queues[i].name).text, s->queues[i].vhost);
+        const struct schema_queue *q = &s->queues[i];
+        if (q->messages_max > 0) {
+            importer_refuse(
+                im, OBSTACLE_QUORUM_MESSAGES,
+                "quorum queue '%s' in vhost '%s' may hold messages, which cannot be read; their number is %s",
+                escape_name(q->name).text, q->vhost, importer_bound_text(q->messages_max).text);
         }
     }
-    free(is_used);
     import_dir_close(&quiet);
 }
 

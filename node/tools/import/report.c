@@ -4,6 +4,8 @@
 #include "node/base/decimal.h"
 #include "node/base/escape.h"
 #include "node/base/reader.h"
+#include "node/broker/policies/compatibility.h"
+#include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/json.h"
 #include "node/tools/import/importer.h"
 #include <inttypes.h>
@@ -117,6 +119,9 @@ static const char *result_name(enum importer_exit outcome)
 static json_t *report_of(const struct importer *im)
 {
     json_t *report = json_pack("{s:s}", "result", result_name(importer_outcome(im)));
+    if (json_array_size(im->nodes) > 0) {
+        json_object_set(report, "nodes", im->nodes);
+    }
     if (im->folder) {
         json_object_set_new(report, "node", json_text(im->node_name));
         json_object_set_new(report, "folder", json_text(im->folder));
@@ -128,9 +133,10 @@ static json_t *report_of(const struct importer *im)
         {
             json_object_set_new(counts, key, json_unsigned(json_array_size(section)));
         }
-        json_object_update_new(report, json_pack("{s:s, s:i, s:o}", "metadata_store",
-                                                 im->schema.is_khepri ? "khepri" : "mnesia", "compatibility",
-                                                 im->compatibility, "definitions", counts));
+        json_object_update_new(report,
+                               json_pack("{s:s, s:o, s:o}", "metadata_store",
+                                         im->schema.is_khepri ? "khepri" : "mnesia", "compatibility",
+                                         entry_of_compatibility(im->compatibility), "definitions", counts));
     }
     json_object_set_new(report, "messages", json_unsigned(im->messages));
     json_object_set_new(report, "bytes", json_unsigned(im->bytes));
@@ -183,6 +189,26 @@ static int column_width(json_t *rows, const char *key)
     return (int)width;
 }
 
+struct count_text importer_bound_text(uint64_t messages_max)
+{
+    struct count_text count = {"unknown"};
+    if (messages_max != SCHEMA_UNKNOWN_COUNT) {
+        snprintf(count.text, sizeof(count.text), "at most %" PRIu64, messages_max);
+    }
+    return count;
+}
+
+static void print_counts(FILE *to, json_t *row)
+{
+    json_t *left = json_object_get(row, "left_at_most");
+    if (left) {
+        const uint64_t bound = json_is_null(left) ? SCHEMA_UNKNOWN_COUNT : (uint64_t)json_integer_value(left);
+        fprintf(to, "%10s %13s  (not imported)", importer_bound_text(bound).text, "-");
+    } else {
+        fprintf(to, "%10lld %13lld", number(row, "messages"), number(row, "bytes"));
+    }
+}
+
 static void print_queues(FILE *to, json_t *rows)
 {
     static const char *const remarks[][2] = {
@@ -192,9 +218,9 @@ static void print_queues(FILE *to, json_t *rows)
             "messages", "bytes");
     for (size_t i = 0; i < json_array_size(rows); i++) {
         json_t *row = json_array_get(rows, i);
-        fprintf(to, "%-*s  %-*s  %-7s %10lld %13lld", vhost_width + extra_bytes(row, "vhost"),
-                field(row, "vhost").text, name_width + extra_bytes(row, "name"), field(row, "name").text,
-                field(row, "type").text, number(row, "messages"), number(row, "bytes"));
+        fprintf(to, "%-*s  %-*s  %-7s ", vhost_width + extra_bytes(row, "vhost"), field(row, "vhost").text,
+                name_width + extra_bytes(row, "name"), field(row, "name").text, field(row, "type").text);
+        print_counts(to, row);
         for (size_t k = 0; k < sizeof(remarks) / sizeof(remarks[0]); k++) {
             if (number(row, remarks[k][0]) > 0) {
                 fprintf(to, "  (%lld %s)", number(row, remarks[k][0]), remarks[k][1]);
@@ -217,9 +243,12 @@ static void print_lines(FILE *to, const char *prefix, json_t *entries)
 static void print_text(FILE *to, const struct importer *im, json_t *report)
 {
     json_t *counts = json_object_get(report, "definitions");
-    fprintf(to, "Node %s, of RabbitMQ %d with %s%s\n", field(report, "node").text, im->compatibility,
-            im->schema.is_khepri ? "Khepri" : "Mnesia",
-            im->compatibility == 3 ? ". Its vhosts get compatibility 3." : ".");
+    fprintf(to, "Node %s, of RabbitMQ %d with %s.", field(report, "node").text,
+            im->compatibility == COMPATIBILITY_OLD ? 3 : 4, im->schema.is_khepri ? "Khepri" : "Mnesia");
+    if (im->compatibility != COMPATIBILITY_NEW) {
+        fprintf(to, " Its vhosts get compatibility %s.", compatibility_name(im->compatibility));
+    }
+    fputc('\n', to);
     fprintf(to, "Users: %lld, vhosts: %lld, policies: %lld, exchanges: %lld, queues: %lld, bindings: %lld\n",
             number(counts, "users"), number(counts, "vhosts"), number(counts, "policies"),
             number(counts, "exchanges"), number(counts, "queues"), number(counts, "bindings"));
@@ -264,6 +293,7 @@ static void print_problems(const struct importer *im, json_t *report)
     if (json_object_get(report, "error")) {
         fprintf(stderr, "Error: %s\n", json_string_value(json_object_get(report, "error")));
     }
+    print_lines(stderr, "Folder", im->nodes);
     struct buf kinds = {0};
     for (enum obstacle obstacle = 0; obstacle < OBSTACLES; obstacle++) {
         if (needs_accepting(im, obstacle)) {

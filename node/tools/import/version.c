@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // A data directory does not name its version, but its enabled feature flags say which formats it can have.
 #include "node/base/escape.h"
+#include "node/broker/policies/announced_version.h"
+#include "node/mgmt/definitions/implied_parameters.h"
 #include "node/mgmt/parse.h"
 #include "node/tools/import/importer.h"
 
@@ -18,15 +20,26 @@ static const char known_flags[] =
     "topic_binding_projection_v4 topic_binding_projection_v5 track_qq_members_uids tracking_records_in_ets "
     "transient_nonexcl_queues user_limits virtual_host_metadata";
 
+// An upgraded node behaves like its new release before anyone enables that release's flags. Its flags then
+// give an older profile, which accepts more.
+static uint8_t profile_of(const struct term *flags)
+{
+    uint8_t profile = COMPATIBILITY_OLD;
+    for (uint32_t i = 0; i < term_count(flags) && profile != COMPATIBILITY_NEW; i++) {
+        const struct span name = term_bytes(term_at(flags, i));
+        if (span_starts_with(name, "rabbitmq_4.")) {
+            profile = compatibility_of_version(&escape_name(name).text[strlen("rabbitmq_")]);
+        }
+    }
+    return profile;
+}
+
 static void check_flags(struct importer *im, const struct term *flags)
 {
-    im->compatibility = 3;
+    im->compatibility = profile_of(flags);
     im->store = term_has_atom(flags, "khepri_db") ? SCHEMA_IN_KHEPRI : SCHEMA_IN_MNESIA;
     for (uint32_t i = 0; i < term_count(flags); i++) {
         const struct span name = term_bytes(term_at(flags, i));
-        if (span_starts_with(name, "rabbitmq_4.")) {
-            im->compatibility = 4;
-        }
         if (name.len == 0 || !mgmt_has_word(known_flags, escape_name(name).text)) {
             importer_refuse(im, OBSTACLE_UNKNOWN_VERSION,
                             "the feature flag '%s' is enabled, which RabbitMQ 3.8 to 4.3 do not have",
@@ -59,7 +72,7 @@ void importer_check_version(struct importer *im)
 }
 
 // RabbitMQ 3 made a queue without a type classic, whatever Warren's configuration prefers.
-static void make_old(json_t *vhost)
+static void make_old(json_t *vhost, uint8_t profile)
 {
     static const char key[] = "default_queue_type";
     if (!json_is_object(json_object_get(vhost, "metadata"))) {
@@ -68,22 +81,27 @@ static void make_old(json_t *vhost)
     json_t *metadata = json_object_get(vhost, "metadata");
     const char *type =
         json_string_value(json_object_get(json_object_get(metadata, key) ? metadata : vhost, key));
-    if (!type || strcmp(type, "undefined") == 0) {
+    if (profile == COMPATIBILITY_OLD && (!type || strcmp(type, "undefined") == 0)) {
         json_object_del(vhost, key);
         json_object_set_new(metadata, key, json_string("classic"));
     }
-    json_object_set_new(metadata, "compatibility", json_integer(3));
+    json_object_set_new(metadata, "compatibility", entry_of_compatibility(profile));
 }
 
 void importer_set_compatibility(struct importer *im)
 {
     if (im->compatibility == 0) {
-        im->compatibility = im->schema.is_khepri ? 4 : 3;
-        importer_warn(im, "%s-feature_flags is missing, so the node is taken for one of RabbitMQ %d",
-                      im->folder, im->compatibility);
+        im->compatibility = im->schema.is_khepri ? COMPATIBILITY_4_2 : COMPATIBILITY_OLD;
+        importer_warn(im, "%s-feature_flags is missing, so the node is taken for one of RabbitMQ %s",
+                      im->folder, compatibility_name(im->compatibility));
     }
+    if (im->compatibility == COMPATIBILITY_NEW) {
+        return;
+    }
+    implied_parameters_add(im->schema.definitions, ANNOUNCED_VERSION_PARAMETER,
+                           announced_version_of(im->compatibility));
     json_t *vhosts = json_object_get(im->schema.definitions, "vhosts");
-    for (size_t i = 0; im->compatibility == 3 && i < json_array_size(vhosts); i++) {
-        make_old(json_array_get(vhosts, i));
+    for (size_t i = 0; i < json_array_size(vhosts); i++) {
+        make_old(json_array_get(vhosts, i), im->compatibility);
     }
 }

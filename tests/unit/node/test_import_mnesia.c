@@ -164,15 +164,88 @@ START_TEST(folders_are_named_as_rabbitmq_names_them)
 }
 END_TEST
 
-static bool is_used(void)
+static uint64_t bound(void)
 {
     struct schema schema;
-    bool answer = false;
     ck_assert_int_eq(schema_read(&fixture.dir, "", SCHEMA_STORE_UNKNOWN, &schema), RC_OK);
-    ck_assert_int_eq(schema_find_used_quorum_queues(&fixture.dir, "", &schema, &answer), RC_OK);
+    schema_bound_quorum_queues(&fixture.dir, "", &schema);
+    const uint64_t answer = schema.queues[0].messages_max;
     schema_deinit(&schema);
     return answer;
 }
+
+static bool is_used(void)
+{
+    return bound() > 0;
+}
+
+#define ENQUEUE COMMAND("{e, 1, message, 5}")
+#define CONSUME COMMAND("{checkout, {t, p}, {auto, {simple_prefetch, 9}}, #{}}")
+#define CHECKOUT(tag, how) COMMAND("{checkout, {" tag ", p}, " how ", #{}}")
+#define SETTLE(ids) COMMAND("{settle, 3, [" ids "]}")
+#define AT_LEAST_ONCE COMMAND("{update_config, #{dead_letter_handler => at_least_once}}")
+#define WORKER COMMAND("{dlx, {checkout, w, 32}}")
+#define AFTER_TWO(...) bound_after(1, TERMS(ENQUEUE, ENQUEUE, __VA_ARGS__))
+
+static uint64_t bound_after(uint64_t first_index, const char *const *entries)
+{
+    write_log("rabbit_durable_queue.DCD", TERMS(QUEUE_OF("q", "true", "rabbit_quorum_queue", "#{}")));
+    fixture_write(
+        "quorum/n@h/U/config",
+        span_str("#{id => {q, n@h}, machine => {module, m, #{dead_letter_handler => undefined}}}."));
+    fixture_write("quorum/n@h/1.wal", wal_of(first_index, entries));
+    return bound();
+}
+
+START_TEST(a_settlement_counts_only_if_its_delivery_cannot_have_ended)
+{
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, SETTLE("1"), SETTLE("0")), 0);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, CHECKOUT("t", "cancel"), SETTLE("0, 1")), 0);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, SETTLE("1"), COMMAND("{settle, {t, p}, [1]}")), 1);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, COMMAND("{return, 3, [0]}"), SETTLE("0, 1")), 1);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, COMMAND("{requeue, 3, 0, 1, h, m}"), SETTLE("0, 1")), 1);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, COMMAND("{modify, 3, [0], true, false, #{}}"), SETTLE("0, 1")), 1);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, COMMAND("{down, p, normal}"), SETTLE("0, 1")), 2);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, COMMAND("{down, other, noconnection}"), SETTLE("0, 1")), 2);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, CHECKOUT("t", "remove"), CONSUME, SETTLE("0, 1")), 2);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, COMMAND("{timeout, evaluate_consumer_timeout}"), SETTLE("0, 1, 2")),
+                      1);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, SETTLE("0, 1"), COMMAND("{novelty}")), SCHEMA_UNKNOWN_COUNT);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, SETTLE("0, 1, 2")), 2);
+}
+END_TEST
+
+START_TEST(discards_gets_and_purges_count_only_what_must_have_left)
+{
+    const char *discard = COMMAND("{discard, 3, [0, 1]}"), *purge = COMMAND("{purge}");
+    const char *forward = COMMAND("{dlx, {settle, [0, 1]}}"), *take = CHECKOUT("g", "{dequeue, settled}");
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, discard), 0);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, AT_LEAST_ONCE, discard, COMMAND("{down, p, x}"), purge, take), 2);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, AT_LEAST_ONCE, WORKER, discard, forward), 0);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, AT_LEAST_ONCE, WORKER, discard, WORKER, forward), 2);
+    ck_assert_uint_eq(AFTER_TWO(purge), 0);
+    ck_assert_uint_eq(AFTER_TWO(take, take, take, ENQUEUE), 1);
+    ck_assert_uint_eq(AFTER_TWO(CONSUME, take, purge), 2);
+    ck_assert_uint_eq(AFTER_TWO(CHECKOUT("t", "{dequeue, unsettled}"), take, take, purge), 1);
+}
+END_TEST
+
+START_TEST(a_saved_state_gives_the_count_and_the_open_deliveries)
+{
+    const char *state =
+        "{rabbit_fifo, {cfg, n, r, x, at_least_once}, m, 2, r, 0, #{}, i, c,"
+        "#{3 => {consumer, {consumer_cfg, #{}, p, t}, up, 7, #{5 => m}}}, s,"
+        "{rabbit_fifo_dlx, {dlx_consumer, w, 32, #{3 => m}, 4}, {1, [m], []}}, 5, 5, [], a, c, d}";
+    fixture_write("quorum/n@h/U/checkpoints/1_9/snapshot.dat",
+                  snapshot_with("#{index => 9, machine_version => 7}", encoded_term(state)));
+    ck_assert_uint_eq(bound_after(9, TERMS(SETTLE("5"), SETTLE("4, 6"))), 4);
+    ck_assert_uint_eq(bound_after(10, TERMS(SETTLE("5, 7"), COMMAND("{dlx, {settle, [3, 4]}}"))), 0);
+    fixture_write("quorum/n@h/U/1.segment", segment_of(10, TERMS(SETTLE("5, 7"))));
+    ck_assert_uint_eq(bound(), 0);
+    fixture_write("quorum/n@h/U/snapshots/1_F/snapshot.dat", span_str("torn"));
+    ck_assert_uint_eq(bound(), SCHEMA_UNKNOWN_COUNT);
+}
+END_TEST
 
 START_TEST(a_quorum_queue_is_unused_only_if_its_whole_log_says_so)
 {
@@ -259,6 +332,9 @@ int main(void)
     tcase_add_test(tests, parameters_are_maps_or_lists_of_pairs);
     tcase_add_test(tests, the_records_of_plugins_and_the_members_are_listed);
     tcase_add_test(tests, folders_are_named_as_rabbitmq_names_them);
+    tcase_add_test(tests, a_settlement_counts_only_if_its_delivery_cannot_have_ended);
+    tcase_add_test(tests, discards_gets_and_purges_count_only_what_must_have_left);
+    tcase_add_test(tests, a_saved_state_gives_the_count_and_the_open_deliveries);
     tcase_add_test(tests, a_quorum_queue_is_unused_only_if_its_whole_log_says_so);
     tcase_add_loop_test(tests, a_quorum_queue_with_two_servers_is_used_if_either_is, 0, 2);
     tcase_add_test(tests, messages_of_a_server_with_an_empty_configuration_may_belong_to_any_quorum_queue);

@@ -179,7 +179,7 @@ static void put_at_paths(struct khepri_call *c)
     }
 }
 
-// A record's copy of its policy is not imported. But a change raises its version, which later commands test.
+// A change of a record's policy raises its version, which later commands test.
 static void apply_policies(struct khepri_call *c)
 {
     for (size_t list = 0; list < 2; list++) {

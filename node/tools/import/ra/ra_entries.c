@@ -103,6 +103,7 @@ static bool parse_wal_head(struct entry_reader *e, struct wal_record *record)
     struct reader position = reader_of(reader_span(&r, WAL_POSITION_BYTES));
     record->position_checksum = adler32_z(1, position.ptr, position.len);
     record->entry.index = reader_u64be(&position);
+    record->entry.raft_term = reader_u64be(&position);
     record->entry.offset = record->start + r.pos;
     return !r.is_bad;
 }
@@ -168,7 +169,7 @@ static enum rc read_segment(struct entry_reader *e)
     TRY(import_file_read(&e->file, SEGMENT_HEAD_BYTES, len, &e->head));
     for (r = reader_of(buf_span(&e->head)); reader_left(&r) >= slot_bytes;) {
         struct ra_entry entry = {.index = reader_u64be(&r)};
-        reader_u64be(&r);
+        entry.raft_term = reader_u64be(&r);
         entry.offset = version == 1 ? reader_u32be(&r) : reader_u64be(&r);
         entry.len = reader_u32be(&r);
         entry.crc = reader_u32be(&r);

@@ -21,7 +21,7 @@ MUST_USE enum rc ra_each_server(struct import_dir *dir, const char *parent, ra_s
 
 // Where an entry's term is.
 struct ra_entry {
-    uint64_t index;
+    uint64_t index, raft_term;
     uint64_t offset;
     uint32_t len;
     uint32_t crc;  // 0 if there is none, or if the entry was checked already.

@@ -58,13 +58,15 @@ static enum rc read_state(struct import_dir *dir, const char *path, struct buf *
     return is_whole ? RC_OK : RC_MALFORMED;
 }
 
-enum rc ra_snapshot_meta(struct import_dir *dir, const char *path, struct ra_decoded *out)
+enum rc ra_snapshot_meta(struct import_dir *dir, const char *path, struct ra_decoded *out, struct span *state)
 {
     struct span content = {0};
     TRY(read_state(dir, path, &out->bytes, &content));
     struct reader bytes = reader_of(content);
     term_arena_reset(&out->arena);
-    return term_decode(&out->arena, reader_str32be(&bytes), &out->term) == RC_OK ? RC_OK : RC_MALFORMED;
+    const struct span meta = reader_str32be(&bytes);
+    *state = reader_span(&bytes, reader_left(&bytes));
+    return term_decode(&out->arena, meta, &out->term) == RC_OK ? RC_OK : RC_MALFORMED;
 }
 
 static enum rc consider_state(struct replay *r, const char *folder, const char *name)

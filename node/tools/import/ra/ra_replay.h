@@ -16,6 +16,7 @@ struct ra_machine {
 
 MUST_USE enum rc ra_replay(struct import_dir *dir, const struct ra_server *server,
                            const struct ra_machine *machine);
-// Decodes only the metadata of a snapshot.dat. RC_NO_FILE and RC_MALFORMED, for a torn file, are not
-// reported.
-MUST_USE enum rc ra_snapshot_meta(struct import_dir *dir, const char *path, struct ra_decoded *out);
+// Decodes only the metadata of a snapshot.dat, and gives the bytes of its state. RC_NO_FILE and RC_MALFORMED,
+// for a torn file, are not reported.
+MUST_USE enum rc ra_snapshot_meta(struct import_dir *dir, const char *path, struct ra_decoded *out,
+                                  struct span *state);

@@ -6,6 +6,8 @@
 
 enum schema_queue_type { SCHEMA_CLASSIC, SCHEMA_QUORUM, SCHEMA_STREAM };
 
+#define SCHEMA_UNKNOWN_COUNT UINT64_MAX
+
 // A queue that RabbitMQ would have after a restart. All that it points to belongs to the schema.
 struct schema_queue {
     const char *vhost;
@@ -14,7 +16,9 @@ struct schema_queue {
     struct span arguments;   // A field table.
     const char *node;        // The node of its process or leader, or "" if the record names none.
     struct span state_name;  // A stream's folder, or the name of a quorum queue's Ra server.
-    json_t *entry;           // Its entry in the definitions.
+    const char *policy, *operator_policy;  // Those that RabbitMQ has applied, or "".
+    uint64_t messages_max;  // Of a quorum queue, or SCHEMA_UNKNOWN_COUNT. See schema_bound_quorum_queues.
+    json_t *entry;          // Its entry in the definitions.
 };
 
 struct schema {
@@ -45,7 +49,6 @@ struct import_path schema_vhost_folder(const char *node, const char *vhost);
 enum { SCHEMA_NO_PRIORITY = -1 };
 struct import_path schema_queue_folder(const char *node, const struct schema_queue *queue, int priority);
 
-// Sets is_used[i] if queues[i] is a quorum queue whose files do not prove that it has no messages.
-// `is_used` has queues_count elements. Every failure is reported.
-MUST_USE enum rc schema_find_used_quorum_queues(struct import_dir *dir, const char *node,
-                                                const struct schema *schema, bool *is_used);
+// Sets `messages_max` of each quorum queue to what its files prove. Every failure is reported, and leaves all
+// unknown.
+void schema_bound_quorum_queues(struct import_dir *dir, const char *node, struct schema *schema);

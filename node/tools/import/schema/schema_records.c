@@ -343,6 +343,11 @@ static void list_queue(struct schema_records *r, const struct schema_queue *q)
     schema->queues[schema->queues_count++] = *q;
 }
 
+static const char *policy_name(struct schema_records *r, const struct term *policy)
+{
+    return (const char *)kept(r, term_bytes(term_get(policy, "name"))).ptr;
+}
+
 static bool add_queue(struct schema_records *r, const struct term *record)
 {
     const struct term *name = term_at(record, AMQQUEUE_NAME_AT), *module = term_at(record, AMQQUEUE_TYPE_AT);
@@ -372,6 +377,8 @@ static bool add_queue(struct schema_records *r, const struct term *record)
     }
     q.arguments = kept(r, buf_span(&r->scratch));
     q.vhost = (const char *)kept(r, term_bytes(term_at(name, RESOURCE_VHOST_AT))).ptr;
+    q.policy = policy_name(r, term_at(record, AMQQUEUE_POLICY_AT));
+    q.operator_policy = policy_name(r, term_at(record, AMQQUEUE_OPERATOR_POLICY_AT));
     const char *type = queue_types[q.type].name;
     json_object_update_new(
         q.entry, json_pack("{s:s, s:b, s:b}", "type", type, "durable", true, "auto_delete", is_auto_delete));
