@@ -3,11 +3,11 @@
 // Back ends: kv_lmdb.c (LMDB; the only file here that touches the file system) and kv_mem.c (tests,
 // simulator). Both pass the same conformance tests (tests/unit/metastore/test_kv.c).
 //
-// Threads: the write transaction belongs to one thread from begin to commit. A read transaction may be begun
-// on any thread and then be used by one thread at a time; it sees the last commit before its begin for as
+// Threads: the write transaction belongs to one thread from begin to commit. A read transaction is begun
+// on that thread too, and then used by one thread at a time; it sees the last commit before its begin for as
 // long as it lives. Spans handed out are borrowed until the next write of the same transaction, or its end.
-// Errors other than RC_NOT_FOUND come from the disk: after RC_IO, RC_FULL (the map) or RC_NO_SPACE in a write nothing may be
-// written any more (P6).
+// Errors other than RC_NOT_FOUND come from the disk: after RC_IO, RC_FULL or RC_NO_SPACE in a write nothing may be
+// written any more (P6). A write that fills the map waits for all readers to end, or gives RC_FULL after kv_lmdb_stop_waiting.
 #pragma once
 #include "node/base/buf.h"
 #include "node/base/rc.h"

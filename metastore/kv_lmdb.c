@@ -14,11 +14,11 @@
 // turns what a damaged file does to the library (faults, failed checks) into RC_CORRUPT while the start-up
 // check reads everything once. This is a driver: it is the one file of metastore/ that calls the file system.
 #include "metastore/kv.h"
+#include "metastore/kv_lmdb_redo.h"
 #include "node/base/file_space.h"
 #include "node/base/host_trouble.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
-#include "node/base/reader.h"
 #include "node/base/retry.h"
 #include "node/base/steps.h"
 #include <dirent.h>
@@ -41,6 +41,7 @@ struct kv_lmdb {
     uint64_t generation;
     bool is_incomplete;  // A commit was dropped, for nobody waited: what this says must not be found again.
     uint64_t allocated;  // Bytes of data.mdb that have blocks.
+    _Atomic uint32_t shared_readers;  // Open read transactions, which any thread may end. Sequentially consistent.
 };
 
 struct lmdb_txn {
@@ -84,7 +85,6 @@ static enum rc rc_of(int e)
     case MDB_NOTFOUND:
         return RC_NOT_FOUND;
     case MDB_MAP_FULL:
-        log_error("metadata store: its memory map is full; raise this node's limit of address space (ulimit -v, LimitAS=)");
         return RC_FULL;
     case MDB_PANIC:
     case MDB_TXN_FULL:
@@ -130,6 +130,7 @@ static enum rc lmdb_begin(struct kv *kv, bool is_write, struct kv_txn **out)
             t->branches += s.ms_branch_pages;
         }
     }
+    atomic_fetch_add(&k->shared_readers, !is_write);
     *out = &t->txn;
     return RC_OK;
 }
@@ -150,14 +151,6 @@ static enum rc lmdb_get(struct kv_txn *txn, enum kv_table table, struct span key
     return RC_OK;
 }
 
-static void redo_add(struct lmdb_txn *t, enum kv_table table, bool is_put, struct span key, struct span value)
-{
-    buf_u8(&t->redo, (uint8_t)table);
-    buf_u8(&t->redo, is_put);
-    buf_str16(&t->redo, key);
-    buf_str32(&t->redo, value);
-}
-
 // LMDB returns EIO for a short write too, which means a lack of space. Only a call that has failed sets errno.
 static int commit_txn(MDB_txn *txn)
 {
@@ -166,23 +159,29 @@ static int commit_txn(MDB_txn *txn)
     return e == EIO && errno == 0 ? ENOSPC : e;
 }
 
-// Makes the changes of a failed commit in a new transaction, and commits that. Returns LMDB's code.
-static int redo_commit(struct kv_lmdb *k, struct span redo)
+static void close_cursors(struct lmdb_txn *t)
 {
-    MDB_txn *txn;
-    int e = mdb_txn_begin(k->env, NULL, 0, &txn);
-    for (struct reader r = reader_of(redo); e == MDB_SUCCESS && reader_left(&r) > 0;) {
-        const MDB_dbi dbi = k->dbi[reader_u8(&r)];
-        const bool is_put = reader_u8(&r);
-        MDB_val key = val_of(reader_str16(&r));
-        MDB_val value = val_of(reader_str32(&r));
-        e = is_put ? mdb_put(txn, dbi, &key, &value, 0) : mdb_del(txn, dbi, &key, NULL);
-        e = e == MDB_NOTFOUND ? MDB_SUCCESS : e;
-        if (e != MDB_SUCCESS) {
-            mdb_txn_abort(txn);
+    for (int i = 0; i < KV_TABLES; i++) {
+        if (t->cursor[i]) {
+            mdb_cursor_close(t->cursor[i]);
+            t->cursor[i] = NULL;
         }
     }
-    return e == MDB_SUCCESS ? commit_txn(txn) : e;
+}
+
+// Passes on the result of a put or a removal, but gets past a full map.
+static enum rc finish_write(struct lmdb_txn *t, int e)
+{
+    struct kv_lmdb *k = container_of(t->txn.kv, struct kv_lmdb, kv);
+    if (e == MDB_MAP_FULL) {
+        close_cursors(t);
+        mdb_txn_abort(t->mdb);
+        t->mdb = NULL;
+    }
+    while (e == MDB_MAP_FULL && kv_lmdb_grow_or_pause(k->env, atomic_load(&k->shared_readers))) {
+        e = kv_lmdb_redo(k->env, k->dbi, buf_span(&t->redo), &t->mdb);
+    }
+    return rc_of(e);
 }
 
 static enum rc lmdb_put(struct kv_txn *txn, enum kv_table table, struct span key, struct span value)
@@ -195,8 +194,8 @@ static enum rc lmdb_put(struct kv_txn *txn, enum kv_table table, struct span key
     MDB_val v = val_of(value);
     t->put_bytes += key.len + value.len;
     t->changes++;
-    redo_add(t, table, true, key, value);
-    return rc_of(mdb_put(t->mdb, dbi_of(t, table), &k, &v, 0));
+    kv_lmdb_note_change(&t->redo, table, true, key, value);
+    return finish_write(t, mdb_put(t->mdb, dbi_of(t, table), &k, &v, 0));
 }
 
 static enum rc lmdb_remove(struct kv_txn *txn, enum kv_table table, struct span key)
@@ -206,8 +205,8 @@ static enum rc lmdb_remove(struct kv_txn *txn, enum kv_table table, struct span 
     assert(txn->is_write);
     MDB_val k = val_of(key);
     t->changes++;
-    redo_add(t, table, false, key, span_str(""));
-    return rc_of(mdb_del(t->mdb, dbi_of(t, table), &k, NULL));
+    kv_lmdb_note_change(&t->redo, table, false, key, span_str(""));
+    return finish_write(t, mdb_del(t->mdb, dbi_of(t, table), &k, NULL));
 }
 
 static enum rc lmdb_next(struct kv_txn *txn, enum kv_table table, struct span from, bool is_after,
@@ -231,15 +230,6 @@ static enum rc lmdb_next(struct kv_txn *txn, enum kv_table table, struct span fr
     *key = span_of_val(k);
     *value = span_of_val(v);
     return RC_OK;
-}
-
-static void close_cursors(struct lmdb_txn *t)
-{
-    for (int i = 0; i < KV_TABLES; i++) {
-        if (t->cursor[i]) {
-            mdb_cursor_close(t->cursor[i]);
-        }
-    }
 }
 
 // ---- room -------------------------------------------------------------------------------------------------
@@ -386,16 +376,25 @@ static uint64_t room_needed(struct kv_lmdb *k, const struct lmdb_txn *t)
     return COMMIT_BYTES + COMMIT_FACTOR * t->put_bytes + page * copied;
 }
 
+// Returns false if nobody waits any more.
+static bool prepare_next_commit(struct kv_lmdb *k, const struct lmdb_txn *t, int error, bool is_first)
+{
+    if (error == MDB_MAP_FULL) {
+        return kv_lmdb_grow_or_pause(k->env, atomic_load(&k->shared_readers));
+    }
+    return (means_full(error) && ask_for_room(room_needed(k, t))) || kv_lmdb_pause(is_first);
+}
+
 static enum rc commit_or_redo(struct kv_lmdb *k, struct lmdb_txn *t)
 {
     int e = commit_txn(t->mdb);
-    for (bool is_first = true; e > 0 && host_error_is_temporary(rc_of(e)); is_first = false) {
-        const bool has_more_room = means_full(e) && ask_for_room(room_needed(k, t));
-        if (!has_more_room && !kv_lmdb_pause(is_first)) {
+    for (bool is_first = true; e == MDB_MAP_FULL || (e > 0 && host_error_is_temporary(rc_of(e))); is_first = false) {
+        if (!prepare_next_commit(k, t, e, is_first)) {
             k->is_incomplete = true;
             return RC_OK;
         }
-        e = redo_commit(k, buf_span(&t->redo));
+        e = kv_lmdb_redo(k->env, k->dbi, buf_span(&t->redo), &t->mdb);
+        e = e == MDB_SUCCESS ? commit_txn(t->mdb) : e;
     }
     set_short(false);
     return rc_of(e);
@@ -424,6 +423,7 @@ static void lmdb_abort(struct kv_txn *txn)
     struct lmdb_txn *t = container_of(txn, struct lmdb_txn, txn);
     close_cursors(t);
     mdb_txn_abort(t->mdb);
+    atomic_fetch_sub(&container_of(txn->kv, struct kv_lmdb, kv)->shared_readers, !txn->is_write);
     buf_deinit(&t->redo);
     free(t);
 }

@@ -19,6 +19,8 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include <stdlib.h>
+#include <sysexits.h>
+#include <unistd.h>
 
 enum {
     META_COMMIT_BYTES = 4 << 20,  // Decision 12.
@@ -36,6 +38,11 @@ struct fsm_snapshot {
 
 static void must(enum rc rc, const char *what)
 {
+    if (rc == RC_FULL) {  // The node is stopping, and has closed everything else.
+        log_error("metadata store: stopping with a full memory map; the log keeps the changes that were waiting");
+        log_flush();
+        _exit(EX_UNAVAILABLE);
+    }
     if (rc != RC_OK) {
         log_critical("metadata store: %s: %s; the process ends", what, rc_text(rc));
         abort();
@@ -411,6 +418,13 @@ void meta_fsm_submit(struct meta_fsm *f, enum meta_job_kind kind)
         f->handed = 0;
     }
     job_submit(job_create(f, kind));
+}
+
+void meta_fsm_drop_outdated(struct meta_fsm *f, uint64_t applied)
+{
+    if (applied < f->handed) {
+        drop_frozen(f);
+    }
 }
 
 void meta_fsm_load(struct meta_fsm *f)

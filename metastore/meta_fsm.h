@@ -102,6 +102,8 @@ MUST_USE enum rc meta_fsm_open(struct meta_fsm *f, const struct meta_fsm_config 
                                bool *is_new);
 void meta_fsm_close(struct meta_fsm *f);                            // No job may be under way.
 void meta_fsm_submit(struct meta_fsm *f, enum meta_job_kind kind);  // COMMIT, FRESH.
+// In each turn. The host takes no snapshot while entries are being applied, and those may wait for all readers (kv.h).
+void meta_fsm_drop_outdated(struct meta_fsm *f, uint64_t applied);
 // Meta thread. Fills in the payloads of a struct meta_reading.
 void meta_fsm_read(struct meta_fsm *f, struct span paths, struct buf *payloads);
 void meta_fsm_load(struct meta_fsm *f);  // Publishes and tells the whole tree; from now on feeds count.

@@ -314,6 +314,7 @@ uint64_t metastore_turn(struct metastore *m)
             free(s);
         }
     }
+    meta_fsm_drop_outdated(&m->fsm, m->applied);
     proof_turn(m, at);
     requests_turn(m, at);
     if (m->uncommitted_since != 0 && at >= m->uncommitted_since + COMMIT_NS) {

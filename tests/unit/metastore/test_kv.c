@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: metastore node/base
 // One conformance suite for both back ends of the kv seam, and LMDB's generations.
-#include "meta_fixture.h"
+#include "kv_fixture.h"
 #include "node/base/env.h"
 #include <errno.h>
 #include <fcntl.h>
@@ -11,46 +11,6 @@
 #include <sys/syscall.h>
 #include <sys/uio.h>
 #include <unistd.h>
-
-static char *dir;
-static struct kv *kv;
-
-static void open_back(int back)
-{
-    dir = temp_dir();
-    kv = back_create(back, dir);
-}
-
-static void close_back(void)
-{
-    kv_close(kv);
-    temp_remove(dir);
-}
-
-static struct kv_txn *begin(bool is_write)
-{
-    struct kv_txn *t;
-    ck_assert_int_eq(kv_begin(kv, is_write, &t), RC_OK);
-    return t;
-}
-
-static void put(struct kv_txn *t, const char *key, const char *value)
-{
-    ck_assert_int_eq(kv_put(t, KV_NODE, span_str(key), span_str(value)), RC_OK);
-}
-
-static const char *get(struct kv_txn *t, const char *key)
-{
-    static char text[256];
-    struct span v;
-    const enum rc rc = kv_get(t, KV_NODE, span_str(key), &v);
-    if (rc == RC_NOT_FOUND) {
-        return NULL;
-    }
-    ck_assert_int_eq(rc, RC_OK);
-    snprintf(text, sizeof(text), "%.*s", (int)v.len, (const char *)v.ptr);
-    return text;
-}
 
 START_TEST(what_was_put_is_got_and_put_again_replaces)
 {
@@ -669,18 +629,6 @@ START_TEST(a_short_write_is_a_shortage_and_a_failed_one_is_not)
 }
 END_TEST
 
-START_TEST(a_full_map_is_not_taken_for_a_full_disk)
-{
-    static uint8_t value[5 << 20];
-    dir = temp_dir();
-    ck_assert_int_eq(kv_lmdb_create(dir, 1 << 20, &kv), RC_OK);
-    struct kv_txn *t = begin(true);
-    ck_assert_int_eq(kv_put(t, KV_NODE, span_str("k"), span_of(value, sizeof(value))), RC_FULL);
-    kv_abort(t);
-    close_back();
-}
-END_TEST
-
 START_TEST(who_stops_does_not_wait_for_room)
 {
     kv_lmdb_set_allocate(allocate_if_room);
@@ -723,7 +671,6 @@ int main(void)
     tcase_add_test(t, on_a_full_disk_commits_wait_for_room);
     tcase_add_test(t, what_a_commit_writes_is_allocated_first_if_it_changes_little_everywhere);
     tcase_add_test(t, a_short_write_is_a_shortage_and_a_failed_one_is_not);
-    tcase_add_test(t, a_full_map_is_not_taken_for_a_full_disk);
     tcase_add_test(t, who_stops_does_not_wait_for_room);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
