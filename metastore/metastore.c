@@ -12,10 +12,12 @@
 // proven by a fence first (law 3, CR-05). A change is told to all workers before any request is answered
 // whose index covers it.
 #include "metastore/metastore_internal.h"
+#include "node/base/minmax.h"
 #include "node/base/retry.h"
 #include "node/base/turn.h"
 
 #define COMMIT_NS (50ull * MS)  // Decision 12.
+#define BUSY_COMMIT_NS (500ull * MS)
 #define PROOF_LOG_NS (10000ull * MS)
 
 void metastore_post(struct metastore *m, uint32_t worker, void (*fn)(void *), void *arg)
@@ -201,8 +203,9 @@ static void on_job(void *ctx, struct meta_job *j)
     m->bytes = j->bytes;
     if (!j->has_uncommitted) {
         m->uncommitted_since = 0;
-    } else if (m->uncommitted_since == 0) {
-        m->uncommitted_since = metastore_now(m);
+    } else {
+        m->applied_at = metastore_now(m);
+        m->uncommitted_since = m->uncommitted_since != 0 ? m->uncommitted_since : m->applied_at;
     }
     if (j->feed && (m->is_loaded || j->feed->is_load)) {
         requests_note_origins(m, &j->results, &j->feed->origins);
@@ -292,6 +295,16 @@ static void inline_turn(struct metastore *m)
     }
 }
 
+// LMDB's commit syncs, and holds up the answers of the whole cluster meanwhile. So a member waits for a pause.
+static uint64_t commit_due(const struct metastore *m)
+{
+    if (m->uncommitted_since == 0) {
+        return UINT64_MAX;
+    }
+    const bool is_awaited = m->workers[0].knows_leases && !atomic_load(&m->shared_is_alone);
+    return min_u64(m->applied_at + COMMIT_NS, m->uncommitted_since + (is_awaited ? BUSY_COMMIT_NS : COMMIT_NS));
+}
+
 uint64_t metastore_turn(struct metastore *m)
 {
     const uint64_t at = metastore_now(m);
@@ -317,16 +330,13 @@ uint64_t metastore_turn(struct metastore *m)
     meta_fsm_drop_outdated(&m->fsm, m->applied);
     proof_turn(m, at);
     requests_turn(m, at);
-    if (m->uncommitted_since != 0 && at >= m->uncommitted_since + COMMIT_NS) {
-        m->uncommitted_since = at;  // Once per period; the job's return says how it stands.
+    if (at >= commit_due(m)) {
+        m->uncommitted_since = m->applied_at = at;  // Once per period; the job's return says how it stands.
         meta_fsm_submit(&m->fsm, META_JOB_COMMIT);
     }
     requests_answer(m);
     inline_turn(m);
-    uint64_t due = m->due < lease_due ? m->due : lease_due;
-    if (m->uncommitted_since != 0 && m->uncommitted_since + COMMIT_NS < due) {
-        due = m->uncommitted_since + COMMIT_NS;
-    }
+    uint64_t due = min_u64(min_u64(m->due, lease_due), commit_due(m));
     if (m->group && m->proof_at < due) {
         due = m->proof_at;
     }

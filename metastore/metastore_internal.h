@@ -59,6 +59,7 @@ struct worker {
     bool is_whole;                 // It is loaded, and not in the middle of a reset.
     bool knows_leases;             // The cluster has standing leases.
     struct change_mark changed;    // The last batch that has changed anything here.
+    struct change_mark loaded;     // The last whole tree, which does not say what has been deleted.
     struct gate gate;
     uint64_t late_barrier, late_index;  // A barrier of the gate that has timed out, and passes at this index unless that is 0.
     struct change_mark marks[CHANGE_MARKS];  // By the hashes of the paths that have changed.
@@ -114,6 +115,7 @@ struct metastore {
     uint64_t proof_log_at;
     uint64_t applied, clock_ms, nodes, bytes;  // As of the newest job done.
     uint64_t uncommitted_since;                // 0: nothing is uncommitted.
+    uint64_t applied_at;                       // When a job last left something uncommitted.
     bool is_leader;
     uint64_t term;
     uint32_t leader_node;

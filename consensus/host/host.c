@@ -453,6 +453,9 @@ static uint64_t next_due(struct host *h, bool is_more, uint64_t snapshots_due)
     }
     list_each(i, &h->peers) {
         const struct peer *p = list_entry(i, struct peer, link);
+        if (p->acks_held_until != 0) {
+            due = min_u64(due, p->acks_held_until);
+        }
         if (host_lane_is_due(h, p)) {
             return h->now;
         }

@@ -192,6 +192,7 @@ struct fragment_receive {
 // What one worker of a peer sends us.
 struct inflow {
     uint64_t received, received_noted, receipt;  // AppendBatch.sent to echo.
+    uint64_t receipt_sent;                       // As of the last AckBatch for it.
     bool owes_receipt;                           // `receipt` is to be sent.
     uint64_t told_quiet_at;                      // wal_quiet_at as of the last AckBatch for it.
     struct fragment_receive assembly;
@@ -230,6 +231,9 @@ struct peer {
     enum node_verdict verdict;
     bool is_known;     // A verdict was given.
     uint64_t incarnation;
+
+    struct ack eager_ack;      // The latest one of a group with GROUP_EAGER.
+    uint64_t acks_held_until;  // Unless 0, the only acknowledgement waits for another until then.
 
     // Append frame under construction.
     struct buf append;

@@ -4,12 +4,15 @@
 // Every append frame says how many bytes were sent to that node in all; the receiver echoes the number once what came
 // with it is durable there. Between sent and echoed lie at most LIMIT_PEER_IN_FLIGHT_BYTES.
 //
-// Acknowledgements of one group to one replica within a turn are joined into the newest.
+// Acknowledgements of one group to one replica within a turn are joined into the newest. A group that announces each
+// commit at once would get two for each entry, so the one that only confirms the commit waits for the next.
 #include "consensus/host/host_core.h"
+#include "node/base/units.h"
 #include <assert.h>
 
 enum {
     ACKS_PER_FRAME = 4096,
+    ACK_HOLD_MS = 20,  // Far less than a leader waits before it asks again.
     VOTES_FRAME_BYTES = 128 << 10,
 };
 
@@ -141,12 +144,31 @@ static enum rc acks_send(struct host *h, struct peer *p, uint32_t worker)
     if (rc != RC_FULL) {  // Else kept; goes with the next turn.
         p->acks_count = 0;
         p->inflow[worker].owes_receipt = false;
+        p->inflow[worker].receipt_sent = p->inflow[worker].receipt;
     }
     return rc;
 }
 
+// The peer may need a receipt for more than the announcement of a commit.
+static bool are_acks_held(struct host *h, const struct peer *p)
+{
+    if (host_now(h) >= p->acks_held_until) {
+        return false;
+    }
+    for (const struct inflow *in = p->inflow; in < p->inflow + p->inflow_count; in++) {
+        if (in->owes_receipt && in->receipt != in->receipt_sent + HOST_APPEND_COST) {
+            return false;
+        }
+    }
+    return true;
+}
+
 static void acks_flush(struct host *h, struct peer *p)
 {
+    if (are_acks_held(h, p)) {
+        return;
+    }
+    p->acks_held_until = 0;
     for (uint32_t k = 0; k < p->inflow_count; k++) {
         if (p->inflow[k].owes_receipt && acks_send(h, p, k) == RC_FULL) {
             return;
@@ -177,6 +199,12 @@ void host_frame_flush(struct host *h, struct peer *p)
 
 // ---- single messages -----------------------------------------------------------------------------------------------
 
+static bool confirms_only_commit(const struct ack *a, const struct ack *last)
+{
+    return !a->is_rejected && !last->is_rejected && a->group == last->group && a->to == last->to && a->term == last->term &&
+           a->acked == last->acked && a->read_round == last->read_round && a->commit > last->commit;
+}
+
 static void add_ack(struct host *h, struct group *g, struct peer *p, const struct consensus_msg *m)
 {
     const struct ack a = {
@@ -193,6 +221,13 @@ static void add_ack(struct host *h, struct group *g, struct peer *p, const struc
         .commit = m->commit,
         .is_rejected = m->is_rejected,
     };
+    p->acks_held_until = 0;
+    if (g->flags & GROUP_EAGER) {
+        if (p->acks_count == 0 && confirms_only_commit(&a, &p->eager_ack)) {
+            p->acks_held_until = host_now(h) + ACK_HOLD_MS * NS_PER_MS;
+        }
+        p->eager_ack = a;
+    }
     if (g->work && g->work->ack_slot < p->acks_count) {
         struct ack *old = &p->acks[g->work->ack_slot];
         if (old->group == a.group && old->to == a.to && old->term == a.term && !old->is_rejected && !a.is_rejected) {
@@ -299,6 +334,7 @@ void host_frame_forget(struct peer *p)
     p->iov_count = 0;
     p->raw_bytes = 0;
     p->echoed = p->sent;
+    p->acks_held_until = 0;
     p->acks_count = 0;
     for (uint32_t k = 0; k < p->inflow_count; k++) {
         p->inflow[k].owes_receipt = true;  // The last receipt may have been lost.

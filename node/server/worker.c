@@ -36,7 +36,10 @@ struct worker {
     pthread_t thread;
     _Atomic bool shared_stop;  // Set by worker_stop, release.
     bool is_stopping;          // Worker's own.
+    bool wants_turn;           // Likewise. It has woken itself, which needs no system call.
 };
+
+static _Thread_local struct worker *running;
 
 // Runs the jobs that have been taken. With a slice, it stops when that is over.
 static void run_taken(struct worker *w, const struct turn_slice *slice)
@@ -98,6 +101,7 @@ static void close_all(struct worker *w)
 static void on_prepare(uv_prepare_t *p)
 {
     struct worker *w = p->data;
+    w->wants_turn = false;
     turn_doing("work from other threads");
     drain_slice(w);
     if (atomic_load_explicit(&w->shared_stop, memory_order_acquire)) {
@@ -108,7 +112,7 @@ static void on_prepare(uv_prepare_t *p)
     slice_run(env_system_clock());
     uint64_t deadline = w->config.turn(w->config.ctx);
     // What the turn itself posted to this worker must not wait for a wake-up that has been eaten.
-    if (w->taken || atomic_load_explicit(&w->inbox.shared_head, memory_order_relaxed)) {
+    if (w->wants_turn || w->taken || atomic_load_explicit(&w->inbox.shared_head, memory_order_relaxed)) {
         deadline = 0;
     }
     if (block_sweep(SWEEP_BYTES) || slice_has_tasks()) {
@@ -147,6 +151,7 @@ static void *thread_main(void *arg)
 {
     struct worker *w = arg;
     pthread_setname_np(pthread_self(), w->config.name);
+    running = w;
     w->config.started(w->config.ctx);
     uv_run(&w->loop, UV_RUN_DEFAULT);
     (void)block_sweep(SIZE_MAX);  // All of it: no more is left.
@@ -188,7 +193,11 @@ const char *worker_name(const struct worker *w)
 
 void worker_wake(struct worker *w)
 {
-    uv_async_send(&w->async);
+    if (w == running) {
+        w->wants_turn = true;
+    } else {
+        uv_async_send(&w->async);
+    }
 }
 
 static void run_post(struct job *j)
