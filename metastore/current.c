@@ -57,6 +57,9 @@ void current_feed_begins(struct worker *w, const struct feed *f)
     if (f->changes.len > 0 || f->level > w->level) {
         w->changed = (struct change_mark){.index = f->index, .at = metastore_now(w->m)};
     }
+    if (f->is_load) {
+        w->loaded = w->changed;
+    }
 }
 
 static void pass_late_barrier(struct worker *w)
@@ -193,7 +196,11 @@ static bool await_mark(struct metastore *m, uint32_t worker, struct change_mark 
     struct request *r = request_create(m, worker, REQUEST_VISIBLE, 0, done, ctx);
     r->wait_index = mark.index;
     r->deadline = deadline;
-    m->config.post(m->config.post_ctx, 0, lease_await_visible, r);
+    if (worker == 0 && m->holder.reported.is_waiting) {
+        lease_await_visible(r);  // The leader's notice will cause the next turn.
+    } else {
+        m->config.post(m->config.post_ctx, 0, lease_await_visible, r);
+    }
     return true;
 }
 
@@ -225,6 +232,8 @@ bool metastore_await_entry_visible(struct metastore *m, uint32_t worker, const s
                                    meta_done_fn *done, void *ctx)
 {
     struct change_mark *marks[2];
-    find_marks(&m->workers[worker], p, marks);
-    return await_mark(m, worker, marks[0]->index < marks[1]->index ? *marks[0] : *marks[1], done, ctx);
+    struct worker *w = &m->workers[worker];
+    find_marks(w, p, marks);
+    const struct change_mark *older = marks[0]->index < marks[1]->index ? marks[0] : marks[1];
+    return await_mark(m, worker, older->index > w->loaded.index ? *older : w->loaded, done, ctx);
 }

@@ -3,6 +3,6 @@
 #pragma once
 #include "metastore/metastore.h"
 
-// Like metastore_await_visible, but only for the last change of an entry that exists.
+// Like metastore_await_visible, but only for the last change of one entry, which may be its deletion.
 MUST_USE bool metastore_await_entry_visible(struct metastore *m, uint32_t worker, const struct meta_path *p,
                                             meta_done_fn *done, void *ctx);

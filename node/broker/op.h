@@ -98,3 +98,5 @@ bool argument_differs(struct span received, struct span current, const char *key
 // op_ok, after auto-delete exchanges that have lost their last binding as a source are gone, one after the other: each
 // may have been the last destination of another.
 void op_ok_without_idle(struct op *op);
+// The same after deleting an entry that may have been absent. It waits only for the last change of that entry.
+void op_ok_deleted(struct op *op, struct meta_path deleted);

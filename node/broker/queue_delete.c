@@ -46,7 +46,7 @@ static void deleted(struct op *op, const struct meta_result *r)
         op_refuse(op, RC_NOT_FOUND, REPLY_NOT_FOUND, "no exchange '%.*s' in vhost '%s'",
                   SPAN_ARGS(op->guard_exchange), op->vhost);
     } else if (r->rc == RC_OK || r->rc == RC_NOT_FOUND) {
-        op_ok_without_idle(op);
+        op_ok_deleted(op, path_queue(span_str(op->vhost), op->name));
     } else if ((r->rc == RC_CONFLICT || r->rc == RC_EXISTS) && ++op->declared < OP_DECLARE_MAX) {
         delete_again(op);  // The record has changed, or belongs to another queue now: check again.
     } else {

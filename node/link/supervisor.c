@@ -371,7 +371,9 @@ bool links_have_lease(struct links *s)
     return s->had_lease;
 }
 
-// A read barrier proves that this worker knows every change of owner that was made before it began.
+// A read barrier proves that this worker knows every change of owner that was made before it began. The gate
+// covers only changes that a client was told of, and passes without a majority, where a link must stop. No
+// message waits for this barrier, since the link's lease outlasts an election.
 static void on_renewed(void *ctx, const struct meta_result *r)
 {
     struct links *s = ctx;

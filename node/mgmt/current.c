@@ -63,7 +63,14 @@ void request_when_current(struct mgmt_request *r, uint64_t timeout_ms, void (*st
 {
     struct mgmt *c = r->mgmt;
     r->resume = start;
-    // A user without the tag is told so even if there is no majority.
+    // As in AMQP, a declaration needs the leader only if its object is new.
+    if ((r->op->flags & MGMT_DECLARES) && metastore_is_proven_current(c->metastore, 0)) {
+        start(r);
+        return;
+    }
+    // The gate would pass by a lease that outlasts the majority, or without any proof. Only a barrier lets a
+    // request be refused with nothing changed. A user without the tag is told so even if there is no
+    // majority.
     if ((r->op->flags & MGMT_NEEDS_MAJORITY) && request_has_access(r, r->op->access)) {
         metastore_fence(c->metastore, 0, (uint32_t)min_u64(timeout_ms, MAJORITY_WAIT_MS), on_majority, r);
         return;

@@ -387,6 +387,7 @@ static void open_when_ready(struct node_worker *w)
         cluster_time_is_known(env_system_clock()) &&
         broker_node_find(w->broker, span_str(w->node->config.node_name))) {
         w->is_fencing = true;
+        // Replicas are deleted on this proof. The gate would give up on a majority, and pass without one.
         metastore_fence(w->node->cluster.metastore, w->number, 10000, on_fenced, w);
     }
 }

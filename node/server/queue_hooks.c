@@ -59,6 +59,8 @@ static bool holds_lease(void *ctx)
     return metastore_holds_lease(w->node->cluster.metastore, w->number);
 }
 
+// Queues use the lease where it is enough. The gate cannot take this barrier's place, because they drop
+// messages on its word, and so must learn whether a majority has answered this very request.
 static void read_barrier(void *ctx)
 {
     struct node_worker *w = ctx;

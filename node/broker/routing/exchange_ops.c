@@ -269,12 +269,22 @@ void op_ok_without_idle(struct op *op)
     op_submit(op, &c);
 }
 
+void op_ok_deleted(struct op *op, struct meta_path deleted)
+{
+    const struct broker_vhost *v = op_vhost(op);
+    if (v && list_is_empty(&v->idle_exchanges)) {
+        op_ok_found(op, deleted);
+    } else {
+        op_ok_without_idle(op);
+    }
+}
+
 // ---- delete ------------------------------------------------------------------------------------------------------
 
 static void exchange_deleted(struct op *op, const struct meta_result *r)
 {
     if (r->rc == RC_OK || r->rc == RC_NOT_FOUND) {
-        op_ok_without_idle(op);
+        op_ok_deleted(op, path_exchange(span_str(op->vhost), op->name));
     } else if (r->rc == RC_CONFLICT) {
         op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED, "exchange '%.*s' in vhost '%s' in use",
                   SPAN_ARGS(op->name), op->vhost);
@@ -322,7 +332,9 @@ void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct bro
 static void bind_committed(struct op *op, const struct meta_result *r)
 {
     if (op->is_unbind && (r->rc == RC_OK || r->rc == RC_NOT_FOUND)) {
-        op_ok_without_idle(op);
+        char leaf[LEAF_BYTES + 1];
+        binding_leaf(op->key, op->arguments, leaf);
+        op_ok_deleted(op, path_binding(span_str(op->vhost), op->source, op->to_queue, op->destination, span_str(leaf)));
     } else if (r->rc == RC_OK || r->rc == RC_EXISTS) {
         op_ok(op);
     } else if (r->rc == RC_NOT_FOUND) {

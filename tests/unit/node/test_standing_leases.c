@@ -296,6 +296,46 @@ START_TEST(a_put_waits_only_if_its_object_is_new)
 }
 END_TEST
 
+START_TEST(a_put_of_what_exists_does_not_wait_for_the_leader)
+{
+    put_ms(_i, "old");
+    ck_assert(world_inject(fixture.world, WORLD_PAUSE, leader, 0, LONG_NS));
+    ck_assert_uint_le(put_ms(_i, "old"), PROMPT_MS);
+}
+END_TEST
+
+// Returns how the answer begins.
+static struct span send_deletion(struct peer *p, int kind, const char *name)
+{
+    static const char *const ANSWERS[] = {"\x00\x32\x00\x29", "\x00\x28\x00\x15", "\x00\x32\x00\x33"};
+    if (kind == QUEUE) {
+        amqp_send_queue_delete(&p->out, 1, &(struct amqp_queue_delete){.queue = span_str(name)});
+    } else if (kind == EXCHANGE) {
+        amqp_send_exchange_delete(&p->out, 1, &(struct amqp_exchange_delete){.exchange = span_str(name)});
+    } else {
+        const struct amqp_queue_unbind binding = {
+            .queue = span_str("q"), .exchange = span_str("amq.topic"), .routing_key = span_str(name)};
+        amqp_send_queue_unbind(&p->out, 1, &binding);
+    }
+    send_now(p);
+    return span_of(ANSWERS[kind], 4);
+}
+
+START_TEST(a_deletion_waits_only_if_another_node_may_still_have_the_object)
+{
+    const int kind = _i % OBJECTS;
+    struct peer *first = peer_open_at(healthy, DIALECT_AMQP09, 0);
+    ms_until(client, send_declaration(client, kind, "old"));
+    begin_change_that_waits(kind);
+    if (_i >= OBJECTS) {  // The binding goes with its queue.
+        send_deletion(first, kind == BINDING ? QUEUE : kind, kind == BINDING ? "q" : "old");
+        wait_ms(PROMPT_MS);
+    }
+    ck_assert_uint_le(ms_until(client, send_deletion(client, kind, "absent")), PROMPT_MS);
+    ck_assert_uint_ge(ms_until(client, send_deletion(client, kind, "old")), 1800);
+}
+END_TEST
+
 START_TEST(verbs_for_messages_wait_neither_for_the_leader_nor_for_a_change)
 {
     amqp09_declare(client, "target", "classic", 0);
@@ -377,6 +417,9 @@ int main(void)
     tcase_add_loop_test(tests, a_silent_leader_delays_a_change_by_an_election_and_a_lease, 0, 4);
     tcase_add_loop_test(tests, a_declaration_waits_only_if_what_it_finds_is_new, 0, DECLARATIONS);
     tcase_add_loop_test(tests, a_put_waits_only_if_its_object_is_new, 0, 2 * OBJECTS);
+    tcase_add_loop_test(tests, a_put_of_what_exists_does_not_wait_for_the_leader, 0, OBJECTS);
+    tcase_add_loop_test(tests, a_deletion_waits_only_if_another_node_may_still_have_the_object, 0,
+                        2 * OBJECTS);
     tcase_add_loop_test(tests, verbs_for_messages_wait_neither_for_the_leader_nor_for_a_change, 0, 2);
     tcase_add_loop_test(tests, doctor_and_listings_of_clients_do_not_wait_for_a_lagging_node, 0, 4);
     tcase_add_loop_test(tests, await_settled_waits_for_an_election, 0, 2);
