@@ -7,6 +7,7 @@
 #include <stdatomic.h>
 
 struct config_websocket;
+struct socket_owners;
 struct tls_context;
 struct websocket_profile;
 
@@ -48,5 +49,6 @@ struct endpoint {
     const struct protocol
         *layer;             // With `websocket`: it gets the socket, and creates the protocol's connection.
     struct quota *sockets;  // Of the node. Beyond it, a socket is closed at once.
-    struct quota *connections;  // Of the protocol. Beyond it, the protocol refuses.
+    struct quota *connections;     // Of the protocol. Beyond it, the protocol refuses.
+    struct socket_owners *owners;  // NULL unless workers have its sockets.
 };

@@ -6,6 +6,7 @@
 #include "node/base/retry.h"
 #include "node/base/units.h"
 #include "node/net/log_limit.h"
+#include "node/net/socket_owners.h"
 #include <errno.h>
 #include <netinet/tcp.h>
 #include <stdlib.h>
@@ -135,6 +136,7 @@ enum rc net_listener_open(uv_loop_t *loop, const struct endpoint *endpoint, list
     l->poll.data = l->retry.data = l;
     l->handles = 2;
     uv_poll_start(&l->poll, UV_READABLE, on_readable);
+    socket_owners_set(endpoint->owners, fd, SOCKET_OWNER_LISTENER);
     *out = l;
     return RC_OK;
 }
@@ -157,5 +159,6 @@ void net_listener_close(struct net_listener *l)
     // libuv must let go of the descriptor first, because another thread may reuse its number at once.
     uv_close((uv_handle_t *)&l->poll, on_closed);
     uv_close((uv_handle_t *)&l->retry, on_closed);
+    socket_owners_set(l->endpoint->owners, l->fd, SOCKET_OWNER_NONE);
     close(l->fd);
 }

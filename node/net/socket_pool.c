@@ -16,6 +16,7 @@
 #include "node/base/log.h"
 #include "node/base/units.h"
 #include "node/net/client_socket.h"
+#include "node/net/socket_owners.h"
 #include "node/net/tls.h"
 #include "node/net/websocket_deflate.h"
 #include <errno.h>
@@ -108,6 +109,7 @@ static void end(struct client_socket *s)
     tls_client_free(s->tls);
     stop_polling(s);  // Closing does not do that while a child process still has the descriptor.
     uv_close((uv_handle_t *)&s->timer, on_timer_closed);
+    socket_owners_set(s->endpoint->owners, s->transport.fd, SOCKET_OWNER_NONE);
     transport_close(&s->transport);
     quota_give_back(s->endpoint->sockets);
 }

@@ -51,7 +51,8 @@ static void add(struct node *n, uint32_t protocol, bool is_tls)
                          .cert_login = &n->config.cert_login,
                          .handshake_timeout_ms = n->config.tls_handshake_timeout_ms,
                          .sockets = &n->descriptors.clients,
-                         .connections = &l->connections[protocol]},
+                         .connections = &l->connections[protocol],
+                         .owners = &n->watchdog.sockets},
             .protocol_name = is_tls ? joined(p->name, "/ssl") : p->name,
             .purpose = is_tls ? joined(p->purpose, " over TLS") : p->purpose,
             .plugin = plugin_of_protocol(protocol),
@@ -83,7 +84,8 @@ static void add_websocket(struct node *n, uint32_t protocol, bool is_tls)
                      .websocket_config = config,
                      .layer = &websocket_protocol,
                      .sockets = &n->descriptors.clients,
-                     .connections = &l->websocket_connections[protocol]},
+                     .connections = &l->websocket_connections[protocol],
+                     .owners = &n->watchdog.sockets},
         .protocol_name = joined(is_tls ? "https/web-" : "http/web-", p->name),
         .purpose = joined(p->purpose, is_tls ? " over WebSocket with TLS" : " over WebSocket"),
         .plugin = plugin_named(span_str(p->websocket->plugin)),
@@ -160,6 +162,7 @@ enum rc listeners_prepare(struct node *n, struct buf *error)
 {
     struct listeners *l = &n->listeners;
     descriptors_log(&n->descriptors);
+    socket_owners_init(&n->watchdog.sockets);
     l->is_plain_amqp_off = n->config.amqp.is_tcp_off;
     for (uint32_t i = 0; protocol_at(i); i++) {
         add(n, i, false);
@@ -244,14 +247,20 @@ static bool is_accepting(struct node_worker *w)
     return atomic_load_explicit(&w->shared_is_accepting, memory_order_relaxed);
 }
 
+static void refuse(const struct endpoint *endpoint, int fd)
+{
+    socket_owners_set(endpoint->owners, fd, SOCKET_OWNER_NONE);
+    close(fd);
+    quota_give_back(endpoint->sockets);
+}
+
 static void adopt(void *arg)
 {
     struct handover *h = arg;
     if (is_accepting(h->worker)) {
         socket_pool_adopt(h->worker->sockets, h->endpoint, h->fd);
     } else {
-        close(h->fd);
-        quota_give_back(h->endpoint->sockets);
+        refuse(h->endpoint, h->fd);
     }
     free(h);
 }
@@ -259,12 +268,17 @@ static void adopt(void *arg)
 static void on_accepted(void *ctx, const struct endpoint *endpoint, int fd)
 {
     struct node *n = ctx;
+    if (watchdog_refuses_clients(n)) {
+        refuse(endpoint, fd);
+        return;
+    }
     struct node_worker *w;
     do {  // This ends, because worker 0 accepts for as long as it listens.
         w = &n->workers[n->listeners.next_worker++ % n->workers_count];
     } while (!is_accepting(w) || w->pulse.is_stopped);
     struct handover *h = mem_alloc(sizeof(*h));
     *h = (struct handover){w, endpoint, fd};
+    socket_owners_set(endpoint->owners, fd, (uint8_t)w->number);
     worker_post(w->worker, adopt, h);
 }
 

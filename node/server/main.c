@@ -124,19 +124,24 @@ static uint32_t default_workers(void)
 static int serve(struct node *n)
 {
     enum { WATCH_PERIOD_S = 5, WARNING_PERIOD_S = 86400 };
-    const struct timespec period = {.tv_sec = WATCH_PERIOD_S};
+    const struct timespec period = {.tv_sec = WATCHDOG_PERIOD_S};
     sigset_t awaited = signals;
     sigaddset(&awaited, SIGHUP);
-    for (int64_t warn_at_s = 0;;) {
+    for (int64_t warn_at_s = 0, waited_s = 0;;) {
         const int64_t now_s = clock_wall_ms(env_system_clock()) / 1000;
         if (now_s >= warn_at_s) {
             tls_set_warn(&n->tls, now_s);
             warn_at_s = now_s + WARNING_PERIOD_S;
         }
-        const bool has_work = !tls_set_is_empty(&n->tls) || discovery_is_by_dns(n);
-        const int taken = sigtimedwait(&awaited, NULL, has_work ? &period : NULL);
+        const int taken = sigtimedwait(&awaited, NULL, &period);
         if (taken > 0 && taken != SIGHUP) {
             return taken;
+        }
+        watchdog_check(n);
+        waited_s += WATCHDOG_PERIOD_S;
+        const bool has_work = !tls_set_is_empty(&n->tls) || discovery_is_by_dns(n);
+        if (taken != SIGHUP && (!has_work || waited_s % WATCH_PERIOD_S != 0)) {
+            continue;
         }
         if (taken == SIGHUP) {
             log_reopen();

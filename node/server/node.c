@@ -323,6 +323,8 @@ static enum rc start_threads(struct node *n)
     struct executor_config removal = {.name = "removal", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
     TRY(executor_start(&removal, &n->removal));
     TRY(drivers_start(n, give_back));
+    struct executor_config probe = {.name = "volume-probe", .submitters = 1, .give_back = give_back, .ctx = n};
+    TRY(volume_probe_start(&n->slow.volumes, n->config.data_dir, n->cluster.disk, &probe));
     struct executor_config meta = {.name = "meta", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
     return executor_start(&meta, &n->meta);
 }

@@ -36,6 +36,7 @@
 #include "node/server/queue_drivers.h"
 #include "node/server/stalled_nodes.h"
 #include "node/server/switches.h"
+#include "node/server/watchdog.h"
 #include "node/server/worker.h"
 #include <stdatomic.h>
 
@@ -103,6 +104,7 @@ struct node {
     struct peer_tls peer_tls;
     struct descriptors descriptors;
     struct listeners listeners;
+    struct watchdog watchdog;
     uint32_t discovered_count;      // Peers that DNS listed at start-up. Main thread.
     struct wal_thread *wal;
     struct executor *cold, *reads, *removal, *meta;

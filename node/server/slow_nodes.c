@@ -28,6 +28,7 @@ enum {
 
 void worker_pulse_answer(struct worker_pulse *p)
 {
+    atomic_store_explicit(&p->shared_missed_checks, 0, memory_order_relaxed);
     const uint64_t asked_ns = atomic_load_explicit(&p->shared_asked_ns, memory_order_relaxed);
     if (asked_ns != 0) {
         const uint64_t took_ns = clock_mono_ns(env_system_clock()) - asked_ns;
@@ -84,6 +85,7 @@ static uint64_t measure_workers(struct node *n, uint64_t now_ns)
 struct survey {
     struct buf *peers;
     uint32_t members;
+    uint32_t whole_peers;    // They are alive, and all their workers run.
     uint64_t round_trip_ns;  // The shortest, or UINT64_MAX.
     uint64_t probe_ns;       // How often the disks are to be measured, or UINT64_MAX.
     bool has_busy_links;
@@ -110,6 +112,7 @@ static void survey_peer(void *ctx, const struct peer_info *p)
     peer.report.delay_us[SLOW_DISK] = max_u64(peer.report.delay_us[SLOW_DISK], p->beat.wal_age_ms * 1000);
     buf_bytes(s->peers, &peer, sizeof(peer));
     s->round_trip_ns = min_u64(s->round_trip_ns, p->beat.round_trip_ns);
+    s->whole_peers += peer.report.stopped_worker == 0;
     note_report(s, &peer.report);
 }
 
@@ -123,7 +126,13 @@ static uint64_t measure_disk(struct node *n, const struct survey *s, uint64_t no
     if (age_ns == 0 && idle_ns >= s->probe_ns) {
         wal_thread_probe(n->wal);
     }
-    return max_u64(age_ns, idle_ns < SYNC_VALID_MS * NS_PER_MS ? took_ns : 0);
+    const uint64_t wal_ns = max_u64(age_ns, idle_ns < SYNC_VALID_MS * NS_PER_MS ? took_ns : 0);
+    // Of two nodes, neither can step back.
+    if (s->members <= 2 || !feature_is_enabled(FEATURE_SLOW_NODES, n->workers[0].level)) {
+        return wal_ns;
+    }
+    const uint64_t pause_ns = min_u64(s->probe_ns, PROBE_MS * NS_PER_MS);
+    return max_u64(wal_ns, volume_probe_measure(&n->slow.volumes, pause_ns, now_ns));
 }
 
 // A link that is merely full delays heartbeats too. So while any node is busy, the figure can only fall.
@@ -245,12 +254,13 @@ static void tell_workers(struct node *n, const struct slow_peer *nodes, uint32_t
 
 static void judge(struct node *n, const struct survey *s, uint64_t now_ns)
 {
+    const uint64_t write_ns = max_u64(wal_thread_age_ns(n->wal), volume_probe_age_ns(&n->slow.volumes));
     const struct slow_view view = {
         .node_id = n->cluster.identity.node_id,
         .members = s->members,
         .peers = (const void *)s->peers->ptr,
         .peers_count = (uint32_t)(s->peers->len / sizeof(struct slow_peer)),
-        .is_disk_stalled = watched_part(n, wal_thread_age_ns(n->wal), now_ns) >= STALL_NS,
+        .is_disk_stalled = watched_part(n, write_ns, now_ns) >= STALL_NS,
         .judges_only_stalled_disk =
             !n->config.steps_back_when_slow || !feature_is_enabled(FEATURE_SLOW_NODES, n->workers[0].level),
     };
@@ -263,6 +273,9 @@ static void judge(struct node *n, const struct survey *s, uint64_t now_ns)
         char why[SLOWNESS_TEXT_BYTES];
         slowness_describe(after, why);
         log_warning("this node is slow (%s): giving up the lead of all groups", why);
+        if (after->cause == SLOW_DISK) {
+            volume_probe_log(&n->slow.volumes);
+        }
     } else if (!slowness_steps_back(after) && slowness_steps_back(&before)) {
         log_notice("this node no longer counts as slow, and may lead again");
     }
@@ -284,6 +297,8 @@ uint64_t slow_nodes_turn(struct node *n, uint64_t now_ns)
         note_report(&s, &n->cluster.slowness.report);
         take_samples(n, &s, now_ns);
         judge(n, &s, now_ns);
+        const bool has_substitutes = n->config.steps_back_when_slow && s.whole_peers > s.members / 2;
+        atomic_store_explicit(&n->watchdog.shared_has_substitutes, has_substitutes, memory_order_relaxed);
     }
     const struct slow_peer own = {n->cluster.identity.node_id, n->cluster.slowness.report};
     buf_bytes(&slow->peers, &own, sizeof(own));
@@ -298,6 +313,7 @@ void slow_nodes_heard(struct slow_nodes *s, uint32_t node_id, const struct slow_
 
 void slow_nodes_deinit(struct slow_nodes *s)
 {
+    volume_probe_stop(&s->volumes);
     buf_deinit(&s->peers);
     buf_deinit(&s->told);
 }

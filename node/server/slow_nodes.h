@@ -3,6 +3,7 @@
 // Owner thread: worker 0.
 #pragma once
 #include "node/base/buf.h"
+#include "node/server/volume_probe.h"
 #include <stdatomic.h>
 
 struct node;
@@ -10,10 +11,11 @@ struct slow_report;
 
 // Worker 0 asks each other worker for a sign of life. The fields are gauges, so their order is relaxed.
 struct worker_pulse {
-    _Atomic uint64_t shared_asked_ns;  // Worker 0 sets it, and the worker clears it.
-    _Atomic uint64_t shared_took_ns;   // The last answer.
-    _Atomic uint64_t shared_traffic;   // The bytes that it had exchanged with other nodes by then.
-    bool is_stopped;                   // Worker 0's.
+    _Atomic uint64_t shared_asked_ns;       // Worker 0 sets it, and the worker clears it.
+    _Atomic uint64_t shared_took_ns;        // The last answer.
+    _Atomic uint64_t shared_traffic;        // The bytes that it had exchanged with other nodes by then.
+    _Atomic uint32_t shared_missed_checks;  // The watchdog raises it, and each turn clears it.
+    bool is_stopped;                        // Worker 0's.
 };
 
 struct slow_nodes {
@@ -26,6 +28,7 @@ struct slow_nodes {
     bool has_news;           // A heartbeat contradicts `told`.
     struct buf peers;        // struct slow_peer, for the current sample.
     struct buf told;         // uint32_t: the nodes that the workers take for slow.
+    struct volume_probe volumes;
 };
 
 void worker_pulse_answer(struct worker_pulse *p);  // On that worker, in each turn.

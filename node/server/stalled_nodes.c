@@ -48,11 +48,17 @@ static void notify(struct node *n, const struct stalled_nodes *these, const stru
     }
 }
 
+// The delay is a mean, which lags behind a wait that goes on.
+static bool has_stopped_worker(const struct slow_report *r)
+{
+    return r->stopped_worker != 0 && r->delay_us[SLOW_THREADS] / 1000 >= STALLED_MS - SLOWNESS_STALL_MS;
+}
+
 static void add_peer(void *ctx, const struct peer_info *p)
 {
     struct stalled_nodes *s = ctx;
-    if (p->node_id != 0 && p->verdict == NODE_ALIVE && p->beat.wal_age_ms >= STALLED_MS &&
-        s->count < PEER_NET_PEERS_MAX) {
+    const bool is_stalled = p->beat.wal_age_ms >= STALLED_MS || has_stopped_worker(&p->beat.slowness);
+    if (p->node_id != 0 && p->verdict == NODE_ALIVE && is_stalled && s->count < PEER_NET_PEERS_MAX) {
         s->ids[s->count++] = p->node_id;
     }
 }
@@ -64,7 +70,8 @@ void stalled_nodes_turn(struct node *n, uint64_t now_ns)
     }
     struct stalled_nodes found = {.check_at_ns = now_ns + CHECK_MS * NS_PER_MS};
     peer_net_each(n->cluster.peers, add_peer, &found);
-    if (wal_thread_age_ns(n->wal) >= STALLED_MS * NS_PER_MS) {
+    if (wal_thread_age_ns(n->wal) >= STALLED_MS * NS_PER_MS ||
+        has_stopped_worker(&n->cluster.slowness.report)) {
         found.ids[found.count++] = n->cluster.identity.node_id;
     }
     notify(n, &found, &n->stalled, true);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tells every worker's queues which nodes' disks have been stalled for so long that publishes should stop
-// waiting for them (docs/reference/classic-queues.md). Owner thread: worker 0.
+// Tells every worker's queues which nodes' disks or workers have been stalled for so long that publishes
+// should stop waiting for them (docs/reference/classic-queues.md). Owner thread: worker 0.
 #pragma once
 #include "consensus/peer/peer_net.h"
 

@@ -1,6 +1,7 @@
 """A real node with a slow disk or a stopped worker. tests/unit/node/test_slow_node.c has the times."""
 import urllib.request
 
+import pika
 import pytest
 
 from injection import injected, needs_strace, slow_syncs, thread_named
@@ -54,3 +55,24 @@ def test_the_queues_of_a_stopped_worker_elect_other_leaders(own_cluster):
         cluster.ctl("n1", "ping")
         assert "n1@localhost is stuck" in cluster.ctl("n1", "doctor", check=False).stdout
     wait_until(lambda: cluster.ctl("n1", "check_ready", check=False).returncode == 0, "n1 to be ready")
+
+
+@pytest.mark.parametrize("thread", ["worker-0", "worker-1"])
+def test_the_clients_of_a_node_with_a_stopped_worker_move_to_another(own_cluster, thread):
+    cluster = own_cluster
+    cluster.declare("n1", "q")
+    connections = [cluster.connect("n1") for _ in range(3)]
+    addresses = [pika.ConnectionParameters("127.0.0.1", cluster.port(node), stack_timeout=3600)
+                 for node in ("n1", "n2")]
+    with injected([thread_named(cluster.pid("n1"), thread)], "all", "delay_exit=3600000000"):
+        for connection in connections:
+            with pytest.raises(pika.exceptions.StreamLostError, match="ConnectionResetError"):
+                connection.sleep(100)
+        with pika.BlockingConnection(addresses) as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            channel.basic_publish("", "q", b"m", mandatory=True)
+    cluster.await_log("n1", f"the thread {thread} has not run for 10 s")
+    wait_until(lambda: cluster.ctl("n1", "check_ready", check=False).returncode == 0, "n1 to be ready")
+    wait_until(lambda: cluster.json("n1", "list_connections") == [], "n1 to forget its clients")
+    publish(cluster, "n1", "q")

@@ -26,7 +26,7 @@ struct call_error {
 };
 
 struct machine_slowness {
-    uint64_t sync_extra_ns;
+    uint64_t sync_extra_ns, volume_extra_ns;
     uint64_t frozen_ns, running_ns;  // The two halves of a stutter.
     uint64_t stutter_round;          // Its timer carries this.
     bool is_frozen;
@@ -169,6 +169,7 @@ struct world {
     } aimed_pause;
     uint64_t cut_until[WORLD_NODES_MAX][WORLD_NODES_MAX];  // 0: the two reach each other.
     bool rejects_at_cuts;
+    const char *volume;  // The folder of world_mount_volume, or NULL.
 };
 
 static inline struct machine *machine_of(struct world *w, uint32_t node)

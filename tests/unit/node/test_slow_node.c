@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // One node is slow, but not dead (docs/reference/clustering.md, "A slow node").
 // links: world
+#include "tests/sim/node/volume.h"
 #include "tests/unit/node/flood_fixture.h"
 #include "tests/unit/node/publisher_fixture.h"
 
@@ -76,17 +77,22 @@ static int leaderships_of(uint32_t node)
 }
 
 // The node `sick` leads everything.
-static void begin(uint32_t nodes, const char *config)
+static void declare_queues(void)
 {
-    fixture_begin(nodes, config);
     floods_count = 0;
     sick = world_metadata_leader(fixture.world);
-    healthy = sick % nodes + 1;
+    healthy = sick % fixture.nodes + 1;
     struct peer *p = peer_open_at(sick, DIALECT_AMQP09, 0);
     for (int i = 0; i < QUEUES; i++) {
         amqp09_declare(p, NAMES[i], NAMES[i][0] == 'q' ? "quorum" : "stream", 0);
     }
     ck_assert_int_eq(leaderships_of(sick), QUEUES + 1);
+}
+
+static void begin(uint32_t nodes, const char *config)
+{
+    fixture_begin(nodes, config);
+    declare_queues();
 }
 
 static void add_publishers(uint32_t node)
@@ -270,7 +276,76 @@ START_TEST(each_node_is_sick_in_turn)
 }
 END_TEST
 
+// ---- Folders on volumes of their own ----
+
+static const char *volume;
+
+static void *configure_with_volume(struct world *w)
+{
+    world_mount_volume(w, volume);
+    return fixture_configure(w);
+}
+
+static void begin_with_volume(const char *folder)
+{
+    static const struct world_workload WORKLOAD = {.name = "test", .create = configure_with_volume};
+    volume = folder;
+    memset(&fixture, 0, sizeof(fixture));
+    fixture.config = LOCAL;
+    fixture.nodes = 3;
+    fixture.world = world_begin(1, &WORKLOAD);
+    declare_queues();
+}
+
+START_TEST(a_node_steps_back_while_any_of_its_volumes_is_slow_or_stalled)
+{
+    begin_with_volume(_i % 2 ? "meta" : "streams");
+    world_slow_volume(fixture.world, sick, _i < 2 ? 300 * SIM_MS : 20 * SIM_S);
+    wait_ms(ADAPT_MS);
+    ck_assert_int_eq(leaderships_of(sick), 0);
+    ck_assert(says(healthy, "cluster_status", _i < 2 ? "its syncs take 300 ms" : "its syncs take"));
+    world_slow_volume(fixture.world, sick, 0);
+    wait_ms(30000);
+    ck_assert(!is_any_slow());
+    fixture_end();
+}
+END_TEST
+
+START_TEST(equally_slow_volumes_move_nothing)
+{
+    begin_with_volume("meta");
+    for (uint32_t node = 1; node <= 3; node++) {
+        world_slow_volume(fixture.world, node, (_i ? 3000 : 300) * SIM_MS);
+    }
+    wait_ms(30000);
+    ck_assert_int_eq(leaderships_of(sick), QUEUES + 1);
+    fixture_end();
+}
+END_TEST
+
 // ---- What moves nothing ----
+
+START_TEST(a_node_that_is_sick_on_and_off_moves_each_leadership_once)
+{
+    begin(3, LOCAL);
+    add_publishers(healthy);
+    uint32_t leaders[QUEUES + 1] = {0};
+    for (int half = 0; half < 8; half++) {
+        if (half % 2 == 0) {
+            afflict(sick, _i, ADAPT_MS);
+            publish_for(ADAPT_MS);
+        } else {
+            wait_ms(15000);
+        }
+        for (int i = 0; i <= QUEUES; i++) {
+            const uint32_t leader = i < QUEUES ? leader_of(NAMES[i]) : world_metadata_leader(fixture.world);
+            ck_assert(half == 0 ? leader != sick : leader == leaders[i]);
+            leaders[i] = leader;
+        }
+    }
+    fixture_end();
+}
+END_TEST
 
 START_TEST(trouble_that_most_nodes_share_moves_nothing)
 {
@@ -367,6 +442,119 @@ START_TEST(a_node_says_that_its_worker_has_stopped)
 }
 END_TEST
 
+enum { CLIENTS = 6, GIVE_UP_MS = 12000 };
+
+static void connect_clients(struct peer *clients[CLIENTS])
+{
+    for (int i = 0; i < CLIENTS; i++) {
+        const struct dialect *dialect = &DIALECTS[i % DIALECTS_COUNT];
+        clients[i] = peer_connect_to(sick, dialect->port);
+        dialect->log_in(clients[i], "guest", 0);
+        peer_flush(clients[i]);
+    }
+}
+
+// Each client must have been closed or answered.
+static int count_closed(struct peer *clients[CLIENTS])
+{
+    int count = 0;
+    for (int i = 0; i < CLIENTS; i++) {
+        ck_assert_msg(clients[i]->has_ended || clients[i]->received.len > 0, "client %d hangs", i);
+        count += clients[i]->has_ended;
+    }
+    return count;
+}
+
+START_TEST(a_node_with_a_stopped_worker_sends_its_clients_to_the_others)
+{
+    struct peer *before[CLIENTS], *unnoticed[CLIENTS], *later[CLIENTS];
+    begin(3, LOCAL "warren.workers = 3");
+    if (_i == 2) {  // The last that the first worker knows is that a peer is down.
+        ck_assert(world_inject(fixture.world, WORLD_KILL, healthy, 0, 2 * SIM_S));
+    }
+    connect_clients(before);
+    afflict(sick, _i ? STOPPED_FIRST_WORKER : STOPPED_WORKER, 20000);
+    connect_clients(unnoticed);
+    wait_ms(GIVE_UP_MS);
+    ck_assert_int_eq(count_closed(before), CLIENTS);
+    ck_assert_int_eq(count_closed(unnoticed), CLIENTS);
+    connect_clients(later);
+    wait_ms(_i ? 1000 : 0);
+    ck_assert_int_eq(count_closed(later), CLIENTS);
+    wait_ms(10000);
+    connect_clients(later);
+    wait_ms(2000);
+    ck_assert_int_eq(count_closed(later), 0);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_node_that_cannot_step_back_closes_only_the_clients_of_that_worker)
+{
+    enum { ALONE, TURNED_OFF, PEER_IS_STUCK_TOO };
+    struct peer *before[CLIENTS], *later[CLIENTS];
+    begin(_i == ALONE ? 1 : 3, _i == TURNED_OFF ? LOCAL
+                                   "warren.workers = 3\nwarren.step_back_when_slow = false"
+                                                : LOCAL "warren.workers = 3");
+    connect_clients(before);
+    afflict(sick, STOPPED_WORKER, 20000);
+    if (_i == PEER_IS_STUCK_TOO) {
+        afflict(healthy, STOPPED_WORKER, 20000);
+    }
+    wait_ms(GIVE_UP_MS);
+    ck_assert_int_eq(count_closed(before), CLIENTS / 3);
+    connect_clients(later);
+    wait_ms(4000);
+    ck_assert_int_eq(count_closed(later), 0);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_pause_of_the_whole_process_or_a_brief_stop_closes_no_client)
+{
+    begin(3, LOCAL "warren.workers = 3");
+    const struct peer *p = peer_open_at(sick, DIALECT_AMQP09, 0);
+    ck_assert(world_inject(fixture.world, WORLD_PAUSE, sick, 0, 30 * SIM_S));
+    wait_ms(31000);
+    for (int i = 0; i < 3; i++) {
+        afflict(sick, STOPPED_WORKER, 8000);
+        wait_ms(8100);
+    }
+    ck_assert(!p->has_ended);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(publishes_to_the_classic_queues_of_a_stopped_worker_are_rejected)
+{
+    enum { COUNT = 16 };
+    begin(3, LOCAL "warren.workers = 2");
+    struct peer *declarer = peer_open_at(sick, DIALECT_AMQP09, 0);
+    for (int i = 0; i < COUNT; i++) {
+        const char name[] = {(char)('a' + i), 0};
+        amqp09_declare(declarer, name, "classic", 0);
+        flood_add(healthy, name, 100, 1, 0);
+    }
+    if (_i) {
+        publish_for(300);
+    }
+    afflict(sick, STOPPED_WORKER, 20000);
+    for (struct flood *f = floods; f < floods + COUNT; f++) {
+        flood_send(f);
+    }
+    wait_ms(GIVE_UP_MS + 1000);
+    int acks = 0, nacks = 0;
+    for (struct flood *f = floods; f < floods + COUNT; f++) {
+        acks += peer_has_received(f->peer, span_of("\0\x3c\0\x50", 4));
+        nacks += peer_has_received(f->peer, span_of("\0\x3c\0\x78", 4));
+    }
+    ck_assert_int_eq(acks + nacks, COUNT);
+    ck_assert_int_gt(acks, 0);
+    ck_assert_int_gt(nacks, 0);
+    fixture_end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("slow_node");
@@ -386,5 +574,12 @@ int main(void)
     tcase_add_test(t, a_full_link_makes_no_node_slow);
     tcase_add_test(t, the_queues_of_a_stopped_worker_are_served_through_the_other_nodes);
     tcase_add_loop_test(t, a_node_says_that_its_worker_has_stopped, 0, 2);
+    tcase_add_loop_test(t, a_node_steps_back_while_any_of_its_volumes_is_slow_or_stalled, 0, 4);
+    tcase_add_loop_test(t, equally_slow_volumes_move_nothing, 0, 2);
+    tcase_add_loop_test(t, a_node_that_is_sick_on_and_off_moves_each_leadership_once, 0, FREEZES + 1);
+    tcase_add_loop_test(t, a_node_with_a_stopped_worker_sends_its_clients_to_the_others, 0, 3);
+    tcase_add_loop_test(t, a_node_that_cannot_step_back_closes_only_the_clients_of_that_worker, 0, 3);
+    tcase_add_test(t, a_pause_of_the_whole_process_or_a_brief_stop_closes_no_client);
+    tcase_add_loop_test(t, publishes_to_the_classic_queues_of_a_stopped_worker_are_rejected, 0, 2);
     return suite_run("slow_node", t);
 }

@@ -2,6 +2,7 @@
 // The C library's calls on the data directory of a simulated node, as consensus/wal/disk_posix.c makes them.
 // Each may fail first, as the machine decides. Every relative path begins at the data directory.
 #include "tests/sim/node/image/descriptors.h"
+#include "tests/sim/node/volume.h"
 #include <dirent.h>
 #include <fcntl.h>
 #include <stdarg.h>
@@ -148,6 +149,7 @@ int fsync(int fd)
     if (call_fails(CALL_SYNC, f->path)) {
         return -1;
     }
+    kernel_await_volume(f->path);
     return result_of(f->file ? d->sync(f->file) : d->sync_dir(d, f->path));
 }
 

@@ -2,6 +2,7 @@
 // The file system of a simulated node, apart from its data directory: the configuration file and nothing
 // else.
 #include "tests/sim/node/kernel.h"
+#include "tests/sim/node/volume.h"
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -30,6 +31,11 @@ FILE *fopen(const char *path, const char *mode)
 
 int stat(const char *path, struct stat *out)
 {
+    const char *data = KERNEL_DATA_PATH "/";
+    if (span_starts_with(span_str(path), data) && kernel_is_on_volume(path + strlen(data))) {
+        *out = (struct stat){.st_mode = S_IFDIR | 0750, .st_dev = 1};
+        return 0;
+    }
     *out = (struct stat){.st_mode = S_IFREG | 0600};
     return strcmp(path, KERNEL_CONFIG_PATH) == 0 ? 0 : absent();
 }

@@ -223,6 +223,10 @@ int accept4(int fd, __SOCKADDR_ARG address, socklen_t *len, int flags)
 int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t len)
 {
     (void)len;
+    if (ADDRESS(address)->sa_family == AF_UNSPEC) {
+        tcp_break(descriptor_socket(fd));
+        return 0;
+    }
     const struct sockaddr_in in = ipv4_of(ADDRESS(address));
     if (call_fails(CALL_CONNECT, "")) {
         return -1;

@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+// The clients of the other workers need the stopped one too, for its share of new queues and its replicas of
+// streams. So all of them are sent away if other nodes can serve them. Without the first worker, which has
+// the metadata and the alarms, none can stay. The ports remain open, because an orchestrator may restart a
+// node whose port refuses (decision 44).
+//
+// It counts checks and not time, so a pause of the whole process is held against no worker.
+#include "node/server/watchdog.h"
+#include "node/base/log.h"
+#include "node/base/units.h"
+#include "node/server/node.h"
+
+static_assert((int)WORKERS_MAX <= (int)SOCKET_OWNER_LISTENER, "each worker can own sockets");
+
+static bool has_stopped(const struct node_worker *w)
+{
+    return atomic_load_explicit(&w->pulse.shared_missed_checks, memory_order_relaxed) > WATCHDOG_CHECKS;
+}
+
+static const struct node_worker *find_stopped(const struct node *n)
+{
+    for (const struct node_worker *w = n->workers; w < n->workers + n->workers_count; w++) {
+        if (has_stopped(w)) {
+            return w;
+        }
+    }
+    return NULL;
+}
+
+bool watchdog_refuses_clients(const struct node *n)
+{
+    return atomic_load_explicit(&n->watchdog.shared_has_substitutes, memory_order_relaxed) && find_stopped(n);
+}
+
+static void send_clients_away(struct node *n, const struct node_worker *stopped)
+{
+    const bool is_for_all = stopped->number == 0 || watchdog_refuses_clients(n);
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < n->workers_count; i++) {
+        if (is_for_all || has_stopped(&n->workers[i])) {
+            count += socket_owners_reset(&n->watchdog.sockets, (uint8_t)i);
+        }
+    }
+    if (stopped->number == 0) {
+        socket_owners_refuse_waiting(&n->watchdog.sockets);
+    }
+    if (count > 0) {
+        log_warning("the thread %s has not run for %d s, so %u client connections were reset%s",
+                    worker_name(stopped->worker), WATCHDOG_CHECKS * WATCHDOG_PERIOD_S, count,
+                    is_for_all ? ", and new ones are closed until it runs" : "");
+    }
+}
+
+void watchdog_check(struct node *n)
+{
+    const uint64_t now_ns = clock_mono_ns(env_system_clock());
+    if (now_ns < n->watchdog.check_at_ns) {
+        return;
+    }
+    n->watchdog.check_at_ns = now_ns + WATCHDOG_PERIOD_S * NS_PER_S * 9 / 10;
+    for (struct node_worker *w = n->workers; w < n->workers + n->workers_count; w++) {
+        if (atomic_fetch_add_explicit(&w->pulse.shared_missed_checks, 1, memory_order_relaxed) > 0) {
+            worker_wake(w->worker);  // It may only be idle.
+        }
+    }
+    const struct node_worker *stopped = find_stopped(n);
+    if (stopped) {
+        send_clients_away(n, stopped);
+    }
+}
