@@ -44,16 +44,31 @@ static void pause_for(struct connection *c, enum offer_reason reason)
     }
 }
 
+static void note_result(struct connection *c, const struct offer_result *result)
+{
+    pause_for(c, result->reason);
+    if (result->paid_bytes > 0) {
+        c->hangup_checks = CONNECTION_MOVED;
+    }
+}
+
 enum offer_answer connection_publish(struct connection *c, struct publisher *p, struct offer *o,
                                      struct offer_result *out)
 {
     o->resume = resume;
     o->resume_ctx = c;
     const enum offer_answer answer = publisher_offer(p, o, out);
-    pause_for(c, out->reason);
-    if (out->paid_bytes > 0) {
-        c->hangup_checks = CONNECTION_MOVED;
-    }
+    note_result(c, out);
+    return answer;
+}
+
+enum offer_answer connection_offer(struct connection *c, uint32_t count, bool is_full, struct offer *o,
+                                   struct offer_result *out)
+{
+    o->resume = resume;
+    o->resume_ctx = c;
+    const enum offer_answer answer = session_offer(c->session, count, is_full, o, out);
+    note_result(c, out);
     return answer;
 }
 
@@ -62,16 +77,6 @@ bool connection_may_publish(struct connection *c, const struct publisher *p)
     const enum offer_reason reason = publisher_obstacle(p);
     pause_for(c, reason);
     return reason == OFFER_NO_REASON;
-}
-
-bool connection_pay(struct connection *c, uint64_t messages, uint64_t bytes)
-{
-    if (!admission_pay(c->session->admission, messages, bytes, resume, c)) {
-        connection_set_pause(c, PAUSE_RATE, true);
-        return false;
-    }
-    c->hangup_checks = CONNECTION_MOVED;
-    return true;
 }
 
 void connection_refund(const struct connection *c, uint64_t messages, uint64_t bytes)

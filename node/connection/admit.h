@@ -29,18 +29,18 @@ MUST_USE bool connection_readmit(struct connection *c, bool can_be_refused);
 // the publisher's `full`. The protocol ends PAUSE_ALARM.
 MUST_USE enum offer_answer connection_publish(struct connection *c, struct publisher *p, struct offer *o,
                                               struct offer_result *out);
+// The same for session_offer. The protocol wakes the connection when it has room again.
+MUST_USE enum offer_answer connection_offer(struct connection *c, uint32_t count, bool is_full,
+                                            struct offer *o, struct offer_result *out);
 // The same for publisher_obstacle. Returns false if the next message must wait.
 MUST_USE bool connection_may_publish(struct connection *c, const struct publisher *p);
 
-// Whether a protocol that publishes without a struct publisher has to call connection_pay.
 static inline bool connection_has_rates(const struct connection *c)
 {
     return c->session->admission && admission_has_rates(c->session->admission);
 }
 
-// If it returns false, the connection is paused, and is woken when the same call will succeed. After a
-// success the protocol calls connection_refund for what it does not publish.
-MUST_USE bool connection_pay(struct connection *c, uint64_t messages, uint64_t bytes);
+// Gives back what an offer has paid for messages that are not published after all.
 void connection_refund(const struct connection *c, uint64_t messages, uint64_t bytes);
 // Ends such a pause of a connection that takes no more publishes, so that the peer's goodbye can be read.
 void connection_cancel_admission(struct connection *c);

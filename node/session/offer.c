@@ -9,57 +9,92 @@ bool publisher_is_full(const struct publisher *p)
     return p && p->full_count > 0;
 }
 
-enum offer_reason publisher_obstacle(const struct publisher *p)
+// Who offers how many messages.
+struct sender {
+    const struct session_service *service;
+    struct publisher *publisher;    // NULL only without a message to route.
+    struct admission_gate *quotas;  // May be NULL.
+    uint32_t count;
+    bool is_full;
+};
+
+static enum offer_reason obstacle(const struct session_service *service, bool is_full)
 {
-    if (p->service->alarms != 0) {
+    if (service->alarms != 0) {
         return OFFER_ALARM;
     }
-    return publisher_is_full(p) ? OFFER_FULL : OFFER_NO_REASON;
+    return is_full ? OFFER_FULL : OFFER_NO_REASON;
 }
 
-static enum offer_reason check_quotas(struct admission_gate *a, const struct offer *o, uint64_t *paid_bytes)
+enum offer_reason publisher_obstacle(const struct publisher *p)
 {
-    if (o->can_be_refused && admission_refuses(a)) {
-        admission_count_refused(a, 1);
+    return obstacle(p->service, publisher_is_full(p));
+}
+
+static enum offer_reason check_quotas(const struct sender *s, const struct offer *o, uint64_t *paid_bytes)
+{
+    struct admission_gate *a = s->quotas;
+    if ((o->can_be_refused && admission_refuses(a)) || (o->cannot_be_blocked && admission_is_held(a))) {
+        admission_count_refused(a, s->count);
         return OFFER_OVER_QUOTA;
     }
     if (o->is_paid || !admission_has_rates(a)) {
         return OFFER_NO_REASON;
     }
     if (o->cannot_wait) {
-        admission_charge_and_wait(a, 1, o->bytes, o->resume, o->resume_ctx);
-    } else if (!admission_pay(a, 1, o->bytes, o->resume, o->resume_ctx)) {
+        admission_charge_and_wait(a, s->count, o->bytes, o->resume, o->resume_ctx);
+    } else if (!admission_pay(a, s->count, o->bytes, o->resume, o->resume_ctx)) {
         return OFFER_RATE;
     }
     *paid_bytes = o->bytes;
     return OFFER_NO_REASON;
 }
 
-static enum offer_reason check(struct publisher *p, const struct offer *o, struct offer_result *out)
+static enum offer_reason check(const struct sender *s, const struct offer *o, struct offer_result *out)
 {
-    if (!o->is_taken_in && publisher_obstacle(p) != OFFER_NO_REASON) {
-        return publisher_obstacle(p);
+    if (!o->is_taken_in && obstacle(s->service, s->is_full) != OFFER_NO_REASON) {
+        return obstacle(s->service, s->is_full);
     }
     if (o->message) {
-        const enum publish_status status = publisher_route(p, o->message, &out->route, &out->error);
+        const enum publish_status status =
+            publisher_route(s->publisher, o->message, &out->route, &out->error);
         if (status != PUBLISH_OK) {
             return status == PUBLISH_NO_EXCHANGE ? OFFER_NO_EXCHANGE : OFFER_NOT_ALLOWED;
         }
     }
-    struct admission_gate *quotas = p->config.session->admission;
-    return quotas ? check_quotas(quotas, o, &out->paid_bytes) : OFFER_NO_REASON;
+    return s->quotas ? check_quotas(s, o, &out->paid_bytes) : OFFER_NO_REASON;
+}
+
+static enum offer_answer decide(const struct sender *s, const struct offer *o, struct offer_result *out)
+{
+    out->number = out->paid_bytes = 0;
+    out->reason = check(s, o, out);
+    if (out->reason == OFFER_NO_REASON) {
+        return OFFER_SENT;
+    }
+    return out->reason <= OFFER_RATE ? OFFER_WAITS : OFFER_REFUSED;
+}
+
+enum offer_answer session_offer(const struct session *session, uint32_t count, bool is_full,
+                                const struct offer *o, struct offer_result *out)
+{
+    assert(!o->message);
+    const struct sender s = {
+        .service = session->service, .quotas = session->admission, .count = count, .is_full = is_full};
+    return decide(&s, o, out);
 }
 
 enum offer_answer publisher_offer(struct publisher *p, const struct offer *o, struct offer_result *out)
 {
     assert(o->message || o->is_kept);
-    out->number = out->paid_bytes = 0;
-    out->reason = check(p, o, out);
-    if (out->reason != OFFER_NO_REASON) {
-        return out->reason <= OFFER_RATE ? OFFER_WAITS : OFFER_REFUSED;
-    }
-    if (o->is_kept) {
-        return OFFER_SENT;
+    const struct sender s = {.service = p->service,
+                             .publisher = p,
+                             .quotas = p->config.session ? p->config.session->admission : o->quotas,
+                             .count = 1,
+                             .is_full = publisher_is_full(p)};
+    const enum offer_answer answer = decide(&s, o, out);
+    if (answer != OFFER_SENT || o->is_kept) {
+        return answer;
     }
     struct queue_publish *m = &o->message->message;
     struct block *block = o->give_body && out->route.count > 0 ? o->give_body(p->config.ctx, m) : NULL;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The one call with which a protocol or a link publishes a message. It answers sent, wait or refused.
+// The one call with which a protocol, a link or HTTP publishes a message. It answers sent, wait or refused.
 //
 // The checks run in this order, so that nothing is routed by bindings from before a wait, and a message that
 // is refused uses up no rate:
@@ -36,8 +36,10 @@ enum offer_reason {
 struct offer {
     // It may be NULL with `is_kept`, if the caller has checked the permissions and routes it later.
     struct publication *message;
-    uint64_t bytes;       // Its size, for the rates.
-    bool can_be_refused;  // The sender would learn of a refusal by the quota.
+    uint64_t bytes;                 // Its size, for the rates.
+    bool can_be_refused;            // The sender would learn of a refusal by the quota.
+    bool cannot_be_blocked;         // A full vhost refuses it, whatever its overflow is.
+    struct admission_gate *quotas;  // Of a publisher without a session. May be NULL.
     // The caller stops its sender before a message begins, so checks 1 and 2 are behind this one.
     bool is_taken_in;
     bool is_paid;      // An earlier offer of this message has been charged to the rates.
@@ -60,9 +62,12 @@ struct offer_result {
     struct session_error error;
 };
 
-// The publisher must have a session.
 MUST_USE enum offer_answer publisher_offer(struct publisher *p, const struct offer *o,
                                            struct offer_result *out);
+// The same checks for `count` messages that name their stream, and so have no route and no struct publisher.
+// The caller has checked the permission, says whether it lacks room, and stores them after OFFER_SENT.
+MUST_USE enum offer_answer session_offer(const struct session *session, uint32_t count, bool is_full,
+                                         const struct offer *o, struct offer_result *out);
 // Only checks 1 and 2, for a caller that has work to do before it can offer the message.
 enum offer_reason publisher_obstacle(const struct publisher *p);
 bool publisher_is_full(const struct publisher *p);  // Accepts NULL.

@@ -461,6 +461,8 @@ bool publisher_shared_is_led(struct publisher *p, uint64_t group)
 
 // ---- the turn -----------------------------------------------------------------------------------
 
+// This list shares out the turn's time, and is no budget's line. Each sender waits for something of its own:
+// the answers to its copies, or one queue of its route. In a line, the first would hold up all others.
 // Those that got no time in this turn are the first in the next.
 static void serve_waiting(struct shared_sessions *all)
 {

@@ -10,12 +10,13 @@
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/messages/properties.h"
 #include "node/session/admission.h"
-#include "node/session/publisher_queue.h"
+#include "node/session/offer.h"
 #include <stdlib.h>
 
 struct publish {
     struct mgmt_request *request;
     struct publisher *publisher;
+    struct admission_gate *admission;  // Owned. NULL if no quota applies.
     struct mgmt_timer timer;
     bool is_routed;
 };
@@ -23,6 +24,7 @@ struct publish {
 static void end(struct publish *p)
 {
     publisher_destroy(p->publisher);
+    admission_destroy(p->admission);
     free(p);
 }
 
@@ -48,8 +50,47 @@ static void on_timeout(void *ctx)
     end(p);
 }
 
-static bool admit(struct mgmt_request *r, uint64_t bytes, struct admission_gate **held);
+static void publish_message(struct mgmt_request *r, struct admission_gate *admission);
 
+static void on_rate_allows(void *ctx)
+{
+    struct publish *p = ctx;
+    struct mgmt_request *r = p->request;
+    struct admission_gate *admission = p->admission;
+    p->admission = NULL;
+    end(p);
+    publish_message(r, admission);
+}
+
+static void fail_over_quota(struct mgmt_request *r, const char *why)
+{
+    mgmt_answer(r, json_pack("{s:i, s:o, s:s}", "exit", EXIT_TEMPFAIL, "error", json_text(why), "cause",
+                             "over_quota"));
+}
+
+// A request has a deadline, so it fails where a connection would wait for long.
+static void refuse(const struct publish *p, const struct offer_result *result)
+{
+    struct mgmt_request *r = p->request;
+    assert(result->reason != OFFER_FULL);  // The publisher is new.
+    if (result->reason == OFFER_ALARM) {
+        mgmt_fail(r, RC_BUSY, EXIT_TEMPFAIL, "publishing is blocked by a memory or disk alarm");
+    } else if (result->reason == OFFER_RATE) {
+        fail_over_quota(r, "a publish rate would hold the message back for too long");
+    } else if (result->reason == OFFER_OVER_QUOTA && admission_refuses(p->admission)) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "Unable to publish message: %s",
+                  admission_status_of(p->admission).reason);
+    } else if (result->reason == OFFER_OVER_QUOTA) {
+        fail_over_quota(r, admission_status_of(p->admission).reason);
+    } else if (result->error.code != REPLY_ACCESS_REFUSED) {
+        const enum rc cause = result->error.code == REPLY_NOT_FOUND ? RC_NOT_FOUND : RC_INVALID;
+        mgmt_fail(r, cause, EXIT_DATAERR, "%s", result->error.text);
+    } else if (!request_must_wait(r)) {
+        mgmt_fail(r, RC_DENIED, EXIT_DATAERR, "%s", result->error.text);
+    }
+}
+
+// Takes `*admission`.
 static void send_message(struct mgmt_request *r, struct client_message *message,
                          struct admission_gate **admission)
 {
@@ -57,6 +98,8 @@ static void send_message(struct mgmt_request *r, struct client_message *message,
     message->user = request_principal(r);
     struct publish *p = mem_zalloc(sizeof(*p));
     p->request = r;
+    p->admission = *admission;
+    *admission = NULL;
     p->publisher =
         publisher_create(sessions, &(struct publisher_config){.vhost = span_str(request_vhost_name(r)),
                                                               .user = request_caller(r),
@@ -64,30 +107,21 @@ static void send_message(struct mgmt_request *r, struct client_message *message,
                                                               .confirmed = on_confirmed,
                                                               .ctx = p});
     struct publication publication;
-    struct publisher_route route;
-    struct session_error error;
-    if (!publication_prepare(sessions, message, &publication, &error) ||
-        publisher_route(p->publisher, &publication, &route, &error) != PUBLISH_OK) {
-        const enum rc cause = error.code == REPLY_NOT_FOUND        ? RC_NOT_FOUND
-                              : error.code == REPLY_ACCESS_REFUSED ? RC_DENIED
-                                                                   : RC_INVALID;
-        if (cause != RC_DENIED || !request_must_wait(r)) {
-            mgmt_fail(r, cause, EXIT_DATAERR, "%s", error.text);
-        }
+    const struct offer offer = {.message = &publication,
+                                .bytes = message->properties.len + message->body.len,
+                                .cannot_be_blocked = true,
+                                .quotas = p->admission,
+                                .resume = on_rate_allows,
+                                .resume_ctx = p};
+    struct offer_result result = {0};
+    if (publication_prepare(sessions, message, &publication, &result.error) &&
+        publisher_offer(p->publisher, &offer, &result) == OFFER_SENT) {
+        p->is_routed = publisher_route_is_routed(&result.route);
+        mgmt_after(r->mgmt, request_left_ms(r), on_timeout, p, &p->timer);
+    } else if (result.reason != OFFER_RATE || admission_wait_ms(p->admission) >= request_left_ms(r) / 2) {
+        refuse(p, &result);
         end(p);
-        return;
     }
-    if (*admission) {
-        const uint64_t bytes = message->properties.len + message->body.len;
-        if (!admit(r, bytes, admission)) {
-            end(p);
-            return;
-        }
-        publisher_note_payment(p->publisher, bytes);
-    }
-    p->is_routed = publisher_route_is_routed(&route);
-    publisher_send(p->publisher, &route, &publication.message, NULL);
-    mgmt_after(r->mgmt, request_left_ms(r), on_timeout, p, &p->timer);
 }
 
 static bool read_payload(json_t *body, struct buf *out, struct buf *why)
@@ -121,75 +155,11 @@ static bool check_sizes(struct mgmt_request *r, const struct client_message *m, 
     return why->len == 0;
 }
 
-// ---- quotas ----
-
-// A request that waits for a rate.
-struct throttled {
-    struct mgmt_request *request;
-    struct admission_gate *admission;
-};
-
-static void publish_message(struct mgmt_request *r, struct admission_gate *admission);
-
-static void on_rate_allows(void *ctx)
-{
-    const struct throttled t = *(struct throttled *)ctx;
-    free(ctx);
-    publish_message(t.request, t.admission);
-}
-
-static void fail_over_quota(struct mgmt_request *r, const char *why)
-{
-    mgmt_answer(r, json_pack("{s:i, s:o, s:s}", "exit", EXIT_TEMPFAIL, "error", json_text(why), "cause",
-                             "over_quota"));
-}
-
-static void refuse_for_quota(struct mgmt_request *r, struct admission_gate *a)
-{
-    const struct admission_status status = admission_status_of(a);
-    if (!status.is_held) {
-        fail_over_quota(r, "a publish rate would hold the message back for too long");
-        return;
-    }
-    admission_count_refused(a, 1);
-    if (status.rejects) {
-        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "Unable to publish message: %s", status.reason);
-    } else {
-        fail_over_quota(r, status.reason);
-    }
-}
-
-// False: the request has been answered, or it will be run again and `*held` has been taken for that.
-static bool admit(struct mgmt_request *r, uint64_t bytes, struct admission_gate **held)
-{
-    if (admission_is_held(*held)) {
-        refuse_for_quota(r, *held);
-        return false;
-    }
-    struct throttled *t = mem_alloc(sizeof(*t));
-    *t = (struct throttled){r, *held};
-    const bool has_paid = admission_pay(t->admission, 1, bytes, on_rate_allows, t);
-    if (!has_paid && admission_wait_ms(t->admission) < request_left_ms(r) / 2) {
-        *held = NULL;
-        return false;
-    }
-    if (!has_paid) {
-        refuse_for_quota(r, t->admission);
-    }
-    free(t);
-    return has_paid;
-}
-
 // ---- the request ----
 
 // Takes the admission, which may be NULL.
 static void publish_message(struct mgmt_request *r, struct admission_gate *admission)
 {
-    if (r->mgmt->config.alarms->all != 0) {
-        mgmt_fail(r, RC_BUSY, EXIT_TEMPFAIL, "publishing is blocked by a memory or disk alarm");
-        admission_destroy(admission);
-        return;
-    }
     struct span exchange, key;
     struct buf properties = {0}, payload = {0}, why = {0};
     json_t *body = request_document_kept(r, &why);

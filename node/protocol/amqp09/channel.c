@@ -19,7 +19,6 @@ struct channel *channel_create(struct amqp09_client *c, uint16_t number)
     list_init(&ch->link);
     list_init(&ch->ready_link);
     list_init(&ch->held_link);
-    list_init(&ch->throttled_link);
     map_init_bytes(&ch->consumers_by_tag);
     map_init_u64(&ch->consumers);
     channel_queues_create(ch);
@@ -290,7 +289,7 @@ static void process(struct channel *ch, uint8_t type, struct span payload)
 static bool must_wait(const struct channel *ch)
 {
     return ch->pending || !channel_is_open(ch) ||
-           !list_is_empty(&ch->throttled_link) || (ch->is_publisher_full && publisher_is_behind(ch->publisher));
+           budget_is_waiting(&ch->rate_waiter) || (ch->is_publisher_full && publisher_is_behind(ch->publisher));
 }
 
 // Any method but a publish may depend on the publishes before it. The channel may have to wait afterwards.

@@ -128,7 +128,7 @@ struct channel {
     struct list link;             // connection.channel_list, or amqp09.graves
     struct list ready_link;       // amqp09.ready
     struct list held_link;        // connection.held
-    struct list throttled_link;   // connection.throttled
+    struct budget_waiter rate_waiter;  // connection.throttled
     struct amqp09_client *connection;
     uint64_t serial;  // Unique in the worker: numbers are reused, serials are not.
     uint16_t number;
@@ -415,4 +415,5 @@ void channel_publish_again(struct channel *ch);
 
 // channel_rate.c. False: the channel must wait in `throttled`, behind the others or for the vhost.
 MUST_USE bool channel_may_use_rate(struct channel *ch);
+void channel_await_rate(struct channel *ch);
 void channel_leave_rate(struct channel *ch);

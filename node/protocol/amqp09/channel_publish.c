@@ -393,7 +393,7 @@ static void complete(struct channel *ch, struct span body)
     const bool has_turn = !connection_has_rates(conn) || channel_may_use_rate(ch);
     const enum offer_answer answer = has_turn ? connection_publish(conn, ch->publisher, &offer, &result) : OFFER_WAITS;
     if (answer == OFFER_WAITS) {
-        list_add_tail(&ch->connection->throttled, &ch->throttled_link);
+        channel_await_rate(ch);
         keep(ch, body);
     } else if (answer == OFFER_SENT) {
         accepted(ch, &in, m.message.header, &result);

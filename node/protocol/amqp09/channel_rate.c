@@ -5,30 +5,51 @@
 // frames that have waited behind an operation, and they use that place in turn.
 #include "node/protocol/amqp09/service.h"
 
+static struct budget_waiter *first_in(const struct budget_line *line)
+{
+    return budget_line_is_empty(line) ? NULL : list_entry(line->waiters.next, struct budget_waiter, link);
+}
+
+static void on_turn(struct budget_waiter *w)
+{
+    struct channel *ch = container_of(w, struct channel, rate_waiter);
+    channel_publish_again(ch);
+    if (budget_is_waiting(w)) {
+        return;
+    }
+    budget_leave(w);
+    if (channel_is_open(ch) && !ch->pending) {
+        channel_go_on_later(ch);
+    }
+}
+
 bool channel_may_use_rate(struct channel *ch)
 {
-    assert(list_is_empty(&ch->throttled_link));
-    return list_is_empty(&ch->connection->throttled) && amqp09_readmit(ch->connection, ch);
+    assert(!budget_is_waiting(&ch->rate_waiter));
+    const bool has_turn = ch->rate_waiter.ticket != 0 || budget_line_is_empty(&ch->connection->throttled);
+    return has_turn && amqp09_readmit(ch->connection, ch);
+}
+
+void channel_await_rate(struct channel *ch)
+{
+    budget_line_admits(&ch->connection->throttled, false, &ch->rate_waiter, on_turn);
 }
 
 void channel_leave_rate(struct channel *ch)
 {
-    if (ch->connection->throttled.next == &ch->throttled_link) {
+    if (first_in(&ch->connection->throttled) == &ch->rate_waiter) {
         connection_cancel_admission(&ch->connection->conn);
     }
-    list_remove(&ch->throttled_link);
+    budget_leave(&ch->rate_waiter);
 }
 
+// One that must wait on is the first again, which ends the round.
 void amqp09_retry_throttled(struct connection *conn)
 {
-    struct list channels;
-    list_init(&channels);
-    list_splice(&channels, &amqp09_client_of(conn)->throttled);
-    for (struct list *item; (item = list_pop(&channels));) {
-        struct channel *ch = list_entry(item, struct channel, throttled_link);
-        channel_publish_again(ch);
-        if (channel_is_open(ch) && !ch->pending && list_is_empty(&ch->throttled_link)) {
-            channel_go_on_later(ch);
-        }
+    struct budget_line *line = &amqp09_client_of(conn)->throttled;
+    const struct budget_waiter *woken = NULL;
+    while (first_in(line) && first_in(line) != woken) {
+        woken = first_in(line);
+        budget_line_wake(line);
     }
 }

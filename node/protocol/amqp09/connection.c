@@ -497,7 +497,7 @@ struct amqp09_client *amqp09_client_create(struct amqp09 *s, const struct connec
     c->frame_max = s->config.initial_frame_max != 0 ? s->config.initial_frame_max : INITIAL_FRAME_MAX;
     c->payload_max = c->frame_max;
     list_init(&c->held);
-    list_init(&c->throttled);
+    budget_line_init(&c->throttled);
     list_init(&c->channel_list);
     map_init_u64(&c->channels);
     list_add_tail(&s->connections, &c->link);

@@ -52,7 +52,7 @@ struct amqp09_client {
     uint32_t payload_max;  // Largest frame payload accepted now.
     uint32_t throttles;    // Reasons for PAUSE_FLOW: full sessions, too many waiting frames.
     bool has_much_waiting; // The frames behind its channels' operations count in `throttles`.
-    struct list throttled; // channel.throttled_link: the first one has the place in the rate's queue.
+    struct budget_line throttled;  // channel.rate_waiter: the first one has the place in the rate's queue.
     struct list held;      // channel.held_link: contents that point into the input being parsed.
 
     struct taken_mark *marks;  // Ring.

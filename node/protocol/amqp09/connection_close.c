@@ -225,7 +225,7 @@ static void on_hangup(struct amqp09_client *c)
 
 static void on_timeout(struct amqp09_client *c)
 {
-    if (c->state == AMQP09_LEAVING && c->conn.peer == PEER_PRESENT && !list_is_empty(&c->throttled)) {
+    if (c->state == AMQP09_LEAVING && c->conn.peer == PEER_PRESENT && !budget_line_is_empty(&c->throttled)) {
         amqp09_note_progress(c);  // A rate may take any time.
         return;
     }

@@ -39,17 +39,11 @@ static void resume_if_capacity(struct stream_client *c)
     }
 }
 
-static bool waits_to_publish(struct client_publisher *p)
+static bool is_full(const struct client_publisher *p)
 {
     struct stream_client *c = p->client;
-    if (session_service_alarms(c->session.service) != 0) {
-        client_wait(c, CLIENT_WAITS_FOR_ALARM);
-    } else if (c->unconfirmed >= c->server->config.initial_credits ||
-               stream_publisher_is_full(p->publisher) ||
-               (c->unconfirmed > 0 && budget_is_spent(client_budget(c), BUDGET_PUBLISHES))) {
-        client_wait(c, CLIENT_WAITS_FOR_CAPACITY);
-    }
-    return c->wait != CLIENT_WAITS_NOT;
+    return c->unconfirmed >= c->server->config.initial_credits || stream_publisher_is_full(p->publisher) ||
+           (c->unconfirmed > 0 && budget_is_spent(client_budget(c), BUDGET_PUBLISHES));
 }
 
 // A refused message of a named publisher would be taken for a duplicate once a later one has been stored.
@@ -363,6 +357,25 @@ static uint32_t publish_valid(struct client_publisher *p, const struct stream_co
     return count;
 }
 
+// If it returns false, the frame has been answered or the connection waits.
+static bool may_publish(struct client_publisher *p, const struct stream_command *command,
+                        struct offer_result *result)
+{
+    struct stream_client *c = p->client;
+    const uint32_t count = command->messages.count;
+    struct offer offer = {.bytes = command->messages.bytes.len, .can_be_refused = can_be_refused(p)};
+    const enum offer_answer answer = connection_offer(&c->conn, count, is_full(p), &offer, result);
+    if (answer == OFFER_REFUSED) {
+        p->errored += count;
+        reject(c, command, reader_of(command->messages.bytes), count, STREAM_CODE_PRECONDITION_FAILED);
+    } else if (result->reason == OFFER_ALARM) {
+        client_wait(c, CLIENT_WAITS_FOR_ALARM);
+    } else if (result->reason == OFFER_FULL) {
+        client_wait(c, CLIENT_WAITS_FOR_CAPACITY);
+    }
+    return answer == OFFER_SENT;
+}
+
 void handle_publish(struct stream_client *c, const struct stream_command *command)
 {
     struct reader r = reader_of(command->messages.bytes);
@@ -385,17 +398,8 @@ void handle_publish(struct stream_client *c, const struct stream_command *comman
                is_unavailable ? STREAM_CODE_NOT_AVAILABLE : STREAM_CODE_NO_PUBLISHER);
         return;
     }
-    if (waits_to_publish(p)) {
-        return;
-    }
-    if (can_be_refused(p) && admission_refuses(c->session.admission)) {
-        admission_count_refused(c->session.admission, command->messages.count);
-        p->errored += command->messages.count;
-        reject(c, command, r, command->messages.count, STREAM_CODE_PRECONDITION_FAILED);
-        return;
-    }
-    const bool has_rates = connection_has_rates(&c->conn);
-    if (has_rates && !connection_pay(&c->conn, command->messages.count, command->messages.bytes.len)) {
+    struct offer_result result;
+    if (!may_publish(p, command, &result)) {
         return;
     }
     const uint32_t count = publish_valid(p, command, &r);
@@ -413,7 +417,7 @@ void handle_publish(struct stream_client *c, const struct stream_command *comman
             "connection %s: publisher %u sent a sub-batch whose count, size or compression is not valid",
             c->session.name, p->id);
     }
-    if (refused > 0 && has_rates) {
+    if (refused > 0 && result.paid_bytes > 0) {
         connection_refund(&c->conn, refused, reader_left(&r));
     }
     p->errored += refused;

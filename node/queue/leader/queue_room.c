@@ -6,6 +6,11 @@
 //
 // The queue waits in turn: in the line of its flood (consensus/host/host_share.h), or among the worker's full
 // queues. Those are checked in every turn, since other threads free that room.
+//
+// What has arrived beyond BUDGET_LEADER_WAITS is dropped, and asked for again when there is room. It cannot
+// wait in the lane, which also carries the settles that make room and the commands of other queues. Credit
+// for each session would cost a quiet publisher a round trip, and a session must be able to resend after a
+// loss anyway.
 #include "consensus/host/host_share.h"
 #include "node/queue/leader/queue_leader.h"
 
