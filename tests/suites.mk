@@ -5,7 +5,8 @@ QUEUE_TYPE_DIRS := node/queue $(patsubst %/,%,$(sort $(dir $(wildcard node/queue
 	consensus/chunklog consensus/follow node/carrier proto gen
 with_queue_types = $(1) $(if $(filter node/queue% node/broker node/session node/protocol/%,$(1)),$(QUEUE_TYPE_DIRS)) \
 	$(if $(filter consensus,$(1)),consensus/follow) $(if $(filter node/session,$(1)),node/auth node/broker) \
-	$(if $(filter node/protocol/%,$(1)),node/connection) $(if $(filter node/broker node/session,$(1)),$(filter node/broker/%,$(DIRS)))
+	$(if $(filter node/protocol/% node/connection,$(1)),node/connection node/spill) \
+	$(if $(filter node/broker node/session,$(1)),$(filter node/broker/%,$(DIRS)))
 # "// links: all" stands for every folder.
 with_all = $(if $(filter all,$(1)),$(DIRS) gen,$(call with_queue_types,$(1)))
 # "// links: world" adds the simulator's whole nodes (tests/sim/node/world.h).

@@ -42,6 +42,7 @@ struct seen {
 
 struct monitor {
     _Atomic uint64_t shared_watermark_bytes;  // A copy of now.memory_limit. It guards no other memory.
+    _Atomic uint64_t shared_disk_limit_bytes;  // The same for now.disk_limit.
     struct monitor_config config;
     struct volumes volumes;  // Constant.
     uv_timer_t timer;
@@ -67,6 +68,7 @@ static void apply_limits(struct monitor *m)
     m->now.memory_limit = alarm_limit_bytes(&m->now.limits.memory, m->now.memory_total);
     atomic_store_explicit(&m->shared_watermark_bytes, m->now.memory_limit, memory_order_relaxed);
     m->now.disk_limit = alarm_limit_bytes(&m->now.limits.disk_free, m->now.memory_total);
+    atomic_store_explicit(&m->shared_disk_limit_bytes, m->now.disk_limit, memory_order_relaxed);
 }
 
 // A reading that has failed in part never raises the total.
@@ -292,6 +294,11 @@ void monitor_begin(struct monitor *m, uv_loop_t *loop)
     look(m, true);
     tell(m, NULL);
     on_async(&m->async);  // What came before there was a loop to wake.
+}
+
+uint64_t monitor_disk_limit_bytes(const struct monitor *m)
+{
+    return atomic_load_explicit(&m->shared_disk_limit_bytes, memory_order_relaxed);
 }
 
 uint64_t monitor_watermark_bytes(const struct monitor *m)

@@ -44,3 +44,5 @@ uint64_t monitor_files_open(const struct monitor *m);
 struct host_probe *monitor_host_probe(struct monitor *m);
 // Any thread: the memory limit that is in force.
 uint64_t monitor_watermark_bytes(const struct monitor *m);
+// Any thread: the same for the free disk space.
+uint64_t monitor_disk_limit_bytes(const struct monitor *m);

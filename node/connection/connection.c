@@ -18,6 +18,7 @@ const char *connection_cause_text(enum connection_cause cause)
         [CAUSE_STUCK] = "the client has read nothing for 30 s, and other consumers need the memory",
         [CAUSE_WITHHELD] = "the client has taken no delivery for 30 s, and other clients need the memory",
         [CAUSE_UNFINISHED] = "a message has been unfinished for 30 s, and other clients need its memory",
+        [CAUSE_DAMAGED] = "its output was damaged in the temporary file on this node's disk",
     };
     assert(cause < sizeof(TEXTS) / sizeof(TEXTS[0]));
     return TEXTS[cause];
@@ -29,7 +30,7 @@ void connection_check_invariants(const struct connection *c)
     assert(c->out_pos <= c->out.len);
     assert((c->first_piece == NULL) == (c->piece_bytes == 0));
     assert((c->socket == NULL) == (c->state == CONNECTION_DETACHED));
-    assert(list_is_empty(&c->partial_link) == (c->partial_charged == 0));
+    assert((c->partial == NULL) == (c->partial_charged == 0));
     assert(!connection_is_starved(c) || c->is_full);
     assert(c->is_handling || c->state == CONNECTION_OPEN || connection_input_waiting(c) == 0);
     assert(c->state != CONNECTION_REFUSING || c->timeout_at != UINT64_MAX);
@@ -68,7 +69,6 @@ void connection_init(struct connection *c, struct connection_set *set, const str
                              .is_reading = true};
     list_init(&c->due_link);
     list_init(&c->holding_link);
-    list_init(&c->partial_link);
     c->heard_at = c->sent_at = connection_now(c);
     connection_size_window(c);
 }
@@ -119,7 +119,7 @@ void connection_end_for(struct connection *c, enum connection_cause cause)
         return;
     }
     // An orderly close would wait behind output that this peer will never take.
-    const bool must_reset = cause == CAUSE_UNREAD || cause == CAUSE_STUCK ||
+    const bool must_reset = cause == CAUSE_UNREAD || cause == CAUSE_STUCK || cause == CAUSE_DAMAGED ||
                             (cause == CAUSE_SILENT && connection_output_waiting(c) > 0);
     const uint64_t unfinished_before = c->unfinished_bytes;
     if (c->state == CONNECTION_REFUSING) {

@@ -9,13 +9,14 @@
 // Thread: the worker's. Nothing here touches a socket or frees the protocol's struct.
 #pragma once
 #include "node/base/block.h"
-#include "node/base/budget.h"
+#include "node/base/budget_grant.h"
 #include "node/base/env.h"
 #include "node/base/list.h"
 #include "node/net/protocol.h"
 
 struct connection;
 struct session;
+struct spill;
 
 enum {
     CONNECTION_STALL_MS = 30000,   // How long a peer may make no progress while that holds something up.
@@ -50,6 +51,7 @@ enum connection_cause {
     CAUSE_STUCK,       // It has read next to nothing for that long, and others need the memory.
     CAUSE_WITHHELD,    // It has taken no withheld delivery for that long, and others need the memory.
     CAUSE_UNFINISHED,  // A large message has hardly grown for that long, and BUDGET_PARTIAL is spent.
+    CAUSE_DAMAGED,     // Output that was spilled to disk cannot be read back.
 };
 // A sentence for the log, such as "missed heartbeats from the client".
 const char *connection_cause_text(enum connection_cause cause);
@@ -82,9 +84,9 @@ struct connection_ops {
     void (*heartbeat)(struct connection *c);
     // Says goodbye in the protocol's way. It is called in any state before CONNECTION_CLOSED, and once at
     // most for CAUSE_HANGUP. Unless the protocol has closed the connection or a timeout is set when it
-    // returns, the connection is closed for it. It is reset in any case after CAUSE_UNREAD and CAUSE_STUCK,
-    // and after CAUSE_SILENT if output was waiting. For CAUSE_UNFINISHED it is enough to drop the message
-    // instead.
+    // returns, the connection is closed for it. It is reset in any case after CAUSE_UNREAD, CAUSE_STUCK and
+    // CAUSE_DAMAGED, and after CAUSE_SILENT if output was waiting. For CAUSE_UNFINISHED it is enough to drop
+    // the message instead.
     void (*close)(struct connection *c, enum connection_cause cause);
 
     // Everything from here on is optional.
@@ -136,6 +138,9 @@ struct connection_io {
     void (*close)(void *socket, bool is_abrupt);
     uint32_t (*probe)(void *socket, bool is_on);  // As client_socket_probe. May be NULL.
     uint32_t (*unsent)(void *socket);             // As socket_unsent_bytes. May be NULL.
+    // These parts, which begin at `offset` in the output, may be shown in other parts from now on. May be
+    // NULL.
+    void (*spilling)(void *socket, size_t offset, const struct span *parts, size_t count);
 };
 
 // ---- the connections of one worker, of all protocols and links ----
@@ -144,12 +149,13 @@ struct connection_set {
     struct budget *budget;
     const struct clock *clock;
     struct gate *gate;        // The owner sets it. May be NULL.
+    struct spills *spills;    // The same.
+    struct list spillable;    // In place of `holding`, while some of that output could be spilled.
     struct list due;          // connection.due_link: they run in the next turn.
     struct list holding;      // connection.holding_link: much output waits, so they may be stuck.
-    struct list partials;     // connection.partial_link: they have unfinished messages, oldest first.
+    struct list partials;     // connection_partial.link: they have unfinished messages, oldest first.
     uint64_t stuck_check_at;  // When `holding` is looked at next, while memory is needed.
     bool is_memory_wanted;    // See connection_want_memory.
-    bool has_paused_partials;
     bool may_have_starved;
     struct budget_line starved[BUDGET_SIZE_CLASSES];  // Their large deliveries wait for memory (reserve.c).
 };
@@ -169,8 +175,9 @@ struct connection {
     void *socket;  // NULL once it is detached.
     struct connection_set *set;
     struct session *session;  // Its bytes are counted there. May be NULL.
-    struct list due_link, holding_link, partial_link;
-    struct connection_claim *claim;  // NULL unless it has lacked memory (reserve.c). Owned.
+    struct list due_link, holding_link;
+    struct connection_partial *partial;  // NULL unless it has unfinished messages. Owned.
+    struct connection_claim *claim;      // NULL unless it has lacked memory (reserve.c). Owned.
     enum connection_state state;
     enum connection_peer peer;
 
@@ -180,7 +187,6 @@ struct connection {
     const uint8_t *input_end;   // Of the bytes that are being handled; NULL at other times.
     uint64_t kept_bytes;        // See connection_keep_input.
     uint64_t unfinished_bytes;  // See connection_keep_unfinished.
-    uint64_t partial_mark;      // The length of the unfinished messages when they last made progress.
 
     uint64_t handled_bytes;             // Of all frames so far.
     uint64_t passed_bytes;              // So much of the input has passed the gate.
@@ -192,6 +198,8 @@ struct connection {
     struct connection_piece *first_piece, *last_piece;  // Shared bytes that go between those of `out`.
     size_t piece_bytes;                                 // Of the pieces, not yet taken.
     size_t charged_piece_bytes;                         // Those of them that their owners have charged.
+    size_t spilled_piece_bytes;                         // Those that lie in spills, which charge themselves.
+    size_t spilled_withheld_bytes;                      // The same for `withheld_bytes`.
     size_t delivery_bytes;    // What waited after the latest delivery; 0 once there is room again.
     uint64_t withheld_bytes;  // See connection_keep_withheld.
     uint64_t dropped_bytes;   // Output that was discarded, and that the peer has therefore never seen.
@@ -223,6 +231,7 @@ struct connection {
     bool is_limited : 1;      // A limit has paused it, and it has not caught up since.
     bool is_release_due : 1;  // `release` is called when a publish next waits.
     bool has_released : 1;    // `release` was called, so acknowledgements may name what is gone.
+    bool is_spillable : 1;    // It is in that list of its set.
     bool copies_bodies : 1;   // Each frame must be in one part, because a WebSocket compresses it.
 };
 
@@ -267,6 +276,11 @@ void connection_keep_unfinished(struct connection *c, uint64_t bytes);
 // Deliveries that wait for the peer's credit or window (BUDGET_OUTPUT). A smaller number than before counts
 // as progress. See CAUSE_WITHHELD.
 void connection_keep_withheld(struct connection *c, uint64_t bytes);
+// Gives a spill (node/spill/spill.h) of `head` and `body` for such a delivery, or NULL if the protocol must
+// keep them itself because they are small. Its length belongs in the next connection_keep_withheld.
+struct spill *connection_withhold(struct connection *c, struct span head, struct span body);
+void connection_release_withheld(struct connection *c,
+                                 struct spill **s);  // `*s` may be NULL, and becomes so.
 
 // Whether a client may hold `bytes` for commits, of which `charged` are in BUDGET_TRANSACTIONS already. It
 // may unless that is more than 64 KiB and the others alone exceed the share. The protocol bounds `bytes`
@@ -285,6 +299,8 @@ void connection_put_shared(struct connection *c, struct span bytes, void (*relea
 // The same for bytes that many connections send, and that their owner has charged to BUDGET_OUTPUT once.
 void connection_put_charged(struct connection *c, struct span bytes, void (*release)(void *owner),
                             void *owner);
+// The same for the next part of a withheld delivery. `s` may be NULL if `len` is 0.
+void connection_put_withheld(struct connection *c, struct spill *s, size_t pos, size_t len);
 // Has everything that was appended written. Replies that pile up behind the deliveries pause the input.
 void connection_send(struct connection *c);
 // The same if what was appended last is a delivery.
@@ -303,8 +319,8 @@ static inline bool connection_has_room(const struct connection *c)
 
 // Whether a delivery of about this size may be added, as `takes` of struct queue_callbacks asks. If it
 // returns false, connection_has_room is false too, and `room_changed` follows when that ends. A large
-// delivery that is refused for lack of memory leaves the connection starved, and for its sake stuck ones of
-// any protocol are closed.
+// delivery that is refused for lack of memory leaves the connection starved until other output has been
+// spilled. `bytes` may be BUDGET_GRANTED.
 bool connection_takes(struct connection *c, uint64_t bytes);
 // For a message that is dropped if it cannot go out now. If this returns false, it wants memory as below.
 bool connection_has_memory_for(struct connection *c, uint64_t bytes);
@@ -342,6 +358,8 @@ void connection_stop_output(struct connection *c);
 void connection_input(struct connection *c, struct span bytes);
 bool connection_hangup(struct connection *c, enum hangup how);  // False: detach it now.
 int connection_output(const struct connection *c, struct output_part *parts, int max);
+// Whether output waits and none can be shown. `want_flush` follows when that ends.
+bool connection_awaits_disk(const struct connection *c);
 void connection_output_taken(struct connection *c, size_t bytes);
 uint64_t connection_deadline(const struct connection *c);
 void connection_tick(struct connection *c);

@@ -167,8 +167,9 @@ void connection_keep_unfinished(struct connection *c, uint64_t bytes)
     }
     const bool has_grown = bytes > c->unfinished_bytes;
     const uint64_t charged = c->partial_charged - c->unfinished_bytes + bytes;
-    if (!has_grown) {  // What a finished message had brought still counts as growth, and no more than that.
-        c->partial_mark -= min_u64(c->partial_mark, c->unfinished_bytes - bytes);
+    // What a finished message had brought still counts as growth, and no more than that.
+    if (!has_grown && c->partial) {
+        c->partial->mark -= min_u64(c->partial->mark, c->unfinished_bytes - bytes);
     }
     c->unfinished_bytes = bytes;
     connection_charge_partial(c, charged, has_grown);
@@ -266,9 +267,9 @@ static void handle(struct connection *c, struct span fresh)
     }
     tidy_buffer(c);
     const size_t length = large_frame_length(c);
-    if (length_before > 0 && c->frames != frames_before) {
+    if (c->partial && length_before > 0 && c->frames != frames_before) {
         c->partial_checks = CONNECTION_MOVED;
-        c->partial_mark = connection_partial_length(c);
+        c->partial->mark = connection_partial_length(c);
     }
     charge(c, length > 0 && length != length_before && !c->has_backlog);
     update_reading(c);

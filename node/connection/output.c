@@ -7,7 +7,7 @@
 // in a write, until two windows of replies wait behind the deliveries.
 //
 // Deliveries that were on their way are still taken while the budget has room. When it is spent, large ones
-// depend on reserve.c.
+// depend on reserve.c, and spilled.c frees the memory of slow peers.
 #include "node/connection/parts.h"
 #include "node/session/session.h"
 #include <stdlib.h>
@@ -17,16 +17,23 @@ enum {
     COMPACT_BYTES = 256 << 10,  // The taken part of the buffer is dropped from this size on.
 };
 
-struct connection_piece {
-    struct connection_piece *next;
-    uint64_t at;        // It goes before the byte of `out` with this number, counted from the very first.
-    struct span bytes;  // What is left of it.
-    void (*release)(void *owner);
-    void *owner;
-    bool is_charged;  // By its owner, and so not by the connection.
-};
-
 // ---- pieces ----
+
+static void append(struct connection *c, struct connection_piece piece)
+{
+    struct connection_piece *p = mem_alloc(sizeof(*p));
+    *p = piece;
+    p->at = c->out_gone + c->out.len;
+    if (c->first_piece) {
+        c->last_piece->next = p;
+    } else {
+        c->first_piece = p;
+    }
+    c->last_piece = p;
+    c->piece_bytes += p->bytes.len;
+    c->charged_piece_bytes += p->is_charged ? p->bytes.len : 0;
+    c->spilled_piece_bytes += p->spill ? p->bytes.len : 0;
+}
 
 static void put_piece(struct connection *c, struct span bytes, void (*release)(void *owner), void *owner,
                       bool is_charged)
@@ -36,20 +43,17 @@ static void put_piece(struct connection *c, struct span bytes, void (*release)(v
         release(owner);
         return;
     }
-    struct connection_piece *p = mem_alloc(sizeof(*p));
-    *p = (struct connection_piece){.at = c->out_gone + c->out.len,
-                                   .bytes = bytes,
-                                   .release = release,
-                                   .owner = owner,
-                                   .is_charged = is_charged};
-    if (c->first_piece) {
-        c->last_piece->next = p;
-    } else {
-        c->first_piece = p;
+    append(c, (struct connection_piece){
+                  .bytes = bytes, .release = release, .owner = owner, .is_charged = is_charged});
+}
+
+void connection_put_withheld(struct connection *c, struct spill *s, size_t pos, size_t len)
+{
+    assert(pos + len <= spill_length(s));
+    if (len > 0) {
+        append(c, (struct connection_piece){.bytes.len = len, .spill = spill_hold(s), .spill_pos = pos});
+        connection_seek_spill(c);
     }
-    c->last_piece = p;
-    c->piece_bytes += bytes.len;
-    c->charged_piece_bytes += is_charged ? bytes.len : 0;
 }
 
 void connection_put_shared(struct connection *c, struct span bytes, void (*release)(void *owner), void *owner)
@@ -82,33 +86,62 @@ void connection_put_body(struct connection *c, struct span body)
     connection_put_part(c, block_of(body), body);
 }
 
+static void shorten_piece(struct connection *c, size_t bytes)
+{
+    struct connection_piece *p = c->first_piece;
+    p->bytes.len -= bytes;
+    c->piece_bytes -= bytes;
+    c->charged_piece_bytes -= p->is_charged ? bytes : 0;
+    if (p->spill) {
+        p->spill_pos += bytes;
+        c->spilled_piece_bytes -= bytes;
+    } else {
+        p->bytes.ptr += bytes;
+    }
+}
+
 static void drop_piece(struct connection *c)
 {
     struct connection_piece *p = c->first_piece;
+    shorten_piece(c, p->bytes.len);
     c->first_piece = p->next;
-    c->piece_bytes -= p->bytes.len;
-    c->charged_piece_bytes -= p->is_charged ? p->bytes.len : 0;
-    p->release(p->owner);
+    if (p->spill) {
+        spill_release(p->spill);
+    } else {
+        p->release(p->owner);
+    }
     free(p);
 }
 
 // ---- the charge and the window ----
 
+void connection_list_holder(struct connection *c, bool is_spillable)
+{
+    const bool holds_much =
+        is_spillable || connection_output_waiting(c) + c->withheld_bytes > BUDGET_WINDOW_MIN;
+    const bool was_listed = !list_is_empty(&c->holding_link);
+    if (holds_much == was_listed && is_spillable == c->is_spillable) {
+        return;
+    }
+    c->is_spillable = is_spillable;
+    list_remove(&c->holding_link);
+    if (holds_much && c->state < CONNECTION_CLOSED) {
+        list_add_tail(is_spillable ? &c->set->spillable : &c->set->holding, &c->holding_link);
+    }
+    if (!was_listed) {
+        c->stuck_checks = c->withheld_checks = CONNECTION_MOVED;
+    }
+}
+
 void connection_charge_output(struct connection *c)
 {
+    const size_t own_piece_bytes = c->piece_bytes - c->charged_piece_bytes - c->spilled_piece_bytes;
     budget_set(c->set->budget, BUDGET_OUTPUT, &c->out_charged,
-               c->out.cap + c->piece_bytes - c->charged_piece_bytes + c->withheld_bytes);
+               c->out.cap + own_piece_bytes + connection_withheld_memory(c));
     if (c->claim) {
         connection_charge_reserve(c);
     }
-    const bool holds_much = connection_output_waiting(c) + c->withheld_bytes > BUDGET_WINDOW_MIN;
-    if (holds_much == list_is_empty(&c->holding_link)) {
-        list_remove(&c->holding_link);
-        if (holds_much && c->state < CONNECTION_CLOSED) {
-            list_add_tail(&c->set->holding, &c->holding_link);
-            c->stuck_checks = c->withheld_checks = CONNECTION_MOVED;
-        }
-    }
+    connection_list_holder(c, connection_can_spill(c));
 }
 
 void connection_size_window(struct connection *c)
@@ -166,6 +199,9 @@ void connection_resume_if_room(struct connection *c)
 
 bool connection_takes(struct connection *c, uint64_t bytes)
 {
+    if (bytes == BUDGET_GRANTED) {
+        return c->state == CONNECTION_OPEN && c->peer == PEER_PRESENT;
+    }
     const uint64_t free_bytes = budget_window(c->set->budget, BUDGET_OUTPUT, UINT64_MAX);
     if (c->is_full && connection_output_waiting(c) >= free_bytes) {
         return false;
@@ -214,6 +250,22 @@ void connection_send_delivery(struct connection *c)
 
 // ---- the socket's side ----
 
+// Returns whether all of the piece is shown.
+static bool show_piece(const struct connection_piece *p, struct output_part *parts, int *count, int max)
+{
+    size_t shown = 0;
+    while (shown < p->bytes.len && *count < max) {
+        const struct span next = p->spill ? spill_peek(p->spill, p->spill_pos + shown) : p->bytes;
+        const size_t len = min_size(next.len, p->bytes.len - shown);
+        if (len == 0) {
+            break;
+        }
+        parts[(*count)++] = (struct output_part){.ptr = next.ptr, .len = len};
+        shown += len;
+    }
+    return shown == p->bytes.len;
+}
+
 int connection_output(const struct connection *c, struct output_part *parts, int max)
 {
     int count = 0;
@@ -224,10 +276,9 @@ int connection_output(const struct connection *c, struct output_part *parts, int
             parts[count++] = (struct output_part){.ptr = c->out.ptr + pos, .len = end - pos};
             pos = end;
         }
-        if (!p || count == max) {
+        if (!p || !show_piece(p, parts, &count, max)) {
             break;
         }
-        parts[count++] = (struct output_part){.ptr = p->bytes.ptr, .len = p->bytes.len};
     }
     return count;
 }
@@ -242,9 +293,7 @@ static void pass_over(struct connection *c, size_t bytes)
             c->out_pos += n;
             bytes -= n;
         } else if (bytes < p->bytes.len) {
-            p->bytes = span_of(p->bytes.ptr + bytes, p->bytes.len - bytes);
-            c->piece_bytes -= bytes;
-            c->charged_piece_bytes -= p->is_charged ? bytes : 0;
+            shorten_piece(c, bytes);
             bytes = 0;
         } else {
             bytes -= p->bytes.len;
@@ -277,6 +326,7 @@ void connection_output_taken(struct connection *c, size_t bytes)
         session_count_bytes(c->session, HISTORY_SENT, bytes);
     }
     pass_over(c, bytes);
+    connection_seek_spill(c);
     tidy_buffer(c);
     c->is_flush_wanted = connection_output_waiting(c) > 0;
     connection_charge_output(c);

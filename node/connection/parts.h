@@ -5,6 +5,7 @@
 #include "node/base/minmax.h"
 #include "node/base/units.h"
 #include "node/connection/connection.h"
+#include "node/spill/spill.h"
 
 enum {
     CONNECTION_CHECK_MS = 1000,
@@ -15,6 +16,30 @@ enum {
     // it.
     CONNECTION_KEEP_BYTES = 2 * LIMIT_CONNECTION_OUTPUT_BYTES,
 };
+
+struct connection_piece {
+    struct connection_piece *next;
+    uint64_t at;        // It goes before the byte of `out` with this number, counted from the very first.
+    struct span bytes;  // What is left of it. With a spill, only the length is set.
+    void (*release)(void *owner);
+    void *owner;
+    struct spill *spill;  // Held in place of an owner, or NULL.
+    size_t spill_pos;
+    bool is_charged;  // By its owner, and so not by the connection.
+};
+
+struct connection_partial {
+    struct connection *connection;
+    struct list link;
+    struct budget_waiter waiter;  // It waits during PAUSE_PARTIAL.
+    uint64_t mark;                // The length of the unfinished messages when they last made progress.
+};
+
+// What is withheld outside of spills.
+static inline uint64_t connection_withheld_memory(const struct connection *c)
+{
+    return c->withheld_bytes - min_u64(c->withheld_bytes, c->spilled_withheld_bytes);
+}
 
 // connection.c
 void connection_check_invariants(const struct connection *c);
@@ -40,13 +65,21 @@ void connection_check_limited(struct connection *c, uint64_t now_ns);
 // output.c
 void connection_size_window(struct connection *c);
 void connection_charge_output(struct connection *c);
+void connection_list_holder(struct connection *c, bool is_spillable);
 void connection_drop_output(struct connection *c);
 void connection_resume_if_room(struct connection *c);
 // What the socket has taken and the kernel has not sent. It may be megabytes, so a slow reader can go for
 // minutes without making room for another write.
 uint32_t connection_unsent(const struct connection *c);
 
+// spilled.c
+bool connection_can_spill(const struct connection *c);
+void connection_seek_spill(struct connection *c);  // The front of the output has changed.
+bool connection_set_can_spill(const struct connection_set *set);
+void connection_set_spill(struct connection_set *set);  // Only with `spills`.
+
 // reserve.c
+uint64_t *connection_reserve(const struct connection *c);            // The one that it uses, or NULL.
 bool connection_claim_memory(struct connection *c, uint64_t bytes);  // If it returns false, it is starved.
 bool connection_is_starved(const struct connection *c);
 void connection_charge_reserve(struct connection *c);  // Only with a claim.
@@ -65,7 +98,7 @@ void connection_note_traffic(struct connection *c, uint64_t count, uint64_t befo
 void connection_send_heartbeat(struct connection *c, uint64_t now_ns);  // If it can have one now.
 uint32_t connection_hangup_wait_ms(const struct connection *c);
 
-// set.c
+// partial.c
 // Charges the unfinished messages. If they have grown, the connection may be paused.
 void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_grown);
 // If this connection has the oldest unfinished message and cannot go on with it, the next one that can does.

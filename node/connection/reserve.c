@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Memory for large deliveries while BUDGET_OUTPUT is spent.
 //
-// Clients that read slowly can hold the whole share for as long as they like. So each size class has a small
-// reserve beyond it, with a line of its own. Only a connection whose earlier output has left this machine may
-// use the reserve, and what it then holds counts against it. A client that does not read therefore takes
-// from it once at most, and holds up only messages of about that size.
+// Spilling takes a moment, and very many slow clients hold the whole share with small amounts that are not
+// spilled. So each size class has a small reserve beyond it, with a line of its own. Only a connection whose
+// earlier output has left this machine may use the reserve. What it takes counts against the reserve until
+// it is sent or on disk, so the line moves at the pace of the disk, however slow the clients in it are.
 #include "node/base/retry.h"
 #include "node/connection/parts.h"
 #include <stdlib.h>
@@ -17,6 +17,7 @@ struct connection_claim {
     struct budget_waiter waiter;
     uint64_t look_at;  // While it waits for its socket to drain, which no event announces; or UINT64_MAX.
     uint64_t charged;  // To the reserve of `size_class`.
+    uint64_t withheld_before;  // What it withheld when it took from the reserve, which does not count.
     uint8_t size_class;
     bool uses_reserve;
 };
@@ -39,11 +40,28 @@ static void set_charge(struct connection_claim *claim, uint64_t bytes)
     claim->charged = bytes;
 }
 
+uint64_t *connection_reserve(const struct connection *c)
+{
+    return c->claim && c->claim->uses_reserve ? &c->set->budget->reserve_used[c->claim->size_class] : NULL;
+}
+
+// What is too little to be spilled does not count. Any connection can have as much in small messages.
+static uint64_t reserved_bytes(const struct connection *c)
+{
+    const uint64_t output = connection_output_waiting(c) - c->spilled_piece_bytes;
+    const uint64_t withheld = connection_withheld_memory(c), before = c->claim->withheld_before;
+    uint64_t bytes = output >= SPILL_PAGE_BYTES ? output : 0;
+    if (withheld >= before + CONNECTION_LARGE_BYTES) {
+        bytes += withheld - before;
+    }
+    return bytes;
+}
+
 void connection_charge_reserve(struct connection *c)
 {
     struct connection_claim *claim = c->claim;
     claim->uses_reserve = claim->uses_reserve && budget_is_spent(c->set->budget, BUDGET_OUTPUT);
-    set_charge(claim, claim->uses_reserve ? connection_output_waiting(c) + c->withheld_bytes : 0);
+    set_charge(claim, claim->uses_reserve ? reserved_bytes(c) : 0);
 }
 
 static struct connection_claim *claim_of(struct connection *c)
@@ -60,6 +78,7 @@ static void use_reserve(struct connection *c, uint8_t size_class)
     set_charge(claim_of(c), 0);
     c->claim->size_class = size_class;
     c->claim->uses_reserve = true;
+    c->claim->withheld_before = connection_withheld_memory(c);
     connection_want_memory(c);
     connection_charge_reserve(c);
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the connections of one worker settle among themselves, whatever their protocols: who runs in the next
-// turn, who may add to unfinished messages, and who is closed so that a starved one gets memory.
+// turn, and who is closed if the share for output stays spent although it is needed.
 #include "node/base/turn.h"
 #include "node/connection/parts.h"
 
@@ -14,80 +14,8 @@ void connection_set_init(struct connection_set *set, struct budget *budget, cons
         budget_line_init(&set->starved[i]);
     }
     list_init(&set->holding);
+    list_init(&set->spillable);
     list_init(&set->partials);
-}
-
-// ---- unfinished messages ----
-
-// The oldest may always go on, because it makes room for the others.
-static void resume_partials(struct connection_set *set)
-{
-    const bool is_spent = budget_is_spent(set->budget, BUDGET_PARTIAL);
-    set->has_paused_partials = is_spent && !list_is_empty(&set->partials);
-    list_each(item, &set->partials)
-    {
-        connection_set_pause(list_entry(item, struct connection, partial_link), PAUSE_PARTIAL, false);
-        if (is_spent) {
-            break;
-        }
-    }
-}
-
-// Messages from other nodes count too, and nothing announces that those have ended.
-static bool may_resume_partials(const struct connection_set *set)
-{
-    if (!set->has_paused_partials || budget_is_spent(set->budget, BUDGET_PUBLISHES)) {
-        return false;
-    }
-    return list_is_empty(&set->partials) || !budget_is_spent(set->budget, BUDGET_PARTIAL) ||
-           (list_entry(set->partials.next, struct connection, partial_link)->pauses & PAUSE_PARTIAL);
-}
-
-void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_grown)
-{
-    struct connection_set *set = c->set;
-    const bool has_shrunk = bytes < c->partial_charged, is_new = c->partial_charged == 0;
-    budget_set(set->budget, BUDGET_PARTIAL, &c->partial_charged, bytes);
-    if (is_new) {
-        c->partial_mark = connection_partial_length(c);
-        c->partial_checks = CONNECTION_MOVED;
-    }
-    if (bytes == 0) {
-        list_remove(&c->partial_link);
-        connection_set_pause(c, PAUSE_PARTIAL, false);
-    } else if (is_new) {
-        list_add_tail(&set->partials, &c->partial_link);
-        connection_watch(c);
-    }
-    if (has_shrunk && set->has_paused_partials) {
-        resume_partials(set);
-    }
-    if (!has_grown) {
-        return;
-    }
-    const bool is_oldest = set->partials.next == &c->partial_link;
-    if ((bytes >= BUDGET_WINDOW_MIN && budget_is_spent(set->budget, BUDGET_PUBLISHES)) ||
-        (!is_oldest && budget_is_spent(set->budget, BUDGET_PARTIAL))) {
-        set->has_paused_partials = true;
-        connection_set_pause(c, PAUSE_PARTIAL, true);
-    }
-}
-
-// What waits for its queue stays in memory, so the others may pass it only until the share is spent twice.
-void connection_yield_partial(struct connection *c)
-{
-    struct connection_set *set = c->set;
-    const struct budget_account *all = &set->budget->accounts[BUDGET_PARTIAL];
-    if (set->partials.next != &c->partial_link || all->used / 2 >= all->limit) {
-        return;
-    }
-    struct list waiting;
-    list_init(&waiting);
-    while (!list_is_empty(&set->partials) &&
-           (list_entry(set->partials.next, struct connection, partial_link)->pauses & ~PAUSE_PARTIAL)) {
-        list_add_tail(&waiting, list_pop(&set->partials));
-    }
-    list_splice(&set->partials, &waiting);
 }
 
 // ---- starved and stuck connections ----
@@ -109,7 +37,8 @@ static void close_if_stuck(struct connection *c)
     const size_t waiting = connection_output_waiting(c) + unsent;
     // With TLS or compression the kernel counts other bytes than we do, so `sent` may also fall.
     const int64_t taken = (int32_t)(sent - c->stuck_mark);
-    if (waiting == 0 || c->stuck_checks == CONNECTION_MOVED || taken >= BUDGET_WINDOW_MIN ||
+    const bool has_taken_all = waiting == 0 || (unsent == 0 && connection_awaits_disk(c));
+    if (has_taken_all || c->stuck_checks == CONNECTION_MOVED || taken >= BUDGET_WINDOW_MIN ||
         taken <= -BUDGET_WINDOW_MIN) {
         c->stuck_mark = sent;
         c->stuck_checks = 0;
@@ -146,6 +75,9 @@ static void close_stuck(struct connection_set *set)
 
 void connection_set_turn(struct connection_set *set)
 {
+    if (set->spills) {
+        connection_set_spill(set);
+    }
     if (set->may_have_starved) {
         connection_set_feed(set);
     }
@@ -153,9 +85,6 @@ void connection_set_turn(struct connection_set *set)
         set->is_memory_wanted = false;
     } else if (needs_memory(set)) {
         close_stuck(set);
-    }
-    if (may_resume_partials(set)) {
-        resume_partials(set);
     }
     struct list due;
     list_init(&due);
@@ -176,11 +105,12 @@ void connection_set_turn(struct connection_set *set)
 
 uint64_t connection_set_next(const struct connection_set *set)
 {
-    if (!list_is_empty(&set->due) || may_resume_partials(set) || connection_set_can_feed(set)) {
+    if (!list_is_empty(&set->due) || connection_set_can_feed(set) || connection_set_can_spill(set)) {
         return 0;
     }
+    const uint64_t spill_at = set->spills ? spills_next(set->spills) : UINT64_MAX;
     if (!needs_memory(set)) {
-        return UINT64_MAX;
+        return spill_at;
     }
-    return budget_is_spent(set->budget, BUDGET_OUTPUT) ? set->stuck_check_at : 0;
+    return budget_is_spent(set->budget, BUDGET_OUTPUT) ? min_u64(set->stuck_check_at, spill_at) : 0;
 }

@@ -170,12 +170,12 @@ static void check_hangup(struct connection *c)
     }
 }
 
-// The peer has read something if the kernel has less to send than before.
+// The peer has read something if the kernel has less to send than before, or if it waits for our disk.
 static void check_unsent(struct connection *c, uint64_t now_ns)
 {
     const bool matters = (is_paused(c) || c->is_limited) && connection_output_waiting(c) > 0;
     const uint32_t unsent = matters ? connection_unsent(c) : 0;
-    if (matters && unsent < c->unsent_mark) {
+    if (matters && (unsent < c->unsent_mark || (unsent == 0 && connection_awaits_disk(c)))) {
         connection_note_read(c, now_ns);
     }
     c->unsent_mark = unsent;
@@ -217,8 +217,8 @@ static void check_partial(struct connection *c)
     }
     const bool is_alone = set->partials.next == set->partials.prev;
     const uint64_t length = connection_partial_length(c);
-    if (length >= c->partial_mark + (is_alone ? 1 : PARTIAL_GROWTH_MIN)) {
-        c->partial_mark = length;
+    if (length >= c->partial->mark + (is_alone ? 1 : PARTIAL_GROWTH_MIN)) {
+        c->partial->mark = length;
         c->partial_checks = 0;
     } else if (++c->partial_checks >= CONNECTION_STALL_CHECKS) {
         c->partial_checks = 0;

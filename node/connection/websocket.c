@@ -33,6 +33,12 @@ struct upgrading {
     size_t searched;  // So much of the request has no end in it.
 };
 
+// A frame of the inner protocol, which becomes one message.
+struct inner_frame {
+    uint32_t bytes;
+    bool is_text;
+};
+
 struct websocket {
     struct connection outer;
     struct connection *inner;  // NULL without a successful upgrade.
@@ -42,7 +48,10 @@ struct websocket {
     size_t read_pos;  // So much of the held input has been decompressed in earlier turns.
     size_t
         direct_bytes;  // So much of the inner output follows the outer one, as the payload of its last frame.
-    struct buf pong;   // The answer to the latest ping, which waits for the outer output to leave.
+    // The frames behind `direct_bytes` that were measured before they were spilled, from `measured_pos` on.
+    struct buf measured;
+    size_t measured_pos, measured_bytes;
+    struct buf pong;  // The answer to the latest ping, which waits for the outer output to leave.
     enum websocket_status status;  // Of our close frame.
     bool is_input_over, has_close_frame, compresses;
     bool is_writing;  // The socket is asking for output, so it needs no request to do so.
@@ -56,6 +65,57 @@ static struct websocket *websocket_of(const struct connection *outer)
 static const struct config_websocket *config_of(const struct websocket *w)
 {
     return w->socket->endpoint->websocket_config;
+}
+
+// ---- the frames of the inner protocol ----
+
+// Measures the frame at the start of `rest`, where `left` bytes of output begin. `next` is the part behind
+// `rest`, and may be empty. A frame that does not end in `rest` has that part as its shared body.
+static struct inner_frame measure(const struct websocket *w, struct span rest, struct span next, size_t left)
+{
+    size_t (*frame_bytes)(struct span) = w->socket->endpoint->websocket->frame_bytes;
+    size_t n = frame_bytes ? frame_bytes(rest) : min_size(rest.len, BATCH_BYTES);
+    n = min_size(n, next.len > 0 ? left : rest.len);
+    const bool is_text = frame_bytes && !config_of(w)->is_binary &&
+                         utf8_is_valid(span_of(rest.ptr, min_size(n, rest.len))) &&
+                         (n <= rest.len || utf8_is_valid(next));
+    return (struct inner_frame){(uint32_t)n, is_text};
+}
+
+// What comes back from disk is cut anywhere, so its frames are measured while they are whole.
+static void measure_spill(void *socket, size_t offset, const struct span *parts, size_t count)
+{
+    struct websocket *w = ((struct client_socket *)socket)->connection;
+    if (!w->socket->endpoint->websocket->frame_bytes) {
+        return;
+    }
+    size_t at = w->direct_bytes + w->measured_bytes;
+    assert(at >= offset);
+    buf_consume(&w->measured, w->measured_pos);
+    w->measured_pos = 0;
+    for (size_t i = 0; i < count; offset += parts[i++].len) {
+        const struct span next = i + 1 < count ? parts[i + 1] : span_of(NULL, 0);
+        while (at < offset + parts[i].len) {
+            const struct span rest = span_of(parts[i].ptr + (at - offset), parts[i].len - (at - offset));
+            const struct inner_frame f = measure(w, rest, next, connection_output_waiting(w->inner) - at);
+            buf_bytes(&w->measured, &f, sizeof(f));
+            w->measured_bytes += f.bytes;
+            at += f.bytes;
+        }
+    }
+}
+
+static struct inner_frame take_measured(struct websocket *w)
+{
+    struct inner_frame f;
+    memcpy(&f, w->measured.ptr + w->measured_pos, sizeof(f));
+    w->measured_pos += sizeof(f);
+    w->measured_bytes -= f.bytes;
+    if (w->measured_bytes == 0) {
+        buf_deinit(&w->measured);
+        w->measured_pos = 0;
+    }
+    return f;
 }
 
 // ---- what the two connections ask of the socket ----
@@ -102,8 +162,10 @@ static uint32_t unsent(void *socket)
     return client_socket_unsent_bytes(socket);
 }
 
-static const struct connection_io OUTER_IO = {want_flush, set_outer_reading, close_socket, NULL, unsent};
-static const struct connection_io INNER_IO = {want_flush, set_inner_reading, close_socket, probe, unsent};
+static const struct connection_io OUTER_IO = {want_flush, set_outer_reading, close_socket, NULL, unsent,
+                                              NULL};
+static const struct connection_io INNER_IO = {want_flush, set_inner_reading, close_socket, probe,
+                                              unsent,     measure_spill};
 
 // ---- the upgrade ----
 
@@ -275,21 +337,17 @@ static struct span compressed(struct websocket *w, struct span message)
     return websocket_deflate(pool->deflater, message, clock_mono_ns(pool->clock));
 }
 
-// Returns how many bytes of the protocol's output it has copied into frames. `next` is the part of the output
-// behind `rest`, and may be empty. A frame that does not end in `rest` has that part as its shared body.
+// Returns how many bytes of the protocol's output it has copied into frames. `next` is as for measure.
 static size_t put_frames(struct websocket *w, struct span rest, struct span next)
 {
-    size_t (*frame_bytes)(struct span) = w->socket->endpoint->websocket->frame_bytes;
     const size_t all = rest.len;
     while (rest.len > 0 && w->outer.out.len < BATCH_BYTES) {
-        size_t n = frame_bytes ? frame_bytes(rest) : min_size(rest.len, BATCH_BYTES);
-        n = min_size(n, next.len > 0 ? connection_output_waiting(w->inner) - (all - rest.len) : rest.len);
-        const bool has_shared_body = n > rest.len;
-        assert(!has_shared_body || !w->compresses);
-        const struct span message = span_of(rest.ptr, min_size(n, rest.len)), packed = compressed(w, message);
-        const bool is_text = frame_bytes && !config_of(w)->is_binary && utf8_is_valid(message) &&
-                             (!has_shared_body || utf8_is_valid(next));
-        websocket_header_put(&w->outer.out, is_text ? WEBSOCKET_TEXT : WEBSOCKET_BINARY, packed.len > 0,
+        const size_t left = connection_output_waiting(w->inner) - (all - rest.len);
+        const struct inner_frame f = w->measured_bytes > 0 ? take_measured(w) : measure(w, rest, next, left);
+        const size_t n = f.bytes;
+        const struct span message = span_of(rest.ptr, min_size(n, rest.len));
+        const struct span packed = n <= rest.len ? compressed(w, message) : span_of(NULL, 0);
+        websocket_header_put(&w->outer.out, f.is_text ? WEBSOCKET_TEXT : WEBSOCKET_BINARY, packed.len > 0,
                              packed.len > 0 ? packed.len : n);
         if (packed.len == 0 && (n >= rest.len || n > COPIED_BYTES_MAX)) {
             w->direct_bytes = n;
@@ -339,7 +397,11 @@ static int output(void *connection, struct output_part *parts, int max)
         w->is_writing = false;
     }
     int count = connection_output(&w->outer, parts, max);
-    size_t left = w->direct_bytes;
+    size_t shown = 0;
+    for (int i = 0; i < count; i++) {
+        shown += parts[i].len;
+    }
+    size_t left = shown == connection_output_waiting(&w->outer) ? w->direct_bytes : 0;
     const int end = left > 0 ? count + connection_output(w->inner, &parts[count], max - count) : count;
     for (; count < end && left > 0; count++) {
         parts[count].len = min_size(parts[count].len, left);
@@ -433,6 +495,7 @@ static void destroy(void *connection)
     }
     connection_deinit(&w->outer);
     free(w->upgrading);
+    buf_deinit(&w->measured);
     buf_deinit(&w->pong);
     websocket_reader_release(&w->reader, true);
     free(w);

@@ -62,6 +62,7 @@ struct client_socket {
     uint16_t keepalive_idle_s, keepalive_interval_s;  // What to restore after probing; 0 at other times.
     bool wants_input;                                 // As the protocol last said.
     bool has_output_left;                             // The socket did not take everything.
+    bool is_output_late;  // The protocol could show none of it, and will ask for a flush.
     bool is_abrupt;
     bool is_counted;      // It holds a unit of the endpoint's `connections`.
     bool is_hangup_told;  // HANGUP_UNREAD was reported.

@@ -71,8 +71,9 @@ struct protocol {
     // is kept after HANGUP_UNREAD and destroyed in the other cases.
     bool (*hangup)(void *connection, enum hangup how);
 
-    // Shows up to `max` parts from the front of the output, and returns how many. Bytes that were shown must
-    // be shown again until they are taken, though they may move in memory.
+    // Shows up to `max` parts from the front of the output, and returns how many. Bytes that were shown stay
+    // at the front until they are taken, though they may move in memory. A protocol that has output and
+    // shows none asks for a flush when it can.
     int (*output)(void *connection, struct output_part *parts, int max);
     void (*output_taken)(void *connection, size_t bytes);
     bool (*has_output)(const void *connection);

@@ -36,6 +36,7 @@ bool socket_write_output(struct client_socket *s)
         protocol->output_taken(s->connection, total);
     }
     s->has_output_left = protocol->has_output(s->connection);
+    s->is_output_late = count == 0;
     return rc == RC_OK || rc == RC_PENDING;
 }
 

@@ -220,7 +220,7 @@ static uint32_t wanted_events(const struct client_socket *s)
     if (s->phase == SOCKET_LINGERING || s->is_broken) {
         return s->is_broken ? 0 : EPOLLIN;
     }
-    const uint32_t output = s->has_output_left ? EPOLLOUT : 0;
+    const uint32_t output = s->has_output_left && !s->is_output_late ? EPOLLOUT : 0;
     if (is_reading(s)) {
         return output | EPOLLIN;
     }

@@ -15,7 +15,7 @@
 // ---- what a node needs ----
 
 enum {
-    EXECUTOR_THREADS = 7,
+    EXECUTOR_THREADS = 8,
     OTHER_THREADS = 4,  // Admin, HTTP, the probe, and lookups.
     POOL_THREADS = 4,   // libuv's default.
     POOL_THREADS_MAX = 1024,

@@ -322,6 +322,8 @@ static enum rc start_threads(struct node *n)
     TRY(executor_start(&reads, &n->reads));
     struct executor_config removal = {.name = "removal", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
     TRY(executor_start(&removal, &n->removal));
+    struct executor_config spill = {.name = "spill", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
+    TRY(executor_start(&spill, &n->spill));
     TRY(drivers_start(n, give_back));
     struct executor_config probe = {.name = "volume-probe", .submitters = 1, .give_back = give_back, .ctx = n};
     TRY(volume_probe_start(&n->slow.volumes, n->config.data_dir, n->cluster.disk, &probe));
@@ -770,6 +772,7 @@ void node_stop(struct node *n)
     executor_stop(n->cold);
     executor_stop(n->reads);
     executor_stop(n->removal);
+    executor_stop(n->spill);
     drivers_stop(n);
     slow_nodes_deinit(&n->slow);
     metastore_stop_waiting();

@@ -107,7 +107,7 @@ struct node {
     struct watchdog watchdog;
     uint32_t discovered_count;      // Peers that DNS listed at start-up. Main thread.
     struct wal_thread *wal;
-    struct executor *cold, *reads, *removal, *meta;
+    struct executor *cold, *reads, *removal, *spill, *meta;
     struct node_drivers drivers;
     struct session_quotas *quotas;
     struct quota_service *quota_service;

@@ -1,8 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/server/protocols.h"
+#include "node/alarm/host_facts.h"
+#include "node/alarm/measure.h"
 #include "node/connection/websocket.h"
 #include "node/server/node.h"
+#include "node/spill/spill.h"
 #include <stdlib.h>
+
+enum { SPILL_MARGIN_BYTES = 64 << 20 };  // Spilled output stays so far from raising the disk alarm.
 
 // Returns 0 if the node has no such listener.
 static uint16_t first_port(const struct listeners *listeners, const struct protocol *wire, bool is_tls)
@@ -16,12 +21,28 @@ static uint16_t first_port(const struct listeners *listeners, const struct proto
     return 0;
 }
 
+static bool may_spill(void *ctx, uint64_t file_bytes)
+{
+    const struct node *n = ctx;
+    uint64_t free_bytes;
+    return file_bytes <= host_file_bytes_max() &&
+           measure_disk_free(n->config.data_dir, &free_bytes) == RC_OK &&
+           free_bytes > monitor_disk_limit_bytes(n->monitor) + SPILL_MARGIN_BYTES;
+}
+
 void protocols_attach(struct node_worker *w)
 {
     struct node *n = w->node;
     const struct protocol_type *t;
     connection_set_init(&w->connections, &w->budget, session_service_config(w->sessions)->clock);
     w->connections.gate = session_service_config(w->sessions)->gate;
+    w->connections.spills = spills_create(&(struct spills_config){.budget = &w->budget,
+                                                                  .clock = w->connections.clock,
+                                                                  .disk = n->cluster.disk,
+                                                                  .exec = executor_port(n->spill, w->number),
+                                                                  .worker = w->number,
+                                                                  .may_grow = may_spill,
+                                                                  .ctx = n});
     socket_pool_serve(w->sockets, &websocket_protocol, &w->connections);
     for (uint32_t i = 0; (t = protocol_at(i)); i++) {
         w->protocols[i] =

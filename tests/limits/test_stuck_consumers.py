@@ -118,7 +118,7 @@ def test_during_a_memory_alarm_unlimited_prefetch_stops_until_the_client_acknowl
     expect(client, "basic.deliver", 15_000 - count)
 
 
-def test_slow_readers_stay_and_hold_up_no_smaller_messages(node):
+def test_slow_readers_stay_and_hold_up_no_other_messages(node):
     name, = fill(node, queues=1, count=40, size=4_000_000)
     clients = [login(node.port("n1")) for _ in range(20)]
     for client in clients:
@@ -134,5 +134,7 @@ def test_slow_readers_stay_and_hold_up_no_smaller_messages(node):
         other.declare("other")
         other.fill("other", *[bytes(200_000)] * 20)
         assert len(take(node.port("n1"), "other", 20)) == 20
+        other.fill("other", *[bytes(4_000_000)] * 3)
+        assert len(take(node.port("n1"), "other", 3)) == 3
     memory.assert_below(WATERMARK_MB)
     assert counts(other, name) == (0, 20)

@@ -196,6 +196,11 @@ void end_socket_keep_message(struct end_socket *s, uint64_t bytes, bool is_waiti
 
 // ---- output ----
 
+static bool can_write(const struct connection *c)
+{
+    return connection_output_waiting(c) > 0 && !connection_awaits_disk(c);
+}
+
 static void write_output(struct end_socket *s)
 {
     struct output_part parts[WRITE_PARTS_MAX];
@@ -238,7 +243,7 @@ uint64_t end_socket_run(struct end_socket *s, uint64_t now_ns)
         connection_tick(c);
     }
     connection_send(c);
-    if (connection_output_waiting(c) > 0) {
+    if (can_write(c)) {
         write_output(s);
     }
     if (end_has_failed(s->end)) {
@@ -246,8 +251,7 @@ uint64_t end_socket_run(struct end_socket *s, uint64_t now_ns)
     }
     if (is_polled(s)) {
         socket_watch(s, s->transport.fd,
-                     (c->is_reading ? UV_READABLE : 0) |
-                         (connection_output_waiting(c) > 0 ? UV_WRITABLE : 0));
+                     (c->is_reading ? UV_READABLE : 0) | (can_write(c) ? UV_WRITABLE : 0));
     }
     return has_input_without_poll(s) ? now_ns : min_u64(connection_deadline(c), next_address_ns);
 }

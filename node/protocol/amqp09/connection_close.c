@@ -261,6 +261,7 @@ void amqp09_close_for(struct connection *conn, enum connection_cause cause)
         break;
     case CAUSE_UNREAD:
     case CAUSE_STUCK:
+    case CAUSE_DAMAGED:
     case CAUSE_WITHHELD:
         log_warning("connection %s: closing: %s (%zu bytes wait for it)", c->session.name,
                     connection_cause_text(cause), connection_output_waiting(conn));

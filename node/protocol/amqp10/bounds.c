@@ -2,6 +2,7 @@
 // What the sessions and links of a connection may hold, and their charge (docs/reference/amqp10.md).
 #include "node/protocol/amqp10/client.h"
 #include "node/session/behaviours.h"
+#include "node/spill/spill.h"
 
 enum {
     PUBLISHER_BYTES = 2048,
@@ -43,6 +44,9 @@ static bool has_room(struct amqp10_client *c)
     return budget_admits(c->service->shared->budget, BUDGET_PUBLISHES, &c->waiter, on_room);
 }
 
+// Each link has a publisher, each publisher may always take one message, and credit cannot be taken back. So
+// while the share is spent, that one message is counted for the whole connection. It then waits in the
+// share's line, or until that message is confirmed.
 bool amqp10_may_receive(struct amqp10_client *c)
 {
     c->is_overdrawn = c->is_overdrawn && !has_room(c);
@@ -110,7 +114,7 @@ static void charge_unfinished(struct amqp10_client *c, struct amqp10_link *l)
 
 static void charge_held(struct amqp10_client *c, struct amqp10_link *l)
 {
-    const uint64_t bytes = l->message.cap + l->held_body.len;
+    const uint64_t bytes = l->message.cap + spill_length(l->held_rest);
     c->held_bytes += bytes - l->message_charged;
     l->message_charged = bytes;
     connection_keep_withheld(&c->conn, c->held_bytes);

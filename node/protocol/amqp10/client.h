@@ -187,6 +187,7 @@ enum amqp10_link_state {
 struct amqp10_outgoing {
     struct span head, body;
     struct block *block;  // In which `body` lies, or NULL.
+    struct spill *rest;   // Takes the place of `body` in a delivery that is held, or is NULL.
 };
 
 struct amqp10_link {
@@ -223,8 +224,7 @@ struct amqp10_link {
     uint32_t unsettled_count;
     uint64_t message_max;
     uint64_t held_number, held_body_bytes;  // The delivery in `message`.
-    struct block *held_block;               // Held, if the rest of that delivery lies in a block,
-    struct span held_body;                  // and this is that rest.
+    struct spill *held_rest;                // Its bytes behind `message` if it is large, or NULL.
     size_t held_pos;
     uint32_t granted;  // Messages that the queue may still deliver.
     uint32_t available;

@@ -7,6 +7,7 @@
 #include "node/message/message_amqp10.h"
 #include "node/protocol/amqp10/client.h"
 #include "node/session/behaviours.h"
+#include "node/spill/spill.h"
 
 enum {
     TRANSFER_HEAD_BYTES = 64,    // More than a transfer frame needs before its payload.
@@ -98,7 +99,9 @@ static void put_payload(struct connection *conn, const struct amqp10_outgoing *m
     if (head_len > 0) {
         buf_bytes(&conn->out, message->head.ptr + pos, head_len);
     }
-    if (len > head_len) {
+    if (len > head_len && message->rest) {
+        connection_put_withheld(conn, message->rest, pos + head_len - message->head.len, len - head_len);
+    } else if (len > head_len) {
         const struct span part =
             span_of(message->body.ptr + (pos + head_len - message->head.len), len - head_len);
         connection_put_part(conn, part.len >= SHARED_BYTES_MIN ? message->block : NULL, part);
@@ -127,8 +130,8 @@ bool amqp10_send_frames(struct amqp10_link *l, const struct amqp10_outgoing *mes
 {
     struct amqp10_session *s = l->session;
     const size_t most = s->client->frame_max - TRANSFER_HEAD_BYTES;
-    const size_t total = message->head.len + message->body.len;
-    const bool is_shared = message->block && most >= SHARED_BYTES_MIN;
+    const size_t total = message->head.len + message->body.len + spill_length(message->rest);
+    const bool is_shared = (message->block || message->rest) && most >= SHARED_BYTES_MIN;
     while (l->held_pos < total && may_send_frame(l, is_shared)) {
         const size_t left = total - l->held_pos, len = min_size(left, most);
         struct amqp10_writer w = amqp10_session_frame(s, AMQP10_TRANSFER);
@@ -159,15 +162,15 @@ bool amqp10_send_frames(struct amqp10_link *l, const struct amqp10_outgoing *mes
     return true;
 }
 
-// Keeps what could not be sent. A body that lies in a block stays there.
+// Keeps what could not be sent. Most of a large message goes into a spill.
 static void hold(struct amqp10_link *l, const struct amqp10_outgoing *message)
 {
-    buf_reserve(&l->message, message->head.len + (message->block ? 0 : message->body.len));
-    buf_span_bytes(&l->message, message->head);
-    if (message->block) {
-        l->held_block = block_hold(message->block);
-        l->held_body = message->body;
-    } else {
+    struct reader head = reader_of(message->head);
+    buf_span_bytes(&l->message, reader_span(&head, min_size(message->head.len, SHARED_BYTES_MIN)));
+    const struct span rest = reader_span(&head, reader_left(&head));
+    l->held_rest = connection_withhold(&l->session->client->conn, rest, message->body);
+    if (!l->held_rest) {
+        buf_span_bytes(&l->message, rest);
         buf_span_bytes(&l->message, message->body);
     }
     amqp10_link_charge(l);
@@ -179,9 +182,7 @@ static void hold(struct amqp10_link *l, const struct amqp10_outgoing *message)
 void amqp10_drop_held(struct amqp10_link *l)
 {
     buf_deinit(&l->message);
-    block_release(l->held_block);
-    l->held_block = NULL;
-    l->held_body = span_of(NULL, 0);
+    connection_release_withheld(&l->session->client->conn, &l->held_rest);
     amqp10_link_charge(l);
 }
 
@@ -215,7 +216,7 @@ void amqp10_consume_run(struct amqp10_link *l)
         return;
     }
     l->filter_steps = 0;
-    const struct amqp10_outgoing held = {buf_span(&l->message), l->held_body, l->held_block};
+    const struct amqp10_outgoing held = {.head = buf_span(&l->message), .rest = l->held_rest};
     if (l->message.len > 0 && amqp10_send_frames(l, &held)) {
         amqp10_drop_held(l);
         amqp10_wake_stalled(l->session->client);
@@ -277,7 +278,7 @@ static bool on_takes(struct subscription *s, uint64_t bytes)
     struct amqp10_link *l = link_of(s);
     const bool is_taken = connection_takes(&l->session->client->conn, bytes);
     update_pause(l);
-    return is_taken && !l->is_paused;
+    return is_taken && (bytes == BUDGET_GRANTED ? l->message.len == 0 : !l->is_paused);
 }
 
 // ---- starting and stopping ----

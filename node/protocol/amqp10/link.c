@@ -36,7 +36,7 @@ static void check_invariants(const struct amqp10_link *l)
     assert(!l->subscription.queue || (l->is_consumer && may_subscribe));
     assert(!l->publisher || !l->is_consumer);
     assert(!l->pair || l->pair->pair == l);
-    assert(!l->held_block || l->message.len > 0);
+    assert(!l->held_rest || l->message.len > 0);
     assert(l->subscription.queue || l->drain == AMQP10_DRAIN_NONE);
     assert(l->state != AMQP10_LINK_TIMED_OUT || (l->is_consumer && l->message.len == 0 && l->granted == 0));
     if (amqp10_is_detached(l)) {

@@ -389,6 +389,10 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
 static bool on_takes(struct subscription *consumer, uint64_t bytes)
 {
     struct mqtt_client *c = source_of(consumer)->client;
+    if (bytes == BUDGET_GRANTED) {
+        const bool has_turn = (mqtt_outbox_open_ways(c) & MQTT_WAY(source_of(consumer)->way)) != 0;
+        return c->state == MQTT_OPEN && has_turn && connection_takes(&c->conn, bytes);
+    }
     return connection_takes(&c->conn, bytes) && !is_paused(source_of(consumer));
 }
 

@@ -15,6 +15,7 @@
 // ends.
 #include "node/base/moves.h"
 #include "node/protocol/mqtt/outbox.h"
+#include "node/spill/spill.h"
 
 enum {
     INHERITED_SPARE = 256
@@ -47,11 +48,12 @@ struct mqtt_flight {
     struct list link;
     struct list age_link;  // mqtt_client.flights_by_age
     struct mqtt_origin origin;
-    uint64_t change;      // The next step waits until mqtt_client.saved has reached this.
-    struct buf packet;    // While it is unsent.
-    struct block *block;  // Held if the packet lacks its payload,
-    struct span payload;  // which then lies there.
-    struct buf later;     // Packets at QoS 0 that came after it from its queue, while it is unsent.
+    uint64_t change;        // The next step waits until mqtt_client.saved has reached this.
+    struct buf packet;      // While it is unsent.
+    struct spill *payload;  // If that is large, the packet lacks it. Otherwise NULL.
+    // Packets at QoS 0 that came after it from its queue, while it is unsent. The spill has the first ones.
+    struct spill *later_spill;
+    struct buf later;
     uint16_t id;
     uint8_t qos, state;
     bool is_inherited;
@@ -84,15 +86,13 @@ void mqtt_charge_withheld(struct mqtt_client *c)
 
 static void keep_packet(struct mqtt_client *c, struct mqtt_flight *f, const struct mqtt_publish *p)
 {
-    struct block *block = block_of(p->payload);
-    if (block) {
+    f->payload = connection_withhold(&c->conn, span_of(NULL, 0), p->payload);
+    if (f->payload) {
         mqtt_put_publish_head(&f->packet, c->version, p);
-        f->block = block_hold(block);
-        f->payload = p->payload;
     } else {
         mqtt_put_publish(&f->packet, c->version, p);
     }
-    c->unsent_bytes += f->packet.len + f->payload.len;
+    c->unsent_bytes += f->packet.len + spill_length(f->payload);
     mqtt_charge_withheld(c);
 }
 
@@ -101,15 +101,14 @@ static void drop_packet(struct mqtt_client *c, struct mqtt_flight *f)
     if (f->packet.len == 0) {
         return;
     }
-    c->unsent_bytes -= f->packet.len + f->payload.len + f->later.len;
+    c->unsent_bytes -= f->packet.len + spill_length(f->payload) + spill_length(f->later_spill) + f->later.len;
+    connection_release_withheld(&c->conn, &f->payload);
+    connection_release_withheld(&c->conn, &f->later_spill);
     buf_deinit(&f->later);
     f->later = (struct buf){0};
     mqtt_charge_withheld(c);
     buf_deinit(&f->packet);
-    block_release(f->block);
     f->packet = (struct buf){0};
-    f->block = NULL;
-    f->payload = (struct span){0};
 }
 
 static void flight_free(struct mqtt_client *c, struct mqtt_flight *f)
@@ -325,6 +324,18 @@ void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
     }
 }
 
+// One spill is enough, because deliveries pause at that size while memory is short.
+static void spill_later(struct mqtt_client *c, struct mqtt_flight *f)
+{
+    if (f->later_spill) {
+        return;
+    }
+    f->later_spill = connection_withhold(&c->conn, buf_span(&f->later), span_of(NULL, 0));
+    if (f->later_spill) {
+        buf_deinit(&f->later);
+    }
+}
+
 bool mqtt_flights_hold_back(struct mqtt_client *c, const struct mqtt_publish *p,
                             const struct mqtt_source *source)
 {
@@ -335,6 +346,7 @@ bool mqtt_flights_hold_back(struct mqtt_client *c, const struct mqtt_publish *p,
             const size_t before = f->later.len;
             mqtt_put_publish(&f->later, c->version, p);
             c->unsent_bytes += f->later.len - before;
+            spill_later(c, f);
             mqtt_charge_withheld(c);
             return true;
         }
@@ -354,9 +366,8 @@ void mqtt_flights_turn(struct mqtt_client *c)
             return;
         }
         buf_span_bytes(&c->conn.out, buf_span(&f->packet));
-        if (f->block) {
-            connection_put_part(&c->conn, f->block, f->payload);
-        }
+        connection_put_withheld(&c->conn, f->payload, 0, spill_length(f->payload));
+        connection_put_withheld(&c->conn, f->later_spill, 0, spill_length(f->later_spill));
         buf_span_bytes(&c->conn.out, buf_span(&f->later));
         drop_packet(c, f);
         list_remove(&f->link);

@@ -5,6 +5,7 @@
 // Such a delivery waits here as if it were still on its way, and is checked only when it is passed on. The
 // leader is not resumed before all have been. They and the accepted offers are charged to BUDGET_OUTPUT,
 // whose free part is what a grant reports.
+#include "node/base/budget_grant.h"
 #include "node/queue/wire/queue_parts.h"
 #include <stdlib.h>
 
@@ -94,8 +95,7 @@ static void end_offer(struct queue_client_consumer *c)
 {
     struct queue_consumer_inbox *in = &c->inbox;
     if (in->offer == OFFER_ACCEPTED) {
-        budget_release(budget_of(c), BUDGET_OUTPUT, in->offer_bytes);
-        budget_of(c)->reserve_used[budget_size_class(in->offer_bytes)] -= in->offer_bytes;
+        budget_end_grant(budget_of(c), in->offer_bytes);
         if (in->session->inbox.sender) {
             in->session->inbox.sender->accepted_bytes -= in->offer_bytes;
             mark_sender(in->session);
@@ -114,8 +114,7 @@ static bool ask_owner(struct queue_client_consumer *c)
         return false;
     }
     in->offer = OFFER_ACCEPTED;
-    budget_charge(budget_of(c), BUDGET_OUTPUT, in->offer_bytes);
-    budget_of(c)->reserve_used[budget_size_class(in->offer_bytes)] += in->offer_bytes;
+    budget_grant(budget_of(c), in->offer_bytes);
     return true;
 }
 
@@ -211,17 +210,19 @@ static void kept_free(struct kept_delivery *k)
     free(k);
 }
 
-// Its memory was granted, so the owner is not asked about its size.
+// Its memory was granted, so the owner is not asked about its size. A large one is better off with a
+// full connection than here, because that can spill it to disk.
 void queue_inbox_add(struct queue_client_consumer *c, uint64_t before, const struct queue_message *m)
 {
     struct queue_session *s = c->inbox.session;
+    const bool was_accepted = c->inbox.offer == OFFER_ACCEPTED && c->inbox.offer_number == m->number;
     if (c->inbox.offer_number == m->number) {
         end_offer(c);
     }
     if (!list_is_empty(&c->inbox.deliveries)) {
         keep(c, before, m);
     } else if (queue_client_awaits(s, c, before, m->number)) {
-        if (queue_session_takes(s, 0)) {
+        if (queue_session_takes(s, 0) || (was_accepted && queue_session_takes(s, BUDGET_GRANTED))) {
             queue_client_pass_on(s, c, m);
         } else {
             keep(c, before, m);

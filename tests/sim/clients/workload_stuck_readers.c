@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Readers of any protocols take large messages and stop reading, until the share of memory for output is used
-// up. Messages of other sizes must go on at once, and one of theirs as soon as the stuck readers are closed.
+// up. Other messages must go on at once. In some seeds the disk has no space to spill output to, and then one
+// of their own size may wait until the stuck readers are closed.
 #include "tests/sim/clients/workload.h"
 
 // The share is 14 % of the least watermark, or 4.5 MiB. Three stuck readers exceed it, and the fourth takes
@@ -15,8 +16,9 @@ enum { HUGE_ROUTE, LARGE_ROUTE };
 static void on_publish_due(struct sim *s, void *arg, uint64_t route)
 {
     struct client *c = arg;
-    const bool waits = c->run->topology.sinks[STUCK_COUNT].deadline_ns == LARGE_DEADLINE_NS;
-    if (!client_publish(c, (uint32_t)route, route == HUGE_ROUTE || waits ? HUGE_BYTES : LARGE_BYTES)) {
+    const bool may_wait = c->run->topology.sinks[STUCK_COUNT].deadline_ns == LARGE_DEADLINE_NS;
+    const bool is_huge = route == HUGE_ROUTE || may_wait || !run_chance(c->run, 4);
+    if (!client_publish(c, (uint32_t)route, is_huge ? HUGE_BYTES : LARGE_BYTES)) {
         sim_at(s, 100 * SIM_MS, on_publish_due, c, route);
     } else if (route == HUGE_ROUTE) {
         sim_at(s, 2 * SIM_S, on_publish_due, c, LARGE_ROUTE);
@@ -90,7 +92,11 @@ void workload_stuck_readers(struct run *run)
     for (uint32_t i = 0; i < STUCK_COUNT; i++) {
         add_reader(run, huge, common ? common : choose_protocol(run), 0);
     }
-    add_reader(run, large, choose_protocol(run), run_chance(run, 3) ? SMALL_DEADLINE_NS : LARGE_DEADLINE_NS);
+    const bool lacks_space = run_chance(run, 2);
+    if (lacks_space) {
+        world_configure(run->world, "disk_free_limit.absolute = 1100000000");
+    }
+    add_reader(run, large, choose_protocol(run), lacks_space ? LARGE_DEADLINE_NS : SMALL_DEADLINE_NS);
     add_reader(run, small, choose_protocol(run), SMALL_DEADLINE_NS);
     add_client(run, choose_confirmed_publisher(run, small));
     struct client_style style = choose_confirmed_publisher(run, huge);

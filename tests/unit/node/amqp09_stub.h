@@ -258,6 +258,7 @@ static inline void stub_amqp_destroy(struct amqp09 *s)
 static inline void stub_turn_begin(struct amqp09 *s)
 {
     amqp09_turn_begin(s);
+    budget_turn(stub_connections.budget);
     connection_set_turn(&stub_connections);
 }
 

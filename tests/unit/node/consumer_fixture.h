@@ -46,7 +46,7 @@ static inline void way_prepare(const struct way *way, struct peer *admin, struct
 }
 
 // Asks for the queue's messages from the first one on.
-static inline void way_consume(const struct way *way, struct peer *p, const char *name)
+static inline void way_put_consume(const struct way *way, struct peer *p, const char *name)
 {
     if (way->uses_gets) {
         for (int i = 0; i < GETS; i++) {
@@ -63,5 +63,10 @@ static inline void way_consume(const struct way *way, struct peer *p, const char
     } else if (way->type) {
         DIALECTS[way->dialect].put_consume(p, name);
     }
+}
+
+static inline void way_consume(const struct way *way, struct peer *p, const char *name)
+{
+    way_put_consume(way, p, name);
     peer_flush(p);
 }

@@ -16,7 +16,9 @@
 #include "tests/sim/node/world.h"
 #include "tests/unit/suite.h"
 
-enum { FIXTURE_PEERS_MAX = 64, FIXTURE_SOCKET_BYTES = 64 << 10 };
+enum { FIXTURE_PEERS_MAX = 100, FIXTURE_SOCKET_BYTES = 64 << 10 };
+// A further line of configuration. The disk is then too close to its alarm for any output to be spilled.
+#define FIXTURE_NO_SPILL "\ndisk_free_limit.absolute = 1100000000"
 
 // A client's socket.
 struct peer {

@@ -220,7 +220,7 @@ END_TEST
 
 START_TEST(a_closed_window_keeps_memory_that_others_need_for_thirty_seconds_after_its_last_frame)
 {
-    struct peer *admin = begin_with_queue(1, SMALL_NODE, "classic");
+    struct peer *admin = begin_with_queue(1, SMALL_NODE FIXTURE_NO_SPILL, "classic");
     amqp09_declare(admin, "other", "classic", 0);
     amqp09_publish(admin, "q", 5 << 20);
     wait_ms(1000);
@@ -237,6 +237,34 @@ START_TEST(a_closed_window_keeps_memory_that_others_need_for_thirty_seconds_afte
     ck_assert_uint_gt(p->received.len, 1 << 20);
     wait_ms(5000);
     ck_assert(slow->has_ended && peer_has_received(slow, span_str(OVER_LIMIT)));
+    fixture_end();
+}
+END_TEST
+
+START_TEST(closed_windows_delay_no_message_of_the_same_size)
+{
+    enum { READERS = 8 };
+    const size_t bytes = _i == 0 ? 900000 : 2000000;
+    struct peer *admin = begin_with_queue(1, SMALL_NODE, "classic"), *readers[READERS];
+    for (int i = 0; i < READERS; i++) {
+        amqp09_publish(admin, "q", bytes);
+        readers[i] = attach(true, "/queues/q");
+        flow(readers[i], 1, 1, false);
+    }
+    amqp09_publish(admin, "q", bytes);
+    struct peer *p = attach(true, "/queues/q");
+    flow(p, WIDE, 1, false);
+    wait_ms(300);
+    ck_assert_uint_gt(p->received.len, bytes);
+    wait_ms(40000);
+    for (int i = 0; i < READERS; i++) {
+        flow(readers[i], WIDE, 1, false);
+        wait_ms(300);
+        ck_assert_uint_eq(count_frames(readers[i], AMQP10_TRANSFER, NULL),
+                          count_frames(p, AMQP10_TRANSFER, NULL));
+        const struct buf *got = &readers[i]->received;
+        ck_assert(memcmp(got->ptr + got->len - bytes, p->received.ptr + p->received.len - bytes, bytes) == 0);
+    }
     fixture_end();
 }
 END_TEST
@@ -351,5 +379,6 @@ int main(void)
     tcase_add_test(tests, a_detach_waits_about_three_seconds_for_a_queue_without_a_majority);
     tcase_add_loop_test(tests, after_an_error_the_socket_is_closed_by_the_clients_close_or_after_a_second, 0,
                         2);
+    tcase_add_loop_test(tests, closed_windows_delay_no_message_of_the_same_size, 0, 2);
     return suite_run("amqp10_connection", tests);
 }

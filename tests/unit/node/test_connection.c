@@ -101,7 +101,7 @@ static uint32_t unsent(void *socket)
 static void set_up(void)
 {
     static const struct clock CLOCK = {.mono_ns = mono_ns};
-    static const struct connection_io IO = {want_flush, set_reading, close_socket, NULL, unsent};
+    static const struct connection_io IO = {want_flush, set_reading, close_socket, NULL, unsent, NULL};
     ops = (struct connection_ops){.frame_size = frame_size,
                                   .frame = frame,
                                   .heartbeat = heartbeat,
@@ -140,7 +140,7 @@ static void pass_ms(uint64_t ms)
     const uint64_t until = now_ns + ms * NS_PER_MS;
     for (int turns = 0;; turns++) {
         ck_assert_int_lt(turns, 10000);
-        uint64_t next = connection_set_next(&set);
+        uint64_t next = budget_is_due(&budget) ? 0 : connection_set_next(&set);
         for (struct client *k = clients; k < clients + CLIENTS; k++) {
             next = min_u64(next, connection_deadline(&k->conn));
         }
@@ -153,6 +153,7 @@ static void pass_ms(uint64_t ms)
                 connection_tick(&k->conn);
             }
         }
+        budget_turn(&budget);
         connection_set_turn(&set);
     }
     now_ns = until;
@@ -425,6 +426,7 @@ START_TEST(those_that_are_stuck_are_closed_for_one_that_is_starved)
     pass_ms(100000);
     ck_assert(!a->is_closed && !b->is_closed);
     ck_assert(connection_takes(&b->conn, CONNECTION_LARGE_BYTES));  // From the reserve.
+    connection_keep_withheld(&b->conn, SHARE + CONNECTION_LARGE_BYTES);
     ck_assert(connection_takes(&c->conn, CONNECTION_LARGE_BYTES - 1));
     ck_assert(!connection_takes(&c->conn, CONNECTION_LARGE_BYTES));
     pass_ms(29900);

@@ -146,7 +146,7 @@ static void open_stuck_readers(int dialect, struct peer *admin, struct peer **st
 
 START_TEST(stuck_readers_of_any_protocol_are_closed_for_a_consumer_of_any_other)
 {
-    fixture_begin(1, SMALL_NODE);
+    fixture_begin(1, SMALL_NODE FIXTURE_NO_SPILL);
     struct peer *admin = peer_open(DIALECT_AMQP09, 0), *stuck[STUCK_COUNT];
     struct peer *waiting = peer_open_consumer(_i % DIALECTS_COUNT, 0, admin, "w");
     open_stuck_readers(_i / DIALECTS_COUNT, admin, stuck);
@@ -171,7 +171,7 @@ END_TEST
 
 START_TEST(slow_readers_stay_while_nobody_needs_their_memory)
 {
-    fixture_begin(1, SMALL_NODE);
+    fixture_begin(1, SMALL_NODE FIXTURE_NO_SPILL);
     struct peer *admin = peer_open(DIALECT_AMQP09, 0), *stuck[STUCK_COUNT];
     open_stuck_readers(_i, admin, stuck);
     wait_ms(60000);

@@ -2,17 +2,26 @@
 // Clients that read slowly or not at all, while the share of memory for output is used up.
 // links: world
 #include "tests/unit/node/consumer_fixture.h"
+#include "tests/unit/node/mqtt_fixture.h"
 
 // The share for output is 4.7 MB.
 #define SMALL_NODE                                                                                           \
     "vm_memory_high_watermark.absolute = 32MiB\nheartbeat = 0\nqueue_leader_locator = client-local"
 
+#define FULL_NODE SMALL_NODE FIXTURE_NO_SPILL
+enum { SHARE = 4700 * KB };
+
 static struct peer *admin;
 
-// Clients connect to the first node, and the last one leads the queues.
-static void begin(uint32_t nodes, uint64_t socket_bytes)
+static uint64_t used(enum budget_kind kind)
 {
-    fixture_begin(nodes, SMALL_NODE);
+    return fixture_budget()->accounts[kind].used;
+}
+
+// Clients connect to the first node, and the last one leads the queues.
+static void begin(uint32_t nodes, uint64_t socket_bytes, const char *config)
+{
+    fixture_begin(nodes, config);
     world_set_steady(fixture.world, socket_bytes);
     admin = peer_open_at(nodes, DIALECT_AMQP09, 0);
 }
@@ -47,7 +56,7 @@ static void check_is_served_at_once(const struct way *way, size_t bytes)
 START_TEST(a_client_that_reads_slowly_from_a_large_socket_stays)
 {
     enum { READERS = 4, BYTES = 6 * MB };
-    begin(1, 2 * MB);
+    begin(1, 2 * MB, FULL_NODE);
     struct peer *readers[READERS];
     for (int i = 0; i < READERS; i++) {
         readers[i] = peer_open(WAYS[_i].dialect, 0);
@@ -74,7 +83,7 @@ START_TEST(clients_that_read_nothing_delay_neither_smaller_nor_larger_messages)
 {
     const bool is_remote = _i >= WAYS_COUNT;
     const struct way *way = &WAYS[_i % WAYS_COUNT];
-    begin(is_remote ? 3 : 1, 256 * KB);
+    begin(is_remote ? 3 : 1, 256 * KB, FULL_NODE);
     for (int i = 0; i < 6; i++) {
         open_stuck(way, 1, 2 * MB);
     }
@@ -87,7 +96,7 @@ END_TEST
 
 START_TEST(clients_that_read_nothing_get_no_more_than_their_sockets_hold)
 {
-    begin(_i == 0 ? 1 : 3, MB);
+    begin(_i == 0 ? 1 : 3, MB, FULL_NODE);
     open_stuck(&WAYS[0], 1, 7 * MB);
     const uint64_t before = fixture_budget()->accounts[BUDGET_OUTPUT].used;
     for (int i = 0; i < 4; i++) {
@@ -102,7 +111,7 @@ END_TEST
 
 START_TEST(clients_that_read_nothing_cost_a_subscriber_without_a_queue_no_message)
 {
-    begin(1, 256 * KB);
+    begin(1, 256 * KB, FULL_NODE);
     open_stuck(&WAYS[0], 1, 7 * MB);
     struct peer *p = peer_open(DIALECT_MQTT, 0);
     mqtt_put_consume(p, "direct");
@@ -117,11 +126,146 @@ START_TEST(clients_that_read_nothing_cost_a_subscriber_without_a_queue_no_messag
 }
 END_TEST
 
+static size_t count_body_bytes(const struct peer *p)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < p->received.len; i++) {
+        count += p->received.ptr[i] == 'm';
+    }
+    return count;
+}
+
+// Every other one reads slowly, and the rest read nothing.
+START_TEST(slow_readers_delay_no_message_of_their_own_size_and_lose_nothing)
+{
+    enum { READERS = 6, BYTES = 1500 * KB };
+    const struct way *way = &WAYS[_i % WAYS_COUNT];
+    begin(_i >= WAYS_COUNT ? 3 : 1, 64 * KB, SMALL_NODE);
+    struct peer *readers[READERS];
+    for (int i = 0; i < READERS; i++) {
+        readers[i] = open_stuck(way, 1, BYTES);
+        world_socket_set_read_rate(readers[i]->socket, 20 * KB);
+        world_socket_set_reading(readers[i]->socket, i % 2 == 0);
+    }
+    check_is_served_at_once(way, BYTES);
+    wait_ms(_i >= WAYS_COUNT ? 2000 : 40000);
+    ck_assert_uint_lt(used(BUDGET_OUTPUT), SHARE / 2);
+    ck_assert_uint_lt(used(BUDGET_STREAM_READS), SHARE / 2);
+    for (int i = 0; i < READERS; i++) {
+        world_socket_set_read_rate(readers[i]->socket, 0);
+        world_socket_set_reading(readers[i]->socket, true);
+    }
+    wait_ms(2000);
+    for (int i = 0; i < READERS; i++) {
+        ck_assert(!readers[i]->has_ended);
+        ck_assert_uint_ge(count_body_bytes(readers[i]), BYTES);
+    }
+    fixture_end();
+}
+END_TEST
+
+// What each keeps in memory adds up to more than the share, so every message needs the reserve.
+START_TEST(very_many_stuck_readers_delay_nobody)
+{
+    enum { READERS = 90, BYTES = 400 * KB };
+    begin(1, 16 * KB, SMALL_NODE);
+    for (int i = 0; i < READERS; i++) {
+        struct peer *p = peer_open(DIALECT_MQTT, 0);
+        way_prepare(&(struct way){.dialect = DIALECT_MQTT}, admin, p, "all");
+        world_socket_set_reading(p->socket, false);
+    }
+    amqp09_publish(admin, "all", BYTES);
+    wait_ms(2000);
+    check_is_served_at_once(&WAYS[0], BYTES);
+    ck_assert(budget_is_spent(fixture_budget(), BUDGET_OUTPUT));
+    ck_assert_uint_lt(used(BUDGET_OUTPUT), READERS * 70 * KB);
+    fixture_end();
+}
+END_TEST
+
+// The small message of one queue uses up the Receive Maximum, so the large one of the other is withheld.
+START_TEST(a_message_that_waits_for_the_receive_maximum_leaves_memory)
+{
+    enum { BYTES = 3 * MB };
+    begin(1, 64 * KB, SMALL_NODE);
+    struct peer *p = peer_connect_to(1, WORLD_MQTT);
+    mqtt_add_connect(p, (struct login){.id = "device", .receive_max = 1});
+    mqtt_add_subscribe(p, "small", 1);
+    mqtt_add_subscribe(p, "$share/group/large", 1);
+    mqtt_send(p);
+    wait_ms(1000);
+    size_t pos = p->received.len;
+    amqp09_publish(admin, "small", 10);
+    amqp09_publish(admin, "large", BYTES);
+    ck_assert_uint_gt(used(BUDGET_OUTPUT), BYTES);
+    wait_ms(1500);
+    ck_assert_uint_lt(used(BUDGET_OUTPUT), 100 * KB);
+    struct buf ack = {0};
+    buf_u16be(&ack, mqtt_next(p, &pos).publish.id);
+    mqtt_add(p, MQTT_PUBACK << 4, &ack);
+    mqtt_send(p);
+    wait_ms(500);
+    ck_assert_uint_eq(mqtt_next(p, &pos).publish.payload.len, BYTES);
+    ck_assert_uint_ge(count_body_bytes(p), BYTES);
+    fixture_end();
+}
+END_TEST
+
+// Both messages are granted at once, so the second arrives at a connection that is full.
+START_TEST(stuck_readers_of_several_queues_keep_none_of_their_messages_in_memory)
+{
+    enum { READERS = 4, BYTES = 2 * MB };
+    const struct way *way = &WAYS[_i];
+    begin(3, 64 * KB, SMALL_NODE);
+    for (int i = 0; i < READERS; i++) {
+        struct peer *p = peer_open(DIALECT_AMQP09, 0);
+        world_socket_set_reading(p->socket, false);
+        for (int k = 2 * i; k < 2 * i + 2; k++) {
+            way_prepare(way, admin, p, name_of("q", k).text);
+            amqp09_publish(admin, name_of("q", k).text, BYTES);
+            way_put_consume(way, p, name_of("q", k).text);
+        }
+        peer_flush(p);
+    }
+    wait_ms(2000);
+    ck_assert_uint_lt(used(BUDGET_OUTPUT) + used(BUDGET_STREAM_READS), SHARE / 2);
+    fixture_end();
+}
+END_TEST
+
+START_TEST(a_large_chunk_is_not_read_for_a_consumer_that_has_no_memory_for_it)
+{
+    enum { READERS = 12, BYTES = 2 * MB };
+    const struct way way = {"stream", _i == 0 ? DIALECT_STREAM : DIALECT_AMQP09, false};
+    begin(_i == 2 ? 3 : 1, 64 * KB, FULL_NODE);
+    way_prepare(&way, admin, NULL, "log");
+    amqp09_publish(admin, "log", BYTES);
+    wait_ms(10000);
+    struct peer *readers[READERS];
+    for (int i = 0; i < READERS; i++) {
+        readers[i] = peer_open(way.dialect, 0);
+        world_socket_set_reading(readers[i]->socket, false);
+        way_consume(&way, readers[i], "log");
+    }
+    wait_ms(1000);
+    ck_assert_uint_lt(used(BUDGET_OUTPUT), SHARE + 2 * BYTES);
+    ck_assert_uint_lt(used(BUDGET_STREAM_READS), SHARE + 2 * BYTES);
+    for (int i = 0; i < READERS; i++) {
+        world_socket_set_reading(readers[i]->socket, true);
+    }
+    wait_ms(2000);
+    for (int i = 0; i < READERS; i++) {
+        ck_assert_uint_gt(readers[i]->received.len, BYTES);
+    }
+    fixture_end();
+}
+END_TEST
+
 // Half of the queues are led by another node, and every third has large messages.
 START_TEST(all_queues_of_one_slow_connection_take_turns)
 {
     enum { QUEUES = 6, ROUND_MS = 5000 };
-    begin(3, 64 * KB);
+    begin(3, 64 * KB, SMALL_NODE);
     struct peer *near = peer_open(DIALECT_AMQP09, 0);
     struct peer *p = peer_open(_i == 0 ? DIALECT_AMQP09 : DIALECT_STOMP, 0);
     for (int i = 0; i < QUEUES; i++) {
@@ -163,5 +307,11 @@ int main(void)
     tcase_add_loop_test(t, clients_that_read_nothing_get_no_more_than_their_sockets_hold, 0, 2);
     tcase_add_loop_test(t, all_queues_of_one_slow_connection_take_turns, 0, 2);
     tcase_add_test(t, clients_that_read_nothing_cost_a_subscriber_without_a_queue_no_message);
+    tcase_add_loop_test(t, slow_readers_delay_no_message_of_their_own_size_and_lose_nothing, 0,
+                        WAYS_COUNT + REMOTE_WAYS_COUNT);
+    tcase_add_test(t, very_many_stuck_readers_delay_nobody);
+    tcase_add_loop_test(t, stuck_readers_of_several_queues_keep_none_of_their_messages_in_memory, 0, 3);
+    tcase_add_loop_test(t, a_large_chunk_is_not_read_for_a_consumer_that_has_no_memory_for_it, 0, 3);
+    tcase_add_test(t, a_message_that_waits_for_the_receive_maximum_leaves_memory);
     return suite_run("slow_readers", t);
 }

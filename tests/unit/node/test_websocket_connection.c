@@ -100,6 +100,42 @@ START_TEST(a_large_body_leaves_in_one_message_without_a_copy)
 }
 END_TEST
 
+START_TEST(frames_that_come_back_from_disk_are_still_one_message_each)
+{
+    enum { LARGE_BYTES = 3000000, COUNT = 60, TEXT = 0x81, BINARY = 0x82 };
+    fixture_begin(1, CONFIG);
+    struct peer *admin = peer_open(DIALECT_AMQP09, 0), *p = open_web_stomp(0);
+    amqp09_declare(admin, "q", "classic", 0);
+    stomp_put_consume(p, "q");
+    send_message(p);
+    wait_ms(1000);
+    p->received.len = 0;
+    world_socket_set_reading(p->socket, false);
+    struct buf bytes = {0};
+    for (int i = 0; bytes.len < LARGE_BYTES; i++) {
+        buf_printf(&bytes, "%d ", i);
+    }
+    buf_u8(&bytes, _i == 0 ? '.' : 0xff);
+    for (size_t i = 0; i < COUNT; i++) {
+        publish_body(admin, "q", span_of(bytes.ptr, 200 * i + 1));
+    }
+    publish_body(admin, "q", buf_span(&bytes));
+    publish_body(admin, "q", span_str("behind"));
+    ck_assert_uint_lt(fixture_budget()->accounts[BUDGET_OUTPUT].used, LARGE_BYTES / 10);
+    world_socket_set_reading(p->socket, true);
+    wait_ms(2000);
+    struct reader r = reader_of(buf_span(&p->received));
+    for (size_t i = 0; i < COUNT; i++) {
+        expect_message(&r, TEXT, span_of(bytes.ptr, 200 * i + 1));
+    }
+    expect_message(&r, _i == 0 ? TEXT : BINARY, buf_span(&bytes));
+    expect_message(&r, TEXT, span_str("behind"));
+    ck_assert_uint_eq(reader_left(&r), 0);
+    buf_deinit(&bytes);
+    fixture_end();
+}
+END_TEST
+
 // The SUBSCRIBE has already stopped the reading when the SEND meets the alarm.
 START_TEST(a_client_that_an_alarm_blocks_need_not_read)
 {
@@ -156,7 +192,7 @@ END_TEST
 
 START_TEST(a_stuck_reader_is_closed_for_a_consumer_that_needs_the_memory)
 {
-    fixture_begin(1, CONFIG);
+    fixture_begin(1, CONFIG FIXTURE_NO_SPILL);
     struct peer *admin = peer_open(DIALECT_AMQP09, 0), *stuck = open_web_stomp(0);
     struct peer *healthy = peer_open_consumer(DIALECT_AMQP09, 0, admin, "other");
     amqp09_declare(admin, "q", "classic", 0);
@@ -203,5 +239,6 @@ int main(void)
     tcase_add_loop_test(tests, a_client_that_a_quota_holds_need_not_read, 0, 2);
     tcase_add_test(tests, a_stuck_reader_is_closed_for_a_consumer_that_needs_the_memory);
     tcase_add_test(tests, a_client_stays_while_it_sends_heartbeats_and_is_closed_when_they_stop);
+    tcase_add_loop_test(tests, frames_that_come_back_from_disk_are_still_one_message_each, 0, 2);
     return suite_run("websocket_connection", tests);
 }
