@@ -168,7 +168,8 @@ enum chunklog_read_kind {
 struct chunklog_read {
     enum chunklog_read_kind kind;
     uint64_t from;
-    uint32_t max_bytes;  // At least one chunk is read, whatever its size.
+    uint32_t max_bytes;        // At least one chunk is read, whatever its size.
+    uint32_t chunk_bytes_max;  // Unless it is 0, chunklog_read gives only the size of a larger first chunk.
 };
 
 struct chunklog_result {
@@ -180,6 +181,7 @@ struct chunklog_result {
     uint64_t last_index;    // Of the chunks in `buf`.
     uint64_t offset;        // The answer to CHUNKLOG_READ_TIMESTAMP.
     uint64_t chunks;        // For CHUNKLOG_READ_TRACKING: how many there are from the snapshot on.
+    uint64_t unread_bytes;  // The size of a chunk above `chunk_bytes_max`, or 0.
     uint64_t damaged_index;
     uint64_t segment_last;  // The last chunk that the read could have reached in its segment.
 };

@@ -148,6 +148,10 @@ static enum rc read_chunks(struct read_job *j, struct open_segment *s)
     }
     struct index_record records[READ_CHUNKS_MAX];
     TRY(load_records(s, read->max_bytes, records, &run));
+    if (read->chunk_bytes_max > 0 && records[0].size > read->chunk_bytes_max) {
+        j->result.unread_bytes = records[0].size;
+        return RC_OK;
+    }
     run = run_prefix(run, read->max_bytes);
     j->result.buf = chunk_buf_create(run.bytes);
     const enum rc rc = read_run(s, &run, j->result.buf);

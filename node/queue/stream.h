@@ -112,6 +112,7 @@ struct stream_reader_options {
     uint32_t filters_count;      // 0: every chunk is delivered.
     bool match_unfiltered;       // With filters: also deliver chunks that hold messages without a value.
     bool measures_lag;  // While it is behind, it asks now and then where the stream ends (stream_reader_lag).
+    bool needs_grants;  // A chunk that is large for the free memory is read only after stream_reader_grant.
 };
 
 struct stream_hold;  // Keeps the memory of a chunk alive.
@@ -128,6 +129,7 @@ struct stream_chunk {
     uint32_t data_bytes;
     const uint8_t *data;  // The entries, in the stream protocol's encoding.
     struct stream_hold *hold;
+    bool is_granted;  // See stream_reader_grant.
 };
 
 struct stream_reader;
@@ -136,7 +138,7 @@ struct stream_reader_callbacks {
     // The start has been resolved to `offset`, which may lie inside the first chunk. Whatever is published
     // from now on will be delivered, so this is the moment to answer a subscription.
     void (*opened)(void *ctx, uint64_t offset);
-    // stream_reader_peek has a chunk. Called after `opened`, and again whenever peek had returned NULL.
+    // There is a chunk or an offer. Called after `opened`, and again whenever peek had returned NULL.
     void (*readable)(void *ctx);
     // Nothing more will come, and the reader must still be closed. RC_NOT_FOUND: the stream was deleted.
     // RC_NO_QUORUM (instead of `opened`): no replica answered in 10 s. RC_CORRUPT: the next chunk is damaged
@@ -159,6 +161,10 @@ void stream_reader_close(struct stream_reader *r);
 // is not advanced reads at most about 2 MiB ahead, so not calling advance is the flow control.
 const struct stream_chunk *stream_reader_peek(struct stream_reader *r);
 void stream_reader_advance(struct stream_reader *r);
+// After peek has returned NULL: the size of the next chunk if that waits for a grant, and otherwise 0.
+uint64_t stream_reader_offer(const struct stream_reader *r);
+// The consumer's connection takes that chunk. It is charged to BUDGET_OUTPUT while it is read.
+void stream_reader_grant(struct stream_reader *r);
 // Keeps `data` or `fd` of a chunk valid beyond advance and close, until it is released.
 struct stream_hold *stream_hold(const struct stream_chunk *chunk);
 void stream_hold_release(struct stream_hold *hold);

@@ -191,6 +191,15 @@ static void send_chunk(struct stream_subscription *s, const struct stream_chunk 
     subscription_count_chunk(&s->common, joined.records);
 }
 
+static void deliver_chunk(struct stream_subscription *s, const struct stream_chunk *chunk, uint64_t now_ns)
+{
+    list_remove(&s->link);
+    send_chunk(s, chunk);
+    s->moved_ns = now_ns;
+    log_progress_note(&s->log, now_ns, s->next_offset, stream_reader_lag(s->reader));
+    mark_deliverable(s);
+}
+
 void subscriptions_deliver(struct stream_client *c)
 {
     uint64_t now = 0;
@@ -198,14 +207,14 @@ void subscriptions_deliver(struct stream_client *c)
         struct stream_subscription *s =
             list_entry(list_pop(&c->deliverable), struct stream_subscription, link);
         const struct stream_chunk *chunk = stream_reader_peek(s->reader);
-        if (chunk && !connection_takes(&c->conn, chunk->data_bytes)) {
+        const uint64_t bytes = chunk ? chunk->data_bytes : stream_reader_offer(s->reader);
+        if (!connection_takes(&c->conn, bytes)) {
             list_add_head(&c->deliverable, &s->link);
         } else if (chunk) {
-            send_chunk(s, chunk);
             now = now != 0 ? now : client_now(c);
-            s->moved_ns = now;
-            log_progress_note(&s->log, now, s->next_offset, stream_reader_lag(s->reader));
-            mark_deliverable(s);
+            deliver_chunk(s, chunk, now);
+        } else if (bytes > 0) {
+            stream_reader_grant(s->reader);
         }
     }
 }
@@ -264,10 +273,15 @@ static void on_opened(void *ctx, uint64_t offset)
     answer(s, STREAM_CODE_OK);
 }
 
+// A granted chunk does not wait for room, since the connection can spill it to disk and the reader cannot.
 static void on_readable(void *ctx)
 {
     struct stream_subscription *s = ctx;
     mark_deliverable(s);
+    const struct stream_chunk *chunk = list_is_empty(&s->link) ? NULL : stream_reader_peek(s->reader);
+    if (chunk && chunk->is_granted && connection_takes(&s->client->conn, BUDGET_GRANTED)) {
+        deliver_chunk(s, chunk, client_now(s->client));
+    }
     subscriptions_deliver(s->client);
 }
 
@@ -301,6 +315,7 @@ static void open_reader(struct stream_subscription *s, struct stream_start start
         .filters_count = (uint32_t)(filters.len / sizeof(struct span)),
         .match_unfiltered = is_true(&s->properties, "match-unfiltered"),
         .measures_lag = true,
+        .needs_grants = true,
     };
     s->reader = stream_reader_open(s->client->server->config.streams, s->stream, &options, &CALLBACKS, s);
     buf_deinit(&filters);

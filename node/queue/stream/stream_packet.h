@@ -35,7 +35,9 @@ enum stream_packet_kind {
     // From a client to a replica.
     PACKET_PUBLISH = 16,  // epoch, sequence, round: attempt, last: confirmed sequence. See stream_batch.h.
     PACKET_PUBLISHER_CLOSE = 17,
-    PACKET_READ = 18,  // sequence, value: offset.
+    // sequence, value: offset, last: the bytes that the reader has memory for, or 0 for any, flag: it has set
+    // them aside. Releases up to 0.5.0 neither send nor heed the last two.
+    PACKET_READ = 18,
     PACKET_READER_CLOSE = 19,
     PACKET_QUERY = 20,  // index: enum stream_question, value and last: arguments. Payload: a reference.
 
@@ -65,6 +67,7 @@ enum stream_outcome {
     OUTCOME_OK = 0,
     OUTCOME_RETRY = 1,    // Not here or not now; ask again.
     OUTCOME_DAMAGED = 2,  // The chunk does not verify on this replica.
+    OUTCOME_LARGE = 3,    // The chunk has `last` bytes, for which the reader must first set memory aside.
 };
 
 // Between nodes it travels as a StreamHead (proto/cluster_carrier.proto).

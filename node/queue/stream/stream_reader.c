@@ -3,6 +3,8 @@
 //
 // Committed chunks are the same on every replica, so the offset is all the state there is, and the reader may
 // turn to another replica at any time: when its node goes away, or when its copy of a chunk is damaged.
+#include "node/base/budget_grant.h"
+#include "node/base/minmax.h"
 #include "node/base/units.h"
 #include "node/queue/stream/stream_parts.h"
 #include <stdlib.h>
@@ -11,6 +13,7 @@ enum {
     AHEAD_BYTES = 1 << 20,  // The next request is made while less than this waits to be consumed.
     DAMAGED_ROUNDS = 12,    // A reader ends after every replica has reported the damage this many times.
     END_QUERY_MS = 2000,    // Between two questions of a reader that is too far behind to ask for chunks.
+    UNGRANTED_PARTS = 8,    // A chunk needs no grant if there is memory for so many of its size.
 };
 
 // One reply.
@@ -20,6 +23,7 @@ struct stream_hold {
     struct stream_packet *packet;
     size_t bytes;  // What it counts towards AHEAD_BYTES.
     uint32_t refs;
+    bool is_granted;
 };
 
 // A place in a reply.
@@ -37,16 +41,17 @@ struct stream_reader {
     uint64_t next_offset;  // To ask for.
     uint64_t sequence;     // Of the last request.
     uint64_t ask_at_ns;
-    uint64_t known_end;        // The offsets below it are committed.
-    uint64_t end_query_at_ns;  // UINT64_MAX unless it measures its lag.
-    uint32_t known_at;         // The node whose replica counts this reader, or 0.
-    uint32_t avoid, damaged;   // Members, by position, that refused the request and that reported damage.
+    uint32_t offered_bytes, granted_bytes;  // Of the chunk at `next_offset`. At least one of them is 0.
+    uint64_t known_end;                     // The offsets below it are committed.
+    uint64_t end_query_at_ns;               // UINT64_MAX unless it measures its lag.
+    uint32_t known_at;                      // The node whose replica counts this reader, or 0.
+    uint32_t avoid, damaged;  // Members, by position, that refused the request and that reported damage.
     uint32_t damaged_rounds;
     struct list holds;  // Replies that are not consumed yet.
     size_t held_bytes;
     struct cursor cursor, after;  // In the oldest reply: of `chunk`, and behind it.
     struct stream_chunk chunk;
-    bool has_chunk, is_opened, is_starved, is_closed;
+    bool has_chunk, is_opened, is_starved, is_closed, needs_grants;
     uint32_t hashes_count;
     uint32_t hashes[];  // Of the filter values; none: everything matches.
 };
@@ -113,6 +118,7 @@ static void present(struct stream_reader *r, struct stream_hold *hold, const uin
                                      .data = head + chunk_head_bytes(c),
                                      .hold = hold};
     r->chunk.bloom = c->bloom;
+    r->chunk.is_granted = hold->is_granted;
     chunk_client_header(head, r->chunk.header);
     r->has_chunk = true;
 }
@@ -170,6 +176,40 @@ uint64_t stream_reader_lag(struct stream_reader *r)
 bool stream_reader_awaits_end(const struct stream_reader *r)
 {
     return r->known_end == 0 && r->end_query != NULL;
+}
+
+// ---- memory ----
+
+uint64_t stream_reader_offer(const struct stream_reader *r)
+{
+    return r->offered_bytes;
+}
+
+void stream_reader_grant(struct stream_reader *r)
+{
+    assert(r->offered_bytes > 0);
+    assert(r->granted_bytes == 0);
+    r->granted_bytes = r->offered_bytes;
+    r->offered_bytes = 0;
+    budget_grant(r->client.service->config.budget, r->granted_bytes);
+    stream_client_wake(&r->client);
+}
+
+// A grant lasts for one request, so that a stream without a replica ties up no memory.
+static void end_grant(struct stream_reader *r)
+{
+    budget_end_grant(r->client.service->config.budget, r->granted_bytes);
+    r->granted_bytes = 0;
+}
+
+static uint64_t reply_bytes_max(const struct stream_reader *r)
+{
+    if (!r->needs_grants || r->granted_bytes > 0) {
+        return r->granted_bytes;
+    }
+    const struct budget *b = r->client.service->config.budget;
+    const uint64_t share = budget_window(b, BUDGET_OUTPUT, UINT64_MAX) / UNGRANTED_PARTS;
+    return max_u64(budget_window(b, BUDGET_STREAM_READS, share), BUDGET_LARGE_BYTES);
 }
 
 // ---- asking ----
@@ -234,6 +274,7 @@ static void ask(struct stream_reader *r)
             r->failure = RC_CORRUPT;
         }
         r->avoid = r->damaged = 0;
+        end_grant(r);
         r->ask_at_ns = stream_client_back_off(c);
         stream_timer_set(c->service, &c->timer, r->ask_at_ns);
         return;
@@ -245,6 +286,8 @@ static void ask(struct stream_reader *r)
                                           .stream = c->stream->id,
                                           .client = c->id,
                                           .sequence = ++r->sequence,
+                                          .last = reply_bytes_max(r),
+                                          .flag = r->granted_bytes > 0,
                                           .value = r->next_offset};
     packet_send_head(c->service, stream_replica_on(node), &head);
     c->asked_node = r->known_at = node;
@@ -257,6 +300,7 @@ static void destroy(struct stream_client *c)
         drop_oldest(r);
     }
     assert(r->held_bytes == 0);
+    end_grant(r);
     stream_client_deinit(c);
     free(r);
 }
@@ -278,15 +322,16 @@ static void run(struct stream_client *c)
         callbacks->ended(r->ctx, c->stream == NULL ? RC_NOT_FOUND : r->failure);
         return;
     }
-    const bool is_readable = r->is_opened && r->is_starved && find_chunk(r);
+    const bool is_readable = r->is_opened && r->is_starved && (find_chunk(r) || r->offered_bytes > 0);
     const uint64_t ahead_bytes = budget_window(c->service->config.budget, BUDGET_STREAM_READS, AHEAD_BYTES);
-    if (r->is_opened && r->failure == RC_OK && c->asked_node == 0 && r->held_bytes < ahead_bytes) {
+    const bool awaits_consumer = r->held_bytes >= ahead_bytes || r->offered_bytes > 0;
+    if (r->is_opened && r->failure == RC_OK && c->asked_node == 0 && !awaits_consumer) {
         if (c->service->now_ns >= r->ask_at_ns) {
             ask(r);
         } else {
             stream_timer_set(c->service, &c->timer, r->ask_at_ns);
         }
-    } else if (r->held_bytes >= ahead_bytes && r->end_query == NULL && r->end_query_at_ns != UINT64_MAX) {
+    } else if (awaits_consumer && r->end_query == NULL && r->end_query_at_ns != UINT64_MAX) {
         ask_for_end(r);
     }
     if (is_readable) {
@@ -305,6 +350,8 @@ static void take_chunks(struct stream_reader *r, struct stream_packet *p)
     note_end(r, p->head.value + 1);  // The newest committed chunk has at least one offset.
     struct stream_hold *hold = mem_alloc(sizeof(*hold));
     *hold = (struct stream_hold){.service = r->client.service, .packet = p, .bytes = bytes, .refs = 1};
+    hold->is_granted = r->granted_bytes > 0;
+    end_grant(r);
     list_add_tail(&r->holds, &hold->link);
     r->held_bytes += hold->bytes;
     budget_charge(r->client.service->config.budget, BUDGET_STREAM_READS, p->bytes);
@@ -322,9 +369,15 @@ static void reply(struct stream_client *c, struct stream_packet *p)
             take_chunks(r, p);
             return;
         }
-        const uint32_t bit = position >= 0 ? 1u << position : 0;
-        r->avoid |= bit;
-        r->damaged |= p->head.outcome == OUTCOME_DAMAGED ? bit : 0;
+        end_grant(r);
+        if (p->head.outcome == OUTCOME_LARGE && r->needs_grants) {
+            r->offered_bytes = (uint32_t)p->head.last;
+            note_end(r, p->head.value + 1);
+        } else {
+            const uint32_t bit = position >= 0 ? 1u << position : 0;
+            r->avoid |= bit;
+            r->damaged |= p->head.outcome == OUTCOME_DAMAGED ? bit : 0;
+        }
     }
     packet_free(p);
 }
@@ -364,6 +417,7 @@ struct stream_reader *stream_reader_open(struct stream_service *s, uint64_t stre
     stream_client_init(&r->client, s, stream, &ops);
     r->callbacks = callbacks;
     r->ctx = ctx;
+    r->needs_grants = options->needs_grants;
     r->end_query_at_ns = options->measures_lag ? 0 : UINT64_MAX;
     list_init(&r->holds);
     bool wants_unfiltered = options->filters_count > 0 && options->match_unfiltered;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What any replica does for readers: it answers a request for chunks once there are committed ones to give,
 // resolves where a reader starts, and reports statistics.
+#include "node/base/minmax.h"
 #include "node/queue/stream/stream_replica.h"
 #include "node/queue/stream/stream_stats.h"
 #include <stdlib.h>
@@ -14,6 +15,8 @@ struct remote_reader {
     struct stream_address address;
     struct list in_replica, in_waiting;
     uint64_t sequence, offset;  // Of its last request.
+    uint32_t bytes_max;         // The same, as is the next. See PACKET_READ.
+    bool is_granted;
 };
 
 // The context of a disk read that ends in a reply.
@@ -35,14 +38,36 @@ static enum stream_outcome outcome_of(struct stream_replica *r, const struct chu
 
 // ---- chunks ----
 
+static void announce_size(struct pending_reply *reply, uint64_t bytes)
+{
+    reply->head.outcome = OUTCOME_LARGE;
+    reply->head.last = bytes;
+    packet_send_head(reply->ref.service, reply->to, &reply->head);
+}
+
 static void on_chunks_read(void *ctx, const struct chunklog_result *result)
 {
     struct pending_reply *reply = ctx;
     reply->head.outcome = (uint8_t)outcome_of(replica_find(&reply->ref), result);
     budget_release(reply->ref.service->config.budget, BUDGET_STREAM_READS, reply->charged);
     const bool has_chunks = reply->head.outcome == OUTCOME_OK;
+    if (has_chunks && result->unread_bytes > 0) {
+        announce_size(reply, result->unread_bytes);
+        return;
+    }
     const struct chunk_slice slice = has_chunks ? chunk_slice_of(result->buf) : (struct chunk_slice){0};
     packet_send(reply->ref.service, reply->to, packet_create(&reply->head, &slice, has_chunks));
+}
+
+// Many readers may have counted on the same free memory, so the replica's own budget limits them too.
+static void limit_read(const struct remote_reader *reader, struct chunklog_read *read)
+{
+    if (reader->bytes_max == 0) {
+        return;
+    }
+    const uint32_t own_max = max_u32(2 * read->max_bytes, BUDGET_LARGE_BYTES);
+    read->chunk_bytes_max = reader->is_granted ? reader->bytes_max : min_u32(reader->bytes_max, own_max);
+    read->max_bytes = min_u32(read->max_bytes, reader->bytes_max);
 }
 
 // A reader whose offset has expired continues at the oldest chunk.
@@ -51,7 +76,7 @@ static void serve(struct stream_replica *r, struct remote_reader *reader)
     assert(r->engine != NULL);
     assert(!list_is_empty(&reader->in_waiting));
     const struct chunklog_status *log = chunklog_status(r->log);
-    const struct chunklog_read read = {
+    struct chunklog_read read = {
         .kind = CHUNKLOG_READ_OFFSET,
         .from = reader->offset > log->base.end_offset ? reader->offset : log->base.end_offset,
         .max_bytes = (uint32_t)budget_window(r->service->config.budget, BUDGET_STREAM_READS, READ_BYTES),
@@ -60,7 +85,8 @@ static void serve(struct stream_replica *r, struct remote_reader *reader)
         return;
     }
     list_remove(&reader->in_waiting);
-    const struct pending_reply reply = {
+    limit_read(reader, &read);
+    struct pending_reply reply = {
         .ref = replica_ref(r),
         .to = reader->address,
         .charged = read.max_bytes,
@@ -73,7 +99,9 @@ static void serve(struct stream_replica *r, struct remote_reader *reader)
     struct chunk_slice slices[PACKET_SLICES_MAX];
     uint64_t last;
     const uint32_t count = chunklog_peek(r->log, &read, slices, PACKET_SLICES_MAX, &last);
-    if (count > 0) {
+    if (count > 0 && read.chunk_bytes_max > 0 && slices[0].bytes.len > read.chunk_bytes_max) {
+        announce_size(&reply, slices[0].bytes.len);
+    } else if (count > 0) {
         packet_send(r->service, reply.to, packet_create(&reply.head, slices, count));
     } else {
         budget_charge(r->service->config.budget, BUDGET_STREAM_READS, reply.charged);
@@ -96,6 +124,8 @@ void serve_read(struct stream_replica *r, const struct stream_packet *p)
     }
     reader->sequence = p->head.sequence;
     reader->offset = p->head.value;
+    reader->bytes_max = (uint32_t)min_u64(p->head.last, UINT32_MAX);
+    reader->is_granted = p->head.flag;
     list_remove(&reader->in_waiting);
     list_add_tail(&r->waiting_readers, &reader->in_waiting);
     serve(r, reader);

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // AMQP consumers of a stream. A consumer walks through its reader's chunks one message at a time, and stops
-// wherever its prefetch count or its window of unsent bytes runs out.
+// wherever its prefetch count or its window of unsent bytes runs out. It asks its owner before a large chunk
+// is read, and before a large message of any other chunk is delivered.
+#include "node/base/budget_grant.h"
 #include "node/base/cluster_time.h"
 #include "node/base/log.h"
 #include "node/queue/stream/stream_session_arguments.h"
@@ -33,6 +35,9 @@ struct stream_consumer {
 
     // The position in the reader's current chunk.
     bool is_in_chunk;
+    bool has_grant;  // The owner has agreed to take this chunk or the coming one, and has had nothing of it.
+    bool has_message;
+    struct span message;    // The one at `offset`, which is no longer in `entries` or `batch`.
     struct reader entries;  // What is left of the chunk.
     struct reader batch;    // What is left of the current sub-batch.
     uint64_t offset;        // Of the next message.
@@ -101,7 +106,7 @@ void stream_session_consume(struct queue_session *session, const struct queue_co
     struct stream_reader_options options;
     stream_session_arguments_read(consume->arguments, cluster_time_ms(s->all->clock), &s->all->scratch,
                                   &options);
-    options.measures_lag = true;
+    options.measures_lag = options.needs_grants = true;
 
     struct stream_consumer *c = mem_zalloc(sizeof(*c) + consume->queue_name.len);
     c->session = s;
@@ -180,13 +185,41 @@ bool stream_session_consumer_status(struct queue_session *session, uint32_t cons
 
 // ---- delivering ----
 
+static bool owner_takes(struct stream_session *s, uint64_t bytes)
+{
+    if (!s->callbacks->takes) {
+        return !s->is_paused;
+    }
+    return s->callbacks->takes(s->head.ctx, stream_session_handle(s), bytes);
+}
+
+static void leave_chunk(struct stream_consumer *c)
+{
+    if (c->is_in_chunk) {
+        c->is_in_chunk = false;
+        stream_reader_advance(c->reader);
+    }
+}
+
+static void answer_offer(struct stream_consumer *c)
+{
+    const uint64_t bytes = stream_reader_offer(c->reader);
+    if (bytes > 0 && !c->session->is_paused && owner_takes(c->session, bytes)) {
+        stream_reader_grant(c->reader);
+        c->has_grant = true;
+    }
+}
+
 // Returns false if the reader has no further chunk yet.
 static bool enter_next_chunk(struct stream_consumer *c)
 {
-    if (c->is_in_chunk) {
-        stream_reader_advance(c->reader);
-    }
+    leave_chunk(c);
     const struct stream_chunk *chunk = stream_reader_peek(c->reader);
+    if (chunk) {
+        c->has_grant = chunk->is_granted;
+    } else {
+        answer_offer(c);
+    }
     c->is_in_chunk = chunk != NULL;
     c->entries = reader_of(chunk ? span_of(chunk->data, chunk->data_bytes) : span_of(NULL, 0));
     c->offset = chunk ? chunk->first_offset : c->offset;
@@ -234,19 +267,39 @@ static bool next_message(struct stream_consumer *c, struct span *message)
 static bool can_deliver(const struct stream_consumer *c)
 {
     const struct stream_session *s = c->session;
-    return !s->is_closed && !s->is_paused && !c->is_cancelled && c->delivered < c->settled + c->prefetch &&
-           c->unsent_bytes < WINDOW_BYTES;
+    return !s->is_closed && (!s->is_paused || c->has_grant) && !c->is_cancelled &&
+           c->delivered < c->settled + c->prefetch && c->unsent_bytes < WINDOW_BYTES;
+}
+
+// Whether there is a message that the owner takes now. One that it has granted need not wait for the end of a
+// pause, since the connection can spill it to disk and the reader cannot.
+static bool find_message(struct stream_consumer *c)
+{
+    struct stream_session *s = c->session;
+    while (!c->has_message) {
+        if (!next_message(c, &c->message)) {
+            return false;
+        }
+        if (c->offset < c->first_offset) {
+            c->offset++;
+        } else {
+            c->has_message = true;
+        }
+    }
+    const bool is_large = c->message.len >= BUDGET_LARGE_BYTES;
+    if (s->is_paused) {
+        return is_large && c->has_grant && owner_takes(s, BUDGET_GRANTED);
+    }
+    return !is_large || c->has_grant || owner_takes(s, c->message.len);
 }
 
 static void deliver(struct stream_consumer *c)
 {
     struct stream_session *s = c->session;
-    struct span stored;
-    while (can_deliver(c) && next_message(c, &stored)) {
+    while (can_deliver(c) && find_message(c)) {
         const uint64_t offset = c->offset++;
-        if (offset < c->first_offset) {
-            continue;
-        }
+        const struct span stored = c->message;
+        c->has_message = c->has_grant = false;
         struct buf *header = &s->all->delivered_header;
         header->len = 0;
         message_header_begin(header, MESSAGE_AMQP10, span_of(&offset, sizeof(offset)));
@@ -257,6 +310,9 @@ static void deliver(struct stream_consumer *c)
                                               .body = stored};
         c->unsent_bytes += stored.len;
         s->callbacks->deliver(s->head.ctx, stream_session_handle(s), c->id, &message);
+    }
+    if (!s->is_closed && !c->has_message && reader_left(&c->entries) + reader_left(&c->batch) == 0) {
+        leave_chunk(c);
     }
 }
 
