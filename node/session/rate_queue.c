@@ -147,6 +147,7 @@ void rate_queue_leave(struct rate_queue *q, struct rate_waiter *w)
         dequeue(q, w);
     } else if (w->state == RATE_GRANTED) {
         rate_queue_refund(q, &w->cost);
+        q->granted_count--;
     }
     list_remove(&w->link);
     w->state = RATE_OUTSIDE;
@@ -155,7 +156,7 @@ void rate_queue_leave(struct rate_queue *q, struct rate_waiter *w)
 
 static uint64_t serve(struct rate_queue *q, uint64_t now_ns)
 {
-    const uint32_t rivals = atomic_load_explicit(&q->shared_queued, memory_order_relaxed);
+    const uint32_t rivals = atomic_load_explicit(&q->shared_queued, memory_order_relaxed) + q->granted_count;
     while (!list_is_empty(&q->queued)) {
         struct rate_waiter *first = list_entry(q->queued.next, struct rate_waiter, link);
         if (!rate_queue_try(q, &first->cost, now_ns)) {
@@ -165,6 +166,7 @@ static uint64_t serve(struct rate_queue *q, uint64_t now_ns)
         dequeue(q, first);
         first->state = RATE_GRANTED;
         first->rivals = rivals;
+        q->granted_count++;
         list_add_tail(first->granted, &first->link);
     }
     return UINT64_MAX;
@@ -177,6 +179,7 @@ uint64_t rate_queue_poll(struct rate_queue *q, struct list *granted, struct list
     list_each(item, granted)
     {
         list_entry(item, struct rate_waiter, link)->state = RATE_OUTSIDE;
+        q->granted_count--;
     }
     list_splice(collected, granted);
     pthread_mutex_unlock(&q->mutex);

@@ -29,7 +29,7 @@ struct rate_waiter {
     struct list *granted;  // Its worker's list for this queue, which the mutex guards too.
     struct rate_cost cost;
     bool has_hung_up;
-    uint32_t rivals;  // How many were queued when it was granted, including itself.
+    uint32_t rivals;  // How many were queued or not yet collected when it was granted, including itself.
 };
 
 struct rate_queue {
@@ -40,6 +40,7 @@ struct rate_queue {
     struct list queued, deferred;
     struct rate_cost queued_cost;  // The sum over `queued`.
     bool is_common_place_taken;
+    uint32_t granted_count;  // Of the waiters that their workers have not collected yet.
 };
 
 // At a high rate the buckets gain many messages between two polls, and the first publisher to run would take
