@@ -102,7 +102,9 @@ def test_a_large_message_is_not_copied_for_any_number_of_subscribers(node, conne
     for i, s in enumerate(silent_subscribers(node, connect, "other", 0)):  # Each holds a message of its own.
         s.subscribe(f"other/{i}")
         publisher.publish(f"other/{i}", LARGE, qos=1)
-    wait_until(lambda: outcomes()[1] > dropped, "a message to be dropped")
+    wait_until(lambda: sum(outcomes()) == sent + dropped + 2 * len(subscribers), "each to be sent or dropped")
+    limit = scrape(node).total("warren_memory_share_limit_bytes", kind="output")
+    assert used(node, "output") < limit + limit / 16 + 2 * WORKERS * len(LARGE)
 
 
 def test_large_messages_from_queues_wait_for_memory_and_all_arrive(node, connect):

@@ -1,4 +1,5 @@
 """Consumers that do not read or acknowledge cannot make a node pass its watermark, and lose nothing."""
+import os
 import select
 import time
 
@@ -116,6 +117,21 @@ def test_during_a_memory_alarm_unlimited_prefetch_stops_until_the_client_acknowl
     assert count <= 12_500
     client.send(1, "basic.ack", multiple=True)
     expect(client, "basic.deliver", 15_000 - count)
+
+
+def test_stopped_readers_hold_up_nobody_and_later_get_their_messages_unchanged(node):
+    body, other = os.urandom(8_000_000), login(node.port("n1"))
+    other.declare("large")
+    other.fill("large", *[body] * 16)
+    clients = [login(node.port("n1")) for _ in range(15)]
+    with PeakMemory(node) as memory:
+        for client in clients:
+            client.call(1, "basic.qos", prefetch_count=1)
+            client.send(1, "basic.consume", queue="large", nowait=True)
+        wait_until(lambda: counts(other, "large") == (1, 15), "each to have a message")
+        assert take(node.port("n1"), "large", 1) == [body]
+        assert all(expect(client, "basic.deliver")[0].body == body for client in clients)
+    memory.assert_below(WATERMARK_MB)
 
 
 def test_slow_readers_stay_and_hold_up_no_other_messages(node):

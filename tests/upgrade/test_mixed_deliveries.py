@@ -19,3 +19,12 @@ def test_deliveries_cross_between_an_old_node_and_a_new_one():
                            arguments={"x-queue-type": "classic"})
             publisher.fill(home, *bodies)
             assert take(cluster.port(far), home, len(bodies)) == bodies
+
+            log = f"{home}-log"
+            publisher.call(1, "queue.declare", queue=log, durable=True,
+                           arguments={"x-queue-type": "stream", "x-initial-cluster-size": 1})
+            publisher.fill(log, bytes(5_000_000))
+            reader = login(cluster.port(far))
+            reader.call(1, "basic.qos", prefetch_count=1)
+            reader.call(1, "basic.consume", queue=log, arguments={"x-stream-offset": "first"})
+            assert reader.until("basic.deliver").body == bytes(5_000_000)

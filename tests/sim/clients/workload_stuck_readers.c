@@ -92,7 +92,7 @@ void workload_stuck_readers(struct run *run)
     for (uint32_t i = 0; i < STUCK_COUNT; i++) {
         add_reader(run, huge, common ? common : choose_protocol(run), 0);
     }
-    const bool lacks_space = run_chance(run, 2);
+    const bool lacks_space = !run_chance(run, 3);
     if (lacks_space) {
         world_configure(run->world, "disk_free_limit.absolute = 1100000000");
     }

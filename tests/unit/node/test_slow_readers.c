@@ -135,7 +135,7 @@ static size_t count_body_bytes(const struct peer *p)
     return count;
 }
 
-// Every other one reads slowly, and the rest read nothing.
+// Every other one reads slowly, and the rest read nothing. With further gets behind, those would be closed.
 START_TEST(slow_readers_delay_no_message_of_their_own_size_and_lose_nothing)
 {
     enum { READERS = 6, BYTES = 1500 * KB };
@@ -145,7 +145,7 @@ START_TEST(slow_readers_delay_no_message_of_their_own_size_and_lose_nothing)
     for (int i = 0; i < READERS; i++) {
         readers[i] = open_stuck(way, 1, BYTES);
         world_socket_set_read_rate(readers[i]->socket, 20 * KB);
-        world_socket_set_reading(readers[i]->socket, i % 2 == 0);
+        world_socket_set_reading(readers[i]->socket, i % 2 == 0 || way->uses_gets);
     }
     check_is_served_at_once(way, BYTES);
     wait_ms(_i >= WAYS_COUNT ? 2000 : 40000);
