@@ -2,13 +2,16 @@
 """After an import, applications find what a restart of RabbitMQ would give them, or the report says so."""
 import os
 import shutil
+import struct
+import subprocess
 import time
 
 import pytest
 
-from import_program import add_queue, add_record, kinds, run_import, write_backlog
+from import_program import add_queue, add_record, kinds, run_import, term, write_backlog
 from rabbitmq_volume import IMPORTS, NodeOnVolume, unpack
 from waiting import wait_until
+from warren import build
 
 NODE = "mnesia/rabbit@localhost"
 ADMIN = {"user": "admin", "password": "secret"}
@@ -112,3 +115,25 @@ def test_the_import_and_doctor_name_policies_of_equal_priority(box, volume):
         assert "tied-1" in ties()
         node.ctl("set_policy", "orders", "^tied-", '{"max-length": 5}', "--priority", "100")
         assert "tied-1" not in ties()
+
+
+@pytest.mark.parametrize("last, shown", [
+    (("settle", ("tag", "pid"), list(range(10))), None),
+    (("settle", ("tag", "pid"), list(range(4))), "at most 6"),
+    (("down", "pid", "normal"), "at most 10"),
+    (("novelty",), "unknown")])
+def test_a_quorum_queue_passes_only_if_its_log_proves_it_empty(volume, last, shown):
+    commands = [("enqueue", "pid", number, b"body") for number in range(10)]
+    commands += [("checkout", ("tag", "pid"), ("auto", 10, "simple_prefetch"), []), last]
+    (system,) = (volume / NODE).glob("quorum/*")
+    for path in [*system.glob("*.wal"), *system.glob("*/*.segment")]:
+        path.unlink()
+    uid = min(system.glob("*/config")).parent.name.encode()
+    wal = b"RAWA\1"
+    for index, command in enumerate(commands, 1):
+        entry = bytes([131]) + term(("$usr", [], command, "noreply"))
+        wal += struct.pack(f">3xH{len(uid)}sIIQQ", len(uid), uid, 0, len(entry), index, 1) + entry
+    (system / "1.wal").write_bytes(wal)
+    done = subprocess.run([f"{build}/warren-import", "--dry-run", volume], capture_output=True, text=True)
+    assert done.returncode == (69 if shown else 0), done.stderr
+    assert not shown or (f" {shown} " in done.stdout and f"their number is {shown}\n" in done.stderr)

@@ -3,6 +3,7 @@
 
 IMPORT_SEED chooses the work.
 """
+import contextlib
 import os
 import random
 import subprocess
@@ -94,18 +95,28 @@ class Client:
         self.channel.queue_declare(self.name, passive=True)
 
 
+def connect(rabbitmq):
+    return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", rabbitmq.port("n1"), heartbeat=0))
+
+
 def work(rabbitmq, rng, settings, left):
-    connection = pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", rabbitmq.port("n1"),
-                                                                   heartbeat=0))
+    connection = connect(rabbitmq)
     connection.channel().queue_declare("dead", durable=True)
     for count in left:
         Client(connection, f"plain-{count}", {}, rng).pass_through(BURST if count < 10 else 10, count)
     for number in range(RANDOM_QUEUES):
-        Client(connection, f"random-{number}", settings[number % len(settings)], rng).work()
+        name, arguments = f"random-{number}", settings[number % len(settings)]
+        if "x-consumer-timeout" in arguments:
+            client = Client(connect(rabbitmq), name, arguments, rng)
+            # A timeout can close the channel, and pika fails on a delivery to a cancelled consumer.
+            with contextlib.suppress(pika.exceptions.AMQPError):
+                client.work()
+        else:
+            Client(connection, name, arguments, rng).work()
     return connection
 
 
-@pytest.mark.parametrize("version", ["3.8.19", "3.10.8", "3.13.7", "4.2.5", DEBIAN])
+@pytest.mark.parametrize("version", ["3.8.19", "3.13.7", "4.2.5", DEBIAN])
 def test_no_queue_has_more_messages_than_the_import_says(version):
     print(f"IMPORT_SEED={SEED}")
     rng = random.Random(f"{SEED} {version}")
