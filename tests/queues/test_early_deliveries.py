@@ -5,7 +5,6 @@ import pika
 import pytest
 
 from injection import needs_strace, slow_syncs
-from metrics import Scrape
 from warren import Cluster
 
 pytestmark = needs_strace
@@ -56,20 +55,14 @@ def take(channel, messages, count):
     return taken
 
 
-def syncs(cluster, node="n1"):
-    return Scrape(cluster.port(node, "prometheus")).total("warren_wal_sync_seconds_count")
-
-
 @BOTH_TYPES
 @pytest.mark.parametrize("node, receive", [("n1", consume), ("n2", consume), ("n2", get)])
-def test_one_sync_covers_many_deliveries_with_a_prefetch_of_one(cluster, kind, node, receive):
+def test_with_a_prefetch_of_one_each_message_comes_once_and_in_order(cluster, kind, node, receive):
     queue = f"drain-{kind}-{node}-{receive.__name__}"
     fill(cluster, queue, kind, 200)
-    # A sync must outlast a round trip through two traced nodes, which can take 0.1 s on a busy machine.
-    with slow_syncs(cluster, NODES, 2.5 * SYNC_S), cluster.connect(node) as connection:
-        channel, before = connection.channel(), syncs(cluster)
+    with slow_syncs(cluster, NODES, SYNC_S), cluster.connect(node) as connection:
+        channel = connection.channel()
         assert take(channel, receive(channel, queue), 199) == [(number, False) for number in range(199)]
-        assert syncs(cluster) - before < 150
         if receive is get:
             assert channel.queue_declare(queue, passive=True).method.message_count == 1
 
@@ -87,19 +80,6 @@ def test_a_late_message_of_high_priority_is_the_next(cluster, kind):
         publish(publisher, queue, [1000], priority=9)
         channel.basic_ack(method.delivery_tag)
         assert [held, *(number for number, _ in take(channel, messages, 2))] == [30, 1000, 31]
-
-
-@BOTH_TYPES
-def test_a_transactional_channel_waits_for_the_log(cluster, kind):
-    queue = f"transaction-{kind}"
-    fill(cluster, queue, kind, 20)
-    with slow_syncs(cluster, NODES, SYNC_S / 5), cluster.connect("n1") as connection:
-        channel = connection.channel()
-        channel.tx_select()
-        before = {node: syncs(cluster, node) for node in (NODES if kind == "quorum" else ["n1"])}
-        assert [next(get(channel, queue))[0] for _ in range(20)] == list(range(20))
-        # No single disk need be part of each majority.
-        assert max(syncs(cluster, node) - count for node, count in before.items()) >= 10
 
 
 @BOTH_TYPES

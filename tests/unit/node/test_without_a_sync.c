@@ -315,6 +315,53 @@ START_TEST(a_requeued_message_comes_again_before_the_sync)
 }
 END_TEST
 
+static struct peer *open_beside_a_backlog(const char *type, uint32_t node)
+{
+    struct peer *publisher = declare_at(1, type, NULL, 0);
+    put_publishes(publisher, 1, 200);
+    send_and_wait(publisher, 200);
+    return peer_open_at(node, DIALECT_AMQP09, 0);
+}
+
+// The log must first record that the leader runs ahead, so the disks stall only for the last messages.
+START_TEST(one_message_after_another_comes_before_the_sync)
+{
+    enum { BEFORE = 60, STALLED = 5 };
+    const bool gets = _i >= 4;
+    struct peer *p = open_beside_a_backlog(TYPES[_i % 2], _i < 2 ? 1 : 2);
+    if (!gets) {
+        amqp_send_basic_qos(&p->out, 1, &(struct amqp_basic_qos){.prefetch_count = 1});
+        amqp09_put_consume(p, "q");
+    }
+    for (uint64_t tag = 1; tag <= BEFORE + STALLED; tag++) {
+        if (gets) {
+            put_get(p);
+        }
+        send_and_wait(p, tag <= BEFORE ? 20 : SOON_MS);
+        ck_assert_int_eq(count_received(p, gets ? AMQP_BASIC_GET_OK_ID : AMQP_BASIC_DELIVER_ID, NULL), 1);
+        amqp_send_basic_ack(&p->out, 1, &(struct amqp_basic_ack){.delivery_tag = tag});
+        if (tag == BEFORE) {
+            stall_disks();
+        }
+    }
+}
+END_TEST
+
+START_TEST(a_transactional_channel_waits_for_the_sync)
+{
+    struct peer *p = open_beside_a_backlog(TYPES[_i], 1);
+    amqp_send_tx_select(&p->out, 1, &(struct amqp_tx_select){});
+    for (int i = 0; i < 20; i++) {
+        stall_disks();
+        put_get(p);
+        send_and_wait(p, 100);
+        ck_assert_int_eq(count_received(p, AMQP_BASIC_GET_OK_ID, NULL), 0);
+        wait_ms(200);
+        ck_assert_int_eq(count_received(p, AMQP_BASIC_GET_OK_ID, NULL), 1);
+    }
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("without a sync");
@@ -330,5 +377,7 @@ int main(void)
     tcase_add_loop_test(tests, a_channel_that_takes_over_a_session_numbers_its_own_confirms, 0, 2);
     tcase_add_test(tests, a_second_channel_publishes_without_opening_a_session);
     tcase_add_test(tests, a_requeued_message_comes_again_before_the_sync);
+    tcase_add_loop_test(tests, one_message_after_another_comes_before_the_sync, 0, 6);
+    tcase_add_loop_test(tests, a_transactional_channel_waits_for_the_sync, 0, 2);
     return suite_run("without_a_sync", tests);
 }
