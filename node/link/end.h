@@ -174,6 +174,7 @@ struct link_answer {
     const char *text;              // Of the refusal.
     struct span queue;             // Of a declared queue: its name,
     uint32_t messages, consumers;  // its ready messages and its consumers.
+    uint64_t queue_id;             // Of a local consumer: no other queue ever has it. Otherwise 0.
 };
 typedef void link_answer_fn(void *ctx, struct link_end *end, const struct link_answer *answer);
 

@@ -2,6 +2,7 @@
 #include "node/message/convert_values.h"
 #include "node/base/decimal.h"
 #include "node/base/utf8.h"
+#include "node/message/delivery_time.h"
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -185,6 +186,12 @@ static bool put_table_value(struct buf *to, const struct amqp10_value *value, ui
 
 void convert_put_table_entry(struct buf *to, struct span key, const struct amqp10_value *value)
 {
+    // A table's timestamp has whole seconds. A delivery time is rounded up, so that no message comes early.
+    if (value->type == AMQP10_TIMESTAMP && value->number < (uint64_t)MESSAGE_MS_MAX &&
+        span_equal(key, span_str(MESSAGE_DELIVERY_TIME))) {
+        table_put_timestamp(to, MESSAGE_DELIVERY_TIME, (value->number + MS_PER_S - 1) / MS_PER_S);
+        return;
+    }
     put_table_entry(to, key, value, 0);
 }
 

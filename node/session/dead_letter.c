@@ -149,7 +149,7 @@ static int64_t delay_of(const struct publication *m)
 {
     struct publisher_route route = {0};
     struct session_error error;
-    return publisher_find_delay(m, &route, &error) ? route.delay_ms : 0;
+    return publisher_find_delay(m, NULL, &route, &error) ? route.delay_ms : 0;
 }
 
 // The route passes the exchange of the relay only if the letter reaches a subscriber there.

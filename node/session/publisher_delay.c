@@ -4,10 +4,24 @@
 #include "node/base/reply_code.h"
 #include "node/message/delivery_time.h"
 #include "node/session/publisher_parts.h"
+#include "node/session/session.h"
 #include "proto/amqp09/table.h"
 
 static const char *const DELAY_HEADER = "x-delay";
 static const int64_t DELAY_MAX_MS = 315360000000;  // Ten years, as for a TTL.
+
+// Whether the message is a dead letter, or comes from a link of Warren or RabbitMQ, which both name their
+// connections so. Its publisher could not be told of a refusal, and the link would try again for ever.
+static bool is_passed_on(const struct publication *m, const struct session *session)
+{
+    struct session_details d = {0};
+    if (session) {
+        session_describe(session, &d);
+    }
+    const struct span name = d.client_name.len > 0 ? d.client_name : d.container_id;
+    return m->message.annotations.len > 0 || span_starts_with(name, "Shovel ") ||
+           span_starts_with(name, "Federation link");
+}
 
 static bool refuse_value(const struct table_value *v, struct session_error *error)
 {
@@ -21,8 +35,8 @@ static bool refuse_value(const struct table_value *v, struct session_error *erro
     return false;
 }
 
-bool publisher_find_delay(const struct publication *m, struct publisher_route *route,
-                          struct session_error *error)
+bool publisher_find_delay(const struct publication *m, const struct session *session,
+                          struct publisher_route *route, struct session_error *error)
 {
     struct table_value v;
     int64_t delay = 0;
@@ -32,7 +46,7 @@ bool publisher_find_delay(const struct publication *m, struct publisher_route *r
     // Nobody could be told that a dead letter was refused, so it goes on without a delay that it cannot have.
     const bool is_dead_letter = m->message.annotations.len > 0;
     if (!message_read_ms(&v, &delay) || delay > DELAY_MAX_MS) {
-        return is_dead_letter || refuse_value(&v, error);
+        return is_passed_on(m, session) || refuse_value(&v, error);
     }
     for (uint32_t i = route->count - route->delaying; delay > 0 && !is_dead_letter && i < route->count; i++) {
         const struct queue_traits *traits = queue_type_traits(route->queues[i]->type);
@@ -47,11 +61,12 @@ bool publisher_find_delay(const struct publication *m, struct publisher_route *r
     return true;
 }
 
-bool publisher_check_delivery_time(const struct publication *m, const struct publisher_route *route,
-                                   struct session_error *error)
+bool publisher_check_delivery_time(const struct publication *m, const struct session *session,
+                                   const struct publisher_route *route, struct session_error *error)
 {
     int64_t time_ms;
-    if (m->headers.len == 0 || message_read_delivery_time(m->message.header, m->message.body, &time_ms)) {
+    if (m->headers.len == 0 || message_read_delivery_time(m->message.header, m->message.body, &time_ms) ||
+        is_passed_on(m, session)) {
         return true;
     }
     for (uint32_t i = 0; i < route->count; i++) {

@@ -43,11 +43,11 @@ struct publisher {
 void publisher_note_outcomes(struct publisher *p);
 void publisher_routes_free(struct publisher *p);
 // Sets route->delay_ms from the message's x-delay header. Returns false if the message must be refused.
-MUST_USE bool publisher_find_delay(const struct publication *m, struct publisher_route *route,
-                                   struct session_error *error);
+MUST_USE bool publisher_find_delay(const struct publication *m, const struct session *session,
+                                   struct publisher_route *route, struct session_error *error);
 // Returns false if the message must be refused for its x-opt-delivery-time. Queue sessions apply a valid one.
-MUST_USE bool publisher_check_delivery_time(const struct publication *m, const struct publisher_route *route,
-                                            struct session_error *error);
+MUST_USE bool publisher_check_delivery_time(const struct publication *m, const struct session *session,
+                                            const struct publisher_route *route, struct session_error *error);
 // Gives the message its delay, and the properties that consumers are to see, which lie in `properties`.
 void publisher_mark_delayed(struct queue_publish *m, int64_t delay_ms, struct buf *properties);
 // Records that `from` has handed a publish to the queue's session. `token` is its confirm number or 0; in a

@@ -314,10 +314,11 @@ static enum publish_status route_of(struct publisher *p, const struct cached_rou
     if (must_ask && !relay_has_subscriber(p->service, p->config.vhost, &m->message)) {
         route->relay = PASSES_NOT;
     }
-    if ((r->delaying > 0 || route->relay == PASSES_DELAYED) && !publisher_find_delay(m, route, error)) {
+    if ((r->delaying > 0 || route->relay == PASSES_DELAYED) &&
+        !publisher_find_delay(m, p->config.session, route, error)) {
         return PUBLISH_REFUSED;
     }
-    if (!publisher_check_delivery_time(m, route, error)) {
+    if (!publisher_check_delivery_time(m, p->config.session, route, error)) {
         return PUBLISH_REFUSED;
     }
     if (route->relay == PASSES_DELAYED && route->delay_ms > 0 && !relay_can_delay(p->service, &m->message)) {

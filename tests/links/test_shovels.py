@@ -458,6 +458,65 @@ def test_a_stream_source_resumes_from_its_confirmed_offset(near, far, protocol, 
     assert near.bodies("out", b"5") == numbered(6)
 
 
+@pytest.mark.parametrize("protocol, bodies", [
+    ("local", numbered(8)), ("amqp091", numbered(2, 10)), ("amqp10", numbered(8, 10)),
+    ("amqp091", [b"0", *numbered(7, 10)])], ids=["equal", "shorter", "longer", "same start"])
+def test_a_stream_that_is_declared_again_is_read_from_its_start(near, far, protocol, bodies):
+    giver = near if protocol == "local" else far
+    giver.queue("in", kind="stream")
+    pull(near, giver, protocol, src_consumer_args={"x-stream-offset": "next"},
+         src_predeclared=None if protocol == "amqp10" else True)
+    near.await_shovel("s")
+    giver.publish("", "in", *numbered(5))
+    near.await_shovel("s", lambda row: row.get("next_offset") == 5)
+    giver.delete("queues", giver.vhost, "in")
+    giver.queue("in", kind="stream")
+    giver.publish("", "in", *bodies)
+    assert near.bodies("out", bodies[-1]) == numbered(5) + bodies
+
+
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_a_delay_that_is_no_number_does_not_stop_a_shovel(near, far, protocol):
+    taker = near if protocol == "local" else far
+    near.queue("in", kind="classic")
+    taker.queue("out", delayed_delivery=True)
+    for body, headers in zip(numbered(3), ({}, {"x-opt-delivery-time": "2030-01-01"}, {"x-delay": "soon"})):
+        near.publish("", "in", body, headers=headers)
+    push(near, taker, protocol)
+    row = near.await_shovel("s", lambda row: row.get("forwarded") == 3 or "last_error" in row)
+    assert "last_error" not in row and taker.bodies("out", b"2") == numbered(3)
+
+
+@pytest.mark.parametrize("is_local, most", [(True, 3), (False, 6)])
+def test_the_messages_before_a_refused_one_are_not_repeated_for_ever(near, far, is_local, most):
+    giver, taker = (far, near) if is_local else (near, far)
+    giver.exchange("missing")
+    giver.queue("in", "missing")
+    taker.queue("in")
+    giver.fill("in", numbered(3))
+    giver.publish("missing", "", b"refused")
+    near.shovel("s", **giver.side("src", "amqp091", "in"), dest_uri=taker.local if is_local else taker.uri())
+    near.await_reason("s", "no exchange 'missing'")
+    wait_until(lambda: giver.api.get(path("queues", giver.vhost, "in"))["messages"] == 1 or
+               taker.ready("in") > most, "the acknowledgements")
+    assert 3 <= taker.ready("in") <= most
+
+
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_a_delivery_time_does_not_become_earlier(near, protocol):
+    near.queue("in", kind="classic")
+    near.queue("out")
+    due = (int(time.time()) + 3600) * 1000 + 900
+    with Client(near.broker.port("n1")).open(f"vhost:{near.vhost}").begin() as client:
+        message = amqp10.message(b"", annotations={"x-opt-delivery-time": ("timestamp", due)})
+        for queue in ("out", "in"):
+            client.publish(client.sender(f"/queues/{queue}"), message)
+    pull(near, near, protocol, src_delete_after=1)
+    near.await_no_shovels()
+    listed = near.broker.json("n1", "browse", "-p", near.vhost, "out")["messages"]
+    assert len(listed) == 2 and all(due - 10 <= message["due"] < due + 1000 for message in listed)
+
+
 def test_the_position_is_dropped_when_the_source_changes(near, far):
     other = ShovelSite(far.broker, far.vhost + "2")
     for count, site in ((3, far), (5, other)):

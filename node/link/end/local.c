@@ -241,6 +241,7 @@ static uint64_t run(void *driver, uint64_t now_ns)
         log_in(l);
     }
     local_waiting_run(l);
+    local_report_refusal(l);
     return UINT64_MAX;
 }
 

@@ -36,6 +36,8 @@ struct local_end {
     struct publisher *publisher;
     struct number_set unroutable;  // Mandatory publishes without a route, until the publisher confirms them.
     bool is_full, trusts_user_id;
+    uint64_t refused;  // The first publish that was refused, or 0. Nothing behind it is sent.
+    struct session_error refusal;
 
     struct list waiting;  // The publishes that wait for a barrier, oldest first.
     uint64_t waiting_bytes;
@@ -61,6 +63,9 @@ void local_waiting_deinit(struct local_end *l);
 void local_consume(struct local_end *l, const struct broker_queue *q, const struct link_request *r);
 void local_cancel(struct local_end *l);
 void local_check_access(struct local_end *l);
+// Fails the end for a refused publish once all earlier ones have their outcome. Their source would otherwise
+// deliver them again in each attempt.
+void local_report_refusal(struct local_end *l);
 void local_messages_deinit(struct local_end *l);
 void local_settle(void *driver, struct number_range tags, enum link_settle how);
 void local_pause_changed(void *driver);

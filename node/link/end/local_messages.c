@@ -25,7 +25,7 @@ static void consumer_free(struct local_consumer *c)
 
 static void on_started(struct subscription *s)
 {
-    end_answer(consumer_of(s)->owner->end, 0, span_str(""), NULL);
+    end_answer(consumer_of(s)->owner->end, 0, span_str(""), &(struct link_answer){.queue_id = s->group});
 }
 
 static void on_lost(struct subscription *s, const struct session_error *why)
@@ -253,11 +253,22 @@ static void on_rate_allows(void *ctx)
     end_wake(l->end);
 }
 
+void local_report_refusal(struct local_end *l)
+{
+    if (l->refused > 0 && number_set_lowest(&l->end->unconfirmed, l->refused) >= l->refused) {
+        end_fail(l->end, l->refusal.code, "%s", l->refusal.text);
+    }
+}
+
 // A link publishes inside the callback that delivers the message, and local_pressure holds back the next.
-// Returns false if the end has failed.
-static bool offer_message(struct local_end *l, const struct link_message *m, struct offer offer,
+// Returns false if this message or an earlier one was refused.
+static bool offer_message(struct local_end *l, const struct local_publish *p, struct offer offer,
                           struct offer_result *result)
 {
+    if (l->refused > 0 && p->number > l->refused && l->end->config.confirms) {
+        return false;
+    }
+    const struct link_message *m = &p->message;
     struct publication publication;
     offer.message = &publication;
     offer.bytes = m->header.len + m->body.len;
@@ -270,14 +281,16 @@ static bool offer_message(struct local_end *l, const struct link_message *m, str
             return true;
         }
     }
-    end_fail(l->end, result->error.code, "%s", result->error.text);
+    l->refused = p->number;
+    l->refusal = result->error;
+    local_report_refusal(l);
     return false;
 }
 
 void local_send(struct local_end *l, const struct local_publish *p)
 {
     struct offer_result result;
-    if (!offer_message(l, &p->message, (struct offer){.is_paid = p->paid_bytes > 0}, &result)) {
+    if (!offer_message(l, p, (struct offer){.is_paid = p->paid_bytes > 0}, &result)) {
         if (p->paid_bytes > 0) {
             admission_refund(l->session.service, l->session.vhost_name, l->session.user_name, 1,
                              p->paid_bytes);
@@ -309,7 +322,7 @@ void local_publish(void *driver, const struct link_message *m, uint64_t number, 
     // A message that is going to be refused must fail the end before it waits. Without confirms it would
     // otherwise be acknowledged at its source.
     struct offer_result result;
-    if (offer_message(l, m, (struct offer){.is_kept = true}, &result)) {
+    if (offer_message(l, &p, (struct offer){.is_kept = true}, &result)) {
         p.paid_bytes = result.paid_bytes;
         local_waiting_add(l, &p, barrier);
     }
@@ -321,7 +334,7 @@ enum link_pressure local_pressure(const void *driver)
     if (session_service_alarms(l->session.service) != 0 || admission_is_held(l->session.admission)) {
         return LINK_BLOCKED;
     }
-    if (local_waiting_is_full(l)) {
+    if (l->refused > 0 || local_waiting_is_full(l)) {
         return LINK_FULL;
     }
     return l->is_full || admission_is_throttled(l->session.admission) ? LINK_FULL : LINK_WRITABLE;

@@ -198,6 +198,12 @@ static bool has_routing_keys(enum amqp10_section section, const struct amqp10_va
     return false;
 }
 
+struct span link_sections_body(struct span message)
+{
+    struct amqp10_sections s;
+    return amqp10_sections_read(message, &s) == RC_OK ? s.body : message;
+}
+
 bool link_sections_have_cc(struct span message)
 {
     struct amqp10_sections s;

@@ -30,3 +30,6 @@ struct link_sections_change {
 bool link_sections_have_values(struct span values);
 // Appends the changed message. Returns false, and appends nothing, if nothing would change.
 bool link_sections_rewrite(struct span message, const struct link_sections_change *change, struct buf *to);
+
+// The body sections of an encoded message, or all of it if it does not decode.
+struct span link_sections_body(struct span message);

@@ -32,27 +32,29 @@ uint64_t shovel_resume_offset(const struct shovel *s)
                    min_u64(number_set_lowest(&p->failed, p->next), number_set_lowest(&p->retried, p->next)));
 }
 
+// A saved position stays until there is a newer one.
 void shovel_save(struct shovel *s)
 {
+    const json_t *saved = link_state(s->link);
     const bool has_position = s->position.is_known && s->source_kind == SOURCE_LOG;
-    // A saved offset stays until a delivery has shown what the source is.
-    if (!has_position &&
-        (s->remaining < 0 || (!s->has_read && json_object_get(link_state(s->link), "offset")))) {
+    if (!saved && !has_position && s->remaining < 0 && s->singly == 0) {
         return;
     }
-    json_t *state = json_object();
+    json_t *state = saved ? json_deep_copy(saved) : json_object();
     if (has_position) {
         json_object_set_new(state, "offset", json_integer((json_int_t)shovel_resume_offset(s)));
+        shovel_identity_save(s, state);
     }
     if (s->remaining >= 0) {
         json_object_set_new(state, "remaining", json_integer(s->remaining));
     }
+    json_object_set_new(state, "singly", json_integer((json_int_t)s->singly));
     link_save(s->link, state);
 }
 
 static void save_soon(struct shovel *s)
 {
-    if (s->due_ns[TIMER_SAVE] == UINT64_MAX && (has_offsets(s) || s->remaining >= 0)) {
+    if (s->due_ns[TIMER_SAVE] == UINT64_MAX && (has_offsets(s) || s->remaining >= 0 || s->singly > 0)) {
         shovel_set_timer(s, TIMER_SAVE, SAVE_MS);
     }
 }
@@ -68,6 +70,7 @@ static void count_arrived(struct shovel *s, uint64_t count)
         s->unreported += count;
     }
     save_soon(s);
+    s->singly -= min_u64(s->singly, count);
 }
 
 // ---- pausing and retrying ----
@@ -124,7 +127,8 @@ static bool must_pause(const struct shovel *s, enum link_pressure pressure)
         return false;
     }
     return pressure != LINK_WRITABLE || s->state == SHOVEL_OVER || s->ending != ENDING_NONE ||
-           s->retry == RETRY_DUE || s->source_kind == SOURCE_PROBED || is_held_by_failure(s) ||
+           s->retry == RETRY_DUE || s->probe || is_held_by_failure(s) ||
+           (s->singly > 0 && s->unconfirmed > 0) ||
            (s->remaining >= 0 && s->unconfirmed >= (uint64_t)s->remaining);
 }
 
@@ -173,6 +177,7 @@ void shovel_update(struct shovel *s)
         shovel_move(s, SHOVEL_SUBSCRIBING);
         shovel_consume(s);
     }
+    shovel_identity_ask(s);
     watch_blockage(s, pressure);
     if (s->unconfirmed == 0 && s->state != SHOVEL_OVER) {
         on_drained(s, pressure);
@@ -211,22 +216,12 @@ static void note_failure(struct shovel *s, enum link_outcome outcome)
 
 // ---- deliveries ----
 
-static bool find_offset(const struct link_message *m, uint64_t *offset)
-{
-    struct table_value v;
-    int64_t number = -1;
-    const bool is_found = table_find(message_headers_of(m->header), SHOVEL_OFFSET, &v) &&
-                          table_value_integer(&v, &number) && number >= 0 && number < INT64_MAX;
-    *offset = (uint64_t)number;
-    return is_found;
-}
-
 // The header may also be left over from a stream that the message was in before.
 static void infer_source(struct shovel *s, const struct link_message *first)
 {
     struct table_value v;
     uint64_t offset;
-    if (!find_offset(first, &offset)) {
+    if (!shovel_find_offset(first, &offset)) {
         s->source_kind = SOURCE_QUEUE;
     } else if (table_find(buf_span(&s->definition.consumer_arguments), SHOVEL_OFFSET, &v)) {
         s->source_kind = SOURCE_LOG;
@@ -282,11 +277,12 @@ void shovel_on_deliver(void *ctx, struct link_end *end, const struct link_delive
     }
     uint64_t offset = 0;
     if (has_offsets(s) &&
-        (!find_offset(&d->message, &offset) || (s->has_read && offset < s->position.read))) {
+        (!shovel_find_offset(&d->message, &offset) || (s->has_read && offset < s->position.read))) {
         shovel_fail(s, "the source stream delivers messages without offsets, or out of order");
     } else if (s->definition.stamp == STAMP_BY_OFFSET && !has_offsets(s)) {
         shovel_fail(s, "dest-stamp-message-id is 'offset', but the source is not a stream");
-    } else if (has_offsets(s) && !advance(&s->position, offset)) {
+    } else if (has_offsets(s) &&
+               (!shovel_identity_note(s, &d->message, offset) || !advance(&s->position, offset))) {
         link_end_settle(end, d->tag, d->tag, LINK_ACK);
     } else {
         forward(s, d, offset);

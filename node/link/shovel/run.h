@@ -26,6 +26,21 @@ struct shovel_position {
     bool is_retrying;           // That has not ended yet.
 };
 
+// A message by which a stream is recognised.
+struct shovel_sample {
+    bool is_known;
+    uint64_t offset;
+    uint32_t checksum;
+};
+
+// The stream to which the position belongs (identity.c).
+struct shovel_identity {
+    uint64_t queue_id;                  // Of a local stream, or 0.
+    struct shovel_sample oldest, last;  // Of a remote one: its oldest message, and the last that was read.
+    bool has_asked;                     // For the oldest message, in this attempt.
+    bool expects_last;                  // The consumer begins at `last`, which has arrived already.
+};
+
 enum shovel_state {
     SHOVEL_OPENING,  // The ends are being opened, and their queues declared.
     SHOVEL_WAITING,  // The destination was blocked then. The shovel counts as running, but does not consume.
@@ -77,11 +92,14 @@ struct shovel {
     bool has_read;        // There has been a delivery.
     enum source_kind source_kind;
     struct shovel_position position;
+    struct shovel_identity identity;
 
     // The delivery tag and the offset of each publish, from the oldest one without an outcome.
     struct number_window tags, offsets;
     struct number_set droppable;  // Those of them that are passed over if they have no route.
     uint64_t unconfirmed;
+    uint64_t
+        singly;  // So many messages are sent one at a time, since the destination has refused one of them.
     int64_t remaining;  // Messages that must still arrive before the shovel deletes itself; -1: no end.
     uint64_t forwarded, unreported;
     uint64_t unrouted;  // Of those forwarded, the ones that had no route.
@@ -115,6 +133,10 @@ void shovel_start(struct link *l);
 void shovel_stop(struct link *l);
 void shovel_consume(struct shovel *s);
 void shovel_probe(struct shovel *s);
+// Opens `probe`, a further connection to the source, and makes it consume from a named offset.
+void shovel_open_probe(struct shovel *s, const struct link_end_callbacks *callbacks);
+void shovel_probe_at(struct shovel *s, const char *offset, link_answer_fn *done);
+void shovel_close_probe(struct shovel *s);
 void shovel_fail(struct shovel *s, const char *why);
 
 // flow.c
@@ -129,6 +151,15 @@ void shovel_save(struct shovel *s);
 // The first offset that has not arrived. `position.is_known` must be set.
 uint64_t shovel_resume_offset(const struct shovel *s);
 void shovel_describe(const struct shovel *s, json_t *row);
+
+// identity.c. If the stream is another than before, these have it read from its start.
+bool shovel_find_offset(const struct link_message *m, uint64_t *offset);
+void shovel_identity_restore(struct shovel *s, const json_t *state);
+void shovel_identity_save(const struct shovel *s, json_t *state);
+void shovel_identity_check_id(struct shovel *s, uint64_t queue_id);
+void shovel_identity_ask(struct shovel *s);  // Does nothing unless that is due.
+// For each delivery from a stream. Returns false if it only served to recognise the stream.
+bool shovel_identity_note(struct shovel *s, const struct link_message *m, uint64_t offset);
 
 // message.c
 void shovel_prepare_headers(struct shovel *s);

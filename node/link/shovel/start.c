@@ -43,9 +43,16 @@ static bool is_refused(struct shovel *s, const struct link_end *end, const struc
     return a->code != 0;
 }
 
+// A broker that refuses a message need not confirm those before it. If the next attempt sent them all at once
+// again, they would be repeated for ever.
 static void on_failed(void *ctx, struct link_end *end, const struct link_error *why)
 {
-    fail(ctx, end, "", why->text);
+    struct shovel *s = ctx;
+    const bool is_refusal = why->code != 0 && why->code != REPLY_CONNECTION_FORCED;
+    if (end == s->destination && is_refusal && s->unconfirmed > 1 && !link_end_peer(end)->is_local) {
+        s->singly = number_window_count(&s->tags);
+    }
+    fail(s, end, "", why->text);
 }
 
 // ---- the consumer ----
@@ -88,6 +95,7 @@ static void on_consuming(void *ctx, struct link_end *end, const struct link_answ
     if (a->code == REPLY_PRECONDITION_FAILED && s->position.is_known && !s->has_read) {
         s->position.is_known = false;  // A queue has taken the place of the stream.
         s->source_kind = SOURCE_UNKNOWN;
+        s->identity = (struct shovel_identity){0};
         shovel_consume(s);
         return;
     }
@@ -98,6 +106,7 @@ static void on_consuming(void *ctx, struct link_end *end, const struct link_answ
     if (!s->has_run) {
         begin_running(s);
     }
+    shovel_identity_check_id(s, a->queue_id);
     shovel_update(s);
 }
 
@@ -108,7 +117,7 @@ void shovel_consume(struct shovel *s)
     struct buf arguments = {0};
     table_put_sorted(&arguments, buf_span(&d->consumer_arguments), REPLACED, s->position.is_known);
     if (s->position.is_known) {
-        s->position.read = shovel_resume_offset(s);
+        s->position.read = s->identity.expects_last ? s->identity.last.offset : shovel_resume_offset(s);
         table_put_i64(&arguments, SHOVEL_OFFSET, (int64_t)s->position.read);
     }
     // Without acknowledgements, what is delivered beyond the queue's length at the start would be lost.
@@ -302,6 +311,32 @@ static struct link_end *open_end(struct shovel *s, const struct shovel_side *sid
                                                                            .ctx = s});
 }
 
+void shovel_open_probe(struct shovel *s, const struct link_end_callbacks *callbacks)
+{
+    assert(!s->probe);
+    s->probe = open_end(s, &s->definition.source, callbacks);
+}
+
+void shovel_probe_at(struct shovel *s, const char *offset, link_answer_fn *done)
+{
+    struct buf arguments = {0};
+    table_put_text(&arguments, SHOVEL_OFFSET, offset);
+    link_end_request(s->probe,
+                     &(struct link_request){.action = LINK_CONSUME,
+                                            .name = buf_span(&s->queue),
+                                            .arguments = buf_span(&arguments),
+                                            .prefetch = 1},
+                     done, s);
+    buf_deinit(&arguments);
+}
+
+void shovel_close_probe(struct shovel *s)
+{
+    link_end_close(s->probe);
+    s->probe = NULL;
+    shovel_update(s);
+}
+
 static void on_probed(void *ctx, struct link_end *end, const struct link_answer *a)
 {
     struct shovel *s = ctx;
@@ -311,24 +346,13 @@ static void on_probed(void *ctx, struct link_end *end, const struct link_answer 
         return;
     }
     s->source_kind = a->code == 0 ? SOURCE_LOG : SOURCE_QUEUE;
-    link_end_close(s->probe);
-    s->probe = NULL;
-    shovel_update(s);
+    shovel_close_probe(s);
 }
 
 static void on_probe_opened(void *ctx, struct link_end *end)
 {
-    struct shovel *s = ctx;
-    struct buf arguments = {0};
-    table_put_text(&arguments, SHOVEL_OFFSET, "next");
     link_end_pause(end, true);
-    link_end_request(end,
-                     &(struct link_request){.action = LINK_CONSUME,
-                                            .name = buf_span(&s->queue),
-                                            .arguments = buf_span(&arguments),
-                                            .prefetch = 1},
-                     on_probed, s);
-    buf_deinit(&arguments);
+    shovel_probe_at(ctx, "next", on_probed);
 }
 
 // It has a connection of its own, because cancelling the shovel's consumer could delete an auto-delete queue.
@@ -336,7 +360,7 @@ void shovel_probe(struct shovel *s)
 {
     static const struct link_end_callbacks CALLBACKS = {.opened = on_probe_opened, .failed = on_failed};
     s->source_kind = SOURCE_PROBED;
-    s->probe = open_end(s, &s->definition.source, &CALLBACKS);
+    shovel_open_probe(s, &CALLBACKS);
 }
 
 static void restore(struct shovel *s, const json_t *state)
@@ -347,6 +371,8 @@ static void restore(struct shovel *s, const json_t *state)
     s->position.is_known = offset != NULL;
     s->position.next = (uint64_t)json_integer_value(offset);
     s->source_kind = offset ? SOURCE_LOG : d->source.exchange ? SOURCE_QUEUE : SOURCE_UNKNOWN;
+    s->singly = (uint64_t)json_integer_value(json_object_get(state, "singly"));
+    shovel_identity_restore(s, state);
 }
 
 void shovel_start(struct link *l)
