@@ -4,6 +4,7 @@
 // broker.h says on which thread these functions run.
 #pragma once
 #include "node/broker/broker.h"
+#include <jansson.h>
 
 struct node_config;
 
@@ -12,6 +13,11 @@ struct node_config;
 MUST_USE enum rc broker_rules_check(const struct node_config *c, struct buf *warnings, struct buf *error);
 // Returns false, and appends the reason to `why`, if a user may not be given this password.
 MUST_USE bool broker_password_check(struct broker *b, struct span password, struct buf *why);
+// The same if a policy or a global parameter is larger than the configuration allows.
+MUST_USE bool broker_policy_size_check(const struct broker *b, const char *name, const json_t *definition,
+                                       struct buf *why);
+MUST_USE bool broker_parameter_size_check(const struct broker *b, const char *name, const json_t *value,
+                                          struct buf *why);
 // exchange_ops.c. The same if a new exchange of this type needs a plugin that is disabled.
 MUST_USE bool broker_exchange_type_is_enabled(const struct broker *b, struct span type, struct buf *why);
 

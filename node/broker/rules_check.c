@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The rule for passwords, and checking the configured rules at start-up so that applying them cannot fail.
+// The rules for passwords and sizes, and checking all rules at start-up so that applying them cannot fail.
 #include "node/broker/rules_internal.h"
 #include "node/config/config.h"
 
@@ -26,6 +26,45 @@ static bool check_password(const struct config_rules *rules, struct matcher *mat
 bool broker_password_check(struct broker *b, struct span password, struct buf *why)
 {
     return !b->config.rules || check_password(b->config.rules, &b->matcher, password, why);
+}
+
+static bool check_size(size_t bytes, uint32_t most, const char *key, struct buf *why)
+{
+    if (most > 0 && bytes > most) {
+        buf_printf(why, "%zu bytes are more than the %u that %s allows", bytes, most, key);
+        return false;
+    }
+    return true;
+}
+
+static size_t size_as_json(const json_t *value)
+{
+    return json_dumpb(value, NULL, 0, JSON_COMPACT | JSON_ENCODE_ANY);
+}
+
+bool broker_policy_size_check(const struct broker *b, const char *name, const json_t *definition,
+                              struct buf *why)
+{
+    const struct config_rules *rules = b ? b->config.rules : NULL;
+    if (!rules) {
+        return true;
+    }
+    return check_size(strlen(name), rules->policy_name_max, "policies.max_name_length", why) &&
+           check_size(size_as_json(definition), rules->policy_definition_max, "policies.max_definition_size",
+                      why);
+}
+
+bool broker_parameter_size_check(const struct broker *b, const char *name, const json_t *value,
+                                 struct buf *why)
+{
+    const struct config_rules *rules = b ? b->config.rules : NULL;
+    if (!rules) {
+        return true;
+    }
+    return check_size(strlen(name), rules->parameter_name_max, "runtime_parameters.global.max_name_length",
+                      why) &&
+           check_size(size_as_json(value), rules->parameter_value_max,
+                      "runtime_parameters.global.max_value_size", why);
 }
 
 // ---- at start-up ----

@@ -77,6 +77,7 @@ struct config_log {
 struct config_events {
     char *vhost;  // Of the event exchange.
     bool are_annotations;
+    bool has_parameter_values;
     char *trace_directory;  // NULL: "traces" in the data directory.
     uint64_t trace_file_bytes_max;
 };
@@ -227,6 +228,7 @@ struct node_config {
     char *management_path_prefix;  // NULL: none.
     bool is_basic_auth_disabled;
     uint64_t http_body_max_bytes;
+    uint32_t get_messages_max, get_payload_bytes_max;  // Of one request that takes messages from a queue.
     struct config_list http_allowed_origins;
     struct config_browsers browsers;
     struct config_http prometheus;

@@ -133,6 +133,7 @@ const struct foreign_key foreign_keys[] = {
     IGNORED("management.http_log_dir|credential_encryption_secret|disable_stats|"
             "enable_queue_totals|rates_mode|require_auth_for_api_reference",
             http_tuning),
+    IGNORED("management.credentials_encryption_secret", http_tuning),
     IGNORED("http_dispatch.access_log_dir", http_tuning),
     IGNORED("management_agent.disable_metrics_collector|filter_aggregated_queue_metrics_pattern",
             "Warren has no separate metrics collector"),
@@ -144,6 +145,8 @@ const struct foreign_key foreign_keys[] = {
     IGNORED_UNLESS("amqp1_0.convert_amqp091_headers_to_app_props|convert_app_props_to_amqp091_headers",
                    "true", "headers and application properties are always converted into each other"),
     IGNORED_UNLESS("amqp1_0.protocol_strict_mode", "false", "AMQP 1.0 has no strict mode"),
+    IGNORED("sole_connection.tick_interval|leader_wait_retry_timeout|default_timeout",
+            "Warren does not limit a container id to one connection"),
     IGNORED("aws.**", plugin),
     IGNORED("tracing.username|password", "a trace reads its messages inside the node, and needs no login"),
     IGNORED("amqp_client|amqp10_client|message_interceptors|channel_interceptor.**", plugin),

@@ -45,6 +45,7 @@ struct config_type {
     uint64_t max;
     const char *choices;  // Separated by '|'.
     config_call_fn *call;
+    bool is_capped;  // RabbitMQ allows more, so a number above `max` counts as `max`, with a warning.
 };
 
 struct config_key {
@@ -69,6 +70,7 @@ struct config_key {
 #define KEY_BOOL(f) KEY_SWITCH(f, "false|true")
 #define KEY_NONE(f) {CONFIG_NONE, KEY_AT(bool, f), .choices = "none"}
 #define KEY_U32(f, low, high) {CONFIG_U32, KEY_AT(uint32_t, f), .min = (low), .max = (high)}
+#define KEY_CAPPED(f, low, high) {CONFIG_U32, KEY_AT(uint32_t, f), (low), (high), .is_capped = true}
 #define KEY_U64(f, low, high) {CONFIG_U64, KEY_AT(uint64_t, f), .min = (low), .max = (high)}
 #define KEY_LIMIT(f, low) {CONFIG_LIMIT, KEY_AT(uint32_t, f), .min = (low), .max = UINT64_MAX}
 #define KEY_INTEGER(f) {CONFIG_INTEGER, KEY_AT(struct config_integer, f)}

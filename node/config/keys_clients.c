@@ -24,10 +24,10 @@ const struct config_key config_client_keys[] = {
      "The most client sockets of all protocols. Further ones are closed at once."},
     {"handshake_timeout", KEY_LIMIT(handshake_timeout_ms, 100), "10000",
      "The time in ms that a client has to log in."},
-    {"ssl_handshake_timeout", KEY_U32(tls_handshake_timeout_ms, 100, 3600000), "5000",
+    {"ssl_handshake_timeout", KEY_CAPPED(tls_handshake_timeout_ms, 100, 3600000), "5000",
      "The time in ms that a client has for the PROXY header and the TLS handshake."},
     {"heartbeat", KEY_U32(heartbeat_s, 0, UINT16_MAX), "60", "The heartbeat timeout in seconds to propose."},
-    {"initial_frame_max", KEY_U32(initial_frame_max, 4096, 128 << 10), "8192",
+    {"initial_frame_max", KEY_CAPPED(initial_frame_max, 4096, 128 << 10), "8192",
      "The largest AMQP frame before the login, which must hold the token. AMQP 1.0 allows at least 16 KiB."},
     {"frame_max", KEY_CALL(set_frame_max, "a size from 0 to 1GiB"), "131072",
      "The largest frame to propose. 0 means no limit."},
@@ -159,7 +159,7 @@ const struct config_key config_queue_keys[] = {
      "Whether an AMQP 0-9-1 consumer that times out is cancelled, or loses its channel. If it is not set, "
      "the "
      "vhost's compatibility decides."},
-    {"consumer_disconnected_timeout", KEY_U32(consumer_disconnected_timeout_ms, 0, 86400000), "60000",
+    {"consumer_disconnected_timeout", KEY_CAPPED(consumer_disconnected_timeout_ms, 0, 86400000), "60000",
      "The time in ms after which messages held by consumers on an unreachable node return."},
     {"queue_leader_locator", KEY_CALL(set_leader_locator, "client-local or balanced"), "client-local",
      "Where the leader of a new queue is placed. Also named `queue_master_locator`."},

@@ -10,6 +10,14 @@ const struct config_key config_rule_keys[] = {
      "The most queues and streams in all virtual hosts together."},
     {"cluster_exchange_limit", KEY_LIMIT(exchanges_max, 0), "infinity",
      "The most exchanges in all virtual hosts together. The seven that each one starts with count."},
+    {"policies.max_name_length", KEY_LIMIT(policy_name_max, 1), NULL,
+     "The most bytes in a policy's name. This key and the next three can only lower Warren's own limits."},
+    {"policies.max_definition_size", KEY_LIMIT(policy_definition_max, 1), NULL,
+     "The most bytes in its definition, as compact JSON."},
+    {"runtime_parameters.global.max_name_length", KEY_LIMIT(parameter_name_max, 1), NULL,
+     "The most bytes in a global parameter's name."},
+    {"runtime_parameters.global.max_value_size", KEY_LIMIT(parameter_value_max, 1), NULL,
+     "The most bytes in its value, as compact JSON."},
     {"credential_validator.validation_backend",
      KEY_INDEX(validator, "rabbit_credential_validator_accept_everything|"
                           "rabbit_credential_validator_min_password_length|"

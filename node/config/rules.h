@@ -59,4 +59,6 @@ struct config_rules {
     int validator;                                   // enum config_validator
     uint32_t password_min_bytes;
     char *password_pattern;
+    // In bytes. With 0, only the broker's own limits apply.
+    uint32_t policy_name_max, policy_definition_max, parameter_name_max, parameter_value_max;
 };

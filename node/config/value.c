@@ -225,6 +225,18 @@ static bool may_hold_credential(const struct config_setting *s)
            (authority && strpbrk(authority, "@?"));
 }
 
+static void cap_number(struct loader *l, const struct config_type *type, struct config_setting *s)
+{
+    const struct config_type above = {.min = type->max + 1, .max = UINT64_MAX};
+    uint64_t n;
+    if (type->is_capped && parse_number(l->config, &above, s->value, &n)) {
+        loader_warn(l, s->origin,
+                    "'%s' is lowered from %s to %" PRIu64 ", which is the most that Warren allows", s->key,
+                    s->value, type->max);
+        s->value = config_text(l->config, "%" PRIu64, type->max);
+    }
+}
+
 enum rc value_apply(struct loader *l, const struct key_match *m, struct config_setting *s)
 {
     const struct config_type *type = &m->key->type;
@@ -242,6 +254,7 @@ enum rc value_apply(struct loader *l, const struct key_match *m, struct config_s
     if (!is_free_text(m->key) && (is_true || strcasecmp(s->value, "false") == 0)) {
         s->value = config_text(l->config, "%s", is_true ? "true" : "false");
     }
+    cap_number(l, type, s);
     if (!store(l->config, m, s->value)) {
         struct buf expected = {0};
         value_describe(type, &expected);

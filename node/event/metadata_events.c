@@ -5,6 +5,7 @@
 #include "node/broker/access/users.h"
 #include "node/broker/nodes.h"
 #include "node/broker/vhosts.h"
+#include "node/config/config.h"
 #include "node/event/parameter_value.h"
 #include "node/event/parts.h"
 #include "proto/broker.pb-c.h"
@@ -39,6 +40,11 @@ static void emit_named(struct news *n, const char *key, struct span name)
 {
     table_put_string(&n->fields, "name", name);
     emit(n, key);
+}
+
+static bool shows_values(const struct news *n)
+{
+    return events_of(n->sessions)->config.settings->events.has_parameter_values;
 }
 
 static void put_table(struct buf *to, const char *key, struct span table)
@@ -118,7 +124,7 @@ static void tell_vhost_limits(struct news *n, const Warren__VhostRecord *r)
     put_limit(&limits, "max-queues", r ? r->max_queues : NULL);
     n->vhost = n->names[1];
     table_put_text(&n->fields, "component", "vhost-limits");
-    if (limits.len > 0) {
+    if (limits.len > 0 && shows_values(n)) {
         put_table(&n->fields, "value", buf_span(&limits));
     }
     emit_named(n, limits.len > 0 ? "parameter.set" : "parameter.cleared", span_str("limits"));
@@ -191,7 +197,7 @@ static void tell_parameter(struct news *n, const ProtobufCMessage *record)
     const uint32_t depth = n->change->path->depth;
     const struct span name = n->names[depth - 1];
     table_put_string(&n->fields, "component", depth == 2 ? span_str("global") : n->names[depth - 2]);
-    if (!n->change->is_deleted) {
+    if (!n->change->is_deleted && shows_values(n)) {
         parameter_value_put(&n->fields, name, ((const Warren__ParameterRecord *)record)->json);
     }
     emit_named(n, n->change->is_deleted ? "parameter.cleared" : "parameter.set", name);
@@ -217,7 +223,7 @@ static void tell_policy(struct news *n, const ProtobufCMessage *record)
     const struct span name = span_of(n->names[2].ptr + prefix, n->names[2].len - prefix);
     if (is_operator) {
         table_put_text(&n->fields, "component", "operator_policy");
-        if (!is_deleted) {
+        if (!is_deleted && shows_values(n)) {
             const size_t at = table_begin_table(&n->fields, "value");
             put_policy(&n->fields, &p);
             table_end(&n->fields, at);

@@ -15,7 +15,7 @@ static const struct config_key keys[] = {
     {"use_starttls", KEY_BOOL(uses_starttls), "false", "Switches to TLS before the first bind."},
     {"timeout", KEY_LIMIT(timeout_ms, 1), "8000",
      "How long a login or a permission check may take in all, in ms. After that it denies. At most an hour."},
-    {"connection_pool_size", KEY_U32(connections_max, 1, 1024), "64",
+    {"connection_pool_size", KEY_CAPPED(connections_max, 1, 1024), "64",
      "The most connections of a node. Each has a thread, and is opened only when the others are busy."},
     {"idle_timeout", KEY_LIMIT(idle_timeout_ms, 0), "300000", "When an unused connection is closed, in ms."},
     {"log", KEY_INDEX(log_detail, "false|true|network|network_unsafe"), "false",

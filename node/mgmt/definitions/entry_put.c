@@ -399,10 +399,11 @@ static bool put_policy(struct entry_put *put, json_t *entry, json_t *value, bool
     const char *vhost = NULL;
     struct broker_policy p = {.is_operator = is_operator};
     struct buf definition = {0};
-    const bool ok = entry_text(entry, "vhost", &vhost, &put->why) &&
-                    read_policy(entry, value, &p, &definition, &put->why) &&
-                    broker_policy_check(&p, &put->why) &&
-                    broker_placement_tag_check(put->broker, p.definition, false, &put->why);
+    const bool ok =
+        entry_text(entry, "vhost", &vhost, &put->why) &&
+        read_policy(entry, value, &p, &definition, &put->why) && broker_policy_check(&p, &put->why) &&
+        broker_policy_size_check(put->broker, p.name, entry_field(value, "definition"), &put->why) &&
+        broker_placement_tag_check(put->broker, p.definition, false, &put->why);
     if (ok && put->done) {
         broker_policy_put(put->broker, vhost, &p, put->done, put->ctx);
     }
@@ -522,7 +523,8 @@ bool entry_put_global_parameter(struct entry_put *put, json_t *entry)
     const char *name = NULL;
     json_t *value = json_object_get(entry, "value");
     const bool ok = entry_text(entry, "name", &name, &put->why) && has_value(entry, &put->why) &&
-                    broker_parameter_check(name, value, &put->why);
+                    broker_parameter_check(name, value, &put->why) &&
+                    broker_parameter_size_check(put->broker, name, value, &put->why);
     if (ok && put->done) {
         broker_parameter_put(put->broker, name, value, put->done, put->ctx);
     }

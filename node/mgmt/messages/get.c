@@ -5,8 +5,10 @@
 #include "node/base/escape.h"
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
+#include "node/base/minmax.h"
 #include "node/base/reply_code.h"
 #include "node/broker/queues.h"
+#include "node/config/config.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/listed_name.h"
@@ -15,8 +17,8 @@
 #include "node/session/session.h"
 #include <stdlib.h>
 
-// No further message is taken beyond these, because the answer is built in memory.
-enum { ANSWER_MAX_BYTES = 32 << 20, COUNT_MAX = 10000 };
+// No further message is taken beyond this, because the answer is built in memory.
+enum { ANSWER_MAX_BYTES = 32 << 20 };
 
 static const struct {
     const char *name;
@@ -42,6 +44,7 @@ struct get {
     json_t *messages;
     uint64_t first, last;  // Delivery numbers; 0 before the first message.
     size_t bytes;
+    uint64_t payload_bytes;
 };
 
 static void answer_messages(struct get *g)
@@ -110,6 +113,7 @@ static void add_message(struct get *g, const struct queue_message *m, uint64_t r
     payload_to_json(object, m->body, (uint64_t)g->truncate_bytes, g->is_base64);
     json_array_append_new(g->messages, object);
     g->bytes += shown_message_memory(header, object);
+    g->payload_bytes += min_u64(m->body.len, (uint64_t)g->truncate_bytes);
     g->first = g->first == 0 ? m->number : g->first;
     g->last = m->number;
     convert_buffers_deinit(&buffers);
@@ -129,6 +133,13 @@ static void trace_delivery(const struct get *g, const struct queue_message *m)
     }
 }
 
+static bool has_room(const struct get *g)
+{
+    const struct node_config *settings = g->request->mgmt->config.settings;
+    return json_array_size(g->messages) < min_u64((uint64_t)g->count, settings->get_messages_max) &&
+           g->payload_bytes < settings->get_payload_bytes_max && g->bytes < ANSWER_MAX_BYTES;
+}
+
 static void on_message(void *ctx, struct queue_session *session, uint64_t token, enum rc rc,
                        const struct queue_message *m, uint64_t ready)
 {
@@ -146,7 +157,7 @@ static void on_message(void *ctx, struct queue_session *session, uint64_t token,
         add_message(g, m, ready);
     }
     const bool has_time = request_left_ms(g->request) > 1000;
-    if (m && (json_int_t)json_array_size(g->messages) < g->count && g->bytes < ANSWER_MAX_BYTES && has_time) {
+    if (m && has_room(g) && has_time) {
         queue_session_get(session, token + 1, false);
     } else {
         finish(g);
@@ -194,7 +205,6 @@ static bool read_options(json_t *body, struct get *g, struct buf *why)
         buf_printf(why, "'%s' must be a whole number", g->count < 0 ? "count" : "truncate");
     } else {
         g->how = modes[at].how;
-        g->count = g->count < COUNT_MAX ? g->count : COUNT_MAX;
     }
     return why->len == 0;
 }

@@ -143,6 +143,9 @@ static bool on_frame(struct connection *conn, struct span bytes)
         mqtt_close(c, MQTT_PROTOCOL_ERROR, "CONNECT must be the first packet, and come only once");
     } else if (reason != MQTT_SUCCESS) {
         mqtt_close(c, reason, "a packet breaks the specification");
+    } else if (mqtt_has_too_many_parts(&c->service->settings, &p)) {
+        mqtt_close(c, MQTT_QUOTA_EXCEEDED,
+                   "a packet has more filters or user properties than the configured maximum");
     } else if (p.type == MQTT_CONNECT) {
         start_request(c, bytes, mqtt_connect);
     } else if (p.type == MQTT_PUBLISH) {

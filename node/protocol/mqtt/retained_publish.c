@@ -60,7 +60,8 @@ static void batch_add_later(struct batch *b, struct span input)
          b->packets < BATCH_PACKETS && mqtt_packet_size(input, &size) == RC_OK && size <= input.len &&
          size <= c->service->settings.packet_bytes_max && b->records.len + size <= BATCH_BYTES;
          input = span_of(input.ptr + size, input.len - size)) {
-        if (mqtt_packet_decode(span_of(input.ptr, size), c->version, &p) != MQTT_SUCCESS) {
+        if (mqtt_packet_decode(span_of(input.ptr, size), c->version, &p) != MQTT_SUCCESS ||
+            mqtt_has_too_many_parts(&c->service->settings, &p)) {
             return;
         }
         if (p.type == MQTT_PUBACK || p.type == MQTT_PINGREQ) {

@@ -10,6 +10,7 @@
 #include "node/protocol/mqtt/peers.h"
 #include "node/protocol/mqtt/retained.h"
 #include "node/session/publisher.h"
+#include "proto/mqtt/packet.h"
 #include "proto/mqtt/topic.h"
 
 enum {
@@ -27,6 +28,7 @@ struct mqtt_settings {
     char *durable_queue_type;           // NULL: the type that queues have without x-queue-type.
     uint32_t prefetch, session_expiry_max_s, login_timeout_ms, topic_aliases_max;
     uint32_t unauthenticated_packet_bytes_max, packet_bytes_max;
+    uint32_t packet_filters_max, user_properties_max;  // 0: only the size of a packet bounds them.
     uint32_t retained_max, keep_alive_max_s;
     uint32_t waiting_direct_max;                 // 0: only their size is limited.
     struct config_cert_login id_in_certificate;  // Without `from`, client ids are not compared with it.
@@ -38,6 +40,7 @@ struct mqtt_settings {
     bool has_retained_max, has_retained_bytes_max,
         has_sessions_bytes_max;  // Otherwise these limits follow the watermark.
 };
+bool mqtt_has_too_many_parts(const struct mqtt_settings *s, const struct mqtt_packet *p);  // packet_limits.c
 
 enum mqtt_counter {
     MQTT_COUNT_DIRECT,

@@ -29,7 +29,7 @@ static const struct config_key keys[] = {
     {"advertised_tls_host", KEY_TEXT(advertised_tls_host), NULL, "The advertised host for TLS clients."},
     {"advertised_tls_port", KEY_U32(advertised_tls_port, 1, UINT16_MAX), NULL,
      "The advertised port for TLS clients."},
-    {"initial_frame_max", KEY_U32(initial_frame_max, 4096, 128 << 10), "8192",
+    {"initial_frame_max", KEY_CAPPED(initial_frame_max, 4096, 128 << 10), "8192",
      "The largest frame before the connection is open, which must hold the token."},
     {"frame_max", KEY_U32(frame_max, 0, INT32_MAX), "1048576",
      "The largest frame to propose. 0 means no limit."},
