@@ -246,6 +246,22 @@ static void respond_page(struct http_request *r, json_t *answer, json_t *items)
     respond_with_samples(r, page, items);
 }
 
+static bool has_stats_disabled(const struct http_request *r)
+{
+    return r->route->stateless_columns && http_query_is_true(r, "disable_stats") && !http_query(r, "columns");
+}
+
+static void remove_rates(json_t *items)
+{
+    static const char *const RATES[] = {"messages_details", "messages_ready_details",
+                                        "messages_unacknowledged_details", "message_stats"};
+    for (size_t i = 0; i < json_array_size(items); i++) {
+        for (size_t k = 0; k < sizeof(RATES) / sizeof(RATES[0]); k++) {
+            json_object_del(json_array_get(items, i), RATES[k]);
+        }
+    }
+}
+
 static void on_list(struct http_request *r, json_t *answer)
 {
     const char *error = json_string_value(json_object_get(answer, "error"));
@@ -253,6 +269,9 @@ static void on_list(struct http_request *r, json_t *answer)
         http_fail_as(r, 400, error, "Page out of range");
     } else if (!http_fail_with(r, answer)) {
         json_t *items = fields_objects(r->route->fields, listing_objects(r, answer, r->route->where));
+        if (has_stats_disabled(r)) {
+            remove_rates(items);
+        }
         if (json_object_get(r->kept, "page")) {
             respond_page(r, answer, items);
         } else {
@@ -317,8 +336,7 @@ void route_list(struct http_request *r)
     if (!r->route->where && !r->route->fields) {
         narrow_columns(r, operation, known);
     }
-    if (r->route->stateless_columns && http_query_is_true(r, "disable_stats") && !http_query(r, "columns") &&
-        !http_query_is_true(r, "enable_queue_totals")) {
+    if (has_stats_disabled(r) && !http_query_is_true(r, "enable_queue_totals")) {
         json_object_set_new(operation, "columns", split(r->route->stateless_columns));
     }
     http_ask(r, operation, on_list);

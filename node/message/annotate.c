@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/message/annotate.h"
 #include "node/message/convert_values.h"
+#include "node/message/delivery_time.h"
 #include "node/message/header.h"
 #include "proto/amqp10/frame.h"
 #include "proto/amqp10/sections.h"
@@ -75,6 +76,19 @@ bool annotate_find_string(struct span entries, const char *key, struct span *out
         }
     }
     return false;
+}
+
+void annotate_put_without_delay(struct buf *to, struct span entries, int64_t now_ms)
+{
+    struct reader r = reader_of(entries);
+    struct amqp10_value time;
+    for (struct span key, encoded; next_entry(&r, &key, &encoded);) {
+        const bool is_time = span_equal(key, span_str(MESSAGE_DELIVERY_TIME)) && decode(encoded, &time);
+        if (!is_time || (int64_t)time.number <= now_ms) {
+            buf_str8(to, key);
+            buf_str16(to, encoded);
+        }
+    }
 }
 
 static void put_header(struct buf *to, struct span header, struct span entries, size_t bytes_max)

@@ -15,6 +15,8 @@ bool annotate_is_valid(struct span entries);
 bool annotate_find_string(struct span entries, const char *key, struct span *out);
 // Appends the valid entries `newer`, and then those of `older` that have other keys and still fit.
 void annotate_merge(struct buf *to, struct span newer, struct span older);
+// Appends the entries, but not a delivery time that is later than `now_ms`.
+void annotate_put_without_delay(struct buf *to, struct span entries, int64_t now_ms);
 
 // Replaces `*header` and `*body` by those of the message with these entries, which then lie in `storage`. The
 // entries become headers unless the properties would exceed `header_bytes_max` (0: no limit). A message in

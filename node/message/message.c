@@ -338,6 +338,11 @@ bool message_was_delivered(struct span annotations)
             return true;
         }
     }
+    return message_is_redelivered(annotations);
+}
+
+bool message_is_redelivered(struct span annotations)
+{
     return message_earlier_failures(annotations) > 0 || number_of(annotations, DELIVERED, 0) != 0;
 }
 

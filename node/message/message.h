@@ -151,6 +151,9 @@ uint32_t message_earlier_failures(struct span annotations);
 bool message_is_cycle(struct span annotations, struct span queue);
 // True if a consumer has had the message in a queue that then dead-lettered it.
 bool message_was_delivered(struct span annotations);
+// True if its first delivery from this queue has the redelivered flag. As in RabbitMQ, a dead letter needs a
+// failed delivery for that, which a nack is not.
+bool message_is_redelivered(struct span annotations);
 
 // A delivery adds at most this many bytes to the stored properties: a header table with two counts.
 enum { MESSAGE_COUNTS_BYTES_MAX = 56 };

@@ -86,9 +86,13 @@ static void skip_item(struct reader *r, enum field field, uint16_t version)
 
 static struct stream_items read_items(struct reader *r, enum field field, uint16_t version)
 {
-    const uint32_t count = reader_u32be(r);
+    uint32_t count = reader_u32be(r);
     struct reader start = *r;
     for (uint32_t i = 0; i < count && !r->is_bad; i++) {
+        skip_item(r, field, version);
+    }
+    // The .NET client can announce too few messages. RabbitMQ reads to the end of the frame.
+    for (; field == MESSAGES && !r->is_bad && reader_left(r) > 0; count++) {
         skip_item(r, field, version);
     }
     return (struct stream_items){.bytes = reader_span(&start, r->pos - start.pos), .count = count};

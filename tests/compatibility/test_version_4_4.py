@@ -113,6 +113,29 @@ def test_only_quorum_queues_wait_and_so_do_dead_letters_in_them(nodes, channel):
     await_counts(nodes, "target", stored=4)
 
 
+def test_jms_clients_are_offered_delayed_delivery(nodes):
+    with connect(nodes) as c:
+        assert b"DELAYED_DELIVERY" in c.opened.fields[7]
+
+
+@pytest.mark.parametrize("is_undeliverable", [False, True])
+def test_the_time_of_a_retry_does_not_hide_a_dead_letter(nodes, is_undeliverable):
+    jobs, failed = f"jobs-{is_undeliverable}", f"failed-{is_undeliverable}"
+    nodes.declare("n1", failed, QUORUM)
+    nodes.declare("n1", jobs, QUORUM | {"x-delivery-limit": 0, "x-dead-letter-exchange": "",
+                                        "x-dead-letter-routing-key": failed})
+    with connect(nodes) as c:
+        c.publish(c.sender(f"/queues/{jobs}"), amqp10.message(b"job"))
+        link = c.receiver(f"/queues/{jobs}")
+        c.flow(link, 0, 2)
+        c.settle(c.receive(), "modified", True, is_undeliverable,
+                 symbols({TIME: ("timestamp", now_ms() + HOUR_MS), "x-why": "busy"}))
+        await_counts(nodes, failed, stored=1)
+        assert nodes.queue_row("n1", failed, "messages_ready")["messages_ready"] == 1
+        nodes.ctl("n1", "redrive", failed)
+        assert split(c.receive().message)[1][b"x-why"] == b"busy"
+
+
 # ---- deferral tokens ----
 
 def claiming(*tokens):
@@ -158,6 +181,19 @@ def test_claimed_messages_come_before_the_backlog_as_credit_allows(nodes, channe
         c.expect("detach")
         c.flow(c.receiver(f"/queues/{queue}"), 0, 1, properties=claiming("c"))
         assert number_of(c.receive()) == 3
+
+
+def test_a_waiting_consumer_does_not_keep_a_message_from_the_active_one(nodes):
+    nodes.declare("n1", "single", QUORUM | {"x-single-active-consumer": True})
+    defer(nodes, "single", ["a"])
+    wait_until(lambda: nodes.queue_row("n1", "single", "consumers")["consumers"] == 0, "the link's end")
+    with connect(nodes) as active, connect(nodes, "n3") as waiting:
+        links = [c.receiver("/queues/single") for c in (active, waiting)]
+        for c, link, expected in ((waiting, links[1], 0), (active, links[0], 1)):
+            c.flow(link, 0, 1, drain=True, properties=claiming("a"))
+            while (frame := c.read()).name != "flow" or frame.fields[6] != 0 or not frame.fields[8]:
+                pass
+            assert c.frames_in == expected
 
 
 def test_tokens_survive_a_backup_and_a_backup_of_the_restored_queue(nodes, tmp_path):
@@ -217,6 +253,15 @@ def test_a_stream_begins_at_its_initial_offset(nodes, channel, tmp_path, initial
     for start in ("first", 0):
         assert read_offsets(channel.connection.channel(), name, start, 2) == [initial, initial + 1]
     await_counts(nodes, name, ready=2, stored=2, removed=0)
+
+
+def test_each_partition_of_a_super_stream_begins_at_the_initial_offset(nodes):
+    nodes.ctl("n1", "add_super_stream", "super", "--partitions", 2, "--stream-initial-offset", 70)
+    with StreamClient(nodes.port("n1", "stream")) as client:
+        assert [client.resolve_offset(f"super-{i}", "first")[-1] for i in range(2)] == [70, 70]
+    for wrong in ("x", LAST_OFFSET + 1):
+        refusal = nodes.ctl("n1", "add_super_stream", "wrong", "--stream-initial-offset", wrong, check=False)
+        assert refusal.returncode and "stream-initial-offset" in refusal.stderr
 
 
 # ---- other arguments, keys and routes ----

@@ -89,7 +89,7 @@ static void show(struct step *s, const struct queue_scanned *m)
         json_pack("{s:I, s:s, s:o, s:o, s:b, s:I, s:o, s:I}", "id", (json_int_t)m->id, "state",
                   message_state_name(m->state), "exchange", json_span(stored->exchange), "routing_key",
                   json_span(stored->routing_keys[0]), "redelivered",
-                  m->acquired_count > 0 || message_was_delivered(stored->annotations), "delivery_count",
+                  m->acquired_count > 0 || message_is_redelivered(stored->annotations), "delivery_count",
                   (json_int_t)m->delivery_count, "properties", properties_to_json(stored->header),
                   "payload_bytes", (json_int_t)stored->body.len);
     if (m->due_ms != 0) {

@@ -225,6 +225,17 @@ void amqp10_consume_run(struct amqp10_link *l)
     update_pause(l);
 }
 
+// RabbitMQ 4 does not promise that for any dead letter.
+static bool is_first_acquirer(const struct session *session, const struct queue_message *m)
+{
+    if (m->acquired_count > 0 || m->was_delivered) {
+        return false;
+    }
+    struct table_value deaths;
+    return !table_find(message_headers_of(m->header), "x-death", &deaths) ||
+           session_behaves(session, BEHAVIOUR_RESET_DEAD_LETTERS);
+}
+
 // The result lies in `m` and in the service's scratch memory.
 static struct amqp10_outgoing encode(struct amqp10_link *l, const struct queue_message *m)
 {
@@ -240,7 +251,7 @@ static struct amqp10_outgoing encode(struct amqp10_link *l, const struct queue_m
         session_note(session, BEHAVIOUR_KEYS_AS_SUBJECTS);
     }
     const struct message_attempt attempt = {.adds_subject = adds_subject,
-                                            .is_first = m->acquired_count == 0 && !m->was_delivered,
+                                            .is_first = is_first_acquirer(session, m),
                                             .failures = m->delivery_count};
     service->message.len = 0;
     const struct span body =

@@ -174,7 +174,8 @@ static void put_property(struct buf *to, const char *key, struct span value)
 
 void amqp10_send_open(struct amqp10_client *c)
 {
-    static const char *const capabilities[] = {"LINK_PAIR_V1_0", "ANONYMOUS-RELAY", "message_groups", NULL};
+    static const char *const capabilities[] = {"LINK_PAIR_V1_0", "ANONYMOUS-RELAY", "DELAYED_DELIVERY",
+                                               "message_groups", NULL};
     const struct session_service_config *shared = c->service->shared;
     const struct span cluster = broker_cluster_name(shared->broker);
     struct amqp10_writer w = amqp10_frame_begin(&c->conn.out, 0, AMQP10_OPEN);

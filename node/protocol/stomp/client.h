@@ -191,6 +191,8 @@ void stomp_refuse(struct stomp_client *c, uint16_t code, const char *text);  // 
 void stomp_abort(struct stomp_client *c, const char *message, const char *text);
 void stomp_abort_subscription(struct stomp_subscription *s, const char *text);
 void stomp_refuse_login(struct stomp_client *c);
+// Answers the current frame with ERROR in place of its receipt, and keeps the connection open.
+void stomp_decline(struct stomp_client *c, const char *message, const char *text);
 // Closes once the receipts that wait have been sent, or after that time.
 void stomp_finish(struct stomp_client *c, uint32_t timeout_ms);
 void stomp_close(struct stomp_client *c);  // After the ERROR that waits, if there is one.

@@ -102,24 +102,19 @@ void stomp_deliver(struct subscription *base, const struct queue_message *m)
 
 // ---- ACK and NACK ----
 
-// Returns NULL unless the id is that of a delivery on this connection whose subscription still exists.
-static struct stomp_subscription *find_delivery(struct stomp_client *c, struct span id, uint64_t *number)
+// Returns false unless the id can be that of a delivery on this connection.
+static bool read_message_id(const struct stomp_client *c, struct span id, struct span *tag, uint64_t *number)
 {
     const uint8_t *last_at = memrchr(id.ptr, '@', id.len);
     const size_t digits_at = last_at ? (size_t)(last_at - id.ptr) + 1 : 0,
                  session_len = strlen(c->session_id);
     if (digits_at < session_len + 4) {
-        return NULL;
+        return false;
     }
-    const size_t tag_len = digits_at - session_len - 4;
-    struct stomp_subscription *s = map_get_bytes(&c->subscriptions, span_of(id.ptr, tag_len));
-    if (!s || memcmp(id.ptr + tag_len + 2, c->session_id, session_len) != 0 ||
-        !decimal_parse(span_of(id.ptr + digits_at, id.len - digits_at), s->tag_base + s->delivered, number) ||
-        *number <= s->tag_base) {
-        return NULL;
-    }
-    *number -= s->tag_base;
-    return s;
+    *tag = span_of(id.ptr, digits_at - session_len - 4);
+    return memcmp(id.ptr + tag->len + 2, c->session_id, session_len) == 0 &&
+           decimal_parse(span_of(id.ptr + digits_at, id.len - digits_at), c->deliveries, number) &&
+           *number > 0;
 }
 
 static bool settle(struct stomp_subscription *s, uint64_t number, enum queue_settle how)
@@ -143,6 +138,28 @@ static bool settle(struct stomp_subscription *s, uint64_t number, enum queue_set
     return true;
 }
 
+// A message whose subscription has ended is back in its queue. As in RabbitMQ, a late ACK leaves the
+// connection open. But no receipt and no commit may say that it took effect.
+static bool settle_by_id(struct stomp_client *c, struct span id, enum queue_settle how)
+{
+    struct span tag;
+    uint64_t number;
+    if (!read_message_id(c, id, &tag, &number)) {
+        return false;
+    }
+    struct stomp_subscription *s = map_get_bytes(&c->subscriptions, tag);
+    if (s && number > s->tag_base) {
+        return number - s->tag_base <= s->delivered && settle(s, number - s->tag_base, how);
+    }
+    if (c->committing) {
+        return false;
+    }
+    if (!s) {
+        stomp_decline(c, "Subscription not found", "The message has no subscription, and has been requeued");
+    }
+    return !c->has_receipt;
+}
+
 bool stomp_acknowledge(struct stomp_client *c, const struct stomp_frame *f)
 {
     const char *name = c->version == STOMP_1_2 ? "id" : "message-id";
@@ -155,9 +172,7 @@ bool stomp_acknowledge(struct stomp_client *c, const struct stomp_frame *f)
         const enum queue_settle how = stomp_is_word(f->command, "ACK") ? QUEUE_ACK
                                       : requeues                       ? QUEUE_RELEASE
                                                                        : QUEUE_DISCARD;
-        uint64_t number;
-        struct stomp_subscription *s = find_delivery(c, id, &number);
-        if (!s || !settle(s, number, how)) {
+        if (!settle_by_id(c, id, how)) {
             stomp_fail(c, "precondition_failed",
                        "PRECONDITION_FAILED - no message '%s' waits for an acknowledgement",
                        escape_name(id).text);

@@ -44,7 +44,9 @@ void stream_argument_put(struct buf *table, const char *name, struct span value)
     char *text = mem_strndup(value.ptr, value.len), *end;
     errno = 0;
     const long long number = strtoll(text, &end, 10);
-    if (is_number && value.len > 0 && end == text + value.len && errno == 0) {
+    // The .NET client sends 2^64 - 1 for no limit.
+    const bool fits = errno == 0 || (number > 0 && strcmp(name, "x-max-length-bytes") == 0);
+    if (is_number && value.len > 0 && end == text + value.len && fits) {
         table_put_i64(table, name, number);
     } else {
         table_put_string(table, name, value);

@@ -230,11 +230,55 @@ static void claim_one(struct queue_deferrals *all, struct deferral *d, struct qu
     all->claimed++;
 }
 
+// It goes in front of what was deferred since the claim.
+static void release_one(struct queue_deferrals *all, struct deferral *d)
+{
+    unlink_deferral(all, d);
+    list_add_tail(d->token->unclaimed.next, &d->link);
+}
+
+// `wanted` has tokens by their address. The claim may end.
+static void release_wanted(struct queue_deferrals *all, const struct claim *claim, const struct map *wanted)
+{
+    for (struct list *item = claim->messages.prev; item;) {
+        struct deferral *d = list_entry(item, struct deferral, link);
+        item = item->prev == &claim->messages ? NULL : item->prev;
+        if (map_get(wanted, (uintptr_t)d->token)) {
+            release_one(all, d);
+        }
+    }
+}
+
+// The others cannot receive anything while they wait, so their claims must not keep a message from `active`.
+static void release_for_active(struct queue_deferrals *all, const struct queue_fsm_consumer *active,
+                               struct span tokens)
+{
+    struct map wanted;
+    map_init_u64(&wanted);
+    for (struct reader r = reader_of(tokens); reader_left(&r) > 0;) {
+        struct token *t = map_get_bytes(&all->tokens, reader_str16(&r));
+        if (t && !map_get(&wanted, (uintptr_t)t)) {
+            map_put(&wanted, (uintptr_t)t, t);
+        }
+    }
+    for (struct list *item = all->claims.prev; item != &all->claims && map_count(&wanted) > 0;) {
+        const struct claim *claim = list_entry(item, struct claim, link);
+        item = item->prev;
+        if (claim->consumer != active) {
+            release_wanted(all, claim, &wanted);
+        }
+    }
+    map_deinit(&wanted);
+}
+
 void queue_deferrals_claim(struct queue_fsm *f, struct queue_fsm_consumer *c, struct span tokens)
 {
     struct queue_deferrals *all = index_of(f);
     if (!all || c->id == 0 || c->is_cancelled) {
         return;
+    }
+    if (c == f->busy->active && feature_is_enabled(FEATURE_ACTIVE_CLAIMS, f->command_level)) {
+        release_for_active(all, c, tokens);
     }
     for (struct reader r = reader_of(tokens); reader_left(&r) > 0;) {
         const struct token *t = map_get_bytes(&all->tokens, reader_str16(&r));
@@ -244,14 +288,11 @@ void queue_deferrals_claim(struct queue_fsm *f, struct queue_fsm_consumer *c, st
     }
 }
 
-// They go in front of what was deferred since the claim.
 void queue_deferrals_release(struct queue_fsm *f, const struct queue_fsm_consumer *c)
 {
     struct queue_deferrals *all = index_of(f);
     for (const struct claim *claim; all && (claim = map_get(&all->by_consumer, (uintptr_t)c));) {
-        struct deferral *d = list_entry(claim->messages.prev, struct deferral, link);
-        unlink_deferral(all, d);
-        list_add_tail(d->token->unclaimed.next, &d->link);
+        release_one(all, list_entry(claim->messages.prev, struct deferral, link));
     }
 }
 

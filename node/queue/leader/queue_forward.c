@@ -10,6 +10,7 @@
 #include "node/base/log.h"
 #include "node/base/minmax.h"
 #include "node/base/retry.h"
+#include "node/message/annotate.h"
 #include "node/queue/leader/queue_forward_parts.h"
 #include "node/queue/letter_holdup.h"
 #include <stdlib.h>
@@ -113,6 +114,21 @@ static void on_forwarded(void *ctx, uint64_t token, enum queue_forwarded outcome
 }
 
 // ---- starting ----
+
+// A consumer's delivery time was for a retry in this queue, and must not hide the letter in the next one.
+static void add_annotations(const struct queue_forwarding *w, struct span entries, struct stored_message *m,
+                            struct buf *storage)
+{
+    if (entries.len == 0) {
+        return;
+    }
+    struct buf kept = {0};
+    annotate_put_without_delay(&kept, entries, host_time_ms(w->service->config.host));
+    if (kept.len > 0) {
+        annotate_message(&m->header, &m->body, buf_span(&kept), w->service->hooks.header_bytes_max, storage);
+    }
+    buf_deinit(&kept);
+}
 
 // Turns the stored message into the one that is published. Its spans then lie in `w` too.
 static void record_death(struct queue_forwarding *w, struct queue_death death,
@@ -245,7 +261,7 @@ static bool start(struct queue_forwarding *w, struct flight *flight, uint32_t po
         return true;
     }
     struct buf annotated = {0};
-    queue_added_apply(w->replica, flight->index, &m.header, &m.body, &annotated);
+    add_annotations(w, queue_fsm_added(f, flight->index), &m, &annotated);
     record_death(w, letter->death, &f->settings, &m);
     const struct queue_settings *at_death = queue_fsm_dead_settings(f, position);
     struct addressed a = address(w, &m, at_death);

@@ -147,6 +147,32 @@ START_TEST(a_claim_excludes_others_until_its_consumer_leaves)
 }
 END_TEST
 
+START_TEST(the_single_active_consumer_overrides_the_claims_of_waiting_ones)
+{
+    struct queue_settings settings = kit_settings();
+    settings.is_single_active = true;
+    settings.metadata_version++;
+    kit_configure(&k, settings);
+    const uint64_t older = defer(1, "a", HOUR_MS), other = defer(1, "b", HOUR_MS);
+    claim(FIRST, "a");
+    claim(FIRST, "b");
+    const uint64_t newer = defer(1, "a", HOUR_MS);
+    claim(SECOND, "a");
+    set_credit(TAKER, 10);
+    level = 6;  // A log of that level is replayed as it was applied.
+    claim(TAKER, "a");
+    ck_assert_uint_eq(held_count(TAKER), 0);
+    level = CLUSTER_LEVEL_OWN;
+    claim(TAKER, "a");
+    ck_assert_uint_eq(held_count(TAKER), 2);
+    ck_assert_uint_eq(held_index(TAKER, 0), older);
+    ck_assert_uint_eq(held_index(TAKER, 1), newer);
+    set_credit(FIRST, 10);
+    kit_control(&k, QUEUE_COMMAND_CANCEL, ID, &(uint32_t){TAKER}, sizeof(uint32_t));
+    ck_assert_uint_eq(held_index(FIRST, 0), other);
+}
+END_TEST
+
 START_TEST(a_claimed_message_goes_to_anyone_when_it_is_due)
 {
     defer(1, "a", 100);
@@ -239,6 +265,7 @@ int main(void)
     tcase_add_checked_fixture(tests, set_up, tear_down);
     tcase_add_test(tests, a_claim_brings_its_messages_in_the_order_of_deferral_and_before_the_backlog);
     tcase_add_test(tests, a_claim_excludes_others_until_its_consumer_leaves);
+    tcase_add_test(tests, the_single_active_consumer_overrides_the_claims_of_waiting_ones);
     tcase_add_test(tests, a_claimed_message_goes_to_anyone_when_it_is_due);
     tcase_add_test(tests, a_token_needs_a_delivery_time_and_its_level);
     tcase_add_test(tests, a_claim_obeys_a_pause_the_ttl_and_the_bound_of_a_command);

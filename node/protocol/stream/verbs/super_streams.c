@@ -122,6 +122,16 @@ static bool put_arguments(struct mgmt_request *r, struct buf *table)
     if (size) {
         table_put_i64(table, "x-initial-cluster-size", (int64_t)replicas);
     }
+    const char *offset = request_option(r, "stream-initial-offset", NULL);
+    uint64_t first = 0;
+    if (offset && !mgmt_parse_number(offset, INT64_MAX, &first)) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE,
+                  "Invalid value for --stream-initial-offset, expected a number from 0");
+        return false;
+    }
+    if (offset) {
+        table_put_i64(table, "x-stream-initial-offset", (int64_t)first);
+    }
     const char *locator = request_option(r, "leader-locator", NULL);
     if (locator) {
         table_put_text(table, "x-queue-leader-locator", locator);
@@ -291,7 +301,7 @@ static const struct mgmt_op ops[] = {
     {.name = "add_super_stream",
      .run = verb_add_super_stream,
      .usage = "NAME [--partitions N] [--binding-keys KEYS] [--routing-keys KEYS] [--max-length-bytes SIZE]"
-              " [--max-age DURATION] [--stream-max-segment-size-bytes SIZE]"
+              " [--max-age DURATION] [--stream-max-segment-size-bytes SIZE] [--stream-initial-offset N]"
               " [--leader-locator client-local|balanced] [--initial-cluster-size N] [--arguments JSON]",
      .help =
          "Creates a super stream with three partitions, with N, or with one for each of the comma-separated "
