@@ -26,6 +26,11 @@ static bool leads_rather(struct broker *broker, const struct planner_node *a, co
     if (a->is_named != b->is_named) {
         return a->is_named;
     }
+    // A slow node has given up its leaderships, so by their number it would get every new queue.
+    const bool is_slow = host_node_is_slow(broker->config.host, a->id);
+    if (is_balanced && is_slow != host_node_is_slow(broker->config.host, b->id)) {
+        return !is_slow;
+    }
     const int64_t more = is_balanced ? node_lead_count(broker, a->id) - node_lead_count(broker, b->id) : 0;
     if (more != 0) {
         return more < 0;
@@ -59,7 +64,7 @@ static uint32_t place_in_turn(struct broker *b, const struct planner_cluster *c)
     }
 }
 
-// A slow node would only hand the lead on. It still gets queues that are not replicated, since those stay.
+// A slow node would only hand the lead on. Its own clients' unreplicated queues still go there.
 static bool is_better_first_leader(struct broker *broker, const struct planner_node *a,
                                    const struct planner_node *b, bool is_balanced)
 {

@@ -247,6 +247,25 @@ START_TEST(it_takes_no_leadership_until_it_has_been_well_for_a_while)
 }
 END_TEST
 
+START_TEST(the_balanced_locator_gives_it_no_classic_queue)
+{
+    fixture_begin(3, "queue_leader_locator = balanced\nwarren.workers = 2");
+    sick = 1;
+    healthy = 2;
+    afflict(sick, _i ? STOPPED_WORKER : FREEZES, 40000);
+    wait_ms(ADAPT_MS);
+    ck_assert(is_any_slow());
+    struct peer *p = peer_open_at(healthy, DIALECT_AMQP09, 0);
+    for (char name[] = "a"; name[0] <= 'f'; name[0]++) {
+        amqp09_declare(p, name, "classic", 0);
+        wait_ms(1000);
+        ck_assert_uint_ne(leader_of(name), sick);
+        ck_assert_uint_ne(leader_of(name), 0);
+    }
+    fixture_end();
+}
+END_TEST
+
 START_TEST(it_still_makes_a_majority_when_another_node_dies)
 {
     begin(3, LOCAL);
@@ -571,6 +590,7 @@ int main(void)
     tcase_add_loop_test(t, trouble_that_most_nodes_share_moves_nothing, 0, 6);
     tcase_add_loop_test(t, equally_slow_disks_move_nothing_although_only_one_is_in_use, 0, 2);
     tcase_add_test(t, a_pause_now_and_then_moves_nothing);
+    tcase_add_loop_test(t, the_balanced_locator_gives_it_no_classic_queue, 0, 2);
     tcase_add_test(t, a_full_link_makes_no_node_slow);
     tcase_add_test(t, the_queues_of_a_stopped_worker_are_served_through_the_other_nodes);
     tcase_add_loop_test(t, a_node_says_that_its_worker_has_stopped, 0, 2);
