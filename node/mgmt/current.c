@@ -4,6 +4,7 @@
 #include "node/base/minmax.h"
 #include "node/base/slice.h"
 #include "node/mgmt/internal.h"
+#include "node/mgmt/topology/put.h"
 #include <stdio.h>
 
 enum { MAJORITY_WAIT_MS = 9000 };  // A change without a majority is refused within ten seconds.
@@ -64,7 +65,8 @@ void request_when_current(struct mgmt_request *r, uint64_t timeout_ms, void (*st
     struct mgmt *c = r->mgmt;
     r->resume = start;
     // As in AMQP, a declaration needs the leader only if its object is new.
-    if ((r->op->flags & MGMT_DECLARES) && metastore_is_proven_current(c->metastore, 0)) {
+    if ((r->op->flags & MGMT_DECLARES) && metastore_is_proven_current(c->metastore, 0) &&
+        put_finds_its_object(r)) {
         start(r);
         return;
     }

@@ -3,6 +3,7 @@
 #include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/broker/policies/compatibility_parts.h"
+#include "node/broker/routing/binding_exists.h"
 #include "node/broker/routing/exchange_type.h"
 #include "node/broker/placement/replicas.h"
 #include "node/broker/record.h"
@@ -420,6 +421,14 @@ static bool check_topic(struct op *op, const struct exchange *source)
                   grants_refusal(op->grants));
     }
     return false;
+}
+
+bool broker_binding_exists(struct broker_vhost *v, const struct broker_bind *d)
+{
+    struct exchange *source = vhost_exchange(v, d->source);
+    char leaf[LEAF_BYTES + 1];
+    binding_leaf(d->key, d->arguments, leaf);
+    return source && exchange_has_binding(source, d->to_queue, d->destination, span_str(leaf));
 }
 
 static void bind_again(struct op *op)

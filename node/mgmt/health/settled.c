@@ -134,8 +134,11 @@ static void ask_nodes(void *ctx)
 {
     struct wait *w = ctx;
     w->obstacle.len = 0;
-    mgmt_ask_all(w->request->mgmt, json_pack("{s:s, s:[], s:{}}", "verb", "local_settled", "args", "options"),
-                 request_node_timeout_ms(w->request), on_node, on_round, w);
+    // Only the option limits the wait for this node's own barrier.
+    const uint32_t timeout_ms = request_node_timeout_ms(w->request);
+    json_t *question = json_pack("{s:s, s:[], s:{s:o}}", "verb", "local_settled", "args", "options",
+                                 "timeout", json_sprintf("%u.%03u", timeout_ms / 1000, timeout_ms % 1000));
+    mgmt_ask_all(w->request->mgmt, question, timeout_ms, on_node, on_round, w);
 }
 
 static void await_settled(struct mgmt_request *r)

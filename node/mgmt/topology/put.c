@@ -3,7 +3,9 @@
 //
 // The request's body is the entry. An object in a vhost goes to the request's vhost, whatever the entry says,
 // because that is where the caller's access was checked. The answer has "created": true or false.
+#include "node/mgmt/topology/put.h"
 #include "node/broker/policies/parameters.h"
+#include "node/broker/routing/binding_exists.h"
 #include "node/link/link.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
@@ -84,6 +86,16 @@ static bool queue_exists(struct broker *b, struct broker_vhost *v, json_t *entry
 {
     (void)b;
     return broker_queue_find(v, text_of(entry, "name")) != NULL;
+}
+
+static bool binding_exists(struct broker_vhost *v, json_t *entry)
+{
+    struct broker_bind d;
+    struct buf arguments = {0}, why = {0};
+    const bool exists = entry_read_binding(entry, &d, &arguments, &why) && broker_binding_exists(v, &d);
+    buf_deinit(&arguments);
+    buf_deinit(&why);
+    return exists;
 }
 
 static void answer(struct mgmt_request *r, const struct broker_result *result, bool is_created)
@@ -174,3 +186,20 @@ KINDS(FUNCTION)
 static const struct mgmt_op ops[] = {KINDS(ROW)};
 // clang-format on
 MGMT_SUBJECT(mgmt_put_ops, "Definitions", ops);
+
+bool put_finds_its_object(struct mgmt_request *r)
+{
+    struct broker *b = r->mgmt->broker;
+    struct broker_vhost *v = broker_vhost_find(b, span_str(request_vhost_name(r)));
+    json_t *entry = json_object_get(r->request, "document");
+    if (!v || !json_is_object(entry)) {
+        return false;
+    }
+    if (r->op->run == put_binding) {
+        return binding_exists(v, entry);
+    }
+    if (!json_is_string(json_object_get(entry, "name"))) {
+        return false;
+    }
+    return r->op->run == put_queue ? queue_exists(b, v, entry) : exchange_exists(b, v, entry);
+}

@@ -273,7 +273,7 @@ START_TEST(a_declaration_waits_only_if_what_it_finds_is_new)
 }
 END_TEST
 
-static uint64_t put_ms(int kind, const char *name)
+static json_t *put_request(int kind, const char *name)
 {
     static const char *const VERBS[] = {"put_queue", "put_exchange", "put_binding"};
     static const char *const FIELDS[] = {
@@ -281,8 +281,13 @@ static uint64_t put_ms(int kind, const char *name)
         "\"source\":\"amq.topic\",\"destination\":\"q\",\"destination_type\":\"queue\",\"routing_key\""};
     json_t *request = world_request(VERBS[kind], NULL);
     json_object_set_new(request, "body", json_sprintf("{%s:\"%s\"}", FIELDS[kind], name));
+    return request;
+}
+
+static uint64_t put_ms(int kind, const char *name)
+{
     const uint64_t began = now_ms();
-    change(request);
+    change(put_request(kind, name));
     return now_ms() - began;
 }
 
@@ -301,6 +306,17 @@ START_TEST(a_put_of_what_exists_does_not_wait_for_the_leader)
     put_ms(_i, "old");
     ck_assert(world_inject(fixture.world, WORLD_PAUSE, leader, 0, LONG_NS));
     ck_assert_uint_le(put_ms(_i, "old"), PROMPT_MS);
+}
+END_TEST
+
+START_TEST(a_put_of_something_new_is_refused_although_the_lease_outlasts_the_majority)
+{
+    const uint32_t node = _i < OBJECTS ? healthy : leader;
+    wait_ms(100);
+    ck_assert(world_inject(fixture.world, WORLD_CUT_OFF, node, 0, LONG_NS));
+    json_t *answer = answer_of(node, put_request(_i % OBJECTS, "new"));
+    ck_assert_pstr_eq(json_string_value(json_object_get(answer, "outcome")), "refused");
+    json_decref(answer);
 }
 END_TEST
 
@@ -388,12 +404,14 @@ END_TEST
 
 START_TEST(await_settled_names_what_does_not_settle)
 {
-    ck_assert(world_stall_thread(fixture.world, other, "meta", LONG_NS));
+    ck_assert(_i ? world_inject(fixture.world, WORLD_CUT_OFF, other, 0, LONG_NS)
+                 : world_stall_thread(fixture.world, other, "meta", LONG_NS));
     bind_ms();
-    json_t *answer = answer_of(healthy, world_request("await_settled", "--timeout=3", NULL));
+    json_t *answer = answer_of(_i ? other : healthy, world_request("await_settled", "--timeout=3", NULL));
     ck_assert_int_eq(json_integer_value(json_object_get(answer, "exit")), 75);
-    ck_assert(
-        strstr(json_string_value(json_object_get(answer, "error")), world_node_name(fixture.world, other)));
+    const char *error = json_string_value(json_object_get(answer, "error"));
+    ck_assert_msg(strstr(error, "has not settled"), "%s", error);
+    ck_assert(strstr(error, world_node_name(fixture.world, other)));
     json_decref(answer);
 }
 END_TEST
@@ -418,11 +436,13 @@ int main(void)
     tcase_add_loop_test(tests, a_declaration_waits_only_if_what_it_finds_is_new, 0, DECLARATIONS);
     tcase_add_loop_test(tests, a_put_waits_only_if_its_object_is_new, 0, 2 * OBJECTS);
     tcase_add_loop_test(tests, a_put_of_what_exists_does_not_wait_for_the_leader, 0, OBJECTS);
+    tcase_add_loop_test(tests, a_put_of_something_new_is_refused_although_the_lease_outlasts_the_majority, 0,
+                        2 * OBJECTS);
     tcase_add_loop_test(tests, a_deletion_waits_only_if_another_node_may_still_have_the_object, 0,
                         2 * OBJECTS);
     tcase_add_loop_test(tests, verbs_for_messages_wait_neither_for_the_leader_nor_for_a_change, 0, 2);
     tcase_add_loop_test(tests, doctor_and_listings_of_clients_do_not_wait_for_a_lagging_node, 0, 4);
     tcase_add_loop_test(tests, await_settled_waits_for_an_election, 0, 2);
-    tcase_add_test(tests, await_settled_names_what_does_not_settle);
+    tcase_add_loop_test(tests, await_settled_names_what_does_not_settle, 0, 2);
     return suite_run("standing_leases", tests);
 }
