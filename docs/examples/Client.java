@@ -104,8 +104,15 @@ public class Client {
         channel.addShutdownListener(end::complete);
         channel.basicQos(100);
         channel.basicConsume(QUEUE, false, (tag, delivery) -> {
-            // Do the work first, and then acknowledge it.
-            System.out.println(new String(delivery.getBody(), UTF_8));
+            try {  // Do the work, and then acknowledge it.
+                System.out.println(new String(delivery.getBody(), UTF_8));
+                if (System.out.checkError()) {
+                    throw new IOException("cannot write the output");
+                }
+            } catch (Exception error) {  // Reconnecting would use up the messages' delivery limit.
+                System.err.println("the work failed: " + error);
+                System.exit(1);
+            }
             channel.basicAck(delivery.getEnvelope().getDeliveryTag(), false);
         }, tag -> end.complete(new IOException("the broker cancelled the consumer")));
         throw end.get();

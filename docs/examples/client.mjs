@@ -58,14 +58,24 @@ function send(text) {
     }));
 }
 
+async function handle(message) {
+    try {  // Do the work here. It is acknowledged afterwards.
+        await new Promise((resolve, reject) => {
+            process.stdout.write(`${message.content}\n`, (error) => error ? reject(error) : resolve());
+        });
+    } catch (error) {  // Reconnecting would use up the messages' delivery limit.
+        console.error(`the work failed: ${error}`);
+        process.exit(1);
+    }
+}
+
 async function receive(channel) {
     await channel.prefetch(100);
     await new Promise((_, reject) => {
         channel.on("close", () => reject(new Error("the channel was closed")));
         channel.consume(QUEUE, (message) => {
             if (!message) return reject(new Error("the broker cancelled the consumer"));
-            console.log(message.content.toString());  // Do the work first, and then acknowledge it.
-            channel.ack(message);
+            handle(message).then(() => channel.ack(message)).catch(reject);
         }).catch(reject);
     });
 }

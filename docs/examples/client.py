@@ -56,7 +56,10 @@ class Client:
     def receive(self) -> None:
         self.channel.basic_qos(prefetch_count=100)
         for delivery, _, body in self.channel.consume(QUEUE):
-            print(body.decode(), flush=True)  # Do the work first, and then acknowledge it.
+            try:
+                print(body.decode(errors="replace"), flush=True)  # Do the work, and then acknowledge it.
+            except Exception as error:  # Reconnecting would use up the messages' delivery limit.
+                sys.exit(f"the work failed: {error!r}")
             self.channel.basic_ack(delivery.delivery_tag)
         raise RuntimeError("the broker cancelled the consumer")
 

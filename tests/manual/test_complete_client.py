@@ -3,9 +3,11 @@ import contextlib
 import re
 import shlex
 import shutil
+import ssl
 import subprocess
 import sys
 
+import pika
 import pytest
 
 import sandbox
@@ -50,10 +52,10 @@ def program(request, folder):
 
 @pytest.fixture
 def start(program, cluster, folder, tmp_path):
-    def started(role, ca_file="tls/ca.pem", host="localhost"):
+    def started(role, ca_file="tls/ca.pem", host="localhost", output=None):
         urls = [f"amqps://app:a%20password@{host}:{cluster.port(node)}" for node in ("n1", "n2", "n3")]
         out, err = tmp_path / f"{role}.out", tmp_path / f"{role}.err"
-        with out.open("w") as stdout, err.open("w") as stderr:
+        with open(output or out, "w") as stdout, err.open("w") as stderr:
             process = subprocess.Popen([*program, role, ca_file, *urls], cwd=folder, text=True,
                                        stdin=subprocess.PIPE, stdout=stdout, stderr=stderr,
                                        start_new_session=True)
@@ -98,6 +100,33 @@ def test_a_deleted_queue_is_declared_again(cluster, start):
     feed(sender, ["second"])
     wait_until(lambda: "confirmed second" in sender.lines(), "the second confirm", details=sender.errors)
     assert wait_until(start("receive").lines, "a job") == ["second"]
+
+
+def send_all(start, jobs):
+    sender = start("send")
+    feed(sender, jobs)
+    wait_until(lambda: len(sender.lines()) == len(jobs), "the confirms", details=sender.errors)
+
+
+def test_a_receiver_whose_work_fails_ends_and_leaves_the_jobs(start):
+    send_all(start, JOBS[:3])
+    failing = start("receive", output="/dev/full")
+    wait_until(failing.poll, "the receiver to fail", details=failing.errors)
+    receiver = start("receive")
+    wait_until(lambda: set(receiver.lines()) == set(JOBS[:3]), "every job", details=receiver.errors)
+
+
+def test_a_body_that_is_not_text_does_not_stop_the_receiver(cluster, start, folder):
+    send_all(start, ["first"])
+    tls = pika.SSLOptions(ssl.create_default_context(cafile=folder / "tls/ca.pem"), "localhost")
+    with cluster.connect("n1", ssl_options=tls) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for body in b"\xff", b"last":
+            channel.basic_publish("", "jobs", body)
+    receiver = start("receive")
+    wait_until(lambda: "last" in receiver.lines(), "the last job", details=receiver.errors)
+    assert len(set(receiver.lines())) == 3  # Each language prints its own character for the bad byte.
 
 
 @pytest.mark.parametrize("wrong", [{"ca_file": "other/ca.pem"}, {"host": "127.0.0.1"}], ids=["ca", "name"])
