@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from commands import make_built, make_variable, run
+from guides import blocks
 from hardening import missing_protections
 from mqtt_raw import Mqtt
 from warren import build
@@ -58,3 +59,20 @@ def test_warren_cluster_starts_three_nodes_also_through_a_link(unpacked, box, tm
     finally:
         command("down")
     assert not (unpacked / "local-cluster").exists()
+
+
+def test_the_guide_installs_for_every_user_and_leaves_open_libraries_alone(unpacked, tmp_path):
+    guide = "".join(text for _, text in blocks("operating/installation.md", "console"))
+    line, = re.findall(r"^\$ sudo (tar .*)", guide, re.M)
+    (tmp_path / f"{unpacked.name}.tar.gz").symlink_to(Path(build, f"{unpacked.name}.tar.gz"))
+    prefix = tmp_path / "local"
+    prefix.mkdir()
+    install = "umask 077; " + line.replace("/usr/local", "local")
+    run("bash", "-c", install, cwd=tmp_path)
+    library, = prefix.glob("lib/warren/libuv.so*")
+    with library.open("rb") as in_use:
+        run("bash", "-c", install, cwd=tmp_path)
+        assert not os.path.samestat(os.fstat(in_use.fileno()), library.stat())
+    assert sorted(os.listdir(prefix)) == ["bin", "lib", "share"]
+    assert [path for path in prefix.rglob("*") if not path.stat().st_mode & 0o004] == []
+    assert make_variable("VERSION") in run(prefix / "bin/warren", "--version")
