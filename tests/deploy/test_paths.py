@@ -1,6 +1,7 @@
 """make and local-cluster work in any folder, and delete only what they have made."""
 import os
 import shutil
+import socket
 import subprocess
 from pathlib import Path
 
@@ -70,6 +71,26 @@ def test_down_in_a_copy_leaves_the_originals_nodes_running(local_cluster, tmp_pa
     shutil.copytree(original, copy, ignore=shutil.ignore_patterns("*.sock"))
     assert local_cluster(copy, "down").returncode == 0
     assert not copy.exists() and local_cluster(original, "status").returncode == 0
+
+
+@pytest.mark.parametrize("name", ODD_NAMES)
+def test_a_node_of_a_moved_folder_does_not_start_empty_in_the_old_place(local_cluster, tmp_path, name):
+    old, new = tmp_path / name, tmp_path / f"{name} moved"
+    for words in ["up", "1"], ["ctl", "n1", "add_vhost", "kept"], ["stop-all"]:
+        assert local_cluster(old, *words).returncode == 0
+    old.rename(new)
+    done = local_cluster(new, "start", "n1")
+    assert done.returncode == 78 and "start-all" in done.stderr
+    for words in ["start-all"], ["stop", "n1"], ["start", "n1"], ["await", "n1"]:
+        assert local_cluster(new, *words).returncode == 0
+    assert "kept" in local_cluster(new, "ctl", "n1", "list_vhosts").stdout and not old.exists()
+
+
+def test_up_names_the_node_whose_port_is_taken(local_cluster, tmp_path, box):
+    with socket.create_server(("127.0.0.1", box.port("n2"))):
+        done = local_cluster(tmp_path, "up", "2")
+    assert done.returncode == 69 and "n2 is not running" in done.stderr, done.stderr
+    assert str(box.port("n2")) in done.stderr and "WARREN_PORT_BASE" in done.stderr
 
 
 @pytest.mark.parametrize("shell", ["/bin/sh", "/bin/bash"])
