@@ -246,9 +246,10 @@ static void on_role(void *ctx, const struct consensus_status *st)
 static void on_lane_reset(void *ctx, uint32_t node, enum net_lane lane)
 {
     struct metastore *m = ctx;
-    (void)node;
-    if (lane == LANE_CONTROL) {
+    if (node == m->leader_node && (lane == LANE_CONTROL || lane == LANE_BULK)) {
         m->is_kicked = true;
+    }
+    if (lane == LANE_CONTROL) {
         m->holder.is_report_due = true;
     }
 }
@@ -357,6 +358,7 @@ enum rc metastore_open(const struct metastore_config *config, struct metastore *
     list_init(&m->inline_exec.done);
     list_init(&m->ended);
     list_init(&m->sent);
+    list_init(&m->forwarding.line);
     list_init(&m->holder.answers);
     map_init_u64(&m->requests);
     m->due = m->proof_at = UINT64_MAX;

@@ -90,7 +90,7 @@ typedef void meta_done_fn(void *ctx, const struct meta_result *r);
 struct metastore;
 // Takes the command's bytes (the command is empty afterwards and may be used again). `done` is called once,
 // on the same worker, after this worker's subscription has seen the command's changes. Retried across leaders
-// with a deduplication reference, for at most timeout_ms (10,000 at most).
+// with a deduplication reference, for timeout_ms (10,000 at most, which count from the last progress).
 void metastore_submit(struct metastore *m, uint32_t worker, struct meta_command *c, uint32_t timeout_ms,
                       meta_done_fn *done, void *ctx);
 // A read barrier: done when the local projections contain everything committed before the call. It is for work that must

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the files behind metastore.h share.
 #pragma once
+#include "consensus/host/net_room.h"
+#include "node/base/retry.h"
 #include "metastore/change.h"
 #include "metastore/lease.h"
 #include "metastore/meta_fsm.h"
@@ -15,8 +17,17 @@ enum { TIMEOUT_MAX_MS = 10000, MS = 1000000 };  // Decision 18.
 
 enum request_kind { REQUEST_COMMAND, REQUEST_FENCE, REQUEST_PROOF, REQUEST_VISIBLE };
 
+// How far the latest attempt of a command has come.
+enum command_step {
+    COMMAND_UNSENT,   // There was no leader, or it has refused.
+    COMMAND_IN_LINE,  // It waits for room on the lane to the leader.
+    COMMAND_LEAVING,  // The lane had not sent all of it at the last look.
+    COMMAND_SENT,
+    COMMAND_IN_LOG,  // Only another term can lose it now.
+};
+
 struct request {
-    struct list link;  // metastore.ended, then worker.waiting.
+    struct list link;  // forwarding.line, then metastore.ended, then worker.waiting.
     struct metastore *m;
     enum request_kind kind;
     uint32_t worker;
@@ -31,7 +42,10 @@ struct request {
     struct buf author;
     uint64_t counter;  // Key in metastore.requests.
     uint64_t deadline;
-    uint64_t resend_at;
+    struct retry resend;
+    enum command_step step;
+    uint64_t first_sent_at;    // Of a command: when a leader may first have got it, or 0.
+    struct net_sender sender;  // Its place in the lane.
     uint64_t wait_index;  // Fence: passed at the leader; done when this is applied here. 0: not yet.
     struct list joined;   // Fence: others that began before it was asked for, and end with it. By their `link`.
     enum rc last_refusal;
@@ -72,6 +86,15 @@ struct sent {
     struct buf bytes;
 };
 
+// The commands on their way to the leader on another node.
+struct forwarding {
+    struct list line;  // request.link, oldest first.
+    uint32_t node;
+    struct net_sender sender;
+    size_t ahead_bytes;  // What the lane had to send until the end of the last of them, at the last look.
+    uint64_t moved_at;   // When it last sent some of that.
+};
+
 struct inline_exec {
     struct exec exec;
     struct list done;
@@ -108,6 +131,8 @@ struct metastore {
     uint64_t due;       // Earliest deadline or resend of them.
     struct list ended;  // Requests with a result, not told yet: never from inside a walk of the table.
     struct list sent;
+    struct forwarding forwarding;
+    uint64_t answered_at;  // When a command of this node was last applied.
     uint64_t turn;
     bool is_kicked;     // Leader or links changed: try everything again.
     bool is_loaded;     // Workers have been told a tree, or it is under way.
@@ -144,10 +169,20 @@ void requests_stamps_begin(struct metastore *m);     // It leads now.
 bool requests_have_majority(const struct metastore *m, const struct config *members);
 // Sends a small frame that may be lost.
 void requests_send(struct metastore *m, uint32_t node, enum frame_type type, const ProtobufCMessage *envelope);
+enum rc request_send(struct request *r, uint32_t node, uint64_t at);
+void request_tried(struct request *r, enum rc rc, uint64_t at);  // Sets the time of its next attempt.
 // requests.c, on the request's worker.
 void request_hand_over(struct metastore *m, struct request *r);
 void request_answer(void *arg);
 void metastore_wake(struct metastore *m);  // Any worker. Gives worker 0 another turn.
+
+// forward.c, worker 0.
+void forward_command(struct request *r, uint32_t node);  // It leaves in a forward_turn.
+void forward_turn(struct metastore *m, uint64_t at);
+void forward_set_step(struct request *r, enum command_step step);
+// These renew the request's deadline, or the time of its next attempt, if it is only slow.
+void forward_review_deadline(struct request *r);
+void forward_review_resend(struct request *r, uint64_t at);
 
 // current.c. The first two run on worker 0, and those for feeds on the worker that is told.
 void current_log_ends(void *ctx, uint64_t last);

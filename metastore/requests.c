@@ -6,7 +6,7 @@
 // refusal or some silence: the tree answers a repeat with the first result (TREE_DEDUP_MS). The result does
 // not come back from the leader: this node applies the command like everybody else, recognises its reference,
 // and then its projections are at the command's index, too. What comes back in FRAME_META_REPLY is only why
-// the leader would not take it.
+// the leader would not take it, or that it has taken a large one.
 //
 // A fence's way. A read barrier at the leader (CL-14: one that was deposed cannot pass it), then wait until
 // its index is applied here. Those of one turn share it, or thousands of clients that come back at once would keep
@@ -19,8 +19,7 @@
 #include "node/base/turn.h"
 #include "proto/cluster_meta.pb-c.h"
 
-#define RESEND_SILENCE_NS (2000ull * MS)  // No result of a command that the leader took, or no answer at all.
-#define RESEND_SOON_NS (20ull * MS)       // No leader known, or it would not take it now.
+enum { ACKNOWLEDGED_BYTES = 4 << 10 };  // The leader says that it has taken a command whose repeat would cost this much.
 
 // ---- answers ----------------------------------------------------------------------------------------------
 
@@ -56,6 +55,7 @@ static void request_end(struct request *r, enum rc rc, uint32_t failed_op, uint6
 {
     struct metastore *m = r->m;
     map_remove(&m->requests, r->counter);
+    forward_set_step(r, COMMAND_UNSENT);
     m->fence = m->fence == r ? NULL : m->fence;
     r->result = (struct meta_result){.rc = rc, .failed_op = failed_op, .index = index};
     list_add_tail(&m->ended, &r->link);
@@ -137,6 +137,7 @@ void requests_applied(struct metastore *m, const struct buf *results)
         memcpy(&result, results->ptr + at, sizeof(result));
         struct request *r = map_get(&m->requests, result.ref.counter);
         if (r) {
+            m->answered_at = metastore_now(m);
             request_end(r, result.rc, result.failed_op, result.index);
         }
     }
@@ -216,9 +217,7 @@ static void fence_answered(struct metastore *m, uint64_t counter, enum rc rc, ui
         return;
     }
     if (rc != RC_OK) {
-        r->last_refusal = rc;
-        r->resend_at = metastore_now(m) + RESEND_SOON_NS;
-        m->due = r->resend_at < m->due ? r->resend_at : m->due;
+        request_tried(r, rc, metastore_now(m));
         return;
     }
     legacy_lease_granted(m, r->deadline - (uint64_t)r->timeout_ms * MS, lease_ns);
@@ -261,14 +260,15 @@ static void barrier_start(struct metastore *m, uint64_t counter, uint32_t node, 
     (b->wants_lease ? group_lease_barrier : group_commit_barrier)(m->group, timeout_ns, barrier_done, b);
 }
 
-static enum rc send_to(struct metastore *m, struct request *r, uint32_t node, uint64_t at)
+enum rc request_send(struct request *r, uint32_t node, uint64_t at)
 {
+    struct metastore *m = r->m;
     Cluster__MetaRequest msg = CLUSTER__META_REQUEST__INIT;
     msg.kind = r->kind == REQUEST_COMMAND ? CLUSTER__META_REQUEST__KIND__COMMAND
                                           : CLUSTER__META_REQUEST__KIND__FENCE;
     msg.session = m->session;
     msg.request = r->counter;
-    msg.timeout_ms = (uint32_t)((r->deadline - at) / MS) + 1;
+    msg.timeout_ms = (uint32_t)((max_u64(r->deadline, at) - at) / MS) + 1;
     msg.wants_lease = r->wants_lease && legacy_lease_is_possible(m);
     uint8_t bytes[64];
     const size_t size = cluster__meta_request__get_packed_size(&msg);
@@ -284,12 +284,26 @@ static enum rc send_to(struct metastore *m, struct request *r, uint32_t node, ui
     buf_span_bytes(&s->bytes, buf_span(&r->bytes));
     list_add_tail(&m->sent, &s->link);
     const struct iovec raw = {.iov_base = s->bytes.ptr, .iov_len = s->bytes.len};
-    return net->send(net, node, LANE_CONTROL, FRAME_META, span_of(bytes, size), &raw, 1, true);
+    return net->send(net, node, LANE_BULK, FRAME_META, span_of(bytes, size), &raw, 1, true);
 }
 
 static bool is_final(enum rc rc)
 {
     return rc_category(rc) == RC_CATEGORY_CLIENT || rc == RC_NO_SPACE;
+}
+
+void request_tried(struct request *r, enum rc rc, uint64_t at)
+{
+    r->last_refusal = rc;
+    if (rc == RC_OK) {
+        // A repeat sends a whole command, and a new connection or leader causes one at once.
+        const bool is_command = r->kind == REQUEST_COMMAND;
+        r->resend.at_ns = at + (is_command ? retry_longest_ns(RETRY_UNANSWERED) : retry_longest_ns(RETRY_FAILED));
+    } else {
+        forward_set_step(r, COMMAND_UNSENT);
+        r->resend.at_ns = at + (uint64_t)retry_pause_ms(&r->resend, RETRY_SOON) * MS;
+    }
+    r->m->due = min_u64(r->m->due, min_u64(r->resend.at_ns, r->deadline));
 }
 
 // Tries to get the request to the leader; sets when to try again.
@@ -307,16 +321,22 @@ static void request_try(struct metastore *m, struct request *r, uint64_t at)
             rc = RC_OK;
         }
     } else if (st.leader_node != 0 && st.leader_node != m->config.node_id) {
-        rc = send_to(m, r, st.leader_node, at);
+        if (r->kind == REQUEST_COMMAND) {
+            forward_command(r, st.leader_node);
+            return;
+        }
+        rc = request_send(r, st.leader_node, at);
     }
     if (is_final(rc)) {
         request_end(r, rc, 0, 0);
         return;
     }
-    r->last_refusal = rc;
-    r->resend_at = at + (rc == RC_OK ? RESEND_SILENCE_NS : RESEND_SOON_NS);
-    const uint64_t next = r->resend_at < r->deadline ? r->resend_at : r->deadline;
-    m->due = next < m->due ? next : m->due;
+    request_tried(r, rc, at);
+    if (rc == RC_OK && r->kind == REQUEST_COMMAND) {
+        forward_set_step(r, COMMAND_IN_LOG);
+    } else if (st.leader_node == 0 && st.role != ROLE_LEADER) {
+        r->resend.at_ns = UINT64_MAX;  // The next leader sets is_kicked.
+    }
 }
 
 bool requests_have_majority(const struct metastore *m, const struct config *members)
@@ -359,28 +379,39 @@ static void fence_ask(void *arg)
     }
 }
 
-void requests_turn(struct metastore *m, uint64_t at)
+static void review_all(struct metastore *m, uint64_t at)
 {
-    fence_ask(m);
-    if (!m->is_kicked && at < m->due) {
-        return;
-    }
     const bool is_kicked = m->is_kicked;
     m->is_kicked = false;
     m->due = UINT64_MAX;
     uint32_t pos = 0;
     struct request *r;
     while ((r = map_next(&m->requests, &pos, NULL, NULL)) != NULL) {
+        if (at >= r->deadline && timeout_rc(m, r) == RC_TIMEOUT) {
+            forward_review_deadline(r);
+        }
+        if (retry_is_due(&r->resend, at)) {
+            forward_review_resend(r, at);
+        }
         if (at >= r->deadline) {
             request_end(r, timeout_rc(m, r), 0, 0);
-        } else if (m->group && r->wait_index == 0 && (is_kicked || at >= r->resend_at)) {
+        } else if (m->group && r->wait_index == 0 && (is_kicked || retry_is_due(&r->resend, at))) {
             request_try(m, r, at);
         } else {
-            const bool waits = !m->group || r->wait_index != 0 || r->deadline < r->resend_at;
-            const uint64_t next = waits ? r->deadline : r->resend_at;
+            const bool waits = !m->group || r->wait_index != 0 || r->deadline < r->resend.at_ns;
+            const uint64_t next = waits ? r->deadline : r->resend.at_ns;
             m->due = next < m->due ? next : m->due;
         }
     }
+}
+
+void requests_turn(struct metastore *m, uint64_t at)
+{
+    fence_ask(m);
+    if (m->is_kicked || at >= m->due) {
+        review_all(m, at);
+    }
+    forward_turn(m, at);
 }
 
 // ---- frames -----------------------------------------------------------------------------------------------
@@ -403,12 +434,14 @@ static void on_request(struct metastore *m, uint32_t node, const struct frame *f
         if (rc == RC_OK) {
             rc = propose(m, f->raw);
         }
-        reply(m, node, msg->session, msg->request, rc, 0, false, 0);
+        if (rc != RC_OK || f->raw.len >= ACKNOWLEDGED_BYTES) {
+            reply(m, node, msg->session, msg->request, rc, 0, false, 0);
+        }
     }
     cluster__meta_request__free_unpacked(msg, NULL);
 }
 
-static void on_reply(struct metastore *m, const struct frame *f)
+static void on_reply(struct metastore *m, uint32_t node, const struct frame *f)
 {
     Cluster__MetaReply *msg = cluster__meta_reply__unpack(NULL, f->envelope.len, f->envelope.ptr);
     if (!msg) {
@@ -421,13 +454,14 @@ static void on_reply(struct metastore *m, const struct frame *f)
         lease_take_notice(m, msg->notice);
     } else if (r && msg->is_fence) {
         fence_answered(m, msg->request, rc, msg->index, msg->lease_ns);
-    } else if (r && r->kind == REQUEST_COMMAND && rc != RC_OK) {
+    } else if (r && r->kind == REQUEST_COMMAND) {
+        const bool is_awaited = r->step > COMMAND_IN_LINE && node == m->forwarding.node;
         if (is_final(rc)) {
             request_end(r, rc, 0, 0);
-        } else {
-            r->last_refusal = rc;
-            r->resend_at = metastore_now(m) + RESEND_SOON_NS;
-            m->due = r->resend_at < m->due ? r->resend_at : m->due;
+        } else if (is_awaited && rc != RC_OK) {
+            request_tried(r, rc, metastore_now(m));
+        } else if (is_awaited && r->step != COMMAND_IN_LOG) {
+            forward_set_step(r, COMMAND_IN_LOG);
         }
     }
     cluster__meta_reply__free_unpacked(msg, NULL);
@@ -443,7 +477,7 @@ void requests_on_frame(void *ctx, uint32_t node, enum net_lane lane, const struc
     if (f->type == FRAME_META) {
         on_request(m, node, f);
     } else if (f->type == FRAME_META_REPLY) {
-        on_reply(m, f);
+        on_reply(m, node, f);
     }
     requests_answer(m);
 }
@@ -472,12 +506,12 @@ void request_start(void *arg)
         memcpy(r->bytes.ptr + 12, &r->counter, sizeof(r->counter));  // Behind node and session.
     }
     map_put(&m->requests, r->counter, r);
-    r->resend_at = at;
     if (m->group && r->kind == REQUEST_FENCE && !m->fence && m->config.post) {
         m->fence = r;
         m->config.post(m->config.post_ctx, 0, fence_ask, m);  // The turn of the store may be over.
     } else if (m->group) {
         request_try(m, r, at);
+        forward_turn(m, at);
     } else {
         m->due = r->deadline < m->due ? r->deadline : m->due;
     }

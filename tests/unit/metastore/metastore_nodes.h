@@ -121,7 +121,7 @@ static enum rc fake_send(struct net *net, uint32_t node, enum net_lane lane, enu
                          struct span envelope, const struct iovec *raw, int raw_count, bool raw_crc)
 {
     struct host *h = container_of(net, struct host, net);
-    ck_assert_int_eq(lane, LANE_CONTROL);
+    ck_assert_int_eq(lane, raw_count > 0 ? LANE_BULK : LANE_CONTROL);
     ck_assert_int_eq(raw_crc, raw_count > 0);
     w.frames_sent++;
     if (w.loses_frames || !w.node[node].is_up) {
