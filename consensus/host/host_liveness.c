@@ -44,6 +44,8 @@ void host_liveness_verdict(struct host *h, struct peer *p, enum node_verdict ver
     if (verdict != NODE_ALIVE || (is_new && was_alive)) {
         p->walk_down = true;
         p->walk_up = false;
+    }
+    if (verdict == NODE_DEAD || is_new) {
         host_snapshot_link(h, p->node, true);
     }
     if (verdict == NODE_ALIVE) {

@@ -11,7 +11,7 @@
 // long again as it took, so that the member that got it finds the log behind it and need not be sent the next
 // one. That holds up the leader's log, so it ends at the latest when the log has grown by hold_bytes: a member
 // slower than that is sent a newer snapshot, and costs a leader no more disk however long it takes.
-// Every transfer ends: done, refused, link dead, or HOST_TRANSFER_NS without progress (law 4).
+// Every transfer ends: done, refused, node dead or suspect for HOST_RECEIVE_NS, or HOST_TRANSFER_NS without progress.
 #include "consensus/host/host_transfer.h"
 #include "node/base/minmax.h"
 #include "node/base/moves.h"
@@ -380,7 +380,7 @@ bool host_snapshot_send(struct group *g, uint32_t node, uint64_t replica)
     s->peer = host_peer(h, node);
     s->replica = replica;
     s->info = info;
-    s->began = s->progress = host_now(h);
+    s->began = s->progress = s->heard_at = host_now(h);
     uint64_t entries;
     s->hold_bytes = HOST_HOLD_BYTES + 2 * glog_bytes_in_segments(g->log, &entries);
     s->has_offer = store_has_offers(h->config.store) && glog_snapshot_live(g->log) > 0;
@@ -466,7 +466,7 @@ static uint64_t running_turn(struct snap_send *s, uint64_t term)
         if (store_has_offers(h->config.store)) {
             (void)send_frame(s, NULL, 0);  // The receiver waits for several of these before it gives up.
         }
-    } else if (s->offset == s->piece.bytes.len && s->ahead_bytes == 0) {
+    } else if (s->offset == s->piece.bytes.len && s->ahead_bytes == 0 && s->peer->verdict != NODE_SUSPECT) {
         s->is_repeat = true;
         introduce(s, term);
         send_piece(s);
@@ -488,6 +488,14 @@ static uint64_t send_turn(struct snap_send *s)
     struct consensus_status st;
     group_status(s->group, &st);
     const bool leads = st.role == ROLE_LEADER;
+    if (s->peer->verdict != NODE_SUSPECT || has_ended(s)) {
+        s->heard_at = now;
+    } else if (now >= s->heard_at + HOST_RECEIVE_NS) {
+        send_end(s, false);  // The receiver has given up by now.
+        return UINT64_MAX;
+    } else if (s->state == TRANSFER_PAUSED) {
+        s->until = now + ELECTION_WAIT_NS;  // The election may need its vote.
+    }
     // A leader whose majority needs this very member steps down if the transfer stands still, and is elected again.
     if (s->state == TRANSFER_RUNNING && !leads) {
         send_move(s, TRANSFER_PAUSED);
@@ -533,6 +541,7 @@ void host_snapshot_link(struct host *h, uint32_t node, bool is_dead)
         if (is_dead) {
             send_end(s, false);
         } else if (transfer_has_piece(s)) {
+            s->is_repeat = false;
             send_piece(s);
         }
     }

@@ -26,7 +26,7 @@ static bool is_in_sweep(const struct host *h, const struct snap_send *s)
 {
     const bool is_silent = transfer_has_piece(s) && h->now >= s->progress + HOST_PIECE_NS;
     return (s->state == TRANSFER_RUNNING || s->state == TRANSFER_PAUSED) && s->extent.shared_file != 0 &&
-           !is_silent;
+           !is_silent && s->peer->verdict != NODE_SUSPECT;
 }
 
 static void sweep_advance(struct host *h)

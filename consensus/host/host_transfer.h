@@ -46,6 +46,7 @@ struct snap_send {
 
     uint64_t repeat_due;  // The piece is sent again then, or the member is told to go on waiting.
     uint64_t progress;    // When it last moved on, or last waited for its turn.
+    uint64_t heard_at;    // When its node was last seen not to be suspect.
     uint64_t began;
     uint64_t sent_bytes;  // Of the pieces that the member has taken.
     uint64_t hold_bytes;  // No snapshot is taken meanwhile, until the log has grown by this.
