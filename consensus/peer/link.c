@@ -291,7 +291,7 @@ static void opened(struct link *l)
         dial_succeeded(l);
         retry_reset(&lane->redial);
         lane->progress_at = now;
-        pace_init(&lane->pace, &lane->output);
+        pace_init(&lane->pace, lane->output.taken);
         if (l->lane == LANE_CONTROL) {
             path_control_opened(p);
         }

@@ -13,12 +13,13 @@
 enum {
     BURST_MS = 10,
     PERIOD_MS = 50,
+    WINDOW_BURSTS = 4,
     IDLE_MS = 250,  // Bytes that were spread over a longer time are no reason to grow.
 };
 
-void pace_init(struct pace *p, const struct output *o)
+void pace_init(struct pace *p, uint64_t taken)
 {
-    *p = (struct pace){.burst = LIMIT_FRAME_BYTES, .sent = o->taken};
+    *p = (struct pace){.burst = LIMIT_FRAME_BYTES, .sent = taken};
 }
 
 size_t pace_unsent(int fd)
@@ -45,18 +46,15 @@ static size_t next_burst(const struct pace *p, uint64_t bytes, uint64_t elapsed_
     return (p->burst + periods * measured) / (1 + periods);
 }
 
-void pace_measure(struct pace *p, const struct output *o, int fd, uint64_t now_ms)
+void pace_measure_write(struct pace *p, int fd, uint64_t taken, bool is_leftover, uint64_t now_ms)
 {
-    if (output_bytes(o) == 0) {
-        return;
-    }
     p->writes++;
-    p->was_refused |= output_bytes(o) > o->pieces_bytes;
+    p->was_refused |= is_leftover;
     if (now_ms < p->measured_ms + PERIOD_MS) {
         return;
     }
     const size_t unsent = pace_unsent(fd);
-    const uint64_t bytes = o->taken - min_u64(o->taken, p->sent + unsent);  // TLS adds to what is unsent.
+    const uint64_t bytes = taken - min_u64(taken, p->sent + unsent);  // TLS adds to what is unsent.
     const size_t burst = next_burst(p, bytes, now_ms - p->measured_ms, unsent);
     p->writes = 0;
     p->was_refused = false;
@@ -69,4 +67,22 @@ void pace_measure(struct pace *p, const struct output *o, int fd, uint64_t now_m
         // If this fails, small frames only wait longer.
         (void)setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &most, sizeof(most));
     }
+}
+
+void pace_measure(struct pace *p, const struct output *o, int fd, uint64_t now_ms)
+{
+    if (output_bytes(o) > 0) {
+        pace_measure_write(p, fd, o->taken, output_bytes(o) > o->pieces_bytes, now_ms);
+    }
+}
+
+// If the window is what limits the rate, nothing stays unsent, and it grows with the burst. Unlike SO_RCVBUF,
+// the clamp leaves the kernel free to enlarge the buffer. If a call fails, small frames only wait longer.
+void pace_limit_source(const struct pace *p, int source_fd)
+{
+    int segment = 0;
+    socklen_t len = sizeof(segment);
+    (void)getsockopt(source_fd, IPPROTO_TCP, TCP_MAXSEG, &segment, &len);
+    const unsigned window = WINDOW_BURSTS * (unsigned)max_u64(p->burst, (uint64_t)segment);
+    (void)setsockopt(source_fd, IPPROTO_TCP, TCP_WINDOW_CLAMP, &window, sizeof(window));
 }

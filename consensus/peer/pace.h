@@ -14,6 +14,11 @@ struct pace {
     bool was_refused;  // and whether one of them has left something in the output.
 };
 
-void pace_init(struct pace *p, const struct output *o);
+void pace_init(struct pace *p, uint64_t taken);
 void pace_measure(struct pace *p, const struct output *o, int fd, uint64_t now_ms);  // Before each write.
+// The same without an output. The socket has taken `taken` bytes in all, and has refused these before if
+// `is_leftover`.
+void pace_measure_write(struct pace *p, int fd, uint64_t taken, bool is_leftover, uint64_t now_ms);
+// Lets only a few bursts wait in the socket from which the connection's bytes are read.
+void pace_limit_source(const struct pace *p, int source_fd);
 size_t pace_unsent(int fd);  // The bytes that the kernel has taken and not sent.

@@ -3,10 +3,11 @@
 // between the two sockets without reading them. TLS and the proof of the secret run between the two ends.
 //
 // A socket is read only while nothing waits to be written to the other, so a tunnel holds at most one read
-// for each direction, and a slow reader slows the writer down as on a direct link. When either connection
-// ends, both are closed.
+// for each direction, and a slow reader slows the writer down as on a direct link. The kernel's buffers are
+// kept as small as there (pace.h). When either connection ends, both are closed.
 #include "consensus/peer/peer_internal.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/base/moves.h"
 #include <errno.h>
 #include <stdlib.h>
@@ -23,6 +24,8 @@ struct tunnel_end {
     uv_poll_t poll;
     int poll_events;
     struct buf unsent;  // What the other end has said and this socket has not taken yet.
+    uint64_t taken;     // By this socket, in all.
+    struct pace pace;
 };
 
 enum tunnel_state { TUNNEL_CONNECTING, TUNNEL_OPEN, TUNNEL_CLOSED };
@@ -133,7 +136,13 @@ static enum rc write_some(struct tunnel_end *e, struct span bytes, size_t *taken
 {
     const struct iovec iov = {.iov_base = (void *)bytes.ptr, .iov_len = bytes.len};
     *taken = 0;
+    const uint64_t measured_ms = e->pace.measured_ms;
+    pace_measure_write(&e->pace, e->transport.fd, e->taken, e->unsent.len > 0, uv_now(e->tunnel->net->loop));
+    if (e->pace.measured_ms != measured_ms) {
+        pace_limit_source(&e->pace, other_end(e)->transport.fd);  // The kernel's tuning may have undone it.
+    }
     const enum rc rc = transport_writev(&e->transport, &iov, 1, taken);
+    e->taken += *taken;
     return rc == RC_PENDING ? RC_OK : rc;
 }
 
@@ -155,9 +164,10 @@ static enum rc pass_on(struct tunnel_end *e)
     if (!n->tunnel_scratch) {
         n->tunnel_scratch = mem_alloc(READ_BYTES);
     }
-    size_t got = READ_BYTES;
-    for (int i = 0; i < READS_PER_TURN && got == READ_BYTES && to->unsent.len == 0; i++) {
-        const enum rc rc = transport_read(&e->transport, n->tunnel_scratch, READ_BYTES, &got);
+    const size_t most = min_size(READ_BYTES, to->pace.burst);
+    size_t got = most;
+    for (int i = 0; i < READS_PER_TURN && got == most && to->unsent.len == 0; i++) {
+        const enum rc rc = transport_read(&e->transport, n->tunnel_scratch, most, &got);
         if (rc != RC_OK) {
             return rc == RC_PENDING ? RC_OK : rc;
         }
@@ -212,6 +222,7 @@ static void on_poll(uv_poll_t *handle, int status, int events)
 static void init_end(struct tunnel *t, struct tunnel_end *e, int fd)
 {
     e->tunnel = t;
+    pace_init(&e->pace, 0);
     transport_init_plain(&e->transport, fd);
     const int rc = uv_poll_init(t->net->loop, &e->poll, fd);
     assert(rc == 0);

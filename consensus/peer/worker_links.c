@@ -255,7 +255,7 @@ void worker_links_adopt(struct worker_links *s, const struct lent_link *link)
     l->lent = *link;
     l->set = s;
     output_init(&l->output);
-    pace_init(&l->pace, &l->output);
+    pace_init(&l->pace, l->output.taken);
     l->output.worker = (uint8_t)link->worker;
     list_init(&l->dirty);
     map_put(&s->links, key_of_lent(link), l);

@@ -324,6 +324,9 @@ static void on_segment(struct sim *sim, void *arg, uint64_t segment)
 
 static size_t next_segment_bytes(const struct tcp_socket *s)
 {
+    if (s->peer->window_max != 0 && tcp_bytes_len(&s->peer->in) + s->in_flight >= s->peer->window_max) {
+        return 0;
+    }
     return min_size(min_size(tcp_unsent(s), SEGMENT_BYTES), room_in(&s->peer->in) - s->in_flight);
 }
 

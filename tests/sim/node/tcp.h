@@ -52,6 +52,7 @@ struct tcp_socket {
     bool is_sending;           // An event will transmit.
     uint64_t stalled_at;       // Since when the peer is unreachable, or 0.
     uint64_t user_timeout_ns;  // TCP_USER_TIMEOUT, or 0.
+    size_t window_max;         // TCP_WINDOW_CLAMP, or 0. It counts only on links that have a bandwidth.
     size_t unsent_max;         // TCP_NOTSENT_LOWAT, or 0.
     size_t in_flight;          // The bytes at the front of `out` that are crossing a narrow link.
     uint32_t losses;           // Segments that were sent before the last loss are void.

@@ -287,6 +287,9 @@ int setsockopt(int fd, int level, int option, const void *value, socklen_t len)
     if (level == IPPROTO_TCP && option == TCP_NOTSENT_LOWAT) {
         tcp_limit_unsent(s, *(const unsigned *)value);
     }
+    if (level == IPPROTO_TCP && option == TCP_WINDOW_CLAMP) {
+        s->window_max = *(const unsigned *)value;
+    }
     if (level == IPPROTO_TCP && option == TCP_KEEPIDLE) {
         s->keepalive_s = *(const int *)value;
     }
