@@ -135,6 +135,7 @@ struct carrier_link {
     bool is_blocked;                      // The lane had no room for a packet at the last flush.
     bool has_sent_parts;                  // The node may hold the beginning of a packet or run.
     bool owes_notice;                     // It has not been told yet that their rest will not come.
+    uint64_t reported_ns;  // The service may note here when it last told others that the link moves.
     uint64_t next_run;
     uint64_t run_sent, run_taken;  // Bytes of runs on this connection, and how many are acknowledged.
     uint64_t stuck_since_ns;       // Since then runs have waited for an acknowledgement; or 0.
@@ -170,6 +171,7 @@ struct carrier_link *carrier_next_link(const struct carrier *c, uint32_t *pos);
 void carrier_send(struct carrier_link *link, struct carrier_packet *p);
 // The packet keeps its order only within its flow. If it is small and the lane is full, it passes the others.
 void carrier_send_in_flow(struct carrier_link *link, struct carrier_packet *p, uint64_t flow);
+void carrier_send_ahead(struct carrier_link *link, struct carrier_packet *p);  // A rare one without payload.
 void carrier_run_start(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *first);
 void carrier_run_add(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *p);
 // The service has appended `bytes` to a packet of a run, of which nothing has been sent.

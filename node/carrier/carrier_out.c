@@ -23,6 +23,20 @@ void carrier_send(struct carrier_link *link, struct carrier_packet *p)
     link->packets_queued++;
 }
 
+static void move_ahead(struct carrier_link *link, struct carrier_packet *p)
+{
+    const bool may_interrupt = peer_has_level(link, NET_LEVEL_PASSING);
+    list_each(item, &link->packets)
+    {
+        const struct carrier_packet *other = list_entry(item, struct carrier_packet, link);
+        if (!other->has_passed && (other->sent == 0 || (may_interrupt && !other->is_legacy))) {
+            list_remove(&p->link);
+            list_add_tail(item, &p->link);  // In front of it.
+            return;
+        }
+    }
+}
+
 void carrier_send_in_flow(struct carrier_link *link, struct carrier_packet *p, uint64_t flow)
 {
     enum { HEAD_BYTES = 128, PASSED_BYTES_MAX = 8 * CARRIER_PASSING_BYTES };
@@ -37,16 +51,16 @@ void carrier_send_in_flow(struct carrier_link *link, struct carrier_packet *p, u
         return;
     }
     link->passed_bytes += p->bytes + HEAD_BYTES;
-    const bool may_interrupt = peer_has_level(link, NET_LEVEL_PASSING);
-    list_each(item, &link->packets)
-    {
-        const struct carrier_packet *other = list_entry(item, struct carrier_packet, link);
-        if (!other->has_passed && (other->sent == 0 || (may_interrupt && !other->is_legacy))) {
-            list_remove(&p->link);
-            list_add_tail(item, &p->link);  // In front of it.
-            return;
-        }
-    }
+    move_ahead(link, p);
+}
+
+void carrier_send_ahead(struct carrier_link *link, struct carrier_packet *p)
+{
+    assert(p->bytes == 0);
+    assert(p->expires_ns == 0);
+    p->has_passed = true;
+    carrier_send(link, p);
+    move_ahead(link, p);
 }
 
 void carrier_run_start(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *first)
@@ -215,8 +229,14 @@ static bool has_room(struct carrier_link *link, const struct carrier_run *r)
     if (service->put_envelope == NULL) {
         return net_has_room(net, link->node, service->lane, sender_of(link, r), 0);
     }
-    return r == NULL || !net->is_connected(net, link->node, service->lane) ||
-           net->queued(net, link->node, service->lane) <= service->lane_bytes_max;
+    if (r == NULL || !net->is_connected(net, link->node, service->lane) ||
+        net->queued(net, link->node, service->lane) <= service->lane_bytes_max) {
+        return true;
+    }
+    if (net->await_progress != NULL) {
+        net->await_progress(net, link->node, service->lane);
+    }
+    return false;
 }
 
 static size_t part_bytes(const struct carrier_link *link, const struct carrier_run *r,

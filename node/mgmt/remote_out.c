@@ -3,7 +3,6 @@
 // one is a run of its own, so that short ones pass it.
 #include "node/mgmt/remote_out.h"
 #include "node/base/mem.h"
-#include "node/base/retry.h"
 #include "node/base/units.h"
 #include <stdlib.h>
 
@@ -151,7 +150,7 @@ uint64_t remote_out_turn(struct remote_out *out, uint64_t now_ns)
         }
     }
     flush(out, now_ns);
-    uint64_t next = carrier_has_unsent(&out->carrier) ? now_ns + retry_longest_ns(RETRY_POLL) : UINT64_MAX;
+    uint64_t next = UINT64_MAX;  // Room on the lane brings a turn.
     list_each(item, &out->frames)
     {
         const struct outgoing *o = list_entry(item, struct outgoing, link);

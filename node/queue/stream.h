@@ -172,7 +172,7 @@ void stream_hold_release(struct stream_hold *hold);
 // ---- queries ----
 //
 // The leader answers them. `done` is called exactly once unless the query is cancelled: with RC_OK, with
-// RC_NOT_FOUND if the stream does not exist, or with RC_NO_QUORUM if no leader answered in time (10 s).
+// RC_NOT_FOUND if the stream does not exist, or with RC_NO_QUORUM after 10 s without progress.
 
 struct stream_query;  // Valid until `done` is called.
 void stream_query_cancel(struct stream_query *q);
@@ -206,6 +206,7 @@ struct stream_stats {
     uint32_t readers;  // Open on this replica; in the leader's answer, on all replicas.
 };
 typedef void stream_stats_fn(void *ctx, enum rc rc, const struct stream_stats *stats);
+#define STREAM_WHILE_MOVING UINT32_MAX  // As a timeout: that of the other queries.
 // `node` 0 asks the leader; any other value asks the replica on that node. `stats` is zeroed on an error.
 struct stream_query *stream_query_stats(struct stream_service *s, uint64_t stream, uint32_t node,
                                         uint32_t timeout_ms, stream_stats_fn *done, void *ctx);

@@ -13,7 +13,8 @@
 #include "node/session/session.h"
 
 enum {
-    END_ANSWER_MS = 30000,  // For one request. A broker without a majority may take 10 s to refuse it.
+    END_ANSWER_MS =
+        30000,  // Without progress. A broker without a majority may take 10 s to refuse a request.
     END_CLOSE_MS = 3000,
     // An end is full when its oldest unconfirmed publish lies this far back.
     END_UNCONFIRMED_MAX = 16384,
@@ -88,6 +89,7 @@ struct link_end {
 
     struct list requests;  // The first one is running if `is_asking`.
     uint64_t deadline_ns;  // Of the opening, of that request, or of the closing.
+    uint64_t asked_after;  // The deliveries and publishes before that request.
     struct link_error error;
 
     uint64_t delivered, published;  // The last tag and the last number.
@@ -112,6 +114,8 @@ static inline bool end_has_failed(const struct link_end *end)
 
 // Has the driver's `run` called in this turn or the next.
 void end_wake(struct link_end *end);
+// Messages are crossing the connection, so a request or its answer may be waiting behind them.
+void end_note_progress(struct link_end *end);
 // Ends the attempt in the next turn. Only the first reason counts. Any function of a driver may call it.
 void end_fail(struct link_end *end, uint16_t code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));

@@ -557,8 +557,17 @@ static bool has_long_name(const struct link_request *r)
     return r->name.len > UINT8_MAX || r->source.len > UINT8_MAX || r->key.len > UINT8_MAX;
 }
 
+// A request that very many messages have passed does not wait behind them.
+void end_note_progress(struct link_end *end)
+{
+    if (end->is_asking && end->delivered + end->published - end->asked_after <= UINT16_MAX) {
+        set_deadline(end, end_now(end) + END_ANSWER_MS * NS_PER_MS);
+    }
+}
+
 static void start_request(struct link_end *end, uint64_t now_ns)
 {
+    end->asked_after = end->delivered + end->published;
     end->is_asking = true;
     set_deadline(end, now_ns + END_ANSWER_MS * NS_PER_MS);
     const struct link_request *r = end_asked(end);

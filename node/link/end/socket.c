@@ -15,6 +15,7 @@ enum {
     READ_BYTES = 256 << 10,
     WINDOW_BYTES = 1 << 20,  // The end is full with more output than this, or earlier if memory is short.
     WRITE_PARTS_MAX = 64,
+    PROGRESS_BYTES = 16 << 10,  // Far more than the heartbeats of END_ANSWER_MS.
 };
 
 static struct end_socket *socket_of(struct connection *c)
@@ -228,6 +229,16 @@ static bool has_input_without_poll(const struct end_socket *s)
     return takes_input(s) && (!is_polled(s) || transport_has_buffered(&s->transport));
 }
 
+static void note_progress(struct end_socket *s)
+{
+    const uint64_t sent = s->conn.sent_bytes - min_u64(s->conn.sent_bytes, unsent(s));
+    const uint64_t crossed = s->conn.received_bytes + sent;
+    if (crossed >= s->progress_bytes + PROGRESS_BYTES) {
+        s->progress_bytes = crossed;
+        end_note_progress(s->end);
+    }
+}
+
 uint64_t end_socket_run(struct end_socket *s, uint64_t now_ns)
 {
     struct connection *c = &s->conn;
@@ -248,6 +259,9 @@ uint64_t end_socket_run(struct end_socket *s, uint64_t now_ns)
     }
     if (end_has_failed(s->end)) {
         return UINT64_MAX;
+    }
+    if (s->end->is_asking) {
+        note_progress(s);
     }
     if (is_polled(s)) {
         socket_watch(s, s->transport.fd,

@@ -41,6 +41,7 @@ struct end_socket {
     struct lookup_answer addresses;
     uint32_t addresses_tried;
     uint64_t next_address_ns;  // When the next address is tried, unless this one has sent something.
+    uint64_t progress_bytes;   // What had crossed in both directions at the last end_note_progress.
     struct transport transport;
     struct uv_poll_s *poll;
     int polled;  // The events that `poll` waits for.

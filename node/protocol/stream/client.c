@@ -204,6 +204,9 @@ void client_wait(struct stream_client *c, enum client_wait wait)
 
 void client_resume(struct stream_client *c)
 {
+    if (c->wait == CLIENT_WAITS_FOR_LEADER) {
+        stream_unwatch(&c->leader_watcher);
+    }
     c->wait = CLIENT_WAITS_NOT;
     c->wait_until_ns = UINT64_MAX;
     connection_pause(&c->conn, PAUSE_ALARM, false);

@@ -83,7 +83,8 @@ struct stream_client {
     struct buf properties;     // The client's, as an AMQP 0-9-1 field table.
 
     // Monotonic times.
-    uint64_t wait_until_ns;    // The wait ends; UINT64_MAX if it has no limit.
+    struct stream_watcher leader_watcher;  // In use during CLIENT_WAITS_FOR_LEADER.
+    uint64_t wait_until_ns;                // The wait ends; UINT64_MAX if it has no limit.
     uint64_t update_until_ns;  // The oldest unanswered ConsumerUpdate is overdue; UINT64_MAX without one.
     uint64_t start_at_ns;      // A new subscription may get its first chunk; UINT64_MAX without one.
     uint64_t check_at_ns;      // For streams that are not available; UINT64_MAX while nothing waits for one.

@@ -82,6 +82,15 @@ static void put_stream(struct answer *a, struct span name)
     }
 }
 
+static void on_stream_changed(void *ctx, uint64_t stream, bool is_deleted)
+{
+    (void)stream;
+    (void)is_deleted;
+    struct stream_client *c = ctx;
+    c->wait_until_ns = client_now(c);
+    connection_deadline_changed(&c->conn);
+}
+
 static bool waits_for_leader(struct stream_client *c)
 {
     const uint64_t now = client_now(c);
@@ -92,7 +101,10 @@ static bool waits_for_leader(struct stream_client *c)
         return false;
     }
     client_wait(c, CLIENT_WAITS_FOR_LEADER);
-    c->wait_until_ns = now + retry_longest_ns(RETRY_POLL);
+    c->leader_watcher = (struct stream_watcher){.changed = on_stream_changed, .ctx = c};
+    stream_watch(c->server->config.streams, &c->leader_watcher);
+    c->wait_until_ns =
+        now + retry_longest_ns(RETRY_SOON);  // A node's return and its endpoint change no stream.
     connection_deadline_changed(&c->conn);
     return true;
 }

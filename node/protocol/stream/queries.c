@@ -5,8 +5,6 @@
 #include "node/base/log.h"
 #include "node/protocol/stream/client.h"
 
-enum { STATS_TIMEOUT_MS = 10000 };
-
 struct stream_start client_start_of(const struct stream_command *command)
 {
     static const enum stream_start_kind KINDS[] = {
@@ -96,7 +94,7 @@ static struct stream_query *start_query(struct stream_client *c, uint64_t stream
         return stream_query_start(streams, stream, &start, on_value, c);
     }
     default:
-        return stream_query_stats(streams, stream, 0, STATS_TIMEOUT_MS, on_stats, c);
+        return stream_query_stats(streams, stream, 0, STREAM_WHILE_MOVING, on_stats, c);
     }
 }
 

@@ -13,7 +13,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { STATS_MS = 10000 };
 static const char AFTER_POSITIONS[] = "stream:";  // With the id, the cursor that follows the positions.
 
 struct reading {
@@ -142,7 +141,7 @@ static void on_tracking(void *ctx, enum rc rc, const struct stream_tracked *item
         release(&g->handle);
         return;
     }
-    g->query = stream_query_stats(g->service, g->stream, 0, STATS_MS, on_stats, g);
+    g->query = stream_query_stats(g->service, g->stream, 0, STREAM_WHILE_MOVING, on_stats, g);
 }
 
 static void on_stats_of_another(void *ctx, enum rc rc, const struct stream_stats *stats)
@@ -170,8 +169,8 @@ static struct queue_export *read_batch(void *driver, uint64_t stream, const char
     }
     if (span_starts_with(span_str(cursor), AFTER_POSITIONS)) {
         const bool is_same = strtoull(cursor + strlen(AFTER_POSITIONS), NULL, 10) == stream;
-        g->query =
-            stream_query_stats(g->service, stream, 0, STATS_MS, is_same ? on_stats : on_stats_of_another, g);
+        g->query = stream_query_stats(g->service, stream, 0, STREAM_WHILE_MOVING,
+                                      is_same ? on_stats : on_stats_of_another, g);
         return &g->handle;
     }
     char *rest;

@@ -110,7 +110,12 @@ void packet_send(struct stream_service *s, struct stream_address to, struct stre
     }
     p->carried = (struct carrier_packet){
         .bytes = p->bytes, .is_metered = p->head.kind == PACKET_APPEND || p->head.kind == PACKET_REFILLED};
-    carrier_send_in_flow(carrier_link(&s->carrier, to.node), &p->carried, p->head.stream);
+    struct carrier_link *link = carrier_link(&s->carrier, to.node);
+    if (p->head.kind == PACKET_MOVING) {
+        carrier_send_ahead(link, &p->carried);
+    } else {
+        carrier_send_in_flow(link, &p->carried, p->head.stream);
+    }
     s->has_output = true;
 }
 
@@ -173,15 +178,24 @@ static bool is_full(const struct carrier_link *link)
 
 void stream_links_flush(struct stream_service *s)
 {
+    struct carrier_link *moved = NULL;
     uint32_t pos = 0;
     for (struct carrier_link *link; (link = carrier_next_link(&s->carrier, &pos)) != NULL;) {
         const bool was_full = is_full(link);
+        const size_t unsent = link->packet_bytes;
         carrier_flush_link(link, 0);
+        const bool has_moved = link->is_blocked && link->packet_bytes < unsent;
+        if (has_moved && (moved == NULL || link->reported_ns < moved->reported_ns)) {
+            moved = link;
+        }
         if (was_full && !is_full(link)) {
             stream_unblock_replicas(s);
         }
     }
     s->has_output = false;
+    if (moved != NULL) {
+        stream_progress_link_moved(s, moved);
+    }
 }
 
 bool stream_link_is_full(struct stream_service *s, uint32_t node)

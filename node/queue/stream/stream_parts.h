@@ -26,6 +26,7 @@ struct stream {
     uint64_t id;  // First, as the key of stream_service.streams.
     struct stream_service *service;
     uint64_t version;
+    uint64_t moved_ns;  // When it was last known to wait for a link that moves (stream_progress.c).
     struct stream_grant grant;
     struct stream_leader heard;  // From an append, while this node could not apply metadata.
     struct stream_settings settings;
@@ -130,6 +131,11 @@ struct stream_leader stream_leader(const struct stream *st);
 // Tells all workers if the packet comes from a leader whose grant this stalled node has not seen.
 void stream_stall_notice_leader(struct stream *st, const struct stream_packet *p);
 void stream_stall_leader_heard(struct stream_service *s, const struct stream_head_wire *head);
+
+// stream_progress.c
+// The link has sent something, and is still full. This may add packets and links.
+void stream_progress_link_moved(struct stream_service *s, struct carrier_link *link);
+void stream_progress_heard(struct stream_service *s, uint64_t stream);
 
 // stream_client.c
 void stream_reroute_clients(struct stream *st);  // The leader or the members have changed.

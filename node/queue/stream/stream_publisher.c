@@ -18,11 +18,9 @@ enum {
     SIMPLE_HEAD_BYTES = 4,
     SUB_BATCH_HEAD_BYTES = 11,
 };
-// A new attempt begins if the oldest batch has left this node and is not confirmed in this time. A large one
-// gets longer, since it must still cross the leader's links.
-#define STALL_NS (5000 * NS_PER_MS)
-#define STALL_NS_PER_BYTE UINT64_C(4000)
-#define LINGER_NS (60000 * NS_PER_MS)  // A closed publisher gives up after this long without a confirm.
+// Both count from the last confirm or other progress (stream_progress.c).
+#define STALL_NS (5000 * NS_PER_MS)    // A new attempt begins.
+#define LINGER_NS (60000 * NS_PER_MS)  // A closed publisher gives up.
 
 struct batch {
     struct list link;
@@ -219,7 +217,7 @@ static void send_batches(struct stream_publisher *p, uint32_t leader)
         c->asked_node = leader;
     }
     if (p->stall_at_ns == 0) {
-        p->stall_at_ns = c->service->now_ns + STALL_NS + oldest(p)->data_bytes * STALL_NS_PER_BYTE;
+        p->stall_at_ns = c->service->now_ns + STALL_NS;
     }
     stream_timer_set(c->service, &c->timer, p->stall_at_ns);
 }
@@ -308,6 +306,10 @@ static void run(struct stream_client *c)
     if (p->held != NULL && oldest(p) == NULL && c->stream != NULL) {
         release_held(p);
     }
+    if (c->stream != NULL && p->stall_at_ns != 0) {
+        p->stall_at_ns = max_u64(p->stall_at_ns, c->stream->moved_ns + STALL_NS);
+        p->give_up_at_ns = max_u64(p->give_up_at_ns, c->stream->moved_ns + LINGER_NS);
+    }
     if (p->is_closed &&
         (c->stream == NULL || oldest(p) == NULL || p->is_abandoned || now >= p->give_up_at_ns)) {
         finish(p);
@@ -328,11 +330,8 @@ static void run(struct stream_client *c)
         return;
     }
     if (p->stall_at_ns != 0 && now >= p->stall_at_ns) {
-        p->stall_at_ns = 0;
-        if (!stream_link_holds(c->stream, c->asked_node, PACKET_PUBLISH)) {
-            new_attempt(c);
-            c->failures++;
-        }
+        new_attempt(c);
+        c->failures++;
     }
     const uint32_t leader = stream_reachable_leader(c->stream);
     if (now < p->send_at_ns) {

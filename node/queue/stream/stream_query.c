@@ -17,6 +17,7 @@ struct stream_query {
     struct stream_offsets_mark offsets;
     uint64_t ask_at_ns, deadline_ns;
     bool has_begun;
+    bool is_patient;  // Its time counts from the stream's last progress.
     union {
         stream_value_fn *value;
         stream_stats_fn *stats;
@@ -221,6 +222,9 @@ static void run(struct stream_client *c)
     }
     const struct verdict v = is_action(q) ? judge_action(q, c->stream) : (struct verdict){RC_PENDING, ""};
     q->has_begun = true;
+    if (q->is_patient) {
+        q->deadline_ns = max_u64(q->deadline_ns, c->stream->moved_ns + STREAM_QUERY_TIMEOUT_MS * NS_PER_MS);
+    }
     if (v.rc != RC_PENDING) {
         finish(q, v.rc, NULL, v.rc == RC_OK ? "" : v.text);
     } else if (q->node != 0 && !stream_node(s, q->node).is_alive) {
@@ -257,6 +261,7 @@ static struct stream_query *create(struct stream_service *s, uint64_t stream, en
     q->request = (struct stream_head_wire){
         .kind = PACKET_QUERY, .stream = stream, .client = q->client.id, .index = question};
     q->deadline_ns = s->now_ns + STREAM_QUERY_TIMEOUT_MS * NS_PER_MS;
+    q->is_patient = !is_action(q);
     q->ctx = ctx;
     q->reference_len = (uint8_t)reference.len;
     if (reference.len > 0) {
@@ -302,7 +307,10 @@ struct stream_query *stream_query_stats(struct stream_service *s, uint64_t strea
 {
     struct stream_query *q = create(s, stream, QUESTION_STATS, span_of(NULL, 0), ctx);
     q->node = node;
-    q->deadline_ns = s->now_ns + timeout_ms * NS_PER_MS;
+    if (timeout_ms != STREAM_WHILE_MOVING) {
+        q->is_patient = false;
+        q->deadline_ns = s->now_ns + timeout_ms * NS_PER_MS;
+    }
     q->done.stats = done;
     return q;
 }

@@ -143,6 +143,9 @@ void writer_start_segment(struct stream_replica *r);
 // Lets the timestamps fall to the present, if the last one lies in the future.
 void writer_correct_time(struct stream_replica *r);
 void writer_barrier_passed(struct stream_replica *r, uint64_t id);
+// Visits the sender of each request that has no reply yet.
+void writer_each_waiting(struct stream_replica *r, void (*visit)(void *ctx, struct stream_address from),
+                         void *ctx);
 void writer_run(struct stream_replica *r);
 uint64_t writer_memory(const struct stream_replica *r);   // In bytes.
 uint64_t replica_memory(const struct stream_replica *r);  // Of one with an open log, its writer included.

@@ -313,6 +313,8 @@ static void dispatch(struct stream_service *s, struct stream_packet *p)
         on_link_event(s, p->node);
     } else if (kind == PACKET_LEADER_HEARD) {
         stream_stall_leader_heard(s, &p->head);
+    } else if (kind == PACKET_MOVING) {
+        stream_progress_heard(s, p->head.stream);
     } else if (kind >= PACKET_CONFIRM) {
         struct stream_client *c = map_get(&s->clients, p->head.client);
         if (c != NULL && c->stream != NULL) {

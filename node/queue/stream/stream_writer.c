@@ -524,6 +524,27 @@ static void release_replies(struct stream_replica *r, struct list *waiters)
     }
 }
 
+void writer_each_waiting(struct stream_replica *r, void (*visit)(void *ctx, struct stream_address from),
+                         void *ctx)
+{
+    struct stream_writer *w = r->writer;
+    if (w == NULL) {
+        return;
+    }
+    list_each(item, &w->confirms)
+    {
+        visit(ctx, list_entry(item, struct waiter, link)->to);
+    }
+    list_each(item, &w->answers)
+    {
+        visit(ctx, list_entry(item, struct waiter, link)->to);
+    }
+    list_each(item, &w->deferred)
+    {
+        visit(ctx, packet_sender(list_entry(item, struct stream_packet, link)));
+    }
+}
+
 static void start_barrier(struct stream_replica *r)
 {
     struct stream_writer *w = r->writer;
