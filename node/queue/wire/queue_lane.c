@@ -312,7 +312,10 @@ void queue_lane_end(struct queue_lane *lane, size_t at)
     struct queue_item_wire w;
     memcpy(&w, lane->out.ptr + at, sizeof(w));
     struct run *r = run_of(lane, &w);
-    const bool is_large = lane->out.len - at > limited_to_burst(lane, BATCH_BYTES);
+    // queue_lane_takes does not hold back what fits in a batch, and the receiver takes only so many runs.
+    static_assert(2 * WAITING_BYTES_MAX / NET_BURST_MIN <= CARRIER_RUNS_MAX / 4, "too many runs");
+    const bool has_many_runs = lane->link->run_bytes >= 2 * WAITING_BYTES_MAX;
+    const bool is_large = lane->out.len - at > (has_many_runs ? BATCH_BYTES : limited_to_burst(lane, BATCH_BYTES));
     if (r) {
         run_append(lane, r, at);
     } else if (is_large) {

@@ -306,6 +306,44 @@ START_TEST(an_answer_for_an_earlier_connection_says_nothing_of_the_new_one)
 }
 END_TEST
 
+static struct net_progress narrow_progress(struct net *n, uint32_t node, enum net_lane lane)
+{
+    (void)n;
+    (void)node;
+    (void)lane;
+    return (struct net_progress){.burst = NET_BURST_MIN};
+}
+
+static size_t nothing_queued(struct net *n, uint32_t node, enum net_lane lane)
+{
+    (void)n;
+    (void)node;
+    (void)lane;
+    return 0;
+}
+
+START_TEST(many_sessions_on_a_narrow_link_start_no_more_runs_than_the_receiver_takes)
+{
+    enum { SESSIONS = 2 * CARRIER_RUNS_MAX };
+    static char text[NET_BURST_MIN + 1000];
+    memset(text, 't', sizeof(text) - 1);
+    sides[0].net.progress = narrow_progress;
+    sides[0].net.queued = nothing_queued;
+    for (uint64_t i = 1; i <= SESSIONS; i++) {
+        const struct queue_session_id session = {.node = 1, .incarnation = 1, .counter = i};
+        if (!takes(sizeof(text), session)) {
+            settle();
+        }
+        add_small(session, text);
+    }
+    settle();
+    ck_assert_uint_eq(sides[1].lanes.carrier.bad_frames, 0);
+    for (int i = 0; i < SESSIONS; i++) {
+        check_small(text);
+    }
+}
+END_TEST
+
 // A node of an older program: it would be waited for until the connection ends.
 START_TEST(parts_for_a_node_that_gives_no_answers_do_not_wait_for_them)
 {
@@ -484,6 +522,7 @@ int main(void)
     tcase_add_test(t, over_a_line_too_slow_for_its_time_a_lane_begins_anew_less_often_each_time_until_something_is_taken);
     tcase_add_test(t, a_large_delivery_that_still_comes_is_known_to_move_and_one_that_stands_still_is_not);
     tcase_add_test(t, the_buffers_of_a_burst_are_reused_and_then_freed_while_small_items_go_on);
+    tcase_add_test(t, many_sessions_on_a_narrow_link_start_no_more_runs_than_the_receiver_takes);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_ENV);
