@@ -10,7 +10,7 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-#define REPORT_AGAIN_NS (60 * NS_PER_S)
+#define REPORT_EVERY_NS (60 * NS_PER_S)
 #define IDLE_NS NS_PER_S  // A log without appends for this long frees its chunks and descriptors.
 
 struct chunklog *chunklog_open(struct chunk_store *store, const struct chunklog_options *options,
@@ -290,7 +290,7 @@ void chunklog_retry_later(struct chunklog *log, const char *verb, enum rc rc)
                                  chunk_bucket_path(stream).text);
     }
     if (log->store->now_ns >= log->report_at_ns) {
-        log->report_at_ns = log->store->now_ns + REPORT_AGAIN_NS;
+        log->report_at_ns = log->store->now_ns + REPORT_EVERY_NS;
         log_error("stream %" PRIu64 ": cannot %s its files in %s: %s; trying again every second", stream,
                   verb, chunk_bucket_path(stream).text, rc_text(rc));
     }

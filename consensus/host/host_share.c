@@ -422,16 +422,20 @@ bool group_await_share(struct group *g)
     return true;
 }
 
+static uint64_t late_ns(const struct host *h, const struct flood *f)
+{
+    if (f->probed_ns == 0) {
+        return FLOOD_MS * NS_PER_MS;
+    }
+    return max_u64(LATE_FACTOR * f->probed_ns * h->flood_delay_percent / 100, LATE_MS_MIN * NS_PER_MS);
+}
+
 // A group that cannot commit must not keep the window from the others.
 static void release_late(const struct host *h, struct flood *f)
 {
-    uint64_t late_ns = FLOOD_MS * NS_PER_MS;
-    if (f->probed_ns != 0) {
-        late_ns = max_u64(LATE_FACTOR * f->probed_ns * h->flood_delay_percent / 100, LATE_MS_MIN * NS_PER_MS);
-    }
     while (!list_is_empty(&f->charged)) {
         struct flooded *d = list_entry(f->charged.next, struct flooded, charged_link);
-        if (host_now(h) < d->moved_at + late_ns) {
+        if (host_now(h) < d->moved_at + late_ns(h, f)) {
             return;
         }
         d->is_late = true;
@@ -459,15 +463,24 @@ void host_share_serve(struct host *h, host_share_fn *serve, void *ctx)
     }
 }
 
-bool host_share_is_awaited(const struct host *h)
+uint64_t host_share_due(const struct host *h)
 {
+    uint64_t due = UINT64_MAX;
     list_each(item, &h->floods)
     {
-        if (!budget_line_is_empty(&list_entry(item, struct flood, link)->line)) {
-            return true;
+        const struct flood *f = list_entry(item, struct flood, link);
+        if (budget_line_is_empty(&f->line)) {
+            continue;
+        }
+        if (!is_full(f)) {
+            return 0;
+        }
+        if (!list_is_empty(&f->charged)) {
+            const struct flooded *oldest = list_entry(f->charged.next, struct flooded, charged_link);
+            due = min_u64(due, oldest->moved_at + late_ns(h, f));
         }
     }
-    return false;
+    return due;
 }
 
 void group_lift_share(struct group *g)

@@ -25,6 +25,6 @@ bool group_await_share(struct group *g);
 // group_has_used_share.
 typedef void host_share_fn(void *ctx, uint64_t group);
 void host_share_serve(struct host *h, host_share_fn *serve, void *ctx);
-bool host_share_is_awaited(const struct host *h);
+uint64_t host_share_due(const struct host *h);  // When to call it, unless a commit comes first.
 // The caller has no room for more waiting publishes. The group's flood is not limited for a while.
 void group_lift_share(struct group *g);

@@ -9,7 +9,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-enum { LOG_AGAIN_MS = 10000, LASTING_MS = 500 };
+enum { LOG_EVERY_MS = 10000, LASTING_MS = 500 };
 
 struct record {
     struct host_trouble trouble;
@@ -56,7 +56,7 @@ void host_trouble_report_text(enum rc rc, const char *format, ...)
     r->over_at_ms = now + HOST_TROUBLE_OVER_MS;
     const bool is_logged = now >= r->log_at_ms;
     if (is_logged) {
-        r->log_at_ms = now + LOG_AGAIN_MS;
+        r->log_at_ms = now + LOG_EVERY_MS;
     }
     pthread_mutex_unlock(&mutex);
     if (is_logged) {

@@ -7,6 +7,7 @@
 // all at once, which queue_service_next asks for.
 //
 // A start or a fail-over puts every queue on these lists at once, so each list is served QUEUE_TURN_BATCH at a time.
+#include "consensus/host/host_share.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
 #include "node/queue/leader/queue_cuts.h"
@@ -374,7 +375,7 @@ uint64_t queue_service_turn(struct queue_service *q)
     queue_spares_turn(q, now);
     timer_heap_fire(&q->timers, now, on_leader_timer);
     timer_heap_fire(&q->retries, now, queue_link_due);
-    q->needs_host_turn = false;
+    q->needs_host_turn = q->is_unfinished = false;
     queue_lanes_serve(&q->lanes);
     queue_rooms_serve(q);
     for (int i = 0; i < TURN_ROUNDS; i++) {
@@ -393,7 +394,8 @@ uint64_t queue_service_turn(struct queue_service *q)
     }
     queue_lanes_flush(&q->lanes);
     queue_lanes_trim(&q->lanes, now);
-    q->wants_turn = false;  // What is left waits for room.
+    q->is_unfinished |= q->wants_turn;
+    q->wants_turn = false;
     queue_cuts_turn(q);
     // Proposals want a host_turn, which may have been before this one.
     return q->metrics.commands_proposed != proposed || q->needs_host_turn ? 0 : queue_service_next(q);
@@ -415,10 +417,13 @@ uint64_t queue_service_next(const struct queue_service *q)
         return 0;
     }
     uint64_t at = UINT64_MAX, now = queue_service_now(q);
-    if (!list_is_empty(&q->dirty_sessions) || !list_is_empty(&q->dirty_leads) || !list_is_empty(&q->seeking) ||
-        queue_lanes_have_work(&q->lanes) || !list_is_empty(&q->lanes.crowded) || queue_rooms_are_awaited(q)) {
-        at = now + QUEUE_POLL_NS;
+    // Room in a log or on a lane needs no timer, because the event that makes it brings a turn.
+    if (q->is_unfinished || !list_is_empty(&q->lanes.used)) {
+        at = now + retry_shortest_ns(RETRY_POLL);
+    } else if (queue_lanes_have_work(&q->lanes)) {
+        at = now + retry_longest_ns(RETRY_FAILED);  // For check_lanes.
     }
+    sooner(&at, host_share_due(q->config.host));
     sooner(&at, timer_heap_next(&q->retries));
     sooner(&at, q->check_at);
     sooner(&at, q->retired_at);

@@ -34,6 +34,7 @@ static void started(void *ctx)
     atomic_store(&t->node->shared_http, t);  // First, so that it misses no change of the plugins.
     listeners_update_http(t->node, worker_loop(t->loop), on_accepted, t, NULL);
     listeners_note_start(t->node, START_HTTP_LISTENS);
+    worker_wake(t->node->workers[0].worker);  // await_startup may be waiting for this.
 }
 
 void http_thread_post(struct http_thread *t, void (*fn)(void *arg), void *arg)

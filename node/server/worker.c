@@ -6,10 +6,12 @@
 #include "node/base/block.h"
 #include "node/base/env.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/base/thread.h"
 #include "node/base/inbox.h"
 #include "node/base/slice.h"
 #include "node/base/turn.h"
+#include "node/base/turn_watch.h"
 #include <assert.h>
 #include <pthread.h>
 #include <stdlib.h>
@@ -111,6 +113,7 @@ static void on_prepare(uv_prepare_t *p)
     }
     slice_run(env_system_clock());
     uint64_t deadline = w->config.turn(w->config.ctx);
+    deadline = min_u64(deadline, turn_watches_run());
     // What the turn itself posted to this worker must not wait for a wake-up that has been eaten.
     if (w->wants_turn || w->taken || atomic_load_explicit(&w->inbox.shared_head, memory_order_relaxed)) {
         deadline = 0;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about nodes: waiting, joining, stopping.
-#include "node/base/retry.h"
-#include "node/base/units.h"
+#include "node/base/turn_watch.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/base/mem.h"
 #include "node/broker/placement/replicas.h"
@@ -10,38 +9,33 @@
 
 // ---- waiting -----------------------------------------------------------------------------------------------------
 
-// Waits are worked off by a timer of worker 0's loop through the mailbox: each look posts the next one.
 struct wait {
     struct mgmt_request *request;
     bool (*is_met)(struct mgmt_request *r);
     uint64_t deadline_ns;
     int exit_code;
     const char *what;
-    uv_timer_t timer;
+    struct turn_watch watch;
 };
 
-static void wait_freed(uv_handle_t *h)
+static uint64_t wait_look(struct turn_watch *watch)
 {
-    free(h->data);
-}
-
-static void wait_look(uv_timer_t *t)
-{
-    struct wait *w = t->data;
+    struct wait *w = container_of(watch, struct wait, watch);
     struct mgmt_request *r = w->request;
     if (w->is_met(r)) {
         mgmt_ok(r, NULL);
-    } else if (clock_mono_ns(env_system_clock()) > w->deadline_ns) {
+    } else if (clock_mono_ns(env_system_clock()) >= w->deadline_ns) {
         const char *waiting = r->mgmt->config.waiting_for(r->mgmt->config.ctx);
         mgmt_error(r, w->exit_code, "Error: timed out waiting for %s (%s)", w->what,
                   waiting && *waiting ? waiting : "not reached");
     } else {
         const char *waiting = r->mgmt->config.waiting_for(r->mgmt->config.ctx);
         request_progress(r, "Waiting for %s%s%s", w->what, *waiting ? ": " : "", waiting);
-        return;
+        return w->deadline_ns;
     }
-    uv_timer_stop(t);
-    uv_close((uv_handle_t *)t, wait_freed);
+    turn_watch_stop(watch);
+    free(w);
+    return 0;
 }
 
 static void wait_for(struct mgmt_request *r, bool (*is_met)(struct mgmt_request *r), const char *what, int exit_code)
@@ -49,9 +43,7 @@ static void wait_for(struct mgmt_request *r, bool (*is_met)(struct mgmt_request 
     struct wait *w = mem_zalloc(sizeof(*w));
     *w = (struct wait){.request = r, .is_met = is_met, .exit_code = exit_code, .what = what};
     w->deadline_ns = request_wait_deadline_ns(r);
-    uv_timer_init(r->mgmt->config.loop, &w->timer);
-    w->timer.data = w;
-    uv_timer_start(&w->timer, wait_look, 0, retry_shortest_ns(RETRY_DIAL) / NS_PER_MS);
+    turn_watch_start(&w->watch, wait_look);
 }
 
 // Up: a member, metadata here, and the metadata group has a leader, so that changes work.

@@ -7,7 +7,8 @@
 #include "node/base/decimal.h"
 #include "node/base/escape.h"
 #include "node/base/feature.h"
-#include "node/base/retry.h"
+#include "node/base/turn_watch.h"
+#include "node/base/units.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/broker/queues.h"
 #include "node/event/events.h"
@@ -22,20 +23,14 @@ struct local_pause {
     struct queue_pausing pausing;
     uint32_t worker;
     enum rc rc;
-    struct mgmt_timer timer;
-    struct retry retry;
+    uint64_t deadline_ns;
+    struct turn_watch watch;
 };
-
-static void post_step(void *arg);
 
 static void on_stepped(void *arg)
 {
     struct local_pause *l = arg;
     struct mgmt_request *r = l->request;
-    if (l->rc == RC_PENDING && request_left_ms(r) > 0) {
-        mgmt_after(r->mgmt, retry_pause_ms(&l->retry, RETRY_POLL), post_step, l, &l->timer);
-        return;
-    }
     if (l->rc == RC_OK) {
         mgmt_answer(r, json_pack("{s:i, s:b, s:b}", "exit", EXIT_OK, "was_paused", l->pausing.was_paused,
                                  "may_expire", l->pausing.may_expire));
@@ -47,19 +42,24 @@ static void on_stepped(void *arg)
 }
 
 // On the worker that owns the queue.
-static void step(void *arg)
+static uint64_t step(struct turn_watch *watch)
 {
-    struct local_pause *l = arg;
+    struct local_pause *l = container_of(watch, struct local_pause, watch);
     const struct mgmt_config *c = &l->request->mgmt->config;
+    const uint64_t index = l->pausing.index;
     l->rc = queue_pause_step(c->queues(c->ctx, l->worker), &l->pausing);
+    if (l->rc == RC_PENDING && clock_mono_ns(env_system_clock()) < l->deadline_ns) {
+        return l->pausing.index != index ? 0 : l->deadline_ns;
+    }
+    turn_watch_stop(watch);
     c->post(c->ctx, 0, on_stepped, l);
+    return 0;
 }
 
-static void post_step(void *arg)
+static void begin_steps(void *arg)
 {
     struct local_pause *l = arg;
-    const struct mgmt_config *c = &l->request->mgmt->config;
-    c->post(c->ctx, l->worker, step, l);
+    turn_watch_start(&l->watch, step);
 }
 
 static void local_pause_queue(struct mgmt_request *r)
@@ -75,7 +75,8 @@ static void local_pause_queue(struct mgmt_request *r)
     struct local_pause *l = mem_alloc(sizeof(*l));
     *l =
         (struct local_pause){.request = r, .pausing = pausing, .worker = c->worker_of(c->ctx, pausing.group)};
-    post_step(l);
+    l->deadline_ns = clock_mono_ns(env_system_clock()) + request_left_ms(r) * NS_PER_MS;
+    c->post(c->ctx, l->worker, begin_steps, l);
 }
 
 // ---- the asking side ----

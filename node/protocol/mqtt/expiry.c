@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A record that needs attention at some time has a timer on every node, and the live node with the lowest id
 // acts on it. If two nodes do so at once, the conditions of their writes let only one of them succeed.
+#include "node/base/retry.h"
 #include "node/base/slice.h"
 #include "node/broker/nodes.h"
 #include "node/protocol/mqtt/client.h"
@@ -9,7 +10,6 @@ enum {
     RECORDS_PER_TURN = 1000,
     WRITES_MAX = 256,
     POSTPONE_MS = 1000,    // For a record that another node should deal with, or whose will an alarm holds.
-    RETRY_MS = 12000,      // A write has failed by then.
     SLEEP_MAX_MS = 60000,  // The time may be corrected meanwhile.
 };
 static const int64_t NEVER = INT64_MAX;
@@ -178,7 +178,7 @@ static void watch_owners(struct mqtt_service *s)
 
 static void on_written(void *ctx, const struct meta_result *result)
 {
-    (void)result;  // A record that has not changed is due again after RETRY_MS.
+    (void)result;  // A record that has not changed is due again later.
     ((struct mqtt_service *)ctx)->expiry.writes--;
 }
 
@@ -247,7 +247,7 @@ static int64_t act_on(struct mqtt_service *s, const struct mqtt_record *record, 
         return now_ms + POSTPONE_MS;
     }
     s->expiry.writes++;
-    return now_ms + RETRY_MS;
+    return now_ms + retry_longest_ns(RETRY_RARELY) / NS_PER_MS;
 }
 
 static bool may_expire(const struct mqtt_service *s)

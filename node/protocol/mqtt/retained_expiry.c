@@ -4,6 +4,7 @@
 //
 // That worker also frees, on every node, the entries that a snapshot no longer had.
 #include "node/base/minmax.h"
+#include "node/base/retry.h"
 #include "node/protocol/mqtt/retained_index.h"
 #include <stdlib.h>
 
@@ -11,7 +12,6 @@ enum {
     ENTRIES_PER_TURN = 1000,
     DELETIONS_MAX = 256,
     POSTPONE_MS = 1000,    // While another node should do it.
-    RETRY_MS = 12000,      // A deletion has failed by then.
     SLEEP_MAX_MS = 60000,  // The time may be corrected meanwhile.
 };
 
@@ -85,7 +85,7 @@ static void delete_expired(struct sweep *w)
         const struct mqtt_key key = mqtt_key_for(e->vhost->name, buf_span(&topic));
         const struct meta_path path = retained_path(&key);
         add_deletion(w, &path, e->version);
-        timer_set(timers, t, now_ms + RETRY_MS);
+        timer_set(timers, t, now_ms + retry_longest_ns(RETRY_RARELY) / NS_PER_MS);
     }
     buf_deinit(&topic);
     if (!t && timer_heap_next(timers) != UINT64_MAX) {
@@ -118,7 +118,7 @@ static void delete_unused_parts(struct sweep *w)
         if (p->due_ns <= w->now_ns && may_delete(w)) {
             const struct meta_path path = retained_parts_path(&p->key);
             add_deletion(w, &path, p->version);
-            p->due_ns = w->now_ns + RETRY_MS * NS_PER_MS;
+            p->due_ns = w->now_ns + retry_longest_ns(RETRY_RARELY);
         }
         if (p->due_ns > w->now_ns) {
             w->next_ns = min_u64(w->next_ns, p->due_ns);
@@ -128,7 +128,7 @@ static void delete_unused_parts(struct sweep *w)
 
 static void on_deleted(void *ctx, const struct meta_result *result)
 {
-    (void)result;  // What is still there is due again after RETRY_MS.
+    (void)result;  // What is still there is due again later.
     struct mqtt_service *s = ctx;
     s->retained.deletions--;
     s->retained.due_ns = 0;

@@ -659,7 +659,7 @@ static void send_pending(struct queue_session *s)
         s->server->is_flood = s->is_flood;
         is_done = send_local(s, QUEUE_STREAM_CONTROL);
         if (!is_done && list_is_empty(&s->dirty)) {
-            list_add_tail(&s->service->dirty_sessions, &s->dirty);  // Control commands wait in no line. They are polled.
+            list_add_tail(&s->service->dirty_sessions, &s->dirty);  // Control commands wait in no line, but for any turn.
         }
         is_done = s->state != SESSION_ATTACHED || (!budget_is_waiting(&s->waiter) && send_local(s, QUEUE_STREAM_PUBLISH) && is_done);
     } else {

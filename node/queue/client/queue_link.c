@@ -226,6 +226,7 @@ void queue_link_leader(struct queue_service *q, uint64_t group, uint32_t leader_
     if (!l || leader_node == 0) {
         return;
     }
+    l->leaders_found++;
     queue_link_found(l, leader_node);
     all_seek(l, leader_node, false);
     queue_link_seek(l, 0);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Questions for a queue's counts (queue_info_get): asked of the leader, wherever it is, again and again until
 // it answers or the asker's time is over. A question has no session; its token takes the place of a session's counter.
+#include "consensus/host/host_slow.h"
 #include "node/base/feature.h"
 #include "node/queue/figures.h"
 #include "node/queue/leader/queue_leader.h"
@@ -9,6 +10,7 @@
 // How queue_info_forwarded waits for dead letters.
 enum { LETTERS_STALL_NS = 1000 * QUEUE_NS_PER_MS };
 #define LETTERS_WAIT_NS 5000000000ull
+#define LATE_COUNTS_NS 8000000000ull  // A declaration waits so much longer for counts that are on their way.
 
 void queue_question_ask(void *service, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
 {
@@ -146,6 +148,30 @@ static bool awaits_letters(struct queue_question *y, const struct queue_info *in
     return gone < y->letters.goal && now < y->letters.stalled_at && now < y->letters.until;
 }
 
+// A new leader and the awaited commit end the pause early.
+static void ask_later(struct queue_question *y, uint64_t now)
+{
+    retry_reset(&y->unanswered);
+    y->ask_at = retry_later(&y->refused, RETRY_SOON, now);
+}
+
+// The zeros that a declaration reports after a timeout must not stand for the counts of a leader that is only far away.
+static uint64_t deadline_of(const struct queue_question *y)
+{
+    const struct queue_service_config *c = &y->target->service->config;
+    const uint32_t node = y->awaits_commit ? y->target->leader_node : y->asked_node;
+    const bool is_under_way = y->is_renewal && (y->awaits_commit || y->unanswered.pause_ms > 0);
+    const struct queue_node *n = is_under_way ? map_get(&y->target->service->nodes, node) : NULL;
+    const bool is_well = n && n->is_known && n->verdict == NODE_ALIVE && !host_node_is_slow(c->host, node);
+    return y->deadline + (is_well ? LATE_COUNTS_NS : 0);
+}
+
+static uint64_t due_at(const struct queue_question *y)
+{
+    const bool has_news = y->awaits_commit ? y->target->forecasts == 0 : y->leaders_found != y->target->leaders_found;
+    return has_news ? 0 : min_u64(y->ask_at, deadline_of(y));
+}
+
 static void counted(struct queue_question *y, const struct queue_info *info, bool can_forecast, uint64_t now)
 {
     const bool is_spoiled = y->is_forecast && !(can_forecast && y->target->can_forecast);
@@ -153,7 +179,8 @@ static void counted(struct queue_question *y, const struct queue_info *info, boo
         y->target->can_forecast = can_forecast && !is_spoiled;
     }
     if (is_spoiled) {
-        y->ask_at = now + QUEUE_POLL_NS;
+        y->awaits_commit = true;
+        ask_later(y, now);
     } else if (y->letters.is_awaited && awaits_letters(y, info, now)) {
         y->ask_at = now + retry_longest_ns(RETRY_POLL);
     } else {
@@ -178,25 +205,27 @@ static bool may_hold_publishes(const struct list *due_sessions, const struct que
 static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
 {
     struct queue_info info = {0};
-    if (now >= y->deadline) {
+    if (now >= deadline_of(y)) {
         answer(y, RC_TIMEOUT, &info);
         return;
     }
     struct queue_place place;
+    y->leaders_found = y->target->leaders_found;
     y->is_forecast = y->is_renewal && y->target->forecasts > 0;
     if (y->is_forecast && (may_hold_publishes(&q->overdue_sessions, y->target) ||
                            may_hold_publishes(&q->dirty_sessions, y->target))) {
         y->target->can_forecast = false;  // The question would pass them, so it waits for their commit.
     }
+    y->awaits_commit = y->is_forecast && !y->target->can_forecast;
     if (map_get(&q->deleted, y->target->group)) {
         answer(y, RC_NOT_FOUND, &info);
     } else if (queue_home_is_down(y->target)) {
         answer(y, RC_NOT_CONNECTED, &info);
-    } else if ((y->is_forecast && !y->target->can_forecast) || !queue_link_place(y->target, &place)) {
-        y->ask_at = now + retry_shortest_ns(RETRY_SOON);
+    } else if (y->awaits_commit || !queue_link_place(y->target, &place)) {
+        ask_later(y, now);
     } else if (place.local) {
         if (leader_info(place.local, y->is_renewal, y->is_forecast, &info) != RC_OK) {
-            y->ask_at = now + retry_shortest_ns(RETRY_SOON);
+            ask_later(y, now);
             return;
         }
         info.leader_node = q->config.node_id;
@@ -227,7 +256,7 @@ void queue_questions_turn(struct queue_service *q, uint64_t now)
     while (!list_is_empty(&round)) {
         struct queue_question *y = list_entry(list_pop(&round), struct queue_question, link);
         list_add_tail(&q->questions, &y->link);
-        if (y->ask_at <= now || y->deadline <= now) {
+        if (due_at(y) <= now) {
             ask(q, y, now);
         }
     }
@@ -238,7 +267,7 @@ uint64_t queue_questions_next(const struct queue_service *q)
     uint64_t at = UINT64_MAX;
     list_each (l, &q->questions) {
         const struct queue_question *y = list_entry(l, struct queue_question, link);
-        uint64_t next = y->ask_at < y->deadline ? y->ask_at : y->deadline;
+        uint64_t next = due_at(y);
         at = next < at ? next : at;
     }
     return at;
@@ -270,7 +299,7 @@ void queue_question_item(struct queue_service *q, const struct queue_item *item)
             counted(y, &info, can_forecast, queue_service_now(q));
         } else {
             y->target->leader_node = hint;
-            y->ask_at = queue_service_now(q) + retry_shortest_ns(RETRY_SOON);
+            ask_later(y, queue_service_now(q));
         }
         return;
     }

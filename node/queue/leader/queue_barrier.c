@@ -77,6 +77,11 @@ static bool would_expire(const struct queue_replica *r)
     return f->may_expire && queue_fsm_due(f) <= queue_clock_now(r);
 }
 
+static uint64_t patience_ends(const struct queue_barriers *b)
+{
+    return b->wanted_since + (b->has_passed ? PATIENCE_NS : FIRST_PATIENCE_NS);
+}
+
 bool queue_barrier_allows(struct queue_replica *r, bool is_for_session)
 {
     struct queue_service *q = r->service;
@@ -106,8 +111,17 @@ bool queue_barrier_allows(struct queue_replica *r, bool is_for_session)
         return false;
     }
     const bool dead_letters = queue_replica_state(r)->settings.dead_lettering != QUEUE_DEAD_LETTER_NONE;
-    return now >= b->wanted_since + (b->has_passed ? PATIENCE_NS : FIRST_PATIENCE_NS) &&
+    return now >= patience_ends(b) &&
            (is_for_session || r->leading->serving || (b->has_passed && dead_letters));
+}
+
+uint64_t queue_barrier_next(struct queue_service *q, uint64_t now)
+{
+    struct queue_barriers *b = &q->barriers;
+    if (retry_is_due(&b->retry, now)) {
+        retry_later(&b->retry, RETRY_DIAL, now);
+    }
+    return patience_ends(b) > now ? min_u64(b->retry.at_ns, patience_ends(b)) : b->retry.at_ns;
 }
 
 uint64_t queue_barrier_start(struct queue_replica *r)

@@ -168,6 +168,8 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
         r->service->metrics.commands_proposed++;
     } else {
         r->service->metrics.commands_refused++;
+        // A log that refuses without being full has asked for a snapshot, which begins in the host's next turn.
+        r->service->is_unfinished |= rc == RC_FULL && !group_is_full(r->handle);
     }
     return rc;
 }
@@ -179,8 +181,8 @@ enum rc queue_lead_propose(struct queue_replica *r, enum queue_command_kind kind
     queue_command_head(scratch, kind, 0, (struct queue_session_id){0}, 0, 0);
     buf_span_bytes(scratch, body);
     enum rc rc = queue_replica_propose(r, buf_span(scratch), true, index);
-    if (rc != RC_OK) {
-        queue_replica_mark(r);  // Again in the next turn, if we still lead.
+    if (rc != RC_OK && list_is_empty(&r->leading->dirty)) {
+        list_add_tail(&r->service->dirty_leads, &r->leading->dirty);  // Whatever makes room brings the next turn.
     }
     return rc;
 }
@@ -380,7 +382,7 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
     list_remove(&r->leading->dirty);
     if (!queue_barrier_allows(r, false)) {
         queue_replica_flush(r);
-        timer_set(&r->service->timers, &r->leading->timer, now + QUEUE_BARRIER_POLL_NS);
+        timer_set(&r->service->timers, &r->leading->timer, queue_barrier_next(r->service, now));
         return;
     }
     configure(r);

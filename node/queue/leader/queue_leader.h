@@ -52,7 +52,6 @@ MUST_USE enum rc queue_room_offer(struct queue_server *v, const struct queue_com
                                   struct span payload, uint64_t *index);
 void queue_room_await(struct queue_replica *r);  // Something of it has begun to wait.
 void queue_rooms_serve(struct queue_service *q);
-bool queue_rooms_are_awaited(const struct queue_service *q);
 // A backup no longer keeps the messages that have left the queue. The log frees them only after it has
 // applied another entry, so the leader proposes one.
 void queue_lead_unpinned(struct queue_replica *r);
@@ -136,7 +135,8 @@ bool queue_barrier_allows(struct queue_replica *r, bool is_for_session);
 uint64_t
 queue_barrier_start(struct queue_replica *r);  // Returns the number of a barrier that starts after this call.
 bool queue_barrier_has_passed(const struct queue_replica *r, uint64_t number);  // That one or a later one.
-enum { QUEUE_BARRIER_POLL_NS = 250 * QUEUE_NS_PER_MS };  // A barrier that fails gives nobody a turn.
+// When a leader that was not allowed asks again. A barrier that passes gives it a turn earlier.
+uint64_t queue_barrier_next(struct queue_service *q, uint64_t now);
 
 // queue_forget.c: the ids of messages that are no longer in doubt.
 uint64_t queue_forget_turn(struct queue_replica *r, uint64_t now);

@@ -5,7 +5,7 @@
 // nodes have arrived already, and are held in one list. While both kinds wait, each gets half of the bytes.
 //
 // The queue waits in turn: in the line of its flood (consensus/host/host_share.h), or among the worker's full
-// queues. Those are checked in every turn, since other threads free that room.
+// queues. Those are checked in every turn, since a commit, a sync or a flush brings one.
 //
 // What has arrived beyond BUDGET_LEADER_WAITS is dropped, and asked for again when there is room. It cannot
 // wait in the lane, which also carries the settles that make room and the commands of other queues. Credit
@@ -200,9 +200,4 @@ void queue_rooms_serve(struct queue_service *q)
         queue_room_await(r);
     }
     list_splice(&q->full_queues, &served);
-}
-
-bool queue_rooms_are_awaited(const struct queue_service *q)
-{
-    return !list_is_empty(&q->full_queues) || host_share_is_awaited(q->config.host);
 }

@@ -79,7 +79,7 @@ void queue_lanes_flush(struct queue_lanes *l);
 // Frees the empty buffers, at most once in QUEUE_LANES_TRIM_NS. They would otherwise keep the size of the
 // largest burst.
 void queue_lanes_trim(struct queue_lanes *l, uint64_t now);
-bool queue_lanes_have_work(const struct queue_lanes *l);  // Something waits that no upcall will announce.
+bool queue_lanes_have_work(const struct queue_lanes *l);  // Something has not been sent yet.
 // A session frame from another node: calls receive() with whole items.
 void queue_lanes_frame(struct queue_lanes *l, struct queue_service *q, uint32_t from_node, const struct frame *f);
 // More of something large for the session's client side has come since this was asked last: what is said behind it, such

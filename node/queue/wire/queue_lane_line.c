@@ -10,10 +10,15 @@ enum {
     PASSED_BYTES = 64 << 10,  // until so much has passed since anybody had a turn.
 };
 
+static bool takes(struct queue_lane *lane, size_t bytes)
+{
+    return queue_lane_takes(lane, bytes, QUEUE_ITEM_COMMANDS, 0, (struct queue_session_id){0});
+}
+
 // Whether it takes no item, however small.
 static bool is_full(struct queue_lane *lane)
 {
-    return !queue_lane_takes(lane, 0, QUEUE_ITEM_COMMANDS, 0, (struct queue_session_id){0});
+    return !takes(lane, 0);
 }
 
 bool queue_lane_admits(struct queue_lane *lane, bool has_room, struct budget_waiter *w, budget_wake_fn *wake)
@@ -81,6 +86,9 @@ bool queue_lanes_can_serve(const struct queue_lanes *l)
     {
         struct queue_lane *lane = list_entry(item, struct queue_lane, crowded);
         if (!budget_line_is_empty(&lane->line) && !is_full(lane)) {
+            return true;
+        }
+        if (!budget_line_is_empty(&lane->large_line) && takes(lane, SIZE_MAX)) {
             return true;
         }
     }

@@ -19,7 +19,6 @@ enum {
     QUEUE_ATTACH_TIMEOUT_NS = 200000000,   // No answer to an attach: ask who leads.
     QUEUE_ATTACH_STEP_NS = 50000,          // Between two attaches of a worker that follow failed ones.
     QUEUE_TURN_BATCH = 1024,               // Links, sessions or leaders that are served in one go.
-    QUEUE_POLL_NS = 1000000,               // Something full is looked at again.
     QUEUE_HELD_BYTES = 8 << 20,            // Publishes of other nodes a group holds while it is full.
     QUEUE_COLD_BYTES = 256 << 10,          // One cold read-ahead of a consumer,
     QUEUE_COLD_BYTES_MIN = 16 << 10,       // which shrinks to this, so that
@@ -57,6 +56,7 @@ struct queue_link {
     struct list spares;         // Those that the next channel may take (queue_spare.c).
     uint32_t seekers;           // How many of them are in SESSION_SEEKING.
     uint32_t users;             // Sessions and questions.
+    uint32_t leaders_found;     // How often the replica on this worker has announced a leader.
     uint32_t forecasts;         // Sessions whose pending publishes a declaration must count (queue_forecast.c).
     bool can_forecast;          // The leader's last answer has said that it can count them.
     uint32_t leader_node;       // Believed; 0 unknown.
@@ -225,8 +225,10 @@ struct queue_question {  // queue_info_get.
     uint64_t token;
     uint64_t deadline;
     uint64_t ask_at;
-    struct retry unanswered;
+    struct retry unanswered, refused;
     uint32_t asked_node;
+    uint32_t leaders_found;  // The count of its target when it was last asked.
+    bool awaits_commit;  // Of the publishes that it must count.
     bool is_renewal;  // queue_info_renew.
     bool is_forecast;  // It was last asked with the publishes that are not applied yet.
     struct {          // queue_info_forwarded.
@@ -577,6 +579,7 @@ struct queue_barriers {
     uint64_t last_passed;     // The number of the last of them that has passed.
     uint64_t passed_at;       // When the last one passed; valid if has_passed.
     uint64_t wanted_since;    // Since when one has been wanted and none has passed; 0: none is.
+    struct retry retry;       // When the leaders that wait look again, and start another if the last has failed.
     bool has_passed, wants_another, has_waiters;
 };
 
@@ -629,6 +632,7 @@ struct queue_service {
     uint64_t drops_logged_until;  // Each line of queue_drop_log.c moves this time on.
     uint64_t poisoned_log_at;  // No queue logs drops at its delivery limit before this,
     uint64_t added_log_at;     // or annotations that it has dropped before this.
+    bool is_unfinished;      // The last turn has run out of rounds.
     bool wants_turn;         // Something came up since the last turn.
     bool needs_host_turn;    // This turn has started a read barrier.
     bool is_stopping;

@@ -220,10 +220,10 @@ void host_share_serve(struct host *h, host_share_fn *serve, void *ctx)
     (void)h;
     (void)serve;
 }
-bool host_share_is_awaited(const struct host *h)
+uint64_t host_share_due(const struct host *h)
 {
     (void)h;
-    return false;
+    return UINT64_MAX;
 }
 void group_lift_share(struct group *g)
 {
