@@ -73,6 +73,8 @@ void workload_turns(struct run *run)
         struct client_style style = choose_consumer(run, sink, NULL);
         style.think_ns = SIM_MS;
         if (is_narrow) {
+            // The backlogs outlast the gap only if they share one link.
+            json_object_set_new(sink->arguments, "x-queue-leader-locator", json_string("client-local"));
             sink->gap_ns = GAP_NS;
             style.node = 3;
             style.habits = style.outcomes = 0;
