@@ -13,6 +13,7 @@ static struct {
     struct net net;
     enum rc result;
     size_t queued;
+    bool is_awaited;
     uint32_t count;
     Warren__AdminHeader headers[FRAMES_MAX];
     struct buf bytes;
@@ -41,6 +42,11 @@ static bool wire_is_connected(struct net *net, uint32_t node, enum net_lane lane
     return wire.result != RC_NOT_CONNECTED;
 }
 
+static void wire_await_progress(struct net *net, uint32_t node, enum net_lane lane)
+{
+    wire.is_awaited = true;
+}
+
 static void wire_flush(struct net *net)
 {
 }
@@ -55,6 +61,7 @@ static void setup(void)
     memset(&wire, 0, sizeof(wire));
     wire.net = (struct net){
         .send = wire_send, .queued = wire_queued, .is_connected = wire_is_connected, .flush = wire_flush};
+    wire.net.await_progress = wire_await_progress;
     budget_init(&budget);
     remote_out_init(&out, &wire.net, &budget);
 }
@@ -126,7 +133,8 @@ START_TEST(a_short_frame_passes_a_long_one_on_a_busy_lane)
     answer(7, PART, true);
     answer(8, 10, true);
     ck_assert(wire.count == 1 && wire.headers[0].request == 8);
-    ck_assert_uint_lt(remote_out_turn(&out, 0), KEEP_NS);
+    ck_assert_uint_eq(remote_out_turn(&out, 0), KEEP_NS);
+    ck_assert(wire.is_awaited);
     wire.queued = 0;
     ck_assert_uint_eq(remote_out_turn(&out, 0), UINT64_MAX);
     ck_assert(wire.count == 2 && wire.headers[1].request == 7);
