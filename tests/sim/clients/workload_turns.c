@@ -30,7 +30,11 @@ static void narrow_links(struct sim *s, void *arg, uint64_t unused)
     (void)unused;
     const struct world_link link = {
         .bits_per_s = LINK_BITS_PER_S, .delay_ns = 5 * SIM_MS, .queue_ns = 50 * SIM_MS};
-    world_set_link(arg, 0, 0, link);
+    struct run *run = arg;
+    world_set_link(run->world, 0, 0, link);
+    for (uint32_t i = 0; i < QUEUES; i++) {
+        run->ledger.sinks[i].delivered_ns = run_now(run);  // The consumer's own pause is no gap.
+    }
 }
 
 static void on_load(struct run *run)
@@ -40,7 +44,7 @@ static void on_load(struct run *run)
         client_stall(run->clients[QUEUES + i], FILL_NS);
     }
     if (run->topology.sinks[0].gap_ns > 0) {
-        sim_at(run->sim, FILL_NS, narrow_links, run->world, 0);
+        sim_at(run->sim, FILL_NS, narrow_links, run, 0);
     }
 }
 
