@@ -48,30 +48,39 @@ def volume(folder: Path) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def cloud_limits(volumes: list[Path]) -> Iterator[None]:
-    """Limits each of the volumes, for the processes that are started meanwhile."""
-    memberships = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
-    controller = "blkio" if "blkio" in memberships else ""  # Version 1 or 2 of control groups.
-    former = CGROUPS / controller / memberships[controller].lstrip("/")
-    group = (former if controller else CGROUPS) / f"warren-bench-{os.getpid()}"
+def control_group(controller: str, pid: int) -> Iterator[Path]:
+    """Keeps a process and its new children in a new group. `controller` is its name in version 1."""
+    lines = Path(f"/proc/{pid}/cgroup").read_text().splitlines()
+    memberships = dict(line.split(":", 2)[1:] for line in lines)
+    hierarchy = controller if controller in memberships else ""  # Version 1 or 2 of control groups.
+    former = CGROUPS / hierarchy / memberships[hierarchy].lstrip("/")
+    group = (former if hierarchy else CGROUPS) / f"warren-bench-{pid}"
     group.mkdir()
     try:
-        if not controller and not (group / "io.max").exists():
+        (group / "cgroup.procs").write_text(str(pid))
+        yield group
+    finally:
+        for member in (group / "cgroup.procs").read_text().split():
+            with contextlib.suppress(ProcessLookupError):
+                (former / "cgroup.procs").write_text(member)
+        group.rmdir()
+
+
+@contextlib.contextmanager
+def cloud_limits(volumes: list[Path]) -> Iterator[None]:
+    """Limits each of the volumes, for the processes that are started meanwhile."""
+    with control_group("blkio", os.getpid()) as group:
+        is_version_1 = group.parent != CGROUPS
+        if not is_version_1 and not (group / "io.max").exists():
             raise SystemExit(f"the controller io is not enabled in {CGROUPS}/cgroup.subtree_control")
         for device in map(device_of, volumes):
             for way in ("read", "write"):
                 for unit, limit in (("iops", REQUESTS_PER_S), ("bps", BYTES_PER_S)):
-                    if controller:
+                    if is_version_1:
                         (group / f"blkio.throttle.{way}_{unit}_device").write_text(f"{device} {limit}")
                     else:
                         (group / "io.max").write_text(f"{device} {way[0]}{unit}={limit}")
-        (group / "cgroup.procs").write_text(str(os.getpid()))
         yield
-    finally:
-        for pid in (group / "cgroup.procs").read_text().split():
-            with contextlib.suppress(ProcessLookupError):
-                (former / "cgroup.procs").write_text(pid)
-        group.rmdir()
 
 
 def main() -> int:

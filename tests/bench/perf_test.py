@@ -32,6 +32,13 @@ class Tool(NamedTuple):
     rates: str  # Matches the rates of publishing and of consuming in its summary.
 
 
+class Result(NamedTuple):
+    published: int
+    consumed: int
+    latency_ms: float  # The median, or 0 if the summary has none.
+
+
+MEDIAN_LATENCY_US = r"consumer latency min/median/\S+ \d+/(\d+)"
 TOOLS = {
     "perf-test": Tool("PerfTest", "2.22.1", "com.rabbitmq.perf.PerfTest", "amqp",
                       r"sending rate avg: (\d+).*receiving rate avg: (\d+)"),
@@ -51,7 +58,7 @@ def class_path(artifact: str) -> str:
     return listing.read_text()
 
 
-def run(tool: Tool, path: str, nodes: Nodes, seconds: int) -> tuple[int, int]:
+def run(tool: Tool, path: str, nodes: Nodes, seconds: int) -> Result:
     broker = Broker(*nodes.uris)
     settle()
     done = subprocess.run(["java", "-cp", path, tool.main_class, "--uris", broker.uris[tool.scheme],
@@ -62,7 +69,8 @@ def run(tool: Tool, path: str, nodes: Nodes, seconds: int) -> tuple[int, int]:
         raise SystemExit(f"{tool.name} has failed on {broker.uris[tool.scheme]}")
     if tool.scheme == STREAM:
         delete_queue(broker, "stream")
-    return int(found[1]), int(found[2])
+    latency = re.search(MEDIAN_LATENCY_US, done.stdout)
+    return Result(int(found[1]), int(found[2]), int(latency[1]) / 1000 if latency else 0)
 
 
 def compare(tool: Tool, path: str, clusters: list[Nodes], args: argparse.Namespace) -> None:
@@ -70,6 +78,9 @@ def compare(tool: Tool, path: str, clusters: list[Nodes], args: argparse.Namespa
     for index, what in enumerate(("published", "consumed")):
         ours, theirs = (statistics.median(rates[index] for rates in runs) for runs in zip(*rounds))
         print(f"| {tool.name}, {what} | {ours:,.0f}/s | {theirs:,.0f}/s | {ours / theirs:.1f} |", flush=True)
+    ours, theirs = (statistics.median(result.latency_ms for result in runs) for runs in zip(*rounds))
+    if ours and theirs:
+        print(f"| {tool.name}, median latency | {ours:,.0f} ms | {theirs:,.0f} ms | {theirs / ours:.1f} |")
 
 
 def main() -> None:
