@@ -24,6 +24,8 @@ struct socket_pool {
     struct list to_flush;                 // client_socket.flush_link
     uint8_t *input;                       // LIMIT_CONNECTION_READ_BYTES, shared by all sockets.
     struct websocket_deflater *deflater;  // NULL until a WebSocket needs it.
+    // The only socket that was ready in this turn, if its input has caused no output by itself. Or NULL.
+    struct client_socket *unanswered;
     struct log_limit refusals;
     bool is_behind;  // The latest turn may have left ready sockets.
     bool is_closed;  // `poll` is closed, and the pool is freed with its last socket.
@@ -82,6 +84,7 @@ void socket_opening_log_refusal(struct client_socket *s, const char *why);
 void socket_opening_free(struct client_socket *s);
 
 // socket_output.c
+bool socket_has_short_output(struct client_socket *s);
 // Writes as much of the connection's output as the socket and one turn take. Returns false if it is broken.
 bool socket_write_output(struct client_socket *s);
 // Makes closing the socket reset the connection, if the client has left output unread.

@@ -10,6 +10,7 @@ enum {
     OUTPUT_PARTS = 64,  // Of one flush.
     // Then other sockets get their turn. A body of 1 MiB fits with its frames.
     OUTPUT_TURN_BYTES = (1 << 20) + (64 << 10),
+    SHORT_OUTPUT_BYTES = 16 << 10,  // Writing so little does not hold up the rest of a turn.
 };
 
 // Lists what one turn may write.
@@ -23,6 +24,12 @@ static int gather(struct client_socket *s, struct iovec *iov)
         left -= iov[n].iov_len;
     }
     return n;
+}
+
+bool socket_has_short_output(struct client_socket *s)
+{
+    struct output_part parts[2];
+    return s->protocol->output(s->connection, parts, 2) == 1 && parts[0].len <= SHORT_OUTPUT_BYTES;
 }
 
 bool socket_write_output(struct client_socket *s)

@@ -104,6 +104,9 @@ static void end(struct client_socket *s)
     if (s->phase == SOCKET_ENDING && !s->is_broken) {  // It is abrupt, or its output was not taken in time.
         socket_reset_if_unread(s);
     }
+    if (s->pool->unanswered == s) {
+        s->pool->unanswered = NULL;
+    }
     destroy_connection(s, SOCKET_GONE);
     socket_opening_free(s);
     tls_client_free(s->tls);
@@ -409,6 +412,8 @@ static void on_sockets_ready(uv_poll_t *poll, int status, int events)
     for (int i = 0; i < count; i++) {
         on_events(ready[i].data.ptr, ready[i].events);
     }
+    struct client_socket *only = count == 1 ? ready[0].data.ptr : NULL;
+    pool->unanswered = only && is_reading(only) && list_is_empty(&only->flush_link) ? only : NULL;
 }
 
 // ---- flushing -----------------------------------------------------------------------------------
@@ -454,6 +459,19 @@ static void flush(struct client_socket *s)
         }
         watch(s);
         arm(s);
+    }
+}
+
+// The socket stays on the flush list, which sees to its events and its timer.
+void socket_pool_answer_early(struct socket_pool *pool)
+{
+    struct client_socket *s = pool->unanswered;
+    pool->unanswered = NULL;
+    if (!s || list_is_empty(&s->flush_link) || !is_reading(s) || s->is_broken || s->has_output_left) {
+        return;
+    }
+    if (socket_has_short_output(s) && !socket_write_output(s)) {
+        on_error(s);
     }
 }
 

@@ -22,6 +22,9 @@ void socket_pool_serve(struct socket_pool *pool, const struct protocol *protocol
 // Takes an accepted, non-blocking socket and its unit of the endpoint's `sockets`. The pool must serve the
 // protocol.
 void socket_pool_adopt(struct socket_pool *pool, const struct endpoint *endpoint, int fd);
+// In the middle of a turn that has read only one socket: writes what the queues have since sent to it, if
+// that is little. A consumer that waits for each message then works on it during the rest of the turn.
+void socket_pool_answer_early(struct socket_pool *pool);
 // Last in a loop turn: writes each connection's output once, and does what the connections asked for.
 // Returns the monotonic time in ns by which the loop must take another turn.
 uint64_t socket_pool_flush(struct socket_pool *pool);

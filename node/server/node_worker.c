@@ -428,6 +428,7 @@ uint64_t node_worker_turn(void *ctx)
         }
         events_turn(n->events, w->number);
         queue_service_turn(w->queues);
+        socket_pool_answer_early(w->sockets);
         next = earlier(next, broker_turn(w->broker));
         turn_doing("streams");
         drivers_turn(w);

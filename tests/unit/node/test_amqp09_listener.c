@@ -282,6 +282,51 @@ START_TEST(large_deliveries_pass_a_slow_socket_whole)
 }
 END_TEST
 
+static void read_without_flush(struct span bytes)
+{
+    ck_assert_int_eq(send(fd, bytes.ptr, bytes.len, MSG_NOSIGNAL), (ssize_t)bytes.len);
+    ck_assert_int_eq(poll(&(struct pollfd){.fd = pool->epoll, .events = POLLIN}, 1, -1), 1);
+    uv_run(&loop, UV_RUN_NOWAIT);
+    stub_turn_begin(service);
+}
+
+enum { SHORT_DELIVERY, LONG_DELIVERY, DELIVERY_BEHIND_REPLY, EARLY_CASES };
+
+START_TEST(only_a_short_delivery_leaves_before_the_end_of_the_turn)
+{
+    dial();
+    struct buf in = greeting();
+    amqp_send_basic_consume(&in, 1, &(struct amqp_basic_consume){.queue = span_str("q"), .consumer_tag = span_str("ct")});
+    ck_assert(send_all(buf_span(&in), 1000));
+    while (!stub_session("q")) {
+        run_turn();
+    }
+    struct queue_session *s = stub_session("q");
+    s->cb->consume_done(s->ctx, s, 1, RC_OK);
+    stub_deliver("q", 1, 1, "first");
+    while (!list_is_empty(&pool->to_flush)) {
+        run_turn();
+    }
+
+    in.len = 0;
+    amqp_send_basic_ack(&in, 1, &(struct amqp_basic_ack){.delivery_tag = 1});
+    if (_i == DELIVERY_BEHIND_REPLY) {
+        amqp_send_channel_open(&in, 2, &(struct amqp_channel_open){});
+    }
+    read_without_flush(buf_span(&in));
+    char body[20000] = "";
+    memset(body, 'x', _i == LONG_DELIVERY ? sizeof(body) - 1 : 1000);
+    stub_deliver("q", 1, 2, body);
+    const struct client_socket *served = list_entry(pool->sockets.next, struct client_socket, link);
+    ck_assert(served->protocol->has_output(served->connection));
+    socket_pool_answer_early(pool);
+    ck_assert(served->protocol->has_output(served->connection) == (_i != SHORT_DELIVERY));
+    bool at_end;
+    ck_assert(receive(strlen(body), &at_end));
+    buf_deinit(&in);
+}
+END_TEST
+
 START_TEST(addresses_that_are_none_are_refused)
 {
     dial();
@@ -508,6 +553,7 @@ int main(void)
     tcase_add_test(c, a_peer_that_goes_away_leaves_nothing_behind);
     tcase_add_test(c, a_full_queue_holds_the_client_back_and_loses_nothing);
     tcase_add_test(c, large_deliveries_pass_a_slow_socket_whole);
+    tcase_add_loop_test(c, only_a_short_delivery_leaves_before_the_end_of_the_turn, 0, EARLY_CASES);
     tcase_add_test(c, addresses_that_are_none_are_refused);
     tcase_add_test(c, a_listener_that_has_stopped_lets_its_number_go_for_good);
     tcase_add_test(c, a_silent_consumer_with_unread_output_gets_a_reset);
