@@ -107,6 +107,7 @@ void chunk_store_destroy(struct chunk_store *store)
         segment_close_files(&store->writer.slots[i].files);
     }
     chunk_inventory_close(&store->inventory);
+    deque_deinit(&store->dirty);
     free(store->writer.slots);
     free(store);
 }
@@ -126,6 +127,9 @@ static void repeat_postponed(struct chunk_store *store)
 
 uint64_t chunk_store_turn(struct chunk_store *store)
 {
+    if (store->dirty.count > 0) {
+        chunk_store_write_back(store);
+    }
     if (list_is_empty(&store->ready) && !has_timers(store) && list_is_empty(&store->waiting)) {
         return UINT64_MAX;
     }

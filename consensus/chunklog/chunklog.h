@@ -35,6 +35,8 @@ bool chunk_store_sync_all(struct chunk_store *store, uint64_t deadline_ns);
 void chunk_store_destroy(struct chunk_store *store);
 // Submits what was appended and runs timers. Returns when it wants to run again.
 uint64_t chunk_store_turn(struct chunk_store *store);
+// The newest `bytes` that were written are left to the kernel. Older ones are written back. It begins at 0.
+void chunk_store_allow_dirty(struct chunk_store *store, uint64_t bytes);
 // True while so much waits to be written that nothing should be appended.
 bool chunk_store_is_full(const struct chunk_store *store);
 // True once a job of this store has met a disk that failed for good (disk.h).

@@ -117,6 +117,9 @@ struct chunk_store {
     uint64_t now_ns, tick_at_ns;
     uint64_t cached_bytes, unwritten_bytes;
     uint32_t checkpoints;  // Under way.
+    uint32_t write_backs;  // Likewise.
+    struct deque dirty;    // The ranges that wait for theirs (chunk_write_back.c).
+    uint64_t dirty_bytes, dirty_bytes_max;
     uint64_t no_space_at_ns;
     uint64_t failing_since_ns, failed_at_ns;  // The first and the last of a series of failures.
     uint64_t used_recorded;                   // The file streams/used covers the replica ids up to this one.
@@ -167,6 +170,11 @@ void chunklog_close_descriptors(struct chunklog *log);
 // These run on the write executor.
 MUST_USE enum rc chunk_writer_make_bucket(struct chunk_writer *w, struct disk *disk, uint64_t stream);
 void chunk_writer_forget(struct chunk_writer *w, struct chunklog_id id);
+
+// chunk_write_back.c
+// The chunks from `first_index` on have been written to the bytes [from, to) of their segment.
+void chunklog_note_dirty(struct chunklog *log, uint64_t first_index, uint64_t from, uint64_t to);
+void chunk_store_write_back(struct chunk_store *store);  // Starts jobs for the oldest ranges.
 
 // chunklog_sync.c
 bool chunklog_syncs_before_storing(const struct chunklog *log);

@@ -141,6 +141,8 @@ static void write_finish(struct chunk_job *job)
     }
     chunklog_update_stored(log);
     if (log->phase == CHUNKLOG_OPEN) {
+        const struct index_record *last = &j->chunks[j->count - 1].record;
+        chunklog_note_dirty(log, j->first_index, j->chunks[0].record.position, last->position + last->size);
         log->callbacks->advanced(log->ctx);
     }
 }

@@ -38,6 +38,8 @@ struct disk {
     enum rc (*read)(struct disk_file *f, uint64_t offset, void *to, size_t len, size_t *got);
     // These bytes will be read soon: a hint, which costs next to nothing if they are in memory. May be NULL (simulated disks).
     void (*will_read)(struct disk_file *f, uint64_t offset, uint64_t len);
+    // Starts writing these bytes to the device, and makes nothing durable. The next sync reports any error. May be NULL.
+    void (*write_back)(struct disk_file *f, uint64_t offset, uint64_t len);
     // Writes zeros, at most `bytes` of them, to the first place in [from, to) where room is allocated and nothing was
     // written yet: a later write there, and its sync, has no metadata to carry. Begun, not synced. *next is where to go on,
     // UINT64_MAX once nothing is left, or where the file system writes nothing in place. RC_IO. May be NULL (simulated

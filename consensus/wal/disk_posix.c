@@ -279,6 +279,12 @@ static bool writes_in_place(int fd)
     return fstatfs(fd, &v) == 0 && (v.f_type == EXT4 || v.f_type == XFS);
 }
 
+// A call that also waited would take a write error away from the next sync.
+static void posix_write_back(struct disk_file *f, uint64_t offset, uint64_t len)
+{
+    (void)sync_file_range(f->fd, (off_t)offset, (off_t)len, SYNC_FILE_RANGE_WRITE);
+}
+
 static enum rc posix_fill(struct disk_file *f, uint64_t from, uint64_t to, uint64_t bytes, uint64_t *next)
 {
     struct stat st;
@@ -305,7 +311,7 @@ static enum rc posix_fill(struct disk_file *f, uint64_t from, uint64_t to, uint6
         return fail(f->disk, HOST_CALL_WRITE, "write", f->path);
     }
     // Begun at once, for the kernel would bring it all together later, and a batch would wait behind it.
-    (void)sync_file_range(f->fd, hole, (off_t)(to - (uint64_t)hole), SYNC_FILE_RANGE_WRITE);
+    posix_write_back(f, (uint64_t)hole, to - (uint64_t)hole);
     *next = to;
     return RC_OK;
 }
@@ -677,6 +683,7 @@ enum rc disk_posix_open(const char *root, struct disk **out)
         .sync = posix_sync,
         .read = posix_read,
         .will_read = posix_will_read,
+        .write_back = posix_write_back,
         .fill = posix_fill,
         .size = posix_size,
         .truncate = posix_truncate,

@@ -35,6 +35,9 @@ def measure(nodes: Nodes, limit_mib: int, streams: int = 1) -> str:
     with contextlib.ExitStack() as stack:
         for node in NODES:
             stack.enter_context(memory_limit(nodes.pid(node), limit_mib << 20))
+        if isinstance(nodes, WarrenNodes):  # It notices the limit, as it would at its start in a container.
+            for node in NODES:
+                nodes.cluster.await_log(f"n{node + 1}", f" of {limit_mib} MiB")
         settle()
         try:
             result = perf(Broker(*nodes.uris).stream, flags)

@@ -367,6 +367,13 @@ static void run_round(struct stream_service *s)
     list_splice(&s->ready_replicas, &batch);
 }
 
+// The kernel allows a similar part of the machine's memory, but may not know of a container's limit.
+static uint64_t dirty_bytes_max(const struct stream_service *s)
+{
+    enum { WATERMARK_PARTS = 8 };
+    return s->config.budget->watermark / WATERMARK_PARTS / s->config.workers;
+}
+
 void stream_service_turn(struct stream_service *s)
 {
     carrier_recycle(&s->carrier);
@@ -388,6 +395,7 @@ void stream_service_turn(struct stream_service *s)
     }
     s->was_store_full = chunk_store_is_full(s->store);
     stream_links_flush(s);
+    chunk_store_allow_dirty(s->store, dirty_bytes_max(s));
     s->store_at_ns = chunk_store_turn(s->store);
 }
 

@@ -163,6 +163,12 @@ int posix_fadvise(int fd, off_t offset, off_t len, int advice)
     return 0;
 }
 
+// A crash may keep any unsynced write anyway.
+int sync_file_range(int fd, off_t offset, off_t len, unsigned flags)
+{
+    return 0;
+}
+
 // ---- status ----
 
 static int put_status(const struct sim_disk_status *status, struct stat *out)
