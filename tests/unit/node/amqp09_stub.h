@@ -8,6 +8,8 @@
 #include "node/protocol/amqp09/service.h"
 #include "node/base/block.h"
 #include "node/base/minmax.h"
+#include "node/base/version.h"
+#include "node/broker/policies/announced_version.h"
 #include "node/broker/policies/compatibility.h"
 #include "node/broker/nodes.h"
 #include "node/broker/policies/parameters.h"
@@ -330,6 +332,11 @@ struct span broker_cluster_name(const struct broker *b)
 {
     (void)b;
     return span_str("c");
+}
+const char *broker_announced_version(struct broker *b, uint32_t level)
+{
+    (void)b;
+    return rabbitmq_version_at(level);
 }
 uint64_t broker_access_version(const struct broker *b)
 {
