@@ -15,8 +15,9 @@ const char *connection_cause_text(enum connection_cause cause)
         [CAUSE_REFUSED] = "the login was refused",
         [CAUSE_SILENT] = "missed heartbeats from the client",
         [CAUSE_UNREAD] = "the client keeps sending but has read nothing for 30 s",
-        [CAUSE_STUCK] = "the client has read nothing for 30 s, and other consumers need the memory",
-        [CAUSE_WITHHELD] = "the client has taken no delivery for 30 s, and other clients need the memory",
+        [CAUSE_STUCK] = "the client has read nothing for 30 s, and other consumers need the memory or disk",
+        [CAUSE_WITHHELD] =
+            "the client has taken no delivery for 30 s, and other clients need the memory or disk",
         [CAUSE_UNFINISHED] = "a message has been unfinished for 30 s, and other clients need its memory",
         [CAUSE_DAMAGED] = "its output was damaged in the temporary file on this node's disk",
     };

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the connections of one worker settle among themselves, whatever their protocols: who runs in the next
-// turn, and who is closed if the share for output stays spent although it is needed.
+// turn, and who is closed for keeping memory or disk space that is needed.
 #include "node/base/turn.h"
 #include "node/connection/parts.h"
 
@@ -55,20 +55,35 @@ static void close_if_stuck(struct connection *c)
     }
 }
 
-static void close_stuck(struct connection_set *set)
+static bool needs_disk_space(const struct connection_set *set)
+{
+    return set->spills && spills_crowd_disk(set->spills);
+}
+
+static void close_stuck_in(struct list *holders, bool is_for_memory)
+{
+    struct list all;
+    list_init(&all);
+    list_splice(&all, holders);
+    for (struct list *item; (item = list_pop(&all));) {
+        list_add_tail(holders, item);
+        struct connection *c = list_entry(item, struct connection, holding_link);
+        if (is_for_memory || c->spilled_piece_bytes + c->spilled_withheld_bytes > 0) {
+            close_if_stuck(c);
+        }
+    }
+}
+
+// Without `is_for_memory`, it looks only at those that may hold disk space.
+static void close_stuck(struct connection_set *set, bool is_for_memory)
 {
     const uint64_t now = clock_mono_ns(set->clock);
     if (now < set->stuck_check_at) {
         return;
     }
     set->stuck_check_at = now + CONNECTION_CHECK_MS * NS_PER_MS;
-    struct list all;
-    list_init(&all);
-    list_splice(&all, &set->holding);
-    for (struct list *item; (item = list_pop(&all));) {
-        list_add_tail(&set->holding, item);
-        close_if_stuck(list_entry(item, struct connection, holding_link));
-    }
+    close_stuck_in(&set->holding, is_for_memory);
+    close_stuck_in(&set->spillable, is_for_memory);
 }
 
 // ---- the turn ----
@@ -84,7 +99,10 @@ void connection_set_turn(struct connection_set *set)
     if (!budget_is_spent(set->budget, BUDGET_OUTPUT)) {
         set->is_memory_wanted = false;
     } else if (needs_memory(set)) {
-        close_stuck(set);
+        close_stuck(set, true);
+    }
+    if (needs_disk_space(set)) {
+        close_stuck(set, false);
     }
     struct list due;
     list_init(&due);
@@ -110,7 +128,7 @@ uint64_t connection_set_next(const struct connection_set *set)
     }
     const uint64_t spill_at = set->spills ? spills_next(set->spills) : UINT64_MAX;
     if (!needs_memory(set)) {
-        return spill_at;
+        return needs_disk_space(set) ? min_u64(set->stuck_check_at, spill_at) : spill_at;
     }
     return budget_is_spent(set->budget, BUDGET_OUTPUT) ? min_u64(set->stuck_check_at, spill_at) : 0;
 }

@@ -21,13 +21,15 @@ static uint16_t first_port(const struct listeners *listeners, const struct proto
     return 0;
 }
 
+// The files of all workers leave at least as much space for messages as they take.
 static bool may_spill(void *ctx, uint64_t file_bytes)
 {
     const struct node *n = ctx;
     uint64_t free_bytes;
     return file_bytes <= host_file_bytes_max() &&
            measure_disk_free(n->config.data_dir, &free_bytes) == RC_OK &&
-           free_bytes > monitor_disk_limit_bytes(n->monitor) + SPILL_MARGIN_BYTES;
+           free_bytes >
+               monitor_disk_limit_bytes(n->monitor) + SPILL_MARGIN_BYTES + file_bytes * n->workers_count;
 }
 
 void protocols_attach(struct node_worker *w)

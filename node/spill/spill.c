@@ -16,6 +16,7 @@ enum {
     // How long a client has to take a spill from memory, above the budget's target and above its limit.
     SHORT_GRACE_MS = 1000,
     SPENT_GRACE_MS = 10,
+    SHRINK_EVERY_MS = 1000,  // Meanwhile new spills can take the free pages, which saves moving others there.
     WRITE_PAGES_MAX = 16,
     READ_PAGES_MAX = 8,
     READ_SHARE = 32,  // A read of more than one page takes at most this part of the free memory.
@@ -65,7 +66,15 @@ struct spills {
     struct buf free_pages;  // Their numbers, as uint32_t.
     uint32_t pages_count;   // Of the file, free or not.
     struct job closing;
-    bool is_writing;  // Or closing.
+    size_t discarded_len;  // The file knows of this much at the start of `free_pages`.
+    uint64_t shrink_at;
+    struct shrinking {
+        struct job job;
+        struct buf numbers;  // Of the pages to discard.
+        bool has_more, is_disk_short;
+    } shrinking;
+    bool is_disk_short;
+    bool is_writing;  // Or shrinking, or closing.
 };
 
 static void move(struct spill *s, enum state next)
@@ -90,16 +99,19 @@ static size_t page_count(const struct spill *s)
 
 static uint32_t take_page(struct spills *all)
 {
+    if (all->pages_count == 0) {
+        all->shrink_at = now_of(all) + SHRINK_EVERY_MS * NS_PER_MS;
+    }
     if (all->free_pages.len == 0) {
         return all->pages_count++;
     }
     uint32_t number;
     all->free_pages.len -= sizeof(number);
     memcpy(&number, all->free_pages.ptr + all->free_pages.len, sizeof(number));
+    all->discarded_len = min_size(all->discarded_len, all->free_pages.len);
     return number;
 }
 
-// The last goes back first, so that the next spill gets them in ascending order.
 static void give_pages_back(struct spill *s)
 {
     while (s->pages_end > s->pages_first) {
@@ -270,6 +282,9 @@ static void read_next(struct spill *s)
     s->job_first = s->at / SPILL_PAGE_BYTES;
     s->job_end = min_size(s->job_first + count, s->pages_end);
     assert(s->job_first >= s->pages_first);
+    while (s->pages_first < s->job_first) {
+        buf_u32(&s->all->free_pages, s->pages[s->pages_first++].number);
+    }
     const size_t bytes = (s->job_end - s->job_first) * SPILL_PAGE_BYTES;
     free(s->window);
     s->window = mem_alloc(bytes);
@@ -345,6 +360,51 @@ bool spill_is_lost(const struct spill *s)
     return s->state == LOST;
 }
 
+// ---- giving disk space back ----
+
+static void shrink_file(struct job *job)
+{
+    struct spills *all = container_of(job, struct spills, shrinking.job);
+    struct shrinking *s = &all->shrinking;
+    const uint32_t *numbers = (void *)s->numbers.ptr;
+    for (size_t i = 0; i < s->numbers.len / sizeof(*numbers); i++) {
+        spill_file_discard(&all->file, numbers[i]);
+    }
+    s->has_more = spill_file_shrink(&all->file) == RC_PENDING;
+    s->is_disk_short = all->file.bytes > 0 && !all->config.may_grow(all->config.ctx, 0);
+}
+
+static void on_shrunk(struct job *job)
+{
+    struct spills *all = container_of(job, struct spills, shrinking.job);
+    buf_deinit(&all->shrinking.numbers);
+    all->is_writing = false;
+    all->is_disk_short = all->shrinking.is_disk_short;
+    all->shrink_at = all->shrinking.has_more ? 0 : now_of(all) + SHRINK_EVERY_MS * NS_PER_MS;
+}
+
+static void shrink(struct spills *all)
+{
+    all->shrinking = (struct shrinking){.job = {.run = shrink_file, .done = on_shrunk}};
+    if (all->discarded_len < all->free_pages.len) {
+        buf_bytes(&all->shrinking.numbers, all->free_pages.ptr + all->discarded_len,
+                  all->free_pages.len - all->discarded_len);
+    }
+    all->discarded_len = all->free_pages.len;
+    all->is_writing = true;
+    exec_submit(all->config.exec, &all->shrinking.job);
+}
+
+static uint64_t shrink_at(const struct spills *all)
+{
+    return all->pages_count > 0 && !all->is_writing ? all->shrink_at : UINT64_MAX;
+}
+
+bool spills_crowd_disk(const struct spills *all)
+{
+    return all->is_disk_short;
+}
+
 // ---- the worker's turn ----
 
 bool spills_are_wanted(const struct spills *all)
@@ -391,7 +451,8 @@ static void on_closed(struct job *job)
 
 uint64_t spills_next(const struct spills *all)
 {
-    return can_close(all) ? 0 : min_u64(grace_ends_at(all), min_u64(write_at(all), read_at(all)));
+    const uint64_t job_at = min_u64(shrink_at(all), min_u64(write_at(all), read_at(all)));
+    return can_close(all) ? 0 : min_u64(grace_ends_at(all), job_at);
 }
 
 void spills_turn(struct spills *all)
@@ -413,9 +474,13 @@ void spills_turn(struct spills *all)
     } else if (can_close(all)) {
         buf_deinit(&all->free_pages);
         all->pages_count = 0;
+        all->discarded_len = 0;
+        all->is_disk_short = false;
         all->is_writing = true;
         all->closing = (struct job){.run = close_file, .done = on_closed};
         exec_submit(all->config.exec, &all->closing);
+    } else if (now >= shrink_at(all)) {
+        shrink(all);
     }
 }
 

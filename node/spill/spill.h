@@ -22,7 +22,8 @@ struct spills_config {
     struct disk *disk;
     struct exec *exec;
     uint32_t worker;
-    // Whether the file may grow by a page, to this size. It is called on the executor's thread.
+    // Whether the file may grow by a page, to this size. It is called on the executor's thread. A refusal
+    // of the size 0 means that the disk is nearly full.
     bool (*may_grow)(void *ctx, uint64_t file_bytes);
     void *ctx;
 };
@@ -31,6 +32,8 @@ struct spills *spills_create(const struct spills_config *config);
 void spills_destroy(struct spills *all);  // No spill and no job may be left.
 // Whether memory is so short that what waits should be made a spill.
 bool spills_are_wanted(const struct spills *all);
+// Whether the file takes space on a disk that is nearly full.
+bool spills_crowd_disk(const struct spills *all);
 void spills_turn(struct spills *all);
 uint64_t spills_next(const struct spills *all);  // When the next turn is due, or UINT64_MAX.
 

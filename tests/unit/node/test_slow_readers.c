@@ -183,6 +183,19 @@ START_TEST(very_many_stuck_readers_delay_nobody)
 }
 END_TEST
 
+// The simulated disk always has 10 MB free above this limit and the margin.
+START_TEST(spilled_output_leaves_as_much_disk_space_as_it_takes)
+{
+    begin(1, 64 * KB, SMALL_NODE "\ndisk_free_limit.absolute = 1043000000");
+    for (int i = 0; i < 2; i++) {
+        open_stuck(&WAYS[0], 1, 6 * MB);
+        wait_ms(2000);
+        ck_assert_int_eq(budget_is_spent(fixture_budget(), BUDGET_OUTPUT), i == 1);
+    }
+    fixture_end();
+}
+END_TEST
+
 // The small message of one queue uses up the Receive Maximum, so the large one of the other is withheld.
 START_TEST(a_message_that_waits_for_the_receive_maximum_leaves_memory)
 {
@@ -313,5 +326,6 @@ int main(void)
     tcase_add_loop_test(t, stuck_readers_of_several_queues_keep_none_of_their_messages_in_memory, 0, 3);
     tcase_add_loop_test(t, a_large_chunk_is_not_read_for_a_consumer_that_has_no_memory_for_it, 0, 3);
     tcase_add_test(t, a_message_that_waits_for_the_receive_maximum_leaves_memory);
+    tcase_add_test(t, spilled_output_leaves_as_much_disk_space_as_it_takes);
     return suite_run("slow_readers", t);
 }

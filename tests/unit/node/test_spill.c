@@ -30,6 +30,7 @@ static struct sim_disk *disk;
 static struct list jobs;
 static struct rng rng;
 static uint64_t now_ns;
+static bool is_disk_short;
 static uint64_t noise[LARGE / sizeof(uint64_t)];
 
 static void close_for(struct connection *conn, enum connection_cause cause)
@@ -57,7 +58,7 @@ static void submit(struct exec *exec, struct job *job)
 
 static bool may_grow(void *ctx, uint64_t file_bytes)
 {
-    return true;
+    return !is_disk_short;
 }
 
 static void turn(uint64_t ms)
@@ -101,6 +102,7 @@ static void set_up(void)
     for (size_t i = 0; i < LARGE / sizeof(uint64_t); i++) {
         noise[i] = rng_next(&rng);
     }
+    is_disk_short = false;
     list_init(&jobs);
     disk = sim_disk_create();
     budget_init(&budget);
@@ -212,11 +214,11 @@ START_TEST(output_arrives_unchanged_whenever_it_is_spilled)
         } else if (choice == 2) {
             put_withheld(k, len);
         } else if (choice < 5) {
-            turn(rng_below(&rng, 8));
+            turn(rng_below(&rng, _i < 8 ? 8 : 400));
         } else if (choice < 8) {
             run_job();
         } else {
-            take(k, len << _i);
+            take(k, len << _i % 8);
         }
     }
     ck_assert_uint_gt(sim_disk_counters(disk)->writes, 0);
@@ -297,6 +299,61 @@ START_TEST(damaged_output_is_not_sent)
 }
 END_TEST
 
+// The pages that stay in use lie at the end of the file. In the second run they cannot be read for a while.
+START_TEST(the_file_shrinks_to_what_still_waits)
+{
+    const struct disk sound = *sim_disk_base(disk);
+    put(a, LARGE, true);
+    put(b, LARGE, true);
+    pass_ms(100);
+    ck_assert_uint_eq(sim_disk_used(disk), 2 * LARGE);
+    connection_detach(&a->conn);
+    sim_disk_base(disk)->read = fail_read;
+    pass_ms(_i == 0 ? 0 : 3000);
+    sim_disk_base(disk)->read = sound.read;
+    pass_ms(1100);
+    ck_assert_uint_eq(sim_disk_used(disk), LARGE);
+    while (b->pos < LARGE / 2) {
+        take(b, SPILL_PAGE_BYTES);
+        pass_ms(1);
+    }
+    pass_ms(1100);
+    ck_assert_uint_eq(sim_disk_used(disk), LARGE / 2);
+    take_all(b);
+}
+END_TEST
+
+// The stuck client has only spilled output, or further output behind that, or a withheld delivery. The second
+// client reads slowly, and the third reads nothing but has nothing on disk.
+START_TEST(a_client_that_reads_nothing_keeps_no_disk_space_that_is_needed)
+{
+    if (_i == 2) {
+        put_withheld(a, LARGE / 4);
+        take_all(a);
+    } else {
+        put(a, LARGE, true);
+    }
+    put(b, LARGE, true);
+    pass_ms(100);
+    budget.accounts[BUDGET_OUTPUT].limit = 2 * LARGE;
+    budget.accounts[BUDGET_OUTPUT].target = LARGE;
+    if (_i == 1) {
+        put(a, SPILL_PAGE_BYTES, true);
+    }
+    put(&clients[2], SPILL_PAGE_BYTES, true);
+    pass_ms(40000);
+    is_disk_short = true;
+    for (int second = 0; second < 35; second++) {
+        ck_assert(second >= 30 || a->cause == NO_CAUSE);
+        take(b, 2000);
+        pass_ms(1000);
+    }
+    ck_assert_int_eq(a->cause, _i == 2 ? CAUSE_WITHHELD : CAUSE_STUCK);
+    ck_assert_int_eq(clients[2].cause, NO_CAUSE);
+    take_all(b);
+}
+END_TEST
+
 // Three writes are followed by a read.
 START_TEST(a_connection_may_end_during_any_job)
 {
@@ -319,12 +376,14 @@ int main(void)
     TCase *t = tcase_create("spill");
     tcase_set_timeout(t, 120);
     tcase_add_checked_fixture(t, set_up, tear_down);
-    tcase_add_loop_test(t, output_arrives_unchanged_whenever_it_is_spilled, 0, 8);
+    tcase_add_loop_test(t, output_arrives_unchanged_whenever_it_is_spilled, 0, 16);
     tcase_add_test(t, nothing_is_written_for_a_prompt_reader_or_while_memory_is_free);
     tcase_add_test(t, output_stays_in_memory_while_the_disk_is_full);
     tcase_add_test(t, the_reserve_comes_back_only_when_the_write_has_ended);
     tcase_add_test(t, a_failed_read_is_repeated_and_is_not_held_against_the_client);
     tcase_add_test(t, damaged_output_is_not_sent);
     tcase_add_loop_test(t, a_connection_may_end_during_any_job, 0, 4);
+    tcase_add_loop_test(t, the_file_shrinks_to_what_still_waits, 0, 2);
+    tcase_add_loop_test(t, a_client_that_reads_nothing_keeps_no_disk_space_that_is_needed, 0, 3);
     return suite_run("spill", t);
 }
