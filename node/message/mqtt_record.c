@@ -344,6 +344,9 @@ struct span mqtt_batch_restore(const struct mqtt_batch *b, struct span payload, 
     struct reader stored = reader_of(r.outbox);
     for (struct mqtt_owed owed; mqtt_owed_next(&stored, &owed);) {
         owed.until = UINT64_MAX;  // The restored messages have other indexes.
+        if (!mqtt_retained_read(owed.record, &m)) {
+            owed.record.len = 0;  // It is a head, and its parts are not restored under that key.
+        }
         mqtt_owed_put(&outbox, &owed);
     }
     r.outbox = buf_span(&outbox);

@@ -67,10 +67,11 @@ struct mqtt_owed {
     uint32_t rounds;       // Of the scan, or 0 for one message.
     uint64_t fingerprint;  // Of that message.
     struct span topic;     // Its topic, or the one after which the scan goes on.
-    struct span record;    // Of that message, if it is small. Otherwise it is looked up again.
+    struct span record;    // Of that message, or the head of a large one. If it is empty, it is looked up.
 };
-// A backlog has the QoS of its queue as `filter_hash`, and the number of its messages as `fingerprint`.
-// Releases up to 0.5.0 find no such filter, and drop it.
+// A backlog has the QoS of its queue as `filter_hash`, its last position in that as `until`, and the number
+// of its messages as `fingerprint`. UINT64_MAX stands for one that is not known. Releases up to 0.5.0 find no
+// such filter, and drop it.
 static inline bool mqtt_owed_is_backlog(const struct mqtt_owed *owed)
 {
     return owed->filter_hash <= 1 && owed->rounds == 0 && owed->topic.len == 0;

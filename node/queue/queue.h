@@ -44,6 +44,9 @@ struct queue_message {
     uint32_t delivery_count;  // Failed deliveries before (x-delivery-count).
     bool was_delivered;     // Redelivered too: it came back as QUEUE_UNSEEN, or was dead-lettered after a delivery.
     bool is_last;           // From a log: as far as is known, no message follows it yet.
+    bool has_foreign_counts;  // Both counts are from earlier queues. Never set without FEATURE_MQTT_OUTBOX.
+    uint32_t origin_node;   // Through which it was published, or 0 if that is not known.
+    uint64_t position;      // See queue_position.h.
     struct span exchange, routing_key;  // As first published (the first routing key).
     struct span header;     // In any encoding (message.h). A message from a stream has no properties until it is converted.
                             // It has x-death already; message_with_counts adds the counts if the queue's type shows them.
@@ -413,6 +416,7 @@ void queue_service_nodes_changed(struct queue_service *q);
 // What this worker knows of a node, for the queues that live only there. Down: its process is gone, or it has been silent
 // for 10 s.
 bool queue_node_is_down(struct queue_service *q, uint32_t node_id);
+bool queue_node_is_heard(struct queue_service *q, uint32_t node_id);  // The failure detector does not suspect it.
 // While a node's disk is stalled, publishes that wait for a queue that lives only there are rejected.
 void queue_node_set_stalled(struct queue_service *q, uint32_t node_id, bool is_stalled);
 uint64_t queue_node_incarnation(struct queue_service *q, uint32_t node_id);  // The latest; 0 if it was never heard of.

@@ -122,6 +122,26 @@ def test_imported_queues_of_rabbitmq_become_a_session(cluster, connect):
     wait_until(lambda: bindings(cluster, "imported") == [("qos0", "old.low.#", {})])
 
 
+@pytest.mark.parametrize("login", [LASTING, {}], ids=["resumed", "clean"])
+def test_a_delayed_will_from_rabbitmq_is_cancelled_when_its_client_returns(cluster, connect, login):
+    api = Api(cluster)
+    dead_lettering = {"x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "moved.will"}
+    for client_id, given in (("back", dead_lettering), ("away", dead_lettering), ("ordinary", {})):
+        queue = {"durable": True, "arguments": {"x-queue-type": "classic", **given}}
+        assert api.request("PUT", f"queues/%2F/mqtt-will-{client_id}", queue).status < 300
+        will = {"routing_key": f"mqtt-will-{client_id}", "payload": client_id, "payload_encoding": "string",
+                "properties": {"expiration": "3600000"}}
+        assert api.request("POST", "exchanges/%2F/amq.default/publish", will).status < 300
+    with connect("n1") as watcher:
+        watcher.subscribe("moved/will", 1)
+        with connect("n2", "back", **login), connect("n2", "ordinary", **login):
+            left = {name for name in queue_names(cluster) if name.startswith("mqtt-will-")}
+            assert left == {"mqtt-will-away", "mqtt-will-ordinary"}
+        rejection = {"count": 1, "ackmode": "reject_requeue_false", "encoding": "auto"}
+        assert api.request("POST", "queues/%2F/mqtt-will-away/get", rejection).status < 300
+        assert watcher.receive().payload == b"away"
+
+
 def test_a_deleted_queue_of_a_session_is_made_again(cluster, connect):
     with connect("n1", "mended", **LASTING) as c:
         for name, qos in (("a", 0), ("b", 0), ("c", 1)):

@@ -3,27 +3,31 @@
 // that now takes another way, and before the retained ones of a SUBSCRIBE.
 //
 // A backlog is opened before the routing changes. Afterwards every worker finishes what it has routed, and
-// the queue is counted. If messages then expire or are purged, later ones of that queue take their place, or
-// another count shows that there are none.
+// the queue tells its position (node/queue/queue_position.h) and its count. The backlog ends before the first
+// message beyond that position, whatever has expired or was purged. The count ends it if no such message
+// comes.
 #include "node/base/moves.h"
 #include "node/protocol/mqtt/outbox.h"
 
-enum {
-    // The question repeats itself meanwhile, and any answer counts. This ends that of a client that has left.
-    QUESTION_MS = 60000,
-    COUNTING_MS = 5000,  // Then the request is answered, and the backlog also has what comes until its count.
-};
+// The question repeats itself meanwhile, and any answer counts. This ends that of a client that has left.
+enum { QUESTION_MS = 60000 };
+enum { LEADERLESS_MS = 5000 };  // Beyond the time that subscription_is_led allows for an election.
 
+// A later change can open it again in any state.
 enum state {
-    OPEN,     // Its messages are still being routed.
-    CLOSED,   // They have arrived.
-    ASKED,    // The question that is under way was asked after that.
-    COUNTED,  // A later change can open it again.
+    OPEN,      // The routing is being changed.
+    CLOSED,    // Its last messages may still be on their way.
+    FLUSHING,  // The flush that is under way began after that.
+    FLUSHED,   // They have arrived.
+    ASKED,     // The question that is under way was asked after that.
+    COUNTED,
 };
 static const uint32_t MOVES[] = {
-    [OPEN] = MOVE_TO(OPEN) | MOVE_TO(CLOSED),
-    [CLOSED] = MOVE_TO(OPEN) | MOVE_TO(ASKED) | MOVE_TO(COUNTED),
-    [ASKED] = MOVE_TO(OPEN) | MOVE_TO(CLOSED) | MOVE_TO(COUNTED),
+    [OPEN] = MOVE_TO(OPEN) | MOVE_TO(CLOSED) | MOVE_TO(FLUSHED) | MOVE_TO(COUNTED),
+    [CLOSED] = MOVE_TO(OPEN) | MOVE_TO(FLUSHING),
+    [FLUSHING] = MOVE_TO(OPEN) | MOVE_TO(FLUSHED),
+    [FLUSHED] = MOVE_TO(OPEN) | MOVE_TO(ASKED),
+    [ASKED] = MOVE_TO(OPEN) | MOVE_TO(FLUSHED) | MOVE_TO(COUNTED),
     [COUNTED] = MOVE_TO(OPEN),
 };
 
@@ -32,7 +36,9 @@ struct backlog {
     enum mqtt_way way;
     enum state state;
     bool has_old_copies;
-    int64_t end;  // What mqtt_outbox.passed is after its last message. INT64_MAX until it is counted.
+    uint64_t position;   // No message beyond it belongs to the backlog. UINT64_MAX if it is not known.
+    int64_t end;         // The most that mqtt_outbox.passed is after its last message, or INT64_MAX.
+    int64_t stored_end;  // The same by the session's record. It is kept for backups, which have no positions.
 };
 
 // Returns NULL for an entry of another kind or way.
@@ -103,7 +109,8 @@ static struct backlog *open_one(struct mqtt_client *c, enum mqtt_way way)
         mqtt_outbox_add(o, &b->entry, MQTT_BACKLOG);
     }
     move(o, b, OPEN);
-    b->end = INT64_MAX;
+    b->position = UINT64_MAX;
+    b->end = b->stored_end = INT64_MAX;
     mqtt_deliveries_pause(c);
     return b;
 }
@@ -119,13 +126,31 @@ void mqtt_backlogs_open(struct mqtt_client *c, unsigned ways)
     c->leftover_ways &= (uint8_t)~ways;
 }
 
-void mqtt_backlog_add(struct mqtt_client *c, enum mqtt_way way, uint64_t messages)
+void mqtt_backlog_add(struct mqtt_client *c, enum mqtt_way way)
 {
     struct backlog *b = open_one(c, way);
     move(c->outbox, b, CLOSED);
-    if (messages <= UINT32_MAX) {
+    c->outbox->changed_ways |= MQTT_WAY(way);
+}
+
+// A stored count is too low if acknowledgements were lost with their node, so the queue is asked again.
+void mqtt_backlog_load(struct mqtt_client *c, const struct mqtt_owed *stored)
+{
+    const enum mqtt_way way = (enum mqtt_way)stored->filter_hash;
+    if (stored->fingerprint > UINT32_MAX) {
+        mqtt_backlog_add(c, way);
+        // A change that was cut short may have left a binding that no subscription knows of.
+        c->leftover_ways = MQTT_LEFTOVER_WAYS;
+        return;
+    }
+    struct backlog *b = open_one(c, way);
+    b->position = stored->until;
+    b->stored_end = c->outbox->passed[way] + (int64_t)stored->fingerprint;
+    if (b->position == UINT64_MAX) {
+        b->end = b->stored_end;
         move(c->outbox, b, COUNTED);
-        b->end = c->outbox->passed[way] + (int64_t)messages;
+    } else {
+        move(c->outbox, b, FLUSHED);
     }
 }
 
@@ -136,18 +161,55 @@ void mqtt_backlog_add_old_copies(struct mqtt_client *c)
     b->has_old_copies = true;
 }
 
+// ---- flushing ----
+
+static void on_flushed(struct mqtt_round *round)
+{
+    struct mqtt_outbox *o = container_of(round, struct mqtt_outbox, flush);
+    unsigned flushed = 0;
+    for (enum mqtt_way way = 0; way < MQTT_WAYS; way++) {
+        flushed |= move_all(o, way, FLUSHING, FLUSHED) ? MQTT_WAY(way) : 0;
+    }
+    mqtt_late_note_flush(o, flushed & o->changed_ways);
+    o->changed_ways &= ~flushed;
+    o->direct_mark = o->client->service->direct.backlog_added;
+    mqtt_schedule(o->client);
+}
+
+static void flush_closed(struct mqtt_outbox *o)
+{
+    struct mqtt_client *c = o->client;
+    struct mqtt_flush_request request = {
+        .awaits_silent = o->awaits_silent, .passed_over = &o->late_nodes, .done = on_flushed};
+    bool is_needed = false;
+    for (enum mqtt_way way = 0; way < MQTT_WAYS; way++) {
+        const bool is_closed = move_all(o, way, CLOSED, FLUSHING);
+        if (is_closed && way != MQTT_DIRECTLY && c->own[way]) {
+            request.groups[way] = c->own[way]->consumer.group;
+        }
+        is_needed |= is_closed;
+    }
+    if (is_needed) {
+        o->awaits_silent = false;
+        mqtt_peers_flush(c, &o->flush, &request);
+    }
+}
+
 // ---- counting ----
 
-// At most so many messages of that way have yet to pass.
-static void note_count(struct mqtt_outbox *o, enum mqtt_way way, uint64_t waiting)
+// At most so many messages of that way have yet to pass. `position` may be 0.
+static void note_count(struct mqtt_outbox *o, enum mqtt_way way, uint64_t waiting, uint64_t position)
 {
     const int64_t end = o->passed[way] + (int64_t)waiting;
-    move_all(o, way, ASKED, COUNTED);
     list_each(item, &o->entries)
     {
         struct backlog *b = backlog_at(item, way);
+        if (b && b->state == ASKED) {
+            move(o, b, COUNTED);
+            b->position = position != 0 ? min_u64(b->position, position) : b->position;
+        }
         if (b && b->state == COUNTED && end < b->end) {
-            o->needs_barrier |= b->end != INT64_MAX;
+            o->needs_gate |= b->end != INT64_MAX;
             b->end = end;
             end_if_sent(o, b);
         }
@@ -167,7 +229,7 @@ static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
     const enum mqtt_way way = o->asked_way;
     const struct mqtt_source *source = o->client->own[way];
     if (rc != RC_OK || !source) {
-        move_all(o, way, ASKED, CLOSED);
+        move_all(o, way, ASKED, FLUSHED);
         retry_later(&o->count_retry, RETRY_FAILED, mqtt_now_ns(o->client->service));
         return;
     }
@@ -176,16 +238,19 @@ static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
         waiting += info->unacked;
         waiting -= min_u64(waiting, source->unsettled);
     }
-    note_count(o, way, max_u64(waiting, o->early_count[way]));
+    note_count(o, way, max_u64(waiting, o->early_count[way]), info->position);
 }
 
 // A count is only exact once the queue has applied the consumer and its acknowledgements.
 static bool ask(struct mqtt_outbox *o, enum mqtt_way way)
 {
     assert(!o->is_asking);
+    if (way == MQTT_DIRECTLY && !mqtt_direct_has_reached(o->client, o->direct_mark)) {
+        return false;
+    }
     struct mqtt_source *source = way == MQTT_DIRECTLY ? NULL : o->client->own[way];
     if (!source) {
-        note_count(o, way, o->early_count[way]);
+        note_count(o, way, o->early_count[way], 0);
         mqtt_schedule(o->client);
         return true;
     }
@@ -198,10 +263,31 @@ static bool ask(struct mqtt_outbox *o, enum mqtt_way way)
 static void count_next(struct mqtt_outbox *o, uint64_t now_ns)
 {
     for (enum mqtt_way way = 0; way < MQTT_WAYS && !o->is_asking; way++) {
-        if (move_all(o, way, CLOSED, ASKED) && !ask(o, way)) {
-            move_all(o, way, ASKED, CLOSED);
+        if (move_all(o, way, FLUSHED, ASKED) && !ask(o, way)) {
+            move_all(o, way, ASKED, FLUSHED);
             retry_later(&o->count_retry, RETRY_SOON, now_ns);
         }
+    }
+}
+
+// A request does not wait for ever for a queue without a majority (decision 18).
+static void watch_request(struct mqtt_client *c, uint64_t now_ns)
+{
+    struct mqtt_request *r = c->request;
+    const struct mqtt_outbox *o = c->outbox;
+    if (o->uncounted == 0) {
+        r->led_at_ns = 0;
+        mqtt_unblock(c);
+        return;
+    }
+    if ((!c->own[0] || subscription_is_led(&c->own[0]->consumer)) &&
+        (!c->own[1] || subscription_is_led(&c->own[1]->consumer))) {
+        r->led_at_ns = now_ns;
+    }
+    if (now_ns >= r->led_at_ns + LEADERLESS_MS * NS_PER_MS) {
+        mqtt_close(c, MQTT_FAILED, "a queue of its session has no leader");
+    } else {
+        mqtt_schedule_at(c, now_ns + retry_longest_ns(RETRY_FAILED));
     }
 }
 
@@ -209,67 +295,44 @@ void mqtt_backlogs_count(struct mqtt_outbox *o)
 {
     struct mqtt_client *c = o->client;
     const uint64_t now_ns = mqtt_now_ns(c->service);
+    if (o->uncounted > 0 && !mqtt_round_is_running(&o->flush)) {
+        flush_closed(o);
+    }
     if (o->uncounted > 0 && retry_is_due(&o->count_retry, now_ns)) {
         count_next(o, now_ns);
     }
     if (o->uncounted > 0 && !retry_is_due(&o->count_retry, now_ns)) {
         mqtt_schedule_at(c, o->count_retry.at_ns);
     }
-    struct mqtt_request *r = c->request;
-    if (!r || r->counted_by_ns == 0) {
-        return;
-    }
-    if (o->uncounted == 0 || now_ns >= r->counted_by_ns) {
-        r->counted_by_ns = 0;
-        mqtt_unblock(c);
-    } else {
-        mqtt_schedule_at(c, r->counted_by_ns);
+    if (c->request && c->request->led_at_ns != 0) {
+        watch_request(c, now_ns);
     }
 }
 
-// ---- closing ----
-
-static void count_then(struct mqtt_client *c)
+void mqtt_backlogs_close_then(struct mqtt_client *c, mqtt_step_fn *step)
 {
-    struct mqtt_request *r = c->request;
-    if ((r->open_ways & MQTT_WAY(MQTT_DIRECTLY)) && !mqtt_direct_has_reached(c, r->direct_mark)) {
-        mqtt_yield(c, count_then);
+    if (!c->outbox || c->outbox->uncounted == 0) {
+        mqtt_then(c, step);
         return;
     }
     for (enum mqtt_way way = 0; way < MQTT_WAYS; way++) {
         move_all(c->outbox, way, OPEN, CLOSED);
     }
-    r->open_ways = 0;
-    r->counted_by_ns = mqtt_now_ns(c->service) + COUNTING_MS * NS_PER_MS;
-    mqtt_block(c, r->after_counting);
-    mqtt_backlogs_count(c->outbox);
-}
-
-static void after_flushing(struct mqtt_client *c)
-{
-    c->request->direct_mark = c->service->direct.backlog_added;
-    count_then(c);
-}
-
-void mqtt_backlogs_close_then(struct mqtt_client *c, mqtt_step_fn *step)
-{
-    struct mqtt_request *r = c->request;
-    if (r->open_ways == 0) {
-        mqtt_then(c, step);
-        return;
-    }
-    uint64_t groups[MQTT_SESSION_QUEUES] = {0};
-    for (unsigned way = 0; way < MQTT_SESSION_QUEUES; way++) {
-        if (c->own[way] && (r->open_ways & MQTT_WAY(way))) {
-            groups[way] = c->own[way]->consumer.group;
-        }
-    }
-    r->after_counting = step;
-    mqtt_wait(c, after_flushing);
-    mqtt_peers_flush(c, groups[0], groups[1]);
+    c->request->open_ways = 0;
+    c->request->led_at_ns = mqtt_now_ns(c->service);
+    mqtt_block(c, step);
+    mqtt_schedule(c);
 }
 
 // ---- delivering ----
+
+void mqtt_backlog_note_position(struct mqtt_outbox *o, enum mqtt_way way, uint64_t position)
+{
+    struct backlog *b = o->entries_count > 0 ? backlog_at(o->entries.next, way) : NULL;
+    if (b && b->state == COUNTED && position > b->position) {
+        b->end = o->passed[way];
+    }
+}
 
 // Every delivery resets `recount`.
 void mqtt_backlog_await(struct mqtt_outbox *o, enum mqtt_way way)
@@ -301,7 +364,7 @@ bool mqtt_backlog_advance(struct mqtt_outbox *o, struct mqtt_entry *e)
 {
     struct backlog *b = container_of(e, struct backlog, entry);
     if (end_if_sent(o, b)) {
-        o->needs_barrier = true;
+        o->needs_gate = true;
         return true;
     }
     mqtt_backlog_await(o, b->way);
@@ -313,10 +376,12 @@ void mqtt_backlog_put(const struct mqtt_outbox *o, const struct mqtt_entry *e, s
     const struct backlog *b = container_of(e, struct backlog, entry);
     assert(b->way != MQTT_DIRECTLY);
     uint64_t messages = UINT64_MAX;
-    if (b->state == COUNTED) {
+    const int64_t end = b->end < b->stored_end ? b->end : b->stored_end;
+    if (end != INT64_MAX) {
         const struct mqtt_source *source = o->client->own[b->way];
-        const int64_t left = b->end - o->passed[b->way] + (source ? source->unsettled : 0);
+        const int64_t left = end - o->passed[b->way] + (source ? source->unsettled : 0);
         messages = left > 0 ? (uint64_t)left : 0;
     }
-    mqtt_owed_put(to, &(struct mqtt_owed){.filter_hash = b->way, .fingerprint = messages});
+    mqtt_owed_put(to,
+                  &(struct mqtt_owed){.filter_hash = b->way, .until = b->position, .fingerprint = messages});
 }

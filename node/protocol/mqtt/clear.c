@@ -7,7 +7,7 @@
 #include "node/protocol/mqtt/client.h"
 
 // A client at QoS 2 writes its record all the time, so marking it may take many attempts.
-enum { CONFLICTS_MAX = 100, BARRIER_TIMEOUT_MS = 10000 };
+enum { CONFLICTS_MAX = 100 };
 
 bool mqtt_session_is_ended(const struct mqtt_session_record *r)
 {
@@ -137,5 +137,5 @@ void mqtt_session_clear(struct mqtt_service *s, struct span vhost, struct span c
     struct clearing *c = mem_alloc(sizeof(*c));
     *c = (struct clearing){.service = s, .key = mqtt_key_for(vhost, client_id), .then = {done, ctx}};
     buf_span_bytes(&c->vhost, vhost);
-    metastore_fence(s->metastore, s->shared->cluster.worker, BARRIER_TIMEOUT_MS, after_barrier, c);
+    metastore_catch_up(s->metastore, s->shared->cluster.worker, after_barrier, c);
 }

@@ -166,6 +166,7 @@ struct mqtt_client {
     uint64_t record_index;  // Of the command that last changed or removed its record.
     uint64_t retry_at_ns;   // A write has failed, and is not repeated before then.
     uint8_t final_writes;
+    bool lacks_majority;  // When one of those was last due.
 
     // publish.c
     struct publisher *publisher;  // NULL until the first PUBLISH.
@@ -219,6 +220,7 @@ struct mqtt_request {
     struct mqtt_packet packet;  // Points into `bytes`.
     struct topology_call call;
     struct mqtt_round round;
+    struct gate_wait at_gate;
 
     struct mqtt_terms terms;  // Of the subscription that is being made, restored or given up.
     uint32_t attempts;        // At the session, or at that subscription.
@@ -227,7 +229,7 @@ struct mqtt_request {
     struct buf vhost;
     uint64_t
         claimed_at;      // Of two connections that claim an id at once, the one with the greater value stays.
-    bool has_majority;   // The last read barrier has succeeded.
+    bool has_majority;   // The gate has had its proof.
     bool has_seen_will;  // The record has had one, which any node may be publishing.
     bool is_present;
     uint32_t allowed_count;    // So many stored subscriptions are known to be allowed,
@@ -241,14 +243,12 @@ struct mqtt_request {
     bool is_getting_queue;              // A direct subscription is being bound.
     struct buf reasons;
     bool is_unauthorized;
-    bool has_left_direct;   // The other workers must learn of that before UNSUBACK.
+    bool has_direct;        // A direct subscription is made or ended. The other workers learn of that first.
     unsigned waiting_ways;  // The result of mqtt_ways_subscribe for the present filter.
 
     // backlog.c
     unsigned open_ways;
-    uint64_t direct_mark;    // For mqtt_direct_has_reached.
-    uint64_t counted_by_ns;  // Unless it is 0, the next step waits for the counts.
-    mqtt_step_fn *after_counting;
+    uint64_t led_at_ns;  // Unless it is 0, the next step waits for the counts. The queues had leaders then.
 };
 
 static inline struct broker_caller mqtt_caller(const struct mqtt_client *c)
@@ -312,7 +312,9 @@ void mqtt_resume(struct mqtt_client *c, enum rc rc);
 void mqtt_unblock(struct mqtt_client *c);  // Harmless if it is not blocked.
 // As session_must_wait. If it returns true, the step runs once the back end has answered.
 MUST_USE bool mqtt_must_wait(struct mqtt_client *c, mqtt_step_fn *step);
-// Runs the step after a read barrier, or after a second without one. `rc` then tells which it was.
+// For a request. The step runs behind the gate, and `rc` is then that of gate_trouble.
+void mqtt_gate_then(struct mqtt_client *c, mqtt_step_fn *step);
+// The same before a change of the metadata: the step also sees the changes that nobody has answered.
 void mqtt_barrier_then(struct mqtt_client *c, mqtt_step_fn *step);
 broker_done_fn mqtt_broker_done;  // These four call mqtt_resume.
 meta_done_fn mqtt_meta_done;
@@ -382,6 +384,8 @@ uint64_t mqtt_session_changed(struct mqtt_client *c);
 void mqtt_session_needs_record(struct mqtt_client *c);
 // Runs the step once the present state is stored.
 void mqtt_session_save_then(struct mqtt_client *c, mqtt_step_fn *step);
+// For the answer to a request. Runs the step once what was stored is behind every gate.
+void mqtt_session_show_then(struct mqtt_client *c, mqtt_step_fn *step);
 void mqtt_session_turn(struct mqtt_client *c);
 // For a closed client. Returns true once there is nothing left to store.
 bool mqtt_session_end(struct mqtt_client *c);
@@ -437,6 +441,9 @@ uint64_t mqtt_subscriptions_match(const struct mqtt_client *c, struct span topic
 
 // Begins to store the message, or has the client run again when it may. Returns false if a limit refuses it.
 MUST_USE bool mqtt_retain(struct mqtt_client *c, const struct mqtt_message *m, struct span later_input);
+// Whether mqtt_retained.writing_bytes may grow. If not, the client runs again when it may.
+MUST_USE bool mqtt_retained_may_write(struct mqtt_client *c);
+void mqtt_retained_end_write(struct mqtt_service *s, uint64_t bytes);
 
 // ---- ways.c ----
 

@@ -236,17 +236,9 @@ static bool skips_gate(struct connection *conn, struct span frame)
     return type != MQTT_CONNECT && type != MQTT_PUBLISH && type != MQTT_SUBSCRIBE && type != MQTT_UNSUBSCRIBE;
 }
 
-// Both barriers run at the same time.
-static void on_held_at_gate(struct connection *conn, struct span frame)
-{
-    (void)frame;
-    mqtt_lease_renew(client_of(conn)->service);
-}
-
 static const struct connection_ops OPS = {.frame_size = frame_size,
                                           .frame = on_frame,
                                           .skips_gate = skips_gate,
-                                          .held_at_gate = on_held_at_gate,
                                           .close = on_close,
                                           .detached = on_detached,
                                           .run = on_run,

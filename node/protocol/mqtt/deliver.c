@@ -313,7 +313,7 @@ static struct wish wish_for(struct mqtt_source *source, const struct queue_messa
 // A dead letter that was delivered from another queue is new to this one's subscribers.
 static bool is_redelivered(const struct queue_message *m)
 {
-    return m->acquired_count > 0 ||
+    return (m->acquired_count > 0 && !m->has_foreign_counts) ||
            (m->was_delivered && !message_was_delivered(message_headers_of(m->header)));
 }
 
@@ -335,7 +335,10 @@ static bool takes_turn(const struct mqtt_origin *origin, const struct queue_mess
         }
     }
     // What an election repeats has been counted before.
-    o->passed[source->way] += !(origin->is_redelivered && source->has_had_new);
+    uint64_t *highest = &o->positions[source->way];
+    const bool is_behind = stored->position != 0 && stored->position <= *highest;
+    o->passed[source->way] += !is_behind && !(origin->is_redelivered && source->has_had_new);
+    *highest = max_u64(*highest, stored->position);
     return true;
 }
 

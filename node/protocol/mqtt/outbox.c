@@ -25,6 +25,8 @@ struct mqtt_outbox *mqtt_outbox_of(struct mqtt_client *c)
         list_init(&o->granted);
         list_init(&o->lingering);
         list_init(&o->deferred_link);
+        list_init(&o->at_gate.link);
+        map_init_u64(&o->late_nodes);
         for (enum mqtt_way way = 0; way < MQTT_WAYS; way++) {
             list_init(&o->early[way]);
         }
@@ -45,6 +47,12 @@ void mqtt_outbox_add(struct mqtt_outbox *o, struct mqtt_entry *e, enum mqtt_entr
     o->entries_count++;
 }
 
+void mqtt_outbox_add_first(struct mqtt_outbox *o, struct mqtt_entry *e)
+{
+    list_add_tail(o->entries.next, &e->link);
+    o->entries_count++;
+}
+
 void mqtt_outbox_remove(struct mqtt_outbox *o, struct mqtt_entry *e)
 {
     if (e == mqtt_outbox_first(o)) {
@@ -61,7 +69,7 @@ bool mqtt_outbox_answered(struct mqtt_outbox *o)
         mqtt_schedule(o->client);
         return !mqtt_is_closed(o->client);
     }
-    if (!o->is_asking && !o->is_at_barrier) {
+    if (!o->is_asking && !o->is_pinning) {
         free(o);
     }
     return false;
@@ -142,12 +150,15 @@ static struct early *take_early(struct mqtt_outbox *o, enum mqtt_way way)
     return e;
 }
 
-// A source is paused while it is not its turn. So this keeps only the one message that has shown the
-// unacknowledged ones before it to be gone.
+// A source is paused while it is not its turn. So this keeps only the one message that has ended its
+// turn, by showing that the earlier ones are gone.
 bool mqtt_outbox_holds_queued(struct mqtt_source *source, const struct queue_message *m)
 {
     struct mqtt_client *c = source->client;
-    if (source->way == MQTT_BY_SHARED_QUEUE || (mqtt_outbox_open_ways(c) & MQTT_WAY(source->way))) {
+    assert(source->way != MQTT_BY_SHARED_QUEUE);
+    mqtt_late_note_message(c->outbox, source->way, m->origin_node);
+    mqtt_backlog_note_position(c->outbox, source->way, m->position);
+    if (mqtt_outbox_open_ways(c) & MQTT_WAY(source->way)) {
         return false;
     }
     keep_early(c->outbox, source->way, m);
@@ -158,6 +169,7 @@ bool mqtt_outbox_holds_direct(struct mqtt_client *c, struct span exchange, const
                               bool has_scan)
 {
     struct mqtt_outbox *o = c->outbox;
+    mqtt_late_watch(o);
     const bool must_wait = (has_scan || o->holds_direct) && mqtt_outbox_open_ways(c) != MQTT_ALL_WAYS;
     if (!must_wait && o->early_count[MQTT_DIRECTLY] == 0) {
         return false;
@@ -231,6 +243,7 @@ void mqtt_outbox_turn(struct mqtt_client *c)
     if (!o || c->state != MQTT_OPEN) {
         return;
     }
+    mqtt_late_watch(o);
     mqtt_backlogs_count(o);
     while (c->state == MQTT_OPEN && advance(o)) {
     }
@@ -241,7 +254,7 @@ void mqtt_outbox_turn(struct mqtt_client *c)
         return;
     }
     o->holds_direct = o->has_dropped = false;
-    if (!list_is_empty(&o->unacknowledged)) {
+    if (!list_is_empty(&o->unacknowledged) || o->late_ways != 0) {
         return;
     }
     if (o->is_stored) {
@@ -273,10 +286,15 @@ void mqtt_outbox_free(struct mqtt_client *c)
     list_splice(&o->lingering, &o->granted);
     mqtt_retained_end_lingering(o, UINT64_MAX);
     list_remove(&o->deferred_link);
+    list_remove(&o->at_gate.link);
+    if (mqtt_round_is_running(&o->flush)) {
+        mqtt_round_cancel(c->service, &o->flush);
+    }
+    map_deinit(&o->late_nodes);
     budget_release(c->service->shared->budget, BUDGET_OUTPUT, o->charged);
     c->outbox = NULL;
     o->client = NULL;
-    if (!o->is_asking && !o->is_at_barrier) {
+    if (!o->is_asking && !o->is_pinning) {
         free(o);
     }
 }
@@ -298,6 +316,7 @@ void mqtt_outbox_put(const struct mqtt_client *c, struct buf *to)
     if (o) {
         put_list(o, &o->unacknowledged, to);
         put_list(o, &o->entries, to);
+        mqtt_late_put(o, to);
         o->is_stored |= to->len > 0;
     }
 }
@@ -322,7 +341,7 @@ static void load_entry(struct loading *l, const struct mqtt_owed *owed)
 {
     struct mqtt_subscription *sub = map_get(&l->subscriptions, owed->filter_hash);
     if (mqtt_owed_is_backlog(owed)) {
-        mqtt_backlog_add(l->client, (enum mqtt_way)owed->filter_hash, owed->fingerprint);
+        mqtt_backlog_load(l->client, owed);
     } else if (sub && owed->rounds > 0) {
         mqtt_scan_load(sub, owed);
     } else if (sub && map_get(&l->retained, owed->fingerprint)) {

@@ -47,17 +47,28 @@ struct mqtt_outbox {
     bool is_asking;             // The queue of `asked_way` is being counted.
     enum mqtt_way asked_way;
     struct retry count_retry, recount;
+    uint64_t positions[MQTT_SESSION_QUEUES];  // The highest that have had their turn.
+    struct mqtt_round flush;
+    unsigned changed_ways;  // Topics have left them since they were last flushed.
+    uint64_t direct_mark;   // For mqtt_direct_has_reached, from the end of the last flush.
+
+    // late.c
+    struct map late_nodes;  // By id. They have not answered a flush,
+    unsigned late_ways;     // and may have messages for these. It is 0 if there are none.
+    bool awaits_silent;     // For the next flush.
 
     // resend.c
     struct list unacknowledged;  // Retained messages that this connection has sent.
     size_t kept_bytes;           // Of those, and of the entries like them.
+    bool is_pinning;             // The write for the first entry is under way.
 
     // retained_send.c
     struct list granted, lingering;  // struct mqtt_scans. Nothing passes while one is granted.
     uint32_t publishers;             // In all of them.
     struct list deferred_link;       // mqtt_retained.deferred
     bool is_resumed;                 // It has left that list, and has had no page since.
-    bool needs_barrier, is_at_barrier;
+    bool needs_gate;
+    struct gate_wait at_gate;
 };
 
 // ---- outbox.c ----
@@ -65,6 +76,8 @@ struct mqtt_outbox {
 struct mqtt_outbox *mqtt_outbox_of(struct mqtt_client *c);          // Makes one if there is none.
 struct mqtt_entry *mqtt_outbox_first(const struct mqtt_outbox *o);  // NULL if it is empty.
 void mqtt_outbox_add(struct mqtt_outbox *o, struct mqtt_entry *e, enum mqtt_entry_kind kind);
+void mqtt_outbox_add_first(struct mqtt_outbox *o,
+                           struct mqtt_entry *e);                      // It has its kind, and gets the page.
 void mqtt_outbox_remove(struct mqtt_outbox *o, struct mqtt_entry *e);  // It frees nothing but the page.
 // For the callback of a question. Returns false if the client is closed, and `o` must not be used.
 bool mqtt_outbox_answered(struct mqtt_outbox *o);
@@ -90,7 +103,7 @@ void mqtt_resend_add(struct mqtt_client *c, uint64_t fingerprint, const struct m
 // The queue for QoS 1 has delivered a message. Returns true if the first entry was waiting for it.
 bool mqtt_resend_note_delivery(struct mqtt_outbox *o, uint64_t fingerprint);
 void mqtt_resend_note_empty_queue(struct mqtt_outbox *o);
-// Sends a retained message, and keeps it until mqtt_resend_settle.
+// Sends a retained message, and keeps it until mqtt_resend_settle. A large one becomes the first entry.
 void mqtt_resend_keep(struct mqtt_subscription *sub, uint64_t until, struct span record,
                       const struct mqtt_message *m);
 void mqtt_resend_settle(struct mqtt_client *c, uint64_t fingerprint);
@@ -105,10 +118,12 @@ void mqtt_resend_free(struct mqtt_outbox *o, struct mqtt_entry *e);
 void mqtt_backlogs_open(struct mqtt_client *c, unsigned ways);
 // For a request. Waits for the messages that are being routed, counts the backlogs, and runs the step.
 void mqtt_backlogs_close_then(struct mqtt_client *c, mqtt_step_fn *step);
-// Adds one of so many messages. UINT64_MAX stands for all that are there.
-void mqtt_backlog_add(struct mqtt_client *c, enum mqtt_way way, uint64_t messages);
+void mqtt_backlog_add(struct mqtt_client *c, enum mqtt_way way);  // Topics have left that way already.
+void mqtt_backlog_load(struct mqtt_client *c, const struct mqtt_owed *stored);
 void mqtt_backlog_add_old_copies(struct mqtt_client *c);  // Its end sets mqtt_client.has_one_way.
 void mqtt_backlogs_count(struct mqtt_outbox *o);
+// That queue has delivered a message, which may end the first entry.
+void mqtt_backlog_note_position(struct mqtt_outbox *o, enum mqtt_way way, uint64_t position);
 // The first entry waits for that queue. If nothing comes, it is asked what it still has.
 void mqtt_backlog_await(struct mqtt_outbox *o, enum mqtt_way way);
 unsigned mqtt_backlog_open_ways(const struct mqtt_outbox *o, const struct mqtt_entry *e);
@@ -116,17 +131,27 @@ bool mqtt_backlog_advance(struct mqtt_outbox *o, struct mqtt_entry *e);
 void mqtt_backlog_put(const struct mqtt_outbox *o, const struct mqtt_entry *e, struct buf *to);
 void mqtt_backlog_free(struct mqtt_outbox *o, struct mqtt_entry *e);
 
+// ---- late.c ----
+
+// A flush has ended, and has added the nodes that it passed over to `late_nodes`.
+void mqtt_late_note_flush(struct mqtt_outbox *o, unsigned changed_ways);
+// These two add backlogs if such a node is back. One of them precedes every live message and every request.
+void mqtt_late_watch(struct mqtt_outbox *o);
+void mqtt_late_note_message(struct mqtt_outbox *o, enum mqtt_way way, uint32_t origin_node);
+void mqtt_late_put(const struct mqtt_outbox *o, struct buf *to);
+
 // ---- retained_send.c ----
 
 // The subscription is to get the retained messages, after what waits on `ways`. Live ones wait from now on.
 void mqtt_retained_grant(struct mqtt_subscription *sub, bool is_new, unsigned ways);
-// After a read barrier, this opens those backlogs and adds the scans. `is_routed_to` says that the barrier
-// has passed and that every worker knows of the subscriptions. Returns true if the session must be stored.
+// Behind the gate, this opens those backlogs and adds the scans. `is_routed_to` says that the gate had its
+// proof and that every worker knows of the subscriptions. Returns true if the session must be stored.
 bool mqtt_retained_begin(struct mqtt_client *c, bool is_routed_to);
 // Whether a live message was published before a retained one that this new subscription has got.
 bool mqtt_retained_has_overtaken(const struct mqtt_subscription *sub, const struct mqtt_message *m);
 // Reads `page`. Returns false while it waits for memory or for the disk.
 bool mqtt_retained_has_page(struct mqtt_outbox *o, struct span filter, struct span after, uint64_t until);
+bool mqtt_retained_has_pinned_page(struct mqtt_outbox *o, const struct mqtt_retained_head *head);
 void mqtt_retained_drop_page(struct mqtt_outbox *o);
 void mqtt_retained_forget(struct mqtt_subscription *sub);
 void mqtt_retained_end_lingering(struct mqtt_outbox *o, uint64_t now_ns);

@@ -13,6 +13,7 @@ enum {
 };
 
 struct mqtt_flush {
+    struct mqtt_flush_request request;
     Cluster__CourierHead head;
     struct map answered;  // By node id.
 };
@@ -51,6 +52,11 @@ static bool send_to(struct mqtt_service *s, uint32_t node, uint32_t worker, cons
     return session_relay_send(s->sessions, node, worker, head, &copy);
 }
 
+bool mqtt_node_has_ended(const struct mqtt_service *s, uint32_t node)
+{
+    return queue_node_ends_at(s->shared->queues, node, queue_node_incarnation(s->shared->queues, node)) == 0;
+}
+
 // ---- starting a round ----
 
 struct broadcast {
@@ -77,8 +83,7 @@ static void send_to_node(void *ctx, const struct broker_node *n)
     struct queue_service *queues = b->service->shared->queues;
     if (queue_node_is_down(queues, n->node_id)) {
         b->has_down_nodes = true;
-        b->has_left_out |=
-            queue_node_ends_at(queues, n->node_id, queue_node_incarnation(queues, n->node_id)) != 0;
+        b->has_left_out |= !mqtt_node_has_ended(b->service, n->node_id);
     } else if (send_to(b->service, n->node_id, 0, &b->head, b->payload)) {
         b->sent++;
     } else {
@@ -144,7 +149,7 @@ static void announce(struct mqtt_service *s, struct mqtt_round *round, void (*do
     s->peers.has_announced_filters = b.head.value != 0;
     if (round) {
         b.head.token = ++s->peers.tokens;
-        if (round != &s->peers.welcome) {
+        if (round != &s->peers.welcome && !mqtt_has_standing_leases(s)) {
             b.head.index = metastore_seen(s->metastore, s->shared->cluster.worker);
         }
         round_start(&b, round, done);
@@ -218,23 +223,23 @@ void mqtt_peers_await_wills(struct mqtt_client *c)
 
 // ---- flushing ----
 
-void mqtt_peers_flush(struct mqtt_client *c, uint64_t group, uint64_t other_group)
+void mqtt_peers_flush(struct mqtt_client *c, struct mqtt_round *round,
+                      const struct mqtt_flush_request *request)
 {
     struct mqtt_service *s = c->service;
     if (!mqtt_routes_one_way(s)) {
-        mqtt_peers_announce(s, &c->request->round, mqtt_round_done);
+        mqtt_peers_announce(s, round, request->done);
         return;
     }
     struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_FLUSH);
     // A visit can outlast a restart of this node, after which the counter begins anew.
     b.head.token = hash_u64(hash_u64(c->nonce) + ++s->peers.tokens) | UINT64_C(1) << 63;
     b.head.index = metastore_seen(s->metastore, s->shared->cluster.worker);
-    b.head.value = group;
-    b.head.report = other_group;
-    struct mqtt_round *round = &c->request->round;
-    round_start(&b, round, mqtt_round_done);
+    b.head.value = request->groups[0];
+    b.head.report = request->groups[1];
+    round_start(&b, round, request->done);
     round->flush = mem_alloc(sizeof(*round->flush));
-    round->flush->head = b.head;
+    *round->flush = (struct mqtt_flush){.request = *request, .head = b.head};
     map_init_u64(&round->flush->answered);
 }
 
@@ -248,7 +253,10 @@ static void check_node(void *ctx, const struct broker_node *n)
 {
     const struct flush_check *check = ctx;
     const struct mqtt_flush *f = check->round->flush;
-    if (map_get(&f->answered, n->node_id) || queue_node_is_down(check->service->shared->queues, n->node_id)) {
+    struct queue_service *queues = check->service->shared->queues;
+    const bool is_awaited = f->request.awaits_silent ? !queue_node_is_down(queues, n->node_id)
+                                                     : queue_node_is_heard(queues, n->node_id);
+    if (!is_awaited || map_get(&f->answered, n->node_id)) {
         return;
     }
     check->round->unanswered++;
@@ -257,12 +265,50 @@ static void check_node(void *ctx, const struct broker_node *n)
     }
 }
 
+static void note_if_passed_over(void *ctx, const struct broker_node *n)
+{
+    const struct flush_check *check = ctx;
+    const struct mqtt_flush *f = check->round->flush;
+    if (!map_get(&f->answered, n->node_id) && !mqtt_node_has_ended(check->service, n->node_id)) {
+        map_put(f->request.passed_over, n->node_id, check->service);
+    }
+}
+
 static void end_if_flushed(struct mqtt_service *s, struct mqtt_round *round, bool asks_again)
 {
+    struct flush_check check = {s, round, asks_again};
     round->unanswered = 0;
-    broker_node_each(s->shared->broker, check_node, &(struct flush_check){s, round, asks_again});
+    broker_node_each(s->shared->broker, check_node, &check);
     if (round->unanswered == 0) {
+        broker_node_each(s->shared->broker, note_if_passed_over, &check);
         round_end(s, round);
+    }
+}
+
+static void add_if_unheard(void *ctx, const struct broker_node *n)
+{
+    struct mqtt_service *s = ctx;
+    if (!queue_node_is_heard(s->shared->queues, n->node_id)) {
+        s->peers.unheard +=
+            hash_u64(n->node_id * UINT64_C(2) + queue_node_is_down(s->shared->queues, n->node_id));
+    }
+}
+
+// A verdict of the failure detector can end a flush.
+static void watch_nodes(struct mqtt_service *s)
+{
+    const uint64_t before = s->peers.unheard;
+    s->peers.unheard = 0;
+    broker_node_each(s->shared->broker, add_if_unheard, s);
+    if (s->peers.unheard == before) {
+        return;
+    }
+    list_each(item, &s->peers.by_age)
+    {
+        struct mqtt_round *round = list_entry(item, struct mqtt_round, link);
+        if (round->flush) {
+            end_if_flushed(s, round, false);
+        }
     }
 }
 
@@ -593,6 +639,9 @@ void mqtt_peers_turn(struct mqtt_service *s)
             peer->interests = is_down ? 0 : peer->announced;
             mqtt_peer_flush(s, peer);
         }
+    }
+    if (!list_is_empty(&p->by_age)) {
+        watch_nodes(s);
     }
     while (!list_is_empty(&p->by_age) &&
            list_entry(p->by_age.next, struct mqtt_round, link)->deadline_ns <= now) {

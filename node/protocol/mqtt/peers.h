@@ -44,6 +44,7 @@ struct mqtt_peers {
     struct list by_age;     // The same rounds, oldest first.
     struct list held;       // Packets that cannot go on to the next worker yet.
     uint32_t flushing;      // Those of them that are flushes.
+    uint64_t unheard;  // A hash of the nodes that were silent or down when the rounds were last looked at.
     uint64_t tokens;
     uint64_t claimed_at;         // The greatest mqtt_request.claimed_at that this worker has seen.
     uint64_t announce_at_ns;     // UINT64_MAX while this worker has no interests.
@@ -60,16 +61,26 @@ uint64_t mqtt_peers_next(const struct mqtt_service *s);
 void mqtt_peer_flush(struct mqtt_service *s, struct mqtt_peer *peer);
 bool mqtt_is_first_live_node(struct mqtt_service *s);
 
-// These three run the round of the client's request, and call mqtt_resume when it is over.
+// These two run the round of the client's request, and call mqtt_resume when it is over.
 // Ends every other connection with the client's id, and waits for their state and their wills.
 void mqtt_peers_claim(struct mqtt_client *c);
 // Only waits for the wills of that id.
 void mqtt_peers_await_wills(struct mqtt_client *c);
-// Waits for the messages that any worker has routed to this one, or to these two queues. A group may be 0.
-// It asks again until each node has answered or is down, and a late answer counts.
-void mqtt_peers_flush(struct mqtt_client *c, uint64_t group, uint64_t other_group);
-// Makes sure that every worker knows this worker's interests, all the bindings that it knows, and the
-// messages that it has sent them.
+
+struct mqtt_flush_request {
+    uint64_t groups[2];       // Of queues. Either may be 0.
+    bool awaits_silent;       // A node is passed over only when it is down, and not as soon as it is silent.
+    struct map *passed_over;  // In the end it gets the ids of those that may still be running.
+    void (*done)(struct mqtt_round *round);
+};
+// Waits for the messages that any worker has routed to this one, or to those queues. It asks again for as
+// long as a node is heard, and a late answer counts.
+void mqtt_peers_flush(struct mqtt_client *c, struct mqtt_round *round,
+                      const struct mqtt_flush_request *request);
+bool mqtt_node_has_ended(const struct mqtt_service *s, uint32_t node);  // That is certain.
+
+// Makes sure that every worker knows this worker's interests and the messages that it has sent them. Without
+// standing leases, they also get all the bindings that it knows.
 void mqtt_peers_announce(struct mqtt_service *s, struct mqtt_round *round,
                          void (*done)(struct mqtt_round *round));
 void mqtt_round_cancel(struct mqtt_service *s, struct mqtt_round *round);

@@ -244,7 +244,7 @@ static void close_as_cut_off(struct mqtt_client *c)
 static bool on_stuck(void *ctx, bool is_replicated)
 {
     struct mqtt_client *c = ctx;
-    if (!is_replicated && c->version == MQTT_5 && c->state == MQTT_OPEN && c->service->lease.has_majority) {
+    if (!is_replicated && c->version == MQTT_5 && c->state == MQTT_OPEN && mqtt_has_majority(c->service)) {
         return true;
     }
     close_as_cut_off(c);
@@ -274,7 +274,7 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
     mqtt_acks_send(c);
     // An older client cannot be told, and sends the message again only on a new connection.
     if (is_rejected && c->version != MQTT_5 && c->publisher &&
-        (publisher_is_cut_off(c->publisher) || !c->service->lease.has_majority)) {
+        (publisher_is_cut_off(c->publisher) || !mqtt_has_majority(c->service))) {
         close_as_cut_off(c);
     }
 }
@@ -609,7 +609,7 @@ void mqtt_publish_turn(struct mqtt_client *c)
     const uint64_t now = mqtt_now_ns(c->service), check_at_ns = c->held_since_ns + HELD_MS * NS_PER_MS;
     if (now < check_at_ns) {
         mqtt_schedule_at(c, check_at_ns);
-    } else if (mqtt_lease_holds(c) && !c->service->lease.has_majority) {
+    } else if (mqtt_lease_holds(c) && !mqtt_has_majority(c->service)) {
         mqtt_close(c, MQTT_FAILED, "a message cannot be stored without a majority");
     } else {
         mqtt_schedule_at(c, now + retry_shortest_ns(RETRY_UNANSWERED));

@@ -4,15 +4,36 @@
 // The queue for QoS 1 delivers its own again, in their order. So one of them is gone if a later message comes
 // first, or if the queue is empty. One of a shared subscription is passed over in the same way, since any
 // member may get it. A retained message has no queue, and the session keeps a copy until it is acknowledged.
+// A large one is pinned instead (retained_pins.c), and is an entry before it is first sent too.
+#include "node/base/moves.h"
 #include "node/protocol/mqtt/outbox.h"
 
-enum { KEPT_RECORD_BYTES_MAX = UINT16_MAX };  // Of a larger one, only the topic is kept.
+enum state {
+    KEPT,      // `owed` has the message or its pin, or the queue has the message.
+    UNPINNED,  // It is looked up by its topic.
+    SAVING,    // The page has it, and the session is being stored with its pin.
+    PINNING,   // The pin is being completed.
+};
+static const uint32_t MOVES[] = {
+    [KEPT] = MOVE_TO(UNPINNED),
+    [UNPINNED] = MOVE_TO(SAVING),
+    [SAVING] = MOVE_TO(PINNING),
+    [PINNING] = MOVE_TO(KEPT) | MOVE_TO(UNPINNED),
+};
 
 struct resend {
     struct mqtt_entry entry;        // Or in mqtt_outbox.unacknowledged.
     struct mqtt_subscription *sub;  // Of a retained message, while it exists.
+    enum state state;
+    uint64_t change;        // While it is SAVING, for mqtt_client.saved.
     struct mqtt_owed owed;  // Its spans lie behind this struct. A queued one has only the fingerprint.
 };
+
+static void move(struct resend *r, enum state next)
+{
+    assert(move_is_allowed(MOVES, r->state, next));
+    r->state = next;
+}
 
 static struct resend *resend_of(const struct mqtt_entry *e)
 {
@@ -29,6 +50,7 @@ static struct resend *resend_create(struct mqtt_outbox *o, const struct mqtt_owe
 {
     struct resend *r = mem_alloc(size_of(owed));
     *r = (struct resend){.entry.kind = MQTT_RESEND_RETAINED, .sub = sub, .owed = *owed};
+    r->state = owed->topic.len > 0 && owed->record.len == 0 ? UNPINNED : KEPT;
     uint8_t *at = (uint8_t *)(r + 1);
     r->owed.topic = mqtt_copy_span(&at, owed->topic);
     r->owed.record = mqtt_copy_span(&at, owed->record);
@@ -105,8 +127,12 @@ void mqtt_resend_keep(struct mqtt_subscription *sub, uint64_t until, struct span
                                    .until = until,
                                    .fingerprint = hash_u64(c->nonce + ++c->service->retained.deliveries) | 1,
                                    .topic = m->topic,
-                                   .record = record.len <= KEPT_RECORD_BYTES_MAX ? record : span_str("")};
-    send_and_keep(c->outbox, &owed, sub, m);
+                                   .record = record.len <= MQTT_OWED_BYTES_MAX ? record : span_str("")};
+    if (owed.record.len > 0) {
+        send_and_keep(c->outbox, &owed, sub, m);
+    } else {
+        mqtt_outbox_add_first(c->outbox, &resend_create(c->outbox, &owed, sub)->entry);
+    }
 }
 
 void mqtt_resend_settle(struct mqtt_client *c, uint64_t fingerprint)
@@ -118,6 +144,9 @@ void mqtt_resend_settle(struct mqtt_client *c, uint64_t fingerprint)
     {
         struct resend *r = list_entry(item, struct resend, entry.link);
         if (r->owed.fingerprint == fingerprint) {
+            if (mqtt_owed_pins(&r->owed, &(struct mqtt_retained_head){0})) {
+                mqtt_session_changed(c);
+            }
             c->outbox->kept_bytes -= size_of(&r->owed);
             list_remove(item);
             free(r);
@@ -141,35 +170,138 @@ void mqtt_resend_forget(struct mqtt_subscription *sub)
     }
 }
 
-static void send_again(struct mqtt_outbox *o, const struct resend *r, struct span record)
+// The record is empty if the message is gone.
+static void send_and_end(struct mqtt_outbox *o, struct resend *r, struct span record)
 {
     struct mqtt_message m;
     if (mqtt_retained_read(record, &m) &&
         (!m.has_expiry || mqtt_age_ms(o->client->service, m.published_at_ms) < m.expiry_s * INT64_C(1000))) {
         send_and_keep(o, &r->owed, r->sub, &m);
     }
+    mqtt_resend_free(o, &r->entry);
+}
+
+static struct span record_in(const struct mqtt_page *page)
+{
+    struct reader items = reader_of(buf_span(&page->items));
+    struct mqtt_page_item item;
+    return mqtt_page_next(&items, &item) ? item.record : span_str("");
+}
+
+static void look_up_again(struct mqtt_outbox *o, struct resend *r)
+{
+    move(r, UNPINNED);
+    o->kept_bytes -= r->owed.record.len;
+    r->owed.record.len = 0;
+    mqtt_retained_drop_page(o);
+}
+
+// An entry with the message's head takes the place of `r`.
+static void begin_pin(struct mqtt_outbox *o, struct resend *r, struct span record,
+                      const struct mqtt_message *m)
+{
+    struct buf head = {0};
+    mqtt_retained_head_put(&head, record, m, mqtt_key_span(&o->page->parts_key));
+    struct mqtt_owed owed = r->owed;
+    owed.record = buf_span(&head);
+    struct resend *pinned = resend_create(o, &owed, r->sub);
+    pinned->state = r->state;
+    move(pinned, SAVING);
+    pinned->change = mqtt_session_changed(o->client);
+    mqtt_outbox_add_first(o, &pinned->entry);
+    mqtt_resend_free(o, &r->entry);
+    buf_deinit(&head);
+}
+
+static bool advance_unpinned(struct mqtt_outbox *o, struct resend *r)
+{
+    if (!mqtt_retained_has_page(o, r->owed.topic, span_str(""), r->owed.until)) {
+        return false;
+    }
+    const struct span record = record_in(o->page);
+    struct mqtt_message m;
+    if (record.len == 0 && o->page->has_more) {
+        mqtt_retained_drop_page(o);
+    } else if (record.len > MQTT_OWED_BYTES_MAX && mqtt_retained_read(record, &m) &&
+               mqtt_may_pin(o->client->service, record, &o->page->parts_key)) {
+        begin_pin(o, r, record, &m);
+    } else {
+        send_and_end(o, r, record);
+    }
+    return true;
+}
+
+struct pinning {
+    struct mqtt_service *service;
+    struct mqtt_outbox *outbox;
+    uint64_t bytes;
+};
+
+static void on_pinned(void *ctx, const struct meta_result *result)
+{
+    const struct pinning p = *(struct pinning *)ctx;
+    free(ctx);
+    mqtt_retained_end_write(p.service, p.bytes);
+    p.outbox->is_pinning = false;
+    if (!mqtt_outbox_answered(p.outbox)) {
+        return;
+    }
+    struct resend *r = resend_of(mqtt_outbox_first(p.outbox));
+    if (result->rc == RC_OK) {
+        move(r, KEPT);
+    } else if (result->rc == RC_NOT_FOUND) {
+        look_up_again(p.outbox, r);
+    } else {
+        mqtt_close(p.outbox->client, MQTT_FAILED, "its session cannot be stored with a retained message");
+    }
+}
+
+static void complete_pin(struct mqtt_outbox *o, struct resend *r)
+{
+    struct mqtt_service *s = o->client->service;
+    struct meta_command command;
+    meta_command_init(&command);
+    mqtt_retained_pin(s, &command, record_in(o->page), &o->page->parts_key);
+    struct pinning *p = mem_alloc(sizeof(*p));
+    *p = (struct pinning){s, o, command.bytes.len};
+    s->retained.writing_bytes += p->bytes;
+    move(r, PINNING);
+    o->is_pinning = true;
+    mqtt_store_submit(s, &command, on_pinned, p);
+}
+
+static bool advance_kept(struct mqtt_outbox *o, struct resend *r)
+{
+    struct mqtt_retained_head head;
+    if (!mqtt_owed_pins(&r->owed, &head)) {
+        send_and_end(o, r, r->owed.record);
+    } else if (!mqtt_retained_has_pinned_page(o, &head)) {
+        return false;
+    } else if (record_in(o->page).len == 0) {
+        look_up_again(o, r);  // An earlier connection has ended before the pin was complete.
+    } else {
+        send_and_end(o, r, record_in(o->page));
+    }
+    return true;
 }
 
 static bool advance_retained(struct mqtt_outbox *o, struct resend *r)
 {
-    const struct mqtt_client *c = o->client;
+    struct mqtt_client *c = o->client;
+    assert(o->is_pinning == (r->state == PINNING));
     if (!o->page && (!connection_has_room(&c->conn) || c->unsent_bytes >= c->conn.window)) {
         return false;
     }
-    struct mqtt_page_item item = {.record = r->owed.record};
-    if (item.record.len == 0) {
-        if (!mqtt_retained_has_page(o, r->owed.topic, span_str(""), r->owed.until)) {
-            return false;
-        }
-        struct reader items = reader_of(buf_span(&o->page->items));
-        if (!mqtt_page_next(&items, &item) && o->page->has_more) {
-            mqtt_retained_drop_page(o);
-            return true;
-        }
+    if (r->state == KEPT) {
+        return advance_kept(o, r);
     }
-    send_again(o, r, item.record);
-    mqtt_resend_free(o, &r->entry);
-    return true;
+    if (r->state == UNPINNED) {
+        return advance_unpinned(o, r);
+    }
+    if (r->state == SAVING && c->saved >= r->change && mqtt_retained_may_write(c)) {
+        complete_pin(o, r);
+    }
+    return false;
 }
 
 bool mqtt_resend_advance(struct mqtt_outbox *o, struct mqtt_entry *e)

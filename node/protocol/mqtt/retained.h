@@ -8,6 +8,8 @@
 
 struct retained_index;
 
+enum { MQTT_OWED_BYTES_MAX = UINT16_MAX };  // A session keeps a larger record by a pin, and not by a copy.
+
 struct mqtt_retained {
     struct retained_index *index;
     uint64_t events;         // How many this worker has been told of (retained_index.c).
@@ -79,6 +81,7 @@ struct mqtt_page {
     bool has_more;     // The next page may have further messages. This one can be empty all the same.
     struct buf after;  // For the next page.
     struct buf items;  // For mqtt_page_next.
+    struct mqtt_key parts_key;  // By which its last message above MQTT_OWED_BYTES_MAX can be pinned.
 
     // These belong to retained_read.c.
     struct mqtt_service *service;
@@ -95,9 +98,21 @@ struct mqtt_page_item {
 };
 
 struct mqtt_page *mqtt_page_read(struct mqtt_service *s, const struct mqtt_page_query *query);
+// Reads the one message that the head names, and is empty if that is gone. Of the query, it uses the
+// callback.
+struct mqtt_page *mqtt_page_read_pinned(struct mqtt_service *s, const struct mqtt_retained_head *head,
+                                        const struct mqtt_page_query *query);
 // `r` starts as a reader of the page's items.
 bool mqtt_page_next(struct reader *r, struct mqtt_page_item *out);
 void mqtt_page_free(struct mqtt_page *page);  // Also takes NULL, and one that is not ready.
+
+// ---- retained_pins.c ----
+
+bool mqtt_owed_pins(const struct mqtt_owed *owed, struct mqtt_retained_head *head);
+// Adds the pins of a stored outbox, or takes them away if `sign` is -1.
+void mqtt_pins_count(struct mqtt_service *s, struct mqtt_vhost_records *v, struct span outbox, int sign);
+// Whether the cluster's level and the limit of sessions allow it.
+bool mqtt_may_pin(const struct mqtt_service *s, struct span record, const struct mqtt_key *key);
 
 // ---- retained_limits.c ----
 
@@ -130,6 +145,10 @@ void mqtt_retained_clear(struct meta_command *command, struct span vhost, struct
 // Does one of these for a will. Returns false, and adds nothing, if a limit does not allow it.
 MUST_USE bool mqtt_retained_add(struct mqtt_service *s, struct meta_command *command,
                                 struct mqtt_reservation *r, struct span vhost, const struct mqtt_message *m);
+
+// Adds what completes a pin of that record. The command fails with RC_NOT_FOUND if the parts have just gone.
+void mqtt_retained_pin(const struct mqtt_service *s, struct meta_command *command, struct span record,
+                       const struct mqtt_key *key);
 
 // Adds a writer's conditions to its last command, or returns false to end the write with RC_CONFLICT.
 typedef bool mqtt_conditions_fn(void *ctx, struct meta_command *command);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Deleting expired messages, and parts that belong to no message. The first worker of the live node with the
-// lowest id does it. Each deletion needs the version that the index has, so nothing newer is lost.
+// Deleting expired messages, and parts that no topic or session needs. The first worker of the live node with
+// the lowest id does it. Each deletion needs the version that the index has, so nothing newer is lost.
 //
 // That worker also frees, on every node, the entries that a snapshot no longer had.
 #include "node/base/minmax.h"
@@ -96,8 +96,13 @@ static void delete_expired(struct sweep *w)
 static bool is_in_use(const struct retained_index *index, const struct retained_parts *p)
 {
     const struct retained_entry *e = retained_find(index, p->vhost, p->topic);
-    const struct mqtt_key *key = e ? retained_parts_key(e) : NULL;
-    return key && span_equal(mqtt_key_span(key), mqtt_key_span(&p->key));
+    if (!e) {
+        return false;
+    }
+    const struct mqtt_key *own = retained_parts_key(e);
+    const struct mqtt_key key =
+        own ? *own : retained_copy_key(p->vhost, p->topic, e->version, e->published_at_ms);
+    return span_equal(mqtt_key_span(&key), mqtt_key_span(&p->key));
 }
 
 // The command that completes a message stores it before it marks its parts as complete.
@@ -111,7 +116,7 @@ static void delete_unused_parts(struct sweep *w)
             free(map_remove_bytes(&index->parts, mqtt_key_span(&p->key)));
             continue;
         }
-        if (is_in_use(index, p)) {
+        if (retained_is_pinned(w->service, p->vhost, &p->key) || is_in_use(index, p)) {
             continue;
         }
         index->have_parts_changed = true;
@@ -144,7 +149,8 @@ void mqtt_retained_turn(struct mqtt_service *s)
         w.index = retained_lock(s);
         free_gone_entries(&w);
         delete_expired(&w);
-        if (w.index->have_parts_changed) {
+        // The pins are this worker's, so it must not be behind the index. Its next event brings it back here.
+        if (w.index->have_parts_changed && w.index->events == s->retained.events) {
             delete_unused_parts(&w);
         }
         retained_unlock(w.index);

@@ -150,7 +150,7 @@ static void count_entry(struct retained_index *index, const struct retained_entr
     index->usage.memory += factor * sizeof(*e);
     index->cached_bytes += e->form == RETAINED_CACHED ? factor * e->record_bytes : 0;
     index->large_count += e->form == RETAINED_IN_PARTS ? factor : 0;
-    index->have_parts_changed |= e->form == RETAINED_IN_PARTS;
+    index->have_parts_changed |= e->record_bytes > MQTT_OWED_BYTES_MAX;
 }
 
 // Its node stays.

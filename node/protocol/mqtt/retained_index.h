@@ -40,7 +40,7 @@ struct retained_entry {
 struct retained_parts {
     struct mqtt_key key;
     uint64_t version;
-    uint64_t due_ns;  // From then on it is deleted, unless it belongs to its topic's message.
+    uint64_t due_ns;  // From then on it is deleted, unless it is pinned or is its topic's message.
     uint32_t generation;
     struct span vhost, topic;  // They lie behind this struct.
 };
@@ -86,6 +86,11 @@ static inline const struct mqtt_key *retained_parts_key(const struct retained_en
 {
     return e->form == RETAINED_IN_PARTS ? (const struct mqtt_key *)(e + 1) : NULL;
 }
+
+// retained_pins.c: the key of the parts into which a message that has none is copied.
+struct mqtt_key retained_copy_key(struct span vhost, struct span topic, uint64_t version,
+                                  int64_t published_at_ms);
+bool retained_is_pinned(const struct mqtt_service *s, struct span vhost, const struct mqtt_key *key);
 
 // ---- paths in the metadata store: they point into their arguments ----
 

@@ -104,14 +104,19 @@ static bool add_conditions(void *ctx, struct meta_command *command)
     return true;
 }
 
+void mqtt_retained_end_write(struct mqtt_service *s, uint64_t bytes)
+{
+    s->retained.writing_bytes -= bytes;
+    mqtt_schedule_some(&s->retained.waiting, s->retained.writing_bytes > 0 ? WOKEN_PER_WRITE : UINT32_MAX);
+}
+
 static void on_written(void *ctx, const struct meta_result *result)
 {
     struct batch *b = ctx;
     struct mqtt_client *c = b->client;
     struct mqtt_service *s = c->service;
     mqtt_reservation_release(s, &b->reservation);
-    s->retained.writing_bytes -= b->bytes;
-    mqtt_schedule_some(&s->retained.waiting, s->retained.writing_bytes > 0 ? WOKEN_PER_WRITE : UINT32_MAX);
+    mqtt_retained_end_write(s, b->bytes);
     c->stored_packets = result->rc == RC_OK ? b->packets : 0;
     mqtt_resume(c, result->rc);
     free(b);
@@ -140,7 +145,7 @@ static void submit(struct batch *b, bool is_large)
     meta_command_init(&command);
     add_conditions(b, &command);
     put_latest_records(b, &command);
-    mqtt_store_submit(s, &command, on_written, b);
+    mqtt_store_submit_answered(s, &command, on_written, b);
 }
 
 static void wait_for_writes(struct mqtt_client *c)
@@ -153,11 +158,19 @@ static void wait_for_writes(struct mqtt_client *c)
     }
 }
 
+bool mqtt_retained_may_write(struct mqtt_client *c)
+{
+    const bool has_room = c->service->retained.writing_bytes < WRITING_BYTES_MAX;
+    if (!has_room) {
+        wait_for_writes(c);
+    }
+    return has_room;
+}
+
 bool mqtt_retain(struct mqtt_client *c, const struct mqtt_message *m, struct span later_input)
 {
     assert(c->stored_packets == 0 && c->state == MQTT_OPEN);
-    if (c->service->retained.writing_bytes >= WRITING_BYTES_MAX) {
-        wait_for_writes(c);
+    if (!mqtt_retained_may_write(c)) {
         return true;
     }
     struct batch *b = mem_alloc(sizeof(*b));

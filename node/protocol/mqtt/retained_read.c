@@ -105,6 +105,17 @@ struct choice {
     uint64_t bytes;
 };
 
+static uint32_t ask_for_parts(struct mqtt_page *page, const struct mqtt_key *key, uint32_t record_bytes)
+{
+    const uint32_t parts = (record_bytes - 1) / RETAINED_PART_BYTES + 1;
+    for (uint32_t part = 0; part < parts; part++) {
+        struct retained_part_name name;
+        const struct meta_path path = retained_part_path(key, part, &name);
+        meta_reading_add(&page->reading, &path);
+    }
+    return parts;
+}
+
 static uint32_t ask_for(struct choice *c, const struct retained_entry *e)
 {
     topic_node_path(e->node, &c->search.topic);
@@ -112,13 +123,7 @@ static uint32_t ask_for(struct choice *c, const struct retained_entry *e)
     struct meta_path path = retained_path(&key);
     meta_reading_add(&c->page->reading, &path);
     const struct mqtt_key *parts_key = retained_parts_key(e);
-    const uint32_t parts = parts_key ? (e->record_bytes - 1) / RETAINED_PART_BYTES + 1 : 0;
-    for (uint32_t part = 0; part < parts; part++) {
-        struct retained_part_name name;
-        path = retained_part_path(parts_key, part, &name);
-        meta_reading_add(&c->page->reading, &path);
-    }
-    return parts;
+    return parts_key ? ask_for_parts(c->page, parts_key, e->record_bytes) : 0;
 }
 
 static bool choose(struct search *search, const struct retained_entry *e)
@@ -156,6 +161,12 @@ static bool put_fetched(struct mqtt_page *page, struct reader *payloads, struct 
     const bool has_parts = is_wanted && head.parts_key.len > 0;
     if (has_parts && has_changed) {
         return false;
+    }
+    if (has_parts) {
+        memcpy(page->parts_key.digits, head.parts_key.ptr, sizeof(page->parts_key));
+    } else if (is_wanted && stored.len > MQTT_OWED_BYTES_MAX) {
+        page->parts_key = retained_copy_key(mqtt_record_vhost(stored), head.message.topic, version,
+                                            head.message.published_at_ms);
     }
     if (is_wanted) {
         buf_reserve(&page->items, 1 + sizeof(uint32_t) + head.record_bytes);
@@ -217,6 +228,42 @@ struct mqtt_page *mqtt_page_read(struct mqtt_service *s, const struct mqtt_page_
         buf_span_bytes(&page->start, query->after);
         metastore_read(s->metastore, s->shared->cluster.worker, &page->reading, on_read);
     }
+    return page;
+}
+
+// The page has been charged the size of the record.
+static void on_pinned_read(struct meta_reading *reading)
+{
+    struct mqtt_page *page = container_of(reading, struct mqtt_page, reading);
+    page->is_ready = true;
+    if (page->is_abandoned) {
+        mqtt_page_free(page);
+        return;
+    }
+    buf_reserve(&page->items, reading->payloads.len);
+    buf_u8(&page->items, false);
+    buf_u32(&page->items, (uint32_t)page->charged);
+    const size_t whole = page->items.len + page->charged;
+    for (struct reader r = reader_of(buf_span(&reading->payloads)); reader_left(&r) > 0;) {
+        reader_u64(&r);
+        buf_span_bytes(&page->items, reader_str32(&r));
+    }
+    if (page->items.len != whole) {
+        page->items.len = 0;
+    }
+    meta_reading_deinit(reading);
+    page->query.ready(page->query.ctx);
+}
+
+struct mqtt_page *mqtt_page_read_pinned(struct mqtt_service *s, const struct mqtt_retained_head *head,
+                                        const struct mqtt_page_query *query)
+{
+    struct mqtt_page *page = mem_alloc(sizeof(*page));
+    *page = (struct mqtt_page){.service = s, .query = *query};
+    memcpy(page->parts_key.digits, head->parts_key.ptr, sizeof(page->parts_key));
+    ask_for_parts(page, &page->parts_key, head->record_bytes);
+    budget_set(s->shared->budget, BUDGET_OUTPUT, &page->charged, head->record_bytes);
+    metastore_read(s->metastore, s->shared->cluster.worker, &page->reading, on_pinned_read);
     return page;
 }
 

@@ -2,7 +2,7 @@
 // The entries of the outbox for the retained messages that a SUBSCRIBE brings.
 //
 // A subscription begins at an index of the metadata store, which is taken after every worker routes to it and
-// before SUBACK. A message is stored before it is routed. So:
+// before SUBACK. A message is stored, and is behind every gate, before it is routed. So:
 //
 //   - What was stored up to that index comes as a retained message, and what is stored later comes live.
 //   - What waits in the queues for this or an overlapping subscription goes first (backlog.c).
@@ -20,7 +20,6 @@ enum {
     KEPT_BYTES_MAX = 32 << 10,          // No page is read while so much of the session's record is for them.
     LINGER_MS = 10000,                  // So long after a scan, older live messages are expected.
     PUBLISHERS_MAX = 4096,              // In all scans of a client.
-    BARRIER_TIMEOUT_MS = 1000,
 };
 
 // It exists from the granting of a subscription until nothing is left to send or to drop.
@@ -231,6 +230,16 @@ bool mqtt_retained_has_page(struct mqtt_outbox *o, struct span filter, struct sp
     return o->page && o->page->is_ready;
 }
 
+bool mqtt_retained_has_pinned_page(struct mqtt_outbox *o, const struct mqtt_retained_head *head)
+{
+    struct mqtt_client *c = o->client;
+    if (!o->page && connection_takes(&c->conn, head->record_bytes)) {
+        o->page = mqtt_page_read_pinned(c->service, head,
+                                        &(struct mqtt_page_query){.ready = on_page_ready, .ctx = c});
+    }
+    return o->page && o->page->is_ready;
+}
+
 void mqtt_retained_drop_page(struct mqtt_outbox *o)
 {
     mqtt_page_free(o->page);
@@ -246,7 +255,8 @@ static bool send_page(struct mqtt_outbox *o, struct scan *scan)
         return false;
     }
     struct reader r = reader_of(buf_span(&o->page->items));
-    for (struct mqtt_page_item item; o->client->state == MQTT_OPEN && mqtt_page_next(&r, &item);) {
+    uint32_t count = 0;
+    for (struct mqtt_page_item item; o->client->state == MQTT_OPEN && mqtt_page_next(&r, &item); count++) {
         struct mqtt_message m;
         if (!mqtt_retained_read(item.record, &m)) {
             continue;
@@ -266,7 +276,10 @@ static bool send_page(struct mqtt_outbox *o, struct scan *scan)
     } else {
         scan->rounds--;
     }
-    mqtt_retained_drop_page(o);
+    // A large message has become the first entry, which takes the page over.
+    if (count > 1 || mqtt_outbox_first(o) == &scan->entry) {
+        mqtt_retained_drop_page(o);
+    }
     return true;
 }
 
@@ -304,24 +317,23 @@ static bool may_scan(struct mqtt_outbox *o, int pages)
     return false;
 }
 
-static void on_barrier(void *ctx, const struct meta_result *result)
+static void on_passed(struct gate_wait *w)
 {
-    (void)result;  // Without a majority, no retained value has been replaced.
-    struct mqtt_outbox *o = ctx;
-    o->is_at_barrier = false;
-    mqtt_outbox_answered(o);
+    mqtt_schedule(container_of(w, struct mqtt_outbox, at_gate)->client);
 }
 
 // A backlog may have brought a newer value than this worker knows of, and the old one must not follow it.
 static bool is_up_to_date(struct mqtt_outbox *o)
 {
-    const struct mqtt_service *s = o->client->service;
-    if (o->needs_barrier && !o->is_at_barrier) {
-        o->needs_barrier = false;
-        o->is_at_barrier = true;
-        metastore_fence(s->metastore, s->shared->cluster.worker, BARRIER_TIMEOUT_MS, on_barrier, o);
+    if (o->needs_gate && list_is_empty(&o->at_gate.link)) {
+        o->needs_gate = false;
+        struct gate *gate = mqtt_gate(o->client->service);
+        const uint64_t ticket = gate_enter(gate);
+        if (!gate_has_passed(gate, ticket)) {
+            gate_wait(gate, &o->at_gate, ticket, on_passed);
+        }
     }
-    return !o->is_at_barrier;
+    return list_is_empty(&o->at_gate.link);
 }
 
 bool mqtt_scan_advance(struct mqtt_outbox *o, struct mqtt_entry *e)
@@ -332,6 +344,9 @@ bool mqtt_scan_advance(struct mqtt_outbox *o, struct mqtt_entry *e)
         const uint64_t steps_before = steps_taken;
         goes_on = can_take_page(o) && may_scan(o, pages) && send_page(o, scan);
         o->client->service->retained.scan_steps += steps_taken - steps_before;
+        if (mqtt_outbox_first(o) != e) {
+            return true;
+        }
     }
     if (goes_on) {
         mqtt_scan_free(o, e);
@@ -345,7 +360,7 @@ void mqtt_scan_put(const struct mqtt_outbox *o, const struct mqtt_entry *e, stru
 {
     (void)o;
     const struct scan *scan = container_of(e, struct scan, entry);
-    if (is_stored(scan->sub)) {
+    if (is_stored(scan->sub) && scan->rounds > 0) {
         mqtt_owed_put(to, &(struct mqtt_owed){.filter_hash = hash_bytes(scan->sub->terms.filter),
                                               .until = scan->until,
                                               .rounds = scan->rounds,

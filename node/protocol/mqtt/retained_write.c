@@ -64,25 +64,54 @@ struct large_write {
     void *ctx;
 };
 
-static void put_parts_record(const struct large_write *w, struct meta_command *command, bool is_complete)
+static void put_parts_record(struct meta_command *command, const struct mqtt_key *key,
+                             const struct mqtt_parts_record *r, bool is_new)
 {
     struct buf record = {0};
-    mqtt_parts_record_put(&record, &(struct mqtt_parts_record){mqtt_record_vhost(buf_span(&w->record)),
-                                                               w->message.topic, is_complete});
-    const struct meta_path path = retained_parts_path(&w->key);
-    put_in_vhost(command, &path, buf_span(&record), w->parts == 0 ? META_IF_ANY : META_IF_PRESENT);
+    mqtt_parts_record_put(&record, r);
+    const struct meta_path path = retained_parts_path(key);
+    put_in_vhost(command, &path, buf_span(&record), is_new ? META_IF_ANY : META_IF_PRESENT);
     buf_deinit(&record);
+}
+
+static void put_part(struct meta_command *command, const struct mqtt_key *key, struct span record,
+                     uint32_t part)
+{
+    const size_t at = (size_t)part * RETAINED_PART_BYTES;
+    struct retained_part_name name;
+    const struct meta_path path = retained_part_path(key, part, &name);
+    meta_put(command, &path, span_of(record.ptr + at, min_u64(record.len - at, RETAINED_PART_BYTES)),
+             META_IF_ANY, 0);
+}
+
+void mqtt_retained_pin(const struct mqtt_service *s, struct meta_command *command, struct span record,
+                       const struct mqtt_key *key)
+{
+    struct mqtt_message m;
+    const bool is_read = mqtt_retained_read(record, &m);
+    assert(is_read);
+    struct retained_index *index = retained_lock(s);
+    const bool needs_copy =
+        record.len <= META_PAYLOAD_MAX && !map_get_bytes(&index->parts, mqtt_key_span(key));
+    retained_unlock(index);
+    put_parts_record(command, key, &(struct mqtt_parts_record){mqtt_record_vhost(record), m.topic, true},
+                     needs_copy);
+    for (uint32_t part = 0; needs_copy && (size_t)part * RETAINED_PART_BYTES < record.len; part++) {
+        put_part(command, key, record, part);
+    }
+}
+
+static void put_progress(const struct large_write *w, struct meta_command *command, bool is_complete)
+{
+    const struct mqtt_parts_record r = {mqtt_record_vhost(buf_span(&w->record)), w->message.topic,
+                                        is_complete};
+    put_parts_record(command, &w->key, &r, w->parts == 0);
 }
 
 static void add_part(struct large_write *w, struct meta_command *command)
 {
-    const size_t at = (size_t)w->parts * RETAINED_PART_BYTES;
-    struct retained_part_name name;
-    const struct meta_path path = retained_part_path(&w->key, w->parts, &name);
-    put_parts_record(w, command, false);
-    meta_put(command, &path, span_of(w->record.ptr + at, min_u64(w->record.len - at, RETAINED_PART_BYTES)),
-             META_IF_ANY, 0);
-    w->parts++;
+    put_progress(w, command, false);
+    put_part(command, &w->key, buf_span(&w->record), w->parts++);
 }
 
 static void add_completion(struct large_write *w, struct meta_command *command)
@@ -90,7 +119,7 @@ static void add_completion(struct large_write *w, struct meta_command *command)
     struct buf head = {0};
     mqtt_retained_head_put(&head, buf_span(&w->record), &w->message, mqtt_key_span(&w->key));
     mqtt_retained_store(command, w->message.topic, buf_span(&head));
-    put_parts_record(w, command, true);
+    put_progress(w, command, true);
     buf_deinit(&head);
     w->completions++;
 }
@@ -125,6 +154,8 @@ static void write_next(void *ctx, const struct meta_result *last)
         add_part(w, &command);
     } else if (may_go_on && (!w->conditions || w->conditions(w->ctx, &command))) {
         add_completion(w, &command);
+        mqtt_store_submit_answered(w->service, &command, write_next, w);
+        return;
     } else {
         const struct meta_path path = retained_parts_path(&w->key);
         meta_delete(&command, &path, META_IF_ANY, 0);

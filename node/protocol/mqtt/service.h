@@ -2,6 +2,7 @@
 // The MQTT service of one worker: its settings, its clients, and what they share. Owner thread: the worker's.
 #pragma once
 #include "node/base/cluster_time.h"
+#include "node/base/gate.h"
 #include "node/base/units.h"
 #include "node/config/types.h"
 #include "node/message/mqtt_message.h"
@@ -58,9 +59,10 @@ struct mqtt_paced {
 
 // See lease.c. The times are monotonic.
 struct mqtt_lease {
-    uint64_t until_ns, renew_at_ns, asked_at_ns;
+    uint64_t until_ns, asked_at_ns;
+    struct gate_wait at_gate;
     struct list waiting;  // mqtt_client.wait_link
-    bool is_asking, has_majority;
+    bool was_late;        // The last ticket has passed after its time.
 };
 
 struct mqtt_wills {
@@ -109,6 +111,11 @@ struct mqtt_service {
 static inline uint64_t mqtt_now_ns(const struct mqtt_service *s)
 {
     return clock_mono_ns(s->shared->clock);
+}
+
+static inline struct gate *mqtt_gate(const struct mqtt_service *s)
+{
+    return metastore_gate(s->metastore, s->shared->cluster.worker);
 }
 
 // How long ago mqtt_time_ms gave that stamp.
@@ -207,9 +214,8 @@ uint32_t mqtt_pacing_limit(const struct mqtt_service *s, uint64_t connection);
 
 // ---- lease.c ----
 
-void mqtt_lease_renew(struct mqtt_service *s);  // If that is due.
-void mqtt_lease_turn(struct mqtt_service *s);
-uint64_t mqtt_lease_next(const struct mqtt_service *s);
+bool mqtt_has_majority(const struct mqtt_service *s);
+bool mqtt_has_standing_leases(const struct mqtt_service *s);  // The cluster is at their level.
 
 // ---- will.c ----
 

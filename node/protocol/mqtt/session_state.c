@@ -11,12 +11,13 @@
 // Such a session goes on without a majority, and writes its record when there is one again.
 //
 // At most one write is under way, and it stores all changes so far.
+#include "metastore/visible.h"
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
 #include "node/protocol/mqtt/outbox.h"
 
-enum { FINAL_WRITES_MAX = 60 };
+enum { FINAL_WRITES_MAX = 60, MAJORITY_WAIT_MS = 600000 };
 enum { QOS2_WRITE_MS = 7000 };  // With the wait for the lease, a publisher has its answer within 10 s.
 
 void mqtt_session_sign(const struct mqtt_client *c, struct mqtt_session_record *record)
@@ -87,6 +88,18 @@ void mqtt_session_needs_record(struct mqtt_client *c)
 void mqtt_session_save_then(struct mqtt_client *c, mqtt_step_fn *step)
 {
     mqtt_then_if_saved(c, step, mqtt_session_changed(c));
+}
+
+void mqtt_session_show_then(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    const struct mqtt_service *s = c->service;
+    const struct meta_path path = mqtt_store_path(MQTT_SESSIONS, &c->key);
+    if (c->ownership == MQTT_HAS_RECORD &&
+        metastore_await_entry_visible(s->metastore, s->shared->cluster.worker, &path, mqtt_meta_done, c)) {
+        mqtt_wait(c, step);
+    } else {
+        mqtt_then(c, step);
+    }
 }
 
 static struct mqtt_session_change change_of(const struct mqtt_client *c, const struct mqtt_record *old)
@@ -333,9 +346,34 @@ static bool end_other_session(struct mqtt_client *c)
     return false;
 }
 
+// A write that is under way when a partition heals succeeds with the first link that is back, and its will
+// would miss the subscribers behind the others. So it is repeated only a pause after the majority's return.
+static bool will_waits_for_majority(struct mqtt_client *c)
+{
+    if (c->will.len == 0 || c->final_writes == 0 || c->successor != MQTT_NO_SUCCESSOR) {
+        return false;
+    }
+    if (!is_time_to_retry(c)) {
+        return true;
+    }
+    const bool has_lacked_majority = c->lacks_majority;
+    c->lacks_majority = !mqtt_has_majority(c->service);
+    if (!c->lacks_majority && !has_lacked_majority) {
+        return false;
+    }
+    const uint64_t now_ns = mqtt_now_ns(c->service);
+    if (c->lacks_majority && now_ns >= c->saving_since_ns + MAJORITY_WAIT_MS * NS_PER_MS) {
+        c->final_writes = FINAL_WRITES_MAX;
+        return false;
+    }
+    c->retry_at_ns = now_ns + retry_longest_ns(RETRY_FAILED);
+    mqtt_schedule_at(c, c->retry_at_ns);
+    return true;
+}
+
 bool mqtt_session_end(struct mqtt_client *c)
 {
-    if (c->saving != 0) {
+    if (c->saving != 0 || will_waits_for_majority(c)) {
         return false;
     }
     return c->is_lasting ? end_lasting_session(c) : end_other_session(c);

@@ -21,6 +21,8 @@ struct search {
     uint64_t group;          // Of the queue.
     struct map_cursor sessions;
     bool is_found;
+    struct gate_wait at_gate;
+    void (*after_barrier)(struct search *search);
 };
 
 static void search_end(void *ctx, const struct broker_result *result)
@@ -39,10 +41,33 @@ static const struct broker_queue *queue_of(const struct search *search, struct b
     return *v ? broker_queue_find(*v, span_str(name.text)) : NULL;
 }
 
-static void barrier_then(struct search *search, meta_done_fn *done)
+static void barrier_then(struct search *search, void (*next)(struct search *search));
+
+static void ask_again(struct gate_wait *w)
+{
+    struct search *search = container_of(w, struct search, at_gate);
+    barrier_then(search, search->after_barrier);
+}
+
+// A deletion needs the proof. A gate that is in trouble keeps asking, so this waits for its success.
+static void on_barrier(void *ctx, const struct meta_result *result)
+{
+    struct search *search = ctx;
+    struct gate *gate = mqtt_gate(search->service);
+    if (result->rc == RC_OK) {
+        search->after_barrier(search);
+    } else if (gate->is_under_way) {
+        gate_wait(gate, &search->at_gate, gate->started, ask_again);
+    } else {
+        ask_again(&search->at_gate);
+    }
+}
+
+static void barrier_then(struct search *search, void (*next)(struct search *search))
 {
     const struct mqtt_service *s = search->service;
-    metastore_fence(s->metastore, s->shared->cluster.worker, ANSWER_TIMEOUT_MS, done, search);
+    search->after_barrier = next;
+    metastore_catch_up(s->metastore, s->shared->cluster.worker, on_barrier, search);
 }
 
 static bool look_at_session(void *ctx)
@@ -77,13 +102,8 @@ static void delete_unless_found(void *ctx)
                                      search_end, search);
 }
 
-static void look_at_sessions(void *ctx, const struct meta_result *barrier)
+static void look_at_sessions(struct search *search)
 {
-    struct search *search = ctx;
-    if (barrier->rc != RC_OK) {
-        search_end(search, NULL);
-        return;
-    }
     mqtt_store_open(search->service, buf_span(&search->vhost), MQTT_SESSIONS, &search->sessions);
     slice_start("looking for members of a shared MQTT subscription", look_at_session, delete_unless_found,
                 search);
@@ -98,11 +118,10 @@ static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
     }
 }
 
-static void count_consumers(void *ctx, const struct meta_result *barrier)
+static void count_consumers(struct search *search)
 {
-    struct search *search = ctx;
     struct broker_vhost *v;
-    const struct broker_queue *q = barrier->rc == RC_OK ? queue_of(search, &v) : NULL;
+    const struct broker_queue *q = queue_of(search, &v);
     if (!q) {
         search_end(search, NULL);
         return;
@@ -118,6 +137,7 @@ void mqtt_shared_queue_abandon(struct mqtt_service *s, struct span vhost, struct
 {
     struct search *search = mem_zalloc(sizeof(*search));
     search->service = s;
+    list_init(&search->at_gate.link);
     search->key = mqtt_key_for(vhost, filter);
     buf_span_bytes(&search->vhost, vhost);
     buf_span_bytes(&search->filter, filter);

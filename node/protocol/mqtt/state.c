@@ -4,7 +4,7 @@
 #include "node/base/moves.h"
 #include "node/protocol/mqtt/client.h"
 
-enum { STEPS_PER_TURN = 128, BARRIER_TIMEOUT_MS = 1000 };
+enum { STEPS_PER_TURN = 128 };
 
 // A client goes back to MQTT_CLAIMING if somebody else has written the record first.
 static const uint32_t CLIENT_MOVES[MQTT_STATES] = {
@@ -157,7 +157,27 @@ void mqtt_barrier_then(struct mqtt_client *c, mqtt_step_fn *step)
 {
     const struct mqtt_service *s = c->service;
     mqtt_wait(c, step);
-    metastore_fence(s->metastore, s->shared->cluster.worker, BARRIER_TIMEOUT_MS, mqtt_meta_done, c);
+    metastore_catch_up(s->metastore, s->shared->cluster.worker, mqtt_meta_done, c);
+}
+
+static void on_passed(struct gate_wait *w)
+{
+    struct mqtt_client *c = container_of(w, struct mqtt_request, at_gate)->client;
+    mqtt_resume(c, gate_trouble(mqtt_gate(c->service)));
+}
+
+void mqtt_gate_then(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    struct gate *gate = mqtt_gate(c->service);
+    struct gate_wait *w = &c->request->at_gate;
+    const uint64_t ticket = gate_enter(gate);
+    mqtt_wait(c, step);
+    list_init(&w->link);
+    if (gate_has_passed(gate, ticket)) {
+        on_passed(w);
+    } else {
+        gate_wait(gate, w, ticket, on_passed);
+    }
 }
 
 void mqtt_broker_done(void *ctx, const struct broker_result *r)

@@ -23,11 +23,13 @@ static void usage_add(struct mqtt_usage *usage, const struct mqtt_record *record
     usage->memory += (uint64_t)sign * record->memory;
 }
 
-static void count_doubts(struct mqtt_store *store, const struct mqtt_record *record, int sign)
+static void count_messages(struct mqtt_service *s, struct mqtt_vhost_records *v,
+                           const struct mqtt_record *record, int sign)
 {
     struct mqtt_session_record session;
     if (record->kind == MQTT_SESSIONS && mqtt_session_record_read(record->payload, &session)) {
-        mqtt_receipts_count_doubts(&store->in_doubt, session.receipts, sign);
+        mqtt_receipts_count_doubts(&s->store.in_doubt, session.receipts, sign);
+        mqtt_pins_count(s, v, session.outbox, sign);
     }
 }
 
@@ -35,7 +37,7 @@ static void count_doubts(struct mqtt_store *store, const struct mqtt_record *rec
 static void record_free(struct mqtt_service *s, struct mqtt_vhost_records *v, struct mqtt_record *record)
 {
     mqtt_expiry_remove(s, record);
-    count_doubts(&s->store, record, -1);
+    count_messages(s, v, record, -1);
     usage_add(&s->store.usage[record->kind], record, -1);
     usage_add(&v->usage[record->kind], record, -1);
     slab_free(record, sizeof(*record) + record->payload.len);
@@ -51,6 +53,7 @@ static void forget_vhost_if_empty(struct mqtt_store *store, struct mqtt_vhost_re
     for (enum mqtt_record_kind kind = 0; kind < MQTT_RECORD_KINDS; kind++) {
         map_deinit(&v->records[kind]);
     }
+    map_deinit(&v->pins);
     free(map_remove_bytes(&store->vhosts, name));
 }
 
@@ -62,6 +65,7 @@ static struct mqtt_vhost_records *vhost_records(struct mqtt_store *store, struct
         for (enum mqtt_record_kind kind = 0; kind < MQTT_RECORD_KINDS; kind++) {
             map_init_borrowed(&v->records[kind]);
         }
+        map_init_bytes(&v->pins);
         map_put_bytes(&store->vhosts, name, v);
     }
     return v;
@@ -105,10 +109,10 @@ static void note_change(struct mqtt_service *s, enum mqtt_record_kind kind, cons
     usage_add(&s->store.usage[kind], record, 1);
     usage_add(&v->usage[kind], record, 1);
     map_put_bytes(&v->records[kind], mqtt_key_span(&record->key), record);
+    count_messages(s, v, record, 1);
     if (old) {
         record_free(s, v, old);
     }
-    count_doubts(&s->store, record, 1);
     mqtt_expiry_add(s, record);
     mqtt_old_bindings_note(s, record);
 }
@@ -229,6 +233,30 @@ void mqtt_store_submit(struct mqtt_service *s, struct meta_command *command, met
 {
     metastore_submit(s->metastore, s->shared->cluster.worker, command, WRITE_TIMEOUT_MS, done, ctx);
     meta_command_deinit(command);
+}
+
+struct answered_write {
+    struct mqtt_service *service;
+    meta_done_fn *done;
+    void *ctx;
+};
+
+static void on_committed(void *ctx, const struct meta_result *result)
+{
+    const struct answered_write w = *(struct answered_write *)ctx;
+    free(ctx);
+    if (result->rc != RC_OK ||
+        !metastore_await_visible(w.service->metastore, w.service->shared->cluster.worker, w.done, w.ctx)) {
+        w.done(w.ctx, result);
+    }
+}
+
+void mqtt_store_submit_answered(struct mqtt_service *s, struct meta_command *command, meta_done_fn *done,
+                                void *ctx)
+{
+    struct answered_write *w = mem_alloc(sizeof(*w));
+    *w = (struct answered_write){s, done, ctx};
+    mqtt_store_submit(s, command, on_committed, w);
 }
 
 static void keep_while_vhost(struct meta_command *command, struct span vhost)
@@ -352,5 +380,10 @@ void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change
     if (change->will.len > 0) {
         w->will = mqtt_will_begin(s, change, &command);
     }
-    mqtt_store_submit(s, &command, on_session_written, w);
+    const bool retains_will = command.ops_count > 1;
+    if (change->is_answered || (change->record && !change->old) || retains_will) {
+        mqtt_store_submit_answered(s, &command, on_session_written, w);
+    } else {
+        mqtt_store_submit(s, &command, on_session_written, w);
+    }
 }

@@ -32,13 +32,14 @@ struct mqtt_record {
 
 struct mqtt_usage {
     uint64_t count, bytes;  // Of records, and of their payloads.
-    uint64_t memory;        // The sum of mqtt_record.memory.
+    uint64_t memory;        // The sum of mqtt_record.memory, and of the messages that they pin.
 };
 
 // It exists while it has a record.
 struct mqtt_vhost_records {
     struct map records[MQTT_RECORD_KINDS];  // Key -> struct mqtt_record
     struct mqtt_usage usage[MQTT_RECORD_KINDS];
+    struct map pins;  // By the key of the parts (retained_pins.c).
 };
 
 struct mqtt_store {
@@ -62,6 +63,9 @@ struct meta_path mqtt_store_path(enum mqtt_record_kind kind, const struct mqtt_k
 void mqtt_store_put(struct meta_command *command, enum mqtt_record_kind kind, const struct mqtt_key *key,
                     struct span payload);
 void mqtt_store_submit(struct mqtt_service *s, struct meta_command *command, meta_done_fn *done, void *ctx);
+// The same for a change that a client is told of: a success is reported once it is behind every gate.
+void mqtt_store_submit_answered(struct mqtt_service *s, struct meta_command *command, meta_done_fn *done,
+                                void *ctx);
 // Changes the record of joins of a shared subscription. It fails with RC_NOT_FOUND if there is no queue.
 void mqtt_store_join(struct mqtt_service *s, struct span vhost, struct span filter, meta_done_fn *done,
                      void *ctx);
@@ -96,6 +100,7 @@ struct mqtt_session_change {
     // old session out of its shared subscriptions.
     struct span will;
     bool leaves_shared_queues;
+    bool is_answered;  // As for mqtt_store_submit_answered. A new record and a retained will always are.
 };
 void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change *change, meta_done_fn *done,
                         void *ctx);

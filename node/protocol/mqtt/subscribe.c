@@ -284,6 +284,11 @@ static void move_binding(struct mqtt_client *c)
     mqtt_move_binding(c, after_moving);
 }
 
+static void add_binding(struct mqtt_client *c)
+{
+    mqtt_bind(c, after_binding);
+}
+
 static void leave_direct(struct mqtt_client *c)
 {
     c->rc = RC_OK;
@@ -300,8 +305,8 @@ static void after_binding_direct(struct mqtt_client *c)
     }
 }
 
-// The session consumes from the queue before anything is routed to it. One command moves a binding from the
-// other queue.
+// Before anything is routed to the queue, the session consumes from it and has stored its backlogs. One
+// command moves a binding from the other queue.
 static void use_own_queue(struct mqtt_client *c, struct mqtt_subscription *known)
 {
     struct mqtt_request *r = c->request;
@@ -321,8 +326,10 @@ static void use_own_queue(struct mqtt_client *c, struct mqtt_subscription *known
         r->former = known->terms;
         known->terms = (struct mqtt_terms){known->terms.filter, t->id, t->options, t->flags};
         mqtt_session_save_then(c, move_binding);
+    } else if (r->open_ways != 0) {
+        mqtt_session_save_then(c, add_binding);
     } else {
-        mqtt_bind(c, after_binding);
+        add_binding(c);
     }
 }
 
@@ -343,6 +350,7 @@ static void use_no_queue(struct mqtt_client *c, struct mqtt_subscription *known)
 {
     struct mqtt_request *r = c->request;
     r->waiting_ways = mqtt_ways_subscribe(c, r->terms.filter, MQTT_DIRECTLY);
+    r->has_direct = true;
     struct mqtt_subscription *sub = known ? known : mqtt_subscription_add(c, &r->terms);
     if (!known) {
         mqtt_direct_add(sub);
@@ -413,7 +421,7 @@ static void unsubscribe(struct mqtt_client *c)
         return;
     }
     struct mqtt_source *shared = c->request->left = sub->source;
-    c->request->has_left_direct |= sub->node != NULL;
+    c->request->has_direct |= sub->node != NULL;
     if (!mqtt_filter_is_shared(sub->terms.filter)) {
         mqtt_ways_unsubscribe(sub);
     }
@@ -447,22 +455,37 @@ static void save_and_answer(struct mqtt_client *c)
     mqtt_session_save_then(c, answer);
 }
 
-static void after_barrier(struct mqtt_client *c)
+static void after_gate(struct mqtt_client *c)
 {
     const bool must_be_stored = mqtt_retained_begin(c, c->rc == RC_OK && !c->request->round.is_incomplete);
     mqtt_backlogs_close_then(c, must_be_stored ? save_and_answer : answer);
 }
 
-// The barrier brings the retained messages up to date.
+// The gate brings the retained messages up to date.
 static void after_announcing(struct mqtt_client *c)
 {
-    mqtt_barrier_then(c, after_barrier);
+    if (c->request->packet.type == MQTT_SUBSCRIBE) {
+        mqtt_gate_then(c, after_gate);
+    } else {
+        answer(c);
+    }
+}
+
+// With standing leases, every node routes by a binding as soon as that is answered.
+static void announce(struct mqtt_client *c)
+{
+    struct mqtt_request *r = c->request;
+    if (r->has_direct || (r->packet.type == MQTT_SUBSCRIBE && !mqtt_has_standing_leases(c->service))) {
+        mqtt_wait(c, after_announcing);
+        mqtt_peers_announce(c->service, &r->round, mqtt_round_done);
+    } else {
+        after_announcing(c);
+    }
 }
 
 static void after_saving(struct mqtt_client *c)
 {
-    mqtt_wait(c, after_announcing);
-    mqtt_peers_announce(c->service, &c->request->round, mqtt_round_done);
+    mqtt_session_show_then(c, announce);
 }
 
 static void next_filter(struct mqtt_client *c)
@@ -471,7 +494,7 @@ static void next_filter(struct mqtt_client *c)
     const bool is_subscribe = r->packet.type == MQTT_SUBSCRIBE;
     r->attempts = 0;
     if (!mqtt_filter_next(&r->filters, &r->terms.filter, is_subscribe ? &r->terms.options : NULL)) {
-        mqtt_session_save_then(c, is_subscribe || r->has_left_direct ? after_saving : answer);
+        mqtt_session_save_then(c, after_saving);
     } else if (!session_vhost(&c->session)) {
         mqtt_close(c, MQTT_ADMINISTRATIVE, "the vhost is deleted");
     } else if (!mqtt_topic_fits(r->terms.filter) || !mqtt_filter_is_valid(r->terms.filter)) {
@@ -489,5 +512,10 @@ void mqtt_handle_filters(struct mqtt_client *c)
     r->filters = reader_of(r->packet.filters);
     r->terms.id = mqtt_properties_number(r->packet.properties, MQTT_SUBSCRIPTION_ID, 0);
     mqtt_old_copies_end(c);
-    next_filter(c);
+    if (c->outbox) {
+        mqtt_late_watch(c->outbox);
+        mqtt_backlogs_close_then(c, next_filter);  // They must have an end before the routing changes again.
+    } else {
+        next_filter(c);
+    }
 }

@@ -15,6 +15,7 @@
 #include "metastore/result_text.h"
 #include "node/base/feature.h"
 #include "node/protocol/mqtt/outbox.h"
+#include <stdio.h>
 
 enum { BEGIN_ATTEMPTS_MAX = 10 };
 
@@ -37,6 +38,7 @@ struct earlier {
     struct mqtt_session_record record;  // Zero if there is none.
     bool is_discarded;                  // The session is not continued, and its queues are deleted.
     const struct broker_queue *queues[MQTT_SESSION_QUEUES];
+    const struct broker_queue *will_queue;  // NULL unless one has come from RabbitMQ.
     bool keeps_queue;
     struct buf adopted;  // What `record.subscriptions` points to if there are queues without a record.
 };
@@ -44,6 +46,20 @@ struct earlier {
 static bool is_deleted(const struct earlier *e, const struct broker_queue *q)
 {
     return e->is_discarded || q->is_exclusive;
+}
+
+// RabbitMQ keeps a delayed will in a queue that dead-letters it, and any connection with that id deletes the
+// queue. A move brings it along.
+static const struct broker_queue *find_will_queue(struct mqtt_client *c)
+{
+    struct broker_vhost *v = session_vhost(&c->session);
+    struct mqtt_name name;
+    if (!v || snprintf(name.text, sizeof(name.text), "mqtt-will-%s", c->id) >= (int)sizeof(name.text)) {
+        return NULL;
+    }
+    const struct broker_queue *q = broker_queue_find(v, span_str(name.text));
+    struct table_value exchange;
+    return q && table_find(q->arguments, "x-dead-letter-exchange", &exchange) ? q : NULL;
 }
 
 static void find_earlier(struct mqtt_client *c, struct earlier *e)
@@ -61,6 +77,7 @@ static void find_earlier(struct mqtt_client *c, struct earlier *e)
         e->queues[qos] = mqtt_session_queue(session_vhost(&c->session), span_str(c->id), qos);
         e->keeps_queue |= e->queues[qos] && !is_deleted(e, e->queues[qos]);
     }
+    e->will_queue = find_will_queue(c);
     // Queues without a record have come with imported definitions, and their bindings are the subscriptions.
     if (e->keeps_queue && !e->stored) {
         mqtt_adopt_bindings(c, &e->adopted);
@@ -97,6 +114,9 @@ static bool may_take_over(struct mqtt_client *c, const struct earlier *e, mqtt_s
                   (!is_deleted(e, q) && !may_use_queue(c, ACCESS_READ, q->name)))) {
             return false;
         }
+    }
+    if (e->will_queue && !may_use_queue(c, ACCESS_CONFIGURE, e->will_queue->name)) {
+        return false;
     }
     struct mqtt_request *request = c->request;
     const uint64_t version = hash_bytes(e->record.subscriptions) + e->is_discarded;
@@ -162,8 +182,8 @@ static void load(struct mqtt_client *c)
     }
     mqtt_receipts_load(c, record.receipts);
     mqtt_flights_load(c, record.flights);
-    mqtt_outbox_load(c, record.outbox);
     c->leftover_ways = record.flags & MQTT_LEFTOVER_WAYS;
+    mqtt_outbox_load(c, record.outbox);
     c->has_one_way = (record.flags & MQTT_HAS_ONE_WAY) && mqtt_routes_one_way(c->service);
     mqtt_subscriptions_resume(c);
 }
@@ -238,8 +258,16 @@ static void write_record(struct mqtt_client *c, const struct earlier *e)
                                       .old = e->stored,
                                       .record = c->ownership == MQTT_WANTS_RECORD ? &record : NULL,
                                       .will = is_will_due ? e->record.will : span_str(""),
-                                      .leaves_shared_queues = !is_present},
+                                      .leaves_shared_queues = !is_present,
+                                      .is_answered = true},
         mqtt_meta_done, c);
+}
+
+static bool needs_record(const struct mqtt_client *c)
+{
+    const struct mqtt_round *round = &c->request->round;
+    const bool may_have_rival = round->is_incomplete || round->has_down_nodes;
+    return c->is_lasting || c->will.len > 0 || may_have_rival;
 }
 
 static void take_record(struct mqtt_client *c, const struct earlier *e)
@@ -248,14 +276,12 @@ static void take_record(struct mqtt_client *c, const struct earlier *e)
     const bool is_continued = e->stored && !e->is_discarded;
     r->is_present = e->keeps_queue || (is_continued && !needs_own_queue(e->record.subscriptions));
     c->is_lasting = r->is_present || c->expiry_s > 0;
-    const bool may_have_rival = r->round.is_incomplete || r->round.has_down_nodes;
-    const bool needs_record = c->is_lasting || c->will.len > 0 || may_have_rival;
-    c->ownership = needs_record ? MQTT_WANTS_RECORD : MQTT_NEEDS_NO_RECORD;
+    c->ownership = needs_record(c) ? MQTT_WANTS_RECORD : MQTT_NEEDS_NO_RECORD;
     c->predecessor = e->record.connection;
     enter_stage(c, MQTT_BEGINNING);
     if (c->is_lasting && exceeds_limit(c, e->stored)) {
         mqtt_close(c, MQTT_QUOTA_EXCEEDED, "mqtt.session_store.max_size_bytes is reached");
-    } else if (!needs_record && !e->stored) {
+    } else if (!needs_record(c) && !e->stored) {
         await_wills(c);
     } else if (!r->has_majority && can_write_later(c)) {
         c->ownership = MQTT_WANTS_RECORD;
@@ -281,6 +307,12 @@ static void after_node_wait(struct mqtt_client *c)
     begin(c);
 }
 
+static void delete_queue(struct mqtt_client *c, const struct broker_queue *q)
+{
+    mqtt_wait(c, begin);
+    mqtt_session_queue_delete(c->service, session_vhost(&c->session), q, &c->key, mqtt_broker_done, c);
+}
+
 static void replace_earlier(struct mqtt_client *c, const struct earlier *e)
 {
     if (c->request->attempts++ == BEGIN_ATTEMPTS_MAX) {
@@ -295,9 +327,7 @@ static void replace_earlier(struct mqtt_client *c, const struct earlier *e)
         const struct broker_queue *q = e->queues[qos];
         struct session_error error;
         if (q && is_deleted(e, q)) {
-            mqtt_wait(c, begin);
-            mqtt_session_queue_delete(c->service, session_vhost(&c->session), q, &c->key, mqtt_broker_done,
-                                      c);
+            delete_queue(c, q);
             return;
         }
         if (q && topology_queue_await(&c->request->call, &c->session, q->name, 0, mqtt_topology_done)) {
@@ -310,7 +340,11 @@ static void replace_earlier(struct mqtt_client *c, const struct earlier *e)
             return;
         }
     }
-    take_record(c, e);
+    if (e->will_queue) {
+        delete_queue(c, e->will_queue);
+    } else {
+        take_record(c, e);
+    }
 }
 
 static void begin(struct mqtt_client *c)
@@ -325,15 +359,21 @@ static void begin(struct mqtt_client *c)
 
 // ---- the claim ----
 
-static void after_second_barrier(struct mqtt_client *c)
+static void after_gate(struct mqtt_client *c)
 {
     c->request->has_majority = c->rc == RC_OK;
     begin(c);
 }
 
+// A new record is behind every gate before its connection can end, so the gate shows whether there is one.
+// A client that is going to write needs the last write of its predecessor too, and a majority.
 static void after_claim(struct mqtt_client *c)
 {
-    mqtt_barrier_then(c, after_second_barrier);
+    if (needs_record(c) || mqtt_store_find(c->service, c->session.vhost_name, MQTT_SESSIONS, &c->key)) {
+        mqtt_barrier_then(c, after_gate);
+    } else {
+        mqtt_gate_then(c, after_gate);
+    }
 }
 
 static void claim(struct mqtt_client *c)
@@ -361,10 +401,10 @@ void mqtt_take_over(struct mqtt_client *c)
     map_put_bytes(clients, mqtt_key_span(&c->key), c);
     enter_stage(c, MQTT_CHECKING);
     if (c->request->packet.connect.client_id.len > 0) {
-        mqtt_barrier_then(c, check);
+        mqtt_gate_then(c, check);
     } else {  // Nobody has the id that it has just been given.
         mqtt_move(c, MQTT_CLAIMING);
-        mqtt_barrier_then(c, after_second_barrier);
+        after_claim(c);
     }
 }
 

@@ -118,8 +118,8 @@ static void *start(const struct protocol_setup *setup)
     }
     s->connections = setup->connections;
     s->is_stopping = setup->settings->rescue_file != NULL;  // A rescue ends no session and publishes no will.
-    s->lease.has_majority = true;
     list_init(&s->lease.waiting);
+    list_init(&s->lease.at_gate.link);
     map_init_bytes(&s->wills.by_key);
     list_init(&s->wills.routed);
     list_init(&s->wills.alarmed);
@@ -151,7 +151,6 @@ static void turn_begin(void *service)
     mqtt_direct_turn(service);
     mqtt_session_limits_turn(service);
     mqtt_timers_turn(service);
-    mqtt_lease_turn(service);
     mqtt_expiry_turn(service);
     mqtt_retained_turn(service);
     mqtt_retained_scans_turn(service);
@@ -174,7 +173,7 @@ static uint64_t next(const void *service)
         !list_is_empty(&s->retained.deferred)) {
         return 0;
     }
-    const uint64_t clients_ns = min_u64(timer_heap_next(&s->timers), mqtt_lease_next(s));
+    const uint64_t clients_ns = timer_heap_next(&s->timers);
     const uint64_t records_ns = min_u64(min_u64(mqtt_expiry_next(s), s->retained.due_ns), mqtt_wills_next(s));
     return min_u64(min_u64(clients_ns, records_ns), mqtt_peers_next(s));
 }

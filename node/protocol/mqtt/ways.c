@@ -123,8 +123,9 @@ unsigned mqtt_ways_subscribe(struct mqtt_client *c, struct span filter, enum mqt
         former |= known ? MQTT_WAY(way_of(known)) : 0;
     }
     mqtt_backlogs_open(c, former);
-    if (former != 0 && way == MQTT_DIRECTLY) {
-        c->outbox->holds_direct = true;
+    if (former != 0) {
+        c->outbox->changed_ways |= former;
+        c->outbox->holds_direct |= way == MQTT_DIRECTLY;
     }
     // What the former ways would have had until the retained messages begin is now on this one.
     return (overlapping | c->leftover_ways | (former != 0 ? MQTT_WAY(way) : 0)) & queues;
@@ -137,6 +138,7 @@ void mqtt_ways_unsubscribe(const struct mqtt_subscription *sub)
     const unsigned next = overlapping_ways(c, sub->terms.filter, ways_below(way));
     if (next != 0) {
         mqtt_backlogs_open(c, MQTT_WAY(way));
+        c->outbox->changed_ways |= MQTT_WAY(way);
         c->outbox->holds_direct |= (next & MQTT_WAY(MQTT_DIRECTLY)) != 0;
     } else if (way != MQTT_DIRECTLY) {
         c->leftover_ways |= (uint8_t)MQTT_WAY(way);

@@ -17,7 +17,6 @@ enum {
     ALARM_BYTES_MAX = 1 << 20,  // Of the wills that a worker publishes during one alarm.
     LATE_MS = 1500,     // If storing takes longer, this worker may have been frozen and have missed a claim.
     CONFIRM_MS = 2000,  // As for the last messages of a connection.
-    BARRIER_TIMEOUT_MS = 10000,
 };
 
 // It only moves down this list.
@@ -240,7 +239,7 @@ void mqtt_will_end(struct mqtt_will *w, bool is_published)
         route(w);
     } else {
         move(w, CHECKING);
-        metastore_fence(s->metastore, s->shared->cluster.worker, BARRIER_TIMEOUT_MS, after_barrier, w);
+        metastore_catch_up(s->metastore, s->shared->cluster.worker, after_barrier, w);
     }
 }
 

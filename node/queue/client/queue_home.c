@@ -28,6 +28,15 @@ bool queue_node_is_down(struct queue_service *q, uint32_t node)
            (n->verdict != NODE_ALIVE && queue_service_now(q) - n->since >= SILENCE_NS);
 }
 
+bool queue_node_is_heard(struct queue_service *q, uint32_t node)
+{
+    const struct queue_node *n = map_get(&q->nodes, node);
+    if (node == q->config.node_id || !n || !n->is_known) {
+        return !queue_node_is_down(q, node);
+    }
+    return n->verdict == NODE_ALIVE;
+}
+
 uint64_t queue_node_incarnation(struct queue_service *q, uint32_t node)
 {
     const struct queue_node *n = map_get(&q->nodes, node);

@@ -5,6 +5,7 @@
 #include "node/base/feature.h"
 #include "node/queue/figures.h"
 #include "node/queue/leader/queue_leader.h"
+#include "node/queue/queue_position.h"
 #include <stdlib.h>
 
 // How queue_info_forwarded waits for dead letters.
@@ -52,6 +53,9 @@ static enum rc leader_info(struct queue_replica *r, bool is_renewal, bool is_for
         queue_unused_renew(r);
     }
     queue_replica_info(r->service, r->group, info, NULL);
+    if (feature_is_enabled(FEATURE_MQTT_OUTBOX, queue_service_level(r->service))) {
+        info->position = queue_position(r->term, r->applied);
+    }
     if (is_forecast) {
         info->ready += queue_forecast_ready(r);
     }

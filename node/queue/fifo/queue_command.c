@@ -227,6 +227,7 @@ enum rc queue_message_decode(struct span payload, struct queue_message *out)
     out->header = reader_span(&r, e->header_len);
     const struct span annotations = reader_span(&r, e->annotations_len);
     out->was_delivered = annotations.len > 0 && message_is_redelivered(annotations);
+    out->origin_node = c.session.node;
     out->delivery_count = annotations.len > 0 ? message_earlier_failures(annotations) : 0;
     out->body = reader_span(&r, e->body_len);
     return keys.is_bad || !queue_message_has_short_names(out) ? RC_MALFORMED : reader_end(&r);

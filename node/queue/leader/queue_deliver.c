@@ -12,10 +12,12 @@
 //
 // All reads are charged to BUDGET_QUEUE_READS, in whose line consumers wait when it is spent. While it is tight, only what
 // a turn has credit for is read, and nothing is kept beyond the turn. So consumers that are stuck cannot use it up.
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/retry.h"
 #include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_leader.h"
+#include "node/queue/queue_position.h"
 #include "proto/record.h"
 #include <stdlib.h>
 
@@ -239,7 +241,7 @@ static void on_room_to_read(struct budget_waiter *w)
 }
 
 // The payload of `index` out of what was read ahead. RC_MORE: it is not there, RC_PENDING: not read yet.
-static enum rc cold_get(struct queue_server_consumer *c, uint64_t index, struct span *payload)
+static enum rc cold_get(struct queue_server_consumer *c, uint64_t index, struct span *payload, uint64_t *term)
 {
     struct queue_cold *cold = c->cold;
     if (!cold->is_done) {
@@ -255,6 +257,7 @@ static enum rc cold_get(struct queue_server_consumer *c, uint64_t index, struct 
         cold->at += size;
         if (head.index == index) {
             *payload = span_of(left.ptr + RECORD_HEADER_BYTES, head.len);
+            *term = head.term;
             return head.flags & RECORD_FLAG_DAMAGED ? RC_CORRUPT : RC_OK;
         }
         // Settled since it was asked for.
@@ -263,13 +266,13 @@ static enum rc cold_get(struct queue_server_consumer *c, uint64_t index, struct 
 }
 
 // For an entry that is not in memory: RC_OK and its payload, RC_PENDING, RC_NOT_FOUND, or RC_CORRUPT if it is damaged.
-static enum rc fetch(struct queue_server_consumer *c, const struct queue_unsettled *u, struct span *payload)
+static enum rc fetch(struct queue_server_consumer *c, const struct queue_unsettled *u, struct span *payload, uint64_t *term)
 {
     struct queue_replica *r = c->server->replica;
     uint64_t index = queue_ref_index(u->ref);
     while (c->cold) {
         bool was_asked = c->cold->at == 0 && c->cold->indexes[0] == index;
-        const enum rc rc = cold_get(c, index, payload);
+        const enum rc rc = cold_get(c, index, payload, term);
         if (rc != RC_MORE) {
             return rc;
         }
@@ -301,8 +304,14 @@ static void encode(struct buf *to, const struct queue_server_consumer *c, const 
         .header_len = (uint32_t)m->header.len,
         .body_len = (uint32_t)m->body.len,
     };
+    w.key_len |= m->position != 0 ? QUEUE_DELIVERY_HAS_POSITION : 0;
+    w.key_len |= m->has_foreign_counts ? QUEUE_DELIVERY_HAS_FOREIGN_COUNTS : 0;
     buf_reserve(to, sizeof(w) + m->exchange.len + m->routing_key.len + m->header.len);
     buf_bytes(to, &w, sizeof(w));
+    if (m->position != 0) {
+        buf_u64(to, m->position);
+        buf_u32(to, m->origin_node);
+    }
     buf_span_bytes(to, m->exchange);
     buf_span_bytes(to, m->routing_key);
     buf_span_bytes(to, m->header);
@@ -376,6 +385,8 @@ void queue_deliver_pump(struct queue_server_consumer *c)
     struct open_item item = {0};
     struct buf annotated = {0};
     bool is_reading = false, awaits_lane = false;
+    const bool tells_origins = feature_is_enabled(FEATURE_MQTT_OUTBOX, queue_service_level(r->service));
+    const bool has_positions = tells_origins && ready_form(r->fsm)->is_plain;
     uint64_t bytes = 0;
     const struct queue_unsettled *u;
     while ((u = delivery_after(c, c->cursor)) != NULL) {
@@ -399,7 +410,7 @@ void queue_deliver_pump(struct queue_server_consumer *c)
             payload = e.payload;
             rc = e.flags & RECORD_FLAG_DAMAGED ? RC_CORRUPT : RC_OK;
         } else {
-            rc = rc == RC_COLD ? fetch(c, u, &payload) : RC_NOT_FOUND;
+            rc = rc == RC_COLD ? fetch(c, u, &payload, &e.term) : RC_NOT_FOUND;
         }
         if (rc == RC_PENDING) {
             is_reading = c->cold || budget_is_waiting(&c->read_wait);
@@ -434,11 +445,14 @@ void queue_deliver_pump(struct queue_server_consumer *c)
             continue;
         }
         m.number = u->number;
+        const bool is_raised = u->terms.level > QUEUE_PRIORITY_ABSENT + 1;
+        m.position = has_positions && !is_raised ? queue_position(e.term, queue_ref_index(u->ref)) : 0;
         m.was_delivered = m.was_delivered || u->terms.was_unseen ||
                           queue_ref_index(u->ref) < queue_fsm_extra(queue_replica_state(r))->unsynced.lost_before;
         const uint32_t earlier = m.delivery_count;  // Its failures in earlier queues, which stand for both counts.
         m.acquired_count = earlier + u->acquired;
         m.delivery_count = earlier + u->failed;
+        m.has_foreign_counts = tells_origins && earlier > 0 && u->acquired == 0 && !u->terms.was_unseen;
         if (u->acquired > 0) {
             queue_added_apply(r, queue_ref_index(u->ref), &m.header, &m.body, &annotated);
         }

@@ -73,13 +73,19 @@ enum rc queue_delivery_next(struct reader *r, struct queue_delivery_wire *out, s
         return RC_MALFORMED;
     }
     memcpy(out, p, sizeof(*out));
+    const bool has_position = (out->key_len & QUEUE_DELIVERY_HAS_POSITION) != 0;
+    const uint64_t position = has_position ? reader_u64(r) : 0;
+    const uint32_t origin_node = has_position ? reader_u32(r) : 0;
     *m = (struct queue_message){
+        .position = position,
+        .origin_node = origin_node,
+        .has_foreign_counts = (out->key_len & QUEUE_DELIVERY_HAS_FOREIGN_COUNTS) != 0,
         .number = out->number,
         .acquired_count = out->acquired,
         .delivery_count = out->failed,
         .was_delivered = (out->key_len & QUEUE_DELIVERY_WAS_DELIVERED) != 0,
         .exchange = reader_span(r, out->exchange_len),
-        .routing_key = reader_span(r, out->key_len & QUEUE_KEY_MAX),
+        .routing_key = reader_span(r, out->key_len & QUEUE_DELIVERY_KEY_MASK),
         .header = reader_span(r, out->header_len),
         .body = queue_item_span(r, out->body_len, lent),
     };

@@ -91,6 +91,12 @@ uint32_t world_metadata_leader(struct world *w)
     return leader;
 }
 
+uint64_t world_metadata_entries(struct world *w, uint32_t node)
+{
+    thread_visit(machine_of(w, node));
+    return image_metadata_entries();
+}
+
 void world_count(struct world *w, const char *name, uint64_t amount)
 {
     if (w->figures) {

@@ -75,7 +75,14 @@ START_TEST(a_connection_may_be_ended_in_every_state)
         mqtt_send(p);
         sim_run_until(s, s->now + step * step * SIM_MS / 20);
         if (_i & 2) {
-            peer_close(mqtt_open((struct login){2, "talker", .is_lasting = step & 1}));
+            struct peer *rival = mqtt_dial((struct login){2, "talker", .is_lasting = step & 1});
+            if (mqtt_expect(rival, MQTT_CONNACK) !=
+                MQTT_SUCCESS) {  // Within one millisecond, either may win.
+                ck_assert_uint_lt(step * step, 20);
+                ck_assert_uint_eq(mqtt_expect(p, MQTT_CONNACK), MQTT_SUCCESS);
+                peer_close(p);
+            }
+            peer_close(rival);
         } else {
             world_socket_reset(p->socket);
             p->socket = NULL;

@@ -228,6 +228,61 @@ START_TEST(a_purge_of_the_former_queue_lets_the_later_messages_come)
 }
 END_TEST
 
+// The bits of _i choose the first QoS, quorum queues, an expiry in place of a purge, and a reconnect.
+START_TEST(later_messages_do_not_take_the_place_of_those_that_are_gone)
+{
+    const uint8_t qos = _i & 1;
+    const char *first_queue = qos == 0 ? QUEUE_0 : QUEUE_1;
+    begin(_i & 2);
+    struct peer *hub = open_hub(1, 0), *publisher = mqtt_open((struct login){.node = 3});
+    subscribe(hub, "a", qos);
+    run_verb("pause_queue", first_queue, NULL);
+    for (int i = 0; i < 5; i++) {
+        struct mqtt_publish gone = message("a", "99", 1);
+        gone.properties = _i & 4 ? span_of("\2\0\0\0\1", 5) : span_str("");
+        mqtt_add_publish(publisher, gone);
+        mqtt_expect(publisher, MQTT_PUBACK);
+    }
+    subscribe(hub, "a", !qos);
+    publish_numbers(publisher, "a", 0, 5, 1);
+    subscribe(hub, "a", qos);
+    if (_i & 8) {
+        hang_up(hub);
+    }
+    if (!(_i & 4)) {
+        run_verb("purge_queue", first_queue, NULL);
+    }
+    publish_numbers(publisher, "a", 5, 10, 1);
+    wait_ms(2000);
+    run_verb("resume_queue", first_queue, NULL);
+    expect_numbers(_i & 8 ? open_hub(2, 0) : hub, 0, 10);
+    fixture_end();
+}
+END_TEST
+
+// The session's record is from before the first 15 messages were acknowledged.
+START_TEST(a_backlog_ends_at_the_same_message_after_its_node_has_failed)
+{
+    begin(true);
+    struct peer *hub = open_hub(2, 1), *publisher = mqtt_open((struct login){.node = 3});
+    subscribe(hub, "a", 1);
+    publish_numbers(publisher, "a", 0, 20, 1);
+    wait_ms(500);
+    ck_assert_str_eq(mqtt_payloads(hub), "0 ");  // It fills the window, so the others wait.
+    subscribe(hub, "a", 0);
+    run_verb("pause_queue", QUEUE_0, NULL);  // So the failed node has taken nothing at QoS 0.
+    publish_numbers(publisher, "a", 20, 25, 1);
+    subscribe(hub, "a", 1);
+    publish_numbers(publisher, "a", 25, 30, 1);
+    take(hub, &(struct taken){0}, 15);
+    inject(WORLD_KILL, 2, 60000);
+    wait_ms(3000);
+    run_verb("resume_queue", QUEUE_0, NULL);
+    expect_numbers(open_hub(1, 0), 15, 30);
+    fixture_end();
+}
+END_TEST
+
 // ---- shared subscriptions ----
 
 START_TEST(a_backlog_does_not_hold_up_a_shared_subscription)
@@ -290,6 +345,7 @@ static struct peer *open_hub_away_from_its_queue(void)
     return hub;
 }
 
+// With _i, the client reconnects before SUBACK.
 START_TEST(publishes_behind_a_narrow_link_are_not_overtaken_after_a_change_of_the_qos)
 {
     begin(false);
@@ -306,9 +362,16 @@ START_TEST(publishes_behind_a_narrow_link_are_not_overtaken_after_a_change_of_th
     mqtt_add_subscribe(hub, "a", MQTT_OPTION_RETAINED_NEVER);
     mqtt_send(hub);
     wait_ms(4000);
+    if (_i == 1) {
+        hang_up(hub);
+        hub = open_hub(2, 0);
+    }
     publish_numbers(publisher, "a", 20, 25, 0);
     wait_ms(20000);
-    expect_numbers(hub, 0, 25);
+    // What was on its way to the first connection at QoS 0 may be lost.
+    const unsigned first = _i == 1 ? number_in(first_publish(hub).publish.payload) : 0;
+    ck_assert_uint_lt(first, 15);
+    expect_numbers(hub, first, 25);
     buf_deinit(&large);
     fixture_end();
 }
@@ -345,15 +408,95 @@ START_TEST(a_change_of_the_qos_does_not_wait_for_a_node_that_fails)
     mqtt_send(hub);
     wait_ms(1500);
     ck_assert(world_inject(fixture.world, _i ? WORLD_PAUSE : WORLD_KILL, 3, 0, 120000 * SIM_MS));
-    wait_ms(15000);
+    const uint64_t failed_at = now_ms();
     ck_assert_uint_eq(mqtt_expect(hub, MQTT_SUBACK), 0);
+    ck_assert_uint_lt(now_ms() - failed_at, 2600);  // The rest of its lease.
     publish_numbers(hub, "a", 0, 5, 1);
     expect_numbers(hub, 0, 5);
     fixture_end();
 }
 END_TEST
 
+// The node goes on routing by the old binding. The bits of _i choose the first QoS and a reconnect.
+START_TEST(a_silent_node_delays_no_change_of_the_qos_and_its_messages_keep_their_order)
+{
+    const uint8_t qos = _i & 1;
+    const char *first_queue = qos == 0 ? QUEUE_0 : QUEUE_1;
+    begin(true);
+    struct peer *hub = open_hub(2, 0), *publisher = mqtt_open((struct login){.node = 3});
+    subscribe(hub, "a", qos);
+    subscribe(hub, "z", !qos);
+    run_verb("pause_queue", first_queue, NULL);
+    inject(WORLD_CUT_OFF, 3, 7000);
+    publish_numbers(publisher, "a", 5, 10, 0);
+    wait_ms(3000);
+    const uint64_t asked_at = now_ms();
+    subscribe(hub, "a", !qos);
+    ck_assert_uint_lt(now_ms() - asked_at, 100);
+    publish_numbers(hub, "a", 0, 5, 1);
+    expect_numbers(hub, 0, 5);
+    if (_i & 2) {
+        hang_up(hub);
+    }
+    wait_ms(8000);
+    publish_numbers(publisher, "a", 10, 15, 1);
+    hub = _i & 2 ? open_hub(1, 0) : hub;
+    wait_ms(500);
+    run_verb("resume_queue", first_queue, NULL);
+    expect_numbers(hub, 5, 15);
+    fixture_end();
+}
+END_TEST
+
 // ---- retained messages ----
+
+static void retain(struct peer *p, struct span payload)
+{
+    add_retained(p, "large", payload, 1, 1);
+    ck_assert_uint_lt(mqtt_expect(p, MQTT_PUBACK), MQTT_FAILED);
+    wait_ms(1000);
+}
+
+// The bits of _i choose a message that is stored in parts, its clearing, and the death of the client's node.
+// Two sessions have it in flight, and the second ends without an acknowledgement. No parts may be left.
+START_TEST(a_large_retained_message_comes_again_after_it_was_replaced)
+{
+    begin(true);
+    struct buf large = pattern(_i & 1 ? 1200000 : 70000, 0);
+    struct peer *publisher = mqtt_open((struct login){.node = 3});
+    struct peer *first = open_hub(2, 0);
+    subscribe(first, "large", 1 | MQTT_OPTION_RETAINED_NEVER);
+    wait_ms(2000);
+    const uint64_t entries = world_metadata_entries(fixture.world, 3);
+    unsubscribe(first, "large");
+    retain(publisher, buf_span(&large));
+    struct login logins[] = {{2, "hub", .is_lasting = true}, {2, "other", .is_lasting = true}};
+    for (size_t i = 0; i < 2; i++) {
+        struct peer *p = mqtt_open_subscriber(logins[i], "large", 1);
+        wait_ms(1000);
+        ck_assert(span_equal(first_publish(p).publish.payload, buf_span(&large)));
+    }
+    retain(publisher, span_str(_i & 2 ? "" : "7"));
+    if (_i & 4) {
+        inject(WORLD_KILL, 2, 60000);
+        wait_ms(3000);
+    }
+    for (size_t i = 0; i < 2; i++) {
+        logins[i].node = 1;
+        struct peer *p = mqtt_open(logins[i]);
+        wait_ms(1000);
+        const struct mqtt_publish m = first_publish(p).publish;
+        ck_assert(m.is_retained && m.id == 1 && span_equal(m.payload, buf_span(&large)));
+        ck_assert(m.is_duplicate || (_i & 4));
+        take(p, &(struct taken){0}, i == 0 ? NUMBERS_MAX : 0);
+    }
+    retain(publisher, span_str(""));
+    run_verb("clear_mqtt_sessions", "other", NULL);
+    ck_assert_uint_eq(world_metadata_entries(fixture.world, 3), entries);
+    buf_deinit(&large);
+    fixture_end();
+}
+END_TEST
 
 // The bits of _i choose a new filter that overlaps the old one, a reconnect, and quorum queues.
 START_TEST(a_retained_message_has_its_place_among_the_queued_ones)
@@ -509,7 +652,8 @@ int main(void)
     tcase_add_test(tests, a_purge_of_the_former_queue_lets_the_later_messages_come);
     tcase_add_test(tests, a_backlog_does_not_hold_up_a_shared_subscription);
     tcase_add_loop_test(tests, busy_shared_subscriptions_do_not_hold_up_the_end_of_a_backlog, 0, 2);
-    tcase_add_test(tests, publishes_behind_a_narrow_link_are_not_overtaken_after_a_change_of_the_qos);
+    tcase_add_loop_test(tests, publishes_behind_a_narrow_link_are_not_overtaken_after_a_change_of_the_qos, 0,
+                        2);
     tcase_add_loop_test(tests, a_late_count_ends_a_backlog, 0, 2);
     tcase_add_loop_test(tests, a_change_of_the_qos_does_not_wait_for_a_node_that_fails, 0, 2);
     tcase_add_loop_test(tests, a_retained_message_has_its_place_among_the_queued_ones, 0, 8);
@@ -520,5 +664,10 @@ int main(void)
     tcase_add_test(tests, a_large_retained_message_keeps_its_place_behind_one_that_is_gone);
     tcase_add_loop_test(tests, qos0_messages_that_wait_behind_retained_ones_outlast_the_connection, 0, 2);
     tcase_add_loop_test(tests, messages_from_before_and_after_the_rise_of_the_level_come_once, 0, 2);
+    tcase_add_loop_test(tests, later_messages_do_not_take_the_place_of_those_that_are_gone, 0, 16);
+    tcase_add_test(tests, a_backlog_ends_at_the_same_message_after_its_node_has_failed);
+    tcase_add_loop_test(tests, a_silent_node_delays_no_change_of_the_qos_and_its_messages_keep_their_order, 0,
+                        4);
+    tcase_add_loop_test(tests, a_large_retained_message_comes_again_after_it_was_replaced, 0, 8);
     return suite_run("mqtt_outbox", tests);
 }

@@ -182,6 +182,13 @@ uint64_t image_metadata_term_led(void)
     return status.role == ROLE_LEADER ? status.term : 0;
 }
 
+uint64_t image_metadata_entries(void)
+{
+    struct metastore_status status;
+    metastore_status(node->cluster.metastore, &status);
+    return status.nodes;
+}
+
 uint64_t image_unproven_passes(void)
 {
     uint64_t passes = 0;
