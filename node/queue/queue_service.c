@@ -375,7 +375,8 @@ uint64_t queue_service_turn(struct queue_service *q)
     queue_spares_turn(q, now);
     timer_heap_fire(&q->timers, now, on_leader_timer);
     timer_heap_fire(&q->retries, now, queue_link_due);
-    q->needs_host_turn = q->is_unfinished = false;
+    q->needs_host_turn = false;
+    q->is_unfinished = is_overdue(q);  // Those who wait behind the overdue ones do not ask again.
     queue_lanes_serve(&q->lanes);
     queue_rooms_serve(q);
     for (int i = 0; i < TURN_ROUNDS; i++) {

@@ -30,13 +30,18 @@ static void open_all(uint32_t node)
     rounds(w, 100);
 }
 
-static void publish_on_all(void)
+static void publish_on(struct queue_session *s)
 {
     const struct span key = span_str("k");
     const struct queue_publish p = {
         .routing_keys = &key, .routing_keys_count = 1, .body = span_str("m"), .expiry_ms = -1};
+    queue_session_publish(s, &p);
+}
+
+static void publish_on_all(void)
+{
     for (uint32_t i = 0; i < SESSIONS; i++) {
-        queue_session_publish(sessions[i], &p);
+        publish_on(sessions[i]);
     }
 }
 
@@ -64,6 +69,23 @@ START_TEST(a_turn_serves_one_batch_and_asks_for_the_next_at_once)
 }
 END_TEST
 
+START_TEST(a_session_that_asks_between_two_batches_needs_no_other_event)
+{
+    open_all(NODES);
+    publish_on_all();
+    struct queue_service *q = w->hosts[NODES].q;
+    ck_assert_uint_eq(queue_service_turn(q), 0);
+    ck_assert_uint_eq(sessions[0]->sent[QUEUE_STREAM_PUBLISH], 1);
+    publish_on(sessions[0]);
+    const uint64_t soon = queue_service_now(q) + retry_longest_ns(RETRY_POLL);
+    for (int turns = 0; queue_service_turn(q) <= soon; turns++) {
+        ck_assert_int_lt(turns, 10);
+    }
+    ck_assert_uint_eq(sessions[0]->sent[QUEUE_STREAM_PUBLISH], 2);
+    world_destroy(w);
+}
+END_TEST
+
 START_TEST(an_election_between_two_batches_loses_and_repeats_nothing)
 {
     open_all(NODES);
@@ -83,6 +105,7 @@ int main(void)
     TCase *c = tcase_create("batches");
     tcase_set_timeout(c, 60);
     tcase_add_test(c, a_turn_serves_one_batch_and_asks_for_the_next_at_once);
+    tcase_add_test(c, a_session_that_asks_between_two_batches_needs_no_other_event);
     tcase_add_test(c, an_election_between_two_batches_loses_and_repeats_nothing);
     return suite_run("queue_batches", c);
 }
