@@ -88,6 +88,7 @@ struct stream_packet {
     struct stream_head_wire head;
     struct carrier_packet carried;  // Used while it goes to another node.
     uint32_t node;                  // The sender's.
+    bool is_repeat;                 // It was sent in vain more than once, so sending it is no progress.
     size_t bytes;                   // Of the payload.
     uint32_t slices_count;
     struct chunk_slice slices[];  // The payload. Only packets of whole chunks may have more than one slice.

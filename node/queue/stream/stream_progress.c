@@ -57,7 +57,7 @@ static void note_link(struct stream_service *s, struct notices *n, struct carrie
     {
         const struct stream_packet *p = list_entry(item, struct stream_packet, carried.link);
         struct stream *st = p->carried.has_passed ? NULL : map_get(&s->streams, p->head.stream);
-        if (st == NULL) {
+        if (st == NULL || p->is_repeat) {
             continue;
         }
         note_stream(n, st);

@@ -213,7 +213,9 @@ static void send_batches(struct stream_publisher *p, uint32_t leader)
                                               .round = p->attempt,
                                               .value = b->count};
         const struct chunk_slice slice = chunk_slice_of(b->payload);
-        packet_send(c->service, stream_replica_on(leader), packet_create(&head, &slice, 1));
+        struct stream_packet *packet = packet_create(&head, &slice, 1);
+        packet->is_repeat = c->failures > 1;
+        packet_send(c->service, stream_replica_on(leader), packet);
         c->asked_node = leader;
     }
     if (p->stall_at_ns == 0) {
@@ -330,8 +332,11 @@ static void run(struct stream_client *c)
         return;
     }
     if (p->stall_at_ns != 0 && now >= p->stall_at_ns) {
-        new_attempt(c);
-        c->failures++;
+        p->stall_at_ns = 0;
+        if (!stream_link_holds(c->stream, c->asked_node, PACKET_PUBLISH)) {
+            new_attempt(c);
+            c->failures++;
+        }
     }
     const uint32_t leader = stream_reachable_leader(c->stream);
     if (now < p->send_at_ns) {

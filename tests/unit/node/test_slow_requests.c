@@ -178,6 +178,22 @@ START_TEST(a_query_that_stands_still_ends_although_another_stream_moves)
 }
 END_TEST
 
+// The leader is reachable, and has lost its only follower.
+START_TEST(a_query_that_stands_still_ends_although_a_batch_is_repeated)
+{
+    begin(1);
+    declare(1, "s", "stream");
+    ck_assert(answer_has(1, world_request("delete_replica", "s", world_node_name(fixture.world, 2), NULL),
+                         SUCCESS));
+    narrow_links(10, 20);
+    ck_assert(world_inject(fixture.world, _i ? WORLD_DISK_STALL : WORLD_KILL, 3, 0, 100 * SIM_S));
+    flood_add(2, "s", 2 * MB, 1, 1);
+    floods_run(3000);
+    ck_assert_uint_ne(query_sequence(2, "s", 25000), STREAM_CODE_OK);
+    fixture_end();
+}
+END_TEST
+
 // ---- bridges ----
 
 START_TEST(a_quiet_queue_passes_a_flood_on_the_narrow_half_of_a_bridge)
@@ -282,6 +298,7 @@ int main(void)
     tcase_add_loop_test(tests, a_query_waits_behind_a_large_message_of_its_stream, 0, 3);
     tcase_add_loop_test(tests, a_batch_that_waits_behind_another_stream_is_sent_once, 0, 2);
     tcase_add_test(tests, a_query_that_stands_still_ends_although_another_stream_moves);
+    tcase_add_loop_test(tests, a_query_that_stands_still_ends_although_a_batch_is_repeated, 0, 2);
     tcase_add_test(tests, a_quiet_queue_passes_a_flood_on_the_narrow_half_of_a_bridge);
     tcase_add_test(tests, a_shovel_waits_for_an_answer_behind_a_large_delivery);
     tcase_add_loop_test(tests, a_worker_rests_while_its_log_is_full, 0, 2);
