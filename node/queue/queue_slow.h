@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sessions whose leader is on a worker that has stopped. Thread: the worker's.
+// Nodes on which a worker or the disk has stopped. Thread: the worker's.
 #pragma once
+#include <stdbool.h>
 #include <stdint.h>
 
 struct queue_service;
 
-// Such a leader cannot say that it was replaced. This has the sessions of replicated queues on that node ask
-// the other members.
+bool queue_node_is_stalled(struct queue_service *q, uint32_t node);  // See queue_node_set_stalled.
+
+// A leader on a stopped worker cannot say that it was replaced. This has the sessions of replicated queues on
+// that node ask the other members.
 void queue_sessions_leave_node(struct queue_service *q, uint32_t node);

@@ -55,6 +55,7 @@ struct mqtt_outbox {
     // late.c
     struct map late_nodes;  // By id. They have not answered a flush,
     unsigned late_ways;     // and may have messages for these. It is 0 if there are none.
+    unsigned oldest_ways;   // Those of them that the first change has left.
     bool awaits_silent;     // For the next flush.
 
     // resend.c
@@ -133,6 +134,8 @@ void mqtt_backlog_free(struct mqtt_outbox *o, struct mqtt_entry *e);
 
 // ---- late.c ----
 
+// Whether a flush waits for that node. `awaits_silent` is as in its request.
+bool mqtt_node_is_awaited(const struct mqtt_service *s, uint32_t node, bool awaits_silent);
 // A flush has ended, and has added the nodes that it passed over to `late_nodes`.
 void mqtt_late_note_flush(struct mqtt_outbox *o, unsigned changed_ways);
 // These two add backlogs if such a node is back. One of them precedes every live message and every request.

@@ -2,7 +2,7 @@
 #include "node/base/feature.h"
 #include "node/base/retry.h"
 #include "node/broker/nodes.h"
-#include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/outbox.h"
 #include "node/queue/queue_flush.h"
 
 enum { ANNOUNCE_INTERVAL_MS = 2000, ASK_INTERVAL_MS = 1000, INTEREST_LIFETIME_MS = 60000 };
@@ -253,9 +253,7 @@ static void check_node(void *ctx, const struct broker_node *n)
 {
     const struct flush_check *check = ctx;
     const struct mqtt_flush *f = check->round->flush;
-    struct queue_service *queues = check->service->shared->queues;
-    const bool is_awaited = f->request.awaits_silent ? !queue_node_is_down(queues, n->node_id)
-                                                     : queue_node_is_heard(queues, n->node_id);
+    const bool is_awaited = mqtt_node_is_awaited(check->service, n->node_id, f->request.awaits_silent);
     if (!is_awaited || map_get(&f->answered, n->node_id)) {
         return;
     }
@@ -288,9 +286,8 @@ static void end_if_flushed(struct mqtt_service *s, struct mqtt_round *round, boo
 static void add_if_unheard(void *ctx, const struct broker_node *n)
 {
     struct mqtt_service *s = ctx;
-    if (!queue_node_is_heard(s->shared->queues, n->node_id)) {
-        s->peers.unheard +=
-            hash_u64(n->node_id * UINT64_C(2) + queue_node_is_down(s->shared->queues, n->node_id));
+    if (!mqtt_node_is_awaited(s, n->node_id, false)) {
+        s->peers.unheard += hash_u64(n->node_id * UINT64_C(2) + mqtt_node_is_awaited(s, n->node_id, true));
     }
 }
 
@@ -469,11 +466,21 @@ static bool has_flushed(struct mqtt_service *s, struct visit *v)
     return queue_flush_is_done(&v->flushes[0], queues) && queue_flush_is_done(&v->flushes[1], queues);
 }
 
+// The worker then routes by the bindings that it knows, and may not learn of later ones for a long time.
+static bool has_given_up_on_metadata(struct mqtt_service *s)
+{
+    struct gate *gate = mqtt_gate(s);
+    return gate_has_passed(gate, gate_enter(gate)) && gate_trouble(gate) != RC_OK;
+}
+
 static bool must_wait(struct mqtt_service *s, struct visit *v)
 {
+    const bool is_behind = metastore_seen(s->metastore, s->shared->cluster.worker) < v->head.index;
+    if (v->head.kind == CLUSTER__COURIER_KIND__MQTT_FLUSH) {
+        return (is_behind && !has_given_up_on_metadata(s)) || !has_flushed(s, v);
+    }
     if (v->head.kind != CLUSTER__COURIER_KIND__MQTT_CLAIM) {
-        return metastore_seen(s->metastore, s->shared->cluster.worker) < v->head.index ||
-               (v->head.kind == CLUSTER__COURIER_KIND__MQTT_FLUSH && !has_flushed(s, v));
+        return is_behind;
     }
     const uint32_t welcomed = s->peers.welcomed_node;
     if (mqtt_round_is_running(&s->peers.welcome) && (welcomed == 0 || welcomed == v->head.asking_node)) {

@@ -5,6 +5,7 @@
 // so its sessions give up: unconfirmed publishes are rejected and consumers are cancelled. The node may only
 // be cut off, so a session that has given up still ends itself in the queue's log when it can.
 #include "node/base/units.h"
+#include "node/queue/queue_slow.h"
 #include "node/queue/wire/queue_parts.h"
 
 // A node that is silent for this long counts as down. A node whose process is known to be gone counts at
@@ -110,6 +111,12 @@ void queue_home_give_up(struct queue_link *l)
 void queue_node_set_stalled(struct queue_service *q, uint32_t node, bool is_stalled)
 {
     queue_service_node(q, node)->is_stalled = is_stalled;
+}
+
+bool queue_node_is_stalled(struct queue_service *q, uint32_t node)
+{
+    const struct queue_node *n = map_get(&q->nodes, node);
+    return n && n->is_stalled;
 }
 
 // Transient messages need no disk and go on, so only a session whose oldest publish does not move gives up.

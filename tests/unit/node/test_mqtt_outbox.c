@@ -448,6 +448,56 @@ START_TEST(a_silent_node_delays_no_change_of_the_qos_and_its_messages_keep_their
 }
 END_TEST
 
+// The topics move in opposite directions. _i is the first QoS of "a".
+START_TEST(a_silent_node_keeps_its_order_through_the_changes_of_two_subscriptions)
+{
+    const char *former_queue = _i == 0 ? QUEUE_0 : QUEUE_1;
+    begin(true);
+    struct peer *hub = open_hub(2, 0), *publisher = mqtt_open((struct login){.node = 3});
+    subscribe(hub, "a", (uint8_t)_i);
+    subscribe(hub, "z", !_i);
+    run_verb("pause_queue", former_queue, NULL);
+    inject(WORLD_CUT_OFF, 3, 7000);
+    publish_numbers(publisher, "a", 0, 5, 0);
+    wait_ms(3000);
+    subscribe(hub, "z", (uint8_t)_i);
+    subscribe(hub, "a", !_i);
+    wait_ms(8000);
+    publish_numbers(publisher, "a", 5, 10, 1);
+    run_verb("resume_queue", former_queue, NULL);
+    expect_numbers(hub, 0, 10);
+    fixture_end();
+}
+END_TEST
+
+// Such a node still sends its heartbeats. _i chooses what stands still.
+START_TEST(a_stalled_node_does_not_stop_a_session_of_another)
+{
+    const uint64_t stall_ns = 120000 * SIM_MS;
+    begin(false);
+    struct peer *hub = open_hub(1, 0), *publisher = mqtt_open((struct login){.node = 1});
+    mqtt_publish(publisher, "a", "0", true);
+    subscribe(hub, "a", 1 | MQTT_OPTION_RETAINED_NEVER);
+    if (_i == 0) {
+        ck_assert(world_stop_worker(fixture.world, 3, 1, stall_ns));
+    } else if (_i == 1) {
+        ck_assert(world_inject(fixture.world, WORLD_DISK_STALL, 3, 0, stall_ns));
+    } else {
+        ck_assert(world_stall_thread(fixture.world, 3, "meta", stall_ns));
+    }
+    mqtt_add_subscribe(hub, "a", 1);
+    mqtt_send(hub);
+    wait_ms(_i < 2 ? 15000 : 25000);  // The gates of the two workers give up one after the other.
+    expect_numbers(hub, 0, 1);
+    const uint64_t asked_at = now_ms();
+    subscribe(hub, "a", MQTT_OPTION_RETAINED_NEVER);
+    ck_assert_uint_lt(now_ms() - asked_at, 100);
+    publish_numbers(publisher, "a", 1, 5, 1);
+    expect_numbers(hub, 1, 5);
+    fixture_end();
+}
+END_TEST
+
 // ---- retained messages ----
 
 static void retain(struct peer *p, struct span payload)
@@ -669,5 +719,7 @@ int main(void)
     tcase_add_loop_test(tests, a_silent_node_delays_no_change_of_the_qos_and_its_messages_keep_their_order, 0,
                         4);
     tcase_add_loop_test(tests, a_large_retained_message_comes_again_after_it_was_replaced, 0, 8);
+    tcase_add_loop_test(tests, a_silent_node_keeps_its_order_through_the_changes_of_two_subscriptions, 0, 2);
+    tcase_add_loop_test(tests, a_stalled_node_does_not_stop_a_session_of_another, 0, 3);
     return suite_run("mqtt_outbox", tests);
 }
