@@ -259,7 +259,8 @@ static void on_append(struct stream_replica *r, const struct stream_packet *p)
     }
     for (struct chunk c; rest.len > 0 && !chunk_store_is_full(r->service->store);
          rest = span_of(rest.ptr + c.size, rest.len - c.size)) {
-        if (chunk_decode(rest, &c) != RC_OK || !chunk_data_is_intact(&c) || c.index != m.index + 1) {
+        if (chunk_decode(rest, &c) != RC_OK || !chunk_data_is_intact(&c) || c.index != m.index + 1 ||
+            c.epoch > m.term || c.epoch < m.index_term) {
             log_warning(STREAM_FORMAT ": a chunk arrived damaged and is dropped", STREAM_ARGS(r->stream));
             return;
         }
@@ -287,7 +288,9 @@ static void on_reset(struct stream_replica *r, const struct stream_packet *p)
 
 void replication_receive(struct stream_replica *r, const struct stream_packet *p)
 {
-    const bool is_from_leader = p->head.epoch == r->epoch && p->node == r->leader_node;
+    // No leader has an entry of a later epoch than its own.
+    const bool is_from_leader =
+        p->head.epoch == r->epoch && p->node == r->leader_node && p->head.index_epoch <= r->epoch;
     if (p->head.kind == PACKET_APPEND && is_from_leader) {
         on_append(r, p);
     } else if (p->head.kind == PACKET_RESET && is_from_leader) {
