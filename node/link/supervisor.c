@@ -365,10 +365,15 @@ static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, u
 
 // ---- the lease ----
 
+// The lease is not renewed while no link runs. A link that started on its last moments would fail at once.
 bool links_have_lease(struct links *s)
 {
-    s->wants_lease |= !s->had_lease;
-    return s->had_lease;
+    const bool is_running_out = s->attempts == 0 && links_after(s, LINK_LEASE_MS / 2) > s->lease_until_ns;
+    if (!s->had_lease || is_running_out) {
+        s->wants_lease = true;
+        return false;
+    }
+    return true;
 }
 
 // A read barrier proves that this worker knows every change of owner that was made before it began. The gate
@@ -382,6 +387,10 @@ static void on_renewed(void *ctx, const struct meta_result *r)
     s->is_renewing = false;
     if (r->rc == RC_OK) {
         s->lease_until_ns = s->renewing_since_ns + LINK_LEASE_MS * NS_PER_MS;
+        if (s->had_lease && s->wants_lease) {
+            s->wants_lease = false;
+            make_all_due(s);
+        }
     } else {
         s->renew_at_ns = links_after(s, 0) + retry_shortest_ns(RETRY_FAILED);
     }

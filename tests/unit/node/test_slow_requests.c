@@ -241,6 +241,27 @@ START_TEST(a_shovel_waits_for_an_answer_behind_a_large_delivery)
 }
 END_TEST
 
+// The lease of 5 s from the shovel's last run ends at about the time of some of these starts.
+START_TEST(a_shovel_does_not_start_on_a_lease_that_is_running_out)
+{
+    begin(1);
+    declare(1, "from", "classic");
+    declare(1, "to", "classic");
+    narrow_links(100, 40);
+    const char *shovel = "{\"src-uri\":\"amqp://\",\"src-queue\":\"from\",\"dest-uri\":\"amqp://\","
+                         "\"dest-queue\":\"to\"}";
+    for (uint64_t pause_ms = 3000; pause_ms < 5000; pause_ms += 50) {
+        ck_assert(answer_has(1, world_request("set_parameter", "shovel", "s", shovel, NULL), SUCCESS));
+        wait_ms(1200);
+        ck_assert(answer_has(1, world_request("shovel_status", NULL), "running"));
+        ck_assert(!answer_has(1, world_request("shovel_status", "last_error", NULL), "majority"));
+        ck_assert(answer_has(1, world_request("clear_parameter", "shovel", "s", NULL), SUCCESS));
+        wait_ms(pause_ms);
+    }
+    fixture_end();
+}
+END_TEST
+
 // ---- waiting without polling ----
 
 // Heartbeats and leases still run it.
@@ -301,6 +322,7 @@ int main(void)
     tcase_add_loop_test(tests, a_query_that_stands_still_ends_although_a_batch_is_repeated, 0, 2);
     tcase_add_test(tests, a_quiet_queue_passes_a_flood_on_the_narrow_half_of_a_bridge);
     tcase_add_test(tests, a_shovel_waits_for_an_answer_behind_a_large_delivery);
+    tcase_add_test(tests, a_shovel_does_not_start_on_a_lease_that_is_running_out);
     tcase_add_loop_test(tests, a_worker_rests_while_its_log_is_full, 0, 2);
     tcase_add_test(tests, a_worker_rests_while_a_queue_that_it_asks_has_no_leader);
     return suite_run("slow_requests", tests);
