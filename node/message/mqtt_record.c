@@ -295,6 +295,25 @@ static bool session_is_valid(struct span payload)
            (r.will.len == 0 || (mqtt_will_read(r.will, &user, &will) && mqtt_topic_fits(will.topic)));
 }
 
+static bool read_pin(struct span payload, struct mqtt_retained_head *out)
+{
+    return mqtt_retained_head_read(payload, out) && out->parts_key.len > 0 &&
+           mqtt_text_is_valid(out->parts_key);
+}
+
+// A message that sessions have pinned has a batch of its own, with its head and then its record. It counts as
+// a part of those sessions.
+static bool is_pinned_message(const struct mqtt_batch *b)
+{
+    struct reader r = reader_of(b->records);
+    const struct span first = reader_str32(&r), record = reader_str32(&r);
+    struct mqtt_retained_head head;
+    struct mqtt_message m;
+    return b->kind == MQTT_RETAINED && reader_end(&r) == RC_OK && read_pin(first, &head) &&
+           head.record_bytes == record.len && mqtt_retained_read(record, &m) && mqtt_topic_fits(m.topic) &&
+           span_equal(head.message.topic, m.topic) && span_equal(mqtt_record_vhost(record), b->vhost);
+}
+
 bool mqtt_batch_read(struct span bytes, struct mqtt_batch *out)
 {
     struct reader r = reader_of(bytes);
@@ -304,6 +323,9 @@ bool mqtt_batch_read(struct span bytes, struct mqtt_batch *out)
     out->records = reader_span(&r, reader_left(&r));
     if (r.is_bad || out->kind > MQTT_RETAINED || out->saved_at_ms < 0 || !mqtt_text_is_valid(out->vhost)) {
         return false;
+    }
+    if (is_pinned_message(out)) {
+        return true;
     }
     for (r = reader_of(out->records); !r.is_bad && reader_left(&r) > 0; out->count++) {
         const struct span payload = reader_str32(&r);
@@ -333,6 +355,11 @@ struct span mqtt_batch_restore(const struct mqtt_batch *b, struct span payload, 
         mqtt_retained_put(to, b->vhost, &m);
         return m.topic;
     }
+    struct mqtt_retained_head head;
+    if (b->kind == MQTT_RETAINED && read_pin(payload, &head)) {
+        buf_span_bytes(to, payload);
+        return head.message.topic;
+    }
     struct mqtt_session_record r;
     const bool is_read = mqtt_session_record_read(payload, &r);
     assert(is_read);
@@ -344,8 +371,8 @@ struct span mqtt_batch_restore(const struct mqtt_batch *b, struct span payload, 
     struct reader stored = reader_of(r.outbox);
     for (struct mqtt_owed owed; mqtt_owed_next(&stored, &owed);) {
         owed.until = UINT64_MAX;  // The restored messages have other indexes.
-        if (!mqtt_retained_read(owed.record, &m)) {
-            owed.record.len = 0;  // It is a head, and its parts are not restored under that key.
+        if (!mqtt_retained_read(owed.record, &m) && !read_pin(owed.record, &head)) {
+            owed.record.len = 0;
         }
         mqtt_owed_put(&outbox, &owed);
     }

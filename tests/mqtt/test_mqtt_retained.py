@@ -69,6 +69,29 @@ def test_messages_of_every_size_come_back_from_a_backup_and_a_restart(node, tmp_
             assert retained(client, "saved/#", len(messages)) == messages
 
 
+def test_a_restored_session_is_resent_the_large_messages_that_were_replaced(tmp_path):
+    data = random.Random(2).randbytes
+    sent = {"replaced": data(70_000), "cleared": data(1_300_000), "later": data(1_200_000)}
+    with Cluster(1, env={"WARREN_PROTOCOLS": "mqtt"}) as one, connect(one) as publisher:
+        retain(publisher, sent)
+        for i, topic in enumerate(sent):
+            with connect(one, client_id=f"device{i}", clean=False, session_expiry=3600) as device:
+                device.subscribe(topic, 1)
+                assert device.expect(PUBLISH).payload == sent[topic]
+        retain(publisher, {"replaced": b"new", "cleared": b""})
+        assert one.json("n1", "backup", tmp_path / "backup")["mqtt_records"] == 5
+    with Cluster(1, env={"WARREN_PROTOCOLS": "mqtt"}) as blank:
+        for _ in range(2):
+            assert blank.json("n1", "restore", "--overwrite", tmp_path / "backup")["mqtt_records"] == 5
+        with connect(blank) as client:
+            retain(client, {"later": b"new"})
+            assert retained(client, "#", 2) == {"replaced": b"new", "later": b"new"}
+        for i, payload in enumerate(sent.values()):
+            with connect(blank, client_id=f"device{i}", clean=False, session_expiry=3600) as device:
+                again = device.expect(PUBLISH)
+                assert again.retain and again.payload == payload
+
+
 @pytest.mark.parametrize("topic_filter", ["wide/+/last", "wide/#"])
 def test_many_subscribers_with_a_wide_filter_do_not_stall_the_node(topic_filter):
     with Cluster(1, "warren.workers = 1\n", env={"WARREN_PROTOCOLS": "mqtt"}) as one, ExitStack() as stack:

@@ -111,6 +111,9 @@ void mqtt_page_free(struct mqtt_page *page);  // Also takes NULL, and one that i
 bool mqtt_owed_pins(const struct mqtt_owed *owed, struct mqtt_retained_head *head);
 // Adds the pins of a stored outbox, or takes them away if `sign` is -1.
 void mqtt_pins_count(struct mqtt_service *s, struct mqtt_vhost_records *v, struct span outbox, int sign);
+// Finds the pin with the lowest key above `after`. It fills in what mqtt_page_read_pinned needs.
+bool mqtt_pins_next(const struct mqtt_service *s, struct span vhost, const struct mqtt_key *after,
+                    struct mqtt_retained_head *out);
 // Whether the cluster's level and the limit of sessions allow it.
 bool mqtt_may_pin(const struct mqtt_service *s, struct span record, const struct mqtt_key *key);
 
@@ -156,3 +159,7 @@ typedef bool mqtt_conditions_fn(void *ctx, struct meta_command *command);
 // may be NULL.
 void mqtt_retained_store_large(struct mqtt_service *s, struct span record, mqtt_conditions_fn *conditions,
                                meta_done_fn *done, void *ctx);
+// Stores a record as the parts that restored sessions have pinned, unless they exist. Its topic stays as it
+// is.
+void mqtt_retained_restore_pinned(struct mqtt_service *s, struct span record, struct span parts_key,
+                                  meta_done_fn *done, void *ctx);

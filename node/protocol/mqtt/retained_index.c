@@ -252,6 +252,7 @@ static void note_parts(const struct mqtt_service *s, struct retained_index *inde
     uint8_t *vhost = (uint8_t *)(p + 1), *topic = vhost + record.vhost.len;
     *p = (struct retained_parts){
         .version = change->version,
+        .is_complete = record.is_complete,
         .due_ns = record.is_complete ? 0 : mqtt_now_ns(s) + UNFINISHED_PARTS_MS * NS_PER_MS,
         .generation = index->generation,
         .vhost = span_of(memcpy(vhost, record.vhost.ptr, record.vhost.len), record.vhost.len),

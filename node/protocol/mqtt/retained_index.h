@@ -42,6 +42,7 @@ struct retained_parts {
     uint64_t version;
     uint64_t due_ns;  // From then on it is deleted, unless it is pinned or is its topic's message.
     uint32_t generation;
+    bool is_complete;
     struct span vhost, topic;  // They lie behind this struct.
 };
 

@@ -88,6 +88,23 @@ bool retained_is_pinned(const struct mqtt_service *s, struct span vhost, const s
     return v && map_get_bytes(&v->pins, mqtt_key_span(key));
 }
 
+bool mqtt_pins_next(const struct mqtt_service *s, struct span vhost, const struct mqtt_key *after,
+                    struct mqtt_retained_head *out)
+{
+    const struct mqtt_vhost_records *v = map_get_bytes(&s->store.vhosts, vhost);
+    *out = (struct mqtt_retained_head){0};
+    uint32_t pos = 0;
+    struct span key;
+    for (const struct pin *pin; v && (pin = map_next(&v->pins, &pos, NULL, &key));) {
+        const bool is_lowest = !out->parts_key.ptr || memcmp(key.ptr, out->parts_key.ptr, key.len) < 0;
+        if (is_lowest && memcmp(key.ptr, after->digits, key.len) > 0) {
+            out->parts_key = key;
+            out->record_bytes = pin->bytes;
+        }
+    }
+    return out->parts_key.len > 0;
+}
+
 bool mqtt_may_pin(const struct mqtt_service *s, struct span record, const struct mqtt_key *key)
 {
     const struct span vhost = mqtt_record_vhost(record);

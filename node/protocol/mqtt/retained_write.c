@@ -59,6 +59,7 @@ struct large_write {
     struct mqtt_key key;          // Of the parts.
     uint32_t parts;               // Those that were submitted.
     uint32_t completions;         // The same for the last command.
+    bool is_only_pinned;          // It does not become the message of its topic.
     mqtt_conditions_fn *conditions;
     meta_done_fn *done;
     void *ctx;
@@ -116,11 +117,13 @@ static void add_part(struct large_write *w, struct meta_command *command)
 
 static void add_completion(struct large_write *w, struct meta_command *command)
 {
-    struct buf head = {0};
-    mqtt_retained_head_put(&head, buf_span(&w->record), &w->message, mqtt_key_span(&w->key));
-    mqtt_retained_store(command, w->message.topic, buf_span(&head));
+    if (!w->is_only_pinned) {
+        struct buf head = {0};
+        mqtt_retained_head_put(&head, buf_span(&w->record), &w->message, mqtt_key_span(&w->key));
+        mqtt_retained_store(command, w->message.topic, buf_span(&head));
+        buf_deinit(&head);
+    }
     put_progress(w, command, true);
-    buf_deinit(&head);
     w->completions++;
 }
 
@@ -165,20 +168,42 @@ static void write_next(void *ctx, const struct meta_result *last)
     mqtt_store_submit(w->service, &command, write_next, w);
 }
 
-void mqtt_retained_store_large(struct mqtt_service *s, struct span record, mqtt_conditions_fn *conditions,
-                               meta_done_fn *done, void *ctx)
+static void begin_write(const struct large_write *plan, struct span record)
 {
     struct large_write *w = mem_alloc(sizeof(*w));
-    uint8_t random[16];
-    s->shared->random(random, sizeof(random));
-    *w = (struct large_write){.service = s,
-                              .key = mqtt_key_for(span_str(""), span_of(random, sizeof(random))),
-                              .conditions = conditions,
-                              .done = done,
-                              .ctx = ctx};
+    *w = *plan;
     buf_span_bytes(&w->record, record);
-    budget_charge(s->shared->budget, BUDGET_PUBLISHES, record.len);
+    budget_charge(w->service->shared->budget, BUDGET_PUBLISHES, record.len);
     const bool is_read = mqtt_retained_read(buf_span(&w->record), &w->message);
     assert(is_read);
     write_next(w, &(struct meta_result){.rc = RC_OK});
+}
+
+void mqtt_retained_store_large(struct mqtt_service *s, struct span record, mqtt_conditions_fn *conditions,
+                               meta_done_fn *done, void *ctx)
+{
+    uint8_t random[16];
+    s->shared->random(random, sizeof(random));
+    const struct large_write plan = {.service = s,
+                                     .key = mqtt_key_for(span_str(""), span_of(random, sizeof(random))),
+                                     .conditions = conditions,
+                                     .done = done,
+                                     .ctx = ctx};
+    begin_write(&plan, record);
+}
+
+void mqtt_retained_restore_pinned(struct mqtt_service *s, struct span record, struct span parts_key,
+                                  meta_done_fn *done, void *ctx)
+{
+    struct retained_index *index = retained_lock(s);
+    const struct retained_parts *parts = map_get_bytes(&index->parts, parts_key);
+    const bool exists = parts && parts->is_complete;
+    retained_unlock(index);
+    if (exists) {
+        done(ctx, &(struct meta_result){.rc = RC_OK});
+        return;
+    }
+    struct large_write plan = {.service = s, .is_only_pinned = true, .done = done, .ctx = ctx};
+    memcpy(plan.key.digits, parts_key.ptr, sizeof(plan.key));
+    begin_write(&plan, record);
 }

@@ -3,7 +3,8 @@
 //
 // The node keeps nothing between two requests of a backup. Retained messages come first, so that a restored
 // will can replace one. Their cursor is "t" and the last topic. Sessions are divided into parts by a hash of
-// their keys, and their cursor names the kind, the next part and the number of parts.
+// their keys, and their cursor names the kind, the next part and the number of parts. The messages that
+// they have pinned come last, since parts without a pin are deleted. Their cursor is "p" and the last key.
 #include "metastore/result_text.h"
 #include "node/base/feature.h"
 #include "node/base/slice.h"
@@ -42,7 +43,7 @@ static json_t *next_cursor(const struct position *at)
     if (at->part + 1 < at->parts) {
         return json_sprintf("%" PRIu64 ":%" PRIu64 ":%" PRIu64, at->kind, at->part + 1, at->parts);
     }
-    return NULL;
+    return json_string("p");
 }
 
 static void answer_saved(void *ctx)
@@ -69,6 +70,24 @@ struct saving_retained {
     struct buf batch;
 };
 
+static struct saving_retained *begin_page(struct mgmt_request *r, struct span vhost)
+{
+    const struct mqtt_batch head = {
+        .vhost = vhost, .kind = MQTT_RETAINED, .saved_at_ms = mqtt_time_ms(request_protocol(r, "mqtt"))};
+    struct saving_retained *s = mem_alloc(sizeof(*s));
+    *s = (struct saving_retained){.request = r};
+    mqtt_batch_put_head(&s->batch, &head);
+    return s;
+}
+
+static void end_page(struct saving_retained *s, json_t *answer)
+{
+    mgmt_answer(s->request, answer);
+    mqtt_page_free(s->page);
+    buf_deinit(&s->batch);
+    free(s);
+}
+
 static void answer_page(void *ctx)
 {
     struct saving_retained *s = ctx;
@@ -85,22 +104,15 @@ static void answer_page(void *ctx)
                          : json_sprintf("%d:0:0", MQTT_SESSIONS);
     json_t *answer = backup_batch_answer(count > 0 ? buf_span(&s->batch) : span_str(""), count, cursor);
     json_object_set_new(answer, "has_large", json_boolean(has_large));
-    mgmt_answer(s->request, answer);
-    mqtt_page_free(s->page);
-    buf_deinit(&s->batch);
-    free(s);
+    end_page(s, answer);
 }
 
 static void backup_retained(struct mgmt_request *r, struct span after)
 {
     struct mqtt_service *service = request_protocol(r, "mqtt");
-    const struct mqtt_batch head = {.vhost = span_str(broker_vhost_info(request_vhost(r))->name),
-                                    .kind = MQTT_RETAINED,
-                                    .saved_at_ms = mqtt_time_ms(service)};
-    struct saving_retained *s = mem_alloc(sizeof(*s));
-    *s = (struct saving_retained){.request = r};
-    mqtt_batch_put_head(&s->batch, &head);
-    s->page = mqtt_page_read(service, &(struct mqtt_page_query){.vhost = head.vhost,
+    const struct span vhost = span_str(broker_vhost_info(request_vhost(r))->name);
+    struct saving_retained *s = begin_page(r, vhost);
+    s->page = mqtt_page_read(service, &(struct mqtt_page_query){.vhost = vhost,
                                                                 .after = after,
                                                                 .until = UINT64_MAX,
                                                                 .count_max = UINT32_MAX,
@@ -112,11 +124,52 @@ static void backup_retained(struct mgmt_request *r, struct span after)
     }
 }
 
+// The page is empty if the message has not been sent yet, or has just been acknowledged.
+static void answer_pinned(void *ctx)
+{
+    struct saving_retained *s = ctx;
+    const struct span key = mqtt_key_span(&s->page->parts_key);
+    struct reader r = reader_of(buf_span(&s->page->items));
+    struct mqtt_page_item item;
+    struct mqtt_message m;
+    if (mqtt_page_next(&r, &item) && mqtt_retained_read(item.record, &m)) {
+        struct buf head = {0};
+        mqtt_retained_head_put(&head, item.record, &m, key);
+        buf_str32(&s->batch, buf_span(&head));
+        buf_str32(&s->batch, item.record);
+        buf_deinit(&head);
+    } else {
+        s->batch.len = 0;
+    }
+    json_t *cursor = json_sprintf("p%.*s", (int)key.len, (const char *)key.ptr);
+    end_page(s, backup_batch_answer(buf_span(&s->batch), 0, cursor));
+}
+
+static void backup_pinned(struct mgmt_request *r, struct span last_key)
+{
+    struct mqtt_service *service = request_protocol(r, "mqtt");
+    const struct span vhost = span_str(broker_vhost_info(request_vhost(r))->name);
+    struct mqtt_key after = {0};
+    memcpy(after.digits, last_key.ptr, min_u64(last_key.len, sizeof(after)));
+    struct mqtt_retained_head head;
+    if (!mqtt_pins_next(service, vhost, &after, &head)) {
+        mgmt_answer(r, backup_batch_answer(span_str(""), 0, NULL));
+        return;
+    }
+    struct saving_retained *s = begin_page(r, vhost);
+    s->page =
+        mqtt_page_read_pinned(service, &head, &(struct mqtt_page_query){.ready = answer_pinned, .ctx = s});
+}
+
 static void backup_mqtt(struct mgmt_request *r)
 {
     const char *cursor = request_arg(r, 0) ? request_arg(r, 0) : "t";
     if (cursor[0] == 't') {
         backup_retained(r, span_str(cursor + 1));
+        return;
+    }
+    if (cursor[0] == 'p') {
+        backup_pinned(r, span_str(cursor + 1));
         return;
     }
     struct position at;
@@ -177,14 +230,39 @@ static bool exists(const struct restoring *s, struct span name, const struct mqt
     return mqtt_store_find(s->service, s->batch.vhost, s->batch.kind, key) != NULL;
 }
 
-static bool has_large_record(struct span records)
+static bool is_head(struct span record, struct mqtt_retained_head *head)
 {
-    for (struct reader r = reader_of(records); reader_left(&r) > 0;) {
-        if (reader_str32(&r).len > META_PAYLOAD_MAX) {
+    return mqtt_retained_head_read(record, head) && head->parts_key.len > 0;
+}
+
+static bool has_pin(const struct mqtt_batch *b, struct span record)
+{
+    struct mqtt_retained_head head;
+    struct mqtt_session_record session;
+    if (b->kind != MQTT_SESSIONS || !mqtt_session_record_read(record, &session)) {
+        return is_head(record, &head);
+    }
+    struct reader r = reader_of(session.outbox);
+    for (struct mqtt_owed owed; mqtt_owed_next(&r, &owed);) {
+        if (mqtt_owed_pins(&owed, &head)) {
             return true;
         }
     }
     return false;
+}
+
+static enum feature feature_for(const struct mqtt_batch *b)
+{
+    for (struct reader r = reader_of(b->records); reader_left(&r) > 0;) {
+        const struct span record = reader_str32(&r);
+        if (has_pin(b, record)) {
+            return FEATURE_MQTT_OUTBOX;
+        }
+        if (record.len > META_PAYLOAD_MAX) {
+            return FEATURE_MQTT_LARGE_RETAINED;
+        }
+    }
+    return FEATURE_MQTT;
 }
 
 static void restore_some(void *ctx)
@@ -233,6 +311,21 @@ static void restore_some(void *ctx)
     }
 }
 
+static void restore_batch(struct restoring *s)
+{
+    struct reader r = s->rest;
+    struct mqtt_retained_head head;
+    if (s->batch.kind != MQTT_RETAINED || !is_head(reader_str32(&r), &head)) {
+        restore_some(s);
+        return;
+    }
+    struct buf record = {0};
+    mqtt_batch_restore(&s->batch, reader_str32(&r), mqtt_time_ms(s->service), &record);
+    s->rest = r;
+    mqtt_retained_restore_pinned(s->service, buf_span(&record), head.parts_key, on_restored, s);
+    buf_deinit(&record);
+}
+
 // The limits on retained messages and sessions apply only to what arrives afterwards.
 static void restore_mqtt(struct mgmt_request *r)
 {
@@ -241,16 +334,14 @@ static void restore_mqtt(struct mgmt_request *r)
     if (!mqtt_batch_read(json_attachment(r->request), &batch) ||
         !span_equal(batch.vhost, span_str(broker_vhost_info(request_vhost(r))->name))) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the batch is malformed, or is for another vhost");
-    } else if (!feature_is_enabled(has_large_record(batch.records) ? FEATURE_MQTT_LARGE_RETAINED
-                                                                   : FEATURE_MQTT,
-                                   session_service_level(service->sessions))) {
+    } else if (!feature_is_enabled(feature_for(&batch), session_service_level(service->sessions))) {
         mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE,
                   "they cannot be restored until every node of the cluster runs this version of Warren");
     } else {
         struct restoring *s = mem_alloc(sizeof(*s));
         *s = (struct restoring){
             .request = r, .service = service, .batch = batch, .rest = reader_of(batch.records)};
-        restore_some(s);
+        restore_batch(s);
     }
 }
 
