@@ -109,6 +109,7 @@ static struct backlog *open_one(struct mqtt_client *c, enum mqtt_way way)
         mqtt_outbox_add(o, &b->entry, MQTT_BACKLOG);
     }
     move(o, b, OPEN);
+    o->flush_index = 0;
     b->position = UINT64_MAX;
     b->end = b->stored_end = INT64_MAX;
     mqtt_deliveries_pause(c);
@@ -190,6 +191,10 @@ static void flush_closed(struct mqtt_outbox *o)
         is_needed |= is_closed;
     }
     if (is_needed) {
+        if (o->flush_index == 0) {
+            o->flush_index = metastore_seen(c->service->metastore, c->service->shared->cluster.worker);
+        }
+        request.index = o->flush_index;
         o->awaits_silent = false;
         mqtt_peers_flush(c, &o->flush, &request);
     }
@@ -318,6 +323,7 @@ void mqtt_backlogs_close_then(struct mqtt_client *c, mqtt_step_fn *step)
     for (enum mqtt_way way = 0; way < MQTT_WAYS; way++) {
         move_all(c->outbox, way, OPEN, CLOSED);
     }
+    c->outbox->flush_index = 0;
     c->request->open_ways = 0;
     c->request->led_at_ns = mqtt_now_ns(c->service);
     mqtt_block(c, step);

@@ -5,6 +5,10 @@
 // precede the later ones of their own publishers, and those come through the same node. So its flush is put
 // off until it is heard again, or until one of its messages comes by another way. The former way then gets
 // another backlog.
+//
+// A node whose metadata stands still answers a flush, but goes on routing as before. So it stays late, and
+// each of its messages in another queue waits for a flush, until one shows that it has the change. Direct
+// messages tell that themselves.
 #include "node/protocol/mqtt/outbox.h"
 #include "node/queue/queue_slow.h"
 
@@ -48,14 +52,26 @@ static void add_ways(struct mqtt_outbox *o, unsigned ways)
 
 static void add_backlogs(struct mqtt_outbox *o)
 {
+    const uint64_t index = o->flush_index;  // A slow node might never reach the latest one.
     add_ways(o, o->oldest_ways);
     add_ways(o, o->late_ways & ~o->oldest_ways);
+    o->flush_index = index;
     o->holds_direct = true;
     forget(o);
     mqtt_schedule(o->client);
 }
 
-void mqtt_late_watch(struct mqtt_outbox *o)
+static bool may_be_back(const struct mqtt_outbox *o, uint32_t node, bool is_request)
+{
+    const struct mqtt_service *s = o->client->service;
+    if (!mqtt_node_is_awaited(s, node, false)) {
+        return mqtt_node_has_ended(s, node);  // It may have been back for a moment.
+    }
+    const uint64_t lacked = mqtt_index_of(&o->late_nodes, node);
+    return is_request || lacked == MQTT_NO_ANSWER || mqtt_index_of(&s->peers.indexes, node) >= lacked;
+}
+
+static void watch(struct mqtt_outbox *o, bool is_request)
 {
     const struct mqtt_client *c = o->client;
     if (o->late_ways == 0 || (c->request && c->request->open_ways != 0)) {
@@ -64,9 +80,7 @@ void mqtt_late_watch(struct mqtt_outbox *o)
     bool is_back = false;
     uint64_t node;
     for (uint32_t pos = 0; map_next(&o->late_nodes, &pos, &node, NULL);) {
-        // One that has ended may have been back for a moment.
-        is_back |= mqtt_node_is_awaited(c->service, (uint32_t)node, false) ||
-                   mqtt_node_has_ended(c->service, (uint32_t)node);
+        is_back |= may_be_back(o, (uint32_t)node, is_request);
     }
     if (is_back) {
         add_backlogs(o);
@@ -76,13 +90,28 @@ void mqtt_late_watch(struct mqtt_outbox *o)
     }
 }
 
+void mqtt_late_watch(struct mqtt_outbox *o)
+{
+    watch(o, false);
+}
+
+void mqtt_late_note_request(struct mqtt_outbox *o)
+{
+    watch(o, true);
+}
+
 // A node can reach the queue's leader before it reaches this one.
 void mqtt_late_note_message(struct mqtt_outbox *o, enum mqtt_way way, uint32_t origin_node)
 {
     mqtt_late_watch(o);
+    if (o->checked_ways & MQTT_WAY(way)) {
+        o->checked_ways &= ~MQTT_WAY(way);
+        return;
+    }
     if (o->entries_count == 0 && (o->late_ways & ~MQTT_WAY(way)) && map_get(&o->late_nodes, origin_node) &&
         mqtt_node_is_awaited(o->client->service, origin_node, true)) {
         o->awaits_silent = true;
+        o->checked_ways |= MQTT_WAY(way);
         add_backlogs(o);
     }
 }

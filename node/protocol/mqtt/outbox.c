@@ -218,6 +218,7 @@ void mqtt_outbox_forget_source(struct mqtt_source *source)
         return;
     }
     o->passed[source->way] -= source->unsettled;
+    o->checked_ways &= ~MQTT_WAY(source->way);
     while (o->early_count[source->way] > 0) {
         struct early *e = take_early(o, source->way);
         mqtt_source_give_back(source, e->message.number);

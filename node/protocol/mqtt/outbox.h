@@ -50,13 +50,15 @@ struct mqtt_outbox {
     uint64_t positions[MQTT_SESSION_QUEUES];  // The highest that have had their turn.
     struct mqtt_round flush;
     unsigned changed_ways;  // Topics have left them since they were last flushed.
+    uint64_t flush_index;   // Of the metadata with the last change, or 0 until its flush begins.
     uint64_t direct_mark;   // For mqtt_direct_has_reached, from the end of the last flush.
 
     // late.c
-    struct map late_nodes;  // By id. They have not answered a flush,
+    struct map late_nodes;  // As mqtt_flush_request.passed_over. They have missed a change,
     unsigned late_ways;     // and may have messages for these. It is 0 if there are none.
     unsigned oldest_ways;   // Those of them that the first change has left.
     bool awaits_silent;     // For the next flush.
+    unsigned checked_ways;  // A flush has begun since their early message came.
 
     // resend.c
     struct list unacknowledged;  // Retained messages that this connection has sent.
@@ -138,8 +140,9 @@ void mqtt_backlog_free(struct mqtt_outbox *o, struct mqtt_entry *e);
 bool mqtt_node_is_awaited(const struct mqtt_service *s, uint32_t node, bool awaits_silent);
 // A flush has ended, and has added the nodes that it passed over to `late_nodes`.
 void mqtt_late_note_flush(struct mqtt_outbox *o, unsigned changed_ways);
-// These two add backlogs if such a node is back. One of them precedes every live message and every request.
+// These three add backlogs if such a node is back. One of them precedes every live message and every request.
 void mqtt_late_watch(struct mqtt_outbox *o);
+void mqtt_late_note_request(struct mqtt_outbox *o);
 void mqtt_late_note_message(struct mqtt_outbox *o, enum mqtt_way way, uint32_t origin_node);
 void mqtt_late_put(const struct mqtt_outbox *o, struct buf *to);
 

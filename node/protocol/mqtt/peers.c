@@ -15,7 +15,7 @@ enum {
 struct mqtt_flush {
     struct mqtt_flush_request request;
     Cluster__CourierHead head;
-    struct map answered;  // By node id.
+    struct map answered;  // Node id -> the first index of the metadata that its flush has not covered.
 };
 
 struct visit {
@@ -33,11 +33,17 @@ static uint64_t after_ms(const struct mqtt_service *s, uint64_t ms)
     return mqtt_now_ns(s) + ms * NS_PER_MS;
 }
 
+static void set_index(struct map *indexes, uint32_t node, uint64_t index)
+{
+    map_put(indexes, node, (void *)(uintptr_t)index);  // NOLINT(performance-no-int-to-ptr)
+}
+
 void mqtt_peers_init(struct mqtt_service *s)
 {
     struct mqtt_peers *p = &s->peers;
     map_init_u64(&p->interested);
     map_init_u64(&p->rounds);
+    map_init_u64(&p->indexes);
     map_init_u64(&p->greeted);
     list_init(&p->by_age);
     list_init(&p->held);
@@ -234,7 +240,7 @@ void mqtt_peers_flush(struct mqtt_client *c, struct mqtt_round *round,
     struct broadcast b = broadcast_of(s, CLUSTER__COURIER_KIND__MQTT_FLUSH);
     // A visit can outlast a restart of this node, after which the counter begins anew.
     b.head.token = hash_u64(hash_u64(c->nonce) + ++s->peers.tokens) | UINT64_C(1) << 63;
-    b.head.index = metastore_seen(s->metastore, s->shared->cluster.worker);
+    b.head.index = request->index;
     b.head.value = request->groups[0];
     b.head.report = request->groups[1];
     round_start(&b, round, request->done);
@@ -267,8 +273,9 @@ static void note_if_passed_over(void *ctx, const struct broker_node *n)
 {
     const struct flush_check *check = ctx;
     const struct mqtt_flush *f = check->round->flush;
-    if (!map_get(&f->answered, n->node_id) && !mqtt_node_has_ended(check->service, n->node_id)) {
-        map_put(f->request.passed_over, n->node_id, check->service);
+    const uint64_t lacked = mqtt_index_of(&f->answered, n->node_id);
+    if (lacked <= f->request.index && !mqtt_node_has_ended(check->service, n->node_id)) {
+        set_index(f->request.passed_over, n->node_id, lacked != 0 ? lacked : MQTT_NO_ANSWER);
     }
 }
 
@@ -311,10 +318,10 @@ static void watch_nodes(struct mqtt_service *s)
 
 // ---- answers and deadlines ----
 
-static void round_note_answer(struct mqtt_service *s, struct mqtt_round *round, uint32_t node)
+static void round_note_answer(struct mqtt_service *s, struct mqtt_round *round, uint32_t node, uint64_t index)
 {
     if (round->flush) {
-        map_put(&round->flush->answered, node, round);
+        set_index(&round->flush->answered, node, min_u64(index, round->flush->request.index) + 1);
         end_if_flushed(s, round, false);
     } else if (--round->unanswered == 0) {
         round_end(s, round);
@@ -454,30 +461,33 @@ static void welcome(struct mqtt_service *s, uint32_t node)
     announce(s, &p->welcome, on_welcomed);
 }
 
-// The direct messages have been sent earlier in the turn.
+// The direct messages have been sent earlier in the turn. The answer has the lowest index of all workers, so
+// only the first of them waits for metadata that stands still.
 static bool has_flushed(struct mqtt_service *s, struct visit *v)
 {
     struct queue_service *queues = s->shared->queues;
     if (!v->is_flushing) {
         v->is_flushing = true;
+        v->head.index = min_u64(v->head.index, metastore_seen(s->metastore, s->shared->cluster.worker));
         queue_flush_init(&v->flushes[0], queues, v->head.value);
         queue_flush_init(&v->flushes[1], queues, v->head.report);
     }
     return queue_flush_is_done(&v->flushes[0], queues) && queue_flush_is_done(&v->flushes[1], queues);
 }
 
-// The worker then routes by the bindings that it knows, and may not learn of later ones for a long time.
-static bool has_given_up_on_metadata(struct mqtt_service *s)
+// The worker may then not learn of later bindings for a long time.
+static bool has_failed_barrier(struct mqtt_service *s)
 {
     struct gate *gate = mqtt_gate(s);
-    return gate_has_passed(gate, gate_enter(gate)) && gate_trouble(gate) != RC_OK;
+    gate_enter(gate);
+    return gate->timeouts > 0 || gate_trouble(gate) != RC_OK;
 }
 
 static bool must_wait(struct mqtt_service *s, struct visit *v)
 {
     const bool is_behind = metastore_seen(s->metastore, s->shared->cluster.worker) < v->head.index;
     if (v->head.kind == CLUSTER__COURIER_KIND__MQTT_FLUSH) {
-        return (is_behind && !has_given_up_on_metadata(s)) || !has_flushed(s, v);
+        return (is_behind && !has_failed_barrier(s)) || !has_flushed(s, v);
     }
     if (v->head.kind != CLUSTER__COURIER_KIND__MQTT_CLAIM) {
         return is_behind;
@@ -590,11 +600,14 @@ void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead
 {
     struct mqtt_service *s = service;
     if (head->kind == CLUSTER__COURIER_KIND__MQTT_MESSAGES) {
+        if (head->index > mqtt_index_of(&s->peers.indexes, node)) {
+            set_index(&s->peers.indexes, node, head->index);
+        }
         mqtt_direct_receive(s, payload);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_ANSWER) {
         struct mqtt_round *round = map_get(&s->peers.rounds, head->token);
         if (round) {
-            round_note_answer(s, round, node);
+            round_note_answer(s, round, node, head->index);
         }
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_FILTERS_WANTED) {
         send_filters(s, head);
@@ -612,6 +625,7 @@ void mqtt_peer_flush(struct mqtt_service *s, struct mqtt_peer *peer)
 {
     Cluster__CourierHead head = CLUSTER__COURIER_HEAD__INIT;
     head.kind = CLUSTER__COURIER_KIND__MQTT_MESSAGES;
+    head.index = metastore_seen(s->metastore, s->shared->cluster.worker);
     if (peer->messages_count > 0 &&
         !session_relay_send(s->sessions, peer->node_id, peer->worker, &head, &peer->messages)) {
         s->counters[MQTT_COUNT_DROPPED] += peer->messages_count;

@@ -41,6 +41,7 @@ struct mqtt_peer {
 struct mqtt_peers {
     struct map interested;  // Node id and worker -> struct mqtt_peer
     struct map rounds;      // Token -> struct mqtt_round
+    struct map indexes;     // Node id -> the highest index of the metadata that its direct messages have had.
     struct list by_age;     // The same rounds, oldest first.
     struct list held;       // Packets that cannot go on to the next worker yet.
     uint32_t flushing;      // Those of them that are flushes.
@@ -67,10 +68,20 @@ void mqtt_peers_claim(struct mqtt_client *c);
 // Only waits for the wills of that id.
 void mqtt_peers_await_wills(struct mqtt_client *c);
 
+// For maps from a node's id to an index of the metadata store. A node that is not in one has 0.
+#define MQTT_NO_ANSWER UINT64_MAX
+static inline uint64_t mqtt_index_of(const struct map *indexes, uint64_t node)
+{
+    return (uintptr_t)map_get(indexes, node);
+}
+
 struct mqtt_flush_request {
-    uint64_t groups[2];       // Of queues. Either may be 0.
-    bool awaits_silent;       // A node is passed over only when it is down, and not as soon as it is silent.
-    struct map *passed_over;  // In the end it gets the ids of those that may still be running.
+    uint64_t groups[2];  // Of queues. Either may be 0.
+    bool awaits_silent;  // A node is passed over only when it is down, and not as soon as it is silent.
+    uint64_t index;      // Of the metadata store. It includes the change.
+    // In the end it gets the ids of the nodes that may still route as before. Each has the first index that
+    // it lacks, or MQTT_NO_ANSWER.
+    struct map *passed_over;
     void (*done)(struct mqtt_round *round);
 };
 // Waits for the messages that any worker has routed to this one, or to those queues. It asks again for as

@@ -513,7 +513,7 @@ void mqtt_handle_filters(struct mqtt_client *c)
     r->terms.id = mqtt_properties_number(r->packet.properties, MQTT_SUBSCRIPTION_ID, 0);
     mqtt_old_copies_end(c);
     if (c->outbox) {
-        mqtt_late_watch(c->outbox);
+        mqtt_late_note_request(c->outbox);
         mqtt_backlogs_close_then(c, next_filter);  // They must have an end before the routing changes again.
     } else {
         next_filter(c);

@@ -487,13 +487,51 @@ START_TEST(a_stalled_node_does_not_stop_a_session_of_another)
     }
     mqtt_add_subscribe(hub, "a", 1);
     mqtt_send(hub);
-    wait_ms(_i < 2 ? 15000 : 25000);  // The gates of the two workers give up one after the other.
+    wait_ms(_i < 2 ? 15000 : 4000);
     expect_numbers(hub, 0, 1);
     const uint64_t asked_at = now_ms();
     subscribe(hub, "a", MQTT_OPTION_RETAINED_NEVER);
     ck_assert_uint_lt(now_ms() - asked_at, 100);
     publish_numbers(publisher, "a", 1, 5, 1);
     expect_numbers(hub, 1, 5);
+    fixture_end();
+}
+END_TEST
+
+// The node goes on routing by the old binding. The bits of _i choose the first QoS and a reconnect. With 4,
+// the topic goes from a queue to a subscription without one.
+START_TEST(a_node_whose_metadata_stands_still_keeps_its_order_through_a_change_of_the_qos)
+{
+    const bool is_direct = _i == 4;
+    const uint8_t qos = is_direct || (_i & 1);
+    const char *former_queue = qos == 0 ? QUEUE_0 : QUEUE_1;
+    begin(false);
+    struct peer *hub = mqtt_open_subscriber((struct login){2, "hub", .is_lasting = !is_direct}, "a", qos);
+    struct peer *publisher = mqtt_open((struct login){.node = 3});
+    subscribe(hub, is_direct ? "+" : "z", !qos);
+    run_verb("pause_queue", former_queue, NULL);
+    const uint64_t stalled_at = now_ms();
+    ck_assert(world_stall_thread(fixture.world, 3, "meta", 40000 * SIM_MS));
+    if (is_direct) {
+        mqtt_add_unsubscribe(hub, "a");
+    } else {
+        mqtt_add_subscribe(hub, "a", !qos);
+    }
+    mqtt_send(hub);
+    wait_ms(20000);
+    publish_numbers(publisher, "z", 0, 200, 0);
+    wait_ms(1000);
+    expect_numbers(hub, 0, 200);
+    if (_i & 2) {
+        hub = open_hub(1, 0);
+        wait_ms(500);
+    }
+    publish_numbers(publisher, "a", 5, 10, 1);
+    ck_assert_uint_lt(now_ms() - stalled_at, 40000);
+    wait_ms(25000);
+    publish_numbers(publisher, "a", 10, 15, 1);
+    run_verb("resume_queue", former_queue, NULL);
+    expect_numbers(hub, 5, 15);
     fixture_end();
 }
 END_TEST
@@ -721,5 +759,7 @@ int main(void)
     tcase_add_loop_test(tests, a_large_retained_message_comes_again_after_it_was_replaced, 0, 8);
     tcase_add_loop_test(tests, a_silent_node_keeps_its_order_through_the_changes_of_two_subscriptions, 0, 2);
     tcase_add_loop_test(tests, a_stalled_node_does_not_stop_a_session_of_another, 0, 3);
+    tcase_add_loop_test(tests, a_node_whose_metadata_stands_still_keeps_its_order_through_a_change_of_the_qos,
+                        0, 5);
     return suite_run("mqtt_outbox", tests);
 }
