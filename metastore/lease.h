@@ -35,8 +35,9 @@ struct lease_holder {
     uint64_t stamp;           // Of the latest report. It is a monotonic time, and rises with each report.
     uint64_t returned_stamp;  // No grant with a stamp up to this is used any more.
     uint64_t pending_stamp,
-        pending_index;       // A grant whose index a worker has yet to see. The stamp is 0 if none.
-    uint64_t waiting_until;  // Until then, the leader is asked to announce visible changes at once.
+        pending_index;               // A grant whose index a worker has yet to see. The stamp is 0 if none.
+    uint64_t waiting_until;          // Until then, the leader is asked to announce visible changes at once.
+    uint64_t timed_index, timed_at;  // What worker 0 had seen at that time. The others are timed with it.
     bool is_report_due;
     struct {
         uint64_t term, seen;

@@ -17,6 +17,18 @@ static void give_back(struct metastore *m)
     m->holder.pending_stamp = 0;
 }
 
+// Whether a worker is a whole round behind the first. The leader compares a node with the majority, so it
+// bars nobody if most nodes have such a worker, and answers would wait for the end of their leases.
+static bool has_late_worker(struct metastore *m, uint64_t seen, uint64_t now)
+{
+    struct lease_holder *h = &m->holder;
+    if (seen >= h->timed_index) {
+        h->timed_index = atomic_load(&m->workers[0].shared_seen);
+        h->timed_at = now;
+    }
+    return now >= h->timed_at + LEASE_ROUND_NS;
+}
+
 static void use_pending_grant(struct metastore *m, uint64_t seen)
 {
     struct lease_holder *h = &m->holder;
@@ -147,6 +159,9 @@ uint64_t lease_turn(struct metastore *m, const struct consensus_status *status, 
         const uint64_t seen = current_seen_by_all(m);
         if (!atomic_load(&m->shared_sees_majority)) {
             give_back(m);  // The others may take this process for ended (lease_leader.c).
+        }
+        if (has_late_worker(m, seen, now)) {
+            give_back(m);
         }
         report_news(m, status, seen, now);
         due = lease_leader_turn(m, status, now);
