@@ -225,7 +225,7 @@ static void write_default(struct broker *b, const struct broker_vhost *v)
                                      .fields = &r.base,
                                      .mask = RECORD_FIELD(DEFAULT_FIELD),
                                      .how = PUT_EXISTING,
-                                     .feature = compatibility_feature(b->config.compatibility),
+                                     .feature = (uint8_t)compatibility_feature(b->config.compatibility),
                                      .extend = policies_extend_edit};
     b->compatibility->writes++;
     record_edit(b, &edit, on_written, b);
