@@ -111,6 +111,7 @@ void mqtt_page_free(struct mqtt_page *page);  // Also takes NULL, and one that i
 bool mqtt_owed_pins(const struct mqtt_owed *owed, struct mqtt_retained_head *head);
 // Adds the pins of a stored outbox, or takes them away if `sign` is -1.
 void mqtt_pins_count(struct mqtt_service *s, struct mqtt_vhost_records *v, struct span outbox, int sign);
+bool mqtt_has_pins(const struct mqtt_service *s);  // In any vhost.
 // Finds the pin with the lowest key above `after`. It fills in what mqtt_page_read_pinned needs.
 bool mqtt_pins_next(const struct mqtt_service *s, struct span vhost, const struct mqtt_key *after,
                     struct mqtt_retained_head *out);

@@ -21,7 +21,7 @@ struct backup {
     bool is_last_cut;
     json_t *outside_cut;         // The queues that were saved as of a later moment.
     bool has_mqtt;               // The node knows the requests for it.
-    bool *is_newest;             // The file needs the newest version. This outlasts the attempt.
+    uint32_t *version;           // The one that the file needs. This outlasts the attempt.
     json_int_t paused_until_ms;  // Of the queue that was read last, as in struct queue_info.
     uint64_t damaged;            // Messages that their queues could not read.
 };
@@ -51,10 +51,10 @@ static bool write_batch(struct backup *b, json_t *queue, json_t *answer, bool is
     return is_written;
 }
 
-// What needs the newer version of the file has come after the version was written.
-static json_t *start_again_for(struct backup *b, const char *what)
+// What needs a newer version of the file has come after the version was written.
+static json_t *start_again_for(struct backup *b, uint32_t version, const char *what)
 {
-    *b->is_newest = true;
+    *b->version = version;
     json_t *error = cli_error(
         EXIT_TEMPFAIL, "the output is not a complete backup; run the command again: %s meanwhile", what);
     json_object_set_new(error, "is_cut_lost", json_boolean(!b->file.is_piped));
@@ -67,8 +67,8 @@ static json_t *save_pause(struct backup *b, json_t *queue)
     if (b->paused_until_ms == 0) {
         return NULL;
     }
-    if (!*b->is_newest) {
-        return start_again_for(b, "a queue was paused");
+    if (*b->version < BACKUP_LARGE_VERSION) {
+        return start_again_for(b, BACKUP_LARGE_VERSION, "a queue was paused");
     }
     json_t *pause = backup_name(queue, NULL);
     json_object_set_new(pause, "paused_until", json_integer(b->paused_until_ms));
@@ -175,8 +175,10 @@ static json_t *save_mqtt(struct backup *b, json_t *vhost)
         const struct span batch = json_attachment(answer);
         if (!backup_is_ok(answer) && !backup_is_not_found(answer)) {
             error = backup_queue_error(failed, vhost, json_incref(answer));
-        } else if (json_is_true(json_object_get(answer, "has_large")) && !*b->is_newest) {
-            error = start_again_for(b, "a retained message above 1 MiB was stored");
+        } else if (json_is_true(json_object_get(answer, "has_large")) && *b->version < BACKUP_LARGE_VERSION) {
+            error = start_again_for(b, BACKUP_LARGE_VERSION, "a retained message above 1 MiB was stored");
+        } else if (json_is_true(json_object_get(answer, "has_pins")) && *b->version < BACKUP_PINS_VERSION) {
+            error = start_again_for(b, BACKUP_PINS_VERSION, "a session kept a large retained message");
         } else if (batch.len > 0 && !backup_file_write(&b->file, BACKUP_MQTT, batch)) {
             error = backup_file_error(&b->file, failed);
         }
@@ -258,9 +260,9 @@ static json_t *save(struct backup *b, json_t *definitions, json_int_t left_out)
 }
 
 // Returns the command's answer, or one for which backup_is_cut_lost holds.
-static json_t *attempt(struct target *t, bool is_last, bool *is_newest)
+static json_t *attempt(struct target *t, bool is_last, uint32_t *version)
 {
-    struct backup b = {.target = t, .is_last_cut = is_last, .is_newest = is_newest};
+    struct backup b = {.target = t, .is_last_cut = is_last, .version = version};
     json_t *answer = backup_cut_begin(&b.cut, t);
     if (!backup_is_ok(answer)) {
         backup_cut_end(&b.cut, t);
@@ -269,10 +271,13 @@ static json_t *attempt(struct target *t, bool is_last, bool *is_newest)
     b.totals.missing = json_array();
     b.outside_cut = json_array();
     b.has_mqtt = json_object_get(answer, "format") != NULL;
-    *is_newest = *is_newest || probe(t, "backup_mqtt_probe", "has_large") ||
-                 probe(t, "backup_pause_probe", "has_paused");
-    const uint32_t version = *is_newest ? (uint32_t)BACKUP_NEWEST_VERSION : BACKUP_VERSION;
-    json_t *result = backup_file_create(&b.file, command_arg(t->command, 0), version)
+    if (probe(t, "backup_mqtt_probe", "has_pins")) {
+        *version = BACKUP_PINS_VERSION;
+    } else if (*version < BACKUP_LARGE_VERSION &&
+               (probe(t, "backup_mqtt_probe", "has_large") || probe(t, "backup_pause_probe", "has_paused"))) {
+        *version = BACKUP_LARGE_VERSION;
+    }
+    json_t *result = backup_file_create(&b.file, command_arg(t->command, 0), *version)
                          ? save(&b, json_object_get(answer, "object"),
                                 json_integer_value(json_object_get(answer, "left_out")))
                          : backup_file_error(&b.file, failed);
@@ -295,10 +300,10 @@ json_t *backup_run(struct target *t)
     if (is_piped && isatty(STDOUT_FILENO)) {
         return cli_error(EXIT_USAGE, "a backup is not written to a terminal; redirect standard output");
     }
-    bool is_newest = false;
+    uint32_t version = BACKUP_VERSION;
     struct retry retry = {0};
     for (int cuts = 1;; cuts++) {
-        json_t *result = attempt(t, cuts >= CUTS_MAX, &is_newest);
+        json_t *result = attempt(t, cuts >= CUTS_MAX, &version);
         if (!backup_is_cut_lost(result)) {
             return result;
         }

@@ -4,8 +4,12 @@
 #pragma once
 #include "node/mgmt/backup/backup_batch.h"
 
-// A file has this version, and not BACKUP_VERSION, if it may hold a retained message above 1 MiB or a pause.
-enum { BACKUP_NEWEST_VERSION = 3 };
+// A file has the lowest version from BACKUP_VERSION on that its content allows.
+enum {
+    BACKUP_LARGE_VERSION = 3,  // It may hold a retained message above 1 MiB, or a pause.
+    BACKUP_PINS_VERSION = 4,   // It may hold retained messages that MQTT sessions have pinned.
+    BACKUP_NEWEST_VERSION = BACKUP_PINS_VERSION,
+};
 
 // The values are stored.
 enum backup_record {

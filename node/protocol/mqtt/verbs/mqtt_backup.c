@@ -142,7 +142,9 @@ static void answer_pinned(void *ctx)
         s->batch.len = 0;
     }
     json_t *cursor = json_sprintf("p%.*s", (int)key.len, (const char *)key.ptr);
-    end_page(s, backup_batch_answer(buf_span(&s->batch), 0, cursor));
+    json_t *answer = backup_batch_answer(buf_span(&s->batch), 0, cursor);
+    json_object_set_new(answer, "has_pins", json_boolean(s->batch.len > 0));
+    end_page(s, answer);
 }
 
 static void backup_pinned(struct mgmt_request *r, struct span last_key)
@@ -193,8 +195,9 @@ static void backup_mqtt(struct mgmt_request *r)
 
 static void backup_mqtt_probe(struct mgmt_request *r)
 {
-    mgmt_answer(r, json_pack("{s:i, s:b}", "exit", EXIT_OK, "has_large",
-                             mqtt_retained_has_large(request_protocol(r, "mqtt"))));
+    const struct mqtt_service *service = request_protocol(r, "mqtt");
+    mgmt_answer(r, json_pack("{s:i, s:b, s:b}", "exit", EXIT_OK, "has_large",
+                             mqtt_retained_has_large(service), "has_pins", mqtt_has_pins(service)));
 }
 
 // ---- restore_mqtt ----
