@@ -87,6 +87,7 @@ START_TEST(the_metadata_catches_up_at_the_rate_of_the_link)
     memset(value, 'v', VALUE_BYTES);
     value[0] = value[VALUE_BYTES - 1] = '"';
     begin(1);
+    wait_ms(200);  // The nodes are up before they all vote in the metadata group.
     stop_third();
     for (uint32_t i = 0; i < VALUES; i++) {
         ck_assert(answer_has(1, world_request("set_global_parameter", busy(i), value, NULL), "\"exit\":0"));
