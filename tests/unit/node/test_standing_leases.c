@@ -2,6 +2,7 @@
 // Every node's answers are current, and a sick node delays the others' clients briefly or not at all. All
 // times are simulated.
 // links: world
+#include "node/base/minmax.h"
 #include "tests/unit/node/publisher_fixture.h"
 
 enum { PROMPT_MS = 20, ELECTION_MS = 1500, LEASE_WAIT_MS = 2500 };
@@ -179,6 +180,37 @@ START_TEST(publishes_do_not_notice_the_metadata_leader)
         ck_assert_uint_le(ms_until(client, span_str("mmmmmmmmmm")), PROMPT_MS);
         wait_ms(50);
     }
+}
+END_TEST
+
+static uint64_t longest_listing_within(uint64_t ms)
+{
+    uint64_t longest = 0;
+    for (const uint64_t end = now_ms() + ms; now_ms() < end; wait_ms(100)) {
+        const uint64_t began = now_ms();
+        json_decref(ask(healthy, world_request("list_users", NULL)));
+        longest = max_u64(longest, now_ms() - began);
+    }
+    return longest;
+}
+
+// Until it has its lease back, it takes read barriers at the leader (docs/reference/known-faults.md).
+START_TEST(a_node_that_was_late_waits_for_a_stuttering_leader_only_for_a_while)
+{
+    struct world *w = fixture.world;
+    const bool has_recovered = _i / 2;
+    if (_i % 2) {
+        ck_assert(world_stutter(w, healthy, 600 * SIM_MS, 50 * SIM_MS, 16 * SIM_S));
+        wait_ms(16000 + (has_recovered ? 20000 : 2000));
+    } else {
+        ck_assert(world_slow_disk(w, healthy, 300 * SIM_MS, 300 * SIM_MS));
+        bind_ms();
+        wait_ms(has_recovered ? 2000 : 400);
+    }
+    ck_assert_uint_eq(world_metadata_leader(w), leader);
+    ck_assert(world_stutter(w, leader, 600 * SIM_MS, 50 * SIM_MS, LONG_NS));
+    ck_assert_uint_le(longest_listing_within(7000), (has_recovered ? 0 : 600) + PROMPT_MS);
+    ck_assert_uint_le(longest_listing_within(2000), PROMPT_MS);
 }
 END_TEST
 
@@ -428,6 +460,7 @@ int main(void)
     tcase_add_test(tests, a_bind_that_finds_the_binding_made_keeps_the_same_promise);
     tcase_add_test(tests, health_checks_do_not_wait_on_a_lagging_node);
     tcase_add_loop_test(tests, publishes_do_not_notice_the_metadata_leader, 0, TROUBLES * DIALECT_STREAM);
+    tcase_add_loop_test(tests, a_node_that_was_late_waits_for_a_stuttering_leader_only_for_a_while, 0, 4);
     tcase_add_loop_test(tests, the_end_of_a_process_ends_its_lease, 0, 2);
     tcase_add_loop_test(tests, a_node_that_is_cut_off_delays_changes_once, 0, 2);
     tcase_add_loop_test(tests, a_slow_holder_stops_delaying_changes_and_gets_its_lease_back_when_it_is_well,
