@@ -12,7 +12,6 @@ from scratch import BUILD, TOP
 
 sys.path.insert(0, str(TOP / "tests" / "lib"))
 from real_rabbitmq import RabbitMQ  # noqa: E402
-from waiting import wait_until  # noqa: E402
 from warren import Cluster  # noqa: E402
 
 NODES = (0, 1, 2)
@@ -56,14 +55,6 @@ class WarrenNodes:
     def amqp_port(self, node: int) -> int:
         return self.cluster.port(f"n{node + 1}")
 
-    def await_fit_to_lead(self, node: int) -> None:
-        def has_stepped_back() -> bool:
-            status = self.cluster.json(name, "cluster_status")
-            return any(row["node"] == f"{name}@localhost" for row in status.get("slow_nodes", []))
-
-        name = f"n{node + 1}"
-        wait_until(lambda: not has_stepped_back(), f"{name} to count as well")
-
 
 class RabbitNodes:
     def __init__(self, version: str, plugins: tuple[str, ...] = (), conf: str = "") -> None:
@@ -104,9 +95,6 @@ class RabbitNodes:
 
     def amqp_port(self, node: int) -> int:
         return self.nodes[node].port("n1")
-
-    def await_fit_to_lead(self, node: int) -> None:
-        self.nodes[node].rabbitmqctl("await_online_nodes", str(len(NODES)))
 
 
 Nodes = WarrenNodes | RabbitNodes

@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Measures what the clients of a healthy node wait while another node is slow or silent.
+"""Measures what the clients of a healthy node wait while another node is slow, silent or dead.
 
 Each of three nodes is sick in turn. A cell has the worst of the turns, in ms: the median wait in the second
 half, by when the cluster should have adapted, and the longest wait. It needs strace.
@@ -24,7 +24,7 @@ from injection import injected, threads_of
 
 PAUSE_S = 0.1  # Between two requests of a client.
 THAW_S = 0.05  # Between two freezes.
-REST_S = 2  # Between two turns.
+REST_S = 2  # After the start of a cluster.
 
 
 class Waits(NamedTuple):
@@ -63,7 +63,12 @@ def silence(pid: int, args: argparse.Namespace) -> None:
         time.sleep(args.seconds)
 
 
-TROUBLES = {"none": no_trouble, "disk": slow_disk, "freezes": freezes, "silence": silence}
+def death(pid: int, args: argparse.Namespace) -> None:
+    os.kill(pid, signal.SIGKILL)
+    time.sleep(args.seconds / 4)
+
+
+TROUBLES = {"none": no_trouble, "disk": slow_disk, "freezes": freezes, "silence": silence, "death": death}
 
 
 class Clients(contextlib.ExitStack):
@@ -119,7 +124,6 @@ class Clients(contextlib.ExitStack):
 
 
 def measure_turn(nodes: Nodes, sick: int, trouble: str, args: argparse.Namespace) -> dict[str, Waits]:
-    nodes.await_fit_to_lead(sick)
     pid = nodes.pid(sick)
     with (Clients(nodes.amqp_port(NODES[sick - 1]), nodes.amqp_port(sick)) as clients,
           ThreadPoolExecutor(len(clients.requests)) as pool):
@@ -137,17 +141,19 @@ def measure_turn(nodes: Nodes, sick: int, trouble: str, args: argparse.Namespace
             for name, run in runs.items()}
 
 
-def measure(nodes: Nodes, args: argparse.Namespace) -> dict[tuple[str, str], Waits]:
+def measure(new_nodes: Callable[[], Nodes], args: argparse.Namespace) -> dict[tuple[str, str], Waits]:
+    """Each turn has a new cluster, because a node that was sick is not trusted again at once."""
     worst: dict[tuple[str, str], Waits] = {}
-    try:
-        with nodes.running():
-            for trouble in args.troubles:
-                for sick in NODES[:args.turns]:
+    for trouble in args.troubles:
+        for sick in NODES[:args.turns]:
+            nodes = new_nodes()
+            try:
+                with nodes.running():
+                    time.sleep(REST_S)
                     for name, waits in measure_turn(nodes, sick, trouble, args).items():
                         worst[trouble, name] = Waits(*map(max, waits, worst.get((trouble, name), Waits())))
-                    time.sleep(REST_S)
-    finally:
-        remove_data(nodes)
+            finally:
+                remove_data(nodes)
     return worst
 
 
@@ -170,13 +176,14 @@ def parse_arguments() -> argparse.Namespace:
 
 def main() -> None:
     args = parse_arguments()
-    columns = {"Warren": measure(WarrenNodes(), args)}
+    columns = {"Warren": measure(WarrenNodes, args)}
     if args.other:
-        columns["The other build"] = measure(WarrenNodes(args.other.absolute()), args)
+        columns["The other build"] = measure(lambda: WarrenNodes(args.other.absolute()), args)
     if args.rabbitmq:
-        columns["RabbitMQ"] = measure(RabbitNodes(args.rabbitmq), args)
+        columns["RabbitMQ"] = measure(lambda: RabbitNodes(args.rabbitmq), args)
     titles = {"none": "No trouble", "disk": f"Syncs of {args.sync_ms} ms",
-              "freezes": f"Freezes of {args.freeze_ms} ms", "silence": "Fallen silent"}
+              "freezes": f"Freezes of {args.freeze_ms} ms", "silence": "Fallen silent",
+              "death": "Been killed"}
     print("| Another node has | The client uses |", *(f"{name}: median; longest |" for name in columns))
     print("|---|---|" + "--:|" * len(columns))
     for trouble, name in columns["Warren"]:
