@@ -41,6 +41,10 @@ def in_memory(path, options):
         run("umount", "--lazy", path)
 
 
+def without_leak_check():
+    return {"ASAN_OPTIONS": f"{os.environ.get('ASAN_OPTIONS', '')}:detect_leaks=0"}
+
+
 def reported(node):
     """The exit status of --check-host, and its findings as (severity, check, problem)."""
     done = node.run("--check-host")
@@ -65,7 +69,7 @@ def test_a_good_host_will_do_and_the_check_creates_nothing(box):
                  marks=needs_root),
 ], ids=["file size", "open files", "few threads", "no thread"])
 def test_a_start_names_the_limit_that_is_too_low(box, wrap, check, text):
-    node = Node(box, wrap=wrap, env={"ASAN_OPTIONS": "detect_leaks=0"})  # That needs a thread.
+    node = Node(box, wrap=wrap, env=without_leak_check())  # That needs a thread.
     status, found = reported(node)
     assert status == 69 and any(f[:2] == ("critical", check) and text in f[2] for f in found), found
     done = node.run()
@@ -99,7 +103,7 @@ def test_doctor_has_the_findings_of_the_check(box):
 @needs_strace
 @pytest.mark.long
 def test_slow_syncs_are_timed_and_reported(box, single):
-    node = Node(box, env={"ASAN_OPTIONS": "detect_leaks=0"},  # That does not work under strace.
+    node = Node(box, env=without_leak_check(),  # That does not work under strace.
                 wrap=["strace", "-o", os.devnull, "-e", "inject=fdatasync:delay_enter=150000"])
     output = node.run("--check-host").stdout
     assert float(re.search(r"Sync: +([\d.]+) ms", output)[1]) >= 150 and "WARNING (slow_sync)" in output
