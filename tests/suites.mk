@@ -72,9 +72,11 @@ $(ALONE_TARGETS): test-alone-%: test-deps
 	@$(PYTEST) -m alone $(ALONE_$*)
 
 # The checklist of a release, and the steps that only it runs. STEPS chooses some of tests/release/steps.txt.
+# QUICK=1 runs a sample of each.
+CHECKLIST = $(if $(filter-out 0,$(QUICK)),quick-)
 .PHONY: test-alone test-compose test-systems test-packages soak-protocols release-check
 release-check:
-	@tests/release/check --results $(B)/release-check $(STEPS)
+	@tests/release/check --list tests/release/$(CHECKLIST)steps.txt --results $(B)/$(CHECKLIST)release-check $(STEPS)
 test-compose: test-deps
 	@$(SUBMAKE) programs
 	@$(PYTEST) -m "" tests/deploy/compose.py

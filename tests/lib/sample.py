@@ -3,6 +3,7 @@ import hashlib
 import os
 import shlex
 import tempfile
+import time
 
 import pytest
 
@@ -10,12 +11,37 @@ import sandbox
 import warren
 
 
+def rank(name, key):
+    return int(hashlib.sha256(f"{key} {name}".encode()).hexdigest(), 16)
+
+
 def is_chosen(name, key, one_in):
-    return int(hashlib.sha256(f"{key} {name}".encode()).hexdigest(), 16) % one_in == 0
+    return rank(name, key) % one_in == 0
+
+
+class TimeLimit:
+    """Runs the files in the order that the key gives, and begins no test once the time is over."""
+
+    def __init__(self, seconds):
+        self.seconds, self.ends_at = seconds, None
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_collection_modifyitems(self, config, items):
+        items.sort(key=lambda item: rank(item.nodeid.partition("::")[0], config.option.sample_key))
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_protocol(self, item):
+        if self.ends_at is None:
+            self.ends_at = time.monotonic() + self.seconds
+        elif time.monotonic() >= self.ends_at:
+            item.ihook.pytest_deselected(items=[item])
+            return True
+        return None
 
 
 def pytest_addoption(parser):
     parser.addoption("--one-in", type=int, default=1, metavar="N", help="run about one test file in N")
+    parser.addoption("--seconds", type=int, help="shuffle the files, and begin tests for only so long")
     parser.addoption("--sample-key", default="", help="the text that chooses those files")
     parser.addoption("--jitter", action="store_true", help="pause nodes at random, and slow the disk of n3")
 
@@ -23,6 +49,8 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     if config.option.one_in < 1:
         raise pytest.UsageError("--one-in must be at least 1")
+    if config.option.seconds is not None:
+        config.pluginmanager.register(TimeLimit(config.option.seconds))
     if config.option.jitter:
         folder = tempfile.TemporaryDirectory()
         config.add_cleanup(folder.cleanup)

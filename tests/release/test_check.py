@@ -143,3 +143,17 @@ def test_the_checklist_has_every_part_of_the_tests_that_run_alone():
     parts = re.findall(r"^ALONE_([a-z]+) :=", (here / "../suites.mk").read_text(), re.M)
     assert "other" in parts
     assert re.findall(r"make test-alone-(\w+)", (here / "steps.txt").read_text()) == parts
+
+
+def test_the_quick_checklist_has_every_step():
+    whole, quick = (re.findall(r"^\w\S*", Path(__file__).with_name(name).read_text(), re.M)
+                    for name in ("steps.txt", "quick-steps.txt"))
+    assert "lint" in whole and quick == whole
+
+
+def test_the_commit_picks_the_sample_of_a_step(tree):
+    (tree / "../steps").write_text(f"only seq 100 | '{Path(__file__).with_name('pick')}' 6 >../ran\n")
+    first = check(tree)[1]
+    assert len(set(first)) == 6 and check(tree, "only")[1] == first
+    commit(tree)
+    assert check(tree)[1] != first

@@ -1,5 +1,6 @@
 """The samples that CI runs for each commit."""
 import os
+import re
 import subprocess
 import sys
 
@@ -26,6 +27,19 @@ def test_only_the_chosen_files_are_collected():
 
     every, chosen = collected(), collected("--one-in=2", "--sample-key=abc")
     assert chosen < every and chosen == {name for name in every if is_chosen(name, "abc", 2)}
+
+
+def test_a_time_limit_leaves_the_beginning_of_a_file_that_the_key_chooses(tmp_path):
+    for name in "ab":
+        (tmp_path / f"test_{name}.py").write_text("def test_first(): pass\ndef test_second(): pass\n")
+
+    def passed(*options):
+        output = run(*PYTEST, "-rp", "--rootdir", tmp_path, tmp_path, *options, env=PLUGINS)
+        return tuple(re.findall(r"^PASSED .*test_(.)\.py::test_(.*)", output, re.M))
+
+    assert len(passed("--seconds=3600")) == 4
+    samples = {passed("--seconds=0", f"--sample-key={key}") for key in range(4)}
+    assert samples == {(("a", "first"),), (("b", "first"),)}
 
 
 def test_a_failure_on_a_disturbed_node_says_how_to_repeat_it(tmp_path):
