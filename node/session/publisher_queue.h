@@ -147,6 +147,11 @@ MUST_USE enum publish_status publisher_check(struct publisher *p, struct span ex
                                              struct session_error *error);
 MUST_USE enum publish_status publisher_route(struct publisher *p, const struct publication *m,
                                              struct publisher_route *route, struct session_error *error);
+// The same if the worker has seen a commit of the metadata store that began after the message had arrived.
+// That proves its bindings current, whatever the gate says.
+MUST_USE enum publish_status publisher_route_after_commit(struct publisher *p, const struct publication *m,
+                                                          struct publisher_route *route,
+                                                          struct session_error *error);
 // Returns the message's confirm number, or 0. All queues of the route must be open, unless it is shared. If
 // the body is disposable the last queue may take its memory; `block` is then the block that it lies in, or
 // NULL.

@@ -400,3 +400,11 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
     }
     return status;
 }
+
+enum publish_status publisher_route_after_commit(struct publisher *p, const struct publication *m,
+                                                 struct publisher_route *route, struct session_error *error)
+{
+    const enum publish_status status = find_route(p, m, route, error);
+    route->is_unproven = false;
+    return status;
+}

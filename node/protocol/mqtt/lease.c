@@ -18,10 +18,15 @@ bool mqtt_has_standing_leases(const struct mqtt_service *s)
 }
 
 // The gate itself finds out only when somebody enters it.
-bool mqtt_has_majority(const struct mqtt_service *s)
+bool mqtt_sees_majority(const struct mqtt_service *s)
 {
     const struct gate *gate = mqtt_gate(s);
-    return gate_trouble(gate) == RC_OK && gate->source.sees_majority(gate->source.ctx);
+    return gate->source.sees_majority(gate->source.ctx);
+}
+
+bool mqtt_has_majority(const struct mqtt_service *s)
+{
+    return gate_trouble(mqtt_gate(s)) == RC_OK && mqtt_sees_majority(s);
 }
 
 // One late ticket may mean that the worker was frozen. If the next is late too, the node is slow, and goes

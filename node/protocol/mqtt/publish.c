@@ -601,6 +601,7 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
 }
 
 // A write fails by itself only after 10 s, and the message may have waited for the lease before it.
+// Read barriers that time out prove nothing here, since the writes themselves may fill a narrow link.
 void mqtt_publish_turn(struct mqtt_client *c)
 {
     if (c->held_since_ns == 0 || c->stored_packets > 0) {  // A message that is stored must be routed too.
@@ -609,7 +610,7 @@ void mqtt_publish_turn(struct mqtt_client *c)
     const uint64_t now = mqtt_now_ns(c->service), check_at_ns = c->held_since_ns + HELD_MS * NS_PER_MS;
     if (now < check_at_ns) {
         mqtt_schedule_at(c, check_at_ns);
-    } else if (mqtt_lease_holds(c) && !mqtt_has_majority(c->service)) {
+    } else if (mqtt_lease_holds(c) && !mqtt_sees_majority(c->service)) {
         mqtt_close(c, MQTT_FAILED, "a message cannot be stored without a majority");
     } else {
         mqtt_schedule_at(c, now + retry_shortest_ns(RETRY_UNANSWERED));

@@ -107,7 +107,10 @@ enum rc mqtt_route(struct mqtt_service *s, struct span vhost, struct publisher *
         publication.skip_ctx = &strays;
     }
     struct publisher_route route;
-    const enum publish_status status = publisher_route(p, &publication, &route, error);
+    const bool was_stored = m->is_retained && m->id.serial != MQTT_WILL_SERIAL;
+    const enum publish_status status = was_stored
+                                           ? publisher_route_after_commit(p, &publication, &route, error)
+                                           : publisher_route(p, &publication, &route, error);
     if (publication.skip) {
         mqtt_strays_deinit(&strays);
     }

@@ -86,10 +86,11 @@ struct mqtt_service {
     size_t properties_bytes_max;  // As in struct client_message.
     enum metrics_protocol metrics[MQTT_VERSIONS];  // From 3.1 on.
     uint64_t turns;
-    struct map clients;        // The key of a session -> a chain of clients, by mqtt_client.same_key.
-    struct timer_heap timers;  // mqtt_client.timer
-    uint32_t ending_clients;   // They are closed, and have not reached MQTT_ENDED.
-    bool is_stopping;          // The node is, so it leaves stored wills to others.
+    struct map clients;            // The key of a session -> a chain of clients, by mqtt_client.same_key.
+    struct timer_heap timers;      // mqtt_client.timer
+    uint32_t ending_clients;       // They are closed, and have not reached MQTT_ENDED.
+    bool is_stopping;              // The node is, so it leaves stored wills to others.
+    struct list awaiting_command;  // mqtt_client.wait_link: until the worker has seen `record_index`.
     struct mqtt_lease lease;
     struct mqtt_wills wills;
     struct map unchecked;  // The key of a session -> its vhost's name (old_bindings.c).
@@ -214,7 +215,8 @@ uint32_t mqtt_pacing_limit(const struct mqtt_service *s, uint64_t connection);
 
 // ---- lease.c ----
 
-bool mqtt_has_majority(const struct mqtt_service *s);
+bool mqtt_sees_majority(const struct mqtt_service *s);
+bool mqtt_has_majority(const struct mqtt_service *s);         // It also answers in time.
 bool mqtt_has_standing_leases(const struct mqtt_service *s);  // The cluster is at their level.
 
 // ---- will.c ----

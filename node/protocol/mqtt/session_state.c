@@ -194,7 +194,7 @@ static void keep_lasting_record(struct mqtt_client *c)
     struct mqtt_session_record record;
     const struct mqtt_record *old = mqtt_session_own_record(c, &record);
     if (!old && is_removal_unfinished(c)) {
-        mqtt_schedule_at(c, mqtt_now_ns(c->service) + retry_longest_ns(RETRY_POLL));
+        mqtt_wait_in(c, &c->service->awaiting_command);
     } else if (!old) {
         mqtt_give_way(c, MQTT_SUCCESSOR_HAS_BEGUN);
     } else if (record.offline_since_ms != 0) {

@@ -118,6 +118,7 @@ static void *start(const struct protocol_setup *setup)
     }
     s->connections = setup->connections;
     s->is_stopping = setup->settings->rescue_file != NULL;  // A rescue ends no session and publishes no will.
+    list_init(&s->awaiting_command);
     list_init(&s->lease.waiting);
     list_init(&s->lease.at_gate.link);
     map_init_bytes(&s->wills.by_key);
@@ -146,8 +147,21 @@ static void *start(const struct protocol_setup *setup)
     return s;
 }
 
+static bool has_seen_awaited_command(const struct mqtt_service *s)
+{
+    if (list_is_empty(&s->awaiting_command)) {
+        return false;
+    }
+    const struct mqtt_client *first = list_entry(s->awaiting_command.next, struct mqtt_client, wait_link);
+    return metastore_seen(s->metastore, s->shared->cluster.worker) >= first->record_index;
+}
+
 static void turn_begin(void *service)
 {
+    struct mqtt_service *s = service;
+    if (has_seen_awaited_command(s)) {
+        mqtt_schedule_some(&s->awaiting_command, UINT32_MAX);
+    }
     mqtt_direct_turn(service);
     mqtt_session_limits_turn(service);
     mqtt_timers_turn(service);
@@ -169,7 +183,7 @@ static uint64_t turn_end(void *service)
 static uint64_t next(const void *service)
 {
     const struct mqtt_service *s = service;
-    if (mqtt_direct_is_behind(&s->direct) || mqtt_old_bindings_are_due(s) ||
+    if (mqtt_direct_is_behind(&s->direct) || mqtt_old_bindings_are_due(s) || has_seen_awaited_command(s) ||
         !list_is_empty(&s->retained.deferred)) {
         return 0;
     }

@@ -53,6 +53,48 @@ START_TEST(forwarded_commands_cross_a_narrow_link_once_and_delay_no_heartbeat)
 }
 END_TEST
 
+static void put_retained(struct peer *p, const char *topic, size_t bytes)
+{
+    enum { RETAINED_AT_QOS_1 = 0x33 };
+    struct buf rest = {0};
+    mqtt_put_text(&rest, topic);
+    buf_u16be(&rest, 1);
+    memset(buf_extend(&rest, bytes), 0, bytes);
+    buf_u8(&p->out, RETAINED_AT_QOS_1);
+    for (size_t left = rest.len; left > 0; left >>= 7) {
+        buf_u8(&p->out, (uint8_t)((left & 0x7f) | (left > 0x7f ? 0x80 : 0)));
+    }
+    buf_span_bytes(&p->out, buf_span(&rest));
+    buf_deinit(&rest);
+}
+
+START_TEST(retained_messages_are_stored_across_a_narrow_link)
+{
+    enum { DEVICES = 8, BYTES = 500 * KB };
+    begin(1 + _i);
+    const uint32_t leader = world_metadata_leader(fixture.world), follower = leader % 3 + 1;
+    declare(follower, "q", "quorum");
+    struct peer *devices[DEVICES];
+    for (uint32_t i = 0; i < DEVICES; i++) {
+        devices[i] = peer_open_at(follower, DIALECT_MQTT, 0);
+        devices[i]->received.len = 0;
+    }
+    narrow_links(2, 20);
+    const uint64_t before = elections(), sent = link_bytes(follower, leader);
+    for (uint32_t i = 0; i < DEVICES; i++) {
+        put_retained(devices[i], busy(i), BYTES);
+        peer_flush(devices[i]);
+    }
+    for (uint32_t i = 0; i < DEVICES; i++) {
+        await_bytes(devices[i], span_str("\x40"), 25000);
+    }
+    ck_assert_uint_eq(elections(), before);
+    ck_assert_uint_ge(link_bytes(follower, leader) - sent, DEVICES * BYTES);
+    ck_assert_uint_le(link_bytes(follower, leader) - sent, DEVICES * BYTES * 11 / 10);
+    fixture_end();
+}
+END_TEST
+
 // ---- snapshots ----
 
 static void begin_snapshot(void)
@@ -313,6 +355,7 @@ int main(void)
     TCase *tests = tcase_create("slow_requests");
     tcase_set_timeout(tests, 170);
     tcase_add_loop_test(tests, forwarded_commands_cross_a_narrow_link_once_and_delay_no_heartbeat, 0, 2);
+    tcase_add_loop_test(tests, retained_messages_are_stored_across_a_narrow_link, 0, 2);
     tcase_add_loop_test(tests, a_snapshot_goes_on_after_its_receiver_was_silent, 0, 2);
     tcase_add_test(tests, a_receiver_that_stays_silent_holds_no_snapshot_back);
     tcase_add_test(tests, a_declaration_waits_for_counts_that_are_on_their_way);
