@@ -7,6 +7,7 @@
 #include "node/base/metrics.h"
 #include "node/base/slab.h"
 #include "node/broker/routing/exchange_type.h"
+#include "node/broker/routing/session_queues.h"
 #include "node/broker/shared_bytes.h"
 #include "proto/broker.pb-c.h"
 #include <openssl/sha.h>
@@ -62,6 +63,7 @@ static void find_destination(struct binding *b, struct span name)
     list_add_tail(q ? &q->incoming : &x->incoming, &b->in_destination);
     b->destination = q ? (void *)q : (void *)x;
     b->is_waiting = false;
+    session_queues_note_binding(b);
 }
 
 static void leave_destination(struct binding *b)
@@ -226,6 +228,7 @@ static void binding_free(struct binding *b)
         exchange_kind(x->pub.type)->remove(x, b);
     }
     route_changes_note_binding(b);
+    session_queues_note_binding(b);
     leave_destination(b);
     list_remove(&b->in_source);
     if (x->pub.is_auto_delete && list_is_empty(&x->bindings)) {

@@ -47,6 +47,7 @@ struct queue_message {
     bool has_foreign_counts;  // Both counts are from earlier queues. Never set without FEATURE_MQTT_OUTBOX.
     uint32_t origin_node;   // Through which it was published, or 0 if that is not known.
     uint64_t position;      // See queue_position.h.
+    uint64_t follows;       // A position in the other queue of its pair (queue_pair.h), or 0.
     struct span exchange, routing_key;  // As first published (the first routing key).
     struct span header;     // In any encoding (message.h). A message from a stream has no properties until it is converted.
                             // It has x-death already; message_with_counts adds the counts if the queue's type shows them.
@@ -193,6 +194,8 @@ struct queue_publish {
     struct span body_more;            // ... continued.
     int64_t expiry_ms;                // Per-message TTL, -1 none.
     int64_t delay_ms;                 // It becomes ready after this long; 0: at once. Needs FEATURE_DELAYS.
+    uint64_t route_version;           // The broker_version by which it was routed. 0 stands for the present one.
+    uint64_t follows;                 // As in struct queue_message. Only the session sets it.
     uint8_t priority;                 // 0..255; has_priority false: absent.
     uint8_t restored;                 // enum queue_restored. Needs FEATURE_EXACT_RESTORE.
     uint8_t repeat;                   // enum queue_repeat. Needs FEATURE_REPEATED_PUBLISHES.

@@ -12,6 +12,7 @@
 #include "node/base/minmax.h"
 #include "node/queue/leader/queue_cuts.h"
 #include "node/queue/leader/queue_leader.h"
+#include "node/queue/queue_pair.h"
 #include "node/queue/wire/queue_legacy.h"
 #include <stdlib.h>
 
@@ -199,6 +200,8 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     queue_lanes_init(&q->lanes);
     map_init_u64(&q->sessions);
     map_init_u64(&q->links);
+    map_init_u64(&q->pairs);
+    list_init(&q->due_pairs);
     map_init_keyed(&q->replicas);
     map_init_u64(&q->restores);
     map_init_u64(&q->nodes);
@@ -245,6 +248,7 @@ void queue_service_destroy(struct queue_service *q)
 {
     queue_service_hooks(q, NULL);
     queue_cuts_destroy(q);
+    queue_pairs_deinit(q);
     queue_questions_abort(q);
     queue_doubts_abandon(q);
     uint32_t pos = 0;
@@ -388,6 +392,7 @@ uint64_t queue_service_turn(struct queue_service *q)
         turn_replicas(q, now);
         budget_serve(q->config.budget, BUDGET_QUEUE_READS);
         queue_forward_retired_turn(q, now);
+        queue_pairs_turn(q);
         queue_questions_turn(q, now);
         if (!q->wants_turn || is_overdue(q)) {
             break;

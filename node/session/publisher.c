@@ -141,6 +141,7 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
     }
     m->is_flood = is_flood(p, route, m);
     if (route->shared) {
+        m->route_version = broker_version(p->service->config.broker);  // Its copies may be made later.
         shared_send(p, route, m, block, number);
         return number;
     }

@@ -134,12 +134,29 @@ void mqtt_backlog_add(struct mqtt_client *c, enum mqtt_way way)
     c->outbox->changed_ways |= MQTT_WAY(way);
 }
 
+// The queue has stored all messages up to that position, so there is nothing to flush.
+void mqtt_backlog_add_first(struct mqtt_outbox *o, enum mqtt_way way, uint64_t position)
+{
+    struct backlog *b = mem_alloc(sizeof(*b));
+    *b = (struct backlog){.entry.kind = MQTT_BACKLOG,
+                          .way = way,
+                          .state = FLUSHED,
+                          .position = position,
+                          .end = INT64_MAX,
+                          .stored_end = INT64_MAX};
+    mqtt_outbox_add_first(o, &b->entry);
+    o->uncounted++;
+    o->awaits_unsent = true;
+    mqtt_schedule(o->client);
+}
+
 // A stored count is too low if acknowledgements were lost with their node, so the queue is asked again.
 void mqtt_backlog_load(struct mqtt_client *c, const struct mqtt_owed *stored)
 {
     const enum mqtt_way way = (enum mqtt_way)stored->filter_hash;
     if (stored->fingerprint > UINT32_MAX) {
         mqtt_backlog_add(c, way);
+        c->outbox->missed_ways |= MQTT_WAY(way);
         // A change that was cut short may have left a binding that no subscription knows of.
         c->leftover_ways = MQTT_LEFTOVER_WAYS;
         return;

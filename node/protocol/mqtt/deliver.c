@@ -14,7 +14,8 @@ enum { ALIAS_BYTES_MAX = 5 };  // The property, and one more byte for each of tw
 // What the matching subscriptions ask for. Their ids are in mqtt_service.subscription_ids.
 struct wish {
     bool is_matched, keeps_retain;
-    bool has_scan;  // One of them may still be owed retained messages.
+    bool has_scan;   // One of them may still be owed retained messages.
+    bool has_queue;  // One of them is not direct.
     uint8_t qos;
     uint32_t steps;  // Of finding them.
 };
@@ -26,6 +27,7 @@ static void add_wish(struct wish *w, const struct mqtt_subscription *sub, const 
     }
     const uint8_t qos = sub->terms.options & MQTT_OPTION_QOS;
     w->is_matched = true;
+    w->has_queue |= !sub->node;
     w->has_scan |= sub->scans != NULL;
     w->keeps_retain |= (sub->terms.options & MQTT_OPTION_RETAIN_AS_PUBLISHED) != 0;
     w->qos = qos > w->qos ? qos : w->qos;
@@ -225,7 +227,7 @@ uint64_t mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const 
 {
     const struct wish w = direct_wish(c, m);
     if (!mqtt_is_closed(c) && w.is_matched && comes_directly(c, m) &&
-        !(c->outbox && mqtt_outbox_holds_direct(c, exchange, m, w.has_scan))) {
+        !(c->outbox && mqtt_outbox_holds_direct(c, exchange, m, w.has_scan, w.has_queue))) {
         send_direct(c, exchange, m, &w);
     }
     return w.steps;

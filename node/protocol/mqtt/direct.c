@@ -154,6 +154,7 @@ struct address {
     struct span vhost;
     struct span queues;  // As in struct mqtt_direct.
     bool knows_queues;
+    uint32_t node;  // It is not encoded with the message.
 };
 
 static int compare_groups(const void *a, const void *b)
@@ -223,6 +224,7 @@ static void deliver_here(struct mqtt_service *s, const struct address *address,
         m.copy_steps = (stored->header.len + stored->body.len) / MQTT_STEP_BYTES;
         m.is_large = m.message.properties.len + m.message.payload.len >= BUDGET_WINDOW_MIN;
         s->direct.messages++;
+        s->direct.origin_node = address->node;
         s->direct.knows_queues = address->knows_queues;
         s->direct.are_queues_sorted = false;
         s->direct.queues.len = 0;
@@ -250,9 +252,9 @@ static void put_message(struct buf *to, const struct address *address, const str
     buf_span_bytes(to, m->body_more);
 }
 
-static struct convert_message read_message(struct reader *r, struct address *address)
+static struct convert_message read_message(struct reader *r, uint32_t node, struct address *address)
 {
-    *address = (struct address){.vhost = reader_str8(r)};
+    *address = (struct address){.vhost = reader_str8(r), .node = node};
     if (address->vhost.len == 0) {
         address->knows_queues = true;
         address->queues = reader_str32(r);
@@ -281,6 +283,7 @@ static void deliver_or_defer(struct mqtt_service *s, const struct address *addre
     }
     struct span key = m->routing_key;
     d->backlog_added++;
+    buf_u32(&d->backlog, address->node);
     put_message(&d->backlog, address,
                 &(struct queue_publish){
                     .exchange = m->exchange, .routing_keys = &key, .header = m->header, .body = m->body});
@@ -300,7 +303,8 @@ void mqtt_direct_turn(struct mqtt_service *s)
     struct reader r = reader_of(span_of(d->backlog.ptr + d->backlog_pos, d->backlog.len - d->backlog_pos));
     while (reader_left(&r) > 0 && !d->fanout && d->steps < MQTT_STEPS_PER_TURN) {
         struct address address;
-        const struct convert_message m = read_message(&r, &address);
+        const uint32_t node = reader_u32(&r);
+        const struct convert_message m = read_message(&r, node, &address);
         d->backlog_taken++;
         deliver_here(s, &address, &m);
     }
@@ -315,11 +319,11 @@ void mqtt_direct_turn(struct mqtt_service *s)
     }
 }
 
-void mqtt_direct_receive(struct mqtt_service *s, struct span messages)
+void mqtt_direct_receive(struct mqtt_service *s, uint32_t node, struct span messages)
 {
     for (struct reader r = reader_of(messages); reader_left(&r) > 0;) {
         struct address address;
-        const struct convert_message m = read_message(&r, &address);
+        const struct convert_message m = read_message(&r, node, &address);
         if (!r.is_bad) {
             deliver_or_defer(s, &address, &m);
         }
@@ -332,14 +336,14 @@ void mqtt_direct_publish(void *service, struct span vhost, const struct queue_pu
     if (m->routing_keys[0].len > MQTT_KEY_BYTES_MAX) {
         return;  // It cannot be a topic.
     }
-    const struct address address = {vhost, queues, mqtt_routes_one_way(s)};
+    const struct address address = {vhost, queues, mqtt_routes_one_way(s), s->shared->cluster.node_id};
     if (map_count(&s->direct.vhosts) > 0 && m->body_more.len == 0) {
         const struct convert_message whole = {m->exchange, m->routing_keys[0], m->header, .body = m->body};
         deliver_or_defer(s, &address, &whole);
     } else if (map_count(&s->direct.vhosts) > 0) {
         struct buf joined = {0};
         put_message(&joined, &address, m);
-        mqtt_direct_receive(s, buf_span(&joined));
+        mqtt_direct_receive(s, address.node, buf_span(&joined));
         buf_deinit(&joined);
     }
     const uint64_t interests =

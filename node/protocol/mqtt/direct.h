@@ -37,6 +37,7 @@ struct mqtt_direct {
     uint64_t backlog_added, backlog_taken;  // Count those that were not dropped.
     // The groups (u64) of the exclusive queues that have the message which is being delivered.
     struct buf queues;
+    uint32_t origin_node;  // It has routed that message.
     bool knows_queues, are_queues_sorted;
 };
 
@@ -50,7 +51,7 @@ void mqtt_direct_publish(void *service, struct span vhost, const struct queue_pu
 bool mqtt_direct_is_queued_for(const struct mqtt_client *c);
 // Whether it has had the messages that the worker had when `backlog_added` was `mark`.
 bool mqtt_direct_has_reached(const struct mqtt_client *c, uint64_t mark);
-void mqtt_direct_receive(struct mqtt_service *s, struct span messages);
+void mqtt_direct_receive(struct mqtt_service *s, uint32_t node, struct span messages);
 void mqtt_direct_turn(struct mqtt_service *s);
 
 static inline bool mqtt_direct_is_behind(const struct mqtt_direct *d)

@@ -6,11 +6,18 @@
 // off until it is heard again, or until one of its messages comes by another way. The former way then gets
 // another backlog.
 //
+// That alone cannot tell its old messages from its new ones if topics have moved both ways, or if it does not
+// answer. So a queued message also says what it follows in the other queue (node/queue/queue_pair.h). That is
+// heeded only here, because a client may not acknowledge until it has a response from the other queue. A
+// direct message says no such thing, and is dropped where its place is in doubt.
+//
 // A node whose metadata stands still answers a flush, but goes on routing as before. So it stays late, and
 // each of its messages in another queue waits for a flush, until one shows that it has the change. Direct
 // messages tell that themselves.
 #include "node/protocol/mqtt/outbox.h"
 #include "node/queue/queue_slow.h"
+
+#define QUEUE_WAYS (MQTT_WAY(MQTT_BY_QUEUE_0) | MQTT_WAY(MQTT_BY_QUEUE_1))
 
 bool mqtt_node_is_awaited(const struct mqtt_service *s, uint32_t node, bool awaits_silent)
 {
@@ -21,43 +28,42 @@ bool mqtt_node_is_awaited(const struct mqtt_service *s, uint32_t node, bool awai
     return awaits_silent ? !queue_node_is_down(queues, node) : queue_node_is_heard(queues, node);
 }
 
-static void forget(struct mqtt_outbox *o)
+static void clear(struct map *nodes)
 {
-    o->late_ways = o->oldest_ways = 0;
-    map_deinit(&o->late_nodes);
-    map_init_u64(&o->late_nodes);
+    map_deinit(nodes);
+    map_init_u64(nodes);
 }
 
-// After several changes, a silent node still routes as before the first. So its ways go first, but a later
-// change may have moved other topics.
 void mqtt_late_note_flush(struct mqtt_outbox *o, unsigned changed_ways)
 {
-    if (o->late_ways == 0) {
-        o->oldest_ways = changed_ways;
-    }
     o->late_ways |= changed_ways;
     if (o->late_ways == 0 || map_count(&o->late_nodes) == 0) {
-        forget(o);
+        o->late_ways = 0;
+        clear(&o->late_nodes);
     }
-}
-
-static void add_ways(struct mqtt_outbox *o, unsigned ways)
-{
-    for (enum mqtt_way way = 0; way < MQTT_WAYS; way++) {
-        if (ways & MQTT_WAY(way)) {
-            mqtt_backlog_add(o->client, way);
-        }
+    o->missed_ways |= o->late_ways;
+    if (o->late_ways & QUEUE_WAYS) {
+        mqtt_outbox_drop_direct_of_silent(o);
     }
 }
 
 static void add_backlogs(struct mqtt_outbox *o)
 {
     const uint64_t index = o->flush_index;  // A slow node might never reach the latest one.
-    add_ways(o, o->oldest_ways);
-    add_ways(o, o->late_ways & ~o->oldest_ways);
+    for (enum mqtt_way way = 0; way < MQTT_WAYS; way++) {
+        if (o->late_ways & MQTT_WAY(way)) {
+            mqtt_backlog_add(o->client, way);
+        }
+    }
     o->flush_index = index;
-    o->holds_direct = true;
-    forget(o);
+    o->holds_direct |= (o->late_ways & QUEUE_WAYS) != 0;
+    o->late_ways = 0;
+    uint32_t pos = 0;
+    uint64_t node;
+    for (void *lacked; (lacked = map_next(&o->late_nodes, &pos, &node, NULL));) {
+        map_put(&o->returning_nodes, node, lacked);
+    }
+    clear(&o->late_nodes);
     mqtt_schedule(o->client);
 }
 
@@ -74,6 +80,9 @@ static bool may_be_back(const struct mqtt_outbox *o, uint32_t node, bool is_requ
 static void watch(struct mqtt_outbox *o, bool is_request)
 {
     const struct mqtt_client *c = o->client;
+    if (o->uncounted == 0 && map_count(&o->returning_nodes) > 0) {
+        clear(&o->returning_nodes);
+    }
     if (o->late_ways == 0 || (c->request && c->request->open_ways != 0)) {
         return;
     }
@@ -84,9 +93,6 @@ static void watch(struct mqtt_outbox *o, bool is_request)
     }
     if (is_back) {
         add_backlogs(o);
-    } else if (o->late_ways != o->oldest_ways) {
-        // The next message would be too late, because it could be counted into the first backlog.
-        mqtt_schedule_at(o->client, mqtt_now_ns(c->service) + retry_longest_ns(RETRY_FAILED));
     }
 }
 
@@ -116,19 +122,47 @@ void mqtt_late_note_message(struct mqtt_outbox *o, enum mqtt_way way, uint32_t o
     }
 }
 
-static void put_ways(struct buf *to, unsigned ways)
+bool mqtt_late_has_node(const struct mqtt_outbox *o, uint32_t node)
 {
-    for (unsigned way = 0; way < MQTT_SESSION_QUEUES; way++) {
-        if (ways & MQTT_WAY(way)) {
-            mqtt_owed_put(
-                to, &(struct mqtt_owed){.filter_hash = way, .until = UINT64_MAX, .fingerprint = UINT64_MAX});
-        }
+    return map_get(&o->late_nodes, node) || map_get(&o->returning_nodes, node);
+}
+
+// Each position is waited for once, so even those of a queue that has been replaced cannot stop the session.
+bool mqtt_late_must_follow(struct mqtt_outbox *o, enum mqtt_way way, const struct queue_message *m)
+{
+    const enum mqtt_way other = way == MQTT_BY_QUEUE_0 ? MQTT_BY_QUEUE_1 : MQTT_BY_QUEUE_0;
+    o->has_sent_late |= mqtt_index_of(&o->late_nodes, m->origin_node) == MQTT_NO_ANSWER;
+    if (o->missed_ways == 0 || m->follows <= o->followed[other] ||
+        (o->entries_count == 0 && !mqtt_late_has_node(o, m->origin_node))) {
+        return false;
     }
+    o->followed[other] = m->follows;
+    mqtt_backlog_add_first(o, other, m->follows);
+    return true;
+}
+
+// A stalled node may serve its clients for a long time, so it loses nothing.
+bool mqtt_late_loses_direct(const struct mqtt_outbox *o, uint32_t node, bool has_queue)
+{
+    if (!mqtt_late_has_node(o, node) || queue_node_is_stalled(o->client->service->shared->queues, node)) {
+        return false;
+    }
+    const bool is_silent = mqtt_index_of(&o->late_nodes, node) == MQTT_NO_ANSWER;
+    const bool may_follow_queued = (o->missed_ways & QUEUE_WAYS) != 0;
+    if (!has_queue) {  // It can only wait for backlogs that have been added, and are the last ones.
+        return may_follow_queued && (is_silent || o->client->request);
+    }
+    return may_follow_queued ||
+           o->has_sent_late;  // Its topic has left the direct way, so it can only go first.
 }
 
 // They are stored as backlogs without an end, so the next connection begins with a flush.
 void mqtt_late_put(const struct mqtt_outbox *o, struct buf *to)
 {
-    put_ways(to, o->oldest_ways);
-    put_ways(to, o->late_ways & ~o->oldest_ways);
+    for (unsigned way = 0; way < MQTT_SESSION_QUEUES; way++) {
+        if (o->missed_ways & MQTT_WAY(way)) {
+            mqtt_owed_put(
+                to, &(struct mqtt_owed){.filter_hash = way, .until = UINT64_MAX, .fingerprint = UINT64_MAX});
+        }
+    }
 }

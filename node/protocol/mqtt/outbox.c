@@ -27,6 +27,7 @@ struct mqtt_outbox *mqtt_outbox_of(struct mqtt_client *c)
         list_init(&o->deferred_link);
         list_init(&o->at_gate.link);
         map_init_u64(&o->late_nodes);
+        map_init_u64(&o->returning_nodes);
         for (enum mqtt_way way = 0; way < MQTT_WAYS; way++) {
             list_init(&o->early[way]);
         }
@@ -119,6 +120,7 @@ unsigned mqtt_outbox_open_ways(const struct mqtt_client *c)
 struct early {
     struct list link;
     size_t bytes;
+    bool is_lost;  // It only keeps its place, since backlogs have counted it.
     struct queue_message message;
 };
 
@@ -158,7 +160,8 @@ bool mqtt_outbox_holds_queued(struct mqtt_source *source, const struct queue_mes
     assert(source->way != MQTT_BY_SHARED_QUEUE);
     mqtt_late_note_message(c->outbox, source->way, m->origin_node);
     mqtt_backlog_note_position(c->outbox, source->way, m->position);
-    if (mqtt_outbox_open_ways(c) & MQTT_WAY(source->way)) {
+    if ((mqtt_outbox_open_ways(c) & MQTT_WAY(source->way)) &&
+        !mqtt_late_must_follow(c->outbox, source->way, m)) {
         return false;
     }
     keep_early(c->outbox, source->way, m);
@@ -166,10 +169,19 @@ bool mqtt_outbox_holds_queued(struct mqtt_source *source, const struct queue_mes
 }
 
 bool mqtt_outbox_holds_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m,
-                              bool has_scan)
+                              bool has_scan, bool has_queue)
 {
     struct mqtt_outbox *o = c->outbox;
     mqtt_late_watch(o);
+    const uint32_t node = c->service->direct.origin_node;
+    if (mqtt_late_loses_direct(o, node, has_queue)) {
+        c->service->counters[MQTT_COUNT_DROPPED]++;
+        o->has_dropped = true;
+        return true;
+    }
+    if (has_queue && o->early_count[MQTT_DIRECTLY] == 0 && mqtt_late_has_node(o, node)) {
+        return false;  // It is older than all that its publisher has in the queues.
+    }
     const bool must_wait = (has_scan || o->holds_direct) && mqtt_outbox_open_ways(c) != MQTT_ALL_WAYS;
     if (!must_wait && o->early_count[MQTT_DIRECTLY] == 0) {
         return false;
@@ -183,9 +195,21 @@ bool mqtt_outbox_holds_direct(struct mqtt_client *c, struct span exchange, const
     mqtt_message_put_header(&header, m);
     keep_early(
         o, MQTT_DIRECTLY,
-        &(struct queue_message){.exchange = exchange, .header = buf_span(&header), .body = m->payload});
+        &(struct queue_message){
+            .origin_node = node, .exchange = exchange, .header = buf_span(&header), .body = m->payload});
     buf_deinit(&header);
     return true;
+}
+
+void mqtt_outbox_drop_direct_of_silent(struct mqtt_outbox *o)
+{
+    list_each(item, &o->early[MQTT_DIRECTLY])
+    {
+        struct early *e = list_entry(item, struct early, link);
+        if (mqtt_index_of(&o->late_nodes, e->message.origin_node) == MQTT_NO_ANSWER) {
+            e->is_lost = o->has_dropped = true;
+        }
+    }
 }
 
 // Returns false if it is the turn of none.
@@ -198,8 +222,10 @@ static bool deliver_early(struct mqtt_outbox *o)
             continue;
         }
         struct early *e = take_early(o, way);
-        if (way == MQTT_DIRECTLY) {
-            o->passed[way]++;
+        o->passed[way] += way == MQTT_DIRECTLY;
+        if (e->is_lost) {
+            c->service->counters[MQTT_COUNT_DROPPED]++;
+        } else if (way == MQTT_DIRECTLY) {
             mqtt_deliver_held(c, &e->message);
         } else {
             mqtt_deliver_queued(c->own[way], &e->message);
@@ -255,6 +281,8 @@ void mqtt_outbox_turn(struct mqtt_client *c)
         return;
     }
     o->holds_direct = o->has_dropped = false;
+    o->missed_ways = o->late_ways;
+    o->has_sent_late &= o->late_ways != 0;
     if (!list_is_empty(&o->unacknowledged) || o->late_ways != 0) {
         return;
     }
@@ -292,6 +320,7 @@ void mqtt_outbox_free(struct mqtt_client *c)
         mqtt_round_cancel(c->service, &o->flush);
     }
     map_deinit(&o->late_nodes);
+    map_deinit(&o->returning_nodes);
     budget_release(c->service->shared->budget, BUDGET_OUTPUT, o->charged);
     c->outbox = NULL;
     o->client = NULL;

@@ -54,9 +54,13 @@ struct mqtt_outbox {
     uint64_t direct_mark;   // For mqtt_direct_has_reached, from the end of the last flush.
 
     // late.c
-    struct map late_nodes;  // As mqtt_flush_request.passed_over. They have missed a change,
-    unsigned late_ways;     // and may have messages for these. It is 0 if there are none.
-    unsigned oldest_ways;   // Those of them that the first change has left.
+    struct map late_nodes;       // As mqtt_flush_request.passed_over. They have missed a change,
+    unsigned late_ways;          // and may have messages for these. It is 0 if there are none.
+    struct map returning_nodes;  // Those that were late when the present backlogs were added, until these are
+                                 // counted.
+    unsigned missed_ways;  // All that `late_ways` has had. It is 0 again once their backlogs have ended.
+    uint64_t followed[MQTT_SESSION_QUEUES];  // The highest positions in them that a message has waited for.
+    bool has_sent_late;     // Meanwhile, a queued message of a late node has not waited for a flush of it.
     bool awaits_silent;     // For the next flush.
     unsigned checked_ways;  // A flush has begun since their early message came.
 
@@ -86,10 +90,12 @@ void mqtt_outbox_remove(struct mqtt_outbox *o, struct mqtt_entry *e);  // It fre
 bool mqtt_outbox_answered(struct mqtt_outbox *o);
 // The ways whose messages may go now, as bits. MQTT_BY_SHARED_QUEUE is among them.
 unsigned mqtt_outbox_open_ways(const struct mqtt_client *c);
-// These keep a copy and return true if the message has to wait. `has_scan` is of a matching subscription.
+// These return true if the message has to wait, and keep a copy, or if it is lost. The two flags are of any
+// matching subscription.
 bool mqtt_outbox_holds_queued(struct mqtt_source *source, const struct queue_message *m);
 bool mqtt_outbox_holds_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m,
-                              bool has_scan);
+                              bool has_scan, bool has_queue);
+void mqtt_outbox_drop_direct_of_silent(struct mqtt_outbox *o);  // Of the early ones.
 void mqtt_outbox_forget_source(struct mqtt_source *source);
 void mqtt_outbox_turn(struct mqtt_client *c);
 void mqtt_outbox_put(const struct mqtt_client *c, struct buf *to);
@@ -122,6 +128,7 @@ void mqtt_backlogs_open(struct mqtt_client *c, unsigned ways);
 // For a request. Waits for the messages that are being routed, counts the backlogs, and runs the step.
 void mqtt_backlogs_close_then(struct mqtt_client *c, mqtt_step_fn *step);
 void mqtt_backlog_add(struct mqtt_client *c, enum mqtt_way way);  // Topics have left that way already.
+void mqtt_backlog_add_first(struct mqtt_outbox *o, enum mqtt_way way, uint64_t position);
 void mqtt_backlog_load(struct mqtt_client *c, const struct mqtt_owed *stored);
 void mqtt_backlog_add_old_copies(struct mqtt_client *c);  // Its end sets mqtt_client.has_one_way.
 void mqtt_backlogs_count(struct mqtt_outbox *o);
@@ -144,6 +151,11 @@ void mqtt_late_note_flush(struct mqtt_outbox *o, unsigned changed_ways);
 void mqtt_late_watch(struct mqtt_outbox *o);
 void mqtt_late_note_request(struct mqtt_outbox *o);
 void mqtt_late_note_message(struct mqtt_outbox *o, enum mqtt_way way, uint32_t origin_node);
+// It is the message's turn. Returns true if the other queue now has to go first.
+bool mqtt_late_must_follow(struct mqtt_outbox *o, enum mqtt_way way, const struct queue_message *m);
+// Whether a direct message from that node has no certain place in the order. `has_queue` is as above.
+bool mqtt_late_loses_direct(const struct mqtt_outbox *o, uint32_t node, bool has_queue);
+bool mqtt_late_has_node(const struct mqtt_outbox *o, uint32_t node);
 void mqtt_late_put(const struct mqtt_outbox *o, struct buf *to);
 
 // ---- retained_send.c ----

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/base/feature.h"
-#include "node/base/retry.h"
 #include "node/broker/nodes.h"
 #include "node/protocol/mqtt/outbox.h"
 #include "node/queue/queue_flush.h"
+#include "node/queue/queue_slow.h"
 
 enum { ANNOUNCE_INTERVAL_MS = 2000, ASK_INTERVAL_MS = 1000, INTEREST_LIFETIME_MS = 60000 };
 
@@ -70,6 +70,8 @@ struct broadcast {
     Cluster__CourierHead head;
     struct span payload;
     uint32_t sent;
+    bool skips_silent;  // A node that has been silent for a round's time gets the packet, and is not waited
+                        // for.
     bool has_left_out;  // A node that may be running.
     bool has_down_nodes;
 };
@@ -90,6 +92,12 @@ static void send_to_node(void *ctx, const struct broker_node *n)
     if (queue_node_is_down(queues, n->node_id)) {
         b->has_down_nodes = true;
         b->has_left_out |= !mqtt_node_has_ended(b->service, n->node_id);
+    } else if (b->skips_silent &&
+               queue_node_suspected_ns(queues, n->node_id) >= MQTT_ROUND_TIMEOUT_MS * NS_PER_MS) {
+        Cluster__CourierHead unanswered = b->head;
+        unanswered.token = 0;
+        send_to(b->service, n->node_id, 0, &unanswered, b->payload);
+        b->has_left_out = true;
     } else if (send_to(b->service, n->node_id, 0, &b->head, b->payload)) {
         b->sent++;
     } else {
@@ -155,6 +163,7 @@ static void announce(struct mqtt_service *s, struct mqtt_round *round, void (*do
     s->peers.has_announced_filters = b.head.value != 0;
     if (round) {
         b.head.token = ++s->peers.tokens;
+        b.skips_silent = round != &s->peers.welcome && mqtt_has_standing_leases(s);
         if (round != &s->peers.welcome && !mqtt_has_standing_leases(s)) {
             b.head.index = metastore_seen(s->metastore, s->shared->cluster.worker);
         }
@@ -203,6 +212,8 @@ static void start_claim(struct mqtt_client *c, bool closes_nothing)
     struct mqtt_round *round = &c->request->round;
     struct broadcast b = broadcast_of(c->service, CLUSTER__COURIER_KIND__MQTT_CLAIM);
     b.head.token = round->token == 0 ? c->nonce : (round->token + 1) | UINT64_C(1) << 63;
+    // A claim is only repeated in order to wait for such a node.
+    b.skips_silent = (round->token == 0 || closes_nothing) && mqtt_has_standing_leases(c->service);
     b.head.connection = c->nonce;
     b.head.value = c->request->claimed_at;
     b.head.closes_nothing = closes_nothing;
@@ -479,7 +490,7 @@ static bool has_flushed(struct mqtt_service *s, struct visit *v)
 static bool has_failed_barrier(struct mqtt_service *s)
 {
     struct gate *gate = mqtt_gate(s);
-    gate_enter(gate);
+    gate_enter_by_barrier(gate);  // Its end brings a turn.
     return gate->timeouts > 0 || gate_trouble(gate) != RC_OK;
 }
 
@@ -507,7 +518,6 @@ static bool must_wait(struct mqtt_service *s, struct visit *v)
 static void pass_on(struct mqtt_service *s, struct visit *v)
 {
     const struct session_cluster *own = &s->shared->cluster;
-    s->peers.flushing -= v->head.kind == CLUSTER__COURIER_KIND__MQTT_FLUSH;
     if (own->worker + 1 < own->workers) {
         send_to(s, own->node_id, own->worker + 1, &v->head, buf_span(&v->payload));
     } else if (v->head.token != 0) {
@@ -577,7 +587,6 @@ static void be_visited(struct mqtt_service *s, const Cluster__CourierHead *head,
     if (is_flush && (head->token == 0 || is_held(s, head))) {
         return;
     }
-    s->peers.flushing += is_flush;
     struct visit *v = mem_alloc(sizeof(*v));
     *v = (struct visit){.head = *head,
                         .deadline_ns = after_ms(s, is_flush ? FLUSH_VISIT_TIMEOUT_MS : VISIT_TIMEOUT_MS)};
@@ -603,7 +612,7 @@ void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead
         if (head->index > mqtt_index_of(&s->peers.indexes, node)) {
             set_index(&s->peers.indexes, node, head->index);
         }
-        mqtt_direct_receive(s, payload);
+        mqtt_direct_receive(s, node, payload);
     } else if (head->kind == CLUSTER__COURIER_KIND__MQTT_ANSWER) {
         struct mqtt_round *round = map_get(&s->peers.rounds, head->token);
         if (round) {
@@ -682,12 +691,9 @@ uint64_t mqtt_peers_next(const struct mqtt_service *s)
         const uint64_t at = list_entry(p->by_age.next, struct mqtt_round, link)->deadline_ns;
         next = at < next ? at : next;
     }
-    if (!list_is_empty(&p->held)) {
-        const uint64_t at = list_entry(p->held.next, struct visit, link)->deadline_ns;
-        next = at < next ? at : next;
-    }
-    if (p->flushing > 0) {
-        next = min_u64(next, mqtt_now_ns(s) + retry_longest_ns(RETRY_POLL));
+    list_each(item, &p->held)
+    {
+        next = min_u64(next, list_entry(item, struct visit, link)->deadline_ns);
     }
     return next;
 }

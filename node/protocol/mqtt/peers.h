@@ -2,7 +2,8 @@
 // What the MQTT services of all workers and nodes tell each other, without a log. Owner thread: the worker's.
 //
 // A round is a packet that visits every worker of every live node. The last worker of each node answers. A
-// node that does not answer in time is passed over, except by a flush.
+// node that does not answer in time is passed over, except by a flush. So is one that has been silent for
+// that time already.
 #pragma once
 #include "node/protocol/mqtt/filters.h"
 #include "node/session/relay.h"
@@ -44,7 +45,6 @@ struct mqtt_peers {
     struct map indexes;     // Node id -> the highest index of the metadata that its direct messages have had.
     struct list by_age;     // The same rounds, oldest first.
     struct list held;       // Packets that cannot go on to the next worker yet.
-    uint32_t flushing;      // Those of them that are flushes.
     uint64_t unheard;  // A hash of the nodes that were silent or down when the rounds were last looked at.
     uint64_t tokens;
     uint64_t claimed_at;         // The greatest mqtt_request.claimed_at that this worker has seen.

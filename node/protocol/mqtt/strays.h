@@ -2,8 +2,7 @@
 // Tells the queues that a message's plain routing key reaches by mistake. Thread: the service's worker.
 #pragma once
 #include "node/base/map.h"
-
-#define MQTT_SESSION_QUEUE_PREFIX "mqtt-subscription-"
+#include "node/broker/routing/session_queues.h"
 
 struct broker_queue;
 struct mqtt_service;

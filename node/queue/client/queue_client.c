@@ -9,6 +9,7 @@
 // Answers: queue_client_in.c. Where the leader is: queue_link.c.
 #include "node/base/feature.h"
 #include "node/message/delivery_time.h"
+#include "node/queue/queue_pair.h"
 #include "node/queue/wire/queue_legacy.h"
 #include "proto/record.h"
 #include <stdlib.h>
@@ -120,6 +121,7 @@ void queue_session_destroy(struct queue_session *s)
     list_remove(&s->dirty);
     queue_session_move(s, SESSION_ENDED);
     list_remove(&s->in_link);
+    queue_pair_note_progress(s->service, s->link->group);
     queue_link_put(s->link);
     free_consumers(&s->consumers);
     free_consumers(&s->cancelled);
@@ -147,14 +149,14 @@ static bool session_is_full(const struct queue_session *s)
 static bool publish_in_place(struct queue_session *s, const struct queue_publish *p, size_t size, uint64_t seq)
 {
     const size_t front = size - p->body.len;
-    if (!p->is_body_disposable || p->body_more.len > 0 ||
+    if (!p->is_body_disposable || p->body_more.len > 0 || p->follows != 0 ||
         !block_has_room(p->body, front + RECORD_HEADER_BYTES, RECORD_ALIGN)) {
         return false;
     }
     struct block *block = block_of(p->body);
     const size_t at = (size_t)(p->body.ptr - block->ptr) - front;
     queue_pending_push_block(&s->pending[QUEUE_STREAM_PUBLISH], block, block->ptr + at, (uint32_t)size,
-                             QUEUE_COMMAND_ENQUEUE, 0);
+                             QUEUE_COMMAND_ENQUEUE, s->service->pair_barriers);
     queue_enqueue_write(block->ptr + at, size, s->id, seq, s->applied[QUEUE_STREAM_PUBLISH], p);
     block_sum_extend(block, at);
     block->is_disposable = block->has_room = false;
@@ -188,13 +190,13 @@ static uint64_t session_publish(struct queue_session *s, const struct queue_publ
     if (s->state == SESSION_ENDED) {
         return pending->first++ - s->publish_base;  // The channel has been told that this session is no more.
     }
-    struct queue_publish timed;
-    p = with_delivery_time(s, p, &timed);
+    struct queue_publish timed, paired;
+    p = queue_pair_admit(s, with_delivery_time(s, p, &timed), &paired);
     size_t size = queue_enqueue_size(p);
     assert(size <= UINT32_MAX);
     uint64_t seq = queue_pending_last(pending) + 1;
     if (!publish_in_place(s, p, size, seq)) {
-        uint8_t *to = queue_pending_push(pending, (uint32_t)size, QUEUE_COMMAND_ENQUEUE, 0);
+        uint8_t *to = queue_pending_push(pending, (uint32_t)size, QUEUE_COMMAND_ENQUEUE, s->service->pair_barriers);
         queue_enqueue_write(to, size, s->id, seq, s->applied[QUEUE_STREAM_PUBLISH], p);
     }
     const uint64_t window = queue_session_charge(s, s->service->config.budget);
@@ -571,6 +573,11 @@ static void push_query(struct queue_session *s)
     }
 }
 
+static const struct queue_pending_item *next_to_send(const struct queue_session *s, enum queue_stream stream)
+{
+    return stream == QUEUE_STREAM_PUBLISH && queue_pair_holds(s) ? NULL : queue_pending_at(&s->pending[stream], s->sent[stream] + 1);
+}
+
 static bool may_use_lane(struct queue_session *s, enum queue_stream stream, size_t bytes)
 {
     struct queue_lane *lane = s->place.lane;
@@ -587,7 +594,7 @@ static bool send_lane(struct queue_session *s, enum queue_stream stream)
 {
     struct queue_lane *lane = s->place.lane;
     const struct queue_pending_item *item;
-    while ((item = queue_pending_at(&s->pending[stream], s->sent[stream] + 1)) != NULL) {
+    while ((item = next_to_send(s, stream)) != NULL) {
         if (!may_use_lane(s, stream, item->len)) {
             return false;
         }
@@ -603,7 +610,7 @@ static bool send_lane(struct queue_session *s, enum queue_stream stream)
             buf_u32(&lane->out, item->len);
             buf_bytes(&lane->out, item->ptr, item->len);
             s->sent[stream]++;
-            item = queue_pending_at(&s->pending[stream], s->sent[stream] + 1);
+            item = next_to_send(s, stream);
         } while (item && !item->block && lane->out.len - at + item->len < COMMANDS_ITEM_BYTES);
         queue_lane_end(lane, at);
     }
@@ -634,7 +641,7 @@ static enum rc command_local(struct queue_session *s, enum queue_stream stream, 
 static bool send_local(struct queue_session *s, enum queue_stream stream)
 {
     const struct queue_pending_item *item;
-    while ((item = queue_pending_at(&s->pending[stream], s->sent[stream] + 1)) != NULL) {
+    while ((item = next_to_send(s, stream)) != NULL) {
         enum rc rc = command_local(s, stream, item);
         if (rc == RC_FULL || rc == RC_BUSY) {
             return false;
@@ -665,7 +672,7 @@ static void send_pending(struct queue_session *s)
     } else {
         is_done = send_lane(s, QUEUE_STREAM_CONTROL) && send_lane(s, QUEUE_STREAM_PUBLISH);
     }
-    if (!is_done && s->state == SESSION_ATTACHED) {
+    if ((!is_done || queue_pair_holds(s)) && s->state == SESSION_ATTACHED) {
         queue_forecast_spoil(s);
     }
 }

@@ -5,6 +5,7 @@
 // and more. Call backs may use the session in any way, closing included: a session is freed in a turn only.
 #include "node/base/feature.h"
 #include "node/base/retry.h"
+#include "node/queue/queue_pair.h"
 #include "node/queue/wire/queue_legacy.h"
 #include <stdlib.h>
 
@@ -30,6 +31,7 @@ void queue_client_publishes_applied(struct queue_session *s, uint64_t through, c
         queue_pending_pop(p);
     }
     s->applied[QUEUE_STREAM_PUBLISH] = through;
+    queue_pair_note_progress(s->service, s->link->group);
     if (through >= s->forecast_seq) {
         queue_forecast_end(s);
     }

@@ -38,6 +38,12 @@ bool queue_node_is_heard(struct queue_service *q, uint32_t node)
     return n->verdict == NODE_ALIVE;
 }
 
+uint64_t queue_node_suspected_ns(struct queue_service *q, uint32_t node)
+{
+    const struct queue_node *n = map_get(&q->nodes, node);
+    return n && !queue_node_is_heard(q, node) ? queue_service_now(q) - n->since : 0;
+}
+
 uint64_t queue_node_incarnation(struct queue_service *q, uint32_t node)
 {
     const struct queue_node *n = map_get(&q->nodes, node);

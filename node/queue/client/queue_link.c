@@ -7,6 +7,7 @@
 // costs little; hearing of a leader from the local replica ends the wait at once. Several tries run for all
 // sessions of the group together.
 #include "node/base/units.h"
+#include "node/queue/queue_pair.h"
 #include "node/queue/wire/queue_parts.h"
 #include "consensus/host/host_slow.h"
 #include "node/queue/queue_slow.h"
@@ -269,6 +270,7 @@ void queue_sessions_leave_node(struct queue_service *q, uint32_t node)
 
 void queue_members_changed(struct queue_service *q, const struct queue_target *t)
 {
+    queue_pair_note_members(q, t);
     struct queue_link *l = map_get(&q->links, t->group);
     if (l) {
         queue_target_copy(&l->target, t);
@@ -277,6 +279,7 @@ void queue_members_changed(struct queue_service *q, const struct queue_target *t
 
 void queue_link_deleted(struct queue_service *q, uint64_t group)
 {
+    queue_pair_end(q, group);
     struct queue_link *l = map_get(&q->links, group);
     if (!l) {
         return;

@@ -6,6 +6,7 @@
 // follows every answer. Only the reply makes it attach again, or a reply from another node that leads.
 //
 // The question is a QUEUE_ITEM_INFO, which every release answers. Its `attach` is not 0, and comes back.
+#include "node/queue/queue_pair.h"
 #include "node/queue/wire/queue_parts.h"
 
 #define TO_ANOTHER_MEMBER UINT32_MAX  // As `attach`. Any other value counts the session's silences.
@@ -63,7 +64,8 @@ static bool is_under_way(const struct queue_session *s)
     }
     const bool is_owed_nothing = s->sent[QUEUE_STREAM_PUBLISH] == s->applied[QUEUE_STREAM_PUBLISH] &&
                                  s->sent[QUEUE_STREAM_CONTROL] == s->applied[QUEUE_STREAM_CONTROL];
-    return (is_owed_nothing && budget_is_waiting(&s->waiter)) ||
+    return (is_owed_nothing &&
+            (budget_is_waiting(&s->waiter) || (s->state == SESSION_ATTACHED && queue_pair_holds(s)))) ||
            (s->place.lane && queue_lane_is_sending(s->place.lane, s->link->group, s->id)) ||
            queue_lanes_receives(&s->service->lanes, s->link->group, s->id);
 }

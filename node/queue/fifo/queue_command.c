@@ -23,11 +23,13 @@ static enum rc decode_enqueue(struct reader *r, struct queue_command *out)
     }
     struct queue_enqueue_wire *e = &out->enqueue.fixed;
     memcpy(e, p, sizeof(*e));
+    out->enqueue.follows = e->has_follows ? reader_u64(r) : 0;
     uint64_t rest = (uint64_t)e->exchange_len + e->keys_len + e->header_len + e->annotations_len + e->body_len;
     uint64_t size = (uint64_t)e->header_len + e->body_len;
-    if (rest != reader_left(r) || e->keys_count == 0 || size > UINT32_MAX) {
+    if (r->is_bad || rest != reader_left(r) || e->keys_count == 0 || size > UINT32_MAX) {
         return RC_MALFORMED;
     }
+    p += e->has_follows ? sizeof(uint64_t) : 0;
     out->enqueue.size = size > 0 ? (uint32_t)size : 1;
     out->enqueue.keys = span_of(p + sizeof(*e) + e->exchange_len, e->keys_len);
     out->enqueue.header = span_of(p + sizeof(*e) + e->exchange_len + e->keys_len, e->header_len);
@@ -212,7 +214,10 @@ static enum rc open_enqueue(struct span payload, struct queue_command *c, struct
 {
     TRY(queue_command_decode(payload, c));
     *rest = reader_of(payload);
-    return c->fixed.kind == QUEUE_COMMAND_ENQUEUE && reader_take(rest, QUEUE_ENQUEUE_FIXED) ? RC_OK : RC_MALFORMED;
+    if (c->fixed.kind != QUEUE_COMMAND_ENQUEUE) {
+        return RC_MALFORMED;
+    }
+    return reader_take(rest, QUEUE_ENQUEUE_FIXED + (c->enqueue.fixed.has_follows ? sizeof(uint64_t) : 0)) ? RC_OK : RC_MALFORMED;
 }
 
 enum rc queue_message_decode(struct span payload, struct queue_message *out)
@@ -228,6 +233,7 @@ enum rc queue_message_decode(struct span payload, struct queue_message *out)
     const struct span annotations = reader_span(&r, e->annotations_len);
     out->was_delivered = annotations.len > 0 && message_is_redelivered(annotations);
     out->origin_node = c.session.node;
+    out->follows = c.enqueue.follows;
     out->delivery_count = annotations.len > 0 ? message_earlier_failures(annotations) : 0;
     out->body = reader_span(&r, e->body_len);
     return keys.is_bad || !queue_message_has_short_names(out) ? RC_MALFORMED : reader_end(&r);
@@ -269,7 +275,7 @@ static size_t keys_size(const struct queue_publish *p)
 size_t queue_enqueue_size(const struct queue_publish *p)
 {
     return QUEUE_ENQUEUE_FIXED + p->exchange.len + keys_size(p) + p->header.len + p->annotations.len + p->body.len +
-           p->body_more.len;
+           p->body_more.len + (p->follows != 0 ? sizeof(p->follows) : 0);
 }
 
 struct queue_publish queue_publish_of(const struct stored_message *m)
@@ -329,6 +335,7 @@ void queue_enqueue_write(uint8_t *to, size_t size, struct queue_session_id id, u
         .expiry_ms = p->expiry_ms,
         .delay_ms = p->delay_ms,
         .is_timed = p->is_timed,
+        .has_follows = p->follows != 0,
         .priority = p->priority,
         .restored = p->restored,
         .exchange_len = (uint16_t)p->exchange.len,
@@ -340,6 +347,7 @@ void queue_enqueue_write(uint8_t *to, size_t size, struct queue_session_id id, u
     };
     uint8_t *at = put(to, &fixed, sizeof(fixed));
     at = put(at, &e, sizeof(e));
+    at = put(at, &p->follows, e.has_follows ? sizeof(p->follows) : 0);
     at = put(at, p->exchange.ptr, p->exchange.len);
     for (uint32_t i = 0; i < p->routing_keys_count; i++) {
         uint16_t len = (uint16_t)(p->routing_keys[i].len | (p->bcc && p->bcc[i] ? QUEUE_KEY_BCC : 0));
@@ -358,6 +366,12 @@ void queue_enqueue_write(uint8_t *to, size_t size, struct queue_session_id id, u
     }
     at = put(at, p->body_more.ptr, p->body_more.len);
     assert(at == to + size);
+}
+
+void queue_enqueue_set_follows(uint8_t *command, uint64_t follows)
+{
+    assert(command[sizeof(struct queue_command_wire) + offsetof(struct queue_enqueue_wire, has_follows)]);
+    put(command + QUEUE_ENQUEUE_FIXED, &follows, sizeof(follows));
 }
 
 void queue_command_head(struct buf *to, enum queue_command_kind kind, uint16_t flags,

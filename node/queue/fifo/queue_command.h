@@ -124,7 +124,8 @@ struct queue_enqueue_wire {
     uint16_t keys_count;
     // 1 only on the way to the leader, from CLUSTER_LEVEL_SIXTH on: `delay_ms` is a time since 1970. The leader logs
     // the delay that is left.
-    uint16_t is_timed;
+    uint8_t is_timed;
+    uint8_t has_follows;  // 1 only with FEATURE_MQTT_OUTBOX: queue_message.follows (u64) stands before the exchange.
     uint32_t keys_len;
     uint32_t header_len;
     uint32_t annotations_len;
@@ -153,6 +154,7 @@ struct queue_command {
         struct {
             struct queue_enqueue_wire fixed;
             uint32_t size;  // header + body, at least 1: what limits count.
+            uint64_t follows;
             struct span keys, header, body;
         } enqueue;
         struct {
@@ -225,6 +227,7 @@ MUST_USE enum rc queue_stored_message_decode(struct span payload, struct buf *ke
 size_t queue_enqueue_size(const struct queue_publish *p);
 void queue_enqueue_write(uint8_t *to, size_t size, struct queue_session_id id, uint64_t seq, uint64_t known,
                          const struct queue_publish *p);
+void queue_enqueue_set_follows(uint8_t *command, uint64_t follows);  // It was written with another value than 0.
 // Appends the fixed part of a command; the caller appends what the kind wants.
 void queue_command_head(struct buf *to, enum queue_command_kind kind, uint16_t flags,
                         struct queue_session_id id, uint64_t seq, uint64_t known);

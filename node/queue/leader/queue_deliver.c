@@ -305,12 +305,16 @@ static void encode(struct buf *to, const struct queue_server_consumer *c, const 
         .body_len = (uint32_t)m->body.len,
     };
     w.key_len |= m->position != 0 ? QUEUE_DELIVERY_HAS_POSITION : 0;
+    w.key_len |= m->follows != 0 ? QUEUE_DELIVERY_HAS_FOLLOWS : 0;
     w.key_len |= m->has_foreign_counts ? QUEUE_DELIVERY_HAS_FOREIGN_COUNTS : 0;
     buf_reserve(to, sizeof(w) + m->exchange.len + m->routing_key.len + m->header.len);
     buf_bytes(to, &w, sizeof(w));
     if (m->position != 0) {
         buf_u64(to, m->position);
         buf_u32(to, m->origin_node);
+    }
+    if (m->follows != 0) {
+        buf_u64(to, m->follows);
     }
     buf_span_bytes(to, m->exchange);
     buf_span_bytes(to, m->routing_key);

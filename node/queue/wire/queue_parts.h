@@ -591,6 +591,9 @@ struct queue_service {
     struct host_watcher watcher;
     struct map sessions;     // counter -> struct queue_session.
     struct map links;        // group -> struct queue_link.
+    struct map pairs;        // group -> its side of a pair (queue_pair.c).
+    struct list due_pairs;   // Their first barrier may have nothing left to wait for.
+    uint32_t pair_barriers;  // The number of the last one.
     struct map replicas;     // struct queue_replica by its group.
     struct map restores;     // group -> struct queue_restore, of those that load a snapshot.
     struct map nodes;        // node id -> struct queue_node.

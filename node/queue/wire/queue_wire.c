@@ -76,7 +76,9 @@ enum rc queue_delivery_next(struct reader *r, struct queue_delivery_wire *out, s
     const bool has_position = (out->key_len & QUEUE_DELIVERY_HAS_POSITION) != 0;
     const uint64_t position = has_position ? reader_u64(r) : 0;
     const uint32_t origin_node = has_position ? reader_u32(r) : 0;
+    const uint64_t follows = out->key_len & QUEUE_DELIVERY_HAS_FOLLOWS ? reader_u64(r) : 0;
     *m = (struct queue_message){
+        .follows = follows,
         .position = position,
         .origin_node = origin_node,
         .has_foreign_counts = (out->key_len & QUEUE_DELIVERY_HAS_FOREIGN_COUNTS) != 0,

@@ -93,7 +93,8 @@ struct queue_timeout_wire {
 enum { QUEUE_DELIVERY_WAS_DELIVERED = 0x8000 };  // In key_len; never set before CLUSTER_LEVEL_THIRD.
 // Likewise, with FEATURE_MQTT_OUTBOX: the position (u64) and the origin's node (u32) stand before the exchange.
 enum { QUEUE_DELIVERY_HAS_POSITION = 0x4000 };
-enum { QUEUE_DELIVERY_HAS_FOREIGN_COUNTS = 0x2000, QUEUE_DELIVERY_KEY_MASK = 0x1fff };
+enum { QUEUE_DELIVERY_HAS_FOLLOWS = 0x1000 };  // So does queue_message.follows (u64), after them.
+enum { QUEUE_DELIVERY_HAS_FOREIGN_COUNTS = 0x2000, QUEUE_DELIVERY_KEY_MASK = 0x0fff };
 struct queue_delivery_wire {
     uint64_t before;  // Number sent before this one to the same consumer.
     uint64_t number;

@@ -6,6 +6,7 @@
 #include "node/broker/internal.h"
 #include "consensus/host/host_slow.h"
 #include "metastore/visible.h"
+#include "node/queue/queue_pair.h"
 #include "node/queue/queue_recovery.h"
 #include "proto/broker.pb-c.h"
 #include <check.h>
@@ -83,6 +84,12 @@ void queue_members_changed(struct queue_service *q, const struct queue_target *t
 {
     (void)q;
     (void)t;
+}
+void queue_pair_rebound(struct queue_service *q, const struct queue_pair_member members[2], uint64_t version)
+{
+    (void)q;
+    (void)members;
+    (void)version;
 }
 struct group *queue_replica_group(struct queue_service *q, uint64_t group)
 {

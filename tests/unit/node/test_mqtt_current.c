@@ -45,6 +45,23 @@ START_TEST(an_election_delays_no_request_that_changes_nothing)
 }
 END_TEST
 
+START_TEST(a_node_that_has_been_silent_for_five_seconds_delays_no_request)
+{
+    const uint32_t silent = begin();
+    struct peer *publisher = mqtt_open((struct login){.node = silent});
+    inject(WORLD_PAUSE, silent, 9000);
+    wait_ms(5000);
+    const uint64_t began_at = now_ms();
+    struct peer *p = mqtt_open_subscriber((struct login){silent % 3 + 1, .id = "device"}, "a", 0);
+    ck_assert_uint_lt(now_ms() - began_at, 100);
+    wait_ms(7000);
+    mqtt_publish(publisher, "a", "back", false);
+    wait_ms(100);
+    ck_assert_str_eq(mqtt_payloads(p), "back ");
+    fixture_end();
+}
+END_TEST
+
 // The node hears from the leader later than from the third one, through which the changes are made.
 static uint32_t begin_with_lagging_node(void)
 {
@@ -91,5 +108,6 @@ int main(void)
     tcase_add_test(tests, an_election_delays_no_request_that_changes_nothing);
     tcase_add_test(tests, a_lagging_node_has_the_retained_message_that_another_has_acknowledged);
     tcase_add_test(tests, a_clean_start_on_a_lagging_node_ends_the_session_that_another_has_begun);
+    tcase_add_test(tests, a_node_that_has_been_silent_for_five_seconds_delays_no_request);
     return suite_run("mqtt_current", tests);
 }

@@ -256,6 +256,7 @@ END_TEST
 
 START_TEST(a_connection_on_a_frozen_node_does_nothing_after_the_next_one_began)
 {
+    static const uint64_t SILENT_MS[] = {0, 12000, 5000};  // Before the next one connects.
     const struct watchers w = watch("status");
     struct login l = device(1, _i);
     l.will = _i & 2 ? NULL : l.will;
@@ -267,7 +268,7 @@ START_TEST(a_connection_on_a_frozen_node_does_nothing_after_the_next_one_began)
     stale.is_retained = true;
     mqtt_add_publish(old, stale);
     peer_flush(old);
-    wait_ms(_i & 4 ? 12000 : 0);
+    wait_ms(SILENT_MS[_i / 4]);
     l.node = 2;
     struct peer *next = mqtt_dial(l);
     ck_assert_uint_eq(mqtt_expect(next, MQTT_CONNACK), MQTT_SUCCESS);
@@ -445,7 +446,7 @@ int main(void)
     tcase_add_loop_test(tests, a_retained_message_waits_through_a_short_cut, 0, 2);
     tcase_add_loop_test(tests, a_will_comes_before_the_messages_of_the_next_connection, 0, 16);
     tcase_add_loop_test(tests, a_will_that_an_alarm_holds_comes_before_the_next_connection, 0, 4);
-    tcase_add_loop_test(tests, a_connection_on_a_frozen_node_does_nothing_after_the_next_one_began, 0, 8);
+    tcase_add_loop_test(tests, a_connection_on_a_frozen_node_does_nothing_after_the_next_one_began, 0, 12);
     tcase_add_loop_test(tests, all_wills_are_published_when_their_node_stops, 0, 4);
     tcase_add_test(tests, a_will_is_withdrawn_before_the_socket_closes_after_disconnect);
     tcase_add_loop_test(tests, a_will_waits_for_a_majority, 0, 2);

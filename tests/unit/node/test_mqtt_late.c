@@ -1,0 +1,196 @@
+// SPDX-License-Identifier: Apache-2.0
+// The order of an MQTT session's messages when a node has missed changes of its subscriptions (MQTT 5.0
+// §4.6).
+// links: world
+#include "tests/unit/node/mqtt_hub.h"
+
+enum { FLOWS = 4, FLOW_STEP = 1000 };  // A flow's numbers begin at a multiple of the step.
+
+// Each flow has a publisher on node 3. The even ones use the topic "a", and the odd ones "z".
+static struct peer *publishers[FLOWS];
+static unsigned published;  // By each.
+
+static void open_flows(void)
+{
+    published = 0;
+    for (unsigned flow = 0; flow < FLOWS; flow++) {
+        publishers[flow] = mqtt_open((struct login){.node = 3});
+    }
+}
+
+static void publish_flows(unsigned count, uint64_t pause_ms)
+{
+    for (; count > 0; count--, published++) {
+        for (unsigned flow = 0; flow < FLOWS; flow++) {
+            const unsigned number = flow * FLOW_STEP + published;
+            publish_numbers(publishers[flow], flow % 2 ? "z" : "a", number, number + 1, 0);
+        }
+        wait_ms(pause_ms);
+    }
+}
+
+// The first `losable` messages of each flow may be missing.
+static void expect_flows(struct peer *hub, unsigned losable)
+{
+    struct taken t = {0};
+    wait_ms(15000);
+    take(hub, &t, NUMBERS_MAX);
+    unsigned next[FLOWS] = {0};
+    for (unsigned i = 0; i < t.count; i++) {
+        const unsigned flow = t.numbers[i] / FLOW_STEP;
+        while (next[flow] < losable && next[flow] < t.numbers[i] % FLOW_STEP) {
+            next[flow]++;
+        }
+        ck_assert_uint_eq(t.numbers[i], flow * FLOW_STEP + next[flow]);
+        next[flow]++;
+    }
+    for (unsigned flow = 0; flow < FLOWS; flow++) {
+        ck_assert_uint_eq(next[flow], published);
+    }
+}
+
+static void set_qos(struct peer *hub, uint8_t of_a)
+{
+    subscribe(hub, "a", of_a);
+    subscribe(hub, "z", !of_a);
+}
+
+// The bits of _i choose quorum queues, routes so wide that the publishers share their queue sessions, and a
+// client that is away when the node returns. With 8, the node is silent until it counts as down.
+START_TEST(topics_that_change_places_keep_the_order_of_a_silent_node)
+{
+    begin((_i & 1) || _i == 8);
+    struct peer *hub = open_hub(2, 0);
+    set_qos(hub, 0);
+    for (int i = 0; (_i & 2) && i < 9; i++) {
+        mqtt_open_subscriber((struct login){.node = 3}, "+", 1);
+    }
+    open_flows();
+    inject(WORLD_CUT_OFF, 3, _i == 8 ? 13000 : 7000);
+    publish_flows(30, 100);
+    set_qos(hub, 1);
+    if (_i >= 4) {
+        hang_up(hub);
+    }
+    wait_ms(_i == 8 ? 11000 : 0);  // After 7 s, a node that is cut off rejects further messages.
+    publish_flows(150, 50);
+    expect_flows(_i >= 4 ? open_hub(1, 0) : hub, 0);
+    fixture_end();
+}
+END_TEST
+
+// It runs for a moment between its freezes, and so sees some changes without finishing a flush. Its messages
+// take a long way to one of the queues. The bits of _i choose that queue and the length of the moment.
+START_TEST(a_node_that_freezes_again_and_again_keeps_its_order_through_changes_back_and_forth)
+{
+    begin(false);
+    wait_ms(3000);  // All nodes become voters.
+    subscribe(open_hub(2, 0), "a", _i & 1);
+    struct peer *hub = open_hub(1, 0);
+    subscribe(hub, "z", !(_i & 1));
+    open_flows();
+    world_set_link(fixture.world, 2, 3, (struct world_link){.bits_per_s = 100000, .delay_ns = 80 * SIM_MS});
+    for (int round = 1; round <= 4; round++) {
+        mqtt_add_subscribe(hub, "a", (uint8_t)((_i + round) % 2));
+        mqtt_add_subscribe(hub, "z", (uint8_t)((_i + round + 1) % 2));
+        publish_flows(20, _i & 2 ? 1 : 5);
+        mqtt_send(hub);
+        publish_flows(20, _i & 2 ? 1 : 5);
+        inject(WORLD_PAUSE, 3, 3000);
+        wait_ms(3001);
+    }
+    publish_flows(20, 5);
+    expect_flows(hub, 0);
+    fixture_end();
+}
+END_TEST
+
+// The topics go to and fro between a queue and a subscription without one, which may lose the messages of a
+// silent node. The bits of _i choose the first topic, the pace and the rate of the link.
+START_TEST(subscriptions_without_a_queue_keep_the_order_of_a_node_that_freezes)
+{
+    begin(false);
+    wait_ms(3000);  // All nodes become voters.
+    struct peer *hub = mqtt_open_subscriber((struct login){2, .id = "hub"}, "+", 0);
+    subscribe(hub, _i & 1 ? "a" : "z", 1);
+    open_flows();
+    world_set_link(fixture.world, 2, 3,
+                   (struct world_link){.bits_per_s = _i & 4 ? 100000 : 100000000, .delay_ns = 80 * SIM_MS});
+    for (int round = 0; round < 4; round++) {
+        mqtt_add_unsubscribe(hub, (_i + round) % 2 ? "a" : "z");
+        mqtt_add_subscribe(hub, (_i + round) % 2 ? "z" : "a", 1);
+        publish_flows(20, _i & 2 ? 1 : 5);
+        mqtt_send(hub);
+        publish_flows(20, _i & 2 ? 1 : 5);
+        inject(WORLD_PAUSE, 3, 3000);
+        wait_ms(3001);
+    }
+    wait_ms(20000);
+    const unsigned losable = published;
+    publish_flows(20, 5);
+    expect_flows(hub, losable);
+    fixture_end();
+}
+END_TEST
+
+// With _i, the former queue is deleted while a message waits for it. Otherwise its node dies.
+START_TEST(a_publish_does_not_wait_for_a_former_queue_that_is_gone)
+{
+    begin(false);
+    wait_ms(3000);  // All nodes become voters.
+    subscribe(open_hub(2, 0), "a", 0);
+    struct peer *hub = open_hub(1, 0), *publisher = mqtt_open((struct login){.node = 3});
+    publish_numbers(publisher, "a", 0, 1, 1);
+    subscribe(hub, "a", 1);
+    inject(_i ? WORLD_PAUSE : WORLD_KILL, 2, 60000);
+    mqtt_add_publish(publisher, message("a", "1", 1));
+    mqtt_send(publisher);
+    const uint64_t sent_at = now_ms();
+    if (_i) {
+        mqtt_send(mqtt_dial((struct login){1, .id = "hub"}));  // A clean start.
+    }
+    ck_assert_uint_eq(mqtt_expect(publisher, MQTT_PUBACK), MQTT_SUCCESS);
+    ck_assert_uint_lt(now_ms() - sent_at, _i ? 8000 : 1000);
+    fixture_end();
+}
+END_TEST
+
+// The record has the packet ids of the first three, of which one is acknowledged later.
+START_TEST(unacknowledged_messages_come_in_order_and_as_duplicates_after_their_node_has_died)
+{
+    begin(true);
+    struct peer *hub = open_hub(2, 5), *publisher = mqtt_open((struct login){.node = 3});
+    subscribe(hub, "a", 1);
+    publish_numbers(publisher, "a", 0, 3, 1);
+    subscribe(hub, "z", 0);
+    publish_numbers(publisher, "a", 3, 10, 1);
+    take(hub, &(struct taken){0}, 1);
+    ck_assert_str_eq(mqtt_payloads(hub), "1 2 3 4 5 ");
+    wait_ms(1000);
+    inject(_i ? WORLD_POWER_CUT : WORLD_KILL, 2, 60000);
+    wait_ms(3000);
+    hub = open_hub(1, 0);
+    wait_ms(3000);
+    size_t pos = 0;
+    for (unsigned i = 1; i < 10; i++) {
+        const struct mqtt_publish m = mqtt_next(hub, &pos).publish;
+        ck_assert_uint_eq(number_in(m.payload), i);
+        ck_assert(m.qos == 1 && m.is_duplicate == (i <= 5));
+    }
+    fixture_end();
+}
+END_TEST
+
+int main(void)
+{
+    TCase *tests = tcase_create("mqtt_late");
+    tcase_set_timeout(tests, 120);
+    tcase_add_loop_test(tests, topics_that_change_places_keep_the_order_of_a_silent_node, 0, 9);
+    tcase_add_loop_test(
+        tests, a_node_that_freezes_again_and_again_keeps_its_order_through_changes_back_and_forth, 0, 4);
+    tcase_add_loop_test(tests, subscriptions_without_a_queue_keep_the_order_of_a_node_that_freezes, 0, 8);
+    tcase_add_loop_test(
+        tests, unacknowledged_messages_come_in_order_and_as_duplicates_after_their_node_has_died, 0, 2);
+    tcase_add_loop_test(tests, a_publish_does_not_wait_for_a_former_queue_that_is_gone, 0, 2);
+    return suite_run("mqtt_late", tests);
+}
