@@ -7,6 +7,7 @@
 #include "node/queue/queue_pair.h"
 #include "node/base/deque.h"
 #include "node/base/feature.h"
+#include "node/queue/queue_slow.h"
 #include "node/queue/wire/queue_parts.h"
 #include <stdlib.h>
 
@@ -154,7 +155,9 @@ static bool has_publish_before(const struct side *side, uint32_t barrier)
 static void release(struct queue_session *s, const struct side *side, uint32_t barrier)
 {
     const struct queue_pending *pending = &s->pending[QUEUE_STREAM_PUBLISH];
-    for (uint64_t seq = s->sent[QUEUE_STREAM_PUBLISH] + 1; seq <= queue_pending_last(pending); seq++) {
+    // A session that has ended counts publishes that it does not keep.
+    const uint64_t first = max_u64(s->sent[QUEUE_STREAM_PUBLISH] + 1, pending->first);
+    for (uint64_t seq = first; seq <= queue_pending_last(pending); seq++) {
         const struct queue_pending_item *item = queue_pending_at(pending, seq);
         if (item->aux >= first_barrier(side)) {
             return;
@@ -180,7 +183,33 @@ static void pass_barrier(struct side *side)
     }
 }
 
-// Any failure but a timeout means that the other queue is deleted, or is down with its only node.
+static bool has_working_majority(const struct side *side)
+{
+    struct queue_service *q = side->pair->service;
+    uint32_t voters = 0, working = 0;
+    for (uint32_t i = 0; i < side->target.members_count; i++) {
+        const struct member *m = &side->target.members[i];
+        voters += m->is_voter;
+        working += m->is_voter && !queue_node_is_down(q, m->node_id) && !queue_node_is_stalled(q, m->node_id);
+    }
+    return 2 * working > voters;
+}
+
+// If neither of two replicated queues has a majority, this node may be cut off, and waiting costs nothing.
+static bool does_without_position(void *ctx)
+{
+    struct pair *pair = ctx;
+    if (pair->state == ENDED) {
+        return true;
+    }
+    const struct side *side = waiting_side(pair), *other = other_of(side);
+    if (has_working_majority(other)) {
+        return false;
+    }
+    return !queue_is_replicated(&other->target) || has_working_majority(side);
+}
+
+// Any failure but a timeout means that the other queue is deleted, or cannot answer.
 static void on_position(void *ctx, enum rc rc, const struct queue_info *info)
 {
     struct pair *pair = ctx;
@@ -206,7 +235,8 @@ void queue_pairs_turn(struct queue_service *q)
         const struct side *side = waiting_side(pair);
         if (!has_publish_before(other_of(side), first_barrier(side))) {
             pair->state = ASKING;
-            queue_question_ask(q, &other_of(side)->target, QUESTION_MS, on_position, pair);
+            queue_question_ask_unless(q, &other_of(side)->target, QUESTION_MS, does_without_position,
+                                      on_position, pair);
         }
     }
 }

@@ -26,6 +26,13 @@ void queue_question_ask(void *service, const struct queue_target *t, uint32_t ti
     q->wants_turn = true;
 }
 
+void queue_question_ask_unless(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms,
+                               bool (*gives_up)(void *ctx), queue_info_fn *done, void *ctx)
+{
+    queue_question_ask(q, t, timeout_ms, done, ctx);
+    list_entry(q->questions.prev, struct queue_question, link)->gives_up = gives_up;
+}
+
 void queue_question_renew(void *service, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
 {
     struct queue_service *q = service;
@@ -206,6 +213,12 @@ static bool may_hold_publishes(const struct list *due_sessions, const struct que
     return false;
 }
 
+static bool is_given_up(const struct queue_question *y)
+{
+    const bool was_tried = y->unanswered.pause_ms > 0 || y->refused.pause_ms > 0;
+    return was_tried && y->gives_up && y->gives_up(y->ctx);
+}
+
 static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
 {
     struct queue_info info = {0};
@@ -223,7 +236,7 @@ static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
     y->awaits_commit = y->is_forecast && !y->target->can_forecast;
     if (map_get(&q->deleted, y->target->group)) {
         answer(y, RC_NOT_FOUND, &info);
-    } else if (queue_home_is_down(y->target)) {
+    } else if (queue_home_is_down(y->target) || is_given_up(y)) {
         answer(y, RC_NOT_CONNECTED, &info);
     } else if (y->awaits_commit || !queue_link_place(y->target, &place)) {
         ask_later(y, now);

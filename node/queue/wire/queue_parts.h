@@ -237,9 +237,14 @@ struct queue_question {  // queue_info_get.
         uint64_t until;      // 0 before the first answer.
         uint64_t stalled_at;
     } letters;
+    bool (*gives_up)(void *ctx);  // May be NULL.
     queue_info_fn *done;
     void *ctx;
 };
+
+// As queue_question_ask. It ends with RC_NOT_CONNECTED if `gives_up` returns true before a further attempt.
+void queue_question_ask_unless(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms,
+                               bool (*gives_up)(void *ctx), queue_info_fn *done, void *ctx);
 
 // Messages from the leader's side; `attach` guards all but ended. Any may call back.
 // `ahead`: so many publishes behind seq[QUEUE_STREAM_PUBLISH] the leader has.

@@ -155,6 +155,36 @@ START_TEST(a_publish_does_not_wait_for_a_former_queue_that_is_gone)
 }
 END_TEST
 
+// Several sessions make sure that the stopped worker has one of the former queues. With _i they are quorum
+// queues with one member, and with 2 their node dies.
+START_TEST(a_publish_does_not_wait_for_a_former_queue_that_cannot_answer)
+{
+    static const char *const ids[] = {"a", "b", "c", "d", "e"};
+    fixture_begin(3, _i == 0 ? "warren.workers = 2"
+                             : "warren.workers = 2\nmqtt.durable_queue_type = quorum\n"
+                               "quorum_queue.initial_cluster_size = 1");
+    wait_ms(3000);  // All nodes become voters.
+    struct peer *publisher = mqtt_open((struct login){.node = 3});
+    for (size_t i = 0; i < sizeof(ids) / sizeof(ids[0]); i++) {
+        mqtt_open_subscriber((struct login){2, ids[i], .is_lasting = true}, "a", 0);
+    }
+    publish_numbers(publisher, "a", 0, 1, 1);
+    for (size_t i = 0; i < sizeof(ids) / sizeof(ids[0]); i++) {
+        mqtt_open_subscriber((struct login){1, ids[i], .is_lasting = true}, "a", 1);
+    }
+    if (_i == 2) {
+        inject(WORLD_KILL, 2, 600000);
+    } else {
+        ck_assert(world_stop_worker(fixture.world, 2, 1, 600 * SIM_S));
+    }
+    mqtt_add_publish(publisher, message("a", "1", 1));
+    mqtt_send(publisher);
+    wait_ms(12000);
+    ck_assert_uint_eq(mqtt_expect(publisher, MQTT_PUBACK), MQTT_SUCCESS);
+    fixture_end();
+}
+END_TEST
+
 // The record has the packet ids of the first three, of which one is acknowledged later.
 START_TEST(unacknowledged_messages_come_in_order_and_as_duplicates_after_their_node_has_died)
 {
@@ -192,5 +222,6 @@ int main(void)
     tcase_add_loop_test(
         tests, unacknowledged_messages_come_in_order_and_as_duplicates_after_their_node_has_died, 0, 2);
     tcase_add_loop_test(tests, a_publish_does_not_wait_for_a_former_queue_that_is_gone, 0, 2);
+    tcase_add_loop_test(tests, a_publish_does_not_wait_for_a_former_queue_that_cannot_answer, 0, 3);
     return suite_run("mqtt_late", tests);
 }
