@@ -31,6 +31,7 @@ struct mqtt_session_record {
 enum {
     MQTT_LEFTOVER_WAYS = 3,  // Bit n: its queue for QoS n may hold messages of a subscription that has ended.
     MQTT_HAS_ONE_WAY = 4,    // No message is in both of its queues.
+    MQTT_LACKS_FLIGHTS = 8,  // A connection has ended without storing what it had sent at QoS 1.
 };
 MUST_USE bool mqtt_session_record_read(struct span payload, struct mqtt_session_record *out);
 void mqtt_session_record_put(struct buf *to, const struct mqtt_session_record *r);
@@ -65,7 +66,7 @@ struct mqtt_owed {
     uint64_t filter_hash;
     uint64_t until;        // The index of the metadata store after which messages are left out.
     uint32_t rounds;       // Of the scan, or 0 for one message.
-    uint64_t fingerprint;  // Of that message.
+    uint64_t fingerprint;  // Of that message, or the scan's count for packet ids.
     struct span topic;     // Its topic, or the one after which the scan goes on.
     struct span record;    // Of that message, or the head of a large one. If it is empty, it is looked up.
 };

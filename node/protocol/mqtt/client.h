@@ -202,6 +202,7 @@ struct mqtt_client {
         own_aliases;  // Topic -> the alias that the client has been given for it, as a number in the pointer.
     uint32_t own_aliases_max;
     uint16_t last_id;
+    bool has_stale_flights;       // The inherited ones are not from the end of their connection.
     bool has_releases;            // A flight may be ready for its PUBREL.
     bool has_untaken;             // A source may have `untaken_bytes`.
     bool has_one_way;             // No message comes by two ways (old_copies.c).
@@ -524,8 +525,13 @@ struct mqtt_origin {
     uint64_t number;
     uint64_t fingerprint;  // Recognizes the message when it is delivered again. 0 if nothing will.
     bool is_redelivered;
-    bool is_unique;  // No other message has its fingerprint.
+    bool is_unique;      // No other message has its fingerprint.
+    bool may_be_repeat;  // A retained message that an earlier connection may have sent at QoS 1.
+    uint16_t id;         // The packet id that every connection gives it at QoS 1, or 0.
 };
+// These give such an id, from a position in the session's queue or from the count of a scan.
+uint16_t mqtt_queued_id(uint64_t position);
+uint16_t mqtt_retained_id(uint64_t count);
 void mqtt_settle(const struct mqtt_origin *origin, enum queue_settle how);
 // Sends a PUBLISH at QoS 1 or 2 as soon as it may, and gives it its packet id.
 void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const struct mqtt_origin *origin);

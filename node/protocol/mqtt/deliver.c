@@ -330,8 +330,7 @@ static bool takes_turn(const struct mqtt_origin *origin, const struct queue_mess
     }
     retry_reset(&o->recount);
     if (!is_dropped) {
-        const bool is_awaited =
-            source->way == MQTT_BY_QUEUE_1 && mqtt_resend_note_delivery(o, origin->fingerprint);
+        const bool is_awaited = source->way == MQTT_BY_QUEUE_1 && mqtt_resend_note_delivery(o, origin);
         if (!is_awaited && mqtt_outbox_holds_queued(source, stored)) {
             return false;
         }
@@ -358,6 +357,7 @@ void mqtt_deliver_queued(struct mqtt_source *source, const struct queue_message 
     if (is_readable) {
         origin.fingerprint = c->is_lasting ? fingerprint_of(source, &m) : 0;
         origin.is_unique = m.id.connection != 0;
+        origin.id = c->is_lasting && source->way == MQTT_BY_QUEUE_1 ? mqtt_queued_id(stored->position) : 0;
         w = wish_for(source, stored, &m);
         is_dropped = !follow_earlier_flight(c, &origin, &w) || (origin.is_redelivered && qos_of(&m, &w) == 0);
     }

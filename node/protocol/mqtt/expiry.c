@@ -219,6 +219,7 @@ static bool act_on_session(struct mqtt_service *s, const struct mqtt_record *old
     const bool is_orphaned = r.offline_since_ms == 0;
     const bool must_keep_will = r.will.len > 0 && mqtt_wills_must_wait(s, r.vhost);
     r.offline_since_ms = is_orphaned ? mqtt_time_ms(s) : r.offline_since_ms;
+    r.flags |= is_orphaned ? MQTT_LACKS_FLIGHTS : 0;
     if (must_keep_will && !is_orphaned) {
         return false;
     }

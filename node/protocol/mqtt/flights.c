@@ -11,8 +11,10 @@
 //   PUBCOMP.
 //
 // A flight that a connection has inherited from an earlier one has no source, so step 3 cannot be proven for
-// it. Its fingerprint is therefore kept after PUBCOMP. At QoS 1 the ids are stored only when the connection
-// ends.
+// it. Its fingerprint is therefore kept after PUBCOMP.
+//
+// At QoS 1 nothing waits for a write. The id follows from the message's place in its queue or its scan, so
+// the next connection finds it again. Only if that id is in use does it get another, by step 1.
 #include "node/base/moves.h"
 #include "node/protocol/mqtt/outbox.h"
 #include "node/spill/spill.h"
@@ -20,6 +22,9 @@
 enum {
     INHERITED_SPARE = 256
 };  // So many inherited flights are kept beyond the largest window. The oldest go first.
+
+// A lasting session counts its other ids below these two ranges. Each is as long as its first id says.
+enum { FIRST_RETAINED_ID = 1 << 14, FIRST_QUEUED_ID = 1 << 15 };
 
 // Those that are stored have the values of mqtt_record.h.
 enum state {
@@ -133,6 +138,24 @@ void mqtt_settle(const struct mqtt_origin *origin, enum queue_settle how)
 
 // ---- sending ----
 
+uint16_t mqtt_queued_id(uint64_t position)
+{
+    return position != 0 ? (uint16_t)(FIRST_QUEUED_ID + position % FIRST_QUEUED_ID) : 0;
+}
+
+uint16_t mqtt_retained_id(uint64_t count)
+{
+    return (uint16_t)(FIRST_RETAINED_ID + count % FIRST_RETAINED_ID);
+}
+
+// A stale flight may be that of an equal message which has been acknowledged since.
+static bool is_of_equal_message(const struct mqtt_client *c, const struct mqtt_flight *f,
+                                const struct mqtt_origin *origin)
+{
+    return c->has_stale_flights && !origin->is_unique && origin->id != 0 && f->id >= FIRST_QUEUED_ID &&
+           f->id != origin->id;
+}
+
 // A message that has come back from a backup is not marked as redelivered.
 static struct mqtt_flight *find_inherited(struct mqtt_client *c, const struct mqtt_origin *origin)
 {
@@ -143,7 +166,8 @@ static struct mqtt_flight *find_inherited(struct mqtt_client *c, const struct mq
     list_each(item, &c->flights)
     {
         struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
-        if (f->is_inherited && f->origin.fingerprint == origin->fingerprint) {
+        if (f->is_inherited && f->origin.fingerprint == origin->fingerprint &&
+            !is_of_equal_message(c, f, origin)) {
             return f;
         }
     }
@@ -171,16 +195,34 @@ static void note_sent(struct mqtt_client *c, struct mqtt_flight *f)
     mqtt_delivered(c);
 }
 
-static struct mqtt_flight *flight_create(struct mqtt_client *c, uint8_t qos)
+static uint16_t next_free_id(struct mqtt_client *c)
 {
-    struct mqtt_flight *f = mem_zalloc(sizeof(*f));
+    const bool spares_ranges = c->is_lasting && map_count(&c->flights_by_id) < FIRST_RETAINED_ID / 2;
+    const uint16_t id_max = spares_ranges ? FIRST_RETAINED_ID - 1 : UINT16_MAX;
     do {
-        f->id = ++c->last_id;
-    } while (f->id == 0 || map_get(&c->flights_by_id, f->id));
+        c->last_id = c->last_id < id_max ? (uint16_t)(c->last_id + 1) : 1;
+    } while (map_get(&c->flights_by_id, c->last_id));
+    return c->last_id;
+}
+
+static struct mqtt_flight *flight_create(struct mqtt_client *c, uint8_t qos, const struct mqtt_origin *origin)
+{
+    const uint16_t id = qos == 1 ? origin->id : 0;
+    struct mqtt_flight *holder = id != 0 ? map_get(&c->flights_by_id, id) : NULL;
+    if (holder && holder->is_inherited && holder->qos == 1 && c->has_stale_flights &&
+        origin->is_redelivered) {
+        flight_free(c, holder);  // Its message would have come first, so it has been acknowledged.
+        holder = NULL;
+    }
+    // What an election repeats needs no write, since the client knows it by the first id too.
+    const bool is_displaced =
+        holder && !(origin->is_redelivered && holder->origin.fingerprint == origin->fingerprint);
+    struct mqtt_flight *f = mem_zalloc(sizeof(*f));
+    f->id = id != 0 && !holder ? id : next_free_id(c);
     map_put(&c->flights_by_id, f->id, f);
     list_add_tail(&c->flights_by_age, &f->age_link);
     f->qos = qos;
-    f->change = qos == 2 ? mqtt_session_changed(c) : 0;
+    f->change = qos == 2 || is_displaced ? mqtt_session_changed(c) : 0;
     return f;
 }
 
@@ -192,13 +234,13 @@ void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const stru
         mqtt_close(c, MQTT_QUOTA_EXCEEDED, "all packet ids are in use");
         return;
     }
-    const bool is_redelivered = origin->is_redelivered || f;
+    const bool is_redelivered = origin->is_redelivered || f || (origin->may_be_repeat && p->qos == 1);
     if (f) {
         list_remove(&f->link);
         f->is_inherited = false;
         c->inherited_count--;
     } else {
-        f = flight_create(c, p->qos);
+        f = flight_create(c, p->qos, origin);
     }
     f->origin = *origin;
     f->origin.is_redelivered = is_redelivered;
@@ -452,7 +494,7 @@ void mqtt_flights_load(struct mqtt_client *c, struct span stored)
         list_add_tail(&c->flights_by_age, &f->age_link);
         if (f->id != 0) {
             map_put(&c->flights_by_id, f->id, f);
-            c->last_id = f->id;
+            c->last_id = f->id < FIRST_RETAINED_ID ? f->id : c->last_id;
         }
     }
     drop_oldest(c, COMPLETE);

@@ -281,6 +281,7 @@ void mqtt_outbox_turn(struct mqtt_client *c)
         return;
     }
     o->holds_direct = o->has_dropped = false;
+    o->repeats_before = 0;
     o->missed_ways = o->late_ways;
     o->has_sent_late &= o->late_ways != 0;
     if (!list_is_empty(&o->unacknowledged) || o->late_ways != 0) {

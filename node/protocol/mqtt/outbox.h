@@ -67,6 +67,7 @@ struct mqtt_outbox {
     // resend.c
     struct list unacknowledged;  // Retained messages that this connection has sent.
     size_t kept_bytes;           // Of those, and of the entries like them.
+    uint64_t repeats_before;     // Unless it is 0, scans from before this index may have been sent already.
     bool is_pinning;             // The write for the first entry is under way.
 
     // retained_send.c
@@ -109,11 +110,12 @@ void mqtt_outbox_free(struct mqtt_client *c);
 // `retained` is NULL for a message of a queue, and `sub` also if the subscription has ended.
 void mqtt_resend_add(struct mqtt_client *c, uint64_t fingerprint, const struct mqtt_owed *retained,
                      struct mqtt_subscription *sub);
+void mqtt_resend_add_unstored(struct mqtt_client *c);  // After loading a record with MQTT_LACKS_FLIGHTS.
 // The queue for QoS 1 has delivered a message. Returns true if the first entry was waiting for it.
-bool mqtt_resend_note_delivery(struct mqtt_outbox *o, uint64_t fingerprint);
+bool mqtt_resend_note_delivery(struct mqtt_outbox *o, const struct mqtt_origin *origin);
 void mqtt_resend_note_empty_queue(struct mqtt_outbox *o);
 // Sends a retained message, and keeps it until mqtt_resend_settle. A large one becomes the first entry.
-void mqtt_resend_keep(struct mqtt_subscription *sub, uint64_t until, struct span record,
+void mqtt_resend_keep(struct mqtt_subscription *sub, uint64_t until, uint16_t count, struct span record,
                       const struct mqtt_message *m);
 void mqtt_resend_settle(struct mqtt_client *c, uint64_t fingerprint);
 void mqtt_resend_forget(struct mqtt_subscription *sub);

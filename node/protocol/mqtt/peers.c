@@ -331,6 +331,7 @@ static void watch_nodes(struct mqtt_service *s)
 
 static void round_note_answer(struct mqtt_service *s, struct mqtt_round *round, uint32_t node, uint64_t index)
 {
+    round->index = max_u64(round->index, index);
     if (round->flush) {
         set_index(&round->flush->answered, node, min_u64(index, round->flush->request.index) + 1);
         end_if_flushed(s, round, false);
@@ -518,6 +519,9 @@ static bool must_wait(struct mqtt_service *s, struct visit *v)
 static void pass_on(struct mqtt_service *s, struct visit *v)
 {
     const struct session_cluster *own = &s->shared->cluster;
+    if (v->head.kind == CLUSTER__COURIER_KIND__MQTT_CLAIM) {
+        v->head.index = max_u64(v->head.index, metastore_seen(s->metastore, own->worker));
+    }
     if (own->worker + 1 < own->workers) {
         send_to(s, own->node_id, own->worker + 1, &v->head, buf_span(&v->payload));
     } else if (v->head.token != 0) {

@@ -19,6 +19,7 @@ struct mqtt_round {
     struct list link;
     uint64_t token, deadline_ns;
     struct mqtt_flush *flush;  // NULL unless it is a running flush.
+    uint64_t index;            // Of a claim: the most metadata that any answering worker has had.
     uint32_t unanswered;
     bool is_incomplete;   // A node that may be running has not answered.
     bool has_down_nodes;  // A node was not asked. Even one that counts as dead may only be cut off.

@@ -8,6 +8,10 @@
 #include "node/base/moves.h"
 #include "node/protocol/mqtt/outbox.h"
 
+// No message has this fingerprint. Its entry stands for all that the queue marks as redelivered.
+enum { ALL_REDELIVERED = 2 };
+enum { COUNT_SHIFT = 48 };  // The fingerprint of a retained message has the count of its scan there.
+
 enum state {
     KEPT,      // `owed` has the message or its pin, or the queue has the message.
     UNPINNED,  // It is looked up by its topic.
@@ -70,6 +74,18 @@ void mqtt_resend_add(struct mqtt_client *c, uint64_t fingerprint, const struct m
     }
 }
 
+// The queue also marks what the dead node had not sent yet, which must not overtake the stored entries or
+// the messages of a late node.
+void mqtt_resend_add_unstored(struct mqtt_client *c)
+{
+    struct mqtt_outbox *o = mqtt_outbox_of(c);
+    c->has_stale_flights = true;
+    o->repeats_before = metastore_seen(c->service->metastore, c->service->shared->cluster.worker);
+    if (o->missed_ways == 0) {
+        mqtt_resend_add(c, ALL_REDELIVERED, NULL, NULL);
+    }
+}
+
 void mqtt_resend_free(struct mqtt_outbox *o, struct mqtt_entry *e)
 {
     mqtt_outbox_remove(o, e);
@@ -87,11 +103,14 @@ void mqtt_resend_put(const struct mqtt_outbox *o, const struct mqtt_entry *e, st
 
 // ---- messages of the queue ----
 
-bool mqtt_resend_note_delivery(struct mqtt_outbox *o, uint64_t fingerprint)
+bool mqtt_resend_note_delivery(struct mqtt_outbox *o, const struct mqtt_origin *origin)
 {
     bool is_awaited = false;
     for (struct mqtt_entry *e; !is_awaited && (e = mqtt_outbox_first(o)) && e->kind == MQTT_RESEND_QUEUED;) {
-        is_awaited = resend_of(e)->owed.fingerprint == fingerprint;
+        if (resend_of(e)->owed.fingerprint == ALL_REDELIVERED && origin->is_redelivered) {
+            return true;
+        }
+        is_awaited = resend_of(e)->owed.fingerprint == origin->fingerprint;
         mqtt_resend_free(o, e);
     }
     return is_awaited;
@@ -114,18 +133,23 @@ static void send_and_keep(struct mqtt_outbox *o, const struct mqtt_owed *owed, s
                           const struct mqtt_message *m)
 {
     list_add_tail(&o->unacknowledged, &resend_create(o, owed, NULL)->entry.link);
-    const struct mqtt_origin origin = {
-        .owed_to = o->client, .fingerprint = owed->fingerprint, .is_unique = true};
+    const bool is_earlier = owed->until < o->repeats_before || owed->until == UINT64_MAX;
+    const struct mqtt_origin origin = {.owed_to = o->client,
+                                       .fingerprint = owed->fingerprint,
+                                       .is_unique = true,
+                                       .may_be_repeat = o->repeats_before != 0 && is_earlier,
+                                       .id = mqtt_retained_id(owed->fingerprint >> COUNT_SHIFT)};
     mqtt_deliver_retained(o->client, sub, m, &origin);
 }
 
-void mqtt_resend_keep(struct mqtt_subscription *sub, uint64_t until, struct span record,
+void mqtt_resend_keep(struct mqtt_subscription *sub, uint64_t until, uint16_t count, struct span record,
                       const struct mqtt_message *m)
 {
     struct mqtt_client *c = sub->client;
+    const uint64_t unique = hash_u64(c->nonce + ++c->service->retained.deliveries) >> (64 - COUNT_SHIFT);
     const struct mqtt_owed owed = {.filter_hash = hash_bytes(sub->terms.filter),
                                    .until = until,
-                                   .fingerprint = hash_u64(c->nonce + ++c->service->retained.deliveries) | 1,
+                                   .fingerprint = (uint64_t)count << COUNT_SHIFT | unique | 1,
                                    .topic = m->topic,
                                    .record = record.len <= MQTT_OWED_BYTES_MAX ? record : span_str("")};
     if (owed.record.len > 0) {
@@ -311,6 +335,11 @@ bool mqtt_resend_advance(struct mqtt_outbox *o, struct mqtt_entry *e)
     }
     if (!o->client->own[MQTT_BY_QUEUE_1]) {
         mqtt_resend_note_empty_queue(o);
+        return true;
+    }
+    // No further message comes to show the end, and the client may need one at QoS 0 before it acknowledges.
+    if (resend_of(e)->owed.fingerprint == ALL_REDELIVERED && o->client->sent_count >= o->client->window) {
+        mqtt_resend_free(o, e);
         return true;
     }
     mqtt_backlog_await(o, MQTT_BY_QUEUE_1);

@@ -184,6 +184,9 @@ static void load(struct mqtt_client *c)
     mqtt_flights_load(c, record.flights);
     c->leftover_ways = record.flags & MQTT_LEFTOVER_WAYS;
     mqtt_outbox_load(c, record.outbox);
+    if ((record.flags & MQTT_LACKS_FLIGHTS) && mqtt_routes_one_way(c->service)) {
+        mqtt_resend_add_unstored(c);
+    }
     c->has_one_way = (record.flags & MQTT_HAS_ONE_WAY) && mqtt_routes_one_way(c->service);
     mqtt_subscriptions_resume(c);
 }
@@ -247,6 +250,9 @@ static void write_record(struct mqtt_client *c, const struct earlier *e)
     const bool is_will_due =
         !is_present || mqtt_will_delay_s(e->record.will) == 0 || mqtt_will_is_due(c->service, &e->record);
     struct mqtt_session_record record = is_present ? e->record : (struct mqtt_session_record){0};
+    if (is_present && e->stored && record.offline_since_ms == 0) {
+        record.flags |= MQTT_LACKS_FLIGHTS;
+    }
     mqtt_session_sign(c, &record);
     record.will = c->is_lasting ? buf_span(&c->will) : span_str("");
     mqtt_wait(c, after_writing);
@@ -367,9 +373,14 @@ static void after_gate(struct mqtt_client *c)
 
 // A new record is behind every gate before its connection can end, so the gate shows whether there is one.
 // A client that is going to write needs the last write of its predecessor too, and a majority.
+// The predecessor may also have routed by a binding that is not behind the gate yet. A message that took the
+// former way now would overtake those.
 static void after_claim(struct mqtt_client *c)
 {
-    if (needs_record(c) || mqtt_store_find(c->service, c->session.vhost_name, MQTT_SESSIONS, &c->key)) {
+    const struct mqtt_service *s = c->service;
+    const bool is_behind = metastore_seen(s->metastore, s->shared->cluster.worker) < c->request->round.index;
+    if (is_behind || needs_record(c) ||
+        mqtt_store_find(c->service, c->session.vhost_name, MQTT_SESSIONS, &c->key)) {
         mqtt_barrier_then(c, after_gate);
     } else {
         mqtt_gate_then(c, after_gate);

@@ -211,6 +211,127 @@ START_TEST(unacknowledged_messages_come_in_order_and_as_duplicates_after_their_n
 }
 END_TEST
 
+// The metadata of node 3 stops _i ms after the SUBSCRIBE, while its lease still holds.
+START_TEST(a_publisher_keeps_its_order_when_it_reconnects_to_a_node_that_lacks_a_change)
+{
+    begin(false);
+    wait_ms(3000);  // All nodes become voters.
+    struct peer *hub = open_hub(2, 0);
+    set_qos(hub, 0);
+    struct peer *publisher = mqtt_open((struct login){1, .id = "p"});
+    wait_ms(3000);
+    mqtt_add_subscribe(hub, "a", 1);
+    mqtt_send(hub);
+    wait_ms((uint64_t)_i);
+    ck_assert(world_stall_thread(fixture.world, 3, "meta", 5000 * SIM_MS));
+    wait_ms(8);
+    publish_numbers(publisher, "a", 0, 1, 1);
+    publish_numbers(mqtt_open((struct login){3, .id = "p"}), "a", 1, 2, 1);
+    wait_ms(7000);
+    ck_assert_str_eq(mqtt_payloads(hub), "0 1 ");
+    fixture_end();
+}
+END_TEST
+
+// The hub has been on node 2. After the long wait, another node has marked its session as offline.
+static struct peer *resume_after_death(bool waits_long, uint16_t receive_max)
+{
+    inject(WORLD_KILL, 2, 600000);
+    wait_ms(waits_long ? 40000 : 3000);
+    struct peer *hub = open_hub(1, receive_max);
+    wait_ms(3000);
+    return hub;
+}
+
+// The bits of _i choose retained messages and the long wait. Acknowledged retained ones may come again.
+START_TEST(packet_ids_that_were_never_stored_outlast_their_node)
+{
+    begin(true);
+    struct peer *hub = open_hub(2, 0), *publisher = mqtt_open((struct login){.node = 3});
+    retain_numbers(publisher, _i & 1 ? 6 : 0, 6);
+    subscribe(hub, "a", 1);
+    publish_numbers(publisher, "a", 0, 3, 1);
+    expect_numbers(hub, 0, 3);
+    subscribe(hub, "n/#", 1);
+    publish_numbers(publisher, "a", _i & 1 ? 6 : 0, 9, 1);
+    take(hub, &(struct taken){0}, 2);
+    ck_assert_str_eq(mqtt_payloads(hub), "2 3 4 5 6 7 8 ");
+    const struct peer *again = resume_after_death(_i & 2, 0);
+    size_t pos = 0, again_pos = 0;
+    for (unsigned i = 2; i < 9; i++) {
+        struct mqtt_publish m = mqtt_next(again, &again_pos).publish;
+        while (m.is_retained && number_in(m.payload) < 2) {
+            m = mqtt_next(again, &again_pos).publish;
+        }
+        ck_assert_uint_eq(number_in(m.payload), i);
+        ck_assert(m.is_duplicate);
+        const uint16_t first_id = mqtt_next(hub, &pos).publish.id;
+        ck_assert_uint_eq(m.id, first_id);
+    }
+    fixture_end();
+}
+END_TEST
+
+// With _i they fill the window, which must not hold up the message at QoS 0.
+START_TEST(unacknowledged_messages_precede_those_at_qos_0_after_their_node_has_died)
+{
+    begin(true);
+    struct peer *hub = open_hub(2, 0), *publisher = mqtt_open((struct login){.node = 3});
+    set_qos(hub, 1);
+    publish_numbers(publisher, "a", 0, 3, 1);
+    wait_ms(500);
+    run_verb("pause_queue", QUEUE_1, NULL);
+    hub = resume_after_death(false, _i ? 3 : 0);
+    publish_numbers(publisher, "z", 3, 4, 1);
+    run_verb("resume_queue", QUEUE_1, NULL);
+    wait_ms(5000);
+    ck_assert_str_eq(mqtt_payloads(hub), "0 1 2 3 ");
+    fixture_end();
+}
+END_TEST
+
+// The first retained message is never acknowledged, and the scan is so long that another one is due its id.
+START_TEST(a_message_whose_packet_id_is_in_use_gets_another_and_keeps_it)
+{
+    enum { BATCH = 64, COUNT = (1 << 14) + 1 };
+    begin(true);
+    struct peer *hub = open_hub(2, 0), *publisher = mqtt_open((struct login){.node = 3});
+    retain_numbers(publisher, BATCH, BATCH);
+    struct buf filters = {0};
+    buf_bytes(&filters, "\0\1\0", 3);
+    for (unsigned i = 0; i < COUNT; i += BATCH) {
+        mqtt_put_text(&filters, "n/#");
+        buf_u8(&filters, 1);
+    }
+    mqtt_add(hub, MQTT_SUBSCRIBE << 4 | 2, &filters);
+    mqtt_expect(hub, MQTT_SUBACK);
+    uint16_t held[2] = {0};
+    size_t pos = 0;
+    unsigned count = 0;
+    for (const uint64_t until = now_ms() + 20000; count < COUNT && now_ms() < until; wait_ms(5)) {
+        for (struct packet p; count < COUNT && (p = mqtt_next(hub, &pos)).type != 0; count++) {
+            if (count == 0 || count == COUNT - 1) {
+                held[count > 0] = p.publish.id;
+            } else {
+                mqtt_put_ack(&hub->out, MQTT_5, MQTT_PUBACK, p.publish.id, MQTT_SUCCESS);
+                mqtt_send(hub);
+            }
+        }
+    }
+    ck_assert_uint_eq(count, COUNT);
+    ck_assert_uint_ne(held[0], held[1]);
+    hub = resume_after_death(false, 0);
+    pos = count = 0;
+    for (struct packet p; count < 2 && (p = mqtt_next(hub, &pos)).type != 0; wait_ms(5)) {
+        count += p.publish.id == held[count] && p.publish.is_duplicate && number_in(p.publish.payload) == 0;
+        mqtt_put_ack(&hub->out, MQTT_5, MQTT_PUBACK, p.publish.id, MQTT_SUCCESS);
+        mqtt_send(hub);
+    }
+    ck_assert_uint_eq(count, 2);
+    fixture_end();
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("mqtt_late");
@@ -223,5 +344,11 @@ int main(void)
         tests, unacknowledged_messages_come_in_order_and_as_duplicates_after_their_node_has_died, 0, 2);
     tcase_add_loop_test(tests, a_publish_does_not_wait_for_a_former_queue_that_is_gone, 0, 2);
     tcase_add_loop_test(tests, a_publish_does_not_wait_for_a_former_queue_that_cannot_answer, 0, 3);
+    tcase_add_loop_test(tests, a_publisher_keeps_its_order_when_it_reconnects_to_a_node_that_lacks_a_change,
+                        0, 6);
+    tcase_add_loop_test(tests, packet_ids_that_were_never_stored_outlast_their_node, 0, 4);
+    tcase_add_loop_test(tests, unacknowledged_messages_precede_those_at_qos_0_after_their_node_has_died, 0,
+                        2);
+    tcase_add_test(tests, a_message_whose_packet_id_is_in_use_gets_another_and_keeps_it);
     return suite_run("mqtt_late", tests);
 }

@@ -495,10 +495,12 @@ START_TEST(a_large_retained_message_comes_again_after_it_was_replaced)
     unsubscribe(first, "large");
     retain(publisher, buf_span(&large));
     struct login logins[] = {{2, "hub", .is_lasting = true}, {2, "other", .is_lasting = true}};
+    uint16_t ids[2];
     for (size_t i = 0; i < 2; i++) {
         struct peer *p = mqtt_open_subscriber(logins[i], "large", 1);
         wait_ms(1000);
         ck_assert(span_equal(first_publish(p).publish.payload, buf_span(&large)));
+        ids[i] = first_publish(p).publish.id;
     }
     retain(publisher, span_str(_i & 2 ? "" : "7"));
     if (_i & 4) {
@@ -510,8 +512,8 @@ START_TEST(a_large_retained_message_comes_again_after_it_was_replaced)
         struct peer *p = mqtt_open(logins[i]);
         wait_ms(1000);
         const struct mqtt_publish m = first_publish(p).publish;
-        ck_assert(m.is_retained && m.id == 1 && span_equal(m.payload, buf_span(&large)));
-        ck_assert(m.is_duplicate || (_i & 4));
+        ck_assert(m.is_retained && m.id == ids[i] && span_equal(m.payload, buf_span(&large)));
+        ck_assert(m.is_duplicate);
         take(p, &(struct taken){0}, i == 0 ? NUMBERS_MAX : 0);
     }
     retain(publisher, span_str(""));
@@ -572,13 +574,15 @@ START_TEST(unacknowledged_messages_come_again_whatever_has_become_of_their_subsc
             subscribe(hub, FILTERS[i], MQTT_OPTION_RETAINED_NEVER);
         }
     }
+    const struct peer *earlier = hub;
     hub = open_hub(2, 0);
     wait_ms(3000);
     ck_assert_str_eq(mqtt_payloads(hub), "1 2 3 4 ");
-    size_t pos = 0;
-    for (uint16_t id = 1; id <= 4; id++) {
+    size_t pos = 0, earlier_pos = 0;
+    for (unsigned i = 1; i <= 4; i++) {
+        const uint16_t id = mqtt_next(earlier, &earlier_pos).publish.id;
         const struct mqtt_publish m = mqtt_next(hub, &pos).publish;
-        ck_assert(m.is_duplicate && m.qos == 1 && m.id == id && m.is_retained == (id % 2 == 0));
+        ck_assert(m.is_duplicate && m.qos == 1 && m.id == id && m.is_retained == (i % 2 == 0));
     }
     fixture_end();
 }
