@@ -70,6 +70,15 @@ void records_deinit(struct broker *b)
     map_deinit(&b->records);
 }
 
+uint64_t record_version(struct broker *b, const struct meta_path *path)
+{
+    struct buf key = {0};
+    path_pack(&key, path);
+    const struct record *r = map_get_bytes(&b->records, buf_span(&key));
+    buf_deinit(&key);
+    return r ? r->version : 0;
+}
+
 struct span record_find(struct broker *b, const struct meta_path *path)
 {
     struct buf key = {0};
@@ -265,6 +274,10 @@ static void attempt(struct op *op)
             const struct meta_path missing = lacks_vhost ? path_vhost(edit->path.names[1]) : edit->path;
             refuse_presence(op, &missing, old != NULL);
         }
+        return;
+    }
+    if (old && edit->version != 0 && old->version != edit->version) {
+        op_refuse(op, RC_CONFLICT, REPLY_PRECONDITION_FAILED, "another command has changed it meanwhile");
         return;
     }
     if (!old && !check_fits(op, edit)) {

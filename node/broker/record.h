@@ -18,6 +18,7 @@ bool records_sweep_step(struct broker *b, uint32_t *at,
 void records_deinit(struct broker *b);
 // The bytes of a record; empty if there is none.
 struct span record_find(struct broker *b, const struct meta_path *path);
+uint64_t record_version(struct broker *b, const struct meta_path *path);  // 0 if there is none.
 
 #define RECORD_FIELD(number) (1u << (number))
 #define RECORD_KNOWN_FIELDS 0u
@@ -36,6 +37,8 @@ struct record_edit {
     struct meta_path needs[RECORD_NEEDS_MAX];
     uint8_t feature;                  // The enum feature that the edit needs.
     const ProtobufCMessage *initial;  // What a new record has before the edit. May be NULL.
+    // Unless it is 0, the edit is refused with RC_CONFLICT if the record no longer has this record_version.
+    uint64_t version;
     // Whether a limit allows the record, which does not exist, to be created. May be NULL.
     bool (*fits)(struct broker *b, const struct meta_path *path, struct buf *why);
     // Both may be NULL. `refusal` says why the record, which exists, may not be changed, or returns NULL.

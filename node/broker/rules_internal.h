@@ -38,3 +38,6 @@ void policy_version_raise(struct meta_command *c, struct span vhost);
 // An `extend` of struct record_edit that raises the version of the policies in the path's vhost.
 void policies_extend_edit(struct broker *b, struct meta_command *c, const struct meta_path *path,
                           bool is_new);
+
+// vhosts.c: edits the record of a vhost. A new one gets its defaults and its predeclared exchanges.
+void vhost_record_edit(struct broker *b, struct record_edit edit, broker_done_fn *done, void *ctx);

@@ -197,6 +197,18 @@ bool broker_vhost_check(const struct broker_vhost_info *info, struct buf *why)
     return record_check_name("a virtual host name", info->name, META_NAME_MAX, why);
 }
 
+void vhost_record_edit(struct broker *b, struct record_edit edit, broker_done_fn *done, void *ctx)
+{
+    Warren__VhostRecord initial = WARREN__VHOST_RECORD__INIT;
+    initial.default_compatibility = compatibility_recorded_default(b, broker_level(b));
+    Warren__Limit default_limits[2];
+    defaults_fill_limits(b, edit.path.names[1], &initial, default_limits);
+    edit.initial = &initial.base;
+    edit.fits = vhost_fits;
+    edit.extend = edit.extend ? edit.extend : set_up_if_new;
+    record_edit(b, &edit, done, ctx);
+}
+
 void broker_vhost_put(struct broker *b, const struct broker_vhost_info *info, uint32_t parts,
                       enum broker_put how, broker_done_fn *done, void *ctx)
 {
@@ -225,10 +237,6 @@ void broker_vhost_put(struct broker *b, const struct broker_vhost_info *info, ui
     r.max_queues = parts & VHOST_MAX_QUEUES ? record_limit(&limits[1], info->max_queues) : NULL;
     const bool sets_compatibility = (parts & VHOST_COMPATIBILITY) != 0;
     r.compatibility = sets_compatibility ? info->compatibility : 0;
-    Warren__VhostRecord initial = WARREN__VHOST_RECORD__INIT;
-    initial.default_compatibility = compatibility_recorded_default(b, broker_level(b));
-    Warren__Limit default_limits[2];
-    defaults_fill_limits(b, span_str(info->name), &initial, default_limits);
     // The bit of each part is that of its field. No field has the number 0.
     const struct record_edit edit = {
         .path = path_vhost(span_str(info->name)),
@@ -236,10 +244,8 @@ void broker_vhost_put(struct broker *b, const struct broker_vhost_info *info, ui
         .mask = parts | RECORD_FIELD(0),
         .how = how,
         .feature = sets_compatibility ? (uint8_t)compatibility_feature(info->compatibility) : FEATURE_VHOSTS,
-        .initial = &initial.base,
-        .fits = vhost_fits,
-        .extend = sets_compatibility ? set_up_or_reconfigure : set_up_if_new};
-    record_edit(b, &edit, done, ctx);
+        .extend = sets_compatibility ? set_up_or_reconfigure : NULL};
+    vhost_record_edit(b, edit, done, ctx);
 }
 
 static const char *refuse_if_protected(struct broker *b, const struct meta_path *path)

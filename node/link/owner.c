@@ -13,6 +13,7 @@
 #include "node/base/units.h"
 #include "node/broker/nodes.h"
 #include "node/broker/policies/parameters.h"
+#include "node/broker/vhost_state.h"
 #include "node/broker/vhosts.h"
 #include "node/link/supervisor_parts.h"
 #include <stdio.h>
@@ -379,11 +380,12 @@ static void review_owned(const struct review *r)
 void link_entry_review(struct link_entry *e)
 {
     struct links *s = e->links;
+    const bool is_closed = broker_vhost_why_closed(broker_vhost_find(s->broker, span_str(e->pub.id.vhost)));
     struct review r = {.entry = e,
                        .links = s,
                        .record = broker_link_find(s->broker, span_str(e->key)),
                        .now = links_now(s),
-                       .may_run = s->is_serving && !s->is_leaving &&
+                       .may_run = s->is_serving && !s->is_leaving && !is_closed &&
                                   s->config.context.has_plugin(s->config.context.ctx, e->kind->plugin)};
     make_plan(&r);
     if (e->phase != ATTEMPT_NONE && !review_attempt(&r)) {

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // The state of links, for listings, metrics, doctor and events (supervisor.h).
 #include "node/broker/nodes.h"
+#include "node/broker/vhost_state.h"
+#include "node/broker/vhosts.h"
 #include "node/event/events.h"
 #include "node/link/supervisor_parts.h"
 
@@ -20,6 +22,9 @@ static const char *why_without_owner(const struct links *s, const struct link_en
 {
     if (!s->config.context.has_plugin(s->config.context.ctx, e->kind->plugin)) {
         return "no node has taken the link, and its plugin is disabled on this node";
+    }
+    if (broker_vhost_why_closed(broker_vhost_find(s->broker, span_str(e->pub.id.vhost)))) {
+        return "its vhost is closed";
     }
     if (!s->is_serving || s->is_leaving) {
         return "no node has taken the link, and this node is in maintenance mode or is leaving the cluster";

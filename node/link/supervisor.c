@@ -331,7 +331,7 @@ static void on_change(void *ctx, const struct broker_change *c)
         note_nodes(s);
         break;
     case BROKER_VHOST:
-        s->wants_scan |= !v && map_count(&s->entries) > 0;
+        s->wants_scan |= (!v || has_parameters) && map_count(&s->entries) > 0;
         break;
     case BROKER_POLICIES:
         s->wants_scan |= has_parameters;

@@ -3,6 +3,7 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/broker/access/users.h"
+#include "node/broker/vhost_state.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/listing.h"
@@ -72,6 +73,10 @@ bool access_check(struct mgmt_request *r)
     struct broker_vhost *v = request_vhost(r);
     if (v && !request_may_see(r, v)) {
         mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "User not authorised to access virtual host");
+        return false;
+    }
+    if ((r->op->flags & MGMT_AS_CLIENT) && broker_vhost_why_closed(v)) {
+        mgmt_fail(r, RC_NOT_CONNECTED, EXIT_UNAVAILABLE, "the vhost %s", broker_vhost_why_closed(v));
         return false;
     }
     return v != NULL;

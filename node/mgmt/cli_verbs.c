@@ -55,9 +55,10 @@ MGMT_SUBJECT(mgmt_cli_diagnostic_ops, "Diagnostics", diagnostic_ops);
 
 static const struct mgmt_op migrate_ops[] = {
     {.name = "migrate",
-     .usage =
-         "--from URL [--password-file PATH] [--amqp URL] [--cacert PATH] [--overwrite] [--keep-existing] "
-         "[--skip-unsupported] [--definitions-only] [--copy] [--links WHEN] [--exempt-from-ttl PATTERN]",
+     .usage = "[--from URL] [--to URL] [--prepare] [--cutover] [--abort] [--force] [--password-file PATH] "
+              "[--amqp URL] [--cacert PATH] [--overwrite] [--keep-existing] "
+              "[--skip-unsupported] [--definitions-only] [--messages-only] [--copy] [--links WHEN] "
+              "[--exempt-from-ttl PATTERN]",
      .help =
          "Imports the definitions of a running RabbitMQ, moves its queued messages and copies its streams. "
          "URL is its HTTP API, such as http://admin@rabbit:15672. The password comes from the file, from "
@@ -68,7 +69,11 @@ static const struct mgmt_op migrate_ops[] = {
          "a rehearsal that leaves the messages at the source, where they become redelivered. It imports no "
          "shovel or upstream, and refuses a queue that has consumers, that has messages in Warren, or whose "
          "delivery limit could cost it messages. The TTL of a queue that matches PATTERN does not apply to "
-         "its moved messages.",
+         "its moved messages. "
+         "--to moves everything the other way. --cutover switches the "
+         "clients of the vhost that -p names: it closes the vhost on one broker, moves it, and opens it on "
+         "the other. --prepare copies its definitions in advance and keeps it closed, and --abort undoes a "
+         "cutover that has not finished. With --force it reopens RabbitMQ although Warren is lost.",
      .flags = MGMT_IN_CLI},
 };
 MGMT_SUBJECT(mgmt_cli_migrate_ops, "Definitions", migrate_ops);

@@ -37,6 +37,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_signing_key_ops) \
     X(mgmt_permission_ops) \
     X(mgmt_vhost_ops) \
+    X(mgmt_vhost_state_ops) \
     X(mgmt_quota_ops) \
     X(mgmt_policy_ops) \
     X(mgmt_link_ops) \
@@ -86,6 +87,8 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_member_change_ops) \
     X(mgmt_leaders_ops) \
     X(mgmt_import_plan_ops) \
+    X(mgmt_unload_ops) \
+    X(mgmt_unload_stream_ops) \
     X(mgmt_load_ops) \
     X(mgmt_load_position_ops) \
     X(mgmt_browse_step_ops) \

@@ -48,6 +48,8 @@ enum mgmt_flag {
     MGMT_KEEPS_METADATA = 1 << 21,
     // Every success comes from a declaration in the broker, which has already waited for the other nodes.
     MGMT_DECLARES = 1 << 22,
+    // It publishes or takes messages as a client does, so a closed vhost refuses it.
+    MGMT_AS_CLIENT = 1 << 24,
 };
 
 struct mgmt_op {

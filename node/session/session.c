@@ -5,6 +5,7 @@
 #include "node/base/log.h"
 #include "node/base/metrics.h"
 #include "node/base/reply_code.h"
+#include "node/broker/vhost_state.h"
 #include "node/broker/vhosts.h"
 #include "node/session/service.h"
 #include <stdarg.h>
@@ -149,6 +150,11 @@ bool session_open(struct session *session, struct span vhost, struct session_err
     if (!v) {
         return session_refuse(error, REPLY_NOT_ALLOWED, "vhost %.*s not found", SPAN_TEXT(vhost));
     }
+    // Client libraries try their next address after this code, and many give up after NOT_ALLOWED.
+    if (broker_vhost_why_closed(v)) {
+        return session_refuse(error, REPLY_CONNECTION_FORCED, "vhost '%.*s' %s", SPAN_TEXT(vhost),
+                              broker_vhost_why_closed(v));
+    }
     if (session->user_name.len > 0 && !broker_may_enter(b, session_caller(session), v)) {
         return session_refuse(error, REPLY_NOT_ALLOWED, "access to vhost '%.*s' refused for user '%s'%s",
                               SPAN_TEXT(vhost), session->user.name, grants_refusal(session->user.grants));
@@ -204,6 +210,10 @@ void session_recheck(struct session *session)
         session_close(session, reason);
     } else if (session->is_open && !session_vhost(session)) {
         snprintf(reason, sizeof(reason), "vhost '%.*s' is deleted", SPAN_TEXT(session->vhost_name));
+        session_close(session, reason);
+    } else if (session->is_open && broker_vhost_why_closed(session_vhost(session))) {
+        snprintf(reason, sizeof(reason), "vhost '%.*s' %s", SPAN_TEXT(session->vhost_name),
+                 broker_vhost_why_closed(session_vhost(session)));
         session_close(session, reason);
     } else if (session->is_open && session->protocol->access_changed &&
                !grants_are_asked(session->user.grants)) {

@@ -4,6 +4,7 @@ The first use of a version installs it in build/rabbitmq/VERSION, or below WARRE
 `micromamba` on the PATH. Those in DEBIAN_SUITES come from Debian, which needs root and debootstrap.
 The broker listens only on loopback, on the ports of a sandbox.
 """
+import contextlib
 import fcntl
 import os
 import shutil
@@ -169,3 +170,20 @@ class RabbitMQ:
     port = Cluster.port
     parameters = Cluster.parameters
     connect = Cluster.connect
+
+
+@contextlib.contextmanager
+def rabbitmq_cluster(version: str, count: int, plugins: tuple[str, ...], conf: str = ""):
+    """Gives the first node. Its `members` are all of them, each with its own ports."""
+    with RabbitMQ(version, conf, plugins) as first, contextlib.ExitStack() as stack:
+        first.members = [first]
+        for name in (f"rabbit{number}@localhost" for number in range(2, count + 1)):
+            node = stack.push(RabbitMQ(version, plugins=plugins, conf=(
+                f"{conf}\ncluster_formation.classic_config.nodes.1 = {first.name}\n"
+                f"cluster_formation.classic_config.nodes.2 = {name}")))
+            node.name = name
+            node.env.update(RABBITMQ_NODENAME=name, ERL_EPMD_PORT=first.env["ERL_EPMD_PORT"])
+            shutil.copy(first.home / ".erlang.cookie", node.home)
+            node.start()
+            first.members.append(node)
+        yield first

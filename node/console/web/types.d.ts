@@ -351,6 +351,7 @@ interface Vhost extends Flow {
     default_queue_type?: string;
     compatibility?: number;
     protected_from_deletion?: boolean;
+    state?: string;
 }
 interface Policy extends Named {
     "pattern": string;

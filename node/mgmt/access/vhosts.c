@@ -2,6 +2,7 @@
 // Verbs about virtual hosts and their limits.
 #include "node/broker/nodes.h"
 #include "node/broker/policies/compatibility.h"
+#include "node/broker/vhost_state.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/events/event_status.h"
 #include "node/mgmt/history/vhost_totals.h"
@@ -134,6 +135,7 @@ static void vhost_rows(struct mgmt_rows *out, struct broker_vhost *v, struct spa
     json_t *row =
         json_pack("{s:b, s:b, s:o}", "protected_from_deletion", false, "tracing",
                   trace_find(mgmt_events(states.mgmt), name, "") != NULL, "cluster_state", states.object);
+    json_object_set_new(row, "state", json_string(vhost_state_name(broker_vhost_status(v).state)));
     json_object_update_new(row, entry_of_vhost(v));
     json_object_update(row, json_object_get(row, "metadata"));
     json_object_set_new(row, "compatibility", entry_of_compatibility(broker_vhost_compatibility(v)));

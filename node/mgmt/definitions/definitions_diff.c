@@ -35,8 +35,7 @@ static bool is_text(json_t *value, const char *text)
     return json_is_string(value) && strcmp(json_string_value(value), text) == 0;
 }
 
-// The caller frees the result.
-static char *identity_of(enum definitions_section s, json_t *entry)
+char *definitions_identity(enum definitions_section s, json_t *entry)
 {
     json_t *parts = json_array();
     for (const char *const *key = fields[s].identity; *key; key++) {
@@ -193,13 +192,13 @@ static void diff_section(enum definitions_section s, json_t *wanted, json_t *exi
 {
     json_t *by_identity = json_object();
     for (size_t i = 0; i < json_array_size(existing); i++) {
-        char *identity = identity_of(s, json_array_get(existing, i));
+        char *identity = definitions_identity(s, json_array_get(existing, i));
         json_object_set(by_identity, identity, json_array_get(existing, i));
         free(identity);
     }
     for (size_t i = 0; i < json_array_size(wanted); i++) {
         json_t *entry = json_array_get(wanted, i);
-        char *identity = identity_of(s, entry);
+        char *identity = definitions_identity(s, entry);
         json_t *other = json_object_get(by_identity, identity);
         free(identity);
         const char *field = other ? definitions_difference(s, entry, other) : NULL;

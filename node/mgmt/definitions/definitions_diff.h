@@ -3,6 +3,8 @@
 #pragma once
 #include "node/mgmt/definitions/definitions.h"
 
+// A text that is equal for two entries of the same object. The caller frees it.
+char *definitions_identity(enum definitions_section s, json_t *entry);
 // Compares two entries for the same object. Returns the name of the first field that differs, or NULL.
 const char *definitions_difference(enum definitions_section section, json_t *wanted, json_t *existing);
 // Whether the hash in a user's entry, which may be NULL, is one of this password.

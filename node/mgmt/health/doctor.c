@@ -72,6 +72,7 @@ static void examine(struct doctor *d)
     doctor_check_majority(d);
     doctor_check_reach(d);
     doctor_check_nodes(d);
+    doctor_check_closed_vhosts(d);
     doctor_check_links(d);
     doctor_check_announced_version(d);
     doctor_check_queues(d, finish);

@@ -69,6 +69,9 @@ void doctor_check_nodes(struct doctor *d);
 // doctor_slow.c. Returns true if the finding explains why the node does not answer.
 bool doctor_check_slowness(struct doctor *d, const char *node, uint32_t node_id);
 
+// doctor_vhosts.c
+void doctor_check_closed_vhosts(struct doctor *d);
+
 // doctor_events.c. `facts` is the node's answer to local_health, or NULL.
 void doctor_check_events(struct doctor *d, const char *node, json_t *facts);
 

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // doctor's rules about shovels and federation links (doctor.h).
 #include "node/base/escape.h"
+#include "node/broker/vhost_state.h"
+#include "node/broker/vhosts.h"
 #include "node/mgmt/health/doctor.h"
 
 enum column { KIND, VHOST, NAME, UPSTREAM, STATE, ERROR };
@@ -52,7 +54,9 @@ static void report(struct doctor *d, bool (*is_affected)(json_t *row), struct fi
     size_t count = 0;
     for (size_t i = 0; i < json_array_size(d->links); i++) {
         json_t *row = json_array_get(d->links, i);
-        if (is_affected(row) && !doctor_leaves_out(d, f.check, subject_of(row))) {
+        const bool is_closed =
+            broker_vhost_why_closed(broker_vhost_find(d->request->mgmt->broker, cell(row, VHOST)));
+        if (is_affected(row) && !is_closed && !doctor_leaves_out(d, f.check, subject_of(row))) {
             count++;
             first = !first || goes_before(row, first) ? row : first;
         }

@@ -6,7 +6,7 @@
 // The columns of list_vhosts: those from a vhost's record, and those for which the nodes are asked.
 #define VHOST_COLUMNS                                                                                        \
     "name description tags default_queue_type protected_from_deletion tracing cluster_state metadata "       \
-    "compatibility"
+    "compatibility state"
 #define VHOST_TOTALS_COLUMNS                                                                                 \
     "messages messages_details messages_ready messages_ready_details messages_unacknowledged "               \
     "messages_unacknowledged_details recv_oct recv_oct_details send_oct send_oct_details message_stats"

@@ -1,17 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// local_browse_step: the leader's share of browse, delete_messages, move_messages and redrive.
+// local_browse_step: the leader's share of browse, delete_messages, move_messages, redrive and
+// unload_messages.
 //
 // A step works for about a second and answers with the id after which the next one continues, so the leader
 // keeps nothing between steps. It runs on the worker that owns the queue. A batch is read, copied to its
 // targets, and removed as far as the copies were confirmed.
 #include "node/base/units.h"
+#include "node/mgmt/messages/load_record.h"
 #include "node/mgmt/messages/message_filter.h"
 #include "node/mgmt/messages/mover.h"
 #include "node/mgmt/messages/properties.h"
 #include "node/mgmt/queues/ask_leader.h"
 #include <stdlib.h>
 
-enum { WATCHDOG_MS = 6000, SHOWN_BYTES_MAX = 8 << 20 };
+enum { WATCHDOG_MS = 6000, SHOWN_BYTES_MAX = 8 << 20, UNLOADED_BYTES_MAX = 1 << 20 };
 enum { ORDERED_MAX = 16384 };  // Putting this many messages in the order of their groups takes about 3 ms.
 #define STEP_NS NS_PER_S
 
@@ -26,11 +28,12 @@ struct step {
     struct message_filter filter;
     enum phase phase;
     enum rc rc;  // Of the scan's last operation.
-    bool is_at_end, is_moving;
+    bool is_at_end, is_moving, is_unloading;
     struct queue_scan *scan;
     struct mover *mover;
-    json_t *messages;  // NULL unless it browses.
-    struct buf ids;    // To be removed.
+    json_t *messages;    // NULL unless it browses.
+    struct buf ids;      // To be removed.
+    struct buf records;  // What it has read for unload_messages.
     uint64_t matched, skipped, shown_bytes;
     json_t *answer;
 };
@@ -69,6 +72,10 @@ static void finish(struct step *s, enum rc rc)
 {
     s->phase = FINISHED;
     s->answer = rc == RC_OK ? result_of(s) : scan_error_answer(rc);
+    if (rc == RC_OK && s->records.len > 0) {
+        json_attach(s->answer, buf_span(&s->records));
+    }
+    buf_deinit(&s->records);
     queue_scan_close(s->scan);
     if (s->mover) {
         mover_destroy(s->mover);
@@ -101,9 +108,22 @@ static void show(struct step *s, const struct queue_scanned *m)
     convert_buffers_deinit(&buffers);
 }
 
+static void add_record(struct step *s, const struct queue_scanned *m)
+{
+    struct convert_buffers buffers = {0};
+    const struct stored_message converted = message_converted(&m->message, &buffers);
+    load_record_put(&s->records, &(struct load_record){.sequence = m->id,
+                                                       .exchange = converted.exchange,
+                                                       .routing_key = converted.routing_keys[0],
+                                                       .properties = converted.header,
+                                                       .body = converted.body});
+    convert_buffers_deinit(&buffers);
+}
+
 static bool has_enough(const struct step *s)
 {
-    return s->matched - s->skipped >= s->filter.limit || s->shown_bytes >= SHOWN_BYTES_MAX;
+    return s->matched - s->skipped >= s->filter.limit || s->shown_bytes >= SHOWN_BYTES_MAX ||
+           s->records.len >= UNLOADED_BYTES_MAX;
 }
 
 static bool wants(void *ctx, uint64_t id)
@@ -121,6 +141,8 @@ static bool on_message(void *ctx, const struct queue_scanned *m)
     s->matched++;
     if (s->messages) {
         show(s, m);
+    } else if (s->is_unloading) {
+        add_record(s, m);
     } else if (s->mover) {
         s->skipped += !mover_send(s->mover, m);
     } else {
@@ -137,20 +159,21 @@ static void open_scan(struct step *s, uint32_t ordered_max)
 {
     struct queue_service *queues = s->config->queues(s->config->ctx, s->worker);
     s->phase = OPENING;
-    s->scan = queue_scan_open(queues, s->group,
-                              &(struct queue_scan_options){.after = s->filter.after,
-                                                           .last = s->last,
-                                                           .states = s->filter.states,
-                                                           .has_group = s->filter.group != NULL,
-                                                           .group = s->filter.fingerprint,
-                                                           .second_group = s->filter.decoded_fingerprint,
-                                                           .keeps_group_order = s->is_moving,
-                                                           .ordered_max = ordered_max,
-                                                           .will_remove = !s->messages,
-                                                           .wants = wants,
-                                                           .each = on_message,
-                                                           .done = on_scan_done,
-                                                           .ctx = s});
+    s->scan =
+        queue_scan_open(queues, s->group,
+                        &(struct queue_scan_options){.after = s->filter.after,
+                                                     .last = s->last,
+                                                     .states = s->filter.states,
+                                                     .has_group = s->filter.group != NULL,
+                                                     .group = s->filter.fingerprint,
+                                                     .second_group = s->filter.decoded_fingerprint,
+                                                     .keeps_group_order = s->is_moving || s->is_unloading,
+                                                     .ordered_max = ordered_max,
+                                                     .will_remove = !s->messages && !s->is_unloading,
+                                                     .wants = wants,
+                                                     .each = on_message,
+                                                     .done = on_scan_done,
+                                                     .ctx = s});
 }
 
 static void read_on(struct step *s)
@@ -278,6 +301,7 @@ static void local_browse_step(struct mgmt_request *r)
                      .config = &r->mgmt->config,
                      .group = strtoull(request_arg(r, 1), NULL, 10),
                      .last = UINT64_MAX,
+                     .is_unloading = strcmp(request_arg(r, 0), "unload") == 0,
                      .is_moving = strcmp(request_arg(r, 0), "move") == 0};
     if (!request_number(r, "last", 0, &s.last) || !request_number(r, "truncate", 0, &s.truncate_bytes) ||
         !message_filter_init(&s.filter, r, is_browsing ? MESSAGE_STATES_ALL : MESSAGE_STATES_REMOVABLE)) {

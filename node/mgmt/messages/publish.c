@@ -201,7 +201,7 @@ static const struct mgmt_op ops[] = {
      .help = "Publishes one message and waits for its confirm. The file holds a JSON object with exchange, "
              "routing_key, properties, payload and payload_encoding (string or base64).",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_READS_FILE,
+     .flags = MGMT_IN_VHOST | MGMT_AS_CLIENT | MGMT_READS_FILE,
      .timeout_s = 30},
 };
 MGMT_SUBJECT(mgmt_publish_ops, "Queues", ops);

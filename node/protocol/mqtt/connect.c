@@ -4,6 +4,7 @@
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/broker/policies/parameters.h"
+#include "node/broker/vhost_state.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/session/behaviours.h"
 #include <inttypes.h>
@@ -95,6 +96,9 @@ static enum mqtt_reason why_not_opened(struct mqtt_client *c)
 {
     struct broker *b = c->service->shared->broker;
     struct broker_vhost *v = broker_vhost_find(b, buf_span(&c->request->vhost));
+    if (broker_vhost_why_closed(v)) {
+        return MQTT_UNAVAILABLE;
+    }
     return !v                                       ? MQTT_BAD_LOGIN
            : broker_may_enter(b, mqtt_caller(c), v) ? MQTT_QUOTA_EXCEEDED
                                                     : MQTT_NOT_AUTHORIZED;

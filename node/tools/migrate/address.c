@@ -38,11 +38,13 @@ static bool parse(CURLU *url, const char *text, const char *scheme, bool *is_tls
            curl_url_set(url, CURLUPART_URL, text, CURLU_NON_SUPPORT_SCHEME) == CURLUE_OK;
 }
 
-static json_t *read_from(struct address *a, CURLU *url, const char *text)
+static json_t *read_http(struct address *a, CURLU *url, const char *option, const char *text)
 {
     if (!parse(url, text, "http", &a->is_https)) {
-        return cli_error(EXIT_USAGE, "--from takes the URL of the HTTP API, such as http://USER@HOST:15672; "
-                                     "special characters in it must be percent-encoded");
+        return cli_error(EXIT_USAGE,
+                         "--%s takes the URL of the HTTP API, such as http://USER@HOST:15672; "
+                         "special characters in it must be percent-encoded",
+                         option);
     }
     a->user = part_of(url, CURLUPART_USER, CURLU_URLDECODE);
     a->password = part_of(url, CURLUPART_PASSWORD, CURLU_URLDECODE);
@@ -105,7 +107,11 @@ json_t *address_init(struct address *a, const struct command *c)
         (struct address){.ca_file = command_option(c, "cacert"),
                          .timeout_ms = (uint32_t)(timeout_ms < TIMEOUT_MAX_MS ? timeout_ms : TIMEOUT_MAX_MS)};
     CURLU *from = curl_url(), *amqp = curl_url();
-    json_t *error = read_from(a, from, command_option(c, "from"));
+    a->curl = curl_easy_init();
+    snprintf(a->connection_name, sizeof(a->connection_name), "warren-migrate-%ld-%llu", (long)getpid(),
+             (unsigned long long)client_now_ms());
+    const char *option = command_option(c, "to") ? "to" : "from";
+    json_t *error = read_http(a, from, option, command_option(c, option));
     if (!error && command_option(c, "amqp")) {
         error = read_amqp(a, amqp, command_option(c, "amqp"));
     }
@@ -124,6 +130,7 @@ json_t *address_init(struct address *a, const struct command *c)
 
 void address_deinit(struct address *a)
 {
+    curl_easy_cleanup(a->curl);
     free(a->http);
     free(a->user);
     free(a->password);

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Where the source broker is and how to log in, from the command line and the environment.
+// Where the other broker is and how to log in, from the command line and the environment.
 #pragma once
 #include "node/tools/ctl/arguments.h"
+
+enum { IMPORT_TIMEOUT_MS = 600000 };  // The least time that either broker gets for an import.
 
 // The strings are owned. Only `password` holds the password.
 struct address {
@@ -12,6 +14,10 @@ struct address {
     bool is_https, is_amqps;
     const char *ca_file;  // Borrowed. NULL means the system's certificates.
     uint32_t timeout_ms;  // For each single answer.
+    void *curl;           // Its handle keeps the HTTP connection between requests.
+    // Unless NULL, source_open uses this connection, because the vhost accepts no new one (source_hold).
+    struct source *held;
+    char connection_name[64];  // No other run gives its AMQP connections this name.
 };
 
 // Returns an error answer or NULL. No error quotes a URL. Call address_deinit in either case.

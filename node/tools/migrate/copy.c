@@ -11,7 +11,7 @@
 #include "node/base/percent.h"
 #include "node/base/retry.h"
 #include "node/tools/ctl/backup.h"
-#include "node/tools/migrate/http_get.h"
+#include "node/tools/migrate/http.h"
 #include <stdlib.h>
 
 enum {

@@ -53,22 +53,11 @@ void migration_report_ttl(struct migration *m, json_t *queue, uint64_t ready)
     json_decref(text);
 }
 
-static bool has_entry(json_t *document, const char *section, const char *field, const char *value)
-{
-    json_t *entries = json_object_get(document, section);
-    for (size_t i = 0; i < json_array_size(entries); i++) {
-        if (strcmp(text_at(json_array_get(entries, i), field), value) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 // Warren does not take the name by itself. The source still runs, and each would get a part of the messages.
 void migration_report_cluster_name(struct migration *m, json_t *document, const char *name)
 {
-    if (!has_entry(document, "parameters", "component", "federation-upstream") ||
-        has_entry(document, "global_parameters", "name", "cluster_name")) {
+    if (!entry_with(json_object_get(document, "parameters"), "component", "federation-upstream") ||
+        entry_with(json_object_get(document, "global_parameters"), "name", "cluster_name")) {
         return;
     }
     json_t *answer = migration_ask(m, "cluster_name", json_array(), json_object(), NULL);

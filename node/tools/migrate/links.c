@@ -5,7 +5,8 @@
 // when the applications have left the source and its queued messages are in place, unless --links says
 // otherwise.
 #include "node/mgmt/definitions/definitions.h"
-#include "node/tools/migrate/migration.h"
+#include "node/tools/migrate/cutover.h"
+#include "node/tools/migrate/http.h"
 
 static const char *links_option(const struct migration *m)
 {
@@ -22,6 +23,9 @@ json_t *migration_check_links_option(const struct migration *m)
     if (command_has_flag(m->command, "copy") && strcmp(value, "never") != 0) {
         return cli_error(EXIT_USAGE,
                          "--copy imports no shovels or upstreams, since they would take messages away");
+    }
+    if (strcmp(value, "now") == 0 && (command_option(m->command, "to") || cutover_is_asked(m->command))) {
+        return cli_error(EXIT_USAGE, "with --to and in a cutover, --links is last or never");
     }
     return strcmp(value, "last") == 0 || strcmp(value, "now") == 0 || strcmp(value, "never") == 0
                ? NULL
@@ -65,8 +69,11 @@ void migration_drop_federation_buffers(struct migration *m, json_t *document)
     drop(m, document, "bindings", is_federation_binding);
 }
 
-static const char *advice_for(json_t *entry)
+static const char *advice_for(const struct migration *m, json_t *entry)
 {
+    if (m->remote) {
+        return "it starts when the vhost opens";
+    }
     const char *component = text_at(entry, "component");
     if (strcmp(component, "shovel") == 0) {
         return "delete it at the source, or both brokers run this shovel";
@@ -90,7 +97,7 @@ void migration_hold_links(struct migration *m, json_t *document, bool is_definit
                          : is_never  ? "skip"
                                      : "later",
                          -1,
-                         is_imported ? advice_for(entry)
+                         is_imported ? advice_for(m, entry)
                          : is_never
                              ? "--links never and --copy leave it out"
                              : "the run that moves the messages imports it; --links now does so at once");
@@ -104,7 +111,11 @@ void migration_hold_links(struct migration *m, json_t *document, bool is_definit
 
 json_t *migration_import_links(struct migration *m)
 {
-    json_t *error = m->links && !m->command->is_dry_run ? migration_import(m, m->links) : NULL;
+    json_t *error = NULL;
+    if (m->links && !m->command->is_dry_run) {
+        error = command_option(m->command, "to") ? http_import(&m->address, json_incref(m->links))
+                                                 : migration_import(m, m->links);
+    }
     json_decref(m->links);
     m->links = NULL;
     return error;

@@ -4,7 +4,10 @@
 // librabbitmq.
 #include "node/mgmt/parse.h"
 #include "node/tools/ctl/print.h"
-#include "node/tools/migrate/migration.h"
+#include "node/tools/migrate/cutover.h"
+#include "node/tools/migrate/differences.h"
+#include "node/tools/migrate/sync.h"
+#include "node/tools/migrate/unload.h"
 #include <curl/curl.h>
 #include <errno.h>
 #include <signal.h>
@@ -52,32 +55,83 @@ static json_t *report_of(struct migration *m, json_t *refusal)
         warning = both;
     }
     json_decref(refusal);
-    return json_pack(
-        "{s:i, s:o, s:o, s:O, s:o*}", "exit", exit_code, "banner",
-        json_sprintf(is_dry_run ? "Dry run: this would be migrated from %s" : "Migration from %s",
-                     m->address.http),
-        "columns", plan_rows_columns(), "rows", m->rows, "warning", warning);
+    return migration_answer(m, exit_code, warning);
+}
+
+static bool is_given(const struct command *c, const char *option)
+{
+    return mgmt_has_word("from to links exempt-from-ttl", option) ? command_option(c, option) != NULL
+                                                                  : command_has_flag(c, option);
+}
+
+static json_t *check_options(const struct command *c)
+{
+    // At most one option of each row may be given.
+    static const char *const exclusive[][6] = {
+        {"from", "to"},
+        {"overwrite", "keep-existing"},
+        {"copy", "definitions-only"},
+        {"copy", "to"},
+        {"exempt-from-ttl", "to"},
+        {"definitions-only", "messages-only", "prepare", "abort"},
+        {"definitions-only", "messages-only", "cutover"},
+        {"copy", "prepare", "abort"},
+        {"copy", "cutover"},
+        {"messages-only", "overwrite"},
+        {"messages-only", "links"},
+    };
+    for (size_t i = 0; i < sizeof(exclusive) / sizeof(exclusive[0]); i++) {
+        const char *first = NULL;
+        for (const char *const *option = exclusive[i]; *option; option++) {
+            if (first && is_given(c, *option)) {
+                return cli_error(EXIT_USAGE, "give either --%s or --%s", first, *option);
+            }
+            first = is_given(c, *option) ? *option : first;
+        }
+    }
+    if (!is_given(c, "from") && !is_given(c, "to")) {
+        return cli_error(EXIT_USAGE, "give either --from URL or --to URL");
+    }
+    if (is_given(c, "force") && !(is_given(c, "from") && is_given(c, "abort"))) {
+        return cli_error(EXIT_USAGE, "--force needs --from and --abort");
+    }
+    if (cutover_is_asked(c) && !command_option(c, "vhost")) {
+        return cli_error(EXIT_USAGE, "a cutover switches one vhost at a time; name it with -p");
+    }
+    return NULL;
+}
+
+static json_t *run_once(struct migration *m)
+{
+    const bool is_outward = command_option(m->command, "to") != NULL;
+    json_t *refusal = NULL,
+           *error = is_outward ? sync_out_of_warren(m, &refusal) : migration_definitions(m, &refusal);
+    if (!error && !m->is_definitions_only && (!refusal || m->command->is_dry_run)) {
+        (is_outward ? unload_all : migration_transfer_all)(m);
+    }
+    if (!error && !refusal) {
+        error = migration_import_links(m);
+    }
+    return error ? error : report_of(m, refusal);
 }
 
 static json_t *migrate(const struct command *c)
 {
-    struct migration m = {.command = c, .rows = json_array(), .queues = json_array()};
+    struct migration m = {.command = c,
+                          .rows = json_array(),
+                          .queues = json_array(),
+                          .is_definitions_only = command_has_flag(c, "definitions-only"),
+                          .is_messages_only = command_has_flag(c, "messages-only")};
     target_init(&m.target, c);
-    json_t *refusal = NULL, *answer = address_init(&m.address, c);
-    answer = answer ? answer : migration_definitions(&m, &refusal);
-    if (!answer && (!refusal || c->is_dry_run)) {
-        migration_transfer_all(&m);
+    json_t *answer = check_options(c);
+    answer = answer ? answer : migration_check_links_option(&m);
+    answer = answer ? answer : migration_check_ttl_option(&m);
+    answer = answer ? answer : address_init(&m.address, c);
+    if (!answer) {
+        answer = cutover_is_asked(c) ? cutover_run(&m) : run_once(&m);
     }
     migration_clear_progress(&m);
-    answer = answer ? answer : migration_import_links(&m);
-    answer = answer ? answer : report_of(&m, refusal);
-    json_decref(m.rows);
-    json_decref(m.queues);
-    json_decref(m.links);
-    json_decref(m.statistics);
-    import_plan_deinit(&m.plan);
-    address_deinit(&m.address);
-    target_deinit(&m.target);
+    migration_deinit(&m);
     return answer;
 }
 
@@ -88,7 +142,7 @@ int main(int argc, char **argv)
     struct buf error = {0};
     json_t *answer;
     if (!command_parse(&c, argc, argv, &error) || !c.op || strcmp(c.verb, "migrate") != 0 ||
-        !mgmt_parse_usage(c.op, c.request, &error) || !command_option(&c, "from")) {
+        !mgmt_parse_usage(c.op, c.request, &error)) {
         c.verb = "migrate";
         answer = cli_error(EXIT_USAGE, "run this program as 'warrenctl migrate --from URL'");
     } else if (c.output_file && !freopen(c.output_file, "w", stdout)) {

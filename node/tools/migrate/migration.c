@@ -3,11 +3,49 @@
 #include "node/tools/migrate/migration.h"
 #include "node/base/escape.h"
 #include "node/mgmt/json.h"
+#include "node/mgmt/parse.h"
 #include <inttypes.h>
 #include <stdio.h>
 #include <unistd.h>
 
-enum { TERMINAL_PROGRESS_MS = 200, LOGGED_PROGRESS_MS = 2000, IMPORT_TIMEOUT_MS = 600000 };
+enum { TERMINAL_PROGRESS_MS = 200, LOGGED_PROGRESS_MS = 2000 };
+
+static const char FED_BY_BROKER[] = "is_fed_by_broker";
+
+void migration_reset(struct migration *m)
+{
+    json_t *kept = json_array();
+    for (size_t i = 0; i < json_array_size(m->rows) && !m->command->is_dry_run; i++) {
+        json_t *row = json_array_get(m->rows, i);
+        if (mgmt_has_word("create delete overwrite import warning",
+                          json_string_value(json_array_get(row, ROW_ACTION)))) {
+            json_array_append(kept, row);
+        }
+    }
+    json_decref(m->rows);
+    m->rows = kept;
+    json_array_clear(m->queues);
+    json_decref(m->links);
+    json_decref(m->document);
+    m->links = m->document = NULL;
+    import_plan_deinit(&m->plan);
+    m->plan = (struct import_plan){0};
+    m->incomplete = m->cut = m->appended = 0;
+}
+
+void migration_deinit(struct migration *m)
+{
+    migration_reset(m);
+    json_decref(m->rows);
+    json_decref(m->queues);
+    json_decref(m->statistics);
+    json_decref(m->overview);
+    json_decref(m->copied);
+    json_decref(m->agreed);
+    json_decref(m->stream_ends);
+    address_deinit(&m->address);
+    target_deinit(&m->target);
+}
 
 json_t *migration_ask(struct migration *m, const char *verb, json_t *args, json_t *options, json_t *body)
 {
@@ -27,10 +65,103 @@ bool answer_is_ok(json_t *answer)
     return json_integer_value(json_object_get(answer, "exit")) == EXIT_OK;
 }
 
+json_t *answer_error(json_t *answer)
+{
+    if (!answer_is_ok(answer)) {
+        return answer;
+    }
+    json_decref(answer);
+    return NULL;
+}
+
+json_t *migration_list(struct migration *m, const char *verb, const char *vhost, json_t *columns,
+                       json_t **out)
+{
+    json_t *answer = migration_ask(m, verb, json_incref(columns), json_pack("{s:s*}", "vhost", vhost), NULL);
+    json_t *rows = json_object_get(answer, "rows"), *error = NULL;
+    *out = json_array();
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        json_t *object = json_object();
+        for (size_t k = 0; k < json_array_size(columns); k++) {
+            json_object_set(object, json_string_value(json_array_get(columns, k)),
+                            json_array_get(json_array_get(rows, i), k));
+        }
+        json_array_append_new(*out, object);
+    }
+    if (!answer_is_ok(answer)) {
+        error = cli_error((int)number_at(answer, "exit"), "Warren: %s%s", text_at(answer, "error"),
+                          text_at(answer, "warning"));
+    }
+    json_decref(columns);
+    json_decref(answer);
+    return error;
+}
+
+json_t *migration_export(struct migration *m, json_t **out)
+{
+    json_t *answer = migration_ask(m, "export_definitions", json_pack("[s]", "-"), json_object(), NULL);
+    *out = json_incref(json_object_get(answer, "object"));
+    return answer_error(answer);
+}
+
+int64_t number_at(json_t *object, const char *key)
+{
+    return json_integer_value(json_object_get(object, key));
+}
+
+json_t *entry_with(json_t *entries, const char *key, const char *text)
+{
+    for (size_t i = 0; i < json_array_size(entries); i++) {
+        if (strcmp(text_at(json_array_get(entries, i), key), text) == 0) {
+            return json_array_get(entries, i);
+        }
+    }
+    return NULL;
+}
+
+void section_remove(json_t *document, const char *section, bool (*is_removed)(void *ctx, json_t *entry),
+                    void *ctx)
+{
+    json_t *entries = json_object_get(document, section), *kept = json_array();
+    for (size_t i = 0; i < json_array_size(entries); i++) {
+        if (!is_removed(ctx, json_array_get(entries, i))) {
+            json_array_append(kept, json_array_get(entries, i));
+        }
+    }
+    json_object_set_new(document, section, kept);
+}
+
+void migration_mark_fed_queues(json_t *queues, json_t *document)
+{
+    json_t *bindings = json_object_get(document, "bindings");
+    for (size_t i = 0; i < json_array_size(bindings); i++) {
+        json_t *binding = json_array_get(bindings, i);
+        if (span_starts_with(span_str(text_at(binding, "source")), "amq.rabbitmq.") &&
+            strcmp(text_at(binding, "destination_type"), "queue") == 0) {
+            json_object_set(entry_with(queues, "name", text_at(binding, "destination")), FED_BY_BROKER,
+                            json_true());
+        }
+    }
+}
+
+bool migration_is_fed_by_broker(json_t *queue)
+{
+    return json_object_get(queue, FED_BY_BROKER) != NULL;
+}
+
 void migration_report(struct migration *m, const char *kind, json_t *entry, const char *action,
                       int64_t messages, const char *detail)
 {
     plan_rows_add(m->rows, kind, entry, action, messages, detail);
+}
+
+json_t *migration_answer(struct migration *m, int exit_code, json_t *warning)
+{
+    json_t *banner =
+        json_sprintf("%s %s %s", m->command->is_dry_run ? "Dry run: this would be migrated" : "Migration",
+                     command_option(m->command, "to") ? "to" : "from", m->address.http);
+    return json_pack("{s:i, s:o, s:o, s:O, s:o*}", "exit", exit_code, "banner", banner, "columns",
+                     plan_rows_columns(), "rows", m->rows, "warning", warning);
 }
 
 void migration_progress(struct migration *m, const char *queue, uint64_t done, uint64_t total)

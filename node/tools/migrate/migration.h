@@ -8,6 +8,9 @@
 #define GUEST_WARNING                                                                                        \
     "the source has no user guest, but Warren has. To remove it, run: warrenctl delete_user guest"
 
+enum { STATISTICS_MS = 5500 };              // By default, RabbitMQ renews its statistics every 5 s.
+enum { ROW_ACTION = 3, ROW_MESSAGES = 4 };  // Positions in a row of the report.
+
 struct migration {
     const struct command *command;
     struct target target;
@@ -27,16 +30,46 @@ struct migration {
     bool is_cut_off;    // One of the brokers cannot be reached, so the other queues are not tried.
     uint64_t progress_at_ms;
     bool shows_progress;  // A line of progress stands on the terminal.
+    json_t *overview;     // Of the other broker.
+    json_t *document;     // Its definitions, as they were last read or are going to be.
+    bool is_definitions_only, is_messages_only;
+
+    // The rest is for a cutover, which runs several passes and calls migration_reset between them.
+    struct remote_vhost *remote;  // NULL in any other run.
+    bool is_closed;               // Neither broker has clients.
+    bool is_abort;                // Streams are left alone, and a queue that has vanished is declared again.
+    json_t *copied, *agreed;      // See sync.h.
+    json_t *stream_ends;  // By the id of Warren's stream: its end when it last equalled the other broker's.
 };
 
 // ---- migration.c ----
 
+// Forgets what a pass has read and counted. The report keeps the rows about changes and the warnings, unless
+// it was a dry run.
+void migration_reset(struct migration *m);
+void migration_deinit(struct migration *m);
 // Runs a verb on the Warren node. Takes `args`, `options` and `body`, of which the last may be NULL.
 json_t *migration_ask(struct migration *m, const char *verb, json_t *args, json_t *options, json_t *body);
 bool answer_is_ok(json_t *answer);
+json_t *answer_error(json_t *answer);  // Takes it, and gives it back unless it is a success.
+// These two return an error answer or NULL. The first gives the rows of a listing as objects, and takes
+// `columns`. `vhost` may be NULL. The second gives all of Warren's definitions.
+json_t *migration_list(struct migration *m, const char *verb, const char *vhost, json_t *columns,
+                       json_t **out);
+json_t *migration_export(struct migration *m, json_t **out);
+int64_t number_at(json_t *object, const char *key);                      // 0 if there is no such integer.
+json_t *entry_with(json_t *entries, const char *key, const char *text);  // The first one, or NULL.
+// Removes the entries of a section for which `is_removed` returns true.
+void section_remove(json_t *document, const char *section, bool (*is_removed)(void *ctx, json_t *entry),
+                    void *ctx);
+// A queue that is bound to the broker's events or log is filled by the move itself, and never stays empty.
+void migration_mark_fed_queues(json_t *queues, json_t *document);
+bool migration_is_fed_by_broker(json_t *queue);
 // Adds a row about a definitions entry, which may be NULL. `messages` is -1 where it does not apply.
 void migration_report(struct migration *m, const char *kind, json_t *entry, const char *action,
                       int64_t messages, const char *detail);
+// The answer with the report. It takes `warning`, which may be NULL.
+json_t *migration_answer(struct migration *m, int exit_code, json_t *warning);
 // Call it as often as is convenient.
 void migration_progress(struct migration *m, const char *queue, uint64_t done, uint64_t total);
 void migration_clear_progress(struct migration *m);
@@ -47,6 +80,12 @@ void migration_clear_progress(struct migration *m);
 // `queues`. Returns an error answer or NULL. If objects need a decision, nothing is imported and `refusal`
 // is given the reason.
 json_t *migration_definitions(struct migration *m, json_t **refusal);
+// Reads `overview` and `statistics`, and gives all of the other broker's definitions, as they would be
+// without a cutover. Returns an error answer or NULL, as the next one does.
+json_t *migration_read_remote(struct migration *m, json_t **document);
+json_t *migration_check_is_another_cluster(struct migration *m);
+// The reason for a refusal, or NULL if neither is true.
+json_t *migration_refusal(bool lacks_decision, bool lacks_skip);
 // Imports a document and reports its warnings. Returns an error answer or NULL.
 json_t *migration_import(struct migration *m, json_t *document);
 
@@ -71,6 +110,7 @@ struct queue_outcome {
     uint64_t messages;   // Of all transfers.
 };
 
+bool migration_has_type(json_t *queue, const char *type);
 bool migration_is_stream(json_t *queue);
 // Moves the messages of one queue, or copies those of a stream, and reports the result. A dry run counts
 // them.

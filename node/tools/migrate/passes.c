@@ -2,6 +2,7 @@
 // Passes over the source's queues. A queue that was emptied can fill again, for example with the dead letters
 // of one whose turn comes later. So all are counted again, and streams, which feed no queue, come last.
 #include "node/base/mem.h"
+#include "node/tools/migrate/hidden.h"
 #include "node/tools/migrate/migration.h"
 #include "node/tools/migrate/source.h"
 #include <stdlib.h>
@@ -38,7 +39,7 @@ static bool is_still_empty(struct migration *m, struct counter *c, json_t *queue
     c->source.queue = text_at(queue, "name");
     const struct source_counts counts = source_count(&c->source);
     if (c->source.failure[0]) {
-        return strstr(c->source.failure, "answered: NOT_FOUND - no queue ") != NULL;
+        return source_lacks_queue(&c->source);
     }
     return counts.ready == 0 && counts.consumers == 0;
 }
@@ -49,7 +50,8 @@ static bool recount(struct migration *m, struct queue_outcome *outcomes, bool is
     struct counter counter = {0};
     bool has_found = false;
     for (struct queue_outcome *o = outcomes; o < outcomes + json_array_size(m->queues); o++) {
-        if (o->is_emptied && (m->is_cut_off || !is_still_empty(m, &counter, o->queue))) {
+        if (o->is_emptied && !migration_is_fed_by_broker(o->queue) &&
+            (m->is_cut_off || !is_still_empty(m, &counter, o->queue))) {
             counter_close(&counter);  // It would miss its heartbeats during a long transfer.
             o->keeps_filling = is_last;
             migration_transfer(m, o);
@@ -58,6 +60,15 @@ static bool recount(struct migration *m, struct queue_outcome *outcomes, bool is
     }
     counter_close(&counter);
     return has_found;
+}
+
+// Goes on moving until no queue has messages that are yet to become ready, or the time is up.
+static void await_hidden_messages(struct migration *m, struct queue_outcome *outcomes)
+{
+    struct hidden_wait wait = hidden_wait_begin(m);
+    while (m->incomplete == 0 && hidden_wait_goes_on(m, &wait)) {
+        recount(m, outcomes, false);
+    }
 }
 
 void migration_transfer_all(struct migration *m)
@@ -70,6 +81,9 @@ void migration_transfer_all(struct migration *m)
             migration_transfer(m, &outcomes[i]);
         }
     }
+    if (m->is_closed) {
+        await_hidden_messages(m, outcomes);
+    }
     for (int empty = 0, refills = 0; empty < EMPTY_PASSES && refills <= REFILLS_MAX;) {
         if (recount(m, outcomes, refills == REFILLS_MAX)) {
             empty = 0;
@@ -79,7 +93,7 @@ void migration_transfer_all(struct migration *m)
         }
     }
     for (size_t i = 0; i < count; i++) {
-        if (migration_is_stream(outcomes[i].queue)) {
+        if (migration_is_stream(outcomes[i].queue) && !m->is_abort) {
             migration_transfer(m, &outcomes[i]);
         }
     }

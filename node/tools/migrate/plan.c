@@ -4,11 +4,13 @@
 #include "node/mgmt/definitions/definitions.h"
 #include "node/tools/ctl/backup.h"
 #include "node/tools/migrate/differences.h"
-#include "node/tools/migrate/http_get.h"
+#include "node/tools/migrate/http.h"
 #include "node/tools/migrate/migration.h"
+#include "node/tools/migrate/remote_vhost.h"
+#include "node/tools/migrate/sink.h"
+#include "node/tools/migrate/sync.h"
 #include <stdio.h>
 #include <stdlib.h>
-#include <unistd.h>
 
 // What was read from the source.
 struct survey {
@@ -44,7 +46,7 @@ static json_t *read_source(struct migration *m, struct survey *s)
     error = error ? error
                   : http_get(a,
                              "/api/queues?columns=name,vhost,exclusive,messages_ready,message_bytes_ready,"
-                             "policy,operator_policy",
+                             "policy,operator_policy,messages,message_bytes,messages_delayed,messages_dlx",
                              &s->queues);
     if (!error && !json_is_array(json_object_get(s->document, "vhosts"))) {
         error = cli_error(EXIT_DATAERR, "%s/api/definitions is not an export of a whole cluster", a->http);
@@ -54,11 +56,13 @@ static json_t *read_source(struct migration *m, struct survey *s)
 
 // Names prove nothing, since a new cluster is often given those of the old one. So this writes a parameter to
 // Warren and looks for it at the source.
-static json_t *check_is_another_cluster(struct migration *m)
+json_t *migration_check_is_another_cluster(struct migration *m)
 {
-    char name[64], path[128];
-    snprintf(name, sizeof(name), "warren-migrate-%ld-%llu", (long)getpid(),
-             (unsigned long long)client_now_ms());
+    if (m->command->is_dry_run || strcmp(text_at(m->overview, "product_name"), "Warren") != 0) {
+        return NULL;
+    }
+    const char *name = m->address.connection_name;
+    char path[128];
     snprintf(path, sizeof(path), "/api/global-parameters/%s", name);
     json_t *answer =
         migration_ask(m, "set_global_parameter", json_pack("[s, s]", name, "1"), json_object(), NULL);
@@ -69,7 +73,10 @@ static json_t *check_is_another_cluster(struct migration *m)
     json_t *found;
     json_decref(http_get(&m->address, path, &found));
     json_decref(migration_ask(m, "clear_global_parameter", json_pack("[s]", name), json_object(), NULL));
-    json_t *error = found ? cli_error(EXIT_DATAERR, "--from names the cluster that is migrated into") : NULL;
+    json_t *error = found ? cli_error(EXIT_DATAERR, command_option(m->command, "to")
+                                                        ? "--to names the cluster that is migrated from"
+                                                        : "--from names the cluster that is migrated into")
+                          : NULL;
     json_decref(found);
     return error;
 }
@@ -85,6 +92,32 @@ static void add_internal_exchanges(struct survey *s)
             json_array_append(exported, x);
         }
     }
+}
+
+static bool is_temporary(void *key, json_t *entry)
+{
+    return span_starts_with(span_str(text_at(entry, key)), SINK_EXCHANGE_PREFIX);
+}
+
+json_t *migration_read_remote(struct migration *m, json_t **document)
+{
+    struct survey s = {0};
+    json_t *error = read_source(m, &s);
+    if (!error) {
+        add_internal_exchanges(&s);
+        remote_vhost_show_original(s.document, command_option(m->command, "vhost"), m->remote);
+        section_remove(s.document, "exchanges", is_temporary, "name");
+        section_remove(s.document, "bindings", is_temporary, "source");
+        json_object_set(s.overview, "product_name", json_object_get(s.document, "product_name"));
+    }
+    json_decref(m->overview);
+    json_decref(m->statistics);
+    m->overview = s.overview;
+    m->statistics = restore_index(s.queues);
+    *document = s.document;
+    json_decref(s.exchanges);
+    json_decref(s.queues);
+    return error;
 }
 
 // Keeps what is in the vhost, and the users who have permissions there.
@@ -120,10 +153,12 @@ static void report_warnings(struct migration *m, json_t *warnings)
     }
 }
 
-static void report_exclusive_queues(struct migration *m, json_t *queues, const char *vhost)
+static void report_exclusive_queues(struct migration *m, const char *vhost)
 {
-    for (size_t i = 0; i < json_array_size(queues); i++) {
-        json_t *q = json_array_get(queues, i);
+    const char *key;
+    json_t *q;
+    json_object_foreach(m->statistics, key, q)
+    {
         if (json_is_true(json_object_get(q, "exclusive")) &&
             (!vhost || strcmp(text_at(q, "vhost"), vhost) == 0)) {
             migration_report(m, "queues", q, "skip", -1, "an exclusive queue belongs to its connection");
@@ -132,10 +167,10 @@ static void report_exclusive_queues(struct migration *m, json_t *queues, const c
 }
 
 // RabbitMQ has no way to list retained messages, so every vhost of a source with MQTT may have some.
-static void report_retained_messages(struct migration *m, const struct survey *s)
+static void report_retained_messages(struct migration *m)
 {
-    json_t *listeners = json_object_get(s->overview, "listeners"),
-           *vhosts = json_object_get(s->document, "vhosts");
+    json_t *listeners = json_object_get(m->overview, "listeners"),
+           *vhosts = json_object_get(m->document, "vhosts");
     bool has_mqtt = false;
     for (size_t i = 0; i < json_array_size(listeners); i++) {
         has_mqtt |= strstr(text_at(json_array_get(listeners, i), "protocol"), "mqtt") != NULL;
@@ -149,8 +184,18 @@ static void report_retained_messages(struct migration *m, const struct survey *s
     }
 }
 
+json_t *migration_refusal(bool lacks_decision, bool lacks_skip)
+{
+    if (!lacks_decision && !lacks_skip) {
+        return NULL;
+    }
+    return json_sprintf(
+        "%s%s", lacks_decision ? " Some objects differ; give --overwrite or --keep-existing." : "",
+        lacks_skip ? " Some objects are unsupported; give --skip-unsupported to leave them out." : "");
+}
+
 // Returns the reason why the migration may not go on, or NULL. Appends unsupported queues to `left_out`.
-static json_t *report_findings(struct migration *m, json_t *findings, json_t *left_out)
+static json_t *report_findings(struct migration *m, json_t *findings, json_t *synced, json_t *left_out)
 {
     const bool is_decided = has_flag(m, "overwrite") || has_flag(m, "keep-existing");
     bool lacks_decision = false, lacks_skip = false;
@@ -170,6 +215,9 @@ static json_t *report_findings(struct migration *m, json_t *findings, json_t *le
             }
             continue;
         }
+        if (sync_set_has(synced, sync_section(section), entry)) {
+            continue;
+        }
         char detail[128];
         snprintf(detail, sizeof(detail), "Warren has it with another value of %s", text_at(f, "differs"));
         const bool is_replaced = json_is_true(json_object_get(f, "is_replaced"));
@@ -186,12 +234,7 @@ static json_t *report_findings(struct migration *m, json_t *findings, json_t *le
                          is_decided ? "keep" : "differs", -1, text_at(w, "why"));
         lacks_decision = !is_decided;
     }
-    if (!lacks_decision && !lacks_skip) {
-        return NULL;
-    }
-    return json_sprintf(
-        "%s%s", lacks_decision ? " Some objects differ; give --overwrite or --keep-existing." : "",
-        lacks_skip ? " Some objects are unsupported; give --skip-unsupported to leave them out." : "");
+    return migration_refusal(lacks_decision, lacks_skip);
 }
 
 // Every new cluster has guest as an administrator, and an import deletes nothing.
@@ -240,28 +283,31 @@ static void choose_queues(struct migration *m, json_t *queues, json_t *left_out)
             continue;
         }
         import_plan_compare(&m->plan, q, "at the source", m->rows);
-        if (!has_flag(m, "definitions-only")) {
-            json_array_append(m->queues, q);
-        }
+        json_array_append(m->queues, q);
     }
 }
 
-static json_t *plan_and_import(struct migration *m, json_t *document, json_t **refusal)
+static json_t *plan_and_import(struct migration *m, json_t *document, const struct synced *synced,
+                               json_t **refusal)
 {
-    import_plan_init(&m->plan, document, false, m->statistics);
     json_t *error = import_plan_judge(&m->plan, &m->target, document, false);
     if (error) {
         return error;
     }
+    json_object_update(m->plan.here, synced->queues);
     json_t *plan = m->plan.judged, *left_out = json_array();
     plan_rows_of_effects(m->rows, plan);
     report_warnings(m, json_object_get(plan, "warnings"));
-    *refusal = report_findings(m, json_object_get(plan, "findings"), left_out);
+    *refusal = report_findings(m, json_object_get(plan, "findings"), synced->replaced, left_out);
     choose_queues(m, json_object_get(document, "queues"), left_out);
     if (m->command->is_dry_run || !*refusal) {
-        migration_hold_links(m, json_object_get(plan, "document"), has_flag(m, "definitions-only"));
+        migration_hold_links(m, json_object_get(plan, "document"), m->is_definitions_only);
         if (m->command->is_dry_run) {
             plan_rows_of_new_objects(m->rows, json_object_get(plan, "document"), NULL);
+        } else {
+            json_t *users = json_pack("{s:O*}", "users", json_field_at(plan, span_str("document.users")));
+            plan_rows_of_new_objects(m->rows, users, NULL);
+            json_decref(users);
         }
         plan_rows_of_counts(m->rows, json_object_get(plan, "document"), NULL);
     }
@@ -273,43 +319,55 @@ static json_t *plan_and_import(struct migration *m, json_t *document, json_t **r
     return error;
 }
 
+// The node is asked only for the limits that the queues have now.
+static json_t *plan_messages_only(struct migration *m)
+{
+    json_t *queues = json_object_get(m->document, "queues"), *document = json_pack("{s:O}", "queues", queues);
+    json_t *error = import_plan_judge(&m->plan, &m->target, document, false);
+    choose_queues(m, queues, NULL);
+    json_decref(document);
+    return error;
+}
+
+// `users` are all those of the source.
+static json_t *plan_document(struct migration *m, json_t *users, json_t **refusal)
+{
+    snprintf(m->reference, sizeof(m->reference), "warren-migrate %s", text_at(m->overview, "cluster_name"));
+    report_exclusive_queues(m, command_option(m->command, "vhost"));
+    report_retained_messages(m);
+    migration_drop_federation_buffers(m, m->document);
+    import_plan_init(&m->plan, m->document, false, m->statistics);
+    if (m->is_messages_only) {
+        return plan_messages_only(m);
+    }
+    migration_report_cluster_name(m, m->document, text_at(m->overview, "cluster_name"));
+    struct synced synced = {0};
+    json_t *error = m->remote ? sync_into_warren(m, users, &synced) : NULL;
+    error = error ? error : report_guest(m, users);
+    error = error ? error : plan_and_import(m, m->document, &synced, refusal);
+    json_decref(synced.replaced);
+    json_decref(synced.queues);
+    return error;
+}
+
 json_t *migration_definitions(struct migration *m, json_t **refusal)
 {
-    if (has_flag(m, "overwrite") && has_flag(m, "keep-existing")) {
-        return cli_error(EXIT_USAGE, "give either --overwrite or --keep-existing");
-    }
-    if (has_flag(m, "copy") && has_flag(m, "definitions-only")) {
-        return cli_error(EXIT_USAGE, "give either --copy or --definitions-only");
-    }
     const char *vhost = command_option(m->command, "vhost");
-    struct survey s = {0};
-    json_t *error = migration_check_links_option(m);
-    error = error ? error : migration_check_ttl_option(m);
-    error = error ? error : read_source(m, &s);
-    if (!error && !has_flag(m, "definitions-only")) {
-        error = address_find_amqp(&m->address, s.overview);
+    json_t *error = migration_read_remote(m, &m->document);
+    json_t *users = json_incref(json_object_get(m->document, "users"));
+    if (!error && !m->is_definitions_only) {
+        error = address_find_amqp(&m->address, m->overview);
     }
-    if (!error && !m->command->is_dry_run && strcmp(text_at(s.document, "product_name"), "Warren") == 0) {
-        error = check_is_another_cluster(m);
+    if (!error && !m->remote) {
+        error = migration_check_is_another_cluster(m);
     }
-    error = error ? error : report_guest(m, json_object_get(s.document, "users"));
-    if (!error) {
-        m->statistics = restore_index(s.queues);
-        add_internal_exchanges(&s);
-        error = vhost ? keep_only(s.document, vhost) : NULL;
+    if (!error && vhost) {
+        error = keep_only(m->document, vhost);
     }
-    if (!error) {
-        snprintf(m->reference, sizeof(m->reference), "warren-migrate %s",
-                 text_at(s.overview, "cluster_name"));
-        report_exclusive_queues(m, s.queues, vhost);
-        report_retained_messages(m, &s);
-        migration_report_cluster_name(m, s.document, text_at(s.overview, "cluster_name"));
-        migration_drop_federation_buffers(m, s.document);
-        error = plan_and_import(m, s.document, refusal);
+    error = error ? error : plan_document(m, users, refusal);
+    if (m->remote) {
+        migration_mark_fed_queues(m->queues, m->document);
     }
-    json_decref(s.overview);
-    json_decref(s.document);
-    json_decref(s.exchanges);
-    json_decref(s.queues);
+    json_decref(users);
     return error;
 }

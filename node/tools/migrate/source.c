@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 // Frames are read one by one, so that a message's properties are passed on as the bytes that the broker sent.
 #include "node/tools/migrate/source.h"
+#include "node/base/mem.h"
 #include "node/base/units.h"
 #include "node/net/tls_system_trust.h"
+#include "node/tools/ctl/target.h"
 #include "node/tools/migrate/source_dial.h"
 #include <openssl/ssl.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <sys/time.h>
 
-enum { CHANNEL = 1, HEARTBEAT_S = 120, FRAME_MAX_BYTES = 1 << 20 };
+enum { HEARTBEAT_S = 120, FRAME_MAX_BYTES = 1 << 20 };
 
 struct consumer_tag {
     char text[32];
@@ -34,39 +37,49 @@ void source_fail(struct source *s, const char *format, ...)
     va_end(args);
 }
 
-static bool check_status(struct source *s, int status)
+bool source_check_status(struct source *s, int status)
 {
     if (status != AMQP_STATUS_OK) {
+        s->is_broken = true;
         source_fail(s, "the AMQP connection to %s port %d failed: %s", s->address->amqp_host,
                     s->address->amqp_port, amqp_error_string2(status));
     }
     return status == AMQP_STATUS_OK;
 }
 
-static void fail_by_method(struct source *s, const amqp_method_t *method)
+void source_fail_by_method(struct source *s, const amqp_method_t *method)
 {
     amqp_bytes_t text = amqp_cstring_bytes("an unexpected method");
     if (method->id == AMQP_CHANNEL_CLOSE_METHOD) {
         text = ((const amqp_channel_close_t *)method->decoded)->reply_text;
+        s->has_channel = false;
+        amqp_send_method(s->connection, SOURCE_CHANNEL, AMQP_CHANNEL_CLOSE_OK_METHOD,
+                         &(amqp_channel_close_ok_t){0});
     } else if (method->id == AMQP_CONNECTION_CLOSE_METHOD) {
         text = ((const amqp_connection_close_t *)method->decoded)->reply_text;
+        s->is_broken = true;
     } else if (method->id == AMQP_BASIC_CANCEL_METHOD) {
         text = amqp_cstring_bytes("the consumer was cancelled");
     }
-    source_fail(s, "the source answered: %.*s", (int)text.len, (const char *)text.bytes);
+    source_fail(s, "RabbitMQ answered: %.*s", (int)text.len, (const char *)text.bytes);
+}
+
+bool source_lacks_queue(const struct source *s)
+{
+    return strstr(s->failure, "answered: NOT_FOUND - no queue ") != NULL;
 }
 
 static bool check_reply(struct source *s, amqp_rpc_reply_t reply)
 {
     if (reply.reply_type == AMQP_RESPONSE_SERVER_EXCEPTION) {
-        fail_by_method(s, &reply.reply);
+        source_fail_by_method(s, &reply.reply);
     } else if (reply.reply_type != AMQP_RESPONSE_NORMAL) {
-        check_status(s, reply.library_error ? reply.library_error : AMQP_STATUS_UNEXPECTED_STATE);
+        source_check_status(s, reply.library_error ? reply.library_error : AMQP_STATUS_UNEXPECTED_STATE);
     }
     return reply.reply_type == AMQP_RESPONSE_NORMAL;
 }
 
-static bool check_rpc(struct source *s)
+bool source_check_rpc(struct source *s)
 {
     return check_reply(s, amqp_get_rpc_reply(s->connection));
 }
@@ -86,27 +99,99 @@ static amqp_socket_t *new_tls_socket(struct source *s)
                                                                                                   : NULL;
 }
 
-void source_open(struct source *s, const struct address *a, const char *vhost, const char *queue)
+static void log_in(struct source *s, const char *vhost)
 {
-    *s = (struct source){.address = a, .queue = queue, .connection = amqp_new_connection()};
+    const struct address *a = s->address;
+    s->connection = amqp_new_connection();
     const struct timeval timeout = timeval_of(a->timeout_ms);
     amqp_set_handshake_timeout(s->connection, &timeout);
     amqp_set_rpc_timeout(s->connection, &timeout);
     amqp_socket_t *link = a->is_amqps ? new_tls_socket(s) : amqp_tcp_socket_new(s->connection);
-    s->is_unreachable = !check_status(s, link ? source_dial(link, a) : AMQP_STATUS_SSL_ERROR);
-    if (!s->is_unreachable && check_reply(s, amqp_login(s->connection, vhost, 0, FRAME_MAX_BYTES, HEARTBEAT_S,
-                                                        AMQP_SASL_METHOD_PLAIN, a->user, a->password))) {
-        amqp_channel_open(s->connection, CHANNEL);
-        check_rpc(s);
+    s->is_unreachable = !source_check_status(s, link ? source_dial(link, a) : AMQP_STATUS_SSL_ERROR);
+    amqp_table_entry_t name = {
+        amqp_cstring_bytes("connection_name"),
+        {.kind = AMQP_FIELD_KIND_UTF8, .value.bytes = amqp_cstring_bytes(a->connection_name)}};
+    if (!s->is_unreachable) {
+        check_reply(s, amqp_login_with_properties(s->connection, vhost, 0, FRAME_MAX_BYTES, HEARTBEAT_S,
+                                                  &(amqp_table_t){1, &name}, AMQP_SASL_METHOD_PLAIN, a->user,
+                                                  a->password));
+    }
+}
+
+static void log_out(struct source *s)
+{
+    if (!s->failure[0]) {
+        amqp_connection_close(s->connection, AMQP_REPLY_SUCCESS);
+    }
+    amqp_destroy_connection(s->connection);
+}
+
+json_t *source_hold(struct address *a, const char *vhost)
+{
+    assert(!a->held);
+    a->held = mem_zalloc(sizeof(*a->held));
+    a->held->address = a;
+    log_in(a->held, vhost);
+    if (!a->held->failure[0]) {
+        return NULL;
+    }
+    json_t *error =
+        cli_error(a->held->is_unreachable ? EXIT_UNAVAILABLE : EXIT_DATAERR, "%s", a->held->failure);
+    source_release(a);
+    return error;
+}
+
+void source_release(struct address *a)
+{
+    if (a->held) {
+        log_out(a->held);
+        free(a->held);
+        a->held = NULL;
+    }
+}
+
+void source_open(struct source *s, const struct address *a, const char *vhost, const char *queue)
+{
+    if (a->held) {
+        *s = *a->held;
+    } else {
+        *s = (struct source){.address = a};
+        log_in(s, vhost);
+    }
+    s->queue = queue;
+    if (!s->failure[0]) {
+        amqp_channel_open(s->connection, SOURCE_CHANNEL);
+        s->has_channel = source_check_rpc(s);
+    }
+}
+
+// The next channel has the same number, so nothing of this one may remain.
+static void leave_held_connection(struct source *s, struct source *held)
+{
+    for (amqp_frame_t frame; !s->is_broken && amqp_frames_enqueued(s->connection);) {
+        source_check_status(s, amqp_simple_wait_frame(s->connection, &frame));
+    }
+    amqp_maybe_release_buffers(s->connection);
+    if (s->is_broken) {
+        source_fail(held, "%s", s->failure);
+        held->is_broken = held->is_unreachable = true;
     }
 }
 
 void source_close(struct source *s)
 {
-    if (!s->failure[0] && check_reply(s, amqp_channel_close(s->connection, CHANNEL, AMQP_REPLY_SUCCESS))) {
-        amqp_connection_close(s->connection, AMQP_REPLY_SUCCESS);
+    if (!s->connection) {
+        return;
     }
-    amqp_destroy_connection(s->connection);
+    struct source *held = s->address->held;
+    if (s->has_channel && !s->is_broken && (held || !s->failure[0])) {
+        s->is_broken = !check_reply(s, amqp_channel_close(s->connection, SOURCE_CHANNEL, AMQP_REPLY_SUCCESS));
+    }
+    if (held) {
+        leave_held_connection(s, held);
+    } else {
+        log_out(s);
+    }
     s->connection = NULL;
     buf_deinit(&s->route);
     buf_deinit(&s->properties);
@@ -118,9 +203,9 @@ struct source_counts source_count(struct source *s)
 {
     const amqp_queue_declare_ok_t *ok =
         s->failure[0] ? NULL
-                      : amqp_queue_declare(s->connection, CHANNEL, amqp_cstring_bytes(s->queue),
+                      : amqp_queue_declare(s->connection, SOURCE_CHANNEL, amqp_cstring_bytes(s->queue),
                                            /*passive=*/1, 0, 0, 0, amqp_empty_table);
-    if (s->failure[0] || !check_rpc(s) || !ok) {
+    if (s->failure[0] || !source_check_rpc(s) || !ok) {
         return (struct source_counts){0};
     }
     return (struct source_counts){ok->message_count, ok->consumer_count};
@@ -131,13 +216,13 @@ static void consume(struct source *s, uint16_t prefetch, amqp_table_t arguments)
     if (s->failure[0]) {
         return;
     }
-    amqp_basic_qos(s->connection, CHANNEL, 0, prefetch, 0);
-    if (check_rpc(s)) {
+    amqp_basic_qos(s->connection, SOURCE_CHANNEL, 0, prefetch, 0);
+    if (source_check_rpc(s)) {
         s->consumers_started++;
         const struct consumer_tag tag = consumer_tag_of(s);
-        amqp_basic_consume(s->connection, CHANNEL, amqp_cstring_bytes(s->queue), amqp_cstring_bytes(tag.text),
-                           0, /*no_ack=*/0, 0, arguments);
-        s->is_consuming = check_rpc(s);
+        amqp_basic_consume(s->connection, SOURCE_CHANNEL, amqp_cstring_bytes(s->queue),
+                           amqp_cstring_bytes(tag.text), 0, /*no_ack=*/0, 0, arguments);
+        s->is_consuming = source_check_rpc(s);
     }
 }
 
@@ -160,7 +245,7 @@ void source_consume_stream(struct source *s, int64_t offset)
 static void send_method(struct source *s, amqp_method_number_t id, void *fields)
 {
     if (!s->failure[0]) {
-        check_status(s, amqp_send_method(s->connection, CHANNEL, id, fields));
+        source_check_status(s, amqp_send_method(s->connection, SOURCE_CHANNEL, id, fields));
     }
 }
 
@@ -206,19 +291,19 @@ void source_requeue(struct source *s, uint64_t tag)
 static bool read_frame(struct source *s, uint8_t type, amqp_frame_t *frame)
 {
     const struct timeval timeout = timeval_of(s->address->timeout_ms);
-    if (!check_status(s, amqp_simple_wait_frame_noblock(s->connection, frame, &timeout))) {
+    if (!source_check_status(s, amqp_simple_wait_frame_noblock(s->connection, frame, &timeout))) {
         return false;
     }
     if (frame->frame_type == AMQP_FRAME_METHOD) {
-        fail_by_method(s, &frame->payload.method);
+        source_fail_by_method(s, &frame->payload.method);
     } else if (frame->frame_type != type) {
         source_fail(s, "the source sent the frames of a message out of order");
     }
     return !s->failure[0];
 }
 
-static enum source_event read_content(struct source *s, amqp_bytes_t exchange, amqp_bytes_t key,
-                                      struct load_record *out)
+enum source_event read_content(struct source *s, amqp_bytes_t exchange, amqp_bytes_t key,
+                               struct load_record *out)
 {
     s->route.len = s->properties.len = s->body.len = 0;
     buf_reserve(&s->route, 2 * UINT8_MAX);
@@ -243,7 +328,7 @@ static enum source_event read_content(struct source *s, amqp_bytes_t exchange, a
     return SOURCE_MESSAGE;
 }
 
-static enum source_event on_method(struct source *s, const amqp_method_t *method, struct source_message *out)
+enum source_event on_method(struct source *s, const amqp_method_t *method, struct source_message *out)
 {
     const amqp_basic_deliver_t *delivered = method->decoded;
     const amqp_basic_get_ok_t *got = method->decoded;
@@ -261,7 +346,7 @@ static enum source_event on_method(struct source *s, const amqp_method_t *method
     case AMQP_BASIC_GET_EMPTY_METHOD:
         return SOURCE_END;
     default:
-        fail_by_method(s, method);
+        source_fail_by_method(s, method);
         return SOURCE_FAILED;
     }
 }
@@ -278,7 +363,7 @@ enum source_event source_next(struct source *s, uint32_t wait_ms, struct source_
     if (status == AMQP_STATUS_TIMEOUT) {
         return SOURCE_IDLE;
     }
-    if (check_status(s, status) && frame.frame_type != AMQP_FRAME_METHOD) {
+    if (source_check_status(s, status) && frame.frame_type != AMQP_FRAME_METHOD) {
         source_fail(s, "the source sent content without a method");
     }
     return s->failure[0] ? SOURCE_FAILED : on_method(s, &frame.payload.method, out);

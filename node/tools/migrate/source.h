@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A blocking AMQP 0-9-1 connection to one queue of the source broker, with librabbitmq.
+// A blocking AMQP 0-9-1 connection to one queue of the other broker, with librabbitmq. sink.h publishes on
+// it.
 //
 // The first failure is kept in `failure`, and every later call then does nothing. The broker requeues what
 // was not acknowledged when the connection ends.
@@ -11,6 +12,7 @@
 enum {
     SOURCE_PREFETCH = 1000,  // Also the most messages that an interruption can duplicate.
     SOURCE_LAST_CHUNK = -1,
+    SOURCE_CHANNEL = 1,
 };
 
 struct source {
@@ -18,7 +20,9 @@ struct source {
     const char *queue;
     amqp_connection_state_t connection;
     char failure[600];
-    bool is_unreachable;         // The failure concerns the broker, and not only this queue or vhost.
+    bool is_unreachable;  // The failure concerns the broker, and not only this queue or vhost.
+    bool is_broken;       // The connection is of no further use.
+    bool has_channel;
     uint32_t consumers_started;  // The number in the latest consumer's tag.
     bool is_consuming;           // That consumer has been started, and source_next has not given its end.
     bool is_cancelling;
@@ -40,9 +44,18 @@ enum source_event {
 };
 
 void source_open(struct source *s, const struct address *a, const char *vhost, const char *queue);
+// Opens a connection without a channel. Until source_release, each source_open of `a` only opens a channel on
+// it, and must be closed before the next. Returns an error answer or NULL.
+json_t *source_hold(struct address *a, const char *vhost);
+void source_release(struct address *a);  // Accepts an address that holds none.
 // Waits until the broker has seen every acknowledgement. `failure` stays readable.
 void source_close(struct source *s);
 void source_fail(struct source *s, const char *format, ...) __attribute__((format(printf, 2, 3)));
+// These note what librabbitmq has reported. The first two return false for a failure.
+bool source_check_status(struct source *s, int status);
+bool source_check_rpc(struct source *s);
+void source_fail_by_method(struct source *s, const amqp_method_t *method);
+bool source_lacks_queue(const struct source *s);  // The failure says that there is no such queue.
 
 struct source_counts {
     uint32_t ready, consumers;

@@ -4,9 +4,11 @@
 // Publishers may still be at work, so a queue is moved in a few rounds, each of about as many messages as
 // were ready at its start. AMQP 0-9-1 does not tell where a stream ends. The copy therefore looks up the
 // start of the last chunk, reads past it, and goes on until the source has no more to send.
+#include "node/base/retry.h"
 #include "node/tools/ctl/arrival.h"
 #include "node/tools/migrate/copy.h"
 #include "node/tools/migrate/fit.h"
+#include "node/tools/migrate/stream_mark.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 #include <inttypes.h>
@@ -27,6 +29,7 @@ struct transfer {
     struct queue_count before;  // Warren's queue.
     struct fit fit;
     const char *refusal;  // Why the queue is not read, or NULL.
+    json_t *extent;       // Of Warren's stream, or NULL.
     bool is_auto_delete;
     bool is_resumed;  // An earlier run has copied a part of the stream.
     char note[200];   // For the report of a transfer that succeeded.
@@ -98,6 +101,10 @@ static void move_queue(struct transfer *t, struct source_counts counts)
         t->batch.expected = before + counts.ready;
         (t->is_auto_delete ? move_by_get : move_by_consumer)(t, counts.ready);
         batch_flush(&t->batch);
+        if (t->batch.migration->is_closed) {
+            source_count(&t->source);  // See reopen.
+            return;                    // Nobody publishes, and the recount finds any dead letters.
+        }
         counts = reopen(t);  // Whatever was still on its way to the old connection is counted again.
         if (t->batch.confirmed == before) {
             break;
@@ -165,10 +172,20 @@ static int64_t find_resume_offset(struct transfer *t)
     return offset;
 }
 
+// Warren's stream still has the messages that `migrate --to` has copied from it.
+static void add_unless_returned(struct transfer *t, const struct source_message *message)
+{
+    static const char *const added[] = {"x-stream-offset", STREAM_MARK};
+    if (stream_mark_read(message->record.properties, t->extent) >= 0) {
+        source_ack(&t->source, message->tag, false);
+    } else {
+        batch_add(&t->batch, message, added, 2);
+    }
+}
+
 // Reads from offset `next` on, and returns the number of offsets that the source left out in between.
 static int64_t copy_from(struct transfer *t, int64_t next, int64_t last_chunk)
 {
-    static const char *const added[] = {"x-stream-offset"};
     struct source *s = &t->source;
     source_consume_stream(s, next);
     int64_t gaps = 0;
@@ -184,7 +201,11 @@ static int64_t copy_from(struct transfer *t, int64_t next, int64_t last_chunk)
             next = offset + 1;
             quiet_ms = 0;
             message.record.sequence = (uint64_t)next;
-            batch_add(&t->batch, &message, added, 1);
+            add_unless_returned(t, &message);
+            if (t->batch.migration->remote && !t->batch.migration->is_closed && next > last_chunk) {
+                batch_flush(&t->batch);
+                break;  // The rest is copied once the publishers are gone.
+            }
             if (client_now_ms() > behind_at_ms + STREAM_TAIL_MS) {
                 batch_flush(&t->batch);
                 source_fail(s, "the stream is still growing at the source; stop its publishers");
@@ -205,7 +226,10 @@ static void copy_stream(struct transfer *t, struct source_counts counts)
     const int64_t first = find_resume_offset(t);
     const int64_t last_chunk = find_last_chunk(t, counts.ready > 0);
     t->batch.expected = last_chunk >= first && first > 0 ? (uint64_t)(last_chunk - first) : counts.ready;
+    // An older node knows no such request, and has returned nothing.
+    json_decref(stream_extent(t->batch.migration, t->batch.vhost, t->batch.queue, &t->extent));
     const int64_t gaps = copy_from(t, first, last_chunk);
+    json_decref(t->extent);
     const int len = first > 0 ? snprintf(t->note, sizeof(t->note), "resumed at offset %" PRId64, first) : 0;
     if (gaps > 0) {
         snprintf(t->note + len, sizeof(t->note) - (size_t)len,
@@ -217,7 +241,7 @@ static void copy_stream(struct transfer *t, struct source_counts counts)
 
 // ---- either ----
 
-static bool has_type(json_t *queue, const char *type)
+bool migration_has_type(json_t *queue, const char *type)
 {
     return strcmp(text_at(queue, "type"), type) == 0 ||
            strcmp(text_at(json_object_get(queue, "arguments"), "x-queue-type"), type) == 0;
@@ -225,13 +249,20 @@ static bool has_type(json_t *queue, const char *type)
 
 bool migration_is_stream(json_t *queue)
 {
-    return has_type(queue, "stream");
+    return migration_has_type(queue, "stream");
 }
 
 static void count_in_warren(struct transfer *t, json_t *queue)
 {
     struct migration *m = t->batch.migration;
     json_t *error = arrival_count(&m->target, queue, &t->before);
+    if (!error && !t->before.exists && m->is_abort && !m->command->is_dry_run) {
+        json_t *document = json_pack("{s:[O]}", "queues", queue);
+        error = migration_import(m, document);
+        json_decref(document);
+    } else if (!error && !t->before.exists && m->is_messages_only) {
+        error = cli_error(EXIT_DATAERR, "there is no such queue, and --messages-only creates none");
+    }
     if (error) {
         m->is_cut_off |= json_object_get(error, "unreachable") != NULL;
         source_fail(&t->source, "Warren: %s", text_at(error, "error"));
@@ -343,6 +374,22 @@ static void report_transfer(struct transfer *t, struct queue_outcome *outcome, b
     buf_deinit(&loss);
 }
 
+// The consumers of a closed vhost are on their way out, and return what they hold.
+static struct source_counts count_at_source(struct transfer *t)
+{
+    struct source_counts counts = source_count(&t->source);
+    const uint64_t deadline_ms = client_now_ms() + STARVED_MS;
+    for (struct retry retry = {0};
+         t->batch.migration->is_closed && !t->batch.reference && counts.consumers > 0;) {
+        if (client_now_ms() > deadline_ms) {
+            source_fail(&t->source, "the source still has %u consumers", counts.consumers);
+        }
+        client_pause_ms(retry_pause_ms(&retry, RETRY_SOON));
+        counts = source_count(&t->source);
+    }
+    return counts;
+}
+
 void migration_transfer(struct migration *m, struct queue_outcome *outcome)
 {
     json_t *queue = outcome->queue;
@@ -352,7 +399,7 @@ void migration_transfer(struct migration *m, struct queue_outcome *outcome)
                                    .vhost = text_at(queue, "vhost"),
                                    .queue = text_at(queue, "name"),
                                    .reference = is_stream ? m->reference : NULL,
-                                   .is_quorum = has_type(queue, "quorum"),
+                                   .is_quorum = migration_has_type(queue, "quorum"),
                                    .leaves_messages = !is_stream && command_has_flag(m->command, "copy")},
                          .is_auto_delete = json_is_true(json_object_get(queue, "auto_delete"))};
     if (m->is_cut_off) {
@@ -361,7 +408,11 @@ void migration_transfer(struct migration *m, struct queue_outcome *outcome)
         return;
     }
     source_open(&t.source, &m->address, t.batch.vhost, t.batch.queue);
-    const struct source_counts counts = source_count(&t.source);
+    const struct source_counts counts = count_at_source(&t);
+    if (m->remote && source_lacks_queue(&t.source)) {
+        source_close(&t.source);
+        return;  // It has expired, or has gone with its last consumer.
+    }
     plan_transfer(&t, queue, counts, is_stream);
     if (!is_dry_run && !t.source.failure[0] && !t.refusal) {
         transfer_messages(&t, counts, is_stream);
@@ -373,7 +424,7 @@ void migration_transfer(struct migration *m, struct queue_outcome *outcome)
     const bool is_first = outcome->messages == 0;
     report_transfer(&t, outcome, is_stream);
     m->is_cut_off |= t.source.is_unreachable;
-    if (t.before.has_content && is_first && outcome->messages > 0) {
+    if (t.before.has_content && is_first && outcome->messages > 0 && !m->remote) {
         warn_of_earlier_messages(&t, queue, is_stream);
     }
     batch_deinit(&t.batch);

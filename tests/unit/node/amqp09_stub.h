@@ -15,6 +15,7 @@
 #include "node/broker/policies/parameters.h"
 #include "node/broker/routing/route.h"
 #include "node/broker/super_stream.h"
+#include "node/broker/vhost_state.h"
 #include "node/broker/vhosts.h"
 #include "node/queue/queue_credit.h"
 #include "node/queue/queue_forecast.h"
@@ -357,6 +358,12 @@ const struct broker_user_info *broker_user_info(struct broker *b, struct span us
     static const struct broker_user_info plain = {0}, actor = {.tags = tags, .tags_count = 1};
     return span_equal(user, span_str("actor")) ? &actor : &plain;
 }
+const char *broker_vhost_why_closed(const struct broker_vhost *v)
+{
+    (void)v;
+    return NULL;
+}
+
 const struct broker_vhost_info *broker_vhost_info(const struct broker_vhost *v)
 {
     return &v->broker->vhost;

@@ -98,6 +98,7 @@ export function VhostsPage() {
                 <>
                     <a href={href("vhosts", v.name)}>{v.name}</a>{" "}
                     {v.protected_from_deletion && <Badge>protected</Badge>}{" "}
+                    {v.state && v.state !== "open" && <Badge>{v.state.replace("_", " ")}</Badge>}{" "}
                     {(v.compatibility ?? 4) !== 4 && <Badge>RabbitMQ {v.compatibility}</Badge>}
                 </>
             ),

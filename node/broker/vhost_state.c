@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/broker/vhost_state.h"
+#include "node/base/feature.h"
+#include "node/base/reply_code.h"
+#include "node/broker/rules_internal.h"
+
+enum { STATE_FIELD = 15 };  // Of VhostRecord.
+
+static const struct {
+    const char *name, *why_closed;
+} STATES[VHOST_STATES] = {
+    [VHOST_OPEN] = {"open", NULL},
+    [VHOST_CLOSED] = {"closed", "is closed here, because another broker serves it"},
+    [VHOST_MOVING_IN] = {"moving_in", "is closed while it moves here from another broker"},
+    [VHOST_MOVING_OUT] = {"moving_out", "is closed while it moves to another broker"},
+};
+
+const char *vhost_state_name(enum vhost_state state)
+{
+    assert(state < VHOST_STATES);
+    return STATES[state].name;
+}
+
+bool vhost_state_parse(const char *name, enum vhost_state *out)
+{
+    for (enum vhost_state state = 0; state < VHOST_STATES; state++) {
+        if (strcmp(name, STATES[state].name) == 0) {
+            *out = state;
+            return true;
+        }
+    }
+    return false;
+}
+
+struct vhost_status broker_vhost_status(const struct broker_vhost *v)
+{
+    const Warren__VhostState *s = v && v->record ? v->record->state : NULL;
+    if (!s) {
+        return (struct vhost_status){.state = VHOST_OPEN, .peer = "", .notes = ""};
+    }
+    return (struct vhost_status){.state = s->state < VHOST_STATES ? s->state : VHOST_CLOSED,
+                                 .epoch = s->epoch,
+                                 .peer = s->peer,
+                                 .notes = s->notes};
+}
+
+const char *broker_vhost_why_closed(const struct broker_vhost *v)
+{
+    return STATES[broker_vhost_status(v).state].why_closed;
+}
+
+void broker_vhost_set_status(struct broker *b, const char *name, const struct vhost_status *next,
+                             broker_done_fn *done, void *ctx)
+{
+    assert(next->state < VHOST_STATES);
+    struct buf why = {0};
+    if (strlen(next->notes) > VHOST_NOTES_BYTES_MAX || strlen(next->peer) > VHOST_PEER_BYTES_MAX) {
+        buf_printf(&why, "the peer's address or the notes are too long");
+    }
+    if (why.len > 0 || !broker_vhost_check(&(struct broker_vhost_info){.name = name}, &why)) {
+        record_refuse(b, &why, done, ctx);
+        return;
+    }
+    const struct broker_vhost *v = broker_vhost_find(b, span_str(name));
+    if (next->epoch != broker_vhost_status(v).epoch + 1) {
+        op_refuse(op_create(b, NULL, span_str(""), done, ctx), RC_CONFLICT, REPLY_PRECONDITION_FAILED,
+                  "another command has changed the state of the vhost meanwhile");
+        return;
+    }
+    Warren__VhostState state = WARREN__VHOST_STATE__INIT;
+    state.state = next->state;
+    state.epoch = next->epoch;
+    state.peer = record_text(next->peer);
+    state.notes = record_text(next->notes);
+    Warren__VhostRecord fields = WARREN__VHOST_RECORD__INIT;
+    fields.state = &state;
+    const struct meta_path path = path_vhost(span_str(name));
+    const struct record_edit edit = {.path = path,
+                                     .fields = &fields.base,
+                                     .mask = RECORD_FIELD(STATE_FIELD),
+                                     .how = v ? PUT_EXISTING : PUT_NEW,
+                                     .feature = FEATURE_CLOSED_VHOSTS,
+                                     .version = record_version(b, &path)};
+    vhost_record_edit(b, edit, done, ctx);
+}

@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: Apache-2.0
+// Whether a virtual host serves clients. A vhost that exists on two brokers is open on at most one of them
+// (decision 47). A closed one refuses connections, runs no links and lets nobody publish or get over HTTP.
+// Operators can still manage it, and its queues still expire and dead-letter their messages.
+// broker.h says on which thread these functions run, how long lookups stay valid and how operations answer.
+#pragma once
+#include "node/broker/broker.h"
+
+// The values are stored. Every state but the first is closed, including one that this version does not know.
+enum vhost_state {
+    VHOST_OPEN,
+    VHOST_CLOSED,      // The peer may serve it.
+    VHOST_MOVING_IN,   // A cutover from the peer has begun. The peer's definitions count.
+    VHOST_MOVING_OUT,  // A cutover to the peer has begun. The definitions here count.
+    VHOST_STATES,
+};
+const char *vhost_state_name(enum vhost_state state);
+MUST_USE bool vhost_state_parse(const char *name, enum vhost_state *out);
+
+enum { VHOST_NOTES_BYTES_MAX = 768 << 10, VHOST_PEER_BYTES_MAX = 1024 };
+
+struct vhost_status {
+    enum vhost_state state;
+    uint64_t epoch;     // Counts the changes of this status.
+    const char *peer;   // The other broker's address, without credentials.
+    const char *notes;  // What the program that moves the vhost keeps between its runs.
+};
+struct vhost_status broker_vhost_status(const struct broker_vhost *v);  // For NULL it is open, at epoch 0.
+// The one check for protocols, links and HTTP. Returns NULL if the vhost is open or NULL, and otherwise a
+// phrase that can follow its name.
+const char *broker_vhost_why_closed(const struct broker_vhost *v);
+
+// Replaces the status, and creates the vhost if it is absent. RC_CONFLICT unless `next->epoch` is one above
+// the current epoch, so only one of two competing commands succeeds.
+void broker_vhost_set_status(struct broker *b, const char *name, const struct vhost_status *next,
+                             broker_done_fn *done, void *ctx);

@@ -1,0 +1,447 @@
+// SPDX-License-Identifier: Apache-2.0
+// The steps of a cutover. The state of Warren's vhost decides which broker may serve:
+//
+//     closed --(--from)--> moving_in --> open --(--to)--> moving_out --> closed
+//
+// --abort leads from either moving state back to the one before it. RabbitMQ is closed before the state
+// becomes open, and is reopened only after it has become closed. Every step can be repeated. A run changes
+// the state only from the epoch that it wrote last, so of two runs only the later one can finish.
+#include "node/tools/migrate/cutover.h"
+#include "node/tools/migrate/http.h"
+#include "node/tools/migrate/remote_clients.h"
+#include "node/tools/migrate/source.h"
+#include "node/tools/migrate/stream_mark.h"
+#include "node/tools/migrate/sync.h"
+#include "node/tools/migrate/unload.h"
+#include <stdio.h>
+#include <stdlib.h>
+
+typedef json_t *step_fn(struct cutover *c);  // Returns an error answer or NULL.
+
+bool cutover_is_asked(const struct command *c)
+{
+    return command_has_flag(c, "prepare") || command_has_flag(c, "cutover") || command_has_flag(c, "abort");
+}
+
+static bool is_moving(const struct cutover *c)
+{
+    return c->state == VHOST_MOVING_IN || c->state == VHOST_MOVING_OUT;
+}
+
+// The state in which this command's cutover is under way.
+static enum vhost_state own_moving_state(const struct cutover *c)
+{
+    return command_option(&c->command, "to") ? VHOST_MOVING_OUT : VHOST_MOVING_IN;
+}
+
+static void report_vhost(struct cutover *c, const char *action, const char *detail)
+{
+    json_t *entry = json_pack("{s:s, s:s}", "vhost", c->vhost, "name", c->vhost);
+    migration_report(c->migration, "cutover", entry, action, PLAN_NO_COUNT, detail);
+    json_decref(entry);
+}
+
+// ---- Warren's state ----
+
+static json_t *read_state(struct cutover *c)
+{
+    struct migration *m = c->migration;
+    json_t *answer = migration_ask(m, "get_vhost_state", json_pack("[s]", c->vhost), json_object(), NULL);
+    json_t *status = json_object_get(answer, "object"),
+           *notes = json_loads(text_at(status, "notes"), 0, NULL);
+    c->exists = json_is_true(json_object_get(status, "exists"));
+    c->epoch = (uint64_t)number_at(status, "epoch");
+    m->copied = sync_set_unpack(text_at(notes, "copied"));
+    json_object_update(m->stream_ends, json_object_get(notes, "stream_ends"));
+    json_decref(notes);
+    if (status && !vhost_state_parse(text_at(status, "state"), &c->state)) {
+        json_decref(answer);
+        return cli_error(EXIT_DATAERR, "the vhost is in a state that this program does not know");
+    }
+    return answer_error(answer);
+}
+
+static json_t *set_state(struct cutover *c, enum vhost_state state)
+{
+    struct migration *m = c->migration;
+    json_object_update(m->copied, m->agreed);
+    json_t *notes =
+        json_pack("{s:o, s:O}", "copied", sync_set_pack(m->copied), "stream_ends", m->stream_ends);
+    char *text = json_dumps(notes, JSON_COMPACT);
+    json_t *args = json_pack("[s, s, o, s]", c->vhost, vhost_state_name(state),
+                             json_sprintf("%llu", (unsigned long long)c->epoch + 1), m->address.http);
+    json_t *error = answer_error(migration_ask(m, "set_vhost_state", args, json_object(), json_string(text)));
+    free(text);
+    json_decref(notes);
+    if (!error) {
+        c->state = state;
+        c->epoch++;
+    }
+    return error;
+}
+
+// ---- passes ----
+
+static json_t *pass_definitions(struct cutover *c, bool is_dry_run)
+{
+    struct migration *m = c->migration;
+    migration_reset(m);
+    c->command.is_dry_run = is_dry_run;
+    m->is_definitions_only = is_dry_run ? c->is_preparation : !m->is_closed;
+    json_t *refusal = NULL,
+           *error = c->is_outward ? sync_out_of_warren(m, &refusal) : migration_definitions(m, &refusal);
+    if (!error && refusal) {
+        error = cli_error(EXIT_DATAERR, "the definitions are refused.%s", json_string_value(refusal));
+    }
+    json_decref(refusal);
+    return error;
+}
+
+static json_t *check_complete(const struct migration *m)
+{
+    if (m->incomplete > 0) {
+        return cli_error(EXIT_TEMPFAIL, "%zu of %zu queues are refused or incomplete", m->incomplete,
+                         json_array_size(m->queues));
+    }
+    return NULL;
+}
+
+static json_t *pass_messages(struct cutover *c)
+{
+    (c->is_outward ? unload_all : migration_transfer_all)(c->migration);
+    return check_complete(c->migration);
+}
+
+// ---- before any client is closed ----
+
+static json_t *read_remote(struct cutover *c)
+{
+    struct migration *m = c->migration;
+    json_t *document, *error = migration_read_remote(m, &document);
+    json_decref(document);
+    error = error ? error : address_find_amqp(&m->address, m->overview);
+    error = error ? error : migration_check_is_another_cluster(m);
+    error = error ? error : remote_vhost_read(&c->remote);
+    error = error ? error : remote_clients_survey(&c->remote, m->overview);
+    if (error || is_moving(c) || !c->remote.record || c->remote.is_limited) {
+        return error;
+    }
+    // The run that made the record had changed nothing yet, or had restored everything.
+    json_decref(c->remote.record);
+    c->remote.record = NULL;
+    return c->is_dry_run ? NULL : remote_vhost_drop_record(&c->remote);
+}
+
+static json_t *check_state(struct cutover *c)
+{
+    if (is_moving(c) && (c->state != own_moving_state(c) || c->is_preparation)) {
+        return cli_error(EXIT_DATAERR, "a cutover with %s is under way",
+                         c->state == VHOST_MOVING_IN ? "--from" : "--to");
+    }
+    if (is_moving(c) && !c->remote.record) {
+        return cli_error(EXIT_DATAERR,
+                         "%s has no record of the cutover that is under way; is it the same cluster?",
+                         c->migration->address.http);
+    }
+    if (c->epoch == 0 && c->remote.record && command_option(&c->command, "from")) {
+        return cli_error(EXIT_DATAERR, "a cutover to another cluster has closed the vhost in RabbitMQ. If "
+                                       "that cluster is lost, --abort --force reopens it");
+    }
+    if (c->migration->is_abort && c->state == (c->is_outward ? VHOST_OPEN : VHOST_CLOSED)) {
+        return cli_error(EXIT_DATAERR,
+                         "no cutover is under way. To reverse one that has finished, use %s URL --cutover",
+                         c->is_outward ? "--to" : "--from");
+    }
+    return NULL;
+}
+
+// A dry run goes on after a refusal, so that it shows the whole plan.
+static json_t *make_plan(struct cutover *c)
+{
+    static step_fn *const checks[] = {cutover_check_source, pass_messages, cutover_check_room,
+                                      cutover_report_clients};
+    json_t *error = pass_definitions(c, true);
+    const bool can_count = c->is_outward || c->migration->address.held;
+    const size_t count = c->is_preparation ? 1 : sizeof(checks) / sizeof(checks[0]);
+    for (size_t i = 0; i < count && can_count && c->migration->plan.origin && (!error || c->is_dry_run);
+         i++) {
+        json_t *next = checks[i](c);
+        json_decref(error ? next : NULL);
+        error = error ? error : next;
+    }
+    return error;
+}
+
+static json_t *prepare_warren(struct cutover *c)
+{
+    json_t *error = set_state(c, VHOST_CLOSED);
+    error = error ? error : pass_definitions(c, false);
+    return error ? error : set_state(c, VHOST_CLOSED);
+}
+
+static json_t *prepare_remote(struct cutover *c)
+{
+    json_t *error = set_state(c, VHOST_OPEN);
+    error = error ? error : remote_vhost_record(&c->remote);
+    error = error ? error : remote_vhost_close(&c->remote);
+    if (error) {
+        return error;
+    }
+    error = remote_vhost_grant(&c->remote, true);
+    error = error ? error : pass_definitions(c, false);
+    json_t *late = remote_vhost_withdraw(&c->remote);
+    json_decref(error ? late : NULL);
+    return error ? error : late;
+}
+
+// A stream's history need not wait for the pause.
+static json_t *copy_streams_early(struct cutover *c)
+{
+    struct migration *m = c->migration;
+    for (size_t i = 0; m->address.held && i < json_array_size(m->queues); i++) {
+        struct queue_outcome outcome = {.queue = json_array_get(m->queues, i)};
+        if (migration_is_stream(outcome.queue)) {
+            migration_transfer(m, &outcome);
+        }
+    }
+    return check_complete(m);
+}
+
+// ---- the pause ----
+
+static json_t *close_warren(struct cutover *c)
+{
+    json_t *error = remote_vhost_record(&c->remote);
+    if (!error) {
+        c->closed_at_ms = client_now_ms();
+        error = set_state(c, own_moving_state(c));
+    }
+    if (!error && c->state == VHOST_MOVING_OUT && c->is_outward) {
+        error = cutover_await_no_clients_in_warren(c);
+    }
+    return error;
+}
+
+static json_t *close_remote(struct cutover *c)
+{
+    assert(is_moving(c));
+    json_t *error = NULL;
+    if (!c->migration->address.held) {
+        error = remote_vhost_grant(&c->remote, c->is_outward);
+        error = error ? error : remote_vhost_enter(&c->remote);
+    }
+    error = error ? error : remote_vhost_close(&c->remote);
+    // A run that has begun by now makes this fail, and a later one closes our connection.
+    error = error ? error : set_state(c, c->state);
+    c->migration->is_closed = !error;
+    return error;
+}
+
+static json_t *move_everything(struct cutover *c)
+{
+    assert(c->migration->is_closed);
+    // RabbitMQ's definitions may lack the queues of a node that is down.
+    json_t *error = c->is_outward ? NULL : cutover_check_remote_nodes(c);
+    error = error ? error : pass_definitions(c, false);
+    error = error || c->is_outward ? error : cutover_check_remote_nodes(c);
+    error = error ? error : pass_messages(c);
+    return error ? error : migration_import_links(c->migration);
+}
+
+static json_t *note_stream_ends(struct cutover *c)
+{
+    struct migration *m = c->migration;
+    json_t *error = NULL;
+    for (size_t i = 0; !error && !m->is_abort && i < json_array_size(m->queues); i++) {
+        json_t *queue = json_array_get(m->queues, i), *extent;
+        if (migration_is_stream(queue)) {
+            error = stream_extent(m, c->vhost, text_at(queue, "name"), &extent);
+            json_object_set(m->stream_ends, text_at(extent, "id"), json_object_get(extent, "end"));
+            json_decref(extent);
+        }
+    }
+    return error;
+}
+
+static json_t *verify_remote_is_closed(struct cutover *c)
+{
+    json_t *clients = NULL, *error = remote_vhost_withdraw(&c->remote);
+    error = error ? error : remote_vhost_read(&c->remote);
+    error = error ? error : remote_clients_list(&c->remote, &clients);
+    if (!error && (!c->remote.is_limited || json_array_size(c->remote.permissions) > 0 ||
+                   json_array_size(clients) > 0)) {
+        error = cli_error(
+            EXIT_TEMPFAIL,
+            "the vhost has got a client or a permission in RabbitMQ meanwhile, or has lost its limit");
+    }
+    json_decref(clients);
+    return error ? error : cutover_check_remote_nodes(c);
+}
+
+static json_t *commit(struct cutover *c)
+{
+    assert(is_moving(c));
+    struct migration *m = c->migration;
+    if (!m->is_abort) {
+        json_object_clear(m->copied);
+    }
+    if (c->is_outward) {
+        json_object_clear(m->stream_ends);
+    }
+    return set_state(c, c->is_outward ? VHOST_CLOSED : VHOST_OPEN);
+}
+
+static json_t *reopen_remote(struct cutover *c)
+{
+    assert(c->state == VHOST_CLOSED);
+    source_release(&c->migration->address);
+    return c->remote.record ? remote_vhost_reopen(&c->remote) : NULL;
+}
+
+// ---- the command ----
+
+static json_t *run_steps(struct cutover *c, step_fn *const *steps)
+{
+    json_t *error = NULL;
+    for (; *steps && !error; steps++) {
+        error = (*steps)(c);
+    }
+    return error;
+}
+
+static json_t *switch_over(struct cutover *c)
+{
+    static step_fn *const inward[] = {
+        copy_streams_early,      close_warren, close_remote, move_everything, note_stream_ends,
+        verify_remote_is_closed, commit,       NULL};
+    static step_fn *const outward[] = {close_warren, close_remote,  move_everything,
+                                       commit,       reopen_remote, NULL};
+    json_t *error = run_steps(c, c->is_outward ? outward : inward);
+    if (!error) {
+        char detail[80];
+        snprintf(detail, sizeof(detail), "%s serves it after a pause of %.1f s",
+                 c->is_outward ? "RabbitMQ" : "Warren", (double)(client_now_ms() - c->closed_at_ms) / 1000);
+        report_vhost(c, "open", detail);
+    }
+    return error;
+}
+
+// An earlier run has committed, or there is nothing to abort.
+static json_t *finish_earlier_run(struct cutover *c)
+{
+    json_t *error = NULL;
+    if (c->remote.record && !c->is_dry_run) {
+        error = c->is_outward ? reopen_remote(c) : remote_vhost_withdraw(&c->remote);
+    }
+    if (!error) {
+        report_vhost(c, "open", c->is_outward ? "RabbitMQ serves it" : "Warren serves it");
+    }
+    return error;
+}
+
+static json_t *run(struct cutover *c)
+{
+    static step_fn *const reading[] = {read_state, read_remote, check_state, NULL};
+    static step_fn *const checks[] = {cutover_check_nodes, cutover_check_destination_is_unused,
+                                      cutover_check_login, make_plan, NULL};
+    json_t *error = run_steps(c, reading);
+    if (error) {
+        return error;
+    }
+    if (is_moving(c)) {
+        return c->is_dry_run ? make_plan(c) : switch_over(c);
+    }
+    if (c->is_outward ? c->state == VHOST_CLOSED
+                      : c->state == VHOST_OPEN && (c->remote.record || c->migration->is_abort)) {
+        return finish_earlier_run(c);
+    }
+    error = run_steps(c, checks);
+    if (error || c->is_dry_run) {
+        return error;
+    }
+    error = c->is_outward ? prepare_remote(c) : prepare_warren(c);
+    if (!error && c->is_preparation) {
+        report_vhost(c, "prepared", c->is_outward ? "it is closed in RabbitMQ" : "it is closed in Warren");
+    }
+    return error || c->is_preparation ? error : switch_over(c);
+}
+
+// --abort --force, for a Warren that is lost.
+static json_t *reopen_by_force(struct cutover *c)
+{
+    json_decref(read_state(c));
+    if (c->epoch > 0) {
+        return cli_error(EXIT_DATAERR,
+                         "Warren still has the vhost, so use --abort without --force, or --to URL --cutover");
+    }
+    c->state = VHOST_CLOSED;
+    json_t *error = remote_vhost_read(&c->remote);
+    return error ? error : finish_earlier_run(c);
+}
+
+// Each pass repeats the warnings of the one before.
+static void remove_repeated_rows(struct migration *m)
+{
+    json_t *seen = json_object(), *rows = json_array();
+    for (size_t i = 0; i < json_array_size(m->rows); i++) {
+        char *text = json_dumps(json_array_get(m->rows, i), JSON_COMPACT);
+        if (!json_object_get(seen, text)) {
+            json_object_set(seen, text, json_true());
+            json_array_append(rows, json_array_get(m->rows, i));
+        }
+        free(text);
+    }
+    json_decref(seen);
+    json_decref(m->rows);
+    m->rows = rows;
+}
+
+static json_t *answer_of(struct cutover *c, json_t *error)
+{
+    struct migration *m = c->migration;
+    remove_repeated_rows(m);
+    if (!error) {
+        const char *warning = m->leaves_guest ? GUEST_WARNING : NULL;
+        return migration_answer(
+            m, EXIT_OK,
+            json_string(m->cut > 0 ? "limits have removed messages; the rows 'incomplete' name them"
+                                   : warning));
+    }
+    const char *consequence =
+        c->is_dry_run ? "A real run would be refused." : "This run has closed no client.";
+    if (is_moving(c) || c->closed_at_ms > 0) {
+        consequence =
+            "The vhost may be closed on both brokers. Run the cutover again, or undo it with --abort.";
+    }
+    json_t *text = json_sprintf("%s\n%s", text_at(error, "error"), consequence);
+    const int exit_code = (int)number_at(error, "exit");
+    json_decref(error);
+    if (json_array_size(m->rows) == 0) {
+        return json_pack("{s:i, s:o}", "exit", exit_code, "error", text);
+    }
+    return migration_answer(m, exit_code, text);
+}
+
+json_t *cutover_run(struct migration *m)
+{
+    const struct command *command = m->command;
+    const char *vhost = command_option(command, "vhost");
+    m->is_messages_only = m->is_abort = command_has_flag(command, "abort");
+    struct cutover c = {.migration = m,
+                        .command = *command,
+                        .vhost = vhost,
+                        .remote = {.address = &m->address, .name = vhost, .closed_clients = json_object()},
+                        .is_dry_run = command->is_dry_run,
+                        .is_preparation = command_has_flag(command, "prepare"),
+                        .is_outward = (command_option(command, "to") != NULL) != m->is_abort};
+    m->command = &c.command;
+    m->remote = &c.remote;
+    m->agreed = json_object();
+    m->stream_ends = json_object();
+    json_t *error = command_has_flag(command, "force") ? reopen_by_force(&c) : run(&c);
+    source_release(&m->address);
+    remote_vhost_deinit(&c.remote);
+    m->command = command;
+    m->remote = NULL;
+    return answer_of(&c, error);
+}

@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+// Switches the clients of one vhost between RabbitMQ and Warren (docs/reference/cutover.md).
+#pragma once
+#include "node/broker/vhost_state.h"
+#include "node/tools/migrate/remote_vhost.h"
+
+bool cutover_is_asked(const struct command *c);  // By --prepare, --cutover or --abort.
+json_t *cutover_run(struct migration *m);        // Gives the answer.
+
+// ---- for the files of a cutover ----
+
+struct cutover {
+    struct migration *migration;
+    struct command command;  // The migration's meanwhile. Its `is_dry_run` is set for each pass.
+    struct remote_vhost remote;
+    const char *vhost;
+    bool is_dry_run, is_preparation;
+    bool is_outward;  // Messages go to RabbitMQ: with --to, or when a cutover from it is aborted.
+    bool exists;      // In Warren, as are the next two.
+    enum vhost_state state;
+    uint64_t epoch;
+    uint64_t closed_at_ms;  // 0 until this run has closed the vhost.
+};
+
+// cutover_checks.c: none of these changes anything, and each returns an error answer or NULL.
+json_t *cutover_check_nodes(struct cutover *c);  // All of both brokers run.
+json_t *cutover_check_remote_nodes(struct cutover *c);
+json_t *cutover_check_destination_is_unused(struct cutover *c);
+json_t *cutover_check_login(struct cutover *c);  // Leaves a connection held if messages come from RabbitMQ.
+json_t *cutover_await_no_clients_in_warren(struct cutover *c);
+// These need the results of a pass.
+json_t *cutover_check_source(struct cutover *c);
+json_t *cutover_check_room(struct cutover *c);
+json_t *cutover_report_clients(struct cutover *c);  // Also what they lose, and the expected pause.

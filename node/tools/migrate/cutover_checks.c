@@ -1,0 +1,380 @@
+// SPDX-License-Identifier: Apache-2.0
+// What a cutover makes sure of before it closes a client, and what its dry run says about the clients.
+#include "node/base/retry.h"
+#include "node/tools/ctl/backup.h"
+#include "node/tools/migrate/cutover.h"
+#include "node/tools/migrate/hidden.h"
+#include "node/tools/migrate/http.h"
+#include "node/tools/migrate/remote_clients.h"
+#include "node/tools/migrate/source.h"
+#include <stdio.h>
+
+enum { SILENT_NODE_MS = 5000 };
+// For the expected pause. They are rough costs on a local network.
+enum {
+    FIXED_MS = 500,
+    CLIENT_MS = 5,
+    QUEUE_MS = 20,
+    STREAM_MS = 1500,
+    MESSAGES_PER_MS = 10,
+    BYTES_PER_MS = 30000
+};
+
+// What the broker that has the queue's messages last counted.
+static json_t *statistics_of(const struct cutover *c, json_t *queue)
+{
+    return c->is_outward ? json_object_get(queue, "counts") : restore_get(c->migration->statistics, queue);
+}
+
+// ---- nodes ----
+
+static json_t *list_nodes(struct cutover *c, bool is_remote, json_t **nodes)
+{
+    if (is_remote) {
+        return http_get(&c->migration->address, "/api/nodes", nodes);
+    }
+    return migration_list(c->migration, "list_nodes", NULL,
+                          json_pack("[s, s, s, s, s, s]", "name", "running", "mem_alarm", "disk_free_alarm",
+                                    "disk_free", "disk_free_limit"),
+                          nodes);
+}
+
+static json_t *check_running(struct cutover *c, bool is_remote)
+{
+    json_t *nodes, *error = list_nodes(c, is_remote, &nodes);
+    for (size_t i = 0; !error && i < json_array_size(nodes); i++) {
+        json_t *node = json_array_get(nodes, i);
+        if (!json_is_true(json_object_get(node, "running")) ||
+            json_array_size(json_object_get(node, "partitions")) > 0) {
+            error = cli_error(EXIT_TEMPFAIL,
+                              "%s is down or cut off, so it may have clients or messages. Start it, or "
+                              "remove it from its cluster",
+                              text_at(node, "name"));
+        }
+    }
+    json_decref(nodes);
+    return error;
+}
+
+json_t *cutover_check_remote_nodes(struct cutover *c)
+{
+    return check_running(c, true);
+}
+
+// A node of Warren counts as down after a second of silence, which may pass.
+json_t *cutover_check_nodes(struct cutover *c)
+{
+    const uint64_t deadline_ms = client_now_ms() + SILENT_NODE_MS;
+    json_t *error;
+    for (struct retry retry = {0}; (error = check_running(c, false)) && client_now_ms() < deadline_ms;) {
+        json_decref(error);
+        client_pause_ms(retry_pause_ms(&retry, RETRY_FAILED));
+    }
+    return error ? error : check_running(c, true);
+}
+
+// ---- clients ----
+
+// A connection that is closing takes no further message.
+static json_t *list_clients(struct cutover *c, bool is_remote, json_t **clients)
+{
+    if (is_remote) {
+        return remote_clients_list(&c->remote, clients);
+    }
+    json_t *all, *error = migration_list(c->migration, "list_connections", NULL,
+                                         json_pack("[s, s, s, s]", "name", "vhost", "user", "state"), &all);
+    *clients = json_array();
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        json_t *client = json_array_get(all, i);
+        if (strcmp(text_at(client, "vhost"), c->vhost) == 0 &&
+            !span_starts_with(span_str(text_at(client, "state")), "clos")) {
+            json_array_append(*clients, client);
+        }
+    }
+    json_decref(all);
+    return error;
+}
+
+static json_t *check_no_clients(struct cutover *c, bool is_remote)
+{
+    json_t *clients, *error = list_clients(c, is_remote, &clients);
+    if (!error && json_array_size(clients) > 0) {
+        error = cli_error(EXIT_DATAERR, "the vhost has %zu clients in %s", json_array_size(clients),
+                          is_remote ? "RabbitMQ" : "Warren");
+    }
+    json_decref(clients);
+    return error;
+}
+
+json_t *cutover_await_no_clients_in_warren(struct cutover *c)
+{
+    struct migration *m = c->migration;
+    const uint64_t deadline_ms = client_now_ms() + m->address.timeout_ms;
+    for (struct retry retry = {0};; client_pause_ms(retry_pause_ms(&retry, RETRY_SOON))) {
+        json_t *error = answer_error(
+            migration_ask(m, "check_vhost_closed", json_pack("[s]", c->vhost), json_object(), NULL));
+        error = error ? error : check_no_clients(c, false);
+        if (!error || m->is_cut_off || client_now_ms() > deadline_ms) {
+            return error;
+        }
+        json_decref(error);
+    }
+}
+
+json_t *cutover_check_destination_is_unused(struct cutover *c)
+{
+    if (c->is_outward) {
+        return c->remote.record ? NULL : check_no_clients(c, true);
+    }
+    if (!c->exists || c->state != VHOST_OPEN) {
+        return NULL;
+    }
+    json_t *queues, *error = migration_list(c->migration, "list_queues", c->vhost,
+                                            json_pack("[s, s, s]", "name", "type", "messages"), &queues);
+    for (size_t i = 0; !error && i < json_array_size(queues); i++) {
+        json_t *queue = json_array_get(queues, i);
+        if (!migration_is_stream(queue) && number_at(queue, "messages") > 0) {
+            error = cli_error(
+                EXIT_DATAERR,
+                "the vhost is open in Warren, and its queue '%s' has messages; purge it if they are copies",
+                text_at(queue, "name"));
+        }
+    }
+    json_decref(queues);
+    return error ? error : check_no_clients(c, false);
+}
+
+// ---- access ----
+
+json_t *cutover_check_login(struct cutover *c)
+{
+    struct address *a = &c->migration->address;
+    json_t *error = source_hold(a, c->vhost);
+    if (!c->is_outward && !c->remote.record) {
+        return error;
+    }
+    // The vhost is closed or absent. That it refuses us proves the address and the password.
+    source_release(a);
+    if (strstr(text_at(error, "error"), "NOT_ALLOWED")) {
+        json_decref(error);
+        return NULL;
+    }
+    return error;
+}
+
+// Removing a binding that does not exist needs the permissions to write and to read that name, and does
+// nothing.
+static json_t *check_permissions(struct cutover *c, const char *queue)
+{
+    const struct address *a = &c->migration->address;
+    struct source s;
+    source_open(&s, a, c->vhost, queue);
+    if (!s.failure[0]) {
+        amqp_queue_unbind(s.connection, SOURCE_CHANNEL, amqp_cstring_bytes(queue), amqp_cstring_bytes(queue),
+                          amqp_cstring_bytes(a->connection_name), amqp_empty_table);
+        source_check_rpc(&s);
+    }
+    source_close(&s);
+    if (strstr(s.failure, "ACCESS_REFUSED")) {
+        return cli_error(EXIT_DATAERR,
+                         "the user '%s' needs the permissions to read and write the queue '%s' in RabbitMQ",
+                         a->user, queue);
+    }
+    return NULL;
+}
+
+static json_t *check_local_shovels(struct cutover *c)
+{
+    json_t *parameters = json_object_get(c->migration->document, "parameters");
+    for (size_t i = 0; i < json_array_size(parameters); i++) {
+        json_t *entry = json_array_get(parameters, i), *value = json_object_get(entry, "value");
+        if (strcmp(text_at(value, "src-protocol"), "local") == 0 ||
+            strcmp(text_at(value, "dest-protocol"), "local") == 0) {
+            return cli_error(
+                EXIT_DATAERR,
+                "the shovel '%s' has no connection that could be closed; give it the protocol amqp091",
+                text_at(entry, "name"));
+        }
+    }
+    return NULL;
+}
+
+// Returns how many objects have messages that a reconnect would keep, and that a cutover cannot move.
+static size_t report_unmovable(struct cutover *c)
+{
+    struct migration *m = c->migration;
+    const size_t before = json_array_size(m->rows);
+    json_t *e;
+    size_t i;
+    json_array_foreach(json_object_get(m->document, "exchanges"), i, e)
+    {
+        if (strcmp(text_at(e, "type"), "x-delayed-message") == 0) {
+            migration_report(m, "waiting", e, "unsupported", PLAN_NO_COUNT,
+                             "the messages that the plugin still delays stay in RabbitMQ");
+        }
+    }
+    json_array_foreach(json_object_get(m->document, "queues"), i, e)
+    {
+        const int64_t messages = number_at(restore_get(m->statistics, e), "messages");
+        if (span_starts_with(span_str(text_at(e, "name")), "amq.") && messages > 0 &&
+            !json_is_true(json_object_get(e, "auto_delete"))) {
+            migration_report(m, "queues", e, "unsupported", messages,
+                             "a server-named queue stays in RabbitMQ");
+        }
+    }
+    return json_array_size(m->rows) - before;
+}
+
+// Dead letters that wait for a missing or full target would hold up the cutover once the clients are closed.
+static json_t *check_dead_letters(struct cutover *c)
+{
+    struct migration *m = c->migration;
+    json_t *error = NULL;
+    for (size_t i = 0; !error && i < json_array_size(m->queues); i++) {
+        json_t *queue = json_array_get(m->queues, i);
+        const int64_t count = number_at(statistics_of(c, queue), "messages_dlx");
+        if (count > 0 && !command_has_flag(m->command, "skip-unsupported")) {
+            migration_report(m, "waiting", queue, "unsupported", count, "dead letters wait for their target");
+            error = cli_error(EXIT_TEMPFAIL, "try again when the dead letters have arrived, or give "
+                                             "--skip-unsupported to leave behind those that do not");
+        }
+    }
+    return error;
+}
+
+json_t *cutover_check_source(struct cutover *c)
+{
+    struct migration *m = c->migration;
+    json_t *error = c->is_preparation ? NULL : check_dead_letters(c);
+    if (error || c->is_outward) {
+        return error;
+    }
+    error = check_local_shovels(c);
+    for (size_t i = 0; !error && i < json_array_size(m->queues); i++) {
+        error = check_permissions(c, text_at(json_array_get(m->queues, i), "name"));
+    }
+    if (!error && report_unmovable(c) > 0 && !command_has_flag(m->command, "skip-unsupported")) {
+        error = cli_error(EXIT_DATAERR,
+                          "some messages cannot be moved; give --skip-unsupported to leave them behind");
+    }
+    return error;
+}
+
+// ---- room ----
+
+struct backlog {
+    int64_t messages, bytes;
+};
+
+// The rows of the plan have the current counts. Sizes come from statistics.
+static struct backlog planned_backlog(struct cutover *c, bool with_streams)
+{
+    struct migration *m = c->migration;
+    struct backlog b = {0};
+    json_t *e;
+    size_t i;
+    json_array_foreach(m->rows, i, e)
+    {
+        const char *action = json_string_value(json_array_get(e, ROW_ACTION));
+        if (strcmp(action, "move") == 0 || (with_streams && strcmp(action, "copy") == 0)) {
+            b.messages += json_integer_value(json_array_get(e, ROW_MESSAGES));
+        }
+    }
+    json_array_foreach(m->queues, i, e)
+    {
+        b.bytes += number_at(statistics_of(c, e), "message_bytes");
+    }
+    return b;
+}
+
+static json_t *check_quota(struct cutover *c, struct backlog b)
+{
+    json_t *quotas, *error = migration_list(c->migration, "list_quotas", c->vhost,
+                                            json_pack("[s, s]", "key", "limit"), &quotas);
+    json_t *bytes = entry_with(quotas, "key", "max-bytes"),
+           *messages = entry_with(quotas, "key", "max-messages");
+    if (!error && ((bytes && b.bytes > number_at(bytes, "limit")) ||
+                   (messages && b.messages > number_at(messages, "limit")))) {
+        error = cli_error(EXIT_TEMPFAIL, "%lld messages with %lld bytes exceed the vhost's quota in Warren",
+                          (long long)b.messages, (long long)b.bytes);
+    }
+    json_decref(quotas);
+    return error;
+}
+
+// Any node may get a replica of every queue.
+json_t *cutover_check_room(struct cutover *c)
+{
+    const struct backlog b = planned_backlog(c, false);
+    json_t *nodes, *error = list_nodes(c, c->is_outward, &nodes);
+    for (size_t i = 0; !error && i < json_array_size(nodes); i++) {
+        json_t *node = json_array_get(nodes, i);
+        if (json_is_true(json_object_get(node, "mem_alarm")) ||
+            json_is_true(json_object_get(node, "disk_free_alarm"))) {
+            error = cli_error(EXIT_TEMPFAIL, "%s has a memory or disk alarm", text_at(node, "name"));
+        } else if (json_is_integer(json_object_get(node, "disk_free")) &&
+                   number_at(node, "disk_free") - number_at(node, "disk_free_limit") < b.bytes) {
+            error = cli_error(EXIT_TEMPFAIL, "%s has too little disk space for %lld bytes of messages",
+                              text_at(node, "name"), (long long)b.bytes);
+        }
+    }
+    json_decref(nodes);
+    return error || c->is_outward || !c->exists ? error : check_quota(c, b);
+}
+
+// ---- the dry run ----
+
+static void report_pause(struct cutover *c, size_t clients, json_t *vhost)
+{
+    struct migration *m = c->migration;
+    const struct backlog b = planned_backlog(c, c->is_outward);
+    int64_t ms =
+        FIXED_MS + (int64_t)clients * CLIENT_MS + b.messages / MESSAGES_PER_MS + b.bytes / BYTES_PER_MS;
+    ms += c->remote.awaits_statistics ? STATISTICS_MS : 0;
+    bool waits = false;
+    for (size_t i = 0; i < json_array_size(m->queues); i++) {
+        json_t *queue = json_array_get(m->queues, i);
+        ms += migration_is_stream(queue) ? STREAM_MS : QUEUE_MS;
+        waits |= !c->is_outward && hidden_are_possible(m, queue);
+    }
+    char detail[128];
+    snprintf(detail, sizeof(detail), "about %lld s%s",
+             (long long)(ms + (waits ? STATISTICS_MS : 0) + 999) / 1000,
+             waits ? ", and until delayed retries and dead letters are ready" : "");
+    migration_report(m, "cutover", vhost, "pause", b.messages, detail);
+}
+
+json_t *cutover_report_clients(struct cutover *c)
+{
+    struct migration *m = c->migration;
+    json_t *clients, *error = list_clients(c, !c->is_outward, &clients), *e;
+    size_t i;
+    json_array_foreach(clients, i, e)
+    {
+        if (!error && !c->is_outward) {
+            error = remote_clients_check(&c->remote, e);
+        }
+        const bool is_not_told = text_at(m->overview, "rabbitmq_version")[0] == '3' &&
+                                 strcmp(text_at(e, "protocol"), "AMQP 1.0") == 0;
+        json_t *detail =
+            json_sprintf("user '%s'%s", text_at(e, "user"),
+                         is_not_told ? "; RabbitMQ 3 may not tell this AMQP 1.0 client, so restart it" : "");
+        migration_report(m, "client", e, "close", PLAN_NO_COUNT, json_string_value(detail));
+        json_decref(detail);
+    }
+    json_array_foreach(m->queues, i, e)
+    {
+        if (!c->is_outward && json_is_true(json_object_get(e, "auto_delete"))) {
+            migration_report(m, "reconnect", e, "lose", PLAN_NO_COUNT,
+                             "if it has consumers, this auto-delete queue goes with them");
+        }
+    }
+    json_t *vhost = json_pack("{s:s, s:s}", "vhost", c->vhost, "name", c->vhost);
+    migration_report(m, "reconnect", vhost, "lose", PLAN_NO_COUNT,
+                     "exclusive queues, direct replies on their way and unconfirmed publishes; "
+                     "unacknowledged messages come again");
+    report_pause(c, json_array_size(clients), vhost);
+    json_decref(vhost);
+    json_decref(clients);
+    return error;
+}

@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/tools/migrate/http.h"
+#include "node/base/ca_file.h"
+#include "node/mgmt/json.h"
+#include "node/tools/ctl/plan_rows.h"
+#include "node/tools/ctl/target.h"
+#include <ctype.h>
+#include <curl/curl.h>
+#include <stdarg.h>
+#include <stdlib.h>
+
+enum { ANSWER_MAX_BYTES = 256 << 20 };
+enum {
+    HTTP_OK = 200,
+    HTTP_NO_CONTENT = 204,
+    HTTP_UNAUTHORIZED = 401,
+    HTTP_FORBIDDEN = 403,
+    HTTP_NOT_FOUND = 404
+};
+
+struct call {
+    const char *method;
+    json_t *body;  // Taken. It may be NULL.
+    json_t **out;  // NULL if the answer's body is of no interest.
+    bool may_be_absent;
+};
+
+static size_t on_data(char *data, size_t size, size_t count, void *ctx)
+{
+    struct buf *body = ctx;
+    buf_bytes(body, data, size * count);
+    return body->len <= ANSWER_MAX_BYTES ? size * count : 0;
+}
+
+static CURLcode perform(const struct address *a, const struct call *call, const char *url, struct buf *body,
+                        long *status, char *why)
+{
+    CURL *curl = a->curl;
+    char *sent = json_dumps(call->body, JSON_COMPACT);
+    struct curl_slist *headers = curl_slist_append(NULL, "Content-Type: application/json");
+    headers = curl_slist_append(headers, "X-Reason: the vhost moves to another broker");
+    if (sent) {
+        curl_easy_setopt(curl, CURLOPT_POSTFIELDS, sent);
+    }
+    curl_easy_setopt(curl, CURLOPT_HTTPHEADER, headers);
+    curl_easy_setopt(curl, CURLOPT_CUSTOMREQUEST, call->method);
+    curl_easy_setopt(curl, CURLOPT_PATH_AS_IS, 1L);
+    curl_easy_setopt(curl, CURLOPT_URL, url);
+    curl_easy_setopt(curl, CURLOPT_USERNAME, a->user);
+    curl_easy_setopt(curl, CURLOPT_PASSWORD, a->password);
+    curl_easy_setopt(curl, CURLOPT_TIMEOUT_MS, (long)a->timeout_ms);
+    curl_easy_setopt(curl, CURLOPT_WRITEFUNCTION, on_data);
+    curl_easy_setopt(curl, CURLOPT_WRITEDATA, body);
+    curl_easy_setopt(curl, CURLOPT_ERRORBUFFER, why);
+    curl_easy_setopt(curl, CURLOPT_PROXY, "");  // The AMQP connection to the same host uses none either.
+    const char *system_file = ca_file_instead_of(curl_version_info(CURLVERSION_NOW)->cainfo);
+    if (a->ca_file) {
+        curl_easy_setopt(curl, CURLOPT_CAINFO, a->ca_file);
+        curl_easy_setopt(curl, CURLOPT_CAPATH, NULL);  // Otherwise the system's authorities are trusted too.
+    } else if (system_file) {
+        curl_easy_setopt(curl, CURLOPT_CAINFO, system_file);
+    }
+    const CURLcode code = curl_easy_perform(curl);
+    curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, status);
+    curl_easy_reset(curl);
+    curl_slist_free_all(headers);
+    free(sent);
+    return code;
+}
+
+static json_t *error_of(const struct address *a, const struct call *call, const char *url, long status,
+                        json_t *answer)
+{
+    if (status == HTTP_NOT_FOUND && call->may_be_absent) {
+        return NULL;
+    }
+    if (call->out && (status == HTTP_UNAUTHORIZED || status == HTTP_FORBIDDEN)) {
+        return cli_error(EXIT_DATAERR,
+                         "%s refused the user '%s', who needs the right password and the administrator tag",
+                         a->http, a->user);
+    }
+    if (status < HTTP_OK || status > HTTP_NO_CONTENT) {
+        return call->out ? cli_error(EXIT_UNAVAILABLE,
+                                     "%s answered with status %ld; is it RabbitMQ's HTTP API?", url, status)
+                         : cli_error(EXIT_UNAVAILABLE, "%s %s was answered with status %ld: %s", call->method,
+                                     url, status, text_at(answer, "reason"));
+    }
+    if (call->out && !answer) {
+        return cli_error(EXIT_DATAERR, "%s did not answer with JSON; is it RabbitMQ's HTTP API?", url);
+    }
+    return NULL;
+}
+
+static json_t *run(const struct address *a, struct call call, const char *path)
+{
+    json_t *text = json_sprintf("%s%s", a->http, path);
+    const char *url = json_string_value(text);
+    struct buf body = {0};
+    char why[CURL_ERROR_SIZE] = "";
+    long status = 0;
+    const CURLcode code = perform(a, &call, url, &body, &status, why);
+    json_t *answer = json_loadb((const char *)body.ptr, body.len, JSON_ALLOW_NUL, NULL);
+    json_t *error = code == CURLE_OK
+                        ? error_of(a, &call, url, status, answer)
+                        : cli_error(EXIT_UNAVAILABLE, "cannot %s %s: %s", call.out ? "read" : "change", url,
+                                    why[0] ? why : curl_easy_strerror(code));
+    if (call.out) {
+        *call.out = !error && status == HTTP_OK ? json_incref(answer) : NULL;
+    }
+    json_decref(answer);
+    json_decref(call.body);
+    buf_deinit(&body);
+    json_decref(text);
+    return error;
+}
+
+// A dot is encoded too, since a name such as ".." would lead to another object.
+static void put_name(struct buf *path, const char *name)
+{
+    for (const uint8_t *c = (const uint8_t *)name; *c; c++) {
+        buf_printf(path, isalnum(*c) || *c == '-' || *c == '_' ? "%c" : "%%%02X", *c);
+    }
+}
+
+static json_t *run_with_names(const struct address *a, struct call call, const char *format, va_list names)
+{
+    struct buf path = {0};
+    for (const char *gap; (gap = strstr(format, "%s")); format = gap + 2) {
+        buf_bytes(&path, format, (size_t)(gap - format));
+        put_name(&path, va_arg(names, const char *));
+    }
+    buf_bytes(&path, format, strlen(format) + 1);
+    json_t *error = run(a, call, (const char *)path.ptr);
+    buf_deinit(&path);
+    return error;
+}
+
+json_t *http_get(const struct address *a, const char *path, json_t **out)
+{
+    return run(a, (struct call){"GET", .out = out}, path);
+}
+
+json_t *http_find(const struct address *a, json_t **out, const char *path, ...)
+{
+    va_list names;
+    va_start(names, path);
+    json_t *error = run_with_names(a, (struct call){"GET", .out = out, .may_be_absent = true}, path, names);
+    va_end(names);
+    return error;
+}
+
+json_t *http_put(const struct address *a, json_t *body, const char *path, ...)
+{
+    va_list names;
+    va_start(names, path);
+    json_t *error = run_with_names(a, (struct call){"PUT", .body = body}, path, names);
+    va_end(names);
+    return error;
+}
+
+json_t *http_delete(const struct address *a, const char *path, ...)
+{
+    va_list names;
+    va_start(names, path);
+    json_t *error = run_with_names(a, (struct call){"DELETE", .may_be_absent = true}, path, names);
+    va_end(names);
+    return error;
+}
+
+json_t *http_delete_existing(const struct address *a, const char *path, ...)
+{
+    va_list names;
+    va_start(names, path);
+    json_t *error = run_with_names(a, (struct call){.method = "DELETE"}, path, names);
+    va_end(names);
+    return error;
+}
+
+json_t *http_import(const struct address *a, json_t *definitions)
+{
+    struct address patient = *a;
+    patient.timeout_ms = a->timeout_ms < IMPORT_TIMEOUT_MS ? IMPORT_TIMEOUT_MS : a->timeout_ms;
+    return run(&patient, (struct call){"POST", .body = definitions}, "/api/definitions");
+}

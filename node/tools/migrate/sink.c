@@ -1,0 +1,168 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/tools/migrate/sink.h"
+#include "node/base/base64.h"
+#include "node/tools/ctl/plan_rows.h"
+#include "node/tools/migrate/source_dial.h"
+#include "proto/amqp09/content.h"
+#include "proto/amqp09/table.h"
+#include <openssl/sha.h>
+
+enum { NAME_DIGEST_BYTES = 12, POOL_PAGE_BYTES = 4096 };
+
+static amqp_bytes_t bytes_of(struct span s)
+{
+    return (amqp_bytes_t){.len = s.len, .bytes = (void *)(uintptr_t)s.ptr};
+}
+
+json_t *sink_find_routes(json_t *document, const char *vhost)
+{
+    json_t *routes = json_pack("{s:{}}", "amq.direct"), *e;
+    size_t i;
+    json_array_foreach(json_object_get(document, "exchanges"), i, e)
+    {
+        if (strcmp(text_at(e, "vhost"), vhost) == 0 && strcmp(text_at(e, "type"), "direct") == 0 &&
+            !json_is_true(json_object_get(e, "internal"))) {
+            json_object_set_new(routes, text_at(e, "name"), json_object());
+        }
+    }
+    json_array_foreach(json_object_get(document, "bindings"), i, e)
+    {
+        json_t *keys = json_object_get(routes, text_at(e, "source"));
+        if (keys && strcmp(text_at(e, "vhost"), vhost) == 0) {
+            const char *key = text_at(e, "routing_key");
+            const bool is_alone =
+                !json_object_get(keys, key) && strcmp(text_at(e, "destination_type"), "queue") == 0;
+            json_object_set(keys, key, is_alone ? json_object_get(e, "destination") : json_null());
+        }
+    }
+    return routes;
+}
+
+void sink_open(struct sink *k, const struct address *a, json_t *queue, json_t *routes)
+{
+    *k = (struct sink){.routes = routes};
+    source_open(&k->link, a, text_at(queue, "vhost"), text_at(queue, "name"));
+    if (!k->link.failure[0]) {
+        amqp_confirm_select(k->link.connection, SOURCE_CHANNEL);
+        source_check_rpc(&k->link);
+    }
+}
+
+static bool can_keep_exchange(const struct sink *k, const struct load_record *m)
+{
+    struct span headers;
+    struct table_value unused;
+    if (content_find_headers(m->properties, &headers) &&
+        (table_find(headers, "CC", &unused) || table_find(headers, "BCC", &unused))) {
+        return false;
+    }
+    if (m->exchange.len == 0) {
+        return span_equal(m->routing_key, span_str(k->link.queue));
+    }
+    json_t *keys = json_object_getn(k->routes, (const char *)m->exchange.ptr, m->exchange.len);
+    const char *queue =
+        json_string_value(json_object_getn(keys, (const char *)m->routing_key.ptr, m->routing_key.len));
+    return queue && strcmp(queue, k->link.queue) == 0;
+}
+
+// The name follows from the queue's, so an exchange that an interrupted run has left leads to the same queue.
+static void declare_exchange(struct sink *k)
+{
+    struct source *s = &k->link;
+    uint8_t hash[SHA256_DIGEST_LENGTH];
+    SHA256((const uint8_t *)s->queue, strlen(s->queue), hash);
+    memcpy(k->exchange, SINK_EXCHANGE_PREFIX, sizeof(SINK_EXCHANGE_PREFIX));
+    base64_write(span_of(hash, NAME_DIGEST_BYTES), k->exchange + strlen(SINK_EXCHANGE_PREFIX));
+    const amqp_bytes_t name = amqp_cstring_bytes(k->exchange);
+    amqp_exchange_declare(s->connection, SOURCE_CHANNEL, name, amqp_cstring_bytes("fanout"), 0, /*durable=*/1,
+                          /*auto_delete=*/1, 0, amqp_empty_table);
+    if (source_check_rpc(s)) {
+        amqp_queue_bind(s->connection, SOURCE_CHANNEL, amqp_cstring_bytes(s->queue), name, amqp_empty_bytes,
+                        amqp_empty_table);
+        source_check_rpc(s);
+    }
+}
+
+void sink_publish(struct sink *k, const struct load_record *message)
+{
+    assert(k->count < SINK_BATCH_MAX);
+    struct source *s = &k->link;
+    const bool keeps_exchange = can_keep_exchange(k, message);
+    if (!keeps_exchange && !k->exchange[0] && !s->failure[0]) {
+        declare_exchange(k);
+    }
+    amqp_pool_t pool;
+    init_amqp_pool(&pool, POOL_PAGE_BYTES);
+    void *properties = NULL;
+    if (amqp_decode_properties(AMQP_BASIC_CLASS, &pool, bytes_of(message->properties), &properties) < 0) {
+        source_fail(s, "the properties of message %llu cannot be sent",
+                    (unsigned long long)message->sequence);
+    }
+    if (!s->failure[0]) {
+        source_check_status(s, amqp_basic_publish(s->connection, SOURCE_CHANNEL,
+                                                  keeps_exchange ? bytes_of(message->exchange)
+                                                                 : amqp_cstring_bytes(k->exchange),
+                                                  bytes_of(message->routing_key), /*mandatory=*/1, 0,
+                                                  properties, bytes_of(message->body)));
+    }
+    empty_amqp_pool(&pool);
+    k->count++;
+}
+
+// Returns how many messages the answer settles.
+static size_t note_answer(struct sink *k, bool *is_answered, uint64_t tag, bool is_multiple, bool is_ack)
+{
+    size_t answers = 0;
+    for (size_t i = 0; i < k->count; i++) {
+        const uint64_t own = k->settled + i + 1;
+        if (!is_answered[i] && (own == tag || (is_multiple && own < tag))) {
+            is_answered[i] = true;
+            k->is_confirmed[i] = is_ack;
+            answers++;
+        }
+    }
+    return answers;
+}
+
+size_t sink_await(struct sink *k)
+{
+    struct source *s = &k->link;
+    bool is_answered[SINK_BATCH_MAX] = {0};
+    memset(k->is_confirmed, 0, sizeof(k->is_confirmed));
+    size_t confirmed = 0, refused = 0;
+    const struct timeval timeout = timeval_of(s->address->timeout_ms);
+    amqp_frame_t frame;
+    while (!s->failure[0] && confirmed + refused < k->count &&
+           source_check_status(s, amqp_simple_wait_frame_noblock(s->connection, &frame, &timeout))) {
+        const amqp_method_t *method = &frame.payload.method;
+        if (frame.frame_type != AMQP_FRAME_METHOD || method->id == AMQP_BASIC_RETURN_METHOD) {
+            source_fail(s,
+                        "RabbitMQ has lost the queue or its binding");  // The message's confirm comes later.
+        } else if (method->id == AMQP_BASIC_ACK_METHOD) {
+            const amqp_basic_ack_t *ack = method->decoded;
+            confirmed += note_answer(k, is_answered, ack->delivery_tag, ack->multiple, true);
+        } else if (method->id == AMQP_BASIC_NACK_METHOD) {
+            const amqp_basic_nack_t *nack = method->decoded;
+            refused += note_answer(k, is_answered, nack->delivery_tag, nack->multiple, false);
+        } else {
+            source_fail_by_method(s, method);
+        }
+        amqp_maybe_release_buffers(s->connection);
+    }
+    if (refused > 0) {
+        source_fail(s, "RabbitMQ refused a message; the queue may be full or down");
+    }
+    k->settled += k->count;
+    k->count = 0;
+    return confirmed;
+}
+
+void sink_close(struct sink *k)
+{
+    struct source *s = &k->link;
+    if (k->exchange[0] && s->has_channel && !s->is_broken) {
+        amqp_exchange_delete(s->connection, SOURCE_CHANNEL, amqp_cstring_bytes(k->exchange), 0);
+        source_check_rpc(s);
+    }
+    source_close(s);
+}

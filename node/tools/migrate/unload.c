@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/tools/migrate/unload.h"
+#include "node/base/mem.h"
+#include "node/base/minmax.h"
+#include "node/mgmt/json.h"
+#include "node/tools/ctl/arrival.h"
+#include "node/tools/ctl/backup.h"
+#include "node/tools/migrate/http.h"
+#include <stdlib.h>
+
+enum {
+    EMPTY_PASSES = 2,  // One pass misses a dead letter on its way to a queue that it has counted already.
+    PASS_PAUSE_MS = 50,
+    REFILLS_MAX = 20,
+    STUCK_MS = 5000,  // How long messages may stay neither ready nor delayed.
+};
+
+static const char TOO_LONG[] = "its messages exceed its length limit in RabbitMQ; raise the limit";
+
+struct unloading {
+    json_t *queue;
+    uint64_t moved, left;
+    bool has_ready;   // Among those that were left at the last count.
+    json_t *failure;  // NULL as long as the queue is tried.
+};
+
+void unload_note_error(struct sink *k, json_t *error)
+{
+    if (error) {
+        source_fail(&k->link, "Warren: %.*s", (int)strcspn(text_at(error, "error"), "\n"),
+                    text_at(error, "error"));
+    }
+    json_decref(error);
+}
+
+static struct queue_limits remote_limits(struct migration *m, json_t *queue)
+{
+    return queue_limits_read(json_object_get(restore_get(m->plan.origin, queue), "limits"));
+}
+
+// RabbitMQ's queue has `ready` messages already.
+static bool fits(struct migration *m, json_t *queue, uint64_t ready, uint64_t messages, uint64_t bytes)
+{
+    const struct queue_limits limits = remote_limits(m, queue);
+    json_t *counted = restore_get(m->statistics, queue);
+    // The statistics may still include what an interrupted run has moved, so only their average size is used.
+    const uint64_t average = (uint64_t)number_at(counted, "message_bytes_ready") /
+                             max_u64((uint64_t)number_at(counted, "messages_ready"), 1);
+    const struct queue_backlog there = {.ready = ready, .ready_bytes = ready * average};
+    return messages <= queue_limits_capacity(&limits, &there) &&
+           (limits.max_bytes < 0 || there.ready_bytes + bytes <= (uint64_t)limits.max_bytes);
+}
+
+static void plan_queue(struct migration *m, json_t *queue)
+{
+    json_t *counts = json_object_get(queue, "counts");
+    const int64_t messages = number_at(counts, "messages");
+    // The last cutover has emptied the queue, whatever the statistics still say.
+    const int64_t ready =
+        json_object_size(m->copied) > 0 ? 0 : number_at(restore_get(m->statistics, queue), "messages_ready");
+    const bool is_refused = messages > 0 && !fits(m, queue, (uint64_t)ready, (uint64_t)messages,
+                                                  (uint64_t)number_at(counts, "message_bytes"));
+    migration_report(m, "messages", queue, is_refused ? "refused" : "move", is_refused ? 0 : messages,
+                     is_refused ? TOO_LONG : "");
+    m->incomplete += is_refused;
+}
+
+static void delete_confirmed(struct migration *m, struct sink *k, json_t *queue, const uint64_t *ids,
+                             size_t confirmed)
+{
+    struct buf list = {0};
+    for (size_t i = 0; i < SINK_BATCH_MAX; i++) {
+        if (k->is_confirmed[i]) {
+            buf_printf(&list, "%s%llu", list.len > 0 ? "," : "", (unsigned long long)ids[i]);
+        }
+    }
+    json_t *options = json_pack("{s:s, s:o, s:o}", "vhost", text_at(queue, "vhost"), "ids",
+                                json_span(buf_span(&list)), "limit", json_sprintf("%zu", confirmed));
+    unload_note_error(k, answer_error(migration_ask(
+                             m, "delete_messages", json_pack("[s]", text_at(queue, "name")), options, NULL)));
+    buf_deinit(&list);
+}
+
+// Returns how many messages it has moved.
+static size_t move_batch(struct migration *m, struct sink *k, json_t *queue, uint64_t most)
+{
+    json_t *answer = migration_ask(
+        m, "unload_messages",
+        json_pack("[s, o]", text_at(queue, "name"), json_sprintf("%d", (int)min_u64(most, SINK_BATCH_MAX))),
+        json_pack("{s:s}", "vhost", text_at(queue, "vhost")), NULL);
+    uint64_t ids[SINK_BATCH_MAX] = {0};
+    struct reader reader = reader_of(json_attachment(answer));
+    for (struct load_record record;
+         k->count < SINK_BATCH_MAX && reader_left(&reader) > 0 && load_record_read(&reader, &record);) {
+        ids[k->count] = record.sequence;
+        sink_publish(k, &record);
+    }
+    unload_note_error(k, answer_error(answer));
+    const size_t confirmed = sink_await(k);
+    if (confirmed > 0) {
+        delete_confirmed(m, k, queue, ids, confirmed);
+    }
+    return confirmed;
+}
+
+static void move_backlog(struct migration *m, struct sink *k, struct unloading *u,
+                         const struct queue_backlog *backlog)
+{
+    const uint64_t ready = source_count(&k->link).ready, end = u->moved + backlog->ready;
+    if (remote_limits(m, u->queue).drops_head &&
+        !fits(m, u->queue, ready, backlog->ready, backlog->ready_bytes)) {
+        source_fail(&k->link, "%s", TOO_LONG);
+    }
+    for (size_t moved = 1; moved > 0 && u->moved < end && !k->link.failure[0];) {
+        moved = move_batch(m, k, u->queue, end - u->moved);
+        u->moved += moved;
+        migration_progress(m, text_at(u->queue, "name"), u->moved, end);
+    }
+}
+
+static void move_queue(struct migration *m, struct unloading *u, json_t *routes)
+{
+    struct queue_count count;
+    struct sink sink = {0};
+    json_t *error = arrival_count(&m->target, u->queue, &count);
+    m->is_cut_off |= json_object_get(error, "unreachable") != NULL;
+    unload_note_error(&sink, error);
+    u->left = count.backlog.messages;
+    u->has_ready = count.backlog.ready > 0;
+    if (u->has_ready) {
+        if (m->is_abort && !restore_get(m->statistics, u->queue)) {
+            // If this fails, so does the move.
+            json_decref(http_import(&m->address, json_pack("{s:[O]}", "queues", u->queue)));
+        }
+        sink_open(&sink, &m->address, u->queue, routes);
+        move_backlog(m, &sink, u, &count.backlog);
+        sink_close(&sink);
+    }
+    m->is_cut_off |= sink.link.is_unreachable;
+    u->failure = sink.link.failure[0] ? json_text(sink.link.failure) : NULL;
+}
+
+static void move_until_empty(struct migration *m, struct unloading *all, size_t count)
+{
+    json_t *routes = m->is_closed ? sink_find_routes(m->document, command_option(m->command, "vhost")) : NULL;
+    uint64_t moved_at_ms = client_now_ms();
+    for (int empty = 0, refills = 0; empty < EMPTY_PASSES && refills < REFILLS_MAX && !m->is_cut_off;) {
+        const bool is_last = client_now_ms() > moved_at_ms + STUCK_MS;
+        bool has_found = false, has_moved = false;
+        for (struct unloading *u = all; u < all + count && !m->is_cut_off; u++) {
+            const uint64_t before = u->moved;
+            u->left = 0;
+            if (!u->failure && !(before > 0 && migration_is_fed_by_broker(u->queue))) {
+                move_queue(m, u, routes);
+            }
+            has_found |= u->left > 0;
+            has_moved |= u->moved > before;
+        }
+        empty = has_found ? 0 : empty + 1;
+        if (has_moved) {
+            refills++;
+            moved_at_ms = client_now_ms();
+        } else if (is_last && has_found) {
+            break;
+        } else if (empty < EMPTY_PASSES) {
+            client_pause_ms(PASS_PAUSE_MS);
+        }
+    }
+    json_decref(routes);
+}
+
+static void report_queue(struct migration *m, const struct unloading *u)
+{
+    const char *problem = NULL;
+    if (u->failure) {
+        problem = json_string_value(u->failure);
+    } else if (m->is_cut_off) {
+        problem = "not counted again";
+    } else if (u->left > 0 && !u->has_ready && m->is_closed &&
+               command_has_flag(m->command, "skip-unsupported")) {
+        migration_report(m, "waiting", u->queue, "unsupported", (int64_t)u->left,
+                         "dead letters stay in Warren");
+    } else if (u->left > 0) {
+        problem = "messages keep arriving in Warren, are held by consumers, or wait for a dead-letter target";
+    }
+    m->incomplete += problem != NULL;
+    migration_report(m, "messages", u->queue, problem ? "incomplete" : "move", (int64_t)u->moved,
+                     problem ? problem : "");
+}
+
+void unload_all(struct migration *m)
+{
+    struct unloading *all = mem_zalloc((json_array_size(m->queues) + 1) * sizeof(*all));
+    size_t count = 0, i;
+    json_t *queue;
+    json_array_foreach(m->queues, i, queue)
+    {
+        if (!migration_is_stream(queue) && m->command->is_dry_run) {
+            plan_queue(m, queue);
+        } else if (!migration_is_stream(queue)) {
+            all[count++].queue = queue;
+        }
+    }
+    move_until_empty(m, all, count);
+    for (i = 0; i < count; i++) {
+        report_queue(m, &all[i]);
+        json_decref(all[i].failure);
+    }
+    free(all);
+    json_array_foreach(m->queues, i, queue)
+    {
+        if (migration_is_stream(queue) && !m->is_abort) {
+            unload_stream(m, queue);
+        }
+    }
+}

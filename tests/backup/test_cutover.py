@@ -1,0 +1,457 @@
+"""migrate --cutover and --to. The other broker is a second Warren, or with `-m alone` a real cluster."""
+import contextlib
+import itertools
+import json
+import re
+
+import pika
+import proton
+import pytest
+
+from http_api import Api, path
+from real_rabbitmq import rabbitmq_cluster
+from switch import EVERYTHING, PROTOCOLS, REFUSALS, Switch, delete, put
+from waiting import LIMIT_S, wait_until
+from warren import Cluster, report_time
+
+ALL_PORTS = {"WARREN_PROTOCOLS": "stomp mqtt"}
+PLUGINS = tuple(f"rabbitmq_{name}" for name in "management stream mqtt stomp amqp1_0 shovel".split())
+FOR_OLD_CELERY = "".join(f"deprecated_features.permit.{name} = true\n"
+                         for name in ("transient_nonexcl_queues", "global_qos"))
+WAYS, ENDINGS = ["--from", "--to"], ["--cutover", "--abort"]
+
+
+@pytest.fixture(scope="module")
+def warren():
+    with Cluster(3, conf=FOR_OLD_CELERY, env=ALL_PORTS) as running:
+        yield running
+
+
+@pytest.fixture(scope="module", params=[
+    "stand-in", *(pytest.param(version, marks=pytest.mark.alone) for version in ("3.13.7", "4.3"))])
+def other(request):
+    with (Cluster(1, conf=FOR_OLD_CELERY, env=ALL_PORTS) if request.param == "stand-in"
+          else rabbitmq_cluster(request.param, 3, PLUGINS, FOR_OLD_CELERY)) as running:
+        yield running
+
+
+@pytest.fixture
+def s(other, warren):
+    with Switch(other, warren) as switch:
+        yield switch
+
+
+def begin(s, way):
+    """Prepares a cutover, and returns the broker that serves and the one that is to."""
+    s.run("--from", "--prepare" if way == "--from" else "--cutover")
+    return (s.other, s.warren) if way == "--from" else (s.warren, s.other)
+
+
+def names(s, broker, kind):
+    return {r["name"] for r in Api(broker).get(path(kind, s.vhost)) if r["name"][:4] not in ("", "amq.")}
+
+
+def kill(process):
+    process.kill()
+    process.wait()
+
+
+def is_commit(data):
+    return b'"open"' in data or b'"closed"' in data
+
+
+def at_commit():
+    """The change of state that follows the move of a message."""
+    seen = []
+    return lambda data: seen.append(b"_messages" in data) or (any(seen) and is_commit(data))
+
+
+def test_one_broker_serves_at_a_time_and_the_way_back_restores_the_other(s, other, warren):
+    put(other, "vhost-limits", s.vhost, "max-connections", value=50)
+    put(other, "user-limits", s.mover, "max-channels", value=50)
+    before = s.access(other)
+    for way, option, state in (("--from", "--prepare", "closed"), ("--from", "--cutover", "open"),
+                               ("--to", "--prepare", "open"), ("--to", "--cutover", "closed")):
+        s.run(way, option)
+        s.run(way, option)
+        serving, closed = (warren, other) if state == "open" else (other, warren)
+        assert (s.served(serving), s.served(closed)) == (PROTOCOLS, set())
+        assert Api(warren, "n3").get(path("vhosts", s.vhost))["state"] == state
+    assert s.access(other) == before == s.access(warren)
+    assert f"Vhost '{s.vhost}' is closed here" in warren.ctl("n2", "doctor", check=False).stdout
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_clients_of_every_protocol_are_closed_and_what_they_held_moves(s, way):
+    old, new = begin(s, way)
+    stack = contextlib.ExitStack()
+    clients = {name: s.open_client(old, name, stack) for name in PROTOCOLS - {"http"}}
+    for kind in ("classic", "quorum"):
+        s.fill(old, kind, kind, range(3))
+        assert clients["amqp"].channel().basic_get(kind)[2] == b"0"
+    plan = s.run(way, "--cutover", "--dry-run")
+    assert sum(kind == "client" for kind, _, _ in plan) >= len(clients)
+    assert {("cutover", s.vhost, "pause"), ("reconnect", s.vhost, "lose")} <= set(plan)
+    assert not names(s, new, "queues")
+    clients["mqtt"].ping()
+    s.run(way, "--cutover")
+    assert sorted(s.numbers(new, "classic")) == sorted(s.numbers(new, "quorum")) == [0, 1, 2]
+    with pytest.raises(pika.exceptions.AMQPConnectionError):
+        clients["amqp"].channel()
+    clients["mqtt"].end()
+    assert (frame := clients["stomp"].read()) is None or frame.command == "ERROR"
+    is_told = not getattr(old, "version", "").startswith("3")
+    with pytest.raises(REFUSALS) as ending:
+        clients["amqp10"].send(proton.Message("late"), timeout=LIMIT_S if is_told else 3)
+    assert "Timeout" not in ending.typename or not is_told
+    assert clients["stream"].socket.recv(6)[4:] in (b"", b"\0\x16")  # That is the key of Close.
+    with contextlib.suppress(*REFUSALS):
+        stack.close()
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_changes_and_deletions_since_the_last_copy_follow(s, other, way):
+    left, revoked = f"left-{s.vhost}", f"revoked-{s.vhost}"
+    for user in (left, revoked):
+        s.add_user(other, user)
+    for name in ("gone", "changed"):
+        put(other, "policies", s.vhost, name, pattern=name, definition={"max-length": 1})
+        put(other, "operator-policies", s.vhost, name, pattern=name, definition={"max-length": 7})
+        s.fill(other, name, "classic", [])
+        with s.channel(other) as channel:
+            channel.exchange_declare(name, "direct", durable=True)
+            channel.queue_bind(name, name, "kept")
+    s.fill(other, "same", "quorum", [])
+    with s.channel(other) as channel:
+        channel.queue_bind("same", "amq.topic", "a.#/ %", {"n": "1"})
+    put(other, "topic-permissions", s.vhost, s.user, exchange="amq.topic", write="^$", read=".*")
+    old, new = begin(s, way)
+    put(new, "policies", s.vhost, "own", pattern="own", definition={"max-length": 1})
+    delete(old, "users", left)
+    delete(old, "permissions", s.vhost, revoked)
+    delete(old, "topic-permissions", s.vhost, s.user, "amq.topic")
+    delete(old, "policies", s.vhost, "gone")
+    delete(old, "operator-policies", s.vhost, "gone")
+    put(old, "policies", s.vhost, "changed", pattern="changed", definition={"max-length": 5})
+    put(old, "users", s.user, password="s3cret", tags="monitoring")
+    with s.channel(old) as channel:
+        channel.queue_unbind("same", "amq.topic", "a.#/ %", {"n": "1"})
+        for name in ("gone", "changed"):
+            channel.queue_delete(name)
+            channel.exchange_delete(name)
+        channel.exchange_declare("changed", "topic", durable=True)
+        s.fill(old, "changed", "quorum", range(3))
+        channel.queue_bind("changed", "changed", "kept")
+    expected = {("users", left, "delete"), ("queues", "gone", "delete"), ("policies", "changed", "overwrite")}
+    assert expected <= set(s.run(way, "--cutover", "--dry-run"))
+    assert expected <= set(s.run(way, "--cutover"))
+    assert [names(s, new, kind) for kind in ("queues", "exchanges", "policies", "operator-policies")] == [
+        {"changed", "same"}, {"changed"}, {"changed", "own"}, {"changed"}]
+    api = Api(new)
+    api.expect(404, "GET", path("users", left))
+    api.expect(404, "GET", path("permissions", s.vhost, revoked))
+    assert api.get(path("users", s.user))["tags"] == ["monitoring"]
+    with s.channel(new) as channel:
+        channel.exchange_declare("changed", "topic", durable=True)
+        channel.basic_publish("changed", "kept", "3")
+        channel.basic_publish("amq.topic", "a.#/ %", "4")
+    s.fill(new, "changed", "quorum", [])
+    assert (s.numbers(new, "changed"), s.numbers(new, "same")) == ([0, 1, 2, 3], [])
+
+
+@pytest.mark.parametrize("options", [(), ("--cutover",)], ids=["plain", "cutover"])
+def test_a_message_goes_back_with_its_routing_key_and_is_retried_by_it(other, warren, options):
+    with Switch(other, warren, home=warren) as s:
+        sent = pika.BasicProperties(delivery_mode=2, priority=3, headers={"CC": ["work"], "n": [1, b"\xff"]},
+                                    user_id=s.user if options else None)
+        bodies = [b"", bytes(3_000_000)]
+        s.fill(warren, "work", "classic", range(600))
+        s.fill(warren, "retry", "quorum", [], {"x-dead-letter-exchange": "amq.direct"})
+        with s.channel(warren) as channel:
+            channel.queue_bind("retry", "amq.topic", "order.*")
+            channel.queue_bind("work", "amq.direct", "order.paid")
+            channel.basic_publish("amq.direct", "order.paid", "600")
+            for body in bodies:
+                channel.basic_publish("amq.topic", "order.paid", body, sent)
+        warren.ctl("n1", "transfer_leadership", "-p", s.vhost, "retry", "n2@localhost", check=False)
+        assert s.run("--to", *options)["messages", "retry", "move"]["messages"] == 2
+        work = s.take(other, "work")
+        assert [int(body) for _, _, body in work] == list(range(601)) and not names(s, other, "exchanges")
+        assert work[0][0].exchange == "" and (work[-1][0].exchange == "amq.direct") == bool(options)
+        with s.channel(other) as channel:
+            for body in bodies:
+                method, got, content = channel.basic_get("retry")
+                got.headers.pop("x-delivery-count", None)
+                assert (method.routing_key, vars(got), content) == ("order.paid", vars(sent), body)
+                channel.basic_reject(method.delivery_tag, requeue=False)
+                assert wait_until(lambda: s.take(other, "work"), "the retry")[0][2] == body
+        assert {q["messages"] for q in warren.json("n1", "list_queues", "-p", s.vhost, "messages")} == {0}
+
+
+def test_what_rabbitmq_cannot_hold_is_named_and_needs_a_flag(s, other, warren):
+    begin(s, "--to")
+    put(warren, "policies", s.vhost, "mixed", pattern="q", definition={"count-nacks": True, "max-length": 9})
+    put(warren, "operator-policies", s.vhost, "own", pattern="q", definition={"delivery-rate": 1})
+    warren.ctl("n1", "set_quota", "-p", s.vhost, '{"max-messages": 100}')
+    s.fill(warren, "q", "quorum", [0], {"x-delayed-delivery": True})
+    with s.channel(warren) as channel:
+        channel.basic_publish("", "q", "1", pika.BasicProperties(headers={"x-delay": 3600000}))
+        warren.ctl("n1", "pause_queue", "-p", s.vhost, "q")
+        refused = s.call("--to", "--cutover")
+        channel.queue_declare("q", passive=True)
+    losses = str([row["detail"] for row in json.loads(refused.stdout) if row["action"] == "unsupported"])
+    assert refused.returncode == 65 and not names(s, other, "policies")
+    for word in ("count-nacks", "delivery-rate", "quota", "x-delayed-delivery", "pause", "delayed messages"):
+        assert word in losses
+    s.run("--to", "--cutover", "--skip-unsupported")
+    assert Api(other).get(path("policies", s.vhost, "mixed"))["definition"] == {"max-length": 9}
+    assert s.numbers(other, "q") == [0, 1]
+
+
+def test_a_deleted_user_is_named_when_it_returns_and_its_deletion_can_go_back(s, other, warren):
+    left = f"left-{s.vhost}"
+    s.add_user(other, left)
+    s.fill(other, "q", "classic", [0])
+    s.run("--from")
+    delete(warren, "users", left)
+    assert ("users", left, "create") in s.run("--from", "--keep-existing")
+    delete(warren, "users", left)
+    s.fill(other, "q", "classic", [1])
+    s.fill(other, "new", "classic", [2])
+    assert ("messages", "new", "incomplete") in s.run("--from", "--messages-only", code=75)
+    Api(warren).expect(404, "GET", path("users", left))
+    assert ("users", left, "differs") in s.run("--to", code=65)
+    assert {("users", left, "delete"), ("queues", "new", "keep")} <= set(s.run("--to", "--overwrite"))
+    Api(other).expect(404, "GET", path("users", left))
+    assert (s.numbers(other, "q"), s.numbers(other, "new")) == ([0, 1], [2])
+
+
+def test_a_stream_has_each_message_once_after_round_trips(s, other, warren):
+    for turn, (way, broker) in enumerate([("--from", other), ("--to", warren)] * 2):
+        s.fill(broker, "log", "stream", range(3 * turn, 3 * turn + 3))
+        s.run(way, "--cutover")
+    s.run("--from", "--cutover")
+    s.run("--to", "--cutover")
+    warren.ctl("n1", "reopen_vhost", s.vhost, "--force")
+    for broker in (other, warren):
+        s.fill(broker, "log", "stream", [12])
+        with s.channel(broker) as channel:
+            channel.basic_qos(prefetch_count=100)
+            read = channel.consume("log", arguments={"x-stream-offset": "first"}, inactivity_timeout=LIMIT_S)
+            assert [int(body) for _, _, body in itertools.islice(read, 13)] == list(range(13))
+
+
+def test_a_shovel_runs_where_its_vhost_is_open(s, other, warren):
+    for name in ("in", "out"):
+        s.fill(other, name, "classic", [])
+    put(other, "parameters", "shovel", s.vhost, "s", value={
+        "src-uri": f"amqp:///{s.vhost}", "src-queue": "in", "dest-uri": f"amqp:///{s.vhost}",
+        "dest-exchange": "", "dest-exchange-key": "out", "reconnect-delay": 1,
+        "src-queue-args": {"x-queue-type": "classic"}})
+    for number, (way, broker) in enumerate([("--to", other), ("--from", warren), ("--to", other)]):
+        if number:
+            s.run(way, "--cutover")
+        s.fill(broker, "in", "classic", [number])
+        wait_until(lambda: number in s.numbers(broker, "out"), "the shovel")
+    wait_until(lambda: "its vhost is closed" in warren.ctl("n1", "shovel_status").stdout, "it to stop")
+
+
+def test_a_dead_letter_that_waits_for_its_target_is_not_left_behind_in_silence(s, other):
+    s.fill(other, "q", "quorum", [0], {"x-dead-letter-exchange": "amq.direct", "x-message-ttl": 0,
+                                       "x-dead-letter-strategy": "at-least-once",
+                                       "x-overflow": "reject-publish"})
+    wait_until(lambda: Api(other).get(path("queues", s.vhost, "q")).get("messages_dlx"), "the dead letter")
+    assert s.run("--from", "--cutover", code=75)["waiting", "q", "unsupported"]["messages"] == 1
+    assert s.served(other, ["amqp"])
+
+
+def test_a_client_that_connects_at_the_last_moment_is_closed(s, other):
+    late, node = [], getattr(other, "members", [other])[-1]
+    assert s.interrupt(lambda data: b"max-connections" in data, lambda _: late.append(s.connect(node)),
+                       "--from", "--cutover") == 0
+    with pytest.raises(pika.exceptions.AMQPConnectionError):
+        late[0].channel()
+
+
+def test_a_cutover_waits_for_a_delayed_retry(s, other, warren):
+    """RabbitMQ 3 ignores the arguments."""
+    s.fill(other, "q", "quorum", [0], {"x-delayed-retry-type": "all", "x-delayed-retry-min": 3000})
+    held = s.connect(other).channel()
+    tag = held.basic_get("q")[0].delivery_tag
+
+    def return_it(_):
+        held.basic_reject(tag)
+        held.connection.close()
+    assert s.interrupt(lambda data: b"max-connections" in data, return_it, "--from", "--cutover") == 0
+    assert s.numbers(warren, "q") == [0]
+
+
+# ---- refusals ----
+
+@pytest.mark.parametrize("way, cause", [
+    *itertools.product(WAYS, ["password", "administrator", "AMQP connection", "limit"]),
+    ("--from", "permission"), ("--from", "quota"), ("--from", "alarm")])
+def test_a_cutover_that_cannot_work_closes_no_client(s, other, warren, box, way, cause):
+    old, new = begin(s, way)
+    s.fill(old, "q", "classic", range(3))
+    with contextlib.ExitStack() as stack:
+        channel = stack.enter_context(s.channel(old))
+        options = ["--amqp", f"amqp://127.0.0.1:{box.spare_port()}"] if cause == "AMQP connection" else []
+        if cause == "administrator":
+            put(other, "users", s.mover, password="s3cret", tags="monitoring")
+        elif cause == "permission":
+            put(other, "permissions", s.vhost, s.mover, **EVERYTHING | {"read": "^other"})
+        elif cause == "limit":
+            put(new, "operator-policies", s.vhost, "short", pattern="", definition={"max-length": 2})
+        elif cause == "quota":
+            warren.ctl("n1", "set_quota", "-p", s.vhost, '{"max-messages": 2}')
+        elif cause == "alarm":
+            def has_alarm():
+                return any(node["disk_free_alarm"] for node in Api(warren).get("nodes"))
+            warren.ctl("n1", "set_disk_free_limit", "1000000GB")
+            stack.callback(wait_until, lambda: not has_alarm())
+            stack.callback(warren.ctl, "n1", "set_disk_free_limit", "50MB")
+            wait_until(has_alarm)
+        before = s.access(other)
+        done = s.call(way, "--cutover", *options, password="wrong" if cause == "password" else "s3cret")
+        assert done.returncode and cause in done.stdout + done.stderr, done
+        assert channel.queue_declare("q", passive=True).method.message_count == 3
+        assert s.access(other) == before and not s.served(new, ["amqp"])
+
+
+def test_a_vhost_that_is_in_use_on_both_brokers_is_not_closed(s, other, warren):
+    s.run("--from")
+    for way, broker in (("--from", warren), ("--to", other)):
+        with s.channel(broker) as channel:
+            done = s.call(way, "--prepare")
+            assert done.returncode == 65 and "clients in" in done.stdout + done.stderr
+            channel.basic_publish("", "nowhere", "")
+
+
+@pytest.mark.parametrize("options", [
+    "--cutover --copy", "--prepare --abort", "--force", "--cutover --links now",
+    "--to http://a@127.0.0.1", "--messages-only --definitions-only"])
+def test_options_that_contradict_each_other_are_refused(s, options):
+    assert s.call("--from", *options.split()).returncode == 64
+
+
+def test_rabbitmq_is_reopened_by_force_only_without_warrens_vhost(s, other, warren):
+    before = s.access(other)
+    s.run("--from", "--cutover")
+    for words in (["--from", "--abort"], ["--from", "--abort", "--force"], ["--to"]):
+        assert s.call(*words).returncode == 65
+    delete(warren, "vhosts", s.vhost)
+    assert s.call("--from", "--cutover").returncode == 65
+    s.run("--from", "--abort", "--force")
+    assert s.access(other) == before
+
+
+# ---- interruptions ----
+
+def each_change():
+    for step in itertools.count():
+        changes = itertools.count()
+        yield lambda _: next(changes) == step
+
+
+def interrupt(s, way, ending, moments, fault, recover=lambda: None):
+    """Runs a cutover for each of the moments, until one never comes. Returns how many came."""
+    before = s.access(s.other)
+    old, new = begin(s, way)
+    back, last_state = ("--to", "open") if way == "--from" else ("--from", "closed")
+    for step, is_due in enumerate(moments):
+        jobs = set(range(3 * step, 3 * step + 3))
+        for kind in ("classic", "quorum"):
+            s.fill(old, kind, kind, jobs)
+        if s.interrupt(is_due, fault, way, "--cutover", "-t", "20") is None:
+            return step
+        recover()
+        assert not (s.served(s.warren) and s.served(s.other)), step
+        has_finished = Api(s.warren).get(path("vhosts", s.vhost))["state"] == last_state
+        s.run(way, "--cutover" if has_finished else ending)
+        serving, closed = (new, old) if has_finished or ending == "--cutover" else (old, new)
+        for kind in ("classic", "quorum"):
+            assert jobs <= set(s.numbers(serving, kind)), step
+        assert not s.served(closed, ["amqp", "stream"]), step
+        assert serving is s.warren or s.access(s.other) == before, step
+        if serving is new:
+            s.run(back, "--cutover")
+    return step + 1
+
+
+def node_faults(broker):
+    """Returns a fault and its cure. The node that the command talks to takes turns with another."""
+    if not isinstance(broker, Cluster):
+        return lambda _: broker.kill(), broker.start
+    victims = ["n1", "n2"][:broker.nodes]
+
+    def recover():
+        broker.do("start", victims[0])
+        broker.do("await", victims[0])
+        broker.ctl("n1", "await_settled")
+        victims.reverse()
+    return lambda _: broker.do("kill", victims[0]), recover
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("ending", ENDINGS)
+@pytest.mark.parametrize("way", WAYS)
+def test_killing_the_command_at_each_step_loses_nothing(s, way, ending):
+    assert interrupt(s, way, ending, each_change(), kill) > 10
+
+
+@pytest.mark.alone
+@pytest.mark.parametrize("ending", ENDINGS)
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("side", ["warren", "other"])
+def test_killing_a_node_at_each_step_loses_nothing(s, side, way, ending):
+    assert interrupt(s, way, ending, each_change(), *node_faults(getattr(s, side))) > 10
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("victim", ["command", "warren", "other"])
+def test_killing_something_between_two_queues_loses_nothing(s, victim, way, ending):
+    batches = itertools.count()
+    faults = [kill] if victim == "command" else node_faults(getattr(s, victim))
+    assert interrupt(s, way, ending, [lambda data: b"_messages" in data and next(batches) == 1], *faults) == 1
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_run_that_an_abort_has_overtaken_opens_nothing(s, way):
+    old, new = begin(s, way)
+    s.fill(old, "q", "quorum", range(3))
+    assert s.interrupt(at_commit(), lambda _: s.run(way, "--abort"), way, "--cutover")
+    assert s.numbers(old, "q") == [0, 1, 2] and not s.served(new)
+
+
+# ---- under load ----
+
+@pytest.mark.long
+def test_running_applications_are_switched_to_warren_and_back(s, other, warren, tmp_path):
+    from switched_applications import Applications
+    put(other, "vhosts", s.vhost, default_queue_type="classic")  # Celery 5.2 cannot use a quorum queue.
+    with s.channel(other) as channel:
+        Applications.declare(channel)
+    s.run("--from", "--prepare")
+    with Applications([s.url(getattr(other, "members", [other])[-1]), s.url(warren)], tmp_path) as running:
+        running.await_all_at_work()
+        for way in WAYS:
+            assert s.run(way, "--cutover")["messages", "retry", "move"]
+            running.await_all_at_work()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_the_pause_with_100_queues_and_10000_messages(s, other, kind):
+    with s.channel(other) as channel:
+        for queue in map(str, range(100)):
+            channel.queue_declare(queue, durable=True, arguments={"x-queue-type": kind})
+            channel.queue_bind(queue, "amq.fanout")
+        for _ in range(100):
+            channel.basic_publish("amq.fanout", "", bytes(1000), pika.BasicProperties(delivery_mode=2))
+    for way in WAYS:
+        report = s.run(way, "--cutover")
+        assert [row["messages"] for key, row in report.items() if key[0] == "messages"] == [100] * 100
+        pause_s = float(re.search(r"([\d.]+) s", report["cutover", s.vhost, "open"]["detail"])[1])
+        report_time(f"the pause of a cutover {way} with {kind} queues", pause_s, 5)
