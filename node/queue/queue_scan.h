@@ -9,10 +9,17 @@
 // call that asks for them, or while the queue applies a command. So `done` must not call back into this
 // interface; it should post the next step.
 #pragma once
+#include "node/queue/kept_reason.h"
 #include "node/queue/queue.h"
 
 // The values are stored in backups.
-enum queue_message_state { QUEUE_IS_READY, QUEUE_IS_UNACKED, QUEUE_IS_DELAYED, QUEUE_IS_DEAD_LETTER };
+enum queue_message_state {
+    QUEUE_IS_READY,
+    QUEUE_IS_UNACKED,
+    QUEUE_IS_DELAYED,
+    QUEUE_IS_DEAD_LETTER,
+    QUEUE_IS_KEPT,  // It has left the queue, so it is not among QUEUE_MESSAGE_STATES and is in no backup.
+};
 enum { QUEUE_MESSAGE_STATES = QUEUE_IS_DEAD_LETTER + 1, QUEUE_SCAN_BATCH = 4096, QUEUE_SCAN_ID_BYTES = 24 };
 
 struct queue_scanned {
@@ -23,6 +30,8 @@ struct queue_scanned {
     int64_t ttl_ms;                           // Left to live once it is ready; -1 for no limit.
     int64_t due_ms;                 // When a delayed message becomes ready, by the wall clock; or 0.
     int64_t age_ms;                 // Since it arrived.
+    int64_t left_ms;                // When a kept message left, by the wall clock; or 0.
+    enum kept_reason kept_reason;   // Why it left.
     bool is_transient;              // A restart of its node would drop it.
     bool is_deferred;               // It is delayed under the token in its x-opt-deferral-token.
     struct stored_message message;  // Borrowed for the call.
@@ -53,6 +62,8 @@ struct queue_scan_options {
     bool will_remove;  // A queue has only one such scan at a time.
     // Returns false for a message that need not be read. May be NULL.
     bool (*wants)(void *ctx, uint64_t id);
+    // The same for a kept message, which has to pass both. May be NULL.
+    bool (*wants_kept)(void *ctx, enum kept_reason reason, int64_t left_ms);
     // Returns false to end the batch behind this message.
     bool (*each)(void *ctx, const struct queue_scanned *m);
     // Ends each operation below. RC_NOT_LEADER: the scan is of no further use.
@@ -83,6 +94,7 @@ void queue_scan_read(struct queue_scan *s);
 MUST_USE enum rc queue_scan_ids(struct queue_scan *s, struct buf *to, size_t bytes_max);
 // Commits the removal of those of the messages that are still ready or delayed. `ids` ascend. Unless they
 // were moved, they count as purged. RC_FULL: try again. RC_UNSUPPORTED: the cluster's level is too low.
+// Neither kind is kept. Without `is_moved`, kept messages with these ids are removed too.
 void queue_scan_remove(struct queue_scan *s, const uint64_t *ids, uint32_t count, bool is_moved);
 // May be called during an operation. No callback follows.
 void queue_scan_close(struct queue_scan *s);

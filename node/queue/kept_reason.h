@@ -1,0 +1,14 @@
+// SPDX-License-Identifier: Apache-2.0
+// Why a kept message has left its queue (docs/reference/kept-messages.md).
+#pragma once
+
+// The values are stored in snapshots.
+enum kept_reason { KEPT_ACKNOWLEDGED, KEPT_REJECTED, KEPT_EXPIRED, KEPT_DROPPED, KEPT_PURGED };
+enum { KEPT_REASONS = KEPT_PURGED + 1 };
+
+static inline const char *kept_reason_name(enum kept_reason reason)
+{
+    static const char *const names[KEPT_REASONS] = {"acknowledged", "rejected", "expired", "dropped",
+                                                    "purged"};
+    return names[reason];
+}
