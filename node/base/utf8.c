@@ -30,3 +30,16 @@ bool utf8_is_valid(struct span text)
     }
     return true;
 }
+
+struct span utf8_start(struct span text, size_t bytes_max)
+{
+    if (text.len <= bytes_max) {
+        return text;
+    }
+    for (size_t back = 0; back <= 3 && back <= bytes_max; back++) {
+        if ((text.ptr[bytes_max - back] & 0xc0) != 0x80) {
+            return span_of(text.ptr, bytes_max - back);
+        }
+    }
+    return span_of(text.ptr, bytes_max);
+}

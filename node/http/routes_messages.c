@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Routes that browse, delete and move the messages of a queue (docs/reference/browse-and-redrive.md), and
-// that list its message groups.
+// Routes that browse, find, delete, move and replay messages (docs/reference/browse-and-redrive.md), list
+// message groups, and set a stored offset.
 #include "node/http/route.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
 
-#define FILTER "--header --routing_key --group --ids --state --after --limit"
+#define CONTENT "--since --until --body --message_id --correlation_id --header --routing_key --state --limit"
+#define FILTER CONTENT " --group --ids --after"
 
 // Operations take text, but a JSON client would rather write numbers, booleans and an array of ids.
 static json_t *as_text(json_t *value)
@@ -22,7 +23,7 @@ static json_t *as_text(json_t *value)
 // Returns the first unknown name, or NULL.
 static const char *prepare(struct http_request *r, json_t *inputs)
 {
-    const char *name;
+    const char *name, *unknown = NULL;
     json_t *value;
     json_object_foreach(inputs, name, value)
     {
@@ -32,18 +33,18 @@ static const char *prepare(struct http_request *r, json_t *inputs)
                               mgmt_has_word(r->route->inputs, (const char *)option.ptr);
         buf_deinit(&option);
         if (!is_known) {
-            return name;
-        }
-        if (!json_is_string(value) && !json_is_null(value)) {
+            unknown = unknown ? unknown : name;
+        } else if (!json_is_string(value) && !json_is_null(value)) {
             json_object_set_new(inputs, name, as_text(value));
         }
     }
-    return NULL;
+    return unknown;
 }
 
+// A search that lacks some queues still has its result, which names them.
 static void on_answer(struct http_request *r, json_t *answer)
 {
-    if (!http_fail_with(r, answer)) {
+    if (json_object_get(answer, "object") || !http_fail_with(r, answer)) {
         http_respond_json(r, 200, json_incref(json_object_get(answer, "object")));
     }
 }
@@ -53,10 +54,14 @@ static void run(struct http_request *r)
 {
     const char *in_body = prepare(r, r->json), *in_query = prepare(r, r->query);
     json_t *operation = route_operation(r);
-    if (operation) {
-        operation_set(operation, "unknown-parameter", in_body ? in_body : in_query);
-        http_ask(r, operation, on_answer);
+    if (!operation) {
+        return;
     }
+    operation_set(operation, "unknown-parameter", in_body ? in_body : in_query);
+    if (span_equal(json_bytes(json_field_at(operation, span_str("options.dry-run"))), span_str("true"))) {
+        json_object_set_new(operation, "verb", json_sprintf("plan_%s", r->route->verb));
+    }
+    http_ask(r, operation, on_answer);
 }
 
 static void on_groups(struct http_request *r, json_t *answer)
@@ -73,11 +78,18 @@ static void list_groups(struct http_request *r)
 
 const struct http_route http_message_routes[] = {
     {"GET", "queues/:vhost/:name/groups", list_groups, "list_message_groups", .inputs = "name --limit"},
-    {"GET", "queues/:vhost/:name/messages", run, "browse", .inputs = "name --truncate " FILTER},
-    {"POST", "queues/:vhost/:name/messages/delete", run, "delete_messages", .inputs = "name --all " FILTER},
+    {"GET", "queues/:vhost/:name/messages", run, "browse",
+     .inputs = "name --truncate --reason --offset --brief " FILTER},
+    {"POST", "queues/:vhost/:name/messages/delete", run, "delete_messages",
+     .inputs = "name --all --reason " FILTER},
     {"POST", "queues/:vhost/:name/messages/move", run, "move_messages",
      .inputs = "name target --all " FILTER},
     {"POST", "queues/:vhost/:name/messages/redrive", run, "redrive",
      .inputs = "name --trust_headers " FILTER},
+    {"POST", "queues/:vhost/:name/messages/replay", run, "replay",
+     .inputs = "name --to --all --reason --offset --dry_run " FILTER},
+    {"GET", "messages/:vhost", run, "find_messages",
+     .inputs = "--queue_pattern --cursor --truncate --reason " CONTENT},
+    {"POST", "queues/:vhost/:name/offsets", run, "set_offset", .inputs = "name reference offset"},
     {0},
 };

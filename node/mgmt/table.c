@@ -62,6 +62,8 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_get_ops) \
     X(mgmt_peek_ops) \
     X(mgmt_browse_ops) \
+    X(mgmt_find_ops) \
+    X(mgmt_replay_ops) \
     X(mgmt_message_group_ops) \
     X(mgmt_upkeep_ops) \
     X(mgmt_member_ops) \
@@ -69,6 +71,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_rebalance_ops) \
     X(mgmt_recover_ops) \
     X(mgmt_stream_ops) \
+    X(mgmt_set_offset_ops) \
     X(mgmt_event_ops) \
     X(mgmt_trace_ops) \
     X(mgmt_trace_file_ops) \

@@ -21,6 +21,7 @@ enum queue_message_state {
     QUEUE_IS_KEPT,  // It has left the queue, so it is not among QUEUE_MESSAGE_STATES and is in no backup.
 };
 enum { QUEUE_MESSAGE_STATES = QUEUE_IS_DEAD_LETTER + 1, QUEUE_SCAN_BATCH = 4096, QUEUE_SCAN_ID_BYTES = 24 };
+enum { QUEUE_SCAN_BATCH_BYTES = 1 << 20 };
 
 struct queue_scanned {
     uint64_t id;
@@ -29,6 +30,7 @@ struct queue_scanned {
     uint32_t acquired_count, delivery_count;  // As in struct queue_message.
     int64_t ttl_ms;                           // Left to live once it is ready; -1 for no limit.
     int64_t due_ms;                 // When a delayed message becomes ready, by the wall clock; or 0.
+    int64_t arrived_ms;             // By the wall clock.
     int64_t age_ms;                 // Since it arrived.
     int64_t left_ms;                // When a kept message left, by the wall clock; or 0.
     enum kept_reason kept_reason;   // Why it left.
@@ -58,8 +60,9 @@ struct queue_scan_options {
     uint32_t ordered_max;
     // Unless 0, the scan lists this many of the longest message groups, and gives the oldest message of each.
     uint32_t groups_limit;
-    bool has_ids;      // For queue_scan_ids.
-    bool will_remove;  // A queue has only one such scan at a time.
+    uint32_t batch_bytes;  // 0 stands for QUEUE_SCAN_BATCH_BYTES.
+    bool has_ids;          // For queue_scan_ids.
+    bool will_remove;      // A queue has only one such scan at a time.
     // Returns false for a message that need not be read. May be NULL.
     bool (*wants)(void *ctx, uint64_t id);
     // The same for a kept message, which has to pass both. May be NULL.
@@ -85,7 +88,7 @@ struct queue_scan;
 // One operation runs at a time. Opening fails with RC_BUSY because of `will_remove`.
 struct queue_scan *queue_scan_open(struct queue_service *q, uint64_t group,
                                    const struct queue_scan_options *options);
-// Gives the next messages: at most QUEUE_SCAN_BATCH and about a megabyte. Ends with RC_MORE if others may
+// Gives the next messages: at most QUEUE_SCAN_BATCH and about `batch_bytes`. Ends with RC_MORE if others may
 // follow, with RC_OK at the end, or with the error that reading the log met.
 void queue_scan_read(struct queue_scan *s);
 // Appends the next ids that the queue remembered for deduplication, oldest first, until `to` holds
@@ -105,3 +108,9 @@ uint64_t queue_scan_last(const struct queue_scan *s);      // No message that wa
 uint64_t queue_scan_position(const struct queue_scan *s);  // A new scan continues after this id.
 uint64_t queue_scan_removed(const struct queue_scan *s);   // By all calls of queue_scan_remove.
 uint64_t queue_scan_damaged(const struct queue_scan *s);   // Messages that were left out as unreadable.
+
+// When the scan was opened. The queue's own time never falls, even from one leader to the next.
+struct queue_scan_clock {
+    int64_t queue_ms, wall_ms;
+};
+struct queue_scan_clock queue_scan_clock(const struct queue_scan *s);

@@ -35,7 +35,7 @@ RULES = [
     (r"(PUT|DELETE) policies|\w+ parameters|GET global-parameters", POLICYMAKER),
     (r"(POST|DELETE) queues/quorum", ADMINISTRATOR),
     (r"DELETE connections/username", ADMINISTRATOR),
-    (r"\w+ (exchanges|queues|bindings|connections|channels|consumers|stream/)", ANY),
+    (r"\w+ (exchanges|queues|messages|bindings|connections|channels|consumers|stream/)", ANY),
     (r"", ADMINISTRATOR),
 ]
 SOURCES = "".join(p.read_text() for pattern in ("http/routes_*.c", "protocol/*/http/*.c")
@@ -48,7 +48,8 @@ VALUES = {":vhost": "own", ":component": "policy", ":limit": "max-connections", 
           ":unit": "days", ":port": "1", ":node": "n1@localhost"}
 BODY = {"tags": "", "password": "p", "value": 1, "users": ["absent"], "node": "n1@localhost", "name": "x",
         "strategy": "all", "routing_key": "k", "payload": "", "payload_encoding": "string", "count": 1,
-        "ackmode": "ack_requeue_true", "encoding": "auto", "target": "x", "format": "text", "pattern": "x"}
+        "ackmode": "ack_requeue_true", "encoding": "auto", "target": "x", "format": "text", "pattern": "x",
+        "reference": "x", "offset": 0}
 
 
 @pytest.fixture(scope="module")

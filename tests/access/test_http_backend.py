@@ -223,6 +223,19 @@ def test_the_http_api_shows_only_the_vhosts_that_the_service_allows(nodes, servi
     api.expect(204, "DELETE", "queues/v7/q")
 
 
+def test_a_search_waits_for_the_services_answer_about_each_queue(nodes, service):
+    admin = Api(nodes)
+    for queue in ("sought1", "sought2", "sought3"):
+        admin.put(path("queues", "/", queue), {"durable": True})
+        admin.publish(queue, "needle")
+    service.add("seeker", tags="management", read="[13]$")
+    api, route = Api(nodes, login="seeker:secret"), "messages/%2F?body=needle"
+    pages = [api.get(route)]
+    while pages[-1]["next"]:
+        pages.append(api.get(f"{route}&cursor={pages[-1]['next']}"))
+    assert sorted(m["queue"] for page in pages for m in page["messages"]) == ["sought1", "sought3"]
+
+
 def test_an_import_of_definitions_and_a_request_for_another_node_work_for_a_user_of_the_service(
     nodes, service
 ):

@@ -150,6 +150,10 @@ publish_message < {"exchange": "", "routing_key": "new", "properties": {}, "payl
     "payload_encoding": "string"}
 peek new 1
 browse new
+browse q1 --offset last
+find_messages --body a --queue-pattern ^q.$
+replay q1 --to new --all --dry-run
+replay q1 --to new --all
 list_message_groups new
 sync_queue q2
 cancel_sync_queue q2
@@ -184,6 +188,7 @@ stream_status q1
 restart_stream q1
 list_stream_tracking q1
 ? reset_offset --stream q1 --reference none
+set_offset q1 reader 0
 ? list_stream_group_consumers --stream q1 --reference none
 ? activate_stream_consumer --stream q1 --reference none
 add_super_stream super
@@ -202,7 +207,7 @@ ELSEWHERE = {
     "are sent with the large file": "import_definitions restore_definitions plan_import backup_definitions",
     "do not ask a worker": "help version hash_password completion autocomplete wait log_tail force_boot "
                            "check_port_connectivity log_tail_stream force_standalone_khepri_boot",
-    "are sent for a dry run": "plan_rebalance plan_grow plan_grow_to_count plan_shrink",
+    "are sent for a dry run": "plan_rebalance plan_grow plan_grow_to_count plan_shrink plan_replay",
     "are made of other verbs": "backup restore migrate report",
     "concern the MQTT records of one vhost, in batches": "backup_mqtt backup_mqtt_probe restore_mqtt",
     "concern the messages of one queue": "backup_read restore_probe restore_delete restore_write "

@@ -84,7 +84,7 @@ def test_filters_and_states(cluster, channel):
     (["browse", "bad", "--limit", "0"], "limit must be"),
     (["browse", "bad", "--state", "gone"], "state must be"),
     (["browse", "absent"], "not found"),
-    (["browse", "bad-stream"], "is a stream"),
+    (["delete_messages", "bad-stream", "--all"], "is a stream"),
     (["delete_messages", "bad"], "choose messages"),
     (["delete_messages", "bad", "--state", "unacknowledged"], "ready or delayed"),
     (["move_messages", "bad", "absent", "--all"], "'absent' was not found"),

@@ -1,20 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
-// local_browse_step: the leader's share of browse, delete_messages, move_messages, redrive and
-// unload_messages.
+// The leader's share of the verbs that choose messages (message_job.h), and of unload_messages. Its two verbs
+// do the same, but releases up to 0.5.0 have only local_browse_step.
 //
 // A step works for about a second and answers with the id after which the next one continues, so the leader
 // keeps nothing between steps. It runs on the worker that owns the queue. A batch is read, copied to its
-// targets, and removed as far as the copies were confirmed.
+// targets, and removed as far as the copies were confirmed. Clients are served between two batches.
+#include "node/base/minmax.h"
 #include "node/base/units.h"
+#include "node/base/utf8.h"
+#include "node/config/config.h"
 #include "node/mgmt/messages/load_record.h"
-#include "node/mgmt/messages/message_filter.h"
+#include "node/mgmt/messages/message_job.h"
 #include "node/mgmt/messages/mover.h"
 #include "node/mgmt/messages/properties.h"
 #include "node/mgmt/queues/ask_leader.h"
+#include "node/mgmt/streams/log_scan.h"
 #include <stdlib.h>
 
-enum { WATCHDOG_MS = 6000, SHOWN_BYTES_MAX = 8 << 20, UNLOADED_BYTES_MAX = 1 << 20 };
+enum { WATCHDOG_MS = 6000, UNLOADED_BYTES_MAX = 1 << 20 };
 enum { ORDERED_MAX = 16384 };  // Putting this many messages in the order of their groups takes about 3 ms.
+enum {
+    SEARCH_BATCH_BYTES = 128 << 10,  // A client's request may wait for one batch in each of its turns.
+    REPLAYED_MAX = 16384,            // A step is repeated if its leader dies, and so are its copies.
+};
 #define STEP_NS NS_PER_S
 
 enum phase { OPENING, READING, CONFIRMING, REMOVING, FINISHED };
@@ -28,13 +36,18 @@ struct step {
     struct message_filter filter;
     enum phase phase;
     enum rc rc;  // Of the scan's last operation.
-    bool is_at_end, is_moving, is_unloading;
-    struct queue_scan *scan;
+    enum message_action action;
+    bool is_at_end;
+    struct queue_scan *scan;  // One of these two is open.
+    struct log_scan *log;
     struct mover *mover;
-    json_t *messages;    // NULL unless it browses.
-    struct buf ids;      // To be removed.
-    struct buf records;  // What it has read for unload_messages.
-    uint64_t matched, skipped, shown_bytes;
+    struct convert_buffers scratch;
+    json_t *messages;         // NULL unless it lists them.
+    struct buf ids;           // To be removed, or of the copies that a replay has sent in this batch.
+    struct buf records;       // What it has read for unload_messages.
+    uint64_t tail, began_ms;  // As in struct message_job.
+    uint64_t unconfirmed_id;  // The first message whose copy a replay could not store, or 0.
+    uint64_t searched, matched, replayed, skipped, shown_bytes;
     json_t *answer;
 };
 
@@ -57,26 +70,77 @@ static void send_answer(void *arg)
     post(s, s->worker, free);
 }
 
+static struct span queue_name(const struct step *s)
+{
+    return json_bytes(json_object_get(s->request->request, "queue"));
+}
+
+static uint64_t position_of(const struct step *s)
+{
+    if (s->unconfirmed_id != 0) {
+        return s->unconfirmed_id - 1;
+    }
+    return s->log ? log_scan_status(s->log).position : queue_scan_position(s->scan);
+}
+
+static uint64_t last_of(const struct step *s)
+{
+    return s->log ? log_scan_status(s->log).last : queue_scan_last(s->scan);
+}
+
+static uint64_t removed_count(const struct step *s)
+{
+    return s->log ? 0 : queue_scan_removed(s->scan);
+}
+
+static void put_number(json_t *object, const char *key, uint64_t number)
+{
+    json_object_set_new(object, key, json_integer((json_int_t)number));
+}
+
 static json_t *result_of(struct step *s)
 {
-    const uint64_t position = queue_scan_position(s->scan), last = queue_scan_last(s->scan);
-    return json_pack("{s:i, s:{s:I, s:I, s:I, s:I, s:I, s:b, s:O*, s:o, s:o}}", "exit", EXIT_OK, "object",
-                     "matched", (json_int_t)s->matched, "removed", (json_int_t)queue_scan_removed(s->scan),
-                     "skipped", (json_int_t)s->skipped, "position", (json_int_t)position, "last",
-                     (json_int_t)last, "is_at_end", position >= last, "messages", s->messages, "skip_reason",
-                     json_text(s->mover ? mover_skip_reason(s->mover) : ""), "failure",
-                     json_text(s->mover ? mover_failure(s->mover) : ""));
+    json_t *result =
+        json_pack("{s:b, s:O*, s:o, s:o}", "is_at_end", position_of(s) >= last_of(s), "messages", s->messages,
+                  "skip_reason", json_text(s->mover ? mover_skip_reason(s->mover) : ""), "failure",
+                  json_text(s->mover ? mover_failure(s->mover) : ""));
+    put_number(result, "position", position_of(s));
+    put_number(result, "last", last_of(s));
+    put_number(result, "began", s->began_ms);
+    put_number(result, "searched", s->searched);
+    put_number(result, "matched", s->matched);
+    put_number(result, "removed", removed_count(s));
+    put_number(result, "replayed", s->replayed);
+    put_number(result, "skipped", s->skipped);
+    put_number(result, "shown_bytes", s->shown_bytes);
+    put_number(result, "unreadable",
+               s->log ? log_scan_status(s->log).unreadable : queue_scan_damaged(s->scan));
+    if (s->log) {
+        json_t *extent = json_object();
+        put_number(extent, "first_offset", log_scan_status(s->log).first_offset);
+        put_number(extent, "end_offset", log_scan_status(s->log).end_offset);
+        json_object_set_new(result, "extent", extent);
+    }
+    return json_pack("{s:i, s:o}", "exit", EXIT_OK, "object", result);
 }
 
 static void finish(struct step *s, enum rc rc)
 {
+    if (s->replayed > 0 && s->ids.len == 0) {
+        rc = RC_OK;  // An error would have the step repeated. The next one meets it if it lasts.
+    }
     s->phase = FINISHED;
     s->answer = rc == RC_OK ? result_of(s) : scan_error_answer(rc);
     if (rc == RC_OK && s->records.len > 0) {
         json_attach(s->answer, buf_span(&s->records));
     }
     buf_deinit(&s->records);
-    queue_scan_close(s->scan);
+    if (s->log) {
+        log_scan_close(s->log);
+    } else {
+        queue_scan_close(s->scan);
+    }
+    convert_buffers_deinit(&s->scratch);
     if (s->mover) {
         mover_destroy(s->mover);
     }
@@ -88,65 +152,112 @@ static void finish(struct step *s, enum rc rc)
 
 // ---- messages ----
 
+// For a stream it is the offset.
+static uint64_t shown_id(const struct step *s, uint64_t id)
+{
+    return s->log ? id - 1 : id;
+}
+
+// A text must not turn into base64 because it is cut inside a character.
+static size_t shown_length(const struct step *s, struct span body)
+{
+    const struct span start = utf8_start(body, s->truncate_bytes);
+    const bool is_shorter = start.len < min_u64(body.len, s->truncate_bytes);
+    return is_shorter && start.len > 0 && utf8_is_valid(start) ? start.len : s->truncate_bytes;
+}
+
 static void show(struct step *s, const struct queue_scanned *m)
 {
-    struct convert_buffers buffers = {0};
-    const struct stored_message converted = message_converted(&m->message, &buffers), *stored = &converted;
+    const struct stored_message converted = message_converted(&m->message, &s->scratch), *stored = &converted;
     json_t *object =
-        json_pack("{s:I, s:s, s:o, s:o, s:b, s:I, s:o, s:I}", "id", (json_int_t)m->id, "state",
-                  message_state_name(m->state), "exchange", json_span(stored->exchange), "routing_key",
-                  json_span(stored->routing_keys[0]), "redelivered",
+        json_pack("{s:I, s:s, s:o, s:o, s:b, s:I, s:o, s:I}", "id", (json_int_t)shown_id(s, m->id), "state",
+                  s->log ? "stored" : message_state_name(m->state), "exchange", json_span(stored->exchange),
+                  "routing_key", json_span(stored->routing_keys[0]), "redelivered",
                   m->acquired_count > 0 || message_is_redelivered(stored->annotations), "delivery_count",
                   (json_int_t)m->delivery_count, "properties", properties_to_json(stored->header),
                   "payload_bytes", (json_int_t)stored->body.len);
     if (m->due_ms != 0) {
         json_object_set_new(object, "due", json_integer(m->due_ms));
     }
-    payload_to_json(object, stored->body, s->truncate_bytes, false);
+    json_object_set_new(object, "arrived", json_integer(m->arrived_ms));
+    if (m->state == QUEUE_IS_KEPT) {
+        json_object_set_new(object, "left", json_integer(m->left_ms));
+        json_object_set_new(object, "reason", json_string(kept_reason_name(m->kept_reason)));
+    }
+    if (s->action == MESSAGES_FIND) {
+        json_object_set_new(object, "queue", json_span(queue_name(s)));
+    }
+    payload_to_json(object, stored->body, shown_length(s, stored->body), false);
     s->shown_bytes += shown_message_memory(stored->header, object);
     json_array_append_new(s->messages, object);
-    convert_buffers_deinit(&buffers);
 }
 
 static void add_record(struct step *s, const struct queue_scanned *m)
 {
-    struct convert_buffers buffers = {0};
-    const struct stored_message converted = message_converted(&m->message, &buffers);
+    const struct stored_message converted = message_converted(&m->message, &s->scratch);
     load_record_put(&s->records, &(struct load_record){.sequence = m->id,
                                                        .exchange = converted.exchange,
                                                        .routing_key = converted.routing_keys[0],
                                                        .properties = converted.header,
                                                        .body = converted.body});
-    convert_buffers_deinit(&buffers);
 }
 
 static bool has_enough(const struct step *s)
 {
-    return s->matched - s->skipped >= s->filter.limit || s->shown_bytes >= SHOWN_BYTES_MAX ||
+    if (s->action == MESSAGES_REPLAY && s->matched >= REPLAYED_MAX) {
+        return true;
+    }
+    return s->matched - s->skipped >= s->filter.limit || s->shown_bytes >= MESSAGE_PAGE_BYTES ||
            s->records.len >= UNLOADED_BYTES_MAX;
 }
 
 static bool wants(void *ctx, uint64_t id)
 {
     const struct step *s = ctx;
-    return message_filter_has_id(&s->filter, id);
+    return message_filter_has_id(&s->filter, shown_id(s, id));
+}
+
+// A message that consumers finish while a replay runs must not be replayed. A listing does show it, since it
+// would otherwise be in neither state.
+static bool wants_kept(void *ctx, enum kept_reason reason, int64_t left_ms)
+{
+    const struct step *s = ctx;
+    const struct queue_scan_clock opened = queue_scan_clock(s->scan);
+    const bool is_late = left_ms - opened.wall_ms + opened.queue_ms > (int64_t)s->began_ms;
+    return (s->messages || !is_late) && message_filter_has_kept(&s->filter, reason, left_ms);
 }
 
 static bool on_message(void *ctx, const struct queue_scanned *m)
 {
     struct step *s = ctx;
-    if (!message_filter_matches(&s->filter, &m->message)) {
+    s->searched++;
+    if (!message_filter_matches(&s->filter, m, &s->scratch)) {
         return true;
     }
     s->matched++;
-    if (s->messages) {
+    switch (s->action) {
+    case MESSAGES_BROWSE:
+    case MESSAGES_FIND:
         show(s, m);
-    } else if (s->is_unloading) {
+        break;
+    case MESSAGES_UNLOAD:
         add_record(s, m);
-    } else if (s->mover) {
-        s->skipped += !mover_send(s->mover, m);
-    } else {
+        break;
+    case MESSAGES_DELETE:
         buf_u64(&s->ids, m->id);
+        break;
+    case MESSAGES_MOVE:
+        s->skipped += !mover_send(s->mover, m);
+        break;
+    case MESSAGES_REPLAY:
+        if (mover_replay(s->mover, m)) {
+            buf_u64(&s->ids, m->id);
+        } else {
+            s->skipped++;
+        }
+        break;
+    case MESSAGES_PLAN_REPLAY:
+        break;
     }
     return !has_enough(s);
 }
@@ -155,34 +266,57 @@ static bool on_message(void *ctx, const struct queue_scanned *m)
 
 static void on_scan_done(void *ctx, enum rc rc);
 
+static void open_log(struct step *s, struct queue_service *queues, const struct queue_scan_options *scan)
+{
+    struct log_scan_options options = {.scan = *scan,
+                                       .name = utf8_start(queue_name(s), UINT8_MAX),
+                                       .since_ms = s->filter.since_ms,
+                                       .until_ms = s->filter.until_ms,
+                                       .tail = min_u64(s->tail, MESSAGE_PAGE_MAX),
+                                       .keeps_encoding = s->action == MESSAGES_REPLAY};
+    const uint64_t *offsets = (const uint64_t *)(const void *)s->filter.ids.ptr;
+    if (s->filter.ids.len > 0 && s->tail == 0) {
+        options.scan.after = max_u64(scan->after, offsets[0]);
+        options.scan.last = min_u64(scan->last, offsets[s->filter.ids.len / sizeof(*offsets) - 1] + 1);
+    }
+    s->log = log_scan_open(queues, s->group, &options);
+}
+
 static void open_scan(struct step *s, uint32_t ordered_max)
 {
     struct queue_service *queues = s->config->queues(s->config->ctx, s->worker);
+    const bool removes = s->action == MESSAGES_DELETE || s->action == MESSAGES_MOVE;
+    const struct queue_scan_options options = {
+        .after = s->filter.after,
+        .last = s->last,
+        .states = s->filter.states,
+        .has_group = s->filter.group != NULL,
+        .group = s->filter.fingerprint,
+        .second_group = s->filter.decoded_fingerprint,
+        .keeps_group_order = s->action == MESSAGES_MOVE || s->action == MESSAGES_UNLOAD,
+        .ordered_max = ordered_max,
+        // A batch that changes something waits for a commit, so it is large.
+        .batch_bytes = removes || s->mover ? QUEUE_SCAN_BATCH_BYTES : SEARCH_BATCH_BYTES,
+        .will_remove = removes,
+        .wants = wants,
+        .wants_kept = wants_kept,
+        .each = on_message,
+        .done = on_scan_done,
+        .ctx = s};
     s->phase = OPENING;
-    s->scan =
-        queue_scan_open(queues, s->group,
-                        &(struct queue_scan_options){.after = s->filter.after,
-                                                     .last = s->last,
-                                                     .states = s->filter.states,
-                                                     .has_group = s->filter.group != NULL,
-                                                     .group = s->filter.fingerprint,
-                                                     .second_group = s->filter.decoded_fingerprint,
-                                                     .keeps_group_order = s->is_moving || s->is_unloading,
-                                                     .ordered_max = ordered_max,
-                                                     .will_remove = !s->messages && !s->is_unloading,
-                                                     .wants = wants,
-                                                     .each = on_message,
-                                                     .done = on_scan_done,
-                                                     .ctx = s});
+    if (json_is_true(json_object_get(s->request->request, "is_log")) && !removes) {
+        open_log(s, queues, &options);
+    } else {
+        s->scan = queue_scan_open(queues, s->group, &options);
+    }
 }
 
 static void read_on(struct step *s)
 {
     // Otherwise the next step would read the same messages again.
-    const bool has_advanced =
-        queue_scan_position(s->scan) > s->filter.after || queue_scan_removed(s->scan) > 0;
-    if (s->is_at_end && !has_advanced && s->matched == s->skipped &&
-        s->filter.after < queue_scan_last(s->scan)) {
+    const bool has_advanced = position_of(s) > s->filter.after || removed_count(s) > 0;
+    if (s->scan && s->is_at_end && !has_advanced && s->matched == s->skipped &&
+        s->filter.after < last_of(s)) {
         // The scan was cut short, and all that it gave stays in the queue. It must look further.
         queue_scan_close(s->scan);
         s->is_at_end = false;
@@ -191,15 +325,37 @@ static void read_on(struct step *s)
     } else if (s->is_at_end || has_enough(s) || (has_advanced && now_ns(s) >= s->ends_at_ns) ||
                (s->mover && *mover_failure(s->mover) != '\0')) {
         finish(s, RC_OK);
+    } else if (s->log) {
+        s->phase = READING;
+        log_scan_read(s->log);
     } else {
         s->phase = READING;
         queue_scan_read(s->scan);
     }
 }
 
-static void remove_batch(struct step *s)
+// A replay has one target, so its copies are confirmed in the order in which they were sent.
+static void count_copies(struct step *s)
 {
-    if (s->mover) {
+    struct buf confirmed = {0};
+    mover_take_confirmed(s->mover, &confirmed);
+    struct reader sent = reader_of(buf_span(&s->ids)), stored = reader_of(buf_span(&confirmed));
+    while (reader_left(&sent) > 0 && s->unconfirmed_id == 0) {
+        const uint64_t id = reader_u64(&sent);
+        if (reader_u64(&stored) != id) {
+            s->unconfirmed_id = id;
+        }
+    }
+    s->replayed += confirmed.len / sizeof(uint64_t);
+    s->ids.len = 0;
+    buf_deinit(&confirmed);
+}
+
+static void end_batch(struct step *s)
+{
+    if (s->action == MESSAGES_REPLAY) {
+        count_copies(s);
+    } else if (s->mover) {
         mover_take_confirmed(s->mover, &s->ids);
     }
     const size_t count = s->ids.len / sizeof(uint64_t);
@@ -209,7 +365,23 @@ static void remove_batch(struct step *s)
     }
     s->phase = REMOVING;
     qsort(s->ids.ptr, count, sizeof(uint64_t), message_id_compare);
-    queue_scan_remove(s->scan, (const uint64_t *)(const void *)s->ids.ptr, (uint32_t)count, s->is_moving);
+    queue_scan_remove(s->scan, (const uint64_t *)(const void *)s->ids.ptr, (uint32_t)count,
+                      s->action == MESSAGES_MOVE);
+}
+
+// The first step of a replay only fixes its bounds. If it copied too and were repeated, the new bounds would
+// include its copies.
+static void on_opened(struct step *s)
+{
+    s->ends_at_ns = now_ns(s) + STEP_NS;
+    if (s->scan && s->began_ms == 0) {
+        s->began_ms = (uint64_t)queue_scan_clock(s->scan).queue_ms;
+    }
+    if (s->action == MESSAGES_REPLAY && s->last == UINT64_MAX) {
+        finish(s, RC_OK);
+    } else {
+        read_on(s);
+    }
 }
 
 static void advance(void *arg)
@@ -219,17 +391,18 @@ static void advance(void *arg)
         return;
     }
     if (s->phase == REMOVING && s->rc == RC_FULL) {
-        remove_batch(s);
+        end_batch(s);
     } else if (s->rc != RC_OK && s->rc != RC_MORE) {
         finish(s, s->rc);
     } else if (s->phase == READING) {
         s->is_at_end = s->rc == RC_OK;
         s->phase = CONFIRMING;
         if (!s->mover || mover_is_idle(s->mover)) {
-            remove_batch(s);
+            end_batch(s);
         }
+    } else if (s->phase == OPENING) {
+        on_opened(s);
     } else {
-        s->ends_at_ns = s->phase == OPENING ? now_ns(s) + STEP_NS : s->ends_at_ns;
         s->ids.len = 0;
         read_on(s);
     }
@@ -246,7 +419,7 @@ static void after_confirms(void *arg)
 {
     struct step *s = arg;
     if (s->phase == CONFIRMING && mover_is_idle(s->mover)) {
-        remove_batch(s);
+        end_batch(s);
     }
 }
 
@@ -261,7 +434,7 @@ static void give_up(void *arg)
     struct step *s = arg;
     if (s->phase == CONFIRMING) {
         (void)mover_failure(s->mover);  // Notes the target that is late, which ends the step.
-        remove_batch(s);
+        end_batch(s);
     } else if (s->phase != FINISHED) {
         finish(s, RC_TIMEOUT);
     }
@@ -278,7 +451,10 @@ static void start(void *arg)
 {
     struct step *s = arg;
     struct queue_service *queues = s->config->queues(s->config->ctx, s->worker);
-    if (s->is_moving) {
+    if (s->action == MESSAGES_MOVE || s->action == MESSAGES_REPLAY) {
+        const struct replay replay = {.queue = queue_name(s),
+                                      .now_ms = host_time_ms(s->config->host_of(s->config->ctx, s->worker)),
+                                      .frame_max = s->config->settings->frame_max};
         const json_t *header_user = json_object_get(s->request->request, "header_user");
         s->mover =
             mover_create(&(struct mover_config){.queues = queues,
@@ -288,6 +464,7 @@ static void start(void *arg)
                                                 .target = request_arg(s->request, 2),
                                                 .trusts_headers = request_flag(s->request, "trust-headers"),
                                                 .header_user = json_string_value(header_user),
+                                                .replay = replay,
                                                 .idle = on_mover_idle,
                                                 .ctx = s});
     }
@@ -296,29 +473,33 @@ static void start(void *arg)
 
 static void local_browse_step(struct mgmt_request *r)
 {
-    const bool is_browsing = strcmp(request_arg(r, 0), "browse") == 0;
     struct step s = {.request = r,
                      .config = &r->mgmt->config,
                      .group = strtoull(request_arg(r, 1), NULL, 10),
-                     .last = UINT64_MAX,
-                     .is_unloading = strcmp(request_arg(r, 0), "unload") == 0,
-                     .is_moving = strcmp(request_arg(r, 0), "move") == 0};
-    if (!request_number(r, "last", 0, &s.last) || !request_number(r, "truncate", 0, &s.truncate_bytes) ||
-        !message_filter_init(&s.filter, r, is_browsing ? MESSAGE_STATES_ALL : MESSAGE_STATES_REMOVABLE)) {
+                     .last = UINT64_MAX};
+    if (!message_action_parse(request_arg(r, 0), &s.action) || queue_name(&s).len > 2 * (size_t)UINT8_MAX) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "the action or the queue's name is not valid");
         return;
     }
-    s.messages = is_browsing ? json_array() : NULL;
+    if (!request_number(r, "last", 0, &s.last) || !request_number(r, "truncate", 0, &s.truncate_bytes) ||
+        !request_number(r, "tail", 0, &s.tail) || !request_number(r, "began", 0, &s.began_ms) ||
+        !message_filter_init(&s.filter, r, s.action)) {
+        return;
+    }
+    s.messages = s.action == MESSAGES_BROWSE || s.action == MESSAGES_FIND ? json_array() : NULL;
     s.worker = s.config->worker_of(s.config->ctx, s.group);
     struct step *running = memcpy(mem_alloc(sizeof(s)), &s, sizeof(s));
     mgmt_after(r->mgmt, WATCHDOG_MS, on_watchdog, running, &running->watchdog);
     post(running, s.worker, start);
 }
 
+#define USAGE                                                                                                \
+    "ACTION GROUP [TARGET] " MESSAGE_FILTER_USAGE                                                            \
+    " [--reason REASON] [--last ID] [--tail COUNT] [--now MS] "                                              \
+    "[--began MS] [--truncate BYTES] [--trust-headers]"
+
 static const struct mgmt_op ops[] = {
-    {.name = "local_browse_step",
-     .run = local_browse_step,
-     .usage =
-         "ACTION GROUP [TARGET] " MESSAGE_FILTER_USAGE " [--last ID] [--truncate BYTES] [--trust-headers]",
-     .flags = MGMT_INTERNAL},
+    {.name = "local_browse_step", .run = local_browse_step, .usage = USAGE, .flags = MGMT_INTERNAL},
+    {.name = "local_search_step", .run = local_browse_step, .usage = USAGE, .flags = MGMT_INTERNAL},
 };
 MGMT_SUBJECT(mgmt_browse_step_ops, NULL, ops);

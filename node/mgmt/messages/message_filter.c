@@ -1,21 +1,54 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/message_filter.h"
 #include "node/base/base64.h"
-#include "node/base/feature.h"
 #include "node/base/reply_code.h"
+#include "node/base/steps.h"
+#include "node/base/time_text.h"
 #include "node/broker/policies/level_hold.h"
 #include "node/mgmt/listed_name.h"
 #include "node/mgmt/parse.h"
+#include "node/mgmt/streams/log_scan.h"
 #include "node/queue/group_key.h"
 #include "proto/amqp09/table.h"
 #include <stdlib.h>
 
-enum { DIGITS_MAX = 18 };
+enum { DIGITS_MAX = 18, SEARCHED_BYTES_PER_STEP = 64 };
+enum { ALL = MESSAGE_STATES_ALL, REMOVABLE = MESSAGE_STATES_REMOVABLE, KEPT = MESSAGE_STATES_KEPT };
+#define EVERY_STATE "ready, unacknowledged, delayed, dead_letter or kept"
+
+static const struct action {
+    const char *name;
+    unsigned usual, allowed;  // States.
+    const char *allowed_text;
+} actions[] = {
+    [MESSAGES_BROWSE] = {"browse", ALL, ALL | KEPT, EVERY_STATE},
+    [MESSAGES_FIND] = {"find", ALL | KEPT, ALL | KEPT, EVERY_STATE},
+    [MESSAGES_DELETE] = {"delete", REMOVABLE, REMOVABLE | KEPT, "kept, ready or delayed"},
+    [MESSAGES_MOVE] = {"move", REMOVABLE, REMOVABLE, "ready or delayed"},
+    [MESSAGES_UNLOAD] = {"unload", REMOVABLE, REMOVABLE, "ready or delayed"},
+    [MESSAGES_REPLAY] = {"replay", KEPT, KEPT, "kept"},
+    [MESSAGES_PLAN_REPLAY] = {"plan_replay", KEPT, KEPT, "kept"},
+};
+
+const char *message_action_name(enum message_action action)
+{
+    return actions[action].name;
+}
+
+bool message_action_parse(const char *name, enum message_action *out)
+{
+    for (size_t i = 0; i < sizeof(actions) / sizeof(actions[0]); i++) {
+        if (strcmp(name, actions[i].name) == 0) {
+            *out = (enum message_action)i;
+            return true;
+        }
+    }
+    return false;
+}
 
 const char *message_state_name(enum queue_message_state state)
 {
-    static const char *const names[QUEUE_MESSAGE_STATES] = {"ready", "unacknowledged", "delayed",
-                                                            "dead_letter"};
+    static const char *const names[] = {"ready", "unacknowledged", "delayed", "dead_letter", "kept"};
     return names[state];
 }
 
@@ -25,7 +58,7 @@ int message_id_compare(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-static bool refuse(struct mgmt_request *r, const char *name, const char *expected)
+bool request_refuse_option(struct mgmt_request *r, const char *name, const char *expected)
 {
     mgmt_fail(r, RC_INVALID, EXIT_USAGE, "Error (argument validation): %s must be %s, not '%.200s'", name,
               expected, request_option(r, name, ""));
@@ -44,17 +77,32 @@ bool request_number(struct mgmt_request *r, const char *name, uint64_t least, ui
 {
     const char *text = request_option(r, name, NULL);
     if (text && (!mgmt_parse_number(text, INT64_MAX, value) || *value < least)) {
-        return refuse(r, name, least > 0 ? "a positive whole number" : "a whole number");
+        return request_refuse_option(r, name, least > 0 ? "a positive whole number" : "a whole number");
     }
     return true;
 }
 
-const struct broker_queue *request_readable_queue(struct mgmt_request *r)
+bool request_has_known_parameters(struct mgmt_request *r)
+{
+    static const char *const flags[] = {"brief", "dry-run"};
+    for (size_t i = 0; i < sizeof(flags) / sizeof(flags[0]); i++) {
+        if (!mgmt_has_word("true false", request_option(r, flags[i], "false"))) {
+            return request_refuse_option(r, flags[i], "true or false");
+        }
+    }
+    const char *unknown = request_option(r, "unknown-parameter", NULL);
+    if (unknown) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "'%.200s' is not a parameter of this route", unknown);
+    }
+    return !unknown;
+}
+
+static const struct broker_queue *readable_queue(struct mgmt_request *r, bool takes_stream)
 {
     const struct broker_queue *q = listed_queue(request_vhost(r), request_name(r, 0));
     q = request_require(r, ACCESS_READ, "queue", q ? q->name : request_name(r, 0)) ? request_queue(r) : NULL;
     struct broker_result refusal;
-    if (q && queue_type_traits(q->type)->has_driver) {
+    if (q && queue_type_traits(q->type)->has_driver && !(takes_stream && log_scan_reads(q->type))) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "'%s' is a %s; read it with a consumer", request_arg(r, 0),
                   queue_type_name(q->type));
     } else if (q && broker_queue_refuses(r->mgmt->broker, q, 0, &refusal) &&
@@ -68,13 +116,23 @@ const struct broker_queue *request_readable_queue(struct mgmt_request *r)
     return NULL;
 }
 
-bool request_has_groups(struct mgmt_request *r)
+const struct broker_queue *request_readable_queue(struct mgmt_request *r)
 {
-    if (feature_is_enabled(FEATURE_MESSAGE_GROUPS, broker_level(r->mgmt->broker))) {
+    return readable_queue(r, false);
+}
+
+const struct broker_queue *request_readable_queue_or_stream(struct mgmt_request *r)
+{
+    return readable_queue(r, true);
+}
+
+bool request_has_feature(struct mgmt_request *r, enum feature feature)
+{
+    if (feature_is_enabled(feature, broker_level(r->mgmt->broker))) {
         return true;
     }
     struct buf why = {0};
-    broker_feature_explain(r->mgmt->broker, FEATURE_MESSAGE_GROUPS, &why);
+    broker_feature_explain(r->mgmt->broker, feature, &why);
     mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%.*s", SPAN_TEXT(why));
     buf_deinit(&why);
     return false;
@@ -88,7 +146,7 @@ static bool read_ids(struct message_filter *f, struct mgmt_request *r)
         const char *end = read_number(text, &id);
         if (!end || (*end != ',' && *end != '\0')) {
             buf_deinit(&f->ids);
-            return refuse(r, "ids", "message ids separated by commas");
+            return request_refuse_option(r, "ids", "message ids separated by commas");
         }
         buf_u64(&f->ids, id);
         text = *end == ',' ? end + 1 : NULL;
@@ -99,19 +157,130 @@ static bool read_ids(struct message_filter *f, struct mgmt_request *r)
     return true;
 }
 
-static bool read_state(struct message_filter *f, struct mgmt_request *r)
+// An id names one message, so it also finds one that is kept.
+static bool read_state(struct message_filter *f, struct mgmt_request *r, const struct action *action)
 {
-    const char *name = request_option(r, "state", NULL);
-    for (int state = 0; name && state < QUEUE_MESSAGE_STATES; state++) {
-        if (strcmp(name, message_state_name((enum queue_message_state)state)) == 0 &&
-            f->states >> state & 1) {
-            f->states = 1u << state;
-            return true;
+    const char *name = request_option(r, "state", request_option(r, "reason", NULL) ? "kept" : NULL);
+    if (!name) {
+        f->states = request_option(r, "ids", NULL) ? action->allowed : action->usual;
+        return true;
+    }
+    for (int state = 0; state <= QUEUE_IS_KEPT; state++) {
+        if (strcmp(name, message_state_name((enum queue_message_state)state)) == 0) {
+            f->states = action->allowed & 1u << state;
         }
     }
-    return !name || refuse(r, "state",
-                           f->states >> QUEUE_IS_UNACKED & 1 ? "ready, unacknowledged, delayed or dead_letter"
-                                                             : "ready or delayed");
+    return f->states != 0 || request_refuse_option(r, "state", action->allowed_text);
+}
+
+static bool read_reason(struct message_filter *f, struct mgmt_request *r)
+{
+    const char *name = request_option(r, "reason", NULL);
+    if (name && f->states != KEPT) {
+        return request_refuse_option(r, "state", "kept if a reason is given");
+    }
+    for (int reason = 0; reason < KEPT_REASONS; reason++) {
+        if (!name || strcmp(name, kept_reason_name((enum kept_reason)reason)) == 0) {
+            f->reasons |= 1u << reason;
+        }
+    }
+    return f->reasons != 0 ||
+           request_refuse_option(r, "reason", "acknowledged, rejected, expired, dropped or purged");
+}
+
+// An empty text, as from a variable that is not set, would choose every message.
+static bool read_text(struct mgmt_request *r, const char *name, struct span *out)
+{
+    const char *text = request_option(r, name, NULL);
+    *out = span_str(text ? text : "");
+    return !text || out->len > 0 || request_refuse_option(r, name, "a text of at least one byte");
+}
+
+static bool read_time(struct mgmt_request *r, const char *name, uint64_t now_ms, int64_t *out)
+{
+    const char *text = request_option(r, name, NULL);
+    return !text || time_text_parse(text, (int64_t)now_ms, out) ||
+           request_refuse_option(r, name, "a time such as 2027-01-31T14:30:00Z or an age such as 2h");
+}
+
+static bool read_times(struct message_filter *f, struct mgmt_request *r)
+{
+    f->now_ms = (uint64_t)host_time_ms(r->mgmt->config.host);
+    f->since_ms = INT64_MIN;
+    f->until_ms = INT64_MAX;
+    if (!request_number(r, "now", 0, &f->now_ms) || !read_time(r, "since", f->now_ms, &f->since_ms) ||
+        !read_time(r, "until", f->now_ms, &f->until_ms)) {
+        return false;
+    }
+    return f->since_ms <= f->until_ms || request_refuse_option(r, "since", "no later than until");
+}
+
+// Returns the first of the request's options that is among `names`, or NULL.
+static const char *option_among(json_t *request, const char *names)
+{
+    json_t *options = json_object_get(request, "options");
+    for (void *it = json_object_iter(options); it; it = json_object_iter_next(options, it)) {
+        if (mgmt_has_word(names, json_object_iter_key(it))) {
+            return json_object_iter_key(it);
+        }
+    }
+    return NULL;
+}
+
+bool message_filter_is_new(json_t *request)
+{
+    return option_among(request, "since until body message-id correlation-id reason offset") != NULL;
+}
+
+bool message_filter_is_given(json_t *request)
+{
+    return message_filter_is_new(request) || option_among(request, "header routing-key group ids state");
+}
+
+bool message_filter_is_deliberate(json_t *request)
+{
+    json_t *options = json_object_get(request, "options");
+    if (!span_equal(json_bytes(json_object_get(options, "all")), span_str("true"))) {
+        return message_filter_is_given(request);
+    }
+    const char *state = json_string_value(json_object_get(options, "state"));
+    if (state && strcmp(state, "kept") != 0) {
+        return false;
+    }
+    return !message_filter_is_new(request) && !option_among(request, "header routing-key group ids");
+}
+
+bool request_is_deliberate(struct mgmt_request *r)
+{
+    if (message_filter_is_deliberate(r->request)) {
+        return true;
+    }
+    mgmt_fail(
+        r, RC_INVALID, EXIT_USAGE,
+        "Error (argument validation): choose messages, for example by ids, header or since, or else say all");
+    return false;
+}
+
+bool message_filter_fits(const struct message_filter *f, struct mgmt_request *r, bool is_log)
+{
+    const char *unfit = "offset", *subject = "a queue";
+    if (is_log) {
+        unfit = "state reason group";
+        subject = "a stream";
+    } else if (f->states == KEPT) {
+        unfit = "offset group";
+        subject = "the kept messages of a queue";
+    }
+    const char *name = option_among(r->request, unfit);
+    if (name) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "Error (argument validation): %s does not apply to %s", name,
+                  subject);
+        return false;
+    }
+    if (f->group) {
+        return request_has_feature(r, FEATURE_MESSAGE_GROUPS);
+    }
+    return is_log || f->states != KEPT || request_has_feature(r, FEATURE_KEPT_MESSAGES);
 }
 
 json_t *group_key_json(struct span key)
@@ -136,25 +305,24 @@ static uint64_t decoded_fingerprint(const char *text)
     return fingerprint;
 }
 
-bool message_filter_init(struct message_filter *f, struct mgmt_request *r, unsigned states)
+bool message_filter_init(struct message_filter *f, struct mgmt_request *r, enum message_action action)
 {
     *f = (struct message_filter){.header = request_option(r, "header", NULL),
                                  .routing_key = request_option(r, "routing-key", NULL),
                                  .group = request_option(r, "group", NULL),
-                                 .states = states,
                                  .limit = INT64_MAX};
     const size_t name_len = f->header ? strcspn(f->header, "=") : 1;
     if (name_len == 0 || name_len > UINT8_MAX) {
-        return refuse(r, "header", "NAME or NAME=VALUE, with a name of 1 to 255 bytes");
+        return request_refuse_option(r, "header", "NAME or NAME=VALUE, with a name of 1 to 255 bytes");
     }
     if (f->routing_key && strlen(f->routing_key) > UINT8_MAX) {
-        return refuse(r, "routing-key", "at most 255 bytes");
+        return request_refuse_option(r, "routing-key", "at most 255 bytes");
     }
     f->fingerprint = f->group ? group_key_fingerprint(span_str(f->group)) : 0;
     f->decoded_fingerprint = f->group ? decoded_fingerprint(f->group) : 0;
-    f->is_selective = f->header || f->routing_key || f->group || request_option(r, "ids", NULL) ||
-                      request_option(r, "state", NULL);
-    return read_state(f, r) && request_number(r, "after", 0, &f->after) &&
+    return read_state(f, r, &actions[action]) && read_reason(f, r) && read_times(f, r) &&
+           read_text(r, "body", &f->body) && read_text(r, "message-id", &f->message_id) &&
+           read_text(r, "correlation-id", &f->correlation_id) && request_number(r, "after", 0, &f->after) &&
            request_number(r, "limit", 1, &f->limit) && read_ids(f, r);
 }
 
@@ -205,8 +373,59 @@ static bool has_group_key(const struct message_filter *f, const struct stored_me
     return is_same;
 }
 
-bool message_filter_matches(const struct message_filter *f, const struct stored_message *m)
+// AMQP 1.0 and MQTT have ids that fit no property, and become a header. A uuid is shown as a URN.
+static bool id_is(struct span wanted, struct span property, struct span headers, const char *header)
 {
-    return (!f->routing_key || span_equal(m->routing_keys[0], span_str(f->routing_key))) &&
-           (!f->header || has_header(f->header, m->header)) && (!f->group || has_group_key(f, m));
+    static const char urn[] = "urn:uuid:";
+    if (wanted.len == 0 || span_equal(property, wanted)) {
+        return true;
+    }
+    if (span_starts_with(property, urn)) {
+        return span_equal(span_of(property.ptr + strlen(urn), property.len - strlen(urn)), wanted);
+    }
+    struct table_value value;
+    return property.len == 0 && table_find(headers, header, &value) && value_is(&value, wanted);
+}
+
+static bool has_ids(const struct message_filter *f, struct span header)
+{
+    if (f->message_id.len == 0 && f->correlation_id.len == 0) {
+        return true;
+    }
+    struct content_properties p = {0};
+    message_properties_of(header, &p);
+    return id_is(f->message_id, p.message_id, p.headers, "x-message-id") &&
+           id_is(f->correlation_id, p.correlation_id, p.headers, "x-correlation-id");
+}
+
+// What is stored of an AMQP 1.0 message has its properties too, and may have its body in several sections.
+static bool has_text(struct span text, const struct stored_message *m, struct convert_buffers *scratch)
+{
+    const struct span body = message_converted(m, scratch).body;
+    steps_add(body.len / SEARCHED_BYTES_PER_STEP);
+    return body.len >= text.len && memmem(body.ptr, body.len, text.ptr, text.len);
+}
+
+static bool has_time(const struct message_filter *f, int64_t time_ms)
+{
+    return time_ms >= f->since_ms && time_ms <= f->until_ms;
+}
+
+bool message_filter_has_kept(const struct message_filter *f, enum kept_reason reason, int64_t left_ms)
+{
+    return (f->reasons >> reason & 1) && has_time(f, left_ms);
+}
+
+bool message_filter_matches(const struct message_filter *f, const struct queue_scanned *scanned,
+                            struct convert_buffers *scratch)
+{
+    const struct stored_message *m = &scanned->message;
+    if (scanned->state != QUEUE_IS_KEPT && !has_time(f, scanned->arrived_ms)) {
+        return false;
+    }
+    if (f->routing_key && !span_equal(m->routing_keys[0], span_str(f->routing_key))) {
+        return false;
+    }
+    return has_ids(f, m->header) && (!f->header || has_header(f->header, m->header)) &&
+           (!f->group || has_group_key(f, m)) && (f->body.len == 0 || has_text(f->body, m, scratch));
 }

@@ -2,17 +2,34 @@
 // The options with which an operator chooses messages of a queue (docs/reference/browse-and-redrive.md).
 // A filter borrows from the request. Once it is made, any thread may use it.
 #pragma once
+#include "node/base/feature.h"
 #include "node/mgmt/operation.h"
 #include "node/queue/queue_scan.h"
 
+#define MESSAGE_CONTENT_USAGE                                                                                \
+    "[--since TIME] [--until TIME] [--body TEXT] [--message-id ID] [--correlation-id ID] "                   \
+    "[--header NAME=VALUE] [--routing-key KEY]"
 #define MESSAGE_FILTER_USAGE                                                                                 \
-    "[--header NAME=VALUE] [--routing-key KEY] [--group KEY] [--ids IDS] [--state STATE] [--after ID] "      \
-    "[--limit COUNT]"
+    MESSAGE_CONTENT_USAGE " [--group KEY] [--ids IDS] [--state STATE] [--after ID] [--limit COUNT]"
 
 enum {
     MESSAGE_STATES_ALL = (1 << QUEUE_MESSAGE_STATES) - 1,
     MESSAGE_STATES_REMOVABLE = 1 << QUEUE_IS_READY | 1 << QUEUE_IS_DELAYED,
+    MESSAGE_STATES_KEPT = 1 << QUEUE_IS_KEPT,
 };
+
+// What is done with the chosen messages. Nodes send each other the names.
+enum message_action {
+    MESSAGES_BROWSE,
+    MESSAGES_FIND,
+    MESSAGES_DELETE,
+    MESSAGES_MOVE,
+    MESSAGES_UNLOAD,
+    MESSAGES_REPLAY,
+    MESSAGES_PLAN_REPLAY,
+};
+const char *message_action_name(enum message_action action);
+MUST_USE bool message_action_parse(const char *name, enum message_action *out);
 
 struct message_filter {
     const char *header;            // "NAME=VALUE", or "NAME" for any value. May be NULL.
@@ -22,25 +39,44 @@ struct message_filter {
     uint64_t decoded_fingerprint;  // Of the key that is listed as `group` in base64, or 0.
     struct buf ids;                // Ascending uint64_t; empty for all.
     unsigned states;               // As in struct queue_scan_options.
+    unsigned reasons;              // Bit n is set to get the messages that were kept for reason n.
+    struct span body, message_id, correlation_id;  // Each is empty for any.
+    int64_t since_ms, until_ms;                    // Both are inclusive.
+    uint64_t now_ms;                               // From when ages count. It is the same in all steps.
     uint64_t after, limit;
-    bool is_selective;  // It has a header, a routing key, a group, ids or a state.
 };
 
-// `states` are those that the operation works on. Returns false after answering the request.
-MUST_USE bool message_filter_init(struct message_filter *f, struct mgmt_request *r, unsigned states);
+// The functions that take a request return false or NULL after answering it.
+MUST_USE bool message_filter_init(struct message_filter *f, struct mgmt_request *r,
+                                  enum message_action action);
 void message_filter_deinit(struct message_filter *f);
-bool message_filter_has_id(const struct message_filter *f, uint64_t id);
-bool message_filter_matches(const struct message_filter *f, const struct stored_message *m);
+// Whether the options apply to a stream or to a queue, at the cluster's level.
+MUST_USE bool message_filter_fits(const struct message_filter *f, struct mgmt_request *r, bool is_log);
+MUST_USE bool request_is_deliberate(struct mgmt_request *r);  // As message_filter_is_deliberate.
 
-// The quorum or classic queue that the first argument names, if the caller may read it. NULL: answered.
+// These look only at the options of a request, so warrenctl can use them too.
+bool message_filter_is_given(json_t *request);  // --after and --limit do not count.
+bool message_filter_is_new(json_t *request);    // It has one that releases up to 0.5.0 do not know.
+// Whether it either chooses messages or says --all. "--state kept" may go with that.
+bool message_filter_is_deliberate(json_t *request);
+
+// A message must pass all three, or the first and the last unless it is kept.
+bool message_filter_has_id(const struct message_filter *f, uint64_t id);
+bool message_filter_has_kept(const struct message_filter *f, enum kept_reason reason, int64_t left_ms);
+bool message_filter_matches(const struct message_filter *f, const struct queue_scanned *scanned,
+                            struct convert_buffers *scratch);
+
+// The quorum or classic queue that the first argument names, if the caller may read it.
 const struct broker_queue *request_readable_queue(struct mgmt_request *r);
-// Whether the cluster's level allows message groups. Returns false after answering the request.
-MUST_USE bool request_has_groups(struct mgmt_request *r);
+const struct broker_queue *request_readable_queue_or_stream(struct mgmt_request *r);
+MUST_USE bool request_has_feature(struct mgmt_request *r, enum feature feature);
+// Refuses what an HTTP route has found among its parameters and does not know, and a flag that is no boolean.
+MUST_USE bool request_has_known_parameters(struct mgmt_request *r);
+bool request_refuse_option(struct mgmt_request *r, const char *name, const char *expected);
 
 const char *message_state_name(enum queue_message_state state);
 int message_id_compare(const void *a, const void *b);  // For qsort.
 // Reads an option that is a whole number of at least `least`, and leaves *value alone if it is absent.
-// Returns false after answering the request.
 MUST_USE bool request_number(struct mgmt_request *r, const char *name, uint64_t least, uint64_t *value);
 
 enum { GROUP_KEY_LISTED_MAX = 1024 };  // Of a longer key only the start is listed.

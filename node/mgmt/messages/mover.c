@@ -4,6 +4,7 @@
 #include "node/broker/access/users.h"
 #include "node/broker/routing/exchanges.h"
 #include "node/broker/vhosts.h"
+#include "node/mgmt/listed_name.h"
 #include "node/mgmt/messages/appender.h"
 #include "proto/amqp09/table.h"
 #include <stdio.h>
@@ -25,6 +26,7 @@ struct mover {
     struct map destinations;
     uint32_t waiting;                // Destinations that await an outcome.
     struct buf header, annotations;  // Scratch.
+    struct replay_buffers copy;
     char skip_reason[TEXT_BYTES], failure[TEXT_BYTES];
 };
 
@@ -56,26 +58,37 @@ static void on_idle(void *ctx)
     }
 }
 
-// Returns NULL after noting why the queue cannot take messages.
-static struct destination *destination_of(struct mover *m, struct span name)
+static struct broker_vhost *vhost_of(const struct mover *m)
 {
-    struct broker_vhost *v = broker_vhost_find(m->config.broker, span_str(m->config.vhost));
-    const struct broker_queue *q = v ? broker_queue_find(v, name) : NULL;
-    struct destination *d = q ? map_get(&m->destinations, q->target->group) : NULL;
+    return broker_vhost_find(m->config.broker, span_str(m->config.vhost));
+}
+
+static struct destination *destination_of(struct mover *m, const struct broker_queue *q)
+{
+    struct destination *d = map_get(&m->destinations, q->target->group);
     if (d) {
-        return appender_has_ended(d->appender) ? NULL : d;
-    }
-    const struct escaped_name shown = escape_name(name);
-    if (!q || q->target->group == m->config.source_group) {
-        note(m->skip_reason, &shown, q ? "is the queue that holds the message" : "does not exist");
-        return NULL;
+        return d;
     }
     d = mem_alloc(sizeof(*d));
-    *d = (struct destination){.group = q->target->group, .mover = m, .name = shown};
+    *d = (struct destination){.group = q->target->group, .mover = m, .name = escape_name(q->name)};
     d->appender = appender_open(m->config.queues, q->target);
     appender_on_idle(d->appender, on_idle, d);
     map_put(&m->destinations, d->group, d);
     return d;
+}
+
+// Returns false if the queue has gone, which mover_failure reports.
+static bool append(struct mover *m, const struct broker_queue *q, struct queue_publish *p, uint64_t id)
+{
+    struct destination *d = destination_of(m, q);
+    if (appender_has_ended(d->appender)) {
+        return false;
+    }
+    p->is_retried = true;  // A message that the target refuses stays in the source.
+    m->waiting += !appender_is_waiting(d->appender);
+    appender_message(d->appender, p);
+    buf_u64(&d->ids, id);
+    return true;
 }
 
 // The most recent entry of the x-death array in a table.
@@ -121,7 +134,7 @@ static bool may_claim_origin(const struct mover *m, const struct queue_publish *
         return true;
     }
     struct broker *b = m->config.broker;
-    struct broker_vhost *v = broker_vhost_find(b, span_str(m->config.vhost));
+    struct broker_vhost *v = vhost_of(m);
     const struct broker_caller user = {.name = span_str(m->config.header_user)};
     if (!v || user.name.len == 0 ||
         !broker_allowed(b, user, v, ACCESS_WRITE, SUBJECT_EXCHANGE, p->exchange)) {
@@ -170,14 +183,36 @@ bool mover_send(struct mover *m, const struct queue_scanned *message)
         p.header = buf_span(&m->header);
         p.annotations = p.annotations.len > 0 ? buf_span(&m->annotations) : p.annotations;
     }
-    p.is_retried = true;  // A message that the target refuses stays in the source.
-    struct destination *d = destination_of(m, name);
-    if (d) {
-        m->waiting += !appender_is_waiting(d->appender);
-        appender_message(d->appender, &p);
-        buf_u64(&d->ids, message->id);
+    struct broker_vhost *v = vhost_of(m);
+    const struct broker_queue *q = v ? broker_queue_find(v, name) : NULL;
+    if (!q || q->target->group == m->config.source_group) {
+        const struct escaped_name shown = escape_name(name);
+        note(m->skip_reason, &shown, q ? "is the queue that holds the message" : "does not exist");
+        return false;
     }
-    return d != NULL;
+    return append(m, q, &p, message->id);
+}
+
+bool mover_replay(struct mover *m, const struct queue_scanned *message)
+{
+    struct stored_message copy = message->message;
+    if (!replay_copy(&copy, &m->config.replay, &m->copy)) {
+        snprintf(m->skip_reason, TEXT_BYTES, "the properties of a message are larger than frame_max");
+        return false;
+    }
+    struct queue_publish p = queue_publish_of(&copy);
+    p.is_persistent |= !message->is_transient;
+    p.expiry_ms = replay_ttl_ms(copy.header);
+    const struct span name = m->config.target ? span_str(m->config.target) : m->config.replay.queue;
+    struct broker_vhost *v = vhost_of(m);
+    const struct broker_queue *q = v ? listed_queue(v, name) : NULL;
+    if (q) {
+        append(m, q, &p, message->id);
+    } else {
+        const struct escaped_name shown = escape_name(name);
+        note(m->failure, &shown, "was deleted");
+    }
+    return true;
 }
 
 bool mover_is_idle(const struct mover *m)
@@ -237,5 +272,6 @@ void mover_destroy(struct mover *m)
     map_deinit(&m->destinations);
     buf_deinit(&m->header);
     buf_deinit(&m->annotations);
+    replay_buffers_deinit(&m->copy);
     free(m);
 }

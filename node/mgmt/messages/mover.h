@@ -4,6 +4,7 @@
 // A message keeps its exchange and routing key, so each target has an appender. Thread: one worker.
 #pragma once
 #include "node/broker/queues.h"
+#include "node/message/replay.h"
 #include "node/queue/queue_scan.h"
 
 struct mover_config {
@@ -16,6 +17,7 @@ struct mover_config {
     // Unless it is NULL, such a header counts only if this stored user may publish to the exchange and with
     // the key that it names. The empty name may use only the default exchange.
     const char *header_user;
+    struct replay replay;     // For mover_replay, with which a `target` of NULL is the source.
     void (*idle)(void *ctx);  // Every copy has its outcome. It must not call the mover.
     void *ctx;
 };
@@ -25,6 +27,8 @@ struct mover *mover_create(const struct mover_config *config);
 void mover_destroy(struct mover *m);
 // Returns false if the message has no usable target; mover_skip_reason then has the first such reason.
 bool mover_send(struct mover *m, const struct queue_scanned *message);
+// The same for a marked copy of a message that stays where it is. A missing target is a failure.
+bool mover_replay(struct mover *m, const struct queue_scanned *message);
 bool mover_is_idle(const struct mover *m);
 // Appends the ids (uint64_t) of the messages that were confirmed since the last call, in any order.
 void mover_take_confirmed(struct mover *m, struct buf *ids);

@@ -10,7 +10,7 @@
 #include <stdlib.h>
 
 enum {
-    BATCH_BYTES = 1 << 20,
+    JITTER_MS = 5,
     PASSED_MAX = 16 * QUEUE_SCAN_BATCH,  // Messages that one batch looks at without reading them.
 };
 #define BARRIER_TIMEOUT_NS 3000000000ull
@@ -88,6 +88,10 @@ static void view_contents(struct queue_scan *s)
     }
     s->contents.now_ms = queue_clock_now(r);
     s->contents.wall_ms = host_time_ms(r->service->config.host);
+    // A time that one scan has shown must choose the same message in the next.
+    if (llabs(s->contents.wall_ms - s->contents.now_ms) <= JITTER_MS) {
+        s->contents.wall_ms = s->contents.now_ms;
+    }
 }
 
 static void on_barrier(void *ctx, enum rc rc)
@@ -129,6 +133,7 @@ struct queue_scan *queue_scan_open(struct queue_service *q, uint64_t group,
     struct queue_scan *s = mem_zalloc(sizeof(*s));
     list_init(&s->link);
     s->options = *options;
+    s->options.batch_bytes = options->batch_bytes > 0 ? options->batch_bytes : QUEUE_SCAN_BATCH_BYTES;
     s->position = options->after;
     struct queue_replica *r = map_get(&q->replicas, group);
     if (!r || !queue_replica_serves(r)) {
@@ -194,6 +199,7 @@ static enum rc give(struct queue_scan *s, struct span payload)
     int64_t stamp_ms;
     memcpy(&stamp_ms, payload.ptr + QUEUE_COMMAND_STAMP_AT, sizeof(stamp_ms));
     m.age_ms = s->contents.now_ms > stamp_ms ? s->contents.now_ms - stamp_ms : 0;
+    m.arrived_ms = s->contents.wall_ms - m.age_ms;
     queue_added_apply(s->replica, m.id, &m.message.header, &m.message.body, &s->annotated);
     pass(s);
     return s->options.each(s->options.ctx, &m) ? RC_MORE : RC_OK;
@@ -242,14 +248,14 @@ static void read_cold(struct queue_scan *s)
     struct group *g = s->replica->handle;
     uint32_t end = s->at + 1;
     uint64_t bytes = 0;
-    for (struct entry e; end < s->count && s->indexes[end] > s->indexes[end - 1] && bytes < BATCH_BYTES &&
-                         group_entry(g, s->indexes[end], &e) == RC_COLD;) {
+    for (struct entry e; end < s->count && s->indexes[end] > s->indexes[end - 1] &&
+                         bytes < s->options.batch_bytes && group_entry(g, s->indexes[end], &e) == RC_COLD;) {
         bytes += queue_ref_size(s->pending[end++].ref);
     }
     s->read = (struct glog_read){.group = s->replica->group,
                                  .indexes = &s->indexes[s->at],
                                  .indexes_count = end - s->at,
-                                 .bytes_max = 2 * BATCH_BYTES,
+                                 .bytes_max = 2 * (size_t)s->options.batch_bytes,
                                  .done = on_read,
                                  .owner = s};
     s->is_waiting = true;
@@ -265,7 +271,7 @@ void queue_scan_read(struct queue_scan *s)
         refill(s);
     }
     enum rc rc = RC_MORE;
-    for (size_t bytes = 0; rc == RC_MORE && s->at < s->count && bytes < BATCH_BYTES;) {
+    for (size_t bytes = 0; rc == RC_MORE && s->at < s->count && bytes < s->options.batch_bytes;) {
         struct entry e = {0};
         rc = group_entry(s->replica->handle, s->indexes[s->at], &e);
         if (rc == RC_COLD && bytes == 0) {
@@ -399,4 +405,9 @@ uint64_t queue_scan_removed(const struct queue_scan *s)
 uint64_t queue_scan_damaged(const struct queue_scan *s)
 {
     return s->damaged;
+}
+
+struct queue_scan_clock queue_scan_clock(const struct queue_scan *s)
+{
+    return (struct queue_scan_clock){.queue_ms = s->contents.now_ms, .wall_ms = s->contents.wall_ms};
 }

@@ -3,8 +3,9 @@
 //
 // The command itself is never sent, since a node of an older version would ignore the option and carry it
 // out. The counts come from listings, and from verbs that only plan. If they cannot be had, the dry run still
-// succeeds, with a warning.
+// succeeds, with a warning. Only a bad value for a search or a replay is an error.
 #include "node/mgmt/json.h"
+#include "node/mgmt/messages/message_filter.h"
 #include "node/mgmt/parse.h"
 #include "node/queue/queue_type.h"
 #include "node/tools/ctl/local_verbs.h"
@@ -16,6 +17,7 @@ struct run {
     json_t *counts;   // By what is counted, such as "ready_messages".
     json_t *warning;  // Why there are none, or why the real run would fail. May be NULL.
     json_t *plan;     // Rows as in plan_rows.h, or NULL.
+    json_t *refusal;  // The answer with which the node has refused a value, or NULL.
 };
 
 // Takes `why`. Returns false, so that a count can end with it.
@@ -47,6 +49,10 @@ static json_t *ask_as(struct run *r, const char *verb, json_t *changes)
     json_decref(request);
     if (json_integer_value(json_object_get(answer, "exit")) == EXIT_OK) {
         return answer;
+    }
+    const bool is_search = search_has_new_filter(r->command) || strcmp(r->command->verb, "replay") == 0;
+    if (is_search && json_integer_value(json_object_get(answer, "exit")) == EXIT_USAGE && !r->refusal) {
+        r->refusal = json_incref(answer);
     }
     const char *why =
         json_string_value(json_object_get(answer, json_object_get(answer, "error") ? "error" : "warning"));
@@ -199,10 +205,7 @@ static void count_connections(struct run *r)
 static bool check_choice(struct run *r)
 {
     const struct command *c = r->command;
-    const bool is_selective = command_option(c, "ids") || command_option(c, "header") ||
-                              command_option(c, "routing-key") || command_option(c, "group") ||
-                              command_option(c, "state");
-    return strcmp(c->verb, "redrive") == 0 || is_selective != command_has_flag(c, "all") ||
+    return strcmp(c->verb, "redrive") == 0 || message_filter_is_deliberate(c->request) ||
            give_up(r, json_string("a real run would fail: choose messages, or else say --all"));
 }
 
@@ -236,6 +239,8 @@ static void count_messages(struct run *r)
     if (!check_choice(r) || !check_target(r)) {
         return;
     }
+    const char *states =
+        strcmp(r->command->verb, "delete_messages") == 0 ? "ready delayed kept" : "ready delayed";
     json_int_t count = 0;
     for (json_t *after = NULL;;) {
         json_t *answer = ask_as(r, "browse",
@@ -245,9 +250,14 @@ static void count_messages(struct run *r)
             return;
         }
         json_t *page = json_object_get(answer, "object"), *messages = json_object_get(page, "messages");
+        if (json_object_get(page, "end_offset")) {
+            give_up(r, json_sprintf("a real run would fail: '%s' is a stream", first_arg(r)));
+            json_decref(answer);
+            return;
+        }
         for (size_t i = 0; i < json_array_size(messages) && count < (json_int_t)most; i++) {
             const char *state = json_string_value(json_object_get(json_array_get(messages, i), "state"));
-            count += state && mgmt_has_word("ready delayed", state);
+            count += state && mgmt_has_word(states, state);
         }
         json_t *next = json_object_get(page, "next");
         after = json_is_integer(next) && count < (json_int_t)most
@@ -259,6 +269,16 @@ static void count_messages(struct run *r)
             return;
         }
     }
+}
+
+static void count_replay(struct run *r)
+{
+    json_t *answer = ask_as(r, "plan_replay", json_object());
+    if (answer) {
+        add(r, "messages", json_integer_value(json_field_at(answer, span_str("object.matched"))));
+        r->warning = json_incref(json_object_get(answer, "warning"));
+    }
+    json_decref(answer);
 }
 
 // ---- MQTT ----
@@ -410,6 +430,7 @@ static const struct counter {
     {"delete_messages", "delete", count_messages},
     {"move_messages", "move", count_messages},
     {"redrive", "try to move back", count_messages},
+    {"replay", "replay", count_replay},
     {"clear_retained_messages", "clear", count_retained},
     {"clear_mqtt_sessions", "clear", count_sessions},
     {"grow grow_to_count", "add", count_planned},
@@ -462,6 +483,11 @@ json_t *dry_run(struct target *t)
             counters[i].count(&r);
             action = counters[i].action;
         }
+    }
+    if (r.refusal) {
+        json_decref(r.warning);
+        json_decref(r.counts);
+        return r.refusal;
     }
     struct buf banner = {0};
     mgmt_banner_render(c->op, c->request, target_name(t), &banner);

@@ -357,6 +357,8 @@ json_t *local_verbs_run(struct target *t)
         {"log_tail", log_tail_run},
         {"log_tail_stream", log_tail_stream_run},
         {"consume_event_stream", event_stream_run},
+        {"browse", search_run},
+        {"find_messages", search_run},
         {"report", report_run},
         {"resolve_hostname", resolve_hostname},
         {"list_network_interfaces", list_network_interfaces},

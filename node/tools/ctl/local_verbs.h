@@ -12,6 +12,12 @@ json_t *log_tail_run(struct target *t);         // log_tail.c
 json_t *log_tail_stream_run(struct target *t);  // log_tail.c
 json_t *report_run(struct target *t);           // report.c
 json_t *event_stream_run(struct target *t);     // event_stream.c
+json_t *search_run(struct target *t);           // search.c
+
+// search.c. Whether a node of 0.5.0 would run the command but ignore an option that chooses its messages.
+bool search_has_new_filter(const struct command *c);
+// Gives an error unless the node is known to obey all such options, and otherwise NULL.
+json_t *search_check_node(struct target *t);
 
 // dry_run.c. Gives the answer to a command with --dry-run. It sends the node nothing that changes anything.
 json_t *dry_run(struct target *t);

@@ -225,6 +225,11 @@ static json_t *run_on_node(struct command *c)
     }
     struct target t;
     target_init(&t, c);
+    answer = search_check_node(&t);
+    if (answer) {
+        target_deinit(&t);
+        return answer;
+    }
     if (c->is_dry_run && strcmp(c->verb, "restore") != 0) {  // A restore makes its own report.
         answer = dry_run(&t);
     } else {

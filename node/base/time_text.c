@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/base/time_text.h"
+#include "node/base/decimal.h"
+#include <time.h>
+
+enum { SECOND_MS = 1000, MINUTE_MS = 60 * SECOND_MS, HOUR_MS = 60 * MINUTE_MS, DAY_MS = 24 * HOUR_MS };
+#define YEAR_MS (UINT64_C(365) * DAY_MS)
+#define AGE_MAX_MS (1000 * YEAR_MS)
+#define DIGITS "0123456789"
+
+// The units are those of the configuration and of max-age. Returns 0 for any other.
+static uint64_t unit_ms(struct span name)
+{
+    static const struct {
+        const char *name;
+        uint64_t ms;
+    } units[] = {{"ms", 1},
+                 {"s", SECOND_MS},
+                 {"m", MINUTE_MS},
+                 {"h", HOUR_MS},
+                 {"d", DAY_MS},
+                 {"D", DAY_MS},
+                 {"w", UINT64_C(7) * DAY_MS},
+                 {"M", UINT64_C(30) * DAY_MS},
+                 {"Y", YEAR_MS}};
+    for (size_t i = 0; i < sizeof(units) / sizeof(units[0]); i++) {
+        if (span_equal(name, span_str(units[i].name))) {
+            return units[i].ms;
+        }
+    }
+    return 0;
+}
+
+static bool parse_age(const char *text, uint64_t *ms)
+{
+    *ms = 0;
+    do {
+        const struct span number = span_of(text, strspn(text, DIGITS));
+        const struct span unit = span_of(text + number.len, strcspn(text + number.len, DIGITS));
+        const uint64_t factor = unit_ms(unit);
+        uint64_t count;
+        if (factor == 0 || !decimal_parse(number, (AGE_MAX_MS - *ms) / factor, &count)) {
+            return false;
+        }
+        *ms += count * factor;
+        text += number.len + unit.len;
+    } while (*text != '\0');
+    return true;
+}
+
+// Each of the following moves `*text` behind what it has read.
+static bool take_one_of(const char **text, const char *characters)
+{
+    const bool is_there = **text != '\0' && strchr(characters, **text);
+    *text += is_there;
+    return is_there;
+}
+
+static bool take_number(const char **text, size_t digits, uint64_t max, int *out)
+{
+    uint64_t value;
+    if (strspn(*text, DIGITS) < digits || !decimal_parse(span_of(*text, digits), max, &value)) {
+        return false;
+    }
+    *text += digits;
+    *out = (int)value;
+    return true;
+}
+
+static bool take_date(const char **text, int64_t *ms)
+{
+    int year, month, day;
+    if (!take_number(text, 4, 9999, &year) || !take_one_of(text, "-") || !take_number(text, 2, 12, &month) ||
+        !take_one_of(text, "-") || !take_number(text, 2, 31, &day)) {
+        return false;
+    }
+    struct tm parts = {.tm_year = year - 1900, .tm_mon = month - 1, .tm_mday = day};
+    *ms = (int64_t)timegm(&parts) * SECOND_MS;
+    return parts.tm_mon == month - 1;  // timegm moves a day that does not exist into another month.
+}
+
+static bool take_time_of_day(const char **text, int *ms)
+{
+    int hour, minute, second;
+    if (!take_number(text, 2, 23, &hour) || !take_one_of(text, ":") || !take_number(text, 2, 59, &minute)) {
+        return false;
+    }
+    *ms = hour * HOUR_MS + minute * MINUTE_MS;
+    if (!take_one_of(text, ":")) {
+        return true;
+    }
+    if (!take_number(text, 2, 60, &second)) {
+        return false;
+    }
+    *ms += second * SECOND_MS;
+    if (!take_one_of(text, ".,")) {
+        return true;
+    }
+    const size_t digits = strspn(*text, DIGITS);
+    int weight = SECOND_MS;
+    for (size_t i = 0; i < digits; i++) {
+        weight /= 10;
+        *ms += ((*text)[i] - '0') * weight;
+    }
+    *text += digits;
+    return digits > 0;
+}
+
+static bool take_zone(const char **text, int *ms)
+{
+    if (**text == '\0' || take_one_of(text, "Zz")) {
+        return true;
+    }
+    const int sign = **text == '-' ? -1 : 1;
+    int hours, minutes = 0;
+    if (!take_one_of(text, "+-") || !take_number(text, 2, 23, &hours)) {
+        return false;
+    }
+    const bool has_minutes = take_one_of(text, ":") || **text != '\0';
+    if (has_minutes && !take_number(text, 2, 59, &minutes)) {
+        return false;
+    }
+    *ms = sign * (hours * HOUR_MS + minutes * MINUTE_MS);
+    return true;
+}
+
+bool time_text_parse(const char *text, int64_t now_ms, int64_t *out)
+{
+    uint64_t age_ms;
+    if (parse_age(text, &age_ms)) {
+        *out = now_ms - (int64_t)age_ms;
+        return true;
+    }
+    int64_t date_ms;
+    int time_ms = 0, zone_ms = 0;
+    if (!take_date(&text, &date_ms)) {
+        return false;
+    }
+    if (take_one_of(&text, "Tt ") && !(take_time_of_day(&text, &time_ms) && take_zone(&text, &zone_ms))) {
+        return false;
+    }
+    *out = date_ms + time_ms - zone_ms;
+    return *text == '\0';
+}

@@ -1,0 +1,327 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/mgmt/messages/message_job.h"
+#include "node/base/minmax.h"
+#include "node/base/units.h"
+#include "node/mgmt/internal.h"
+#include "node/mgmt/messages/message_page.h"
+#include "node/mgmt/parse.h"
+#include "node/mgmt/queues/ask_leader.h"
+#include "node/mgmt/streams/log_scan.h"
+#include <stdlib.h>
+
+enum {
+    TRUNCATE_DEFAULT = 4096,
+    TRUNCATE_MAX = 16 << 20,
+    BRIEF_MS = 500,     // A brief request starts no further step after this long.
+    RESERVE_MS = 2000,  // No further step starts this close to the deadline.
+};
+
+static json_int_t number_of(json_t *object, const char *key)
+{
+    return json_integer_value(json_object_get(object, key));
+}
+
+static uint64_t chosen_count(const struct message_job *j)
+{
+    return (uint64_t)(j->matched - j->skipped);
+}
+
+bool message_job_is_full(const struct message_job *j)
+{
+    return chosen_count(j) >= j->filter.limit || j->shown_bytes >= MESSAGE_PAGE_BYTES;
+}
+
+bool message_job_has_run_long(const struct message_job *j)
+{
+    return host_now(j->request->mgmt->config.host) >= j->brief_until_ns ||
+           request_left_ms(j->request) <= RESERVE_MS;
+}
+
+uint64_t message_job_next(const struct message_job *j)
+{
+    return j->is_log && j->after > 0 ? j->after - 1 : j->after;
+}
+
+void message_job_fail(struct message_job *j, const char *prefix, json_t *error)
+{
+    mgmt_fail(j->request, RC_NOT_CONNECTED, (int)number_of(error, "exit"), "%s%s", prefix,
+              json_string_value(json_object_get(error, "error")));
+}
+
+// ---- steps ----
+
+static void step(struct message_job *j);
+
+static void stop(struct message_job *j, const char *why)
+{
+    json_t *error = error_answer(RC_NOT_CONNECTED, EXIT_TEMPFAIL, why);
+    j->done(j, error);
+    json_decref(error);
+}
+
+static void add_result(struct message_job *j, json_t *result)
+{
+    j->searched += number_of(result, "searched");
+    j->matched += number_of(result, "matched");
+    j->removed += number_of(result, "removed");
+    j->replayed += number_of(result, "replayed");
+    j->skipped += number_of(result, "skipped");
+    j->unreadable += number_of(result, "unreadable");
+    j->shown_bytes += number_of(result, "shown_bytes");
+    j->after = (uint64_t)number_of(result, "position");
+    j->last = (uint64_t)number_of(result, "last");
+    j->began_ms = (uint64_t)number_of(result, "began");
+    j->is_at_end = json_is_true(json_object_get(result, "is_at_end"));
+    j->tail = 0;
+    if (j->messages) {
+        json_array_extend(j->messages, json_object_get(result, "messages"));
+    }
+    if (j->messages && j->matched > 0 && !json_object_get(result, "shown_bytes")) {
+        j->shown_bytes = MESSAGE_PAGE_BYTES;  // An older leader does not say how large its page is.
+    }
+    if (!j->extent) {
+        j->extent = json_incref(json_object_get(result, "extent"));
+    }
+    if (json_string_length(j->skip_reason) == 0) {
+        json_decref(j->skip_reason);
+        j->skip_reason = json_incref(json_object_get(result, "skip_reason"));
+    }
+}
+
+// A page that has something is given rather than filled, which could take long and much memory.
+static bool is_page_due(const struct message_job *j)
+{
+    return j->messages && (j->matched > 0 || message_job_has_run_long(j));
+}
+
+static void on_step(void *ctx, json_t *answer)
+{
+    struct message_job *j = ctx;
+    json_t *result = json_object_get(answer, "object"), *failure = json_object_get(result, "failure");
+    if (result) {
+        add_result(j, result);
+    }
+    if (!result) {
+        j->done(j, answer);
+    } else if (json_string_length(failure) > 0) {
+        stop(j, json_string_value(failure));
+    } else if (j->is_at_end || message_job_is_full(j) || is_page_due(j)) {
+        j->done(j, NULL);
+    } else if (request_left_ms(j->request) <= RESERVE_MS) {
+        stop(j, "the time is up");
+    } else {
+        request_progress(j->request, "%lld messages so far, of %lld that were searched",
+                         j->matched - j->skipped, j->searched > j->matched ? j->searched : j->matched);
+        step(j);
+    }
+    json_decref(answer);
+}
+
+static void set_number(json_t *options, const char *name, uint64_t value)
+{
+    json_object_set_new(options, name, json_sprintf("%llu", (unsigned long long)value));
+}
+
+static json_t *step_options(const struct message_job *j)
+{
+    json_t *options = json_object(), *given = json_object_get(j->request->request, "options");
+    const char *usage = MESSAGE_FILTER_USAGE " [--reason REASON] [--vhost NAME] [--trust-headers]";
+    for (struct mgmt_usage_item item; mgmt_usage_next(&usage, &item);) {
+        json_t *value = json_object_getn(given, (const char *)item.name.ptr, item.name.len);
+        if (value) {
+            json_object_setn_new(options, (const char *)item.name.ptr, item.name.len, json_deep_copy(value));
+        }
+    }
+    set_number(options, "after", j->after);
+    set_number(options, "truncate", j->truncate_bytes);
+    set_number(options, "now", j->filter.now_ms);
+    set_number(options, "began", j->began_ms);
+    set_number(options, "tail", j->tail);
+    if (j->last != UINT64_MAX) {
+        set_number(options, "last", j->last);
+    }
+    if (j->filter.limit != INT64_MAX) {
+        set_number(options, "limit", j->filter.limit - chosen_count(j));
+    }
+    return options;
+}
+
+// An older leader ignores an option that it does not know, and takes an unknown action for a deletion. It
+// does refuse an unknown verb.
+static const char *step_verb(const struct message_job *j)
+{
+    const bool is_old_action =
+        j->action == MESSAGES_BROWSE || j->action == MESSAGES_DELETE || j->action == MESSAGES_MOVE;
+    const bool is_known = is_old_action && !j->is_log && !message_filter_is_new(j->request->request);
+    return is_known ? "local_browse_step" : "local_search_step";
+}
+
+static void step(struct message_job *j)
+{
+    struct mgmt_request *r = j->request;
+    if ((j->action == MESSAGES_MOVE || j->action == MESSAGES_REPLAY) && r->mgmt->config.alarms->all != 0) {
+        stop(j, "publishing is blocked by a memory or disk alarm");
+        return;
+    }
+    json_t *request =
+        json_pack("{s:s, s:[s, o, s*], s:o, s:O, s:b}", "verb", step_verb(j), "args",
+                  message_action_name(j->action), json_sprintf("%llu", (unsigned long long)j->target.group),
+                  j->destination, "options", step_options(j), "queue", j->name, "is_log", j->is_log);
+    if (request_flag(r, "trust-headers") && !request_has_access(r, MGMT_ADMINISTRATOR)) {
+        // The leader knows only the permissions that are stored.
+        const struct broker_caller user = request_caller(r);
+        json_object_set_new(request, "header_user", json_span(user.grants ? span_str("") : user.name));
+    }
+    mgmt_ask_leader(r->mgmt, &j->target,
+                    &(struct leader_question){
+                        .request = request, .patience_ms = j->patience_ms, .done = on_step, .ctx = j});
+}
+
+void message_job_run(struct message_job *j, message_job_fn *done)
+{
+    assert(!message_job_is_full(j));
+    j->done = done;
+    step(j);
+}
+
+json_t *message_job_page(const struct message_job *j, json_t *page, json_t *continuation)
+{
+    json_t *answer = message_page_answer(page);
+    if (!json_is_null(json_object_get(page, "next")) && !message_job_is_full(j)) {
+        set_number(continuation, "limit", j->filter.limit - chosen_count(j));
+        json_object_set(answer, "continuation", continuation);
+        json_object_set_new(answer, "shown_bytes", json_integer(j->shown_bytes));
+    }
+    json_decref(continuation);
+    return answer;
+}
+
+// ---- life ----
+
+static bool check_at_most(struct mgmt_request *r, const char *name, uint64_t value, int most)
+{
+    if (value > (uint64_t)most) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "Error (argument validation): %s must be at most %d", name,
+                  most);
+    }
+    return value <= (uint64_t)most;
+}
+
+bool message_job_init(struct message_job *j, struct mgmt_request *r, enum message_action action)
+{
+    *j = (struct message_job){
+        .request = r, .action = action, .truncate_bytes = TRUNCATE_DEFAULT, .brief_until_ns = UINT64_MAX};
+    if (!request_has_known_parameters(r) || !request_number(r, "truncate", 0, &j->truncate_bytes) ||
+        !message_filter_init(&j->filter, r, action)) {
+        return false;
+    }
+    if (action != MESSAGES_BROWSE && action != MESSAGES_FIND) {
+        return true;
+    }
+    if (j->filter.limit == INT64_MAX) {
+        j->filter.limit = MESSAGE_PAGE_DEFAULT;
+    }
+    if (!check_at_most(r, "limit", j->filter.limit, MESSAGE_PAGE_MAX) ||
+        !check_at_most(r, "truncate", j->truncate_bytes, TRUNCATE_MAX)) {
+        message_job_deinit(j);
+        return false;
+    }
+    if (action == MESSAGES_FIND || request_flag(r, "brief")) {
+        j->brief_until_ns = host_now(r->mgmt->config.host) + BRIEF_MS * NS_PER_MS;
+    }
+    j->messages = json_array();
+    return true;
+}
+
+void message_job_deinit(struct message_job *j)
+{
+    message_filter_deinit(&j->filter);
+    json_decref(j->name);
+    json_decref(j->messages);
+    json_decref(j->skip_reason);
+    json_decref(j->extent);
+}
+
+void message_job_aim(struct message_job *j, const struct broker_queue *q)
+{
+    queue_target_copy(&j->target, q->target);
+    json_decref(j->name);
+    j->name = json_span(q->name);
+    j->is_log = log_scan_reads(q->type);
+    j->after = j->began_ms = 0;
+    j->last = UINT64_MAX;
+    j->is_at_end = false;
+}
+
+// With --after, which continues an earlier page, the distance from the end no longer counts.
+static bool read_start(struct message_job *j)
+{
+    struct mgmt_request *r = j->request;
+    const char *text = request_option(r, "offset", "first");
+    uint64_t offset = 0;
+    bool is_valid = strcmp(text, "first") == 0;
+    if (strcmp(text, "last") == 0) {
+        j->tail = j->filter.limit;
+        is_valid = j->messages != NULL;
+    } else if (text[0] == '-') {
+        is_valid = mgmt_parse_number(text + 1, MESSAGE_PAGE_MAX, &j->tail) && j->tail > 0;
+    } else if (!is_valid) {
+        is_valid = mgmt_parse_number(text, INT64_MAX, &offset);
+    }
+    if (!is_valid) {
+        return request_refuse_option(r, "offset",
+                                     j->messages ? "first, last, a whole number, or -1 to -10000"
+                                                 : "first, a whole number, or -1 to -10000");
+    }
+    if (request_option(r, "after", NULL)) {
+        j->after = min_u64(j->filter.after + j->is_log, INT64_MAX);
+        j->tail = 0;
+    }
+    j->after = max_u64(j->after, offset);
+    return request_number(r, "last", 0, &j->last);
+}
+
+struct message_job *message_job_create(struct mgmt_request *r, enum message_action action)
+{
+    struct message_job j;
+    if (!message_job_init(&j, r, action)) {
+        return NULL;
+    }
+    const bool removes = action == MESSAGES_DELETE || action == MESSAGES_MOVE;
+    const struct broker_queue *q = removes ? request_readable_queue(r) : request_readable_queue_or_stream(r);
+    if (q) {
+        message_job_aim(&j, q);
+    }
+    if (!q || !message_filter_fits(&j.filter, r, j.is_log) || !read_start(&j)) {
+        message_job_deinit(&j);
+        return NULL;
+    }
+    return memcpy(mem_alloc(sizeof(j)), &j, sizeof(j));
+}
+
+void message_job_destroy(struct message_job *j)
+{
+    message_job_deinit(j);
+    free(j);
+}
+
+bool message_job_may_copy(struct message_job *j)
+{
+    struct mgmt_request *r = j->request;
+    if (!request_require(r, ACCESS_WRITE, "exchange", span_str("amq.default"))) {
+        return false;
+    }
+    if (!j->destination) {
+        return true;
+    }
+    const struct broker_queue *q = broker_queue_find(request_vhost(r), span_str(j->destination));
+    if (!q) {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "the target queue '%s' was not found", j->destination);
+        return false;
+    }
+    if (q->target->group == j->target.group && (j->action == MESSAGES_MOVE || j->is_log)) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the target is the queue that holds the messages");
+        return false;
+    }
+    return true;
+}

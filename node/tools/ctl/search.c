@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+// browse and find_messages ask for one brief page after another and join them. So a search shows its
+// progress, and it ends when this program does.
+#include "node/mgmt/messages/message_job.h"
+#include "node/mgmt/messages/message_page.h"
+#include "node/mgmt/parse.h"
+#include "node/tools/ctl/local_verbs.h"
+#include <signal.h>
+#include <stdio.h>
+
+static volatile sig_atomic_t is_interrupted;
+
+static void on_interrupt(int number)
+{
+    (void)number;
+    is_interrupted = 1;
+}
+
+static json_int_t number_of(json_t *object, const char *key)
+{
+    return json_integer_value(json_object_get(object, key));
+}
+
+bool search_has_new_filter(const struct command *c)
+{
+    return mgmt_has_word("browse delete_messages move_messages redrive", c->verb) &&
+           message_filter_is_new(c->request);
+}
+
+// The node only checks the permission for find_messages, which came with these options.
+json_t *search_check_node(struct target *t)
+{
+    if (!search_has_new_filter(t->command)) {
+        return NULL;
+    }
+    json_t *request = json_pack("{s:s, s:[], s:{s:s*}, s:b}", "verb", "find_messages", "args", "options",
+                                "vhost", command_option(t->command, "vhost"), "check_permission", true);
+    json_t *answer = target_ask(t, request, command_timeout_ms(t->command));
+    const json_int_t exit_code = number_of(answer, "exit");
+    json_decref(request);
+    if (exit_code != EXIT_OK && exit_code != EXIT_USAGE) {
+        return answer;
+    }
+    json_decref(answer);
+    if (exit_code == EXIT_OK) {
+        return NULL;
+    }
+    return cli_error(EXIT_UNAVAILABLE,
+                     "the node runs an older version of Warren, which cannot choose messages by "
+                     "these options. Nothing was changed.");
+}
+
+static void join_page(json_t *whole, json_t *page)
+{
+    const char *key;
+    json_t *value;
+    json_object_foreach(page, key, value)
+    {
+        if (json_is_array(json_object_get(whole, key))) {
+            json_array_extend(json_object_get(whole, key), value);
+        } else if (mgmt_has_word("searched unreadable", key)) {
+            json_object_set_new(whole, key, json_integer(number_of(whole, key) + json_integer_value(value)));
+        } else {
+            json_object_set(whole, key, value);
+        }
+    }
+}
+
+static void show_progress(struct target *t, json_t *whole)
+{
+    char queues[80] = "", text[200];
+    if (json_object_get(whole, "queues_total")) {
+        snprintf(queues, sizeof(queues), " and %lld of %lld queues", number_of(whole, "queues_done"),
+                 number_of(whole, "queues_total"));
+    }
+    snprintf(text, sizeof(text), "Searched %lld messages%s, and found %zu. Ctrl-C stops.",
+             number_of(whole, "searched"), queues, json_array_size(json_object_get(whole, "messages")));
+    if (!t->command->is_quiet) {
+        target_progress(t, text);
+    }
+}
+
+// Takes the first answer, and gives the one for all pages.
+static json_t *read_on(struct target *t, json_t *answer, uint64_t deadline_ms)
+{
+    json_t *request = t->command->request, *whole = json_object();
+    json_int_t shown_bytes = 0;
+    while (json_object_get(answer, "object")) {
+        json_t *continuation = json_object_get(answer, "continuation");
+        join_page(whole, json_object_get(answer, "object"));
+        shown_bytes += number_of(answer, "shown_bytes");
+        const bool is_done = !continuation || shown_bytes >= MESSAGE_PAGE_BYTES;
+        if (is_done || is_interrupted || client_now_ms() >= deadline_ms) {
+            json_decref(answer);
+            answer = message_page_answer(whole);
+            if (!is_done && is_interrupted) {
+                json_object_set_new(answer, "exit", json_integer(EXIT_TEMPFAIL));
+            }
+            return answer;
+        }
+        show_progress(t, whole);
+        json_object_update(json_object_get(request, "options"), continuation);
+        json_decref(answer);
+        answer = target_ask(t, request, command_timeout_ms(t->command));
+    }
+    json_decref(whole);
+    return answer;
+}
+
+json_t *search_run(struct target *t)
+{
+    // A second interrupt ends the program at once.
+    sigaction(SIGINT,
+              &(struct sigaction){.sa_handler = on_interrupt, .sa_flags = (int)SA_RESETHAND | SA_RESTART},
+              NULL);
+    const uint64_t timeout_ms = command_timeout_ms(t->command), deadline_ms = client_now_ms() + timeout_ms;
+    json_object_set_new(json_object_get(t->command->request, "options"), "brief", json_string("true"));
+    json_t *answer = target_ask(t, t->command->request, timeout_ms);
+    return json_object_get(answer, "continuation") ? read_on(t, answer, deadline_ms) : answer;
+}
