@@ -15,12 +15,14 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/inbox.h"
+#include "node/base/minmax.h"
 #include "node/base/trim.h"
 #include <stdlib.h>
 
 enum {
     FILES_LISTED_PER_MS = 10,  // Spaces the listings of open files, so that they take about 1 % of a core.
     TOTAL_INTERVAL_MS = 2000,  // Between readings of the memory limit.
+    NEAR_INTERVAL_MS = 1000,   // See MONITOR_DISK_NEAR_BYTES.
 };
 
 // A change of limits on its way to the admin thread and back.
@@ -258,6 +260,8 @@ static void look(struct monitor *m, bool is_whole)
     if (is_whole || now >= m->disk_at_ms) {
         look_at_disk(m);
         m->disk_at_ms = now + alarm_disk_interval_ms(m->lacks_inodes ? 0 : m->now.disk_free, m->now.disk_limit);
+        const uint64_t near_ms = alarm_disk_interval_ms(m->now.disk_free, m->now.disk_limit + MONITOR_DISK_NEAR_BYTES);
+        m->disk_at_ms = min_u64(m->disk_at_ms, now + max_u64(near_ms, NEAR_INTERVAL_MS));
     }
     const uint64_t wait = m->disk_at_ms > now ? m->disk_at_ms - now : 0;
     const uint64_t memory_wait = alarm_memory_interval_ms(m->now.memory_used, m->now.memory_limit);

@@ -8,6 +8,9 @@
 #include <stdatomic.h>
 #include <uv.h>
 
+// Within this many bytes of the disk alarm, the disk is looked at every second or more often.
+#define MONITOR_DISK_NEAR_BYTES (INT64_C(2) << 30)
+
 struct monitor;
 
 struct monitor_config {

@@ -85,6 +85,10 @@ static void settings_with_rules(const struct queue *q, struct queue_settings *ou
 {
     vhost_queue_settings(q->vhost, q->pub.type, q->pub.name, q->pub.arguments, out, rules);
     out->is_auto_delete = q->pub.is_auto_delete;
+    if (out->rules && !q->pub.is_durable) {
+        rules->keep_for_ms = rules->keep_max_bytes = 0;
+        out->rules = queue_rules_are_set(rules) ? rules : NULL;
+    }
 }
 
 void queue_settings_of(const struct queue *q, struct queue_settings *out)

@@ -203,6 +203,7 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     map_init_u64(&q->pairs);
     list_init(&q->due_pairs);
     map_init_keyed(&q->replicas);
+    map_init_u64(&q->keeping);
     map_init_u64(&q->restores);
     map_init_u64(&q->nodes);
     map_init_u64(&q->deleted);
@@ -270,6 +271,7 @@ void queue_service_destroy(struct queue_service *q)
     map_deinit(&q->sessions);
     map_deinit(&q->links);
     map_deinit(&q->replicas);
+    map_deinit(&q->keeping);
     map_deinit(&q->restores);
     map_deinit(&q->nodes);
     map_deinit(&q->deleted);

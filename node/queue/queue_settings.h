@@ -69,6 +69,11 @@ static inline bool queue_rules_restrict(const struct queue_rules *rules)
     return rules->rate > 0 || rules->group_by != QUEUE_GROUP_BY_NONE;
 }
 
+static inline bool queue_rules_keep(const struct queue_rules *rules)
+{
+    return rules->keep_for_ms > 0 || rules->keep_max_bytes > 0;
+}
+
 static inline bool queue_rules_are_set(const struct queue_rules *rules)
 {
     bool is_set = queue_rules_restrict(rules);

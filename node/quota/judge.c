@@ -93,6 +93,7 @@ static bool judge_one(struct quota_service *q, struct quota_view *view, uint64_t
         sample.limits[key] = view->quota.has[key] ? (uint64_t)view->quota.limits[key] : QUOTA_UNLIMITED;
         sample.used[key] = t.sum.used[key];
     }
+    quota_kept_judge(q, view, &sample, now);
     const bool was_over = view->state.level != QUOTA_WITHIN;
     quota_state_step(&view->state, &sample, now);
     const bool is_over = view->state.level != QUOTA_WITHIN;

@@ -3,11 +3,14 @@
 #pragma once
 #include "node/base/map_cursor.h"
 #include "node/base/units.h"
+#include "node/queue/queue_kept.h"
 #include "node/quota/quota_state.h"
 #include "node/quota/quotas.h"
 #include <pthread.h>
 
 static const uint64_t QUOTA_ROUND_NS = 250 * NS_PER_MS;  // Use is added up and reported this often.
+// A cut of kept messages has this long to show in the counts before the next is made.
+static const uint64_t QUOTA_CUT_GAP_NS = NS_PER_S;
 
 // The sums over the queues of a vhost that one worker leads. Accesses are relaxed, and a post follows them.
 struct quota_part {
@@ -30,12 +33,16 @@ struct quota_view {
     struct quota_account *account;
     uint32_t verdict;                      // What the level and the reason of `rule` were made from.
     uint64_t deleted[QUOTA_STORAGE_KEYS];  // Dead letters of deleted queues, until the walk has added them.
+    struct kept_cut cut;                   // For the next walk.
+    bool has_kept;                         // The last walk has found kept messages.
 
     // The rest is used on worker 0 only.
     struct quota_state state;
     struct quota_status status;
     uint64_t counted[RATE_UNITS], counted_throttled_ns;  // The meter's totals when the last second ended.
     bool is_throttling_here;
+    struct kept_census *censuses;  // The latest of each worker, or NULL.
+    uint64_t cut_at;               // No cut is made before then.
 
     struct span id;  // The owner in one byte, and then the name. It lies behind this struct, with a NUL.
 };
@@ -46,6 +53,8 @@ struct quota_walk {
     struct map_cursor views, queues;
     struct quota_view *view;  // Whose queues are being added up, or NULL.
     uint64_t used[QUOTA_STORAGE_KEYS], queues_count;
+    struct kept_cut cut;
+    struct kept_census census;
 };
 
 struct quota_worker {
@@ -59,7 +68,19 @@ struct quota_worker {
     uint64_t rates_versions;  // Given out so far.
     uint64_t round_at;        // When the next round begins; UINT64_MAX if this worker has no part in it.
     struct quota_walk walk;
-    bool has_summed;  // Belongs to worker 0: this worker has ended a walk since the last report.
+    bool has_summed;            // Belongs to worker 0: this worker has ended a walk since the last report.
+    _Atomic bool shared_keeps;  // It has a replica that keeps messages. Accesses are relaxed.
+};
+
+// How kept messages give way to this node's alarms. It belongs to worker 0, apart from the last two fields,
+// which belong to the worker that has the survey.
+struct quota_shortage {
+    struct headroom disk, memory;
+    struct kept_margin disk_margin, memory_margin;
+    uint64_t survey_at;       // No survey begins before then. It is UINT64_MAX while one is under way.
+    uint64_t cut_at, log_at;  // Likewise for a cut, and for a line in the log.
+    struct kept_survey survey;
+    uint32_t next_worker;
 };
 
 struct quota_service {
@@ -73,6 +94,7 @@ struct quota_service {
     bool has_reported;  // In this round.
     uint64_t judge_at, judged_at;
     uint64_t second_at;  // When the rates were last counted.
+    struct quota_shortage shortage;
 
     struct quota_worker workers[];
 };
@@ -105,10 +127,25 @@ struct quota_use quota_own_use(const struct quota_service *q, const struct quota
 void quota_reported_each(const struct quota_service *q, const struct quota_view *view,
                          void (*each)(void *ctx, const struct quota_use *use), void *ctx);
 void quota_report_send(struct quota_service *q);
+// Adds what the other nodes have reported as kept in this vhost.
+void quota_reported_kept(const struct quota_service *q, const struct quota_view *view,
+                         struct kept_census *to);
+// Asks the other nodes to cut the queues that have a replica here.
+void quota_report_send_cut(struct quota_service *q, struct kept_cut cut);
 void quota_report_received(void *worker, uint32_t node, uint64_t incarnation, uint64_t number,
                            struct span payload);
 // Forgets the reports of nodes that are down or have long been silent, and all if there is no quota.
 void quota_reports_expire(struct quota_service *q);
+
+// kept_quota.c. The first ends a worker's walk over a vhost, and the others run on worker 0.
+void quota_kept_post(struct quota_worker *w, struct quota_view *view, const struct kept_census *census);
+// Returns false if the queues that this node leads keep nothing.
+bool quota_kept_own(const struct quota_service *q, const struct quota_view *view, struct kept_census *out);
+void quota_kept_judge(struct quota_service *q, struct quota_view *view, const struct quota_sample *sample,
+                      uint64_t now);
+
+// kept_shortage.c, on worker 0: that node has asked for a cut.
+void quota_shortage_cut(struct quota_service *q, uint32_t node_id, struct kept_cut cut);
 
 // judge.c, on worker 0
 void quota_judge_soon(struct quota_service *q);

@@ -62,6 +62,10 @@ static bool has_rounds(const struct quota_worker *w)
 void quota_service_turn(struct quota_service *q, uint32_t worker)
 {
     struct quota_worker *w = &q->workers[worker];
+    const bool keeps = queue_service_keeps(w->config->queues);
+    if (keeps != atomic_load_explicit(&w->shared_keeps, memory_order_relaxed)) {
+        atomic_store_explicit(&w->shared_keeps, keeps, memory_order_relaxed);
+    }
     if (w->quotas_version != broker_quotas_version(w->config->broker)) {
         quota_views_follow_broker(w);
         if (worker == 0) {

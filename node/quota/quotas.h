@@ -2,6 +2,7 @@
 // Applies the quotas of vhosts and users on one node (docs/reference/quotas.md): adds up what each vhost
 // stores, decides which are over their quota, and gives every worker's sessions their rules.
 #pragma once
+#include "node/quota/kept_margin.h"
 #include "node/session/admission.h"
 
 struct quota_service;  // One for the node.
@@ -25,6 +26,10 @@ void quota_service_turn(struct quota_service *q, uint32_t worker);
 uint64_t quota_service_next(const struct quota_service *q, uint32_t worker);
 
 // ---- Worker 0 ----
+
+// How far the node is from its alarms, so that kept messages give way in time. Call it at least every second.
+void quota_service_set_headroom(struct quota_service *q, struct headroom disk, struct headroom memory,
+                                uint64_t now_ns);
 
 struct quota_status {
     enum quota_level level;

@@ -120,6 +120,7 @@ static void follow_quota(void *worker, const struct broker_quota *quota)
         view = view_create(w, quota);
     }
     view->quota = *quota;
+    view->cut.share = 0;  // It may have been made for lower limits.
     view->quota.name = (const char *)view->id.ptr + 1;
     view->rule.rejects = quota->overflow == QUOTA_OVERFLOW_REJECT;
     const uint64_t rates_version = view->rule.rates_version;
@@ -140,6 +141,7 @@ static void view_free(struct quota_worker *w, struct quota_view *view)
     assert(view->rule.waits.count == 0);
     quota_walk_forget(w, view);
     account_release(w->service, view->id, view->account);
+    free(view->censuses);
     free(view);
 }
 

@@ -25,6 +25,9 @@ static bool begin_next_vhost(struct quota_worker *w)
     if (v) {
         walk->view = view;
         walk->queues_count = 0;
+        walk->cut = view->cut;
+        view->cut.share = 0;
+        walk->census = (struct kept_census){.at_ms = queue_kept_time_ms(w->config->queues)};
         memcpy(walk->used, view->deleted, sizeof(walk->used));
         broker_queue_cursor_open(v, &walk->queues);
     }
@@ -40,6 +43,7 @@ static void end_vhost(struct quota_worker *w)
         atomic_store_explicit(&part->shared_used[key], walk->used[key], memory_order_relaxed);
     }
     atomic_store_explicit(&part->shared_queues, walk->queues_count, memory_order_relaxed);
+    quota_kept_post(w, walk->view, &walk->census);
     walk->view = NULL;
 }
 
@@ -50,6 +54,7 @@ static bool step(void *worker)
     if (!walk->view) {
         return begin_next_vhost(w);
     }
+    const bool keeps = queue_service_keeps(w->config->queues);
     for (uint32_t i = 0; i < QUEUES_PER_STEP; i++) {
         const struct broker_queue *q = map_cursor_next(&walk->queues);
         if (!q) {
@@ -62,6 +67,10 @@ static bool step(void *worker)
             walk->used[QUOTA_MAX_BYTES] += use.bytes;
             walk->used[QUOTA_MAX_MESSAGES] += use.messages;
             walk->queues_count++;
+            if (keeps) {
+                queue_kept_cut(w->config->queues, q->target->group, walk->cut);
+                queue_kept_count(w->config->queues, q->target->group, &walk->census);
+            }
         }
     }
     return true;

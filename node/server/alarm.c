@@ -4,7 +4,9 @@
 #include "consensus/store/usage.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/base/retry.h"
+#include "node/quota/quotas.h"
 #include "node/server/node.h"
 #include <stdlib.h>
 
@@ -168,6 +170,28 @@ static uint64_t others_turn(struct node *n, uint64_t now)
     return s.next;
 }
 
+// No sum of a few such sizes overflows.
+static int64_t capped(uint64_t bytes)
+{
+    return (int64_t)min_u64(bytes, INT64_MAX / 8);
+}
+
+static void tell_headroom(struct node *n, uint64_t now)
+{
+    const struct monitor_view *v = monitor_view(n->monitor);
+    const uint64_t disk_limit = v->limits.is_disk_unwatched ? 0 : v->disk_limit;
+    struct headroom disk = {.bytes = capped(v->disk_free) - capped(disk_limit), .margin = MONITOR_DISK_NEAR_BYTES};
+    if (n->is_short && disk.bytes >= 0) {
+        disk.bytes = -1;
+    }
+    struct headroom memory = {.bytes = capped(v->memory_limit) - capped(v->memory_used),
+                              .margin = capped(v->memory_limit) / 10};
+    if (v->memory_limit == 0) {
+        memory.bytes = 0;  // That is how operators stop all publishers, and nothing is short.
+    }
+    quota_service_set_headroom(n->quota_service, disk, memory, now);
+}
+
 uint64_t alarm_turn(struct node *n, uint64_t now)
 {
     const uint64_t watermark = monitor_view(n->monitor)->memory_limit;
@@ -176,5 +200,6 @@ uint64_t alarm_turn(struct node *n, uint64_t now)
     }
     descriptors_turn(&n->descriptors, n->cluster.peers, now);  // The monitor causes a turn every second.
     const uint64_t room = room_turn(n, now), others = others_turn(n, now);
+    tell_headroom(n, now);
     return room < others ? room : others;
 }

@@ -5,6 +5,7 @@
 // unless it was transient and its node has restarted since it was published.
 #include "tests/sim/sim_classic.h"
 #include "node/base/mem.h"
+#include "tests/sim/sim_kept.h"
 #include <stdlib.h>
 
 enum { GROUP_FIRST = 5000, GROUPS_PER_START = CLASSIC_QUEUES_MAX };
@@ -130,6 +131,7 @@ void classic_add_replica(struct classic_queue *q, struct sim_node *n, uint64_t r
                                                    .is_classic = true,
                                                    .syncs_at_interval = q->syncs_at_interval}};
     spec.target.engine = engine;
+    spec.settings.rules = q->is_durable ? sim_kept_rules(n->sim, (uint32_t)q->group) : NULL;
     const enum rc rc = queue_replica_add(n->app, &spec);
     if (rc != RC_OK) {
         sim_violation(n->sim, "classic queue %llu: not added: %s", (unsigned long long)q->group, rc_text(rc));
@@ -190,12 +192,29 @@ static void change_mood(struct sim *s, void *arg, uint64_t number)
     }
 }
 
+static void check_kept(struct sim *s, void *arg, uint64_t number)
+{
+    const struct classic_queue *q = arg;
+    for (struct sim_node *n = s->nodes; n < s->nodes + s->nodes_count && q->leader->is_up; n++) {
+        if (n->is_up) {
+            sim_kept_compare(n, n->app, q->leader->app, q->group);
+        }
+    }
+    if (q->leader->is_up && !s->is_calm && sim_chance(s, 4)) {
+        sim_kept_shed(q->leader, q->leader->app, q->group);
+    }
+    sim_at(s, 50 * SIM_MS, check_kept, arg, number);
+}
+
 static void start(struct sim *s)
 {
     struct classic_world *w = classic_world(s);
     sim_list_app.start(s);
     for (uint32_t i = 0; i < w->queues_count; i++) {
         change_mood(s, &w->queues[i], 0);
+        if (sim_kept_rules(s, i)) {
+            check_kept(s, &w->queues[i], 0);
+        }
         if (w->queues[i].changes) {
             classic_changes_start(s, &w->queues[i]);
         }

@@ -7,6 +7,7 @@
 // one state on all replicas.
 #include "node/queue/fifo/queue_fsm_account.h"
 #include "tests/sim/sim_apps.h"
+#include "tests/sim/sim_kept.h"
 #include "tests/sim/sim_queue.h"
 #include <assert.h>
 #include <stdlib.h>
@@ -60,6 +61,7 @@ static uint64_t digest(const struct sim_observer *o, uint64_t *index)
     struct queue_fsm *f = queue_replica_machine(r);
     queue_fsm_check(f);
     assert(queue_account_is_balanced(f));
+    sim_kept_check(o->node, r->service, r->group);
     return queue_fsm_digest(f);
 }
 
@@ -142,6 +144,7 @@ void sim_queue_start(struct sim *s)
             x->books[i] = mem_zalloc(sizeof(*x->books[i]));
             x->books[i]->slot = i;
             draw_settings(s, &x->books[i]->settings);
+            x->books[i]->settings.rules = sim_kept_rules(s, i);
             sim_delay_draw(s, x->books[i]);
             x->books[i]->has_credit = sim_chance(s, 3);
         }

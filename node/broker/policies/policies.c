@@ -575,6 +575,8 @@ bool broker_policy_check(const struct broker_policy *p, struct buf *why)
            policy_check_engine_reach(targets_named(p->apply_to), p->definition, why) &&
            policy_rate_check_definition(targets_named(p->apply_to), p->definition, why) &&
            policy_check_groups_reach(targets_named(p->apply_to), p->definition, why) &&
+           policy_check_queues_reach(POLICY_KEEP_FOR, targets_named(p->apply_to), p->definition, why) &&
+           policy_check_queues_reach(POLICY_KEEP_MAX_BYTES, targets_named(p->apply_to), p->definition, why) &&
            policy_check_sync_reach(targets_named(p->apply_to), p->definition, why);
 }
 

@@ -20,6 +20,7 @@ struct purge {
     struct queue_session *session;
     struct mgmt_timer timer;
     struct retry retry;
+    bool keeps;  // The queue keeps what is purged.
 };
 
 static void end_purge(struct purge *p)
@@ -33,9 +34,11 @@ static void on_purged(void *ctx, struct queue_session *s, uint64_t token, uint64
 {
     (void)s;
     (void)token;
-    (void)count;
     struct purge *p = ctx;
-    mgmt_ok(p->request, NULL);
+    static const char kept[] = "The purged messages are kept, within the limits of the queue's policy. "
+                               "'replay --reason purged' brings them back, and "
+                               "'delete_messages --reason purged' removes them for good.";
+    mgmt_ok(p->request, p->keeps && count > 0 ? kept : NULL);
     end_purge(p);
 }
 
@@ -69,6 +72,9 @@ static void on_leader(void *ctx, enum rc rc, const struct queue_info *info)
     } else if (rc != RC_OK || !queue_has_majority_up(r->mgmt, q) || request_left_ms(r) == 0) {
         mgmt_after(r->mgmt, retry_pause_ms(&p->retry, RETRY_SOON), await_leader, p, &p->timer);
     } else {
+        struct queue_rules rules;
+        broker_queue_rules(q, &rules);
+        p->keeps = queue_rules_keep(&rules);
         p->session = queue_session_open(r->mgmt->queues, q->target, &callbacks, p);
         queue_session_purge(p->session, 1);
         mgmt_after(r->mgmt, request_left_ms(r), on_purge_timeout, p, &p->timer);

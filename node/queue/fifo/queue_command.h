@@ -47,6 +47,8 @@ enum queue_command_kind {
     QUEUE_COMMAND_PAUSE = 61,  // CLUSTER_LEVEL_FIFTH. u64: for how many ms, or one of the values in queue_pause.h.
     // CLUSTER_LEVEL_SIXTH. A session's control command: u32 consumer, and deferral tokens, each with a u16 length.
     QUEUE_COMMAND_CLAIM = 62,
+    // FEATURE_KEPT_MESSAGES. The oldest kept messages go, until u64 messages or u64 bytes have gone.
+    QUEUE_COMMAND_SHED = 63,
 };
 
 // Whether a queue is replicated from some entry of its log on (leader/queue_engine_switch.c). The values are stored.
@@ -190,6 +192,9 @@ struct queue_command {
         int64_t clock_offset_ms;
         uint64_t damaged_index;
         uint64_t pause_ms;
+        struct {
+            uint64_t count, bytes;
+        } shed;
         struct {
             uint32_t lost, cycles;
             struct span indexes;  // Whole u64, not aligned, in the order of the dead letters.

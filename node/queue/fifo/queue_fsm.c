@@ -10,6 +10,7 @@
 #include "node/base/feature.h"
 #include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_account.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
@@ -82,10 +83,12 @@ void queue_fsm_init(struct queue_fsm *f, const struct queue_settings *settings)
     queue_settings_copy(&f->settings, settings);
     queue_ready_init(&f->ready);
     ready_form_configure(f, 0, false);
+    queue_keep_configure(f);
 }
 
 void queue_fsm_deinit(struct queue_fsm *f)
 {
+    queue_keep_release(f);
     if (ready_form(f)->release) {
         ready_form(f)->release(f);
     }
@@ -303,6 +306,7 @@ static void apply_configure(struct queue_fsm *f, uint64_t index, const struct qu
     queue_settings_release(&f->settings);
     queue_settings_copy(&f->settings, s);
     ready_form_configure(f, index, had_groups);
+    queue_keep_configure(f);
     queue_dedup_forget(f);
     if (!f->busy || is_same_rule) {
         return;  // Who is active, or is to take over, stays.
@@ -353,6 +357,9 @@ static void apply_leader_command(struct queue_fsm *f, uint64_t index, const stru
         return;
     case QUEUE_COMMAND_FORGET:
         queue_repeat_forget(f, c);
+        return;
+    case QUEUE_COMMAND_SHED:
+        queue_keep_shed(f, (struct queue_load){.count = c->shed.count, .bytes = c->shed.bytes});
         return;
     case QUEUE_COMMAND_PAUSE:
         queue_pace_pause(f, c->pause_ms);
@@ -418,7 +425,11 @@ void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, s
         f->ignored++;
         return;
     }
+    const uint64_t stored = f->stored;
     queue_fsm_apply_command(f, index, &c, fx);
+    if (queue_fsm_kept(f)) {
+        queue_keep_end_command(f, index, payload.len, c.fixed.kind == QUEUE_COMMAND_ENQUEUE && f->stored > stored);
+    }
 }
 
 // ---- invariant -----------------------------------------------------------------------------------------------------
@@ -484,4 +495,5 @@ void queue_fsm_check(const struct queue_fsm *f)
     assert(bytes == f->unacked_bytes);
     assert(!f->has_more || f->ready_count > 0 || queue_deferrals_count(f).claimed > 0);
     queue_deferrals_check(f);
+    queue_keep_check(f);
 }

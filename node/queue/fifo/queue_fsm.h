@@ -166,6 +166,7 @@ struct queue_extra {
     int64_t clock_offset_ms;           // From the last tick.
     struct queue_unsynced unsynced;
     struct queue_added added;
+    struct queue_kept *kept;  // NULL unless it keeps the messages that have left (queue_fsm_keep.h).
     struct queue_pace *pace;  // NULL unless it is paused or its rate has left a trace (queue_fsm_pace.h).
     struct queue_groups *groups;  // NULL while the queue has no message groups.
     const struct queue_modification *modification;  // Not state: that of the settle which is being applied, or NULL.
@@ -267,7 +268,7 @@ const struct queue_settings *queue_fsm_dead_settings(const struct queue_fsm *f, 
 // Removes the letters of the window that have these indexes (u64, in the window's order). Returns how many it found.
 // Apart from apply, only the leader of a queue that has been deleted calls this.
 uint32_t queue_fsm_remove_dead(struct queue_fsm *f, struct span indexes);
-uint64_t queue_fsm_live_count(const struct queue_fsm *f);  // The messages whose log entries are still needed.
+uint64_t queue_fsm_live_count(const struct queue_fsm *f);  // The messages in the queue, whatever their state.
 uint64_t queue_fsm_persistent_count(const struct queue_fsm *f);  // Those of them that are not transient.
 bool queue_fsm_has_waiting_consumer(const struct queue_fsm *f);  // As in struct queue_info.
 bool queue_fsm_has_consumers(const struct queue_fsm *f);  // That are not cancelled.
@@ -291,6 +292,7 @@ struct queue_snapshot *queue_fsm_freeze(struct queue_fsm *f);                  /
 bool queue_snapshot_chunk(struct queue_snapshot *s, struct buf *to);           // Any one thread.
 void queue_snapshot_live(struct queue_snapshot *s, struct buf *out);           // Worker: struct live_range, ascending.
 void queue_snapshot_pin(struct queue_snapshot *s, uint64_t index);             // Worker: one more live entry.
+void queue_snapshot_pin_range(struct queue_snapshot *s, uint64_t first, uint64_t last);
 void queue_snapshot_free(struct queue_snapshot *s);                            // Worker.
 uint64_t queue_fsm_size_estimate(const struct queue_fsm *f);
 struct queue_restore {

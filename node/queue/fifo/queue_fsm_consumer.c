@@ -9,6 +9,7 @@
 // Order matters and is state: classes, waiting lists and the lists of attachment are all in the snapshot.
 #include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_account.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
@@ -354,6 +355,7 @@ static void settle_one(struct queue_fsm *f, struct queue_unsettled *u, enum queu
     f->unacked_bytes -= queue_fsm_size(f, u->ref);
     if (how == QUEUE_ACK) {
         queue_account_count_acknowledged(f);
+        queue_keep(f, u->ref, KEPT_ACKNOWLEDGED);
         queue_fsm_drop(f, u->ref);
     } else {
         const struct queue_returned m = {.ref = u->ref, .acquired = u->acquired, .failed = u->failed, .terms = u->terms};

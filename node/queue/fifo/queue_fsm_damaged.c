@@ -3,6 +3,7 @@
 //
 // A damaged publish is applied like a sound one, because later commands name messages by their place in the
 // queue. The leader finds the damage when it reads the message, and then proposes QUEUE_COMMAND_DAMAGED.
+#include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 
 bool queue_fsm_takes_damaged(const struct queue_fsm *f, struct span payload, int64_t latest_ms)
@@ -53,7 +54,9 @@ static bool take_unsettled(struct queue_fsm *f, uint64_t index, struct queue_eff
 void queue_fsm_drop_damaged(struct queue_fsm *f, uint64_t index, struct queue_effects *fx)
 {
     const uint64_t before = queue_fsm_live_count(f);
-    if (!take_unsettled(f, index, fx)) {
+    if (take_unsettled(f, index, fx)) {
+        queue_keep_forget(f, span_of(&index, sizeof(index)), true);
+    } else {
         const struct queue_command removal = {.remove = {.indexes = span_of(&index, sizeof(index))}};
         queue_fsm_remove(f, &removal, NULL);
     }

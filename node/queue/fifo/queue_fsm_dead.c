@@ -9,6 +9,7 @@
 // former settings tells which letter has which.
 #include "node/base/feature.h"
 #include "node/queue/fifo/queue_fsm_account.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
 
@@ -44,6 +45,7 @@ void queue_fsm_die(struct queue_fsm *f, queue_ref ref, struct queue_death death)
     assert(death.reason < MESSAGE_DEATH_REASONS);
     if (f->settings.dead_lettering == QUEUE_DEAD_LETTER_NONE) {
         queue_fsm_count_drops(f, (enum queue_drop)death.reason, 1);
+        queue_keep_dead(f, ref, death);
         queue_fsm_drop(f, ref);
         return;
     }
@@ -185,6 +187,7 @@ uint32_t queue_fsm_remove_dead(struct queue_fsm *f, struct span indexes)
         for (uint32_t i = next; i < extra->window_count; i++) {
             if (queue_ref_index(extra->window[i].ref) == index) {
                 leave_former(extra, i - removed++);
+                queue_keep_dead(f, extra->window[i].ref, extra->window[i].death);
                 drop_letter(f, &extra->window[i]);
                 next = i + 1;
                 break;
@@ -209,6 +212,7 @@ static uint64_t drop_oldest(struct queue_fsm *f, uint64_t most)
     while (dropped < most && queue_fsm_dead_count(f) > 0) {
         for (uint32_t i = 0; i < f->extra->window_count && dropped < most; i++, dropped++) {
             leave_former(f->extra, 0);
+            queue_keep_dead(f, f->extra->window[i].ref, f->extra->window[i].death);
             drop_letter(f, &f->extra->window[i]);
         }
         refill_window(f->extra);

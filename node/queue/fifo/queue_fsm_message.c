@@ -10,6 +10,7 @@
 #include "node/base/minmax.h"
 #include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_account.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_view.h"
 #include "node/queue/fifo/queue_word.h"
@@ -491,6 +492,7 @@ void queue_fsm_purge_lists(struct queue_fsm *f, bool forgets_each)
 
 uint64_t queue_fsm_purge(struct queue_fsm *f, const struct queue_command *c)
 {
+    queue_keep_purged(f);
     uint64_t count = f->ready_count + queue_dead_purge(f, c) + queue_fsm_unschedule(f, NULL, NULL);
     if (f->extra) {
         queue_deferrals_clear(f);
@@ -554,6 +556,7 @@ void queue_fsm_restart(struct queue_fsm *f)
     if (f->transient_count > 0) {
         queue_fsm_count_drops(f, QUEUE_DROP_TRANSIENT, f->transient_count);
         drop_transient(f);
+        queue_keep_forget_unknown(f);
     }
     queue_dedup_drop_transient(f);
     assert(f->transient_count == 0);

@@ -2,7 +2,9 @@
 // QUEUE_COMMAND_REMOVE: takes chosen messages out of the middle of the lists.
 //
 // Only ready and delayed messages go. One that a consumer holds, or that waits to be dead-lettered, stays.
+// A deletion also takes kept messages, which the queue's account has counted already.
 #include "node/queue/fifo/queue_deferrals.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
 
@@ -121,8 +123,9 @@ uint32_t queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, st
     }
     queue_ready_filter(&f->ready, r.count - r.removed, take_ready, &r);
     f->has_more = f->has_more && f->ready_count > 0;
+    const uint32_t of_kept = queue_keep_forget(f, r.indexes, !c->remove.is_moved && r.removed < r.count);
     if (fx) {
-        fx->removed += r.removed;
+        fx->removed += r.removed + of_kept;
     }
     return r.removed;
 }

@@ -6,7 +6,7 @@
 // of the rest, to be joined; READY: u32 priority, u32 count, references. Ready chunks of a priority come in
 // order, the rest last. READY_WORDS is as READY, with a word behind each reference; its priority may be DEAD_LETTERS.
 // Delayed messages and remembered ids have chunks of their own (queue_fsm_snapshot_lists.c), and so have
-// message groups (queue_groups_snapshot.c).
+// message groups (queue_groups_snapshot.c) and kept messages (kept_snapshot.c).
 //
 // The rest starts with its version. Version 2 is the whole of version 1 as a string, then what queue_fsm_snapshot_extra.c
 // writes. It is used only when there is such state, so a queue stays readable by older nodes while the cluster has any.
@@ -14,6 +14,7 @@
 #include "node/base/crc32c.h"
 #include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_account.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_word.h"
@@ -31,9 +32,10 @@ struct queue_snapshot {
     struct buf rest;
     size_t rest_at;
     struct buf others;    // queue_ref of every message that is not in a run, for the live set.
-    struct buf pinned;    // struct live_range: entries that scans still need, which may be live anyway.
+    struct buf pinned;    // struct live_range: entries that scans need or that are kept, which may be live anyway.
     struct queue_lists lists;
     struct ready_frozen *form;  // May be NULL.
+    struct kept_frozen *kept;   // Likewise.
     struct queue_unsynced unsynced;  // Until its chunk is written.
     uint8_t replication;  // Until its chunk is written.
     uint32_t ahead_max;   // Likewise.
@@ -203,6 +205,7 @@ struct queue_snapshot *queue_fsm_freeze(struct queue_fsm *f)
     collect_refs(f, &s->others);
     queue_lists_freeze(f, &s->lists);
     s->form = ready_form_freeze(f);
+    s->kept = kept_freeze(f);
     s->unsynced = queue_fsm_extra(f)->unsynced;
     s->account = queue_account_freeze(f);
     s->replication = f->replication;
@@ -246,7 +249,7 @@ bool queue_snapshot_chunk(struct queue_snapshot *s, struct buf *to)
     if (s->runs_at < s->runs.len) {
         return write_runs(s, to);
     }
-    if (queue_lists_chunk(&s->lists, to) || ready_frozen_chunk(s->form, to)) {
+    if (queue_lists_chunk(&s->lists, to) || ready_frozen_chunk(s->form, to) || kept_frozen_chunk(s->kept, to)) {
         return true;
     }
     if (s->unsynced.is_on || s->unsynced.lost_before != 0) {
@@ -292,6 +295,7 @@ void queue_snapshot_free(struct queue_snapshot *s)
     buf_deinit(&s->pinned);
     queue_lists_free(&s->lists);
     ready_frozen_free(s->form);
+    kept_frozen_free(s->kept);
     free(s);
 }
 
@@ -322,6 +326,12 @@ void queue_snapshot_pin(struct queue_snapshot *s, uint64_t index)
     add_index(&s->pinned, index);
 }
 
+void queue_snapshot_pin_range(struct queue_snapshot *s, uint64_t first, uint64_t last)
+{
+    add_index(&s->pinned, first);
+    memcpy(s->pinned.ptr + s->pinned.len - sizeof(last), &last, sizeof(last));
+}
+
 void queue_snapshot_live(struct queue_snapshot *s, struct buf *out)
 {
     struct buf ranges = {0};
@@ -338,6 +348,7 @@ void queue_snapshot_live(struct queue_snapshot *s, struct buf *out)
         add_index(&ranges, queue_ref_index(ref));
     }
     ready_frozen_indexes(s->form, add_index, &ranges);
+    kept_frozen_pin(s->kept, 0, s);
     buf_span_bytes(&ranges, buf_span(&s->pinned));
     queue_schedule_indexes(s->lists.scheduled, s->lists.scheduled_count, add_index, &ranges);
     size_t count = ranges.len / sizeof(struct live_range);
@@ -372,7 +383,7 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f)
          extra->delayed.count * 32ull + queue_fsm_dead_count(f) * 16 +
          extra->schedule.count * sizeof(struct queue_scheduled) +
          ((uint64_t)extra->ids.count + extra->doubtful.count) * sizeof(struct queue_id) + extra->added.bytes;
-    n += ready_form_summary(f).snapshot_bytes + queue_deferrals_count(f).bytes;
+    n += ready_form_summary(f).snapshot_bytes + queue_deferrals_count(f).bytes + queue_keep_bytes(f);
     if (f->busy) {
         n += f->busy->sessions_count * 80ull + f->busy->consumers_count * 80ull;
     }
@@ -383,6 +394,7 @@ uint64_t queue_fsm_digest(struct queue_fsm *f)
 {
     struct queue_snapshot *s = queue_fsm_freeze(f);
     uint32_t rest = crc32c(f->replication | s->ahead_max << 8, s->rest.ptr, s->rest.len), ready = queue_lists_digest(&s->lists, ready_frozen_digest(s->form));
+    ready = kept_frozen_digest(s->kept, ready);
     rest ^= (uint32_t)(s->unsynced.lost_before << 1 | s->unsynced.is_on);
     if (s->account.stored > 0) {
         rest = crc32c(rest, &s->account, sizeof(s->account));
@@ -470,6 +482,10 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
         return queue_lists_restore_former(r->fsm, &in);
     case QUEUE_TAG_ACCOUNT:
         return queue_account_restore(r->fsm, &in);
+    case QUEUE_TAG_KEPT_STATE:
+        return kept_restore_state(r->fsm, &in);
+    case QUEUE_TAG_KEPT_MESSAGES:
+        return kept_restore_messages(r->fsm, &in);
     case QUEUE_TAG_PACE:
         return queue_pace_restore(r->fsm, &in);
     case QUEUE_TAG_ADDED:
@@ -680,6 +696,7 @@ static enum rc restore_rest(struct queue_fsm *f, struct span rest)
     struct reader first = reader_of(has_extra ? reader_str32(&extra) : rest);
     TRY(restore_settings(f, &first));
     TRY(restore_busy(f, &first));
+    TRY(kept_restore_end(f));
     if (has_extra) {
         return queue_extra_restore(f, &extra);
     }

@@ -8,6 +8,7 @@
 #include "node/message/annotate.h"
 #include "node/message/delivery_time.h"
 #include "node/queue/fifo/queue_deferrals.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include "node/queue/fifo/queue_word.h"
 
@@ -161,6 +162,7 @@ int64_t queue_fsm_due(const struct queue_fsm *f)
     int64_t due = extra->delayed.count > 0 ? (int64_t)extra->delayed.items[0].key : INT64_MAX;
     if (f->extra) {
         due = sooner(sooner(due, (uint64_t)queue_fsm_schedule_due(f)), (uint64_t)queue_dedup_due(f));
+        due = sooner(due, queue_keep_due(f));
     }
     if (!f->may_expire) {
         return due;

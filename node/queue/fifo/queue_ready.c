@@ -15,7 +15,7 @@ struct queue_levels {
     struct queue_bucket buckets[];
 };
 
-static void chunk_release(struct queue_chunk *c)
+void queue_chunk_release(struct queue_chunk *c)
 {
     assert(c->refs > 0);
     if (--c->refs == 0) {
@@ -71,11 +71,11 @@ queue_ref queue_bucket_pop(struct queue_bucket *b, uint64_t *word)
     if (--b->count == 0) {
         assert(!c->next);
         *b = (struct queue_bucket){0};
-        chunk_release(c);
+        queue_chunk_release(c);
     } else if (b->head_at == c->cap) {
         b->head = c->next;
         b->head_at = 0;
-        chunk_release(c);
+        queue_chunk_release(c);
     }
     return ref;
 }
@@ -190,7 +190,7 @@ static uint64_t bucket_filter(struct queue_bucket *b, uint64_t most, bool (*take
             b->tail = before;
             b->tail_at = before ? before->cap : 0;
         }
-        chunk_release(c);
+        queue_chunk_release(c);
     }
     b->count -= taken;
     return taken;
@@ -263,7 +263,7 @@ void queue_bucket_clear(struct queue_bucket *b)
 {
     for (struct queue_chunk *c = b->head, *next; c; c = next) {
         next = c->next;
-        chunk_release(c);
+        queue_chunk_release(c);
     }
     *b = (struct queue_bucket){0};
 }
@@ -306,7 +306,7 @@ void queue_runs_release(struct buf *runs)
     struct queue_run run;
     for (size_t at = 0; at < runs->len; at += sizeof(run)) {
         memcpy(&run, runs->ptr + at, sizeof(run));
-        chunk_release(run.chunk);
+        queue_chunk_release(run.chunk);
     }
     buf_deinit(runs);
 }

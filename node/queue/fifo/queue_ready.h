@@ -35,6 +35,7 @@ struct queue_chunk {
     bool has_words;  // `cap` words follow the references.
     queue_ref items[];
 };
+void queue_chunk_release(struct queue_chunk *c);
 static inline uint64_t queue_chunk_word(const struct queue_chunk *c, uint32_t at)
 {
     return c->has_words ? c->items[c->cap + at] : 0;

@@ -5,6 +5,7 @@
 // lane passes over them: they are the ones that are not above everything before them.
 #include "node/queue/fifo/queue_view.h"
 #include "node/base/minmax.h"
+#include "node/queue/fifo/kept_lane.h"
 #include "node/queue/fifo/queue_word.h"
 #include "node/queue/fifo/ready_form.h"
 #include <stdlib.h>
@@ -195,6 +196,10 @@ void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const stru
         add_bucket(&b, bucket, QUEUE_IS_READY);
     }
     v->count += queue_group_lane_open(&v->grouped, f, &options, add_returned_to_group, &b);
+    if ((o->states >> QUEUE_IS_KEPT & 1) && !o->has_group) {
+        v->kept = kept_lane_open(f, o->after);
+        v->count += queue_keep_live_count(f);
+    }
     if (v->grouped.is_cut_short) {
         v->last = options.after;
     }
@@ -230,6 +235,7 @@ void queue_view_deinit(struct queue_view *v)
     buf_deinit(&v->lanes);
     buf_deinit(&v->others);
     queue_group_lane_close(&v->grouped);
+    kept_lane_close(v->kept);
     *v = (struct queue_view){0};
 }
 
@@ -248,6 +254,14 @@ static uint64_t lane_head(const struct queue_view *v, struct lane *lane)
     return UINT64_MAX;
 }
 
+static struct queue_viewed viewed_kept(struct kept_message m)
+{
+    return (struct queue_viewed){.ref = queue_ref_make(m.index, m.size),
+                                 .due_at = m.left_at & QUEUE_TIME_MAX,
+                                 .state = QUEUE_IS_KEPT,
+                                 .reason = m.reason & 0xf};
+}
+
 bool queue_view_next(struct queue_view *v, struct queue_viewed *out)
 {
     size_t count;
@@ -263,6 +277,12 @@ bool queue_view_next(struct queue_view *v, struct queue_viewed *out)
     }
     const bool is_grouped = queue_group_lane_next(&v->grouped) < lowest;
     lowest = min_u64(lowest, queue_group_lane_next(&v->grouped));
+    const uint64_t next_kept = kept_lane_next(v->kept);
+    if (next_kept < lowest && next_kept <= v->last) {
+        *out = viewed_kept(kept_lane_pop(v->kept));
+        v->count--;
+        return true;
+    }
     if (!is_grouped && !chosen && v->others_at >= v->appended_from &&
         queue_group_lane_pop_aside(&v->grouped, out)) {
         v->count--;
@@ -286,6 +306,8 @@ bool queue_view_next(struct queue_view *v, struct queue_viewed *out)
 void queue_view_pin(const struct queue_view *v, struct queue_snapshot *s)
 {
     struct queue_view copy = *v;
+    kept_lane_pin(v->kept, s);
+    copy.kept = NULL;
     copy.lanes = (struct buf){0};
     buf_span_bytes(&copy.lanes, buf_span(&v->lanes));
     for (struct queue_viewed m; queue_view_next(&copy, &m);) {

@@ -10,11 +10,11 @@
 struct queue_viewed {
     queue_ref ref;
     uint32_t acquired, failed;
-    uint64_t expires_at;  // In the queue's time; 0: never.
-    uint64_t due_at : 55;
+    uint64_t expires_at;    // In the queue's time; 0: never.
+    uint64_t due_at : 55;   // Of a kept message: when it left.
     uint64_t is_early : 1;  // It comes before its index is reached, for the order of its message group.
     uint64_t state : 4;     // enum queue_message_state
-    uint64_t reason : 4;    // Of a dead letter: enum message_death_reason.
+    uint64_t reason : 4;    // Of a dead letter: enum message_death_reason. Or enum kept_reason.
 };
 
 struct queue_view {
@@ -24,8 +24,9 @@ struct queue_view {
     size_t others_at;
     size_t appended_from;  // The place in `others` of the first message that arrived after the view was made.
     struct queue_group_lane grouped;
-    uint64_t last;   // No index in the view is higher.
-    uint64_t count;  // Not less than the number of messages that are left.
+    struct kept_lane *kept;  // May be NULL.
+    uint64_t last;           // No index in the view is higher.
+    uint64_t count;          // Not less than the number of messages that are left.
 };
 
 // Takes the messages that `after`, `last` and `states` of the options select. Without `is_whole`, it lowers

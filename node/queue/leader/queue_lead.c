@@ -7,6 +7,7 @@
 #include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/slab.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/leader/queue_cuts.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdio.h>
@@ -60,11 +61,20 @@ struct queue_title queue_lead_title(const struct queue_replica *r)
 
 // ---- proposing -----------------------------------------------------------------------------------------------------
 
+// A kept message that an operator has removed must not come back.
+static bool may_remove_kept(const struct queue_replica *r, uint8_t kind)
+{
+    return (kind == QUEUE_COMMAND_REMOVE || kind == QUEUE_COMMAND_SETTINGS) && queue_fsm_kept(queue_replica_state(r));
+}
+
 // Whether a crash may take the command back. That is so in a classic queue as long as no persistent message is affected,
 // because a restart ends all of its sessions and drops its transient messages anyway.
 // The count of lost dead letters may follow after the persistent messages that it counts have left.
 static bool is_lazy(const struct queue_replica *r, const struct queue_command_wire *command)
 {
+    if (may_remove_kept(r, command->kind)) {
+        return false;
+    }
     if (r->is_volatile || r->is_switching || group_can_replicate(r->handle) || !queue_replica_is_single(r) ||
         command->kind == QUEUE_COMMAND_REPLICATION || command->kind == QUEUE_COMMAND_PAUSE) {
         return r->is_volatile;

@@ -28,6 +28,9 @@ struct queue_duties {
 
     bool has_unpinned;  // queue_lead_unpinned has been called, and no command has been proposed for it.
 
+    uint64_t shed_index;  // Of the last QUEUE_COMMAND_SHED that this leader proposed,
+    int64_t shed_ms;      // and the cluster's time then.
+
     struct queue_forgetting *forgetting;  // While the queue has ids in doubt. It is one block.
 
     struct queue_ahead *ahead;    // While it delivers early.
@@ -60,6 +63,10 @@ struct queue_title {
     char text[2 * sizeof(struct escaped_name) + 32];
 };
 struct queue_title queue_lead_title(const struct queue_replica *r);
+
+// queue_kept.c
+void queue_kept_register(struct queue_replica *r);  // It may have begun or ceased to keep messages.
+void queue_kept_info(const struct queue_replica *r, struct queue_info *info);
 
 // queue_clock.c: the queue's time, and ticks.
 void queue_clock_start(struct queue_replica *r);  // When the replica begins to lead.

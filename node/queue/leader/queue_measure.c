@@ -3,6 +3,7 @@
 // worked out from the state, with one step for each chunk of the ready list and for each other message.
 #include "node/queue/queue_measure.h"
 #include "node/queue/fifo/queue_deferrals.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_leader.h"
 #include "node/queue/queue_use.h"
@@ -122,7 +123,7 @@ static uint64_t state_bytes(const struct queue_replica *r)
                  x->doubtful.count * sizeof(struct queue_id) +
                  ((uint64_t)x->ids.slots_cap + x->doubtful.slots_cap) * sizeof(x->ids.slots[0]) +
                  (x->window_cap + x->dead.count) * sizeof(struct queue_dead_letter);
-        bytes += ready_form_summary(f).memory_bytes + queue_deferrals_count(f).bytes;
+        bytes += ready_form_summary(f).memory_bytes + queue_deferrals_count(f).bytes + queue_keep_bytes(f);
     }
     return bytes + (r->leading && r->leading->serving ? r->leading->serving->held.bytes : 0);
 }

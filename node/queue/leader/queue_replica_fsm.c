@@ -12,6 +12,7 @@
 #include "node/base/slab.h"
 #include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_account.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/ready_form.h"
 #include "node/queue/leader/queue_cuts.h"
 #include "node/queue/leader/queue_leader.h"
@@ -193,6 +194,7 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
     }
     struct queue_effects *fx = &r->service->effects;
     struct queue_counters before = queue_fsm_extra(queue_replica_state(r))->counters;
+    const bool was_keeping = queue_fsm_kept(queue_replica_state(r)) != NULL;
     queue_lengths_apply_begin(r);
     for (uint32_t i = 0; i < n; i++) {
         const struct entry *e = &entries[i];
@@ -245,6 +247,9 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
         }
     }
     queue_lengths_apply_end(r);
+    if (was_keeping != (queue_fsm_kept(queue_replica_state(r)) != NULL)) {
+        queue_kept_register(r);
+    }
     settle(r);
     if (r->leading) {
         count_since(r, &before);
@@ -330,6 +335,7 @@ static enum rc restore_end(void *ctx, uint64_t index)
     r->is_restoring = false;
     r->applied = index;
     queue_lengths_set_role(r, false);
+    queue_kept_register(r);
     check_wanted(r);
     settle(r);
     return rc;
@@ -344,7 +350,8 @@ static uint64_t size_estimate(void *ctx)
 static uint64_t live_count(void *ctx)
 {
     struct queue_replica *r = ctx;
-    return queue_fsm_live_count(queue_replica_state(r)) + queue_scans_pin(r, NULL) + queue_cuts_pin(r, NULL);
+    const struct queue_fsm *f = queue_replica_state(r);
+    return queue_fsm_live_count(f) + queue_keep_live_count(f) + queue_scans_pin(r, NULL) + queue_cuts_pin(r, NULL);
 }
 
 const struct fsm_ops *queue_replica_fsm_ops(void)
@@ -480,6 +487,7 @@ static void end(struct queue_replica *r, bool is_queue_deleted, bool is_data_del
     queue_replica_lead_stop(r, 0, is_queue_deleted);
     queue_forward_applied(r, NULL);
     r->is_leader = false;
+    map_remove(&r->service->keeping, r->group);
     history_queue_set(r->group, NULL, HISTORY_GONE);
     if (is_kept) {
         r->is_deleted = true;
@@ -598,6 +606,7 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
     };
     add_account(r, info);
     queue_pace_info(r, info);
+    queue_kept_info(r, info);
     if (ready_form(f)->describe) {
         ready_form(f)->describe(f, info);
     }

@@ -44,7 +44,8 @@ static void detach(struct queue_scan *s)
 
 void queue_scan_close(struct queue_scan *s)
 {
-    if (s->replica && s->replica->leading && s->options.is_whole && s->contents.has_changed) {
+    const bool has_pinned_much = s->options.is_whole || s->contents.view.kept;
+    if (s->replica && s->replica->leading && has_pinned_much && s->contents.has_changed) {
         queue_lead_unpinned(s->replica);
     }
     detach(s);
@@ -151,15 +152,29 @@ struct queue_scan *queue_scan_open(struct queue_service *q, uint64_t group,
 
 // ---- reading ----
 
-static void refill(struct queue_scan *s)
+static int64_t left_ms_of(const struct queue_scan *s, const struct queue_viewed *m)
+{
+    return (int64_t)m->due_at - s->contents.now_ms + s->contents.wall_ms;
+}
+
+static bool is_wanted(const struct queue_scan *s, const struct queue_viewed *m)
 {
     const struct queue_scan_options *o = &s->options;
+    if (o->wants && !o->wants(o->ctx, queue_ref_index(m->ref))) {
+        return false;
+    }
+    return m->state != QUEUE_IS_KEPT || !o->wants_kept ||
+           o->wants_kept(o->ctx, (enum kept_reason)m->reason, left_ms_of(s, m));
+}
+
+static void refill(struct queue_scan *s)
+{
     s->at = s->count = 0;
     for (uint32_t passed = 0; s->count < QUEUE_SCAN_BATCH && passed < PASSED_MAX && !s->is_drained;
          passed++) {
         struct queue_viewed *m = &s->pending[s->count];
         s->is_drained = !queue_view_next(&s->contents.view, m);
-        if (!s->is_drained && (!o->wants || o->wants(o->ctx, queue_ref_index(m->ref)))) {
+        if (!s->is_drained && is_wanted(s, m)) {
             s->indexes[s->count++] = queue_ref_index(m->ref);
         }
     }
@@ -193,6 +208,13 @@ static enum rc give(struct queue_scan *s, struct span payload)
         .is_deferred = v->state == QUEUE_IS_DELAYED &&
                        queue_deferrals_has(queue_replica_state(s->replica), queue_ref_index(v->ref)),
         .is_transient = (v->ref & QUEUE_REF_TRANSIENT) != 0};
+    if (v->state == QUEUE_IS_KEPT) {
+        m = (struct queue_scanned){.id = m.id,
+                                   .state = QUEUE_IS_KEPT,
+                                   .ttl_ms = -1,
+                                   .left_ms = left_ms_of(s, v),
+                                   .kept_reason = (enum kept_reason)v->reason};
+    }
     if (queue_stored_message_decode(payload, &s->keys, &m.message) != RC_OK) {
         return RC_CORRUPT;
     }

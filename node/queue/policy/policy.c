@@ -40,6 +40,11 @@ static bool merged_value(const struct policy_key *k, struct span definition, str
     if (k->with_operator_policy == RULE_SAFER) {
         return table_find(policy_mirrors_source(definition, operator_definition), name, out);
     }
+    if (k->kind == KEY_AGE && k->with_operator_policy == RULE_SMALLER && table_find(definition, name, &a) &&
+        table_find(operator_definition, name, &b)) {
+        *out = policy_age_ms(&a) < policy_age_ms(&b) ? a : b;
+        return true;
+    }
     const struct table_value *v =
         choose(k->with_operator_policy, find(definition, name, &a), find(operator_definition, name, &b));
     if (v) {

@@ -260,3 +260,15 @@ bool policy_definition_fits(enum queue_type type, struct span definition)
     }
     return true;
 }
+
+bool policy_check_queues_reach(const char *key, unsigned types, struct span definition, struct buf *why)
+{
+    struct table_value v;
+    if (!table_find(definition, key, &v) ||
+        ((types & CLASSIC) && policy_definition_fits(QUEUE_CLASSIC, definition)) ||
+        ((types & QUORUM) && policy_definition_fits(QUEUE_QUORUM, definition))) {
+        return true;
+    }
+    buf_printf(why, "%s: it applies only to quorum and classic queues, and this policy reaches neither", key);
+    return false;
+}

@@ -26,6 +26,8 @@ static const char *const modes[] = {"default", "lazy", NULL};
 #define SETTING(name) {offsetof(struct queue_settings, name), sizeof((struct queue_settings){0}.name), false}
 #define OPTION(name) {offsetof(struct queue_rules, name), sizeof(int64_t), true}
 #define MIRRORING .types = CLASSIC, .excludes_others = true, .is_policy_only = true, .feature = FEATURE_MIRRORING_POLICIES
+#define KEEPING .types = CLASSIC | QUORUM, .excludes_others = true, .is_policy_only = true, \
+    .with_operator_policy = RULE_SMALLER, .feature = FEATURE_KEPT_MESSAGES
 #define BEHAVIOUR .is_policy_only = true, .with_operator_policy = RULE_SECOND, .feature = FEATURE_COMPATIBILITY
 #define BEHAVIOUR_FLAG "value. Must be true or false", .kind = KEY_FLAG, BEHAVIOUR
 
@@ -152,6 +154,11 @@ const struct policy_key policy_keys[] = {
      .feature = FEATURE_FEDERATION_POLICIES},
     {"x-" POLICY_UPSTREAM_PATTERN, "federation upstream pattern", .kind = KEY_NAME, .is_policy_only = true,
      .feature = FEATURE_FEDERATION_POLICIES},
+    // Warren's own: keeping the messages that have left a queue.
+    {"x-" POLICY_KEEP_FOR, "age. Must be a positive number and one of the units s, m, h, D, M and Y, such as \"1h\"",
+     .kind = KEY_AGE, KEEPING, .field = OPTION(keep_for_ms)},
+    {"x-" POLICY_KEEP_MAX_BYTES, "number of bytes. Must be a positive integer", 1, INT64_MAX, KEEPING,
+     .field = OPTION(keep_max_bytes)},
     // The mirrored queues of RabbitMQ 3. policy_mirrors.c checks how these depend on one another.
     {"x-ha-mode", "ha-mode value", .kind = KEY_CHOICE, .choices = ha_modes, MIRRORING,
      .with_operator_policy = RULE_SAFER},

@@ -79,6 +79,12 @@ const struct policy_key *policy_key_find(struct span key);
 const struct policy_key *policy_newest_key(struct span table, bool are_arguments);
 // The position of a string among `choices`, or -1.
 int policy_choice(const char *const *choices, const struct table_value *value);
+#define POLICY_KEEP_FOR "keep-for"
+#define POLICY_KEEP_MAX_BYTES "keep-max-bytes"
+// If the definition has this key, checks that it applies to quorum or classic queues among `types`. If not,
+// returns false and appends the reason to `why`.
+MUST_USE bool policy_check_queues_reach(const char *key, unsigned types, struct span definition,
+                                        struct buf *why);
 // policy_groups.c. Sets `group_by` and `group_header`, or returns false if the value is wrong.
 bool policy_parse_group_by(const struct table_value *value, struct queue_rules *out);
 // Returns a key of message groups that lacks another in the same table, which `needed` then names; or NULL.

@@ -67,11 +67,5 @@ bool policy_rate_check_definition(unsigned types, struct span definition, struct
         }
         return true;
     }
-    if (((types & CLASSIC) && policy_definition_fits(QUEUE_CLASSIC, definition)) ||
-        ((types & QUORUM) && policy_definition_fits(QUEUE_QUORUM, definition))) {
-        return true;
-    }
-    buf_printf(why,
-               POLICY_RATE ": it applies only to quorum and classic queues, and this policy reaches neither");
-    return false;
+    return policy_check_queues_reach(POLICY_RATE, types, definition, why);
 }

@@ -600,6 +600,7 @@ struct queue_service {
     struct list due_pairs;   // Their first barrier may have nothing left to wait for.
     uint32_t pair_barriers;  // The number of the last one.
     struct map replicas;     // struct queue_replica by its group.
+    struct map keeping;      // Those of them that keep messages (queue_kept.c).
     struct map restores;     // group -> struct queue_restore, of those that load a snapshot.
     struct map nodes;        // node id -> struct queue_node.
     struct map deleted;      // group -> itself, oldest first.

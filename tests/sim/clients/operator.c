@@ -170,6 +170,7 @@ static void change_policy(struct run *run)
         "{\"max-length\": 100000}",
         "{\"message-ttl\": 86400000}",
         "{\"max-length-bytes\": 1000000000, \"expires\": 86400000}",
+        "{\"keep-for\": \"1h\"}",
     };
     const uint32_t count = sizeof(DEFINITIONS) / sizeof(DEFINITIONS[0]);
     const uint32_t choice = run_pick(run, count + 2);

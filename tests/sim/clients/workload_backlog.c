@@ -82,6 +82,14 @@ static void add_hand_over(struct run *run)
     add_queue(run, run_chance(run, 3) ? SINK_QUORUM : SINK_STREAM, 12);
 }
 
+// Clients must notice nothing of it, also when the kept messages give way to an alarm.
+static void keep_messages(struct run *run)
+{
+    const char *definition = run_chance(run, 2) ? "{\"keep-for\": \"1h\"}" : "{\"keep-max-bytes\": 500000}";
+    world_command(run->world, world_any_node(run->world),
+                  world_request("set_operator_policy", "keep", "", definition, NULL), NULL, NULL);
+}
+
 void workload_backlog(struct run *run)
 {
     run->body_bytes_max = (uint32_t)run_between(run, 8000, 24000);
@@ -103,4 +111,7 @@ void workload_backlog(struct run *run)
         workload_may_lose_data(run, 1);
     }
     workload_may_hold_level(run);
+    if (hash_u64(run->sim->seed) % 3 == 0) {
+        run->on_load = keep_messages;
+    }
 }

@@ -1,0 +1,14 @@
+// SPDX-License-Identifier: Apache-2.0
+// The part of a view (queue_view.h) that gives the kept messages, in the order of their log indexes.
+// For queue_view.c only.
+#pragma once
+#include "node/queue/fifo/queue_fsm_keep.h"
+
+struct kept_lane;
+
+// Of the messages above the index `after`. NULL if none is kept, which all functions but the pop take.
+struct kept_lane *kept_lane_open(const struct queue_fsm *f, uint64_t after);
+uint64_t kept_lane_next(struct kept_lane *l);            // The index of its next message, or UINT64_MAX.
+struct kept_message kept_lane_pop(struct kept_lane *l);  // The one that kept_lane_next has just named.
+void kept_lane_pin(const struct kept_lane *l, struct queue_snapshot *s);  // Those that are left.
+void kept_lane_close(struct kept_lane *l);

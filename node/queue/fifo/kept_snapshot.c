@@ -1,0 +1,175 @@
+// SPDX-License-Identifier: Apache-2.0
+// Kept messages in a snapshot (queue_fsm_keep.h).
+//
+// A queue that keeps has at least one chunk of its state: u64 count and u64 bytes that are owed, u32 credit,
+// and some of the stretches. The chunks of its messages follow, with a struct kept_disk for each.
+#include "node/base/crc32c.h"
+#include "node/base/minmax.h"
+#include "node/base/steps.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
+#include "node/queue/fifo/queue_fsm_parts.h"
+#include <stdlib.h>
+
+enum { ITEMS_PER_CHUNK = (LIMIT_SNAPSHOT_CHUNK_BYTES - 64) / sizeof(struct kept_disk) };
+static_assert(sizeof(struct kept_stretch) == sizeof(struct kept_disk), "both kinds of chunk fit");
+static_assert((int)ITEMS_PER_CHUNK >= (int)QUEUE_CHUNK_REFS, "a block fits");
+
+struct kept_frozen *kept_freeze(const struct queue_fsm *f)
+{
+    struct queue_kept *k = queue_fsm_kept(f);
+    if (!k) {
+        return NULL;
+    }
+    struct kept_frozen *z = mem_zalloc(sizeof(*z));
+    kept_list_copy(&k->list, &z->kept.list);
+    kept_stretches_copy(&k->stretches, &z->kept.stretches);
+    z->kept.owed = k->owed;
+    return z;
+}
+
+void kept_frozen_free(struct kept_frozen *z)
+{
+    if (z) {
+        kept_list_clear(&z->kept.list);
+        kept_stretches_clear(&z->kept.stretches);
+        free(z);
+    }
+}
+
+// ---- writing ----
+
+static bool write_state(struct kept_frozen *z, struct buf *to)
+{
+    size_t count;
+    const struct kept_stretch *stretches = kept_stretches_all(&z->kept.stretches, &count);
+    if (z->has_written_state && z->stretches_written == count) {
+        return false;
+    }
+    z->has_written_state = true;
+    buf_u8(to, QUEUE_TAG_KEPT_STATE);
+    buf_u64(to, z->kept.owed.count);
+    buf_u64(to, z->kept.owed.bytes);
+    buf_u32(to, z->kept.stretches.credit_bytes);
+    for (size_t n = 0; n < ITEMS_PER_CHUNK && z->stretches_written < count; n++) {
+        buf_bytes(to, &stretches[z->stretches_written++], sizeof(*stretches));
+    }
+    return true;
+}
+
+static bool write_messages(struct kept_frozen *z, struct buf *to)
+{
+    const struct kept_list *l = &z->kept.list;
+    if (z->blocks_written == l->end) {
+        return false;
+    }
+    buf_u8(to, QUEUE_TAG_KEPT_MESSAGES);
+    for (size_t n = 0; n + QUEUE_CHUNK_REFS <= ITEMS_PER_CHUNK && z->blocks_written < l->end;) {
+        const struct kept_block *b = &l->blocks[z->blocks_written++];
+        for (uint32_t at = b->from; at < b->to; at++, n++) {
+            const struct kept_disk d = kept_pack(kept_block_at(b, at));
+            buf_bytes(to, &d, sizeof(d));
+        }
+    }
+    return true;
+}
+
+bool kept_frozen_chunk(struct kept_frozen *z, struct buf *to)
+{
+    return z && (write_state(z, to) || write_messages(z, to));
+}
+
+uint32_t kept_frozen_digest(const struct kept_frozen *z, uint32_t crc)
+{
+    if (!z) {
+        return crc;
+    }
+    struct kept_frozen cursor = {.kept = z->kept};
+    struct buf chunk = {0};
+    for (; kept_frozen_chunk(&cursor, &chunk); chunk.len = 0) {
+        crc = crc32c(crc, chunk.ptr + 1, chunk.len - 1);  // Replicas cut the messages into different chunks.
+    }
+    buf_deinit(&chunk);
+    return crc;
+}
+
+// ---- the live set ----
+
+static void pin_block(const struct kept_frozen *z, const struct kept_block *b, uint64_t first,
+                      struct queue_snapshot *s)
+{
+    steps_add(STEPS_FOR_LOOKUP);
+    if (b->highest < first || kept_stretches_cover(&z->kept.stretches, b->lowest, b->highest)) {
+        return;
+    }
+    steps_add(b->to - b->from);
+    for (uint32_t at = b->from; at < b->to; at++) {
+        const uint64_t index = queue_ref_index(b->chunk->items[at]);
+        if (index >= first && !kept_stretches_cover(&z->kept.stretches, index, index)) {
+            queue_snapshot_pin(s, index);
+        }
+    }
+}
+
+void kept_frozen_pin(const struct kept_frozen *z, uint64_t first, struct queue_snapshot *s)
+{
+    if (!z) {
+        return;
+    }
+    for (uint32_t i = 0; i < z->kept.list.end; i++) {
+        pin_block(z, &z->kept.list.blocks[i], first, s);
+    }
+    size_t count;
+    const struct kept_stretch *stretches = kept_stretches_all(&z->kept.stretches, &count);
+    for (size_t i = 0; i < count; i++) {
+        const uint64_t last = stretches[i].first + stretches[i].count - 1;
+        if (last >= first) {
+            queue_snapshot_pin_range(s, max_u64(stretches[i].first, first), last);
+        }
+    }
+}
+
+// ---- reading ----
+
+enum rc kept_restore_state(struct queue_fsm *f, struct reader *in)
+{
+    if (!queue_fsm_kept(f)) {
+        queue_fsm_make_extra(f)->kept = mem_zalloc(sizeof(struct queue_kept));
+    }
+    struct queue_kept *k = f->extra->kept;
+    k->owed.count = reader_u64(in);
+    k->owed.bytes = reader_u64(in);
+    k->stretches.credit_bytes = reader_u32(in);
+    while (!in->is_bad && reader_left(in) >= sizeof(struct kept_stretch)) {
+        struct kept_stretch stretch = {.first = reader_u64(in)};
+        stretch.count = reader_u32(in);
+        stretch.fillers = reader_u32(in);
+        if (!kept_stretches_restore(&k->stretches, stretch)) {
+            return RC_MALFORMED;
+        }
+    }
+    return reader_end(in);
+}
+
+enum rc kept_restore_messages(struct queue_fsm *f, struct reader *in)
+{
+    struct queue_kept *k = queue_fsm_kept(f);
+    if (!k) {
+        return RC_MALFORMED;
+    }
+    while (reader_left(in) >= sizeof(struct kept_disk)) {
+        struct kept_disk d = {.ref = reader_u64(in)};
+        d.word = reader_u64(in);
+        const struct kept_message m = kept_unpack(d);
+        if (m.index == 0 || (int)m.reason >= KEPT_REASONS || m.left_at < kept_list_last_time(&k->list)) {
+            return RC_MALFORMED;
+        }
+        kept_list_push(&k->list, m);
+    }
+    return reader_end(in);
+}
+
+enum rc kept_restore_end(const struct queue_fsm *f)
+{
+    const struct queue_kept *k = queue_fsm_kept(f);
+    return k && (int64_t)kept_list_last_time(&k->list) > f->stamp_ms ? RC_MALFORMED : RC_OK;
+}

@@ -1,0 +1,233 @@
+// SPDX-License-Identifier: Apache-2.0
+// How messages come to be kept, and how they go for good (queue_fsm_keep.h).
+#include "node/queue/fifo/queue_fsm_keep.h"
+#include "node/base/minmax.h"
+#include "node/base/steps.h"
+#include "node/queue/fifo/queue_fsm_parts.h"
+#include <stdlib.h>
+
+enum {
+    TRIM_PER_COMMAND = 16384,  // The leader goes on ticking while more have to go.
+    TICK_DELAY_MS = 1000,      // In an idle queue, those that come of age within this time share a tick.
+};
+
+void queue_keep_release(struct queue_fsm *f)
+{
+    struct queue_kept *k = queue_fsm_kept(f);
+    if (k) {
+        kept_list_clear(&k->list);
+        kept_stretches_clear(&k->stretches);
+        free(k);
+        f->extra->kept = NULL;
+    }
+}
+
+void queue_keep_configure(struct queue_fsm *f)
+{
+    if (!queue_rules_keep(queue_rules_of(&f->settings))) {
+        queue_keep_release(f);
+    } else if (!queue_fsm_kept(f)) {
+        queue_fsm_make_extra(f)->kept = mem_zalloc(sizeof(struct queue_kept));
+    }
+}
+
+// ---- in ----
+
+static uint64_t now_of(const struct queue_fsm *f)
+{
+    return f->stamp_ms > 0 ? min_u64((uint64_t)f->stamp_ms, KEPT_TIME_MAX) : 0;
+}
+
+void queue_keep_add(struct queue_fsm *f, queue_ref ref, enum kept_reason reason)
+{
+    kept_list_push(&f->extra->kept->list, (struct kept_message){.index = queue_ref_index(ref),
+                                                                .left_at = now_of(f),
+                                                                .size = (uint32_t)queue_fsm_size(f, ref),
+                                                                .reason = reason});
+}
+
+void queue_keep_dead(struct queue_fsm *f, queue_ref ref, struct queue_death death)
+{
+    static const enum kept_reason reasons[MESSAGE_DEATH_REASONS] = {[MESSAGE_REJECTED] = KEPT_REJECTED,
+                                                                    [MESSAGE_EXPIRED] = KEPT_EXPIRED,
+                                                                    [MESSAGE_MAXLEN] = KEPT_DROPPED,
+                                                                    [MESSAGE_DELIVERY_LIMIT] = KEPT_DROPPED};
+    queue_keep(f, ref, reasons[death.reason]);
+}
+
+static void keep_purged(void *fsm, queue_ref ref)
+{
+    steps_add(1);
+    queue_keep_add(fsm, ref, KEPT_PURGED);
+}
+
+static void keep_heap(struct queue_fsm *f, const struct queue_heap *h)
+{
+    for (uint32_t i = 0; i < h->count; i++) {
+        keep_purged(f, h->items[i].message.ref);
+    }
+}
+
+// In the same order as kept_list_adopt.
+static void keep_buckets_one_by_one(struct queue_fsm *f)
+{
+    uint32_t priority = QUEUE_PRIORITIES_CLASSIC;
+    for (const struct queue_bucket *b; (b = queue_ready_below(&f->ready, &priority)) != NULL;) {
+        uint32_t at = b->head_at;
+        for (const struct queue_chunk *c = b->head; c; c = c->next, at = 0) {
+            for (const uint32_t end = c == b->tail ? b->tail_at : c->cap; at < end; at++) {
+                keep_purged(f, c->items[at]);
+            }
+        }
+    }
+}
+
+void queue_keep_purged(struct queue_fsm *f)
+{
+    struct queue_kept *k = queue_fsm_kept(f);
+    if (!k) {
+        return;
+    }
+    const uint64_t bytes_with_ready = k->list.bytes + f->ready_bytes;
+    for (uint32_t i = 0; i < f->returns.count; i++) {
+        keep_purged(f, queue_returns_at(&f->returns, i)->ref);
+    }
+    keep_heap(f, &f->extra->requeued);
+    if (ready_form(f)->visit) {
+        ready_form(f)->visit(f, 0, keep_purged, f);
+    }
+    if (f->big || f->ready_count < QUEUE_CHUNK_REFS) {
+        keep_buckets_one_by_one(f);
+    } else {
+        kept_list_adopt(&k->list, &f->ready, bytes_with_ready - k->list.bytes, now_of(f));
+    }
+    keep_heap(f, &f->extra->delayed);
+    for (size_t i = 0; i < f->extra->schedule.count; i++) {
+        keep_purged(f, f->extra->schedule.items[i].ref);
+    }
+}
+
+// ---- out ----
+
+uint32_t queue_keep_forget(struct queue_fsm *f, struct span indexes, bool removes_kept)
+{
+    struct queue_kept *k = queue_fsm_kept(f);
+    if (!k || indexes.len == 0) {
+        return 0;
+    }
+    // An index that is out of order is ignored, or the result would depend on this replica's blocks.
+    uint64_t *ascending = mem_alloc(indexes.len);
+    uint32_t count = 0;
+    for (struct reader r = reader_of(indexes); reader_left(&r) >= sizeof(uint64_t);) {
+        const uint64_t index = reader_u64(&r);
+        if (count == 0 || index > ascending[count - 1]) {
+            ascending[count++] = index;
+        }
+    }
+    kept_stretches_drop_holding(&k->stretches, ascending, count);
+    const uint32_t removed = removes_kept ? kept_list_remove(&k->list, ascending, count) : 0;
+    free(ascending);
+    return removed;
+}
+
+void queue_keep_forget_unknown(struct queue_fsm *f)
+{
+    if (queue_fsm_kept(f)) {
+        kept_stretches_clear(&f->extra->kept->stretches);
+    }
+}
+
+void queue_keep_shed(struct queue_fsm *f, struct queue_load most)
+{
+    struct queue_kept *k = queue_fsm_kept(f);
+    if (k) {
+        k->owed = (struct queue_load){.count = min_u64(most.count, k->list.count), .bytes = most.bytes};
+    }
+}
+
+static bool is_shedding(const struct queue_kept *k)
+{
+    return k->owed.count > 0 && k->owed.bytes > 0;
+}
+
+// The time at which the oldest message has to go: 0 for at once, and UINT64_MAX for never.
+static uint64_t oldest_ends_at(const struct queue_fsm *f)
+{
+    const struct queue_kept *k = f->extra->kept;
+    const struct queue_rules *rules = queue_rules_of(&f->settings);
+    if (k->list.count == 0) {
+        return UINT64_MAX;
+    }
+    if (is_shedding(k) || (rules->keep_max_bytes > 0 && k->list.bytes > (uint64_t)rules->keep_max_bytes)) {
+        return 0;
+    }
+    if (rules->keep_for_ms <= 0) {
+        return UINT64_MAX;
+    }
+    const uint64_t keep_for_ms = min_u64((uint64_t)rules->keep_for_ms, KEPT_TIME_MAX);
+    return kept_list_oldest(&k->list).left_at + keep_for_ms + QUEUE_CLOCK_MARGIN_MS;
+}
+
+static void trim(struct queue_fsm *f, struct queue_kept *k)
+{
+    uint64_t highest = 0;
+    uint32_t trimmed = 0;
+    for (; trimmed < TRIM_PER_COMMAND && oldest_ends_at(f) <= now_of(f); trimmed++) {
+        const struct kept_message m = kept_list_pop(&k->list);
+        highest = max_u64(highest, m.index);
+        if (is_shedding(k)) {
+            k->owed.count--;
+            k->owed.bytes -= min_u64(k->owed.bytes, m.size);
+            k->shed.count++;
+            k->shed.bytes += m.size;
+        }
+    }
+    if (trimmed > 0) {
+        steps_add(trimmed);
+        kept_stretches_drop_through(&k->stretches, highest);
+    }
+    if (!is_shedding(k) || k->list.count == 0) {
+        k->owed = (struct queue_load){0};
+    }
+}
+
+void queue_keep_end_command(struct queue_fsm *f, uint64_t index, size_t payload_bytes, bool has_stored)
+{
+    struct queue_kept *k = f->extra->kept;
+    if (has_stored) {
+        kept_stretches_add_message(&k->stretches, index);
+    } else {
+        kept_stretches_add_filler(&k->stretches, index, payload_bytes);
+    }
+    trim(f, k);
+}
+
+uint64_t queue_keep_due(const struct queue_fsm *f)
+{
+    const uint64_t ends_at = queue_fsm_kept(f) ? oldest_ends_at(f) : UINT64_MAX;
+    if (ends_at == UINT64_MAX) {
+        return 0;
+    }
+    return ends_at <= now_of(f) ? 1 : ends_at + TICK_DELAY_MS;
+}
+
+// ---- counts ----
+
+uint64_t queue_keep_live_count(const struct queue_fsm *f)
+{
+    const struct queue_kept *k = queue_fsm_kept(f);
+    return k ? k->list.count + k->stretches.fillers : 0;
+}
+
+uint64_t queue_keep_bytes(const struct queue_fsm *f)
+{
+    const struct queue_kept *k = queue_fsm_kept(f);
+    return k ? sizeof(*k) + k->list.count * sizeof(struct kept_disk) + k->stretches.items.len : 0;
+}
+
+void queue_keep_check(const struct queue_fsm *f)
+{
+    if (queue_fsm_kept(f)) {
+        kept_list_check(&f->extra->kept->list);
+    }
+}

@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+// Keeping the messages that have left a queue (docs/reference/kept-messages.md).
+//
+// A kept message is in none of the queue's lists, counts or accounts, and nothing leads back from here to
+// them. It only keeps its log entry live. Pure; the worker of the queue's group.
+#pragma once
+#include "node/queue/fifo/kept_list.h"
+#include "node/queue/fifo/kept_stretches.h"
+#include "node/queue/fifo/queue_fsm.h"
+
+struct queue_kept {
+    struct kept_list list;
+    struct kept_stretches stretches;
+    struct queue_load owed;  // What QUEUE_COMMAND_SHED still asks for. It ends when either number is 0.
+    struct queue_load shed;  // Not state: what such commands have removed since the replica last reset it.
+    bool wants_snapshot;     // Not state: the log still has what they have removed.
+};
+
+// NULL unless the settings ask for keeping, and in a preview.
+static inline struct queue_kept *queue_fsm_kept(const struct queue_fsm *f)
+{
+    return f->extra ? f->extra->kept : NULL;
+}
+
+// ---- These do nothing, or return 0, for a queue that does not keep. ----
+
+void queue_keep_add(struct queue_fsm *f, queue_ref ref, enum kept_reason reason);  // Only for the next.
+// Before the message is dropped, while its size is still known.
+static inline void queue_keep(struct queue_fsm *f, queue_ref ref, enum kept_reason reason)
+{
+    if (queue_fsm_kept(f)) {
+        queue_keep_add(f, ref, reason);
+    }
+}
+void queue_keep_dead(struct queue_fsm *f, queue_ref ref, struct queue_death death);
+void queue_keep_purged(struct queue_fsm *f);  // Before a purge: keeps all ready and delayed messages.
+// The messages with these indexes (u64, ascending) may have left without being kept. With `removes_kept`,
+// those of them that are kept go too, and it returns their number.
+uint32_t queue_keep_forget(struct queue_fsm *f, struct span indexes, bool removes_kept);
+void queue_keep_forget_unknown(struct queue_fsm *f);  // Any messages may have left without being kept.
+void queue_keep_shed(struct queue_fsm *f, struct queue_load most);  // As in QUEUE_COMMAND_SHED.
+uint64_t queue_keep_due(const struct queue_fsm *f);         // When a tick should remove some; 0: never.
+uint64_t queue_keep_live_count(const struct queue_fsm *f);  // The log entries that are live for its sake.
+uint64_t queue_keep_bytes(const struct queue_fsm *f);       // In memory, and as much in a snapshot.
+void queue_keep_release(struct queue_fsm *f);
+void queue_keep_check(const struct queue_fsm *f);
+
+void queue_keep_configure(struct queue_fsm *f);  // After the settings have changed.
+// After each command of a queue that keeps. `has_stored` says that its entry is a message of the queue.
+void queue_keep_end_command(struct queue_fsm *f, uint64_t index, size_t payload_bytes, bool has_stored);
+
+// ---- snapshots and views (kept_snapshot.c) ----
+
+enum { QUEUE_TAG_KEPT_STATE = 42, QUEUE_TAG_KEPT_MESSAGES = 43 };
+
+struct kept_frozen {
+    struct queue_kept kept;
+    bool has_written_state;
+    size_t stretches_written;
+    uint32_t blocks_written;
+};
+// NULL for a queue that does not keep. The next four take that.
+struct kept_frozen *kept_freeze(const struct queue_fsm *f);
+bool kept_frozen_chunk(struct kept_frozen *z, struct buf *to);  // False: nothing was left to write.
+uint32_t kept_frozen_digest(const struct kept_frozen *z, uint32_t crc);
+// Adds its entries from the index `first` on to the live set.
+void kept_frozen_pin(const struct kept_frozen *z, uint64_t first, struct queue_snapshot *s);
+void kept_frozen_free(struct kept_frozen *z);
+// Each reads a chunk behind its tag.
+MUST_USE enum rc kept_restore_state(struct queue_fsm *f, struct reader *in);
+MUST_USE enum rc kept_restore_messages(struct queue_fsm *f, struct reader *in);
+MUST_USE enum rc kept_restore_end(const struct queue_fsm *f);  // Checks them against the rest of the state.

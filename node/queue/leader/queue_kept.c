@@ -1,0 +1,212 @@
+// SPDX-License-Identifier: Apache-2.0
+// What a replica does for its kept messages: it reports them, and its leader makes them give way
+// (node/queue/queue_kept.h). That takes a command, so all replicas keep the same.
+#include "node/queue/queue_kept.h"
+#include "node/base/slice.h"
+#include "node/base/steps.h"
+#include "node/base/units.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
+#include "node/queue/leader/queue_leader.h"
+#include <stdlib.h>
+
+static_assert(KEPT_MEMORY_BYTES == sizeof(struct kept_disk), "one reference and its word");
+enum { STEPS_PER_SEARCH = 20 };
+enum { SPREAD_MS = 500 };  // By then, the replicas have usually applied a command.
+
+static struct queue_kept *kept_of(const struct queue_replica *r)
+{
+    return queue_fsm_kept(queue_replica_state(r));
+}
+
+void queue_kept_register(struct queue_replica *r)
+{
+    if (kept_of(r)) {
+        map_put(&r->service->keeping, r->group, r);
+    } else {
+        map_remove(&r->service->keeping, r->group);
+    }
+}
+
+bool queue_service_keeps(const struct queue_service *q)
+{
+    return map_count(&q->keeping) > 0;
+}
+
+int64_t queue_kept_time_ms(struct queue_service *q)
+{
+    return host_time_ms(q->config.host);
+}
+
+// The recorded offset is used, so that a follower's census and its leader's cut agree.
+static int64_t queue_time_of(const struct queue_replica *r, int64_t cluster_ms)
+{
+    return cluster_ms + queue_fsm_extra(queue_replica_state(r))->clock_offset_ms;
+}
+
+void queue_kept_info(const struct queue_replica *r, struct queue_info *info)
+{
+    const struct queue_kept *k = kept_of(r);
+    if (!k || k->list.count == 0) {
+        return;
+    }
+    const int64_t now = r->leading ? queue_clock_now(r) : queue_time_of(r, queue_kept_time_ms(r->service));
+    const int64_t age_ms = now - (int64_t)kept_list_oldest(&k->list).left_at;
+    info->kept = k->list.count;
+    info->kept_bytes = k->list.bytes;
+    info->kept_seconds = age_ms > 0 ? (uint64_t)age_ms / MS_PER_S : 0;
+}
+
+// ---- one queue ----
+
+// How many messages are in this class of age or an older one.
+static uint64_t count_from(const struct queue_replica *r, int64_t at_ms, uint32_t age_class)
+{
+    steps_add(STEPS_PER_SEARCH);
+    return kept_list_count_before(&kept_of(r)->list, kept_class_end_ms(queue_time_of(r, at_ms), age_class));
+}
+
+// By the average size, rounded up.
+static uint64_t bytes_of(const struct kept_list *l, uint64_t count)
+{
+    return (uint64_t)(((unsigned __int128)l->bytes * count + l->count - 1) / l->count);
+}
+
+static void add_to_census(const struct queue_replica *r, uint64_t overhead_bytes, struct kept_census *census)
+{
+    const struct kept_list *l = &kept_of(r)->list;
+    uint64_t left = l->count;
+    for (uint32_t i = 0; left > 0; i++) {
+        const uint64_t older = count_from(r, census->at_ms, i + 1), count = left - older;
+        census->amounts[KEPT_MESSAGES][i] += count;
+        census->amounts[KEPT_BYTES][i] += bytes_of(l, left) - bytes_of(l, older) + count * overhead_bytes;
+        left = older;
+    }
+}
+
+static bool can_give_way(const struct queue_replica *r)
+{
+    if (!r || !r->leading || !kept_of(r) || kept_of(r)->owed.count > 0) {
+        return false;
+    }
+    return !r->leading->duties || r->leading->duties->shed_index <= r->applied;
+}
+
+static void propose_cut(struct queue_replica *r, struct kept_cut cut)
+{
+    const struct kept_list *l = &kept_of(r)->list;
+    const uint64_t older = count_from(r, cut.at_ms, cut.age_class + 1);
+    const uint64_t in_class = count_from(r, cut.at_ms, cut.age_class) - older;
+    const uint64_t count = older + (in_class * cut.share + KEPT_SHARE_ALL - 1) / KEPT_SHARE_ALL;
+    if (count == 0) {
+        return;
+    }
+    // If the oldest are larger than the average, fewer of them free what the census has promised.
+    const uint64_t most[] = {count, bytes_of(l, count) + 1};
+    uint64_t index;
+    if (queue_lead_propose(r, QUEUE_COMMAND_SHED, span_of(most, sizeof(most)), &index) == RC_OK) {
+        queue_lead_duties(r)->shed_index = index;  // Otherwise the next census leads to another cut.
+        r->leading->duties->shed_ms = queue_kept_time_ms(r->service);
+    }
+    queue_replica_mark(r);
+}
+
+void queue_kept_count(struct queue_service *q, uint64_t group, struct kept_census *census)
+{
+    const struct queue_replica *r = map_get(&q->keeping, group);
+    if (can_give_way(r)) {
+        add_to_census(r, 0, census);
+    }
+}
+
+void queue_kept_cut(struct queue_service *q, uint64_t group, struct kept_cut cut)
+{
+    struct queue_replica *r = map_get(&q->keeping, group);
+    if (cut.share > 0 && can_give_way(r)) {
+        propose_cut(r, cut);
+    }
+}
+
+// ---- all replicas ----
+
+struct surveying {
+    struct map_cursor replicas;
+    struct kept_survey *survey;
+    void (*done)(void *ctx);
+    void *ctx;
+};
+
+static bool survey_next(void *ctx)
+{
+    struct surveying *s = ctx;
+    struct queue_replica *r = map_cursor_next(&s->replicas);
+    if (!r) {
+        return false;
+    }
+    struct queue_kept *k = kept_of(r);
+    if (!k || r->is_restoring) {
+        return true;
+    }
+    add_to_census(r, KEPT_DISK_OVERHEAD_BYTES, &s->survey->census);
+    s->survey->shed[KEPT_MESSAGES] += k->shed.count;
+    s->survey->shed[KEPT_BYTES] += k->shed.bytes + k->shed.count * KEPT_DISK_OVERHEAD_BYTES;
+    k->wants_snapshot |= k->shed.count > 0;
+    k->shed = (struct queue_load){0};
+    // By itself, the log would wait until a quarter of its entries are dead.
+    if (k->wants_snapshot && k->owed.count == 0 && group_snapshot(r->handle) == RC_OK) {
+        k->wants_snapshot = false;
+        r->service->wants_turn = true;
+    }
+    return true;
+}
+
+static void end_survey(void *ctx)
+{
+    struct surveying *s = ctx;
+    s->done(s->ctx);
+    free(s);
+}
+
+void queue_kept_survey(struct queue_service *q, struct kept_survey *survey, void (*done)(void *ctx),
+                       void *ctx)
+{
+    struct surveying *s = mem_alloc(sizeof(*s));
+    *s = (struct surveying){.survey = survey, .done = done, .ctx = ctx};
+    map_cursor_open(&s->replicas, &q->keeping);
+    slice_start("counting kept messages", survey_next, end_survey, s);
+}
+
+struct cutting {
+    struct map_cursor replicas;
+    uint32_t node_id;
+    struct kept_cut cut;
+};
+
+// Nodes with equal disks run short together, and would each ask for the same amount.
+static bool has_seen_last_cut(const struct queue_replica *r, struct kept_cut cut)
+{
+    const struct queue_duties *d = r->leading->duties;
+    return !d || d->shed_index == 0 || llabs(cut.at_ms - d->shed_ms) >= SPREAD_MS;
+}
+
+static bool cut_next(void *ctx)
+{
+    struct cutting *c = ctx;
+    struct queue_replica *r = map_cursor_next(&c->replicas);
+    if (can_give_way(r) && has_seen_last_cut(r, c->cut)) {
+        struct consensus_status status;
+        group_status(r->handle, &status);
+        if (config_find_node(status.config, c->node_id)) {
+            propose_cut(r, c->cut);
+        }
+    }
+    return r != NULL;
+}
+
+void queue_kept_cut_for_node(struct queue_service *q, uint32_t node_id, struct kept_cut cut)
+{
+    assert(cut.share > 0);
+    struct cutting *c = mem_alloc(sizeof(*c));
+    *c = (struct cutting){.node_id = node_id, .cut = cut};
+    map_cursor_open(&c->replicas, &q->keeping);
+    slice_start("removing kept messages", cut_next, free, c);
+}
