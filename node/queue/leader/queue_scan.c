@@ -11,7 +11,7 @@
 
 enum {
     JITTER_MS = 5,
-    PASSED_MAX = 16 * QUEUE_SCAN_BATCH,  // Messages that one batch looks at without reading them.
+    PASSED_BYTES = 32,  // What a message that is looked at but not read counts towards a batch.
 };
 #define BARRIER_TIMEOUT_NS 3000000000ull
 
@@ -22,6 +22,7 @@ struct queue_scan {
     struct queue_contents contents;
     uint32_t ids_at, doubtful_at;
     uint64_t end, position, removed, damaged;
+    uint64_t unwanted;  // The last id that was passed over. The position gets there behind the pending ones.
     uint64_t removal_index;  // Of the removal that is not applied yet; 0: none.
     bool is_waiting;         // For the barrier or the read thread, which then frees a closed scan.
     bool is_closed, is_drained;
@@ -169,13 +170,16 @@ static bool is_wanted(const struct queue_scan *s, const struct queue_viewed *m)
 
 static void refill(struct queue_scan *s)
 {
+    const uint32_t passed_max = s->options.batch_bytes / PASSED_BYTES;
     s->at = s->count = 0;
-    for (uint32_t passed = 0; s->count < QUEUE_SCAN_BATCH && passed < PASSED_MAX && !s->is_drained;
+    for (uint32_t passed = 0; s->count < QUEUE_SCAN_BATCH && passed < passed_max && !s->is_drained;
          passed++) {
         struct queue_viewed *m = &s->pending[s->count];
         s->is_drained = !queue_view_next(&s->contents.view, m);
         if (!s->is_drained && is_wanted(s, m)) {
             s->indexes[s->count++] = queue_ref_index(m->ref);
+        } else if (!s->is_drained && !m->is_early) {
+            s->unwanted = queue_ref_index(m->ref);
         }
     }
 }
@@ -240,6 +244,9 @@ static void end_batch(struct queue_scan *s, enum rc rc)
 {
     if (rc == RC_OK || rc == RC_MORE) {
         rc = s->at == s->count && s->is_drained ? RC_OK : RC_MORE;
+        if (s->at == s->count && s->unwanted > s->position) {
+            s->position = s->unwanted;
+        }
         s->position = rc == RC_OK && s->end > s->position ? s->end : s->position;
     }
     s->options.done(s->options.ctx, rc);
