@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Why a kept message has left its queue (docs/reference/browse-and-redrive.md).
+// Why a kept message has left its queue (docs/reference/kept-messages.md).
 #pragma once
 
 // The values are stored in snapshots.

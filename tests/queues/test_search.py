@@ -262,12 +262,15 @@ def test_an_interrupt_ends_a_search_with_what_it_has_found(tmp_path, monkeypatch
 
 
 def test_a_queue_that_is_down_is_named(cluster, tenant):
-    fill(tenant, "down", "classic", ["hit"], "n3")
-    fill(tenant, "up", "classic", ["hit"])
-    cluster.do("stop", "n3")
+    fill(tenant, "down", "classic", ["hit"], "n2")
+    fill(tenant, "up", "classic", ["hit"], "n1")
+    fill(tenant, "replicated", "quorum")
+    cluster.do("stop", "n2")
     done = tenant.ctl("find_messages", "--body", "hit", "--formatter", "json", check=False)
     assert done.returncode == 69 and "'down'" in done.stderr
     page = json.loads(done.stdout)
     assert [[row["queue"] for row in page[key]] for key in ("messages", "unsearched")] == [["up"], ["down"]]
     route = path("messages", tenant.vhost) + "?body=hit&queue_pattern=down"
     assert len(Api(cluster).get(route)["unsearched"]) == 1
+    cluster.do("stop", "n3")
+    assert "'replicated'" in tenant.ctl("find_messages", "--body", "hit", check=False).stderr

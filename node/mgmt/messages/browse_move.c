@@ -36,6 +36,12 @@ static json_t *removal_answer(const struct message_job *j)
                    warning.len > 0 ? " " : "", taken,
                    j->action == MESSAGES_MOVE ? ", and their copies have arrived too" : "");
     }
+    const bool has_state = request_option(j->request, "state", NULL) != NULL;
+    if (j->action == MESSAGES_DELETE && j->keeps_messages && !has_state &&
+        !(j->filter.states & MESSAGE_STATES_KEPT)) {
+        buf_printf(&warning, "%sKept messages were left alone; --state kept deletes those.",
+                   warning.len > 0 ? " " : "");
+    }
     json_t *answer = json_pack(
         "{s:i, s:o, s:o*, s:{s:I, s:I, s:I}}", "exit", EXIT_OK, "message",
         json_sprintf("%s %lld messages.", j->action == MESSAGES_MOVE ? "Moved" : "Deleted", j->removed),
@@ -53,6 +59,9 @@ static void answer_job(const struct message_job *j)
         json_object_set_new(
             answer, "warning",
             json_string("no message matches. A listing cuts long keys off, so give the whole key."));
+    }
+    if (j->filter.states == MESSAGE_STATES_KEPT && !j->keeps_messages) {
+        json_object_set_new(answer, "warning", json_string(MESSAGES_NOT_KEPT));
     }
     mgmt_answer(j->request, answer);
 }

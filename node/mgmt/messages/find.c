@@ -12,8 +12,8 @@
 #include <stdlib.h>
 
 enum {
-    CANDIDATES_MAX = 1024,  // For one request. It holds twice as many while it collects them.
-    PATIENCE_MS = 4000,     // A queue that has no leader for this long is reported as not searched.
+    CANDIDATES_MAX = 1024,    // For one request. It holds twice as many while it collects them.
+    DOWN_PATIENCE_MS = 2000,  // For a queue that lacks members, since a vhost may have many of those.
 };
 
 // Its text has these numbers, separated by dots. `last` is 0 before the first step in that queue.
@@ -124,6 +124,15 @@ static void on_decided(struct grants_wait *w)
     search_queue(container_of(w, struct search, access));
 }
 
+static bool has_majority(struct mgmt *c, const struct queue_target *t)
+{
+    uint32_t up = 0;
+    for (uint32_t i = 0; i < t->members_count; i++) {
+        up += node_is_up(c, t->members[i].node_id);
+    }
+    return 2 * up > t->members_count;
+}
+
 static void search_readable(struct search *s, const struct broker_queue *q)
 {
     struct mgmt_request *r = s->job.request;
@@ -138,6 +147,7 @@ static void search_readable(struct search *s, const struct broker_queue *q)
         s->job.after = s->cursor.after;
         s->job.last = s->cursor.last;
     }
+    s->job.patience_ms = has_majority(r->mgmt, q->target) ? 0 : DOWN_PATIENCE_MS;
     message_job_run(&s->job, on_searched);
 }
 
@@ -270,7 +280,6 @@ static void find_messages(struct mgmt_request *r)
         free(s);
         return;
     }
-    s->job.patience_ms = PATIENCE_MS;
     s->unsearched = json_array();
     if (read_request(s)) {
         const struct broker_visitor visitor = {.vhost = is_own_vhost, .queue = collect_queue};

@@ -248,6 +248,9 @@ void message_job_aim(struct message_job *j, const struct broker_queue *q)
     json_decref(j->name);
     j->name = json_span(q->name);
     j->is_log = log_scan_reads(q->type);
+    struct queue_rules rules;
+    broker_queue_rules(q, &rules);
+    j->keeps_messages = queue_rules_keep(&rules);
     j->after = j->began_ms = 0;
     j->last = UINT64_MAX;
     j->is_at_end = false;

@@ -6,6 +6,7 @@
 #include "node/mgmt/messages/message_filter.h"
 
 enum { MESSAGE_PAGE_DEFAULT = 100, MESSAGE_PAGE_MAX = 10000, MESSAGE_PAGE_BYTES = 8 << 20 };
+#define MESSAGES_NOT_KEPT "the queue keeps no messages; that needs the policy key keep-for or keep-max-bytes"
 
 struct message_job;
 // `error` is a borrowed answer, or NULL.
@@ -22,7 +23,7 @@ struct message_job {
 
     struct queue_target target;
     json_t *name;  // Of the queue, as it is listed.
-    bool is_log;
+    bool is_log, keeps_messages;
     const char *destination;  // NULL for a redrive, and for a replay into the same queue.
     uint64_t after, last;     // As the scan has them, so that they are one above a stream's offsets.
     uint64_t tail;            // As in struct log_scan_options.
