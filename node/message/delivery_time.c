@@ -81,3 +81,10 @@ bool message_read_delivery_time(struct span header, struct span body, int64_t *o
     }
     return message_read_ms(&v, out);
 }
+
+bool message_is_from_jms(struct span header)
+{
+    static const char annotation[] = "x-opt-jms-msg-type";
+    struct table_value v;
+    return header.len > strlen(annotation) && table_find(message_headers_of(header), annotation, &v);
+}

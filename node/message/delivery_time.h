@@ -18,3 +18,5 @@ MUST_USE bool message_read_ms(const struct table_value *v, int64_t *out);
 // Gives the delivery time in milliseconds since 1970, or 0 if the message has none. Returns false, and gives
 // 0, if its value is no time.
 MUST_USE bool message_read_delivery_time(struct span header, struct span body, int64_t *out);
+// Whether a JMS client has written the message. Its delivery time then holds in every queue that can delay.
+bool message_is_from_jms(struct span header);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The headers x-delay and x-opt-delivery-time (docs/reference/delayed-messages.md). Each counts only if the
 // route has a queue that acts on it.
+#include "node/base/cluster_time.h"
 #include "node/base/reply_code.h"
 #include "node/message/delivery_time.h"
 #include "node/session/publisher_parts.h"
@@ -35,6 +36,14 @@ static bool refuse_value(const struct table_value *v, struct session_error *erro
     return false;
 }
 
+static bool refuse_queue(const struct publisher_queue *q, const char *header, struct session_error *error)
+{
+    const struct queue_traits *traits = queue_type_traits(q->type);
+    return session_refuse(error, REPLY_PRECONDITION_FAILED,
+                          "cannot delay a message for %s '%.*s': %s do not support '%s'", traits->name,
+                          SPAN_TEXT(q->name), traits->plural, header);
+}
+
 bool publisher_find_delay(const struct publication *m, const struct session *session,
                           struct publisher_route *route, struct session_error *error)
 {
@@ -49,25 +58,44 @@ bool publisher_find_delay(const struct publication *m, const struct session *ses
         return is_passed_on(m, session) || refuse_value(&v, error);
     }
     for (uint32_t i = route->count - route->delaying; delay > 0 && !is_dead_letter && i < route->count; i++) {
-        const struct queue_traits *traits = queue_type_traits(route->queues[i]->type);
-        if (!traits->has_delays) {
-            return session_refuse(error, REPLY_PRECONDITION_FAILED,
-                                  "cannot delay a message for %s '%.*s': %s do not support '%s'",
-                                  traits->name, SPAN_TEXT(route->queues[i]->name), traits->plural,
-                                  DELAY_HEADER);
+        if (!queue_type_traits(route->queues[i]->type)->has_delays) {
+            return refuse_queue(route->queues[i], DELAY_HEADER, error);
         }
     }
     route->delay_ms = delay;
     return true;
 }
 
+// JMS promises that no message is delivered before its time.
+static bool check_jms_delay(const struct publisher_route *route, struct session_error *error)
+{
+    for (uint32_t i = 0; i < route->count; i++) {
+        if (!queue_type_traits(route->queues[i]->type)->has_delays) {
+            return refuse_queue(route->queues[i], MESSAGE_DELIVERY_TIME, error);
+        }
+    }
+    if (route->replies > 0) {
+        return session_refuse(error, REPLY_PRECONDITION_FAILED, "cannot delay a direct reply by '%s'",
+                              MESSAGE_DELIVERY_TIME);
+    }
+    return true;
+}
+
 bool publisher_check_delivery_time(const struct publication *m, const struct session *session,
                                    const struct publisher_route *route, struct session_error *error)
 {
-    int64_t time_ms;
-    if (m->headers.len == 0 || message_read_delivery_time(m->message.header, m->message.body, &time_ms) ||
-        is_passed_on(m, session)) {
+    if (m->headers.len == 0) {
         return true;
+    }
+    int64_t time_ms;
+    const bool is_valid = message_read_delivery_time(m->message.header, m->message.body, &time_ms);
+    if ((is_valid && time_ms == 0) || is_passed_on(m, session)) {
+        return true;
+    }
+    if (is_valid) {
+        const bool is_jms_delay = session && message_is_from_jms(m->message.header) &&
+                                  time_ms > cluster_time_ms(session->service->config.clock);
+        return !is_jms_delay || check_jms_delay(route, error);
     }
     for (uint32_t i = 0; i < route->count; i++) {
         if (queue_type_traits(route->queues[i]->type)->has_delivery_times) {

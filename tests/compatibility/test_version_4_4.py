@@ -1,5 +1,6 @@
 """What RabbitMQ 4.4 adds for applications. Expected values come from its source and its clients' tests."""
 import time
+from urllib.parse import quote
 
 import pika
 import pytest
@@ -116,6 +117,45 @@ def test_only_quorum_queues_wait_and_so_do_dead_letters_in_them(nodes, channel):
 def test_jms_clients_are_offered_delayed_delivery(nodes):
     with connect(nodes) as c:
         assert b"DELAYED_DELIVERY" in c.opened.fields[7]
+
+
+def jms_message(due):
+    """With the annotations that Qpid JMS sets."""
+    return amqp10.message(b"job", annotations={"x-opt-jms-msg-type": ("byte", 3), TIME: ("long", due)})
+
+
+@pytest.mark.parametrize("address", ["/queues/{}", "/exchanges/amq.direct/{}"])
+@pytest.mark.parametrize("is_exclusive", [False, True])
+def test_a_jms_delivery_delay_holds_in_a_classic_queue(nodes, channel, address, is_exclusive):
+    queue = channel.queue_declare("", durable=not is_exclusive, exclusive=is_exclusive,
+                                  arguments={"x-queue-type": "classic"}).method.queue
+    channel.queue_bind(queue, "amq.direct")
+    with connect(nodes, "n3") as c:
+        link, due = c.sender(address.format(queue)), now_ms() + 300
+        for time_ms in (due + HOUR_MS, due):
+            assert c.publish(link, jms_message(time_ms)).name == "accepted"
+    assert next(channel.consume(queue))[1].headers[TIME] == due <= now_ms() + 10
+    await_counts(nodes, queue, delayed=1, ready=0)
+
+
+def test_a_direct_reply_refuses_a_jms_delivery_delay(nodes, channel):
+    requests = channel.queue_declare("", exclusive=True).method.queue
+    channel.basic_consume("amq.rabbitmq.reply-to", print, auto_ack=True)
+    publish(channel, requests, b"", reply_to="amq.rabbitmq.reply-to")
+    address = quote(channel.basic_get(requests)[1].reply_to, safe="")
+    with connect(nodes) as c:
+        c.transfer(c.sender(f"/queues/{address}"), jms_message(now_ms() + HOUR_MS))
+        assert "cannot delay a direct reply" in str(c.read().fields)
+
+
+def test_a_stream_refuses_a_jms_delivery_delay_that_is_not_over(nodes):
+    nodes.declare("n1", "jms-log", {"x-queue-type": "stream"})
+    with connect(nodes) as c:
+        link = c.sender("/queues/jms-log")
+        assert c.publish(link, jms_message(now_ms() - HOUR_MS)).name == "accepted"
+        c.transfer(link, jms_message(now_ms() + HOUR_MS))
+        assert "cannot delay a message for stream 'jms-log'" in str(c.read().fields)
+    await_counts(nodes, "jms-log", stored=1)
 
 
 @pytest.mark.parametrize("is_undeliverable", [False, True])

@@ -168,7 +168,9 @@ static const struct queue_publish *with_delivery_time(const struct queue_session
                                                       struct queue_publish *timed)
 {
     int64_t time_ms;
-    if (!queue_type_traits(s->link->target.type)->has_delivery_times || p->restored != QUEUE_NOT_RESTORED ||
+    const struct queue_traits *traits = queue_type_traits(s->link->target.type);
+    const bool may_wait = traits->has_delivery_times || (traits->has_delays && message_is_from_jms(p->header));
+    if (!may_wait || p->restored != QUEUE_NOT_RESTORED ||
         !message_read_delivery_time(p->header, p->body, &time_ms) || time_ms == 0) {
         return p;
     }
