@@ -83,6 +83,14 @@ def test_messages_that_may_be_older_than_a_ttl_policy_are_named_and_can_be_kept(
         wait_until(lambda: not channel.queue_declare("orders", passive=True).method.message_count, "expiry")
 
 
+def test_messages_that_were_kept_from_a_ttl_outlast_a_backup(migrate, single, tmp_path):
+    assert migrate("--exempt-from-ttl", "^ord", policies=[BRIEF]).returncode == 0
+    single.ctl("n1", "backup", tmp_path / "backup")
+    single.ctl("n1", "delete_vhost", migrate.vhost)
+    single.ctl("n1", "restore", tmp_path / "backup", "--keep-existing")
+    assert [row["payload"] for row in Api(single).take("orders", migrate.vhost)] == ["old"] * 3
+
+
 def test_the_plan_names_federation_buffers_that_stay_under_the_old_name(migrate, single):
     upstream = {"component": "federation-upstream", "name": "up", "value": {"uri": "amqp://"}}
     assert "those named for 'old' stay" in migrate("--dry-run", parameters=[upstream]).stdout

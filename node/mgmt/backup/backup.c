@@ -4,6 +4,8 @@
 // The leader of a queue keeps a scan open between the requests, and fills the next batch while the last one
 // travels. If the scan is lost, warrenctl starts that queue again.
 #include "node/mgmt/backup/backup.h"
+#include "node/base/feature.h"
+#include "node/broker/policies/level_hold.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/messages/message_filter.h"
 #include "node/mgmt/queues/ask_leader.h"
@@ -251,6 +253,11 @@ static void backup_read(struct mgmt_request *r)
 
 static void on_exported(void *ctx, json_t *document, size_t left_out)
 {
+    const struct mgmt_request *r = ctx;
+    // An older leader leaves the queue's TTL out of the deadline of a message that arrives during a cut.
+    if (feature_is_enabled(FEATURE_MOVED_DEADLINES, broker_level(r->mgmt->broker))) {
+        json_object_set_new(document, "warren_exact_deadlines", json_true());
+    }
     mgmt_answer(ctx, json_pack("{s:i, s:o, s:I, s:i, s:b}", "exit", EXIT_OK, "object", document, "left_out",
                                (json_int_t)left_out, "format", BACKUP_VERSION, "has_cuts", true));
 }

@@ -224,7 +224,7 @@ struct queue_effect {
 // A message that a command has put into the queue.
 struct queue_arrival {
     queue_ref ref;     // 0: there was none.
-    int64_t ttl_ms;    // Its own; negative for none.
+    int64_t ttl_ms;    // Negative for none. That of a delayed message does not include the queue's.
     int64_t delay_ms;
 };
 struct queue_effects {

@@ -188,12 +188,18 @@ static uint32_t priority_of(const struct queue_settings *s, const struct queue_c
     return priority < max ? priority : max;
 }
 
-// Returns 0 for a message without a TTL.
-static uint64_t deadline_of(const struct queue_fsm *f, int64_t ttl)
+static int64_t effective_ttl_ms(const struct queue_fsm *f, int64_t own_ms)
 {
-    if (f->settings.has_message_ttl && (ttl < 0 || f->settings.message_ttl_ms < ttl)) {
-        ttl = f->settings.message_ttl_ms;
+    if (f->settings.has_message_ttl && (own_ms < 0 || f->settings.message_ttl_ms < own_ms)) {
+        return f->settings.message_ttl_ms;
     }
+    return own_ms;
+}
+
+// Returns 0 for a message without a TTL.
+static uint64_t deadline_of(const struct queue_fsm *f, int64_t own_ms)
+{
+    const int64_t ttl = effective_ttl_ms(f, own_ms);
     return ttl < 0 ? 0 : queue_fsm_deadline(f, ttl);
 }
 
@@ -303,8 +309,9 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
     const int64_t ttl_ms =
         feature_is_enabled(FEATURE_EXPIRY, f->command_level) ? c->enqueue.fixed.expiry_ms : -1;
     if (fx) {
+        const bool keeps_own_ttl = restored == QUEUE_RESTORED_WITH_DEADLINE || c->enqueue.fixed.delay_ms > 0;
         fx->arrival = (struct queue_arrival){
-            ref, ttl_ms,
+            ref, keeps_own_ttl ? ttl_ms : effective_ttl_ms(f, ttl_ms),
             feature_is_enabled(FEATURE_DELAYS, f->command_level) ? c->enqueue.fixed.delay_ms : 0};
     }
     if (group != 0) {

@@ -10,7 +10,8 @@
 void import_plan_init(struct import_plan *p, json_t *definitions, bool is_backup, json_t *reported)
 {
     *p = (struct import_plan){.withheld = json_array(), .here = json_object(), .origin = json_object()};
-    p->is_from_rabbitmq = strcmp(text_at(definitions, "product_name"), "Warren") != 0;
+    p->has_own_deadlines = strcmp(text_at(definitions, "product_name"), "Warren") != 0 ||
+                           json_is_true(json_object_get(definitions, "warren_exact_deadlines"));
     json_t *copy =
         json_pack("{s:o*, s:o*, s:o*}", "policies", json_deep_copy(json_object_get(definitions, "policies")),
                   "parameters", json_deep_copy(json_object_get(definitions, "parameters")), "queues",
@@ -131,7 +132,7 @@ int64_t import_plan_shortened_ms(const struct import_plan *p, json_t *queue)
 bool import_plan_keeps_deadlines(const struct import_plan *p, json_t *queue)
 {
     const int64_t origin_ms = limits_in(p->origin, queue).ttl_ms, here_ms = limits_in(p->here, queue).ttl_ms;
-    return p->is_from_rabbitmq && origin_ms >= 0 && (here_ms < 0 || here_ms >= origin_ms);
+    return p->has_own_deadlines && origin_ms >= 0 && (here_ms < 0 || here_ms >= origin_ms);
 }
 
 static void describe(json_t *queues, json_t *queue, struct buf *to)

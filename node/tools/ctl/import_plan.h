@@ -10,8 +10,8 @@ struct import_plan {
     // The new policies that were left out because they would remove messages from existing queues. Each has
     // "section", "entry" and "why".
     json_t *withheld;
-    json_t *here, *origin;  // By restore_key: the results of planned_policies_of_queue.
-    bool is_from_rabbitmq;
+    json_t *here, *origin;   // By restore_key: the results of planned_policies_of_queue.
+    bool has_own_deadlines;  // A message's deadline at the origin holds whatever its queue's TTL is.
 };
 
 // `definitions` are all those of the backup or the source. `reported` is NULL, or has by restore_key the
@@ -28,7 +28,7 @@ json_t *import_plan_judge(struct import_plan *p, struct target *t, json_t *docum
 struct queue_limits import_plan_limits(const struct import_plan *p, json_t *queue);  // Those here.
 // The shortest time to live, expiry or age that is shorter here than at the origin, or -1.
 int64_t import_plan_shortened_ms(const struct import_plan *p, json_t *queue);
-// Whether the queue had a TTL in RabbitMQ, and has no shorter one here.
+// Whether the queue had a TTL at such an origin, and has no shorter one here.
 bool import_plan_keeps_deadlines(const struct import_plan *p, json_t *queue);
 // Adds a warning to the rows if the queue has other policies or limits here. `origin` is a phrase such as
 // "at the source".

@@ -100,6 +100,27 @@ static uint64_t count_live_entries(void)
     return count;
 }
 
+// A backup saves what arrives during its cut with this TTL.
+START_TEST(an_arrival_has_the_ttl_of_its_queue_unless_it_is_delayed_or_exempt)
+{
+    static const struct {
+        struct queue_publish message;
+        int64_t ttl_ms;
+    } cases[] = {
+        {{.expiry_ms = -1}, 100},
+        {{.expiry_ms = 500}, 100},
+        {{.expiry_ms = 50}, 50},
+        {{.expiry_ms = -1, .delay_ms = 10}, -1},
+        {{.expiry_ms = -1, .restored = QUEUE_RESTORED_WITH_DEADLINE}, -1},
+    };
+    start((struct queue_settings){.has_message_ttl = true, .message_ttl_ms = 100});
+    for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
+        kit_enqueue(&k, session, cases[i].message);
+        ck_assert_int_eq(k.fx.arrival.ttl_ms, cases[i].ttl_ms);
+    }
+}
+END_TEST
+
 START_TEST(messages_become_ready_by_due_time_and_then_by_arrival)
 {
     enum { MESSAGES = 3000 };
@@ -358,6 +379,7 @@ int main(void)
     TCase *t = tcase_create("queue_delay_dedup");
     tcase_set_timeout(t, 60);
     tcase_add_checked_fixture(t, NULL, stop);
+    tcase_add_test(t, an_arrival_has_the_ttl_of_its_queue_unless_it_is_delayed_or_exempt);
     tcase_add_loop_test(t, messages_become_ready_by_due_time_and_then_by_arrival, 0, 2);
     tcase_add_test(t, a_pending_message_takes_under_28_bytes_while_the_schedule_grows_and_shrinks);
     tcase_add_test(t, a_flood_of_due_messages_is_spread_over_ticks);
