@@ -56,11 +56,44 @@ static void respond_kept(struct http_request *r)
     http_respond_json(r, 200, items ? json_incref(r->kept) : select_columns(json_incref(r->kept), columns));
 }
 
+static bool has_stats_disabled(const struct http_request *r)
+{
+    return http_query_is_true(r, "disable_stats") && !http_query(r, "columns");
+}
+
+// `objects` is an array, or one object. Other nested objects may be a user's own, and stay whole.
+static void remove_rates(json_t *objects)
+{
+    for (size_t i = 0; i < json_array_size(objects); i++) {
+        remove_rates(json_array_get(objects, i));
+    }
+    const char *key;
+    json_t *value;
+    void *next;
+    json_object_foreach_safe(objects, next, key, value)
+    {
+        const bool is_rate = strstr(key, "_details") && json_object_get(value, "rate");
+        if (is_rate || strcmp(key, "message_stats") == 0) {
+            json_object_del(objects, key);
+        } else if (mgmt_has_word("queue_totals churn_rates", key)) {
+            remove_rates(value);
+        }
+    }
+    json_t *vhosts = json_object_get(objects, "vhost_totals");
+    json_object_foreach(vhosts, key, value)
+    {
+        remove_rates(value);
+    }
+}
+
 // Takes `answer`, which is `objects` itself or a page with them as its "items".
 static void respond_with_samples(struct http_request *r, json_t *answer, json_t *objects)
 {
     json_decref(r->kept);
     r->kept = answer;
+    if (has_stats_disabled(r)) {
+        remove_rates(objects);
+    }
     if (samples_are_wanted(r)) {
         samples_add(r, objects, respond_kept);
     } else {
@@ -246,22 +279,6 @@ static void respond_page(struct http_request *r, json_t *answer, json_t *items)
     respond_with_samples(r, page, items);
 }
 
-static bool has_stats_disabled(const struct http_request *r)
-{
-    return r->route->stateless_columns && http_query_is_true(r, "disable_stats") && !http_query(r, "columns");
-}
-
-static void remove_rates(json_t *items)
-{
-    static const char *const RATES[] = {"messages_details", "messages_ready_details",
-                                        "messages_unacknowledged_details", "message_stats"};
-    for (size_t i = 0; i < json_array_size(items); i++) {
-        for (size_t k = 0; k < sizeof(RATES) / sizeof(RATES[0]); k++) {
-            json_object_del(json_array_get(items, i), RATES[k]);
-        }
-    }
-}
-
 static void on_list(struct http_request *r, json_t *answer)
 {
     const char *error = json_string_value(json_object_get(answer, "error"));
@@ -269,9 +286,6 @@ static void on_list(struct http_request *r, json_t *answer)
         http_fail_as(r, 400, error, "Page out of range");
     } else if (!http_fail_with(r, answer)) {
         json_t *items = fields_objects(r->route->fields, listing_objects(r, answer, r->route->where));
-        if (has_stats_disabled(r)) {
-            remove_rates(items);
-        }
         if (json_object_get(r->kept, "page")) {
             respond_page(r, answer, items);
         } else {
@@ -336,7 +350,8 @@ void route_list(struct http_request *r)
     if (!r->route->where && !r->route->fields) {
         narrow_columns(r, operation, known);
     }
-    if (has_stats_disabled(r) && !http_query_is_true(r, "enable_queue_totals")) {
+    if (r->route->stateless_columns && has_stats_disabled(r) &&
+        !http_query_is_true(r, "enable_queue_totals")) {
         json_object_set_new(operation, "columns", split(r->route->stateless_columns));
     }
     http_ask(r, operation, on_list);

@@ -92,3 +92,19 @@ def test_queue_totals_come_without_rates(site, more):
     site.publish("", "q", b"m")
     row, = site.api.get(f"queues/{site.vhost}?disable_stats=true&enable_queue_totals=true{more}")
     assert "messages_ready" in row and not [key for key in row if key.endswith(("_details", "_stats"))]
+
+
+@pytest.mark.parametrize("route", ["queues/{}/q", "exchanges/{}", "exchanges/{}/amq.default", "vhosts/{}",
+                                   "connections", "nodes", "overview"])
+def test_disable_stats_leaves_out_the_rates_of_other_routes(site, channel, route):
+    site.queue("q", kind="classic")
+    site.publish("", "q", b"m")
+    target = route.format(site.vhost)
+    wait_until(lambda: "'rate'" in str(site.api.get(target)), "a rate")
+    assert "'rate'" not in str(site.api.get(f"{target}?disable_stats=true"))
+
+
+def test_disable_stats_leaves_the_values_of_users_whole(site):
+    value = {"message_stats": 1, "tax_details": {"rate": 7}}
+    site.api.put("global-parameters/own", {"value": value})
+    assert site.api.get("global-parameters/own?disable_stats=true")["value"] == value
