@@ -272,6 +272,11 @@ void json_append(struct buf *out, const json_t *value)
     json_dump_callback(value, append_chunk, &(struct dump){.out = out}, JSON_COMPACT | JSON_ENCODE_ANY);
 }
 
+void json_append_indented(struct buf *out, const json_t *value)
+{
+    json_dump_callback(value, append_chunk, &(struct dump){.out = out}, JSON_INDENT(2));
+}
+
 void json_attach(json_t *object, struct span bytes)
 {
     json_object_del(object, "attachment_bytes");

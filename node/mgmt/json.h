@@ -29,6 +29,7 @@ bool json_table_is_too_large(struct span table);
 
 // Appends a value of any type as compact JSON. A real reads back as the same double.
 void json_append(struct buf *out, const json_t *value);
+void json_append_indented(struct buf *out, const json_t *value);  // The same on several lines.
 // A request or an answer can carry raw bytes, its attachment. In transit they follow its line of JSON, which
 // has their number in "attachment_bytes".
 void json_attach(json_t *object, struct span bytes);  // Copies.

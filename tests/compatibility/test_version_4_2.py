@@ -95,6 +95,12 @@ def test_the_announced_version_follows_the_key_unless_it_is_set(box, profile, ve
         assert announced(node) == version
 
 
+def test_an_exported_file_has_the_profile_as_it_is_written(single, tmp_path):
+    single.ctl("n1", "add_vhost", "exported", "--compatibility", "4.2")
+    single.ctl("n1", "export_definitions", tmp_path / "export")
+    assert re.findall(r'"compatibility": ([\d.]+)', (tmp_path / "export").read_text()) == ["4.2"]
+
+
 def test_only_an_import_into_a_cluster_without_queues_sets_the_version(box, tmp_path):
     with Node(box).start() as node:
         assert "announced_version" in run_import(node, tmp_path, "4.1.3", "first", "--dry-run")

@@ -25,7 +25,7 @@ static void put_help(struct buf *out)
 
 static json_t *cell_of(json_t *value)
 {
-    char *json = json_is_string(value) ? NULL : json_dumps(value, JSON_ENCODE_ANY);
+    char *json = json_is_string(value) ? NULL : json_dumps(value, JSON_ENCODE_ANY | JSON_REAL_PRECISION(15));
     struct buf text = {0};
     if (json_is_string(value)) {
         escape_text(&text, span_of(json_string_value(value), json_string_length(value)));

@@ -156,8 +156,11 @@ static json_t *read_body(struct command *c, const char *given)
 static bool dump_object(int fd, json_t *object, bool is_synced)
 {
     FILE *f = fd >= 0 ? fdopen(fd, "w") : NULL;
-    const bool is_written = f && json_dumpf(object, f, JSON_INDENT(2)) == 0 && fputc('\n', f) != EOF && fflush(f) == 0 &&
+    struct buf text = {0};
+    json_append_indented(&text, object);
+    const bool is_written = f && fwrite(text.ptr, text.len, 1, f) == 1 && fputc('\n', f) != EOF && fflush(f) == 0 &&
                             (!is_synced || fsync(fd) == 0);
+    buf_deinit(&text);
     return f && fclose(f) == 0 && is_written;
 }
 

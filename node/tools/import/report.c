@@ -317,7 +317,7 @@ void importer_print_report(const struct importer *im)
     FILE *to = is_piped ? stderr : stdout;
     json_t *report = report_of(im);
     if (im->options.is_json) {
-        json_dumpf(report, to, JSON_COMPACT);
+        json_dumpf(report, to, JSON_COMPACT | JSON_REAL_PRECISION(15));
         fputc('\n', to);
     } else if (im->has_schema) {
         print_text(to, im, report);
