@@ -2,8 +2,8 @@
 // Two vhosts whose compatibility an operator changes under faults, while consumers requeue and dead-letter.
 // Policies with ha-mode come and go too. None of that excuses anything in the ledger.
 //
-// Afterwards each vhost's queues must behave as the vhost is listed. A quorum queue shows that by the order
-// in which it delivers two priorities.
+// Afterwards each vhost's queues must behave as the vhost is listed. A quorum queue shows that by the message
+// that it delivers after a requeue.
 #include "node/base/mem.h"
 #include "tests/sim/clients/workload.h"
 #include <stdlib.h>
@@ -12,12 +12,29 @@
 #define QUIET_NS (RUN_RECOVERY_NS + 10 * SIM_S)  // By then, a change that has timed out cannot take effect.
 
 static const char *const VHOSTS[] = {NEAR_VHOST, FAR_VHOST};
-enum probe_step { PROBE_LIST, PROBE_PURGE, PROBE_PUBLISH_LOW, PROBE_PUBLISH_HIGH, PROBE_GET };
+
+// The probe publishes a message for each profile, in this order, and requeues the first. Only 4 puts that
+// back in front, and only 3 ignores priorities. So the next message has the name of the queue's profile.
+enum { PROFILES = 3 };
+static const struct profile {
+    const char *name;
+    int priority;
+    const char *figure;
+} PROBES[PROFILES] = {
+    {"4", 9, "vhosts_of_version_4"}, {"3", 1, "vhosts_of_version_3"}, {"4.2", 9, "vhosts_of_version_4_2"}};
+
+enum probe_step {
+    PROBE_LIST,
+    PROBE_PURGE,
+    PROBE_PUBLISH,
+    PROBE_REQUEUE = PROBE_PUBLISH + PROFILES,
+    PROBE_GET
+};
 
 struct vhost_probe {
     uint32_t vhost;  // A position in VHOSTS.
     enum probe_step step;
-    json_int_t listed;
+    const struct profile *listed;
 };
 
 // ---- the check ----
@@ -35,22 +52,35 @@ static json_t *with_body(const char *verb, const char *vhost, json_t *body)
 static json_t *probe_request(const struct vhost_probe *p)
 {
     const char *vhost = p->vhost == 0 ? "--vhost=" NEAR_VHOST : "--vhost=" FAR_VHOST;
-    const bool is_high = p->step == PROBE_PUBLISH_HIGH;
     switch (p->step) {
     case PROBE_LIST:
         return world_request("list_vhosts", "name", "compatibility", NULL);
     case PROBE_PURGE:
         return world_request("purge_queue", vhost, PROBE_QUEUE, NULL);
+    case PROBE_REQUEUE:
     case PROBE_GET:
         return with_body("get_messages", vhost,
-                         json_pack("{s:s, s:i, s:s, s:s}", "queue", PROBE_QUEUE, "count", 2, "ackmode",
-                                   "ack_requeue_false", "encoding", "auto"));
+                         json_pack("{s:s, s:i, s:s, s:s}", "queue", PROBE_QUEUE, "count",
+                                   p->step == PROBE_GET ? PROFILES : 1, "ackmode",
+                                   p->step == PROBE_GET ? "ack_requeue_false" : "reject_requeue_true",
+                                   "encoding", "auto"));
     default:
         return with_body("publish_message", vhost,
                          json_pack("{s:s, s:s, s:{s:i}, s:s, s:s}", "exchange", "", "routing_key",
-                                   PROBE_QUEUE, "properties", "priority", is_high ? 9 : 1, "payload",
-                                   is_high ? "high" : "low", "payload_encoding", "string"));
+                                   PROBE_QUEUE, "properties", "priority",
+                                   PROBES[p->step - PROBE_PUBLISH].priority, "payload",
+                                   PROBES[p->step - PROBE_PUBLISH].name, "payload_encoding", "string"));
     }
+}
+
+static const struct profile *profile_of(const json_t *number)
+{
+    const struct profile *found = PROBES;
+    while (strtod(found->name, NULL) != json_number_value(number)) {
+        found++;
+        assert(found < PROBES + PROFILES);
+    }
+    return found;
 }
 
 static void read_listing(struct vhost_probe *p, const json_t *rows)
@@ -58,7 +88,7 @@ static void read_listing(struct vhost_probe *p, const json_t *rows)
     for (size_t i = 0; i < json_array_size(rows); i++) {
         const json_t *row = json_array_get(rows, i);
         if (strcmp(json_string_value(json_array_get(row, 0)), VHOSTS[p->vhost]) == 0) {
-            p->listed = (json_int_t)json_number_value(json_array_get(row, 1));
+            p->listed = profile_of(json_array_get(row, 1));
         }
     }
 }
@@ -67,11 +97,11 @@ static void check_order(struct run *run, const json_t *messages)
 {
     const struct vhost_probe *p = run->vhost_probe;
     const char *first = json_string_value(json_object_get(json_array_get(messages, 0), "payload"));
-    if (!first || strcmp(first, p->listed == 3 ? "low" : "high") != 0) {
-        sim_violation(run->sim, "vhost '%s' is listed with compatibility %d, but its queue delivers %s first",
-                      VHOSTS[p->vhost], (int)p->listed, first ? first : "nothing");
+    if (!first || strcmp(first, p->listed->name) != 0) {
+        sim_violation(run->sim, "vhost '%s' is listed with compatibility %s, but its queue behaves like %s",
+                      VHOSTS[p->vhost], p->listed->name, first ? first : "none");
     }
-    world_count(run->world, p->listed == 3 ? "vhosts_of_version_3" : "vhosts_of_version_4", 1);
+    world_count(run->world, p->listed->figure, 1);
 }
 
 static void on_probe_due(struct sim *s, void *arg, uint64_t unused);
@@ -164,7 +194,7 @@ static void add_flow(struct run *run, const char *vhost, enum sink_kind kind)
 
 void workload_compatibility(struct run *run)
 {
-    world_configure(run->world, "warren.compatibility = %d", run_chance(run, 2) ? 3 : 4);
+    world_configure(run->world, "warren.compatibility = %s", PROBES[run_pick(run, PROFILES)].name);
     run->vhost_probe = mem_zalloc(sizeof(*run->vhost_probe));
     run->on_load = on_load;
     run->operator_actions &= ~(uint32_t)OPERATOR_REVOKE;
