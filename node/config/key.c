@@ -269,18 +269,20 @@ static void consider(struct suggestion *s, const char *prefix, const char *name)
     struct span pattern = buf_span(&whole);
     struct span rest = s->name;
     struct buf spelt = {0};
+    size_t copied = 0;  // What a wildcard takes from the name says nothing about how alike they are.
     while (pattern.len > 0) {
         const struct span wanted = take(&pattern, '.');
         const struct span segment = wanted.len == 2 && wanted.ptr[0] == '*' ? rest : take(&rest, '.');
         if (wanted.ptr[0] == '*') {
             buf_span_bytes(&spelt, segment.len > 0 ? segment : span_str("NAME"));
+            copied += segment.len;
         } else {
             buf_span_bytes(&spelt, nearest_choice(wanted, segment));
         }
         buf_bytes(&spelt, ".", pattern.len > 0);
     }
     const size_t d = edit_distance(buf_span(&spelt), s->name);
-    if (d < s->distance) {
+    if (d < s->distance && d < (s->name.len - copied) / 3 + 2) {
         s->distance = d;
         s->best.len = 0;
         buf_span_bytes(&s->best, buf_span(&spelt));
@@ -291,7 +293,7 @@ static void consider(struct suggestion *s, const char *prefix, const char *name)
 
 bool key_nearest(const struct config_sections *all, const char *name, struct buf *out)
 {
-    struct suggestion s = {.name = span_str(name), .distance = strlen(name) / 3 + 2};
+    struct suggestion s = {.name = span_str(name), .distance = SIZE_MAX};
     if (s.name.len > KEY_BYTES_MAX) {
         return false;
     }

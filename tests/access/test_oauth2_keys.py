@@ -524,10 +524,11 @@ def test_scopes_can_be_regular_expressions(box, tmp_path):
             channel.basic_publish("amq.topic", "key", b"")
 
 
-def test_a_regular_expression_can_name_the_vhost(box, tmp_path):
+@pytest.mark.parametrize("word", ["regex", "regexpr"])
+def test_a_regular_expression_can_name_the_vhost(box, tmp_path, word):
     key = Key("one", "ES256")
     token = key.token(scope="rabbitmq.configure:.*/{vhost}-[0-9]-{vhost}", vhost="claimed")
-    with running(box, BASE + key.setting(tmp_path) + "auth_oauth2.scope_pattern_syntax = regex\n") as node:
+    with running(box, BASE + key.setting(tmp_path) + f"auth_oauth2.scope_pattern_syntax = {word}\n") as node:
         node.ctl("add_vhost", "a.b")
         login = pika.ConnectionParameters("127.0.0.1", node.port, "a.b", pika.PlainCredentials("", token))
         with pika.BlockingConnection(login) as connection:

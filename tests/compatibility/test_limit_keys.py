@@ -1,11 +1,13 @@
 """The keys that the release notes of RabbitMQ 4.4.1 name, and values that are above Warren's limits."""
+import subprocess
+
 import pytest
 
 import mqtt_raw
 from http_api import Api
 from mqtt_raw import Mqtt
 from waiting import wait_until
-from warren import Cluster
+from warren import Cluster, build
 
 QUOTA_EXCEEDED = 0x97
 CONF = """
@@ -18,6 +20,7 @@ management.polling_consumer.max_payload_bytes = 100
 mqtt.max_topic_filters_per_packet = 2
 mqtt.max_user_properties_per_packet = 2
 mqtt.max_packet_size_unauthenticated = 524288
+mqtt.max_packet_size_authenticated = 536870912
 event_exchange.runtime_parameters.include_value = false
 sole_connection.tick_interval = 30000
 """
@@ -31,8 +34,17 @@ def node():
 
 def test_a_value_above_the_limit_is_lowered_with_a_warning(node):
     node.await_log("n1", "is lowered from 524288 to 262144")
+    node.await_log("n1", "is lowered from 536870912 to 268435455")
     with Mqtt(node.port("n1", "mqtt"), will={"topic": "will", "payload": b"w" * 65535}) as client:
         client.disconnect()
+
+
+@pytest.mark.parametrize("key", ["management.a_setting_of_a_later_release", "net.ipv4.tcp_fin_timeout"])
+def test_an_unknown_key_gets_no_hint_at_an_unrelated_plugin(tmp_path, key):
+    (tmp_path / "warren.conf").write_text(f"{key} = 1\n")
+    done = subprocess.run([f"{build}/warren", "--check-config", "--config", tmp_path / "warren.conf"],
+                          capture_output=True, text=True)
+    assert f"unknown key '{key}'" in done.stderr and "did you mean" not in done.stderr
 
 
 @pytest.mark.parametrize("kind", ["policies", "operator-policies"])

@@ -15,7 +15,7 @@
     ROW("resource_server_type", KEY_TEXT(type), "The `type` of the entries in `authorization_details` that count.") \
     ROW("scope_prefix", KEY_ANY_TEXT(scope_prefix), \
         "Only scopes with this prefix count. It may be `''`. The default is the resource server's id and a dot.") \
-    ROW("scope_pattern_syntax", KEY_CHOICE(scope_syntax, "wildcard|regex"), \
+    ROW("scope_pattern_syntax", KEY_CHOICE(scope_syntax, "wildcard|regex|regexpr"), \
         "How the parts of a scope match names. The default is `wildcard`.") \
     ROW("additional_scopes_key", KEY_TEXT(additional_scopes_key), \
         "Further claims that hold scopes, as dotted paths with spaces between them.") \

@@ -24,5 +24,5 @@ MUST_USE bool scope_part_pattern(struct span part, const json_t *claims, struct 
 
 static inline bool scopes_are_regexes(const struct server_settings *server)
 {
-    return server->scope_syntax && strcmp(server->scope_syntax, "regex") == 0;
+    return server->scope_syntax && strcmp(server->scope_syntax, "wildcard") != 0;
 }

@@ -53,7 +53,7 @@ static const struct config_key keys[] = {
      "Closes a connection that publishes or subscribes without permission."},
     {"max_packet_size_unauthenticated", KEY_CAPPED(unauthenticated_packet_bytes_max, 32, 256 << 10), "65536",
      "The largest CONNECT."},
-    {"max_packet_size_authenticated", KEY_U32(packet_bytes_max, 32, MQTT_VARINT_MAX), "16777216",
+    {"max_packet_size_authenticated", KEY_CAPPED(packet_bytes_max, 32, MQTT_VARINT_MAX), "16777216",
      "The largest packet after CONNECT."},
     {"max_topic_filters_per_packet", KEY_LIMIT(packet_filters_max, 1), NULL,
      "A SUBSCRIBE or UNSUBSCRIBE with more filters closes the connection."},
