@@ -84,15 +84,20 @@ static struct metrics_queue *queue_of(uint64_t group)
     return q;
 }
 
-void metrics_flow(enum metrics_protocol protocol, unsigned queue_type, uint64_t group,
-                  enum metrics_flow event, uint64_t n)
+void metrics_queue_flow(uint64_t group, enum metrics_flow event, uint64_t n)
 {
-    assert(queue_type < METRICS_QUEUE_TYPES);
     if (!own.last_queue || own.last_queue->group != group) {
         own.last_queue = queue_of(group);
     }
     series_touch(&own.last_queue->series, SERIES_DAY, own.last_queue->flow, METRICS_FLOW);
     own.last_queue->flow[event] += n;
+}
+
+void metrics_flow(enum metrics_protocol protocol, unsigned queue_type, uint64_t group,
+                  enum metrics_flow event, uint64_t n)
+{
+    assert(queue_type < METRICS_QUEUE_TYPES);
+    metrics_queue_flow(group, event, n);
     metrics_own.flow[protocol][queue_type][event] += n;
 }
 

@@ -88,6 +88,8 @@ void metrics_received(enum metrics_protocol protocol, uint64_t count, uint64_t b
 // Counts `n` events of the queue with this group id.
 void metrics_flow(enum metrics_protocol protocol, unsigned queue_type, uint64_t group,
                   enum metrics_flow event, uint64_t n);
+// Counts for the queue alone what comes by no protocol, such as a dead letter.
+void metrics_queue_flow(uint64_t group, enum metrics_flow event, uint64_t n);
 
 struct metrics_queue {
     uint64_t group;

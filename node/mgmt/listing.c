@@ -74,14 +74,14 @@ struct listing_run {
     struct mgmt_rows out;  // First, so that the run is also the context of a listing's visitor.
     const struct mgmt_listing *listing;
     struct mgmt_query query;
-    size_t shown;                                // The first columns, which the caller asked for.
-    size_t name_at, sort_at, user_at, vhost_at;  // Positions in a row; SIZE_MAX if unused.
-    json_t *missing;                             // Names of the nodes that did not answer.
-    uint32_t waiting;                            // The fan-out, and each node that is asked a second time.
-    bool sees_all;                               // The caller has the monitoring tag.
-    struct sorted_row *kept;                     // The rows that passed the filters.
-    size_t filtered, kept_count;                 // Rows that were looked at, and rows in `kept`.
-    size_t first, end;                           // The page, as positions in `kept`.
+    size_t shown;                                          // The first columns, which the caller asked for.
+    size_t name_at, alias_at, sort_at, user_at, vhost_at;  // Positions in a row; SIZE_MAX if unused.
+    json_t *missing;                                       // Names of the nodes that did not answer.
+    uint32_t waiting;             // The fan-out, and each node that is asked a second time.
+    bool sees_all;                // The caller has the monitoring tag.
+    struct sorted_row *kept;      // The rows that passed the filters.
+    size_t filtered, kept_count;  // Rows that were looked at, and rows in `kept`.
+    size_t first, end;            // The page, as positions in `kept`.
     json_t *page;
 };
 
@@ -214,7 +214,7 @@ static bool filter_row(void *ctx)
     struct listing_run *l = ctx;
     json_t *row = json_array_get(l->out.rows, l->filtered++);
     if (row && (!l->listing->worker_rows || is_visible(l, row, l->sees_all)) &&
-        mgmt_query_admits(&l->query, text_at(row, l->name_at))) {
+        mgmt_query_admits(&l->query, text_at(row, l->name_at), text_at(row, l->alias_at))) {
         l->kept[l->kept_count++] =
             (struct sorted_row){row, mgmt_query_key(&l->query, json_array_get(row, l->sort_at)), l->filtered};
     }
@@ -336,6 +336,7 @@ void mgmt_listing_run(struct mgmt_request *r)
     const char *name = mgmt_has_word(l->listing->columns, "name") ? "name" : first;
     name = l->listing->name_column ? l->listing->name_column : name;
     l->name_at = need_column(l, l->query.name ? name : NULL);
+    l->alias_at = need_column(l, l->query.pattern ? l->listing->alias_column : NULL);
     l->sort_at = need_column(l, l->query.sort ? l->query.sort : l->query.page > 0 ? name : NULL);
     free(first);
     if (l->listing->worker_rows) {

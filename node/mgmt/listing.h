@@ -20,8 +20,9 @@ struct mgmt_rows {
 // Exactly one of `objects` and the three functions is set.
 struct mgmt_listing {
     const char *columns;  // All columns, separated by spaces. A name filter reads "name", or else the first.
-    const char *name_column;  // The column that a name filter reads instead, or NULL.
-    const char *defaults;     // The columns shown when none is named; NULL means all.
+    const char *name_column;   // The column that a name filter reads instead, or NULL.
+    const char *alias_column;  // A further column in which a pattern may match, or NULL.
+    const char *defaults;      // The columns shown when none is named; NULL means all.
     // Visits objects in slices, with the struct mgmt_rows as its context. It covers the same vhosts as
     // `vhost_rows`, and has no `vhost` function of its own.
     struct broker_visitor objects;

@@ -58,10 +58,13 @@ json_t *mgmt_query_key(const struct mgmt_query *q, json_t *value)
     return q->sort_field ? json_field_at(value, span_str(q->sort_field)) : value;
 }
 
-bool mgmt_query_admits(struct mgmt_query *q, struct span name)
+bool mgmt_query_admits(struct mgmt_query *q, struct span name, struct span alias)
 {
-    const bool is_match =
+    bool is_match =
         q->is_exact ? span_equal(name, q->exact_name) : !q->pattern || mgmt_pattern_matches(q->pattern, name);
+    if (!is_match && q->pattern && alias.len > 0) {
+        is_match = mgmt_pattern_matches(q->pattern, alias);
+    }
     q->total++;
     q->filtered += is_match;
     return is_match;

@@ -21,8 +21,8 @@ MUST_USE bool mgmt_query_init(struct mgmt_query *q, struct mgmt_request *r);
 void mgmt_query_deinit(struct mgmt_query *q);
 // The part of a row's value in the sort column that decides its order. Borrowed; may be NULL.
 json_t *mgmt_query_key(const struct mgmt_query *q, json_t *value);
-// Counts a row, and says whether its name passes the filter.
-bool mgmt_query_admits(struct mgmt_query *q, struct span name);
+// Counts a row, and says whether its name passes the filter. A pattern may match the alias instead.
+bool mgmt_query_admits(struct mgmt_query *q, struct span name, struct span alias);
 // Gives the range of the filtered rows that is on the page. Returns false if there is no such page or the
 // filter failed, and has then answered the request.
 MUST_USE bool mgmt_query_range(struct mgmt_query *q, struct mgmt_request *r, size_t *first, size_t *end);

@@ -315,6 +315,7 @@ static void send_to(struct forwarder *f, struct attempt *a, const struct broker_
         struct target *t = target_of(f, q);
         t->is_unproven = (t->is_unproven && t->letters.len > 0) || !gate_is_proven(f->service->config.gate);
         queue_session_publish(t->session, is_delaying ? delayed_of(a) : &a->plain.message);
+        metrics_queue_flow(group, METRIC_PUBLISH, 1);
         buf_bytes(&t->letters, &l, sizeof(struct letter *));
         l->open++;
     }

@@ -52,6 +52,11 @@ void unroutable_note(struct session_service *s, const struct publisher_config *f
     if (u->count == 0 || now - u->sampled_ns >= NS_PER_S) {
         keep(&u->routing_key, m->routing_keys_count > 0 ? m->routing_keys[0] : span_str(""));
         keep(&u->connection, span_str(from->session ? from->session->name : ""));
+        struct session_details details = {0};
+        if (from->session) {
+            session_describe(from->session, &details);
+        }
+        keep(&u->client_name, details.client_name);
         u->protocol = from->protocol;
         u->sampled_ns = now;
     }

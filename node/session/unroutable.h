@@ -17,10 +17,10 @@ struct unroutable_text {
 
 struct unroutable {
     struct unroutable_text vhost, exchange;
-    struct unroutable_text routing_key, connection;  // Of one recent message.
-    enum metrics_protocol protocol;                  // Likewise.
-    uint64_t count;                                  // Since the last pause of some minutes.
-    uint64_t last_ns, sampled_ns;                    // Monotonic.
+    struct unroutable_text routing_key, connection, client_name;  // Of one recent message.
+    enum metrics_protocol protocol;                               // Likewise.
+    uint64_t count;                                               // Since the last pause of some minutes.
+    uint64_t last_ns, sampled_ns;                                 // Monotonic.
 };
 
 static inline struct span unroutable_span(const struct unroutable_text *text)

@@ -97,6 +97,16 @@ static void connection_rows(struct mgmt_rows *out)
     mgmt_rows_visit_clients(out, &(struct client_visitor){.session = add_connection});
 }
 
+void set_user_provided_name(json_t *row, const struct session *s)
+{
+    struct session_details d;
+    session_describe(s, &d);
+    if (d.client_name.len > 0) {
+        d.client_name.len = d.client_name.len < UINT8_MAX ? d.client_name.len : UINT8_MAX;
+        json_object_set_new(row, "user_provided_name", json_span(d.client_name));
+    }
+}
+
 json_t *channel_identity(const struct mgmt_rows *out, const struct channel_info *i)
 {
     const char *node = out->request->mgmt->config.node_name;
@@ -369,6 +379,7 @@ static const struct mgmt_listing connections = {
         "channels protocol auth_mechanism user vhost container_id timeout frame_max channel_max "
         "client_properties user_provided_name recv_oct recv_cnt send_oct send_cnt send_pend connected_at "
         "recv_oct_details send_oct_details user_who_performed_action",
+    .alias_column = "user_provided_name",
     .defaults = "user peer_host peer_port state",
     .worker_rows = connection_rows,
     .released_verb = "local_connections"};

@@ -101,6 +101,7 @@ static void add_channel_consumer(void *ctx, const struct consumer_info *i)
     json_object_set_new(row, "messages_unacknowledged", json_integer((json_int_t)i->status->unacknowledged));
     json_object_set_new(row, "last_acknowledged_at", consumer_acknowledged_at(i->status));
     json_object_set_new(row, "stalled_ms", stalled_ms_of(out, i->status));
+    set_user_provided_name(row, i->channel->session);
     json_object_del(channel, "pid");
     if (i->channel->number == 0) {  // The protocol has no channels.
         json_object_set_new(channel, "name", json_string(""));
@@ -227,7 +228,7 @@ static void list_consumers(struct mgmt_request *r)
 #define DEFAULTS "queue_name channel_pid consumer_tag ack_required prefetch_count active arguments"
 static const struct mgmt_listing consumers = {
     .columns = DEFAULTS " activity_status exclusive vhost queue channel_details consumer_timeout"
-                        " messages_unacknowledged last_acknowledged_at stalled_ms",
+                        " messages_unacknowledged last_acknowledged_at stalled_ms user_provided_name",
     .defaults = DEFAULTS,
     .worker_rows = consumer_rows,
     .released_verb = "local_consumers"};

@@ -278,10 +278,19 @@ static void put_conduct(struct buf *out, json_t *row, enum cause cause)
     }
 }
 
+static void put_client_name(struct buf *out, json_t *row)
+{
+    const struct span name = json_bytes(json_object_get(row, "user_provided_name"));
+    if (name.len > 0) {
+        put_quoted(out, " of the client ", name);
+    }
+}
+
 static void put_consumer(struct buf *out, json_t *row, enum cause cause)
 {
     const char *connection = text_at(row, "connection_name"), *arrow = strstr(connection, " -> ");
     put_quoted(out, " The consumer ", json_bytes(json_object_get(row, "consumer_tag")));
+    put_client_name(out, row);
     buf_printf(out, " (%s, from ", text_at(row, "protocol"));
     if (arrow) {
         buf_printf(out, "%.*s", (int)(arrow - connection), connection);
@@ -297,14 +306,9 @@ static void put_consumer(struct buf *out, json_t *row, enum cause cause)
 
 static json_t *consumer_json(json_t *row)
 {
-    static const char *const fields[] = {"consumer_tag",
-                                         "connection_name",
-                                         "node",
-                                         "protocol",
-                                         "user",
-                                         "prefetch_count",
-                                         "messages_unacknowledged",
-                                         "last_acknowledged_at"};
+    static const char *const fields[] = {
+        "consumer_tag",   "connection_name",         "user_provided_name",  "node", "protocol", "user",
+        "prefetch_count", "messages_unacknowledged", "last_acknowledged_at"};
     json_t *consumer = json_object();
     for (size_t i = 0; i < sizeof(fields) / sizeof(fields[0]); i++) {
         json_object_set(consumer, fields[i], json_object_get(row, fields[i]));
@@ -407,6 +411,7 @@ static void check_unroutable(struct growth *g, json_t *row)
                json_bytes(json_object_get(row, "routing_key")));
     if (request_has_access(g->doctor->request, MGMT_MONITORING) && *text_at(row, "connection_name")) {
         put_quoted(&text, " on the connection ", json_bytes(json_object_get(row, "connection_name")));
+        put_client_name(&text, row);
     }
     buf_printf(&text, ".");
     describe(item, &text,

@@ -5,6 +5,7 @@
 #include "node/base/mem.h"
 #include "node/base/units.h"
 #include "node/mgmt/client_walk.h"
+#include "node/mgmt/clients/connections.h"
 #include "node/mgmt/clients/consumers.h"
 #include "node/mgmt/health/doctor.h"
 #include "node/mgmt/varint.h"
@@ -146,6 +147,7 @@ static json_t *row_of(const struct client_health *h, const struct consumer_info 
                                           "is_unread", s->is_unread, "lacks_credit", s->lacks_credit));
     json_object_set_new(row, "is_single_active",
                         json_boolean(i->activity && strcmp(i->activity, "single_active") == 0));
+    set_user_provided_name(row, i->channel->session);
     json_object_set_new(row, "group", json_sprintf("%llu", (unsigned long long)i->group));
     return row;
 }
@@ -176,11 +178,12 @@ static void add_unroutable(struct client_health *h, const struct session_service
         const char *protocol = protocol_metrics_label(u->protocol);
         if (!is_older(u->last_ns, now, UNROUTABLE_WINDOWS * h->window_ns)) {
             json_array_append_new(h->unroutable,
-                                  json_pack("{s:o, s:o, s:o, s:o, s:s, s:I}", "vhost",
+                                  json_pack("{s:o, s:o, s:o, s:o, s:o, s:s, s:I}", "vhost",
                                             json_span(unroutable_span(&u->vhost)), "exchange",
                                             json_span(unroutable_span(&u->exchange)), "routing_key",
                                             json_span(unroutable_span(&u->routing_key)), "connection_name",
-                                            json_span(unroutable_span(&u->connection)), "protocol",
+                                            json_span(unroutable_span(&u->connection)), "user_provided_name",
+                                            json_span(unroutable_span(&u->client_name)), "protocol",
                                             protocol ? protocol : "", "count", (json_int_t)u->count));
         }
     }

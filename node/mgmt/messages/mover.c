@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/mover.h"
+#include "node/base/metrics.h"
 #include "node/base/escape.h"
 #include "node/broker/access/users.h"
 #include "node/broker/routing/exchanges.h"
@@ -87,6 +88,7 @@ static bool append(struct mover *m, const struct broker_queue *q, struct queue_p
     p->is_retried = true;  // A message that the target refuses stays in the source.
     m->waiting += !appender_is_waiting(d->appender);
     appender_message(d->appender, p);
+    metrics_queue_flow(d->group, METRIC_PUBLISH, 1);
     buf_u64(&d->ids, id);
     return true;
 }

@@ -195,7 +195,7 @@ static void consider_queue(void *ctx, const struct broker_queue *q)
             return;
         }
     }
-    if (mgmt_query_admits(&l->query, l->query.is_exact ? l->query.exact_name : q->name)) {
+    if (mgmt_query_admits(&l->query, l->query.is_exact ? l->query.exact_name : q->name, span_str(""))) {
         buf_span_bytes(&l->names, l->vhost);
         json_t *key = l->sort && !sorts_by_measure(l) ? key_of(l, &row) : NULL;
         const struct item item = {key, l->names.len, (uint8_t)l->vhost.len, (uint8_t)q->name.len};
