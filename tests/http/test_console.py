@@ -25,7 +25,7 @@ MARKUP = "<img src=x onerror=alert(1)>"
 PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "shovels", "federation", "connections",
          "channels", "consumers", "super-streams", "stream-publishers", "stream-consumers",
          "vhosts", "users", "permissions", "authentication", "limits", "quotas", "tracing", "definitions",
-         "retained", "mqtt-sessions"]
+         "retained", "mqtt-sessions", "find"]
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
 
 

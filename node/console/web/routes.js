@@ -8,6 +8,7 @@ import { DefinitionsPage } from "./pages/definitions.jsx";
 import { ExchangePage, ExchangesPage } from "./pages/exchanges.jsx";
 import { FederationPage } from "./pages/federation.jsx";
 import { LimitsPage } from "./pages/limits.jsx";
+import { FindMessagesPage } from "./pages/message_search.jsx";
 import { MqttSessionsPage, RetainedPage } from "./pages/mqtt.jsx";
 import { NodesPage } from "./pages/nodes.jsx";
 import { OverviewPage } from "./pages/overview.jsx";
@@ -41,6 +42,7 @@ export const MENU = {
     ],
     Messaging: [
         { id: "queues", label: "Queues and streams", page: QueuesPage, detail: QueuePage },
+        { id: "find", label: "Find messages", page: FindMessagesPage },
         { id: "super-streams", label: "Super streams", page: SuperStreamsPage, detail: SuperStreamPage },
         { id: "exchanges", label: "Exchanges", page: ExchangesPage, detail: ExchangePage },
         { id: "retained", label: "Retained messages", tag: "monitoring", page: RetainedPage },

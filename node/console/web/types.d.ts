@@ -191,6 +191,10 @@ interface Queue extends Named, Flow {
     messages_before_grouping?: number;
     message_groups?: number;
     messages_dlx?: number;
+    messages_by_priority?: Counts;
+    messages_kept?: number;
+    message_bytes_kept?: number;
+    kept_seconds?: number;
     dropped?: Counts;
     dead_lettered?: Counts;
     consumer_details?: Consumer[];
@@ -217,6 +221,10 @@ interface MessageGroup {
 interface StoredMessage extends Message {
     id: number;
     state: string;
+    arrived?: number;
+    left?: number;
+    reason?: string;
+    queue?: string;
 }
 
 interface Exchange extends Named {
@@ -294,6 +302,7 @@ interface Channel extends Named {
 interface Consumer {
     consumer_tag: string;
     queue: Named;
+    user_provided_name?: string;
     channel_details?: { name: string; connection_name: string; user: string };
     messages_unacknowledged?: number;
     last_acknowledged_at?: number;

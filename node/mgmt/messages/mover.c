@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/mover.h"
-#include "node/base/metrics.h"
 #include "node/base/escape.h"
+#include "node/base/metrics.h"
 #include "node/broker/access/users.h"
 #include "node/broker/routing/exchanges.h"
 #include "node/broker/vhosts.h"

@@ -1,16 +1,18 @@
-// Looks through a queue without consuming from it, and deletes, moves or redrives its messages.
-import { useState } from "react";
-import { change, path } from "../api.js";
-import { plural } from "../format.js";
-import { IntervalContext, usePoll } from "../poll.js";
+// Looks through a queue or a stream without consuming from it, and acts on the messages that it finds.
+import { change, path, request } from "../api.js";
+import { capitalized, count, plural } from "../format.js";
 import { Action } from "../ui/action.jsx";
-import { Check, Field, Form, Select } from "../ui/form.jsx";
-import { Badge, Card, Loaded } from "../ui/layout.jsx";
-import { LastDeath } from "./headers.jsx";
-import { MessageView, SHOWN_BYTES } from "./messages.jsx";
+import { Check, Field, Select } from "../ui/form.jsx";
+import { Card } from "../ui/layout.jsx";
+import { hasGroups } from "./message_groups.jsx";
+import { Results, SearchForm, useLatestSearch } from "./message_search.jsx";
+import { keeps, Replay } from "./replay.jsx";
 
-const PAGE_SIZE = 20;
-const PREVIEW_CHARACTERS = 200;
+/** @typedef {import("../ui/form.jsx").Form} Form */
+
+const REASONS = Object.fromEntries(
+    ["", "acknowledged", "rejected", "expired", "dropped", "purged"].map((r) => [r, capitalized(r) || "Any"]),
+);
 const STATES = {
     "": "Any",
     "ready": "Ready",
@@ -19,11 +21,12 @@ const STATES = {
     "dead_letter": "Being dead-lettered",
 };
 
-/** @param {{target: string, ids: number[], onDone: () => void}} props */
-function Changes({ target, ids, onDone }) {
+/** @param {{target: string, ids: number[], isLog: boolean, isKept: boolean, onDone: () => void}} props */
+function Changes({ target, ids, isLog, isKept, onDone }) {
+    const filter = { ids: ids.join(",") };
     /** @param {string} verb @param {string} done @param {Record<string, string>} [more] */
     async function apply(verb, done, more) {
-        const response = await change("POST", `${target}/${verb}`, { ids: ids.join(","), ...more });
+        const response = await change("POST", `${target}/${verb}`, { ...filter, ...more });
         const { removed } = await response.json();
         onDone();
         const rest =
@@ -31,6 +34,25 @@ function Changes({ target, ids, onDone }) {
         return `${done} ${removed} of ${plural(ids.length, "message")}.${rest}`;
     }
     const what = plural(ids.length, "message");
+    const deletion = (
+        <Action
+            label="Delete ticked"
+            title={`Delete ${what}?`}
+            verb="Delete"
+            tone="danger"
+            run={() => apply("delete", "Deleted")}
+        >
+            <p>It cannot be undone.</p>
+        </Action>
+    );
+    if (isLog || isKept) {
+        return (
+            <div className="actions">
+                <Replay label="Replay ticked" {...{ what, filter, target, isLog, onDone }} />
+                {isKept && deletion}
+            </div>
+        );
+    }
     return (
         <div className="actions">
             <Action
@@ -49,15 +71,7 @@ function Changes({ target, ids, onDone }) {
             >
                 <p>Each goes back to the queue that dead-lettered it.</p>
             </Action>
-            <Action
-                label="Delete ticked"
-                title={`Delete ${what}?`}
-                verb="Delete"
-                tone="danger"
-                run={() => apply("delete", "Deleted")}
-            >
-                <p>It cannot be undone.</p>
-            </Action>
+            {deletion}
         </div>
     );
 }
@@ -66,7 +80,7 @@ function Changes({ target, ids, onDone }) {
 function RedriveAll({ target, name, filter }) {
     /** @param {Form} form */
     async function run(form) {
-        const query = form.has("only_matches") ? `?${filter.slice(1)}` : "";
+        const query = form.has("only_matches") ? `?${filter}` : "";
         const body = { trust_headers: form.has("trust_headers") };
         const { removed, skipped } = await (await change("POST", `${target}/redrive${query}`, body)).json();
         const rest =
@@ -85,102 +99,68 @@ function RedriveAll({ target, name, filter }) {
     );
 }
 
-/** Each parameter in `filter` starts with "&". @param {{target: string, filter: string}} props */
-function Results({ target, filter }) {
-    const [cursors, setCursors] = useState(/** @type {number[]} */ ([]));
-    const [ticked, setTicked] = useState(/** @type {number[]} */ ([]));
-    const after = cursors.length > 0 ? `&after=${cursors.at(-1)}` : "";
-    /** @type {import("../poll.js").Polled<{messages: StoredMessage[], next: number | null}>} */
-    const polled = usePoll(`${target}?limit=${PAGE_SIZE}&truncate=${SHOWN_BYTES}${filter}${after}`);
-    const toggle = (/** @type {number} */ id) =>
-        setTicked(ticked.includes(id) ? ticked.filter((other) => other !== id) : [...ticked, id]);
-    /** @param {number[]} to */
-    function turn(to) {
-        setCursors(to);
-        setTicked([]);
+/** @param {{queue: Queue}} props */
+export function MoveMessages({ queue: { vhost, name, messages_ready: ready } }) {
+    /** @param {Form} form */
+    async function run(form) {
+        const target = form.text("destination");
+        const queue = path`queues/${vhost}/${target}`;
+        const isMissing = await request("GET", `${queue}?columns=name`).then(
+            () => false,
+            (/** @type {import("../api.js").ApiError} */ error) => error.status === 404,
+        );
+        if (isMissing) {
+            await change("PUT", queue, { durable: true });
+        }
+        const body = { target, state: "ready" };
+        const response = await change("POST", path`queues/${vhost}/${name}/messages/move`, body);
+        return `Moved ${plural((await response.json()).removed, "message")} to ${target}.`;
     }
     return (
-        <Loaded from={polled}>
-            {({ messages, next }) => (
-                <>
-                    {messages.length === 0 && (
-                        <p className="empty">
-                            {next === null ? "No message matches." : "No match so far. Go on with Next."}
-                        </p>
-                    )}
-                    {messages.map((message) => (
-                        <div key={message.id} className="stored">
-                            <input
-                                type="checkbox"
-                                aria-label={`Tick message ${message.id}`}
-                                checked={ticked.includes(message.id)}
-                                onChange={() => toggle(message.id)}
-                            />
-                            <details>
-                                <summary>
-                                    <Badge>{message.state.replace("_", " ")}</Badge>
-                                    <LastDeath message={message} />{" "}
-                                    <code>{message.payload.slice(0, PREVIEW_CHARACTERS)}</code>
-                                </summary>
-                                <MessageView message={message} />
-                            </details>
-                        </div>
-                    ))}
-                    <div className="pager">
-                        <span className="muted">Page {cursors.length + 1}</span>
-                        {ticked.length > 0 && (
-                            <Changes target={target} ids={ticked} onDone={() => setTicked([])} />
-                        )}
-                        <button disabled={cursors.length === 0} onClick={() => turn(cursors.slice(0, -1))}>
-                            Previous
-                        </button>
-                        <button
-                            disabled={next === null}
-                            onClick={() => next !== null && turn([...cursors, next])}
-                        >
-                            Next
-                        </button>
-                    </div>
-                </>
-            )}
-        </Loaded>
+        <Action label="Move messages" title={`Move the messages of ${name}`} verb="Move" run={run}>
+            <p>This moves the ready messages (now {count(ready)}).</p>
+            <Field label="To the queue" name="destination" required hint="It is declared if it is missing." />
+        </Action>
     );
 }
 
-/**
- * A search reads the whole queue at worst, so it is not repeated at intervals.
- * @param {Named & {hasGroups?: boolean}} queue
- */
-export function Browse({ vhost, name, hasGroups }) {
-    const [search, setSearch] = useState({ number: 0, filter: "" });
-    const target = path`queues/${vhost}/${name}/messages`;
-
-    /** @param {React.FormEvent<HTMLFormElement>} event */
-    function submit(event) {
-        event.preventDefault();
-        const form = new Form(event.currentTarget);
-        const given = ["routing_key", "header", "group", "state"].filter((field) => form.text(`by_${field}`));
-        setSearch({
-            number: search.number + 1,
-            filter: given.map((field) => path`&${field}=${form.text(`by_${field}`)}`).join(""),
-        });
-    }
-
+/** @param {{queue: Queue}} props */
+function QueueFields({ queue }) {
+    const states = keeps(queue) ? { ...STATES, "": "Any but kept", "kept": "Kept" } : STATES;
     return (
-        <Card
-            title="Browse without consuming"
-            action={<RedriveAll target={target} name={name} filter={search.filter} />}
-        >
-            <form className="search" onSubmit={submit}>
-                <Field label="Routing key" name="by_routing_key" />
-                <Field label="Header" name="by_header" placeholder="name=value" />
-                {hasGroups && <Field label="Group" name="by_group" />}
-                <Select label="State" name="by_state" options={STATES} />
-                <button>Browse</button>
-            </form>
-            <IntervalContext.Provider value={0}>
-                {search.number > 0 && <Results key={search.number} target={target} filter={search.filter} />}
-            </IntervalContext.Provider>
+        <>
+            {hasGroups(queue) && <Field label="Group" name="by_group" />}
+            <Select label="State" name="by_state" options={states} />
+            {keeps(queue) && <Select label="Kept after it was" name="by_reason" options={REASONS} />}
+        </>
+    );
+}
+
+/** @param {{queue: Queue, isLog?: boolean}} props */
+export function Browse({ queue, isLog = false }) {
+    const { vhost, name } = queue;
+    const { number, filter, begin } = useLatestSearch();
+    const target = path`queues/${vhost}/${name}/messages`;
+    const isKept = filter.state === "kept" || "reason" in filter;
+    const replay = number > 0 && (
+        <Replay label="Replay matches" what="the matches of all pages" {...{ target, filter, isLog }} />
+    );
+    const redrive = <RedriveAll target={target} name={name} filter={`${new URLSearchParams(filter)}`} />;
+    return (
+        <Card title="Browse without consuming" action={isLog || isKept ? replay : redrive}>
+            <SearchForm label="Browse" onSearch={begin}>
+                {isLog && <Field label="From the offset" name="by_offset" placeholder="-20: the last 20" />}
+                {!isLog && <QueueFields queue={queue} />}
+            </SearchForm>
+            {number > 0 && (
+                <Results
+                    key={number}
+                    vhost={vhost}
+                    target={target}
+                    filter={{ ...filter, brief: "true" }}
+                    actions={(ids, onDone) => <Changes {...{ target, ids, isLog, isKept, onDone }} />}
+                />
+            )}
         </Card>
     );
 }

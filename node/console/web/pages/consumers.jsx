@@ -61,9 +61,9 @@ const consumerColumns = (findings) => [
     {
         label: "Channel",
         className: "stretch-even",
-        cell: ({ channel_details: on }) => on && (
+        cell: ({ channel_details: on, user_provided_name: client }) => on && (
             <ShortName
-                name={on.name || on.connection_name}
+                name={(client ? `${client}, ` : "") + (on.name || on.connection_name)}
                 to={on.name ? href("channels", on.name) : href("connections", on.connection_name)}
             />
         ),
@@ -106,8 +106,8 @@ function useAllFindings(isWanted) {
 const identify = (c) => [c.channel_details, c.queue, c.consumer_tag];
 
 /** @param {Consumer} c */
-const searchedTexts = ({ consumer_tag: tag, queue, channel_details: on }, hasQueue = true) =>
-    [tag, hasQueue ? queue.name : "", on?.connection_name ?? "", on?.user ?? ""];
+const searchedTexts = ({ channel_details: on, ...c }, hasQueue = true) =>
+    [c.consumer_tag, hasQueue ? c.queue.name : "", c.user_provided_name, on?.connection_name, on?.user];
 
 /**
  * Those that are stuck come first.
@@ -117,10 +117,10 @@ export function Consumers({ rows, ofQueue }) {
     const isOfQueue = ofQueue !== undefined;
     const findings = useAllFindings(!isOfQueue && rows.length > 0);
     const [typed, setTyped] = useState("");
-    const matches = (/** @type {string} */ text) => text.toLowerCase().includes(typed.toLowerCase());
+    const matches = (text = "") => text.toLowerCase().includes(typed.toLowerCase());
     const shown = rows.filter((c) => searchedTexts(c, !isOfQueue).some(matches));
     shown.sort((a, b) => Number(b.stalled_ms !== undefined) - Number(a.stalled_ms !== undefined));
-    const label = isOfQueue ? "Filter by tag, address or user" : "Filter by tag or queue";
+    const label = isOfQueue ? "Filter by tag, client or user" : "Filter by tag or queue";
     const none = "There are no AMQP, MQTT or STOMP consumers.";
     const filter = (rows.length > 1 || typed !== "") && (
         <input

@@ -30,6 +30,8 @@ export const POLICY_KEYS = {
     "federation-upstream": "string",
     "federation-upstream-pattern": "string",
     "federation-upstream-set": "string",
+    "keep-for": "string",
+    "keep-max-bytes": "number",
 };
 
 export const UPSTREAM_KEYS = {

@@ -1,6 +1,7 @@
 // Publishing a message, and getting some from a queue.
 import { change, exchangeSegment, path } from "../api.js";
 import { bytes, exchangeName, plural } from "../format.js";
+import { layOutJson } from "../json_layout.js";
 import { Action } from "../ui/action.jsx";
 import { Check, Field, Pairs, Select } from "../ui/form.jsx";
 import { Card, Facts, pairs } from "../ui/layout.jsx";
@@ -83,7 +84,10 @@ export function GetMessages({ queue: { vhost, name }, onMessages }) {
     );
 }
 
-/** @param {{message: Message}} props */
+/** In a form that the search takes. @param {number | undefined} ms */
+const moment = (ms) => ms !== undefined && new Date(ms).toJSON();
+
+/** @param {{message: Message & Partial<StoredMessage>}} props */
 export function MessageView({ message }) {
     const properties = Object.entries(message.properties)
         .filter(([key]) => key !== "headers")
@@ -94,6 +98,8 @@ export function MessageView({ message }) {
                 of={{
                     "Exchange": exchangeName(message.exchange),
                     "Routing key": message.routing_key,
+                    "Arrived": moment(message.arrived),
+                    "Left": moment(message.left),
                     "Redelivered": message.redelivered ? "yes" : "no",
                     "Size": bytes(message.payload_bytes),
                     "Shown": message.payload_bytes > SHOWN_BYTES && `the first ${bytes(SHOWN_BYTES)}`,
@@ -103,7 +109,7 @@ export function MessageView({ message }) {
                 }}
             />
             <Deaths message={message} />
-            <pre tabIndex={0}>{message.payload}</pre>
+            <pre tabIndex={0}>{layOutJson(message.payload)}</pre>
         </article>
     );
 }

@@ -12,14 +12,14 @@ import { Check } from "../ui/form.jsx";
 import { Badge, Badges, Card, Facts, Heading, Loaded, Notice, pairs, State, Tiles } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
 import { Bindings } from "./bindings.jsx";
-import { Browse } from "./browse.jsx";
+import { Browse, MoveMessages } from "./browse.jsx";
 import { hasGroups, MessageGroups } from "./message_groups.jsx";
 import { Consumers } from "./consumers.jsx";
 import { FindingList } from "./findings.jsx";
 import { GetMessages, Messages, Publish } from "./messages.jsx";
 import { deliveryRate, PausedBadge, PausedNotice, PauseOrResume } from "./queue_pause.jsx";
+import { keeps } from "./replay.jsx";
 import { Replicas } from "./replicas.jsx";
-import { MoveMessages } from "./shovels.jsx";
 import { ClientsOfStream } from "./stream_clients.jsx";
 
 /** @param {Queue} queue */
@@ -27,11 +27,13 @@ const capacity = ({ consumers, consumer_capacity: share }) =>
     consumers && share !== undefined ? `${Math.round(share * 100)} %` : UNKNOWN;
 
 /** @param {{queue: Queue}} props */
-function Purge({ queue: { vhost, name, messages_ready: ready } }) {
+function Purge({ queue }) {
+    const { vhost, name, messages_ready: ready } = queue;
+    const fate = keeps(queue) ? "The queue keeps them, so a replay can undo it." : "It cannot be undone.";
     const run = () => change("DELETE", path`queues/${vhost}/${name}/contents`).then(() => `Purged ${name}.`);
     return (
         <Action label="Purge" title={`Purge ${name}?`} tone="danger" run={run}>
-            <p>This discards all ready messages (now {count(ready)}). It cannot be undone.</p>
+            <p>This discards all ready messages (now {count(ready)}). {fate}</p>
         </Action>
     );
 }
@@ -77,6 +79,24 @@ function Drops({ queue: { dropped = {}, dead_lettered: deadLettered = {} } }) {
 }
 
 /** @param {{queue: Queue}} props */
+function Priorities({ queue: { messages_by_priority: counts = {} } }) {
+    const rows = Object.entries(counts).sort(([a], [b]) => Number(b) - Number(a));
+    return rows.length === 0 ? null : (
+        <Card title="Ready messages by priority">
+            <Table
+                rows={rows}
+                identify={([priority]) => [priority]}
+                empty="There are none."
+                columns={[
+                    { label: "Priority", cell: ([priority]) => priority },
+                    { label: "Messages", isNumber: true, cell: ([, n]) => count(n) },
+                ]}
+            />
+        </Card>
+    );
+}
+
+/** @param {{queue: Queue}} props */
 function Settings({ queue }) {
     const features = flagged({
         [queue.durable ? "durable" : "transient"]: true,
@@ -110,6 +130,12 @@ function Numbers({ queue, isStream }) {
         ["Groups", count(queue.message_groups)],
         ["Blocked", count(queue.messages_blocked)],
     ];
+    /** @type {[string, string][]} */
+    const kept = [
+        ["Kept", count(queue.messages_kept)],
+        ["Size of the kept", bytes(queue.message_bytes_kept)],
+        ["Kept ones reach back", duration(queue.kept_seconds && queue.kept_seconds * 1000)],
+    ];
     if (queue.messages_before_grouping) {
         groups.push(["Before grouping", count(queue.messages_before_grouping)]);
     }
@@ -126,6 +152,7 @@ function Numbers({ queue, isStream }) {
                 ["Memory", bytes(queue.memory)],
                 ["Consumers", count(queue.consumers)],
                 ["Consumer capacity", capacity(queue)],
+                ...(keeps(queue) ? kept : []),
             ]}
         />
     );
@@ -186,7 +213,8 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                         <Consumers rows={consumers} ofQueue={findings} />
                         {isStream && <ClientsOfStream stream={queue} />}
                         {!isLog && hasGroups(queue) && <MessageGroups vhost={vhost} name={name} />}
-                        {!isLog && <Browse vhost={vhost} name={name} hasGroups={hasGroups(queue)} />}
+                        <Browse queue={queue} isLog={isLog} />
+                        <Priorities queue={queue} />
                         <Replicas queue={queue} />
                         <div className="columns">
                             <Settings queue={queue} />

@@ -1,4 +1,4 @@
-// Shovels: their state, a form that defines one, and "Move messages" on a queue's page.
+// Shovels: their state, and a form that defines one.
 import { change, inVhost, path, requireUnused } from "../api.js";
 import { count } from "../format.js";
 import { usePoll } from "../poll.js";
@@ -169,33 +169,4 @@ export function ShovelsPage() {
             )}
         </>
     );
-}
-
-/** Defines a shovel that ends when it has moved what is there now. @param {{queue: Queue}} props */
-export function MoveMessages({ queue: { vhost, name, messages_ready: ready } }) {
-    const { may } = useSession();
-    /** @param {import("../ui/form.jsx").Form} form */
-    async function run(form) {
-        const uri = `amqp:///${encodeURIComponent(vhost)}`;
-        const target = DEFINITIONS + path`/${vhost}/${`Move from ${name}`}`;
-        await requireUnused(target);
-        const value = {
-            "src-protocol": "local",
-            "src-uri": uri,
-            "src-queue": name,
-            "src-predeclared": true,
-            "src-delete-after": "queue-length",
-            "dest-protocol": "local",
-            "dest-uri": uri,
-            "dest-queue": form.text("destination"),
-        };
-        await change("PUT", target, { value });
-        return `A shovel is moving the messages to ${form.text("destination")}.`;
-    }
-    return may("policymaker") ? (
-        <Action label="Move messages" title={`Move the messages of ${name}`} verb="Move" run={run}>
-            <p>A shovel moves the ready messages (now {count(ready)}), and then deletes itself.</p>
-            <Field label="To the queue" name="destination" required hint="It is declared if it is missing." />
-        </Action>
-    ) : null;
 }

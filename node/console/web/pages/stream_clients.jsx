@@ -1,9 +1,11 @@
 // The publishers and consumers of the stream protocol, and what a stream tracks for them.
-import { inVhost, path } from "../api.js";
+import { change, inVhost, path } from "../api.js";
 import { count } from "../format.js";
 import { usePoll } from "../poll.js";
 import { href } from "../router.js";
 import { useSession } from "../session.js";
+import { Action } from "../ui/action.jsx";
+import { Field } from "../ui/form.jsx";
 import { Card, Heading, Loaded, pairs, State } from "../ui/layout.jsx";
 import { PagedTable, Table } from "../ui/table.jsx";
 
@@ -144,6 +146,23 @@ const trackedRows = ({ offsets, writers }) =>
             Object.keys(values).sort().map((reference) => ({ kind, reference, value: values[reference] })),
     );
 
+/** @param {Named} stream */
+function SetOffset({ vhost, name }) {
+    /** @param {import("../ui/form.jsx").Form} form */
+    async function run(form) {
+        const body = { reference: form.text("reference"), offset: form.text("offset") };
+        await change("POST", path`queues/${vhost}/${name}/offsets`, body);
+        return `Stored the offset ${body.offset} for ${body.reference}.`;
+    }
+    return (
+        <Action label="Set offset" title={`Set a stored offset of ${name}`} verb="Set" run={run}>
+            <p>Stop the consumer first. It reads the offset only when it starts, and overwrites it.</p>
+            <Field label="Reference" name="reference" required />
+            <Field label="Offset" name="offset" required hint="Clients go on with the message after it." />
+        </Action>
+    );
+}
+
 /** @param {{stream: Named}} props */
 export function ClientsOfStream({ stream: { vhost, name } }) {
     const own = path`${vhost}/${name}`;
@@ -154,7 +173,7 @@ export function ClientsOfStream({ stream: { vhost, name } }) {
         <>
             <ClientsCard kind={PUBLISHERS} source={`stream/publishers/${own}?${order}`} without={STREAM} />
             <ClientsCard kind={CONSUMERS} source={`stream/consumers/${own}?${order}`} without={STREAM} />
-            <Card title="Tracking">
+            <Card title="Tracking" action={<SetOffset vhost={vhost} name={name} />}>
                 <Loaded from={tracking}>
                     {(data) => (
                         <Table
