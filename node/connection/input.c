@@ -167,12 +167,16 @@ void connection_keep_unfinished(struct connection *c, uint64_t bytes)
     }
     const bool has_grown = bytes > c->unfinished_bytes;
     const uint64_t charged = c->partial_charged - c->unfinished_bytes + bytes;
+    const uint64_t finished = has_grown ? 0 : c->unfinished_bytes - bytes;
     // What a finished message had brought still counts as growth, and no more than that.
     if (!has_grown && c->partial) {
-        c->partial->mark -= min_u64(c->partial->mark, c->unfinished_bytes - bytes);
+        c->partial->mark -= min_u64(c->partial->mark, finished);
     }
     c->unfinished_bytes = bytes;
     connection_charge_partial(c, charged, has_grown);
+    if (!has_grown && c->partial) {
+        connection_finish_partial(c, finished);
+    }
 }
 
 // ---- frames ----
@@ -270,6 +274,7 @@ static void handle(struct connection *c, struct span fresh)
     if (c->partial && length_before > 0 && c->frames != frames_before) {
         c->partial_checks = CONNECTION_MOVED;
         c->partial->mark = connection_partial_length(c);
+        connection_finish_partial(c, length_before);
     }
     charge(c, length > 0 && length != length_before && !c->has_backlog);
     update_reading(c);

@@ -7,6 +7,8 @@
 #include "node/connection/parts.h"
 #include <stdlib.h>
 
+enum { TURN_BYTES = 1 << 20 };
+
 static struct connection_partial *oldest(const struct connection_set *set)
 {
     return list_is_empty(&set->partials) ? NULL
@@ -75,12 +77,28 @@ void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_gr
     }
 }
 
-// What waits for its queue stays in memory, so the others may pass it only until the share is spent twice.
+// What it has stays in memory, so the others may pass it only until the share is spent twice.
+static bool may_yield(const struct connection *c)
+{
+    const struct budget_account *all = &c->set->budget->accounts[BUDGET_PARTIAL];
+    return c->partial == oldest(c->set) && all->used / 2 < all->limit;
+}
+
+void connection_finish_partial(struct connection *c, uint64_t bytes)
+{
+    struct connection_partial *p = c->partial;
+    p->finished += bytes;
+    if (p->finished >= TURN_BYTES && may_yield(c)) {
+        p->finished = 0;
+        list_add_tail(&c->set->partials, list_pop(&c->set->partials));
+        wake_oldest(c->set);
+    }
+}
+
 void connection_yield_partial(struct connection *c)
 {
     struct connection_set *set = c->set;
-    const struct budget_account *all = &set->budget->accounts[BUDGET_PARTIAL];
-    if (c->partial != oldest(set) || all->used / 2 >= all->limit) {
+    if (!may_yield(c)) {
         return;
     }
     struct list waiting;

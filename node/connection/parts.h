@@ -31,6 +31,7 @@ struct connection_piece {
 struct connection_partial {
     struct connection *connection;
     struct list link;
+    uint64_t finished;            // The bytes of the messages that it has finished in this turn.
     struct budget_waiter waiter;  // It waits during PAUSE_PARTIAL.
     uint64_t mark;                // The length of the unfinished messages when they last made progress.
 };
@@ -103,6 +104,8 @@ uint32_t connection_hangup_wait_ms(const struct connection *c);
 void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_grown);
 // If this connection has the oldest unfinished message and cannot go on with it, the next one that can does.
 void connection_yield_partial(struct connection *c);
+// One message is complete while another is not. Without this, overlapping ones would stay the oldest.
+void connection_finish_partial(struct connection *c, uint64_t bytes);
 
 // gate.c
 // For a frame that ends beyond `passed_bytes`. False: it must wait, and the connection will be woken.

@@ -300,6 +300,22 @@ START_TEST(an_oldest_message_that_hardly_grows_makes_way_for_the_others)
 END_TEST
 
 // Its queue may have no majority for hours.
+START_TEST(connections_whose_messages_overlap_take_turns)
+{
+    limit_share(BUDGET_PARTIAL);
+    const bool is_spent_twice = _i == 1;
+    const uint64_t rest = is_spent_twice ? 2 * SHARE : SHARE;
+    connection_keep_unfinished(&a->conn, rest + (1 << 20));
+    connection_keep_unfinished(&b->conn, 1000);
+    ck_assert(a->is_reading && !b->is_reading);
+    connection_keep_unfinished(&a->conn, rest);
+    connection_keep_unfinished(&a->conn, rest + 1);
+    ck_assert(a->is_reading == is_spent_twice && b->is_reading != is_spent_twice);
+    connection_keep_unfinished(&b->conn, 0);
+    ck_assert(a->is_reading);
+}
+END_TEST
+
 START_TEST(a_large_frame_that_waits_for_its_queue_does_not_hold_up_the_others)
 {
     limit_share(BUDGET_PARTIAL);
@@ -653,6 +669,7 @@ int main(void)
     tcase_add_test(t, only_the_oldest_large_frame_goes_on_while_their_share_is_spent);
     tcase_add_test(t, unfinished_messages_wait_while_publishes_have_spent_their_share);
     tcase_add_loop_test(t, an_oldest_message_that_hardly_grows_makes_way_for_the_others, 0, 2);
+    tcase_add_loop_test(t, connections_whose_messages_overlap_take_turns, 0, 2);
     tcase_add_test(t, a_large_frame_that_waits_for_its_queue_does_not_hold_up_the_others);
     tcase_add_test(t, large_frames_that_wait_for_their_queues_stay_bounded);
     tcase_add_test(t, a_slow_message_stays_while_it_is_the_only_one);
