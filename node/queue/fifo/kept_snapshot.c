@@ -94,17 +94,51 @@ uint32_t kept_frozen_digest(const struct kept_frozen *z, uint32_t crc)
 
 // ---- the live set ----
 
-static void pin_block(const struct kept_frozen *z, const struct kept_block *b, uint64_t first,
+// The stretches, with neighbours joined.
+struct cover {
+    struct live_range *ranges;
+    size_t count;
+};
+
+static struct cover cover_of(const struct kept_stretches *all)
+{
+    size_t count;
+    const struct kept_stretch *stretches = kept_stretches_all(all, &count);
+    struct cover c = {.ranges = mem_alloc((count + 1) * sizeof(*c.ranges))};
+    for (size_t i = 0; i < count; i++) {
+        if (c.count == 0 || c.ranges[c.count - 1].last + 1 != stretches[i].first) {
+            c.ranges[c.count++].first = stretches[i].first;
+        }
+        c.ranges[c.count - 1].last = stretches[i].first + stretches[i].count - 1;
+    }
+    return c;
+}
+
+static bool covers(struct cover c, uint64_t first, uint64_t last)
+{
+    size_t at = 0;
+    for (size_t high = c.count; at < high;) {
+        const size_t middle = at + (high - at) / 2;
+        if (c.ranges[middle].last < last) {
+            at = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return at < c.count && c.ranges[at].first <= first;
+}
+
+static void pin_block(struct cover cover, const struct kept_block *b, uint64_t first,
                       struct queue_snapshot *s)
 {
     steps_add(STEPS_FOR_LOOKUP);
-    if (b->highest < first || kept_stretches_cover(&z->kept.stretches, b->lowest, b->highest)) {
+    if (b->highest < first || covers(cover, b->lowest, b->highest)) {
         return;
     }
     steps_add(b->to - b->from);
     for (uint32_t at = b->from; at < b->to; at++) {
         const uint64_t index = queue_ref_index(b->chunk->items[at]);
-        if (index >= first && !kept_stretches_cover(&z->kept.stretches, index, index)) {
+        if (index >= first && !covers(cover, index, index)) {
             queue_snapshot_pin(s, index);
         }
     }
@@ -115,17 +149,16 @@ void kept_frozen_pin(const struct kept_frozen *z, uint64_t first, struct queue_s
     if (!z) {
         return;
     }
+    const struct cover cover = cover_of(&z->kept.stretches);
     for (uint32_t i = 0; i < z->kept.list.end; i++) {
-        pin_block(z, &z->kept.list.blocks[i], first, s);
+        pin_block(cover, &z->kept.list.blocks[i], first, s);
     }
-    size_t count;
-    const struct kept_stretch *stretches = kept_stretches_all(&z->kept.stretches, &count);
-    for (size_t i = 0; i < count; i++) {
-        const uint64_t last = stretches[i].first + stretches[i].count - 1;
-        if (last >= first) {
-            queue_snapshot_pin_range(s, max_u64(stretches[i].first, first), last);
+    for (size_t i = 0; i < cover.count; i++) {
+        if (cover.ranges[i].last >= first) {
+            queue_snapshot_pin_range(s, max_u64(cover.ranges[i].first, first), cover.ranges[i].last);
         }
     }
+    free(cover.ranges);
 }
 
 // ---- reading ----

@@ -109,24 +109,6 @@ void kept_stretches_drop_holding(struct kept_stretches *s, const uint64_t *index
     steps_add(items_count);
 }
 
-bool kept_stretches_cover(const struct kept_stretches *s, uint64_t first, uint64_t last)
-{
-    size_t count, at = 0;
-    const struct kept_stretch *items = items_of(s, &count);
-    for (size_t high = count; at < high;) {
-        const size_t middle = at + (high - at) / 2;
-        if (end_of(&items[middle]) <= first) {
-            at = middle + 1;
-        } else {
-            high = middle;
-        }
-    }
-    for (; first <= last && at < count && items[at].first <= first; at++) {
-        first = end_of(&items[at]);
-    }
-    return first > last;
-}
-
 void kept_stretches_copy(const struct kept_stretches *from, struct kept_stretches *to)
 {
     size_t count;

@@ -35,6 +35,5 @@ MUST_USE bool kept_stretches_restore(struct kept_stretches *s, struct kept_stret
 // Give up those that begin at or below an index, and those that hold one of some ascending indexes.
 void kept_stretches_drop_through(struct kept_stretches *s, uint64_t index);
 void kept_stretches_drop_holding(struct kept_stretches *s, const uint64_t *indexes, uint32_t count);
-bool kept_stretches_cover(const struct kept_stretches *s, uint64_t first, uint64_t last);
 void kept_stretches_copy(const struct kept_stretches *from, struct kept_stretches *to);
 void kept_stretches_clear(struct kept_stretches *s);
