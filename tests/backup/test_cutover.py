@@ -2,7 +2,11 @@
 import contextlib
 import itertools
 import json
+import os
 import re
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 
 import pika
 import proton
@@ -10,14 +14,17 @@ import pytest
 
 from http_api import Api, path
 from real_rabbitmq import rabbitmq_cluster
+from stream_client import StreamClient
 from switch import EVERYTHING, PROTOCOLS, REFUSALS, Switch, delete, put
 from waiting import LIMIT_S, wait_until
-from warren import Cluster, report_time
+from warren import Cluster, build, release_build, report_time
 
 ALL_PORTS = {"WARREN_PROTOCOLS": "stomp mqtt"}
-PLUGINS = tuple(f"rabbitmq_{name}" for name in "management stream mqtt stomp amqp1_0 shovel".split())
+PLUGINS = tuple(f"rabbitmq_{name}"
+                for name in "management stream mqtt stomp amqp1_0 shovel federation".split())
 FOR_OLD_CELERY = "".join(f"deprecated_features.permit.{name} = true\n"
                          for name in ("transient_nonexcl_queues", "global_qos"))
+OTHER_CONF = f"{FOR_OLD_CELERY}max_message_size = 4000000\nmqtt.max_packet_size_authenticated = 4000000\n"
 WAYS, ENDINGS = ["--from", "--to"], ["--cutover", "--abort"]
 
 
@@ -30,8 +37,8 @@ def warren():
 @pytest.fixture(scope="module", params=[
     "stand-in", *(pytest.param(version, marks=pytest.mark.alone) for version in ("3.13.7", "4.3"))])
 def other(request):
-    with (Cluster(1, conf=FOR_OLD_CELERY, env=ALL_PORTS) if request.param == "stand-in"
-          else rabbitmq_cluster(request.param, 3, PLUGINS, FOR_OLD_CELERY)) as running:
+    with (Cluster(1, conf=OTHER_CONF, env=ALL_PORTS) if request.param == "stand-in"
+          else rabbitmq_cluster(request.param, 3, PLUGINS, OTHER_CONF)) as running:
         yield running
 
 
@@ -286,7 +293,231 @@ def test_a_cutover_waits_for_a_delayed_retry(s, other, warren):
     assert s.numbers(warren, "q") == [0]
 
 
+def test_a_message_above_warrens_size_limit_arrives(other):
+    with Cluster(1, conf="max_message_size = 1000\n") as strict, Switch(other, strict) as s:
+        s.fill(other, "q", "quorum", ["7" * 2000])
+        s.run("--from", "--cutover")
+        assert s.take(strict, "q")[0][2] == b"7" * 2000
+
+
+@pytest.mark.long
+def test_the_largest_message_of_rabbitmq_3_arrives():
+    conf, body = "max_message_size = 134217728\n", "7" * (128 << 20)
+    with Cluster(1, conf=conf) as old, Cluster(1, conf=conf) as new, Switch(old, new) as s:
+        s.fill(old, "q", "classic", [body])
+        s.run("--from")
+        assert len(s.take(new, "q")[0][2]) == len(body)
+
+
+TYPED_ARGUMENTS = [{"n": 1}, {"x-match": "any", "low": -5, "high": 2 ** 30, "wide": -2 ** 40, "on": True},
+                   {"when": datetime(2020, 1, 2), "a rather long name": "and a longer value", "": "",
+                    "v": None},
+                   {"bytes": b"text"}]
+RECORDED_KEYS = ["k~dTfaWg", "k~5UVZbQ", "k~5yoNZg", "k~6z0img"]  # Their properties_key in RabbitMQ 4.3.
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_binding_keeps_the_types_of_its_arguments(s, other, way):
+    """Otherwise the client's unbind does not find it."""
+    def as_in_rabbitmq(bindings):
+        for binding, (arguments, key) in itertools.product(bindings, zip(TYPED_ARGUMENTS, RECORDED_KEYS)):
+            if isinstance(other, Cluster) and set(arguments) == set(binding["arguments"]):
+                binding.pop("arguments_base64", None)
+                binding["arguments"] |= {"v": "undefined"} if "v" in arguments else {}
+                binding["properties_key"] = key
+
+    def as_rabbitmq_exports(document):
+        document["product_name"] = "RabbitMQ"
+        as_in_rabbitmq(document["bindings"])
+    old, new = begin(s, way)
+    s.fill(old, "q", "classic", [])
+    with s.channel(old) as channel:
+        for arguments in TYPED_ARGUMENTS:
+            channel.queue_bind("q", "amq.headers", "k", arguments)
+    with s.edited_answers(definitions=as_rabbitmq_exports, bindings=as_in_rabbitmq):
+        s.run(way, "--cutover")
+    with s.channel(new) as channel:
+        for left, arguments in reversed(list(enumerate(TYPED_ARGUMENTS))):
+            channel.queue_unbind("q", "amq.headers", "k", arguments)
+            assert len(Api(new).get(path("bindings", s.vhost, "e", "amq.headers", "q", "q"))) == left
+    if not isinstance(other, Cluster):  # The stand-in could not delete by the recorded keys.
+        s.run("--to" if way == "--from" else "--from", "--cutover")
+        assert not Api(old).get(path("bindings", s.vhost, "e", "amq.headers", "q", "q"))
+
+
+def test_the_preparation_names_celerys_clients(s, other):
+    parameters = pika.URLParameters(s.url(other))
+    parameters.client_properties = {"product": "py-amqp"}
+    with pika.BlockingConnection(parameters):
+        wait_until(lambda: "py-amqp" in str(Api(other).get(path("vhosts", s.vhost, "connections"))))
+        assert "Celery" in s.run("--from", "--prepare")["reconnect", s.vhost, "warning"]["detail"]
+
+
+# ---- federation ----
+
+def federate(s, downstream, upstreams):
+    """Returns once the downstream's queue `q` gets what is published to `events` in the first upstream."""
+    s.fill(downstream, "q", "classic", [])
+    with s.channel(downstream) as channel:
+        channel.exchange_declare("events", "topic", durable=True)
+        channel.queue_bind("q", "events", "#")
+    put(downstream, "parameters", "federation-upstream", s.vhost, "up",
+        value={"uri": [s.url(broker) for broker in upstreams], "reconnect-delay": 1})
+    put(downstream, "policies", s.vhost, "up", pattern="^events$", definition={"federation-upstream": "up"})
+    wait_until(lambda: any(b["source"] == "events" for b in Api(upstreams[0]).get(path("bindings", s.vhost))))
+
+
+def publish_event(s, broker, number):
+    with s.channel(broker) as channel:
+        channel.basic_publish("events", "", str(number), pika.BasicProperties(delivery_mode=2))
+
+
+def await_numbers(s, broker, wanted):
+    got = set()
+    wait_until(lambda: got.update(s.numbers(broker, "q")) or got >= wanted, "the events", details=lambda: got)
+
+
+@pytest.fixture
+def third(s):
+    with Cluster(1, conf="cluster_name = third\n") as running:
+        put(running, "vhosts", s.vhost)
+        s.add_user(running, s.user)
+        yield running
+
+
+@pytest.fixture
+def unnamed(s):
+    """Takes the place of the shared cluster, whose configuration gives it a name of its own."""
+    with Cluster(1, conf="cluster_name = n1@localhost\n") as running:
+        shared, s.warren = s.warren, running
+        yield running
+        s.warren = shared
+
+
+def test_a_federated_exchange_gets_what_its_upstream_buffered_during_the_pause(s, other, unnamed, third):
+    put(other, "cluster-name", name="old")
+    federate(s, other, [third])
+    unnamed.ctl("n1", "set_cluster_name", "chosen")
+    assert ("federation", s.vhost, "unsupported") in s.run("--from", "--cutover", code=65)
+    unnamed.ctl("n1", "clear_global_parameter", "cluster_name")
+    for number, (way, old, new) in enumerate([("--from", other, unnamed), ("--to", unnamed, other)]):
+        s.fill(old, "q", "classic", [9])
+        assert s.interrupt(at_commit(), lambda _: publish_event(s, third, number), way, "--cutover") == 0
+        await_numbers(s, new, {number})
+        assert names(s, third, "queues") == {"federation: events -> old"}
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_the_buffer_of_a_downstream_moves_and_goes_on_filling(s, third, way):
+    def as_rabbitmq_exports(document):
+        if isinstance(s.other, Cluster):
+            document["bindings"] = [b for b in Api(s.other).get("bindings") if b["source"]]
+    old, new = begin(s, way)
+    federate(s, third, [old, new])
+    third.do("kill", "n1")
+    publish_event(s, old, 0)
+    with s.edited_answers(definitions=as_rabbitmq_exports):
+        s.run(way, "--cutover")
+    publish_event(s, new, 1)
+    third.do("start", "n1")
+    third.do("await", "n1")
+    await_numbers(s, third, {0, 1})
+
+
 # ---- refusals ----
+
+@pytest.mark.parametrize("kind", ["classic", "quorum", "stream"])
+def test_a_message_that_is_too_large_for_rabbitmq_closes_no_client(s, other, warren, kind):
+    begin(s, "--to")
+    s.fill(warren, "q", kind, [0, "7" * 4_000_001, 1])
+    vhosts = {v["name"] for v in Api(other).get("vhosts")}
+    with s.channel(warren) as channel:
+        assert ("size", "q", "try") in s.run("--to", "--cutover", "--dry-run")
+        s.interrupt(lambda data: data.startswith(b"DELETE /api/vhosts"), kill, "--to", "--cutover")
+        done = s.call("--to", "--cutover")
+        assert done.returncode == 75 and "max_message_size" in done.stderr
+        channel.queue_declare("q", passive=True)
+    assert {v["name"] for v in Api(other).get("vhosts")} == vhosts
+
+
+@pytest.mark.parametrize("end", ["src", "dest"])
+def test_a_shovel_of_another_vhost_is_named_and_refused_if_it_cannot_be_closed(s, other, end):
+    value = {f"{end}-uri": ["amqp://", f"amqp:///{s.vhost}"]}
+    shovel = {"vhost": "/", "component": "shovel", "name": "far", "value": value}
+    with s.edited_answers(definitions=lambda d: d["parameters"].append(shovel)), s.channel(other) as channel:
+        assert ("shovel", "far", "warning") in s.run("--from", "--cutover", "--dry-run")
+        value[f"{end}-protocol"] = "local"
+        done = s.call("--from", "--cutover")
+        assert done.returncode == 65 and "the shovel 'far'" in done.stdout + done.stderr
+        channel.basic_publish("", "nowhere", "")
+
+
+def test_closing_waits_until_rabbitmq_4_lists_the_connection_of_a_link(s):
+    def as_version_4(document):
+        document.update(product_name="RabbitMQ", rabbitmq_version="4.3.0")
+        document.get("parameters", []).extend(links)
+
+    def expected_pause_s():
+        plan = s.run("--from", "--cutover", "--dry-run")
+        return int(plan["cutover", s.vhost, "pause"]["detail"].split()[1])
+    with s.edited_answers(definitions=as_version_4, overview=as_version_4,
+                          nodes=lambda nodes: nodes[0].update(enabled_plugins=[])):
+        links = []
+        assert expected_pause_s() < 5
+        links = [{"vhost": s.vhost, "component": "federation-upstream", "name": "up",
+                  "value": {"uri": "amqp://"}}]
+        assert expected_pause_s() > 5
+
+
+def as_version_3(overview):
+    overview["rabbitmq_version"] = "3.13.7"
+
+
+def test_a_shovel_that_rabbitmq_3_would_refuse_closes_no_client(s, warren):
+    begin(s, "--to")
+    put(warren, "parameters", "shovel", s.vhost, "s", value={
+        f"{end}-{key}": value for end in ("src", "dest")
+        for key, value in (("protocol", "local"), ("uri", f"amqp:///{s.vhost}"), ("queue", end))})
+    with s.edited_answers(overview=as_version_3):
+        assert ("parameters", "s", "unsupported") in s.run("--to", "--cutover", code=65)
+
+
+def test_stream_clients_that_rabbitmq_3_would_admit_again_are_refused(s, other):
+    def with_ldap(nodes):
+        nodes[0]["enabled_plugins"] = ["rabbitmq_auth_backend_ldap"]
+    with s.edited_answers(overview=as_version_3, nodes=with_ldap):
+        assert ("client", s.vhost, "unsupported") in s.run("--from", "--cutover", code=65)
+    with (s.edited_answers(overview=as_version_3),
+          StreamClient(other.port("n1", "stream"), login=False) as client):
+        client.login(s.mover, "s3cret", s.vhost)
+        wait_until(lambda: any(c["user"] == s.mover and "stream" in c["protocol"].lower()
+                               for c in Api(other).get("connections")))
+        done = s.call("--from", "--cutover")
+        assert done.returncode == 65 and "stream client" in done.stdout + done.stderr
+    assert s.served(other, ["amqp"])
+
+
+def test_a_cutover_waits_for_the_last_node_to_be_upgraded(other):
+    with Cluster(2, env={"WARREN_BUILD": release_build("bacab0d3")}) as mixed, Switch(other, mixed) as s:
+        def upgrade(node):
+            for verb in ("stop", "start", "await"):
+                mixed.do(verb, node, env={"WARREN_BUILD": build})
+            mixed.ctl(node, "await_online_nodes", "2")
+        upgrade("n1")
+        for number, s.node in enumerate(["n1", "n2"]):
+            s.fill(other, "q", "quorum", [number])
+            for way, dry in itertools.product(WAYS, [["--dry-run"], []]):
+                done = s.call(way, "--cutover", *dry)
+                assert done.returncode and "every node" in done.stdout + done.stderr, done
+            s.run("--from", "--keep-existing")
+        assert s.call("--to", "--keep-existing", "--skip-unsupported").returncode
+        assert s.numbers(mixed, "q") == [0, 1]
+        upgrade("n2")
+        wait_until(lambda: s.call("--from", "--prepare", "--dry-run", "--overwrite").returncode == 0)
+        s.fill(other, "q", "quorum", [2])
+        s.run("--from", "--cutover", "--overwrite")
+        assert s.numbers(mixed, "q") == [2]
+
 
 @pytest.mark.parametrize("way, cause", [
     *itertools.product(WAYS, ["password", "administrator", "AMQP connection", "limit"]),
@@ -319,6 +550,15 @@ def test_a_cutover_that_cannot_work_closes_no_client(s, other, warren, box, way,
         assert s.access(other) == before and not s.served(new, ["amqp"])
 
 
+@pytest.mark.parametrize("way", WAYS)
+def test_a_node_that_fails_while_definitions_are_copied_closes_no_client(s, way):
+    old, _ = begin(s, way)
+    failure = {}
+    with s.edited_answers(nodes=lambda nodes: nodes[0].update(failure)), s.channel(old) as channel:
+        assert s.interrupt(at_change(0), lambda _: failure.update(running=False), way, "--cutover") == 75
+        channel.basic_publish("", "nowhere", "")
+
+
 def test_a_vhost_that_is_in_use_on_both_brokers_is_not_closed(s, other, warren):
     s.run("--from")
     for way, broker in (("--from", warren), ("--to", other)):
@@ -348,73 +588,141 @@ def test_rabbitmq_is_reopened_by_force_only_without_warrens_vhost(s, other, warr
 
 # ---- interruptions ----
 
-def each_change():
-    for step in itertools.count():
-        changes = itertools.count()
-        yield lambda _: next(changes) == step
+def at_change(step):
+    changes = itertools.count()
+    return lambda _: next(changes) == step
 
 
-def interrupt(s, way, ending, moments, fault, recover=lambda: None):
-    """Runs a cutover for each of the moments, until one never comes. Returns how many came."""
-    before = s.access(s.other)
-    old, new = begin(s, way)
-    back, last_state = ("--to", "open") if way == "--from" else ("--from", "closed")
-    for step, is_due in enumerate(moments):
-        jobs = set(range(3 * step, 3 * step + 3))
+class Trial:
+    """A cutover that is interrupted, ended, checked and taken back, as often as is wanted."""
+
+    def __init__(self, s, way, ending):
+        self.s, self.way, self.ending, self.before = s, way, ending, s.access(s.other)
+        self.old, self.new = begin(s, way)
+        self.numbers = itertools.count()
+
+    def interrupt(self, is_due, fault):
+        """Returns whether the moment came. A client holds one of the jobs."""
+        self.jobs = set(itertools.islice(self.numbers, 3))
         for kind in ("classic", "quorum"):
-            s.fill(old, kind, kind, jobs)
-        if s.interrupt(is_due, fault, way, "--cutover", "-t", "20") is None:
-            return step
-        recover()
-        assert not (s.served(s.warren) and s.served(s.other)), step
+            self.s.fill(self.old, kind, kind, self.jobs)
+        client = self.s.connect(self.old)
+        client.channel().basic_get("quorum")
+        code = self.s.interrupt(is_due, fault, self.way, "--cutover", "-t", "20")
+        with contextlib.suppress(*REFUSALS):
+            client.close()
+        return code is not None
+
+    def end(self):
+        s, where = self.s, (self.way, self.ending, self.jobs)
+        back, last_state = ("--to", "open") if self.way == "--from" else ("--from", "closed")
+        assert not (s.served(s.warren) and s.served(s.other)), where
         has_finished = Api(s.warren).get(path("vhosts", s.vhost))["state"] == last_state
-        s.run(way, "--cutover" if has_finished else ending)
-        serving, closed = (new, old) if has_finished or ending == "--cutover" else (old, new)
+        s.run(self.way, "--cutover" if has_finished else self.ending)
+        has_moved = has_finished or self.ending == "--cutover"
+        serving, closed = (self.new, self.old) if has_moved else (self.old, self.new)
         for kind in ("classic", "quorum"):
-            assert jobs <= set(s.numbers(serving, kind)), step
-        assert not s.served(closed, ["amqp", "stream"]), step
-        assert serving is s.warren or s.access(s.other) == before, step
-        if serving is new:
+            got = set()  # The client's job may still be on its way back to the queue.
+            wait_until(lambda: got.update(s.numbers(serving, kind)) or self.jobs <= got, f"{kind} {where}")
+        assert not s.served(closed, ["amqp", "stream"]), where
+        assert serving is s.warren or s.access(s.other) == self.before, where
+        if has_moved:
             s.run(back, "--cutover")
-    return step + 1
 
 
-def node_faults(broker):
-    """Returns a fault and its cure. The node that the command talks to takes turns with another."""
-    if not isinstance(broker, Cluster):
-        return lambda _: broker.kill(), broker.start
-    victims = ["n1", "n2"][:broker.nodes]
+def kill_first_node(broker):
+    if isinstance(broker, Cluster):
+        broker.do("kill", "n1")
+    else:
+        broker.kill()
 
-    def recover():
-        broker.do("start", victims[0])
-        broker.do("await", victims[0])
+
+def start_first_node(broker):
+    if isinstance(broker, Cluster):
+        broker.do("start", "n1")
+        broker.do("await", "n1")
         broker.ctl("n1", "await_settled")
-        victims.reverse()
-    return lambda _: broker.do("kill", victims[0]), recover
+    else:
+        broker.start()
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("way", WAYS)
 def test_killing_the_command_at_each_step_loses_nothing(s, way, ending):
-    assert interrupt(s, way, ending, each_change(), kill) > 10
+    trial, step = Trial(s, way, ending), 0
+    while trial.interrupt(at_change(step), kill):
+        trial.end()
+        step += 1
+    assert step > 10
 
 
 @pytest.mark.alone
-@pytest.mark.parametrize("ending", ENDINGS)
-@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.timeout(3600)
 @pytest.mark.parametrize("side", ["warren", "other"])
-def test_killing_a_node_at_each_step_loses_nothing(s, side, way, ending):
-    assert interrupt(s, way, ending, each_change(), *node_faults(getattr(s, side))) > 10
+def test_killing_a_node_at_each_step_loses_nothing(other, warren, side):
+    """Four vhosts share each kill, since a restart is slow. In each direction, one command talks to the
+    node that is killed and one to another."""
+    victim = warren if side == "warren" else other
+
+    def interrupt(trial):
+        turn = (step + ENDINGS.index(trial.ending)) % 2
+        if side == "warren":
+            trial.s.node = ["n1", "n2"][turn]
+        else:
+            trial.s.http_port = getattr(other, "members", [other] * 2)[turn].port("n1", "http")
+        try:
+            has_come = trial.interrupt(at_change(step), lambda _: all_there.wait())
+        except BaseException:
+            all_there.abort()
+            raise
+        if not has_come:
+            all_there.wait()
+            assert step > 10
+        return has_come
+
+    with contextlib.ExitStack() as stack, ThreadPoolExecutor(4) as pool:
+        trials = [Trial(stack.enter_context(Switch(other, warren)), way, ending)
+                  for way in WAYS for ending in ENDINGS]
+        step = int(os.environ.get("CUTOVER_FIRST_STEP", 0))
+        while trials:
+            print(f"step {step}", flush=True)
+            all_there = threading.Barrier(len(trials), lambda: kill_first_node(victim))
+            have_come = list(pool.map(interrupt, trials))
+            start_first_node(victim)
+            list(pool.map(Trial.end, trials))
+            trials = list(itertools.compress(trials, have_come))
+            step += 1
 
 
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("victim", ["command", "warren", "other"])
 def test_killing_something_between_two_queues_loses_nothing(s, victim, way, ending):
-    batches = itertools.count()
-    faults = [kill] if victim == "command" else node_faults(getattr(s, victim))
-    assert interrupt(s, way, ending, [lambda data: b"_messages" in data and next(batches) == 1], *faults) == 1
+    trial, batches = Trial(s, way, ending), itertools.count()
+    assert trial.interrupt(lambda data: b"_messages" in data and next(batches) == 1,
+                           kill if victim == "command" else lambda _: kill_first_node(getattr(s, victim)))
+    if victim != "command":
+        start_first_node(getattr(s, victim))
+    trial.end()
+
+
+def test_messages_are_stored_before_their_consumer_is_cancelled(s, other):
+    """If its node dies, RabbitMQ 3 keeps a cancelled consumer and its messages until the next election."""
+    s.fill(other, "q", "classic", range(3))
+    counts = []
+    with s.channel(other) as channel:
+        s.interrupt(lambda data: b"load_messages" in data, lambda _: counts.append(
+            channel.queue_declare("q", passive=True).method.consumer_count), "--from")
+    assert counts == [1]
+
+
+@pytest.mark.parametrize("change", [b"max-connections", b"DELETE /api/permissions"])
+def test_a_run_that_an_abort_has_overtaken_leaves_rabbitmq_open(s, other, change):
+    before = s.access(other)
+    assert s.interrupt(lambda data: change in data, lambda _: s.run("--from", "--abort"),
+                       "--from", "--cutover")
+    assert s.access(other) == before and s.served(other, ["amqp"])
 
 
 @pytest.mark.parametrize("way", WAYS)

@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 import threading
 import uuid
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pika
 import proton
@@ -42,6 +43,7 @@ class Switch:
     def __init__(self, other, warren, home=None):
         self.other, self.warren, self.vhost = other, warren, f"v{uuid.uuid4().hex[:8]}"
         self.user, self.mover = f"app-{self.vhost}", f"mover-{self.vhost}"
+        self.http_port, self.node = other.port("n1", "http"), "n1"  # Where the command reaches each broker.
         put(other, "users", self.mover, password=PASSWORD, tags="administrator")
         put(home or other, "vhosts", self.vhost)
         self.add_user(home or other, self.user)
@@ -64,12 +66,12 @@ class Switch:
     # ---- the command ----
 
     def command(self, way, *options, port=None, control=None, password=PASSWORD):
-        url = f"http://{self.mover}:{password}@127.0.0.1:{port or self.other.port('n1', 'http')}"
+        url = f"http://{self.mover}:{password}@127.0.0.1:{port or self.http_port}"
         return [os.path.join(build, "warrenctl"), "--socket", control or self.control_socket(), "migrate",
                 way, url, "-p", self.vhost, "--formatter", "json", *options]
 
     def control_socket(self):
-        return f"{self.warren.root}/n1/control.sock"
+        return f"{self.warren.root}/{self.node}/control.sock"
 
     def call(self, *words, **more):
         done = subprocess.run(self.command(*words, **more), capture_output=True, text=True)
@@ -80,6 +82,33 @@ class Switch:
         done = self.call(*words)
         assert done.returncode == code, done.stdout + done.stderr
         return {(row["kind"], row["name"], row["action"]): row for row in json.loads(done.stdout)}
+
+    @contextlib.contextmanager
+    def edited_answers(self, **edits):
+        """Each edit changes in place what the other broker answers to a GET of /api/NAME or below."""
+        api, port = Api(self.other, login=f"{self.mover}:{PASSWORD}"), self.http_port
+
+        class Proxy(BaseHTTPRequestHandler):
+            def do_GET(self):
+                sent = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+                sent = sent.replace(b'"arguments_base64"', b'"ignored"')  # As RabbitMQ does.
+                answer = api.request(self.command, self.path.removeprefix("/api/"), sent)
+                edit = edits.get(re.split("[/?]", self.path)[2])
+                if edit and answer.status == 200:
+                    edit(answer.body)
+                self.send_response(answer.status)
+                self.end_headers()
+                self.wfile.write(b"" if answer.body == b"" else json.dumps(answer.body).encode())
+            do_PUT = do_POST = do_DELETE = do_GET
+
+        with ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as server:
+            threading.Thread(target=server.serve_forever, args=(0.05,)).start()
+            self.http_port = server.server_port
+            try:
+                yield
+            finally:
+                self.http_port = port
+                server.shutdown()
 
     def interrupt(self, is_due, fault, *words):
         """Calls `fault` with the process in place of the first change for which `is_due` is true.
@@ -98,9 +127,9 @@ class Switch:
         with (tempfile.TemporaryDirectory(dir="/tmp") as folder,
               socket.create_server(("127.0.0.1", 0)) as http,
               socket.create_server(f"{folder}/s", family=socket.AF_UNIX) as control,
-              subprocess.Popen(self.command(*words, port=http.getsockname()[1], control=f"{folder}/s"),
-                               stdout=subprocess.DEVNULL) as process):
-            targets = {http: ("127.0.0.1", self.other.port("n1", "http")), control: self.control_socket()}
+              subprocess.Popen(self.command(*words, port=http.getsockname()[1], control=f"{folder}/s"))
+              as process):
+            targets = {http: ("127.0.0.1", self.http_port), control: self.control_socket()}
             relays = []
             while process.poll() is None:
                 for listener in select.select(list(targets), [], [], 0.02)[0]:

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs that read and change whether a vhost is open (node/broker/vhost_state.h).
 #include "node/base/escape.h"
+#include "node/base/feature.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/broker/vhost_state.h"
@@ -17,6 +18,11 @@ static struct broker_vhost *named_vhost(struct mgmt_request *r)
 
 static void get_vhost_state(struct mgmt_request *r)
 {
+    if (!feature_is_enabled(FEATURE_CLOSED_VHOSTS, broker_level(r->mgmt->broker))) {
+        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "%s until every node runs this version of Warren",
+                  feature_refusal(FEATURE_CLOSED_VHOSTS));
+        return;
+    }
     const struct vhost_status s = broker_vhost_status(named_vhost(r));
     mgmt_object(r, json_pack("{s:b, s:s, s:I, s:o}", "exists", named_vhost(r) != NULL, "state",
                              vhost_state_name(s.state), "epoch", (json_int_t)s.epoch, "notes",

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // load_messages puts a batch of messages (load_record.h) into one queue or stream without routing them, so
 // that they keep their exchange, routing key and user-id. The answer's object has "confirmed", with a boolean
-// for each message from the first on, and "failure" unless all were confirmed.
+// for each message from the first on, and "failure" unless all were confirmed. The batch is the
+// request's attachment, or its body in base64.
 //
 // The sender gives up its copy of what is confirmed. So the batch ends before the first message that would
 // take a queue beyond a length limit, where a publish would push out an older one.
@@ -12,6 +13,7 @@
 #include "node/base/feature.h"
 #include "node/base/slice.h"
 #include "node/broker/policies/compatibility.h"
+#include "node/broker/vhost_state.h"
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
 #include "node/mgmt/definitions/entry_request.h"
@@ -91,7 +93,12 @@ static void send_record(struct load *l, const struct load_record *m)
     struct session_error error;
     const struct broker_vhost *v =
         broker_vhost_find(l->request->mgmt->broker, span_str(request_vhost_name(l->request)));
-    if (m->body.len > broker_vhost_message_bytes_max(v, config->settings->max_message_size)) {
+    // A cutover cannot know the sizes before it has closed the clients, so it keeps what the source has
+    // accepted.
+    const uint64_t bytes_max = broker_vhost_why_closed(v)
+                                   ? LIMIT_MESSAGE_BYTES_MAX
+                                   : broker_vhost_message_bytes_max(v, config->settings->max_message_size);
+    if (m->body.len > bytes_max) {
         l->failure = json_sprintf("a message of %zu bytes is above Warren's max_message_size", m->body.len);
         return;
     }
@@ -120,7 +127,8 @@ static void send_batch(struct load *l)
     if (!base64_decode(request_body(l->request), &records)) {
         note_failure(l, "the batch is not base64");
     }
-    struct reader reader = reader_of(buf_span(&records));
+    struct reader reader =
+        reader_of(records.len > 0 ? buf_span(&records) : json_attachment(l->request->request));
     while (!l->failure && reader_left(&reader) > 0) {
         struct load_record record;
         if (load_record_read(&reader, &record)) {

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/tools/migrate/batch.h"
-#include "node/base/base64.h"
 #include "node/mgmt/json.h"
 #include "node/tools/migrate/differences.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 #include <stdio.h>
 
-enum { BATCH_BYTES = 512 << 10 };  // As base64 it still fits a request that one node passes to another.
+enum { BATCH_BYTES = 512 << 10 };      // As base64 it still fits a request that one node passes to another.
+enum { BASE64_BYTES_MAX = 90 << 20 };  // As base64 it still fits the line of a request.
 
 // The round trip makes sure that the source has read the acknowledgements before the connection is dropped.
 static void stop(struct batch *b, const char *why)
@@ -23,7 +23,7 @@ static void stop(struct batch *b, const char *why)
     source_fail(b->source, "%.*s", (int)strcspn(why, "\n"), why);
 }
 
-json_t *batch_ask(struct batch *b, const char *verb, json_t *body)
+json_t *batch_ask(struct batch *b, const char *verb, json_t *fields)
 {
     json_t *options = json_pack("{s:s, s:o*}", "vhost", b->vhost, "reference",
                                 b->reference ? json_text(b->reference) : NULL);
@@ -31,7 +31,7 @@ json_t *batch_ask(struct batch *b, const char *verb, json_t *body)
         migration_exempts_from_ttl(b->migration, b->queue)) {
         json_object_set_new(options, "exempt-from-ttl", json_string("true"));
     }
-    json_t *answer = migration_ask(b->migration, verb, json_pack("[s]", b->queue), options, body);
+    json_t *answer = migration_ask_with(b->migration, verb, json_pack("[s]", b->queue), options, fields);
     json_t *object = answer_is_ok(answer) ? json_incref(json_object_get(answer, "object")) : NULL;
     if (!object) {
         json_t *why = json_sprintf("Warren: %s", text_at(answer, "error"));
@@ -64,15 +64,23 @@ static void acknowledge(struct batch *b, json_t *result)
     stop(b, text_at(result, "failure")[0] ? text_at(result, "failure") : "Warren did not confirm");
 }
 
+// Nodes before 0.6.0 read only base64, and confirm nothing of an attachment. A cutover has none of them.
+static json_t *pack_records(const struct batch *b)
+{
+    json_t *fields = json_object();
+    if (b->migration->remote || b->records.len > BASE64_BYTES_MAX) {
+        json_attach(fields, buf_span(&b->records));
+    } else {
+        json_object_set_new(fields, "body", json_base64(buf_span(&b->records)));
+    }
+    return fields;
+}
+
 void batch_flush(struct batch *b)
 {
     // After a failure the source delivers these messages again, so storing them would only duplicate them.
     if (b->count > 0 && !b->source->failure[0] && !b->failure[0]) {
-        struct buf text = {0};
-        base64_encode(buf_span(&b->records), &text);
-        json_t *body = json_stringn_nocheck((const char *)text.ptr, text.len);
-        buf_deinit(&text);
-        json_t *result = batch_ask(b, "load_messages", body);
+        json_t *result = batch_ask(b, "load_messages", pack_records(b));
         if (result) {
             acknowledge(b, result);
         }

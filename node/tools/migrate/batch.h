@@ -29,7 +29,7 @@ void batch_add(struct batch *b, const struct source_message *message, const char
 void batch_add_from_queue(struct batch *b, const struct source_message *message);
 // Sends the batch to Warren and acknowledges what Warren confirms. Anything less than all fails the source.
 void batch_flush(struct batch *b);
-// Runs a verb about this queue on Warren, with a `body` that it takes and that may be NULL. Gives the
+// Runs a verb about this queue on Warren, and takes the further `fields` of its request. Gives the
 // answer's object, or fails the source and returns NULL.
-json_t *batch_ask(struct batch *b, const char *verb, json_t *body);
+json_t *batch_ask(struct batch *b, const char *verb, json_t *fields);
 void batch_deinit(struct batch *b);

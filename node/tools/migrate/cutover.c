@@ -34,10 +34,10 @@ static enum vhost_state own_moving_state(const struct cutover *c)
     return command_option(&c->command, "to") ? VHOST_MOVING_OUT : VHOST_MOVING_IN;
 }
 
-static void report_vhost(struct cutover *c, const char *action, const char *detail)
+void cutover_report(struct cutover *c, const char *kind, const char *action, const char *detail)
 {
     json_t *entry = json_pack("{s:s, s:s}", "vhost", c->vhost, "name", c->vhost);
-    migration_report(c->migration, "cutover", entry, action, PLAN_NO_COUNT, detail);
+    migration_report(c->migration, kind, entry, action, PLAN_NO_COUNT, detail);
     json_decref(entry);
 }
 
@@ -51,12 +51,18 @@ static json_t *read_state(struct cutover *c)
            *notes = json_loads(text_at(status, "notes"), 0, NULL);
     c->exists = json_is_true(json_object_get(status, "exists"));
     c->epoch = (uint64_t)number_at(status, "epoch");
+    json_decref(m->copied);
     m->copied = sync_set_unpack(text_at(notes, "copied"));
     json_object_update(m->stream_ends, json_object_get(notes, "stream_ends"));
     json_decref(notes);
     if (status && !vhost_state_parse(text_at(status, "state"), &c->state)) {
         json_decref(answer);
         return cli_error(EXIT_DATAERR, "the vhost is in a state that this program does not know");
+    }
+    if (number_at(answer, "exit") == EXIT_USAGE) {  // An older node does not know the verb.
+        json_decref(answer);
+        return cli_error(EXIT_UNAVAILABLE,
+                         "there is no cutover until every node runs this version of Warren");
     }
     return answer_error(answer);
 }
@@ -118,6 +124,7 @@ static json_t *read_remote(struct cutover *c)
 {
     struct migration *m = c->migration;
     json_t *document, *error = migration_read_remote(m, &document);
+    c->remote_parameters = json_incref(json_object_get(document, "parameters"));
     json_decref(document);
     error = error ? error : address_find_amqp(&m->address, m->overview);
     error = error ? error : migration_check_is_another_cluster(m);
@@ -155,27 +162,41 @@ static json_t *check_state(struct cutover *c)
     return NULL;
 }
 
-// A dry run goes on after a refusal, so that it shows the whole plan.
-static json_t *make_plan(struct cutover *c)
+// A dry run goes on after a refusal, so that it shows the whole plan. Takes `error`, and returns the first.
+static json_t *run_checks(struct cutover *c, step_fn *const *checks, json_t *error)
 {
-    static step_fn *const checks[] = {cutover_check_source, pass_messages, cutover_check_room,
-                                      cutover_report_clients};
-    json_t *error = pass_definitions(c, true);
-    const bool can_count = c->is_outward || c->migration->address.held;
-    const size_t count = c->is_preparation ? 1 : sizeof(checks) / sizeof(checks[0]);
-    for (size_t i = 0; i < count && can_count && c->migration->plan.origin && (!error || c->is_dry_run);
-         i++) {
-        json_t *next = checks[i](c);
+    for (; *checks && (!error || c->is_dry_run); checks++) {
+        json_t *next = (*checks)(c);
         json_decref(error ? next : NULL);
         error = error ? error : next;
     }
     return error;
 }
 
+static json_t *make_plan(struct cutover *c)
+{
+    static step_fn *const always[] = {cutover_check_links,          cutover_check_cluster_name,
+                                      cutover_check_stream_clients, cutover_check_source,
+                                      cutover_warn_of_celery,       NULL};
+    static step_fn *const of_messages[] = {pass_messages, cutover_check_room, cutover_check_size,
+                                           cutover_report_clients, NULL};
+    json_t *error = pass_definitions(c, true);
+    const bool can_count = c->is_outward || c->migration->address.held;
+    if (!can_count || !c->migration->plan.origin) {
+        return error;
+    }
+    error = run_checks(c, always, error);
+    return c->is_preparation ? error : run_checks(c, of_messages, error);
+}
+
 static json_t *prepare_warren(struct cutover *c)
 {
     json_t *error = set_state(c, VHOST_CLOSED);
     error = error ? error : pass_definitions(c, false);
+    error = error ? error : cutover_take_cluster_name(c);
+    // The report has dropped the plan's rows, so these give their warnings again.
+    error = error ? error : cutover_check_links(c);
+    error = error ? error : cutover_warn_of_celery(c);
     return error ? error : set_state(c, VHOST_CLOSED);
 }
 
@@ -207,6 +228,18 @@ static json_t *copy_streams_early(struct cutover *c)
     return check_complete(m);
 }
 
+// Copying may have taken long. The listing fails if our connection has not outlasted it.
+static json_t *check_again(struct cutover *c)
+{
+    if (is_moving(c)) {
+        return NULL;
+    }
+    json_t *clients = NULL, *error = cutover_check_nodes(c);
+    error = error ? error : remote_clients_list(&c->remote, &clients);
+    json_decref(clients);
+    return error;
+}
+
 // ---- the pause ----
 
 static json_t *close_warren(struct cutover *c)
@@ -222,6 +255,16 @@ static json_t *close_warren(struct cutover *c)
     return error;
 }
 
+// If another run has reopened RabbitMQ meanwhile, this one may have closed it again, and has the only record.
+static json_t *undo_late_closing(struct cutover *c)
+{
+    json_t *error = read_state(c);
+    if (error || c->state != VHOST_CLOSED) {
+        return error;
+    }
+    return remote_vhost_reopen(&c->remote);
+}
+
 static json_t *close_remote(struct cutover *c)
 {
     assert(is_moving(c));
@@ -234,6 +277,9 @@ static json_t *close_remote(struct cutover *c)
     // A run that has begun by now makes this fail, and a later one closes our connection.
     error = error ? error : set_state(c, c->state);
     c->migration->is_closed = !error;
+    if (error) {
+        json_decref(undo_late_closing(c));
+    }
     return error;
 }
 
@@ -312,16 +358,16 @@ static json_t *run_steps(struct cutover *c, step_fn *const *steps)
 static json_t *switch_over(struct cutover *c)
 {
     static step_fn *const inward[] = {
-        copy_streams_early,      close_warren, close_remote, move_everything, note_stream_ends,
-        verify_remote_is_closed, commit,       NULL};
-    static step_fn *const outward[] = {close_warren, close_remote,  move_everything,
-                                       commit,       reopen_remote, NULL};
+        copy_streams_early,      check_again, close_warren, close_remote, move_everything, note_stream_ends,
+        verify_remote_is_closed, commit,      NULL};
+    static step_fn *const outward[] = {check_again, close_warren,  close_remote, move_everything,
+                                       commit,      reopen_remote, NULL};
     json_t *error = run_steps(c, c->is_outward ? outward : inward);
     if (!error) {
         char detail[80];
         snprintf(detail, sizeof(detail), "%s serves it after a pause of %.1f s",
                  c->is_outward ? "RabbitMQ" : "Warren", (double)(client_now_ms() - c->closed_at_ms) / 1000);
-        report_vhost(c, "open", detail);
+        cutover_report(c, "cutover", "open", detail);
     }
     return error;
 }
@@ -334,22 +380,27 @@ static json_t *finish_earlier_run(struct cutover *c)
         error = c->is_outward ? reopen_remote(c) : remote_vhost_withdraw(&c->remote);
     }
     if (!error) {
-        report_vhost(c, "open", c->is_outward ? "RabbitMQ serves it" : "Warren serves it");
+        cutover_report(c, "cutover", "open", c->is_outward ? "RabbitMQ serves it" : "Warren serves it");
     }
     return error;
 }
 
 static json_t *run(struct cutover *c)
 {
-    static step_fn *const reading[] = {read_state, read_remote, check_state, NULL};
+    static step_fn *const reading[] = {read_state, read_remote, check_state, cutover_remove_trial_vhost,
+                                       NULL};
     static step_fn *const checks[] = {cutover_check_nodes, cutover_check_destination_is_unused,
                                       cutover_check_login, make_plan, NULL};
     json_t *error = run_steps(c, reading);
     if (error) {
         return error;
     }
+    if (is_moving(c) && c->is_dry_run) {
+        return make_plan(c);
+    }
     if (is_moving(c)) {
-        return c->is_dry_run ? make_plan(c) : switch_over(c);
+        error = c->is_outward ? NULL : cutover_check_links(c);  // An unfinished --to may have imported one.
+        return error ? error : switch_over(c);
     }
     if (c->is_outward ? c->state == VHOST_CLOSED
                       : c->state == VHOST_OPEN && (c->remote.record || c->migration->is_abort)) {
@@ -361,7 +412,8 @@ static json_t *run(struct cutover *c)
     }
     error = c->is_outward ? prepare_remote(c) : prepare_warren(c);
     if (!error && c->is_preparation) {
-        report_vhost(c, "prepared", c->is_outward ? "it is closed in RabbitMQ" : "it is closed in Warren");
+        cutover_report(c, "cutover", "prepared",
+                       c->is_outward ? "it is closed in RabbitMQ" : "it is closed in Warren");
     }
     return error || c->is_preparation ? error : switch_over(c);
 }
@@ -441,6 +493,7 @@ json_t *cutover_run(struct migration *m)
     json_t *error = command_has_flag(command, "force") ? reopen_by_force(&c) : run(&c);
     source_release(&m->address);
     remote_vhost_deinit(&c.remote);
+    json_decref(c.remote_parameters);
     m->command = command;
     m->remote = NULL;
     return answer_of(&c, error);

@@ -19,8 +19,13 @@ struct cutover {
     bool exists;      // In Warren, as are the next two.
     enum vhost_state state;
     uint64_t epoch;
-    uint64_t closed_at_ms;  // 0 until this run has closed the vhost.
+    uint64_t closed_at_ms;      // 0 until this run has closed the vhost.
+    json_t *remote_parameters;  // Of all of RabbitMQ's vhosts.
+    bool takes_cluster_name;    // Warren is to get RabbitMQ's.
 };
+
+void cutover_report(struct cutover *c, const char *kind, const char *action,
+                    const char *detail);  // About the vhost.
 
 // cutover_checks.c: none of these changes anything, and each returns an error answer or NULL.
 json_t *cutover_check_nodes(struct cutover *c);  // All of both brokers run.
@@ -30,5 +35,15 @@ json_t *cutover_check_login(struct cutover *c);  // Leaves a connection held if 
 json_t *cutover_await_no_clients_in_warren(struct cutover *c);
 // These need the results of a pass.
 json_t *cutover_check_source(struct cutover *c);
+json_t *cutover_check_stream_clients(struct cutover *c);
 json_t *cutover_check_room(struct cutover *c);
 json_t *cutover_report_clients(struct cutover *c);  // Also what they lose, and the expected pause.
+json_t *cutover_warn_of_celery(struct cutover *c);
+
+// cutover_links.c and cutover_size.c: each returns an error answer or NULL.
+json_t *cutover_check_links(struct cutover *c);  // Also decides whether closing waits for them to be listed.
+json_t *cutover_check_cluster_name(struct cutover *c);  // Needs a pass, and sets `takes_cluster_name`.
+json_t *cutover_take_cluster_name(struct cutover *c);
+json_t *
+cutover_check_size(struct cutover *c);  // Needs a pass. It may create a vhost in RabbitMQ for a moment.
+json_t *cutover_remove_trial_vhost(struct cutover *c);  // An interrupted run may have left that.

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a cutover makes sure of before it closes a client, and what its dry run says about the clients.
+#include "node/base/escape.h"
 #include "node/base/retry.h"
 #include "node/tools/ctl/backup.h"
 #include "node/tools/migrate/cutover.h"
@@ -24,6 +25,11 @@ enum {
 static json_t *statistics_of(const struct cutover *c, json_t *queue)
 {
     return c->is_outward ? json_object_get(queue, "counts") : restore_get(c->migration->statistics, queue);
+}
+
+static bool is_version_3(const struct cutover *c)
+{
+    return text_at(c->migration->overview, "rabbitmq_version")[0] == '3';
 }
 
 // ---- nodes ----
@@ -144,6 +150,61 @@ json_t *cutover_check_destination_is_unused(struct cutover *c)
     return error ? error : check_no_clients(c, false);
 }
 
+// RabbitMQ 3 applies no connection limit to the stream protocol. So it keeps out only the users whose
+// permissions a cutover can remove.
+json_t *cutover_check_stream_clients(struct cutover *c)
+{
+    struct migration *m = c->migration;
+    json_t *listeners = json_object_get(m->overview, "listeners");
+    if (!is_version_3(c) ||
+        !(entry_with(listeners, "protocol", "stream") || entry_with(listeners, "protocol", "stream/ssl"))) {
+        return NULL;
+    }
+    json_t *clients, *error = remote_clients_list(&c->remote, &clients);
+    for (size_t i = 0; !error && i < json_array_size(clients); i++) {
+        json_t *client = json_array_get(clients, i);
+        const char *user = text_at(client, "user");
+        const bool is_external =
+            c->remote.has_login_plugin && !entry_with(c->remote.permissions, "user", user);
+        if (strcasestr(text_at(client, "protocol"), "stream") &&
+            (is_external || strcmp(user, m->address.user) == 0)) {
+            error = cli_error(EXIT_DATAERR,
+                              "RabbitMQ 3 cannot keep out the stream client of the user '%s'. Stop it, or "
+                              "give it an internal user that this command does not use",
+                              escape_name(span_str(user)).text);
+        }
+    }
+    json_decref(clients);
+    if (error || !c->remote.has_login_plugin || c->is_outward) {
+        return error;
+    }
+    cutover_report(c, "client", "unsupported",
+                   "RabbitMQ 3 cannot keep out stream clients that a plugin authorises");
+    if (command_has_flag(m->command, "skip-unsupported")) {
+        return NULL;
+    }
+    return cli_error(EXIT_DATAERR,
+                     "both brokers could serve stream clients. Disable rabbitmq_stream, or give "
+                     "--skip-unsupported if no such client has RabbitMQ's address");
+}
+
+// Nothing shows whether an application has the manual's line, so this cannot be a refusal.
+json_t *cutover_warn_of_celery(struct cutover *c)
+{
+    json_t *clients = NULL, *error = c->is_outward ? NULL : remote_clients_list(&c->remote, &clients);
+    for (size_t i = 0; i < json_array_size(clients); i++) {
+        json_t *properties = json_object_get(json_array_get(clients, i), "client_properties");
+        if (strcmp(text_at(properties, "product"), "py-amqp") == 0) {
+            cutover_report(c, "reconnect", "warning",
+                           "Celery and kombu try their other address only if amqp.NotAllowed is added to "
+                           "kombu.transport.pyamqp.Transport.recoverable_connection_errors");
+            break;
+        }
+    }
+    json_decref(clients);
+    return error;
+}
+
 // ---- access ----
 
 json_t *cutover_check_login(struct cutover *c)
@@ -179,22 +240,6 @@ static json_t *check_permissions(struct cutover *c, const char *queue)
         return cli_error(EXIT_DATAERR,
                          "the user '%s' needs the permissions to read and write the queue '%s' in RabbitMQ",
                          a->user, queue);
-    }
-    return NULL;
-}
-
-static json_t *check_local_shovels(struct cutover *c)
-{
-    json_t *parameters = json_object_get(c->migration->document, "parameters");
-    for (size_t i = 0; i < json_array_size(parameters); i++) {
-        json_t *entry = json_array_get(parameters, i), *value = json_object_get(entry, "value");
-        if (strcmp(text_at(value, "src-protocol"), "local") == 0 ||
-            strcmp(text_at(value, "dest-protocol"), "local") == 0) {
-            return cli_error(
-                EXIT_DATAERR,
-                "the shovel '%s' has no connection that could be closed; give it the protocol amqp091",
-                text_at(entry, "name"));
-        }
     }
     return NULL;
 }
@@ -249,7 +294,6 @@ json_t *cutover_check_source(struct cutover *c)
     if (error || c->is_outward) {
         return error;
     }
-    error = check_local_shovels(c);
     for (size_t i = 0; !error && i < json_array_size(m->queues); i++) {
         error = check_permissions(c, text_at(json_array_get(m->queues, i), "name"));
     }
@@ -354,8 +398,7 @@ json_t *cutover_report_clients(struct cutover *c)
         if (!error && !c->is_outward) {
             error = remote_clients_check(&c->remote, e);
         }
-        const bool is_not_told = text_at(m->overview, "rabbitmq_version")[0] == '3' &&
-                                 strcmp(text_at(e, "protocol"), "AMQP 1.0") == 0;
+        const bool is_not_told = is_version_3(c) && strcmp(text_at(e, "protocol"), "AMQP 1.0") == 0;
         json_t *detail =
             json_sprintf("user '%s'%s", text_at(e, "user"),
                          is_not_told ? "; RabbitMQ 3 may not tell this AMQP 1.0 client, so restart it" : "");

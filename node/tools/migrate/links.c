@@ -5,8 +5,10 @@
 // when the applications have left the source and its queued messages are in place, unless --links says
 // otherwise.
 #include "node/mgmt/definitions/definitions.h"
+#include "node/tools/ctl/backup.h"
 #include "node/tools/migrate/cutover.h"
 #include "node/tools/migrate/http.h"
+#include "node/tools/migrate/sync.h"
 
 static const char *links_option(const struct migration *m)
 {
@@ -64,9 +66,41 @@ static void drop(struct migration *m, json_t *document, const char *section,
 
 void migration_drop_federation_buffers(struct migration *m, json_t *document)
 {
+    if (m->remote) {
+        return;
+    }
     drop(m, document, "exchanges", is_federation_helper);
     drop(m, document, "queues", is_federation_helper);
     drop(m, document, "bindings", is_federation_binding);
+}
+
+static void add_missing(json_t *document, json_t *from, enum definitions_section s,
+                        bool (*is_wanted)(json_t *entry))
+{
+    json_t *index = sync_index(document, s), *entries = sync_entries(from, s);
+    for (size_t i = 0; i < json_array_size(entries); i++) {
+        json_t *entry = json_array_get(entries, i);
+        if (is_wanted(entry) && !sync_find(index, s, entry)) {
+            sync_add(document, s, entry);
+        }
+    }
+    json_decref(index);
+}
+
+json_t *migration_add_federation_routes(struct migration *m, json_t *document)
+{
+    json_t *queues = sync_entries(document, SECTION_QUEUES);
+    bool has_buffer = false;
+    for (size_t i = 0; i < json_array_size(queues); i++) {
+        has_buffer |= is_federation_helper(json_array_get(queues, i));
+    }
+    if (!has_buffer) {
+        return NULL;
+    }
+    json_t *answer = backup_ask(&m->target, backup_request(&m->target, "backup_definitions", NULL));
+    add_missing(document, json_object_get(answer, "object"), SECTION_EXCHANGES, is_federation_helper);
+    add_missing(document, json_object_get(answer, "object"), SECTION_BINDINGS, is_federation_binding);
+    return answer_error(answer);
 }
 
 static const char *advice_for(const struct migration *m, json_t *entry)

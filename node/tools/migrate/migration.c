@@ -49,11 +49,18 @@ void migration_deinit(struct migration *m)
 
 json_t *migration_ask(struct migration *m, const char *verb, json_t *args, json_t *options, json_t *body)
 {
+    return migration_ask_with(m, verb, args, options, json_pack("{s:o*}", "body", body));
+}
+
+json_t *migration_ask_with(struct migration *m, const char *verb, json_t *args, json_t *options,
+                           json_t *request)
+{
     const bool is_long = strcmp(verb, "import_definitions") == 0 && m->address.timeout_ms < IMPORT_TIMEOUT_MS;
     const uint32_t timeout_ms = is_long ? IMPORT_TIMEOUT_MS : m->address.timeout_ms;
     json_object_set_new(options, "timeout", json_sprintf("%.3f", (double)timeout_ms / 1000));
-    json_t *request = json_pack("{s:s, s:o, s:o, s:o*, s:O*}", "verb", verb, "args", args, "options", options,
-                                "body", body, "caller", json_object_get(m->command->request, "caller"));
+    json_object_update_new(request,
+                           json_pack("{s:s, s:o, s:o, s:O*}", "verb", verb, "args", args, "options", options,
+                                     "caller", json_object_get(m->command->request, "caller")));
     json_t *answer = target_ask(&m->target, request, timeout_ms);
     json_decref(request);
     m->is_cut_off |= json_object_get(answer, "unreachable") != NULL;
@@ -101,7 +108,8 @@ json_t *migration_export(struct migration *m, json_t **out)
 {
     json_t *answer = migration_ask(m, "export_definitions", json_pack("[s]", "-"), json_object(), NULL);
     *out = json_incref(json_object_get(answer, "object"));
-    return answer_error(answer);
+    json_t *error = answer_error(answer);
+    return error || !m->remote ? error : migration_add_federation_routes(m, *out);
 }
 
 int64_t number_at(json_t *object, const char *key)

@@ -50,6 +50,9 @@ void migration_reset(struct migration *m);
 void migration_deinit(struct migration *m);
 // Runs a verb on the Warren node. Takes `args`, `options` and `body`, of which the last may be NULL.
 json_t *migration_ask(struct migration *m, const char *verb, json_t *args, json_t *options, json_t *body);
+// The same, but it takes an object with further fields of the request, such as an attachment.
+json_t *migration_ask_with(struct migration *m, const char *verb, json_t *args, json_t *options,
+                           json_t *request);
 bool answer_is_ok(json_t *answer);
 json_t *answer_error(json_t *answer);  // Takes it, and gives it back unless it is a success.
 // These two return an error answer or NULL. The first gives the rows of a listing as objects, and takes
@@ -92,8 +95,11 @@ json_t *migration_import(struct migration *m, json_t *document);
 // ---- links.c; those with a result return an error answer or NULL ----
 
 json_t *migration_check_links_option(const struct migration *m);
-// Removes what the federation links of other brokers keep at the source.
+// Removes what the federation links of other brokers keep at the source. A cutover moves it, since those
+// links are clients like any other.
 void migration_drop_federation_buffers(struct migration *m, json_t *document);
+// Adds to Warren's export the exchanges and bindings that fill such buffers.
+json_t *migration_add_federation_routes(struct migration *m, json_t *document);
 // Takes the shovels and upstreams out of the document and reports them. Those to be imported go to `links`.
 void migration_hold_links(struct migration *m, json_t *document, bool is_definitions_only);
 json_t *migration_import_links(struct migration *m);

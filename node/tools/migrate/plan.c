@@ -9,6 +9,7 @@
 #include "node/tools/migrate/remote_vhost.h"
 #include "node/tools/migrate/sink.h"
 #include "node/tools/migrate/sync.h"
+#include "node/tools/migrate/typed_bindings.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -340,9 +341,13 @@ static json_t *plan_document(struct migration *m, json_t *users, json_t **refusa
     if (m->is_messages_only) {
         return plan_messages_only(m);
     }
-    migration_report_cluster_name(m, m->document, text_at(m->overview, "cluster_name"));
     struct synced synced = {0};
-    json_t *error = m->remote ? sync_into_warren(m, users, &synced) : NULL;
+    json_t *error = typed_bindings_recover(m, m->document);
+    if (!error && m->remote) {
+        error = sync_into_warren(m, users, &synced);
+    } else if (!error) {
+        migration_report_cluster_name(m, m->document, text_at(m->overview, "cluster_name"));
+    }
     error = error ? error : report_guest(m, users);
     error = error ? error : plan_and_import(m, m->document, &synced, refusal);
     json_decref(synced.replaced);

@@ -98,6 +98,13 @@ static bool reduce_parameter(void *ctx, json_t *entry)
         lose(ctx, "parameters", entry, "RabbitMQ lacks the plugin rabbitmq_", plugin);
         return true;
     }
+    const struct reduction *r = ctx;
+    json_t *value = json_object_get(entry, "value");
+    if (r->version < 402 && (strcmp(text_at(value, "src-protocol"), "local") == 0 ||
+                             strcmp(text_at(value, "dest-protocol"), "local") == 0)) {
+        lose(ctx, "parameters", entry, "this RabbitMQ has no shovels with the protocol ", "local");
+        return true;
+    }
     return strcmp(component, "operator_policy") == 0 && reduce_policy(ctx, entry);
 }
 
@@ -146,7 +153,8 @@ static bool reduce_exchange(void *ctx, json_t *entry)
     struct reduction *r = ctx;
     json_t *types = json_object_get(r->migration->overview, "exchange_types");
     const char *plain = text_at(json_object_get(entry, "arguments"), "x-delayed-type");
-    if (entry_with(types, "name", text_at(entry, "type"))) {
+    if (entry_with(types, "name", text_at(entry, "type")) ||
+        (strcmp(text_at(entry, "type"), "x-federation-upstream") == 0 && has_plugin(r, "federation"))) {
         return false;
     }
     if (entry_with(types, "name", plain)) {

@@ -4,7 +4,7 @@
 //
 // Version 4 lists a new connection only with its next statistics, except in the list of one user. So each
 // user with a permission is asked for. If that is not enough, or they are too many, closing waits for the
-// statistics.
+// statistics. It is never enough for the connections of RabbitMQ's own links.
 #include "node/tools/migrate/remote_clients.h"
 #include "node/base/minmax.h"
 #include "node/base/retry.h"
@@ -68,7 +68,6 @@ static json_t *add_newest(struct remote_vhost *v, json_t *by_name)
         return error;
     }
     json_t *error = add_of_user(v, v->address->user, by_name);
-    error = error ? error : add_of_user(v, "none", by_name);  // The user of RabbitMQ's own links.
     const size_t count = json_array_size(permissions_of(v));
     for (size_t i = 0; !error && i < count && count <= ASKED_USERS_MAX; i++) {
         error = add_of_user(v, text_at(json_array_get(permissions_of(v), i), "user"), by_name);
@@ -82,7 +81,8 @@ json_t *remote_clients_survey(struct remote_vhost *v, json_t *overview)
                     strcmp(text_at(overview, "product_name"), "Warren") != 0;
     json_t *nodes, *error = http_get(v->address, "/api/nodes", &nodes);
     char *plugins = json_dumps(json_object_get(json_array_get(nodes, 0), "enabled_plugins"), 0);
-    const bool has_unknown_users = !plugins || strstr(plugins, "auth_backend");
+    v->has_login_plugin = plugins && strstr(plugins, "auth_backend");
+    const bool has_unknown_users = !plugins || v->has_login_plugin;
     v->awaits_statistics =
         v->lists_late && (has_unknown_users || json_array_size(permissions_of(v)) > ASKED_USERS_MAX);
     free(plugins);

@@ -17,6 +17,7 @@ struct remote_vhost {
     const char *name;
     bool exists, is_limited;
     bool lists_late, awaits_statistics;  // See remote_clients.c.
+    bool has_login_plugin;               // It may authorise users who have no permission to remove.
     // NULL if there is none. Its "permissions" and "parameters" are the definitions to be restored.
     // "tagged_user" has been lent the tag impersonator.
     json_t *record;

@@ -7,6 +7,7 @@
 #include "node/tools/migrate/remote_vhost.h"
 #include "node/tools/migrate/source.h"
 #include "node/tools/migrate/sync.h"
+#include "node/tools/migrate/typed_bindings.h"
 
 struct outward {
     struct sync sync;
@@ -23,14 +24,14 @@ static bool is_own_access(const struct migration *m, enum definitions_section s,
 }
 
 // A cutover cannot connect to RabbitMQ until Warren is closed.
-static bool can_count(const struct migration *m)
+static bool can_connect(const struct migration *m)
 {
     return !m->remote || m->address.held;
 }
 
 static bool is_in_use(struct migration *m, json_t *queue)
 {
-    if (!can_count(m)) {
+    if (!can_connect(m)) {
         return migration_is_stream(queue);
     }
     struct source source;
@@ -159,8 +160,9 @@ static json_t *delete_binding(const struct address *a, json_t *entry)
     json_t *found, *error = http_find(a, &found, "/api/bindings/%s/e/%s/%s/%s", vhost, source, kind, to);
     json_t *document = json_pack("{s:o*}", "bindings", found),
            *index = sync_index(document, SECTION_BINDINGS);
-    json_t *binding = sync_find(index, SECTION_BINDINGS, entry);
-    if (binding) {
+    json_t *binding =
+        json_object_get(entry, "properties_key") ? entry : sync_find(index, SECTION_BINDINGS, entry);
+    if (!error && binding) {
         error = http_delete(a, "/api/bindings/%s/e/%s/%s/%s/%s", vhost, source, kind, to,
                             text_at(binding, "properties_key"));
     }
@@ -175,7 +177,7 @@ static json_t *delete_object(struct migration *m, enum definitions_section s, js
     const char *vhost = text_at(entry, "vhost"), *name = text_at(entry, "name"),
                *user = text_at(entry, "user");
     if ((m->remote && remote_vhost_amend(m->remote, s, entry, true)) ||
-        (s == SECTION_QUEUES && !can_count(m))) {
+        (s == SECTION_QUEUES && !can_connect(m))) {
         return NULL;
     }
     switch (s) {
@@ -237,6 +239,9 @@ static json_t *write_changes(struct outward *o)
     for (int s = 0; s < SECTIONS; s++) {
         json_array_foreach(sync_entries(o->sync.written, s), i, entry)
         {
+            if (s == SECTION_BINDINGS && typed_binding_needs_amqp(entry)) {
+                continue;
+            }
             if (!m->remote || !remote_vhost_amend(m->remote, s, entry, false)) {
                 sync_add(imported, s, entry);
             }
@@ -246,6 +251,12 @@ static json_t *write_changes(struct outward *o)
         error = http_import(&m->address, json_incref(imported));
     }
     json_decref(imported);
+    json_array_foreach(sync_entries(o->sync.written, SECTION_BINDINGS), i, entry)
+    {
+        if (!error && can_connect(m) && typed_binding_needs_amqp(entry)) {
+            error = typed_binding_declare(m, entry);
+        }
+    }
     return error || !m->remote ? error : remote_vhost_record(m->remote);
 }
 
@@ -270,6 +281,7 @@ static json_t *read_both(struct sync *y, size_t *losses)
 {
     struct migration *m = y->migration;
     json_t *error = migration_read_remote(m, &y->existing);
+    error = error ? error : typed_bindings_recover(m, y->existing);
     error = error ? error : address_find_amqp(&m->address, m->overview);
     error = error ? error : migration_export(m, &y->wanted);
     y->users = json_copy(sync_entries(y->wanted, SECTION_USERS));

@@ -86,6 +86,9 @@ static void move_by_consumer(struct transfer *t, uint32_t ready)
             is_over = quiet_ms >= STARVED_MS || (!is_cancelled && source_count(s).ready == 0);
         }
         if (is_over && !is_cancelled) {
+            // If our node of RabbitMQ 3 dies, a quorum queue does not take back what a cancelled consumer
+            // holds.
+            batch_flush(&t->batch);
             source_cancel(s);
             is_cancelled = true;
         } else if (quiet_ms > STARVED_MS + s->address->timeout_ms) {
@@ -96,19 +99,23 @@ static void move_by_consumer(struct transfer *t, uint32_t ready)
 
 static void move_queue(struct transfer *t, struct source_counts counts)
 {
+    bool uses_get = t->is_auto_delete;
     for (int round = 0; round < ROUNDS_MAX && counts.ready > 0; round++) {
         const uint64_t before = t->batch.confirmed;
         t->batch.expected = before + counts.ready;
-        (t->is_auto_delete ? move_by_get : move_by_consumer)(t, counts.ready);
+        (uses_get ? move_by_get : move_by_consumer)(t, counts.ready);
         batch_flush(&t->batch);
-        if (t->batch.migration->is_closed) {
+        const bool has_moved = t->batch.confirmed > before;
+        if (has_moved && t->batch.migration->is_closed) {
             source_count(&t->source);  // See reopen.
             return;                    // Nobody publishes, and the recount finds any dead letters.
         }
         counts = reopen(t);  // Whatever was still on its way to the old connection is counted again.
-        if (t->batch.confirmed == before) {
+        if (!has_moved && (uses_get || counts.consumers > 0)) {
             break;
         }
+        // A consumer cannot tell a message that is slow to come from one that has expired, and gives up.
+        uses_get |= !has_moved;
     }
     if (counts.consumers > 0) {
         source_fail(&t->source, "the source has %u ready messages and %u consumers, which may hold more",
@@ -166,7 +173,7 @@ static int64_t find_last_chunk(struct transfer *t, bool has_messages)
 // read.
 static int64_t find_resume_offset(struct transfer *t)
 {
-    json_t *position = batch_ask(&t->batch, "load_position", NULL);
+    json_t *position = batch_ask(&t->batch, "load_position", json_object());
     const int64_t offset = json_integer_value(json_object_get(position, "sequence"));
     json_decref(position);
     return offset;

@@ -12,3 +12,5 @@ void unload_note_error(struct sink *k, json_t *error);
 
 // unload_stream.c: copies what RabbitMQ's stream lacks, and reports the result.
 void unload_stream(struct migration *m, json_t *stream);
+// Raises `largest` to the size of each body that it would copy. Returns an error answer or NULL.
+json_t *unload_measure_stream(struct migration *m, json_t *stream, uint64_t *largest);

@@ -16,6 +16,7 @@ struct stream_copy {
     struct sink sink;
     uint64_t next;  // The first offset in Warren that RabbitMQ lacks.
     uint64_t copied, compressed;
+    uint64_t *largest;  // Unless NULL, the bodies are only measured.
     struct convert_buffers buffers;
     struct buf header, properties;
 };
@@ -71,6 +72,10 @@ static void copy_message(struct stream_copy *c, uint64_t offset, struct span sto
     struct convert_message m = {
         .routing_key = span_str(text_at(c->stream, "name")), .header = buf_span(&c->header), .body = stored};
     message_convert(&m, &c->buffers);
+    if (c->largest) {
+        *c->largest = max_u64(*c->largest, m.body.len);
+        return;
+    }
     stream_mark_put(&c->properties, m.header, c->extent, offset);
     sink_publish(&c->sink, &(struct load_record){.sequence = offset,
                                                  .exchange = m.exchange,
@@ -116,13 +121,36 @@ static void copy_rest(struct stream_copy *c)
             at = copy_chunk(c, first, reader_str32be(&r));
         }
         unload_note_error(&c->sink, answer_error(answer));
-        c->copied += sink_await(&c->sink);
-        migration_progress(c->migration, name, c->copied, (uint64_t)number_at(c->extent, "end") - c->next);
+        if (!c->largest) {
+            c->copied += sink_await(&c->sink);
+            migration_progress(c->migration, name, c->copied,
+                               (uint64_t)number_at(c->extent, "end") - c->next);
+        }
     }
     if (c->compressed > 0) {
         migration_report(c->migration, "compressed", c->stream, "warning", (int64_t)c->compressed,
                          "compressed sub-batches stay in Warren");
     }
+}
+
+static void stream_copy_deinit(struct stream_copy *c)
+{
+    convert_buffers_deinit(&c->buffers);
+    buf_deinit(&c->header);
+    buf_deinit(&c->properties);
+    json_decref(c->extent);
+}
+
+json_t *unload_measure_stream(struct migration *m, json_t *stream, uint64_t *largest)
+{
+    struct stream_copy c = {.migration = m, .stream = stream};
+    c.largest = largest;
+    unload_note_error(&c.sink,
+                      stream_extent(m, text_at(stream, "vhost"), text_at(stream, "name"), &c.extent));
+    c.next = (uint64_t)number_at(m->stream_ends, text_at(c.extent, "id"));
+    copy_rest(&c);
+    stream_copy_deinit(&c);
+    return c.sink.link.failure[0] ? cli_error(EXIT_TEMPFAIL, "%s", c.sink.link.failure) : NULL;
 }
 
 void unload_stream(struct migration *m, json_t *stream)
@@ -149,8 +177,5 @@ void unload_stream(struct migration *m, json_t *stream)
                      failure[0]
                          ? failure
                          : "stored offsets, publishers' sequences and compressed sub-batches stay in Warren");
-    convert_buffers_deinit(&c.buffers);
-    buf_deinit(&c.header);
-    buf_deinit(&c.properties);
-    json_decref(c.extent);
+    stream_copy_deinit(&c);
 }
