@@ -272,6 +272,15 @@ def test_a_dead_letter_that_waits_for_its_target_is_not_left_behind_in_silence(s
     assert s.served(other, ["amqp"])
 
 
+def test_a_dead_letter_on_its_way_does_not_stop_a_cutover(s, other):
+    def only_in_the_listing(answer):
+        for queue in answer if isinstance(answer, list) else []:
+            queue["messages_dlx"] = 1
+    s.fill(other, "q", "classic", [0])
+    with s.edited_answers(queues=only_in_the_listing):
+        assert s.run("--from", "--cutover")["messages", "q", "move"]["messages"] == 1
+
+
 def test_a_client_that_connects_at_the_last_moment_is_closed(s, other):
     late, node = [], getattr(other, "members", [other])[-1]
     assert s.interrupt(lambda data: b"max-connections" in data, lambda _: late.append(s.connect(node)),

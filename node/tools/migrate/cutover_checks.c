@@ -270,6 +270,20 @@ static size_t report_unmovable(struct cutover *c)
     return json_array_size(m->rows) - before;
 }
 
+static json_t *recount_dead_letters(struct cutover *c, const char *name, int64_t *count)
+{
+    json_t *found, *error;
+    if (c->is_outward) {
+        error = migration_list(c->migration, "list_queues", c->vhost,
+                               json_pack("[s, s]", "name", "messages_dlx"), &found);
+    } else {
+        error = http_find(&c->migration->address, &found, "/api/queues/%s/%s", c->vhost, name);
+    }
+    *count = number_at(c->is_outward ? entry_with(found, "name", name) : found, "messages_dlx");
+    json_decref(found);
+    return error;
+}
+
 // Dead letters that wait for a missing or full target would hold up the cutover once the clients are closed.
 static json_t *check_dead_letters(struct cutover *c)
 {
@@ -277,8 +291,14 @@ static json_t *check_dead_letters(struct cutover *c)
     json_t *error = NULL;
     for (size_t i = 0; !error && i < json_array_size(m->queues); i++) {
         json_t *queue = json_array_get(m->queues, i);
-        const int64_t count = number_at(statistics_of(c, queue), "messages_dlx");
-        if (count > 0 && !command_has_flag(m->command, "skip-unsupported")) {
+        int64_t count = number_at(statistics_of(c, queue), "messages_dlx");
+        // In a busy retry loop, some are merely on their way.
+        const uint64_t deadline_ms = client_now_ms() + STATISTICS_MS;
+        for (struct retry retry = {0}; !error && count > 0 && client_now_ms() < deadline_ms;) {
+            client_pause_ms(retry_pause_ms(&retry, RETRY_SOON));
+            error = recount_dead_letters(c, text_at(queue, "name"), &count);
+        }
+        if (!error && count > 0) {
             migration_report(m, "waiting", queue, "unsupported", count, "dead letters wait for their target");
             error = cli_error(EXIT_TEMPFAIL, "try again when the dead letters have arrived, or give "
                                              "--skip-unsupported to leave behind those that do not");
@@ -290,7 +310,8 @@ static json_t *check_dead_letters(struct cutover *c)
 json_t *cutover_check_source(struct cutover *c)
 {
     struct migration *m = c->migration;
-    json_t *error = c->is_preparation ? NULL : check_dead_letters(c);
+    const bool skips_dead_letters = c->is_preparation || command_has_flag(m->command, "skip-unsupported");
+    json_t *error = skips_dead_letters ? NULL : check_dead_letters(c);
     if (error || c->is_outward) {
         return error;
     }
