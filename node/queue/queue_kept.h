@@ -16,6 +16,10 @@ int64_t queue_kept_time_ms(struct queue_service *q);      // For a census.
 void queue_kept_count(struct queue_service *q, uint64_t group, struct kept_census *census);
 void queue_kept_cut(struct queue_service *q, uint64_t group, struct kept_cut cut);
 
+// Exempts the queue from those two for so long, if it is led here. The copies of a replay count towards a
+// quota, and would otherwise push out the originals that it has not reached.
+void queue_kept_hold(struct queue_service *q, uint64_t group, uint32_t ms);
+
 // ---- All replicas of this worker, in slices. ----
 
 struct kept_survey {

@@ -111,6 +111,59 @@ def test_kept_messages_are_deleted_only_when_they_are_named(tenant):
     assert bodies(tenant, "q") == "e"
 
 
+def test_every_answer_to_a_deletion_says_that_kept_messages_stay(cluster, tenant):
+    fill(tenant, "q", "quorum", "ab")
+    tenant.ctl("purge_queue", "q")
+    route = path("queues", tenant.vhost, "q", "messages", "delete")
+    for choice in {"body": "a"}, {"all": True}:
+        assert "--state kept" in Api(cluster).expect(200, "POST", route, choice)["warning"]
+    assert "warning" not in Api(cluster).expect(200, "POST", route, {"body": "a", "state": "kept"})
+    assert "--state kept" in tenant.ctl("delete_messages", "q", "--all", "--dry-run").stderr
+    assert tenant.ctl("delete_messages", "q", "--reason", "purged", "--dry-run").stderr == ""
+
+
+def test_a_dry_run_names_the_kept_messages_that_would_go(cluster, tenant, tmp_path):
+    fill(tenant, "q", "quorum", "ab")
+    fill(tenant, "qq", "stream")
+    tenant.ctl("purge_queue", "q")
+    assert tenant.json("delete_queue", "q", "--dry-run")["counts"]["kept_messages"] == 2
+    assert "kept_messages" not in tenant.json("delete_queue", "qq", "--dry-run")["counts"]
+    assert cluster.json("n1", "delete_vhost", tenant.vhost, "--dry-run")["counts"]["kept_messages"] == 2
+    file = tmp_path / "definitions.json"
+    for definition, is_lost in ({"delivery-limit": 5}, True), ({"keep-for": "2h"}, False):
+        policy = {"vhost": tenant.vhost, "name": "keep", "pattern": "^q$", "definition": definition}
+        file.write_text(json.dumps({"policies": [policy]}))
+        plan = cluster.ctl("n1", "import_definitions", file, "--dry-run").stdout
+        assert ("its kept messages are deleted" in plan) == is_lost
+
+
+@pytest.mark.parametrize("kind", QUEUES)
+def test_undoing_a_purge_delivers_no_delayed_message_early(tenant, kind):
+    for body, delay in ("a", 1), ("b", 3600000):
+        fill(tenant, "q", kind, body, {"x-delayed-delivery": True}, headers={"x-delay": delay})
+    wait_until(lambda: bodies(tenant, "q", "--state", "ready") == "a")
+    [original] = listed(tenant, "q", "--state", "delayed")
+    tenant.ctl("purge_queue", "q")
+    wait_until(lambda: bodies(tenant, "q", "--state", "kept", "--until", "1s"), step_s=0.3)
+    tenant.ctl("replay", "q", "--reason", "purged")
+    assert bodies(tenant, "q", "--state", "ready") == "a"
+    assert abs(listed(tenant, "q", "--state", "delayed")[0]["due"] - original["due"]) < 1000
+    fill(tenant, "s", "stream")
+    tenant.ctl("replay", "q", "--all", "--to", "s")
+    assert bodies(tenant, "s") == "ab"
+
+
+@pytest.mark.parametrize("kind", ["quorum", "stream"])
+def test_a_replay_that_ends_at_its_limit_says_where_to_continue(tenant, kind):
+    fill(tenant, "q", kind, "abc")
+    leave(tenant, kind)
+    fill(tenant, "to", "classic")
+    words = ["replay", "q", "--to", "to", "--all", "--limit", "2"]
+    [after] = re.findall(r"--after (\d+)", tenant.ctl(*words).stderr)
+    assert tenant.json(*words, "--after", after)["next"] is None
+    assert bodies(tenant, "to") == "abc"
+
+
 def test_a_queue_that_keeps_nothing_says_so(tenant):
     fill(tenant, "plain", "quorum", "a")
     done = tenant.ctl("replay", "plain", "--all", check=False)

@@ -5,6 +5,7 @@
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/queues/queue_stats.h"
 #include "node/mgmt/walk.h"
+#include "node/queue/policy/policy.h"
 #include <stdlib.h>
 
 static const char what[] = "planning an import";
@@ -27,6 +28,7 @@ struct search {
 struct comparison {
     const struct broker_policy *old[2], *new[2];
     struct queue_limits before, after;
+    bool stops_keeping;
 };
 
 static bool has_same_name(const struct broker_policy *a, const struct broker_policy *b)
@@ -69,6 +71,9 @@ static void note_change(struct search *s, const char *section, struct span name,
     queue_limits_describe(&c->after, &after);
     if (!span_equal(buf_span(&before), buf_span(&after))) {
         buf_printf(&detail, "%sit then has %.*s", detail.len > 0 ? "; " : "", SPAN_TEXT(buf_span(&after)));
+    }
+    if (c->stops_keeping) {
+        buf_printf(&detail, "%sits kept messages are deleted", detail.len > 0 ? "; " : "");
     }
     if (detail.len > 0) {
         json_object_set_new(add_effect(s, s->effects->changes, name, &detail), "section",
@@ -133,6 +138,18 @@ static void visit_exchange(void *ctx, const struct broker_exchange *x)
     }
 }
 
+static bool keeps_under(const struct broker_queue *q, const struct broker_policy *const policies[2])
+{
+    const struct span none = {0};
+    const struct policy_sources sources = {.type = q->type,
+                                           .definition = policies[0] ? policies[0]->definition : none,
+                                           .operator_definition =
+                                               policies[1] ? policies[1]->definition : none};
+    struct queue_rules rules;
+    policy_resolve_rules(&sources, &rules);
+    return q->is_durable && queue_rules_keep(&rules);
+}
+
 static void visit_queue(void *ctx, const struct broker_queue *q)
 {
     struct search *s = ctx;
@@ -153,6 +170,7 @@ static void visit_queue(void *ctx, const struct broker_queue *q)
     }
     s->needs_backlogs |= queue_limits_cut(&c.before, &c.after, NULL) != 0;
     if (s->planned_queues) {
+        c.stops_keeping = keeps_under(q, c.old) && !keeps_under(q, c.new);
         note_change(s, "queues", q->name, &c);
     }
 }

@@ -36,17 +36,17 @@ static json_t *removal_answer(const struct message_job *j)
                    warning.len > 0 ? " " : "", taken,
                    j->action == MESSAGES_MOVE ? ", and their copies have arrived too" : "");
     }
-    const bool has_state = request_option(j->request, "state", NULL) != NULL;
-    if (j->action == MESSAGES_DELETE && j->keeps_messages && !has_state &&
-        !(j->filter.states & MESSAGE_STATES_KEPT)) {
-        buf_printf(&warning, "%sKept messages were left alone; --state kept deletes those.",
-                   warning.len > 0 ? " " : "");
+    const char *spared = NULL;  // It is in the object too, since HTTP shows nothing else.
+    if (j->action == MESSAGES_DELETE && j->keeps_messages &&
+        message_filter_spares_kept(j->request->request)) {
+        spared = MESSAGES_KEPT_SPARED;
+        buf_printf(&warning, "%s%s", warning.len > 0 ? " " : "", spared);
     }
     json_t *answer = json_pack(
-        "{s:i, s:o, s:o*, s:{s:I, s:I, s:I}}", "exit", EXIT_OK, "message",
+        "{s:i, s:o, s:o*, s:{s:I, s:I, s:I, s:s*}}", "exit", EXIT_OK, "message",
         json_sprintf("%s %lld messages.", j->action == MESSAGES_MOVE ? "Moved" : "Deleted", j->removed),
         "warning", warning.len > 0 ? json_span(buf_span(&warning)) : NULL, "object", "matched", j->matched,
-        "removed", j->removed, "skipped", j->skipped);
+        "removed", j->removed, "skipped", j->skipped, "warning", spared);
     buf_deinit(&warning);
     return answer;
 }

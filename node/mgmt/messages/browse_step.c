@@ -15,6 +15,7 @@
 #include "node/mgmt/messages/properties.h"
 #include "node/mgmt/queues/ask_leader.h"
 #include "node/mgmt/streams/log_scan.h"
+#include "node/queue/queue_kept.h"
 #include <stdlib.h>
 
 enum { WATCHDOG_MS = 6000, UNLOADED_BYTES_MAX = 1 << 20 };
@@ -221,10 +222,15 @@ static bool wants(void *ctx, uint64_t id)
 // would otherwise be in neither state.
 static bool wants_kept(void *ctx, enum kept_reason reason, int64_t left_ms)
 {
-    const struct step *s = ctx;
+    struct step *s = ctx;
     const struct queue_scan_clock opened = queue_scan_clock(s->scan);
     const bool is_late = left_ms - opened.wall_ms + opened.queue_ms > (int64_t)s->began_ms;
-    return (s->messages || !is_late) && message_filter_has_kept(&s->filter, reason, left_ms);
+    const bool is_wanted = (s->messages || !is_late) && message_filter_has_kept(&s->filter, reason, left_ms);
+    if (s->action == MESSAGES_COUNT_KEPT) {
+        s->searched += is_wanted;
+        return false;
+    }
+    return is_wanted;
 }
 
 static bool on_message(void *ctx, const struct queue_scanned *m)
@@ -257,6 +263,7 @@ static bool on_message(void *ctx, const struct queue_scanned *m)
         }
         break;
     case MESSAGES_PLAN_REPLAY:
+    case MESSAGES_COUNT_KEPT:
         break;
     }
     return !has_enough(s);
@@ -467,6 +474,9 @@ static void start(void *arg)
                                                 .replay = replay,
                                                 .idle = on_mover_idle,
                                                 .ctx = s});
+    }
+    if (s->action == MESSAGES_REPLAY) {
+        queue_kept_hold(queues, s->group, 2 * WATCHDOG_MS);  // That lasts until the next step.
     }
     open_scan(s, ORDERED_MAX);
 }

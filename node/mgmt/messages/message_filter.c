@@ -28,6 +28,7 @@ static const struct action {
     [MESSAGES_UNLOAD] = {"unload", REMOVABLE, REMOVABLE, "ready or delayed"},
     [MESSAGES_REPLAY] = {"replay", KEPT, KEPT, "kept"},
     [MESSAGES_PLAN_REPLAY] = {"plan_replay", KEPT, KEPT, "kept"},
+    [MESSAGES_COUNT_KEPT] = {"count_kept", KEPT, KEPT, "kept"},
 };
 
 const char *message_action_name(enum message_action action)
@@ -250,14 +251,20 @@ bool message_filter_is_deliberate(json_t *request)
     return !message_filter_is_new(request) && !option_among(request, "header routing-key group ids");
 }
 
+bool message_filter_spares_kept(json_t *request)
+{
+    return !option_among(request, "state reason ids");
+}
+
 bool request_is_deliberate(struct mgmt_request *r)
 {
     if (message_filter_is_deliberate(r->request)) {
         return true;
     }
-    mgmt_fail(
-        r, RC_INVALID, EXIT_USAGE,
-        "Error (argument validation): choose messages, for example by ids, header or since, or else say all");
+    mgmt_fail(r, RC_INVALID, EXIT_USAGE,
+              "Error (argument validation): choose messages, for example by ids, header or since, or else "
+              "say all%s",
+              request_flag(r, "all") ? ", but not both" : "");
     return false;
 }
 

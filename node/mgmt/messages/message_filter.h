@@ -27,6 +27,7 @@ enum message_action {
     MESSAGES_UNLOAD,
     MESSAGES_REPLAY,
     MESSAGES_PLAN_REPLAY,
+    MESSAGES_COUNT_KEPT,  // Counts those that a replay would search, without reading them.
 };
 const char *message_action_name(enum message_action action);
 MUST_USE bool message_action_parse(const char *name, enum message_action *out);
@@ -59,6 +60,9 @@ bool message_filter_is_given(json_t *request);  // --after and --limit do not co
 bool message_filter_is_new(json_t *request);    // It has one that releases up to 0.5.0 do not know.
 // Whether it either chooses messages or says --all. "--state kept" may go with that.
 bool message_filter_is_deliberate(json_t *request);
+// Whether a deletion passes over kept messages although it names no state. Its answer then has this warning.
+bool message_filter_spares_kept(json_t *request);
+#define MESSAGES_KEPT_SPARED "Kept messages are left alone, even if they match; --state kept deletes those."
 
 // A message must pass all three, or the first and the last unless it is kept.
 bool message_filter_has_id(const struct message_filter *f, uint64_t id);

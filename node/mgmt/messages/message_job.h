@@ -28,6 +28,7 @@ struct message_job {
     uint64_t after, last;     // As the scan has them, so that they are one above a stream's offsets.
     uint64_t tail;            // As in struct log_scan_options.
     uint64_t began_ms;        // The queue's time at the first step, or 0.
+    json_int_t counted;       // The kept messages that a replay had to search when it began.
     bool is_at_end;
 
     // These add up over all steps and queues.

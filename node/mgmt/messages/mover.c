@@ -208,6 +208,10 @@ bool mover_replay(struct mover *m, const struct queue_scanned *message)
     const struct span name = m->config.target ? span_str(m->config.target) : m->config.replay.queue;
     struct broker_vhost *v = vhost_of(m);
     const struct broker_queue *q = v ? listed_queue(v, name) : NULL;
+    if (q && message->due_ms != 0 && queue_type_traits(q->type)->has_delays) {
+        p.is_timed = true;
+        p.delay_ms = message->due_ms;
+    }
     if (q) {
         append(m, q, &p, message->id);
     } else {

@@ -11,12 +11,23 @@ static json_t *answer_of(const struct message_job *j)
         buf_printf(&warning, "%lld messages were left out. The first reason: %s.", j->skipped,
                    json_string_value(j->skip_reason));
     }
+    json_int_t missed = 0;
+    if (!j->is_at_end) {
+        buf_printf(&warning, "%sMore may follow; continue with --after %llu", warning.len > 0 ? " " : "",
+                   (unsigned long long)message_job_next(j));
+    } else if (j->counted > j->searched + j->unreadable) {
+        missed = j->counted - j->searched - j->unreadable;
+        buf_printf(&warning, "%s%lld kept messages were removed before the replay reached them.",
+                   warning.len > 0 ? " " : "", missed);
+    }
     message_page_warn_unreadable(&warning, j->unreadable);
-    json_t *answer =
-        json_pack("{s:i, s:o, s:o*, s:{s:I, s:I, s:I, s:I}}", "exit", EXIT_OK, "message",
-                  json_sprintf("Replayed %lld messages.", j->replayed), "warning",
-                  warning.len > 0 ? json_span(buf_span(&warning)) : NULL, "object", "matched", j->matched,
-                  "replayed", j->replayed, "skipped", j->skipped, "unreadable", j->unreadable);
+    json_t *object =
+        json_pack("{s:I, s:I, s:I, s:I, s:I, s:o}", "matched", j->matched, "replayed", j->replayed, "skipped",
+                  j->skipped, "unreadable", j->unreadable, "missed", missed, "next",
+                  j->is_at_end ? json_null() : json_integer((json_int_t)message_job_next(j)));
+    json_t *answer = json_pack("{s:i, s:o, s:o*, s:o}", "exit", EXIT_OK, "message",
+                               json_sprintf("Replayed %lld messages.", j->replayed), "warning",
+                               warning.len > 0 ? json_span(buf_span(&warning)) : NULL, "object", object);
     buf_deinit(&warning);
     return answer;
 }
@@ -38,6 +49,21 @@ static void on_done(struct message_job *j, json_t *error)
         mgmt_answer(j->request, answer_of(j));
     }
     message_job_destroy(j);
+}
+
+// Kept messages can reach their limits between two steps. Only a count from before shows that some are
+// missing.
+static void on_counted(struct message_job *j, json_t *error)
+{
+    if (error) {
+        on_done(j, error);
+        return;
+    }
+    j->action = MESSAGES_REPLAY;
+    j->counted = j->searched;
+    j->searched = 0;
+    j->after = j->filter.after;
+    message_job_run(j, on_done);
 }
 
 // Returns false after answering.
@@ -67,10 +93,13 @@ static void start(struct mgmt_request *r, enum message_action action)
         return;
     }
     j->destination = request_option(r, "to", NULL);
-    if (check(j)) {
-        message_job_run(j, on_done);
-    } else {
+    if (!check(j)) {
         message_job_destroy(j);
+    } else if (action == MESSAGES_REPLAY && !j->is_log) {
+        j->action = MESSAGES_COUNT_KEPT;
+        message_job_run(j, on_counted);
+    } else {
+        message_job_run(j, on_done);
     }
 }
 

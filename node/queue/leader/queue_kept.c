@@ -110,10 +110,24 @@ static void propose_cut(struct queue_replica *r, struct kept_cut cut)
     queue_replica_mark(r);
 }
 
+void queue_kept_hold(struct queue_service *q, uint64_t group, uint32_t ms)
+{
+    struct queue_replica *r = map_get(&q->keeping, group);
+    if (r && r->leading) {
+        queue_lead_duties(r)->kept_held_until_ns = host_now(q->config.host) + ms * NS_PER_MS;
+    }
+}
+
+static bool is_held(const struct queue_replica *r)
+{
+    const struct queue_duties *d = r->leading->duties;
+    return d && host_now(r->service->config.host) < d->kept_held_until_ns;
+}
+
 void queue_kept_count(struct queue_service *q, uint64_t group, struct kept_census *census)
 {
     const struct queue_replica *r = map_get(&q->keeping, group);
-    if (can_give_way(r)) {
+    if (can_give_way(r) && !is_held(r)) {
         add_to_census(r, 0, census);
     }
 }
@@ -121,7 +135,7 @@ void queue_kept_count(struct queue_service *q, uint64_t group, struct kept_censu
 void queue_kept_cut(struct queue_service *q, uint64_t group, struct kept_cut cut)
 {
     struct queue_replica *r = map_get(&q->keeping, group);
-    if (cut.share > 0 && can_give_way(r)) {
+    if (cut.share > 0 && can_give_way(r) && !is_held(r)) {
         propose_cut(r, cut);
     }
 }

@@ -31,6 +31,8 @@ struct queue_duties {
     uint64_t shed_index;  // Of the last QUEUE_COMMAND_SHED that this leader proposed,
     int64_t shed_ms;      // and the cluster's time then.
 
+    uint64_t kept_held_until_ns;  // See queue_kept_hold.
+
     struct queue_forgetting *forgetting;  // While the queue has ids in doubt. It is one block.
 
     struct queue_ahead *ahead;    // While it delivers early.

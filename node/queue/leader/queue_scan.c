@@ -2,6 +2,7 @@
 // Scans on the leader (queue_scan.h): a read barrier, a view of the state, and then the log entries of one
 // batch after another, from memory or on the read thread.
 #include "node/base/feature.h"
+#include "node/base/minmax.h"
 #include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_group_list.h"
 #include "node/queue/leader/queue_cuts.h"
@@ -192,6 +193,17 @@ static void pass(struct queue_scan *s)
     s->at++;
 }
 
+// A message may have been purged before its delay was over. Returns when that ends, or 0 if it has ended.
+static int64_t kept_due_ms(const struct queue_scan *s, struct span enqueue, int64_t age_ms)
+{
+    struct queue_enqueue_wire e;
+    memcpy(&e, enqueue.ptr + sizeof(struct queue_command_wire), sizeof(e));
+    if (e.delay_ms <= age_ms) {
+        return 0;
+    }
+    return s->contents.wall_ms + (int64_t)min_u64((uint64_t)(e.delay_ms - age_ms), QUEUE_TIME_MAX);
+}
+
 // Gives pending[at]. Returns RC_MORE if the caller wants another.
 static enum rc give(struct queue_scan *s, struct span payload)
 {
@@ -226,6 +238,9 @@ static enum rc give(struct queue_scan *s, struct span payload)
     memcpy(&stamp_ms, payload.ptr + QUEUE_COMMAND_STAMP_AT, sizeof(stamp_ms));
     m.age_ms = s->contents.now_ms > stamp_ms ? s->contents.now_ms - stamp_ms : 0;
     m.arrived_ms = s->contents.wall_ms - m.age_ms;
+    if (m.state == QUEUE_IS_KEPT && m.kept_reason == KEPT_PURGED) {
+        m.due_ms = kept_due_ms(s, payload, m.age_ms);
+    }
     queue_added_apply(s->replica, m.id, &m.message.header, &m.message.body, &s->annotated);
     pass(s);
     return s->options.each(s->options.ctx, &m) ? RC_MORE : RC_OK;

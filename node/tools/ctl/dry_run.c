@@ -65,17 +65,17 @@ static json_t *ask_as(struct run *r, const char *verb, json_t *changes)
 // ---- Counts from listings ----
 
 // Counts the rows of a listing in which `column` has the value `wanted`, or all rows if that is NULL. With
-// `summed` it adds up that column instead. `options` are taken, and may be NULL.
+// `summed` it adds up that column instead. `options` and `query` are taken, and may be NULL.
 struct tally {
     const char *what, *listing, *column, *wanted, *summed;
-    json_t *options;
+    json_t *options, *query;
 };
 
 static bool tally(struct run *r, struct tally t)
 {
-    json_t *answer = ask_as(
-        r, t.listing,
-        json_pack("{s:[], s:[s, s*], s:o*}", "args", "columns", t.column, t.summed, "options", t.options));
+    json_t *answer = ask_as(r, t.listing,
+                            json_pack("{s:[], s:[s, s*], s:o*, s:o*}", "args", "columns", t.column, t.summed,
+                                      "options", t.options, "query", t.query));
     json_t *rows = json_object_get(answer, "rows");
     json_int_t sum = 0;
     for (size_t i = 0; i < json_array_size(rows); i++) {
@@ -112,6 +112,36 @@ static bool exists(struct run *r, const char *noun, const char *listing, const c
     return is_found || give_up(r, json_sprintf("a real run would fail: there is no such %s", noun));
 }
 
+static json_t *in_named_vhost(const struct run *r)
+{
+    return json_pack("{s:s}", "vhost", first_arg(r));
+}
+
+// Of the named queue, or of the named vhost. An older node lacks the column, and keeps none.
+static json_int_t kept_count(const struct run *r, bool is_vhost)
+{
+    struct run apart = {.target = r->target, .command = r->command, .counts = json_object()};
+    struct tally t = {"kept", "list_queues", "name", .summed = "messages_kept"};
+    if (is_vhost) {
+        t.options = in_named_vhost(r);
+    } else {
+        t.query = json_pack("{s:s, s:b}", "name", first_arg(r), "exact", true);
+    }
+    const json_int_t count = tally(&apart, t) ? json_integer_value(json_object_get(apart.counts, t.what)) : 0;
+    json_decref(apart.counts);
+    json_decref(apart.warning);
+    json_decref(apart.refusal);
+    return count;
+}
+
+static void add_kept(struct run *r, bool is_vhost)
+{
+    const json_int_t count = kept_count(r, is_vhost);
+    if (count > 0) {
+        add(r, "kept_messages", count);
+    }
+}
+
 static void count_queue(struct run *r)
 {
     json_t *answer =
@@ -130,6 +160,7 @@ static void count_queue(struct run *r)
                                    : "a real run would fail: there is no such queue"));
     } else if (strcmp(r->command->verb, "purge_queue") != 0) {
         add(r, "messages", messages);
+        add_kept(r, false);
         add(r, "consumers", consumers);
         if ((command_has_flag(r->command, "if-empty") && ready > 0) ||
             (command_has_flag(r->command, "if-unused") && consumers > 0)) {
@@ -143,19 +174,18 @@ static void count_queue(struct run *r)
     json_decref(answer);
 }
 
-static json_t *in_named_vhost(const struct run *r)
-{
-    return json_pack("{s:s}", "vhost", first_arg(r));
-}
-
 static void count_vhost(struct run *r)
 {
     (void)(exists(r, "vhost", "list_vhosts", "name") &&
            tally(r, (struct tally){"queues", "list_queues", "name", .options = in_named_vhost(r)}) &&
-           tally(r, (struct tally){"messages", "list_queues", "name", NULL, "messages", in_named_vhost(r)}) &&
+           tally(r, (struct tally){"messages", "list_queues", "name", .summed = "messages",
+                                   .options = in_named_vhost(r)}) &&
            tally(r, (struct tally){"exchanges", "list_exchanges", "name", .options = in_named_vhost(r)}) &&
            tally(r, (struct tally){"policies", "list_policies", "name", .options = in_named_vhost(r)}) &&
            tally(r, (struct tally){"connections", "list_connections", "vhost", .wanted = first_arg(r)}));
+    if (json_object_size(r->counts) > 0) {
+        add_kept(r, true);
+    }
 }
 
 static void count_exchange(struct run *r)
@@ -268,6 +298,14 @@ static void count_messages(struct run *r)
             add(r, "messages", count);
             return;
         }
+    }
+}
+
+static void count_deletion(struct run *r)
+{
+    count_messages(r);
+    if (!r->warning && message_filter_spares_kept(r->command->request) && kept_count(r, false) > 0) {
+        r->warning = json_string(MESSAGES_KEPT_SPARED);
     }
 }
 
@@ -427,7 +465,7 @@ static const struct counter {
     {"delete_user", "delete the user and close", count_user_connections},
     {"close_all_user_connections", "close", count_user_connections},
     {"close_all_connections", "close", count_connections},
-    {"delete_messages", "delete", count_messages},
+    {"delete_messages", "delete", count_deletion},
     {"move_messages", "move", count_messages},
     {"redrive", "try to move back", count_messages},
     {"replay", "replay", count_replay},

@@ -161,6 +161,50 @@ START_TEST(stopping_publishers_with_a_watermark_of_0_takes_none)
 }
 END_TEST
 
+enum { REPLAYED = 24, LARGE_BYTES = 300000 };
+
+// Starts a replay that takes several steps, runs `meanwhile` in the first, and gives the replay's answer.
+static json_t *replay_slowly(json_t *meanwhile)
+{
+    struct peer *p = peer_open_at(3, DIALECT_AMQP09, 0);
+    amqp09_declare(p, "q", "classic", 0);
+    for (int i = 0; i < REPLAYED; i++) {
+        amqp09_publish(p, "q", LARGE_BYTES);
+    }
+    RUN(1, "purge_queue", "q");
+    ck_assert_int_eq(kept("q"), REPLAYED);
+    ck_assert(world_slow_disk(fixture.world, 3, SIM_S / 4, 30 * SIM_S));
+    json_t *answer = NULL;
+    world_command(fixture.world, 1, world_request("replay", "q", "--all", NULL), keep_answer, &answer);
+    wait_ms(500);
+    json_decref(ask(1, meanwhile));
+    while (!answer) {
+        wait_ms(10);
+    }
+    ck_assert_msg(json_object_get(answer, "object"), "%s", json_dumps(answer, JSON_ENCODE_ANY));
+    return answer;
+}
+
+START_TEST(a_quota_takes_none_until_a_replay_has_ended)
+{
+    json_decref(replay_slowly(world_request("set_quota", "{\"max-messages\": 1}", NULL)));
+    wait_ms(30000);
+    ck_assert_int_eq(column("q", "messages"), REPLAYED);
+    ck_assert_int_eq(kept("q"), 0);
+}
+END_TEST
+
+START_TEST(a_replay_reports_those_that_went_before_it_reached_them)
+{
+    json_t *answer = replay_slowly(world_request("set_policy", "p", "", "{\"keep-for\": \"1s\"}", NULL));
+    const json_t *missed = json_object_get(json_object_get(answer, "object"), "missed");
+    ck_assert_int_lt(column("q", "messages"), REPLAYED);
+    ck_assert_int_eq(column("q", "messages") + json_integer_value(missed), REPLAYED);
+    ck_assert_ptr_nonnull(json_object_get(answer, "warning"));
+    json_decref(answer);
+}
+END_TEST
+
 int main(void)
 {
     TCase *tests = tcase_create("kept messages");
@@ -172,5 +216,7 @@ int main(void)
     tcase_add_loop_test(tests, an_alarm_takes_only_those_with_a_replica_on_its_node, 0, 2);
     tcase_add_test(tests, nodes_that_are_equally_near_their_alarm_take_the_oldest_once);
     tcase_add_test(tests, stopping_publishers_with_a_watermark_of_0_takes_none);
+    tcase_add_test(tests, a_quota_takes_none_until_a_replay_has_ended);
+    tcase_add_test(tests, a_replay_reports_those_that_went_before_it_reached_them);
     return suite_run("kept_messages", tests);
 }

@@ -57,9 +57,9 @@ export function Replay({ label, what, target, filter, isLog, onDone }) {
     /** @param {Form} form */
     async function run(form) {
         const response = await change("POST", `${target}/replay`, bodyOf(filter, form));
-        const { replayed, skipped, unreadable } = await response.json();
+        const { replayed, skipped, unreadable, missed } = await response.json();
         onDone?.();
-        const left = skipped + unreadable;
+        const left = skipped + unreadable + missed;
         const rest = left > 0 ? ` Could not copy ${plural(left, "message")}.` : "";
         return `Replayed ${plural(replayed, "message")}.${rest}`;
     }
