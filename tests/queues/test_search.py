@@ -1,5 +1,6 @@
 """Choosing messages by their time and content, in queues, in streams and in a whole vhost."""
 import json
+import select
 import signal
 import socket
 import subprocess
@@ -118,6 +119,7 @@ def test_a_bad_value_is_refused_by_name(tenant):
         ("find_messages --body x --cursor 1.2", "cursor must be"),
         ("find_messages --body x --limit 10001", "limit must be"),
         ("replay q", "choose messages"),
+        ("replay q --all --reason purged", "not both"),
         ("replay q --since soon --dry-run", "since must be"),
         ("replay s --all", "--to"),
         ("replay s --all --to s", "the target is"),
@@ -259,6 +261,27 @@ def test_an_interrupt_ends_a_search_with_what_it_has_found(tmp_path, monkeypatch
             printed, warned = search.communicate(timeout=LIMIT_S)
     assert json.loads(printed) == {"messages": [{"id": "a"}, {"id": "b"}], "next": "b", "searched": 10}
     assert search.returncode == 75 and "--cursor b" in warned
+
+
+@pytest.mark.parametrize("option, later, code", [
+    ("--timeout=2", {"object": {"messages": [], "next": "a"}, "continuation": {"cursor": "a"}}, 75),
+    ("--timeout=600", {"exit": 69, "error": "the node is stopping"}, 69)])
+def test_a_search_that_is_cut_short_fails_with_what_it_has_found(tmp_path, monkeypatch, option, later, code):
+    monkeypatch.chdir(tmp_path)
+    page = {"messages": [{"id": 1}], "next": "a"}
+    answer = {"object": page, "continuation": {"cursor": "a"}}
+    command = [f"{build}/warrenctl", "--socket=node", "find_messages", "--body=x", "--formatter=json", option]
+    with socket.create_server("node", family=socket.AF_UNIX) as node:
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as search:
+            while search.poll() is None:
+                if select.select([node], [], [], 0.1)[0]:
+                    with node.accept()[0] as link, link.makefile("rw") as lines:
+                        lines.readline()
+                        print(json.dumps(answer), file=lines)
+                    answer = later
+            printed, warned = search.communicate()
+    assert (search.returncode, json.loads(printed)) == (code, page)
+    assert "--cursor a" in warned and later.get("error", "") in warned
 
 
 def test_a_queue_that_is_down_is_named(cluster, tenant):

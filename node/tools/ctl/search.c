@@ -80,6 +80,25 @@ static void show_progress(struct target *t, json_t *whole)
     }
 }
 
+// If its time is up, that must not look like "no match". Older forms of browse just give a short page then.
+static bool is_search(const struct command *c)
+{
+    return strcmp(c->verb, "find_messages") == 0 || search_has_new_filter(c);
+}
+
+// Takes both. The earlier pages may have taken long, so they are printed with the place to continue.
+static json_t *failed_answer(json_t *whole, json_t *failure)
+{
+    json_t *answer = message_page_answer(whole);
+    const char *why = json_string_value(json_object_get(failure, "error"));
+    const char *rest = json_string_value(json_object_get(answer, "warning"));
+    json_object_set_new(answer, "warning",
+                        json_sprintf("%s\n%s", why ? why : "the search failed", rest ? rest : ""));
+    json_object_set(answer, "exit", json_object_get(failure, "exit"));
+    json_decref(failure);
+    return answer;
+}
+
 // Takes the first answer, and gives the one for all pages.
 static json_t *read_on(struct target *t, json_t *answer, uint64_t deadline_ms)
 {
@@ -93,7 +112,7 @@ static json_t *read_on(struct target *t, json_t *answer, uint64_t deadline_ms)
         if (is_done || is_interrupted || client_now_ms() >= deadline_ms) {
             json_decref(answer);
             answer = message_page_answer(whole);
-            if (!is_done && is_interrupted) {
+            if (!is_done && (is_interrupted || is_search(t->command))) {
                 json_object_set_new(answer, "exit", json_integer(EXIT_TEMPFAIL));
             }
             return answer;
@@ -103,8 +122,7 @@ static json_t *read_on(struct target *t, json_t *answer, uint64_t deadline_ms)
         json_decref(answer);
         answer = target_ask(t, request, command_timeout_ms(t->command));
     }
-    json_decref(whole);
-    return answer;
+    return failed_answer(whole, answer);
 }
 
 json_t *search_run(struct target *t)
