@@ -10,6 +10,7 @@
 // While the metadata store has no majority, a queue that has clients goes on with the settings that it knows.
 // One without clients keeps its messages, unless it has a dead-letter exchange to pass them to.
 #include "node/base/units.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/leader/queue_leader.h"
 
 #define FRESH_NS NS_PER_S
@@ -74,7 +75,12 @@ void queue_service_barrier_done(struct queue_service *q, bool has_passed)
 static bool would_expire(const struct queue_replica *r)
 {
     const struct queue_fsm *f = queue_replica_state(r);
-    return f->may_expire && queue_fsm_due(f) <= queue_clock_now(r);
+    if (f->may_expire) {
+        return queue_fsm_due(f) <= queue_clock_now(r);
+    }
+    // Kept messages that are giving way go whatever the policy says.
+    const int64_t kept_due = (int64_t)queue_keep_due(f);
+    return kept_due != 0 && queue_fsm_kept(f)->owed.count == 0 && kept_due <= queue_clock_now(r);
 }
 
 static uint64_t patience_ends(const struct queue_barriers *b)

@@ -20,6 +20,9 @@ static struct queue_kept *kept_of(const struct queue_replica *r)
 
 void queue_kept_register(struct queue_replica *r)
 {
+    if (r->is_deleted) {
+        return;  // It has left the map, and nothing would remove it again.
+    }
     if (kept_of(r)) {
         map_put(&r->service->keeping, r->group, r);
     } else {

@@ -105,11 +105,13 @@ static bool must_wait(struct queue_replica *r, uint8_t kind)
     if (!group_can_replicate(r->handle) && r->service->stop_step == QUEUE_STOP_CLOSE) {
         return true;
     }
-    if (!queue_barrier_allows(r, queue_command_has_session(kind))) {
+    const struct queue_fsm *f = queue_replica_state(r);
+    const bool makes_room = kind == QUEUE_COMMAND_SHED && !f->may_expire;  // Publishers may be waiting for that.
+    if (!queue_barrier_allows(r, queue_command_has_session(kind) || makes_room)) {
         return true;
     }
     if (!can_configure(r) || kind == QUEUE_COMMAND_CONFIGURE || kind == QUEUE_COMMAND_SETTINGS ||
-        (kind == QUEUE_COMMAND_OPEN && !queue_replica_state(r)->may_expire)) {
+        (kind == QUEUE_COMMAND_OPEN && !f->may_expire && !queue_fsm_kept(f))) {
         return false;
     }
     queue_replica_mark(r);

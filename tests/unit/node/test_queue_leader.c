@@ -3,7 +3,10 @@
 // What a queue's leader does by itself, and what sessions hear of it. Tests that loop over nodes run once
 // with the session on the leader's node and once on a node without a replica. A round of the world is one
 // millisecond.
+#include "node/base/feature.h"
 #include "node/base/log.h"
+#include "node/queue/fifo/queue_fsm_keep.h"
+#include "node/queue/queue_kept.h"
 #include "queue_world.h"
 #include "tests/unit/suite.h"
 #include <stdio.h>
@@ -585,6 +588,98 @@ START_TEST(a_replica_without_a_log_takes_no_message_before_the_metadata_is_curre
 }
 END_TEST
 
+// The length limit drops each message at once.
+static struct queue_settings settings_keeping(int64_t ms)
+{
+    static struct queue_rules rules;
+    rules.keep_for_ms = ms;
+    struct queue_settings settings = settings_plain();
+    settings.max_length = 0;
+    settings.rules = &rules;
+    return settings;
+}
+
+// Leaves a message past its time in an idle queue whose node hears nothing from the metadata store.
+static struct queue_service *keep_one_without_metadata(void)
+{
+    static struct client c;
+    static uint32_t barriers;
+    start_at(settings_keeping(1000), feature_level(FEATURE_KEPT_MESSAGES));
+    open_on(0, &c);
+    publish(&c, 1, -1);
+    rounds(w, 40);
+    queue_session_close(c.session, QUEUE_END_FINISHED);
+    rounds(w, 40);
+    ck_assert_uint_eq(queue_fsm_kept(state())->list.count, 1);
+    struct queue_service *q = w->hosts[w->leader].q;
+    queue_service_hooks(
+        q, &(struct queue_hooks){.describe = describe, .read_barrier = count_barrier, .ctx = &barriers});
+    queue_service_metadata_is_current(q);
+    rounds(w, 6000);
+    ck_assert_uint_eq(queue_fsm_kept(state())->list.count, 1);
+    return q;
+}
+
+START_TEST(kept_messages_go_by_the_policy_that_their_node_has_missed)
+{
+    const bool is_extended = _i > 0;
+    struct client c;
+    struct queue_service *q = keep_one_without_metadata();
+    struct queue_settings settings = settings_keeping(is_extended ? 60000 : 2000);
+    settings.metadata_version++;
+    queue_replica_settings(q, GROUP, &settings);
+    queue_service_barrier_done(q, true);
+    if (_i == 2) {
+        open_on(0, &c);  // It must not overtake the settings.
+        consume(&c, 1);
+    }
+    rounds(w, 100);
+    ck_assert_uint_eq(queue_fsm_kept(state())->list.count, is_extended);
+    world_destroy(w);
+}
+END_TEST
+
+START_TEST(kept_messages_give_way_without_the_metadata_store)
+{
+    queue_kept_cut(keep_one_without_metadata(), GROUP, (struct kept_cut){.share = KEPT_SHARE_ALL});
+    rounds(w, 100);
+    ck_assert_uint_eq(queue_fsm_kept(state())->list.count, 0);
+    world_destroy(w);
+}
+END_TEST
+
+// The replica stays to forward its dead letters, and a new leader may not know of the deletion.
+START_TEST(a_deleted_replica_that_gets_a_snapshot_is_not_listed_as_keeping)
+{
+    struct queue_settings settings = settings_keeping(60000);
+    settings.dead_lettering = QUEUE_DEAD_LETTER_AT_MOST_ONCE;
+    struct client c;
+    start_at(settings, feature_level(FEATURE_KEPT_MESSAGES));
+    open_on(0, &c);
+    publish(&c, 1, -1);
+    while (queue_fsm_dead_count(state()) == 0) {
+        world_round(w);
+    }
+    const struct fsm_ops *ops = queue_replica_fsm_ops();
+    struct queue_replica *r = world_replica(w, 1);
+    struct fsm_snapshot *snapshot = ops->snapshot_begin(r);
+    queue_replica_remove(w->hosts[1].q, GROUP, true);
+    ops->restore_begin(r);
+    struct buf chunk = {0};
+    for (bool has_more = true; has_more; chunk.len = 0) {
+        has_more = ops->snapshot_chunk(snapshot, &chunk);
+        ck_assert_int_eq(ops->restore_chunk(r, buf_span(&chunk)), RC_OK);
+    }
+    ck_assert_int_eq(ops->restore_end(r, r->applied), RC_OK);
+    ops->snapshot_end(snapshot);
+    buf_deinit(&chunk);
+    queue_service_turn(w->hosts[1].q);
+    ck_assert_uint_eq(w->hosts[1].q->metrics.replicas, 0);
+    ck_assert(!queue_service_keeps(w->hosts[1].q));
+    world_destroy(w);
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("queue_leader");
@@ -609,5 +704,8 @@ int main(void)
     tcase_add_loop_test(t, nothing_new_enters_the_log_before_every_node_knows_it, 0, 2);
     tcase_add_loop_test(t, a_delay_does_not_start_before_its_message_has_arrived, 0, 2);
     tcase_add_test(t, a_replica_without_a_log_takes_no_message_before_the_metadata_is_current);
+    tcase_add_loop_test(t, kept_messages_go_by_the_policy_that_their_node_has_missed, 0, 3);
+    tcase_add_test(t, kept_messages_give_way_without_the_metadata_store);
+    tcase_add_test(t, a_deleted_replica_that_gets_a_snapshot_is_not_listed_as_keeping);
     return suite_run("queue_leader", t);
 }
