@@ -437,6 +437,9 @@ enum rc queue_replica_add(struct queue_service *q, const struct queue_replica_sp
         return rc;
     }
     r->handle = handle;
+    if (queue_rules_keep(queue_rules_of(&spec->settings))) {
+        group_wake(handle);  // Kept messages give way to an alarm only if this node can count them.
+    }
     struct consensus_status status;
     group_status(handle, &status);
     queue_replica_role(r, &status);  // What was said before we had the handle.

@@ -152,6 +152,20 @@ START_TEST(nodes_that_are_equally_near_their_alarm_take_the_oldest_once)
 }
 END_TEST
 
+// The follower of an idle queue would otherwise not load its state.
+START_TEST(a_node_that_has_restarted_knows_what_its_idle_queues_keep)
+{
+    keep(1, "old", "quorum", 10);
+    wait_ms(2000);
+    ck_assert(world_inject(fixture.world, WORLD_RESTART, 3, 0, SIM_S));
+    wait_ms(30000);
+    RUN(3, "set_disk_free_limit", "1119996000");
+    wait_ms(4000);
+    ck_assert_int_lt(kept("old"), 10);
+    ck_assert_int_gt(kept("old"), 0);
+}
+END_TEST
+
 START_TEST(stopping_publishers_with_a_watermark_of_0_takes_none)
 {
     keep(1, "q", "quorum", 3);
@@ -215,6 +229,7 @@ int main(void)
     tcase_add_loop_test(tests, the_oldest_of_a_vhost_give_way_to_its_quota, 0, 2);
     tcase_add_loop_test(tests, an_alarm_takes_only_those_with_a_replica_on_its_node, 0, 2);
     tcase_add_test(tests, nodes_that_are_equally_near_their_alarm_take_the_oldest_once);
+    tcase_add_test(tests, a_node_that_has_restarted_knows_what_its_idle_queues_keep);
     tcase_add_test(tests, stopping_publishers_with_a_watermark_of_0_takes_none);
     tcase_add_test(tests, a_quota_takes_none_until_a_replay_has_ended);
     tcase_add_test(tests, a_replay_reports_those_that_went_before_it_reached_them);
