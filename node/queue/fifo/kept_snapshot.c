@@ -171,7 +171,9 @@ enum rc kept_restore_state(struct queue_fsm *f, struct reader *in)
     struct queue_kept *k = f->extra->kept;
     k->owed.count = reader_u64(in);
     k->owed.bytes = reader_u64(in);
-    k->stretches.credit_bytes = reader_u32(in);
+    if (!kept_stretches_restore_credit(&k->stretches, reader_u32(in))) {
+        return RC_MALFORMED;
+    }
     while (!in->is_bad && reader_left(in) >= sizeof(struct kept_stretch)) {
         struct kept_stretch stretch = {.first = reader_u64(in)};
         stretch.count = reader_u32(in);

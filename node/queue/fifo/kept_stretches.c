@@ -76,6 +76,12 @@ bool kept_stretches_restore(struct kept_stretches *s, struct kept_stretch stretc
     return true;
 }
 
+bool kept_stretches_restore_credit(struct kept_stretches *s, uint32_t bytes)
+{
+    s->credit_bytes = bytes;
+    return bytes <= CREDIT_MAX;
+}
+
 void kept_stretches_drop_through(struct kept_stretches *s, uint64_t index)
 {
     size_t count;

@@ -32,6 +32,7 @@ void kept_stretches_add_message(struct kept_stretches *s, uint64_t index);
 void kept_stretches_add_filler(struct kept_stretches *s, uint64_t index, size_t payload_bytes);
 // Appends one from a snapshot. Returns false if it is impossible there.
 MUST_USE bool kept_stretches_restore(struct kept_stretches *s, struct kept_stretch stretch);
+MUST_USE bool kept_stretches_restore_credit(struct kept_stretches *s, uint32_t bytes);  // Likewise.
 // Give up those that begin at or below an index, and those that hold one of some ascending indexes.
 void kept_stretches_drop_through(struct kept_stretches *s, uint64_t index);
 void kept_stretches_drop_holding(struct kept_stretches *s, const uint64_t *indexes, uint32_t count);

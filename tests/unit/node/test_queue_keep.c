@@ -429,6 +429,20 @@ START_TEST(a_snapshot_with_a_flipped_bit_is_refused_or_consistent)
 }
 END_TEST
 
+// It would let a stretch grow until the next snapshot is refused.
+START_TEST(a_snapshot_with_impossible_credit_is_refused)
+{
+    struct buf good = {0}, bad = {0};
+    kit_snapshot(&k.fsm, &good);
+    queue_fsm_kept(&k.fsm)->stretches.credit_bytes = MIB;
+    kit_snapshot(&k.fsm, &bad);
+    ck_assert_int_eq(kit_restore(&k.fsm, buf_span(&bad)), RC_MALFORMED);
+    ck_assert_int_eq(kit_restore(&k.fsm, buf_span(&good)), RC_OK);
+    buf_deinit(&good);
+    buf_deinit(&bad);
+}
+END_TEST
+
 START_TEST(a_cut_takes_the_oldest_classes_and_satisfies_both_units)
 {
     const struct kept_census census = {.amounts = {{[2] = 400, [9] = 100}, {[2] = 4, [9] = 10}}};
@@ -472,6 +486,7 @@ int main(void)
     tcase_add_test(tests, messages_between_acknowledgements_are_one_live_range);
     tcase_add_test(tests, a_view_keeps_what_goes_while_it_is_open);
     tcase_add_test(tests, a_snapshot_with_a_flipped_bit_is_refused_or_consistent);
+    tcase_add_test(tests, a_snapshot_with_impossible_credit_is_refused);
     tcase_add_test(tests, a_cut_takes_the_oldest_classes_and_satisfies_both_units);
     tcase_add_test(tests, a_node_waits_for_what_has_given_way_before_it_asks_for_more);
     return suite_run("queue_keep", tests);
