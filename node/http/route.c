@@ -34,6 +34,10 @@ static bool add_input(struct http_request *r, json_t *operation, struct span nam
         http_fail(r, 400, "'%.*s' must be given as a string", (int)name.len, (const char *)name.ptr);
         return false;
     }
+    if (is_option && value && strlen(json_string_value(value)) < json_string_length(value)) {
+        http_fail(r, 400, "'%.*s' must not contain a NUL", SPAN_TEXT(name));
+        return false;
+    }
     if (!is_option) {
         json_array_append_new(json_object_get(operation, "args"), json_deep_copy(value));
     } else if (value) {

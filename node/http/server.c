@@ -42,6 +42,10 @@ static enum MHD_Result add_query(void *ctx, enum MHD_ValueKind kind, const char 
 {
     struct http_request *r = ctx;
     (void)kind;
+    if (value && strstr(value, "%00")) {
+        http_fail(r, 400, "'%.200s' must not contain a NUL", key);
+        return MHD_NO;
+    }
     if (json_object_set_new(r->query, key, value ? decode(value, strlen(value)) : json_string("")) != 0) {
         http_fail(r, 400, "a query parameter is not valid UTF-8");
         return MHD_NO;

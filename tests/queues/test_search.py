@@ -134,6 +134,10 @@ def test_a_bad_value_is_refused_by_name(tenant):
     for name, value in ("dry_run", "yes"), ("dryrun", True), ("since", 17):
         refusal = api.expect(400, "POST", replay, {"to": "q", "body": "stays", name: value})
         assert name.replace("_", "-") in refusal["reason"]
+    for name in "body", "message_id", "correlation_id", "header", "routing_key", "since":
+        in_body = api.expect(400, "POST", replay, {"to": "q", name: "stays\0x"})
+        in_query = api.expect(400, "GET", path("messages", tenant.vhost) + f"?{name}=stays%00x")
+        assert in_body["reason"] == in_query["reason"] == f"'{name}' must not contain a NUL"
     assert "'bdy'" in api.expect(400, "GET", path("messages", tenant.vhost) + "?since=1h&bdy=x")["reason"]
     assert found(tenant, "browse", "q") == ["stays"]
 
