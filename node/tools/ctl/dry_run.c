@@ -7,6 +7,7 @@
 #include "node/mgmt/json.h"
 #include "node/mgmt/messages/message_filter.h"
 #include "node/mgmt/parse.h"
+#include "node/queue/policy/policy_keys.h"
 #include "node/queue/queue_type.h"
 #include "node/tools/ctl/local_verbs.h"
 #include "node/tools/ctl/plan_rows.h"
@@ -14,10 +15,11 @@
 struct run {
     struct target *target;
     const struct command *command;
-    json_t *counts;   // By what is counted, such as "ready_messages".
-    json_t *warning;  // Why there are none, or why the real run would fail. May be NULL.
-    json_t *plan;     // Rows as in plan_rows.h, or NULL.
-    json_t *refusal;  // The answer with which the node has refused a value, or NULL.
+    json_t *counts;    // By what is counted, such as "ready_messages".
+    json_t *warning;   // Why there are none, or why the real run would fail. May be NULL.
+    json_t *plan;      // Rows as in plan_rows.h, or NULL.
+    json_t *refusal;   // The answer with which the node has refused a value, or NULL.
+    const char *note;  // A sentence that follows the counts, or NULL.
 };
 
 // Takes `why`. Returns false, so that a count can end with it.
@@ -142,6 +144,24 @@ static void add_kept(struct run *r, bool is_vhost)
     }
 }
 
+// Whether the named queue keeps what leaves it. A failure to ask does not spoil the counts.
+static bool keeps_messages(const struct run *r)
+{
+    struct run apart = {.target = r->target, .command = r->command};
+    json_t *answer =
+        ask_as(&apart, "list_queues",
+               json_pack("{s:[], s:[s, s], s:{s:s, s:b}}", "args", "columns", "durable",
+                         "effective_policy_definition", "query", "name", first_arg(r), "exact", true));
+    json_t *row = json_array_get(json_object_get(answer, "rows"), 0), *policy = json_array_get(row, 1);
+    const bool keeps =
+        json_is_true(json_array_get(row, 0)) &&
+        (json_object_get(policy, POLICY_KEEP_FOR) || json_object_get(policy, POLICY_KEEP_MAX_BYTES));
+    json_decref(answer);
+    json_decref(apart.warning);
+    json_decref(apart.refusal);
+    return keeps;
+}
+
 static void count_queue(struct run *r)
 {
     json_t *answer =
@@ -170,6 +190,9 @@ static void count_queue(struct run *r)
         give_up(r, json_sprintf("a real run would fail: a %s cannot be purged", type_name));
     } else {
         add(r, "ready_messages", ready);
+        if (keeps_messages(r)) {
+            r->note = "They would be kept for a replay, within the limits of the queue's policy.";
+        }
     }
     json_decref(answer);
 }
@@ -488,6 +511,9 @@ static json_t *sentence_of(const struct run *r, const char *action)
             buf_u8(&text, *p == '_' ? ' ' : (uint8_t)*p);
         }
         buf_u8(&text, json_object_iter_next(r->counts, it) ? ',' : '.');
+    }
+    if (r->note) {
+        buf_printf(&text, " %s", r->note);
     }
     json_t *sentence = json_span(buf_span(&text));
     buf_deinit(&text);
