@@ -429,6 +429,7 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     if (queue_type_traits(type)->has_driver && feature_is_enabled(FEATURE_EXACT_RESTORE, broker_level(b))) {
         r.restored_at_ms = op->restored_at_ms;
     }
+    r.copy_of = op->copy_of;
     submit_record(op, &r, ended);
 }
 
@@ -486,6 +487,7 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct broke
     op->is_imported = d->is_imported;
     op->ignores_owner = d->ignores_owner;
     op->restored_at_ms = d->restored_at_ms;
+    op->copy_of = d->copy_of;
     op->wants_counts = d->wants_counts;
     op->connection = d->connection;
     op->again = declare_again;

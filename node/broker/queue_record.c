@@ -23,6 +23,11 @@ static bool has_unknown_fields(const Warren__QueueRecord *r)
 void queue_record_note(struct broker *b, uint64_t group, const Warren__QueueRecord *r, struct span payload)
 {
     queue_plan_note(b, group, r);
+    if (r && r->copy_of != 0) {
+        map_put(&b->copies, group, (void *)(uintptr_t)r->copy_of);
+    } else {
+        map_remove(&b->copies, group);
+    }
     struct buf *kept = map_remove(&b->foreign_records, group);
     if (kept) {
         buf_deinit(kept);
@@ -91,6 +96,7 @@ void queue_record_encode(const struct queue *q, const struct queue_target *found
     r.auto_delete = q->pub.is_auto_delete;
     r.incarnation = origin.incarnation;
     r.owner = origin.owner;
+    r.copy_of = broker_queue_copy_of(&q->pub);
     const struct queue_plan present = queue_plan_of(q);
     struct queue_plan_fields fields;
     queue_plan_encode(q, plan ? plan : &present, &fields, &r);
@@ -118,4 +124,10 @@ int64_t queue_record_restored_at(const struct broker *b, uint64_t group)
     const int64_t at_ms = r ? r->restored_at_ms : 0;
     warren__queue_record__free_unpacked(r, NULL);
     return at_ms;
+}
+
+uint64_t broker_queue_copy_of(const struct broker_queue *q)
+{
+    const struct broker *b = container_of(q, const struct queue, pub)->vhost->broker;
+    return (uintptr_t)map_get(&b->copies, q->target->group);
 }

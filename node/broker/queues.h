@@ -22,6 +22,8 @@ struct broker_queue {
     const struct queue_target *target;  // Cut behind its last member; another one after a change of members.
 };
 struct span broker_queue_declarer(const struct broker_queue *q);  // A user's name; empty if it is not known.
+// For a queue that a standby's link has declared, the group of the queue on the primary. Otherwise 0.
+uint64_t broker_queue_copy_of(const struct broker_queue *q);
 const struct broker_queue *broker_queue_find(struct broker_vhost *v, struct span name);
 // Returns the id of the stream with that name, or 0 if there is none.
 uint64_t broker_stream_find(struct broker_vhost *v, struct span name);
@@ -45,6 +47,7 @@ struct broker_queue_declare {
     bool is_spread;        // Such queues take turns among the nodes, unless they are replicated.
     // Unless 0, it comes from a backup at this time of the wall clock, and may use deprecated features.
     int64_t restored_at_ms;
+    uint64_t copy_of;  // See broker_queue_copy_of.
     // If the queue exists, ask it for the result's `messages` and `consumers`. This also renews x-expires.
     bool wants_counts;
     struct span arguments;

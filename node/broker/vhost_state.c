@@ -8,11 +8,19 @@ enum { STATE_FIELD = 15 };  // Of VhostRecord.
 
 static const struct {
     const char *name, *why_closed;
+    enum queue_role role;
 } STATES[VHOST_STATES] = {
-    [VHOST_OPEN] = {"open", NULL},
-    [VHOST_CLOSED] = {"closed", "is closed here, because another broker serves it"},
-    [VHOST_MOVING_IN] = {"moving_in", "is closed while it moves here from another broker"},
-    [VHOST_MOVING_OUT] = {"moving_out", "is closed while it moves to another broker"},
+    [VHOST_OPEN] = {"open", NULL, QUEUE_SERVING},
+    [VHOST_CLOSED] = {"closed", "is closed here, because another broker serves it", QUEUE_SERVING},
+    [VHOST_MOVING_IN] = {"moving_in", "is closed while it moves here from another broker", QUEUE_SERVING},
+    [VHOST_MOVING_OUT] = {"moving_out", "is closed while it moves to another broker", QUEUE_SERVING},
+    [VHOST_STANDBY] = {"standby", "is a standby of another cluster", QUEUE_COPY},
+    [VHOST_PROMOTING] = {"promoting", "is closed until its promotion has ended", QUEUE_SETTLING},
+    [VHOST_SETTLING] = {"settling", NULL, QUEUE_SETTLING},
+    [VHOST_FREEZING] = {"freezing", NULL, QUEUE_FROZEN},
+    [VHOST_FROZEN] = {"frozen", "is closed while its standby takes over", QUEUE_FROZEN},
+    [VHOST_HANDED_OVER] = {"handed_over", "is closed here, because its standby has taken over", QUEUE_FROZEN},
+    [VHOST_REOPENING] = {"reopening", "is about to open again", QUEUE_SETTLING},
 };
 
 const char *vhost_state_name(enum vhost_state state)
@@ -41,12 +49,25 @@ struct vhost_status broker_vhost_status(const struct broker_vhost *v)
     return (struct vhost_status){.state = s->state < VHOST_STATES ? s->state : VHOST_CLOSED,
                                  .epoch = s->epoch,
                                  .peer = s->peer,
-                                 .notes = s->notes};
+                                 .notes = s->notes,
+                                 .standby = span_of(s->standby.data, s->standby.len),
+                                 .skip_offsets = s->skip_offsets};
 }
 
 const char *broker_vhost_why_closed(const struct broker_vhost *v)
 {
     return STATES[broker_vhost_status(v).state].why_closed;
+}
+
+enum queue_role broker_vhost_queue_role(const struct broker_vhost *v)
+{
+    return STATES[broker_vhost_status(v).state].role;
+}
+
+bool broker_vhost_is_passive(const struct broker_vhost *v)
+{
+    const enum vhost_state state = broker_vhost_status(v).state;
+    return STATES[state].role != QUEUE_SERVING && state != VHOST_SETTLING;
 }
 
 void broker_vhost_set_status(struct broker *b, const char *name, const struct vhost_status *next,
@@ -72,14 +93,18 @@ void broker_vhost_set_status(struct broker *b, const char *name, const struct vh
     state.epoch = next->epoch;
     state.peer = record_text(next->peer);
     state.notes = record_text(next->notes);
+    state.standby = record_bytes(next->standby);
+    state.skip_offsets = next->skip_offsets;
     Warren__VhostRecord fields = WARREN__VHOST_RECORD__INIT;
     fields.state = &state;
     const struct meta_path path = path_vhost(span_str(name));
+    const bool changes_role = v && broker_vhost_queue_role(v) != STATES[next->state].role;
     const struct record_edit edit = {.path = path,
                                      .fields = &fields.base,
                                      .mask = RECORD_FIELD(STATE_FIELD),
                                      .how = v ? PUT_EXISTING : PUT_NEW,
                                      .feature = FEATURE_CLOSED_VHOSTS,
+                                     .extend = changes_role ? policies_extend_edit : NULL,
                                      .version = record_version(b, &path)};
     vhost_record_edit(b, edit, done, ctx);
 }

@@ -5,13 +5,22 @@
 // broker.h says on which thread these functions run, how long lookups stay valid and how operations answer.
 #pragma once
 #include "node/broker/broker.h"
+#include "node/queue/queue_role.h"
 
-// The values are stored. Every state but the first is closed, including one that this version does not know.
+// The values are stored. A state is closed unless it says otherwise, as is one that this version does not know.
 enum vhost_state {
     VHOST_OPEN,
     VHOST_CLOSED,      // The peer may serve it.
     VHOST_MOVING_IN,   // A cutover from the peer has begun. The peer's definitions count.
     VHOST_MOVING_OUT,  // A cutover to the peer has begun. The definitions here count.
+    // The rest belong to standbys (node/mgmt/standby/README.md), and need FEATURE_STANDBY.
+    VHOST_STANDBY,      // It follows the peer.
+    VHOST_PROMOTING,    // Its copies become ordinary queues.
+    VHOST_SETTLING,     // A primary begins to hand over. It serves clients, but runs no links.
+    VHOST_FREEZING,     // Its queues become passive. It keeps its clients.
+    VHOST_FROZEN,       // The last round runs.
+    VHOST_HANDED_OVER,  // The peer serves it.
+    VHOST_REOPENING,    // The handover has been given up, and its queues take messages again.
     VHOST_STATES,
 };
 const char *vhost_state_name(enum vhost_state state);
@@ -24,11 +33,17 @@ struct vhost_status {
     uint64_t epoch;     // Counts the changes of this status.
     const char *peer;   // The other broker's address, without credentials.
     const char *notes;  // What the program that moves the vhost keeps between its runs.
+    struct span standby;    // See standby_records.h.
+    uint64_t skip_offsets;  // The gap that each stream leaves when it stops being a copy.
 };
 struct vhost_status broker_vhost_status(const struct broker_vhost *v);  // For NULL it is open, at epoch 0.
 // The one check for protocols, links and HTTP. Returns NULL if the vhost is open or NULL, and otherwise a
 // phrase that can follow its name.
 const char *broker_vhost_why_closed(const struct broker_vhost *v);
+// A change of the role gives every queue new settings with a higher version, as a change of policy does.
+enum queue_role broker_vhost_queue_role(const struct broker_vhost *v);
+// Whether its contents must stay as they are: no operator changes them, no will is sent, and nothing expires.
+bool broker_vhost_is_passive(const struct broker_vhost *v);
 
 // Replaces the status, and creates the vhost if it is absent. RC_CONFLICT unless `next->epoch` is one above
 // the current epoch, so only one of two competing commands succeeds.

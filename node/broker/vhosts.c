@@ -4,6 +4,7 @@
 #include "node/base/history.h"
 #include "node/broker/policies/compatibility_parts.h"
 #include "node/broker/rules_internal.h"
+#include "node/broker/vhost_state.h"
 #include <stdlib.h>
 
 static struct broker_vhost *vhost_create(struct broker *b, struct span name)
@@ -59,8 +60,11 @@ void vhost_told(struct broker *b, struct span name, const struct meta_change *c)
         r = warren__vhost_record__unpack(NULL, 0, NULL);  // Its queues stay usable, with the defaults.
     }
     compatibility_told(v, r);
+    const bool is_new = !v->record;
+    const enum queue_role former_role = broker_vhost_queue_role(v);
     warren__vhost_record__free_unpacked(v->record, NULL);
     v->record = r;
+    v->policies.has_new_defaults |= !is_new && broker_vhost_queue_role(v) != former_role;
     v->default_queue_type = r->default_queue_type[0] ? r->default_queue_type : NULL;
     v->info = (struct broker_vhost_info){.name = v->name,
                                          .description = r->description,

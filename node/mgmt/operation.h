@@ -31,6 +31,7 @@ struct mgmt {
     uint64_t exports_count;
     struct list cuts;  // backup/backup_cut.c: the backups for which this node keeps messages.
     bool is_rebalancing;
+    struct standby_node *standby;  // standby/node.h. NULL until a standby needs it.
     struct {  // health/doctor_metrics.c: the last examination that a scrape has started.
         json_t *counts;  // Owned; NULL before the first has ended.
         uint64_t ended_ns;

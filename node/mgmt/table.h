@@ -50,6 +50,8 @@ enum mgmt_flag {
     MGMT_DECLARES = 1 << 22,
     // It publishes or takes messages as a client does, so a closed vhost refuses it.
     MGMT_AS_CLIENT = 1 << 24,
+    // It changes nothing that a standby copies, so a passive vhost allows it despite MGMT_CHANGES.
+    MGMT_WHILE_PASSIVE = 1 << 27,
 };
 
 struct mgmt_op {

@@ -1,0 +1,13 @@
+// SPDX-License-Identifier: Apache-2.0
+// The table of what a standby copies (subject.h).
+#include "node/mgmt/standby/subject.h"
+
+static const struct standby_subject *const subjects[] = {
+    NULL,
+};
+
+const struct standby_subject *standby_subject_at(uint32_t number)
+{
+    assert(number < sizeof(subjects) / sizeof(subjects[0]));
+    return subjects[number];
+}
