@@ -64,6 +64,11 @@ enum queue_role broker_vhost_queue_role(const struct broker_vhost *v)
     return STATES[broker_vhost_status(v).state].role;
 }
 
+uint64_t broker_vhost_role_epoch(const struct broker_vhost *v)
+{
+    return v && v->record && v->record->state ? v->record->state->role_epoch : 0;
+}
+
 bool broker_vhost_is_passive(const struct broker_vhost *v)
 {
     const enum vhost_state state = broker_vhost_status(v).state;
@@ -98,13 +103,14 @@ void broker_vhost_set_status(struct broker *b, const char *name, const struct vh
     Warren__VhostRecord fields = WARREN__VHOST_RECORD__INIT;
     fields.state = &state;
     const struct meta_path path = path_vhost(span_str(name));
-    const bool changes_role = v && broker_vhost_queue_role(v) != STATES[next->state].role;
+    const bool changes_role = broker_vhost_queue_role(v) != STATES[next->state].role;
+    state.role_epoch = changes_role ? next->epoch : broker_vhost_role_epoch(v);
     const struct record_edit edit = {.path = path,
                                      .fields = &fields.base,
                                      .mask = RECORD_FIELD(STATE_FIELD),
                                      .how = v ? PUT_EXISTING : PUT_NEW,
                                      .feature = FEATURE_CLOSED_VHOSTS,
-                                     .extend = changes_role ? policies_extend_edit : NULL,
+                                     .extend = v && changes_role ? policies_extend_edit : NULL,
                                      .version = record_version(b, &path)};
     vhost_record_edit(b, edit, done, ctx);
 }

@@ -42,6 +42,7 @@ struct vhost_status broker_vhost_status(const struct broker_vhost *v);  // For N
 const char *broker_vhost_why_closed(const struct broker_vhost *v);
 // A change of the role gives every queue new settings with a higher version, as a change of policy does.
 enum queue_role broker_vhost_queue_role(const struct broker_vhost *v);
+uint64_t broker_vhost_role_epoch(const struct broker_vhost *v);  // The epoch at which that last changed, or 0.
 // Whether its contents must stay as they are: no operator changes them, no will is sent, and nothing expires.
 bool broker_vhost_is_passive(const struct broker_vhost *v);
 

@@ -61,10 +61,10 @@ void vhost_told(struct broker *b, struct span name, const struct meta_change *c)
     }
     compatibility_told(v, r);
     const bool is_new = !v->record;
-    const enum queue_role former_role = broker_vhost_queue_role(v);
+    const uint64_t role_epoch = broker_vhost_role_epoch(v);
     warren__vhost_record__free_unpacked(v->record, NULL);
     v->record = r;
-    v->policies.has_new_defaults |= !is_new && broker_vhost_queue_role(v) != former_role;
+    v->policies.has_new_defaults |= !is_new && broker_vhost_role_epoch(v) != role_epoch;
     v->default_queue_type = r->default_queue_type[0] ? r->default_queue_type : NULL;
     v->info = (struct broker_vhost_info){.name = v->name,
                                          .description = r->description,

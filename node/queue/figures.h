@@ -20,7 +20,8 @@ typedef unsigned __int128 stat_set;
 #define STAT(NAME) STAT_BITS(STAT_##NAME, 1)
 #define STAT_FLOWS (STAT_BITS(STAT_FLOW, METRICS_FLOW) | STAT_BITS(STAT_FLOW_RATE, METRICS_FLOW))
 #define STAT_REMOVALS                                                                                        \
-    ((stat_set)QUEUE_DROPS_OF_STORED << STAT_DROPPED | STAT(MOVED) | STAT(FORWARDED) | STAT(TRUNCATED))
+    ((stat_set)QUEUE_DROPS_OF_STORED << STAT_DROPPED | STAT(MOVED) | STAT(FORWARDED) | STAT(TRUNCATED) |     \
+     STAT(LEFT_PRIMARY))
 
 // The lowest member of a set that is not empty.
 static inline unsigned stat_set_first(stat_set set)

@@ -171,6 +171,7 @@ enum queue_restored {
     QUEUE_RESTORED_DEAD_LETTER,  // Plus its enum message_death_reason.
     QUEUE_RESTORED_DEFERRED = 32,  // As a retry, under the token in its headers. Needs FEATURE_DEFERRAL_TOKENS.
     QUEUE_RESTORED_WITH_DEADLINE,  // It is ready, and the queue's TTL does not apply. Needs FEATURE_MOVED_DEADLINES.
+    QUEUE_RESTORED_COPY,           // Only in the log of a passive queue, and never from a session.
 };
 
 // Whether the sender of a message may publish it again because it cannot know that it has arrived. A queue takes such

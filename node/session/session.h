@@ -24,6 +24,7 @@ struct net;
 struct session;
 struct session_observer;
 struct session_service;
+struct standby_port;
 
 // The arguments for "%.*s".
 #define SPAN_TEXT(s) (int)(s).len, (s).ptr ? (const char *)(s).ptr : ""
@@ -71,6 +72,7 @@ struct session_service_config {
     const struct auth_backend *const *auth_backends;
     enum session_stamp timestamp;     // The timestamp property and the header timestamp_in_ms.
     enum session_stamp routing_node;  // The header x-routed-by.
+    const struct standby_port *standby;  // May be NULL.
     uint32_t (*level)(void *ctx);     // The cluster's enum cluster_level. NULL means our own.
     void *ctx;
 };
@@ -184,6 +186,7 @@ struct session {
     uint64_t noted_period;             // `noted_behaviours` holds for this period (behaviours.c).
     uint32_t noted_behaviours;         // Bits of enum behaviour.
     bool is_logged_in, is_open;
+    bool is_standby;      // It is a standby's link (standby_port.h), which may enter a closed vhost.
     bool may_own_queues;  // It has declared an exclusive queue since topology_release.
     bool is_closing;      // protocol->close was called.
     bool has_expired;     // That was because the credentials expired.

@@ -19,6 +19,7 @@
 #include "node/broker/policies/mirrors.h"
 #include "node/broker/policies/policy_parts.h"
 #include "node/broker/rules_internal.h"
+#include "node/broker/vhost_state.h"
 #include "node/queue/policy/policy.h"
 #include "node/queue/policy/policy_keys.h"
 #include "node/queue/policy/policy_rate.h"
@@ -277,6 +278,8 @@ void vhost_queue_settings(struct broker_vhost *v, enum queue_type type, struct s
     policy_resolve(&sources, out);
     if (rules) {
         policy_resolve_rules(&sources, rules);
+        rules->standby_mode = broker_vhost_queue_role(v);
+        rules->standby_epoch = rules->standby_mode == QUEUE_SERVING ? 0 : (int64_t)broker_vhost_role_epoch(v);
         out->rules = queue_rules_are_set(rules) ? rules : NULL;
     }
     out->metadata_version = 1 + v->policies.version;  // 1 is the version of a vhost that never had a policy.

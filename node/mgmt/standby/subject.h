@@ -44,6 +44,7 @@ struct standby_cut {
 struct standby_census {
     const char *vhost;
     enum queue_role role;
+    uint64_t epoch;               // broker_vhost_role_epoch
     struct buf groups;            // Append each queue that has reached the role, as its group in a uint64_t.
     uint64_t transient_messages;  // Add the messages of durable queues that are not copied, in any role.
 };

@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+// What a standby vhost needs of a quorum or classic queue: reading its changes on the primary, and writing them to
+// its passive copy. The changes travel as batches, whose encoding only the queue's type knows.
+//
+// A queue becomes passive, and stops being so, by the options `standby_mode` and `standby_epoch` in its
+// settings. Its leader puts them into its log, and queue_standby_status tells when that has happened.
+//
+// Thread: the worker that owns the queue's group, on the node that leads it, unless a function says otherwise.
+// Elsewhere the result is RC_NOT_LEADER. If a function with a callback returns RC_OK, the callback runs
+// exactly once, and not inside the call. It may call this interface again.
+#pragma once
+#include "node/queue/queue.h"
+#include "node/queue/queue_role.h"
+
+// Names the last entry of a log. A term of 0 names none.
+struct queue_log_end {
+    uint64_t term, index;
+};
+
+// How far a copy is. All of it is 0 before the first write. It has no padding, and travels as it is.
+struct queue_copy_position {
+    uint64_t source;                // The group of the primary's queue.
+    uint64_t stored;                // The highest id that was stored, or a stream's next offset.
+    struct queue_log_end complete;  // The copy has every change of the primary's log up to here.
+    uint64_t detail;                // For the queue's type.
+};
+
+struct queue_standby_status {
+    // As committed. QUEUE_SETTLING is shown only once no dead letter is under way.
+    enum queue_role mode;
+    uint64_t epoch;
+    struct queue_copy_position position;
+    uint64_t messages;
+    uint64_t transient;  // Those of the messages that are not copied.
+};
+// On either side. A deposed leader may give an old position, at which a write is then refused.
+MUST_USE enum rc queue_standby_status(struct queue_service *q, const struct queue_target *t,
+                                      struct queue_standby_status *out);
+
+// ---- on the primary ----
+
+// The steps of queue_cut.h for one vhost, on every worker of every node. A vhost has one such cut at a time,
+// so a mark releases the one before. The other two ignore an unknown token. The leaders stop noting changes a
+// minute after the last release.
+void queue_standby_mark(struct queue_service *q, struct span vhost, uint64_t token);
+void queue_standby_close(struct queue_service *q, uint64_t token);
+void queue_standby_release(struct queue_service *q, uint64_t token);
+
+// For any replica, once all nodes have marked. A round may skip the queue if `*quorum` replicas give the end
+// that its position has as `complete`. Returns false if this worker has no replica that counts.
+bool queue_standby_log_end(struct queue_service *q, const struct queue_target *t, struct queue_log_end *end,
+                           uint32_t *quorum);
+
+// A queue's part of a round is any number of additions, and then at least one batch of removals. Those may be
+// written only when the additions of every queue are durable.
+enum queue_copy_step { QUEUE_COPY_ADD, QUEUE_COPY_REMOVE, QUEUE_COPY_DONE };
+
+struct queue_copy_request {
+    uint64_t cut;
+    // What the standby knew before the mark. It is the same in all reads of a round.
+    struct queue_copy_position position;
+    uint32_t number;   // Of the batch, from 0. A queue has one read at a time.
+    size_t bytes_max;  // The batch ends with the message that takes it beyond this.
+};
+struct queue_copy_batch {
+    struct span bytes;  // Borrowed for the call.
+    enum queue_copy_step step, next_step;
+    uint64_t messages;
+    uint64_t bytes_left;  // An estimate of the additions that follow.
+};
+// RC_STALE: the queue's part of this cut is lost, and the next round may succeed. RC_CONFLICT: the position is
+// not one of this queue's past, so the primary has lost data. `batch` is NULL after an error.
+typedef void queue_copy_read_fn(void *ctx, enum rc rc, const struct queue_copy_batch *batch);
+MUST_USE enum rc queue_standby_read(struct queue_service *q, const struct queue_target *t,
+                                    const struct queue_copy_request *request, queue_copy_read_fn *done,
+                                    void *ctx);
+
+// ---- on the standby ----
+
+// RC_OK: the batch is durable, and `position` is the new one. Otherwise that is NULL, and the first part of
+// the batch may have been stored. RC_CONFLICT: the copy is not at the position that the batch follows, or it
+// is not passive.
+typedef void queue_copy_write_fn(void *ctx, enum rc rc, const struct queue_copy_position *position);
+// Checks the batch and copies it. Several writes may be under way, and are stored in the order of the calls.
+// RC_MALFORMED: it is damaged or belongs to another step, and nothing has changed.
+MUST_USE enum rc queue_standby_write(struct queue_service *q, const struct queue_target *t,
+                                     enum queue_copy_step step, struct span batch, queue_copy_write_fn *done,
+                                     void *ctx);
