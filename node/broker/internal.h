@@ -150,6 +150,7 @@ struct broker {
     struct buf lent_arguments;  // Pointers to what binding_arguments has put together.
     struct map links;    // link_records.h
     struct list watchers;  // watch.h
+    struct list taps;      // copy/copy.h
     uint64_t access_version;
     struct map draining;  // Name of a node in maintenance mode -> generation that told of it (uint64_t)
     struct map replicas_by_node, leads_by_node;  // node id -> queues with a member, a first member there (a
@@ -204,6 +205,7 @@ bool exchanges_sweep_step(struct broker_vhost *v, struct sweep *s);
 void exchange_told(struct broker_vhost *v, struct span name, const struct meta_change *c);
 void binding_told(struct broker_vhost *v, const struct meta_change *c);
 struct exchange *vhost_exchange(struct broker_vhost *v, struct span name);
+struct binding *exchange_binding(const struct exchange *x, bool is_to_queue, struct span destination, struct span leaf);
 bool exchange_has_binding(const struct exchange *x, bool is_to_queue, struct span destination, struct span leaf);
 void resolve_waiting(struct broker_vhost *v, struct span name, bool is_queue);  // A destination came.
 void forget_destination(struct list *incoming);
@@ -277,6 +279,7 @@ void vhost_parameters_disown(struct broker *b, struct meta_command *c, struct sp
 void link_record_told(struct broker *b, const struct meta_change *c);
 void link_records_deinit(struct broker *b);
 void watchers_tell(struct broker *b, const struct meta_change *c);  // NULL: everything has been loaded.
+void taps_tell(struct broker *b, const struct meta_change *c);      // NULL: changes will be missed.
 
 // quotas.c
 void quota_told(struct broker *b, bool is_of_user, struct span name, const struct meta_change *c);

@@ -14,6 +14,7 @@
 #include "node/queue/queue_measure.h"
 #include "node/queue/queue_node.h"
 #include "node/queue/queue_report.h"
+#include "node/queue/queue_role.h"
 #include "node/queue/queue_use.h"
 
 // Each function has the contract of the function in queue.h that is named queue_session_NAME.
@@ -64,6 +65,8 @@ struct queue_record {
     struct queue_epoch epoch;               // Set only in the first call for this `version`.
     uint32_t move_from, move_to;            // Likewise: the nodes of the planner's move, which may be 0.
     int64_t restored_at_ms;                 // When a restore declared it, by the wall clock; or 0.
+    enum queue_role role;                   // From the state of its vhost.
+    uint64_t skip_offsets;                  // The gap that it leaves if it was a standby's copy.
     bool is_new;                            // It was declared just now, not loaded at start-up.
 };
 

@@ -113,6 +113,7 @@ struct stream_reader_options {
     bool match_unfiltered;       // With filters: also deliver chunks that hold messages without a value.
     bool measures_lag;  // While it is behind, it asks now and then where the stream ends (stream_reader_lag).
     bool needs_grants;  // A chunk that is large for the free memory is read only after stream_reader_grant.
+    bool wants_all;     // Chunks without messages are delivered too.
 };
 
 struct stream_hold;  // Keeps the memory of a chunk alive.
@@ -126,6 +127,7 @@ struct stream_chunk {
     int64_t timestamp_ms;
     uint64_t committed_chunk_id;  // First offset of the newest committed chunk, for Deliver version 2.
     struct span bloom;            // Its filter, which only a backup needs.
+    struct span stored;           // All of it as the log has it, which only a standby needs.
     uint32_t data_bytes;
     const uint8_t *data;  // The entries, in the stream protocol's encoding.
     struct stream_hold *hold;

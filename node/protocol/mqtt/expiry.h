@@ -9,6 +9,7 @@ struct mqtt_expiry {
     struct timer_heap timers;  // mqtt_record.timer, by mqtt_timer_ms.
     struct map owners;         // A run of a node that has connected sessions -> struct owner
     uint32_t writes;           // Those that have no answer yet.
+    uint64_t suspended_at;     // The broker_access_version when a passive vhost's record lost its timer, or 0.
 };
 
 // The store calls these for each record that it gets, and before it frees one.
