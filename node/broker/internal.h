@@ -115,6 +115,8 @@ struct broker_vhost {
     struct buf behaviour_uses;          // struct behaviour_use (behaviour_uses.c).
     uint32_t unsaved_behaviours;        // Bits of enum behaviour: its uses have changed since they were written.
     uint32_t logged_behaviours;         // Bits of enum behaviour.
+    struct map losses;                  // A set of queue names (standby_records.h).
+    uint64_t losses_version;
 };
 
 struct node {

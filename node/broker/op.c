@@ -8,6 +8,7 @@
 #include "node/base/reply_code.h"
 #include "node/broker/policies/compatibility.h"
 #include "node/broker/policies/level_hold.h"
+#include "node/broker/standby_records.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -19,6 +20,8 @@ struct op_full {
     void *strings[OP_STRINGS];
     uint32_t strings_count;
     struct buf author;
+    struct standby_guard *guard;  // Owned, or NULL.
+    uint32_t guard_at;            // Its first operation in the command that was submitted last.
 };
 
 struct op *op_create(struct broker *b, struct broker_vhost *v, struct span user, broker_done_fn *done, void *ctx)
@@ -30,6 +33,10 @@ struct op *op_create(struct broker *b, struct broker_vhost *v, struct span user,
     f->op.ctx = ctx;
     f->op.user = op_copy(&f->op, user);
     buf_span_bytes(&f->author, user.len > 0 ? user : buf_span(&b->author));
+    if (b->guard) {
+        f->guard = mem_alloc(sizeof(*f->guard));
+        *f->guard = *b->guard;
+    }
     return &f->op;
 }
 
@@ -86,6 +93,7 @@ static void finish(void *arg)
     }
     grants_release(f->op.grants);
     buf_deinit(&f->author);
+    free(f->guard);
     free(f->op.vhost);
     free(f);
 }
@@ -200,6 +208,12 @@ static void on_submitted(void *ctx, const struct meta_result *r)
         node_count_coming(op->broker, op->members, op->members_count, -1);  // Its record counts now, or there is none.
         op->members_count = 0;
     }
+    const struct op_full *f = container_of(op, struct op_full, op);
+    const bool is_condition = r->rc == RC_NOT_FOUND || r->rc == RC_EXISTS || r->rc == RC_CONFLICT;
+    if (f->guard && is_condition && r->failed_op >= f->guard_at) {
+        op_refuse(op, RC_STALE, REPLY_PRECONDITION_FAILED, "the standby's link has been stopped or moved");
+        return;
+    }
     switch (r->rc) {
     case RC_NO_QUORUM:
     case RC_TIMEOUT:
@@ -224,7 +238,12 @@ static void on_submitted(void *ctx, const struct meta_result *r)
 
 void op_submit(struct op *op, struct meta_command *c)
 {
-    c->author = buf_span(&container_of(op, struct op_full, op)->author);
+    struct op_full *f = container_of(op, struct op_full, op);
+    if (f->guard) {
+        f->guard_at = c->ops_count;
+        standby_guard_require(f->guard, c);
+    }
+    c->author = buf_span(&f->author);
     metastore_submit(op->broker->config.metastore, op->broker->config.worker, c, SUBMIT_TIMEOUT_MS, on_submitted, op);
     meta_command_deinit(c);
 }

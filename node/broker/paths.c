@@ -15,6 +15,8 @@
 //   vhosts/V/policy:NAME                         PolicyRecord
 //   vhosts/V/policy_version                      empty; only its version counts (policies.c)
 //   vhosts/V/quota                               QuotaRecord
+//   vhosts/V/standby_copy, standby_source        StandbyProgress
+//   vhosts/V/standby_guard, standby_losses/Q     empty (standby_records.h)
 //   vhosts/V/runtime_params/COMPONENT/NAME       ParameterRecord
 //   vhosts/V/exchanges/X                         ExchangeRecord
 //   vhosts/V/exchanges/X/bindings/KIND/DST/LEAF  BindingRecord, kept while the destination is; KIND = queue | exchange

@@ -5,6 +5,7 @@
 // This file passes each change on to the file of its subject.
 #include "node/broker/policies/compatibility_parts.h"
 #include "node/broker/record.h"
+#include "node/broker/standby_records.h"
 #include "node/base/mem.h"
 #include "node/broker/observer.h"
 #include "node/base/turn.h"
@@ -103,6 +104,9 @@ static void on_change(void *ctx, const struct meta_change *c)
     }
     if (is_named(p, 3, 0, "vhosts") && span_starts_with(p->names[2], PATH_BEHAVIOUR_USES)) {
         behaviour_uses_told(b, c);
+        return;
+    }
+    if (standby_records_told(b, c)) {
         return;
     }
     if (c->is_local && broker_is_observed(b)) {

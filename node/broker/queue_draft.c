@@ -2,6 +2,7 @@
 #include "node/broker/queue_draft.h"
 #include "node/base/reply_code.h"
 #include "node/broker/queue_parts.h"
+#include "node/broker/standby_records.h"
 
 void draft_init(struct draft *d, const struct queue *q)
 {
@@ -49,6 +50,9 @@ void draft_command(const struct queue *q, struct draft *d, struct meta_command *
     queue_record_encode(q, &founding, d->members, d->count, &d->plan, d->is_announcing, &payload);
     const struct meta_path path = path_queue(span_str(q->vhost->name), q->pub.name);
     meta_command_init(m);
+    if (d->loses_data) {
+        standby_note_loss(q->vhost, q->pub.name, m);
+    }
     meta_put(m, &path, buf_span(&payload), META_IF_VERSION, d->version);
     if (d->is_announcing) {
         meta_allocate_ids(m, (uint32_t)payload.len - 8, 1);

@@ -10,6 +10,7 @@ struct draft {
     struct queue_plan plan;
     uint64_t version;    // It is written only if the record still has this version.
     bool is_announcing;  // One member gets its replica id from the store.
+    bool loses_data;     // The change gives up messages that may have been confirmed.
 };
 
 void draft_init(struct draft *d, const struct queue *q);

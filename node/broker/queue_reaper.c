@@ -21,6 +21,7 @@
 #include "node/broker/placement/membership.h"
 #include "node/broker/queue_parts.h"
 #include "node/broker/record.h"
+#include "node/broker/standby_records.h"
 #include "node/broker/walk.h"
 #include <stdlib.h>
 
@@ -216,9 +217,22 @@ static void submit_restart(struct op *op, const struct queue *q)
     struct meta_path path = path_queue(span_str(op->vhost), op->name);
     struct meta_command c;
     meta_command_init(&c);
+    standby_note_loss(q->vhost, q->pub.name, &c);
     meta_put(&c, &path, buf_span(&payload), META_IF_VERSION, q->version);
     meta_allocate_ids(&c, 0, 2);
     buf_deinit(&payload);
+    op_submit(op, &c);
+}
+
+static void submit_loss(struct op *op, const struct queue *q)
+{
+    log_warning("queue '%.*s' in vhost '%s' is deleted because its only node has left the cluster",
+                SPAN_ARGS(q->pub.name), op->vhost);
+    const struct meta_path path = path_queue(span_str(op->vhost), op->name);
+    struct meta_command c;
+    meta_command_init(&c);
+    standby_note_loss(q->vhost, q->pub.name, &c);
+    meta_delete(&c, &path, META_IF_VERSION, q->version);
     op_submit(op, &c);
 }
 
@@ -241,8 +255,8 @@ static void task_run(struct task *t)
         return;
     }
     if (q->pub.is_durable && !q->is_doomed) {
-        log_warning("queue '%.*s' in vhost '%s' is deleted because its only node has left the cluster",
-                    SPAN_ARGS(q->pub.name), op->vhost);
+        submit_loss(op, q);
+        return;
     }
     op_submit_queue_delete(op, q);
 }

@@ -3,6 +3,7 @@
 #include "node/base/feature.h"
 #include "node/base/reply_code.h"
 #include "node/broker/rules_internal.h"
+#include "node/broker/standby_records.h"
 
 enum { STATE_FIELD = 15 };  // Of VhostRecord.
 
@@ -20,7 +21,7 @@ static const struct {
     [VHOST_FREEZING] = {"freezing", NULL, QUEUE_FROZEN},
     [VHOST_FROZEN] = {"frozen", "is closed while its standby takes over", QUEUE_FROZEN},
     [VHOST_HANDED_OVER] = {"handed_over", "is closed here, because its standby has taken over", QUEUE_FROZEN},
-    [VHOST_REOPENING] = {"reopening", "is about to open again", QUEUE_SETTLING},
+    [VHOST_REOPENING] = {"reopening", NULL, QUEUE_SETTLING},
 };
 
 const char *vhost_state_name(enum vhost_state state)
@@ -72,7 +73,20 @@ uint64_t broker_vhost_role_epoch(const struct broker_vhost *v)
 bool broker_vhost_is_passive(const struct broker_vhost *v)
 {
     const enum vhost_state state = broker_vhost_status(v).state;
-    return STATES[state].role != QUEUE_SERVING && state != VHOST_SETTLING;
+    return STATES[state].role >= QUEUE_FROZEN || state == VHOST_PROMOTING;
+}
+
+static void break_guard(struct broker *b, struct meta_command *c, const struct meta_path *path, bool is_new)
+{
+    (void)b;
+    (void)is_new;
+    standby_guard_break(c, path->names[1]);
+}
+
+static void change_role(struct broker *b, struct meta_command *c, const struct meta_path *path, bool is_new)
+{
+    break_guard(b, c, path, is_new);
+    policies_extend_edit(b, c, path, is_new);
 }
 
 void broker_vhost_set_status(struct broker *b, const char *name, const struct vhost_status *next,
@@ -105,12 +119,16 @@ void broker_vhost_set_status(struct broker *b, const char *name, const struct vh
     const struct meta_path path = path_vhost(span_str(name));
     const bool changes_role = broker_vhost_queue_role(v) != STATES[next->state].role;
     state.role_epoch = changes_role ? next->epoch : broker_vhost_role_epoch(v);
-    const struct record_edit edit = {.path = path,
-                                     .fields = &fields.base,
-                                     .mask = RECORD_FIELD(STATE_FIELD),
-                                     .how = v ? PUT_EXISTING : PUT_NEW,
-                                     .feature = FEATURE_CLOSED_VHOSTS,
-                                     .extend = v && changes_role ? policies_extend_edit : NULL,
-                                     .version = record_version(b, &path)};
+    struct record_edit edit = {.path = path,
+                               .fields = &fields.base,
+                               .mask = RECORD_FIELD(STATE_FIELD),
+                               .how = v ? PUT_EXISTING : PUT_NEW,
+                               .feature = next->standby.len > 0 ? FEATURE_STANDBY : FEATURE_CLOSED_VHOSTS,
+                               .version = record_version(b, &path)};
+    if (v && changes_role) {
+        edit.extend = change_role;
+    } else if (v && next->standby.len > 0) {
+        edit.extend = break_guard;
+    }
     vhost_record_edit(b, edit, done, ctx);
 }

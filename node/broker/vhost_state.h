@@ -7,7 +7,8 @@
 #include "node/broker/broker.h"
 #include "node/queue/queue_role.h"
 
-// The values are stored. A state is closed unless it says otherwise, as is one that this version does not know.
+// The values are stored. A state is closed unless it says otherwise, as is one that this version does not
+// know.
 enum vhost_state {
     VHOST_OPEN,
     VHOST_CLOSED,      // The peer may serve it.
@@ -20,7 +21,7 @@ enum vhost_state {
     VHOST_FREEZING,     // Its queues become passive. It keeps its clients.
     VHOST_FROZEN,       // The last round runs.
     VHOST_HANDED_OVER,  // The peer serves it.
-    VHOST_REOPENING,    // The handover has been given up, and its queues take messages again.
+    VHOST_REOPENING,    // The handover has been given up. It serves clients, but runs no links yet.
     VHOST_STATES,
 };
 const char *vhost_state_name(enum vhost_state state);
@@ -30,9 +31,9 @@ enum { VHOST_NOTES_BYTES_MAX = 768 << 10, VHOST_PEER_BYTES_MAX = 1024 };
 
 struct vhost_status {
     enum vhost_state state;
-    uint64_t epoch;     // Counts the changes of this status.
-    const char *peer;   // The other broker's address, without credentials.
-    const char *notes;  // What the program that moves the vhost keeps between its runs.
+    uint64_t epoch;         // Counts the changes of this status.
+    const char *peer;       // The other broker's address, without credentials.
+    const char *notes;      // What the program that moves the vhost keeps between its runs.
     struct span standby;    // See standby_records.h.
     uint64_t skip_offsets;  // The gap that each stream leaves when it stops being a copy.
 };
@@ -42,7 +43,8 @@ struct vhost_status broker_vhost_status(const struct broker_vhost *v);  // For N
 const char *broker_vhost_why_closed(const struct broker_vhost *v);
 // A change of the role gives every queue new settings with a higher version, as a change of policy does.
 enum queue_role broker_vhost_queue_role(const struct broker_vhost *v);
-uint64_t broker_vhost_role_epoch(const struct broker_vhost *v);  // The epoch at which that last changed, or 0.
+uint64_t
+broker_vhost_role_epoch(const struct broker_vhost *v);  // The epoch at which that last changed, or 0.
 // Whether its contents must stay as they are: no operator changes them, no will is sent, and nothing expires.
 bool broker_vhost_is_passive(const struct broker_vhost *v);
 

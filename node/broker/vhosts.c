@@ -17,6 +17,7 @@ static struct broker_vhost *vhost_create(struct broker *b, struct span name)
     map_init_bytes(&v->permissions);
     map_init_bytes(&v->topic_permissions);
     map_init_bytes(&v->parameters);
+    map_init_bytes(&v->losses);
     exchanges_init(v);
     policies_init(v);
     map_put_bytes(&b->vhosts, name, v);
@@ -30,6 +31,7 @@ void vhost_free(struct broker_vhost *v)
         queue_remove(v, q);
     }
     map_deinit(&v->queues);
+    map_deinit(&v->losses);
     history_vhost_forget(span_str(v->name));
     exchanges_deinit(v);
     policies_deinit(v);

@@ -43,7 +43,7 @@ extern const struct http_route http_node_routes[], http_access_routes[], http_to
     http_login_routes[];
 extern const struct http_route http_event_routes[];
 extern const struct http_route http_sign_in_routes[];
-extern const struct http_route http_federation_routes[], http_shovel_routes[];
+extern const struct http_route http_federation_routes[], http_shovel_routes[], http_standby_routes[];
 // The tables of the client protocols, up to a NULL. They are searched after those above.
 extern const struct http_route *const http_protocol_routes[];
 const struct http_route *route_table_at(size_t number);  // All of these tables; NULL after the last.

@@ -103,6 +103,9 @@ struct link_end_config {
     const char *vhost;  // The link's, which may allow larger messages. Read only while opening; may be NULL.
     bool confirms;      // Report the outcome of every publish.
     bool trusts_user_id;  // A local end does not compare the user-id property with an administrator's name.
+    // A remote AMQP 0-9-1 end opens no channel, and carries a stream of bytes (node/session/standby_port.h).
+    // Its pieces are the bodies of what is published and delivered. Nothing is confirmed or settled.
+    bool is_standby;
     const struct link_end_callbacks *callbacks;
     void *ctx;
 };

@@ -2,11 +2,13 @@
 // The tables of the kinds of links, and of the parameters that define them (link.h).
 #include "node/link/federation/federation.h"
 #include "node/link/shovel/shovel.h"
+#include "node/link/standby/kind.h"
 
 static const struct link_kind *const kinds[] = {
     &federated_exchange_kind,
     &federated_queue_kind,
     &shovel_kind,
+    &standby_kind,
 };
 
 static const struct link_component *const components[] = {

@@ -23,6 +23,8 @@ struct link_context {
     struct session_service *sessions;
     const struct clock *clock;
     struct link_ends *ends;
+    const struct standby_runner *standby;             // standby/kind.h
+    struct mgmt *mgmt;                                // Only for that runner.
     bool (*has_plugin)(void *ctx, const char *name);  // Whether it is enabled on this node.
     void *ctx;
 };
@@ -77,6 +79,9 @@ struct link_kind {
     void (*each_configured)(const struct link_context *c, link_name_fn *each, void *ctx);
     void (*each_of_exchange)(struct broker_vhost *v, struct span name, link_name_fn *each, void *ctx);
     void (*each_of_queue)(struct broker_vhost *v, struct span name, link_name_fn *each, void *ctx);
+    // Such a link manages its vhost as a whole. It runs on worker 0, also while the vhost is closed. It has
+    // no plugin, and is not listed with the others.
+    void (*each_of_vhost)(struct broker_vhost *v, link_name_fn *each, void *ctx);
     // Returns false if the link should not exist. It reads only the projection and the configuration.
     bool (*plan)(const struct link_context *c, const struct link_name *id, struct link_plan *out);
     // Whether a changed definition continues the same work. If not, the old link is retired and its saved

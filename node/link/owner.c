@@ -203,7 +203,7 @@ static bool may_create_record(const struct review *r)
     if (!feature_is_enabled(FEATURE_LINKS, metastore_level(s->config.metastore, s->config.worker))) {
         snprintf(why, sizeof(why), "%s until every node runs this version of Warren",
                  feature_refusal(FEATURE_LINKS));
-    } else if (broker_link_count(s->broker) >= LINKS_MAX) {
+    } else if (broker_link_count(s->broker) >= LINKS_MAX && !r->entry->kind->each_of_vhost) {
         snprintf(why, sizeof(why), "the cluster already has its limit of %d links", LINKS_MAX);
     } else {
         return true;
@@ -377,16 +377,24 @@ static void review_owned(const struct review *r)
     }
 }
 
+static bool is_enabled(const struct link_entry *e)
+{
+    if (e->kind->each_of_vhost) {
+        return true;
+    }
+    const struct link_context *c = e->pub.context;
+    const struct broker_vhost *v = broker_vhost_find(c->broker, span_str(e->pub.id.vhost));
+    return broker_vhost_status(v).state == VHOST_OPEN && c->has_plugin(c->ctx, e->kind->plugin);
+}
+
 void link_entry_review(struct link_entry *e)
 {
     struct links *s = e->links;
-    const bool is_closed = broker_vhost_why_closed(broker_vhost_find(s->broker, span_str(e->pub.id.vhost)));
     struct review r = {.entry = e,
                        .links = s,
                        .record = broker_link_find(s->broker, span_str(e->key)),
                        .now = links_now(s),
-                       .may_run = s->is_serving && !s->is_leaving && !is_closed &&
-                                  s->config.context.has_plugin(s->config.context.ctx, e->kind->plugin)};
+                       .may_run = s->is_serving && !s->is_leaving && is_enabled(e)};
     make_plan(&r);
     if (e->phase != ATTEMPT_NONE && !review_attempt(&r)) {
         link_attempt_stop(e);

@@ -50,7 +50,7 @@ void links_each(struct links *s, link_status_fn *each, void *ctx)
         const struct broker_link *record = broker_link_find(s->broker, span_str(e->key));
         const bool is_ours = links_own(s, record);
         const bool has_owner = record && !record->is_released && links_node_is_up(s, record->node_id);
-        if (e->is_wanted && (is_ours || (!has_owner && !first.is_other))) {
+        if (e->is_wanted && !e->kind->each_of_vhost && (is_ours || (!has_owner && !first.is_other))) {
             each(ctx, &(struct link_status){.kind = e->kind,
                                             .id = &e->pub.id,
                                             .key = e->key,

@@ -163,7 +163,8 @@ static void note_link(void *ctx, const struct link_name *id)
     struct links *s = search->links;
     char key[LINK_KEY_BYTES + 1];
     link_key(search->kind, id, key);
-    if (hash_bytes(span_str(key)) % s->config.workers != s->config.worker) {
+    const uint64_t worker = search->kind->each_of_vhost ? 0 : hash_bytes(span_str(key)) % s->config.workers;
+    if (worker != s->config.worker) {
         return;
     }
     struct link_entry *e = map_get_bytes(&s->entries, span_str(key));
@@ -203,6 +204,16 @@ static void note_object(struct links *s, struct broker_vhost *v, struct span nam
     }
 }
 
+static void note_vhost(struct links *s, struct broker_vhost *v)
+{
+    struct search search = {.links = s, .is_bounded = true};
+    for (uint32_t i = 0; v && (search.kind = link_kind_at(i)); i++) {
+        if (search.kind->each_of_vhost) {
+            search.kind->each_of_vhost(v, note_link, &search);
+        }
+    }
+}
+
 static bool scan_vhost(void *ctx, struct broker_vhost *v, struct span name)
 {
     (void)name;
@@ -214,6 +225,7 @@ static bool scan_vhost(void *ctx, struct broker_vhost *v, struct span name)
             others -= broker_vhost_parameter_count(v, search.kind->component);
         }
     }
+    note_vhost(ctx, v);
     search.links->scanned = v;
     return others > 0;  // Without an upstream, no exchange or queue has a link.
 }
@@ -332,6 +344,7 @@ static void on_change(void *ctx, const struct broker_change *c)
         break;
     case BROKER_VHOST:
         s->wants_scan |= (!v || has_parameters) && map_count(&s->entries) > 0;
+        note_vhost(s, v);
         break;
     case BROKER_POLICIES:
         s->wants_scan |= has_parameters;

@@ -51,7 +51,8 @@ bool request_require(struct mgmt_request *r, enum broker_access access, const ch
 // An HTTP route can name a vhost for any operation.
 bool access_is_in_one_vhost(struct mgmt_request *r)
 {
-    const bool names_vhost = request_is_http(r) && request_option(r, "vhost", NULL);
+    const bool creates_vhost = strcmp(r->op->name, "start_standby") == 0;
+    const bool names_vhost = request_is_http(r) && request_option(r, "vhost", NULL) && !creates_vhost;
     return ((r->op->flags & MGMT_IN_VHOST) || names_vhost) && !(r->op->listing && request_flag(r, "global"));
 }
 
@@ -120,7 +121,7 @@ static bool describe_request(struct mgmt_request *r, struct buf *line)
         if (item.is_option && value) {
             buf_printf(line, " --%.*s", (int)item.name.len, (const char *)item.name.ptr);
             if (item.value.len > 0 && !span_equal(item.value, span_str("PASSWORD")) &&
-                !span_equal(item.value, span_str("VALUE"))) {
+                !span_equal(item.value, span_str("VALUE")) && !span_starts_with(item.value, "URI")) {
                 add_value(line, value);
             }
         }

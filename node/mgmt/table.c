@@ -43,6 +43,9 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_link_ops) \
     X(mgmt_shovel_ops) \
     X(mgmt_federation_ops) \
+    X(mgmt_standby_start_ops) \
+    X(mgmt_standby_status_ops) \
+    X(mgmt_standby_promote_ops) \
     X(mgmt_definitions_ops) \
     X(mgmt_cli_migrate_ops) \
     X(mgmt_put_ops) \
@@ -89,6 +92,13 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_cli_own_ops) \
     X(mgmt_member_change_ops) \
     X(mgmt_leaders_ops) \
+    X(mgmt_standby_greeting_ops) \
+    X(mgmt_standby_round_ops) \
+    X(mgmt_standby_handover_ops) \
+    X(mgmt_standby_cut_ops) \
+    X(mgmt_standby_census_ops) \
+    X(mgmt_standby_queue_ops) \
+    X(mgmt_standby_local_queue_ops) \
     X(mgmt_import_plan_ops) \
     X(mgmt_unload_ops) \
     X(mgmt_unload_stream_ops) \
@@ -169,6 +179,7 @@ bool mgmt_usage_next(const char **usage, struct mgmt_usage_item *out)
         p++;
         out->value = span_of(p, strcspn(p, " ]"));
         p += out->value.len;
+        out->is_repeated = p[-1] == '.';
     }
     if (out->name.len > 3 && memcmp(out->name.ptr + out->name.len - 3, "...", 3) == 0) {
         out->is_repeated = true;

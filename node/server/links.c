@@ -2,12 +2,21 @@
 #include "node/server/links.h"
 #include "node/link/end.h"
 #include "node/link/supervisor.h"
+#include "node/mgmt/standby/service.h"
 #include "node/server/node.h"
 
 static bool has_plugin(void *node, const char *name)
 {
     return (node_switches.plugins(node) & plugin_named(span_str(name))) != 0;
 }
+
+static struct standby_caller *open_standby(struct session *session, standby_send_fn *send)
+{
+    const struct node_worker *w = session_service_config(session->service)->ctx;
+    return standby_caller_open(w->node->mgmt, w->number, session, send);
+}
+
+const struct standby_port worker_standby_port = {open_standby, standby_caller_input, standby_caller_close};
 
 void worker_links_attach(struct node_worker *w)
 {
@@ -25,6 +34,8 @@ void worker_links_attach(struct node_worker *w)
                                          .sessions = w->sessions,
                                          .clock = env_system_clock(),
                                          .ends = w->link_ends,
+                                         .standby = &standby_duties,
+                                         .mgmt = n->mgmt,
                                          .has_plugin = has_plugin,
                                          .ctx = n};
     w->links = links_create(&(struct links_config){.context = context,

@@ -209,6 +209,7 @@ static void make_sessions(struct node_worker *w)
                               config->overwrites_timestamp),
         .routing_node = stamp_of(config, "message_interceptors.incoming.set_header_routing_node.overwrite",
                                  config->overwrites_routing_node),
+        .standby = &worker_standby_port,
         .level = level_of_cluster,
         .ctx = w,
     };

@@ -150,8 +150,12 @@ bool session_open(struct session *session, struct span vhost, struct session_err
     if (!v) {
         return session_refuse(error, REPLY_NOT_ALLOWED, "vhost %.*s not found", SPAN_TEXT(vhost));
     }
+    if (session->is_standby && !(session->user.roles & USER_ADMINISTRATOR)) {
+        return session_refuse(error, REPLY_ACCESS_REFUSED,
+                              "user '%s' needs the tag administrator for a standby", session->user.name);
+    }
     // Client libraries try their next address after this code, and many give up after NOT_ALLOWED.
-    if (broker_vhost_why_closed(v)) {
+    if (broker_vhost_why_closed(v) && !session->is_standby) {
         return session_refuse(error, REPLY_CONNECTION_FORCED, "vhost '%.*s' %s", SPAN_TEXT(vhost),
                               broker_vhost_why_closed(v));
     }
@@ -211,7 +215,7 @@ void session_recheck(struct session *session)
     } else if (session->is_open && !session_vhost(session)) {
         snprintf(reason, sizeof(reason), "vhost '%.*s' is deleted", SPAN_TEXT(session->vhost_name));
         session_close(session, reason);
-    } else if (session->is_open && broker_vhost_why_closed(session_vhost(session))) {
+    } else if (session->is_open && !session->is_standby && broker_vhost_why_closed(session_vhost(session))) {
         snprintf(reason, sizeof(reason), "vhost '%.*s' %s", SPAN_TEXT(session->vhost_name),
                  broker_vhost_why_closed(session_vhost(session)));
         session_close(session, reason);

@@ -123,6 +123,7 @@ void broker_queue_recover(struct broker *b, const struct broker_queue *q, const 
     const bool has_raft_members = queue_has_raft_members(q->target);
     struct draft d;
     draft_init(&d, queue);
+    d.loses_data = true;
     for (Warren__QueueMember *m = d.members; m < d.members + d.count; m++) {
         const bool is_survivor = m->node_id == how->survivor;
         m->is_non_voter = m->is_non_voter && !is_survivor;

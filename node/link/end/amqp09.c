@@ -3,6 +3,7 @@
 #include "node/link/end/amqp09.h"
 #include "node/base/reply_code.h"
 #include "node/base/version.h"
+#include "node/session/standby_port.h"
 #include "proto/amqp09/frame.h"
 #include "proto/amqp09/table.h"
 #include <stdlib.h>
@@ -67,6 +68,9 @@ static void put_client_properties(const struct link_end *end, struct buf *to)
     table_put_bool(to, "consumer_cancel_notify", true);
     table_put_bool(to, "exchange_exchange_bindings", true);
     table_put_bool(to, "publisher_confirms", true);
+    if (end->config.is_standby) {
+        table_put_bool(to, STANDBY_CAPABILITY, true);
+    }
     table_end(to, at);
     table_put_string(to, "connection_name", end->config.name);
     table_put_text(to, "product", "Warren");
@@ -148,6 +152,9 @@ static void on_handshake_method(struct amqp09_end *a, const struct amqp_method *
         on_start(a, &m->connection_start);
     } else if (m->id == AMQP_CONNECTION_TUNE_ID) {
         on_tune(a, &m->connection_tune);
+    } else if (m->id == AMQP_CONNECTION_OPEN_OK_ID && a->end->config.is_standby) {
+        a->stage = IS_OPEN;
+        end_opened(a->end);
     } else if (m->id == AMQP_CONNECTION_OPEN_OK_ID) {
         open_data_channel(a);
     } else {
@@ -348,6 +355,10 @@ static bool on_frame(struct amqp09_end *a, const struct amqp_frame *f)
 {
     struct amqp_method m;
     const bool is_data = f->channel == DATA_CHANNEL;
+    if (f->type == AMQP_FRAME_BODY && f->channel == 0 && a->end->config.is_standby && a->stage == IS_OPEN) {
+        end_deliver(a->end, &(struct link_message){.body = f->payload}, false);
+        return true;
+    }
     if (f->type == AMQP_FRAME_BODY && is_data && a->step >= CONTENT_BODY) {
         return amqp09_on_content_body(a, f->payload);
     }

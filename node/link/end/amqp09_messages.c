@@ -31,6 +31,19 @@ static uint64_t fingerprint_of(const struct link_message *m)
 
 // ---- publishing ----
 
+static void put_body(struct amqp09_end *a, uint16_t channel, struct block *block, struct span body)
+{
+    struct connection *c = &a->socket.conn;
+    for (struct reader r = reader_of(body); reader_left(&r) > 0;) {
+        const size_t bytes = min_size(reader_left(&r), content_body_max(a->frame_max));
+        buf_u8(&c->out, AMQP_FRAME_BODY);
+        buf_u16be(&c->out, channel);
+        buf_u32be(&c->out, (uint32_t)bytes);
+        connection_put_part(c, block, reader_span(&r, bytes));
+        buf_u8(&c->out, AMQP_FRAME_END);
+    }
+}
+
 // A large body is sent from where it lies.
 static void put_content(struct amqp09_end *a, struct span properties, struct span body)
 {
@@ -41,19 +54,17 @@ static void put_content(struct amqp09_end *a, struct span properties, struct spa
         return;
     }
     content_header_put(&c->out, DATA_CHANNEL, properties, body.len);
-    for (struct reader r = reader_of(body); reader_left(&r) > 0;) {
-        const size_t bytes = min_size(reader_left(&r), content_body_max(a->frame_max));
-        buf_u8(&c->out, AMQP_FRAME_BODY);
-        buf_u16be(&c->out, DATA_CHANNEL);
-        buf_u32be(&c->out, (uint32_t)bytes);
-        connection_put_part(c, block, reader_span(&r, bytes));
-        buf_u8(&c->out, AMQP_FRAME_END);
-    }
+    put_body(a, DATA_CHANNEL, block, body);
 }
 
 void amqp09_publish(void *driver, const struct link_message *m, uint64_t number, bool is_mandatory)
 {
     struct amqp09_end *a = driver;
+    if (a->end->config.is_standby) {
+        put_body(a, 0, NULL, m->body);
+        connection_send_delivery(&a->socket.conn);
+        return;
+    }
     struct convert_message parts = {m->exchange, m->routing_key, m->header, .body = m->body};
     message_convert(&parts, &a->end->ends->sent);
     if (!content_header_fits(parts.header.len, a->frame_max)) {

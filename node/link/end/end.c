@@ -357,6 +357,7 @@ struct link_end *link_end_open(struct link_ends *ends, const struct link_end_con
     end->ends = ends;
     end->config = *config;
     end->config.vhost = NULL;
+    end->is_no_ack = config->is_standby;
     end->config.name = copy_of(config->name);
     end->config.definer = (struct broker_caller){.name = copy_of(config->definer.name),
                                                  .grants = grants_hold(config->definer.grants)};

@@ -7,6 +7,7 @@
 #include "node/broker/vhost_state.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/operation.h"
+#include "node/mgmt/standby/reopen.h"
 #include <stdlib.h>
 
 enum { NODE_ANSWER_MS = 5000 };
@@ -46,7 +47,11 @@ static void set_vhost_state(struct mgmt_request *r)
     struct vhost_status next = {.epoch = strtoull(request_arg(r, 2), NULL, 10),
                                 .peer = request_arg(r, 3),
                                 .notes = notes ? notes : ""};
-    if (vhost_state_parse(request_arg(r, 1), &next.state)) {
+    const struct vhost_status now = broker_vhost_status(named_vhost(r));
+    next.standby = now.standby;
+    if (now.state >= VHOST_STANDBY) {
+        mgmt_fail(r, RC_CONFLICT, EXIT_DATAERR, "the vhost is a standby, or hands over to one");
+    } else if (vhost_state_parse(request_arg(r, 1), &next.state) && next.state < VHOST_STANDBY) {
         broker_vhost_set_status(r->mgmt->broker, request_arg(r, 0), &next, on_state_set, r);
     } else {
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "there is no such state");
@@ -60,6 +65,8 @@ static void reopen_vhost(struct mgmt_request *r)
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "Virtual host '%s' does not exist", request_arg(r, 0));
     } else if (next.state == VHOST_OPEN) {
         mgmt_ok(r, NULL);
+    } else if (next.state >= VHOST_STANDBY) {
+        standby_reopen(r, request_arg(r, 0));
     } else if (!request_flag(r, "force")) {
         mgmt_fail(r, RC_CONFLICT, EXIT_DATAERR,
                   "%s may serve this vhost or hold its messages. Use migrate --cutover, or give --force if "
@@ -117,9 +124,9 @@ static const struct mgmt_op ops[] = {
     {.name = "reopen_vhost",
      .run = reopen_vhost,
      .usage = "VHOST [--force]",
-     .help =
-         "Opens a vhost that migrate has closed, when the other broker is lost. It needs --force, because "
-         "both brokers may then serve the vhost, and no message is brought back.",
+     .help = "Opens a vhost that migrate or a standby has closed, when the other broker is lost. It needs "
+             "--force, because "
+             "both brokers may then serve the vhost, and no message is brought back.",
      .banner = "Opening vhost \"{0}\" ...",
      .flags = MGMT_WRITES_METADATA},
     {.name = "get_vhost_state",

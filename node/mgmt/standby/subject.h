@@ -35,9 +35,10 @@ enum standby_cut_step {
 };
 
 struct standby_cut {
-    const char *vhost;   // Its name on the primary.
-    uint64_t token;      // It is positive as an int64_t, and rises from round to round.
-    uint64_t completed;  // The token of the last round that the standby has completed on this connection, or 0.
+    const char *vhost;  // Its name on the primary.
+    uint64_t token;     // It is positive as an int64_t, and rises from round to round on one connection.
+    uint64_t
+        completed;  // The token of the last round that the standby has completed on this connection, or 0.
 };
 
 // What the leaders on one worker report about the role that they should have.
@@ -46,7 +47,7 @@ struct standby_census {
     enum queue_role role;
     uint64_t epoch;               // broker_vhost_role_epoch
     struct buf groups;            // Append each queue that has reached the role, as its group in a uint64_t.
-    uint64_t transient_messages;  // Add the messages of durable queues that are not copied, in any role.
+    uint64_t transient_messages;  // Add the messages that are not copied, in any role.
 };
 
 // Any function may be NULL.
@@ -71,18 +72,20 @@ struct standby_subject {
     void (*cut)(struct mgmt *m, uint32_t worker, enum standby_cut_step step, const struct standby_cut *cut);
 
     // ---- on both ----
-    // On every worker, for each durable queue of the vhost whose group it owns. The subject ignores other
+    // On every worker, for each queue of the vhost whose group it owns. The subject ignores other
     // types, and queues that are not led here. A queue has reached a role when no later leader can have the
     // former one. For QUEUE_SETTLING on a primary, its dead letters under way have also arrived.
     void (*census)(struct mgmt *m, uint32_t worker, const struct broker_queue *q, struct standby_census *out);
 };
 // The table is in subjects.c. NULL behind the last row.
 const struct standby_subject *standby_subject_at(uint32_t number);
+enum { STANDBY_SUBJECTS_MAX = 8 };
 
 // ---- on the standby ----
 
 struct mgmt *standby_mgmt(const struct standby_copy *c);
-const char *standby_vhost(const struct standby_copy *c);  // Its name here, which may differ from the primary's.
+const char *
+standby_vhost(const struct standby_copy *c);  // Its name here, which may differ from the primary's.
 void standby_step_done(struct standby_copy *c);
 
 // An answer's attachment ends with the item that takes it beyond STANDBY_BATCH_BYTES. Apart from that, a
@@ -147,5 +150,6 @@ bool standby_source_excludes(struct standby_source *s, struct span queue);
 // NULL: it did not come over the link (answered). The source is valid until the request is answered.
 struct standby_source *request_standby_source(struct mgmt_request *r);
 void *standby_source_state(const struct standby_source *s);  // From source_create.
-const struct standby_cut *standby_source_cut(const struct standby_source *s);  // The latest. Its token may be 0.
+const struct standby_cut *
+standby_source_cut(const struct standby_source *s);      // The latest. Its token may be 0.
 json_t *request_standby_fields(struct mgmt_request *r);  // Borrowed. It is an object.

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // The table of what a standby copies (subject.h).
-#include "node/mgmt/standby/subject.h"
+#include "node/mgmt/standby/queues.h"
 
 static const struct standby_subject *const subjects[] = {
+    &standby_queues_subject,
     NULL,
 };
 

@@ -250,7 +250,11 @@ static void frame_on_zero(struct amqp09_client *c, const struct amqp_frame *f)
         }
         break;
     default:
-        fail_odd_frame(c, REPLY_UNEXPECTED_FRAME, f->type, f->payload, "");
+        if (f->type == AMQP_FRAME_BODY && c->session.is_standby && c->state == AMQP09_RUNNING) {
+            amqp09_standby_input(c, f->payload);
+        } else {
+            fail_odd_frame(c, REPLY_UNEXPECTED_FRAME, f->type, f->payload, "");
+        }
         break;
     }
 }
@@ -270,6 +274,10 @@ static void open_channel(struct amqp09_client *c, const struct amqp_frame *f)
     }
     if (m.id != AMQP_CHANNEL_OPEN_ID) {
         amqp09_fail(c, REPLY_CHANNEL_ERROR, m.id, "expected 'channel.open'");
+        return;
+    }
+    if (c->session.is_standby) {
+        amqp09_fail(c, REPLY_NOT_ALLOWED, m.id, "the link of a standby has no channels");
         return;
     }
     if (c->channel_max > 0 && map_count(&c->channels) >= c->channel_max) {
@@ -457,6 +465,7 @@ static void destroy(struct connection *conn)
 {
     struct amqp09_client *c = amqp09_client_of(conn);
     amqp09_close_socket(c, true);
+    amqp09_standby_close(c);
     session_end(&c->session);
     connection_deinit(conn);
     list_remove(&c->link);

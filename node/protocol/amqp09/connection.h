@@ -70,6 +70,7 @@ struct amqp09_client {
     struct topology_call call;
     struct buf awaited_vhost;  // While connection.open waits for a back end.
     bool has_released_queues;  // The broker has been told that the connection has ended.
+    struct standby_caller *standby;  // NULL until a standby's link has sent something.
 
     // Channels
     struct map channels;           // number -> struct channel
@@ -112,6 +113,8 @@ static inline uint64_t amqp09_unsent_bytes(const struct amqp09_client *c)
 // connection_output.c
 // Appends the frames of a content; shares a large body that lies in a block.
 void amqp09_content(struct amqp09_client *c, uint16_t channel, struct span properties, struct span body);
+// The body frames alone. `b` is block_of the body.
+void amqp09_body(struct amqp09_client *c, uint16_t channel, struct block *b, struct span body);
 // Records that the output appended last carries `bytes` of a consumer's message.
 void amqp09_mark_delivery(struct amqp09_client *c, const struct channel *ch, uint32_t consumer, uint64_t bytes);
 // These are for struct connection_ops.
@@ -163,6 +166,10 @@ uint32_t amqp09_hangup_wait_ms(const struct connection *conn);
 bool amqp09_holds_messages(const struct connection *conn);
 void amqp09_release_early(struct connection *conn);
 void amqp09_retry_throttled(struct connection *conn);  // In channel_rate.c.
+
+// connection_standby.c
+void amqp09_standby_input(struct amqp09_client *c, struct span bytes);
+void amqp09_standby_close(struct amqp09_client *c);
 
 // connection_handshake.c: methods on channel 0 before the connection runs.
 void handshake_begin(struct amqp09_client *c);  // The header was ours: sends start.

@@ -20,6 +20,12 @@ void amqp09_content(struct amqp09_client *c, uint16_t channel, struct span prope
     }
     assert(content_header_fits(properties.len, c->frame_max));
     content_header_put(out, channel, properties, body.len);
+    amqp09_body(c, channel, b, body);
+}
+
+void amqp09_body(struct amqp09_client *c, uint16_t channel, struct block *b, struct span body)
+{
+    struct buf *out = amqp09_out(c);
     struct reader r = reader_of(body);
     const size_t body_max = content_body_max(c->frame_max);
     while (reader_left(&r) > 0) {

@@ -248,7 +248,10 @@ static bool take_option(struct command *c, int argc, char *const *argv, int *i, 
         buf_printf(error, "the value of --%s is not UTF-8", name);
         return false;
     }
-    if (is_own) {
+    if (is_own && item.is_repeated && command_option(c, name)) {
+        json_object_set_new(member_of(c->request, "options"), name,
+                            json_sprintf("%s %s", command_option(c, name), value));
+    } else if (is_own) {
         json_object_set_new(member_of(c->request, "options"), name, json_string(value));
     } else if (!is_common && c->op) {
         buf_printf(&c->warnings, "Warning: %s does not use the option --%s\n", c->op->name, name);

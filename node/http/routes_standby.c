@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+// Routes for standby vhosts.
+#include "node/http/route.h"
+#include "node/mgmt/json.h"
+#include "node/mgmt/parse.h"
+#include <stdio.h>
+
+// Appends a field as the command line would give it. Returns false if it has the wrong type.
+static bool put_as_text(struct buf *to, const char *key, json_t *value)
+{
+    const bool is_flag = mgmt_has_word("replace overwrite force dry_run accept_incomplete", key);
+    if (is_flag || mgmt_has_word("interval skip_offsets", key)) {
+        json_append(to, value);
+        return is_flag ? json_is_boolean(value) : json_is_number(value);
+    }
+    if (strcmp(key, "uri") != 0 || !json_is_array(value)) {
+        buf_span_bytes(to, json_bytes(value));
+        return json_is_string(value);
+    }
+    for (size_t i = 0; i < json_array_size(value); i++) {
+        if (!json_is_string(json_array_get(value, i))) {
+            return false;
+        }
+        buf_span_bytes(to, json_bytes(json_array_get(value, i)));
+        buf_u8(to, ' ');
+    }
+    return true;
+}
+
+// A field that is misspelt or misplaced must not turn a dry run into a promotion. False: answered.
+static bool read_body(struct http_request *r)
+{
+    if (json_object_size(r->query) > 0) {
+        http_fail(r, 400, "this route takes its options in the body");
+        return false;
+    }
+    bool is_valid = true;
+    for (void *at = json_object_iter(r->json); at && is_valid;) {
+        const char *key = json_object_iter_key(at);
+        char option[64];
+        snprintf(option, sizeof(option), "--%s", key);
+        struct buf text = {0};
+        is_valid =
+            mgmt_has_word(r->route->inputs, option) && put_as_text(&text, key, json_object_iter_value(at));
+        if (is_valid) {
+            json_object_iter_set_new(r->json, at, json_span(buf_span(&text)));
+            at = json_object_iter_next(r->json, at);
+        } else {
+            http_fail(r, 400, "the field '%s' is unknown or has the wrong type", key);
+        }
+        buf_deinit(&text);
+    }
+    return is_valid;
+}
+
+static void start(struct http_request *r)
+{
+    if (read_body(r)) {
+        route_change(r);
+    }
+}
+
+static void promote(struct http_request *r)
+{
+    if (read_body(r)) {
+        route_object(r);
+    }
+}
+
+static void recopy(struct http_request *r)
+{
+    json_t *operation = read_body(r) ? route_operation(r) : NULL;
+    if (!operation) {
+        return;
+    }
+    json_t *options = json_object_get(operation, "options");
+    if (json_object_get(options, "queue")) {
+        json_array_append(json_object_get(operation, "args"), json_object_get(options, "queue"));
+        json_object_del(options, "queue");
+    }
+    http_ask(r, operation, route_changed);
+}
+
+// clang-format off
+const struct http_route http_standby_routes[] = {
+    {"GET", "standby", route_list, .verb = "standby_status"},
+    {"GET", "standby/:vhost", route_one, "standby_status", .where = "vhost"},
+    {"PUT", "standby/:vhost", start, "start_standby", .inputs = "--uri --exclude --interval --replace --overwrite"},
+    {"DELETE", "standby/:vhost", route_change, .verb = "stop_standby"},
+    {"POST", "standby/:vhost/promote", promote, "promote_standby",
+     .inputs = "--force --dry_run --accept_incomplete --skip_offsets"},
+    {"POST", "standby/:vhost/recopy", recopy, "recopy_standby", .inputs = "--queue"},
+    {0},
+};
+// clang-format on

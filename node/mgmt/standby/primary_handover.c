@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: Apache-2.0
+// The requests with which a standby leads its primary through a planned promotion. transition.c takes the
+// steps in between.
+#include "node/base/escape.h"
+#include "node/base/log.h"
+#include "node/mgmt/standby/census.h"
+#include "node/mgmt/standby/primary.h"
+#include <stdlib.h>
+
+// ---- standby_left_out ----
+
+struct left_out {
+    struct primary *primary;
+    struct mgmt_request *request;
+    struct buf excluded;  // Their names.
+    struct reader rest;
+    uint32_t asking;
+    uint64_t transient_messages, excluded_messages, uncounted_queues;
+};
+
+static void count_excluded(struct left_out *l);
+
+static void on_info(void *ctx, enum rc rc, const struct queue_info *info)
+{
+    struct left_out *l = ctx;
+    if (rc == RC_OK && info->leader_node != 0) {
+        l->excluded_messages += info->ready + info->unacked + info->delayed + info->dead_letters;
+    } else {
+        l->uncounted_queues++;
+    }
+    l->asking--;
+    count_excluded(l);
+}
+
+static void count_excluded(struct left_out *l)
+{
+    enum { AT_ONCE = 256 };
+    struct mgmt *m = l->primary->mgmt;
+    struct broker_vhost *v = broker_vhost_find(m->broker, span_str(l->primary->vhost));
+    while (v && l->asking < AT_ONCE && reader_left(&l->rest) > 0) {
+        const struct broker_queue *q = broker_queue_find(v, reader_str8(&l->rest));
+        if (q) {
+            l->asking++;
+            queue_info_get(m->queues, q->target, STANDBY_NODE_ANSWER_MS, on_info, l);
+        }
+    }
+    if (l->asking == 0) {
+        mgmt_answer(l->request, json_pack("{s:i, s:I, s:I, s:I}", "exit", EXIT_OK, "transient_messages",
+                                          (json_int_t)l->transient_messages, "excluded_messages",
+                                          (json_int_t)l->excluded_messages, "uncounted_queues",
+                                          (json_int_t)l->uncounted_queues));
+        buf_deinit(&l->excluded);
+        free(l);
+    }
+}
+
+static void note_if_excluded(void *ctx, uint32_t worker, const struct broker_queue *q)
+{
+    (void)worker;
+    struct left_out *l = ctx;
+    if (q->is_durable && exclusion_matches(&l->primary->exclusion, q->name)) {
+        buf_str8(&l->excluded, q->name);
+    }
+}
+
+static void on_listed(void *ctx)
+{
+    struct left_out *l = ctx;
+    l->rest = reader_of(buf_span(&l->excluded));
+    count_excluded(l);
+}
+
+static void on_census(void *ctx, const struct census_result *result)
+{
+    struct left_out *l = ctx;
+    l->transient_messages = result->transient_messages;
+    standby_walk_queues(l->primary->mgmt, l->primary->vhost, note_if_excluded, on_listed, l);
+}
+
+static void standby_left_out(struct mgmt_request *r)
+{
+    struct primary *p = request_primary(r);
+    if (p) {
+        struct left_out *l = mem_alloc(sizeof(*l));
+        *l = (struct left_out){.primary = p, .request = r};
+        standby_census_take(p->mgmt, p->vhost, "", on_census, l);
+    }
+}
+
+// ---- standby_freeze and standby_hand_over ----
+
+static void refuse_handover(struct mgmt_request *r, const struct standby_record *record)
+{
+    const bool is_same = record->followed.handover == wire_number(request_standby_fields(r), "epoch");
+    json_t *why = is_same && record->followed.refusal[0] != '\0'
+                      ? json_text(record->followed.refusal)
+                      : json_sprintf("its vhost has the state '%s'", vhost_state_name(record->status.state));
+    mgmt_answer(r, json_pack("{s:i, s:o}", "exit", EXIT_OK, "refusal", why));
+}
+
+// The standby repeats it until the vhost is frozen.
+static void standby_freeze(struct mgmt_request *r)
+{
+    const struct primary *p = request_primary(r);
+    if (!p) {
+        return;
+    }
+    struct standby_record record;
+    standby_record_read(request_vhost(r), &record);
+    const uint64_t attempt = wire_number(request_standby_fields(r), "epoch");
+    const enum vhost_state state = record.status.state;
+    if (attempt > record.followed.handover && (state == VHOST_OPEN || state == VHOST_REOPENING)) {
+        log_notice("vhost '%s' begins to hand over to its standby", escape_name(span_str(p->vhost)).text);
+        record.status.state = VHOST_SETTLING;
+        record.followed.handover = attempt;
+        record.followed.deadline_ms = standby_time_ms(p->mgmt) + STANDBY_HANDOVER_MS;
+        record.followed.exclude = p->exclusion.pattern.text;
+        record.followed.refusal = standby_field("");
+        standby_record_write(p->mgmt->broker, p->vhost, &record, mgmt_broker_done, r);
+    } else if (attempt == record.followed.handover && state >= VHOST_SETTLING && state <= VHOST_HANDED_OVER) {
+        mgmt_answer(r, json_pack("{s:i, s:b}", "exit", EXIT_OK, "is_frozen", state >= VHOST_FROZEN));
+    } else {
+        refuse_handover(r, &record);
+    }
+    standby_record_deinit(&record);
+}
+
+// This write competes with the one that reopens the vhost, and only one of them succeeds.
+static void standby_hand_over(struct mgmt_request *r)
+{
+    const struct primary *p = request_primary(r);
+    if (!p) {
+        return;
+    }
+    struct standby_record record;
+    standby_record_read(request_vhost(r), &record);
+    const bool is_same = record.followed.handover == wire_number(request_standby_fields(r), "epoch");
+    if (record.status.state == VHOST_HANDED_OVER) {
+        mgmt_ok(r, NULL);
+    } else if (is_same && record.status.state == VHOST_FROZEN) {
+        log_notice("vhost '%s' hands over to its standby", escape_name(span_str(p->vhost)).text);
+        record.status.state = VHOST_HANDED_OVER;
+        standby_record_write(p->mgmt->broker, p->vhost, &record, mgmt_broker_done, r);
+    } else {
+        refuse_handover(r, &record);
+    }
+    standby_record_deinit(&record);
+}
+
+enum { FLAGS = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_NEEDS_MAJORITY };
+static const struct mgmt_op ops[] = {
+    {.name = "standby_left_out", .run = standby_left_out, .flags = FLAGS},
+    {.name = "standby_freeze", .run = standby_freeze, .flags = FLAGS},
+    {.name = "standby_hand_over", .run = standby_hand_over, .flags = FLAGS},
+};
+MGMT_SUBJECT(mgmt_standby_handover_ops, NULL, ops);

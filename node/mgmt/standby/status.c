@@ -1,0 +1,149 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/mgmt/standby/status.h"
+#include "node/mgmt/listing.h"
+#include "node/mgmt/standby/node.h"
+
+enum { SILENT_MS = 15000 };  // Beyond its interval. A primary then shows its standby as down.
+
+struct view {
+    const char *state, *error, *exclude;
+    bool is_over;  // Nothing follows any more, so there is no lag.
+    bool is_incomplete;
+    int64_t started_ms;
+    uint32_t interval_ms;
+};
+
+static const char *condition_name(const Warren__StandbyProgress *p, bool is_incomplete)
+{
+    switch (p->condition) {
+    case STANDBY_IS(COPYING):
+        return "copying";
+    case STANDBY_IS(FOLLOWING):
+        return is_incomplete ? "copying" : "following";
+    case STANDBY_IS(STALLED):
+        return "stalled";
+    case STANDBY_IS(DIVERGED):
+        return "diverged";
+    default:
+        return "down";
+    }
+}
+
+static struct view view_standby(const struct broker_vhost *v, const struct standby_record *r,
+                                const Warren__StandbyProgress *p)
+{
+    const Warren__Following *o = &r->following;
+    const bool may_exclude_less = p->exclude[0] != '\0' && strcmp(p->exclude, o->exclude) != 0;
+    struct view view = {.error = p->error,
+                        .exclude = o->exclude,
+                        .is_over = r->status.state != VHOST_STANDBY,
+                        .is_incomplete = !p->is_whole || may_exclude_less || standby_losses_count(v) > 0,
+                        .started_ms = o->started_ms,
+                        .interval_ms = o->interval_ms};
+    if (view.is_over) {
+        view.state = r->status.state == VHOST_PROMOTING ? "promoting" : "promoted";
+        view.error = o->uris[0] != '\0' ? "the former primary has not answered yet, and may still be open"
+                                        : o->refusal;
+    } else if (p->options_epoch != o->options_epoch) {
+        view.state = "copying";
+        view.error = "";
+    } else {
+        view.state = condition_name(p, view.is_incomplete);
+    }
+    return view;
+}
+
+static struct view view_primary(int64_t now_ms, const struct standby_record *r,
+                                const Warren__StandbyProgress *p)
+{
+    struct view view = {.state = condition_name(p, !p->is_whole),
+                        .error = p->error,
+                        .exclude = p->exclude,
+                        .is_over = r->status.state == VHOST_HANDED_OVER,
+                        .is_incomplete = !p->is_whole,
+                        .started_ms = r->followed.started_ms,
+                        .interval_ms = p->interval_ms};
+    const int64_t heard_ms = p->heard_ms != 0 ? p->heard_ms : view.started_ms;
+    if (view.is_over) {
+        view.state = "handed_over";
+        view.error = r->followed.is_superseded ? "the standby was promoted by force" : "";
+    } else if (r->status.state >= VHOST_SETTLING && r->status.state <= VHOST_FROZEN) {
+        view.state = "handing_over";
+    } else if (now_ms - heard_ms > (int64_t)p->interval_ms + SILENT_MS) {
+        view.state = "down";
+        view.error = "the standby does not ask for changes; its own status has the reason";
+    }
+    return view;
+}
+
+static void describe(json_t *row, int64_t now_ms, const struct view *view, const Warren__StandbyProgress *p)
+{
+    const int64_t point_ms = p->recovery_point_ms;
+    const int64_t lag_ms = now_ms - (point_ms != 0 ? point_ms : view->started_ms);
+    json_t *notices = json_array();
+    for (size_t i = 0; i < p->n_notices; i++) {
+        json_array_append_new(notices, json_text(p->notices[i]));
+    }
+    json_object_set_new(row, "state", json_string(view->state));
+    json_object_set_new(row, "recovery_point", point_ms != 0 ? json_time(point_ms) : json_string(""));
+    json_object_set_new(row, "recovery_point_ms", json_integer(point_ms));
+    json_object_set_new(row, "lag_seconds",
+                        json_real(view->is_over || lag_ms < 0 ? 0 : (double)lag_ms / MS_PER_S));
+    json_object_set_new(row, "rounds", json_unsigned(p->rounds));
+    json_object_set_new(row, "messages_copied", json_unsigned(p->messages));
+    json_object_set_new(row, "bytes_behind", json_unsigned(p->bytes_behind));
+    json_object_set_new(row, "incomplete", json_boolean(view->is_incomplete));
+    json_object_set_new(row, "queue", json_text(strcmp(view->state, "stalled") == 0 ? p->queue : ""));
+    json_object_set_new(row, "last_error", json_text(view->error));
+    json_object_set_new(row, "notices", notices);
+    json_object_set_new(row, "exclude", json_text(view->exclude));
+    json_object_set_new(row, "interval", json_real((double)view->interval_ms / MS_PER_S));
+    json_object_set_new(row, "node", json_text(p->node));
+}
+
+json_t *standby_status_row(struct mgmt *m, struct broker_vhost *v)
+{
+    if (broker_vhost_status(v).standby.len == 0) {
+        return NULL;
+    }
+    struct standby_record r;
+    standby_record_read(v, &r);
+    const bool is_primary = r.followed.id != 0;
+    struct standby_progress progress;
+    standby_progress_read(v, is_primary ? SIDE_PRIMARY : SIDE_STANDBY,
+                          is_primary ? r.followed.id : r.following.id, &progress);
+    const int64_t now_ms = standby_time_ms(m);
+    const struct view view =
+        is_primary ? view_primary(now_ms, &r, &progress.fields) : view_standby(v, &r, &progress.fields);
+    json_t *row = json_pack("{s:o, s:s, s:o}", "vhost", json_text(broker_vhost_info(v)->name), "role",
+                            is_primary ? "primary" : "standby", "peer", json_text(r.status.peer));
+    describe(row, now_ms, &view, &progress.fields);
+    standby_progress_deinit(&progress);
+    standby_record_deinit(&r);
+    return row;
+}
+
+static void add_row(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    json_t *row = standby_status_row(out->request->mgmt, v);
+    if (row) {
+        mgmt_rows_add(out, row);
+    }
+}
+
+static const struct mgmt_listing standbys = {
+    .columns = "vhost role state peer recovery_point recovery_point_ms lag_seconds rounds messages_copied "
+               "bytes_behind incomplete queue last_error notices exclude interval node",
+    .defaults = "vhost role state peer recovery_point lag_seconds bytes_behind last_error notices",
+    .vhost_rows = add_row};
+
+static const struct mgmt_op ops[] = {
+    {.name = "standby_status",
+     .listing = &standbys,
+     .usage = "[COLUMN...]",
+     .help = "Lists the vhosts that are a standby or have one, with their state and recovery point.",
+     .banner = "Listing standbys ...",
+     .access = MGMT_MONITORING},
+};
+MGMT_SUBJECT(mgmt_standby_status_ops, "Standby", ops);

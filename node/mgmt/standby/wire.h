@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+// Requests and answers of a standby's link as packets (docs/internals/management-protocol.md). Any thread.
+#pragma once
+#include "node/link/standby/packet.h"
+#include "node/mgmt/json.h"
+
+enum {
+    STANDBY_PROTOCOL_VERSION = 1,
+    // The most unanswered requests of a connection, and their bytes. The primary closes one that has more.
+    STANDBY_CALLS_MAX = 32,
+    STANDBY_CALLS_BYTES_MAX = 16 << 20,
+};
+
+void standby_wire_put(struct buf *to, uint32_t number, json_t *object);
+// Gives the object with its attachment, or NULL if the text is none or would take too much memory.
+json_t *standby_wire_parse(const struct standby_packet *p);
+
+// A field that is absent, negative or of another type gives 0, false or "".
+uint64_t wire_number(const json_t *object, const char *key);
+bool wire_flag(const json_t *object, const char *key);
+const char *wire_text(const json_t *object, const char *key);
+void wire_set_number(json_t *object, const char *key, uint64_t value);
+bool wire_is_ok(const json_t *answer);
