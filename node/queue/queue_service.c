@@ -10,6 +10,7 @@
 #include "consensus/host/host_share.h"
 #include "node/base/log.h"
 #include "node/base/minmax.h"
+#include "node/queue/leader/queue_copies.h"
 #include "node/queue/leader/queue_cuts.h"
 #include "node/queue/leader/queue_leader.h"
 #include "node/queue/queue_pair.h"
@@ -262,6 +263,7 @@ void queue_service_destroy(struct queue_service *q)
     while ((r = map_next(&q->replicas, &pos, NULL, NULL)) != NULL) {
         queue_replica_remove(q, r->group, false);
     }
+    queue_copies_destroy(q);
     pos = 0;
     struct queue_node *n;
     while ((n = map_next(&q->nodes, &pos, NULL, NULL)) != NULL) {
@@ -405,6 +407,7 @@ uint64_t queue_service_turn(struct queue_service *q)
     q->is_unfinished |= q->wants_turn;
     q->wants_turn = false;
     queue_cuts_turn(q);
+    queue_copies_turn(q, now);
     // Proposals want a host_turn, which may have been before this one.
     return q->metrics.commands_proposed != proposed || q->needs_host_turn ? 0 : queue_service_next(q);
 }
@@ -435,6 +438,7 @@ uint64_t queue_service_next(const struct queue_service *q)
     sooner(&at, timer_heap_next(&q->retries));
     sooner(&at, q->check_at);
     sooner(&at, q->retired_at);
+    sooner(&at, q->copies ? q->copies->expires_at : UINT64_MAX);
     sooner(&at, queue_spares_next(q));
     sooner(&at, timer_heap_next(&q->timers));
     sooner(&at, queue_questions_next(q));

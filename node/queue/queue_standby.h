@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// What a standby vhost needs of a quorum or classic queue: reading its changes on the primary, and writing them to
-// its passive copy. The changes travel as batches, whose encoding only the queue's type knows.
+// What a standby vhost needs of a quorum or classic queue: reading its changes on the primary, and writing
+// them to its passive copy. The changes travel as batches (wire/queue_copy_batch.h).
 //
 // A queue becomes passive, and stops being so, by the options `standby_mode` and `standby_epoch` in its
 // settings. Its leader puts them into its log, and queue_standby_status tells when that has happened.
 //
-// Thread: the worker that owns the queue's group, on the node that leads it, unless a function says otherwise.
-// Elsewhere the result is RC_NOT_LEADER. If a function with a callback returns RC_OK, the callback runs
-// exactly once, and not inside the call. It may call this interface again.
+// Thread: the worker that owns the queue's group, on the node that leads it, unless a function says
+// otherwise. Elsewhere the result is RC_NOT_LEADER. If a function with a callback returns RC_OK, the callback
+// runs exactly once, and not inside the call. It may call this interface again.
 #pragma once
 #include "node/queue/queue.h"
 #include "node/queue/queue_role.h"
@@ -20,9 +20,9 @@ struct queue_log_end {
 // How far a copy is. All of it is 0 before the first write. It has no padding, and travels as it is.
 struct queue_copy_position {
     uint64_t source;                // The group of the primary's queue.
-    uint64_t stored;                // The highest id that was stored, or a stream's next offset.
+    uint64_t stored;                // The highest id that was stored.
     struct queue_log_end complete;  // The copy has every change of the primary's log up to here.
-    uint64_t detail;                // For the queue's type.
+    uint64_t detail;                // When the newest id for deduplication was taken, as of then.
 };
 
 struct queue_standby_status {
@@ -68,8 +68,8 @@ struct queue_copy_batch {
     uint64_t messages;
     uint64_t bytes_left;  // An estimate of the additions that follow.
 };
-// RC_STALE: the queue's part of this cut is lost, and the next round may succeed. RC_CONFLICT: the position is
-// not one of this queue's past, so the primary has lost data. `batch` is NULL after an error.
+// RC_STALE: the queue's part of this cut is lost, and the next round may succeed. RC_CONFLICT: the position
+// is not one of this queue's past, so the primary has lost data. `batch` is NULL after an error.
 typedef void queue_copy_read_fn(void *ctx, enum rc rc, const struct queue_copy_batch *batch);
 MUST_USE enum rc queue_standby_read(struct queue_service *q, const struct queue_target *t,
                                     const struct queue_copy_request *request, queue_copy_read_fn *done,
@@ -82,7 +82,8 @@ MUST_USE enum rc queue_standby_read(struct queue_service *q, const struct queue_
 // is not passive.
 typedef void queue_copy_write_fn(void *ctx, enum rc rc, const struct queue_copy_position *position);
 // Checks the batch and copies it. Several writes may be under way, and are stored in the order of the calls.
-// RC_MALFORMED: it is damaged or belongs to another step, and nothing has changed.
+// RC_MALFORMED: it is damaged or belongs to another step, and nothing has changed. RC_FULL: too many
+// bytes wait on this worker.
 MUST_USE enum rc queue_standby_write(struct queue_service *q, const struct queue_target *t,
                                      enum queue_copy_step step, struct span batch, queue_copy_write_fn *done,
                                      void *ctx);

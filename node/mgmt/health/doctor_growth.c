@@ -7,11 +7,11 @@
 // lose messages.
 #include "node/base/mem.h"
 #include "node/base/minmax.h"
+#include "node/base/varint.h"
 #include "node/broker/routing/exchanges.h"
 #include "node/mgmt/health/doctor.h"
 #include "node/mgmt/health/local_clients.h"
 #include "node/mgmt/health/ranking.h"
-#include "node/mgmt/varint.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
 

@@ -8,8 +8,8 @@
 #include "node/base/mem.h"
 #include "node/base/retry.h"
 #include "node/base/units.h"
+#include "node/base/varint.h"
 #include "node/broker/queues.h"
-#include "node/mgmt/varint.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
 

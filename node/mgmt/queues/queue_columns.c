@@ -328,6 +328,7 @@ static json_t *removed(const struct queue_row *row, stat_set stats)
     json_t *reasons =
         json_pack("{s:I, s:I, s:I}", "dead_lettered", (json_int_t)values[STAT_FORWARDED], "moved",
                   (json_int_t)values[STAT_MOVED], "retention", (json_int_t)values[STAT_TRUNCATED]);
+    json_object_set_new(reasons, "left_primary", json_integer((json_int_t)values[STAT_LEFT_PRIMARY]));
     for (enum queue_drop i = 0; (int)i < QUEUE_DROPS; i++) {
         if (stats & STAT_BITS(STAT_DROPPED + i, 1)) {
             json_object_set_new(reasons, queue_drop_name(i),

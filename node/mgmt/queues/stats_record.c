@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/queues/stats_record.h"
-#include "node/mgmt/varint.h"
+#include "node/base/varint.h"
 
 enum { SET_BITS = 128 };
 

@@ -7,6 +7,7 @@
 #include "node/queue/fifo/queue_command.h"
 #include "node/base/block.h"
 #include "node/message/annotate.h"
+#include "node/queue/fifo/queue_copy_command.h"
 #include "node/queue/fifo/queue_ids.h"
 #include "proto/record.h"
 
@@ -37,7 +38,7 @@ static enum rc decode_enqueue(struct reader *r, struct queue_command *out)
     if (!(out->fixed.flags & QUEUE_FLAG_FOURTH_LEVEL)) {
         e->restored = QUEUE_NOT_RESTORED;
     }
-    return RC_OK;
+    return e->restored != QUEUE_RESTORED_COPY || queue_copy_message_is_valid(out) ? RC_OK : RC_MALFORMED;
 }
 
 static enum rc decode_checkout(struct reader *r, struct queue_command *out)
@@ -183,6 +184,10 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
         out->node_down.node = reader_u32(r);
         out->node_down.incarnation = reader_u64(r);
         return reader_end(r);
+    case QUEUE_COMMAND_COPY:
+        out->copy.op = reader_u8(r);
+        out->copy.body = reader_span(r, reader_left(r));
+        return queue_copy_op_is_valid(out->copy.op, out->copy.body) ? reader_end(r) : RC_MALFORMED;
     case QUEUE_COMMAND_END:
         out->settle.count = 0;
         return reader_left(r) > 0 ? decode_settle(r, out) : RC_OK;

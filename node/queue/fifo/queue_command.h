@@ -45,6 +45,7 @@ enum queue_command_kind {
     // (struct queue_id).
     QUEUE_COMMAND_FORGET = 60,
     QUEUE_COMMAND_PAUSE = 61,  // CLUSTER_LEVEL_FIFTH. u64: for how many ms, or one of the values in queue_pause.h.
+    QUEUE_COMMAND_COPY = 70,   // FEATURE_STANDBY. See queue_copy_command.h.
     // CLUSTER_LEVEL_SIXTH. A session's control command: u32 consumer, and deferral tokens, each with a u16 length.
     QUEUE_COMMAND_CLAIM = 62,
     // FEATURE_KEPT_MESSAGES. The oldest kept messages go, until u64 messages or u64 bytes have gone.
@@ -211,6 +212,10 @@ struct queue_command {
             uint32_t node;
             uint64_t incarnation;
         } node_down;
+        struct {
+            uint8_t op;
+            struct span body;
+        } copy;
     };
 };
 

@@ -13,6 +13,7 @@
 #include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_fsm_passive.h"
 #include <stdlib.h>
 
 void queue_effects_init(struct queue_effects *fx)
@@ -25,7 +26,7 @@ void queue_effects_reset(struct queue_effects *fx)
     fx->count = 0;
     fx->poisoned = fx->removed = 0;
     fx->arrival.ref = 0;
-    fx->has_dropped_annotations = false;
+    fx->has_dropped_annotations = fx->has_refused_copy = false;
     fx->round++;
 }
 
@@ -109,6 +110,7 @@ void queue_fsm_deinit(struct queue_fsm *f)
         queue_dead_clear_formers(f->extra);
         queue_added_clear(&f->extra->added);
         free(f->extra->pace);
+        queue_passive_free(f);
         free(f->extra->window);
         free(f->extra);
     }
@@ -126,7 +128,7 @@ void queue_fsm_deinit(struct queue_fsm *f)
 static void apply_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c,
                           struct queue_fsm_session *s, struct queue_effects *fx)
 {
-    if (!queue_fsm_enqueue(f, index, c, fx)) {
+    if (queue_fsm_is_passive(f) || !queue_fsm_enqueue(f, index, c, fx)) {
         queue_session_reject(s, c->fixed.seq);
         effect_session(fx, QUEUE_EFFECT_REJECTED, s, c->fixed.seq);
     }
@@ -241,7 +243,8 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
     case QUEUE_COMMAND_PURGE:
         s->query_kind = c->fixed.kind;
         s->query_seq = c->fixed.seq;
-        if (feature_is_enabled(FEATURE_EARLY_DELIVERIES, f->command_level) && (c->fixed.flags & QUEUE_FLAG_IS_ANSWERED)) {
+        if (queue_fsm_is_passive(f) ||
+            (feature_is_enabled(FEATURE_EARLY_DELIVERIES, f->command_level) && (c->fixed.flags & QUEUE_FLAG_IS_ANSWERED))) {
             s->query_number = s->query_ready = 0;
         } else if (c->fixed.kind == QUEUE_COMMAND_GET) {
             apply_get(f, s, fx);
@@ -378,7 +381,9 @@ static void apply_leader_command(struct queue_fsm *f, uint64_t index, const stru
 
 void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct queue_command *c, struct queue_effects *fx)
 {
-    if (c->fixed.stamp_ms > f->stamp_ms) {
+    const enum queue_role role = queue_fsm_role(f);
+    const bool was_passive = queue_fsm_is_passive(f), is_copy = queue_command_is_copy(c);
+    if (c->fixed.stamp_ms > f->stamp_ms && !is_copy && !queue_fsm_is_copy(f)) {
         f->stamp_ms = c->fixed.stamp_ms;
     }
     f->command_level = queue_command_level(&c->fixed);
@@ -391,10 +396,19 @@ void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct q
     if (queue_fsm_has_pace(f)) {
         queue_pace_begin(f);
     }
-    if (queue_command_has_session(c->fixed.kind)) {
+    if (is_copy || (was_passive && queue_passive_overrides(f, c))) {
+        queue_passive_apply(f, index, c, fx);
+    } else if (queue_command_has_session(c->fixed.kind)) {
         apply_session_command(f, index, c, fx);
     } else {
         apply_leader_command(f, index, c, fx);
+    }
+    if (was_passive && queue_fsm_role(f) != role) {
+        queue_passive_leave(f, index, c->fixed.stamp_ms);
+    }
+    if (queue_fsm_is_passive(f)) {
+        queue_passive_end_command(f);
+        return;
     }
     queue_fsm_checkout(f, index, fx);
     if (f->may_expire && !f->has_more) {

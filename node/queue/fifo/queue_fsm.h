@@ -130,7 +130,7 @@ struct queue_former {
 
 // The state behind queue-sync = interval (leader/queue_sync.c).
 struct queue_unsynced {
-    uint64_t lost_before;  // The last crash may have taken back deliveries of the messages below this index.
+    uint64_t lost_before;  // A crash or a promotion may have taken back deliveries of the messages below this index.
     bool is_on;            // Commands may be applied before they are synced.
 };
 
@@ -172,6 +172,16 @@ struct queue_extra {
     const struct queue_modification *modification;  // Not state: that of the settle which is being applied, or NULL.
     struct queue_counters counters;
     uint64_t moved, forwarded;  // Of the account: messages that an operator has moved, and dead letters that have left.
+    uint64_t left_primary;      // Likewise: copies whose originals have left.
+    struct queue_copy *copy;    // NULL unless it is a passive copy (queue_fsm_passive.h).
+    struct queue_departures *departures;  // Not state: see queue_fsm_report_departures.
+};
+
+// The messages that one command has taken out of a queue, for its standby.
+enum { QUEUE_DEPARTURES_MAX = 1 << 16 };
+struct queue_departures {
+    struct buf refs;
+    bool is_incomplete;  // There were too many.
 };
 
 struct queue_fsm {
@@ -235,6 +245,7 @@ struct queue_effects {
     uint32_t removed;   // Messages that QUEUE_COMMAND_REMOVE took out in this round.
     struct queue_arrival arrival;  // Of this round.
     bool has_dropped_annotations;  // In this round, because of QUEUE_ADDED_BYTES_MAX.
+    bool has_refused_copy;         // In this round, a write of the standby's link has changed nothing.
 };
 void queue_effects_init(struct queue_effects *fx);
 void queue_effects_reset(struct queue_effects *fx);  // Starts the next round.
@@ -252,6 +263,9 @@ void queue_fsm_prefetch(const struct queue_fsm *f, struct span payload);
 bool queue_fsm_takes_damaged(const struct queue_fsm *f, struct span payload, int64_t latest_ms);
 // The single active consumer is held back for one that has left: it wants QUEUE_COMMAND_RESUME_ACTIVE.
 bool queue_fsm_wants_resume(const struct queue_fsm *f);
+
+// Commands add what leaves the queue to `to`, until this is called with NULL.
+void queue_fsm_report_departures(struct queue_fsm *f, struct queue_departures *to);
 
 uint32_t queue_fsm_ahead_max(const struct queue_fsm *f);
 // A term begins. Whatever its predecessor may have delivered early is marked as redelivered.

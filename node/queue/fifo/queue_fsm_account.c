@@ -6,7 +6,8 @@
 static uint64_t accounted_for(const struct queue_fsm *f)
 {
     const struct queue_extra *extra = queue_fsm_extra(f);
-    uint64_t sum = queue_fsm_live_count(f) + f->acknowledged + extra->moved + extra->forwarded;
+    uint64_t sum =
+        queue_fsm_live_count(f) + f->acknowledged + extra->moved + extra->forwarded + extra->left_primary;
     for (unsigned reason = 0; reason < QUEUE_DROPS; reason++) {
         if (QUEUE_DROPS_OF_STORED & (1u << reason)) {
             sum += extra->counters.dropped[reason];

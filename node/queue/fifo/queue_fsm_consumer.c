@@ -12,6 +12,7 @@
 #include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_fsm_passive.h"
 #include <stdlib.h>
 
 static bool has_room(const struct queue_fsm_consumer *c)
@@ -463,7 +464,7 @@ bool queue_fsm_could_assign(const struct queue_fsm *f)
 
 bool queue_consumer_offer(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx)
 {
-    struct queue_fsm_consumer *c = f->busy && queue_pace_allows(f) ? first_waiting(f->busy) : NULL;
+    struct queue_fsm_consumer *c = f->busy && queue_pace_allows(f) && !queue_fsm_is_passive(f) ? first_waiting(f->busy) : NULL;
     if (c) {
         give(f, c, m, fx);
         end_turn(c);

@@ -12,6 +12,7 @@
 #include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_fsm_passive.h"
 #include "node/queue/fifo/queue_view.h"
 #include "node/queue/fifo/queue_word.h"
 #include <stdlib.h>
@@ -79,8 +80,31 @@ void queue_fsm_drop(struct queue_fsm *f, queue_ref ref)
     queue_fsm_forget(f, ref);
 }
 
+void queue_fsm_report_departures(struct queue_fsm *f, struct queue_departures *to)
+{
+    static const uint8_t unused[sizeof(struct queue_extra)];
+    queue_fsm_make_extra(f)->departures = to;
+    if (!f->busy && memcmp((const uint8_t *)f->extra, unused, sizeof(unused)) == 0) {
+        free(f->extra);  // An idle queue stays small.
+        f->extra = NULL;
+    }
+}
+
+// Returns false if nobody is told of these departures one by one.
+static bool reports_departures(struct queue_fsm *f, uint64_t count)
+{
+    struct queue_departures *d = queue_fsm_extra(f)->departures;
+    if (d && d->refs.len / sizeof(queue_ref) + count > QUEUE_DEPARTURES_MAX) {
+        d->is_incomplete = true;
+    }
+    return d && !d->is_incomplete;
+}
+
 void queue_fsm_forget(struct queue_fsm *f, queue_ref ref)
 {
+    if (reports_departures(f, 1)) {
+        buf_u64(&f->extra->departures->refs, ref);
+    }
     if (f->extra && f->extra->added.bytes > 0) {
         queue_added_forget(&f->extra->added, queue_ref_index(ref));
     }
@@ -327,6 +351,21 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
     return true;
 }
 
+queue_ref queue_fsm_admit_copy(struct queue_fsm *f, uint64_t index, const struct queue_command *c,
+                               uint32_t *priority)
+{
+    uint64_t group = 0;
+    if (!ready_form(f)->admit(f, c, &group)) {
+        return 0;
+    }
+    const queue_ref ref = admit(f, index, c, size_of(f, c));
+    *priority = priority_of(&f->settings, c);
+    if (group != 0) {
+        ready_form(f)->enter(f, group, ref, *priority);
+    }
+    return ref;
+}
+
 // ---- out ----
 
 bool queue_fsm_is_requeued_next(const struct queue_fsm *f)
@@ -455,6 +494,10 @@ void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_s
                       struct queue_effects *fx)
 {
     assert(how != QUEUE_ACK);
+    if (queue_fsm_is_passive(f) && how != QUEUE_WITHHELD) {
+        how = QUEUE_UNSEEN;  // The consumer may have failed only because its publishes are refused.
+        is_requeue = false;
+    }
     const struct queue_settings *s = &f->settings;
     const bool is_seen = how != QUEUE_UNSEEN && how != QUEUE_WITHHELD;
     const bool is_failed =
@@ -511,7 +554,7 @@ uint64_t queue_fsm_purge(struct queue_fsm *f, const struct queue_command *c)
     }
     // Without large, transient or annotated messages there is nothing to undo for each one.
     const bool forgets_each = f->big || f->transient_count > 0 || queue_fsm_extra(f)->added.bytes > 0;
-    ready_form(f)->purge(f, forgets_each);
+    ready_form(f)->purge(f, reports_departures(f, f->ready_count) || forgets_each);
     queue_fsm_count_drops(f, QUEUE_DROP_PURGED, count);
     return count;
 }

@@ -21,6 +21,8 @@ void queue_fsm_purge_lists(struct queue_fsm *f, bool forgets_each);
 struct queue_extra *queue_fsm_make_extra(struct queue_fsm *f);
 void queue_fsm_count_drops(struct queue_fsm *f, enum queue_drop reason, uint64_t count);
 bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c, struct queue_effects *fx);  // False: refused.
+// Takes a copied message whatever the limits are, and puts it nowhere yet. Returns 0 if the form has no room.
+queue_ref queue_fsm_admit_copy(struct queue_fsm *f, uint64_t index, const struct queue_command *c, uint32_t *priority);
 // Puts a message at the end of its priority and starts its TTL. `ttl_ms` is its own, or -1.
 void queue_fsm_make_ready(struct queue_fsm *f, queue_ref ref, uint32_t priority, int64_t ttl_ms, struct queue_effects *fx);
 // The same without regard to the queue's TTL. The deadline is 0 for none.
@@ -68,6 +70,7 @@ void queue_fsm_drop_damaged(struct queue_fsm *f, uint64_t index, struct queue_ef
 // queue_fsm_restored.c
 void queue_restored_place(struct queue_fsm *f, queue_ref ref, uint32_t priority, const struct queue_command *c,
                           struct queue_effects *fx);
+void queue_restored_allow(struct queue_fsm *f);  // The queue may keep what it holds now.
 struct queue_load queue_restored_load(const struct queue_fsm *f);  // What the allowance is measured against.
 void queue_restored_shrink(struct queue_fsm *f, struct queue_load before);  // After a command. `before` is the load then.
 void queue_restored_configure(struct queue_fsm *f, const struct queue_settings *next);
@@ -76,6 +79,7 @@ int64_t queue_restored_limit(int64_t limit, uint64_t allowed);  // The limit tha
 // queue_fsm_schedule.c
 void queue_fsm_schedule(struct queue_fsm *f, queue_ref ref, uint32_t priority, int64_t ttl_ms, int64_t delay_ms);
 int64_t queue_fsm_schedule_due(const struct queue_fsm *f);                  // Of the first; INT64_MAX if there is none.
+struct queue_scheduled queue_fsm_take_due(struct queue_fsm *f);             // The first. The caller makes it ready.
 void queue_fsm_release_due(struct queue_fsm *f, struct queue_effects *fx);  // f->extra must exist.
 // Drops the scheduled messages that are chosen, or all if `is_chosen` is NULL. Returns how many.
 uint64_t queue_fsm_unschedule(struct queue_fsm *f, bool (*is_chosen)(void *ctx, queue_ref ref), void *ctx);
@@ -136,8 +140,8 @@ enum { QUEUE_TAG_DOUBTFUL = 20 };
 struct queue_lists {
     struct queue_scheduled *scheduled;
     size_t scheduled_count, scheduled_at;
-    struct queue_ids ids, doubtful;
-    uint32_t ids_at, doubtful_at;
+    struct queue_ids ids, doubtful, recent;
+    uint32_t ids_at, doubtful_at, recent_at;
     uint64_t exceptions[3];  // The allowance, and the number of damaged messages.
     bool has_exceptions;     // One of them is not 0, and they are still to be written.
     struct buf formers;  // One chunk for each, as a string. Those of the added annotations follow.
@@ -149,7 +153,7 @@ uint32_t queue_lists_digest(const struct queue_lists *l, uint32_t crc);
 void queue_lists_free(struct queue_lists *l);
 MUST_USE enum rc queue_lists_restore_scheduled(struct queue_fsm *f, struct reader *in);  // Behind the tag.
 MUST_USE enum rc queue_lists_restore_exceptions(struct queue_fsm *f, struct reader *in);
-MUST_USE enum rc queue_lists_restore_ids(struct queue_fsm *f, struct reader *in);
+MUST_USE enum rc queue_lists_restore_ids(struct queue_ids *ids, struct reader *in);
 MUST_USE enum rc queue_lists_restore_doubtful(struct queue_fsm *f, struct reader *in);
 MUST_USE enum rc queue_lists_restore_former(struct queue_fsm *f, struct reader *in);
 

@@ -55,6 +55,12 @@ void queue_restored_place(struct queue_fsm *f, queue_ref ref, uint32_t priority,
     } else {
         queue_fsm_schedule(f, ref, priority, e->expiry_ms, e->delay_ms);
     }
+    queue_restored_allow(f);
+}
+
+void queue_restored_allow(struct queue_fsm *f)
+{
+    const struct queue_settings *s = &f->settings;
     if (s->overflow == QUEUE_OVERFLOW_DROP_HEAD && (s->max_length >= 0 || s->max_length_bytes >= 0)) {
         const struct queue_load load = queue_restored_load(f);
         queue_fsm_make_extra(f)->allowance = load;

@@ -29,15 +29,21 @@ int64_t queue_fsm_schedule_due(const struct queue_fsm *f)
     return s->count > 0 ? (int64_t)s->items[0].due_ms : INT64_MAX;
 }
 
+struct queue_scheduled queue_fsm_take_due(struct queue_fsm *f)
+{
+    const struct queue_scheduled m = queue_schedule_pop(&f->extra->schedule);
+    f->extra->schedule.bytes -= queue_fsm_size(f, m.ref);
+    ready_form(f)->note(f, m.ref, READY_DUE);
+    return m;
+}
+
 void queue_fsm_release_due(struct queue_fsm *f, struct queue_effects *fx)
 {
     for (int n = 0;
          n < RELEASE_PER_COMMAND && f->extra->schedule.count > 0 && queue_fsm_schedule_due(f) <= f->stamp_ms;
          n++) {
-        const struct queue_scheduled m = queue_schedule_pop(&f->extra->schedule);
+        const struct queue_scheduled m = queue_fsm_take_due(f);
         const int64_t ttl = (int64_t)m.ttl_ms;
-        f->extra->schedule.bytes -= queue_fsm_size(f, m.ref);
-        ready_form(f)->note(f, m.ref, READY_DUE);
         queue_fsm_make_ready(f, m.ref, m.priority, ttl == QUEUE_SCHEDULE_NO_TTL ? -1 : ttl, fx);
     }
 }

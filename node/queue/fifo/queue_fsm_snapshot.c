@@ -17,6 +17,7 @@
 #include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_fsm_passive.h"
 #include "node/queue/fifo/queue_word.h"
 #include <stdlib.h>
 
@@ -377,7 +378,7 @@ void queue_snapshot_live(struct queue_snapshot *s, struct buf *out)
 uint64_t queue_fsm_size_estimate(const struct queue_fsm *f)
 {
     uint64_t n = 128 + f->ready_count * 8 + (uint64_t)f->returns.count * 16 + f->unacked_count * 24 +
-                 f->nodes_count * 24ull;
+                 f->nodes_count * 24ull + queue_passive_bytes(f);
     const struct queue_extra *extra = queue_fsm_extra(f);
     n += (f->may_expire ? f->ready_count * 8 : 0) + extra->requeued.count * 24ull +
          extra->delayed.count * 32ull + queue_fsm_dead_count(f) * 16 +
@@ -463,7 +464,11 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
     case QUEUE_TAG_SCHEDULED:
         return queue_lists_restore_scheduled(r->fsm, &in);
     case QUEUE_TAG_IDS:
-        return queue_lists_restore_ids(r->fsm, &in);
+        return queue_lists_restore_ids(&queue_fsm_make_extra(r->fsm)->ids, &in);
+    case QUEUE_TAG_COPY:
+    case QUEUE_TAG_ID_MAP:
+    case QUEUE_TAG_RECENT_IDS:
+        return queue_passive_restore(r->fsm, tag, &in);
     case QUEUE_TAG_DOUBTFUL:
         return queue_lists_restore_doubtful(r->fsm, &in);
     case TAG_UNSYNCED:

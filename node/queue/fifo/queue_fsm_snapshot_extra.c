@@ -8,6 +8,7 @@
 #include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_fsm_passive.h"
 
 enum { HAS_TIMEOUT = 1, HAS_SUCCESSION = 2 };  // A consumer's flags. The second is new in version 4.
 
@@ -80,6 +81,7 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
                             extra->forwarded > 0 || extra->counters.dropped[QUEUE_DROP_GROUP_FULL] > 0 ||
                             extra->schedule.count > 0 || extra->allowance.count > 0 ||
                             extra->added.bytes > 0 || extra->doubtful.count > 0 || extra->kept ||
+                            extra->unsynced.lost_before != 0 || queue_passive_has_chunks(f) ||
                             extra->counters.dropped[QUEUE_DROP_DAMAGED] > 0;
     for (size_t at = start; at < to->len; at++) {
         if (to->ptr[at] != 0 || has_chunks) {

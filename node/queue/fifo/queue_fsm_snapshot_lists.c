@@ -8,6 +8,7 @@
 #include "node/base/crc32c.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_fsm_passive.h"
 #include <stdlib.h>
 
 enum { ITEMS_PER_CHUNK = (LIMIT_SNAPSHOT_CHUNK_BYTES - 64) / sizeof(struct queue_id) };
@@ -26,6 +27,10 @@ void queue_lists_freeze(const struct queue_fsm *f, struct queue_lists *to)
     }
     queue_ids_freeze(&extra->ids, &to->ids);
     queue_ids_freeze(&extra->doubtful, &to->doubtful);
+    if (extra->copy) {
+        queue_ids_freeze(&extra->copy->recent_ids, &to->recent);
+    }
+    queue_passive_freeze(f, &to->formers);
     for (uint32_t i = 0; i < extra->formers_count; i++) {
         struct buf chunk = {0};
         buf_u8(&chunk, QUEUE_TAG_FORMER);
@@ -42,6 +47,7 @@ void queue_lists_free(struct queue_lists *l)
 {
     free(l->scheduled);
     queue_ids_clear(&l->ids);
+    queue_ids_clear(&l->recent);
     queue_ids_clear(&l->doubtful);
     buf_deinit(&l->formers);
 }
@@ -81,6 +87,7 @@ bool queue_lists_chunk(struct queue_lists *l, struct buf *to)
         return true;
     }
     return put_ids(to, QUEUE_TAG_IDS, &l->ids, &l->ids_at) ||
+           put_ids(to, QUEUE_TAG_RECENT_IDS, &l->recent, &l->recent_at) ||
            put_ids(to, QUEUE_TAG_DOUBTFUL, &l->doubtful, &l->doubtful_at);
 }
 
@@ -94,6 +101,9 @@ uint32_t queue_lists_digest(const struct queue_lists *l, uint32_t crc)
     }
     for (uint32_t i = 0; i < l->ids.count; i++) {
         crc = crc32c(crc, queue_ids_at(&l->ids, i), sizeof(struct queue_id));
+    }
+    for (uint32_t i = 0; i < l->recent.count; i++) {
+        crc = crc32c(crc, queue_ids_at(&l->recent, i), sizeof(struct queue_id));
     }
     for (uint32_t i = 0; i < l->doubtful.count; i++) {
         crc = crc32c(crc, queue_ids_at(&l->doubtful, i), sizeof(struct queue_id));
@@ -114,15 +124,15 @@ enum rc queue_lists_restore_scheduled(struct queue_fsm *f, struct reader *in)
     return reader_end(in);
 }
 
-enum rc queue_lists_restore_ids(struct queue_fsm *f, struct reader *in)
+enum rc queue_lists_restore_ids(struct queue_ids *ids, struct reader *in)
 {
     struct queue_id id;
     while (reader_left(in) >= sizeof(id)) {
         memcpy(&id, reader_take(in, sizeof(id)), sizeof(id));
-        if (id.taken_at > QUEUE_TIME_MAX || queue_fsm_extra(f)->ids.count == QUEUE_DEDUPLICATION_IDS_MAX) {
+        if (id.taken_at > QUEUE_TIME_MAX || ids->count == QUEUE_DEDUPLICATION_IDS_MAX) {
             return RC_MALFORMED;
         }
-        queue_ids_push(&queue_fsm_make_extra(f)->ids, id);
+        queue_ids_push(ids, id);
     }
     return reader_end(in);
 }

@@ -10,6 +10,7 @@
 #include "node/queue/fifo/queue_deferrals.h"
 #include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
+#include "node/queue/fifo/queue_fsm_passive.h"
 #include "node/queue/fifo/queue_word.h"
 
 static bool has_passed(const struct queue_fsm *f, uint64_t deadline)
@@ -46,6 +47,10 @@ static void shorten_heap(struct queue_heap *h, uint64_t latest)
 
 void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms)
 {
+    if (queue_fsm_is_copy(f)) {  // Its time may be long past.
+        f->extra->copy->has_shorter_ttl = true;
+        return;
+    }
     const uint64_t latest = queue_fsm_deadline(f, ttl_ms);
     if (latest == 0) {
         return;

@@ -11,6 +11,7 @@
 // One without clients keeps its messages, unless it has a dead-letter exchange to pass them to.
 #include "node/base/units.h"
 #include "node/queue/fifo/queue_fsm_keep.h"
+#include "node/queue/fifo/queue_fsm_passive.h"
 #include "node/queue/leader/queue_leader.h"
 
 #define FRESH_NS NS_PER_S
@@ -75,6 +76,9 @@ void queue_service_barrier_done(struct queue_service *q, bool has_passed)
 static bool would_expire(const struct queue_replica *r)
 {
     const struct queue_fsm *f = queue_replica_state(r);
+    if (queue_fsm_is_passive(f)) {
+        return false;
+    }
     if (f->may_expire) {
         return queue_fsm_due(f) <= queue_clock_now(r);
     }

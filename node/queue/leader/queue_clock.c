@@ -8,6 +8,7 @@
 // once far ahead when a leader started, the queue's time stays that far ahead, and keeps advancing at the
 // normal rate.
 #include "node/base/cluster_time.h"
+#include "node/queue/fifo/queue_fsm_passive.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
 
@@ -41,7 +42,9 @@ static int64_t starting_time(const struct queue_replica *r)
     }
     const int64_t offset = queue_fsm_extra(queue_replica_state(r))->clock_offset_ms;
     const int64_t steady = r->service->time_base_ms + monotonic_ms(r);
-    const int64_t readings[] = {cluster, cluster + offset, steady, steady + offset};
+    // The offset of a copy is the distance between two clusters, which holds for every node.
+    const int64_t certain = queue_fsm_is_copy(queue_replica_state(r)) ? offset : 0;
+    const int64_t readings[] = {cluster + certain, cluster + offset, steady + certain, steady + offset};
     int64_t now = INT64_MAX;
     for (size_t i = 0; i < sizeof(readings) / sizeof(readings[0]); i++) {
         now = readings[i] >= stamp - SKEW_MS && readings[i] < now ? readings[i] : now;
@@ -122,7 +125,7 @@ uint64_t queue_clock_turn(struct queue_replica *r, uint64_t now)
     if (d->tick_index > r->applied) {
         return UINT64_MAX;  // Applying it brings the next turn.
     }
-    const int64_t wait_ms = due - queue_clock_now(r);
+    const int64_t wait_ms = queue_fsm_is_passive(f) ? WAIT_MAX_MS : due - queue_clock_now(r);
     const int64_t drift = offset_of(r) - queue_fsm_extra(f)->clock_offset_ms;
     if (wait_ms > 0 && drift > -2 * SKEW_MS && drift < 2 * SKEW_MS) {
         return now + (uint64_t)(wait_ms < WAIT_MAX_MS ? wait_ms : WAIT_MAX_MS) * QUEUE_NS_PER_MS;

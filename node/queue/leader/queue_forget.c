@@ -8,6 +8,7 @@
 #include "node/base/minmax.h"
 #include "node/base/retry.h"
 #include "node/base/units.h"
+#include "node/queue/fifo/queue_fsm_passive.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
 
@@ -54,7 +55,8 @@ static void examine(struct queue_replica *r, struct queue_forgetting *g)
 
 uint64_t queue_forget_turn(struct queue_replica *r, uint64_t now)
 {
-    if (queue_fsm_extra(queue_replica_state(r))->doubtful.count == 0) {
+    const struct queue_fsm *f = queue_replica_state(r);
+    if (queue_fsm_extra(f)->doubtful.count == 0 || queue_fsm_is_passive(f)) {
         struct queue_duties *d = r->leading->duties;
         if (d) {
             free(d->forgetting);

@@ -10,6 +10,7 @@
 // Losses that can no longer enter the queue's counters are logged and go into those of the node.
 #include "node/base/log.h"
 #include "node/queue/leader/queue_forward_parts.h"
+#include "node/queue/queue_role.h"
 #include "node/queue/queue_use.h"
 
 enum {
@@ -28,6 +29,12 @@ static bool is_quiet(const struct queue_forwarding *w)
         }
     }
     return w->role != FORWARDING_LEADS || w->lost + w->cycles == 0;
+}
+
+bool queue_forward_has_settled(const struct queue_replica *r)
+{
+    const struct queue_forwarding *w = queue_forwarding_of(r);
+    return !w || (is_quiet(w) && w->bytes == 0);
 }
 
 // ---- a transfer ----
@@ -75,6 +82,7 @@ bool queue_forward_is_paused(struct queue_replica *r, uint64_t now)
 {
     const enum queue_stop_step step = r->service->stop_step;
     return now < r->leading->duties->paused_until || step >= QUEUE_STOP_FINISH ||
+           queue_rules_of(&queue_replica_state(r)->settings)->standby_mode != QUEUE_SERVING ||
            (step == QUEUE_STOP_FORWARD && !would_restart_lose_letters(r));
 }
 

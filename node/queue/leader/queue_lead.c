@@ -8,6 +8,7 @@
 #include "node/base/log.h"
 #include "node/base/slab.h"
 #include "node/queue/fifo/queue_fsm_keep.h"
+#include "node/queue/leader/queue_copies.h"
 #include "node/queue/leader/queue_cuts.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdio.h>
@@ -76,7 +77,8 @@ static bool is_lazy(const struct queue_replica *r, const struct queue_command_wi
         return false;
     }
     if (r->is_volatile || r->is_switching || group_can_replicate(r->handle) || !queue_replica_is_single(r) ||
-        command->kind == QUEUE_COMMAND_REPLICATION || command->kind == QUEUE_COMMAND_PAUSE) {
+        command->kind == QUEUE_COMMAND_REPLICATION || command->kind == QUEUE_COMMAND_PAUSE ||
+        queue_copies_need_sync(r, command)) {
         return r->is_volatile;
     }
     if (command->kind == QUEUE_COMMAND_ENQUEUE) {
@@ -153,7 +155,9 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
     if (must_wait(r, fixed.kind)) {
         return RC_BUSY;
     }
-    fixed.stamp_ms = queue_clock_now(r);
+    if (fixed.kind != QUEUE_COMMAND_ENQUEUE || fixed.node != 0) {  // A copied message keeps its stamp.
+        fixed.stamp_ms = queue_clock_now(r);
+    }
     queue_command_set_level(&fixed, queue_service_level(r->service));
     struct glog_part parts[2] = {{.ptr = &fixed, .len = sizeof(fixed)},
                                  {.ptr = payload.ptr + sizeof(fixed), .len = payload.len - sizeof(fixed)}};
@@ -454,6 +458,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     queue_heads_forget(r);
     queue_scans_lead_stop(r);
     queue_cuts_lead_stop(r);
+    queue_copies_forget(r);
     const bool has_answered_all = r->service->stop_step == QUEUE_STOP_CLOSE && !r->is_leader && r->handle && !group_can_replicate(r->handle);
     struct queue_serving *serving = l->serving;
     while (serving && !list_is_empty(&serving->servers)) {

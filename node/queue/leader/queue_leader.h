@@ -157,6 +157,8 @@ void queue_forward_extend_purge(const struct queue_replica *r, struct buf *comma
 
 // queue_forward_end.c: dead letters when the lead, the queue or the node ends.
 bool queue_forward_defers_transfer(struct queue_replica *r, uint32_t node);  // As fsm_ops.defers_transfer.
+bool queue_forward_has_settled(
+    const struct queue_replica *r);                // Every letter is in the queue or with its targets.
 void queue_forward_stop(struct queue_replica *r);  // Before the replica stops leading.
 // For a replica that `has_retired`: it applies the entry. With NULL it will not apply the next one.
 void queue_forward_applied(struct queue_replica *r, const struct entry *e);

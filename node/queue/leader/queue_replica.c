@@ -9,6 +9,7 @@
 // for all sessions of other nodes, up to a bound; control commands use the reserve and wait for nobody (decision 10).
 // A session on this worker keeps its own commands, so nothing of it is held here.
 #include "node/base/feature.h"
+#include "node/queue/fifo/queue_copy_command.h"
 #include "node/queue/leader/queue_leader.h"
 #include "node/queue/wire/queue_legacy.h"
 #include <stdlib.h>
@@ -369,7 +370,7 @@ enum rc queue_server_command(struct queue_server *v, struct span payload)
     struct queue_command c;
     // Only what apply will understand may take a seq (law 5).
     if (queue_command_decode(payload, &c) != RC_OK || !queue_command_has_session(c.fixed.kind) ||
-        c.fixed.kind == QUEUE_COMMAND_OPEN || !queue_session_id_equal(c.session, v->id)) {
+        c.fixed.kind == QUEUE_COMMAND_OPEN || queue_command_is_copy(&c) || !queue_session_id_equal(c.session, v->id)) {
         return RC_MALFORMED;
     }
     if (!v->fsm) {

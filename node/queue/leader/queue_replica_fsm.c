@@ -14,6 +14,7 @@
 #include "node/queue/fifo/queue_fsm_account.h"
 #include "node/queue/fifo/queue_fsm_keep.h"
 #include "node/queue/fifo/ready_form.h"
+#include "node/queue/leader/queue_copies.h"
 #include "node/queue/leader/queue_cuts.h"
 #include "node/queue/leader/queue_leader.h"
 #include <stdlib.h>
@@ -220,7 +221,11 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
                 queue_cuts_applying(r);
             }
             queue_effects_reset(fx);
-            queue_fsm_apply(f, e->index, e->payload, r->leading ? fx : NULL);
+            if (r->service->copies) {
+                queue_copies_apply(r, e, fx);
+            } else {
+                queue_fsm_apply(f, e->index, e->payload, r->leading ? fx : NULL);
+            }
             if (has_cuts) {
                 queue_cuts_applied(r, fx);
             }
@@ -283,6 +288,7 @@ static struct fsm_snapshot *snapshot_begin(void *ctx)
     struct queue_snapshot *s = queue_fsm_freeze(queue_replica_machine(r));
     queue_scans_pin(r, s);
     queue_cuts_pin(r, s);
+    queue_notes_pin(r, s);
     settle(r);
     return (struct fsm_snapshot *)(void *)s;
 }
@@ -331,6 +337,7 @@ static enum rc restore_end(void *ctx, uint64_t index)
     struct queue_replica *r = ctx;
     struct queue_restore *restore = map_remove(&r->service->restores, r->group);
     enum rc rc = queue_restore_end(restore);
+    queue_copies_forget(r);
     free(restore);
     r->is_restoring = false;
     r->applied = index;
@@ -351,7 +358,8 @@ static uint64_t live_count(void *ctx)
 {
     struct queue_replica *r = ctx;
     const struct queue_fsm *f = queue_replica_state(r);
-    return queue_fsm_live_count(f) + queue_keep_live_count(f) + queue_scans_pin(r, NULL) + queue_cuts_pin(r, NULL);
+    return queue_fsm_live_count(f) + queue_keep_live_count(f) + queue_scans_pin(r, NULL) + queue_cuts_pin(r, NULL) +
+           queue_notes_pin(r, NULL);
 }
 
 const struct fsm_ops *queue_replica_fsm_ops(void)
@@ -580,6 +588,7 @@ static void add_account(const struct queue_replica *r, struct queue_info *info)
         info->acknowledged = f->acknowledged;
         info->moved = queue_fsm_extra(f)->moved;
         info->forwarded = queue_fsm_extra(f)->forwarded;
+        info->left_primary = queue_fsm_extra(f)->left_primary;
     }
 }
 

@@ -7,6 +7,7 @@
 // changes or the node stops in good order. A start that finds it on marks every message from before as
 // redelivered.
 #include "node/base/feature.h"
+#include "node/queue/leader/queue_copies.h"
 #include "node/queue/leader/queue_leader.h"
 
 static bool is_on(const struct queue_replica *r)
@@ -33,7 +34,8 @@ static bool must_be_synced(const struct queue_command_wire *command)
 
 bool queue_sync_is_skipped(const struct queue_replica *r, const struct queue_command_wire *command)
 {
-    return is_wanted(r) && is_on(r) && r->leading->configure_index <= r->applied && !must_be_synced(command);
+    return is_wanted(r) && is_on(r) && r->leading->configure_index <= r->applied &&
+           !must_be_synced(command) && !queue_copies_need_sync(r, command);
 }
 
 bool queue_sync_is_settled(const struct queue_replica *r)

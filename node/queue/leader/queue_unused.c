@@ -8,6 +8,7 @@
 // queue goes.
 #include "node/base/retry.h"
 #include "node/queue/fifo/queue_fsm_pace.h"
+#include "node/queue/fifo/queue_fsm_passive.h"
 #include "node/queue/leader/queue_leader.h"
 
 void queue_unused_renew(struct queue_replica *r)
@@ -29,7 +30,8 @@ bool queue_unused_is_ending(const struct queue_replica *r)
 static uint64_t expires_at(struct queue_replica *r, const struct queue_fsm *f, uint64_t now)
 {
     struct queue_duties *d = queue_lead_duties(r);
-    const bool is_consumed = queue_fsm_has_consumers(f) || f->unacked_count > 0 || queue_pace_is_paused(f);
+    const bool is_consumed = queue_fsm_has_consumers(f) || f->unacked_count > 0 || queue_pace_is_paused(f) ||
+                             queue_fsm_is_passive(f);
     if (is_consumed || d->used_at == UINT64_MAX || d->expires_ms != f->settings.expires_ms) {
         d->expires_ms = f->settings.expires_ms;
         d->used_at = is_consumed ? UINT64_MAX : now;
@@ -64,7 +66,7 @@ uint64_t queue_unused_turn(struct queue_replica *r, uint64_t now)
             return at;
         }
     }
-    if (queue_fsm_dead_count(f) > 0) {
+    if (queue_fsm_dead_count(f) > 0 || queue_fsm_is_passive(f)) {
         return UINT64_MAX;
     }
     struct queue_duties *d = queue_lead_duties(r);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Numbers in groups of seven bits, the lowest first, for the records that nodes exchange in listings.
+// Numbers in groups of seven bits, the lowest first.
 #pragma once
 #include "node/base/buf.h"
 #include "node/base/reader.h"
